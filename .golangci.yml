@@ -61,7 +61,7 @@ linters:
       - path: ^(internal/(clock|cli)|bench|examples|cmd|replicate)/.*$
         linters: [forbidigo]
         text: time comes from
-      - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/cli|internal/test/((broker|engine|job|flow)test|patience))/.*|.*_test\.go)$
+      - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/cli|internal/test/((broker|engine|job|flow)test|testenv))/.*|.*_test\.go)$
         linters: [forbidigo]
         text: files are opened
       - path: ^((bench|replicate/test/internal/faults|internal/test/(sim|sample|enginetest|brokertest|flowtest))/.*|(.*/)?[^/]*_test\.go)$
@@ -78,7 +78,7 @@ linters:
         linters: [forbidigo]
         text: time comes from
       # Tests may read the real clock (a deadline, a seed); that they do not sleep is left to review.
-      - path: (_test\.go|^internal/test/(brokertest|enginetest|jobtest|flowtest|patience)/.*)$
+      - path: (_test\.go|^internal/test/(brokertest|enginetest|jobtest|flowtest|testenv)/.*)$
         linters: [forbidigo]
         text: time comes from
       # Tests look at what they are about, and switch over what they have.

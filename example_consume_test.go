@@ -145,9 +145,9 @@ func ExampleSubscription_Drain() {
 	<-begun
 	drained := make(chan error)
 	go func() {
-		patience, cancel := context.WithTimeout(ctx, time.Minute)
+		bounded, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		drained <- sub.Drain(patience)
+		drained <- sub.Drain(bounded)
 	}()
 	other, err := b.Subscribe(ctx, "jobs", bourse.SubscribeOptions{})
 	check(err)

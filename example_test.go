@@ -324,9 +324,9 @@ func ExampleConfirm_Wait_unknownOutcome() {
 	order := bourse.Message{RoutingKey: "orders", ID: "order 17", Body: []byte("two tickets")}
 
 	hang.Lock()
-	patience, cancel := context.WithTimeout(ctx, time.Millisecond)
+	bounded, cancel := context.WithTimeout(ctx, time.Millisecond)
 	defer cancel()
-	err = b.PublishAsync(ctx, order).Wait(patience)
+	err = b.PublishAsync(ctx, order).Wait(bounded)
 	fmt.Println("it may be stored, and may not:", errors.Is(err, bourse.ErrUnknownOutcome))
 	hang.Unlock()
 

@@ -21,7 +21,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -195,7 +195,7 @@ func TestRetryingJobs(t *testing.T) {
 		return d.Release(2 * time.Hour)
 	}, bourse.WorkOptions{})
 	require.NoError(t, err)
-	patience.Until(t, func() bool { return f.stats("q").Delayed == 4 })
+	testenv.Until(t, func() bool { return f.stats("q").Delayed == 4 })
 	require.NoError(t, f.b.Pause(f.ctx, "q"))
 	f.send("q", bourse.Message{ID: "new"})
 

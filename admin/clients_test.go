@@ -13,15 +13,15 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/test/admintest"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
 // newClientsFixture has the client "worker", with two of three messages unacked, and then the client "test", which has published them.
 func newClientsFixture(t *testing.T) *fixture {
 	f := newFixture(t, bourse.Queue{Name: "mail"})
-	address := remotetest.Serve(t, f.b, remote.ServerOptions{Lease: patience.Limit})
+	address := remotetest.Serve(t, f.b, remote.ServerOptions{Lease: testenv.Limit})
 	worker, err := remote.Dial(f.ctx, address, remote.Options{Token: remotetest.Token(t, "worker")})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, worker.Close()) })
@@ -34,7 +34,7 @@ func newClientsFixture(t *testing.T) *fixture {
 		_, err := sub.Next(f.ctx)
 		require.NoError(t, err)
 	}
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		all := f.b.Stats().Clients
 		return all[0].Delivered == 2 && all[1].Published == 3 && all[1].Pending == 0
 	})
@@ -79,7 +79,7 @@ func TestDisconnectClient(t *testing.T) {
 
 	f.ok(line)
 	require.NotContains(t, f.ok("GET /clients").column("clients", "id"), id)
-	patience.Until(t, func() bool { return f.stats("mail").Ready == 3 })
+	testenv.Until(t, func() bool { return f.stats("mail").Ready == 3 })
 	require.Zero(t, f.stats("mail").Failed)
 	f.fails("not_found", "", line)
 }

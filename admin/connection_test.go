@@ -23,15 +23,15 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/admintest"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/remote"
 )
 
 // dialled returns a fixture whose broker is a client of f's.
 func (f *fixture) dialled(opts remote.ServerOptions) *fixture {
-	opts.Lease = patience.Limit
+	opts.Lease = testenv.Limit
 	b, err := remote.Dial(f.ctx, remotetest.Serve(f.t, f.b, opts), remote.Options{Token: remotetest.Token(f.t, "web"), Clock: f.clock})
 	require.NoError(f.t, err)
 	f.t.Cleanup(func() { require.NoError(f.t, b.Close()) })
@@ -135,7 +135,7 @@ func TestRoundTripsAreBounded(t *testing.T) {
 		far.sendMany(name, 2+i, bourse.Message{})
 		_, err := far.b.Subscribe(far.ctx, name, bourse.SubscribeOptions{Prefetch: 1})
 		require.NoError(t, err)
-		patience.Until(t, func() bool { return far.stats(name).Unacked == 1 })
+		testenv.Until(t, func() bool { return far.stats(name).Unacked == 1 })
 	}
 	near, s := far.dialled(remote.ServerOptions{}).spied()
 	for _, path := range []string{

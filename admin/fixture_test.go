@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // fixture is a broker with a stopped clock, and its handler. Every response is checked against openapi.json.
@@ -155,7 +155,7 @@ func (f *fixture) kill(queue string, n int, note string) {
 		require.NoError(f.t, err)
 		require.NoError(f.t, d.Reject(note))
 	}
-	patience.Until(f.t, func() bool { s := f.stats(queue); return s.Dead == before+uint64(n) && s.Dying == 0 })
+	testenv.Until(f.t, func() bool { s := f.stats(queue); return s.Dead == before+uint64(n) && s.Dying == 0 })
 }
 
 func (f *fixture) stats(queue string) bourse.QueueStats { return brokertest.Stats(f.t, f.b, queue) }
@@ -173,9 +173,9 @@ func (f *fixture) later(line string, far func() bool) func() object {
 	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(f.ctx, method, target, strings.NewReader(body))
 	done := make(chan struct{})
 	go func() { defer close(done); f.h.ServeHTTP(w, r) }() // ends with the request; the result waits for it
-	patience.Until(f.t, far, line)
+	testenv.Until(f.t, far, line)
 	return func() object {
-		patience.Within(line, func() { <-done })
+		testenv.Within(line, func() { <-done })
 		conformsToOpenAPI(f.t, r, body, w)
 		return f.decoded(w)
 	}

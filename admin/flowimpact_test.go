@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestFlowImpacts(t *testing.T) {
@@ -23,7 +23,7 @@ func TestFlowImpacts(t *testing.T) {
 		f.startFlow(flow.Flow{ID: "held", Steps: []flow.Step{flow.NewStep("a", work, 1)}})
 		f.untilReady("q", 1)
 		f.kill("q", 1, "no")
-		patience.Until(t, func() bool { return f.ok("GET /flows/held").at("counts.dead") == 1.0 })
+		testenv.Until(t, func() bool { return f.ok("GET /flows/held").at("counts.dead") == 1.0 })
 		f.startFlow(flow.Flow{ID: "chain", Steps: flow.Chain(flow.NewStep("a", work, 1), flow.NewStep("b", later, 2))})
 		f.startFlow(flow.Flow{ID: "goes-on", OnDead: flow.Continue, Steps: []flow.Step{flow.NewStep("a", work, 1)}})
 		f.send("q", bourse.Message{ID: "plain/1"})

@@ -83,12 +83,12 @@ func (s *server) listFlows(r *request) (any, error) {
 }
 
 func (s *server) getFlow(r *request) (any, error) {
-	patience := r.waitParam()
+	timeout := r.waitParam()
 	if r.paramErr != nil {
 		return nil, r.paramErr
 	}
 	var status flow.Status
-	ended, err := s.waitAtMost(r, patience, func(ctx context.Context) (err error) {
+	ended, err := s.waitAtMost(r, timeout, func(ctx context.Context) (err error) {
 		status, err = flow.Wait(ctx, s.b, r.flow)
 		return err
 	})

@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -33,7 +33,7 @@ func (f *fixture) awaitFlow(id string) {
 // untilReady waits for released steps.
 func (f *fixture) untilReady(queue string, n int) {
 	f.t.Helper()
-	patience.Until(f.t, func() bool { return f.stats(queue).Ready == n })
+	testenv.Until(f.t, func() bool { return f.stats(queue).Ready == n })
 }
 
 func TestFlows(t *testing.T) {
@@ -47,7 +47,7 @@ func TestFlows(t *testing.T) {
 		f.finish("q", "12345678901234567890")
 		f.untilReady("q", 1)
 		f.kill("q", 1, "no")
-		patience.Until(t, func() bool { return f.ok("GET /flows/-?flow=..").at("counts.dead") == 1.0 })
+		testenv.Until(t, func() bool { return f.ok("GET /flows/-?flow=..").at("counts.dead") == 1.0 })
 		f.ok("GET /flows/-?flow=..").has(t, `{"id":"..","name":"import","state":"running","on_dead":"wait","queues":["q"],"ended":null,
 			"counts":{"total":3,"waiting":1,"active":0,"done":1,"dead":1,"cancelled":0},"dead_letter_queues":["dlq"]}`)
 		f.ok("GET /flows/-/steps?flow=..&step=a&step=b&step=OnSuccess").has(t, `{"steps.0.result":"12345678901234567890",

@@ -19,7 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestMountAnywhere(t *testing.T) {
@@ -152,7 +152,7 @@ func TestSamplingEnds(t *testing.T) {
 	for range 10 {
 		admin.Handler(b, admin.Options{})
 	}
-	patience.Until(t, func() bool { runtime.GC(); tick(); return brokertest.Pending(clock) <= idle+1 }, "handlers that nobody holds stop")
+	testenv.Until(t, func() bool { runtime.GC(); tick(); return brokertest.Pending(clock) <= idle+1 }, "handlers that nobody holds stop")
 	require.Equal(t, idle+1, brokertest.Pending(clock))
 	require.NoError(t, b.Close())
 	brokertest.Step(clock, clock.Now().Add(5*time.Second))

@@ -20,10 +20,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
-func init() { patience.SeedRapid() }
+func init() { testenv.SeedRapid() }
 
 func TestNullResetsASetting(t *testing.T) {
 	f := newFixture(t, bourse.Queue{Name: "plain"})

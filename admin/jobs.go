@@ -76,12 +76,12 @@ func withStatusAdvice(queue string, err error) error {
 }
 
 func (s *server) getJob(r *request) (any, error) {
-	patience := r.waitParam()
+	timeout := r.waitParam()
 	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
 	var status bourse.Status
-	ended, err := s.waitAtMost(r, patience, func(ctx context.Context) (err error) {
+	ended, err := s.waitAtMost(r, timeout, func(ctx context.Context) (err error) {
 		status, err = s.b.Wait(ctx, r.name, r.job)
 		return err
 	})

@@ -18,7 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -86,14 +86,14 @@ func TestAbortStopsTheHandler(t *testing.T) {
 		job := func(id, body string) bourse.Message { return bourse.Message{ID: id, Body: []byte(body)} }
 		f.send("q", job("twin", "older"), job("twin", "newer"), job("single", "third"), job("last", "fourth"))
 		for range 4 {
-			patience.Within("a handler", func() { <-started })
+			testenv.Within("a handler", func() { <-started })
 		}
 		f.fails("invalid", "all", "POST /queues/q/abort")
 		for _, c := range [][2]string{
 			{"messages/1/abort", "older"}, {"abort?text=newer", "newer"}, {"jobs/single/abort", "third"}, {"abort?all=true", "fourth"},
 		} {
 			f.ok("POST /queues/q/" + c[0])
-			patience.Within(c[0], func() { assert.Equal(t, c[1]+": "+bourse.ErrAborted.Error(), <-causes) })
+			testenv.Within(c[0], func() { assert.Equal(t, c[1]+": "+bourse.ErrAborted.Error(), <-causes) })
 		}
 		stop()
 		require.NoError(t, <-ended)

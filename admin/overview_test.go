@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -82,7 +82,7 @@ func TestOverviewOfFullMemory(t *testing.T) {
 }
 
 func TestOverviewOfManyQueues(t *testing.T) {
-	n := patience.Size(1000, bourse.MaxQueues)
+	n := testenv.Size(1000, bourse.MaxQueues)
 	ds := []bourse.Declaration{bourse.Exchange{Name: "all", Kind: bourse.Fanout}}
 	for i := range n {
 		name := fmt.Sprintf("q%04d", i)

@@ -24,8 +24,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -398,7 +398,7 @@ func TestShutdownWaitsForAcks(t *testing.T) {
 	p.delivered("a")
 	done := make(chan error)
 	go func() { done <- s.server.Shutdown(ctx) }() // ends after the ack; awaited below
-	patience.Until(t, func() bool { return s.broker.Consumers("jobs")[0].Prefetch == 0 })
+	testenv.Until(t, func() bool { return s.broker.Consumers("jobs")[0].Prefetch == 0 })
 	p.quiet()
 	p.ack(1)
 	p.dropped(connectionForced, "shutdown")
@@ -484,6 +484,6 @@ func FuzzConnection(f *testing.F) {
 		p.socket.Write([]byte(heartbeatFrame)) // returns when the server has executed the input
 		p.socket.Close()
 		require.NotContains(t, string(<-output), codeNames[internalError]+" - the broker")
-		patience.Until(t, func() bool { return len(s.server.Connections()) == 0 })
+		testenv.Until(t, func() bool { return len(s.server.Connections()) == 0 })
 	})
 }

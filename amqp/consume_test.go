@@ -17,10 +17,10 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
-func init() { patience.SeedRapid() }
+func init() { testenv.SeedRapid() }
 
 func TestAcksNacksAndRecover(t *testing.T) {
 	s := newTestServer(t, jobs)
@@ -287,7 +287,7 @@ func TestDirectReplyTo(t *testing.T) {
 	require.Equal(t, "7", string(p.delivered("from Go").properties[frame.CorrelationID]))
 
 	p.refused(method{ID: frame.BasicConsume, Queue: replyQueue, NoAck: true}, preconditionFailed, "reply consumer already set")
-	patience.Until(t, func() bool { return !s.has(address) })
+	testenv.Until(t, func() bool { return !s.has(address) })
 	responder.publish(method{RoutingKey: address, Mandatory: true}, persistent, "never returned")
 	responder.refused(method{ID: frame.QueueDeclare, Queue: address, Passive: true}, notFound, "no queue")
 }

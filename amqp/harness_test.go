@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var ctx = context.Background()
@@ -51,7 +51,7 @@ func serveOn(t testing.TB, b *bourse.Broker, opts Options, l net.Listener) *test
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }() // ends with Shutdown; the cleanup waits
 	t.Cleanup(func() {
-		patience.Within("Shutdown", func() { server.Shutdown(ended) })
+		testenv.Within("Shutdown", func() { server.Shutdown(ended) })
 		require.NoError(t, <-served)
 		require.Zero(t, charged(server), "all reserved memory is given back")
 		require.Empty(t, server.vhosts["/"].owners)
@@ -73,7 +73,7 @@ func charged(s *Server) int64 {
 // until waits until the queue has these numbers of ready and unacked messages.
 func (s *testServer) until(queue string, ready, unacked int) {
 	s.t.Helper()
-	patience.Until(s.t, func() bool {
+	testenv.Until(s.t, func() bool {
 		stats, _ := s.broker.QueueStats(queue)
 		return stats.Ready == ready && stats.Unacked == unacked
 	}, "the counts of", queue)
@@ -101,7 +101,7 @@ type hello struct {
 
 func newPeer(t testing.TB, socket net.Conn) *peer {
 	t.Cleanup(func() { socket.Close() })
-	socket.SetDeadline(time.Now().Add(patience.Limit))
+	socket.SetDeadline(time.Now().Add(testenv.Limit))
 	return &peer{t: t, socket: socket, in: bufio.NewReader(socket), frameMax: frameMax}
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // scaledServer is a test server with a scaled-down budget: each MiB of the real limits is unit bytes.
@@ -25,7 +25,7 @@ type scaledServer struct {
 }
 
 func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s scaledServer)) {
-	unit := patience.Size(32<<10, 1<<20)
+	unit := testenv.Size(32<<10, 1<<20)
 	if opts.MemoryLimit != 0 { // a message above that limit would wait until the queue is empty
 		unit = 32 << 10
 	}

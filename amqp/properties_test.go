@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // awkward returns properties with every kind of value that Message.Headers cannot hold or would change.
@@ -193,7 +193,7 @@ func TestKindsCrossOver(t *testing.T) {
 	})), bourse.WorkOptions{Concurrency: 1}))
 	require.Equal(t, []string{"bob", "bob"}, attempts)
 	for _, id := range []string{id, "job-1"} {
-		patience.Until(t, func() bool {
+		testenv.Until(t, func() bool {
 			status, err := s.broker.Status(ctx, "mail", id)
 			return err == nil && status.State == bourse.JobDone
 		})

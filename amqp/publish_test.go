@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -257,7 +257,7 @@ func TestDelayAndExpiration(t *testing.T) {
 	p.closed(preconditionFailed, "x-delay is larger")
 	p.refused(method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "fanout"}, preconditionFailed, "current is 'x-delayed-message'")
 	clock.Advance(24 * time.Hour)
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		stats := brokertest.Stats(t, s.broker, "jobs")
 		return stats.Expired == 2 && stats.Ready == 1
 	})

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestQueueArguments(t *testing.T) {
@@ -131,7 +131,7 @@ func TestDeclaringAgainKeepsSettingsAndRestartsExpiry(t *testing.T) {
 		p.declare(method{Queue: "q", Passive: i%2 == 0, Durable: true, Table: table("x-expires", 60000)})
 	}
 	clock.Advance(time.Minute)
-	patience.Until(t, func() bool { return !s.has("q") })
+	testenv.Until(t, func() bool { return !s.has("q") })
 }
 
 func TestExclusiveQueue(t *testing.T) {
@@ -157,7 +157,7 @@ func TestExclusiveQueue(t *testing.T) {
 
 	other.declare(method{Queue: "mine", Exclusive: true})
 	other.socket.Close()
-	patience.Until(t, func() bool { return !s.has("mine") })
+	testenv.Until(t, func() bool { return !s.has("mine") })
 }
 
 func TestAutoDeleteQueue(t *testing.T) {

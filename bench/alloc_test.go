@@ -9,7 +9,7 @@ package bench
 import (
 	"testing"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 )
 
 func TestAllocations(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	open := func(messages int) *Bench {
 		b, err := Open(Config{Dir: t.TempDir(), Messages: messages})
 		if err != nil {

@@ -20,7 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestShopHasAtMost150Lines(t *testing.T) {
@@ -77,7 +77,7 @@ type shop struct {
 }
 
 func startShop(t *testing.T, program string) *shop {
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	s := &shop{Cmd: exec.CommandContext(ctx, program)}
 	s.Dir = filepath.Dir(program)
 	s.Env = append(os.Environ(), "ADDR=127.0.0.1:0")

@@ -22,8 +22,8 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -196,7 +196,7 @@ func TestWaitsLeaveRoomForCalls(t *testing.T) {
 			ended <- err
 		}()
 	}
-	patience.Until(t, func() bool { return asked.Load() >= before+waits })
+	testenv.Until(t, func() bool { return asked.Load() >= before+waits })
 	d, err := client.Get(ctx, "q")
 	require.NoError(t, err)
 	require.NoError(t, d.AckSync(ctx))
@@ -276,7 +276,7 @@ func liveHeap() int64 {
 
 // A million jobs of a batch take at most 100 MB, including their entries in the queue and the caches of the log.
 func TestBatchMemory(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	const n = 1_000_000
 	ctx, b := t.Context(), brokertest.Open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "q"})
 	before := liveHeap()
@@ -287,7 +287,7 @@ func TestBatchMemory(t *testing.T) {
 	}
 	require.NoError(t, err)
 	require.NoError(t, batch.Close(ctx))
-	patience.Until(t, func() bool { return brokertest.Stats(t, b, "q").Ready == n })
+	testenv.Until(t, func() bool { return brokertest.Stats(t, b, "q").Ready == n })
 	memory := b.Stats().Memory
 	took, counted := liveHeap()-before, memory.Waiting+memory.IDs
 	t.Logf("%d jobs take %d MB, of which %d MB are caches; MemoryLimit counts %d MB", n, took/1e6, memory.Cached/1e6, counted/1e6)

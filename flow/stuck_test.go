@@ -22,7 +22,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -87,7 +87,7 @@ func TestDowntimeLeavesAnOpenBatchAlone(t *testing.T) {
 		s, err := flow.Wait(t.Context(), b, "f")
 		require.NoError(t, err)
 		require.Equal(t, flow.Cancelled, s.State, "its submitter has not come back")
-		patience.Until(t, func() bool { return log.count("neither extended nor closed") == 1 })
+		testenv.Until(t, func() bool { return log.count("neither extended nor closed") == 1 })
 	}
 }
 
@@ -166,7 +166,7 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 
 // Three stuck batches exceed MaxDoneBytes. The first forgets its results, and its callback is told so.
 func TestForgottenResultsAreAnError(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	const jobs = flow.MaxDoneBytes * 2 / 5 / bourse.MaxResultBytes
 	opts, queues := bourse.Options{MemoryLimit: 8 << 20}, []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "calls"}}
 	brokertest.Bubble(t, opts, queues, func(t *testing.T, b *bourse.Broker) {
@@ -208,7 +208,7 @@ func TestARetriedAddLogsADifference(t *testing.T) {
 	for _, n := range []int{1, 1, 2} {
 		require.NoError(t, flow.Add(ctx, b, d, step("same"), flow.NewStep("x", number, n)))
 	}
-	patience.Until(t, func() bool { return log.count("flow=f parent=a step=x count=1") == 1 })
+	testenv.Until(t, func() bool { return log.count("flow=f parent=a step=x count=1") == 1 })
 	require.Equal(t, 1, log.count("differ"))
 }
 
@@ -256,7 +256,7 @@ func TestRepairRunsNoFanInWithoutItsSteps(t *testing.T) {
 			d, err := b.Get(ctx, "q")
 			require.NoError(t, err)
 			require.NoError(t, errors.Join(split(d), d.SaveProgress(ctx, bourse.Progress{Done: 2}), end(d)))
-			patience.Until(t, func() bool { return brokertest.Stats(t, b, "q").Dying == 0 })
+			testenv.Until(t, func() bool { return brokertest.Stats(t, b, "q").Dying == 0 })
 			for i := range 3 {
 				brokertest.Send(t, b, "other", fmt.Sprint(i))
 			}

@@ -17,8 +17,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/storage"
 )
@@ -109,7 +109,7 @@ func TestAResentPublishIsStoredOnce(t *testing.T) {
 
 // A blocked publish keeps its sender's floor from advancing. Later publishes still proceed, and are stored once.
 func TestABlockedPublishDoesNotLimitTheOthers(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	inBubble(t, func(s *testServer) {
 		s.start(bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block}, bourse.Queue{Name: "q", Transient: true})
 		c := s.client("c")

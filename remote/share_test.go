@@ -21,15 +21,15 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
 func TestAnOwnerHandsOverWithoutAFailure(t *testing.T) {
 	for name, below := range map[string]string{"short": "d", "deep": strings.Repeat("a long name/", 20)} {
 		t.Run(name, func(t *testing.T) {
-			patience.NoLeaks(t)
+			testenv.NoLeaks(t)
 			dir := filepath.Join(t.TempDir(), below)
 			first, second, third := share(t, dir), share(t, dir), share(t, dir)
 			require.NoError(t, third.Declare(ctx, bourse.Queue{Name: "q"}, bourse.Queue{Name: "kept"}))
@@ -92,7 +92,7 @@ func TestAPublishResentToAnotherSharerIsStoredOnce(t *testing.T) {
 	require.NoError(t, err)
 	joiner.dropReplies.Store(true)
 	confirm := c.PublishAsync(ctx, message("q", 0))
-	patience.Until(t, func() bool { return brokertest.Stats(t, owner.b, "q").Ready == 1 })
+	testenv.Until(t, func() bool { return brokertest.Stats(t, owner.b, "q").Ready == 1 })
 	owner.serve()
 	joiner.cut(true)
 	require.NoError(t, confirm.Wait(ctx))
@@ -133,7 +133,7 @@ func TestARemovedDirectoryIsNotMadeAgain(t *testing.T) {
 	owner, err := remote.Share(ctx, bourse.Options{Dir: dir, Preallocate: 1})
 	require.NoError(t, err)
 	joiner := share(t, dir)
-	patience.Until(t, func() bool { return os.RemoveAll(dir) == nil }) // the owner may add a file
+	testenv.Until(t, func() bool { return os.RemoveAll(dir) == nil }) // the owner may add a file
 	_ = owner.Close()
 	require.ErrorContains(t, joiner.Declare(ctx, bourse.Queue{Name: "q"}), "removed or moved")
 	require.False(t, joiner.Health().Live)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a shared directory keeps a single owner even if somebody deletes the files in it that look stale. Method: as in share_test.go.
@@ -31,7 +31,7 @@ func TestADeletedLockMakesNoSecondOwner(t *testing.T) {
 		second := share(t, dir)
 		require.Len(t, owner.Stats().Clients, 1)
 		if len(names) > 1 { // the owner has been idle
-			patience.Until(t, func() bool {
+			testenv.Until(t, func() bool {
 				_, err := os.Stat(filepath.Join(dir, "LOCK"))
 				return err == nil
 			})

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the log holds no lock while it uses the context of an Impatient, which may be of any type. Method: each method of the context calls
@@ -52,7 +52,7 @@ func TestContextIsUsedWithoutLock(t *testing.T) {
 	waits, giveUp := context.WithCancel(context.Background())
 	defer giveUp()
 	asking := askingContext{waits, log, new(atomic.Int64)}
-	patience.Within("a context that asks the log", func() {
+	testenv.Within("a context that asks the log", func() {
 		gaveUp := make(chan error, 1)
 		go func() { // ends when waits does
 			var err error
@@ -62,7 +62,7 @@ func TestContextIsUsedWithoutLock(t *testing.T) {
 			gaveUp <- err
 		}()
 		<-begun
-		patience.Until(t, func() bool { return asking.asked.Load() > 0 }, "waiting for room")
+		testenv.Until(t, func() bool { return asking.asked.Load() > 0 }, "waiting for room")
 		giveUp()
 		require.ErrorIs(t, <-gaveUp, context.Canceled)
 		close(hang)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // syncMeter is a file system that records the most bytes that one fsync had to cover.
@@ -91,7 +91,7 @@ func TestCompactionDelaysPublishesLittle(t *testing.T) {
 	fs.most.Store(0)
 
 	var syncs, probes int64
-	patience.Within("the compactor", func() {
+	testenv.Within("the compactor", func() {
 		for l.compactor.movedRecords() < count/20 { // alone, so that steps are as large as they get
 			runtime.Gosched()
 		}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the directory stays within 2 × live bytes + 8 segments (128 MiB by default), in whatever order records lose their references. Moved
@@ -155,7 +155,7 @@ func (k *testOwner) do(t *testing.T, records ...ownerRecord) {
 // rest waits until the log has nothing to do, and returns what the directory takes and what of it is live.
 func (k *testOwner) rest(t *testing.T, fs *MemFS) (used, live int64) {
 	t.Helper()
-	deadline := time.Now().Add(patience.Limit)
+	deadline := time.Now().Add(testenv.Limit)
 	for quiet := 0; quiet < 100; runtime.Gosched() {
 		require.True(t, time.Now().Before(deadline), "the log does not come to rest: %+v", k.l.Stats())
 		u, _ := k.l.reclaimer.measure()

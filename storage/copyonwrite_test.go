@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a copy-on-write file system that other programs fill up loses no record and does not fail the log. Method: an in-memory file system
@@ -49,7 +49,7 @@ func fillCopying(t *testing.T, fs *MemFS, o Options) *app {
 	ops, _, _ := a.view()
 	a = newApp()
 	require.NoError(t, a.open("d", o, ops)) // so that the log has nothing to write by itself
-	patience.Until(t, func() bool { return prepared(a) }, "preparing")
+	testenv.Until(t, func() bool { return prepared(a) }, "preparing")
 	fs.SetCapacity(fs.Used())
 	return a
 }
@@ -78,7 +78,7 @@ func TestRecordsUseTheReserve(t *testing.T) {
 	fs.SetCapacity(100 * testSegment)
 	addsAgain(t, a)
 	require.False(t, a.log.Stats().Full)
-	patience.Until(t, func() bool { return prepared(a) }, "preparing")
+	testenv.Until(t, func() bool { return prepared(a) }, "preparing")
 	f, err := fs.Open(a.log.dir.join(reserveName))
 	require.NoError(t, err)
 	size, err := f.Size()
@@ -93,7 +93,7 @@ func TestReserveSeenWholeAfterAWrite(t *testing.T) {
 	_, a, _ := fullCopying(t)
 	a.log.reserve.Lock()
 	require.NoError(t, a.append(op{drop: 1}))
-	patience.Until(t, func() bool { return a.log.Stats().Full }, "the write fails")
+	testenv.Until(t, func() bool { return a.log.Stats().Full }, "the write fails")
 	require.True(t, a.log.reserve.restoreLocked())
 	a.log.reserve.Unlock()
 	require.NoError(t, a.wait())
@@ -106,7 +106,7 @@ func TestReserveSeenWholeAfterAWrite(t *testing.T) {
 func exhaust(t *testing.T, fs *MemFS, a *app) {
 	useHalf(t, fs, a)
 	require.NoError(t, a.append(op{drop: 2}))
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		a.log.state.Lock()
 		defer a.log.state.Unlock()
 		return a.log.disk.writerWaitsLocked()
@@ -118,7 +118,7 @@ func TestRecordsWaitForBlocks(t *testing.T) {
 	exhaust(t, fs, a)
 	require.ErrorIs(t, a.log.Append(1, false, raw("settles")), ErrDiskFull)
 	require.ErrorIs(t, a.log.Append(1, true, raw("adds")), ErrDiskFull)
-	patience.Until(t, func() bool { return again.Load() != nil }, "asking to be called")
+	testenv.Until(t, func() bool { return again.Load() != nil }, "asking to be called")
 	fs.SetCapacity(100 * testSegment)
 	(*again.Load())()
 	require.NoError(t, a.wait())

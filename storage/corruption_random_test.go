@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: as in TestDamage, for anything that a disk, a copy or an operator may do to one file. Method: random workloads leave
@@ -23,8 +23,8 @@ import (
 // write.
 
 var (
-	damageOpens = flag.Int("damage.opens", patience.Size(600, 3000), "opens of TestDamageDrawn, at least so many")
-	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestDamageDrawn; 0: that of patience.Seed")
+	damageOpens = flag.Int("damage.opens", testenv.Size(600, 3000), "opens of TestDamageDrawn, at least so many")
+	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestDamageDrawn; 0: that of testenv.Seed")
 )
 
 // corruptionsPerDir is how many corrupted copies are made of each directory.
@@ -265,7 +265,7 @@ func (g *testDir) corrupt(t *testing.T, rng *rand.Rand) (fs *MemFS, kind, file, 
 func TestDamageDrawn(t *testing.T) {
 	seed := *damageSeed
 	if seed == 0 {
-		seed = patience.Seed()
+		seed = testenv.Seed()
 	}
 	type count struct{ opens, noticed int }
 	counts := map[string]*count{}

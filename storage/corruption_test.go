@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: corrupt bytes are never mistaken for what was written. Method: in a small directory every byte is changed, every file is truncated
@@ -44,7 +44,7 @@ func appendAndAwaitMarker(t *testing.T, a *app) {
 	before := l.Stats().Sequence
 	require.NoError(t, a.append(op{size: 100, sync: true}))
 	require.NoError(t, a.wait())
-	patience.Until(t, func() bool { st := l.Stats(); return st.Sequence >= before+2 && st.Pending == 0 }, "vouching")
+	testenv.Until(t, func() bool { st := l.Stats(); return st.Sequence >= before+2 && st.Pending == 0 }, "vouching")
 }
 
 // tryCorrupted opens a corrupt directory. It returns false if the corruption went unnoticed and was harmless, and fails the test if it did
@@ -53,7 +53,7 @@ func tryCorrupted(t *testing.T, fs *MemFS, file, what string, ops []op, least in
 	t.Helper()
 	a := newApp()
 	var err error
-	patience.Within(what, func() {
+	testenv.Within(what, func() {
 		err = a.open("d", crashOptions(fs), ops)
 		if err == nil {
 			require.GreaterOrEqual(t, int(a.last), least, what)
@@ -97,11 +97,11 @@ func openMem(t *testing.T, fs *MemFS, name string) (File, int64) {
 }
 
 func TestDamage(t *testing.T) {
-	step := int64(patience.Size(59, 19)) // One in this many bytes is corrupted; make damage corrupts each.
+	step := int64(testenv.Size(59, 19)) // One in this many bytes is corrupted; make damage corrupts each.
 	if *damageOpens >= 10_000 {
 		step = 1
 	}
-	first := patience.Seed() % step
+	first := testenv.Seed() % step
 	for _, closed := range []bool{true, false} {
 		good, ops := golden(t, closed)
 		require.False(t, tryCorrupted(t, good.Crash(CrashKept, nil), "", "no damage", ops, len(ops)))
@@ -177,7 +177,7 @@ func TestDamageBeforeAnAck(t *testing.T) {
 		return nil
 	}
 	require.NoError(t, a.open("d", Options{FS: &FaultFS{FS: fs, Rule: rule}, CacheBytes: -1}, nil))
-	patience.Until(t, func() bool { return prepared(a) }, "preparing")
+	testenv.Until(t, func() bool { return prepared(a) }, "preparing")
 	require.NoError(t, a.append(op{size: 100, sync: true}))
 	require.NoError(t, a.wait())
 	armed.Store(true)
@@ -185,11 +185,11 @@ func TestDamageBeforeAnAck(t *testing.T) {
 	<-begun
 	written := a.log.writer.bytesWritten()
 	require.NoError(t, a.append(op{drop: 1}))
-	patience.Until(t, func() bool { return a.log.writer.bytesWritten() > written }, "writing the ack")
+	testenv.Until(t, func() bool { return a.log.writer.bytesWritten() > written }, "writing the ack")
 	before := a.log.Stats().Sequence
 	close(hang)
 	require.NoError(t, a.wait())
-	patience.Until(t, func() bool { st := a.log.Stats(); return st.Sequence > before && st.Pending == 0 }, "vouching")
+	testenv.Until(t, func() bool { st := a.log.Stats(); return st.Sequence > before && st.Pending == 0 }, "vouching")
 	left, place := fs.Crash(CrashKept, nil), a.live[2]
 	require.NoError(t, a.log.Close())
 	f, err := left.Open(a.log.dir.segmentPath(place.segment()))

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: no power cut loses a record that was committed with sync, reorders records, or brings back what a recovery has truncated. Method:
@@ -195,11 +195,11 @@ func crashWorkload(seed int64, steps int, share int, n *crashCounts) error {
 
 func TestCrashAtEveryCall(t *testing.T) {
 	if *crashSeeds == 1 { // else they were asked for
-		patience.OnlyLong(t)
+		testenv.OnlyLong(t)
 	}
 	n := crashCounts{ops: map[string]int{}}
 	for seed := range int64(*crashSeeds) {
-		patience.Within(fmt.Sprintf("seed %d", seed), func() {
+		testenv.Within(fmt.Sprintf("seed %d", seed), func() {
 			require.NoError(t, crashWorkload(seed, 60, 8, &n), "seed %d", seed)
 		})
 	}

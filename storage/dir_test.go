@@ -11,14 +11,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a directory that the log has created survives a power cut, even if an earlier process created part of it. Method: the process is
 // killed at each call of the first Open, and the next process at each of its own calls. A third confirms a record, and then the power is
 // cut.
 func TestNewDirectoryIsThere(t *testing.T) {
-	for _, dir := range []string{"a/b/d", "d", "/a/b/c/d"}[:patience.Size(1, 3)] {
+	for _, dir := range []string{"a/b/d", "d", "/a/b/c/d"}[:testenv.Size(1, 3)] {
 		images := 0
 		killed(t, dir, &MemFS{}, func(first *MemFS, at int) {
 			killed(t, dir, first, func(second *MemFS, again int) {

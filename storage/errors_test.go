@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: errors mean the same on all systems, and say things once. Method: errors as the systems return them, and full disks.
@@ -48,7 +48,7 @@ func TestDiskFullIsSaidOnce(t *testing.T) {
 		fs.SetCapacity(12 * testSegment)
 		require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment, MinFree: minFree}, nil))
 		var err error
-		patience.Within("filling", func() {
+		testenv.Within("filling", func() {
 			for err == nil {
 				err = a.append(op{size: 300, sync: true})
 				require.NoError(t, a.wait())

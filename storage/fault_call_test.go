@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: any file system call may fail without losing a committed record. Method: the application runs repeatedly, each time with another
@@ -134,14 +134,14 @@ func failAt(t *testing.T, seed int64, c callFault, n int, counts *faultCounts) (
 func TestEveryCallFails(t *testing.T) {
 	defer invariant.WatchLocks()()
 	counts := faultCounts{ops: map[string]int{}}
-	step := patience.Size(3, 1) // one call of so many fails
+	step := testenv.Size(3, 1) // one call of so many fails
 	if *faultPoints >= 1000 {
 		step = 1
 	}
 	for seed := int64(0); counts.points < *faultPoints; seed++ {
 		for i, c := range callFaults {
 			for n, more := 1+i%step, true; more; n += step {
-				patience.Within(fmt.Sprintf("seed %d, %s at call %d", seed, c.name, n), func() {
+				testenv.Within(fmt.Sprintf("seed %d, %s at call %d", seed, c.name, n), func() {
 					more = failAt(t, seed, c, n, &counts)
 				})
 			}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a hanging file system call loses nothing and causes no wrong outcome. When it returns, the log continues and closes cleanly.
@@ -114,7 +114,7 @@ func TestEveryCallStalls(t *testing.T) {
 	points, ops := 0, map[string]int{}
 	for seed := int64(0); points < *faultPoints/4; seed++ {
 		for n, more := 1, true; more; n++ {
-			patience.Within(fmt.Sprintf("seed %d, call %d hangs: all", seed, n), func() {
+			testenv.Within(fmt.Sprintf("seed %d, call %d hangs: all", seed, n), func() {
 				op := stallAt(t, seed, n)
 				more = op != ""
 				if more {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a failed write or fsync is permanent, but a full disk is not. Method: rules that make single calls fail, and a MemFS of limited
@@ -105,7 +105,7 @@ func TestFsyncDropsPages(t *testing.T) {
 		return nil
 	}}
 	for _, before := range []int{0, 1, 3} {
-		patience.Within("forgetting", func() {
+		testenv.Within("forgetting", func() {
 			dir := fmt.Sprint(before)
 			a := newApp()
 			require.NoError(t, a.open(dir, Options{FS: ffs, SegmentBytes: testSegment}, nil))
@@ -146,7 +146,7 @@ func TestDiskFullAndBack(t *testing.T) {
 			o := Options{FS: fs, SegmentBytes: testSegment, Spare: 2}
 			require.NoError(t, a.open("d", o, nil))
 			fill := func() {
-				patience.Within("filling", func() {
+				testenv.Within("filling", func() {
 					for {
 						if err := a.append(op{size: 300, sync: true}); err != nil {
 							require.ErrorIs(t, err, ErrDiskFull)
@@ -167,7 +167,7 @@ func TestDiskFullAndBack(t *testing.T) {
 					fill()
 				}
 				drain(t, a, fmt.Sprintf("round %d", round))
-				patience.Within("recovering", func() {
+				testenv.Within("recovering", func() {
 					for {
 						err := a.append(op{size: 300, sync: true})
 						if err == nil {
@@ -192,7 +192,7 @@ func drain(t *testing.T, a *app, what string) {
 		// Nothing else runs, so the mark may be taken here.
 		require.NoError(t, a.log.WriteCheckpoint(a.log.Mark(), bytes.NewReader(a.encode())), what)
 	}
-	patience.Within(what, func() {
+	testenv.Within(what, func() {
 		for _, id := range sortedIDs(a.live) {
 			for {
 				err := a.append(op{drop: id})
@@ -220,7 +220,7 @@ func TestDiskFullKilled(t *testing.T) {
 		a := newApp()
 		o := Options{FS: fs, SegmentBytes: testSegment, Spare: 2}
 		require.NoError(t, a.open("d", o, ops), "round %d", round)
-		patience.Within("filling", func() {
+		testenv.Within("filling", func() {
 			for a.append(op{size: 300, sync: true}) == nil {
 				require.NoError(t, a.wait())
 			}
@@ -243,7 +243,7 @@ func TestCheckpointDiskFull(t *testing.T) {
 	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment}, nil))
 	require.NoError(t, a.append(op{size: 10, sync: true}))
 	require.NoError(t, a.wait())
-	patience.Within("preparing", func() {
+	testenv.Within("preparing", func() {
 		for !prepared(a) {
 			runtime.Gosched() // The preallocator gives no other sign.
 		}
@@ -285,7 +285,7 @@ func TestReserveIsForTheCheckpoint(t *testing.T) {
 		return nil
 	}
 	require.NoError(t, a.open("d", Options{FS: &FaultFS{FS: fs, Rule: rule}, SegmentBytes: testSegment, Spare: 2}, nil))
-	patience.Until(t, func() bool { return prepared(a) }, "preparing")
+	testenv.Until(t, func() bool { return prepared(a) }, "preparing")
 	fs.SetCapacity(fs.Used())
 	for a.append(op{size: 300, sync: true}) == nil {
 		require.NoError(t, a.wait())
@@ -302,7 +302,7 @@ func TestDrainedLogIsNeverStuck(t *testing.T) {
 		for more := range 3 {
 			fs, a := &MemFS{}, newApp()
 			require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment, Spare: 2}, nil))
-			patience.Until(t, func() bool { return prepared(a) }, "preparing")
+			testenv.Until(t, func() bool { return prepared(a) }, "preparing")
 			fs.SetCapacity(fs.Used() + int64(more)*testSegment)
 			for round := range 12 {
 				for a.append(op{size: 300, sync: true}) == nil {
@@ -314,7 +314,7 @@ func TestDrainedLogIsNeverStuck(t *testing.T) {
 					}
 					require.NoError(t, a.wait())
 				}
-				patience.Until(t, func() bool {
+				testenv.Until(t, func() bool {
 					a.log.preallocator.wake() // as each refusal does
 					err := a.log.WriteCheckpoint(a.log.Mark(), bytes.NewReader(make([]byte, state)))
 					if err != nil {
@@ -333,7 +333,7 @@ func TestDrainedLogIsNeverStuck(t *testing.T) {
 func TestLostReserveComesBack(t *testing.T) {
 	fs, a := &MemFS{}, newApp()
 	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment, Spare: 2}, nil))
-	patience.Until(t, func() bool { return prepared(a) }, "preparing")
+	testenv.Until(t, func() bool { return prepared(a) }, "preparing")
 	fs.SetCapacity(fs.Used())
 	fill := func() {
 		for a.append(op{size: 300, sync: true}) == nil {
@@ -347,7 +347,7 @@ func TestLostReserveComesBack(t *testing.T) {
 	fs.SetCapacity(fs.Used())
 	a.log.reserve.Unlock()
 	fill()
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		a.log.preallocator.wake() // as each refusal does
 		return a.log.reserve.exists()
 	}, "another reserve")
@@ -357,7 +357,7 @@ func TestLostReserveComesBack(t *testing.T) {
 		}
 		require.NoError(t, a.wait())
 	}
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		a.log.preallocator.wake() // as each refusal does
 		err := a.log.WriteCheckpoint(a.log.Mark(), bytes.NewReader(make([]byte, 500)))
 		if err != nil {

@@ -20,7 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // pathChanges are the ways in which a path comes to refer to another directory. Each begins in an empty directory, and says where to open
@@ -65,7 +65,7 @@ func TestLogStaysInItsDirectory(t *testing.T) {
 			if s.begin != nil {
 				s.begin(t)
 			}
-			seed := patience.Seed()
+			seed := testenv.Seed()
 			t.Logf("seed %d", seed)
 			rng := rand.New(rand.NewSource(seed))
 			mine, theirs := newApp(), newApp()

@@ -16,11 +16,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestShadowAsDisk(t *testing.T) {
-	seed := patience.Seed()
+	seed := testenv.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	original, copied := t.TempDir(), t.TempDir()
@@ -134,7 +134,7 @@ func dirSnapshot(t *testing.T, dir string) (all []string) {
 
 // A log that is opened on a shadow has the same records and accepts new ones, but the directory stays unchanged, byte for byte.
 func TestShadowOfALog(t *testing.T) {
-	dir, seed := t.TempDir(), patience.Seed()
+	dir, seed := t.TempDir(), testenv.Seed()
 	t.Logf("seed %d", seed)
 	var ops []op
 	session := func(fs FS, seed int64) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the log also serves an owner that keeps the logs of many Raft groups. An entry replaces the entries at and after its index.
@@ -258,14 +258,14 @@ func (g *groupOwner) tails() (tails [groups]struct{ first, next uint64 }) {
 }
 
 func TestGroupsOfAnotherOwner(t *testing.T) {
-	seed := patience.Seed()
+	seed := testenv.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	fs := &MemFS{}
 	var ops []groupOp
 	moved, cut := int64(0), 0
 	synced := uint64(0)
-	rounds := patience.Size(120, 300)
+	rounds := testenv.Size(120, 300)
 	for round := range rounds {
 		g := &groupOwner{}
 		require.NoError(t, g.open(fs, ops), "round %d", round)

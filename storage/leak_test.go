@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // countFS counts the files that are open.
@@ -45,7 +45,7 @@ func (f *countFile) Close() error {
 }
 
 func TestFailedOpenClosesAll(t *testing.T) {
-	seed := patience.Seed()
+	seed := testenv.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	for range 2 {
@@ -88,7 +88,7 @@ func TestFailedOpenClosesWhatItCutTo(t *testing.T) {
 	require.NoError(t, l.Append(1, true, raw("a")))
 	c.wait(1)
 	first := l.dir.segmentPath(1)
-	rng := rand.New(rand.NewSource(patience.Seed()))
+	rng := rand.New(rand.NewSource(testenv.Seed()))
 	left := fs.Crash(CrashKilled, rng.Intn)
 	require.NoError(t, l.Close())
 	names, err := left.ReadDir("d")

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the number of open files does not depend on the backlog, and a lack of descriptors loses nothing. Method: a file system that
@@ -153,7 +153,7 @@ func readers(t *testing.T, a *app) (stop func()) {
 	var all sync.WaitGroup
 	for reader := range int64(2 * minOpenSegments) {
 		all.Go(func() {
-			rng := rand.New(rand.NewSource(patience.Seed() + reader))
+			rng := rand.New(rand.NewSource(testenv.Seed() + reader))
 			for n := 0; n < 200 || !stopped.Load() && n < 2000; n++ {
 				i := rng.Intn(len(places))
 				b, err := a.log.Read(places[i], 0, nil)
@@ -306,20 +306,20 @@ func TestWriterWaitsForDescriptor(t *testing.T) {
 	}
 	a := newApp()
 	require.NoError(t, a.open("d", o, nil))
-	patience.Until(t, func() bool { return a.log.Stats().Spares == o.Spare })
+	testenv.Until(t, func() bool { return a.log.Stats().Spares == o.Spare })
 	files.refuse.Store(true)
 	for range 60 {
 		if err := a.append(op{size: 600, sync: true}); err != nil {
 			require.ErrorIs(t, err, ErrDiskFull)
 		}
 	}
-	patience.Within("the writer waits", func() {
+	testenv.Within("the writer waits", func() {
 		again := <-waits
 		files.refuse.Store(false)
 		again()
 		require.NoError(t, a.wait())
 	})
-	patience.Until(t, func() bool { return a.append(op{size: 600, sync: true}) == nil })
+	testenv.Until(t, func() bool { return a.append(op{size: 600, sync: true}) == nil })
 	require.NoError(t, a.wait())
 	require.NoError(t, a.check())
 	require.NoError(t, a.log.Close())

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a log works on systems that protect open files. Method: a file system that refuses to rename, replace or remove an open file, as
@@ -140,7 +140,7 @@ func TestSegmentsThatCannotBeRenamed(t *testing.T) {
 	}}
 	a, rng := newApp(), rand.New(rand.NewSource(1))
 	require.NoError(t, a.open("d", crashOptions(fs), nil))
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		require.NoError(t, a.work(rng, 100))
 		return refused.Load() >= 5
 	})
@@ -201,7 +201,7 @@ func TestSegmentsOfTheSystemAreUsedAgain(t *testing.T) {
 	for _, fs := range []FS{OS, root} {
 		files, a, rng := &renaming{FS: fs}, newApp(), rand.New(rand.NewSource(1))
 		require.NoError(t, a.open(dir, Options{FS: files, SegmentBytes: testSegment}, ops))
-		patience.Until(t, func() bool {
+		testenv.Until(t, func() bool {
 			require.NoError(t, a.work(rng, 100))
 			return files.done.Load()+files.refused.Load() >= 5
 		}, "renaming")

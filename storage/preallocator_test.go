@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: freed segments are reused under load, and a late reader gets either ErrGone or the right bytes. Method: one goroutine appends,
@@ -98,7 +98,7 @@ func TestReclaimBesideReaders(t *testing.T) {
 			}
 		})
 	}
-	patience.Within("appending", func() {
+	testenv.Within("appending", func() {
 		for i := range uint64(total) {
 			if err := l.Append(1, i%16 == 0, raw(body(i))); err != nil {
 				t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: sequential reads are served by a few large reads, other reads cost no more than without read-ahead, and every read returns what was
@@ -155,7 +155,7 @@ func TestReadAheadHintsTheKernel(t *testing.T) {
 	}
 	f.segments.mu.Unlock()
 	f.state.Unlock()
-	rng := rand.New(rand.NewSource(patience.Seed()))
+	rng := rand.New(rand.NewSource(testenv.Seed()))
 	for range 1000 {
 		f.check(t, rng.Intn(n))
 	}
@@ -247,7 +247,7 @@ func TestReadAheadInterleaved(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%d readers, %d at once, %d bytes", test.readers, test.row, test.budget), func(t *testing.T) {
 			if i%2 == 0 { // A plain test run takes every other row.
-				patience.OnlyLong(t)
+				testenv.OnlyLong(t)
 			}
 			const n = 40_000
 			f := fill(t, Options{AheadBytes: test.budget}, &MemFS{Volatile: true}, n, kilobyte)
@@ -570,7 +570,7 @@ func TestReadAheadLateReader(t *testing.T) {
 			}
 		})
 	}
-	patience.Within("freeing", func() {
+	testenv.Within("freeing", func() {
 		for i := range n {
 			f.Free(f.at[i])
 			if i%20 == 19 {

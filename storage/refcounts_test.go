@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestSizeClass(t *testing.T) {
@@ -23,7 +23,7 @@ func TestSizeClass(t *testing.T) {
 }
 
 func TestRefTableFind(t *testing.T) {
-	seed := patience.Seed()
+	seed := testenv.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	for range 300 {

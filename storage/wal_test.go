@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the contract of Log on a disk that works, on the operating system's files and
@@ -229,7 +229,7 @@ func TestModelAcrossClose(t *testing.T) {
 		fs := &MemFS{}
 		var ops []op
 		for life := range 6 {
-			patience.Within(fmt.Sprintf("seed %d life %d", seed, life), func() {
+			testenv.Within(fmt.Sprintf("seed %d life %d", seed, life), func() {
 				a := newApp()
 				o := Options{FS: fs, SegmentBytes: testSegment, CacheBytes: -1}
 				require.NoError(t, a.open("d", o, ops), "seed %d life %d", seed, life)

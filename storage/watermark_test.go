@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // prepared reports whether the reserve is there, and two spares, which is all that most logs keep.
@@ -24,7 +24,7 @@ func prepared(a *app) bool { return a.log.reserve.exists() && a.log.Stats().Spar
 // fillToMark appends until the disk is below the watermark, and returns the refusal.
 func fillToMark(t *testing.T, a *app) (low *LowDiskError) {
 	t.Helper()
-	patience.Within("filling", func() {
+	testenv.Within("filling", func() {
 		for {
 			if err := a.append(op{size: 300, sync: true}); err != nil {
 				require.ErrorIs(t, err, ErrDiskFull)
@@ -41,7 +41,7 @@ func fillToMark(t *testing.T, a *app) (low *LowDiskError) {
 // may be what compaction has freed since the last one.
 func addsAgain(t *testing.T, a *app) {
 	t.Helper()
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		err := a.append(op{size: 300, sync: true})
 		if err != nil {
 			require.ErrorIs(t, err, ErrDiskFull)
@@ -104,16 +104,16 @@ func TestWatermarkOthers(t *testing.T) {
 	a := newApp()
 	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment, Spare: spare, MinFree: 100 * testSegment}, nil))
 	spares := func(n int) func() bool { return func() bool { return a.log.Stats().Spares == n } }
-	patience.Until(t, spares(spare), "preparing")
+	testenv.Until(t, spares(spare), "preparing")
 	for range 3 {
 		fs.SetCapacity(fs.Used() + 80*testSegment) // more is missing than can be given back
 		fillToMark(t, a)
-		patience.Until(t, spares(minSpares), "giving back")
+		testenv.Until(t, spares(minSpares), "giving back")
 		low := fillToMark(t, a)
 		require.Less(t, low.Free, 100*testSegment+low.Checkpoint)
 		fs.SetCapacity(1000 * testSegment)
 		addsAgain(t, a)
-		patience.Until(t, func() bool { return a.log.Stats().Spares >= spare/2 }, "preparing")
+		testenv.Until(t, func() bool { return a.log.Stats().Spares >= spare/2 }, "preparing")
 	}
 	require.NoError(t, a.check())
 	require.NoError(t, a.log.Close())
@@ -126,7 +126,7 @@ func TestWatermarkSpares(t *testing.T) {
 	fs.SetCapacity(30 * testSegment)
 	a := newApp()
 	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment, Spare: 100, MinFree: minFree}, nil))
-	patience.Until(t, func() bool { return prepared(a) && a.log.Stats().Spares > minSpares }, "preparing")
+	testenv.Until(t, func() bool { return prepared(a) && a.log.Stats().Spares > minSpares }, "preparing")
 	require.NoError(t, a.append(op{size: 300, sync: true}))
 	require.NoError(t, a.wait())
 	require.GreaterOrEqual(t, a.log.Stats().Free, int64(minFree-testSegment), "but for the reserve")
@@ -139,7 +139,7 @@ func TestWatermarkSmallDisk(t *testing.T) {
 	fs := &MemFS{}
 	a := newApp()
 	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment}, nil))
-	patience.Until(t, func() bool { return prepared(a) }, "preparing")
+	testenv.Until(t, func() bool { return prepared(a) }, "preparing")
 	require.NoError(t, a.log.Close())
 	empty := fs.Used() + testSegment // another one when it is opened again
 

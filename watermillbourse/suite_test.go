@@ -23,7 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/watermillbourse"
 )
 
@@ -143,7 +143,7 @@ func (s *service) pubSub(t *testing.T, m mode, group string) (message.Publisher,
 	next := func() *node { return s.nodes[s.turn.Add(1)%int64(len(s.nodes))] }
 	prepare := m.prepare
 	if strings.Contains(t.Name(), "/TestReconnect/") {
-		t.Cleanup(func() { patience.Until(t, func() bool { return s.restarts.Load() == 2 }, "both restarts") })
+		t.Cleanup(func() { testenv.Until(t, func() bool { return s.restarts.Load() == 2 }, "both restarts") })
 		// The delay makes the restarts find messages in the queue. It also hides a race in the suite, which reads its list of published
 		// messages as soon as the last one has arrived, without waiting for the goroutine that adds it.
 		prepare = func(from *message.Message, to *bourse.Message) error {

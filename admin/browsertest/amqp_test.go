@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // listenAMQP serves the broker, and returns a function that connects a client with these properties.
@@ -37,7 +37,7 @@ func (s *site) listenAMQP() (*amqp.Server, func(name, product string)) {
 		tuneOk, open := "\x00\x0a\x00\x1f\x00\x01\x00\x00\x10\x00\x00\x00", "\x00\x0a\x00\x28\x01/\x00\x00"
 		_, err = io.WriteString(socket, "AMQP\x00\x00\x09\x01"+frame(startOk)+frame(tuneOk)+frame(open))
 		s.check(err)
-		patience.Until(s.t, func() bool { return len(server.Connections()) > before })
+		testenv.Until(s.t, func() bool { return len(server.Connections()) > before })
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // ids returns the sorted ids of the messages in these states, or in any.
@@ -138,7 +138,7 @@ func TestPurgeSparesLaterArrivals(t *testing.T) {
 	p.picture("dialog-purge")
 	s.put("q", jobs("new", 1)...)
 	s.check(running.Release(0))
-	patience.Until(t, func() bool { return s.stats("q").Unacked == 0 })
+	testenv.Until(t, func() bool { return s.stats("q").Unacked == 0 })
 	p.click("", "Purge 3 messages")
 	p.see("#notices", "Purged 3 messages.")
 	equal(t, "left", s.ids("q"), "new-0 old-0")

@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -20,7 +20,7 @@ const secret = "a secret for tests, and long enough for one"
 
 // listen serves the broker, and returns a function that connects a client.
 func (s *site) listen() (*remote.Server, func(name string) *bourse.Broker) {
-	server, err := remote.NewServer(s.b, remote.ServerOptions{Secret: secret, Lease: patience.Limit})
+	server, err := remote.NewServer(s.b, remote.ServerOptions{Secret: secret, Lease: testenv.Limit})
 	s.check(err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	s.check(err)
@@ -69,7 +69,7 @@ func TestClients(t *testing.T) {
 	equal(t, "unacked before the confirmation", s.stats("mail").Unacked, 2)
 	p.click("dialog", "Disconnect client")
 	p.see("#notices", "Disconnected "+name)
-	patience.Until(t, func() bool { return s.stats("mail").Ready == 4 })
+	testenv.Until(t, func() bool { return s.stats("mail").Ready == 4 })
 }
 
 func TestUnreachableServer(t *testing.T) {
@@ -83,7 +83,7 @@ func TestUnreachableServer(t *testing.T) {
 	p.want(`!test.$("main tbody button")`)
 
 	s.check(server.Shutdown(context.Background()))
-	patience.Until(t, func() bool { return !s.b.Health().Ready })
+	testenv.Until(t, func() bool { return !s.b.Health().Ready })
 	p.visit("#/")
 	p.see("#connection", "the broker is unreachable: not connected to a server")
 	p.see("#live", "Offline")

@@ -20,7 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestExampleService(t *testing.T) {
@@ -67,7 +67,7 @@ func TestExampleService(t *testing.T) {
 
 	if runtime.GOOS != "windows" {
 		p.check(service.Process.Signal(os.Interrupt))
-		patience.Within("the stop", func() { p.check(service.Wait()) })
+		testenv.Within("the stop", func() { p.check(service.Wait()) })
 	}
 }
 
@@ -97,7 +97,7 @@ func TestFindWhyAndReplayAllThatMatch(t *testing.T) {
 	p.click("", "Replay 120 messages")
 	p.see("#notices", "Replaying 120 messages")
 	p.see(".pills", "All 126")
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		s.clock.Advance(time.Second)
 		return s.stats("mail").Ready == 120
 	})
@@ -146,7 +146,7 @@ func TestOverviewTellsWhatIsWrong(t *testing.T) {
 	s.start(bourse.Options{Dir: dir, MinFreeDisk: 1 << 60})
 	_, err := s.b.Subscribe(s.ctx, "images", bourse.SubscribeOptions{Prefetch: 2})
 	s.check(err)
-	patience.Until(t, func() bool { return s.stats("images").Unacked == 2 })
+	testenv.Until(t, func() bool { return s.stats("images").Unacked == 2 })
 
 	p := s.open("")
 	p.see(".problem", "The disk is full", "MinFreeDisk")
@@ -167,7 +167,7 @@ func TestOverviewTellsOfFullMemory(t *testing.T) {
 			s.b.Enqueue(s.ctx, "q", bourse.Message{Body: make([]byte, 64<<10)})
 		}
 	}()
-	patience.Until(t, func() bool { return s.b.Stats().Memory.Full })
+	testenv.Until(t, func() bool { return s.b.Stats().Memory.Full })
 	p := s.open("")
 	p.see(".problem", "The memory limit is reached")
 	p.see(".gauge.error", "of 8 MiB")

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var batchJobs = flag.Int("batch", 2000, "the number of jobs in TestLargeBatch")
@@ -33,7 +33,7 @@ func (s *site) startFlow(f flow.Flow) {
 // takeStep waits for the next step to be released.
 func (s *site) takeStep() *bourse.Delivery {
 	s.t.Helper()
-	patience.Until(s.t, func() bool { return s.stats("q").Ready > 0 })
+	testenv.Until(s.t, func() bool { return s.stats("q").Ready > 0 })
 	return s.take("q")
 }
 
@@ -121,7 +121,7 @@ func TestFlow(t *testing.T) {
 	p.click("", "Cancel flow")
 	p.click("dialog", "Cancel flow")
 	p.see("#notices", "Cancelled the flow")
-	patience.Until(t, func() bool { return s.ids("q") == "album-17/OnEnd" })
+	testenv.Until(t, func() bool { return s.ids("q") == "album-17/OnEnd" })
 	p.see(".tiles", "Cancelled 4")
 	p.visit("#/flow?flow=other")
 	p.see("main", "Not found", "See all flows")

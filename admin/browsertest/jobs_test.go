@@ -13,7 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var tracked = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour, List: true}}
@@ -142,11 +142,11 @@ func TestAbort(t *testing.T) {
 	for _, way := range [][3]string{{"#/job?name=q&job=j-0", "Abort", "Abort 1 job"}, {"#/message?name=q&ref=2", "Abort", "Abort 1 job"},
 		{queueAddress("q") + "&state=unacked", "Abort all", "Abort 1 message"}} {
 		s.put("q", jobs("j", 1)...)
-		patience.Within("the start", func() { <-causes })
+		testenv.Within("the start", func() { <-causes })
 		p.visit(way[0])
 		p.click("", way[1])
 		p.click("dialog", way[2])
-		patience.Within("the abort", func() { equal(t, "cause", <-causes, bourse.ErrAborted) })
+		testenv.Within("the abort", func() { equal(t, "cause", <-causes, bourse.ErrAborted) })
 		p.until(`!test.$("dialog[open]")`)
 	}
 	stop()

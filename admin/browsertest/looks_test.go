@@ -13,7 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // busySite has five minutes of history.
@@ -46,7 +46,7 @@ func busySite(t *testing.T) *site {
 	s.kill("billing.invoices", "invoice 7001: the customer has no address", jobs("invoice", 2)...)
 	_, err := s.b.Subscribe(s.ctx, "images", bourse.SubscribeOptions{Prefetch: 4})
 	s.check(err)
-	patience.Until(t, func() bool { return s.stats("images").Unacked == 4 && s.stats("reports").Ready == 2 })
+	testenv.Until(t, func() bool { return s.stats("images").Unacked == 4 && s.stats("reports").Ready == 2 })
 	s.pretendCluster()
 	return s
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestStatesAndFilters(t *testing.T) {
@@ -33,7 +33,7 @@ func TestStatesAndFilters(t *testing.T) {
 	s.put("q", jobs("old", 10)...)
 	s.clock.Advance(11 * time.Minute)
 	s.put("q", jobs("new", 50)...)
-	patience.Until(t, func() bool { return s.stats("q").Dying == 1 })
+	testenv.Until(t, func() bool { return s.stats("q").Dying == 1 })
 
 	p := s.open(queueAddress("q"))
 	p.see(".pills", "All 63 Ready 60 Delayed 1 Unacked 1 Dying 1")
@@ -236,7 +236,7 @@ func TestRetryingJobShowsItsError(t *testing.T) {
 	fail := func(context.Context, *bourse.Delivery) error { return errors.New("<b>smtp</b>: connection refused") }
 	_, err := s.b.StartWork(s.ctx, "q", fail, bourse.WorkOptions{})
 	s.check(err)
-	patience.Until(t, func() bool { return s.stats("q").Delayed == 2 })
+	testenv.Until(t, func() bool { return s.stats("q").Delayed == 2 })
 
 	p := s.open(queueAddress("q"))
 	p.see(".messages", "<b>smtp</b>: connection refused delayed retrying", "delayed scheduled")

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var realCluster = flag.Bool("cluster", false, "run TestRealCluster, which builds a program of the module in replicate/")
@@ -84,7 +84,7 @@ func (n *nodes) cli(id int, path, args string, status int, phrases ...string) {
 	var out []byte
 	defer func() { n.t.Logf("bourse %s, at node %d:\n%s", args, id, out) }()
 	pace := time.Tick(100 * time.Millisecond) // each attempt is a process
-	patience.Until(n.t, func() bool {
+	testenv.Until(n.t, func() bool {
 		<-pace
 		cmd := exec.CommandContext(n.t.Context(), filepath.Join(n.dir, "bourse"), strings.Fields(args+" -at http://"+n.http[id]+path)...)
 		out, _ = cmd.CombinedOutput()

@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const parked = bourse.ParkingQueue
@@ -31,7 +31,7 @@ type site struct {
 
 func newSite(t *testing.T, opts bourse.Options) *site {
 	t.Parallel()
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	t.Cleanup(cancel)
 	s := &site{t: t, ctx: ctx, clock: bourse.NewTestClock(time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC))}
 	s.start(opts)
@@ -117,7 +117,7 @@ func (s *site) kill(queue, note string, ms ...bourse.Message) {
 	for range ms {
 		s.check(s.take(queue).Reject(note))
 	}
-	patience.Until(s.t, func() bool { return s.stats(parked).Ready == before+len(ms) && s.stats(queue).Dying == 0 })
+	testenv.Until(s.t, func() bool { return s.stats(parked).Ready == before+len(ms) && s.stats(queue).Dying == 0 })
 }
 
 func (s *site) stats(queue string) bourse.QueueStats {

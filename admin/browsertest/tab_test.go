@@ -27,12 +27,12 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var (
 	screenshots = flag.String("screenshots", "", "a folder for pictures of the views")
-	giveUp      = flag.Duration("patience", patience.Limit, "how long a tab waits for a condition")
+	giveUp      = flag.Duration("patience", testenv.Limit, "how long a tab waits for a condition")
 
 	//go:embed tab.js
 	tabScript string
@@ -58,7 +58,7 @@ func startChromium() (stop func(), err error) {
 		return nil, err
 	}
 	allocator, stopAllocator := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.StartTimeout(patience.Limit),
+		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.StartTimeout(testenv.Limit),
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0), // it does not start as root otherwise
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("disable-features", "Translate,WebUIOmniboxPopup,WebUIOmniboxAimPopup"), // a process for each address bar

@@ -12,11 +12,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestURL(t *testing.T) {
-	patience.NoLeaks(t)
+	testenv.NoLeaks(t)
 	var socket net.Conn
 	t.Cleanup(func() { socket.Close() })
 	u, err := url.Parse(URL(t, nil))

@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/amqptest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 type division struct {
@@ -42,7 +42,7 @@ type embedded struct {
 }
 
 func embed(t *testing.T, queues ...bourse.Queue) embedded {
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	t.Cleanup(cancel)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: t.TempDir()})
 	require.NoError(t, err)

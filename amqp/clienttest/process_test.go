@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // process is a program that ends with its test at the latest, together with its children.
@@ -71,7 +71,7 @@ func (p *process) kill() {
 // wait returns the error of the exit status.
 func (p *process) wait(t *testing.T) error {
 	t.Helper()
-	patience.Until(t, func() bool { return !p.running() }, "the end of", p.cmd.String())
+	testenv.Until(t, func() bool { return !p.running() }, "the end of", p.cmd.String())
 	return p.err
 }
 
@@ -100,11 +100,11 @@ func freeAddress(t *testing.T) string {
 	return ""
 }
 
-// poll is like patience.Until, for a condition that takes a request to check.
+// poll is like testenv.Until, for a condition that takes a request to check.
 func poll(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	pace := time.Tick(25 * time.Millisecond)
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		if done() {
 			return true
 		}
@@ -116,14 +116,14 @@ func poll(t *testing.T, what string, done func() bool) {
 // receive returns the next value of c, which must not be closed.
 func receive[T any](t *testing.T, c <-chan T, what string) T {
 	t.Helper()
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	defer cancel()
 	select {
 	case v, ok := <-c:
 		require.True(t, ok, "closed before %s", what)
 		return v
 	case <-ctx.Done():
-		t.Fatalf("not within %v: %s", patience.Limit, what)
+		t.Fatalf("not within %v: %s", testenv.Limit, what)
 		panic("unreachable")
 	}
 }

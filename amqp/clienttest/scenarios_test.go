@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var (
@@ -74,7 +74,7 @@ func runScript(t *testing.T, url, interpreter, script string, args ...string) st
 	t.Helper()
 	script, err := filepath.Abs(filepath.Join("testdata", script))
 	require.NoError(t, err)
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	defer cancel()
 	cmd := exec.Command(interpreter, append([]string{script}, args...)...)
 	cmd.Dir = t.TempDir()
@@ -90,7 +90,7 @@ func runScript(t *testing.T, url, interpreter, script string, args ...string) st
 	select {
 	case <-p.exited:
 	case <-ctx.Done():
-		t.Errorf("the script has not ended within %v", patience.Limit)
+		t.Errorf("the script has not ended within %v", testenv.Limit)
 	}
 	p.kill()
 	transcript, err := os.ReadFile(out.Name())

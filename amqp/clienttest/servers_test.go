@@ -17,7 +17,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var programs = flag.String("programs", "", "the `directory` for the programs under test; those that it has already are not built again")
@@ -96,7 +96,7 @@ func (n *node) start(t *testing.T) {
 func (n *node) ask(t *testing.T, path string, answer any) bool {
 	t.Helper()
 	require.True(t, n.running(), "%s has ended", n.name)
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.http+"/admin"+path, nil)
 	require.NoError(t, err)
@@ -125,7 +125,7 @@ func (all nodes) awaitHealth(t *testing.T) {
 
 // dial opens a connection and a channel. It asks for long heartbeats, so that a busy machine does not end the connection.
 func (n *node) dial() (*amqp091.Connection, *amqp091.Channel, error) {
-	conn, err := amqp091.DialConfig(n.url+"?heartbeat=120", amqp091.Config{Dial: amqp091.DefaultDial(patience.Limit)})
+	conn, err := amqp091.DialConfig(n.url+"?heartbeat=120", amqp091.Config{Dial: amqp091.DefaultDial(testenv.Limit)})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -175,7 +175,7 @@ func (c client) send(exchange, key, body string) {
 
 func (c client) publish(exchange, key string, m amqp091.Publishing) {
 	c.t.Helper()
-	ctx, cancel := patience.Context(c.t.Context())
+	ctx, cancel := testenv.Context(c.t.Context())
 	defer cancel()
 	confirm, err := c.PublishWithDeferredConfirmWithContext(ctx, exchange, key, false, false, m)
 	require.NoError(c.t, err)

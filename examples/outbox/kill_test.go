@@ -20,7 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const childVariable = "OUTBOX_CHILD"
@@ -78,7 +78,7 @@ func (c child) main() {
 // run returns the names of the steps that the child came to.
 func (c child) run(t *testing.T) (steps []string, killed bool) {
 	t.Helper()
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	defer cancel()
 	text, err := json.Marshal(c)
 	require.NoError(t, err)
@@ -169,7 +169,7 @@ func (s *stepping) step(name string) {
 		self, err := os.FindProcess(os.Getpid())
 		check(err)
 		check(self.Kill())
-		<-time.After(patience.Limit)
+		<-time.After(testenv.Limit)
 	}
 }
 

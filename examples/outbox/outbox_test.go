@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var postgres = flag.String("postgres", "", "a connection `string` of key=value pairs: the tests use this server, and leave schemas in it")
@@ -91,7 +91,7 @@ func (s *shop) sums(t *testing.T, query string) map[string]int64 {
 // that the queue has ever accepted.
 func (s *shop) finish(t *testing.T) (orders, jobs int64) {
 	t.Helper()
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	defer cancel()
 	require.NoError(t, s.serve(ctx))
 	require.Equal(t, s.sums(t, `SELECT customer, amount FROM orders`), s.sums(t, `SELECT customer, total FROM points`))

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 type service struct {
@@ -29,7 +29,7 @@ func start(t *testing.T, c config) *service {
 	if c.dir == "" {
 		c.dir = t.TempDir()
 	}
-	ctx, stop := patience.Context(t.Context())
+	ctx, stop := testenv.Context(t.Context())
 	printed, out := io.Pipe()
 	ended := make(chan error, 1)
 	// stop ends it, and the cleanup waits for it.
@@ -89,7 +89,7 @@ func TestRoutes(t *testing.T) {
 	s.want(400, "email:", "POST", "/signup", "email=nobody")
 	s.want(403, "", "POST", "/signup", "email=b@example.com", func(r *http.Request) { r.Header.Set("Sec-Fetch-Site", "cross-site") })
 	s.want(202, "", "POST", "/signup", "email=a@example.com")
-	patience.Until(t, func() bool { return len(sent) > 0 })
+	testenv.Until(t, func() bool { return len(sent) > 0 })
 	if l := <-sent; l.To != "a@example.com" {
 		t.Errorf("sent %+v", l)
 	}
@@ -125,16 +125,16 @@ func TestDemoLeavesDeadJobsThatSucceedWhenReplayed(t *testing.T) {
 		}
 		return err
 	}})
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		_, body := s.call("GET", "/admin/overview", "")
 		return strings.Contains(body, `"dead_letters":3`)
 	})
 	s.want(200, `"done":3`, "POST", "/admin/queues/bourse.parked/replay", "")
-	patience.Until(t, func() bool { return len(succeeded) == 3 })
+	testenv.Until(t, func() bool { return len(succeeded) == 3 })
 }
 
 func TestNotReadyWhileMemoryIsFull(t *testing.T) {
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	defer cancel()
 	b, err := bourse.NewBroker(ctx, bourse.Options{MemoryLimit: 8 << 20})
 	if err != nil {
@@ -150,7 +150,7 @@ func TestNotReadyWhileMemoryIsFull(t *testing.T) {
 			b.Enqueue(ctx, "q", bourse.Message{Body: make([]byte, 64<<10)})
 		}
 	}()
-	patience.Until(t, func() bool { return b.Stats().Memory.Full })
+	testenv.Until(t, func() bool { return b.Stats().Memory.Full })
 	w := httptest.NewRecorder()
 	routes(b, "").ServeHTTP(w, httptest.NewRequest("GET", "/readyz", nil))
 	if w.Code != 503 || !strings.Contains(w.Body.String(), "memory") {
@@ -166,9 +166,9 @@ func TestStopLetsAJobFinish(t *testing.T) {
 		return ctx.Err()
 	}})
 	s.want(202, "", "POST", "/signup", "email=a@example.com")
-	patience.Until(t, func() bool { return len(running) > 0 })
+	testenv.Until(t, func() bool { return len(running) > 0 })
 	s.stop()
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		status, _ := s.call("GET", "/readyz", "")
 		return status == 0
 	})

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const childEnv = "WORKERS_TEST_CHILD"
@@ -38,7 +38,7 @@ func runProgram(t *testing.T, started func(*os.Process)) (string, error) {
 	cmd.Stderr = cmd.Stdout
 	require.NoError(t, cmd.Start())
 	var out strings.Builder
-	patience.Within("the end of all processes", func() {
+	testenv.Within("the end of all processes", func() {
 		for lines := bufio.NewScanner(pipe); lines.Scan(); {
 			out.WriteString(lines.Text() + "\n")
 			if strings.HasPrefix(lines.Text(), "started") {

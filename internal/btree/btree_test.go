@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a tree is the sorted slice that it stands for, and Bytes is what it takes. Method: both in lock-step under random operations, with
@@ -21,7 +21,7 @@ type pair struct {
 	value string
 }
 
-func init() { patience.SeedRapid() }
+func init() { testenv.SeedRapid() }
 
 func afterKey(a, b pair) bool { return a.key > b.key }
 

@@ -32,7 +32,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // testBroker is a broker, with the way in which the CLI reaches it.
@@ -291,7 +291,7 @@ func TestNoCommandsForTheTerminal(t *testing.T) {
 			d, err := b.Get(ctx, name)
 			require.NoError(t, err)
 			require.NoError(t, d.Reject(hostile+"\x9b"))
-			patience.Until(t, func() bool { q, _ := b.QueueStats(bourse.ParkingQueue); return q.Ready == 2 })
+			testenv.Until(t, func() bool { q, _ := b.QueueStats(bourse.ParkingQueue); return q.Ready == 2 })
 		})
 		for _, args := range [][]string{
 			{"stats"}, {"top", "-count", "1"}, {"browse", name}, {"browse", name, "-seq", "2"}, {"browse", name, "-seq", "3"},
@@ -425,7 +425,7 @@ func started(t *testing.T, args ...string) (out *screen, shows func(string), int
 	go func() { status <- runOn(console{interrupted, nil, out, out}, args) }() // interrupt ends it and waits
 	t.Cleanup(cancel)
 	shows = func(text string) {
-		patience.Until(t, func() bool { return len(status) > 0 || strings.Contains(out.String(), text) }, text)
+		testenv.Until(t, func() bool { return len(status) > 0 || strings.Contains(out.String(), text) }, text)
 		require.Contains(t, out.String(), text)
 	}
 	return out, shows, func() { cancel(); require.Equal(t, exitOK, <-status, out.String()) }
@@ -514,7 +514,7 @@ func TestRetryingJobs(t *testing.T) {
 			fail := func(context.Context, *bourse.Delivery) error { return errors.New("smtp:\nrefused") }
 			_, err := b.StartWork(ctx, "q", fail, bourse.WorkOptions{})
 			require.NoError(t, err)
-			patience.Until(t, func() bool { q, _ := b.QueueStats("q"); return q.Delayed == 2 })
+			testenv.Until(t, func() bool { q, _ := b.QueueStats("q"); return q.Delayed == 2 })
 		})
 		require.Regexp(t, `failed +- +1 +smtp:\\nrefused`, p.ok("browse", "q"))
 		require.Regexp(t, `waiting +retrying\nlast error +smtp:\\nrefused\n`, p.ok("browse", "q", "-seq", "1"))

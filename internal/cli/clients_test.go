@@ -15,7 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestClients(t *testing.T) {
@@ -28,7 +28,7 @@ func TestClients(t *testing.T) {
 		_, err := worker.Subscribe(ctx, "jobs", bourse.SubscribeOptions{Prefetch: 1})
 		require.NoError(t, err)
 		var out string
-		patience.Until(t, func() bool { out = p.ok("clients"); return regexp.MustCompile(` jobs +1 +1\n`).MatchString(out) })
+		testenv.Until(t, func() bool { out = p.ok("clients"); return regexp.MustCompile(` jobs +1 +1\n`).MatchString(out) })
 		program := regexp.QuoteMeta(filepath.Base(os.Args[0]))
 		row := regexp.MustCompile(`(?m)^(\S+) +worker +127\.0\.0\.1:\d+ +` + program + ` .* connected .* 1$`).FindStringSubmatch(out)
 		require.NotNil(t, row, out)
@@ -37,7 +37,7 @@ func TestClients(t *testing.T) {
 		require.Contains(t, column(t, p.ok("clients", "-json"), "id"), id)
 
 		require.Equal(t, "client "+id+" is disconnected\n", p.ok("disconnect", id))
-		patience.Until(t, func() bool { q, _ := shared.b.QueueStats("jobs"); return q.Unacked == 0 })
+		testenv.Until(t, func() bool { q, _ := shared.b.QueueStats("jobs"); return q.Unacked == 0 })
 		require.NotContains(t, p.ok("clients"), id)
 		for _, wrong := range []string{id, "", "../queues/jobs"} {
 			p.fails("there is no client", "disconnect", wrong)

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a corrupt byte on disk loses no more data than it must, and is reported. Method: directories with such a byte before the newest
@@ -131,7 +131,7 @@ func TestDamageInTail(t *testing.T) {
 		return left, corruptText(t, left, "last")
 	}
 	left, file := leave()
-	for until := time.Now().Add(patience.Limit); ; left, file = leave() { // until the log has recorded that all is durable
+	for until := time.Now().Add(testenv.Limit); ; left, file = leave() { // until the log has recorded that all is durable
 		status, _, errs := bourseOn("check", left)
 		if status == exitCorrupt {
 			require.Contains(t, errs, file+" is corrupt at offset ")

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const clientsFile = `{"exchanges":[
@@ -102,7 +102,7 @@ func declareOverAMQP(t *testing.T, address, text string) {
 	socket, err := net.Dial("tcp", address)
 	require.NoError(t, err)
 	defer socket.Close()
-	require.NoError(t, socket.SetDeadline(time.Now().Add(patience.Limit)))
+	require.NoError(t, socket.SetDeadline(time.Now().Add(testenv.Limit)))
 	c := declaringClient{t, socket}
 	c.write("AMQP\x00\x00\x09\x01")
 	c.expect("\x00\x0a\x00\x0a") // connection.start

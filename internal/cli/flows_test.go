@@ -9,7 +9,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestFlows(t *testing.T) {
@@ -21,13 +21,13 @@ func TestFlows(t *testing.T) {
 			require.NoError(t, err)
 			var d *bourse.Delivery
 			next := func() bool { d, err = b.Get(ctx, "mail"); return err == nil }
-			patience.Until(t, next)
+			testenv.Until(t, next)
 			require.NoError(t, firstError(d.SetResult([]byte("ok\x1b")), d.Ack()))
-			patience.Until(t, next)
+			testenv.Until(t, next)
 			require.NoError(t, d.Reject("no"))
-			patience.Until(t, func() bool { s, err := flow.Get(ctx, b, "f"); return err == nil && s.Counts.Dead == 1 })
+			testenv.Until(t, func() bool { s, err := flow.Get(ctx, b, "f"); return err == nil && s.Counts.Dead == 1 })
 			// A step counts as dead before its dead letter has joined the first one in the parking queue.
-			patience.Until(t, func() bool {
+			testenv.Until(t, func() bool {
 				parked, _ := b.QueueStats(bourse.ParkingQueue)
 				return parked.Ready == 2
 			})

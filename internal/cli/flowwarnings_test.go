@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestCommandsWarnOfFlows(t *testing.T) {
@@ -26,7 +26,7 @@ func TestCommandsWarnOfFlows(t *testing.T) {
 				kind := bourse.Kind[int]{Name: "send", Queue: "mail"}
 				_, err := flow.Start(ctx, b, flow.Flow{ID: id, Steps: []flow.Step{flow.NewStep("1", kind, 1), flow.NewStep("2", kind, 2)}})
 				require.NoError(t, err)
-				patience.Until(t, func() bool {
+				testenv.Until(t, func() bool {
 					for m := range b.Browse(ctx, "mail", bourse.BrowseOptions{}) {
 						if m.ID == id+"/2" {
 							seq = m.Seq

@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // withJobs declares the queue "work", with one job that is done, one that is dead and two that wait.
@@ -33,11 +33,11 @@ func (p testBroker) withJobs() {
 		d, err = b.Get(ctx, "work")
 		require.NoError(p.t, err)
 		require.NoError(p.t, d.Reject("no\x1b[2J"))
-		patience.Until(p.t, func() bool { s, err := b.Status(ctx, "work", "bad"); return err == nil && len(s.Where) > 0 })
+		testenv.Until(p.t, func() bool { s, err := b.Status(ctx, "work", "bad"); return err == nil && len(s.Where) > 0 })
 		d, err = b.Get(ctx, "work")
 		require.NoError(p.t, err)
 		require.NoError(p.t, firstError(d.SaveProgress(ctx, bourse.Progress{Done: 3, Total: 9, Checkpoint: []byte("row\x1b")}), d.Release(0)))
-		patience.Until(p.t, func() bool {
+		testenv.Until(p.t, func() bool {
 			s, err := b.Status(ctx, "work", "next")
 			return err == nil && s.State == bourse.JobWaiting
 		})
@@ -136,9 +136,9 @@ func TestAbortStopsHandlers(t *testing.T) {
 	}()
 	for _, args := range [][]string{{"-seq", "2"}, {"j"}, {"-state", "unacked"}} {
 		p.ok("publish", "mail", "x", "-id", "j")
-		patience.Within("the start", func() { <-events })
+		testenv.Within("the start", func() { <-events })
 		p.ok(append([]string{"abort", "mail"}, args...)...)
-		patience.Within("the abort", func() { require.ErrorIs(t, <-events, bourse.ErrAborted) })
+		testenv.Within("the abort", func() { require.ErrorIs(t, <-events, bourse.ErrAborted) })
 	}
 	stop()
 	require.NoError(t, <-ended)

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 		os.Unsetenv(s.variable)
 	}
 	dirWait = 0
-	reconnectWait = patience.Limit
+	reconnectWait = testenv.Limit
 	os.Exit(m.Run())
 }
 
@@ -108,7 +108,7 @@ func runInBackground(t *testing.T, args ...string) (out *screen, result func() i
 	out, status := &screen{}, make(chan int, 1)
 	go func() { status <- runOn(console{interrupted, nil, out, out}, args) }() // the cleanup ends it and waits
 	result = sync.OnceValue(func() (s int) {
-		patience.Within("the command", func() { s = <-status })
+		testenv.Within("the command", func() { s = <-status })
 		return s
 	})
 	t.Cleanup(func() { cancel(); result() })
@@ -116,7 +116,7 @@ func runInBackground(t *testing.T, args ...string) (out *screen, result func() i
 }
 
 func (s *screen) await(t *testing.T, text string) {
-	patience.Until(t, func() bool { return strings.Contains(s.String(), text) }, text)
+	testenv.Until(t, func() bool { return strings.Contains(s.String(), text) }, text)
 }
 
 func TestMaintenanceThroughAConnection(t *testing.T) {
@@ -175,7 +175,7 @@ func TestDirectoryThatIsNotShared(t *testing.T) {
 
 // A directory is locked without an answer for a moment whenever its owner changes.
 func TestWaitsForALockedDirectory(t *testing.T) {
-	setWait(t, &dirWait, patience.Limit)
+	setWait(t, &dirWait, testenv.Limit)
 	for _, next := range []string{"offline", "joined"} {
 		dir := filled(t)
 		holder, attempts := opened(t, dir), 0
@@ -228,7 +228,7 @@ func (p testBroker) blockedPublish() (out *screen, result func() int) {
 	require.NoError(p.t, p.b.Declare(ctx, bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block}))
 	p.ok("publish", "full", "fits")
 	out, result = runInBackground(p.t, "publish", p.dir, "full", "-id", "waits", "x", "-timeout", "0")
-	patience.Until(p.t, func() bool {
+	testenv.Until(p.t, func() bool {
 		return slices.ContainsFunc(p.b.Stats().Clients, func(c bourse.ClientStats) bool { return c.Pending > 0 })
 	})
 	return out, result
@@ -254,7 +254,7 @@ func TestOwnerExits(t *testing.T) {
 func TestOwnerExitsDuringMaintenance(t *testing.T) {
 	setWait(t, &reconnectWait, 0)
 	p, to := sharing(t, filled(t)), t.TempDir()
-	patience.Within("the backup", func() {
+	testenv.Within("the backup", func() {
 		status, err := useReadOnly(ctx, p.dir, func(ctx context.Context, b *bourse.Broker) (int, error) {
 			require.NoError(t, p.b.Close())
 			return writeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
@@ -300,7 +300,7 @@ func TestPublishOutlastsAGapBetweenOwners(t *testing.T) {
 	t.Chdir(p.dir) // the whole path may be too long for a socket
 	gap, err := net.Listen("unix", "bourse.sock")
 	require.NoError(t, err)
-	patience.Within("the attempts to reconnect", func() {
+	testenv.Within("the attempts to reconnect", func() {
 		for range 2 {
 			conn, err := gap.Accept()
 			require.NoError(t, err)

@@ -22,7 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -31,7 +31,7 @@ const anyPort = "127.0.0.1:0"
 // announced returns the lines that serve prints at its start, by their labels.
 func announced(t *testing.T, out *screen) map[string]string {
 	last := regexp.MustCompile(`readiness: .*\n|bourse: serve: `)
-	patience.Until(t, func() bool { return last.MatchString(out.String()) })
+	testenv.Until(t, func() bool { return last.MatchString(out.String()) })
 	lines := map[string]string{}
 	for _, m := range regexp.MustCompile(`(?m)^([a-zA-Z ]+): +(.*)$`).FindAllStringSubmatch(out.String(), -1) {
 		lines[m[1]] = m[2]

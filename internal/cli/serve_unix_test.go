@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 type server struct {
@@ -38,7 +38,7 @@ func spawned(t *testing.T, dir string, options ...string) server {
 	require.NoError(t, s.cmd.Start())
 	go func() { s.cmd.Wait(); close(s.exited) }() // the cleanup ends it and waits
 	t.Cleanup(func() { s.cmd.Process.Kill(); <-s.exited })
-	patience.Until(t, func() bool { return out.String() != "" || s.hasExited() })
+	testenv.Until(t, func() bool { return out.String() != "" || s.hasExited() })
 	require.False(t, s.hasExited(), s.log.String())
 	s.at = announced(t, out)
 	require.NotRegexp(t, "s3cret|"+testSecret, out.String()+s.log.String())
@@ -65,7 +65,7 @@ func TestServeStopsCleanly(t *testing.T) {
 		require.Equal(t, "held", worker.ID)
 
 		require.NoError(t, s.cmd.Process.Signal(signal))
-		patience.Until(t, s.hasExited)
+		testenv.Until(t, s.hasExited)
 		require.Equal(t, exitOK, s.cmd.ProcessState.ExitCode(), s.log.String())
 		require.Contains(t, s.log.String(), "level=INFO msg=stopped")
 		require.NoFileExists(t, filepath.Join(dir, "bourse.sock"))
@@ -83,7 +83,7 @@ func TestServeIsNotReadyWhileItStops(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, statusAt(t, s.at["web UI"]+"health/ready", "ops:s3cret"))
 	testBroker{t: t, at: s.at["clients"]}.ok("publish", "jobs", "it still serves")
 
-	patience.Until(t, func() bool { s.cmd.Process.Signal(syscall.SIGTERM); return s.hasExited() }) // two close signals may count as one
+	testenv.Until(t, func() bool { s.cmd.Process.Signal(syscall.SIGTERM); return s.hasExited() }) // two close signals may count as one
 	require.Equal(t, "signal: terminated", s.cmd.ProcessState.String())
 }
 

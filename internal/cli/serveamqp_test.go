@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func sized(before, s, after string) string {
@@ -118,7 +118,7 @@ func TestServeShowsAMQPConnections(t *testing.T) {
 	require.Equal(t, http.StatusNoContent, response.StatusCode)
 	require.Equal(t, "\x00\x0a\x00\x32\x01\x40", exchangeFrames(t, socket, "")[:6], "connection.close with the code 320")
 	require.NoError(t, socket.Close())
-	patience.Until(t, func() bool { return strings.Contains(get(at["metrics"]), "\nbourse_amqp_connections 0\n") })
+	testenv.Until(t, func() bool { return strings.Contains(get(at["metrics"]), "\nbourse_amqp_connections 0\n") })
 }
 
 func TestServeAMQPOverTLS(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // No text makes the parser panic or hang.
@@ -182,7 +182,7 @@ func TestCronRefused(t *testing.T) {
 // Drawn expressions run when a plain calendar says, which goes through all days and minutes.
 func TestCronDrawn(t *testing.T) {
 	const seed, most = 11, 60
-	expressions := patience.Size(500, 3000)
+	expressions := testenv.Size(500, 3000)
 	r := rand.New(rand.NewPCG(seed, 0))
 	ticks, none := 0, 0
 	for range expressions {

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // civil is the minute that a clock on the wall shows, counted as if the wall were in UTC.
@@ -119,7 +119,7 @@ func TestTimetableOverAYear(t *testing.T) {
 		"0 5 * * 7", "0 5 * * 5-7", "0 5 * 7 2,7", "0 5 7 * 1-7/3", "0 5 7 * */2",
 	}
 	total := 0
-	for _, c := range zonesAndYears[:patience.Size(2, len(zonesAndYears))] {
+	for _, c := range zonesAndYears[:testenv.Size(2, len(zonesAndYears))] {
 		loc, err := time.LoadLocation(c.zone)
 		require.NoError(t, err)
 		from, to := time.Date(c.year, 1, 1, 0, 0, 0, 0, loc), time.Date(c.year+1, 1, 1, 0, 0, 0, 0, loc)

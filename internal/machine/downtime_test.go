@@ -11,7 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -32,8 +32,8 @@ func TestExpiryByEarlierRules(t *testing.T) {
 // each command, and so has other timers.
 func TestDowntimeWalk(t *testing.T) {
 	expired, waited := 0, 0
-	for seed := range uint64(patience.Size(25, 1000)) {
-		w := &rulesWalk{Rand: rand.New(rand.NewPCG(uint64(patience.Seed()), seed)), now: model.Instant(1_800_000_000 * time.Second)}
+	for seed := range uint64(testenv.Size(25, 1000)) {
+		w := &rulesWalk{Rand: rand.New(rand.NewPCG(uint64(testenv.Seed()), seed)), now: model.Instant(1_800_000_000 * time.Second)}
 		w.m = NewMachine(RoleAll, topology.New(topology.Limits{}))
 		restored := NewMachine(RoleAll, topology.New(topology.Limits{}))
 		var dead []Effect

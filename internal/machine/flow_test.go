@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -232,7 +232,7 @@ func TestAnEvictedStepEndsItsFlow(t *testing.T) {
 
 // Results beyond the limit of a flow are dropped, and ended flows beyond the limit of all are forgotten.
 func TestFlowMemoryIsBounded(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of steps, walked after each of as many commands")
 	}

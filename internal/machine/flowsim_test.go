@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: no step starts before its dependencies have ended, none is released twice, and none is left waiting. Method: random flows among
@@ -56,7 +56,7 @@ type flowSim struct {
 }
 
 func TestFlowSimulation(t *testing.T) {
-	first, n := uint64(1), patience.Size(30, 100)
+	first, n := uint64(1), testenv.Size(30, 100)
 	if *flowSeed != 0 {
 		first = *flowSeed
 		n = 1

@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -81,7 +81,7 @@ func seenByID(
 
 func TestMachineStatusOnRandomWalks(t *testing.T) {
 	states, fates := map[model.State]int{}, map[model.Fate]int{}
-	for seed := range uint64(patience.Size(4, 20)) {
+	for seed := range uint64(testenv.Size(4, 20)) {
 		w := newWalker(t, seed)
 		w.open(false)
 		w.declare()

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the memory usage that a queue reports is what it takes on the heap, whichever features its messages use, and the queue releases
@@ -181,7 +181,7 @@ func (s *single) memory() (counted, heaped int64) {
 }
 
 func TestMemoryUsageMatchesTheHeap(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of messages, walked after each command")
 	}

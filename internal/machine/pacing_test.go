@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -161,7 +161,7 @@ func TestMachinePacedReturnDoesNotFail(t *testing.T) {
 
 func TestMachinePacedReplicasAgree(t *testing.T) {
 	unfinished := 0
-	for seed := range uint64(max(*commandsFlag/10_000, patience.Size(2, 5))) {
+	for seed := range uint64(max(*commandsFlag/10_000, testenv.Size(2, 5))) {
 		w := newWalker(t, seed)
 		w.open(false)
 		w.declare()

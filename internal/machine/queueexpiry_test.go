@@ -10,7 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -186,11 +186,11 @@ func (c *couple) step() {
 func TestLifetimeInAnOwnLog(t *testing.T) {
 	seed := *walkSeed
 	if seed == 0 {
-		seed = uint64(patience.Seed())
+		seed = uint64(testenv.Seed())
 	}
 	t.Logf("seed %d", seed)
 	ends, saved, leaves := 0, 0, 0
-	walks := patience.Size(90, 300)
+	walks := testenv.Size(90, 300)
 	for walk := range uint64(walks) {
 		c := &couple{
 			t: t, rng: rand.New(rand.NewPCG(seed, walk)), now: model.Instant(1_700_000_000 * time.Second),

@@ -10,7 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: for any rate and any demand, no period has more deliveries than Rate allows, and a queue that always has messages reaches exactly
@@ -55,7 +55,7 @@ func nth(r model.Rate, n int) (at model.Instant, ok bool) {
 func TestRateInEveryStretch(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	total, held := 0, 0
-	rates := patience.Size(100, 400)
+	rates := testenv.Size(100, 400)
 	for range rates {
 		r := anyRate(rng)
 		s := newSingle(t, model.Settings{Rate: r, MaxRetries: model.NoLimit, AckDeadline: model.MaxAckDeadline})

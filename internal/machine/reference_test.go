@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -24,16 +24,16 @@ import (
 // empty machine and has a seed of its own; a failure prints the command that repeats just that walk.
 
 var (
-	commandsFlag = flag.Int("commands", patience.Size(9000, 30_000), "random commands to the machine, in step with a naive model")
-	walkSeed     = flag.Uint64("walk.seed", 0, "seed of the first random walk; 0: that of patience.Seed")
+	commandsFlag = flag.Int("commands", testenv.Size(9000, 30_000), "random commands to the machine, in step with a naive model")
+	walkSeed     = flag.Uint64("walk.seed", 0, "seed of the first random walk; 0: that of testenv.Seed")
 )
 
-func init() { patience.SeedRapid() }
+func init() { testenv.SeedRapid() }
 
 func TestMachineModel(t *testing.T) {
 	seed := *walkSeed
 	if seed == 0 {
-		seed = uint64(patience.Seed())
+		seed = uint64(testenv.Seed())
 	}
 	commands := *commandsFlag
 	if testing.Short() {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -105,5 +105,5 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 		seed++
 	}
 	t.Logf("%d messages kept, %d verdicts without effect, %d parked", kept, again, homeless)
-	require.Greater(t, kept, patience.Size(150, 500))
+	require.Greater(t, kept, testenv.Size(150, 500))
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -96,7 +96,7 @@ func (w *rulesWalk) command() []byte {
 
 func TestMachineRulesOnAllReplicas(t *testing.T) {
 	seen := map[string]int{}
-	for seed := range uint64(max(*commandsFlag/3000, patience.Size(3, 8))) {
+	for seed := range uint64(max(*commandsFlag/3000, testenv.Size(3, 8))) {
 		fresh := func() *Machine {
 			m := NewMachine(RoleAll, topology.New(topology.Limits{}))
 			m.step = 2

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a consistent hash that shares keys out by weight, moves as few as possible, and
@@ -166,7 +166,7 @@ func naivePick(top *declarations, key string) []string {
 
 // Bindings come and go, several to a target, and some of them drain it.
 func TestHashAgreesWithNaive(t *testing.T) {
-	patience.RapidChecks(t, 15)
+	testenv.RapidChecks(t, 15)
 	rapid.Check(t, func(t *rapid.T) {
 		ds := []any{Exchange{Name: "e", Kind: ConsistentHash}}
 		for i := range 2 * chunkItems {

@@ -14,13 +14,13 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a table routes by its definition, and changes without touching earlier values. Method: examples; and random changes in lock-step
 // with a model that keeps plain lists.
 
-func init() { patience.SeedRapid() }
+func init() { testenv.SeedRapid() }
 
 func TestFanoutTargetStaysWhileOneBindingLeadsThere(t *testing.T) {
 	top := declared(t, Exchange{Name: "e", Kind: Fanout}, queue{Name: "q"},
@@ -34,7 +34,7 @@ func TestFanoutTargetStaysWhileOneBindingLeadsThere(t *testing.T) {
 // TestManyBindings declares as many bindings as there can be, one by one: the cost of one
 // must not grow with those that exist.
 func TestManyBindings(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
@@ -56,7 +56,7 @@ func manyTopics(t testing.TB, n int) *declarations {
 		ds = append(ds, queue{Name: fmt.Sprint("q", i)})
 	}
 	top := declared(t, ds...)
-	patience.Within(fmt.Sprintf("declaring %d bindings", n), func() { // for hours if each looked at all others
+	testenv.Within(fmt.Sprintf("declaring %d bindings", n), func() { // for hours if each looked at all others
 		for i := range n {
 			next, err := top.declare([]any{Binding{Exchange: "e", Queue: fmt.Sprint("q", i%100),
 				Key: fmt.Sprintf("orders.c%d.*.paid", i)}})

@@ -11,14 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: what is appended is read back, and a Reader never panics, never reads past its input and never gives a count that its
 // input cannot hold. Method: a round trip of random values, every cut of an encoding, and a fuzz target that reads
 // arbitrary bytes by arbitrary methods.
 
-func init() { patience.SeedRapid() }
+func init() { testenv.SeedRapid() }
 
 func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

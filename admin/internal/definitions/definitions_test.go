@@ -29,7 +29,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/definitions"
 	"github.com/boursemq/bourse/internal/test/admintest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func readFile(t testing.TB, name string) []byte {
@@ -61,7 +61,7 @@ func probed(t *testing.T, b *bourse.Broker) map[string][]int {
 			require.NoError(t, err)
 		}
 	}
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		return !slices.ContainsFunc(b.Stats().Queues, func(q bourse.QueueStats) bool {
 			return q.Dying > 0 || q.Name == "now-or-never" && q.Ready > 0
 		})

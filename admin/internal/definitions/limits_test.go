@@ -15,7 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/definitions"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func readMeasured(file string) (d definitions.Result, allocated uint64, err error) {
@@ -45,7 +45,7 @@ func TestDefinitionsOversizeIsRefusedWhileDecoding(t *testing.T) {
 	}
 	const argument = `{"queues":[{"name":"q","arguments":{"x":@}}]}`
 	t.Run("one long list", func(t *testing.T) {
-		list := "[" + strings.Repeat("0,", patience.Size(2, 63)<<19) + "0]"
+		list := "[" + strings.Repeat("0,", testenv.Size(2, 63)<<19) + "0]"
 		refused(t, argument, list, `"queues[0].arguments.x" has more than 500000 entries`)
 	})
 	t.Run("many short lists", func(t *testing.T) {

@@ -28,7 +28,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/admintest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var (
@@ -188,7 +188,7 @@ func startRabbit(t *testing.T, transientQueues bool) *rabbitNode {
 	require.NoError(t, server.Start(), "install Debian's package rabbitmq-server")
 	go func() { ended <- server.Wait() }() // the cleanup ends it and waits
 	t.Cleanup(func() { _, _ = server.Process.Signal(syscall.SIGTERM), <-ended })
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		if len(ended) > 0 {
 			t.Fatalf("RabbitMQ has ended:\n%s", &said)
 		}

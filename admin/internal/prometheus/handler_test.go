@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/prometheus"
 	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const awkwardQueue = `a"} 1 \n\ {é} #`
@@ -190,7 +190,7 @@ func TestMetricsBesideTraffic(t *testing.T) {
 	}
 	traffic.Wait()
 	scrapers.Wait()
-	patience.Until(t, func() bool { return b.Activity().Total.Enqueued >= queues*rounds*batch })
+	testenv.Until(t, func() bool { return b.Activity().Total.Enqueued >= queues*rounds*batch })
 	admintest.Scrape(t, h).Has(t, map[string]float64{"global_messages_routed_total": queues * rounds * batch})
 }
 

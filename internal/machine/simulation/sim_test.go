@@ -16,8 +16,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/sim"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -27,9 +27,9 @@ import (
 // machine behind sim.System, in the commands and effects of the log.
 
 var (
-	simSeeds = flag.Int("sim.seeds", patience.Size(100, 500), "seeds of TestSim")
+	simSeeds = flag.Int("sim.seeds", testenv.Size(100, 500), "seeds of TestSim")
 	simSteps = flag.Int("sim.steps", 500, "commands for each seed of TestSim")
-	seedFlag = flag.Uint64("seed", 0, "seed of the first random walk; 0: that of patience.Seed")
+	seedFlag = flag.Uint64("seed", 0, "seed of the first random walk; 0: that of testenv.Seed")
 )
 
 // simSystem is a machine as internal/test/sim knows it.
@@ -328,7 +328,7 @@ func (s *simSystem) Check() { s.m.Check() }
 func TestSim(t *testing.T) {
 	first := *seedFlag
 	if first == 0 {
-		first = uint64(patience.Seed())
+		first = uint64(testenv.Seed())
 	}
 	seeds := *simSeeds
 	if testing.Short() {

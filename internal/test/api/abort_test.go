@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a job that is aborted or cancelled while it runs blocks its message group until its consumer has finished with it, and no longer.
@@ -41,7 +41,7 @@ func TestAbortHoldsTheGroupUntilTheHandlerReturns(t *testing.T) {
 			delivered := stats(t, b, "q").Delivered
 			close(cleanedUp)
 			require.EqualValues(t, 1, delivered, "two jobs of a group run at once")
-			patience.Within("the second job", func() { require.Equal(t, "second", <-began) })
+			testenv.Within("the second job", func() { require.Equal(t, "second", <-began) })
 			stop()
 			require.NoError(t, w.Wait(ctx))
 		})
@@ -113,7 +113,7 @@ func TestAutoExtendKeepsTheHoldOfAGroup(t *testing.T) {
 			require.EqualValues(t, 2, stats(t, b, "q").Delivered, "a handler that ignores its timeout holds the group for ever")
 			<-began
 			returned()
-			patience.Until(t, func() bool {
+			testenv.Until(t, func() bool {
 				kinds := b.Activity().Kinds
 				return len(kinds) == 1 && kinds[0].Done == 1 && kinds[0].Aborted == 1
 			}, "one job counted as done, and one as aborted")

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -65,13 +65,13 @@ func TestAcksGoTogether(t *testing.T) {
 	}
 	acked := func(n int) {
 		t.Helper()
-		patience.Until(t, func() bool { return mustStats(t, b.Broker, "q").Acked == uint64(n) })
+		testenv.Until(t, func() bool { return mustStats(t, b.Broker, "q").Acked == uint64(n) })
 	}
 
 	b.hold.Lock()
 	writes, records := b.writes.Load(), b.Stats().Storage.Records
 	require.NoError(t, ds[0].Ack())
-	patience.Until(t, func() bool { return b.writes.Load() > writes })
+	testenv.Until(t, func() bool { return b.writes.Load() > writes })
 	for i := range ds[1:n] {
 		require.NoError(t, ds[1:n][i^1].Ack()) // not in the order of their tags
 	}
@@ -177,7 +177,7 @@ func TestAcksOfMany(t *testing.T) {
 	for range n / 100 {
 		require.NoError(t, b.PublishBatch(ctx, make100("q")))
 	}
-	patience.Until(t, func() bool { return mustStats(t, b.Broker, "q").Acked == n })
+	testenv.Until(t, func() bool { return mustStats(t, b.Broker, "q").Acked == n })
 	stop()
 	all.Wait()
 	require.EqualValues(t, n, acked.Load())

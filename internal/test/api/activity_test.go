@@ -15,7 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -171,7 +171,7 @@ func TestActivityKeepsWhatDeletedQueuesDid(t *testing.T) {
 				require.NoError(t, b.Delete(ctx, q))
 			}
 			require.Less(t, meteredQueues(b), rounds/2, "they are forgotten although nobody asks")
-			patience.Until(t, func() bool { return b.Activity().Total.Acked >= rounds })
+			testenv.Until(t, func() bool { return b.Activity().Total.Acked >= rounds })
 			a := b.Activity("q")
 			require.Empty(t, a.Queues)
 			all := a.Total

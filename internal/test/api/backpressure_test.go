@@ -19,7 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -392,9 +392,9 @@ func TestBlockGivesUpWhileTheLogHangs(t *testing.T) {
 	go func() { // ends by giveUp
 		outcome <- b.Publish(patient, bourse.Message{RoutingKey: "q", Body: []byte("second")})
 	}()
-	patience.Until(t, func() bool { return stats(t, b, "q").Waiting == 1 })
+	testenv.Until(t, func() bool { return stats(t, b, "q").Waiting == 1 })
 	confirm := b.PublishAsync(patient, bourse.Message{RoutingKey: "q", Body: []byte("third")})
-	patience.Until(t, func() bool { return stats(t, b, "q").Waiting == 2 })
+	testenv.Until(t, func() bool { return stats(t, b, "q").Waiting == 2 })
 	log.hangs.Store(true)
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
@@ -462,7 +462,7 @@ func TestBlockRoutedAnewGivesUp(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, full))
 	send(t, b, "q", "first")
 	log.hang <- struct{}{} // he alone goes on
-	patience.Until(t, func() bool { return stats(t, b, "q").Waiting == 1 })
+	testenv.Until(t, func() bool { return stats(t, b, "q").Waiting == 1 })
 	log.hangs.Store(true)
 	require.Equal(t, "first", getAndAck(t, b, "q")) // lets him in
 	<-log.hung
@@ -499,7 +499,7 @@ func given(t *testing.T, outcome chan error) error {
 	select {
 	case err := <-outcome:
 		return err
-	case <-time.After(patience.Limit):
+	case <-time.After(testenv.Limit):
 		require.Fail(t, "it does not heed its context")
 		return nil
 	}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -138,7 +138,7 @@ func TestBackupOfCorruption(t *testing.T) {
 		require.NoError(t, err)
 		size, err := f.Size()
 		require.NoError(t, err)
-		for i := int64(0); i < min(size, 2048); i += int64(patience.Size(23, 5)) {
+		for i := int64(0); i < min(size, 2048); i += int64(testenv.Size(23, 5)) {
 			var one [1]byte
 			_, err := f.ReadAt(one[:], i)
 			require.NoError(t, err)

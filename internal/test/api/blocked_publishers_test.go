@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: any number of publishes that are blocked at one full queue do not block publishes to another queue, and their number is still
@@ -211,7 +211,7 @@ func TestBlockedPipeline(t *testing.T) {
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: fmt.Sprint(stage), MaxMessages: 7, Overflow: bourse.Block,
 					MaxRetries: bourse.NoLimit}))
 			}
-			bounded, cancel := patience.Context(ctx)
+			bounded, cancel := testenv.Context(ctx)
 			defer cancel()
 			var done atomic.Int64
 			var all sync.WaitGroup
@@ -266,9 +266,9 @@ func TestBlockedPublishersStorm(t *testing.T) {
 			for p := range publishers {
 				all.Go(func() {
 					for i := range each {
-						patience, giveUp := context.WithCancel(ctx)
+						bounded, giveUp := context.WithCancel(ctx)
 						if p%3 == 0 {
-							patience, giveUp = context.WithTimeout(ctx, time.Duration(i%7)*100*time.Microsecond)
+							bounded, giveUp = context.WithTimeout(ctx, time.Duration(i%7)*100*time.Microsecond)
 						}
 						m := bourse.Message{RoutingKey: fmt.Sprint(p % 3), Body: make([]byte, i)}
 						switch i % 4 {
@@ -276,18 +276,18 @@ func TestBlockedPublishersStorm(t *testing.T) {
 							m.Exchange = "all"
 							fallthrough
 						case 1:
-							assert.True(t, b.Publish(patience, m) == nil || p%3 == 0)
+							assert.True(t, b.Publish(bounded, m) == nil || p%3 == 0)
 						case 2:
-							b.PublishAsync(patience, m)
+							b.PublishAsync(bounded, m)
 						case 3:
-							assert.True(t, b.PublishBatch(patience, []bourse.Message{m, m, m}) == nil || p%3 == 0)
+							assert.True(t, b.PublishBatch(bounded, []bourse.Message{m, m, m}) == nil || p%3 == 0)
 						}
 						giveUp()
 					}
 				})
 			}
 			all.Wait()
-			patience.Until(t, func() bool { return b.Stats().Pending == 0 })
+			testenv.Until(t, func() bool { return b.Stats().Pending == 0 })
 			near, outside, lines := blockedPublishers(b)
 			require.Equal(t, [3]int64{}, [3]int64{near, int64(outside), int64(lines)}, "blocked, waiting for a slot, queues with a line")
 			cancel()

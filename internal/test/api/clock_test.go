@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // wallClock is a TestClock that is corrected without notice to the broker, as the clock of a computer is.
@@ -122,7 +122,7 @@ var corrections = []time.Duration{
 func TestClockCorrected(t *testing.T) {
 	for i, by := range corrections {
 		for j, end := range []string{"open", "closed before", "closed after", "each in its log"} {
-			if !invariant.Costly && (i+j)%patience.Size(8, 4) > 0 {
+			if !invariant.Costly && (i+j)%testenv.Size(8, 4) > 0 {
 				continue // all are tried where there is more time
 			}
 			t.Run(fmt.Sprint(by, " ", end), func(t *testing.T) {
@@ -227,7 +227,7 @@ func (c *farClock) Now() time.Time {
 
 // A clock may show any year, while a broker is open or when it is opened. All timers resume once the clock is correct again.
 func TestClockFarOff(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	clock := &farClock{wallClock: newWallClock()}
 	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, ScheduleWait: bourse.NoWait}
 	b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "cron"},

@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/resizetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestChangingMembers(t *testing.T) {
@@ -28,7 +28,7 @@ func TestChangingMembers(t *testing.T) {
 	require.ErrorIs(t, b.RemoveNode(ctx, 9), bourse.ErrNotFound)
 	require.ErrorIs(t, b.SetVoters(ctx, 4), bourse.ErrInvalid)
 
-	patience.Until(t, func() bool { return len(b.Stats().Cluster.Nodes) == 1 })
+	testenv.Until(t, func() bool { return len(b.Stats().Cluster.Nodes) == 1 })
 	cluster.Drop(1)
 	require.Empty(t, b.Stats().Cluster.Nodes, "its session outlasts a removed member")
 

@@ -19,8 +19,8 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/sample"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -106,7 +106,7 @@ func TestCompressEveryWay(t *testing.T) {
 			require.Equal(t, bodies[k], d.Body)
 			require.NoError(t, d.Reject("for the test"))
 		}
-		patience.Until(t, func() bool { return len(browseWhole(t, b, "dlq")) == 3 })
+		testenv.Until(t, func() bool { return len(browseWhole(t, b, "dlq")) == 3 })
 		dlq := browseWhole(t, b, "dlq")
 		require.Equal(t, []bool{i == 0, false, i == 0}, keptCompressed(t, b, "dlq"))
 		require.NoError(t, b.Edit(ctx, dlq[1].Locator, func(m *bourse.Message) error { m.Body = sample.Text(3000); return nil }))
@@ -152,7 +152,7 @@ func TestCompressedMovesAsItIs(t *testing.T) {
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.NoError(t, d.Nack())
-	patience.Until(t, func() bool { return len(browseWhole(t, b, bourse.ParkingQueue)) == 1 })
+	testenv.Until(t, func() bool { return len(browseWhole(t, b, bourse.ParkingQueue)) == 1 })
 	require.Equal(t, []bool{true}, keptCompressed(t, b, bourse.ParkingQueue))
 	d, err = b.Get(ctx, bourse.ParkingQueue)
 	require.NoError(t, err)
@@ -186,7 +186,7 @@ func TestCompressedCorrupt(t *testing.T) {
 
 // An unreadable transient message does not block those behind it, even with a prefetch of one.
 func TestTransientUnreadable(t *testing.T) {
-	ctx, cancel := patience.Context(context.Background())
+	ctx, cancel := testenv.Context(context.Background())
 	defer cancel()
 	b := openCompressing(t, new(storage.MemFS), bourse.CompressAuto)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))

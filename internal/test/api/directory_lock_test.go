@@ -20,7 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // waiter is a broker that is being opened.
@@ -50,7 +50,7 @@ func waitFor(ctx context.Context, dir string, most time.Duration) *waiter {
 // rests returns when the broker is waiting for its clock, or has been opened.
 func (w *waiter) rests(t *testing.T) (done bool) {
 	t.Helper()
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		select {
 		case <-w.done:
 			done = true

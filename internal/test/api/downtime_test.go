@@ -16,7 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -89,7 +89,7 @@ func TestQueueOutlastsItsDeadLetters(t *testing.T) {
 			}
 			barrier(t, b, clock)
 			passes(time.Second)
-			patience.Until(t, func() bool { return stats(t, b, "q").Dying == 1 })
+			testenv.Until(t, func() bool { return stats(t, b, "q").Dying == 1 })
 			passes(20 * time.Second)
 			if !p.transient {
 				require.NoError(t, b.Close())

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: repeating an Enqueue with the id that it has returned stores one job in a queue with Dedup, although the broker generated that id.
@@ -70,7 +70,7 @@ func TestRetryAfterATimeout(t *testing.T) {
 			results <- result{id, err}
 		}()
 	}
-	patience.Until(t, func() bool { return b.Stats().Pending == jobs })
+	testenv.Until(t, func() bool { return b.Stats().Pending == jobs })
 	giveUp()
 	var again []result
 	for range jobs {
@@ -124,7 +124,7 @@ func TestGeneratedIDsKeepNoPublisherOut(t *testing.T) {
 	b := open(t, bourse.Options{MemoryLimit: 8 << 20}, bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}},
 		bourse.Queue{Name: "other"})
 	send(t, b, "other", "a") // an empty broker admits a publish in any case
-	ctx, cancel := patience.Context(ctx)
+	ctx, cancel := testenv.Context(ctx)
 	defer cancel()
 	batch := make([]bourse.Message, 1000)
 	for i := range batch {

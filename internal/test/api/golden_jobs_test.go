@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the same as in golden_test.go, for Queue.Status, Queue.Shards, Reconcile, Abort and Message.Timeout. Method: testdata/goldenjobs is
@@ -44,7 +44,7 @@ func makeGoldenJobs(t *testing.T, to string) {
 		d := take("done")
 		require.NoError(t, errors.Join(d.SetResult([]byte("42")), d.AckSync(ctx)))
 		require.NoError(t, take("dead").Reject("no"))
-		patience.Until(t, func() bool { s, _ := b.Status(ctx, queue, "dead"); return s.Where != nil })
+		testenv.Until(t, func() bool { s, _ := b.Status(ctx, queue, "dead"); return s.Where != nil })
 		take("aborted")
 		require.NoError(t, b.Abort(ctx, queue, "aborted"))
 		d = take("atomic")

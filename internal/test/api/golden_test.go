@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -126,7 +126,7 @@ func makeGolden(t *testing.T, to string) {
 	d = mustGet(t, b, "rate")
 	require.NoError(t, d.Reject("to be parked"))
 	moved := func() bool { return stats(t, b, bourse.ParkingQueue).Ready == 1 && stats(t, b, "rest").Ready == 3 }
-	patience.Until(t, moved)
+	testenv.Until(t, moved)
 	inbox, err := b.Inbox("inbox")
 	require.NoError(t, err)
 	require.NoError(t, inbox.Done(ctx, mustGet(t, b, "inbox")))

@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -28,7 +28,7 @@ var (
 	newClock  = brokertest.NewClock
 	advance   = brokertest.Advance
 	barrier   = brokertest.Barrier
-	noLeaks   = patience.NoLeaks
+	noLeaks   = testenv.NoLeaks
 	open      = brokertest.Open
 	onFS      = brokertest.OnFS
 	crashed   = brokertest.Crashed

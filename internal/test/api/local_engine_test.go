@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/engine/enginetest"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	suite "github.com/boursemq/bourse/internal/test/enginetest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -34,7 +34,7 @@ func TestLocalFeatures(t *testing.T) {
 				require.NoError(t, err)
 				return b
 			}
-			bounded, cancel := patience.Context(ctx)
+			bounded, cancel := testenv.Context(ctx)
 			defer cancel()
 			b := open()
 			for _, f := range suite.Features() {
@@ -165,7 +165,7 @@ func TestDeclarationsOfOtherNodes(t *testing.T) {
 		return b.Declare(ctx, bourse.Queue{Name: dead})
 	}
 	require.NoError(t, mustGet(t, b, queue).Reject("no use"))
-	patience.Until(t, func() bool { q, _ := b.QueueStats(dead); return q.Ready == 1 })
+	testenv.Until(t, func() bool { q, _ := b.QueueStats(dead); return q.Ready == 1 })
 }
 
 // An Update whose caller gives up while the disk hangs still finds what was prepared for it, and does not block the next one.
@@ -180,7 +180,7 @@ func TestUpdateGivenUpStaysPrepared(t *testing.T) {
 	done := make(chan error, 1)
 	fs.hold(true)
 	go func() { done <- b.Update(short, bourse.Queue{Name: "q", Priorities: 2}) }() // ends by giveUp
-	patience.Until(t, func() bool { return b.Stats().Storage.Records > before })
+	testenv.Until(t, func() bool { return b.Stats().Storage.Records > before })
 	giveUp()
 	err := <-done
 	fs.hold(false)

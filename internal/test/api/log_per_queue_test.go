@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
@@ -110,7 +110,7 @@ func TestShardPerQueueReplay(t *testing.T) {
 		require.NoError(t, d.Reject("no"))
 		_, err = parked.Next(ctx)
 		require.NoError(t, err)
-		patience.Until(t, func() bool { s, _ := b.QueueStats(q); return s.Dying == 0 }, "the original is removed after its copy is parked")
+		testenv.Until(t, func() bool { s, _ := b.QueueStats(q); return s.Dying == 0 }, "the original is removed after its copy is parked")
 	}
 	require.NoError(t, parked.Close())
 	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "gone"}))
@@ -302,7 +302,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	}
 	follows := func(b *bourse.Broker, want bourse.Queue) {
 		t.Helper()
-		patience.Until(t, func() bool { return inForce(b).Equal(settingsOf(t, want).WithDefaults()) })
+		testenv.Until(t, func() bool { return inForce(b).Equal(settingsOf(t, want).WithDefaults()) })
 	}
 	b := open()
 	q := bourse.Queue{Name: "q"}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -146,7 +146,7 @@ func TestMissedDeadlineIsLogged(t *testing.T) {
 		require.NoError(t, err)
 		advance(t, b, clock, time.Minute)
 		var lines []string
-		patience.Until(t, func() bool { lines = append(lines, l.flushed(t, b)...); return len(lines) > 0 })
+		testenv.Until(t, func() bool { lines = append(lines, l.flushed(t, b)...); return len(lines) > 0 })
 		require.Equal(t, []string{fmt.Sprintf(`level=DEBUG msg="a deadline was missed" queue=q id=m1 attempt=%d`, i+1)}, lines)
 		require.ErrorIs(t, d.AckSync(ctx), bourse.ErrStaleDelivery)
 	}
@@ -370,7 +370,7 @@ func TestLogHandlerPanics(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, cramped...))
 	cramp(t, b)
 	barrierless := func() bool { return b.Stats().LogDropped > 0 }
-	patience.Until(t, barrierless)
+	testenv.Until(t, barrierless)
 	send(t, b, "mial", "x")
 	require.NoError(t, b.Close())
 	lines := l.since()
@@ -448,7 +448,7 @@ func TestUnroutableDeadLettersAreLogged(t *testing.T) {
 		barrier(t, b, nil)
 	}
 	parkedSoFar := func(n uint64) { // the last may have left its queue and not be counted yet
-		patience.Until(t, func() bool { return b.Stats().Parked >= n })
+		testenv.Until(t, func() bool { return b.Stats().Parked >= n })
 		require.Equal(t, n, b.Stats().Parked)
 	}
 	reject := func(d *bourse.Delivery) error { return d.Reject("no") }

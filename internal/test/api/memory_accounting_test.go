@@ -11,7 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -32,7 +32,7 @@ func TestBudgetFollowsQueues(t *testing.T) {
 	weighs := func(b *bourse.Broker, least int64) {
 		t.Helper()
 		s := nodeOf(b).Replicas.All()[0] // there is one
-		patience.Until(t, func() bool {  // the new session requeues the unacked messages concurrently
+		testenv.Until(t, func() bool {   // the new session requeues the unacked messages concurrently
 			sum, same := int64(0), false
 			s.State.Look(func(m *machine.Machine) {
 				for _, q := range m.Queues {
@@ -60,7 +60,7 @@ func TestBudgetFollowsQueues(t *testing.T) {
 	require.NoError(t, b.Close())
 	fs = image
 	b = open()
-	patience.Until(t, func() bool { return mustStats(t, b, "a").Ready == 300 })
+	testenv.Until(t, func() bool { return mustStats(t, b, "a").Ready == 300 })
 	weighs(b, 600*machine.EntryBytes)
 	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "b"}))
 	weighs(b, 300*machine.EntryBytes)

@@ -18,7 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -442,6 +442,6 @@ func TestMemoryLimitConcurrent(t *testing.T) {
 	// All acks are in the log when this one is.
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "d"}))
 	getAndAck(t, b, "d")
-	patience.Until(t, func() bool { return accountedBytes(b) == 0 })
+	testenv.Until(t, func() bool { return accountedBytes(b) == 0 })
 	require.False(t, stuffed(b))
 }

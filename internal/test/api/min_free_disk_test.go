@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -105,14 +105,14 @@ func TestMinFreeDisk(t *testing.T) {
 		require.NoError(t, s.Close())
 		_, err = b.Purge(ctx, "q")
 		require.NoError(t, err)
-		patience.Until(t, func() bool {
+		testenv.Until(t, func() bool {
 			err := b.Publish(ctx, bourse.Message{RoutingKey: "single", ID: "probe"})
 			if err != nil {
 				requireLow(t, err, minFree)
 			}
 			return err == nil
 		}, fmt.Sprintf("round %d", round))
-		patience.Until(t, func() bool { return stats(t, b, "q").Dying == 0 })
+		testenv.Until(t, func() bool { return stats(t, b, "q").Dying == 0 })
 		_, err = b.Purge(ctx, "dead")
 		require.NoError(t, err)
 	}
@@ -137,7 +137,7 @@ func TestMinFreeDiskDefault(t *testing.T) {
 	b = openLow(t, fs, 0)
 	requireLow(t, b.Declare(ctx, bourse.Queue{Name: "r"}), 64<<20)
 	fs.SetCapacity(65 << 20)
-	patience.Until(t, func() bool { return b.Declare(ctx, bourse.Queue{Name: "r"}) == nil })
+	testenv.Until(t, func() bool { return b.Declare(ctx, bourse.Queue{Name: "r"}) == nil })
 	require.NoError(t, b.Close())
 
 	fs.SetCapacity(1 << 20)

@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // The bodies and limits of the model: two large bodies and a few small ones fit, three do not, and a huge one never does.
@@ -319,7 +319,7 @@ func (s *sequence) flood() {
 // end waits for the outcome.
 func (w *pending) end(t require.TestingT) error {
 	if w.confirm != nil {
-		bounded, cancel := patience.Context(ctx)
+		bounded, cancel := testenv.Context(ctx)
 		defer cancel()
 		return w.confirm.Wait(bounded)
 	}
@@ -327,7 +327,7 @@ func (w *pending) end(t require.TestingT) error {
 	select {
 	case err := <-w.outcome:
 		return err
-	case <-time.After(patience.Limit):
+	case <-time.After(testenv.Limit):
 		require.Fail(t, "a publish that has its outcome does not return")
 		return nil
 	}

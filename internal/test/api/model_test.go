@@ -25,13 +25,13 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
-var sequences = flag.Int("sequences", patience.Size(50, 150), "random sequences of calls in TestModelAPI")
+var sequences = flag.Int("sequences", testenv.Size(50, 150), "random sequences of calls in TestModelAPI")
 
-func init() { patience.SeedRapid() }
+func init() { testenv.SeedRapid() }
 
 func TestModelAPI(t *testing.T) {
 	noLeaks(t)

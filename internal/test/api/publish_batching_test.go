@@ -23,7 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -521,7 +521,7 @@ func amongCallersWhoGiveUp(t *testing.T, prepare func(*bourse.Broker)) {
 	alwaysBatch(b)
 	prepare(b)
 	outcomes := make([]error, callers*each)
-	rng := rand.New(rand.NewPCG(uint64(patience.Seed()), 0))
+	rng := rand.New(rand.NewPCG(uint64(testenv.Seed()), 0))
 	for round := range each {
 		var all sync.WaitGroup
 		shared, end := context.WithCancel(ctx)

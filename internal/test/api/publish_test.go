@@ -210,12 +210,12 @@ func TestEnqueueUnknownOutcome(t *testing.T) {
 		defer func() { require.NoError(t, b.Close()) }()
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "mail"}))
 		disk.hold(true)
-		patience, cancel := context.WithCancel(ctx)
+		bounded, cancel := context.WithCancel(ctx)
 		var id string
 		given := make(chan error)
-		go func() { // ends with patience
+		go func() { // ends with bounded
 			var err error
-			id, err = b.Enqueue(patience, "mail", bourse.Message{Body: []byte("hello")})
+			id, err = b.Enqueue(bounded, "mail", bourse.Message{Body: []byte("hello")})
 			given <- err
 		}()
 		synctest.Wait()

@@ -25,13 +25,13 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 var (
-	repairs    = flag.Int("repair.count", patience.Size(40, 150), "damaged directories that TestRepairDrawn repairs")
-	repairSeed = flag.Uint64("repair.seed", 0, "first seed of TestRepairDrawn; 0: that of patience.Seed")
+	repairs    = flag.Int("repair.count", testenv.Size(40, 150), "damaged directories that TestRepairDrawn repairs")
+	repairSeed = flag.Uint64("repair.seed", 0, "first seed of TestRepairDrawn; 0: that of testenv.Seed")
 )
 
 type files = brokertest.Files
@@ -279,7 +279,7 @@ const nameLength = 6
 func TestRepairDrawn(t *testing.T) {
 	seed := *repairSeed
 	if seed == 0 {
-		seed = uint64(patience.Seed())
+		seed = uint64(testenv.Seed())
 	}
 	refused, missing, again := 0, 0, 0
 	for n := 0; n < *repairs; seed++ {
@@ -393,7 +393,7 @@ func goldenMessages(t *testing.T, f files, what string) (all []goldenMessage) {
 func TestRepairGolden(t *testing.T) {
 	seed := *repairSeed
 	if seed == 0 {
-		seed = uint64(patience.Seed())
+		seed = uint64(testenv.Seed())
 	}
 	counts, parked := map[string]int{}, 0
 	for n := 0; n < *repairs; seed++ {
@@ -507,7 +507,7 @@ func TestRepairCutOff(t *testing.T) {
 			}
 		}
 		for n := 1; ; n++ {
-			if testing.Short() && n%8 > 0 || !invariant.Costly && n%patience.Size(12, 4) > 0 {
+			if testing.Short() && n%8 > 0 || !invariant.Costly && n%testenv.Size(12, 4) > 0 {
 				continue // all are tried where there is more time
 			}
 			disk := f.Disk(t)

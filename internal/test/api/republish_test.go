@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -55,7 +55,7 @@ func circlings() map[string]circling {
 }
 
 func TestPublishWhatWasDelivered(t *testing.T) {
-	patience.RapidChecks(t, 15)
+	testenv.RapidChecks(t, 15)
 	for name, c := range circlings() {
 		if c.queue.Name == "" {
 			c.queue.Name = "q"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -390,7 +390,7 @@ func TestActiveConcurrent(t *testing.T) {
 	for i := range messages {
 		send(t, b, "q", fmt.Sprint(i))
 	}
-	until, done := patience.Context(ctx)
+	until, done := testenv.Context(ctx)
 	defer done()
 	var acked atomic.Int32
 	var holder, highest atomic.Int64

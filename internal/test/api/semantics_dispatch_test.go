@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: check which of several consumers is served. Method: an in-memory broker, with bodies that show the order of arrival.
@@ -64,7 +64,7 @@ func TestSemanticsWorkPriority(t *testing.T) {
 	}
 	for i := range 3 {
 		send(t, b, "q", fmt.Sprint(i))
-		bounded, cancel := patience.Context(ctx)
+		bounded, cancel := testenv.Context(ctx)
 		select {
 		case body := <-handled:
 			require.Equal(t, fmt.Sprint(i), body)

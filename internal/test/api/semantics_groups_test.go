@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: whatever happens to its messages, each message group has one unacked message at a time, keeps its order, and blocks no other group.
@@ -199,7 +199,7 @@ func TestSemanticsGroupsOfTheDead(t *testing.T) {
 	for _, d := range ds {
 		require.Equal(t, string(d.Body[0]), d.GroupID)
 	}
-	patience.Until(t, func() bool { return stats(t, b, bourse.ParkingQueue).Ready == 1 })
+	testenv.Until(t, func() bool { return stats(t, b, bourse.ParkingQueue).Ready == 1 })
 	nothing(t, b, clock, parked)
 	for _, d := range ds {
 		require.NoError(t, d.Ack())

@@ -13,7 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: a poison job, which fails every time, occupies at most one handler, however it fails and however often it is retried. With 20
@@ -117,7 +117,7 @@ type place struct{ works, concurrency, prefetch int }
 func (p place) places() int { return p.works * p.concurrency }
 
 func TestPoisonTakesOneHandler(t *testing.T) {
-	length := time.Duration(patience.Size(40, 100)) * poisonJob
+	length := time.Duration(testenv.Size(40, 100)) * poisonJob
 	if testing.Short() || invariant.Costly { // which looks at all that waits after each command
 		length = 40 * poisonJob
 	}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -45,7 +45,7 @@ func exists(b *bourse.Broker, queue string) bool {
 
 // ends waits until the queue is gone, which needs no more time on the clock.
 func ends(t require.TestingT, b *bourse.Broker, queue string) {
-	for end := time.Now().Add(patience.Limit); exists(b, queue) || routesTo(b, queue); runtime.Gosched() {
+	for end := time.Now().Add(testenv.Limit); exists(b, queue) || routesTo(b, queue); runtime.Gosched() {
 		require.True(t, time.Now().Before(end), "queue %q is still there", queue)
 	}
 }

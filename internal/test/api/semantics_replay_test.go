@@ -15,7 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -215,7 +215,7 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		before := b.Stats().Storage.Records
 		_, err := b.Replay(patient, bourse.ParkingQueue, bourse.ReplayOptions{Rate: 1, Filter: func(m *bourse.Browsed) bool {
 			if m.ID == "two" {
-				patience.Until(t, func() bool { return b.Stats().Storage.Records > before })
+				testenv.Until(t, func() bool { return b.Stats().Storage.Records > before })
 				giveUp() // the first is in the log, and not synced
 			}
 			return true

@@ -21,7 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // fires drains queue and returns the IDs of its messages.
@@ -211,7 +211,7 @@ func TestSemanticsScheduleAfterAJump(t *testing.T) {
 
 // A schedule with CatchUpAll misses a year. The latest thousand runs are published, and the others are counted up to a limit.
 func TestSemanticsScheduleCatchesUpToALimit(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	clock, dir := newClock(), t.TempDir()
 	s := bourse.Schedule{Name: "s", Cron: "0 * * * *", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"}, s)

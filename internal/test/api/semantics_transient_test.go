@@ -21,7 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -536,7 +536,7 @@ func TestTransientMessageLeader(t *testing.T) {
 func TestTransientMessageTogether(t *testing.T) {
 	const publishers, each, consumers, prefetch = 4, 500, 3, 3
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", Priorities: 2, MaxRetries: bourse.NoLimit})
-	bounded, cancel := patience.Context(ctx)
+	bounded, cancel := testenv.Context(ctx)
 	defer cancel()
 	var mu sync.Mutex
 	done := map[string]int{}

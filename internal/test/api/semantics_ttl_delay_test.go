@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -243,7 +243,7 @@ func TestDelayClockBack(t *testing.T) {
 // 100,000 delays from a second to seven months each end once and on time, under a test clock.
 func TestDelayMany(t *testing.T) {
 	inProcessOnly(t, "a barrier does not wait for more deliveries than a connection carries at once")
-	n := patience.Size(2_000, 20_000)
+	n := testenv.Size(2_000, 20_000)
 	if testing.Short() || invariant.Costly { // which looks at all that waits after each command
 		n = 2_000
 	}

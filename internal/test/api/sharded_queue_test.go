@@ -18,7 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -258,7 +258,7 @@ func TestReplayFromShardsLeavesWhatComesLater(t *testing.T) {
 			died++
 			require.NoError(t, enqueueAndGet(t, b, fmt.Sprint(died)).Reject("no"))
 		}
-		patience.Until(t, func() bool { return stats(t, b, "dead").Enqueued == died })
+		testenv.Until(t, func() bool { return stats(t, b, "dead").Enqueued == died })
 	}
 	kill()
 	more := sync.OnceFunc(kill)

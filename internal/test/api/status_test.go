@@ -18,7 +18,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -106,7 +106,7 @@ func TestStatusHoldsAfterAPowerCut(t *testing.T) {
 			b := open(t, bourse.Options{Engine: onFS(t, fs)}, q)
 			for _, id := range []string{"a", "b", "c"} {
 				require.NoError(t, end(b, enqueueAndGet(t, b, id)))
-				patience.Until(t, func() bool { return statusOf(t, b, id).State == name })
+				testenv.Until(t, func() bool { return statusOf(t, b, id).State == name })
 				want := statusOf(t, b, id)
 				after := open(t, bourse.Options{Engine: onFS(t, fs.Crash(storage.CrashLost, func(int) int { return 0 }))})
 				require.Equal(t, want, statusOf(t, after, id))
@@ -127,13 +127,13 @@ func TestStatusIsSyncedOnce(t *testing.T) {
 	want := statusOf(t, b, "a")
 	fs.hold(true)
 	defer fs.hold(false)
-	patience.Within("a status that needs no sync", func() { require.Equal(t, want, statusOf(t, b, "a")) })
+	testenv.Within("a status that needs no sync", func() { require.Equal(t, want, statusOf(t, b, "a")) })
 }
 
 func TestStatusWithALogForEachQueue(t *testing.T) {
 	b := open(t, bourse.Options{Engine: brokertest.PerQueue(onFS(t, new(storage.MemFS)))}, tracking)
 	require.NoError(t, enqueueAndGet(t, b, "a").Reject("no"))
-	patience.Until(t, func() bool { return statusOf(t, b, "a").Where != nil })
+	testenv.Until(t, func() bool { return statusOf(t, b, "a").Where != nil })
 	require.Equal(t, []string{bourse.ParkingQueue}, statusOf(t, b, "a").Where)
 }
 
@@ -167,7 +167,7 @@ func TestAbortBesideCancel(t *testing.T) {
 	require.NoError(t, b.Abort(ctx, "q", "prefetched"))
 	require.NoError(t, running.Err())
 	close(finish)
-	patience.Until(t, func() bool { return statusOf(t, b, "last").State == bourse.JobDone })
+	testenv.Until(t, func() bool { return statusOf(t, b, "last").State == bourse.JobDone })
 	require.Len(t, began, 1)
 }
 
@@ -197,7 +197,7 @@ func TestAbortJustBeforeTheHandler(t *testing.T) {
 		_, err := b.Enqueue(ctx, "q", bourse.Message{ID: id})
 		require.NoError(t, err)
 	}
-	patience.Within("the first delivery", func() { <-taken })
+	testenv.Within("the first delivery", func() { <-taken })
 	require.NoError(t, b.Abort(ctx, "q", "first"))
 	close(aborted)
 	require.Equal(t, "second", <-began)
@@ -232,7 +232,7 @@ func TestResultsLetAFullDiskDrain(t *testing.T) {
 	}
 	require.ErrorIs(t, err, bourse.ErrDiskFull)
 	work(stats(t, b, "q").Ready)
-	patience.Until(t, func() bool { return b.PublishBatch(ctx, batch) == nil })
+	testenv.Until(t, func() bool { return b.PublishBatch(ctx, batch) == nil })
 }
 
 func TestOutcomesKeepNoPublisherOut(t *testing.T) {

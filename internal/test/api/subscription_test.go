@@ -23,7 +23,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -644,7 +644,7 @@ func TestIdleBrokerWritesNothing(t *testing.T) {
 	working, stop := context.WithCancel(ctx)
 	worked := make(chan error, 1)
 	go func() { worked <- b.Work(working, "worked", acks, bourse.WorkOptions{Concurrency: 2}) }()
-	patience.Until(t, func() bool { return stats(t, b, "worked").Consumers == 1 })
+	testenv.Until(t, func() bool { return stats(t, b, "worked").Consumers == 1 })
 	barrier(t, b, clock)
 
 	// Measure the log's cost of one check, which is an empty Declare that is ordered after all earlier proposals.

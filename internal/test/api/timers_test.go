@@ -17,7 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // passing advances the time of a broker, and fires all timers that are due by then.
@@ -40,7 +40,7 @@ func bothClocks(t *testing.T, q bourse.Queue, test func(t *testing.T, b *bourse.
 		test(t, b, clock, func(d time.Duration) { advance(t, b, clock, d) })
 		require.NoError(t, b.Close())
 		// A handler that Work has left behind stops its own when it returns.
-		patience.Until(t, func() bool { return brokertest.Pending(clock) == 0 }, "timers that outlive the broker")
+		testenv.Until(t, func() bool { return brokertest.Pending(clock) == 0 }, "timers that outlive the broker")
 	})
 }
 

@@ -20,7 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -109,7 +109,7 @@ func TestTransientQueueBesideMany(t *testing.T) {
 	}
 	slices.Sort(usual)
 	many := beside(5000) // which go on opening in the background, and allocate meanwhile
-	patience.Until(t, func() bool { return many() < 2*usual[len(usual)/2] }, "a round costs less than twice as much")
+	testenv.Until(t, func() bool { return many() < 2*usual[len(usual)/2] }, "a round costs less than twice as much")
 }
 
 // One Delete removes several transient queues, and leaves another.
@@ -342,7 +342,7 @@ func TestTransientMemoryIsUsedAgain(t *testing.T) {
 			}
 		})
 	}
-	stop, end := patience.Context(ctx)
+	stop, end := testenv.Context(ctx)
 	defer end()
 	var mu sync.Mutex
 	seen := map[string]bool{}

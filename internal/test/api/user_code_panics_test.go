@@ -22,7 +22,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // failure reproduces a common mistake: a handler returns a nil *failure, which is a non-nil error.
@@ -324,7 +324,7 @@ func TestAtomicWithAContextThatPanics(t *testing.T) {
 	}()
 	fs.hold(false)
 	require.NoError(t, before.Wait(ctx))
-	bounded, cancel := patience.Context(ctx)
+	bounded, cancel := testenv.Context(ctx)
 	defer cancel()
 	require.NoError(t, b.Publish(bounded, bourse.Message{RoutingKey: "q"}), "the next publish comes in")
 }

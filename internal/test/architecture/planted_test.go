@@ -31,7 +31,7 @@ var planted = []struct{ rule, path, text, want string }{
 	{"imports", "storage/wal_test.go", `import "github.com/boursemq/bourse/storage"`, clean},
 	{"imports", "internal/wire/wire.go", `import "github.com/boursemq/bourse/internal/invariant"`, "internal/wire may not import"},
 	{"imports", "engine/enginetest/suite.go", `import "github.com/boursemq/bourse/internal/test/enginetest"`, clean},
-	{"imports", "internal/test/brokertest/clock.go", `import "github.com/boursemq/bourse/internal/test/patience"`, clean},
+	{"imports", "internal/test/brokertest/clock.go", `import "github.com/boursemq/bourse/internal/test/testenv"`, clean},
 	{"imports", "flow/flow.go", `import "github.com/boursemq/bourse/internal/test/new/below"`, "is for tests only"},
 	{"imports", "engine/engine.go", `import "github.com/boursemq/bourse/engine/enginetest"`, "is for tests only"},
 	{"imports", "replicate/engine.go", `import "github.com/boursemq/bourse/replicate/internal/test/net"`, "is for tests only"},

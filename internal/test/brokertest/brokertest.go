@@ -13,7 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -57,7 +57,7 @@ func firing(b *bourse.Broker, clock *bourse.TestClock) bool {
 // Open opens a broker and declares ds. The broker is closed at the end of the test.
 func Open(t testing.TB, opts bourse.Options, ds ...bourse.Declaration) *bourse.Broker {
 	t.Helper()
-	patience.NoLeaks(t)
+	testenv.NoLeaks(t)
 	b, err := bourse.NewBroker(ctx, opts)
 	require.NoError(t, err)
 	b, err = Wrap(b, opts)
@@ -107,7 +107,7 @@ func Consume(t testing.TB, b *bourse.Broker, queue string, prefetch int) *bourse
 
 // Next returns the next delivery of s. The test fails if none comes.
 func Next(t require.TestingT, s *bourse.Subscription) *bourse.Delivery {
-	bounded, cancel := patience.Context(ctx)
+	bounded, cancel := testenv.Context(ctx)
 	defer cancel()
 	d, err := s.Next(bounded)
 	require.NoError(t, err)

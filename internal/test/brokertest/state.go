@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -29,9 +29,9 @@ func Browse(b *bourse.Broker, queue string) (held []*bourse.Browsed, err error) 
 }
 
 // References returns an error unless the log of b counts exactly the references that the queues hold. The log learns of changes only at
-// the end of each batch. A broker may still be moving messages by itself, so References retries for up to patience.Limit.
+// the end of each batch. A broker may still be moving messages by itself, so References retries for up to testenv.Limit.
 func References(b *bourse.Broker) error {
-	for until := time.Now().Add(patience.Limit); ; runtime.Gosched() {
+	for until := time.Now().Add(testenv.Limit); ; runtime.Gosched() {
 		s, held := b.Stats(), 0
 		for _, q := range s.Queues {
 			held += q.Ready + q.Unacked + q.Delayed + q.Dying - q.Transient

@@ -9,19 +9,19 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the suite accepts a correct engine, and rejects every faulty one that we could think of. Method: the reference engine must pass.
 // Then all cases run with each planted fault, and at least one case must fail.
 
-func harness(d *Disk, patience time.Duration) Harness {
+func harness(d *Disk, timeout time.Duration) Harness {
 	var e *MemoryEngine
 	return Harness{
 		Open:     func() (bourse.Engine, error) { e = Memory(d); return e, nil },
 		Snapshot: func(shard uint64) error { return e.Snapshot(shard) },
 		Held:     func(shard uint64) int { return e.Held(shard) },
-		Patience: patience,
+		Patience: timeout,
 	}
 }
 
@@ -38,7 +38,7 @@ func TestMemoryAlone(t *testing.T) {
 }
 
 func TestFaultsAreCaught(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	for f := none + 1; f < faults; f++ {
 		t.Run(f.String(), func(t *testing.T) {
 			t.Parallel()

@@ -224,11 +224,11 @@ func (m *Machine) Restore(bodies engine.Bodies, r io.Reader) error {
 func (m *Machine) forbid() { m.forbidden.Store(true) }
 
 // AwaitLead waits until the first Lead(true).
-func (m *Machine) AwaitLead(patience time.Duration) bool {
+func (m *Machine) AwaitLead(timeout time.Duration) bool {
 	select {
 	case <-m.led:
 		return true
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		return false
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // subscribe starts a subscription, which is closed at the end of the case.
@@ -215,7 +215,7 @@ func init() {
 			require.NoError(c, c.delivered(s, "c")[0].AckSync(c.ctx))
 
 			require.NoError(c, c.next().DeleteIf(c.ctx, bourse.DeleteOnly{IfEmpty: true}, q))
-			patience.Within("the end of the subscription", func() { <-s.Done() })
+			testenv.Within("the end of the subscription", func() { <-s.Done() })
 			require.ErrorIs(c, s.Err(), bourse.ErrQueueGone)
 		},
 	}

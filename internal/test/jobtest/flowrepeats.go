@@ -11,7 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // batch adds a job for each number to a new Batch, and flushes or closes it.
@@ -39,7 +39,7 @@ func upTo(n int) (numbers []int) {
 // forgotten waits until the retention of the flow is over.
 func (f *flows) forgotten() {
 	f.Helper()
-	patience.Until(f, func() bool {
+	testenv.Until(f, func() bool {
 		_, err := flow.Get(f.ctx, f.next(), f.id)
 		return errors.Is(err, bourse.ErrNotFound)
 	}, "the end of the retention")
@@ -160,7 +160,7 @@ func init() {
 				require.ErrorIs(c, err, bourse.ErrNotFound)
 				for range steps {
 					var d *bourse.Delivery
-					patience.Until(c, func() bool { d, err = c.all[0].Get(c.ctx, c.q); return err == nil })
+					testenv.Until(c, func() bool { d, err = c.all[0].Get(c.ctx, c.q); return err == nil })
 					require.NoError(c, handle(c.ctx, d))
 					seen, err := inbox.Seen(c.ctx, d)
 					require.True(c, seen || err != nil)

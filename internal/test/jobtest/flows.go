@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // flows is a case with two queues, whose handlers are looked up by step name. A step without a handler returns its argument plus the
@@ -109,7 +109,7 @@ func (f *flows) ends(state flow.State, counts flow.Counts) (steps []string) {
 func (f *flows) awaitCounts(want flow.Counts) {
 	f.Helper()
 	b := f.next()
-	patience.Until(f, func() bool {
+	testenv.Until(f, func() bool {
 		s, err := flow.Get(f.ctx, b, f.id)
 		return err == nil && s.Counts == want && s.State == flow.Running
 	}, fmt.Sprintf("the counts %+v", want))

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // features has the cases of each file, by the name of its feature.
@@ -54,7 +54,7 @@ func RunInBubble(t *testing.T, brokers ...*bourse.Broker) {
 }
 
 func runCase(t *testing.T, name string, run func(*callers), brokers []*bourse.Broker) {
-	ctx, cancel := patience.Context(t.Context())
+	ctx, cancel := testenv.Context(t.Context())
 	defer cancel()
 	run(&callers{T: t, name: name, ctx: ctx, all: brokers, q: name + ".q", r: name + ".r", x: name + ".x"})
 }
@@ -101,14 +101,14 @@ func (c *callers) work(queue string, h bourse.Handler, opts bourse.WorkOptions) 
 	c.Helper()
 	w, err := c.next().StartWork(c.ctx, queue, h, opts)
 	require.NoError(c, err)
-	c.Cleanup(func() { patience.Within("the end of a Work", func() { <-w.Done() }) })
+	c.Cleanup(func() { testenv.Within("the end of a Work", func() { <-w.Done() }) })
 }
 
 // awaitStats waits until the statistics of a queue satisfy ok, and returns them.
 func (c *callers) awaitStats(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
 	c.Helper()
 	b := c.next()
-	patience.Until(c, func() (known bool) { s, known = b.QueueStats(queue); return known && ok(s) }, "the state of "+queue)
+	testenv.Until(c, func() (known bool) { s, known = b.QueueStats(queue); return known && ok(s) }, "the state of "+queue)
 	return s
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func (c *callers) publish(m bourse.Message) {
@@ -27,7 +27,7 @@ func (c *callers) await(queue string) *bourse.Delivery {
 // awaitExchangeGone waits until no broker has the exchange.
 func (c *callers) awaitExchangeGone(name string) {
 	for _, b := range c.all {
-		patience.Until(c, func() bool { _, ok := b.Exchange(name); return !ok }, "the end of "+name)
+		testenv.Until(c, func() bool { _, ok := b.Exchange(name); return !ok }, "the end of "+name)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var forAnHour = bourse.StatusMemory{Window: time.Hour}
@@ -18,7 +18,7 @@ var forAnHour = bourse.StatusMemory{Window: time.Hour}
 // corrects its clock between two nodes' answers, the times differ, and it asks again.
 func (c *callers) status(queue, id string) (s bourse.Status, due time.Time) {
 	c.Helper()
-	patience.Until(c, func() (same bool) {
+	testenv.Until(c, func() (same bool) {
 		var since time.Time
 		same = true
 		for i, b := range c.all {
@@ -49,7 +49,7 @@ func (c *callers) statusIs(queue, id string, want bourse.Status) {
 func (c *callers) awaitStatus(queue, id string, ok func(bourse.Status) bool) bourse.Status {
 	c.Helper()
 	b := c.next()
-	patience.Until(c, func() bool { s, err := b.Status(c.ctx, queue, id); return err == nil && ok(s) }, "the status of "+id)
+	testenv.Until(c, func() bool { s, err := b.Status(c.ctx, queue, id); return err == nil && ok(s) }, "the status of "+id)
 	s, _ := c.status(queue, id)
 	return s
 }

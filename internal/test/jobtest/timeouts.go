@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func awaitContextEnd(ctx context.Context, _ *bourse.Delivery) error {
@@ -25,7 +25,7 @@ func init() {
 			require.NoError(c, c.next().WorkOne(c.ctx, c.q, awaitContextEnd, bourse.WorkOptions{}))
 			b := c.next()
 			var dead *bourse.Browsed
-			patience.Until(c, func() bool {
+			testenv.Until(c, func() bool {
 				for m, err := range b.Browse(c.ctx, c.r, bourse.BrowseOptions{}) {
 					require.NoError(c, err)
 					dead = m
@@ -52,8 +52,8 @@ func init() {
 				deliveryEnd = d.Deadline()
 				return nil
 			}, bourse.WorkOptions{Timeout: time.Minute, Middleware: bourse.Chain(bourse.Timeout(time.Second))}))
-			require.WithinDuration(c, time.Now().Add(24*time.Hour), ctxEnd, patience.Limit)
-			require.WithinDuration(c, ctxEnd.Add(time.Hour), deliveryEnd, patience.Limit, "an AckDeadline to clean up")
+			require.WithinDuration(c, time.Now().Add(24*time.Hour), ctxEnd, testenv.Limit)
+			require.WithinDuration(c, ctxEnd.Add(time.Hour), deliveryEnd, testenv.Limit, "an AckDeadline to clean up")
 		},
 		"the message of a schedule has its kind and its timeout": func(c *callers) {
 			m, err := bourse.Kind[int]{Name: "sweep", Queue: c.q, Defaults: bourse.Message{Timeout: time.Minute}}.Message(1)

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // submit returns whether m was a duplicate.
@@ -67,7 +67,7 @@ func init() {
 				all, _ := b.SubmitBatch(c.ctx, []bourse.Message{twice, twice})
 				result <- all
 			}()
-			patience.Until(c, func() bool { s, _ := b.QueueStats(c.q); return s.Waiting >= 2 }, "both wait")
+			testenv.Until(c, func() bool { s, _ := b.QueueStats(c.q); return s.Waiting >= 2 }, "both wait")
 			c.get(c.q)
 			c.get(c.q)
 			require.Equal(c, []bourse.Submitted{{ID: "job"}, {ID: "job", Duplicate: true}}, receive(c, result))

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // workQueues starts a Work on several queues, which stops at the end of the case.
@@ -17,7 +17,7 @@ func (c *callers) workQueues(weights map[string]int, h bourse.Handler, opts bour
 	c.Helper()
 	w, err := c.next().StartWorkQueues(c.ctx, weights, h, opts)
 	require.NoError(c, err)
-	c.Cleanup(func() { patience.Within("the end of a Work", func() { <-w.Done() }) })
+	c.Cleanup(func() { testenv.Within("the end of a Work", func() { <-w.Done() }) })
 	return w
 }
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // pageAddress is where the programs of the manual listen. The test moves them to a free port with the variable ADDR.
@@ -46,7 +46,7 @@ type terminal struct {
 }
 
 func newTerminal(t *testing.T) *terminal {
-	ctx, cancel := patience.Context(context.Background())
+	ctx, cancel := testenv.Context(context.Background())
 	term := &terminal{t: t, ctx: ctx, dir: t.TempDir()}
 	t.Cleanup(func() {
 		cancel() // kills the program

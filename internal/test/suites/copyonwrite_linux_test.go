@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // copyOnWrite opens a broker on a disk with Btrfs, with that many messages in queue q.
@@ -36,7 +36,7 @@ func TestCopyOnWrite(t *testing.T) {
 	const messages = 300
 	r := copyOnWrite(t, messages)
 	remove := r.ballast(math.MaxInt)
-	bounded, cancel := patience.Context(ctx)
+	bounded, cancel := testenv.Context(ctx)
 	defer cancel()
 	for n := range messages {
 		d, err := r.b.Get(bounded, "q")
@@ -54,7 +54,7 @@ func TestCopyOnWrite(t *testing.T) {
 // one.
 func TestCopyOnWriteSnapshot(t *testing.T) {
 	r := copyOnWrite(t, 2)
-	bounded, cancel := patience.Context(ctx)
+	bounded, cancel := testenv.Context(ctx)
 	defer cancel()
 	d, err := r.b.Get(bounded, "q")
 	require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestCopyOnWriteSnapshot(t *testing.T) {
 	remove := r.ballast(math.MaxInt)
 	acked := make(chan error, 1)
 	go func() { acked <- d.AckSync(bounded) }() // ends when there is space
-	patience.Until(t, func() bool { return r.b.Stats().Storage.DiskFull }, "a full disk")
+	testenv.Until(t, func() bool { return r.b.Stats().Storage.DiskFull }, "a full disk")
 	refused := r.b.PublishAsync(bounded, bourse.Message{RoutingKey: "q"})
 	remove()
 	require.ErrorIs(t, refused.Wait(bounded), bourse.ErrDiskFull)

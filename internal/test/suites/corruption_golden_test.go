@@ -18,20 +18,20 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 var (
-	brokenOpens = flag.Int("damage.brokers", patience.Size(60, 200), "damaged directories that TestDamageGolden opens")
-	brokenSeed  = flag.Uint64("damage.seed", 0, "first seed of TestDamageGolden; 0: that of patience.Seed")
+	brokenOpens = flag.Int("damage.brokers", testenv.Size(60, 200), "damaged directories that TestDamageGolden opens")
+	brokenSeed  = flag.Uint64("damage.seed", 0, "first seed of TestDamageGolden; 0: that of testenv.Seed")
 )
 
 func TestDamageGolden(t *testing.T) {
 	noLeaks(t)
 	seed := *brokenSeed
 	if seed == 0 {
-		seed = uint64(patience.Seed())
+		seed = uint64(testenv.Seed())
 	}
 	closed := brokertest.ReadFiles(t, filepath.Join(goldenDir, "closed"))
 	killed := brokertest.ReadFiles(t, filepath.Join(goldenDir, "killed"))

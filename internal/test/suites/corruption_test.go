@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -114,7 +114,7 @@ func TestWorkBesideDamage(t *testing.T) {
 	require.Equal(t, []string{"1", "2", "3"}, got)
 
 	b = open(t, bourse.Options{Engine: onFS(t, crashed(left))})
-	working, stop := patience.Context(ctx)
+	working, stop := testenv.Context(ctx)
 	defer stop()
 	got = nil
 	require.NoError(t, b.Work(working, "q", func(_ context.Context, d *bourse.Delivery) error {

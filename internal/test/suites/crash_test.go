@@ -26,12 +26,12 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 var (
-	crashImages = flag.Int("images", patience.Size(100, 300), "images of TestCrash tests")
+	crashImages = flag.Int("images", testenv.Size(100, 300), "images of TestCrash tests")
 	crashSeed   = flag.Int64("crash-seed", 1, "first seed of TestCrashFS")
 )
 
@@ -220,7 +220,7 @@ func crashBroker(e bourse.Engine, clock bourse.Clock) (*bourse.Broker, error) {
 
 // waitForDead waits until no dead letter is being moved.
 func waitForDead(b *bourse.Broker) error {
-	for until := time.Now().Add(patience.Limit); ; runtime.Gosched() {
+	for until := time.Now().Add(testenv.Limit); ; runtime.Gosched() {
 		n := 0
 		for _, q := range b.Stats().Queues {
 			n += q.Dying
@@ -518,7 +518,7 @@ func (r *crashRun) temporary() error {
 }
 
 func TestCrashFS(t *testing.T) {
-	patience.NoLeaks(t)
+	testenv.NoLeaks(t)
 	var counts crashCounts
 	share := 1
 	if *crashImages < 5000 {

@@ -21,7 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const diskPrefix = "bourse-disk-"
@@ -44,7 +44,7 @@ type disk struct {
 func newDisk(t *testing.T, kind string, bytes int64, must bool) *disk {
 	t.Helper()
 	if !must {
-		patience.OnlyLong(t)
+		testenv.OnlyLong(t)
 	}
 	diskMu.Lock()
 	defer diskMu.Unlock()
@@ -144,7 +144,7 @@ func (d *disk) again() error {
 	err := syscall.Unmount(d.dir, 0)
 	pause := time.NewTicker(time.Millisecond)
 	defer pause.Stop()
-	for end := time.Now().Add(patience.Limit); errors.Is(err, syscall.EBUSY) && time.Now().Before(end); {
+	for end := time.Now().Add(testenv.Limit); errors.Is(err, syscall.EBUSY) && time.Now().Before(end); {
 		<-pause.C
 		err = syscall.Unmount(d.dir, 0)
 	}
@@ -200,7 +200,7 @@ func removeOldDisks() {
 
 // The disks that a killed process has left are removed.
 func TestOldDisks(t *testing.T) {
-	patience.OnlyLong(t)
+	testenv.OnlyLong(t)
 	if testing.Short() {
 		t.Skip("it mounts")
 	}

@@ -22,17 +22,17 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
-var faultPoints = flag.Int("faults.points", patience.Size(50, 100), "calls that TestFaultEveryCall makes fail, at least so many")
+var faultPoints = flag.Int("faults.points", testenv.Size(50, 100), "calls that TestFaultEveryCall makes fail, at least so many")
 
 func TestFaultEveryCall(t *testing.T) {
 	defer invariant.WatchLocks()()
 	noLeaks(t)
 	points, ops := 0, map[string]int{}
-	step := patience.Size(29, 4) // one call in this many fails; every call in `make faults`
+	step := testenv.Size(29, 4) // one call in this many fails; every call in `make faults`
 	if *faultPoints >= 1000 {
 		step = 1
 	}
@@ -139,7 +139,7 @@ func (f *faultRun) compare(t *testing.T, b *bourse.Broker, what string) {
 
 // work publishes and acks until something fails.
 func (f *faultRun) work(t *testing.T, b *bourse.Broker, rng *rand.Rand, name, what string) error {
-	bounded, cancel := patience.Context(ctx)
+	bounded, cancel := testenv.Context(ctx)
 	defer cancel()
 	if err := b.Declare(bounded, bourse.Queue{Name: "q"}); err != nil {
 		return err

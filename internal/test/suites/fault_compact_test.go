@@ -12,18 +12,18 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 // Each call of the file system fails in turn, once or from then on, and no confirmed message is lost.
 func TestCompactFails(t *testing.T) {
 	noLeaks(t)
-	points, step := 0, patience.Size(29, 7) // `make faults` fails every call
+	points, step := 0, testenv.Size(29, 7) // `make faults` fails every call
 	if *faultPoints >= 1000 {
 		step = 1
 	}
-	rng := rand.New(rand.NewPCG(uint64(patience.Seed()), 0))
+	rng := rand.New(rand.NewPCG(uint64(testenv.Seed()), 0))
 	for _, fault := range []error{syscall.EIO, syscall.ENOSPC, syscall.EMFILE} {
 		for _, forever := range []bool{false, true} {
 			for n, reached := 1+rng.IntN(step), true; reached; n += step {

@@ -21,14 +21,14 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 func TestFaultEveryCallStalls(t *testing.T) {
 	noLeaks(t)
 	points, ops := 0, map[string]int{}
-	step := patience.Size(7, 1) // one call in this many hangs
+	step := testenv.Size(7, 1) // one call in this many hangs
 	if *faultPoints >= 1000 {
 		step = 1
 	}
@@ -118,7 +118,7 @@ func (s *stallRun) run(t *testing.T, seed uint64, n int) string {
 			if err != nil {
 				require.ErrorIs(t, err, context.Canceled, s.what)
 			}
-		case <-time.After(patience.Limit):
+		case <-time.After(testenv.Limit):
 			buf := make([]byte, 1<<20)
 			t.Fatalf("%s (%s): the publisher cannot give up\n%s", s.what, stall.Op(), buf[:runtime.Stack(buf, true)])
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -59,7 +59,7 @@ func fillAndDrain(t *testing.T, fs storage.FS, dir string) {
 			require.NoError(t, d.Ack())
 		}
 		require.NoError(t, s.Close())
-		patience.Until(t, func() bool {
+		testenv.Until(t, func() bool {
 			err := b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "probe"})
 			if err != nil {
 				require.ErrorIs(t, err, bourse.ErrDiskFull)
@@ -97,7 +97,7 @@ func TestDiskFullGrows(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	n := len(fillUp(t, b, 0))
 	fs.SetCapacity(2 << 20)
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		return b.Publish(ctx, bourse.Message{RoutingKey: "q"}) == nil
 	})
 	require.Equal(t, n+1, stats(t, b, "q").Ready)
@@ -122,7 +122,7 @@ func TestDiskFullFrees(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, n-1, purged)
 	lost := fs.Crash(storage.CrashLost, func(int) int { return 0 })
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		return b.Publish(ctx, bourse.Message{RoutingKey: "q"}) == nil
 	})
 	require.NoError(t, b.Close())
@@ -256,7 +256,7 @@ func TestDirInUse(t *testing.T) {
 	require.ErrorIs(t, err, bourse.ErrDirInUse)
 	require.NoError(t, b.Close())
 
-	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+patience.Limit.String())
+	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+testenv.Limit.String())
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=run|%s|0", killEnv, dir))
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -51,5 +51,5 @@ func TestMinFreeDiskOfWindows(t *testing.T) {
 	require.NotEmpty(t, confirmed)
 	require.InDelta(t, minFree, b.Stats().Storage.DiskFree, minFree/4)
 	require.Len(t, drain(t, b, "q"), len(confirmed))
-	patience.Until(t, func() bool { return b.Publish(ctx, bourse.Message{RoutingKey: "q"}) == nil }, "publishing again")
+	testenv.Until(t, func() bool { return b.Publish(ctx, bourse.Message{RoutingKey: "q"}) == nil }, "publishing again")
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/flowtest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -24,7 +24,7 @@ func passSegments(t *testing.T, b *bourse.Broker, fs storage.FS) {
 	const messages = 2000
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	brokertest.Leave(t, b, messages, messages)
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		names, err := fs.ReadDir("data")
 		require.NoError(t, err)
 		return len(slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".log") })) < 20
@@ -55,7 +55,7 @@ func TestFlowsSurviveMaintenance(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			limited, cancel := patience.Context(context.Background())
+			limited, cancel := testenv.Context(context.Background())
 			defer cancel()
 			fs, run := new(storage.MemFS), &flowtest.Run{Dir: t.TempDir(), Seed: 1, Graphs: 15}
 			b := open(t, bourse.Options{Engine: onFS(t, fs)})

@@ -24,7 +24,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -138,7 +138,7 @@ func (r *fullRun) take(n int, relief func()) {
 				relief()
 				relief = nil
 			}
-			patience.Until(r.t, func() bool {
+			testenv.Until(r.t, func() bool {
 				err = call()
 				if err != nil {
 					require.ErrorIs(r.t, err, bourse.ErrDiskFull)
@@ -178,7 +178,7 @@ func (r *fullRun) left() int { return len(r.stored[0]) + len(r.stored[1]) + len(
 
 // accepts waits until publishing works.
 func (r *fullRun) accepts(what string) {
-	patience.Until(r.t, func() bool {
+	testenv.Until(r.t, func() bool {
 		err := r.b.Publish(ctx, bourse.Message{RoutingKey: "other"})
 		if err != nil {
 			require.ErrorIs(r.t, err, bourse.ErrDiskFull)
@@ -222,7 +222,7 @@ var fullScenarios = []struct {
 		kept := r.scatter()
 		remove := r.ballast(math.MaxInt)
 		r.take(r.left(), func() { // all files are nearly empty, and there is no block for another
-			bounded, cancel := patience.Context(ctx)
+			bounded, cancel := testenv.Context(ctx)
 			defer cancel()
 			if err := r.b.Compact(bounded); err != nil {
 				require.ErrorIs(r.t, err, bourse.ErrDiskFull)
@@ -305,7 +305,7 @@ const descriptorsEnv = "BOURSE_DESCRIPTORS_CHILD"
 
 // runOutOfDescriptors works in a process that runs out of file descriptors, and returns how often that happened.
 func runOutOfDescriptors(t *testing.T) (times int) {
-	cmd := exec.Command(os.Args[0], "-test.run=^TestDescriptorsChild$", "-test.timeout="+patience.Limit.String())
+	cmd := exec.Command(os.Args[0], "-test.run=^TestDescriptorsChild$", "-test.timeout="+testenv.Limit.String())
 	cmd.Env = append(os.Environ(), descriptorsEnv+"="+filepath.Join(t.TempDir(), "data"))
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -337,14 +337,14 @@ func TestDescriptorsChild(t *testing.T) {
 	for range rounds {
 		limit(3) // fewer than are open, so none can be opened
 		all = append(all, fillUp(t, b, len(all))...)
-		bounded, cancel := patience.Context(ctx)
+		bounded, cancel := testenv.Context(ctx)
 		d, err := b.Get(bounded, "q") // stored messages can still be consumed
 		require.NoError(t, err)
 		require.Equal(t, all[0], d.ID)
 		require.NoError(t, d.Release(0))
 		cancel()
 		limit(before.Cur)
-		patience.Until(t, func() bool {
+		testenv.Until(t, func() bool {
 			err := b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "probe"})
 			if err != nil {
 				require.ErrorIs(t, err, bourse.ErrDiskFull)

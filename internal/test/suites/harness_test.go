@@ -10,7 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // goldenDir has the directories that releases have left, see internal/test/api/golden_test.go.
@@ -22,7 +22,7 @@ var (
 	newClock  = brokertest.NewClock
 	advance   = brokertest.Advance
 	barrier   = brokertest.Barrier
-	noLeaks   = patience.NoLeaks
+	noLeaks   = testenv.NoLeaks
 	open      = brokertest.Open
 	onFS      = brokertest.OnFS
 	crashed   = brokertest.Crashed

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -204,7 +204,7 @@ var idleCases = []idleCase{
 func TestIdleCommands(t *testing.T) {
 	segment, n := 1<<20, *idleCommands
 	if n == 0 {
-		n = patience.Size(30, 90)
+		n = testenv.Size(30, 90)
 	}
 	all := new(kindCounts)
 	for _, c := range idleCases {

@@ -23,12 +23,12 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/flowtest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var (
-	flowGraphs = flag.Int("flows", patience.Size(15, 120), "graphs of TestKillFlows")
-	flowSeed   = flag.Int64("flows.seed", 0, "seed of TestKillFlows; 0: that of patience.Seed")
+	flowGraphs = flag.Int("flows", testenv.Size(15, 120), "graphs of TestKillFlows")
+	flowSeed   = flag.Int64("flows.seed", 0, "seed of TestKillFlows; 0: that of testenv.Seed")
 )
 
 const (
@@ -61,7 +61,7 @@ func TestKillFlowsChild(t *testing.T) {
 func (args flowArgs) runUntilKilled(t *testing.T, rng *rand.Rand, replay string) (moves, atPoint bool) {
 	text, err := json.Marshal(args)
 	require.NoError(t, err)
-	cmd := exec.Command(os.Args[0], "-test.run=^TestKillFlowsChild$", "-test.timeout="+(2*patience.Limit).String())
+	cmd := exec.Command(os.Args[0], "-test.run=^TestKillFlowsChild$", "-test.timeout="+(2*testenv.Limit).String())
 	cmd.Env = append(os.Environ(), flowEnv+"="+string(text))
 	if args.Gen%2 == 1 {
 		cmd.Env = append(cmd.Env, killPointEnv+"="+drawKillPoint(rng, 40).String())
@@ -69,7 +69,7 @@ func (args flowArgs) runUntilKilled(t *testing.T, rng *rand.Rand, replay string)
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	cmd.Stderr = &out
-	goal, limit := args.Run.Progress()+int64(1+rng.Intn(stepsPerLife*flowtest.StepBytes)), patience.Limit
+	goal, limit := args.Run.Progress()+int64(1+rng.Intn(stepsPerLife*flowtest.StepBytes)), testenv.Limit
 	if rng.Intn(10) == 0 { // at about the time when it opens
 		limit = time.Duration(1+rng.Intn(30)) * time.Millisecond
 	}
@@ -89,7 +89,7 @@ func (args flowArgs) runUntilKilled(t *testing.T, rng *rand.Rand, replay string)
 			waits = (args.Run.Progress() < goal || aims && !args.Run.Submitting()) && !args.Run.Finished(1)
 		case <-late:
 			waits = false
-			moves = limit < patience.Limit
+			moves = limit < testenv.Limit
 		case <-ended:
 			waits = false
 		}
@@ -102,7 +102,7 @@ func (args flowArgs) runUntilKilled(t *testing.T, rng *rand.Rand, replay string)
 }
 
 func TestKillFlows(t *testing.T) {
-	seed, began := cmp.Or(*flowSeed, patience.Seed()), time.Now()
+	seed, began := cmp.Or(*flowSeed, testenv.Seed()), time.Now()
 	replay := fmt.Sprintf("the same graphs: go test -run '^TestKillFlows$' ./internal/test/suites -flows %d -flows.seed %d", *flowGraphs, seed)
 	run := &flowtest.Run{Dir: t.TempDir(), Seed: uint64(seed), Graphs: *flowGraphs}
 	args, rng, points := flowArgs{Run: run, Dir: filepath.Join(t.TempDir(), "data")}, rand.New(rand.NewSource(seed)), 0
@@ -116,7 +116,7 @@ func TestKillFlows(t *testing.T) {
 	finished := run.Finished(1)
 	b, err := killOpen("run", args.Dir, args.Gen)
 	require.NoError(t, err, replay)
-	limited, cancel := patience.Context(t.Context())
+	limited, cancel := testenv.Context(t.Context())
 	defer cancel()
 	stop := run.Serve(limited, b, 0, 1)
 	report := run.Check(limited, b)

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -48,7 +48,7 @@ func drawKillPoint(rng *rand.Rand, most int) killPoint {
 
 // recovery starts a process that opens and closes what the last one left. It dies at a kill point if it reaches one.
 func (r *killRun) recovery(gen int) {
-	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+patience.Limit.String())
+	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+testenv.Limit.String())
 	point := drawKillPoint(r.rng, 4)
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=recover|%s|%d", killEnv, r.dir, gen), killPointEnv+"="+point.String())
 	out, err := cmd.Output()

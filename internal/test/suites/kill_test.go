@@ -29,12 +29,12 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var (
 	kills    = flag.Int("kills", 10, "kills of TestKill")
-	killSeed = flag.Int64("kill-seed", 0, "seed of TestKill; 0: that of patience.Seed")
+	killSeed = flag.Int64("kill-seed", 0, "seed of TestKill; 0: that of testenv.Seed")
 )
 
 // killKey is a message in a queue.
@@ -355,7 +355,7 @@ type killRun struct {
 func (r *killRun) once(gen int) {
 	t := r.t
 	r.model.bulk = killBulk{gen: gen, confirmed: map[int]int{}}
-	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+patience.Limit.String())
+	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+testenv.Limit.String())
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s|%s|%d", killEnv, r.mode, r.dir, gen))
 	itself := r.points && gen%2 == 1
 	if itself {
@@ -415,7 +415,7 @@ func (r *killRun) check(gen int) {
 	t := r.t
 	b, err := killOpen(r.mode, r.dir, gen+1)
 	require.NoError(t, err, r.replay)
-	patience.Until(t, func() bool { // dead letters are still being moved
+	testenv.Until(t, func() bool { // dead letters are still being moved
 		q, _ := b.QueueStats("jobs")
 		return q.Dying == 0
 	}, r.replay)
@@ -442,7 +442,7 @@ func (r *killRun) check(gen int) {
 func TestKill(t *testing.T) {
 	seed := *killSeed
 	if seed == 0 {
-		seed = patience.Seed()
+		seed = testenv.Seed()
 	}
 	dir := filepath.Join(t.TempDir(), "data")
 	r := &killRun{
@@ -494,7 +494,7 @@ func TestKillPoison(t *testing.T) {
 	var lines []string
 	for run := 1; ; run++ {
 		require.LessOrEqual(t, run, killRetries+2)
-		cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+patience.Limit.String())
+		cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$", "-test.timeout="+testenv.Limit.String())
 		cmd.Env = append(os.Environ(), fmt.Sprintf("%s=poison|%s|%d", killEnv, dir, run))
 		out, _ := cmd.Output()
 		for line := range strings.Lines(string(out)) {
@@ -513,7 +513,7 @@ func TestKillPoison(t *testing.T) {
 
 	b, err = killOpen("run", dir, 0)
 	require.NoError(t, err)
-	patience.Until(t, func() bool {
+	testenv.Until(t, func() bool {
 		q, _ := b.QueueStats("jobs")
 		return q.Dying == 0
 	})

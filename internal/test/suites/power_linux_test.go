@@ -24,14 +24,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 var (
 	powerCuts = flag.Int("power.cuts", 0, "cuts of TestPower, which then must run; 0: a few, if it can")
 	powerFS   = flag.String("power.fs", "ext4", "file system of TestPower: ext4 or xfs")
-	powerSeed = flag.Int64("power.seed", 0, "seed of TestPower; 0: that of patience.Seed")
+	powerSeed = flag.Int64("power.seed", 0, "seed of TestPower; 0: that of testenv.Seed")
 )
 
 // powerLanes is the number of disks that are tested in parallel, since a cycle is mostly waiting.
@@ -101,7 +101,7 @@ func (r *powerRun) cycle(gen int) {
 func TestPower(t *testing.T) {
 	seed, cuts, must := *powerSeed, *powerCuts, *powerCuts > 0
 	if seed == 0 {
-		seed = patience.Seed()
+		seed = testenv.Seed()
 	}
 	if !must {
 		if testing.Short() {

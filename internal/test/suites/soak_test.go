@@ -19,7 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -30,7 +30,7 @@ import (
 var soak = flag.Duration("soak", 0, "how long TestSoak works; 0: a few rounds")
 
 // soakTimeout is the timeout of the soak test's waits. It is longer than usual, since a machine may be busy for a while in a long run.
-const soakTimeout = 4 * patience.Limit
+const soakTimeout = 4 * testenv.Limit
 
 // resourceUsage holds the resources that must not grow.
 type resourceUsage struct {
@@ -40,7 +40,7 @@ type resourceUsage struct {
 }
 
 func TestSoak(t *testing.T) {
-	seed := patience.Seed()
+	seed := testenv.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	const segment = 1 << 20
@@ -58,7 +58,7 @@ func TestSoak(t *testing.T) {
 		bourse.Queue{Name: "fast", Transient: true},
 		bourse.Queue{Name: "deep"},
 	)
-	n, least := patience.Size(4_000, 20_000), 3
+	n, least := testenv.Size(4_000, 20_000), 3
 	if *soak > 0 {
 		n = 20_000
 	}
@@ -80,7 +80,7 @@ func TestSoak(t *testing.T) {
 		}
 	}
 	most := first.heap + first.heap/20 + 512<<10
-	for deadline := time.Now().Add(patience.Limit); time.Now().Before(deadline); last = awaitIdle(t, b, dir, segment) {
+	for deadline := time.Now().Add(testenv.Limit); time.Now().Before(deadline); last = awaitIdle(t, b, dir, segment) {
 		if last.goroutines <= first.goroutines && last.descriptors <= first.descriptors && last.heap <= most {
 			break // else something was still on its way out
 		}
@@ -172,7 +172,7 @@ func awaitIdle(t *testing.T, b *bourse.Broker, dir string, segment int64) (v res
 	for deadline := time.Now().Add(soakTimeout); size(t, dir) > 4*segment+4*storage.DefaultSegmentBytes/16; runtime.Gosched() {
 		require.True(t, time.Now().Before(deadline), "%d bytes: %+v", size(t, dir), b.Stats().Storage)
 	}
-	for deadline := time.Now().Add(patience.Limit); ; runtime.Gosched() { // what is past its last statement
+	for deadline := time.Now().Add(testenv.Limit); ; runtime.Gosched() { // what is past its last statement
 		var ms runtime.MemStats
 		runtime.GC()
 		runtime.GC()

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestSpaceWithPreallocate(t *testing.T) {
@@ -29,6 +29,6 @@ func TestSpaceWithPreallocate(t *testing.T) {
 	for range burst {
 		require.NoError(t, next(t, s).Ack())
 	}
-	patience.Until(t, func() bool { return size(t, dir) <= 2*preallocate+constant })
+	testenv.Until(t, func() bool { return size(t, dir) <= 2*preallocate+constant })
 	require.NoError(t, b.Close())
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: an idle directory takes at most 2 × backlog + 64 MiB, even in the cases in which other brokers keep everything: one old message
@@ -98,7 +98,7 @@ func TestSpace(t *testing.T) {
 			fill(b)
 			live := int64(b.Stats().Storage.References) * 200
 			used := size(t, dir)
-			for deadline := time.Now().Add(patience.Limit); used > 2*live+constant; used = size(t, dir) {
+			for deadline := time.Now().Add(testenv.Limit); used > 2*live+constant; used = size(t, dir) {
 				require.True(t, time.Now().Before(deadline), "%d bytes, of which at most %d live: %+v", used, live, b.Stats().Storage)
 				runtime.Gosched()
 			}

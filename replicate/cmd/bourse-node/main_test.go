@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/cli"
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -92,7 +92,7 @@ func must(t *testing.T, err error) {
 }
 
 func (p *process) wait() int {
-	patience.Within(fmt.Sprint(p.cmd.Args[1:]), func() { <-p.exited })
+	testenv.Within(fmt.Sprint(p.cmd.Args[1:]), func() { <-p.exited })
 	return p.cmd.ProcessState.ExitCode()
 }
 
@@ -112,7 +112,7 @@ func (p *process) signal(s os.Signal) *process {
 // announced returns the value of a line that serve prints at its start.
 func (p *process) announced(label string) string {
 	p.t.Helper()
-	patience.Until(p.t, func() bool { return strings.Contains(p.String(), "\nreadiness: ") || isClosed(p.exited) })
+	testenv.Until(p.t, func() bool { return strings.Contains(p.String(), "\nreadiness: ") || isClosed(p.exited) })
 	found := regexp.MustCompile(`(?m)^` + label + `: +(.*)$`).FindStringSubmatch(p.String())
 	if found == nil {
 		p.t.Fatalf("no line %q:\n%s", label, p)
@@ -131,7 +131,7 @@ func (p *process) shows(line string) {
 	var last *process
 	defer func() { p.t.Log(last) }()
 	pace := time.Tick(100 * time.Millisecond) // each attempt is a process
-	patience.Until(p.t, func() bool {
+	testenv.Until(p.t, func() bool {
 		<-pace
 		last = start(p.t, "bourse cluster -at %s", p.api())
 		missing := strings.Contains(line, ": start ") // too few voters are no healthy cluster
@@ -192,7 +192,7 @@ func TestLifeOfACluster(t *testing.T) {
 
 	// A stop is no leave, and so the majority needs both other nodes.
 	nodes[2].signal(syscall.SIGTERM).ends(0, "msg=stopped")
-	patience.Until(t, func() bool { return start(t, "bourse cluster -probe safe-to-stop -at %s", nodes[1].api()).wait() == 1 })
+	testenv.Until(t, func() bool { return start(t, "bourse cluster -probe safe-to-stop -at %s", nodes[1].api()).wait() == 1 })
 	start(t, "bourse cluster remove %s -at %s", s.raft[0], nodes[1].api()).ends(2, "would cost the majority")
 
 	// A new machine takes the place of the stopped one, which learns that when it comes back.

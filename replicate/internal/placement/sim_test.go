@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the planner converges, meets its guarantees, and makes few moves. Method: seeded histories of the world. With -v the test prints
@@ -99,7 +99,7 @@ func (h *history) checkCopies(made, least int) {
 }
 
 func TestLargeCluster(t *testing.T) {
-	for seed := range uint64(patience.Size(1, 9)) {
+	for seed := range uint64(testenv.Size(1, 9)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			// With skew 1 the busiest queue alone is twice the mean load of a node, with 0.9 it is just within the limit.
 			zones, skew := []int{3, 4, 0}[seed%3], []float64{1, 0.8, 0.9}[(seed+seed/3)%3]
@@ -152,7 +152,7 @@ func TestLargeCluster(t *testing.T) {
 // Here the events do not wait for each other, so they hit moves in flight. The zones are uneven and the clusters small, so the balance may
 // be out of reach, but the safety rules, healing, separation and convergence are not.
 func TestOverlappingEvents(t *testing.T) {
-	for seed := range uint64(patience.Size(20, 100)) {
+	for seed := range uint64(testenv.Size(20, 100)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := newWorld(t, seed, 5+int(seed%11), int(seed%5))
 			w.name = "disturbed"

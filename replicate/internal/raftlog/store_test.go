@@ -11,7 +11,7 @@ import (
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/boursemq/bourse/internal/test/patience"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -162,7 +162,7 @@ func damage(t *testing.T, fs *storage.MemFS, rnd *rand.Rand) string {
 
 // Idle groups have an entry in each segment, while the others work for long. The directory stays small, and all is still there.
 func TestSoakBesideIdleGroups(t *testing.T) {
-	patience.NoLeaks(t)
+	testenv.NoLeaks(t)
 	fs := &storage.MemFS{Volatile: true}
 	w, err := resume(fs, span{}, random(1))
 	must(t, err)
@@ -171,7 +171,7 @@ func TestSoakBesideIdleGroups(t *testing.T) {
 		u := pb.Update{ShardID: 100 + g, State: pb.State{Term: 1}, EntriesToSave: []pb.Entry{{Index: 1, Term: 1, Cmd: []byte{byte(g)}}}}
 		must(t, errors.Join(w.s.SaveRaftState([]pb.Update{u}, 1), w.run(10)))
 	}
-	patience.Until(t, func() bool { return w.s.Stats().Segments < int(idle/4) }, "the space is given back")
+	testenv.Until(t, func() bool { return w.s.Stats().Segments < int(idle/4) }, "the space is given back")
 	for g := range idle {
 		got, _, err := w.s.IterateEntries(nil, 0, 100+g, 0, 1, 2, 1000)
 		if err != nil || len(got) != 1 || got[0].Cmd[0] != byte(g) {

@@ -1,5 +1,5 @@
 //go:build long
 
-package patience
+package testenv
 
 const isLong = true

@@ -1,7 +1,8 @@
-// Package patience holds the functions with which tests wait for a condition, never for a fixed time. How long something takes depends on
-// the computer and its load. All tests therefore share one timeout, which is long enough that only a hang reaches it. A test that reaches
-// the timeout prints the stacks of all goroutines.
-package patience
+// Package testenv holds what all tests of a run share: their sizes, their seed, and the timeout of their waits.
+//
+// Tests wait for a condition, never for a fixed time, since how long something takes depends on the computer and its load. The one timeout
+// is long enough that only a hang reaches it. A test that reaches the timeout prints the stacks of all goroutines.
+package testenv
 
 import (
 	"context"
