@@ -465,7 +465,7 @@ func TestTailAndTopFollow(t *testing.T) {
 	require.Len(t, column(t, closed.ok("top", "-json"), "queues"), 1)
 }
 
-var rabbitFile = filepath.Join("..", "..", "admin", "testdata", "rabbitmq", "3.10.8", "rabbitmqctl.json")
+var rabbitFile = filepath.Join("..", "..", "admin", "internal", "definitions", "testdata", "rabbitmq", "3.10.8", "rabbitmqctl.json")
 
 func TestDefinitions(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")

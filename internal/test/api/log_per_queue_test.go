@@ -207,7 +207,7 @@ func TestShardPerQueueLimits(t *testing.T) {
 	err = confirm.Wait(ctx)
 	var rejected *bourse.RejectedError
 	require.ErrorAs(t, err, &rejected)
-	require.Equal(t, &bourse.RejectedError{Refusals: []bourse.Refusal{{"full", bourse.ErrQueueFull}}, Stored: 2}, rejected)
+	require.Equal(t, &bourse.RejectedError{Refusals: []bourse.Refusal{{Queue: "full", Err: bourse.ErrQueueFull}}, Stored: 2}, rejected)
 	require.Equal(t, []int{2, 1, 1}, []int{ready("free"), ready("full"), ready("wait")})
 
 	// A dead letter stays until all its targets have it, and reaches none of them twice.

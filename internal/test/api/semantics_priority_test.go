@@ -137,27 +137,33 @@ func TestSemanticsBump(t *testing.T) {
 func TestSemanticsLevelStats(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 3}, bourse.Queue{Name: "flat"})
-	require.Equal(t, []bourse.LevelStats{{}, {}, {}}, stats(t, b, "q").Levels)
+	want := []bourse.LevelStats{{}, {}, {}}
+	require.Equal(t, want, stats(t, b, "q").Levels)
 	require.Nil(t, stats(t, b, "flat").Levels)
 	for i, level := range []uint8{0, 2, 0, 9} {
 		publishAt(t, b, "q", fmt.Sprint(i), level)
 		brokertest.Step(clock, clock.Now().Add(time.Second))
 	}
-	require.Equal(t, []bourse.LevelStats{{2, 4 * time.Second}, {}, {2, 3 * time.Second}}, stats(t, b, "q").Levels)
+	want = []bourse.LevelStats{{Ready: 2, Oldest: 4 * time.Second}, {}, {Ready: 2, Oldest: 3 * time.Second}}
+	require.Equal(t, want, stats(t, b, "q").Levels)
 	s := consume(t, b, "q", 1)
 	d := next(t, s)
-	require.Equal(t, []bourse.LevelStats{{2, 4 * time.Second}, {}, {1, time.Second}}, stats(t, b, "q").Levels)
+	want = []bourse.LevelStats{{Ready: 2, Oldest: 4 * time.Second}, {}, {Ready: 1, Oldest: time.Second}}
+	require.Equal(t, want, stats(t, b, "q").Levels)
 	require.NoError(t, d.Release(time.Minute))
 	require.NoError(t, next(t, s).Ack())
 	require.NoError(t, next(t, s).Ack())
 	barrier(t, b, clock)
-	require.Equal(t, []bourse.LevelStats{{}, {}, {}}, stats(t, b, "q").Levels, "the last is unacked, one is delayed")
+	want = []bourse.LevelStats{{}, {}, {}}
+	require.Equal(t, want, stats(t, b, "q").Levels, "the last is unacked, one is delayed")
 	advance(t, b, clock, time.Minute)
-	require.Equal(t, []bourse.LevelStats{{}, {}, {1, time.Minute + 3*time.Second}}, stats(t, b, "q").Levels, "since it arrived")
+	want = []bourse.LevelStats{{}, {}, {Ready: 1, Oldest: time.Minute + 3*time.Second}}
+	require.Equal(t, want, stats(t, b, "q").Levels, "since it arrived")
 	require.Equal(t, time.Minute+3*time.Second, stats(t, b, "q").Oldest)
 	_, err := b.Purge(ctx, "q")
 	require.NoError(t, err)
-	require.Equal(t, []bourse.LevelStats{{}, {}, {}}, stats(t, b, "q").Levels)
+	want = []bourse.LevelStats{{}, {}, {}}
+	require.Equal(t, want, stats(t, b, "q").Levels)
 }
 
 // Oldest is the age of the next message, whichever level is served.
