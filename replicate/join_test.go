@@ -93,7 +93,7 @@ func testRemovingADeadNode(t *testing.T) {
 	c.put(all[0], "jobs", 30)
 	dead := all[2].node.Node()
 	all[2].stop()
-	until(t, "it is down", func() bool { return !all[0].node.coordinator.Sight()[dead].Up })
+	until(t, "it is down", func() bool { return !all[0].node.coordinator.Statuses()[dead].Up })
 	if err := all[0].node.Remove(ctx, all[1].node.Node()); !errors.Is(err, bourse.ErrUnsafeChange) ||
 		!strings.Contains(err.Error(), fmt.Sprint("down: node ", dead)) {
 		t.Fatalf("removing a running voter beside a dead one: %v", err)
@@ -210,16 +210,16 @@ func testAbsenceCountsOnlyWithAMajority(t *testing.T) {
 	all := c.form()
 	n, absent := all[0].node, all[2].node.Node()
 	all[2].stop()
-	until(t, "its absence counts", func() bool { return n.coordinator.Sight()[absent].DownFor > 0 })
+	until(t, "its absence counts", func() bool { return n.coordinator.Statuses()[absent].DownFor > 0 })
 	all[1].stop()
-	until(t, "the majority is lost", func() bool { return !n.coordinator.Sight()[all[1].node.Node()].Up })
-	if counted := n.coordinator.Sight()[absent].DownFor; counted > 0 {
+	until(t, "the majority is lost", func() bool { return !n.coordinator.Statuses()[all[1].node.Node()].Up })
+	if counted := n.coordinator.Statuses()[absent].DownFor; counted > 0 {
 		t.Fatalf("%v of absence count without a majority", counted)
 	}
 	back := time.Now()
 	c.run(all[1].cfg)
-	until(t, "its absence counts again", func() bool { return n.coordinator.Sight()[absent].DownFor > 0 })
-	if counted := n.coordinator.Sight()[absent].DownFor; counted > time.Since(back) {
+	until(t, "its absence counts again", func() bool { return n.coordinator.Statuses()[absent].DownFor > 0 })
+	if counted := n.coordinator.Statuses()[absent].DownFor; counted > time.Since(back) {
 		t.Errorf("%v of absence count, which is more than the time since the majority is back", counted)
 	}
 }
@@ -237,13 +237,13 @@ func testANodeThatWasReplacedWhilePausedShutsDown(t *testing.T) {
 	c.await(1, voter, paused)
 	id := paused.node.Node()
 	_, err := voter.node.tables.Change(ctxOf(t), func(table *membership.Table) (*membership.Table, error) {
-		seen := voter.node.coordinator.Sight()
+		seen := voter.node.coordinator.Statuses()
 		seen[id] = membership.Status{DownFor: time.Hour}
 		if _, member := table.Member(id); !member {
 			return table, nil
 		}
 		cfg := voter.node.cfg
-		limits := membership.Patience{Absent: cfg.ReplaceAfter, Brief: 20 * cfg.timing().Election()}
+		limits := membership.Timeouts{Absent: cfg.ReplaceAfter, Brief: 20 * cfg.timing().Election()}
 		next := table.Next(seen, nil, limits).Next(seen, nil, limits)
 		next.Version = table.Version + 1 // it does not hear that its removal begins
 		return next, nil

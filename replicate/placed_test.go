@@ -381,7 +381,7 @@ func testPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
 	all = slices.DeleteFunc(all, func(in *instance) bool { return in == away })
 	until(t, "the node is away for too long", func() bool {
 		return !slices.ContainsFunc(all, func(in *instance) bool {
-			return in.node.coordinator.Sight()[away.node.Node()].DownFor < 2*c.base.ReplaceAfter
+			return in.node.coordinator.Statuses()[away.node.Node()].DownFor < 2*c.base.ReplaceAfter
 		})
 	})
 	stats := all[0].broker.Stats().Cluster

@@ -20,11 +20,11 @@ import (
 type applicant struct {
 	env RejoinEnv
 	// replica is the id that is asked for. It is never stored before it is admitted: a copy of the directory would ask for it again.
-	replica  uint64
-	since    time.Time // when the node became Rejoinable
-	rivalled bool      // it has run beside another process with its node id
-	retryAt  time.Time
-	failed   map[uint64]error
+	replica      uint64
+	since        time.Time // when the node became Rejoinable
+	hadDuplicate bool      // it has run beside another process with its node id
+	retryAt      time.Time
+	failed       map[uint64]error
 }
 
 // RejoinEnv is what a process needs in order to ask for admission.
@@ -48,7 +48,7 @@ func (e *Starter) newApplicant() applicant {
 // moveGrace is how long a member must have been unreachable before a process at another address takes its place. It may just be restarting.
 // A process that has run beside the member is more likely a mistake than its successor, and waits for much longer.
 func (a *applicant) moveGrace() time.Duration {
-	if a.rivalled {
+	if a.hadDuplicate {
 		return 120 * a.env.Timing.Election()
 	}
 	return 10 * a.env.Timing.Election()
@@ -59,7 +59,7 @@ func (a *applicant) mayAsk(s identity.Status) bool {
 	now := time.Now()
 	if s.State != identity.Rejoinable {
 		a.since = time.Time{}
-		a.rivalled = a.rivalled || s.State == identity.Displaced
+		a.hadDuplicate = a.hadDuplicate || s.State == identity.Displaced
 		return false
 	}
 	a.since = cmp.Or(a.since, now)

@@ -68,13 +68,13 @@ func (e *Starter) identify(file *datadir.IdentityStore, c *datadir.Contents, cor
 		r.Cause = identity.Corrupt
 
 		if datadir.Exists(dir, datadir.RestoredFile) { // renew removes it
-			r = r.Pardoned()
+			r = r.AcceptRestored()
 		}
 		return r, nil
 	}
 	pardon := datadir.Exists(dir, datadir.RestoredFile)
 	if pardon && len(e.env.Cluster.Members()) > 1 {
-		r = r.Pardoned()
+		r = r.AcceptRestored()
 		e.env.Logger.Warn("restored copies are accepted; elections need the votes of all members until this node has caught up")
 	}
 	if r.Phase == identity.Member && !c.Used {

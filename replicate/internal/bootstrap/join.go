@@ -56,7 +56,7 @@ func (w *watcher) becomeMember() error {
 	_, err := w.env.Identity.StoreRecord(func(rules *identity.Node) (identity.Record, bool) {
 		return identity.Record{Node: m.Node, Dir: rules.Record().Dir, Phase: identity.Member, Cluster: table.Cluster}, true
 	}, func(identity.Record) error { // the log comes first, since a member without one counts as corrupt
-		return w.e.blank.Assign(datadir.OwnerIn(m))
+		return w.starter.blank.Assign(datadir.OwnerIn(m))
 	})
 	if err == nil {
 		w.env.Cluster.SetSeeker(nil)

@@ -21,8 +21,8 @@ const recoverText = "If the data of a majority is permanently lost, stop all nod
 const noRecoveryText = "An empty directory cannot stand in for a node that has rejoined or was replaced before, and too many have, so " +
 	"the file " + datadir.RestoredFile + " does not help"
 
-// announce logs the states that are no problem yet.
-func (w *watcher) announce(r identity.Record, s identity.Status) {
+// logState logs the states that are no problem yet.
+func (w *watcher) logState(r identity.Record, s identity.Status) {
 	switch log := w.env.Logger; {
 	case s.State == identity.Gathering:
 		log.Info("this node has no data, and waits for a majority of the members to form a cluster")
@@ -53,19 +53,19 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 		raise(problems.StaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
 			"copy, as node %d shows. It may hold the only copy of confirmed messages, and keeps them. %s", self, s.Witness,
 			fencing.ConflictRemedy))
-	case s.State == identity.Unpardoned:
+	case s.State == identity.RestoreRefused:
 		raise(problems.StaleData, self, fmt.Sprintf("node %d is a restored copy, and node %d does not accept that. Restart node %[2]d too "+
 			"with the file %s in its directory", self, s.Witness, datadir.RestoredFile))
 	case blocked != "":
-		raise(problems.StaleData, self, w.loss(r)+". "+blocked)
+		raise(problems.StaleData, self, w.describeLoss(r)+". "+blocked)
 	case s.State == identity.Stranded && !r.Blank():
-		raise(problems.StaleData, self, w.loss(r)+". It keeps its data, and cannot rejoin: "+obstacle)
+		raise(problems.StaleData, self, w.describeLoss(r)+". It keeps its data, and cannot rejoin: "+obstacle)
 	case w.failed != nil && s.State != identity.Voting:
 		raise(problems.Rejoining, self, fmt.Sprintf("node %d does not vote, since it cannot write to its directory: %v", self, w.failed))
 	case (s.State == identity.Stranded || s.State == identity.Rejoinable) && lasts:
-		raise(problems.Rejoining, self, w.loss(r)+". It rejoins by itself: "+obstacle)
+		raise(problems.Rejoining, self, w.describeLoss(r)+". It rejoins by itself: "+obstacle)
 	}
-	if s.Rival && s.State != identity.Displaced { // the other process hears it from the members that refuse it
+	if s.HasDuplicate && s.State != identity.Displaced { // the other process hears it from the members that refuse it
 		raise(problems.DuplicateNode, self, fmt.Sprintf("another process runs as node %d, and the members refuse it. Stop that process: %s",
 			self, fencing.DuplicateCause(w.env.Joins)))
 	}
@@ -88,14 +88,14 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 	w.raised = raised
 }
 
-// loss says why the node has to rejoin.
-func (w *watcher) loss(r identity.Record) string {
+// describeLoss says why the node has to rejoin.
+func (w *watcher) describeLoss(r identity.Record) string {
 	why := fmt.Sprintf("its directory is an old copy, and lacks what node %d remembers of it", r.Witness)
 	switch {
 	case r.Blank():
 		why = "its directory is empty, and the cluster exists already"
 	case r.Cause == identity.Corrupt:
-		why = fmt.Sprint(w.e.corrupt)
+		why = fmt.Sprint(w.starter.corrupt)
 	case r.Cause == identity.Superseded:
 		why = fmt.Sprintf("node %d knows that its directory was replaced", r.Witness)
 	case r.Cause == identity.Unused:

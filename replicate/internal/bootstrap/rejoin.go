@@ -64,8 +64,8 @@ func (w *watcher) rejoin(ctx context.Context, s identity.Status, blank bool) {
 		if err := w.renew(self, blank, func() error { return file.Write(record) }); err != nil {
 			return err
 		}
-		w.e.corrupt = nil
-		w.applicant = w.e.newApplicant()
+		w.starter.corrupt = nil
+		w.applicant = w.starter.newApplicant()
 		w.env.Logger.Info("this node was admitted again, and gets its data from the others", "replica", self.Replica)
 		w.env.Identity.Consult(func(rules *identity.Node) { rules.Stored(record) })
 		return nil
@@ -75,7 +75,7 @@ func (w *watcher) rejoin(ctx context.Context, s identity.Status, blank bool) {
 // renew gives the directory an empty log for a new replica, and then calls commit. blank says that the directory has no data to move aside.
 func (w *watcher) renew(self datadir.Owner, blank bool, commit func() error) error {
 	if blank {
-		if err := w.e.blank.Assign(self); err != nil {
+		if err := w.starter.blank.Assign(self); err != nil {
 			return err
 		}
 		return commit()

@@ -19,7 +19,7 @@ const tickInterval = 500 * time.Millisecond
 
 // watcher is the state of Run.
 type watcher struct {
-	e         *Starter
+	starter   *Starter
 	env       *Env
 	applicant applicant
 	began     time.Time
@@ -37,7 +37,7 @@ func (e *Starter) Run() {
 		return
 	}
 	ctx := e.env.Stopper.Context()
-	w := watcher{e: e, env: &e.env, applicant: e.newApplicant(), began: time.Now(), since: time.Now()}
+	w := watcher{starter: e, env: &e.env, applicant: e.newApplicant(), began: time.Now(), since: time.Now()}
 	if e.env.Cluster.Seeker() != nil {
 		w.findCluster(ctx)
 	}
@@ -77,9 +77,9 @@ func (w *watcher) step(ctx context.Context, tick bool) {
 		w.state = status.State
 		w.phase = record.Phase
 		w.since = time.Now()
-		w.announce(record, status)
+		w.logState(record, status)
 	}
-	if record.Phase == identity.Member && status.State == identity.Voting && !w.env.Host.Running() && !w.e.exited {
+	if record.Phase == identity.Member && status.State == identity.Voting && !w.env.Host.Running() && !w.starter.exited {
 		w.startDragonboat()
 	}
 	if tick && status.State == identity.Voting {
@@ -96,7 +96,7 @@ func (w *watcher) step(ctx context.Context, tick bool) {
 		w.rejoin(ctx, status, record.Blank())
 	case w.applicant.mayAsk(status):
 		w.exit(fmt.Errorf("replicate: %s. The process ends once, since its broker has loaded that data. Start it again: "+
-			"the node then rejoins by itself", w.loss(record)))
+			"the node then rejoins by itself", w.describeLoss(record)))
 	}
 }
 
@@ -110,7 +110,7 @@ func (w *watcher) checkFiles() error {
 		return nil
 	})
 	onDisk := w.env.Log.Storage.FS == nil // tests of power cuts keep the log in a file system of their own
-	open.Log = onDisk && (w.e.blank.Store != nil || w.env.Host.Running() && w.env.Host.LogStore() != nil)
+	open.Log = onDisk && (w.starter.blank.Store != nil || w.env.Host.Running() && w.env.Host.LogStore() != nil)
 	gone := w.files.Lost(w.env.Dir, open)
 	if gone == "" {
 		return nil
@@ -144,7 +144,7 @@ func (w *watcher) store(tick bool) {
 			return rules.Next(tick, uint64(now.UnixMilli()))
 		}, func(next identity.Record) error {
 			if blank && next.Phase == identity.Member { // the log comes first, since a member without one counts as corrupt
-				return w.e.blank.Assign(datadir.Owner{Node: next.Node})
+				return w.starter.blank.Assign(datadir.Owner{Node: next.Node})
 			}
 			return nil
 		})
@@ -160,14 +160,14 @@ func (w *watcher) store(tick bool) {
 // startDragonboat starts Dragonboat in a directory that has just become that of a member, or has become it again.
 func (w *watcher) startDragonboat() {
 	var err error
-	c := w.e.blank.Take()
+	c := w.starter.blank.Take()
 	if c.Store == nil {
-		c, err = w.e.openContents()
+		c, err = w.starter.openContents()
 	}
 	if err != nil {
 		c.Close()
 	} else {
-		err = w.e.startHost(c)
+		err = w.starter.startHost(c)
 	}
 	if err != nil {
 		w.exit(fmt.Errorf("replicate: start node %d in %s: %w", w.env.NodeID, w.env.Dir, err))
@@ -176,8 +176,8 @@ func (w *watcher) startDragonboat() {
 
 // exit ends the process.
 func (w *watcher) exit(why error) {
-	if !w.e.exited {
-		w.e.exited = true
+	if !w.starter.exited {
+		w.starter.exited = true
 		w.env.Logger.Error("the process ends", "err", why)
 		logging.Flush(w.env.Logger)
 		w.env.Exit(why)

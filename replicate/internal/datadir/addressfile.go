@@ -36,7 +36,7 @@ func ReadAddresses(dir string) (s Addresses, _ error) {
 	if err != nil {
 		return s, err
 	}
-	if body, ok := checked(b); !ok || json.Unmarshal(body, &s) != nil {
+	if body, ok := withoutChecksum(b); !ok || json.Unmarshal(body, &s) != nil {
 		return Addresses{}, fmt.Errorf("%s is corrupt", AddressesFile)
 	}
 	return s, nil

@@ -18,13 +18,13 @@ const (
 	ballastStep = 256 << 10 // bytes that are released beyond what a write needs
 )
 
-// ballasts is held while the size of a ballast changes.
-var ballasts sync.Mutex
+// ballastMu is held while the size of a ballast changes.
+var ballastMu sync.Mutex
 
 // ResizeBallast sets the size of the ballast in the directory of a node to what change returns, and reports whether it differs.
 func ResizeBallast(dir string, change func(size int64) int64) bool {
-	ballasts.Lock()
-	defer ballasts.Unlock()
+	ballastMu.Lock()
+	defer ballastMu.Unlock()
 	name := filepath.Join(dir, LogFolder, ballastFile)
 	size := BallastSize(dir)
 	want := max(change(size), 0)

@@ -15,9 +15,9 @@ import (
 
 // nodeDirOf returns the directory of the node that a file belongs to; empty: there is none.
 func nodeDirOf(name string) string {
-	dirs.Lock()
-	defer dirs.Unlock()
-	for dir := range dirs.open {
+	claimed.Lock()
+	defer claimed.Unlock()
+	for dir := range claimed.open {
 		if strings.HasPrefix(name, dir+string(filepath.Separator)) {
 			return dir
 		}
@@ -25,26 +25,26 @@ func nodeDirOf(name string) string {
 	return ""
 }
 
-// dirs are the directories that nodes of this process have open. If a directory were opened twice, Dragonboat might
+// claimed are the directories that nodes of this process have open. If a directory were opened twice, Dragonboat might
 // panic or do worse.
-var dirs struct {
+var claimed struct {
 	sync.Mutex
 	open map[string]bool
 }
 
 // Claim notes that a node opens dir. It returns false if a node of this process has it open already.
 func Claim(dir string) bool {
-	dirs.Lock()
-	defer dirs.Unlock()
-	for open := range dirs.open {
+	claimed.Lock()
+	defer claimed.Unlock()
+	for open := range claimed.open {
 		if open == dir || SameFile(open, dir) { // a directory can have two paths: because of a mount, or in a file system that ignores case
 			return false
 		}
 	}
-	if dirs.open == nil {
-		dirs.open = map[string]bool{}
+	if claimed.open == nil {
+		claimed.open = map[string]bool{}
 	}
-	dirs.open[dir] = true
+	claimed.open[dir] = true
 	return true
 }
 
@@ -65,9 +65,9 @@ func RealPath(dir string) (string, error) {
 
 // Unclaim undoes Claim.
 func Unclaim(dir string) {
-	dirs.Lock()
-	defer dirs.Unlock()
-	delete(dirs.open, dir)
+	claimed.Lock()
+	defer claimed.Unlock()
+	delete(claimed.open, dir)
 }
 
 // Dragonboat accepts only the default file system for its Pebble store, so the default is replaced for the whole process.

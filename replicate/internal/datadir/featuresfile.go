@@ -21,7 +21,7 @@ func ReadFeatures(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, ok := checked(file)
+	text, ok := withoutChecksum(file)
 	if !ok {
 		return nil, ErrBadChecksum
 	}

@@ -26,8 +26,8 @@ func withChecksum(body []byte) []byte {
 	return fmt.Appendf(nil, "%08x\n%s", crc32.ChecksumIEEE(body), body)
 }
 
-// checked undoes withChecksum.
-func checked(file []byte) (body []byte, ok bool) {
+// withoutChecksum undoes withChecksum.
+func withoutChecksum(file []byte) (body []byte, ok bool) {
 	_, body, _ = bytes.Cut(file, []byte("\n"))
 	return body, bytes.Equal(file, withChecksum(body))
 }

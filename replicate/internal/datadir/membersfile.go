@@ -34,7 +34,7 @@ func ReadMembers(dir string) (f Members, _ error) {
 	if err != nil {
 		return f, StoreError(err)
 	}
-	if body, ok := checked(b); !ok || json.Unmarshal(body, &f) != nil || f.Table != nil && !f.Table.Valid() {
+	if body, ok := withoutChecksum(b); !ok || json.Unmarshal(body, &f) != nil || f.Table != nil && !f.Table.Valid() {
 		return Members{}, Unusable(dir, "its file "+MembersFile+" is corrupt")
 	}
 	return f, nil

@@ -38,10 +38,10 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 				r.Address)
 		}
 	}
-	if len(members) > 0 && s.twice == "" {
+	if len(members) > 0 && s.duplicateID == "" {
 		return f.requestAdmission(ctx, members)
 	}
-	waits = cmp.Or(s.twice, waits)
+	waits = cmp.Or(s.duplicateID, waits)
 	if waits != "" || ctx.Err() != nil {
 		return waits, nil
 	}

@@ -16,10 +16,10 @@ import (
 
 // surveyResult is the result of calling all nodes that can be found.
 type surveyResult struct {
-	replies []transport.Reply // of other nodes, one of each
-	missing []string          // why a Join address has not answered
-	reached map[string]uint64 // who has answered at each address
-	twice   string            // why not, if two processes have answered with one id
+	replies     []transport.Reply // of other nodes, one of each
+	missing     []string          // why a Join address has not answered
+	reached     map[string]uint64 // who has answered at each address
+	duplicateID string            // why not, if two processes have answered with one id
 }
 
 // survey calls the Join addresses, and those at which nodes were met.
@@ -79,7 +79,7 @@ func (f *Finder) add(s *surveyResult, r transport.Reply) {
 	case r.Seeker == nil && r.Address != f.env.Address && (self && seeker == nil || same >= 0 && s.replies[same].Address != r.Address):
 		s.replies = append(s.replies, r) // the first nodes of all restored clusters have the same id
 	case self && r.Address != f.env.Address, same >= 0 && s.replies[same].Address != r.Address:
-		s.twice = fmt.Sprintf("the process at %q has the id %d, and so has another. Empty the directory of one: it is a copy",
+		s.duplicateID = fmt.Sprintf("the process at %q has the id %d, and so has another. Empty the directory of one: it is a copy",
 			r.Address, r.Node)
 	case self:
 	case same < 0:

@@ -30,9 +30,9 @@ const (
 
 // Negotiator is what a node knows about the features of the members. The lists only grow, and each is a subset of the one before.
 type Negotiator struct {
-	env  Env
-	own  func() []string // the features of this node
-	told chan struct{}   // fixed; capacity 1; sent when required has grown, received by Run
+	env   Env
+	own   func() []string // the features of this node
+	grown chan struct{}   // fixed; capacity 1; sent when required has grown, received by Run
 
 	mu       sync.Mutex // guards below; leaf
 	required []string
@@ -65,7 +65,7 @@ type Env struct {
 // New returns a negotiator that requires no feature until Load is called.
 func New(env Env) *Negotiator {
 	all := namesOf(engine.Features())
-	f := &Negotiator{env: env, own: func() []string { return all }, told: make(chan struct{}, 1), heard: map[uint64][]string{}}
+	f := &Negotiator{env: env, own: func() []string { return all }, grown: make(chan struct{}, 1), heard: map[uint64][]string{}}
 	if env.Supported != nil {
 		f.own = func() []string { return namesOf(env.Supported()) }
 	}
@@ -133,7 +133,7 @@ func (f *Negotiator) store() error {
 func (f *Negotiator) requireLocked(name string) {
 	if !slices.Contains(f.required, name) {
 		f.required = append(f.required, name)
-		chansync.Signal(f.told)
+		chansync.Signal(f.grown)
 	}
 }
 
@@ -320,7 +320,7 @@ func (f *Negotiator) Run() {
 		}
 		select {
 		case <-changed:
-		case <-f.told:
+		case <-f.grown:
 		case <-again:
 		case <-f.env.Stopper.Done():
 			return

@@ -142,7 +142,7 @@ func TestWitnessOfForkStaysOut(t *testing.T) {
 	}
 }
 
-func TestSeveralCopiesNeedPardon(t *testing.T) {
+func TestSeveralCopiesMustBeAccepted(t *testing.T) {
 	w := running(t, 3)
 	restore1 := w.backUp(1)
 	w.settle(4)
@@ -156,14 +156,14 @@ func TestSeveralCopiesNeedPardon(t *testing.T) {
 	w.expect(2, Stranded)
 	pardon := func(id uint64) {
 		w.kill(id)
-		pardoned := w.disks[id].record.Pardoned()
+		pardoned := w.disks[id].record.AcceptRestored()
 		w.disks[id].record = &pardoned
 		w.start(id)
 		w.settle(10)
 	}
 	pardon(1)
 	pardon(2)
-	w.expect(1, Unpardoned)
+	w.expect(1, RestoreRefused)
 	pardon(3)
 	if !w.healthy() || !slices.Equal(w.running[1].Electorate(), []uint64{2, 3}) {
 		t.Fatal(w)

@@ -13,7 +13,7 @@ import (
 func (n *Node) SetMembers(members, voters []uint64) {
 	self := n.stored.Node
 	n.members = slices.Clone(members)
-	n.electors = append([]uint64{}, voters...)
+	n.voterIDs = append([]uint64{}, voters...)
 	n.others = slices.DeleteFunc(slices.Sorted(slices.Values(members)), func(id uint64) bool { return id == self })
 	maps.DeleteFunc(n.views, func(id uint64, _ *view) bool { return !slices.Contains(members, id) })
 	for _, id := range n.others {
@@ -27,12 +27,14 @@ func (n *Node) SetMembers(members, voters []uint64) {
 	n.memory = n.currentPeers(n.memory)
 }
 
-// counts reports whether a member is one of the voters.
-func (n *Node) counts(node uint64) bool { return n.members == nil || slices.Contains(n.electors, node) }
+// isVoter reports whether a member is one of the voters.
+func (n *Node) isVoter(node uint64) bool {
+	return n.members == nil || slices.Contains(n.voterIDs, node)
+}
 
 func (n *Node) majority() int {
 	if n.members != nil {
-		return len(n.electors)/2 + 1
+		return len(n.voterIDs)/2 + 1
 	}
 	return (len(n.others)+1)/2 + 1
 }
@@ -72,8 +74,8 @@ func (n *Node) narrowed(m Marks) Marks {
 	if !n.narrow {
 		return m
 	}
-	told := make(map[uint64]uint64, len(n.electors)+1)
-	for _, id := range append(slices.Clip(n.electors), n.stored.Node) {
+	told := make(map[uint64]uint64, len(n.voterIDs)+1)
+	for _, id := range append(slices.Clip(n.voterIDs), n.stored.Node) {
 		if counter, ok := m.Told[id]; ok {
 			told[id] = counter
 		}

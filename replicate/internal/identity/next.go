@@ -16,9 +16,9 @@ func First(node uint64, used, alone bool, random func() uint64) Record {
 	return r
 }
 
-// Pardoned returns the record of a directory whose operator has accepted restored copies. One that is Lost for another cause stays so, but
+// AcceptRestored returns the record of a directory whose operator has accepted restored copies. One that is Lost for another cause stays so, but
 // no longer accuses them. One that is Diverged stays so until all other directories are empty.
-func (r Record) Pardoned() Record {
+func (r Record) AcceptRestored() Record {
 	switch {
 	case r.Phase == Lost && r.Cause == Restored:
 		r.Phase = Member
@@ -36,11 +36,11 @@ func (r Record) Pardoned() Record {
 // call other methods, but not Next. tick is true at regular intervals. now is the wall clock, and serves only to recognise forks.
 func (n *Node) Next(tick bool, now uint64) (next Record, due bool) {
 	for _, v := range n.views {
-		if tick && v.rival != 0 {
-			v.rivalTicks++
-			if v.rivalTicks > rivalTicks {
-				v.rival = 0
-				v.contested = false
+		if tick && v.duplicate != 0 {
+			v.duplicateTicks++
+			if v.duplicateTicks > maxDuplicateTicks {
+				v.duplicate = 0
+				v.duplicateConfirmed = false
 			}
 		}
 	}
@@ -73,8 +73,8 @@ func (n *Node) Stored(r Record) {
 	n.Facts.Frozen = false
 	if before.Phase == r.Phase && before.Dir == r.Dir {
 		for id, p := range r.Peers {
-			if heard := n.memory[id]; heard.Guest != p.Guest { // which is announced only now
-				heard.Guest = p.Guest
+			if heard := n.memory[id]; heard.FirstSeenDir != p.FirstSeenDir { // which is announced only now
+				heard.FirstSeenDir = p.FirstSeenDir
 				n.memory = with(n.memory, id, heard)
 			}
 		}
@@ -83,7 +83,7 @@ func (n *Node) Stored(r Record) {
 	n.memory = r.Peers
 	n.began = r.Marks.Told
 	n.served = r.Marks.Served
-	n.verdict = nil
+	n.pendingExclusion = nil
 	n.Facts.Waited = false
 	for _, id := range n.others {
 		if c := n.views[id].claim; c != nil {
@@ -114,7 +114,7 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 	}
 	serves := n.Facts.Serving && (tick || r.Marks.Served == n.served)
 	carried, own := 0, 0
-	if n.counts(r.Node) {
+	if n.isVoter(r.Node) {
 		own = 1
 	}
 	for _, id := range n.others {
@@ -123,8 +123,8 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 		if c == nil {
 			continue
 		}
-		if c.Phase != Member && p.Dir == 0 && p.Guest == 0 {
-			p.Guest = c.Dir
+		if c.Phase != Member && p.Dir == 0 && p.FirstSeenDir == 0 {
+			p.FirstSeenDir = c.Dir
 			r.Peers = with(r.Peers, id, p)
 			due = true
 		}
@@ -136,7 +136,7 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 			due = true
 			n.established = true
 		}
-		if n.counts(id) && n.Carries(id) {
+		if n.isVoter(id) && n.Carries(id) {
 			carried++
 		}
 	}
@@ -157,10 +157,10 @@ func (n *Node) echoed(node uint64) bool {
 
 // exclusion returns Phase, Cause and Witness if this member has to stop voting for good.
 func (n *Node) exclusion() *Record {
-	if n.verdict != nil {
-		return n.verdict
+	if n.pendingExclusion != nil {
+		return n.pendingExclusion
 	}
-	if witness, cause := n.accuser(); witness != 0 {
+	if witness, cause := n.findWitness(); witness != 0 {
 		if !n.stored.Recovering || cause == Superseded || len(n.voters(&n.stored)) >= n.majority() {
 			return &Record{Phase: Lost, Cause: cause, Witness: witness}
 		}
@@ -193,7 +193,7 @@ func (n *Node) clusterID() uint64 {
 func (n *Node) nextAsBlank() (Record, bool) {
 	r := n.stored
 	if n.knowsCluster() {
-		if joined, ok := n.firstEntry(); ok {
+		if joined, ok := n.lateFounderRecord(); ok {
 			return joined, true
 		}
 		return Record{Node: r.Node, Dir: r.Dir, Recovering: r.Recovering}, r.Phase == Founding
@@ -204,7 +204,7 @@ func (n *Node) nextAsBlank() (Record, bool) {
 	if r.Phase == Founding {
 		promises := 1
 		for id, v := range n.views {
-			if v.claim != nil && v.claim.Proposal == r.Proposal || r.Upgraded && n.pristine(id) {
+			if v.claim != nil && v.claim.Proposal == r.Proposal || r.Upgraded && n.neverHadLeader(id) {
 				promises++
 			}
 		}
@@ -229,14 +229,14 @@ func (n *Node) promise() (Record, bool) {
 	for _, id := range n.others {
 		switch c := n.present(id); {
 		case c != nil && c.Phase == Founding && c.Peers[r.Node].Dir == r.Dir:
-			r.Peers = n.informed(map[uint64]Peer{id: {Dir: c.Dir}}, c)
+			r.Peers = n.withRelayed(map[uint64]Peer{id: {Dir: c.Dir}}, c)
 			r.Proposal = c.Proposal
 			r.Upgraded = c.Upgraded
 			return r, true
 		case c != nil:
 			r.Peers = with(r.Peers, id, Peer{Dir: c.Dir})
 			lowest = lowest && id > r.Node && c.Phase == Empty
-		case n.pristine(id):
+		case n.neverHadLeader(id):
 			r.Upgraded = true
 		}
 	}
@@ -252,31 +252,31 @@ func (n *Node) promise() (Record, bool) {
 func (n *Node) founders() int {
 	count := 1
 	for _, id := range n.others {
-		if c := n.present(id); c != nil && c.Blank() && !c.Recovering || n.pristine(id) {
+		if c := n.present(id); c != nil && c.Blank() && !c.Recovering || n.neverHadLeader(id) {
 			count++
 		}
 	}
 	return count
 }
 
-// pristine reports whether a member runs an earlier release, and has never had a leader.
-func (n *Node) pristine(node uint64) bool {
+// neverHadLeader reports whether a member runs an earlier release, and has never had a leader.
+func (n *Node) neverHadLeader(node uint64) bool {
 	v := n.views[node]
-	return v.contact == Earlier && v.overheard && !v.history
+	return v.contact == Earlier && v.overheard && !v.hasRun
 }
 
 // knowsCluster reports whether some member has, or may have, the data of a cluster.
 func (n *Node) knowsCluster() bool {
 	for id, v := range n.views {
-		if v.claim != nil && !v.claim.Blank() || v.claim == nil && (v.history || v.contact == Earlier && !n.pristine(id)) {
+		if v.claim != nil && !v.claim.Blank() || v.claim == nil && (v.hasRun || v.contact == Earlier && !n.neverHadLeader(id)) {
 			return true
 		}
 	}
 	return false
 }
 
-// firstEntry returns the record with which an empty directory enters a cluster under its plain node id, if that is safe.
-func (n *Node) firstEntry() (Record, bool) {
+// lateFounderRecord returns the record with which an empty directory enters a cluster under its plain node id, if that is safe.
+func (n *Node) lateFounderRecord() (Record, bool) {
 	self := n.stored
 	for _, id := range n.others {
 		c := n.present(id)
@@ -285,11 +285,11 @@ func (n *Node) firstEntry() (Record, bool) {
 		}
 		r := Record{Node: self.Node, Dir: self.Dir, Phase: Member, Cluster: c.Cluster, Upgraded: c.Upgraded}
 		r.Peers = n.inherited(&r)
-		if self.Recovering && c.Recovering && pardonable(c.Peers[r.Node], &r) && len(n.others)-n.blanks() < n.majority() {
+		if self.Recovering && c.Recovering && keepsReplicaIDs(c.Peers[r.Node], &r) && len(n.others)-n.blanks() < n.majority() {
 			r.Recovering = true // the others are no majority, so they cannot admit it
 			return r, true
 		}
-		if p := c.Peers[r.Node]; !n.accused(&r) && (p.Dir == r.Dir || n.vouchedFor(&r)) {
+		if p := c.Peers[r.Node]; !n.shownOutdated(&r) && (p.Dir == r.Dir || n.vouchedFor(&r)) {
 			r.Vouches = c.Vouches
 			return r, true
 		}
@@ -306,11 +306,11 @@ func (n *Node) blanks() (count int) {
 	return count
 }
 
-// accused reports whether any claim that was heard shows a directory to be outdated.
-func (n *Node) accused(r *Record) bool {
+// shownOutdated reports whether any claim that was heard shows a directory to be outdated.
+func (n *Node) shownOutdated(r *Record) bool {
 	return slices.ContainsFunc(n.others, func(id uint64) bool {
 		c := n.views[id].claim
-		return c != nil && id != r.Node && accuses(c, r) != 0
+		return c != nil && id != r.Node && showsOutdated(c, r) != 0
 	})
 }
 
@@ -318,7 +318,7 @@ func (n *Node) accused(r *Record) bool {
 func (n *Node) vouchedFor(r *Record) bool {
 	weight := 0
 	for i, id := range n.others {
-		if c := n.present(id); c != nil && c.Voting && c.Vouches && c.sameCluster(r) && c.Peers[r.Node].Guest == r.Dir {
+		if c := n.present(id); c != nil && c.Voting && c.Vouches && c.sameCluster(r) && c.Peers[r.Node].FirstSeenDir == r.Dir {
 			weight += 2
 			if i == 0 {
 				weight++
@@ -332,7 +332,7 @@ func (n *Node) vouchedFor(r *Record) bool {
 func (n *Node) inherited(cluster *Record) (memory map[uint64]Peer) {
 	for _, id := range n.others {
 		if c := n.present(id); c != nil && c.Phase == Member && c.sameCluster(cluster) {
-			memory = n.informed(memory, c)
+			memory = n.withRelayed(memory, c)
 			if memory[id].Dir == 0 {
 				memory = with(memory, id, Peer{Dir: c.Dir, Generation: c.Generation})
 			}

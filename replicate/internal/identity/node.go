@@ -44,7 +44,7 @@ type Node struct {
 	Facts Facts
 
 	others            []uint64
-	members, electors []uint64 // see SetMembers; nil: the members are fixed, and all vote
+	members, voterIDs []uint64 // see SetMembers; nil: the members are fixed, and all vote
 	narrow            bool     // see Narrow
 
 	random func() uint64 // fixed, as is start
@@ -58,28 +58,28 @@ type Node struct {
 	views  map[uint64]*view
 	seq    uint64
 
-	established bool // a member has accepted this process, so a later duplicate cannot stop it
-	recovered   bool
-	verdict     *Record // Phase, Cause and Witness that are still to be stored
+	established      bool // a member has accepted this process, so a later duplicate cannot stop it
+	recovered        bool
+	pendingExclusion *Record // Phase, Cause and Witness that are still to be stored
 }
 
 // view is what was heard of another member since the start.
 type view struct {
-	contact  Contact
-	resident uint64 // the Start of the process that last answered
-	claim    *Claim // the last one that was not of a rival
-	trusted  uint64 // the Start of the last process that was accepted
+	contact   Contact
+	answering uint64 // the Start of the process that last answered
+	claim     *Claim // the last one that was not of a rival
+	trusted   uint64 // the Start of the last process that was accepted
 
-	rival      uint64 // the Start of another process
-	rivalTicks int    // since it was last heard
-	contested  bool   // the resident has answered since the rival appeared
+	duplicate          uint64 // the Start of another process
+	duplicateTicks     int    // since it was last heard
+	duplicateConfirmed bool   // the resident has answered since the rival appeared
 
 	overheard bool // an earlier release has sent Raft messages
-	history   bool // and they show that its cluster has run
+	hasRun    bool // and they show that its cluster has run
 }
 
-// rivalTicks is for how many ticks a duplicate is remembered.
-const rivalTicks = 8
+// maxDuplicateTicks is for how many ticks a duplicate is remembered.
+const maxDuplicateTicks = 8
 
 // New returns the state of a process that starts with a stored record. random returns numbers above 2 that never repeat.
 func New(stored Record, members []uint64, random func() uint64) *Node {
@@ -112,11 +112,11 @@ func (n *Node) Claim() Claim {
 		case Earlier:
 			c.Reaches[id] = anonymous
 		case Up:
-			c.Reaches[id] = v.resident
+			c.Reaches[id] = v.answering
 		case Down:
 		}
-		if v.contested {
-			c.Rivals = with(c.Rivals, id, v.rival)
+		if v.duplicateConfirmed {
+			c.Duplicates = with(c.Duplicates, id, v.duplicate)
 		}
 	}
 	return c
@@ -128,7 +128,7 @@ func (n *Node) Reach(node uint64, contact Contact) {
 	if v == nil || contact == Up || contact == Trying {
 		return
 	}
-	v.contested = contact == Earlier && v.contact == Earlier && v.rival != 0
+	v.duplicateConfirmed = contact == Earlier && v.contact == Earlier && v.duplicate != 0
 	v.contact = contact
 	if contact == Earlier {
 		v.claim = nil
@@ -139,7 +139,7 @@ func (n *Node) Reach(node uint64, contact Contact) {
 func (n *Node) Overhear(node uint64, pristine bool) {
 	if v := n.views[node]; v != nil {
 		v.overheard = true
-		v.history = v.history || !pristine
+		v.hasRun = v.hasRun || !pristine
 	}
 }
 
@@ -150,21 +150,21 @@ func (n *Node) Hear(c *Claim, answered bool) Verdict {
 	case v == nil:
 		return Duplicate
 	case answered:
-		v.contested = v.rival != 0 && v.rival != c.Start && v.resident == c.Start && v.contact == Up
+		v.duplicateConfirmed = v.duplicate != 0 && v.duplicate != c.Start && v.answering == c.Start && v.contact == Up
 		v.contact = Up
-		v.resident = c.Start
-		if !v.contested {
-			v.rival = 0
+		v.answering = c.Start
+		if !v.duplicateConfirmed {
+			v.duplicate = 0
 		}
 	case v.contact == Trying && !n.Facts.Probed:
 		return Undecided
-	case v.contact == Earlier, v.contact == Up && v.resident != c.Start && (n.trusts(v.claim) || !n.trusts(c)):
-		if v.rival != c.Start {
-			v.rival = c.Start
-			v.contested = false
+	case v.contact == Earlier, v.contact == Up && v.answering != c.Start && (n.trusts(v.claim) || !n.trusts(c)):
+		if v.duplicate != c.Start {
+			v.duplicate = c.Start
+			v.duplicateConfirmed = false
 		}
-		v.rivalTicks = 0
-		if v.contested {
+		v.duplicateTicks = 0
+		if v.duplicateConfirmed {
 			return Duplicate
 		}
 		return Undecided
@@ -190,7 +190,7 @@ func (n *Node) judge(c *Claim) Verdict {
 		return Accepted
 	case c.Blank() && (c.Dir != p.Dir || c.Marks.behind(p.Marks)):
 		return Rejoining
-	case n.stored.Recovering && c.Recovering && pardonable(p, &c.Record):
+	case n.stored.Recovering && c.Recovering && keepsReplicaIDs(p, &c.Record):
 		return Accepted
 	case c.Dir != p.Dir, p.Retired:
 		return Outdated
@@ -202,19 +202,19 @@ func (n *Node) judge(c *Claim) Verdict {
 	return Accepted
 }
 
-// pardonable reports whether a directory still has the replica ids that the Raft groups know for its node.
-func pardonable(p Peer, r *Record) bool { return p.Generation == r.Generation && !p.Retired }
+// keepsReplicaIDs reports whether a directory still has the replica ids that the Raft groups know for its node.
+func keepsReplicaIDs(p Peer, r *Record) bool { return p.Generation == r.Generation && !p.Retired }
 
 // trusts reports whether a claim is that of a member in good standing.
 func (n *Node) trusts(c *Claim) bool { return c != nil && c.Phase == Member && n.judge(c) == Accepted }
 
 // learn adds a claim to the memory.
 func (n *Node) learn(c *Claim) {
-	if n.stored.Phase != Member || n.verdict != nil || !n.stored.sameCluster(&c.Record) || c.Phase != Member {
+	if n.stored.Phase != Member || n.pendingExclusion != nil || !n.stored.sameCluster(&c.Record) || c.Phase != Member {
 		return
 	}
 	if !n.Facts.Serving && n.forked(c) { // a pardon is for logs that are short, not for logs that conflict
-		n.verdict = &Record{Phase: Diverged, Witness: c.Node}
+		n.pendingExclusion = &Record{Phase: Diverged, Witness: c.Node}
 		return
 	}
 	if !n.trusts(c) {
@@ -222,14 +222,14 @@ func (n *Node) learn(c *Claim) {
 	}
 	p := n.memory[c.Node]
 	n.views[c.Node].trusted = c.Start
-	heard := Peer{Dir: c.Dir, Generation: c.Generation, Guest: p.Guest, Start: c.Start, Marks: c.Marks}
+	heard := Peer{Dir: c.Dir, Generation: c.Generation, FirstSeenDir: p.FirstSeenDir, Start: c.Start, Marks: c.Marks}
 	if p.Dir == c.Dir && p.Start == c.Start && !p.Marks.Partial {
 		heard.Marks = heard.Marks.merged(p.Marks)
 	}
 	heard.Marks = n.narrowed(heard.Marks)
 	n.memory = with(n.memory, c.Node, heard)
 	if !n.stored.Recovering && !c.Recovering && c.Voting {
-		n.memory = n.informed(n.memory, c)
+		n.memory = n.withRelayed(n.memory, c)
 	}
 }
 
@@ -247,8 +247,8 @@ func (n *Node) forked(c *Claim) bool {
 	return false
 }
 
-// informed returns memory with what the sender of a claim remembers of third members. So a member that was away becomes a witness too.
-func (n *Node) informed(before map[uint64]Peer, c *Claim) map[uint64]Peer {
+// withRelayed returns memory with what the sender of a claim remembers of third members. So a member that was away becomes a witness too.
+func (n *Node) withRelayed(before map[uint64]Peer, c *Claim) map[uint64]Peer {
 	memory := make(map[uint64]Peer, len(n.others))
 	maps.Copy(memory, before)
 	for _, id := range n.others {
@@ -257,7 +257,7 @@ func (n *Node) informed(before map[uint64]Peer, c *Claim) map[uint64]Peer {
 		case theirs.Dir == 0:
 			continue
 		case mine.Dir == 0, theirs.Generation > mine.Generation:
-			theirs.Guest = mine.Guest
+			theirs.FirstSeenDir = mine.FirstSeenDir
 			mine = theirs
 		case mine.Dir != theirs.Dir, mine.Marks.forkOf(theirs.Marks):
 			continue
@@ -283,13 +283,13 @@ func (n *Node) hears(node, start uint64) bool {
 	return c != nil && c.Start == start
 }
 
-// accuses returns why a claim shows that a directory must not vote; 0: it does not.
-func accuses(c *Claim, r *Record) Cause {
+// showsOutdated returns why a claim shows that a directory must not vote; 0: it does not.
+func showsOutdated(c *Claim, r *Record) Cause {
 	p := c.Peers[r.Node]
 	switch {
 	case c.Phase == Diverged, !c.sameCluster(r), p.Dir == 0, p.Generation < r.Generation:
 		return 0
-	case c.Recovering && r.Recovering && pardonable(p, r):
+	case c.Recovering && r.Recovering && keepsReplicaIDs(p, r):
 		return 0
 	case p.Dir != r.Dir, p.Retired:
 		return Superseded
@@ -299,15 +299,15 @@ func accuses(c *Claim, r *Record) Cause {
 	return 0
 }
 
-// accuser returns a member that shows this node's directory to be outdated, and why.
-func (n *Node) accuser() (uint64, Cause) {
+// findWitness returns a member that shows this node's directory to be outdated, and why.
+func (n *Node) findWitness() (uint64, Cause) {
 	for _, id := range n.others {
 		c := n.views[id].claim
 		if n.stored.Recovering { // the operator restarts the nodes one after the other
 			c = n.present(id)
 		}
-		if c != nil && !n.outlived(c) {
-			if cause := accuses(c, &n.stored); cause != 0 {
+		if c != nil && !n.senderIsOutdated(c) {
+			if cause := showsOutdated(c, &n.stored); cause != 0 {
 				return id, cause
 			}
 		}
@@ -315,15 +315,15 @@ func (n *Node) accuser() (uint64, Cause) {
 	return 0, 0
 }
 
-// outlived reports whether this node remembers a later state of the sender of a claim. Then it is the sender whose memory is out of date.
-func (n *Node) outlived(c *Claim) bool {
+// senderIsOutdated reports whether this node remembers a later state of the sender of a claim. Then it is the sender whose memory is out of date.
+func (n *Node) senderIsOutdated(c *Claim) bool {
 	p := n.memory[c.Node]
 	return p.Dir != 0 && c.Generation <= p.Generation && (c.Dir != p.Dir || c.Start != p.Start && c.Marks.behind(p.Marks))
 }
 
 // present returns the claim of a member that answers now, or nil.
 func (n *Node) present(node uint64) *Claim {
-	if v := n.views[node]; v != nil && v.contact == Up && v.claim != nil && v.claim.Start == v.resident {
+	if v := n.views[node]; v != nil && v.contact == Up && v.claim != nil && v.claim.Start == v.answering {
 		return v.claim
 	}
 	return nil
@@ -352,8 +352,8 @@ func (n *Node) displaced() uint64 {
 
 // Votes reports whether the node takes part in Raft.
 func (n *Node) Votes() bool {
-	witness, _ := n.accuser()
-	return n.stored.Phase == Member && n.verdict == nil && witness == 0 && !n.removed() &&
+	witness, _ := n.findWitness()
+	return n.stored.Phase == Member && n.pendingExclusion == nil && witness == 0 && !n.removed() &&
 		(n.established || n.Probed() && n.displaced() == 0)
 }
 
@@ -379,8 +379,8 @@ func (n *Node) CarriesIfVoting(node uint64) bool {
 
 // Forget notes that a leader has found entries missing which this directory had acknowledged.
 func (n *Node) Forget(leader uint64) {
-	if n.stored.Phase == Member && n.verdict == nil {
-		n.verdict = &Record{Phase: Lost, Cause: Restored, Witness: leader}
+	if n.stored.Phase == Member && n.pendingExclusion == nil {
+		n.pendingExclusion = &Record{Phase: Lost, Cause: Restored, Witness: leader}
 	}
 }
 

@@ -57,12 +57,12 @@ type Marks struct {
 
 // Peer is what a directory remembers of another member.
 type Peer struct {
-	Dir        uint64 `json:",omitempty"`
-	Generation uint64 `json:",omitempty"`
-	Retired    bool   `json:",omitempty"` // the replacement of Dir has begun
-	Guest      uint64 `json:",omitempty"` // the first directory that asked to get in while Dir was not known
-	Start      uint64 `json:",omitempty"` // of the process that announced Marks
-	Marks      Marks
+	Dir          uint64 `json:",omitempty"`
+	Generation   uint64 `json:",omitempty"`
+	Retired      bool   `json:",omitempty"`      // the replacement of Dir has begun
+	FirstSeenDir uint64 `json:"Guest,omitempty"` // the first directory that asked to get in while Dir was not known
+	Start        uint64 `json:",omitempty"`      // of the process that announced Marks
+	Marks        Marks
 }
 
 // Claim is what a node tells the others.
@@ -71,9 +71,9 @@ type Claim struct {
 	Start uint64 // random for each process
 	Seq   uint64 // orders the claims of one process, which travel over several connections
 
-	Began   map[uint64]uint64 `json:",omitempty"` // Marks.Told at the start
-	Reaches map[uint64]uint64 `json:",omitempty"` // the Start of each resident, or trying, or anonymous
-	Rivals  map[uint64]uint64 `json:",omitempty"` // the Start of a second process with that node id
+	Began      map[uint64]uint64 `json:",omitempty"`       // Marks.Told at the start
+	Reaches    map[uint64]uint64 `json:",omitempty"`       // the Start of each resident, or trying, or anonymous
+	Duplicates map[uint64]uint64 `json:"Rivals,omitempty"` // the Start of a second process with that node id
 
 	Voting  bool `json:",omitempty"`
 	Serving bool `json:",omitempty"` // it knows a leader

@@ -5,18 +5,18 @@ import "testing"
 // recoverAll does what an operator does who accepts restored copies, and waits until all nodes vote again.
 func (w *world) recoverAll() {
 	w.t.Helper()
-	w.pardonAll()
+	w.acceptRestoredOnAll()
 	w.lenient = true
 	w.finishRecovery()
 }
 
-// pardonAll stops all nodes, and creates the file RESTORED in each directory.
-func (w *world) pardonAll() {
+// acceptRestoredOnAll stops all nodes, and creates the file RESTORED in each directory.
+func (w *world) acceptRestoredOnAll() {
 	w.kill(w.members...)
 	for _, id := range w.members {
 		d := w.disks[id]
 		w.launch(id, d) // which gives an empty directory its record
-		pardoned := d.record.Pardoned()
+		pardoned := d.record.AcceptRestored()
 		d.record = &pardoned
 	}
 }
@@ -50,7 +50,7 @@ func TestVolumeFromBeforeRecoveryEvictsNobody(t *testing.T) {
 	}
 }
 
-func TestCorruptNodeAcceptsPardonedCopy(t *testing.T) {
+func TestCorruptNodeAcceptsRestoredCopy(t *testing.T) {
 	w := running(t, 3)
 	restore := w.backUp(1)
 	w.settle(4)
@@ -95,11 +95,11 @@ func TestRecoveryFromDivergedNode(t *testing.T) {
 		dir, forked, putBack := w.disks[3].record.Dir, w.disks[1].record.Dir, w.backUp(1)
 		w.wipe(1)
 		w.wipe(2)
-		w.pardonAll()
+		w.acceptRestoredOnAll()
 		w.confirmed = w.disks[3].has
 		w.lenient = false
 		for range 300 {
-			w.stir(true)
+			w.randomStep(true)
 			if w.carries(1, 2) && w.disks[3].record.Phase != Member {
 				t.Fatalf("the empty nodes go on alone:%s", w)
 			}
@@ -115,7 +115,7 @@ func TestRecoveryFromDivergedNode(t *testing.T) {
 	}
 }
 
-func TestPardonKeepsForksApart(t *testing.T) {
+func TestAcceptingCopiesKeepsForksApart(t *testing.T) {
 	for name, prepare := range map[string]func(*world){
 		"none emptied":          (*world).diverge,
 		"one emptied":           func(w *world) { w.diverge(); w.wipe(1) },
@@ -125,7 +125,7 @@ func TestPardonKeepsForksApart(t *testing.T) {
 			w := running(t, 3)
 			prepare(w)
 			dir := w.disks[3].record.Dir
-			w.pardonAll()
+			w.acceptRestoredOnAll()
 			w.start(1, 3) // a member that does not answer may have data
 			for round := range 20 {
 				if round == 10 {

@@ -102,7 +102,7 @@ func (w *world) ping(p *process, to uint64) {
 	hello := p.Claim()
 	if w.rnd.IntN(10) == 0 { // a copy of it comes late, over another connection
 		w.late = append(w.late, func() {
-			if q.views[p.id].resident == p.start && q.views[p.id].contact == Up {
+			if q.views[p.id].answering == p.start && q.views[p.id].contact == Up {
 				q.Hear(&hello, false)
 			}
 		})
@@ -210,8 +210,8 @@ func (w *world) settle(rounds int) {
 	}
 }
 
-// stir takes a random step that is no fault of a disk.
-func (w *world) stir(crashes bool) {
+// randomStep takes a random step that is no fault of a disk.
+func (w *world) randomStep(crashes bool) {
 	id := w.any()
 	p, other := w.running[id], w.any()
 	if w.clone != nil && w.rnd.IntN(3) == 0 {
@@ -309,7 +309,7 @@ func TestSimulation(t *testing.T) {
 func simulate(w *world) {
 	stir := func(steps int, crashes bool) {
 		for range steps * len(w.members) {
-			w.stir(crashes)
+			w.randomStep(crashes)
 		}
 	}
 	stir(150, true) // forming, with late founders
@@ -342,7 +342,7 @@ func simulate(w *world) {
 	w.clone = w.launch(id, &copied)
 	stir(50, false)
 	w.settle(4)
-	if s := w.clone.Status(); s.State != Displaced || !w.running[id].Status().Rival || !w.healthy() {
+	if s := w.clone.Status(); s.State != Displaced || !w.running[id].Status().HasDuplicate || !w.healthy() {
 		w.t.Fatalf("the clone of node %d:%s", id, w)
 	}
 	for _, p := range w.running {

@@ -5,24 +5,24 @@ type State int
 
 // The states.
 const (
-	Voting     State = iota
-	Probing          // it has not heard the others yet, or is about to store a change
-	Gathering        // it is empty, and too few members are there to form a cluster
-	Forming          // a majority is empty, and waits for the other members or for promises
-	Stranded         // it has to rejoin, and the other voters are no majority
-	Rejoinable       // it has to rejoin, and can
-	Displaced        // another process has its node id
-	Excluded         // it is Diverged
-	Unpardoned       // it is recovering, and a member that is not refuses it
+	Voting         State = iota
+	Probing              // it has not heard the others yet, or is about to store a change
+	Gathering            // it is empty, and too few members are there to form a cluster
+	Forming              // a majority is empty, and waits for the other members or for promises
+	Stranded             // it has to rejoin, and the other voters are no majority
+	Rejoinable           // it has to rejoin, and can
+	Displaced            // another process has its node id
+	Excluded             // it is Diverged
+	RestoreRefused       // it is recovering, and a member that is not refuses it
 )
 
 // Status describes a node.
 type Status struct {
-	State   State
-	Witness uint64   // the member whose claim is the reason; 0: none
-	Rival   bool     // a member has heard a second process with this node id
-	Voters  []uint64 // the other members that vote; if it is Rejoinable, those that can admit it
-	Reached bool     // if it is Rejoinable: all of them reach this process at the member's address
+	State        State
+	Witness      uint64   // the member whose claim is the reason; 0: none
+	HasDuplicate bool     // a member has heard a second process with this node id
+	Voters       []uint64 // the other members that vote; if it is Rejoinable, those that can admit it
+	Reached      bool     // if it is Rejoinable: all of them reach this process at the member's address
 
 	// Unrecoverable says that a pardon cannot help. An empty directory can only take the replica id that its node had at first, and too
 	// many nodes have rejoined since. If the node is Stranded, that is about the directories that have lost their data; if it is Excluded,
@@ -34,23 +34,23 @@ type Status struct {
 func (n *Node) Status() (s Status) {
 	r := &n.stored
 	for _, id := range n.others {
-		if c := n.present(id); c != nil && c.Rivals[r.Node] != 0 {
-			s.Rival = true
+		if c := n.present(id); c != nil && c.Duplicates[r.Node] != 0 {
+			s.HasDuplicate = true
 		}
 	}
-	accuser, _ := n.accuser()
+	accuser, _ := n.findWitness()
 	switch displaced := n.displaced(); {
 	case n.Votes():
 		s.State = Voting
 	case r.Phase == Diverged:
 		s.State = Excluded
 		s.Witness = r.Witness
-		s.Unrecoverable = n.noMajorityWithout(func(id uint64) bool { return id != r.Node && !pardonable(r.Peers[id], &Record{}) })
-	case displaced != 0 && s.Rival:
+		s.Unrecoverable = n.noMajorityWithout(func(id uint64) bool { return id != r.Node && !keepsReplicaIDs(r.Peers[id], &Record{}) })
+	case displaced != 0 && s.HasDuplicate:
 		s.State = Displaced
 		s.Witness = displaced
 	case r.Phase == Member && r.Recovering && accuser != 0:
-		s.State = Unpardoned
+		s.State = RestoreRefused
 		s.Witness = accuser
 	case r.Phase == Member, displaced != 0, !n.Probed():
 		s.State = Probing
@@ -74,7 +74,7 @@ func (n *Node) rejoinStatus(s *Status) {
 		s.Voters = voters
 		return
 	}
-	if _, enters := n.firstEntry(); enters && n.stored.Blank() {
+	if _, enters := n.lateFounderRecord(); enters && n.stored.Blank() {
 		s.State = Probing
 		return
 	}
@@ -88,7 +88,7 @@ func (n *Node) rejoinStatus(s *Status) {
 			continue
 		}
 		p, reaches := c.Peers[n.stored.Node], c.Reaches[n.stored.Node]
-		if reaches == trying || p.Dir == 0 && p.Guest == 0 { // as a guest it keeps a later empty directory from passing for a late founder
+		if reaches == trying || p.Dir == 0 && p.FirstSeenDir == 0 { // as a guest it keeps a later empty directory from passing for a late founder
 			s.State = Probing
 			return
 		}
@@ -110,7 +110,7 @@ func (n *Node) rejoinStatus(s *Status) {
 func (n *Node) noMajorityWithout(out func(node uint64) bool) bool {
 	left := 0
 	for _, id := range append([]uint64{n.stored.Node}, n.others...) {
-		if !out(id) && n.counts(id) {
+		if !out(id) && n.isVoter(id) {
 			left++
 		}
 	}
@@ -130,7 +130,7 @@ func (n *Node) irreplaceable(node uint64) bool {
 		switch usable := !r.Blank() && (r.Phase != Lost || r.Cause == Restored); {
 		case r.Node == node:
 			lost = !usable
-		case usable && pardonable(r.Peers[node], &Record{}):
+		case usable && keepsReplicaIDs(r.Peers[node], &Record{}):
 			return false
 		case usable:
 			refused = true
@@ -174,7 +174,7 @@ func (n *Node) majorityCluster() (*Record, []uint64) {
 func (n *Node) voters(cluster *Record) (voters []uint64) {
 	for _, id := range n.others {
 		c := n.present(id)
-		if !n.counts(id) {
+		if !n.isVoter(id) {
 			continue
 		}
 		if c == nil && n.views[id].contact == Earlier && cluster.Cluster == 0 ||
@@ -188,7 +188,7 @@ func (n *Node) voters(cluster *Record) (voters []uint64) {
 // suspected reports whether this node or another one remembers a later state of the sender of a claim.
 func (n *Node) suspected(c *Claim) bool {
 	for _, id := range n.others {
-		if o := n.present(id); o != nil && id != c.Node && o.Peers[c.Node].Start != c.Start && accuses(o, &c.Record) != 0 {
+		if o := n.present(id); o != nil && id != c.Node && o.Peers[c.Node].Start != c.Start && showsOutdated(o, &c.Record) != 0 {
 			return true
 		}
 	}
@@ -247,7 +247,7 @@ func (n *Node) Digest() (sum uint64) {
 	mix(uint64(r.Phase), r.Dir, r.Cluster, r.Proposal, flags(n.Votes(), n.Facts.Admits, n.Facts.Frozen, r.Marks.Served > n.served))
 	for _, id := range n.others {
 		v, p := n.views[id], n.memory[id]
-		mix(uint64(v.contact), v.resident, p.Dir, p.Start, p.Guest, flags(v.contested, r.Marks.Told[id] > n.began[id]))
+		mix(uint64(v.contact), v.answering, p.Dir, p.Start, p.FirstSeenDir, flags(v.duplicateConfirmed, r.Marks.Told[id] > n.began[id]))
 		if c := v.claim; c != nil { // the answer to a claim withdraws a refusal
 			mix(c.Start, uint64(c.Phase), c.Reaches[r.Node], flags(c.Voting))
 		}

@@ -29,12 +29,12 @@ import (
 // Its methods may be called concurrently.
 type Coordinator struct {
 	env      CoordinatorEnv
-	timeouts membership.Patience
+	timeouts membership.Timeouts
 	wake     chan struct{}                     // capacity 1
 	progress atomic.Pointer[map[uint64]string] // see peers.ProgressReport.Changes; never modified
 
-	mu    sync.Mutex           // guards since; leaf
-	since map[uint64]time.Time // when each member that does not answer was first seen so
+	mu        sync.Mutex           // guards since; leaf
+	downSince map[uint64]time.Time // when each member that does not answer was first seen so
 
 	settled map[uint64]uint64 // owned by Run: by group, the version of the table that it is in line with
 }
@@ -66,7 +66,7 @@ type CoordinatorEnv struct {
 // Planner decides where the replicas of a placed cluster are. The coordinator calls it on its own goroutine.
 type Planner interface {
 	// Plan changes the layout if that is due.
-	Plan(ctx context.Context, table *membership.Table, seen membership.Sight, timeouts membership.Patience)
+	Plan(ctx context.Context, table *membership.Table, seen membership.Statuses, timeouts membership.Timeouts)
 
 	// Reset is called while the node does not lead the metadata group.
 	Reset()
@@ -75,10 +75,10 @@ type Planner interface {
 // NewCoordinator returns the coordinator of a node.
 func NewCoordinator(env CoordinatorEnv) *Coordinator {
 	return &Coordinator{
-		env:      env,
-		timeouts: membership.Patience{Absent: max(env.ReplaceAfter, 0), Brief: 20 * env.Timing.Election()},
-		wake:     make(chan struct{}, 1),
-		since:    map[uint64]time.Time{},
+		env:       env,
+		timeouts:  membership.Timeouts{Absent: max(env.ReplaceAfter, 0), Brief: 20 * env.Timing.Election()},
+		wake:      make(chan struct{}, 1),
+		downSince: map[uint64]time.Time{},
 	}
 }
 
@@ -104,7 +104,7 @@ func (c *Coordinator) Run(ctx context.Context) {
 		if first != nil {
 			c.env.Tables.Adopt(first.Replica().MemberTable())
 		}
-		seen := c.Sight()
+		seen := c.Statuses()
 		c.env.EachRound()
 		if first == nil || !c.env.Groups.IsShared() || c.env.Groups.Leader(1) != c.env.NodeID || c.env.Groups.IsLeaving() {
 			c.settled = nil
@@ -124,7 +124,7 @@ func (c *Coordinator) Run(ctx context.Context) {
 }
 
 // reconcile does one round of the leader's work, and reports whether more is to be done.
-func (c *Coordinator) reconcile(ctx context.Context, seen membership.Sight) (busy bool) {
+func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (busy bool) {
 	table, first := c.env.Cluster.Table(), c.env.Groups.Hosted(1)
 	if table == nil {
 		table, _ = c.firstTable(seen, 0)
@@ -161,7 +161,7 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Sight) (bus
 		busy = busy || unsettled[m.Node] && !m.Paused && (seen[m.Node].Up || m.Role == membership.Removing)
 	}
 	c.progress.Store(&progress)
-	if next := table.Next(c.Sight(), unsettled, c.timeouts); next != table {
+	if next := table.Next(c.Statuses(), unsettled, c.timeouts); next != table {
 		c.env.Tables.propose(ctx, next)
 		return true
 	}
@@ -170,7 +170,7 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Sight) (bus
 
 // firstTable returns the table for a cluster that began with fixed members, once all of them except one have Config.Join. Otherwise it
 // returns the members that are in the way.
-func (c *Coordinator) firstTable(seen membership.Sight, except uint64) (_ *membership.Table, fixed []uint64) {
+func (c *Coordinator) firstTable(seen membership.Statuses, except uint64) (_ *membership.Table, fixed []uint64) {
 	addresses := map[uint64]string{}
 	for _, node := range slices.Sorted(maps.Keys(c.env.Cluster.Members())) {
 		addresses[node] = c.env.Cluster.Members()[node]
@@ -189,7 +189,7 @@ func (c *Coordinator) firstTable(seen membership.Sight, except uint64) (_ *membe
 
 // alignGroups takes the possible steps in some groups. It returns for each member in how many of them something is left to do.
 func (c *Coordinator) alignGroups(
-	ctx context.Context, table *membership.Table, groups []uint64, seen membership.Sight, removes bool,
+	ctx context.Context, table *membership.Table, groups []uint64, seen membership.Statuses, removes bool,
 ) map[uint64]int {
 	left := map[uint64]int{}
 	if c.settled == nil {
@@ -216,7 +216,7 @@ func (c *Coordinator) alignGroups(
 }
 
 // align takes steps in one group until none is possible, and returns the members for which something is left to do.
-func (c *Coordinator) align(ctx context.Context, table *membership.Table, groupID uint64, seen membership.Sight, removes bool) []uint64 {
+func (c *Coordinator) align(ctx context.Context, table *membership.Table, groupID uint64, seen membership.Statuses, removes bool) []uint64 {
 	ctx, cancel := context.WithTimeout(ctx, c.env.Timing.Request())
 	defer cancel()
 	if l := c.env.Groups.Hosted(groupID); l != nil { // a request that went to an earlier leader is never answered
@@ -239,7 +239,7 @@ func (c *Coordinator) align(ctx context.Context, table *membership.Table, groupI
 }
 
 // changeText is engine.MemberStats.Change for a member whose replicas are as they should be in so many groups of all.
-func changeText(table *membership.Table, m membership.Member, seen membership.Sight, done, all int) string {
+func changeText(table *membership.Table, m membership.Member, seen membership.Statuses, done, all int) string {
 	groups := fmt.Sprintf("%d of %d Raft groups done", done, all)
 	switch s := seen[m.Node]; {
 	case m.Role == membership.Promoting:

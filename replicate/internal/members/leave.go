@@ -42,7 +42,7 @@ type Departure struct {
 
 	mu       sync.Mutex // guards below; leaf
 	shutdown func(context.Context) error
-	waiting  context.Context // of a running call of Leave; nil: there is none
+	leaveCtx context.Context // of a running call of Leave; nil: there is none
 }
 
 // DepartureEnv is what a departure needs from its node.
@@ -94,12 +94,12 @@ func (d *Departure) Removed() <-chan struct{} { return d.removed }
 // Leave removes this node from the cluster, as replicate.Node.Leave describes.
 func (d *Departure) Leave(ctx context.Context) error {
 	d.mu.Lock()
-	d.waiting = ctx
+	d.leaveCtx = ctx
 	d.mu.Unlock()
 	defer func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.waiting = nil
+		d.leaveCtx = nil
 	}()
 	if !d.draining.Load() {
 		if err := d.env.Coordinator.Remove(ctx, d.env.NodeID); err != nil && !d.draining.Load() {
@@ -169,7 +169,7 @@ func (d *Departure) drain() {
 		continue
 	}
 	d.mu.Lock()
-	shutdown, ctx := d.shutdown, d.waiting
+	shutdown, ctx := d.shutdown, d.leaveCtx
 	d.mu.Unlock()
 	if ctx == nil {
 		var cancel context.CancelFunc
@@ -204,12 +204,12 @@ func (d *Departure) AwaitRemoval() {
 	d.env.Announce()
 	for began, turn := time.Now(), 0; !chansync.IsClosed(d.removed); turn++ {
 		d.mu.Lock()
-		waiting := d.waiting != nil
+		waiting := d.leaveCtx != nil
 		d.mu.Unlock()
 		if !waiting && (d.overdue.Load() || time.Since(began) > 12*d.env.Timing.Leaderless()) {
 			return
 		}
-		d.giveUpLeads(turn)
+		d.transferLeaderships(turn)
 		select {
 		case <-d.removed:
 		case <-time.After(d.env.Timing.Transfer() / 2):
@@ -217,8 +217,8 @@ func (d *Departure) AwaitRemoval() {
 	}
 }
 
-// giveUpLeads passes on what a replica without a broker still leads or has won. The voters are tried in turn, since one may be down.
-func (d *Departure) giveUpLeads(turn int) {
+// transferLeaderships passes on what a replica without a broker still leads or has won. The voters are tried in turn, since one may be down.
+func (d *Departure) transferLeaderships(turn int) {
 	others := d.env.Cluster.OtherVoters()
 	if !d.env.Host.Running() || len(others) == 0 {
 		return

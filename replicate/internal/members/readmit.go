@@ -56,7 +56,7 @@ func (a *Admitter) Admit(ctx context.Context, other *datadir.Owner) error {
 	if a.env.Cluster.Table() != nil {
 		return a.renewMember(ctx, other)
 	}
-	if err := a.swap(ctx, 1, other); err != nil {
+	if err := a.replaceReplica(ctx, 1, other); err != nil {
 		return err
 	}
 	if c, ok := first.Machine().(engine.Catalogue); ok {
@@ -70,7 +70,7 @@ func (a *Admitter) Admit(ctx context.Context, other *datadir.Owner) error {
 	errs := make([]error, len(other.Joined))
 	var swaps sync.WaitGroup
 	for i, groupID := range other.Joined {
-		swaps.Go(func() { errs[i] = a.swap(ctx, groupID, other) })
+		swaps.Go(func() { errs[i] = a.replaceReplica(ctx, groupID, other) })
 	}
 	swaps.Wait()
 	err := cmp.Or(errs...)
@@ -93,10 +93,10 @@ func (a *Admitter) renewMember(ctx context.Context, other *datadir.Owner) error 
 	return err
 }
 
-// swap is admit for one group. When it returns nil, the replica here has applied all up to the change.
-func (a *Admitter) swap(ctx context.Context, groupID uint64, other *datadir.Owner) error {
+// replaceReplica is admit for one group. When it returns nil, the replica here has applied all up to the change.
+func (a *Admitter) replaceReplica(ctx context.Context, groupID uint64, other *datadir.Owner) error {
 	for {
-		done, err := a.swapStep(ctx, groupID, other)
+		done, err := a.replaceReplicaStep(ctx, groupID, other)
 		if done {
 			return nil
 		}
@@ -116,7 +116,7 @@ func (a *Admitter) swap(ctx context.Context, groupID uint64, other *datadir.Owne
 	}
 }
 
-func (a *Admitter) swapStep(ctx context.Context, groupID uint64, other *datadir.Owner) (done bool, _ error) {
+func (a *Admitter) replaceReplicaStep(ctx context.Context, groupID uint64, other *datadir.Owner) (done bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, a.env.Timing.Request())
 	defer cancel()
 	m, err := a.env.Host.NodeHost().SyncGetShardMembership(ctx, groupID)

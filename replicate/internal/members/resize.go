@@ -20,7 +20,7 @@ func (c *Coordinator) Remove(ctx context.Context, node uint64) error {
 		if err := c.checkEnoughStay(table, node); err != nil {
 			return nil, err
 		}
-		return table.Remove(node, c.Sight())
+		return table.Remove(node, c.Statuses())
 	})
 	switch {
 	case errors.Is(err, membership.ErrUnsafe):
@@ -59,7 +59,7 @@ func (c *Coordinator) Resize(ctx context.Context, removes uint64, change func(*m
 		if table != nil {
 			return table, nil
 		}
-		first, fixed = c.firstTable(c.Sight(), removes)
+		first, fixed = c.firstTable(c.Statuses(), removes)
 		if first == nil {
 			return nil, engine.Invalid("Config.Members", "%s; not done or not running: nodes %v", move, fixed)
 		}

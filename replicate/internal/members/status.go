@@ -9,16 +9,16 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
-// Sight returns the status of all members.
-func (c *Coordinator) Sight() membership.Sight {
-	now, seen := time.Now(), membership.Sight{}
+// Statuses returns the status of all members.
+func (c *Coordinator) Statuses() membership.Statuses {
+	now, seen := time.Now(), membership.Statuses{}
 	all := c.env.Health.Census(now)
 	defer c.countHolds(seen)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	counts := all.HasMajority()
 	if !counts { // after an outage the slowest machine gets the full time to come back
-		clear(c.since)
+		clear(c.downSince)
 	}
 	for _, m := range all.All() {
 		s := membership.Status{
@@ -27,20 +27,20 @@ func (c *Coordinator) Sight() membership.Sight {
 		}
 		// Something else that answers at its address is no sign of life.
 		if m.State != engine.MemberDown && m.State != engine.MemberRefused {
-			delete(c.since, m.Node)
-		} else if since, down := c.since[m.Node]; down {
+			delete(c.downSince, m.Node)
+		} else if since, down := c.downSince[m.Node]; down {
 			s.DownFor = now.Sub(since)
 		} else if counts {
-			c.since[m.Node] = now
+			c.downSince[m.Node] = now
 		}
 		seen[m.Node] = s
 	}
-	maps.DeleteFunc(c.since, func(node uint64, _ time.Time) bool { _, member := seen[node]; return !member })
+	maps.DeleteFunc(c.downSince, func(node uint64, _ time.Time) bool { _, member := seen[node]; return !member })
 	return seen
 }
 
 // countHolds sets Status.Holds of the members that could be removed. The others are not counted, since that reads all queues.
-func (c *Coordinator) countHolds(seen membership.Sight) {
+func (c *Coordinator) countHolds(seen membership.Statuses) {
 	table := c.env.Cluster.Table()
 	removable := func(m membership.Member) bool { return m.Leaving || !seen[m.Node].Up }
 	if !c.env.Cluster.Placed() || !slices.ContainsFunc(table.Members, removable) {

@@ -14,29 +14,29 @@ import (
 
 var seeds = flag.Int("seeds", 50, "runs of each simulation for each cluster size")
 
-// applicant is a node in the forming simulation.
-type applicant struct {
+// simSeeker is a node in the forming simulation.
+type simSeeker struct {
 	Seeker
-	join    []*applicant
+	join    []*simSeeker
 	cluster uint64 // durable, as is the promise; 0: none
 
 	up      bool
-	sighted map[*applicant]bool
+	sighted map[*simSeeker]bool
 	round   *round
 }
 
 type round struct {
-	uncalled   []*applicant
+	uncalled   []*simSeeker
 	others     []Seeker
 	incomplete bool
 	cluster    uint64 // of a member that has answered
 }
 
-type meeting struct {
+type formingSim struct {
 	t      *testing.T
 	seed   uint64
 	rnd    *rand.Rand
-	all    []*applicant
+	all    []*simSeeker
 	formed *Table
 }
 
@@ -44,19 +44,19 @@ func pick[T any](rnd *rand.Rand, from []T) T { return from[rnd.IntN(len(from))] 
 
 func addressOf(node uint64) string { return fmt.Sprint("host-", node, ":7000") }
 
-func newMeeting(t *testing.T, size int, seed uint64) *meeting {
-	m := &meeting{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, uint64(size)))}
+func newFormingSim(t *testing.T, size int, seed uint64) *formingSim {
+	m := &formingSim{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, uint64(size)))}
 	most := 1 + m.rnd.IntN(min(size, MaxVoters))
 	for _, i := range m.rnd.Perm(size) {
 		node := uint64(i + 1)
-		a := &applicant{Seeker: Seeker{Node: node, Address: addressOf(node), Expect: max(1, most-m.rnd.IntN(2))}}
+		a := &simSeeker{Seeker: Seeker{Node: node, Address: addressOf(node), Expect: max(1, most-m.rnd.IntN(2))}}
 		m.all = append(m.all, a)
-		a.sighted = map[*applicant]bool{}
+		a.sighted = map[*simSeeker]bool{}
 	}
 	for i, a := range m.all { // small views are the hard case, so a view only grows until it overlaps each earlier one
-		a.join = []*applicant{pick(m.rnd, m.all)}
+		a.join = []*simSeeker{pick(m.rnd, m.all)}
 		for _, earlier := range m.all[:i] {
-			if !slices.ContainsFunc(earlier.join, func(o *applicant) bool { return slices.Contains(a.join, o) }) {
+			if !slices.ContainsFunc(earlier.join, func(o *simSeeker) bool { return slices.Contains(a.join, o) }) {
 				a.join = append(a.join, pick(m.rnd, earlier.join))
 			}
 		}
@@ -64,7 +64,7 @@ func newMeeting(t *testing.T, size int, seed uint64) *meeting {
 	return m
 }
 
-func (m *meeting) step(a *applicant) {
+func (m *formingSim) step(a *simSeeker) {
 	switch r := a.round; {
 	case !a.up || a.cluster != 0:
 	case r == nil:
@@ -84,7 +84,7 @@ func (m *meeting) step(a *applicant) {
 	}
 }
 
-func (a *applicant) call(o *applicant) {
+func (a *simSeeker) call(o *simSeeker) {
 	switch r := a.round; {
 	case !o.up:
 		r.incomplete = r.incomplete || slices.Contains(a.join, o)
@@ -98,7 +98,7 @@ func (a *applicant) call(o *applicant) {
 	}
 }
 
-func (m *meeting) conclude(a *applicant, r *round) {
+func (m *formingSim) conclude(a *simSeeker, r *round) {
 	a.cluster = r.cluster
 	if a.cluster != 0 {
 		return
@@ -117,7 +117,7 @@ func (m *meeting) conclude(a *applicant, r *round) {
 	a.cluster = formed.Cluster
 }
 
-func (m *meeting) run() {
+func (m *formingSim) run() {
 	for range m.rnd.IntN(60 * len(m.all)) {
 		switch a, n := pick(m.rnd, m.all), m.rnd.IntN(20); {
 		case n == 0:
@@ -136,7 +136,7 @@ func (m *meeting) run() {
 		a := pick(m.rnd, m.all)
 		a.up = true
 		m.step(a)
-		if !slices.ContainsFunc(m.all, func(a *applicant) bool { return a.cluster == 0 }) {
+		if !slices.ContainsFunc(m.all, func(a *simSeeker) bool { return a.cluster == 0 }) {
 			return
 		}
 	}
@@ -151,7 +151,7 @@ func TestExactlyOneClusterForms(t *testing.T) {
 		t.Run(fmt.Sprint(size, " seekers"), func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(*seeds) * 4 { // a run is much cheaper than one of the planning simulation
-				newMeeting(t, size, seed).run()
+				newFormingSim(t, size, seed).run()
 			}
 		})
 	}

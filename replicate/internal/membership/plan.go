@@ -19,17 +19,17 @@ type Status struct {
 	Holds    int           // Raft groups that it stores, in a cluster with Table.Replicas; it is not removed before they have moved
 }
 
-// Sight is the status of all members, by node.
-type Sight map[uint64]Status
+// Statuses is the status of all members, by node.
+type Statuses map[uint64]Status
 
-// Patience says for how long the cluster waits for a member that does not answer.
-type Patience struct {
+// Timeouts says for how long the cluster waits for a member that does not answer.
+type Timeouts struct {
 	Absent time.Duration // before a spare takes its place; 0: for ever
 	Brief  time.Duration // if it holds up a change, or a new node has its address
 }
 
 // Next returns the table that follows, or t. unsettled has the members for which a step is due in some Raft group.
-func (t *Table) Next(seen Sight, unsettled map[uint64]bool, patience Patience) *Table {
+func (t *Table) Next(seen Statuses, unsettled map[uint64]bool, timeouts Timeouts) *Table {
 	for _, m := range t.Members {
 		if s := seen[m.Node]; s.Up && s.Address != "" && s.Address != m.Address {
 			m.Address = s.Address
@@ -46,13 +46,13 @@ func (t *Table) Next(seen Sight, unsettled map[uint64]bool, patience Patience) *
 		return next
 	}
 	if i := slices.IndexFunc(t.Members, Member.changing); i >= 0 {
-		return t.proceed(t.Members[i], seen, unsettled[t.Members[i].Node], patience)
+		return t.proceed(t.Members[i], seen, unsettled[t.Members[i].Node], timeouts)
 	}
-	return t.begin(seen, patience)
+	return t.begin(seen, timeouts)
 }
 
 // commonExpect returns the setting that all members have, or 0.
-func (s Sight) commonExpect(t *Table) int {
+func (s Statuses) commonExpect(t *Table) int {
 	expect := s[t.Members[0].Node].Expect
 	if slices.ContainsFunc(t.Members, func(m Member) bool { return !s[m.Node].Up || s[m.Node].Expect != expect }) {
 		return 0
@@ -61,7 +61,7 @@ func (s Sight) commonExpect(t *Table) int {
 }
 
 // proceed ends or interrupts the change of a member.
-func (t *Table) proceed(m Member, seen Sight, unsettled bool, patience Patience) *Table {
+func (t *Table) proceed(m Member, seen Statuses, unsettled bool, timeouts Timeouts) *Table {
 	switch s := seen[m.Node]; {
 	case m.Role == Removing && !unsettled:
 		return t.without(m)
@@ -75,7 +75,7 @@ func (t *Table) proceed(m Member, seen Sight, unsettled bool, patience Patience)
 		return t
 	case m.Leaving && !s.Up:
 		m.Role = Removing
-	case s.DownFor >= patience.Brief: // a voter cannot be made a spare again
+	case s.DownFor >= timeouts.Brief: // a voter cannot be made a spare again
 		m.Role = Removing
 		m.Leaving = true
 		m.Replaced = true
@@ -86,12 +86,12 @@ func (t *Table) proceed(m Member, seen Sight, unsettled bool, patience Patience)
 }
 
 // pausedAndDown reports whether a member is down whose removal is paused. It may still vote in some Raft groups, so it has to go first.
-func (t *Table) pausedAndDown(seen Sight) bool {
+func (t *Table) pausedAndDown(seen Statuses) bool {
 	return slices.ContainsFunc(t.Members, func(m Member) bool { return m.Paused && !seen[m.Node].Up })
 }
 
 // unsafe says why a member cannot be removed now; "": it can. Removing one that is down never costs a majority.
-func (t *Table) unsafe(m Member, seen Sight) string {
+func (t *Table) unsafe(m Member, seen Statuses) string {
 	others := t.nodes(func(o Member) bool { return o.Node != m.Node && o.Role == Voter })
 	if m.Role == Spare || !seen[m.Node].Up && len(others) > 0 {
 		return ""
@@ -100,7 +100,7 @@ func (t *Table) unsafe(m Member, seen Sight) string {
 }
 
 // begin starts the most urgent change: dead members go first, then spares are promoted, and then running members go.
-func (t *Table) begin(seen Sight, patience Patience) *Table {
+func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
 	remove := func(m Member) *Table {
 		m.Role = Removing
 		m.Paused = false
@@ -112,7 +112,7 @@ func (t *Table) begin(seen Sight, patience Patience) *Table {
 	ready := t.nodes(func(m Member) bool { return m.Role == Spare && !m.Leaving && seen[m.Node].Up && seen[m.Node].CaughtUp })
 	for _, m := range t.Members {
 		needed := m.Role == Voter && staying-1+len(ready) < t.Voters
-		if s := seen[m.Node]; !s.Up && s.Holds == 0 && (m.Leaving || t.abandoned(m, needed, seen, patience)) && t.unsafe(m, seen) == "" {
+		if s := seen[m.Node]; !s.Up && s.Holds == 0 && (m.Leaving || t.timedOut(m, needed, seen, timeouts)) && t.unsafe(m, seen) == "" {
 			return remove(m)
 		}
 	}
@@ -133,20 +133,20 @@ func (t *Table) begin(seen Sight, patience Patience) *Table {
 	return t
 }
 
-// abandoned reports whether the cluster stops waiting for a member. needed says that no spare can take its place.
-func (t *Table) abandoned(m Member, needed bool, seen Sight, patience Patience) bool {
-	return patience.Absent > 0 && !needed && seen[m.Node].DownFor >= patience.Absent || t.Succeeded(m, seen, patience)
+// timedOut reports whether the cluster stops waiting for a member. needed says that no spare can take its place.
+func (t *Table) timedOut(m Member, needed bool, seen Statuses, timeouts Timeouts) bool {
+	return timeouts.Absent > 0 && !needed && seen[m.Node].DownFor >= timeouts.Absent || t.Succeeded(m, seen, timeouts)
 }
 
 // Succeeded reports whether an empty node has joined at the address of a member and caught up. Its directory is probably lost then.
-func (t *Table) Succeeded(m Member, seen Sight, patience Patience) bool {
-	return patience.Absent > 0 && seen[m.Node].DownFor >= patience.Brief && slices.ContainsFunc(t.Members, func(o Member) bool {
+func (t *Table) Succeeded(m Member, seen Statuses, timeouts Timeouts) bool {
+	return timeouts.Absent > 0 && seen[m.Node].DownFor >= timeouts.Brief && slices.ContainsFunc(t.Members, func(o Member) bool {
 		return o.Succeeds && o.Generation > m.Generation && o.Address == m.Address && seen[o.Node].Up && seen[o.Node].CaughtUp
 	})
 }
 
 // Obstacle says what a member that is Leaving waits for; "": nothing.
-func (t *Table) Obstacle(m Member, seen Sight) string {
+func (t *Table) Obstacle(m Member, seen Statuses) string {
 	if holds := seen[m.Node].Holds; holds > 0 {
 		if !seen[m.Node].Up {
 			return fmt.Sprintf("%d of its replicas have yet to be rebuilt on other nodes. If moves are paused, resume them. If queues are "+
@@ -194,7 +194,7 @@ type Step struct {
 }
 
 // Step returns what can be done in a Raft group now, and all members for which something remains to be done there.
-func (t *Table) Step(g Group, seen Sight) (next Step, unsettled []uint64) {
+func (t *Table) Step(g Group, seen Statuses) (next Step, unsettled []uint64) {
 	due := func(m Member, action Action, replica uint64, possible bool) {
 		unsettled = append(unsettled, m.Node)
 		if possible && (next.Action == None || action < next.Action) {
@@ -235,7 +235,7 @@ func (t *Table) Step(g Group, seen Sight) (next Step, unsettled []uint64) {
 }
 
 // survives reports whether the other voters of a group are a majority without a replica.
-func (t *Table) survives(g Group, replica uint64, seen Sight) bool {
+func (t *Table) survives(g Group, replica uint64, seen Statuses) bool {
 	up := 0
 	for _, m := range t.Members {
 		for voter := range g.Voters {

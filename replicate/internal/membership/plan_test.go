@@ -12,7 +12,7 @@ import (
 // Goal: members change one at a time, nobody is promoted too early, no step costs a majority, and every change ends. Method: a Raft group
 // is reduced to its membership, which changes only while a majority runs. Failures and requests come between any two steps.
 
-var testPatience = Patience{Absent: time.Minute, Brief: 10 * time.Second}
+var testTimeouts = Timeouts{Absent: time.Minute, Brief: 10 * time.Second}
 
 // machine is a node in the planning simulation.
 type machine struct {
@@ -21,7 +21,7 @@ type machine struct {
 	dead    bool   // for good
 }
 
-type site struct {
+type simCluster struct {
 	t        *testing.T
 	seed     uint64
 	rnd      *rand.Rand
@@ -32,8 +32,8 @@ type site struct {
 	lastNode uint64
 }
 
-func newSite(t *testing.T, size int, seed uint64) *site {
-	s := &site{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, uint64(size))), machines: map[uint64]*machine{}, lastNode: uint64(size)}
+func newSimCluster(t *testing.T, size int, seed uint64) *simCluster {
+	s := &simCluster{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, uint64(size))), machines: map[uint64]*machine{}, lastNode: uint64(size)}
 	names := map[uint64]string{}
 	for node := uint64(1); node <= s.lastNode; node++ {
 		names[node] = NameOf(node)
@@ -45,13 +45,13 @@ func newSite(t *testing.T, size int, seed uint64) *site {
 	return s
 }
 
-func (s *site) fail(format string, args ...any) {
+func (s *simCluster) fail(format string, args ...any) {
 	s.t.Helper()
-	s.t.Fatalf("seed %d: %s\ntable: %+v\ngroups: %+v\nsight: %+v", s.seed, fmt.Sprintf(format, args...), s.table, s.groups, s.sight())
+	s.t.Fatalf("seed %d: %s\ntable: %+v\ngroups: %+v\nsight: %+v", s.seed, fmt.Sprintf(format, args...), s.table, s.groups, s.statuses())
 }
 
-func (s *site) sight() Sight {
-	seen := make(Sight, len(s.table.Members))
+func (s *simCluster) statuses() Statuses {
+	seen := make(Statuses, len(s.table.Members))
 	for _, m := range s.table.Members {
 		seen[m.Node] = s.machines[m.Node].Status
 	}
@@ -59,7 +59,7 @@ func (s *site) sight() Sight {
 }
 
 // majority reports whether more than half of some voters have their data on a machine that counts.
-func (s *site) majority(voters map[uint64]string, counts func(*machine) bool) bool {
+func (s *simCluster) majority(voters map[uint64]string, counts func(*machine) bool) bool {
 	n := 0
 	for replica := range voters {
 		if m := s.machines[uint64(uint32(replica))]; m != nil && m.replica == replica && counts(m) {
@@ -69,19 +69,19 @@ func (s *site) majority(voters map[uint64]string, counts func(*machine) bool) bo
 	return 2*n > len(voters)
 }
 
-func (s *site) works(g Group) bool {
+func (s *simCluster) works(g Group) bool {
 	return s.majority(g.Voters, func(m *machine) bool { return m.Up })
 }
 
 // addGroup leaves out a group whose founders have lost their majority for good, since no change of members can help that group.
-func (s *site) addGroup() {
+func (s *simCluster) addGroup() {
 	if founders := s.table.Founders(); len(s.groups) < 5 && s.majority(founders, func(*machine) bool { return true }) {
 		s.groups = append(s.groups, Group{Voters: founders, Spares: map[uint64]string{}, Removed: map[uint64]struct{}{}})
 	}
 }
 
 // commit is the compare-and-swap in the metadata group. next is nil for a refused request.
-func (s *site) commit(next *Table) bool {
+func (s *simCluster) commit(next *Table) bool {
 	if next == nil || next.Version != s.table.Version+1 || !s.works(s.groups[0]) {
 		return false
 	}
@@ -94,7 +94,7 @@ func (s *site) commit(next *Table) bool {
 	return true
 }
 
-func (s *site) join() {
+func (s *simCluster) join() {
 	s.lastNode++
 	if next, _ := s.table.Admit(s.lastNode, addressOf(s.lastNode)); s.commit(next) {
 		m, _ := next.Member(s.lastNode)
@@ -102,20 +102,20 @@ func (s *site) join() {
 	}
 }
 
-func (s *site) remove(node uint64) {
-	next, _ := s.table.Remove(node, s.sight())
+func (s *simCluster) remove(node uint64) {
+	next, _ := s.table.Remove(node, s.statuses())
 	s.commit(next)
 }
 
 // lose destroys the data of a machine, if every group has a majority without it.
-func (s *site) lose(lost *machine, dead bool) {
+func (s *simCluster) lose(lost *machine, dead bool) {
 	if !slices.ContainsFunc(s.groups, func(g Group) bool { return !s.majority(g.Voters, func(m *machine) bool { return m != lost }) }) {
 		*lost = machine{dead: dead || lost.dead}
 	}
 }
 
 // advance lets a node do what it does next by itself.
-func (s *site) advance(member Member) {
+func (s *simCluster) advance(member Member) {
 	switch m := s.machines[member.Node]; {
 	case m.dead:
 	case m.replica == 0:
@@ -131,7 +131,7 @@ func (s *site) advance(member Member) {
 	}
 }
 
-func (s *site) wait(d time.Duration) {
+func (s *simCluster) wait(d time.Duration) {
 	for _, m := range s.machines {
 		if !m.Up {
 			m.DownFor += d
@@ -140,11 +140,11 @@ func (s *site) wait(d time.Duration) {
 }
 
 // align takes one step in a group.
-func (s *site) align(g Group) {
+func (s *simCluster) align(g Group) {
 	if !s.works(g) {
 		return
 	}
-	step, _ := s.table.Step(g, s.sight())
+	step, _ := s.table.Step(g, s.statuses())
 	member, _ := s.table.Member(step.Node)
 	m := s.machines[step.Node]
 	switch step.Action {
@@ -175,8 +175,8 @@ func (s *site) align(g Group) {
 }
 
 // plan has the leader propose the next table.
-func (s *site) plan() {
-	seen, unsettled := s.sight(), map[uint64]bool{}
+func (s *simCluster) plan() {
+	seen, unsettled := s.statuses(), map[uint64]bool{}
 	for _, g := range s.groups {
 		_, nodes := s.table.Step(g, seen)
 		if !s.works(g) { // its membership cannot be read
@@ -186,7 +186,7 @@ func (s *site) plan() {
 			unsettled[node] = true
 		}
 	}
-	s.proposed = s.table.Next(seen, unsettled, testPatience)
+	s.proposed = s.table.Next(seen, unsettled, testTimeouts)
 	for _, m := range s.proposed.Members {
 		if was, _ := s.table.Member(m.Node); was.Role != Spare || m.Role == Spare || m.Role == Removing {
 			continue
@@ -197,7 +197,7 @@ func (s *site) plan() {
 	}
 }
 
-func (s *site) stir() {
+func (s *simCluster) randomStep() {
 	member := pick(s.rnd, s.table.Members)
 	switch m, n := s.machines[member.Node], s.rnd.IntN(100); {
 	case n < 4:
@@ -226,7 +226,7 @@ func (s *site) stir() {
 }
 
 // settled reports whether only running members are left, with enough voters, and every group has exactly their replicas.
-func (s *site) settled() bool {
+func (s *simCluster) settled() bool {
 	spares, voters := map[uint64]string{}, s.table.Founders()
 	for _, m := range s.table.Members {
 		if m.Leaving || !s.machines[m.Node].Up {
@@ -241,7 +241,7 @@ func (s *site) settled() bool {
 }
 
 // settle runs without failures. An operator starts nodes while there are too few.
-func (s *site) settle() {
+func (s *simCluster) settle() {
 	for range 300 {
 		for _, m := range s.table.Members {
 			s.advance(m)
@@ -252,7 +252,7 @@ func (s *site) settle() {
 		for _, g := range s.groups {
 			s.align(g)
 		}
-		s.wait(testPatience.Brief)
+		s.wait(testTimeouts.Brief)
 		s.plan()
 		if !s.commit(s.proposed) && s.settled() {
 			return
@@ -261,9 +261,9 @@ func (s *site) settle() {
 	s.fail("the cluster does not settle")
 }
 
-func (s *site) run() {
+func (s *simCluster) run() {
 	for range 400 {
-		s.stir()
+		s.randomStep()
 	}
 	s.settle()
 	for range len(s.table.Founders()) - s.table.Voters { // nobody is demoted, so an operator removes the surplus
@@ -280,7 +280,7 @@ func TestChangesAreSafeAndEnd(t *testing.T) {
 		t.Run(fmt.Sprint(size, " founders"), func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(*seeds) {
-				newSite(t, size, seed).run()
+				newSimCluster(t, size, seed).run()
 			}
 		})
 	}
@@ -288,7 +288,7 @@ func TestChangesAreSafeAndEnd(t *testing.T) {
 
 // Few seeds reach this state.
 func TestNodeThatDiesDuringItsPromotionIsRemoved(t *testing.T) {
-	s := newSite(t, 3, 0)
+	s := newSimCluster(t, 3, 0)
 	s.join()
 	m, _ := s.table.Member(s.lastNode)
 	m.Role = Promoting
@@ -299,7 +299,7 @@ func TestNodeThatDiesDuringItsPromotionIsRemoved(t *testing.T) {
 
 // Node 2 still votes in the groups, so node 1 cannot be removed from them until node 2 is.
 func TestPausedRemovalOfADeadNodeGoesFirst(t *testing.T) {
-	s := newSite(t, 3, 0)
+	s := newSimCluster(t, 3, 0)
 	one, two := s.table.Members[0], s.table.Members[1]
 	one.Role = Removing
 	one.Leaving = true

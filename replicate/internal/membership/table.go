@@ -14,8 +14,8 @@ const (
 	MaxVoters = 7
 	// MaxNodes limits the members.
 	MaxNodes = 64
-	// MaxFullNodes limits them where each stores every Raft group. Every voter can then have a successor at the same time.
-	MaxFullNodes = 2 * MaxVoters
+	// maxUnplacedNodes limits them where each stores every Raft group. Every voter can then have a successor at the same time.
+	maxUnplacedNodes = 2 * MaxVoters
 
 	goneKept = 32
 )
@@ -95,13 +95,13 @@ var (
 	ErrUnsafe   = errors.New("unsafe")
 )
 
-// UnsafeError says why a removal would cost the majority. It matches ErrUnsafe.
-type UnsafeError string
+// unsafeError says why a removal would cost the majority. It matches ErrUnsafe.
+type unsafeError string
 
-func (e UnsafeError) Error() string { return string(e) }
+func (e unsafeError) Error() string { return string(e) }
 
 // Is reports whether target is ErrUnsafe.
-func (UnsafeError) Is(target error) bool { return target == ErrUnsafe }
+func (unsafeError) Is(target error) bool { return target == ErrUnsafe }
 
 // NameOf returns the Name of a node that has joined.
 func NameOf(node uint64) string { return fmt.Sprintf("node-%d:1", node) }
@@ -200,9 +200,9 @@ func (t *Table) Admit(node uint64, address string) (*Table, error) {
 	if slices.ContainsFunc(t.Members, func(m Member) bool { return m.Owns(node) }) {
 		return nil, fmt.Errorf("a member has the id %d already. Empty the directory of the new node, so that it draws another", node)
 	}
-	if len(t.Members) >= MaxFullNodes && t.Replicas == 0 {
+	if len(t.Members) >= maxUnplacedNodes && t.Replicas == 0 {
 		return nil, fmt.Errorf("the cluster has %d nodes, which is the limit while each stores every queue. Rebalance it, remove a node, "+
-			"or make further instances clients", MaxFullNodes)
+			"or make further instances clients", maxUnplacedNodes)
 	}
 	if len(t.Members) >= MaxNodes {
 		return nil, fmt.Errorf("the cluster has %d nodes, which is the limit. Remove one, or make further instances clients", MaxNodes)
@@ -259,7 +259,7 @@ func (t *Table) WithReplicas(replicas int) (*Table, error) {
 }
 
 // Remove notes that a member is to leave. It refuses if the voters that stay, with the spares that can succeed it, would be no majority.
-func (t *Table) Remove(node uint64, seen Sight) (*Table, error) {
+func (t *Table) Remove(node uint64, seen Statuses) (*Table, error) {
 	m, ok := t.Member(node)
 	switch {
 	case !ok:
@@ -272,7 +272,7 @@ func (t *Table) Remove(node uint64, seen Sight) (*Table, error) {
 		spares := t.nodes(func(o Member) bool { return o.Role == Spare && !o.Leaving && seen[o.Node].Up })
 		after = append(after, spares[:max(0, min(len(spares), t.Voters-len(after)))]...)
 		if why := seen.noMajority(node, after); why != "" {
-			return nil, UnsafeError(why)
+			return nil, unsafeError(why)
 		}
 	}
 	m.Leaving = true
@@ -281,7 +281,7 @@ func (t *Table) Remove(node uint64, seen Sight) (*Table, error) {
 }
 
 // noMajority says why the voters that are left without a node cannot work; "": they can.
-func (s Sight) noMajority(without uint64, voters []uint64) string {
+func (s Statuses) noMajority(without uint64, voters []uint64) string {
 	if len(voters) == 0 {
 		return fmt.Sprintf("node %d is the last voter that stays. Start another node first", without)
 	}

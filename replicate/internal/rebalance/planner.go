@@ -62,7 +62,7 @@ func (p *Planner) Reset() {
 const loadMemory = time.Minute
 
 // Plan changes the layout if that is due.
-func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen membership.Sight, timeouts membership.Patience) {
+func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen membership.Statuses, timeouts membership.Timeouts) {
 	now := time.Now()
 	if !p.due.Swap(false) && now.Sub(p.at) < p.env.Timing.Election() {
 		return
