@@ -13,9 +13,9 @@
 //   - nodeid.go: finding or drawing the id of a node that uses Config.Join
 //   - identify.go: reading or creating the node's identity, and asking the members about it
 //   - raftaddresses.go: choosing the addresses by which Dragonboat knows the members
-//   - watch.go: the goroutine that stores the identity and acts on it
+//   - run.go: the goroutine that stores the identity and acts on it
 //   - join.go: waiting for a cluster to form or to admit a new node
-//   - rejoin.go, application.go: rejoining after a loss of data, and asking the members for admission
+//   - rejoin.go, admission.go: rejoining after a loss of data, and asking the members for admission
 //   - replace.go: the same for an operator, in Replace
 //   - corruption.go: what happens when data is found to be corrupt, and scrubbing
 //   - problems.go: what operators are told while a node does not vote

@@ -9,17 +9,17 @@
 //
 // # Files
 //
-//   - layout.go: the names of all files and folders
+//   - names.go: the names of all files and folders
 //   - claim.go: keeping two nodes of one process out of one directory
-//   - contents.go, owner.go: opening and verifying the log, and whose log it is
+//   - openlog.go, logowner.go: opening and verifying the log, and whose log it is
 //   - identityfile.go, membersfile.go, addressfile.go, featuresfile.go: the files IDENTITY, MEMBERS, members+addresses and FEATURES
-//   - files.go: writing small files, and their checksums
+//   - smallfile.go: writing small files, and their checksums
 //   - foreign.go: refusing a directory that holds other data
 //   - hostname.go: migration after a change of the host name or the mount path, and Dragonboat's own small files
-//   - replace.go: moving the data aside when a node rejoins or was replaced
+//   - moveaside.go: moving the data aside when a node rejoins or was replaced
 //   - watch.go: detecting that files were deleted or replaced while the node runs
 //   - ballast.go: space that is reserved for a full disk
-//   - ownership.go, ownership_unix.go, ownership_windows.go: the owner and permissions of new files, and Dragonboat's lock
+//   - permissions.go, permissions_unix.go, permissions_windows.go: the owner and permissions of new files, and Dragonboat's lock
 //   - readlock_unix.go, readlock_windows.go: locking a directory without writing to it
 //   - errors.go: the errors about a directory, and their translation into those of package bourse
 package datadir

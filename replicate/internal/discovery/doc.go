@@ -9,7 +9,7 @@
 //
 // # Files
 //
-//   - discovery.go: the Finder, and what it needs from its node
+//   - finder.go: the Finder, and what it needs from its node
 //   - survey.go: calling all addresses that can be found
 //   - form.go: forming a cluster, or asking one for admission
 //   - watch.go: looking for moved members and for a second cluster, and checking the node's own address

@@ -13,5 +13,5 @@
 //   - tracker.go: running the rules, and storing their record
 //   - gate.go: judging hellos, and filtering Raft messages
 //   - unanimity.go: making elections unanimous while restored copies recover
-//   - text.go: what operators are told about a member that is kept out
+//   - problems.go: what operators are told about a member that is kept out
 package fencing

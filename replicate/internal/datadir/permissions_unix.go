@@ -18,7 +18,7 @@ import (
 // DragonboatFS is the file system in which Dragonboat keeps its lock, its identity and snapshots.
 var DragonboatFS vfs.FS = ballastFS{ownedFS{vfs.Default}}
 
-// ownedFS creates files as ownership.go describes.
+// ownedFS creates files as permissions.go describes.
 type ownedFS struct{ vfs.FS }
 
 // osFile is what the files of storage.OS can do, since they embed an *os.File.
