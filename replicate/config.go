@@ -206,7 +206,8 @@ func (c Config) tls() transport.TLS {
 // nodeHost returns the configuration of the node's Raft host, without its transport.
 func (c Config) nodeHost() config.NodeHostConfig {
 	hc := rafthost.HostConfig(c.Cluster, c.Dir, c.RaftAddress, c.RTT)
-	if c.Secret != "" && c.CAFile == "" { // Dragonboat wants names with MutualTLS, though only its own transport opens the files
+	// Dragonboat requires file names with MutualTLS, although only its own transport opens the files.
+	if c.Secret != "" && c.CAFile == "" {
 		c.CAFile = "unused"
 		c.CertFile = "unused"
 		c.KeyFile = "unused"
@@ -218,8 +219,8 @@ func (c Config) nodeHost() config.NodeHostConfig {
 	return hc
 }
 
-// located returns a completed Config with the real path of its directory, which it claims. With Join it fills in NodeID, RaftAddress and
-// Members. After an error nothing is claimed.
+// located returns a completed Config with the real path of its directory, and claims that directory. With Join it also fills in NodeID,
+// RaftAddress and Members. After an error nothing is claimed.
 func (c Config) located() (_ Config, file datadir.Members, err error) {
 	if c.joins() {
 		c.RaftAddress, err = hostport.Advertised(c.Advertise, c.Listen, c.Join)

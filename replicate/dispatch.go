@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// peerHandler passes what other nodes send to the part that handles it. It implements the interface handler.
+// peerHandler passes what other nodes send to the part that handles it. It implements the interface transport.Handler.
 type peerHandler struct{ n *Node }
 
 func (p peerHandler) Describe(h *peers.Hello, to uint64) {
@@ -77,9 +77,9 @@ func (g groupListener) LogOpened() {
 
 func (g groupListener) ReplicaChanged() { g.n.reconciler.Poke() }
 
-func (g groupListener) LeaderUpdated(shard, term, leader uint64, known bool) {
+func (g groupListener) LeaderUpdated(groupID, term, leader uint64, known bool) {
 	if hook := g.n.cfg.seams.Elected; hook != nil && known {
-		hook(shard, term, leader)
+		hook(groupID, term, leader)
 	}
 	g.n.identity.Poke()
 }

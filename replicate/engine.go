@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
 
-// The methods through which a broker uses a node.
+// This file has the methods through which a broker uses a node.
 
 // Placement implements bourse.Engine.
 func (n *Node) Placement() bourse.Placement { return bourse.ShardPerQueue }
@@ -89,9 +89,9 @@ func (n *Node) Scarce() bool { return n.space.Scarce() }
 func (n *Node) Degraded() error { return n.space.Degraded() }
 
 // Compact shrinks this node's directory to about the size of its contents; Broker.Compact calls it. It takes a snapshot of each group,
-// copies waiting messages out of log entries and segments that are at least one eighth garbage, and frees the rest. Other nodes are not
-// affected. Log stays if a follower that is catching up still needs it, or if the group has no leader and is unchanged since its last
-// snapshot.
+// copies the backlog out of log entries and segments that are at least one eighth garbage, and frees the rest. Other nodes are not
+// affected. Log entries stay if a follower that is catching up still needs them, or if the group has no leader and is unchanged since its
+// last snapshot.
 //
 // Compact blocks until it is done, while the node keeps working. An error leaves the directory intact, and keeps the progress so far.
 // Errors: ErrDiskFull, ErrClosed, ErrStorage, a *storage.CorruptError for data that cannot be copied, or ctx.Err().

@@ -61,7 +61,7 @@ func (c Config) founder() (node uint64, address string) {
 	if len(c.Members) == 0 { // Start with Join adopts the directory of a cluster of one
 		return 1, "node-1:1"
 	}
-	return c.NodeID, strings.ToLower(c.RaftAddress) // see agreedAddresses
+	return c.NodeID, strings.ToLower(c.RaftAddress) // Dragonboat panics at an address with capitals
 }
 
 // withTarget checks cfg, and calls fill with the directory that it names.

@@ -2,10 +2,12 @@ package replicate
 
 import "context"
 
-// Leave removes this node from the cluster for good, and returns when it is out and closed. To restart a node, use Broker.Shutdown instead.
+// Leave removes this node from the cluster for good, and returns when the node is removed and closed. To restart a node, use
+// Broker.Shutdown instead.
 //
 // If the node votes and a spare is running, the spare first catches up and takes its place; the broker keeps working meanwhile. Then the
-// node shuts its broker down as Broker.Shutdown does with ctx, so do not call Leave from a handler. Then delete its directory.
+// node shuts its broker down as Broker.Shutdown does with ctx, so do not call Leave from a handler. Afterwards you can delete the node's
+// directory.
 //
 // Errors are those of Remove. If ctx ends after the request was accepted, the error says what the removal waits for, and the removal
 // continues, even if the process stops.

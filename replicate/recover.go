@@ -31,7 +31,7 @@ func Check(ctx context.Context, dir string) (Recovery, error) {
 }
 
 // PlanRecovery reads the directories of stopped nodes of one cluster as Check does, and says what survives in them and what may be lost.
-// It changes nothing. Corrupt and empty directories are reported and passed over; corruption that affects one Raft group costs only that
+// It changes nothing. Corrupt and empty directories are reported and skipped; corruption that affects one Raft group costs only that
 // directory's copy of the group, from there on.
 //
 // It holds the state of the queues in memory, but no message bodies, except for directories of release d38068a. The bodies of a snapshot

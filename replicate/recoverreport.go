@@ -17,8 +17,8 @@ type Recovery struct {
 	Groups      []RecoveryGroup // by Shard
 	Queues      []RecoveryQueue // by Name; each shard of a queue with Queue.Shards is listed by itself
 
-	// Majority says that every Raft group has intact copies from a majority of its last voters. They then have every confirmed publish and
-	// ack, unless a directory is an old copy that none of the others can tell from the original.
+	// Majority says that every Raft group has intact copies from a majority of its last voters. The directories then have every confirmed
+	// publish and ack, unless one of them is an old copy that none of the others can tell from the original.
 	Majority bool
 	// Risks are sentences for an operator: what may be missing, and what may be delivered again.
 	Risks []string
@@ -29,10 +29,10 @@ type RecoveryDir struct {
 	Path       string    // as it was given
 	Node       uint64    // 0: unknown
 	Cluster    uint64    // the random id of its cluster; 0: unknown, or of release 979eacf or earlier
-	LastActive time.Time // of its newest command, by the cluster's clock
+	LastActive time.Time // the time of its newest command, by the cluster's clock
 	Groups     int       // the Raft groups of which it has a usable copy
 	Outdated   bool      // it is known to be an old copy; its data is used, but does not count towards a majority
-	Unusable   error     // why all of it is passed over; nil: it is used
+	Unusable   error     // why the whole directory is skipped; nil if it is used
 	Corruption []error   // each finding, with file and offset where they are known
 }
 
@@ -42,9 +42,9 @@ type RecoveryGroup struct {
 	From        string    // the Path of its directory; "": there is no usable copy
 	Term, Index uint64    // of its last entry
 	Uncommitted int       // entries that no directory knows to be committed; they are kept, since they may have been confirmed
-	Voters      int       // in the last membership that the copy knows
-	Present     int       // those of them with an intact copy among the directories
-	LastActive  time.Time // of its last command
+	Voters      int       // the number of voters in the last membership that the copy knows
+	Present     int       // how many of these voters have an intact copy among the directories
+	LastActive  time.Time // the time of its last command
 }
 
 // RecoveryQueue is what survives of a queue.
@@ -52,7 +52,7 @@ type RecoveryQueue struct {
 	Name       string
 	Shard      uint64 // its Raft group
 	Messages   int    // in all states, without the corrupt ones
-	Unacked    int    // those of them that consumers held
+	Unacked    int    // how many of these messages were delivered and not yet acked
 	Bytes      int64  // the size of Messages
 	Corrupt    int    // messages that no directory can read
 	Missing    bool   // it is declared, but no copy of its group has it; it continues empty
@@ -122,9 +122,9 @@ func (r Recovery) Contents() string {
 		}
 		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%d\t%d of %d\t%s\t%s\n", name, q.Messages, q.Unacked, q.Corrupt, q.Shard, g.Present, g.Voters,
 			offline.TimeText(g.LastActive), g.From)
-		sum.Messages = sum.Messages + q.Messages
-		sum.Bytes = sum.Bytes + q.Bytes
-		sum.Corrupt = sum.Corrupt + q.Corrupt
+		sum.Messages += q.Messages
+		sum.Bytes += q.Bytes
+		sum.Corrupt += q.Corrupt
 	}
 	_ = table.Flush() // a strings.Builder does not fail
 	fmt.Fprintf(&out, "%d queues, %d messages of %d bytes, %d corrupt\n", len(r.Queues), sum.Messages, sum.Bytes, sum.Corrupt)

@@ -25,6 +25,7 @@ func init() {
 	}
 }
 
+// inspect returns the state of a node that the fault harness looks at.
 func inspect(n *Node) seam.State {
 	s := seam.State{Table: n.cluster.Table()}
 	if !n.host.Running() {

@@ -100,7 +100,7 @@ func (n *Node) wireSpace() {
 		Probe:         cfg.seams.DiskSpace,
 		Groups:        replicasAs[diskspace.Group](n),
 		Group:         replicaAs[diskspace.Group](n),
-		RoomToReceive: func(shard, node uint64) (int64, bool) { return n.transfers.RoomToReceive(shard, node) },
+		RoomToReceive: func(groupID, node uint64) (int64, bool) { return n.transfers.RoomToReceive(groupID, node) },
 		Announce:      n.announce,
 		Low:           func() { n.balancer.HoldOff() },
 		Pressure:      func(state *diskspace.State, roomy, now time.Time) { n.balancer.Relieve(state, roomy, now) },
@@ -112,8 +112,8 @@ func (n *Node) wireGroups() {
 	n.proxies = proxy.NewPool(proxy.Env{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper,
 		OpenTunnel:   n.transport.OpenTunnel,
-		Client:       func(shard uint64) *proxy.Client { return n.groups.ProxyClient(shard) },
-		Server:       func(shard uint64) *proxy.Server { return n.groups.ProxyServer(shard) },
+		Client:       func(groupID uint64) *proxy.Client { return n.groups.ProxyClient(groupID) },
+		Server:       func(groupID uint64) *proxy.Server { return n.groups.ProxyServer(groupID) },
 		Disconnected: func() { n.groups.PokeAll() },
 	})
 	n.compaction = compaction.New(compaction.Env{
@@ -146,7 +146,7 @@ func (n *Node) wireHealth() {
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Zone: cfg.Zone, Joins: cfg.joins(), Expect: cfg.Expect, Timing: cfg.timing(),
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Identity: n.identity,
 		Groups:   replicasAs[health.Group](n),
-		IsOpen:   func(shard uint64) bool { return n.groups.Find(shard) != nil },
+		IsOpen:   func(groupID uint64) bool { return n.groups.Find(groupID) != nil },
 		Running:  n.host.Running,
 		Leaving:  n.groups.IsLeaving,
 		Drained:  func() bool { return n.departure.IsDrained() },
@@ -274,7 +274,8 @@ func (n *Node) exit(err error) {
 	crash.Exit(err)
 }
 
-// A part that needs little from a group takes it as an interface. The next two functions rely on these assertions.
+// A part that needs only a few methods of a group takes the group as an interface. The type assertions in the next two functions cannot
+// fail as long as these lines compile.
 var (
 	_ diskspace.Group       = (*group.Log)(nil)
 	_ health.Group          = (*group.Log)(nil)
@@ -294,9 +295,9 @@ func replicasAs[Group any](n *Node) func() []Group {
 }
 
 // replicaAs returns a function that finds one of those groups. Its result is nil if the node has no replica of the group.
-func replicaAs[Group any](n *Node) func(shard uint64) Group {
-	return func(shard uint64) (g Group) {
-		if l := n.groups.Hosted(shard); l != nil {
+func replicaAs[Group any](n *Node) func(groupID uint64) Group {
+	return func(groupID uint64) (g Group) {
+		if l := n.groups.Hosted(groupID); l != nil {
 			g, _ = any(l).(Group)
 		}
 		return g

@@ -19,7 +19,8 @@ import (
 // applicant asks the other members to admit a new replica of this node. One goroutine uses it.
 type applicant struct {
 	env RejoinEnv
-	// replica is the id that is asked for. It is never stored before it is admitted: a copy of the directory would ask for it again.
+	// replica is the replica id that the node asks for. It is never stored before it is admitted, because a copy of the directory would ask
+	// for the same id again.
 	replica      uint64
 	since        time.Time // when the node became Rejoinable
 	hadDuplicate bool      // it has run beside another process with its node id
@@ -38,15 +39,16 @@ type RejoinEnv struct {
 	Identity  *fencing.Tracker
 }
 
-func (e *Starter) newApplicant() applicant {
+func (s *Starter) newApplicant() applicant {
 	return applicant{env: RejoinEnv{
-		NodeID: e.env.NodeID, Joins: e.env.Joins, Timing: e.env.Timing,
-		Cluster: e.env.Cluster, Peers: e.env.Peers, Transport: e.env.Transport, Identity: e.env.Identity,
+		NodeID: s.env.NodeID, Joins: s.env.Joins, Timing: s.env.Timing,
+		Cluster: s.env.Cluster, Peers: s.env.Peers, Transport: s.env.Transport, Identity: s.env.Identity,
 	}}
 }
 
-// moveGrace is how long a member must have been unreachable before a process at another address takes its place. It may just be restarting.
-// A process that has run beside the member is more likely a mistake than its successor, and waits for much longer.
+// moveGrace returns how long a member must have been unreachable before a process at another address may take its place, since the member
+// may just be restarting. A process that has run at the same time as the member is more likely a mistake than a successor, so it waits much
+// longer.
 func (a *applicant) moveGrace() time.Duration {
 	if a.hadDuplicate {
 		return 120 * a.env.Timing.Election()
@@ -66,10 +68,12 @@ func (a *applicant) mayAsk(s identity.Status) bool {
 	return !now.Before(a.retryAt) && (s.Reached || now.Sub(a.since) >= a.moveGrace())
 }
 
-// try returns the owner of the new log and the record of the new directory, if the node was admitted.
+// try asks the voters for admission, if that is due. If the node is admitted, it returns the owner of the new log and the record of the new
+// directory.
 //
-// One member admits it. The others are asked too, since each answers only when it has applied the change: otherwise it could not elect
-// with this node if the first one died now. The last request must succeed, since only it covers all groups that an earlier one has changed.
+// One member is enough to admit the node. The others are asked too, because each answers only after it has applied the change. Otherwise
+// they could not hold an election with this node if the first member died now. The last request must succeed, because only its reply lists
+// all groups that the earlier requests have changed.
 func (a *applicant) try(ctx context.Context, s identity.Status) (self datadir.Owner, record identity.Record, admitted bool) {
 	if !a.mayAsk(s) {
 		return self, record, false

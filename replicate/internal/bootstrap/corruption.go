@@ -17,45 +17,46 @@ const (
 	scrubEvery = 24 * time.Hour
 )
 
-// scrub reads the log now and then until Close, so that damage is found while the other nodes still have good copies.
-func (e *Starter) scrub() {
-	for now := e.unverified; now || e.env.Stopper.Sleep(scrubEvery); now = false {
-		_, err := datadir.Verify(e.env.Host.LogStore().Verify(), scrubBytes, func() bool { return e.env.Stopper.Sleep(scrubPause) })
+// scrub reads the log once a day until the node stops, so that corruption is found while the other nodes still have good copies.
+func (s *Starter) scrub() {
+	for now := s.unverified; now || s.env.Stopper.Sleep(scrubEvery); now = false {
+		_, err := datadir.Verify(s.env.Host.LogStore().Verify(), scrubBytes, func() bool { return s.env.Stopper.Sleep(scrubPause) })
 		if errors.Is(datadir.StoreError(err), datadir.ErrCorrupt) {
-			e.HandleCorruption(err)
+			s.HandleCorruption(err)
 		} else if err != nil {
-			e.env.Logger.Error("the log of this node cannot be read", "err", err)
+			s.env.Logger.Error("the log of this node cannot be read", "err", err)
 		}
 	}
 }
 
-// toleratesCorruption reports whether the node goes on with damaged bodies. Fewer than three cannot replace one of them.
-func (e *Starter) toleratesCorruption() bool {
-	for _, g := range e.env.Cluster.Layout().All() {
-		if len(g.Slots) < 3 && e.env.Cluster.VotesIn(g.ID, e.env.NodeID) {
+// toleratesCorruption reports whether the node keeps running with corrupt message bodies. It does with Config.KeepDamaged, and where the
+// other voters are no majority, because they could not admit it again.
+func (s *Starter) toleratesCorruption() bool {
+	for _, g := range s.env.Cluster.Layout().All() {
+		if len(g.Slots) < 3 && s.env.Cluster.VotesIn(g.ID, s.env.NodeID) {
 			return true
 		}
 	}
-	return e.env.KeepDamaged || 2*len(e.env.Cluster.OtherVoters()) <= len(e.env.Cluster.Voters())
+	return s.env.KeepDamaged || 2*len(s.env.Cluster.OtherVoters()) <= len(s.env.Cluster.Voters())
 }
 
 // rejoinsIfCorrupt reports whether a node with corrupt data rejoins, rather than failing to start.
-func (e *Starter) rejoinsIfCorrupt() bool { return !e.env.NoRejoin && !e.toleratesCorruption() }
+func (s *Starter) rejoinsIfCorrupt() bool { return !s.env.NoRejoin && !s.toleratesCorruption() }
 
-// HandleCorruption ends the process, and keeps the data from being used again. Its consumers would make messages fail that the others can
-// deliver.
-func (e *Starter) HandleCorruption(err error) {
-	e.env.Logger.Error("the data of this node is corrupt", "err", err)
-	if !e.toleratesCorruption() {
-		e.env.Exit(errors.Join(fmt.Errorf("replicate: %w: %w", datadir.ErrCorrupt, err), datadir.MarkDamaged(e.env.Dir, err.Error())))
+// HandleCorruption logs that the data is corrupt. Unless the node tolerates that, it marks the directory so that the data is not used
+// again, and ends the process. Otherwise this node's consumers would fail messages that the other nodes can deliver.
+func (s *Starter) HandleCorruption(err error) {
+	s.env.Logger.Error("the data of this node is corrupt", "err", err)
+	if !s.toleratesCorruption() {
+		s.env.Exit(errors.Join(fmt.Errorf("replicate: %w: %w", datadir.ErrCorrupt, err), datadir.MarkDamaged(s.env.Dir, err.Error())))
 	}
 }
 
-// lostIdentity returns ErrDamaged for a directory that has data and no IDENTITY, unless an earlier release may have written it. Such a
-// release writes no FEATURES either. A cluster of one has no use for the file.
-func (e *Starter) lostIdentity() error {
-	dir := e.env.Dir
-	if !datadir.Exists(dir, datadir.FeaturesFile) || len(e.env.Cluster.Members()) == 1 || e.env.KeepDamaged {
+// lostIdentity returns datadir.ErrCorrupt for a directory that has data but no IDENTITY, unless an earlier release may have written it.
+// Such a release writes no FEATURES either. A cluster of one does not need the file.
+func (s *Starter) lostIdentity() error {
+	dir := s.env.Dir
+	if !datadir.Exists(dir, datadir.FeaturesFile) || len(s.env.Cluster.Members()) == 1 || s.env.KeepDamaged {
 		return nil
 	}
 	path := filepath.Join(dir, datadir.IdentityFile)

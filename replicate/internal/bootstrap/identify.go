@@ -15,13 +15,14 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-// identify locks the directory and returns its record, which it creates if there is none. corrupt is the error of openContents.
-func (e *Starter) identify(file *datadir.IdentityStore, c *datadir.Contents, corrupt error) (_ identity.Record, err error) {
-	dir := e.env.Dir
+// identify locks the directory and returns its identity record, which it creates if there is none. corrupt is the corruption that Start has
+// found so far, or nil.
+func (s *Starter) identify(file *datadir.IdentityStore, c *datadir.Contents, corrupt error) (_ identity.Record, err error) {
+	dir := s.env.Dir
 	if err := datadir.CheckLinks(dir); err != nil {
 		return identity.Record{}, datadir.StoreError(err)
 	}
-	e.lock, err = datadir.LockDragonboat(filepath.Join(dir, datadir.DragonboatLock))
+	s.lock, err = datadir.LockDragonboat(filepath.Join(dir, datadir.DragonboatLock))
 	if err != nil {
 		return identity.Record{}, datadir.StartError(err)
 	}
@@ -33,80 +34,80 @@ func (e *Starter) identify(file *datadir.IdentityStore, c *datadir.Contents, cor
 		found = false
 	case err != nil:
 		return r, err
-	case found && r.Node != e.env.NodeID && r.Blank() && !c.Used:
+	case found && r.Node != s.env.NodeID && r.Blank() && !c.Used:
 		found = false // the NodeID was corrected before the directory got any data
-	case found && r.Node != e.env.NodeID:
+	case found && r.Node != s.env.NodeID:
 		return r, fmt.Errorf("%w: it belongs to node %d", bourse.ErrForeignDir, r.Node)
 	case found && r.Blank() && (datadir.Exists(dir, datadir.DragonboatFile) || datadir.HasPebbleStore(dir)):
 		found = false // an earlier release has run here since
 	case found && r.Phase == identity.Member && !c.Used:
 		corrupt = cmp.Or(corrupt, datadir.MissingLog(dir))
 	case !found && c.Used:
-		corrupt = cmp.Or(corrupt, e.lostIdentity())
+		corrupt = cmp.Or(corrupt, s.lostIdentity())
 	}
 	if !found {
-		r = identity.First(e.env.NodeID, c.Used, len(e.env.Cluster.Members()) == 1 && !e.env.Joins, randid.New)
-		if table := e.env.Cluster.Table(); table != nil && c.Used {
+		r = identity.First(s.env.NodeID, c.Used, len(s.env.Cluster.Members()) == 1 && !s.env.Joins, randid.New)
+		if table := s.env.Cluster.Table(); table != nil && c.Used {
 			r.Cluster = table.Cluster
 			r.Upgraded = false
 		}
 	}
 	if corrupt != nil {
-		if !e.rejoinsIfCorrupt() {
+		if !s.rejoinsIfCorrupt() {
 			return r, corrupt
 		}
-		e.corrupt = corrupt
+		s.corrupt = corrupt
 		if !found {
 			r.Upgraded = false // it is not known which cluster the data was from
 		}
 		r.Recovering = false
 		if r.Phase == identity.Diverged {
-			return r, nil // without a pardon, since the cluster cannot go on from corrupt data
+			return r, nil // RESTORED is ignored, because the cluster cannot continue from corrupt data
 		}
-		// not stored: KeepDamaged can still use the data
+		// This record is not stored, so that a later start with KeepDamaged can still use the data.
 		r.Phase = identity.Lost
 		r.Cause = identity.Corrupt
 
-		if datadir.Exists(dir, datadir.RestoredFile) { // renew removes it
+		if datadir.Exists(dir, datadir.RestoredFile) { // datadir.Renew removes the file
 			r = r.AcceptRestored()
 		}
 		return r, nil
 	}
-	pardon := datadir.Exists(dir, datadir.RestoredFile)
-	if pardon && len(e.env.Cluster.Members()) > 1 {
+	accepted := datadir.Exists(dir, datadir.RestoredFile)
+	if accepted && len(s.env.Cluster.Members()) > 1 {
 		r = r.AcceptRestored()
-		e.env.Logger.Warn("restored copies are accepted; elections need the votes of all members until this node has caught up")
+		s.env.Logger.Warn("restored copies are accepted; elections need the votes of all members until this node has caught up")
 	}
 	if r.Phase == identity.Member && !c.Used {
 		err = c.Assign(datadir.Owner{Node: r.Node})
 	}
-	if err == nil && (!found || pardon) {
+	if err == nil && (!found || accepted) {
 		err = file.Write(r)
 	}
-	if err == nil && pardon {
+	if err == nil && accepted {
 		err = cmp.Or(os.Remove(filepath.Join(dir, datadir.RestoredFile)), datadir.SyncDir(dir))
 	}
 	return r, datadir.StoreError(err)
 }
 
-// probe asks the other members about this node's data. It reports whether the data may be opened: a node that learns only later that it is
-// an old copy has to restart.
-func (e *Starter) probe() bool {
+// probe waits for the first answers of the other members, and reports whether they let this node's data vote. Asking first avoids a
+// restart: a node that learns only later that it is an old copy has to end its process.
+func (s *Starter) probe() bool {
 	limit := time.NewTimer(timing.ProbeTimeout)
 	defer limit.Stop()
 	for probed := false; !probed; {
-		changed := e.env.Peers.Changed()
-		e.env.Identity.Consult(func(rules *identity.Node) { probed = rules.Probed() })
-		if probed || e.env.Cluster.Removed() {
+		changed := s.env.Peers.Changed()
+		s.env.Identity.Consult(func(rules *identity.Node) { probed = rules.Probed() })
+		if probed || s.env.Cluster.Removed() {
 			break
 		}
 		select {
 		case <-changed:
 		case <-limit.C:
-			e.env.Identity.Consult(func(rules *identity.Node) { rules.Facts.Probed = true })
+			s.env.Identity.Consult(func(rules *identity.Node) { rules.Facts.Probed = true })
 		}
 	}
 	excluded := false
-	e.env.Identity.Consult(func(rules *identity.Node) { excluded = rules.Excluded() })
+	s.env.Identity.Consult(func(rules *identity.Node) { excluded = rules.Excluded() })
 	return !excluded
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
-// findCluster forms a cluster or joins one. It returns when the directory is that of a member, or ctx has ended.
+// findCluster forms a cluster or joins one. It returns when the node is a member, or when ctx has ended.
 func (w *watcher) findCluster(ctx context.Context) {
 	defer w.env.Problems.Clear(problems.Joining, w.env.NodeID)
 	for said := ""; ctx.Err() == nil; {
@@ -46,11 +46,11 @@ func (w *watcher) findCluster(ctx context.Context) {
 	}
 }
 
-// becomeMember makes an empty directory that of the member which its table names.
+// becomeMember gives an empty directory the log and the identity of the member that the table lists.
 func (w *watcher) becomeMember() error {
 	table := w.env.Cluster.Table()
 	m, ok := table.Member(w.env.NodeID)
-	if !ok { // Run reports that
+	if !ok { // the node was removed meanwhile, which package members reports
 		return nil
 	}
 	_, err := w.env.Identity.StoreRecord(func(rules *identity.Node) (identity.Record, bool) {

@@ -11,10 +11,10 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/randid"
 )
 
-// NewNodeID returns an id of nine digits. Its upper half stays free for the generation of the node's replicas.
+// NewNodeID returns a random id of nine digits. The upper 32 bits stay free for the generation of the node's replicas.
 func NewNodeID() uint64 { return 1e8 + randid.New()%9e8 }
 
-// LocateEnv is what settled needs from a node's Config.
+// LocateEnv is what Locate needs from a node's Config.
 type LocateEnv struct {
 	Dir     string
 	Joins   bool // the node finds its cluster by Config.Join

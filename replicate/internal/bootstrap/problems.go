@@ -10,18 +10,18 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
-// What a node says while it, or another member, does not vote.
+// This file has what a node tells operators while it, or another member, does not vote.
 
 // recoverText is the remedy if too many members have lost data for one of them to rejoin.
 const recoverText = "If the data of a majority is permanently lost, stop all nodes, create the file " + datadir.RestoredFile + " in the " +
 	"directory of each, and start them all: the cluster then goes on from the most complete copy of each Raft group. " +
 	"If two nodes are corrupt, empty a corrupt directory first"
 
-// noRecoveryText takes the place of a remedy with RESTORED where that cannot work.
+// noRecoveryText replaces recoverText where the file RESTORED cannot help.
 const noRecoveryText = "An empty directory cannot stand in for a node that has rejoined or was replaced before, and too many have, so " +
 	"the file " + datadir.RestoredFile + " does not help"
 
-// logState logs the states that are no problem yet.
+// logState logs a new state that is not a problem yet.
 func (w *watcher) logState(r identity.Record, s identity.Status) {
 	switch log := w.env.Logger; {
 	case s.State == identity.Gathering:
@@ -34,7 +34,7 @@ func (w *watcher) logState(r identity.Record, s identity.Status) {
 	}
 }
 
-// report raises and clears the problems about the data of the members. blocked is the result of hindrance.
+// report raises and clears the problems about the data of the members. blocked is the result of rejoinObstacle.
 func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 	self, raised := w.env.NodeID, map[problems.Key]bool{}
 	raise := func(kind problems.Kind, node uint64, text string) {
@@ -65,7 +65,7 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 	case (s.State == identity.Stranded || s.State == identity.Rejoinable) && lasts:
 		raise(problems.Rejoining, self, w.describeLoss(r)+". It rejoins by itself: "+obstacle)
 	}
-	if s.HasDuplicate && s.State != identity.Displaced { // the other process hears it from the members that refuse it
+	if s.HasDuplicate && s.State != identity.Displaced { // the duplicate process learns this from the members that refuse it
 		raise(problems.DuplicateNode, self, fmt.Sprintf("another process runs as node %d, and the members refuse it. Stop that process: %s",
 			self, fencing.DuplicateCause(w.env.Joins)))
 	}

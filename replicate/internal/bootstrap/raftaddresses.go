@@ -25,12 +25,12 @@ import (
 // no Raft messages. They are real addresses and not just names, because earlier releases dial them.
 
 // chooseRaftAddresses tells Dragonboat by which addresses it knows the members. The node's log is open, and Dragonboat is not running.
-func (e *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Contents) error {
-	if e.env.Cluster.Table() != nil {
-		return e.useTableAddresses(hc, e.env.Cluster.RaftAddresses())
+func (s *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Contents) error {
+	if s.env.Cluster.Table() != nil {
+		return s.useTableAddresses(hc, s.env.Cluster.RaftAddresses())
 	}
-	saved := e.env.Transport.SavedAddresses()
-	names, begun := e.StoredAddresses(c.Store, hc.DeploymentID, saved)
+	saved := s.env.Transport.SavedAddresses()
+	names, begun := s.StoredAddresses(c.Store, hc.DeploymentID, saved)
 	// Dragonboat compares the settings with what it has stored. For a replaced node it has no members, and at first no cluster name.
 	replaced := len(c.Owner.Joined) > 0
 	if replaced && !begun && saved.Offered != nil {
@@ -40,45 +40,46 @@ func (e *Starter) chooseRaftAddresses(hc *config.NodeHostConfig, c *datadir.Cont
 		names = saved.Offered
 	}
 	if names == nil {
-		names = e.agreedAddresses(saved.Offered)
+		names = s.agreedAddresses(saved.Offered)
 	}
-	if replaced && !clustermap.SameIDs(names, e.env.Cluster.Members()) {
-		return e.otherMembersThan(names)
+	if replaced && !clustermap.SameIDs(names, s.env.Cluster.Members()) {
+		return s.otherMembersThan(names)
 	}
-	if clustermap.SameIDs(names, e.env.Cluster.Members()) {
-		err := e.env.Transport.SaveAddresses(func(s *datadir.Addresses) {
-			s.RaftAddresses = names
+	if clustermap.SameIDs(names, s.env.Cluster.Members()) {
+		err := s.env.Transport.SaveAddresses(func(file *datadir.Addresses) {
+			file.RaftAddresses = names
 			if begun {
-				s.Offered = nil
+				file.Offered = nil
 			}
 		})
 		if err != nil { // a full disk must not keep the node from starting
-			e.env.Logger.Warn("the addresses of the members cannot be saved", "err", err)
+			s.env.Logger.Warn("the addresses of the members cannot be saved", "err", err)
 		}
-	} else { // Open will fail, and until then the hellos tell the other members
-		e.env.Logger.Error("Config.Members has other ids than the cluster in this directory was formed with", "formed", names)
-		names = e.env.Cluster.Members()
+	} else { // opening a group will fail; until then the hellos tell the other members
+		s.env.Logger.Error("Config.Members has other ids than the cluster in this directory was formed with", "formed", names)
+		names = s.env.Cluster.Members()
 	}
-	hc.RaftAddress = names[e.env.NodeID]
-	// Dragonboat compares this address with the one in its file. Only in its own log store does nothing else tell whose data that is.
-	if status, err := datadir.ReadDragonboatFile(e.env.Dir); err == nil && status.Address != "" && (c.Store != nil || !begun) {
+	hc.RaftAddress = names[s.env.NodeID]
+	// Dragonboat refuses a directory whose file has another address. That check is needed only with its Pebble store, where nothing else
+	// shows whose data it is. In all other cases it gets the address from the file.
+	if status, err := datadir.ReadDragonboatFile(s.env.Dir); err == nil && status.Address != "" && (c.Store != nil || !begun) {
 		hc.RaftAddress = status.Address
 	}
-	e.env.Cluster.SetRaftAddresses(names)
-	e.env.Transport.SendHellos()
+	s.env.Cluster.SetRaftAddresses(names)
+	s.env.Transport.SendHellos()
 	return nil
 }
 
-// agreedAddresses returns the Raft addresses for a directory that has none: those of the member that has admitted the node, else those
-// of most other members. In a new cluster they are the Members of the lowest node that was heard.
-func (e *Starter) agreedAddresses(offered map[uint64]string) map[uint64]string {
-	if clustermap.SameIDs(offered, e.env.Cluster.Members()) {
+// agreedAddresses returns the Raft addresses for a directory that has none. These are the addresses offered by the member that admitted the
+// node, or else those that most other members use. In a new cluster they are the Config.Members of the lowest node that has sent a hello.
+func (s *Starter) agreedAddresses(offered map[uint64]string) map[uint64]string {
+	if clustermap.SameIDs(offered, s.env.Cluster.Members()) {
 		return offered
 	}
 	var most map[uint64]string
-	votes, lowest, members := map[string]int{}, e.env.NodeID, e.env.Cluster.Members()
-	for _, id := range e.env.Cluster.PeerIDs() {
-		v := e.env.Peers.View(id)
+	votes, lowest, members := map[string]int{}, s.env.NodeID, s.env.Cluster.Members()
+	for _, id := range s.env.Cluster.PeerIDs() {
+		v := s.env.Peers.View(id)
 		if v.Hello == nil || v.Refusal != nil && v.Refusal.Kind == problems.OtherCluster {
 			continue
 		}
@@ -97,15 +98,15 @@ func (e *Starter) agreedAddresses(offered map[uint64]string) map[uint64]string {
 	}
 	names := map[uint64]string{}
 	for id, address := range members {
-		names[id] = strings.ToLower(address) // Dragonboat does that in some places only, and then panics at the difference
+		names[id] = strings.ToLower(address) // Dragonboat lowercases addresses in some places only, and panics at the difference
 	}
 	return names
 }
 
 // StoredAddresses returns the Raft addresses in the node's data, or else the saved ones. begun says that the node has a replica.
-func (e *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved datadir.Addresses) (names map[uint64]string, begun bool) {
+func (s *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved datadir.Addresses) (names map[uint64]string, begun bool) {
 	if store == nil {
-		names = legacy.FoundingMembers(e.env.Dir, deployment)
+		names = legacy.FoundingMembers(s.env.Dir, deployment)
 		return names, names != nil
 	}
 	replicas, _ := store.ListNodeInfo() // it never fails
@@ -117,12 +118,13 @@ func (e *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved
 	if len(replicas) == 0 {
 		return nil, false
 	}
-	if clustermap.SameIDs(saved.RaftAddresses, e.env.Cluster.Members()) {
+	if clustermap.SameIDs(saved.RaftAddresses, s.env.Cluster.Members()) {
 		return saved.RaftAddresses, true
 	}
-	// Earlier releases saved the Members of a replaced node unchecked, so its log and the member that admitted it count for more.
+	// Earlier releases saved the Members of a replaced node without checking them. So the node's log, and the addresses of the member that
+	// admitted it, take precedence.
 	for _, id := range replicas {
-		if names := joinedAddresses(e.env.Members, store, id); names != nil {
+		if names := joinedAddresses(s.env.Members, store, id); names != nil {
 			return names, true
 		}
 	}
@@ -132,8 +134,8 @@ func (e *Starter) StoredAddresses(store *raftlog.Store, deployment uint64, saved
 	return saved.RaftAddresses, true
 }
 
-// joinedAddresses finds the addresses of all members in the snapshot or the first entries of a replica that Replace has added; nil: it
-// has not got them yet.
+// joinedAddresses finds the addresses of all members in the snapshot or the first entries of a replica that Replace has added. It returns
+// nil if the replica has not received them yet.
 func joinedAddresses(members map[uint64]string, store *raftlog.Store, id raftio.NodeInfo) map[uint64]string {
 	names := map[uint64]string{}
 	if s, err := store.GetSnapshot(id.ShardID, id.ReplicaID); err == nil {
@@ -153,27 +155,27 @@ func joinedAddresses(members map[uint64]string, store *raftlog.Store, id raftio.
 	return names
 }
 
-// useTableAddresses is chooseRaftAddresses for a node whose table has the names.
-func (e *Starter) useTableAddresses(hc *config.NodeHostConfig, names map[uint64]string) error {
-	if err := e.env.Transport.SaveAddresses(func(s *datadir.Addresses) {
-		s.RaftAddresses = nil
-		s.Offered = nil
+// useTableAddresses implements chooseRaftAddresses for a node that has a member table, which holds the addresses.
+func (s *Starter) useTableAddresses(hc *config.NodeHostConfig, names map[uint64]string) error {
+	if err := s.env.Transport.SaveAddresses(func(file *datadir.Addresses) {
+		file.RaftAddresses = nil
+		file.Offered = nil
 	}); err != nil {
-		e.env.Logger.Warn("the addresses of the members cannot be saved", "err", err)
+		s.env.Logger.Warn("the addresses of the members cannot be saved", "err", err)
 	}
-	status, _ := datadir.ReadDragonboatFile(e.env.Dir) // Dragonboat reports what is wrong with it
-	hc.RaftAddress = cmp.Or(status.Address, names[e.env.NodeID])
-	e.env.Cluster.SetRaftAddresses(names)
+	status, _ := datadir.ReadDragonboatFile(s.env.Dir) // Dragonboat reports what is wrong with it
+	hc.RaftAddress = cmp.Or(status.Address, names[s.env.NodeID])
+	s.env.Cluster.SetRaftAddresses(names)
 	return nil
 }
 
 // OtherMembers returns the error for a Config.Members that differs from the members that the cluster was formed with.
-func (e *Starter) OtherMembers() error {
-	return e.otherMembersThan(e.env.Transport.SavedAddresses().RaftAddresses)
+func (s *Starter) OtherMembers() error {
+	return s.otherMembersThan(s.env.Transport.SavedAddresses().RaftAddresses)
 }
 
-// otherMembersThan takes the members that the cluster was formed with, or nil if they are not known.
-func (e *Starter) otherMembersThan(names map[uint64]string) error {
+// otherMembersThan returns the error of OtherMembers. names are the members that the cluster was formed with, or nil if they are unknown.
+func (s *Starter) otherMembersThan(names map[uint64]string) error {
 	formed := "other members"
 	if names != nil {
 		formed = fmt.Sprint("the ids ", slices.Sorted(maps.Keys(names)))
@@ -181,5 +183,5 @@ func (e *Starter) otherMembersThan(names map[uint64]string) error {
 	return datadir.SettingError(fmt.Sprintf(
 		"Config.Members has the ids %v, but the cluster in this directory was formed with %s. The data is "+
 			"unharmed, so do not empty the directory: set Members as it was. Members cannot be added or removed",
-		slices.Sorted(maps.Keys(e.env.Members)), formed))
+		slices.Sorted(maps.Keys(s.env.Members)), formed))
 }

@@ -19,7 +19,8 @@ import (
 // The metadata group comes first. From then on the old node hears of no new group, even if it is alive. So in later groups the new node can
 // have the plain NodeID, and all nodes begin a group with the same members without having to agree on them.
 
-// rejoinObstacle returns why the node does not rejoin although the others could admit it, with the remedy; "": nothing is in the way.
+// rejoinObstacle returns why the node does not rejoin although the others could admit it, with the remedy. It returns "" if nothing is in
+// the way.
 func (w *watcher) rejoinObstacle(r identity.Record) string {
 	dir := w.env.Dir
 	if w.env.NoRejoin {
@@ -42,8 +43,8 @@ func (w *watcher) rejoinObstacle(r identity.Record) string {
 	return ""
 }
 
-// makeRoom deletes the data from before the last rejoin if it keeps the node from storing messages. The members that admitted the node had
-// all that was confirmed.
+// makeRoom deletes the data from before the last rejoin if the disk is full. That is safe, because the members that admitted the node had
+// every confirmed message.
 func (w *watcher) makeRoom() {
 	full := slices.ContainsFunc(w.env.Problems.All(), func(p problems.Problem) bool {
 		return p.Kind == problems.DiskFull && p.Node == w.env.NodeID
@@ -53,13 +54,13 @@ func (w *watcher) makeRoom() {
 	}
 }
 
-// rejoin has the node admitted, if that is possible now, and gives it a new directory.
+// rejoin asks for admission if that is possible now. Once admitted, the node gets an empty log and a new identity.
 func (w *watcher) rejoin(ctx context.Context, s identity.Status, blank bool) {
 	self, record, admitted := w.applicant.try(ctx, s)
 	if !admitted {
 		return
 	}
-	// After an error the replica has not voted, so the node asks for it again.
+	// After an error the new replica has not voted yet, so the next attempt can ask for the same id.
 	w.failed = w.env.Identity.WithFile(func(file *datadir.IdentityStore) error {
 		if err := w.renew(self, blank, func() error { return file.Write(record) }); err != nil {
 			return err

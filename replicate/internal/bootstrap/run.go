@@ -26,39 +26,41 @@ type watcher struct {
 	state     identity.State
 	phase     identity.Phase
 	since     time.Time // when state or phase last changed
-	failed    error     // why the record cannot be stored, or the node cannot rejoin; nil: no such thing has happened since
+	failed    error     // the latest failure to store the record or to rejoin; nil after a success
 	raised    map[problems.Key]bool
 	files     datadir.Watch
 }
 
-// Run stores what the rules decide, forms or rejoins the cluster, and reports what is in the way, until Close.
-func (e *Starter) Run() {
-	if !e.env.Identity.HasBegun() {
+// Run stores the records that package identity asks for, forms or rejoins the cluster, and reports what prevents that. It returns when the
+// node stops.
+func (s *Starter) Run() {
+	if !s.env.Identity.HasBegun() {
 		return
 	}
-	ctx := e.env.Stopper.Context()
-	w := watcher{starter: e, env: &e.env, applicant: e.newApplicant(), began: time.Now(), since: time.Now()}
-	if e.env.Cluster.Seeker() != nil {
+	ctx := s.env.Stopper.Context()
+	w := watcher{starter: s, env: &s.env, applicant: s.newApplicant(), began: time.Now(), since: time.Now()}
+	if s.env.Cluster.Seeker() != nil {
 		w.findCluster(ctx)
 	}
 	ticks := time.NewTicker(tickInterval)
 	defer ticks.Stop()
 	for tick := false; ; {
-		changed := e.env.Peers.Changed()
+		changed := s.env.Peers.Changed()
 		w.step(ctx, tick)
 		select {
 		case <-ticks.C:
 			tick = true
 			continue
 		case <-changed:
-		case <-e.env.Identity.Wakeups():
-		case <-e.env.Stopper.Done():
+		case <-s.env.Identity.Wakeups():
+		case <-s.env.Stopper.Done():
 			return
 		}
 		tick = false
 	}
 }
 
+// step does whatever is due after a hello, a wake-up or a tick.
 func (w *watcher) step(ctx context.Context, tick bool) {
 	if w.env.Cluster.Seeker() != nil || w.env.Cluster.Removed() {
 		return
@@ -120,7 +122,7 @@ func (w *watcher) checkFiles() error {
 		gone, w.env.NodeID, w.env.Dir)
 }
 
-// store stores records until none is due.
+// store gives the rules the current facts, and stores records until none is due.
 func (w *watcher) store(tick bool) {
 	now := time.Now()
 	serving := slices.ContainsFunc(w.env.Groups.AllHosted(), func(l *group.Log) bool {
@@ -174,7 +176,7 @@ func (w *watcher) startDragonboat() {
 	}
 }
 
-// exit ends the process.
+// exit ends the process. It acts only once, since tests replace Env.Exit with a function that returns.
 func (w *watcher) exit(why error) {
 	if !w.starter.exited {
 		w.starter.exited = true

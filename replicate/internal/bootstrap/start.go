@@ -34,14 +34,14 @@ import (
 )
 
 // Starter gets a node into its cluster: at once if its data is good, or else by forming the cluster, joining it or rejoining it. The node
-// calls start, then runs Run, and in the end calls release. Anyone may call damaged and OtherMembers.
+// calls Start, then Run, and finally Release. HandleCorruption and OtherMembers may be called from any goroutine.
 type Starter struct {
 	env Env
 
 	lock       io.Closer        // on the directory, until Dragonboat takes it
 	blank      datadir.Contents // the open log, while the directory has no data
 	unverified bool             // the log was not read completely before Dragonboat started
-	corrupt    error            // why the data is Lost, if start has found it corrupt
+	corrupt    error            // why the data is Lost, if Start has found it corrupt
 	exited     bool             // Exit has been called
 }
 
@@ -94,11 +94,11 @@ type Env struct {
 	Exit func(error)
 }
 
-// ErrReplaced is the error of start for a node that finds out that the cluster has replaced it. A second attempt usually succeeds as a
+// ErrReplaced is the error of Start for a node that finds out that the cluster has replaced it. A second attempt usually succeeds as a
 // new node, since the directory says so by then.
 var ErrReplaced = fmt.Errorf("%w: the cluster has replaced this node, and it cannot note that in its directory", bourse.ErrStorage)
 
-// New returns the entry of a node. It does not touch the directory yet.
+// New returns the starter of a node. It does not touch the directory yet.
 func New(env Env) *Starter {
 	if env.FreeSpace == nil {
 		env.FreeSpace = storage.OS.Free
@@ -107,139 +107,141 @@ func New(env Env) *Starter {
 }
 
 // Start opens the directory and the transport, and starts Dragonboat if the data may vote. The caller must have claimed the directory,
-// and must call release, also after an error.
-func (e *Starter) Start() error {
-	if err := e.checkRemoved(); err != nil {
+// and must call Release, also after an error.
+func (s *Starter) Start() error {
+	if err := s.checkRemoved(); err != nil {
 		return err
 	}
 	var c datadir.Contents
 	defer c.Close()
-	err := datadir.Adopt(e.env.Dir)
+	err := datadir.Adopt(s.env.Dir)
 	if err == nil || errors.Is(err, datadir.ErrCorrupt) {
-		if err := e.env.Features.Load(); err != nil {
+		if err := s.env.Features.Load(); err != nil {
 			return err
 		}
 	}
 	if err == nil {
-		c, err = e.openContents()
+		c, err = s.openContents()
 	}
-	if err != nil && !(errors.Is(err, datadir.ErrCorrupt) && e.rejoinsIfCorrupt()) {
+	if err != nil && !(errors.Is(err, datadir.ErrCorrupt) && s.rejoinsIfCorrupt()) {
 		return err
 	}
-	return e.enter(&c, err)
+	return s.enter(&c, err)
 }
 
-// Release closes what start has opened and Dragonboat has not taken over.
-func (e *Starter) Release() {
-	_ = e.env.Transport.Close()
-	e.env.Identity.Close()
-	e.blank.Close()
-	e.unlock()
+// Release closes what Start has opened and Dragonboat has not taken over.
+func (s *Starter) Release() {
+	_ = s.env.Transport.Close()
+	s.env.Identity.Close()
+	s.blank.Close()
+	s.unlock()
 }
 
 // openContents opens the log of the node. The caller closes the result, also after an error.
-func (e *Starter) openContents() (datadir.Contents, error) {
-	log := e.env.Log
-	log.Damaged = e.HandleCorruption
-	log.Acked = e.env.Followers.Acked
+func (s *Starter) openContents() (datadir.Contents, error) {
+	log := s.env.Log
+	log.Damaged = s.HandleCorruption
+	log.Acked = s.env.Followers.Acked
 	log.Applied = func(groupID uint64) uint64 {
-		if !e.env.Transport.IsAttached() { // Followers hears nothing from Dragonboat's own transport
+		if !s.env.Transport.IsAttached() { // Followers hears nothing from Dragonboat's own transport
 			return 0
 		}
-		return e.env.Groups.AppliedIndex(groupID)
+		return s.env.Groups.AppliedIndex(groupID)
 	}
-	log.Storage.Logger = e.env.Logger
-	log.Storage.CacheBytes = e.env.CacheBytes
+	log.Storage.Logger = s.env.Logger
+	log.Storage.CacheBytes = s.env.CacheBytes
 	log.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
-	return datadir.Open(e.env.Dir, datadir.OpenOptions{
-		NodeID: e.env.NodeID, Log: log, KeepDamaged: e.env.KeepDamaged, Verify: !e.toleratesCorruption(),
+	return datadir.Open(s.env.Dir, datadir.OpenOptions{
+		NodeID: s.env.NodeID, Log: log, KeepDamaged: s.env.KeepDamaged, Verify: !s.toleratesCorruption(),
 	})
 }
 
 // startHost starts Dragonboat, which takes over the contents of the directory. After an error they are closed.
-func (e *Starter) startHost(c datadir.Contents) error {
-	hc := e.env.HostConfig
-	e.env.Cluster.SetOwner(c.Owner)
-	e.unverified = c.Unverified
-	err := e.chooseRaftAddresses(&hc, &c)
+func (s *Starter) startHost(c datadir.Contents) error {
+	hc := s.env.HostConfig
+	s.env.Cluster.SetOwner(c.Owner)
+	s.unverified = c.Unverified
+	err := s.chooseRaftAddresses(&hc, &c)
 	if err == nil {
-		e.unlock() // Dragonboat takes the same lock
-		err = e.env.Host.Start(hc, c.Store, e.env.Logger)
+		s.unlock() // Dragonboat takes the same lock
+		err = s.env.Host.Start(hc, c.Store, s.env.Logger)
 	}
 	if err != nil {
 		c.Close()
 		return err
 	}
 	if c.Store != nil {
-		e.env.Stopper.Go(e.scrub) // until the node closes, which waits for it
+		s.env.Stopper.Go(s.scrub) // until the node closes, which waits for it
 	}
 	return nil
 }
 
-func (e *Starter) unlock() {
-	if e.lock != nil {
-		_ = e.lock.Close()
-		e.lock = nil
+func (s *Starter) unlock() {
+	if s.lock != nil {
+		_ = s.lock.Close()
+		s.lock = nil
 	}
 }
 
-// enter starts the Raft host if the data may vote, as far as can be told now. corrupt says why it may not. The caller closes c.
-func (e *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
-	if e.env.HostConfig.Expert.TransportFactory == nil { // a test's stand-in for an earlier release
+// enter establishes the node's identity and opens the transport. It starts Dragonboat if the data may vote, as far as the node can tell
+// now. corrupt is the corruption found so far, or nil. The caller closes c.
+func (s *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
+	if s.env.HostConfig.Expert.TransportFactory == nil { // a test's stand-in for an earlier release
 		if corrupt == nil && !c.Used {
-			err = datadir.StoreError(c.Assign(datadir.Owner{Node: e.env.NodeID}))
+			err = datadir.StoreError(c.Assign(datadir.Owner{Node: s.env.NodeID}))
 		}
 		err = cmp.Or(corrupt, err)
 		if err != nil {
 			return err
 		}
-		return e.startHost(c.Take())
+		return s.startHost(c.Take())
 	}
-	fresh := !datadir.Exists(e.env.Dir, datadir.IdentityFile)
+	fresh := !datadir.Exists(s.env.Dir, datadir.IdentityFile)
 	var record identity.Record
-	err = e.env.Identity.WithFile(func(file *datadir.IdentityStore) (err error) {
-		record, err = e.identify(file, c, corrupt)
+	err = s.env.Identity.WithFile(func(file *datadir.IdentityStore) (err error) {
+		record, err = s.identify(file, c, corrupt)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	e.env.Identity.Begin(record)
-	if record.Blank() && e.env.Joins {
-		e.env.Cluster.SetSeeker(&membership.Seeker{
-			Node: record.Node, Address: e.env.Address, Expect: e.env.Expect, Promise: e.env.Promise,
-			Replicas: e.env.Replicas, Zone: e.env.Zone,
+	s.env.Identity.Begin(record)
+	if record.Blank() && s.env.Joins {
+		s.env.Cluster.SetSeeker(&membership.Seeker{
+			Node: record.Node, Address: s.env.Address, Expect: s.env.Expect, Promise: s.env.Promise,
+			Replicas: s.env.Replicas, Zone: s.env.Zone,
 		})
 	}
-	if err := e.env.Transport.Open(); err != nil {
+	if err := s.env.Transport.Open(); err != nil {
 		return datadir.StartError(err)
 	}
 	if record.Blank() {
-		e.blank = c.Take()
+		s.blank = c.Take()
 	}
-	good := record.Phase == identity.Member && e.probe()
-	if err := e.checkRemoved(); err != nil || !good {
+	good := record.Phase == identity.Member && s.probe()
+	if err := s.checkRemoved(); err != nil || !good {
 		return err
 	}
-	if e.env.Joins {
-		if err := e.env.Finder.CheckAlone(); err != nil {
+	if s.env.Joins {
+		if err := s.env.Finder.CheckAlone(); err != nil {
 			return err
 		}
 	}
-	err = e.startHost(c.Take())
+	err = s.startHost(c.Take())
 	if fresh && errors.Is(err, bourse.ErrForeignDir) {
-		e.env.Identity.Close()
-		_ = os.Remove(filepath.Join(e.env.Dir, datadir.IdentityFile)) // Dragonboat knows more about a directory of an earlier release
+		s.env.Identity.Close()
+		// Dragonboat has refused the directory of an earlier release, so the identity that this start created for it is wrong.
+		_ = os.Remove(filepath.Join(s.env.Dir, datadir.IdentityFile))
 	}
 	return err
 }
 
-// checkRemoved returns the error of Start for a node that knows that it is out.
-func (e *Starter) checkRemoved() error {
+// checkRemoved returns the error of Start for a node that knows that it was removed, and otherwise nil.
+func (s *Starter) checkRemoved() error {
 	switch {
-	case !e.env.Cluster.Removed():
+	case !s.env.Cluster.Removed():
 		return nil
-	case e.env.Cluster.Replaced():
+	case s.env.Cluster.Replaced():
 		return ErrReplaced
 	}
 	return datadir.ErrRemoved

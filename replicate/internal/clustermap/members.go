@@ -17,7 +17,7 @@ import (
 type memberView struct {
 	*membership.Table
 	addresses map[uint64]string // of all members, and of this node even if it was removed
-	names     map[uint64]string // likewise, their Raft addresses
+	names     map[uint64]string // the Raft addresses of the same nodes
 	voters    map[uint64]string
 	peers     []uint64 // see PeerIDs
 }
@@ -78,74 +78,74 @@ func New(self uint64, address string, fixed map[uint64]string, peerTable *peers.
 }
 
 // SetTable makes a member table the current one.
-func (c *Map) SetTable(table *membership.Table) {
-	c.view.Store(newMemberView(c.self, c.address, table))
+func (m *Map) SetTable(table *membership.Table) {
+	m.view.Store(newMemberView(m.self, m.address, table))
 }
 
 // PeerIDs returns the members with which this node keeps connections: all others, or none if the node was removed. The caller must not
 // change the slice.
-func (c *Map) PeerIDs() []uint64 {
-	if r := c.view.Load(); r != nil {
+func (m *Map) PeerIDs() []uint64 {
+	if r := m.view.Load(); r != nil {
 		return r.peers
 	}
-	return c.fixedPeers
+	return m.fixedPeers
 }
 
 // Seeker returns what this node tells others while it looks for a cluster. It is nil once the node has the data of a cluster.
-func (c *Map) Seeker() *membership.Seeker { return c.seeker.Load() }
+func (m *Map) Seeker() *membership.Seeker { return m.seeker.Load() }
 
-// SetSeeker sets the result of seeking.
-func (c *Map) SetSeeker(seeker *membership.Seeker) { c.seeker.Store(seeker) }
+// SetSeeker sets the result of Seeker.
+func (m *Map) SetSeeker(seeker *membership.Seeker) { m.seeker.Store(seeker) }
 
 // Replaced reports whether the cluster has removed this node by itself, because it was away for Config.ReplaceAfter.
-func (c *Map) Replaced() bool { return datadir.Members{Node: c.self, Table: c.Table()}.Replaced() }
+func (m *Map) Replaced() bool { return datadir.Members{Node: m.self, Table: m.Table()}.Replaced() }
 
-// Table returns the newest table that the node has heard of; nil: the members are fixed, or the node has not joined yet.
-func (c *Map) Table() *membership.Table {
-	if r := c.view.Load(); r != nil {
+// Table returns the newest table that the node has heard of. It is nil if the members are fixed, or if the node has not joined yet.
+func (m *Map) Table() *membership.Table {
+	if r := m.view.Load(); r != nil {
 		return r.Table
 	}
 	return nil
 }
 
 // Members returns the addresses of all members, including this node. The caller must not change the map.
-func (c *Map) Members() map[uint64]string {
-	if r := c.view.Load(); r != nil {
+func (m *Map) Members() map[uint64]string {
+	if r := m.view.Load(); r != nil {
 		return r.addresses
 	}
-	return c.fixed
+	return m.fixed
 }
 
-// Voters is members without the spares. A member that is being promoted or removed does not count.
-func (c *Map) Voters() map[uint64]string {
-	if r := c.view.Load(); r != nil {
+// Voters is Members without the spares. A member that is being promoted or removed does not count.
+func (m *Map) Voters() map[uint64]string {
+	if r := m.view.Load(); r != nil {
 		return r.voters
 	}
-	return c.fixed
+	return m.fixed
 }
 
 // IsVoter reports whether a node votes in the metadata group.
-func (c *Map) IsVoter(node uint64) bool {
-	_, is := c.Voters()[node]
+func (m *Map) IsVoter(node uint64) bool {
+	_, is := m.Voters()[node]
 	return is
 }
 
 // Others returns the other members in the order of their ids, starting after this one.
-func (c *Map) Others() []uint64 {
-	ids := slices.Sorted(maps.Keys(c.Members()))
-	i := slices.Index(ids, c.self)
+func (m *Map) Others() []uint64 {
+	ids := slices.Sorted(maps.Keys(m.Members()))
+	i := slices.Index(ids, m.self)
 	return append(slices.Clone(ids[i+1:]), ids[:i]...)
 }
 
-// OtherVoters is others without the spares.
-func (c *Map) OtherVoters() []uint64 {
-	return slices.DeleteFunc(c.Others(), func(node uint64) bool { return !c.IsVoter(node) })
+// OtherVoters is Others without the spares.
+func (m *Map) OtherVoters() []uint64 {
+	return slices.DeleteFunc(m.Others(), func(node uint64) bool { return !m.IsVoter(node) })
 }
 
 // NodeOf returns the member that a replica id belongs to, or 0.
-func (c *Map) NodeOf(replica uint64) uint64 { return NodeOf(c.Members(), replica) }
+func (m *Map) NodeOf(replica uint64) uint64 { return NodeOf(m.Members(), replica) }
 
-// NodeOf returns the NodeID of a replica; 0: it is of no member.
+// NodeOf returns the member that a replica id belongs to, or 0. All replica ids of a node share the lower 32 bits of its id.
 func NodeOf(members map[uint64]string, replica uint64) uint64 {
 	if _, ok := members[replica]; ok || replica == 0 {
 		return replica
@@ -159,18 +159,18 @@ func NodeOf(members map[uint64]string, replica uint64) uint64 {
 }
 
 // Removed reports whether the cluster has removed this node.
-func (c *Map) Removed() bool {
-	table := c.Table()
+func (m *Map) Removed() bool {
+	table := m.Table()
 	if table == nil {
 		return false
 	}
-	_, member := table.Member(c.self)
+	_, member := table.Member(m.self)
 	return !member
 }
 
 // AddressOf returns where a member is dialed now.
-func (c *Map) AddressOf(node uint64) string {
-	return cmp.Or(c.peers.View(node).Address, c.Members()[node])
+func (m *Map) AddressOf(node uint64) string {
+	return cmp.Or(m.peers.View(node).Address, m.Members()[node])
 }
 
 // SameIDs reports whether two lists of members have the same ids, whatever their addresses.
@@ -180,26 +180,26 @@ func SameIDs(a, b map[uint64]string) bool {
 
 // RaftAddresses returns the address by which Dragonboat knows each member. Dragonboat panics if it sees two addresses for one replica,
 // so these never change for a directory with data. The caller must not change the map.
-func (c *Map) RaftAddresses() map[uint64]string {
-	if r := c.view.Load(); r != nil {
+func (m *Map) RaftAddresses() map[uint64]string {
+	if r := m.view.Load(); r != nil {
 		return r.names
 	}
-	if names := c.ChosenRaftAddresses(); names != nil {
+	if names := m.ChosenRaftAddresses(); names != nil {
 		return names
 	}
-	return c.Members()
+	return m.Members()
 }
 
 // ChosenRaftAddresses returns the argument of SetRaftAddresses, or nil before that call.
-func (c *Map) ChosenRaftAddresses() map[uint64]string {
-	if names := c.fixedNames.Load(); names != nil {
+func (m *Map) ChosenRaftAddresses() map[uint64]string {
+	if names := m.fixedNames.Load(); names != nil {
 		return *names
 	}
 	return nil
 }
 
 // SetRaftAddresses sets the addresses by which Dragonboat knows fixed members. The node calls it just before Dragonboat starts.
-func (c *Map) SetRaftAddresses(names map[uint64]string) { c.fixedNames.Store(&names) }
+func (m *Map) SetRaftAddresses(names map[uint64]string) { m.fixedNames.Store(&names) }
 
 // StageOf describes the role of a member, or the change of its role, in a few words.
 func StageOf(m membership.Member) string {

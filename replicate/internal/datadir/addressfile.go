@@ -18,7 +18,8 @@ type Addresses struct {
 	Moved         map[uint64]MovedMember `json:",omitempty"`
 }
 
-// MovedMember is a member that was last met elsewhere than Config.Members says. A new entry in Config.Members overrides it.
+// MovedMember is a member that was last reached at another address than Config.Members gives. A change of its entry in Config.Members
+// overrides the record.
 type MovedMember struct{ Configured, Address string }
 
 // Encode returns the content of the file.

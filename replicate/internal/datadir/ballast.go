@@ -10,9 +10,9 @@ import (
 	"github.com/lni/vfs"
 )
 
-// The ballast is a file that holds blocks for the time when another program has filled the disk. The log has its prepared segments for
-// that, but only a snapshot lets it free anything, and Dragonboat ends the process if it cannot write one. The ballast is released
-// piece by piece, since the other program may take whatever is free.
+// The ballast is a file that reserves disk blocks in case another program fills the disk. The log has preallocated segments for that case,
+// but it can free space only after a snapshot, and Dragonboat ends the process if it cannot write one. The ballast is released in small
+// steps, because the other program may take whatever becomes free.
 const (
 	ballastFile = "ballast" // in LogFolder
 	ballastStep = 256 << 10 // bytes that are released beyond what a write needs
@@ -21,7 +21,7 @@ const (
 // ballastMu is held while the size of a ballast changes.
 var ballastMu sync.Mutex
 
-// ResizeBallast sets the size of the ballast in the directory of a node to what change returns, and reports whether it differs.
+// ResizeBallast sets the size of the ballast in a node's directory to what change returns. It reports whether the size has changed.
 func ResizeBallast(dir string, change func(size int64) int64) bool {
 	ballastMu.Lock()
 	defer ballastMu.Unlock()
@@ -54,12 +54,13 @@ func BallastSize(dir string) int64 {
 	return info.Size()
 }
 
-// ReleaseBallast frees at least so many bytes, or what is left. It returns false if that is nothing.
+// ReleaseBallast frees at least the given number of bytes, or all that is left. It returns false if it could free nothing.
 func ReleaseBallast(dir string, bytes int) bool {
 	return dir != "" && ResizeBallast(dir, func(size int64) int64 { return size - int64(bytes) - ballastStep })
 }
 
-// withBallast repeats a change of so many bytes to a file of a node while that finds the disk full and there is ballast left.
+// withBallast calls try, which writes the given number of bytes to a file of a node. As long as try finds the disk full and there is
+// ballast left, it releases some and calls try again.
 func withBallast(name string, bytes int, try func() error) error {
 	err := try()
 	for IsNoSpace(err) && ReleaseBallast(nodeDirOf(name), bytes) {

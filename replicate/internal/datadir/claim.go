@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/legacy"
 )
 
-// nodeDirOf returns the directory of the node that a file belongs to; empty: there is none.
+// nodeDirOf returns the claimed directory that contains a file, or "" if there is none.
 func nodeDirOf(name string) string {
 	claimed.Lock()
 	defer claimed.Unlock()
@@ -25,8 +25,8 @@ func nodeDirOf(name string) string {
 	return ""
 }
 
-// claimed are the directories that nodes of this process have open. If a directory were opened twice, Dragonboat might
-// panic or do worse.
+// claimed holds the directories that nodes of this process have open. If a directory were opened twice, Dragonboat might panic or corrupt
+// it.
 var claimed struct {
 	sync.Mutex
 	open map[string]bool

@@ -25,12 +25,13 @@ func (e SettingError) Error() string { return "bourse: " + string(e) }
 // Unwrap returns bourse.ErrForeignDir.
 func (SettingError) Unwrap() error { return bourse.ErrForeignDir }
 
-// ErrOtherClusterName cannot show the right name, since the directory has only a hash of it.
+// ErrOtherClusterName says that the directory was created with another Config.Cluster. The text cannot give that name, because the
+// directory has only a hash of it.
 const ErrOtherClusterName = SettingError("Config.Cluster is not the name with which this directory was created. The data is unharmed, " +
 	"so do not empty the directory: set Cluster to the name that the other members have, or correct Dir if it is another cluster's")
 
 // StartError converts an error or a panic of starting a NodeHost to an error of package bourse. Dragonboat does not
-// export the errors about its directory, so started recognises them by their text.
+// export the errors about its directory, so StartError recognises them by their text.
 func StartError(err error) error {
 	text := err.Error()
 	has := func(parts ...string) bool {
@@ -54,7 +55,7 @@ func StartError(err error) error {
 // ErrCorrupt says that the data of a node is corrupt or missing. Package replicate exports it as ErrDamaged.
 var ErrCorrupt = fmt.Errorf("%w: the data of this node is corrupt", bourse.ErrStorage)
 
-// WithRemedy adds to an error about a corrupt directory what helps, which depends on how the node finds its cluster.
+// WithRemedy adds the remedy to an error about a corrupt directory. The remedy depends on whether the node uses Config.Join.
 func WithRemedy(err error, joins bool) error {
 	switch {
 	case !errors.Is(err, ErrCorrupt):
@@ -101,7 +102,7 @@ func IsNoSpace(err error) bool {
 	return number == syscall.ENOSPC || number == syscall.EDQUOT
 }
 
-// ErrNewerRelease is for data that this release cannot read. It is no corruption, so the data is not passed over.
+// ErrNewerRelease is for data that this release cannot read. That is not corruption, so a recovery must not skip the data.
 var ErrNewerRelease = fmt.Errorf("%w: it was written by a newer release; use that release", bourse.ErrForeignDir)
 
 // ErrRemoved is the error for the directory of a node that was removed from its cluster. Package replicate exports it as ErrRemoved.

@@ -69,8 +69,8 @@ func IsNodeDir(dir string) bool {
 	return there(LogFolder) || there(DragonboatFile)
 }
 
-// BrokerFile returns the name of a file by which dir is the directory of a single process, or an unpacked backup; "": it has none.
-// Segments and checkpoints count too, since FORMAT is missing after an interrupted restore.
+// BrokerFile returns the name of a file that shows dir to be the directory of a single process, or an unpacked backup. It returns "" if
+// there is none. Segments and checkpoints count too, because FORMAT is missing after an interrupted restore.
 func BrokerFile(dir string) (name string) {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return ""

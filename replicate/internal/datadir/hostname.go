@@ -39,13 +39,13 @@ func Adopt(dir string) error {
 	return AdoptAs(dir, host, func(step func() error) error { return step() })
 }
 
-// AdoptAs passes each change to run. A change is atomic, and the changes are derived from what the directory holds. So after a crash
-// between two of them the next start, under whichever name, does the rest.
+// AdoptAs is Adopt for a given host name, and passes each change to run. Each change is atomic, and is derived from what the directory
+// holds. So after a crash between two changes the next start does the rest, whatever its host name.
 func AdoptAs(dir, host string, run func(step func() error) error) error {
 	if steps, err := AdoptionSteps(dir, host); len(steps) == 0 && err == nil {
 		return nil
 	}
-	unlock, err := lockNodeDir(dir) // also after an error, which a running node can cause
+	unlock, err := lockNodeDir(dir) // even after an error, which a running node may have caused
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func HasFiles(path string) bool {
 	}) != nil
 }
 
-// CheckDragonboatFiles returns ErrDamaged if one of the two files that identify the directory to Dragonboat is corrupt. Dragonboat would
+// CheckDragonboatFiles returns ErrCorrupt if one of the two files that identify the directory to Dragonboat is corrupt. Dragonboat would
 // panic at each start.
 func CheckDragonboatFiles(dir string) error {
 	_, err := readSummed(filepath.Join(dir, DragonboatFile))
@@ -191,7 +191,8 @@ func ReadDragonboatFile(dir string) (status pb.RaftDataStatus, _ error) {
 	return status, err
 }
 
-// readSummed returns the content of a file of Dragonboat, which follows the last 8 bytes of its MD5 sum. A missing file has none.
+// readSummed returns the content of one of Dragonboat's small files, which begin with the last 8 bytes of the content's MD5 sum. A missing
+// file has no content.
 func readSummed(path string) ([]byte, error) {
 	b, err := os.ReadFile(path)
 	switch {

@@ -62,7 +62,7 @@ func (f *IdentityStore) Read() (r identity.Record, found bool, _ error) {
 	b := make([]byte, 2*slotBytes)
 	_, err = file.ReadAt(b, 0)
 	if errors.Is(err, io.EOF) {
-		err = nil // the checksums tell
+		err = nil // if the file is too short, the checksums fail
 	}
 	var newest []byte
 	for _, slot := range [][]byte{b[:slotBytes], b[slotBytes:]} {
@@ -97,7 +97,7 @@ func (f *IdentityStore) Read() (r identity.Record, found bool, _ error) {
 	return r, true, nil
 }
 
-// Write stores a record durably. After an error the previous record is still valid.
+// Write stores a record durably. After an error, the previous record is still valid.
 func (f *IdentityStore) Write(r identity.Record) error {
 	text, err := json.Marshal(r)
 	magic := recordMagic
@@ -140,7 +140,7 @@ func (f *IdentityStore) deflate(text []byte) []byte {
 	return out.Bytes()
 }
 
-// inflate undoes deflate. It returns no error, because the caller finds that the result of damaged input is not JSON.
+// inflate undoes deflate. It returns no error, because the caller finds that the result of corrupt input is not JSON.
 func inflate(deflated []byte) []byte {
 	text, _ := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(deflated)), 1<<20))
 	return text
@@ -195,7 +195,7 @@ func ReadIdentity(dir string) (r identity.Record, found bool, _ error) {
 	if err != nil {
 		return r, false, err
 	}
-	b = append(b, make([]byte, 2*slotBytes)...) // the checksums tell if it is too short
+	b = append(b, make([]byte, 2*slotBytes)...) // if the file is too short, the checksums fail
 	var newest []byte
 	var last uint64
 	for slot := range slices.Chunk(b[:2*slotBytes], slotBytes) {

@@ -5,10 +5,10 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
-// Owner is whose a log is.
+// Owner identifies the node and the replica ids that a log belongs to.
 type Owner struct {
 	Node    uint64
-	Replica uint64   // its id in the groups of joined; in all others that is node
+	Replica uint64   // its replica id in the groups of Joined; in all other groups the id is Node
 	Joined  []uint64 // the groups that existed when the node was last replaced, or AllGroups
 }
 

@@ -21,7 +21,7 @@ type Members struct {
 func (f Members) Write(dir string) error {
 	body, _ := json.Marshal(f) // it has only strings and numbers
 	path := filepath.Join(dir, MembersFile)
-	_ = os.Remove(path + ".tmp") // of a crash
+	_ = os.Remove(path + ".tmp") // left by a crash
 	return ReplaceFile(path, withChecksum(body))
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// InterruptedNote is the content of DamagedFile while renew moves the data aside.
+// InterruptedNote is the content of DamagedFile while Renew moves the data aside.
 const InterruptedNote = "Replace was interrupted"
 
 // MarkDamaged notes durably in a directory why its data must not vote.
@@ -45,8 +45,8 @@ func NodeData(dir string) (names []string, _ error) {
 	return names, err
 }
 
-// Renew moves the data of a node to the folder aside, begins a log, and calls commit. Until it has ended, the directory counts as corrupt.
-// If it is interrupted, the node is admitted again and the next call does the rest.
+// Renew moves the data of a node into the folder named aside, begins an empty log, and calls commit. Until Renew has finished, the
+// directory counts as corrupt. If it is interrupted, the node is admitted again and the next call does the rest.
 func Renew(dir, aside string, self Owner, opts raftlog.Options, commit func() error) error {
 	names, err := NodeData(dir)
 	err = cmp.Or(err, MarkDamaged(dir, InterruptedNote))
@@ -73,7 +73,8 @@ func Renew(dir, aside string, self Owner, opts raftlog.Options, commit func() er
 	return cmp.Or(os.Remove(filepath.Join(dir, DamagedFile)), SyncDir(dir))
 }
 
-// Discard moves the data of a removed node aside. The file that says so goes last, so that the next start completes an interrupted call.
+// Discard moves the data of a removed node aside. MEMBERS, which records the removal, is moved last, so that the next start completes an
+// interrupted call.
 func Discard(dir string) error {
 	lock, err := LockUnused(dir)
 	if err != nil {

@@ -16,15 +16,15 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Contents is what a directory holds.
+// Contents is the open log of a directory, and what opening it has revealed.
 type Contents struct {
 	Store      *raftlog.Store // nil: the directory has Dragonboat's Pebble store
-	Owner      Owner          // node is 0 if the log is empty
+	Owner      Owner          // Node is 0 if the log is empty
 	Used       bool           // it has a log of this node
 	Unverified bool           // not all of the log was read
 }
 
-// Take returns c, and leaves nothing for close.
+// Take passes the log on to the caller: it returns a copy of c, after which c.Close does nothing.
 func (c *Contents) Take() Contents {
 	taken := *c
 	c.Store = nil
@@ -45,7 +45,7 @@ func (c *Contents) Close() {
 	}
 }
 
-// OpenOptions says how openContents opens the directory of a node.
+// OpenOptions says how Open opens the directory of a node.
 type OpenOptions struct {
 	NodeID uint64
 	Log    raftlog.Options // Root is filled in
@@ -53,7 +53,7 @@ type OpenOptions struct {
 	// KeepDamaged is Config.KeepDamaged: a directory that was marked as corrupt is opened nevertheless.
 	KeepDamaged bool
 
-	// Verify makes openContents read the first 256 MiB of the log to find corruption.
+	// Verify makes Open read the first 256 MiB of the log to find corruption.
 	Verify bool
 }
 
@@ -111,7 +111,9 @@ func Open(dir string, o OpenOptions) (c Contents, _ error) {
 func OpenLog(dir string, opts raftlog.Options) (*raftlog.Store, error) {
 	path := filepath.Join(dir, LogFolder)
 	if Exists(dir) && !Exists(path) { // package storage would not pass on every kind of group access
-		_ = SyncDir(filepath.Dir(dir)) // a process that was killed may have made dir; one that this user cannot list is older
+		// A process that was killed may have created dir without an fsync. A parent that this user cannot open is no such case, so the
+		// error is ignored.
+		_ = SyncDir(filepath.Dir(dir))
 		if err := MkdirAll(path); err != nil {
 			return nil, err
 		}
@@ -133,8 +135,8 @@ const (
 	minRecordBytes = 256       // what a record counts at least, since reading many small records takes time too
 )
 
-// Verify reads records until one is corrupt. After each step bytes it goes on only if more returns true. It reports whether records
-// are left.
+// Verify reads records until it finds a corrupt one. Each time it has read step bytes, it continues only if more returns true. It reports
+// whether unread records are left.
 func Verify(records iter.Seq2[int, error], step int, more func() bool) (left bool, _ error) {
 	read := 0
 	for size, err := range records {
@@ -159,8 +161,8 @@ func dropLoneBallast(dir string) {
 	}
 }
 
-// explainRemains makes the refusal of a log folder without FORMAT a corruption, so that the node rejoins. That moves the folder, so it must
-// hold only files of a log.
+// explainRemains turns the refusal of a log folder without FORMAT into a corruption error, so that the node rejoins. A rejoin moves the
+// folder aside, so this applies only if the folder holds nothing but files of a log.
 func explainRemains(dir string, refusal error) error {
 	log := filepath.Join(dir, LogFolder)
 	entries, err := os.ReadDir(log)

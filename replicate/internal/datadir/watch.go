@@ -38,7 +38,7 @@ func (d *Watch) Lost(dir string, open WatchedFiles) string {
 	return ""
 }
 
-// KnowsAll reports whether lost has seen both files that a node holds open. Until then it cannot tell that one of them was replaced.
+// KnowsAll reports whether Lost has seen both files that a node holds open. Until then it cannot tell that one of them was replaced.
 func (d *Watch) KnowsAll() bool { return len(d.open) == 2 }
 
 // replaced reports whether path no longer leads to the file that it led to at the first call. The node must hold that file open, or a new
@@ -58,7 +58,8 @@ func (d *Watch) replaced(path string) bool {
 	return false
 }
 
-// hasSegment is false after a cleanup job has deleted all files *.log. It lists the folder only when the last segment it found is gone.
+// hasSegment reports whether the log has any segment, which is false after a cleanup job has deleted all files *.log. It lists the folder
+// only when the segment that it found last is gone.
 func (d *Watch) hasSegment(log string) bool {
 	if d.segment != "" && Exists(d.segment) {
 		return true

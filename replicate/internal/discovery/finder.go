@@ -46,7 +46,7 @@ type Transport interface {
 	ReportRefusal(why *peers.Refusal, other uint64)
 }
 
-// Tables takes the member tables that a finder learns of.
+// Tables receives the member tables that a finder learns of.
 type Tables interface {
 	// Install stores the node's first table. After an error the node has none.
 	Install(table *membership.Table) error

@@ -14,8 +14,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// FormOrJoin calls the other nodes and acts on their replies. It returns what the node waits for; "" means progress.
-// began is when the node began to look for its cluster.
+// FormOrJoin runs one round: it calls the other nodes and acts on their replies. It returns what the node is waiting for, or "" if the
+// round made progress. began is when the node began to look for its cluster.
 func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string, _ error) {
 	seeker := f.env.Cluster.Seeker()
 	var bound []string
@@ -71,6 +71,7 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 	return formingObstacle(*seeker, others, s.missing), nil
 }
 
+// formingObstacle explains to an operator why no cluster has formed yet.
 func formingObstacle(s membership.Seeker, others []membership.Seeker, missing []string) string {
 	p, expect := s.Promise, s.Expect
 	for _, o := range others {
@@ -89,7 +90,7 @@ func formingObstacle(s membership.Seeker, others []membership.Seeker, missing []
 	return "the nodes are agreeing to form one. If this lasts, check that each reaches all others at their Config.Advertise"
 }
 
-// requestAdmission asks members to admit this node, unless one of them knows that it is in.
+// requestAdmission asks the members in turn to admit this node, and installs the first table that lists it.
 func (f *Finder) requestAdmission(ctx context.Context, members []transport.Reply) (waits string, _ error) {
 	slices.SortStableFunc(members, func(a, b transport.Reply) int { return cmp.Compare(b.Table.Version, a.Table.Version) })
 	for _, r := range members {

@@ -16,13 +16,13 @@ import (
 
 // surveyResult is the result of calling all nodes that can be found.
 type surveyResult struct {
-	replies     []transport.Reply // of other nodes, one of each
-	missing     []string          // why a Join address has not answered
-	reached     map[string]uint64 // who has answered at each address
-	duplicateID string            // why not, if two processes have answered with one id
+	replies     []transport.Reply // one from each other node
+	missing     []string          // one error for each entry of Join that has not answered
+	reached     map[string]uint64 // the node that answered at each address
+	duplicateID string            // describes two processes that answered with the same id; otherwise empty
 }
 
-// survey calls the Join addresses, and those at which nodes were met.
+// survey calls the Join addresses, the addresses at which other nodes were seen recently, and the further ones. It calls each address once.
 func (f *Finder) survey(ctx context.Context, further ...string) (s surveyResult) {
 	ctx, cancel := context.WithTimeout(ctx, transport.SilenceTimeout)
 	defer cancel()
@@ -71,13 +71,13 @@ func (f *Finder) survey(ctx context.Context, further ...string) (s surveyResult)
 	return s
 }
 
-// add enters a reply into s.
+// add records a reply in s, and notes the addresses that it reveals.
 func (f *Finder) add(s *surveyResult, r transport.Reply) {
 	same := slices.IndexFunc(s.replies, func(o transport.Reply) bool { return o.Node == r.Node })
 	seeker := f.env.Cluster.Seeker()
 	switch self := r.Node == f.env.NodeID; {
 	case r.Seeker == nil && r.Address != f.env.Address && (self && seeker == nil || same >= 0 && s.replies[same].Address != r.Address):
-		s.replies = append(s.replies, r) // the first nodes of all restored clusters have the same id
+		s.replies = append(s.replies, r) // not a copy: every restored cluster begins with the same node id
 	case self && r.Address != f.env.Address, same >= 0 && s.replies[same].Address != r.Address:
 		s.duplicateID = fmt.Sprintf("the process at %q has the id %d, and so has another. Empty the directory of one: it is a copy",
 			r.Address, r.Node)

@@ -14,10 +14,10 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// idleSurveys is how many times less often a member looks at the Join addresses while all of them and all members answer.
+// idleSurveys is the number of rounds between two surveys while all Join addresses and all members answer.
 const idleSurveys = 20
 
-// Watch looks at the Join addresses until Close: for members that have moved, for a newer table, and for a second cluster.
+// Watch surveys the Join addresses until the node stops. It looks for members that have moved, for a newer table, and for a second cluster.
 func (f *Finder) Watch(ctx context.Context) {
 	for round, version := 0, uint64(0); f.env.Stopper.Sleep(f.surveyPause()); round++ {
 		if table := f.env.Cluster.Table(); table != nil && table.Version != version { // a member at a Join address may have left
@@ -47,7 +47,8 @@ func (f *Finder) Watch(ctx context.Context) {
 	}
 }
 
-// surveyPause grows with a placed cluster, so that each Join address is called as often as in a cluster of three.
+// surveyPause returns the time between two rounds. It grows with the size of a placed cluster, so that each Join address is called about as
+// often as in a cluster of three.
 func (f *Finder) surveyPause() time.Duration {
 	if extra := time.Duration(len(f.env.Cluster.Members())-3) * f.env.Timing.Election() / 3; extra > 0 && f.env.Cluster.Placed() {
 		return f.env.Timing.Election() + time.Duration(randid.New()%uint64(2*extra))
@@ -55,8 +56,9 @@ func (f *Finder) surveyPause() time.Duration {
 	return f.env.Timing.Election()
 }
 
-// CheckAdvertise warns if a member does not find itself at Config.Advertise. The members that know its former address may not notice, but
-// new nodes cannot reach it. That is no problem in Stats, since a network need not route a node's public address back to the node.
+// CheckAdvertise logs a warning if a member cannot reach itself at Config.Advertise. Members that know its former address may not notice
+// the mistake, but new nodes cannot reach it. It raises no problem in Stats, because a network need not route a node's public address back
+// to that node.
 func (f *Finder) CheckAdvertise(ctx context.Context) {
 	for began := time.Now(); f.env.Advertise != "" && f.env.Stopper.Sleep(f.env.Timing.Election()); {
 		if f.env.Cluster.Seeker() != nil { // forming and admission check the address
@@ -79,8 +81,8 @@ func (f *Finder) CheckAdvertise(ctx context.Context) {
 	}
 }
 
-// CheckAlone refuses to start a cluster of one that has never run with Join, while Join leads to a node with other data. Restoring one
-// backup on each instance would give as many clusters, each of which runs all jobs.
+// CheckAlone returns an error if this directory holds a cluster of one that has never run with Join, and Join leads to a node with other
+// data. That happens if one backup is restored on every instance: each would be a cluster of its own, and run all jobs.
 func (f *Finder) CheckAlone() error {
 	if f.env.Cluster.Table() != nil || len(f.env.Cluster.Members()) > 1 {
 		return nil

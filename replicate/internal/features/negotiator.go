@@ -22,13 +22,11 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-const (
+// foundTimeout is how long a new cluster waits for members that answer but cannot store their features.
+const foundTimeout = 30 * time.Second
 
-	// foundTimeout is how long a new cluster waits for members that answer but cannot store their features.
-	foundTimeout = 30 * time.Second
-)
-
-// Negotiator is what a node knows about the features of the members. The lists only grow, and each is a subset of the one before.
+// Negotiator tracks the features of the members. Of the lists own, required, stored and agreed, each is a subset of the one before, and the
+// last three only grow. Its methods may be called concurrently.
 type Negotiator struct {
 	env   Env
 	own   func() []string // the features of this node
@@ -90,59 +88,59 @@ func missing(want, have []string) (lacks []string) {
 }
 
 // Load reads which features the cluster of this directory requires. It runs before the first connection.
-func (f *Negotiator) Load() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	path := filepath.Join(f.env.Dir, datadir.FeaturesFile)
-	stored, err := datadir.ReadFeatures(f.env.Dir)
-	if errors.Is(err, datadir.ErrBadChecksum) { // the first hello of a member says the same, before any Raft message
-		f.env.Logger.Warn("the list of required features is corrupt; the node learns them again and rewrites the file", "file", path)
+func (n *Negotiator) Load() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	path := filepath.Join(n.env.Dir, datadir.FeaturesFile)
+	stored, err := datadir.ReadFeatures(n.env.Dir)
+	if errors.Is(err, datadir.ErrBadChecksum) { // safe: any member's first hello repeats the list, before any Raft message
+		n.env.Logger.Warn("the list of required features is corrupt; the node learns them again and rewrites the file", "file", path)
 		return nil
 	}
 	if err != nil {
 		return datadir.StoreError(err)
 	}
-	if unknown := missing(stored, f.own()); unknown != nil {
+	if unknown := missing(stored, n.own()); unknown != nil {
 		return fmt.Errorf("%w: %s says that the cluster uses the features %.200q, which this release lacks: run the newer release again",
 			bourse.ErrForeignDir, path, strings.Join(unknown, ", "))
 	}
-	f.required = slices.Clone(stored)
-	f.stored = stored
+	n.required = slices.Clone(stored)
+	n.stored = stored
 	return nil
 }
 
 // store makes the required features durable, and then announces them.
-func (f *Negotiator) store() error {
-	f.mu.Lock()
-	required, news := slices.Clone(f.required), len(f.required) > len(f.stored)
-	f.mu.Unlock()
+func (n *Negotiator) store() error {
+	n.mu.Lock()
+	required, news := slices.Clone(n.required), len(n.required) > len(n.stored)
+	n.mu.Unlock()
 	if !news {
 		return nil
 	}
-	if err := datadir.WriteFeatures(f.env.Dir, required); err != nil {
+	if err := datadir.WriteFeatures(n.env.Dir, required); err != nil {
 		return err
 	}
-	f.mu.Lock()
-	f.stored = required
-	f.mu.Unlock()
-	f.env.Logger.Info("the cluster requires these features of its members from now on", "features", strings.Join(required, ", "))
-	f.env.Announce()
+	n.mu.Lock()
+	n.stored = required
+	n.mu.Unlock()
+	n.env.Logger.Info("the cluster requires these features of its members from now on", "features", strings.Join(required, ", "))
+	n.env.Announce()
 	return nil
 }
 
-func (f *Negotiator) requireLocked(name string) {
-	if !slices.Contains(f.required, name) {
-		f.required = append(f.required, name)
-		chansync.Signal(f.grown)
+func (n *Negotiator) requireLocked(name string) {
+	if !slices.Contains(n.required, name) {
+		n.required = append(n.required, name)
+		chansync.Signal(n.grown)
 	}
 }
 
 // Announced returns the features that this node announces.
-func (f *Negotiator) Announced() []string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	all := slices.Clone(f.own())
-	for _, name := range f.stored {
+func (n *Negotiator) Announced() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	all := slices.Clone(n.own())
+	for _, name := range n.stored {
 		all = append(all, peers.RequiredMark+name)
 	}
 	return all
@@ -150,7 +148,7 @@ func (f *Negotiator) Announced() []string {
 
 // JudgeFeatures refuses a member that lacks a feature which the cluster requires. h is nil if the member sends no hello. It must be asked
 // about every hello that is known to come from a member of this cluster, and about every connection without one.
-func (f *Negotiator) JudgeFeatures(node uint64, h *peers.Hello) *peers.Refusal {
+func (n *Negotiator) JudgeFeatures(node uint64, h *peers.Hello) *peers.Refusal {
 	if h != nil && h.Features == nil { // Replace has no features, and sends no Raft messages
 		return nil
 	}
@@ -163,16 +161,16 @@ func (f *Negotiator) JudgeFeatures(node uint64, h *peers.Hello) *peers.Refusal {
 			requires = append(requires, name)
 		}
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.heard[node] = has
-	if lacks := missing(requires, f.own()); lacks != nil {
-		return &peers.Refusal{Kind: problems.OldRelease, Text: tooOld(f.env.NodeID, lacks), Node: f.env.NodeID}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.heard[node] = has
+	if lacks := missing(requires, n.own()); lacks != nil {
+		return &peers.Refusal{Kind: problems.OldRelease, Text: tooOld(n.env.NodeID, lacks), Node: n.env.NodeID}
 	}
 	for _, name := range requires {
-		f.requireLocked(name)
+		n.requireLocked(name)
 	}
-	if lacks := missing(f.required, has); lacks != nil {
+	if lacks := missing(n.required, has); lacks != nil {
 		return &peers.Refusal{Kind: problems.OldRelease, Text: tooOld(node, lacks), Node: node}
 	}
 	return nil
@@ -185,11 +183,11 @@ func tooOld(node uint64, lacks []string) string {
 
 // HasFeatures reports whether a member can read what the logs may hold. It does not block. The member may have connected before a
 // feature was required.
-func (f *Negotiator) HasFeatures(node uint64) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	has, heard := f.heard[node]
-	return !heard || missing(f.required, has) == nil
+func (n *Negotiator) HasFeatures(node uint64) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	has, heard := n.heard[node]
+	return !heard || missing(n.required, has) == nil
 }
 
 // memberFeatures is what another member has said about its features.
@@ -197,23 +195,24 @@ type memberFeatures struct {
 	node    uint64
 	contact peers.Contact
 	heard   bool     // it has connected or answered since the start
-	has     []string // then: peers.Hello.Features
+	has     []string // its peers.Hello.Features, if heard is true
 }
 
 // down reports whether attempts to reach the member fail.
 func (s memberFeatures) down() bool { return s.contact != peers.Untried && s.contact != peers.Up }
 
-// withMembers calls do under the lock of the features, so that no member is admitted between a look and a requirement.
-func (f *Negotiator) withMembers(do func(others []memberFeatures)) {
+// withMembers calls do with the other members, under the lock. So no member is accepted after do has checked the members and before it
+// requires a feature.
+func (n *Negotiator) withMembers(do func(others []memberFeatures)) {
 	var others []memberFeatures
-	for _, id := range slices.Sorted(slices.Values(f.env.Cluster.Others())) {
-		v := f.env.Peers.View(id)
+	for _, id := range slices.Sorted(slices.Values(n.env.Cluster.Others())) {
+		v := n.env.Peers.View(id)
 		others = append(others, memberFeatures{node: id, contact: v.Contact, heard: v.EarlierRelease})
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	for i := range others {
-		if has, heard := f.heard[others[i].node]; heard {
+		if has, heard := n.heard[others[i].node]; heard {
 			others[i].heard = true
 			others[i].has = has
 		}
@@ -222,22 +221,22 @@ func (f *Negotiator) withMembers(do func(others []memberFeatures)) {
 }
 
 // Agree does what engine.Upgrader describes: it takes the steps that are possible now, and returns the features that may be started.
-func (f *Negotiator) Agree() (agreed []engine.Feature) {
-	f.withMembers(func(others []memberFeatures) {
-		for _, name := range f.own() {
+func (n *Negotiator) Agree() (agreed []engine.Feature) {
+	n.withMembers(func(others []memberFeatures) {
+		for _, name := range n.own() {
 			// A member that is down may be in the middle of a rollback, whatever it has announced.
 			if !slices.ContainsFunc(others, func(s memberFeatures) bool { return s.contact != peers.Up || !slices.Contains(s.has, name) }) {
-				f.requireLocked(name)
+				n.requireLocked(name)
 			}
 		}
-		for _, name := range missing(f.stored, f.agreed) {
+		for _, name := range missing(n.stored, n.agreed) {
 			if !slices.ContainsFunc(others, func(s memberFeatures) bool {
 				return !s.down() && slices.Contains(s.has, name) && !slices.Contains(s.has, peers.RequiredMark+name)
 			}) {
-				f.agreed = append(f.agreed, name)
+				n.agreed = append(n.agreed, name)
 			}
 		}
-		for _, name := range f.agreed {
+		for _, name := range n.agreed {
 			agreed = append(agreed, engine.Feature(name))
 		}
 	})
@@ -245,46 +244,46 @@ func (f *Negotiator) Agree() (agreed []engine.Feature) {
 }
 
 // Found does what engine.Upgrader describes: it requires the features of a new cluster, without the members that have not started.
-func (f *Negotiator) Found(ctx context.Context) {
+func (n *Negotiator) Found(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, foundTimeout)
 	defer cancel()
-	silent := time.Now().Add(f.env.Timing.Request()) // a member that has neither answered nor refused by then counts as not started
+	silent := time.Now().Add(n.env.Timing.Request()) // a member that has neither answered nor refused by then counts as not started
 	for {
-		changed, decided, required := f.env.Peers.Changed(), false, 0
-		f.withMembers(func(others []memberFeatures) {
+		changed, decided, required := n.env.Peers.Changed(), false, 0
+		n.withMembers(func(others []memberFeatures) {
 			decided = time.Now().After(silent) || !slices.ContainsFunc(others, func(s memberFeatures) bool { return !s.heard && !s.down() })
 			heard := slices.DeleteFunc(others, func(s memberFeatures) bool { return !s.heard })
-			for _, name := range f.own() {
+			for _, name := range n.own() {
 				lacked := slices.ContainsFunc(heard, func(s memberFeatures) bool { return !slices.Contains(s.has, name) })
-				if decided && !lacked && 2*(len(heard)+1) > len(f.env.Cluster.Members()) {
-					f.requireLocked(name)
+				if decided && !lacked && 2*(len(heard)+1) > len(n.env.Cluster.Members()) {
+					n.requireLocked(name)
 				}
 			}
-			required = len(f.required)
+			required = len(n.required)
 		})
-		if decided && len(f.Agree()) >= required {
+		if decided && len(n.Agree()) >= required {
 			return
 		}
 		select {
 		case <-changed:
-		case <-time.After(f.env.Timing.RTT): // for this node's own fsync
+		case <-time.After(n.env.Timing.RTT): // for this node's own fsync
 		case <-ctx.Done():
 			return
-		case <-f.env.Stopper.Done():
+		case <-n.env.Stopper.Done():
 			return
 		}
 	}
 }
 
 // Lacking returns the members that block a feature, and none once all members have supported it.
-func (f *Negotiator) Lacking(feature engine.Feature) (members []uint64) {
+func (n *Negotiator) Lacking(feature engine.Feature) (members []uint64) {
 	name := string(feature)
-	f.withMembers(func(others []memberFeatures) {
-		if slices.Contains(f.required, name) {
+	n.withMembers(func(others []memberFeatures) {
+		if slices.Contains(n.required, name) {
 			return
 		}
-		if !slices.Contains(f.own(), name) {
-			members = append(members, f.env.NodeID)
+		if !slices.Contains(n.own(), name) {
+			members = append(members, n.env.NodeID)
 		}
 		for _, s := range others {
 			if s.down() || s.heard && !slices.Contains(s.has, name) {
@@ -297,20 +296,20 @@ func (f *Negotiator) Lacking(feature engine.Feature) (members []uint64) {
 }
 
 // Run stores the required features and reports the members that lack some, until Close.
-func (f *Negotiator) Run() {
+func (n *Negotiator) Run() {
 	raised, failed := map[uint64]bool{}, false
 	for {
-		changed := f.env.Peers.Changed()
-		err := f.store()
+		changed := n.env.Peers.Changed()
+		err := n.store()
 		if err != nil && !failed {
-			f.env.Logger.Error("new features do not start until this node can store them", "err", err)
+			n.env.Logger.Error("new features do not start until this node can store them", "err", err)
 		}
 		failed = err != nil
-		for node, text := range f.oldMembers() {
+		for node, text := range n.oldMembers() {
 			if text != "" {
-				f.env.Problems.Raise(problems.OldRelease, node, text)
-			} else if raised[node] { // the transport raises this kind too, if it is this node that is refused
-				f.env.Problems.Clear(problems.OldRelease, node)
+				n.env.Problems.Raise(problems.OldRelease, node, text)
+			} else if raised[node] { // only what Run has raised: the transport raises this kind if this node is refused
+				n.env.Problems.Clear(problems.OldRelease, node)
 			}
 			raised[node] = text != ""
 		}
@@ -320,28 +319,28 @@ func (f *Negotiator) Run() {
 		}
 		select {
 		case <-changed:
-		case <-f.grown:
+		case <-n.grown:
 		case <-again:
-		case <-f.env.Stopper.Done():
+		case <-n.env.Stopper.Done():
 			return
 		}
 	}
 }
 
-// oldMembers returns the text of problems.OldRelease for each other member; "": it has no such problem.
-func (f *Negotiator) oldMembers() map[uint64]string {
+// oldMembers returns the text of problems.OldRelease for each other member. The text is empty if the member has no such problem.
+func (n *Negotiator) oldMembers() map[uint64]string {
 	texts := map[uint64]string{}
-	f.withMembers(func(others []memberFeatures) {
-		waiting := missing(f.own(), f.required)
+	n.withMembers(func(others []memberFeatures) {
+		waiting := missing(n.own(), n.required)
 		for _, s := range others {
-			refused, held := missing(f.required, s.has), missing(waiting, s.has)
+			refused, held := missing(n.required, s.has), missing(waiting, s.has)
 			switch {
 			case s.heard && refused != nil:
 				texts[s.node] = tooOld(s.node, refused)
 			case s.heard && held != nil:
 				texts[s.node] = fmt.Sprintf("node %d runs an earlier release, so the cluster cannot start new features (%s). Upgrade it",
 					s.node, strings.Join(held, ", "))
-			case s.down() && waiting != nil && f.env.Shared(): // else this may be a new cluster, which does not wait for it
+			case s.down() && waiting != nil && n.env.Shared(): // before Share the cluster may be new, and then does not wait for it
 				texts[s.node] = fmt.Sprintf("node %d is down, so the cluster cannot start new features (%s). Start it with this release",
 					s.node, strings.Join(waiting, ", "))
 			default:

@@ -23,7 +23,7 @@ type Tracker struct {
 	env  Env
 	wake chan struct{} // capacity 1; sent when there may be something to store or to do
 
-	// What follows from the rules, for readers that must not wait for mu.
+	// These fields are derived from the rules, for readers that must not wait for mu.
 	silent   atomic.Bool                     // the node does not vote
 	voting   atomic.Pointer[unanimity]       // nil unless the node is recovering
 	carrying atomic.Pointer[map[uint64]bool] // by member: Raft messages may flow; never modified; nil before Begin
@@ -76,83 +76,84 @@ func New(env Env) *Tracker {
 	return &Tracker{env: env, wake: make(chan struct{}, 1), file: datadir.NewIdentityStore(env.Dir), contacts: map[uint64]contactState{}}
 }
 
-// contactState identifies a state of a peers.View.
+// contactState is the part of a peers.View that shows whether an attempt to reach the member has ended since the last look.
 type contactState struct {
 	contact peers.Contact
 	heard   time.Time
 }
 
 // Begin starts the rules from the record that the directory has. It must be called before the transport is opened.
-func (r *Tracker) Begin(stored identity.Record) {
-	r.rules = identity.New(stored, slices.Collect(maps.Keys(r.env.Cluster.Members())), randid.New)
-	r.Consult(r.tellMembers)
+func (t *Tracker) Begin(stored identity.Record) {
+	t.rules = identity.New(stored, slices.Collect(maps.Keys(t.env.Cluster.Members())), randid.New)
+	t.Consult(t.tellMembers)
 }
 
 // HasBegun reports whether Begin has been called.
-func (r *Tracker) HasBegun() bool { return r.carrying.Load() != nil }
+func (t *Tracker) HasBegun() bool { return t.carrying.Load() != nil }
 
 // WithFile calls f with the file IDENTITY. No record is stored meanwhile.
-func (r *Tracker) WithFile(f func(*datadir.IdentityStore) error) error {
-	r.storing.Lock()
-	defer r.storing.Unlock()
-	return f(r.file)
+func (t *Tracker) WithFile(f func(*datadir.IdentityStore) error) error {
+	t.storing.Lock()
+	defer t.storing.Unlock()
+	return f(t.file)
 }
 
 // Close closes the file IDENTITY.
-func (r *Tracker) Close() {
-	r.storing.Lock()
-	defer r.storing.Unlock()
-	r.file.Close()
+func (t *Tracker) Close() {
+	t.storing.Lock()
+	defer t.storing.Unlock()
+	t.file.Close()
 }
 
 // ChangeMembers calls store, which puts a new member table into the cluster map, and passes that table to the rules. No hello is judged in
 // between. It does nothing before Begin.
-func (r *Tracker) ChangeMembers(store func()) {
-	r.Consult(func(rules *identity.Node) {
+func (t *Tracker) ChangeMembers(store func()) {
+	t.Consult(func(rules *identity.Node) {
 		store()
-		r.tellMembers(rules)
+		t.tellMembers(rules)
 	})
 }
 
-// Consult calls f with rules that know the current contacts, and then publishes what follows from them.
-func (r *Tracker) Consult(f func(*identity.Node)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.rules == nil {
+// Consult tells the rules about changes of the contacts, calls f with the rules under the lock, and then publishes what follows from them.
+// Before Begin it does not call f.
+func (t *Tracker) Consult(f func(*identity.Node)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.rules == nil {
 		return
 	}
-	for _, id := range r.env.Cluster.PeerIDs() {
-		// Only changes count, since the rules hear an answer a moment before the table has it.
-		if v := r.env.Peers.View(id); r.contacts[id] != (contactState{v.Contact, v.Heard}) {
-			r.contacts[id] = contactState{v.Contact, v.Heard}
+	for _, id := range t.env.Cluster.PeerIDs() {
+		// Only changes are passed on. The rules hear an answer just before the peer table does, and an old view must not undo it.
+		if v := t.env.Peers.View(id); t.contacts[id] != (contactState{v.Contact, v.Heard}) {
+			t.contacts[id] = contactState{v.Contact, v.Heard}
 			if v.Contact == peers.Up && v.EarlierRelease {
-				r.rules.Reach(id, identity.Earlier)
+				t.rules.Reach(id, identity.Earlier)
 			} else if v.Contact != peers.Up && v.Contact != peers.Untried {
-				r.rules.Reach(id, identity.Down)
+				t.rules.Reach(id, identity.Down)
 			}
 		}
 	}
-	f(r.rules)
-	if electorate := r.rules.Electorate(); electorate == nil {
-		r.voting.Store(nil)
-	} else if b := r.voting.Load(); b == nil || !slices.Equal(b.electorate, electorate) {
-		r.voting.Store(&unanimity{electorate: electorate, needed: len(r.env.Cluster.Members()) / 2, granted: map[uint64]grants{}})
+	f(t.rules)
+	if electorate := t.rules.Electorate(); electorate == nil {
+		t.voting.Store(nil)
+	} else if b := t.voting.Load(); b == nil || !slices.Equal(b.electorate, electorate) {
+		t.voting.Store(&unanimity{electorate: electorate, needed: len(t.env.Cluster.Members()) / 2, granted: map[uint64]grants{}})
 	}
-	votes := r.rules.Votes()
-	r.silent.Store(!votes)
-	r.publishCarryingLocked(votes)
-	if digest := r.rules.Digest(); digest != r.digest {
-		r.digest = digest
-		r.env.Announce()
-		r.Poke()
+	votes := t.rules.Votes()
+	t.silent.Store(!votes)
+	t.publishCarryingLocked(votes)
+	if digest := t.rules.Digest(); digest != t.digest {
+		t.digest = digest
+		t.env.Announce()
+		t.Poke()
 	}
 }
 
-// publishCarryingLocked replaces the map that carries reads, if the rules have changed their mind about a member.
-func (r *Tracker) publishCarryingLocked(votes bool) {
-	ids := r.env.Cluster.PeerIDs()
-	carries := func(id uint64) bool { return votes && r.rules.CarriesIfVoting(id) }
-	if before := r.carrying.Load(); before != nil && len(*before) == len(ids) && !slices.ContainsFunc(ids, func(id uint64) bool {
+// publishCarryingLocked replaces the map that Carries reads, if the answer has changed for some member.
+func (t *Tracker) publishCarryingLocked(votes bool) {
+	ids := t.env.Cluster.PeerIDs()
+	carries := func(id uint64) bool { return votes && t.rules.CarriesIfVoting(id) }
+	if before := t.carrying.Load(); before != nil && len(*before) == len(ids) && !slices.ContainsFunc(ids, func(id uint64) bool {
 		carried, known := (*before)[id]
 		return !known || carried != carries(id)
 	}) {
@@ -162,25 +163,27 @@ func (r *Tracker) publishCarryingLocked(votes bool) {
 	for _, id := range ids {
 		now[id] = carries(id)
 	}
-	r.carrying.Store(&now)
+	t.carrying.Store(&now)
 }
 
-// Poke tells the receiver of wakeups that there may be something to store or to do.
-func (r *Tracker) Poke() { chansync.Signal(r.wake) }
+// Poke tells the receiver of Wakeups that there may be something to store or to do.
+func (t *Tracker) Poke() { chansync.Signal(t.wake) }
 
-// Wakeups returns the channel that poke sends to. Only one goroutine may receive from it.
-func (r *Tracker) Wakeups() <-chan struct{} { return r.wake }
+// Wakeups returns the channel that Poke sends to. Only one goroutine may receive from it.
+func (t *Tracker) Wakeups() <-chan struct{} { return t.wake }
 
 // Recovering reports whether restored copies are recovering, so that elections must be unanimous.
-func (r *Tracker) Recovering() bool { return r.voting.Load() != nil }
+func (t *Tracker) Recovering() bool { return t.voting.Load() != nil }
 
-// StoreRecord stores the record that next returns, if that is due.
-func (r *Tracker) StoreRecord(next func(*identity.Node) (identity.Record, bool), before func(identity.Record) error) (bool, error) {
-	r.storing.Lock()
-	defer r.storing.Unlock()
+// StoreRecord stores the record that next returns, if next says that it is due, and reports whether it was stored. before, which may be
+// nil, is called just before the write, and prevents it by returning an error. After any error the node announces that its counters are
+// frozen.
+func (t *Tracker) StoreRecord(next func(*identity.Node) (identity.Record, bool), before func(identity.Record) error) (bool, error) {
+	t.storing.Lock()
+	defer t.storing.Unlock()
 	var record identity.Record
 	var due bool
-	r.Consult(func(rules *identity.Node) { record, due = next(rules) })
+	t.Consult(func(rules *identity.Node) { record, due = next(rules) })
 	if !due {
 		return false, nil
 	}
@@ -189,9 +192,9 @@ func (r *Tracker) StoreRecord(next func(*identity.Node) (identity.Record, bool),
 		err = before(record)
 	}
 	if err == nil {
-		err = r.file.Write(record)
+		err = t.file.Write(record)
 	}
-	r.Consult(func(rules *identity.Node) {
+	t.Consult(func(rules *identity.Node) {
 		rules.Facts.Frozen = true
 		if err == nil {
 			rules.Stored(record)
@@ -201,8 +204,8 @@ func (r *Tracker) StoreRecord(next func(*identity.Node) (identity.Record, bool),
 }
 
 // State returns the stored record, and what the node is doing.
-func (r *Tracker) State() (record identity.Record, status identity.Status) {
-	r.Consult(func(rules *identity.Node) {
+func (t *Tracker) State() (record identity.Record, status identity.Status) {
+	t.Consult(func(rules *identity.Node) {
 		record = rules.Record()
 		status = rules.Status()
 	})
@@ -210,11 +213,11 @@ func (r *Tracker) State() (record identity.Record, status identity.Status) {
 }
 
 // Votes reports whether this node takes part in Raft: it is neither waiting to form a cluster, nor rejoining, nor kept out.
-func (r *Tracker) Votes() bool { return !r.silent.Load() }
+func (t *Tracker) Votes() bool { return !t.silent.Load() }
 
 // tellMembers passes the current table to the rules of identity.
-func (r *Tracker) tellMembers(rules *identity.Node) {
-	if table := r.env.Cluster.Table(); table != nil {
+func (t *Tracker) tellMembers(rules *identity.Node) {
+	if table := t.env.Cluster.Table(); table != nil {
 		var members []uint64
 		for _, m := range table.Members {
 			members = append(members, m.Node)
@@ -222,23 +225,23 @@ func (r *Tracker) tellMembers(rules *identity.Node) {
 		if table.Replicas != 0 && len(members) > membership.MaxVoters {
 			rules.Narrow()
 		}
-		rules.SetMembers(members, slices.Collect(maps.Keys(r.env.Cluster.Voters())))
+		rules.SetMembers(members, slices.Collect(maps.Keys(t.env.Cluster.Voters())))
 	}
 }
 
 // CheckVacant returns an error if a member must not be replaced.
-func (r *Tracker) CheckVacant(node uint64) (err error) {
-	r.Consult(func(rules *identity.Node) {
+func (t *Tracker) CheckVacant(node uint64) (err error) {
+	t.Consult(func(rules *identity.Node) {
 		if rules.Occupied(node) {
-			err = fmt.Errorf("node %d is running at %q, or was not tried there yet", node, r.env.Peers.View(node).Address)
+			err = fmt.Errorf("node %d is running at %q, or was not tried there yet", node, t.env.Peers.View(node).Address)
 		}
 	})
 	return err
 }
 
-// Retire notes that the replacement of a member begins. An error of the disk does not stop that: the other members note it too.
-func (r *Tracker) Retire(node uint64) {
-	_, _ = r.StoreRecord(func(rules *identity.Node) (identity.Record, bool) {
+// Retire notes that the replacement of a member begins. It ignores disk errors, because the other members note the replacement too.
+func (t *Tracker) Retire(node uint64) {
+	_, _ = t.StoreRecord(func(rules *identity.Node) (identity.Record, bool) {
 		rules.Retire(node)
 		return rules.Next(false, uint64(time.Now().UnixMilli()))
 	}, nil)

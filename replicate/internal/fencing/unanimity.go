@@ -8,8 +8,8 @@ import (
 // unanimity makes elections unanimous while restored copies recover. A majority of copies could elect a log that lacks what another copy
 // has applied. Its methods may be called concurrently.
 type unanimity struct {
-	electorate []uint64 // fixed, as is needed
-	needed     int      // votes of others with which Dragonboat wins
+	electorate []uint64 // fixed; the other members that must all grant their vote
+	needed     int      // fixed; how many votes of others Dragonboat needs to win
 
 	mu      sync.Mutex // guards below; leaf
 	granted map[uint64]grants
@@ -21,7 +21,8 @@ type grants struct {
 	nodes []uint64
 }
 
-// counts reports whether Dragonboat gets a vote. It gets only the last ones, so that it wins when the whole electorate has voted.
+// counts records a granted vote, and reports whether to pass it on to Dragonboat. Only the last votes of a term are passed on, so that
+// Dragonboat reaches its majority exactly when the whole electorate has voted.
 func (u *unanimity) counts(groupID, term, node uint64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -28,7 +28,8 @@ func Advertised(advertise, listen string, join []string) (string, error) {
 	return net.JoinHostPort(ip.String(), port), err
 }
 
-// ownAddress chooses among the addresses of this machine: the one from which it reaches the targets, or else its only one.
+// ownAddress chooses the address of this machine from which it reaches the targets, or else its only address. alone says that Config.Join
+// is empty.
 func ownAddress(targets []netip.Addr, route func(netip.Addr) netip.Addr, own []netip.Addr, alone bool) (netip.Addr, error) {
 	var local netip.Addr
 	for _, target := range targets {
@@ -46,7 +47,7 @@ func ownAddress(targets []netip.Addr, route func(netip.Addr) netip.Addr, own []n
 		own = slices.DeleteFunc(slices.Clone(own), netip.Addr.Is6)
 	}
 	switch {
-	case len(own) == 1, alone && len(own) > 0: // a node that is alone is restarted with Join before others have to reach it
+	case len(own) == 1, alone && len(own) > 0: // any address will do: it restarts with Join before others must reach it
 		return own[0], nil
 	case alone:
 		return netip.AddrFrom4([4]byte{127, 0, 0, 1}), nil
@@ -67,7 +68,7 @@ func routeTo(target netip.Addr) netip.Addr {
 }
 
 func interfaceAddresses() (own []netip.Addr) {
-	all, _ := net.InterfaceAddrs() // none is as good as several
+	all, _ := net.InterfaceAddrs() // after an error the caller asks for Config.Advertise, as it does for several
 	for _, address := range all {
 		if prefix, err := netip.ParsePrefix(address.String()); err == nil && prefix.Addr().IsGlobalUnicast() {
 			own = append(own, prefix.Addr())

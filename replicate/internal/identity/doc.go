@@ -3,6 +3,12 @@
 //
 // The package has no I/O, clock or goroutine. A [Node] is told what was heard, and returns the [Record] to store next.
 //
+// # Terms
+//
+//   - A record is what a directory stores about itself and about the other members. A claim is the record as a hello announces it.
+//   - A witness is a member that remembers a later state of a directory than the directory itself has.
+//   - An operator accepts restored copies by creating the file RESTORED. The node is then recovering until it has caught up.
+//
 // # Rules
 //
 //  1. A cluster and each directory have a random id. Raft messages flow only between members of one cluster, and only after the receiver
@@ -13,13 +19,13 @@
 //  3. A directory that is empty, corrupt or behind does not vote. It rejoins under a new replica id when the other voters are a majority
 //     of all members. Its generation then rises, so that the members refuse its earlier directories.
 //  4. Empty directories form a cluster only if they are a majority and have heard of no existing cluster.
-//  5. A founding member that starts late needs no new replica id if it has provably never voted. It is a guest first: a quorum of the
-//     others stores its directory, and each of them does so only once for a node. Any two quorums overlap, so a second empty directory of
-//     that node finds none.
-//  6. The process that answers at a member's address is its resident. Another process with that node id neither votes nor rejoins.
+//  5. A founding member that starts late needs no new replica id if it has provably never voted. First a quorum of the
+//     others stores the id of its directory, and each does so only once for a node. Any two quorums overlap, so a second empty directory
+//     of that node finds no quorum.
+//  6. Only the process that answers at a member's address is that member. A duplicate with its node id neither votes nor rejoins.
 //  7. If a restored copy was part of a working majority before any witness could tell, history has forked. The witness keeps its data and
-//     stays out, since its committed entries conflict with those of the majority. It votes again only after a pardon, and only if all
-//     other directories are empty.
+//     stays out, since its committed entries conflict with those of the majority. It votes again only after an operator has
+//     accepted restored copies, and only if all other directories are empty.
 //
 // A copy cannot be detected if no reachable member has heard of the directory since the copy was taken.
 //

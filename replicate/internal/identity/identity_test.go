@@ -154,17 +154,17 @@ func TestSeveralCopiesMustBeAccepted(t *testing.T) {
 	w.settle(20)
 	w.expect(1, Stranded)
 	w.expect(2, Stranded)
-	pardon := func(id uint64) {
+	accept := func(id uint64) {
 		w.kill(id)
-		pardoned := w.disks[id].record.AcceptRestored()
-		w.disks[id].record = &pardoned
+		accepted := w.disks[id].record.AcceptRestored()
+		w.disks[id].record = &accepted
 		w.start(id)
 		w.settle(10)
 	}
-	pardon(1)
-	pardon(2)
+	accept(1)
+	accept(2)
 	w.expect(1, RestoreRefused)
-	pardon(3)
+	accept(3)
 	if !w.healthy() || !slices.Equal(w.running[1].Electorate(), []uint64{2, 3}) {
 		t.Fatal(w)
 	}

@@ -8,8 +8,8 @@ import (
 // SetMembers replaces the members of a cluster that grows and shrinks. Only voters count towards a majority. A node that is not among the
 // members does not vote.
 //
-// What is remembered of former members is dropped, here and from every claim, so that a record does not look restored because it lacks
-// their counters. For that the caller must know the members at least as well as the sender of each claim.
+// Former members are dropped from this node's memory and from every claim, so that a record does not look restored merely because it lacks
+// their counters. For that to work, the caller's list of members must be at least as new as that of each claim's sender.
 func (n *Node) SetMembers(members, voters []uint64) {
 	self := n.stored.Node
 	n.members = slices.Clone(members)
@@ -41,6 +41,7 @@ func (n *Node) majority() int {
 
 func (n *Node) removed() bool { return n.members != nil && !slices.Contains(n.members, n.stored.Node) }
 
+// currentClaim returns a copy of a claim without former members.
 func (n *Node) currentClaim(c *Claim) *Claim {
 	pruned := *c
 	pruned.Record = n.current(c.Record)
@@ -70,6 +71,7 @@ func (n *Node) currentPeers(peers map[uint64]Peer) map[uint64]Peer {
 // with the square of the members. All members must understand Marks.Partial.
 func (n *Node) Narrow() { n.narrow = true }
 
+// narrowed returns m with only the counters that Narrow keeps.
 func (n *Node) narrowed(m Marks) Marks {
 	if !n.narrow {
 		return m

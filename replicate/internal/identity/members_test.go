@@ -16,7 +16,7 @@ func (w *world) startWith(members, voters []uint64, ids ...uint64) {
 }
 
 // Node 1 stores a record without the counter for node 4. The others have that counter of node 1 on their disks, or in a claim.
-func TestCountersOfARemovedMemberAccuseNobody(t *testing.T) {
+func TestCountersOfARemovedMemberExcludeNobody(t *testing.T) {
 	for name, restart := range map[string][]uint64{"one restarts": {1}, "all restart": {1, 2, 3}} {
 		t.Run(name, func(t *testing.T) {
 			w, left := running(t, 4), []uint64{1, 2, 3}
@@ -38,7 +38,7 @@ func TestCountersOfARemovedMemberAccuseNobody(t *testing.T) {
 	}
 }
 
-func TestClaimFromBeforeARemovalAccusesNobody(t *testing.T) {
+func TestClaimFromBeforeARemovalExcludesNobody(t *testing.T) {
 	for _, heardFirst := range []bool{true, false} {
 		w, left := running(t, 4), []uint64{1, 2, 3}
 		w.settle(3) // so that node 2 knows when node 1 has last served, and takes it for no fork
@@ -123,7 +123,7 @@ func (w *world) startNarrow(ids ...uint64) {
 	}
 }
 
-func TestNarrowMemoriesAccuseOnlyCopies(t *testing.T) {
+func TestNarrowMemoriesExcludeOnlyCopies(t *testing.T) {
 	w := running(t, 5)
 	w.startNarrow(w.members...)
 	w.settle(4)

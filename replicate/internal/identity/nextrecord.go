@@ -2,7 +2,8 @@ package identity
 
 import "slices"
 
-// First returns the record of a directory that has none. used: an earlier release has stored data in it.
+// First returns the record for a directory that has none. used says that an earlier release has stored data in the directory, and alone
+// that the node is the only member.
 func First(node uint64, used, alone bool, random func() uint64) Record {
 	r := Record{Node: node, Dir: random()}
 	switch {
@@ -16,8 +17,9 @@ func First(node uint64, used, alone bool, random func() uint64) Record {
 	return r
 }
 
-// AcceptRestored returns the record of a directory whose operator has accepted restored copies. One that is Lost for another cause stays so, but
-// no longer accuses them. One that is Diverged stays so until all other directories are empty.
+// AcceptRestored returns the record after an operator has accepted restored copies. A directory that is Lost because it was restored
+// becomes a member again. If it is Lost for another cause it stays so, but is no longer a witness against restored copies. A Diverged
+// directory stays so until all other directories are empty.
 func (r Record) AcceptRestored() Record {
 	switch {
 	case r.Phase == Lost && r.Cause == Restored:
@@ -58,7 +60,8 @@ func (n *Node) Next(tick bool, now uint64) (next Record, due bool) {
 	}
 }
 
-// soleCopy reports whether the operator has emptied and pardoned all other directories, so that no log is left to conflict with this one.
+// soleCopy reports whether the operator has emptied all other directories and accepted restored copies in each, so that no log is left to
+// conflict with this one.
 func (n *Node) soleCopy() bool {
 	return n.displaced() == 0 && !slices.ContainsFunc(n.others, func(id uint64) bool {
 		c := n.present(id)
@@ -73,7 +76,7 @@ func (n *Node) Stored(r Record) {
 	n.Facts.Frozen = false
 	if before.Phase == r.Phase && before.Dir == r.Dir {
 		for id, p := range r.Peers {
-			if heard := n.memory[id]; heard.FirstSeenDir != p.FirstSeenDir { // which is announced only now
+			if heard := n.memory[id]; heard.FirstSeenDir != p.FirstSeenDir { // it may be announced only now that it is durable
 				heard.FirstSeenDir = p.FirstSeenDir
 				n.memory = with(n.memory, id, heard)
 			}
@@ -92,6 +95,7 @@ func (n *Node) Stored(r Record) {
 	}
 }
 
+// nextAsMember implements Next for a directory that may vote.
 func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 	r := n.stored
 	r.Peers = n.memory
@@ -129,7 +133,7 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 			due = true
 		}
 		if began := c.Began[r.Node]; p.Start == c.Start && p.Marks.Told[r.Node] > began && stored.Marks.Told[r.Node] <= began {
-			due = true // Raft messages wait for that
+			due = true // Raft messages flow only once the member's new counter is stored
 		}
 		if told := r.Marks.Told[id]; (tick || told == n.began[id]) && n.echoed(id) {
 			r.Marks.Told = with(r.Marks.Told, id, told+1)
@@ -155,7 +159,7 @@ func (n *Node) echoed(node uint64) bool {
 		p.Marks.Told[node] == n.stored.Marks.Told[node]
 }
 
-// exclusion returns Phase, Cause and Witness if this member has to stop voting for good.
+// exclusion returns the Phase, Cause and Witness to store if this member must stop voting for good, and otherwise nil.
 func (n *Node) exclusion() *Record {
 	if n.pendingExclusion != nil {
 		return n.pendingExclusion
@@ -165,7 +169,8 @@ func (n *Node) exclusion() *Record {
 			return &Record{Phase: Lost, Cause: cause, Witness: witness}
 		}
 	}
-	// The founders gave up the proposal that this node took for settled. Without a counter it has never exchanged a Raft message.
+	// The other founders may have abandoned the proposal that this node took as accepted. A node without counters has never exchanged a
+	// Raft message, so it loses nothing by joining their cluster.
 	if n.members == nil && !n.stored.Upgraded && len(n.stored.Marks.Told) == 0 && !n.Facts.Frozen && n.stored.Generation == 0 {
 		if c, voters := n.majorityCluster(); voters != nil && !n.stored.sameCluster(c) {
 			return &Record{Phase: Lost, Cause: Unused, Witness: voters[0]}
@@ -190,6 +195,7 @@ func (n *Node) clusterID() uint64 {
 	return 0
 }
 
+// nextAsBlank implements Next for a directory without data.
 func (n *Node) nextAsBlank() (Record, bool) {
 	r := n.stored
 	if n.knowsCluster() {
@@ -248,7 +254,7 @@ func (n *Node) promise() (Record, bool) {
 	return r, true
 }
 
-// founders counts the members that are there and have no data, including this one.
+// founders counts the members that answer and have no data, including this one.
 func (n *Node) founders() int {
 	count := 1
 	for _, id := range n.others {
@@ -275,7 +281,8 @@ func (n *Node) knowsCluster() bool {
 	return false
 }
 
-// lateFounderRecord returns the record with which an empty directory enters a cluster under its plain node id, if that is safe.
+// lateFounderRecord returns the record with which an empty directory enters an existing cluster under its plain node id, and false if that
+// is not safe. See rule 5.
 func (n *Node) lateFounderRecord() (Record, bool) {
 	self := n.stored
 	for _, id := range n.others {
@@ -297,6 +304,7 @@ func (n *Node) lateFounderRecord() (Record, bool) {
 	return self, false
 }
 
+// blanks counts the other members that answer and have no data.
 func (n *Node) blanks() (count int) {
 	for _, id := range n.others {
 		if c := n.present(id); c != nil && c.Blank() {
@@ -314,7 +322,8 @@ func (n *Node) shownOutdated(r *Record) bool {
 	})
 }
 
-// vouchedFor reports whether a quorum has this directory as its guest: more than half of the others, or half with the lowest of them.
+// vouchedFor reports whether a quorum has stored this directory as the first that it has seen of the node. A quorum is more than half of
+// the other members, or exactly half if that includes the lowest of them.
 func (n *Node) vouchedFor(r *Record) bool {
 	weight := 0
 	for i, id := range n.others {

@@ -12,18 +12,18 @@ type Contact int
 const (
 	Trying  Contact = iota // no attempt has ended yet
 	Up                     // it answers with claims
-	Earlier                // a release that sends no claims accepts connections there
+	Earlier                // it accepts connections, but runs a release that sends no claims
 	Down
 )
 
-// Verdict is what a node makes of a claim.
+// Verdict is the result of checking a claim.
 type Verdict int
 
 // The verdicts.
 const (
 	Accepted     Verdict = iota // nothing speaks against the sender; Carries says when Raft messages flow
 	Undecided                   // it is not known yet whether another process with that node id is alive
-	Duplicate                   // there is one
+	Duplicate                   // another process with that node id is alive
 	OtherCluster                // the sender's data is from another cluster
 	Rejoining                   // the sender knows that it has lost data
 	Outdated                    // the sender's data is an old copy, or was replaced
@@ -33,7 +33,7 @@ const (
 // Facts are what the caller knows about its own process.
 type Facts struct {
 	Probed  bool // Trying has lasted so long that it counts as Down
-	Waited  bool // Status has been Forming for the time that absent members get, without a change of Phase
+	Waited  bool // the node has been Forming, in the same Phase, for as long as absent members are awaited
 	Serving bool // it knows a leader
 	Admits  bool // it can change the members of the Raft groups
 	Frozen  bool // the last attempt to store the record failed
@@ -47,9 +47,9 @@ type Node struct {
 	members, voterIDs []uint64 // see SetMembers; nil: the members are fixed, and all vote
 	narrow            bool     // see Narrow
 
-	random func() uint64 // fixed, as is start
-	start  uint64
-	began  map[uint64]uint64
+	random func() uint64     // fixed
+	start  uint64            // fixed; see Claim.Start
+	began  map[uint64]uint64 // Marks.Told at the start
 
 	served uint64 // Marks.Served at the start
 
@@ -67,18 +67,18 @@ type Node struct {
 type view struct {
 	contact   Contact
 	answering uint64 // the Start of the process that last answered
-	claim     *Claim // the last one that was not of a rival
+	claim     *Claim // the last claim that did not come from a duplicate
 	trusted   uint64 // the Start of the last process that was accepted
 
-	duplicate          uint64 // the Start of another process
-	duplicateTicks     int    // since it was last heard
-	duplicateConfirmed bool   // the resident has answered since the rival appeared
+	duplicate          uint64 // the Start of a second process with this node id
+	duplicateTicks     int    // ticks since the duplicate was last heard
+	duplicateConfirmed bool   // the member has answered since the duplicate appeared, so both are alive
 
 	overheard bool // an earlier release has sent Raft messages
-	hasRun    bool // and they show that its cluster has run
+	hasRun    bool // those messages show that its cluster has run
 }
 
-// maxDuplicateTicks is for how many ticks a duplicate is remembered.
+// maxDuplicateTicks is the number of ticks for which a duplicate is remembered.
 const maxDuplicateTicks = 8
 
 // New returns the state of a process that starts with a stored record. random returns numbers above 2 that never repeat.
@@ -122,7 +122,7 @@ func (n *Node) Claim() Claim {
 	return c
 }
 
-// Reach notes the result of an attempt to reach a member. Hear notes an answer.
+// Reach notes that an attempt to reach a member has failed, or has found an earlier release. For an answer with a claim, call Hear.
 func (n *Node) Reach(node uint64, contact Contact) {
 	v := n.views[node]
 	if v == nil || contact == Up || contact == Trying {
@@ -135,7 +135,7 @@ func (n *Node) Reach(node uint64, contact Contact) {
 	}
 }
 
-// Overhear notes a Raft message from a member of an earlier release. pristine: the sender has never had a leader.
+// Overhear notes a Raft message from a member that runs an earlier release. pristine says that the sender has never had a leader.
 func (n *Node) Overhear(node uint64, pristine bool) {
 	if v := n.views[node]; v != nil {
 		v.overheard = true
@@ -195,7 +195,7 @@ func (n *Node) judge(c *Claim) Verdict {
 	case c.Dir != p.Dir, p.Retired:
 		return Outdated
 	case c.Start == n.views[c.Node].trusted && c.Marks.forkOf(p.Marks):
-		return Accepted // a witness has spoken too late: this node is on the copy's side of the fork
+		return Accepted // the fork became known too late: this node has already continued with the copy
 	case c.Start != p.Start && c.Marks.behind(p.Marks):
 		return Outdated
 	}
@@ -205,7 +205,7 @@ func (n *Node) judge(c *Claim) Verdict {
 // keepsReplicaIDs reports whether a directory still has the replica ids that the Raft groups know for its node.
 func keepsReplicaIDs(p Peer, r *Record) bool { return p.Generation == r.Generation && !p.Retired }
 
-// trusts reports whether a claim is that of a member in good standing.
+// trusts reports whether a claim comes from a member whose data may vote.
 func (n *Node) trusts(c *Claim) bool { return c != nil && c.Phase == Member && n.judge(c) == Accepted }
 
 // learn adds a claim to the memory.
@@ -213,7 +213,7 @@ func (n *Node) learn(c *Claim) {
 	if n.stored.Phase != Member || n.pendingExclusion != nil || !n.stored.sameCluster(&c.Record) || c.Phase != Member {
 		return
 	}
-	if !n.Facts.Serving && n.forked(c) { // a pardon is for logs that are short, not for logs that conflict
+	if !n.Facts.Serving && n.forked(c) { // even if restored copies were accepted: that covers short logs, not conflicting ones
 		n.pendingExclusion = &Record{Phase: Diverged, Witness: c.Node}
 		return
 	}
@@ -247,7 +247,8 @@ func (n *Node) forked(c *Claim) bool {
 	return false
 }
 
-// withRelayed returns memory with what the sender of a claim remembers of third members. So a member that was away becomes a witness too.
+// withRelayed returns the memory before, updated with what the sender of a claim remembers of third members. In this way a member that was
+// away becomes a witness too.
 func (n *Node) withRelayed(before map[uint64]Peer, c *Claim) map[uint64]Peer {
 	memory := make(map[uint64]Peer, len(n.others))
 	maps.Copy(memory, before)
@@ -276,14 +277,14 @@ func (n *Node) withRelayed(before map[uint64]Peer, c *Claim) map[uint64]Peer {
 	return memory
 }
 
-// hears reports whether this node gets the claims of that process itself. A partial memory of another member would then only replace the
-// counter that Raft messages wait for.
+// hears reports whether this node receives the claims of a process directly. If so, it must not take over another member's partial memory
+// of that process, which would drop the counter that Raft messages wait for.
 func (n *Node) hears(node, start uint64) bool {
 	c := n.present(node)
 	return c != nil && c.Start == start
 }
 
-// showsOutdated returns why a claim shows that a directory must not vote; 0: it does not.
+// showsOutdated returns the cause if a claim shows that a directory must not vote, and otherwise 0.
 func showsOutdated(c *Claim, r *Record) Cause {
 	p := c.Peers[r.Node]
 	switch {
@@ -299,7 +300,7 @@ func showsOutdated(c *Claim, r *Record) Cause {
 	return 0
 }
 
-// findWitness returns a member that shows this node's directory to be outdated, and why.
+// findWitness returns a member whose claim shows this node's directory to be outdated, and the cause. Both are 0 if there is none.
 func (n *Node) findWitness() (uint64, Cause) {
 	for _, id := range n.others {
 		c := n.views[id].claim
@@ -315,7 +316,8 @@ func (n *Node) findWitness() (uint64, Cause) {
 	return 0, 0
 }
 
-// senderIsOutdated reports whether this node remembers a later state of the sender of a claim. Then it is the sender whose memory is out of date.
+// senderIsOutdated reports whether this node remembers a later state of the sender of a claim. It is then the sender's memory that is out
+// of date, so the sender is no witness.
 func (n *Node) senderIsOutdated(c *Claim) bool {
 	p := n.memory[c.Node]
 	return p.Dir != 0 && c.Generation <= p.Generation && (c.Dir != p.Dir || c.Start != p.Start && c.Marks.behind(p.Marks))
@@ -340,7 +342,7 @@ func (n *Node) reachesAnother(c *Claim) bool {
 	return start > trying && start != n.start
 }
 
-// displaced returns a member that reaches another process with this node's id; 0: none does.
+// displaced returns a member that reaches another process with this node's id, or 0 if there is none.
 func (n *Node) displaced() uint64 {
 	for _, id := range n.others {
 		if c := n.present(id); c != nil && n.reachesAnother(c) && (!n.stored.affiliated() || n.stored.sameCluster(&c.Record)) {

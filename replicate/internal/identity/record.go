@@ -2,7 +2,7 @@ package identity
 
 import "maps"
 
-// Phase is how far a directory belongs to a cluster. The values are part of the data format and of the protocol.
+// Phase is the state of a directory in its cluster. The values are part of the data format and of the protocol.
 type Phase int
 
 // The phases.
@@ -39,19 +39,19 @@ type Record struct {
 	Upgraded bool   `json:",omitempty"` // the cluster began with a release that sends no claims
 	Proposal uint64 `json:",omitempty"` // while Founding
 
-	Vouches    bool `json:",omitempty"` // it knows all founders, and has forgotten no guest
+	Vouches    bool `json:",omitempty"` // it knows all founders and has forgotten no FirstSeenDir, so it counts in rule 5
 	Recovering bool `json:",omitempty"` // an operator has accepted restored copies, and the node has not caught up since
 
 	Marks Marks
 	Peers map[uint64]Peer `json:",omitempty"`
 }
 
-// Marks say how far a directory has come.
+// Marks record the progress of a directory. A restored copy is recognised by having lower marks than a member remembers.
 type Marks struct {
 	Told   map[uint64]uint64 `json:",omitempty"` // the counter for each other member
 	Served uint64            `json:",omitempty"` // when it was last part of a working majority; it never decreases
 
-	// Partial says that Told is a member's memory of another, from which counters were left out. See Node.narrowed.
+	// Partial says that these marks are one member's memory of another, and that some counters were left out of Told. See Node.Narrow.
 	Partial bool `json:",omitempty"`
 }
 
@@ -60,7 +60,7 @@ type Peer struct {
 	Dir          uint64 `json:",omitempty"`
 	Generation   uint64 `json:",omitempty"`
 	Retired      bool   `json:",omitempty"`      // the replacement of Dir has begun
-	FirstSeenDir uint64 `json:"Guest,omitempty"` // the first directory that asked to get in while Dir was not known
+	FirstSeenDir uint64 `json:"Guest,omitempty"` // the first directory that asked to join while Dir was unknown
 	Start        uint64 `json:",omitempty"`      // of the process that announced Marks
 	Marks        Marks
 }
@@ -72,7 +72,7 @@ type Claim struct {
 	Seq   uint64 // orders the claims of one process, which travel over several connections
 
 	Began      map[uint64]uint64 `json:",omitempty"`       // Marks.Told at the start
-	Reaches    map[uint64]uint64 `json:",omitempty"`       // the Start of each resident, or trying, or anonymous
+	Reaches    map[uint64]uint64 `json:",omitempty"`       // the Start of each member that answers, or trying, or anonymous
 	Duplicates map[uint64]uint64 `json:"Rivals,omitempty"` // the Start of a second process with that node id
 
 	Voting  bool `json:",omitempty"`
@@ -81,7 +81,7 @@ type Claim struct {
 	Frozen  bool `json:",omitempty"` // it cannot store its record, so its counters stand still
 }
 
-// Values of Claim.Reaches that are no Start.
+// These values of Claim.Reaches are never a Start.
 const (
 	trying    = 1 // no attempt to reach the member has ended yet
 	anonymous = 2 // a process of an earlier release
@@ -108,13 +108,13 @@ func (m Marks) behind(announced Marks) bool {
 	return false
 }
 
-// forkOf reports whether m is of a copy that has served after it forgot what was announced.
+// forkOf reports whether m belongs to a restored copy that was part of a working majority after it had forgotten what was announced.
 func (m Marks) forkOf(announced Marks) bool {
 	return m.Served > announced.Served && m.behind(announced)
 }
 
-// merged returns m with what is newer in o. If o is partial it must be the later of the two, and replaces m: an old counter that only m has
-// would look like a fork beside the Served of o.
+// merged returns m, updated with what is newer in o. A partial o must be the later of the two, and replaces m. Otherwise an old counter
+// that only m has would, together with the newer Served of o, look like a fork.
 func (m Marks) merged(o Marks) Marks {
 	if o.Partial {
 		return o

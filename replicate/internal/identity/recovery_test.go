@@ -16,8 +16,8 @@ func (w *world) acceptRestoredOnAll() {
 	for _, id := range w.members {
 		d := w.disks[id]
 		w.launch(id, d) // which gives an empty directory its record
-		pardoned := d.record.AcceptRestored()
-		d.record = &pardoned
+		accepted := d.record.AcceptRestored()
+		d.record = &accepted
 	}
 }
 

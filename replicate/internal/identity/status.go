@@ -7,26 +7,26 @@ type State int
 const (
 	Voting         State = iota
 	Probing              // it has not heard the others yet, or is about to store a change
-	Gathering            // it is empty, and too few members are there to form a cluster
+	Gathering            // it is empty, and too few members answer to form a cluster
 	Forming              // a majority is empty, and waits for the other members or for promises
 	Stranded             // it has to rejoin, and the other voters are no majority
 	Rejoinable           // it has to rejoin, and can
 	Displaced            // another process has its node id
 	Excluded             // it is Diverged
-	RestoreRefused       // it is recovering, and a member that is not refuses it
+	RestoreRefused       // it is a restored copy, and a member has not been told to accept such copies
 )
 
 // Status describes a node.
 type Status struct {
 	State        State
-	Witness      uint64   // the member whose claim is the reason; 0: none
+	Witness      uint64   // the member whose claim has caused the state, or 0
 	HasDuplicate bool     // a member has heard a second process with this node id
 	Voters       []uint64 // the other members that vote; if it is Rejoinable, those that can admit it
 	Reached      bool     // if it is Rejoinable: all of them reach this process at the member's address
 
-	// Unrecoverable says that a pardon cannot help. An empty directory can only take the replica id that its node had at first, and too
-	// many nodes have rejoined since. If the node is Stranded, that is about the directories that have lost their data; if it is Excluded,
-	// about all others, were they emptied.
+	// Unrecoverable says that accepting restored copies cannot help. An empty directory can take only the replica id that its node had at
+	// first, and too many nodes have rejoined since. If the node is Stranded, this refers to the directories that have lost their data. If
+	// it is Excluded, it refers to all other directories, assuming that they are emptied.
 	Unrecoverable bool
 }
 
@@ -38,7 +38,7 @@ func (n *Node) Status() (s Status) {
 			s.HasDuplicate = true
 		}
 	}
-	accuser, _ := n.findWitness()
+	witness, _ := n.findWitness()
 	switch displaced := n.displaced(); {
 	case n.Votes():
 		s.State = Voting
@@ -49,9 +49,9 @@ func (n *Node) Status() (s Status) {
 	case displaced != 0 && s.HasDuplicate:
 		s.State = Displaced
 		s.Witness = displaced
-	case r.Phase == Member && r.Recovering && accuser != 0:
+	case r.Phase == Member && r.Recovering && witness != 0:
 		s.State = RestoreRefused
-		s.Witness = accuser
+		s.Witness = witness
 	case r.Phase == Member, displaced != 0, !n.Probed():
 		s.State = Probing
 	case r.Phase == Lost, r.Recovering, n.knowsCluster():
@@ -64,6 +64,7 @@ func (n *Node) Status() (s Status) {
 	return s
 }
 
+// rejoinStatus fills in the status of a node that has to rejoin.
 func (n *Node) rejoinStatus(s *Status) {
 	s.State = Stranded
 	s.Witness = n.stored.Witness
@@ -88,7 +89,9 @@ func (n *Node) rejoinStatus(s *Status) {
 			continue
 		}
 		p, reaches := c.Peers[n.stored.Node], c.Reaches[n.stored.Node]
-		if reaches == trying || p.Dir == 0 && p.FirstSeenDir == 0 { // as a guest it keeps a later empty directory from passing for a late founder
+		// The member must first store this directory as FirstSeenDir. That keeps a later empty directory from passing for a founder that
+		// starts late.
+		if reaches == trying || p.Dir == 0 && p.FirstSeenDir == 0 {
 			s.State = Probing
 			return
 		}
@@ -98,7 +101,8 @@ func (n *Node) rejoinStatus(s *Status) {
 			admit = append(admit, id)
 		}
 	}
-	// An earlier release admits whoever asks, and then sends to the address that it knows. So that must be the address of this process.
+	// An earlier release admits whoever asks, and then sends to the address that it knows. So the node asks such members only if their Raft
+	// messages have shown that this address leads to this process.
 	s.Voters = voters
 	if len(admit) > 0 && (claims || overheard) {
 		s.State = Rejoinable
@@ -217,8 +221,8 @@ func (n *Node) Admitted() Record {
 // Excluded reports whether what was heard ends the membership of this directory, even if that is not stored yet.
 func (n *Node) Excluded() bool { return n.stored.Phase != Member || n.exclusion() != nil }
 
-// Standing returns the verdict on a member that answers now, and Accepted for any other. A Diverged node has none: to it the copy
-// that the majority has gone on with looks outdated for ever.
+// Standing returns the verdict on a member that answers now, and Accepted for any other. A Diverged node accepts all: otherwise it would
+// for ever report the copy that the majority has continued with as outdated.
 func (n *Node) Standing(node uint64) Verdict {
 	if c := n.present(node); c != nil && n.stored.Phase != Diverged {
 		return n.judge(c)
@@ -248,7 +252,7 @@ func (n *Node) Digest() (sum uint64) {
 	for _, id := range n.others {
 		v, p := n.views[id], n.memory[id]
 		mix(uint64(v.contact), v.answering, p.Dir, p.Start, p.FirstSeenDir, flags(v.duplicateConfirmed, r.Marks.Told[id] > n.began[id]))
-		if c := v.claim; c != nil { // the answer to a claim withdraws a refusal
+		if c := v.claim; c != nil { // answering a changed claim at once withdraws an earlier refusal
 			mix(c.Start, uint64(c.Phase), c.Reaches[r.Node], flags(c.Voting))
 		}
 	}

@@ -17,13 +17,13 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// Admitter serves the requests of nodes that want into the cluster: new nodes, and members that have lost their data. Its methods may be
-// called concurrently.
+// Admitter serves the requests of nodes that ask to be admitted to the cluster: new nodes, and members that have lost their data. Its
+// methods may be called concurrently.
 type Admitter struct {
 	env AdmitterEnv
 
 	mu         sync.Mutex            // guards admissions; leaf
-	admissions map[uint64]*admission // by node, the last one
+	admissions map[uint64]*admission // the latest admission of each node
 }
 
 // AdmitterEnv is what an admitter needs from its node.
@@ -44,8 +44,8 @@ func NewAdmitter(env AdmitterEnv) *Admitter {
 	return &Admitter{env: env, admissions: map[uint64]*admission{}}
 }
 
-// Admits reports whether this node can give other members new replicas. Until the groups are shared, some member may run a release that
-// knows no replica ids other than node ids.
+// Admits reports whether this node can give other members new replicas. It cannot before Node.Share, because some member may still run a
+// release that expects each replica id to equal a node id.
 func (a *Admitter) Admits() bool { return a.env.Host.Running() && a.env.Groups.IsShared() }
 
 // ServeCall admits a new node, or waits until this node's replica of a group has caught up, as the call asks.
@@ -54,10 +54,14 @@ func (a *Admitter) ServeCall(ctx context.Context, c transport.Call) error {
 	case c.Apply != 0:
 		return a.admitNew(ctx, c)
 	case c.CatchUp != 0:
-		if l := a.env.Groups.Hosted(c.CatchUp); l == nil || !a.env.Host.Running() || !l.VerifyCaughtUp(ctx) {
+		l := a.env.Groups.Hosted(c.CatchUp)
+		if l == nil || !a.env.Host.Running() || !l.VerifyCaughtUp(ctx) {
 			return errors.New("it has not caught up")
-		} else if l.Proxied() { // as a voter it may have to lead at once
-			for l.RequestTakeover(); l.Proxied(); {
+		}
+		// Once the replica votes it may have to lead at once, so the node must stop using a proxy first.
+		if l.Proxied() {
+			l.RequestTakeover()
+			for l.Proxied() {
 				if err := a.env.Stopper.SleepContext(ctx, a.env.Timing.RTT/10); err != nil {
 					return err
 				}
@@ -67,7 +71,7 @@ func (a *Admitter) ServeCall(ctx context.Context, c transport.Call) error {
 	return nil
 }
 
-// admitNew makes an empty node a spare.
+// admitNew adds an empty node to the table as a spare, after checking that the node is reachable at the address that it advertises.
 func (a *Admitter) admitNew(ctx context.Context, c transport.Call) error {
 	if table := a.env.Cluster.Table(); table == nil || table.Cluster != c.Apply || c.Node == 0 || c.Node >= 1<<32 {
 		return errors.New("it is in another cluster now")

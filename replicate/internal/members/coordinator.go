@@ -22,9 +22,9 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-// Coordinator is the coordinator. While its node leads the metadata group, it brings every Raft group in line with the member table, and
-// then commits the table's next version. It keeps no state that a successor would need, so a new leader just goes on. Two nodes that both
-// believe that they lead do no harm: the table changes by compare-and-swap, and so does the membership of a group.
+// Coordinator carries out changes of the membership. While its node leads the metadata group, it brings every Raft group in line with the
+// member table, and then commits the table's next version. It keeps no state that a successor would need, so a new leader simply continues.
+// Two nodes that both believe that they lead do no harm: the table changes by compare-and-swap, and so does the membership of a group.
 //
 // Its methods may be called concurrently.
 type Coordinator struct {
@@ -33,10 +33,11 @@ type Coordinator struct {
 	wake     chan struct{}                     // capacity 1
 	progress atomic.Pointer[map[uint64]string] // see peers.ProgressReport.Changes; never modified
 
-	mu        sync.Mutex           // guards since; leaf
-	downSince map[uint64]time.Time // when each member that does not answer was first seen so
+	mu        sync.Mutex           // guards downSince; leaf
+	downSince map[uint64]time.Time // when each unresponsive member was first seen to be down
 
-	settled map[uint64]uint64 // owned by Run: by group, the version of the table that it is in line with
+	// settled has, for each group, the version of the table that the group is known to match. Only Run uses it.
+	settled map[uint64]uint64
 }
 
 // CoordinatorEnv is what a coordinator needs from its node.
@@ -93,7 +94,7 @@ func (c *Coordinator) InProgress() map[uint64]string {
 	return nil
 }
 
-// changesAtOnce limits the groups that are changed at the same time.
+// changesAtOnce is the maximum number of groups that are changed in parallel.
 const changesAtOnce = 16
 
 // Run follows the table until ctx ends, and changes the Raft groups while this node leads the metadata group.
@@ -137,7 +138,7 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 		return false
 	}
 	if applied := first.Replica().MemberTable(); table.Version > 1 && (applied == nil || applied.Version < table.Version) {
-		return true // it would not know all groups that exist under this table
+		return true // until the replica has applied this table, it may not know all groups
 	}
 	groups := []uint64{}
 	if table.Replicas != 0 {
@@ -146,7 +147,7 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 		groups = metadata.Shards()
 	}
 	left := c.alignGroups(ctx, table, groups, seen, true)
-	// A member stays in the metadata group until it has left all others, since that group tells it which they are.
+	// A member stays in the metadata group until it has left all other groups, because only the metadata group tells it which groups exist.
 	for node := range c.alignGroups(ctx, table, []uint64{1}, seen, !slices.ContainsFunc(table.Members, func(m membership.Member) bool {
 		return m.Role == membership.Removing && !m.Paused && left[m.Node] > 0
 	})) {
@@ -168,8 +169,8 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 	return busy
 }
 
-// firstTable returns the table for a cluster that began with fixed members, once all of them except one have Config.Join. Otherwise it
-// returns the members that are in the way.
+// firstTable returns the first table of a cluster that began with fixed members, once all members run with Config.Join. The member except
+// need not, as long as it is down. Until then the table is nil, and fixed lists the members that are still missing.
 func (c *Coordinator) firstTable(seen membership.Statuses, except uint64) (_ *membership.Table, fixed []uint64) {
 	addresses := map[uint64]string{}
 	for _, node := range slices.Sorted(maps.Keys(c.env.Cluster.Members())) {
@@ -187,7 +188,8 @@ func (c *Coordinator) firstTable(seen membership.Statuses, except uint64) (_ *me
 	return membership.First(record.Cluster, c.env.Cluster.RaftAddresses(), addresses, c.env.Expect), nil
 }
 
-// alignGroups takes the possible steps in some groups. It returns for each member in how many of them something is left to do.
+// alignGroups takes all steps that are possible now in the given groups. It returns, for each member, the number of groups in which a step
+// remains. If removes is false, it postpones the removal of members.
 func (c *Coordinator) alignGroups(
 	ctx context.Context, table *membership.Table, groups []uint64, seen membership.Statuses, removes bool,
 ) map[uint64]int {
@@ -215,11 +217,12 @@ func (c *Coordinator) alignGroups(
 	return left
 }
 
-// align takes steps in one group until none is possible, and returns the members for which something is left to do.
+// align takes steps in one group until none is possible, and returns the members for which a step remains.
 func (c *Coordinator) align(ctx context.Context, table *membership.Table, groupID uint64, seen membership.Statuses, removes bool) []uint64 {
 	ctx, cancel := context.WithTimeout(ctx, c.env.Timing.Request())
 	defer cancel()
-	if l := c.env.Groups.Hosted(groupID); l != nil { // a request that went to an earlier leader is never answered
+	// A request that was sent to an earlier leader is never answered, so give up when the term ends.
+	if l := c.env.Groups.Hosted(groupID); l != nil {
 		termCtx := l.TermContext()
 		defer context.AfterFunc(termCtx, cancel)()
 	}
@@ -238,7 +241,7 @@ func (c *Coordinator) align(ctx context.Context, table *membership.Table, groupI
 	}
 }
 
-// changeText is engine.MemberStats.Change for a member whose replicas are as they should be in so many groups of all.
+// changeText returns the engine.MemberStats.Change of a member. Its replicas match the table in done groups out of all.
 func changeText(table *membership.Table, m membership.Member, seen membership.Statuses, done, all int) string {
 	groups := fmt.Sprintf("%d of %d Raft groups done", done, all)
 	switch s := seen[m.Node]; {

@@ -27,13 +27,13 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-// drainTimeout is how long handlers may run on when another node removes this one.
+// drainTimeout is how long handlers may keep running when another node removes this one.
 const drainTimeout = 30 * time.Second
 
 // Departure is the state of this node's own removal. The node shuts its broker down, but its replicas keep voting until they are removed.
 type Departure struct {
 	env     DepartureEnv
-	removed chan struct{} // fixed; closed when the node knows that it is out
+	removed chan struct{} // fixed; closed when the node learns that it was removed
 	done    chan struct{} // fixed; closed when the drain has closed the node
 
 	draining atomic.Bool
@@ -42,7 +42,7 @@ type Departure struct {
 
 	mu       sync.Mutex // guards below; leaf
 	shutdown func(context.Context) error
-	leaveCtx context.Context // of a running call of Leave; nil: there is none
+	leaveCtx context.Context // the context of a running call of Leave, or nil
 }
 
 // DepartureEnv is what a departure needs from its node.
@@ -125,12 +125,13 @@ func (d *Departure) Leave(ctx context.Context) error {
 	}
 }
 
+// ownChange describes how far this node's removal has come.
 func (d *Departure) ownChange() string {
 	members := d.env.Health.Report().Members
 	return members[slices.IndexFunc(members, func(m engine.MemberStats) bool { return m.Node == d.env.NodeID })].Change
 }
 
-// FollowTable acts on what the table says about this node.
+// FollowTable acts on what the table says about this node: it reports a removal, and starts the shutdown. Only one goroutine may call it.
 func (d *Departure) FollowTable() {
 	table := d.env.Cluster.Table()
 	if table == nil {
@@ -151,19 +152,20 @@ func (d *Departure) FollowTable() {
 		}
 		close(d.removed)
 	}
-	// A request that was given up has taken effect after all.
+	// The table has a newer generation than this node's replicas. So a request to rejoin, which the node had given up, has taken effect
+	// after all, and the data must no longer vote.
 	if member && d.env.Host.Running() && m.GenerationOf(d.env.Cluster.ReplicaID(1)) < m.Generation {
 		d.env.Identity.Consult(func(rules *identity.Node) { rules.Forget(0) })
 	}
 	if (!member || m.Role == membership.Removing) && !d.env.Stopper.Stopped() && d.draining.CompareAndSwap(false, true) {
-		go d.drain() // it ends by closing the node, so Close cannot wait for it
+		go d.drain() // drain ends by closing the node, so Close cannot wait for it
 	}
 }
 
 // drain shuts the broker down, which closes the node.
 func (d *Departure) drain() {
 	defer close(d.done)
-	// After a restart the replicas may be needed to remove themselves, so the broker gets a moment to open them.
+	// After a restart, this node's replicas may have to vote on their own removal. So the broker gets a moment to open them.
 	limit := time.Now().Add(2 * d.env.Timing.Request())
 	for time.Now().Before(limit) && !d.mayDrain() && d.env.Stopper.Sleep(d.env.Timing.RTT) {
 		continue
@@ -185,6 +187,7 @@ func (d *Departure) drain() {
 	_ = d.env.Close() // the broker has reported the error
 }
 
+// mayDrain reports whether the broker is open, and the node has caught up or was removed already.
 func (d *Departure) mayDrain() bool {
 	d.mu.Lock()
 	opened := d.shutdown != nil
@@ -193,8 +196,9 @@ func (d *Departure) mayDrain() bool {
 	return opened && (caughtUp || d.env.Cluster.Removed())
 }
 
-// AwaitRemoval keeps the replicas of a node that is being removed running, until the node is out. It gives up when Leave does, or without
-// Leave after a minute; the others then remove the node as a dead one. For any other node it returns at once.
+// AwaitRemoval keeps the replicas of a node that is being removed running until the removal is complete. It gives up when Leave does, or
+// after a minute if nobody has called Leave; the others then remove the node as if it were dead. If the node is not being removed,
+// AwaitRemoval returns at once.
 func (d *Departure) AwaitRemoval() {
 	if !d.draining.Load() {
 		return
@@ -217,7 +221,8 @@ func (d *Departure) AwaitRemoval() {
 	}
 }
 
-// transferLeaderships passes on what a replica without a broker still leads or has won. The voters are tried in turn, since one may be down.
+// transferLeaderships hands over the groups that this node still leads, or has won, after its broker has shut down. It tries the other
+// voters in turn, because one of them may be down.
 func (d *Departure) transferLeaderships(turn int) {
 	others := d.env.Cluster.OtherVoters()
 	if !d.env.Host.Running() || len(others) == 0 {
@@ -226,14 +231,14 @@ func (d *Departure) transferLeaderships(turn int) {
 	if info := d.env.Host.NodeHost().GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}); info != nil {
 		for _, s := range info.ShardInfoList {
 			if d.env.Groups.Leader(s.ShardID) == d.env.NodeID {
-				_ = d.env.Host.TransferTo(s.ShardID, others[turn/2%len(others)]) // it is repeated
+				_ = d.env.Host.TransferTo(s.ShardID, others[turn/2%len(others)]) // the next turn tries again
 			}
 		}
 	}
 }
 
-// HideCommits keeps the second of two voters from applying its own removal, which would stop its replica. If the other voter crashed
-// before it had stored that the removal is committed, it would need this one's vote for ever.
+// HideCommits keeps the second of two voters from applying its own removal, which would stop its replica. If the remaining voter crashed
+// before storing that the removal is committed, it would need the vote of the stopped replica for ever.
 func (d *Departure) HideCommits(all []pb.Message) []pb.Message {
 	if d.drained.Load() && len(d.env.Cluster.OtherVoters()) == 1 {
 		for i := range all {

@@ -16,14 +16,14 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// admission is a running call of admit.
+// admission is a running call of Admit.
 type admission struct {
 	cancel context.CancelFunc
 	ended  chan struct{}
 }
 
-// beginAdmission ends an earlier admission of the node. Its applicant may have vanished without closing the connection, and it would put
-// that replica in the place of the new one.
+// beginAdmission cancels an earlier admission of the same node, and waits for it to end. The process that asked for the earlier one may
+// have vanished without closing its connection, and that admission would replace the new replica with its own.
 func (a *Admitter) beginAdmission(ctx context.Context, node uint64) (_ context.Context, end func()) {
 	this := &admission{ended: make(chan struct{})}
 	ctx, this.cancel = context.WithCancel(ctx)
@@ -41,7 +41,7 @@ func (a *Admitter) beginAdmission(ctx context.Context, node uint64) (_ context.C
 	}
 }
 
-// Admit puts a new replica of a node in the place of the old one, in all groups. It sets other.Joined.
+// Admit replaces the replica of a member that has lost its data with a new one, in all groups. It sets other.Joined to these groups.
 func (a *Admitter) Admit(ctx context.Context, other *datadir.Owner) error {
 	first := a.env.Groups.Hosted(1)
 	if first == nil || !a.Admits() || !a.env.Stopper.BeginCall() {
@@ -80,10 +80,10 @@ func (a *Admitter) Admit(ctx context.Context, other *datadir.Owner) error {
 	return err
 }
 
-// renewMember is admit in a cluster with a member table. The leader of the metadata group then changes the Raft groups.
+// renewMember implements Admit in a cluster with a member table. It changes only the table; the coordinator then changes the Raft groups.
 func (a *Admitter) renewMember(ctx context.Context, other *datadir.Owner) error {
 	table, err := a.env.Tables.Change(ctx, func(table *membership.Table) (*membership.Table, error) {
-		a.env.Identity.Retire(other.Node) // a majority is there, so the change begins
+		a.env.Identity.Retire(other.Node) // a majority has answered, so the replacement begins
 		return table.Renew(other.Node, other.Replica)
 	})
 	if err == nil {
@@ -93,7 +93,8 @@ func (a *Admitter) renewMember(ctx context.Context, other *datadir.Owner) error 
 	return err
 }
 
-// replaceReplica is admit for one group. When it returns nil, the replica here has applied all up to the change.
+// replaceReplica implements Admit for one group of a cluster with fixed members. When it returns nil, this node's replica has applied the
+// change.
 func (a *Admitter) replaceReplica(ctx context.Context, groupID uint64, other *datadir.Owner) error {
 	for {
 		done, err := a.replaceReplicaStep(ctx, groupID, other)
@@ -116,6 +117,7 @@ func (a *Admitter) replaceReplica(ctx context.Context, groupID uint64, other *da
 	}
 }
 
+// replaceReplicaStep removes the old replica, or adds the new one if the old one is gone. done is true if the group has the new replica.
 func (a *Admitter) replaceReplicaStep(ctx context.Context, groupID uint64, other *datadir.Owner) (done bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, a.env.Timing.Request())
 	defer cancel()
@@ -127,7 +129,7 @@ func (a *Admitter) replaceReplicaStep(ctx context.Context, groupID uint64, other
 	if _, removed := m.Removed[other.Replica]; removed {
 		return false, transport.ErrOvertaken
 	}
-	if groupID == 1 { // a majority is there, so the change begins
+	if groupID == 1 { // a majority has answered, so the replacement begins
 		a.env.Identity.Retire(other.Node)
 	}
 	for id := range m.Nodes {

@@ -39,7 +39,9 @@ func (c *Coordinator) SetVoters(ctx context.Context, voters int) error {
 	return c.Resize(ctx, 0, func(table *membership.Table) (*membership.Table, error) { return table.WithVoters(voters), nil })
 }
 
-// Resize is Change for an operator. A cluster that is moving to Join need not wait for the member that is to be removed.
+// Resize commits a change of the table that an operator has asked for. If the cluster is moving from fixed members to Config.Join, Resize
+// first commits the first table. removes is the member that the change removes, or 0: the first table does not wait for that member if it
+// is down.
 func (c *Coordinator) Resize(ctx context.Context, removes uint64, change func(*membership.Table) (*membership.Table, error)) error {
 	const move = "the members of this cluster are fixed. Restart every node with Config.Join and Config.Expect instead of Members"
 	if !c.env.Joins {

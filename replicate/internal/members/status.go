@@ -17,7 +17,8 @@ func (c *Coordinator) Statuses() membership.Statuses {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	counts := all.HasMajority()
-	if !counts { // after an outage the slowest machine gets the full time to come back
+	// Downtime counts only while a majority is up, so that after an outage the slowest machine gets the full time to return.
+	if !counts {
 		clear(c.downSince)
 	}
 	for _, m := range all.All() {
@@ -25,7 +26,7 @@ func (c *Coordinator) Statuses() membership.Statuses {
 			Up: m.Votes, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect,
 			Zone: m.Zone,
 		}
-		// Something else that answers at its address is no sign of life.
+		// A refused member counts as down: whatever answers at its address is not the member.
 		if m.State != engine.MemberDown && m.State != engine.MemberRefused {
 			delete(c.downSince, m.Node)
 		} else if since, down := c.downSince[m.Node]; down {
@@ -39,7 +40,8 @@ func (c *Coordinator) Statuses() membership.Statuses {
 	return seen
 }
 
-// countHolds sets Status.Holds of the members that could be removed. The others are not counted, since that reads all queues.
+// countHolds sets Status.Holds for the members that could be removed. It does nothing while there is no such member, because counting reads
+// all queues.
 func (c *Coordinator) countHolds(seen membership.Statuses) {
 	table := c.env.Cluster.Table()
 	removable := func(m membership.Member) bool { return m.Leaving || !seen[m.Node].Up }

@@ -31,7 +31,8 @@ type StepperEnv struct {
 // NewStepper returns the stepper of a node.
 func NewStepper(env StepperEnv) *Stepper { return &Stepper{env: env} }
 
-// Take makes one change in a group, unless its membership has changed since.
+// Take makes one change in a group. since is the ConfigChangeID from which the step was derived; Dragonboat rejects the step if the
+// membership has changed since.
 func (s *Stepper) Take(ctx context.Context, groupID uint64, step membership.Step, since uint64) error {
 	switch step.Action {
 	case membership.Add:
@@ -46,7 +47,7 @@ func (s *Stepper) Take(ctx context.Context, groupID uint64, step membership.Step
 		}
 		return s.env.Host.NodeHost().SyncRequestAddReplica(ctx, groupID, step.Replica, step.Name, since)
 	case membership.Remove:
-		if s.env.Groups.Leader(groupID) == step.Node { // its removal would leave the group without a leader until an election
+		if s.env.Groups.Leader(groupID) == step.Node { // removing the leader would stall the group until an election
 			return fmt.Errorf("node %d still leads", step.Node)
 		}
 	case membership.None, membership.Drop:
@@ -54,7 +55,8 @@ func (s *Stepper) Take(ctx context.Context, groupID uint64, step membership.Step
 	return s.env.Host.NodeHost().SyncRequestDeleteReplica(ctx, groupID, step.Replica, since)
 }
 
-// ForgetStreams frees the places that former members have among the streams of a group. It returns those that still have one.
+// ForgetStreams makes a group drop the proposal streams of former members, because a group keeps only a limited number. It returns the
+// nodes whose streams are not dropped yet.
 func (s *Stepper) ForgetStreams(ctx context.Context, table *membership.Table, groupID uint64) (left []uint64) {
 	l := s.env.Groups.Hosted(groupID)
 	if l == nil {

@@ -71,7 +71,8 @@ func (t *Tables) Adopt(table *membership.Table) {
 // Install stores the first table of an empty node, and makes it the current one. After an error the node has no table.
 func (t *Tables) Install(table *membership.Table) error { return t.setTable(table, false) }
 
-// setTable stores a table and makes it the current one. anyway says that a full disk must not keep the node from following the table.
+// setTable stores a table and makes it the current one. If anyway is true, the table becomes current even if it cannot be stored, so that a
+// full disk does not keep the node from following the cluster.
 func (t *Tables) setTable(table *membership.Table, anyway bool) (err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -133,7 +134,7 @@ func (t *Tables) Committed(ctx context.Context) (*membership.Table, error) {
 		return nil, err
 	}
 	t.Adopt(first.Replica().MemberTable())
-	return t.env.Cluster.Table(), nil // a new cluster's first table is in no log
+	return t.env.Cluster.Table(), nil // not the replica's table, because the first table of a new cluster is in no log
 }
 
 // Change commits a change of the table, and returns the result. change may be called several times, and must be idempotent.
@@ -160,7 +161,8 @@ func (t *Tables) Change(ctx context.Context, change func(*membership.Table) (*me
 	}
 }
 
-// propose reports whether a table is known to have followed its predecessor.
+// propose proposes a table once, and reports whether it was committed as the successor of the previous version. After false the outcome is
+// unknown.
 func (t *Tables) propose(ctx context.Context, table *membership.Table) bool {
 	if hook := t.env.Proposing; hook != nil {
 		hook(table)

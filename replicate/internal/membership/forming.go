@@ -9,27 +9,28 @@ import (
 type Proposal struct {
 	Cluster  uint64 // random; it identifies the proposal too
 	Proposer uint64
-	Nodes    map[uint64]string // the addresses of all that have to promise, including the proposer
+	Nodes    map[uint64]string // the addresses of all nodes that must promise, including the proposer
 	Expect   int
 	Replicas int               `json:",omitempty"` // Table.Replicas
 	Zones    map[uint64]string `json:",omitempty"` // of Nodes; only with Replicas
 }
 
-// Seeker is the state of a node that belongs to no cluster yet.
+// Seeker is the state of an empty node that is looking for a cluster to join or to form.
 type Seeker struct {
 	Node    uint64
 	Address string
 	Expect  int
 	Promise *Proposal `json:",omitempty"` // it is durable before it is announced
 
-	Replicas int    `json:",omitempty"` // the Table.Replicas that it asks for; a cluster has none unless all its seekers ask
+	// Replicas is the Table.Replicas that the node asks for. The new cluster is placed only if all its seekers set it.
+	Replicas int    `json:",omitempty"`
 	Zone     string `json:",omitempty"`
 }
 
 // Form returns the promise that a seeker is to store next, and the first table of the cluster if that has formed.
 //
-// others are the seekers that have answered in the latest round, in which no node knew a cluster. complete says that all Join addresses
-// were among them. A round begins only after the result of the previous one is durable.
+// others are the seekers that answered in the latest round of calls, in which no node knew of a cluster. complete says that every Join
+// address answered. The caller begins a round only after the result of the previous round is durable.
 func (s Seeker) Form(others []Seeker, complete bool, random func() uint64) (promise *Proposal, formed *Table) {
 	met, expect := map[uint64]string{s.Node: s.Address}, s.Expect
 	for _, o := range others {
@@ -66,7 +67,7 @@ func (s Seeker) Form(others []Seeker, complete bool, random func() uint64) (prom
 	return nil, nil
 }
 
-// place sets Replicas and Zones.
+// place sets Replicas and Zones if all seekers ask for a placed cluster.
 func (p *Proposal) place(all []Seeker) {
 	if slices.ContainsFunc(all, func(s Seeker) bool { return s.Replicas == 0 }) {
 		return
@@ -78,7 +79,8 @@ func (p *Proposal) place(all []Seeker) {
 	}
 }
 
-// covers reports whether a proposal needs the promises of all nodes that a seeker has met. If not, those could form a second cluster.
+// covers reports whether a proposal includes all nodes that a seeker has met. If it does not, the nodes that it leaves out could form a
+// second cluster.
 func covers(proposed, met map[uint64]string) bool {
 	for node := range met {
 		if proposed[node] == "" {
@@ -88,7 +90,8 @@ func covers(proposed, met map[uint64]string) bool {
 	return true
 }
 
-// table makes the lowest nodes the founders, in as many zones as possible. The others join like any later node.
+// table returns the first table. Its members are the nodes with the lowest ids, spread over as many zones as possible. The other nodes join
+// like any later node.
 func (p *Proposal) table() *Table {
 	names, inZone, left := map[uint64]string{}, map[string]int{}, slices.Sorted(maps.Keys(p.Nodes))
 	for range p.Expect {

@@ -10,25 +10,26 @@ import (
 // Status is what one node sees of a member.
 type Status struct {
 	Up       bool          // it exchanges Raft messages, and has space to store them
-	CaughtUp bool          // in all Raft groups, lately
+	CaughtUp bool          // it has recently caught up in all Raft groups
 	Drained  bool          // its broker has shut down
 	DownFor  time.Duration // since it stopped answering; 0: it answers
-	Address  string        // that it announces
-	Expect   int           // its setting
-	Zone     string        // likewise
-	Holds    int           // Raft groups that it stores, in a cluster with Table.Replicas; it is not removed before they have moved
+	Address  string        // the address that it announces
+	Expect   int           // its Config.Expect
+	Zone     string        // its Config.Zone
+	Holds    int           // in a placed cluster, the groups that it stores; they must move before it is removed
 }
 
 // Statuses is the status of all members, by node.
 type Statuses map[uint64]Status
 
-// Timeouts says for how long the cluster waits for a member that does not answer.
+// Timeouts says how long the cluster waits for a member that does not answer.
 type Timeouts struct {
-	Absent time.Duration // before a spare takes its place; 0: for ever
-	Brief  time.Duration // if it holds up a change, or a new node has its address
+	Absent time.Duration // until the member is replaced; 0 means for ever
+	Brief  time.Duration // applies instead if the member holds up a change, or a new node has its address
 }
 
-// Next returns the table that follows, or t. unsettled has the members for which a step is due in some Raft group.
+// Next returns the next version of the table, or t if nothing is to change. unsettled is true for the members for which a step remains in
+// some Raft group.
 func (t *Table) Next(seen Statuses, unsettled map[uint64]bool, timeouts Timeouts) *Table {
 	for _, m := range t.Members {
 		if s := seen[m.Node]; s.Up && s.Address != "" && s.Address != m.Address {
@@ -51,7 +52,7 @@ func (t *Table) Next(seen Statuses, unsettled map[uint64]bool, timeouts Timeouts
 	return t.begin(seen, timeouts)
 }
 
-// commonExpect returns the setting that all members have, or 0.
+// commonExpect returns Config.Expect if all members are up and have the same value, and otherwise 0.
 func (s Statuses) commonExpect(t *Table) int {
 	expect := s[t.Members[0].Node].Expect
 	if slices.ContainsFunc(t.Members, func(m Member) bool { return !s[m.Node].Up || s[m.Node].Expect != expect }) {
@@ -60,7 +61,7 @@ func (s Statuses) commonExpect(t *Table) int {
 	return expect
 }
 
-// proceed ends or interrupts the change of a member.
+// proceed completes or interrupts the promotion or removal of a member. It returns t while the change is still under way.
 func (t *Table) proceed(m Member, seen Statuses, unsettled bool, timeouts Timeouts) *Table {
 	switch s := seen[m.Node]; {
 	case m.Role == Removing && !unsettled:
@@ -90,7 +91,7 @@ func (t *Table) pausedAndDown(seen Statuses) bool {
 	return slices.ContainsFunc(t.Members, func(m Member) bool { return m.Paused && !seen[m.Node].Up })
 }
 
-// unsafe says why a member cannot be removed now; "": it can. Removing one that is down never costs a majority.
+// unsafe returns why a member cannot be removed now, or "" if it can. Removing a member that is down never costs a majority.
 func (t *Table) unsafe(m Member, seen Statuses) string {
 	others := t.nodes(func(o Member) bool { return o.Node != m.Node && o.Role == Voter })
 	if m.Role == Spare || !seen[m.Node].Up && len(others) > 0 {
@@ -99,7 +100,8 @@ func (t *Table) unsafe(m Member, seen Statuses) string {
 	return seen.noMajority(m.Node, others)
 }
 
-// begin starts the most urgent change: dead members go first, then spares are promoted, and then running members go.
+// begin starts the most urgent change: it first removes dead members, then promotes spares, and then removes running members that are
+// leaving.
 func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
 	remove := func(m Member) *Table {
 		m.Role = Removing
@@ -138,14 +140,15 @@ func (t *Table) timedOut(m Member, needed bool, seen Statuses, timeouts Timeouts
 	return timeouts.Absent > 0 && !needed && seen[m.Node].DownFor >= timeouts.Absent || t.Succeeded(m, seen, timeouts)
 }
 
-// Succeeded reports whether an empty node has joined at the address of a member and caught up. Its directory is probably lost then.
+// Succeeded reports whether a member is down, and an empty node has joined at its address and caught up. The member's directory is then
+// probably lost.
 func (t *Table) Succeeded(m Member, seen Statuses, timeouts Timeouts) bool {
 	return timeouts.Absent > 0 && seen[m.Node].DownFor >= timeouts.Brief && slices.ContainsFunc(t.Members, func(o Member) bool {
 		return o.Succeeds && o.Generation > m.Generation && o.Address == m.Address && seen[o.Node].Up && seen[o.Node].CaughtUp
 	})
 }
 
-// Obstacle says what a member that is Leaving waits for; "": nothing.
+// Obstacle returns what the removal of a Leaving member waits for, or "" if it can begin.
 func (t *Table) Obstacle(m Member, seen Statuses) string {
 	if holds := seen[m.Node].Holds; holds > 0 {
 		if !seen[m.Node].Up {
@@ -180,7 +183,7 @@ type Action int
 const (
 	None    Action = iota
 	Drop           // remove a replica whose data is lost, or whose node is gone
-	Add            // as a non-voting replica
+	Add            // add a non-voting replica
 	Promote        // the caller first makes sure that the replica has caught up
 	Remove
 )
@@ -234,7 +237,7 @@ func (t *Table) Step(g Group, seen Statuses) (next Step, unsettled []uint64) {
 	return next, unsettled
 }
 
-// survives reports whether the other voters of a group are a majority without a replica.
+// survives reports whether a group would still have a running majority without one of its replicas.
 func (t *Table) survives(g Group, replica uint64, seen Statuses) bool {
 	up := 0
 	for _, m := range t.Members {

@@ -33,7 +33,8 @@ type simCluster struct {
 }
 
 func newSimCluster(t *testing.T, size int, seed uint64) *simCluster {
-	s := &simCluster{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, uint64(size))), machines: map[uint64]*machine{}, lastNode: uint64(size)}
+	rnd := rand.New(rand.NewPCG(seed, uint64(size)))
+	s := &simCluster{t: t, seed: seed, rnd: rnd, machines: map[uint64]*machine{}, lastNode: uint64(size)}
 	names := map[uint64]string{}
 	for node := uint64(1); node <= s.lastNode; node++ {
 		names[node] = NameOf(node)
@@ -47,7 +48,7 @@ func newSimCluster(t *testing.T, size int, seed uint64) *simCluster {
 
 func (s *simCluster) fail(format string, args ...any) {
 	s.t.Helper()
-	s.t.Fatalf("seed %d: %s\ntable: %+v\ngroups: %+v\nsight: %+v", s.seed, fmt.Sprintf(format, args...), s.table, s.groups, s.statuses())
+	s.t.Fatalf("seed %d: %s\ntable: %+v\ngroups: %+v\nstatuses: %+v", s.seed, fmt.Sprintf(format, args...), s.table, s.groups, s.statuses())
 }
 
 func (s *simCluster) statuses() Statuses {

@@ -12,11 +12,12 @@ import (
 const (
 	// MaxVoters limits Table.Voters.
 	MaxVoters = 7
-	// MaxNodes limits the members.
+	// MaxNodes is the maximum number of members.
 	MaxNodes = 64
-	// maxUnplacedNodes limits them where each stores every Raft group. Every voter can then have a successor at the same time.
+	// maxUnplacedNodes is the limit while every member stores every Raft group. It lets every voter have a successor at the same time.
 	maxUnplacedNodes = 2 * MaxVoters
 
+	// goneKept is how many former members a table remembers.
 	goneKept = 32
 )
 
@@ -34,22 +35,23 @@ const (
 // Member is one node in a Table.
 type Member struct {
 	Node    uint64
-	Name    string // by which Dragonboat knows it; it never changes
+	Name    string // the address by which Dragonboat knows it; it never changes
 	Address string // where it was last reached
 	Role    Role   `json:",omitempty"`
-	Zone    string `json:",omitempty"` // that it last announced; only with Table.Replicas
+	Zone    string `json:",omitempty"` // the zone that it last announced; set only with Table.Replicas
 
 	// Generation is the version of the table that admitted its present replicas, and 0 for those of a founder.
 	Generation uint64 `json:",omitempty"`
-	Ticket     uint64 `json:",omitempty"` // of the request that began the generation
+	Ticket     uint64 `json:",omitempty"` // identifies the request that began the generation
 	Succeeds   bool   `json:",omitempty"` // another member had its address when it was admitted
 
 	Leaving  bool `json:",omitempty"` // its removal was decided
-	Replaced bool `json:",omitempty"` // by the cluster and not by an operator, so it may come back as a new node
+	Replaced bool `json:",omitempty"` // the cluster removed it, and not an operator, so it may return as a new node
 	Paused   bool `json:",omitempty"` // it is Removing, but a voter has failed since, and other changes may go first
 }
 
-// Replica returns the id of the member's replicas. A founder that has rejoined a cluster with fixed members has others too.
+// Replica returns the id of the member's replicas. A founder that rejoined while the members were still fixed also has replicas with other
+// ids.
 func (m Member) Replica() uint64 { return m.Node ^ m.Generation<<32 }
 
 // Owns reports whether a replica is of this member, in any generation.
@@ -77,18 +79,19 @@ type Table struct {
 	Cluster uint64
 	Version uint64
 	Voters  int               // how many members should vote
-	Expect  int               // the setting that all members last had in common; a change of it sets Voters
+	Expect  int               // the Config.Expect that all members last had in common; a change of it sets Voters
 	Members []Member          // by ascending Node
-	Origin  map[uint64]string // the founders' names, with which the Raft groups from before the first change began
+	Origin  map[uint64]string // the founders' names; groups created before the first change began with these
 	Gone    []Gone            `json:",omitempty"` // the most recent ones
 
-	// Replicas is the default number of nodes that store a queue. While it is 0 all members do, and Role applies to all Raft groups.
-	// Otherwise package layout has the members of those, and Role applies to the metadata group alone.
+	// Replicas is the default number of nodes that store a queue. While it is 0, all members store every queue, and Role applies to all
+	// Raft groups. Otherwise the cluster is placed: package layout says where the other groups are, and Role applies only to the metadata
+	// group.
 	Replicas  int    `json:",omitempty"`
 	Converted uint64 `json:",omitempty"` // the version that first had Replicas; 0: the cluster was formed with it
 }
 
-// Errors of requests.
+// These are the errors of the methods that change a table.
 var (
 	ErrUnknown  = errors.New("no such member")
 	ErrChanging = errors.New("a member is being promoted or removed")
@@ -146,7 +149,7 @@ func (t *Table) Former(node uint64) (Gone, bool) {
 	return Gone{}, false
 }
 
-// Founders returns the replicas with which a Raft group begins that is created under this table, and their names.
+// Founders returns the initial replicas of a Raft group that is created under this table, with their names.
 func (t *Table) Founders() map[uint64]string {
 	all := map[uint64]string{}
 	for _, m := range t.Members {
@@ -214,7 +217,8 @@ func (t *Table) Admit(node uint64, address string) (*Table, error) {
 	return next, nil
 }
 
-// Renew gives a member that has lost its data new replicas, which begin as those of a spare. ticket identifies the request.
+// Renew gives a member that has lost its data a new generation of replicas, and makes it a spare. ticket identifies the request, so that
+// repeating it changes nothing.
 func (t *Table) Renew(node, ticket uint64) (*Table, error) {
 	m, ok := t.Member(node)
 	switch {
@@ -241,7 +245,8 @@ func (t *Table) WithVoters(voters int) *Table {
 	return next
 }
 
-// WithReplicas sets Replicas. A cluster gets its first value only while the voters are the same in all Raft groups: else ErrChanging.
+// WithReplicas sets Replicas. Setting it for the first time requires the same voters in all Raft groups, so that fails with ErrChanging
+// while a member is being promoted or removed.
 func (t *Table) WithReplicas(replicas int) (*Table, error) {
 	if replicas == t.Replicas {
 		return t, nil
@@ -258,7 +263,8 @@ func (t *Table) WithReplicas(replicas int) (*Table, error) {
 	return next, nil
 }
 
-// Remove notes that a member is to leave. It refuses if the voters that stay, with the spares that can succeed it, would be no majority.
+// Remove marks a member as leaving. It refuses if no majority would be running among the remaining voters and the spares that can take the
+// member's place.
 func (t *Table) Remove(node uint64, seen Statuses) (*Table, error) {
 	m, ok := t.Member(node)
 	switch {
@@ -280,7 +286,7 @@ func (t *Table) Remove(node uint64, seen Statuses) (*Table, error) {
 	return t.with(m), nil
 }
 
-// noMajority says why the voters that are left without a node cannot work; "": they can.
+// noMajority returns why the voters that remain without a node would have no running majority, or "" if they would have one.
 func (s Statuses) noMajority(without uint64, voters []uint64) string {
 	if len(voters) == 0 {
 		return fmt.Sprintf("node %d is the last voter that stays. Start another node first", without)

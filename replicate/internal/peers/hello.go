@@ -20,11 +20,11 @@ type Hello struct {
 	Start         uint64            // random, and different for each start of the node
 	To            uint64            // the member that it is meant for; 0 in the answer to a process that is no member
 	Seq           uint64            // grows with each hello of one start for that member
-	Moved         map[uint64]string `json:",omitempty"`        // where it dials members, if not as Members says
-	RaftAddresses map[uint64]string `json:"Library,omitempty"` // see RaftAddresses; nil until its Raft host starts
+	Moved         map[uint64]string `json:",omitempty"`        // where it dials members, if that differs from Members
+	RaftAddresses map[uint64]string `json:"Library,omitempty"` // see clustermap.Map.RaftAddresses; nil until Dragonboat starts
 
 	Expect int               `json:",omitempty"` // Config.Expect; 0: the node has fixed members
-	Table  *membership.Table `json:",omitempty"` // the newest that it has heard of
+	Table  *membership.Table `json:",omitempty"` // the newest member table that it knows
 
 	Claim    identity.Claim
 	Features []string `json:",omitempty"`
@@ -45,7 +45,7 @@ type Refusal struct {
 	Text string // the cause and the remedy; it names nodes by their ids, so that it is right on both sides
 	Node uint64 `json:",omitempty"` // the member that the problem concerns; 0: each side names the other
 
-	Raised bool `json:"-"` // whoever has found the cause reports the problem too
+	Raised bool `json:"-"` // the code that found the cause raises the problem itself
 }
 
 // Held is the kind of a refusal that is no problem by itself: it is brief, or package fencing reports its cause.
@@ -76,8 +76,8 @@ type LossReport struct {
 	Groups []LostGroup `json:",omitempty"` // by ascending group
 }
 
-// LostGroup is one node's report on one group. Only Passes ever changes, so that all nodes arrive at the same ranking. The names are
-// short since a hello may list hundreds of them.
+// LostGroup is one node's report on a group whose leader it has lost. Only Passes ever changes, so that all nodes arrive at the same
+// ranking. The JSON names are short because a hello may list hundreds of groups.
 type LostGroup struct {
 	Group     uint64 `json:"s"`
 	Term      uint64 `json:"t"` // of the lost leader
@@ -108,11 +108,11 @@ type ReportedProblem struct {
 
 // TransferReport is the section of a hello about snapshots.
 type TransferReport struct {
-	Blocks bool   `json:",omitempty"` // it takes frameOffer
-	Has    uint64 `json:",omitempty"` // in the answer to that: the entry up to which it needs no records
+	Blocks bool   `json:",omitempty"` // it accepts the offer of a snapshot whose bodies are sent separately
+	Has    uint64 `json:",omitempty"` // in the answer to an offer, the entry up to which it needs no bodies
 }
 
-// LedGroup is what a leader says about its group. The names are short since a hello may list hundreds of them.
+// LedGroup is what a leader says about its group. The JSON names are short because a hello may list hundreds of groups.
 type LedGroup struct {
 	Group uint64  `json:"s"`
 	Term  uint64  `json:"t"`
@@ -123,7 +123,7 @@ type LedGroup struct {
 	Leader uint64 `json:"-"` // the leader; the receiver of the hello sets it
 }
 
-// Heartbeat says that a replica leads a group in a term. The names are short since a hello may list many of them.
+// Heartbeat says that a replica leads a group in a term. The JSON names are short because a hello may list many heartbeats.
 type Heartbeat struct {
 	Group  uint64 `json:"s"`
 	Term   uint64 `json:"t"`

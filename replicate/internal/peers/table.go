@@ -10,7 +10,7 @@ type Contact int
 
 const (
 	Untried Contact = iota // no attempt has ended yet
-	Up                     // it answers pings; an earlier release: it accepts connections
+	Up                     // it answers pings, or runs an earlier release and accepts connections
 	Gone                   // its connections have closed and its port refuses new ones, so its process has ended
 	Silent                 // it does not answer, or its name does not resolve: a dead machine, a partition or a pause
 	Refused                // something answers there, but TLS fails or its settings do not match
@@ -21,11 +21,13 @@ type View struct {
 	Node           uint64
 	Address        string // where it is dialed now
 	Contact        Contact
-	EarlierRelease bool      // it runs a release that sends no hello
-	Hello          *Hello    // its last one with matching settings, even if judge refused it; nil: none since the start; never modified
-	Refusal        *Refusal  // why no Raft messages flow, whichever side refuses; nil: they do
-	Heard          time.Time // when it last answered; zero: not since the start
-	Failure        error     // why the latest attempt to reach it has failed; nil with Untried and Up
+	EarlierRelease bool // it runs a release that sends no hello
+	// Hello is the member's last hello with matching settings, even if package fencing refused it. It is nil if there was none since the
+	// start, and is never modified.
+	Hello   *Hello
+	Refusal *Refusal  // why no Raft messages flow, whichever side refuses; nil: they do
+	Heard   time.Time // when it last answered; zero: not since the start
+	Failure error     // why the latest attempt to reach it has failed; nil with Untried and Up
 }
 
 // Table is the table of the other members. Its methods may be called concurrently.
@@ -36,65 +38,65 @@ type Table struct {
 }
 
 // View returns what is known about a member.
-func (p *Table) View(node uint64) View {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	v := p.views[node]
+func (t *Table) View(node uint64) View {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	v := t.views[node]
 	v.Node = node
 	return v
 }
 
-// Changed returns a channel that is closed at the next hello or change of a contact. Call it before view, so that no change is missed.
-func (p *Table) Changed() <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.changes == nil {
-		p.changes = make(chan struct{})
+// Changed returns a channel that is closed at the next hello or change of a contact. Call it before View, so that no change is missed.
+func (t *Table) Changed() <-chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.changes == nil {
+		t.changes = make(chan struct{})
 	}
-	return p.changes
+	return t.changes
 }
 
 // Update changes the view of a member. change runs under the lock of the table.
-func (p *Table) Update(node uint64, change func(*View)) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	v := p.views[node]
+func (t *Table) Update(node uint64, change func(*View)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	v := t.views[node]
 	change(&v)
-	if p.views == nil {
-		p.views = map[uint64]View{}
+	if t.views == nil {
+		t.views = map[uint64]View{}
 	}
-	p.views[node] = v
-	p.notifyLocked()
+	t.views[node] = v
+	t.notifyLocked()
 }
 
 // Touch notes that a member which is up has answered. It wakes nobody.
-func (p *Table) Touch(node uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if v, ok := p.views[node]; ok && v.Contact == Up {
+func (t *Table) Touch(node uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if v, ok := t.views[node]; ok && v.Contact == Up {
 		v.Heard = time.Now()
-		p.views[node] = v
+		t.views[node] = v
 	}
 }
 
 // Forget drops the view of a former member.
-func (p *Table) Forget(node uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.views, node)
+func (t *Table) Forget(node uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.views, node)
 }
 
 // Notify wakes those who wait for a change.
-func (p *Table) Notify() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.notifyLocked()
+func (t *Table) Notify() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.notifyLocked()
 }
 
-func (p *Table) notifyLocked() {
-	if p.changes != nil {
-		close(p.changes)
-		p.changes = nil
+func (t *Table) notifyLocked() {
+	if t.changes != nil {
+		close(t.changes)
+		t.changes = nil
 	}
 }
 

@@ -40,14 +40,14 @@ type Problem struct {
 	Text string // the cause and the remedy
 }
 
-// List are the current problems of a node. It logs when one begins and ends. Its methods may be called concurrently.
+// List holds the current problems of a node, and logs when each begins and ends. Its methods may be called concurrently.
 type List struct {
 	log *slog.Logger // fixed; detached, so it never blocks
 
 	mu       sync.Mutex // guards below; leaf
 	open     map[Key]Problem
-	members  map[uint64]string      // see concern; nil: they are fixed
-	reported map[Key]engine.Problem // what other members report; it is not passed on, or it would never end
+	members  map[uint64]string      // see LimitTo; nil while the members are fixed
+	reported map[Key]engine.Problem // from other members; never forwarded, or a problem would circulate for ever
 }
 
 // Key identifies a problem.
@@ -59,68 +59,68 @@ type Key struct {
 // NewList returns an empty list that logs to log.
 func NewList(log *slog.Logger) *List { return &List{log: log} }
 
-// Raise reports a problem until clear. Raising it again only replaces the text.
-func (p *List) Raise(kind Kind, node uint64, text string) {
+// Raise reports a problem until Clear. Raising it again only replaces the text.
+func (l *List) Raise(kind Kind, node uint64, text string) {
 	text = Printable(text, MaxTextBytes) // it may quote a peer
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	key := Key{Kind: kind, Node: node}
-	if p.formerLocked(node) {
+	if l.formerLocked(node) {
 		return
 	}
-	if _, known := p.open[key]; !known {
-		p.log.Warn("the cluster has a problem", "kind", kind, "node", node, "problem", text)
+	if _, known := l.open[key]; !known {
+		l.log.Warn("the cluster has a problem", "kind", kind, "node", node, "problem", text)
 	}
-	if p.open == nil {
-		p.open = map[Key]Problem{}
+	if l.open == nil {
+		l.open = map[Key]Problem{}
 	}
-	p.open[key] = Problem{kind, node, text}
+	l.open[key] = Problem{kind, node, text}
 }
 
 // Clear ends a problem, if it was raised.
-func (p *List) Clear(kind Kind, node uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (l *List) Clear(kind Kind, node uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	key := Key{Kind: kind, Node: node}
-	if _, known := p.open[key]; known {
-		delete(p.open, key)
-		p.log.Info("a problem of the cluster is over", "kind", kind, "node", node)
+	if _, known := l.open[key]; known {
+		delete(l.open, key)
+		l.log.Info("a problem of the cluster is over", "kind", kind, "node", node)
 	}
 }
 
 // All returns the problems that this node has found, ordered by node and kind.
-func (p *List) All() []Problem {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.SortedFunc(maps.Values(p.open), func(a, b Problem) int {
+func (l *List) All() []Problem {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.SortedFunc(maps.Values(l.open), func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Kind, b.Kind))
 	})
 }
 
 // SetReported replaces the problems that other members report.
-func (p *List) SetReported(reported map[Key]engine.Problem) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (l *List) SetReported(reported map[Key]engine.Problem) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for key, r := range reported {
-		if _, known := p.reported[key]; !known {
-			p.log.Warn("another member reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter, "problem", r.Text)
+		if _, known := l.reported[key]; !known {
+			l.log.Warn("another member reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter, "problem", r.Text)
 		}
 	}
-	for key, r := range p.reported {
+	for key, r := range l.reported {
 		if _, still := reported[key]; !still {
-			p.log.Info("another member no longer reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter)
+			l.log.Info("another member no longer reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter)
 		}
 	}
-	p.reported = reported
+	l.reported = reported
 }
 
 // WithReported returns the problems of this node, which is self, and those that only others report, ordered by node and kind.
-func (p *List) WithReported(self uint64) []engine.Problem {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (l *List) WithReported(self uint64) []engine.Problem {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	both := map[Key]engine.Problem{}
-	maps.Copy(both, p.reported)
-	for key, own := range p.open {
+	maps.Copy(both, l.reported)
+	for key, own := range l.open {
 		both[key] = engine.Problem{Kind: string(own.Kind), Node: own.Node, Reporter: self, Text: own.Text}
 	}
 	return slices.SortedFunc(maps.Values(both), func(a, b engine.Problem) int {
@@ -156,13 +156,13 @@ func Printable(text string, limit int) string {
 }
 
 // LimitTo ends the problems of all nodes but the members, and keeps them from being raised again.
-func (p *List) LimitTo(members map[uint64]string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.members = members
-	maps.DeleteFunc(p.open, func(key Key, _ Problem) bool { return p.formerLocked(key.Node) })
+func (l *List) LimitTo(members map[uint64]string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.members = members
+	maps.DeleteFunc(l.open, func(key Key, _ Problem) bool { return l.formerLocked(key.Node) })
 }
 
-func (p *List) formerLocked(node uint64) bool {
-	return p.members != nil && node != 0 && p.members[node] == ""
+func (l *List) formerLocked(node uint64) bool {
+	return l.members != nil && node != 0 && l.members[node] == ""
 }
