@@ -1,0 +1,31 @@
+package datadir
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+)
+
+func TestInterruptedRenewIsCompleted(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, BeginLog(dir, Owner{Node: 1}, raftlog.Options{}))
+	old := filepath.Join(LogFolder, "old")
+	require.NoError(t, os.WriteFile(filepath.Join(dir, old), nil, 0o600))
+	owner, crash := Owner{Node: 1, Replica: 7<<32 | 1, Joined: []uint64{1, 2}}, errors.New("crash")
+	require.ErrorIs(t, Renew(dir, RejoinFolder, owner, raftlog.Options{}, func() error { return crash }), crash)
+	require.True(t, RenewInterrupted(dir))
+	_, err := Open(dir, OpenOptions{NodeID: 1, KeepDamaged: true})
+	require.ErrorIs(t, err, ErrCorrupt)
+
+	require.NoError(t, Renew(dir, RejoinFolder, owner, raftlog.Options{}, func() error { return nil }))
+	require.FileExists(t, filepath.Join(dir, RejoinFolder, old))
+	c, err := Open(dir, OpenOptions{NodeID: 1})
+	defer c.Close()
+	require.NoError(t, err)
+	require.Equal(t, owner, c.Owner)
+}

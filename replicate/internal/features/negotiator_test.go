@@ -1,0 +1,122 @@
+package features
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/stopper"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/timing"
+)
+
+// Goal: the three steps of the package comment. Method: node 1 of three runs in virtual time, and the test plays the other two.
+
+type fixture struct {
+	*Negotiator
+	t *testing.T
+}
+
+// start runs a negotiator that supports the features "a" and "b".
+func start(t *testing.T, dir string) fixture {
+	views, log := new(peers.Table), slog.New(slog.DiscardHandler)
+	n := New(Env{
+		NodeID: 1, Dir: dir, Timing: timing.Timeouts{RTT: 50 * time.Millisecond}, Logger: log,
+		Cluster: clustermap.New(1, "a:1", map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}, views),
+		Peers:   views, Problems: problems.NewList(log), Stopper: stopper.New(),
+		Announce:  func() {},
+		Shared:    func() bool { return true },
+		Supported: func() []engine.Feature { return []engine.Feature{"a", "b"} },
+	})
+	require.NoError(t, n.Load())
+	n.env.Stopper.Go(n.Run)
+	t.Cleanup(func() {
+		n.env.Stopper.Stop()
+		n.env.Stopper.Wait()
+	})
+	return fixture{n, t}
+}
+
+// hear delivers the hello of a member, and waits until the negotiator has reacted.
+func (f fixture) hear(node uint64, features ...string) *peers.Refusal {
+	why := f.JudgeFeatures(node, &peers.Hello{Features: features})
+	f.env.Peers.Update(node, func(v *peers.View) { v.Contact = peers.Up })
+	synctest.Wait()
+	return why
+}
+
+func TestFeatureStartsWhenAllMembersRequireIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, t.TempDir())
+		f.hear(2, "a", "b")
+		f.hear(3, "a")
+		require.Empty(t, f.Agree())
+		synctest.Wait()
+		require.Equal(t, []string{"a", "b", "!a"}, f.Announced())
+
+		f.hear(2, "a", "b", "!a")
+		require.Empty(t, f.Agree(), "node 3 has not stored the requirement")
+		f.hear(3, "a", "!a")
+		require.Equal(t, []engine.Feature{"a"}, f.Agree())
+		require.Equal(t, []uint64{3}, f.Lacking("b"))
+		require.Equal(t, "old_release:3", testkit.ProblemWords(f.env.Problems.WithReported(1)))
+
+		f.hear(3, "a", "b", "!a")
+		require.Empty(t, f.env.Problems.All())
+	})
+}
+
+func TestMemberThatIsDownBlocksAFeature(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, t.TempDir())
+		f.hear(2, "a")
+		f.hear(3, "a")
+		f.env.Peers.Update(3, func(v *peers.View) { v.Contact = peers.Gone })
+		f.Agree()
+		require.Equal(t, []uint64{3}, f.Lacking("a"))
+	})
+}
+
+func TestRolledBackMemberIsRefusedAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, t.TempDir())
+		require.Nil(t, f.hear(3, "a"))
+		require.Nil(t, f.hear(2, "a", "b", "!b"))
+		require.False(t, f.HasFeatures(3), "it connected before the feature was required")
+
+		f = start(t, f.env.Dir)
+		require.NotNil(t, f.hear(3, "a"))
+		require.NotNil(t, f.JudgeFeatures(2, nil), "a release that sends no hello")
+		require.Nil(t, f.hear(3, "a", "b"))
+		require.EqualValues(t, 1, f.hear(2, "a", "b", "c", "!c").Node, "it is this node that is too old")
+	})
+}
+
+func TestRequirementIsAnnouncedOnlyOnceItIsStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "missing")
+		f := start(t, dir)
+		f.hear(2, "a", "!a")
+		require.Equal(t, []string{"a", "b"}, f.Announced())
+		require.NoError(t, os.Mkdir(dir, 0o700))
+		testkit.Passes(2 * time.Second)
+		require.Equal(t, []string{"a", "b", "!a"}, f.Announced())
+	})
+}
+
+func TestLoadRefusesTheDirectoryOfANewerRelease(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, datadir.WriteFeatures(dir, []string{"of_the_future"}))
+	require.ErrorIs(t, New(Env{Dir: dir}).Load(), bourse.ErrForeignDir)
+}
