@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: a recovered cluster has every message that the surviving directories have. Method: see stopped_test.go; the result is drained.
+// Goal: a recovered cluster has every message that the surviving directories have. Method: see stoppeddir_test.go; the result is drained.
 
 // exported opens a single process on the export of some directories.
 func exported(c *callers, opts bourse.Options, dirs ...string) *bourse.Broker {

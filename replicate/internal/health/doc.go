@@ -8,7 +8,7 @@
 //
 //   - monitor.go: the Monitor, its goroutine, and its section of a hello
 //   - caughtup.go: finding out whether this node has caught up
-//   - census.go: the state of each member at one moment
+//   - memberstates.go: the state of each member at one moment
 //   - problems.go: raising and clearing unreachable, no_majority and at_risk, and the problems that others report
-//   - report.go: the report for Stats and Health
+//   - readiness.go: the report for Stats and Health
 package health

@@ -15,6 +15,6 @@
 //
 //   - doc.go: this overview
 //   - layout.go: the state, and its changes
-//   - next.go: the next change, for the leader of the metadata group
-//   - step.go: the next step, for the leader of a group
+//   - plan.go: the next change, for the leader of the metadata group
+//   - movestep.go: the next step, for the leader of a group
 package layout

@@ -27,9 +27,9 @@
 //   - doc.go: this overview
 //   - view.go: the input, its defaults and its validation
 //   - move.go: a move and its reason
-//   - layout.go: the working copy of a view
+//   - workingcopy.go: the working copy of a view
 //   - limits.go: how much a node should have, and may have
-//   - choose.go: which node gains a replica, and which loses one
+//   - choosenode.go: which node gains a replica, and which loses one
 //   - plan.go: the order of moves, and the throttle
 //   - required.go: the moves that a group needs
 //   - balance.go: the moves that even out the nodes

@@ -21,10 +21,10 @@
 // # Files
 //
 //   - protocol.go: the messages between a proxy and a host
-//   - conn.go: the pool of connections to hosts, one for each node
+//   - pool.go: the pool of connections to hosts, one for each node
 //   - outbox.go: collecting messages for one connection
 //   - client.go: choosing a host for a group, and taking its answers
-//   - ask.go: questions to the machine of a host
+//   - query.go: questions to the machine of a host
 //   - server.go: what a host keeps for the proxies of one group
 //   - serverconn.go: the host's end of a connection
 //   - serversession.go: sending answers and deliveries to one proxy

@@ -24,7 +24,7 @@
 //   - dial.go, sender.go: outgoing connections, and sending Raft messages over them
 //   - members.go, remote.go: the connection state of each member, which binds connections to one of its processes
 //   - handshake.go, mismatch.go: exchanging hellos, and comparing the settings in them
-//   - complaints.go: reporting refusals as problems
+//   - refusals.go: reporting refusals as problems
 //   - ping.go: pings, and the detection of dead and silent members
 //   - addressbook.go, sightings.go: where members are dialed, and where other processes were seen
 //   - tls.go, tlsproblems.go: mutual TLS, reloading credentials, and reporting what is wrong with them
