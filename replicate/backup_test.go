@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
@@ -102,7 +103,7 @@ func testBackupCompletesTransfers(t *testing.T) {
 	c.comes("parks", func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
 	drops := func(_ uint64, cmd []byte) bool {
 		receipt, transfers := machine.TransferIn(cmd)
-		return transfers && receipt.Queue == machine.ParkingID+2 || machine.CommandKind(cmd[0]) == machine.CmdChange // to b
+		return transfers && receipt.Queue == model.ParkingID+2 || model.CommandKind(cmd[0]) == model.CmdChange // to b
 	}
 	b.drops.Store(&drops)
 	_, err := c.next().Replay(c.ctx, bourse.ParkingQueue, bourse.ReplayOptions{})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -79,13 +80,13 @@ func startMeddled(t *testing.T) (*meddled, *callers) {
 }
 
 // interrupt drops all commands of a kind. tried reports whether a node has proposed one.
-func (b *meddled) interrupt(kind machine.CommandKind) (tried func(node uint64) bool) {
+func (b *meddled) interrupt(kind model.CommandKind) (tried func(node uint64) bool) {
 	var nodes [4]atomic.Bool
 	drops := func(node uint64, cmd []byte) bool {
-		if machine.CommandKind(cmd[0]) == kind {
+		if model.CommandKind(cmd[0]) == kind {
 			nodes[node].Store(true)
 		}
-		return machine.CommandKind(cmd[0]) == kind
+		return model.CommandKind(cmd[0]) == kind
 	}
 	b.drops.Store(&drops)
 	return func(node uint64) bool { return nodes[node].Load() }
@@ -105,7 +106,7 @@ func (b *meddled) forgets(c *callers, queue string) {
 		until(c, "the receipts are gone", func() bool {
 			s, _ := b.at(i).QueueStats(queue)
 			m, err := machine.DecodeMachine(e.snapshot(c.T, s.Shard), func(bourse.Ref) {})
-			return err == nil && s.Enqueued > 0 && len(m.Receipts(machine.Receipt{}, 1)) == 0
+			return err == nil && s.Enqueued > 0 && len(m.Receipts(model.Receipt{}, 1)) == 0
 		})
 	}
 }
@@ -116,12 +117,12 @@ func testDeadLetterAndReplayArriveOnce(t *testing.T) {
 	b, c := startMeddled(t)
 	c.mortal(bourse.Queue{})
 	c.put(to(c.q), "a")
-	tried := b.interrupt(machine.CmdForwarded)
+	tried := b.interrupt(model.CmdForwarded)
 	c.ok(c.get(c.q).Reject("bad"))
 	b.eachLeads(3, tried)
 	b.forgets(c, c.r)
 
-	b.interrupt(machine.CmdChange)
+	b.interrupt(model.CmdChange)
 	for range 2 {
 		_, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
 		c.is(err, bourse.ErrUnknownOutcome)
@@ -141,7 +142,7 @@ func testFireArrivesOnce(t *testing.T) {
 	s := bourse.Schedule{Name: "s", Every: time.Second, CatchUp: bourse.CatchUpAll, Message: to(c.q)}
 	c.declare(bourse.Queue{Name: c.q}, s)
 	c.comes(c.q, ready(1))
-	b.eachLeads(1, b.interrupt(machine.CmdFire))
+	b.eachLeads(1, b.interrupt(model.CmdScheduleRun))
 	c.ok(c.next().Delete(c.ctx, s))
 	b.forgets(c, c.q)
 	seen := map[string]bool{}

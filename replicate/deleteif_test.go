@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: DeleteIf in a cluster is what it is in one process. Method: three brokers, with calls that race it and commands that are dropped.
@@ -60,8 +60,8 @@ func testDeleteIfAbandoned(t *testing.T) {
 	b, c := startMeddled(t)
 	c.declare(bourse.Queue{Name: "q"})
 	drops := func(_ uint64, cmd []byte) bool {
-		kind := machine.CommandKind(cmd[0])
-		return kind == machine.CmdRemoveSealed || kind == machine.CmdUnseal
+		kind := model.CommandKind(cmd[0])
+		return kind == model.CmdRemoveSealed || kind == model.CmdUnseal
 	}
 	b.drops.Store(&drops)
 	c.is(c.next().DeleteIf(c.ctx, bourse.DeleteOnly{IfEmpty: true, IfUnused: true}, bourse.Queue{Name: "q"}), errDropped)

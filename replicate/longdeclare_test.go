@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: no command goes over thousands of declarations on any replica of the metadata group, and a replica that makes no drafts, as in an
@@ -27,7 +28,7 @@ func startDrafted(t *testing.T) (*drafted, *callers) {
 	b, c := &drafted{meddled: &meddled{brokers: &brokers{cluster: newCluster(t)}}}, newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
-	b.plain = &mirror{m: machine.NewMachine(machine.RoleMetadata, machine.NewTopology(machine.TopologyLimits{}))}
+	b.plain = &mirror{m: machine.NewMachine(machine.RoleMetadata, topology.New(topology.Limits{}))}
 	for i, n := range b.nodes {
 		e := &tapped{member: n, machines: map[uint64]bourse.Machine{}}
 		var use bourse.Engine = meddledNode{e, b.meddled}
@@ -112,8 +113,8 @@ func bindings(exchange, queue string) []bourse.Declaration {
 func (b *drafted) atStep(f func() (drop bool)) {
 	var steps atomic.Int64
 	hook := func(_ uint64, cmd []byte) bool {
-		n, ok := machine.NoticeOf(cmd)
-		return ok && n.Verb == machine.NoticeStep && steps.Add(1) == 4 && f()
+		n, ok := machine.DraftEventOf(cmd)
+		return ok && n.Verb == machine.DraftStep && steps.Add(1) == 4 && f()
 	}
 	b.drops.Store(&hook)
 }
@@ -201,7 +202,10 @@ func testUnfinishedDraftEnds(t *testing.T) {
 	b.agree(c)
 
 	// A piece is lost, so the command is not the one of the draft.
-	hook := func(_ uint64, cmd []byte) bool { n, _ := machine.NoticeOf(cmd); return n.Verb == machine.NoticePiece }
+	hook := func(_ uint64, cmd []byte) bool {
+		n, _ := machine.DraftEventOf(cmd)
+		return n.Verb == machine.DraftChunk
+	}
 	b.drops.Store(&hook)
 	c.ok(b.at(0).Declare(c.ctx, bindings("short", c.q)...))
 	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "next"}))
@@ -221,8 +225,8 @@ func TestReplayBringsNoDraftBack(t *testing.T) { simulate(t, testReplayBringsNoD
 func testReplayBringsNoDraftBack(t *testing.T) {
 	b, c := startDrafted(t)
 	hook := func(_ uint64, cmd []byte) bool {
-		n, ok := machine.NoticeOf(cmd)
-		return ok && n.Verb != machine.NoticeBegin
+		n, ok := machine.DraftEventOf(cmd)
+		return ok && n.Verb != machine.DraftBegin
 	}
 	b.drops.Store(&hook)
 	c.ok(b.at(0).Declare(c.ctx, bindings(c.x, c.q)...))

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Goal: what a node knows of the declarations does not decide what Reconcile does. Method: a node whose catalogue is held up, and a change
@@ -32,7 +32,7 @@ func testReconcileAtANodeThatLags(t *testing.T) {
 
 	var done atomic.Bool
 	between := func(_ uint64, cmd []byte) bool {
-		if machine.CommandKind(cmd[0]) == machine.CmdReconcile && !done.Swap(true) {
+		if model.CommandKind(cmd[0]) == model.CmdReconcile && !done.Swap(true) {
 			c.ok(b.at(1).Declare(c.ctx, bourse.Schedule{Name: "late", Every: time.Hour}))
 		}
 		return false

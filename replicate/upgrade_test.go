@@ -10,7 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -77,7 +77,7 @@ func testFeatureWaitsForTheLastMember(t *testing.T) {
 	b.nodes[2].pretend(engine.FeatureAnyNode)
 	var upgraded atomic.Bool
 	look := func(node uint64, cmd []byte) bool {
-		if machine.CommandKind(cmd[0]) == machine.CmdRules && !upgraded.Load() {
+		if model.CommandKind(cmd[0]) == model.CmdRules && !upgraded.Load() {
 			t.Errorf("node %d changes the rules while a member lacks them", node)
 		}
 		return false

@@ -18,31 +18,3 @@ type (
 
 // OwnLog is used by the released replicate.
 var OwnLog = topology.OwnLog
-
-// Used by the tests of replicate.
-type (
-	CommandKind    = model.CommandKind
-	Receipt        = model.Receipt
-	TopologyLimits = topology.Limits
-)
-
-// Used by the tests of replicate.
-const (
-	CmdChange       = model.CmdChange
-	CmdFire         = model.CmdScheduleRun
-	CmdForwarded    = model.CmdForwarded
-	CmdReconcile    = model.CmdReconcile
-	CmdRemoveSealed = model.CmdRemoveSealed
-	CmdRules        = model.CmdRules
-	CmdUnseal       = model.CmdUnseal
-	NoticeBegin     = DraftBegin
-	NoticePiece     = DraftChunk
-	NoticeStep      = DraftStep
-	ParkingID       = model.ParkingID
-)
-
-// Used by the tests of replicate.
-var (
-	NewTopology = topology.New
-	NoticeOf    = DraftEventOf
-)
