@@ -19,7 +19,7 @@ import (
 // move and nodes go.
 
 func ctxOf(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -30,8 +30,7 @@ func (b *brokers) at(i int) *bourse.Broker {
 	return b.all[i]
 }
 
-// drop ends a node like a crash, as far as that can be done to a part of a process: the others hear nothing more of it. gone waits until
-// its broker is closed too.
+// drop stops a node as if it had crashed: the others hear nothing more from it. The returned function waits until its broker is closed too.
 func (b *brokers) drop(i int) (gone func()) {
 	b.mu.Lock()
 	broker := b.all[i]
@@ -159,9 +158,9 @@ func testConsumersOutlastLeaders(t *testing.T) {
 	}
 	for move := range moves {
 		until(t, "more messages are done", func() bool { return count.Load() > int64(move*3*n/moves) || publishing.Load() == 0 })
-		for shard := uint64(1); shard <= 3; shard++ { // the metadata group, the parking queue and q
-			if leader := b.nodes[0].Leader(shard); leader != 0 {
-				_ = b.nodes[leader-1].MoveLeader(shard, leader%3+1)
+		for groupID := uint64(1); groupID <= 3; groupID++ { // the metadata group, the parking queue and q
+			if leader := b.nodes[0].Leader(groupID); leader != 0 {
+				_ = b.nodes[leader-1].MoveLeader(groupID, leader%3+1)
 			}
 		}
 	}
@@ -171,7 +170,7 @@ func testConsumersOutlastLeaders(t *testing.T) {
 	workers.Wait()
 }
 
-// What a consumer of a dead node held comes back, counted as a failure, and the others go on.
+// The unacked messages of a dead node's consumer are requeued and count a failure. The other consumers go on.
 func TestDeadNodeLosesItsMessages(t *testing.T) { simulate(t, testDeadNodeLosesItsMessages) }
 
 func testDeadNodeLosesItsMessages(t *testing.T) {
@@ -444,7 +443,7 @@ func testWrongClocks(t *testing.T) {
 		}
 	}
 	for round := range 3 {
-		b.gather(uint64(round+1), 3) // the metadata group and both queues
+		b.moveLeadersTo(uint64(round+1), 3) // the metadata group and both queues
 		for i := range 3 {
 			id := fmt.Sprint(round, "-", i)
 			if err := b.at(i).Publish(ctx, bourse.Message{RoutingKey: "q", ID: id}); err != nil {
@@ -467,7 +466,7 @@ func testWrongClocks(t *testing.T) {
 	}
 }
 
-// Close brings back what consumers hold, without a failure, also if they end at the same moment.
+// Close requeues the unacked messages of consumers without counting a failure, also if the consumers end at the same moment.
 func TestCloseBesideConsumers(t *testing.T) { simulate(t, testCloseBesideConsumers) }
 
 func testCloseBesideConsumers(t *testing.T) {

@@ -65,7 +65,7 @@ func TestBackupHasEverything(t *testing.T) {
 			c.ok(c.next().Pause(c.ctx, "paused"))
 			c.ok(c.get("jobs").AckSync(c.ctx))
 			c.ok(c.get("jobs").Reject("no"))
-			c.comes(bourse.ParkingQueue, func(s bourse.QueueStats) bool { return s.Ready == 1 })
+			c.awaitStats(bourse.ParkingQueue, func(s bourse.QueueStats) bool { return s.Ready == 1 })
 			c.get("jobs")
 
 			for _, b := range c.all {
@@ -74,7 +74,7 @@ func TestBackupHasEverything(t *testing.T) {
 				r.is(r.next().Check(bourse.Queue{Name: "replies"}), bourse.ErrNotFound)
 				r.put(bourse.Message{RoutingKey: "jobs"}, "done") // a duplicate
 				r.equal("[delayed ready unacked]", slices.Sorted(slices.Values(r.idsIn("jobs"))))
-				r.comes("jobs", func(s bourse.QueueStats) bool { return s.Delayed == 1 && s.Ready == 2 })
+				r.awaitStats("jobs", func(s bourse.QueueStats) bool { return s.Delayed == 1 && s.Ready == 2 })
 				d := r.get("jobs")
 				r.equal("unacked 10000 2", d.ID, len(d.Body), d.Deliveries)
 				status, err := r.next().Status(r.ctx, "jobs", "done")
@@ -82,7 +82,7 @@ func TestBackupHasEverything(t *testing.T) {
 				r.equal("done", status.State)
 				r.equal("jobs", r.get(bourse.ParkingQueue).Deaths[0].Queue)
 				r.equal("[first second]", r.idsIn("shards"))
-				r.comes("paused", func(s bourse.QueueStats) bool { return s.Paused && s.Ready == 1 })
+				r.awaitStats("paused", func(s bourse.QueueStats) bool { return s.Paused && s.Ready == 1 })
 				r.ok(r.next().Compact(r.ctx))
 				r.equal("[waits]", r.restored(r.backup(r.next())).idsIn("paused"))
 			}
@@ -100,7 +100,7 @@ func testBackupCompletesTransfers(t *testing.T) {
 		bourse.Queue{Name: "jobs", DeadLetter: bourse.DeadLetter{Exchange: "both"}}, bourse.Queue{Name: "parks"})
 	c.put(bourse.Message{RoutingKey: "parks"}, "replayed")
 	c.ok(c.get("parks").Reject("no"))
-	c.comes("parks", func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
+	c.awaitStats("parks", func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
 	drops := func(_ uint64, cmd []byte) bool {
 		receipt, transfers := machine.TransferIn(cmd)
 		return transfers && receipt.Queue == model.ParkingID+2 || model.CommandKind(cmd[0]) == model.CmdChange // to b
@@ -114,7 +114,7 @@ func testBackupCompletesTransfers(t *testing.T) {
 	until(t, "a has the dead letter and the run", func() bool { return len(c.idsIn("a")) == 2 })
 
 	r := c.restored(c.backup(c.next()))
-	r.comes("jobs", func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
+	r.awaitStats("jobs", func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
 	for _, id := range c.idsIn("a") {
 		for _, queue := range []string{"a", "b"} {
 			r.equal("1", len(slices.DeleteFunc(r.idsIn(queue), func(other string) bool { return other != id })))
@@ -123,7 +123,7 @@ func testBackupCompletesTransfers(t *testing.T) {
 	r.equal("[replayed] []", r.idsIn("parks"), r.idsIn(bourse.ParkingQueue))
 }
 
-// Messages keep dying from one group into the next, and a consumer acks those of another queue.
+// Messages are dead-lettered from one group into the next all the time, while a consumer acks those of another queue.
 func TestBackupUnderLoad(t *testing.T) { eachPlacement(t, backUpUnderLoad) }
 
 func backUpUnderLoad(t *testing.T, c *callers) {
@@ -175,7 +175,7 @@ func backUpUnderLoad(t *testing.T, c *callers) {
 		r := c.restored(x.backup)
 		copies := map[string]int{}
 		for _, queue := range chain {
-			r.comes(queue, func(s bourse.QueueStats) bool { return s.Dying == 0 })
+			r.awaitStats(queue, func(s bourse.QueueStats) bool { return s.Dying == 0 })
 			for _, id := range r.idsIn(queue) {
 				copies[id]++
 			}
@@ -207,5 +207,5 @@ func testBackupRoundTrip(t *testing.T) {
 	defer func() { c.ok(b.Close()) }()
 	r := c.restored(c.backup(b))
 	r.equal("[1 2] [3]", r.idsIn("a"), r.idsIn("b"))
-	r.comes("b", func(s bourse.QueueStats) bool { return s.Delayed == 1 })
+	r.awaitStats("b", func(s bourse.QueueStats) bool { return s.Delayed == 1 })
 }

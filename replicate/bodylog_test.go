@@ -13,7 +13,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// Goal: bodies take space in the log only while they are needed, and corrupt ones are noticed. Method: a cluster whose logs are weighed.
+// Goal: bodies take space in the log only while they are needed, and corrupt ones are noticed. Method: the sizes of a cluster's logs are
+// measured.
 
 // Bodies stay in the log, and are in no snapshot. A queue that is empty and idle keeps next to nothing.
 func TestBodiesStayInTheLogUntilFreed(t *testing.T) { simulate(t, testBodiesStayInTheLogUntilFreed) }
@@ -23,12 +24,12 @@ func testBodiesStayInTheLogUntilFreed(t *testing.T) {
 	l, size := &backlog{callers: newCallers(t, b.all...), b: b}, int64(0)
 	l.declare(bourse.Queue{Name: l.q})
 	l.add(0, 8000)
-	l.cut()
+	l.compactLogs()
 	for i := range l.n {
 		size += int64(len(bodyOf(i)))
 	}
 	for i, n := range b.nodes {
-		l.whole(i)
+		l.verifyAt(i)
 		for _, log := range n.groups.AllHosted() {
 			l.equal("true", log.Replica().SnapshotBytes() < size/20)
 		}
@@ -41,10 +42,10 @@ func testBodiesStayInTheLogUntilFreed(t *testing.T) {
 	}
 }
 
-// Damage that is found while the node runs ends it for good, unless it is told to go on.
-func TestDamageWhileRunning(t *testing.T) { simulate(t, testDamageWhileRunning) }
+// Corruption that is found while the node runs stops it permanently, unless Config.KeepDamaged is set.
+func TestCorruptionWhileRunning(t *testing.T) { simulate(t, testCorruptionWhileRunning) }
 
-func testDamageWhileRunning(t *testing.T) {
+func testCorruptionWhileRunning(t *testing.T) {
 	c, l := newCluster(t), newCallers(t)
 	c.cfgs[0].CacheBytes = -1
 	c.cfgs[1].CacheBytes = -1

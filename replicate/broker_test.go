@@ -18,7 +18,7 @@ import (
 // middle of publishing and consuming loses nothing that was confirmed. Method: three brokers in this process; a call goes from
 // broker to broker until one leads; the one that leads a queue is closed half way; then everything is drained and compared.
 
-// laterClock goes as the system's clock does, from another time on.
+// laterClock runs at the speed of the system's clock, but starts at another time.
 type laterClock struct{ from, start time.Time }
 
 func (c laterClock) Now() time.Time { return c.from.Add(time.Since(c.start)) }
@@ -27,7 +27,7 @@ func (c laterClock) AfterFunc(d time.Duration, f func()) func() bool {
 	return time.AfterFunc(d, f).Stop
 }
 
-// steppedClock is the system's clock, corrected by some time, which does not affect elapsed time. skip does.
+// steppedClock is the system's clock plus an offset. The offset changes only the wall time, whereas skip also advances the elapsed time.
 type steppedClock struct {
 	start   time.Time
 	by      atomic.Int64
@@ -103,7 +103,7 @@ func (c *cluster) startBrokers(t *testing.T, prepare func(*Node)) *brokers {
 		prepare(n)
 	}
 	b := &brokers{cluster: c, all: make([]*bourse.Broker, len(c.nodes))}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i, n := range c.nodes {
@@ -123,7 +123,7 @@ func (c *cluster) startBrokers(t *testing.T, prepare func(*Node)) *brokers {
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			b.tellState()
+			b.logState()
 		}
 		b.closeAll(t)
 	})
@@ -147,10 +147,10 @@ func (b *brokers) close(t *testing.T, i int) {
 	}
 }
 
-// elsewhere is what a broker says that does not lead, was closed, or has not heard of the queue yet.
+// elsewhere has the errors of a broker that does not lead, was closed, or has not heard of the queue yet.
 var elsewhere = []error{bourse.ErrNotLeader, bourse.ErrClosed, bourse.ErrNotFound, bourse.ErrUnroutable}
 
-// leads calls f with one broker after the other until one does not say that it does not lead.
+// leads calls f with each broker in turn, until it finds the one that leads.
 func (b *brokers) leads(f func(i int, broker *bourse.Broker) error) error {
 	err := errors.New("no broker leads")
 	poll(func() bool {
@@ -175,7 +175,7 @@ func TestBrokerLeaderClosed(t *testing.T) { simulate(t, testBrokerLeaderClosed) 
 
 func testBrokerLeaderClosed(t *testing.T) {
 	b := startBrokers(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*hangTimeout)
 	defer cancel()
 	queues := []string{"a", "b"}
 	err := b.leads(func(_ int, broker *bourse.Broker) error {
@@ -297,7 +297,7 @@ func TestBrokerBehindDropsNothing(t *testing.T) { simulate(t, testBrokerBehindDr
 
 func testBrokerBehindDropsNothing(t *testing.T) {
 	b := startBrokers(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*hangTimeout)
 	defer cancel()
 	if err := b.leads(func(_ int, broker *bourse.Broker) error {
 		return broker.Declare(ctx, bourse.Queue{Name: "q"})
@@ -367,7 +367,7 @@ func TestBrokerDeadLetterAcrossGroups(t *testing.T) { simulate(t, testBrokerDead
 
 func testBrokerDeadLetterAcrossGroups(t *testing.T) {
 	b := startBrokers(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*hangTimeout)
 	defer cancel()
 	err := b.leads(func(_ int, broker *bourse.Broker) error {
 		return broker.Declare(ctx, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
@@ -407,10 +407,10 @@ func TestBrokerQueueExpires(t *testing.T) { simulate(t, testBrokerQueueExpires) 
 
 func testBrokerQueueExpires(t *testing.T) {
 	b := startBrokers(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*hangTimeout)
 	defer cancel()
 	def := bourse.Queue{Name: "q", Expires: 2 * timing.MinLease}
-	const queue = 3 // the shard: the metadata group and the parking queue come before
+	const queue = 3 // the group: the metadata group and the parking queue come before
 	if err := b.at(0).Declare(ctx, def); err != nil {
 		t.Fatal(err)
 	}
@@ -420,13 +420,13 @@ func testBrokerQueueExpires(t *testing.T) {
 		}
 	}
 	until(t, "all nodes know the queue", known(true))
-	moves := func(shard, to uint64) {
+	moves := func(groupID, to uint64) {
 		var asked time.Time
-		until(t, fmt.Sprintf("node %d leads shard %d", to, shard), func() bool {
-			leader := b.nodes[0].Leader(shard)
+		until(t, fmt.Sprintf("node %d leads group %d", to, groupID), func() bool {
+			leader := b.nodes[0].Leader(groupID)
 			if leader != 0 && leader != to && time.Since(asked) > 6*b.cfgs[0].RTT {
 				asked = time.Now()
-				_ = b.nodes[leader-1].MoveLeader(shard, to)
+				_ = b.nodes[leader-1].MoveLeader(groupID, to)
 			}
 			return leader == to
 		})

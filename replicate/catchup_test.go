@@ -66,7 +66,7 @@ func (l *backlog) has(node int) {
 		q, _ := l.b.at(node).QueueStats(l.q)
 		return int(q.Ready) == l.n
 	})
-	l.whole(node)
+	l.verifyAt(node)
 }
 
 func TestCatchUpSendsWhatIsMissing(t *testing.T) {
@@ -76,14 +76,14 @@ func TestCatchUpSendsWhatIsMissing(t *testing.T) {
 			l, m := meteredBacklog(t, off...)
 			l.add(0, 3000)
 			l.has(2)
-			l.cut()
+			l.compactLogs()
 			l.add(0, 3000) // the third node has these in its log, and the first ones in its snapshot
 			l.has(2)
 			for round := range 2 { // in the second one it builds on a snapshot that it has received
 				had := l.n
 				l.stop(2)
 				l.add(0, 500)
-				l.cut()
+				l.compactLogs()
 				for i := range 2 - 2*round { // the others forget what they knew about it
 					l.stop(i)
 					l.ok(l.b.startNode(i))
@@ -114,7 +114,7 @@ func testCatchUpAfterBrokenTransfers(t *testing.T) {
 	l.has(2)
 	l.stop(2)
 	l.add(0, 4000)
-	l.cut()
+	l.compactLogs()
 	m.breaks.Store(2)
 	l.ok(l.resume())
 	l.has(2)

@@ -46,7 +46,7 @@ type cluster struct {
 	pebble  []uint64 // the nodes with Dragonboat's log store; they need real time too
 	log     func(i int, small *raftlog.Options)
 	prepare func(*Config) // is called before a node starts, and may set its seams
-	hasty   bool          // start does not wait for the cluster to form
+	noWait  bool          // start does not wait for the cluster to form
 
 	memoryLimit int64 // of the brokers of try
 
@@ -139,7 +139,7 @@ func (c *cluster) boot(cfg Config, log raftlog.Options) (*Node, error) {
 
 // start starts the fixed members that are down.
 func (c *cluster) start() error {
-	forms := !c.hasty && !slices.ContainsFunc(c.nodes, func(n *Node) bool { return n != nil })
+	forms := !c.noWait && !slices.ContainsFunc(c.nodes, func(n *Node) bool { return n != nil })
 	for i, n := range c.nodes {
 		if n == nil {
 			if err := c.startNode(i); err != nil {
@@ -156,7 +156,7 @@ func (c *cluster) start() error {
 			})
 		})
 	}
-	c.hasty = true
+	c.noWait = true
 	return nil
 }
 
@@ -323,9 +323,9 @@ func (c *cluster) host(node uint64, h *config.NodeHostConfig) {
 	}
 }
 
-// tellState logs what the nodes are doing. A hang is seldom easy to repeat, so the first one has to show its cause. In real time, high
+// logState logs what the nodes are doing. A hang is seldom easy to repeat, so the first one has to show its cause. In real time, high
 // terms mean that the nodes were short of CPU.
-func (c *cluster) tellState() {
+func (c *cluster) logState() {
 	var b strings.Builder
 	for _, n := range c.nodes {
 		if n == nil || !n.host.Running() || n.stopper.Stopped() {
@@ -346,17 +346,17 @@ func accepting(l bourse.Log) bool {
 	return l.(*group.Log).Refusal() == nil
 }
 
-// gather makes a node lead the shards from 1 to last.
-func (c *cluster) gather(node, last uint64) {
+// moveLeadersTo makes a node lead the groups from 1 to last.
+func (c *cluster) moveLeadersTo(node, last uint64) {
 	c.tb.Helper()
 	asked := map[uint64]time.Time{}
-	until(c.tb, fmt.Sprintf("node %d leads %d shards", node, last), func() bool {
+	until(c.tb, fmt.Sprintf("node %d leads %d groups", node, last), func() bool {
 		all := true
-		for shard := uint64(1); shard <= last; shard++ {
-			leader := c.nodes[node-1].Leader(shard)
-			if leader != 0 && leader != node && time.Since(asked[shard]) > 6*c.cfgs[0].RTT {
-				asked[shard] = time.Now()
-				_ = c.nodes[leader-1].MoveLeader(shard, node)
+		for groupID := uint64(1); groupID <= last; groupID++ {
+			leader := c.nodes[node-1].Leader(groupID)
+			if leader != 0 && leader != node && time.Since(asked[groupID]) > 6*c.cfgs[0].RTT {
+				asked[groupID] = time.Now()
+				_ = c.nodes[leader-1].MoveLeader(groupID, node)
 			}
 			all = all && leader == node
 		}
@@ -365,10 +365,10 @@ func (c *cluster) gather(node, last uint64) {
 }
 
 // snapshotGroup makes a node take a snapshot of a group, unless it has one of that state.
-func snapshotGroup(n *Node, shard uint64) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func snapshotGroup(n *Node, groupID uint64) error {
+	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 	defer cancel()
-	_, err := n.host.NodeHost().SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
+	_, err := n.host.NodeHost().SyncRequestSnapshot(ctx, groupID, dragonboat.SnapshotOption{})
 	if errors.Is(err, dragonboat.ErrRejected) {
 		return nil
 	}
@@ -394,8 +394,8 @@ func seamsOf(tb testing.TB) seam.Seams {
 	return seam.Seams{Listen: w.Listen, Dial: w.Dial, Lookup: w.Lookup, Log: smallLog}
 }
 
-// patience is how long these tests wait for what must happen.
-const patience = testkit.Timeout
+// hangTimeout is how long these tests wait for what must happen.
+const hangTimeout = testkit.Timeout
 
 // Short names for the helpers that nearly every test uses.
 var (
@@ -427,8 +427,8 @@ func movedTo(cfg Config, address string) Config {
 }
 
 // storedRange returns the index before the first entry of a node's log of a group, and that of the last entry.
-func storedRange(n *Node, shard uint64) (before, last uint64) {
-	if l := n.groups.Hosted(shard); l != nil {
+func storedRange(n *Node, groupID uint64) (before, last uint64) {
+	if l := n.groups.Hosted(groupID); l != nil {
 		return l.StoredRange()
 	}
 	return 0, 0

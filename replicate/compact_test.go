@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Goal: Compact leaves about the bodies that wait, and these survive a restart. Method: two queues of one group share their log entries,
+// Goal: Compact leaves little more than the backlog, which survives a restart. Method: two queues of one group share their log entries,
 // and one is purged. That leaves less garbage than a snapshot would pack by itself.
 func TestCompactShrinksTheDirectory(t *testing.T) { simulate(t, testCompactShrinksTheDirectory) }
 

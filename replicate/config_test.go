@@ -298,7 +298,7 @@ func testDirectoryBehindALink(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.nodes[0].Open(t.Context(), 1, enginetest.NewMachine()); err != nil {
-		t.Errorf("a shard behind the switched link: %v", err)
+		t.Errorf("a group behind the switched link: %v", err)
 	}
 	if entries, err := os.ReadDir(at("v2")); err != nil || len(entries) > 0 {
 		t.Errorf("in the directory of somebody else: %v, %v", entries, err)

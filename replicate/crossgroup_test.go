@@ -19,32 +19,32 @@ import (
 // Goal: what concerns several Raft groups, or all nodes, happens once and is seen everywhere. Method: three brokers, whose commands a test
 // can drop, and whose replicas it can hold up.
 
-// meddled is a cluster for that.
-type meddled struct {
+// interceptedCluster is three brokers whose commands a test can inspect and drop.
+type interceptedCluster struct {
 	*brokers
-	engines []*tapped
+	engines []*inspectedEngine
 	drops   atomic.Pointer[func(node uint64, cmd []byte) bool]
 }
 
-type meddledNode struct {
-	*tapped
-	of *meddled
+type interceptedNode struct {
+	*inspectedEngine
+	of *interceptedCluster
 }
 
-type meddledLog struct {
+type interceptedLog struct {
 	*group.Log
-	of   *meddled
+	of   *interceptedCluster
 	node uint64
 }
 
 var errDropped = errors.New("dropped by the test")
 
-func (n meddledNode) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
-	l, err := n.tapped.Open(ctx, shard, m)
+func (n interceptedNode) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
+	l, err := n.inspectedEngine.Open(ctx, groupID, m)
 	if err != nil {
 		return nil, err
 	}
-	return meddledLog{l.(*group.Log), n.of, n.Node()}, nil
+	return interceptedLog{l.(*group.Log), n.of, n.Node()}, nil
 }
 
 // encoded is a proposal whose command was looked at.
@@ -55,7 +55,7 @@ type encoded struct {
 
 func (p encoded) AppendTo(dst []byte) []byte { return append(dst, p.cmd...) }
 
-func (l meddledLog) Propose(p bourse.Proposal) error {
+func (l interceptedLog) Propose(p bourse.Proposal) error {
 	cmd := p.AppendTo(nil)
 	if drops := l.of.drops.Load(); drops != nil && (*drops)(l.node, cmd) {
 		return errDropped
@@ -63,14 +63,14 @@ func (l meddledLog) Propose(p bourse.Proposal) error {
 	return l.Log.Propose(encoded{p, cmd})
 }
 
-func startMeddled(t *testing.T) (*meddled, *callers) {
-	b := &meddled{brokers: &brokers{cluster: newCluster(t)}}
+func startMeddled(t *testing.T) (*interceptedCluster, *callers) {
+	b := &interceptedCluster{brokers: &brokers{cluster: newCluster(t)}}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
 	for _, n := range b.nodes {
-		e := &tapped{member: n, machines: map[uint64]bourse.Machine{}}
-		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: meddledNode{e, b}})
+		e := &inspectedEngine{member: n, machines: map[uint64]bourse.Machine{}}
+		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: interceptedNode{e, b}})
 		c.ok(err)
 		b.engines = append(b.engines, e)
 		b.all = append(b.all, broker)
@@ -80,7 +80,7 @@ func startMeddled(t *testing.T) (*meddled, *callers) {
 }
 
 // interrupt drops all commands of a kind. tried reports whether a node has proposed one.
-func (b *meddled) interrupt(kind model.CommandKind) (tried func(node uint64) bool) {
+func (b *interceptedCluster) interrupt(kind model.CommandKind) (tried func(node uint64) bool) {
 	var nodes [4]atomic.Bool
 	drops := func(node uint64, cmd []byte) bool {
 		if model.CommandKind(cmd[0]) == kind {
@@ -92,16 +92,16 @@ func (b *meddled) interrupt(kind model.CommandKind) (tried func(node uint64) boo
 	return func(node uint64) bool { return nodes[node].Load() }
 }
 
-// eachLeads has each node lead until it has tried, and then ends the interruption.
-func (b *meddled) eachLeads(shards uint64, tried func(uint64) bool) {
+// eachLeads makes each node the leader in turn, until that node has proposed the dropped command. Then it stops dropping commands.
+func (b *interceptedCluster) eachLeads(groups uint64, tried func(uint64) bool) {
 	for node := uint64(1); node <= 3; node++ {
-		until(b.tb, "the next leader has sent it too", func() bool { b.gather(node, shards); return tried(node) })
+		until(b.tb, "the next leader has sent it too", func() bool { b.moveLeadersTo(node, groups); return tried(node) })
 	}
 	b.drops.Store(nil)
 }
 
 // forgets waits until a queue has got a message and its group has no receipts.
-func (b *meddled) forgets(c *callers, queue string) {
+func (b *interceptedCluster) forgets(c *callers, queue string) {
 	for i, e := range b.engines {
 		until(c, "the receipts are gone", func() bool {
 			s, _ := b.at(i).QueueStats(queue)
@@ -115,7 +115,7 @@ func TestDeadLetterAndReplayArriveOnce(t *testing.T) { simulate(t, testDeadLette
 
 func testDeadLetterAndReplayArriveOnce(t *testing.T) {
 	b, c := startMeddled(t)
-	c.mortal(bourse.Queue{})
+	c.declareWithDeadLetters(bourse.Queue{})
 	c.put(to(c.q), "a")
 	tried := b.interrupt(model.CmdForwarded)
 	c.ok(c.get(c.q).Reject("bad"))
@@ -135,13 +135,13 @@ func testDeadLetterAndReplayArriveOnce(t *testing.T) {
 	b.forgets(c, c.q)
 }
 
-func TestFireArrivesOnce(t *testing.T) { simulate(t, testFireArrivesOnce) }
+func TestScheduleRunArrivesOnce(t *testing.T) { simulate(t, testScheduleRunArrivesOnce) }
 
-func testFireArrivesOnce(t *testing.T) {
+func testScheduleRunArrivesOnce(t *testing.T) {
 	b, c := startMeddled(t)
 	s := bourse.Schedule{Name: "s", Every: time.Second, CatchUp: bourse.CatchUpAll, Message: to(c.q)}
 	c.declare(bourse.Queue{Name: c.q}, s)
-	c.comes(c.q, ready(1))
+	c.awaitStats(c.q, ready(1))
 	b.eachLeads(1, b.interrupt(model.CmdScheduleRun))
 	c.ok(c.next().Delete(c.ctx, s))
 	b.forgets(c, c.q)
@@ -153,16 +153,16 @@ func testFireArrivesOnce(t *testing.T) {
 	}
 }
 
-// holdUp keeps the replica of a shard at a node from applying, while node 1 leads all groups. The node has heard of the leader by then,
-// and has caught up with it. Else its next publish would wait for the metadata group, as after any election.
-func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
-	b.gather(1, uint64(len(b.nodes[0].groups.AllHosted())))
-	l := b.nodes[i].groups.Hosted(shard)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// blockApply keeps a node's replica of a group from applying entries, while node 1 leads all groups. It first waits until the node knows
+// the leader and has caught up. Otherwise the node's next publish would wait for the metadata group, as after any election.
+func (b *brokers) blockApply(i int, groupID uint64) (goOn func()) {
+	b.moveLeadersTo(1, uint64(len(b.nodes[0].groups.AllHosted())))
+	l := b.nodes[i].groups.Hosted(groupID)
+	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 	defer cancel()
 	until(b.tb, "the node has caught up with the leader", func() bool {
-		leader, term, known, _ := b.nodes[i].host.LeaderOf(shard)
-		told, _ := controlsOf(b.nodes[i]).elected.Load(shard)
+		leader, term, known, _ := b.nodes[i].host.LeaderOf(groupID)
+		told, _ := controlsOf(b.nodes[i]).elected.Load(groupID)
 		heard := known && told == [2]uint64{term, leader}
 		return heard && l.CatchUp(ctx) == nil && !l.Behind()
 	})
@@ -170,8 +170,8 @@ func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
 	return sync.OnceFunc(l.Replica().Unlock)
 }
 
-// briefly is for a call that must not succeed.
-func (c *callers) briefly() context.Context {
+// shortContext returns a context with a short timeout, for a call that must not succeed.
+func (c *callers) shortContext() context.Context {
 	ctx, cancel := context.WithTimeout(c.ctx, 300*time.Millisecond)
 	c.Cleanup(cancel)
 	return ctx
@@ -186,22 +186,22 @@ func testNodeThatLagsSaysNothingStale(t *testing.T) {
 		bourse.Binding{Exchange: c.x, Queue: c.r})
 	c.put(bourse.Message{Exchange: c.x}, "a b c") // all have joined
 
-	goOn := b.holdUp(2, 4) // q; another goroutine of Dragonboat applies the metadata group
+	goOn := b.blockApply(2, 4) // q; another goroutine of Dragonboat applies the metadata group
 	defer goOn()
 	c.ok(b.at(0).Publish(c.ctx, bourse.Message{RoutingKey: c.q, ID: "new"}))
-	_, err := b.at(2).Find(c.briefly(), c.q, "new")
+	_, err := b.at(2).Find(c.shortContext(), c.q, "new")
 	c.is(err, context.DeadlineExceeded)
 	goOn()
 
-	goOn = b.holdUp(2, 1)
+	goOn = b.blockApply(2, 1)
 	defer goOn()
 	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "missed"}))
 	binding := bourse.Binding{Exchange: c.x, Queue: c.q}
-	c.is(b.at(0).Declare(c.briefly(), binding), context.DeadlineExceeded)
+	c.is(b.at(0).Declare(c.shortContext(), binding), context.DeadlineExceeded)
 	// The node's computer was suspended for a lease, so the others may not have waited for it.
 	controlsOf(b.nodes[2]).slept.Store(int64(timing.MinLease))
 	b.nodes[2].suspends.At(timing.MinLease)
-	c.is(b.at(2).Publish(c.briefly(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
+	c.is(b.at(2).Publish(c.shortContext(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
 	goOn()
 	c.declare(binding)
 	c.put(bourse.Message{Exchange: c.x}, "d e f")
@@ -209,7 +209,7 @@ func testNodeThatLagsSaysNothingStale(t *testing.T) {
 	c.drain(c.q, "new d e f")
 }
 
-// A large Declare keeps a catalogue busy for a second if that has missed its draft.
+// A large Declare keeps a replica of the metadata group busy for a second, if that replica has missed the draft.
 func TestBusyMetadataGroupHoldsUpNoQueue(t *testing.T) {
 	simulate(t, testBusyMetadataGroupHoldsUpNoQueue)
 }
@@ -223,7 +223,7 @@ func testBusyMetadataGroupHoldsUpNoQueue(t *testing.T) {
 		c.declare(bourse.Queue{Name: queues[i]})
 		c.drain(queues[i], "")
 	}
-	defer b.holdUp(2, 1)()
+	defer b.blockApply(2, 1)()
 	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: c.x}))
 	for _, queue := range queues {
 		s := c.subscribe(queue, 1)
@@ -242,7 +242,7 @@ func testReplicaThatLagsHoldsUpOnlyItsNode(t *testing.T) {
 	c.declare(bourse.Exchange{Name: c.x}, bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r, AtomicSet: "set"},
 		bourse.Binding{Exchange: c.x, Queue: c.q})
 	c.put(bourse.Message{Exchange: c.x}, "a b c")
-	goOn := b.holdUp(2, 4) // another goroutine of Dragonboat applies the metadata group and q
+	goOn := b.blockApply(2, 4) // another goroutine of Dragonboat applies the metadata group and q
 	defer goOn()
 	bound := make(chan error, 1)
 	go func() {
@@ -250,7 +250,7 @@ func testReplicaThatLagsHoldsUpOnlyItsNode(t *testing.T) {
 	}()
 	until(t, "Declare returns", func() bool { return len(bound) > 0 })
 	c.ok(<-bound)
-	c.is(b.at(2).Publish(c.briefly(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
+	c.is(b.at(2).Publish(c.shortContext(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
 }
 
 func TestQueuesFollowTheirSession(t *testing.T) { simulate(t, testQueuesFollowTheirSession) }
@@ -266,8 +266,8 @@ func testQueuesFollowTheirSession(t *testing.T) {
 	c.put(to(c.x), "a")
 	epoch := owner.take(active, "a").Epoch()
 	c.put(to(c.q), "a b")
-	b.gather(1, 3)
-	b.gather(2, 3)
+	b.moveLeadersTo(1, 3)
+	b.moveLeadersTo(2, 3)
 	c.refuses(c.q, bourse.ErrLocked)
 	c.is(c.next().Delete(c.ctx, own), bourse.ErrLocked)
 	owner.equal("a", owner.get(c.q).ID)

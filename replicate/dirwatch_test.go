@@ -43,21 +43,21 @@ func testDirectoryChangesUnderRunningNode(t *testing.T) {
 	l.stop(2)
 	oldIdentity, err := os.ReadFile(filepath.Join(dir, datadir.IdentityFile))
 	l.ok(err)
-	l.only(2)
+	l.startOnly(2)
 	for _, change := range []func() error{
 		func() error { return os.WriteFile(filepath.Join(dir, datadir.IdentityFile), oldIdentity, 0o600) },
 		func() error { return os.Remove(filepath.Join(dir, datadir.IdentityFile)) },
 		func() error { return os.Remove(filepath.Join(log, datadir.LogFormatFile)) },
 	} {
-		l.whole(2)
+		l.verifyAt(2)
 		l.awaitFeatures(2)
 		l.ok(c.nodes[2].identity.WithFile(func(*datadir.IdentityStore) error { return change() }))
 		until(t, "the process ends", func() bool { return len(exits) > 0 })
 		l.equal("true", strings.Contains((<-exits).Error(), "was deleted, moved or replaced"))
 		l.kill(2)
-		l.only(2)
+		l.startOnly(2)
 	}
-	l.whole(2)
+	l.verifyAt(2)
 	l.equal("3", recordOf(c.nodes[2]).Generation)
 }
 
@@ -128,9 +128,9 @@ func testWrongSettingsAndCorruptFeatures(t *testing.T) {
 	text, err := os.ReadFile(path)
 	l.ok(err)
 	l.ok(os.WriteFile(path, bytes.Replace(text, []byte("job"), []byte("kob"), 1), 0o600))
-	l.only(2)
+	l.startOnly(2)
 	l.awaitFeatures(2)
-	l.whole(2)
+	l.verifyAt(2)
 	l.equal("0", recordOf(c.nodes[2]).Generation)
 }
 
@@ -142,10 +142,10 @@ func testKeepingTheConflictingNode(t *testing.T) {
 	l := newBacklog(t, c)
 	l.kill(0, 1, 2)
 	first, second := l.copyOf(0), l.copyOf(1)
-	l.only(0, 1, 2)
+	l.startOnly(0, 1, 2)
 	l.add(2, 5)
 	l.allWhole()
-	l.cut()
+	l.compactLogs()
 	l.add(2, 5)
 	until(t, "node 3 has exchanged messages with both", func() bool {
 		return c.nodes[2].identity.Carries(1) && c.nodes[2].identity.Carries(2)
@@ -153,13 +153,13 @@ func testKeepingTheConflictingNode(t *testing.T) {
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir = first
 	c.cfgs[1].Dir = second
-	l.only(0, 1)
+	l.startOnly(0, 1)
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "fork"}))
 	served := uint64(time.Now().UnixMilli())
 	until(t, "the copies have noted that they serve", func() bool {
 		return recordOf(c.nodes[0]).Marks.Served > served && recordOf(c.nodes[1]).Marks.Served > served
 	})
-	l.only(2)
+	l.startOnly(2)
 	for _, n := range c.nodes {
 		awaitProblem(t, n, problems.StaleData, "only copy of confirmed messages")
 		awaitProblem(t, n, problems.StaleData, fencing.ConflictRemedy)
@@ -176,9 +176,9 @@ func testKeepingTheConflictingNode(t *testing.T) {
 	for _, cfg := range c.cfgs {
 		l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.RestoredFile), nil, 0o600))
 	}
-	l.only(2, 0)
+	l.startOnly(2, 0)
 	awaitProblem(t, c.nodes[2], problems.StaleData, "only copy") // node 2 might still have the other history
-	l.only(1)
+	l.startOnly(1)
 	l.allWhole()
 	l.add(2, 1)
 	l.allWhole()

@@ -287,7 +287,7 @@ func (s *smallDisks) snapshotOnLargeDisks(queue string) {
 		index := l.Replica().AppliedIndex()
 		until(s.T, "the group has taken a snapshot", func() bool {
 			cut := dragonboat.SnapshotOption{CompactionIndex: index - 1, OverrideCompactionOverhead: true}
-			_, _ = n.host.NodeHost().RequestSnapshot(l.ID(), cut, patience)
+			_, _ = n.host.NodeHost().RequestSnapshot(l.ID(), cut, hangTimeout)
 			return l.Replica().SnapshotIndex() >= index
 		})
 	}
@@ -298,8 +298,8 @@ func TestOneSmallDiskStopsNoOther(t *testing.T) { simulate(t, testOneSmallDiskSt
 func testOneSmallDiskStopsNoOther(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
-	shards := s.nodes[2].groups.AllHosted()
-	for _, l := range shards {
+	groups := s.nodes[2].groups.AllHosted()
+	for _, l := range groups {
 		until(t, "the small node leads", func() bool {
 			leader := s.nodes[2].Leader(l.ID())
 			if leader != 0 && leader != 3 {
@@ -318,7 +318,7 @@ func testOneSmallDiskStopsNoOther(t *testing.T) {
 	if s.reported(0, 0) || s.reported(0, 1) {
 		t.Fatal("more than one disk is reported")
 	}
-	for _, l := range shards {
+	for _, l := range groups {
 		until(t, "another node leads", func() bool { return s.nodes[0].Leader(l.ID())%3 != 0 })
 	}
 
@@ -355,19 +355,19 @@ func testSmallDiskAfterBrokenTransfers(t *testing.T) {
 	const last = 50_000
 	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "jobs", Body: s.body[:last]}))
 	stats, _ := s.at(0).QueueStats("jobs")
-	shard := uint64(stats.Shard)
+	groupID := uint64(stats.Shard)
 	lastReserve := small.space.State().SegmentBytes / 16
 	for small.space.Measure().Room > lastReserve/2+last*7/4 {
-		garbage, err := small.host.LogStore().Put(shard, s.body[:last/8])
+		garbage, err := small.host.LogStore().Put(groupID, s.body[:last/8])
 		s.ok(err)
 		small.host.LogStore().Release(garbage...)
 	}
-	if small.space.RoomForBlocks(shard, 0, last, 0) {
+	if small.space.RoomForBlocks(groupID, 0, last, 0) {
 		t.Fatal("a transfer may begin that leaves less than its size if it breaks")
 	}
 	s.settle(0, "jobs", count, (*bourse.Delivery).Ack)
 	for _, n := range s.nodes[:2] { // the first cut for a degraded member is made whatever it frees
-		until(t, "the log is cut", func() bool { before, _ := storedRange(n, shard); return before > uint64(count) })
+		until(t, "the log is cut", func() bool { before, _ := storedRange(n, groupID); return before > uint64(count) })
 	}
 	s.snapshotOnLargeDisks("jobs")
 	s.settle(0, "jobs", 1, (*bourse.Delivery).Ack)

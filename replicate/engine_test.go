@@ -13,17 +13,17 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/group"
 )
 
-// lead makes node i lead the shard; the logs are those of the nodes.
-func (c *cluster) lead(shard uint64, i int, logs []bourse.Log) bool {
+// lead makes node i lead the group; the logs are those of the nodes.
+func (c *cluster) lead(groupID uint64, i int, logs []bourse.Log) bool {
 	var asked time.Time
 	return poll(func() bool {
 		if accepting(logs[i]) {
 			return true
 		}
-		leader := c.nodes[i].Leader(shard)
+		leader := c.nodes[i].Leader(groupID)
 		if leader != 0 && leader != c.cfgs[i].NodeID && time.Since(asked) > 6*c.cfgs[i].RTT {
 			asked = time.Now()
-			_ = c.nodes[leader-1].MoveLeader(shard, c.cfgs[i].NodeID)
+			_ = c.nodes[leader-1].MoveLeader(groupID, c.cfgs[i].NodeID)
 		}
 		return false
 	})
@@ -39,14 +39,14 @@ type asEngine struct {
 
 func (e *asEngine) Placement() bourse.Placement { return e.nodes[0].Placement() }
 
-func (e *asEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *asEngine) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
 	var logs []bourse.Log
 	for i, n := range e.nodes {
 		use := m
 		if i > 0 {
 			use = enginetest.NewMachine()
 		}
-		l, err := n.Open(ctx, shard, use)
+		l, err := n.Open(ctx, groupID, use)
 		if err != nil {
 			for _, l := range logs {
 				_ = l.Close()
@@ -55,11 +55,11 @@ func (e *asEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bo
 		}
 		logs = append(logs, l)
 	}
-	if !e.lead(shard, 0, logs) {
-		return nil, fmt.Errorf("node 1 does not lead shard %d", shard)
+	if !e.lead(groupID, 0, logs) {
+		return nil, fmt.Errorf("node 1 does not lead group %d", groupID)
 	}
 	e.mu.Lock()
-	e.logs[shard] = logs
+	e.logs[groupID] = logs
 	e.mu.Unlock()
 	return &asLog{logs[0], logs[1:]}, nil
 }
@@ -103,10 +103,10 @@ func TestEngine(t *testing.T) {
 
 func engineHarness(c *cluster) enginetest.Harness {
 	var e *asEngine
-	log := func(shard uint64, i int) *group.Log {
+	log := func(groupID uint64, i int) *group.Log {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		return e.logs[shard][i].(*group.Log)
+		return e.logs[groupID][i].(*group.Log)
 	}
 	return enginetest.Harness{
 		Open: func() (bourse.Engine, error) {
@@ -114,17 +114,17 @@ func engineHarness(c *cluster) enginetest.Harness {
 			e = &asEngine{cluster: c, logs: map[uint64][]bourse.Log{}}
 			return e, c.start()
 		},
-		Snapshot: func(shard uint64) error {
+		Snapshot: func(groupID uint64) error {
 			for _, n := range c.nodes {
-				if err := snapshotGroup(n, shard); err != nil {
+				if err := snapshotGroup(n, groupID); err != nil {
 					return err
 				}
 			}
 			return nil
 		},
-		Follower: func(shard uint64) (bourse.Log, error) { return log(shard, 1), nil },
-		Held:     func(shard uint64) int { return log(shard, 0).Replica().Bodies().Len() },
+		Follower: func(groupID uint64) (bourse.Log, error) { return log(groupID, 1), nil },
+		Held:     func(groupID uint64) int { return log(groupID, 0).Replica().Bodies().Len() },
 		LateLead: true,
-		Patience: patience,
+		Patience: hangTimeout,
 	}
 }

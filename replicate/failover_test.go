@@ -17,14 +17,12 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
-// Goal: whatever happens to leaders and to single proposals, a stream of commands is
-// applied in order, and each says the truth about its end. Method: a stream of numbered
-// commands is proposed at whichever node leads, while something disturbs it. A refused
-// number is proposed again under a new try. At the end the machines of all nodes agree,
-// tries ascend, what was confirmed is there once, what was refused is not there, and what
-// is unknown is there at most once.
+// Goal: whatever happens to leaders and to single proposals, a stream of commands is applied in order, and each command reports its true
+// outcome. Method: numbered commands are proposed at whichever node leads, while a fault disturbs them. A refused number is proposed again
+// as a new try. At the end the machines of all nodes agree, and the tries are in order. A confirmed try is applied once, a refused one
+// never, and one with an unknown outcome at most once.
 
-// openAll opens shard 1 on the nodes that are up.
+// openAll opens group 1 on the nodes that are up.
 func (c *cluster) openAll() (logs []bourse.Log, ms []*enginetest.Machine) {
 	c.tb.Helper()
 	for _, n := range c.nodes {
@@ -68,7 +66,7 @@ func indexOf(logs []bourse.Log, l bourse.Log) int {
 	return -1
 }
 
-// crash stops a node without any order, as far as that can be done to a part of a process.
+// crash stops a node without an orderly shutdown, as far as that is possible within one process.
 func (c *cluster) crash(i int) {
 	c.nodes[i].host.NodeHost().Close()
 	_ = c.nodes[i].Close() // ends our side; Dragonboat complains of a second Close

@@ -19,15 +19,15 @@ func TestElectionWithoutTimers(t *testing.T) {
 	t.Parallel()
 	for _, size := range []uint64{3, 5} {
 		simulateCase(t, fmt.Sprint(size), func(t *testing.T) {
-			const shards = 4
+			const groups = 4
 			c := newClusterOf(t, size)
 			benchMust(c.start())
 			for _, n := range c.nodes {
 				control(n, func(c *controls) {
-					c.replicaConfig = func(s *config.Config) { s.ElectionRTT = uint64(2 * patience / n.cfg.RTT) }
+					c.replicaConfig = func(s *config.Config) { s.ElectionRTT = uint64(2 * hangTimeout / n.cfg.RTT) }
 				})
-				for shard := uint64(1); shard <= shards; shard++ {
-					_, err := n.Open(context.Background(), shard, enginetest.NewMachine())
+				for groupID := uint64(1); groupID <= groups; groupID++ {
+					_, err := n.Open(context.Background(), groupID, enginetest.NewMachine())
 					benchMust(err)
 				}
 			}
@@ -39,27 +39,27 @@ func TestElectionWithoutTimers(t *testing.T) {
 				})
 			})
 			// leaders waits until the nodes have the same leader and log in each group, and counts the groups by leader.
-			leaders := func(nodes []*Node, term uint64, nudge func(shard uint64)) map[uint64]int {
+			leaders := func(nodes []*Node, term uint64, nudge func(groupID uint64)) map[uint64]int {
 				count := map[uint64]int{}
-				for shard := uint64(1); shard <= shards; shard++ {
+				for groupID := uint64(1); groupID <= groups; groupID++ {
 					until(t, fmt.Sprint("a leader has opened its epoch in term ", term), func() bool {
-						nudge(shard)
+						nudge(groupID)
 						return !slices.ContainsFunc(nodes, func(n *Node) bool {
-							l := n.groups.AllHosted()[shard-1]
+							l := n.groups.AllHosted()[groupID-1]
 							l.Replica().Lock()
 							defer l.Replica().Unlock()
 							return l.Replica().EpochLocked() < term
 						})
 					})
-					leader, now := nodes[0].groups.AllHosted()[shard-1].LedBy()
+					leader, now := nodes[0].groups.AllHosted()[groupID-1].LedBy()
 					count[leader]++
 					if now != term {
-						t.Errorf("shard %d is in term %d, want %d", shard, now, term)
+						t.Errorf("group %d is in term %d, want %d", groupID, now, term)
 					}
 				}
 				return count
 			}
-			leaders(c.nodes, 2, func(shard uint64) { c.nodes[0].failover.Campaign(shard, 2, 1) })
+			leaders(c.nodes, 2, func(groupID uint64) { c.nodes[0].failover.Campaign(groupID, 2, 1) })
 			c.crash(0)
 			defer together(int(size)-1, func(i int) { c.crash(1 + i) }) // Close would try to hand over for 20 RTT
 			if count := leaders(c.nodes[1:], 3, func(uint64) {}); size == 3 && !maps.Equal(count, map[uint64]int{2: 2, 3: 2}) {

@@ -37,7 +37,7 @@ func flowsInBackup(t *testing.T, c *callers) {
 	defer stop()
 	c.ok(flowtest.AwaitBlocked(c.ctx, c.next()))
 	backups := map[*flowtest.Run]*bytes.Buffer{}
-	for i := range sized(3, 30) { // the first surely has waiting steps, and the others are taken while parcels are on their way
+	for i := range sized(3, 30) { // the first surely has waiting steps, and the others are taken while events are in flight
 		var backup *bytes.Buffer
 		fork := run.Fork(dataDir(t), func() { backup = c.backup(c.next()) })
 		backups[fork] = backup
@@ -75,11 +75,11 @@ func TestFlowsFromSnapshot(t *testing.T) { simulate(t, testFlowsFromSnapshot) }
 func testFlowsFromSnapshot(t *testing.T) {
 	b, run := startGroups(t, 1), newFlowRun(t)
 	c := newCallers(t, b.at(0))
-	const parking, shards = 2, 3
+	const parking, groups = 2, 3
 	command := func() { c.is(flow.Cancel(c.ctx, b.at(0), "none"), bourse.ErrNotFound) } // in the group of the parking queue
 	c.ok(flowtest.Block(c.ctx, b.at(0)))
 	command()
-	b.gather(1, shards)
+	b.moveLeadersTo(1, groups)
 
 	// Node 3 gets nothing from the others until the log with the flows is gone.
 	mend := b.cutOff(3)
@@ -94,7 +94,7 @@ func testFlowsFromSnapshot(t *testing.T) {
 		})
 	}
 	mend()
-	b.gather(3, shards)
+	b.moveLeadersTo(3, groups)
 	c.ok(run.Finish(c.ctx, b.at(2)))
 }
 
@@ -113,7 +113,7 @@ func flowsLoseQueue(t *testing.T, c *callers) {
 		})
 		c.ok(err)
 	}
-	c.comes(c.q, ready(2))
+	c.awaitStats(c.q, ready(2))
 	c.ok(c.next().Delete(c.ctx, bourse.Queue{Name: c.q}))
 	c.declare(bourse.Queue{Name: c.q}) // another queue, which gets no step
 	s := c.subscribe(c.r, 1)

@@ -176,7 +176,7 @@ func (n *volumeNode) kill() {
 // try gives an order. If it fails it kills the node, so that no order waits for ever.
 func (n *volumeNode) try(order ...any) (count int, err error) {
 	process := n.cmd.Process
-	defer time.AfterFunc(patience, func() { _ = process.Kill() }).Stop()
+	defer time.AfterFunc(hangTimeout, func() { _ = process.Kill() }).Stop()
 	fmt.Fprintln(n.in, order...)
 	if !n.out.Scan() {
 		return 0, fmt.Errorf("node %d has ended at %v", n.cfg.NodeID, order)
@@ -222,8 +222,8 @@ func (n *volumeNode) free() int64 {
 	return int64(s.Bavail) * int64(s.Bsize)
 }
 
-// occupy does what another program would that takes all free space.
-func (n *volumeNode) occupy() {
+// fillVolume does what another program would that takes all free space.
+func (n *volumeNode) fillVolume() {
 	f, err := os.OpenFile(filepath.Join(n.volume, "other"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	benchMust(err)
 	defer f.Close()
@@ -284,7 +284,7 @@ func TestFullVolumes(t *testing.T) {
 		confirmed := nodes[0].ask("fill", 60)
 		for range 4 {
 			for _, n := range nodes {
-				n.occupy()
+				n.fillVolume()
 				n.kill()
 				n.start()
 			}
@@ -337,15 +337,15 @@ func TestFilesAreWrittenOnAFullVolume(t *testing.T) {
 	defer datadir.Unclaim(n.volume)
 	benchMust(datadir.MkdirAll(filepath.Join(n.volume, datadir.LogFolder)))
 	datadir.ResizeBallast(n.volume, func(int64) int64 { return 2 << 20 })
-	n.occupy()
+	n.fillVolume()
 	if err := datadir.MarkDamaged(n.volume, "a reason"); err != nil {
 		t.Errorf("a file of the node: %v", err)
 	}
-	n.occupy()
+	n.fillVolume()
 	f, err := datadir.DragonboatFS.Create(filepath.Join(n.volume, "snapshot"))
 	benchMust(err)
 	defer f.Close()
 	if _, err := f.Write(make([]byte, 1<<20)); err != nil {
-		t.Errorf("a file of the Raft library: %v", err)
+		t.Errorf("a file of Dragonboat: %v", err)
 	}
 }

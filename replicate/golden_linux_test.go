@@ -70,7 +70,7 @@ func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uin
 	for i, n := range b.nodes {
 		n.pretend() // or the cluster would change its rules while it is being read
 		opened.Go(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 			defer cancel()
 			var err error
 			b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: clock})
@@ -326,7 +326,7 @@ func opensGolden(t *testing.T, name string, bySwitch bool) {
 	b := goldenCluster(t, dir, clock)
 	defer b.closeAll(t)
 	if name != "killed" { // what the killed process held goes back when its node has joined again
-		newCallers(t, b.all...).comes("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
+		newCallers(t, b.all...).awaitStats("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
 	}
 	got, file := goldenState(t, b), filepath.Join("testdata/golden", name+".txt")
 	if *goldenMake == name {
@@ -352,7 +352,7 @@ func drainGolden(t *testing.T, b *brokers, n int) {
 	if n == 0 {
 		t.Fatal("no message is ready")
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 	defer cancel()
 	for _, queue := range []string{"plain", "levels", "groups", "retries", "times", "dedup", "loans", "updated"} {
 		err := b.leads(func(_ int, broker *bourse.Broker) error {
@@ -414,7 +414,7 @@ func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock, bySw
 	c.equal(strings.TrimSpace(want), goldenState(t, b))
 	c.put(to(c.q), "a")
 	c.ok(c.get(c.q).Reject("bad"))
-	c.comes(c.q, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
 	done, err := c.next().Replay(c.ctx, "plain", bourse.ReplayOptions{})
 	c.equal("1 <nil>", done.Moved, err)
 	c.drain(c.q, "a")

@@ -55,7 +55,7 @@ func testHealthOfNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	missed, _ := b.at(0).QueueStats("missed")
-	held := &heldOpens{realNode: b.nodes[2], shard: missed.Shard, release: make(chan struct{})}
+	held := &heldOpens{realNode: b.nodes[2], groupID: missed.Shard, release: make(chan struct{})}
 	var opening sync.WaitGroup
 	opening.Go(func() { // NewBroker waits for the group if it hears of it early enough
 		broker, err := bourse.NewBroker(ctxOf(t), bourse.Options{Engine: held})
@@ -85,15 +85,15 @@ type realNode = Node
 // heldOpens is a node that does not open one group until release is closed.
 type heldOpens struct {
 	*realNode
-	shard   uint64
+	groupID uint64
 	release chan struct{}
 }
 
-func (h *heldOpens) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
-	if shard == h.shard {
+func (h *heldOpens) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
+	if groupID == h.groupID {
 		<-h.release
 	}
-	return h.realNode.Open(ctx, shard, m)
+	return h.realNode.Open(ctx, groupID, m)
 }
 
 // A replica that applies nothing any more has not caught up, although it answers and votes.
@@ -105,7 +105,7 @@ func testStuckReplicaIsNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	q, _ := b.at(0).QueueStats("q")
-	b.gather(1, q.Shard)
+	b.moveLeadersTo(1, q.Shard)
 	until(t, "all have caught up", func() bool { return b.at(0).Health().SafeToStop && len(b.nodes[2].groups.AllHosted()) == int(q.Shard) })
 	until(t, "node 3 knows the leader", func() bool { return b.nodes[2].Leader(q.Shard) == 1 })
 	for range 2 { // so that a whole round has passed since, and left no other doubt

@@ -22,12 +22,12 @@ func readAllTheTime(t *testing.T, members []*instance) {
 		cancel()
 		readers.Wait()
 	})
-	read := func(n *Node, shard uint64) {
+	read := func(n *Node, groupID uint64) {
 		for ctx.Err() == nil {
 			try, cancel := context.WithTimeout(ctx, n.cfg.timing().Request())
 			readers.Go(func() {
 				defer cancel()
-				_, _ = n.host.NodeHost().SyncRead(try, shard, nil)
+				_, _ = n.host.NodeHost().SyncRead(try, groupID, nil)
 			})
 			_ = n.stopper.SleepContext(ctx, 20*time.Millisecond) // less than a round trip
 		}

@@ -80,8 +80,8 @@ func testJobWaitOutlastsLeadersAndSnapshots(t *testing.T) {
 	b := startBrokers(t)
 	c := newCallers(t, b.at(0))
 	c.declare(bourse.Queue{Name: c.q, AckDeadline: bourse.MaxAckDeadline, Status: bourse.StatusMemory{Window: time.Hour}})
-	const shard = 3
-	b.gather(2, shard)
+	const groupID = 3
+	b.moveLeadersTo(2, groupID)
 	c.put(bourse.Message{RoutingKey: c.q, MaxRetries: 7}, "skipped later")
 	results := make(chan string, 2)
 	for _, id := range []string{"skipped", "later"} {
@@ -90,7 +90,7 @@ func testJobWaitOutlastsLeadersAndSnapshots(t *testing.T) {
 			results <- fmt.Sprint(id, " ", s.State, " ", err)
 		}()
 	}
-	b.gather(1, shard)
+	b.moveLeadersTo(1, groupID)
 
 	// Node 3 gets nothing from the others until the log that it lacks is gone.
 	mend := b.cutOff(3)
@@ -101,9 +101,9 @@ func testJobWaitOutlastsLeadersAndSnapshots(t *testing.T) {
 	for _, n := range b.nodes[:2] {
 		until(t, "the log is compacted", func() bool {
 			c.ok(b.at(int(n.cfg.NodeID)-1).Resume(c.ctx, c.q))
-			index, err := n.host.NodeHost().SyncRequestSnapshot(c.ctx, shard, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+			index, err := n.host.NodeHost().SyncRequestSnapshot(c.ctx, groupID, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 			c.ok(b.at(0).Resume(c.ctx, c.q))
-			before, _ := storedRange(n, shard)
+			before, _ := storedRange(n, groupID)
 			return err == nil && before+1 >= index
 		})
 	}

@@ -79,7 +79,7 @@ var jobRules = map[string]func(c *callers, move func()){
 		fail := func(context.Context, *bourse.Delivery) error { return errors.New("no such customer") }
 		_, err := c.next().StartWork(c.ctx, c.q, fail, bourse.WorkOptions{})
 		c.ok(err)
-		c.comes(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
+		c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
 		move()
 		for range c.all {
 			c.equal("no such customer", c.find(c.q, "a").LastError)
@@ -112,9 +112,9 @@ var jobRules = map[string]func(c *callers, move func()){
 		c.ok(err)
 		c.ok(c.next().PublishAtomic(c.ctx, []bourse.Message{to(c.q), to(c.r)})) // both are delivered to the one idle handler
 		other := map[string]string{c.q: c.r, c.r: c.q}[<-began]
-		c.comes(other, func(s bourse.QueueStats) bool { return s.Released == 1 })
+		c.awaitStats(other, func(s bourse.QueueStats) bool { return s.Released == 1 })
 		close(goOn)
-		c.comes(other, func(s bourse.QueueStats) bool { return s.Acked == 1 }) // without the refund in an hour
+		c.awaitStats(other, func(s bourse.QueueStats) bool { return s.Acked == 1 }) // without the refund in an hour
 	},
 }
 
@@ -124,7 +124,7 @@ func TestJobRules(t *testing.T) {
 		simulateCase(t, name, func(t *testing.T) {
 			b := startGroups(t, 1)
 			run(newCallers(t, b.at(0), b.at(1), b.at(2)), func() {
-				b.gather(b.nodes[0].Leader(3)%3+1, 3) // the metadata group, the parking queue and the one group
+				b.moveLeadersTo(b.nodes[0].Leader(3)%3+1, 3) // the metadata group, the parking queue and the one group
 			})
 		})
 	}
@@ -158,8 +158,8 @@ func testSnapshotEndsUnseenGroupHolds(t *testing.T) {
 	b := startBrokers(t)
 	c := newCallers(t, b.at(2))
 	c.declare(bourse.Queue{Name: c.q, AckDeadline: bourse.MaxAckDeadline})
-	const shard = 3
-	b.gather(1, shard)
+	const groupID = 3
+	b.moveLeadersTo(1, groupID)
 	s := c.subscribe(c.q, 10)
 	put := func(group, ids string) { c.put(bourse.Message{RoutingKey: c.q, GroupID: group}, ids) }
 	put("running", "running1 running2")
@@ -176,9 +176,9 @@ func testSnapshotEndsUnseenGroupHolds(t *testing.T) {
 	for _, n := range b.nodes[:2] {
 		until(t, "the log is compacted", func() bool {
 			c.ok(b.at(int(n.cfg.NodeID)-1).Resume(c.ctx, c.q))
-			index, err := n.host.NodeHost().SyncRequestSnapshot(c.ctx, shard, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+			index, err := n.host.NodeHost().SyncRequestSnapshot(c.ctx, groupID, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 			c.ok(b.at(0).Resume(c.ctx, c.q))
-			before, _ := storedRange(n, shard)
+			before, _ := storedRange(n, groupID)
 			return err == nil && before+1 >= index
 		})
 	}

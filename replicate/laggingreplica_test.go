@@ -53,7 +53,7 @@ func laggingReplica(t *testing.T, c *cluster) {
 	publish(t, missed, 1000, logs[:2])
 	until(t, "the survivors agree", func() bool { return ms[0].Hash() == ms[1].Hash() })
 	for _, n := range c.nodes[:2] {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 		_, err := n.host.NodeHost().SyncRequestSnapshot(ctx, 1, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
 		cancel()
 		if err != nil {

@@ -27,7 +27,7 @@ func testLeadersSpread(t *testing.T) {
 	}
 	b := c.startBrokers(t, func(*Node) {})
 	ctx := ctxOf(t)
-	for _, name := range []string{"a", "b", "c", "d"} { // six shards, with the metadata group and the parking queue
+	for _, name := range []string{"a", "b", "c", "d"} { // six groups, with the metadata group and the parking queue
 		if err := b.at(0).Declare(ctx, bourse.Queue{Name: name}); err != nil {
 			t.Fatal(err)
 		}
@@ -42,7 +42,7 @@ func testLeadersSpread(t *testing.T) {
 			return n.Leads != 2 || n.Session == 0
 		})
 	}
-	until(t, "each node leads two shards", even)
+	until(t, "each node leads two groups", even)
 	before := stats.Nodes[2].Session
 	b.close(t, 2)
 	b.nodes[2] = nil
@@ -67,7 +67,7 @@ func testLeadersSpread(t *testing.T) {
 	})
 }
 
-// A look at the progress of a shard does not keep its old snapshots on the disk.
+// Reading the progress of a group does not keep its old snapshots on the disk.
 func TestProgressKeepsNoSnapshot(t *testing.T) { simulate(t, testProgressKeepsNoSnapshot) }
 
 func testProgressKeepsNoSnapshot(t *testing.T) {
@@ -111,7 +111,7 @@ func testShutdownHandsOverFirst(t *testing.T) {
 		close(running)
 		<-finish
 		return nil
-	}, bourse.WorkOptions{Grace: 2 * patience})
+	}, bourse.WorkOptions{Grace: 2 * hangTimeout})
 	if err == nil {
 		_, err = b.at(1).Enqueue(ctx, "q", bourse.Message{})
 	}
@@ -119,11 +119,11 @@ func testShutdownHandsOverFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-running
-	b.gather(1, 3)
+	b.moveLeadersTo(1, 3)
 	closed := make(chan error, 1)
 	go func() { closed <- b.at(0).Shutdown(ctx) }() // ends after finish; waited for below
-	for shard := range uint64(3) {
-		until(t, fmt.Sprint("another node leads shard ", shard+1), func() bool { return b.nodes[0].Leader(shard+1) > 1 })
+	for groupID := range uint64(3) {
+		until(t, fmt.Sprint("another node leads group ", groupID+1), func() bool { return b.nodes[0].Leader(groupID+1) > 1 })
 	}
 	close(finish)
 	if err := <-closed; err != nil {

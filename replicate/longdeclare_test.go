@@ -15,25 +15,25 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Goal: no command goes over thousands of declarations on any replica of the metadata group, and a replica that makes no drafts, as in an
-// earlier release, comes to the same state. Method: the replicas count the work that commands have done themselves.
+// Goal: no single command iterates over thousands of declarations on any replica of the metadata group. A replica that makes no drafts, as
+// in an earlier release, reaches the same state. Method: the replicas count the work that was done inside commands.
 
 // drafted is three brokers, and a machine of the test that gets the log of the metadata group and nothing else.
 type drafted struct {
-	*meddled
+	*interceptedCluster
 	plain *mirror
 }
 
 func startDrafted(t *testing.T) (*drafted, *callers) {
-	b, c := &drafted{meddled: &meddled{brokers: &brokers{cluster: newCluster(t)}}}, newCallers(t)
+	b, c := &drafted{interceptedCluster: &interceptedCluster{brokers: &brokers{cluster: newCluster(t)}}}, newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
 	b.plain = &mirror{m: machine.NewMachine(machine.RoleMetadata, topology.New(topology.Limits{}))}
 	for i, n := range b.nodes {
-		e := &tapped{member: n, machines: map[uint64]bourse.Machine{}}
-		var use bourse.Engine = meddledNode{e, b.meddled}
+		e := &inspectedEngine{member: n, machines: map[uint64]bourse.Machine{}}
+		var use bourse.Engine = interceptedNode{e, b.interceptedCluster}
 		if i == 0 {
-			use = mirroredMetadata{meddledNode{e, b.meddled}, b.plain}
+			use = mirroredMetadata{interceptedNode{e, b.interceptedCluster}, b.plain}
 		}
 		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: use})
 		c.ok(err)
@@ -44,24 +44,24 @@ func startDrafted(t *testing.T) (*drafted, *callers) {
 	for range c.all {
 		c.declare(bourse.Queue{Name: c.q}) // all have joined
 	}
-	b.gather(1, 1)
+	b.moveLeadersTo(1, 1)
 	return b, c
 }
 
 type mirroredMetadata struct {
-	meddledNode
+	interceptedNode
 	to *mirror
 }
 
-func (e mirroredMetadata) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
-	if shard == 1 {
+func (e mirroredMetadata) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
+	if groupID == 1 {
 		m = mirrored{m, e.to}
 	}
-	return e.meddledNode.Open(ctx, shard, m)
+	return e.interceptedNode.Open(ctx, groupID, m)
 }
 
-// catalogue calls look with the shard of the metadata group at a node, once that is current.
-func (b *drafted) metadata(c *callers, i int, look func(shard reflect.Value)) {
+// metadata calls look with a node's replica of the metadata group, once that replica is up to date.
+func (b *drafted) metadata(c *callers, i int, look func(replica reflect.Value)) {
 	l := b.nodes[i].groups.Hosted(1)
 	c.ok(l.CatchUp(c.ctx))
 	l.Replica().Lock()
@@ -100,7 +100,7 @@ func (b *drafted) agree(c *callers) {
 	}
 }
 
-// bindings returns a topic exchange and so many bindings that the command takes several notices.
+// bindings returns a topic exchange and so many bindings that the command takes several draft events.
 func bindings(exchange, queue string) []bourse.Declaration {
 	ds := []bourse.Declaration{bourse.Exchange{Name: exchange, Kind: bourse.Topic}}
 	for i := range 1500 {
@@ -190,7 +190,7 @@ func testUnfinishedDraftEnds(t *testing.T) {
 		t.Fatal("the call has taken no steps")
 	}
 	b.metadata(c, 1, func(reflect.Value) {})
-	c.is(b.at(1).Declare(c.briefly(), bourse.Exchange{Name: "early"}), context.DeadlineExceeded)
+	c.is(b.at(1).Declare(c.shortContext(), bourse.Exchange{Name: "early"}), context.DeadlineExceeded)
 	c.is(b.at(1).Check(bourse.Exchange{Name: "early"}), bourse.ErrNoExchange)
 	passes(5 * time.Second)
 	c.ok(b.at(1).Declare(c.ctx, bourse.Exchange{Name: "late"}))
@@ -201,7 +201,7 @@ func testUnfinishedDraftEnds(t *testing.T) {
 	c.ok(b.at(2).Check(ds...))
 	b.agree(c)
 
-	// A piece is lost, so the command is not the one of the draft.
+	// A chunk is lost, so the command is not the one of the draft.
 	hook := func(_ uint64, cmd []byte) bool {
 		n, _ := machine.DraftEventOf(cmd)
 		return n.Verb == machine.DraftChunk
@@ -240,5 +240,5 @@ func testReplayBringsNoDraftBack(t *testing.T) {
 	b.all[2], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[2]})
 	c.ok(err)
 	c.ok(b.at(2).Check(bourse.Exchange{Name: "later"}))
-	c.ok(b.at(2).Declare(c.briefly(), bourse.Exchange{Name: "again"}))
+	c.ok(b.at(2).Declare(c.shortContext(), bourse.Exchange{Name: "again"}))
 }

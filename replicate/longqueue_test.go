@@ -11,10 +11,10 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Goal: no command goes over all messages of a long queue on any replica. Method: a machine of the test gets the log of the queue and
-// nothing else. It counts the messages that commands have gone over themselves.
+// Goal: no single command iterates over all messages of a long queue on any replica. Method: an extra machine applies the log of the queue
+// and nothing else. It counts the messages that were visited inside commands.
 
-// mirror is a node that also applies the commands of shard 3 to a machine of the test.
+// mirror is a node that also applies the commands of group 3 to a machine of the test.
 type mirror struct {
 	*member
 	mu sync.Mutex
@@ -26,11 +26,11 @@ type mirrored struct {
 	to *mirror
 }
 
-func (e *mirror) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
-	if shard == 3 {
+func (e *mirror) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
+	if groupID == 3 {
 		m = mirrored{m, e}
 	}
-	return e.member.Open(ctx, shard, m)
+	return e.member.Open(ctx, groupID, m)
 }
 
 func (m mirrored) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
@@ -67,7 +67,7 @@ func testLongQueueIsPreparedEverywhere(t *testing.T) {
 	expect := func(what string, done func(*machine.Machine) bool) {
 		t.Helper()
 		until(t, what, func() bool {
-			b.gather(leader, 3)
+			b.moveLeadersTo(leader, 3)
 			seen.mu.Lock()
 			defer seen.mu.Unlock()
 			if len(seen.m.Order) == 0 {

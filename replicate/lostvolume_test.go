@@ -41,8 +41,8 @@ func logOf(cfg *Config) *logText {
 	return w
 }
 
-// only starts some nodes and their brokers.
-func (l *backlog) only(nodes ...int) {
+// startOnly starts the given nodes and their brokers, and no others.
+func (l *backlog) startOnly(nodes ...int) {
 	l.Helper()
 	for _, i := range nodes {
 		l.ok(l.b.startNode(i))
@@ -70,7 +70,7 @@ func (l *backlog) copyOf(i int) string {
 func (l *backlog) allWhole() {
 	l.Helper()
 	for i := range l.b.all {
-		l.whole(i)
+		l.verifyAt(i)
 	}
 }
 
@@ -80,22 +80,22 @@ func testLostVolume(t *testing.T) {
 	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.add(0, 1)
-	l.whole(2)
+	l.verifyAt(2)
 	l.stop(2)
 	l.add(0, 5)
 	l.kill(0, 1)
 	l.ok(os.RemoveAll(c.cfgs[1].Dir))
 	log := logOf(&c.cfgs[1])
-	l.only(2, 1)
+	l.startOnly(2, 1)
 	until(t, "the empty node says why it waits, or there is a leader", func() bool {
 		return log.has("its directory is empty") || c.nodes[1].Leader(1) != 0
 	})
 	l.equal("0 0", c.nodes[1].Leader(1), c.nodes[2].Leader(1))
-	l.only(0)
+	l.startOnly(0)
 	l.allWhole()
 	l.kill(0) // the others are a majority again
 	l.add(1, 1)
-	l.whole(2)
+	l.verifyAt(2)
 }
 
 func TestRestoredVolume(t *testing.T) { simulate(t, testRestoredVolume) }
@@ -103,17 +103,17 @@ func TestRestoredVolume(t *testing.T) { simulate(t, testRestoredVolume) }
 func testRestoredVolume(t *testing.T) {
 	c := newCluster(t)
 	l := newBacklog(t, c)
-	c.gather(1, 3)
+	c.moveLeadersTo(1, 3)
 	for range 2 {
 		l.stop(2)
 		old := l.copyOf(2)
-		l.only(2)
+		l.startOnly(2)
 		l.add(2, 20)
-		l.whole(2)
+		l.verifyAt(2)
 		l.stop(2)
 		c.cfgs[2].Dir = old
-		l.only(2)
-		l.whole(2)
+		l.startOnly(2)
+		l.verifyAt(2)
 		entries, err := os.ReadDir(old)
 		l.ok(err)
 		aside := 0
@@ -156,7 +156,7 @@ func testReplaceAtAnotherAddress(t *testing.T) {
 	l.stop(2)
 	c.cfgs[2] = staging
 	l.ok(Replace(ctxOf(t), staging))
-	l.only(2)
+	l.startOnly(2)
 	l.add(2, 5)
 	l.allWhole()
 }

@@ -57,10 +57,10 @@ func testMembersMove(t *testing.T) {
 		if round == 0 {
 			l.ok(Replace(ctxOf(t), c.cfgs[i]))
 		} else { // it rejoins by itself
-			l.cut()
+			l.compactLogs()
 		}
 		l.ok(l.resume())
-		l.whole(i)
+		l.verifyAt(i)
 
 		want := fmt.Sprint(c.nodes[2].cluster.RaftAddresses())
 		// As after Replace by an earlier release, which saves no addresses.
@@ -81,7 +81,7 @@ func TestGoldenClusterMoves(t *testing.T) {
 				map[uint64]string{1: freeAddress(t), 2: freeAddress(t), 3: freeAddress(t)})
 			defer b.closeAll(t)
 			if name != "killed" { // the unacked deliveries of the killed process are requeued
-				newCallers(t, b.all...).comes("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
+				newCallers(t, b.all...).awaitStats("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
 			}
 			want, err := os.ReadFile(filepath.Join("testdata/golden", name+".txt"))
 			l.ok(err)

@@ -34,7 +34,7 @@ func testNodeFilesFollowTheDirectory(t *testing.T) {
 	}
 	l := newBacklog(t, c)
 	l.add(0, 10)
-	l.cut()
+	l.compactLogs()
 	l.stop(1)
 	l.ok(os.Remove(filepath.Join(c.cfgs[1].Dir, datadir.DragonboatLock)))
 	l.ok(Replace(l.ctx, c.cfgs[1]))

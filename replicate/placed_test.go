@@ -148,7 +148,7 @@ func (c *cluster) statsOf(in *instance, queue string, ok func(bourse.QueueStats)
 	return s
 }
 
-// hostsAndGuests returns the instances that are among the nodes, and the others.
+// hostsAndProxies returns the instances that are among the nodes, and the others.
 func hostsAndProxies(all []*instance, nodes []uint64) (hosts, proxies []*instance) {
 	for _, in := range all {
 		if slices.Contains(nodes, in.node.Node()) {
@@ -229,15 +229,15 @@ func (c *cluster) relay(all []*instance, queues ...string) (stop func()) {
 	return stop
 }
 
-// startGuests returns the brokers of three nodes that store each queue once. So two calls of three go to a node without a replica, and most
-// groups share no node.
+// startProxies returns the brokers of three nodes that store each queue once. So two calls of three go to a node without a replica, and
+// most groups share no node.
 func startProxies(t *testing.T) []*bourse.Broker {
 	t.Helper()
 	_, all := placedCluster(t, 3, 1, 4)
 	return brokersOf(all)
 }
 
-// eachPlacement runs a test on three nodes that store every queue, and on those of startGuests.
+// eachPlacement runs a test on three nodes that store every queue, and on those of startProxies.
 func eachPlacement(t *testing.T, test func(*testing.T, *callers)) {
 	t.Parallel()
 	simulateCase(t, "hosts", func(t *testing.T) { test(t, newCallers(t, slices.Clone(startGroups(t, 3).all)...)) })

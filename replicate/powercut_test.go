@@ -15,7 +15,7 @@ import (
 )
 
 // Goal: all nodes lose power at the same moment, elect again, and have all that was confirmed. Method: their logs are on file systems in
-// memory, which lose or tear what was not synced.
+// memory, which lose or tear what was not fsynced.
 func TestPowerCutOfAllNodes(t *testing.T) { simulate(t, testPowerCutOfAllNodes) }
 
 func testPowerCutOfAllNodes(t *testing.T) {
@@ -48,7 +48,7 @@ func testPowerCutOfAllNodes(t *testing.T) {
 		clear(c.nodes)
 		l.ok(l.resume())
 		for i := range 3 {
-			l.whole(i)
+			l.verifyAt(i)
 		}
 	}
 }

@@ -11,30 +11,30 @@ import (
 	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
-// Goal: the state of every feature of queues is the same on all nodes, and what it was when another node leads. Method: the
-// suite that the local engine passes, with all groups moved to another node in between; at each rest the snapshots of the three machines of
-// each group are equal byte for byte. One node then starts anew, from snapshots and logs, and must agree too.
+// Goal: every feature of queues has the same state on all nodes, and keeps it when another node becomes the leader. Method: the suite that
+// the local engine passes, with all leaders moved to another node between its steps. After each step, the snapshots of a group's three
+// machines must be equal byte for byte. One node then restarts from its snapshots and logs, and must agree too.
 
 // member is Node under another name. A field named Node would hide the method, and the broker would follow the rules of earlier releases.
 type member = Node
 
-// tapped is an engine whose machines can be looked at.
-type tapped struct {
+// inspectedEngine is an engine whose machines can be looked at.
+type inspectedEngine struct {
 	*member
 	mu       sync.Mutex
 	machines map[uint64]bourse.Machine
 }
 
-func (e *tapped) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *inspectedEngine) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
 	e.mu.Lock()
-	e.machines[shard] = m
+	e.machines[groupID] = m
 	e.mu.Unlock()
-	return e.member.Open(ctx, shard, m)
+	return e.member.Open(ctx, groupID, m)
 }
 
-func (e *tapped) snapshot(t *testing.T, shard uint64) []byte {
+func (e *inspectedEngine) snapshot(t *testing.T, groupID uint64) []byte {
 	e.mu.Lock()
-	m := e.machines[shard]
+	m := e.machines[groupID]
 	e.mu.Unlock()
 	if m == nil {
 		return nil
@@ -50,22 +50,22 @@ func (e *tapped) snapshot(t *testing.T, shard uint64) []byte {
 	return b.Bytes()
 }
 
-// featured is three brokers whose machines can be looked at.
-type featured struct {
+// inspectedCluster is three brokers whose machines can be looked at.
+type inspectedCluster struct {
 	*cluster
 	t       *testing.T
-	engines []*tapped
+	engines []*inspectedEngine
 	brokers []*bourse.Broker
-	shards  uint64
+	groups  uint64
 }
 
-func (f *featured) open(ctx context.Context) {
+func (f *inspectedCluster) open(ctx context.Context) {
 	var wg sync.WaitGroup
 	for i, n := range f.nodes {
 		if f.brokers[i] != nil {
 			continue
 		}
-		f.engines[i] = &tapped{member: n, machines: map[uint64]bourse.Machine{}}
+		f.engines[i] = &inspectedEngine{member: n, machines: map[uint64]bourse.Machine{}}
 		wg.Go(func() { // ends when the broker is open
 			var err error
 			f.brokers[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: f.engines[i]})
@@ -81,21 +81,21 @@ func (f *featured) open(ctx context.Context) {
 }
 
 // leads makes a node lead all groups.
-func (f *featured) leads(node uint64) { f.gather(node, f.shards) }
+func (f *inspectedCluster) leads(node uint64) { f.moveLeadersTo(node, f.groups) }
 
 // agree waits until the machines of each group are equal.
-func (f *featured) agree(when string) {
-	for shard := uint64(1); shard <= f.shards; shard++ {
-		until(f.t, fmt.Sprintf("%s: the machines of shard %d are equal", when, shard), func() bool {
-			first := f.engines[0].snapshot(f.t, shard)
-			return first != nil && bytes.Equal(first, f.engines[1].snapshot(f.t, shard)) &&
-				bytes.Equal(first, f.engines[2].snapshot(f.t, shard))
+func (f *inspectedCluster) agree(when string) {
+	for groupID := uint64(1); groupID <= f.groups; groupID++ {
+		until(f.t, fmt.Sprintf("%s: the machines of group %d are equal", when, groupID), func() bool {
+			first := f.engines[0].snapshot(f.t, groupID)
+			return first != nil && bytes.Equal(first, f.engines[1].snapshot(f.t, groupID)) &&
+				bytes.Equal(first, f.engines[2].snapshot(f.t, groupID))
 		})
 	}
 }
 
 // restart closes a broker and its node, and starts them anew.
-func (f *featured) restart(ctx context.Context, i int) {
+func (f *inspectedCluster) restart(ctx context.Context, i int) {
 	if err := f.brokers[i].Close(); err != nil {
 		f.t.Fatal(err)
 	}
@@ -110,11 +110,11 @@ func (f *featured) restart(ctx context.Context, i int) {
 func TestBrokerFeatures(t *testing.T) { simulate(t, testBrokerFeatures) }
 
 func testBrokerFeatures(t *testing.T) {
-	f := &featured{cluster: newCluster(t), t: t, engines: make([]*tapped, 3), brokers: make([]*bourse.Broker, 3)}
+	f := &inspectedCluster{cluster: newCluster(t), t: t, engines: make([]*inspectedEngine, 3), brokers: make([]*bourse.Broker, 3)}
 	if err := f.start(); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 4*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*hangTimeout)
 	defer cancel()
 	f.open(ctx)
 	defer together(len(f.brokers), func(i int) {
@@ -122,14 +122,14 @@ func testBrokerFeatures(t *testing.T) {
 			t.Errorf("close broker %d: %v", i+1, err)
 		}
 	})
-	f.shards = 1
+	f.groups = 1
 	f.leads(1)
-	f.shards = 2 // of the metadata group, and of the parking queue
+	f.groups = 2 // of the metadata group, and of the parking queue
 	var all []bourse.Declaration
 	for _, feature := range enginetest.Features() {
 		for _, q := range feature.Queues {
 			all = append(all, q)
-			f.shards++
+			f.groups++
 		}
 	}
 	if err := f.brokers[0].Declare(ctx, all...); err != nil {

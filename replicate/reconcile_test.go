@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Goal: what a node knows of the declarations does not decide what Reconcile does. Method: a node whose catalogue is held up, and a change
-// that comes between the look of a call and its command.
+// Goal: a node's outdated view of the declarations does not decide what Reconcile does. Method: a node whose metadata group is blocked, and
+// a change that comes between a call's read of the declarations and its command.
 func TestReconcileAtANodeThatLags(t *testing.T) { simulate(t, testReconcileAtANodeThatLags) }
 
 func testReconcileAtANodeThatLags(t *testing.T) {
@@ -20,12 +20,12 @@ func testReconcileAtANodeThatLags(t *testing.T) {
 	for range c.all {
 		c.declare(q) // all have joined
 	}
-	until(t, "the first node leads", func() bool { b.gather(1, 1); return b.at(2).Stats().Cluster.Leader == 1 })
-	goOn := b.holdUp(2, 1)
+	until(t, "the first node leads", func() bool { b.moveLeadersTo(1, 1); return b.at(2).Stats().Cluster.Leader == 1 })
+	goOn := b.blockApply(2, 1)
 	defer goOn()
 	c.ok(b.at(0).Update(c.ctx, bourse.Queue{Name: c.q, MaxRetries: 1}))
 	for _, opts := range []bourse.ReconcileOptions{{DryRun: true}, prune} {
-		_, err := b.at(2).Reconcile(c.briefly(), opts, q)
+		_, err := b.at(2).Reconcile(c.shortContext(), opts, q)
 		c.is(err, context.DeadlineExceeded)
 	}
 	goOn()

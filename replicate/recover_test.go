@@ -147,7 +147,7 @@ func testRecoveryOfCorruptBodies(t *testing.T) {
 	c.declare(bourse.Queue{Name: "a"}, bourse.Queue{Name: "filler"})
 	putMarked(c, "a", "a1 a2 a3")
 	for _, broker := range b.all {
-		newCallers(t, broker).comes("a", ready(3))
+		newCallers(t, broker).awaitStats("a", ready(3))
 	}
 	snapshotAll(t, b)
 	for _, cfg := range b.cfgs { // corruption behind the newest checkpoint would cost the whole log
@@ -161,8 +161,8 @@ func testRecoveryOfCorruptBodies(t *testing.T) {
 	}
 	b.closeAll(t)
 	one, two := b.cfgs[0].Dir, b.cfgs[1].Dir
-	spoil(c, one, datadir.LogFolder, markedBody("a1"))
-	spoil(c, two, datadir.LogFolder, markedBody("a2"))
+	overwriteText(c, one, datadir.LogFolder, markedBody("a1"))
+	overwriteText(c, two, datadir.LogFolder, markedBody("a2"))
 	r, err := Check(c.ctx, one)
 	c.is(err, ErrDamaged)
 	c.equal("a 2 1", r.Queues[0].Name, r.Queues[0].Messages, r.Queues[0].Corrupt)

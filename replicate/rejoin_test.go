@@ -82,14 +82,14 @@ func testEmptyMajorityAndSurvivor(t *testing.T) {
 	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.add(0, 5)
-	l.whole(2)
+	l.verifyAt(2)
 	l.kill(0, 1, 2)
 	first, second := c.cfgs[0].Dir, c.cfgs[1].Dir
 	c.cfgs[0].Dir = dataDir(t)
 	c.cfgs[1].Dir = dataDir(t)
-	l.only(0, 1)
+	l.startOnly(0, 1)
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "new"}))
-	l.only(2)
+	l.startOnly(2)
 	for _, n := range c.nodes {
 		awaitProblem(t, n, problems.OtherCluster, "different clusters")
 	}
@@ -97,7 +97,7 @@ func testEmptyMajorityAndSurvivor(t *testing.T) {
 	l.kill(0, 1)
 	c.cfgs[0].Dir = first
 	c.cfgs[1].Dir = second
-	l.only(0, 1)
+	l.startOnly(0, 1)
 	l.allWhole()
 }
 
@@ -109,20 +109,20 @@ func testCopyThatIsFoundLate(t *testing.T) {
 	l := newBacklog(t, c)
 	l.stop(2)
 	old := l.copyOf(2)
-	l.only(2)
+	l.startOnly(2)
 	l.stop(1)
 	l.add(2, 5)
 	l.kill(0, 2)
 	var exits atomic.Int32
 	c.cfgs[2].Dir = old
 	c.prepare = func(cfg *Config) { cfg.seams.Exit = func(error) { exits.Add(1) } }
-	l.only(2, 0)
+	l.startOnly(2, 0)
 	awaitProblem(t, c.nodes[2], problems.StaleData, "old copy")
 	l.equal("0", exits.Load())
-	l.only(1)
+	l.startOnly(1)
 	until(t, "the process ends", func() bool { return exits.Load() > 0 })
 	l.kill(2)
-	l.only(2)
+	l.startOnly(2)
 	l.allWhole()
 	l.equal("1", exits.Load())
 }
@@ -137,8 +137,8 @@ func testCommitBeyondTheLog(t *testing.T) {
 	var exits atomic.Int32
 	c.prepare = func(cfg *Config) { cfg.seams.Exit = func(error) { exits.Add(1) } }
 	l.stop(2)
-	l.only(2)
-	l.whole(2)
+	l.startOnly(2)
+	l.verifyAt(2)
 	n := c.nodes[2]
 	beat := func(to, commit uint64) int {
 		return len(peerHandler{n}.Filter([]pb.Message{{Type: pb.Heartbeat, ShardID: 1, From: 1, To: to, Commit: commit}}))
@@ -148,8 +148,8 @@ func testCommitBeyondTheLog(t *testing.T) {
 	l.equal("0 false", beat(3, 1<<40), n.identity.Votes())
 	until(t, "the process ends", func() bool { return exits.Load() > 0 })
 	l.kill(2)
-	l.only(2)
-	l.whole(2)
+	l.startOnly(2)
+	l.verifyAt(2)
 	l.equal("1", recordOf(c.nodes[2]).Generation)
 }
 
@@ -162,19 +162,19 @@ func testCorruptNodeRejoins(t *testing.T) {
 	l.stop(2)
 	l.ok(os.Truncate(filepath.Join(dir, datadir.IdentityFile), 10))
 	c.prepare = func(cfg *Config) { cfg.seams.FreeSpace = func(string) (int64, error) { return 0, nil } }
-	l.only(2)
+	l.startOnly(2)
 	awaitProblem(t, c.nodes[2], problems.StaleData, "Make room")
 	l.equal("false true", datadir.Exists(dir, datadir.RejoinFolder), datadir.Exists(dir, datadir.LogFolder))
 	l.stop(2)
 	c.prepare = nil
-	l.only(2)
-	l.whole(2)
+	l.startOnly(2)
+	l.verifyAt(2)
 
 	l.stop(2) // as if it had been killed while it moved its data aside
 	l.ok(errors.Join(datadir.MarkDamaged(dir, datadir.InterruptedNote),
 		os.WriteFile(filepath.Join(dir, datadir.RejoinFolder, datadir.LogFolder, "first"), nil, 0o600)))
-	l.only(2)
-	l.whole(2)
+	l.startOnly(2)
+	l.verifyAt(2)
 	l.equal("true false", datadir.Exists(dir, datadir.RejoinFolder, datadir.LogFolder, "first"), datadir.Exists(dir, datadir.DamagedFile))
 
 	until(t, "a full disk gets the room back", func() bool {
@@ -187,7 +187,7 @@ func testCorruptNodeRejoins(t *testing.T) {
 	c.cfgs[2].NoRejoin = true
 	l.is(c.startNode(2), ErrDamaged)
 	c.cfgs[2].Dir = dataDir(t)
-	l.only(2)
+	l.startOnly(2)
 	awaitProblem(t, c.nodes[2], problems.StaleData, "replicate.Replace")
 }
 
@@ -199,7 +199,7 @@ func testSeveralRestoredVolumes(t *testing.T) {
 	l := newBacklog(t, c)
 	l.kill(0, 1, 2)
 	first, second := l.copyOf(0), l.copyOf(1)
-	l.only(0, 1, 2)
+	l.startOnly(0, 1, 2)
 	l.add(2, 5)
 	l.allWhole()
 	until(t, "node 3 has exchanged messages with both", func() bool {
@@ -208,7 +208,7 @@ func testSeveralRestoredVolumes(t *testing.T) {
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir = first
 	c.cfgs[1].Dir = second
-	l.only(2, 0, 1)
+	l.startOnly(2, 0, 1)
 	for i := range 2 {
 		awaitProblem(t, c.nodes[i], problems.StaleData, "create the file "+datadir.RestoredFile)
 		l.stop(i)
@@ -218,7 +218,7 @@ func testSeveralRestoredVolumes(t *testing.T) {
 	for _, cfg := range c.cfgs {
 		l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.RestoredFile), nil, 0o600))
 	}
-	l.only(0, 1, 2)
+	l.startOnly(0, 1, 2)
 	l.allWhole()
 	until(t, "all have recovered", func() bool {
 		return !slices.ContainsFunc(c.nodes, func(n *Node) bool { return recordOf(n).Recovering })
@@ -237,7 +237,7 @@ func testRestoredVolumeBesideCorruptOne(t *testing.T) {
 	l := newBacklog(t, c)
 	l.kill(0, 1, 2)
 	old := l.copyOf(0)
-	l.only(0, 1, 2)
+	l.startOnly(0, 1, 2)
 	l.add(2, 5)
 	l.allWhole()
 	until(t, "node 2 has exchanged messages with node 1", func() bool { return c.nodes[1].identity.Carries(1) })
@@ -247,7 +247,7 @@ func testRestoredVolumeBesideCorruptOne(t *testing.T) {
 	for _, cfg := range c.cfgs {
 		l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.RestoredFile), nil, 0o600))
 	}
-	l.only(1, 0, 2)
+	l.startOnly(1, 0, 2)
 	l.allWhole()
 	l.equal("false", datadir.Exists(c.cfgs[1].Dir, datadir.RestoredFile))
 }
@@ -260,14 +260,14 @@ func testLostVolumeInClusterOfTwo(t *testing.T) {
 	l.add(0, 5)
 	l.kill(1)
 	c.cfgs[1].Dir = dataDir(t)
-	l.only(1)
+	l.startOnly(1)
 	awaitProblem(t, c.nodes[1], problems.Rejoining, "create the file "+datadir.RestoredFile)
 	l.stop(1)
 	l.kill(0)
 	for _, cfg := range c.cfgs {
 		l.ok(os.WriteFile(filepath.Join(cfg.Dir, datadir.RestoredFile), nil, 0o600))
 	}
-	l.only(0, 1)
+	l.startOnly(0, 1)
 	l.allWhole()
 }
 
@@ -279,7 +279,7 @@ func testCloneEvictsNoMember(t *testing.T) {
 	l.stop(2)
 	clone := elsewhereAs(t, c.cfgs[2])
 	clone.Dir = l.copyOf(2)
-	l.only(2)
+	l.startOnly(2)
 	l.add(2, 1)
 	for _, cfg := range []Config{clone, elsewhereAs(t, c.cfgs[2])} {
 		n, err := Start(cfg)
@@ -302,7 +302,7 @@ func TestFoundingBesideEarlierRelease(t *testing.T) {
 		benchMust(os.MkdirAll(cfg.Dir, 0o700))
 	}
 	c.earlier = []uint64{3}
-	c.hasty = true
+	c.noWait = true
 	benchMust(c.start())
 	logs, ms := c.openAll()
 	publish(t, testkit.NewStream(t), 10, logs)

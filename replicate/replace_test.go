@@ -51,8 +51,8 @@ func (l *backlog) add(node, n int) {
 	l.ok(l.b.at(node).PublishBatch(ctxOf(l.T), batch))
 }
 
-// whole reads all messages from the store of a node.
-func (l *backlog) whole(node int) {
+// verifyAt reads all messages from the store of a node.
+func (l *backlog) verifyAt(node int) {
 	l.Helper()
 	i := 0
 	for m, err := range l.b.at(node).Browse(ctxOf(l.T), l.q, bourse.BrowseOptions{}) {
@@ -81,8 +81,8 @@ func (l *backlog) resume() error {
 	return err
 }
 
-// cut makes the nodes that run drop their logs for snapshots.
-func (l *backlog) cut() {
+// compactLogs makes the nodes that run drop their logs for snapshots.
+func (l *backlog) compactLogs() {
 	for _, n := range l.b.nodes {
 		if n == nil {
 			continue
@@ -114,21 +114,21 @@ func TestReplaceAllNodes(t *testing.T) {
 		l.stop(i)
 		l.add((i+1)%3, 10)
 		if round > 0 { // the first one catches up by the log
-			l.cut()
+			l.compactLogs()
 		}
 		if round == 1 {
 			c.cfgs[i].Dir += " on a new machine"
 		}
 		l.ok(Replace(ctxOf(t), c.cfgs[i]))
 		l.ok(l.resume())
-		l.whole(i)
+		l.verifyAt(i)
 		l.equal("true", c.nodes[i].host.LogStore() != nil && c.nodes[i].cluster.ReplicaID(1) != uint64(i+1))
 		l.add(i, 10)
 		l.ok(l.b.at(i).Declare(ctxOf(t), bourse.Queue{Name: fmt.Sprint("group", round)}))
 	}
-	c.gather(3, 1)
+	c.moveLeadersTo(3, 1)
 	for i := range 3 {
-		l.whole(i)
+		l.verifyAt(i)
 		l.put(to(fmt.Sprint("group", i)), "a")
 		l.drain(fmt.Sprint("group", i), "a")
 	}
@@ -158,8 +158,8 @@ func testReplaceWithoutMajority(t *testing.T) {
 	l.is(Replace(ctx, cfg), bourse.ErrInvalid)
 }
 
-// damage changes, shortens or removes a file of the log or of a snapshot.
-func (l *backlog) damage(dir string, rnd *rand.Rand) string {
+// corruptFile changes, shortens or removes a file of the log or of a snapshot.
+func (l *backlog) corruptFile(dir string, rnd *rand.Rand) string {
 	var files []string
 	l.ok(filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if ext := filepath.Ext(path); ext == ".log" || ext == ".ckpt" || ext == ".gbsnap" {
@@ -197,10 +197,10 @@ func testDamagedNode(t *testing.T) {
 		i := rounds % 3
 		l.add(i, 10)
 		if rounds%4 == 0 {
-			l.cut()
+			l.compactLogs()
 		}
 		l.stop(i)
-		what := l.damage(c.cfgs[i].Dir, rnd)
+		what := l.corruptFile(c.cfgs[i].Dir, rnd)
 		err := l.resume()
 		if err != nil {
 			bad, ok := errors.AsType[*storage.CorruptError](err)
@@ -213,7 +213,7 @@ func testDamagedNode(t *testing.T) {
 			aside, _ := filepath.Glob(filepath.Join(c.cfgs[i].Dir, datadir.ReplacedFolder+"*"))
 			l.ok(errors.Join(os.RemoveAll(aside[0]), l.resume()))
 		}
-		l.whole(i)
+		l.verifyAt(i)
 	}
-	t.Logf("%d damaged directories: %d were refused and replaced, the others were whole; %d messages", rounds, told, l.n)
+	t.Logf("%d corrupt directories: %d were refused and replaced, the others were whole; %d messages", rounds, told, l.n)
 }

@@ -33,7 +33,7 @@ func TestMajorityAfterReplaceAndPowerCut(t *testing.T) {
 			}
 			l := newBacklog(t, c)
 			l.add(0, 5)
-			c.gather(1, uint64(len(c.nodes[0].groups.AllHosted())))
+			c.moveLeadersTo(1, uint64(len(c.nodes[0].groups.AllHosted())))
 			l.stop(2)
 			l.ok(Replace(ctxOf(t), c.cfgs[2]))
 			power.Lock()
@@ -59,7 +59,7 @@ func TestMajorityAfterReplaceAndPowerCut(t *testing.T) {
 				t.FailNow()
 			}
 			l.add(back, 1)
-			l.whole(2)
+			l.verifyAt(2)
 		})
 	}
 }

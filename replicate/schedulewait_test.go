@@ -27,7 +27,7 @@ func testSchedulesWaitAfterARestartOfAllNodes(t *testing.T) {
 	ran := func(body string) {
 		t.Helper()
 		runs++
-		c.comes(c.q, func(s bourse.QueueStats) bool { return s.Enqueued >= runs })
+		c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Enqueued >= runs })
 		d := c.get(c.q)
 		c.equal(body, string(d.Body))
 		c.ok(d.AckSync(c.ctx))
@@ -53,7 +53,7 @@ func testSchedulesWaitAfterARestartOfAllNodes(t *testing.T) {
 		c.declare(q) // all have joined
 	}
 	until(t, "the first node holds all runs", func() bool {
-		b.gather(1, 1)
+		b.moveLeadersTo(1, 1)
 		all := b.at(0).Stats().Schedules
 		return len(all) == 3 && !slices.ContainsFunc(all, func(s bourse.ScheduleStats) bool { return !s.Held })
 	})
@@ -64,12 +64,12 @@ func testSchedulesWaitAfterARestartOfAllNodes(t *testing.T) {
 	_, err := b.at(1).Reconcile(c.ctx, bourse.ReconcileOptions{Prune: true}, rare("changed", "new"), rare("same", "same"))
 	c.ok(err)
 	until(t, "a leader that has declared the schedule runs it", func() bool {
-		b.gather(2, 1)
+		b.moveLeadersTo(2, 1)
 		return b.at(1).Stats().Schedules[1].Fired == 1
 	})
 	ran("same")
 
-	b.gather(3, 1)
+	b.moveLeadersTo(3, 1)
 	c.ok(b.at(0).Declare(c.ctx, bourse.Schedule{Name: "created", Every: time.Second, Message: to(c.q)}))
 	ran("")
 }

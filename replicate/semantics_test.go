@@ -110,8 +110,8 @@ func (c *callers) find(queue, id string) *bourse.Browsed {
 	return m
 }
 
-// comes waits for what no call waits for, and returns the state of the queue then.
-func (c *callers) comes(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
+// awaitStats waits until the statistics of a queue satisfy ok, and returns them. It is for changes that no call waits for.
+func (c *callers) awaitStats(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
 	c.Helper()
 	b := c.next()
 	until(c, "the state of "+queue, func() (known bool) { s, known = b.QueueStats(queue); return known && ok(s) })
@@ -122,8 +122,8 @@ func ready(n int) func(bourse.QueueStats) bool {
 	return func(s bourse.QueueStats) bool { return s.Ready >= n }
 }
 
-// mortal declares q, with r for its dead.
-func (c *callers) mortal(q bourse.Queue) {
+// declareWithDeadLetters declares q, with the queue r for its dead letters.
+func (c *callers) declareWithDeadLetters(q bourse.Queue) {
 	q.Name = c.q
 	q.DeadLetter.RoutingKey = c.r
 	c.declare(q, bourse.Queue{Name: c.r})
@@ -186,13 +186,13 @@ var semantics = map[string]func(c *callers){
 		c.drain(c.q, "a c e")
 	},
 	"retries and replay": func(c *callers) {
-		c.mortal(bourse.Queue{MaxRetries: 2, Retry: bourse.Backoff{Min: time.Millisecond}})
+		c.declareWithDeadLetters(bourse.Queue{MaxRetries: 2, Retry: bourse.Backoff{Min: time.Millisecond}})
 		c.put(to(c.q), "a")
 		for failures := range 3 {
 			d := c.get(c.q)
 			c.equal(fmt.Sprint(failures), d.Failures)
 			c.ok(d.Nack())
-			c.comes(c.q, func(s bourse.QueueStats) bool { return int(s.Failed) > failures && s.Delayed+s.Dying == 0 })
+			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return int(s.Failed) > failures && s.Delayed+s.Dying == 0 })
 		}
 		c.equal(bourse.ReasonDeliveryLimit, c.find(c.r, "a").Deaths[0].Reason)
 		done, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
@@ -201,7 +201,7 @@ var semantics = map[string]func(c *callers){
 		c.drain(c.r, "")
 	},
 	"ttl and delay": func(c *callers) {
-		c.mortal(bourse.Queue{})
+		c.declareWithDeadLetters(bourse.Queue{})
 		c.put(bourse.Message{RoutingKey: c.q, Delay: time.Hour}, "late")
 		c.put(bourse.Message{RoutingKey: c.q, Delay: time.Millisecond}, "soon")
 		c.put(bourse.Message{RoutingKey: c.q, TTL: time.Millisecond}, "brief")
@@ -306,7 +306,7 @@ var semantics = map[string]func(c *callers){
 	},
 	"schedule": func(c *callers) {
 		c.declare(bourse.Queue{Name: c.q}, bourse.Schedule{Name: c.x, Every: time.Second, CatchUp: bourse.CatchUpAll, Message: to(c.q)})
-		c.comes(c.q, ready(2))
+		c.awaitStats(c.q, ready(2))
 		first, second := c.get(c.q), c.get(c.q)
 		c.equal("true true", strings.HasPrefix(first.ID, c.x+"@"), first.ID != second.ID)
 	},

@@ -23,7 +23,7 @@ func testLeadersOfShardsSpread(t *testing.T) {
 	c.declare(bourse.Queue{Name: c.q, Shards: 3}, bourse.Queue{Name: c.r})
 	// Each node leads two groups, and the first leads two of the shards. Before those come the metadata group and the parking queue.
 	for last, node := range slices.Backward([]uint64{2, 3, 1, 1, 2, 3}) {
-		b.gather(node, uint64(last+1))
+		b.moveLeadersTo(node, uint64(last+1))
 	}
 	for _, n := range b.nodes {
 		controlsOf(n).noBalancing.Store(false)
@@ -59,6 +59,6 @@ func testShardsAfterARestart(t *testing.T) {
 	c.all = b.all[2:]
 	c.put(bourse.Message{RoutingKey: c.q, GroupID: "key"}, "d")
 	c.ok(c.next().Check(q))
-	c.comes(c.q, func(s bourse.QueueStats) bool { return slices.ContainsFunc(s.Shards, ready(4)) })
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return slices.ContainsFunc(s.Shards, ready(4)) })
 	c.drain(c.q, "a b c d")
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// A queue with a single active consumer, whose leader is lost: the one who comes to the next leader has what the old one held, under a
-// higher epoch, since the replicas count alike.
+// The leader of a queue with a single active consumer is lost. The next consumer, at the new leader, gets the messages that the old
+// consumer held. Its epoch is higher, since all replicas count epochs alike.
 func TestEpochsRiseOverLeaders(t *testing.T) { simulate(t, testEpochsRiseOverLeaders) }
 
 func testEpochsRiseOverLeaders(t *testing.T) {
 	b := startBrokers(t)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
 	defer cancel()
 	check := func(what string, err error) {
 		t.Helper()

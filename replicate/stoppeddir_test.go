@@ -99,8 +99,8 @@ func copyDir(c *callers, from string) string {
 	return dir
 }
 
-// spoil overwrites each occurrence of text in the files of a directory whose paths match.
-func spoil(c *callers, dir, inPath string, text []byte) {
+// overwriteText overwrites each occurrence of text in the files of a directory whose paths match.
+func overwriteText(c *callers, dir, inPath string, text []byte) {
 	c.Helper()
 	found := false
 	c.ok(filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -143,7 +143,7 @@ func TestStoppedDirectories(t *testing.T) {
 		},
 		"an empty and a corrupt directory are passed over": func(c *callers) {
 			broken := copyDir(c, dirs[1])
-			spoil(c, broken, datadir.LogFolder, markedBody("a1"))
+			overwriteText(c, broken, datadir.LogFolder, markedBody("a1"))
 			r := planOf(c, dataDir(c.T), broken, dirs[0])
 			c.equal(late+" false true it has no data", backlogOf(r), r.Majority, r.Corrupt(), r.Directories[0].Unusable)
 			_, err := Check(c.ctx, broken)
@@ -151,7 +151,7 @@ func TestStoppedDirectories(t *testing.T) {
 		},
 		"a corrupt snapshot is made up for by the log": func(c *callers) {
 			broken := copyDir(c, dirs[0])
-			spoil(c, broken, "snapshot-1-", []byte("BOURSR"))
+			overwriteText(c, broken, "snapshot-1-", []byte("BOURSR"))
 			r, err := Check(c.ctx, broken)
 			c.is(err, ErrDamaged)
 			c.equal(late+" 1", backlogOf(r), len(r.Directories[0].Corruption))

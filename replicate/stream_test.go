@@ -80,8 +80,8 @@ func sharedCluster(t *testing.T) (*cluster, []bourse.Log, []*enginetest.Machine)
 	return c, logs, ms
 }
 
-// moves moves the leader of shard 1 to the next node.
-func (c *cluster) moves() {
+// moveLeaderOn moves the leader of group 1 to the next node.
+func (c *cluster) moveLeaderOn() {
 	if leader := c.nodes[0].Leader(1); leader != 0 {
 		_ = c.nodes[leader-1].MoveLeader(1, leader%3+1)
 	}
@@ -93,7 +93,7 @@ func testAllPropose(t *testing.T) {
 	c, logs, ms := sharedCluster(t)
 	streams := streamsOfAll(c, logs, 3000, func(i int) {
 		if i%300 == 299 {
-			c.moves()
+			c.moveLeaderOn()
 		}
 	})
 	until(t, "the nodes agree", func() bool { return ms[0].Count() == ms[1].Count() && ms[1].Count() == ms[2].Count() })
@@ -135,7 +135,7 @@ func testAllProposeUnreliably(t *testing.T) {
 	logs, ms := c.openAll()
 	streams := streamsOfAll(c, logs, 500, func(i int) {
 		if i%100 == 99 {
-			c.moves()
+			c.moveLeaderOn()
 		}
 	})
 	until(t, "the nodes agree", func() bool { return ms[0].Count() == ms[1].Count() && ms[1].Count() == ms[2].Count() })

@@ -70,7 +70,7 @@ func deduplicating(name string) bourse.Queue {
 func TestFeatureWaitsForTheLastMember(t *testing.T) { simulate(t, testFeatureWaitsForTheLastMember) }
 
 func testFeatureWaitsForTheLastMember(t *testing.T) {
-	b := &meddled{brokers: &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}}
+	b := &interceptedCluster{brokers: &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
@@ -88,8 +88,8 @@ func testFeatureWaitsForTheLastMember(t *testing.T) {
 	}
 	for i, n := range b.nodes {
 		var err error
-		e := &tapped{member: n, machines: map[uint64]bourse.Machine{}}
-		b.all[i], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: meddledNode{e, b}})
+		e := &inspectedEngine{member: n, machines: map[uint64]bourse.Machine{}}
+		b.all[i], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: interceptedNode{e, b}})
 		c.ok(err)
 	}
 	c.all = slices.Clone(b.all[:2])

@@ -54,11 +54,11 @@ func testMajorityAfterVanishedMachine(t *testing.T) {
 		})
 	}
 	l := newBacklog(t, c)
-	c.gather(1, 2)
+	c.moveLeadersTo(1, 2)
 	l.add(0, 10)
 	l.stop(2)
 	l.ok(l.resume())
 	l.stop(1)
 	l.add(0, 10)
-	l.whole(2)
+	l.verifyAt(2)
 }

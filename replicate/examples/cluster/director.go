@@ -15,7 +15,7 @@ import (
 
 const (
 	jobsPerStage = 400             // confirmed in each stage, once the cluster has its new shape
-	patience     = 2 * time.Minute // only ends a hang
+	hangTimeout  = 2 * time.Minute // only ends a hang
 )
 
 // director starts and stops the instances, and keeps the accounts. Its methods do nothing after the first error.
@@ -174,12 +174,12 @@ func (d *director) settle(stage, voters string) {
 
 // until takes events until reached returns true.
 func (d *director) until(what string, reached func() bool) {
-	for timeout := time.After(patience); d.err == nil && !reached(); {
+	for timeout := time.After(hangTimeout); d.err == nil && !reached(); {
 		select {
 		case event := <-d.events:
 			event()
 		case <-timeout:
-			d.err = fmt.Errorf("not reached in %v: %s; %d confirmed jobs are not done", patience, what, d.waiting())
+			d.err = fmt.Errorf("not reached in %v: %s; %d confirmed jobs are not done", hangTimeout, what, d.waiting())
 		}
 	}
 }

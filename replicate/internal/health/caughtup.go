@@ -13,19 +13,19 @@ import (
 
 // # Catching up
 //
-// A replica cannot tell from its own log that it is behind. So a node asks: a read index that succeeds shows that the group has a majority,
-// and that this replica has applied all that was committed before. That also works with members of earlier releases. Each read makes the
-// leader send to followers that are behind, see flowcontrol.Throttle, so a node asks only where it has a reason to doubt:
+// A replica cannot tell from its own log that it is behind. So the node sends a read index request. If that succeeds, the group has a
+// majority, and the replica has applied all that was committed before. This also works with members of earlier releases. Each request makes
+// the leader resend entries to lagging followers (see flowcontrol.Throttle), so a node sends one only where it has a reason to doubt:
 //
 //   - the group is new here, its leader has changed, or many of its entries wait to be applied;
 //   - for all groups: the node has lost its majority, was paused, or has stored less than another member had a round ago.
 //
-// A node has caught up while its last complete round is recent. So an election or a new group does not make it flap.
+// A node counts as caught up while its last complete round is recent. So an election or a new group does not make its readiness flap.
 
 // progress is how far this node has caught up. Its methods may be called concurrently.
 type progress struct {
 	mu       sync.Mutex // guards below; leaf
-	complete time.Time  // the end of the last round in which all groups had caught up; zero: none since the start or since lose
+	complete time.Time  // the end of the last round in which all groups had caught up; zero after a start or invalidate
 	why      string     // why the last round was not complete
 	stored   uint64     // the sum of the last indexes of all groups
 	lag      uint64
@@ -38,21 +38,21 @@ func (p *progress) caughtUp(now time.Time, within time.Duration) (ok bool, why s
 	return !p.complete.IsZero() && now.Sub(p.complete) < within, p.why
 }
 
-func (p *progress) figures() (stored, lag uint64) {
+func (p *progress) storedAndLag() (stored, lag uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.stored, p.lag
 }
 
-// lose is called when this node reaches no majority, and so may miss entries.
-func (p *progress) lose() {
+// invalidate forgets the last complete round. It is called when this node reaches no majority, and so may miss entries.
+func (p *progress) invalidate() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.complete = time.Time{}
 }
 
-// ended notes the result of a round. why is empty if it was complete.
-func (p *progress) ended(now time.Time, why string) {
+// endRound records the result of a round. why is empty if the round was complete.
+func (p *progress) endRound(now time.Time, why string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.why = why
@@ -70,11 +70,11 @@ const readsAtOnce = 16
 // catchUpCheck is the state of watchProgress.
 type catchUpCheck struct {
 	h        *Monitor
-	verified map[Group]uint64 // group.Log.changes before the last read that succeeded
+	verified map[Group]uint64 // Group.LeaderChanges before the last read index that succeeded
 	target   uint64           // the most that another member had stored in the last round
 }
 
-// watchProgress runs rounds until ctx ends.
+// watchProgress runs rounds until the node stops. ctx cancels their reads.
 func (h *Monitor) watchProgress(ctx context.Context) {
 	c, p := catchUpCheck{h: h}, &h.progress
 	for was := false; ; {
@@ -83,7 +83,7 @@ func (h *Monitor) watchProgress(ctx context.Context) {
 			was = false
 		}
 		why, pause := c.round(ctx), h.env.Timing.Election()
-		p.ended(time.Now(), why)
+		p.endRound(time.Now(), why)
 		if why != "" {
 			pause = 2 * h.env.Timing.RTT
 		} else if !was {
@@ -119,7 +119,7 @@ func (c *catchUpCheck) round(ctx context.Context) (why string) {
 	return ""
 }
 
-// measure updates the figures, and forgets the reads that are in doubt.
+// measure updates the node's stored entries and lag, and removes the groups that are in doubt from verified.
 func (c *catchUpCheck) measure(logs []Group) {
 	var stored, lag uint64
 	verified := make(map[Group]uint64, len(logs))
@@ -168,7 +168,8 @@ func (h *Monitor) unopened(first Group) (missing int) {
 	return missing
 }
 
-// verify asks the groups that are in doubt, and returns how many still are. It stops early if one does not answer.
+// verify sends a read index request for each group that is in doubt, and returns how many groups remain in doubt. It stops early if a
+// request fails.
 func (c *catchUpCheck) verify(ctx context.Context, logs []Group) (left int) {
 	doubted := slices.DeleteFunc(slices.Clone(logs), func(l Group) bool {
 		_, verified := c.verified[l]

@@ -74,7 +74,7 @@ func (w *testWatch) holds(states string, d time.Duration, told ...peers.Reported
 	}
 	for _, step := range []time.Duration{0, d} {
 		w.now = w.now.Add(step)
-		w.judge(c, views, w.now)
+		w.raiseOwn(c, views, w.now)
 		w.adoptReported(c, views, w.now)
 	}
 	return testkit.ProblemWords(w.problems.WithReported(1))
@@ -235,7 +235,7 @@ func TestDoubtWhenOthersHaveMore(t *testing.T) {
 	})
 	for round, want := range []uint64{0, 9} { // it has a round to get what the other has
 		check.measure([]Group{log})
-		if _, lag := h.progress.figures(); lag != want || len(check.verified) != 1-round {
+		if _, lag := h.progress.storedAndLag(); lag != want || len(check.verified) != 1-round {
 			t.Errorf("round %d: the lag is %d, and %d groups are verified", round, lag, len(check.verified))
 		}
 	}

@@ -30,7 +30,7 @@ type Member struct {
 	engine.MemberStats
 	Votes   bool     // it counts towards a majority, though perhaps only after it has caught up
 	spare   bool     // it is not one of the voters, or not any more
-	earlier bool     // it does not say whom it reaches
+	earlier bool     // it runs an earlier release, which does not report reaches
 	reaches []uint64 // the members with which it exchanges Raft messages
 
 	Drained          bool // for membership.Status
@@ -64,7 +64,7 @@ func (h *Monitor) Census(now time.Time) census {
 			if table != nil && v.Contact == peers.Refused && v.IsHeld() {
 				v.Contact = peers.Gone // another node has its address
 			} else if !h.env.Identity.Votes() && v.IsHeld() && v.Hello != nil && v.Hello.Progress.Votes {
-				v.Refusal = nil // it is this node that is kept out, so the member is as well as it says
+				v.Refusal = nil // this node is the one that is kept out, so the member's own report counts
 			} else if h.env.Identity.Votes() && v.Refusal == nil && !h.env.Identity.Carries(id) {
 				v.Refusal = &peers.Refusal{Kind: peers.Held}
 			}
@@ -176,7 +176,8 @@ func (c census) up() int {
 	return c.count(func(m Member) bool { return m.State == engine.MemberUp && !m.spare })
 }
 
-// notUp names the voters that are not up, except one, such as ": node 2 is down, node 3 is catching up".
+// notUp lists the voters that are not up, apart from except. The result is "" or a suffix for a sentence, such as ": node 2 is down, node 3
+// is catching up".
 func (c census) notUp(except uint64) string {
 	var all []string
 	for _, m := range c.members {

@@ -76,7 +76,7 @@ type Group interface {
 // New returns a monitor whose node has not caught up yet.
 func New(env Env) *Monitor { return &Monitor{env: env} }
 
-// CaughtUp reports whether the node has lately had all that was committed in its groups.
+// CaughtUp reports whether the node has recently confirmed that it has applied all that was committed in its groups.
 func (h *Monitor) CaughtUp(now time.Time) bool {
 	ok, _ := h.progress.caughtUp(now, h.caughtUpFor())
 	return ok
@@ -90,7 +90,7 @@ func (h *Monitor) ProgressReport() peers.ProgressReport {
 }
 
 // toReport returns as many of the problems as fit a hello.
-func toReport(all []problems.Problem) (told []peers.ReportedProblem) {
+func toReport(all []problems.Problem) (reported []peers.ReportedProblem) {
 	size := 0
 	for _, p := range all[:min(len(all), maxReportedProblems)] {
 		text, _ := json.Marshal(p.Text) // a string cannot fail
@@ -98,18 +98,18 @@ func toReport(all []problems.Problem) (told []peers.ReportedProblem) {
 		if size > MaxReportedBytes {
 			break
 		}
-		told = append(told, peers.ReportedProblem{Kind: p.Kind, Node: p.Node, Text: p.Text})
+		reported = append(reported, peers.ReportedProblem{Kind: p.Kind, Node: p.Node, Text: p.Text})
 	}
-	return told
+	return reported
 }
 
-// ownProgress is peers.ProgressReport without the problems.
+// ownProgress is ProgressReport without the problems.
 func (h *Monitor) ownProgress(now time.Time) peers.ProgressReport {
 	r := peers.ProgressReport{Votes: h.env.Running() && h.env.Identity.Votes(), Leaving: h.env.Leaving() || h.env.Stopper.Stopped()}
 	r.CaughtUp = h.CaughtUp(now)
 	r.Drained = h.env.Drained()
 	r.Changes = h.env.Changes()
-	r.Stored, r.Lag = h.progress.figures()
+	r.Stored, r.Lag = h.progress.storedAndLag()
 	for _, id := range h.env.Cluster.Others() {
 		if h.env.Peers.View(id).Exchanges() {
 			r.Reaches = append(r.Reaches, id)
@@ -118,7 +118,7 @@ func (h *Monitor) ownProgress(now time.Time) peers.ProgressReport {
 	return r
 }
 
-// Run raises and clears the problems that follow from the state of the members, until Close.
+// Run raises and clears the problems that follow from the state of the members, until the node stops.
 func (h *Monitor) Run() {
 	h.env.Stopper.Go(func() { h.watchProgress(h.env.Stopper.Context()) }) // until Close, which waits for it
 	w := problemWatch{problems: h.env.Problems, grace: max(problemGrace, 3*h.env.Timing.Election())}
@@ -133,9 +133,9 @@ func (h *Monitor) Run() {
 		}
 		c := h.Census(now)
 		if !c.HasMajority() {
-			h.progress.lose()
+			h.progress.invalidate()
 		}
-		w.judge(c, views, now)
+		w.raiseOwn(c, views, now)
 		w.adoptReported(c, views, now)
 	}
 }

@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// problemGrace is how long a state must last to be a problem, so that a lost ping or an election is none.
+	// problemGrace is how long a state must last to become a problem, so that a lost ping or an election raises none.
 	problemGrace = 3 * time.Second
-	// These limit the problems in a hello, and their texts as JSON.
+	// These limit the number of problems in a hello, and the total size of their texts as JSON.
 	maxReportedProblems = 16
 	MaxReportedBytes    = peers.MaxHelloBytes / 4
 )
 
-// problemWatch turns states that last into problems.
+// problemWatch raises a problem for each bad state that lasts.
 type problemWatch struct {
 	problems *problems.List
 	grace    time.Duration
@@ -30,14 +30,15 @@ type problemWatch struct {
 	heard map[problems.Key]time.Time // since when another member reports it
 }
 
-// streak follows one state.
+// streak records for how long a bad state has held without a break.
 type streak struct {
-	since time.Time // zero: it does not hold
-	ended bool      // there was a moment since the start when it did not hold
+	since time.Time // zero while the state does not hold
+	ended bool      // the state has been absent at some time since the node started
 }
 
-// lasts notes whether a state holds now, and reports whether it has held for long enough to be a problem.
-func (w *problemWatch) lasts(key problems.Key, holds bool, now time.Time) bool {
+// hasLasted records whether a state holds now, and reports whether it has held for long enough to be a problem. A state that has held ever
+// since the start gets the longer timing.StartGrace.
+func (w *problemWatch) hasLasted(key problems.Key, holds bool, now time.Time) bool {
 	if w.own == nil {
 		w.own = map[problems.Key]streak{}
 	}
@@ -59,30 +60,31 @@ func (w *problemWatch) set(key problems.Key, raised bool, text func() string) {
 	}
 }
 
-// judge raises and clears unreachable, no_majority and at_risk. views are those of the other members.
-func (w *problemWatch) judge(c census, views []peers.View, now time.Time) {
+// raiseOwn raises and clears unreachable, no_majority and at_risk. views are those of the other members.
+func (w *problemWatch) raiseOwn(c census, views []peers.View, now time.Time) {
 	found := w.problems.All()
 	for _, v := range views {
 		key := problems.Key{Kind: problems.Unreachable, Node: v.Node}
 		explained := v.Contact == peers.Refused &&
 			slices.ContainsFunc(found, func(p problems.Problem) bool { return p.Node == v.Node && p.Kind != problems.Unreachable })
-		w.set(key, w.lasts(key, v.Contact != peers.Up, now) && !explained, func() string { return unreachableText(c.self, v) })
+		w.set(key, w.hasLasted(key, v.Contact != peers.Up, now) && !explained, func() string { return unreachableText(c.self, v) })
 	}
 	key, lacks := problems.Key{Kind: problems.NoMajority, Node: c.self}, c.votingCount() < c.majority()
-	stops := w.lasts(key, lacks, now)
+	stops := w.hasLasted(key, lacks, now)
 	w.set(key, stops, func() string { return c.noMajority() + ". Publishes and acks at this node wait. " + c.majorityRemedy() })
 	key = problems.Key{Kind: problems.AtRisk, Node: 0}
-	// A cluster of one promises no more than a single process does. One of two looks redundant and is not, so it is always at risk.
-	risks := w.lasts(key, c.voterCount() > 1 && c.up() <= c.majority() && !stops, now)
+	// A cluster of one promises no more than a single process does. A cluster of two looks redundant but is not, so it is always at risk.
+	risks := w.hasLasted(key, c.voterCount() > 1 && c.up() <= c.majority() && !stops, now)
 	crowded := c.crowdedZone()
-	if zoned := w.lasts(problems.Key{Kind: problems.AtRisk, Node: c.self}, crowded != "", now); zoned && !risks && !lacks {
+	if zoned := w.hasLasted(problems.Key{Kind: problems.AtRisk, Node: c.self}, crowded != "", now); zoned && !risks && !lacks {
 		w.problems.Raise(key.Kind, key.Node, crowded)
 		return
 	}
 	w.set(key, risks && (!lacks || slices.ContainsFunc(found, isAtRisk)), c.atRisk)
 }
 
-// crowdedZone describes a zone whose loss would stop the cluster, although there are zones enough to survive it; "": there is none.
+// crowdedZone describes a zone whose loss would stop the cluster, although there are enough zones to avoid that. It returns "" if there is
+// no such zone.
 func (c census) crowdedZone() string {
 	voters := map[string]int{}
 	for _, m := range c.members {
@@ -99,7 +101,7 @@ func (c census) crowdedZone() string {
 	return ""
 }
 
-// majorityRemedy says how to get a majority back. Members that answer need neither a start nor a network.
+// majorityRemedy says how to get a majority back. If all members answer, it does not advise starting them or repairing the network.
 func (c census) majorityRemedy() string {
 	down := c.count(func(m Member) bool { return m.State == engine.MemberDown })
 	switch {
@@ -140,8 +142,8 @@ func unreachableText(self uint64, v peers.View) string {
 	return fmt.Sprintf("node %d cannot reach node %d at %s: %s", self, v.Node, v.Address, cause)
 }
 
-// adoptReported takes over the problems that other members report. They too must last, since the first hello after a restart or a partition
-// still tells of that. The time counts from when this node no longer has the problem itself.
+// adoptReported shows the problems that other members report. These too must last for the grace period, since the first hello after a
+// restart or a partition still reports that event. The period begins when this node no longer has the problem itself.
 func (w *problemWatch) adoptReported(c census, views []peers.View, now time.Time) {
 	since, lasting := map[problems.Key]time.Time{}, map[problems.Key]engine.Problem{}
 	own := map[problems.Key]bool{}
@@ -152,8 +154,8 @@ func (w *problemWatch) adoptReported(c census, views []peers.View, now time.Time
 		if v.Hello == nil || v.EarlierRelease || v.Contact != peers.Up {
 			continue
 		}
-		told := v.Hello.Progress.Problems
-		for _, p := range told[:min(len(told), maxReportedProblems)] {
+		reported := v.Hello.Progress.Problems
+		for _, p := range reported[:min(len(reported), maxReportedProblems)] {
 			if c.count(func(m Member) bool { return m.Node == p.Node }) == 0 {
 				p.Node = 0
 			}

@@ -24,7 +24,7 @@ func (h *Monitor) Report() engine.Report {
 	if table := h.env.Cluster.Table(); table != nil {
 		r.Voters = table.Voters
 	} else if record, _ := h.env.Identity.State(); len(c.members) == 1 && !record.Blank() {
-		r.Voters = h.env.Expect // as its first table is about to say
+		r.Voters = h.env.Expect // the number that its first member table will have
 	}
 	for _, m := range c.members {
 		r.Members = append(r.Members, m.MemberStats)
@@ -59,7 +59,8 @@ func (c census) whyNotReady() string {
 	return ""
 }
 
-// whyNotSafe looks for another member that could lead without this node: one that is up, and reaches enough others that are.
+// whyNotSafe returns why stopping this node would stop the cluster, or "". Stopping is safe if another member could lead: one that is up,
+// and reaches enough other members that are up.
 func (c census) whyNotSafe() string {
 	spare := c.count(func(m Member) bool { return m.Node == c.self && m.spare }) > 0
 	if len(c.members) == 1 || spare { // there is nothing to wait for, as in a single process
@@ -112,7 +113,7 @@ func (h *Monitor) reportLayout(r *engine.Report, c census) {
 				Group: g.ID, From: move.From, To: move.To, Reason: string(m.Reason), Text: move.String(), Since: time.UnixMilli(m.Since),
 			})
 		}
-		// A group with one replica stops with its node whenever that is, so there is nothing to wait for.
+		// A group with one replica always stops with its node, so waiting would not make that safer.
 		if len(g.Slots) > 1 && slices.ContainsFunc(g.Slots, func(s layout.Slot) bool { return s.Node == c.self }) &&
 			g.HasMajority(table, h.env.Cluster.MayBeUp) && !g.HasMajority(table, staysUp) {
 			stops++

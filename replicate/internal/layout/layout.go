@@ -12,11 +12,11 @@ import (
 // Slot is a replica of a group on one node.
 type Slot struct {
 	Node       uint64 `json:",omitempty"`
-	Generation uint64 `json:",omitempty"` // of the member when it got the slot
+	Generation uint64 `json:",omitempty"` // the member's generation when it got the slot
 	Replica    uint64 `json:",omitempty"` // 0: the id that the member had in all groups before the cluster was rebalanced
 }
 
-// issuedMark is set in the upper half of the replica ids that this package issues, and in no generation of a member.
+// issuedMark is a bit in the upper half of every replica id that this package issues. No generation of a member has that bit.
 const issuedMark = 1 << 30
 
 func replicaID(node, version uint64) uint64 { return node ^ (issuedMark|version)<<32 }
@@ -82,7 +82,7 @@ func (g *Group) Occupied() []Slot {
 	return g.Slots
 }
 
-// Assured returns how many live slots the group has, however its move ends.
+// Assured returns how many live slots the group is sure to have, whether its move completes or is aborted.
 func (g *Group) Assured(t *membership.Table) (slots int) {
 	for _, s := range g.Slots {
 		if s.Live(t) && (g.Move == nil || g.Move.From != s || g.Move.To.Node != 0) {
@@ -119,7 +119,7 @@ func (g Group) Ended(complete bool, at int64) Group {
 	return g.next()
 }
 
-// Layout is the slots of all Raft groups but the metadata group. It is never modified, and nil is an empty one.
+// Layout has the slots of all Raft groups except the metadata group. It is never modified. A nil *Layout is an empty one.
 type Layout struct {
 	Groups []Group `json:",omitempty"` // by ascending ID
 	Paused bool    `json:",omitempty"`
@@ -162,7 +162,7 @@ func Converted(t *membership.Table, groups []uint64) *Layout {
 
 // Change is an entry in the log of the metadata group.
 type Change struct {
-	Groups []Group `json:",omitempty"` // each counts if it has the next version
+	Groups []Group `json:",omitempty"` // each takes effect only if its version is the next one
 	Paused *bool   `json:",omitempty"`
 }
 
@@ -180,7 +180,7 @@ func (l *Layout) After(c Change, needs func() []engine.Need) *Layout {
 			next.Groups = slices.Insert(next.Groups, i, g)
 			changed = true
 		case !known || g.Version != next.Groups[i].Version+1:
-		case g.Move != nil && !g.Move.Cancelled && (next.Paused || g.deprives(needs)):
+		case g.Move != nil && !g.Move.Cancelled && (next.Paused || g.removesNeededReplica(needs)):
 		default:
 			next.Groups[i] = g
 			changed = true
@@ -192,7 +192,8 @@ func (l *Layout) After(c Change, needs func() []engine.Need) *Layout {
 	return next
 }
 
-func (g *Group) deprives(needs func() []engine.Need) bool {
+// removesNeededReplica reports whether the group's move would leave it with fewer replicas than one of its queues asks for.
+func (g *Group) removesNeededReplica(needs func() []engine.Need) bool {
 	return g.Move.Reason == placement.Reduce &&
 		slices.ContainsFunc(needs(), func(n engine.Need) bool { return n.Group == g.ID && n.Replicas >= len(g.Slots) })
 }

@@ -46,7 +46,7 @@ func (w *world) group() *Group       { return w.layout.Group(group) }
 func (w *world) up(node uint64) bool { return !w.down[node] }
 
 func (w *world) next() Change {
-	s := Sight{Now: time.Unix(1e9, 0), Table: w.table, Needs: w.needs}
+	s := ClusterState{Now: time.Unix(1e9, 0), Table: w.table, Needs: w.needs}
 	for _, m := range w.table.Members {
 		node := placement.Node{ID: m.Node, FreeBytes: 1 << 40, Leaving: m.Leaving}
 		if w.down[m.Node] {

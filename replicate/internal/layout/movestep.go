@@ -12,7 +12,7 @@ type Outcome int
 
 // The outcomes.
 const (
-	Open Outcome = iota // it has not, or there is none
+	Open Outcome = iota // the move has not ended, or there is no move
 	Complete
 	Aborted
 )
@@ -71,8 +71,8 @@ func (g *Group) Step(actual membership.Group, t *membership.Table, up func(node 
 	return membership.Step{}, Open
 }
 
-// stray reports whether a replica is left over from before the cluster was rebalanced: that of a spare, or one whose data is lost. No such
-// id gets a slot later, so an outdated layout is evidence enough.
+// stray reports whether a replica is left over from before the cluster was rebalanced: that of a spare, or one whose data is lost. Such an
+// id never gets a slot later, so even an outdated layout is enough to decide that.
 func (g *Group) stray(replica uint64, t *membership.Table) bool {
 	owner := uint64(uint32(replica))
 	if i := slices.IndexFunc(t.Members, func(m membership.Member) bool { return m.Owns(replica) }); i >= 0 {

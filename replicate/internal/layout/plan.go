@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
 
-// Sight is what the leader of the metadata group knows.
-type Sight struct {
+// ClusterState is what the leader of the metadata group knows when it plans.
+type ClusterState struct {
 	Now    time.Time
 	Table  *membership.Table
 	Nodes  []placement.Node // all members
@@ -25,22 +25,23 @@ type Size struct {
 	Bytes int64
 }
 
-// lostMark turns the node of a slot that is not live into an id that no member has. The member itself may get a new slot in the group.
+// lostMark turns the node id of a slot that is not live into an id that no member has. Package placement then treats the slot as lost, and
+// may give the member itself a new slot in the group.
 const lostMark = 1 << 63
 
-func (s Sight) nodeOf(slot Slot) uint64 {
+func (s ClusterState) nodeOf(slot Slot) uint64 {
 	if slot.Node == 0 || slot.Live(s.Table) {
 		return slot.Node
 	}
 	return slot.Node ^ lostMark
 }
 
-func (s Sight) up(node uint64) bool {
+func (s ClusterState) up(node uint64) bool {
 	return slices.ContainsFunc(s.Nodes, func(n placement.Node) bool { return n.ID == node && n.AwaySince.IsZero() })
 }
 
 // want returns how many slots a group should have. An empty group keeps what it has, since its next queue is not known.
-func (s Sight) want(i int, g *Group) int {
+func (s ClusterState) want(i int, g *Group) int {
 	need, staying := s.Needs[i], 0
 	for _, n := range s.Nodes {
 		if !n.Leaving {
@@ -59,7 +60,7 @@ func (s Sight) want(i int, g *Group) int {
 }
 
 // Next returns the change that founds new groups, and starts and cancels moves. It has no groups if there is nothing to do.
-func (l *Layout) Next(s Sight) (c Change, _ error) {
+func (l *Layout) Next(s ClusterState) (c Change, _ error) {
 	view := placement.View{Now: s.Now, Nodes: s.Nodes, Paused: l != nil && l.Paused, Policy: s.Policy}
 	var fresh []placement.Group
 	for i, need := range s.Needs {
@@ -94,7 +95,7 @@ func (l *Layout) Next(s Sight) (c Change, _ error) {
 			c.Groups = append(c.Groups, s.found(fresh[i].ID, nodes))
 		}
 	}
-	if len(c.Groups) > 0 { // the plan would not know of these
+	if len(c.Groups) > 0 { // plan in the next round, when the view includes these changes
 		return c, nil
 	}
 	plan, err := view.Plan()
@@ -112,12 +113,12 @@ func (l *Layout) Next(s Sight) (c Change, _ error) {
 	return c, err
 }
 
-func (s Sight) slot(node, version uint64) Slot {
+func (s ClusterState) slot(node, version uint64) Slot {
 	m, _ := s.Table.Member(node)
 	return Slot{node, m.Generation, replicaID(node, version)}
 }
 
-func (s Sight) found(id uint64, nodes []uint64) Group {
+func (s ClusterState) found(id uint64, nodes []uint64) Group {
 	g := Group{ID: id, Version: 1, Founders: map[uint64]string{}}
 	for _, node := range nodes {
 		slot := s.slot(node, 1)
@@ -128,7 +129,7 @@ func (s Sight) found(id uint64, nodes []uint64) Group {
 	return g
 }
 
-func (g Group) moving(m placement.Move, s Sight) Group {
+func (g Group) moving(m placement.Move, s ClusterState) Group {
 	g = g.next()
 	g.Move = &Move{To: s.slot(m.To, g.Version), Reason: m.Reason, Since: s.Now.UnixMilli()}
 	for _, slot := range g.Slots {
@@ -139,9 +140,9 @@ func (g Group) moving(m placement.Move, s Sight) Group {
 	return g
 }
 
-// withoutLost starts to remove a slot whose data is gone. That costs no redundancy, and comes before the replacement since the Raft
-// library takes no second replica on the same node.
-func (g *Group) withoutLost(s Sight) (Group, bool) {
+// withoutLost returns the group with a move that removes a slot whose data is gone. That costs no redundancy. It comes before the
+// replacement, since Dragonboat allows only one replica of a group on a node.
+func (g *Group) withoutLost(s ClusterState) (Group, bool) {
 	i := slices.IndexFunc(g.Slots, func(slot Slot) bool { return !slot.Live(s.Table) })
 	if i < 0 || g.Move != nil || !g.HasMajority(s.Table, s.up) {
 		return Group{}, false

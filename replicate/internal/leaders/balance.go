@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	roundElections = 2   // a round takes so many of the shortest elections: a second by default
-	minPause       = 5   // rounds for which a node takes nothing after the first attempt that has failed
-	maxPause       = 600 // rounds for which a node takes nothing after attempts that have failed
-	takenInRound   = 8   // groups that a node takes in one round at most
+	roundElections   = 2   // the length of a round in election timeouts, which is a second by default
+	minPause         = 5   // the backoff in rounds after the first failed attempt to take a group
+	maxPause         = 600 // the longest such backoff
+	maxTakenPerRound = 8   // the most groups that a node takes in one round
 )
 
 // Balancer moves the leadership of groups to and from its node. Its methods may be called concurrently, except where they say otherwise.
@@ -25,7 +25,7 @@ type Balancer struct {
 	pause     atomic.Int64 // rounds until the node takes groups again
 	leaveOnce sync.Once
 
-	// owned by the caller of relieve
+	// owned by the caller of Relieve
 	moved map[uint64]time.Time // when this node last tried to move the leader of each group
 	turn  int                  // counts offers of a group, so that the members get them in turn
 }
@@ -68,7 +68,7 @@ func (b *Balancer) survey(logs []*group.Log) []group.View {
 	return views
 }
 
-// measure ends a round for all groups.
+// measure ends a round: it counts down the backoff, and updates the load of each group.
 func (b *Balancer) measure(round time.Duration) {
 	b.pause.Add(-1)
 	for _, l := range b.env.Groups.AllHosted() {
@@ -76,7 +76,7 @@ func (b *Balancer) measure(round time.Duration) {
 	}
 }
 
-// Run measures and takes groups over, round after round, until Close.
+// Run measures the load and takes over groups once per round, until the node stops.
 func (b *Balancer) Run() {
 	pause := 0 // in rounds
 	for last := time.Now(); b.env.Stopper.Sleep(roundElections * b.env.Timing.Election()); {
@@ -85,7 +85,7 @@ func (b *Balancer) Run() {
 		last = now
 		switch {
 		case b.env.KeepLeaders(), b.pause.Load() > 0:
-		case b.takeShare():
+		case b.takeOverGroups():
 			pause /= 2
 		default:
 			pause = min(max(2*pause, minPause), maxPause)
@@ -94,9 +94,10 @@ func (b *Balancer) Run() {
 	}
 }
 
-// takeShare takes over groups, one after the other. It returns false if one was held up in vain.
-func (b *Balancer) takeShare() bool {
-	for range takenInRound {
+// takeOverGroups takes over the groups that this node should lead, one after the other. It returns false if a transfer has not succeeded in
+// time.
+func (b *Balancer) takeOverGroups() bool {
+	for range maxTakenPerRound {
 		l, term := b.nextToTake()
 		if l == nil || !l.KeepsUp() {
 			break
@@ -115,7 +116,7 @@ func (b *Balancer) takeShare() bool {
 	return true
 }
 
-// nextToTake returns the log that this node should lead, and the term of the present leader; nil: there is none.
+// nextToTake returns a log that this node should lead, and the term of its current leader. The log is nil if there is none.
 func (b *Balancer) nextToTake() (*group.Log, uint64) {
 	logs := slices.DeleteFunc(b.env.Groups.AllHosted(), func(l *group.Log) bool { return l.Proxied() || b.env.Cluster.Stalled(l.ID()) })
 	var sets [][]uint64
@@ -138,6 +139,6 @@ func (b *Balancer) nextToTake() (*group.Log, uint64) {
 	return nil, 0
 }
 
-// antiAffinity is what the machine of the metadata group may have: sets of groups that should be led by different nodes. Those are the Raft
-// groups of a queue with Shards.
+// antiAffinity is an optional interface of the metadata group's machine. Apart returns sets of groups that different nodes should lead: the
+// Raft groups of each queue with Shards.
 type antiAffinity interface{ Apart() [][]uint64 }

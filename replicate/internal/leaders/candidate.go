@@ -12,24 +12,24 @@ import (
 // orphan is a group whose leader this node has lost.
 type orphan struct {
 	peers.LostGroup
-	leader uint64 // its NodeID
+	leader uint64 // the NodeID of the lost leader
 	start  uint64 // peers.Hello.Start of the lost process; 0: unknown
 
 	agreed time.Time // when a majority had first reported it; zero: not yet
-	rank   int       // of this node, from 0; -1: it is not known, or no majority reports the group now
-	term   uint64    // the latest term of the replica,
-	since  time.Time // and since when this node has had its rank in that term
-	tryAt  time.Time // no further TimeoutNow before
+	rank   int       // of this node among the candidates, from 0; -1 if it is not known, or no majority reports the group
+	term   uint64    // the latest term of this node's replica
+	since  time.Time // since when this node has had its rank in that term
+	tryAt  time.Time // the earliest time for the next TimeoutNow
 }
 
-// ballot is the state of a replica that decides whether it campaigns.
-type ballot struct {
+// voteState is the state of a replica that decides whether it campaigns.
+type voteState struct {
 	term      uint64
 	refused   bool // it has seen a candidate of that term, and has voted for nobody
 	unapplied bool // committed entries wait to be applied, so Dragonboat drops TimeoutNow
 }
 
-// leaderLives reports whether the process that was taken for lost answers again, or one that cannot be told from it.
+// leaderLives reports whether the leader's process answers again. A process that cannot be told apart from it counts too.
 func (o *orphan) leaderLives(v peers.View) bool {
 	h := v.AcceptedHello()
 	return h != nil && (o.start == 0 || o.start == h.Start) || v.Contact == peers.Up && v.EarlierRelease
@@ -46,10 +46,12 @@ func reportIn(h *peers.Hello, g peers.LostGroup) (peers.LostGroup, bool) {
 	return h.Loss.Groups[i], true
 }
 
-// place sets the rank of this node among those that report the group. With more than three members a majority is not yet all survivors,
-// and two nodes that each miss the other's report would both campaign. So it waits one RTT for the rest. It reports whether the majority
-// has just been reached.
-func (o *orphan) place(self uint64, rtt time.Duration, voters map[uint64]string, views map[uint64]peers.View, now time.Time) (agreed bool) {
+// updateRank sets the rank of this node among those that report the group. With more than three members, a majority need not include all
+// survivors, and two nodes that each miss the other's report would both campaign. So the rank is set only once all survivors have reported,
+// or one RTT after the majority has. The result is true if the majority has just been reached.
+func (o *orphan) updateRank(
+	self uint64, rtt time.Duration, voters map[uint64]string, views map[uint64]peers.View, now time.Time,
+) (agreed bool) {
 	reports, missing := map[uint64]peers.LostGroup{self: o.LostGroup}, false
 	for node, v := range views {
 		if _, votes := voters[node]; !votes {
@@ -81,8 +83,8 @@ func (o *orphan) place(self uint64, rtt time.Duration, voters map[uint64]string,
 	return agreed
 }
 
-// ranking orders the nodes that have reported: those that pass come last, and longer logs first. Between equals the order rotates with
-// the group, so that the survivors share the groups.
+// ranking orders the nodes that have reported the group. Nodes that decline to lead (Passes) come last, and longer logs come first. Among
+// equals the order rotates with the group id, so that the survivors share the groups.
 func ranking(members map[uint64]string, leader, groupID uint64, reports map[uint64]peers.LostGroup) []uint64 {
 	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(node uint64) bool { return node == leader })
 	first := groupID % uint64(max(len(nodes), 1))
@@ -100,9 +102,9 @@ func ranking(members map[uint64]string, leader, groupID uint64, reports map[uint
 	return nodes
 }
 
-// campaigns reports whether the replica is to get a TimeoutNow now. No node takes over from a slow one by a timeout: after a stalled
-// fsync both would campaign in the same term.
-func (o *orphan) campaigns(b ballot, rtt time.Duration, now time.Time) bool {
+// campaigns reports whether the replica should get a TimeoutNow now. No node takes over from a slow candidate after a timeout, because
+// after a stalled fsync both would campaign in the same term.
+func (o *orphan) campaigns(b voteState, rtt time.Duration, now time.Time) bool {
 	if b.term != o.term {
 		o.term = b.term
 		o.since = now

@@ -26,8 +26,8 @@ func tally(views []group.View) (count map[uint64]int, weight map[uint64]float64)
 	return count, weight
 }
 
-// crowding returns for groups of the sets how a move to the node self would change the sum, over all sets and nodes, of the squares of what
-// a node leads of a set. It is given in halves.
+// crowding returns, for each group in the sets, how moving its leadership to self would change the crowding. The crowding is the sum, over
+// all sets and nodes, of (groups of the set that the node leads)². The result is half the change.
 func crowding(self uint64, views []group.View, sets [][]uint64) map[uint64]int {
 	leaders, change := map[uint64]uint64{}, map[uint64]int{}
 	for _, s := range views {
@@ -45,12 +45,11 @@ func crowding(self uint64, views []group.View, sets [][]uint64) map[uint64]int {
 	return change
 }
 
-// choose returns the group that the node self should take over; 0: none. Load comes first, then the sets that are to be apart, then the
-// number of groups.
+// choose returns the group that the node self should take over, or 0. It balances the load first, then separates the groups of each set,
+// and then balances the number of groups.
 //
-// A move for load lowers the sum of the squares of the nodes' weights. A move for a set does not raise that, and lowers the sum of
-// crowding. A move for numbers raises neither, and lowers the sum of the squares of the nodes' counts. So under a steady load the moves
-// come to an end.
+// A move for load lowers the sum of the squares of the nodes' weights. A move for a set does not raise that sum, and lowers the crowding. A
+// move for numbers raises neither, and lowers the sum of the squares of the nodes' counts. So under a steady load the moves come to an end.
 func choose(self uint64, views []group.View, sets ...[]uint64) uint64 {
 	if slices.ContainsFunc(views, func(s group.View) bool { return s.Lags || s.Leader == 0 }) {
 		return 0
@@ -108,5 +107,5 @@ func successors(self uint64, othersIn func(groupID uint64) []uint64, views []gro
 
 const (
 	busyLoad  = 100 // commands a second; a lower load counts as none
-	loadShare = 0.8 // a move for load must leave the taker with this share of what the giver had, or less
+	loadShare = 0.8 // after a move for load, the new leader has at most this fraction of the old leader's load
 )

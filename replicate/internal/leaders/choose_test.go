@@ -47,7 +47,7 @@ func TestChoose(t *testing.T) {
 		{"numbers do not undo load", "1:900 2:300 2:300 2:300", 0},
 	} {
 		if got := choose(1, viewsOf(c.views)); got != c.want {
-			t.Errorf("%s: of %s node 1 takes shard %d, want %d", c.name, c.views, got, c.want)
+			t.Errorf("%s: of %s node 1 takes group %d, want %d", c.name, c.views, got, c.want)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func TestChooseKeepsSetsApart(t *testing.T) {
 		"2:500 2:500 3 1:900 3": 0,
 	} {
 		if got := choose(1, viewsOf(views), []uint64{1, 2, 3}); got != want {
-			t.Errorf("of %s node 1 takes shard %d, want %d", views, got, want)
+			t.Errorf("of %s node 1 takes group %d, want %d", views, got, want)
 		}
 	}
 }

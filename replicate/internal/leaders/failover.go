@@ -19,7 +19,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-// Failover starts elections as soon as the process of a leader has ended. Anyone may call peers.LossReport and campaign.
+// Failover starts elections as soon as the process of a leader has ended. Anyone may call LossReport and Campaign.
 type Failover struct {
 	env    FailoverEnv
 	report atomic.Pointer[peers.LossReport] // never modified; nil means empty
@@ -86,7 +86,7 @@ func (f *Failover) LossReport() peers.LossReport {
 	return peers.LossReport{}
 }
 
-// Run starts elections for the groups whose leader's process is gone, until Close.
+// Run starts elections for the groups whose leader's process is gone, until the node stops.
 func (f *Failover) Run() {
 	defer f.reportLosses(nil) // the others must not wait for this node to campaign
 	for {
@@ -104,7 +104,8 @@ func (f *Failover) Run() {
 	}
 }
 
-// failOver does what can be done now. It returns when to look again; 0: at the next hello or change of a contact.
+// failOver updates this node's loss report, and campaigns where it is this node's turn. It returns when it must be called again, or 0 if
+// that is only after a change of the peer table.
 func (f *Failover) failOver(now time.Time) (again time.Duration) {
 	if !f.env.Host.Running() || !f.env.Cluster.IsVoter(f.env.NodeID) && !f.env.Cluster.Placed() {
 		return 0
@@ -128,14 +129,14 @@ func (f *Failover) failOver(now time.Time) (again time.Duration) {
 		}
 	}
 	var groups []peers.LostGroup
-	agreed := map[uint64]int{} // just now, by leader
+	agreed := map[uint64]int{} // by lost leader, the number of groups that have just reached a majority of reports
 	for _, groupID := range slices.Sorted(maps.Keys(f.orphans))[:min(len(f.orphans), peers.MaxReportedGroups)] {
 		o := f.orphans[groupID]
-		if o.place(f.env.NodeID, f.env.Timing.RTT, f.env.Cluster.VotersIn(groupID), views, now) {
+		if o.updateRank(f.env.NodeID, f.env.Timing.RTT, f.env.Cluster.VotersIn(groupID), views, now) {
 			agreed[o.leader]++
 		}
 		if !o.agreed.IsZero() {
-			if b := f.ballot(groupID); o.campaigns(b, f.env.Timing.RTT, now) {
+			if b := f.voteState(groupID); o.campaigns(b, f.env.Timing.RTT, now) {
 				f.Campaign(groupID, o.leader, b.term)
 			}
 			pause := max(f.env.Timing.RTT/pollsPerRTT, now.Sub(o.agreed)/8)
@@ -168,7 +169,7 @@ func (f *Failover) lost(v peers.View) (start uint64, lost bool) {
 	return start, v.Contact == peers.Gone
 }
 
-// adoptOrphans notes the groups that a lost process has led.
+// adoptOrphans adds the groups that a lost process has led to the orphans.
 func (f *Failover) adoptOrphans(node, start uint64) {
 	disk := f.env.Space()
 	unfit := f.env.Leaving() || disk.Full || disk.Degraded
@@ -183,19 +184,19 @@ func (f *Failover) adoptOrphans(node, start uint64) {
 	}
 }
 
-// ballot returns the state of a replica. Dragonboat's Pebble store does not show the vote and the commit index.
-func (f *Failover) ballot(groupID uint64) ballot {
+// voteState returns the state of this node's replica. With Dragonboat's Pebble store, the vote and the commit index are not available.
+func (f *Failover) voteState(groupID uint64) voteState {
 	var stored raftio.RaftState
 	if f.env.Host.LogStore() != nil {
 		// An error means that nothing is stored.
 		stored, _ = f.env.Host.LogStore().ReadRaftState(groupID, f.env.Cluster.ReplicaID(groupID), 0)
 	}
-	_, term, known, err := f.env.Host.LeaderOf(groupID) // second, since Dragonboat shows a new leader before it stores the term
+	_, term, known, err := f.env.Host.LeaderOf(groupID) // read second, since Dragonboat shows a new leader before it stores the term
 	l := f.env.Group(groupID)
 	if err != nil || l == nil {
-		return ballot{}
+		return voteState{}
 	}
-	return ballot{
+	return voteState{
 		term: term, refused: !known && stored.State.Term == term && stored.State.Vote == 0,
 		unapplied: stored.State.Commit > l.AppliedIndex(),
 	}

@@ -228,7 +228,7 @@ func TestManyGroupsAreReportedInTurn(t *testing.T) {
 		for node, groupIDs := range c.run(0) {
 			for _, groupID := range groupIDs {
 				if elected[groupID] != 0 {
-					t.Fatalf("shard %d has a second candidate", groupID)
+					t.Fatalf("group %d has a second candidate", groupID)
 				}
 				elected[groupID] = node
 			}

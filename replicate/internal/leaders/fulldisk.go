@@ -11,8 +11,8 @@ import (
 // HoldOff keeps the node from taking groups in the next round. It is called for as long as the node's disk is nearly full.
 func (b *Balancer) HoldOff() { b.pause.Store(max(b.pause.Load(), 2)) }
 
-// Relieve moves leaders away from full disks, and makes each log look at its compaction. roomy is when this node last had space, or when
-// a majority last had none. Only one goroutine may call it.
+// Relieve moves leaders away from full disks, and makes each log check whether to compact. roomy is the last time at which this node had
+// space, or a majority had none. Only one goroutine may call it.
 func (b *Balancer) Relieve(state *diskspace.State, roomy, now time.Time) {
 	for _, l := range b.env.Groups.AllHosted() {
 		b.moveLeader(l, state, roomy, now)
@@ -20,8 +20,9 @@ func (b *Balancer) Relieve(state *diskspace.State, roomy, now time.Time) {
 	}
 }
 
-// moveLeader takes a group from a full leader, where the broker could not run schedules. A degraded leader cannot store the notes of such a
-// handover, and earlier releases take nothing. Then the leader asks Dragonboat itself.
+// moveLeader moves the leadership of a group away from a full disk, where the broker could not run schedules. Usually a node with space
+// asks for the group. But a degraded leader cannot store the notes of such a handover, and nodes of earlier releases never ask. In those
+// cases the leader asks Dragonboat for a transfer itself.
 func (b *Balancer) moveLeader(l *group.Log, state *diskspace.State, roomy, now time.Time) {
 	self, groupID, attempt := b.env.NodeID, l.ID(), b.env.Timing.Transfer()
 	leader, term := l.LedBy()
@@ -45,7 +46,7 @@ func (b *Balancer) moveLeader(l *group.Log, state *diskspace.State, roomy, now t
 	if gives {
 		b.turn++
 		b.moved[groupID] = now
-		_ = l.TransferTo(able[b.turn%len(able)]) // it is repeated
+		_ = l.TransferTo(able[b.turn%len(able)]) // a failed attempt is repeated in a later call
 	} else if able[groupID%uint64(len(able))] == self && l.Lag() <= group.MaxLag {
 		b.moved[groupID] = now
 		l.WantLead(term)

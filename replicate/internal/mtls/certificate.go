@@ -64,7 +64,8 @@ func checkUsages(cert *x509.Certificate) error {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// checkDates accepts a certificate that becomes valid within skew. Its error does not change with now, so that it can be compared.
+// checkDates checks that a certificate is valid now, or becomes valid within skew. The error's text does not contain now, so that two
+// errors can be compared.
 func checkDates(cert *x509.Certificate, now time.Time, skew time.Duration) error {
 	switch {
 	case now.After(cert.NotAfter):

@@ -20,7 +20,7 @@ type Options struct {
 	Secrets                   []string         // in the order of preference; each has passed CheckSecret
 	CAFile, CertFile, KeyFile string           // all or none
 	Host                      string           // the host that CertFile must be valid for
-	FormerHost                string           // if not empty, serves as well: the others may still know the node by it
+	FormerHost                string           // optional; accepted in place of Host, since the others may still know the node by it
 	Now                       func() time.Time // default time.Now
 }
 
@@ -39,12 +39,12 @@ type Credentials struct {
 
 	reading sync.Mutex // guards below, and is held while the files are read; leaf
 	caText  []byte     // what files.roots was parsed from
-	pemText [2][]byte  // and newest
+	pemText [2][]byte  // the certificate and the key that newest was parsed from
 	newest  *keyPair
 	files   files
 
 	mu   sync.Mutex           // guards below; leaf
-	open []weak.Pointer[Conn] // with PEM certificates; weak, since owners close the connection below a Conn
+	open []weak.Pointer[Conn] // those with PEM certificates; weak, since owners close only the underlying net.Conn
 }
 
 // files is the state of the PEM files at one moment.
@@ -158,7 +158,7 @@ func (c *Credentials) check(pair *keyPair, skew time.Duration) error {
 // clockSkew is how far the clock of a node may be behind that of the CA which has just issued its certificate.
 const clockSkew = 5 * time.Minute
 
-// Check returns a *FileError if no other node can accept the node's own certificate: for its host, its dates or its key usages.
+// Check returns a *FileError if no other node can accept this node's certificate because of its host, its dates or its key usages.
 func (c *Credentials) Check() error {
 	if own := c.current().own; own != nil {
 		return c.check(own, clockSkew)

@@ -42,18 +42,20 @@ var ErrNoTLS = errors.New("no TLS handshake")
 // Conn is a connection whose peer is authenticated.
 type Conn struct {
 	*tls.Conn
-	// Warning, of a dialed connection, is a fault in the credentials that this connection gets by with.
+	// Warning is a fault in the credentials that does not prevent this connection. It is set only on the client's side.
 	Warning error
-	// Confirmed, of a dialed connection, says that the peer has accepted this node. An earlier release does not tell in the handshake.
+	// Confirmed says that the server has accepted this node. It is set only on the client's side, and never with an earlier release, which
+	// sends no reply.
 	Confirmed bool
-	// Answered may be set before the first Read. It is called once, when a Read shows that the peer has accepted this node (nil) or not.
+	// Answered may be set before the first Read. It is called at most once, when that Read shows whether the peer has accepted this node.
+	// Its argument is nil if the peer has.
 	Answered func(*Refusal)
 
 	chain []*x509.Certificate // of the peer; nil: it has proved a secret
 	usage x509.ExtKeyUsage
 
 	// owned by the handshake, and then by Reverify
-	roots   *x509.CertPool // that chain was last verified with
+	roots   *x509.CertPool // with which chain was last verified
 	expires time.Time
 	ended   bool
 }

@@ -31,11 +31,11 @@ type Home struct {
 // It returns ErrTooFewNodes if a queue asks for more replicas than there are nodes that are not leaving, or if no majority of a group for
 // it would be up.
 func (v View) Assign(queues ...Queue) ([][]Home, error) {
-	l, err := v.layout()
+	w, err := v.workingCopy()
 	if err != nil {
 		return nil, err
 	}
-	a := newAssigner(l)
+	a := newAssigner(w)
 	homes := make([][]Home, len(queues))
 	for i, q := range queues {
 		switch {
@@ -57,28 +57,28 @@ func (v View) Assign(queues ...Queue) ([][]Home, error) {
 	return homes, nil
 }
 
-// host is a group as a place for queues.
+// host is a group as a candidate for new queues.
 type host struct {
 	*group
 	want int
-	work float64 // its load, plus 1 for each queue, so that idle queues spread too; 0: it has no queues
+	work float64 // its load plus its number of queues, so that idle queues spread too; 0 without queues
 }
 
 // assigner is the state of one call of View.Assign.
 type assigner struct {
-	*layout
+	*workingCopy
 	hosts     []*host
 	queueWork float64 // what a new queue is expected to add: the mean of the others
 
-	// The shards of the present queue so far; lookup only.
+	// The shards of the current queue that are assigned so far. The maps are never iterated.
 	shardsOn map[*node]float64
 	shardsIn map[*host]float64
 }
 
-func newAssigner(l *layout) *assigner {
-	a := &assigner{layout: l, queueWork: 1}
+func newAssigner(w *workingCopy) *assigner {
+	a := &assigner{workingCopy: w, queueWork: 1}
 	work, queues := 0.0, 0
-	for _, g := range l.groups {
+	for _, g := range w.groups {
 		h := &host{group: g, want: g.Want}
 		if g.Queues > 0 {
 			h.work = g.Load + float64(g.Queues)
@@ -87,7 +87,7 @@ func newAssigner(l *layout) *assigner {
 		work = work + h.work
 		queues = queues + g.Queues
 		if g.Move != (Move{}) {
-			l.apply(g, l.node(g.Move.From), l.node(g.Move.To))
+			w.apply(g, w.node(g.Move.From), w.node(g.Move.To))
 		}
 	}
 	if queues > 0 {
@@ -154,13 +154,13 @@ func (a *assigner) rankOf(h *host, replicas int) rank {
 	return r
 }
 
-// typicalSize returns what a new group is expected to put on a node: the mean of the others. It is empty at first, but would otherwise
-// look for no more than the node with the fewest replicas.
-func (l *layout) typicalSize() amounts {
+// typicalSize returns what a new group is expected to put on a node: the mean of the other groups. A new group is still empty, but with a
+// size of zero it would simply go to the nodes with the fewest replicas.
+func (w *workingCopy) typicalSize() amounts {
 	size := amounts{count: 1}
-	for _, g := range l.groups {
+	for _, g := range w.groups {
 		for _, r := range measured {
-			size[r] += g.size[r] / float64(len(l.groups))
+			size[r] += g.size[r] / float64(len(w.groups))
 		}
 	}
 	return size

@@ -6,24 +6,25 @@ import (
 	"slices"
 )
 
-// Balancing ends under a steady load. No move brings replicas of a group closer in zones. A move that displaces lowers the excess of the
-// large groups on one node, and creates none on another. Any other move that sheds lowers the excess of one node, and creates none. A move
-// for a share creates no excess either, and lowers the number of replicas that nodes are short of. A move for shards undoes none of
-// this, and lowers the surplus of shards on one node without creating one on another.
+// Under a steady load, balancing terminates, because each kind of move improves one measure without worsening an earlier one. No move puts
+// more replicas of a group into one zone. A move that displaces small groups lowers the excess of large groups on one node, and creates
+// none on another. Any other move that sheds a replica lowers the excess of one node, and creates none. A move for a share creates no
+// excess either, and lowers the number of replicas that nodes are short of. A move for shards undoes none of this, and lowers the surplus
+// of shards on one node without creating one on another.
 //
-// A node's largest group displaces no others. That would save some moves after a change of load, but it disturbs the busiest queues, and
-// depends on the noisiest readings.
+// A node's largest group never displaces others. Allowing that would save some moves after a change of load, but it would disturb the
+// busiest queues, and depend on the noisiest readings.
 
-// balance relieves the nodes that have too much, then fills those that have too little, and last spreads shards.
+// balance first relieves the nodes that have too much, then fills those that have too little, and finally spreads shards.
 func (p *planner) balance() {
 	for p.slots > 0 && (p.relieve() || p.fillShort() || p.spreadShards()) {
 	}
 }
 
 // movable reports whether a group may move for balance alone.
-func (g *group) movable() bool { return !g.busy && !g.Kept && !g.rests && g.up() == len(g.on) }
+func (g *group) movable() bool { return !g.busy && !g.Kept && !g.coolingDown && g.up() == len(g.on) }
 
-// mayTake reports whether a replica may move between two nodes for balance alone.
+// mayTake reports whether n may take the replica of a group from another node, if the only reason is balance.
 func (n *node) mayTake(g *group, from *node) bool {
 	return !n.suspect && n.accepts(g) && g.inZone(n.zone, from) <= g.inZone(from.zone, from)
 }
@@ -64,12 +65,12 @@ func (p *planner) relieve() bool {
 	return slices.ContainsFunc(all, p.shed)
 }
 
-// shed starts the move that does most against an excess, so that the fewest are needed, and reports whether it did. Of the moves that
-// bring the node down to its fill mark, it takes the one that copies least.
+// shed starts the move that reduces an excess most, so that the fewest moves are needed, and reports whether it started one. Of the moves
+// that bring the node down to its fill mark, it takes the one that copies least.
 func (p *planner) shed(e excess) bool {
 	var move best[option]
 	from, r := e.node, e.resource
-	// Shedding small groups cannot help a node whose large groups are too much by themselves. One of those must go even if it fits nowhere.
+	// Shedding small groups cannot help a node whose large groups alone exceed the limit. One of those must go, even if it fits nowhere.
 	jammed, largest := e.reason != Disk && from.large[r] > e.limit, from.largest(r)
 	for _, g := range from.groups {
 		if !g.movable() || g.size[r] == 0 {
@@ -113,7 +114,7 @@ func (p *planner) fillShort() bool {
 	slices.SortStableFunc(donors, func(a, b *node) int { return cmp.Compare(p.cost(b, p.mean), p.cost(a, p.mean)) })
 	for _, to := range short {
 		for _, from := range donors {
-			if g := p.gift(from, to); g != nil {
+			if g := p.groupToGive(from, to); g != nil {
 				return p.start(g, from, to, Share)
 			}
 		}
@@ -121,10 +122,11 @@ func (p *planner) fillShort() bool {
 	return false
 }
 
-// gift returns the group that a donor should give to a node that is short, or nil. Shards that the node lacks come first. Among equals,
-// the size is closest to what the node lacks for each missing replica, so that it reaches its share of load, bytes and replicas together.
-func (p *planner) gift(from, to *node) *group {
-	var gift best[*group]
+// groupToGive returns the group that the node from should give to the node to, which is short of replicas, or nil. It prefers groups with
+// shards that the receiver lacks. Among equals, it prefers the size closest to what the receiver lacks per missing replica, so that the
+// receiver reaches its shares of load, bytes and replicas together.
+func (p *planner) groupToGive(from, to *node) *group {
+	var choice best[*group]
 	for _, g := range from.groups {
 		if !g.movable() || p.fit(to, g) != fits || !to.mayTake(g, from) {
 			continue
@@ -134,7 +136,7 @@ func (p *planner) gift(from, to *node) *group {
 			aim := (shareMark*to.fair[r] - to.has[r]) / (to.share - to.has[count])
 			distance += math.Abs(g.size[r]-aim) / p.mean[r]
 		}
-		gift.offer(g, rank{p.crowding(to, g), distance})
+		choice.offer(g, rank{p.crowding(to, g), distance})
 	}
-	return gift.choice
+	return choice.choice
 }

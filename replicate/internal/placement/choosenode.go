@@ -18,7 +18,7 @@ func (b *best[T]) offer(candidate T, r rank) {
 	}
 }
 
-// last ranks the candidates for which a condition holds behind the others.
+// last returns an element of a rank that puts the candidates for which a condition holds behind the others.
 func last(condition bool) float64 {
 	if condition {
 		return 1
@@ -26,10 +26,10 @@ func last(condition bool) float64 {
 	return 0
 }
 
-// cost returns how much a replica of some size on a node adds to the sum of the squares of what all nodes have, in units of the mean. So a
-// busy group looks for a node with little load, and a large group for one with few bytes.
-func (l *layout) cost(n *node, size amounts) (cost float64) {
-	for r, mean := range l.mean {
+// cost returns how much a replica of the given size on a node adds to the sum, over all nodes and resources, of (amount ÷ mean)². So a busy
+// group prefers a node with little load, and a large group prefers a node with few bytes.
+func (w *workingCopy) cost(n *node, size amounts) (cost float64) {
+	for r, mean := range w.mean {
 		cost += size[r] * (2*n.has[r] + size[r]) / (mean * mean)
 	}
 	return cost
@@ -42,16 +42,16 @@ func (n *node) accepts(g *group) bool { return n.up && !g.has(n) && n.hasRoom(g)
 //
 // A node that is short of its share comes first, even if the throttle then makes the move wait: anywhere else the replica would cause a
 // second move. For the same reason a replica that fits nowhere goes where it displaces the fewest others.
-func (l *layout) destination(g *group, from *node) *node {
+func (w *workingCopy) destination(g *group, from *node) *node {
 	var to best[*node]
-	for _, n := range l.nodes {
+	for _, n := range w.nodes {
 		if !n.accepts(g) {
 			continue
 		}
-		r := rank{last(n.suspect), float64(g.inZone(n.zone, from)), 0, 0, 0, last(!n.short()), l.crowding(n, g), l.cost(n, g.size), -n.free}
-		if f := l.fit(n, g); f != fits {
+		r := rank{last(n.suspect), float64(g.inZone(n.zone, from)), 0, 0, 0, last(!n.short()), w.crowding(n, g), w.cost(n, g.size), -n.free}
+		if f := w.fit(n, g); f != fits {
 			r[2] = 1 + last(n.crowdsDisk(g))
-			r[3] = l.displaced(n, g)
+			r[3] = w.displaced(n, g)
 			r[4] = float64(f)
 		}
 		to.offer(n, r)
@@ -59,12 +59,13 @@ func (l *layout) destination(g *group, from *node) *node {
 	return to.choice
 }
 
-// dispensable returns the replica that a group misses least. One that is down goes first, since that never costs a majority.
-func (l *layout) dispensable(g *group) *node {
+// dispensable returns the node whose replica a group needs least. A node that is down comes first, since removing its replica never costs
+// the majority.
+func (w *workingCopy) dispensable(g *group) *node {
 	var from best[*node]
 	for _, n := range g.on {
 		from.offer(n, rank{
-			last(n.up), last(!n.departs), -float64(g.inZone(n.zone, nil)), last(n.has[count] <= n.share), -l.cost(n, g.size),
+			last(n.up), last(!n.departs), -float64(g.inZone(n.zone, nil)), last(n.has[count] <= n.share), -w.cost(n, g.size),
 		})
 	}
 	return from.choice
@@ -73,15 +74,15 @@ func (l *layout) dispensable(g *group) *node {
 // founders returns the nodes for the replicas of a new group, or nil if no majority of them would be up. Among the nodes that zones allow,
 // it prefers those with the fewest shards. Nodes that are away or full are the last resort: a cluster of three must accept queues with
 // three replicas however long one node is away.
-func (l *layout) founders(size amounts, replicas int, shards map[*node]float64) []*node {
+func (w *workingCopy) founders(size amounts, replicas int, shards map[*node]float64) []*node {
 	trial := &group{}
-	for range min(replicas, len(l.members)) {
+	for range min(replicas, len(w.members)) {
 		var next best[*node]
-		for _, n := range l.members {
+		for _, n := range w.members {
 			if !trial.has(n) {
 				next.offer(n, rank{
 					last(!n.up) + last(n.departs), last(!n.hasRoom(trial)), last(n.suspect), float64(trial.inZone(n.zone, nil)),
-					shards[n], last(n.has[bytes] > diskFill*n.disk), l.cost(n, size), -n.free,
+					shards[n], last(n.has[bytes] > diskFill*n.disk), w.cost(n, size), -n.free,
 				})
 			}
 		}

@@ -3,26 +3,26 @@ package placement
 // Founders returns the nodes for each of some new groups, ascending. Only ID, Want and ShardsOf of those are used. A group gets fewer nodes
 // than it wants if there are no more, and nil if no majority of them would be up.
 func (v View) Founders(groups ...Group) ([][]uint64, error) {
-	l, err := v.layout()
+	w, err := v.workingCopy()
 	if err != nil || len(groups) == 0 {
 		return nil, err
 	}
-	for _, g := range l.groups {
+	for _, g := range w.groups {
 		if g.Move != (Move{}) {
-			l.apply(g, l.node(g.Move.From), l.node(g.Move.To))
+			w.apply(g, w.node(g.Move.From), w.node(g.Move.To))
 		}
 	}
-	all, size := make([][]uint64, len(groups)), l.typicalSize()
+	all, size := make([][]uint64, len(groups)), w.typicalSize()
 	for i := range groups {
 		g, shards := &group{Group: &groups[i], size: size}, map[*node]float64{}
-		for _, n := range l.members {
+		for _, n := range w.members {
 			for _, queue := range g.ShardsOf {
 				shards[n] += float64(n.shards[queue])
 			}
 		}
-		if nodes := l.founders(size, g.Want, shards); nodes != nil {
+		if nodes := w.founders(size, g.Want, shards); nodes != nil {
 			for _, n := range nodes {
-				l.apply(g, nil, n)
+				w.apply(g, nil, n)
 			}
 			all[i] = ids(nodes)
 		}

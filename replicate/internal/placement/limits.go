@@ -24,8 +24,8 @@ const (
 	shareMark = 0.9
 )
 
-// negligible is the least that counts as the mean of a node, so that nothing moves for the differences in a nearly idle cluster. The load
-// is busyLoad of the leader balancing.
+// negligible is the lower bound for the mean of a node, so that differences in a nearly idle cluster move nothing. Its load equals busyLoad
+// in package leaders.
 var negligible = amounts{load: 100, bytes: 256 << 20, count: 1}
 
 type limits struct {
@@ -34,25 +34,25 @@ type limits struct {
 	share      float64 // replicas
 }
 
-func (l *layout) limitsOf(n *node, fair amounts) limits {
+func (w *workingCopy) limitsOf(n *node, fair amounts) limits {
 	m := limits{fair: fair, share: math.Floor(shareMark*fair[count] + 1e-6)} // the bisection may end just below a whole number
 	for _, r := range measured {
-		m.fair[r] = max(fair[r], l.mean[r])
-		m.high[r] = max(highMark*l.mean[r], zoneMark*fair[r])
+		m.fair[r] = max(fair[r], w.mean[r])
+		m.high[r] = max(highMark*w.mean[r], zoneMark*fair[r])
 		m.fill[r] = m.high[r] * fillMark / highMark
 	}
 	m.fill[bytes] = min(m.fill[bytes], diskFill*n.disk)
 	return m
 }
 
-// fairShares sets l.mean, and returns by zone what each of its nodes has under perfect balance, once all groups have their replicas.
-func (l *layout) fairShares() (fair [MaxNodes]amounts) {
+// fairShares sets w.mean, and returns by zone what each of its nodes has under perfect balance, once all groups have their replicas.
+func (w *workingCopy) fairShares() (fair [MaxNodes]amounts) {
 	var nodes [MaxNodes]float64 // by zone
-	for _, n := range l.nodes {
+	for _, n := range w.nodes {
 		nodes[n.zone]++
 	}
-	totals := make([]amounts, len(l.nodes)+1) // of one replica of each group, by the number of replicas
-	for _, g := range l.groups {
+	totals := make([]amounts, len(w.nodes)+1) // of one replica of each group, by the number of replicas
+	for _, g := range w.groups {
 		replicas := g.Want
 		switch {
 		case !g.majority:
@@ -61,7 +61,7 @@ func (l *layout) fairShares() (fair [MaxNodes]amounts) {
 			replicas = max(replicas, len(g.on))
 		}
 		for r, size := range g.size {
-			totals[min(replicas, len(l.nodes))][r] += size
+			totals[min(replicas, len(w.nodes))][r] += size
 		}
 	}
 	for replicas, total := range totals {
@@ -70,21 +70,21 @@ func (l *layout) fairShares() (fair [MaxNodes]amounts) {
 		}
 		perNode := spread(float64(replicas), nodes[:])
 		for r := range total {
-			l.mean[r] += total[r] * float64(replicas) / float64(len(l.nodes))
+			w.mean[r] += total[r] * float64(replicas) / float64(len(w.nodes))
 			for zone := range fair {
 				fair[zone][r] += total[r] * perNode[zone]
 			}
 		}
 	}
-	for r := range l.mean {
-		l.mean[r] = max(l.mean[r], negligible[r])
+	for r := range w.mean {
+		w.mean[r] = max(w.mean[r], negligible[r])
 	}
 	return fair
 }
 
-// spread returns by zone which fraction of the groups with so many replicas each node holds. Separation comes first: it gives each zone
-// level or level+1 replicas of a group, or as many as it has nodes. Within those bounds all nodes get the same. For example, three replicas
-// in zones of 2, 4 and 4 nodes give 1/2, 1/4 and 1/4.
+// spread returns, for each zone, the fraction of the groups with the given number of replicas that each of its nodes holds. Separation
+// comes first: it gives each zone level or level+1 replicas of a group, or as many as it has nodes. Within those bounds all nodes get the
+// same. For example, three replicas in zones of 2, 4 and 4 nodes give 1/2, 1/4 and 1/4.
 func spread(replicas float64, nodes []float64) []float64 {
 	inZones := func(each func(nodes float64) float64) (sum float64) {
 		for _, n := range nodes {
@@ -116,11 +116,12 @@ func spread(replicas float64, nodes []float64) []float64 {
 	return perNode
 }
 
-// limit returns the amount above which a node sheds replicas. A group cannot be split, so one that is too large for any node raises it.
-func (l *layout) limit(n *node, r resource) float64 {
+// limit returns the amount above which a node sheds replicas. A group cannot be split, so a group that is too large for any node raises the
+// limit.
+func (w *workingCopy) limit(n *node, r resource) float64 {
 	limit := n.high[r]
 	if n.has[r] > limit {
-		limit = max(limit, n.largest(r).size[r]+besideHot*l.mean[r])
+		limit = max(limit, n.largest(r).size[r]+besideHot*w.mean[r])
 	}
 	return limit
 }
@@ -134,7 +135,7 @@ func (n *node) largest(r resource) (largest *group) {
 	return largest
 }
 
-// short reports whether a node has less than its share. One with a few heavy groups has not.
+// short reports whether a node has less than its share of replicas. A node that has its share of load or bytes does not count as short.
 func (n *node) short() bool {
 	return n.has[count] < n.share && n.has[load] < n.fair[load] && n.has[bytes] < n.fair[bytes]
 }
@@ -153,15 +154,15 @@ const (
 	overloads     // it may have to shed large ones
 )
 
-func (l *layout) fit(n *node, g *group) fit {
+func (w *workingCopy) fit(n *node, g *group) fit {
 	if n.crowdsDisk(g) {
 		return overloads
 	}
 	worst := fits
 	for _, r := range measured {
-		switch crumbs := besideHot / 2 * l.mean[r]; {
-		case n.has[r]+g.size[r] <= n.fill[r], n.has[r] <= crumbs:
-		case n.large[r]+g.size[r] <= n.fill[r], n.large[r] <= crumbs:
+		switch almostNothing := besideHot / 2 * w.mean[r]; {
+		case n.has[r]+g.size[r] <= n.fill[r], n.has[r] <= almostNothing:
+		case n.large[r]+g.size[r] <= n.fill[r], n.large[r] <= almostNothing:
 			worst = displaces
 		default:
 			return overloads
@@ -172,18 +173,18 @@ func (l *layout) fit(n *node, g *group) fit {
 
 // displaced returns how many groups a node has to shed at least, to be within its limits with a further replica. A large group counts
 // twice, since it may displace others in turn.
-func (l *layout) displaced(n *node, g *group) (most float64) {
+func (w *workingCopy) displaced(n *node, g *group) (most float64) {
 	sizes := make([]float64, len(n.groups))
 	for _, r := range measured {
 		for i, other := range n.groups {
 			sizes[i] = other.size[r]
 		}
 		slices.Sort(sizes)
-		room, shed := max(n.high[r]-g.size[r], besideHot*l.mean[r]), 0.0
+		room, shed := max(n.high[r]-g.size[r], besideHot*w.mean[r]), 0.0
 		for _, size := range sizes {
 			room -= size
 			if room < 0 {
-				shed += 1 + last(size > largeGroup*l.mean[r])
+				shed += 1 + last(size > largeGroup*w.mean[r])
 			}
 		}
 		most = max(most, shed)

@@ -17,7 +17,7 @@ type Plan struct {
 
 // planner is the state of one call of View.Plan.
 type planner struct {
-	*layout
+	*workingCopy
 	Plan
 	slots int // moves that may still start
 }
@@ -25,26 +25,26 @@ type planner struct {
 // Plan returns the next few moves. The caller records each as Group.Move before it starts it, and calls Plan again whenever it likes: a
 // view that contains the moves of its own plan gives no move twice.
 func (v View) Plan() (Plan, error) {
-	l, err := v.layout()
+	w, err := v.workingCopy()
 	if err != nil {
 		return Plan{}, err
 	}
-	p := &planner{layout: l, slots: l.ClusterMoves}
-	p.follow()
+	p := &planner{workingCopy: w, slots: w.ClusterMoves}
+	p.applyMovesInFlight()
 	if v.Paused {
 		p.slots = 0
 	}
 	p.require()
 	// A required move often evens out the nodes as well. And half of the slots stay free, so that a rebuild can start at once.
-	p.slots -= l.ClusterMoves / 2
+	p.slots -= w.ClusterMoves / 2
 	if p.Waiting == 0 {
 		p.balance()
 	}
 	return p.Plan, nil
 }
 
-// follow takes account of the moves in flight.
-func (p *planner) follow() {
+// applyMovesInFlight applies the moves in flight to the working copy, and cancels those that cannot continue.
+func (p *planner) applyMovesInFlight() {
 	for _, g := range p.groups {
 		if !g.majority {
 			g.busy = true
@@ -58,7 +58,7 @@ func (p *planner) follow() {
 		switch {
 		case !g.mayContinue(from, to):
 			p.Cancel = append(p.Cancel, g.Move)
-		case g.majority: // or else it makes no progress, and must not hold up the others
+		case g.majority: // without a majority the move is stuck, and must not use up a slot
 			p.occupy(from, to)
 			p.apply(g, from, to)
 		}

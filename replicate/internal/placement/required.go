@@ -4,12 +4,12 @@ package placement
 type need struct {
 	group  *group
 	reason Reason
-	from   *node // nil: no replica goes
+	from   *node // the node that loses its replica, or nil
 	adds   bool
 }
 
 // needOf returns the most urgent need of a group, if it has one.
-func (l *layout) needOf(g *group) (need, bool) {
+func (w *workingCopy) needOf(g *group) (need, bool) {
 	var departing best[*node]
 	for _, n := range g.on {
 		if n.departs {
@@ -23,16 +23,16 @@ func (l *layout) needOf(g *group) (need, bool) {
 			reason = Drain
 		}
 		// A kept group keeps its number of replicas, unless that would stop a node from leaving.
-		drops := g.survivesRemoval(from) && (!g.Kept || from.Leaving && l.destination(g, from) == nil)
+		drops := g.survivesRemoval(from) && (!g.Kept || from.Leaving && w.destination(g, from) == nil)
 		return need{g, reason, from, !drops}, true
 	case len(g.on) < g.Want:
 		return need{g, Raise, nil, true}, true
 	case g.Kept:
 		return need{}, false
 	case len(g.on) > g.Want:
-		return need{g, Reduce, l.dispensable(g), false}, true
+		return need{g, Reduce, w.dispensable(g), false}, true
 	}
-	return l.separation(g)
+	return w.separation(g)
 }
 
 // survivesRemoval reports whether a group can do without a replica that nothing replaces: enough remain, and a majority of those is up.
@@ -44,15 +44,16 @@ func (g *group) majorityWithout(from *node) bool {
 	return 2*g.count(func(n *node) bool { return n != from && n.up }) > g.count(func(n *node) bool { return n != from })
 }
 
-// separation returns the need to move a replica to a zone that has at least two fewer. While a replica is away, the others stay.
-func (l *layout) separation(g *group) (need, bool) {
+// separation returns the need to move a replica to a zone that has at least two replicas fewer. Nothing moves for that reason while a
+// replica is down.
+func (w *workingCopy) separation(g *group) (need, bool) {
 	crowded := func(n *node) bool { return g.inZone(n.zone, n) > 0 }
 	if g.count(crowded) == 0 || g.up() < len(g.on) {
 		return need{}, false
 	}
-	from := l.dispensable(g)
+	from := w.dispensable(g)
 	beside := g.inZone(from.zone, from)
-	for _, n := range l.nodes {
+	for _, n := range w.nodes {
 		if g.inZone(n.zone, from) < beside && !n.suspect && n.accepts(g) {
 			return need{g, Zones, from, true}, true
 		}
@@ -62,9 +63,9 @@ func (l *layout) separation(g *group) (need, bool) {
 
 // urgency ranks needs: repairs first, and among them the groups that the fewest further failures would stop. Among equals the heaviest
 // group goes first, while there is the most room for it.
-func (l *layout) urgency(d need) rank {
+func (w *workingCopy) urgency(d need) rank {
 	g := d.group
-	weight := g.size[load]/l.mean[load] + g.size[bytes]/l.mean[bytes]
+	weight := g.size[load]/w.mean[load] + g.size[bytes]/w.mean[bytes]
 	if d.reason == Rebuild || d.reason == Drain {
 		return rank{0, float64(g.margin()), last(d.from.up), -weight}
 	}

@@ -9,24 +9,24 @@ import (
 const shardMark = 1.5
 
 // fairShards returns how many shards of a queue a node has under perfect balance.
-func (l *layout) fairShards(n *node, queue uint64) float64 {
-	return float64(l.shards[queue]) * n.fair[count] / float64(len(l.groups))
+func (w *workingCopy) fairShards(n *node, queue uint64) float64 {
+	return float64(w.shards[queue]) * n.fair[count] / float64(len(w.groups))
 }
 
 // crowding ranks a node for a group: -1 if it lacks shards of the group's queues, 1 if it has its part, and 0 for a group without shards.
-func (l *layout) crowding(n *node, g *group) float64 {
+func (w *workingCopy) crowding(n *node, g *group) float64 {
 	if len(g.ShardsOf) == 0 {
 		return 0
 	}
 	over := 0.0
 	for _, queue := range g.ShardsOf {
-		over += float64(n.shards[queue]) + 0.5 - l.fairShards(n, queue)
+		over += float64(n.shards[queue]) + 0.5 - w.fairShards(n, queue)
 	}
 	return math.Copysign(1, over)
 }
 
 // hasSurplus reports whether a node has too many shards of a queue in a group, or would have after it has gained the group.
-func (l *layout) hasSurplus(n *node, g *group) bool {
+func (w *workingCopy) hasSurplus(n *node, g *group) bool {
 	return slices.ContainsFunc(g.ShardsOf, func(queue uint64) bool {
 		shards := n.shards[queue]
 		if !g.has(n) {
@@ -34,7 +34,7 @@ func (l *layout) hasSurplus(n *node, g *group) bool {
 				shards += int(last(other == queue))
 			}
 		}
-		return float64(shards) > math.Ceil(shardMark*l.fairShards(n, queue))
+		return float64(shards) > math.Ceil(shardMark*w.fairShards(n, queue))
 	})
 }
 

@@ -64,10 +64,10 @@ type Group struct {
 // Policy holds the settings. A field that is zero has its default, and only RebuildAfter may be negative.
 type Policy struct {
 	RebuildAfter time.Duration // how long a node may be away before its replicas are rebuilt; default 10 minutes; negative: for ever
-	Rest         time.Duration // how long balancing skips a group that has moved, and a node to which moves fail; default 10 minutes
+	Cooldown     time.Duration // how long balancing skips a group that has moved, and a node to which moves fail; default 10 minutes
 	NodeMoves    int           // moves in flight from and to one node; default 2
 	ClusterMoves int           // moves in flight in all; default 8
-	Groups       int           // number of groups from which on new queues share them; default DefaultGroups
+	Groups       int           // once there are this many groups, new queues share them; default DefaultGroups
 }
 
 // DefaultGroups returns the number of groups for a cluster of so many nodes. With three replicas a node has 24 groups: enough to balance
@@ -77,7 +77,7 @@ func DefaultGroups(nodes int) int { return max(32, 8*min(nodes, MaxNodes)) }
 func (p Policy) withDefaults(nodes int) Policy {
 	return Policy{
 		RebuildAfter: cmp.Or(p.RebuildAfter, 10*time.Minute),
-		Rest:         cmp.Or(p.Rest, 10*time.Minute),
+		Cooldown:     cmp.Or(p.Cooldown, 10*time.Minute),
 		NodeMoves:    cmp.Or(p.NodeMoves, 2),
 		ClusterMoves: cmp.Or(p.ClusterMoves, 8),
 		Groups:       cmp.Or(p.Groups, DefaultGroups(nodes)),
@@ -89,7 +89,7 @@ func invalid(format string, args ...any) error {
 }
 
 func (v View) validate() error {
-	if p := v.Policy; p.Rest < 0 || p.NodeMoves < 0 || p.ClusterMoves < 0 || p.Groups < 0 {
+	if p := v.Policy; p.Cooldown < 0 || p.NodeMoves < 0 || p.ClusterMoves < 0 || p.Groups < 0 {
 		return invalid("a negative setting in %+v", p)
 	}
 	if len(v.Nodes) > MaxNodes {

@@ -8,28 +8,28 @@ package placement
 // them is up. The caller makes the changes one at a time, additions first.
 func (v View) Voters(current []uint64, want int) ([]uint64, error) {
 	v.Groups = []Group{{ID: 1, Want: want, Replicas: current}}
-	l, err := v.layout()
+	w, err := v.workingCopy()
 	if err != nil {
 		return nil, err
 	}
-	g := l.groups[0]
+	g := w.groups[0]
 	if len(current) == 0 {
-		if nodes := l.founders(g.size, want, nil); nodes != nil {
+		if nodes := w.founders(g.size, want, nil); nodes != nil {
 			return ids(nodes), nil
 		}
 		return nil, ErrTooFewNodes
 	}
 	for g.majority {
-		d, ok := l.needOf(g)
+		d, ok := w.needOf(g)
 		var to *node
 		if ok && d.adds {
-			to = l.destination(g, d.from)
+			to = w.destination(g, d.from)
 			ok = to != nil
 		}
 		if !ok {
 			break
 		}
-		l.apply(g, d.from, to)
+		w.apply(g, d.from, to)
 	}
 	return ids(g.on), nil
 }

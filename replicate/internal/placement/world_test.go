@@ -128,7 +128,7 @@ func (w *world) group(id uint64) *simGroup {
 
 func (w *world) view() View {
 	v := View{Now: w.now, Nodes: slices.Clone(w.nodes), Paused: w.paused, Groups: make([]Group, len(w.groups))}
-	v.Policy = Policy{RebuildAfter: rebuildAfter, Rest: rest, NodeMoves: nodeMoves, ClusterMoves: clusterMoves}
+	v.Policy = Policy{RebuildAfter: rebuildAfter, Cooldown: rest, NodeMoves: nodeMoves, ClusterMoves: clusterMoves}
 	used := make([]int64, w.lastNode+1)
 	for i, g := range w.groups {
 		v.Groups[i] = g.Group

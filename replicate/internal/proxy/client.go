@@ -14,26 +14,26 @@ import (
 )
 
 // Client lets a node use a group of which it has no replica, through a host that has one. Each log has a client, which is active only
-// while the log has no state of its own. Only the goroutine of the log calls step and EndSession; anyone may call the other methods.
+// while the log has no state of its own. Only the goroutine of the log calls Step and EndSession; anyone may call the other methods.
 type Client struct {
 	env     *Env
-	conns   *Pool
+	pool    *Pool
 	groupID uint64
 	log     ClientLog
 
-	on       atomic.Bool   // the client is active; changes under the replica's lock and telling
+	active   atomic.Bool   // changes only with both the replica's lock and deliverMu held
 	takeover atomic.Bool   // the node's own replica has caught up, and is to take over
 	seen     atomic.Uint64 // the most commands that a host, or the node's former replica, is known to have applied
 	session  atomic.Pointer[clientSession]
 
-	// deliverMu is held while the machine is told what a host says. It stands in for the replica's lock, which the node's own replica holds
-	// for as long as it restores a snapshot. It is taken after the replica's lock, and before the log's.
+	// deliverMu is held while a host's updates are passed to the machine. It stands in for the replica's lock, which the node's own replica
+	// holds for as long as it restores a snapshot. It is taken after the replica's lock, and before the log's.
 	deliverMu sync.Mutex
 
 	// owned by the goroutine of the log
 	avoided       map[uint64]time.Time // until when a host is tried only if no other is left
-	failed        int                  // sessions in a row that have brought no news
-	nextSessionAt time.Time            // no further session before
+	failed        int                  // sessions in a row in which the host has sent nothing
+	nextSessionAt time.Time            // the end of the backoff after such a session
 }
 
 // ClientLog is what a client needs from the log of its group.
@@ -47,11 +47,12 @@ type ClientLog interface {
 	// StreamPosition returns the number of the log's stream, and the last of its batches that has an outcome.
 	StreamPosition() (stream, answered uint64)
 
-	// Answer ends the batches in flight up to seq, which has the encoded answers.
+	// Answer completes the batches in flight up to seq. encoded has the answers to batch seq.
 	Answer(seq uint64, encoded []byte)
 
-	// HeardHost is told what a host knows: the current stream of this node, one more than the attempt of a batch that came behind a
-	// gap or else 0, and whether the leader is news.
+	// HeardHost is called after each update from the host. stream is this node's current stream as the host knows it. gap is 0, or 1 + the
+	// attempt of a batch that was refused because an earlier one is missing. newLeader is true in the first update of a session, and when
+	// the leader or the term has changed.
 	HeardHost(stream, gap uint64, newLeader bool)
 
 	// TermContext returns a context that ends when requests should be sent again, and EndTerm ends it.
@@ -65,229 +66,231 @@ type ClientLog interface {
 }
 
 // NewClient returns the client for the log of a group. It is not active yet.
-func (ps *Pool) NewClient(groupID uint64, log ClientLog) *Client {
-	return &Client{env: &ps.env, conns: ps, groupID: groupID, log: log}
+func (p *Pool) NewClient(groupID uint64, log ClientLog) *Client {
+	return &Client{env: &p.env, pool: p, groupID: groupID, log: log}
 }
 
 // Active reports whether the log has no state of its own, and so depends on a host.
-func (g *Client) Active() bool { return g.on.Load() }
+func (c *Client) Active() bool { return c.active.Load() }
 
 // Activate empties the machine, and makes the log depend on a host. applied is how many commands the node's own replica has applied.
 // The caller holds the replica's lock.
-func (g *Client) Activate(applied uint64) {
-	g.deliverMu.Lock()
-	defer g.deliverMu.Unlock()
-	if !g.on.Load() {
-		g.saw(applied)
+func (c *Client) Activate(applied uint64) {
+	c.deliverMu.Lock()
+	defer c.deliverMu.Unlock()
+	if !c.active.Load() {
+		c.noteApplied(applied)
 	}
-	g.log.Sharer().Visit()
-	g.takeover.Store(false)
-	g.on.Store(true)
+	c.log.Sharer().Visit()
+	c.takeover.Store(false)
+	c.active.Store(true)
 }
 
 // RequestTakeover notes that the node's own replica has caught up, and is to take over.
-func (g *Client) RequestTakeover() { g.takeover.Store(true) }
+func (c *Client) RequestTakeover() { c.takeover.Store(true) }
 
-// TakeoverRequested reports whether settle was called, and the replica has not taken over yet.
-func (g *Client) TakeoverRequested() bool { return g.takeover.Load() }
+// TakeoverRequested reports whether RequestTakeover was called, and the replica has not taken over yet.
+func (c *Client) TakeoverRequested() bool { return c.takeover.Load() }
 
 // HasSeenCommands reports whether the group is known to have applied any command.
-func (g *Client) HasSeenCommands() bool { return g.seen.Load() > 0 }
+func (c *Client) HasSeenCommands() bool { return c.seen.Load() > 0 }
 
-// Deactivate lets the node's own replica take over, and then calls takeOver while no host can be heard. It returns false, and does
+// Deactivate lets the node's own replica take over. It calls takeOver while updates from hosts are blocked. It returns false, and does
 // nothing, if the replica has applied fewer commands than the client has seen. The caller holds the replica's lock.
-func (g *Client) Deactivate(applied uint64, takeOver func()) bool {
-	g.deliverMu.Lock()
-	defer g.deliverMu.Unlock()
-	if applied < g.seen.Load() {
+func (c *Client) Deactivate(applied uint64, takeOver func()) bool {
+	c.deliverMu.Lock()
+	defer c.deliverMu.Unlock()
+	if applied < c.seen.Load() {
 		return false
 	}
-	g.on.Store(false)
-	g.takeover.Store(false)
-	g.log.Sharer().Host()
+	c.active.Store(false)
+	c.takeover.Store(false)
+	c.log.Sharer().Host()
 	takeOver()
 	return true
 }
 
 // Leader returns the leader of the group and its term, as the host has last reported them. The leader is 0 if none is known.
-func (g *Client) Leader() (node, term uint64) {
-	s := g.session.Load().state()
-	return s.leader, s.term
+func (c *Client) Leader() (node, term uint64) {
+	state := c.session.Load().state()
+	return state.leader, state.term
 }
 
 // LastStream returns the stream of this node that the host knows, or 0.
-func (g *Client) LastStream() uint64 { return g.session.Load().state().stream }
+func (c *Client) LastStream() uint64 { return c.session.Load().state().stream }
 
-// clientSession is the relation of a proxy to one host.
+// clientSession is the proxy's side of a session: its use of one host for one group.
 type clientSession struct {
-	conn    *clientConn // fixed, as are all above mu
-	number  uint64
-	session uint32
-	stream  uint64
-	began   time.Time
-	ctx     context.Context
-	cancel  context.CancelFunc
+	conn           *clientConn // fixed, as are all fields above mu
+	number         uint64
+	machineSession uint32
+	stream         uint64
+	began          time.Time
+	ctx            context.Context
+	cancel         context.CancelFunc
 
 	mu   sync.Mutex // guards last; leaf
 	last hostState
 }
 
-// hostState is what a host has said last.
+// hostState is the content of a host's last update.
 type hostState struct {
-	heard        time.Time // zero: nothing yet
+	heard        time.Time // when the update arrived; zero before the first
 	leader, term uint64
-	leaderless   time.Time // since when it knows no leader; zero: it knows one
-	stream       uint64    // the last one of this node
+	leaderless   time.Time // since when the host has known no leader; zero if it knows one
+	stream       uint64    // the last stream of this node that the host knows
 }
 
-func (v *clientSession) state() hostState {
-	if v == nil {
+func (s *clientSession) state() hostState {
+	if s == nil {
 		return hostState{}
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.last
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.last
 }
 
-func (g *Client) saw(commands uint64) {
-	for seen := g.seen.Load(); commands > seen && !g.seen.CompareAndSwap(seen, commands); {
-		seen = g.seen.Load()
+// noteApplied raises seen to a number of commands that some replica has applied.
+func (c *Client) noteApplied(commands uint64) {
+	for seen := c.seen.Load(); commands > seen && !c.seen.CompareAndSwap(seen, commands); {
+		seen = c.seen.Load()
 	}
 }
 
 // Outdated reports whether the client has no host, or one that does not know the leader that the other members report.
-func (g *Client) Outdated() bool {
-	v := g.session.Load()
-	return v == nil || v.state().term < g.env.Cluster.LedGroup(g.groupID).Term
+func (c *Client) Outdated() bool {
+	s := c.session.Load()
+	return s == nil || s.state().term < c.env.Cluster.LedGroup(c.groupID).Term
 }
 
 // Step chooses a host, or changes to a better one. stream is the number of the log's stream. waiting is since when the oldest batch of
-// the log has waited for its outcome, and zero if there is none. step returns the leader and the term that the host knows, and after what
+// the log has waited for its outcome, and zero if there is none. Step returns the leader and the term that the host knows, and after what
 // time it must be called again; 0 means only when the log is poked.
-func (g *Client) Step(stream uint64, waiting, now time.Time) (leader, term uint64, again time.Duration) {
-	v, session := g.session.Load(), g.log.Sharer().Session()
-	state := v.state()
-	if v != nil {
-		if fault := g.penalty(v, state, waiting, now); fault != 0 {
-			g.avoid(v.conn.node, now.Add(fault))
+func (c *Client) Step(stream uint64, waiting, now time.Time) (leader, term uint64, again time.Duration) {
+	s, session := c.session.Load(), c.log.Sharer().Session()
+	state := s.state()
+	if s != nil {
+		if fault := c.penalty(s, state, waiting, now); fault != 0 {
+			c.avoid(s.conn.node, now.Add(fault))
 			if state.heard.IsZero() {
-				g.nextSessionAt = now.Add(g.env.Timing.RTT / 8 << min(g.failed, 6))
-				g.failed++
+				c.nextSessionAt = now.Add(c.env.Timing.RTT / 8 << min(c.failed, 6))
+				c.failed++
 			}
-			g.EndSession()
-			v = nil
+			c.EndSession()
+			s = nil
 			state = hostState{}
 		} else if !state.heard.IsZero() {
-			g.failed = 0
+			c.failed = 0
 		}
 	}
-	if host := g.chooseHost(v, state, now); host != 0 && !now.Before(g.nextSessionAt) &&
-		(v == nil || host != v.conn.node || session != v.session || stream != v.stream) {
-		v = g.openSession(host, session, now)
+	if host := c.chooseHost(s, state, now); host != 0 && !now.Before(c.nextSessionAt) &&
+		(s == nil || host != s.conn.node || session != s.machineSession || stream != s.stream) {
+		s = c.openSession(host, session, now)
 		state = hostState{}
 	}
 	switch {
-	case v == nil && now.Before(g.nextSessionAt):
-		again = g.nextSessionAt.Sub(now)
-	case v != nil && state.leader == 0:
-		again = g.env.Timing.Election() / 2
+	case s == nil && now.Before(c.nextSessionAt):
+		again = c.nextSessionAt.Sub(now)
+	case s != nil && state.leader == 0:
+		again = c.env.Timing.Election() / 2
 	}
 	return state.leader, state.term, again
 }
 
-// penalty returns for how long the host of a session should be avoided; 0: it is fine.
-func (g *Client) penalty(v *clientSession, s hostState, waiting, now time.Time) time.Duration {
+// penalty returns for how long the host of a session should be avoided. It returns 0 for a host that works.
+func (c *Client) penalty(s *clientSession, state hostState, waiting, now time.Time) time.Duration {
 	switch {
-	case v.ctx.Err() != nil:
-		return 2 * g.env.Timing.RTT
-	case s.heard.IsZero() && now.Sub(v.began) > g.env.Timing.Election()<<min(g.failed, 4), // it lags, or is silent
-		!s.leaderless.IsZero() && now.Sub(s.leaderless) > g.env.Timing.Request(), // it may be cut off from the other hosts
-		!s.heard.IsZero() && !waiting.IsZero() && min(now.Sub(waiting), now.Sub(s.heard)) > g.env.Timing.Request():
-		return g.env.Timing.Request()
+	case s.ctx.Err() != nil:
+		return 2 * c.env.Timing.RTT
+	case state.heard.IsZero() && now.Sub(s.began) > c.env.Timing.Election()<<min(c.failed, 4), // the host lags, or is silent
+		!state.leaderless.IsZero() && now.Sub(state.leaderless) > c.env.Timing.Request(), // the host may be cut off from the other hosts
+		!state.heard.IsZero() && !waiting.IsZero() && min(now.Sub(waiting), now.Sub(state.heard)) > c.env.Timing.Request():
+		return c.env.Timing.Request()
 	}
 	return 0
 }
 
-func (g *Client) avoid(node uint64, until time.Time) {
-	if g.avoided == nil {
-		g.avoided = map[uint64]time.Time{}
+func (c *Client) avoid(node uint64, until time.Time) {
+	if c.avoided == nil {
+		c.avoided = map[uint64]time.Time{}
 	}
-	g.avoided[node] = until
+	c.avoided[node] = until
 }
 
-// chooseHost returns the node to use as the host, or 0 if none is up. The leader saves a hop, and otherwise the proxy stays where it is.
-func (g *Client) chooseHost(v *clientSession, s hostState, now time.Time) uint64 {
-	shunned, leader := g.avoided, s.leader
-	if led := g.env.Cluster.LedGroup(g.groupID); led.Term > s.term {
+// chooseHost returns the node to use as the host, or 0 if none is up. It prefers the leader, which saves a hop, then the current host, and
+// then the host whose penalty ends first.
+func (c *Client) chooseHost(s *clientSession, state hostState, now time.Time) uint64 {
+	leader := state.leader
+	if led := c.env.Cluster.LedGroup(c.groupID); led.Term > state.term {
 		leader = led.Leader
 	}
-	if v != nil && (v.conn.node == leader || s.heard.IsZero()) {
-		return v.conn.node
+	if s != nil && (s.conn.node == leader || state.heard.IsZero()) {
+		return s.conn.node
 	}
 	var hosts []uint64
-	if placed := g.env.Cluster.GroupLayout(g.groupID); placed != nil {
+	if placed := c.env.Cluster.GroupLayout(c.groupID); placed != nil {
 		for _, slot := range placed.Occupied() {
-			if slot.Node != g.env.NodeID && g.env.Peers.View(slot.Node).Exchanges() {
+			if slot.Node != c.env.NodeID && c.env.Peers.View(slot.Node).Exchanges() {
 				hosts = append(hosts, slot.Node)
 			}
 		}
 	}
 	switch {
-	case slices.Contains(hosts, leader) && now.After(shunned[leader]):
+	case slices.Contains(hosts, leader) && now.After(c.avoided[leader]):
 		return leader
-	case v != nil:
-		return v.conn.node
+	case s != nil:
+		return s.conn.node
 	case len(hosts) == 0:
 		return 0
 	}
-	return slices.MinFunc(hosts, func(a, b uint64) int { return shunned[a].Compare(shunned[b]) })
+	return slices.MinFunc(hosts, func(a, b uint64) int { return c.avoided[a].Compare(c.avoided[b]) })
 }
 
-// openSession begins a session, and returns it; nil: the node is closing.
-func (g *Client) openSession(host uint64, session uint32, now time.Time) *clientSession {
-	g.EndSession()
-	p := g.conns.connTo(host)
-	if p == nil {
+// openSession begins a session with a host. It returns nil if that node is no longer a member, or if this node is closing.
+func (c *Client) openSession(host uint64, session uint32, now time.Time) *clientSession {
+	c.EndSession()
+	conn := c.pool.connTo(host)
+	if conn == nil {
 		return nil
 	}
-	v := &clientSession{conn: p, number: randid.New(), session: session, began: now}
-	v.ctx, v.cancel = context.WithCancel(p.ctx)
-	stream, answered := g.log.StreamPosition()
-	v.stream = stream
-	g.session.Store(v)
-	g.log.EndTerm() // after the store, so that a request which has missed the session is sent again
-	p.send(verbOpen, g.groupID, v.number, appendVarints(nil, uint64(session), v.stream, answered, g.seen.Load()), nil)
-	return v
+	s := &clientSession{conn: conn, number: randid.New(), machineSession: session, began: now}
+	s.ctx, s.cancel = context.WithCancel(conn.ctx)
+	stream, answered := c.log.StreamPosition()
+	s.stream = stream
+	c.session.Store(s)
+	c.log.EndTerm() // after the store, so that a request which has missed the session is sent again
+	conn.send(verbOpen, c.groupID, s.number, appendVarints(nil, uint64(session), s.stream, answered, c.seen.Load()), nil)
+	return s
 }
 
-// EndSession ends the session. On return nothing of it is being passed on.
-func (g *Client) EndSession() {
-	if g.session.Load() == nil {
+// EndSession ends the current session, if there is one. Once it returns, no update of that session reaches the machine or the log.
+func (c *Client) EndSession() {
+	if c.session.Load() == nil {
 		return
 	}
-	g.deliverMu.Lock()
-	v := g.session.Swap(nil)
-	g.deliverMu.Unlock()
-	v.cancel()
-	v.conn.send(verbClose, g.groupID, v.number, nil, nil)
+	c.deliverMu.Lock()
+	s := c.session.Swap(nil)
+	c.deliverMu.Unlock()
+	s.cancel()
+	s.conn.send(verbClose, c.groupID, s.number, nil, nil)
 }
 
-// receive takes a verbUpdate or verbEnded.
-func (g *Client) receive(m message) error {
-	g.deliverMu.Lock()
-	defer g.deliverMu.Unlock()
-	v := g.session.Load()
-	if v == nil || v.number != m.number {
+// receive handles a verbUpdate or a verbEnded. serverSession.appendUpdate describes the format of an update.
+func (c *Client) receive(m message) error {
+	c.deliverMu.Lock()
+	defer c.deliverMu.Unlock()
+	s := c.session.Load()
+	if s == nil || s.number != m.number {
 		return nil
 	}
-	defer g.log.Poke()
+	defer c.log.Poke()
 	if m.verb == verbEnded {
-		v.cancel()
+		s.cancel()
 		return nil
 	}
 	in := wire.NewReader(m.payload)
 	commands, gap, first := in.Uvarint(), in.Uvarint(), in.Uvarint()
-	s := hostState{heard: time.Now(), leader: in.Uvarint(), term: in.Uvarint(), stream: in.Uvarint()}
+	state := hostState{heard: time.Now(), leader: in.Uvarint(), term: in.Uvarint(), stream: in.Uvarint()}
 	answers := make([][]byte, in.Count(1))
 	for i := range answers {
 		answers[i] = in.Bytes()
@@ -295,34 +298,34 @@ func (g *Client) receive(m message) error {
 	if in.Err() != nil {
 		return transport.ErrBadFrame
 	}
-	g.saw(commands)
-	if news := in.Rest(); len(news) > 0 {
-		if err := g.log.Sharer().Receive(news); err != nil {
+	c.noteApplied(commands)
+	if events := in.Rest(); len(events) > 0 {
+		if err := c.log.Sharer().Receive(events); err != nil {
 			return err
 		}
 	}
 	for i, encoded := range answers {
-		g.log.Answer(first+uint64(i), encoded)
+		c.log.Answer(first+uint64(i), encoded)
 	}
-	v.mu.Lock()
-	before := v.last
-	s.leaderless = before.leaderless
-	if s.leader != 0 {
-		s.leaderless = time.Time{}
-	} else if s.leaderless.IsZero() {
-		s.leaderless = s.heard
+	s.mu.Lock()
+	before := s.last
+	state.leaderless = before.leaderless
+	if state.leader != 0 {
+		state.leaderless = time.Time{}
+	} else if state.leaderless.IsZero() {
+		state.leaderless = state.heard
 	}
-	v.last = s
-	v.mu.Unlock()
-	g.log.HeardHost(s.stream, gap, before.heard.IsZero() || s.leader != before.leader || s.term != before.term)
+	s.last = state
+	s.mu.Unlock()
+	c.log.HeardHost(state.stream, gap, before.heard.IsZero() || state.leader != before.leader || state.term != before.term)
 	return nil
 }
 
-// Relay sends a Raft entry to the host, and reports whether there is one.
-func (g *Client) Relay(entry []byte) bool {
-	v := g.session.Load()
-	if v != nil {
-		v.conn.send(verbBatch, g.groupID, v.number, entry, nil)
+// Relay sends a Raft entry to the host, which proposes it. It returns false if the client has no host.
+func (c *Client) Relay(entry []byte) bool {
+	s := c.session.Load()
+	if s != nil {
+		s.conn.send(verbBatch, c.groupID, s.number, entry, nil)
 	}
-	return v != nil
+	return s != nil
 }

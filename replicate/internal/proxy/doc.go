@@ -11,7 +11,7 @@
 // # Goroutines
 //
 // A Client has none: the log of its group steps it. Each connection has a reader and a writer, which belong to the transport. A host starts
-// a goroutine for each question, and one for a session while that session has something to send.
+// a goroutine for each query, and one for a session while that session has something to send.
 //
 // # Lock order
 //
@@ -24,7 +24,7 @@
 //   - pool.go: the pool of connections to hosts, one for each node
 //   - outbox.go: collecting messages for one connection
 //   - client.go: choosing a host for a group, and taking its answers
-//   - query.go: questions to the machine of a host
+//   - query.go: queries to the machine of a host
 //   - server.go: what a host keeps for the proxies of one group
 //   - serverconn.go: the host's end of a connection
 //   - serversession.go: sending answers and deliveries to one proxy

@@ -17,14 +17,14 @@ type outbox struct {
 	wake chan struct{}   // capacity 1
 
 	mu     sync.Mutex // guards below; leaf
-	frames [][]byte   // each with room for its header
+	frames [][]byte   // not written yet; each begins with room for its header
 	bytes  int
 	spare  []byte
-	room   chan struct{} // closed when frames is taken; nil: nobody waits
+	room   chan struct{} // closed when Drain takes the frames; nil while nobody waits
 }
 
-func newOutbox(over context.Context) *outbox {
-	return &outbox{ctx: over, wake: make(chan struct{}, 1)}
+func newOutbox(ctx context.Context) *outbox {
+	return &outbox{ctx: ctx, wake: make(chan struct{}, 1)}
 }
 
 // send adds a message whose payload has two parts. It copies them.
@@ -78,7 +78,7 @@ func (o *outbox) Drain(write func(frame []byte) error) {
 		all := o.frames
 		o.frames = nil
 		o.bytes = 0
-		if cap(written) <= outboxKept {
+		if cap(written) <= maxSpareBytes {
 			o.spare = written[:0]
 		}
 		if o.room != nil {
@@ -95,5 +95,5 @@ func (o *outbox) Drain(write func(frame []byte) error) {
 	}
 }
 
-// outboxKept is the largest buffer that an outbox uses again. A node has two outboxes for each other node.
-const outboxKept = 256 << 10
+// maxSpareBytes is the size of the largest buffer that an outbox reuses. It is small, since a node has two outboxes for each other node.
+const maxSpareBytes = 256 << 10

@@ -15,20 +15,20 @@ import (
 
 // clientConn is the proxy's end of the connection to a host.
 type clientConn struct {
-	all  *Pool
+	pool *Pool
 	node uint64
 	*outbox
 
-	mu        sync.Mutex // guards questions; leaf
-	questions map[uint64]chan message
+	mu      sync.Mutex // guards questions; leaf
+	queries map[uint64]chan message
 }
 
 // Pool has the connections of a node to the hosts of other groups, and serves the connections that other nodes open to it.
 type Pool struct {
 	env Env
 
-	mu  sync.Mutex // guards all; taken before the locks of the transport
-	all map[uint64]*clientConn
+	mu    sync.Mutex // guards all; taken before the locks of the transport
+	conns map[uint64]*clientConn
 }
 
 // Env is what the proxies of a node need from it.
@@ -53,44 +53,44 @@ type Env struct {
 }
 
 // NewPool returns a pool without connections.
-func NewPool(env Env) *Pool { return &Pool{env: env, all: map[uint64]*clientConn{}} }
+func NewPool(env Env) *Pool { return &Pool{env: env, conns: map[uint64]*clientConn{}} }
 
 // connTo returns the connection to a member, which may not be established yet. It is nil if there is no such member.
-func (ps *Pool) connTo(node uint64) *clientConn {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	if p := ps.all[node]; p != nil && p.ctx.Err() == nil {
-		return p
+func (p *Pool) connTo(node uint64) *clientConn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c := p.conns[node]; c != nil && c.ctx.Err() == nil {
+		return c
 	}
-	var p *clientConn
-	ps.env.OpenTunnel(node, func(ctx context.Context) transport.TunnelEnd {
-		p = &clientConn{all: ps, node: node, outbox: newOutbox(ctx), questions: map[uint64]chan message{}}
-		ps.all[node] = p
-		return p
+	var c *clientConn
+	p.env.OpenTunnel(node, func(ctx context.Context) transport.TunnelEnd {
+		c = &clientConn{pool: p, node: node, outbox: newOutbox(ctx), queries: map[uint64]chan message{}}
+		p.conns[node] = c
+		return c
 	})
-	return p
+	return c
 }
 
 // ServeTunnel returns this node's end of a connection that another node has opened. ctx ends with the connection.
-func (ps *Pool) ServeTunnel(ctx context.Context, from uint64) transport.TunnelEnd {
-	return &serverConn{env: &ps.env, node: from, out: newOutbox(ctx), sessions: map[uint64]*serverSession{}}
+func (p *Pool) ServeTunnel(ctx context.Context, from uint64) transport.TunnelEnd {
+	return &serverConn{env: &p.env, node: from, out: newOutbox(ctx), sessions: map[uint64]*serverSession{}}
 }
 
 // Receive implements transport.TunnelEnd.
-func (p *clientConn) Receive(body []byte) error { return eachMessage(body, p.hear) }
+func (c *clientConn) Receive(body []byte) error { return eachMessage(body, c.handle) }
 
-// hear handles one message of the host.
-func (p *clientConn) hear(m message) error {
+// handle handles one message from the host.
+func (c *clientConn) handle(m message) error {
 	switch m.verb {
 	case verbUpdate, verbEnded:
-		if g := p.all.env.Client(m.groupID); g != nil {
-			return g.receive(m)
+		if client := c.pool.env.Client(m.groupID); client != nil {
+			return client.receive(m)
 		}
 	case verbAnswer, verbNoAnswer:
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		if answer := p.questions[m.number]; answer != nil {
-			delete(p.questions, m.number)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if answer := c.queries[m.number]; answer != nil {
+			delete(c.queries, m.number)
 			answer <- m
 		}
 	}
@@ -98,25 +98,26 @@ func (p *clientConn) hear(m message) error {
 }
 
 // Closed implements transport.TunnelEnd.
-func (p *clientConn) Closed() {
-	ps := p.all
-	ps.mu.Lock()
-	if ps.all[p.node] == p {
-		delete(ps.all, p.node)
+func (c *clientConn) Closed() {
+	p := c.pool
+	p.mu.Lock()
+	if p.conns[c.node] == c {
+		delete(p.conns, c.node)
 	}
-	ps.mu.Unlock()
-	ps.env.Disconnected()
+	p.mu.Unlock()
+	p.env.Disconnected()
 }
 
 var errHostGone = errors.New("the host does not answer")
 
-// ask sends a question and waits for the answer. The error is errHostGone if the connection or the session ends first, or that of ctx.
-func (p *clientConn) ask(ctx, session context.Context, verb byte, groupID uint64, head, rest []byte) ([]byte, error) {
+// ask sends a query and waits for the answer. The error is errHostGone if the node is no host, or if the connection or the session ends
+// first. If ctx ends first, it is the error of ctx.
+func (c *clientConn) ask(ctx, session context.Context, verb byte, groupID uint64, head, rest []byte) ([]byte, error) {
 	number, answer := randid.New(), make(chan message, 1)
-	p.mu.Lock()
-	p.questions[number] = answer
-	p.mu.Unlock()
-	p.send(verb, groupID, number, head, rest)
+	c.mu.Lock()
+	c.queries[number] = answer
+	c.mu.Unlock()
+	c.send(verb, groupID, number, head, rest)
 	err := errHostGone
 	select {
 	case m := <-answer:
@@ -128,9 +129,9 @@ func (p *clientConn) ask(ctx, session context.Context, verb byte, groupID uint64
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
-	p.mu.Lock()
-	delete(p.questions, number)
-	p.mu.Unlock()
-	p.send(verbForget, groupID, number, nil, nil)
+	c.mu.Lock()
+	delete(c.queries, number)
+	c.mu.Unlock()
+	c.send(verbForget, groupID, number, nil, nil)
 	return nil, err
 }

@@ -5,20 +5,19 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// A proxy reaches a host over a connection: one connection for all groups, in which frames go both ways. A frameTunnel holds any number of
-// messages:
+// A proxy has one tunnel to each host, which all groups share. A frame of the tunnel holds any number of messages, each with these fields:
 //
 //	length of the rest, 4; verb, 1; group, varint; number, varint; payload
 //
-// The number identifies a session or a question. A later release may add verbs, which an earlier one ignores.
+// The number identifies a session or a query. A later release may add verbs, which an earlier one ignores.
 const (
 	// From the proxy.
 	verbOpen    = 1 // begins a session, and ends the one before. Payload: session, stream, last sequence answered, commands seen
 	verbClose   = 2
 	verbBatch   = 3 // a Raft entry to propose
-	verbAsk     = 4 // commands seen, and a question for the machine
-	verbCatchUp = 5 // a question that is answered after a read index
-	verbForget  = 6 // nobody waits for the answer any more
+	verbAsk     = 4 // commands seen, and a query for the machine
+	verbCatchUp = 5 // a query that is answered after a read index
+	verbForget  = 6 // cancels a query
 
 	// From the host.
 	verbUpdate   = 11 // see serverSession.appendUpdate
@@ -26,7 +25,7 @@ const (
 	verbEnded    = 13 // the session is over: the node is no host, or its state was replaced
 	verbNoAnswer = 14 // the node is no host
 
-	outboxBytes = 8 << 20 // waiting in an outbox make a host wait before it adds to it
+	outboxBytes = 8 << 20 // a host waits while its outbox holds this much
 )
 
 // message is one message of a connection. The receiver may keep payload.
@@ -36,7 +35,7 @@ type message struct {
 	payload         []byte
 }
 
-// eachMessage decodes the body of a frameTunnel.
+// eachMessage decodes the body of a tunnel's frame, and calls f with each message.
 func eachMessage(body []byte, f func(message) error) error {
 	for all := wire.NewReader(body); all.Len() > 0; {
 		size := all.Uint32()

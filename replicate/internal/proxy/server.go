@@ -19,14 +19,14 @@ type Server struct {
 	replica *fsm.Replica
 	log     ServerLog
 
-	answers map[uint64]*recentAnswers // by stream; guarded by fsm.Replica.mu
+	answers map[uint64]*recentAnswers // by stream; guarded by the replica's lock
 
-	mu       sync.Mutex // guards below; taken after fsm.Replica.mu, and held while an entry is proposed
+	mu       sync.Mutex // guards below; taken after the replica's lock, and held while an entry is proposed
 	sessions []*serverSession
-	held     bool     // for a handover
-	waiting  [][]byte // entries of proxies meanwhile
+	held     bool     // entries are held back during a leadership transfer
+	waiting  [][]byte // the entries that are held back
 
-	leader, term uint64 // that the sessions were told; owned by run
+	leader, term uint64 // as of the last Step; owned by the goroutine of the log
 }
 
 // ServerLog is what a server needs from the log of its group.
@@ -47,43 +47,43 @@ type ServerLog interface {
 }
 
 // NewServer returns the server for the log of a group.
-func (ps *Pool) NewServer(groupID uint64, r *fsm.Replica, log ServerLog) *Server {
-	return &Server{env: &ps.env, groupID: groupID, replica: r, log: log}
+func (p *Pool) NewServer(groupID uint64, r *fsm.Replica, log ServerLog) *Server {
+	return &Server{env: &p.env, groupID: groupID, replica: r, log: log}
 }
 
 // StreamBegan is called when a stream has begun, with the replica's lock held. It drops the answers of the streams that have ended.
-func (h *Server) StreamBegan(id uint64) {
-	maps.DeleteFunc(h.answers, func(stream uint64, _ *recentAnswers) bool { return !h.replica.HasStreamLocked(stream) })
-	h.each(id, (*serverSession).wake)
+func (s *Server) StreamBegan(id uint64) {
+	maps.DeleteFunc(s.answers, func(stream uint64, _ *recentAnswers) bool { return !s.replica.HasStreamLocked(stream) })
+	s.each(id, (*serverSession).wake)
 }
 
 // NoteGap tells the owner of a stream that a batch of the given attempt was refused, because one before it is missing.
-func (h *Server) NoteGap(stream uint64, attempt uint32) {
-	h.each(stream, func(v *serverSession) {
-		v.gap.Store(uint64(attempt) + 1)
-		v.wake()
+func (s *Server) NoteGap(stream uint64, attempt uint32) {
+	s.each(stream, func(session *serverSession) {
+		session.gap.Store(uint64(attempt) + 1)
+		session.wake()
 	})
 }
 
 // ForgetAnswers drops all answers. The caller holds the replica's lock.
-func (h *Server) ForgetAnswers() { h.answers = nil }
+func (s *Server) ForgetAnswers() { s.answers = nil }
 
-// recentAnswers has the answers to the last batches of a stream, by sequence modulo raftentry.MaxInFlight. Its node has all earlier ones,
-// since it has no more batches in flight.
+// recentAnswers has the answers to the last batches of a stream, indexed by sequence modulo raftentry.MaxInFlight. The stream's node has
+// received all earlier answers, since it never has more batches in flight.
 type recentAnswers [raftentry.MaxInFlight]struct {
 	seq     uint64
-	encoded []byte // their number; then for each the code and the data
+	encoded []byte // the number of answers, and then the code and the data of each
 }
 
 // KeepAnswers notes the answers to a batch of any stream, since any node may become a proxy and ask for them.
-func (h *Server) KeepAnswers(stream, seq uint64, entries []bourse.Entry) {
-	recent := h.answers[stream]
+func (s *Server) KeepAnswers(stream, seq uint64, entries []bourse.Entry) {
+	recent := s.answers[stream]
 	if recent == nil {
 		recent = new(recentAnswers)
-		if h.answers == nil {
-			h.answers = map[uint64]*recentAnswers{}
+		if s.answers == nil {
+			s.answers = map[uint64]*recentAnswers{}
 		}
-		h.answers[stream] = recent
+		s.answers[stream] = recent
 	}
 	at := &recent[seq%raftentry.MaxInFlight]
 	if cap(at.encoded) > 4<<10 {
@@ -95,48 +95,49 @@ func (h *Server) KeepAnswers(stream, seq uint64, entries []bourse.Entry) {
 	}
 	at.seq = seq
 	at.encoded = b
-	h.each(stream, (*serverSession).wake)
+	s.each(stream, (*serverSession).wake)
 }
 
-// AnswersOf returns nil for a batch that a snapshot has skipped.
-func (h *Server) AnswersOf(stream, seq uint64) []byte {
-	if recent := h.answers[stream]; recent != nil && recent[seq%raftentry.MaxInFlight].seq == seq {
+// AnswersOf returns the encoded answers to a batch. It returns nil if they are too old, or if a snapshot has skipped the batch. The caller
+// holds the replica's lock.
+func (s *Server) AnswersOf(stream, seq uint64) []byte {
+	if recent := s.answers[stream]; recent != nil && recent[seq%raftentry.MaxInFlight].seq == seq {
 		return recent[seq%raftentry.MaxInFlight].encoded
 	}
 	return nil
 }
 
-// each calls f for the sessions with a stream; 0: for all.
-func (h *Server) each(stream uint64, f func(*serverSession)) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, v := range h.sessions {
-		if stream == 0 || v.stream == stream {
-			f(v)
+// each calls f for each session of a stream, or for all sessions if stream is 0.
+func (s *Server) each(stream uint64, f func(*serverSession)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, session := range s.sessions {
+		if stream == 0 || session.stream == stream {
+			f(session)
 		}
 	}
 }
 
-// EndSessions sends all proxies to look for a host again.
-func (h *Server) EndSessions() { h.each(0, (*serverSession).end) }
+// EndSessions ends all sessions, so that the proxies look for a host again.
+func (s *Server) EndSessions() { s.each(0, (*serverSession).end) }
 
 // Step tells the proxies about a new leader. While held is true it keeps their entries back for a handover, and afterwards it
 // proposes them. It reports whether this node has become the leader since the last call.
-func (h *Server) Step(held bool) (elected bool) {
-	if leader, term := h.log.LedBy(); leader != h.leader || term != h.term {
-		h.leader = leader
-		h.term = term
-		h.each(0, (*serverSession).wake)
-		elected = leader == h.env.NodeID
+func (s *Server) Step(held bool) (elected bool) {
+	if leader, term := s.log.LedBy(); leader != s.leader || term != s.term {
+		s.leader = leader
+		s.term = term
+		s.each(0, (*serverSession).wake)
+		elected = leader == s.env.NodeID
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.held = held
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.held = held
 	if !held {
-		for _, entry := range h.waiting {
-			h.log.ProposeForProxy(entry)
+		for _, entry := range s.waiting {
+			s.log.ProposeForProxy(entry)
 		}
-		h.waiting = nil
+		s.waiting = nil
 	}
 	return elected
 }

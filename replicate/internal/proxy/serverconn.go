@@ -17,110 +17,113 @@ type serverConn struct {
 	node     uint64
 	out      *outbox
 	sessions map[uint64]*serverSession // by group
-	running  sync.WaitGroup            // the goroutines that answer questions
-	asked    sync.Map                  // by number, the context.CancelFunc of a question
+	running  sync.WaitGroup            // the goroutines that answer queries
+	queries  sync.Map                  // by number, the context.CancelFunc of each running query
 }
 
 // Drain implements transport.TunnelEnd.
-func (g *serverConn) Drain(write func(frame []byte) error) { g.out.Drain(write) }
+func (c *serverConn) Drain(write func(frame []byte) error) { c.out.Drain(write) }
 
 // Receive implements transport.TunnelEnd.
-func (g *serverConn) Receive(body []byte) error { return eachMessage(body, g.serve) }
+func (c *serverConn) Receive(body []byte) error { return eachMessage(body, c.serve) }
 
 // Closed implements transport.TunnelEnd.
-func (g *serverConn) Closed() {
-	for _, v := range g.sessions {
-		v.end()
+func (c *serverConn) Closed() {
+	for _, s := range c.sessions {
+		s.end()
 	}
-	g.running.Wait()
+	c.running.Wait()
 }
 
 // serve handles one message of a proxy. It does not block, and does not keep the payload.
-func (g *serverConn) serve(m message) error {
+func (c *serverConn) serve(m message) error {
 	in := wire.NewReader(m.payload)
-	switch v := g.sessions[m.groupID]; m.verb {
+	switch s := c.sessions[m.groupID]; m.verb {
 	case verbOpen, verbClose:
-		if v != nil {
-			delete(g.sessions, m.groupID)
-			v.end()
+		if s != nil {
+			delete(c.sessions, m.groupID)
+			s.end()
 		}
 		if m.verb == verbOpen {
-			g.openSession(m, &in)
+			c.openSession(m, &in)
 		}
 	case verbBatch:
 		if !raftentry.Relayable(m.payload) {
 			return transport.ErrBadFrame
 		}
-		if v != nil && !v.ended.Load() {
-			h := v.host
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			if h.held {
-				h.waiting = append(h.waiting, slices.Clone(m.payload))
+		if s != nil && !s.ended.Load() {
+			server := s.server
+			server.mu.Lock()
+			defer server.mu.Unlock()
+			if server.held {
+				server.waiting = append(server.waiting, slices.Clone(m.payload))
 			} else {
-				h.log.ProposeForProxy(m.payload)
+				server.log.ProposeForProxy(m.payload)
 			}
 		}
 	case verbAsk, verbCatchUp:
-		seen, question := in.Uvarint(), slices.Clone(in.Rest())
-		ctx, cancel := context.WithCancel(g.out.ctx)
-		g.asked.Store(m.number, cancel)
-		g.running.Go(func() { // ends with ctx; closed waits for it
-			defer g.asked.Delete(m.number)
+		seen, query := in.Uvarint(), slices.Clone(in.Rest())
+		ctx, cancel := context.WithCancel(c.out.ctx)
+		c.queries.Store(m.number, cancel)
+		c.running.Go(func() { // ends with ctx; Closed waits for it
+			defer c.queries.Delete(m.number)
 			defer cancel()
-			g.answer(ctx, g.env.Server(m.groupID), m, seen, question)
+			c.answer(ctx, c.env.Server(m.groupID), m, seen, query)
 		})
 	case verbForget:
-		if cancel, ok := g.asked.Load(m.number); ok {
+		if cancel, ok := c.queries.Load(m.number); ok {
 			cancel.(context.CancelFunc)() //nolint:errcheck // nothing else is stored
 		}
 	}
 	return in.Err()
 }
 
-func (g *serverConn) openSession(m message, in *wire.Reader) {
-	v := &serverSession{
-		host: g.env.Server(m.groupID), from: g, number: m.number,
-		session: uint32(in.Uvarint()), stream: in.Uvarint(), answered: in.Uvarint(), seen: in.Uvarint(),
+func (c *serverConn) openSession(m message, in *wire.Reader) {
+	s := &serverSession{
+		server: c.env.Server(m.groupID), conn: c, number: m.number,
+		machineSession: uint32(in.Uvarint()), stream: in.Uvarint(), answered: in.Uvarint(), seen: in.Uvarint(),
 	}
-	if v.host == nil || m.groupID == 1 {
-		g.out.send(verbEnded, m.groupID, m.number, nil, nil)
+	if s.server == nil || m.groupID == 1 {
+		c.out.send(verbEnded, m.groupID, m.number, nil, nil)
 		return
 	}
-	g.sessions[m.groupID] = v
-	h := v.host
-	h.mu.Lock()
-	h.sessions = append(h.sessions, v)
-	h.mu.Unlock()
-	v.wake()
+	c.sessions[m.groupID] = s
+	server := s.server
+	server.mu.Lock()
+	server.sessions = append(server.sessions, s)
+	server.mu.Unlock()
+	s.wake()
 }
 
-func (g *serverConn) answer(ctx context.Context, h *Server, m message, seen uint64, question []byte) {
-	applied := func() uint64 { // the lock makes it count all that a question has seen of a running Update
-		h.replica.Lock()
-		defer h.replica.Unlock()
-		return h.replica.CommandsLocked()
+// answer answers a query, once the replica has applied as many commands as the proxy has seen. server is nil if this node is no host of the
+// group.
+func (c *serverConn) answer(ctx context.Context, server *Server, m message, seen uint64, query []byte) {
+	// Taking the lock waits for a running Update, so the count includes every command whose effect the query may have seen.
+	applied := func() uint64 {
+		server.replica.Lock()
+		defer server.replica.Unlock()
+		return server.replica.CommandsLocked()
 	}
 	err, answer := engine.ErrMoved, []byte(nil)
-	for h != nil && !h.log.Proxied() {
+	for server != nil && !server.log.Proxied() {
 		if applied() < seen {
-			if h.env.Stopper.SleepContext(ctx, h.env.Timing.RTT/5) == nil {
+			if server.env.Stopper.SleepContext(ctx, server.env.Timing.RTT/5) == nil {
 				continue
 			}
 		} else if m.verb == verbCatchUp {
-			err = h.log.CatchUp(ctx)
+			err = server.log.CatchUp(ctx)
 		} else {
-			answer, err = h.log.Sharer().Answer(ctx, question)
+			answer, err = server.log.Sharer().Answer(ctx, query)
 		}
 		break
 	}
-	g.out.awaitRoom()
+	c.out.awaitRoom()
 	if ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		g.out.send(verbNoAnswer, m.groupID, m.number, nil, nil)
+		c.out.send(verbNoAnswer, m.groupID, m.number, nil, nil)
 	} else {
-		g.out.send(verbAnswer, m.groupID, m.number, appendVarints(nil, applied()), answer)
+		c.out.send(verbAnswer, m.groupID, m.number, appendVarints(nil, applied()), answer)
 	}
 }

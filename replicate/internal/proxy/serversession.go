@@ -12,115 +12,118 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// serverSession is a session at its host.
+// serverSession is the host's side of a session.
 type serverSession struct {
-	host    *Server // fixed, as are all above work
-	from    *serverConn
-	number  uint64
-	session uint32
-	stream  uint64
-	seen    uint64 // commands that the host must have applied before it says anything
+	server         *Server // fixed, as are all fields above work
+	conn           *serverConn
+	number         uint64
+	machineSession uint32
+	stream         uint64
+	seen           uint64 // commands that the host must have applied before its first update
 
-	work  atomic.Int32  // 0: idle; 1: tell is running; 2: and is to run again
+	work  atomic.Int32  // 0: idle; 1: sendUpdate is running; 2: it is running and must run again
 	ended atomic.Bool   // the session is over
-	gap   atomic.Uint64 // one more than the attempt of a batch that came behind a gap; 0: none
+	gap   atomic.Uint64 // see ClientLog.HeardHost
 
-	// owned by tell
+	// owned by sendUpdate
 	feed     engine.Feed
-	answered uint64    // the last sequence
-	told     [3]uint64 // leader, term and stream
-	gone     bool
+	answered uint64    // the sequence of the last batch whose answers were sent
+	lastSent [3]uint64 // the leader, the term and the stream in the last update
+	removed  bool
 }
 
-// wake makes the session send what is new. It does not block. A goroutine exists only meanwhile, since most sessions are idle.
-func (v *serverSession) wake() {
-	if v.work.Swap(2) != 0 {
+// wake makes the session send an update. It does not block. The session has a goroutine only while it sends, since most sessions are idle.
+func (s *serverSession) wake() {
+	if s.work.Swap(2) != 0 {
 		return
 	}
-	go func() { // ends when there is no news. It only reads the log, which waits for it by fsm.Replica.mu
-		for v.work.Store(1); ; v.work.Store(1) {
-			v.sendUpdate()
-			if v.work.CompareAndSwap(1, 0) {
+	// The goroutine ends when there is nothing more to send. Nobody waits for it: it checks under the replica's lock that the log is still
+	// open.
+	go func() {
+		for s.work.Store(1); ; s.work.Store(1) {
+			s.sendUpdate()
+			if s.work.CompareAndSwap(1, 0) {
 				return
 			}
 		}
 	}()
 }
 
-func (v *serverSession) end() {
-	v.ended.Store(true)
-	v.wake()
+func (s *serverSession) end() {
+	s.ended.Store(true)
+	s.wake()
 }
 
 var updateBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-func (v *serverSession) sendUpdate() {
-	if v.gone {
+func (s *serverSession) sendUpdate() {
+	if s.removed {
 		return
 	}
-	h, out := v.host, v.from.out
+	server, out := s.server, s.conn.out
 	out.awaitRoom()
 	buffer, _ := updateBuffers.Get().(*[]byte)
 	defer updateBuffers.Put(buffer)
-	b, news := v.appendUpdate((*buffer)[:0])
-	if news != nil {
-		b = news(b)
+	b, events := s.appendUpdate((*buffer)[:0])
+	if events != nil {
+		b = events(b)
 	}
 	if cap(b) <= transport.MaxKeptBuffer {
 		*buffer = b
 	}
 	if len(b) > 0 {
-		out.send(verbUpdate, h.groupID, v.number, b, nil)
-	} else if v.ended.Load() {
-		v.gone = true
-		if v.feed != nil {
-			v.feed.Close()
+		out.send(verbUpdate, server.groupID, s.number, b, nil)
+	} else if s.ended.Load() {
+		s.removed = true
+		if s.feed != nil {
+			s.feed.Close()
 		}
-		h.mu.Lock()
-		h.sessions = slices.DeleteFunc(h.sessions, func(other *serverSession) bool { return other == v })
-		h.mu.Unlock()
-		out.send(verbEnded, h.groupID, v.number, nil, nil)
+		server.mu.Lock()
+		server.sessions = slices.DeleteFunc(server.sessions, func(other *serverSession) bool { return other == s })
+		server.mu.Unlock()
+		out.send(verbEnded, server.groupID, s.number, nil, nil)
 	}
 }
 
-// appendUpdate appends nothing, or as varints: the commands applied, serverSession.gap, the sequence of the first batch that is answered,
-// leader, term, the proxy's last stream, the number of batches, and their answers with a length. The news of the machine follow.
-func (v *serverSession) appendUpdate(dst []byte) (_ []byte, news func([]byte) []byte) {
-	h, r := v.host, v.host.replica
-	leader, term := h.log.LedBy()
+// appendUpdate appends the payload of a verbUpdate, or nothing if the proxy is up to date. The payload has these varints: the commands
+// applied, gap, the sequence of the first batch that is answered, the leader, the term, the proxy's last stream, and the number of batches.
+// The answers to each batch follow, with their length. The returned function, which may be nil, appends the machine's events.
+func (s *serverSession) appendUpdate(dst []byte) (_ []byte, events func([]byte) []byte) {
+	server, r := s.server, s.server.replica
+	leader, term := server.log.LedBy()
 	r.Lock()
 	defer r.Unlock()
 	switch {
-	case r.DetachedLocked() || h.log.Proxied():
-		v.ended.Store(true)
-	case v.feed != nil || v.ended.Load():
-	case r.CommandsLocked() < v.seen:
-		time.AfterFunc(h.env.Timing.RTT/5, v.wake)
+	case r.DetachedLocked() || server.log.Proxied():
+		s.ended.Store(true)
+	case s.feed != nil || s.ended.Load():
+	case r.CommandsLocked() < s.seen:
+		time.AfterFunc(server.env.Timing.RTT/5, s.wake)
 		return dst, nil
 	default:
-		v.feed = h.log.Sharer().Feed(v.session, v.wake)
-		if v.feed == nil {
-			v.ended.Store(true)
+		s.feed = server.log.Sharer().Feed(s.machineSession, s.wake)
+		if s.feed == nil {
+			s.ended.Store(true)
 		}
 	}
-	if v.ended.Load() {
+	if s.ended.Load() {
 		return dst, nil
 	}
-	at, _ := r.StreamLocked(v.from.node)
-	first := v.answered + 1
-	if at.ID == v.stream && at.Seq > v.answered {
+	at, _ := r.StreamLocked(s.conn.node)
+	first := s.answered + 1
+	if at.ID == s.stream && at.Seq > s.answered {
 		first = max(first, at.Seq-min(at.Seq, raftentry.MaxInFlight)+1)
-		v.answered = at.Seq
+		s.answered = at.Seq
 	}
-	answers, gap, state := v.answered+1-first, v.gap.Swap(0), [3]uint64{leader, term, at.ID}
-	news = v.feed.Take(answers > 0)
-	if news == nil && gap == 0 && state == v.told {
+	answers, gap, state := s.answered+1-first, s.gap.Swap(0), [3]uint64{leader, term, at.ID}
+	events = s.feed.Take(answers > 0)
+	if events == nil && gap == 0 && state == s.lastSent {
 		return dst, nil
 	}
-	v.told = state
+	s.lastSent = state
 	dst = appendVarints(dst, r.CommandsLocked(), gap, first, leader, term, at.ID, answers)
-	for seq := first; seq <= v.answered; seq++ {
-		dst = wire.AppendBytes(dst, h.AnswersOf(v.stream, seq))
+	for seq := first; seq <= s.answered; seq++ {
+		dst = wire.AppendBytes(dst, server.AnswersOf(s.stream, seq))
 	}
-	return dst, news
+	return dst, events
 }

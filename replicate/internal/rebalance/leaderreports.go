@@ -13,9 +13,9 @@ import (
 // Reporter tells the other nodes about the groups that this node leads, and collects their reports, since no node of a placed cluster
 // sees all groups. One goroutine calls exchangeReports; anyone may call LedGroups.
 type Reporter struct {
-	env    ReporterEnv
-	report atomic.Pointer[[]peers.LedGroup] // never modified
-	told   news
+	env       ReporterEnv
+	report    atomic.Pointer[[]peers.LedGroup] // never modified
+	announced urgentState
 }
 
 // ReporterEnv is what a reporter needs from its node.
@@ -62,7 +62,7 @@ func (r *Reporter) exchangeReports() {
 		leaders[l.ID()] = g
 	}
 	r.report.Store(&own)
-	r.announceNews()
+	r.announceChanges()
 	for _, node := range r.env.Cluster.PeerIDs() {
 		if h := r.env.Peers.View(node).AcceptedHello(); h != nil {
 			for _, g := range h.Leads {
@@ -78,24 +78,25 @@ func (r *Reporter) exchangeReports() {
 	r.env.Cluster.SetLedGroups(leaders)
 }
 
-// news is the part of a hello that others must not learn late.
-type news struct {
+// urgentState is the part of a hello that other nodes must learn without delay.
+type urgentState struct {
 	state    string
 	headroom int64
 }
 
-// announceNews sends hellos if they have news, since a large cluster sends few otherwise.
-func (r *Reporter) announceNews() {
-	p, headroom, told := r.env.Progress(), r.env.Space().Headroom, &r.told
+// announceChanges sends hellos at once if the urgentState has changed, since a large cluster otherwise sends them rarely.
+func (r *Reporter) announceChanges() {
+	p, headroom, told := r.env.Progress(), r.env.Space().Headroom, &r.announced
 	state := fmt.Append(nil, p.Votes, p.CaughtUp, p.Leaving, p.Changes, p.Reaches, r.env.Features())
 	for _, problem := range p.Problems {
 		state = fmt.Append(state, problem.Kind, problem.Node)
 	}
-	for _, g := range r.LedGroups() { // proxies of a leader that has fallen silent learn of its successor only so
+	// This is the only way for the proxies of a silent leader to learn of its successor.
+	for _, g := range r.LedGroups() {
 		state = fmt.Append(state, g.Group, g.Term)
 	}
 	if change := headroom - told.headroom; string(state) != told.state || max(change, -change) > max(told.headroom/8, 1<<20) {
-		*told = news{string(state), headroom}
+		*told = urgentState{string(state), headroom}
 		r.env.Announce()
 	}
 }

@@ -18,25 +18,25 @@ type mover struct {
 	env *ReconcilerEnv
 	log *group.Log
 
-	aligned atomic.Pointer[alignment] // at which nothing was left to do
-	ceiling atomic.Uint64             // see HideOwnRemoval; 0: none
+	doneAt    atomic.Pointer[versions] // the last versions at which no step was left
+	maxCommit atomic.Uint64            // the highest commit index that HideOwnRemoval lets through; 0 means no limit
 
 	// guarded by the lock of group.Log.TryLockReplica
-	yields  int
-	yieldAt time.Time // no further attempt to hand over before
+	yields  int       // attempts to transfer the leadership so far
+	yieldAt time.Time // the earliest time for the next attempt
 }
 
-// alignment names a state of the layout of a group and of the members.
-type alignment struct{ group, table uint64 }
+// versions identifies a state of a group's layout and of the member table.
+type versions struct{ group, table uint64 }
 
-// hasSteps reports whether this node leads the group, and has not yet found it in line with the layout.
+// hasSteps reports whether this node leads the group, and has not yet found that the group's members match the current layout.
 func (m *mover) hasSteps(g *layout.Group) bool {
-	at := m.aligned.Load()
+	at := m.doneAt.Load()
 	leader, _ := m.log.LedBy()
-	return leader == m.env.NodeID && (at == nil || *at != alignment{g.Version, m.env.Cluster.Table().Version})
+	return leader == m.env.NodeID && (at == nil || *at != versions{g.Version, m.env.Cluster.Table().Version})
 }
 
-// takeStep takes the steps that are possible now. It pauses if one has to wait.
+// takeStep takes the steps of a move that are possible now. If a step has to wait, it sleeps briefly before it returns.
 func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 	table := m.env.Cluster.Table()
 	try, cancel := context.WithTimeout(ctx, 2*m.env.Timing.Request())
@@ -59,14 +59,15 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 			more = false
 			if g.Move == nil && m.env.Steps.ForgetStreams(try, table, m.log.ID()) == nil {
 				m.yields = 0
-				m.aligned.Store(&alignment{g.Version, table.Version})
+				m.doneAt.Store(&versions{g.Version, table.Version})
 				return
 			}
 		case step.Action == membership.Remove && step.Node == m.env.NodeID:
 			m.yield(g.Occupied())
 			more = false
 		case step.Action == membership.Promote && g.Move.From.Node == m.env.NodeID && m.yield(g.Slots):
-			// A leader goes before the promotion if it can. The group then has an even number of voters for two commits only.
+			// A leader that is to be removed hands over before the promotion, if it can. The group then has an even number of voters for
+			// only two commits.
 			more = false
 		default:
 			if hook := m.env.Moving; hook != nil {
@@ -78,8 +79,8 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 	_ = m.env.Stopper.SleepContext(ctx, 2*m.env.Timing.RTT)
 }
 
-// yield hands the lead to another of some voters, the last one first, since the removal of a leader would cost an election. It returns
-// false if none is up.
+// yield transfers the leadership to another of the voters, because removing a leader would cost an election. It tries the last voter first.
+// It returns false if no other voter is up.
 func (m *mover) yield(voters []layout.Slot) bool {
 	now := time.Now()
 	others := slices.DeleteFunc(slices.Clone(voters), func(s layout.Slot) bool {
@@ -93,41 +94,44 @@ func (m *mover) yield(voters []layout.Slot) bool {
 	if m.yields%2 == 1 {
 		m.log.YieldTo(to)
 	} else {
-		_ = m.log.TransferTo(to) // for a group that takes no notes; it is repeated
+		// Every second attempt asks Dragonboat directly, in case the group cannot commit the notes of a handover. A failed attempt is
+		// repeated.
+		_ = m.log.TransferTo(to)
 	}
 	m.yieldAt = now.Add(m.env.Timing.Transfer())
 	return true
 }
 
-// HideOwnRemoval is HideCommits for a group that goes down to one replica. This node's replica applies what comes before its removal,
-// and runs until the layout says that the move is complete.
-func (k *Reconciler) HideOwnRemoval(all []pb.Message) []pb.Message {
-	current := k.env.Cluster.Layout()
+// HideOwnRemoval lowers the commit index in incoming messages, so that this node's replica does not apply its own removal from a group of
+// two. If the other replica crashed before it had stored that commit, it would need this replica's vote. So this replica runs until the
+// layout says that the move is complete. members.Departure.HideCommits does the same for a member that leaves.
+func (r *Reconciler) HideOwnRemoval(all []pb.Message) []pb.Message {
+	current := r.env.Cluster.Layout()
 	for i := range all {
 		m := &all[i]
 		if current == nil || m.Type != pb.Replicate && m.Type != pb.Heartbeat {
 			continue
 		}
 		g := current.Group(m.ShardID)
-		if g == nil || g.Move == nil || g.Move.From.Node != k.env.NodeID || len(g.Occupied()) != 2 {
+		if g == nil || g.Move == nil || g.Move.From.Node != r.env.NodeID || len(g.Occupied()) != 2 {
 			continue
 		}
-		l := k.env.Groups.Hosted(m.ShardID)
+		l := r.env.Groups.Hosted(m.ShardID)
 		if l == nil {
 			continue
 		}
-		mv := k.moverOf(l)
+		mv := r.moverOf(l)
 		for _, e := range m.Entries {
 			var change pb.ConfigChange
 			changes := e.Type == pb.ConfigChangeEntry && change.Unmarshal(e.Cmd) == nil
 			if changes && change.Type == pb.RemoveNode && change.ReplicaID == m.To {
-				mv.ceiling.Store(e.Index - 1)
-			} else if e.Index == mv.ceiling.Load()+1 { // another leader has overwritten the removal
-				mv.ceiling.Store(0)
+				mv.maxCommit.Store(e.Index - 1)
+			} else if e.Index == mv.maxCommit.Load()+1 { // another leader has overwritten the removal
+				mv.maxCommit.Store(0)
 			}
 		}
-		if ceiling := mv.ceiling.Load(); ceiling != 0 {
-			m.Commit = min(m.Commit, ceiling)
+		if maxCommit := mv.maxCommit.Load(); maxCommit != 0 {
+			m.Commit = min(m.Commit, maxCommit)
 		}
 	}
 	return all

@@ -33,7 +33,8 @@ type PlacerEnv struct {
 // NewPlacer returns the placer of a node.
 func NewPlacer(env PlacerEnv) *Placer { return &Placer{env: env} }
 
-// Replicas returns the usual number of replicas of a queue, which is 0 if every member stores it, and the most that it can have.
+// Replicas returns the default number of replicas of a queue, and the most that a queue can have. The default is 0 if every member stores
+// every queue.
 func (p *Placer) Replicas() (usual, most int) {
 	table := p.env.Cluster.Table()
 	if table == nil {
@@ -81,7 +82,7 @@ func (p *Placer) AwaitHosts(ctx context.Context, groupID uint64, hosts int) erro
 	}
 }
 
-// Rebalance sets the usual number of replicas, and thereby makes the cluster a placed one.
+// Rebalance sets the default number of replicas, and thereby makes the cluster a placed one.
 func (p *Placer) Rebalance(ctx context.Context, replicas int) error {
 	if !clustermap.ValidReplicas(replicas) {
 		return engine.Invalid("replicas", "%d is not 1, 3 or 5", replicas)

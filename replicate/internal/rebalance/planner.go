@@ -21,12 +21,12 @@ import (
 )
 
 // Planner gives new groups their replicas, and starts and cancels moves. It acts only on the leader of the metadata group, where the
-// coordinator calls plan and reset. Anyone may call PlanSoon.
+// coordinator calls Plan and Reset. Anyone may call PlanSoon.
 type Planner struct {
 	env PlannerEnv
-	due atomic.Bool // the next call of plan should not wait for its time
+	due atomic.Bool // the next call of Plan should act at once
 
-	// What the planner remembers from round to round. Its successor does without.
+	// The time of the last round, and the averaged sizes of the groups. A new leader starts without them.
 	at    time.Time
 	sizes map[uint64]layout.Size
 }
@@ -43,13 +43,13 @@ type PlannerEnv struct {
 	Warn func(text string, args ...any)
 
 	// Distort may change what the planner sees. It is for tests, and may be nil.
-	Distort func(*layout.Sight)
+	Distort func(*layout.ClusterState)
 }
 
 // NewPlanner returns the planner of a node.
 func NewPlanner(env PlannerEnv) *Planner { return &Planner{env: env} }
 
-// PlanSoon makes the next call of plan act, however recent the last one was.
+// PlanSoon makes the next call of Plan act, however recent the last one was.
 func (p *Planner) PlanSoon() { p.due.Store(true) }
 
 // Reset forgets the earlier rounds.
@@ -58,18 +58,18 @@ func (p *Planner) Reset() {
 	p.sizes = nil
 }
 
-// loadMemory is the time over which the load of a group is averaged, so that a burst moves no replica.
-const loadMemory = time.Minute
+// loadWindow is the time over which the load of a group is averaged, so that a burst moves no replica.
+const loadWindow = time.Minute
 
-// Plan changes the layout if that is due.
+// Plan proposes the next change of the layout, if there is one. It acts at most once per election timeout, unless PlanSoon was called.
 func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen membership.Statuses, timeouts membership.Timeouts) {
 	now := time.Now()
 	if !p.due.Swap(false) && now.Sub(p.at) < p.env.Timing.Election() {
 		return
 	}
-	s := layout.Sight{Now: now, Table: table, Needs: p.env.Groups.Needs(), Sizes: map[uint64]layout.Size{}}
+	s := layout.ClusterState{Now: now, Table: table, Needs: p.env.Groups.Needs(), Sizes: map[uint64]layout.Size{}}
 	s.Policy.RebuildAfter = cmp.Or(timeouts.Absent, -1)
-	weight := 1 - math.Exp(-float64(now.Sub(p.at))/float64(loadMemory))
+	weight := 1 - math.Exp(-float64(now.Sub(p.at))/float64(loadWindow))
 	for _, need := range s.Needs {
 		size := p.sizes[need.Group]
 		if led := p.env.Cluster.LedGroup(need.Group); led.Term != 0 {
@@ -111,7 +111,7 @@ func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen member
 	}
 }
 
-// proposeLayout reports whether some of a change is known to have been applied.
+// proposeLayout proposes a change of the layout. It reports whether at least a part of the change is known to have been applied.
 func proposeLayout(ctx context.Context, groups *group.Registry, change layout.Change) bool {
 	text, _ := json.Marshal(change) // it has only strings and numbers
 	return groups.ProposeOnce(ctx, 1, append(raftentry.Bare(raftentry.KindLayout), text...))

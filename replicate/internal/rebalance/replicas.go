@@ -48,85 +48,85 @@ type ReconcilerEnv struct {
 	Moving func(membership.Step)
 }
 
-// NewReconciler returns the keeper of a node.
+// NewReconciler returns the reconciler of a node.
 func NewReconciler(env ReconcilerEnv) *Reconciler {
 	return &Reconciler{env: env, wake: make(chan struct{}, 1), movers: map[*group.Log]*mover{}}
 }
 
 // Poke makes Run look at the layout now.
-func (k *Reconciler) Poke() { chansync.Signal(k.wake) }
+func (r *Reconciler) Poke() { chansync.Signal(r.wake) }
 
 // moverOf returns the mover of a log. When it creates one, it drops those of the logs that have been closed.
-func (k *Reconciler) moverOf(l *group.Log) *mover {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	m := k.movers[l]
+func (r *Reconciler) moverOf(l *group.Log) *mover {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m := r.movers[l]
 	if m == nil {
-		maps.DeleteFunc(k.movers, func(old *group.Log, _ *mover) bool { return k.env.Groups.Find(old.ID()) != old })
-		m = &mover{env: &k.env, log: l}
-		k.movers[l] = m
+		maps.DeleteFunc(r.movers, func(old *group.Log, _ *mover) bool { return r.env.Groups.Find(old.ID()) != old })
+		m = &mover{env: &r.env, log: l}
+		r.movers[l] = m
 	}
 	return m
 }
 
 // WantedReplica returns the id of the replica that this node should have in a group, or 0.
-func (k *Reconciler) WantedReplica(g *layout.Group) uint64 {
-	self := membership.Member{Node: k.env.NodeID}
-	slot, ok := g.SlotOf(self.Node, self.GenerationOf(k.env.Cluster.MemberReplicaID(1)))
+func (r *Reconciler) WantedReplica(g *layout.Group) uint64 {
+	self := membership.Member{Node: r.env.NodeID}
+	slot, ok := g.SlotOf(self.Node, self.GenerationOf(r.env.Cluster.MemberReplicaID(1)))
 	if ok && slot.Replica == 0 {
-		return k.env.Cluster.MemberReplicaID(g.ID)
+		return r.env.Cluster.MemberReplicaID(g.ID)
 	}
 	return slot.Replica
 }
 
 // Run follows the layout until ctx ends.
-func (k *Reconciler) Run(ctx context.Context) {
+func (r *Reconciler) Run(ctx context.Context) {
 	for current := false; ctx.Err() == nil; {
-		pause := k.env.Timing.Election()
-		if first := k.env.Groups.Hosted(1); first != nil && k.env.Cluster.Placed() {
+		pause := r.env.Timing.Election()
+		if first := r.env.Groups.Hosted(1); first != nil && r.env.Cluster.Placed() {
 			if !current {
-				try, cancel := context.WithTimeout(ctx, k.env.Timing.Election())
+				try, cancel := context.WithTimeout(ctx, r.env.Timing.Election())
 				current = first.CatchUp(try) == nil
 				cancel()
 			}
-			k.env.Reporter.exchangeReports()
-			for _, l := range k.env.Groups.All() {
+			r.env.Reporter.exchangeReports()
+			for _, l := range r.env.Groups.All() {
 				l.RefreshHost()
-				if current && k.outOfLine(l) {
-					pause = k.env.Timing.RTT
+				if current && r.needsReconcile(l) {
+					pause = r.env.Timing.RTT
 					if l.TryLockReplica() {
-						k.env.Stopper.Go(func() { // it ends with ctx; Close waits for it
+						r.env.Stopper.Go(func() { // it ends with ctx; Close waits for it
 							defer l.UnlockReplica()
-							k.reconcile(ctx, l)
+							r.reconcile(ctx, l)
 						})
 					}
 				}
 			}
 		}
 		select {
-		case <-k.wake:
+		case <-r.wake:
 		case <-time.After(pause):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// outOfLine reports whether a log is out of line with the layout.
-func (k *Reconciler) outOfLine(l *group.Log) bool {
-	g := k.env.Cluster.GroupLayout(l.ID())
+// needsReconcile reports whether a log's replica differs from the layout, has yet to take over from a host, or has steps of a move to take.
+func (r *Reconciler) needsReconcile(l *group.Log) bool {
+	g := r.env.Cluster.GroupLayout(l.ID())
 	if g == nil {
 		return false
 	}
 	has := l.ReplicaID()
-	return has != k.WantedReplica(g) || has != 0 && (l.Proxied() || k.moverOf(l).hasSteps(g))
+	return has != r.WantedReplica(g) || has != 0 && (l.Proxied() || r.moverOf(l).hasSteps(g))
 }
 
 // reconcile takes the next step of a log towards the layout. The caller holds the lock of TryLockReplica.
-func (k *Reconciler) reconcile(ctx context.Context, l *group.Log) {
+func (r *Reconciler) reconcile(ctx context.Context, l *group.Log) {
 	closing := l.IsClosing()
-	g := k.env.Cluster.GroupLayout(l.ID())
+	g := r.env.Cluster.GroupLayout(l.ID())
 	var err error
-	switch has, wanted := l.ReplicaID(), k.WantedReplica(g); {
+	switch has, wanted := l.ReplicaID(), r.WantedReplica(g); {
 	case closing:
 	case has != wanted && has != 0:
 		err = l.DeleteReplica(ctx, has)
@@ -137,9 +137,9 @@ func (k *Reconciler) reconcile(ctx context.Context, l *group.Log) {
 			l.RequestTakeover()
 		}
 	case has != 0:
-		k.moverOf(l).takeStep(ctx, g)
+		r.moverOf(l).takeStep(ctx, g)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, bourse.ErrClosed) {
-		k.env.Exit(fmt.Errorf("replicate: move the replica of shard %d: %w", l.ID(), err))
+		r.env.Exit(fmt.Errorf("replicate: move the replica of shard %d: %w", l.ID(), err))
 	}
 }

@@ -89,7 +89,7 @@ type Hooks struct {
 	// Promoting is called before the node gives a vote to a replica of a new member.
 	Promoting func(node uint64)
 	// Planning may change what the planner of replicas sees.
-	Planning func(*layout.Sight)
+	Planning func(*layout.ClusterState)
 	// Moving is called before each step in the move of a replica.
 	Moving func(membership.Step)
 

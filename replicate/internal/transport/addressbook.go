@@ -15,9 +15,9 @@ import (
 
 // addressBook is what a node remembers about addresses.
 type addressBook struct {
-	moved chan struct{} // makes keepAddresses write
+	moved chan struct{} // tells saveMovedAddresses that a member has a new address
 
-	mu    sync.Mutex // guards saved and the file; before the lock of peers
+	mu    sync.Mutex // guards saved and the file; taken before the lock of the peer table
 	saved datadir.Addresses
 }
 
@@ -38,7 +38,7 @@ func (t *Transport) loadAddresses() {
 	}
 }
 
-// MayDial reports whether an address that is not from Config.Members can be used.
+// MayDial reports whether this node may dial an address that it has learned from others. Without TLS only loopback addresses are allowed.
 func (t *Transport) MayDial(address string) bool {
 	return hostport.Check(address) == nil && (t.env.TLS.secure() || hostport.IsLoopback(hostport.Host(address)))
 }
@@ -50,7 +50,8 @@ func (t *Transport) SavedAddresses() datadir.Addresses {
 	return t.book.saved
 }
 
-// SaveAddresses writes the file with a change and the members' present addresses, unless it would stay the same.
+// SaveAddresses applies change to the saved addresses, adds the current addresses of the members that have moved, and writes the file. It
+// skips the write if the file would stay the same.
 func (t *Transport) SaveAddresses(change func(*datadir.Addresses)) error {
 	t.book.mu.Lock()
 	defer t.book.mu.Unlock()
@@ -73,8 +74,8 @@ func (t *Transport) SaveAddresses(change func(*datadir.Addresses)) error {
 	return nil
 }
 
-// keepAddresses saves the addresses of members that have moved, until Close.
-func (t *Transport) keepAddresses() {
+// saveMovedAddresses saves the addresses of members that have moved. It runs until Close.
+func (t *Transport) saveMovedAddresses() {
 	for open := true; open; {
 		select {
 		case <-t.book.moved:
@@ -84,7 +85,8 @@ func (t *Transport) keepAddresses() {
 				return
 			}
 		}
-		if t.env.Cluster.ChosenRaftAddresses() == nil { // the directory may not be this node's yet; chooseRaftAddresses saves them
+		// The directory may not belong to this node yet. Package bootstrap saves the addresses when it starts Dragonboat.
+		if t.env.Cluster.ChosenRaftAddresses() == nil {
 			continue
 		}
 		if err := t.SaveAddresses(func(*datadir.Addresses) {}); err != nil {
@@ -98,7 +100,7 @@ func (t *Transport) noteMove(node uint64, from, to string) {
 	chansync.Signal(t.book.moved)
 }
 
-// noteOffer remembers the Raft addresses of a member that may admit this node, for the next chooseRaftAddresses.
+// noteOffer saves the Raft addresses of a member that may admit this node. Package bootstrap uses them when it next starts Dragonboat.
 func (t *Transport) noteOffer(h *peers.Hello) error {
 	var offered map[uint64]string
 	if h != nil {
@@ -116,8 +118,8 @@ func (t *Transport) noteOffer(h *peers.Hello) error {
 	})
 }
 
-// otherAddresses returns where else a member may be that does not answer: where it says that it is, where Config.Members has it, and
-// where the other members reach it. So two members that have both moved find each other through a third.
+// otherAddresses returns further addresses to try for a member that does not answer: the one that it has announced, the one in
+// Config.Members, and those at which the other members reach it. So two members that have both moved find each other through a third.
 func (t *Transport) otherAddresses(node uint64) map[string]bool {
 	all := map[string]bool{t.env.Cluster.Members()[node]: true}
 	for id := range t.remotes() {

@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
-// Call is a request on a connection of its own, from a process that need not be a member. It and its reply are JSON in a frameCall.
+// Call is a request on a connection of its own. The caller need not be a member. A Call and its Reply are each sent as JSON in a frameCall.
 type Call struct {
 	Cluster string // Config.Cluster
 	Node    uint64
@@ -30,8 +30,8 @@ type Reply struct {
 	Address string
 	Seeker  *membership.Seeker `json:",omitempty"`
 	Table   *membership.Table  `json:",omitempty"`
-	Found   []string           `json:",omitempty"` // where it has met other nodes, while it is a Seeker
-	Failure string             `json:",omitempty"` // of Apply or CatchUp
+	Found   []string           `json:",omitempty"` // the addresses at which the called node has met others; only with Seeker
+	Failure string             `json:",omitempty"` // why Apply or CatchUp has failed
 }
 
 // Call sends a request to an address. The error includes Reply.Failure.
@@ -48,7 +48,7 @@ func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, 
 	c.Address = t.env.Address
 	request, _ := json.Marshal(c) // it has only strings and numbers
 	kind, body := uint16(frameWorking), []byte(nil)
-	err = l.guard(func() (err error) {
+	err = l.withSilenceTimeout(func() (err error) {
 		for err = write(l.conn, l.out.encodeBytes(frameCall, request, nil)); err == nil && kind == frameWorking; l.alive.Store(true) {
 			kind, body, err = l.in.read(l.conn)
 		}
@@ -81,8 +81,8 @@ func (r *Reply) wellFormed() bool {
 	return r.Node != 0 && hostport.Check(r.Address) == nil && (r.Table == nil || r.Table.Valid())
 }
 
-// called answers a frameCall.
-func (c *Inbound) called(body []byte) error {
+// serveCall answers a frameCall. It always returns an error, because the connection ends after one call.
+func (c *Inbound) serveCall(body []byte) error {
 	t := c.t
 	var request Call
 	if len(body) > peers.MaxHelloBytes || json.Unmarshal(body, &request) != nil || t.env.Handler == nil || c.from != nil {
@@ -91,15 +91,17 @@ func (c *Inbound) called(body []byte) error {
 	r := Reply{Cluster: t.env.ClusterName, Node: t.env.NodeID, Address: t.env.Address}
 	if request.Cluster == string([]rune(t.env.ClusterName)) && t.env.Joins && t.MayDial(request.Address) {
 		t.NoteSighting(request.Node, request.Address)
-		c.working(func() {
+		c.withKeepAlive(func() {
 			ctx, cancel := context.WithTimeout(t.ctx, 2*t.env.Timing.Request())
 			defer cancel()
 			if err := t.env.Handler.ServeCall(ctx, request); err != nil {
 				r.Failure = err.Error()
 			}
 		})
-		// In this order, since a node gets its table before it stops being a seeker.
-		r.Found = t.Sighted(func(node uint64) bool { return node != 0 }) // hearsay is not passed on, or it would never end
+		// The seeker is read before the table, because a node gets its table before it stops being a seeker. In the other order a reply
+		// could have neither.
+		// Addresses that this node has only heard of are not passed on, or nodes would keep them alive for each other for ever.
+		r.Found = t.Sighted(func(node uint64) bool { return node != 0 })
 		r.Seeker = t.env.Cluster.Seeker()
 		r.Table = t.env.Cluster.Table()
 		if r.Table != nil {

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	maxHandshaking = 128 // connections before their handshake is done
-	maxEstablished = 512 // and after it
+	maxHandshaking = 128 // incoming connections whose handshake is in progress
+	maxEstablished = 512 // incoming connections whose handshake is done
 )
 
-// connLimit bounds a number of connections. The oldest gives way, so that silent ones keep no member out.
+// connLimit bounds the number of open connections. At the limit it closes the oldest, so that idle connections cannot lock a member out.
 type connLimit struct {
 	mu  sync.Mutex // guards below; leaf
 	all []net.Conn

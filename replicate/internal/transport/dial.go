@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	dialLimit = 6 * time.Second // for a TCP connection; more than a resolver waits for a dead name server
-	dialAgain = time.Second     // until a further attempt starts beside those that hang
+	dialTimeout    = 6 * time.Second // for a TCP connection; longer than a resolver waits for a dead name server
+	redialInterval = time.Second     // between attempts, while the earlier ones still hang
 
-	// A node that owes an answer is silent after silenceTicks of silenceTick. They are counted, so that the time in which this process
-	// did not run is not held against the other node.
+	// A node counts as silent if its answer is missing for silenceTicks of silenceTick. Ticks are counted instead of measuring time, so
+	// that a pause of this process is not held against the other node.
 	silenceTick  = 250 * time.Millisecond
 	silenceTicks = 12
 )
@@ -40,30 +40,30 @@ type outbound struct {
 	drop    func()
 	scope   *scope
 	address string
-	answer  *peers.Hello   // the first one; nil: the node runs an earlier release
+	answer  *peers.Hello   // to the first hello; nil: the node runs an earlier release
 	refusal *peers.Refusal // why the connection must carry no Raft messages
 
-	alive   atomic.Bool       // a frame has come since guard last looked
-	answers chan *peers.Hello // from watch
-	ended   chan struct{}     // closed when the other side has said close frame, or the connection is over
-	why     error             // set before that
+	alive   atomic.Bool       // a frame has come since withSilenceTimeout last looked
+	answers chan *peers.Hello // the answers that watch has read
+	ended   chan struct{}     // closed when the peer has sent a close frame, or the connection has ended
+	endErr  error             // why the connection has ended; set before ended is closed
 }
 
-// unfitError says that something answers at the address of a member, but cannot be that member.
-type unfitError struct{ *peers.Refusal }
+// wrongPeerError says that something answers at the address of a member, but cannot be that member.
+type wrongPeerError struct{ *peers.Refusal }
 
-func (e unfitError) Error() string { return e.Text }
+func (e wrongPeerError) Error() string { return e.Text }
 
 // dialTCP resolves the name anew for each attempt. Attempts overlap, since one that began during a partition, or with an address that is
 // out of date, may hang for long after a new one would succeed.
 func (t *Transport) dialTCP(ctx context.Context, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialLimit)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	type result struct {
 		conn net.Conn
 		err  error
 	}
-	results, again := make(chan result), time.NewTicker(dialAgain)
+	results, again := make(chan result), time.NewTicker(redialInterval)
 	defer again.Stop()
 	for running := 1; ; running++ {
 		go func() { // ends with ctx; waited for below
@@ -106,7 +106,7 @@ func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
-// dialBare opens a connection on which nothing was said yet. It ends with the scope.
+// dialBare opens a connection, with TLS if that is configured, but sends no hello. The connection ends with the scope.
 func (t *Transport) dialBare(node uint64, address string, scope *scope) (*outbound, error) {
 	if t.env.Joins && !t.MayDial(address) {
 		return nil, fmt.Errorf("%q is not a loopback address, and Config.InsecureLoopback is set", address)
@@ -116,17 +116,17 @@ func (t *Transport) dialBare(node uint64, address string, scope *scope) (*outbou
 		return nil, err
 	}
 	if tcp, ok := raw.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // what a dropped connection has not sent is out of date
+		_ = tcp.SetLinger(0) // discard unsent bytes on close, since they are stale by then
 	}
-	summed := !t.env.TLS.secure()
+	checksummed := !t.env.TLS.secure()
 	l := &outbound{conn: raw, scope: scope, address: address}
-	l.out = frames{summed: summed}
-	l.in = frames{summed: summed, maxBody: peers.MaxHelloBytes}
+	l.out = frames{checksummed: checksummed}
+	l.in = frames{checksummed: checksummed, maxBody: peers.MaxHelloBytes}
 	l.drop = closeWith(scope.ctx, raw)
 	if !t.env.TLS.secure() {
 		return l, nil
 	}
-	err = l.guard(func() (err error) {
+	err = l.withSilenceTimeout(func() (err error) {
 		l.conn, err = t.secureDialed(scope.ctx, raw, node, address)
 		return err
 	})
@@ -137,7 +137,7 @@ func (t *Transport) dialBare(node uint64, address string, scope *scope) (*outbou
 	return nil, t.tlsError(node, address, err)
 }
 
-// tlsError returns an unfitError if TLS has failed for another cause than the network, and else err.
+// tlsError returns a wrongPeerError if the TLS handshake was refused, and err itself if the network has failed.
 func (t *Transport) tlsError(node uint64, address string, err error) error {
 	name := "a node"
 	if node != 0 {
@@ -147,23 +147,24 @@ func (t *Transport) tlsError(node uint64, address string, err error) error {
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		why.Text += ". Correct the address in " + map[bool]string{false: "Config.Members", true: "Config.Join"}[t.env.Joins] +
 			", or set InsecureLoopback on all nodes or on none"
-		return unfitError{why}
+		return wrongPeerError{why}
 	}
 	if _, ok := errors.AsType[*mtls.Refusal](err); ok || isAlert(err) {
-		why.Raised = ok || strings.Contains(err.Error(), "certificate") // by secureDialed
-		return unfitError{why}
+		why.Raised = ok || strings.Contains(err.Error(), "certificate") // secureDialed has raised the problem
+		return wrongPeerError{why}
 	}
 	return err
 }
 
-// dialWithHello opens a connection to a member and exchanges hellos. A refusal by judge, on either side, is no error: see outbound.refusal.
+// dialWithHello opens a connection to a member and exchanges hellos. A refusal by the Gate of either node is not an error: it is returned
+// in outbound.refusal.
 func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*outbound, error) {
 	l, err := t.dialBare(r.node, address, scope)
 	if err != nil {
 		return nil, err
 	}
 	opening := t.opening(&l.out, t.helloFor(r.node))
-	err = l.guard(func() (err error) {
+	err = l.withSilenceTimeout(func() (err error) {
 		err = write(l.conn, opening)
 		if err == nil {
 			l.answer, err = l.readAnswer()
@@ -173,12 +174,12 @@ func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*out
 		return err
 	})
 	if err == nil {
-		l.refusal, err = t.answered(r, l, l.answer)
+		l.refusal, err = t.acceptAnswer(r, l, l.answer)
 	}
 	switch {
 	case err == nil:
 		return l, nil
-	case errors.Is(err, errCloseFrame): // only an earlier release says so; a node that stops just closes the connection
+	case errors.Is(err, errCloseFrame): // only an earlier release replies so; a node that stops just closes the connection
 		l.drop()
 		why := t.acceptEarlierRelease(r, scope, address)
 		l, err = t.dialBare(r.node, address, scope)
@@ -186,10 +187,10 @@ func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*out
 			l.refusal = why
 		}
 		return l, err
-	case isAlert(err): // an earlier release says only now that it refuses the certificate
+	case isAlert(err): // an earlier release refuses a certificate only after the handshake
 		err = t.tlsError(r.node, address, err)
 	case errors.Is(err, ErrBadFrame):
-		err = unfitError{peers.Refuse(problems.OtherMembers,
+		err = wrongPeerError{peers.Refuse(problems.OtherMembers,
 			"what answers at %q, the address of node %d, is no node, or differs from node %d in InsecureLoopback. Correct "+
 				"Config.Members", address, r.node, t.env.NodeID)}
 	}
@@ -202,8 +203,9 @@ func isAlert(err error) bool {
 	return ok && op.Op == "remote error"
 }
 
-// answered checks and enters the answer to a hello. It returns why no Raft messages may flow, whichever side refuses.
-func (t *Transport) answered(r *remote, l *outbound, h *peers.Hello) (*peers.Refusal, error) {
+// acceptAnswer checks the answer to a hello, and records it in the peer table. The refusal says why no Raft messages may flow, whichever
+// side refuses.
+func (t *Transport) acceptAnswer(r *remote, l *outbound, h *peers.Hello) (*peers.Refusal, error) {
 	why := t.mismatch(h)
 	switch {
 	case h.To == 0 && h.Refusal != nil:
@@ -212,7 +214,7 @@ func (t *Transport) answered(r *remote, l *outbound, h *peers.Hello) (*peers.Ref
 		why = misdirected(t.env.NodeID, r.node, h.Node, h.Address)
 	}
 	if why != nil {
-		return nil, unfitError{why}
+		return nil, wrongPeerError{why}
 	}
 	why = t.acceptHello(h, l.scope, l.address)
 	if why == nil {
@@ -221,7 +223,7 @@ func (t *Transport) answered(r *remote, l *outbound, h *peers.Hello) (*peers.Ref
 	return why, nil
 }
 
-// connect opens a connection to the member that has an address in Config.Members, to ask it for admission. The line ends with ctx.
+// connect opens a connection to the member that has an address in Config.Members, to ask it for admission. It ends with ctx.
 func (t *Transport) connect(ctx context.Context, address string) (*outbound, error) {
 	r, err := t.remoteAt(t.env.Cluster.Members(), address)
 	if err != nil {
@@ -269,8 +271,9 @@ func (t *Transport) dial(ctx context.Context, r *remote) (*outbound, error) {
 	return l, nil
 }
 
-// guard runs f, which waits for the other node. It drops the connection if that node falls silent meanwhile.
-func (l *outbound) guard(f func() error) error {
+// withSilenceTimeout runs f, which waits for the other node. If that node stays silent for SilenceTimeout, it closes the connection and
+// returns errSilent.
+func (l *outbound) withSilenceTimeout(f func() error) error {
 	done, silent := make(chan struct{}), make(chan bool)
 	go func() { // waited for below
 		tick := time.NewTicker(silenceTick)
@@ -314,33 +317,34 @@ func (l *outbound) readAnswer() (*peers.Hello, error) {
 	}
 }
 
-// watch reads the connection from now on, so that its end is noticed at once. The caller must call hangUp.
+// watch starts a goroutine that reads the connection, so that its end is noticed at once. The caller must call hangUp.
 func (l *outbound) watch() {
 	l.answers = make(chan *peers.Hello, 1)
 	l.ended = make(chan struct{})
 	go func() { // ends with the connection; hangUp waits for it
 		defer close(l.ended)
-		for l.why == nil {
+		for l.endErr == nil {
 			var h *peers.Hello
-			h, l.why = l.readAnswer()
-			if l.why == nil {
+			h, l.endErr = l.readAnswer()
+			if l.endErr == nil {
 				select {
 				case l.answers <- h:
 				default:
-					l.why = ErrBadFrame
+					l.endErr = ErrBadFrame
 				}
 			}
 		}
 	}()
 }
 
+// hangUp closes the connection, waits for the goroutine of watch, and releases the scope.
 func (l *outbound) hangUp() {
-	l.hangUpOnly()
+	l.hangUpKeepScope()
 	l.scope.release()
 }
 
-// hangUpOnly is hangUp for a connection whose scope goes on.
-func (l *outbound) hangUpOnly() {
+// hangUpKeepScope is hangUp for a connection whose scope is still needed.
+func (l *outbound) hangUpKeepScope() {
 	l.drop()
 	<-l.ended
 }

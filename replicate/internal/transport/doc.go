@@ -13,8 +13,8 @@
 //
 // # Lock order
 //
-// The lock of the set of members comes first. It is followed by remote.judging, the locks of the Gate, remote.mu, the locks of the TLS
-// state, the address book and the complaints, and last those of the peer table and the problem list.
+// The lock of the set of members comes first. It is followed by remote.gateMu, the locks of the Gate, remote.mu, the locks of the TLS
+// state, the address book and the refusals, and last those of the peer table and the problem list.
 //
 // # Files
 //

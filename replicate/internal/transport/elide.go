@@ -12,42 +12,43 @@ import (
 // elider keeps a leader from sending a batch back to the follower that has proposed it. So a body crosses the network once for each other
 // replica, wherever it is published.
 //
-// The follower keeps what it proposes for a while, and says so in the message. The first time that the leader sends it the entry, that has
-// only the header of the batch, which names stream, sequence and attempt. If the follower has not got the rest any more it drops the
-// message, and Raft sends all of it again. Such messages have a kind of frame of their own, which earlier releases refuse.
+// The follower caches the batches that it proposes for a while, and marks the proposal with hintKept. The first time that the leader sends
+// such an entry to that follower, it sends only the header of the batch, which names the stream, the sequence and the attempt. If the
+// follower no longer has the batch, it drops the message, and Raft sends the whole entry again. Messages with elided entries go in a
+// frameElided, which earlier releases refuse.
 type elider struct {
 	mu     sync.Mutex // guards below; leaf
-	own    recent     // batches that this node has proposed
-	others recent     // those that others have, without their bytes
+	own    batchCache // batches that this node has proposed
+	others batchCache // batches that followers have cached; only their keys are stored
 }
 
 const (
-	hintKept       = 1   // Hint of a proposal, which Dragonboat does not use
-	elidedEntry    = 100 // the type of an entry that was cut
+	hintKept       = 1   // in the Hint field of a proposal, which Dragonboat does not use there
+	elidedEntry    = 100 // the type of an entry that has only its batch header
 	minElidedBytes = 2 << 10
-	maxRecentBytes = 8 << 20 // bytes in each half of a recent
+	maxRecentBytes = 8 << 20 // in each half of a batchCache
 )
 
 type batchKey struct {
 	groupID, follower uint64
-	header            [1 + raftentry.HeaderBytes]byte // behind a byte of Dragonboat
+	header            [1 + raftentry.HeaderBytes]byte // Dragonboat's encoding byte, and the batch header
 }
 
-// keyOf returns the name of an entry of at least so many bytes, if it has a batch of a stream.
-func keyOf(groupID, follower uint64, e *pb.Entry, least int) (name batchKey, ok bool) {
-	if len(e.Cmd) < max(least, len(name.header)) || e.Type == pb.ConfigChangeEntry || e.Cmd[2] != raftentry.KindStreamed {
+// batchKeyOf returns the key of an entry. ok is false if the entry is shorter than minBytes, or holds no batch of a stream.
+func batchKeyOf(groupID, follower uint64, e *pb.Entry, minBytes int) (name batchKey, ok bool) {
+	if len(e.Cmd) < max(minBytes, len(name.header)) || e.Type == pb.ConfigChangeEntry || e.Cmd[2] != raftentry.KindStreamed {
 		return name, false
 	}
 	return batchKey{groupID, follower, [len(name.header)]byte(e.Cmd)}, true
 }
 
-// recent forgets what is not taken soon.
-type recent struct {
+// batchCache holds recent batches in two halves. When the newer half is full, it replaces the older one, whose batches are dropped.
+type batchCache struct {
 	halves [2]map[batchKey][]byte
 	bytes  int
 }
 
-func (r *recent) put(name batchKey, cmd []byte) {
+func (r *batchCache) put(name batchKey, cmd []byte) {
 	r.bytes += max(len(cmd), minElidedBytes)
 	if r.bytes > maxRecentBytes || r.halves[0] == nil {
 		r.halves = [2]map[batchKey][]byte{{}, r.halves[0]}
@@ -56,7 +57,7 @@ func (r *recent) put(name batchKey, cmd []byte) {
 	r.halves[0][name] = cmd
 }
 
-func (r *recent) take(name batchKey) ([]byte, bool) {
+func (r *batchCache) take(name batchKey) ([]byte, bool) {
 	for i, half := range r.halves {
 		if cmd, ok := half[name]; ok {
 			delete(half, name)
@@ -69,7 +70,7 @@ func (r *recent) take(name batchKey) ([]byte, bool) {
 	return nil, false
 }
 
-// sent changes messages before they are written, and returns the kind of their frame.
+// sent elides entries in outgoing messages and caches this node's proposals. It returns the kind of frame that the messages need.
 func (c *elider) sent(all []pb.Message) (kind uint16) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,13 +78,13 @@ func (c *elider) sent(all []pb.Message) (kind uint16) {
 	for i := range all {
 		m, shared := &all[i], true
 		for j := range m.Entries {
-			name, ok := keyOf(m.ShardID, m.To, &m.Entries[j], minElidedBytes)
+			name, ok := batchKeyOf(m.ShardID, m.To, &m.Entries[j], minElidedBytes)
 			if ok && m.Type == pb.Propose {
 				m.Hint = hintKept
 				name.follower = m.From
 				c.own.put(name, m.Entries[j].Cmd)
 			} else if _, kept := c.others.take(name); kept {
-				if shared { // with the log of Dragonboat
+				if shared { // Dragonboat's log uses the same slice
 					m.Entries = slices.Clone(m.Entries)
 					shared = false
 				}
@@ -97,7 +98,7 @@ func (c *elider) sent(all []pb.Message) (kind uint16) {
 	return kind
 }
 
-// received makes messages whole again, and drops those for which that is too late.
+// received restores the elided entries in incoming messages. It drops a message if one of its batches is no longer cached.
 func (c *elider) received(all []pb.Message) []pb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,12 +106,12 @@ func (c *elider) received(all []pb.Message) []pb.Message {
 		for j := range m.Entries {
 			e := &m.Entries[j]
 			if e.Type == elidedEntry {
-				name, _ := keyOf(m.ShardID, m.To, e, 0)
+				name, _ := batchKeyOf(m.ShardID, m.To, e, 0)
 				cmd, kept := c.own.take(name)
 				e.Type = pb.EncodedEntry
 				e.Cmd = cmd
 				late = late || !kept
-			} else if name, ok := keyOf(m.ShardID, m.From, e, minElidedBytes); ok && m.Type == pb.Propose && m.Hint == hintKept {
+			} else if name, ok := batchKeyOf(m.ShardID, m.From, e, minElidedBytes); ok && m.Type == pb.Propose && m.Hint == hintKept {
 				c.others.put(name, nil)
 			}
 		}

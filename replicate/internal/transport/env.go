@@ -49,7 +49,7 @@ type Env struct {
 	Handler Handler
 }
 
-// Network replaces the network of the operating system. A nil function means the real thing.
+// Network lets tests replace the network. Where a function is nil, the operating system is used.
 type Network struct {
 	Listen func(network, address string) (net.Listener, error)
 	Dial   func(ctx context.Context, address string) (net.Conn, error)
@@ -65,10 +65,10 @@ type Gate interface {
 	// answered says that the hello came from the address at which this node dials the member.
 	Judge(h *peers.Hello, answered bool) *peers.Refusal
 
-	// JudgeEarlier decides about each connection with a member that sends no hello, as earlier releases do.
+	// JudgeEarlier is Judge for a connection with a member of an earlier release, which sends no hello.
 	JudgeEarlier(node uint64) *peers.Refusal
 
-	// Overhear is told of the Raft messages of such a member that the transport drops.
+	// Overhear is given the Raft messages from a member of an earlier release that the transport drops.
 	Overhear(node uint64, all []pb.Message)
 
 	// Carries reports whether Raft messages may flow to and from a member now. It is asked for each batch, and must not block.
@@ -104,6 +104,6 @@ type Handler interface {
 	// ServeCall does what a call asks for. The caller gets the text of the error.
 	ServeCall(ctx context.Context, c Call) error
 
-	// Admit puts a new replica of a member that has lost its data in the place of the old one. It completes applicant.
+	// Admit gives a member that has lost its data new replicas in place of its old ones. It adds the groups to applicant.
 	Admit(ctx context.Context, applicant *datadir.Owner) error
 }

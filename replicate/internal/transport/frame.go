@@ -14,7 +14,8 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A connection between two nodes carries frames; only answers go back. Their format is that of Dragonboat:
+// A connection between two nodes carries frames from the node that has dialed. Except in a tunnel, only answers go the other way. The
+// format is Dragonboat's:
 //
 //	0   2  0xAE7D
 //	2   2  kind
@@ -23,7 +24,7 @@ import (
 //	16  4  CRC-32 of the body; 0 with TLS
 //	20     body
 //
-// Numbers are big endian. Behind the last chunk of a snapshot comes a close frame, which the receiver returns.
+// Numbers are big endian. The last chunk of a snapshot is followed by a close frame, which the receiver echoes.
 const (
 	frameMark        = 0xAE7D
 	FrameHeaderBytes = 20
@@ -31,9 +32,9 @@ const (
 	frameMessages = 100 // a pb.MessageBatch
 	frameChunk    = 200 // a pb.Chunk of a snapshot
 	frameReplace  = 300 // a request of Replace, or its answer; Dragonboat has none
-	frameElided   = 400 // a pb.MessageBatch with entries that are cut, see elide.go; likewise
+	frameElided   = 400 // a pb.MessageBatch with elided entries, see elide.go; Dragonboat has none
 	frameHello    = 500 // a ping, or the answer to a hello; see handshake.go
-	frameWorking  = 501 // empty: the answer to a hello takes longer
+	frameWorking  = 501 // empty: a keep-alive while an answer is being prepared
 	framePing     = 502 // empty: a ping without a hello, or its answer; only in a placed cluster
 	frameOffer    = 600 // announces a snapshot whose blocks come first; see package transfer
 	frameBlocks   = 601 // some of these blocks
@@ -54,10 +55,10 @@ var (
 
 // frames encodes or reads the frames of one connection. A result is valid until the next call.
 type frames struct {
-	summed  bool   // bodies have a checksum
-	maxBody uint64 // bytes of a body that is read; 0: maxFrameBytes
-	head    [FrameHeaderBytes]byte
-	buffer  []byte
+	checksummed bool   // bodies have a checksum
+	maxBody     uint64 // the longest body that read accepts; 0 means maxFrameBytes
+	head        [FrameHeaderBytes]byte
+	buffer      []byte
 }
 
 func (f *frames) keep(b []byte) []byte {
@@ -67,9 +68,9 @@ func (f *frames) keep(b []byte) []byte {
 	return b
 }
 
-// encode returns the frame for a body of at most so many bytes.
-func (f *frames) encode(kind uint16, m pb.Marshaler, most int) []byte {
-	b := slices.Grow(f.buffer, FrameHeaderBytes+most)[:FrameHeaderBytes+most]
+// encode returns the frame for m, whose encoding has at most maxBytes.
+func (f *frames) encode(kind uint16, m pb.Marshaler, maxBytes int) []byte {
+	b := slices.Grow(f.buffer, FrameHeaderBytes+maxBytes)[:FrameHeaderBytes+maxBytes]
 	body := pb.MustMarshalTo(m, b[FrameHeaderBytes:])
 	return f.seal(kind, b[:FrameHeaderBytes+len(body)])
 }
@@ -85,7 +86,7 @@ func (f *frames) seal(kind uint16, b []byte) []byte {
 	binary.BigEndian.PutUint16(b, frameMark)
 	binary.BigEndian.PutUint16(b[2:], kind)
 	binary.BigEndian.PutUint64(b[4:], uint64(len(body)))
-	if f.summed {
+	if f.checksummed {
 		binary.BigEndian.PutUint32(b[16:], crc32.ChecksumIEEE(body))
 	}
 	binary.BigEndian.PutUint32(b[12:], crc32.ChecksumIEEE(b[2:FrameHeaderBytes]))
@@ -120,7 +121,7 @@ func (f *frames) read(r io.Reader) (kind uint16, body []byte, err error) {
 		}
 		left -= uint64(n)
 	}
-	if f.summed && binary.BigEndian.Uint32(h[16:]) != crc32.ChecksumIEEE(body) {
+	if f.checksummed && binary.BigEndian.Uint32(h[16:]) != crc32.ChecksumIEEE(body) {
 		return 0, nil, ErrBadFrame
 	}
 	return binary.BigEndian.Uint16(h[2:]), f.keep(body), nil
@@ -128,7 +129,7 @@ func (f *frames) read(r io.Reader) (kind uint16, body []byte, err error) {
 
 func write(conn net.Conn, b []byte) error { return writeWithin(conn, b, netTimeout) }
 
-// writeWithin gives each piece of b so much time.
+// writeWithin writes b in pieces of PieceBytes, each with limit as its timeout.
 func writeWithin(conn net.Conn, b []byte, limit time.Duration) error {
 	for piece := range slices.Chunk(b, PieceBytes) {
 		if err := conn.SetWriteDeadline(time.Now().Add(limit)); err != nil {
@@ -142,7 +143,7 @@ func writeWithin(conn net.Conn, b []byte, limit time.Duration) error {
 }
 
 // writeUnbuffered sends a frame whose first FrameHeaderBytes bytes are room for its header. It keeps no reference to the frame.
-func writeUnbuffered(conn net.Conn, summed bool, kind uint16, frame []byte, limit time.Duration) error {
-	out := frames{summed: summed}
+func writeUnbuffered(conn net.Conn, checksummed bool, kind uint16, frame []byte, limit time.Duration) error {
+	out := frames{checksummed: checksummed}
 	return writeWithin(conn, out.seal(kind, frame), limit)
 }

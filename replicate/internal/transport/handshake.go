@@ -40,7 +40,7 @@ func (t *Transport) helloFor(to uint64) peers.Hello {
 	h.RaftAddresses = t.env.Cluster.ChosenRaftAddresses()
 	h.Moved = map[uint64]string{}
 	h.Table = t.env.Cluster.Table()
-	if h.Table != nil { // after the claim, so that it is no older
+	if h.Table != nil { // read after the claim, so that the table is at least as new
 		h.RaftAddresses = nil
 	}
 	for id := range t.remotes() {
@@ -63,8 +63,8 @@ func (t *Transport) SendHellos() {
 }
 
 // opening returns the first bytes of a connection: the hello as the source address of a batch without messages, and a close frame. An
-// earlier release takes both without a warning and returns the close frame. So it is known by what it says, and not by a connection that
-// just ends.
+// earlier release accepts both without a warning, and echoes the close frame. So it is recognized by that reply, and never by a connection
+// that merely ends.
 func (t *Transport) opening(out *frames, h peers.Hello) []byte {
 	batch := pb.MessageBatch{
 		DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, SourceAddress: openingMark + string(h.Encode()),
@@ -72,7 +72,7 @@ func (t *Transport) opening(out *frames, h peers.Hello) []byte {
 	return slices.Concat(out.encode(frameMessages, &batch, batch.SizeUpperLimit()), closeFrame)
 }
 
-// decodeHello returns ErrBadFrame for what no node sends.
+// decodeHello decodes and validates a hello. It returns ErrBadFrame for one that no node would send.
 func decodeHello(b []byte) (*peers.Hello, error) {
 	h := new(peers.Hello)
 	if len(b) > peers.MaxHelloBytes || json.Unmarshal(b, h) != nil || h.Node == 0 || h.Start == 0 || hostport.Check(h.Address) != nil ||

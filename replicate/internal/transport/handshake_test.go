@@ -92,7 +92,7 @@ func TestSettingsMismatchIsNamed(t *testing.T) {
 			awaitContact(t, one, 2, peers.Up)
 			awaitNoProblems(t, one)
 			if log.Has("frame was corrupt") {
-				t.Error("a damaged frame was logged")
+				t.Error("a corrupt frame was logged")
 			}
 		})
 	}
@@ -159,7 +159,7 @@ func TestEarlierReleaseOfOtherClusterIsNamed(t *testing.T) {
 		change(&b)
 		conn, err := net.Dial("tcp", to.env.Address)
 		l.OK(err)
-		l.OK(write(conn, (&frames{summed: true}).encode(frameMessages, &b, b.SizeUpperLimit())))
+		l.OK(write(conn, (&frames{checksummed: true}).encode(frameMessages, &b, b.SizeUpperLimit())))
 		testkit.Until(t, text, func() bool {
 			return complainsOf(to, problems.OtherCluster, text) || complainsOf(to, problems.OtherMembers, text)
 		})
@@ -179,7 +179,8 @@ func TestAnswerIsLimited(t *testing.T) {
 	defer cancel()
 	server.Go(func() {
 		if conn, err := port.Accept(); err == nil {
-			_, _ = conn.Write((&frames{summed: true}).encodeBytes(frameHello, make([]byte, peers.MaxHelloBytes+1), nil)[:FrameHeaderBytes])
+			out := frames{checksummed: true}
+			_, _ = conn.Write(out.encodeBytes(frameHello, make([]byte, peers.MaxHelloBytes+1), nil)[:FrameHeaderBytes])
 			<-ctx.Done()
 			_ = conn.Close()
 		}

@@ -25,19 +25,20 @@ type Inbound struct {
 	scope     *scope
 	from      *remote          // nil until the first frame
 	hello     *peers.Hello     // the latest; nil: the node runs an earlier release
-	refusal   *peers.Refusal   // this node's result on that
+	refusal   *peers.Refusal   // why this node has refused that hello; nil if it has accepted it
 	snapshots SnapshotReceiver // nil if the transport has no handler
 	tunnel    TunnelEnd        // nil unless the connection is a tunnel
 	writing   sync.WaitGroup   // the writer of the tunnel
 }
 
-// ErrRejected ends a connection for a cause that was reported as a problem, or that is none.
+// ErrRejected ends a connection without a log record. The cause is either harmless or has been reported as a problem.
 var ErrRejected = errors.New("the connection is not wanted")
 
 // tlsRecord is how the first message of a TLS client begins.
 var tlsRecord = []byte{0x16, 0x03}
 
-// serve passes on what comes over a connection, until that ends or brings something bad. It reads no frame of an unknown peer.
+// serve handles the frames of an incoming connection until it ends or brings a bad frame. It reads no frame before the peer is
+// authenticated.
 func (t *Transport) serve(raw net.Conn) {
 	c := &Inbound{t: t, scope: newScope(t.ctx)}
 	defer c.scope.release()
@@ -48,10 +49,10 @@ func (t *Transport) serve(raw net.Conn) {
 	defer c.closeTunnel()
 	defer closeWith(c.scope.ctx, raw)()
 	var err error
-	c.acceptedConn, err = t.identify(raw)
+	c.acceptedConn, err = t.authenticate(raw)
 	t.handshaking.leave(raw)
 	if err != nil {
-		if t.ctx.Err() == nil && !hungUp(err) { // which a check of the port causes
+		if t.ctx.Err() == nil && !hungUp(err) { // a TCP probe hangs up, and is not worth a warning
 			t.Warn("a connection is refused", "address", raw.RemoteAddr().String(), "err", err)
 		}
 		return
@@ -77,7 +78,7 @@ func (t *Transport) serve(raw net.Conn) {
 	}
 }
 
-// next handles one frame. Unmarshal keeps nothing of its input.
+// next reads and handles one frame. Unmarshal copies its input, so the frame's buffer can be reused.
 func (c *Inbound) next() error {
 	kind, body, err := c.in.read(c.reader)
 	if err != nil {
@@ -111,9 +112,9 @@ func (c *Inbound) next() error {
 			return c.snapshots.TakeBlocks(body)
 		}
 	case frameTunnel:
-		return c.tunneled(body)
+		return c.serveTunnel(body)
 	case frameCall:
-		return c.called(body)
+		return c.serveCall(body)
 	case frameHello:
 		if c.hello != nil {
 			return c.answerHello(body)
@@ -122,7 +123,7 @@ func (c *Inbound) next() error {
 		if c.hello != nil {
 			return write(c.conn, c.in.encodeBytes(framePing, nil, nil))
 		}
-	case frameReplace: // also after a refusal by judge, since that is how a refused node rejoins
+	case frameReplace: // also after a refusal by the Gate, since that is how a refused node rejoins
 		if c.t.serveReadmission(c.acceptedConn, body) {
 			return ErrRejected
 		}
@@ -130,7 +131,7 @@ func (c *Inbound) next() error {
 	return ErrBadFrame
 }
 
-// answerHello answers a hello.
+// answerHello checks a hello, records it in the peer table, and replies with this node's hello.
 func (c *Inbound) answerHello(text []byte) error {
 	t := c.t
 	h, err := decodeHello(text)
@@ -156,12 +157,12 @@ func (c *Inbound) answerHello(text []byte) error {
 		return ErrRejected
 	}
 	var answer peers.Hello
-	c.working(func() {
+	c.withKeepAlive(func() {
 		c.refusal = t.acceptHello(h, c.scope, "")
 		answer = t.helloFor(h.Node)
 	})
 	if first {
-		t.retry(c.from)
+		t.pingIfStale(c.from)
 	}
 	if err := c.deliverHeartbeats(h.Beats); err != nil {
 		return err
@@ -170,7 +171,7 @@ func (c *Inbound) answerHello(text []byte) error {
 	return write(c.conn, c.in.encodeBytes(frameHello, answer.Encode(), nil))
 }
 
-// mismatch returns why the sender of a hello is no member, whatever its data; nil: it is one.
+// mismatch returns why the sender of a hello cannot be a member, whatever data it has. It returns nil for a member.
 func (c *Inbound) mismatch(h *peers.Hello) *peers.Refusal {
 	if why := c.t.mismatch(h); why != nil {
 		return why
@@ -187,8 +188,9 @@ func (c *Inbound) mismatch(h *peers.Hello) *peers.Refusal {
 	return nil
 }
 
-// working runs f, which may wait for the disk. Meanwhile it shows the other node that the connection is alive.
-func (c *Inbound) working(f func()) {
+// withKeepAlive runs f, which may wait for the disk. Meanwhile it sends frameWorking, so that the other node does not take this one for
+// silent.
+func (c *Inbound) withKeepAlive(f func()) {
 	done := make(chan struct{})
 	go func() { // waited for below
 		defer close(done)
@@ -206,7 +208,8 @@ func (c *Inbound) working(f func()) {
 	}
 }
 
-// SentBy checks that a replica is of the node on the other end. On a connection without a hello, the first replica names that node.
+// SentBy checks that a replica belongs to the node on the other end. On a connection without a hello, the first replica identifies that
+// node.
 func (c *Inbound) SentBy(replica, deployment uint64) error {
 	t := c.t
 	node := t.env.Cluster.NodeOf(replica)
@@ -230,7 +233,7 @@ func (c *Inbound) SentBy(replica, deployment uint64) error {
 	if c.from == nil || t.acceptEarlierRelease(c.from, c.scope, "") != nil {
 		return ErrRejected
 	}
-	t.retry(c.from)
+	t.pingIfStale(c.from)
 	return nil
 }
 
@@ -245,7 +248,7 @@ func (c *Inbound) deliver(batch pb.MessageBatch) error {
 		return nil
 	}
 	if c.hello == nil && batch.DeploymentId == t.env.DeploymentID {
-		if why := t.movedEarlier(t.env.Cluster.NodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
+		if why := t.earlierAddressMismatch(t.env.Cluster.NodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
 			t.ReportRefusal(why, 0)
 			return ErrRejected
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
-// relistenPause is how often a node that nobody reaches looks up its own name again.
-const relistenPause = 500 * time.Millisecond
+// relistenInterval is how often a node that no member reaches looks up its own name again.
+const relistenInterval = 500 * time.Millisecond
 
 // sockets are those on which a node accepts connections.
 type sockets struct {
@@ -76,7 +76,7 @@ func (t *Transport) raiseNotListening(host string, err error) {
 func (t *Transport) followName(host, port string, listens bool) {
 	for !listens || (len(t.remotes()) > 0 || t.env.Joins) && !hostport.IsLoopback(host) {
 		select {
-		case <-time.After(relistenPause):
+		case <-time.After(relistenInterval):
 		case <-t.ctx.Done():
 			return
 		}
@@ -127,7 +127,7 @@ func (t *Transport) listenByName(host, port string) error {
 }
 
 // hiddenByHostsFile reports whether the node's name resolves only to loopback addresses, although other members are on other machines.
-// Debian and others give a machine's own name the address 127.0.1.1 in /etc/hosts.
+// Debian and other systems map a machine's own name to 127.0.1.1 in /etc/hosts.
 func (t *Transport) hiddenByHostsFile(host string, ips []netip.Addr) bool {
 	local := func(ips []netip.Addr) bool {
 		return !slices.ContainsFunc(ips, func(ip netip.Addr) bool { return !ip.IsLoopback() })
@@ -214,7 +214,7 @@ func (t *Transport) accept(l net.Listener) {
 
 // Resolve looks up the IP addresses of a host name.
 func (t *Transport) Resolve(host string) ([]netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, dialLimit)
+	ctx, cancel := context.WithTimeout(t.ctx, dialTimeout)
 	defer cancel()
 	if t.env.Network.Lookup != nil {
 		return t.env.Network.Lookup(host)

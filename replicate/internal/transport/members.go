@@ -12,8 +12,8 @@ import (
 type remoteSet struct {
 	remotes atomic.Pointer[map[uint64]*remote] // the map is never modified
 
-	mu      sync.Mutex // held while the members change, and guards linking; taken before the lock of the gate
-	linking bool       // the transport is open, so each remote needs its goroutines
+	mu      sync.Mutex // held while the members change, and guards pinging; taken before the lock of the gate
+	pinging bool       // the transport is open, so each remote needs its goroutines
 }
 
 // remotes returns the connection state of each other member. The caller must not change the map.
@@ -24,8 +24,8 @@ func (t *Transport) remotes() map[uint64]*remote {
 	return nil
 }
 
-// ChangeMembers calls change, unless the transport is closed, and keeps Close waiting meanwhile. If change stores a new table in the
-// cluster map, it must then call relink. The transport connects to the new members, and ends its connections with the former ones.
+// ChangeMembers calls change, unless the transport is closed. Close waits until change has returned. If change stores a new table in the
+// cluster map, it must then call relink. The transport then connects to the new members, and closes its connections with the former ones.
 func (t *Transport) ChangeMembers(change func(relink func())) {
 	t.members.mu.Lock()
 	defer t.members.mu.Unlock()
@@ -37,16 +37,16 @@ func (t *Transport) ChangeMembers(change func(relink func())) {
 	for _, r := range former {
 		r.cancel()
 		r.mu.Lock()
-		r.cutLocked(nil, everyScope)
+		r.disconnectLocked(nil, everyScope)
 		r.mu.Unlock()
 		t.env.Peers.Forget(r.node)
 	}
-	if t.members.linking {
+	if t.members.pinging {
 		t.startPings(added)
 	}
 }
 
-// relink makes the remotes those of the current members. It returns the new remotes and the former ones.
+// relink creates a remote for each new member, and drops those of former members. It returns both lists.
 func (t *Transport) relink() (added, former []*remote) {
 	before, now := t.remotes(), map[uint64]*remote{}
 	for _, id := range t.env.Cluster.PeerIDs() {

@@ -17,7 +17,7 @@ func (t *Transport) mismatch(h *peers.Hello) *peers.Refusal {
 	mine, theirs := slices.Sorted(maps.Keys(t.env.Cluster.Members())), slices.Sorted(maps.Keys(h.Members))
 	seeker := t.env.Cluster.Seeker()
 	switch tabled := h.Table != nil || t.env.Cluster.Table() != nil; {
-	case h.Cluster != string([]rune(t.env.ClusterName)): // as JSON changes bytes that are not UTF-8
+	case h.Cluster != string([]rune(t.env.ClusterName)): // the conversion replaces invalid UTF-8, as JSON has done
 		return peers.Refuse(problems.OtherCluster,
 			"%s has Config.Cluster %.100q, but %s has %.100q. Give all members the same name, or correct the Members that lead into "+
 				"another cluster", other, h.Cluster, self, t.env.ClusterName)
@@ -25,7 +25,7 @@ func (t *Transport) mismatch(h *peers.Hello) *peers.Refusal {
 		t.NoteSighting(0, h.Address)
 		return &peers.Refusal{Kind: peers.Held, Text: self + " is in no cluster yet"}
 	case tabled && h.Node != t.env.NodeID:
-		return t.otherTable(h)
+		return t.tableMismatch(h)
 	case tabled && h.Start == t.start:
 		return &peers.Refusal{Kind: peers.Held, Text: self + " has the address of another member now"}
 	case tabled:
@@ -70,8 +70,9 @@ func (t *Transport) mismatchEarlier(replica, deployment uint64) *peers.Refusal {
 	return nil
 }
 
-// movedEarlier returns a refusal if a node of an earlier release has not the address by which Dragonboat here knows it.
-func (t *Transport) movedEarlier(node uint64, address string) *peers.Refusal {
+// earlierAddressMismatch returns a refusal if a node of an earlier release sends from another address than the one by which this node's
+// Dragonboat knows it.
+func (t *Transport) earlierAddressMismatch(node uint64, address string) *peers.Refusal {
 	names := t.env.Cluster.ChosenRaftAddresses()
 	if t.env.Handler == nil {
 		names = t.env.Cluster.Members()
@@ -84,8 +85,9 @@ func (t *Transport) movedEarlier(node uint64, address string) *peers.Refusal {
 			"all are upgraded", node, address, t.env.NodeID, names[node])
 }
 
-// lostToEarlier returns the problem that this node has moved, which a member with an earlier release cannot learn; nil: it has not.
-func (t *Transport) lostToEarlier(node uint64) *peers.Refusal {
+// movedUnknownToEarlier returns a refusal if this node has moved, since a member of an earlier release cannot learn the new address.
+// Otherwise it returns nil.
+func (t *Transport) movedUnknownToEarlier(node uint64) *peers.Refusal {
 	first := t.env.Cluster.RaftAddresses()[t.env.NodeID]
 	if hostport.Canonical(first) == hostport.Canonical(t.env.Address) {
 		return nil
@@ -95,9 +97,9 @@ func (t *Transport) lostToEarlier(node uint64) *peers.Refusal {
 			"%[1]d back", t.env.NodeID, t.env.Address, node, first)
 }
 
-// otherTable compares the member tables of two nodes, one of which has one. It first takes over a newer table, so that this node knows
-// the members at least as well as the sender of a hello.
-func (t *Transport) otherTable(h *peers.Hello) *peers.Refusal {
+// tableMismatch compares the member tables of two nodes, of which at least one has a table. It first adopts a newer table, so that this
+// node knows the members at least as well as the sender of the hello.
+func (t *Transport) tableMismatch(h *peers.Hello) *peers.Refusal {
 	if t.env.Handler != nil {
 		t.env.Handler.Adopt(h.Table)
 	}
@@ -132,8 +134,9 @@ func TwoClusters(one, other string) string {
 		"Otherwise drain the queues of one cluster, stop its nodes, and empty their directories", one, other)
 }
 
-// otherRaftAddresses returns a refusal if Dragonboat of another member would panic at this node's snapshots.
-func (t *Transport) otherRaftAddresses(h *peers.Hello) *peers.Refusal {
+// raftAddressMismatch returns a refusal if another member's Dragonboat knows the members by other addresses than this node's. It would
+// panic at this node's snapshots.
+func (t *Transport) raftAddressMismatch(h *peers.Hello) *peers.Refusal {
 	names := t.env.Cluster.ChosenRaftAddresses()
 	if h == nil || names == nil || h.RaftAddresses == nil || t.env.Cluster.Table() != nil || maps.Equal(names, h.RaftAddresses) {
 		return nil

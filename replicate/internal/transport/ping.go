@@ -11,17 +11,19 @@ import (
 const (
 	pingRTT                          = 5
 	minPingInterval, maxPingInterval = 50 * time.Millisecond, 500 * time.Millisecond
-	pingEarlier                      = 500 * time.Millisecond // a ping of an earlier release takes new connections
-	// pingIdle is the shortest interval on a connection that works: news is sent at once, and silence takes seconds to count.
-	pingIdle = 250 * time.Millisecond
+	earlierPingInterval              = 500 * time.Millisecond // longer, since each such ping needs a new connection
+	// idlePingInterval is the shortest interval on a working connection. It can be long, because changes are sent at once, and a node
+	// counts as silent only after seconds.
+	idlePingInterval = 250 * time.Millisecond
 
 	maxIdlePingInterval, maxHelloInterval = 2 * time.Second, 30 * time.Second
 
-	// quickDials is how often a connection that just ends is opened again at once, after 0, 1, 3, 7 ms and so on. A process that dies may
-	// close its connections a moment before its port.
+	// quickDials is how many times a connection that the peer has closed is dialed again at once, after 0, 1, 3, 7 ms and so on. A dying
+	// process may close its connections a moment before its port.
 	quickDials = 7
 
-	// quickPings is how many pings may follow each other within quickPause. Two nodes must not keep each other pinging without a break.
+	// quickPings is how many pings may follow each other less than quickPause apart. The limit keeps two nodes from triggering each other's
+	// pings without a break.
 	quickPings, quickPause = 16, 5 * time.Millisecond
 )
 
@@ -30,22 +32,23 @@ func (t *Transport) PingInterval() time.Duration {
 	return min(max(pingRTT*t.env.Timing.RTT, minPingInterval), maxPingInterval)
 }
 
-// pingPauses returns the time between two pings of a member that answers, and between two of them that are hellos. The others are empty.
+// pingIntervals returns the interval between pings of a member that answers, and the interval between those pings that carry a hello. The
+// other pings are empty.
 //
-// A node has as many peers as there are members, and a hello grows with their number too. So in a large cluster hellos are rare unless they
-// have news, see announceNews. That keeps the cost for a node at about that in a cluster of three.
-func (t *Transport) pingPauses() (pings, hellos time.Duration) {
-	pings = max(t.PingInterval(), pingIdle)
+// Both the number of peers and the size of a hello grow with the cluster. So a large cluster sends hellos rarely, unless package rebalance
+// finds that their content has changed. That keeps the cost for each node near that in a cluster of three.
+func (t *Transport) pingIntervals() (pings, hellos time.Duration) {
+	pings = max(t.PingInterval(), idlePingInterval)
 	table := t.env.Cluster.Table()
 	if table == nil || table.Replicas == 0 {
 		return pings, pings
 	}
 	peers := time.Duration(len(table.Members) - 1)
-	return max(pings, min(pingIdle*peers/2, maxIdlePingInterval)), max(pings, min(pingIdle*peers*peers/8, maxHelloInterval))
+	return max(pings, min(idlePingInterval*peers/2, maxIdlePingInterval)), max(pings, min(idlePingInterval*peers*peers/8, maxHelloInterval))
 }
 
-// pingLoop pings a member until it is removed, or Close. The pings have a connection of their own, so they never wait behind entries or
-// snapshots.
+// pingLoop pings a member until it is removed or the transport closes. The pings have a connection of their own, so they never wait behind
+// entries or snapshots.
 func (t *Transport) pingLoop(r *remote) {
 	for quick, rested := 0, true; r.ctx.Err() == nil; {
 		scope := newScope(r.ctx)
@@ -77,14 +80,14 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 		return 0, err
 	}
 	l.watch()
-	defer func() { l.hangUpOnly() }()
-	quick, greeted := 0, time.Now()
+	defer func() { l.hangUpKeepScope() }()
+	quick, lastHello := 0, time.Now()
 	for pings = 1; ; pings++ {
-		pause, hellos := t.pingPauses()
+		pause, hellos := t.pingIntervals()
 		poked, begin := r.poked, time.Now()
-		empty := hellos > pause && begin.Sub(greeted) < hellos-pause && quick < quickPings && pings > 2 && t.Flows(r.node)
+		empty := hellos > pause && begin.Sub(lastHello) < hellos-pause && quick < quickPings && pings > 2 && t.Flows(r.node)
 		if l.answer == nil {
-			pause = pingEarlier
+			pause = earlierPingInterval
 			poked = nil
 		} else if quick >= quickPings {
 			pause = minPingInterval
@@ -95,7 +98,7 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 		case <-poked:
 			empty = false
 		case <-l.ended:
-			return pings, l.why
+			return pings, l.endErr
 		}
 		quick++
 		if time.Since(begin) > quickPause {
@@ -103,7 +106,7 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 		}
 		switch {
 		case l.answer == nil:
-			l, err = t.pingEarlier(r, l)
+			l, err = t.pingEarlierRelease(r, l)
 		case empty:
 			_, err = l.exchange(framePing, nil)
 			if err == nil {
@@ -111,7 +114,7 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 			}
 		default:
 			err = t.ping(r, l)
-			greeted = time.Now()
+			lastHello = time.Now()
 		}
 		if err != nil {
 			return pings, err
@@ -123,14 +126,14 @@ func (t *Transport) ping(r *remote, l *outbound) error {
 	h := t.helloFor(r.node)
 	answer, err := l.exchange(frameHello, h.Encode())
 	if err == nil {
-		_, err = t.answered(r, l, answer)
+		_, err = t.acceptAnswer(r, l, answer)
 	}
 	return err
 }
 
 // exchange sends a frameHello or a framePing, and returns the answer.
 func (l *outbound) exchange(kind uint16, body []byte) (answer *peers.Hello, _ error) {
-	err := l.guard(func() error {
+	err := l.withSilenceTimeout(func() error {
 		if err := write(l.conn, l.out.encodeBytes(kind, body, nil)); err != nil {
 			return err
 		}
@@ -138,7 +141,7 @@ func (l *outbound) exchange(kind uint16, body []byte) (answer *peers.Hello, _ er
 		case answer = <-l.answers:
 			return nil
 		case <-l.ended:
-			return l.why
+			return l.endErr
 		}
 	})
 	if err == nil && (answer == pong) != (kind == framePing) {
@@ -150,16 +153,17 @@ func (l *outbound) exchange(kind uint16, body []byte) (answer *peers.Hello, _ er
 // pong stands for the answer to a framePing.
 var pong = new(peers.Hello)
 
-// pingEarlier pings a node that answers nothing but a close frame, and then closes the connection. It returns the connection to go on with.
-// That is opened first, so that a machine cannot vanish and return at another IP address between two connections.
-func (t *Transport) pingEarlier(r *remote, old *outbound) (*outbound, error) {
+// pingEarlierRelease pings a node of an earlier release, which only echoes a close frame and then closes the connection. It returns the
+// connection for the next ping. That connection is opened first, so that a machine cannot vanish and return at another IP address unnoticed
+// between two connections.
+func (t *Transport) pingEarlierRelease(r *remote, old *outbound) (*outbound, error) {
 	l, err := t.dialWithHello(r, old.address, old.scope)
 	if err != nil {
 		return old, err
 	}
 	l.watch()
-	defer old.hangUpOnly()
-	err = old.guard(func() error {
+	defer old.hangUpKeepScope()
+	err = old.withSilenceTimeout(func() error {
 		_ = write(old.conn, closeFrame)
 		<-old.ended
 		return nil
@@ -170,11 +174,12 @@ func (t *Transport) pingEarlier(r *remote, old *outbound) (*outbound, error) {
 	return l, err
 }
 
-// search tries the other addresses at which a member may be, while it does not answer. It runs until Close.
+// search tries the other addresses of a member while that member does not answer. It runs until the member is removed or the transport
+// closes.
 func (t *Transport) search(r *remote) {
 	for {
-		pings, _ := t.pingPauses()
-		if pings <= pingIdle || t.env.Peers.View(r.node).Contact != peers.Up {
+		pings, _ := t.pingIntervals()
+		if pings <= idlePingInterval || t.env.Peers.View(r.node).Contact != peers.Up {
 			pings = t.PingInterval()
 		}
 		select {
@@ -190,7 +195,8 @@ func (t *Transport) search(r *remote) {
 			attempts.Go(func() {
 				scope := newScope(r.ctx)
 				defer scope.release()
-				if l, err := t.dialWithHello(r, address, scope); err == nil { // meet has entered the address if the member is there
+				// If the member is at this address, acceptHello records the move. The connection is of no further use.
+				if l, err := t.dialWithHello(r, address, scope); err == nil {
 					l.drop()
 				}
 			})
@@ -199,7 +205,8 @@ func (t *Transport) search(r *remote) {
 	}
 }
 
-// noteUnreachable enters why an attempt to reach a member has failed. It returns false if the attempt was called off, and so shows nothing.
+// noteUnreachable records why an attempt to reach a member has failed. It returns false if the attempt was cancelled, and so says nothing
+// about the member.
 func (t *Transport) noteUnreachable(r *remote, attempt *scope, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -207,7 +214,7 @@ func (t *Transport) noteUnreachable(r *remote, attempt *scope, err error) bool {
 		return false
 	}
 	now := peers.Silent
-	unfit, refused := errors.AsType[unfitError](err)
+	unfit, refused := errors.AsType[wrongPeerError](err)
 	switch {
 	case refused:
 		now = peers.Refused
@@ -216,13 +223,13 @@ func (t *Transport) noteUnreachable(r *remote, attempt *scope, err error) bool {
 		now = peers.Gone
 	}
 	if t.env.Peers.View(r.node).Contact != now {
-		// A closed port ends attempts by itself, and the next one may reach a process that has started meanwhile.
-		r.cutLocked(attempt, func(c *scope) bool { return !c.pending || now != peers.Gone })
+		// If the port is closed, pending attempts are left alone: they fail by themselves, or reach a process that has just started.
+		r.disconnectLocked(attempt, func(c *scope) bool { return !c.pending || now != peers.Gone })
 	}
-	r.unfit = unfit.Refusal
-	r.theirs = nil
-	if time.Since(r.judged) > complaintTicks*silenceTick {
-		r.mine = nil
+	r.wrongPeer = unfit.Refusal
+	r.peerRefusal = nil
+	if time.Since(r.judged) > refusalTicks*silenceTick {
+		r.ownRefusal = nil
 	}
 	t.publishLocked(r, func(v *peers.View) {
 		v.Contact = now

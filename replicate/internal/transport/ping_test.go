@@ -252,10 +252,10 @@ func TestSlowAnswerDropsNothing(t *testing.T) {
 		defer far.Close()
 		l := &outbound{conn: near, drop: func() { _ = near.Close() }}
 		go func() { // ends with its answer
-			(&Inbound{acceptedConn: &acceptedConn{conn: far}}).working(func() { <-time.After(time.Minute) })
+			(&Inbound{acceptedConn: &acceptedConn{conn: far}}).withKeepAlive(func() { <-time.After(time.Minute) })
 			_ = write(far, closeFrame)
 		}()
-		testkit.Check(t).Is(l.guard(func() error { _, err := l.readAnswer(); return err }), errCloseFrame)
+		testkit.Check(t).Is(l.withSilenceTimeout(func() error { _, err := l.readAnswer(); return err }), errCloseFrame)
 	})
 }
 
@@ -277,7 +277,7 @@ func TestPingsPassBlockedMessages(t *testing.T) {
 		two.SendHellos()
 		synctest.Wait()
 		if one.env.Peers.View(2).Hello.Seq == before {
-			t.Error("greetNow has sent nothing")
+			t.Error("SendHellos has sent nothing")
 		}
 	})
 }

@@ -7,61 +7,61 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
-// complaintTicks is after how many silenceTick a refusal that was not repeated stops being a problem. A node that is refused keeps
-// trying, so its cause has ended by then.
-const complaintTicks = 20
+// refusalTicks is the number of silenceTick after which a refusal that was not repeated stops being a problem. A refused node keeps trying,
+// so the cause has ended by then.
+const refusalTicks = 20
 
-// complaints are the problems that stem from refusals. Its methods may be called concurrently.
-type complaints struct {
-	mu   sync.Mutex           // guards below; before the lock of problems
-	left map[problems.Key]int // ticks
+// refusalProblems tracks the problems that were raised because of refusals, so that they can expire.
+type refusalProblems struct {
+	mu        sync.Mutex           // guards ticksLeft; taken before the lock of the problem list
+	ticksLeft map[problems.Key]int // until each problem expires
 }
 
-// keyOf returns the problem for a refusal between this node and another one, which is 0 if it is no member.
-func (t *Transport) keyOf(why *peers.Refusal, other uint64) problems.Key {
+// problemKey returns the key of the problem that a refusal between this node and other raises. other is 0 if that process is no member.
+func (t *Transport) problemKey(why *peers.Refusal, other uint64) problems.Key {
 	if _, member := t.env.Cluster.Members()[why.Node]; !member {
 		return problems.Key{Kind: why.Kind, Node: other}
 	}
 	return problems.Key{Kind: why.Kind, Node: why.Node}
 }
 
-// ReportRefusal reports a refusal, if there is one, as a problem for as long as it is repeated.
+// ReportRefusal raises a problem for a refusal, which may be nil. The problem lasts for as long as the refusal is repeated.
 func (t *Transport) ReportRefusal(why *peers.Refusal, other uint64) {
 	if why == nil || why.Raised || why.Kind == peers.Held {
 		return
 	}
-	c, key := &t.complaints, t.keyOf(why, other)
+	c, key := &t.refusals, t.problemKey(why, other)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.left == nil {
-		c.left = map[problems.Key]int{}
+	if c.ticksLeft == nil {
+		c.ticksLeft = map[problems.Key]int{}
 	}
-	c.left[key] = complaintTicks
+	c.ticksLeft[key] = refusalTicks
 	t.env.Problems.Raise(key.Kind, key.Node, why.Text)
 }
 
-// withdrawRefusal ends a complaint at once.
+// withdrawRefusal clears the problem of a refusal without waiting for it to expire.
 func (t *Transport) withdrawRefusal(why *peers.Refusal, other uint64) {
-	c, key := &t.complaints, t.keyOf(why, other)
+	c, key := &t.refusals, t.problemKey(why, other)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, ours := c.left[key]; ours {
-		delete(c.left, key)
+	if _, ours := c.ticksLeft[key]; ours {
+		delete(c.ticksLeft, key)
 		t.env.Problems.Clear(key.Kind, key.Node)
 	}
 }
 
-// expireComplaints runs until Close.
-func (t *Transport) expireComplaints() { t.every(silenceTick, t.ageComplaints) }
+// expireRefusals clears the problems of refusals that are no longer repeated. It runs until Close.
+func (t *Transport) expireRefusals() { t.every(silenceTick, t.ageRefusals) }
 
-func (t *Transport) ageComplaints() {
-	c := &t.complaints
+func (t *Transport) ageRefusals() {
+	c := &t.refusals
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for key := range c.left {
-		c.left[key]--
-		if c.left[key] == 0 {
-			delete(c.left, key)
+	for key := range c.ticksLeft {
+		c.ticksLeft[key]--
+		if c.ticksLeft[key] == 0 {
+			delete(c.ticksLeft, key)
 			t.env.Problems.Clear(key.Kind, key.Node)
 		}
 	}

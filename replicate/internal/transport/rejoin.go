@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
-// RequestReadmission sends a frameReplace: the number of the cluster, and self. The answer has the text of an error, and self with its
-// groups.
+// RequestReadmission asks the member at an address to admit this node, which has lost its data. The frameReplace holds the deployment id
+// and self. The answer holds the text of an error, and self with the groups that it was added to.
 func (t *Transport) RequestReadmission(ctx context.Context, address string, self datadir.Owner) (datadir.Owner, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.env.Timing.Admission()+netTimeout)
 	defer cancel()
@@ -37,7 +37,7 @@ func (t *Transport) RequestReadmission(ctx context.Context, address string, self
 	return self, r.Done()
 }
 
-// serveReadmission serves a frameReplace, and reports whether that was in order.
+// serveReadmission serves a frameReplace, and reports whether the request was valid.
 func (t *Transport) serveReadmission(p *acceptedConn, body []byte) bool {
 	r := wire.NewReader(body)
 	cluster, other := r.Uint64(), datadir.DecodeOwner(&r)
@@ -47,7 +47,8 @@ func (t *Transport) serveReadmission(p *acceptedConn, body []byte) bool {
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, t.env.Timing.Admission())
 	defer cancel()
-	t.serving.Go(func() { // ends with the connection. A request that was given up must not undo the next one.
+	// Cancel the request when the connection ends, since an abandoned request must not undo the next one.
+	t.serving.Go(func() {
 		_, _ = p.conn.Read(make([]byte, 1))
 		cancel()
 	})
@@ -59,5 +60,5 @@ func (t *Transport) serveReadmission(p *acceptedConn, body []byte) bool {
 	return true
 }
 
-// ErrOvertaken is the answer to a request for a replica id that the cluster has removed again. Only its text travels.
+// ErrOvertaken is the answer to a request for a replica id that the cluster has already removed. Only its text is transmitted.
 var ErrOvertaken = errors.New("a later Replace has taken its place")

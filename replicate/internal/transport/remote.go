@@ -11,39 +11,40 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/peers"
 )
 
-// remote is the state of the connections with one member. What others may know of it is in peers.
+// remote is the state of the connections with one member. The part that other packages need is published in the peer table.
 type remote struct {
-	node    uint64
-	ctx     context.Context // ends when the member is removed, or the transport closes
-	cancel  context.CancelFunc
-	poked   chan struct{} // makes pingLoop ping or dial now
-	returns atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of senders
+	node       uint64
+	ctx        context.Context // ends when the member is removed, or the transport closes
+	cancel     context.CancelFunc
+	poked      chan struct{} // makes pingLoop ping or dial now
+	recoveries atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of senders
 
-	helloMu  sync.Mutex // guards greeted, and is held while a hello is put together, so that a higher Seq means newer contents
+	helloMu  sync.Mutex // guards helloSeq, and is held while a hello is put together, so that a higher Seq means newer contents
 	helloSeq uint64
 
-	judging sync.Mutex // held from judge until its result is entered; before mu
+	gateMu sync.Mutex // held from Gate.Judge until its result is recorded; taken before mu
 
-	mu       sync.Mutex // guards below; before the locks of peers, complaints and problems
-	scopes   map[*scope]struct{}
-	accepted uint64         // the Start of the last hello that judge has accepted
-	mine     *peers.Refusal // by judge
-	judged   time.Time      // when mine was set
-	theirs   *peers.Refusal // by the member's judge
-	unfit    *peers.Refusal // about what answers at its address
+	mu          sync.Mutex // guards below; taken before the locks of the peer table, the refusals and the problem list
+	scopes      map[*scope]struct{}
+	accepted    uint64         // the Start of the last hello that the Gate has accepted
+	ownRefusal  *peers.Refusal // why this node's Gate refuses the member
+	judged      time.Time      // when ownRefusal was set
+	peerRefusal *peers.Refusal // why the member's Gate refuses this node
+	wrongPeer   *peers.Refusal // why the process at the member's address cannot be the member
 }
 
 func (r *remote) poke() { chansync.Signal(r.poked) }
 
-// scope ends a connection, or an attempt to open one, when the process that it leads to is no longer the member.
+// scope is the lifetime of a connection, or of an attempt to open one. It is cancelled when the process at the other end is no longer the
+// member.
 type scope struct {
 	ctx    context.Context
 	cancel context.CancelFunc
-	remote *remote // whose scopes it is in; nil: nobody's. Only the owner of the scope uses it.
+	remote *remote // the member that it is bound to, or nil; used only by the owner of the scope
 
 	// remote.mu guards these.
-	start   uint64 // of the process; 0: not known yet, or an earlier release
-	pending bool   // it has no answer yet, and may well lead to a process that has just started
+	start   uint64 // Hello.Start of the peer; 0 if it is not known yet, or for an earlier release
+	pending bool   // no answer has come yet, so the peer may be a process that has just started
 }
 
 func newScope(ctx context.Context) *scope {
@@ -61,7 +62,7 @@ func (c *scope) release() {
 	}
 }
 
-// bind scopes an attempt to connect to a member, and returns the address to dial.
+// bind binds the scope of a connection attempt to a member, and returns the address to dial.
 func (t *Transport) bind(r *remote, c *scope) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,8 +77,8 @@ func (r *remote) bindLocked(c *scope) {
 
 func everyScope(*scope) bool { return true }
 
-// cutLocked ends some connections with the member, in both directions.
-func (r *remote) cutLocked(except *scope, which func(*scope) bool) {
+// disconnectLocked closes the incoming and outgoing connections with the member for which which returns true, apart from except.
+func (r *remote) disconnectLocked(except *scope, which func(*scope) bool) {
 	for c := range r.scopes {
 		if c != except && which(c) {
 			c.cancel()
@@ -85,19 +86,20 @@ func (r *remote) cutLocked(except *scope, which func(*scope) bool) {
 	}
 }
 
-// acceptHello judges and enters the hello of a member whose settings match, and returns the result. dialed is the address at which the
-// hello was the answer; it is empty if the other node has opened the connection.
+// acceptHello passes the hello of a member whose settings match to the Gate, and records it in the peer table. It returns this node's
+// refusal, or nil. If the hello is an answer, dialed is the address that this node has dialed. It is empty if the other node has opened the
+// connection.
 func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peers.Refusal {
 	r, theirs := t.remotes()[h.Node], h.Refusal
 	if r == nil {
 		return &peers.Refusal{Kind: peers.Held, Text: "the member was removed"}
 	}
-	r.judging.Lock()
-	defer r.judging.Unlock()
+	r.gateMu.Lock()
+	defer r.gateMu.Unlock()
 	if last := t.env.Peers.View(r.node).Hello; last != nil && last.Start == h.Start && last.Seq > h.Seq {
-		h = last // it has overtaken h on another connection
+		h = last // a newer hello has arrived first, on another connection
 	}
-	mine := cmp.Or(t.env.Gate.Judge(h, dialed == t.env.Peers.View(r.node).Address), t.otherRaftAddresses(h))
+	mine := cmp.Or(t.env.Gate.Judge(h, dialed == t.env.Peers.View(r.node).Address), t.raftAddressMismatch(h))
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,7 +110,7 @@ func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peer
 	v := t.env.Peers.View(r.node)
 	restarted, answers := v.Hello == nil || v.Hello.Start != h.Start, dialed == v.Address
 	if mine != nil && restarted && !answers && v.Contact == peers.Up {
-		return mine // a second process, while the member answers
+		return mine // the hello is from a second process, and the real member still answers
 	}
 	if t.env.Handler != nil && h.Space.Full && (restarted || !v.Hello.Space.Full) {
 		defer t.env.Handler.PeerDiskFull() // once the hello is stored, so that publishes are refused at once
@@ -126,23 +128,24 @@ func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peer
 	switch {
 	case address != v.Address:
 		t.noteMove(r.node, v.Address, address)
-		r.cutLocked(via, everyScope)
+		r.disconnectLocked(via, everyScope)
 		r.poke()
 	case restarted && (mine == nil || answers || h.Address == address):
-		r.cutLocked(via, func(c *scope) bool { return !c.pending && c.start != h.Start })
+		r.disconnectLocked(via, func(c *scope) bool { return !c.pending && c.start != h.Start })
 		r.poke()
-	case (mine == nil) != (r.mine == nil): // the member may have changed its mind too
+	case (mine == nil) != (r.ownRefusal == nil): // this node's decision has changed, so the member's may have too
 		r.poke()
 	}
-	r.mine = mine
+	r.ownRefusal = mine
 	r.judged = time.Now()
 	if dialed != "" || restarted {
-		r.theirs = theirs
+		r.peerRefusal = theirs
 	}
-	// An incoming hello does not show that the member can be reached. The first one of a process is taken for that until a ping fails.
+	// An incoming hello does not prove that this node can reach the member. Still, the first hello of a process marks the member as up,
+	// until a ping fails.
 	up := dialed == address || arrived
 	if up {
-		r.unfit = nil
+		r.wrongPeer = nil
 	}
 	t.publishLocked(r, func(v *peers.View) {
 		v.Address = address
@@ -155,15 +158,15 @@ func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peer
 		}
 	})
 	if restarted {
-		r.returns.Add(1)
+		r.recoveries.Add(1)
 	}
 	return mine
 }
 
-// acceptEarlierRelease is meet for a member that sends no hello. Such a member is at its address in Config.Members, or nowhere.
+// acceptEarlierRelease is acceptHello for a member that sends no hello. Such a member can only be at its address in Config.Members.
 func (t *Transport) acceptEarlierRelease(r *remote, via *scope, dialed string) *peers.Refusal {
-	r.judging.Lock()
-	defer r.judging.Unlock()
+	r.gateMu.Lock()
+	defer r.gateMu.Unlock()
 	mine := t.env.Gate.JudgeEarlier(r.node)
 
 	r.mu.Lock()
@@ -178,16 +181,16 @@ func (t *Transport) acceptEarlierRelease(r *remote, via *scope, dialed string) *
 	if via.ctx.Err() == nil && (dialed == address || dialed == t.env.Cluster.Members()[r.node] && mine == nil) {
 		if dialed != address {
 			t.noteMove(r.node, address, dialed)
-			r.cutLocked(via, everyScope)
+			r.disconnectLocked(via, everyScope)
 			r.poke()
 		}
-		t.ReportRefusal(t.lostToEarlier(r.node), r.node)
-		r.cutLocked(via, func(c *scope) bool { return c.start != 0 })
+		t.ReportRefusal(t.movedUnknownToEarlier(r.node), r.node)
+		r.disconnectLocked(via, func(c *scope) bool { return c.start != 0 })
 		r.accepted = 0
-		r.mine = mine
+		r.ownRefusal = mine
 		r.judged = time.Now()
-		r.theirs = nil
-		r.unfit = nil
+		r.peerRefusal = nil
+		r.wrongPeer = nil
 		t.publishLocked(r, func(v *peers.View) {
 			v.Address = dialed
 			v.Contact = peers.Up
@@ -200,25 +203,25 @@ func (t *Transport) acceptEarlierRelease(r *remote, via *scope, dialed string) *
 	return mine
 }
 
-// publishLocked changes the view of a member, and enters the current refusal there.
+// publishLocked changes the member's entry in the peer table, and sets the current refusal there.
 func (t *Transport) publishLocked(r *remote, change func(*peers.View)) {
 	var was, is peers.View
 	t.env.Peers.Update(r.node, func(v *peers.View) {
 		was = *v
 		change(v)
-		v.Refusal = cmp.Or(r.unfit, r.mine, r.theirs)
+		v.Refusal = cmp.Or(r.wrongPeer, r.ownRefusal, r.peerRefusal)
 		is = *v
 	})
-	if was.Refusal != nil && (is.Refusal == nil || t.keyOf(is.Refusal, r.node) != t.keyOf(was.Refusal, r.node)) {
+	if was.Refusal != nil && (is.Refusal == nil || t.problemKey(is.Refusal, r.node) != t.problemKey(was.Refusal, r.node)) {
 		t.withdrawRefusal(was.Refusal, r.node)
 	}
 	if is.Contact == peers.Up && is.Refusal == nil && (was.Contact != peers.Up || was.Refusal != nil) {
-		r.returns.Add(1)
+		r.recoveries.Add(1)
 	}
 }
 
-// retry pings a member that has opened a connection, if the view of it may be out of date.
-func (t *Transport) retry(r *remote) {
+// pingIfStale pings a member that has just opened a connection, if the peer table still has it as down or refused.
+func (t *Transport) pingIfStale(r *remote) {
 	if v := t.env.Peers.View(r.node); v.Contact != peers.Up || v.Refusal != nil {
 		r.poke()
 	}
@@ -227,6 +230,6 @@ func (t *Transport) retry(r *remote) {
 // Flows reports whether Raft messages may flow to and from a member now.
 func (t *Transport) Flows(node uint64) bool {
 	v := t.env.Peers.View(node)
-	// The hello may be from before chooseRaftAddresses.
-	return v.Refusal == nil && t.otherRaftAddresses(v.Hello) == nil && t.env.Gate.Carries(node)
+	// The addresses are compared again, since the hello may have arrived before this node chose its own.
+	return v.Refusal == nil && t.raftAddressMismatch(v.Hello) == nil && t.env.Gate.Carries(node)
 }

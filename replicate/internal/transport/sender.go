@@ -11,20 +11,20 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/peers"
 )
 
-// maxDialRTT is the longest backoff between two attempts of a sender to connect.
+// maxDialRTT is the longest backoff between two attempts of a sender to connect, in RTT.
 const maxDialRTT = 5
 
 // sender sends messages to one node, over one connection after the other. One goroutine uses it.
 type sender struct {
-	t        *Transport
-	ctx      context.Context
-	to       *remote
-	conn     *outbound // nil: there is none
-	replicas []uint64  // the ids that the node was sent messages under
-	returns  uint64    // remote.returns at the last attempt to connect
-	dials    int       // recent attempts to connect
-	dialAt   time.Time // no further attempt before
-	warnAt   time.Time // no further log record before
+	t          *Transport
+	ctx        context.Context
+	to         *remote
+	conn       *outbound // nil: there is none
+	replicas   []uint64  // the node's replica ids to which messages were sent
+	recoveries uint64    // remote.recoveries at the last attempt to connect
+	dials      int       // recent attempts to connect
+	dialAt     time.Time // no further attempt before
+	warnAt     time.Time // no further log record before
 }
 
 // GetConnection implements raftio.ITransport.
@@ -36,72 +36,72 @@ func (t *Transport) GetConnection(ctx context.Context, address string) (raftio.I
 	return &sender{t: t, ctx: ctx, to: r}, nil
 }
 
-// SendMessageBatch implements raftio.IConnection. What cannot be sent is dropped, and Raft repeats it. There is never an error, after which
-// Dragonboat would shun the node even if it is back.
-func (k *sender) SendMessageBatch(batch pb.MessageBatch) error {
-	if k.conn != nil {
+// SendMessageBatch implements raftio.IConnection. It drops what it cannot send, and Raft sends that again. It never returns an error,
+// because Dragonboat would then back off from the node even if the node is back.
+func (s *sender) SendMessageBatch(batch pb.MessageBatch) error {
+	if s.conn != nil {
 		select {
-		case <-k.conn.scope.ctx.Done():
-			k.Close()
-		case <-k.conn.ended:
-			k.lost(k.conn.why)
+		case <-s.conn.scope.ctx.Done():
+			s.Close()
+		case <-s.conn.ended:
+			s.lost(s.conn.endErr)
 		default:
 		}
 	}
-	if !k.t.Flows(k.to.node) {
+	if !s.t.Flows(s.to.node) {
 		return nil
 	}
 	for i := range batch.Requests {
-		if to := batch.Requests[i].To; !slices.Contains(k.replicas, to) {
-			k.replicas = append(k.replicas, to)
-			k.Close() // the node was replaced, and the connection may lead to its old machine
+		if to := batch.Requests[i].To; !slices.Contains(s.replicas, to) {
+			s.replicas = append(s.replicas, to)
+			s.Close() // the node was replaced, and the connection may lead to its old machine
 		}
 	}
 	var err error
-	if k.conn == nil {
-		err = k.redial()
+	if s.conn == nil {
+		err = s.redial()
 	}
-	if k.conn != nil && k.t.Flows(k.to.node) { // the hello may have changed that
-		k.t.env.Followers.Sent(batch.Requests, time.Now())
-		kind := k.t.elider.sent(batch.Requests)
-		batch.SourceAddress = k.t.env.Cluster.RaftAddresses()[k.t.env.NodeID] // which an earlier release compares with its Members
-		err = write(k.conn.conn, k.conn.out.encode(kind, &batch, batch.SizeUpperLimit()))
+	if s.conn != nil && s.t.Flows(s.to.node) { // the hello may have changed that
+		s.t.env.Followers.Sent(batch.Requests, time.Now())
+		kind := s.t.elider.sent(batch.Requests)
+		batch.SourceAddress = s.t.env.Cluster.RaftAddresses()[s.t.env.NodeID] // which an earlier release compares with its Members
+		err = write(s.conn.conn, s.conn.out.encode(kind, &batch, batch.SizeUpperLimit()))
 	}
 	if err != nil {
-		k.lost(err)
+		s.lost(err)
 	}
 	return nil
 }
 
-// redial opens a connection, unless it is too early. A member that is silent is left to pingLoop, so that no messages pile up behind a
-// dial.
-func (k *sender) redial() (err error) {
-	if returns := k.to.returns.Load(); returns != k.returns || time.Since(k.dialAt) > dialLimit {
-		k.returns = returns
-		k.dials = 0
-		k.dialAt = time.Time{}
+// redial opens a connection, unless the backoff is still running. It leaves a silent member to pingLoop, so that no messages pile up behind
+// a dial that hangs.
+func (s *sender) redial() (err error) {
+	if recoveries := s.to.recoveries.Load(); recoveries != s.recoveries || time.Since(s.dialAt) > dialTimeout {
+		s.recoveries = recoveries
+		s.dials = 0
+		s.dialAt = time.Time{}
 	}
-	if time.Now().Before(k.dialAt) || k.t.env.Peers.View(k.to.node).Contact == peers.Silent {
+	if time.Now().Before(s.dialAt) || s.t.env.Peers.View(s.to.node).Contact == peers.Silent {
 		return nil
 	}
-	k.conn, err = k.t.dial(k.ctx, k.to)
-	k.dials = min(k.dials+1, maxDialRTT)
-	k.dialAt = time.Now().Add(time.Duration(k.dials) * k.t.env.Timing.RTT)
+	s.conn, err = s.t.dial(s.ctx, s.to)
+	s.dials = min(s.dials+1, maxDialRTT)
+	s.dialAt = time.Now().Add(time.Duration(s.dials) * s.t.env.Timing.RTT)
 	return err
 }
 
-func (k *sender) lost(why error) {
-	k.Close()
-	if now := time.Now(); k.ctx.Err() == nil && !now.Before(k.warnAt) {
-		k.warnAt = now.Add(warnPause)
-		k.t.env.Logger.Warn("the connection to another node has failed", "address", k.t.env.Peers.View(k.to.node).Address, "err", why)
+func (s *sender) lost(why error) {
+	s.Close()
+	if now := time.Now(); s.ctx.Err() == nil && !now.Before(s.warnAt) {
+		s.warnAt = now.Add(warnInterval)
+		s.t.env.Logger.Warn("the connection to another node has failed", "address", s.t.env.Peers.View(s.to.node).Address, "err", why)
 	}
 }
 
 // Close implements raftio.IConnection.
-func (k *sender) Close() {
-	if k.conn != nil {
-		k.conn.hangUp()
-		k.conn = nil
+func (s *sender) Close() {
+	if s.conn != nil {
+		s.conn.hangUp()
+		s.conn = nil
 	}
 }

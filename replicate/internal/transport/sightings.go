@@ -13,8 +13,8 @@ const (
 	// MaxSightings is the maximum number of addresses at which other processes are remembered.
 	MaxSightings = 4 * MaxJoinAddresses
 
-	// sightingLife is for how long an address is tried at which a node was met.
-	sightingLife = 15 * time.Second
+	// sightingTTL is for how long an address is remembered after a node was seen there.
+	sightingTTL = 15 * time.Second
 )
 
 // sightings are the addresses at which this node has lately met, or heard of, other processes. They need not be members.
@@ -33,7 +33,7 @@ func (t *Transport) NoteSighting(node uint64, address string) {
 	s := &t.sightings
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.all, func(_ string, old sighting) bool { return time.Since(old.at) > sightingLife })
+	maps.DeleteFunc(s.all, func(_ string, old sighting) bool { return time.Since(old.at) > sightingTTL })
 	if s.all == nil {
 		s.all = map[string]sighting{}
 	}
@@ -48,7 +48,7 @@ func (t *Transport) Sighted(match func(node uint64) bool) (addresses []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for address, seen := range s.all {
-		if match(seen.node) && time.Since(seen.at) <= sightingLife {
+		if match(seen.node) && time.Since(seen.at) <= sightingTTL {
 			addresses = append(addresses, address)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/peers"
 )
 
-// The frames that carry snapshots. Package transfer decides what is in them.
+// This file has the frames that carry snapshots. Package transfer decides what is in them.
 
 // chunkTimeout is how long the receiver's disk may take for a chunk. A receiver that is dead is found much sooner, by the pings.
 const chunkTimeout = 2 * time.Minute
@@ -48,7 +48,7 @@ func (s *SnapshotConn) Node() uint64 { return s.to }
 // Context returns a context that ends with the connection.
 func (s *SnapshotConn) Context() context.Context { return s.out.scope.ctx }
 
-// TakesBlocks reports whether the receiver knows incremental catch-up.
+// TakesBlocks reports whether the receiver supports incremental catch-up.
 func (s *SnapshotConn) TakesBlocks() bool {
 	return s.out.answer != nil && s.out.answer.Transfer.Blocks
 }
@@ -71,13 +71,13 @@ func (s *SnapshotConn) Offer(body []byte) (has uint64, _ error) {
 	case h := <-l.answers:
 		return h.Transfer.Has, nil
 	case <-l.ended: // also if the node falls silent
-		return 0, l.why
+		return 0, l.endErr
 	}
 }
 
 // WriteBlocks sends blocks of a snapshot. The first FrameHeaderBytes bytes of frame are room for its header.
 func (s *SnapshotConn) WriteBlocks(frame []byte) error {
-	return writeUnbuffered(s.out.conn, s.out.out.summed, frameBlocks, frame, chunkTimeout)
+	return writeUnbuffered(s.out.conn, s.out.out.checksummed, frameBlocks, frame, chunkTimeout)
 }
 
 // Close waits until the receiver has read all chunks, and closes the connection.
@@ -107,7 +107,7 @@ type SnapshotReceiver interface {
 	Close()
 }
 
-// deliverChunk ends the connection if it cannot pass a chunk on, since the rest of the snapshot is of no use then.
+// deliverChunk passes a chunk to the receiver. If it cannot, it ends the connection, since the rest of the snapshot is useless.
 func (c *Inbound) deliverChunk(chunk pb.Chunk) error {
 	if err := c.SentBy(chunk.From, chunk.DeploymentId); err != nil {
 		return err

@@ -71,13 +71,13 @@ func (s TLS) Check(dir, address string, hasPeers bool) error {
 
 // tlsState is the TLS state of a transport.
 type tlsState struct {
-	once        sync.Once // sets the next two
+	once        sync.Once // sets credentials and err
 	credentials *mtls.Credentials
 	err         error
 
-	reviewing sync.Mutex // held by reviewCredentials, which tests call beside the watcher; taken before mu
+	reviewing sync.Mutex // held by reviewCredentials, which tests also call; taken before mu
 
-	mu       sync.Mutex // guards below; taken before the locks of peers and problems
+	mu       sync.Mutex // guards below; taken before the locks of the peer table and the problem list
 	own      mtls.Report
 	faults   map[uint64]tlsFault // by member
 	raised   []uint64            // the members that reportTLSLocked has raised a problem for
@@ -127,12 +127,12 @@ func (t *Transport) secureDialed(ctx context.Context, raw net.Conn, node uint64,
 	return conn, nil
 }
 
-// acceptedConn is the other side of a connection that was accepted.
+// acceptedConn is an incoming connection whose peer is authenticated.
 type acceptedConn struct {
 	conn  net.Conn
 	in    frames
-	nodes []uint64 // the members that it may speak for
-	any   bool     // or for all, also for those that join later
+	nodes []uint64 // the members as which the peer may act
+	any   bool     // the peer may act as any member, including those that join later
 	plain bool     // it has no TLS
 }
 
@@ -140,10 +140,11 @@ func (p *acceptedConn) is(node uint64) bool {
 	return p.any && node != 0 || slices.Contains(p.nodes, node)
 }
 
-// identify finds the members that a connection may speak for: those whose hosts its certificate names. With a secret or without TLS it
-// may be any. The error matches io.EOF if no handshake began, so that probes and port scans are not logged.
-func (t *Transport) identify(raw net.Conn) (*acceptedConn, error) {
-	p := &acceptedConn{conn: raw, in: frames{summed: !t.env.TLS.secure()}, plain: !t.env.TLS.secure()}
+// authenticate runs the server's side of the TLS handshake, and finds the members as which the peer may act: those whose hosts its
+// certificate names. With a secret or without TLS, that is any member. The error matches io.EOF if no handshake began, so that probes and
+// port scans are not logged.
+func (t *Transport) authenticate(raw net.Conn) (*acceptedConn, error) {
+	p := &acceptedConn{conn: raw, in: frames{checksummed: !t.env.TLS.secure()}, plain: !t.env.TLS.secure()}
 	var conn *mtls.Conn
 	if t.env.TLS.secure() {
 		credentials, err := t.credentials()

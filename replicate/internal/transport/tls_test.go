@@ -108,7 +108,7 @@ func TestNoFreeDescriptor(t *testing.T) {
 	l.OK(err)
 	defer conn.Close()
 	b := numbered(1, 1)
-	l.OK(write(conn, (&frames{summed: true}).encode(frameMessages, &b, b.SizeUpperLimit())))
+	l.OK(write(conn, (&frames{checksummed: true}).encode(frameMessages, &b, b.SizeUpperLimit())))
 	testkit.Until(t, "the message comes", func() bool { return len(got) == 1 })
 }
 
@@ -166,7 +166,7 @@ func TestSpeaksFor(t *testing.T) {
 		conn, err := port.Accept()
 		l.OK(err)
 		defer conn.Close()
-		p, err := to.identify(conn)
+		p, err := to.authenticate(conn)
 		l.OK(errors.Join(err, <-dialed))
 		return p
 	}

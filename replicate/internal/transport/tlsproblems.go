@@ -13,8 +13,8 @@ import (
 // Only connections that this node has dialed raise a problem. Every member dials every other, so both sides of a mismatch report it, and
 // a stranger who connects to the port cannot cause one.
 
-// reviewEvery is how often the PEM files are read and open connections are checked against them.
-const reviewEvery = time.Second
+// reviewInterval is how often the PEM files are read and open connections are checked against them.
+const reviewInterval = time.Second
 
 // tlsFault is what was wrong in the last handshake with a member.
 type tlsFault struct {
@@ -23,7 +23,7 @@ type tlsFault struct {
 }
 
 // watchCredentials verifies open connections again when the credentials change. It runs until the transport closes.
-func (t *Transport) watchCredentials() { t.every(reviewEvery, t.reviewCredentials) }
+func (t *Transport) watchCredentials() { t.every(reviewInterval, t.reviewCredentials) }
 
 // every calls f once per period, until the transport closes.
 func (t *Transport) every(period time.Duration, f func()) {
@@ -76,7 +76,7 @@ func (t *Transport) noteHandshake(node uint64, refusal *mtls.Refusal, warning er
 	t.reportTLSLocked()
 }
 
-// reportTLSLocked brings the problems of all members in line with t.tls.
+// reportTLSLocked raises or clears the certificate problem of each member, according to t.tls.
 func (t *Transport) reportTLSLocked() {
 	var raised []uint64
 	defer func() { t.tls.raised = raised }()

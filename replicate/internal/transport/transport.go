@@ -20,9 +20,9 @@ import (
 // Transport carries hellos and Raft messages between the nodes. It uses the frames of Dragonboat's own transport, see frame.go, so nodes
 // with either transport form a cluster.
 //
-// Dragonboat's transport learns that a node has restarted only when a write to the old connection fails. Two followers do not write to
-// each other until there is an election. So the vote is the message that gets lost, and after it Dragonboat sends nothing to that node
-// for about half a second. This transport watches each connection, and replaces one that has ended before the next message.
+// Dragonboat's transport learns that a node has restarted only when a write to the old connection fails. Two followers do not write to each
+// other until there is an election, so the message that gets lost is a vote. After that, Dragonboat sends nothing to the node for about
+// half a second. This transport watches each connection, and replaces a closed one before the next message.
 type Transport struct {
 	env    Env
 	start  uint64          // peers.Hello.Start
@@ -33,13 +33,13 @@ type Transport struct {
 	openErr error
 	closed  chansync.Once
 
-	// Create sets the two handlers. Anyone but Dragonboat uses them only once attached is true.
+	// Create sets the two handlers. They may be called only once attached is true.
 	messages raftio.MessageHandler
 	chunks   raftio.ChunkHandler
 	attached atomic.Bool
 
 	serving sync.WaitGroup            // all goroutines of the transport
-	warned  atomic.Pointer[time.Time] // when warn has last logged
+	warned  atomic.Pointer[time.Time] // when Warn has last logged
 
 	members                  remoteSet
 	sightings                sightings
@@ -47,7 +47,7 @@ type Transport struct {
 	book                     addressBook
 	handshaking, established connLimit // incoming connections before their handshake is done, and after it
 	tls                      tlsState
-	complaints               complaints
+	refusals                 refusalProblems
 	elider                   elider
 }
 
@@ -61,24 +61,24 @@ func New(env Env) *Transport {
 }
 
 const (
-	netTimeout = 10 * time.Second // for a handshake, and for each piece of a frame that is written
-	keepAlive  = 10 * time.Second
-	warnPause  = 10 * time.Second // between two log records about one sender
+	netTimeout   = 10 * time.Second // for a handshake, and for each piece of a frame that is written
+	keepAlive    = 10 * time.Second
+	warnInterval = 10 * time.Second // between two log records about one sender
 )
 
-// Open makes the node listen, ping the other members and answer them. It needs no Raft host: until Start, Raft messages are dropped. Later
-// calls return the result of the first.
+// Open makes the node listen, ping the other members and answer them. Dragonboat need not be running: until Start, Raft messages are
+// dropped. Later calls return the result of the first.
 func (t *Transport) Open() error {
 	t.opened.Do(func() {
 		t.openErr = t.listen()
 		if t.openErr != nil {
 			return
 		}
-		t.serving.Go(t.expireComplaints) // until Close, which waits for it
-		t.serving.Go(t.keepAddresses)    // likewise
+		t.serving.Go(t.expireRefusals)     // until Close, which waits for it
+		t.serving.Go(t.saveMovedAddresses) // likewise
 		t.members.mu.Lock()
 		defer t.members.mu.Unlock()
-		t.members.linking = true
+		t.members.pinging = true
 		t.startPings(slices.Collect(maps.Values(t.remotes())))
 	})
 	return t.openErr
@@ -91,7 +91,7 @@ func (t *Transport) Create(_ config.NodeHostConfig, messages raftio.MessageHandl
 	return t
 }
 
-// Validate implements config.TransportFactory. Dragonboat calls it for each message, so it is no regular expression.
+// Validate implements config.TransportFactory. Dragonboat calls it for each message, so it must be cheap.
 func (t *Transport) Validate(address string) bool { return address != "" }
 
 // Name implements raftio.ITransport.
@@ -111,11 +111,11 @@ func (t *Transport) Inject(all []pb.Message) {
 	t.messages(pb.MessageBatch{DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: all})
 }
 
-// Close implements raftio.ITransport. It may be called more than once, but not during open.
+// Close implements raftio.ITransport. It may be called more than once, but not during Open.
 func (t *Transport) Close() error {
 	t.closed.Do(func() {
 		t.stopListening()   // first, so that a member whose connection ends finds the port closed
-		t.members.mu.Lock() // so that no member is linked after the wait has begun
+		t.members.mu.Lock() // so that no ping starts after the wait has begun
 		t.cancel()
 		t.members.mu.Unlock()
 		t.serving.Wait()
@@ -123,15 +123,15 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-// Warn logs something that others can cause at will, unless such a thing was logged lately.
+// Warn logs a warning, at most once per warnInterval. It is for events that other processes can cause at will.
 func (t *Transport) Warn(text string, args ...any) {
 	now, last := time.Now(), t.warned.Load()
-	if (last == nil || now.Sub(*last) >= warnPause) && t.warned.CompareAndSwap(last, &now) {
+	if (last == nil || now.Sub(*last) >= warnInterval) && t.warned.CompareAndSwap(last, &now) {
 		t.env.Logger.Warn(text, args...)
 	}
 }
 
-// closeWith closes a connection when ctx ends. The result closes it earlier.
+// closeWith closes a connection when ctx ends. The returned function closes it earlier.
 func closeWith(ctx context.Context, raw net.Conn) (drop func()) {
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	return func() { stop(); _ = raw.Close() }

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
-// Goal: the transport loses no message to a node that has restarted, and takes none that is damaged or comes from a stranger. Method: two
+// Goal: the transport loses no message to a node that has restarted, and takes none that is corrupt or comes from a stranger. Method: two
 // transports without Raft. TestLaggingReplica has this transport beside that of Dragonboat.
 
 func TestFirstMessageAfterRestart(t *testing.T) {
@@ -75,7 +75,7 @@ func TestStrangersAreNotHeard(t *testing.T) {
 		}
 		_ = conn.SetDeadline(time.Now().Add(testkit.Timeout))
 		b, before := numbered(1, 1), len(got)
-		_, _ = conn.Write(append((&frames{summed: true}).encode(frameMessages, &b, b.SizeUpperLimit()), closeFrame...))
+		_, _ = conn.Write(append((&frames{checksummed: true}).encode(frameMessages, &b, b.SizeUpperLimit()), closeFrame...))
 		_, _ = io.Copy(io.Discard, conn) // until the node hangs up
 		_ = conn.Close()
 		if heard := len(got) > before; heard != (name == "member") {
@@ -84,10 +84,10 @@ func TestStrangersAreNotHeard(t *testing.T) {
 	}
 }
 
-func TestFrameDamage(t *testing.T) {
+func TestCorruptFrames(t *testing.T) {
 	b := numbered(1, 10)
-	good := (&frames{summed: true}).encode(frameMessages, &b, b.SizeUpperLimit())
-	read := func(b []byte) error { _, _, err := (&frames{summed: true}).read(bytes.NewReader(b)); return err }
+	good := (&frames{checksummed: true}).encode(frameMessages, &b, b.SizeUpperLimit())
+	read := func(b []byte) error { _, _, err := (&frames{checksummed: true}).read(bytes.NewReader(b)); return err }
 	if err := read(good); err != nil {
 		t.Fatal(err)
 	}

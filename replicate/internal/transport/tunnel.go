@@ -9,10 +9,10 @@ import (
 // A tunnel is a connection between two members in which frames go both ways, and whose contents the transport does not know. Package
 // proxy uses one for each node whose replicas it needs. Frames pass only while Raft messages may flow between the two members.
 
-// TunnelEnd is what uses one end of a tunnel.
+// TunnelEnd is the user of one end of a tunnel.
 type TunnelEnd interface {
 	// Drain sends frames until write fails or the context of the tunnel ends. The first FrameHeaderBytes bytes of each frame are room for
-	// its header. drain runs on a goroutine of its own.
+	// its header. Drain runs on a goroutine of its own.
 	Drain(write func(frame []byte) error)
 
 	// Receive takes the body of a frame. It may keep the body only at the end that has opened the tunnel. An error ends the tunnel.
@@ -40,7 +40,7 @@ func (t *Transport) OpenTunnel(node uint64, open func(ctx context.Context) Tunne
 	})
 }
 
-// runTunnel connects, and passes on what the member sends.
+// runTunnel connects to a member, and passes its frames to user until the tunnel ends.
 func (t *Transport) runTunnel(r *remote, scope *scope, user TunnelEnd) error {
 	scope.pending = true
 	l, err := t.dialWithHello(r, t.bind(r, scope), scope)
@@ -51,9 +51,9 @@ func (t *Transport) runTunnel(r *remote, scope *scope, user TunnelEnd) error {
 	if l.refusal != nil || l.answer == nil {
 		return ErrRejected
 	}
-	t.serving.Go(func() { drainTunnel(user, l.conn, l.out.summed, scope) }) // it ends with the scope; Close waits for it
+	t.serving.Go(func() { drainTunnel(user, l.conn, l.out.checksummed, scope) }) // it ends with the scope; Close waits for it
 	for in := bufio.NewReaderSize(l.conn, 4<<10); ; {
-		kind, body, err := (&frames{summed: l.in.summed}).read(in) // a new buffer each time, since deliveries keep it
+		kind, body, err := (&frames{checksummed: l.in.checksummed}).read(in) // a new buffer each time, since deliveries keep it
 		if err != nil {
 			return err
 		}
@@ -67,13 +67,13 @@ func (t *Transport) runTunnel(r *remote, scope *scope, user TunnelEnd) error {
 }
 
 // drainTunnel writes what user sends, and ends the connection when a write fails.
-func drainTunnel(user TunnelEnd, conn net.Conn, summed bool, scope *scope) {
+func drainTunnel(user TunnelEnd, conn net.Conn, checksummed bool, scope *scope) {
 	defer scope.cancel()
-	user.Drain(func(frame []byte) error { return writeUnbuffered(conn, summed, frameTunnel, frame, netTimeout) })
+	user.Drain(func(frame []byte) error { return writeUnbuffered(conn, checksummed, frameTunnel, frame, netTimeout) })
 }
 
-// tunneled handles a frameTunnel. The first one makes the connection a tunnel.
-func (c *Inbound) tunneled(body []byte) error {
+// serveTunnel handles a frameTunnel. The first such frame makes the connection a tunnel.
+func (c *Inbound) serveTunnel(body []byte) error {
 	if c.hello == nil || c.t.env.Handler == nil {
 		return ErrBadFrame
 	}
@@ -82,8 +82,8 @@ func (c *Inbound) tunneled(body []byte) error {
 	}
 	if c.tunnel == nil {
 		c.tunnel = c.t.env.Handler.ServeTunnel(c.scope.ctx, c.from.node)
-		summed := c.in.summed
-		c.writing.Go(func() { drainTunnel(c.tunnel, c.conn, summed, c.scope) }) // closeTunnel waits for it
+		checksummed := c.in.checksummed
+		c.writing.Go(func() { drainTunnel(c.tunnel, c.conn, checksummed, c.scope) }) // closeTunnel waits for it
 	}
 	return c.tunnel.Receive(body)
 }

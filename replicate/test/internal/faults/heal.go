@@ -32,7 +32,7 @@ type episode struct {
 	poisonings int
 }
 
-// fate is what a fault must do to the long job of a member. Without one, only the checks of all messages apply.
+// fate is the expected effect of a fault on the long job of a member. If a member has no fate, only the general checks of messages apply.
 type fate string
 
 const (

@@ -203,7 +203,7 @@ func (r *run) corrupt() {
 		must(readErr, err, f.Sync(), f.Close())
 		m.mayEnd = true
 		r.start(m)
-		// A node reads all of its log in the background after a start. The next fault must not come before it has found the damage.
+		// A node reads all of its log in the background after a start. The next fault must not come before it has found the corruption.
 		r.wait(2 * time.Second)
 	})
 }

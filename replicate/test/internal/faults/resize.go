@@ -69,14 +69,14 @@ func (r *run) dismiss(themselves bool, nodes ...*member) {
 			r.until(fmt.Sprint(m, " says that it was removed"), settleLimit, func() bool { return m.down })
 		}
 		r.empty(m)
-		r.bequeath(m)
+		r.passOnSlot(m)
 	}
 	r.leaving = nil
 	r.publishNames()
 }
 
-// bequeath gives the slot and the name of a node that has gone to one that has none.
-func (r *run) bequeath(gone *member) {
+// passOnSlot gives the slot and the server name of a node that has left to a node that has no slot.
+func (r *run) passOnSlot(gone *member) {
 	if gone.slot == app.NoSlot {
 		return
 	}

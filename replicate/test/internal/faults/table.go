@@ -146,7 +146,8 @@ func (r *run) drawOutage() time.Duration {
 	return d
 }
 
-// last lets a fault last. The load is calm in the middle of a long one, when all timeouts have passed and the recovery is still far.
+// last waits for the duration of a fault. In the middle of a long fault it lowers the load, since all timeouts have passed by then and the
+// recovery is still far away.
 func (r *run) last(d time.Duration) {
 	r.sayf("it lasts %v", d)
 	if d >= replaceAfter && r.has(joined) && len(r.running()) > 0 {
@@ -169,7 +170,7 @@ func (r *run) anyMember() *member { return pick(r, r.members...) }
 
 func (r *run) anyClient() *member { return pick(r, without(r.members, r.brokers()...)...) }
 
-// anyBroker prefers those with a part to play: leaders, and the two ends of a move.
+// anyBroker returns a random broker. It prefers leaders, and the source and the target of a move.
 func (r *run) anyBroker() *member {
 	moves := r.current.stats.Cluster.Moves
 	switch draw := r.random.IntN(4); {

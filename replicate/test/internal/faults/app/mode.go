@@ -101,7 +101,7 @@ const burstSpread = 10 * time.Millisecond
 // startWorkloads starts what the plan has for this process, as soon as it has a slot.
 func (a *app) startWorkloads(ctx context.Context) {
 	if a.Stranger {
-		a.running.Go(func() { a.intrude(ctx) })
+		a.running.Go(func() { a.publishAsStranger(ctx) })
 		return
 	}
 	a.publishing.Add(1)

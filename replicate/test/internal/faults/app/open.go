@@ -230,7 +230,7 @@ func (a *app) checkOneChange(table *membership.Table) {
 }
 
 // churn tells the planner that one node after the other is leaving, so that replicas move all the time.
-func (a *app) churn(s *layout.Sight) {
+func (a *app) churn(s *layout.ClusterState) {
 	const turn = 1500 * time.Millisecond
 	turns := s.Now.UnixNano() / int64(turn)
 	if a.modes.get().Churn && turns%2 == 0 && len(s.Nodes) > 3 {

@@ -39,7 +39,7 @@ const (
 	AckLate   Verb = "ack late"   // ack the delivery number Count of the long job, which must be refused
 )
 
-// These orders get a reply.
+// These orders get a reply. The comment of each names the fields that it uses.
 const (
 	Report     Verb = "report"      // Reply.Status, which needs no other process
 	Survey     Verb = "survey"      // the same with Status.Stats, for which other nodes may be asked
@@ -171,7 +171,7 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 			err = nil
 		}
 	case ReadKept:
-		err = errors.Join(a.readKept(ctx), a.readFires(ctx))
+		err = errors.Join(a.readKept(ctx), a.readScheduleRuns(ctx))
 	case CheckFlows:
 		reply.Count, err = a.checkFlows(ctx)
 	case OpenBatch:

@@ -229,8 +229,8 @@ func (a *app) fill(ctx context.Context, order Order) (stored int, failure error)
 	return stored, failure
 }
 
-// intrude tries to publish from a misconfigured node.
-func (a *app) intrude(ctx context.Context) {
+// publishAsStranger tries to publish from a misconfigured node.
+func (a *app) publishAsStranger(ctx context.Context) {
 	for sleep(ctx, retryPause) {
 		if a.broker.Publish(ctx, bourse.Message{RoutingKey: DeadLetters, Mandatory: true}) == nil {
 			a.wrongf("a misconfigured node has got a confirm")

@@ -14,8 +14,8 @@ import (
 // also changes a binding, by which all processes publish.
 
 const (
-	marks = "marks"
-	fires = "fires"
+	marks        = "marks"
+	scheduleRuns = "runs"
 
 	// roundSlots is the number of slots that go through rounds. More would only cost time.
 	roundSlots = 2
@@ -24,8 +24,8 @@ const (
 )
 
 var roundDeclarations = []bourse.Declaration{
-	bourse.Exchange{Name: marks}, bourse.Queue{Name: marks, TTL: bourse.NoWait}, bourse.Queue{Name: fires},
-	bourse.Schedule{Name: "often", Every: 5 * time.Second, CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: fires}},
+	bourse.Exchange{Name: marks}, bourse.Queue{Name: marks, TTL: bourse.NoWait}, bourse.Queue{Name: scheduleRuns},
+	bourse.Schedule{Name: "often", Every: 5 * time.Second, CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: scheduleRuns}},
 }
 
 // HasRounds reports whether a process goes through rounds.
@@ -64,16 +64,16 @@ func (a *app) publishMark(ctx context.Context, key string) {
 	}
 }
 
-// readFires reports the runs of the schedule.
-func (a *app) readFires(ctx context.Context) error {
+// readScheduleRuns reports the runs of the schedule.
+func (a *app) readScheduleRuns(ctx context.Context) error {
 	if !a.Plan.Rounds {
 		return nil
 	}
-	for m, err := range a.broker.Browse(ctx, fires, bourse.BrowseOptions{}) {
+	for m, err := range a.broker.Browse(ctx, scheduleRuns, bourse.BrowseOptions{}) {
 		if err != nil {
 			return err
 		}
-		a.emit(history.Event{Kind: history.Fired, Name: m.ID})
+		a.emit(history.Event{Kind: history.ScheduleRan, Name: m.ID})
 	}
 	return nil
 }

@@ -8,8 +8,8 @@ import (
 
 // Trap breaks the connection of a client in the middle of its traffic.
 type Trap struct {
-	Bytes    int  // that pass before
-	Incoming bool // they are counted from the server, and otherwise to it
+	Bytes    int  // that pass before the connection breaks
+	Incoming bool // count the bytes from the server instead of those to it
 	Silent   bool // the connection stays open and loses all bytes, as behind a NAT that has forgotten it; otherwise it is closed
 }
 

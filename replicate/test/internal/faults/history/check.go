@@ -28,7 +28,7 @@ type Result struct {
 	Wrong []string
 
 	Confirmed, Redelivered, DeadLettered, Found int // messages
-	Rounds, States, Fires, Routes               int
+	Rounds, States, ScheduleRuns, Routes        int
 	Promotions, Moves                           int
 }
 

@@ -86,7 +86,7 @@ func TestEachInvariantIsChecked(t *testing.T) {
 		{"I10", published + acked + ";3 got d/a 1"},
 		{"I10", round(dies)},
 		{"I10", round(dies + ";came dead/r1 1;came dead/r1 1")},
-		{"I10", "1 fired s 0;2 fired s 0;1 fired s 0"},
+		{"I10", "1 ran s 0;2 ran s 0;1 ran s 0"},
 		{"I11", round("unacked b 3")},
 		{"I12", "1 tried late/a 0;2 got late/a 1"},
 		{"I12", round("never a/r1 0;came a/r1 1")},

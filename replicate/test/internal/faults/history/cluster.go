@@ -12,7 +12,7 @@ func checkReplicas(r *Result, events []Event, rules Rules) {
 	first := map[key]Event{}
 	last := map[key]Event{}
 	for _, e := range events {
-		if e.Kind != State && e.Kind != Leads && e.Kind != Rises && e.Kind != Fired {
+		if e.Kind != State && e.Kind != Leads && e.Kind != Rises && e.Kind != ScheduleRan {
 			continue
 		}
 		own, again := last[key{e.Kind, e.Name, e.Member}]
@@ -32,10 +32,10 @@ func checkReplicas(r *Result, events []Event, rules Rules) {
 			r.wrongf(18, e, "the term has two leaders")
 		case e.Kind == Rises && e.Count < own.Count:
 			r.wrongf(18, e, "has gone back from %d to %d", own.Count, e.Count)
-		case e.Kind == Fired && again && !rules.ClockStepped: // a run is named after its time of day
+		case e.Kind == ScheduleRan && again && !rules.ClockStepped: // a run is named after its time of day
 			r.wrongf(10, e, "the schedule has run twice")
-		case e.Kind == Fired:
-			r.Fires++
+		case e.Kind == ScheduleRan:
+			r.ScheduleRuns++
 		}
 	}
 }

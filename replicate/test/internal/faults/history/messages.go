@@ -25,7 +25,7 @@ func (m message) has(kinds ...Kind) bool {
 
 type consumerKey struct{ process, consumer int }
 
-// subscription is valid at least until good, and at most until end.
+// subscription records how long a subscription was valid: at least until good, and at most until end.
 type subscription struct {
 	queue     string
 	good, end time.Time

@@ -25,10 +25,10 @@ const (
 	sectorBytes = 512
 )
 
-// bubbleVolume is a directory. Only the files of the log count towards its capacity and lose writes at a power cut, since the Raft library
-// writes its own files past the seam.
+// bubbleVolume is a directory. Only the files of the log count towards its capacity and lose writes at a power cut, since Dragonboat does
+// not write its own files through the seam.
 //
-// Its fsync takes no virtual time. The Raft library holds mutexes during some of them, and waiting for those would stop the clock.
+// Its fsync takes no virtual time. Dragonboat holds mutexes during some fsyncs, and waiting for a mutex would stop the clock.
 type bubbleVolume struct {
 	world *Bubble
 	home  string
