@@ -120,19 +120,23 @@ func (r *Reconciler) HideOwnRemoval(all []pb.Message) []pb.Message {
 		if l == nil {
 			continue
 		}
-		mv := r.moverOf(l)
-		for _, e := range m.Entries {
-			var change pb.ConfigChange
-			changes := e.Type == pb.ConfigChangeEntry && change.Unmarshal(e.Cmd) == nil
-			if changes && change.Type == pb.RemoveNode && change.ReplicaID == m.To {
-				mv.maxCommit.Store(e.Index - 1)
-			} else if e.Index == mv.maxCommit.Load()+1 { // another leader has overwritten the removal
-				mv.maxCommit.Store(0)
-			}
-		}
-		if maxCommit := mv.maxCommit.Load(); maxCommit != 0 {
-			m.Commit = min(m.Commit, maxCommit)
-		}
+		r.moverOf(l).hideRemoval(m)
 	}
 	return all
+}
+
+// hideRemoval keeps the commit index of a message below the entry that removes its receiver, once such an entry has arrived.
+func (m *mover) hideRemoval(message *pb.Message) {
+	for _, e := range message.Entries {
+		var change pb.ConfigChange
+		changes := e.Type == pb.ConfigChangeEntry && change.Unmarshal(e.Cmd) == nil
+		if changes && change.Type == pb.RemoveNode && change.ReplicaID == message.To {
+			m.maxCommit.Store(e.Index - 1)
+		} else if e.Index == m.maxCommit.Load()+1 { // another leader has overwritten the removal
+			m.maxCommit.Store(0)
+		}
+	}
+	if maxCommit := m.maxCommit.Load(); maxCommit != 0 {
+		message.Commit = min(message.Commit, maxCommit)
+	}
 }
