@@ -68,17 +68,17 @@ const (
 
 // Topology and replication.
 const (
-	Binds       Kind = "binds"        // the process begins to change its binding, the name
-	Bound       Kind = "bound"        // the call has returned; Count is 1 if the binding exists
-	Asks        Kind = "asks"         // a publish begins that needs the binding
-	Routed      Kind = "routed"       // Count is 1 if it has found the binding
-	ScheduleRan Kind = "ran" // the queue of the schedule has a message with this name
-	State       Kind = "state"        // the name is "group/index", and Count a hash of the machine there
-	Leads       Kind = "leads"        // the name is "group/term", and Count the leader
-	Rises       Kind = "rises"        // Count must never fall for this name and member
-	Opens       Kind = "opens"        // the node with this name is about to open its broker, and has no data until then
-	Promotes    Kind = "promotes"     // the node with this name is about to get a vote
-	Moves       Kind = "moves"        // a replica is about to be removed at the end of its move
+	Binds       Kind = "binds"    // the process begins to change its binding, the name
+	Bound       Kind = "bound"    // the call has returned; Count is 1 if the binding exists
+	Asks        Kind = "asks"     // a publish begins that needs the binding
+	Routed      Kind = "routed"   // Count is 1 if it has found the binding
+	ScheduleRan Kind = "ran"      // the queue of the schedule has a message with this name
+	State       Kind = "state"    // the name is "group/index", and Count a hash of the machine there
+	Leads       Kind = "leads"    // the name is "group/term", and Count the leader
+	Rises       Kind = "rises"    // Count must never fall for this name and member
+	Opens       Kind = "opens"    // the node with this name is about to open its broker, and has no data until then
+	Promotes    Kind = "promotes" // the node with this name is about to get a vote
+	Moves       Kind = "moves"    // a replica is about to be removed at the end of its move
 )
 
 // These steer the run. Check ignores them.
