@@ -210,6 +210,9 @@ compatible-api:   ## apidiff finds no break in the published modules
 compatible-modules: ## its replicate, otelbourse and watermillbourse compile with this root module
 	.ci/compatible modules $(PREVIOUS)
 
+compatible-cluster: ## four of its nodes are upgraded one by one under load
+	cd replicate && ../.ci/smoke . '^TestRollingUpgradeWithJoin$$' -upgrade $(PREVIOUS)
+
 compatible-clients: ## its clients work with these servers, and the reverse
 	.ci/compatible clients $(PREVIOUS)
 

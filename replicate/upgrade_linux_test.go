@@ -28,7 +28,7 @@ var upgradeFrom = flag.String("upgrade", "", "run TestClusterUpgrade from this c
 type upgrading struct {
 	*testing.T
 	cfgs   []Config
-	nodes  [3]*upgradeNode
+	nodes  []*upgradeNode
 	starts int
 
 	mu        sync.Mutex // guards below, and the counts and lines of the nodes
@@ -97,6 +97,9 @@ func (u *upgrading) start(node int, binary string) *upgradeNode {
 	u.ok(err)
 	n.cmd.Stderr = n.cmd.Stdout
 	u.ok(n.cmd.Start())
+	if u.nodes == nil {
+		u.nodes = make([]*upgradeNode, len(u.cfgs))
+	}
 	u.nodes[node-1] = n
 	go func() { // ends with the process; the cleanup waits for it
 		defer close(n.ended)
@@ -162,7 +165,8 @@ func (n *upgradeNode) said(text string) bool {
 // serve waits until each of the nodes has confirmed and handled more messages.
 func (u *upgrading) serve(nodes ...int) {
 	u.Helper()
-	var confirmed, done [3]int
+	confirmed := make([]int, len(u.nodes))
+	done := make([]int, len(u.nodes))
 	u.mu.Lock()
 	for i, n := range u.nodes {
 		confirmed[i] = n.confirmed + 100
