@@ -7,5 +7,5 @@
 // # Files
 //
 //   - policy.go: when one group takes a snapshot, and where its log is cut
-//   - shrink.go: shrinking the directory, for Node.Compact
+//   - compactor.go: shrinking the directory, for Node.Compact
 package compaction

@@ -10,7 +10,7 @@
 // # Files
 //
 //   - replica.go: applying entries, and Dragonboat's calls for snapshots
-//   - state.go: what other goroutines may read
+//   - status.go: what other goroutines may read
 //   - position.go, streams.go: ordering and deduplication of the batches of epochs and streams
 //   - membertable.go, layout.go: the member table and the layout in the metadata group
 //   - snapshot.go: the format of a snapshot

@@ -21,7 +21,7 @@
 //
 //   - registry.go: opening and finding the logs of a node
 //   - log.go: the state of a log, and its loop
-//   - state.go: what other parts may know about a log
+//   - status.go: what other parts may know about a log
 //   - propose.go, batch.go: accepting proposals into batches, and backpressure
 //   - linger.go: when a batch waits for more commands
 //   - send.go: sending batches, and reporting their outcomes
@@ -35,6 +35,6 @@
 //   - handover.go: the log's side of a transfer of leadership
 //   - load.go: measuring the load, for leader balancing
 //   - heartbeat.go: heartbeats for non-voting replicas, which Dragonboat omits during reads
-//   - incoming.go: dropping the Raft messages that a replica cannot take
+//   - messagefilter.go: dropping the Raft messages that a replica cannot take
 //   - close.go: closing a log in good order
 package group

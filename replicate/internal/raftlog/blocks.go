@@ -148,3 +148,6 @@ func Content(record []byte) (content []byte, put bool) {
 	}
 	return nil, false
 }
+
+// HoldAgain adds a hold to blocks that the caller holds during the call. Release ends it.
+func (s *Store) HoldAgain(blocks []Block) { s.inSteps(blocks, s.holdLocked) }

@@ -29,14 +29,13 @@
 //
 // # Files
 //
-//	store.go       opening, appending, checkpoints
-//	state.go       what the records mean; the format of checkpoints
-//	logdb.go       the interface of Dragonboat
-//	ration.go      how much is read for a follower that catches up
-//	blocks.go      records that state machines refer to
-//	holdagain.go   a second hold on such records, for a backup
-//	incoming.go    the blocks of a snapshot from another node
-//	shrink.go      freeing space on request
-//	space.go       a full disk; entries that only take space
-//	verify.go      finding damage
+//   - store.go: opening, appending, and writing checkpoints
+//   - state.go: what the records mean, and the format of checkpoints
+//   - logdb.go: the interface that Dragonboat calls
+//   - readlimit.go: how much is read for a follower that catches up
+//   - blocks.go: records that state machines refer to
+//   - incomingsnapshot.go: the blocks of a snapshot from another node
+//   - shrink.go: freeing disk space on request
+//   - space.go: waiting for space on a full disk, and listing the sizes of entries
+//   - verify.go: finding corruption
 package raftlog

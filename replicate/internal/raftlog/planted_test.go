@@ -30,8 +30,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 		"bodies are freed before the next snapshot", "logdb.go", "n.blocks, n.refers = s.takeOffer(id)",
 		"s.Release(s.group(id.ShardID, id.ReplicaID).snapshot.blocks...); n.blocks, n.refers = s.takeOffer(id)",
 	},
-	{"a received snapshot does not name its blocks", "incoming.go", "return e.blocks, true", "return nil, true"},
-	{"entries that are not committed stand in for bodies", "incoming.go", " && upTo < g.state.Commit;", ";"},
+	{"a received snapshot does not name its blocks", "incomingsnapshot.go", "return e.blocks, true", "return nil, true"},
+	{"entries that are not committed stand in for bodies", "incomingsnapshot.go", " && upTo < g.state.Commit;", ";"},
 	{"the tail of a step that was cut off counts", "state.go", "return all[len(all)-n:]", "return all[:n]"},
 	{
 		"the tail of a former leader stays", "state.go", "\t\ts.truncateLocked(g, e.index)\n\t\tif e.index != g.end() {",

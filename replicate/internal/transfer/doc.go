@@ -7,7 +7,7 @@
 //
 // # Files
 //
-//   - transfers.go: what all transfers of a node share
+//   - service.go: what all transfers of a node share
 //   - protocol.go: the steps and the format of incremental catch-up
 //   - send.go, pace.go: sending a snapshot, without starving a busy log
 //   - receive.go: receiving a snapshot
