@@ -68,5 +68,5 @@ func TestPlanted(t *testing.T) {
 	require.NoError(t, os.WriteFile(overlay, replace, 0o600))
 	out, err := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-c", "-o", program, ".").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	finds(t, program, spec{SetUp: "three", Faults: *faultCount}, 20, `replicate\.\(\*shardLog\)\.endStall`)
+	finds(t, program, spec{SetUp: "three", Faults: *faultCount}, 20, `group\.\(\*Log\)\.endStall`)
 }
