@@ -18,7 +18,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// content is what a block of the log holds: a batch, or a pack with some commands of one. A pack is
+// content is what a block of the log holds: a whole batch, or a pack. A pack has only those commands of a batch that are still needed:
 //
 //	0  4  number of commands
 //	4     for each, by offset: the offset that it had in the batch, 4; where it ends in the pack, 4
@@ -35,7 +35,7 @@ func contentOf(record []byte) (c content) {
 
 func (c content) number(at int) int { return int(binary.LittleEndian.Uint32(c.b[at:])) }
 
-// command returns the command that had an offset. It must be there.
+// command returns the command that had the given offset in its batch. The content must have that command.
 func (c content) command(offset uint32) []byte {
 	at := int(offset)
 	if !c.packed {
@@ -49,7 +49,7 @@ func (c content) command(offset uint32) []byte {
 	return c.b[from:c.number(8+8*i)]
 }
 
-// offsets yields those of all commands.
+// offsets yields the offsets of all commands.
 func (c content) offsets(yield func(uint32) bool) {
 	for i := 0; c.packed && i < c.number(0); i++ {
 		if !yield(uint32(c.number(4 + 8*i))) {
@@ -116,7 +116,8 @@ func (c content) wellFormed() bool {
 	return at == size
 }
 
-// PackOf returns the commands in a record of another node as a pack, which may share its memory. False: it is no record of a block.
+// PackOf returns the commands in a record from another node as a pack, which may share the record's memory. It returns false if the record
+// is not a well-formed block.
 func PackOf(record []byte) ([]byte, bool) {
 	c := contentOf(record)
 	if ok := c.wellFormed(); !ok || c.packed {
@@ -162,7 +163,7 @@ func AppendBlock(dst []byte, store *raftlog.Store, b raftlog.Block) ([]byte, err
 	return dst, err
 }
 
-// ReadFile passes on the commands in a file of blocks.
+// ReadFile adds the commands in a file of blocks to a Restorer.
 func ReadFile(path string, into Restorer, stop <-chan struct{}) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -179,7 +180,7 @@ func ReadFile(path string, into Restorer, stop <-chan struct{}) error {
 		if chansync.IsClosed(stop) {
 			return sm.ErrSnapshotStopped
 		}
-		at = at + int64(len(b))
+		at += int64(len(b))
 		b = b[:0]
 		ok = more(blockHeader)
 		if errors.Is(err, io.EOF) {

@@ -20,22 +20,22 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// InLog are bodies that stay where Raft has written them. A kept command takes 4 bytes of memory, and its entry 56.
+// InLog is a Store that leaves the commands where Raft has written them. A kept command takes 4 bytes of memory, and its entry 56.
 type InLog struct {
-	store   *raftlog.Store // fixed, as all above mu
+	store   *raftlog.Store // never changes, like the other fields of this block
 	id      raftio.NodeInfo
 	cache   *Cache
 	space   DiskBudget
 	packing PackPolicy
 
 	freed   atomic.Int64 // bytes of blocks that only the last snapshot still needs
-	aborted atomic.Bool  // a snapshot was given up for want of disk space; taken by compact
+	aborted atomic.Bool  // a snapshot was given up for lack of disk space; reset by TakeAborted
 
 	mu sync.Mutex // guards below; taken before the locks of store
 	blockTable
 	captured uint64          // the last entry with a block in the last snapshot
-	saving   bool            // from capture until the end of save
-	late     []raftlog.Block // what is released then
+	saving   bool            // a snapshot is being saved: from Capture until its Refer ends
+	deferred []raftlog.Block // blocks whose release waits until saving is false
 }
 
 // Env is what the stores of all groups of a node share.
@@ -103,19 +103,20 @@ func (l *InLog) TakeAborted() bool { return l.aborted.Swap(false) }
 
 // blockTable counts the references to commands.
 type blockTable struct {
-	blocks   []block // by index; some may be dead
-	hint     int     // where the last one was found
+	blocks   []block // by ascending index; dead blocks, which have no references, stay until prune
+	hint     int     // the position in blocks of the last lookup
 	dead     int
-	bytes    int64              // of the others
-	commands int                // with references
-	many     map[bourse.Ref]int // references beyond maxRefs
+	bytes    int64              // size of the blocks that are not dead
+	commands int                // number of commands that have references
+	overflow map[bourse.Ref]int // references beyond maxRefs
 }
 
-// block is held in the log while live is above 0. If live falls below Note, a snapshot looks whether the block is mostly garbage.
+// block is a block with the reference counts of its commands. It is held in the log while live is above 0. When live falls below
+// RepackBelow, the next snapshot checks whether the block is mostly garbage.
 type block struct {
 	raftlog.Block
 	refs []uint32 // for each command that was kept, ascending: its offset, and in the lowest byte its references
-	live int      // how many have references
+	live int      // number of commands that have references
 }
 
 const maxRefs = 255
@@ -136,7 +137,7 @@ func (b *block) find(offset uint32) (int, bool) {
 	return i, i < len(b.refs) && b.refs[i]>>8 == offset
 }
 
-// kept returns the block of a command with references, and its place there; else nil.
+// kept returns the block of a command and the command's position in refs. It returns nil if the command has no references.
 func (t *blockTable) kept(ref bourse.Ref) (*block, int) {
 	index, offset := raftentry.SplitRef(ref)
 	if b := t.find(index); b != nil {
@@ -159,27 +160,27 @@ func (t *blockTable) keep(b *block, ref bourse.Ref, n int) {
 		t.commands++
 		b.live++
 		if b.live == 1 {
-			t.dead = t.dead - 1
-			t.bytes = t.bytes + int64(b.Size)
+			t.dead--
+			t.bytes += int64(b.Size)
 		}
 	}
 	b.refs[i] = offset<<8 | uint32(min(had+n, maxRefs))
 	if had+n > maxRefs {
-		if t.many == nil {
-			t.many = map[bourse.Ref]int{}
+		if t.overflow == nil {
+			t.overflow = map[bourse.Ref]int{}
 		}
-		t.many[ref] += had + n - maxRefs
+		t.overflow[ref] += had + n - maxRefs
 	}
 }
 
-// free returns the block of the command if that is dead now.
+// free removes one reference to a command. It returns the command's block if that has no references left, and otherwise nil.
 func (t *blockTable) free(ref bourse.Ref) *block {
 	b, i := t.kept(ref)
 	invariant.Check(b != nil, "Free of a command that is not held")
-	if t.many[ref] > 0 {
-		t.many[ref]--
-		if t.many[ref] == 0 {
-			delete(t.many, ref)
+	if t.overflow[ref] > 0 {
+		t.overflow[ref]--
+		if t.overflow[ref] == 0 {
+			delete(t.overflow, ref)
 		}
 		return nil
 	}
@@ -192,13 +193,13 @@ func (t *blockTable) free(ref bourse.Ref) *block {
 	if b.live > 0 {
 		return nil
 	}
-	t.dead = t.dead + 1
-	t.bytes = t.bytes - int64(b.Size)
+	t.dead++
+	t.bytes -= int64(b.Size)
 	b.refs = nil
 	return b
 }
 
-// list returns the blocks that are alive, or the others.
+// list returns the blocks that have references if alive is true, and otherwise the dead ones.
 func (t *blockTable) list(alive bool) (all []raftlog.Block) {
 	for i := range t.blocks {
 		if b := &t.blocks[i]; b.live > 0 == alive {
@@ -222,7 +223,7 @@ func (l *InLog) Len() int {
 
 // Memory implements engine.Weighed.
 func (l *InLog) Memory() int64 {
-	const blockBytes = 96 // here, and in the last snapshot
+	const blockBytes = 96 // in the table, and in the list of the last snapshot
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return int64(len(l.blocks)-l.dead) * blockBytes
@@ -235,8 +236,8 @@ func (l *InLog) Size() int64 {
 	return l.bytes
 }
 
-// Garbage finds the lowest index at which the log can be cut so that at most keep bytes of garbage stay, and what that frees. Garbage
-// are the entries up to applied without a kept command. The index is at most limit.
+// Garbage returns the lowest index at which the log can be cut so that at most keep bytes of garbage stay, and the bytes that this cut
+// frees. An entry up to applied is garbage unless a block with kept commands still takes most of it. The index is at most limit.
 func (l *InLog) Garbage(applied, limit uint64, keep int64) (cut uint64, frees int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -251,7 +252,7 @@ func (l *InLog) Garbage(applied, limit uint64, keep int64) (cut uint64, frees in
 		keep -= int64(size)
 		if keep < 0 && index <= limit {
 			cut = max(cut, index)
-			frees = frees + int64(size)
+			frees += int64(size)
 		}
 	}
 	return cut, frees
@@ -283,7 +284,7 @@ func (l *InLog) Read(ref bourse.Ref, dst []byte) ([]byte, error) {
 
 func (l *InLog) releaseLocked(blocks ...raftlog.Block) {
 	if l.saving {
-		l.late = append(l.late, blocks...)
+		l.deferred = append(l.deferred, blocks...)
 	} else {
 		l.store.Release(blocks...)
 	}
@@ -295,7 +296,7 @@ func (l *InLog) Close() {
 	defer l.mu.Unlock()
 	l.releaseLocked(l.list(true)...)
 	l.blockTable = blockTable{}
-	l.store.Offer(l.id, nil) // in the place of one whose snapshot was given up
+	l.store.Offer(l.id, nil) // this drops the offer of a snapshot that was given up
 }
 
 // Applying implements Store.
@@ -313,12 +314,12 @@ func (a *logApplying) Keep(ref bourse.Ref, n int) {
 	b := a.find(index)
 	if b == nil {
 		a.blocks = slices.Insert(a.blocks, a.hint, block{})
-		a.dead = a.dead + 1
+		a.dead++
 		b = &a.blocks[a.hint]
 	}
 	if b.live == 0 {
 		b.Block = a.hold(index)
-		b.refs = make([]uint32, 0, min(b.Note, 64))
+		b.refs = make([]uint32, 0, min(b.RepackBelow, 64))
 	}
 	a.keep(b, ref, n)
 }
@@ -344,7 +345,7 @@ func (a *logApplying) hold(index uint64) raftlog.Block {
 		b = put[0]
 	}
 	b.Index = index
-	b.Note = uint32(len(commands))
+	b.RepackBelow = uint32(len(commands))
 	return b
 }
 
@@ -364,7 +365,7 @@ func (a *logApplying) Free(ref bourse.Ref) {
 	}
 }
 
-// Cache has the blocks that a node has read last, since the next read is mostly of the same. It takes up to 16 MiB.
+// Cache has the blocks that a node has read recently, since consecutive reads mostly hit the same block. It takes up to 16 MiB.
 type Cache [256]struct {
 	mu      sync.Mutex // guards below; held while the block is read
 	pos     storage.Position
@@ -373,7 +374,7 @@ type Cache [256]struct {
 }
 
 func (c *Cache) read(store *raftlog.Store, b raftlog.Block, offset uint32, dst []byte) (_ []byte, err error) {
-	if b.Size > 2*raftentry.MaxBatchBytes { // it has one command
+	if b.Size > 2*raftentry.MaxBatchBytes { // such a large block has only one command, so caching gains nothing
 		all, err := store.Read(b, dst)
 		if err != nil {
 			return dst, err

@@ -18,7 +18,7 @@ type body struct {
 	refs int    // guarded by InMemory.mu
 }
 
-// InMemory are bodies in memory. They are copies, since Raft reuses its own after Apply.
+// InMemory is a Store that keeps the commands in memory. It copies them, since Raft reuses its buffers after Apply.
 type InMemory struct {
 	mu   sync.RWMutex
 	held map[bourse.Ref]*body
@@ -113,19 +113,19 @@ func freeBody(held map[bourse.Ref]*body, ref bourse.Ref) {
 	}
 }
 
-// memoryRestorer is the restorer of InMemory.
+// memoryRestorer is the Restorer of InMemory.
 type memoryRestorer struct {
-	of    *InMemory
-	found map[bourse.Ref]*body
-	held  map[bourse.Ref]*body
-	lost  bourse.Ref // the first command that Keep did not find; 0: none
+	of      *InMemory
+	found   map[bourse.Ref]*body
+	held    map[bourse.Ref]*body
+	missing bourse.Ref // the first command that Keep did not find, or 0
 }
 
 func (r *memoryRestorer) Keep(ref bourse.Ref, n int) {
 	invariant.Check(n > 0, "Keep of %d references", n)
 	x := r.found[ref]
 	if x == nil {
-		r.lost = cmp.Or(r.lost, ref)
+		r.missing = cmp.Or(r.missing, ref)
 		return
 	}
 	r.held[ref] = x
@@ -146,7 +146,7 @@ func (r *memoryRestorer) Restore(f func() error) error {
 	r.of.mu.Lock()
 	defer r.of.mu.Unlock()
 	err := f()
-	err = cmp.Or(err, missingCommand(r.lost))
+	err = cmp.Or(err, missingCommand(r.missing))
 	if err == nil {
 		r.of.held = r.held
 	}

@@ -17,7 +17,9 @@ type pinnedBlocks struct {
 	store  *raftlog.Store
 	blocks []raftlog.Block // by index
 
-	at     int // the block that record holds; -1: none. A backup reads each block once, so it leaves Cache to the consumers
+	// record caches the block at position at, which is -1 if there is none. A backup reads each block once, so it would only evict the
+	// consumers' blocks from the shared Cache.
+	at     int
 	record []byte
 }
 

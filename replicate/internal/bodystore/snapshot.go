@@ -12,11 +12,11 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// What snapshots do with the bodies in the log.
+// This file has what an InLog does when a snapshot is taken or restored.
 
 const (
-	minPackedBytes = 2 << 10 // a smaller block stays as it is
-	putBytes       = 1 << 20 // of packs that are written together
+	minPackedBytes = 2 << 10 // smaller blocks are never packed
+	putBytes       = 1 << 20 // total size of the packs that are written together
 )
 
 // Capture implements Store.
@@ -24,12 +24,12 @@ func (l *InLog) Capture(m *Captured) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := l.list(true)
-	var thin []block
+	var sparse []block
 	thorough := l.packing.PacksThoroughly(l.id.ShardID)
 	for _, b := range l.blocks {
-		if b.live > 0 && (thorough || b.live < int(b.Note)) && b.Size >= minPackedBytes {
+		if b.live > 0 && (thorough || b.live < int(b.RepackBelow)) && b.Size >= minPackedBytes {
 			b.refs = slices.DeleteFunc(slices.Clone(b.refs), func(r uint32) bool { return r&maxRefs == 0 })
-			thin = append(thin, b)
+			sparse = append(sparse, b)
 		}
 	}
 	l.saving = true
@@ -40,18 +40,18 @@ func (l *InLog) Capture(m *Captured) {
 	})
 	l.noteCapturedLocked()
 	m.Refer = func(stop <-chan struct{}) {
-		for some := range slices.Chunk(thin, putBytes/raftentry.MaxBatchBytes*4) {
+		for some := range slices.Chunk(sparse, putBytes/raftentry.MaxBatchBytes*4) {
 			if !chansync.IsClosed(stop) {
 				l.pack(all, some, thorough)
 			}
 		}
 		l.store.Offer(l.id, all)
 		l.mu.Lock()
-		late := l.late
+		deferred := l.deferred
 		l.saving = false
-		l.late = nil
+		l.deferred = nil
 		l.mu.Unlock()
-		l.store.Release(late...)
+		l.store.Release(deferred...)
 	}
 }
 
@@ -62,17 +62,17 @@ func (l *InLog) noteCapturedLocked() {
 	}
 }
 
-// pack copies the commands out of blocks that are more than half garbage, so that a message which waits for long does not keep all that
-// came with it. It changes all, the blocks of a snapshot. After an error the blocks stay as they are. If thorough, an eighth of garbage
-// is enough.
-func (l *InLog) pack(all []raftlog.Block, thin []block, thorough bool) {
+// pack copies the live commands out of blocks that are more than half garbage, so that one old message does not keep its whole batch on
+// disk. If thorough is set, one eighth of garbage is enough. pack updates all, which lists the blocks of the snapshot. After an error the
+// blocks stay as they are.
+func (l *InLog) pack(all []raftlog.Block, sparse []block, thorough bool) {
 	var p Packer
 	var record []byte
 	var packs [][]byte
 	var packed []*block
 	var bytes int64
-	for i := range thin {
-		b, err := &thin[i], error(nil)
+	for i := range sparse {
+		b, err := &sparse[i], error(nil)
 		record, err = l.store.Read(b.Block, record[:0])
 		if err != nil {
 			continue
@@ -84,7 +84,7 @@ func (l *InLog) pack(all []raftlog.Block, thin []block, thorough bool) {
 		if pack := p.Pack(); len(pack) < len(record)/2 || thorough && len(pack) < len(record)*7/8 {
 			packs = append(packs, pack)
 			packed = append(packed, b)
-			bytes = bytes + int64(len(pack))
+			bytes += int64(len(pack))
 		}
 	}
 	if len(packs) > 0 && (!thorough || l.packing.RoomToPack(bytes)) && l.space.HasRoom(bytes) {
@@ -96,8 +96,8 @@ func (l *InLog) pack(all []raftlog.Block, thin []block, thorough bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, b := range thin {
-		b.Note = uint32(b.live/2 + 1)
+	for _, b := range sparse {
+		b.RepackBelow = uint32(b.live/2 + 1)
 		i, _ := slices.BinarySearchFunc(all, b.Index, ByIndex)
 		unused := b.Block
 		if now := l.find(b.Index); now != nil && now.live > 0 {
@@ -116,18 +116,18 @@ func (l *InLog) pack(all []raftlog.Block, thin []block, thorough bool) {
 // Restoring implements Store.
 func (l *InLog) Restoring(stop <-chan struct{}) Restorer { return &logRestorer{of: l, stop: stop} }
 
-// logRestorer holds all blocks of its table, dead or not.
+// logRestorer is the Restorer of InLog. It holds all blocks of its table in the log, even those without references.
 type logRestorer struct {
 	of   *InLog
 	stop <-chan struct{}
 	blockTable
-	lost bourse.Ref // a command that Keep did not find; 0: none
+	missing bourse.Ref // a command that Keep did not find, or 0
 
-	packer  Packer
-	index   uint64 // of the commands in packer
-	packs   [][]byte
-	waiting []raftlog.Block // for each of packs
-	unput   int             // their bytes
+	packer       Packer
+	index        uint64 // of the commands in packer
+	packs        [][]byte
+	pending      []raftlog.Block // for each of packs
+	pendingBytes int             // total size of packs
 }
 
 func (r *logRestorer) AddOwn() error {
@@ -153,29 +153,30 @@ func (r *logRestorer) Add(ref bourse.Ref, cmd []byte) (err error) {
 	return err
 }
 
-// flush ends a pack, and writes the packs if they have at least so many bytes.
+// flush ends the current pack, and writes the pending packs if they have at least the given size.
 func (r *logRestorer) flush(least int) error {
 	if n := len(r.packer.table); n > 0 {
 		pack := r.packer.Pack()
 		r.packs = append(r.packs, pack)
-		r.waiting = append(r.waiting, raftlog.Block{Index: r.index, Note: uint32(n)})
-		r.unput += len(pack)
+		r.pending = append(r.pending, raftlog.Block{Index: r.index, RepackBelow: uint32(n)})
+		r.pendingBytes += len(pack)
 	}
-	if r.unput < least {
+	if r.pendingBytes < least {
 		return nil
 	}
-	if !r.of.space.AwaitRoom(int64(r.unput), r.stop) { // after an error Dragonboat would end the process, and again at each start
+	// Waiting is better than an error, after which Dragonboat would end the process, and would do so again at each start.
+	if !r.of.space.AwaitRoom(int64(r.pendingBytes), r.stop) {
 		return sm.ErrSnapshotStopped
 	}
 	put, err := r.of.store.Put(r.of.id.ShardID, r.packs...)
 	for i, b := range put {
-		b.Index = r.waiting[i].Index
-		b.Note = r.waiting[i].Note
+		b.Index = r.pending[i].Index
+		b.RepackBelow = r.pending[i].RepackBelow
 		r.blocks = append(r.blocks, block{Block: b})
 	}
 	r.packs = nil
-	r.waiting = nil
-	r.unput = 0
+	r.pending = nil
+	r.pendingBytes = 0
 	return err
 }
 
@@ -184,7 +185,7 @@ func (r *logRestorer) Keep(ref bourse.Ref, n int) {
 	if b := r.find(index); b != nil {
 		r.keep(b, ref, n)
 	} else {
-		r.lost = ref
+		r.missing = ref
 	}
 }
 
@@ -198,7 +199,7 @@ func (r *logRestorer) Restore(f func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	err := f()
-	err = cmp.Or(err, missingCommand(r.lost))
+	err = cmp.Or(err, missingCommand(r.missing))
 	if err != nil {
 		return err
 	}

@@ -19,27 +19,28 @@ type Store interface {
 	Len() int
 	// Read appends the command at ref to dst.
 	Read(ref bourse.Ref, dst []byte) ([]byte, error)
-	// Applying is for one call of Apply. Keep accepts these entries, and commands that are kept already.
+	// Applying returns the Bodies for one call of Apply. Its Keep accepts the given entries, and commands that are kept already.
 	Applying(entries []bourse.Entry) bourse.Bodies
 	// Capture adds to m what a snapshot needs.
 	Capture(m *Captured)
-	// Pin keeps the commands that are kept now, without a copy.
+	// Pin keeps the current commands readable until the pin is released. It does not copy them.
 	Pin(index uint64) engine.Pinned
 	// Restoring begins to replace all commands. stop ends a wait for disk space.
 	Restoring(stop <-chan struct{}) Restorer
 	Close()
 }
 
-// Restorer collects the commands of a snapshot. Keep accepts only those.
+// Restorer collects the commands of a snapshot. Its Keep accepts only the commands that were added.
 type Restorer interface {
 	bourse.Bodies
 	// Add copies a command. They come in the order of their refs.
 	Add(ref bourse.Ref, cmd []byte) error
-	// AddOwn takes the commands that the last snapshot of this node refers to.
+	// AddOwn adds the commands in this node's log to which its last snapshot refers.
 	AddOwn() error
-	// Restore calls f, which calls Keep. If that succeeds the commands are replaced. Reads wait, since the machine may wake consumers.
+	// Restore calls f, which calls Keep. If f succeeds, the kept commands replace those of the store. Reads wait meanwhile, since the
+	// machine may wake consumers before f returns.
 	Restore(f func() error) error
-	// End gives back what was not kept.
+	// End releases the commands that were added and not kept.
 	End()
 }
 
@@ -54,7 +55,7 @@ func BadSnapshot(format string, args ...any) error {
 	return fmt.Errorf("%w: %w: %s", bourse.ErrStorage, ErrSnapshot, fmt.Sprintf(format, args...))
 }
 
-// missingCommand returns the error for a command that a snapshot does not have; nil for 0.
+// missingCommand returns the error for a command that a snapshot lacks, or nil if ref is 0.
 func missingCommand(ref bourse.Ref) error {
 	if ref == 0 {
 		return nil
@@ -64,7 +65,7 @@ func missingCommand(ref bourse.Ref) error {
 
 // Captured is the part of a snapshot that a store contributes or changes.
 type Captured struct {
-	// Machine writes the state of the machine. capture may wrap it, so that it gives up before the disk is full.
+	// Machine writes the state of the machine. Capture may wrap it, so that it gives up before the disk is full.
 	Machine io.WriterTo
 
 	// Kept has the commands, in the order of their refs, if the snapshot must contain them.

@@ -140,7 +140,7 @@ func (s *Starter) Release() {
 // openContents opens the log of the node. The caller closes the result, also after an error.
 func (s *Starter) openContents() (datadir.Contents, error) {
 	log := s.env.Log
-	log.Damaged = s.HandleCorruption
+	log.Corrupt = s.HandleCorruption
 	log.Acked = s.env.Followers.Acked
 	log.Applied = func(groupID uint64) uint64 {
 		if !s.env.Transport.IsAttached() { // Followers hears nothing from Dragonboat's own transport

@@ -22,13 +22,13 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Compactor shrinks the directory of a node on request, and creates the compactors of its groups.
+// Compactor shrinks the directory of a node on request, and creates the policies of its groups.
 type Compactor struct {
 	env Env
 
-	turn    chansync.KeyedMutex // lets one call of Compact run at a time
-	groupID atomic.Uint64       // the group whose snapshots pack thoroughly; 0 if none
-	cramped atomic.Bool         // such a snapshot has left blocks as they are for lack of disk space
+	running     chansync.KeyedMutex // lets one call of Compact run at a time
+	groupID     atomic.Uint64       // the group whose snapshots pack thoroughly; 0 if none
+	lackedSpace atomic.Bool         // the running Compact has skipped work for lack of disk space
 }
 
 // Env is what compaction needs from its node.
@@ -42,11 +42,11 @@ type Env struct {
 	Host          *rafthost.Host
 	Stopper       *stopper.Stopper
 
-	// Groups returns the compactors of the groups of which the node has a replica.
+	// Groups returns the policies of the groups of which the node has a replica.
 	Groups func() []*Policy
 }
 
-// New returns the compaction of a node.
+// New returns the compactor of a node.
 func New(env Env) *Compactor { return &Compactor{env: env} }
 
 // Compact does what replicate.Node.Compact describes.
@@ -73,7 +73,7 @@ func (c *Compactor) Compact(ctx context.Context) error {
 }
 
 func (c *Compactor) shrink(ctx context.Context) error {
-	end := c.turn.Lock(ctx, 0)
+	end := c.running.Lock(ctx, 0)
 	if end == nil {
 		return ctx.Err()
 	}
@@ -84,11 +84,11 @@ func (c *Compactor) shrink(ctx context.Context) error {
 		return ctx.Err()
 	}
 	defer c.groupID.Store(0)
-	c.cramped.Store(false)
+	c.lackedSpace.Store(false)
 	for _, g := range c.env.Groups() {
 		c.groupID.Store(g.groupID)
 		if err := g.shrink(ctx); errors.Is(err, storage.ErrDiskFull) {
-			c.cramped.Store(true) // the other groups may free space
+			c.lackedSpace.Store(true) // the other groups may free space
 		} else if err != nil {
 			return err
 		}
@@ -98,7 +98,7 @@ func (c *Compactor) shrink(ctx context.Context) error {
 			return err
 		}
 	}
-	if c.cramped.Load() {
+	if c.lackedSpace.Load() {
 		return fmt.Errorf("no space for snapshots or copies in %s: %w", c.env.Dir, storage.ErrDiskFull)
 	}
 	return nil
@@ -114,7 +114,8 @@ func (c *Policy) shrink(ctx context.Context) error {
 		option := dragonboat.SnapshotOption{OverrideCompactionOverhead: true}
 		if needed := c.needed(space, time.Now()); needed < index {
 			option.CompactionIndex = needed
-		} else if needed < index+rafthost.CompactionOverhead && index > 1 { // the snapshot may be of a later entry than a follower has
+			// The snapshot may be taken at a later index than the follower has reached, so the cut must be explicit.
+		} else if needed < index+rafthost.CompactionOverhead && index > 1 {
 			option.CompactionIndex = index - 1
 		}
 		attempt, cancel := context.WithTimeout(ctx, time.Hour) // Dragonboat wants a deadline
@@ -138,7 +139,7 @@ func (c *Policy) shrink(ctx context.Context) error {
 			if index == c.replica.SnapshotIndex() {
 				return nil
 			}
-		default: // Dragonboat takes no second snapshot at one entry. A note means nothing.
+		default: // Dragonboat takes no second snapshot at the same index, so advance it with an empty note.
 			session := c.env.Host.NodeHost().GetNoOPSession(c.groupID)
 			_, _ = c.env.Host.Propose(session, raftentry.Note{}.Encode(), c.env.Timing.Request()) // the next round repeats it
 		}
@@ -151,7 +152,8 @@ func (c *Policy) shrink(ctx context.Context) error {
 	return nil
 }
 
-// awaitCut reports whether the log is cut up to an entry soon. It is not if compact has asked for less meanwhile.
+// awaitCut waits a limited time until the log is cut up to an index, and reports whether it is. The cut fails to come if Step has requested
+// a snapshot with a lower cut meanwhile.
 func (c *Policy) awaitCut(ctx context.Context, to uint64) bool {
 	for range 5 * flowcontrol.ResendRTT {
 		before, _ := c.log.StoredRange()
@@ -173,12 +175,12 @@ func (c *Compactor) PacksThoroughly(groupID uint64) bool {
 	return c.groupID.Load() == groupID
 }
 
-// RoomToPack reports whether Compact may write so many bytes. The blocks that they replace are freed only after the snapshot, so it must
-// not take the space of publishes.
+// RoomToPack reports whether Compact may write packs of the given size. The blocks that they replace are freed only after the snapshot, so
+// the packs must not take the space that publishes need.
 func (c *Compactor) RoomToPack(bytes int64) bool {
 	if c.env.Space.Measure().Headroom > bytes {
 		return true
 	}
-	c.cramped.Store(true)
+	c.lackedSpace.Store(true)
 	return false
 }

@@ -12,23 +12,21 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
 )
 
-// When a group takes a snapshot, and how much of its log stays then.
-
 const (
-	MaxLogBytes  = 8 << 30     // bytes of log that may stay for a node that catches up
-	IdleLogBytes = 1 << 20     // bytes that an idle group may keep without need
-	idleAfter    = time.Minute // without a command
+	MaxLogBytes  = 8 << 30     // the most log that a group keeps for a follower that catches up
+	IdleLogBytes = 1 << 20     // the garbage that an idle group may keep
+	idleAfter    = time.Minute // a group is idle after this time without a command
 )
 
-// Policy decides when one group takes a snapshot, and how much of its log stays. Only the goroutine of the log calls compact.
+// Policy decides when one group takes a snapshot, and how much of its log stays. Only the goroutine of the log calls Step.
 type Policy struct {
 	env     *Env
 	groupID uint64
 	replica *fsm.Replica
 	log     Log
 
-	snapshot time.Time // no request for a snapshot before
-	idle     idleState
+	nextRequestAt time.Time // the earliest time for the next snapshot request
+	idle          idleState
 }
 
 // Log is what a Policy needs from the log of its group.
@@ -43,7 +41,7 @@ type Log interface {
 	ProposeNote(n raftentry.Note) bool
 }
 
-// NewPolicy returns the compactor for the log of a group.
+// NewPolicy returns the policy for the log of a group.
 func (c *Compactor) NewPolicy(groupID uint64, r *fsm.Replica, log Log) *Policy {
 	return &Policy{env: &c.env, groupID: groupID, replica: r, log: log}
 }
@@ -51,27 +49,27 @@ func (c *Compactor) NewPolicy(groupID uint64, r *fsm.Replica, log Log) *Policy {
 // SnapshotDue reports whether the group has applied enough to be worth a snapshot. Anyone may call it.
 func (c *Policy) SnapshotDue() bool { return c.replica.WantsSnapshot(c.env.SnapshotBytes) }
 
-// idleState is what a compactor knows about a group that may be idle.
+// idleState is what a policy knows about a group that may be idle.
 type idleState struct {
-	commands uint64    // that were applied,
-	since    time.Time // and since when they are so many
+	commands uint64    // the number of applied commands at the last step
+	since    time.Time // when that number last changed
 	episode  int       // diskspace.State.Episode at the last cut for a degraded member
 }
 
 // Step requests a snapshot if one is due. It returns after what time it must be called again.
 func (c *Policy) Step(now time.Time) (again time.Duration) {
-	if now.Before(c.snapshot) || c.replica.IsRestoring() {
+	if now.Before(c.nextRequestAt) || c.replica.IsRestoring() {
 		return time.Second
 	}
 	index, space := c.replica.AppliedIndex(), c.env.Space.State()
 	b, inLog := c.replica.BodiesInLog()
 	if inLog && b.TakeAborted() {
-		c.snapshot = now.Add(c.env.Timing.Request())
+		c.nextRequestAt = now.Add(c.env.Timing.Request())
 		return time.Second
 	}
 	cut, due := c.usualCut(index, now)
 	if r := c.replica; !inLog && space.Full && r.BytesSinceSnapshot()+r.SnapshotBytes() > IdleLogBytes && r.Bodies().Len() == 0 {
-		// its snapshots have the bodies, so one fits only when the group is drained
+		// The snapshots contain the bodies, so on a full disk one fits only when the group is drained.
 		cut = max(index, 1) - 1
 		due = true
 	}
@@ -92,26 +90,27 @@ func (c *Policy) Step(now time.Time) (again time.Duration) {
 	}
 	option := dragonboat.SnapshotOption{CompactionIndex: cut}
 	option.OverrideCompactionOverhead = option.CompactionIndex > 0
-	c.snapshot = now.Add(snapshotPause)
+	c.nextRequestAt = now.Add(snapshotPause)
 	if space.Tight {
-		c.snapshot = now.Add(c.env.Timing.RTT) // a fast log would fill a small disk meanwhile
+		c.nextRequestAt = now.Add(c.env.Timing.RTT) // a fast log would fill a small disk meanwhile
 	}
 	if index == c.replica.SnapshotIndex() {
 		if space.Degraded {
 			return time.Second // it would not store the note
 		}
-		c.log.ProposeNote(raftentry.Note{}) // it means nothing, but Dragonboat takes no second snapshot at one entry
+		// Dragonboat takes no second snapshot at the same index. An empty note advances the index, and has no other effect.
+		c.log.ProposeNote(raftentry.Note{})
 		return time.Second
 	}
 	c.idle.since = now
-	// An error does no harm, for example because a snapshot is running. compact asks again.
+	// An error does no harm, for example because a snapshot is running. A later step asks again.
 	_, _ = c.env.Host.NodeHost().RequestSnapshot(c.groupID, option, time.Minute)
 	return time.Second
 }
 
 const snapshotPause = 250 * time.Millisecond
 
-// usualCut reports whether a snapshot is due while there is enough disk space, and up to which index the log can go then.
+// usualCut reports whether a snapshot is due if disk space is no concern, and returns the index up to which the log can then be cut.
 func (c *Policy) usualCut(index uint64, now time.Time) (cut uint64, due bool) {
 	if !c.SnapshotDue() {
 		if !c.idleWithGarbage(now) {
@@ -126,7 +125,8 @@ func (c *Policy) usualCut(index uint64, now time.Time) (cut uint64, due bool) {
 	return cut, true
 }
 
-// cutForSpace is usualCut for when this node is short of disk space, or another one is degraded. The index is at least 1.
+// cutForSpace is like usualCut, for when this node is short of disk space or another node is degraded. pays reports whether the snapshot
+// frees enough to be worth it. If so, cut is at least 1.
 func (c *Policy) cutForSpace(b *bodystore.InLog, space *diskspace.State, index uint64, now time.Time) (cut uint64, pays bool) {
 	logged, freed, saved := b.LogBytes(), b.FreedBytes(), c.replica.SnapshotBytes()
 	needed := min(c.needed(space, now), index-1)
@@ -135,7 +135,8 @@ func (c *Policy) cutForSpace(b *bodystore.InLog, space *diskspace.State, index u
 	// if the log is cut.
 	if len(space.DegradedPeers) > 0 {
 		slack := space.SegmentBytes / 16 // twice this must fit into the one segment that such a member has left
-		// Transfers that broke may have left it less than that, and no further command may come to a group that is drained.
+		// Broken transfers may have left the member with less space than that, and a drained group may get no further command. So there is
+		// no slack for a newly degraded member, or for one that lacked space for the snapshot of a drained group.
 		if c.idle.episode != space.Episode || freed > 0 && b.Size() == 0 && space.Lacked(c.groupID) {
 			slack = 0
 		}
@@ -174,7 +175,7 @@ func (c *Policy) needed(space *diskspace.State, now time.Time) uint64 {
 	return c.env.Followers.Needed(c.groupID, now)
 }
 
-// idleWithGarbage reports whether the group is idle, and keeps more without need than its messages take.
+// idleWithGarbage reports whether the group is idle, and its log is larger than IdleLogBytes + 2 × the size of its messages.
 func (c *Policy) idleWithGarbage(now time.Time) bool {
 	if n := c.replica.AppliedCommands(); n != c.idle.commands || c.idle.since.IsZero() {
 		c.idle.commands = n

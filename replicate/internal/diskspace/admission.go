@@ -12,16 +12,16 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Which proposals a node accepts when disk space is short. The rules are those of a single process: what adds data is refused at
-// Config.MinFreeDisk, what moves a message goes on for longer, and all else is always accepted.
+// This file decides which proposals a node accepts when disk space is short. The rules are those of a single process. Proposals that add
+// data are refused at Config.MinFreeDisk, those that move a message are accepted for longer, and all others are always accepted.
 //
 // All nodes propose, and between two reports none knows what the others do. So each may have only its share of the headroom on its way
 // into the logs. A proposal beyond that waits for the next measurement.
 
 func headroomOf(r peers.SpaceReport) int64 { return r.Headroom }
 
-// quorumOf returns how many bytes a majority of a group's voters has, by the measure of. While fewer are up, that is the least that these
-// have.
+// quorumOf returns the number of bytes that a majority of a group's voters has at least. The function of selects the measure, such as the
+// headroom. If fewer than a majority are up, the result is the minimum among those that are.
 func (s *Monitor) quorumOf(state *State, groupID uint64, of func(peers.SpaceReport) int64) int64 {
 	var all []int64
 	add := func(r peers.SpaceReport) {
@@ -44,13 +44,14 @@ func (s *Monitor) quorumOf(state *State, groupID uint64, of func(peers.SpaceRepo
 	return all[max(len(all)-len(voters)/2-1, 0)]
 }
 
-// refusals say why proposals are refused; nil: they are not.
+// refusals has the errors for publishes and for moves. Each is nil while such proposals are accepted.
 type refusals struct{ publishes, moves error }
 
-// ample is the headroom from which on it is not worth finding out which groups of a placed cluster depend on a node.
-const ample = 1 << 30
+// ampleBytes is the space above which a node cannot limit any group, so the groups of a placed cluster need not be checked one by one.
+const ampleBytes = 1 << 30
 
-// limitProposals completes a state and makes it the current one. done is how many bytes of this node's proposals the state accounts for.
+// limitProposals adds the refusals to a state, makes it the current state, and sets the limits. done is how many bytes of this node's
+// proposals the measurement already includes.
 func (s *Monitor) limitProposals(state *State, done int64, low *storage.LowDiskError) {
 	lacking := func(groupID uint64, of func(peers.SpaceReport) int64) error {
 		var full []uint64
@@ -90,7 +91,7 @@ func (s *Monitor) limitProposals(state *State, done int64, low *storage.LowDiskE
 	s.moveLimit.Store(moves)
 }
 
-// minQuorum returns at most the least quorumOf among the groups of a placed cluster that have space, and calls full for the others.
+// minQuorum returns a lower bound of quorumOf for the groups of a placed cluster that have space. It calls full for each other group.
 func (s *Monitor) minQuorum(state *State, of func(peers.SpaceReport) int64, full func(groupID uint64)) int64 {
 	least := int64(Unlimited)
 	for _, r := range state.Peers {
@@ -99,7 +100,7 @@ func (s *Monitor) minQuorum(state *State, of func(peers.SpaceReport) int64, full
 			least = 0
 		}
 	}
-	if least >= ample {
+	if least >= ampleBytes {
 		return least
 	}
 	least = Unlimited
@@ -125,9 +126,9 @@ func AddsData(p bourse.Proposal) bool {
 
 // Admit decides whether a proposal may enter the log of a group now. It returns the error for a proposal that is refused. wait says that
 // this node has used up its share, so the caller should call AwaitShare and ask again. If blocked is not nil, it is the error for all
-// proposals that add data to the group. After a success the caller must call spend.
+// proposals that add data to the group. After a success the caller must call Spend.
 //
-// admit is called for every proposal, and takes no lock.
+// Admit is called for every proposal, and takes no lock.
 func (s *Monitor) Admit(groupID uint64, p bourse.Proposal, blocked error) (wait bool, _ error) {
 	state := s.State()
 	group := state.groups[groupID]

@@ -9,7 +9,7 @@
 //   - Degraded: the log is down to its reserve of one segment. That happens to a small disk while the others go on. The node drops
 //     incoming entries until it has space again, which a small snapshot can bring about. See receive.go.
 //
-// Long before that, groups stop keeping log that they do not need. See package compaction.
+// Long before either limit, groups stop keeping log that they do not need. See package compaction.
 //
 // Monitor.Run is the only goroutine, but a measurement also runs on the goroutine of a connection that needs one. The lock of a measurement
 // is taken before the locks of the groups, and the other lock is a leaf. Admitting a proposal takes no lock.

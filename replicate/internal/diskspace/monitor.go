@@ -26,11 +26,11 @@ import (
 
 const (
 	DefaultMinFree  = 64 << 20
-	snapshotsAtOnce = 4                     // Dragonboat's workers for them
+	snapshotsAtOnce = 4                     // the number of Dragonboat's snapshot workers
 	Unlimited       = math.MaxInt64 / 16    // the space of a disk about which nothing is known
-	spaceRTT        = 2                     // between two measurements
-	calmRTT         = 20                    // for so long a disk must have space before its problem is over
-	resendRTT       = flowcontrol.ResendRTT // between two attempts to send something to a degraded member
+	measureRTT      = 2                     // RTTs between two measurements
+	clearRTT        = 20                    // RTTs for which a disk must have space before its problem is cleared
+	resendRTT       = flowcontrol.ResendRTT // RTTs between two attempts to send to a degraded member
 )
 
 // State is the result of a measurement. It is never modified.
@@ -38,21 +38,21 @@ type State struct {
 	peers.SpaceReport
 	// Peers has the other members that are up. Room and Headroom are reduced by what this node has written since the report.
 	Peers         map[uint64]peers.SpaceReport
-	DegradedPeers map[uint64]peers.SpaceReport // some of these
+	DegradedPeers map[uint64]peers.SpaceReport // the degraded members among Peers
 	Episode       int                          // grows when a further member is degraded
 
-	PublishErr, moveErr error               // why such proposals are refused; nil: they are not
-	groups              map[uint64]refusals // likewise for single groups of a placed cluster, whose hosts lack space
-	spared              bool                // the others are a majority that has its reserve
+	PublishErr, moveErr error               // why publishes and moves are refused, or nil
+	groups              map[uint64]refusals // the same for each group of a placed cluster whose hosts lack space
+	dispensable         bool                // the other nodes are a majority with enough room, so they can do without this one
 	Dropping            bool                // incoming entries are dropped
-	scarce              bool                // the log says so
-	CanSnapshot         bool                // there is space to begin one
+	scarce              bool                // the log reports that it is short of space
+	CanSnapshot         bool                // there is space to begin a snapshot
 
 	SegmentBytes int64 // size of a file of the log
 
 	Tight           bool  // the logs are large for the headroom
-	Keep            int64 // bytes of garbage that a group may then keep in its log,
-	KeepForFollower int64 // and for a follower that lags
+	Keep            int64 // bytes of garbage that a group may keep in its log while Tight is set
+	KeepForFollower int64 // the same for garbage that a lagging follower still needs
 }
 
 // Lacked reports whether another member had no space for a snapshot of a group.
@@ -78,7 +78,7 @@ type Monitor struct {
 	state                   atomic.Pointer[State]
 	spent                   atomic.Int64 // bytes that this node has proposed
 	arrived                 atomic.Int64 // bytes of entries from other nodes since the last measurement
-	publishLimit, moveLimit atomic.Int64 // up to which value of spent such proposals are accepted
+	publishLimit, moveLimit atomic.Int64 // the values of spent up to which publishes and moves are accepted
 
 	measuring sync.Mutex // held during a measurement, and guards heard; taken before the locks of the groups
 	heard     map[uint64]heardReport
@@ -152,7 +152,7 @@ type Usage struct {
 	Snapshots int64 // bytes that the next snapshots take, as far as they are written at the same time
 }
 
-// New returns a space that refuses nothing, but makes publishes wait for the first measurement.
+// New returns a monitor that refuses nothing yet, but makes publishes wait for the first measurement.
 func New(env Env) *Monitor {
 	if env.Probe == nil {
 		env.Probe = storage.DiskSpace
@@ -194,7 +194,7 @@ func usageOf(groups []Group) (total Usage) {
 	return total
 }
 
-// heardReport is a hello, and how much the local log had written before that came.
+// heardReport is a member's hello, and how much the local log had written before the hello arrived.
 type heardReport struct {
 	hello   *peers.Hello
 	written int64
@@ -203,7 +203,8 @@ type heardReport struct {
 // State returns the last measurement.
 func (s *Monitor) State() *State { return cmp.Or(s.state.Load(), &unmeasured) }
 
-// reserve is the room that a node keeps while the others can do without it. Its last reserve is for votes and the records of snapshots.
+// reserve is the room that a node keeps free while the others can do without it. lastReserve is kept in any case, for votes and the records
+// of snapshots. ballast is the size of the file that reserves space for Dragonboat's own files.
 func (s *Monitor) reserve() int64     { return s.segment }
 func (s *Monitor) lastReserve() int64 { return s.segment / 16 }
 func (s *Monitor) ballast() int64     { return s.segment / 2 }
@@ -256,7 +257,7 @@ func (s *Monitor) Measure() *State {
 	s.measuring.Lock()
 	defer s.measuring.Unlock()
 	s.arrived.Store(0)
-	// In this order, so that a proposal which moves on meanwhile counts twice and never not at all.
+	// The order matters: a proposal that is stored meanwhile may be counted twice, but is never missed.
 	spent, logs := s.spent.Load(), s.env.Groups()
 	u := usageOf(logs)
 	d, total := s.measureDisk()
@@ -270,16 +271,16 @@ func (s *Monitor) Measure() *State {
 	next.Room = d.Prepared + max(d.Free-needs, 0)/s.segment*s.segment
 	next.Headroom = d.Free - needs - s.minFree
 	if s.env.Host.LogStore() != nil {
-		next.Headroom += d.Prepared - 2*s.segment // the log always prepares two
+		next.Headroom += d.Prepared - 2*s.segment // the log always preallocates two segments
 	} else {
 		next.Room = max(d.Free-needs, 0)
 	}
-	s.hearSpace(next, before, d.Written)
+	s.addPeerReports(next, before, d.Written)
 	next.CanSnapshot = s.env.Host.LogStore() == nil || d.Free >= s.segment || d.Free+datadir.BallastSize(s.env.Dir) >= s.lastReserve()
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.settleLocked(next, d, logs, time.Now(), s.env.Timing.RTT)
+	s.renewCreditLocked(next, d, logs, time.Now(), s.env.Timing.RTT)
 	next.Full = next.Headroom <= 0 || next.Degraded
 	next.Tight = s.env.Host.LogStore() != nil && next.Headroom < 2*u.Logged
 	next.Keep = max(next.Headroom/8, s.segment/4) / int64(max(len(logs), 1))
@@ -292,9 +293,9 @@ func (s *Monitor) Measure() *State {
 	return next
 }
 
-// hearSpace adds what the other members have reported. They store what this node stores, so a report is out of date by what the local log
-// has written since. A member of an earlier release reports nothing, and counts as having space.
-func (s *Monitor) hearSpace(next, before *State, written int64) {
+// addPeerReports adds what the other members have reported. They store the same entries as this node, so each report is reduced by what the
+// local log has written since it arrived. A member of an earlier release reports nothing, and counts as having space.
+func (s *Monitor) addPeerReports(next, before *State, written int64) {
 	next.Peers = map[uint64]peers.SpaceReport{}
 	next.DegradedPeers = map[uint64]peers.SpaceReport{}
 	next.Episode = before.Episode
@@ -310,8 +311,8 @@ func (s *Monitor) hearSpace(next, before *State, written int64) {
 			}
 			r = v.Hello.Space
 			if since := written - s.heard[node].written; !r.Degraded {
-				r.Room = r.Room - since
-				r.Headroom = r.Headroom - since
+				r.Room -= since
+				r.Headroom -= since
 			}
 		}
 		next.Peers[node] = r
@@ -323,7 +324,7 @@ func (s *Monitor) hearSpace(next, before *State, written int64) {
 		}
 	}
 	s.heard[0] = heardReport{written: written}
-	spared := func(groupID uint64) bool {
+	dispensable := func(groupID uint64) bool {
 		voters, reserves := s.env.Cluster.VotersIn(groupID), 0
 		for node := range voters {
 			if r, up := next.Peers[node]; up && !r.Degraded && r.Room >= 2*s.reserve() {
@@ -332,16 +333,16 @@ func (s *Monitor) hearSpace(next, before *State, written int64) {
 		}
 		return reserves > len(voters)/2
 	}
-	next.spared = spared(1)
-	if next.Room < ample { // else nothing depends on it
+	next.dispensable = dispensable(1)
+	if next.Room < ampleBytes { // with ample room the result does not matter
 		for _, g := range s.env.Cluster.Layout().All() {
-			next.spared = next.spared && (!s.env.Cluster.VotesIn(g.ID, s.env.NodeID) || spared(g.ID))
+			next.dispensable = next.dispensable && (!s.env.Cluster.VotesIn(g.ID, s.env.NodeID) || dispensable(g.ID))
 		}
 	}
 }
 
-// Degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, or while so many
-// of these have none that there is no majority. Else it returns nil.
+// Degraded returns an error that matches bourse.ErrDiskFull while this node has too little disk space to keep up with the others, or while
+// so many other nodes are degraded that there is no majority. Otherwise it returns nil.
 func (s *Monitor) Degraded() error {
 	switch state := s.State(); {
 	case state.Degraded:

@@ -13,15 +13,15 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// What a node stores when its disk is nearly full. Dragonboat ends the process after a failed write, so entries and snapshots that
-// would not fit must not reach it. For Raft, dropping them is the same as a bad network.
+// This file decides what a node stores when its disk is nearly full. Dragonboat ends the process after a failed write, so entries and
+// snapshots that would not fit must not reach it. For Raft, dropping them is the same as a bad network.
 
 // intake accounts for what Dragonboat was given and may not have written yet. Monitor.mu guards it.
 type intake struct {
 	credit    int64 // bytes of entries that may still be passed on
 	unwritten int64 // bytes of entries that were passed on, and are not known to be written
-	written   int64 // by the log, at the last measurement
-	blocked   int64 // cost of the entry that was last dropped, while it would not fit
+	written   int64 // bytes that the log had written at the last measurement
+	blocked   int64 // cost of the last entry that was dropped, until there is room for it
 
 	arriving map[uint64]arrival      // by group
 	lacking  map[uint64]uint64       // the groups whose snapshots were refused, and what their replicas had applied then
@@ -39,11 +39,12 @@ type arrival struct {
 // needs returns the room that the snapshot will still take. A file takes it twice, since it is copied to the log.
 func (a arrival) needs() int64 { return a.received + 2*a.left + a.blocks }
 
-// entryCost is how much room an entry may take: it can leave as much unused at the end of a segment.
+// entryCost returns the most room that an entry can take. That is twice its size, since an entry that does not fit into a segment leaves
+// the rest of that segment unused.
 func entryCost(e *pb.Entry) int64 { return 2 * int64(len(e.Cmd)+raftentry.MinCountedBytes/2) }
 
-// settleLocked renews the credit from a measurement, and decides whether the node is degraded.
-func (s *Monitor) settleLocked(state *State, d storage.Space, logs []Group, now time.Time, rtt time.Duration) {
+// renewCreditLocked renews the credit from a measurement, and decides whether the node is degraded.
+func (s *Monitor) renewCreditLocked(state *State, d storage.Space, logs []Group, now time.Time, rtt time.Duration) {
 	s.unwritten = max(s.unwritten-2*(d.Written-s.written), 0)
 	s.written = d.Written
 	if d.Idle {
@@ -62,7 +63,7 @@ func (s *Monitor) settleLocked(state *State, d storage.Space, logs []Group, now 
 
 	// If the majority depends on this node, publishes are refused by now. Its reserve is then for the acks that drain the cluster.
 	floor := s.lastReserve()
-	if state.spared {
+	if state.dispensable {
 		floor = s.reserve()
 	}
 	needed := floor + s.blocked
@@ -100,14 +101,15 @@ func (s *Monitor) take(entries []pb.Entry) int {
 			s.blocked = cost
 			return i
 		}
-		s.credit = s.credit - cost
-		s.unwritten = s.unwritten + cost
+		s.credit -= cost
+		s.unwritten += cost
 		s.NoteIncoming(len(entries[i].Cmd))
 	}
 	return len(entries)
 }
 
-// DropUnstorable drops the entries for which this node has no room. It also keeps a leader from sending to a degraded member in vain.
+// DropUnstorable drops the entries for which this node has no room. It also keeps a leader from sending a degraded member what that member
+// cannot store.
 func (s *Monitor) DropUnstorable(all []pb.Message) []pb.Message {
 	if !s.env.Host.Running() {
 		return all
@@ -133,12 +135,12 @@ func (s *Monitor) DropUnstorable(all []pb.Message) []pb.Message {
 				m.Entries = m.Entries[:fit]
 			}
 		case pb.RequestPreVoteResp, pb.TimeoutNow:
-			if state.Dropping && state.spared { // it must not become the leader
+			if state.Dropping && state.dispensable { // it must not become the leader
 				continue
 			}
 		case pb.HeartbeatResp:
 			if len(state.DegradedPeers) > 0 && !s.worthSending(m, state) {
-				// see flowcontrol.Throttle
+				// This answer shows that the follower is alive, and makes the leader send nothing. See flowcontrol.Throttle.
 				m.Type = pb.ReplicateResp
 				m.LogIndex = 0
 			}
@@ -152,7 +154,8 @@ func (s *Monitor) DropUnstorable(all []pb.Message) []pb.Message {
 	return all[:kept]
 }
 
-// worthSending reports whether Dragonboat may get the answer to a heartbeat, which makes it send what that follower lacks.
+// worthSending reports whether Dragonboat should get a follower's answer to a heartbeat. The answer makes Dragonboat send what the follower
+// lacks.
 func (s *Monitor) worthSending(m *pb.Message, state *State) bool {
 	node := s.env.Cluster.NodeOf(m.From)
 	r, degraded := state.DegradedPeers[node]
@@ -197,9 +200,9 @@ func (s *Monitor) RoomForBlocks(groupID uint64, received, left, file int64) bool
 	})
 }
 
-// roomForSnapshot reports whether a snapshot may go on that still writes so many bytes to files. next returns its state, and its whole
-// size. One that is small, or frees more than it takes, may use the reserve and the ballast: that is how a degraded node learns that its
-// messages are gone.
+// roomForSnapshot reports whether there is room for the rest of an arriving snapshot, which still has to write the given bytes to files.
+// next returns the new state of the arrival, and the total size of the snapshot. A snapshot that is small, or frees more than it takes, may
+// use the reserve and the ballast. That is how a degraded node learns that its messages were consumed.
 func (s *Monitor) roomForSnapshot(groupID uint64, files int64, next func(before arrival) (a arrival, total int64)) bool {
 	if !s.env.Host.Running() {
 		return true
@@ -221,7 +224,7 @@ func (s *Monitor) roomForSnapshot(groupID uint64, files int64, next func(before 
 	if total <= small {
 		// The blocks of a transfer that breaks stay in the log as garbage, so as much must be left for a later, smaller snapshot.
 		floor = s.lastReserve()/2 + a.blocks
-		free = free + ballast/2
+		free += ballast / 2
 	}
 	if free < files || state.Room-floor-others-s.unwritten < a.needs() {
 		delete(s.arriving, groupID)

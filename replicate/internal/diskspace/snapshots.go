@@ -31,6 +31,7 @@ func (s *Monitor) WithinFreeSpace(state io.WriterTo, aborted func()) io.WriterTo
 	return &boundedState{space: s, state: state, aborted: aborted}
 }
 
+// boundedState passes the state of a machine to a snapshot file, and checks the free space as it goes.
 type boundedState struct {
 	space   *Monitor
 	state   io.WriterTo
@@ -54,7 +55,7 @@ func (t *boundedState) WriteTo(w io.Writer) (int64, error) {
 
 func (t *boundedState) Write(b []byte) (int, error) {
 	const (
-		buffered   = 2 << 20 // by Dragonboat, which writes that even if the snapshot is given up
+		buffered   = 2 << 20 // Dragonboat buffers this much, and writes it even if the snapshot is given up
 		checkEvery = 64 << 10
 	)
 	t.written += int64(len(b))

@@ -13,26 +13,26 @@ import (
 // watcher acts on measurements. Run owns it.
 type watcher struct {
 	space  *Monitor
-	told   peers.SpaceReport    // to the others
-	raised map[uint64]time.Time // when each member was last seen full; 0: too many were
+	last   peers.SpaceReport    // the report as of the last measurement, to detect changes
+	raised map[uint64]time.Time // when each member was last seen full; the key 0 stands for the whole cluster
 	roomy  time.Time            // when this node last had space, or a majority had none
 }
 
 func (w *watcher) act(state *State, now time.Time) {
 	s := w.space
-	if state.Full != w.told.Full || state.Degraded != w.told.Degraded {
+	if state.Full != w.last.Full || state.Degraded != w.last.Degraded {
 		s.env.Announce()
 	}
-	if state.Degraded && !w.told.Degraded { // its problem is mostly raised already, and only gets another text
+	if state.Degraded && !w.last.Degraded { // the problem is usually raised already, and a new text is not logged
 		s.env.Logger.Warn("this node is degraded: it has too little disk space to keep up with the others", "free", state.Free)
 	}
-	w.told = state.SpaceReport
+	w.last = state.SpaceReport
 	w.report(state, now)
 	if !state.Full || s.quorumOf(state, 1, headroomOf) <= 0 || w.roomy.IsZero() {
 		w.roomy = now
 	}
 	if s.env.Host.LogStore() != nil {
-		if state.Headroom < 4*s.segment || state.scarce { // so much garbage a busy log tolerates
+		if state.Headroom < 4*s.segment || state.scarce { // a busy log tolerates this much garbage
 			s.env.Host.LogStore().Reclaim()
 		}
 		if state.Free > 2*s.ballast() || state.Total == 0 {
@@ -71,7 +71,7 @@ func (w *watcher) report(state *State, now time.Time) {
 			"so drain the queues, free space, enlarge the volumes or start the missing members")
 	}
 	maps.DeleteFunc(w.raised, func(node uint64, at time.Time) bool {
-		over := now.Sub(at) > calmRTT*s.env.Timing.RTT
+		over := now.Sub(at) > clearRTT*s.env.Timing.RTT
 		if over {
 			s.env.Problems.Clear(problems.DiskFull, node)
 		}
@@ -79,16 +79,16 @@ func (w *watcher) report(state *State, now time.Time) {
 	})
 }
 
-// Run follows the free space until Close.
+// Run measures the free space and acts on it, until the stopper is stopped.
 func (s *Monitor) Run() {
 	w := watcher{space: s, raised: map[uint64]time.Time{}}
 	for {
 		pause := s.env.Timing.RTT
 		if s.env.Host.Running() {
 			w.act(s.Measure(), time.Now())
-			pause *= spaceRTT
+			pause *= measureRTT
 		}
-		if !s.env.Stopper.Sleep(s.env.Timing.RTT / 25) { // publishers that wait kick all the time
+		if !s.env.Stopper.Sleep(s.env.Timing.RTT / 25) { // limits the rate, since blocked publishers ask all the time
 			return
 		}
 		select {

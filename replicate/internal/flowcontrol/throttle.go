@@ -12,19 +12,19 @@ import (
 
 // Throttle keeps a leader from sending the same entries many times to a follower that is behind.
 //
-// Until the follower has accepted some, Dragonboat reads and sends up to 64 MiB of log again for each answer to a heartbeat. All
-// groups of the leader wait meanwhile. Their heartbeats then go out together, and each answer costs as much again. So one node that comes
-// back can cost all nodes their leaders and their sessions.
+// Until the follower has accepted some entries, Dragonboat reads and sends up to 64 MiB of log again for each answer to a heartbeat. All
+// groups of the leader wait meanwhile. Their delayed heartbeats then go out together, and each answer triggers another such read. So one
+// returning node can cost all nodes their leaders and their sessions.
 //
 // While entries are on their way, Throttle turns such answers into "the log matches up to index 0". That is always true. It tells the
 // leader that the follower is alive, and makes it send nothing.
 type Throttle struct {
 	rtt time.Duration // fixed
 
-	mu    sync.Mutex // guards below; leaf
-	quiet map[follower]time.Time
-	swept time.Time
-	needs map[raftio.NodeInfo]need
+	mu         sync.Mutex // guards below; leaf
+	mutedUntil map[follower]time.Time
+	swept      time.Time
+	needs      map[raftio.NodeInfo]need
 }
 
 // follower is a replica as the leader of one term sees it.
@@ -34,8 +34,8 @@ type follower struct{ groupID, node, term uint64 }
 func New(rtt time.Duration) *Throttle { return &Throttle{rtt: rtt} }
 
 const (
-	ResendRTT        = 40      // after so long without an answer entries count as lost
-	cheapResendBytes = 1 << 20 // fewer are cheap to send again
+	ResendRTT        = 40      // RTTs without an answer, after which entries count as lost
+	cheapResendBytes = 1 << 20 // smaller messages are cheap to resend, and are not throttled
 )
 
 // Sent notes messages that are written to another node.
@@ -43,7 +43,7 @@ func (c *Throttle) Sent(all []pb.Message, now time.Time) {
 	for i := range all {
 		if m := &all[i]; m.Type == pb.Replicate && pb.GetEntrySliceSize(m.Entries) >= cheapResendBytes {
 			c.mu.Lock()
-			c.quietLocked(follower{m.ShardID, m.To, m.Term}, now, ResendRTT*c.rtt)
+			c.muteLocked(follower{m.ShardID, m.To, m.Term}, now, ResendRTT*c.rtt)
 			c.mu.Unlock()
 		}
 	}
@@ -58,45 +58,46 @@ func (c *Throttle) Received(all []pb.Message, now time.Time) []pb.Message {
 		c.heardLocked(m, now)
 		switch f := (follower{m.ShardID, m.From, m.Term}); {
 		case m.Type == pb.ReplicateResp && m.Reject: // the leader answers with all that the follower lacks
-			c.quietLocked(f, now, ResendRTT*c.rtt)
+			c.muteLocked(f, now, ResendRTT*c.rtt)
 		case m.Type == pb.ReplicateResp:
-			if c.quiet[f].Sub(now) > c.rtt { // it has got a piece, and the next one would wait for a heartbeat
+			// The follower has accepted some entries. Add an answer to a heartbeat, so that the leader sends the next ones now.
+			if c.mutedUntil[f].Sub(now) > c.rtt {
 				all = append(all, pb.Message{Type: pb.HeartbeatResp, ShardID: m.ShardID, From: m.From, To: m.To, Term: m.Term})
 			}
-			delete(c.quiet, f)
+			delete(c.mutedUntil, f)
 		case m.Type != pb.HeartbeatResp, m.Hint != 0: // a read waits for an answer with a hint
-		case now.Before(c.quiet[f]):
+		case now.Before(c.mutedUntil[f]):
 			m.Type = pb.ReplicateResp
 			m.LogIndex = 0
-		default: // one of several that come together is enough
-			c.quietLocked(f, now, c.rtt/2)
+		default: // of several answers that arrive together, only the first passes
+			c.muteLocked(f, now, c.rtt/2)
 		}
 	}
 	return all
 }
 
-func (c *Throttle) quietLocked(f follower, now time.Time, d time.Duration) {
-	if now.Sub(c.swept) > time.Minute { // else past terms and closed groups would stay
+func (c *Throttle) muteLocked(f follower, now time.Time, d time.Duration) {
+	if now.Sub(c.swept) > time.Minute { // otherwise past terms and closed groups would stay for ever
 		current := map[follower]time.Time{}
-		for f, until := range c.quiet {
+		for f, until := range c.mutedUntil {
 			if now.Before(until) {
 				current[f] = until
 			}
 		}
-		c.quiet = current
+		c.mutedUntil = current
 		c.swept = now
 	}
-	c.quiet[f] = now.Add(d)
+	c.mutedUntil[f] = now.Add(d)
 }
 
-// need is the entry behind which a follower goes on. If the leader cut its log beyond that, the follower would need one snapshot after the
-// other for as long as the group is busy.
+// need is the last entry that a follower has, or will have after the snapshot that it is receiving. If the leader cut its log beyond that
+// entry, the follower would need one snapshot after another for as long as the group is busy.
 type need struct {
 	index uint64
 	heard time.Time
 }
 
-// needRTT is after how long without a word a follower needs nothing.
+// needRTT is the number of RTTs of silence after which no log is kept for a follower.
 const needRTT = 200
 
 func (c *Throttle) needLocked(id raftio.NodeInfo, index uint64, now time.Time) {
@@ -141,7 +142,8 @@ func (c *Throttle) Needed(groupID uint64, now time.Time) uint64 {
 	return max(index, 1)
 }
 
-// Acked is raftlog.Options.Acked.
+// Acked implements raftlog.Options.Acked. It guesses for which follower a read from the index low is: the one that has confirmed most below
+// low, among those that have answered recently. It returns that follower and its confirmed index, or zeros.
 func (c *Throttle) Acked(groupID, low uint64) (follower, index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
-// Goal: of the answers to heartbeats, those reach the leader that it needs to repeat lost entries, and no more. Method: scripts, in which
-// "passes" and "muted" are answers with their outcome.
+// Goal: the leader gets only those answers to heartbeats that it needs to resend lost entries. Method: scripts, in which "passes" and
+// "muted" each stand for an answer and its expected fate.
 func TestCatchUpsSendOnce(t *testing.T) {
 	const rtt = 50 * time.Millisecond
 	for _, script := range []string{
@@ -52,8 +52,8 @@ func TestCatchUpsSendOnce(t *testing.T) {
 				now = now.Add(map[string]time.Duration{"tick": rtt, "lost": ResendRTT * rtt, "hour": time.Hour}[step])
 			}
 		}
-		if strings.Contains(script, "hour") && len(c.quiet) != 1 {
-			t.Errorf("%s: %d followers are remembered", script, len(c.quiet))
+		if strings.Contains(script, "hour") && len(c.mutedUntil) != 1 {
+			t.Errorf("%s: %d followers are remembered", script, len(c.mutedUntil))
 		}
 	}
 }

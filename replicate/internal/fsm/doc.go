@@ -1,5 +1,6 @@
-// Package fsm is the state machine that Dragonboat runs for each Raft group. It decides which entries count, passes their commands to a
-// bourse.Machine, and writes and restores snapshots. The metadata group also applies the member table and the layout here.
+// Package fsm is the state machine that Dragonboat runs for each Raft group. It filters out duplicate and out-of-order batches, passes the
+// commands of the others to a bourse.Machine, and writes and restores snapshots. The metadata group also applies the member table and the
+// layout here.
 //
 // Each batch is applied exactly once and in the order of its epoch or stream, however often and in whatever order it reaches the log. After
 // the same entry, all replicas have the same position and give the same answers. A snapshot is restored completely or refused.

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
-// changeLayout applies a raftentry.KindLayout. The machine has applied all commands before it.
+// changeLayout applies an entry of the kind raftentry.KindLayout. The machine must have applied all commands before that entry.
 func (r *Replica) changeLayout(payload []byte) (result uint64) {
 	var change layout.Change
 	if json.Unmarshal(payload[raftentry.HeaderBytes:], &change) != nil {

@@ -21,11 +21,12 @@ type memberState struct {
 
 // founding lists the Raft groups that began with the same replicas.
 type founding struct {
-	Replicas map[uint64]string `json:",omitempty"` // nil: those of Table.Origin
+	Replicas map[uint64]string `json:",omitempty"` // nil means Table.Origin
 	Groups   []uint64
 }
 
-// after returns the state after a raftentry.KindTable, or nil if another change came first. groups are those that exist now.
+// after returns the state after an entry of the kind raftentry.KindTable. It returns nil if the table in the entry is invalid, or another
+// change came first. groups lists the Raft groups that exist now.
 func (s *memberState) after(payload []byte, groups []uint64) *memberState {
 	next := &memberState{Table: new(membership.Table)}
 	if json.Unmarshal(payload[raftentry.HeaderBytes:], next.Table) != nil || !next.Table.Valid() ||
@@ -37,7 +38,7 @@ func (s *memberState) after(payload []byte, groups []uint64) *memberState {
 		f.Replicas = s.Table.Founders()
 		next.Foundings = slices.Clip(s.Foundings)
 	}
-	if next.Table.Replicas != 0 && next.Table.Converted != next.Table.Version { // the layout has their founders
+	if next.Table.Replicas != 0 && next.Table.Converted != next.Table.Version { // in a placed cluster the layout has the founders
 		groups = nil
 	}
 	for _, group := range groups {
@@ -52,7 +53,7 @@ func (s *memberState) after(payload []byte, groups []uint64) *memberState {
 	return next
 }
 
-// founders returns the replicas with which a Raft group begins; nil: the founders of the cluster.
+// founders returns the replicas with which a Raft group begins. nil means the founders of the cluster.
 func (s *memberState) founders(group uint64) map[uint64]string {
 	if s == nil || group == 1 {
 		return nil
@@ -65,7 +66,7 @@ func (s *memberState) founders(group uint64) map[uint64]string {
 	return s.Table.Founders()
 }
 
-// changeMembers applies a raftentry.KindTable. The machine has applied all commands before it.
+// changeMembers applies an entry of the kind raftentry.KindTable. The machine must have applied all commands before that entry.
 func (r *Replica) changeMembers(payload []byte) (result uint64) {
 	var groups []uint64
 	if c, ok := r.machine.(engine.Catalogue); ok {

@@ -13,15 +13,14 @@ const (
 	resultStale                // its epoch is over
 )
 
-// position is how far the order of batches has come. It is part of the replicated state: after the same entry it is
-// equal on all replicas.
+// position records which batches have been applied. It is part of the replicated state: after the same entry it is equal on all replicas.
 //
 //  1. epoch never decreases. It is the term of the leader that opened it.
 //  2. Exactly the batches 1 to seq of the epoch are applied, each once and in order.
 //  3. Once an epoch is over, no batch of it is applied any more.
 //
-// The batches of epochs go through the log of the leader, so one epoch at a time is enough to recognise repeats, however
-// many nodes and leaders there were. What all nodes propose is in streams, one for each node.
+// Only a leader proposes the batches of an epoch, so the latest epoch is enough to recognise duplicates, however many nodes and leaders
+// there were. When all nodes propose, each has a stream of its own.
 type position struct {
 	epoch    uint64
 	seq      uint64
@@ -31,8 +30,8 @@ type position struct {
 	layout   *layout.Layout // nil: the cluster is not placed or has no groups yet, or this is not the metadata group
 }
 
-// judge decides about a batch, and advances the position if the batch is accepted.
-func (p *position) judge(h raftentry.Header, payload []byte) uint64 {
+// advance returns the result for a batch, and advances the position if the batch is accepted.
+func (p *position) advance(h raftentry.Header, payload []byte) uint64 {
 	switch h.Kind {
 	case raftentry.KindBeginStream:
 		return p.streams.begin(h, raftentry.NodeOf(payload))
@@ -40,7 +39,7 @@ func (p *position) judge(h raftentry.Header, payload []byte) uint64 {
 		p.streams.forget(raftentry.NodeOf(payload))
 		return ResultApplied
 	case raftentry.KindStreamed:
-		result := p.streams.judge(h)
+		result := p.streams.advance(h)
 		if result == ResultApplied {
 			p.commands += uint64(h.Commands)
 		}

@@ -18,20 +18,21 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
-// Observer learns what happens to batches on this replica. An epoch may be the number of a stream. All calls are made
-// with Replica.mu held.
+// Observer learns what happens to batches on this replica. For a batch of a stream, epoch is the number of the stream. All calls are made
+// with the lock of the replica held.
 type Observer interface {
-	// applied: the commands of a batch were applied. entries contains their answers.
+	// Applied is called when the commands of a batch were applied. entries contains their answers.
 	Applied(epoch, seq uint64, entries []bourse.Entry)
-	// opened: epoch was opened, and all earlier epochs are over.
+	// Opened is called when an epoch was opened. All earlier epochs are over.
 	Opened(epoch uint64)
-	// began: the stream with that number has begun.
+	// Began is called when a stream has begun.
 	Began(stream uint64)
-	// noted: a note was in the log.
+	// Noted is called for each note of a handover in the log.
 	Noted(n raftentry.Note)
-	// gap: a batch was refused because one before it is missing.
+	// Gap is called when a batch was refused because an earlier one is missing.
 	Gap(epoch uint64, attempt uint32)
-	// skipped: a snapshot has replaced the state, without the commands up to there being applied. epoch is that of the snapshot.
+	// Skipped is called when a snapshot has replaced the state. Applied is never called for the batches that the snapshot includes. epoch
+	// is the last epoch in the snapshot.
 	Skipped(epoch uint64)
 }
 
@@ -42,29 +43,29 @@ type Replica struct {
 	observer Observer
 	env      Env
 
-	store  atomic.Pointer[bodystore.Store]  // a log has another store each time that it gets a replica
-	closed chan struct{}                    // closed by Close; replaced by renew
-	table  atomic.Pointer[membership.Table] // of position.members
+	store  atomic.Pointer[bodystore.Store]  // replaced each time that the log gets a new replica
+	closed chan struct{}                    // closed by Close; replaced by Renew
+	table  atomic.Pointer[membership.Table] // the table in position.members, for readers without the lock
 
-	bytes     atomic.Int64  // bytes of commands applied since the last snapshot
-	saved     atomic.Int64  // bytes of that snapshot
-	restoring atomic.Bool   // a snapshot is being restored
-	received  atomic.Bool   // the last snapshot has a file of bodies, which the next one frees
-	index     atomic.Uint64 // of the last entry that Update is done with
-	snapIndex atomic.Uint64 // index when the last snapshot was taken or restored
-	commands  atomic.Uint64 // applied since the start
+	sinceSnapshot atomic.Int64  // bytes of commands applied since the last snapshot
+	snapshotBytes atomic.Int64  // size of the last snapshot that was saved
+	restoring     atomic.Bool   // a snapshot is being restored
+	received      atomic.Bool   // the last snapshot came with a file of bodies, which the next snapshot frees
+	index         atomic.Uint64 // of the last entry that Update is done with
+	snapIndex     atomic.Uint64 // index when the last snapshot was taken or restored
+	commands      atomic.Uint64 // applied since the start
 
-	// mu is held during every call of the machine and of Proposal.Done, so that there is one at a time. See lock.
+	// mu is held during every call of the machine and of Proposal.Done, so that these calls never overlap. See Lock.
 	mu       chansync.Mutex
 	machine  bourse.Machine
 	detached bool // the machine is not called any more
-	retired  bool // the log has no replica, so Dragonboat's calls are those of one that is being stopped
+	retired  bool // the node has given up the replica, so Dragonboat's remaining calls are ignored
 	position position
 
 	logged int64  // bytes of entries since the start
-	marks  []mark // of the newest entries, in order
+	marks  []mark // places among the newest entries, in order, for CompactTo
 
-	// owned by Update
+	// Only Update uses these buffers.
 	entries []bourse.Entry
 	spans   []span
 }
@@ -87,34 +88,37 @@ type Env struct {
 	KeepsBodies func() bool
 }
 
-// mark is a place in the Raft log: so many bytes had been logged behind the entry at index.
+// mark is a place in the Raft log. logged is the total size of the entries up to and including index.
 type mark struct {
 	index  uint64
 	logged int64
 }
 
 const (
-	keptLog   = 64 << 20 // bytes of log that stay although a snapshot has them, for replicas that are a little behind
-	markBytes = 1 << 20  // between two marks
+	// keptLogBytes is how much log stays although a snapshot includes it, so that a replica which lags a little needs no snapshot.
+	keptLogBytes = 64 << 20
+	// markBytes is the distance between two marks.
+	markBytes = 1 << 20
 )
 
-// log notes an entry of the Raft log.
-func (r *Replica) log(index uint64, bytes int) {
+// noteEntry counts the size of an entry of the Raft log.
+func (r *Replica) noteEntry(index uint64, bytes int) {
 	r.logged += int64(bytes)
 	if n := len(r.marks); n > 0 && r.logged-r.marks[n-1].logged < markBytes {
 		return
 	}
 	r.marks = append(r.marks, mark{index, r.logged})
-	for len(r.marks) > 1 && r.logged-r.marks[1].logged >= keptLog {
+	for len(r.marks) > 1 && r.logged-r.marks[1].logged >= keptLogBytes {
 		r.marks = r.marks[1:]
 	}
 }
 
-// CompactTo returns the entry up to which the log can go; 0: less than keptLog was logged since the start.
+// CompactTo returns the index up to which the log can be cut so that keptLogBytes stay. It returns 0 if less than that was logged since the
+// start.
 func (r *Replica) CompactTo() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.marks) == 0 || r.logged-r.marks[0].logged < keptLog {
+	if len(r.marks) == 0 || r.logged-r.marks[0].logged < keptLogBytes {
 		return 0
 	}
 	return r.marks[0].index
@@ -127,18 +131,18 @@ type span struct {
 }
 
 const (
-	applyBytes   = 1 << 20 // so many bytes of commands are enough for one Apply
-	applyEntries = 8192    // so many commands are enough for one Apply
+	applyBytes   = 1 << 20 // Update calls Apply when it has collected this many bytes,
+	applyEntries = 8192    // or this many commands
 )
 
 var _ sm.IConcurrentStateMachine = (*Replica)(nil)
 
-// New returns the state machine of a group. It keeps bodies in memory until SetBodies is called. seen may be nil.
-func New(groupID uint64, m bourse.Machine, seen Observer, env Env) *Replica {
-	if seen == nil {
-		seen = unobserved{}
+// New returns the state machine of a group. It keeps bodies in memory until SetBodies is called. observer may be nil.
+func New(groupID uint64, m bourse.Machine, observer Observer, env Env) *Replica {
+	if observer == nil {
+		observer = unobserved{}
 	}
-	r := &Replica{groupID: groupID, machine: m, observer: seen, env: env, closed: make(chan struct{})}
+	r := &Replica{groupID: groupID, machine: m, observer: observer, env: env, closed: make(chan struct{})}
 	r.SetBodies(bodystore.NewInMemory())
 	return r
 }
@@ -158,7 +162,7 @@ func (r *Replica) layoutApplied(l *layout.Layout) {
 // Bodies returns the store of the commands that the machine keeps.
 func (r *Replica) Bodies() bodystore.Store { return *r.store.Load() }
 
-// SetBodies replaces that store. It must be called before Dragonboat starts the replica.
+// SetBodies replaces the store. It must be called before Dragonboat starts the replica.
 func (r *Replica) SetBodies(b bodystore.Store) { r.store.Store(&b) }
 
 // Update applies committed entries. It never returns an error: a refused batch is a result.
@@ -171,7 +175,7 @@ func (r *Replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	bytes := 0
 	for i := range entries {
 		e := &entries[i]
-		r.log(e.Index, max(len(e.Cmd), raftentry.MinCountedBytes))
+		r.noteEntry(e.Index, max(len(e.Cmd), raftentry.MinCountedBytes))
 		h := raftentry.ParseHeader(e.Cmd)
 		if h.Kind == raftentry.KindTable {
 			r.flush()
@@ -184,7 +188,7 @@ func (r *Replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 			continue
 		}
 		first := r.position.commands + 1
-		result := r.position.judge(h, e.Cmd)
+		result := r.position.advance(h, e.Cmd)
 		e.Result.Value = result
 		switch {
 		case result == resultGap:
@@ -235,7 +239,7 @@ func (r *Replica) flush() {
 	for i := range r.entries {
 		n += len(r.entries[i].Cmd)
 	}
-	r.bytes.Add(int64(max(n, len(r.spans)*raftentry.MinCountedBytes)))
+	r.sinceSnapshot.Add(int64(max(n, len(r.spans)*raftentry.MinCountedBytes)))
 	r.commands.Add(uint64(len(r.entries)))
 	clear(r.entries) // they point into Raft's buffers
 	r.entries = r.entries[:0]
@@ -249,7 +253,8 @@ type snapshotState struct {
 	bodystore.Captured
 }
 
-// PrepareSnapshot captures the state for SaveSnapshot. It returns no error, since Dragonboat cannot go on after one: SaveSnapshot does.
+// PrepareSnapshot captures the state for SaveSnapshot. It never returns an error, since Dragonboat cannot continue after one. SaveSnapshot
+// returns the error instead.
 func (r *Replica) PrepareSnapshot() (any, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -262,7 +267,7 @@ func (r *Replica) PrepareSnapshot() (any, error) {
 		aborted := fmt.Errorf("%w: replicate: snapshot of shard %d: %s", sm.ErrSnapshotAborted, r.groupID, err.Error())
 		return snapshotState{failed: aborted}, nil
 	}
-	r.bytes.Store(0)
+	r.sinceSnapshot.Store(0)
 	r.received.Store(false)
 	r.snapIndex.Store(r.index.Load())
 	m := snapshotState{position: r.position, Captured: bodystore.Captured{Machine: w}}
@@ -282,7 +287,7 @@ func (r *Replica) SaveSnapshot(prepared any, w io.Writer, _ sm.ISnapshotFileColl
 	}
 	counted := &counter{to: w}
 	err := writeSnapshot(counted, m, stop)
-	r.saved.Store(counted.n)
+	r.snapshotBytes.Store(counted.n)
 	if errors.Is(err, sm.ErrSnapshotStopped) {
 		return sm.ErrSnapshotStopped // however the machine has wrapped it
 	}
@@ -305,7 +310,7 @@ func (r *Replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 	if r.detached || r.retired {
 		r.mu.Unlock()
 		if stop != nil {
-			<-stop // or Dragonboat would go on with the entries behind the snapshot
+			<-stop // otherwise Dragonboat would go on with the entries after the snapshot
 		}
 		return sm.ErrSnapshotStopped
 	}
@@ -317,12 +322,12 @@ func (r *Replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 		r.env.Corrupt(err)
 	}
 	if errors.Is(err, sm.ErrSnapshotStopped) {
-		return sm.ErrSnapshotStopped // Dragonboat compares it
+		return sm.ErrSnapshotStopped // Dragonboat compares with ==
 	}
 	if err != nil {
 		return fmt.Errorf("replicate: restore shard %d: %w", r.groupID, err)
 	}
-	r.bytes.Store(0)
+	r.sinceSnapshot.Store(0)
 	r.received.Store(len(files) > 0)
 	r.snapIndex.Store(r.index.Load())
 	r.position = p
@@ -358,13 +363,15 @@ func (r *Replica) Detach() {
 	r.mu.Unlock()
 }
 
-// WantsSnapshot reports whether a snapshot is worth its cost: so much was applied since the last one, or is freed by the next.
+// WantsSnapshot reports whether a snapshot is worth its cost. It is when the bytes that were applied since the last snapshot, plus those
+// that the next one frees, reach least. With bodies in the log they must also be 8 times the size of the last snapshot, unless that came
+// with a file of bodies.
 func (r *Replica) WantsSnapshot(least int64) bool {
 	b, ok := r.Bodies().(*bodystore.InLog)
 	if !ok {
-		return r.bytes.Load() >= least
+		return r.sinceSnapshot.Load() >= least
 	}
-	return r.received.Load() || r.bytes.Load()+b.FreedBytes() >= max(least, 8*r.saved.Load())
+	return r.received.Load() || r.sinceSnapshot.Load()+b.FreedBytes() >= max(least, 8*r.snapshotBytes.Load())
 }
 
 // Renew prepares r for another replica, after Dragonboat has closed the last one.
@@ -376,8 +383,8 @@ func (r *Replica) Renew() {
 	r.logged = 0
 	r.marks = nil
 	r.SetBodies(bodystore.NewInMemory())
-	r.bytes.Store(0)
-	r.saved.Store(0)
+	r.sinceSnapshot.Store(0)
+	r.snapshotBytes.Store(0)
 	r.index.Store(0)
 	r.snapIndex.Store(0)
 	r.received.Store(false)

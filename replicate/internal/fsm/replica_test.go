@@ -21,19 +21,19 @@ import (
 // whatever arrives, and its snapshots are whole or refused. Method: entries are fed to a
 // replica by hand; a random mixture is compared with a naive model.
 
-// watcher is an observer that takes notes.
-type watcher struct{ notes []string }
+// recorder is an Observer that records its calls.
+type recorder struct{ notes []string }
 
-func (w *watcher) Applied(epoch, seq uint64, entries []bourse.Entry) {
+func (w *recorder) Applied(epoch, seq uint64, entries []bourse.Entry) {
 	w.notes = append(w.notes, fmt.Sprintf("applied %d/%d %d", epoch, seq, len(entries)))
 }
-func (w *watcher) Opened(epoch uint64)    { w.notes = append(w.notes, fmt.Sprintf("opened %d", epoch)) }
-func (w *watcher) Noted(n raftentry.Note) { w.notes = append(w.notes, fmt.Sprint("noted ", n)) }
-func (w *watcher) Began(id uint64)        { w.notes = append(w.notes, fmt.Sprintf("began %d", id)) }
-func (w *watcher) Gap(epoch uint64, attempt uint32) {
+func (w *recorder) Opened(epoch uint64)    { w.notes = append(w.notes, fmt.Sprintf("opened %d", epoch)) }
+func (w *recorder) Noted(n raftentry.Note) { w.notes = append(w.notes, fmt.Sprint("noted ", n)) }
+func (w *recorder) Began(id uint64)        { w.notes = append(w.notes, fmt.Sprintf("began %d", id)) }
+func (w *recorder) Gap(epoch uint64, attempt uint32) {
 	w.notes = append(w.notes, fmt.Sprintf("gap %d %d", epoch, attempt))
 }
-func (w *watcher) Skipped(epoch uint64) {
+func (w *recorder) Skipped(epoch uint64) {
 	w.notes = append(w.notes, fmt.Sprintf("skipped %d", epoch))
 }
 
@@ -42,12 +42,12 @@ type feed struct {
 	*Replica
 	t     *testing.T
 	m     *enginetest.Machine
-	w     *watcher
+	w     *recorder
 	index uint64
 }
 
 func newFeed(t *testing.T) *feed {
-	f := &feed{t: t, m: enginetest.NewMachine(), w: &watcher{}}
+	f := &feed{t: t, m: enginetest.NewMachine(), w: &recorder{}}
 	f.Replica = New(1, f.m, f.w, Env{})
 	return f
 }
@@ -103,12 +103,12 @@ func (f *feed) bodiesRead() {
 	}
 }
 
-func TestSessions(t *testing.T) {
+func TestEpochs(t *testing.T) {
 	f := newFeed(t)
 	step := func(what string, want []uint64, payloads ...[]byte) {
 		t.Helper()
 		if got := f.update(payloads...); !slices.Equal(got, want) {
-			t.Fatalf("%s: verdicts %v, want %v", what, got, want)
+			t.Fatalf("%s: results %v, want %v", what, got, want)
 		}
 	}
 	const applied, repeat, gap, stale = ResultApplied, resultDuplicate, resultGap, resultStale
@@ -134,9 +134,9 @@ func TestSessions(t *testing.T) {
 	}
 }
 
-// TestSessionsRandom compares with a model that knows only what should be: of an epoch the
+// TestEpochsRandom compares with a model that knows only what should be: of an epoch the
 // numbers from 1 on, once, in order, until a higher epoch opens.
-func TestSessionsRandom(t *testing.T) {
+func TestEpochsRandom(t *testing.T) {
 	for seed := range uint64(50) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		f := newFeed(t)
@@ -205,7 +205,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	g.index = f.index - 1
 	tail := sealed(3, 401, 1000+1600)
 	if got := g.update(sealed(3, 400, 7), sealed(3, 402, 8)); !slices.Equal(got, []uint64{resultDuplicate, resultGap}) {
-		t.Fatalf("after the snapshot: verdicts %v", got)
+		t.Fatalf("after the snapshot: results %v", got)
 	}
 	g.index = f.index - 1
 	g.update(tail)
@@ -228,7 +228,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 }
 
 // Every flipped byte and every cut is noticed before the machine takes over anything.
-func TestSnapshotDamage(t *testing.T) {
+func TestSnapshotCorruption(t *testing.T) {
 	f := newFeed(t)
 	f.update(raftentry.OpenEpoch(3), sealed(3, 1, 2, 3, 4), sealed(3, 2, 5, 6))
 	whole := f.snapshot()
@@ -292,16 +292,16 @@ func TestLogIsKeptByBytes(t *testing.T) {
 		if at := f.CompactTo(); at != 0 {
 			t.Errorf("an empty log can go up to %d", at)
 		}
-		const enough = 2 * keptLog
+		const enough = 2 * keptLogBytes
 		last := uint64(enough / size)
 		for i := range last {
-			f.log(i+1, size)
+			f.noteEntry(i+1, size)
 		}
 		kept := int64(last-f.CompactTo()) * int64(size)
-		if kept < keptLog || kept > keptLog+2*markBytes+int64(size) {
-			t.Errorf("entries of %d bytes: %d bytes are kept, want %d", size, kept, keptLog)
+		if kept < keptLogBytes || kept > keptLogBytes+2*markBytes+int64(size) {
+			t.Errorf("entries of %d bytes: %d bytes are kept, want %d", size, kept, keptLogBytes)
 		}
-		if len(f.marks) > 2+keptLog/markBytes {
+		if len(f.marks) > 2+keptLogBytes/markBytes {
 			t.Errorf("entries of %d bytes: %d marks", size, len(f.marks))
 		}
 	}
@@ -336,7 +336,7 @@ func TestNotesChangeNothing(t *testing.T) {
 	before, n := f.position, raftentry.Note{Verb: raftentry.NoteOffer, Term: 7, Call: 8, Node: 9}
 	b := n.Encode()
 	if got := f.update(b); got[0] != resultStale || f.position != before || b[0] != 1 || b[1] != 1 {
-		t.Errorf("% x: verdict %d, and the position is %+v", b, got[0], f.position)
+		t.Errorf("% x: result %d, and the position is %+v", b, got[0], f.position)
 	}
 	if got, _ := raftentry.NoteOf(raftentry.ParseHeader(b), b); got != n {
 		t.Errorf("decoded as %+v", got)

@@ -28,38 +28,38 @@ import (
 //	32  8  number of kept commands
 //	40  4  CRC32C of all before it
 //	44     not in version 1: the streams, fixedStreams times NodeID, 8; number, 8; sequence, 8; then 4 CRC32C of them
-//	       in versions 4 and 5 instead: length, 4; CRC32C, 4; a wideState as JSON
+//	       in versions 4 and 5 instead: length, 4; CRC32C, 4; an extendedState as JSON
 //	       each kept command: ref, 8; length, 4; CRC32C of ref, length and bytes, 4; bytes
 //	       the machine's snapshot in chunks: length, 4; CRC32C of number, 8, and bytes, 4; bytes
 //	       a chunk of length 0
 //
-// Restore gets only bytes with a valid checksum, and io.EOF only if the empty chunk exists. Version 1 is written where no
-// stream has begun, so that earlier releases can read it. Version 3 has no kept commands: they are in the log of the node, or
-// in a file that came with the snapshot, see package bodystore. Versions 4 and 5 are 2 and 3 for a cluster whose members change.
+// Machine.Restore gets only bytes with a valid checksum, and io.EOF only if the final empty chunk exists. Version 1 is written as long as
+// no stream has begun, so that earlier releases can read it. Version 3 contains no kept commands: they are in the log of the node, or in a
+// file that came with the snapshot (see package bodystore). Versions 4 and 5 correspond to 2 and 3, for a cluster whose members change.
 const (
-	snapshotMagic      = "BOURSR\x00\x01"
-	snapshotShared     = "BOURSR\x00\x02" // with streams
-	snapshotRefers     = "BOURSR\x00\x03"
-	snapshotWide       = "BOURSR\x00\x04"
-	snapshotWideRefers = "BOURSR\x00\x05"
-	snapshotHeader     = 44
-	snapshotStreams    = fixedStreams*24 + 4
-	chunkBytes         = 256 << 10
+	snapshotMagic              = "BOURSR\x00\x01"
+	snapshotMagicStreams       = "BOURSR\x00\x02" // with streams
+	snapshotMagicByRef         = "BOURSR\x00\x03"
+	snapshotMagicExtended      = "BOURSR\x00\x04"
+	snapshotMagicExtendedByRef = "BOURSR\x00\x05"
+	snapshotHeader             = 44
+	snapshotStreams            = fixedStreams*24 + 4
+	chunkBytes                 = 256 << 10
 )
 
 func writeSnapshot(to io.Writer, m snapshotState, stop <-chan struct{}) error {
 	w := bufio.NewWriterSize(to, chunkBytes)
 	magic := snapshotMagic
-	wide := m.position.members != nil || m.position.layout != nil || m.position.streams[fixedStreams].node != 0
+	extended := m.position.members != nil || m.position.layout != nil || m.position.streams[fixedStreams].node != 0
 	switch {
-	case wide && m.Refer != nil:
-		magic = snapshotWideRefers
-	case wide:
-		magic = snapshotWide
+	case extended && m.Refer != nil:
+		magic = snapshotMagicExtendedByRef
+	case extended:
+		magic = snapshotMagicExtended
 	case m.Refer != nil:
-		magic = snapshotRefers
+		magic = snapshotMagicByRef
 	case m.position.streams != (streams{}):
-		magic = snapshotShared
+		magic = snapshotMagicStreams
 	}
 	b := append(make([]byte, 0, max(snapshotHeader, snapshotStreams)), magic...)
 	for _, v := range [...]uint64{m.position.epoch, m.position.seq, m.position.commands, uint64(len(m.Kept))} {
@@ -70,8 +70,8 @@ func writeSnapshot(to io.Writer, m snapshotState, stop <-chan struct{}) error {
 		return err
 	}
 	b = b[:0]
-	if wide {
-		b = m.position.appendWide(b)
+	if extended {
+		b = m.position.appendExtended(b)
 	} else if magic != snapshotMagic {
 		b = m.position.streams.appendTo(b)
 	}
@@ -122,17 +122,17 @@ func (s *streams) decode(b []byte) bool {
 	return binary.LittleEndian.Uint32(b[end:]) == crc32.Checksum(b[:end], castagnoli)
 }
 
-// wideState is the part of a position that the versions before 4 have no room for.
-type wideState struct {
+// extendedState is the part of a position for which the versions before 4 have no room.
+type extendedState struct {
 	Streams [][3]uint64
 	Members *memberState   `json:",omitempty"`
 	Layout  *layout.Layout `json:",omitempty"`
 }
 
-const maxWideBytes = 16 << 20
+const maxExtendedBytes = 16 << 20
 
-func (p *position) appendWide(b []byte) []byte {
-	w := wideState{Members: p.members, Layout: p.layout}
+func (p *position) appendExtended(b []byte) []byte {
+	w := extendedState{Members: p.members, Layout: p.layout}
 	for _, at := range p.streams {
 		if at.node != 0 {
 			w.Streams = append(w.Streams, [3]uint64{at.node, at.ID, at.Seq})
@@ -143,16 +143,16 @@ func (p *position) appendWide(b []byte) []byte {
 	return append(b, text...)
 }
 
-func (p *position) readWide(r io.Reader) error {
+func (p *position) readExtended(r io.Reader) error {
 	var head [8]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return err
 	}
-	text, err := io.ReadAll(io.LimitReader(r, int64(min(binary.LittleEndian.Uint32(head[:]), maxWideBytes))))
+	text, err := io.ReadAll(io.LimitReader(r, int64(min(binary.LittleEndian.Uint32(head[:]), maxExtendedBytes))))
 	if err != nil {
 		return err
 	}
-	var w wideState
+	var w extendedState
 	if crc32.Checksum(text, castagnoli) != binary.LittleEndian.Uint32(head[4:]) || json.Unmarshal(text, &w) != nil ||
 		len(w.Streams) > maxStreams || w.Members != nil && (w.Members.Table == nil || !w.Members.Table.Valid()) {
 		return errors.New("wrong checksum")
@@ -233,8 +233,8 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 		return fail("header: %v", err)
 	}
 	magic := string(b[:8])
-	wide := magic == snapshotWide || magic == snapshotWideRefers
-	if magic != snapshotMagic && magic != snapshotShared && magic != snapshotRefers && !wide {
+	extended := magic == snapshotMagicExtended || magic == snapshotMagicExtendedByRef
+	if magic != snapshotMagic && magic != snapshotMagicStreams && magic != snapshotMagicByRef && !extended {
 		return fail("it starts with %q", b[:8])
 	}
 	if got, want := crc32.Checksum(b[:40], castagnoli), binary.LittleEndian.Uint32(b[40:]); got != want {
@@ -246,8 +246,8 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 		commands: binary.LittleEndian.Uint64(b[24:]),
 	}
 	kept := binary.LittleEndian.Uint64(b[32:])
-	if wide {
-		if err := p.readWide(r); err != nil {
+	if extended {
+		if err := p.readExtended(r); err != nil {
 			return fail("members: %v", err)
 		}
 	} else if magic != snapshotMagic {
@@ -263,7 +263,7 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 	defer rest.End()
 	var err error
 	switch {
-	case magic != snapshotRefers && magic != snapshotWideRefers:
+	case magic != snapshotMagicByRef && magic != snapshotMagicExtendedByRef:
 		err = readKept(r, kept, rest, stop)
 	case len(files) > 0:
 		err = bodystore.ReadFile(files[0].Filepath, rest, stop)
@@ -277,7 +277,7 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 		c := &chunkReader{from: r, stop: stop}
 		err := m.Restore(rest, c)
 		if err == nil {
-			_, err = io.Copy(io.Discard, c) // the end must exist
+			_, err = io.Copy(io.Discard, c) // this checks that the snapshot is complete
 		}
 		return err
 	})
@@ -334,7 +334,7 @@ func (c *chunkReader) Read(p []byte) (int, error) {
 }
 
 func (c *chunkReader) next() error {
-	damaged := func(err error) error {
+	corrupt := func(err error) error {
 		return fmt.Errorf("%w: %w: chunk %d of the machine's state: %w", bourse.ErrStorage, bodystore.ErrSnapshot, c.n+1, err)
 	}
 	if chansync.IsClosed(c.stop) {
@@ -342,21 +342,21 @@ func (c *chunkReader) next() error {
 	}
 	var b [8]byte
 	if _, err := io.ReadFull(c.from, b[:]); err != nil {
-		return damaged(err)
+		return corrupt(err)
 	}
 	size := binary.LittleEndian.Uint32(b[:])
 	if size > chunkBytes {
-		return damaged(fmt.Errorf("it has %d bytes", size))
+		return corrupt(fmt.Errorf("it has %d bytes", size))
 	}
 	if c.all == nil {
 		c.all = make([]byte, chunkBytes)
 	}
 	data := c.all[:size]
 	if _, err := io.ReadFull(c.from, data); err != nil {
-		return damaged(err)
+		return corrupt(err)
 	}
 	if chunkSum(c.n, data) != binary.LittleEndian.Uint32(b[4:]) {
-		return damaged(errors.New("wrong checksum"))
+		return corrupt(errors.New("wrong checksum"))
 	}
 	c.n++
 	c.buf = data

@@ -10,7 +10,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
-// What other goroutines may know about a replica. The methods whose names end in Locked need the replica's lock.
+// This file has the methods by which other goroutines observe and control a replica. Those whose names end in Locked need the replica's
+// lock.
 
 // Lock takes the lock that is held during every call of the machine and of the observer. It may be held for as long as a snapshot takes
 // to restore.
@@ -22,7 +23,7 @@ func (r *Replica) Unlock() { r.mu.Unlock() }
 // Machine returns the machine to which the replica applies commands.
 func (r *Replica) Machine() bourse.Machine { return r.machine }
 
-// BodiesInLog returns the store of bodies, unless that is in memory.
+// BodiesInLog returns the store of bodies if it keeps them in the Raft log. The second result is false if they are in memory.
 func (r *Replica) BodiesInLog() (*bodystore.InLog, bool) {
 	b, ok := r.Bodies().(*bodystore.InLog)
 	return b, ok
@@ -38,10 +39,10 @@ func (r *Replica) AppliedCommands() uint64 { return r.commands.Load() }
 func (r *Replica) SnapshotIndex() uint64 { return r.snapIndex.Load() }
 
 // SnapshotBytes returns the size of the last snapshot that this process has saved.
-func (r *Replica) SnapshotBytes() int64 { return r.saved.Load() }
+func (r *Replica) SnapshotBytes() int64 { return r.snapshotBytes.Load() }
 
 // BytesSinceSnapshot returns the size of the commands that were applied since the last snapshot.
-func (r *Replica) BytesSinceSnapshot() int64 { return r.bytes.Load() }
+func (r *Replica) BytesSinceSnapshot() int64 { return r.sinceSnapshot.Load() }
 
 // IsRestoring reports whether a snapshot is being restored.
 func (r *Replica) IsRestoring() bool { return r.restoring.Load() }
@@ -94,16 +95,16 @@ func (r *Replica) StreamNodes() (nodes []uint64) {
 	return nodes
 }
 
-// DetachLocked is detach for a caller that holds the lock.
+// DetachLocked is Detach for a caller that holds the lock.
 func (r *Replica) DetachLocked() { r.detached = true }
 
 // DetachedLocked reports whether the machine is no longer called.
 func (r *Replica) DetachedLocked() bool { return r.detached }
 
-// RetireLocked makes the replica ignore Dragonboat's calls until renew. The node calls it when it gives up its replica of the group.
+// RetireLocked makes the replica ignore Dragonboat's calls until Renew. The node calls it when it gives up its replica of the group.
 func (r *Replica) RetireLocked() { r.retired = true }
 
-// RetiredLocked reports whether RetireLocked was called since the last renew.
+// RetiredLocked reports whether RetireLocked was called since the last Renew.
 func (r *Replica) RetiredLocked() bool { return r.retired }
 
 // ResetLocked forgets the position of a retired replica, whose machine has been emptied.

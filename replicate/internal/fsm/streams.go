@@ -9,13 +9,13 @@ import (
 
 // # Streams
 //
-// Once Node.Share was called every node proposes to every group, whoever leads it. Dragonboat forwards the batches of a follower to
-// the leader, and may lose them without a word. So each node numbers the batches that it proposes to a group: they are its stream there.
-// position.judge applies them once and in order, like those of an epoch, but a change of the leader ends no stream. What was lost is sent
-// again, and so every command that was accepted gets its outcome.
+// Once Node.Share was called, every node proposes to every group, whoever leads it. Dragonboat forwards the batches of a follower to the
+// leader, and may lose them silently. So each node numbers the batches that it proposes to a group, and they form its stream in that group.
+// position.advance applies them once and in order, like the batches of an epoch, but a change of the leader does not end a stream. Lost
+// batches are sent again, so every accepted command gets its outcome.
 //
-// A stream has a random number. It begins with an entry that names the stream of the same node before it, and that entry counts only if
-// the other is still the last one. So nothing that an earlier process of the node has sent can come between:
+// A stream has a random number. Its first entry names the previous stream of the same node, and takes effect only if that stream is still
+// the node's current one. So an entry from an earlier process of the node cannot replace the stream of the running process:
 //
 //  1. The process of node 1 dies with "A begins, after none" on its way.
 //  2. Another process of node 1 sends "B begins, after none".
@@ -26,11 +26,11 @@ import (
 type Stream struct {
 	node uint64 // 0: there is no such stream
 	ID   uint64
-	Seq  uint64 // exactly the batches 1 to seq are applied
+	Seq  uint64 // exactly the batches 1 to Seq are applied
 }
 
-// streams are the last ones of all nodes, in the order in which those began their first. There is room for the members, and for
-// former ones until they are forgotten.
+// streams has the current stream of each node, in the order in which the nodes first began one. There is room for all members, and for
+// former members until they are forgotten.
 type streams [maxStreams]Stream
 
 const maxStreams = 2 * membership.MaxNodes
@@ -50,7 +50,7 @@ func (s *streams) of(node uint64) *Stream {
 	return nil
 }
 
-// begin judges the entry that begins a stream.
+// begin returns the result for the entry that begins a stream, and begins the stream if the entry is accepted.
 func (s *streams) begin(h raftentry.Header, node uint64) uint64 {
 	at := s.of(node)
 	switch {
@@ -63,8 +63,8 @@ func (s *streams) begin(h raftentry.Header, node uint64) uint64 {
 	return ResultApplied
 }
 
-// judge decides about a batch of a stream, and counts it if it is accepted.
-func (s *streams) judge(h raftentry.Header) uint64 {
+// advance returns the result for a batch of a stream, and counts the batch if it is accepted.
+func (s *streams) advance(h raftentry.Header) uint64 {
 	for i := range s {
 		switch at := &s[i]; {
 		case at.ID != h.Epoch:

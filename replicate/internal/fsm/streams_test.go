@@ -18,7 +18,7 @@ func TestStreams(t *testing.T) {
 	step := func(what string, want []uint64, payloads ...[]byte) {
 		t.Helper()
 		if got := f.update(payloads...); !slices.Equal(got, want) {
-			t.Fatalf("%s: verdicts %v, want %v", what, got, want)
+			t.Fatalf("%s: results %v, want %v", what, got, want)
 		}
 	}
 	const applied, repeat, gap, stale = ResultApplied, resultDuplicate, resultGap, resultStale
@@ -48,13 +48,13 @@ func TestStreams(t *testing.T) {
 	}
 	g.index = f.index
 	if got := g.update(sealed(c, 1, 9), sealed(c, 2, 10), sealed(other, 3, 11)); !slices.Equal(got, []uint64{repeat, applied, applied}) {
-		t.Fatalf("after a snapshot: verdicts %v", got)
+		t.Fatalf("after a snapshot: results %v", got)
 	}
 	// A flipped bit in the list of streams is noticed.
-	damaged := f.snapshotNow()
-	damaged[snapshotHeader+20] ^= 1
-	if err := newFeed(t).RecoverFromSnapshot(bytes.NewReader(damaged), nil, nil); !errors.Is(err, bourse.ErrStorage) {
-		t.Fatalf("damaged: %v", err)
+	corrupt := f.snapshotNow()
+	corrupt[snapshotHeader+20] ^= 1
+	if err := newFeed(t).RecoverFromSnapshot(bytes.NewReader(corrupt), nil, nil); !errors.Is(err, bourse.ErrStorage) {
+		t.Fatalf("corrupt: %v", err)
 	}
 	// There is room for as many nodes as a cluster can have.
 	for node := uint64(3); node <= maxStreams; node++ {

@@ -14,11 +14,11 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 )
 
-// stepClose closes the log in good order once closing is set. It waits for accepted proposals and then hands over the
-// leadership. It returns true when all is done.
+// stepClose closes the log gracefully once closing is set. It waits for accepted proposals and then hands over the leadership. It returns
+// true when the log is closed.
 func (l *Log) stepClose(term uint64, now time.Time) bool {
 	l.mu.Lock()
-	closing, pending, cutOff := l.closing, len(l.waiting)+len(l.flight), l.cutOff
+	closing, pending, cutOff := l.closing, len(l.waiting)+len(l.inFlight), l.cutOff
 	l.mu.Unlock()
 	if !closing {
 		return false
@@ -27,7 +27,8 @@ func (l *Log) stepClose(term uint64, now time.Time) bool {
 		l.closeBy = now.Add(l.env.Timing.Leaderless())
 	}
 	if pending > 0 {
-		// The time without a leader counts as waited. A broker closes the metadata group after the others, and would wait twice.
+		// A log that is cut off has already waited that long for a leader. A broker closes the metadata group after the other groups, so it
+		// would otherwise wait twice.
 		if now.Before(l.closeBy) && !cutOff {
 			return false
 		}
@@ -42,10 +43,10 @@ func (l *Log) stepClose(term uint64, now time.Time) bool {
 	l.server.EndSessions()
 	l.mu.Lock()
 	l.epoch = 0
-	unsent, lost := l.takeWaitingLocked(), l.takeFlightLocked()
+	unsent, lost := l.takeWaitingLocked(), l.takeInFlightLocked()
 	l.mu.Unlock()
-	if l.led {
-		l.led = false
+	if l.machineLeads {
+		l.machineLeads = false
 		l.replica.Machine().Lead(false)
 	}
 	l.fail(lost, bourse.ErrUnknownOutcome)
@@ -54,8 +55,8 @@ func (l *Log) stepClose(term uint64, now time.Time) bool {
 	return true
 }
 
-// Close implements bourse.Log. It waits for the accepted proposals, and a little for another node to take over. If the
-// others are gone it returns after a few seconds at most.
+// Close implements bourse.Log. It waits for the accepted proposals, and briefly for another node to take over the leadership. If the other
+// nodes are gone, it returns after a few seconds at most.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	l.closing = true
@@ -67,7 +68,7 @@ func (l *Log) Close() error {
 		case <-l.ended:
 		case <-tick:
 			if l.replica.IsRestoring() {
-				_ = l.env.Host.NodeHost().StopShard(l.groupID) // which ends that; it may take minutes
+				_ = l.env.Host.NodeHost().StopShard(l.groupID) // this aborts the restore, which could take minutes
 			}
 		}
 	}
@@ -85,7 +86,8 @@ func (r *Registry) stopReplica(l *Log) error {
 	if !mine {
 		return nil // closed before
 	}
-	if proxied || l.session == nil || r.env.Draining() { // it has no replica, or that votes until it is removed
+	// There is no replica to stop, or the node is draining and its replica must vote until it is removed.
+	if proxied || l.session == nil || r.env.Draining() {
 		r.forget(l)
 		return nil
 	}

@@ -9,8 +9,9 @@
 //
 // # Goroutines
 //
-// Each Log has one, which calls step whenever something may have changed, and ends with Close. Proposals are accepted on the goroutines of
-// their callers. Outcomes are reported on Dragonboat's goroutine, or on that of the connection to a host.
+// Each Log has one goroutine, which calls step whenever something may have changed, and ends with Close. Proposals are accepted on the
+// goroutines of their callers. Outcomes are reported on Dragonboat's goroutine, or on the goroutine that reads from the connection to a
+// host.
 //
 // # Lock order
 //
@@ -36,5 +37,5 @@
 //   - load.go: measuring the load, for leader balancing
 //   - heartbeat.go: heartbeats for non-voting replicas, which Dragonboat omits during reads
 //   - messagefilter.go: dropping the Raft messages that a replica cannot take
-//   - close.go: closing a log in good order
+//   - close.go: closing a log gracefully
 package group

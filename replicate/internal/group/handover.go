@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
-// Noted implements observer. What is in the log before the stream of this node has begun is history.
+// Noted implements fsm.Observer. It ignores the notes that precede the start of this node's stream, since those are only being replayed.
 func (l *Log) Noted(n raftentry.Note) {
 	l.mu.Lock()
 	if l.begun && !l.Proxied() {
@@ -17,7 +17,8 @@ func (l *Log) Noted(n raftentry.Note) {
 	l.Poke()
 }
 
-// MayLead reports whether this node votes in the group, and goes on doing so. A leader names a new replica only after its promotion.
+// MayLead reports whether this node is a voter of the group and will remain one. A node that takes part in a move may lead only if it is
+// the target, and the leader has named it. The leader does so only after it has promoted the new replica.
 func (l *Log) MayLead(named bool) bool {
 	if g := l.env.Cluster.GroupLayout(l.groupID); g != nil && g.Move != nil {
 		if g.Move.From.Node == l.env.NodeID || g.Move.To.Node == l.env.NodeID {
@@ -40,7 +41,7 @@ func (l *Log) statusLocked(leads bool) handover.Status {
 	}
 }
 
-// stepHandover does this node's work in handovers. It reports whether batches are held back.
+// stepHandover passes the new notes to the handover and steps it. It reports whether batches must be held back.
 func (l *Log) stepHandover(leads bool, now time.Time) (held bool) {
 	l.mu.Lock()
 	status, notes := l.statusLocked(leads), l.notes

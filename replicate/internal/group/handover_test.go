@@ -12,26 +12,26 @@ import (
 // Goal: a leader moves only when its log is at rest, only to a node that keeps up, and a handover that fails holds nothing up for long.
 // Method: three logs stepped by hand, on a clock of the test, between which the test plays Raft.
 
-// trio is such logs. Node 1 leads at first.
-type trio struct {
-	all          []*puppet
-	leader, term uint64
-	away         uint64   // the node that applies nothing
-	deaf         bool     // Dragonboat ignores requests
-	asked        []uint64 // the nodes for which Dragonboat was asked
-	calls        int
+// threeLogs has the logs of one group on three nodes. Node 1 leads at first.
+type threeLogs struct {
+	all              []*steppedLog
+	leader, term     uint64
+	away             uint64   // the node that applies nothing
+	ignoresTransfers bool     // Dragonboat ignores requests
+	asked            []uint64 // the nodes for which Dragonboat was asked
+	calls            int
 }
 
-func newTrio(t *testing.T, share bool) *trio {
-	c := &trio{leader: 1, term: 5}
+func newThreeLogs(t *testing.T, share bool) *threeLogs {
+	c := &threeLogs{leader: 1, term: 5}
 	for id := uint64(1); id <= 3; id++ {
-		p := newPuppetOf(t, id, 2, threeMembers)
+		p := newSteppedLogOf(t, id, 2, threeMembers)
 		p.leader = func(uint64) (uint64, uint64, bool, error) { return c.leader, c.term, c.leader != 0, nil }
 		p.transfer = func(to uint64) error {
 			c.asked = append(c.asked, to)
-			if !c.deaf {
+			if !c.ignoresTransfers {
 				c.leader = to
-				c.term = c.term + 1
+				c.term++
 			}
 			return nil
 		}
@@ -42,18 +42,18 @@ func newTrio(t *testing.T, share bool) *trio {
 	return c
 }
 
-// run lets so many RTT pass. What is sent in one is applied before the next.
-func (c *trio) run(rtts int) {
+// run lets a number of RTTs pass. The entries that are sent in one RTT are applied before the next.
+func (c *threeLogs) run(rtts int) {
 	for range rtts {
 		var sent [][]byte
 		for _, p := range c.all {
-			sent = append(sent, p.look()...)
+			sent = append(sent, p.stepOnce()...)
 		}
 		c.commit(sent...)
 	}
 }
 
-func (c *trio) commit(entries ...[]byte) {
+func (c *threeLogs) commit(entries ...[]byte) {
 	for _, b := range entries {
 		if n, _ := raftentry.NoteOf(raftentry.ParseHeader(b), b); n.Verb == raftentry.NoteRequest || n.Verb == raftentry.NoteOffer {
 			c.calls++
@@ -67,32 +67,32 @@ func (c *trio) commit(entries ...[]byte) {
 }
 
 // leave makes a node give up its leadership. If it leads, it names node 2.
-func (c *trio) leave(node int) { c.all[node-1].groups.Leave(map[uint64]uint64{2: 2}) }
+func (c *threeLogs) leave(node int) { c.all[node-1].groups.Leave(map[uint64]uint64{2: 2}) }
 
-// X
-func (c *trio) want(node int) { c.all[node-1].handover.Want(c.term) }
+// want makes a node ask for the leadership.
+func (c *threeLogs) want(node int) { c.all[node-1].handover.Want(c.term) }
 
 func TestWhoSucceeds(t *testing.T) {
 	for name, x := range map[string]struct {
-		do   func(*trio)
+		do   func(*threeLogs)
 		want []uint64
 	}{
-		"nobody calls":            {func(*trio) {}, nil},
-		"the leader leaves":       {func(c *trio) { c.leave(1) }, []uint64{2}},
-		"it names another":        {func(c *trio) { c.leave(1); c.all[0].handover.NameSuccessor(3) }, []uint64{3}},
-		"the named one is down":   {func(c *trio) { c.away = 2; c.leave(1) }, []uint64{3}},
-		"the named one leaves":    {func(c *trio) { c.leave(2); c.leave(1) }, []uint64{3}},
-		"all leave":               {func(c *trio) { c.leave(3); c.leave(2); c.leave(1) }, nil},
-		"a node wants to lead":    {func(c *trio) { c.want(3) }, []uint64{3}},
-		"two do":                  {func(c *trio) { c.want(2); c.want(3) }, []uint64{2}},
-		"one that leaves":         {func(c *trio) { c.leave(3); c.want(3) }, nil},
-		"one that hears nothing":  {func(c *trio) { c.away = 3; c.want(3) }, nil},
-		"after an earlier leader": {func(c *trio) { c.want(3); c.term++ }, nil},
-		"one with more to apply": {func(c *trio) {
+		"nobody calls":            {func(*threeLogs) {}, nil},
+		"the leader leaves":       {func(c *threeLogs) { c.leave(1) }, []uint64{2}},
+		"it names another":        {func(c *threeLogs) { c.leave(1); c.all[0].handover.NameSuccessor(3) }, []uint64{3}},
+		"the named one is down":   {func(c *threeLogs) { c.away = 2; c.leave(1) }, []uint64{3}},
+		"the named one leaves":    {func(c *threeLogs) { c.leave(2); c.leave(1) }, []uint64{3}},
+		"all leave":               {func(c *threeLogs) { c.leave(3); c.leave(2); c.leave(1) }, nil},
+		"a node wants to lead":    {func(c *threeLogs) { c.want(3) }, []uint64{3}},
+		"two do":                  {func(c *threeLogs) { c.want(2); c.want(3) }, []uint64{2}},
+		"one that leaves":         {func(c *threeLogs) { c.leave(3); c.want(3) }, nil},
+		"one that hears nothing":  {func(c *threeLogs) { c.away = 3; c.want(3) }, nil},
+		"after an earlier leader": {func(c *threeLogs) { c.want(3); c.term++ }, nil},
+		"one with more to apply": {func(c *threeLogs) {
 			c.all[2].ahead = 1
 			c.want(3)
 		}, nil},
-		"a node goes on writing": {func(c *trio) {
+		"a node goes on writing": {func(c *threeLogs) {
 			c.away = 2
 			c.want(3)
 			for range 2 * timing.ElectionRTT {
@@ -101,7 +101,7 @@ func TestWhoSucceeds(t *testing.T) {
 			}
 		}, nil},
 	} {
-		c := newTrio(t, true)
+		c := newThreeLogs(t, true)
 		x.do(c)
 		c.run(6)
 		if !slices.Equal(c.asked, x.want) {
@@ -112,8 +112,8 @@ func TestWhoSucceeds(t *testing.T) {
 
 func TestHandoverHoldsBatches(t *testing.T) {
 	for _, heeded := range []bool{true, false} {
-		c := newTrio(t, true)
-		c.deaf = true
+		c := newThreeLogs(t, true)
+		c.ignoresTransfers = true
 		c.want(2)
 		c.run(2)
 		a := &testkit.Try{Of: testkit.NewStream(t), ID: 1, Number: 1}
@@ -126,7 +126,7 @@ func TestHandoverHoldsBatches(t *testing.T) {
 		}
 		if heeded {
 			c.leader = 2
-			c.term = c.term + 1
+			c.term++
 			c.run(1)
 		} else {
 			c.run(timing.ElectionRTT)
@@ -137,9 +137,9 @@ func TestHandoverHoldsBatches(t *testing.T) {
 
 // Close waits for a successor, and asks again where Dragonboat does not listen.
 func TestHandoverIsRepeated(t *testing.T) {
-	c := newTrio(t, true)
+	c := newThreeLogs(t, true)
 	p := c.all[0]
-	c.deaf = true
+	c.ignoresTransfers = true
 	p.closing = true
 	c.leave(1)
 	c.run(2 * timing.ElectionRTT)
@@ -148,7 +148,7 @@ func TestHandoverIsRepeated(t *testing.T) {
 	}
 	// the election runs, and the log must not end
 	c.leader = 0
-	c.term = c.term + 1
+	c.term++
 	c.run(1)
 	c.leader = 2
 	if _, more := p.step(p.now); more {
@@ -158,9 +158,9 @@ func TestHandoverIsRepeated(t *testing.T) {
 
 // If nobody answers, as with nodes of an earlier release, Close asks Dragonboat itself, and gives up in the end.
 func TestHandoverUnanswered(t *testing.T) {
-	c := newTrio(t, true)
+	c := newThreeLogs(t, true)
 	p := c.all[0]
-	c.deaf = true
+	c.ignoresTransfers = true
 	p.closing = true
 	c.leave(1)
 	more := true
@@ -176,7 +176,7 @@ func TestHandoverUnanswered(t *testing.T) {
 }
 
 func TestNoCallsByTheOldRules(t *testing.T) {
-	c := newTrio(t, false)
+	c := newThreeLogs(t, false)
 	c.leave(1)
 	c.want(2)
 	c.run(3 * timing.ElectionRTT)

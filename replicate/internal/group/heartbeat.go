@@ -38,14 +38,14 @@ func (r *Registry) isNonVotingIn(groupID, member uint64) bool {
 	return !r.env.Cluster.IsVoter(member)
 }
 
-// Heartbeats turns the heartbeats in the hello of a member into messages for this node's replicas. They commit nothing, so they are safe
-// however late they come.
+// Heartbeats turns the heartbeats in the hello of a member into messages for this node's replicas. The messages carry no commit index, so
+// they are safe however late they arrive.
 func (r *Registry) Heartbeats(from uint64, all []peers.Heartbeat) (messages []pb.Message) {
 	if !r.env.Host.Running() {
 		return nil
 	}
 	for _, beat := range all {
-		// Dragonboat would take a message without a term for one of its own.
+		// Dragonboat would treat a message without a term as a local one.
 		if beat.Term == 0 || r.env.Cluster.NodeOf(beat.Leader) != from || r.Hosted(beat.Group) == nil {
 			continue
 		}

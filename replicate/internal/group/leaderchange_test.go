@@ -15,13 +15,13 @@ import (
 // with a clock that stands still.
 
 // tell passes a change of the leader to the log, as Dragonboat's listener does.
-func (p *puppet) tell(term, leader uint64) {
+func (p *steppedLog) tell(term, leader uint64) {
 	p.groups.LeaderUpdated(raftio.LeaderInfo{ShardID: p.groupID, Term: term, LeaderID: leader})
 }
 
 func TestCatchUpAsksNewLeaderAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, answers := newPuppet(t), make(chan error)
+		p, answers := newSteppedLog(t), make(chan error)
 		asked := make(chan struct{}, 10)
 		p.read = func(ctx context.Context) error {
 			asked <- struct{}{}
@@ -58,14 +58,14 @@ func TestCatchUpAsksNewLeaderAtOnce(t *testing.T) {
 }
 
 func TestStreamBeginsAtNewLeader(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	p.follow(1)
 	p.groups.Share()
 	for i, want := range []int{1, 0, 1, 0} {
 		if i == 2 {
 			p.follow(2)
 		}
-		if sent := p.look(); len(sent) != want {
+		if sent := p.stepOnce(); len(sent) != want {
 			t.Fatalf("step %d: %d attempts to begin the stream, want %d", i, len(sent), want)
 		}
 	}
@@ -73,7 +73,7 @@ func TestStreamBeginsAtNewLeader(t *testing.T) {
 
 // The listener can tell of a leader before GetLeaderID does.
 func TestEarlyListenerCostsNoRTT(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	p.tell(2, 1)
 	if again, _ := p.step(p.now); again > p.env.Timing.RTT/10 {
 		t.Errorf("the log looks again after %v, with an RTT of %v", again, p.env.Timing.RTT)

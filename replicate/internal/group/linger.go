@@ -20,18 +20,18 @@ const maxLinger = 10 * time.Millisecond
 
 // canWait reports whether p may linger, see bourse.Proposal.
 func canWait(p bourse.Proposal) bool {
-	unhurried, ok := p.(interface{ CanWait() bool })
-	return ok && unhurried.CanWait()
+	waiter, ok := p.(interface{ CanWait() bool })
+	return ok && waiter.CanWait()
 }
 
-// noteUrgencyLocked is called when p has joined the last batch. It reports whether run has to look at that batch.
+// noteUrgencyLocked is called when p was added to the last batch. It reports whether run has to be woken for that batch.
 func (l *Log) noteUrgencyLocked(p bourse.Proposal) bool {
 	b := l.waiting[len(l.waiting)-1]
 	b.urgent = b.urgent || !canWait(p)
 	return b.urgent || b.sendAt.IsZero() || b.full()
 }
 
-// hurry ends the linger of the waiting batch. A caller that catches up is about to read, and expects its earlier acks to have had effect.
+// hurry makes a lingering batch due now. A caller of CatchUp is about to read, and expects its earlier acks to have taken effect.
 func (l *Log) hurry() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -41,7 +41,7 @@ func (l *Log) hurry() {
 	}
 }
 
-// lingerLocked returns how much longer the first waiting batch stays open; 0: it is due.
+// lingerLocked returns how much longer the first waiting batch stays open, or 0 if it is due.
 func (l *Log) lingerLocked(now time.Time) time.Duration {
 	b := l.waiting[0]
 	if b.urgent || b.full() || len(l.waiting) > 1 || l.closing {
@@ -53,9 +53,10 @@ func (l *Log) lingerLocked(now time.Time) time.Duration {
 	return max(b.sendAt.Sub(now), 0)
 }
 
-// moreLikely reports whether more commands are likely to join the batch that is about to be sent. A lone caller never waits for that.
+// moreLikely reports whether more commands are likely to join the batch that is about to be sent. It is false for a single caller that
+// waits for each outcome, so that such a caller is never delayed.
 func (l *Log) moreLikely() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.waiting) == 1 && l.waiting[0].urgent && !l.waiting[0].full() && (len(l.flight) > 0 || l.lastSent > 1)
+	return len(l.waiting) == 1 && l.waiting[0].urgent && !l.waiting[0].full() && (len(l.inFlight) > 0 || l.lastSent > 1)
 }

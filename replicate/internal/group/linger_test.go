@@ -13,18 +13,18 @@ import (
 
 // Goal: only commands that can wait are held back, for a bounded time and in their order. Method: a log that is stepped by hand.
 
-// patient is a proposal that can wait.
-type patient struct{ *testkit.Try }
+// unhurried is a proposal that can wait.
+type unhurried struct{ *testkit.Try }
 
-func (patient) CanWait() bool { return true }
+func (unhurried) CanWait() bool { return true }
 
 // lingering returns a leader's log with two such proposals, and the time at which it will send them.
-func lingering(t *testing.T) (p *puppet, s *testkit.Stream, due time.Time) {
-	p, s = newPuppet(t), testkit.NewStream(t)
+func lingering(t *testing.T) (p *steppedLog, s *testkit.Stream, due time.Time) {
+	p, s = newSteppedLog(t), testkit.NewStream(t)
 	p.elect(5)
 	for id := range uint64(2) { // the second does not extend the linger
 		s.Open++
-		require.NoError(t, p.Propose(patient{&testkit.Try{Of: s, ID: id + 1, Number: uint32(id + 1)}}))
+		require.NoError(t, p.Propose(unhurried{&testkit.Try{Of: s, ID: id + 1, Number: uint32(id + 1)}}))
 		passed := time.Duration(id) * maxLinger / 2
 		again, _ := p.step(p.now.Add(passed))
 		require.Equal(t, maxLinger-passed, again)
@@ -33,7 +33,7 @@ func lingering(t *testing.T) (p *puppet, s *testkit.Stream, due time.Time) {
 	return p, s, p.now.Add(maxLinger)
 }
 
-func (p *puppet) sentOneBatchOf(commands uint32) {
+func (p *steppedLog) sentOneBatchOf(commands uint32) {
 	p.t.Helper()
 	require.Len(p.t, p.sent, 1)
 	require.Equal(p.t, commands, raftentry.ParseHeader(p.sent[0]).Commands)
@@ -71,15 +71,15 @@ func TestLingerEnds(t *testing.T) {
 	})
 }
 
-func TestOnlyACrowdIsGathered(t *testing.T) {
-	p, s := newPuppet(t), testkit.NewStream(t)
+func TestOnlyConcurrentCallersAreGathered(t *testing.T) {
+	p, s := newSteppedLog(t), testkit.NewStream(t)
 	p.elect(5)
 	_, first := p.put(s, 1)
 	p.commit(first)
 	s.Open += 2
 	require.NoError(t, p.Propose(&testkit.Try{Of: s, ID: 2, Number: 2}))
 	require.False(t, p.moreLikely(), "one caller, who waits for each outcome")
-	p.look()
+	p.stepOnce()
 	require.NoError(t, p.Propose(&testkit.Try{Of: s, ID: 3, Number: 3}))
 	require.True(t, p.moreLikely())
 }

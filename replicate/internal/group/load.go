@@ -4,48 +4,48 @@ import "time"
 
 // The node measures the load of its groups in rounds, see package leaders.
 const (
-	loadRounds = 5  // the load is an average over about so many rounds
-	firstRest  = 5  // rounds for which a group stays where a node has first seen it led
-	restRounds = 30 // rounds for which it stays after a change of its leader
+	loadRounds          = 5  // the load is a moving average over about this many rounds
+	firstCooldownRounds = 5  // rounds for which balancing leaves the first leader that this node sees
+	cooldownRounds      = 30 // rounds for which balancing leaves a new leader
 
 	// MaxLag is how many entries a replica may have left to apply, and still count as caught up.
 	MaxLag = 64
 )
 
-// gauge follows a group from round to round.
+// gauge tracks the load and the leader of a group from round to round.
 type gauge struct {
 	load     float64 // commands a second
 	commands uint64  // applied up to the last round
-	counts   bool    // the replica had caught up by then, so that what comes is no replay
-	term     uint64  // of the last leader; 0: none was seen
-	rest     int     // rounds for which that stays
+	caughtUp bool    // the replica had caught up by then, so further commands are no replay
+	term     uint64  // of the last leader that was seen, or 0
+	cooldown int     // rounds until balancing may move that leader
 }
 
 // after returns the gauge a round later. term is 0 if no leader is known.
 func (g gauge) after(round time.Duration, term, commands uint64, caughtUp bool) gauge {
-	if g.counts {
+	if g.caughtUp {
 		g.load += (float64(commands-g.commands)/round.Seconds() - g.load) / loadRounds
 	}
 	g.commands = commands
-	g.counts = caughtUp
+	g.caughtUp = caughtUp
 	switch {
 	case term == 0:
 	case g.term == 0:
 		g.term = term
-		g.rest = firstRest
+		g.cooldown = firstCooldownRounds
 	case g.term != term:
 		g.term = term
-		g.rest = restRounds
-	case g.rest > 0:
-		g.rest--
+		g.cooldown = cooldownRounds
+	case g.cooldown > 0:
+		g.cooldown--
 	}
 	return g
 }
 
-// Measure ends a round of the given length.
+// Measure ends a round of the given length, and updates the load of the group.
 func (l *Log) Measure(round time.Duration) { l.endRound(round, l.replica.AppliedCommands()) }
 
-// endRound ends a round up to which the replica has applied so many commands.
+// endRound is Measure, given the total number of commands that the replica has applied.
 func (l *Log) endRound(round time.Duration, commands uint64) {
 	_, term := l.LedBy()
 	l.mu.Lock()
@@ -64,7 +64,7 @@ func (l *Log) load() float64 {
 func (l *Log) HoldLeader() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.gauge.rest = restRounds
+	l.gauge.cooldown = cooldownRounds
 }
 
 // View is what leader balancing knows about a group.
@@ -87,7 +87,7 @@ func (l *Log) View() View {
 		GroupID: l.groupID,
 		Leader:  leader,
 		Load:    g.load,
-		Stays:   l.groupID == 1 || g.rest > 0 || g.term != term || !l.MayLead(false),
+		Stays:   l.groupID == 1 || g.cooldown > 0 || g.term != term || !l.MayLead(false),
 		Lags:    !begun || l.Lag() > MaxLag,
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-func TestSurvey(t *testing.T) {
-	c := newTrio(t, true)
+func TestLoadAndCooldown(t *testing.T) {
+	c := newThreeLogs(t, true)
 	p := c.all[1]
 	look := func() View { return p.View() }
 	applied := uint64(1e9) // a replay
@@ -33,7 +33,7 @@ func TestSurvey(t *testing.T) {
 	if !look().Stays {
 		t.Error("the metadata group may move")
 	}
-	p = newTrio(t, false).all[1]
+	p = newThreeLogs(t, false).all[1]
 	if !look().Lags {
 		t.Error("a node may take leaders by the old rules")
 	}

@@ -20,12 +20,14 @@ import (
 )
 
 const (
-	MaxInFlightBytes = 8 << 20 // maximum bytes of these batches; a single batch may be larger
-	waitingBytes     = 4 << 20 // so many bytes not proposed yet make Propose wait
+	// MaxInFlightBytes limits the total size of the batches in flight. A single batch may be larger.
+	MaxInFlightBytes = 8 << 20
+	// maxUnsentBytes is the size of the unsent batches at which Propose blocks.
+	maxUnsentBytes = 4 << 20
 )
 
-// Log is one Raft group as this node uses it, and implements bourse.Log. It puts proposals into batches, sends these to the Raft group
-// while this node leads it, and follows their outcome.
+// Log is one Raft group as this node uses it, and implements bourse.Log. It collects proposals into batches, sends the batches to the Raft
+// group, and reports their outcomes.
 //
 // The outcome of a batch is taken from Update of this node's own replica. It is never taken from the answer to a Raft
 // proposal, which may be lost or may say that the outcome is unknown. So Done is called once, in log order and right
@@ -51,13 +53,13 @@ const (
 // The epoch needs neither a clock nor a counter on disk: Raft has at most one leader in a term, and no node becomes
 // leader twice in the same term.
 //
-// Where all nodes propose, see stream.go, an epoch only says who leads.
+// After Registry.Share every node proposes through a stream of its own, which package fsm describes. An epoch then only says who leads.
 type Log struct {
 	env     *Env
 	groups  *Registry
 	groupID uint64
 	session *client.Session // tells Dragonboat that proposals do not use its sessions; nil while the log is dormant
-	wake    chan struct{}   // sent by poke, received by run, never closed; capacity 1
+	wake    chan struct{}   // signalled by Poke, received by run, never closed; capacity 1
 	ended   chan struct{}   // closed by run when it ends
 
 	// The parts that have a state of their own.
@@ -67,51 +69,51 @@ type Log struct {
 	handover   *handover.Handover
 	compaction *compaction.Policy
 
-	// owned by run
-	dormant    <-chan struct{}          // closed when the replica can start; nil once it has started
-	opening    *dragonboat.RequestState // the running attempt to open an epoch, or nil
-	openAt     time.Time                // no further attempt before
-	resendAt   time.Time                // when to send all batches in flight again; zero if there is no need
-	orphaned   time.Time                // since when batches are in flight although this node does not lead; zero if none are
-	alone      time.Time                // since when this node knows no leader; zero if it knows one
-	closeBy    time.Time                // when Close stops waiting for batches
-	hasLeader  bool                     // Dragonboat, or the host of a proxied log, knows who leads
-	leaderless bool                     // Dragonboat runs the replica, and does not know who leads
-	term       uint64                   // the term that it knows
-	holding    bool                     // new batches wait until those in flight are applied or all sent again
-	lastSent   int                      // commands in the last new batch
-	stall      stall                    // of the log, see endStall
-	proxyWait  stall                    // of a proxied log, see stay
-	streaming  streaming
+	// Only run uses the following fields.
+	dormant         <-chan struct{}          // closed when the replica can start; nil once it has started
+	opening         *dragonboat.RequestState // the running attempt to open an epoch, or nil
+	openAt          time.Time                // the earliest time for another attempt to open an epoch
+	resendAt        time.Time                // when to send all batches in flight again; zero if there is no need
+	orphanedSince   time.Time                // since when batches are in flight although this node does not lead; zero if none are
+	leaderlessSince time.Time                // since when this node knows no leader; zero if it knows one
+	closeBy         time.Time                // when Close stops waiting for batches
+	hasLeader       bool                     // Dragonboat, or the host of a proxied log, knows who leads
+	leaderless      bool                     // Dragonboat runs the replica, and does not know who leads
+	term            uint64                   // the latest term that Dragonboat or the host knows
+	holding         bool                     // new batches wait until those in flight are applied or all sent again
+	lastSent        int                      // commands in the last new batch
+	stall           stall                    // how long the oldest batch has waited, for endStall
+	proxyWait       stall                    // the same for a proxied log, for stepProxied
+	streaming       streaming
 
 	// replicaMu is held while the log gets or loses a replica, and during the steps of a move. It is taken before all other locks.
 	replicaMu chansync.Mutex
 
-	reader  atomic.Pointer[logReader] // nil until the replica has started
-	led     bool                      // the machine was told Lead(true); guarded by the replica's lock
-	changes atomic.Uint64             // counts the changes of the leader that Dragonboat's listener has reported
-	caught  atomic.Uint64             // one more than changes was before the last CatchUp that succeeded; 0 if none has
+	reader        atomic.Pointer[logReader] // nil until the replica has started
+	machineLeads  bool                      // the machine was told Lead(true); guarded by the replica's lock
+	leaderChanges atomic.Uint64             // counts the changes of the leader that Dragonboat's listener has reported
+	caughtUpAt    atomic.Uint64             // leaderChanges+1 at the start of the last successful CatchUp, or 0
 
-	mu        sync.Mutex // guards below; taken after the replica's lock
-	room      sync.Cond  // uses mu; signals that waiting has shrunk or that proposals are refused now
-	hint      hint
-	termScope termScope
-	gauge     gauge
-	notes     []raftentry.Note // applied, and not seen by run yet
-	epoch     uint64           // the epoch in which proposals are accepted; 0 if this node does not lead
-	asked     uint64           // the epoch that this node last tried to open
-	own       uint64           // the epoch that this node last opened
-	seq       uint64           // number of the last batch sent
-	attempt   uint32           // only run changes it
-	missing   bool             // a batch in flight was refused because one before it is missing
-	waiting   []*batch         // batches not sent yet
-	unsent    int              // bytes in waiting
-	flight    []*batch         // batches sent and not applied yet, in the order of seq
-	flying    int              // bytes in flight
-	stream    uint64           // the number of this node's stream; 0 while it proposes only as the leader
-	begun     bool             // the stream has begun
-	closing   bool             // once true, no proposal is accepted
-	cutOff    bool             // no leader was known for longer than elections take, so this node reaches no majority
+	mu            sync.Mutex // guards the fields below; taken after the replica's lock
+	room          sync.Cond  // uses mu; signals that waiting has shrunk or that proposals are refused now
+	hint          hint
+	termScope     termScope
+	gauge         gauge
+	notes         []raftentry.Note // applied, but not passed to the handover yet
+	epoch         uint64           // the epoch in which proposals are accepted; 0 if this node does not lead
+	askedEpoch    uint64           // the epoch that this node last tried to open
+	ownEpoch      uint64           // the epoch that this node last opened
+	seq           uint64           // number of the last batch sent
+	attempt       uint32           // counts the resends, so that a gap is handled once; only run changes it
+	gapSeen       bool             // a batch in flight was refused because one before it is missing
+	waiting       []*batch         // batches not sent yet
+	unsentBytes   int              // bytes in waiting
+	inFlight      []*batch         // batches sent and not applied yet, in the order of seq
+	inFlightBytes int              // bytes in flight
+	stream        uint64           // the number of this node's stream; 0 while it proposes only as the leader
+	begun         bool             // the stream has begun
+	closing       bool             // once true, no proposal is accepted
+	cutOff        bool             // no leader was known for longer than elections take, so this node reaches no majority
 
 	// stalled is the error for proposals that would wait for room while the log cannot make progress. It is nil otherwise.
 	stalled error
@@ -192,7 +194,7 @@ func (l *Log) run() {
 			l.openAt = time.Now().Add(l.env.Timing.RTT) // for another attempt, if it was not applied
 		case <-begin:
 			l.streaming.beginning = nil
-			l.streaming.beginAt = time.Now().Add(l.env.Timing.RTT) // likewise
+			l.streaming.beginAt = time.Now().Add(l.env.Timing.RTT) // for another attempt, if it was not applied
 		}
 	}
 }
@@ -200,14 +202,13 @@ func (l *Log) run() {
 func (l *Log) firstInFlight() *batch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.flight) == 0 {
+	if len(l.inFlight) == 0 {
 		return nil
 	}
-	return l.flight[0]
+	return l.inFlight[0]
 }
 
-// step does what can be done now. It returns after what time it must be called again at the latest. more is false once
-// the log is closed.
+// step does all the work that is due. It returns the longest time until it must be called again. more is false once the log is closed.
 func (l *Log) step(now time.Time) (again time.Duration, more bool) {
 	l.chooseStream()
 	term, sure := l.leads()
@@ -215,7 +216,7 @@ func (l *Log) step(now time.Time) (again time.Duration, more bool) {
 	if proxied {
 		proxied, soon = l.stepProxied(term != 0, now)
 	}
-	l.noteAlone(now)
+	l.updateCutOff(now)
 	if !proxied {
 		l.lead(term, now)
 	}
@@ -244,15 +245,15 @@ func (l *Log) step(now time.Time) (again time.Duration, more bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	busy := len(l.flight)+len(l.waiting) > 0 || l.closing || l.opening == nil && term != 0 && l.epoch != term ||
+	busy := len(l.inFlight)+len(l.waiting) > 0 || l.closing || l.opening == nil && term != 0 && l.epoch != term ||
 		l.stream != 0 && !l.begun && l.hasLeader || l.handover.Calling(l.statusLocked(term != 0), now) || term != 0 && l.groups.IsLeaving()
 	switch {
 	case held, !sure: // nothing wakes run when Dragonboat has caught up with its listener
 		again = l.env.Timing.RTT / 10
 	case busy:
 		again = l.env.Timing.RTT
-	case !l.alone.IsZero() && !l.cutOff:
-		again = l.env.Timing.Leaderless() - now.Sub(l.alone) + l.env.Timing.RTT
+	case !l.leaderlessSince.IsZero() && !l.cutOff:
+		again = l.env.Timing.Leaderless() - now.Sub(l.leaderlessSince) + l.env.Timing.RTT
 	}
 	if soon > 0 {
 		again = min(again, soon)

@@ -33,8 +33,8 @@ import (
 // a log without a Raft group, stepped by hand; the test decides who leads and what the
 // group commits.
 
-// puppet is such a log. Raft's part is played by sent, and by commit.
-type puppet struct {
+// steppedLog is a log that the test steps by hand. The test plays Raft: it finds the proposed entries in sent, and calls commit.
+type steppedLog struct {
 	*Log
 	t     *testing.T
 	m     *enginetest.Machine
@@ -53,24 +53,24 @@ type puppet struct {
 	peers *peers.Table
 }
 
-// puppetHost is Dragonboat as a puppet sees it.
-type puppetHost struct {
+// fakeHost stands in for Dragonboat.
+type fakeHost struct {
 	*rafthost.Host // which has not started
-	p              *puppet
+	p              *steppedLog
 }
 
-func (h puppetHost) Propose(_ *client.Session, b []byte, _ time.Duration) (*dragonboat.RequestState, error) {
+func (h fakeHost) Propose(_ *client.Session, b []byte, _ time.Duration) (*dragonboat.RequestState, error) {
 	h.p.sent = append(h.p.sent, bytes.Clone(b))
 	return &dragonboat.RequestState{}, nil
 }
 
-func (h puppetHost) LeaderOf(groupID uint64) (leader, term uint64, known bool, err error) {
+func (h fakeHost) LeaderOf(groupID uint64) (leader, term uint64, known bool, err error) {
 	return h.p.leader(groupID)
 }
-func (h puppetHost) TransferTo(_, node uint64) error               { return h.p.transfer(node) }
-func (h puppetHost) ReadIndex(ctx context.Context, _ uint64) error { return h.p.read(ctx) }
-func (h puppetHost) GetRange() (first, last uint64)                { return 1, h.p.index + h.p.ahead }
-func (h puppetHost) Term(uint64) (uint64, error)                   { return h.p.term, nil }
+func (h fakeHost) TransferTo(_, node uint64) error               { return h.p.transfer(node) }
+func (h fakeHost) ReadIndex(ctx context.Context, _ uint64) error { return h.p.read(ctx) }
+func (h fakeHost) GetRange() (first, last uint64)                { return 1, h.p.index + h.p.ahead }
+func (h fakeHost) Term(uint64) (uint64, error)                   { return h.p.term, nil }
 
 // noEvents is a node on which nothing follows the groups.
 type noEvents struct{}
@@ -81,15 +81,17 @@ func (noEvents) LeaderUpdated(_, _, _ uint64, _ bool) {}
 func (noEvents) TableApplied()                        {}
 func (noEvents) LayoutChanged()                       {}
 
-const puppetDisk = 1 << 30
+const diskBytes = 1 << 30
 
 var threeMembers = map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}
 
 // newPuppet returns the log of the metadata group on the only member of a cluster.
-func newPuppet(t *testing.T) *puppet { return newPuppetOf(t, 1, 1, map[uint64]string{1: "a:1"}) }
+func newSteppedLog(t *testing.T) *steppedLog {
+	return newSteppedLogOf(t, 1, 1, map[uint64]string{1: "a:1"})
+}
 
-func newPuppetOf(t *testing.T, node, groupID uint64, members map[uint64]string) *puppet {
-	p := &puppet{t: t, m: enginetest.NewMachine(), now: time.Unix(1, 0), free: puppetDisk, peers: new(peers.Table)}
+func newSteppedLogOf(t *testing.T, node, groupID uint64, members map[uint64]string) *steppedLog {
+	p := &steppedLog{t: t, m: enginetest.NewMachine(), now: time.Unix(1, 0), free: diskBytes, peers: new(peers.Table)}
 	p.leader = func(uint64) (uint64, uint64, bool, error) {
 		if p.term == 0 {
 			return 0, 0, false, nil
@@ -98,10 +100,10 @@ func newPuppetOf(t *testing.T, node, groupID uint64, members map[uint64]string) 
 	}
 	times, stop := timing.Timeouts{RTT: 10 * time.Millisecond}, stopper.New()
 	cluster := clustermap.New(node, members[node], members, p.peers)
-	host := puppetHost{rafthost.New(node, cluster), p}
+	host := fakeHost{rafthost.New(node, cluster), p}
 	disk := diskspace.New(diskspace.Env{
 		NodeID: node, Timing: times, Cluster: cluster, Peers: p.peers, Stopper: stop, Host: host,
-		Probe:  func(string) (free, total int64, err error) { return p.free, puppetDisk, nil },
+		Probe:  func(string) (free, total int64, err error) { return p.free, diskBytes, nil },
 		Groups: func() []diskspace.Group { return []diskspace.Group{p.Log} },
 	})
 	groups := NewRegistry(Env{
@@ -131,8 +133,8 @@ func snapshotAfter(t *testing.T, entries ...[]byte) io.Reader {
 	return snapshot
 }
 
-// look steps the log and returns what it sent.
-func (p *puppet) look() [][]byte {
+// stepOnce steps the log one RTT later, and returns the entries that it has sent.
+func (p *steppedLog) stepOnce() [][]byte {
 	p.t.Helper()
 	p.now = p.now.Add(p.env.Timing.RTT + 1)
 	if _, more := p.step(p.now); !more {
@@ -144,7 +146,7 @@ func (p *puppet) look() [][]byte {
 }
 
 // commit has the group commit entries.
-func (p *puppet) commit(payloads ...[]byte) {
+func (p *steppedLog) commit(payloads ...[]byte) {
 	p.t.Helper()
 	var es []sm.Entry
 	for _, b := range payloads {
@@ -160,10 +162,10 @@ func (p *puppet) commit(payloads ...[]byte) {
 }
 
 // elect makes this node lead in term, up to Lead(true).
-func (p *puppet) elect(term uint64) {
+func (p *steppedLog) elect(term uint64) {
 	p.t.Helper()
 	p.term = term
-	sent := p.look()
+	sent := p.stepOnce()
 	if len(sent) != 1 || raftentry.ParseHeader(sent[0]) != (raftentry.Header{Kind: raftentry.KindOpenEpoch, Epoch: term}) {
 		p.t.Fatalf("elected, the log sent %d batches", len(sent))
 	}
@@ -174,21 +176,21 @@ func (p *puppet) elect(term uint64) {
 		p.t.Fatalf("Propose before Lead(true): %v", err)
 	}
 	p.commit(sent[0])
-	p.look()
+	p.stepOnce()
 	if !p.m.Leading() {
 		p.t.Fatal("no Lead(true)")
 	}
 }
 
-// put proposes a command and returns the try and the batch it was sent in.
-func (p *puppet) put(s *testkit.Stream, id uint64) (*testkit.Try, []byte) {
+// put proposes a command, and returns its proposal and the batch in which it was sent.
+func (p *steppedLog) put(s *testkit.Stream, id uint64) (*testkit.Try, []byte) {
 	p.t.Helper()
 	t := &testkit.Try{Of: s, ID: id, Number: uint32(id)}
 	s.Open++
 	if err := p.Propose(t); err != nil {
 		p.t.Fatal(err)
 	}
-	sent := p.look()
+	sent := p.stepOnce()
 	if len(sent) != 1 {
 		p.t.Fatalf("%d batches sent", len(sent))
 	}
@@ -196,13 +198,13 @@ func (p *puppet) put(s *testkit.Stream, id uint64) (*testkit.Try, []byte) {
 }
 
 func TestDeposed(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	s := testkit.NewStream(t)
 	p.elect(5)
 	a, inA := p.put(s, 1)
 	b, inB := p.put(s, 2)
 	p.term = 0
-	p.look()
+	p.stepOnce()
 	if p.m.Leading() {
 		t.Fatal("no Lead(false)")
 	}
@@ -231,19 +233,19 @@ func TestDeposed(t *testing.T) {
 }
 
 func TestCutOff(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	s := testkit.NewStream(t)
 	p.elect(5)
 	a, inA := p.put(s, 1)
 	p.term = 0
-	p.look()
+	p.stepOnce()
 	p.now = p.now.Add(p.env.Timing.Leaderless() / 2)
-	p.look()
+	p.stepOnce()
 	if a.Dones > 0 {
 		t.Fatalf("done early with %v", a.Err)
 	}
 	p.now = p.now.Add(p.env.Timing.Leaderless())
-	p.look()
+	p.stepOnce()
 	a.Ended(t, bourse.ErrUnknownOutcome)
 	p.commit(inA)
 	a.Ended(t, bourse.ErrUnknownOutcome)
@@ -263,11 +265,11 @@ func TestCutOff(t *testing.T) {
 
 // Without a leader for a while there may be an election; for longer, there is no majority. A leader elsewhere, or here, ends that.
 func TestNoQuorum(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	p.elect(5)
 	refused := func(noQuorum bool) {
 		t.Helper()
-		p.look()
+		p.stepOnce()
 		err := p.Propose(&testkit.Try{Of: testkit.NewStream(t)})
 		if !errors.Is(err, bourse.ErrNotLeader) || errors.Is(err, bourse.ErrNoQuorum) != noQuorum {
 			t.Fatalf("Propose: %v", err)
@@ -296,12 +298,12 @@ func TestNoQuorum(t *testing.T) {
 // A batch whose attempt has ended is sent again after a pause. If it is applied before that, what waits behind it is sent all the same, and
 // not only when there is something else to do.
 func TestSentAfterAPause(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	s := testkit.NewStream(t)
 	p.elect(5)
 	a, inA := p.put(s, 1)
-	p.flight[0].result = nil
-	if sent := p.look(); len(sent) > 0 {
+	p.inFlight[0].result = nil
+	if sent := p.stepOnce(); len(sent) > 0 {
 		t.Fatalf("%d batches sent at once", len(sent))
 	}
 	b := &testkit.Try{Of: s, ID: 2, Number: 2}
@@ -315,7 +317,7 @@ func TestSentAfterAPause(t *testing.T) {
 	if len(p.sent) == 0 && again > p.env.Timing.RTT {
 		t.Fatalf("it looks again after %v only", again)
 	}
-	sent := p.look()
+	sent := p.stepOnce()
 	if len(sent) != 1 {
 		t.Fatalf("%d batches sent", len(sent))
 	}
@@ -324,14 +326,14 @@ func TestSentAfterAPause(t *testing.T) {
 }
 
 func TestSentAgainInOrder(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	s := testkit.NewStream(t)
 	p.elect(5)
 	a, _ := p.put(s, 1) // lost
 	b, inB := p.put(s, 2)
 	c, inC := p.put(s, 3)
 	p.commit(inB, inC) // gaps, both
-	again := p.look()
+	again := p.stepOnce()
 	var seqs []uint64
 	for _, x := range again {
 		seqs = append(seqs, raftentry.ParseHeader(x).Seq)
@@ -340,7 +342,7 @@ func TestSentAgainInOrder(t *testing.T) {
 		t.Fatalf("sent again: %v", seqs)
 	}
 	p.commit(inC) // a gap of the first attempt is no reason
-	if sent := p.look(); len(sent) != 0 {
+	if sent := p.stepOnce(); len(sent) != 0 {
 		t.Fatalf("%d batches sent for a gap of an earlier attempt", len(sent))
 	}
 	p.commit(append(again, again...)...)
@@ -354,12 +356,12 @@ func TestSentAgainInOrder(t *testing.T) {
 
 // A snapshot from the next leader jumps over what was in flight.
 func TestSkipped(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	s := testkit.NewStream(t)
 	p.elect(5)
 	a, inA := p.put(s, 1)
 	p.term = 0
-	p.look()
+	p.stepOnce()
 	if err := p.replica.RecoverFromSnapshot(snapshotAfter(t, raftentry.OpenEpoch(5), inA), nil, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -373,7 +375,7 @@ func TestSkipped(t *testing.T) {
 // While the batches in flight leave no room, commands gather in the next, up to its size,
 // and a large one travels alone.
 func TestBatching(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	s := testkit.NewStream(t)
 	p.elect(5)
 	var flight [][]byte
@@ -393,12 +395,12 @@ func TestBatching(t *testing.T) {
 	}
 	put(300, 1<<20)
 	put(301, 1000)
-	if sent := p.look(); len(sent) != 0 {
+	if sent := p.stepOnce(); len(sent) != 0 {
 		t.Fatalf("%d batches sent beyond the limit", len(sent))
 	}
 	p.commit(flight...)
 	var sizes []int
-	sent := p.look()
+	sent := p.stepOnce()
 	for _, b := range sent {
 		h := raftentry.ParseHeader(b)
 		sizes = append(sizes, int(h.Commands))
@@ -416,21 +418,21 @@ func TestBatching(t *testing.T) {
 	if err := p.Propose(proposal(make([]byte, raftentry.MaxCommandBytes+1))); !errors.Is(err, bourse.ErrInvalid) {
 		t.Fatalf("a command that is too large: %v", err)
 	}
-	if sent := p.look(); len(sent) != 0 {
+	if sent := p.stepOnce(); len(sent) != 0 {
 		t.Fatalf("%d batches sent after a refusal", len(sent))
 	}
 }
 
 // A closing log waits for what is in flight, and then calls the machine no more.
 func TestClosing(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	s := testkit.NewStream(t)
 	p.elect(5)
 	a, inA := p.put(s, 1)
 	p.mu.Lock()
 	p.closing = true
 	p.mu.Unlock()
-	p.look()
+	p.stepOnce()
 	if a.Dones > 0 {
 		t.Fatalf("done with %v", a.Err)
 	}
@@ -453,9 +455,9 @@ func TestClosing(t *testing.T) {
 
 // A log that has had no leader for long does not wait again when it is closed.
 func TestClosingWithoutMajority(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	p.groups.shared.Store(true)
-	p.look()
+	p.stepOnce()
 	a := &testkit.Try{Of: testkit.NewStream(t)}
 	a.Of.Open++
 	if err := p.Propose(a); err != nil {
@@ -465,7 +467,7 @@ func TestClosingWithoutMajority(t *testing.T) {
 	p.mu.Lock()
 	p.closing = true
 	p.mu.Unlock()
-	p.look()
+	p.stepOnce()
 	p.now = p.now.Add(p.env.Timing.Leaderless() / 2)
 	if _, more := p.step(p.now); more {
 		t.Fatal("the log goes on")

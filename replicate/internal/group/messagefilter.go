@@ -14,8 +14,8 @@ func (r *Registry) AppliedIndex(groupID uint64) uint64 {
 	return 0
 }
 
-// DropWhileRestoring drops the entries for replicas that restore a snapshot. Dragonboat would keep them in memory, and at 64 MiB make the
-// leader stop all proposals. They are sent again.
+// DropWhileRestoring drops the entries for replicas that are restoring a snapshot. Dragonboat would keep such entries in memory, and at 64
+// MiB make the leader stop all proposals. The leader sends dropped entries again later.
 func (r *Registry) DropWhileRestoring(all []pb.Message) []pb.Message {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -26,8 +26,8 @@ func (r *Registry) DropWhileRestoring(all []pb.Message) []pb.Message {
 }
 
 // CheckCommit checks the commit index in a heartbeat for a replica. Dragonboat panics if a heartbeat commits entries that are not in the
-// log, so such a message must be dropped. A leader commits no more than the follower has acknowledged, so forgotten reports that this node
-// has lost entries.
+// log, so such a message must be dropped. A leader never sends a commit index beyond what the follower has acknowledged, so this node must
+// have lost entries in that case. The result forgotten reports such a loss.
 func (r *Registry) CheckCommit(groupID, replicaID, commit uint64) (drop, forgotten bool) {
 	l := r.Hosted(groupID)
 	if l == nil {

@@ -23,18 +23,18 @@ func (l *Log) Propose(p bourse.Proposal) error {
 	switch {
 	case n > raftentry.MaxCommandBytes:
 		b.drop(n)
-		if len(b.props) == 0 {
+		if len(b.proposals) == 0 {
 			l.waiting = l.waiting[:len(l.waiting)-1]
 		}
 		return &bourse.InvalidError{Field: "command", Reason: fmt.Sprintf("%d bytes, the limit is %d", n, raftentry.MaxCommandBytes)}
-	case len(b.payload) > raftentry.MaxBatchBytes && len(b.props) > 1:
+	case len(b.payload) > raftentry.MaxBatchBytes && len(b.proposals) > 1:
 		_, cmd := b.drop(n)
 		alone := newBatch(max(raftentry.LengthBytes+n, batchRoom)) // more are likely to follow
 		alone.take(p, cmd)
 		l.waiting = append(l.waiting, alone)
-		l.unsent += raftentry.LengthBytes + n
+		l.unsentBytes += raftentry.LengthBytes + n
 	default:
-		l.unsent += len(b.payload) - before
+		l.unsentBytes += len(b.payload) - before
 	}
 	l.env.Space.Spend(raftentry.LengthBytes + n)
 	if l.noteUrgencyLocked(p) {
@@ -43,7 +43,8 @@ func (l *Log) Propose(p bourse.Proposal) error {
 	return nil
 }
 
-// admitStorableLocked is admitLocked with regard to disk space too.
+// admitStorableLocked waits until both the log and the disks have room for p. It returns an error if p is not accepted. It may release l.mu
+// meanwhile.
 func (l *Log) admitStorableLocked(p bourse.Proposal) error {
 	var late <-chan time.Time
 	for {
@@ -51,7 +52,7 @@ func (l *Log) admitStorableLocked(p bourse.Proposal) error {
 			return err
 		}
 		var blocked error
-		if l.stalled != nil && errors.Is(l.stalled, errStopped) {
+		if l.stalled != nil && errors.Is(l.stalled, errTooFewReplicas) {
 			blocked = l.stalled
 		}
 		if wait, err := l.env.Space.Admit(l.groupID, p, blocked); !wait {
@@ -72,12 +73,13 @@ func (l *Log) admitStorableLocked(p bourse.Proposal) error {
 
 // admitLocked waits until there is room for p. It returns an error if p is not accepted.
 func (l *Log) admitLocked(p bourse.Proposal) error {
-	if err := l.refusalLocked(); err != nil || l.unsent < waitingBytes {
+	if err := l.refusalLocked(); err != nil || l.unsentBytes < maxUnsentBytes {
 		return err
 	}
 	l.mu.Unlock()
 	ctx := contextOf(p)
-	if ctx == nil && l.groups.IsShared() { // without a majority the wait could last for ever; what has no limit of its own is small
+	// A proposal without a context could wait for ever if there is no majority. Such proposals are small, so they may exceed the limit.
+	if ctx == nil && l.groups.IsShared() {
 		l.mu.Lock()
 		return l.refusalLocked()
 	}
@@ -92,7 +94,7 @@ func (l *Log) admitLocked(p bourse.Proposal) error {
 	defer stop()
 	l.mu.Lock()
 	for {
-		if err := l.refusalLocked(); err != nil || l.unsent < waitingBytes {
+		if err := l.refusalLocked(); err != nil || l.unsentBytes < maxUnsentBytes {
 			return err
 		}
 		if ctx != nil && ctx.Err() != nil {
@@ -137,7 +139,7 @@ func (l *Log) lastLocked() *batch {
 	return b
 }
 
-// contextOf returns the context that limits how long Propose may wait for room for p; nil: none does.
+// contextOf returns the context that limits how long Propose may wait for room for p, or nil if p has none.
 func contextOf(p bourse.Proposal) context.Context {
 	if i, ok := p.(interface{ Patience() context.Context }); ok {
 		return i.Patience()

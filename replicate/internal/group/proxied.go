@@ -16,7 +16,7 @@ import (
 // Proxied reports whether the log has no state of its own. It may have a replica that is still catching up.
 func (l *Log) Proxied() bool { return l.client.Active() }
 
-// Sharer returns the machine of the log. It is nil if the machine cannot be used through a proxy, which dropReplica and server check.
+// Sharer returns the machine of the log. It is nil if the machine cannot be used through a proxy, which dropReplica and ProxyServer check.
 func (l *Log) Sharer() engine.Sharer {
 	machine, _ := l.replica.Machine().(engine.Sharer)
 	return machine
@@ -28,7 +28,7 @@ func (l *Log) RequestTakeover() {
 	l.Poke()
 }
 
-// TakeoverRequested reports whether settle was called, and the replica has not taken over yet.
+// TakeoverRequested reports whether RequestTakeover was called, and the replica has not taken over yet.
 func (l *Log) TakeoverRequested() bool { return l.client.TakeoverRequested() }
 
 // RefreshHost makes a proxied log look for a better host if its host does not know the current leader.
@@ -63,8 +63,8 @@ func (l *Log) stepProxied(leads bool, now time.Time) (still bool, again time.Dur
 	return true, again
 }
 
-// becomeHost lets the node's own replica take over, if it is far enough. It may be further, and then has the answers that the host still
-// owes.
+// becomeHost lets the node's own replica take over, if it has applied all commands that the proxy has seen. The replica may have applied
+// further batches of this node, whose answers the host has not sent yet. Those are answered from the replica.
 func (l *Log) becomeHost() bool {
 	r := l.replica
 	r.Lock()
@@ -72,7 +72,7 @@ func (l *Log) becomeHost() bool {
 	return !r.RetiredLocked() && l.client.Deactivate(r.CommandsLocked(), func() {
 		at, _ := r.StreamLocked(l.env.NodeID)
 		l.mu.Lock()
-		answered := l.seq - uint64(len(l.flight))
+		answered := l.seq - uint64(len(l.inFlight))
 		own := l.stream != 0 && at.ID == l.stream
 		l.begun = l.begun || own
 		l.termScope.end()
@@ -80,7 +80,7 @@ func (l *Log) becomeHost() bool {
 		for seq := answered + 1; own && seq <= at.Seq; seq++ {
 			l.Answer(seq, l.server.AnswersOf(at.ID, seq))
 		}
-		l.changes.Add(1)
+		l.leaderChanges.Add(1)
 	})
 }
 
@@ -88,42 +88,43 @@ func (l *Log) becomeHost() bool {
 func (l *Log) StreamPosition() (stream, answered uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.stream, l.seq - uint64(len(l.flight))
+	return l.stream, l.seq - uint64(len(l.inFlight))
 }
 
 // HeardHost implements proxy.ClientLog.
 func (l *Log) HeardHost(stream, gap uint64, newLeader bool) {
 	if newLeader {
-		l.changes.Add(1)
+		l.leaderChanges.Add(1)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.begun = l.begun || l.stream != 0 && stream == l.stream
-	l.missing = l.missing || gap == uint64(l.attempt)+1
+	l.gapSeen = l.gapSeen || gap == uint64(l.attempt)+1
 }
 
 // Done implements proxy.ClientLog.
 func (l *Log) Done() <-chan struct{} { return l.ended }
 
-// Answer ends the batches in flight up to seq, which has these answers. Without them the outcome is unknown.
+// Answer ends the batches in flight up to seq. encoded has the answers to the commands of batch seq. Earlier batches, and batch seq if its
+// answers are missing, end with ErrUnknownOutcome.
 func (l *Log) Answer(seq uint64, encoded []byte) {
 	for {
 		l.mu.Lock()
-		if len(l.flight) == 0 || l.flight[0].seq > seq {
+		if len(l.inFlight) == 0 || l.inFlight[0].seq > seq {
 			l.mu.Unlock()
 			return
 		}
-		b := l.flight[0]
-		l.flight[0] = nil
-		l.flight = l.flight[1:]
-		l.flying -= len(b.payload)
+		b := l.inFlight[0]
+		l.inFlight[0] = nil
+		l.inFlight = l.inFlight[1:]
+		l.inFlightBytes -= len(b.payload)
 		l.mu.Unlock()
 		in := wire.NewReader(encoded)
-		if b.seq < seq || in.Uvarint() != uint64(len(b.props)) {
+		if b.seq < seq || in.Uvarint() != uint64(len(b.proposals)) {
 			l.fail([]*batch{b}, bourse.ErrUnknownOutcome)
 			continue
 		}
-		for _, p := range b.props {
+		for _, p := range b.proposals {
 			if a := (bourse.Answer{Code: in.Uvarint(), Data: in.Bytes()}); in.Err() == nil {
 				p.Done(a, nil)
 			} else {

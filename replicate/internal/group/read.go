@@ -36,14 +36,14 @@ func (l *Log) CatchUp(ctx context.Context) error {
 	l.hurry()
 	for {
 		termCtx := l.TermContext()
-		changes := l.changes.Load()
+		changes := l.leaderChanges.Load()
 		try, cancel := context.WithTimeout(ctx, l.env.Timing.Request())
 		stop := context.AfterFunc(termCtx, cancel)
 		err := l.readIndex(try)
 		stop()
 		cancel()
 		if err == nil {
-			l.caught.Store(changes + 1)
+			l.caughtUpAt.Store(changes + 1)
 			return nil
 		}
 		select {
@@ -68,13 +68,15 @@ func (l *Log) readIndex(ctx context.Context) error {
 	return l.env.Host.ReadIndex(ctx, l.groupID)
 }
 
-// Behind implements engine.Follower. A replica that hears no leader, or a new one, may have missed what came in between.
-func (l *Log) Behind() bool { return l.caught.Load() != l.changes.Load()+1 }
+// Behind implements engine.Follower. It is true from each change of the leader until the next CatchUp, because the replica may have missed
+// entries in between.
+func (l *Log) Behind() bool { return l.caughtUpAt.Load() != l.leaderChanges.Load()+1 }
 
-// termScope is the time until the leader changes or opens its epoch. A read index request of that time may never be answered: it went to
-// a dead leader, or a new leader has dropped it before its first commit. Publishes wait for CatchUp then, so it asks again at once.
+// termScope is the time until the leader changes or opens its epoch. A read index request from that time may never be answered: it went to
+// a dead leader, or a new leader dropped it before its first commit. Publishes wait for CatchUp meanwhile, so CatchUp repeats the request
+// as soon as the scope ends.
 type termScope struct {
-	ctx    context.Context // nil: nobody has asked for it
+	ctx    context.Context // nil until current is called
 	cancel context.CancelFunc
 }
 
@@ -107,13 +109,14 @@ func (l *Log) EndTerm() {
 	l.termScope.end()
 }
 
-// VerifyCaughtUp reports whether the replica soon has applied all that is committed now.
+// VerifyCaughtUp reports whether the replica applies all entries that are committed now within a request timeout.
 func (l *Log) VerifyCaughtUp(ctx context.Context) bool {
 	if leader, _, known, _ := l.env.Host.LeaderOf(l.groupID); !known || leader == 0 || l.replica.IsRestoring() {
 		return false
 	}
 	limit := l.env.Timing.Request()
-	if l.Proxied() { // a new replica loses a read that it begins while it replays the changes of its group
+	// A new replica loses a read request that starts while it replays the membership changes of its group. So the first attempts are short.
+	if l.Proxied() {
 		limit /= 8
 	}
 	for ; limit <= l.env.Timing.Request() && ctx.Err() == nil; limit *= 2 {
@@ -127,7 +130,8 @@ func (l *Log) VerifyCaughtUp(ctx context.Context) bool {
 	return false
 }
 
-// KeepsUp reports whether this replica soon has all that is committed now. The question holds nobody up, as a call would.
+// KeepsUp reports whether the replica applies all entries that are committed now within half an election timeout. Unlike a handover, this
+// check does not pause the group.
 func (l *Log) KeepsUp() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), l.env.Timing.Election()/2)
 	defer cancel()

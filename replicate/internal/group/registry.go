@@ -37,13 +37,13 @@ type Registry struct {
 	env   Env
 	cache bodystore.Cache
 
-	shared  atomic.Bool // see share
-	leaving atomic.Bool // see leave
+	shared  atomic.Bool // set by Share
+	leaving atomic.Bool // set by Leave
 
-	mu      sync.Mutex      // guards below; leaf
-	hosted  map[uint64]*Log // those that have a replica
-	proxied map[uint64]*Log // those that have none
-	dormant map[uint64]*Log // those that were opened before Dragonboat started, and are in neither of the other maps yet
+	mu      sync.Mutex      // guards the maps; leaf
+	hosted  map[uint64]*Log // logs that have a replica on this node
+	proxied map[uint64]*Log // logs without a replica on this node
+	dormant map[uint64]*Log // logs that were opened before Dragonboat started, until they wake up
 }
 
 // Env is what the logs of a node need from it.
@@ -171,14 +171,14 @@ func (r *Registry) forget(l *Log) {
 	}
 }
 
-// Hosted returns the open log of a group, or nil.
+// Hosted returns the open log of a group if this node has a replica of it, and otherwise nil.
 func (r *Registry) Hosted(groupID uint64) *Log {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.hosted[groupID]
 }
 
-// Find is logOf for a log that may have no replica.
+// Find returns the open log of a group, whether it is hosted or proxied. It returns nil for a log that is dormant or not open.
 func (r *Registry) Find(groupID uint64) *Log {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -188,14 +188,14 @@ func (r *Registry) Find(groupID uint64) *Log {
 	return r.proxied[groupID]
 }
 
-// AllHosted returns the logs by ascending group.
+// AllHosted returns the logs that have a replica on this node, by ascending group.
 func (r *Registry) AllHosted() []*Log {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.SortedFunc(maps.Values(r.hosted), func(a, b *Log) int { return cmp.Compare(a.groupID, b.groupID) })
 }
 
-// All is openLogs with those that have no replica.
+// All returns the hosted and the proxied logs, in no particular order.
 func (r *Registry) All() []*Log {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -223,7 +223,7 @@ func (r *Registry) Needs() []engine.Need {
 	return nil
 }
 
-// ProposeOnce reports whether an entry that belongs to no stream was applied.
+// ProposeOnce proposes an entry that belongs to no stream, and reports whether it was applied. It does not retry.
 func (r *Registry) ProposeOnce(ctx context.Context, groupID uint64, payload []byte) bool {
 	ctx, cancel := context.WithTimeout(ctx, r.env.Timing.Request()/2)
 	defer cancel()
@@ -231,7 +231,7 @@ func (r *Registry) ProposeOnce(ctx context.Context, groupID uint64, payload []by
 	return err == nil && result.Value == fsm.ResultApplied
 }
 
-// CompactionPolicies returns the compactors of the groups of which this node has a replica.
+// CompactionPolicies returns the compaction policies of the groups of which this node has a replica.
 func (r *Registry) CompactionPolicies() (all []*compaction.Policy) {
 	for _, l := range r.AllHosted() {
 		all = append(all, l.compaction)
@@ -246,7 +246,7 @@ func (r *Registry) Share() {
 	}
 }
 
-// IsShared reports whether share has been called.
+// IsShared reports whether Share has been called.
 func (r *Registry) IsShared() bool { return r.shared.Load() }
 
 // Leave makes this node hand over each group that it leads, now and from now on. successors says which node should get which group.
@@ -261,7 +261,7 @@ func (r *Registry) Leave(successors map[uint64]uint64) {
 	}
 }
 
-// IsLeaving reports whether leave has been called.
+// IsLeaving reports whether Leave has been called.
 func (r *Registry) IsLeaving() bool { return r.leaving.Load() }
 
 // PokeAll makes each log check what there is to do.
@@ -278,7 +278,7 @@ func (r *Registry) LeaderUpdated(info raftio.LeaderInfo) {
 		return
 	}
 	leader := r.env.Cluster.NodeOf(info.LeaderID)
-	l.changes.Add(1)
+	l.leaderChanges.Add(1)
 	l.mu.Lock()
 	l.hint = hint{term: info.Term, leader: leader}
 	l.termScope.end()

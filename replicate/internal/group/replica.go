@@ -22,9 +22,11 @@ import (
 // A node that restarts replays the metadata group, and so passes through old layouts. Until it has caught up there once, it runs the
 // replicas that its directory has and no others.
 
-// prepareLog decides how a log of a running node begins, before it is in any map. It reports whether the log gets a replica.
+// prepareLog decides whether a log of a running node starts with a replica or as a proxy, and reports whether it gets a replica. It is
+// called before the log is in Registry.hosted or Registry.proxied.
 func (r *Registry) prepareLog(l *Log) (stores bool, _ error) {
-	r.loggedFounders(l.groupID) // so that the table is no older than the command that has created the group
+	// This adopts the member table of the metadata group, so the table is no older than the command that created the group.
+	r.loggedFounders(l.groupID)
 	if l.groupID != 1 && r.env.Cluster.Placed() {
 		id := r.StoredReplicaID(l.groupID)
 		if id == 0 {
@@ -73,9 +75,9 @@ func (l *Log) CreateReplica(ctx context.Context, id uint64) error {
 	l.keepBodiesInLog()
 	l.mu.Lock()
 	l.hint = hint{}
-	l.asked = 0
-	l.own = 0
-	l.gauge.counts = false
+	l.askedEpoch = 0
+	l.ownEpoch = 0
+	l.gauge.caughtUp = false
 	l.mu.Unlock()
 	l.moveBetween(l.groups.proxied, l.groups.hosted)
 	if layout.IssuedAt(l.env.NodeID, id) <= 1 && !l.client.HasSeenCommands() {
@@ -109,7 +111,7 @@ func (l *Log) DeleteReplica(ctx context.Context, id uint64) error {
 	}
 }
 
-// dropReplica makes a log a proxy whose machine is empty, and gets no entries.
+// dropReplica turns a log into a proxy. Its machine is emptied, and gets no more entries.
 func (l *Log) dropReplica() error {
 	r := l.replica
 	if l.Sharer() == nil {
@@ -159,6 +161,8 @@ func (r *Registry) founding(groupID uint64) (members map[uint64]string, join, no
 	return nil, true, !r.env.Cluster.AddedAsVoter(groupID)
 }
 
+// loggedFounders returns the first replicas of a group according to the metadata group, or nil if those are the founders of the cluster. It
+// also makes the node adopt the member table of the metadata group.
 func (r *Registry) loggedFounders(groupID uint64) map[uint64]string {
 	first := r.Hosted(1)
 	if first == nil || groupID == 1 {
@@ -170,7 +174,8 @@ func (r *Registry) loggedFounders(groupID uint64) map[uint64]string {
 	return first.replica.FoundersLocked(groupID)
 }
 
-// keepBodiesInLog must be called when the node is running, and before the log is in Registry.hosted.
+// keepBodiesInLog makes the replica leave its bodies in the Raft log, unless the directory has a Pebble store. It must be called when
+// Dragonboat is running, and before the log is in Registry.hosted.
 func (l *Log) keepBodiesInLog() {
 	if store := l.env.Host.LogStore(); store != nil {
 		env := bodystore.Env{Log: store, Cache: &l.groups.cache, Space: l.env.Space, Packing: l.env.Compaction}
@@ -186,15 +191,16 @@ func (r *Registry) attach(ctx context.Context, l *Log) error {
 	if l.session == nil {
 		l.session = r.env.Host.NodeHost().GetNoOPSession(l.groupID)
 	}
-	if found, err := r.env.Host.NodeHost().GetLogReader(l.groupID); err == nil { // once, since it waits while other replicas start
+	// The reader is fetched only once, because GetLogReader blocks while other replicas start.
+	if found, err := r.env.Host.NodeHost().GetLogReader(l.groupID); err == nil {
 		reader := logReader(found)
 		l.reader.Store(&reader)
 	}
 	return nil
 }
 
-// wakeUp starts the replica of a log that was opened before the Raft host ran. Its machine gets the directory's data, if any, as a
-// follower gets a leader's.
+// wakeUp starts the replica of a log that was opened before Dragonboat ran. If the directory has data, the machine gets it in the same way
+// as a follower gets data from its leader.
 func (l *Log) wakeUp() {
 	l.replicaMu.Lock()
 	defer l.replicaMu.Unlock()

@@ -10,21 +10,21 @@ import (
 // Goal: a batch that is only slow is stored once, and one that is lost is sent again. Method: a log that is stepped by hand.
 
 // putLarge is put for a command that is too large to be sent again on suspicion.
-func (p *puppet) putLarge(s *testkit.Stream, id uint64) (*testkit.Try, []byte) {
+func (p *steppedLog) putLarge(s *testkit.Stream, id uint64) (*testkit.Try, []byte) {
 	p.t.Helper()
 	t := &testkit.Try{Of: s, ID: id, Number: uint32(id), Extra: 2 * cheapResendBytes}
 	s.Open++
 	testkit.Must(p.Propose(t))
-	if sent := p.look(); len(sent) > 0 {
+	if sent := p.stepOnce(); len(sent) > 0 {
 		return t, sent[0]
 	}
 	return t, nil
 }
 
 // marker expects that the log sends a marker and nothing else.
-func (p *puppet) marker() []byte {
+func (p *steppedLog) marker() []byte {
 	p.t.Helper()
-	sent := append(p.look(), p.look()...)
+	sent := append(p.stepOnce(), p.stepOnce()...)
 	if len(sent) != 1 || len(sent[0]) != raftentry.HeaderBytes {
 		p.t.Fatalf("%d batches were sent in the place of a marker", len(sent))
 	}
@@ -32,10 +32,10 @@ func (p *puppet) marker() []byte {
 }
 
 func TestOnlyLostBatchesAreSentAgain(t *testing.T) {
-	for name, doubt := range map[string]func(*puppet){
-		"new leader":    func(p *puppet) { p.follow(p.Log.term + 1) },
-		"silence":       func(p *puppet) { p.now = p.now.Add(8 * p.env.Timing.Request()) },
-		"attempt ended": func(p *puppet) { p.flight[0].result = nil },
+	for name, doubt := range map[string]func(*steppedLog){
+		"new leader":    func(p *steppedLog) { p.follow(p.Log.term + 1) },
+		"silence":       func(p *steppedLog) { p.now = p.now.Add(8 * p.env.Timing.Request()) },
+		"attempt ended": func(p *steppedLog) { p.inFlight[0].result = nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, s := shared(t), testkit.NewStream(t)
@@ -52,11 +52,11 @@ func TestOnlyLostBatchesAreSentAgain(t *testing.T) {
 			p.commit(inA, inB) // they were only slow
 			a.Ended(t, nil)
 			b.Ended(t, nil)
-			if sent := p.look(); len(sent) != 1 {
+			if sent := p.stepOnce(); len(sent) != 1 {
 				t.Fatalf("%d batches were sent, want the new one", len(sent))
 			}
 			p.commit(late)
-			if len(p.look()) > 0 {
+			if len(p.stepOnce()) > 0 {
 				t.Fatal("a batch was sent again because of an older marker")
 			}
 
@@ -65,9 +65,9 @@ func TestOnlyLostBatchesAreSentAgain(t *testing.T) {
 			doubt(p)
 			second := p.marker()
 			p.commit(first)
-			again := p.look()
+			again := p.stepOnce()
 			p.commit(second)
-			if len(again) != 1 || len(p.look()) > 0 {
+			if len(again) != 1 || len(p.stepOnce()) > 0 {
 				t.Fatalf("%d batches were sent again, or they were sent twice", len(again))
 			}
 			p.commit(again...)
@@ -81,16 +81,16 @@ func TestOnlyLostBatchesAreSentAgain(t *testing.T) {
 
 // While the followers store nothing, the leader's attempts would fill its disk, and Dragonboat would end the process.
 func TestLeaderKeepsItsLastReserve(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	p.elect(1)
 	p.put(testkit.NewStream(t), 1)
 	repeats := func(free int64) int {
 		p.free = free
 		p.env.Space.Measure()
-		p.flight[0].result = nil
-		return len(p.look()) + len(p.look())
+		p.inFlight[0].result = nil
+		return len(p.stepOnce()) + len(p.stepOnce())
 	}
-	if without, with := repeats(0), repeats(puppetDisk); without != 0 || with != 1 {
+	if without, with := repeats(0), repeats(diskBytes); without != 0 || with != 1 {
 		t.Fatalf("%d repeats without space, and %d with", without, with)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
-// send repeats batches that have to be sent again, and then sends new ones as far as the limits allow. It returns when to
-// send a batch that lingers; 0: none does.
+// send resends the batches that need it, and then sends new ones as far as the limits allow. It returns the time until a lingering batch is
+// due, or 0 if none lingers.
 func (l *Log) send(now time.Time) (linger time.Duration) {
 	l.mu.Lock()
 	if l.stream == 0 && l.epoch == 0 || l.stream != 0 && !(l.begun && l.hasLeader) {
@@ -25,12 +25,12 @@ func (l *Log) send(now time.Time) (linger time.Duration) {
 		l.mu.Unlock()
 		return 0 // the stream begins when the batches in flight are done
 	}
-	if len(l.flight) == 0 {
-		l.streaming.changes = l.changes.Load()
+	if len(l.inFlight) == 0 {
+		l.streaming.leaderChanges = l.leaderChanges.Load()
 	}
-	for l.epoch+l.stream != 0 && len(l.waiting) > 0 && len(l.flight) < raftentry.MaxInFlight {
+	for l.epoch+l.stream != 0 && len(l.waiting) > 0 && len(l.inFlight) < raftentry.MaxInFlight {
 		b := l.waiting[0]
-		if l.flying > 0 && l.flying+len(b.payload) > MaxInFlightBytes {
+		if l.inFlightBytes > 0 && l.inFlightBytes+len(b.payload) > MaxInFlightBytes {
 			break
 		}
 		linger = l.lingerLocked(now)
@@ -39,20 +39,20 @@ func (l *Log) send(now time.Time) (linger time.Duration) {
 		}
 		l.waiting[0] = nil
 		l.waiting = l.waiting[1:]
-		l.unsent -= len(b.payload) - raftentry.HeaderBytes
+		l.unsentBytes -= len(b.payload) - raftentry.HeaderBytes
 		l.room.Broadcast()
 		l.seq++
-		l.lastSent = len(b.props)
+		l.lastSent = len(b.proposals)
 		b.epoch = l.epoch
 		b.seq = l.seq
 		if l.stream != 0 {
 			b.epoch = l.stream
 		}
-		// Add it to flight before it is sent, since it may be applied before propose returns.
-		l.flight = append(l.flight, b)
-		l.flying += len(b.payload)
+		// The batch must be in flight before it is sent, since it may be applied before Propose returns.
+		l.inFlight = append(l.inFlight, b)
+		l.inFlightBytes += len(b.payload)
 		l.mu.Unlock()
-		if !l.try(b, now) {
+		if !l.sendBatch(b, now) {
 			return 0
 		}
 		l.mu.Lock()
@@ -61,8 +61,8 @@ func (l *Log) send(now time.Time) (linger time.Duration) {
 	return linger
 }
 
-// try sends a batch to the Raft group. It returns false if Dragonboat refused it. Dragonboat copies the payload.
-func (l *Log) try(b *batch, now time.Time) bool {
+// sendBatch passes a batch to Dragonboat or to the host, and reports whether that has taken it. The payload is copied.
+func (l *Log) sendBatch(b *batch, now time.Time) bool {
 	b.seal(b.epoch, b.seq, l.attempt)
 	if l.Proxied() {
 		b.result = nil
@@ -78,33 +78,33 @@ func (l *Log) try(b *batch, now time.Time) bool {
 	return true
 }
 
-// Applied implements observer.
+// Applied implements fsm.Observer.
 func (l *Log) Applied(epoch, seq uint64, entries []bourse.Entry) {
 	if l.groupID != 1 && l.env.Cluster.Placed() {
 		l.server.KeepAnswers(epoch, seq, entries)
 	}
 	l.mu.Lock()
-	if len(l.flight) == 0 || l.flight[0].epoch != epoch || l.flight[0].seq > seq || l.Proxied() {
+	if len(l.inFlight) == 0 || l.inFlight[0].epoch != epoch || l.inFlight[0].seq > seq || l.Proxied() {
 		l.mu.Unlock() // the batch is from another node, or its proposals have ended
 		if l.compaction.SnapshotDue() {
 			l.Poke()
 		}
 		return
 	}
-	b := l.flight[0]
-	invariant.Check(b.seq == seq && len(b.props) == len(entries),
-		"epoch %d: batch %d with %d commands applied, in flight first is %d with %d", epoch, seq, len(entries), b.seq, len(b.props))
-	l.flight[0] = nil
-	l.flight = l.flight[1:]
-	l.flying -= len(b.payload)
+	b := l.inFlight[0]
+	invariant.Check(b.seq == seq && len(b.proposals) == len(entries),
+		"epoch %d: batch %d with %d commands applied, in flight first is %d with %d", epoch, seq, len(entries), b.seq, len(b.proposals))
+	l.inFlight[0] = nil
+	l.inFlight = l.inFlight[1:]
+	l.inFlightBytes -= len(b.payload)
 	l.mu.Unlock()
-	for i, p := range b.props {
+	for i, p := range b.proposals {
 		p.Done(entries[i].Answer, nil)
 	}
 	l.Poke()
 }
 
-// Gap implements observer.
+// Gap implements fsm.Observer.
 func (l *Log) Gap(epoch uint64, attempt uint32) {
 	l.server.NoteGap(epoch, attempt)
 	if l.Proxied() {
@@ -113,22 +113,22 @@ func (l *Log) Gap(epoch uint64, attempt uint32) {
 	l.mu.Lock()
 	// Batches of an earlier attempt were already sent again.
 	if (epoch == l.epoch || epoch == l.stream) && attempt == l.attempt {
-		l.missing = true
+		l.gapSeen = true
 	}
 	l.mu.Unlock()
 	l.Poke()
 }
 
-// Skipped implements observer. Some of the batches in flight may be in the snapshot, but their answers are lost.
+// Skipped implements fsm.Observer. Some of the batches in flight may be in the snapshot, but their answers are lost.
 func (l *Log) Skipped(epoch uint64) {
 	l.server.EndSessions()
 	if l.Proxied() {
 		return
 	}
 	l.mu.Lock()
-	lost := l.passedLocked()
-	if len(l.flight) > 0 && l.flight[0].epoch <= epoch {
-		lost = l.takeFlightLocked()
+	lost := l.takeSkippedLocked()
+	if len(l.inFlight) > 0 && l.inFlight[0].epoch <= epoch {
+		lost = l.takeInFlightLocked()
 	}
 	over := l.epoch != 0
 	l.mu.Unlock()
@@ -142,26 +142,26 @@ func (l *Log) Skipped(epoch uint64) {
 func (l *Log) takeWaitingLocked() []*batch {
 	bs := l.waiting
 	l.waiting = nil
-	l.unsent = 0
+	l.unsentBytes = 0
 	l.room.Broadcast()
 	return bs
 }
 
-func (l *Log) takeFlightLocked() []*batch {
-	bs := l.flight
-	l.flight = nil
-	l.flying = 0
+func (l *Log) takeInFlightLocked() []*batch {
+	bs := l.inFlight
+	l.inFlight = nil
+	l.inFlightBytes = 0
 	return bs
 }
 
-// fail ends the proposals in the batches with the error why. The caller holds fsm.Replica.mu.
+// fail ends the proposals in the batches with the error why. The caller holds the lock of the replica.
 func (l *Log) fail(bs []*batch, why error) {
 	if len(bs) == 0 {
 		return
 	}
 	err := fmt.Errorf("replicate: shard %d: %w", l.groupID, why)
 	for _, b := range bs {
-		for _, p := range b.props {
+		for _, p := range b.proposals {
 			p.Done(bourse.Answer{}, err)
 		}
 	}
@@ -172,7 +172,7 @@ func (l *Log) giveUp() {
 	l.replica.Lock()
 	defer l.replica.Unlock()
 	l.mu.Lock()
-	bs := l.takeFlightLocked()
+	bs := l.takeInFlightLocked()
 	l.mu.Unlock()
 	l.fail(bs, bourse.ErrUnknownOutcome)
 }

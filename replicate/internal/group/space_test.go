@@ -32,10 +32,10 @@ func (sizedProposal) Done(bourse.Answer, error) {}
 // Between two reports all nodes together must stay within the headroom of a majority.
 func TestEachNodeProposesItsShare(t *testing.T) {
 	const headroom = 3 << 20
-	roomy := peers.SpaceReport{Total: 1, Headroom: puppetDisk, Room: puppetDisk}
-	limited := peers.SpaceReport{Total: 1, Headroom: headroom, Room: puppetDisk}
+	roomy := peers.SpaceReport{Total: 1, Headroom: diskBytes, Room: diskBytes}
+	limited := peers.SpaceReport{Total: 1, Headroom: headroom, Room: diskBytes}
 	refused := peers.View{Contact: peers.Up, Hello: &peers.Hello{Space: roomy}, Refusal: &peers.Refusal{}}
-	full, degraded := peers.SpaceReport{Total: 1, Full: true}, peers.SpaceReport{Total: 1, Headroom: puppetDisk, Degraded: true}
+	full, degraded := peers.SpaceReport{Total: 1, Full: true}, peers.SpaceReport{Total: 1, Headroom: diskBytes, Degraded: true}
 	up := func(r peers.SpaceReport) peers.View {
 		return peers.View{Contact: peers.Up, Hello: &peers.Hello{Space: r}}
 	}
@@ -54,7 +54,7 @@ func TestEachNodeProposesItsShare(t *testing.T) {
 		"no majority":     {[2]peers.View{}, 30, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newPuppetOf(t, 1, 1, threeMembers)
+			l := newSteppedLogOf(t, 1, 1, threeMembers)
 			l.sees(c.peers)
 			l.groups.Share()
 			ctx, cancel := context.WithCancel(t.Context())
@@ -76,8 +76,8 @@ func TestEachNodeProposesItsShare(t *testing.T) {
 	}
 }
 
-// sees sets what a puppet knows about the nodes 2 and 3.
-func (p *puppet) sees(views [2]peers.View) {
+// sees sets what the node knows about the nodes 2 and 3.
+func (p *steppedLog) sees(views [2]peers.View) {
 	for i, view := range views {
 		p.peers.Update(uint64(i+2), func(v *peers.View) { *v = view })
 	}
@@ -85,17 +85,17 @@ func (p *puppet) sees(views [2]peers.View) {
 
 // Each attempt behind a lost batch is stored.
 func TestRepeatsStayWithinTheDisk(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	p.elect(1)
 	p.env.Space.Measure()
 	for range 6 {
 		testkit.Must(p.Propose(sizedProposal{1 << 20, t.Context()}))
-		p.look()
+		p.stepOnce()
 	}
 	repeats := func() int {
 		p.env.Space.Measure()
-		p.missing = true
-		return len(p.look())
+		p.gapSeen = true
+		return len(p.stepOnce())
 	}
 	if again := repeats(); again != 6 {
 		t.Fatalf("with enough space %d batches were sent again", again)
@@ -114,15 +114,15 @@ func TestStalledProposalsEnd(t *testing.T) {
 		ends  bool
 	}{
 		"degraded":             {0, [2]peers.View{}, true},
-		"degraded beside dead": {puppetDisk, [2]peers.View{degraded}, true},
-		"another is degraded":  {puppetDisk, [2]peers.View{degraded, {Contact: peers.Up}}, false},
-		"alone":                {puppetDisk, [2]peers.View{}, false},
+		"degraded beside dead": {diskBytes, [2]peers.View{degraded}, true},
+		"another is degraded":  {diskBytes, [2]peers.View{degraded, {Contact: peers.Up}}, false},
+		"alone":                {diskBytes, [2]peers.View{}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, s := shared(t), testkit.NewStream(t)
 			sent, inSent := p.put(s, 1)
 			p.leader = func(uint64) (uint64, uint64, bool, error) { return 0, 0, false, nil }
-			unsent := &testkit.Try{Of: s, ID: 2, Number: 2, Extra: waitingBytes}
+			unsent := &testkit.Try{Of: s, ID: 2, Number: 2, Extra: maxUnsentBytes}
 			s.Open++
 			testkit.Must(p.Propose(unsent))
 			ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
@@ -133,16 +133,16 @@ func TestStalledProposalsEnd(t *testing.T) {
 			p.free = c.free
 			p.sees(c.peers)
 			p.env.Space.Measure()
-			p.look()
+			p.stepOnce()
 			if sent.Dones+unsent.Dones > 0 {
 				t.Fatal("a proposal has ended before the lease")
 			}
 			p.now = p.now.Add(timing.MinLease)
-			p.look()
+			p.stepOnce()
 			var outcome, refusal error = nil, context.Canceled
 			if c.ends {
 				p.now = p.now.Add(timing.MinLease) // the next pass finds the proposals that have ended
-				p.look()
+				p.stepOnce()
 				outcome = bourse.ErrUnknownOutcome
 				refusal = bourse.ErrDiskFull
 				sent.Ended(t, bourse.ErrDiskFull)
@@ -154,11 +154,11 @@ func TestStalledProposalsEnd(t *testing.T) {
 				t.Fatalf("the proposal that waited for room got %v", err)
 			}
 
-			p.free = puppetDisk
+			p.free = diskBytes
 			p.sees([2]peers.View{})
 			p.env.Space.Measure()
 			p.follow(6)
-			p.commit(append([][]byte{inSent}, p.look()...)...)
+			p.commit(append([][]byte{inSent}, p.stepOnce()...)...)
 			sent.Ended(t, outcome)
 			unsent.Ended(t, outcome)
 			next, inNext := p.put(s, 3)

@@ -10,27 +10,29 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 )
 
-// A degraded node applies nothing, so it never learns the outcome of its proposals. Nor does any node while too many members are degraded.
-// That can last until somebody enlarges a volume, so the callers get an error after Node.Lease, when the consumers of the node end too.
+// A degraded node applies nothing, so it never learns the outcome of its proposals. The same holds for all nodes while too many members are
+// degraded. That can last until somebody enlarges a volume. So the callers get an error after Node.Lease, which is also when the consumers
+// of the node end.
 //
-// So do the publishers to a group that has lost its majority while the cluster goes on. Their publishes would otherwise use up
-// Options.MaxPending, and stop those to all other queues.
+// Publishers also get an error if their group has lost its majority while the rest of the cluster works. Their publishes would otherwise
+// use up Options.MaxPending, and block the publishes to all other queues.
 
-// errStopped is the cause in that case. It is no ErrNoQuorum, which would say that a proposal has had no effect.
-var errStopped = errors.New("too few replicas of the queue are up; Stats names the nodes to start")
+// errTooFewReplicas is the cause in the second case. It does not match ErrNoQuorum, which would promise that the proposal has had no
+// effect.
+var errTooFewReplicas = errors.New("too few replicas of the queue are up; Stats names the nodes to start")
 
 // stall is what run knows about a log that may be stuck.
 type stall struct {
-	oldest *batch    // that is not applied; nil: there is none
+	oldest *batch    // the oldest batch that is not applied yet, or nil
 	since  time.Time // when it became the oldest, or callers were last answered
 }
 
-// endStall ends proposals with ErrUnknownOutcome if none was applied for a lease, and disks or lost replicas are the cause. Their
-// batches stay, since later ones of the stream need them, and the acks among them free space.
+// endStall ends proposals with ErrUnknownOutcome if none was applied for a whole lease because of full disks or lost replicas. Their
+// batches stay queued, since a stream must have no gaps, and the acks among them free space.
 func (l *Log) endStall(now time.Time) {
 	full := l.env.Space.Degraded()
 	if full == nil && !l.hasLeader && l.env.Cluster.StalledAlone(l.groupID) {
-		full = errStopped
+		full = errTooFewReplicas
 	}
 	l.mu.Lock()
 	oldest := l.oldestLocked()
@@ -50,16 +52,16 @@ func (l *Log) endStall(now time.Time) {
 	defer l.replica.Unlock()
 	var ended batch
 	l.mu.Lock()
-	for _, b := range slices.Concat(l.flight, l.waiting) {
-		for i, p := range b.props {
-			if diskspace.AddsData(p) || !errors.Is(full, errStopped) {
-				ended.props = append(ended.props, p)
-				b.props[i] = answered{}
+	for _, b := range slices.Concat(l.inFlight, l.waiting) {
+		for i, p := range b.proposals {
+			if diskspace.AddsData(p) || !errors.Is(full, errTooFewReplicas) {
+				ended.proposals = append(ended.proposals, p)
+				b.proposals[i] = answered{}
 			}
 		}
 	}
 	l.stalled = full
-	if errors.Is(full, errStopped) {
+	if errors.Is(full, errTooFewReplicas) {
 		l.stalled = fmt.Errorf("%w: %w", bourse.ErrNoQuorum, full)
 	}
 	l.room.Broadcast()
@@ -69,15 +71,16 @@ func (l *Log) endStall(now time.Time) {
 
 func (l *Log) oldestLocked() *batch {
 	switch {
-	case len(l.flight) > 0:
-		return l.flight[0]
+	case len(l.inFlight) > 0:
+		return l.inFlight[0]
 	case len(l.waiting) > 0:
 		return l.waiting[0]
 	}
 	return nil
 }
 
-// answered takes the place of a proposal that has ended before its batch. The batch may stall for many leases, so endStall meets it again.
+// answered replaces a proposal that has ended while its batch is still queued. The batch may stall for many leases, so endStall can see the
+// replacement again.
 type answered struct{}
 
 // AppendTo implements bourse.Proposal. The command is in the batch already.

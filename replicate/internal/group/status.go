@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/fsm"
 )
 
-// What the rest of the node may know about a log. All these methods may be called at any time.
+// This file has the methods by which other parts of the node observe a log. They may be called at any time.
 
 // ID returns the number of the group.
 func (l *Log) ID() uint64 { return l.groupID }
@@ -26,7 +26,7 @@ func (l *Log) AppliedIndex() uint64 { return l.replica.AppliedIndex() }
 func (l *Log) IsRestoring() bool { return l.replica.IsRestoring() }
 
 // LeaderChanges returns a number that grows with each change of the leader.
-func (l *Log) LeaderChanges() uint64 { return l.changes.Load() }
+func (l *Log) LeaderChanges() uint64 { return l.leaderChanges.Load() }
 
 // IsClosing reports whether Close has been called.
 func (l *Log) IsClosing() bool {
@@ -88,8 +88,8 @@ func (l *Log) BodyBytes() int64 {
 // Usage returns the disk space that the group takes, or is about to take.
 func (l *Log) Usage() (u diskspace.Usage) {
 	l.mu.Lock()
-	u.Pending = int64(l.unsent + l.flying)
-	for _, b := range l.flight {
+	u.Pending = int64(l.unsentBytes + l.inFlightBytes)
+	for _, b := range l.inFlight {
 		u.Pending += int64(b.copies * len(b.payload))
 	}
 	l.mu.Unlock()
@@ -110,5 +110,5 @@ func (l *Log) String() string {
 	defer l.mu.Unlock()
 	return fmt.Sprintf("group %d: leader %d in term %d, log (%d, %d], applied %d, snapshot %d, stream begun %v, "+
 		"%d batches waiting, %d in flight, load %.1f", l.groupID, leader, term, before, last, l.AppliedIndex(),
-		l.replica.SnapshotIndex(), l.begun, len(l.waiting), len(l.flight), l.gauge.load)
+		l.replica.SnapshotIndex(), l.begun, len(l.waiting), len(l.inFlight), l.gauge.load)
 }

@@ -11,37 +11,38 @@ import (
 
 // streaming is what run knows about the stream of this node.
 type streaming struct {
-	beginning *dragonboat.RequestState // the attempt to begin the stream; nil: none is running
-	beginAt   time.Time                // no further attempt before
-	changes   uint64                   // of the leader, when the beginning or the batches in flight were last sent
-	sentAt    time.Time                // when that was, or when the first of them was applied
-	first     uint64                   // the first batch in flight then
-	timeout   time.Duration            // how long to wait for it before all are sent again
+	beginning     *dragonboat.RequestState // the running attempt to begin the stream, or nil
+	beginAt       time.Time                // the earliest time for another attempt
+	leaderChanges uint64                   // Log.leaderChanges when the stream's first entry or its batches were last sent
+	sentAt        time.Time                // when the batches were last sent, or when the first of them was applied
+	first         uint64                   // the sequence number of the first batch in flight at sentAt
+	timeout       time.Duration            // how long to wait for that batch before all are resent
 }
 
-// chooseStream gives the log its stream once the node is shared and the batches of its last epoch are done.
+// chooseStream gives the log its stream number once Registry.Share was called and the batches of its last epoch are done.
 func (l *Log) chooseStream() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.stream == 0 && len(l.flight) == 0 && l.groups.IsShared() {
+	if l.stream == 0 && len(l.inFlight) == 0 && l.groups.IsShared() {
 		l.stream = randid.New()
 		l.seq = 0
 		l.attempt = 0
-		l.missing = false
+		l.gapSeen = false
 		l.resendAt = time.Time{}
 	}
 }
 
-// beginStream begins the stream of this node.
+// beginStream proposes the entry that begins the stream of this node, and repeats it until it is applied.
 func (l *Log) beginStream(now time.Time) {
 	l.mu.Lock()
 	id, begun := l.stream, l.begun
 	l.mu.Unlock()
 	s := &l.streaming
-	if changes := l.changes.Load(); !begun && changes != s.changes && id != 0 { // the last attempt may have gone to a dead leader
+	// After a change of the leader the last attempt may have gone to a dead node, so it is repeated at once.
+	if changes := l.leaderChanges.Load(); !begun && changes != s.leaderChanges && id != 0 {
 		s.beginning = nil
 		s.beginAt = time.Time{}
-		s.changes = changes
+		s.leaderChanges = changes
 	}
 	if id == 0 || begun || s.beginning != nil || now.Before(s.beginAt) || !l.hasLeader {
 		return
@@ -69,19 +70,19 @@ func (l *Log) beginStream(now time.Time) {
 	s.beginning = rs
 }
 
-// lostOnTheWay reports whether the batches in flight have to be sent again, since nothing was heard of them: after a change of the leader,
-// or for a long time. The caller holds l.mu.
-func (l *Log) lostOnTheWay(now time.Time) bool {
+// presumedLost reports whether the batches in flight may be lost, because the leader has changed or none was applied for a long time. The
+// caller holds l.mu.
+func (l *Log) presumedLost(now time.Time) bool {
 	s := &l.streaming
-	if len(l.flight) == 0 {
+	if len(l.inFlight) == 0 {
 		return false
 	}
-	if first := l.flight[0].seq; first != s.first {
+	if first := l.inFlight[0].seq; first != s.first {
 		s.timeout = l.env.Timing.Request() / 2
 		s.first = first
 		s.sentAt = now
 	}
-	if l.changes.Load() == s.changes && now.Sub(s.sentAt) < s.timeout {
+	if l.leaderChanges.Load() == s.leaderChanges && now.Sub(s.sentAt) < s.timeout {
 		return false
 	}
 	s.timeout = min(2*s.timeout, 8*l.env.Timing.Request())
@@ -89,7 +90,7 @@ func (l *Log) lostOnTheWay(now time.Time) bool {
 	return true
 }
 
-// Began implements observer.
+// Began implements fsm.Observer.
 func (l *Log) Began(id uint64) {
 	l.server.StreamBegan(id)
 	l.mu.Lock()
@@ -98,17 +99,18 @@ func (l *Log) Began(id uint64) {
 	l.Poke()
 }
 
-// passedLocked is skipped for the stream of this node. It returns the batches that the snapshot has.
-func (l *Log) passedLocked() (lost []*batch) {
+// takeSkippedLocked removes and returns the batches in flight that a restored snapshot already includes. The caller holds l.mu and the lock
+// of the replica.
+func (l *Log) takeSkippedLocked() (lost []*batch) {
 	at, _ := l.replica.StreamLocked(l.env.NodeID)
 	if l.stream == 0 || at.ID != l.stream {
 		return nil
 	}
 	l.begun = true
-	for len(l.flight) > 0 && l.flight[0].seq <= at.Seq {
-		lost = append(lost, l.flight[0])
-		l.flying -= len(l.flight[0].payload)
-		l.flight = l.flight[1:]
+	for len(l.inFlight) > 0 && l.inFlight[0].seq <= at.Seq {
+		lost = append(lost, l.inFlight[0])
+		l.inFlightBytes -= len(l.inFlight[0].payload)
+		l.inFlight = l.inFlight[1:]
 	}
 	return lost
 }

@@ -12,23 +12,23 @@ import (
 // stepped by hand.
 
 // follow makes another node lead in a term.
-func (p *puppet) follow(term uint64) {
+func (p *steppedLog) follow(term uint64) {
 	p.leader = func(uint64) (uint64, uint64, bool, error) { return 2, term, true, nil }
-	p.changes.Add(1)
+	p.leaderChanges.Add(1)
 }
 
-// shared returns a puppet that has begun its stream, while another node leads.
-func shared(t *testing.T) *puppet {
-	p := newPuppetOf(t, 1, 1, threeMembers)
+// shared returns a log that has begun its stream, while another node leads.
+func shared(t *testing.T) *steppedLog {
+	p := newSteppedLogOf(t, 1, 1, threeMembers)
 	p.follow(5)
 	p.groups.Share()
-	sent := p.look()
+	sent := p.stepOnce()
 	if len(sent) != 1 || raftentry.ParseHeader(sent[0]).Kind != raftentry.KindBeginStream {
 		t.Fatalf("shared, the log sent %d batches", len(sent))
 	}
 	p.streaming.beginning = nil
 	p.commit(sent[0])
-	if sent := p.look(); len(sent) > 0 || p.m.Leading() {
+	if sent := p.stepOnce(); len(sent) > 0 || p.m.Leading() {
 		t.Fatalf("%d batches sent, leading: %v", len(sent), p.m.Leading())
 	}
 	return p
@@ -39,12 +39,12 @@ func TestStreamOfFollower(t *testing.T) {
 	s := testkit.NewStream(t)
 	a, _ := p.put(s, 1)
 	b, inB := p.put(s, 2)
-	if sent := p.look(); len(sent) > 0 {
+	if sent := p.stepOnce(); len(sent) > 0 {
 		t.Fatalf("%d batches sent for no reason", len(sent))
 	}
 	// The leader changes: what was under way is lost, without a word.
 	p.follow(6)
-	again := p.look()
+	again := p.stepOnce()
 	if len(again) != 2 {
 		t.Fatalf("%d batches sent again after a change of the leader, want 2", len(again))
 	}
@@ -58,11 +58,11 @@ func TestStreamOfFollower(t *testing.T) {
 
 	// Nothing is heard of a batch for long.
 	c, _ := p.put(s, 3)
-	if sent := p.look(); len(sent) > 0 {
+	if sent := p.stepOnce(); len(sent) > 0 {
 		t.Fatalf("%d batches sent again at once", len(sent))
 	}
 	p.now = p.now.Add(p.env.Timing.Request())
-	sent := p.look()
+	sent := p.stepOnce()
 	if len(sent) != 1 {
 		t.Fatalf("%d batches sent again after a long silence, want 1", len(sent))
 	}
@@ -76,16 +76,16 @@ func TestStreamOfFollower(t *testing.T) {
 	if err := p.Propose(d); err != nil {
 		t.Fatal(err)
 	}
-	if sent := p.look(); len(sent) > 0 {
+	if sent := p.stepOnce(); len(sent) > 0 {
 		t.Fatalf("%d batches sent to nobody", len(sent))
 	}
 	p.now = p.now.Add(10 * p.env.Timing.Leaderless())
-	p.look()
+	p.stepOnce()
 	if d.Dones > 0 {
 		t.Fatalf("done with %v, and nobody can know yet", d.Err)
 	}
 	p.follow(7)
-	sent = p.look()
+	sent = p.stepOnce()
 	if len(sent) != 1 {
 		t.Fatalf("%d batches sent to the next leader, want 1", len(sent))
 	}
@@ -100,19 +100,19 @@ func TestStreamOfLeader(t *testing.T) {
 	a, inA := p.put(s, 1)
 	p.term = 8
 	p.leader = func(uint64) (uint64, uint64, bool, error) { return 1, p.term, true, nil }
-	sent := p.look()
+	sent := p.stepOnce()
 	if len(sent) != 1 || raftentry.ParseHeader(sent[0]).Kind != raftentry.KindOpenEpoch {
 		t.Fatalf("elected, the log sent %d batches", len(sent))
 	}
 	p.commit(sent[0], inA)
-	p.look()
+	p.stepOnce()
 	if !p.m.Leading() {
 		t.Fatal("no Lead(true)")
 	}
 	a.Ended(t, nil)
 	b, inB := p.put(s, 2)
 	p.follow(9)
-	p.look()
+	p.stepOnce()
 	if p.m.Leading() {
 		t.Fatal("no Lead(false)")
 	}
@@ -122,7 +122,7 @@ func TestStreamOfLeader(t *testing.T) {
 
 // The batches of the last epoch are done before the stream begins, so that no command overtakes another.
 func TestStreamAfterEpoch(t *testing.T) {
-	p := newPuppet(t)
+	p := newSteppedLog(t)
 	s := testkit.NewStream(t)
 	p.elect(5)
 	a, inA := p.put(s, 1)
@@ -132,18 +132,18 @@ func TestStreamAfterEpoch(t *testing.T) {
 	if err := p.Propose(b); err != nil {
 		t.Fatal(err)
 	}
-	if sent := p.look(); len(sent) > 0 {
+	if sent := p.stepOnce(); len(sent) > 0 {
 		t.Fatalf("%d batches sent beside one of the epoch", len(sent))
 	}
 	p.commit(inA)
 	a.Ended(t, nil)
-	sent := p.look()
+	sent := p.stepOnce()
 	if len(sent) != 1 || raftentry.ParseHeader(sent[0]).Kind != raftentry.KindBeginStream {
 		t.Fatalf("the log sent %d batches, and no beginning", len(sent))
 	}
 	p.streaming.beginning = nil
 	p.commit(sent[0])
-	sent = p.look()
+	sent = p.stepOnce()
 	if len(sent) != 1 {
 		t.Fatalf("%d batches sent", len(sent))
 	}

@@ -1,16 +1,16 @@
 // Package handover transfers the leadership of a Raft group under load.
 //
-// Dragonboat moves a leader on request, but the successor does not campaign if it still has a committed entry to apply. Under load it
-// mostly has one. The leader then drops all proposals for the time of an election, and ignores further requests. So the nodes first bring
-// the log to rest, with notes in the log itself:
+// Dragonboat transfers the leadership on request, but the successor does not campaign while it has a committed entry left to apply, which
+// under load it nearly always has. The leader then drops all proposals for an election timeout, and ignores further requests. So the nodes
+// first pause the log. They coordinate through notes, which are entries of the log itself. A note is a call or an answer:
 //
 //  1. A call names a successor. It comes from the leader if the leader is leaving, and otherwise from the successor.
-//  2. Each node that applies the call holds its batches back and answers. Its answer is behind all that it has sent.
+//  2. Each node that applies the call holds its batches back and answers. The answer follows all batches that the node has sent.
 //  3. The successor applies the answers, including its own, so it is alive and does not lag. It asks Dragonboat for the leadership.
 //  4. All nodes go on when they know the new leader, or after the time of an election.
 //
-// A node that is down, lags or runs an earlier release does not answer. The successor then waits until the log has stood still for a
-// moment. If the leader is leaving and the successor that it named is not willing, the first willing node takes its place.
+// A node that is down, lags or runs an earlier release does not answer. The successor then waits until no entry has been applied for 2 RTT.
+// If the leader is leaving and the successor that it named is not willing, the first willing node takes its place.
 //
 // Notes change no state, and only speed depends on them. A note that is lost, late or repeated costs a pause at worst.
 //

@@ -13,34 +13,36 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-// Handover is one replica's part in the handovers of its group. Only the goroutine of the group's log uses it, except for want,
+// Handover is one replica's part in the handovers of its group. Only the goroutine of the group's log uses it, except for Want,
 // NameSuccessor and YieldTo, which anyone may call.
 type Handover struct {
 	self   uint64
 	timing timing.Timeouts
 	log    Log
 
-	// Requests of other goroutines, which step takes.
-	wanted  atomic.Uint64    // the term whose leader this node wants to succeed; 0 if none
-	named   atomic.Uint64    // the node that should lead when this one leaves; 0 means any
-	heir    atomic.Uint64    // the node that should lead because this one is to be removed; 0 if none
-	call    raftentry.Note   // the last one
-	until   time.Time        // batches are held back before; zero: no call is open
-	answers []raftentry.Note // to the call, in the order of the log
-	replied bool             // this node has sent its answer
-	asked   bool             // it has asked Dragonboat
-	index   uint64           // the last entry that was seen applied,
-	still   time.Time        // and since when it is the last
+	// Other goroutines store their requests here, and Step takes them.
+	wanted  atomic.Uint64 // the term whose leader this node wants to succeed; 0 if none
+	named   atomic.Uint64 // the node that should lead when this one leaves; 0 means any
+	yieldTo atomic.Uint64 // the node that should lead because this one is to be removed; 0 if none
+
+	// These fields describe the last call that this replica has applied.
+	call       raftentry.Note
+	until      time.Time        // batches are held back until then; zero if no call is open
+	answers    []raftentry.Note // the answers so far, in the order of the log
+	replied    bool             // this node has sent its answer
+	asked      bool             // this node has asked Dragonboat for the leadership
+	index      uint64           // the applied index at the last step
+	indexSince time.Time        // when that index last changed
 
 	own      raftentry.Note // the last call of this node
-	ownUntil time.Time      // when that has failed
+	ownUntil time.Time      // when that call times out
 	repeatAt time.Time      // when to send it again, unless it was applied
 
 	offers  int       // calls that this node has made since it is leaving
-	offerAt time.Time // no further one before
+	offerAt time.Time // the earliest time for the next of these calls
 
-	urges     int       // requests that a closing leader has made without a call
-	urgeSince time.Time // when it made the first
+	forced      int       // transfers that a closing leader has requested without a call
+	forcedSince time.Time // when it made the first
 }
 
 // Log is what a handover needs from the log of its group.
@@ -51,7 +53,7 @@ type Log interface {
 	// TransferTo asks Dragonboat to make a node the leader.
 	TransferTo(node uint64) error
 
-	// AppliedIndex returns the last entry that the replica has applied, and lag how many it has stored beyond that.
+	// AppliedIndex returns the last entry that the replica has applied, and Lag how many it has stored beyond that.
 	AppliedIndex() uint64
 	Lag() uint64
 
@@ -85,11 +87,11 @@ func (h *Handover) Want(term uint64) { h.wanted.Store(term) }
 func (h *Handover) NameSuccessor(node uint64) { h.named.Store(node) }
 
 // YieldTo makes this node, if it leads, offer the group to another at the next step.
-func (h *Handover) YieldTo(node uint64) { h.heir.Store(node) }
+func (h *Handover) YieldTo(node uint64) { h.yieldTo.Store(node) }
 
 const (
-	stillRTT      = 2 // so long a log must stand still if not all nodes answer
-	closingOffers = 2 // so many calls may keep Close waiting
+	quietRTT      = 2 // RTTs without an applied entry, after which missing answers are ignored
+	closingOffers = 2 // the number of calls for which Close waits
 )
 
 // Step does this node's work in handovers, given the notes that its replica has applied since the last call. It reports whether the log
@@ -99,19 +101,19 @@ func (h *Handover) Step(s Status, notes []raftentry.Note, now time.Time) (held b
 		h.until = time.Time{}
 	}
 	for _, n := range notes {
-		h.hear(s, n, now)
+		h.handleNote(s, n, now)
 	}
-	switch wanted, heir := h.wanted.Swap(0), h.heir.Swap(0); {
+	switch wanted, yieldTo := h.wanted.Swap(0), h.yieldTo.Swap(0); {
 	case !s.Begun || !s.HasLeader || !h.until.IsZero():
 	case s.Leads && s.Leaving:
 		h.offer(s, now)
-	case s.Leads && heir != 0:
-		h.callFor(s, raftentry.NoteOffer, heir, now)
+	case s.Leads && yieldTo != 0:
+		h.callFor(s, raftentry.NoteOffer, yieldTo, now)
 	case !s.Leads && !s.Leaving && wanted == s.Term:
 		h.callFor(s, raftentry.NoteRequest, h.self, now)
 	}
 	if h.Calling(s, now) && h.until.IsZero() && !now.Before(h.repeatAt) {
-		h.repeatAt = now.Add(stillRTT * h.timing.RTT)
+		h.repeatAt = now.Add(quietRTT * h.timing.RTT)
 		h.log.ProposeNote(h.own)
 	}
 	if h.until.IsZero() {
@@ -139,7 +141,7 @@ func (h *Handover) Calling(s Status, now time.Time) bool {
 	return now.Before(h.ownUntil) && h.own.Term == s.Term && h.own != h.call
 }
 
-// offer calls for a successor, and again while none comes. Each call holds the group up, so the pauses grow.
+// offer calls for a successor, and repeats the call until one takes over. Each call pauses the group, so the repeats back off.
 func (h *Handover) offer(s Status, now time.Time) {
 	hopeless := h.offers >= closingOffers || h.offers > 0 && h.successor() == 0
 	if now.Before(h.offerAt) || s.Closing && hopeless || len(h.log.OtherVoters()) == 0 {
@@ -150,14 +152,14 @@ func (h *Handover) offer(s Status, now time.Time) {
 	h.offers++
 }
 
-// hear follows a note. Of two calls at a time the first counts.
-func (h *Handover) hear(s Status, n raftentry.Note, now time.Time) {
+// handleNote processes a note from the log. A call is ignored while an earlier one is still open.
+func (h *Handover) handleNote(s Status, n raftentry.Note, now time.Time) {
 	switch n.Verb {
 	case raftentry.NoteRequest, raftentry.NoteOffer:
 		if n.Term == s.Term && n != h.call && h.until.IsZero() {
 			h.until = now.Add(h.timing.Election())
 			h.call = n
-			h.still = now
+			h.indexSince = now
 			h.answers = nil
 			h.replied = false
 			h.asked = false
@@ -172,7 +174,7 @@ func (h *Handover) hear(s Status, n raftentry.Note, now time.Time) {
 	}
 }
 
-// successor returns the node that is to lead, by the answers so far; 0: none.
+// successor returns the node that is to lead according to the answers so far, or 0 if there is none.
 func (h *Handover) successor() (node uint64) {
 	for _, a := range h.answers {
 		if a.Verb == raftentry.NoteWilling && (a.Node == h.call.Node || node == 0 && h.call.Verb == raftentry.NoteOffer) {
@@ -187,17 +189,17 @@ func (h *Handover) refused() bool {
 	return len(h.answers) >= h.log.ReplicaCount() && h.successor() == 0
 }
 
-// succeed asks Dragonboat for the lead, if this node is the successor and the log is at rest.
+// succeed asks Dragonboat for the leadership, if this node is the successor and has no entries left to apply.
 func (h *Handover) succeed(s Status, now time.Time) {
 	if h.asked || h.successor() != h.self || h.call.Term != s.Term {
 		return
 	}
 	if index := h.log.AppliedIndex(); index != h.index {
 		h.index = index
-		h.still = now
+		h.indexSince = now
 	}
 	switch {
-	case len(h.answers) < h.log.ReplicaCount() && now.Sub(h.still) < stillRTT*h.timing.RTT, h.log.Lag() > 0:
+	case len(h.answers) < h.log.ReplicaCount() && now.Sub(h.indexSince) < quietRTT*h.timing.RTT, h.log.Lag() > 0:
 	case h.call.Verb == raftentry.NoteRequest && !now.Before(h.ownUntil):
 	default:
 		h.asked = h.log.TransferTo(h.self) == nil
@@ -215,25 +217,25 @@ func (h *Handover) DelaysClose(s Status, now time.Time) bool {
 	return s.Leads && h.forceTransfer(now)
 }
 
-// forceTransfer asks Dragonboat to make the other members lead in turn, and reports whether to continue waiting. It is for members that
-// answer no calls. It repeats the request, since Dragonboat may ignore it and a member may be down. Without a handover the others have to
-// wait for an election.
+// forceTransfer asks Dragonboat to make each of the other voters the leader in turn, and reports whether to continue waiting. It is the
+// fallback for members that do not answer calls, which would otherwise have to wait for an election. It repeats the request, since
+// Dragonboat may ignore it and a member may be down.
 func (h *Handover) forceTransfer(now time.Time) bool {
 	others := h.log.OtherVoters()
 	if len(others) == 0 {
 		return false
 	}
 	every := 6 * h.timing.RTT
-	if h.urges == 0 {
-		h.urgeSince = now
+	if h.forced == 0 {
+		h.forcedSince = now
 	}
-	if elapsed := now.Sub(h.urgeSince); elapsed > 2*h.timing.Election() {
+	if elapsed := now.Sub(h.forcedSince); elapsed > 2*h.timing.Election() {
 		return false
-	} else if elapsed >= time.Duration(h.urges)*every {
-		if err := h.log.TransferTo(others[h.urges%len(others)]); errors.Is(err, dragonboat.ErrClosed) {
+	} else if elapsed >= time.Duration(h.forced)*every {
+		if err := h.log.TransferTo(others[h.forced%len(others)]); errors.Is(err, dragonboat.ErrClosed) {
 			return false
 		}
-		h.urges++
+		h.forced++
 	}
 	return true
 }

@@ -12,7 +12,8 @@ import (
 // bootstrapKeys is the range of the keys in Dragonboat's Pebble store whose values are a pb.Bootstrap.
 var bootstrapKeys = pebble.IterOptions{LowerBound: []byte{6, 6}, UpperBound: []byte{6, 7}}
 
-// FoundingMembers returns the first members of a group in Dragonboat's Pebble store. If that cannot be opened, Dragonboat reports it.
+// FoundingMembers returns the first members of a group in Dragonboat's Pebble store. It returns nil if the store cannot be opened, which
+// Dragonboat reports later.
 func FoundingMembers(dir string, deployment uint64) map[uint64]string {
 	host, _ := os.Hostname() // datadir.Adopt has given the folder that name
 	path := filepath.Join(dir, host, fmt.Sprintf("%020d", deployment), storeFolder)

@@ -14,7 +14,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Reader reads Dragonboat's Pebble store, which directories of d38068a have. Dragonboat cannot open it without writing.
+// Reader reads Dragonboat's Pebble store, which the directories of the first releases have. Dragonboat cannot open it without writing.
 type Reader struct {
 	*pebble.DB
 	home string // the folder of the deployment
@@ -62,7 +62,7 @@ func (p Reader) get(kind byte, numbers ...uint64) ([]byte, error) {
 	return bytes.Clone(value), held.Close()
 }
 
-// ListNodeInfo implements storedLogs.
+// ListNodeInfo is like the method of raftio.ILogDB.
 func (p Reader) ListNodeInfo() (all []raftio.NodeInfo, _ error) {
 	keys := bootstrapKeys
 	it := p.NewIter(&keys)
@@ -72,7 +72,7 @@ func (p Reader) ListNodeInfo() (all []raftio.NodeInfo, _ error) {
 	return all, it.Close()
 }
 
-// GetBootstrapInfo implements storedLogs.
+// GetBootstrapInfo is like the method of raftio.ILogDB.
 func (p Reader) GetBootstrapInfo(groupID, replica uint64) (b pb.Bootstrap, _ error) {
 	value, err := p.get(pebbleBootstrap, groupID, replica)
 	if err == nil {
@@ -81,7 +81,8 @@ func (p Reader) GetBootstrapInfo(groupID, replica uint64) (b pb.Bootstrap, _ err
 	return b, err
 }
 
-// GetSnapshot implements storedLogs. The stored path is that on the node's machine, of which the last four elements count.
+// GetSnapshot is like the method of raftio.ILogDB. The stored paths are those on the node's machine, so only their last four elements are
+// used.
 func (p Reader) GetSnapshot(groupID, replica uint64) (s pb.Snapshot, err error) {
 	moved := func(path string) string {
 		parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' || r == '\\' })
@@ -100,7 +101,7 @@ func (p Reader) GetSnapshot(groupID, replica uint64) (s pb.Snapshot, err error) 
 	return s, errors.Join(err, it.Close())
 }
 
-// ReadRaftState implements storedLogs. FirstIndex is always the index behind the snapshot.
+// ReadRaftState is like the method of raftio.ILogDB. FirstIndex is always the index behind the snapshot.
 func (p Reader) ReadRaftState(groupID, replica, snapshot uint64) (s raftio.RaftState, _ error) {
 	state, err := p.get(pebbleState, groupID, replica)
 	if err != nil {
@@ -114,7 +115,7 @@ func (p Reader) ReadRaftState(groupID, replica, snapshot uint64) (s raftio.RaftS
 	return s, errors.Join(err, s.State.Unmarshal(state))
 }
 
-// IterateEntries implements storedLogs. It returns at most one entry.
+// IterateEntries is like the method of raftio.ILogDB. It returns at most one entry.
 func (p Reader) IterateEntries(dst []pb.Entry, size, groupID, replica, low, _, _ uint64) ([]pb.Entry, uint64, error) {
 	value, err := p.get(pebbleEntry, groupID, replica, low)
 	if value == nil || err != nil {

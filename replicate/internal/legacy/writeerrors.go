@@ -6,13 +6,13 @@ import (
 	"github.com/cockroachdb/pebble/vfs"
 )
 
-// guardedFS is the file system under Dragonboat's Pebble store. It ends the process after a failed write or sync below
-// the directory of a node, since it is not known what the log holds then. Dragonboat means to do that itself, but its log
-// store does not notice each such error: after one for want of space it waits for ever, in the middle of a record. All
-// groups of the node wait with it, and their replicas go on as if they led.
+// guardedFS is the file system under Dragonboat's Pebble store. It ends the process after a failed write or fsync in the directory of a
+// node, since the contents of the log are unknown then. Dragonboat intends to do the same, but its log store misses some of these errors:
+// on a full disk it hangs for ever in the middle of a record. All groups of the node then hang too, while their replicas go on as if they
+// led.
 //
-// Dragonboat accepts no other file system for this store. So disk takes the place of the default one, and leaves all
-// other directories as they are.
+// Dragonboat accepts only the default file system for this store. So a guardedFS replaces Pebble's default, and leaves all other
+// directories as they are.
 type guardedFS struct {
 	vfs.FS
 	guards func(name string) bool

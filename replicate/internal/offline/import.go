@@ -27,8 +27,8 @@ import (
 //  3. Import only: retire the source (importsource.go), with a note of what IMPORTING says.
 //  4. Rename IMPORTING to IMPORTED.
 //
-// So there is no moment at which both the source and the node can run. A call that finds the source retired for this IMPORTING only has
-// step 4 left. Any other call starts over, since the source may have run in between.
+// So there is no moment at which both the source and the node can run. If a call finds that the source was retired with the id in
+// IMPORTING, only step 4 is left. Any other call starts over, since the source may have run in between.
 const (
 	importedFile   = "IMPORTED"    // one line that identifies the import or the archive
 	importLock     = "import+lock" // Dragonboat needs LOCK for itself
@@ -235,7 +235,7 @@ func (im *importer) clear() error {
 	return cmp.Or(err, unlisted, datadir.SyncDir(im.to.Dir))
 }
 
-// importError is datadir.StoreError, and knows a full disk.
+// importError is like datadir.StoreError, but also recognizes a full disk.
 func importError(err error) error {
 	if datadir.IsNoSpace(err) || errors.Is(err, storage.ErrDiskFull) {
 		return fmt.Errorf("%w: %w; make room, and call again", bourse.ErrDiskFull, err)
@@ -256,7 +256,7 @@ func (r *summingReader) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := r.from.Read(p)
-	r.size = r.size + int64(n)
+	r.size += int64(n)
 	r.sum = crc32.Update(r.sum, castagnoli, p[:n])
 	return n, err
 }

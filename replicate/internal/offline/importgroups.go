@@ -50,7 +50,8 @@ type importedGroup struct {
 	blocks []raftlog.Block // of the packs that are stored; held until the store is closed
 }
 
-// moved returns the Ref in the new log for one in the source. In a pack an offset only identifies a command, so they are numbered.
+// moved translates a Ref in the source to the Ref in the new log. In a pack an offset only identifies a command, so the commands are simply
+// numbered.
 func (g *importedGroup) moved(ref bourse.Ref) bourse.Ref {
 	i, _ := slices.BinarySearch(g.refs, ref)
 	after, _ := slices.BinarySearch(g.starts, i+1)
@@ -92,7 +93,7 @@ func (im *importer) fill(source string) error {
 	return importError(cmp.Or(store.Close(), im.writeIdentity(from.Pieces[0].Machine)))
 }
 
-// needRoom fails unless so many bytes fit beside Config.MinFreeDisk. Dragonboat would end the process on a full disk.
+// needRoom fails unless the given bytes fit in addition to Config.MinFreeDisk. Dragonboat would end the process on a full disk.
 func (im *importer) needRoom(bytes int64) error {
 	keep := max(cmp.Or(im.to.MinFreeDisk, diskspace.DefaultMinFree), storage.DefaultSegmentBytes)
 	if free, err := im.to.FreeSpace(im.to.Dir); err == nil && free-keep < bytes {
@@ -130,7 +131,7 @@ func (im *importer) copyBodies(from *split.Source, store *raftlog.Store, groups 
 			if err := im.putPack(store, g); err != nil {
 				return err
 			}
-			g.open = bodystore.Packer{} // or each group could keep the memory of a large message
+			g.open = bodystore.Packer{} // otherwise each group could keep the buffer of a large message
 		}
 		if g.copied == len(g.refs) {
 			left = slices.DeleteFunc(left, func(other *importedGroup) bool { return other == g })
@@ -150,7 +151,7 @@ func (im *importer) putPack(store *raftlog.Store, g *importedGroup) error {
 		return importError(err)
 	}
 	put[0].Index = uint64(firstPack + len(g.blocks))
-	put[0].Note = uint32(n)
+	put[0].RepackBelow = uint32(n)
 	g.blocks = append(g.blocks, put[0])
 	g.starts = append(g.starts, g.copied-n)
 	return nil
@@ -256,8 +257,8 @@ func (im *importer) saveEntries(store *raftlog.Store, id raftio.NodeInfo, last u
 	return nil
 }
 
-// writeIdentity makes the directory that of the only member of a new cluster. The groups follow the latest rules from the start, so no
-// leader will ever require their features: that is done here.
+// writeIdentity marks the directory as that of the only member of a new cluster. It also writes the required features. The groups follow
+// the latest rules from the start, so no leader would ever take the step that requires them.
 func (im *importer) writeIdentity(metadata *machine.Machine) error {
 	var required []string
 	for _, f := range metadata.Features() {

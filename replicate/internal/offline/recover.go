@@ -83,7 +83,7 @@ func CheckOutside(target string, dirs []string) error {
 	return nil
 }
 
-// write writes the archive. It uses up the machines.
+// write writes what survives as a backup archive. The machines cannot be used afterwards.
 func (s *dirSet) write(ctx context.Context, to io.Writer) error {
 	var groups []export.Group
 	for _, g := range s.groups {

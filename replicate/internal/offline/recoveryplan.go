@@ -28,15 +28,15 @@ type dirSet struct {
 // survivingGroup is the most complete copy of a group.
 type survivingGroup struct {
 	*groupCopy
-	spares []*groupCopy // the other copies, if this one may have corrupt bodies
+	fallbacks []*groupCopy // the other copies, if this one may have corrupt bodies
 }
 
 // read appends the command at ref to dst, from any copy in which it is intact.
 func (g *survivingGroup) read(ref bourse.Ref, dst []byte) ([]byte, error) {
 	out, err := g.replica.Bodies().Read(ref, dst)
 	index, _ := raftentry.SplitRef(ref)
-	for _, c := range g.spares {
-		if isCorruption(err) && index <= c.commit { // behind that it may have another entry at the same index
+	for _, c := range g.fallbacks {
+		if isCorruption(err) && index <= c.commit { // beyond its commit index a copy may have a different entry
 			if out, err := c.replica.Bodies().Read(ref, dst); err == nil {
 				return out, nil
 			}
@@ -51,7 +51,8 @@ func (s *dirSet) close() {
 	}
 }
 
-// gather reads the directories and fills in the Report, after an error as far as it has come. The caller closes s in any case.
+// gather reads the directories and fills in the Report. After an error the Report has what was found so far. The caller closes s in any
+// case.
 func (s *dirSet) gather(ctx context.Context, paths []string) error {
 	defer func() {
 		for _, d := range s.dirs {
@@ -145,7 +146,8 @@ func (s *dirSet) compareClusters() error {
 
 func (d *stoppedDir) diverged() bool { return d.record != nil && d.record.Phase == identity.Diverged }
 
-// markOutdated finds old copies, as the members would. They may lack entries that their node has acknowledged, so they are no voters.
+// markOutdated marks the directories that are old copies, by the same rules as running members. Such a copy may lack entries that its node
+// has acknowledged, so it does not count as a voter.
 func (s *dirSet) markOutdated() {
 	for _, d := range s.dirs {
 		if d.record == nil {
@@ -172,7 +174,7 @@ func (s *dirSet) chooseAll(ctx context.Context) error {
 		return err
 	}
 	if !found {
-		return s.nothing()
+		return s.noMetadataError()
 	}
 	metadata := s.groups[0].state.m
 	groupIDs := export.Groups(metadata)
@@ -192,8 +194,8 @@ func (s *dirSet) chooseAll(ctx context.Context) error {
 	return nil
 }
 
-// nothing returns the error for directories without a copy of the metadata group.
-func (s *dirSet) nothing() error {
+// noMetadataError returns the error for directories without a copy of the metadata group.
+func (s *dirSet) noMetadataError() error {
 	kind, why := bourse.ErrForeignDir, []string(nil)
 	for _, d := range s.dirs {
 		cause := cmp.Or(d.Unusable, errors.New("it has no data"))
@@ -214,7 +216,7 @@ func (s *dirSet) choose(ctx context.Context, groupID uint64, metadata *machine.M
 	}
 	var best *groupCopy
 	var all []*groupCopy
-	unsound := slices.ContainsFunc(s.dirs, func(d *stoppedDir) bool { return d.unsound })
+	anyCorrupt := slices.ContainsFunc(s.dirs, func(d *stoppedDir) bool { return d.corruptLog })
 	for d := range s.usable {
 		for _, id := range d.replicas {
 			if id.ShardID != groupID {
@@ -228,14 +230,14 @@ func (s *dirSet) choose(ctx context.Context, groupID uint64, metadata *machine.M
 				continue
 			}
 			all = append(all, c)
-			d.Groups = d.Groups + 1
+			d.Groups++
 			if c.lastActive().After(d.LastActive) {
 				d.LastActive = c.lastActive()
 			}
 			if best == nil || c.ahead(best) {
 				best, c = c, best
 			}
-			if c != nil && !unsound {
+			if c != nil && !anyCorrupt {
 				c.release()
 			}
 		}
@@ -246,12 +248,12 @@ func (s *dirSet) choose(ctx context.Context, groupID uint64, metadata *machine.M
 	}
 	g, present, commit := &survivingGroup{groupCopy: best}, map[uint64]bool{}, uint64(0)
 	for _, c := range all {
-		if _, votes := best.voters[c.id.ReplicaID]; votes && c.whole && !c.dir.Outdated && s.inLayout(c) {
+		if _, votes := best.voters[c.id.ReplicaID]; votes && c.complete && !c.dir.Outdated && s.inLayout(c) {
 			present[c.id.ReplicaID] = true
 		}
 		commit = max(commit, c.commit)
-		if c != best && best.dir.unsound {
-			g.spares = append(g.spares, c)
+		if c != best && best.dir.corruptLog {
+			g.fallbacks = append(g.fallbacks, c)
 		} else if c != best && c.replica != nil {
 			c.release()
 		}
@@ -264,8 +266,8 @@ func (s *dirSet) choose(ctx context.Context, groupID uint64, metadata *machine.M
 	return true, nil
 }
 
-// inLayout reports whether the layout, if there is one, has the replica of a copy. Replicas that have moved away may still name each other
-// as the voters.
+// inLayout reports whether the layout lists the replica of a copy, or there is no layout. The check is needed because replicas that have
+// moved away may still name each other as voters.
 func (s *dirSet) inLayout(c *groupCopy) bool {
 	if len(s.groups) == 0 {
 		return true
@@ -277,7 +279,7 @@ func (s *dirSet) inLayout(c *groupCopy) bool {
 	return g == nil || slices.ContainsFunc(g.Occupied(), func(slot layout.Slot) bool { return slot.Is(c.id.ReplicaID) })
 }
 
-// count lists the queues, and takes the messages out of them that no copy can read.
+// count lists the queues in the Report, and removes the messages that are corrupt in every copy.
 func (s *dirSet) count(ctx context.Context) error {
 	declared := s.groups[0].state.m.Topology
 	held := map[machine.QueueID]bool{}
@@ -309,9 +311,9 @@ func (s *dirSet) count(ctx context.Context) error {
 	return nil
 }
 
-// dropCorrupt returns the number of unreadable messages by queue.
+// dropCorrupt removes the messages that no copy can read, and returns their number for each queue.
 func (g *survivingGroup) dropCorrupt(ctx context.Context) (corrupt map[string]int, failed error) {
-	if !g.dir.unsound {
+	if !g.dir.corruptLog {
 		return nil, nil
 	}
 	corrupt = map[string]int{}

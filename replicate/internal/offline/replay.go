@@ -34,7 +34,7 @@ type groupCopy struct {
 
 	term, index uint64 // of the last entry that was replayed
 	commit      uint64 // up to here every replica has the same entries
-	whole       bool   // no corruption has ended the replay
+	complete    bool   // no corruption has ended the replay
 
 	voters       map[uint64]string // by replica id
 	membersIndex uint64            // of the last change of the members
@@ -79,7 +79,7 @@ func (*replayed) Lead(bool) {}
 // Snapshot implements bourse.Machine.
 func (r *replayed) Snapshot() (io.WriterTo, error) { return r.m.View(), nil }
 
-// replay returns the copy of a group as far as it is intact; nil: nothing of it is. Corruption is noted in d, and is no error. first
+// replay returns the copy of a group as far as it is intact, or nil if nothing is. Corruption is recorded in d, and is not an error. first
 // returns the machine with which the log begins.
 func (d *stoppedDir) replay(ctx context.Context, id raftio.NodeInfo, first func() *machine.Machine) (*groupCopy, error) {
 	note := func(err error) error {
@@ -103,7 +103,7 @@ func (d *stoppedDir) replay(ctx context.Context, id raftio.NodeInfo, first func(
 			if err := note(err); err != nil {
 				return nil, err
 			}
-			c = d.newCopy(id, first()) // a log of less than keptLog still has all its entries
+			c = d.newCopy(id, first()) // a short log still has all its entries
 			if _, err := c.entry(1); err != nil {
 				return nil, ctx.Err()
 			}
@@ -120,7 +120,7 @@ func (d *stoppedDir) replay(ctx context.Context, id raftio.NodeInfo, first func(
 			return nil, err
 		}
 	}
-	c.whole = true
+	c.complete = true
 	return c, nil
 }
 
@@ -174,7 +174,7 @@ func (c *groupCopy) entry(index uint64) (pb.Entry, error) {
 // apply does with an entry what Dragonboat does.
 func (c *groupCopy) apply(e pb.Entry) (err error) {
 	defer func() {
-		if p := recover(); p != nil { // the checksum was right, so this is how a node stops at what it does not know
+		if p := recover(); p != nil { // the checksum was right, so the entry is from a newer release
 			err = fmt.Errorf("%w: entry %d of group %d: %v", datadir.ErrNewerRelease, e.Index, c.id.ShardID, p)
 		}
 	}()
@@ -210,7 +210,7 @@ func (c *groupCopy) changeMembers(change pb.ConfigChange) {
 	c.membersIndex = c.index
 }
 
-// ahead reports whether c is more complete than other by Raft's rule: it has every committed entry that other has.
+// ahead reports whether c is more complete than other by Raft's rule. If so, c has every committed entry that other has.
 func (c *groupCopy) ahead(other *groupCopy) bool {
 	return cmp.Or(cmp.Compare(c.term, other.term), cmp.Compare(c.index, other.index)) > 0
 }

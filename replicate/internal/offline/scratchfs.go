@@ -11,7 +11,7 @@ import (
 
 const (
 	scratchSegment  = 1 << 20 // the size of the segments that the log of a stopped node adds
-	scratchInMemory = 16      // so many new files stay in memory
+	scratchInMemory = 16      // the number of new files that stay in memory
 )
 
 // scratchFS is a storage.Shadow that keeps only its first new files in memory, and later ones in a temporary directory. Reading a log
@@ -22,7 +22,7 @@ type scratchFS struct {
 
 	mu      sync.Mutex // guards below
 	created int
-	dir     string            // "": there is none yet
+	dir     string            // the temporary directory; empty until it is needed
 	onDisk  map[string]string // the paths in dir, by name
 }
 
@@ -84,15 +84,15 @@ func (s *scratchFS) Remove(name string) error {
 
 func (s *scratchFS) forgetLocked(name string) {
 	if path, ok := s.onDisk[name]; ok {
-		_ = os.Remove(path) // or else with the directory
+		_ = os.Remove(path) // if this fails, Close removes the file
 		delete(s.onDisk, name)
 	}
 }
 
-// Close deletes the temporary files. The log is closed.
+// Close deletes the temporary files. The log must have been closed.
 func (s *scratchFS) Close() error { return os.RemoveAll(s.dir) }
 
-// scratchFile need not survive a crash.
+// scratchFile is a file that need not survive a crash, so it is never fsynced.
 type scratchFile struct{ storage.File }
 
 // Sync implements storage.File.

@@ -31,7 +31,7 @@ type snapshotFileReader struct {
 	at, end int64
 	block   []byte
 	unread  bytes.Reader
-	err     error // kept, since readSnapshot reports some errors only as text
+	err     error // kept, since package fsm reports some errors only as text
 }
 
 // openSnapshotFile returns a *storage.CorruptError if the file is missing or too short.

@@ -47,15 +47,15 @@ type stoppedDir struct {
 	deployment uint64            // stands for Config.Cluster; 0: unknown
 	founders   map[uint64]string // the members that the metadata group began with; nil: unknown
 
-	logs     storedLogs
-	store    *raftlog.Store // logs, unless the directory has Dragonboat's Pebble store
-	cache    bodystore.Cache
-	replicas []raftio.NodeInfo
-	unsound  bool // a record of the log is corrupt, so bodies may be
+	logs       storedLogs
+	store      *raftlog.Store // the same as logs, or nil if the directory has Dragonboat's Pebble store
+	cache      bodystore.Cache
+	replicas   []raftio.NodeInfo
+	corruptLog bool // a record of the log is corrupt, so some bodies may be unreadable
 }
 
-// isCorruption reports whether err says something about the data. Other errors have a remedy, and passing over a directory because of one
-// would lose messages without need.
+// isCorruption reports whether err means that the data is corrupt. Other errors, such as a missing permission, have a remedy, and skipping
+// a directory because of one would lose messages needlessly.
 func isCorruption(err error) bool {
 	if _, corrupt := errors.AsType[*storage.CorruptError](err); corrupt {
 		return true
@@ -203,13 +203,14 @@ func (d *stoppedDir) openLogs() error {
 	return nil
 }
 
-// verify reads all that the log stores, including what no replay needs: a node would not start with that either.
+// verify reads all that the log stores. That includes records which no replay needs, since a node would refuse to start if one of them is
+// corrupt.
 func (d *stoppedDir) verify(ctx context.Context) error {
 	if d.store == nil {
 		return nil
 	}
 	for _, err := range d.store.Verify() {
-		d.unsound = d.unsound || err != nil
+		d.corruptLog = d.corruptLog || err != nil
 		if err := cmp.Or(ctx.Err(), d.note(err)); err != nil {
 			return err
 		}

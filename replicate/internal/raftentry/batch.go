@@ -24,8 +24,8 @@ const (
 	LengthBytes = 4
 
 	KindOpenEpoch    = 1 // starts an epoch, has no commands, and ends all epochs before it
-	KindCommands     = 2 // of an epoch
-	KindBeginStream  = 3 // begins the stream of a node, and ends its stream before
+	KindCommands     = 2 // commands of an epoch
+	KindBeginStream  = 3 // begins the stream of a node, and ends the node's previous stream
 	KindStreamed     = 4 // commands of a stream
 	KindTable        = 5 // the next membership.Table as JSON; only in the metadata group
 	KindForgetStream = 6 // ends the stream of a removed node, whose NodeID follows
@@ -75,7 +75,7 @@ func Bare(kind byte) []byte {
 	return b
 }
 
-// BeginStream encodes the batch that begins a stream of a node. before is the number of its last stream; 0: there was none.
+// BeginStream encodes the batch that begins a stream of a node. before is the number of the node's previous stream, or 0 if it had none.
 func BeginStream(stream, before, node uint64) []byte {
 	b := make([]byte, HeaderBytes, HeaderBytes+8)
 	PutHeader(b, Header{Kind: KindBeginStream, Epoch: stream, Seq: before})
@@ -90,8 +90,8 @@ func NodeOf(b []byte) uint64 {
 	return binary.LittleEndian.Uint64(b[HeaderBytes:])
 }
 
-// ParseHeader decodes the header of a batch. It panics if this release does not know the format. Then an old binary
-// reads a newer log, and must stop rather than guess.
+// ParseHeader decodes the header of a batch. It panics if this release does not know the format. In that case an old binary is reading a
+// newer log, and must stop rather than guess.
 func ParseHeader(b []byte) Header {
 	if len(b) < HeaderBytes || b[0] != version || b[1] == 0 || b[1] > lastKind {
 		panic(fmt.Sprintf("replicate: a log entry of %d bytes that this release does not know: % x", len(b), b[:min(len(b), 8)]))
@@ -144,7 +144,7 @@ func SplitRef(ref bourse.Ref) (index uint64, offset uint32) {
 	return uint64(ref) >> refBits, uint32(ref) & (1<<refBits - 1)
 }
 
-// Relayable reports whether an entry is one that a proxy proposes. Any other could end the process of every replica.
+// Relayable reports whether a host may propose an entry for a proxy. An entry of any other form could end the process of every replica.
 func Relayable(entry []byte) bool {
 	return len(entry) >= HeaderBytes && entry[0] == version &&
 		(entry[1] == KindStreamed || entry[1] == KindBeginStream && len(entry) == HeaderBytes+8)
@@ -155,7 +155,7 @@ func ForgetStream(node uint64) []byte {
 	return binary.LittleEndian.AppendUint64(Bare(KindForgetStream), node)
 }
 
-// MinCountedBytes is what an entry counts at least when logs are measured, since each entry takes memory.
+// MinCountedBytes is the minimum size with which an entry is counted when a log is measured, since even an empty entry takes memory.
 const MinCountedBytes = 256
 
 // MaxInFlight is the maximum number of batches of one stream or epoch that are proposed and not applied yet. It is part of the protocol:

@@ -2,20 +2,23 @@ package raftentry
 
 import "encoding/binary"
 
-// Note is what nodes tell each other about a handover. In the log it is the opening of epoch 0, which every release passes over as stale.
-// The sequence is the term. Behind the header come the verb, 1, the call, 8, and the node, 8.
+// Note is a message about a handover, which nodes exchange through the log. A call proposes a new leader, and each node sends an answer to
+// it; see package handover.
+//
+// A note is encoded as the opening of epoch 0, which every release ignores as stale. The sequence number in the header is Term. The header
+// is followed by Verb (1 byte), Call (8 bytes) and Node (8 bytes).
 type Note struct {
 	Verb byte
-	Term uint64 // of the leader that is to go
+	Term uint64 // the term of the leader that is to be replaced
 	Call uint64 // a random number, which the answers repeat
 	Node uint64 // in a call the successor, or 0 for any; in an answer its sender
 }
 
 const (
-	NoteRequest   = 1 // a call of the successor
-	NoteOffer     = 2 // a call of the leader
-	NoteWilling   = 3 // an answer of a node that would lead
-	NoteUnwilling = 4 // an answer of any other
+	NoteRequest   = 1 // a call from the node that wants to lead
+	NoteOffer     = 2 // a call from the leader
+	NoteWilling   = 3 // the answer of a node that is willing to lead
+	NoteUnwilling = 4 // the answer of any other node
 
 	noteBytes = HeaderBytes + 17
 )

@@ -9,12 +9,13 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
-// The settings of Dragonboat, which a test checks. Its own defaults are unlimited queues, no quorum check by the leader, no PreVote, and
-// 10 GB of files.
+// These are the settings of Dragonboat. Its own defaults do not suit a broker: unlimited queues, no quorum check by the leader, no PreVote,
+// and 10 GB of files.
 const (
 	heartbeatRTT = 1
 
-	// SparseHeartbeatRTT is for placed clusters. Two of many nodes share so few groups that each heartbeat takes a write of its own.
+	// SparseHeartbeatRTT is the heartbeat interval in a placed cluster. Any two of its nodes share so few groups that heartbeats cannot be
+	// batched, and each costs a write to the network.
 	SparseHeartbeatRTT = 3
 
 	maxInMemLog = 64 << 20 // bytes of a group's log that are not applied yet

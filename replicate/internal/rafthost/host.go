@@ -24,7 +24,7 @@ type Host struct {
 	self    uint64
 	cluster *clustermap.Map
 
-	host    *dragonboat.NodeHost // set by start before hosting, as is store
+	host    *dragonboat.NodeHost // set by Start before running, as is store
 	store   *raftlog.Store
 	running atomic.Bool
 	started chan struct{}
@@ -49,7 +49,7 @@ func (h *Host) Start(hc config.NodeHostConfig, store *raftlog.Store, log *slog.L
 	return nil
 }
 
-// NewNodeHost starts an instance of Dragonboat, and turns its panics into errors of package bourse. store may be nil, as for start.
+// NewNodeHost starts an instance of Dragonboat, and turns its panics into errors of package bourse. store may be nil, as for Start.
 func NewNodeHost(hc config.NodeHostConfig, store *raftlog.Store, log *slog.Logger) (_ *dragonboat.NodeHost, err error) {
 	if store != nil {
 		hc.Expert.LogDBFactory = store

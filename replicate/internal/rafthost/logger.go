@@ -12,8 +12,8 @@ import (
 	_ "github.com/boursemq/bourse/replicate/internal/stdlog/restore" // Dragonboat redirects package log when it is imported
 )
 
-// Dragonboat has one logger factory for the process, which can be set only once. bridge sets it, unless the
-// application has, and makes it log to l.
+// Dragonboat has one logger factory for the whole process, which can be set only once. So the factory that BridgeLogger sets logs to
+// whatever bridgeTo points to.
 var (
 	bridgeOnce sync.Once
 	bridgeTo   atomic.Pointer[slog.Logger]

@@ -13,15 +13,18 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Block is a record with what a state machine keeps of one entry: the entry itself, or what was given to Put in its place.
+// Block locates the record that has the commands which a state machine keeps of one entry. That record is the entry itself, or a
+// replacement that was given to Put.
 type Block struct {
 	Index uint64 // of the entry
 	Pos   storage.Position
 	Size  uint32
-	Note  uint32 // for the state machine; a snapshot stores it
+	// RepackBelow is the number of live commands below which package bodystore tries to pack the block. This package only stores it with a
+	// snapshot.
+	RepackBelow uint32
 }
 
-// Hold returns the block of an entry, which can be read until it is released. False: the entry is not in the log any more.
+// Hold returns the block of an entry, which can be read until it is released. It returns false if the entry is not in the log any more.
 func (s *Store) Hold(id raftio.NodeInfo, index uint64) (Block, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -34,11 +37,11 @@ func (s *Store) Hold(id raftio.NodeInfo, index uint64) (Block, bool) {
 	return Block{Index: index, Pos: at.pos, Size: at.size}, true
 }
 
-// Put stores contents, at least one, and holds a block without an index for each. It keeps none of the slices.
-func (s *Store) Put(shard uint64, contents ...[]byte) ([]Block, error) {
+// Put stores at least one content, and returns a held block for each. The blocks have no Index yet. Put keeps none of the slices.
+func (s *Store) Put(groupID uint64, contents ...[]byte) ([]Block, error) {
 	records, blocks, head := make([]record, len(contents)), make([]Block, len(contents)), []byte{kindBodies}
 	for i, b := range contents {
-		records[i] = record{shard: shard, head: head, rest: b}
+		records[i] = record{groupID: groupID, head: head, rest: b}
 	}
 	if err := s.write(false, records...); err != nil {
 		return nil, err
@@ -49,7 +52,7 @@ func (s *Store) Put(shard uint64, contents ...[]byte) ([]Block, error) {
 	return blocks, nil
 }
 
-// inSteps calls f under the lock, which others get in between.
+// inSteps calls f for each block with s.mu held. It releases the lock now and then, so that a long list does not stall other calls.
 func (s *Store) inSteps(blocks []Block, f func(storage.Position)) {
 	for some := range slices.Chunk(blocks, 4096) {
 		s.mu.Lock()
@@ -62,8 +65,8 @@ func (s *Store) inSteps(blocks []Block, f func(storage.Position)) {
 
 func (s *Store) holdLocked(pos storage.Position) {
 	s.log.Keep(pos, 1)
-	if s.loose[pos] > 0 {
-		s.loose[pos]++
+	if s.temporary[pos] > 0 {
+		s.temporary[pos]++
 	}
 }
 
@@ -72,10 +75,10 @@ func (s *Store) Release(blocks ...Block) { s.inSteps(blocks, s.releaseLocked) }
 
 func (s *Store) releaseLocked(pos storage.Position) {
 	s.log.Free(pos)
-	if s.loose[pos] > 1 {
-		s.loose[pos]--
+	if s.temporary[pos] > 1 {
+		s.temporary[pos]--
 	} else {
-		delete(s.loose, pos)
+		delete(s.temporary, pos)
 	}
 }
 
@@ -98,8 +101,8 @@ func (s *Store) takeOffer(id raftio.NodeInfo) ([]Block, bool) {
 	return blocks, ok
 }
 
-// HoldSnapshot holds the blocks of the newest snapshot of a replica, and returns its index. refers says whether it had an Offer.
-// The caller must not change the slice.
+// HoldSnapshot holds the blocks of the newest snapshot of a replica, and returns them with the snapshot's index. refers reports whether the
+// snapshot keeps its bodies in these blocks, rather than in its files. The caller must not change the slice.
 func (s *Store) HoldSnapshot(id raftio.NodeInfo) (blocks []Block, index uint64, refers bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,13 +130,14 @@ func (s *Store) Read(b Block, dst []byte) ([]byte, error) {
 		<-time.After(descriptorPause)
 		dst, err = s.log.Read(b.Pos, int(b.Size), dst)
 	}
-	if _, damaged := errors.AsType[*storage.CorruptError](err); damaged && s.opts.Damaged != nil {
-		s.opts.Damaged(err)
+	if _, corrupt := errors.AsType[*storage.CorruptError](err); corrupt && s.opts.Corrupt != nil {
+		s.opts.Corrupt(err)
 	}
 	return dst, err
 }
 
-// Content returns the part of a record that was given to Put, or else the proposal in an entry. It is nil for other bytes.
+// Content returns the payload of a record: what was given to Put, or the proposal in an entry. put says which. For any other record the
+// content is nil.
 func Content(record []byte) (content []byte, put bool) {
 	r := wire.NewReader(record)
 	switch r.Byte() {

@@ -23,7 +23,7 @@ func TestReadWaitsForDescriptor(t *testing.T) {
 		}}
 		s, err := Open("d", Options{
 			Storage: storage.Options{FS: fs, SegmentBytes: 4 << 10, CacheBytes: -1, AheadBytes: -1, OpenSegments: 8},
-			Damaged: func(err error) { t.Error(err) },
+			Corrupt: func(err error) { t.Error(err) },
 		})
 		must(t, err)
 		body := bytes.Repeat([]byte("x"), 3800)

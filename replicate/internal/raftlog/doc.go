@@ -3,7 +3,7 @@
 //
 // # Records
 //
-// The stream of a record is its shard. Its first byte is its kind, and numbers are uvarints.
+// The stream of a record is the number of its group. Its first byte is its kind, and numbers are uvarints.
 //
 //	entry      term, index, type, key, client, series, responded to; the command
 //	step       replica, term, vote, commit, number of entries; perhaps a snapshot from another node
@@ -14,12 +14,14 @@
 //	bodies     what was given to Put
 //	node       what was given to SetNode
 //
-// What a group saves in one step is a record for each entry, and the step behind them. Entries count only with their step, so a crash
-// leaves all of it or nothing. Each entry has a record of its own so that it can be read, moved and freed alone.
+// A step is one update that Dragonboat saves for a group. It is written as one record for each entry, followed by a step record. Entries
+// count only once their step record exists, so a crash leaves all of the update or nothing. Each entry has a record of its own so that it
+// can be read, moved and freed alone.
 //
-// The state in memory changes only when storage reports a record, by the same code as in a replay. So a checkpoint is the state at its
-// mark, and a removal is durable before its space is used again. The exception is an index of commit that comes alone. Raft can learn that
-// again, so it waits for the next step, or for Close. It is written at once if it commits a membership change.
+// The state in memory changes only when storage reports a record as written, and by the same code as in a replay. So a checkpoint is
+// exactly the state at its mark, and a removal is durable before its space is reused. The exception is an update that only advances the
+// commit index. Raft can learn that index again, so it is written with the next step, or by Close. It is written at once if it commits a
+// membership change.
 //
 // # References
 //

@@ -7,8 +7,8 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A snapshot from another node can name blocks as one of this node does: some that the replica has already, and some that were Put for it.
-// The step that replaces the log names them too, so a crash leaves the old state or the new one.
+// A snapshot from another node can refer to blocks just as a local one does. The replica already has some of them, and the others were
+// stored with Put. The step that replaces the log lists these blocks too, so a crash leaves either the old state or the new one.
 //
 // The old snapshot and the log may let go of such a block before that step, while only a hold keeps it. A replay then sees the block
 // without references for a while. That is safe: the block had a reference at each checkpoint, so storage knows where it is and has kept
@@ -21,8 +21,9 @@ type expected struct {
 	saved  bool // a step has named the blocks
 }
 
-// HoldCommitted holds the blocks of the newest snapshot of a replica and those of the committed entries behind it, by ascending index.
-// They have every command up to the entry upTo that a later snapshot can refer to. upTo is 0 if the snapshot keeps its bodies in files.
+// HoldCommitted holds the blocks of the newest snapshot of a replica and those of the committed entries after it, and returns them by
+// ascending index. They include every command up to the entry upTo to which a later snapshot can refer. upTo is 0 if the snapshot keeps its
+// bodies in files.
 func (s *Store) HoldCommitted(id raftio.NodeInfo) (blocks []Block, upTo uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -42,7 +43,8 @@ func (s *Store) HoldCommitted(id raftio.NodeInfo) (blocks []Block, upTo uint64) 
 	return blocks, upTo
 }
 
-// SnapshotBytes returns the size of the blocks of the newest snapshot of a replica that are behind an entry. refers is as for HoldSnapshot.
+// SnapshotBytes returns the size of the blocks of the newest snapshot of a replica whose index is above after. refers is as for
+// HoldSnapshot.
 func (s *Store) SnapshotBytes(id raftio.NodeInfo, after uint64) (bytes int64, refers bool) {
 	n := s.group(id.ShardID, id.ReplicaID).snapshot
 	for i := len(n.blocks) - 1; i >= 0 && n.blocks[i].Index > after; i-- {
@@ -67,7 +69,7 @@ func (s *Store) Expects(id raftio.NodeInfo) bool {
 	return e != nil && (e.saved || g == nil || g.state.Commit < e.index)
 }
 
-// Restoring says that the replica holds the blocks of its snapshot at an index.
+// Restoring tells the store that the replica has begun to restore its snapshot at an index, and holds the blocks itself. That ends Expect.
 func (s *Store) Restoring(id raftio.NodeInfo, index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -27,10 +27,10 @@ func (s *Store) Create(config.NodeHostConfig, config.LogDBCallback, []string, []
 func (s *Store) BinaryFormat() uint32 { return raftio.PlainLogDBBinVersion }
 
 // group returns a copy of what is stored for a replica.
-func (s *Store) group(shard, replica uint64) group {
+func (s *Store) group(groupID, replica uint64) group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g := s.groups[raftio.GetNodeInfo(shard, replica)]; g != nil {
+	if g := s.groups[raftio.GetNodeInfo(groupID, replica)]; g != nil {
 		return *g
 	}
 	return group{}
@@ -39,7 +39,7 @@ func (s *Store) group(shard, replica uint64) group {
 // LogBytes returns the size of the entries of a replica.
 func (s *Store) LogBytes(id raftio.NodeInfo) int64 { return s.group(id.ShardID, id.ReplicaID).bytes }
 
-// CutTo returns the index up to which the log of a replica has no entries; the highest index if it has none at all.
+// CutTo returns the index up to which the entries of a replica were removed, or math.MaxUint64 if its log is empty.
 func (s *Store) CutTo(id raftio.NodeInfo) uint64 {
 	if g := s.group(id.ShardID, id.ReplicaID); len(g.entries) > 0 {
 		return g.first - 1
@@ -60,13 +60,13 @@ func (s *Store) ListNodeInfo() (all []raftio.NodeInfo, _ error) {
 }
 
 // SaveBootstrapInfo implements raftio.ILogDB.
-func (s *Store) SaveBootstrapInfo(shard, replica uint64, b pb.Bootstrap) error {
-	return s.write(true, groupRecord(kindBootstrap, raftio.GetNodeInfo(shard, replica), pb.MustMarshal(&b)))
+func (s *Store) SaveBootstrapInfo(groupID, replica uint64, b pb.Bootstrap) error {
+	return s.write(true, groupRecord(kindBootstrap, raftio.GetNodeInfo(groupID, replica), pb.MustMarshal(&b)))
 }
 
 // GetBootstrapInfo implements raftio.ILogDB.
-func (s *Store) GetBootstrapInfo(shard, replica uint64) (b pb.Bootstrap, err error) {
-	g := s.group(shard, replica)
+func (s *Store) GetBootstrapInfo(groupID, replica uint64) (b pb.Bootstrap, err error) {
+	g := s.group(groupID, replica)
 	if len(g.bootstrap) == 0 {
 		return b, raftio.ErrNoBootstrapInfo
 	}
@@ -117,10 +117,10 @@ func (s *Store) keepsInMemory(id raftio.NodeInfo, u *pb.Update) bool {
 		return false
 	}
 	changesMembers := slices.ContainsFunc(u.CommittedEntries, func(e pb.Entry) bool { return e.Type == pb.ConfigChangeEntry })
-	return !changesMembers || !s.group(id.ShardID, id.ReplicaID).ahead
+	return !changesMembers || !s.group(id.ShardID, id.ReplicaID).commitUnsaved
 }
 
-// commitsOnly takes over a state in memory, if its term and vote are stored already.
+// commitsOnly reports whether a state differs from the stored one only in its commit index. If so, it adopts the state in memory.
 func (s *Store) commitsOnly(id raftio.NodeInfo, state pb.State) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,17 +129,17 @@ func (s *Store) commitsOnly(id raftio.NodeInfo, state pb.State) bool {
 		return false
 	}
 	g.state = state
-	g.ahead = true
+	g.commitUnsaved = true
 	return true
 }
 
 // IterateEntries implements raftio.ILogDB. With a limit of 0 Dragonboat asks for the term of an entry, and gets no command.
-func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, limit uint64) ([]pb.Entry, uint64, error) {
-	g := s.group(shard, replica)
+func (s *Store) IterateEntries(dst []pb.Entry, size, groupID, replica, low, high, limit uint64) ([]pb.Entry, uint64, error) {
+	g := s.group(groupID, replica)
 	most, read := limit, uint64(0)
 	if limit > 0 && limit < math.MaxUint64 {
 		var took func(uint64)
-		most, took = s.ration(&g, shard, low)
+		most, took = s.readLimit(&g, groupID, low)
 		if most == 0 {
 			return nil, limit + 1, nil // Dragonboat then sends a message without entries, which the follower answers
 		}
@@ -151,16 +151,16 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 		if limit > 0 {
 			b, err := s.Read(Block{Pos: at.pos, Size: at.size}, nil)
 			if err != nil {
-				return dst, size, fmt.Errorf("entry %d of shard %d: %w", i, shard, err)
+				return dst, size, fmt.Errorf("entry %d of shard %d: %w", i, groupID, err)
 			}
 			r := wire.NewReader(b[1:])
 			e = decodeEntry(&r)
-			read = read + uint64(at.size)
+			read += uint64(at.size)
 		}
-		size = size + uint64(e.SizeUpperLimit())
+		size += uint64(e.SizeUpperLimit())
 		dst = append(dst, e)
 		if size > most && i+1 < high {
-			size = max(size, limit+1) // which says that there are more
+			size = max(size, limit+1) // a size above the limit tells Dragonboat that there are more entries
 			if len(dst) > 1 {
 				read -= uint64(at.size) // Dragonboat drops the last one
 			}
@@ -173,8 +173,8 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 }
 
 // ReadRaftState implements raftio.ILogDB.
-func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState, error) {
-	g := s.group(shard, replica)
+func (s *Store) ReadRaftState(groupID, replica, snapshot uint64) (raftio.RaftState, error) {
+	g := s.group(groupID, replica)
 	if pb.IsEmptyState(g.state) {
 		return raftio.RaftState{}, raftio.ErrNoSavedLog
 	}
@@ -187,8 +187,8 @@ func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState
 }
 
 // RemoveEntriesTo implements raftio.ILogDB.
-func (s *Store) RemoveEntriesTo(shard, replica, index uint64) error {
-	return s.write(false, groupRecord(kindCut, raftio.GetNodeInfo(shard, replica), nil, index))
+func (s *Store) RemoveEntriesTo(groupID, replica, index uint64) error {
+	return s.write(false, groupRecord(kindCut, raftio.GetNodeInfo(groupID, replica), nil, index))
 }
 
 // CompactEntriesTo implements raftio.ILogDB. The log gives space back by itself.
@@ -216,12 +216,13 @@ func (s *Store) SaveSnapshots(updates []pb.Update) error {
 	return nil
 }
 
+// describe returns what the log stores about a snapshot: Dragonboat's description with relative paths, and the checksums of its file.
 func (s *Store) describe(of pb.Snapshot) (n snapshot, err error) {
 	if of.Filepath != "" {
 		n.sums, err = sumFile(of.Filepath)
 	}
 	of = withPaths(of, func(path string) string { return filepath.ToSlash(strings.TrimPrefix(path, s.opts.Root)) })
-	n.library = pb.MustMarshal(&of)
+	n.description = pb.MustMarshal(&of)
 	n.index = of.Index
 	return n, err
 }
@@ -241,14 +242,14 @@ func withPaths(n pb.Snapshot, change func(string) string) pb.Snapshot {
 }
 
 // GetSnapshot implements raftio.ILogDB.
-func (s *Store) GetSnapshot(shard, replica uint64) (n pb.Snapshot, err error) {
-	err = n.Unmarshal(s.group(shard, replica).snapshot.library)
+func (s *Store) GetSnapshot(groupID, replica uint64) (n pb.Snapshot, err error) {
+	err = n.Unmarshal(s.group(groupID, replica).snapshot.description)
 	return withPaths(n, func(path string) string { return filepath.Join(s.opts.Root, path) }), err
 }
 
 // RemoveNodeData implements raftio.ILogDB.
-func (s *Store) RemoveNodeData(shard, replica uint64) error {
-	return s.write(true, groupRecord(kindRemove, raftio.GetNodeInfo(shard, replica), nil))
+func (s *Store) RemoveNodeData(groupID, replica uint64) error {
+	return s.write(true, groupRecord(kindRemove, raftio.GetNodeInfo(groupID, replica), nil))
 }
 
 // ImportSnapshot implements raftio.ILogDB, and refuses: a snapshot that Dragonboat has exported lacks the bodies.

@@ -99,7 +99,7 @@ func (w *workload) save() error {
 		p, u, n := &next[g], pb.Update{ShardID: idOf(g).ShardID, ReplicaID: idOf(g).ReplicaID}, w.rnd.IntN(4)
 		switch what := w.rnd.IntN(20); {
 		case what < 5 || p.state.Term == 0: // a new leader, which overwrites what is not committed
-			p.state.Term = p.state.Term + 1
+			p.state.Term++
 			p.state.Vote = 0
 			if n > 0 {
 				p.entries = p.entries[:p.state.Commit-p.snapshot]

@@ -6,14 +6,14 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 )
 
-// For a follower that is behind Dragonboat asks for 64 MiB, on the goroutine that serves all groups, and for more with each proposal. It
-// gets less, so that memory stays bounded and the others go on.
+// For a follower that lags, Dragonboat asks for 64 MiB of entries, and for more with each proposal. It does so on the goroutine that serves
+// all groups. The store returns less, so that memory stays bounded and the other groups keep working.
 const (
 	readAtOnce = 2 << 20
 	readWindow = 8 << 20 // what may be on its way to one follower
 
-	// A group is busy while it adds busyBytes within busyTime. A follower then gets twice that, and busyGain a second. So it makes up for
-	// an absence in less time than the absence took.
+	// A group is busy while it adds busyBytes within busyTime. A follower then gets twice as much as the group adds, plus busyGain bytes
+	// per second. So it makes up for an absence in less time than the absence took.
 	busyBytes = 1 << 20
 	busyTime  = 100 * time.Millisecond
 	busyGain  = 10 << 20
@@ -22,8 +22,8 @@ const (
 // allowance is what may be read for one follower.
 type allowance struct {
 	bytes int64
-	at    time.Time // when it was last raised,
-	added int64     // and group.added then
+	at    time.Time // when bytes was last raised
+	added int64     // group.added at that time
 }
 
 // left returns the allowance at a time.
@@ -38,15 +38,16 @@ func (a *allowance) left(added int64, now time.Time) int64 {
 	return a.bytes
 }
 
-// ration returns how many bytes to read from low on. The caller tells took how many it has read. That may be none: Dragonboat reads again
-// for each proposal and each commit, so even one entry each time would overrun a follower. The replica itself always gets some.
-func (s *Store) ration(g *group, shard, low uint64) (most uint64, took func(uint64)) {
+// readLimit returns how many bytes may be read from the index low on. The caller must call took with the bytes that it has read. The limit
+// may be 0: Dragonboat reads again for each proposal and each commit, so even one entry each time would overrun a follower. A read for the
+// local replica always gets some bytes.
+func (s *Store) readLimit(g *group, groupID, low uint64) (most uint64, took func(uint64)) {
 	var follower, acked uint64
 	if s.opts.Acked != nil {
-		follower, acked = s.opts.Acked(shard, low)
+		follower, acked = s.opts.Acked(groupID, low)
 	}
 	var least int64
-	if s.opts.Applied == nil || low > s.opts.Applied(shard) {
+	if s.opts.Applied == nil || low > s.opts.Applied(groupID) {
 		least = 1
 	}
 	if follower == 0 { // a follower that has fallen silent gets nothing until it answers
@@ -58,7 +59,7 @@ func (s *Store) ration(g *group, shard, low uint64) (most uint64, took func(uint
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id := raftio.GetNodeInfo(shard, follower)
+	id := raftio.GetNodeInfo(groupID, follower)
 	a := s.allowances[id]
 	if a == nil {
 		a = &allowance{added: g.added}

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// marked is the state at a mark.
+// marked is the state of the store at a position in the log, from which a checkpoint can be written.
 type marked struct {
 	mark  storage.Mark
 	state *view
@@ -20,11 +20,12 @@ func (s *Store) mark() marked {
 	return marked{s.log.Mark(), s.viewLocked()}
 }
 
-// Shrink is storage.Log.Shrink, and has its errors and that of ctx. One call may run at a time, and it must return before Close.
+// Shrink frees as much disk space as possible. Its errors are those of storage.Log.Shrink and of ctx. Only one call may run at a time, and
+// it must return before Close.
 func (s *Store) Shrink(ctx context.Context) error {
 	checkpoint := func() error {
 		answer := make(chan marked, 1)
-		s.asked.Store(&answer) // only commit can take a mark
+		s.markRequest.Store(&answer) // only commit can take a mark
 		s.log.Poke()
 		select {
 		case <-ctx.Done():

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Frees implements storage.Freer. Raft cannot have a record refused, so each may use the last prepared segment. The node keeps out what
-// it has no room for.
+// Frees implements storage.Freer. Raft cannot cope with a refused record, so every record may use the last prepared segment. Package
+// diskspace keeps out the entries for which there is no room.
 func (*record) Frees() bool { return true }
 
 // Dragonboat ends the process if it cannot write. So a record that finds the disk full waits this long for space.
@@ -22,14 +22,14 @@ const (
 
 // append appends a record. The caller holds order.
 func (s *Store) append(r *record, sync bool) error {
-	err := s.log.Append(r.shard, sync, r)
+	err := s.log.Append(r.groupID, sync, r)
 	for left := spaceWait; left > 0 && s.opts.MakeRoom != nil && errors.Is(err, storage.ErrDiskFull); left -= spacePause {
 		s.log.Reclaim()
-		if left < spaceWait-time.Second { // a checkpoint may be enough
+		if left < spaceWait-time.Second { // first give a checkpoint a second to free space
 			s.opts.MakeRoom()
 		}
 		<-time.After(spacePause)
-		err = s.log.Append(r.shard, sync, r)
+		err = s.log.Append(r.groupID, sync, r)
 	}
 	return err
 }

@@ -26,23 +26,24 @@ const (
 
 // group is what is stored for one replica. The elements of its slices never change, so a view can share them.
 type group struct {
-	bootstrap []byte
-	state     pb.State
-	ahead     bool   // state.Commit is in no record yet
-	first     uint64 // index of entries[0]
-	entries   []place
-	bytes     int64 // of entries
-	added     int64 // bytes of all entries since Open
-	snapshot  snapshot
+	bootstrap     []byte
+	state         pb.State
+	commitUnsaved bool   // state.Commit is in no record yet
+	first         uint64 // index of entries[0]
+	entries       []place
+	bytes         int64 // of entries
+	added         int64 // bytes of all entries since Open
+	snapshot      snapshot
 }
 
-// place is where an entry is.
+// place says where the record of an entry is.
 type place struct {
 	pos  storage.Position
 	term uint64
 	size uint32
 }
 
+// staged is an entry whose step record has not been applied yet.
 type staged struct {
 	place
 	index uint64
@@ -50,11 +51,11 @@ type staged struct {
 
 // snapshot describes the newest snapshot of a group.
 type snapshot struct {
-	index   uint64 // 0: there is none
-	library []byte // a pb.Snapshot, with paths from Options.Root
-	sums    []byte // of its file, see sumFile
-	refers  bool   // its bodies are not in its files, but in blocks
-	blocks  []Block
+	index       uint64 // 0: there is none
+	description []byte // a pb.Snapshot, with paths from Options.Root
+	sums        []byte // of its file, see sumFile
+	refers      bool   // its bodies are not in its files, but in blocks
+	blocks      []Block
 }
 
 func appendNumbers(dst []byte, all ...uint64) []byte {
@@ -64,10 +65,10 @@ func appendNumbers(dst []byte, all ...uint64) []byte {
 	return dst
 }
 
-func entryRecord(shard uint64, e *pb.Entry) record {
+func entryRecord(groupID uint64, e *pb.Entry) record {
 	head := append(make([]byte, 0, 40), kindEntry)
 	head = appendNumbers(head, e.Term, e.Index, uint64(e.Type), e.Key, e.ClientID, e.SeriesID, e.RespondedTo)
-	return record{shard: shard, head: head, rest: e.Cmd}
+	return record{groupID: groupID, head: head, rest: e.Cmd}
 }
 
 func decodeEntry(r *wire.Reader) pb.Entry {
@@ -79,7 +80,7 @@ func decodeEntry(r *wire.Reader) pb.Entry {
 
 func groupRecord(kind byte, id raftio.NodeInfo, rest []byte, numbers ...uint64) record {
 	head := wire.AppendUvarint(append(make([]byte, 0, 32), kind), id.ReplicaID)
-	return record{shard: id.ShardID, head: appendNumbers(head, numbers...), rest: rest}
+	return record{groupID: id.ShardID, head: appendNumbers(head, numbers...), rest: rest}
 }
 
 func stepRecord(id raftio.NodeInfo, state pb.State, entries int) record {
@@ -92,25 +93,25 @@ func decodeState(r *wire.Reader) pb.State {
 
 // appendTo encodes index and position of each block as differences to those before.
 func (n *snapshot) appendTo(dst []byte) []byte {
-	dst = wire.AppendBytes(wire.AppendBytes(wire.AppendUvarint(dst, n.index), n.library), n.sums)
+	dst = wire.AppendBytes(wire.AppendBytes(wire.AppendUvarint(dst, n.index), n.description), n.sums)
 	dst = wire.AppendUvarint(wire.AppendBool(dst, n.refers), uint64(len(n.blocks)))
 	var last Block
 	for _, b := range n.blocks {
-		dst = appendNumbers(wire.AppendVarint(dst, int64(b.Pos-last.Pos)), b.Index-last.Index, uint64(b.Size), uint64(b.Note))
+		dst = appendNumbers(wire.AppendVarint(dst, int64(b.Pos-last.Pos)), b.Index-last.Index, uint64(b.Size), uint64(b.RepackBelow))
 		last = b
 	}
 	return dst
 }
 
 func decodeSnapshot(r *wire.Reader) snapshot {
-	n := snapshot{index: r.Uvarint(), library: bytes.Clone(r.Bytes()), sums: bytes.Clone(r.Bytes()), refers: r.Bool()}
+	n := snapshot{index: r.Uvarint(), description: bytes.Clone(r.Bytes()), sums: bytes.Clone(r.Bytes()), refers: r.Bool()}
 	n.blocks = make([]Block, r.Count(4))
 	var b Block
 	for i := range n.blocks {
 		b.Pos += storage.Position(r.Varint())
 		b.Index += r.Uvarint()
 		b.Size = uint32(r.Uvarint())
-		b.Note = uint32(r.Uvarint())
+		b.RepackBelow = uint32(r.Uvarint())
 		n.blocks[i] = b
 	}
 	return n
@@ -128,7 +129,7 @@ func (s *Store) applyAllLocked(batch []storage.Committed) error {
 		case kindBodies:
 			r.Rest()
 			s.log.Keep(c.Pos, 1)
-			s.loose[c.Pos] = 1
+			s.temporary[c.Pos] = 1
 		case kindNode:
 			s.node = bytes.Clone(r.Rest())
 		default:
@@ -175,7 +176,7 @@ func (s *Store) stepLocked(g *group, r *wire.Reader) {
 	}
 	if !pb.IsEmptyState(state) {
 		g.state = state
-		g.ahead = false
+		g.commitUnsaved = false
 	}
 	if r.Len() > 0 {
 		if n := decodeSnapshot(r); n.index > g.snapshot.index {
@@ -190,12 +191,12 @@ func (s *Store) stepLocked(g *group, r *wire.Reader) {
 			g.first = e.index
 		}
 		g.entries = append(g.entries, e.place)
-		g.bytes = g.bytes + int64(e.size)
+		g.bytes += int64(e.size)
 		g.added += int64(e.size)
 	}
 }
 
-// unstageLocked returns the last n entries that wait. Others are from a step that a crash has cut off.
+// unstageLocked returns the last n staged entries. It frees any earlier ones, which belong to a step that a crash has cut off.
 func (s *Store) unstageLocked(n int) []staged {
 	all := s.staged
 	for _, e := range all[:len(all)-n] {
@@ -222,7 +223,7 @@ func (s *Store) cutLocked(g *group, to uint64) {
 	if to >= g.first {
 		n := min(to-g.first+1, uint64(len(g.entries)))
 		s.freeLocked(g, g.entries[:n])
-		g.first = g.first + n
+		g.first += n
 		g.entries = slices.Clone(g.entries[n:])
 	}
 }
@@ -255,31 +256,31 @@ func (s *Store) setSnapshotLocked(g *group, n snapshot) {
 
 // view is the state at one moment. As a checkpoint it is:
 //
-//	version  1
-//	node     length and bytes
-//	staged   count; each: position, term, size, index
-//	loose    count; each position. A snapshot behind the checkpoint may name them.
-//	groups   count; each: shard, replica, term, vote, commit, first, bootstrap, snapshot, count of entries; each: position, term, size
+//	version    1
+//	node       length and bytes
+//	staged     count; each: position, term, size, index
+//	temporary  count; each position. A snapshot after the checkpoint may name them.
+//	groups     count; each: group, replica, term, vote, commit, first, bootstrap, snapshot, count of entries; each: position, term, size
 type view struct {
-	node   []byte
-	staged []staged
-	loose  []storage.Position
-	groups map[raftio.NodeInfo]group
+	node      []byte
+	staged    []staged
+	temporary []storage.Position
+	groups    map[raftio.NodeInfo]group
 }
 
 const checkpointVersion = 1
 
 func (s *Store) viewLocked() *view {
-	v := &view{s.node, slices.Clone(s.staged), slices.Collect(maps.Keys(s.loose)), make(map[raftio.NodeInfo]group, len(s.groups))}
+	v := &view{s.node, slices.Clone(s.staged), slices.Collect(maps.Keys(s.temporary)), make(map[raftio.NodeInfo]group, len(s.groups))}
 	for id, g := range s.groups {
 		v.groups[id] = *g
 	}
 	return v
 }
 
-// size is about that of the checkpoint.
+// size estimates the size of the checkpoint.
 func (v *view) size() int64 {
-	n := len(v.loose)
+	n := len(v.temporary)
 	for _, g := range v.groups {
 		n += len(g.entries) + len(g.snapshot.blocks)
 	}
@@ -296,8 +297,8 @@ func (v *view) encode() []byte {
 	for _, e := range v.staged {
 		b = wire.AppendUvarint(e.appendTo(b), e.index)
 	}
-	b = wire.AppendUvarint(b, uint64(len(v.loose)))
-	for _, pos := range v.loose {
+	b = wire.AppendUvarint(b, uint64(len(v.temporary)))
+	for _, pos := range v.temporary {
 		b = wire.AppendUvarint(b, uint64(pos))
 	}
 	b = wire.AppendUvarint(b, uint64(len(v.groups)))
@@ -327,7 +328,7 @@ func (s *Store) restoreLocked(checkpoint []byte) error {
 		s.staged = append(s.staged, staged{entry(), r.Uvarint()})
 	}
 	for range r.Count(1) {
-		s.loose[kept()] = 1
+		s.temporary[kept()] = 1
 	}
 	for range r.Count(8) {
 		id := raftio.GetNodeInfo(r.Uvarint(), r.Uvarint())

@@ -22,12 +22,12 @@ type Options struct {
 	CheckpointBytes int64
 	// Root is the directory below which the files of snapshots are. It may change between two opens.
 	Root string
-	// Damaged is told of each *storage.CorruptError that a read returns. It may be nil, and need not return.
-	Damaged func(error)
+	// Corrupt is told of each *storage.CorruptError that a read returns. It may be nil, and need not return.
+	Corrupt func(error)
 	// Acked returns the follower whose next entry is low, or 0, and the last one that it has confirmed. It may be nil.
-	Acked func(shard, low uint64) (follower, index uint64)
+	Acked func(groupID, low uint64) (follower, index uint64)
 	// Applied returns the last entry that the replica of a group has applied. A read up to there is for a follower. It may be nil.
-	Applied func(shard uint64) uint64
+	Applied func(groupID uint64) uint64
 	// MakeRoom is called when the disk has no space to open the log, or for a record. It reports whether it has freed some. If it is nil,
 	// such a record fails at once.
 	MakeRoom func() bool
@@ -35,7 +35,7 @@ type Options struct {
 
 // Store is an open log. It implements raftio.ILogDB. Its methods may be called concurrently.
 type Store struct {
-	opts Options // fixed, as is log
+	opts Options // opts and log never change
 	log  *storage.Log
 
 	order     sync.Mutex // held while records are appended, so that none comes between an entry and its step
@@ -43,17 +43,17 @@ type Store struct {
 	closeErr  error
 
 	saving     sync.WaitGroup // the checkpoint that is being written
-	busy       atomic.Bool    // there is one
-	checkpoint int64          // size of the last one; owned by commit
+	busy       atomic.Bool    // a checkpoint is being written
+	checkpoint int64          // size of the last checkpoint; owned by commit
 
-	asked atomic.Pointer[chan marked] // by Shrink; the channel has room for one
+	markRequest atomic.Pointer[chan marked] // Shrink's request for a mark; the channel has capacity 1
 
-	mu      sync.Mutex // guards below; taken before the locks of log
-	node    []byte
-	groups  map[raftio.NodeInfo]*group
-	staged  []staged                 // entries that wait for their step
-	loose   map[storage.Position]int // references to records of Put that end with the process
-	offered map[raftio.NodeInfo][]Block
+	mu        sync.Mutex // guards below; taken before the locks of log
+	node      []byte
+	groups    map[raftio.NodeInfo]*group
+	staged    []staged                 // entries that wait for their step
+	temporary map[storage.Position]int // references to records of Put that end with the process
+	offered   map[raftio.NodeInfo][]Block
 
 	expected   map[raftio.NodeInfo]*expected
 	allowances map[raftio.NodeInfo]*allowance // by follower
@@ -69,7 +69,7 @@ func Open(dir string, opts Options) (*Store, error) {
 }
 
 func open(dir string, opts Options) (*Store, error) {
-	s := &Store{groups: map[raftio.NodeInfo]*group{}, loose: map[storage.Position]int{}, offered: map[raftio.NodeInfo][]Block{}}
+	s := &Store{groups: map[raftio.NodeInfo]*group{}, temporary: map[storage.Position]int{}, offered: map[raftio.NodeInfo][]Block{}}
 	s.allowances = map[raftio.NodeInfo]*allowance{}
 	s.expected = map[raftio.NodeInfo]*expected{}
 	opts.Storage.Commit = s.commit
@@ -106,18 +106,18 @@ func (s *Store) recover() error {
 		return err
 	}
 	s.unstageLocked(0)
-	for pos := range s.loose {
+	for pos := range s.temporary {
 		s.releaseLocked(pos)
 	}
 	return nil
 }
 
-// record is a payload in two parts.
+// record is a record to append. Its payload is head followed by rest, which saves a copy of the command.
 type record struct {
-	shard      uint64
+	groupID    uint64
 	head, rest []byte
 	pos        storage.Position // set when it is reported
-	done       chan error       // capacity 1; nil: nobody waits for it
+	done       chan error       // gets the result; capacity 1; nil if nobody waits
 }
 
 func (r *record) AppendTo(dst []byte) []byte { return append(append(dst, r.head...), r.rest...) }
@@ -153,14 +153,15 @@ func (s *Store) commit(batch []storage.Committed, err error) {
 			}
 		}
 	}
-	if err == nil && s.asked.Load() != nil {
-		*s.asked.Swap(nil) <- s.mark()
+	if err == nil && s.markRequest.Load() != nil {
+		*s.markRequest.Swap(nil) <- s.mark()
 	}
 	if err == nil && !s.busy.Load() && s.checkpointPays() {
 		s.save()
 	}
 }
 
+// checkpointPays reports whether a checkpoint frees more than its own size, or the log to replay has become long.
 func (s *Store) checkpointPays() bool {
 	frees := int64(s.log.Reclaimable()) * int64(cmp.Or(s.opts.Storage.SegmentBytes, storage.DefaultSegmentBytes))
 	return frees > s.checkpoint || s.log.SinceCheckpoint() >= max(s.opts.CheckpointBytes, 8*s.checkpoint)
@@ -177,7 +178,7 @@ func (s *Store) save() {
 		switch {
 		case err == nil:
 			s.log.Poke() // more may have been freed meanwhile
-		case !errors.Is(err, storage.ErrClosed) && !errors.Is(err, storage.ErrSuperseded): // by Shrink
+		case !errors.Is(err, storage.ErrClosed) && !errors.Is(err, storage.ErrSuperseded): // Shrink can supersede a checkpoint
 			s.opts.Storage.Logger.Warn("a checkpoint of the Raft log was not written", "err", err)
 		}
 	})
@@ -190,7 +191,7 @@ func (s *Store) Node() []byte {
 	return s.node
 }
 
-// SetNode durably stores what the node knows of itself.
+// SetNode durably stores a record that identifies the node.
 func (s *Store) SetNode(b []byte) error {
 	return s.write(true, record{head: []byte{kindNode}, rest: b})
 }
@@ -204,7 +205,7 @@ func (s *Store) Close() error {
 		var records []record
 		s.mu.Lock()
 		for id, g := range s.groups {
-			if g.ahead {
+			if g.commitUnsaved {
 				records = append(records, stepRecord(id, g.state, 0))
 			}
 		}

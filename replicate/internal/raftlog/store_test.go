@@ -102,8 +102,8 @@ func TestFailingCalls(t *testing.T) {
 	}
 }
 
-// A log that was closed or killed is damaged. It is whole, or the error names a file.
-func TestDamage(t *testing.T) {
+// A file of a log that was closed or killed gets corrupted. The log must then be intact, or report an error that names a file.
+func TestCorruption(t *testing.T) {
 	n, told := sized(100, 1500), 0
 	for seed := range n {
 		fs, rnd := new(storage.MemFS), random(seed)
@@ -116,7 +116,7 @@ func TestDamage(t *testing.T) {
 		if seed%2 == 0 {
 			fs = killed
 		}
-		what := damage(t, fs, rnd)
+		what := corruptFile(t, fs, rnd)
 		w, err = resume(fs, w.span, rnd)
 		if bad, ok := errors.AsType[*storage.CorruptError](err); ok && bad.File != "" {
 			told++
@@ -126,13 +126,13 @@ func TestDamage(t *testing.T) {
 			must(t, w.s.Close())
 		}
 	}
-	t.Logf("%d damaged logs, %d reported, the others whole", n, told)
+	t.Logf("%d corrupt logs, %d reported, the others whole", n, told)
 	if told == 0 {
-		t.Error("no damage has mattered")
+		t.Error("no corruption has mattered")
 	}
 }
 
-func damage(t *testing.T, fs *storage.MemFS, rnd *rand.Rand) string {
+func corruptFile(t *testing.T, fs *storage.MemFS, rnd *rand.Rand) string {
 	names, err := fs.ReadDir("log")
 	must(t, err)
 	name := ""
@@ -212,9 +212,9 @@ func TestPutOutlivesCheckpoint(t *testing.T) {
 	s.mu.Lock()
 	state := s.viewLocked().encode()
 	s.mu.Unlock()
-	again := &Store{log: s.log, loose: map[storage.Position]int{}}
+	again := &Store{log: s.log, temporary: map[storage.Position]int{}}
 	must(t, again.restoreLocked(state))
-	if again.loose[blocks[0].Pos] != 1 {
+	if again.temporary[blocks[0].Pos] != 1 {
 		t.Error("a replay would not follow the record when it moves")
 	}
 }
@@ -227,8 +227,8 @@ func TestAllowance(t *testing.T) {
 		now = now.Add(5 * time.Millisecond)
 		added = added + 300<<10
 		n := min(a.left(added, now), readAtOnce)
-		a.bytes = a.bytes - n
-		read = read + n
+		a.bytes -= n
+		read += n
 	}
 	if read < 2*added || read > added*9/4 || a.left(added, now.Add(time.Second)) < readAtOnce {
 		t.Errorf("%d bytes read while %d were added; then %d allowed", read, added, a.bytes)

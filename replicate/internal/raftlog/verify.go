@@ -81,7 +81,7 @@ func checkSums(path string, want []byte) error {
 }
 
 // Verify reads all entries and blocks that are stored now, the newest first. It yields the size of each, and the error of reading it.
-// Options.Damaged is not told.
+// Options.Corrupt is not called.
 func (s *Store) Verify() iter.Seq2[int, error] {
 	return func(yield func(int, error) bool) {
 		s.mu.Lock()

@@ -1,9 +1,9 @@
 // Package stdlog notes the settings of the standard logger just before Dragonboat changes them. Dragonboat imports capnslog, whose
 // init function redirects package log, and with it the default logger of package slog. Package restore undoes that.
 //
-// Go initializes next the package with the first import path among those whose imports are initialized. This package has the imports of
-// capnslog and an earlier path. So it runs just before capnslog, and sees what other packages have set until then. It must import nothing
-// that capnslog does not depend on, or it could run later.
+// Among the packages whose imports are initialized, Go always initializes the one whose import path sorts first. This package has the same
+// imports as capnslog, and its path sorts earlier. So it runs just before capnslog, and sees what other packages have set until then. It
+// must import nothing that capnslog does not depend on, or it could run later.
 package stdlog
 
 import (

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// SuspendMeter finds out for how long the computer was suspended. Go's monotonic clock stands still meanwhile, while the lease runs on at
-// the other nodes. The clock that goes on costs a system call. So it is read only when the wall clock has jumped, as it does after a
-// suspend.
+// SuspendMeter finds out for how long the computer was suspended. Go's monotonic clock stands still meanwhile, while the node's lease keeps
+// running at the other nodes. Reading a clock that includes suspensions costs a system call. So that clock is read only when the wall clock
+// has jumped, as it does after a suspension.
 type SuspendMeter struct {
 	start time.Time
 	ask   func() time.Duration
 	last  atomic.Pointer[reading]
 }
 
-// reading is what ask returned when the wall clock was so far ahead of the monotonic one.
+// reading is a result of ask, with the lead of the wall clock over the monotonic clock at that time.
 type reading struct{ ahead, slept time.Duration }
 
 // NewSuspendMeter returns a meter that gets the total time of suspension from ask. If ask is nil, the meter asks the operating system.

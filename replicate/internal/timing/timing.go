@@ -38,6 +38,7 @@ const (
 	// ProbeTimeout is how long Start waits for members that neither answer nor refuse.
 	ProbeTimeout = time.Second
 
-	// StartGrace is how long a state that has lasted since the start is no problem, because members never start at the same moment.
+	// StartGrace is how long after Start a node waits before it reports a state that it has seen from the beginning, such as an absent
+	// member. Members never start at the same moment.
 	StartGrace = 30 * time.Second
 )

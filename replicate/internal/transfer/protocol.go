@@ -17,9 +17,9 @@ import "github.com/boursemq/bourse/internal/wire"
 //
 //	frameOffer   group; replica of the sender, and of the receiver; index; number of blocks; bytes of Dragonboat's file
 //	frameBlocks  bytes of the records in this frame and all later ones
-//	             for each block, ascending: index, size, note; the record, if the index is behind the receiver's entry
+//	             for each block, ascending: index, size, RepackBelow; the record, if the index is behind the receiver's entry
 
-// BlocksFrameBytes is after how many bytes a frameBlocks ends.
+// BlocksFrameBytes is the size at which a frameBlocks takes no further block.
 const BlocksFrameBytes = 512 << 10
 
 // offer is the body of a frameOffer.

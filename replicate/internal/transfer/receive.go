@@ -35,14 +35,15 @@ type incoming struct {
 	bodies  *bodystore.InLog
 	unlock  func()
 
-	has      uint64          // the entry up to which own has all that is needed
-	own, put []raftlog.Block // both are held
+	has      uint64          // the index up to which own has all blocks that the snapshot needs
+	own, put []raftlog.Block // the blocks that this node had, and those it has received; both are held
 	blocks   []raftlog.Block // of the snapshot so far; each is in own or put
 	received int64           // bytes of put
 	last     uint64          // the index of the last block that was listed
 }
 
-// Offered answers a frameOffer. It waits while another snapshot of the group is under way, which mostly leaves little for this one.
+// Offered answers a frameOffer. It first waits for any other snapshot of the group that is being received, which usually leaves little to
+// transfer for this one.
 func (c *receiver) Offered(body []byte) error {
 	o, ok := decodeOffer(body)
 	if !ok || c.incoming != nil || !c.t.Report().Blocks {
@@ -65,7 +66,7 @@ func (c *receiver) Offered(body []byte) error {
 		return transport.ErrRejected
 	}
 	c.incoming = r
-	if _, whole := c.t.whole.Load(o.groupID); !whole {
+	if _, needsAll := c.t.needsAll.Load(o.groupID); !needsAll {
 		r.own, r.has = c.t.env.Host.LogStore().HoldCommitted(r.bodies.ReplicaInfo())
 	}
 	return c.conn.AnswerOffer(r.has)
@@ -82,15 +83,15 @@ func (c *receiver) TakeBlocks(body []byte) error {
 	var fresh []raftlog.Block
 	var bytes int64
 	for in.Len() > 0 {
-		index, size, note := in.Uvarint(), in.Uvarint(), in.Uvarint()
-		if index <= r.last || index > r.index || size > 2*raftentry.MaxCommandBytes || note > math.MaxInt32 {
+		index, size, repackBelow := in.Uvarint(), in.Uvarint(), in.Uvarint()
+		if index <= r.last || index > r.index || size > 2*raftentry.MaxCommandBytes || repackBelow > math.MaxInt32 {
 			return transport.ErrBadFrame
 		}
 		r.last = index
-		b := raftlog.Block{Index: index, Size: uint32(size), Note: uint32(note)}
+		b := raftlog.Block{Index: index, Size: uint32(size), RepackBelow: uint32(repackBelow)}
 		if index <= r.has {
 			if !r.reuse(b) {
-				c.t.whole.Store(r.groupID, true)
+				c.t.needsAll.Store(r.groupID, true)
 				c.t.env.Warn("a snapshot refers to a freed entry, so all bodies are requested", "shard", r.groupID, "index", index)
 				return transport.ErrRejected
 			}
@@ -102,7 +103,7 @@ func (c *receiver) TakeBlocks(body []byte) error {
 		}
 		packs = append(packs, pack)
 		fresh = append(fresh, b)
-		bytes = bytes + int64(len(pack))
+		bytes += int64(len(pack))
 	}
 	if in.Done() != nil {
 		return transport.ErrBadFrame
@@ -121,11 +122,11 @@ func (c *receiver) TakeBlocks(body []byte) error {
 	}
 	for i := range put {
 		put[i].Index = fresh[i].Index
-		put[i].Note = fresh[i].Note
+		put[i].RepackBelow = fresh[i].RepackBelow
 	}
 	r.put = append(r.put, put...)
 	r.blocks = append(r.blocks, put...)
-	r.received = r.received + bytes
+	r.received += bytes
 	return nil
 }
 
@@ -136,9 +137,9 @@ func (r *incoming) reuse(theirs raftlog.Block) bool {
 		return false
 	}
 	b := r.own[i]
-	b.Note = theirs.Note
+	b.RepackBelow = theirs.RepackBelow
 	if b.Size > theirs.Size+theirs.Size/2 {
-		b.Note = math.MaxInt32 // the sender has packed it, and so does the next snapshot here
+		b.RepackBelow = math.MaxInt32 // the sender has packed this block, so the next local snapshot should too
 	}
 	r.blocks = append(r.blocks, b)
 	return true
@@ -159,7 +160,8 @@ func (c *receiver) TakeChunk(chunk pb.Chunk) error {
 
 // passOn gives a chunk to Dragonboat, and reports whether that has taken it.
 //
-// A restore uses the blocks of the newest snapshot in the log. So no further snapshot of the group is completed until it holds them.
+// A restore uses the blocks of the newest snapshot in the log. So no further snapshot of the group may be completed until the restore holds
+// its blocks.
 func (c *receiver) passOn(chunk pb.Chunk) bool {
 	r := c.incoming
 	if !chunk.IsLastChunk() {
@@ -180,19 +182,19 @@ func (c *receiver) passOn(chunk pb.Chunk) bool {
 	}
 	c.t.env.Host.LogStore().Expect(r.bodies.ReplicaInfo(), r.index, r.blocks)
 	taken := c.conn.PassChunk(chunk)
-	if taken && !c.settles(r) {
-		// Dragonboat may still save it, so they stay held until the log is closed
+	if taken && !c.awaitRestore(r) {
+		// Dragonboat may still save the snapshot, so its blocks stay held until the log is closed.
 		r.own = nil
 		r.put = nil
 		return true
 	}
 	c.t.env.Host.LogStore().Unexpect(r.bodies.ReplicaInfo())
-	c.t.whole.Delete(r.groupID)
+	c.t.needsAll.Delete(r.groupID)
 	return taken
 }
 
-// settles waits until Dragonboat has begun to restore the snapshot, or never will. It returns false if the node closes first.
-func (c *receiver) settles(r *incoming) bool {
+// awaitRestore waits until Dragonboat has begun to restore the snapshot, or never will. It returns false if the node closes first.
+func (c *receiver) awaitRestore(r *incoming) bool {
 	for c.t.env.Host.LogStore().Expects(r.bodies.ReplicaInfo()) && r.replica.AppliedIndex() <= r.index {
 		select {
 		case <-r.replica.Closed():
@@ -208,7 +210,7 @@ func (c *receiver) settles(r *incoming) bool {
 // Close implements transport.SnapshotReceiver.
 func (c *receiver) Close() { c.endIncoming() }
 
-// endIncoming gives back what the connection holds. The blocks of a snapshot that was saved have other references by now.
+// endIncoming releases the blocks that the connection holds. If the snapshot was saved, its blocks have other references by now.
 func (c *receiver) endIncoming() {
 	if r := c.incoming; r != nil {
 		c.incoming = nil

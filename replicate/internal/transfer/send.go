@@ -14,20 +14,21 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
-// sender sends a snapshot to another node. If that only refers to its bodies, they come from the log: ahead of it as far as
-// the node lacks them, see protocol.go, or for an earlier release all of them, as a further file.
+// sender sends a snapshot to another node. If the snapshot only refers to its bodies, the sender reads them from the log. It sends the
+// bodies that the receiver lacks ahead of the snapshot (see protocol.go). An earlier release instead gets all bodies, as an additional
+// file.
 type sender struct {
 	t      *Service
 	conn   *transport.SnapshotConn
 	store  *raftlog.Store  // nil if the directory has a Pebble store
 	blocks []raftlog.Block // held until Close
-	file   pb.SnapshotFile // of the bodies; without a size if there is none
+	file   pb.SnapshotFile // the file of bodies; its size is 0 if none is sent
 }
 
-// syncChunks is after how many chunks the receiver syncs. A sync of gigabytes would hold up its log.
+// syncChunks is the number of chunks after which the receiver fsyncs. A single fsync of gigabytes would stall its log.
 const syncChunks = 4
 
-// SendSnapshot returns what sends one snapshot over conn, and then closes conn.
+// SendSnapshot returns a sender that sends one snapshot over conn, and then closes conn.
 func (t *Service) SendSnapshot(conn *transport.SnapshotConn) raftio.ISnapshotConnection {
 	return &sender{t: t, conn: conn, store: t.env.Host.LogStore()}
 }
@@ -91,7 +92,7 @@ func (s *sender) sendBlocks(c *pb.Chunk) error {
 			return err
 		}
 		rest = rest[blocks:]
-		left = left - uint64(bytes)
+		left -= uint64(bytes)
 		s.t.mu.Lock()
 		s.t.pace.store = s.store
 		s.t.pace.begun = begun
@@ -101,7 +102,8 @@ func (s *sender) sendBlocks(c *pb.Chunk) error {
 	return nil
 }
 
-// sendPiece sends one frameBlocks with the first of rest. It returns how many these are, and the size of their records.
+// sendPiece sends one frameBlocks with as many blocks from the start of rest as fit. It returns their number, and the size of their
+// records.
 func (s *sender) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, bytes int, err error) {
 	end := s.t.sending.Lock(s.conn.Context(), s.conn.Node())
 	if end == nil {
@@ -114,7 +116,7 @@ func (s *sender) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, byte
 	frame := wire.AppendUvarint(make([]byte, transport.FrameHeaderBytes, BlocksFrameBytes+2*raftentry.MaxBatchBytes), left)
 	for ; blocks < len(rest) && len(frame) < BlocksFrameBytes; blocks++ {
 		b := rest[blocks]
-		frame = wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(frame, b.Index), uint64(b.Size)), uint64(b.Note))
+		frame = wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(frame, b.Index), uint64(b.Size)), uint64(b.RepackBelow))
 		if b.Index > has {
 			frame, err = s.store.Read(b, frame)
 			if err != nil {
@@ -126,7 +128,7 @@ func (s *sender) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, byte
 	return blocks, bytes, s.conn.WriteBlocks(frame)
 }
 
-// sendBodies sends the chunks behind c.
+// sendBodies sends the file of bodies, as chunks that follow the snapshot's last chunk c.
 func (s *sender) sendBodies(c pb.Chunk) (err error) {
 	c.HasFileInfo = true
 	c.FileInfo = s.file

@@ -17,11 +17,13 @@ import (
 type Service struct {
 	env Env
 
-	sending   chansync.KeyedMutex // by node: who reads and writes a piece, so that memory does not grow with the number of groups
-	receiving chansync.KeyedMutex // by group: who has a snapshot under way
+	// sending lets one frame at a time be built and sent for each node, so that memory does not grow with the number of groups.
+	sending chansync.KeyedMutex
+	// receiving lets one snapshot at a time be received for each group.
+	receiving chansync.KeyedMutex
 
-	has   sync.Map // [2]uint64{group, node} to uint64: the last answer of that node to an offer
-	whole sync.Map // the groups whose next snapshot must bring all records, since a block was missing here
+	has      sync.Map // [2]uint64{group, node} to uint64: the last answer of that node to an offer
+	needsAll sync.Map // the groups whose next snapshot must bring all records, since a block was missing here
 
 	mu   chansync.Mutex // guards pace, and is held while that waits
 	pace pacer
@@ -43,7 +45,7 @@ type Env struct {
 	NoBlocks bool
 }
 
-// New returns the transfers of a node.
+// New returns the service of a node.
 func New(env Env) *Service { return &Service{env: env} }
 
 // Report returns the section of a hello that says how this node takes snapshots.
@@ -66,7 +68,7 @@ func (t *Service) RoomToReceive(groupID, node uint64) (bytes int64, ok bool) {
 		answer, _ := t.has.Load([2]uint64{groupID, node})
 		has, known := answer.(uint64)
 		if !known {
-			has = math.MaxUint64 // an offer finds out
+			has = math.MaxUint64 // assume the best, so that an offer is made and the node tells what it has
 		}
 		if bytes, refers := t.env.Host.LogStore().SnapshotBytes(b.ReplicaInfo(), has); refers {
 			return size + bytes, true
