@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/client"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -17,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 	"github.com/boursemq/bourse/storage"
@@ -39,11 +41,21 @@ type Env struct {
 	Cluster       *clustermap.Map
 	Followers     *flowcontrol.Throttle
 	Space         *diskspace.Monitor
-	Host          *rafthost.Host
+	Host          Host
 	Stopper       *stopper.Stopper
 
 	// Groups returns the policies of the groups of which the node has a replica.
 	Groups func() []*Policy
+}
+
+// Host is what compaction needs from Dragonboat. rafthost.Host implements it, and describes the methods.
+type Host interface {
+	Started() <-chan struct{}
+	LogStore() *raftlog.Store
+	RequestSnapshot(groupID uint64, option dragonboat.SnapshotOption) error
+	TakeSnapshot(ctx context.Context, groupID uint64, option dragonboat.SnapshotOption) (uint64, error)
+	NoOPSession(groupID uint64) *client.Session
+	Propose(s *client.Session, entry []byte, timeout time.Duration) (*dragonboat.RequestState, error)
 }
 
 // New returns the compactor of a node.
@@ -119,7 +131,7 @@ func (c *Policy) shrink(ctx context.Context) error {
 			option.CompactionIndex = index - 1
 		}
 		attempt, cancel := context.WithTimeout(ctx, time.Hour) // Dragonboat wants a deadline
-		at, err := c.env.Host.NodeHost().SyncRequestSnapshot(attempt, c.groupID, option)
+		at, err := c.env.Host.TakeSnapshot(attempt, c.groupID, option)
 		cancel()
 		leader, _ := c.log.LedBy()
 		switch {
@@ -140,7 +152,7 @@ func (c *Policy) shrink(ctx context.Context) error {
 				return nil
 			}
 		default: // Dragonboat takes no second snapshot at the same index, so advance it with an empty note.
-			session := c.env.Host.NodeHost().GetNoOPSession(c.groupID)
+			session := c.env.Host.NoOPSession(c.groupID)
 			_, _ = c.env.Host.Propose(session, raftentry.Note{}.Encode(), c.env.Timing.Request()) // the next round repeats it
 		}
 		select {

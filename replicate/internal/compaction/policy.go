@@ -104,7 +104,7 @@ func (c *Policy) Step(now time.Time) (again time.Duration) {
 	}
 	c.idle.since = now
 	// An error does no harm, for example because a snapshot is running. A later step asks again.
-	_, _ = c.env.Host.NodeHost().RequestSnapshot(c.groupID, option, time.Minute)
+	_ = c.env.Host.RequestSnapshot(c.groupID, option)
 	return time.Second
 }
 

@@ -178,6 +178,14 @@ func (r *Registry) Hosted(groupID uint64) *Log {
 	return r.hosted[groupID]
 }
 
+// Replica returns this node's replica of an open group, or nil if it has none.
+func (r *Registry) Replica(groupID uint64) *fsm.Replica {
+	if l := r.Hosted(groupID); l != nil {
+		return l.replica
+	}
+	return nil
+}
+
 // Find returns the open log of a group, whether it is hosted or proxied. It returns nil for a log that is dormant or not open.
 func (r *Registry) Find(groupID uint64) *Log {
 	r.mu.Lock()

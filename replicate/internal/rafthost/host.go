@@ -102,6 +102,20 @@ func (h *Host) Propose(s *client.Session, entry []byte, timeout time.Duration) (
 	return h.host.Propose(s, entry, timeout)
 }
 
+// NoOPSession returns the session for proposals that do not use Dragonboat's deduplication. Dragonboat must have started.
+func (h *Host) NoOPSession(groupID uint64) *client.Session { return h.host.GetNoOPSession(groupID) }
+
+// RequestSnapshot asks for a snapshot of a group, and does not wait for it. Dragonboat must have started.
+func (h *Host) RequestSnapshot(groupID uint64, option dragonboat.SnapshotOption) error {
+	_, err := h.host.RequestSnapshot(groupID, option, time.Minute)
+	return err
+}
+
+// TakeSnapshot takes a snapshot of a group, and returns its index. ctx must have a deadline, and Dragonboat must have started.
+func (h *Host) TakeSnapshot(ctx context.Context, groupID uint64, option dragonboat.SnapshotOption) (uint64, error) {
+	return h.host.SyncRequestSnapshot(ctx, groupID, option)
+}
+
 // LeaderOf is NodeHost.GetLeaderID with the NodeID of the leader.
 func (h *Host) LeaderOf(groupID uint64) (leader, term uint64, known bool, err error) {
 	if !h.Running() {

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"context"
 	"math"
 	"slices"
 	"time"
@@ -16,15 +17,26 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
+// Inbound is a connection on which snapshots arrive. transport.Inbound implements it, and describes the methods.
+type Inbound interface {
+	Node() uint64
+	Context() context.Context
+	TransportClosed() <-chan struct{}
+	Flows() bool
+	SentBy(replica, deployment uint64) error
+	AnswerOffer(has uint64) error
+	PassChunk(chunk pb.Chunk) bool
+}
+
 // receiver takes the snapshots that arrive on one connection. Only the goroutine of that connection uses it.
 type receiver struct {
 	t        *Service
-	conn     *transport.Inbound
+	conn     Inbound
 	incoming *incoming // the snapshot that is arriving block by block, or nil
 }
 
 // ReceiveSnapshots returns the receiver for one connection.
-func (t *Service) ReceiveSnapshots(from *transport.Inbound) transport.SnapshotReceiver {
+func (t *Service) ReceiveSnapshots(from Inbound) transport.SnapshotReceiver {
 	return &receiver{t: t, conn: from}
 }
 
@@ -52,11 +64,11 @@ func (c *receiver) Offered(body []byte) error {
 	if err := c.conn.SentBy(o.from, 0); err != nil {
 		return err
 	}
-	l := c.t.env.Groups.Hosted(o.groupID)
-	if l == nil || !c.conn.Flows() {
+	replica := c.t.env.Groups.Replica(o.groupID)
+	if replica == nil || !c.conn.Flows() {
 		return transport.ErrRejected
 	}
-	r := &incoming{offer: o, replica: l.Replica()}
+	r := &incoming{offer: o, replica: replica}
 	r.bodies, ok = r.replica.BodiesInLog()
 	if !ok || r.bodies.ReplicaInfo().ReplicaID != o.to {
 		return transport.ErrRejected

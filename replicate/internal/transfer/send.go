@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -14,12 +15,24 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
+// Outbound is a connection on which one snapshot is sent. transport.SnapshotConn implements it, and describes the methods.
+type Outbound interface {
+	Node() uint64
+	Context() context.Context
+	Flows() bool
+	TakesBlocks() bool
+	Offer(body []byte) (has uint64, _ error)
+	WriteBlocks(frame []byte) error
+	WriteChunk(chunk *pb.Chunk) error
+	Close()
+}
+
 // sender sends a snapshot to another node. If the snapshot only refers to its bodies, the sender reads them from the log. It sends the
 // bodies that the receiver lacks ahead of the snapshot (see protocol.go). An earlier release instead gets all bodies, as an additional
 // file.
 type sender struct {
 	t      *Service
-	conn   *transport.SnapshotConn
+	conn   Outbound
 	store  *raftlog.Store  // nil if the directory has a Pebble store
 	blocks []raftlog.Block // held until Close
 	file   pb.SnapshotFile // the file of bodies; its size is 0 if none is sent
@@ -29,7 +42,7 @@ type sender struct {
 const syncChunks = 4
 
 // SendSnapshot returns a sender that sends one snapshot over conn, and then closes conn.
-func (t *Service) SendSnapshot(conn *transport.SnapshotConn) raftio.ISnapshotConnection {
+func (t *Service) SendSnapshot(conn Outbound) raftio.ISnapshotConnection {
 	return &sender{t: t, conn: conn, store: t.env.Host.LogStore()}
 }
 

@@ -7,9 +7,9 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
-	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/fsm"
 	"github.com/boursemq/bourse/replicate/internal/peers"
-	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
@@ -34,15 +34,27 @@ type Env struct {
 	Timing    timing.Timeouts
 	Peers     *peers.Table
 	Followers *flowcontrol.Throttle
-	Host      *rafthost.Host
+	Host      Host
 	Space     *diskspace.Monitor
-	Groups    *group.Registry
+	Groups    Groups
 
 	// Warn logs something that other nodes can cause at will, at a limited rate.
 	Warn func(text string, args ...any)
 
 	// NoBlocks turns incremental catch-up off, so that the node behaves like one of an earlier release.
 	NoBlocks bool
+}
+
+// Host is the part of rafthost.Host that says where the node's log is.
+type Host interface {
+	Running() bool
+	LogStore() *raftlog.Store
+}
+
+// Groups finds the replicas of a node.
+type Groups interface {
+	// Replica returns the node's replica of a group, or nil if it has none.
+	Replica(groupID uint64) *fsm.Replica
 }
 
 // New returns the service of a node.
@@ -55,12 +67,12 @@ func (t *Service) Report() peers.TransferReport {
 
 // RoomToReceive returns the room that another node needs for this node's snapshot of a group. ok is false if this node has no replica.
 func (t *Service) RoomToReceive(groupID, node uint64) (bytes int64, ok bool) {
-	l := t.env.Groups.Hosted(groupID)
-	if l == nil {
+	replica := t.env.Groups.Replica(groupID)
+	if replica == nil {
 		return 0, false
 	}
-	size := l.Replica().SnapshotBytes()
-	b, inLog := l.Replica().BodiesInLog()
+	size := replica.SnapshotBytes()
+	b, inLog := replica.BodiesInLog()
 	if !inLog {
 		return size, true
 	}
