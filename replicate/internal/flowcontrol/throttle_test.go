@@ -3,6 +3,7 @@ package flowcontrol
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
@@ -66,4 +67,28 @@ func TestLogStaysForThoseWhoCatchUp(t *testing.T) {
 	now = now.Add(needRTT*c.rtt + 1)
 	c.Received([]pb.Message{{Type: pb.HeartbeatResp, ShardID: 1, From: 3}}, now)
 	l.Equal("900", c.Needed(1, now))
+}
+
+// Dragonboat does not say for whom it reads entries, so the throttle infers the follower from where the read starts.
+func TestAckedFindsTheFollowerOfARead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		throttle, c := New(time.Second), testkit.Check(t)
+		throttle.Received([]pb.Message{
+			{Type: pb.ReplicateResp, ShardID: 1, From: 2, LogIndex: 50},
+			{Type: pb.ReplicateResp, ShardID: 1, From: 3, LogIndex: 900},
+			{Type: pb.ReplicateResp, ShardID: 2, From: 4, LogIndex: 55},
+		}, time.Now())
+		expect := func(want string, low uint64) {
+			t.Helper()
+			follower, index := throttle.Acked(1, low)
+			c.Equal(want, follower, index)
+		}
+		expect("0 0", 50)
+		expect("2 50", 60)
+		expect("3 900", 901)
+		throttle.Forget(func(replicaID uint64) bool { return replicaID == 3 })
+		expect("2 50", 901)
+		testkit.Passes(ResendRTT * time.Second)
+		expect("0 0", 901)
+	})
 }
