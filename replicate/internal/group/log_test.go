@@ -85,7 +85,7 @@ const diskBytes = 1 << 30
 
 var threeMembers = map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}
 
-// newPuppet returns the log of the metadata group on the only member of a cluster.
+// newSteppedLog returns the log of the metadata group on the only member of a cluster.
 func newSteppedLog(t *testing.T) *steppedLog {
 	return newSteppedLogOf(t, 1, 1, map[uint64]string{1: "a:1"})
 }
