@@ -11,6 +11,7 @@
 //
 //   - finder.go: the Finder, and what it needs from its node
 //   - survey.go: calling all addresses that can be found
+//   - dns.go: resolving an entry of Join to the addresses of its nodes
 //   - form.go: forming a cluster, or asking one for admission
 //   - watch.go: looking for moved members and for a second cluster, and checking the node's own address
 package discovery

@@ -17,6 +17,7 @@
 // # Files
 //
 //   - monitor.go: measuring, and the state that results
+//   - minfree.go: the thresholds of free space, and the reserves below them
 //   - watch.go: the goroutine that measures, raises problems and asks for relief
 //   - admission.go: which proposals are accepted
 //   - receive.go: which entries and snapshots of other nodes are stored

@@ -25,7 +25,6 @@ import (
 )
 
 const (
-	DefaultMinFree  = 64 << 20
 	snapshotsAtOnce = 4                     // the number of Dragonboat's snapshot workers
 	Unlimited       = math.MaxInt64 / 16    // the space of a disk about which nothing is known
 	measureRTT      = 2                     // RTTs between two measurements
@@ -159,16 +158,9 @@ func New(env Env) *Monitor {
 	}
 	s := &Monitor{env: env, kick: make(chan struct{}, 1), heard: map[uint64]heardReport{}}
 	s.segment = int64(cmp.Or(env.SegmentBytes, storage.DefaultSegmentBytes))
-	s.minFree = min(max(cmp.Or(env.MinFreeDisk, DefaultMinFree), s.segment), Unlimited)
+	s.minFree = minFreeOf(env.MinFreeDisk, s.segment)
 	s.intake = intake{arriving: map[uint64]arrival{}, lacking: map[uint64]uint64{}, resent: map[[2]uint64]time.Time{}}
 	return s
-}
-
-// LimitLog returns the options of the node's log with its limits for disk space.
-func (s *Monitor) LimitLog(log raftlog.Options) raftlog.Options {
-	log.Storage.MinFree = s.minFree
-	log.MakeRoom = func() bool { return datadir.ReleaseBallast(s.env.Dir, 0) }
-	return log
 }
 
 // Report returns the section of a hello that describes the disk.
@@ -202,18 +194,6 @@ type heardReport struct {
 
 // State returns the last measurement.
 func (s *Monitor) State() *State { return cmp.Or(s.state.Load(), &unmeasured) }
-
-// reserve is the room that a node keeps free while the others can do without it. lastReserve is kept in any case, for votes and the records
-// of snapshots. ballast is the size of the file that reserves space for Dragonboat's own files.
-func (s *Monitor) reserve() int64     { return s.segment }
-func (s *Monitor) lastReserve() int64 { return s.segment / 16 }
-func (s *Monitor) ballast() int64     { return s.segment / 2 }
-
-// Exhausted reports whether the log is down to its last reserve.
-func (s *Monitor) Exhausted() bool {
-	state := s.State()
-	return state.Dropping && state.Room < s.lastReserve()
-}
 
 // nextMeasurement asks for a measurement, and returns a channel that is closed after it.
 func (s *Monitor) nextMeasurement() <-chan struct{} {
