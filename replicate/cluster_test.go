@@ -342,7 +342,7 @@ func (c *cluster) logState() {
 }
 
 // accepting reports whether proposals are accepted at l.
-func accepting(l bourse.Log) bool {
+func accepting(l engine.Log) bool {
 	return l.(*group.Log).Refusal() == nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/group"
@@ -39,7 +40,7 @@ type interceptedLog struct {
 
 var errDropped = errors.New("dropped by the test")
 
-func (n interceptedNode) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
+func (n interceptedNode) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
 	l, err := n.inspectedEngine.Open(ctx, groupID, m)
 	if err != nil {
 		return nil, err
@@ -49,13 +50,13 @@ func (n interceptedNode) Open(ctx context.Context, groupID uint64, m bourse.Mach
 
 // encoded is a proposal whose command was looked at.
 type encoded struct {
-	bourse.Proposal
+	engine.Proposal
 	cmd []byte
 }
 
 func (p encoded) AppendTo(dst []byte) []byte { return append(dst, p.cmd...) }
 
-func (l interceptedLog) Propose(p bourse.Proposal) error {
+func (l interceptedLog) Propose(p engine.Proposal) error {
 	cmd := p.AppendTo(nil)
 	if drops := l.of.drops.Load(); drops != nil && (*drops)(l.node, cmd) {
 		return errDropped
@@ -69,7 +70,7 @@ func startMeddled(t *testing.T) (*interceptedCluster, *callers) {
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
 	for _, n := range b.nodes {
-		e := &inspectedEngine{member: n, machines: map[uint64]bourse.Machine{}}
+		e := &inspectedEngine{member: n, machines: map[uint64]engine.Machine{}}
 		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: interceptedNode{e, b}})
 		c.ok(err)
 		b.engines = append(b.engines, e)
@@ -105,7 +106,7 @@ func (b *interceptedCluster) forgets(c *callers, queue string) {
 	for i, e := range b.engines {
 		until(c, "the receipts are gone", func() bool {
 			s, _ := b.at(i).QueueStats(queue)
-			m, err := machine.DecodeMachine(e.snapshot(c.T, s.Shard), func(bourse.Ref) {})
+			m, err := machine.DecodeMachine(e.snapshot(c.T, s.Shard), func(engine.Ref) {})
 			return err == nil && s.Enqueued > 0 && len(m.Receipts(model.Receipt{}, 1)) == 0
 		})
 	}

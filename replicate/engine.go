@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
@@ -13,14 +12,14 @@ import (
 // This file has the methods through which a broker uses a node.
 
 // Placement implements bourse.Engine.
-func (n *Node) Placement() bourse.Placement { return bourse.ShardPerQueue }
+func (n *Node) Placement() engine.Placement { return engine.ShardPerQueue }
 
 // Open implements bourse.Engine. It starts this node's replica of the group numbered shard, and returns when m is restored from the
 // newest snapshot of the node. The log after the snapshot is applied once its commit index is
 // known, which may require a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
 //
 // While the node waits to form a cluster or to rejoin, Open returns at once, with a log that knows no leader. Its replica starts later.
-func (n *Node) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+func (n *Node) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	l, err := n.groups.Open(ctx, shard, m)
 	if err != nil {
 		return nil, fmt.Errorf("replicate: open shard %d: %w", shard, err)

@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/group"
 )
 
 // lead makes node i lead the group; the logs are those of the nodes.
-func (c *cluster) lead(groupID uint64, i int, logs []bourse.Log) bool {
+func (c *cluster) lead(groupID uint64, i int, logs []engine.Log) bool {
 	var asked time.Time
 	return poll(func() bool {
 		if accepting(logs[i]) {
@@ -34,13 +35,13 @@ func (c *cluster) lead(groupID uint64, i int, logs []bourse.Log) bool {
 type asEngine struct {
 	*cluster
 	mu   sync.Mutex
-	logs map[uint64][]bourse.Log
+	logs map[uint64][]engine.Log
 }
 
-func (e *asEngine) Placement() bourse.Placement { return e.nodes[0].Placement() }
+func (e *asEngine) Placement() engine.Placement { return e.nodes[0].Placement() }
 
-func (e *asEngine) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
-	var logs []bourse.Log
+func (e *asEngine) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
+	var logs []engine.Log
 	for i, n := range e.nodes {
 		use := m
 		if i > 0 {
@@ -74,8 +75,8 @@ func (e *asEngine) Close() error {
 
 // asLog is the leader's log; its Close closes the followers' behind it.
 type asLog struct {
-	bourse.Log
-	followers []bourse.Log
+	engine.Log
+	followers []engine.Log
 }
 
 func (l *asLog) Close() error {
@@ -111,7 +112,7 @@ func engineHarness(c *cluster) enginetest.Harness {
 	return enginetest.Harness{
 		Open: func() (bourse.Engine, error) {
 			clear(c.nodes)
-			e = &asEngine{cluster: c, logs: map[uint64][]bourse.Log{}}
+			e = &asEngine{cluster: c, logs: map[uint64][]engine.Log{}}
 			return e, c.start()
 		},
 		Snapshot: func(groupID uint64) error {
@@ -122,7 +123,7 @@ func engineHarness(c *cluster) enginetest.Harness {
 			}
 			return nil
 		},
-		Follower: func(groupID uint64) (bourse.Log, error) { return log(groupID, 1), nil },
+		Follower: func(groupID uint64) (engine.Log, error) { return log(groupID, 1), nil },
 		Held:     func(groupID uint64) int { return log(groupID, 0).Replica().Bodies().Len() },
 		LateLead: true,
 		Patience: hangTimeout,

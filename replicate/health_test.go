@@ -89,7 +89,7 @@ type heldOpens struct {
 	release chan struct{}
 }
 
-func (h *heldOpens) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
+func (h *heldOpens) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
 	if groupID == h.groupID {
 		<-h.release
 	}

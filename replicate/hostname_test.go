@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -79,7 +80,7 @@ func usedNode(t *testing.T, pebble bool) Config {
 	l.ok(c.start())
 	log, err := c.nodes[0].Open(t.Context(), 1, enginetest.NewMachine())
 	l.ok(err)
-	publish(t, testkit.NewStream(t), 5, []bourse.Log{log})
+	publish(t, testkit.NewStream(t), 5, []engine.Log{log})
 	snapshotAll(t, &brokers{cluster: c})
 	c.closeNodes()
 	return c.cfgs[0]

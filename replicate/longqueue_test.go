@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -22,18 +23,18 @@ type mirror struct {
 }
 
 type mirrored struct {
-	bourse.Machine
+	engine.Machine
 	to *mirror
 }
 
-func (e *mirror) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *mirror) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
 	if groupID == 3 {
 		m = mirrored{m, e}
 	}
 	return e.member.Open(ctx, groupID, m)
 }
 
-func (m mirrored) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
+func (m mirrored) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	m.Machine.Apply(bodies, entries)
 	m.to.mu.Lock()
 	defer m.to.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 )
 
@@ -22,10 +23,10 @@ type member = Node
 type inspectedEngine struct {
 	*member
 	mu       sync.Mutex
-	machines map[uint64]bourse.Machine
+	machines map[uint64]engine.Machine
 }
 
-func (e *inspectedEngine) Open(ctx context.Context, groupID uint64, m bourse.Machine) (bourse.Log, error) {
+func (e *inspectedEngine) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
 	e.mu.Lock()
 	e.machines[groupID] = m
 	e.mu.Unlock()
@@ -65,7 +66,7 @@ func (f *inspectedCluster) open(ctx context.Context) {
 		if f.brokers[i] != nil {
 			continue
 		}
-		f.engines[i] = &inspectedEngine{member: n, machines: map[uint64]bourse.Machine{}}
+		f.engines[i] = &inspectedEngine{member: n, machines: map[uint64]engine.Machine{}}
 		wg.Go(func() { // ends when the broker is open
 			var err error
 			f.brokers[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: f.engines[i]})

@@ -88,7 +88,7 @@ func testFeatureWaitsForTheLastMember(t *testing.T) {
 	}
 	for i, n := range b.nodes {
 		var err error
-		e := &inspectedEngine{member: n, machines: map[uint64]bourse.Machine{}}
+		e := &inspectedEngine{member: n, machines: map[uint64]engine.Machine{}}
 		b.all[i], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: interceptedNode{e, b}})
 		c.ok(err)
 	}

@@ -34,7 +34,7 @@ func (l *InLog) Pin(index uint64) engine.Pinned {
 
 func (p *pinnedBlocks) Index() uint64 { return p.index }
 
-func (p *pinnedBlocks) Read(ref bourse.Ref, dst []byte) (_ []byte, err error) {
+func (p *pinnedBlocks) Read(ref engine.Ref, dst []byte) (_ []byte, err error) {
 	index, offset := raftentry.SplitRef(ref)
 	if p.at < 0 || p.blocks[p.at].Index != index {
 		i, ok := slices.BinarySearchFunc(p.blocks, index, ByIndex)
@@ -68,7 +68,7 @@ func (b *InMemory) Pin(index uint64) engine.Pinned {
 
 func (p *pinnedMemory) Index() uint64 { return p.index }
 
-func (p *pinnedMemory) Read(ref bourse.Ref, dst []byte) ([]byte, error) {
+func (p *pinnedMemory) Read(ref engine.Ref, dst []byte) ([]byte, error) {
 	return p.bodies.Read(ref, dst)
 }
 

@@ -10,6 +10,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -62,7 +63,7 @@ func newFakeNode(t *testing.T, free int64) *fakeNode {
 
 // proposal is a publish, unless it frees or moves data.
 type proposal struct {
-	bourse.Proposal
+	engine.Proposal
 	frees, moves bool
 }
 

@@ -3,7 +3,6 @@ package fsm
 import (
 	"encoding/json"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
@@ -24,7 +23,7 @@ func (r *Replica) changeLayout(payload []byte) (result uint64) {
 	return ResultApplied
 }
 
-func needsOf(m bourse.Machine) []engine.Need {
+func needsOf(m engine.Machine) []engine.Need {
 	if needer, ok := m.(engine.Needer); ok {
 		return needer.Needs()
 	}

@@ -3,7 +3,6 @@ package fsm
 import (
 	"slices"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/layout"
@@ -21,7 +20,7 @@ func (r *Replica) Lock() { r.mu.Lock() }
 func (r *Replica) Unlock() { r.mu.Unlock() }
 
 // Machine returns the machine to which the replica applies commands.
-func (r *Replica) Machine() bourse.Machine { return r.machine }
+func (r *Replica) Machine() engine.Machine { return r.machine }
 
 // BodiesInLog returns the store of bodies if it keeps them in the Raft log. The second result is false if they are in memory.
 func (r *Replica) BodiesInLog() (*bodystore.InLog, bool) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
@@ -14,7 +14,7 @@ import (
 // batch is a batch of commands on its way into the log.
 type batch struct {
 	payload   []byte
-	proposals []bourse.Proposal // one for each command
+	proposals []engine.Proposal // one for each command
 
 	// Log.mu guards urgent and sendAt. An urgent batch has a command that cannot wait; see linger.go.
 	urgent bool
@@ -32,7 +32,7 @@ func newBatch(room int) *batch {
 }
 
 // add appends p's command and returns its length.
-func (b *batch) add(p bourse.Proposal) int {
+func (b *batch) add(p engine.Proposal) int {
 	at := len(b.payload)
 	if at > raftentry.MaxBatchBytes/16 && cap(b.payload) < batchRoom { // grow once, where append would copy ten times
 		b.payload = append(wire.Unzeroed(batchRoom)[:0], b.payload...)
@@ -45,14 +45,14 @@ func (b *batch) add(p bourse.Proposal) int {
 }
 
 // take appends a proposal whose command is already encoded.
-func (b *batch) take(p bourse.Proposal, cmd []byte) {
+func (b *batch) take(p engine.Proposal, cmd []byte) {
 	b.payload = binary.LittleEndian.AppendUint32(b.payload, uint32(len(cmd)))
 	b.payload = append(b.payload, cmd...)
 	b.proposals = append(b.proposals, p)
 }
 
 // drop removes the last command, which has n bytes, and returns it.
-func (b *batch) drop(n int) (bourse.Proposal, []byte) {
+func (b *batch) drop(n int) (engine.Proposal, []byte) {
 	last := len(b.proposals) - 1
 	p, end := b.proposals[last], len(b.payload)
 	b.proposals[last] = nil

@@ -55,7 +55,7 @@ func (l *Log) stepClose(term uint64, now time.Time) bool {
 	return true
 }
 
-// Close implements bourse.Log. It waits for the accepted proposals, and briefly for another node to take over the leadership. If the other
+// Close implements engine.Log. It waits for the accepted proposals, and briefly for another node to take over the leadership. If the other
 // nodes are gone, it returns after a few seconds at most.
 func (l *Log) Close() error {
 	l.mu.Lock()

@@ -8,7 +8,6 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -26,7 +25,7 @@ const (
 	maxUnsentBytes = 4 << 20
 )
 
-// Log is one Raft group as this node uses it, and implements bourse.Log. It collects proposals into batches, sends the batches to the Raft
+// Log is one Raft group as this node uses it, and implements engine.Log. It collects proposals into batches, sends the batches to the Raft
 // group, and reports their outcomes.
 //
 // The outcome of a batch is taken from Update of this node's own replica. It is never taken from the answer to a Raft
@@ -134,7 +133,7 @@ type logReader interface {
 // hint is what Dragonboat's listener last said about the leader.
 type hint struct{ term, leader uint64 }
 
-func newLog(groups *Registry, groupID uint64, m bourse.Machine) *Log {
+func newLog(groups *Registry, groupID uint64, m engine.Machine) *Log {
 	env := &groups.env
 	l := &Log{env: env, groups: groups, groupID: groupID, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	l.room.L = &l.mu

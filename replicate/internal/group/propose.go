@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
 
-// Propose implements bourse.Log.
-func (l *Log) Propose(p bourse.Proposal) error {
+// Propose implements engine.Log.
+func (l *Log) Propose(p engine.Proposal) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.admitStorableLocked(p); err != nil {
@@ -45,7 +46,7 @@ func (l *Log) Propose(p bourse.Proposal) error {
 
 // admitStorableLocked waits until both the log and the disks have room for p. It returns an error if p is not accepted. It may release l.mu
 // meanwhile.
-func (l *Log) admitStorableLocked(p bourse.Proposal) error {
+func (l *Log) admitStorableLocked(p engine.Proposal) error {
 	var late <-chan time.Time
 	for {
 		if err := l.admitLocked(p); err != nil {
@@ -72,7 +73,7 @@ func (l *Log) admitStorableLocked(p bourse.Proposal) error {
 }
 
 // admitLocked waits until there is room for p. It returns an error if p is not accepted.
-func (l *Log) admitLocked(p bourse.Proposal) error {
+func (l *Log) admitLocked(p engine.Proposal) error {
 	if err := l.refusalLocked(); err != nil || l.unsentBytes < maxUnsentBytes {
 		return err
 	}
@@ -140,7 +141,7 @@ func (l *Log) lastLocked() *batch {
 }
 
 // contextOf returns the context that limits how long Propose may wait for room for p, or nil if p has none.
-func contextOf(p bourse.Proposal) context.Context {
+func contextOf(p engine.Proposal) context.Context {
 	if i, ok := p.(interface{ Patience() context.Context }); ok {
 		return i.Patience()
 	}

@@ -125,10 +125,10 @@ func (l *Log) Answer(seq uint64, encoded []byte) {
 			continue
 		}
 		for _, p := range b.proposals {
-			if a := (bourse.Answer{Code: in.Uvarint(), Data: in.Bytes()}); in.Err() == nil {
+			if a := (engine.Answer{Code: in.Uvarint(), Data: in.Bytes()}); in.Err() == nil {
 				p.Done(a, nil)
 			} else {
-				p.Done(bourse.Answer{}, fmt.Errorf("replicate: shard %d: %w", l.groupID, bourse.ErrUnknownOutcome))
+				p.Done(engine.Answer{}, fmt.Errorf("replicate: shard %d: %w", l.groupID, bourse.ErrUnknownOutcome))
 			}
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-// Read implements bourse.Log.
-func (l *Log) Read(ref bourse.Ref, _ int, dst []byte) ([]byte, error) {
+// Read implements engine.Log.
+func (l *Log) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	dst, err := l.replica.Bodies().Read(ref, dst)
 	if err != nil {
 		return dst, fmt.Errorf("replicate: read from shard %d: %w", l.groupID, err)

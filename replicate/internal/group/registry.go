@@ -76,7 +76,7 @@ type Env struct {
 	// These two are for tests, and may be nil. ReplicaConfig changes the settings of a replica before it starts. Applied is called when
 	// the machine of a group has applied its commands up to an index.
 	ReplicaConfig func(*config.Config)
-	Applied       func(group, index uint64, m bourse.Machine)
+	Applied       func(group, index uint64, m engine.Machine)
 }
 
 // Host is what the logs need from Dragonboat. rafthost.Host implements it, and describes the methods.
@@ -115,7 +115,7 @@ func NewRegistry(env Env) *Registry {
 }
 
 // Open opens the log of a group, as replicate.Node.Open describes.
-func (r *Registry) Open(ctx context.Context, groupID uint64, m bourse.Machine) (*Log, error) {
+func (r *Registry) Open(ctx context.Context, groupID uint64, m engine.Machine) (*Log, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
@@ -79,7 +80,7 @@ func (l *Log) sendBatch(b *batch, now time.Time) bool {
 }
 
 // Applied implements fsm.Observer.
-func (l *Log) Applied(epoch, seq uint64, entries []bourse.Entry) {
+func (l *Log) Applied(epoch, seq uint64, entries []engine.Entry) {
 	if l.groupID != 1 && l.env.Cluster.Placed() {
 		l.server.KeepAnswers(epoch, seq, entries)
 	}
@@ -162,7 +163,7 @@ func (l *Log) fail(bs []*batch, why error) {
 	err := fmt.Errorf("replicate: shard %d: %w", l.groupID, why)
 	for _, b := range bs {
 		for _, p := range b.proposals {
-			p.Done(bourse.Answer{}, err)
+			p.Done(engine.Answer{}, err)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 )
 
@@ -83,11 +84,11 @@ func (l *Log) oldestLocked() *batch {
 // replacement again.
 type answered struct{}
 
-// AppendTo implements bourse.Proposal. The command is in the batch already.
+// AppendTo implements engine.Proposal. The command is in the batch already.
 func (answered) AppendTo(dst []byte) []byte { return dst }
 
-// Durable implements bourse.Proposal. No caller waits for the command any more.
+// Durable implements engine.Proposal. No caller waits for the command any more.
 func (answered) Durable() bool { return false }
 
-// Done implements bourse.Proposal.
-func (answered) Done(bourse.Answer, error) {}
+// Done implements engine.Proposal.
+func (answered) Done(engine.Answer, error) {}

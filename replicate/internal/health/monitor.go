@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -64,7 +64,7 @@ type Identity interface {
 // Group is a Raft group of which the node has a replica. group.Log implements it, and describes the methods.
 type Group interface {
 	ID() uint64
-	Machine() bourse.Machine
+	Machine() engine.Machine
 	Proxied() bool
 	StoredRange() (before, last uint64)
 	AppliedIndex() uint64

@@ -14,7 +14,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
@@ -40,14 +40,14 @@ type groupCopy struct {
 	membersIndex uint64            // of the last change of the members
 }
 
-// replayed is a bourse.Machine that only keeps its state.
+// replayed is a engine.Machine that only keeps its state.
 type replayed struct {
 	m   *machine.Machine
 	out []machine.Effect
 }
 
-// Apply implements bourse.Machine.
-func (r *replayed) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
+// Apply implements engine.Machine.
+func (r *replayed) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	for i := range entries {
 		e := &entries[i]
 		var res machine.Applied
@@ -64,19 +64,19 @@ func (r *replayed) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 	}
 }
 
-// Restore implements bourse.Machine.
-func (r *replayed) Restore(bodies bourse.Bodies, from io.Reader) error {
+// Restore implements engine.Machine.
+func (r *replayed) Restore(bodies engine.Bodies, from io.Reader) error {
 	input, err := wire.ReaderOf(from)
 	if err == nil {
-		r.m, err = machine.ReadMachine(input, func(ref bourse.Ref) { bodies.Keep(ref, 1) })
+		r.m, err = machine.ReadMachine(input, func(ref engine.Ref) { bodies.Keep(ref, 1) })
 	}
 	return err
 }
 
-// Lead implements bourse.Machine.
+// Lead implements engine.Machine.
 func (*replayed) Lead(bool) {}
 
-// Snapshot implements bourse.Machine.
+// Snapshot implements engine.Machine.
 func (r *replayed) Snapshot() (io.WriterTo, error) { return r.m.View(), nil }
 
 // replay returns the copy of a group as far as it is intact, or nil if nothing is. Corruption is recorded in d, and is not an error. first

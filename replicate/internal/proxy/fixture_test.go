@@ -12,7 +12,6 @@ import (
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/enginetest"
 	"github.com/boursemq/bourse/internal/wire"
@@ -244,7 +243,7 @@ func newFakeHost(t *testing.T, node uint64) *fakeHost {
 	return h
 }
 
-func (h *fakeHost) Applied(stream, seq uint64, entries []bourse.Entry) {
+func (h *fakeHost) Applied(stream, seq uint64, entries []engine.Entry) {
 	h.server.KeepAnswers(stream, seq, entries)
 }
 

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"sync"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
@@ -76,7 +75,7 @@ type recentAnswers [raftentry.MaxInFlight]struct {
 }
 
 // KeepAnswers notes the answers to a batch of any stream, since any node may become a proxy and ask for them.
-func (s *Server) KeepAnswers(stream, seq uint64, entries []bourse.Entry) {
+func (s *Server) KeepAnswers(stream, seq uint64, entries []engine.Entry) {
 	recent := s.answers[stream]
 	if recent == nil {
 		recent = new(recentAnswers)

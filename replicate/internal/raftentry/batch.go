@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // One Raft entry holds one batch:
@@ -107,7 +107,7 @@ func ParseHeader(b []byte) Header {
 
 // Commands appends the commands in payload to dst. payload is the Raft entry at index, and first is the Index of its
 // first command. The commands are slices of payload.
-func Commands(dst []bourse.Entry, payload []byte, h Header, index, first uint64) []bourse.Entry {
+func Commands(dst []engine.Entry, payload []byte, h Header, index, first uint64) []engine.Entry {
 	at := HeaderBytes
 	for i := range h.Commands {
 		n := -1
@@ -118,9 +118,9 @@ func Commands(dst []bourse.Entry, payload []byte, h Header, index, first uint64)
 		if n < 0 || n > len(payload)-at {
 			panic(fmt.Sprintf("replicate: entry %d: command %d of %d runs past its end", index, i+1, h.Commands))
 		}
-		dst = append(dst, bourse.Entry{
+		dst = append(dst, engine.Entry{
 			Index: first + uint64(i),
-			Ref:   bourse.Ref(index<<refBits | uint64(at)),
+			Ref:   engine.Ref(index<<refBits | uint64(at)),
 			Cmd:   payload[at : at+n : at+n],
 		})
 		at += n
@@ -135,12 +135,12 @@ func Commands(dst []bourse.Entry, payload []byte, h Header, index, first uint64)
 const StreamBit = 1 << 63
 
 // RefAt returns the Ref of the command at an offset in the Raft entry with an index.
-func RefAt(index uint64, offset uint32) bourse.Ref {
-	return bourse.Ref(index<<refBits | uint64(offset))
+func RefAt(index uint64, offset uint32) engine.Ref {
+	return engine.Ref(index<<refBits | uint64(offset))
 }
 
 // SplitRef undoes RefAt.
-func SplitRef(ref bourse.Ref) (index uint64, offset uint32) {
+func SplitRef(ref engine.Ref) (index uint64, offset uint32) {
 	return uint64(ref) >> refBits, uint32(ref) & (1<<refBits - 1)
 }
 

@@ -51,7 +51,7 @@ func TestAMissingFsyncIsFound(t *testing.T) {
 // The placeholder of a stalled proposal once panicked when it was asked whether it is durable.
 func TestPlanted(t *testing.T) {
 	const right = "func (answered) Durable() bool { return false }"
-	const wrong = "func (answered) Durable() bool { return struct{ bourse.Proposal }{}.Durable() }"
+	const wrong = "func (answered) Durable() bool { return struct{ engine.Proposal }{}.Durable() }"
 	file, err := filepath.Abs("../../../internal/group/stall.go")
 	require.NoError(t, err)
 	text, err := os.ReadFile(file)
