@@ -8,7 +8,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // The headers of W3C Trace Context.
@@ -81,7 +81,7 @@ func add(m *bourse.Message, fields propagation.MapCarrier) bool {
 	for name, v := range fields {
 		all[name] = v
 	}
-	if (&machine.Message{Headers: all, Timeout: m.Timeout}).ValidateHeaders("") != nil {
+	if (&model.Message{Headers: all, Timeout: m.Timeout}).ValidateHeaders("") != nil {
 		return false
 	}
 	m.Headers = all

@@ -237,7 +237,7 @@ var layout = map[string]struct {
 		tests: append(testModules, "boursetest")},
 	"cmd":                {below: true, imports: []string{"internal/cli"}},
 	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
-	"otelbourse":         {imports: []string{".", "internal/model", "internal/machine", "*"}, tests: []string{"remote"}},
+	"otelbourse":         {imports: []string{".", "internal/model", "*"}, tests: []string{"remote"}},
 	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":    {imports: []string{".", "*"}}, // a module of its own: it needs a database
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "replicate"}},
