@@ -85,7 +85,8 @@ func bench(c *call) error {
 		return errors.New("-timeout has no effect here; -duration limits the run")
 	}
 	l.Size, err = bytesOf(*size)
-	err = firstError(c.operands(0, 0), err, checkRange("publishers", l.Publishers, 1, 10_000), checkRange("consumers", l.Consumers, 0, 10_000),
+	err = firstError(c.operands(0, 0), err,
+		checkRange("publishers", l.Publishers, 1, 10_000), checkRange("consumers", l.Consumers, 0, 10_000),
 		checkRange("rate", l.Rate, 0, 1e9), checkRange("inflight", l.Inflight, 1, 10_000), checkRange("messages", l.messages, 0, 1e15),
 		checkRange("duration", l.duration, 0, 1000*time.Hour))
 	if err != nil {

@@ -134,7 +134,8 @@ func listSteps(c *call) error {
 			outcome = "(dropped)"
 		}
 		return []any{
-			quoteName(s.Name), s.State, cmp.Or(quoteName(s.Queue), "-"), cmp.Or(quoteName(s.Kind), "-"), cmp.Or(shortened(after, 40), "-"), outcome,
+			quoteName(s.Name), s.State, cmp.Or(quoteName(s.Queue), "-"), cmp.Or(quoteName(s.Kind), "-"),
+			cmp.Or(shortened(after, 40), "-"), outcome,
 		}
 	})
 }

@@ -76,8 +76,8 @@ func statsFromAPI(c *call) error {
 			"dead", "problems")
 		for _, row := range p.Queues {
 			q := row.v
-			add(q, quoteName(q.Name), q.Ready, q.Unacked, q.Delayed, q.Dying, formatBytes(q.Bytes), q.Consumers, q.oldest(), q.Totals.Published,
-				q.Totals.Acked, q.Totals.Dead, q.problems())
+			add(q, quoteName(q.Name), q.Ready, q.Unacked, q.Delayed, q.Dying, formatBytes(q.Bytes), q.Consumers, q.oldest(),
+				q.Totals.Published, q.Totals.Acked, q.Totals.Dead, q.problems())
 		}
 		err = firstError(err, t.flush())
 		for _, s := range p.Schedules {

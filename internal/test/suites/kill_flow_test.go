@@ -103,7 +103,8 @@ func (args flowArgs) runUntilKilled(t *testing.T, rng *rand.Rand, replay string)
 
 func TestKillFlows(t *testing.T) {
 	seed, began := cmp.Or(*flowSeed, testenv.Seed()), time.Now()
-	replay := fmt.Sprintf("the same graphs: go test -run '^TestKillFlows$' ./internal/test/suites -flows %d -flows.seed %d", *flowGraphs, seed)
+	replay := fmt.Sprintf("the same graphs: go test -run '^TestKillFlows$' ./internal/test/suites -flows %d -flows.seed %d",
+		*flowGraphs, seed)
 	run := &flowtest.Run{Dir: t.TempDir(), Seed: uint64(seed), Graphs: *flowGraphs}
 	args, rng, points := flowArgs{Run: run, Dir: filepath.Join(t.TempDir(), "data")}, rand.New(rand.NewSource(seed)), 0
 	for moves := true; moves && !run.Finished(1); args.Gen++ {

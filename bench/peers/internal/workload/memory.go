@@ -23,7 +23,8 @@ func backlog(ctx context.Context, t Target, o Options) (s results.Sample, err er
 		q.issued.Store(q.total())
 		q.limit = int64(o.Backlog) * int64(step) / backlogSteps
 		left := o.Limit - time.Duration(s.Seconds*float64(time.Second))
-		if err := t.measure(&s, func() error { return t.publishFor(ctx, l, left, func(context.Context, *queueTracker, int64) {}) }); err != nil {
+		publish := func() error { return t.publishFor(ctx, l, left, func(context.Context, *queueTracker, int64) {}) }
+		if err := t.measure(&s, publish); err != nil {
 			return s, err
 		}
 		s.Messages = l.total()
