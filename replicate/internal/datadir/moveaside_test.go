@@ -25,7 +25,7 @@ func TestInterruptedRenewIsCompleted(t *testing.T) {
 	require.NoError(t, Renew(dir, RejoinFolder, owner, raftlog.Options{}, func() error { return nil }))
 	require.FileExists(t, filepath.Join(dir, RejoinFolder, old))
 	c, err := Open(dir, OpenOptions{NodeID: 1})
-	defer c.Close()
 	require.NoError(t, err)
+	defer c.Close()
 	require.Equal(t, owner, c.Owner)
 }

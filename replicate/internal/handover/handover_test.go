@@ -74,7 +74,9 @@ func TestAnswerToACall(t *testing.T) {
 	} {
 		l := newFakeLog()
 		c.prepare(l)
-		held := l.apply(offer) && l.apply(offer)
+		heldFirst := l.apply(offer)
+		heldAgain := l.apply(offer)
+		held := heldFirst && heldAgain
 		if !held || !slices.Equal(l.proposed, []raftentry.Note{answer(c.want, 1)}) {
 			t.Errorf("%s: held: %v, proposed %+v", name, held, l.proposed)
 		}
