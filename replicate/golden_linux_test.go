@@ -134,11 +134,11 @@ func fillGolden(t *testing.T, b *brokers) {
 		if err != nil {
 			return err
 		}
-		for _, verdict := range []func(*bourse.Delivery) error{(*bourse.Delivery).Nack,
+		for _, settle := range []func(*bourse.Delivery) error{(*bourse.Delivery).Nack,
 			func(d *bourse.Delivery) error { return d.AckSync(ctx) }} {
 			d, err := s.Next(ctx)
 			if err == nil {
-				err = verdict(d)
+				err = settle(d)
 			}
 			if err != nil {
 				return err

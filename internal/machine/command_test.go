@@ -50,7 +50,7 @@ func TestCommandRoundTrip(t *testing.T) {
 
 		s := model.Settle{
 			Queue: queue, Consumer: who, Tag: tag, Slot: model.SlotID(rapid.Int32Range(0, math.MaxInt32).Draw(t, "slot")),
-			Kind: model.SettleKind(rapid.IntRange(0, int(model.SettleDone)).Draw(t, "verdict")),
+			Kind: model.SettleKind(rapid.IntRange(0, int(model.SettleDone)).Draw(t, "settlement")),
 		}
 		switch s.Kind {
 		case model.SettleAck:

@@ -230,7 +230,7 @@ func (w *flowWorld) shipments() (all []shipment) {
 			} else if ok {
 				var parts [][]byte
 				for ref, n := range p.Messages {
-					require.Positive(w.t, w.kept[ref], "the record of a parcel is freed")
+					require.Positive(w.t, w.kept[ref], "the record of an event batch is freed")
 					part, err := model.PartOf(w.log[ref&refMask], n)
 					require.NoError(w.t, err)
 					parts = append(parts, part)

@@ -167,11 +167,11 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 			q.groups.turn++
 			btree.ReplaceOrInsert(q.groups.positions, groupPosition{1, q.groups.turn, &group{name: "z"}})
 		},
-		"seats out of order":              func(q *Queue) { corruptPosition(q, func(at *groupPosition) { at.level = 7 }) },
-		"a loan of a group not listed":    func(q *Queue) { rename(q, 2, "z") },
-		"a ready message of one":          func(q *Queue) { rename(q, 3, "z") },
-		"a resting message of one":        func(q *Queue) { rename(q, 1, "z") },
-		"a name longer than names may be": func(q *Queue) { rename(q, 3, string(make([]byte, route.MaxNameBytes+1))) },
+		"positions out of order":           func(q *Queue) { corruptPosition(q, func(at *groupPosition) { at.level = 7 }) },
+		"a delivery of a group not listed": func(q *Queue) { rename(q, 2, "z") },
+		"a ready message of one":           func(q *Queue) { rename(q, 3, "z") },
+		"a resting message of one":         func(q *Queue) { rename(q, 1, "z") },
+		"a name longer than names may be":  func(q *Queue) { rename(q, 3, string(make([]byte, route.MaxNameBytes+1))) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := made(t)

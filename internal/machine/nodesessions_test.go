@@ -14,7 +14,7 @@ import (
 )
 
 // Goal: consumers belong to the session of their node: they outlast leaders, and go when that session ends, each message counted as what
-// happened says. Method: a catalogue and a queue, command by command; after each of them a snapshot says the same.
+// happened says. Method: a metadata group and a queue, command by command; after each of them a snapshot says the same.
 
 // shared is a machine to which all nodes propose.
 type shared struct {

@@ -29,7 +29,7 @@ func (s *shared) removes(ds ...model.Declaration) uint64 {
 	return s.apply(AppendRemove(nil, s.now, 0, 0, ds))
 }
 
-// follows makes s the first group of a catalogue, and returns the commands.
+// follows makes s the first group of a metadata group, and returns the commands.
 func (s *shared) follows(metadata *shared) (cmds [][]byte) {
 	plan := metadata.m.Topology.Plans()[0]
 	for step := s.m.NextPlacement(plan); step != nil; step = s.m.NextPlacement(plan) {

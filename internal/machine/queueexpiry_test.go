@@ -239,7 +239,7 @@ func TestLifetimeDecodesStrictly(t *testing.T) {
 		own, ok bool
 	}{
 		{"ending without its last consumer", lifetime{deleteReason: DeleteNoConsumers}, -1, true, true},
-		{"ending without its last consumer beside the catalogue", lifetime{deleteReason: DeleteNoConsumers}, -1, false, false},
+		{"ending without its last consumer beside the metadata group", lifetime{deleteReason: DeleteNoConsumers}, -1, false, false},
 		{"ending without its last consumer, which it bears", lifetime{deleteReason: DeleteNoConsumers}, 0, true, false},
 		{"none", lifetime{}, 0, false, true},
 		{"begun", lifetime{begun: true, since: 7}, 1, false, true},
@@ -248,7 +248,7 @@ func TestLifetimeDecodesStrictly(t *testing.T) {
 		{"not begun in its shard", lifetime{}, 1, true, true},
 		{"of a queue that does not expire", lifetime{begun: true}, 0, true, false},
 		{"ending", lifetime{begun: true, deleteReason: DeleteExpired}, 1, true, true},
-		{"ending beside the catalogue", lifetime{begun: true, deleteReason: DeleteExpired}, 1, false, false},
+		{"ending beside the metadata group", lifetime{begun: true, deleteReason: DeleteExpired}, 1, false, false},
 		{"ending before it began", lifetime{deleteReason: DeleteExpired}, 1, true, false},
 		{"ending in a way that there is not", lifetime{begun: true, deleteReason: lastDeleteReason + 1}, 1, true, false},
 	} {

@@ -50,7 +50,7 @@ func TestMachineModel(t *testing.T) {
 	if total.commands >= 100_000 {
 		for name, n := range map[string]int{
 			"fires": total.runs, "activations": total.activations, "successions": total.successions, "unused queues": total.ended,
-			"deaths": total.deaths, "moves": total.moves, "deadlines": total.deadlines, "stale verdicts": total.stale,
+			"deaths": total.deaths, "moves": total.moves, "deadlines": total.deadlines, "stale settlements": total.stale,
 			"deletes": total.deletes, "sessions": total.sessions, "snapshots": total.snapshots, "takes": total.takes,
 			"delays": total.delays, "expired messages": total.expired, "updates": total.updates, "held groups": total.held,
 			"bundles": total.transactions, "acks in bundles": total.transactionAcks, "bundles refused": total.transactionsRefused,

@@ -394,7 +394,7 @@ func (w *walker) take() {
 		w.count.takes++
 		e, err := DecodeDelivery(res.Answer.Data)
 		if err != nil {
-			w.t.Fatalf("the loan in an answer does not decode: %v", err)
+			w.t.Fatalf("the delivery in an answer does not decode: %v", err)
 		}
 		w.same("taken", deliveryOf(&e), delivered)
 		w.learn(&e)

@@ -104,6 +104,6 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 		}
 		seed++
 	}
-	t.Logf("%d messages kept, %d verdicts without effect, %d parked", kept, again, homeless)
+	t.Logf("%d messages kept, %d settlements without effect, %d parked", kept, again, homeless)
 	require.Greater(t, kept, testenv.Size(150, 500))
 }

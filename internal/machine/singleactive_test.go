@@ -34,7 +34,7 @@ func TestActivationOfNoMachine(t *testing.T) {
 		"nobody active":              func(q *Queue) { q.singleActive.active = nil },
 		"one who takes is active":    func(q *Queue) { q.singleActive.active = q.consumers.all[2] },
 		"active without activations": func(q *Queue) { q.singleActive.count = 0 },
-		"another has the loan":       func(q *Queue) { q.singleActive.active = q.consumers.all[1] },
+		"another has the delivery":   func(q *Queue) { q.singleActive.active = q.consumers.all[1] },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := succession(t)
@@ -48,7 +48,7 @@ func TestActivationOfNoMachine(t *testing.T) {
 	idle.attach(2, 0)
 	idle.q.singleActive.active = idle.q.consumers.all[1]
 	_, err := DecodeMachine(idle.m.AppendTo(nil), func(engine.Ref) {})
-	require.Error(t, err, "one who takes is active, and nobody has a loan")
+	require.Error(t, err, "one who takes is active, and nobody has a delivery")
 	good := succession(t).m.AppendTo(nil)
 	for n := range good {
 		_, err := DecodeMachine(good[:n], func(engine.Ref) {})

@@ -42,9 +42,9 @@ func TestLedgerModel(t *testing.T) {
 		attached := model.ConsumerID(0)
 		pick := func(t *rapid.T) int {
 			if len(deliveries) == 0 {
-				t.Skip("no loan")
+				t.Skip("no delivery")
 			}
-			return rapid.IntRange(0, len(deliveries)-1).Draw(t, "loan")
+			return rapid.IntRange(0, len(deliveries)-1).Draw(t, "delivery")
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"attach": func(t *rapid.T) {
@@ -100,7 +100,7 @@ func TestLedgerModel(t *testing.T) {
 				last := uint64(0)
 				for c.oldest != model.NoSlot {
 					tag := l.slots[c.oldest].tag
-					require.Greater(t, tag, last, "a consumer's loans are in the order of their tags")
+					require.Greater(t, tag, last, "a consumer's deliveries are in the order of their tags")
 					last = tag
 					free = append(free, c.oldest)
 					l.end(c.oldest)

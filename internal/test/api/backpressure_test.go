@@ -542,13 +542,13 @@ func (l hangingLog) Propose(p engine.Proposal) error {
 	}
 	l.of.hung <- struct{}{}
 	var over <-chan struct{}
-	patience := i.Patience()
-	if patience != nil {
-		over = patience.Done()
+	waiting := i.Patience()
+	if waiting != nil {
+		over = waiting.Done()
 	}
 	select {
 	case <-over:
-		return patience.Err()
+		return waiting.Err()
 	case <-l.of.hang:
 		return l.Log.Propose(p)
 	}

@@ -246,7 +246,7 @@ func drainGolden(t *testing.T, from string) string {
 	require.NoError(t, b.Close())
 	b, _ = goldenBroker(t, dir)
 	for _, q := range b.Stats().Queues {
-		if q.Name != "inbox" { // its message is on loan above, and comes back
+		if q.Name != "inbox" { // its message is unacked above, and is requeued
 			require.Zero(t, q.Ready, q.Name)
 		}
 	}

@@ -127,7 +127,7 @@ func TestMalformedInputEndsOnlyThatSession(t *testing.T) {
 		"its arguments":     {protocol.FrameCall, callOf(firstFreeID, protocol.Call[int, int]{Name: "purge"}, 7), "arguments of purge"},
 		"an old id":         {protocol.FramePublish, publishOf(1, model.Message{}), "follows request"},
 		"half a publish":    {protocol.FramePublish, valid[:len(valid)/2], "malformed publish"},
-		"a verdict":         {protocol.FrameCommand, settle(backend.Settlement{Verdict: 9}), "out of range"},
+		"a settlement":      {protocol.FrameCommand, settle(backend.Settlement{Verdict: 9}), "out of range"},
 		"a pause":           {protocol.FrameCommand, settle(backend.Settlement{Verdict: 1, Pause: 1 << 62}), "out of range"},
 		"a result":          {protocol.FrameCommand, settle(backend.Settlement{Result: new(string(make([]byte, 5000)))}), "out of range"},
 		"a prefetch":        {protocol.FrameCommand, commandOf(protocol.OpSetPrefetch, backend.Settlement{}, 1<<16), "out of range"},

@@ -69,14 +69,14 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 		raise(problems.DuplicateNode, self, fmt.Sprintf("another process runs as node %d, and the members refuse it. Stop that process: %s",
 			self, fencing.DuplicateCause(w.env.Joins)))
 	}
-	verdicts := map[uint64]identity.Verdict{}
+	decisions := map[uint64]identity.Decision{}
 	w.env.Identity.Consult(func(rules *identity.Node) {
 		for _, id := range w.env.Cluster.PeerIDs() {
-			verdicts[id] = rules.Standing(id)
+			decisions[id] = rules.Standing(id)
 		}
 	})
-	for id, verdict := range verdicts {
-		if kind, text := fencing.DescribeOutsider(id, verdict); kind != "" {
+	for id, decision := range decisions {
+		if kind, text := fencing.DescribeOutsider(id, decision); kind != "" {
 			raise(kind, id, text)
 		}
 	}

@@ -21,17 +21,17 @@ func (t *Tracker) Claim() (c identity.Claim) {
 // before the hello is entered in the peer table. A refused hello changes no address. answered says that the hello came from the address at
 // which this node dials the member.
 func (t *Tracker) Judge(h *peers.Hello, answered bool) *peers.Refusal {
-	verdict, member := identity.Accepted, true
+	decision, member := identity.Accepted, true
 	t.Consult(func(rules *identity.Node) {
-		verdict = identity.Undecided
+		decision = identity.Undecided
 		if h.Claim.Node == h.Node {
-			verdict = rules.Hear(&h.Claim, answered)
+			decision = rules.Hear(&h.Claim, answered)
 			member = h.Claim.Phase == identity.Member
 		}
 	})
 	t.Poke()
 	self := t.env.NodeID
-	switch verdict {
+	switch decision {
 	case identity.Accepted:
 		if !member { // its features do not matter: it gets no Raft messages, and may yet join another cluster
 			return nil
@@ -51,7 +51,7 @@ func (t *Tracker) Judge(h *peers.Hello, answered bool) *peers.Refusal {
 		return peers.Refuse(peers.Held, "node %d checks whether another process runs as node %d", self, h.Node)
 	case identity.Rejoining, identity.Outdated, identity.Conflicting:
 	}
-	_, text := DescribeOutsider(h.Node, verdict)
+	_, text := DescribeOutsider(h.Node, decision)
 	return &peers.Refusal{Kind: peers.Held, Text: text}
 }
 

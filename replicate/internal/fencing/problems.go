@@ -13,10 +13,10 @@ const ConflictRemedy = "To give up that node's messages, stop it and call replic
 	"instead, stop all nodes, move the others' data out of their directories, create the file " + datadir.RestoredFile + " in the " +
 	"directory of each node, and start them all; that works only if the others have never rejoined or been replaced"
 
-// DescribeOutsider describes a member whose data must not vote. kind is empty for other verdicts.
-func DescribeOutsider(node uint64, verdict identity.Verdict) (kind problems.Kind, text string) {
+// DescribeOutsider describes a member whose data must not vote. kind is empty for other decisions.
+func DescribeOutsider(node uint64, decision identity.Decision) (kind problems.Kind, text string) {
 	const more = ". Its own log says what it waits for"
-	switch verdict {
+	switch decision {
 	case identity.Rejoining:
 		return problems.Rejoining, fmt.Sprintf("node %d has lost data, and does not vote until it has rejoined"+more, node)
 	case identity.Outdated:

@@ -16,18 +16,18 @@ const (
 	Down
 )
 
-// Verdict is the result of checking a claim.
-type Verdict int
+// Decision is the result of checking a claim.
+type Decision int
 
-// The verdicts.
+// The decisions.
 const (
-	Accepted     Verdict = iota // nothing speaks against the sender; Carries says when Raft messages flow
-	Undecided                   // it is not known yet whether another process with that node id is alive
-	Duplicate                   // another process with that node id is alive
-	OtherCluster                // the sender's data is from another cluster
-	Rejoining                   // the sender knows that it has lost data
-	Outdated                    // the sender's data is an old copy, or was replaced
-	Conflicting                 // the sender is Diverged
+	Accepted     Decision = iota // nothing speaks against the sender; Carries says when Raft messages flow
+	Undecided                    // it is not known yet whether another process with that node id is alive
+	Duplicate                    // another process with that node id is alive
+	OtherCluster                 // the sender's data is from another cluster
+	Rejoining                    // the sender knows that it has lost data
+	Outdated                     // the sender's data is an old copy, or was replaced
+	Conflicting                  // the sender is Diverged
 )
 
 // Facts are what the caller knows about its own process.
@@ -144,7 +144,7 @@ func (n *Node) Overhear(node uint64, pristine bool) {
 }
 
 // Hear notes a claim. answered says that it came from the address at which this node dials the member.
-func (n *Node) Hear(c *Claim, answered bool) Verdict {
+func (n *Node) Hear(c *Claim, answered bool) Decision {
 	v := n.views[c.Node]
 	switch {
 	case v == nil:
@@ -177,7 +177,7 @@ func (n *Node) Hear(c *Claim, answered bool) Verdict {
 }
 
 // judge compares a claim with what this node remembers.
-func (n *Node) judge(c *Claim) Verdict {
+func (n *Node) judge(c *Claim) Decision {
 	p := n.memory[c.Node]
 	switch {
 	case c.Phase == Diverged:

@@ -221,9 +221,9 @@ func (n *Node) Admitted() Record {
 // Excluded reports whether what was heard ends the membership of this directory, even if that is not stored yet.
 func (n *Node) Excluded() bool { return n.stored.Phase != Member || n.exclusion() != nil }
 
-// Standing returns the verdict on a member that answers now, and Accepted for any other. A Diverged node accepts all: otherwise it would
+// Standing returns the decision on a member that answers now, and Accepted for any other. A Diverged node accepts all: otherwise it would
 // for ever report the copy that the majority has continued with as outdated.
-func (n *Node) Standing(node uint64) Verdict {
+func (n *Node) Standing(node uint64) Decision {
 	if c := n.present(node); c != nil && n.stored.Phase != Diverged {
 		return n.judge(c)
 	}
