@@ -119,7 +119,7 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     d.on_duplicate !== "ignore" && `(${d.on_duplicate})`,
   ].filter(Boolean).join(" ");
   return facts([
-    ["Durable", s.durable ? "yes" : "no, in memory only"],
+    ["Durable", s.durable ? "yes" : "no, transient"],
     ["Retries", limit(s.max_retries)],
     ["Retry backoff", retryPause(s.retry)],
     ["Ack deadline", duration(s.ack_deadline_ms)],
