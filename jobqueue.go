@@ -45,7 +45,8 @@ func (d *Delivery) warnIfRetriesBurned() {
 		return
 	}
 	d.b.log.Warn("a job used up its retries without delay, since its queue has no retry backoff",
-		"queue", queue.DeclaredName(), "id", strings.Clone(d.ID), "attempt", d.Failures+1, "cure", "bourse.JobQueue, or Queue.Retry")
+		"queue", queue.DeclaredName(), "id", strings.Clone(d.ID), "attempt", d.Failures+1,
+		"cure", "bourse.JobQueue, or Queue.Retry; Reconcile changes a queue that exists")
 }
 
 // delays reports whether b delays any retry.

@@ -111,7 +111,7 @@ func TestBurnedRetriesWarnOnce(t *testing.T) {
 					return
 				}
 				want := `level=WARN msg="a job used up its retries without delay, since its queue has no retry backoff" ` +
-					`queue=mail id=a attempt=` + c.attempt + ` cure="bourse.JobQueue, or Queue.Retry"`
+					`queue=mail id=a attempt=` + c.attempt + ` cure="bourse.JobQueue, or Queue.Retry; Reconcile changes a queue that exists"`
 				require.Equal(t, []string{want}, backoffWarnings(log))
 			})
 		})
