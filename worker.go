@@ -40,10 +40,15 @@ type Handler func(ctx context.Context, d *Delivery) error
 // A Prefetch above Concurrency saves about 50 µs per message, which matters only for very short jobs. Prefetched messages are unacked, so
 // the queue's rules no longer apply to them, and a crash counts a failure for each. They are requeued without a failure when the Work stops
 // or after two thirds of Queue.AckDeadline, so a slow job does not use up their retries.
+//
+// AutoPrefetch is for short jobs in a cluster or through package remote, where a handler otherwise waits for a round trip between two jobs.
 type WorkOptions struct {
 	Concurrency int // number of concurrent handlers; default 1, at most MaxPrefetch
 	Prefetch    int // unacked messages per queue or shard, from Concurrency to MaxPrefetch; default: no prefetch
-	Priority    int // see SubscribeOptions.Priority
+	// AutoPrefetch prefetches as many jobs as the handlers finish in about one commit, and none while jobs are long. Prefetched jobs are
+	// unacked, as with Prefetch, but a job on its last attempt is never prefetched. Prefetch must be 0.
+	AutoPrefetch bool
+	Priority     int // see SubscribeOptions.Priority
 	// Timeout is how long a handler may run before its context ends; by default, until the ack deadline. Message.Timeout overrides it.
 	// After either timeout the handler has at least a third of Queue.AckDeadline to return. If the ack deadline is too early for that, Work
 	// moves it to one AckDeadline after the timeout.
@@ -71,6 +76,8 @@ func (o WorkOptions) withDefaults() (WorkOptions, error) {
 		return o, engine.Invalid("WorkOptions.Concurrency", "%d, must be 0 to %d", o.Concurrency, MaxPrefetch)
 	case o.Prefetch < 0 || o.Prefetch > MaxPrefetch:
 		return o, engine.Invalid("WorkOptions.Prefetch", "%d, must be 0 to %d", o.Prefetch, MaxPrefetch)
+	case o.AutoPrefetch && o.Prefetch != 0:
+		return o, engine.Invalid("WorkOptions.Prefetch", "%d, must be 0 with AutoPrefetch: set only one of the two", o.Prefetch)
 	case o.Priority < -MaxConsumerPriority || o.Priority > MaxConsumerPriority:
 		return o, engine.Invalid("WorkOptions.Priority", "%d, must be %d to %d", o.Priority, -MaxConsumerPriority, MaxConsumerPriority)
 	case o.Timeout < 0:
