@@ -325,7 +325,7 @@ remote-figures:   ## fail if a client in another process is too slow, an idle on
 bench:            ## the benchmarks; say machine, commit and options with every figure
 	go test -run '^$$' -bench . -benchmem ./...
 
-peers:            ## bourse beside RabbitMQ, NATS, River and asynq, whose servers it installs; PEERS_FLAGS=-targets is short
+peers:            ## bourse beside RabbitMQ, NATS, River and asynq, whose servers it installs; PEERS_FLAGS takes the flags
 	cd bench/peers && go run . -install $(PEERS_FLAGS)
 
 cluster-figures:  ## three nodes beside the Raft library alone, and what idle nodes take; needs root

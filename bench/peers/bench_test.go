@@ -38,13 +38,21 @@ var (
 	latencies = append([]unit{
 		nanoseconds("p50-ns", results.P50), nanoseconds("p99-ns", results.P99), nanoseconds("p99.9-ns", results.P999),
 	}, throughputs...)
+	jobFigures = []unit{{"handled/s", results.Rate}, {"enqueued/s", results.PublishRate}, nanoseconds("mean-ns", results.Mean)}
 )
 
-func BenchmarkW1(b *testing.B) { benchmark(b, results.W1, throughputs...) }
-func BenchmarkW2(b *testing.B) { benchmark(b, results.W2, throughputs...) }
-func BenchmarkW3(b *testing.B) { benchmark(b, results.W3, throughputs...) }
-func BenchmarkW4(b *testing.B) { benchmark(b, results.W4, latencies...) }
-func BenchmarkW5(b *testing.B) { benchmark(b, results.W5, latencies...) }
+func BenchmarkW1(b *testing.B)       { benchmark(b, results.W1, throughputs...) }
+func BenchmarkW2(b *testing.B)       { benchmark(b, results.W2, throughputs...) }
+func BenchmarkW3(b *testing.B)       { benchmark(b, results.W3, throughputs...) }
+func BenchmarkW4(b *testing.B)       { benchmark(b, results.W4, latencies...) }
+func BenchmarkW4Leader(b *testing.B) { benchmark(b, results.W4Leader, latencies...) }
+func BenchmarkW5(b *testing.B)       { benchmark(b, results.W5, latencies...) }
+
+func BenchmarkHandlers1(b *testing.B)  { benchmark(b, results.Handlers1, jobFigures...) }
+func BenchmarkHandlers8(b *testing.B)  { benchmark(b, results.Handlers8, jobFigures...) }
+func BenchmarkHandlers64(b *testing.B) { benchmark(b, results.Handlers64, jobFigures...) }
+func BenchmarkCallers8(b *testing.B)   { benchmark(b, results.Callers8, jobFigures...) }
+func BenchmarkCallers64(b *testing.B)  { benchmark(b, results.Callers64, jobFigures...) }
 
 func BenchmarkBacklog(b *testing.B) {
 	benchmark(b, results.Backlog,

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -16,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/boursemq/bourse/bench/peers/internal/delay"
 	"github.com/boursemq/bourse/bench/peers/internal/report"
 	"github.com/boursemq/bourse/bench/peers/internal/results"
 	"github.com/boursemq/bourse/bench/peers/internal/runner"
@@ -25,6 +27,9 @@ import (
 
 // repository is the root of the repository, seen from this module.
 const repository = "../.."
+
+// maxDelay is far above the delays of working disks and of networks within a region. Much longer ones would run into the systems' timeouts.
+const maxDelay = 100 * time.Millisecond
 
 func main() {
 	system.ServeIfChild()
@@ -43,10 +48,15 @@ type sizes struct {
 	backlog      int
 	limit        time.Duration
 	dir, servers string
+	fsync, hop   time.Duration
+	disk         string
 }
 
 func (s *sizes) register(f *flag.FlagSet) {
-	f.Float64Var(&s.seconds, "seconds", 0.6, "how long a workload publishes in a round; W5 takes twice as long")
+	f.Float64Var(&s.seconds, "seconds", 0.6, "how long a workload publishes in a round")
+	f.DurationVar(&s.fsync, "fsync", 0, "delay to add to each fsync of every system, such as 2ms")
+	f.StringVar(&s.disk, "disk", "", "`model` for -fsync: the concurrent fsyncs of one node queue (the default), or overlap")
+	f.DurationVar(&s.hop, "hop", 0, "delay to add to each network hop of bourse, such as 500us")
 	f.IntVar(&s.backlog, "backlog", 1_000_000, "messages in the workload backlog")
 	f.DurationVar(&s.limit, "limit", 16*time.Second, "time limit for filling the backlog; draining it gets half of that")
 	f.StringVar(&s.dir, "dir", "", "`directory` on the disk to measure; default: the temporary directory")
@@ -60,11 +70,29 @@ func (s *sizes) plan() (p runner.Plan, err error) {
 	p.Options = workload.Options{
 		Duration: time.Duration(s.seconds * float64(time.Second)), Backlog: s.backlog, Limit: s.limit, Connections: 1000,
 	}
-	p.Dir, err = absolute(s.dir)
+	p.Delays, err = s.delays()
+	if err == nil {
+		p.Dir, err = absolute(s.dir)
+	}
 	if err == nil {
 		p.Programs.Prefix, err = absolute(s.servers)
 	}
 	return p, err
+}
+
+func (s *sizes) delays() (results.Delays, error) {
+	d := results.Delays{Fsync: s.fsync, Disk: results.DiskModel(s.disk), Hop: s.hop}
+	switch {
+	case min(d.Fsync, d.Hop) < 0 || max(d.Fsync, d.Hop) > maxDelay:
+		return d, fmt.Errorf("-fsync and -hop must be from 0 to %v", maxDelay)
+	case d.Disk != "" && d.Disk != results.Queue && d.Disk != results.Overlap:
+		return d, fmt.Errorf("there is no -disk %q; choose %s or %s", d.Disk, results.Queue, results.Overlap)
+	case d.Disk != "" && d.Fsync == 0:
+		return d, errors.New("-disk needs -fsync or -targets")
+	case d.Fsync > 0:
+		d.Disk = cmp.Or(d.Disk, results.Queue)
+	}
+	return d, nil
 }
 
 // absolute is for paths that are passed to servers, which have another working directory. It leaves an empty path empty.
@@ -82,14 +110,15 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var s sizes
 	s.register(f)
 	var (
-		systems   = f.String("systems", "", "comma-separated `names`; default all: "+strings.Join(systemNames(), ", "))
-		workloads = f.String("workloads", "", "comma-separated `names`; default all: "+strings.Join(workloadNames(), ", "))
-		targets   = f.Bool("targets", false, "run only what the ratios with a target need, and print the ratios")
+		systems   = f.String("systems", "", "comma-separated `names`, or patterns; default all: "+strings.Join(systemNames(), ", "))
+		workloads = f.String("workloads", "", "comma-separated `names`, likewise; default all: "+strings.Join(workloadNames(), ", "))
+		targets   = f.Bool("targets", false, "measure the waits on a slow disk and network, and print them beside their targets")
 		rounds    = f.Int("rounds", 3, "number of rounds")
+		repeat    = f.String("repeat", "", "limit the rounds after the first to these `names` of systems, of workloads, or of both")
 		install   = f.Bool("install", false, "first install the servers that the prefix lacks, with micromamba and go install")
 		profiles  = f.String("cpuprofile", "", "`directory` for a CPU profile of each round, of this process and of bourse's servers")
 		out       = f.String("out", "last-run.json", "`file` for the results")
-		saved     = f.String("report", "", "measure nothing, and print the report of this `file` of results")
+		saved     = f.String("report", "", "measure nothing, and print the report of these comma-separated `files` of results")
 		charts    = f.String("charts", "", "with -report: also write the SVG charts into this `directory`")
 		docs      = f.Bool("docs", false, "with -report: write the results, the tables and the charts into the repository")
 	)
@@ -104,6 +133,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return errors.New("-docs needs -report, and so does -charts")
 	case *rounds < 1:
 		return errors.New("-rounds must be positive")
+	case *targets && (s.fsync != 0 || s.hop != 0):
+		return errors.New("-targets has its own delays, so leave out -fsync and -hop")
+	case *targets:
+		s.fsync = results.TargetFsync
 	}
 
 	plan, err := s.plan()
@@ -112,7 +145,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	plan.Rounds = *rounds
 	plan.Log = stderr
-	plan.Selects, err = selection(*systems, *workloads, *targets)
+	plan.Selects, err = selection(*systems, *workloads)
+	if err == nil {
+		plan.Repeats, err = repetition(*repeat)
+	}
 	if err != nil {
 		return err
 	}
@@ -126,6 +162,13 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if _, err := os.Stat(filepath.Dir(*out)); err != nil {
 		return fmt.Errorf("-out: %w", err)
 	}
+	plans := []runner.Plan{plan}
+	if *targets {
+		plans, err = targetPlans(plan, results.DiskModel(s.disk))
+		if err != nil {
+			return err
+		}
+	}
 	if *install {
 		if err := plan.Programs.Install(ctx, stderr); err != nil {
 			fmt.Fprintln(stderr, "peers: not all servers were installed:", err)
@@ -137,37 +180,30 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	fmt.Fprintln(stderr, machine)
 	if strings.Contains(machine, "tmpfs") {
-		fmt.Fprintln(stderr, "peers: -dir is in memory, where an fsync does nothing")
+		fmt.Fprintln(stderr, "peers: -dir is in memory, where an fsync takes no time besides the delay of -fsync")
 	}
-	r, err := plan.Run(ctx)
-	if len(r.Systems) == 0 {
+	// If the kernel refuses the delay, that is one error, and not a failure of each system.
+	if err := delay.SetDisk(delay.Disk{Fsync: s.fsync}); err != nil {
 		return err
 	}
-	r.Command = command(f)
-	r.Machine = machine
-	if *targets {
-		fmt.Fprint(stdout, report.Ratios(r))
-	} else {
-		fmt.Fprint(stdout, report.Markdown(r))
-	}
-	if !r.Measured() {
-		return errors.Join(err, fmt.Errorf("nothing was measured, so %s is unchanged", *out))
-	}
-	return errors.Join(err, r.Save(*out))
+	rec := recorder{path: *out, command: command(f), machine: machine, targets: *targets}
+	err = rec.runAll(ctx, plans)
+	fmt.Fprint(stdout, report.Markdown(rec.finished))
+	return err
 }
 
-func reportSaved(path, charts string, docs bool, stdout io.Writer) error {
-	r, err := results.Load(path)
+func reportSaved(paths, charts string, docs bool, stdout io.Writer) error {
+	runs, err := results.Load(strings.Split(paths, ",")...)
 	if err == nil && charts != "" {
-		err = report.WriteCharts(charts, r)
+		err = report.WriteCharts(charts, runs)
 	}
 	if err != nil {
 		return err
 	}
 	if docs {
-		return report.WriteDocs(repository, r)
+		return report.WriteDocs(repository, runs)
 	}
-	_, err = fmt.Fprint(stdout, report.Markdown(r))
+	_, err = fmt.Fprint(stdout, report.Markdown(runs))
 	return err
 }
 
@@ -175,9 +211,14 @@ func reportSaved(path, charts string, docs bool, stdout io.Writer) error {
 func command(f *flag.FlagSet) string {
 	words := []string{"go run ."}
 	f.Visit(func(set *flag.Flag) {
-		if !slices.Contains([]string{"dir", "servers", "install", "cpuprofile", "out"}, set.Name) {
-			words = append(words, fmt.Sprintf("-%s=%s", set.Name, set.Value))
+		if slices.Contains([]string{"dir", "servers", "install", "cpuprofile", "out"}, set.Name) {
+			return
 		}
+		value := set.Value.String()
+		if strings.ContainsAny(value, "*?[") {
+			value = "'" + value + "'"
+		}
+		words = append(words, fmt.Sprintf("-%s=%s", set.Name, value))
 	})
 	return strings.Join(words, " ")
 }

@@ -87,7 +87,7 @@ func checkSample(t *testing.T, row system.Row, name string, s results.Sample) {
 		require.Positive(t, s.Messages, what)
 		require.Positive(t, s.ClientCPU, what)
 		require.Equal(t, row.Embedded, s.ServerCPU == 0, what)
-		require.Equal(t, name == results.W4 || name == results.W5, s.Latency != nil, what)
+		require.Equal(t, name == results.W1 || name == results.W2 || name == results.W3, s.Latency == nil, what)
 	}
 }
 
@@ -112,6 +112,69 @@ func TestCommand(t *testing.T) {
 	require.Equal(t, printed.String(), again.String())
 }
 
+// The runner fails a round whose latency is below the delays, and these are far above the latencies without them.
+func TestDelaysReachEverySetUp(t *testing.T) {
+	for _, d := range []results.Delays{{Fsync: 5 * time.Millisecond, Disk: results.Queue}, {Hop: 5 * time.Millisecond}} {
+		systems := []string{"bourse-remote", "bourse-amqp", "bourse3"}
+		if d.Fsync > 0 {
+			systems = append(systems, "floor", "bourse-jobs")
+		}
+		p := tinyPlan(t)
+		p.Selects = func(s, w string) bool { return slices.Contains(systems, s) && w == results.W4 }
+		p.Delays = d
+		r, err := p.Run(t.Context())
+		require.NoError(t, err)
+		for _, name := range systems {
+			sample := r.System(name).Samples[results.W4][0]
+			require.GreaterOrEqual(t, results.P50(sample), (d.Fsync + 2*d.Hop).Seconds(), name)
+			require.Equal(t, d.Fsync > 0, sample.Fsyncs >= int64(sample.Messages), name)
+		}
+	}
+}
+
+func TestTargets(t *testing.T) {
+	var printed bytes.Buffer
+	require.NoError(t, run(t.Context(), []string{
+		"-targets", "-systems", "bourse-*", "-workloads", "handlers1", "-rounds", "1", "-seconds", "0.01",
+		"-out", filepath.Join(t.TempDir(), "run.json"),
+	}, &printed, t.Output()))
+	require.Contains(t, printed.String(), "-systems='bourse-*'")
+	const bothModels = ` \| \S+ jobs per F \S+ \| \S+ jobs per F \S+ \| at least`
+	require.Regexp(t, "One process: one handler beside 64 callers"+bothModels, printed.String())
+	require.Regexp(t, "`remote`: .* 0.5 ms for each hop"+bothModels, printed.String())
+	require.NotContains(t, printed.String(), "Three nodes:")
+}
+
+func TestTargetPlansCoverAllRows(t *testing.T) {
+	plans, err := targetPlans(runner.Plan{Selects: func(string, string) bool { return true }}, "")
+	require.NoError(t, err)
+	for _, model := range results.DiskModels {
+		for _, wait := range results.Waits {
+			require.True(t, slices.ContainsFunc(plans, func(p runner.Plan) bool {
+				return p.Delays == wait.Delays(model) && p.Selects(wait.System, wait.Workload) && p.Selects("floor", results.W4)
+			}), wait.Title)
+		}
+	}
+}
+
+func TestLaterRoundsAndCheckpoints(t *testing.T) {
+	p := tinyPlan(t)
+	p.Rounds = 2
+	var err error
+	p.Selects, err = selection("bourse-jobs,bourse", "W4,W5")
+	require.NoError(t, err)
+	p.Repeats, err = repetition("*-jobs,W4")
+	require.NoError(t, err)
+	var failed []string
+	p.Checkpoint = func(r *results.Run) { failed = append(failed, r.System("bourse-jobs").Failed) }
+	r, err := p.Run(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []string{"the run was interrupted before W4", "", ""}, failed)
+	require.Len(t, r.System("bourse-jobs").Samples[results.W4], 2)
+	require.Len(t, r.System("bourse-jobs").Samples[results.W5], 1)
+	require.Len(t, r.System("bourse").Samples[results.W4], 1)
+}
+
 func TestBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"-systems kafka":                     `there is no system "kafka"`,
@@ -120,6 +183,13 @@ func TestBadFlags(t *testing.T) {
 		"-out /missing/run.json":             "-out: ",
 		"-seconds 0":                         "-seconds must be",
 		"-rounds 0":                          "-rounds must be",
+		"-fsync -1ms":                        "-fsync and -hop must be",
+		"-hop 1s":                            "-fsync and -hop must be",
+		"-disk overlap":                      "-disk needs -fsync",
+		"-fsync 1ms -disk raid":              `there is no -disk "raid"`,
+		"-targets -fsync 1ms":                "-targets has its own delays",
+		"-targets -systems asynq":            "select no row of -targets",
+		"-repeat W9":                         `there is no system or workload "W9"`,
 		"-docs":                              "-docs needs -report",
 		"W2":                                 "unexpected argument",
 	} {
@@ -137,7 +207,7 @@ func TestSkipReasons(t *testing.T) {
 	reasons := map[string]string{}
 	for _, s := range r.Systems {
 		reasons[s.Name] = s.Skipped
-		require.Contains(t, report.Markdown(r), "| "+s.Title+" | skipped: "+s.Skipped+" |")
+		require.Contains(t, report.Markdown(results.Runs{r}), "| "+s.Title+" | skipped: "+s.Skipped+" |")
 	}
 	require.Equal(t, map[string]string{
 		"rabbitmq3":           "rabbitmq-server is not installed",
@@ -182,8 +252,8 @@ func TestInterruptKeepsResults(t *testing.T) {
 	r, err := p.Run(ctx)
 	require.ErrorIs(t, err, context.Canceled)
 	require.Len(t, r.System("bourse-remote").Samples, 1)
-	require.Contains(t, report.Markdown(r), "This run was interrupted")
-	require.ErrorContains(t, report.WriteDocs(t.TempDir(), r), "interrupted")
+	require.Contains(t, report.Markdown(results.Runs{r}), "This run was interrupted")
+	require.ErrorContains(t, report.WriteDocs(t.TempDir(), results.Runs{r}), "interrupted")
 }
 
 func TestEmptyResultsAreNeitherSavedNorRead(t *testing.T) {
@@ -205,6 +275,9 @@ func TestNamesExist(t *testing.T) {
 			require.Equal(t, row.Role == results.Peer, len(row.Beside) > 0, row.Name)
 			runs[row.Name] = row.Workloads
 		}
+	}
+	for _, wait := range append(results.Waits, results.Unit) {
+		require.Contains(t, runs[wait.System], wait.Workload, wait.Title)
 	}
 	for _, ratio := range results.Ratios {
 		for _, side := range []results.Side{ratio.Of, ratio.Over} {

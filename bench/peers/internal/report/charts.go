@@ -13,6 +13,7 @@ import (
 // The file names of the charts.
 const (
 	throughputChart = "throughput.svg"
+	slowDiskChart   = "throughput-slow-disk.svg"
 	cpuChart        = "cpu.svg"
 	confirmChart    = "confirm-latency.svg"
 	deliveryChart   = "delivery-latency.svg"
@@ -23,20 +24,25 @@ const throughputAlt = "End-to-end throughput of bourse, RabbitMQ, NATS JetStream
 
 // The layout of the charts that have a row for each system.
 const (
-	plotLeft  = 310.0
+	plotLeft  = 390.0
 	plotRight = 710.0
 	plotTop   = 62.0
 	rowHeight = 21.0
 )
 
-// charts returns the charts for which there are results, by file name.
+// charts returns the charts for which there are results, by file name. A run with delays has at most the chart of its throughput.
 func charts(r *results.Run) map[string]string {
-	all := map[string]string{
-		throughputChart: drawThroughput(r),
-		cpuChart:        drawCPU(r),
-		confirmChart:    drawLatency(r, results.W4, "Publish to confirm, one message at a time"),
-		deliveryChart:   drawLatency(r, results.W5, "Publish to delivery, of the systems that kept up 1,000 messages per second"),
-		memoryChart:     drawMemory(r),
+	all := map[string]string{}
+	switch {
+	case r.Targets || r.Delays.Hop > 0:
+	case r.Delays.Fsync > 0:
+		all[slowDiskChart] = drawThroughput(r, " with "+milliseconds(r.Delays.Fsync)+" added to each fsync")
+	default:
+		all[throughputChart] = drawThroughput(r, "")
+		all[cpuChart] = drawCPU(r)
+		all[confirmChart] = drawLatency(r, results.W4, "Publish to confirm, one message at a time")
+		all[deliveryChart] = drawLatency(r, results.W5, "Publish to delivery, of the systems that kept up 1,000 messages per second")
+		all[memoryChart] = drawMemory(r)
 	}
 	maps.DeleteFunc(all, func(_, svg string) bool { return svg == "" })
 	return all
@@ -82,18 +88,18 @@ func (groups ranking) draw(c *canvas, row func(s *results.System, group []*resul
 		c.text(16, y, "strong", either(group[0].Nodes == 1, "One node", "Three nodes on one machine"))
 		for _, s := range group {
 			y += rowHeight
-			c.text(plotLeft-10, y+4, either(s.Role == results.Bourse, "end strong", "end"), s.Title)
+			c.text(plotLeft-10, y+4, either(s.Role == results.Bourse, "end strong", "end"), s.Label())
 			row(s, group, y)
 		}
 	}
 }
 
-func drawThroughput(r *results.Run) string {
+func drawThroughput(r *results.Run, condition string) string {
 	groups := rank(r, results.W2, results.Rate, true)
 	if groups == nil {
 		return ""
 	}
-	c := newCanvas("End-to-end throughput, in messages per second",
+	c := newCanvas("End-to-end throughput"+condition+", in messages per second",
 		"Publish, consume and ack on one queue; 1 KiB bodies, fsynced before the confirm unless noted. Each group has its own scale.")
 	groups.draw(c, func(s *results.System, group []*results.System, y float64) {
 		rate := s.Median(results.W2, results.Rate)
@@ -207,7 +213,7 @@ func drawMemory(r *results.Run) string {
 		c.dot(line[len(line)-1], 4, colour, hollow)
 		c.line(colour, 2, s.Nodes > 1, point{labels - 24, y}, point{labels + 4, y})
 		c.dot(point{labels + 4, y}, 4, colour, hollow)
-		c.text(labels+16, y+4, either(s.Role == results.Bourse, "strong", ""), s.Title)
+		c.text(labels+16, y+4, either(s.Role == results.Bourse, "strong", ""), s.Label())
 		c.text(labels+16, y+19, "soft", fmt.Sprintf("%s MiB at %s", number(float64(last(s).Bytes)*mib), count(last(s).Count)))
 	}
 	return c.svg(max(bottom+56, top+36*float64(len(systems))))

@@ -27,20 +27,20 @@ const (
 )
 
 // Docs returns what the generated files of the repository at root must hold, by their paths from there. An empty text means that the
-// file must not exist. r is nil if there are no results.
-func Docs(root string, r *results.Run) (map[string]string, error) {
-	var drawn map[string]string
+// file must not exist.
+func Docs(root string, runs results.Runs) (map[string]string, error) {
+	drawn := allCharts(runs)
 	var full, performance, readme string
-	if r != nil {
-		drawn = charts(r)
-		full = "\n" + markdown(r, drawn)
-		performance = "\n" + summary(r, drawn)
+	if len(runs) > 0 {
+		full = "\n" + markdown(runs, "../docs/"+chartDir)
+		performance = "\n" + summary(runs)
+		readme = "\n" + headline(runs)
 	}
 	if drawn[throughputChart] != "" {
-		readme = fmt.Sprintf("\n![%s](docs/%s/%s)\n\n", throughputAlt, chartDir, throughputChart)
+		readme += fmt.Sprintf("![%s](docs/%s/%s)\n\n", throughputAlt, chartDir, throughputChart)
 	}
 	files := map[string]string{}
-	for _, name := range []string{throughputChart, cpuChart, confirmChart, deliveryChart, memoryChart} {
+	for _, name := range []string{throughputChart, slowDiskChart, cpuChart, confirmChart, deliveryChart, memoryChart} {
 		files[path.Join("docs", chartDir, name)] = drawn[name]
 	}
 	for name, generated := range map[string]string{"bench/README.md": full, "docs/performance.md": performance, "README.md": readme} {
@@ -58,16 +58,41 @@ func Docs(root string, r *results.Run) (map[string]string, error) {
 	return files, nil
 }
 
-// WriteDocs writes the results, and all that is generated from them, into the repository at root. It refuses a run in which a system has
-// failed, whose error could name paths of the machine, and one that was interrupted.
-func WriteDocs(root string, r *results.Run) error {
-	if i := slices.IndexFunc(r.Systems, func(s results.System) bool { return s.Failed != "" }); i >= 0 {
-		return fmt.Errorf("%s has failed in this run: %s", r.Systems[i].Name, r.Systems[i].Failed)
+func allCharts(runs results.Runs) map[string]string {
+	all := map[string]string{}
+	for _, r := range runs {
+		maps.Copy(all, charts(r))
 	}
-	if r.Interrupted {
-		return errors.New("this run was interrupted")
+	return all
+}
+
+// checkPublishable refuses a system that has failed, whose error could name paths of the machine, and runs that fit no page.
+func checkPublishable(runs results.Runs) error {
+	for _, r := range runs {
+		for _, s := range r.Systems {
+			if s.Failed != "" {
+				return fmt.Errorf("%s has failed in `%s`: %s; measure it again, and add that file to -report", s.Name, r.Command, s.Failed)
+			}
+		}
 	}
-	files, err := Docs(root, r)
+	slow := 0
+	for _, r := range runs.Comparisons() {
+		if r.Delays.Fsync > 0 {
+			slow++
+		}
+		if slow > 1 || r.Delays.Hop > 0 {
+			return fmt.Errorf("the pages take one run without delays, one with -fsync and one with -targets; leave out `%s`", r.Command)
+		}
+	}
+	return nil
+}
+
+// WriteDocs writes the results, and all that is generated from them, into the repository at root.
+func WriteDocs(root string, runs results.Runs) error {
+	if err := checkPublishable(runs); err != nil {
+		return err
+	}
+	files, err := Docs(root, runs)
 	if err != nil {
 		return fmt.Errorf("%w; -docs works in the directory bench/peers of a clone", err)
 	}
@@ -87,13 +112,13 @@ func WriteDocs(root string, r *results.Run) error {
 			return err
 		}
 	}
-	return r.Save(filepath.Join(root, ResultsFile))
+	return runs.Save(filepath.Join(root, ResultsFile))
 }
 
-// WriteCharts writes the charts of a run into dir.
-func WriteCharts(dir string, r *results.Run) error {
+// WriteCharts writes the charts into dir.
+func WriteCharts(dir string, runs results.Runs) error {
 	err := os.MkdirAll(dir, 0o755)
-	for name, svg := range charts(r) {
+	for name, svg := range allCharts(runs) {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(svg), 0o644))
 	}
 	return err

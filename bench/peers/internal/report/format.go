@@ -5,6 +5,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 )
 
@@ -45,6 +46,8 @@ func exact(v float64) string {
 	}
 	return strconv.FormatFloat(v, 'g', 6, 64)
 }
+
+func milliseconds(d time.Duration) string { return exact(float64(d)/float64(time.Millisecond)) + " ms" }
 
 // These factors convert from the units of package results.
 const (

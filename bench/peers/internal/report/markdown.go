@@ -10,38 +10,52 @@ import (
 )
 
 // Markdown returns the report without its charts.
-func Markdown(r *results.Run) string { return markdown(r, nil) }
-
-// Ratios returns the ratios alone, and the systems that did not run.
-func Ratios(r *results.Run) string {
-	w := &writer{run: r}
-	w.ratios()
-	w.absences()
-	return w.String()
-}
+func Markdown(runs results.Runs) string { return markdown(runs, "") }
 
 // writer writes the sections of a report. Their headings differ from all others in the same page, which keeps its anchors stable.
 type writer struct {
 	page
 	run       *results.Run
 	charts    map[string]string // by file name; those that the report can show
-	chartPath string            // the folder of the charts, relative to the page
+	chartPath string            // the folder of the charts, relative to the page; "": it shows none
 }
 
-func markdown(r *results.Run, charts map[string]string) string {
-	w := &writer{run: r, charts: charts, chartPath: "../docs/" + chartDir}
-	w.table([][]string{
-		{"Machine", r.Machine},
-		{"Command", fmt.Sprintf("`%s` in bench/peers, on %s", r.Command, r.Date)},
-		{"Rounds", fmt.Sprintf("%d of %s s; results are medians", r.Rounds, exact(r.Seconds))},
-	}, "", "")
-	if r.Interrupted {
-		w.paragraph("**This run was interrupted.** Some systems have fewer rounds than planned, or none.")
+// begin makes r the run of the next sections.
+func (w *writer) begin(r *results.Run) {
+	w.run = r
+	if w.chartPath != "" {
+		w.charts = charts(r)
 	}
-	for _, section := range []func(){w.throughput, w.latency, w.backlog, w.failover, w.idle, w.ratios, w.wins, w.settings, w.absences} {
-		section()
+}
+
+func markdown(runs results.Runs, chartPath string) string {
+	w := &writer{chartPath: chartPath}
+	described := map[string]bool{}
+	for _, r := range runs.Comparisons() {
+		w.begin(r)
+		w.heading("The run")
+		w.method(forContributors)
+		for _, section := range []func(){w.throughput, w.latency, w.jobs, w.backlog, w.failover, w.idle, w.ratios, w.wins} {
+			section()
+		}
+		w.settings(described)
+		w.absences()
 	}
+	w.waits(runs.Targets(), forContributors)
 	return w.String()
+}
+
+// heading starts a section about the current run.
+func (w *writer) heading(title string) {
+	switch d := w.run.Delays; {
+	case d.Fsync > 0 && d.Hop > 0:
+		title += ", slow disk and network"
+	case d.Fsync > 0:
+		title += ", slow disk"
+	case d.Hop > 0:
+		title += ", slow network"
+	}
+	w.paragraph("### %s", title)
 }
 
 func (w *writer) chart(name, alt string) {
@@ -67,7 +81,7 @@ func having(r *results.Run, workloads ...string) (systems []*results.System) {
 // rows returns a row for each system that ran any of the workloads. Its first cell is the title.
 func (w *writer) rows(cells func(s *results.System) []string, workloads ...string) (rows [][]string) {
 	for _, s := range having(w.run, workloads...) {
-		title := s.Title
+		title := s.Label()
 		if s.Role == results.Bourse {
 			title = "**" + title + "**"
 		}
@@ -79,7 +93,7 @@ func (w *writer) rows(cells func(s *results.System) []string, workloads ...strin
 // section starts a section unless it has no rows, and reports whether it has.
 func (w *writer) section(rows [][]string, heading string) bool {
 	if len(rows) > 0 {
-		w.paragraph("### %s", heading)
+		w.heading(heading)
 	}
 	return len(rows) > 0
 }
@@ -104,6 +118,7 @@ func (w *writer) throughput() {
 		return
 	}
 	w.chart(throughputChart, throughputAlt)
+	w.chart(slowDiskChart, throughputAlt+", on a slow disk")
 	w.paragraph("Throughput is in messages per second. CPU is for one message of W2. A system in the clients' process has no separate " +
 		"figure for its server.")
 	w.table(rows, "System", "W1: publish", "W2: end to end", "W2, all rounds", "W3: 8 queues", "CPU µs, all processes", "CPU µs, server")
@@ -118,7 +133,7 @@ func (w *writer) latency() {
 			}
 		}
 		return append(cells, number(s.Median(results.W5, results.Rate)), number(s.Median(results.W5, results.CPU)*micro))
-	}, results.W4, results.W5)
+	}, results.W4, results.W4Leader, results.W5)
 	if !w.section(rows, "Latency compared") {
 		return
 	}
@@ -127,6 +142,34 @@ func (w *writer) latency() {
 	w.paragraph("Times are in milliseconds. W4 is from publish to confirm, and W5 from publish to delivery. A system with far fewer than " +
 		"1,000 messages/s in W5 could not keep the pace. The 99.9th percentile rests on a few messages of each round.")
 	w.table(rows, "System", "W4 p50", "W4 p99", "W4 p99.9", "W5 p50", "W5 p99", "W5 p99.9", "W5 messages/s", "W5 CPU µs per message")
+	w.latencyAtLeader()
+}
+
+// latencyAtLeader adds W4-leader to the section on latency.
+func (w *writer) latencyAtLeader() {
+	w.table(w.rows(func(s *results.System) []string {
+		return []string{number(s.Median(results.W4Leader, results.P50) * milli), number(s.Median(results.W4Leader, results.P99) * milli)}
+	}, results.W4Leader), "System", "W4-leader p50, ms", "W4-leader p99, ms")
+}
+
+var jobWorkloads = []string{results.Handlers1, results.Handlers8, results.Handlers64, results.Callers8, results.Callers64}
+
+func (w *writer) jobs() {
+	rows := w.rows(func(s *results.System) (cells []string) {
+		for _, workload := range []string{results.Handlers1, results.Handlers8, results.Handlers64} {
+			cells = append(cells, number(s.Median(workload, results.Rate)), number(s.Median(workload, results.PublishRate)))
+		}
+		for _, workload := range []string{results.Callers8, results.Callers64} {
+			cells = append(cells, number(s.Median(workload, results.Mean)*milli))
+		}
+		return cells
+	}, jobWorkloads...)
+	if !w.section(rows, "Handlers and callers compared") {
+		return
+	}
+	w.paragraph("Throughput is in jobs per second. Where as many jobs are handled as enqueued, the handlers keep up, and could do more.")
+	w.table(rows, "System", "handlers1: handled", "enqueued", "handlers8: handled", "enqueued", "handlers64: handled", "enqueued",
+		"callers8: mean ms", "callers64: mean ms")
 }
 
 func (w *writer) backlog() {
@@ -196,7 +239,10 @@ func (w *writer) ratios() {
 		if len(o.Lacking) > 0 {
 			title += "; not measured: " + strings.Join(o.Lacking, ", ")
 		}
-		if ratio.Target != 0 {
+		if o.Rerun {
+			title += results.RerunMark
+		}
+		if ratio.Target != 0 && w.run.Delays == (results.Delays{}) {
 			target = either(ratio.AtMost, "at most ", "at least ") + exact(ratio.Target) + either(ratio.Met(o), ": met", ": missed")
 		}
 		rows = append(rows, []string{title, number(o.Median), number(o.Least) + " to " + number(o.Most), target})
@@ -216,10 +262,17 @@ func either(condition bool, yes, no string) string {
 	return no
 }
 
-func (w *writer) settings() {
+// settings leaves out the rows that described has from an earlier run, and adds the others to it.
+func (w *writer) settings(described map[string]bool) {
 	rows := w.rows(func(s *results.System) []string {
 		return []string{"`" + s.Name + "`", cmp.Or(s.Version, absent), s.Confirm, s.Settings}
-	}, results.W1, results.W2, results.W3, results.W4, results.W5, results.Backlog, results.Failover, results.Idle)
+	}, measuredWorkloads(w.run)...)
+	rows = slices.DeleteFunc(rows, func(row []string) bool {
+		key := strings.Join(row[1:], "|")
+		before := described[key]
+		described[key] = true
+		return before
+	})
 	if w.section(rows, "Versions and settings") {
 		w.paragraph("All other settings have their defaults. No consumer waits until its ack is durable. A single node of bourse " +
 			"fsyncs acks only with the next publish, whereas Redis and River's databases fsync each completion or batch of completions.")
@@ -228,15 +281,19 @@ func (w *writer) settings() {
 }
 
 func (w *writer) absences() {
-	var rows [][]string
-	for _, s := range w.run.Systems {
+	rows := absentSystems(w.run)
+	if w.section(rows, "Skipped or failed") {
+		w.table(rows, "System", "Reason")
+	}
+}
+
+func absentSystems(r *results.Run) (rows [][]string) {
+	for _, s := range r.Systems {
 		if s.Skipped != "" {
 			rows = append(rows, []string{s.Title, "skipped: " + s.Skipped})
 		} else if s.Failed != "" {
 			rows = append(rows, []string{s.Title, "failed: " + fmt.Sprintf("%.200s", s.Failed)})
 		}
 	}
-	if w.section(rows, "Skipped or failed") {
-		w.table(rows, "System", "Reason")
-	}
+	return rows
 }

@@ -26,7 +26,14 @@ func Summarize(workload string, s results.Sample) string {
 	line := fmt.Sprintf("%9s/s, CPU %s µs (server %s), %s cores, %.1f s", number(results.Rate(s)), number(results.CPU(s)*micro),
 		number(results.ServerCPU(s)*micro), number((s.ClientCPU+s.ServerCPU)/s.Seconds), s.Seconds)
 	if l := s.Latency; l != nil {
-		line += fmt.Sprintf(", p50 %s, p99 %s, p99.9 %s ms", number(l.P50*milli), number(l.P99*milli), number(l.P999*milli))
+		line += fmt.Sprintf(", p50 %s, p99 %s, p99.9 %s, mean %s ms",
+			number(l.P50*milli), number(l.P99*milli), number(l.P999*milli), number(l.Mean*milli))
+	}
+	if s.Published > 0 {
+		line += fmt.Sprintf(", enqueued %s/s", number(results.PublishRate(s)))
+	}
+	if s.Fsyncs > 0 {
+		line += fmt.Sprintf(", %s fsyncs", count(int(s.Fsyncs)))
 	}
 	return line
 }

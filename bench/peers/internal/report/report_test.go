@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
@@ -35,7 +36,7 @@ func madeUp(name string, role results.Role, p50 float64, rates ...int) results.S
 }
 
 func madeUpRun() *results.Run {
-	return &results.Run{Machine: "abacus", Rounds: 3, Seconds: 1, Backlog: 1000, Limit: 2, Systems: []results.System{
+	return &results.Run{Rounds: 3, Seconds: 1, Backlog: 1000, Limit: 2, Systems: []results.System{
 		madeUp("bourse-amqp", results.Bourse, 0.002, 40_000, 90_000, 60_000),
 		madeUp("rabbitmq", results.Peer, 0.001, 10_000, 30_000, 12_000),
 		madeUp("bourse-jobs", results.Bourse, 0.002, 100_000),
@@ -46,15 +47,17 @@ func madeUpRun() *results.Run {
 }
 
 func TestMarkdown(t *testing.T) {
-	text := Markdown(madeUpRun())
+	text := Markdown(results.Runs{madeUpRun()})
 	for _, want := range []string{
 		"| **<bourse-amqp>** | – | 60,000 | 40,000 to 90,000 | – | 25.0 | 8.33 |",
 		"| <rabbitmq> | 500 | 250 | 100 | 100 | 3.00 | 4,190 |",
 		// The median of the ratios is 4, where the ratio of the medians would be 5.
 		"| AMQP: W2 ÷ RabbitMQ | 4.00 | 3.00 to 5.00 | at least 3: met |",
 		"| AMQP: server CPU per message ÷ RabbitMQ | 0.250 | 0.200 to 0.333 | at most 0.2: missed |",
-		"(<river-sqlite>); not measured: asynq | 50.0 | 50.0 to 50.0 | at least 75: missed |",
+		"(<river-sqlite>); not measured: asynq | 50.0 | 50.0 to 50.0 | – |",
 		"| <rabbitmq> | <bourse-amqp> | W4 p50: 1.00 against 2.00 ms; W5 p50: 1.00 against 2.00 ms |",
+		"| Rounds | 1 to 3 of 1 s; results are medians |",
+		"| With 3 rounds | W2, W4, W5 on `bourse-amqp`, `rabbitmq` |",
 		`| asynq | skipped: a \| b c |`,
 	} {
 		require.Contains(t, text, want)
@@ -64,6 +67,69 @@ func TestMarkdown(t *testing.T) {
 	for line := range strings.Lines(text) {
 		require.True(t, line[0] == '|' || utf8.RuneCountInString(line) <= columns+1, line)
 	}
+}
+
+func madeUpSlowRun() *results.Run {
+	return &results.Run{Delays: results.Delays{Fsync: 2 * time.Millisecond, Disk: results.Queue}, Seconds: 3, Systems: []results.System{
+		madeUp("floor", results.Floor, 0.0025, 1, 1, 1),
+		madeUp("bourse-jobs", results.Bourse, 0.003, 7000, 9000, 8000),
+		madeUp("river-sqlite-jobs", results.Peer, 0.004, 100),
+		madeUp("asynq", results.Peer, 0.004, 300),
+	}}
+}
+
+func madeUpTargets(model results.DiskModel) *results.Run {
+	jobs := madeUp("bourse-jobs", results.Bourse, 0)
+	jobs.Samples[results.Handlers1] = []results.Sample{{Messages: 8000, Published: 20_000, Seconds: 2}}
+	jobs.Samples[results.Callers8] = []results.Sample{{Latency: &results.Latency{P50: 0.003, Mean: 0.006}}}
+	return &results.Run{Delays: results.Unit.Delays(model), Targets: true, Seconds: 3, Systems: []results.System{
+		madeUp("floor", results.Floor, 0.003, 1), jobs,
+	}}
+}
+
+func TestWaits(t *testing.T) {
+	overlap := madeUpTargets(results.Overlap)
+	overlap.System("floor").Samples[results.W4][0].Latency.P50 = 0.004
+	text := Markdown(results.Runs{madeUpTargets(results.Queue), overlap})
+	require.Contains(t, text, "lone confirm | 3.00 ms | 4.00 ms | – |")
+	require.Contains(t, text, "| 12.0 jobs per F (4,000/s) | 16.0 jobs per F (4,000/s) | at least 10: met | `bourse-jobs`, handlers1 |")
+	require.Contains(t, text, "8 callers | 2.00 F (6.00 ms) | 1.50 F (6.00 ms) | at most 1.5: missed |")
+	require.NotContains(t, text, "Three nodes:", "they were not measured")
+}
+
+func TestSlowDiskIsNamed(t *testing.T) {
+	runs := results.Runs{madeUpRun(), madeUpSlowRun()}
+	text := Markdown(runs)
+	require.Contains(t, text, "| Delays | 2 ms added to each fsync; the concurrent fsyncs of one node queue |")
+	require.Contains(t, text, "| Rounds | 3 of 3 s for the floor and bourse, and 1 for the other systems; results are medians |")
+	require.Equal(t, 1, strings.Count(text, "### Latency compared\n"))
+	require.Equal(t, 1, strings.Count(text, "### Latency compared, slow disk\n"))
+	require.Equal(t, "**On a fast disk.** One process enqueues and handles 100,000 jobs a second, and a single `Enqueue` takes 2.00 ms. "+
+		"Used in the same way, the fastest of River and asynq handles 1,000. "+
+		"**On a slow disk**, with 2 ms added to each fsync, as on a cloud volume. A durable write takes 2.50 ms. "+
+		"One process enqueues and handles 8,000 jobs a second, and a single `Enqueue` takes 3.00 ms. "+
+		"Used in the same way, the fastest of River and asynq handles 300.", strings.Join(strings.Fields(headline(runs)), " "))
+}
+
+func TestRerunIsMarked(t *testing.T) {
+	first, again := madeUpRun(), madeUpRun()
+	first.System("river-sqlite-jobs").Failed = "out of order"
+	again.Command = "go run . -systems=river-sqlite-jobs"
+	again.Systems = []results.System{madeUp("river-sqlite-jobs", results.Peer, 0.002, 5000)}
+	runs, err := results.Runs{first, madeUpSlowRun()}.Merge(again)
+	require.NoError(t, err)
+	require.NoError(t, checkPublishable(runs))
+	text := Markdown(runs)
+	require.Contains(t, text, "| † | from a separate run: `go run . -systems=river-sqlite-jobs`")
+	require.Contains(t, text, "| <river-sqlite-jobs> † | – | 5,000 |")
+	require.Contains(t, text, "| <river-sqlite-jobs> | – | 100 |", "the slow run keeps its own")
+	require.Contains(t, text, "not measured: asynq † | 20.0 |")
+	require.Contains(t, charts(first)[throughputChart], "river-sqlite-jobs&gt; †")
+	require.Contains(t, strings.Join(strings.Fields(headline(runs)), " "), "5,000 (measured in a separate run).")
+
+	again.Seconds = 2
+	_, err = runs.Merge(again)
+	require.ErrorContains(t, err, "must be the same")
 }
 
 func TestNumber(t *testing.T) {
@@ -100,17 +166,20 @@ func TestWriteDocs(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(root, "README.md"), nil, 0o600))
 	r := madeUpRun()
 	r.Machine = "abacus, commit 0123abcd"
-	require.ErrorContains(t, WriteDocs(root, r), "README.md lacks the lines")
+	runs := results.Runs{r, madeUpSlowRun(), madeUpTargets(results.Queue)}
+	require.ErrorContains(t, WriteDocs(root, runs), "README.md lacks the lines")
 
 	require.NoError(t, os.WriteFile(filepath.Join(root, "README.md"), []byte(page), 0o600))
-	require.NoError(t, WriteDocs(root, r))
-	require.Regexp(t, `^before\n<!--.*\n\n!\[.*\]\(docs/peers/throughput.svg\)\n\n<!--.*\nafter\n$`, read("README.md"))
+	require.NoError(t, WriteDocs(root, runs))
+	require.Regexp(t, `^before\n<!--.*\n\n(?s:.*)!\[.*\]\(docs/peers/throughput.svg\)\n\n<!--.*\nafter\n$`, read("README.md"))
 	require.Contains(t, read("bench/README.md"), "(../docs/peers/memory.svg)")
 	require.Contains(t, read("docs/performance.md"), "(peers/throughput.svg)")
 	require.Contains(t, read("docs/performance.md"), "| **<bourse-amqp>** | – | 60,000 | 25.0 | 2.00 | 10.0 | 2.00 | 10.0 |")
-	for _, forContributors := range []string{"missed", "0123abcd", "W2"} {
-		require.Contains(t, read("bench/README.md"), forContributors)
-		require.NotContains(t, read("docs/performance.md"), forContributors)
+	require.Contains(t, read("docs/performance.md"), "(peers/throughput-slow-disk.svg)")
+	require.Contains(t, read("docs/performance.md"), "| 12.0 jobs per F (4,000/s) | – |\n")
+	for _, internal := range []string{"missed", "0123abcd", "W2", "Target"} {
+		require.Contains(t, read("bench/README.md"), internal)
+		require.NotContains(t, read("docs/performance.md"), internal)
 	}
 	saved, err := results.Load(filepath.Join(root, ResultsFile))
 	require.NoError(t, err)
@@ -124,10 +193,13 @@ func TestWriteDocs(t *testing.T) {
 	for _, s := range r.Systems {
 		delete(s.Samples, results.Backlog)
 	}
-	require.NoError(t, WriteDocs(root, r))
+	require.NoError(t, WriteDocs(root, runs))
 	require.NoFileExists(t, filepath.Join(root, "docs", "peers", "memory.svg"))
 	require.NotContains(t, read("bench/README.md"), "memory.svg")
 
+	another := madeUpSlowRun()
+	another.Delays.Disk = results.Overlap
+	require.ErrorContains(t, WriteDocs(root, append(runs, another)), "leave out")
 	r.Systems[0].Failed = "lost a message"
-	require.ErrorContains(t, WriteDocs(root, r), "bourse-amqp has failed")
+	require.ErrorContains(t, WriteDocs(root, runs), "bourse-amqp has failed")
 }

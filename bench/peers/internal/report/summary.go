@@ -1,24 +1,20 @@
 package report
 
-import (
-	"fmt"
-	"strings"
-
-	"github.com/boursemq/bourse/bench/peers/internal/results"
-)
+import "github.com/boursemq/bourse/bench/peers/internal/results"
 
 // summary returns the part of the report that the manual shows. It has one figure for each thing that a user asks about, and leaves
 // targets, commits and the names of workloads to the full report.
-func summary(r *results.Run, charts map[string]string) string {
-	w := &writer{run: r, charts: charts, chartPath: chartDir}
-	machine, _, _ := strings.Cut(r.Machine, ", commit ")
-	w.table([][]string{
-		{"Machine", machine},
-		{"Command", fmt.Sprintf("`%s` in bench/peers", r.Command)},
-		{"Rounds", fmt.Sprintf("%d of %s s; results are medians", r.Rounds, exact(r.Seconds))},
-	}, "", "")
-	w.summaryOfThroughput()
-	w.summaryOfFailover()
+func summary(runs results.Runs) string {
+	w := &writer{chartPath: chartDir}
+	for _, r := range runs.Comparisons() {
+		w.begin(r)
+		w.heading("The run")
+		w.method(forUsers)
+		w.summaryOfThroughput()
+		w.summaryOfJobs()
+		w.summaryOfFailover()
+	}
+	w.waits(runs.Targets(), forUsers)
 	return w.String()
 }
 
@@ -35,8 +31,25 @@ func (w *writer) summaryOfThroughput() {
 		return
 	}
 	w.chart(throughputChart, throughputAlt)
+	w.chart(slowDiskChart, throughputAlt+", on a slow disk")
 	w.table(rows, "System", "Publish, messages/s", "End to end, messages/s", "CPU per message, µs",
 		"Confirm p50, ms", "Confirm p99, ms", "Delivery p50, ms", "Delivery p99, ms")
+}
+
+func (w *writer) summaryOfJobs() {
+	rows := w.rows(func(s *results.System) []string {
+		return []string{
+			number(s.Median(results.Handlers1, results.Rate)), number(s.Median(results.Handlers8, results.Rate)),
+			number(s.Median(results.Handlers64, results.Rate)),
+			number(s.Median(results.Callers8, results.Mean) * milli), number(s.Median(results.Callers64, results.Mean) * milli),
+		}
+	}, jobWorkloads...)
+	if !w.section(rows, "Busy publishers") {
+		return
+	}
+	w.paragraph("Callers enqueue as fast as they can. The first three figures are the jobs per second of handlers that do nothing, " +
+		"beside 64 callers, or 512 for 64 handlers. The last two are the mean time of a call, with as many handlers as callers.")
+	w.table(rows, "System", "1 handler, jobs/s", "8 handlers, jobs/s", "64 handlers, jobs/s", "8 callers, ms", "64 callers, ms")
 }
 
 func (w *writer) summaryOfFailover() {

@@ -23,6 +23,11 @@ var contests = []contest{
 	{"W1", results.W1, results.Rate, 1, "messages/s", true},
 	{"W2", results.W2, results.Rate, 1, "messages/s", true},
 	{"W3", results.W3, results.Rate, 1, "messages/s", true},
+	{"handlers1", results.Handlers1, results.Rate, 1, "jobs/s", true},
+	{"handlers8", results.Handlers8, results.Rate, 1, "jobs/s", true},
+	{"handlers64", results.Handlers64, results.Rate, 1, "jobs/s", true},
+	{"callers8", results.Callers8, results.Mean, milli, "ms", false},
+	{"callers64", results.Callers64, results.Mean, milli, "ms", false},
 	{"CPU per message of W2", results.W2, results.CPU, micro, "µs", false},
 	{"server CPU per message of W2", results.W2, results.ServerCPU, micro, "µs", false},
 	{"W4 p50", results.W4, results.P50, milli, "ms", false},
@@ -70,14 +75,14 @@ func (w *writer) wins() {
 		}
 		for _, name := range peer.Beside {
 			if counterpart := w.run.System(name); len(wins[counterpart]) > 0 {
-				rows = append(rows, []string{peer.Title, counterpart.Title, strings.Join(wins[counterpart], "; ")})
+				rows = append(rows, []string{peer.Label(), counterpart.Label(), strings.Join(wins[counterpart], "; ")})
 			}
 		}
 	}
 	if !compared {
 		return
 	}
-	w.paragraph("### Where a peer wins")
+	w.heading("Where a peer wins")
 	w.paragraph("Each peer is compared with the set-up of bourse that is most like it: a server with a server, a cluster with a cluster. "+
 		"A win is a median that is better by more than %.0f %%, in a figure that both have in this run. Peak memory is not compared, "+
 		"since not every system reaches the same backlog.", (margin-1)*100)

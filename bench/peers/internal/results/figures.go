@@ -8,6 +8,9 @@ type Metric func(Sample) float64
 // Rate is the throughput in messages per second.
 func Rate(s Sample) float64 { return over(float64(s.Messages), s.Seconds) }
 
+// PublishRate is the throughput of the publishers, in a workload whose handlers may fall behind.
+func PublishRate(s Sample) float64 { return over(float64(s.Published), s.Seconds) }
+
 // Seconds is the duration of the sample.
 func Seconds(s Sample) float64 { return s.Seconds }
 
@@ -16,6 +19,9 @@ func CPU(s Sample) float64 { return over(s.ClientCPU+s.ServerCPU, float64(s.Mess
 
 // ServerCPU is the CPU seconds per message of the servers alone.
 func ServerCPU(s Sample) float64 { return over(s.ServerCPU, float64(s.Messages)) }
+
+// Mean is the mean latency in seconds.
+func Mean(s Sample) float64 { return s.latency().Mean }
 
 // P50 is the median latency in seconds.
 func P50(s Sample) float64 { return s.latency().P50 }

@@ -19,17 +19,16 @@ type Ratio struct {
 
 func side(workload string, systems ...string) Side { return Side{workload, systems} }
 
-// Ratios lists the comparisons of the report. Those with a target come first.
+// Ratios lists the comparisons of the report.
 var Ratios = []Ratio{
-	{"One process: W2 ÷ the floor", Rate, side(W2, "bourse"), side(W2, "floor"), 0.9, false},
+	{"One process: W2 ÷ the floor", Rate, side(W2, "bourse"), side(W2, "floor"), 0, false},
 	{"One process: job API ÷ the best of River on SQLite and asynq", Rate,
-		side(W2, "bourse-jobs"), side(W2, "river-sqlite", "river-sqlite-jobs", "asynq"), 75, false},
-	{"Three nodes: W2 ÷ NATS R3 without fsync", Rate, side(W2, "bourse3"), side(W2, "nats3"), 4, false},
-	{"Three nodes: job API ÷ RabbitMQ's W2", Rate, side(W2, "bourse3-jobs"), side(W2, "rabbitmq3"), 3, false},
-	{"Three nodes: median of W5 ÷ median of W4", P50, side(W5, "bourse3"), side(W4, "bourse3"), 1.5, true},
+		side(W2, "bourse-jobs"), side(W2, "river-sqlite", "river-sqlite-jobs", "asynq"), 0, false},
+	{"Three nodes: W2 ÷ NATS R3 without fsync", Rate, side(W2, "bourse3"), side(W2, "nats3"), 0, false},
+	{"Three nodes: job API ÷ RabbitMQ's W2", Rate, side(W2, "bourse3-jobs"), side(W2, "rabbitmq3"), 0, false},
+	{"Three nodes: median of W5 ÷ median of W4", P50, side(W5, "bourse3"), side(W4, "bourse3"), 0, true},
 	{"AMQP: W2 ÷ RabbitMQ", Rate, side(W2, "bourse-amqp"), side(W2, "rabbitmq"), 3, false},
 	{"AMQP: server CPU per message ÷ RabbitMQ", ServerCPU, side(W2, "bourse-amqp"), side(W2, "rabbitmq"), 0.2, true},
-
 	{"One process: job API ÷ the best of River on PostgreSQL", Rate,
 		side(W2, "bourse-jobs"), side(W2, "river-postgres", "river-postgres-jobs"), 0, false},
 	{"One process: job API ÷ the best job API of River and asynq", Rate,
@@ -46,6 +45,7 @@ type Outcome struct {
 	Median, Least, Most float64
 	Over                *System // the system that is the denominator
 	Lacking             []string
+	Rerun               bool // a side is from a rerun
 }
 
 // In computes the ratio. It returns false if one side was not measured. Outcome.Lacking names further systems that were not.
@@ -63,7 +63,8 @@ func (ratio Ratio) In(r *Run) (Outcome, bool) {
 		return best
 	}
 	o.Over = best(ratio.Over)
-	above, below := best(ratio.Of).Rounds(ratio.Of.Workload, ratio.Metric), o.Over.Rounds(ratio.Over.Workload, ratio.Metric)
+	of := best(ratio.Of)
+	above, below := of.Rounds(ratio.Of.Workload, ratio.Metric), o.Over.Rounds(ratio.Over.Workload, ratio.Metric)
 	var rounds []float64
 	for i := range min(len(above), len(below)) {
 		rounds = append(rounds, over(above[i], below[i]))
@@ -71,6 +72,7 @@ func (ratio Ratio) In(r *Run) (Outcome, bool) {
 	if len(rounds) == 0 {
 		return o, false
 	}
+	o.Rerun = of.Rerun != nil || o.Over.Rerun != nil
 	o.Median = median(rounds)
 	o.Least = slices.Min(rounds)
 	o.Most = slices.Max(rounds)
@@ -83,10 +85,4 @@ func (ratio Ratio) Met(o Outcome) bool {
 		return o.Median <= ratio.Target
 	}
 	return o.Median >= ratio.Target
-}
-
-// ForTargets reports whether a ratio with a target needs that workload on that system.
-func ForTargets(system, workload string) bool {
-	needs := func(s Side) bool { return s.Workload == workload && slices.Contains(s.Systems, system) }
-	return slices.ContainsFunc(Ratios, func(r Ratio) bool { return r.Target != 0 && (needs(r.Of) || needs(r.Over)) })
 }

@@ -2,37 +2,64 @@
 package results
 
 import (
-	"encoding/json"
-	"fmt"
-	"os"
 	"slices"
+	"time"
 )
 
 // The names of the workloads.
 const (
-	W1       = "W1"
-	W2       = "W2"
-	W3       = "W3"
-	W4       = "W4"
-	W5       = "W5"
-	Backlog  = "backlog"
-	Failover = "failover"
-	Idle     = "idle"
+	W1         = "W1"
+	W2         = "W2"
+	W3         = "W3"
+	W4         = "W4"
+	W4Leader   = "W4-leader"
+	W5         = "W5"
+	Handlers1  = "handlers1"
+	Handlers8  = "handlers8"
+	Handlers64 = "handlers64"
+	Callers8   = "callers8"
+	Callers64  = "callers64"
+	Backlog    = "backlog"
+	Failover   = "failover"
+	Idle       = "idle"
 )
 
-// Run is the outcome of one command.
+// Run holds the measurements with one set of delays.
 type Run struct {
-	Date    string   `json:"date"`
-	Command string   `json:"command"`
-	Machine string   `json:"machine"` // hardware, Go version and commit
-	Rounds  int      `json:"rounds"`
-	Seconds float64  `json:"seconds"` // of a round
-	Backlog int      `json:"backlog"` // messages that the workload backlog aims at
-	Limit   float64  `json:"limit"`   // seconds for filling it
+	Origin
+	Delays  Delays   `json:"delays,omitzero"`
+	Targets bool     `json:"targets,omitempty"` // it has only what the table of Waits needs
+	Rounds  int      `json:"rounds"`            // the most that were planned; System.Samples has the actual numbers
+	Seconds float64  `json:"seconds"`           // of a round
+	Backlog int      `json:"backlog"`           // messages that the workload backlog aims at
+	Limit   float64  `json:"limit"`             // seconds for filling it
 	Systems []System `json:"systems"`
 
-	Interrupted bool `json:"interrupted,omitempty"` // some systems have fewer rounds than planned, or none
+	Interrupted bool `json:"interrupted,omitempty"` // some systems have fewer rounds than planned
 }
+
+// Origin says which command has measured something.
+type Origin struct {
+	Date    string `json:"date"`
+	Command string `json:"command"`
+	Machine string `json:"machine"` // hardware, Go version and commit
+}
+
+// Delays makes the machine slower than it is.
+type Delays struct {
+	Fsync time.Duration `json:"fsyncNanoseconds,omitempty"` // added to each fsync of every system
+	Disk  DiskModel     `json:"disk,omitempty"`             // "" without Fsync
+	Hop   time.Duration `json:"hopNanoseconds,omitempty"`   // added to each network hop of bourse, but not of its peers
+}
+
+// DiskModel says what a slow disk does with concurrent fsyncs.
+type DiskModel string
+
+// The models. Each node has a disk of its own, even if it shares its process with other nodes.
+const (
+	Queue   DiskModel = "queue"   // the delays on one disk follow each other
+	Overlap DiskModel = "overlap" // they run at the same time
+)
 
 // Role says whether a system is the floor, bourse or a peer.
 type Role string
@@ -63,6 +90,7 @@ type System struct {
 	Version string              `json:"version,omitempty"`
 	Skipped string              `json:"skipped,omitempty"` // why it did not run
 	Failed  string              `json:"failed,omitempty"`  // the error that ended its rounds
+	Rerun   *Origin             `json:"rerun,omitempty"`   // it was measured by another command than the rest of its run; see Merge
 	Samples map[string][]Sample `json:"samples,omitempty"` // by workload, one for each round
 }
 
@@ -72,16 +100,19 @@ type Sample struct {
 	Seconds   float64  `json:"seconds"`             // in the workload failover: from the kill to the next confirm
 	ClientCPU float64  `json:"clientCPU,omitempty"` // of the benchmark's process, which includes an embedded system
 	ServerCPU float64  `json:"serverCPU,omitempty"` // of all other processes
+	Published int      `json:"published,omitempty"` // in the workloads handlersN and callersN, where Messages counts the handled ones
+	Fsyncs    int64    `json:"fsyncs,omitempty"`    // that were delayed, including those of the clean-up
 	Latency   *Latency `json:"latency,omitempty"`
 	Memory    []Point  `json:"memory,omitempty"`
 	Drain     *Sample  `json:"drain,omitempty"` // the second phase of the workload backlog
 }
 
-// Latency holds percentiles, in seconds.
+// Latency holds percentiles and the mean, in seconds.
 type Latency struct {
 	P50  float64 `json:"p50"`
 	P99  float64 `json:"p99"`
 	P999 float64 `json:"p999"`
+	Mean float64 `json:"mean,omitempty"`
 }
 
 // Point is the memory of a server that holds Count messages or connections.
@@ -90,34 +121,9 @@ type Point struct {
 	Bytes int64 `json:"bytes"`
 }
 
-// Load reads a file that Save has written.
-func Load(path string) (*Run, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	var r Run
-	if err := json.Unmarshal(text, &r); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	if r.Rounds < 1 || !r.Measured() {
-		return nil, fmt.Errorf("%s holds no results of a run", path)
-	}
-	return &r, nil
-}
-
 // Measured reports whether the run has any sample.
 func (r *Run) Measured() bool {
 	return slices.ContainsFunc(r.Systems, func(s System) bool { return len(s.Samples) > 0 })
-}
-
-// Save writes the run as JSON.
-func (r *Run) Save(path string) error {
-	text, err := json.MarshalIndent(r, "", "\t")
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(path, append(text, '\n'), 0o644)
 }
 
 // System returns the system of that name, or nil.
@@ -126,4 +132,15 @@ func (r *Run) System(name string) *System {
 		return &r.Systems[i]
 	}
 	return nil
+}
+
+// RerunMark follows the title of a system that has a Rerun, and of a figure that is derived from one.
+const RerunMark = " †"
+
+// Label returns the title for tables and charts.
+func (s *System) Label() string {
+	if s.Rerun != nil {
+		return s.Title + RerunMark
+	}
+	return s.Title
 }

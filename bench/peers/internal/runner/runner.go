@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/bench"
+	"github.com/boursemq/bourse/bench/peers/internal/delay"
 	"github.com/boursemq/bourse/bench/peers/internal/report"
 	"github.com/boursemq/bourse/bench/peers/internal/results"
 	"github.com/boursemq/bourse/bench/peers/internal/system"
@@ -25,12 +26,16 @@ import (
 // Plan says what to measure.
 type Plan struct {
 	Selects  func(system, workload string) bool
+	Repeats  func(system, workload string) bool // limits the rounds after the first; nil: they run all that is selected
 	Rounds   int
+	Delays   results.Delays
 	Options  workload.Options
 	Dir      string // the parent of the data directories; default: the temporary directory
 	Programs system.Programs
 	Profiles string    // an absolute directory for CPU profiles; "": none are taken
 	Log      io.Writer // for progress
+	// Checkpoint, unless it is nil, gets the results so far whenever a set-up has stopped, marked as interrupted. So a crash loses little.
+	Checkpoint func(*results.Run)
 }
 
 // task is a workload on a system.
@@ -55,8 +60,8 @@ func (p Plan) tasks(setup *system.Setup) (tasks []task) {
 // end. The results are never nil, and hold what was measured until an error or the end of ctx.
 func (p Plan) Run(ctx context.Context) (*results.Run, error) {
 	r := &results.Run{
-		Date: time.Now().UTC().Format(time.DateOnly), Rounds: p.Rounds, Seconds: p.Options.Duration.Seconds(),
-		Backlog: p.Options.Backlog, Limit: p.Options.Limit.Seconds(),
+		Origin: results.Origin{Date: time.Now().UTC().Format(time.DateOnly)}, Delays: p.Delays,
+		Rounds: p.Rounds, Seconds: p.Options.Duration.Seconds(), Backlog: p.Options.Backlog, Limit: p.Options.Limit.Seconds(),
 	}
 	for _, setup := range system.Catalog {
 		for _, row := range setup.Rows {
@@ -68,12 +73,10 @@ func (p Plan) Run(ctx context.Context) (*results.Run, error) {
 	if len(r.Systems) == 0 {
 		return r, errors.New("none of the selected systems runs a selected workload")
 	}
+	// The first round is complete before anything is repeated, so a run that is interrupted after it still has every figure.
 	var errs []error
-	for round := 1; round <= p.Rounds; round++ {
-		for _, setup := range system.Catalog {
-			tasks := slices.DeleteFunc(p.tasks(setup), func(t task) bool { return t.workload.Alone })
-			errs = append(errs, p.visit(ctx, r, setup, round, tasks))
-		}
+	for _, setup := range system.Catalog {
+		errs = append(errs, p.visit(ctx, r, setup, 1, p.roundOf(setup, 1)))
 	}
 	for _, setup := range system.Catalog {
 		for _, t := range p.tasks(setup) {
@@ -82,11 +85,38 @@ func (p Plan) Run(ctx context.Context) (*results.Run, error) {
 			}
 		}
 	}
-	r.Interrupted = ctx.Err() != nil
-	if r.Interrupted {
+	for round := 2; round <= p.Rounds; round++ {
+		for _, setup := range system.Catalog {
+			errs = append(errs, p.visit(ctx, r, setup, round, p.roundOf(setup, round)))
+		}
+	}
+	if ctx.Err() != nil {
+		r = p.interrupted(r)
 		errs = append(errs, fmt.Errorf("the run was interrupted: %w", ctx.Err()))
 	}
 	return r, errors.Join(errs...)
+}
+
+// roundOf returns the tasks of a round.
+func (p Plan) roundOf(setup *system.Setup, round int) []task {
+	return slices.DeleteFunc(p.tasks(setup), func(t task) bool {
+		return t.workload.Alone || round > 1 && p.Repeats != nil && !p.Repeats(t.row.Name, t.workload.Name)
+	})
+}
+
+// interrupted returns r as it stands if it ends now: a system that lacks a workload has failed. The result shares its samples with r.
+func (p Plan) interrupted(r *results.Run) *results.Run {
+	ended := *r
+	ended.Interrupted = true
+	ended.Systems = slices.Clone(r.Systems)
+	for _, setup := range system.Catalog {
+		for _, t := range p.tasks(setup) {
+			if s := ended.System(t.row.Name); len(s.Samples[t.workload.Name]) == 0 && s.Skipped == "" && s.Failed == "" {
+				s.Failed = "the run was interrupted before " + t.workload.Name
+			}
+		}
+	}
+	return &ended
 }
 
 // Machine describes the machine, and the disk that the plan uses.
@@ -109,8 +139,13 @@ func (p Plan) visit(ctx context.Context, r *results.Run, setup *system.Setup, ro
 	if first.Skipped != "" || first.Failed != "" {
 		return nil
 	}
-	running, err := setup.Start(ctx, system.Env{Dir: p.Dir, Programs: p.Programs, Round: p.Options.Duration})
+	if p.Checkpoint != nil {
+		defer func() { p.Checkpoint(p.interrupted(r)) }()
+	}
+	start := time.Now()
+	running, err := setup.Start(ctx, system.Env{Dir: p.Dir, Programs: p.Programs, Round: p.Options.Duration, Delays: p.Delays})
 	if err == nil {
+		fmt.Fprintf(p.Log, "%s has started in %.1f s\n", first.Name, time.Since(start).Seconds())
 		err = p.measureAll(ctx, r, running, round, tasks)
 		err = errors.Join(err, running.Close())
 	}
@@ -166,7 +201,7 @@ func warmUp(ctx context.Context, target workload.Target, o workload.Options) err
 	if err := w.Prepare(ctx, target); err != nil {
 		return err
 	}
-	o.Duration /= 4
+	o.Duration = min(o.Duration/4, 200*time.Millisecond)
 	_, err := w.Run(ctx, target, o)
 	return err
 }
@@ -184,5 +219,38 @@ func (p Plan) measure(ctx context.Context, running *system.Running, t task, roun
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
-	return t.workload.Run(ctx, target, p.Options)
+	before, err := delay.Fsyncs()
+	if err != nil {
+		return s, err
+	}
+	s, err = t.workload.Run(ctx, target, p.Options)
+	if err != nil {
+		return s, err
+	}
+	after, err := delay.Fsyncs()
+	if err != nil {
+		return s, err
+	}
+	s.Fsyncs = after - before
+	return s, checkDelays(p.Delays, t, s)
+}
+
+// checkDelays fails if a sample cannot have been measured with the delays. A system might bypass fsync, for example with O_DSYNC.
+func checkDelays(d results.Delays, t task, s results.Sample) error {
+	var least time.Duration // for a confirm, and for a delivery
+	if d.Fsync > 0 && t.row.Durable() && t.workload.Name != results.Idle {
+		if s.Fsyncs == 0 {
+			return fmt.Errorf("%s: the system has called neither fsync nor fdatasync, so the delay does not apply to it", t.workload.Name)
+		}
+		least = d.Fsync
+	}
+	if t.row.Role == results.Bourse && (t.row.Nodes > 1 || !t.row.Embedded) {
+		least = max(least, 2*d.Hop)
+	}
+	// A peer may deliver a message before it is durable.
+	bounded := s.Latency != nil && (t.workload.Name != results.W5 || t.row.Role != results.Peer)
+	if bounded && s.Latency.P50 < least.Seconds() {
+		return fmt.Errorf("%s: the median latency is %.3f ms, but the delays alone take %v", t.workload.Name, s.Latency.P50*1e3, least)
+	}
+	return nil
 }

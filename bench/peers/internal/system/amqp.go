@@ -98,9 +98,9 @@ func (c *amqpClient) Stream(ctx context.Context, queue int, next func([]byte) []
 		func(confirm *amqp091.DeferredConfirmation) error { return awaitAMQP(ctx, confirm) })
 }
 
-func (c *amqpClient) Consume(_ context.Context, n int, _ workload.Style, handle func([]byte)) (func() error, error) {
+func (c *amqpClient) Consume(_ context.Context, use workload.Consumers, handle func([]byte)) (func() error, error) {
 	const tag = "bench"
-	return startEach(n, func(queue int) (func() error, error) {
+	return startEach(use.Queues, func(queue int) (func() error, error) {
 		var deliveries <-chan amqp091.Delivery
 		ch, err := c.open(func(ch *amqp091.Channel) (err error) {
 			err = ch.Qos(workload.InFlight, 0, false)

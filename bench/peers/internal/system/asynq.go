@@ -65,10 +65,10 @@ func (c *asynqClient) Stream(context.Context, int, func([]byte) []byte) error {
 }
 
 // Consume starts a server for each queue, because a server fetches one task at a time.
-func (c *asynqClient) Consume(_ context.Context, n int, _ workload.Style, handle func([]byte)) (func() error, error) {
-	return startEach(n, func(queue int) (func() error, error) {
+func (c *asynqClient) Consume(_ context.Context, use workload.Consumers, handle func([]byte)) (func() error, error) {
+	return startEach(use.Queues, func(queue int) (func() error, error) {
 		server := asynq.NewServer(c.redis, asynq.Config{
-			Concurrency: workload.Workers, Queues: map[string]int{queueNames[queue]: 1}, TaskCheckInterval: asynqPoll,
+			Concurrency: use.Handlers, Queues: map[string]int{queueNames[queue]: 1}, TaskCheckInterval: asynqPoll,
 			LogLevel: asynq.ErrorLevel,
 		})
 		handler := asynq.HandlerFunc(func(_ context.Context, t *asynq.Task) error { handle(t.Payload()); return nil })

@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
-	"path/filepath"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/bench/peers/internal/process"
@@ -13,9 +11,14 @@ import (
 	"github.com/boursemq/bourse/replicate"
 )
 
-// startEmbedded opens a broker in this process, with as much preallocated log as the floor has.
+// startEmbedded opens a broker in this process, with default options.
 func startEmbedded(ctx context.Context, r *Running) (client, error) {
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: filepath.Join(r.group.Dir, "data"), Preallocate: r.env.logBytes()})
+	return newBourseClient(r, 1, func(int) (*bourse.Broker, error) { return node{Dir: nodeDir(r.group.Dir, 0)}.open(ctx) })
+}
+
+// startPreallocated opens a broker in this process, with as much preallocated log as the floor has.
+func startPreallocated(ctx context.Context, r *Running) (client, error) {
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: nodeDir(r.group.Dir, 0), Preallocate: r.env.logBytes()})
 	if err != nil {
 		return nil, err
 	}
@@ -36,24 +39,32 @@ type node struct {
 	Dir     string
 	ID      uint64
 	Members map[uint64]string
+	Listen  string // differs from the address in Members if a relay is in between
 	Secret  string // of the cluster and of its clients; "": no TLS
 }
 
 // newNodes returns the nodes of a cluster, or a single process if n is 1.
-func newNodes(dir string, n int, secret string) (nodes []node, _ error) {
+func (r *Running) newNodes(n int, secret string) (nodes []node, _ error) {
+	if n == 1 {
+		return []node{{Dir: nodeDir(r.group.Dir, 0), ID: 1, Secret: secret}}, nil
+	}
 	ports, err := process.Ports(n)
 	if err != nil {
 		return nil, err
 	}
-	var members map[uint64]string
-	if n > 1 {
-		members = map[uint64]string{}
-		for i, port := range ports {
-			members[uint64(i+1)] = process.Address(port)
-		}
+	var listen []string
+	for _, port := range ports {
+		listen = append(listen, process.Address(port))
 	}
-	for i := range n {
-		nodes = append(nodes, node{filepath.Join(dir, fmt.Sprint("node", i+1)), uint64(i + 1), members, secret})
+	addresses, err := r.delays.oneHopFrom(listen)
+	if err != nil {
+		return nil, err
+	}
+	members := map[uint64]string{}
+	for i, address := range addresses {
+		id := uint64(i + 1)
+		members[id] = address
+		nodes = append(nodes, node{Dir: nodeDir(r.group.Dir, i), ID: id, Members: members, Listen: listen[i], Secret: secret})
 	}
 	return nodes, nil
 }
@@ -63,7 +74,8 @@ func (n node) open(ctx context.Context) (*bourse.Broker, error) {
 		return bourse.NewBroker(ctx, bourse.Options{Dir: n.Dir})
 	}
 	engine, err := replicate.Start(replicate.Config{
-		Dir: n.Dir, NodeID: n.ID, RaftAddress: n.Members[n.ID], Members: n.Members, Secret: n.Secret, InsecureLoopback: n.Secret == "",
+		Dir: n.Dir, NodeID: n.ID, RaftAddress: n.Members[n.ID], Listen: n.Listen, Members: n.Members,
+		Secret: n.Secret, InsecureLoopback: n.Secret == "",
 		KeepLeaders: true, // otherwise a client could end up at the leader in the middle of a round
 	})
 	if err != nil {
@@ -74,7 +86,7 @@ func (n node) open(ctx context.Context) (*bourse.Broker, error) {
 
 // startEmbeddedCluster opens three nodes in this process.
 func startEmbeddedCluster(ctx context.Context, r *Running) (client, error) {
-	nodes, err := newNodes(r.group.Dir, 3, "")
+	nodes, err := r.newNodes(3, "")
 	if err != nil {
 		return nil, err
 	}

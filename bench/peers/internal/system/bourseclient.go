@@ -52,6 +52,22 @@ func (c *bourseClient) Publish(ctx context.Context, queue int, body []byte) erro
 	return err
 }
 
+func (c *bourseClient) PublishAtLeader(ctx context.Context, queue int, body []byte) error {
+	_, err := c.brokers[c.leaders[queue]].Enqueue(ctx, queueNames[queue], bourse.Message{Body: body})
+	return err
+}
+
+func (c *bourseClient) CheckLeader() error {
+	if len(c.brokers) == 1 {
+		return nil
+	}
+	want := c.leaders[0] + 1
+	if stats, _ := c.brokers[c.leaders[0]].QueueStats(queueNames[0]); int(stats.Leader) != want {
+		return fmt.Errorf("the leader has changed from node %d to node %d during the round", want, stats.Leader)
+	}
+	return nil
+}
+
 func (c *bourseClient) Stream(ctx context.Context, queue int, next func([]byte) []byte) error {
 	b := c.publisher(queue)
 	return stream(next,
@@ -61,19 +77,20 @@ func (c *bourseClient) Stream(ctx context.Context, queue int, next func([]byte) 
 		func(confirm *bourse.Confirm) error { return confirm.Wait(ctx) })
 }
 
-func (c *bourseClient) Consume(ctx context.Context, n int, style workload.Style, handle func([]byte)) (func() error, error) {
-	return startEach(n, func(queue int) (func() error, error) {
-		if style == workload.Jobs {
-			return work(ctx, c.consumer(queue), queueNames[queue], handle)
+func (c *bourseClient) Consume(ctx context.Context, use workload.Consumers, handle func([]byte)) (func() error, error) {
+	return startEach(use.Queues, func(queue int) (func() error, error) {
+		if use.Style == workload.Jobs {
+			opts := bourse.WorkOptions{Concurrency: use.Handlers, AutoPrefetch: use.AutoPrefetch}
+			return work(ctx, c.consumer(queue), queueNames[queue], opts, handle)
 		}
 		return subscribe(ctx, c.consumer(queue), queueNames[queue], handle)
 	})
 }
 
-func work(ctx context.Context, b *bourse.Broker, queue string, handle func([]byte)) (stop func() error, _ error) {
+func work(ctx context.Context, b *bourse.Broker, queue string, opts bourse.WorkOptions, handle func([]byte)) (stop func() error, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	handler := func(_ context.Context, d *bourse.Delivery) error { handle(d.Body); return nil }
-	w, err := b.StartWork(ctx, queue, handler, bourse.WorkOptions{Concurrency: workload.Workers})
+	w, err := b.StartWork(ctx, queue, handler, opts)
 	if err != nil {
 		cancel()
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/bench/peers/internal/delay"
 	"github.com/boursemq/bourse/bench/peers/internal/process"
 	"github.com/boursemq/bourse/remote"
 )
@@ -33,8 +34,10 @@ type child struct {
 	out *bufio.Scanner
 }
 
-// ServeIfChild runs a server and never returns, if this process was started as one. main and TestMain must call it first.
+// ServeIfChild runs a server or a helper of package delay and never returns, if this process was started as one. main and TestMain must
+// call it first.
 func ServeIfChild() {
+	delay.ServeIfChild()
 	config := os.Getenv(childVariable)
 	if config == "" {
 		return
@@ -115,9 +118,9 @@ func (r *Running) Profile(prefix string) (stop func() error, _ error) {
 	return func() error { return errors.Join(own(), tell(func(int) string { return "" })) }, err
 }
 
-// startChildren starts n servers, which are a cluster unless n is 1, and returns their addresses.
+// startChildren starts n servers, which are a cluster unless n is 1, and returns the addresses for their clients.
 func (r *Running) startChildren(ctx context.Context, n int, secret string, speakAMQP bool) (addresses []string, _ error) {
-	nodes, err := newNodes(r.group.Dir, n, secret)
+	nodes, err := r.newNodes(n, secret)
 	if err != nil {
 		return nil, err
 	}
@@ -140,10 +143,13 @@ func (r *Running) startChildren(ctx context.Context, n int, secret string, speak
 		}
 		return nil
 	})
-	for err == nil && len(addresses) < n {
+	if err != nil {
+		return nil, err
+	}
+	for range n {
 		addresses = append(addresses, <-ready)
 	}
-	return addresses, err
+	return r.delays.oneHopFrom(addresses)
 }
 
 func (r *Running) startChild(c childConfig) error {

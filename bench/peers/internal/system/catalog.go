@@ -20,10 +20,11 @@ const (
 
 // Settings that several rows share.
 const (
-	asyncCalls = "`PublishAsync`, `Next` and `Ack`"
-	jobCalls   = "`Enqueue`, and `Work` without a prefetch"
-	followers  = "publisher and consumer at the two followers; leader balancing is off"
-	amqpCalls  = "durable quorum queues, persistent messages, publisher confirms, an ack for each message, a connection for each " +
+	asyncCalls    = "`PublishAsync`, `Next` and `Ack`"
+	jobCalls      = "`Enqueue`, and `Work` without a prefetch"
+	prefetchCalls = "`Enqueue`, and `Work` with `AutoPrefetch`"
+	followers     = "publisher and consumer at the two followers; leader balancing is off"
+	amqpCalls     = "durable quorum queues, persistent messages, publisher confirms, an ack for each message, a connection for each " +
 		"publisher and consumer, no TLS"
 	natsCalls = "file storage, a work-queue stream and a durable pull consumer for each queue, `PublishAsync`, `Consume`, an ack for " +
 		"each message, `MaxAckPending` 20,000, no TLS"
@@ -40,6 +41,8 @@ var (
 var (
 	throughputs = []string{results.W1, results.W2, results.W3}
 	latencies   = []string{results.W4, results.W5}
+	fewHandlers = []string{results.Handlers1, results.Handlers8, results.Handlers64}
+	callers     = []string{results.Callers8, results.Callers64}
 )
 
 // row returns a row in the style Async that runs W1 to W5, and more.
@@ -49,6 +52,9 @@ func row(role results.Role, nodes int, name, title, confirm, settings string, mo
 		Workloads: slices.Concat(throughputs, latencies, more),
 	}
 }
+
+// Durable reports whether a confirm waits for an fsync.
+func (r Row) Durable() bool { return r.Confirm != written && r.Confirm != writtenMajority }
 
 func (r Row) embedded() Row {
 	r.Embedded = true
@@ -62,6 +68,7 @@ func (r Row) beside(names ...string) Row {
 
 func (r Row) asJobs() Row {
 	r.Style = workload.Jobs
+	r.Workloads = slices.Concat(r.Workloads, fewHandlers, callers)
 	return r
 }
 
@@ -77,11 +84,21 @@ func (r Row) jobTwin(settings string) Row {
 	return r.asJobs()
 }
 
+// jobRows returns the rows for bourse's job API, without a prefetch and with the automatic one. Publishing is the same in both.
+func jobRows(r Row) []Row {
+	prefetch := r.jobTwin(r.Settings + "; " + prefetchCalls)
+	prefetch.Name = r.Name + "-prefetch"
+	prefetch.Title += ", auto prefetch"
+	prefetch.AutoPrefetch = true
+	prefetch.Workloads = slices.Concat([]string{results.W2}, fewHandlers)
+	return []Row{r.jobTwin(r.Settings + "; " + jobCalls), prefetch}
+}
+
 // bourseRows returns the rows for the asynchronous calls and for the job API.
 func bourseRows(r Row) []Row {
-	jobs := r.jobTwin(r.Settings + "; " + jobCalls)
+	jobs := jobRows(r)
 	r.Settings += "; " + asyncCalls
-	return []Row{r, jobs}
+	return append([]Row{r}, jobs...)
 }
 
 // riverRows returns the rows for batches and for single inserts. A batch has no latency of a single message.
@@ -100,9 +117,11 @@ var Catalog = []*Setup{
 	{start: startFloor, Rows: []Row{
 		row(results.Floor, 1, "floor", "floor", fsynced,
 			"no broker: one preallocated file with group commit, a channel for each confirm, and one to the consumer").embedded()}},
-	{start: startEmbedded, Rows: bourseRows(
+	{start: startPreallocated, Rows: []Row{
 		row(results.Bourse, 1, "bourse", "bourse in process", fsynced,
-			"in the clients' process; `Preallocate` as large as the floor's file", results.Backlog).embedded())},
+			"in the clients' process; `Preallocate` as large as the floor's file; "+asyncCalls, results.Backlog).embedded()}},
+	{start: startEmbedded, Rows: jobRows(
+		row(results.Bourse, 1, "bourse", "bourse in process", fsynced, "in the clients' process, with default options").embedded())},
 	{start: startRiverSQLite, Rows: riverRows(
 		row(results.Peer, 1, "river-sqlite", "River on SQLite", committed,
 			"in the clients' process; WAL mode, `synchronous=FULL`, one connection").embedded().beside("bourse"))},
@@ -133,11 +152,11 @@ var Catalog = []*Setup{
 			natsLeaders+natsCalls, results.Backlog, results.Failover).beside("bourse3-tls")}},
 	{start: startEmbeddedCluster, Rows: bourseRows(
 		row(results.Bourse, 3, "bourse3", "bourse, 3 nodes in 1 process", fsyncedMajority,
-			"all nodes in the clients' process, no TLS; "+followers).embedded())},
+			"all nodes in the clients' process, no TLS; "+followers, results.W4Leader).embedded())},
 	{start: startRabbitMQ(3), server: rabbitServer, Rows: []Row{
 		row(results.Peer, 3, "rabbitmq3", "RabbitMQ, 3 nodes", fsyncedMajority,
 			"clients at the leader; no plugins; "+amqpCalls, results.Backlog, results.Failover).beside("bourse3-tls")}},
 	{start: startServers(3), Rows: bourseRows(
 		row(results.Bourse, 3, "bourse3-tls", "bourse, 3 processes, TLS", fsyncedMajority,
-			"clients of package `remote`, TLS on all connections; "+followers, results.Backlog, results.Failover))},
+			"clients of package `remote`, TLS on all connections; "+followers, results.W4Leader, results.Backlog, results.Failover))},
 }

@@ -4,6 +4,7 @@
 //
 //   - catalog.go: all systems, with their settings and what a confirm means there
 //   - system.go: starting and stopping one of them
+//   - delays.go: its slow disks and its slow network
 //   - programs.go: finding and installing the servers
 //   - stream.go: what the clients share
 //   - floor.go: the floor

@@ -8,8 +8,15 @@ import (
 	"github.com/boursemq/bourse/bench/peers/internal/workload"
 )
 
-// logBytes is the size of the floor's file, and of the log that bourse preallocates beside it: 1 GiB for each second of a round.
-func (e Env) logBytes() int64 { return min(max(int64(e.Round.Seconds()*(1<<30)), 32<<20), 2<<30) }
+// logBytes is the size of the floor's file, and of the log that bourse preallocates beside it: 1 GiB for each second of a round. Both reuse
+// their space, so the size has a limit that keeps the start short. It is lower on a slow disk, where a round writes less.
+func (e Env) logBytes() int64 {
+	most := int64(1 << 30)
+	if e.Delays.Fsync > 0 {
+		most = 256 << 20
+	}
+	return min(max(int64(e.Round.Seconds()*(1<<30)), 32<<20), most)
+}
 
 type floorClient struct {
 	*bench.FloorLog
@@ -44,8 +51,8 @@ func (c *floorClient) Stream(_ context.Context, queue int, next func([]byte) []b
 		func(done <-chan error) error { n++; return <-done })
 }
 
-func (c *floorClient) Consume(_ context.Context, n int, _ workload.Style, handle func([]byte)) (func() error, error) {
-	return startEach(n, func(queue int) (func() error, error) {
+func (c *floorClient) Consume(_ context.Context, use workload.Consumers, handle func([]byte)) (func() error, error) {
+	return startEach(use.Queues, func(queue int) (func() error, error) {
 		stop := c.queues[queue].Consume(workload.InFlight, handle)
 		return func() error { stop(); return nil }, nil
 	})

@@ -62,7 +62,7 @@ func natsConfig(dir, name string, i int, clientPorts, routePorts []int, fsync bo
 		interval = ", sync_interval: always"
 	}
 	config := fmt.Sprintf("server_name: %s\nlisten: %q\njetstream { store_dir: %q%s }\n",
-		name, process.Address(clientPorts[i]), filepath.Join(dir, name), interval)
+		name, process.Address(clientPorts[i]), nodeDir(dir, i), interval)
 	if len(routePorts) == 1 {
 		return config
 	}

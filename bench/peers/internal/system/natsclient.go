@@ -121,8 +121,8 @@ func (c *natsClient) Stream(ctx context.Context, queue int, next func([]byte) []
 		})
 }
 
-func (c *natsClient) Consume(ctx context.Context, n int, _ workload.Style, handle func([]byte)) (func() error, error) {
-	return startEach(n, func(queue int) (func() error, error) {
+func (c *natsClient) Consume(ctx context.Context, use workload.Consumers, handle func([]byte)) (func() error, error) {
+	return startEach(use.Queues, func(queue int) (func() error, error) {
 		var consumer jetstream.Consumer
 		err := c.retry(ctx, "the consumer", func(ctx context.Context) (err error) {
 			consumer, err = c.consumer(queue).Consumer(ctx, queueNames[queue], natsConsumer)

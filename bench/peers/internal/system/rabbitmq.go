@@ -128,8 +128,8 @@ func (c *rabbitCluster) startNode(i, amqpPort, erlangPort int) (*process.Process
 	cmd := exec.Command(c.server.path, "-noinput")
 	cmd.Env = slices.Concat(c.environ, []string{
 		"RABBITMQ_NODENAME=" + c.names[i], "RABBITMQ_DIST_PORT=" + strconv.Itoa(erlangPort), "RABBITMQ_CONFIG_FILE=" + base + ".conf",
-		"RABBITMQ_MNESIA_BASE=" + base, "RABBITMQ_LOG_BASE=" + base, "RABBITMQ_ENABLED_PLUGINS_FILE=" + base + ".plugins",
-		"ERL_CRASH_DUMP=" + base + ".dump",
+		"RABBITMQ_MNESIA_BASE=" + nodeDir(c.group.Dir, i), "RABBITMQ_LOG_BASE=" + base,
+		"RABBITMQ_ENABLED_PLUGINS_FILE=" + base + ".plugins", "ERL_CRASH_DUMP=" + base + ".dump",
 		"RABBITMQ_ALLOW_INPUT=1", // makes the script exec the virtual machine, so that a signal reaches that
 	})
 	return c.group.Start(name, cmd, syscall.SIGKILL)

@@ -101,14 +101,14 @@ func (c *riverClient[Tx]) Stream(ctx context.Context, queue int, next func([]byt
 	}
 }
 
-func (c *riverClient[Tx]) Consume(ctx context.Context, n int, style workload.Style, handle func([]byte)) (func() error, error) {
+func (c *riverClient[Tx]) Consume(ctx context.Context, use workload.Consumers, handle func([]byte)) (func() error, error) {
 	config, workers := riverConfig(), workload.InFlight
-	if style == workload.Jobs {
-		workers = workload.Workers
+	if use.Style == workload.Jobs {
+		workers = use.Handlers
 	}
 	config.Workers = river.NewWorkers()
 	config.Queues = map[string]river.QueueConfig{}
-	for _, name := range queueNames[:n] {
+	for _, name := range queueNames[:use.Queues] {
 		config.Queues[name] = river.QueueConfig{MaxWorkers: workers}
 	}
 	river.AddWorker(config.Workers, river.WorkFunc(func(_ context.Context, job *river.Job[riverArgs]) error {

@@ -25,8 +25,9 @@ type Setup struct {
 // Row is a way to use a Setup. It is what the tables call a system.
 type Row struct {
 	results.About
-	Style     workload.Style
-	Workloads []string
+	Style        workload.Style
+	AutoPrefetch bool
+	Workloads    []string
 }
 
 // Env is where systems run.
@@ -34,6 +35,7 @@ type Env struct {
 	Dir      string        // the parent of the data directories; default: the temporary directory
 	Programs Programs      // where the servers are
 	Round    time.Duration // how long a workload publishes, which sizes the preallocated logs
+	Delays   results.Delays
 }
 
 type client interface {
@@ -48,13 +50,15 @@ type Running struct {
 	env      Env
 	server   installed
 	group    *process.Group
+	delays   delays
 	client   client
 	children []*child // bourse's servers
 }
 
 // Start starts the set-up with empty data, and returns when it takes calls. It returns a *MissingError if its server is not installed.
+// Only one set-up may run at a time, since the delay of an fsync applies to the whole process.
 func (s *Setup) Start(ctx context.Context, env Env) (_ *Running, err error) {
-	r := &Running{env: env}
+	r := &Running{env: env, delays: delays{Delays: env.Delays}}
 	if s.server != nil {
 		r.server, err = env.Programs.find(ctx, s.server)
 		if err != nil {
@@ -67,16 +71,19 @@ func (s *Setup) Start(ctx context.Context, env Env) (_ *Running, err error) {
 		return nil, err
 	}
 	r.group = &process.Group{Dir: dir}
-	r.client, err = s.start(ctx, r)
+	err = r.delays.slowDisks(dir, s.Rows[0].Nodes)
+	if err == nil {
+		r.client, err = s.start(ctx, r)
+	}
 	if err != nil {
-		return nil, errors.Join(err, r.group.Close())
+		return nil, errors.Join(err, r.group.Close(), r.delays.end())
 	}
 	return r, nil
 }
 
 // Target returns the system for the workloads of a row.
 func (r *Running) Target(row Row) workload.Target {
-	return workload.Target{Client: r.client, Style: row.Style, Meter: r.group}
+	return workload.Target{Client: r.client, Style: row.Style, AutoPrefetch: row.AutoPrefetch, Meter: r.group}
 }
 
 // Watch returns a context that also ends when a server exits by itself. Close then says why.
@@ -101,7 +108,7 @@ func (r *Running) Flush() error {
 // Close stops the clients and servers, and removes their data. It also reports servers that have exited by themselves.
 func (r *Running) Close() error {
 	failure := r.group.Failure()
-	return errors.Join(failure, r.client.Close(), r.group.Close())
+	return errors.Join(failure, r.client.Close(), r.group.Close(), r.delays.end())
 }
 
 // uses adds the version of a Go module to r.Version. A test binary does not know it.

@@ -91,7 +91,7 @@ func failover(ctx context.Context, t Target, _ Options) (s results.Sample, err e
 
 	// Counting would not do here, since a publish that failed may be stored too.
 	missing := p.confirmed
-	return s, t.consuming(ctx, 1, l.consume, func(func()) error {
+	return s, t.consuming(ctx, t.consumers(1), l.consume, func(func()) error {
 		for {
 			missing = slices.DeleteFunc(missing, q.has)
 			if len(missing) == 0 {

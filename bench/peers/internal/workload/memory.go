@@ -33,7 +33,7 @@ func backlog(ctx context.Context, t Target, o Options) (s results.Sample, err er
 
 	s.Drain = &results.Sample{}
 	start := time.Now() // a consumer may deliver before Consume returns
-	err = t.consuming(ctx, 1, l.consume, func(settle func()) error {
+	err = t.consuming(ctx, t.consumers(1), l.consume, func(settle func()) error {
 		limited, cancel := context.WithTimeout(ctx, o.Limit/2)
 		defer cancel()
 		_ = q.await(limited, q.total()) // the rest is checked below
@@ -55,7 +55,7 @@ func idle(ctx context.Context, t Target, o Options) (s results.Sample, err error
 		return s, errors.ErrUnsupported
 	}
 	// A server frees memory for a while after its start, and after each handshake.
-	if err := pause(ctx, 2*o.Duration); err != nil {
+	if err := pause(ctx, o.Duration); err != nil {
 		return s, err
 	}
 	s.Memory = []results.Point{{Bytes: t.Meter.Memory()}}
@@ -66,7 +66,7 @@ func idle(ctx context.Context, t Target, o Options) (s results.Sample, err error
 		}
 		defer func() { _ = disconnect() }() // the measurement is complete by then
 	}
-	err = pause(ctx, 2*o.Duration)
+	err = pause(ctx, o.Duration)
 	s.Memory = append(s.Memory, results.Point{Count: o.Connections, Bytes: t.Meter.Memory()})
 	return s, err
 }

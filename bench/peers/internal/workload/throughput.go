@@ -90,12 +90,16 @@ func pause(ctx context.Context, d time.Duration) error {
 // endToEnd returns W2 or W3. The time runs until the last message is handled.
 func endToEnd(queues int) func(context.Context, Target, Options) (results.Sample, error) {
 	return func(ctx context.Context, t Target, o Options) (s results.Sample, err error) {
-		l, batch := newTracker(queues, MaxMessages/queues), int64(1)
+		l := newTracker(queues, MaxMessages/queues)
+		ahead := lead{least: int64(2 * InFlight / queues), batch: 1}
 		if t.Style == Batch {
-			batch = InFlight
+			ahead.batch = InFlight
 		}
-		throttle := func(ctx context.Context, q *queueTracker, seq int64) { l.throttle(ctx, q, seq, batch) }
-		err = t.consuming(ctx, queues, l.consume, func(settle func()) error {
+		if t.Style == Jobs {
+			ahead.least = 4 * Workers
+		}
+		throttle := func(ctx context.Context, q *queueTracker, seq int64) { q.throttle(ctx, seq, ahead) }
+		err = t.consuming(ctx, t.consumers(queues), l.consume, func(settle func()) error {
 			return t.measure(&s, func() error {
 				defer settle()
 				if err := t.publishFor(ctx, l, o.Duration, throttle); err != nil {

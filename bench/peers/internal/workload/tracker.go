@@ -163,10 +163,16 @@ func (l *tracker) awaitAll(ctx context.Context) error {
 // maxLead is how many messages the publishers of a queue may be ahead of its consumers.
 const maxLead = 10_000
 
+// lead says how far the publishers of a queue may be ahead of its consumers.
+type lead struct {
+	least int64 // messages, even before any is consumed
+	batch int64 // messages that a publisher collects before it sends any
+}
+
 // throttle blocks the publisher of a message while the consumers are far behind, or until ctx ends. The permitted lead grows with what
 // they have consumed, so that a slow system is not left with minutes of work at the end of a run. It never blocks within a batch, whose
 // messages have not been sent yet.
-func (l *tracker) throttle(ctx context.Context, t *queueTracker, seq, batch int64) {
+func (t *queueTracker) throttle(ctx context.Context, seq int64, l lead) {
 	if seq < t.allowed.Load() {
 		return
 	}
@@ -174,10 +180,10 @@ func (l *tracker) throttle(ctx context.Context, t *queueTracker, seq, batch int6
 	defer func() { <-t.gate }()
 	for {
 		consumed := t.consumed.Load()
-		lead := min(max(consumed/2, int64(2*InFlight/len(l.queues))), maxLead)
-		allowed := (consumed + lead + batch - 1) / batch * batch
+		ahead := min(max(consumed/2, l.least), maxLead)
+		allowed := (consumed + ahead + l.batch - 1) / l.batch * l.batch
 		t.allowed.Store(allowed)
-		if seq < allowed || t.await(ctx, consumed+lead/2) != nil {
+		if seq < allowed || t.await(ctx, consumed+ahead/2) != nil {
 			return
 		}
 	}

@@ -23,7 +23,7 @@ const (
 )
 
 // lossTimeout limits the wait for messages that a system may have lost.
-const lossTimeout = 2 * time.Minute
+const lossTimeout = time.Minute
 
 // Style is a way to use a system.
 type Style int
@@ -37,6 +37,14 @@ const (
 	Jobs
 )
 
+// Consumers says how to consume.
+type Consumers struct {
+	Queues       int // the first so many
+	Style        Style
+	Handlers     int  // in the style Jobs: for each queue
+	AutoPrefetch bool // in the style Jobs, for bourse
+}
+
 // Client is a connection to a running system. Queues are numbered from 0. Stream and Publish are called concurrently.
 type Client interface {
 	// Declare creates those of the first n queues that do not exist yet.
@@ -46,9 +54,9 @@ type Client interface {
 	// Stream publishes what next returns until that is nil, with up to InFlight unconfirmed. It returns when all are confirmed. next
 	// overwrites an earlier body if it is given one, and allocates if it is given nil.
 	Stream(ctx context.Context, queue int, next func(reuse []byte) []byte) error
-	// Consume starts consumers on the first n queues. They call handle for each message and then ack it. stop waits for them to end, and
-	// returns the error of any that had failed.
-	Consume(ctx context.Context, n int, style Style, handle func(body []byte)) (stop func() error, err error)
+	// Consume starts consumers. They call handle for each message and then ack it. stop waits for them to end, and returns the error of
+	// any that had failed.
+	Consume(ctx context.Context, c Consumers, handle func(body []byte)) (stop func() error, err error)
 	// Purge empties a queue that has no consumer, and returns the number of messages that it held.
 	Purge(ctx context.Context, queue int) (int, error)
 }
@@ -57,6 +65,14 @@ type Client interface {
 type Cluster interface {
 	// AvoidLeader connects the clients of queue 0 to nodes that do not lead it. crash sends SIGKILL to the leader's process.
 	AvoidLeader(ctx context.Context) (crash func() error, err error)
+}
+
+// Placer is a Client that knows which node leads queue 0. Its Publish calls a follower.
+type Placer interface {
+	// PublishAtLeader is Publish at the leader.
+	PublishAtLeader(ctx context.Context, queue int, body []byte) error
+	// CheckLeader returns an error if the leader has changed since Declare.
+	CheckLeader() error
 }
 
 // Server is a Client whose system takes further connections.
@@ -77,14 +93,15 @@ type Meter interface {
 
 // Target is what a workload runs against.
 type Target struct {
-	Client Client
-	Style  Style
-	Meter  Meter
+	Client       Client
+	Style        Style
+	AutoPrefetch bool
+	Meter        Meter
 }
 
 // Options holds the sizes that a run can change.
 type Options struct {
-	Duration    time.Duration // for which a workload publishes; W5 takes twice as long, since it has few samples
+	Duration    time.Duration // for which a workload publishes
 	Backlog     int           // messages in the workload backlog
 	Limit       time.Duration // for filling the backlog; draining it gets half as long
 	Connections int           // in the workload idle
@@ -104,7 +121,13 @@ var All = []Workload{
 	{Name: results.Idle, Alone: true, run: idle},
 	{Name: results.Backlog, Alone: true, queues: 1, run: backlog},
 	{Name: results.W4, queues: 1, run: loneConfirms},
+	{Name: results.W4Leader, queues: 1, run: loneConfirmsAtLeader},
 	{Name: results.W5, queues: 1, run: pacedDeliveries},
+	{Name: results.Callers8, queues: 1, run: unthrottledJobs(8, 8)},
+	{Name: results.Callers64, queues: 1, run: unthrottledJobs(64, 64)},
+	{Name: results.Handlers1, queues: 1, run: unthrottledJobs(64, 1)},
+	{Name: results.Handlers8, queues: 1, run: unthrottledJobs(64, 8)},
+	{Name: results.Handlers64, queues: 1, run: unthrottledJobs(512, 64)}, // 64 callers would not be faster than 64 handlers
 	{Name: results.W2, queues: 1, run: endToEnd(1)},
 	{Name: results.W1, queues: 1, run: publishOnly},
 	{Name: results.W3, queues: MaxQueues, run: endToEnd(MaxQueues)},
@@ -144,9 +167,14 @@ func (w Workload) Run(ctx context.Context, t Target, o Options) (results.Sample,
 	return s, nil
 }
 
+// consumers returns the usual consumers of the target.
+func (t Target) consumers(queues int) Consumers {
+	return Consumers{Queues: queues, Style: t.Style, Handlers: Workers, AutoPrefetch: t.AutoPrefetch}
+}
+
 // consuming calls f while consumers hand their messages to handle. f may call settle last, to wait for the acks of a LateAcker.
-func (t Target) consuming(ctx context.Context, queues int, handle func([]byte), f func(settle func()) error) error {
-	stop, err := t.Client.Consume(ctx, queues, t.Style, handle)
+func (t Target) consuming(ctx context.Context, c Consumers, handle func([]byte), f func(settle func()) error) error {
+	stop, err := t.Client.Consume(ctx, c, handle)
 	if err != nil {
 		return fmt.Errorf("consume: %w", err)
 	}

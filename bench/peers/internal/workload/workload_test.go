@@ -5,6 +5,7 @@ package workload
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,8 +26,10 @@ const (
 type memory struct {
 	queues     [MaxQueues]chan []byte
 	handleTime time.Duration
-	lose       int64 // the number of the message that is confirmed but not stored; 0: none
-	repeat     bool  // each message is delivered twice
+	lose       int64     // the number of the message that is confirmed but not stored; 0: none
+	repeat     bool      // each message is delivered twice
+	consumers  Consumers // of the last Consume
+	leaderErr  error
 	published  atomic.Int64
 	downUntil  atomic.Int64 // Unix nanoseconds
 }
@@ -73,10 +76,11 @@ func (m *memory) Stream(ctx context.Context, queue int, next func([]byte) []byte
 	}
 }
 
-func (m *memory) Consume(ctx context.Context, n int, _ Style, handle func([]byte)) (func() error, error) {
+func (m *memory) Consume(ctx context.Context, c Consumers, handle func([]byte)) (func() error, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var consumers sync.WaitGroup
-	for _, q := range m.queues[:n] {
+	m.consumers = c
+	for _, q := range m.queues[:c.Queues] {
 		consumers.Go(func() {
 			for m.handleTime == 0 || pause(ctx, m.handleTime) == nil {
 				select {
@@ -105,6 +109,14 @@ func (m *memory) AvoidLeader(context.Context) (func() error, error) {
 	return func() error { m.downUntil.Store(time.Now().Add(outage).UnixNano()); return nil }, nil
 }
 
+func (m *memory) PublishAtLeader(ctx context.Context, queue int, body []byte) error {
+	err := pause(ctx, confirmTime/2)
+	m.store(queue, slices.Clone(body))
+	return err
+}
+
+func (m *memory) CheckLeader() error { return m.leaderErr }
+
 func (m *memory) CPU() (own, servers time.Duration) { return 0, 0 }
 func (m *memory) Memory() int64                     { return int64(len(m.queues[0])) * BodyBytes }
 
@@ -119,7 +131,11 @@ func runOn(t *testing.T, m *memory, name string, style Style, backlog int, limit
 }
 
 func TestLossIsNoticed(t *testing.T) {
-	for _, name := range []string{results.W1, results.W2, results.W3, results.W4, results.W5, results.Backlog, results.Failover} {
+	for _, w := range All {
+		name := w.Name
+		if name == results.Idle {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			_, err := runOn(t, &memory{repeat: true}, name, Jobs, 1000, time.Second)
 			require.NoError(t, err)
@@ -134,13 +150,40 @@ func TestLatencies(t *testing.T) {
 	for _, name := range []string{results.W4, results.W5} {
 		s, err := runOn(t, &memory{}, name, Jobs, 0, 0)
 		require.NoError(t, err)
-		require.Equal(t, results.Latency{P50: 0.002, P99: 0.002, P999: 0.002}, *s.Latency)
+		require.Equal(t, results.Latency{P50: 0.002, P99: 0.002, P999: 0.002, Mean: 0.002}, *s.Latency)
 	}
 	var took []time.Duration
 	for i := range 1000 {
 		took = append(took, time.Duration(1000-i)*time.Second)
 	}
-	require.Equal(t, results.Latency{P50: 500, P99: 990, P999: 999}, *percentiles(took))
+	require.Equal(t, results.Latency{P50: 500, P99: 990, P999: 999, Mean: 500.5}, *percentiles(took))
+}
+
+func TestLoneConfirmsKnowTheLeader(t *testing.T) {
+	s, err := runOn(t, &memory{}, results.W4Leader, Async, 0, 0)
+	require.NoError(t, err)
+	require.Equal(t, 0.001, results.P50(s))
+	moved := errors.New("the leader has changed")
+	for _, name := range []string{results.W4, results.W4Leader} {
+		_, err = runOn(t, &memory{leaderErr: moved}, name, Async, 0, 0)
+		require.ErrorIs(t, err, moved)
+	}
+}
+
+func TestPublishersOutrunHandlers(t *testing.T) {
+	for name, want := range map[string]struct{ callers, handlers int }{
+		results.Handlers1: {64, 1}, results.Handlers8: {64, 8}, results.Handlers64: {512, 64},
+		results.Callers8: {8, 8}, results.Callers64: {64, 64},
+	} {
+		m := &memory{handleTime: 3 * time.Millisecond}
+		s, err := runOn(t, m, name, Jobs, 0, 0)
+		require.NoError(t, err)
+		require.Equal(t, want.handlers, m.consumers.Handlers, name)
+		require.Equal(t, 0.022, s.Seconds, "the backlog is not drained")
+		require.Equal(t, 11*want.callers, s.Published, name)
+		require.Equal(t, 7, s.Messages, name)
+		require.Equal(t, confirmTime.Seconds(), results.Mean(s), name)
+	}
 }
 
 func TestFailoverTime(t *testing.T) {
@@ -150,11 +193,11 @@ func TestFailoverTime(t *testing.T) {
 }
 
 func TestSlowConsumerHoldsPublishersBack(t *testing.T) {
-	for _, style := range []Style{Batch, Jobs} {
+	for style, most := range map[Style]int{Batch: 2 * InFlight, Jobs: 6 * Workers} {
 		s, err := runOn(t, &memory{handleTime: time.Millisecond}, results.W3, style, 0, 0)
 		require.NoError(t, err)
 		require.InEpsilon(t, MaxQueues*1000, results.Rate(s), 0.02)
-		require.LessOrEqual(t, s.Messages, MaxQueues*2*InFlight)
+		require.LessOrEqual(t, s.Messages, MaxQueues*most)
 	}
 }
 
