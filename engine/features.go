@@ -36,13 +36,15 @@ const (
 	// FeatureFlowChecks compares a repeated flow with the stored one, limits the memory of done steps, and keeps an outage from counting
 	// against the time of an open batch.
 	FeatureFlowChecks Feature = "flow_checks"
+	// FeatureLookahead lets consumers take messages beyond their prefetch, for WorkOptions.AutoPrefetch.
+	FeatureLookahead Feature = "lookahead"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
-		FeatureFlowChecks,
+		FeatureFlowChecks, FeatureLookahead,
 	}
 }
 

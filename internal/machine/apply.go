@@ -77,6 +77,10 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		c := decodeAttach(&r)
 		mustDecode(kind, r.Done())
 		res.Answer.Code, out = m.attach(c, out)
+	case model.CmdLookahead:
+		c := decodeLookahead(&r)
+		mustDecode(kind, r.Done())
+		res.Answer.Code, out = m.setLookahead(c, out)
 	case model.CmdDetach:
 		c := decodeDetach(&r)
 		mustDecode(kind, r.Done())

@@ -45,7 +45,7 @@ func (q *Queue) conflictsWithExclusive(exclusive bool) bool {
 func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
 	if c := q.consumers.find(id); c != nil {
 		if !c.requeue.detaches() && !c.cancelled {
-			c.prefetch = prefetch
+			c.setPrefetch(prefetch)
 			q.consumers.fix(c)
 		}
 		return
@@ -92,11 +92,7 @@ func (c Attach) AppendTo(dst []byte, at model.Instant) []byte {
 func decodeAttach(r *wire.Reader) (c Attach) {
 	c.Queue = model.QueueID(r.Uvarint())
 	c.Consumer = model.ConsumerID(r.Uvarint())
-	prefetch := r.Uvarint()
-	if prefetch > model.MaxPrefetch {
-		r.Fail()
-	}
-	c.Prefetch = int32(prefetch)
+	c.Prefetch = decodePrefetch(r)
 	c.Priority = decodeConsumerPriority(r)
 	c.Exclusive = r.Len() > 0
 	if c.Exclusive && !r.Bool() {

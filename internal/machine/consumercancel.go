@@ -32,7 +32,7 @@ func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
 		return out
 	}
 	c.cancelled = true
-	c.prefetch = 0
+	c.setPrefetch(0)
 	c.standby = q.Def.SingleActiveConsumer
 	q.consumers.fix(c)
 	q.deactivate(c)

@@ -10,7 +10,9 @@ import (
 type consumer struct {
 	id          model.ConsumerID
 	prefetch    int32        // the limit of unacked messages; 0: it gets messages only by Take
+	window      int32        // a higher limit for messages that may wait, see lookahead.go; 0: none
 	outstanding int32        // its unacked messages
+	bytes       int64        // their total size
 	lastTag     uint64       // tags count from 1, and are never reused
 	lastServed  uint64       // consumerSet.deliveries at its last delivery
 	oldest      model.SlotID // ends of the list of its unacked deliveries
@@ -47,18 +49,31 @@ func (c *consumer) setFlags(b byte) bool {
 	return b == c.flags() && (!c.pull || b == consumerPulls) && (!c.cancelled || c.prefetch == 0)
 }
 
-func (c *consumer) hasRoom() bool {
-	return c.outstanding < c.prefetch && !c.standby && c.requeue.why == requeueNone
+// setPrefetch gives c a prefetch and no window. The caller must call consumerSet.fix.
+func (c *consumer) setPrefetch(n int32) {
+	c.prefetch = n
+	c.window = 0
 }
 
-// consumerSet holds the consumers of a queue, and chooses the next one to serve among those with room: the highest priority first, then the
-// fewest unacked messages, and then the one that was served longest ago.
+// limit returns how many unacked messages c may have.
+func (c *consumer) limit() int32 { return max(c.prefetch, c.window) }
+
+// busy reports whether a further message would have to wait for a handler of c.
+func (c *consumer) busy() bool { return c.outstanding >= c.prefetch }
+
+func (c *consumer) hasRoom() bool {
+	return c.outstanding < c.limit() && !c.standby && c.requeue.why == requeueNone
+}
+
+// consumerSet holds the consumers of a queue, and chooses the next one to serve among those with room: one that is not busy first, then the
+// highest priority, then the fewest unacked messages, and then the one that was served longest ago.
 //
 // Invariants, tested by check:
-//  1. outstanding <= prefetch, except after the prefetch was lowered and for consumers without one.
-//  2. A consumer is in eligible if and only if outstanding < prefetch, it is not on standby, and none of its messages is being requeued.
+//  1. outstanding <= limit, except after the limit was lowered and for consumers without a prefetch.
+//  2. A consumer is in eligible if and only if outstanding < limit, it is not on standby, and none of its messages is being requeued.
 //  3. eligible is a heap: no element comes before its parent.
 //  4. byID, if it exists, has exactly the consumers of all.
+//  5. Only a subscribed consumer that is not being detached has a window.
 type consumerSet struct {
 	all        []*consumer                    // in order of attachment
 	byID       map[model.ConsumerID]*consumer // an index of all; nil until there were more than maxLinearSearch
@@ -105,7 +120,7 @@ func (r *consumerSet) add(c *consumer) {
 }
 
 func (r *consumerSet) detach(c *consumer) {
-	c.prefetch = 0
+	c.setPrefetch(0)
 	r.fix(c)
 	delete(r.byID, c.id)
 	if i := slices.Index(r.all, c); i >= 0 {
@@ -123,6 +138,9 @@ func (r *consumerSet) next() *consumer {
 
 func (r *consumerSet) before(i, j int) bool {
 	a, b := r.eligible[i], r.eligible[j]
+	if a.busy() != b.busy() {
+		return b.busy()
+	}
 	if a.priority != b.priority {
 		return a.priority > b.priority
 	}
@@ -135,7 +153,7 @@ func (r *consumerSet) before(i, j int) bool {
 	return a.id < b.id
 }
 
-// fix restores the invariants after outstanding, prefetch, turn or standby of c has changed.
+// fix restores the invariants after outstanding, prefetch, window, turn or standby of c has changed.
 func (r *consumerSet) fix(c *consumer) {
 	room := c.hasRoom()
 	switch {

@@ -5,7 +5,7 @@ import "github.com/boursemq/bourse/internal/model"
 // dispatch delivers ready messages until none is left, no consumer has room, or deliveries are blocked.
 func (q *Queue) dispatch(out []Effect) []Effect {
 	for !q.deliveryBlocked() && q.servable() {
-		c := q.consumers.next()
+		c := q.nextConsumer()
 		if c == nil {
 			break
 		}
@@ -48,6 +48,7 @@ func (q *Queue) appendDelivery(s model.SlotID, out []Effect) []Effect {
 	e.Ref = dv.Ref
 	e.Part = dv.Part
 	e.Level = dv.Level
+	e.CanWait = dv.holder.window > 0 && q.canWait(&dv.Entry)
 	e.Size = dv.Size
 	e.Deliveries = dv.Deliveries
 	e.Failures = dv.Failures

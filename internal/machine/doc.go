@@ -153,6 +153,7 @@
 // Consumers and failures:
 //
 //   - consumerattach.go, consumerset.go: adding a consumer; choosing the next one by priority and prefetch
+//   - lookahead.go: the window in which a consumer takes messages beyond its prefetch
 //   - consumercancel.go: a consumer that only keeps its unacked messages; DeleteOnCancel
 //   - singleactive.go: the single active consumer and its epoch
 //   - deliver.go, get.go: delivering to subscribed consumers, and on request

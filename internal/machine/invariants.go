@@ -244,7 +244,7 @@ func (q *Queue) check(updated bool) {
 		q.bytesIn, bytes, q.bytesGone)
 	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead letters do not add up")
 	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // a tick is due, and will deliver
-	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.next() == nil ||
+	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.next() == nil || q.consumers.next().busy() ||
 		waits, "queue 3: %d ready while a consumer has room",
 		q.ready.Len())
 
@@ -322,7 +322,7 @@ func (l *ledger) check(r *consumerSet, once func(Entry, bool)) {
 	invariant.Check(listed == l.n, "ledger 1: %d deliveries have a deadline, %d exist", listed, l.n)
 	held := 0
 	for _, c := range r.all {
-		tag, n := uint64(0), int32(0)
+		tag, n, before := uint64(0), int32(0), bytes
 		for s := c.oldest; s != model.NoSlot; s = l.slots[s].nextOfHolder {
 			dv := l.slots[s]
 			invariant.Check(dv.holder == c && dv.tag > tag && dv.tag <= c.lastTag, "ledger 2: slot %d, tag %d", s, dv.tag)
@@ -333,6 +333,7 @@ func (l *ledger) check(r *consumerSet, once func(Entry, bool)) {
 			n++
 		}
 		invariant.Check(n == c.outstanding, "ledger 2: consumer %x holds %d, counted %d", c.id, n, c.outstanding)
+		invariant.Check(bytes-before == c.bytes, "ledger 2: consumer %x holds %d bytes, counted %d", c.id, bytes-before, c.bytes)
 		held += int(n)
 	}
 	invariant.Check(held == l.n && bytes == l.bytes, "ledger 4: %d deliveries of %d bytes, counted %d and %d", held, bytes, l.n, l.bytes)
@@ -349,6 +350,7 @@ func (r *consumerSet) check() {
 	invariant.Check(r.byID == nil || len(r.byID) == len(r.all), "consumers 4: %d consumers, %d by id", len(r.all), len(r.byID))
 	for _, c := range r.all {
 		invariant.Check(r.find(c.id) == c, "consumers 4: consumer %x is not found", c.id)
+		invariant.Check(c.window == 0 || c.receives() && !c.requeue.detaches(), "consumers 5: consumer %x has a window", c.id)
 		room := c.hasRoom()
 		invariant.Check(room == (c.index >= 0), "consumers 2: consumer %x, %d of %d, index %d", c.id, c.outstanding, c.prefetch, c.index)
 		if room {

@@ -56,6 +56,9 @@ type Machine struct {
 	readsSections bool // set only while a snapshot with sectionsLayout is read
 	readsJobs     bool // the same for jobsLayout
 
+	// SawLookahead says that m has applied a CmdLookahead, or comes from a snapshot with lookaheadLayout. It is not part of the state.
+	SawLookahead bool
+
 	Deleted model.Activity // the uncollected activity of deleted queues; not part of the state
 }
 

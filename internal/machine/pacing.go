@@ -93,7 +93,7 @@ func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 
 // canDeliver reports whether a message can go to a consumer now.
 func (q *Queue) canDeliver() bool {
-	return q.consumers.next() != nil && !q.deliveryBlocked() && q.servable()
+	return q.nextConsumer() != nil && !q.deliveryBlocked() && q.servable()
 }
 
 // deliveryMustWait reports whether deliveries must wait for further steps, because an expired message is still ready or older messages are
@@ -120,7 +120,7 @@ func (m *Machine) StepsLeft(id model.QueueID, until uint64) (more bool, _ uint64
 	if until == 0 {
 		until = q.Count.Delivered
 		for _, c := range q.consumers.eligible {
-			until += uint64(c.prefetch - c.outstanding)
+			until += uint64(c.limit() - c.outstanding)
 		}
 	}
 	leaves := q.consumers.requeueing > 0 && slices.ContainsFunc(q.consumers.all, func(c *consumer) bool { return c.requeue.detaches() })
@@ -169,7 +169,7 @@ func (m *Machine) decodePace(r *wire.Reader) {
 				continue
 			}
 			back := requeueState{why: why, from: r.Uvarint(), done: int32(model.DecodeUint32(r))}
-			if why > requeueLost || back.done < 0 || back.detaches() && (back.from != 0 || c.prefetch != 0) {
+			if why > requeueLost || back.done < 0 || back.detaches() && (back.from != 0 || c.limit() != 0) {
 				r.Fail()
 			}
 			q.consumers.setRequeue(c, back)

@@ -13,18 +13,22 @@ func (c contender) before(o contender) bool {
 	return o.level == noLevel || c.raised > o.raised || c.raised == o.raised && c.seq < o.seq
 }
 
+// firstAt returns the message that would be served for a result of next or nextFrom, whose level is not noLevel.
+func (q *Queue) firstAt(level int, g *group) Entry {
+	if g == nil {
+		return q.ready.FirstOf(level)
+	}
+	e, _ := q.ready.Find(uint8(level), q.groups.first(g).seq)
+	return e
+}
+
 // fairNext is next for a queue with Fairness. It looks only at the next message of each level. Without message groups that is the oldest,
 // so no message behind it has risen further.
 func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 	f := q.Def.Fairness
 	first, second := contender{level: noLevel}, contender{level: noLevel} // the best, and the best at a lower raised level
 	for level, g := q.nextFrom(model.MaxPriorities - 1); level != noLevel; level, g = q.nextFrom(level - 1) {
-		var e Entry
-		if g == nil {
-			e = q.ready.FirstOf(level)
-		} else {
-			e, _ = q.ready.Find(uint8(level), q.groups.first(g).seq)
-		}
+		e := q.firstAt(level, g)
 		c := contender{level, q.raised(&e, at), e.Seq, g}
 		switch {
 		case first.level == noLevel || c.raised > first.raised:

@@ -12,9 +12,9 @@ import (
 //
 // Invariants, tested by check:
 //  1. Each accepted message is in exactly one state: ready, unacked, delayed, dying or gone. The totals add up, in messages and in bytes.
-//  2. A consumer has no more unacked messages than its prefetch.
-//  3. After a command, no message is ready while a consumer can take it. The exceptions are a blocked message group, a queue that is paused
-//     or at a limit, a rate limit whose wait has ended since the command, and steps that are left (see pacing.go).
+//  2. A consumer has no more unacked messages than its prefetch or its window.
+//  3. After a command, no message is ready while a consumer is below its prefetch. The exceptions are a blocked message group, a queue
+//     that is paused or at a limit, a rate limit whose wait has ended since the command, and steps that are left (see pacing.go).
 //  4. now never decreases, and is not ahead of the machine.
 //  5. A message has no more failures than deliveries. It has no more than its retry limit either, unless it is dying or the queue was
 //     updated.

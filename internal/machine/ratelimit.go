@@ -31,7 +31,7 @@ func (q *Queue) updateRate(had model.Rate) {
 
 // nextTokenAt returns when the rate allows the next delivery, if a message is waiting for nothing else. Otherwise it returns 0.
 func (q *Queue) nextTokenAt() model.Instant {
-	if q.Def.Rate.Deliveries == 0 || q.throttle.paused || q.saturated() || !q.servable() || q.consumers.next() == nil {
+	if q.Def.Rate.Deliveries == 0 || q.throttle.paused || q.saturated() || !q.servable() || q.nextConsumer() == nil {
 		return 0
 	}
 	return q.Def.Rate.OpensAt(q.throttle.bucket)

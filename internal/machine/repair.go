@@ -124,7 +124,7 @@ func (s *Salvager) adopt() {
 // stop stops all deliveries by setting every prefetch to 0.
 func (r *consumerSet) stop() {
 	for _, c := range r.all {
-		c.prefetch = 0
+		c.setPrefetch(0)
 		r.fix(c)
 	}
 }
@@ -174,7 +174,7 @@ func (s *Salvager) applies(kind model.CommandKind, r wire.Reader) bool {
 	//exhaustive:ignore
 	switch kind {
 	case model.CmdAttach, model.CmdTake, model.CmdRecall, model.CmdAckUpTo, model.CmdPurge, model.CmdForwarded, model.CmdQueueUpdate,
-		model.CmdRetire, model.CmdPace, model.CmdCancel:
+		model.CmdRetire, model.CmdPace, model.CmdCancel, model.CmdLookahead:
 		return false
 	case model.CmdDetach: // there may have been other consumers, so a queue with AutoDelete must stay
 		q := s.M.Queues[decodeDetach(&r).Queue]

@@ -42,7 +42,7 @@ func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect 
 		return out
 	}
 	q.endHolds(id, 0, lastTag)
-	c.prefetch = 0
+	c.setPrefetch(0)
 	q.consumers.setRequeue(c, requeueState{why: requeueClosed + requeueReason(bit(failed))})
 	if q.share == 0 {
 		out = q.requeueDeliveries(c, math.MaxInt, out)
@@ -109,11 +109,12 @@ func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect 
 }
 
 // finishRequeue completes a detach or a recall. A recall shows that the consumer was sent more than it can handle. So its prefetch is
-// lowered to the number of messages that it works on, plus half of those that were requeued, rounded up.
+// lowered to the number of messages that it works on, plus half of those that were requeued, rounded up. It loses its window.
 func (q *Queue) finishRequeue(c *consumer, out []Effect) []Effect {
 	back, less := c.requeue, int32(0)
 	if back.done > 0 {
 		less = max(c.prefetch-c.outstanding-(back.done+1)/2, 0)
+		c.window = 0
 	}
 	c.prefetch -= less
 	q.consumers.setRequeue(c, requeueState{})

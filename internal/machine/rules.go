@@ -41,9 +41,14 @@ const (
 	RulesTimers
 	// RulesFlowChecks restarts the timeout of open flows after an outage (flowoutage.go), and says that all replicas can read StepChecks.
 	RulesFlowChecks
+	// RulesLookahead changes no command. It says that all replicas know CmdLookahead.
+	RulesLookahead
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesFlowChecks
+	RulesLatest = RulesLookahead
+	// RulesAlone is the version of a single process. The later ones only say what other replicas know, and would needlessly keep an earlier
+	// release from reading its log.
+	RulesAlone = RulesFlowChecks
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
@@ -51,6 +56,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
 	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
 	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
+	RulesLookahead: engine.FeatureLookahead,
 }
 
 // RulesOf returns the highest version that needs no other features than these.

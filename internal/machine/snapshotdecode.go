@@ -153,7 +153,8 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 		m.decodePace(&r)
 	}
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
-		ruled != m.hasRulesState() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() {
+		ruled != m.hasRulesState() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() ||
+		m.SawLookahead != m.hasLookahead() {
 		r.Fail() // a machine would have written another version
 	}
 	m.readsSections = false

@@ -37,16 +37,19 @@ func (m *Machine) hasRulesState() bool {
 // The layouts of the sections that came with RulesJobs and later. The first byte of a snapshot has no bit left, so each newer format adds a
 // layout.
 const (
-	ruledLayout    = 1
-	sendersLayout  = 2 // the senders follow the rules
-	sectionsLayout = 3 // a byte says whether there are senders, and each queue ends with its sections
-	jobsLayout     = 4 // the same, and each queue has a jobsView
-	amqpLayout     = 5 // the same, and a message may have properties or further keys
-	checkedLayout  = 6 // like jobsLayout, with a byte for amqpLayout, and flows for which Graph.Checked is true
+	ruledLayout     = 1
+	sendersLayout   = 2 // the senders follow the rules
+	sectionsLayout  = 3 // a byte says whether there are senders, and each queue ends with its sections
+	jobsLayout      = 4 // the same, and each queue has a jobsView
+	amqpLayout      = 5 // the same, and a message may have properties or further keys
+	checkedLayout   = 6 // like jobsLayout, with a byte for amqpLayout, and flows for which Graph.Checked is true
+	lookaheadLayout = 7 // like checkedLayout, and a consumer has a window
 )
 
 func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 	switch {
+	case m.hasLookahead():
+		dst = wire.AppendBool(wire.AppendBool(append(dst, lookaheadLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
 	case m.hasCheckedFlows():
 		dst = wire.AppendBool(wire.AppendBool(append(dst, checkedLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
 	case bool(m.sawAMQP):
@@ -68,15 +71,16 @@ func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 
 func (m *Machine) readRules(r *wire.Reader) error {
 	layout, rules := r.Byte(), Rules(r.Byte())
-	if r.Err() == nil && (layout < ruledLayout || layout > checkedLayout || rules > RulesLatest) {
+	if r.Err() == nil && (layout < ruledLayout || layout > lookaheadLayout || rules > RulesLatest) {
 		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
-			engine.ErrForeignDir, layout, rules, checkedLayout, RulesLatest)
+			engine.ErrForeignDir, layout, rules, lookaheadLayout, RulesLatest)
 	}
 	m.rules = rules
 	m.readsSections = layout >= sectionsLayout
 	m.readsJobs = layout >= jobsLayout
 	m.sawAMQP = layout == amqpLayout
-	if layout == checkedLayout {
+	m.SawLookahead = layout == lookaheadLayout
+	if layout >= checkedLayout {
 		m.sawAMQP = amqpFlag(r.Bool())
 	}
 	if layout == sendersLayout || m.readsSections && r.Bool() {
@@ -169,7 +173,7 @@ func (m *Machine) evictsInSteps() bool {
 // hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows. Earlier releases must refuse such a
 // snapshot for its layout, and not mistake it for a corrupt one.
 func (m *Machine) hasJobState() bool {
-	if bool(m.sawAMQP) || m.hasCheckedFlows() { // their layouts include jobsLayout
+	if bool(m.sawAMQP) || m.hasCheckedFlows() || m.hasLookahead() { // their layouts include jobsLayout
 		return true
 	}
 	for def := range m.Topology.Queues {

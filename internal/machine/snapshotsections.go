@@ -17,6 +17,7 @@ type section struct {
 // sections is ordered by tag.
 var sections = []section{
 	{1, (*Queue).hasFlows, (*Queue).viewFlows, (*Machine).decodeFlows},
+	{2, (*Queue).hasWindows, (*Queue).viewWindows, (*Machine).decodeWindows},
 }
 
 // sectionWriter is where the view of a section is written.

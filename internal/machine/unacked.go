@@ -29,7 +29,7 @@ type delivery struct {
 // Invariants, tested by check:
 //  1. A slot is either free and listed once in free, or holds a delivery. The delivery is in its holder's list, and either in the list by
 //     deadline or, if it was extended, in the tree.
-//  2. A holder's list is in ascending order of tag; its length is holder.outstanding.
+//  2. A holder's list is in ascending order of tag; its length is holder.outstanding, and its size holder.bytes.
 //  3. The list by deadline is in ascending order of deadline.
 //  4. n and bytes are the sums over all deliveries.
 //  5. spare is a list of unused delivery structs, linked by next, and spares is its length.
@@ -126,6 +126,7 @@ func (l *ledger) linkToHolder(s model.SlotID) {
 	}
 	c.newest = s
 	c.outstanding++
+	c.bytes += int64(dv.Size)
 	l.n++
 	l.bytes += int64(dv.Size)
 }
@@ -207,6 +208,7 @@ func (l *ledger) end(s model.SlotID) Entry {
 		l.slots[dv.nextOfHolder].prevOfHolder = dv.prevOfHolder
 	}
 	c.outstanding--
+	c.bytes -= int64(dv.Size)
 	l.n--
 	l.bytes -= int64(dv.Size)
 	e := dv.Entry

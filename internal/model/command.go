@@ -56,6 +56,8 @@ const (
 
 	CmdProgress CommandKind = 40 // save the progress of a delivery
 	CmdCancel   CommandKind = 41 // stop delivering to a consumer, which keeps its unacked messages
+
+	CmdLookahead CommandKind = 42 // set the prefetch of a consumer, and the window in which it takes messages that may wait
 )
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

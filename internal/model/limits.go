@@ -37,3 +37,10 @@ const MaxConcurrency = math.MaxInt32
 
 // MaxNodes is the highest number of nodes with a session.
 const MaxNodes = 255
+
+// The limits of WorkOptions.AutoPrefetch.
+const (
+	MaxLookahead = 1024 // jobs that a Work plans to have beyond its handlers
+	// MaxLookaheadBytes limits the unacked messages of a consumer that gets one beyond its prefetch. Logs depend on this value.
+	MaxLookaheadBytes = 4 << 20
+)

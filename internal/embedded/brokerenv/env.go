@@ -30,6 +30,8 @@ type Env struct {
 
 	Routes  atomic.Pointer[topology.Topology] // the topology that the broker routes by
 	Closing atomic.Bool                       // Close has begun
+
+	Lookahead atomic.Bool // the broker is known to have engine.FeatureLookahead, which never ends
 }
 
 // Now returns the time on the broker's clock.

@@ -26,14 +26,20 @@ func (*singleProcess) awaitServing(ctx context.Context, r *replica.Replica) erro
 	return r.Leader.AwaitServing(ctx)
 }
 
-func (*singleProcess) SetRules(r *replica.Replica) { r.Leader.SetRules(machine.RulesLatest) }
+func (*singleProcess) SetRules(r *replica.Replica) { r.Leader.SetRules(machine.RulesAlone) }
 
 // Leave also switches back to the first rules, so that an earlier release can open the directory after a clean shutdown. It does not switch
-// if those rules would delete dead letters.
-func (*singleProcess) Leave(r *replica.Replica) {
+// if those rules would delete dead letters. An earlier release cannot replay a lookahead either, so a checkpoint must cover those.
+func (m *singleProcess) Leave(r *replica.Replica) {
 	r.Leader.EndSession()
-	keepsDeadLetters := false
-	r.State.Look(func(state *machine.Machine) { keepsDeadLetters = state.KeptForDeadLetters() })
+	keepsDeadLetters, sawLookahead := false, false
+	r.State.Look(func(state *machine.Machine) {
+		keepsDeadLetters = state.KeptForDeadLetters()
+		sawLookahead = state.SawLookahead
+	})
+	if r == m.set.First && (sawLookahead || m.env.Lookahead.Load()) { // the first such command may not be applied yet
+		m.engine.CheckpointAtClose()
+	}
 	if !keepsDeadLetters {
 		r.Leader.SetRules(machine.RulesFirst)
 	}

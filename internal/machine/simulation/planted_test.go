@@ -66,9 +66,13 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"each delivery is the first", "internal/machine/deliver.go", "\tdv.Deliveries++\n", "\tdv.Deliveries = 1\n"},
 	{
 		"prefetch is one too many", "internal/machine/consumerset.go",
-		"return c.outstanding < c.prefetch &&",
-		"return c.outstanding <= c.prefetch &&",
+		"return c.outstanding < c.limit() &&",
+		"return c.outstanding <= c.limit() &&",
 	},
+	{"a last attempt is fetched ahead", "internal/machine/lookahead.go", "return q.canWait(&e) && c.bytes", "return c.bytes"},
+	{"a last attempt is said to be able to wait", "internal/machine/deliver.go", " && q.canWait(&dv.Entry)", ""},
+	{"a window comes before a free handler", "internal/machine/consumerset.go", "return b.busy()", "return a.busy()"},
+	{"a snapshot forgets windows", "internal/machine/lookahead.go", "uint64(c.window))", "uint64(min(c.window, 1)))"},
 	{
 		"the busiest consumer is served", "internal/machine/consumerset.go",
 		"return a.outstanding < b.outstanding",
@@ -233,8 +237,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{
 		"one who stands by is served", "internal/machine/consumerset.go",
-		"c.outstanding < c.prefetch && !c.standby",
-		"c.outstanding < c.prefetch",
+		"c.outstanding < c.limit() && !c.standby",
+		"c.outstanding < c.limit()",
 	},
 	{
 		"the last to come is active next", "internal/machine/singleactive.go",

@@ -58,6 +58,8 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 		return model.AppendMessage(dst, &m, model.MessageID{Number: c.Message.Number}, nil)
 	case sim.Attach:
 		return machine.Attach{Queue: queue, Consumer: consumer, Prefetch: int32(c.Prefetch), Priority: int32(c.Rank)}.AppendTo(dst, at)
+	case sim.Lookahead:
+		return machine.Lookahead{Queue: queue, Consumer: consumer, Prefetch: int32(c.Prefetch), Window: int32(c.Window)}.AppendTo(dst, at)
 	case sim.Detach:
 		return machine.Detach{Queue: queue, Consumer: consumer, Failed: c.Lost}.AppendTo(dst, at)
 	case sim.Settle:
@@ -285,6 +287,7 @@ func simEffect(e *machine.Effect, kind sim.EffectKind) sim.Effect {
 	return sim.Effect{
 		Kind: kind, Reason: sim.Reason(e.Reason), Queue: uint64(e.Queue), Consumer: uint64(e.Consumer), Tag: e.Tag, Slot: e.Slot,
 		Seq: e.Seq, Ref: uint64(e.Ref), Deliveries: e.Deliveries, Failures: e.Failures, At: int64(e.At), Arrived: int64(e.Arrived),
+		CanWait: e.CanWait,
 	}
 }
 

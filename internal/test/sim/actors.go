@@ -97,6 +97,8 @@ func (w *Runner) act() {
 	switch k := w.rng.IntN(200); {
 	case k < 66:
 		w.publish()
+	case k < 70:
+		w.lookahead()
 	case k < 128:
 		w.settle()
 	case k < 138:

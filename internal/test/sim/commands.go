@@ -26,6 +26,8 @@ func (o *observer) command(ref uint64, c *Command, out *Outcome) {
 		o.delete(c, out)
 	case Attach:
 		inQueue(o.attach, Gone)
+	case Lookahead:
+		inQueue(o.lookahead, Gone)
 	case Detach:
 		answered(c, out, OK)
 		inQueue(func(v *view, c *Command, _ *Outcome) { o.detach(v, c.Consumer, c.Lost) }, OK)
@@ -146,6 +148,7 @@ func (o *observer) attach(v *view, c *Command, out *Outcome) {
 	answered(c, out, OK)
 	if have := v.member(c.Consumer); have != nil {
 		have.prefetch = c.Prefetch
+		have.window = 0
 		return
 	}
 	v.consumers = append(v.consumers, member{id: c.Consumer, prefetch: c.Prefetch, pull: c.Prefetch == 0, rank: c.Rank})

@@ -97,6 +97,7 @@ type message struct {
 type member struct {
 	id          uint64
 	prefetch    int
+	window      int
 	pull        bool // it attached without a prefetch, so it only gets messages by Take
 	outstanding int
 	rank        int
@@ -312,6 +313,7 @@ func (o *observer) finish(v *view) {
 			}
 		}
 	}
+	v.windowsFilled()
 	v.elected()
 	v.lapsed = false
 	v.count.Ready = ready
@@ -625,11 +627,12 @@ func (o *observer) deliver(e *Effect, taken bool) {
 		fail("I24", "queue %d delivers message %d with the progress %d, want %d", v.id, m.number, e.Progress, m.progress)
 	case v.atUnackedLimit():
 		fail("I25", "queue %d delivers message %d, and has %d unacked", v.id, m.number, v.spec.Most)
-	case !taken && c.outstanding >= c.prefetch:
+	case !taken && !c.hasRoom():
 		fail("I11", "queue %d: consumer %x holds %d of %d and is sent message %d", v.id, c.id, c.outstanding, c.prefetch, m.number)
 	}
 	o.ranked(v, m)
 	if !taken {
+		v.mayWait(e, c, m)
 		v.balanced(c)
 	}
 	m.state = unacked
@@ -663,8 +666,11 @@ func (o *observer) ranked(v *view, m *message) {
 func (v *view) balanced(c *member) {
 	for i := range v.consumers {
 		x := &v.consumers[i]
-		if x == c || x.outstanding >= x.prefetch || !v.serves(x.id) {
+		if x == c || !x.hasRoom() || !v.serves(x.id) || x.busy() && !c.busy() {
 			continue
+		}
+		if c.busy() && !x.busy() {
+			fail("I27", "queue %d fills the window of consumer %x, while %x has a free handler", v.id, c.id, x.id)
 		}
 		if x.outstanding < c.outstanding || x.outstanding == c.outstanding && x.turn < c.turn {
 			fail("I11", "queue %d serves consumer %x with %d unacked, %x has %d and waits", v.id, c.id, c.outstanding, x.id, x.outstanding)

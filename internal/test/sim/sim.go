@@ -30,6 +30,7 @@
 //	I24  a delivery has the progress that was last saved by a delivery that was not over, also after a death and a replay
 //	I25  a queue has no more unacked messages than its concurrency
 //	I26  a queue with a single active consumer delivers only to that one; its epochs rise, even across crashes and deletions
+//	I27  beyond its prefetch a consumer gets messages up to its window, after all free handlers, and none on its last attempt
 package sim
 
 import (
@@ -80,6 +81,7 @@ type Command struct {
 	Sync       bool          // the proposer waits until it is durable
 	Lost       bool          // Detach, Open: the consumers vanished without a clean detach
 	Prefetch   int
+	Window     int      // Lookahead
 	Rank       int      // Attach: with a single active consumer, the highest rank becomes active first
 	Targets    []uint64 // Publish, Move; Change: of Replay
 	Message    Message  // Publish; Change: of Edit; its Priority is that of Reprioritize; Save, Replay: its Progress
@@ -110,11 +112,13 @@ const (
 	Purge
 	Change
 	Save
+	Lookahead
 )
 
 func (k Kind) String() string {
 	return [...]string{
 		"publish", "attach", "detach", "settle", "ack up to", "take", "tick", "open", "declare", "delete", "move", "purge", "amend", "save",
+		"lookahead",
 	}[k]
 }
 
@@ -123,7 +127,7 @@ func (c *Command) durable() bool {
 	switch c.Kind {
 	case Publish, Declare, Delete, Move, Purge, Change, Save:
 		return true
-	case Attach, Detach, Settle, AckUpTo, Take, Tick, Open:
+	case Attach, Detach, Settle, AckUpTo, Take, Tick, Open, Lookahead:
 	}
 	return c.Sync
 }
@@ -268,6 +272,7 @@ type Effect struct {
 	At         int64 // Deliver: the deadline; Forward: the death
 	Arrived    int64
 	Progress   int64 // Deliver
+	CanWait    bool  // Deliver
 }
 
 // EffectKind is a kind of effect.

@@ -262,7 +262,7 @@ func TestIdleCommands(t *testing.T) {
 		case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer,
 			model.CmdForget, model.CmdPace, model.CmdRules, model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal,
 			model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch, model.CmdProgress,
-			model.CmdCancel: // this engine cannot start their feature
+			model.CmdCancel, model.CmdLookahead: // this engine cannot start their feature
 			continue
 		}
 		if all.n[kind] == 0 {
