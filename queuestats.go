@@ -181,7 +181,7 @@ func addCapped(a, b int64) int64 { return a + min(b, math.MaxInt64-a) }
 type ConsumerStats struct {
 	ID       string // see Subscription.ID
 	Prefetch int    // current limit of unacked messages; 0 while it drains, or while its Work has no free handler for this queue
-	Unacked  int    // includes prefetched messages that Next has not returned yet
+	Unacked  int    // includes prefetched messages that Next has not returned yet; may exceed Prefetch with WorkOptions.AutoPrefetch
 	Priority int
 	Standby  bool // another consumer is the active one, see Queue.SingleActiveConsumer
 }

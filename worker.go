@@ -42,6 +42,8 @@ type Handler func(ctx context.Context, d *Delivery) error
 // or after two thirds of Queue.AckDeadline, so a slow job does not use up their retries.
 //
 // AutoPrefetch is for short jobs in a cluster or through package remote, where a handler otherwise waits for a round trip between two jobs.
+// A prefetched job that finds no handler within four commits is requeued without a failure, so a long job keeps no other from an idle
+// worker. With a server or a cluster member of an earlier release the option has no effect, and Work logs one warning.
 type WorkOptions struct {
 	Concurrency int // number of concurrent handlers; default 1, at most MaxPrefetch
 	Prefetch    int // unacked messages per queue or shard, from Concurrency to MaxPrefetch; default: no prefetch
@@ -223,6 +225,7 @@ func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a 
 	a.Timeout = opts.Timeout
 	a.Grace = opts.Grace
 	a.AutoExtend = opts.AutoExtend
+	a.AutoPrefetch = opts.AutoPrefetch
 	return a, nil
 }
 
@@ -283,7 +286,7 @@ func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h 
 }
 
 // WorkOne runs h on the next message of a queue, and returns when the delivery is settled. It does not wait for a message, and ignores
-// opts.Concurrency and opts.Prefetch. It is meant for tests and tools, because each call subscribes and unsubscribes, which also deletes an
+// opts.Concurrency and any prefetch. It is meant for tests and tools, because each call subscribes and unsubscribes, which also deletes an
 // AutoDelete queue that has no other consumer.
 //
 // WorkOne does not return the error of h. Errors: ErrEmpty if the queue delivers nothing now, ctx.Err() if ctx ends before there is a

@@ -131,7 +131,13 @@ type Settler interface {
 type PrefetchController interface {
 	// SetPrefetch changes the prefetch of a consumer with AttachOptions.Credit, in order with its settlements. ctx bounds the wait for room
 	// in the log. A failure is reported as PrefetchUnknown, after which the caller must call again with resend.
-	SetPrefetch(ctx context.Context, overlay bool, n int32, resend bool)
+	//
+	// window, unless 0, is a second limit on the unacked deliveries. Between the two limits the queue delivers only messages that may wait
+	// for a handler, see Delivery.CanWait. The window is ignored until a Probe of any consumer has succeeded.
+	SetPrefetch(ctx context.Context, overlay bool, n, window int32, resend bool)
+	// Probe sends a command that changes nothing the way of a settlement, and waits for the answer. The error matches ErrUnsupported or
+	// ErrInvalid if the server or the cluster knows no windows.
+	Probe(ctx context.Context, overlay bool) error
 	// Suspend suspends or resumes deliveries to a consumer without AttachOptions.Credit, and returns once the queue knows.
 	Suspend(suspend bool) error
 	// RequeueBuffered requeues the deliveries in the buffer, except those of the overlay.
@@ -177,6 +183,7 @@ type Delivery struct {
 	Failures   uint32
 	Part       uint8
 	Level      uint8
+	CanWait    bool // the consumer has a window, and the message is not on its last attempt
 }
 
 // Before reports whether a single queue would deliver d before other.

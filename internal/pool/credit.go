@@ -16,6 +16,8 @@ import (
 //
 //	prefetch = len(held) + claims + spare
 //
+// With a lookahead it may be lower while there are no claims and no spare credit.
+//
 // A queue immediately fills the room that an ack makes. So a delivery leaves held, and the lower prefetch is proposed, before the ack.
 type credit struct {
 	p       *pool // fixed, like sub and overlay
@@ -25,11 +27,12 @@ type credit struct {
 	held        map[backend.Ticket]struct{} // unacked deliveries that went to a handler; guarded by pool.mu, like all fields before want
 	claims      int                         // free handlers that wait for a delivery from this queue
 	spare       int                         // credit for idle handlers, which the other queues offer too
-	backlog     int                         // deliverable messages without a claim, as of the last refresh
+	backlog     int                         // deliverable messages without a claim or a turn, as of the last refresh
 	rateOpens   model.Instant               // when the Rate allows the next delivery, as of the last refresh; 0: now
 	requeueCost int                         // 1 if a requeued delivery counts against the Rate, else 0
 	eager       bool                        // spare covers every idle handler, not a fraction of them
 	polled      bool                        // spare stays 0, and idle handlers poll for a backlog instead
+	ahead       creditAhead                 // unused without a lookahead
 
 	want       atomic.Int32 // the prefetch; stored under pool.mu
 	claimed    atomic.Bool  // claims > 0; stored under pool.mu
@@ -38,8 +41,9 @@ type credit struct {
 	unanswered atomic.Int32 // calls of pool.skipStalledLocked since the log last answered
 	inDoubt    atomic.Bool  // the queue's prefetch may differ from sent
 
-	sending invariant.Mutex // held while a prefetch is proposed; guards sent
-	sent    int32
+	sending    invariant.Mutex // held while a prefetch is proposed; guards sent and sentWindow
+	sent       int32
+	sentWindow int32
 }
 
 func (p *pool) newCredit(sub *subscription, overlay bool) *credit {
@@ -51,6 +55,11 @@ func (p *pool) newCredit(sub *subscription, overlay bool) *credit {
 // standby reports whether another consumer is the single active one. This one then keeps its prefetch, or it could not be elected.
 func (c *credit) standby() bool {
 	return c.sub.Info.Queue.SingleActiveConsumer && (c.overlay || c.sub.Consumer.Epoch() == 0)
+}
+
+// withheld reports whether the queue must get neither claims nor a window for now.
+func (c *credit) withheld() bool {
+	return c.standby() || c.sub.suspended.Load() || c.ahead.recalling.Load()
 }
 
 func (c *credit) queueState() (backend.Backlog, bool) { return c.sub.Consumer.Backlog(c.overlay) }
@@ -71,7 +80,8 @@ func (c *credit) refreshLocked() (grouped bool) {
 	if !ok {
 		return false
 	}
-	c.backlog = min(b.Deliverable-max(c.claims-b.Buffered, 0), trustedBacklog)
+	expected := c.claims + max(c.ahead.turns-len(c.ahead.waiting), 0)
+	c.backlog = min(b.Deliverable-max(expected-b.Buffered, 0), trustedBacklog)
 	c.rateOpens = b.Opens
 	// Without credit a NoWait message would be dead-lettered, and one for a consumer with priority would go to another consumer.
 	c.eager = len(c.p.w.subs) == 1 || b.NoWait || c.p.w.Priority > 0
@@ -101,7 +111,7 @@ func (c *credit) nextPoll() time.Duration {
 // backloggedLocked reports whether a claim would bring a delivery. settling says that a delivery of c is about to be settled, which may
 // unblock the next message of its message group.
 func (c *credit) backloggedLocked(settling bool) bool {
-	if c.spare > 0 || c.unanswered.Load() >= stalledAfter || c.standby() || c.sub.suspended.Load() {
+	if c.spare > 0 || c.unanswered.Load() >= stalledAfter || c.withheld() {
 		return false // with spare credit the queue delivers without a claim
 	}
 	if c.backlog > 0 {
@@ -125,6 +135,7 @@ func (c *credit) dropClaimsLocked() {
 	c.backlog = 0
 	c.spare = c.spare + c.claims
 	c.claimLocked(-c.claims)
+	c.p.ahead.dropTurnsLocked(c)
 }
 
 // reconcileLocked compares the credit with the queue if an event has put it in doubt.
@@ -156,13 +167,19 @@ func (c *credit) reconcileLocked() {
 }
 
 func (c *credit) prefetchLocked() int32 {
-	return int32(min(len(c.held)+c.claims+c.spare, model.MaxPrefetch))
+	n := int32(min(len(c.held)+c.claims+c.spare, model.MaxPrefetch))
+	if c.p.ahead != nil && c.claims+c.spare == 0 {
+		return min(n, c.want.Load()) // no handler waits for this queue, and following each job that starts would cost two commands
+	}
+	return n
 }
 
-// updateLocked makes pool.unlock send the prefetch if it has changed.
+// updateLocked makes pool.unlock send the prefetch and the window if they have changed.
 func (c *credit) updateLocked() {
-	if n := c.prefetchLocked(); n != c.want.Load() {
+	n, window := c.prefetchLocked(), c.p.ahead.windowLocked(c)
+	if n != c.want.Load() || window != c.ahead.window.Load() {
 		c.want.Store(n)
+		c.ahead.window.Store(window)
 		c.p.changed = append(c.p.changed, c)
 	}
 }
@@ -212,6 +229,9 @@ func (c *credit) notify(e backend.Event, t backend.Ticket) {
 // answered is called when the queue has applied a command of this consumer.
 func (c *credit) answered() {
 	c.unanswered.Store(0)
+	if c.ahead.recalling.Load() {
+		c.p.wake()
+	}
 	if !c.claimed.Load() {
 		return
 	}
@@ -227,8 +247,10 @@ func (c *credit) send(ctx context.Context) {
 	c.sending.Lock()
 	defer c.sending.Unlock()
 	n, inDoubt := c.want.Load(), c.inDoubt.Load() && c.inDoubt.Swap(false)
-	if n != c.sent || inDoubt {
+	window := c.ahead.window.Load()
+	if n != c.sent || window != c.sentWindow || inDoubt {
 		c.sent = n
-		c.sub.Consumer.SetPrefetch(ctx, c.overlay, n, inDoubt)
+		c.sentWindow = window
+		c.sub.Consumer.SetPrefetch(ctx, c.overlay, n, window, inDoubt)
 	}
 }

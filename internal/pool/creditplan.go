@@ -3,17 +3,19 @@ package pool
 import (
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// planLocked gives a claim or spare credit to each free handler that has no claim. last is the credit of a job that has just finished, or
-// nil.
+// planLocked gives a waiting job, a claim or spare credit to each free handler that has no claim. last is the credit of a job that has
+// just finished, or nil.
 func (p *pool) planLocked(last *credit) {
 	if p.closed || p.w.intake.Err() != nil {
 		return
 	}
-	for len(p.credits) > 1 && p.claims < p.free && p.claimLocked(last) {
+	for p.claims < p.free && p.serveLocked(last) {
 	}
+	p.ahead.planLocked(last)
 	if p.claims > 0 {
 		p.afterLocked(timerStall, stallTimeout/stalledAfter, p.skipStalledLocked)
 	}
@@ -25,7 +27,7 @@ func (p *pool) planLocked(last *credit) {
 	for _, c := range p.credits {
 		switch {
 		case c.standby():
-		case c.sub.suspended.Load():
+		case c.sub.suspended.Load() || c.ahead.recalling.Load():
 			c.spare = 0
 		case c.polled:
 			c.spare = 0
@@ -46,9 +48,30 @@ func (p *pool) planLocked(last *credit) {
 	}
 }
 
-// claimLocked makes a claim on the queue whose turn it is, and returns false if no queue has a backlog. Among the shards of a queue it
+// serveLocked gives a free handler a waiting job of the queue whose turn it is, or else a claim on that queue. It returns false if no queue
+// has a backlog.
+func (p *pool) serveLocked(last *credit) bool {
+	c := p.ahead.takeTurnLocked()
+	if c == nil && len(p.credits) > 1 {
+		c = p.nextTurnLocked(last)
+	}
+	switch {
+	case c == nil:
+		return false
+	case len(c.ahead.waiting) == 0:
+		c.claimLocked(1)
+	default:
+		p.ahead.startLocked(c)
+		if last == nil {
+			chans.Notify(p.more)
+		}
+	}
+	return true
+}
+
+// nextTurnLocked takes the turn of the next queue that has a backlog, and returns nil if there is none. Among the shards of a queue it
 // chooses the one with the fewest jobs in this Work. That is often the shard of last, whose prefetch then needs no command.
-func (p *pool) claimLocked(last *credit) bool {
+func (p *pool) nextTurnLocked(last *credit) *credit {
 	for i, s := range p.shares {
 		var best *credit
 		for _, sub := range s.subs {
@@ -62,13 +85,14 @@ func (p *pool) claimLocked(last *credit) bool {
 		if best != nil {
 			p.served++
 			best.sub.served = p.served
-			best.backlog--
-			best.claimLocked(1)
+			if !best.ahead.unplanned() {
+				best.backlog--
+			}
 			p.shares.served(i)
-			return true
+			return best
 		}
 	}
-	return false
+	return nil
 }
 
 // Revoking spare credit costs one command per queue, and granting it again another. A pool with many shards and few handlers would pay that
@@ -118,13 +142,16 @@ type subCredit struct {
 
 func (sub *subscription) precedesLocked(other *subscription) bool {
 	a, b := sub.credits[0], other.credits[0]
-	n, m := len(a.held)+a.claims, len(b.held)+b.claims
+	n, m := len(a.held)+a.claims+a.ahead.turns, len(b.held)+b.claims+b.ahead.turns
 	return n < m || n == m && sub.served < other.served
 }
 
 // backloggedLocked returns the credit through which the next message of sub would come, or nil.
 func (sub *subscription) backloggedLocked(last *credit) (found *credit) {
 	for _, c := range sub.credits {
+		if c.ahead.unplanned() {
+			return c
+		}
 		if c.backloggedLocked(c == last) && (found == nil || c.precedes(found)) {
 			found = c
 		}

@@ -6,7 +6,7 @@
 // the other. They share the call's slots, of which each handler holds one.
 //
 // A Work has one subscription for each queue or shard. A free handler gets its next job in one of three ways: from the pool if the prefetch
-// is the default, from turns if the prefetch is explicit and there are several subscriptions, and otherwise from the only subscription.
+// is the default or automatic, from turns if it is explicit and there are several subscriptions, and otherwise from the only subscription.
 //
 // # Goroutines and locks
 //
@@ -29,5 +29,6 @@
 //   - unknownkind.go: backoff and hand-over for jobs that this process has no handler for
 //   - weights.go: the weighted fair order of queues
 //   - pool.go, credit.go, creditplan.go: the default prefetch: dispatching deliveries; the prefetch of one queue; dividing it among queues
+//   - lookahead.go, lookaheadsize.go, roundtrip.go: the automatic prefetch of a pool; how far it looks ahead; measuring a commit
 //   - explicitprefetch.go: choosing the next queue with an explicit prefetch
 package pool

@@ -22,7 +22,8 @@ type Job struct {
 	Tag       uint64
 	Timeout   time.Duration // Message.Timeout
 
-	taken [1]backend.Delivery // the delivery to read
+	taken    [1]backend.Delivery // the delivery to read
+	assigned model.Instant       // when a pool with a lookahead gave the job to a handler
 }
 
 // handle runs the handler for one job and settles the delivery, even if the handler panics or calls runtime.Goexit.
@@ -36,13 +37,13 @@ func (w *Work) handle(sub *subscription, j *Job) {
 	}
 	if u.removed() { // the message may have been aborted before begin, when the event found no handler
 		w.end(ctx)
-		w.free(u)
+		w.free(j)
 		u.abandonRemoved()
 		return
 	}
 	u.ctx = ctx
 	u.syncContext() // the deadline counts from the delivery, which may have waited for this handler
-	if w.turns != nil {
+	if w.turns != nil || j.taken[0].CanWait {
 		sub.renew(u)
 	}
 	if timeout > 0 && !w.AutoExtend {
@@ -54,16 +55,16 @@ func (w *Work) handle(sub *subscription, j *Job) {
 		sub.extender.end(extended)
 		ctx.end(nil)
 		canceled := w.end(ctx)
-		w.free(u)
+		w.free(j)
 		w.settle(sub, j, &r, canceled)
 	}()
 	w.timedCall(sub.times, ctx, j, &r)
 }
 
-// free tells the pool that the handler of u can take another job.
-func (w *Work) free(u *Unacked) {
+// free tells the pool that the handler of j can take another job.
+func (w *Work) free(j *Job) {
 	if w.pool != nil {
-		w.pool.finished(u.credit(), u)
+		w.pool.finished(j.Unacked.credit(), j)
 	}
 }
 

@@ -22,30 +22,35 @@ import (
 //
 // Spare credit can bring more deliveries than there are idle handlers. This excess is requeued at once. Its queue loses its spare credit
 // first, so the message does not come back until a handler is free.
+//
+// With WorkOptions.AutoPrefetch, some deliveries do wait for a handler; see lookahead.
 type pool struct {
 	w       *Work          // fixed, like all fields before stepping
 	signal  backend.Signal // shared by all subscriptions
 	initial int32          // the prefetch with which a consumer attaches
 	more    chan struct{}  // capacity 1: ready has a job, or the pool is closed
+	ahead   *lookahead     // nil without AutoPrefetch
 
-	stepping invariant.Mutex // held by step; guards the three scratch slices
+	stepping invariant.Mutex // held by step; guards the four scratch slices
 	started  []assigned
 	offered  []assigned
+	excess   []assigned
 	popped   []backend.Delivery
 
-	mu      invariant.Mutex // guards the fields below, and some fields of each credit and subscription
-	shares  shares
-	credits []*credit
-	changed []*credit  // those whose prefetch must be sent, see unlock
-	ready   []assigned // ready[taken:] are the jobs that free handlers are about to take
-	taken   int
-	free    int           // handlers without a job
-	claims  int           // the sum over all credits
-	served  uint64        // counts turns, for subCredit.served
-	trimmed model.Instant // see trimLocked
-	timers  [poolTimers]func() bool
-	tickets []backend.Ticket // scratch for credit.reconcileLocked
-	closed  bool
+	mu       invariant.Mutex // guards the fields below, and some fields of each credit and subscription
+	shares   shares
+	credits  []*credit
+	changed  []*credit  // those whose prefetch must be sent, see unlock
+	ready    []assigned // ready[taken:] are the jobs that free handlers are about to take
+	taken    int
+	handlers int           // all handlers, except the leftovers of earlier sessions
+	free     int           // handlers without a job
+	claims   int           // the sum over all credits
+	served   uint64        // counts turns, for subCredit.served
+	trimmed  model.Instant // see trimLocked
+	timers   [poolTimers]func() bool
+	tickets  []backend.Ticket // scratch for credit.reconcileLocked
+	closed   bool
 }
 
 // assigned is a delivery with the credit that brought it.
@@ -53,6 +58,7 @@ type assigned struct {
 	from  *credit
 	got   backend.Delivery
 	after <-chan struct{} // closed when the handler may start; nil: at once
+	since model.Instant   // with a lookahead, when it began to wait, and then when it got a handler
 }
 
 // The timers of a pool.
@@ -61,14 +67,19 @@ const (
 	timerTrim
 	timerPoll
 	timerResend
+	timerReview
 	poolTimers
 )
 
 func newPool(w *Work, subs int, signal backend.Signal) *pool {
 	n := w.freeAtStart
-	p := &pool{w: w, signal: signal, initial: 1, more: make(chan struct{}, 1), free: n} // prefetch 0 would mean the consumer of Get
+	p := &pool{w: w, signal: signal, more: make(chan struct{}, 1), handlers: n, free: n}
+	p.initial = 1 // prefetch 0 would mean the consumer of Get
 	if subs == 1 {
 		p.initial = int32(max(n, 1))
+	}
+	if w.AutoPrefetch {
+		p.ahead = &lookahead{p: p}
 	}
 	return p
 }
@@ -98,6 +109,7 @@ func (p *pool) dispatch() {
 			p.step()
 		case <-p.w.intake.Done():
 			p.close()
+			p.ahead.requeueWaiting()
 			return
 		}
 	}
@@ -167,10 +179,16 @@ func (p *pool) next(j *Job) (*subscription, error) {
 			continue
 		}
 		j.taken[0] = a.got
-		err := c.sub.read(j)
+		j.assigned = a.since
+		var err error
+		if a.got.CanWait && c.sub.Consumer.Withdrawn(a.got.Ticket) != backend.NotWithdrawn { // the queue has ended it while it waited
+			c.sub.Consumer.Requeue(a.got.Ticket) // this only frees its message group, and its body at a client
+		} else {
+			err = c.sub.read(j)
+		}
 		if j.Unacked == nil {
 			c.markStale() // the queue may count the delivery until its ack deadline
-			p.finished(c, nil)
+			p.finished(c, j)
 		}
 		if j.Unacked != nil || err != nil {
 			return c.sub, err
@@ -180,13 +198,18 @@ func (p *pool) next(j *Job) (*subscription, error) {
 }
 
 // finished frees a handler that had a job of c. It is called before the ack is proposed, so that the free handler goes to the queue whose
-// turn it is, and not back to c. u is nil if the delivery will not be settled.
-func (p *pool) finished(c *credit, u *Unacked) {
+// turn it is, and not back to c. j.Unacked is nil if the delivery will not be settled.
+func (p *pool) finished(c *credit, j *Job) {
+	u := j.Unacked
 	leaves := u != nil && !u.left.Swap(true)
 	p.mu.Lock()
 	p.free++
 	if leaves {
 		delete(c.held, u.Ticket)
+	}
+	p.ahead.readClockLocked()
+	if p.ahead != nil && u != nil {
+		p.ahead.finishedLocked(c, j.assigned)
 	}
 	p.planLocked(c)
 	c.updateLocked()
@@ -196,7 +219,9 @@ func (p *pool) finished(c *credit, u *Unacked) {
 // addHandler counts one more free handler, in the place of a leftover that has returned.
 func (p *pool) addHandler() {
 	p.mu.Lock()
+	p.handlers++
 	p.free++
+	p.ahead.readClockLocked()
 	p.planLocked(nil)
 	p.unlock()
 }
@@ -223,18 +248,21 @@ func (p *pool) step() bool {
 	}
 	p.started = p.started[:0]
 	p.offered = p.offered[:0]
+	p.excess = p.excess[:0]
+	p.ahead.readClockLocked()
 	for _, s := range p.shares {
 		for _, sub := range s.subs {
 			p.collectLocked(sub)
 		}
 	}
-	excess := p.admitLocked()
+	p.admitLocked()
+	p.ahead.reviewLocked()
 	for _, c := range p.credits {
 		c.reconcileLocked()
 	}
 	p.planLocked(nil)
 	p.unlock()
-	after := p.requeue(excess)
+	after := p.requeue(p.excess)
 	if len(p.started) > 0 {
 		p.mu.Lock()
 		p.ready = slices.Delete(p.ready, 0, p.taken)
@@ -246,7 +274,7 @@ func (p *pool) step() bool {
 		p.mu.Unlock()
 		chans.Notify(p.more)
 	}
-	return len(p.started)+len(excess) > 0
+	return len(p.started)+len(p.excess) > 0
 }
 
 // collectLocked empties the buffer of a subscription. Claimed deliveries start, and the others are offered to idle handlers.
@@ -256,24 +284,37 @@ func (p *pool) collectLocked(sub *subscription) {
 		p.adoptLocked(sub.allCredits[1])
 	}
 	for _, got := range p.popped {
-		if a := (assigned{from: sub.creditOf(got.Ticket), got: got}); a.from.claims > 0 {
+		a := assigned{from: sub.creditOf(got.Ticket), got: got}
+		switch {
+		case a.from.claims > 0:
 			a.from.claimLocked(-1)
 			p.startLocked(a)
-		} else {
+		case a.from.ahead.recalling.Load():
+			p.ahead.recallLocked(a.from)
+			p.excess = append(p.excess, a)
+		default:
 			p.offered = append(p.offered, a)
 		}
 	}
 }
 
 func (p *pool) startLocked(a assigned) {
-	p.free--
-	a.from.held[a.got.Ticket] = struct{}{}
-	a.from.unanswered.Store(0)
+	p.assignLocked(&a)
 	p.started = append(p.started, a)
 }
 
-// admitLocked starts an offered delivery for each idle handler, and returns the excess.
-func (p *pool) admitLocked() (excess []assigned) {
+// assignLocked counts a as the job of a handler that was free.
+func (p *pool) assignLocked(a *assigned) {
+	p.free--
+	a.from.held[a.got.Ticket] = struct{}{}
+	a.from.unanswered.Store(0)
+	if p.ahead != nil {
+		a.since = p.ahead.now
+	}
+}
+
+// admitLocked starts an offered delivery for each idle handler. The others wait in the lookahead, or are excess.
+func (p *pool) admitLocked() {
 	n := min(p.free-p.claims, len(p.offered))
 	if n < len(p.offered) { // prefer those whose requeue would count against a Rate
 		slices.SortStableFunc(p.offered, func(a, b assigned) int { return b.from.requeueCost - a.from.requeueCost })
@@ -287,9 +328,11 @@ func (p *pool) admitLocked() (excess []assigned) {
 	}
 	for _, a := range p.offered[n:] {
 		a.from.spare = 0
-		a.from.stale.Store(true) // the queue may have ended the delivery of a running job, which left room there
+		if !p.ahead.keepLocked(a) {
+			a.from.stale.Store(true) // the queue may have ended the delivery of a running job, which left room there
+			p.excess = append(p.excess, a)
+		}
 	}
-	return p.offered[n:]
 }
 
 // requeue returns the excess to its queues. The channel is closed once that has committed, or after stallTimeout. The jobs that came with
@@ -302,10 +345,11 @@ func (p *pool) requeue(excess []assigned) <-chan struct{} {
 	for i, a := range excess {
 		a.from.send(context.Background()) // another goroutine may have lowered the prefetch, and not sent it yet
 		answers[i] = a.from.sub.Consumer.Requeue(a.got.Ticket)
+		a.from.ahead.requeued = done
 	}
 	if !p.w.spawn(func() {
-		defer close(done)
 		defer p.wake()
+		defer close(done)
 		late := make(chan struct{})
 		defer p.w.Clock.AfterFunc(stallTimeout, func() { close(late) })()
 		for _, answered := range answers {

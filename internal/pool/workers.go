@@ -39,6 +39,8 @@ type Workers struct {
 
 	handlers atomic.Int64 // the handler goroutines of all Works, see slots.total
 
+	warnNoLookahead sync.Once // logs only once that the server or the cluster lacks the automatic prefetch
+
 	mu   sync.Mutex    // guards below; leaf lock
 	n    int           // running calls of Work, and those whose leftovers have not had their Grace
 	idle chan struct{} // closed when n drops to 0; nil if nothing waits for that
@@ -51,10 +53,10 @@ type Assignment struct {
 
 	Concurrency, Prefetch, Priority int
 	Timeout, Grace                  time.Duration
-	AutoExtend                      bool
+	AutoExtend, AutoPrefetch        bool
 
 	once   bool // WorkOne
-	Pooled bool // the prefetch is the default, and this is not WorkOne
+	Pooled bool // the prefetch is the default or automatic, and this is not WorkOne
 }
 
 // Describe adds the operation and its queues to err.

@@ -74,6 +74,7 @@ type replicaSide struct {
 	staged      []backend.Delivery // delivered by the current batch of commands, and not in the buffer yet
 	recallCheck model.Instant      // its time in Set.recalls, or model.Never if it is not there
 	lastTag     uint64             // of the last delivery that was staged
+	window      int32              // what its window adds to Set.totalPrefetch
 	attach      attachState
 	proxy       proxyState
 }

@@ -26,6 +26,7 @@
 //   - settle.go, ackbatch.go, ackupto.go: ack, nack, reject and release; many acks in one log record; AckUpTo
 //   - extend.go, progress.go: extending ack deadlines; the progress of a job
 //   - prefetch.go, backlog.go: changing the prefetch; what a pool of handlers asks about the queue
+//   - lookahead.go: what the automatic prefetch of a pool needs: probes, and whether a window may be set
 //   - recall.go: requeuing deliveries that wait in the buffer for too long
 //   - withdraw.go: deliveries that the queue has ended, by a deadline, Cancel or Abort
 //   - overlay.go: consuming the transient messages of a durable queue too

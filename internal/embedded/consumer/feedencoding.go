@@ -51,16 +51,24 @@ func decodeNumber[T ~uint64 | ~uint32](r *wire.Reader) T { return T(r.Uvarint())
 
 const minEffectBytes = 27
 
+// canWaitBit in the kind of an effect stands for Effect.CanWait. Only a consumer with a window gets it, so the proxy knows it.
+const canWaitBit = 0x80
+
 func appendEffect(dst []byte, e *machine.Effect) []byte {
-	dst = append(dst, byte(e.Kind), e.Part, e.Level)
+	kind := byte(e.Kind)
+	if e.CanWait {
+		kind |= canWaitBit
+	}
+	dst = append(dst, kind, e.Part, e.Level)
 	dst = appendNumbers(dst, uint64(e.Consumer), e.Tag, uint64(e.Slot), e.Seq, uint64(e.Ref))
 	dst = appendNumbers(dst, e.Size, e.Deliveries, e.Failures)
 	return wire.AppendUint64(wire.AppendUint64(dst, uint64(e.At)), uint64(e.Arrived))
 }
 
 func decodeEffect(r *wire.Reader) machine.Effect {
+	kind := r.Byte()
 	return machine.Effect{
-		Kind: machine.EffectKind(r.Byte()), Part: r.Byte(), Level: r.Byte(),
+		Kind: machine.EffectKind(kind &^ canWaitBit), CanWait: kind&canWaitBit != 0, Part: r.Byte(), Level: r.Byte(),
 		Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(), Slot: model.SlotID(r.Uvarint()), Seq: r.Uvarint(),
 		Ref: engine.Ref(r.Uvarint()), Size: uint32(r.Uvarint()), Deliveries: uint32(r.Uvarint()), Failures: uint32(r.Uvarint()),
 		At: model.Instant(r.Uint64()), Arrived: model.Instant(r.Uint64()),

@@ -17,10 +17,11 @@ import (
 
 // prefetchSender orders the changes of a consumer's prefetch. The zero value is ready for use.
 type prefetchSender struct {
-	sending invariant.Mutex // held while a prefetch is proposed; guards closed
+	sending invariant.Mutex // held while a prefetch is proposed; guards closed and widest
 	closed  bool
+	widest  int32 // the widest window so far
 
-	mu   sync.Mutex        // guards open and its prefetch; leaf lock
+	mu   sync.Mutex        // guards open and its limits; leaf lock
 	open *prefetchProposal // proposed and not written yet; nil: none
 }
 
@@ -31,18 +32,22 @@ func (p *prefetchSender) close() {
 	p.closed = true
 }
 
-func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resend bool) {
+func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n, window int32, resend bool) {
 	c = c.side(overlay)
 	pf := &c.prefetches
 	pf.sending.Lock()
 	defer pf.sending.Unlock()
-	if pf.closed || !resend && pf.amend(n) {
+	if pf.closed {
+		return
+	}
+	window = c.admitWindow(window)
+	if !resend && pf.amend(n, window) {
 		return
 	}
 	if c.Err() != nil || c.session().Err() != nil {
 		return // a prefetch is set by an attach command, which would bring the detached consumer back
 	}
-	p := &prefetchProposal{consumer: c, prefetch: n, ctx: ctx}
+	p := &prefetchProposal{consumer: c, prefetch: n, window: window, ctx: ctx}
 	if c.log.Local() != nil {
 		pf.mu.Lock()
 		pf.open = p
@@ -55,16 +60,17 @@ func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resen
 	c.acks.fence()
 }
 
-// amend changes the prefetch in a proposal that is not written yet. It returns false if there is none, or if the new number would take
-// another length as a varint.
-func (p *prefetchSender) amend(n int32) bool {
+// amend changes the limits in a proposal that is not written yet. It returns false if there is none, or if the command would have another
+// kind or length.
+func (p *prefetchSender) amend(n, window int32) bool {
 	size := func(n int32) int { return (bits.Len32(uint32(n)|1) + 6) / 7 }
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.open == nil || size(p.open.prefetch) != size(n) {
+	if p.open == nil || size(p.open.prefetch) != size(n) || size(p.open.window) != size(window) || (p.open.window == 0) != (window == 0) {
 		return false
 	}
 	p.open.prefetch = n
+	p.open.window = window
 	return true
 }
 
@@ -75,6 +81,7 @@ type prefetchProposal struct {
 	consumer *Consumer
 	ctx      context.Context
 	prefetch int32
+	window   int32
 	at       model.Instant
 }
 
@@ -84,6 +91,10 @@ func (p *prefetchProposal) AppendTo(dst []byte) []byte {
 }
 
 func (p *prefetchProposal) encode(dst []byte) []byte {
+	if p.window > 0 {
+		both := machine.Lookahead{Queue: p.consumer.queue.ID, Consumer: p.consumer.id, Prefetch: p.prefetch, Window: p.window}
+		return both.AppendTo(dst, p.at)
+	}
 	return machine.Attach{Queue: p.consumer.queue.ID, Consumer: p.consumer.id, Prefetch: p.prefetch}.AppendTo(dst, p.at)
 }
 

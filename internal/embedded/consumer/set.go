@@ -74,7 +74,7 @@ func (s *Set) remove(c *Consumer) {
 
 func (s *Set) removeLocked(c *Consumer) {
 	if s.byID[c.id] == c {
-		s.totalPrefetch -= int(c.prefetch.Load())
+		s.totalPrefetch -= int(c.prefetch.Load() + c.inSet.window)
 	}
 	delete(s.byID, c.id)
 	delete(s.draining, c)
@@ -140,7 +140,7 @@ func (s *Set) MayHaveSession(session uint32) bool {
 	return s.state.IsProxy() && s.everUsed && session != 0 || slices.Contains(s.state.MachineLocked().Sessions(nil), session)
 }
 
-// TotalPrefetchLocked returns the sum of the prefetches of all consumers.
+// TotalPrefetchLocked returns the sum of the prefetches and windows of all consumers.
 func (s *Set) TotalPrefetchLocked() int { return s.totalPrefetch }
 
 // Subscriptions returns the consumers of a queue, without those that Get uses.

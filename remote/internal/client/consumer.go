@@ -252,9 +252,18 @@ func side(overlay bool) int {
 	return 0
 }
 
-func (d *consumer) SetPrefetch(_ context.Context, overlay bool, n int32, resend bool) {
+func (d *consumer) SetPrefetch(_ context.Context, overlay bool, n, window int32, resend bool) {
 	s := backend.Settlement{Ticket: backend.Ticket{Overlay: overlay}, Sync: resend}
-	d.command(protocol.Command{Op: protocol.OpSetPrefetch, Settlement: s, Number: int64(n)})
+	cmd := protocol.Command{Op: protocol.OpSetPrefetch, Settlement: s, Number: int64(n)}
+	if window > 0 && slices.Contains(d.s.features, protocol.Probe.Name) {
+		cmd.Op = protocol.OpSetWindow
+		cmd.Tag = uint64(window)
+	}
+	d.command(cmd)
+}
+
+func (d *consumer) Probe(ctx context.Context, overlay bool) error {
+	return errorOf(sessionCall(ctx, d.s, protocol.Probe, protocol.Probing{Consumer: d.id, Overlay: overlay}))
 }
 
 func (d *consumer) Suspend(aside bool) error {

@@ -82,6 +82,7 @@ var (
 	StandAside    = newCall[StandingAside, None]("standAside")
 	Peers         = newCall[Consumer, PeerCount]("peers")
 	CatchUp       = newCall[Consumer, None]("catchUp")
+	Probe         = newCall[Probing, None]("probe")
 	AwaitSteps    = newCall[Consumer, None]("awaitSteps")
 	Stop          = newCall[Consumer, None]("stop")
 	Cancel        = newCall[Consumer, None]("cancel")
@@ -206,6 +207,10 @@ type (
 	StandingAside struct {
 		Consumer uint64
 		Aside    bool
+	}
+	Probing struct {
+		Consumer uint64
+		Overlay  bool
 	}
 	Resizing struct {
 		Consumer uint64

@@ -23,6 +23,7 @@ const (
 	OpSetPrefetch   Op = 8 // to Number; Sync stands for resend
 	OpGiveBack      Op = 9
 	OpTaken         Op = 10 // Number more bytes of deliveries have left the client's buffer, see ConsumerWindow
+	OpSetWindow     Op = 11 // OpSetPrefetch with the window in Tag; only for a server that knows the call Probe
 )
 
 // Command is a consumer's operation that gets no answer. A server carries out commands in order, and before any later request.

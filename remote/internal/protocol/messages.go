@@ -154,12 +154,26 @@ func appendTicket(dst []byte, t backend.Ticket) []byte {
 	return wire.AppendBool(wire.AppendUvarint(wire.AppendUvarint(dst, t.Tag), uint64(uint32(t.Slot))), t.Overlay)
 }
 
+// The flags in the last byte of a ticket.
+const (
+	ticketOverlay = 1 << iota
+	ticketCanWait // only in a delivery, and only for a client that has sent OpSetWindow
+)
+
 func decodeTicket(r *wire.Reader) backend.Ticket {
-	tag, slot := r.Uvarint(), r.Uvarint()
-	if slot > 1<<31-1 {
+	t, canWait := decodeFlaggedTicket(r)
+	if canWait {
 		r.Fail()
 	}
-	return backend.Ticket{Tag: tag, Slot: model.SlotID(slot), Overlay: r.Bool()}
+	return t
+}
+
+func decodeFlaggedTicket(r *wire.Reader) (_ backend.Ticket, canWait bool) {
+	tag, slot, flags := r.Uvarint(), r.Uvarint(), r.Byte()
+	if slot > 1<<31-1 || flags > ticketOverlay|ticketCanWait {
+		r.Fail()
+	}
+	return backend.Ticket{Tag: tag, Slot: model.SlotID(slot), Overlay: flags&ticketOverlay != 0}, flags&ticketCanWait != 0
 }
 
 // Content holds the rare parts of a delivery: a dead-letter history, a read error, and the message's own retries. They are encoded by field
@@ -177,6 +191,9 @@ type Content struct {
 // follows; the message. In a frame the consumer comes first.
 func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *model.Message, headers []byte) []byte {
 	dst = appendTicket(dst, d.Ticket)
+	if d.CanWait {
+		dst[len(dst)-1] |= ticketCanWait
+	}
 	for _, at := range [...]model.Instant{d.Deadline, d.Recall, d.Arrived} {
 		dst = wire.AppendUint64(dst, uint64(at))
 	}
@@ -196,7 +213,7 @@ func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *m
 
 // DecodeDelivery reads a delivery up to its public tag. The rest is for DecodeContent.
 func DecodeDelivery(r *wire.Reader, d *backend.Delivery) {
-	d.Ticket = decodeTicket(r)
+	d.Ticket, d.CanWait = decodeFlaggedTicket(r)
 	d.Deadline = model.Instant(r.Uint64())
 	d.Recall = model.Instant(r.Uint64())
 	d.Arrived = model.Instant(r.Uint64())

@@ -292,6 +292,7 @@ func permissionCases() []permissionCase {
 		ofConsumer(protocol.Resize, protocol.Resizing{Consumer: 1, Prefetch: 1}),
 		ofConsumer(protocol.Peers, one),
 		ofConsumer(protocol.CatchUp, one),
+		ofConsumer(protocol.Probe, protocol.Probing{Consumer: 1}),
 		ofConsumer(protocol.AwaitSteps, one),
 		ofConsumer(protocol.Stop, one),
 		ofConsumer(protocol.Cancel, one),

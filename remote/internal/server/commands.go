@@ -37,6 +37,7 @@ func (c *session) command(body []byte) error {
 		go func() { // ends with the answer of the log
 			<-done
 			d.Notify(protocol.Requeued, t)
+			d.Wake() // a pool may wait for the state in which the delivery is gone
 		}()
 	case protocol.OpExtend:
 		if _, err := d.Extend(t, cmd.Pause); err != nil {
@@ -47,8 +48,9 @@ func (c *session) command(body []byte) error {
 	case protocol.OpAbandon:
 		d.Abandon(t)
 	case protocol.OpSetPrefetch:
-		d.prefetch[side(t.Overlay)].Store(int32(cmd.Number))
-		d.SetPrefetch(c.calling, t.Overlay, int32(cmd.Number), cmd.Sync)
+		d.setPrefetch(&cmd, 0)
+	case protocol.OpSetWindow:
+		d.setPrefetch(&cmd, int32(t.Tag))
 	case protocol.OpGiveBack:
 		d.RequeueBuffered()
 	case protocol.OpTaken:
@@ -57,6 +59,11 @@ func (c *session) command(body []byte) error {
 		}
 	}
 	return nil
+}
+
+func (d *consumer) setPrefetch(cmd *protocol.Command, window int32) {
+	d.prefetch[side(cmd.Overlay)].Store(int32(cmd.Number))
+	d.SetPrefetch(d.s.calling, cmd.Overlay, int32(cmd.Number), window, cmd.Sync)
 }
 
 // permits reports whether the Go API could have produced cmd. Any other command might fail to decode when the log is applied.
@@ -76,7 +83,9 @@ func (d *consumer) permits(cmd *protocol.Command) bool {
 	case protocol.OpAckUpTo:
 		return cmd.Tag <= d.lastTag[0].Load() || d.hasOverlay.Load()
 	case protocol.OpSetPrefetch:
-		return d.credit && cmd.Number >= 0 && cmd.Number <= model.MaxPrefetch && (!cmd.Overlay || d.hasOverlay.Load())
+		return d.canSetPrefetch(cmd)
+	case protocol.OpSetWindow:
+		return d.canSetPrefetch(cmd) && cmd.Tag <= model.MaxPrefetch
 	case protocol.OpGiveBack:
 		return true
 	case protocol.OpTaken:
@@ -91,6 +100,10 @@ func (d *consumer) holds(t backend.Ticket) bool {
 		return t == *d.pulled
 	}
 	return t.Slot >= 0 && t.Tag > 0 && t.Tag <= d.lastTag[side(t.Overlay)].Load()
+}
+
+func (d *consumer) canSetPrefetch(cmd *protocol.Command) bool {
+	return d.credit && cmd.Number >= 0 && cmd.Number <= model.MaxPrefetch && (!cmd.Overlay || d.hasOverlay.Load())
 }
 
 func canExtend(by time.Duration) bool { return by > 0 && by <= model.MaxAckDeadline }

@@ -63,6 +63,10 @@ func init() {
 			return protocol.None{}, d.close(a.Lost)
 		})
 	handleWait(protocol.CatchUp, func(d *consumer, _ context.Context) error { d.CatchUp(); return nil })
+	handleConsumer(protocol.Probe, false, func(a protocol.Probing) uint64 { return a.Consumer },
+		func(d *consumer, ctx context.Context, a protocol.Probing) (protocol.None, error) {
+			return protocol.None{}, d.Probe(ctx, a.Overlay)
+		})
 	handleWait(protocol.AwaitSteps, func(d *consumer, ctx context.Context) error {
 		d.AwaitSteps()
 		return d.awaitSent(ctx)

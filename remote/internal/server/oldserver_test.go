@@ -3,10 +3,12 @@ package server
 // Goal: a client of this release works with a server that lacks a later call.
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,24 +23,28 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
+// clientOf returns a client of a new server for b.
+func clientOf(t *testing.T, b *bourse.Broker, log *slog.Logger) *bourse.Broker {
+	srv, err := New(backend.PartsOf(b), Config{Lease: time.Minute, MaxClients: 1})
+	require.NoError(t, err)
+	targets := []client.Target{{Dial: func(context.Context) (net.Conn, error) {
+		near, far := net.Pipe()
+		srv.accept(far, true)
+		return near, nil
+	}}}
+	cfg := client.Config{
+		Targets:    func(context.Context) ([]client.Target, error) { return targets, nil },
+		MaxBackoff: time.Second, Clock: clock.New(nil, log), Log: log,
+	}
+	return backend.NewBroker(client.New(cfg), cfg.Clock, log).(*bourse.Broker)
+}
+
 func TestDrainsHoldUpNoAckWithoutWatchDrain(t *testing.T) {
 	all := features
 	defer func() { features = all }()
 	features = slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name == protocol.WatchDrain.Name })
 	brokertest.Bubble(t, bourse.Options{}, []bourse.Declaration{bourse.Queue{Name: "q"}}, func(t *testing.T, b *bourse.Broker) {
-		srv, err := New(backend.PartsOf(b), Config{Lease: time.Minute, MaxClients: 1})
-		require.NoError(t, err)
-		targets := []client.Target{{Dial: func(context.Context) (net.Conn, error) {
-			near, far := net.Pipe()
-			srv.accept(far, true)
-			return near, nil
-		}}}
-		log := slog.New(slog.DiscardHandler)
-		cfg := client.Config{
-			Targets:    func(context.Context) ([]client.Target, error) { return targets, nil },
-			MaxBackoff: time.Second, Clock: clock.New(nil, log), Log: log,
-		}
-		c := backend.NewBroker(client.New(cfg), cfg.Clock, log).(*bourse.Broker)
+		c := clientOf(t, b, slog.New(slog.DiscardHandler))
 		defer func() { require.NoError(t, c.Close()) }()
 
 		brokertest.Send(t, c, "q", "job")
@@ -55,5 +61,22 @@ func TestDrainsHoldUpNoAckWithoutWatchDrain(t *testing.T) {
 		for range cap(drained) {
 			require.NoError(t, <-drained)
 		}
+	})
+}
+
+func TestAutoPrefetchWithoutProbe(t *testing.T) {
+	all := features
+	defer func() { features = all }()
+	features = slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name == protocol.Probe.Name })
+	brokertest.Bubble(t, bourse.Options{}, []bourse.Declaration{bourse.Queue{Name: "q"}}, func(t *testing.T, b *bourse.Broker) {
+		var logged bytes.Buffer
+		c := clientOf(t, b, slog.New(slog.NewTextHandler(&logged, nil)))
+		defer func() { require.NoError(t, c.Close()) }()
+		brokertest.Backlog(t, c, 60, bourse.Message{}, "q")
+		h := func(ctx context.Context, _ *bourse.Delivery) error { return brokertest.Takes(ctx, time.Second) }
+		brokertest.StartQueues(t, c, map[string]int{"q": 1}, h, bourse.WorkOptions{AutoPrefetch: true})
+		brokertest.Elapse(2 * time.Minute)
+		require.EqualValues(t, 60, brokertest.Stats(t, b, "q").Acked)
+		require.Equal(t, 1, strings.Count(logged.String(), "AutoPrefetch has no effect"), logged.String())
 	})
 }

@@ -213,7 +213,7 @@ func addSeeds(f *testing.F) {
 		f.Add(byte(protocol.FrameCall), body, commandOf(protocol.OpAck, nack, 0))
 	}
 	f.Add(byte(protocol.FramePublish), publishOf(id, m), []byte(nil))
-	for op := protocol.OpAck; op <= protocol.OpTaken; op++ {
+	for op := protocol.OpAck; op <= protocol.OpSetWindow; op++ {
 		f.Add(byte(protocol.FrameCommand), commandOf(op, nack, 2), commandOf(protocol.OpSettle, nack, 0))
 	}
 }

@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -144,9 +145,12 @@ func (a *app) settle(ctx context.Context, q Queue, batch []*bourse.Delivery, eve
 // work runs jobs. It subscribes again by itself, but fails if it begins while the broker is out of reach.
 func (a *app) work(ctx context.Context, q Queue) {
 	handle := func(_ context.Context, d *bourse.Delivery) error { return a.handle(ctx, q, d) }
-	a.keepCalling(ctx, "Work on "+q.Name, func() error {
-		return a.broker.Work(ctx, q.Name, handle, bourse.WorkOptions{Concurrency: 4, Grace: grace})
-	})
+	opts := bourse.WorkOptions{Concurrency: 4, Grace: grace}
+	if draws(fmt.Sprint(a.Plan.Seed, q.Name)).Uint64()%2 == 0 { // four handlers would seldom be busy enough to look ahead
+		opts.Concurrency = 1
+		opts.AutoPrefetch = true
+	}
+	a.keepCalling(ctx, "Work on "+q.Name, func() error { return a.broker.Work(ctx, q.Name, handle, opts) })
 }
 
 // handle ends a job in a way that follows from its name.

@@ -1,0 +1,73 @@
+package replicate
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/test/simnet"
+)
+
+// Goal: WorkOptions.AutoPrefetch saves the round trip wherever the Work runs, and never sends an earlier release a command that it does not
+// know. Method: one handler that does nothing, on a network with a latency, in virtual time.
+
+// hopsForJobs returns for how many hops of the network a Work on b runs until it has handled n new jobs.
+func hopsForJobs(c *callers, b *bourse.Broker, n int) int {
+	c.ok(b.PublishBatch(c.ctx, slices.Repeat([]bourse.Message{{RoutingKey: c.q}}, n)))
+	working, stop := context.WithCancel(c.ctx)
+	defer stop()
+	var handled atomic.Int32
+	var took time.Duration
+	began := time.Now()
+	c.ok(b.Work(working, c.q, func(context.Context, *bourse.Delivery) error {
+		if int(handled.Add(1)) == n {
+			took = time.Since(began)
+			stop()
+		}
+		return nil
+	}, bourse.WorkOptions{AutoPrefetch: true}))
+	c.equal("true", int(handled.Load()) == n)
+	return int(took / simnet.Latency)
+}
+
+func TestAutoPrefetchSavesTheRoundTrip(t *testing.T) {
+	eachPlacement(t, func(t *testing.T, c *callers) {
+		c.declare(bourse.Queue{Name: c.q})
+		for _, b := range append(slices.Clone(c.all), clientOf(t, serveAt(t, c.all[0]))) {
+			hops := hopsForJobs(c, b, 400)
+			t.Log(hops, "hops")
+			c.equal("true", hops < 200) // without a lookahead, each job takes at least two
+		}
+	})
+}
+
+func TestAutoPrefetchWaitsForTheLastMember(t *testing.T) {
+	simulate(t, testAutoPrefetchWaitsForTheLastMember)
+}
+
+func testAutoPrefetchWaitsForTheLastMember(t *testing.T) {
+	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
+	c := newCallers(t)
+	c.ok(b.start())
+	t.Cleanup(func() { b.closeAll(t) })
+	all := engine.Features()
+	b.nodes[2].pretend(all[:slices.Index(all, engine.FeatureLookahead)]...)
+	for _, n := range b.nodes[:2] {
+		until(t, "the member is reported", func() bool { return n.oldReleaseText(3) != "" })
+	}
+	for i := range b.nodes {
+		b.openAt(c, i)
+	}
+	c.all = []*bourse.Broker{b.at(0)}
+	c.declare(bourse.Queue{Name: c.q})
+	client := clientOf(t, serveAt(t, b.at(0)))
+	c.equal("true true", hopsForJobs(c, b.at(0), 60) >= 2*59, hopsForJobs(c, client, 60) >= 4*59)
+
+	b.nodes[2].pretend(all...)
+	until(t, "the feature has started", func() bool { return slices.Equal(all, b.nodes[0].Features()) })
+	c.equal("true", hopsForJobs(c, client, 400) < 200)
+}
