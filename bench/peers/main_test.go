@@ -18,6 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/bench/peers/internal/delay"
 	"github.com/boursemq/bourse/bench/peers/internal/report"
 	"github.com/boursemq/bourse/bench/peers/internal/results"
 	"github.com/boursemq/bourse/bench/peers/internal/runner"
@@ -129,6 +130,30 @@ func TestDelaysReachEverySetUp(t *testing.T) {
 			require.GreaterOrEqual(t, results.P50(sample), (d.Fsync + 2*d.Hop).Seconds(), name)
 			require.Equal(t, d.Fsync > 0, sample.Fsyncs >= int64(sample.Messages), name)
 		}
+	}
+}
+
+func TestEachNodeHasItsOwnDisk(t *testing.T) {
+	for _, setup := range system.Catalog {
+		row := setup.Rows[0]
+		if row.Nodes == 1 || !row.Durable() || row.Name != "bourse3" && !*withPeers {
+			continue
+		}
+		t.Run(row.Name, func(t *testing.T) {
+			p := tinyPlan(t)
+			delays := results.Delays{Fsync: time.Microsecond, Disk: results.Queue}
+			running, err := setup.Start(t.Context(), system.Env{Dir: p.Dir, Programs: p.Programs, Delays: delays})
+			if missing, ok := errors.AsType[*system.MissingError](err); ok {
+				t.Skip(missing)
+			}
+			require.NoError(t, err)
+			defer func() { require.NoError(t, running.Close()) }()
+			require.NoError(t, running.Target(row).Client.Declare(t.Context(), 1))
+			counts, err := delay.Fsyncs()
+			require.NoError(t, err)
+			require.Len(t, counts.InDir, 3)
+			require.NotContains(t, counts.InDir, int64(0))
+		})
 	}
 }
 

@@ -40,7 +40,7 @@ func newFile(t testing.TB, dir string) *os.File {
 	return f
 }
 
-func fsyncs(t *testing.T) int64 {
+func fsyncs(t *testing.T) Counts {
 	n, err := Fsyncs()
 	require.NoError(t, err)
 	return n
@@ -84,18 +84,17 @@ func TestBothCallsAreDelayed(t *testing.T) {
 	const delay = 30 * time.Millisecond
 	setDisk(t, Disk{Fsync: delay})
 	fd := int(newFile(t, t.TempDir()).Fd())
-	before := fsyncs(t)
 	for _, call := range []func(int) error{unix.Fsync, unix.Fdatasync} {
 		start := time.Now()
 		require.NoError(t, call(fd))
 		require.GreaterOrEqual(t, time.Since(start), delay)
 		require.ErrorIs(t, call(-1), unix.EBADF, "the real call follows the delay")
 	}
-	require.Equal(t, before+4, fsyncs(t))
+	require.EqualValues(t, 4, fsyncs(t).All)
 
 	require.NoError(t, SetDisk(Disk{}))
 	require.NoError(t, unix.Fsync(fd))
-	require.Equal(t, before+4, fsyncs(t))
+	require.Zero(t, fsyncs(t).All)
 }
 
 func TestChildrenAreDelayed(t *testing.T) {
@@ -104,16 +103,15 @@ func TestChildrenAreDelayed(t *testing.T) {
 		return
 	}
 	setDisk(t, Disk{Fsync: time.Millisecond})
-	before := fsyncs(t)
 	inChild(t)
-	require.Equal(t, before+1, fsyncs(t))
+	require.EqualValues(t, 1, fsyncs(t).All)
 }
 
 func TestFsyncsOfOneDiskQueue(t *testing.T) {
 	const delay, calls = 30 * time.Millisecond, 4
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	require.NoError(t, err)
-	setDisk(t, Disk{Fsync: delay, Queue: true, Dirs: []string{dir}})
+	setDisk(t, Disk{Fsync: delay, Queue: true, Dirs: []string{dir + "-other", dir}})
 	start := time.Now()
 	var callers sync.WaitGroup
 	for range calls {
@@ -122,6 +120,7 @@ func TestFsyncsOfOneDiskQueue(t *testing.T) {
 	}
 	callers.Wait()
 	require.GreaterOrEqual(t, time.Since(start), calls*delay)
+	require.Equal(t, []int64{0, calls}, fsyncs(t).InDir)
 }
 
 // The kernel allows one supervisor for a process, and the child has inherited that of the test.

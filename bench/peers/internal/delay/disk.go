@@ -32,15 +32,21 @@ func SetDisk(d Disk) error {
 	return err
 }
 
-// Fsyncs returns the number of calls that were delayed so far.
-func Fsyncs() (int64, error) { return callSupervisor(nil) }
+// Counts holds the numbers of calls that were delayed since the last SetDisk.
+type Counts struct {
+	All   int64
+	InDir []int64 // for each of Disk.Dirs; they stay 0 unless the delays queue
+}
 
-func callSupervisor(d *Disk) (delayed int64, _ error) {
+// Fsyncs returns the current counts.
+func Fsyncs() (Counts, error) { return callSupervisor(nil) }
+
+func callSupervisor(d *Disk) (delayed Counts, _ error) {
 	slowDisk.mu.Lock()
 	defer slowDisk.mu.Unlock()
 	if slowDisk.supervisor == nil && slowDisk.err == nil {
 		if d == nil || d.Fsync == 0 {
-			return 0, nil
+			return delayed, nil
 		}
 		slowDisk.supervisor, slowDisk.err = startSupervisor()
 	}
@@ -48,7 +54,7 @@ func callSupervisor(d *Disk) (delayed int64, _ error) {
 		slowDisk.err = slowDisk.supervisor.call(d, &delayed)
 	}
 	if slowDisk.err != nil {
-		return 0, fmt.Errorf("delay each fsync: %w", slowDisk.err)
+		return delayed, fmt.Errorf("delay each fsync: %w", slowDisk.err)
 	}
 	return delayed, nil
 }

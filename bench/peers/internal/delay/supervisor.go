@@ -31,27 +31,33 @@ type response struct {
 type schedule struct {
 	Disk
 	busyUntil []time.Duration // for each of Dirs, after that of the disk with all other files
+	counts    Counts
 }
 
-func newSchedule(d Disk) schedule {
-	return schedule{Disk: d, busyUntil: make([]time.Duration, 1+len(d.Dirs))}
+func newSchedule(d Disk) *schedule {
+	return &schedule{Disk: d, busyUntil: make([]time.Duration, 1+len(d.Dirs)), counts: Counts{InDir: make([]int64, len(d.Dirs))}}
 }
 
 // admit returns the end of the delay for an fsync of path that begins at start.
-func (s schedule) admit(start time.Duration, path string) time.Duration {
+func (s *schedule) admit(start time.Duration, path string) time.Duration {
+	if s.Fsync > 0 {
+		s.counts.All++
+	}
 	if !s.Queue {
 		return start + s.Fsync
 	}
 	disk := 1 + slices.IndexFunc(s.Dirs, func(dir string) bool { return strings.HasPrefix(path+"/", dir+"/") })
+	if disk > 0 {
+		s.counts.InDir[disk-1]++
+	}
 	s.busyUntil[disk] = max(start, s.busyUntil[disk]) + s.Fsync
 	return s.busyUntil[disk]
 }
 
 // supervisor holds the calls that the filter has stopped.
 type supervisor struct {
-	schedule schedule
+	schedule *schedule
 	held     []heldCall
-	delayed  int64
 }
 
 type heldCall struct {
@@ -59,7 +65,7 @@ type heldCall struct {
 	due time.Duration
 }
 
-// supervise is the helper for the filter's file. A request is a new Disk or null, and its answer is the number of delayed calls.
+// supervise is the helper for the filter's file. A request is a new Disk or null, and its answer is the Counts.
 func supervise(in *json.Decoder, out *json.Encoder) error {
 	s := supervisor{schedule: newSchedule(Disk{})}
 	for {
@@ -90,7 +96,7 @@ func (s *supervisor) answer(in *json.Decoder, out *json.Encoder) error {
 	if d != nil {
 		s.schedule = newSchedule(*d)
 	}
-	return out.Encode(s.delayed)
+	return out.Encode(s.schedule.counts)
 }
 
 // hold takes one call from the filter.
@@ -107,9 +113,6 @@ func (s *supervisor) hold() error {
 		if os.IsPermission(err) { // any other error means that the caller has died, or that its call will fail
 			return fmt.Errorf("find the disk of an fsync: %w; run as root, or let the fsyncs overlap", err)
 		}
-	}
-	if s.schedule.Fsync > 0 {
-		s.delayed++
 	}
 	s.held = append(s.held, heldCall{id: n.id, due: s.schedule.admit(start, path)})
 	return nil

@@ -69,10 +69,16 @@ func allCharts(runs results.Runs) map[string]string {
 // checkPublishable refuses a system that has failed, whose error could name paths of the machine, and runs that fit no page.
 func checkPublishable(runs results.Runs) error {
 	for _, r := range runs {
+		var names, reasons []string
 		for _, s := range r.Systems {
 			if s.Failed != "" {
-				return fmt.Errorf("%s has failed in `%s`: %s; measure it again, and add that file to -report", s.Name, r.Command, s.Failed)
+				names = append(names, s.Name)
+				reasons = append(reasons, s.Name+" has failed: "+s.Failed)
 			}
+		}
+		if len(names) > 0 {
+			return fmt.Errorf("%s\nrepeat `%s` with -systems %s, and add its file to -report",
+				strings.Join(reasons, "\n"), r.Command, strings.Join(names, ","))
 		}
 	}
 	slow := 0

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -70,6 +71,20 @@ func (p *page) paragraph(format string, args ...any) {
 		line = strings.TrimPrefix(line+" "+word, " ")
 	}
 	fmt.Fprintf(p, "%s\n\n", line)
+}
+
+// figures is table without the columns that no row has a figure for, since their workload did not run.
+func (p *page) figures(rows [][]string, header ...string) {
+	for column := len(header) - 1; column > 0; column-- {
+		if slices.ContainsFunc(rows, func(row []string) bool { return row[column] != absent }) {
+			continue
+		}
+		header = slices.Delete(header, column, column+1)
+		for i, row := range rows {
+			rows[i] = slices.Delete(row, column, column+1)
+		}
+	}
+	p.table(rows, header...)
 }
 
 // table writes nothing if there are no rows.

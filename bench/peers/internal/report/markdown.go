@@ -121,7 +121,7 @@ func (w *writer) throughput() {
 	w.chart(slowDiskChart, throughputAlt+", on a slow disk")
 	w.paragraph("Throughput is in messages per second. CPU is for one message of W2. A system in the clients' process has no separate " +
 		"figure for its server.")
-	w.table(rows, "System", "W1: publish", "W2: end to end", "W2, all rounds", "W3: 8 queues", "CPU µs, all processes", "CPU µs, server")
+	w.figures(rows, "System", "W1: publish", "W2: end to end", "W2, all rounds", "W3: 8 queues", "CPU µs, all processes", "CPU µs, server")
 	w.chart(cpuChart, "CPU time per message, for each system")
 }
 
@@ -141,7 +141,7 @@ func (w *writer) latency() {
 	w.chart(deliveryChart, "Percentiles of the time from publish to delivery, for each system")
 	w.paragraph("Times are in milliseconds. W4 is from publish to confirm, and W5 from publish to delivery. A system with far fewer than " +
 		"1,000 messages/s in W5 could not keep the pace. The 99.9th percentile rests on a few messages of each round.")
-	w.table(rows, "System", "W4 p50", "W4 p99", "W4 p99.9", "W5 p50", "W5 p99", "W5 p99.9", "W5 messages/s", "W5 CPU µs per message")
+	w.figures(rows, "System", "W4 p50", "W4 p99", "W4 p99.9", "W5 p50", "W5 p99", "W5 p99.9", "W5 messages/s", "W5 CPU µs per message")
 	w.latencyAtLeader()
 }
 
@@ -168,7 +168,7 @@ func (w *writer) jobs() {
 		return
 	}
 	w.paragraph("Throughput is in jobs per second. Where as many jobs are handled as enqueued, the handlers keep up, and could do more.")
-	w.table(rows, "System", "handlers1: handled", "enqueued", "handlers8: handled", "enqueued", "handlers64: handled", "enqueued",
+	w.figures(rows, "System", "handlers1: handled", "enqueued", "handlers8: handled", "enqueued", "handlers64: handled", "enqueued",
 		"callers8: mean ms", "callers64: mean ms")
 }
 
@@ -208,7 +208,7 @@ func (w *writer) failover() {
 	}, results.Failover)
 	if w.section(rows, "Failover compared") {
 		w.paragraph(failoverMethod)
-		w.table(rows, "System", "Median, ms", "All rounds, ms", "Messages confirmed, and all consumed")
+		w.figures(rows, "System", "Median, ms", "All rounds, ms", "Messages confirmed, and all consumed")
 	}
 }
 

@@ -49,7 +49,8 @@ func madeUpRun() *results.Run {
 func TestMarkdown(t *testing.T) {
 	text := Markdown(results.Runs{madeUpRun()})
 	for _, want := range []string{
-		"| **<bourse-amqp>** | – | 60,000 | 40,000 to 90,000 | – | 25.0 | 8.33 |",
+		"| System | W2: end to end | W2, all rounds | CPU µs, all processes |",
+		"| **<bourse-amqp>** | 60,000 | 40,000 to 90,000 | 25.0 | 8.33 |",
 		"| <rabbitmq> | 500 | 250 | 100 | 100 | 3.00 | 4,190 |",
 		// The median of the ratios is 4, where the ratio of the medians would be 5.
 		"| AMQP: W2 ÷ RabbitMQ | 4.00 | 3.00 to 5.00 | at least 3: met |",
@@ -121,12 +122,16 @@ func TestRerunIsMarked(t *testing.T) {
 	require.NoError(t, checkPublishable(runs))
 	text := Markdown(runs)
 	require.Contains(t, text, "| † | from a separate run: `go run . -systems=river-sqlite-jobs`")
-	require.Contains(t, text, "| <river-sqlite-jobs> † | – | 5,000 |")
-	require.Contains(t, text, "| <river-sqlite-jobs> | – | 100 |", "the slow run keeps its own")
+	require.Contains(t, text, "| <river-sqlite-jobs> † | 5,000 |")
+	require.Contains(t, text, "| <river-sqlite-jobs> | 100 |", "the slow run keeps its own")
 	require.Contains(t, text, "not measured: asynq † | 20.0 |")
 	require.Contains(t, charts(first)[throughputChart], "river-sqlite-jobs&gt; †")
 	require.Contains(t, strings.Join(strings.Fields(headline(runs)), " "), "5,000 (measured in a separate run).")
 
+	again.Systems = []results.System{madeUp("rabbitmq", results.Peer, 0.002, 5000)}
+	delete(again.Systems[0].Samples, results.W4)
+	_, err = runs.Merge(again)
+	require.ErrorContains(t, err, "would replace rabbitmq without its workload W4")
 	again.Seconds = 2
 	_, err = runs.Merge(again)
 	require.ErrorContains(t, err, "must be the same")
@@ -174,7 +179,7 @@ func TestWriteDocs(t *testing.T) {
 	require.Regexp(t, `^before\n<!--.*\n\n(?s:.*)!\[.*\]\(docs/peers/throughput.svg\)\n\n<!--.*\nafter\n$`, read("README.md"))
 	require.Contains(t, read("bench/README.md"), "(../docs/peers/memory.svg)")
 	require.Contains(t, read("docs/performance.md"), "(peers/throughput.svg)")
-	require.Contains(t, read("docs/performance.md"), "| **<bourse-amqp>** | – | 60,000 | 25.0 | 2.00 | 10.0 | 2.00 | 10.0 |")
+	require.Contains(t, read("docs/performance.md"), "| **<bourse-amqp>** | 60,000 | 25.0 | 2.00 | 10.0 | 2.00 | 10.0 |")
 	require.Contains(t, read("docs/performance.md"), "(peers/throughput-slow-disk.svg)")
 	require.Contains(t, read("docs/performance.md"), "| 12.0 jobs per F (4,000/s) | – |\n")
 	for _, internal := range []string{"missed", "0123abcd", "W2", "Target"} {

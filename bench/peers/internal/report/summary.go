@@ -32,7 +32,7 @@ func (w *writer) summaryOfThroughput() {
 	}
 	w.chart(throughputChart, throughputAlt)
 	w.chart(slowDiskChart, throughputAlt+", on a slow disk")
-	w.table(rows, "System", "Publish, messages/s", "End to end, messages/s", "CPU per message, µs",
+	w.figures(rows, "System", "Publish, messages/s", "End to end, messages/s", "CPU per message, µs",
 		"Confirm p50, ms", "Confirm p99, ms", "Delivery p50, ms", "Delivery p99, ms")
 }
 
@@ -47,9 +47,9 @@ func (w *writer) summaryOfJobs() {
 	if !w.section(rows, "Busy publishers") {
 		return
 	}
-	w.paragraph("Callers enqueue as fast as they can. The first three figures are the jobs per second of handlers that do nothing, " +
-		"beside 64 callers, or 512 for 64 handlers. The last two are the mean time of a call, with as many handlers as callers.")
-	w.table(rows, "System", "1 handler, jobs/s", "8 handlers, jobs/s", "64 handlers, jobs/s", "8 callers, ms", "64 callers, ms")
+	w.paragraph("Callers enqueue as fast as they can, and handlers do nothing. A column for handlers is their throughput beside 64 " +
+		"callers, or 512 for 64 handlers. A column for callers is the mean time of a call, with as many handlers as callers.")
+	w.figures(rows, "System", "1 handler, jobs/s", "8 handlers, jobs/s", "64 handlers, jobs/s", "8 callers, ms", "64 callers, ms")
 }
 
 func (w *writer) summaryOfFailover() {

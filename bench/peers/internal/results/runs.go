@@ -57,7 +57,8 @@ func (runs Runs) Targets() Runs {
 }
 
 // Merge adds a run. If there is an earlier one with the same delays and purpose, the systems of the later run are put into that one
-// instead, each with a Rerun. They replace its systems of the same name, with all their samples.
+// instead, each with a Rerun. They replace its systems of the same name, with all their samples, so they must have the same
+// workloads or more.
 func (runs Runs) Merge(later *Run) (Runs, error) {
 	i := slices.IndexFunc(runs, func(r *Run) bool { return r.Delays == later.Delays && r.Targets == later.Targets })
 	if i < 0 {
@@ -71,11 +72,17 @@ func (runs Runs) Merge(later *Run) (Runs, error) {
 		if s.Rerun == nil {
 			s.Rerun = &later.Origin
 		}
-		if earlier := r.System(s.Name); earlier != nil {
-			*earlier = s
-		} else {
+		earlier := r.System(s.Name)
+		if earlier == nil {
 			r.Systems = append(r.Systems, s)
+			continue
 		}
+		for workload := range earlier.Samples {
+			if len(s.Samples[workload]) == 0 && s.Failed == "" {
+				return nil, fmt.Errorf("`%s` would replace %s without its workload %s; measure that too", later.Command, s.Name, workload)
+			}
+		}
+		*earlier = s
 	}
 	return runs, nil
 }

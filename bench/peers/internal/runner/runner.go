@@ -231,7 +231,7 @@ func (p Plan) measure(ctx context.Context, running *system.Running, t task, roun
 	if err != nil {
 		return s, err
 	}
-	s.Fsyncs = after - before
+	s.Fsyncs = after.All - before.All
 	return s, checkDelays(p.Delays, t, s)
 }
 
