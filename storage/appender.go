@@ -9,6 +9,7 @@ const (
 	maxPendingBytes  = 64 << 20 // Append blocks while this many bytes are appended but not committed
 	maxScratchBytes  = 1 << 20  // a larger scratch buffer is not reused
 	maxReusedRecords = 1 << 16  // the memory of a batch with more records is not reused
+	maxIdleBatches   = 8        // batches that are kept for reuse
 	minInPlaceBytes  = 8 << 10  // a payload is encoded directly into its chunk only if the chunk has this much room
 )
 
@@ -54,14 +55,14 @@ func (a *appender) resume(s *segment, first uint64, hasHeader bool, maxSize int6
 }
 
 // append adds a record and returns its position.
-func (a *appender) append(k kind, stream uint64, sync, adds bool, p Payload) (Position, error) {
+func (a *appender) append(k kind, stream uint64, sync durability, adds bool, p Payload) (Position, error) {
 	a.state.Lock()
 	defer a.state.Unlock()
 	return a.appendLocked(k, stream, sync, adds, p)
 }
 
 // appendMany implements Log.AppendMany.
-func (a *appender) appendMany(stream uint64, sync, adds bool, p Payload, n int) (int, error) {
+func (a *appender) appendMany(stream uint64, sync durability, adds bool, p Payload, n int) (int, error) {
 	a.state.Lock()
 	defer a.state.Unlock()
 	for i := range n {
@@ -73,7 +74,7 @@ func (a *appender) appendMany(stream uint64, sync, adds bool, p Payload, n int) 
 }
 
 // appendLocked adds a record and returns its position. It releases the lock while it waits for room.
-func (a *appender) appendLocked(k kind, stream uint64, sync, adds bool, p Payload) (Position, error) {
+func (a *appender) appendLocked(k kind, stream uint64, sync durability, adds bool, p Payload) (Position, error) {
 	for {
 		if err := a.admitLocked(adds); err != nil {
 			return 0, err
@@ -172,10 +173,10 @@ func (a *appender) newChunkLocked(size int) *chunk {
 
 // addLocked writes the header for the n bytes of payload that are already in place at the end of c. It adds the record to the open batch
 // and returns its position.
-func (a *appender) addLocked(c *chunk, k kind, stream uint64, sync bool, n int, p Payload) Position {
+func (a *appender) addLocked(c *chunk, k kind, stream uint64, sync durability, n int, p Payload) Position {
 	a.seq++
 	var flags byte
-	if sync {
+	if sync != noSync {
 		flags = flagSync
 	}
 	from := c.used
@@ -183,6 +184,9 @@ func (a *appender) addLocked(c *chunk, k kind, stream uint64, sync bool, n int, 
 	switch k {
 	case kindData:
 		a.open.owners = append(a.open.owners, owner{p, c, from})
+		if sync != noSync {
+			a.open.syncRecords++
+		}
 		if s, ok := p.(Sealer); ok {
 			body := from + recordBytes
 			a.open.unsealed = append(a.open.unsealed, unsealed{s, c.mem[body : body+n : body+n]})
@@ -196,7 +200,8 @@ func (a *appender) addLocked(c *chunk, k kind, stream uint64, sync bool, n int, 
 			a.open.moves = append(a.open.moves, c.committed(from, p))
 		}
 	}
-	a.open.sync = a.open.sync || sync
+	a.open.sync = a.open.sync || sync != noSync
+	a.open.syncFirst = a.open.syncFirst || sync == syncFirst
 	a.records++
 	a.enqueueLocked(c, recordSize(n))
 	a.appends++
@@ -328,7 +333,10 @@ func (a *appender) nextBatch(gather func()) (*batch, error) {
 		b, failed := a.open, a.state.failureLocked()
 		b.poked = a.poked
 		a.poked = false
-		b.sync = b.sync || a.state.closingLocked()
+		if a.state.closingLocked() {
+			b.sync = true
+			b.syncFirst = true
+		}
 		if len(b.pieces) == 0 && !b.poked {
 			a.state.Unlock()
 			return nil, failed
@@ -349,8 +357,9 @@ func (a *appender) newBatchLocked() *batch {
 	return &batch{}
 }
 
-// release takes back a committed batch and wakes blocked appends. It reports whether the log is idle, that is, has no uncommitted records.
-func (a *appender) release(b *batch) (idle bool) {
+// release takes back a committed batch and wakes blocked appends. It reports whether the log is idle, that is, has no uncommitted records,
+// and none that wait for an fsync. settled says that no committed record waits for one.
+func (a *appender) release(b *batch, settled bool) (idle bool) {
 	a.state.Lock()
 	defer a.state.Unlock()
 	for _, p := range b.pieces {
@@ -358,15 +367,26 @@ func (a *appender) release(b *batch) (idle bool) {
 	}
 	a.pending -= b.bytes
 	a.markerDue = a.markerDue || b.sync && len(b.owners) > 0
-	if a.pending == 0 && a.markerDue && b.err == nil {
-		a.appendMarkerLocked()
-		a.markerDue = false
-	}
 	b.reset()
-	if cap(b.owners) <= maxReusedRecords {
+	if cap(b.owners) <= maxReusedRecords && len(a.idle) < maxIdleBatches {
 		a.idle = append(a.idle, b)
 	}
 	a.state.wakeAppendersLocked()
+	return settled && a.settleLocked()
+}
+
+// settle is called when the committed records that waited for an fsync have got it. It reports whether the log is idle.
+func (a *appender) settle() (idle bool) {
+	a.state.Lock()
+	defer a.state.Unlock()
+	return a.settleLocked()
+}
+
+func (a *appender) settleLocked() (idle bool) {
+	if a.pending == 0 && a.markerDue {
+		a.appendMarkerLocked()
+		a.markerDue = false
+	}
 	return a.pending == 0
 }
 
@@ -381,7 +401,7 @@ func (a *appender) appendMarkerLocked() {
 	}
 	if c, err := a.makeRoomLocked(size, true, nil); err == nil {
 		clear(c.mem[c.used+recordBytes:][:moveBytes])
-		a.addLocked(c, kindMove, 0, false, moveBytes, nil)
+		a.addLocked(c, kindMove, 0, noSync, moveBytes, nil)
 		a.appends-- // Stats does not count markers.
 	}
 }

@@ -15,12 +15,33 @@ type batch struct {
 	end         Position // the end of the last record
 	lastSegment *segment // the segment of the last record; set by the writer
 	bytes       int
-	sync        bool
+	sync        bool // it must be fsynced
+	syncFirst   bool // it is committed only after that fsync
+	syncRecords int  // the owner's records that need the fsync
 	poked       bool // Options.Commit is called even if the batch is empty
 	internal    bool // it contains the log's own records, such as copies and moves
 	moves       []Committed
 	unsealed    []unsealed
 	err         error
+}
+
+// needsFsync reports whether the written batch b has records that must be fsynced.
+func (b *batch) needsFsync() bool { return b.sync && b.lastSegment != nil }
+
+// durability says whether a record is fsynced, and whether its commit waits for that.
+type durability byte
+
+const (
+	noSync    durability = iota
+	syncFirst            // fsynced, and then committed
+	syncAfter            // committed as soon as it is written, while it is being fsynced
+)
+
+func syncFirstIf(sync bool) durability {
+	if sync {
+		return syncFirst
+	}
+	return noSync
 }
 
 // owner is the Payload that was passed to Append, together with the place of its record.

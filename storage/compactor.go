@@ -80,15 +80,16 @@ func (c *compactor) run() {
 // If no other record causes an fsync, probe fsyncs an unchanged file. An fsync of the log would delay publishes, and acks, which need none.
 func (c *compactor) probe(adds bool) (quiet, ok bool) {
 	syncs := c.syncer.syncCount()
-	seq, ok := c.roundTrip(false, adds)
+	seq, ok := c.roundTrip(noSync, adds)
 	if ok && syncs == c.syncer.syncCount() && !c.syncUnchangedFile() {
-		seq, ok = c.roundTrip(true, adds) // Without any fsync the compactor would spin.
+		seq, ok = c.roundTrip(syncAfter, adds) // Without any fsync the compactor would spin.
 	}
 	return seq == c.appender.lastSequence(), ok
 }
 
-// roundTrip appends a no-op record and waits until it is committed. It returns the log's last sequence number just after the append.
-func (c *compactor) roundTrip(sync, adds bool) (seq uint64, ok bool) {
+// roundTrip appends a no-op record, and waits until it is committed and the fsyncs that were asked for up to it have ended. It returns the
+// log's last sequence number just after the append.
+func (c *compactor) roundTrip(sync durability, adds bool) (seq uint64, ok bool) {
 	if c.noop.done == nil {
 		c.noop = moveRecord{list: []move{{}}, done: make(chan error, 1)}
 	}
@@ -181,7 +182,7 @@ func (c *compactor) evacuate(s *segment, adds bool) error {
 				c.logger.Error("cannot compact a segment: a record is unreadable", "err", err)
 				return nil
 			}
-			m.to, err = c.appender.append(kindCopy, 0, false, adds, &copyRecord{m.home, body})
+			m.to, err = c.appender.append(kindCopy, 0, noSync, adds, &copyRecord{m.home, body})
 			if err != nil {
 				return err
 			}
@@ -189,7 +190,7 @@ func (c *compactor) evacuate(s *segment, adds bool) error {
 			n++
 		}
 		step := &moveRecord{list: list[:n], done: make(chan error, 1)}
-		if _, err := c.appender.append(kindMove, 0, true, adds, step); err != nil {
+		if _, err := c.appender.append(kindMove, 0, syncAfter, adds, step); err != nil {
 			return err
 		}
 		if err := <-step.done; err != nil {
@@ -219,7 +220,7 @@ func (c *copyRecord) Moves() bool { return true }
 // moveRecord is the payload of a kindMove.
 type moveRecord struct {
 	list []move
-	done chan error // capacity 1; the committer sends nil when the moves are applied, or the error if they are lost
+	done chan error // capacity 1; the committer sends nil when the moves are applied and durable, or the error if they are lost
 }
 
 // Moves implements Mover.

@@ -14,12 +14,13 @@
 // The owner is the code that opened the log. A record is committed once it has been passed to Options.Commit, and live while the owner
 // holds references to it (Keep, Free). The log guarantees:
 //
-//  1. A committed record that was appended with sync survives any crash or power cut unchanged, if the disk honours fsync.
+//  1. A committed record that was appended with sync survives any crash or power cut unchanged, if the disk honours fsync. For a record
+//     of AppendEarly, this and the next point hold once Options.Fsynced has reported it.
 //  2. Recovery yields a prefix of the appended records, in order. The prefix may include records that were not committed, and always
 //     includes every committed sync record.
 //  3. Records that one recovery has truncated never reappear in a later recovery.
 //  4. Corruption of durable data that is still needed is reported as a *CorruptError with file and offset. This also holds without Close,
-//     if no write was in flight when the process ended. The exception is the last writes before a crash, at most four batches: no later
+//     if no write was in flight when the process ended. The exception is the writes of the last fsyncs before a crash: no later
 //     record proves that they were fsynced, so corruption there looks like a torn write.
 //  5. A failed write or fsync is permanent (ErrFailed); a full disk is not. On a full disk, records that add data are rejected with
 //     ErrDiskFull, while others, such as acks, are accepted as long as the reserve lasts. Below Options.MinFree, records that add data
@@ -45,6 +46,9 @@
 // Append encodes the payload into the current chunk of memory, assigns a sequence number and a position, and adds the record to the open
 // batch. The writer completes the checksums and writes the batch. The syncer fsyncs it if any record requires that. The committer passes
 // it to Options.Commit, where the owner calls Keep for each record that must stay readable. These stages run as a pipeline; see Log.
+//
+// Records are committed in log order, so a record without sync waits for the fsyncs of the records before it. AppendEarly avoids that: its
+// records are committed while their fsync is still under way.
 //
 // Read serves a record from its chunk while that is cached, and otherwise from the file, verifying the checksum. Sequential reads, as
 // when a deep queue is drained, trigger read-ahead. Take hands a small record's memory to the caller to save the copy; a later read of

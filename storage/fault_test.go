@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,17 +48,20 @@ func TestFailedSyncIsFinal(t *testing.T) {
 // The writer fsyncs a segment before it continues in the next, and the kernel reports a failure only once. A batch that is still waiting
 // for the syncer must not count a later fsync of that file as its own success.
 func TestFailedSyncCoversWhatWaits(t *testing.T) {
-	var fail atomic.Bool
+	var pause, fail atomic.Bool
+	clock := &pausingClock{release: make(chan struct{})}
 	ffs := &FaultFS{FS: &MemFS{}, Rule: func(op, name string, _ int) error {
-		if op == "sync" && strings.HasSuffix(name, "1.log") && fail.CompareAndSwap(true, false) {
+		switch {
+		case op != "sync" || !strings.HasSuffix(name, "1.log"):
+		case pause.CompareAndSwap(true, false):
+			clock.armed.Store(true) // The syncer reads the clock after this fsync, without its lock.
+		case fail.CompareAndSwap(true, false):
 			return syscall.EIO
 		}
 		return nil
 	}}
-	release := make(chan struct{}) // closed below: the committer may go on
-	var outcomes []error           // one for each record; read after Close
-	l, _ := open(t, "d", Options{FS: ffs, SegmentBytes: 4096, Commit: func(batch []Committed, err error) {
-		<-release
+	var outcomes []error // one for each record; read after Close
+	l, _ := open(t, "d", Options{FS: ffs, SegmentBytes: 4096, Clock: clock, Commit: func(batch []Committed, err error) {
 		for range batch {
 			outcomes = append(outcomes, err)
 		}
@@ -67,29 +71,39 @@ func TestFailedSyncCoversWhatWaits(t *testing.T) {
 			runtime.Gosched()
 		}
 	}
-	first := l.Stats().Sequence
-	const synced = 2 + pipelineDepth // one in the callback, one that the syncer cannot hand over
-	for i := range uint64(synced) {
-		require.NoError(t, l.Append(1, true, raw("synced")))
-		until(&l.syncer.fsynced, first+i+1)
+	pause.Store(true)
+	require.NoError(t, l.Append(1, true, raw("synced")))
+	for !clock.paused.Load() {
+		runtime.Gosched()
 	}
 	require.NoError(t, l.Append(1, true, raw("written")))
-	until(&l.syncer.written, first+synced+1)
+	until(&l.syncer.written, l.Stats().Sequence)
 	fail.Store(true)
-	require.NoError(t, l.Append(1, true, raw(strings.Repeat("x", 3800)))) // into the next segment
+	require.NoError(t, l.Append(1, true, raw(strings.Repeat("x", 3950)))) // into the next segment
 	for !l.Stats().Failed {
 		runtime.Gosched()
 	}
-	close(release)
+	close(clock.release)
 	require.ErrorIs(t, l.Close(), ErrFailed)
-	require.Len(t, outcomes, synced+2)
-	for i, err := range outcomes {
-		if i < synced {
-			require.NoError(t, err, "record %d", i)
-		} else {
-			require.ErrorIs(t, err, syscall.EIO, "record %d", i)
-		}
+	require.Len(t, outcomes, 3)
+	require.NoError(t, outcomes[0])
+	require.ErrorIs(t, outcomes[1], syscall.EIO)
+	require.ErrorIs(t, outcomes[2], syscall.EIO)
+}
+
+// pausingClock stands still. Once it is armed, its next reading blocks until release is closed.
+type pausingClock struct {
+	Clock
+	armed, paused atomic.Bool
+	release       chan struct{}
+}
+
+func (c *pausingClock) Elapsed() time.Duration {
+	if c.armed.CompareAndSwap(true, false) {
+		c.paused.Store(true)
+		<-c.release
 	}
+	return 0
 }
 
 // A kernel may mark pages that it failed to write as clean. They can be read, but no later fsync writes them. So recovery must rewrite the

@@ -40,13 +40,22 @@ type Options struct {
 	// Gather is called in place of Yield before the writer takes a batch. It may yield several times. It has no effect without Yield.
 	Gather func()
 	// Commit is called with each batch, in log order, on a single goroutine of the log. The batch has been written, and fsynced if any of
-	// its records was appended with sync. The slice and each Data are valid only during the call. After Poke the batch may be empty.
+	// its records was appended with sync, other than by AppendEarly. The slice and each Data are valid only during the call. After Poke the
+	// batch may be empty.
 	//
 	// A non-nil err matches ErrFailed: the batch could not be made durable, and its outcome is unknown. All later batches get the same
 	// error.
 	//
 	// Commit must not call Close, or Append, which may wait for Commit.
 	Commit func(batch []Committed, err error)
+
+	// Fsynced is called on the goroutine of Commit when the log has become durable up to the record with that sequence number, which may
+	// not have been committed yet. It is how the owner learns the outcome of AppendEarly. A non-nil err matches ErrFailed: the outcome of
+	// all later records is unknown, and there is no further call. The rules of Commit apply.
+	Fsynced func(sequence uint64, err error)
+	// Clock lets the log time its fsyncs. If they take half a millisecond or more, and callers append again as soon as their records are
+	// durable, each fsync first waits briefly for them. A record then takes one fsync instead of two. Default: an fsync never waits.
+	Clock Clock
 
 	// salvage is set by Salvage. Without it, corruption is an error.
 	salvage *Salvaging

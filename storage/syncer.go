@@ -6,20 +6,21 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// syncer is the second stage of the commit pipeline. It fsyncs the batches that need it, and tracks up to where the log is durable. The
-// writer and the checkpointer fsync records through it too, so that a failure is seen by all three.
+// syncer fsyncs the batches that need it, beside the writer and the committer, and tracks up to where the log is durable. The writer and
+// the checkpointer fsync records through it too, so that a failure is seen by all three. Fsyncs never overlap.
 type syncer struct {
 	// Fixed after Open.
 	dir   *directory
 	state *logState
-	in    <-chan *batch // sent and closed by the writer
-	out   chan<- *batch // received by the committer; closed when run ends
+	ended signal // a request is durable or has failed; received by the committer
 
-	mu      invariant.Mutex // held during each fsync, because a later fsync of the same file must learn of a failure
-	err     error           // the first failed fsync; it matches ErrFailed; guarded by mu
-	written atomic.Uint64   // the last sequence number that was written; set by the writer
-	fsynced atomic.Uint64   // all records up to this sequence number are durable; changed under mu
-	syncs   atomic.Int64    // fsyncs since Open
+	requests groupCommit
+
+	mu      invariant.Mutex       // held during each fsync, because a later fsync of the same file must learn of a failure
+	err     atomic.Pointer[error] // the first failed fsync; it matches ErrFailed; changed under mu
+	written atomic.Uint64         // the last sequence number that was written; set by the writer
+	fsynced atomic.Uint64         // all records up to this sequence number are durable; changed under mu
+	syncs   atomic.Int64          // fsyncs since Open
 }
 
 // resume records that all records up to the sequence number last are durable.
@@ -30,16 +31,16 @@ func (s *syncer) resume(last uint64) {
 
 // run is the syncer's goroutine. It ends after the writer.
 func (s *syncer) run() {
-	defer close(s.out)
-	var failed error // After the first failed fsync, no batch is reported as durable.
-	for b := range s.in {
-		if b.err == nil && b.sync && failed == nil && b.lastSegment != nil {
-			failed = s.state.fail(s.syncTo(b.lastSegment, b.last))
+	for {
+		r, ok := s.requests.next()
+		if !ok {
+			return
 		}
-		if b.err == nil {
-			b.err = failed
+		timed := r.sequence > s.fsynced.Load()
+		if s.syncTo(r.segment, r.sequence) == nil { // The committer gets the error from progress.
+			s.requests.finished(r, timed, s.fsynced.Load())
 		}
-		s.out <- b
+		s.ended.send()
 	}
 }
 
@@ -53,21 +54,33 @@ func (s *syncer) syncTo(seg *segment, sequence uint64) error {
 	if sequence <= s.fsynced.Load() {
 		return nil
 	}
-	if s.err != nil {
-		return s.err
+	if failed := s.err.Load(); failed != nil {
+		return *failed
 	}
 	covered := s.written.Load() // The fsync may miss records that are written while it runs.
 	if err := seg.file.Sync(); err != nil {
-		s.err = s.state.fail(err)
-		return s.err
+		return s.failLocked(err)
 	}
 	if err := s.dir.verifyLock(); err != nil {
-		s.err = s.state.fail(err)
-		return s.err
+		return s.failLocked(err)
 	}
 	s.syncs.Add(1)
 	s.fsynced.Store(covered)
 	return nil
+}
+
+func (s *syncer) failLocked(cause error) error {
+	err := s.state.fail(cause)
+	s.err.Store(&err)
+	return err
+}
+
+// progress returns the sequence number up to which the log is durable. With an error, no later record will ever be.
+func (s *syncer) progress() (fsynced uint64, err error) {
+	if failed := s.err.Load(); failed != nil { // This comes first, because fsynced no longer changes after a failure.
+		err = *failed
+	}
+	return s.fsynced.Load(), err
 }
 
 // syncWritten makes all written records durable. The last of them must be in seg.

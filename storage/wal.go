@@ -21,6 +21,7 @@ import (
 //	appender        the end of the log: encodes records into the open batch
 //	diskReserve     the file that sets space aside for a full disk
 //	overwriter      writes to preallocated space, also on a full copy-on-write file system
+//	groupCommit     decides when the next fsync begins
 //	syncer          goroutine: fsyncs batches
 //	writer          goroutine: writes batches
 //	reclaimer       decides when to compact and when to ask for a checkpoint
@@ -33,7 +34,7 @@ import (
 //	recovery        Open and Replay
 //
 // Lock order: checkpointer.mu, diskReserve or syncer.mu; then logState or refCounts.mu; then the leaf locks segmentTable.mu, chunkCache.mu,
-// readAheadCache.mu and openFiles.mu. The locks of spaceGauge come before all of these.
+// readAheadCache.mu, groupCommit.mu and openFiles.mu. The locks of spaceGauge come before all of these.
 
 // Log is an open write-ahead log. Methods may be called concurrently unless they say otherwise.
 //
@@ -41,9 +42,8 @@ import (
 // that, and the committer passes it to Options.Commit. The preallocator creates spare segments, and the compactor copies live records out
 // of segments that are mostly garbage.
 //
-// The first three form a pipeline: one batch fills while a second is written, a third is fsynced and a fourth is committed, so checksums
-// and disk I/O overlap. One fsync covers everything written before it began. This group commit needs no timer: an idle log writes
-// immediately, and a busy log forms larger batches.
+// The first three work at the same time, so checksums and disk I/O overlap. The writer goes on during an fsync, and the next fsync covers
+// everything written before it begins. An idle log writes and fsyncs immediately, and a busy log forms larger groups; see Options.Clock.
 //
 // Invariants:
 //  1. Sequence numbers and positions increase in the order of Append.
@@ -89,7 +89,7 @@ func newLog(dir string, opts Options) *Log {
 	l := &Log{opts: opts, closed: make(chan struct{})}
 	segmentBytes := int64(opts.SegmentBytes)
 	preallocate, compact := newSignal(), newSignal()
-	toSync, toCommit := make(chan *batch, pipelineDepth), make(chan *batch, pipelineDepth)
+	toCommit := make(chan *batch, pipelineDepth)
 
 	l.background = background{quit: make(chan struct{})}
 	l.dir.init(dir, opts)
@@ -108,11 +108,11 @@ func newLog(dir string, opts Options) *Log {
 	l.overwriter = overwriter{
 		soon: opts.Soon, dir: &l.dir, state: &l.state, disk: &l.disk, appender: &l.appender, reserve: &l.reserve, preallocate: preallocate,
 	}
-	l.syncer = syncer{dir: &l.dir, state: &l.state, in: toSync, out: toCommit}
+	l.syncer = syncer{dir: &l.dir, state: &l.state, ended: newSignal(), requests: groupCommit{clock: opts.Clock, wakeup: newSignal()}}
 	l.writer = writer{
 		segmentBytes: segmentBytes, yield: opts.Yield, gather: opts.Gather, logger: opts.Logger, dir: &l.dir, state: &l.state,
 		disk: &l.disk, spares: &l.spares, segments: &l.segments, appender: &l.appender, overwriter: &l.overwriter, syncer: &l.syncer,
-		background: &l.background, out: toSync,
+		background: &l.background, out: toCommit,
 	}
 	l.reclaimer = reclaimer{
 		segmentBytes: segmentBytes, wantedSpares: opts.Spare, dir: &l.dir, state: &l.state, disk: &l.disk, spares: &l.spares,
@@ -120,8 +120,8 @@ func newLog(dir string, opts Options) *Log {
 		preallocate: preallocate, compact: compact,
 	}
 	l.committer = committer{
-		commit: opts.Commit, state: &l.state, segments: &l.segments, refs: &l.refs, appender: &l.appender, reclaimer: &l.reclaimer,
-		in: toCommit,
+		commit: opts.Commit, fsynced: opts.Fsynced, state: &l.state, segments: &l.segments, refs: &l.refs, appender: &l.appender,
+		syncer: &l.syncer, reclaimer: &l.reclaimer, in: toCommit,
 	}
 	l.gauge = spaceGauge{
 		dir: &l.dir, state: &l.state, disk: &l.disk, spares: &l.spares, appender: &l.appender, writer: &l.writer,
@@ -217,7 +217,7 @@ func (l *Log) Replay(fn func(batch []Committed) error) error {
 // Append applies backpressure: it blocks while 64 MiB are uncommitted, or while the next segment is not ready. It never waits for the
 // fsync of its own record. Records from one goroutine keep their order.
 func (l *Log) Append(stream uint64, sync bool, p Payload) error {
-	_, err := l.appender.append(kindData, stream, sync, sync && !frees(p), p)
+	_, err := l.appender.append(kindData, stream, syncFirstIf(sync), sync && !frees(p), p)
 	return err
 }
 
@@ -227,7 +227,14 @@ func (l *Log) Append(stream uint64, sync bool, p Payload) error {
 // It returns the number of records appended, and stops at the first error, which is one of Append's. p.AppendTo may have been called for
 // the record that failed.
 func (l *Log) AppendMany(stream uint64, sync bool, p Payload, n int) (int, error) {
-	return l.appender.appendMany(stream, sync, sync && !frees(p), p, n)
+	return l.appender.appendMany(stream, syncFirstIf(sync), sync && !frees(p), p, n)
+}
+
+// AppendEarly is AppendMany with sync, except that the records may be committed as soon as they are written. Later records without sync
+// then need not wait for their fsync. The records are durable only when Options.Fsynced has reported their sequence numbers, and until then
+// the owner must not let anyone rely on them.
+func (l *Log) AppendEarly(stream uint64, p Payload, n int) (int, error) {
+	return l.appender.appendMany(stream, syncAfter, !frees(p), p, n)
 }
 
 // BeforeWrite asks the writer to call f just before it takes the next batch, and does not block. Records that f appends go into that

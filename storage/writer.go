@@ -6,14 +6,14 @@ import (
 )
 
 const (
-	pipelineDepth     = 2        // batches that may wait for the syncer; as many may wait for the committer
+	pipelineDepth     = 128      // written batches that may wait for the committer
 	minYieldRecords   = 16       // the writer calls Options.Yield only after a batch with at least this many records
 	minWriteBackBytes = 32 << 10 // writeback starts early for pieces of a batch that are at least this large
 	diskBlock         = 4 << 10  // the block size of common file systems
 )
 
 // writer is the first stage of the commit pipeline. It takes batches from the appender, completes their checksums, writes them to the
-// segment files and passes them to the syncer.
+// segment files, asks the syncer for the fsyncs that they need, and passes them to the committer.
 type writer struct {
 	// Fixed after Open.
 	segmentBytes  int64
@@ -28,7 +28,7 @@ type writer struct {
 	overwriter    *overwriter
 	syncer        *syncer
 	background    *background
-	out           chan<- *batch // received by the syncer; closed when run ends
+	out           chan<- *batch // received by the committer; closed when run ends
 
 	// Owned by the writer's goroutine.
 	segment *segment // the segment being written
@@ -47,6 +47,7 @@ func (w *writer) resume(s *segment, last uint64) {
 // run is the writer's goroutine. It ends when the log is closing and all records are written, after marking the clean shutdown.
 func (w *writer) run() {
 	defer close(w.out)
+	defer w.syncer.requests.close()
 	var gather func() // not nil after a large batch
 	for {
 		b, err := w.appender.nextBatch(gather)
@@ -67,6 +68,9 @@ func (w *writer) run() {
 		}
 		b.err = err
 		large := w.yield != nil && b.sync && len(b.owners) >= minYieldRecords
+		if err == nil && b.needsFsync() {
+			w.syncer.requests.request(b)
+		}
 		w.out <- b
 		gather = nil
 		if large {
