@@ -246,6 +246,10 @@ type Backlog struct {
 	Charged bool
 	Refill  time.Duration
 
+	// Unsynced says that some of the deliverable messages may still wait for their fsync, and NextUnsynced that the next one does. A handler
+	// that is given such a message waits with it.
+	Unsynced, NextUnsynced bool
+
 	Next Delivery // Level and Arrived of the next message; set only if the consumer has an overlay
 }
 

@@ -346,6 +346,9 @@ func (batch *autoBatch) AppendTo(dst []byte) []byte {
 
 func (batch *autoBatch) Durable() bool { return true }
 
+// Early implements localengine.Early.
+func (batch *autoBatch) Early() bool { return true }
+
 // Patience implements storage.Impatient. The writer must not wait for room in the log, because only the writer frees it.
 func (batch *autoBatch) Patience() context.Context { return chans.Ended }
 

@@ -76,6 +76,9 @@ func (m *move) AppendTo(dst []byte) []byte {
 
 func (m *move) Durable() bool { return true }
 
+// Early implements localengine.Early.
+func (m *move) Early() bool { return true }
+
 // Moves implements storage.Mover.
 func (m *move) Moves() bool { return true }
 
@@ -124,6 +127,10 @@ func (m *move) warnIfParked(def model.QueueDef) {
 // transfer moves the message to targets in other replicas. It first stores a copy in each, see replica.Transfers, and then removes the
 // message from the source. Targets in the source's own Raft group get the message in that last step.
 func (m *move) transfer() error {
+	// A power cut could lose the message here, and keep its copy or the effects of delivering that.
+	if err := m.source.Log.AwaitDurable(m.forwarder.Ctx, m.task.Ref); err != nil {
+		return err
+	}
 	var near []model.QueueID
 	tracked := m.from.Status.Window != 0 // the status of the message names its targets, so the last step must list them all
 	for _, id := range m.targets {

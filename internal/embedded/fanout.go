@@ -195,6 +195,9 @@ func (br *branch) AppendTo(dst []byte) []byte {
 
 func (br *branch) Durable() bool { return true }
 
+// Early implements localengine.Early.
+func (br *branch) Early() bool { return true }
+
 // Patience implements storage.Impatient.
 func (br *branch) Patience() context.Context { return br.tally.p.Patience() }
 

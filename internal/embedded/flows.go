@@ -148,7 +148,11 @@ func (b *Broker) proposeSteps(
 		}
 		var call *commandlog.PendingCall
 		encode := func(dst []byte, at model.Instant) []byte { return piece.AppendTo(dst, at, own, messages) }
-		call, err = parking.Log.Begin(ctx, commandlog.Durably, encode)
+		how := commandlog.DurablyEarly
+		if piece.Close && (a.Resumes || from > 0) { // closing a flow can release a step that an earlier command has stored
+			how = commandlog.Durably
+		}
+		call, err = parking.Log.Begin(ctx, how, encode)
 		if err == nil {
 			calls = append(calls, call)
 		}

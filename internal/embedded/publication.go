@@ -63,6 +63,9 @@ func (p *publication) AppendTo(dst []byte) []byte {
 
 func (p *publication) Durable() bool { return true }
 
+// Early implements localengine.Early.
+func (p *publication) Early() bool { return true }
+
 // Wakes implements localengine.Waker.
 func (p *publication) Wakes() bool {
 	_, waits := p.owner.(*syncPublish)

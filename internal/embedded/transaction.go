@@ -132,7 +132,7 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	if err := backend.FitsAtomic(tx.messages, total); err != nil || tx.replica == nil {
 		return false, err
 	}
-	answer, err := tx.replica.Log.Call(ctx, commandlog.Durably, tx.appendTo)
+	answer, err := tx.replica.Log.Call(ctx, commandlog.DurablyEarly, tx.appendTo)
 	switch {
 	case err != nil:
 		return false, err

@@ -17,6 +17,7 @@ func (e *Engine) commit(batch []storage.Committed, err error) {
 		e.final.end()
 		return
 	}
+	e.unsynced.begin(batch)
 	for woken := 0; len(batch) > 0; {
 		n := 1
 		for n < min(len(batch), applyBatch) && batch[n].Stream == batch[0].Stream {
@@ -24,10 +25,7 @@ func (e *Engine) commit(batch []storage.Committed, err error) {
 		}
 		woken += e.apply(batch[:n])
 		batch = batch[n:]
-		if woken >= wakeBatch || len(batch) == 0 && woken > applyBatch/2 {
-			e.yielder.Once() // the woken publishers are in the run queue of this P, so let them run
-			woken = 0
-		}
+		woken = e.yieldToWoken(woken, len(batch) == 0)
 	}
 	if e.pins.waiting.Load() > 0 {
 		e.takePins()
@@ -36,6 +34,52 @@ func (e *Engine) commit(batch []storage.Committed, err error) {
 	if e.checkpointDue() {
 		e.checkpoint()
 	}
+}
+
+// yieldToWoken lets the woken publishers run if there are many, since they are in the run queue of this P. last says that no more will be
+// woken for now. It returns how many have not had their chance yet.
+func (e *Engine) yieldToWoken(woken int, last bool) int {
+	if woken < wakeBatch && (!last || woken <= applyBatch/2) {
+		return woken
+	}
+	e.yielder.Once()
+	return 0
+}
+
+// fsynced releases the deliveries and the answers that have waited for an fsync. It runs on the log's commit goroutine.
+func (e *Engine) fsynced(sequence uint64, err error) {
+	due := e.unsynced.advance(sequence)
+	var told *Log
+	for i := range due { // Deliveries come first, so that a confirmed message is visible.
+		if l := due[i].log; l != told {
+			l.releaseDeliveries()
+			told = l
+		}
+	}
+	woken := 0
+	for i := range due {
+		a := &due[i]
+		woken += answer(a.proposal, a.Answer)
+		a.log.finish(1)
+		woken = e.yieldToWoken(woken, i == len(due)-1)
+	}
+	e.unsynced.drop(len(due))
+	if err == nil {
+		return
+	}
+	lost := e.unsynced.fail(StorageError(err))
+	for i := range lost {
+		lost[i].log.fail(lost[i].proposal, err)
+	}
+}
+
+// answer calls Done of a proposal that has been applied. It returns 1 if that has woken a caller of Publish, and otherwise 0.
+func answer(p engine.Proposal, a engine.Answer) (woken int) {
+	if w, ok := p.(Waker); ok && w.Wakes() {
+		woken = 1
+	}
+	p.Done(a, nil)
+	return woken
 }
 
 // proposalOf relies on the log returning the owner that Propose gave it.
@@ -79,28 +123,27 @@ func (e *Engine) apply(batch []storage.Committed) (woken int) {
 	}
 	s.m.Apply(&e.bodies, e.entries)
 	e.bodies.flush()
+	answered := 0
 	for i := range batch {
-		switch answer := e.entries[i].Answer; p := batch[i].Owner.(type) {
-		case Waker:
-			if p.Wakes() {
-				woken++
-			}
-			p.Done(answer, nil)
-		default:
-			proposalOf(&batch[i]).Done(answer, nil)
+		if p := proposalOf(&batch[i]); !e.unsynced.hold(s, p, &e.entries[i]) {
+			woken += answer(p, e.entries[i].Answer)
+			answered++
 		}
 	}
-	s.finish(int64(len(batch)))
+	s.finish(int64(answered))
 	return woken
 }
 
-// fail calls Done for the proposals of a batch after the log has failed. It is not known whether they are on disk.
+// fail calls Done for the proposals of a batch after the log has failed.
 func (e *Engine) fail(batch []storage.Committed, err error) {
-	err = errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, StorageError(err))
 	for i := range batch {
-		s := e.opened(batch[i].Stream)
-		s.m.Lead(false)
-		proposalOf(&batch[i]).Done(engine.Answer{}, err)
-		s.finish(1)
+		e.opened(batch[i].Stream).fail(proposalOf(&batch[i]), err)
 	}
+}
+
+// fail calls Done for a proposal after the log has failed. It is not known whether the proposal is on disk.
+func (l *Log) fail(p engine.Proposal, cause error) {
+	l.m.Lead(false)
+	p.Done(engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, StorageError(cause)))
+	l.finish(1)
 }

@@ -1,5 +1,6 @@
-// Package localengine is the engine of a single process. It commits the commands of all replicas to one write-ahead log, and applies a
-// durable command only after its fsync.
+// Package localengine is the engine of a single process. It commits the commands of all replicas to one write-ahead log, and answers a
+// durable command only after its fsync. Publishes and other frequent commands are applied before that, as soon as they are written, so that
+// the acks behind them need not wait; see unsynced.go.
 //
 // Commands are applied on the log's commit goroutine, which also captures the state for checkpoints and backups between two batches.
 // Another goroutine writes each checkpoint. The lock order is pins.mu, Engine.mu, then the locks of a machine and of the log.
@@ -7,6 +8,7 @@
 //   - engine.go, open.go: the Engine, and opening its directory
 //   - replay.go: recovering a replica from the checkpoint and the log
 //   - log.go, commit.go: proposing commands, and applying committed batches
+//   - unsynced.go: the commands that are applied and wait for their fsync
 //   - checkpoint.go, checkpointformat.go: when checkpoints are written, and their format
 //   - backup.go: capturing the state for a backup or a compaction
 //   - memorylog.go: the log without a disk, for transient messages

@@ -35,6 +35,8 @@ type Engine struct {
 	pins     pins           // backups and compactions that wait for the next batch
 	final    finalMark      // the checkpoint of Close
 
+	unsynced unsynced
+
 	entries []engine.Entry // owned by commit; reused
 	bodies  bodies         // owned by commit
 	yielder *clock.Yielder // owned by commit

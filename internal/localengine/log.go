@@ -17,7 +17,8 @@ type Log struct {
 	replica uint64
 	m       engine.Machine
 	closed  atomic.Bool
-	empty   chan struct{} // capacity 1; signals that it is closed and nothing is pending; sent by finish, received by Close
+	release atomic.Pointer[func()] // see ApplyEarly; nil if that was not called
+	empty   chan struct{}          // capacity 1; signals that it is closed and nothing is pending; sent by finish, received by Close
 
 	_       [64]byte     // keeps pending, which changes all the time, on another cache line
 	pending atomic.Int64 // proposals that are not done
@@ -38,7 +39,7 @@ func (l *Log) Propose(p engine.Proposal) error {
 		l.finish(1)
 		return engine.ErrClosed
 	}
-	if err := l.e.store.Append(l.replica, p.Durable(), p); err != nil {
+	if _, err := l.append(p, 1); err != nil {
 		l.finish(1)
 		if errors.Is(err, storage.ErrDiskFull) {
 			l.Reclaim()
@@ -51,6 +52,36 @@ func (l *Log) Propose(p engine.Proposal) error {
 	return nil
 }
 
+// append appends n records of p, and returns how many the log has taken.
+func (l *Log) append(p engine.Proposal, n int) (int, error) {
+	durable := p.Durable()
+	if durable && l.release.Load() != nil && isEarly(p) {
+		return l.e.store.AppendEarly(l.replica, p, n)
+	}
+	return l.e.store.AppendMany(l.replica, durable, p, n)
+}
+
+// ApplyEarly lets the log apply an Early proposal before it is durable. The caller takes on the duty to keep the messages from Unsynced on
+// away from its users. The log calls release on its commit goroutine whenever some of them have become durable.
+//
+// This needs the caller's consent because an engine that wraps this one passes on the same proposals, but hides Unsynced from the broker.
+func (l *Log) ApplyEarly(release func()) { l.release.Store(&release) }
+
+func (l *Log) releaseDeliveries() {
+	if release := l.release.Load(); release != nil {
+		(*release)()
+	}
+}
+
+// Unsynced returns the first command that has been applied, or is about to be, and still waits for its fsync. The messages of all earlier
+// commands are durable. If no command waits, the result is AllDurable.
+func (l *Log) Unsynced() engine.Ref { return l.e.unsynced.first() }
+
+// AwaitDurable returns nil when no command up to ref waits for its fsync. The error is that of ctx, or ErrStorage if the fsync has failed.
+func (l *Log) AwaitDurable(ctx context.Context, ref engine.Ref) error {
+	return l.e.unsynced.await(ctx, ref)
+}
+
 // BeforeWrite has the log's writer call f, and reports whether it will. f may propose with its argument. Close waits for f, and for what it
 // proposes. The rules of storage.Log.BeforeWrite hold.
 func (l *Log) BeforeWrite(f func(ProposeMany)) bool {
@@ -58,8 +89,8 @@ func (l *Log) BeforeWrite(f func(ProposeMany)) bool {
 	accepted := !l.closed.Load() && l.e.store.BeforeWrite(func() {
 		defer l.finish(1)
 		f(func(p engine.Proposal, n int) int {
-			n, _ = l.e.store.AppendMany(l.replica, p.Durable(), p, n) // the rest gets the error when it is proposed alone
-			l.pending.Add(int64(n))                                   // not too late, since this goroutine has yet to write them
+			n, _ = l.append(p, n)   // the rest gets the error when it is proposed alone
+			l.pending.Add(int64(n)) // not too late, since this goroutine has yet to write them
 			return n
 		})
 	})

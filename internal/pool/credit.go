@@ -82,6 +82,12 @@ func (c *credit) refreshLocked() (grouped bool) {
 	}
 	expected := c.claims + max(c.ahead.turns-len(c.ahead.waiting), 0)
 	c.backlog = min(b.Deliverable-max(expected-b.Buffered, 0), trustedBacklog)
+	switch { // The other queues may have jobs that need no wait, so only the next message is trusted.
+	case b.NextUnsynced:
+		c.backlog = min(c.backlog, 0)
+	case b.Unsynced:
+		c.backlog = min(c.backlog, 1)
+	}
 	c.rateOpens = b.Opens
 	// Without credit a NoWait message would be dead-lettered, and one for a consumer with priority would go to another consumer.
 	c.eager = len(c.p.w.subs) == 1 || b.NoWait || c.p.w.Priority > 0

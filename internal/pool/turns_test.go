@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -167,7 +168,7 @@ func passesASlowLog(t *testing.T, opts bourse.WorkOptions) {
 		o := &turnsTaken{each: time.Millisecond}
 		startQueues(t, b, map[string]int{"a": 100, "b": 1}, o.handle, opts)
 		held.Store(true)
-		b.PublishAsync(ctx, bourse.Message{RoutingKey: "a"})
+		brokertest.StallLog(b)
 		elapse(1100 * time.Millisecond)
 		require.Equal(t, "a"+strings.Repeat("b", 10), o.take())
 	})

@@ -7,6 +7,7 @@
 //   - log.go: the Log; reading messages
 //   - propose.go: proposing commands, and their durability
 //   - catchup.go: waiting until the replica has applied earlier commands
+//   - unsynced.go: messages that are applied and not yet durable
 //   - stalled.go: calls that must not wait for a Raft group without a majority
 //   - diskspace.go: what a full disk refuses, and waiting for space
 package commandlog

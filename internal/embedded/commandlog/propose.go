@@ -16,7 +16,7 @@ type Encoder = func(dst []byte, at model.Instant) []byte
 // Durability says when a command is fsynced, and whether the log takes it when the disk is full.
 type Durability byte
 
-// The values of Durability. A full disk refuses Lazily and Durably.
+// The values of Durability. A full disk refuses Lazily, Durably and DurablyEarly.
 const (
 	// Lazily means that the command is written before it is applied, and fsynced with the next durable command.
 	Lazily Durability = iota
@@ -28,6 +28,12 @@ const (
 	LazilyEvenIfFull
 	// DurablyEvenIfLow is Durably for the copy of a message whose original is removed next. The log takes it below MinFreeDisk.
 	DurablyEvenIfLow
+	// DurablyEarly is Durably for a frequent command that the local log may apply before the fsync; see localengine.Early.
+	DurablyEarly
+	// DurablyEarlyEvenIfFull is DurablyEarly for a command that a full disk must take.
+	DurablyEarlyEvenIfFull
+	// LikeAnAck is LazilyEvenIfFull for a command whose answer need not wait for the fsyncs of earlier commands.
+	LikeAnAck
 )
 
 // proposal is an engine.Proposal whose answer is not needed.
@@ -40,14 +46,21 @@ type proposal struct {
 func (p *proposal) AppendTo(dst []byte) []byte { return p.encode(dst, p.env.Now()) }
 
 func (p *proposal) Durable() bool {
-	return p.how == Durably || p.how == DurablyEvenIfFull || p.how == DurablyEvenIfLow
+	return p.how == Durably || p.how == DurablyEvenIfFull || p.how == DurablyEvenIfLow || p.Early() && p.how != LikeAnAck
+}
+
+// Early implements localengine.Early.
+func (p *proposal) Early() bool {
+	return p.how == DurablyEarly || p.how == DurablyEarlyEvenIfFull || p.how == LikeAnAck
 }
 
 // Moves implements storage.Mover.
 func (p *proposal) Moves() bool { return p.how == DurablyEvenIfLow }
 
 // Frees implements storage.Freer.
-func (p *proposal) Frees() bool { return p.how == DurablyEvenIfFull || p.how == LazilyEvenIfFull }
+func (p *proposal) Frees() bool {
+	return p.how == DurablyEvenIfFull || p.how == LazilyEvenIfFull || p.how == DurablyEarlyEvenIfFull || p.how == LikeAnAck
+}
 
 func (p *proposal) Done(engine.Answer, error) {}
 

@@ -83,6 +83,11 @@ func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 		if b.Charged {
 			b.Refill = time.Duration(min(float64(rate.Per)*float64(rate.Burst)/float64(rate.Deliveries), float64(model.MaxDelay)))
 		}
+		b.Unsynced = from.log.HasUnsynced()
+		if b.Unsynced && v.deliverable > 0 {
+			head, _ := q.Head(m.Now)
+			b.NextUnsynced = head.Ref >= from.log.Unsynced()
+		}
 		if c.merged.Load() != nil {
 			b.Next = NextDelivery(m, c.queue.ID)
 		}

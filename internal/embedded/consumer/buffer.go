@@ -103,14 +103,14 @@ func (c *Consumer) pop(dst []backend.Delivery, limit int) ([]backend.Delivery, e
 		return c.popMerged(m, dst, limit), nil
 	}
 	dst = c.popLocked(dst, limit)
-	if len(c.buffer) > 0 {
+	if c.canTakeLocked() {
 		c.wake() // there is more, for another goroutine
 	}
 	return dst, nil
 }
 
 func (c *Consumer) popLocked(dst []backend.Delivery, limit int) []backend.Delivery {
-	n := min(limit, len(c.buffer)-c.first)
+	n := c.takeableLocked(limit)
 	dst = append(dst, c.buffer[c.first:c.first+n]...)
 	c.first += n
 	if c.first == len(c.buffer) {
@@ -195,7 +195,7 @@ func (c *Consumer) Peek() (first backend.Delivery, ok bool) {
 func (c *Consumer) head() (first backend.Delivery, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.first == len(c.buffer) {
+	if !c.canTakeLocked() {
 		return first, false
 	}
 	return c.buffer[c.first], true

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
@@ -77,6 +78,8 @@ type replicaSide struct {
 	window      int32              // what its window adds to Set.totalPrefetch
 	attach      attachState
 	proxy       proxyState
+
+	newestUnsynced engine.Ref // the highest Ref among its deliveries that were not durable; 0 if it is not in Set.unsynced
 }
 
 var (

@@ -63,6 +63,9 @@ func (s *Set) stageLocked(c *Consumer, e *machine.Effect, ahead, now model.Insta
 	}
 	side.staged = append(side.staged, c.deliveryOf(e, ahead))
 	side.lastTag = e.Tag
+	if e.Ref >= s.log.Unsynced() {
+		s.unsynced.add(c, e.Ref)
+	}
 	d := &side.staged[len(side.staged)-1]
 	d.Recall = recallAt(d.Deadline, e.At-now)
 	if d.Recall < side.recallCheck {
@@ -77,8 +80,11 @@ func (s *Set) FlushLocked() {
 		if shared {
 			c.acksDue.Store(int64(s.acksDueLocked(c)))
 		}
+		waits := len(c.inSet.staged) > 0 && c.inSet.staged[0].Ref >= s.log.Unsynced() // ReleaseDurable will wake it
 		c.bufferStaged()
-		c.wake()
+		if !waits {
+			c.wake()
+		}
 		s.staged[i] = nil
 	}
 	s.staged = s.staged[:0]

@@ -23,6 +23,7 @@
 //   - attach.go, detach.go: attaching a consumer; stopping, draining, cancelling and closing it
 //   - dispatch.go, resync.go: carrying out effects; catching up after a snapshot has skipped some
 //   - buffer.go, get.go, read.go: prefetched deliveries; single deliveries for Get; reading their messages
+//   - unsynced.go: deliveries whose publishes still wait for their fsync
 //   - settle.go, ackbatch.go, ackupto.go: ack, nack, reject and release; many acks in one log record; AckUpTo
 //   - extend.go, progress.go: extending ack deadlines; the progress of a job
 //   - prefetch.go, backlog.go: changing the prefetch; what a pool of handlers asks about the queue

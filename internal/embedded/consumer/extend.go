@@ -40,6 +40,9 @@ func (e *extendProposal) AppendTo(dst []byte) []byte {
 
 func (e *extendProposal) Durable() bool { return false }
 
+// Early implements localengine.Early.
+func (e *extendProposal) Early() bool { return true }
+
 // Done tells the listener if the extension has failed. It does not for a message that was cancelled, because its handler may run to its
 // end.
 func (e *extendProposal) Done(a engine.Answer, err error) {

@@ -41,7 +41,15 @@ func (c *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 		}()
 		return backend.Delivery{}, ctx.Err()
 	}
-	return t.delivery()
+	d, err := t.delivery()
+	if err != nil {
+		return d, err
+	}
+	if err := c.log.AwaitDurable(ctx, d.Ref); err != nil {
+		_ = c.accept(&backend.Settlement{Ticket: d.Ticket, Verdict: model.SettleRelease}, nil) // a log that has failed delivers no more
+		return backend.Delivery{}, err
+	}
+	return d, nil
 }
 
 // getProposal is the proposal of a machine.Take.
@@ -58,6 +66,9 @@ func (t *getProposal) AppendTo(dst []byte) []byte {
 }
 
 func (t *getProposal) Durable() bool { return false }
+
+// Early implements localengine.Early.
+func (t *getProposal) Early() bool { return true }
 
 // Patience implements storage.Impatient.
 func (t *getProposal) Patience() context.Context { return t.consumer.env.Guard.Shield(t.ctx) }

@@ -16,7 +16,7 @@ func (c *Consumer) Probe(ctx context.Context, overlay bool) error {
 		}
 		c.env.Lookahead.Store(true)
 	}
-	_, err := c.side(overlay).log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendTick)
+	_, err := c.side(overlay).log.Call(ctx, commandlog.LikeAnAck, machine.AppendTick)
 	return err
 }
 

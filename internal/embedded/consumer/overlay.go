@@ -124,10 +124,10 @@ func (c *Consumer) popMerged(m *merge, dst []backend.Delivery, limit int) []back
 	return dst
 }
 
-// nextLocked returns the consumer whose buffer has the next delivery, or nil if both are empty. The caller holds the locks of both.
+// nextLocked returns the consumer whose buffer has the next delivery, or nil if neither has one. The caller holds the locks of both.
 func (m *merge) nextLocked(c *Consumer) *Consumer {
 	o := m.overlay
-	switch own, transient := c.first < len(c.buffer), o.first < len(o.buffer); {
+	switch own, transient := c.canTakeLocked(), o.canTakeLocked(); {
 	case transient && (!own || o.buffer[o.first].Before(&c.buffer[c.first])):
 		return o
 	case own:

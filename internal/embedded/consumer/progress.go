@@ -16,7 +16,7 @@ func (c *Consumer) SaveProgress(ctx context.Context, t backend.Ticket, p model.P
 	}
 	from := c.side(t.Overlay)
 	save := machine.SaveProgress{Queue: c.queue.ID, Consumer: from.id, Tag: t.Tag, Slot: t.Slot, Progress: p.Encode()}
-	a, err := from.log.Call(ctx, commandlog.Durably, save.AppendTo)
+	a, err := from.log.Call(ctx, commandlog.DurablyEarly, save.AppendTo)
 	switch {
 	case err != nil:
 		return err

@@ -43,6 +43,7 @@ type Set struct {
 	staged        []*Consumer                 // those whose replicaSide.staged is not empty
 	draining      map[*Consumer]chan struct{} // see whenDrained
 	recalls       *btree.Tree[recallCheck]
+	unsynced      unsyncedSet
 }
 
 // NewSet returns an empty Set.

@@ -248,5 +248,8 @@ type freesSpace struct{}
 
 func (freesSpace) Durable() bool { return false }
 
+// Early implements localengine.Early.
+func (freesSpace) Early() bool { return true }
+
 // Frees implements storage.Freer.
 func (freesSpace) Frees() bool { return true }

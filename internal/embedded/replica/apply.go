@@ -24,6 +24,7 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 		r.State.SetIndexLocked(e.Index)
 		if res.Kept > 0 {
 			bodies.Keep(e.Ref, res.Kept)
+			r.Flows.storedLocked(e)
 		}
 		r.runEffectsLocked(bodies, r.effects)
 		if m.Shared && r.Log.Number() == MetadataNumber {

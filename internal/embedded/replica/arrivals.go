@@ -147,10 +147,13 @@ func (a *Arrivals) recordLocked(effects []machine.Effect) {
 }
 
 // read returns the message with a sequence number. If it has left the queue and was recorded, it is returned as it was at its first
-// delivery. The error is that of bodyReader.reserve.
+// delivery. The error is that of bodyReader.reserve, or of the wait for the message's fsync.
 func (a *Arrivals) read(ctx context.Context, id model.QueueID, seq uint64) (m backend.Browsed, ok bool, err error) {
 	readContent := func() (final bool) {
-		err = a.bodies.reserve(ctx, m.Entry.Size)
+		err = a.log.AwaitDurable(ctx, m.Entry.Ref)
+		if err == nil {
+			err = a.bodies.reserve(ctx, m.Entry.Size)
+		}
 		ok = err == nil && a.browser.readContent(&m) && m.Err == nil
 		return ok || err != nil
 	}

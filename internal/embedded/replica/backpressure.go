@@ -99,6 +99,9 @@ func (w *Waiter) AppendTo(dst []byte) []byte {
 // Durable implements engine.Proposal.
 func (w *Waiter) Durable() bool { return true }
 
+// Early implements localengine.Early.
+func (w *Waiter) Early() bool { return true }
+
 var errGaveUp = errtext.Errorf("%w: the caller gave up", backend.ErrQueueFull)
 
 // Done implements engine.Proposal. If the queue is still full, w goes on waiting.

@@ -85,6 +85,11 @@ func (b *Browser) readPage(
 		if item.Entry.Seq >= cur.End || item.Position.Number() <= since {
 			continue
 		}
+		if err := b.log.AwaitDurable(ctx, item.Entry.Ref); errors.Is(err, engine.ErrStorage) {
+			continue // its publish has failed, and the messages that are durable can still be listed
+		} else if err != nil {
+			return page[:before], req.Cursor, err
+		}
 		if err := b.bodies.reserve(ctx, item.Entry.Size); errors.Is(err, outbound.ErrFull) {
 			cur.After = items[i-1].Position // i > 0, since the first reservation of a page waits and does not fail
 			break
@@ -133,6 +138,9 @@ func (b *Browser) peek(ctx context.Context, req peekRequest) (backend.Browsed, e
 		m, err := b.locate(req.Queue, req.Position)
 		if err != nil || !req.Content {
 			return m, err
+		}
+		if err := b.log.AwaitDurable(ctx, m.Entry.Ref); err != nil {
+			return backend.Browsed{}, err
 		}
 		outbound.AccountOf(ctx).Release() // only an empty account waits for room
 		if err := b.bodies.reserve(ctx, m.Entry.Size); err != nil {

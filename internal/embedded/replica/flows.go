@@ -15,7 +15,9 @@ type Flows struct {
 	core
 	leader *Leadership
 
-	waits map[uint64]*flowWait // by the number of the flow, or by outboxWait; guarded by the replica lock
+	// The replica lock guards these.
+	waits        map[uint64]*flowWait // by the number of the flow, or by outboxWait
+	lastAddition engine.Ref           // the last command that has added steps
 }
 
 // flowWait has the callers that wait for the same thing.
@@ -53,6 +55,24 @@ func (f *Flows) wakeLocked(key uint64) {
 		close(wait.woken)
 		delete(f.waits, key)
 	}
+}
+
+// storedLocked is called for each command that has stored messages.
+func (f *Flows) storedLocked(e *engine.Entry) {
+	if model.CommandKind(e.Cmd[0]) == model.CmdFlowAdd {
+		f.lastAddition = e.Ref
+	}
+}
+
+// awaitDurable returns when the steps that have been added so far are durable, so that no report shows a flow that a power cut could undo.
+func (f *Flows) awaitDurable(ctx context.Context) error {
+	if !f.log.HasUnsynced() {
+		return nil
+	}
+	f.state.Lock()
+	last := f.lastAddition
+	f.state.Unlock()
+	return f.log.AwaitDurable(ctx, last)
 }
 
 // appliedLocked wakes the callers of AwaitOutboxes if the last commands have emptied the outboxes far enough.
@@ -131,10 +151,13 @@ func (f *Flows) get(ctx context.Context, q backend.FlowQuery) (report backend.Fl
 		}
 		return report.Flow.Number, q.Wait && found && report.Flow.State == model.FlowRunning
 	})
-	if err == nil && !found {
-		err = engine.ErrNotFound
+	switch {
+	case err != nil:
+		return report, err
+	case !found:
+		return report, engine.ErrNotFound
 	}
-	return report, err
+	return report, f.awaitDurable(ctx)
 }
 
 // List returns a page of flows. It does not fill in the names of the queues.
@@ -142,7 +165,7 @@ func (f *Flows) List(ctx context.Context, q backend.FlowsQuery) (backend.FlowsPa
 	return callFlows.do(ctx, f, q)
 }
 
-func (f *Flows) list(_ context.Context, q backend.FlowsQuery) (page backend.FlowsPage, _ error) {
+func (f *Flows) list(ctx context.Context, q backend.FlowsQuery) (page backend.FlowsPage, _ error) {
 	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) {
 		var all []model.FlowStatus
 		all, page.Next = parking.Flows(q.Before, q.States, f.state.NowLocked())
@@ -150,7 +173,7 @@ func (f *Flows) list(_ context.Context, q backend.FlowsQuery) (page backend.Flow
 			page.Flows = append(page.Flows, backend.FlowReport{Flow: flow, Offset: f.state.MachineLocked().Offset})
 		}
 	})
-	return page, nil
+	return page, f.awaitDurable(ctx)
 }
 
 // RunNumber returns the run number of the flow with an ID, or nil if there is no such flow.

@@ -24,7 +24,8 @@ func (f *Fsync) Await(ctx context.Context, done model.Instant) error {
 		return nil
 	}
 	at := f.env.Now()
-	_, err := f.log.Call(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, _ model.Instant) []byte { return machine.AppendTick(dst, at) })
+	tick := func(dst []byte, _ model.Instant) []byte { return machine.AppendTick(dst, at) }
+	_, err := f.log.Call(ctx, commandlog.DurablyEarlyEvenIfFull, tick)
 	if err == nil {
 		f.durableBefore.Store(int64(at + f.state.Ahead())) // no command after the tick has an earlier time
 	}

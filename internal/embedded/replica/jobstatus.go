@@ -79,11 +79,19 @@ func (j *Jobs) Track(ctx context.Context, queue model.QueueID, id string) (backe
 	return callTrack.do(ctx, j, messageInQueue{queue, id})
 }
 
-func (j *Jobs) track(_ context.Context, m messageInQueue) (t backend.Tracked, _ error) {
-	if !j.state.InQueue(m.Queue, func(q *machine.Queue) { t = j.trackLocked(q, m.ID) }) {
+func (j *Jobs) track(ctx context.Context, m messageInQueue) (t backend.Tracked, _ error) {
+	var stored machine.Entry
+	exists := j.state.InQueue(m.Queue, func(q *machine.Queue) {
+		t = j.trackLocked(q, m.ID)
+		if t.Found && t.Fate == 0 && j.log.HasUnsynced() {
+			_, stored, _ = q.Locate(t.Position)
+		}
+	})
+	if !exists {
 		return t, engine.ErrNotFound
 	}
-	return t, nil
+	// A caller may take a status as proof that a publish with an unknown outcome has been stored.
+	return t, j.log.AwaitDurable(ctx, stored.Ref)
 }
 
 func (j *Jobs) trackLocked(q *machine.Queue, id string) backend.Tracked {

@@ -139,6 +139,9 @@ func (r *Replica) Opened(log engine.Log) {
 	r.State.Lock()
 	defer r.State.Unlock()
 	r.Log.Open(log)
+	if local := r.Log.Local(); local != nil {
+		local.ApplyEarly(r.Consumers.ReleaseDurable)
+	}
 	r.Stats.beginCountingLocked(nil)
 	r.Queues.reportEndingLocked()
 	r.Leader.logOpenedLocked()

@@ -536,7 +536,8 @@ func TestGivingUpLeavesNoConsumer(t *testing.T) {
 				before := stats(t, b, "q").Consumers
 				send(t, b, "q", "a", "b", "c")
 				fs.hold(true)
-				last := b.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: []byte("d")}) // what comes behind it waits for its sync
+				last := b.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: []byte("d")})
+				brokertest.StallLog(b)
 				giving, up := context.WithCancel(ctx)
 				gave := make(chan error, 1)
 				go func() { gave <- gives[c.call](giving, b) }()

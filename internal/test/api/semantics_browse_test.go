@@ -124,6 +124,7 @@ func TestSemanticsBrowseDying(t *testing.T) {
 	fs := newHeldFS()
 	engine, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs})
 	require.NoError(t, err)
+	engine = &hookedEngine{Engine: engine, propose: func() {}, closing: func() {}} // A wrapped log applies the move only after its fsync.
 	clock := newClock()
 	b := open(t, bourse.Options{Engine: engine, Clock: clock}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a")

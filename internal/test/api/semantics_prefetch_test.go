@@ -174,7 +174,7 @@ func TestSemanticsWhoComesLateIsServed(t *testing.T) {
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: n})
 		require.NoError(t, err)
 		fs.hold(true)
-		b.PublishAsync(ctx, bourse.Message{RoutingKey: "q"})
+		brokertest.StallLog(b)
 		<-time.After(2 * time.Second)
 		synctest.Wait()
 		got := make(chan *bourse.Delivery, n)

@@ -41,6 +41,13 @@ func Takes(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// StallLog makes all later commands of b wait for an fsync, which the caller has made hang. A publish would not do, since the log applies
+// it, and what follows it, without waiting. StallLog must be called in a bubble.
+func StallLog(b *bourse.Broker) {
+	go func() { _ = b.Declare(ctx, bourse.Exchange{Name: "stall", Kind: bourse.Fanout}) }() // ends with the fsync
+	synctest.Wait()
+}
+
 // QueuesLike returns a copy of q for each name.
 func QueuesLike(q bourse.Queue, names ...string) (ds []bourse.Declaration) {
 	for _, q.Name = range names {

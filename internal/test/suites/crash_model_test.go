@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
@@ -81,19 +82,27 @@ type crashHistory struct {
 	states  int
 	durable int  // index of the last state that a crash must not undo
 	syncing bool // the next settlement asks for an fsync
+
+	log     *localengine.Log // nil before the first one is open
+	awaited []awaitedState   // after durable commands that the log may not have fsynced yet, oldest first
+}
+
+type awaitedState struct {
+	ref   engine.Ref
+	index int
 }
 
 func newCrashHistory() *crashHistory {
 	h := &crashHistory{seed: maphash.MakeSeed(), last: map[uint64]int{}}
-	h.record(model.CmdTick, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
+	h.record(model.CmdTick, 0, machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})))
 	return h
 }
 
 func (h *crashHistory) hash(m *machine.Machine) uint64 { return maphash.Bytes(h.seed, m.AppendTo(nil)) }
 
-// record adds the state after a command. Some kinds of commands are durable before they are applied, since a consumer must not see what a
-// crash can undo.
-func (h *crashHistory) record(kind model.CommandKind, m *machine.Machine) {
+// record adds the state after a command. Some kinds of commands must be durable as soon as the log lets users see them, since a consumer
+// must not see what a crash can undo.
+func (h *crashHistory) record(kind model.CommandKind, ref engine.Ref, m *machine.Machine) {
 	state := h.hash(m)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -101,10 +110,10 @@ func (h *crashHistory) record(kind model.CommandKind, m *machine.Machine) {
 	switch kind {
 	case model.CmdEnqueue, model.CmdMove, model.CmdDeclare, model.CmdRemove, model.CmdPurge, model.CmdUpdate,
 		model.CmdTransaction:
-		h.durable = h.states
+		h.awaited = append(h.awaited, awaitedState{ref, h.states})
 	case model.CmdSettle:
 		if h.syncing {
-			h.durable = h.states
+			h.awaited = append(h.awaited, awaitedState{ref, h.states})
 			h.syncing = false
 		}
 	default:
@@ -115,7 +124,19 @@ func (h *crashHistory) record(kind model.CommandKind, m *machine.Machine) {
 func (h *crashHistory) syncedTo() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	for len(h.awaited) > 0 && h.awaited[0].ref < h.log.Unsynced() {
+		h.durable = h.awaited[0].index
+		h.awaited = h.awaited[1:]
+	}
 	return h.durable
+}
+
+// follow makes log the one whose commands are recorded. The previous one is closed.
+func (h *crashHistory) follow(log *localengine.Log) {
+	h.syncedTo()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.log = log
 }
 
 // recorder is an engine that records the states of its machine once on is set.
@@ -127,16 +148,20 @@ type recorder struct {
 
 func (r *recorder) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
 	r.Machine = m
-	return r.Engine.Open(ctx, shard, recordedMachine{m, r})
+	log, err := r.Engine.Open(ctx, shard, recordedMachine{m, r})
+	if local, ok := log.(*localengine.Log); ok {
+		r.h.follow(local)
+	}
+	return log, err
 }
 
 // record adds the current state to the history.
-func (r *recorder) record(kind model.CommandKind) {
+func (r *recorder) record(kind model.CommandKind, ref engine.Ref) {
 	m, err := r.State()
 	if err != nil {
 		panic(err)
 	}
-	r.h.record(kind, m)
+	r.h.record(kind, ref, m)
 }
 
 type recordedMachine struct {
@@ -148,7 +173,7 @@ func (m recordedMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	for i := range entries {
 		m.Machine.Apply(bodies, entries[i:i+1])
 		if m.r.on.Load() {
-			m.r.record(model.CommandKind(entries[i].Cmd[0]))
+			m.r.record(model.CommandKind(entries[i].Cmd[0]), entries[i].Ref)
 		}
 	}
 }

@@ -321,7 +321,7 @@ func (r *crashRun) open() error {
 		return err
 	}
 	states.on.Store(true) // nothing is being applied
-	states.record(model.CmdOpen)
+	states.record(model.CmdOpen, 0)
 	r.unacked = nil
 	return crashDeclare(r.b)
 }

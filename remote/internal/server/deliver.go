@@ -148,6 +148,8 @@ func (d *consumer) refresh(answered bool) {
 	for i := range 1 + side(d.hasOverlay.Load()) {
 		b, _ := d.Backlog(i == 1)
 		poll = poll || b.Deliverable == 0 && b.Unacked >= int(d.prefetch[i].Load())
+		b.Unsynced = false // These two are not sent, since they change with every fsync.
+		b.NextUnsynced = false
 		state.Backlogs[i] = b
 	}
 	if state != d.state || answered {
