@@ -219,10 +219,13 @@ compatible-clients: ## its clients work with these servers, and the reverse
 ##@ Planted bugs, each of which the tests must find
 
 planted:          ## all of them
-planted: planted-machine planted-cluster
+planted: planted-machine planted-log planted-cluster
 
 planted-machine:  ## those in the state machine, for the simulation; each takes a build
 	.ci/suite ./internal/machine/simulation '^TestSimPlanted$$' -timeout 0 -sim.planted -v
+
+planted-log:      ## early confirms and deliveries of a single process, for its power cuts; each takes a build
+	.ci/suite ./internal/test/suites '^TestPlantedEarlyConfirms$$' -planted -v
 
 planted-cluster:  ## those in the log store of a node, and those for the fault harness
 	cd replicate && ../.ci/suite ./internal/raftlog '^TestPlanted$$' -planted -v
