@@ -182,6 +182,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if strings.Contains(machine, "tmpfs") {
 		fmt.Fprintln(stderr, "peers: -dir is in memory, where an fsync takes no time besides the delay of -fsync")
 	}
+	if s.fsync+s.hop > 0 && os.Geteuid() != 0 {
+		fmt.Fprintln(stderr, "peers: without root, the delays are longer than stated while all CPUs are busy")
+	}
 	// If the kernel refuses the delay, that is one error, and not a failure of each system.
 	if err := delay.SetDisk(delay.Disk{Fsync: s.fsync}); err != nil {
 		return err

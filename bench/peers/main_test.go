@@ -115,7 +115,7 @@ func TestCommand(t *testing.T) {
 
 // The runner fails a round whose latency is below the delays, and these are far above the latencies without them.
 func TestDelaysReachEverySetUp(t *testing.T) {
-	for _, d := range []results.Delays{{Fsync: 5 * time.Millisecond, Disk: results.Queue}, {Hop: 5 * time.Millisecond}} {
+	for _, d := range []results.Delays{{Fsync: 5 * time.Millisecond, Disk: results.Queue}, {Hop: 40 * time.Millisecond}} {
 		systems := []string{"bourse-remote", "bourse-amqp", "bourse3"}
 		if d.Fsync > 0 {
 			systems = append(systems, "floor", "bourse-jobs")
