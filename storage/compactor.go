@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"log/slog"
 	"sync/atomic"
+	"time"
 )
 
 // These limit one step of compaction, that is, the copies between two fsyncs. A single record may exceed stepBytes.
@@ -34,12 +35,14 @@ type compactor struct {
 	syncer     *syncer
 	reclaimer  *reclaimer
 	background *background
+	pacer      pacer
 	wakeup     signal
 	shrinks    chan *shrinkRequest // sent by shrink, received by run, never closed; unbuffered
 
 	// Owned by the compactor's goroutine.
-	noop       moveRecord // the reused record of roundTrip
-	formatFile File       // FORMAT, opened for syncUnchangedFile; nil until it is needed
+	noop       moveRecord    // the reused record of roundTrip
+	formatFile File          // FORMAT, opened for syncUnchangedFile; nil until it is needed
+	syncTime   time.Duration // the time that the fsyncs of formatFile have taken since detectIdle began
 
 	moved atomic.Int64 // records moved since Open
 }
@@ -74,8 +77,8 @@ func (c *compactor) run() {
 	}
 }
 
-// probe waits for one record to pass through the log and for one fsync to finish. The log has no clock, so this is its only measure of
-// time. quiet means that nothing else was appended meanwhile, and ok that there was no error. adds is passed to the appender.
+// probe waits for one record to pass through the log and for one fsync to finish, which is a measure of time that grows with the latency
+// of the disk. quiet means that nothing else was appended meanwhile, and ok that there was no error. adds is passed to the appender.
 //
 // If no other record causes an fsync, probe fsyncs an unchanged file. An fsync of the log would delay publishes, and acks, which need none.
 func (c *compactor) probe(adds bool) (quiet, ok bool) {
@@ -110,7 +113,9 @@ func (c *compactor) syncUnchangedFile() bool {
 		}
 		c.formatFile = f
 	}
-	return c.formatFile.Sync() == nil
+	var err error
+	c.syncTime += c.pacer.measure(func() { err = c.formatFile.Sync() })
+	return err == nil
 }
 
 // isStable reports whether the records in s are likely to stay live, because none of them lost its references during one probe. Messages
@@ -136,15 +141,30 @@ func (c *compactor) detectIdle() bool {
 	if full || !c.reclaimer.hasIdleWork(u) {
 		return false
 	}
-	for range quietProbes {
-		if c.reclaimer.countProbe() > maxProbes {
-			break
+	c.syncTime = 0
+	for n := int64(1); n <= quietProbes; n++ {
+		if c.reclaimer.countProbes(1) > maxProbes {
+			return c.reclaimer.markIdle(idleByLightLoad)
 		}
-		if quiet, ok := c.probe(true); !quiet || !ok {
+		quiet, ok := c.probe(true)
+		if !ok {
+			return false
+		}
+		if !quiet {
+			c.pauseProbing(n)
 			return false
 		}
 	}
-	return c.reclaimer.markIdle()
+	return c.reclaimer.markIdle(idleByQuiet)
+}
+
+// pauseProbing leaves the disk to the owner's records after n probes. Where fsyncs queue, each confirm would otherwise wait for the fsync
+// of a probe. The pause counts as the probes that it replaces, so a light load is detected as soon as without it.
+func (c *compactor) pauseProbing(n int64) {
+	if needsPause(c.syncTime) {
+		c.reclaimer.countProbes(n * pauseFactor)
+		c.pacer.pause(c.syncTime, nil)
+	}
 }
 
 // move describes a record to be copied: its home position, its current location, and the location of its copy.

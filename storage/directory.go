@@ -179,7 +179,7 @@ func (d *directory) createLog(names []string, segmentBytes int64) error {
 			return d.explainForeign(names, fmt.Errorf("%w: it has no file %s, but a segment with records", ErrForeign, formatName))
 		}
 	}
-	s, err := d.createSegment(1, segmentBytes, nil)
+	s, err := d.createSegment(1, segmentBytes)
 	if err != nil {
 		return err
 	}
@@ -254,10 +254,7 @@ func (d *directory) openSegment(number uint32) (*segment, error) {
 }
 
 // createSegment creates a segment file with all its blocks, and makes the file and its name durable.
-//
-// If zeroFill is not nil, createSegment also writes zeros for as long as zeroFill returns true. An fsync is faster over blocks that were
-// written before than over blocks that were only allocated.
-func (d *directory) createSegment(number uint32, size int64, zeroFill func() bool) (s *segment, err error) {
+func (d *directory) createSegment(number uint32, size int64) (s *segment, err error) {
 	f := d.segmentFile(number)
 	err = f.create()
 	if err != nil {
@@ -272,13 +269,6 @@ func (d *directory) createSegment(number uint32, size int64, zeroFill func() boo
 	err = f.Allocate(size)
 	if err != nil {
 		return nil, err
-	}
-	for at := int64(0); zeroFill != nil && at < size && zeroFill(); {
-		n, err := f.WriteAt(zeros[:min(int64(len(zeros)), size-at)], at)
-		if err != nil {
-			return nil, err
-		}
-		at += int64(n)
 	}
 	err = f.Sync()
 	if err != nil {

@@ -15,6 +15,9 @@ import (
 // recovery nor a reader needs it. To reuse the file, the preallocator renames it to a number that was never used. Nothing has to be erased:
 // the header and the records contain the old number, so they are invalid under the new name. If a power cut undoes the rename, the
 // checkpoint still shows that the segment with the old name is free.
+//
+// The preallocator works in small steps: it creates, reuses or removes one file, or zero-fills or truncates a part of one. Steps that the
+// log does not need soon are paced; see mayPause.
 type preallocator struct {
 	// Fixed after Open.
 	segmentBytes int64
@@ -25,18 +28,20 @@ type preallocator struct {
 	disk         *diskState
 	spares       *sparePool
 	reserve      *diskReserve
-	syncer       *syncer
-	writer       *writer
 	reclaimer    *reclaimer
 	gauge        *spaceGauge
+	appender     *appender
 	background   *background
+	pacer        pacer
 	wakeup       signal
 
 	// Owned by the preallocator's goroutine.
-	watermark   watermark
-	wasFilled   bool  // the pool has had wantedSpares spares at some time
-	lastSyncs   int64 // the number of fsyncs at the last call of batchesAreLarge
-	lastWritten int64 // the bytes written at that call
+	watermark watermark
+	filler    zeroFiller
+	wasFilled bool   // the pool has had wantedSpares spares at some time
+	removing  bool   // the last call of removeSurplus may have left surplus files
+	sequence  uint64 // the log's last sequence number at the end of the last step
+	inUse     bool   // records were appended between the ends of the last two steps
 }
 
 // wake makes the preallocator check what is missing. It never blocks.
@@ -45,16 +50,17 @@ func (p *preallocator) wake() { p.wakeup.send() }
 // checkWatermark checks the free space once. It may be called only before run.
 func (p *preallocator) checkWatermark() { p.watermark.check() }
 
-// run is the preallocator's goroutine. It has no timer: after a failure for lack of space, it retries when a segment is freed or an Append
+// run is the preallocator's goroutine. It does not poll: after a failure for lack of space, it retries when a segment is freed or an Append
 // is rejected.
 func (p *preallocator) run() {
+	defer p.finish()
 	for {
 		select {
 		case <-p.background.stopped():
 			return
 		case <-p.wakeup:
 		}
-		for p.step() {
+		for p.pacedStep() {
 			if p.background.isStopped() {
 				return
 			}
@@ -62,11 +68,51 @@ func (p *preallocator) run() {
 	}
 }
 
-// keptFreeFiles is the number of free files that are kept for reuse in addition to the spares, or Options.Spare if that is larger. An idle
-// log keeps none, unless Options.Spare is above the minimum.
-const keptFreeFiles = 3
+// pacedStep is step, followed by a pause if the next step can wait. Each rotation ends the pause, so the pool never shrinks unnoticed.
+func (p *preallocator) pacedStep() (again bool) {
+	took := p.pacer.measure(func() { again = p.step() })
+	sequence := p.appender.lastSequence()
+	p.inUse = sequence != p.sequence
+	p.sequence = sequence
+	if again && p.mayPause() {
+		p.pacer.pause(took, p.wakeup)
+	}
+	return again
+}
 
-// step adds one spare if one is missing, and otherwise removes surplus files. It reports whether it should be called again.
+// mayPause reports whether records are being appended, and neither spares nor disk space are short.
+func (p *preallocator) mayPause() bool {
+	p.state.Lock()
+	defer p.state.Unlock()
+	return p.inUse && !p.fewSparesLocked() && !p.disk.scarceLocked()
+}
+
+// burstSpares is the number of spares up to which the pool is filled without pauses. With segments of the default size, that is enough for
+// all the records that Append accepts at once.
+const burstSpares = minSpares + maxPendingBytes/DefaultSegmentBytes
+
+func (p *preallocator) fewSparesLocked() bool {
+	return p.spares.countLocked() < min(burstSpares, p.wantedSpares)
+}
+
+// spaceIsWantedLocked reports whether surplus files must be removed at once, whatever that costs a confirm.
+func (p *preallocator) spaceIsWantedLocked() bool {
+	return p.disk.scarceLocked() || p.disk.nearlyLowLocked() || p.reclaimer.wasAsked()
+}
+
+// finish completes the work that Close has interrupted, as far as it would otherwise waste space.
+func (p *preallocator) finish() {
+	var surplus []*segment
+	p.state.Lock()
+	p.spares.finishFillingLocked()
+	if p.removing && p.state.failureLocked() == nil {
+		surplus = p.takeSurplusLocked(p.keptFreeLocked())
+	}
+	p.state.Unlock()
+	p.dir.removeSegments(surplus...)
+}
+
+// step works on the next spare if one is missing, and otherwise on surplus files. It reports whether it should be called again.
 func (p *preallocator) step() bool {
 	p.gauge.beginChange()
 	defer p.gauge.endChange()
@@ -76,6 +122,14 @@ func (p *preallocator) step() bool {
 		p.state.Unlock()
 		return false
 	}
+	if s := p.spares.fillingLocked(); s != nil {
+		if p.mayFillLocked() && !p.filler.isOver(s) {
+			p.state.Unlock()
+			return p.zeroFill(s)
+		}
+		p.spares.finishFillingLocked()
+		p.state.wakeAppendersLocked()
+	}
 	if p.disk.writerWaitsLocked() {
 		surplus := p.takeSurplusLocked(0)
 		p.state.Unlock()
@@ -84,24 +138,92 @@ func (p *preallocator) step() bool {
 		return false
 	}
 	if p.spares.countLocked() >= p.targetLocked() {
-		// A checkpoint frees several segments at once, but the log needs them one by one. Keeping some files saves removing them and then
-		// zero-filling new ones.
-		keep := max(keptFreeFiles, p.wantedSpares)
-		if p.disk.mustReleaseLocked() || p.wantedSpares <= minSpares && !p.reclaimer.isBusy() {
-			keep = 0
-		}
-		surplus := p.takeSurplusLocked(keep)
 		p.state.Unlock()
-		p.dir.removeSegments(surplus...)
+		again := p.removeSurplus()
 		p.reserve.Lock()
 		p.reserve.restoreLocked()
 		p.reserve.Unlock()
-		return len(surplus) > 0 && p.watermark.enabled() // The free space has changed, so the watermark must be checked again.
+		return again
 	}
 	number := p.spares.newNumberLocked()
 	old := p.spares.takeFreeLocked()
 	p.state.Unlock()
 	return p.addSpare(number, old)
+}
+
+// mayFillLocked reports whether there is time to zero-fill the next spare. While few spares are left, the steps would not be paced, so they
+// are taken only in an idle log.
+func (p *preallocator) mayFillLocked() bool {
+	needed := p.spares.countLocked() < minSpares || p.inUse && p.fewSparesLocked()
+	return !needed && !p.disk.scarceLocked()
+}
+
+// zeroFill takes one step of zero-filling s. It reports whether step should be called again.
+func (p *preallocator) zeroFill(s *segment) bool {
+	err := p.filler.step(s)
+	if err == nil {
+		return true
+	}
+	p.dir.removeSegments(s)
+	p.state.Lock()
+	defer p.state.Unlock()
+	p.spares.setFillingLocked(nil)
+	defer p.state.wakeAppendersLocked()
+	return p.handleErrorLocked(err, nil, nil)
+}
+
+// keptFreeFiles is the number of free files that a busy log keeps for reuse in addition to the spares.
+const keptFreeFiles = 3
+
+// keptFreeLocked returns how many free files should be kept now. A checkpoint frees several segments at once, but the log needs them one by
+// one. Keeping some files saves removing them and then creating new ones.
+func (p *preallocator) keptFreeLocked() int {
+	switch {
+	case p.disk.mustReleaseLocked():
+		return 0
+	case p.wantedSpares > minSpares, p.reclaimer.isBusy():
+		return max(keptFreeFiles, p.wantedSpares)
+	case p.reclaimer.hasLightLoad():
+		return 1 // Such a log frees one segment at a time, so it never has to remove or create a file.
+	}
+	return 0
+}
+
+// removeSurplus takes one step towards removing the surplus files, or removes them all if their space is wanted. It reports whether step
+// should be called again.
+func (p *preallocator) removeSurplus() bool {
+	p.state.Lock()
+	keep := p.keptFreeLocked()
+	p.removing = p.spares.freeCountLocked() > keep && !p.spaceIsWantedLocked()
+	if !p.removing {
+		surplus := p.takeSurplusLocked(keep)
+		p.state.Unlock()
+		p.dir.removeSegments(surplus...)
+		return len(surplus) > 0 && p.watermark.enabled() // The free space has changed, so the watermark must be checked again.
+	}
+	s := p.spares.oldestFreeLocked()
+	p.state.Unlock()
+	if !shorten(s) {
+		p.spares.dropOldestFree()
+		p.dir.removeSegments(s)
+	}
+	return true
+}
+
+// removeStepBytes is how much of a surplus file is released in one step. On a file system that discards freed blocks, removing a whole
+// segment occupies the disk for tens of milliseconds, and every fsync waits for that.
+const removeStepBytes = 1 << 20
+
+// shorten truncates the file of the free segment s by one step. It returns false if the file should be removed instead. A shortened file
+// can still be reused, and a late reader gets an error and looks the record up again.
+func shorten(s *segment) bool {
+	rest := s.length() - removeStepBytes
+	if rest < removeStepBytes/2 || s.file.Truncate(rest) != nil {
+		return false
+	}
+	s.truncated.Add(removeStepBytes)
+	s.grown = true // The new size is not durable.
+	return true
 }
 
 // targetLocked returns how many spares there should be now.
@@ -133,31 +255,42 @@ func (p *preallocator) takeSurplusLocked(keepFree int) []*segment {
 // called again.
 func (p *preallocator) addSpare(number uint32, old *segment) bool {
 	s, err := p.allocate(number, old)
+	fill := old == nil && err == nil && p.filler.begin()
 	p.state.Lock()
 	defer p.state.Unlock()
 	defer p.state.wakeAppendersLocked()
 	switch {
-	case err == nil && s == nil: // The old file could not be reused and was removed.
+	case err != nil:
+		return p.handleErrorLocked(err, s, old)
+	case s == nil: // The old file could not be reused and was removed.
 		return true
-	case err == nil:
-		if p.disk.fullLocked() != nil {
-			p.logger.Info("disk space is available again", "dir", p.dir.name())
-		}
-		p.disk.clearFullLocked()
+	}
+	if p.disk.fullLocked() != nil {
+		p.logger.Info("disk space is available again", "dir", p.dir.name())
+	}
+	p.disk.clearFullLocked()
+	if fill && p.mayFillLocked() {
+		p.spares.setFillingLocked(s)
+	} else {
 		p.spares.addLocked(s)
-		return true
-	case isFull(err) && old == nil && p.spares.freeCountLocked() > 0: // A file was freed meanwhile.
-		return true
-	case isFull(err):
-		if s != nil {
-			p.spares.addFreeLocked(s)
-		}
-		p.disk.setFullLocked(err)
-		return false
-	default:
+	}
+	return true
+}
+
+// handleErrorLocked records that no spare could be made. s and old are the result and the argument of allocate. It reports whether step
+// should be called again.
+func (p *preallocator) handleErrorLocked(err error, s, old *segment) bool {
+	switch {
+	case !isFull(err):
 		_ = p.state.failLocked(err)
 		return false
+	case old == nil && p.spares.freeCountLocked() > 0: // A file was freed meanwhile.
+		return true
+	case s != nil:
+		p.spares.addFreeLocked(s)
 	}
+	p.disk.setFullLocked(err)
+	return false
 }
 
 // errNoReserve means that a new segment would take the space that the reserve needs.
@@ -182,10 +315,8 @@ func (p *preallocator) allocate(number uint32, old *segment) (s *segment, err er
 		return nil, nil
 	case old != nil:
 		s, err = p.reuse(number, old)
-	case p.batchesAreLarge():
-		s, err = p.dir.createSegment(number, p.segmentBytes, nil)
 	default:
-		s, err = p.dir.createSegment(number, p.segmentBytes, p.hasTime)
+		s, err = p.dir.createSegment(number, p.segmentBytes)
 	}
 	if err == nil && s != nil && wasFull && !hasSpare && !p.reserve.exists() && !p.reserve.restoreLocked() {
 		p.createSmallReserve(p.halve(s))
@@ -264,24 +395,6 @@ func (p *preallocator) restoreSize(s *segment) bool {
 		return have == want
 	}
 	return s.file.Allocate(want) == nil && s.file.Sync() == nil
-}
-
-// largeBatchBytes is the average size of an fsync from which zero-filling no longer pays off.
-const largeBatchBytes = 128 << 10
-
-// batchesAreLarge reports whether the fsyncs since the last call covered much data on average. Zero-filling a segment shortens the fsync,
-// which is most of the cost of a small batch. With large batches it would only write everything twice.
-func (p *preallocator) batchesAreLarge() bool {
-	syncs, written := p.syncer.syncCount(), p.writer.bytesWritten()
-	n, bytes := syncs-p.lastSyncs, written-p.lastWritten
-	p.lastSyncs = syncs
-	p.lastWritten = written
-	return n > 0 && bytes/n >= largeBatchBytes
-}
-
-// hasTime reports whether zero-filling may continue: the next spare is not needed yet, and the log is not closing.
-func (p *preallocator) hasTime() bool {
-	return !p.background.isStopped() && p.spares.count() >= minSpares
 }
 
 // releaseAll removes the spare and free files and the reserve. Close calls it after Shrink, when all goroutines have ended.

@@ -29,10 +29,18 @@ type reclaimer struct {
 
 	due          atomic.Int64 // the segments that a checkpoint would free, or 0 if they do not justify one
 	busy         atomic.Bool  // much was written or became garbage since the log was last found idle
+	idleCause    atomic.Int32 // why busy was last cleared
 	probes       atomic.Int64 // the compactor's idleness probes since busy was last set
 	appended     atomic.Bool  // a record was appended since the compactor was last asked to probe
 	measurements atomic.Int64 // calls of measure, for tests
 }
+
+// These are the values of reclaimer.idleCause.
+const (
+	idleByQuiet     int32 = iota // nothing was appended for a while
+	idleByLightLoad              // records are appended, but few
+	idleByRequest                // Log.Reclaim was called
+)
 
 // measure returns the usage of the segments, and whether the disk has no space for another segment.
 func (r *reclaimer) measure() (u usage, full bool) {
@@ -139,12 +147,21 @@ func (r *reclaimer) victim() (s *segment, full bool) {
 
 func (r *reclaimer) isBusy() bool { return r.busy.Load() }
 
-// countProbe counts an idleness probe, and returns the number of probes since the log was last found busy.
-func (r *reclaimer) countProbe() int64 { return r.probes.Add(1) }
+// hasLightLoad reports whether the log counts as idle although records were still being appended.
+func (r *reclaimer) hasLightLoad() bool { return !r.isBusy() && r.idleCause.Load() == idleByLightLoad }
+
+// wasAsked reports whether Log.Reclaim was called, and the log has not become busy since.
+func (r *reclaimer) wasAsked() bool { return !r.isBusy() && r.idleCause.Load() == idleByRequest }
+
+// countProbes counts n idleness probes, and returns the number of probes since the log was last found busy.
+func (r *reclaimer) countProbes(n int64) int64 { return r.probes.Add(n) }
 
 // markIdle applies the limits of an idle log, and asks for a checkpoint if one is due under them. It reports whether there is garbage to
 // compact.
-func (r *reclaimer) markIdle() bool {
+func (r *reclaimer) markIdle(cause int32) bool {
+	if r.isBusy() { // Otherwise Log.Reclaim came first, and its request stays in force.
+		r.idleCause.Store(cause)
+	}
 	r.busy.Store(false)
 	u, _ := r.measure()
 	r.requestCheckpointIfDue(u)
@@ -195,6 +212,7 @@ func (r *reclaimer) reclaimable() int {
 
 // reclaimNow implements Log.Reclaim.
 func (r *reclaimer) reclaimNow() {
+	r.idleCause.Store(idleByRequest)
 	r.busy.Store(false)
 	u, full := r.measure()
 	if u.deadSegments > 0 {

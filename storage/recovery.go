@@ -164,7 +164,7 @@ func (r *recovery) resume(t tail) error {
 	}
 	// Without a spare, find out before the first Append whether the disk is full. Otherwise each start would use up a little more of it.
 	if r.spares.count() == 0 {
-		spare, err := r.dir.createSegment(r.spares.newNumber(), r.segmentBytes, nil)
+		spare, err := r.dir.createSegment(r.spares.newNumber(), r.segmentBytes)
 		switch {
 		case err == nil:
 			r.spares.add(spare)

@@ -16,7 +16,7 @@ type segment struct {
 	size   int64 // the size as allocated, or as found by Open
 	grown  bool  // the size may not be durable yet; cleared by the writer
 
-	truncated  atomic.Int64          // bytes that the writer cut from the end when it began the next segment
+	truncated  atomic.Int64          // bytes cut from the end when the next segment began, or to release a free file
 	live       atomic.Int64          // the number of records with references
 	bytes      atomic.Int64          // the approximate size of those records
 	copies     []Position            // the home positions of records that were copied here; guarded by refCounts.mu

@@ -10,6 +10,7 @@ type sparePool struct {
 	state *logState
 
 	spares     []*segment // preallocated and ready for records, in ascending order of number
+	filling    *segment   // the next spare while it is being zero-filled, or nil; no record may be written to it
 	free       []*segment // no longer needed; the preallocator reuses or removes their files
 	lastNumber uint32     // the highest segment number so far; a number is never used twice
 }
@@ -23,6 +24,9 @@ func (p *sparePool) freeCountLocked() int { return len(p.free) }
 func (p *sparePool) bytesLocked() (bytes int64) {
 	for _, s := range p.spares {
 		bytes += s.length()
+	}
+	if p.filling != nil {
+		bytes += p.filling.length()
 	}
 	for _, s := range p.free {
 		bytes += s.length()
@@ -67,6 +71,9 @@ func (p *sparePool) takeFreeLocked() *segment {
 	return s
 }
 
+// oldestFreeLocked returns the free segment that takeFreeLocked would return last. There must be one.
+func (p *sparePool) oldestFreeLocked() *segment { return p.free[0] }
+
 // trimFreeLocked removes and returns all but the first keep free segments.
 func (p *sparePool) trimFreeLocked(keep int) []*segment {
 	keep = min(keep, len(p.free))
@@ -79,6 +86,17 @@ func (p *sparePool) trimFreeLocked(keep int) []*segment {
 func (p *sparePool) addLocked(s *segment) { p.spares = append(p.spares, s) }
 
 func (p *sparePool) addFreeLocked(list ...*segment) { p.free = append(p.free, list...) }
+
+func (p *sparePool) fillingLocked() *segment     { return p.filling }
+func (p *sparePool) setFillingLocked(s *segment) { p.filling = s }
+
+// finishFillingLocked turns the segment that is being zero-filled, if any, into a spare.
+func (p *sparePool) finishFillingLocked() {
+	if p.filling != nil {
+		p.addLocked(p.filling)
+		p.filling = nil
+	}
+}
 
 // newNumberLocked returns a segment number that was never used.
 func (p *sparePool) newNumberLocked() uint32 {
@@ -124,6 +142,13 @@ func (p *sparePool) addFree(s *segment) {
 	p.state.Lock()
 	defer p.state.Unlock()
 	p.addFreeLocked(s)
+}
+
+// dropOldestFree removes the result of oldestFreeLocked from the pool.
+func (p *sparePool) dropOldestFree() {
+	p.state.Lock()
+	defer p.state.Unlock()
+	p.free = slices.Delete(p.free, 0, 1)
 }
 
 func (p *sparePool) newNumber() uint32 {

@@ -107,12 +107,12 @@ const minLastResortBytes = 64 << 10
 // reserve, and finally settles for a smaller segment.
 func (r *recovery) createSuccessor(t tail) (*segment, error) {
 	number := r.spares.newNumber()
-	next, err := r.dir.createSegment(number, r.segmentBytes, nil)
+	next, err := r.dir.createSegment(number, r.segmentBytes)
 	if isFull(err) && t.segment.size > endedSize(t) {
 		if err := r.writeEndRecord(t, 0, 0); err != nil {
 			return nil, err
 		}
-		next, err = r.dir.createSegment(number, r.segmentBytes, nil)
+		next, err = r.dir.createSegment(number, r.segmentBytes)
 	}
 	if !isFull(err) {
 		return next, err
@@ -120,9 +120,9 @@ func (r *recovery) createSuccessor(t tail) (*segment, error) {
 	// There may be no reserve, because an earlier start has used it for the tail's segment. The truncation has then freed what was left.
 	r.reserve.release()
 	size := r.reserve.fullSize() &^ (chunkAlign - 1)
-	next, err = r.dir.createSegment(number, size, nil)
+	next, err = r.dir.createSegment(number, size)
 	for size /= 2; isFull(err) && size >= minLastResortBytes; size /= 2 {
-		next, err = r.dir.createSegment(number, size&^(chunkAlign-1), nil)
+		next, err = r.dir.createSegment(number, size&^(chunkAlign-1))
 	}
 	return next, err
 }

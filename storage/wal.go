@@ -27,6 +27,8 @@ import (
 //	reclaimer       decides when to compact and when to ask for a checkpoint
 //	committer       goroutine: passes batches to Options.Commit
 //	spaceGauge      measures Space
+//	pacer           pauses between the steps of background work
+//	zeroFiller      writes zeros to new spare segments
 //	preallocator    goroutine: creates, reuses and removes segment files
 //	compactor       goroutine: copies live records out of mostly dead segments
 //	checkpointer    reads and writes checkpoints
@@ -129,8 +131,9 @@ func newLog(dir string, opts Options) *Log {
 	}
 	l.preallocator = preallocator{
 		segmentBytes: segmentBytes, wantedSpares: opts.Spare, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
-		spares: &l.spares, reserve: &l.reserve, syncer: &l.syncer, writer: &l.writer, reclaimer: &l.reclaimer, gauge: &l.gauge,
-		background: &l.background, wakeup: preallocate,
+		spares: &l.spares, reserve: &l.reserve, reclaimer: &l.reclaimer, gauge: &l.gauge,
+		background: &l.background, wakeup: preallocate, appender: &l.appender, pacer: newPacer(&l.background),
+		filler: zeroFiller{reserve: &l.reserve, syncer: &l.syncer, writer: &l.writer},
 		watermark: watermark{
 			minFree: opts.MinFree, segmentBytes: segmentBytes, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
 			checkpointSize: &l.checkpointSize,
@@ -139,6 +142,7 @@ func newLog(dir string, opts Options) *Log {
 	l.compactor = compactor{
 		logger: opts.Logger, dir: &l.dir, segments: &l.segments, refs: &l.refs, appender: &l.appender, syncer: &l.syncer,
 		reclaimer: &l.reclaimer, background: &l.background, wakeup: compact, shrinks: make(chan *shrinkRequest),
+		pacer: newPacer(&l.background),
 	}
 	l.checkpointer = checkpointer{
 		dir: &l.dir, state: &l.state, refs: &l.refs, segments: &l.segments, reserve: &l.reserve, syncer: &l.syncer,

@@ -161,8 +161,9 @@ var layout = map[string]struct {
 	"internal/meter": {tests: testModules, imports: []string{"internal/model", "internal/topology"}},
 	"internal/guard": {tests: testModules, imports: []string{"internal/errtext"}},
 	"internal/chans": {tests: testModules},
-	"storage": {imports: []string{"internal/wire", "internal/invariant", "internal/logging", "github.com/klauspost/compress"},
-		tests: testModules},
+	"storage": {tests: testModules, imports: []string{
+		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "github.com/klauspost/compress",
+	}},
 	"engine": {imports: []string{"internal/errtext"}},
 	// Only the in-process backend and the offline tools import the state machine. Other packages need no more than model and topology.
 	"internal/machine": {tests: testModules, imports: []string{
