@@ -177,7 +177,9 @@ func (c *checkpointer) write(m Mark, w io.WriterTo) error {
 
 	// 2. Write and fsync the file before renaming it. In the other order, a power cut after the rename could leave a name without content.
 	path := c.dir.checkpointPath(m.start.next - 1)
-	err = c.dir.replaceFile(path, func(f File) error { return encodeCheckpoint(reserveBackedFile{f, c.useReserveLocked}, m, w, c.size) })
+	err = c.dir.replaceFile(path, func(f File) error {
+		return encodeCheckpoint(&steppedFile{File: reserveBackedFile{f, c.useReserveLocked}}, m, w, c.size)
+	})
 	if err != nil {
 		return fmt.Errorf("write checkpoint: %w", asFull(err))
 	}
@@ -253,4 +255,26 @@ func (f reserveBackedFile) WriteAt(b []byte, offset int64) (int, error) {
 		n, err = f.File.WriteAt(b, offset)
 	}
 	return n, err
+}
+
+// checkpointStepBytes is the most of a checkpoint that one fsync covers, apart from one block.
+const checkpointStepBytes = 2 << 20
+
+// steppedFile fsyncs a checkpoint after each checkpointStepBytes, so that a confirm waits for one step and not for the whole file. There
+// are no pauses, because the log grows until the checkpoint is complete.
+//
+// It must wrap a reserveBackedFile and not the other way round: a failed fsync is reported only once, so it must not be retried.
+type steppedFile struct {
+	File
+	unsynced int
+}
+
+func (f *steppedFile) WriteAt(b []byte, offset int64) (int, error) {
+	n, err := f.File.WriteAt(b, offset)
+	f.unsynced += n
+	if err != nil || f.unsynced < checkpointStepBytes {
+		return n, err
+	}
+	f.unsynced = 0
+	return n, f.Sync()
 }

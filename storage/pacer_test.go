@@ -372,3 +372,34 @@ func TestLightLoadAfterBurst(t *testing.T) {
 		require.Equal(t, created, c.disk.created.Load())
 	})
 }
+
+func TestLargeCheckpointIsFsyncedInSteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLoneCaller(t, Options{SegmentBytes: 1 << 20}, true)
+		m := c.takeMark()
+		synctest.Wait()
+		written := make(chan error, 1)
+		go func() { written <- c.log.WriteCheckpoint(m, bytes.NewReader(make([]byte, 4*checkpointStepBytes))) }() // awaited below
+		synctest.Wait()
+		_, longest := c.confirmUntil(0, func() bool { return len(written) > 0 })
+		require.NoError(t, <-written)
+		require.Less(t, longest, 4*serialFsync+(checkpointStepBytes+maxBlock)*serialWriteByte)
+	})
+}
+
+// The kernel reports a failed fsync once. So the checkpoint fails, even though the reserve could make room and later fsyncs succeed.
+func TestFailedCheckpointStepIsFinal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var failed atomic.Bool
+		fs := &FaultFS{FS: &MemFS{Volatile: true}, Rule: func(op, name string, _ int) error {
+			if op == "sync" && strings.HasSuffix(name, checkpointSuffix+tempSuffix) && !failed.Swap(true) {
+				return syscall.ENOSPC
+			}
+			return nil
+		}}
+		l, _ := open(t, "d", Options{FS: fs, SegmentBytes: testSegment})
+		synctest.Wait()
+		require.ErrorIs(t, l.WriteCheckpoint(l.Mark(), bytes.NewReader(make([]byte, 2*checkpointStepBytes))), ErrDiskFull)
+		require.NoError(t, l.Close())
+	})
+}
