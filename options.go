@@ -23,7 +23,8 @@ type Options struct {
 
 	// Preallocate is the number of bytes of log to preallocate: 32 MiB by default, at most 64 GiB. Segments are zero-filled in the
 	// background and reused once drained. Writing to them costs about half as much as growing a file, which speeds up confirms during
-	// bursts. A higher value makes checkpoints rarer, and recovery may replay a quarter of it. It applies only with Dir.
+	// bursts. While the broker is in use, preallocation takes about a sixteenth of the disk's time, and under a heavy load it omits the
+	// zero-filling. A higher value makes checkpoints rarer, and recovery may replay a quarter of it. It applies only with Dir.
 	Preallocate int64
 
 	// MinFreeDisk is the number of bytes to keep free, in addition to the size of the last checkpoint. If less is free, even because

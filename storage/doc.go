@@ -90,6 +90,15 @@
 // that are only allocated, but with large batches zero-filling would just write everything twice. Once segments are being reused, nearly
 // all blocks have been written before.
 //
+// Background work shares the disk with confirms, so it is done in small steps: 512 KiB of zeros, 1 MiB of a surplus file, 2 MiB of a
+// checkpoint. A confirm waits for one step and not for the whole work. While records are being appended, the work that can wait also
+// pauses after each step, and gets about a sixteenth of the time (pacer.go). That work is creating, reusing and zero-filling spares beyond
+// the first six, removing surplus files, and the compactor's probes for idleness. Checkpoints and compaction do not pause, and nothing does
+// while the disk is short of space.
+//
+// A file system that discards freed blocks stalls all fsyncs while it removes a large file. So a log under a light load keeps one free
+// file, and reuses it for its next spare.
+//
 // If a write ends inside a new block, the writer first zero-fills that block. Otherwise the kernel would read the block from disk in
 // order to change part of it.
 //
