@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -248,18 +249,32 @@ func TestAutoPrefetchLooksOneCommitAhead(t *testing.T) {
 }
 
 func TestJobsBehindALongOneAreRequeuedInOrder(t *testing.T) {
-	// Some of these long jobs end while the requeues, or deliveries that were made before them, are still on their way.
-	for long := 4 * commit; long < 7*commit; long += commit / 2 {
+	// The long job ends just after the recall. The queue does not know of that yet, so it delivers a new job, which finds the handler free.
+	t.Run("a later job is on its way", func(t *testing.T) {
 		inBubble(t, func(s *testServer) {
 			s.start(bourse.Queue{Name: "q", SingleActiveConsumer: true})
-			s.fill("q", 100, taking(commit/20))
-			s.fill("q", 1, taking(long))
-			s.fill("q", 100, taking(commit/20))
+			s.fill("q", 100, bourse.Message{})
 			w := s.distantWork(onlyQ, bourse.WorkOptions{})
-			w.commitsUntil(201)
+			brokertest.Elapse(time.Second)
+			s.fill("q", 1, taking(4*commit+commit/4))
+			s.fill("q", 5, bourse.Message{})
+			brokertest.Elapse(4*commit + commit/2)
+			s.fill("q", 1, bourse.Message{})
+			require.Less(s, w.commitsUntil(107), 10)
 			w.requireOrder()
 		})
-	}
+	})
+	t.Run("jobs become slower", func(t *testing.T) {
+		inBubble(t, func(s *testServer) {
+			s.start(bourse.Queue{Name: "q", SingleActiveConsumer: true})
+			s.fill("q", 30, bourse.Message{})
+			s.fill("q", 170, taking(commit/3))
+			w := s.distantWork(onlyQ, bourse.WorkOptions{})
+			w.commitsUntil(200)
+			require.Positive(s, s.stats("q").Released)
+			w.requireOrder()
+		})
+	})
 	for name, idle := range map[string]time.Duration{"at once": 0, "after an idle time": time.Hour / 10} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(s *testServer) {
@@ -401,8 +416,14 @@ func TestCloseLeavesNoLookaheadInTheLog(t *testing.T) {
 		w.commitsUntil(100)
 		w.stop()
 		require.NoError(s, w.worker.Wait(ctx))
+		brokertest.Elapse(time.Second)
+		checkpoints := func() []string {
+			names, err := s.disk.ReadDir("data")
+			require.NoError(s, err)
+			return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".ckpt") })
+		}
+		before := checkpoints()
 		require.NoError(s, s.b.Close())
-		s.start()
-		require.Less(s, s.b.Stats().Storage.Tail, int64(500))
+		require.NotSubset(s, before, checkpoints())
 	})
 }
