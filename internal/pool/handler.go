@@ -24,6 +24,7 @@ type Job struct {
 
 	taken    [1]backend.Delivery // the delivery to read
 	assigned model.Instant       // when a pool with a lookahead gave the job to a handler
+	late     bool                // see assigned.late
 }
 
 // handle runs the handler for one job and settles the delivery, even if the handler panics or calls runtime.Goexit.
@@ -43,7 +44,7 @@ func (w *Work) handle(sub *subscription, j *Job) {
 	}
 	u.ctx = ctx
 	u.syncContext() // the deadline counts from the delivery, which may have waited for this handler
-	if w.turns != nil || j.taken[0].CanWait {
+	if w.turns != nil || j.late {
 		sub.renew(u)
 	}
 	if timeout > 0 && !w.AutoExtend {

@@ -25,7 +25,7 @@ import (
 type lookahead struct {
 	p *pool // fixed; pool.mu guards the other fields
 
-	now     model.Instant // read when mu was taken for a step, or for a handler that is free
+	now     model.Instant // of the present step, or of the handler that has just become free
 	size    lookaheadSize
 	trips   roundTrips
 	turns   []*credit // oldest first
@@ -35,6 +35,7 @@ type lookahead struct {
 // creditAhead is the state that a lookahead keeps for a credit. pool.mu guards it, except where noted.
 type creditAhead struct {
 	waiting []assigned // in the order of their delivery
+	memory  []assigned // the array behind waiting, from its start
 	turns   int
 
 	window    atomic.Int32 // stored under pool.mu
@@ -44,13 +45,33 @@ type creditAhead struct {
 	requeued   <-chan struct{} // closed when the queue has that job back; guarded by pool.stepping
 }
 
+// push appends a to waiting. Jobs leave from the front, so append alone would allocate a new array again and again.
+func (c *creditAhead) push(a assigned) {
+	if n := len(c.waiting); n == cap(c.waiting) {
+		if len(c.memory) <= 2*n {
+			c.memory = make([]assigned, 4*n+4)
+		}
+		copy(c.memory, c.waiting)
+		c.waiting = c.memory[:n]
+	}
+	c.waiting = append(c.waiting, a)
+}
+
 // unplanned reports whether a job waits that has no turn yet.
 func (c *creditAhead) unplanned() bool { return len(c.waiting) > c.turns }
 
-// readClockLocked must follow each lock of pool.mu after which a job may start. l may be nil.
-func (l *lookahead) readClockLocked() {
+// readClock returns the time for advanceLocked. It is read before pool.mu is taken, for which all handlers contend. l may be nil.
+func (l *lookahead) readClock() model.Instant {
+	if l == nil {
+		return 0
+	}
+	return l.p.w.Clock.Own()
+}
+
+// advanceLocked must follow each lock of pool.mu after which a job may start. l may be nil.
+func (l *lookahead) advanceLocked(now model.Instant) {
 	if l != nil {
-		l.now = l.p.w.Clock.Own()
+		l.now = now
 	}
 }
 
@@ -131,7 +152,7 @@ func (l *lookahead) keepLocked(a assigned) bool {
 	expected := len(c.waiting) > 0 || c.turns > 0 || l.waiting < l.size.jobs
 	if a.got.CanWait && expected && !c.recalling.Load() {
 		a.since = l.now
-		c.waiting = append(c.waiting, a)
+		c.push(a)
 		l.waiting++
 		return true
 	}
@@ -146,6 +167,7 @@ func (l *lookahead) startLocked(c *credit) {
 	a := c.ahead.waiting[0]
 	c.ahead.waiting = c.ahead.waiting[1:]
 	l.waiting--
+	a.late = time.Duration(l.now-a.since) > l.trips.maxWait/2
 	l.p.assignLocked(&a)
 	l.p.pushLocked(a)
 }

@@ -59,6 +59,7 @@ type assigned struct {
 	got   backend.Delivery
 	after <-chan struct{} // closed when the handler may start; nil: at once
 	since model.Instant   // with a lookahead, when it began to wait, and then when it got a handler
+	late  bool            // it has waited for a noticeable part of its ack deadline
 }
 
 // The timers of a pool.
@@ -180,6 +181,7 @@ func (p *pool) next(j *Job) (*subscription, error) {
 		}
 		j.taken[0] = a.got
 		j.assigned = a.since
+		j.late = a.late
 		var err error
 		if a.got.CanWait && c.sub.Consumer.Withdrawn(a.got.Ticket) != backend.NotWithdrawn { // the queue has ended it while it waited
 			c.sub.Consumer.Requeue(a.got.Ticket) // this only frees its message group, and its body at a client
@@ -202,12 +204,13 @@ func (p *pool) next(j *Job) (*subscription, error) {
 func (p *pool) finished(c *credit, j *Job) {
 	u := j.Unacked
 	leaves := u != nil && !u.left.Swap(true)
+	now := p.ahead.readClock()
 	p.mu.Lock()
 	p.free++
 	if leaves {
 		delete(c.held, u.Ticket)
 	}
-	p.ahead.readClockLocked()
+	p.ahead.advanceLocked(now)
 	if p.ahead != nil && u != nil {
 		p.ahead.finishedLocked(c, j.assigned)
 	}
@@ -221,7 +224,7 @@ func (p *pool) addHandler() {
 	p.mu.Lock()
 	p.handlers++
 	p.free++
-	p.ahead.readClockLocked()
+	p.ahead.advanceLocked(p.ahead.readClock())
 	p.planLocked(nil)
 	p.unlock()
 }
@@ -249,7 +252,7 @@ func (p *pool) step() bool {
 	p.started = p.started[:0]
 	p.offered = p.offered[:0]
 	p.excess = p.excess[:0]
-	p.ahead.readClockLocked()
+	p.ahead.advanceLocked(p.ahead.readClock())
 	for _, s := range p.shares {
 		for _, sub := range s.subs {
 			p.collectLocked(sub)
