@@ -73,6 +73,10 @@ linters:
         text: time comes from
       - path: ^remote/(socket[a-z_]*|internal/client/connect)\.go$
         linters: [forbidigo]
+      # It times the real disk, which a test replaces as a whole.
+      - path: ^storage/fs_datasync_linux\.go$
+        linters: [forbidigo]
+        text: time comes from
       # What waits for a log handler is no business of the broker's clock.
       - path: ^internal/logging/logging\.go$
         linters: [forbidigo]

@@ -8,11 +8,6 @@ import (
 	"unsafe"
 )
 
-// datasync calls fdatasync, which writes the content and a changed length, but not the timestamps.
-func datasync(f *os.File) error {
-	return control(f, "fdatasync", syscall.Fdatasync)
-}
-
 // allocate uses fallocate. Some file systems that do not have it return EINVAL, as POSIX says for posix_fallocate.
 func allocate(f *os.File, size int64) error {
 	err := control(f, "fallocate", func(fd int) error { return syscall.Fallocate(fd, 0, 0, size) })
