@@ -7,8 +7,6 @@ import (
 	"io"
 	"strconv"
 	"sync/atomic"
-
-	"github.com/boursemq/bourse/internal/invariant"
 )
 
 // Mark is a point in the log, together with the segments that were in use at that point. See Log.Mark.
@@ -56,12 +54,12 @@ type checkpointer struct {
 	size        *checkpointSize
 	preallocate signal
 
-	mu           invariant.Mutex // guards the fields below; held while a checkpoint is opened or written
-	path         string          // the file of the latest checkpoint; empty if there is none
-	next         uint64          // the sequence number at which replay from it starts
-	generation   uint64          // Mark.generation of its mark, or 0 if an earlier process wrote it
-	tablesLoaded bool            // its table of records has been loaded into refs
-	usesReserve  bool            // the checkpoint being written has released the reserve, and holds the reserve's lock
+	mu           fsyncMutex // guards the fields below; held while a checkpoint is opened or written
+	path         string     // the file of the latest checkpoint; empty if there is none
+	next         uint64     // the sequence number at which replay from it starts
+	generation   uint64     // Mark.generation of its mark, or 0 if an earlier process wrote it
+	tablesLoaded bool       // its table of records has been loaded into refs
+	usesReserve  bool       // the checkpoint being written has released the reserve, and holds the reserve's lock
 
 	loggedAtMark atomic.Int64 // Mark.logged of the latest checkpoint
 }

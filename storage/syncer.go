@@ -2,8 +2,6 @@ package storage
 
 import (
 	"sync/atomic"
-
-	"github.com/boursemq/bourse/internal/invariant"
 )
 
 // syncer fsyncs the batches that need it, beside the writer and the committer, and tracks up to where the log is durable. The writer and
@@ -16,7 +14,7 @@ type syncer struct {
 
 	requests groupCommit
 
-	mu      invariant.Mutex       // held during each fsync, because a later fsync of the same file must learn of a failure
+	mu      fsyncMutex            // held during each fsync, because a later fsync of the same file must learn of a failure
 	err     atomic.Pointer[error] // the first failed fsync; it matches ErrFailed; changed under mu
 	written atomic.Uint64         // the last sequence number that was written; set by the writer
 	fsynced atomic.Uint64         // all records up to this sequence number are durable; changed under mu
