@@ -35,7 +35,8 @@ func (p peerHandler) Filter(all []pb.Message) []pb.Message {
 	all = n.reconciler.HideOwnRemoval(all)
 	all = n.groups.DropWhileRestoring(all)
 	all = n.identity.Filter(all, n.groups.CheckCommit)
-	return n.space.DropUnstorable(all)
+	all = n.space.DropUnstorable(all)
+	return n.pacer.Received(all)
 }
 
 func (p peerHandler) Adopt(table *membership.Table) { p.n.tables.Adopt(table) }

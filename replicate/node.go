@@ -21,6 +21,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/health"
 	"github.com/boursemq/bourse/replicate/internal/leaders"
 	"github.com/boursemq/bourse/replicate/internal/members"
+	"github.com/boursemq/bourse/replicate/internal/pacing"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/proxy"
@@ -49,6 +50,7 @@ type Node struct {
 	identity    *fencing.Tracker
 	transport   *transport.Transport
 	space       *diskspace.Monitor
+	pacer       *pacing.Pacer
 	proxies     *proxy.Pool
 	compaction  *compaction.Compactor
 	groups      *group.Registry
@@ -152,6 +154,7 @@ func (n *Node) close() error {
 	n.balancer.HandOver()
 	n.stopper.Wait()
 	logsErr := n.groups.Close()
+	n.pacer.Close()
 	hostErr := n.host.Close()
 	n.starter.Release()
 	datadir.Unclaim(n.cfg.Dir)

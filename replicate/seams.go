@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
@@ -41,6 +42,16 @@ func inspect(n *Node) seam.State {
 		s.Groups = append(s.Groups, seam.Group{ID: g.ID, Voters: voters, Intact: s.Table != nil && g.Assured(s.Table) == len(voters)})
 	}
 	return s
+}
+
+// logWithSeams returns the options of the node's log.
+func (n *Node) logWithSeams() raftlog.Options {
+	log := n.cfg.seams.Log
+	log.Steps = n.pacer
+	if n.cfg.seams.Steps != nil {
+		log.Steps = n.cfg.seams.Steps(n.pacer)
+	}
+	return log
 }
 
 // hostWithSeams returns the Raft host as the logs of the groups use it.

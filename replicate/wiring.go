@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/leaders"
 	"github.com/boursemq/bourse/replicate/internal/members"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/pacing"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/proxy"
@@ -109,6 +110,7 @@ func (n *Node) wireSpace() {
 
 func (n *Node) wireGroups() {
 	cfg := &n.cfg
+	n.pacer = pacing.New(pacing.Env{RTT: cfg.RTT, Route: n.routeToLeader, Send: n.transport.Forward, Inject: n.transport.Inject})
 	n.proxies = proxy.NewPool(proxy.Env{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper,
 		OpenTunnel:   n.transport.OpenTunnel,
@@ -124,6 +126,7 @@ func (n *Node) wireGroups() {
 	n.groups = group.NewRegistry(group.Env{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Logger: cfg.Logger,
 		Host: n.hostWithSeams(), Cluster: n.cluster, Space: n.space, Proxies: n.proxies, Compaction: n.compaction, Stopper: n.stopper,
+		Pacer:         n.pacer,
 		Events:        groupListener{n},
 		AdoptTable:    func(table *membership.Table) { n.tables.Adopt(table) },
 		Draining:      func() bool { return n.departure.IsDraining() },
@@ -255,11 +258,21 @@ func (n *Node) wireStarter(promise *membership.Proposal) {
 		Identity: n.identity, Features: n.features, Host: n.host, Groups: n.groups, Health: n.health, Finder: n.finder,
 		Promise:    promise,
 		HostConfig: hc,
-		Log:        n.space.LimitLog(cfg.seams.Log),
+		Log:        n.space.LimitLog(n.logWithSeams()),
 		Admits:     n.admitter.Admits,
 		FreeSpace:  cfg.seams.FreeSpace,
 		Exit:       n.exit,
 	})
+}
+
+// routeToLeader is pacing.Env.Route.
+func (n *Node) routeToLeader(groupID uint64) (own, leader uint64, ok bool) {
+	if !n.host.Running() || !n.transport.IsAttached() {
+		return 0, 0, false
+	}
+	own = n.cluster.ReplicaID(groupID)
+	leader, _, known, err := n.host.NodeHost().GetLeaderID(groupID)
+	return own, leader, err == nil && known && leader != own
 }
 
 // announce sends a hello to all members now.

@@ -261,7 +261,7 @@ var layout = map[string]struct {
 // none may import package replicate itself, which creates and connects them.
 var replicateLayers = [][]string{
 	{"chansync", "crash", "flowcontrol", "hostport", "problems", "raftentry", "randid", "stdlog", "stopper", "timing"},
-	{"identity", "membership", "mtls", "placement", "raftlog"},
+	{"identity", "membership", "mtls", "pacing", "placement", "raftlog"},
 	{"bodystore", "handover", "layout", "legacy", "peers"},
 	{"datadir", "seam"},
 	{"clustermap", "fsm"},

@@ -16,16 +16,24 @@ type batch struct {
 	payload   []byte
 	proposals []engine.Proposal // one for each command
 
-	// Log.mu guards urgent and sendAt. An urgent batch has a command that cannot wait; see linger.go.
-	urgent bool
-	sendAt time.Time // when the batch stops lingering; zero before it has begun to linger
+	// Log.mu guards these three. An urgent batch has a command that cannot wait; see linger.go.
+	urgent  bool
+	awaited int       // the number of such commands
+	sendAt  time.Time // when the batch stops lingering; zero before it has begun to linger
 
 	epoch, seq uint64 // set when first sent
 	copies     int    // earlier attempts that may also reach the log; guarded by Log.mu
 
-	// result is the running attempt to send the batch, or nil. Only the goroutine of the log uses it.
-	result *dragonboat.RequestState
+	sending // only the goroutine of the log uses it
 }
+
+// sending is the last attempt to send a batch. The zero value is an attempt that has ended.
+type sending struct {
+	result         *dragonboat.RequestState // nil unless Dragonboat has the batch
+	forwardedUntil time.Time                // when the attempt times out, if the batch went straight to the leader
+}
+
+func (s *sending) ended(now time.Time) bool { return s.result == nil && !now.Before(s.forwardedUntil) }
 
 func newBatch(room int) *batch {
 	return &batch{payload: wire.Unzeroed(raftentry.HeaderBytes + room)[:raftentry.HeaderBytes]}

@@ -13,7 +13,9 @@ import (
 //   - A batch lingers if nothing waits for any of its commands, which the broker says of acks on a quiet queue. Otherwise every message
 //     would take two entries, and a publish would wait for the fsync of the previous ack.
 //
-// Both only delay a batch. They change neither the order of commands nor what is fsynced before a command is applied.
+// On a slow disk, package pacing counts the callers that return, which is more exact than yielding.
+//
+// All this only delays a batch. It changes neither the order of commands nor what is fsynced before a command is applied.
 
 // maxLinger is how long a batch lingers at most.
 const maxLinger = 10 * time.Millisecond
@@ -27,8 +29,13 @@ func canWait(p engine.Proposal) bool {
 // noteUrgencyLocked is called when p was added to the last batch. It reports whether run has to be woken for that batch.
 func (l *Log) noteUrgencyLocked(p engine.Proposal) bool {
 	b := l.waiting[len(l.waiting)-1]
-	b.urgent = b.urgent || !canWait(p)
-	return b.urgent || b.sendAt.IsZero() || b.full()
+	if canWait(p) {
+		return b.urgent || b.sendAt.IsZero() || b.full()
+	}
+	b.urgent = true
+	b.awaited++
+	moreExpected := l.pace.Proposed()
+	return !moreExpected || b.awaited == 1 || b.full()
 }
 
 // hurry makes a lingering batch due now. A caller of CatchUp is about to read, and expects its earlier acks to have taken effect.
@@ -41,11 +48,15 @@ func (l *Log) hurry() {
 	}
 }
 
-// lingerLocked returns how much longer the first waiting batch stays open, or 0 if it is due.
-func (l *Log) lingerLocked(now time.Time) time.Duration {
+// lingerLocked returns how much longer the first waiting batch stays open, or 0 if it is due. returning is how much longer callers are
+// expected to return.
+func (l *Log) lingerLocked(now time.Time, returning time.Duration) time.Duration {
 	b := l.waiting[0]
-	if b.urgent || b.full() || len(l.waiting) > 1 || l.closing {
+	if b.full() || len(l.waiting) > 1 || l.closing {
 		return 0
+	}
+	if b.urgent {
+		return returning
 	}
 	if b.sendAt.IsZero() {
 		b.sendAt = now.Add(maxLinger)
@@ -58,5 +69,8 @@ func (l *Log) lingerLocked(now time.Time) time.Duration {
 func (l *Log) moreLikely() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.pace.CountsCallers() {
+		return false
+	}
 	return len(l.waiting) == 1 && l.waiting[0].urgent && !l.waiting[0].full() && (len(l.inFlight) > 0 || l.lastSent > 1)
 }

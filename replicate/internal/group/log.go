@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/compaction"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
 	"github.com/boursemq/bourse/replicate/internal/handover"
+	"github.com/boursemq/bourse/replicate/internal/pacing"
 	"github.com/boursemq/bourse/replicate/internal/proxy"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 )
@@ -67,6 +68,7 @@ type Log struct {
 	server     *proxy.Server
 	handover   *handover.Handover
 	compaction *compaction.Policy
+	pace       *pacing.Proposer // guarded by mu
 
 	// Only run uses the following fields.
 	dormant         <-chan struct{}          // closed when the replica can start; nil once it has started
@@ -148,6 +150,7 @@ func newLog(groups *Registry, groupID uint64, m engine.Machine) *Log {
 	l.server = env.Proxies.NewServer(groupID, l.replica, l)
 	l.handover = handover.New(env.NodeID, env.Timing, l)
 	l.compaction = env.Compaction.NewPolicy(groupID, l.replica, l)
+	l.pace = env.Pacer.NewProposer(groupID, l.Poke)
 	return l
 }
 
@@ -229,7 +232,7 @@ func (l *Log) step(now time.Time) (again time.Duration, more bool) {
 		}
 	}
 	if !held {
-		if linger := l.send(now); linger > 0 && (soon == 0 || linger < soon) {
+		if linger := l.send(now, term != 0 && !proxied); linger > 0 && (soon == 0 || linger < soon) {
 			soon = linger
 		}
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/fsm"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/pacing"
 	"github.com/boursemq/bourse/replicate/internal/proxy"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
@@ -55,6 +56,7 @@ type Env struct {
 	Host       Host
 	Cluster    *clustermap.Map
 	Space      *diskspace.Monitor
+	Pacer      *pacing.Pacer
 	Proxies    *proxy.Pool
 	Compaction *compaction.Compactor
 	Stopper    *stopper.Stopper

@@ -26,7 +26,7 @@ func (l *Log) resendLocked(now time.Time) bool {
 		l.gapSeen = false
 		l.resendAt = now
 	}
-	if l.resendAt.IsZero() && len(l.inFlight) > 0 && l.inFlight[0].result == nil && !l.Proxied() {
+	if l.resendAt.IsZero() && len(l.inFlight) > 0 && l.inFlight[0].ended(now) && !l.Proxied() {
 		l.resendAt = now.Add(l.env.Timing.RTT) // its attempt has ended, and it was not applied
 	}
 	switch {
@@ -69,7 +69,7 @@ func (l *Log) sendMarkerLocked(now time.Time) {
 	l.mu.Unlock()
 	defer l.mu.Lock()
 	l.sendBatch(marker, now)
-	first.result = marker.result
+	first.sending = marker.sending
 }
 
 // affordableLocked returns the batches in flight that may be resent now, and charges their size to the disk. A batch that arrives behind a
@@ -85,7 +85,7 @@ func (l *Log) affordableLocked() []*batch {
 		bytes += len(b.payload)
 		if i > 0 && bytes > cheap && l.env.Space.Overspent() {
 			for _, later := range l.inFlight[i:] {
-				later.result = nil // so that it is sent when it is the first
+				later.sending = sending{} // so that it is sent when it is the first
 			}
 			return l.inFlight[:i]
 		}

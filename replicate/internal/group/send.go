@@ -11,8 +11,8 @@ import (
 )
 
 // send resends the batches that need it, and then sends new ones as far as the limits allow. It returns the time until a lingering batch is
-// due, or 0 if none lingers.
-func (l *Log) send(now time.Time) (linger time.Duration) {
+// due, or 0 if none lingers. leads says whether the replica on this node leads.
+func (l *Log) send(now time.Time, leads bool) (linger time.Duration) {
 	l.mu.Lock()
 	if l.stream == 0 && l.epoch == 0 || l.stream != 0 && !(l.begun && l.hasLeader) {
 		l.mu.Unlock()
@@ -29,14 +29,19 @@ func (l *Log) send(now time.Time) (linger time.Duration) {
 	if len(l.inFlight) == 0 {
 		l.streaming.leaderChanges = l.leaderChanges.Load()
 	}
+	returning := l.pace.Wait(now)
 	for l.epoch+l.stream != 0 && len(l.waiting) > 0 && len(l.inFlight) < raftentry.MaxInFlight {
 		b := l.waiting[0]
 		if l.inFlightBytes > 0 && l.inFlightBytes+len(b.payload) > MaxInFlightBytes {
 			break
 		}
-		linger = l.lingerLocked(now)
+		linger = l.lingerLocked(now, returning)
 		if linger > 0 {
 			break
+		}
+		if !l.pace.Admit(leads, len(l.inFlight)) {
+			l.mu.Unlock()
+			return returning
 		}
 		l.waiting[0] = nil
 		l.waiting = l.waiting[1:]
@@ -58,20 +63,27 @@ func (l *Log) send(now time.Time) (linger time.Duration) {
 		}
 		l.mu.Lock()
 	}
-	l.mu.Unlock()
+	defer l.mu.Unlock()
+	if returning > 0 {
+		return returning
+	}
+	l.pace.Sent(leads)
 	return linger
 }
 
-// sendBatch passes a batch to Dragonboat or to the host, and reports whether that has taken it. The payload is copied.
+// sendBatch passes a batch to Dragonboat, to the leader or to the host, and reports whether that has taken it. The payload is copied.
 func (l *Log) sendBatch(b *batch, now time.Time) bool {
 	b.seal(b.epoch, b.seq, l.attempt)
+	b.sending = sending{}
 	if l.Proxied() {
-		b.result = nil
 		return l.client.Relay(b.payload)
+	}
+	if b.epoch&raftentry.StreamBit != 0 && l.pace.Forward(l.session, b.payload) {
+		b.forwardedUntil = now.Add(l.env.Timing.Request())
+		return true
 	}
 	rs, err := l.env.Host.Propose(l.session, b.payload, l.env.Timing.Request())
 	if err != nil { // it is certainly not in the log: Dragonboat is busy or knows no leader
-		b.result = nil
 		l.resendAt = now.Add(l.env.Timing.RTT)
 		return false
 	}
@@ -95,6 +107,7 @@ func (l *Log) Applied(epoch, seq uint64, entries []engine.Entry) {
 	b := l.inFlight[0]
 	invariant.Check(b.seq == seq && len(b.proposals) == len(entries),
 		"epoch %d: batch %d with %d commands applied, in flight first is %d with %d", epoch, seq, len(entries), b.seq, len(b.proposals))
+	l.pace.Answering(b.awaited)
 	l.inFlight[0] = nil
 	l.inFlight = l.inFlight[1:]
 	l.inFlightBytes -= len(b.payload)

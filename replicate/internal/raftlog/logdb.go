@@ -76,6 +76,10 @@ func (s *Store) GetBootstrapInfo(groupID, replica uint64) (b pb.Bootstrap, err e
 
 // SaveRaftState implements raftio.ILogDB. Each update is atomic, and all share one sync.
 func (s *Store) SaveRaftState(updates []pb.Update, _ uint64) error {
+	if s.opts.Steps != nil {
+		s.opts.Steps.Saving(updates)
+		defer s.opts.Steps.Saved()
+	}
 	var records []record
 	for i := range updates {
 		u := &updates[i]

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse/storage"
 )
@@ -31,6 +32,16 @@ type Options struct {
 	// MakeRoom is called when the disk has no space to open the log, or for a record. It reports whether it has freed some. If it is nil,
 	// such a record fails at once.
 	MakeRoom func() bool
+	// Steps is told of each call of SaveRaftState. It may be nil.
+	Steps StepObserver
+}
+
+// StepObserver is called on Dragonboat's step worker, which does nothing else meanwhile.
+type StepObserver interface {
+	// Saving is called before the updates of a step are stored. It must not change their entries or their state.
+	Saving(updates []pb.Update)
+	// Saved is called when they are durable, or storing them has failed.
+	Saved()
 }
 
 // Store is an open log. It implements raftio.ILogDB. Its methods may be called concurrently.

@@ -54,6 +54,9 @@ type Raft struct {
 
 	// Propose wraps the function through which the logs of the groups pass entries to Dragonboat.
 	Propose func(next ProposeFunc) ProposeFunc
+
+	// Steps wraps the pacer, which watches the steps of Dragonboat. A node whose pacer sees no step does not pace, like an earlier release.
+	Steps func(pacer raftlog.StepObserver) raftlog.StepObserver
 }
 
 // ProposeFunc is like NodeHost.Propose.

@@ -7,9 +7,9 @@
 //
 // # Goroutines
 //
-// There is one for each listener and each incoming connection, two for each other member, which ping it and search for it, and a few for
-// credentials, problems and the file of addresses. Messages are sent on Dragonboat's goroutines. Close ends all connections and waits for
-// all goroutines.
+// There is one for each listener and each incoming connection, three for each other member, which ping it, search for it and forward
+// proposals to it, and a few for credentials, problems and the file of addresses. Dragonboat's messages are sent on its own goroutines.
+// Close ends all connections and waits for all goroutines.
 //
 // # Lock order
 //
@@ -22,6 +22,7 @@
 //   - frame.go: the wire format
 //   - listen.go, connlimit.go, inbound.go: listening, limits for incoming connections, and serving them
 //   - dial.go, sender.go: outgoing connections, and sending Raft messages over them
+//   - forward.go: sending the proposals that go past Dragonboat
 //   - members.go, remote.go: the connection state of each member, which binds connections to one of its processes
 //   - handshake.go, mismatch.go: exchanging hellos, and comparing the settings in them
 //   - refusals.go: reporting refusals as problems

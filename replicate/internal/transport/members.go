@@ -53,6 +53,7 @@ func (t *Transport) relink() (added, former []*remote) {
 		now[id] = before[id]
 		if now[id] == nil {
 			r := &remote{node: id, poked: make(chan struct{}, 1), scopes: map[*scope]struct{}{}}
+			r.forwards.filled = make(chan struct{}, 1)
 			r.ctx, r.cancel = context.WithCancel(t.ctx)
 			address := t.env.Cluster.Members()[id]
 			t.env.Peers.Update(id, func(v *peers.View) { v.Address = address })
@@ -69,10 +70,11 @@ func (t *Transport) relink() (added, former []*remote) {
 	return added, former
 }
 
-// startPings starts to ping members, until they are removed or the transport closes.
+// startPings starts the goroutines for members, which run until they are removed or the transport closes.
 func (t *Transport) startPings(all []*remote) {
 	for _, r := range all {
-		t.serving.Go(func() { t.pingLoop(r) }) // Close waits for it
-		t.serving.Go(func() { t.search(r) })   // likewise
+		t.serving.Go(func() { t.pingLoop(r) })    // Close waits for it
+		t.serving.Go(func() { t.search(r) })      // likewise
+		t.serving.Go(func() { t.forwardLoop(r) }) // likewise
 	}
 }

@@ -18,6 +18,7 @@ type remote struct {
 	cancel     context.CancelFunc
 	poked      chan struct{} // makes pingLoop ping or dial now
 	recoveries atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of senders
+	forwards   forwardQueue
 
 	helloMu  sync.Mutex // guards helloSeq, and is held while a hello is put together, so that a higher Seq means newer contents
 	helloSeq uint64
