@@ -101,6 +101,29 @@ func (r *run) cutPower(members ...*member) {
 func (r *run) cutPowerOfOne() { r.cutPower(r.anyBroker()) }
 func (r *run) cutPowerOfAll() { r.cutPower(r.brokers()...) }
 
+// cutPowerOnSlowDisks strikes while fsyncs are under way, and while the nodes pace their proposals. Those that survive stay slow until the
+// others have started again.
+func (r *run) cutPowerOnSlowDisks() {
+	w, _ := r.world.(*world.Bubble)
+	r.withoutChurn(func() {
+		usual := pick(r, 2*time.Millisecond, 5*time.Millisecond)
+		for _, m := range r.brokers() {
+			takes := pick(r, usual, usual, usual, usual, 4*usual)
+			r.sayf("an fsync of %v takes %v", m, takes)
+			w.DelayFsync(m.process.Process, takes)
+		}
+		for range 6 + r.random.IntN(6) {
+			r.wait(r.draw(300 * time.Millisecond))
+			r.burst(r.members...)
+		}
+		r.wait(r.draw(4 * usual))
+		r.cutPower(pick(r, r.brokers(), []*member{r.anyBroker()})...)
+		for _, m := range r.brokers() {
+			w.DelayFsync(m.process.Process, 0)
+		}
+	})
+}
+
 func (r *run) loseMajority() {
 	voters := r.nodes(r.current.statuses[r.brokers()[0]].Inside.Groups[0].Voters...)
 	r.bounce(pick(r, r.kill, r.stop), r.some(len(voters)/2+1, voters)...)

@@ -34,7 +34,7 @@ type spec struct {
 	Size     int           // of the scenario
 	Duration time.Duration // likewise
 
-	IgnoreSync bool // plants a bug; see world.Bubble
+	IgnoreSync, EarlySync bool // each plants a bug; see world.Bubble
 
 	Dir  string // for the transcript and the outcome
 	Data string // for the volumes
@@ -155,6 +155,7 @@ func becomeRun() {
 		bubble.Run(t, func(*testing.T) {
 			w := world.NewBubble(s.Data, s.Seed)
 			w.IgnoreSync = s.IgnoreSync
+			w.EarlySync = s.EarlySync
 			newRun(s, w).perform()
 			w.Wait()
 			<-time.After(time.Minute) // for the goroutines that wait for a last timeout

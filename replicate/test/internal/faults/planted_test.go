@@ -48,17 +48,41 @@ func TestAMissingFsyncIsFound(t *testing.T) {
 	finds(t, thisProgram(t), s, 4, `I1 .*|I5 .*|has ended by itself: refused.*|has failed: .*not found`)
 }
 
-// The placeholder of a stalled proposal once panicked when it was asked whether it is durable.
+// slowPowerCuts returns a run that has only that fault.
+func slowPowerCuts(setUp string) spec {
+	return spec{SetUp: setUp, Faults: 8, Kinds: []string{"power cut on slow disks"}, Full: true, NoFlows: true}
+}
+
 func TestPlanted(t *testing.T) {
-	const right = "func (answered) Durable() bool { return false }"
-	const wrong = "func (answered) Durable() bool { return struct{ engine.Proposal }{}.Durable() }"
-	file, err := filepath.Abs("../../../internal/group/stall.go")
+	t.Run("a placeholder panics", func(t *testing.T) { // that of a stalled proposal once did when it was asked whether it is durable
+		program := plant(t, "group/stall.go", "func (answered) Durable() bool { return false }",
+			"func (answered) Durable() bool { return struct{ engine.Proposal }{}.Durable() }")
+		finds(t, program, spec{SetUp: "three", Faults: *faultCount}, 20, `group\.\(\*Log\)\.endStall`)
+	})
+	t.Run("a node answers during its fsync", func(t *testing.T) {
+		program := plant(t, "raftlog/logdb.go", "return s.write(true, records...)",
+			"defer func() { go s.SetNode(s.Node()) }(); return s.write(false, records...)")
+		finds(t, program, slowPowerCuts("fixed"), 10, `I1 .* was confirmed, and .*|has ended by itself.*|has discarded.*`)
+	})
+	t.Run("a single process confirms during its fsync", func(t *testing.T) {
+		if !*planted {
+			t.Skip("needs -planted")
+		}
+		s := slowPowerCuts("single")
+		s.EarlySync = true
+		finds(t, thisProgram(t), s, 10, `I1 .* was confirmed, and .*`)
+	})
+}
+
+// plant builds the harness with a change in a file below replicate/internal. Without -planted it only checks that the change has its place.
+func plant(t *testing.T, name, right, wrong string) (program string) {
+	file, err := filepath.Abs(filepath.Join("../../../internal", name))
 	require.NoError(t, err)
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Contains(t, string(text), right)
 	if !*planted {
-		return
+		t.Skip("needs -planted")
 	}
 	dir := t.TempDir()
 	changed, overlay, program := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "faults.test")
@@ -68,5 +92,5 @@ func TestPlanted(t *testing.T) {
 	require.NoError(t, os.WriteFile(overlay, replace, 0o600))
 	out, err := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-c", "-o", program, ".").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	finds(t, program, spec{SetUp: "three", Faults: *faultCount}, 20, `group\.\(\*Log\)\.endStall`)
+	return program
 }

@@ -32,6 +32,7 @@ var faults = []fault{
 	{name: "downtime", run: (*run).downtime},
 	{name: "power cut", needs: powerCuts, run: (*run).cutPowerOfOne},
 	{name: "power cut of all", needs: powerCuts | cluster, run: (*run).cutPowerOfAll},
+	{name: "power cut on slow disks", needs: virtual | powerCuts, run: (*run).cutPowerOnSlowDisks},
 	{name: "no majority", needs: cluster, run: (*run).loseMajority},
 	{name: "stopped queue", needs: placed, run: (*run).stopQueue},
 	{name: "kill a zone", needs: zones, run: (*run).killZone},

@@ -64,6 +64,7 @@ func TestEachInvariantIsChecked(t *testing.T) {
 		{"", "1 bound k 1;2 asks k 0;1 binds k 0;1 bound k 0;2 routed k 1"},
 		{"", "2 opens 7 0;1 promotes 7 0"},
 		{"I1", published + "2 got q/a 1"},
+		{"I1", "1 tried q/a 0;2 got q/a 1"},
 		{"I1", published + "3 got d/a 1"},
 		{"I1", twoKept + "1 found k/p.1 0"},
 		{"I1", round("stored a/r1 0")},
@@ -88,7 +89,7 @@ func TestEachInvariantIsChecked(t *testing.T) {
 		{"I10", round(dies + ";came dead/r1 1;came dead/r1 1")},
 		{"I10", "1 ran s 0;2 ran s 0;1 ran s 0"},
 		{"I11", round("unacked b 3")},
-		{"I12", "1 tried late/a 0;2 got late/a 1"},
+		{"I12", "1 tried late/a 0;2 got late/a 1;2 acks late/a 1"},
 		{"I12", round("never a/r1 0;came a/r1 1")},
 		{"I13", published + "1 refused q/a 0;2 acks q/a 1"},
 		{"I14", "1 tried k/a 0;1 found k/a 0;1 found k/a 0"},
@@ -118,7 +119,7 @@ func TestEachInvariantIsChecked(t *testing.T) {
 }
 
 func TestACrashOfASingleProcessMayRepeatADeliveryNumber(t *testing.T) {
-	const first, second = "1 tried q/a 0;2 got q/a 1;", "3 got q/a 1"
+	const first, second = "1 tried q/a 0;2 got q/a 1;", "3 got q/a 1;3 acks q/a 1"
 	if wrong := Check(parse(t, first+"1 ended - 0;"+second), Rules{}).Wrong; len(wrong) > 0 {
 		t.Errorf("with a crash: %q", wrong)
 	}
@@ -130,7 +131,7 @@ func TestACrashOfASingleProcessMayRepeatADeliveryNumber(t *testing.T) {
 func TestAConsumerThatEndedBeforeADowntimeMayGetADeliveryAfterIt(t *testing.T) {
 	const ended, returned, published = 4, 5, 6 // indexes of events
 	wrongWithAnHourBefore := func(index int) []string {
-		events := parse(t, "2 unsubscribed q 0;2 ended - 0;4 subscribes q 0;1 tried q/a 0;4 got q/a 2")
+		events := parse(t, "2 unsubscribed q 0;2 ended - 0;4 subscribes q 0;1 tried q/a 0;4 got q/a 2;4 acks q/a 2")
 		events[returned].Member = events[ended].Member
 		for i := index; i < len(events); i++ {
 			events[i].At = events[i].At.Add(time.Hour)

@@ -120,6 +120,8 @@ func (c *messageCheck) checkOutcome(key messageKey, m message, deadLetter bool) 
 		c.wrongf(3, arrivals[0], "has arrived, although its publish was refused: %s", m[Refused][0].Text)
 	case m.has(Confirmed) && !m.has(Acks, Found) && !dead.has(Acks):
 		c.wrongf(1, m[Confirmed][0], "was confirmed, and is lost after %d deliveries", len(m[Got]))
+	case m.has(Tried) && m.has(Got) && !m.has(Acks, Found) && !dead.has(Acks): // a delivery promises as much as a confirm
+		c.wrongf(1, m[Got][0], "was delivered, and is lost without an ack")
 	case m.has(Confirmed) && m.has(Refused):
 		c.wrongf(13, m[Confirmed][0], "was both confirmed and refused")
 	case len(m[Found]) > 1:

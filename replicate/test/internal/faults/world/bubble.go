@@ -18,6 +18,8 @@ type Bubble struct {
 
 	// IgnoreSync plants a bug: the disks of processes that start from now on make nothing durable.
 	IgnoreSync bool
+	// EarlySync plants a bug likewise: an fsync that takes time returns at its beginning.
+	EarlySync bool
 
 	root     string
 	random   *rand.Rand
@@ -75,6 +77,16 @@ func (w *Bubble) Start(args app.Args, v Volume, emit func(app.Output)) Process {
 	return p
 }
 
+// DelayFsync makes each fsync of a process take some time, until the process ends. Zero undoes it.
+//
+// No replica may start or be deleted on that process meanwhile. Dragonboat holds a mutex during those fsyncs, and waiting for a mutex would
+// stop the clock.
+func (w *Bubble) DelayFsync(process Process, d time.Duration) {
+	if p, ok := process.(*bubbleProcess); ok && !p.dead.Load() {
+		p.disk.fsyncTime.Store(int64(d))
+	}
+}
+
 // bubbleProcess cannot be stopped at an instant as a real one can. Instead a kill takes its network, its output and its data directory
 // away: the volume goes on with a copy. Its goroutines then close down where nobody sees them.
 type bubbleProcess struct {
@@ -100,10 +112,11 @@ func (p *bubbleProcess) Send(order app.Order) {
 	}
 }
 
-// Kill often waits a moment for an fsync to begin. Computing takes no virtual time, so otherwise it would find all writes complete.
+// Kill often waits a moment for an fsync to begin. Computing takes no virtual time, so otherwise it would find all writes complete. With
+// slow fsyncs there is no need for that, and so several processes can be killed at the same instant.
 func (p *bubbleProcess) Kill() {
 	killed := app.Exit{Reason: app.Killed}
-	if p.disk != nil && p.world.random.IntN(3) > 0 {
+	if p.disk != nil && p.disk.fsyncTime.Load() == 0 && p.world.random.IntN(3) > 0 {
 		p.disk.beforeSync.Store(new(func() { p.kill(killed) }))
 		select {
 		case <-p.ended:
@@ -129,6 +142,7 @@ func (p *bubbleProcess) end(exit app.Exit, abruptly bool) bool {
 	p.host.Kill()
 	p.dead.Store(true)
 	if p.disk != nil {
+		p.disk.fsyncTime.Store(0)
 		p.disk.detach(abruptly)
 	}
 	p.exit = exit

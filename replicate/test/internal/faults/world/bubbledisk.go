@@ -15,7 +15,9 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing/synctest"
+	"time"
 
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -28,7 +30,7 @@ const (
 // bubbleVolume is a directory. Only the files of the log count towards its capacity and lose writes at a power cut, since Dragonboat does
 // not write its own files through the seam.
 //
-// Its fsync takes no virtual time. Dragonboat holds mutexes during some fsyncs, and waiting for a mutex would stop the clock.
+// Its fsync takes no virtual time, except after Bubble.DelayFsync.
 type bubbleVolume struct {
 	world *Bubble
 	home  string
@@ -63,7 +65,10 @@ func (v *bubbleVolume) attach() *disk {
 		}
 		v.dir = v.home
 	}
-	return &disk{FS: storage.OS, volume: v, dir: v.dir, ignoreSync: v.world.IgnoreSync, unsynced: map[string][]overwrite{}}
+	return &disk{
+		FS: storage.OS, volume: v, dir: v.dir, ignoreSync: v.world.IgnoreSync, earlySync: v.world.EarlySync,
+		unsynced: map[string][]overwrite{},
+	}
 }
 
 func (v *bubbleVolume) CopyTo(other Volume) {
@@ -161,6 +166,10 @@ type disk struct {
 	volume     *bubbleVolume
 	dir        string
 	ignoreSync bool
+	earlySync  bool
+
+	fsyncTime atomic.Int64   // a time.Duration
+	syncing   chansync.Mutex // held during an fsync that takes time, so that they queue
 
 	changing   sync.RWMutex           // read-locked by each change of a file, and locked while the process is killed
 	beforeSync atomic.Pointer[func()] // is called at the beginning of each fsync
@@ -299,12 +308,48 @@ func (f *diskFile) WriteAt(b []byte, offset int64) (int, error) {
 }
 
 func (f *diskFile) Sync() error {
-	if hook := f.disk.beforeSync.Load(); hook != nil {
+	d := f.disk
+	if hook := d.beforeSync.Load(); hook != nil {
 		(*hook)()
 	}
-	defer f.disk.change()()
-	if !f.disk.ignoreSync {
-		f.disk.move(f.name, "")
+	takes := time.Duration(d.fsyncTime.Load())
+	switch {
+	case d.ignoreSync:
+	case takes == 0:
+		defer d.change()()
+		d.move(f.name, "")
+	case d.earlySync:
+		writes := d.unsyncedWrites(f.name)
+		time.AfterFunc(takes, func() { d.persist(f.name, writes) })
+	default:
+		writes := d.unsyncedWrites(f.name)
+		d.syncing.Lock()
+		defer d.syncing.Unlock()
+		<-time.After(takes)
+		d.persist(f.name, writes)
 	}
 	return nil
+}
+
+func (d *disk) unsyncedWrites(name string) []overwrite {
+	d.volume.mu.Lock()
+	defer d.volume.mu.Unlock()
+	return d.unsynced[d.key(name)]
+}
+
+// persist makes the writes durable that a file had when its fsync began. Later ones can still be lost.
+func (d *disk) persist(name string, writes []overwrite) {
+	if len(writes) == 0 {
+		return
+	}
+	defer d.change()()
+	d.volume.mu.Lock()
+	defer d.volume.mu.Unlock()
+	key, last := d.key(name), writes[len(writes)-1]
+	all := d.unsynced[key]
+	left := all[1+slices.IndexFunc(all, func(w overwrite) bool { return &w.before[0] == &last.before[0] }):]
+	d.unsynced[key] = left
+	if len(left) == 0 {
+		delete(d.unsynced, key)
+	}
 }
