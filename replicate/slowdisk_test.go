@@ -81,6 +81,29 @@ func TestSlowDisksWithSeveralLeaders(t *testing.T) {
 	})
 }
 
+// A follower with a slower disk does not slow down the callers of other nodes, although it proposes too. After a stall of any disk no
+// message is missing or stored twice, and the rounds begin again.
+func TestSlowDisksThatDiffer(t *testing.T) {
+	onSlowDisks(t, slowSetUp{hop: nearHop, leaders: []int{atLeader}}, func(t *testing.T, s *slowCluster) {
+		s.extra[atOtherFollower].Store(int64(9 * slowFsync))
+		p := s.closedLoop(2, 100*slowFsync, atLeader, atOtherFollower)
+		exactly(t, "beside a slower follower", p, 1+2*0.05, p.confirm)
+		s.extra[atOtherFollower].Store(0)
+
+		for _, node := range []int{atFollower, atLeader}[:sized(1, 2)] {
+			s.extra[node].Store(int64(3 * time.Second))
+			time.AfterFunc(20*slowFsync, func() { s.extra[node].Store(0) })
+			together(6, func(i int) { s.enqueue(i%3, 0) })
+			<-time.After(4 * time.Second)
+			p = s.closedLoop(12, 30*slowFsync, atLeader, atFollower, atOtherFollower)
+			exactly(t, "after a stall", p, 1+4*0.05, p.confirm)
+		}
+		stored, err := s.all[atLeader].Purge(t.Context(), s.queues[0])
+		require.NoError(t, err)
+		require.Len(t, s.traces, stored)
+	})
+}
+
 // A node that does not pace is like one of an earlier release: it sets no marks, and passes those of others to Dragonboat.
 func TestSlowDisksWithEarlierReleases(t *testing.T) {
 	cases := map[string][]int{"leader": {atLeader}}

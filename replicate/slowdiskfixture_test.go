@@ -33,6 +33,7 @@ type slowCluster struct {
 	t      *testing.T
 	hop    time.Duration
 	slow   atomic.Bool
+	extra  [3]atomic.Int64 // by node, a time.Duration that is added to each fsync
 	queues []string
 
 	mu     sync.Mutex
@@ -48,10 +49,10 @@ type slowSetUp struct {
 
 func startSlowCluster(t *testing.T, setUp slowSetUp) *slowCluster {
 	c, s := newCluster(t), &slowCluster{t: t, hop: setUp.hop}
-	c.log = func(_ int, o *raftlog.Options) {
+	c.log = func(node int, o *raftlog.Options) {
 		o.Storage.SegmentBytes = 8 << 20
 		o.CheckpointBytes = 0
-		o.Storage.FS = &storage.FaultFS{FS: storage.OS, Rule: s.slowDisk()}
+		o.Storage.FS = &storage.FaultFS{FS: storage.OS, Rule: s.slowDisk(node)}
 	}
 	c.prepare = func(cfg *Config) {
 		node := int(cfg.NodeID - 1)
@@ -73,12 +74,12 @@ func startSlowCluster(t *testing.T, setUp slowSetUp) *slowCluster {
 	return s
 }
 
-func (s *slowCluster) slowDisk() func(op, name string, n int) error {
+func (s *slowCluster) slowDisk(node int) func(op, name string, n int) error {
 	busy := make(chan struct{}, 1)
 	return func(op, _ string, _ int) error {
 		if op == "sync" && s.slow.Load() {
 			busy <- struct{}{}
-			<-time.After(slowFsync)
+			<-time.After(slowFsync + time.Duration(s.extra[node].Load()))
 			<-busy
 		}
 		return nil
