@@ -61,7 +61,7 @@ func TestFailedSyncCoversWhatWaits(t *testing.T) {
 		return nil
 	}}
 	var outcomes []error // one for each record; read after Close
-	l, _ := open(t, "d", Options{FS: ffs, SegmentBytes: 4096, Clock: clock, Commit: func(batch []Committed, err error) {
+	l, _ := open(t, "d", Options{FS: ffs, SegmentBytes: 4096, clock: clock, Commit: func(batch []Committed, err error) {
 		for range batch {
 			outcomes = append(outcomes, err)
 		}
@@ -93,7 +93,7 @@ func TestFailedSyncCoversWhatWaits(t *testing.T) {
 
 // pausingClock stands still. Once it is armed, its next reading blocks until release is closed.
 type pausingClock struct {
-	Clock
+	fsyncClock
 	armed, paused atomic.Bool
 	release       chan struct{}
 }

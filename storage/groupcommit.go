@@ -4,15 +4,21 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"github.com/boursemq/bourse/internal/clock"
 )
 
-// Clock is what a log needs to time its fsyncs; see Options.Clock.
-type Clock interface {
-	// Elapsed returns the time since some fixed moment. It never decreases.
+// fsyncClock times the fsyncs of a log. Only tests use another than systemClock.
+type fsyncClock interface {
 	Elapsed() time.Duration
-	// AfterFunc calls f after d on another goroutine, like time.AfterFunc.
 	AfterFunc(d time.Duration, f func()) (stop func() bool)
 }
+
+type systemClock struct{ *clock.Keeper }
+
+func newSystemClock() systemClock { return systemClock{clock.New(nil, nil)} }
+
+func (c systemClock) Elapsed() time.Duration { return time.Duration(c.Own()) }
 
 // groupCommit collects the writer's requests for an fsync, and decides when the next fsync begins.
 //
@@ -22,8 +28,8 @@ type Clock interface {
 // that arrive independently of the fsyncs therefore seldom cause a wait.
 type groupCommit struct {
 	// Fixed after Open.
-	clock  Clock  // nil: an fsync never waits
-	wakeup signal // there is a request, the window is over, or the writer has ended
+	clock  fsyncClock // nil: an fsync never waits
+	wakeup signal     // there is a request, the window is over, or the writer has ended
 
 	mu        sync.Mutex    // guards the fields of this block; leaf lock
 	open      syncRequest   // what the next fsync must cover; its segment is nil if there is nothing

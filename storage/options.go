@@ -53,10 +53,12 @@ type Options struct {
 	// not have been committed yet. It is how the owner learns the outcome of AppendEarly. A non-nil err matches ErrFailed: the outcome of
 	// all later records is unknown, and there is no further call. The rules of Commit apply.
 	Fsynced func(sequence uint64, err error)
-	// Clock lets the log time its fsyncs. If they take half a millisecond or more, and callers append again as soon as their records are
-	// durable, each fsync first waits briefly for them. A record then takes one fsync instead of two. Default: an fsync never waits.
-	Clock Clock
+	// WaitForCallers lets an fsync wait briefly for the callers that the last one has released. It does so only if fsyncs take half a
+	// millisecond or more, and callers append again as soon as their records are durable. A record then takes one fsync instead of two.
+	WaitForCallers bool
 
+	// clock is nil without WaitForCallers. A test may set it.
+	clock fsyncClock
 	// salvage is set by Salvage. Without it, corruption is an error.
 	salvage *Salvaging
 }
@@ -75,6 +77,9 @@ func (o Options) withDefaults() Options {
 	o.Spare = max(o.Spare, minSpares)
 	if o.OpenSegments == 0 {
 		o.OpenSegments = openSegmentsFor(descriptorLimit())
+	}
+	if o.WaitForCallers && o.clock == nil {
+		o.clock = newSystemClock()
 	}
 	if o.Gather == nil {
 		o.Gather = o.Yield

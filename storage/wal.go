@@ -45,7 +45,7 @@ import (
 // of segments that are mostly garbage.
 //
 // The first three work at the same time, so checksums and disk I/O overlap. The writer goes on during an fsync, and the next fsync covers
-// everything written before it begins. An idle log writes and fsyncs immediately, and a busy log forms larger groups; see Options.Clock.
+// everything written before it begins. An idle log writes and fsyncs immediately, and a busy log forms larger groups.
 //
 // Invariants:
 //  1. Sequence numbers and positions increase in the order of Append.
@@ -110,7 +110,7 @@ func newLog(dir string, opts Options) *Log {
 	l.overwriter = overwriter{
 		soon: opts.Soon, dir: &l.dir, state: &l.state, disk: &l.disk, appender: &l.appender, reserve: &l.reserve, preallocate: preallocate,
 	}
-	l.syncer = syncer{dir: &l.dir, state: &l.state, ended: newSignal(), requests: groupCommit{clock: opts.Clock, wakeup: newSignal()}}
+	l.syncer = syncer{dir: &l.dir, state: &l.state, ended: newSignal(), requests: groupCommit{clock: opts.clock, wakeup: newSignal()}}
 	l.writer = writer{
 		segmentBytes: segmentBytes, yield: opts.Yield, gather: opts.Gather, logger: opts.Logger, dir: &l.dir, state: &l.state,
 		disk: &l.disk, spares: &l.spares, segments: &l.segments, appender: &l.appender, overwriter: &l.overwriter, syncer: &l.syncer,

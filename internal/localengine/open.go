@@ -157,8 +157,8 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	log, err := openLog(ctx, dir, opts, storage.Options{
 		FS: opts.FS, SegmentBytes: opts.SegmentBytes, Spare: spare, CacheBytes: cache, AheadBytes: ahead, MinFree: opts.MinFreeDisk,
 		Logger: opts.Logger, Commit: e.commit, Fsynced: e.fsynced, Yield: writer.Once, Gather: writer.Gather,
-		Clock: diskClock{clock.New(nil, nil)},
-		Soon:  func(again func()) { clock.New(opts.Clock, nil).AfterFunc(time.Second, again) },
+		WaitForCallers: true,
+		Soon:           func(again func()) { clock.New(opts.Clock, nil).AfterFunc(time.Second, again) },
 	})
 	if err != nil {
 		return nil, openError(err)
@@ -171,11 +171,6 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	}
 	return e, nil
 }
-
-// diskClock is the system's clock as a storage.Clock. A disk takes real time, also under a broker with Options.Clock.
-type diskClock struct{ *clock.Keeper }
-
-func (c diskClock) Elapsed() time.Duration { return time.Duration(c.Own()) }
 
 // StorageError converts an error of the log to one of the broker.
 func StorageError(err error) error {
