@@ -62,7 +62,8 @@ func TestPlanted(t *testing.T) {
 	t.Run("a node answers during its fsync", func(t *testing.T) {
 		program := plant(t, "raftlog/logdb.go", "return s.write(true, records...)",
 			"defer func() { go s.SetNode(s.Node()) }(); return s.write(false, records...)")
-		finds(t, program, slowPowerCuts("fixed"), 10, `I1 .* was confirmed, and .*|has ended by itself.*|has discarded.*`)
+		// A message is lost, or a node has committed entries that the others have lost, and can no longer follow them.
+		finds(t, program, slowPowerCuts("fixed"), 20, `I1 .* was confirmed, and .*|has ended by itself.*|has discarded.*|not within .*`)
 	})
 	t.Run("a single process confirms during its fsync", func(t *testing.T) {
 		if !*planted {
