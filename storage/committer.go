@@ -89,7 +89,7 @@ func (c *committer) decide(b *batch) {
 	b.err = c.err
 }
 
-// awaitFsync returns nil when the log is durable up to sequence. The writer must have asked the syncer for that.
+// awaitFsync returns nil when the log is durable up to sequence. The writer must ask the syncer for that.
 func (c *committer) awaitFsync(sequence uint64) error {
 	for c.report(); c.durable < sequence; c.report() {
 		if c.syncErr != nil {

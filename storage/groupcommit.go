@@ -60,15 +60,15 @@ const (
 	windowsPerFsync  = 3
 )
 
-// request asks for an fsync of b, which has been written. The writer calls it.
-func (g *groupCommit) request(b *batch) {
+// add asks for an fsync of records that have been written. The writer calls it.
+func (g *groupCommit) add(r syncRequest) {
 	g.mu.Lock()
-	g.open.segment = b.lastSegment
-	g.open.sequence = b.last
-	g.open.records += b.syncRecords
-	g.open.bytes += b.bytes
+	g.open.segment = r.segment
+	g.open.sequence = r.sequence
+	g.open.records += r.records
+	g.open.bytes += r.bytes
 	if g.windowEnd != 0 && g.clock.Elapsed() <= g.windowEnd {
-		g.returned += b.syncRecords
+		g.returned += r.records
 	}
 	g.mu.Unlock()
 	g.wakeup.send()

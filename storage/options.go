@@ -34,8 +34,8 @@ type Options struct {
 	// Soon schedules a retry: it must call again after a short delay, on another goroutine. The log uses it while accepted records cannot
 	// be written for lack of space. By default the log retries only when it rejects another record.
 	Soon func(again func())
-	// Yield lets other goroutines run, like runtime.Gosched. The writer calls it between large batches, so that batches grow and their
-	// fsyncs start earlier. Default: the writer does not yield.
+	// Yield lets other goroutines run, like runtime.Gosched. The writer calls it after a large batch and during an fsync, so that batches
+	// grow and their fsyncs start earlier. Default: the writer does not yield.
 	Yield func()
 	// Gather is called in place of Yield before the writer takes a batch. It may yield several times. It has no effect without Yield.
 	Gather func()

@@ -7,7 +7,7 @@ import (
 
 const (
 	pipelineDepth     = 128      // written batches that may wait for the committer
-	minYieldRecords   = 16       // the writer calls Options.Yield only after a batch with at least this many records
+	minYieldRecords   = 16       // the writer calls Options.Yield after a batch with this many records, and during an fsync
 	minWriteBackBytes = 32 << 10 // writeback starts early for pieces of a batch that are at least this large
 	diskBlock         = 4 << 10  // the block size of common file systems
 )
@@ -31,8 +31,9 @@ type writer struct {
 	out           chan<- *batch // received by the committer; closed when run ends
 
 	// Owned by the writer's goroutine.
-	segment *segment // the segment being written
-	end     int64    // the offset in segment at which the last write ended
+	segment   *segment // the segment being written
+	end       int64    // the offset in segment at which the last write ended
+	requested uint64   // the last sequence number for which it has asked for an fsync
 
 	batches atomic.Int64 // batches written since Open
 	bytes   atomic.Int64 // bytes of records written since Open
@@ -48,7 +49,7 @@ func (w *writer) resume(s *segment, last uint64) {
 func (w *writer) run() {
 	defer close(w.out)
 	defer w.syncer.requests.close()
-	var gather func() // not nil after a large batch
+	var gather func() // not nil while the log is busy
 	for {
 		b, err := w.appender.nextBatch(gather)
 		if b == nil {
@@ -67,17 +68,27 @@ func (w *writer) run() {
 			err = w.state.fail(w.write(b))
 		}
 		b.err = err
-		large := w.yield != nil && b.sync && len(b.owners) >= minYieldRecords
-		if err == nil && b.needsFsync() {
-			w.syncer.requests.request(b)
-		}
-		w.out <- b
+		busy := b.sync && len(b.owners) >= minYieldRecords || w.requested > w.syncer.lastFsynced()
+		w.handOver(b)
 		gather = nil
-		if large {
+		if busy && w.yield != nil {
 			w.yield() // Otherwise the syncer would wait for this CPU until the next write has finished.
 			gather = w.gather
 		}
 	}
+}
+
+// handOver passes a written batch to the committer, and asks for its fsync. The syncer is woken last, which makes it the next goroutine to
+// run on this CPU.
+func (w *writer) handOver(b *batch) {
+	if b.err != nil || !b.needsFsync() {
+		w.out <- b
+		return
+	}
+	r := syncRequest{segment: b.lastSegment, sequence: b.last, records: b.syncRecords, bytes: b.bytes} // The committer will reuse b.
+	w.out <- b
+	w.requested = r.sequence
+	w.syncer.requests.add(r)
 }
 
 // write writes a batch.
