@@ -326,6 +326,21 @@ func TestRecipeWeights(t *testing.T) {
 	require.Equal(t, map[string]int{"urgent": 5, "normal": 2, "bulk": 1}, begun)
 }
 
+// The test clock stands still during a commit, so a broker for tests runs the jobs as it does without the option.
+func TestRecipeAutoPrefetch(t *testing.T) {
+	b := recipeBroker{boursetest.New(t, bourse.Queue{Name: "mail"})}
+	for range 20 {
+		put(t, b.Broker, "mail", "", bourse.Message{})
+	}
+	send := func(context.Context, *bourse.Delivery) error { return nil }
+	recipe(t, func() (err error) {
+		err = b.Work(ctx, "mail", send, bourse.WorkOptions{Concurrency: 8, AutoPrefetch: true})
+		return err
+	})
+	require.Len(t, b.RunAll(), 20)
+	b.RequireEmpty()
+}
+
 func TestRecipeTest(t *testing.T) {
 	send := func(ctx context.Context, d *bourse.Delivery) error {
 		if d.Failures < 3 {

@@ -526,6 +526,8 @@ func (w *Runner) last(n int) []string {
 			text += fmt.Sprintf(" %d queue %d seq %d ref %d %+v to %v", c.Change, c.Queue, c.Seq, c.Ref, c.Message, c.Targets)
 		case Attach, Detach, AckUpTo, Take, Purge, Save:
 			text += fmt.Sprintf(" queue %d consumer %x tag %d prefetch %d lost %v", c.Queue, c.Consumer, c.Tag, c.Prefetch, c.Lost)
+		case Lookahead:
+			text += fmt.Sprintf(" queue %d consumer %x prefetch %d window %d", c.Queue, c.Consumer, c.Prefetch, c.Window)
 		}
 		text += fmt.Sprintf(" -> %d", s.code)
 		if !s.applied {
