@@ -58,20 +58,29 @@ func TestWorkloads(t *testing.T) {
 			for _, row := range setup.Rows {
 				names = append(names, row.Name)
 			}
-			r, err := tinyPlan(t, names...).Run(t.Context())
+			p := tinyPlan(t, names...)
+			p.Selects = func(system, workload string) bool { return slices.Contains(names, system) && !isRepeat(system, workload) }
+			r, err := p.Run(t.Context())
 			require.NoError(t, err)
 			for _, row := range setup.Rows {
+				wanted := slices.DeleteFunc(slices.Clone(row.Workloads), func(name string) bool { return isRepeat(row.Name, name) })
 				s := r.System(row.Name)
 				if s.Skipped != "" {
 					t.Skip(s.Skipped)
 				}
-				require.Len(t, s.Samples, len(row.Workloads))
+				require.Len(t, s.Samples, len(wanted))
 				for name, samples := range s.Samples {
 					checkSample(t, row, name, samples[0])
 				}
 			}
 		})
 	}
+}
+
+// isRepeat reports whether a workload differs from handlers1 only in its numbers, and has run on bourse-jobs. Only -peers runs those.
+func isRepeat(system, workload string) bool {
+	varied := strings.HasPrefix(workload, "handlers") || strings.HasPrefix(workload, "callers")
+	return varied && workload != "handlers1" && system != "bourse-jobs" && !*withPeers
 }
 
 func checkSample(t *testing.T, row system.Row, name string, s results.Sample) {
