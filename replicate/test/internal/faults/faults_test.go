@@ -82,7 +82,7 @@ func mustPass(t *testing.T, s spec) outcome {
 	t.Helper()
 	o, err := launch(thisProgram(t), s)
 	if err != nil {
-		t.Fatalf("%v\nRepeat it in replicate/ with: go test ./internal/faults %s", err, replayFlags(t, s))
+		t.Fatalf("%v\nRepeat it in replicate/ with: go test ./test/internal/faults %s", err, replayFlags(t, s))
 	}
 	t.Log(o)
 	for _, note := range o.Notes {

@@ -64,7 +64,8 @@ func (c *amqpClient) open(ctx context.Context) error {
 	timeout := time.AfterFunc(amqpHeartbeat, func() { _ = socket.Close() })
 	defer timeout.Stop()
 	login := []amqp091.Authentication{&amqp091.PlainAuth{Username: amqpUser, Password: Secret}}
-	conn, err := amqp091.Open(socket, amqp091.Config{SASL: login, Vhost: "/", Heartbeat: amqpHeartbeat, Locale: "en_US"})
+	config := amqp091.Config{SASL: login, Vhost: "/", Heartbeat: amqpHeartbeat, Locale: "en_US"}
+	conn, err := amqp091.Open(boundedWriter{socket}, config)
 	if err == nil {
 		c.channel, err = conn.Channel()
 	}
@@ -75,6 +76,16 @@ func (c *amqpClient) open(ctx context.Context) error {
 		c.close()
 	}
 	return err
+}
+
+// boundedWriter closes its socket when a write blocks for too long. The client holds a lock during a write, so it cannot end a connection
+// by itself whose heartbeats have stopped while the socket's buffer is full. That happens when the server's IP address is gone.
+type boundedWriter struct{ net.Conn }
+
+func (w boundedWriter) Write(b []byte) (int, error) {
+	timeout := time.AfterFunc(3*amqpHeartbeat, func() { _ = w.Close() })
+	defer timeout.Stop()
+	return w.Conn.Write(b)
 }
 
 func (c *amqpClient) close() {
