@@ -181,6 +181,15 @@ func (r *run) checkDataKept() {
 	}
 }
 
+// isLate reports whether an AMQP connection has ended that led to an earlier process of its server. If that has left its IP address, the
+// client notices only when heartbeats are missing, which may be during the next fault.
+func (r *run) isLate(disconnected history.Event) bool {
+	opened := disconnected.At.Add(-time.Duration(disconnected.Count) * time.Millisecond)
+	return !slices.ContainsFunc(r.members, func(m *member) bool {
+		return m.serverName == disconnected.Name && !m.down && !opened.Before(m.started)
+	})
+}
+
 // checkFates returns what has happened in the episode and should not have, or "".
 func (r *run) checkFates() string {
 	e := &r.current
@@ -198,7 +207,7 @@ func (r *run) checkFates() string {
 		from := slices.IndexFunc(r.members, func(m *member) bool { return m.args.Member == event.Member })
 		client := from >= 0 && (r.members[from].args.Role == app.Client || r.members[from].args.Role == app.Shared)
 		switch {
-		case event.Kind == history.Disconnected && spared[event.Name] && spared[fmt.Sprint(event.Member)] && !e.splits:
+		case event.Kind == history.Disconnected && spared[event.Name] && spared[fmt.Sprint(event.Member)] && !e.splits && !r.isLate(event):
 			return fmt.Sprint("an AMQP client has lost a server that was spared: ", event)
 		case event.Kind == history.CallFailed && client && !e.refuses && !r.has(placed):
 			return fmt.Sprint("a client should have waited and resent its call: ", event)

@@ -22,9 +22,10 @@ type member struct {
 	serverName string // the name by which clients find it; "": none
 	bursts     int
 
-	process *process // the last one
-	down    bool     // it is not meant to run, so the supervisor leaves it alone
-	mayEnd  bool     // its data is old or corrupt, so it may end its process once
+	process *process  // the last one
+	started time.Time // when that process was started
+	down    bool      // it is not meant to run, so the supervisor leaves it alone
+	mayEnd  bool      // its data is old or corrupt, so it may end its process once
 }
 
 func (m *member) String() string { return fmt.Sprintf("m%d (%s)", m.args.Member, m.args.Role) }
@@ -107,6 +108,7 @@ func (r *run) start(m *member) {
 	args.Plan = r.plan
 	args.Mode = r.modeOf(m)
 	r.sayf("start %v as p%d", m, args.Process)
+	m.started = time.Now()
 	p := r.observer.newProcess(args)
 	p.Process = r.world.Start(args, m.volume, func(out app.Output) { r.observer.take(p, out) })
 	m.process = p

@@ -57,7 +57,7 @@ func TestPlanted(t *testing.T) {
 	t.Run("a placeholder panics", func(t *testing.T) { // that of a stalled proposal once did when it was asked whether it is durable
 		program := plant(t, "group/stall.go", "func (answered) Durable() bool { return false }",
 			"func (answered) Durable() bool { return struct{ engine.Proposal }{}.Durable() }")
-		finds(t, program, spec{SetUp: "three", Faults: *faultCount}, 20, `group\.\(\*Log\)\.endStall`)
+		finds(t, program, spec{SetUp: "three", Faults: *faultCount, Full: true}, 20, `group\.\(\*Log\)\.endStall`)
 	})
 	t.Run("a node answers during its fsync", func(t *testing.T) {
 		program := plant(t, "raftlog/logdb.go", "return s.write(true, records...)",

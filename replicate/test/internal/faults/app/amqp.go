@@ -23,6 +23,7 @@ type amqpClient struct {
 	next    int
 	server  string
 	socket  net.Conn
+	opened  time.Time
 	channel *amqp091.Channel // nil: it is not connected
 	unwatch func() bool
 }
@@ -60,6 +61,7 @@ func (c *amqpClient) open(ctx context.Context) error {
 	}
 	// Closing the socket is the one way to end the client's calls: its Close waits for an answer.
 	c.socket = socket
+	c.opened = time.Now()
 	c.unwatch = context.AfterFunc(ctx, func() { _ = socket.Close() })
 	timeout := time.AfterFunc(amqpHeartbeat, func() { _ = socket.Close() })
 	defer timeout.Stop()
@@ -96,7 +98,8 @@ func (c *amqpClient) close() {
 
 func (c *amqpClient) disconnect(why error) {
 	c.close()
-	c.app.emit(history.Event{Kind: history.Disconnected, Name: c.server, Text: errorText(why)})
+	age := int(time.Since(c.opened).Milliseconds())
+	c.app.emit(history.Event{Kind: history.Disconnected, Name: c.server, Count: age, Text: errorText(why)})
 }
 
 // publish sends a window of messages, and waits for their confirms. A nack says nothing about whether a message is stored.

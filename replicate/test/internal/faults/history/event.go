@@ -87,7 +87,7 @@ const (
 	CallFailed   Kind = "call-failed"  // or it has failed, with the error in Text
 	Holds        Kind = "holds"        // the handler of the process's long job has started
 	Cancelled    Kind = "cancelled"    // that handler was cancelled, with the cause in Text
-	Disconnected Kind = "disconnected" // an AMQP connection to the server with this name has ended
+	Disconnected Kind = "disconnected" // an AMQP connection to the server with this name has ended, at an age of Count milliseconds
 	Owns         Kind = "owns"         // the process owns the shared directory
 	Log          Kind = "log"          // Text is a log record
 )
