@@ -37,9 +37,9 @@ type Handler func(ctx context.Context, d *Delivery) error
 // is requeued immediately and counts in Delivery.Deliveries, but not as a failure. Until that requeue is logged the message is unacked, so
 // Purge skips it and a crash counts a failure for it.
 //
-// A Prefetch above Concurrency saves about 50 µs per message, which matters only for very short jobs. Prefetched messages are unacked, so
-// the queue's rules no longer apply to them, and a crash counts a failure for each. They are requeued without a failure when the Work stops
-// or after two thirds of Queue.AckDeadline, so a slow job does not use up their retries.
+// A Prefetch above Concurrency saves a round trip through the log for each message, which matters only for short jobs. Prefetched messages
+// are unacked, so the queue's rules no longer apply to them, and a crash counts a failure for each. They are requeued without a failure
+// when the Work stops or after two thirds of Queue.AckDeadline, so a slow job does not use up their retries.
 //
 // AutoPrefetch is for short jobs in a cluster or through package remote, where a handler otherwise waits for a round trip between two jobs.
 // A prefetched job that finds no handler within four commits is requeued without a failure, so a long job keeps no other from an idle

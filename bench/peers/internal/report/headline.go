@@ -15,11 +15,12 @@ func headline(runs results.Runs) string {
 		h.add("A durable write takes %s ms.", h.ms("floor", results.W4))
 		h.add("One process enqueues and handles %s jobs a second, and a single `Enqueue` takes %s ms.",
 			h.rate("bourse-jobs", results.W2), h.ms("bourse-jobs", results.W4))
-		h.add("One handler beside the 64 callers handles %s jobs a second.", h.rate("bourse-jobs", results.Handlers1))
+		h.add("Used in the same way, the fastest of River and asynq handles %s.", h.rate(fastestJobQueue(r), results.W2))
+		h.add("A single handler of bourse beside the 64 callers handles %s jobs a second.", h.rate("bourse-jobs", results.Handlers1))
 		h.add("Three nodes handle %s jobs a second, and confirm in %s ms.",
 			h.rate("bourse3-jobs", results.W2), h.ms("bourse3-jobs", results.W4))
-		h.add("With the automatic prefetch they handle %s.", h.rate("bourse3-prefetch", results.W2))
-		h.add("Used in the same way, the fastest of River and asynq handles %s.", h.rate(fastestJobQueue(r), results.W2))
+		h.add("One handler there handles %s jobs a second, or %s with the automatic prefetch.",
+			h.rate("bourse3-jobs", results.Handlers1), h.rate("bourse3-prefetch", results.Handlers1))
 		if len(h.all) == 0 {
 			continue
 		}
