@@ -59,7 +59,9 @@ func TestWorkloads(t *testing.T) {
 				names = append(names, row.Name)
 			}
 			p := tinyPlan(t, names...)
-			p.Selects = func(system, workload string) bool { return slices.Contains(names, system) && !isRepeat(system, workload) }
+			p.Selects = func(system, workload string) bool {
+				return slices.Contains(names, system) && !isRepeat(system, workload)
+			}
 			r, err := p.Run(t.Context())
 			require.NoError(t, err)
 			for _, row := range setup.Rows {
