@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: whatever happens to the file LOCK, only one process confirms writes to a directory. Method: real directories. A second Open in this
@@ -33,6 +35,8 @@ func newLockHolder(t *testing.T) *lockHolder {
 	}})
 	t.Cleanup(func() { _ = o.Close() })
 	require.NoError(t, o.write())
+	// A durability marker follows that record, and the writer checks the lock for it. That must not happen amid the steps of a test.
+	testenv.Until(t, func() bool { return o.Stats().Pending == 0 })
 	return o
 }
 
