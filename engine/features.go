@@ -38,13 +38,15 @@ const (
 	FeatureFlowChecks Feature = "flow_checks"
 	// FeatureLookahead lets consumers take messages beyond their prefetch, for WorkOptions.AutoPrefetch.
 	FeatureLookahead Feature = "lookahead"
+	// FeatureDurable adds package durable, and what flows do after a failure: Retry, Skip, OnFailure and Timeout.
+	FeatureDurable Feature = "durable"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
-		FeatureFlowChecks, FeatureLookahead,
+		FeatureFlowChecks, FeatureLookahead, FeatureDurable,
 	}
 }
 

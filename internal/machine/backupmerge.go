@@ -46,7 +46,7 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 			}
 		}
 		m.Now = max(m.Now, g.Now-g.Ahead+m.Ahead)
-		m.rules = max(m.rules, min(g.rules, RulesAlone))
+		m.rules = max(m.rules, g.rules)
 		received = append(received, g.Receipts(model.Receipt{}, math.MaxInt)...)
 	}
 	m.Role = RoleAll

@@ -55,6 +55,7 @@ type Machine struct {
 	merged        bool // made by Merge: refs point into the logs of Raft groups, so no step may move; not part of the state
 	readsSections bool // set only while a snapshot with sectionsLayout is read
 	readsJobs     bool // the same for jobsLayout
+	readsDurable  bool // the same for durableLayout
 
 	// SawLookahead says that m has applied a CmdLookahead, or comes from a snapshot with lookaheadLayout. It is not part of the state.
 	SawLookahead bool

@@ -43,12 +43,11 @@ const (
 	RulesFlowChecks
 	// RulesLookahead changes no command. It says that all replicas know CmdLookahead.
 	RulesLookahead
+	// RulesDurable says that all replicas know journals and signals, and gives new flows their behaviour after a failure.
+	RulesDurable
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesLookahead
-	// RulesAlone is the version of a single process. The later ones only say what other replicas know, and would needlessly keep an earlier
-	// release from reading its log.
-	RulesAlone = RulesFlowChecks
+	RulesLatest = RulesDurable
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
@@ -56,7 +55,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
 	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
 	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
-	RulesLookahead: engine.FeatureLookahead,
+	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable,
 }
 
 // RulesOf returns the highest version that needs no other features than these.

@@ -152,13 +152,17 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	if first&snapshotPaced != 0 {
 		m.decodePace(&r)
 	}
+	if m.readsDurable {
+		m.SawLookahead = m.hasLookahead()
+	}
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
 		ruled != m.hasRulesState() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() ||
-		m.SawLookahead != m.hasLookahead() {
+		m.SawLookahead != m.hasLookahead() || m.readsDurable != m.hasDurableState() {
 		r.Fail() // a machine would have written another version
 	}
 	m.readsSections = false
 	m.readsJobs = false
+	m.readsDurable = false
 	if err := r.Done(); err != nil {
 		return nil, errtext.Errorf("snapshot: %w", err)
 	}

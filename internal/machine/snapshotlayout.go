@@ -44,10 +44,21 @@ const (
 	amqpLayout      = 5 // the same, and a message may have properties or further keys
 	checkedLayout   = 6 // like jobsLayout, with a byte for amqpLayout, and flows for which Graph.Checked is true
 	lookaheadLayout = 7 // like checkedLayout, and a consumer has a window
+	durableLayout   = 8 // like checkedLayout, with state that came with RulesDurable; a consumer may have a window
+	latestLayout    = durableLayout
 )
+
+// hasDurableState reports whether the snapshot needs durableLayout.
+func (m *Machine) hasDurableState() bool {
+	return slices.ContainsFunc(m.Order, func(q *Queue) bool {
+		return slices.ContainsFunc(sections, func(s section) bool { return s.tag >= firstDurableSection && s.has(q) })
+	})
+}
 
 func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 	switch {
+	case m.hasDurableState():
+		dst = wire.AppendBool(wire.AppendBool(append(dst, durableLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
 	case m.hasLookahead():
 		dst = wire.AppendBool(wire.AppendBool(append(dst, lookaheadLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
 	case m.hasCheckedFlows():
@@ -71,15 +82,16 @@ func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 
 func (m *Machine) readRules(r *wire.Reader) error {
 	layout, rules := r.Byte(), Rules(r.Byte())
-	if r.Err() == nil && (layout < ruledLayout || layout > lookaheadLayout || rules > RulesLatest) {
+	if r.Err() == nil && (layout < ruledLayout || layout > latestLayout || rules > RulesLatest) {
 		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
-			engine.ErrForeignDir, layout, rules, lookaheadLayout, RulesLatest)
+			engine.ErrForeignDir, layout, rules, latestLayout, RulesLatest)
 	}
 	m.rules = rules
 	m.readsSections = layout >= sectionsLayout
 	m.readsJobs = layout >= jobsLayout
 	m.sawAMQP = layout == amqpLayout
 	m.SawLookahead = layout == lookaheadLayout
+	m.readsDurable = layout == durableLayout
 	if layout >= checkedLayout {
 		m.sawAMQP = amqpFlag(r.Bool())
 	}
@@ -173,7 +185,7 @@ func (m *Machine) evictsInSteps() bool {
 // hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows. Earlier releases must refuse such a
 // snapshot for its layout, and not mistake it for a corrupt one.
 func (m *Machine) hasJobState() bool {
-	if bool(m.sawAMQP) || m.hasCheckedFlows() || m.hasLookahead() { // their layouts include jobsLayout
+	if bool(m.sawAMQP) || m.hasCheckedFlows() || m.hasLookahead() || m.hasDurableState() { // their layouts include jobsLayout
 		return true
 	}
 	for def := range m.Topology.Queues {

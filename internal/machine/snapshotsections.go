@@ -14,6 +14,9 @@ type section struct {
 	decode func(*Machine, *Queue, *wire.Reader, func(engine.Ref))
 }
 
+// firstDurableSection is the lowest tag that needs durableLayout.
+const firstDurableSection = 3
+
 // sections is ordered by tag.
 var sections = []section{
 	{1, (*Queue).hasFlows, (*Queue).viewFlows, (*Machine).decodeFlows},

@@ -26,7 +26,7 @@ func (*singleProcess) awaitServing(ctx context.Context, r *replica.Replica) erro
 	return r.Leader.AwaitServing(ctx)
 }
 
-func (*singleProcess) SetRules(r *replica.Replica) { r.Leader.SetRules(machine.RulesAlone) }
+func (*singleProcess) SetRules(r *replica.Replica) { r.Leader.SetRules(machine.RulesLatest) }
 
 // Leave also switches back to the first rules, so that an earlier release can open the directory after a clean shutdown. It does not switch
 // if those rules would delete dead letters. An earlier release cannot replay a lookahead either, so a checkpoint must cover those.
