@@ -18,6 +18,9 @@ import (
 // same Flow.ID: those that were stored are skipped. If a job, a callback or a setting differs from what is stored, or jobs are missing at
 // Close, the call that sends them fails with bourse.ErrPrecondition. Start says what is compared.
 //
+// Add, Flush and Close wait at a full queue with bourse.Block, and store jobs as its consumers make room. If ctx ends first, the error
+// matches both bourse.ErrQueueFull and ctx.Err(). As with Publish, a handler must not wait for room in its own queue.
+//
 // A flow that gets no jobs for OpenTimeout before Close is cancelled. That time starts again after an outage of the broker, and does not
 // run while a call waits for room.
 //
@@ -39,6 +42,7 @@ func NewBatch(b *bourse.Broker, f Flow) (*Batch, error) {
 	if err == nil && len(f.Steps) > 0 {
 		err = engine.Invalid("Flow.Steps", "is set, but a batch gets its jobs from Add")
 	}
+	s.waits = true
 	batch := &Batch{s: s, id: f.ID}
 	if err != nil {
 		return nil, batch.describe(err)

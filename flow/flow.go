@@ -69,6 +69,9 @@ type Flow struct {
 	OnDead Policy
 	// Retention is how long the status and the results are kept after the flow has ended: DefaultRetention if 0, at most MaxRetention.
 	Retention time.Duration
+
+	// WaitForRoom makes Start wait at a full queue with bourse.Block, as a Batch always does. It is not stored, and not compared.
+	WaitForRoom bool
 }
 
 // Policy says what a flow does when a step is dead-lettered, after its retries.
@@ -229,7 +232,7 @@ func newSubmission(b *bourse.Broker, f *Flow) (*submission, error) {
 	if f.ID == "" {
 		f.ID = rand.Text()
 	}
-	s := &submission{Parts: backend.PartsOf(b)}
+	s := &submission{Parts: backend.PartsOf(b), waits: f.WaitForRoom}
 	s.next.Flow = f.ID
 	s.next.FlowSettings = model.FlowSettings{
 		Name: f.Name, Policy: model.FlowPolicy(f.OnDead), Retention: cmp.Or(f.Retention, DefaultRetention),

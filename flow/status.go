@@ -199,6 +199,8 @@ type StepStatus struct {
 	Result        []byte `json:"result_base64,omitzero"`
 	ResultDropped bool   `json:"result_dropped,omitzero"` // see MaxResultBytes and MaxDoneBytes
 
+	Activity Activity `json:"activity,omitzero"` // StepActive: why it has not ended yet
+
 	adds    bool
 	partial bool // After lacks steps that were forgotten
 }
@@ -250,14 +252,19 @@ type StepPage struct {
 
 // Steps returns a page of the steps of a flow, including its callbacks. The error is bourse.ErrNotFound if there is no such flow.
 func Steps(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (StepPage, error) {
-	r, err := stepReport(ctx, b, id, opts)
+	r, err := queryStepPage(ctx, b, backend.FlowQuery{ID: id, Activities: true}, opts)
 	if err != nil {
 		return StepPage{}, err
 	}
 	return pageOf(&r), nil
 }
 
+// stepReport reads steps without asking their queues, which keeps Result and Results at one lookup.
 func stepReport(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (backend.FlowReport, error) {
+	return queryStepPage(ctx, b, backend.FlowQuery{ID: id}, opts)
+}
+
+func queryStepPage(ctx context.Context, b *bourse.Broker, query backend.FlowQuery, opts StepOptions) (backend.FlowReport, error) {
 	q := model.StepQuery{Names: opts.Names, Parent: opts.AddedBy}
 	var err error
 	q.States, err = maskOf("StepOptions.State", stepStates, opts.State)
@@ -267,15 +274,16 @@ func stepReport(ctx context.Context, b *bourse.Broker, id string, opts StepOptio
 	if len(opts.Names) > MaxAfter {
 		err = engine.Invalid("StepOptions.Names", "has %d names, the limit is %d", len(opts.Names), MaxAfter)
 	}
+	query.Steps = &q
 	for err == nil {
 		var r backend.FlowReport
-		r, err = backend.PartsOf(b).Backend.Flow(ctx, backend.FlowQuery{ID: id, Steps: &q})
+		r, err = queryFlow(ctx, b, query)
 		q.From = r.Page.Next
 		if err == nil && (len(r.Page.Steps) > 0 || q.From == 0) {
 			return r, nil
 		}
 	}
-	return backend.FlowReport{}, errtext.Errorf("steps of flow %.255q: %w", id, err)
+	return backend.FlowReport{}, errtext.Errorf("steps of flow %.255q: %w", query.ID, err)
 }
 
 func pageOf(r *backend.FlowReport) StepPage {
@@ -287,6 +295,9 @@ func pageOf(r *backend.FlowReport) StepPage {
 		}
 		if at := slices.Index(r.Flow.Queues, s.Queue); at >= 0 && at < len(r.Names) {
 			step.Queue = r.Names[at]
+		}
+		if step.State == StepActive {
+			step.Activity = activityOf(r, i)
 		}
 		if step.State != StepDone {
 			step.Note = s.Text

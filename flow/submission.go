@@ -24,6 +24,8 @@ type submission struct {
 	next   backend.FlowAddition // the steps that are not sent yet
 	bytes  int                  // their size
 	stored bool                 // an earlier call has stored steps
+	waits  bool                 // for room in a full queue with Block
+	window int                  // how many steps to offer at a time, once a queue was full; 0: all
 }
 
 // parts converts a step to the backend's form. The delay moves from the message to the step, since it starts when the step is released.
@@ -87,7 +89,7 @@ func (s *submission) add(step *Step) {
 // send sends the buffered steps. After an error it keeps them, so that the call can be repeated.
 func (s *submission) send(ctx context.Context, last bool) error {
 	s.next.Close = last && s.next.Parent == ""
-	if err := s.Backend.AddSteps(ctx, s.next); err != nil {
+	if err := s.store(ctx); err != nil {
 		return err
 	}
 	if s.next.Parent == "" {

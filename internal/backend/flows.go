@@ -19,6 +19,8 @@ type Flows interface {
 	Flow(ctx context.Context, q FlowQuery) (FlowReport, error)
 	// ListFlows returns a page of flows, newest first.
 	ListFlows(ctx context.Context, q FlowsQuery) (FlowsPage, error)
+
+	StepBackpressure
 }
 
 // FlowAddition has steps to add to a flow. It is stored in one commit if Atomic is set and it is within the limits of a transaction, and
@@ -44,6 +46,8 @@ type FlowQuery struct {
 	ID    string
 	Wait  bool             // until the flow has ended
 	Steps *model.StepQuery // nil: none
+
+	Activities bool // also ask the queues of the released steps
 }
 
 // FlowReport answers a FlowQuery.
@@ -52,6 +56,15 @@ type FlowReport struct {
 	Offset model.Instant // converts the instants of Flow to wall-clock time
 	Names  []string      // of Flow.Queues; "": deleted
 	Page   model.StepPage
+
+	Activities []StepActivity // of Page.Steps; nil if the query has not asked for them, or if no step is released
+}
+
+// StepActivity is the answer of the queue of a released step.
+type StepActivity struct {
+	model.StepActivity
+	Known  bool          // the queue has answered
+	Offset model.Instant // converts Due to wall-clock time
 }
 
 // FlowsQuery has the arguments of machine.Queue.Flows.

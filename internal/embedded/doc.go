@@ -45,6 +45,7 @@
 //   - deadletterorder.go, deadletterlog.go: their order after downtime; logging them
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - flows.go, flowaddsteps.go: the calls of package flow; one call that adds steps
+//   - flowroom.go, flowactivity.go: steps for queues with Block; asking queues about their steps
 //   - flowrelay.go: sending the events of flows between Raft groups
 //
 // Operating:

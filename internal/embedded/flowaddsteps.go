@@ -26,6 +26,8 @@ type addition struct {
 	given        *backend.FlowAddition
 	fingerprints []uint64 // of the given steps
 	checked      bool     // the log takes model.StepChecks
+	bytes        int64    // of the bodies of the call
+	offered      bool     // the call is OfferSteps
 
 	// compare sets the fields below.
 	found  model.Comparison
@@ -215,7 +217,7 @@ func (x *addition) store(ctx context.Context) error {
 }
 
 func (x *addition) try(ctx context.Context) error {
-	parts, err := x.broker.encodeSteps(ctx, &x.fresh, x.parking)
+	parts, err := x.encodeSteps(ctx)
 	if err != nil {
 		return err
 	}

@@ -30,9 +30,18 @@ func (b *Broker) flowReplica(ctx context.Context) (*replica.Replica, error) {
 }
 
 func (b *Broker) AddSteps(ctx context.Context, a backend.FlowAddition) error {
-	bytes, err := a.Check(b.opts.MaxBodyBytes, b.Clock)
+	x, err := b.beginAddition(ctx, &a)
 	if err != nil {
 		return err
+	}
+	return x.finish(ctx)
+}
+
+// beginAddition validates steps, and compares them with their flow.
+func (b *Broker) beginAddition(ctx context.Context, a *backend.FlowAddition) (*addition, error) {
+	bytes, err := a.Check(b.opts.MaxBodyBytes, b.Clock)
+	if err != nil {
+		return nil, err
 	}
 	parking, err := b.flowReplica(ctx)
 	for i := 0; i < len(a.Messages) && err == nil; i++ {
@@ -43,19 +52,23 @@ func (b *Broker) AddSteps(ctx context.Context, a backend.FlowAddition) error {
 		err = b.Replicas.AwaitCurrent(ctx)
 	}
 	if err != nil {
+		return nil, err
+	}
+	x := b.newAddition(a, parking)
+	x.bytes = bytes
+	return x, x.begin(ctx)
+}
+
+// finish waits for memory, and stores the new steps.
+func (x *addition) finish(ctx context.Context) error {
+	b := x.broker
+	if err := x.admit(ctx, x.bytes); err != nil {
 		return err
 	}
-	x := b.newAddition(&a, parking)
-	if err := x.begin(ctx); err != nil {
-		return err
-	}
-	if err := x.admit(ctx, bytes); err != nil {
-		return err
-	}
-	defer b.Gate.Release(bytes)
+	defer b.Gate.Release(x.bytes)
 	began := b.Now()
-	err = x.store(ctx)
-	b.countAtomic(len(a.Steps), began, err)
+	err := x.store(ctx)
+	b.countAtomic(len(x.given.Steps), began, err)
 	return err
 }
 
@@ -64,7 +77,8 @@ func (b *Broker) AddSteps(ctx context.Context, a backend.FlowAddition) error {
 var errFlowChanged = errors.New("the flow has changed")
 
 // encodeSteps routes and encodes the messages. It refuses them all if a queue is missing or full.
-func (b *Broker) encodeSteps(ctx context.Context, a *backend.FlowAddition, parking *replica.Replica) ([][]byte, error) {
+func (x *addition) encodeSteps(ctx context.Context) ([][]byte, error) {
+	b, a, parking := x.broker, &x.fresh, x.parking
 	t, parts, checked := b.Routes.Load(), make([][]byte, len(a.Steps)), map[model.QueueID]bool{}
 	var all []byte
 	var few [1]model.QueueID
@@ -85,7 +99,7 @@ func (b *Broker) encodeSteps(ctx context.Context, a *backend.FlowAddition, parki
 			return nil, errtext.Errorf("step %q: %w", a.Steps[i].Name, backend.NoQueue(m.RoutingKey))
 		}
 		if !checked[targets[0]] {
-			if err := b.checkTakesSteps(ctx, t, targets[0], a.Steps[i].Name); err != nil {
+			if err := x.checkQueue(ctx, t, targets[0], a.Steps[i].Name); err != nil {
 				return nil, err
 			}
 			checked[targets[0]] = true
@@ -229,6 +243,9 @@ func (b *Broker) Flow(ctx context.Context, q backend.FlowQuery) (report backend.
 	}
 	if report.Flow.State != model.FlowRunning {
 		err = parking.Fsync.Await(ctx, report.Flow.Ended)
+	}
+	if err == nil && q.Activities {
+		report.Activities, err = b.stepActivities(ctx, &report)
 	}
 	b.nameQueues(&report)
 	return report, err

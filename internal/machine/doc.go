@@ -170,6 +170,7 @@
 //   - flowwork.go: the bounded work of flows after each command
 //   - flowevents.go: delivering events between the flows and the queues, within a machine or between Raft groups
 //   - flowsteps.go: the messages of a queue that are steps
+//   - flowactivity.go: what the released steps of a flow are doing in their queue
 //   - flowoutage.go: the timeout of open flows across an outage
 //   - flowquery.go, flowsnapshot.go, flowrepair.go: status; flows in a snapshot; flows in a log with gaps
 //

@@ -54,6 +54,7 @@
 //   - bodies.go: reading large bodies within the memory budgets; fetching bodies from a host
 //   - jobstatus.go: the status of a job, finished jobs, and waiting for the end of a job
 //   - flows.go: the status of flows, and waiting for their end
+//   - flowsteps.go: released steps on their way to a queue and in it; room for more
 //   - backup.go, backupremote.go: the state at one moment for a backup, on this node or at a host
 //   - stats.go, memoryusage.go: statistics; reporting to the memory limit
 //   - deletionlog.go: logging queues that are deleted with messages in them

@@ -87,8 +87,10 @@ func TestHostCallsKeepTheirNames(t *testing.T) {
 	describeCall(s, callRenew)
 	describeCall(s, callRoom)
 	describeCall(s, callStats)
+	describeCall(s, callStepActivity)
 	describeCall(s, callTrack)
 	describeCall(s, callUnsealed)
+	describeCall(s, callUnsentTo)
 	describeCall(s, callWatch)
 	require.ElementsMatch(t, slices.Collect(maps.Keys(hostCallHandlers)), slices.Collect(maps.Keys(s)), "a call is missing in this test")
 

@@ -13,9 +13,11 @@ import (
 // or unacked.
 func (s *State) Check(alive func(number uint64) bool) {
 	invariant.Check(btree.Len(s.links.byNumber) == btree.Len(s.links.byFlow), "links 1: the trees differ in length")
+	invariant.Check(btree.Len(s.links.byNumber) == btree.Len(s.links.byStep), "links 1: the index of steps differs in length")
 	purging := slices.ContainsFunc(s.links.sweeps, func(w sweep) bool { return w.flow == model.IDKey{} })
 	for x := range btree.All(s.links.byNumber) {
 		invariant.Check(x.live != 0 && btree.Has(s.links.byFlow, keyed{x.flow, x.first}), "links 1: %+v", x)
+		invariant.Check(btree.Has(s.links.byStep, x.indexEntry()), "links 1: %+v is not found by its step", x)
 		for ; x.live != 0 && !purging; x.live &= x.live - 1 {
 			invariant.Check(alive(x.first+uint64(bits.TrailingZeros64(x.live))), "links 2: a message of %+v is gone or dead", x)
 		}

@@ -9,11 +9,12 @@ import (
 // command sends its flow an event.
 //
 // Invariants, tested by Check:
-//  1. Both trees hold the same links, and each link has a message.
+//  1. All trees hold the same links, and each link has a message.
 //  2. A linked message is ready, delayed or unacked, unless the sweep after a purge has yet to reach it.
 type links struct {
-	byNumber *btree.Tree[link] // nil, like byFlow, until there is a link
+	byNumber *btree.Tree[link] // nil, like byFlow and byStep, until there is a link
 	byFlow   *btree.Tree[keyed]
+	byStep   *btree.Tree[stepIndexEntry]
 	sweeps   []sweep // in order
 }
 
@@ -42,9 +43,11 @@ func (l *links) put(x link) {
 	if l.byNumber == nil {
 		l.byNumber = newLinks()
 		l.byFlow = newLinkKeys()
+		l.byStep = newStepIndex()
 	}
 	if _, had := btree.ReplaceOrInsert(l.byNumber, x); !had {
 		btree.ReplaceOrInsert(l.byFlow, keyed{x.flow, x.first})
+		btree.ReplaceOrInsert(l.byStep, x.indexEntry())
 	}
 }
 
@@ -83,6 +86,7 @@ func (s *State) Unlink(number uint64, kind EventKind, text string) bool {
 	} else {
 		btree.Delete(l.byNumber, x)
 		btree.Delete(l.byFlow, keyed{x.flow, x.first})
+		btree.Delete(l.byStep, x.indexEntry())
 	}
 	s.send(model.ParkingID, Event{Kind: kind, Flow: x.flow, Step: x.step + model.StepKey(d), Replayed: x.replayed, Text: text})
 	return true

@@ -69,7 +69,7 @@ func (s *State) MemoryUsage() (w model.MemoryUsage) {
 	if s == nil {
 		return w
 	}
-	w.Messages = btree.Bytes(s.links.byNumber) + btree.Bytes(s.links.byFlow)
+	w.Messages = btree.Bytes(s.links.byNumber) + btree.Bytes(s.links.byFlow) + btree.Bytes(s.links.byStep)
 	for _, o := range s.outboxes {
 		w.Messages += o.bytes
 	}

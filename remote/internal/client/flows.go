@@ -18,6 +18,22 @@ func (c *Client) AddSteps(ctx context.Context, a backend.FlowAddition) error {
 	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }
 
+func (c *Client) OfferSteps(ctx context.Context, o backend.StepOffer) (backend.StepsTaken, error) {
+	if _, err := o.Addition.Check(int(c.maxBodyBytes.Load()), c.Clock); err != nil { // invalid headers have no encoding
+		return backend.StepsTaken{}, err
+	}
+	r := newCall(protocol.OfferSteps, o)
+	r.share = submitting
+	return exchange[backend.StepsTaken](ctx, c, r, nil)
+}
+
+func (c *Client) AwaitStepRoom(ctx context.Context, w backend.StepWait) error {
+	r := newCall(protocol.AwaitStepRoom, w)
+	r.class = watching
+	r.query = true
+	return errorOf(exchange[protocol.None](ctx, c, r, nil))
+}
+
 func (c *Client) CancelFlow(ctx context.Context, id string) error {
 	return errorOf(change(ctx, c, protocol.CancelFlow, backend.FlowQuery{ID: id}))
 }

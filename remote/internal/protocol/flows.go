@@ -9,4 +9,7 @@ var (
 	Flow       = newCall[backend.FlowQuery, backend.FlowReport]("flow")
 	WaitFlow   = newCall[backend.FlowQuery, backend.FlowReport]("waitFlow") // Flow with Wait; counts against MaxWatches
 	ListFlows  = newCall[backend.FlowsQuery, backend.FlowsPage]("listFlows")
+
+	OfferSteps    = newCall[backend.StepOffer, backend.StepsTaken]("offerSteps")
+	AwaitStepRoom = newCall[backend.StepWait, None]("awaitStepRoom") // counts against MaxWatches
 )

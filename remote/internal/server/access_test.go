@@ -227,6 +227,8 @@ func permissionCases() []permissionCase {
 		needs(protocol.AddSteps, child, publish, queue(Consume, "r")),
 		needs(protocol.AddSteps, closing, queue(Publish, "s")),
 		needs(protocol.AddSteps, stepsIn("orphan", "q"), publish, administer),
+		needs(protocol.OfferSteps, backend.StepOffer{Addition: stepsIn("offered", "q")}, publish),
+		needs(protocol.AwaitStepRoom, backend.StepWait{Flow: "orphan", Queue: "q"}, publish, administer),
 		needs(protocol.Flow, backend.FlowQuery{ID: "orphan"}, administer),
 		needs(protocol.WaitFlow, backend.FlowQuery{ID: "orphan"}, administer),
 		needs(protocol.CancelFlow, backend.FlowQuery{ID: "orphan"}, administer),

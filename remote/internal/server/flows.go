@@ -15,6 +15,8 @@ import (
 
 func init() {
 	handleAction(protocol.AddSteps, afterPublishes, (*session).addSteps)
+	handle(protocol.OfferSteps, afterPublishes, (*session).offerSteps)
+	handleAction(protocol.AwaitStepRoom, asWatch, (*session).awaitStepRoom)
 	handleAction(protocol.CancelFlow, afterPublishes, func(c *session, ctx context.Context, q backend.FlowQuery) error {
 		if _, err := c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID}, true); err != nil {
 			return err
@@ -22,7 +24,7 @@ func init() {
 		return c.backend.CancelFlow(ctx, q.ID)
 	})
 	handle(protocol.Flow, largeResult, func(c *session, ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
-		return c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID, Steps: q.Steps}, false)
+		return c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID, Steps: q.Steps, Activities: q.Activities}, false)
 	})
 	handle(protocol.WaitFlow, asWatch, (*session).waitFlow)
 	handle(protocol.ListFlows, largeResult, func(c *session, ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {
@@ -61,6 +63,26 @@ func (c *session) addSteps(ctx context.Context, a backend.FlowAddition) error {
 		c.published.Add(uint64(len(a.Messages)))
 	}
 	return err
+}
+
+func (c *session) offerSteps(ctx context.Context, o backend.StepOffer) (backend.StepsTaken, error) {
+	if err := c.mayAddSteps(ctx, &o.Addition); err != nil {
+		return backend.StepsTaken{}, err
+	}
+	taken, err := c.backend.OfferSteps(ctx, o)
+	if err == nil {
+		c.published.Add(uint64(taken.Count))
+	}
+	return taken, err
+}
+
+// awaitStepRoom needs the same permissions as adding a step for the queue, since it keeps the flow open.
+func (c *session) awaitStepRoom(ctx context.Context, w backend.StepWait) error {
+	a := backend.FlowAddition{FlowAddition: model.FlowAddition{Flow: w.Flow}, Messages: []model.Message{{RoutingKey: w.Queue}}}
+	if err := c.mayAddSteps(ctx, &a); err != nil {
+		return err
+	}
+	return c.backend.AwaitStepRoom(ctx, w)
 }
 
 // mayUseFlow answers q if the client may see the flow, or with all if it may cancel the flow.
