@@ -34,6 +34,7 @@ type Broker struct {
 	ctx      context.Context
 	handlers []*handler          // in the order of Handle
 	history  map[string]*history // by queue
+	ended    endedFlows
 }
 
 // New opens a broker and declares ds. The broker logs warnings and errors to t, and is closed when the test ends.

@@ -102,7 +102,7 @@ func (b *Broker) RunFor(d time.Duration) []Run {
 }
 
 // moveTo moves the clock forward to at, and at least by a nanosecond.
-func (b *Broker) moveTo(at time.Time) { b.Clock.Advance(max(at.Sub(b.Clock.Now()), 1)) }
+func (b *Broker) moveTo(at time.Time) { b.advanceTo(b.Clock.Now().Add(max(at.Sub(b.Clock.Now()), 1))) }
 
 // runReady runs jobs until none is ready, and appends them to runs. If known is set, a job of an unknown kind fails the test.
 func (b *Broker) runReady(runs []Run, known bool) []Run {
