@@ -20,6 +20,11 @@ type ReplayOptions struct {
 	Rate   int                 // messages per second, evenly spaced; 0: no limit
 	Limit  int                 // maximum number of messages; 0: no limit
 	Only   Locator             // only this message, which is found without a scan; zero: all
+
+	// SkipOrphans leaves out the dead letters of steps that their flow no longer waits for: it was cancelled, has otherwise ended, was
+	// forgotten, or has gone on without the step. A replay would run them as plain jobs, such as a charge after its refund. The flow is
+	// read at most a second before the move. If a remote client may not read it, the message stays, as Failed.
+	SkipOrphans bool
 }
 
 // Replayed is the result of a Replay.
@@ -28,6 +33,7 @@ type Replayed struct {
 	Skipped  int             // messages that have no Deaths, or were delivered or removed before they could be moved
 	Failed   int             // messages that were not moved because of an error
 	Failures []ReplayFailure // the first 100 of these errors
+	Orphans  int             // messages that ReplayOptions.SkipOrphans has left out
 }
 
 // ReplayFailure is the reason why a message was not moved.
@@ -151,7 +157,11 @@ func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed
 
 // moveAll starts the moves of all selected messages. It does not wait for the last ones.
 func (r *replay) moveAll(ctx context.Context, from string) error {
-	for m, err := range r.candidates(ctx, from) {
+	candidates, orphans := r.candidates(ctx, from), orphanCheck{b: r.b}
+	if r.opts.SkipOrphans {
+		candidates = orphans.readAhead(candidates)
+	}
+	for m, err := range candidates {
 		switch {
 		case m == nil:
 			return err
@@ -181,6 +191,18 @@ func (r *replay) moveAll(ctx context.Context, from string) error {
 		}
 		if err := r.pace(ctx); err != nil {
 			return err
+		}
+		if r.opts.SkipOrphans { // after the pause, during which the flow may have been cancelled
+			switch isOrphan, err := orphans.isOrphan(ctx, m); {
+			case errors.Is(err, backend.ErrDenied):
+				r.failed(m, err)
+				continue
+			case err != nil:
+				return err
+			case isOrphan:
+				r.done.Orphans++
+				continue
+			}
 		}
 		r.tried++
 		r.bytes += len(m.Body)

@@ -79,7 +79,7 @@ var layout = map[string]struct {
 			"engine", "storage", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/logging",
 			"internal/backend",
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
-			"internal/outbound",
+			"internal/outbound", "internal/orphan",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair",
 		}},
@@ -184,6 +184,7 @@ var layout = map[string]struct {
 	"internal/route": {tests: testModules, imports: []string{
 		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
+	"internal/orphan":    {tests: testModules, imports: []string{"engine", "internal/backend", "internal/errtext", "internal/model"}},
 	"internal/btree":     {tests: testModules, imports: []string{"github.com/google/btree"}},
 	"internal/errtext":   {tests: testModules},
 	"internal/wire":      {tests: testModules},
@@ -193,7 +194,7 @@ var layout = map[string]struct {
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/model", "internal/topology"), imports: []string{
-		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "admin/internal",
+		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
 	}},
 	"admin/internal/jsonc":        {tests: testModules},
 	"admin/internal/apierror":     {imports: []string{".", "internal/backend"}, tests: testModules},
