@@ -38,13 +38,14 @@ func (s *server) purgeQueue(r *request) (any, error) {
 	return map[string]int{"purged": n}, err
 }
 
-// resultJSON is what an action has done. Matched is the sum of Done, Skipped and Failed, plus the messages whose outcome is unknown because
-// of an interruption.
+// resultJSON is what an action has done. Matched is the sum of Done, Skipped, Failed and Orphans, plus the messages whose outcome is
+// unknown because of an interruption.
 type resultJSON struct {
 	Matched  int           `json:"matched"`
 	Done     int           `json:"done"`
 	Skipped  int           `json:"skipped"`
 	Failed   int           `json:"failed"`
+	Orphans  int           `json:"orphans,omitempty"`
 	Failures []failureJSON `json:"failures"`
 	Complete bool          `json:"complete"`
 }
@@ -200,7 +201,7 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 }
 
 func (s *server) replayMatching(r *request) (any, error) {
-	rate := r.number("rate", 0, 1, bourse.MaxRate)
+	opts := bourse.ReplayOptions{Rate: r.number("rate", 0, 1, bourse.MaxRate), SkipOrphans: r.flag("skip_orphans")}
 	f, limit, err := s.actionFilter(r, bourse.StateReady, bourse.StateDelayed)
 	if err != nil {
 		return nil, err
@@ -209,13 +210,15 @@ func (s *server) replayMatching(r *request) (any, error) {
 	unreadable := 0 // Replay counts unreadable messages as failed in every pass, without calling the filter.
 	return s.inPasses(r, f, func(j *resultJSON) error {
 		chosen, room := 0, limit-j.Done
-		done, err := s.b.Replay(r.Context(), r.name, bourse.ReplayOptions{Rate: rate, Limit: room, Filter: func(m *bourse.Browsed) bool {
+		opts.Limit = room
+		opts.Filter = func(m *bourse.Browsed) bool {
 			if !f.visit(m, true) {
 				return false
 			}
 			chosen++
 			return room > 0 // Replay takes a Limit of 0 for no limit.
-		}})
+		}
+		done, err := s.b.Replay(r.Context(), r.name, opts)
 		pass := replayedToJSON(done)
 		repeated := min(unreadable, max(0, pass.Matched-chosen))
 		unreadable = max(unreadable, pass.Matched-chosen)
@@ -239,6 +242,7 @@ func (j *resultJSON) add(pass *resultJSON) {
 	j.Done += pass.Done
 	j.Skipped += pass.Skipped
 	j.Failed += pass.Failed
+	j.Orphans += pass.Orphans
 	earlier := j.Failures
 	for _, f := range pass.Failures {
 		if len(j.Failures) < maxFailures && !slices.Contains(earlier, f) {
@@ -248,7 +252,8 @@ func (j *resultJSON) add(pass *resultJSON) {
 }
 
 func replayedToJSON(done bourse.Replayed) *resultJSON {
-	j := &resultJSON{Matched: done.Moved + done.Skipped + done.Failed, Done: done.Moved, Skipped: done.Skipped, Failed: done.Failed}
+	j := &resultJSON{Done: done.Moved, Skipped: done.Skipped, Failed: done.Failed, Orphans: done.Orphans}
+	j.Matched = j.Done + j.Skipped + j.Failed + j.Orphans
 	for _, f := range done.Failures {
 		e := apierror.From(f.Err)
 		j.Failures = append(j.Failures, failureJSON{f.Seq, f.ID, e.Type, e.Message})
@@ -272,6 +277,7 @@ func (s *server) abortMessage(r *request) (any, error) { return r.changeMessage(
 func (s *server) promoteMessage(r *request) (any, error) { return r.changeMessage(s.b.Promote) }
 
 func (s *server) replayMessage(r *request) (any, error) {
+	skipOrphans := r.flag("skip_orphans")
 	r.reject(r.checkNoBody())
 	m, err := s.peek(r.ctx, r)
 	switch {
@@ -282,12 +288,12 @@ func (s *server) replayMessage(r *request) (any, error) {
 	case len(m.Deaths) == 0:
 		return nil, apierror.New("not_dead", "message %d is not a dead letter, so there is no source queue to replay it to", m.Seq)
 	}
-	done, err := s.b.Replay(r.ctx, r.name, bourse.ReplayOptions{Only: m.Locator})
+	done, err := s.b.Replay(r.ctx, r.name, bourse.ReplayOptions{Only: m.Locator, SkipOrphans: skipOrphans})
 	j := replayedToJSON(done)
 	j.Complete = true
 	if err == nil && len(done.Failures) > 0 {
 		err = done.Failures[0].Err
-	} else if err == nil && done.Moved == 0 {
+	} else if err == nil && done.Moved+done.Orphans == 0 {
 		err = apierror.New("not_waiting", "message %d was delivered or removed in the meantime", m.Seq)
 	}
 	return j.respond(err)

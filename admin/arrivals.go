@@ -15,7 +15,7 @@ func (s *server) listArrivals(r *request) (any, error) {
 	for _, m := range a.Messages {
 		list = append(list, response.add(m, nil, s.clock.Now(), preview))
 	}
-	return response.finish(struct {
+	return response.finish(s, r, struct {
 		Messages []*messageJSON `json:"messages"`
 		Missed   uint64         `json:"missed"`
 		Next     string         `json:"next"`

@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/orphan"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
@@ -39,6 +40,7 @@ type messageJSON struct {
 	Shard        string          `json:"shard,omitempty"`
 	Flow         string          `json:"flow,omitempty"`
 	Step         string          `json:"step,omitempty"`
+	Orphan       orphan.Reason   `json:"orphan,omitempty"`
 	Exchange     string          `json:"exchange"`
 	RoutingKey   string          `json:"routing_key"`
 	MoreKeys     []string        `json:"more_keys,omitempty"`
@@ -223,7 +225,7 @@ func (s *server) listMessages(r *request) (any, error) {
 		list = append(list, response.add(m, unreadable, now, preview))
 		return len(list) < limit
 	})
-	return response.finish(struct {
+	return response.finish(s, r, struct {
 		scanJSON
 		Messages []*messageJSON `json:"messages"`
 	}{scanned, list}, err)
@@ -286,9 +288,9 @@ func (s *server) getMessage(r *request) (any, error) {
 	var response messageResponse
 	m, err := s.peek(response.context(r), r)
 	if m == nil {
-		return response.finish(nil, err)
+		return response.finish(s, r, nil, err)
 	}
-	return response.finish(response.add(m, err, s.clock.Now(), preview), nil)
+	return response.finish(s, r, response.add(m, err, s.clock.Now(), preview), nil)
 }
 
 // getBody sends a body as a download, whatever it contains. No data from the publisher gets into a response header.

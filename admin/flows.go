@@ -54,12 +54,32 @@ type stepJSON struct {
 	Result        string `json:"result,omitempty"`
 	ResultBase64  string `json:"result_base64,omitempty"`
 	ResultDropped bool   `json:"result_dropped,omitempty"`
+
+	Activity activityJSON `json:"activity,omitzero"`
+}
+
+// activityJSON is a flow.Activity.
+type activityJSON struct {
+	State           flow.JobState `json:"state"`
+	Attempts        int           `json:"attempts"`
+	LastError       string        `json:"last_error,omitempty"`
+	LastErrorBase64 string        `json:"last_error_base64,omitempty"`
+	Due             apijson.Time  `json:"due,omitzero"`
+	NoConsumer      bool          `json:"no_consumer,omitempty"`
+	Paused          bool          `json:"paused,omitempty"`
+}
+
+func activityToJSON(a *flow.Activity) activityJSON {
+	j := activityJSON{State: a.State, Attempts: a.Attempts, Due: apijson.Time(a.Due), NoConsumer: a.NoConsumer, Paused: a.Paused}
+	j.LastError, j.LastErrorBase64 = apijson.TextOrBase64([]byte(a.LastError))
+	return j
 }
 
 func stepToJSON(s *flow.StepStatus) *stepJSON {
 	j := &stepJSON{
 		Name: s.Name, State: string(s.State), Kind: s.Kind, Queue: s.Queue, MessageID: s.JobID, After: s.After, AddedBy: s.AddedBy,
 		Order: s.Order, Callback: s.Name == flow.OnSuccess || s.Name == flow.OnEnd, ResultDropped: s.ResultDropped,
+		Activity: activityToJSON(&s.Activity),
 	}
 	j.Note, j.NoteBase64 = apijson.TextOrBase64([]byte(s.Note))
 	j.Result, j.ResultBase64 = apijson.TextOrBase64(s.Result)

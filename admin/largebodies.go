@@ -22,6 +22,7 @@ type messageResponse struct {
 	account     outbound.Account
 	placeholder string // random, so that no message contains it
 	previews    []largePreview
+	orphans     orphanMarks
 }
 
 // largePreview is the beginning of a body.
@@ -39,9 +40,15 @@ func (a *messageResponse) context(r *request) context.Context {
 	return outbound.WithAccount(r.ctx, &a.account)
 }
 
-// add is like messageToJSON, but replaces a large preview by the placeholder. The results must appear in the response in the order of the
-// calls.
+// add converts a message for the response. The results must appear in the response in the order of the calls.
 func (a *messageResponse) add(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
+	j := a.convert(m, unreadable, now, preview)
+	a.orphans.add(m, &j.Orphan)
+	return j
+}
+
+// convert is like messageToJSON, but replaces a large preview by the placeholder.
+func (a *messageResponse) convert(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
 	shown := previewOfBody(m.Body, preview)
 	var body *outbound.Body
 	if len(shown) >= outbound.Large {
@@ -65,9 +72,12 @@ func (a *messageResponse) add(m *bourse.Browsed, unreadable error, now time.Time
 	return j
 }
 
-// finish returns the result of a route whose JSON value is v.
-func (a *messageResponse) finish(v any, err error) (any, error) {
+// finish marks the orphans, and returns the result of a route whose JSON value is v.
+func (a *messageResponse) finish(s *server, r *request, v any, err error) (any, error) {
 	a.account.Release()
+	if err == nil {
+		a.orphans.set(s, r)
+	}
 	if len(a.previews) == 0 {
 		return v, err
 	}

@@ -211,7 +211,7 @@ var tour = []string{
 	"POST /queues/dead/messages/1/replay", "POST /queues/dead/replay",
 	`POST /queues/q/messages {"message_id":"j"}`, "GET /queues/q/jobs/j", "POST /queues/q/jobs/j/abort",
 	"GET /queues/q/jobs", "POST /queues/q/messages/2/abort", "POST /queues/q/abort?kind=k",
-	"GET /queues/q/flows", "GET /flows", "GET /flows/f", "GET /flows/f/steps", "POST /flows/f/cancel",
+	"GET /queues/q/orphans", "GET /queues/q/flows", "GET /flows", "GET /flows/f", "GET /flows/f/steps", "POST /flows/f/cancel",
 	"POST /queues/q/pause", "POST /queues/q/resume", "POST /queues/q/purge",
 	`DELETE /bindings {"exchange":"e","queue":"q","headers":{"a":null}}`, "DELETE /schedules/s", "DELETE /exchanges/e", "DELETE /queues/q",
 }

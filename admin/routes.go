@@ -66,11 +66,12 @@ var routes = []route{
 	{"GET", "queues/{name}/messages", filterParams + " after limit preview", (*server).listMessages},
 	{"GET", "queues/{name}/summary", filterParams + " after select", (*server).getSummary},
 	{"GET", "queues/{name}/flows", filterParams + " after step scope", (*server).getFlowImpacts},
+	{"GET", "queues/{name}/orphans", filterParams + " after", (*server).countOrphans},
 	{"GET", "queues/{name}/arrivals", "after limit preview", (*server).listArrivals},
 	{"POST", "queues/{name}/cancel", filterParams + " limit all", (*server).cancelMatching},
 	{"POST", "queues/{name}/abort", filterParams + " limit all", (*server).abortMatching},
 	{"POST", "queues/{name}/promote", filterParams + " limit", (*server).promoteMatching},
-	{"POST", "queues/{name}/replay", filterParams + " limit rate", (*server).replayMatching},
+	{"POST", "queues/{name}/replay", filterParams + " limit rate skip_orphans", (*server).replayMatching},
 
 	{"GET", "queues/{name}/messages/{ref}", "preview", (*server).getMessage},
 	{"GET", "queues/{name}/messages/{ref}/body", "", (*server).getBody},
@@ -78,7 +79,7 @@ var routes = []route{
 	{"DELETE", "queues/{name}/messages/{ref}", "", (*server).cancelMessage},
 	{"POST", "queues/{name}/messages/{ref}/abort", "", (*server).abortMessage},
 	{"POST", "queues/{name}/messages/{ref}/promote", "", (*server).promoteMessage},
-	{"POST", "queues/{name}/messages/{ref}/replay", "", (*server).replayMessage},
+	{"POST", "queues/{name}/messages/{ref}/replay", "skip_orphans", (*server).replayMessage},
 
 	{"GET", "queues/{name}/jobs", "state kind after limit", (*server).listFinished},
 	{"GET", "queues/{name}/jobs/{job}", "wait_ms", (*server).getJob},

@@ -7,6 +7,7 @@ import { h } from "./dom.js";
 import { duration, number, plural, reason, text } from "./format.js";
 import { findImpact, impactWarning } from "./impact.js";
 import { notify } from "./notices.js";
+import { confirmLabel, countOrphans, orphanFields, orphanWarning, skipsOrphans } from "./orphans.js";
 import { facts } from "./parts.js";
 import { selectAll } from "./search.js";
 import { session } from "./session.js";
@@ -54,7 +55,7 @@ export function conditions(filter) {
 
 // askForAll counts and asks. alternative is a second action for the dialog, which need not wait for the count.
 export async function askForAll(verb, name, filter, alternative) {
-  const { label, effect, danger, fields, only } = verbs[verb];
+  const { label, effect, danger, fields = [], only } = verbs[verb];
   const scope = facts([["Queue", text(name)], ...conditions(filter).map(([, ...pair]) => pair)]);
   const { signal, update } = ask({ title: "Counting the messages…", content: [scope, alternative?.warning], danger, alternative });
   const progress = (soFar) => update({ title: `Counting the messages… ${number(soFar)} so far` });
@@ -69,10 +70,17 @@ export async function askForAll(verb, name, filter, alternative) {
     // that a consumer has taken since is not cancelled: its handler would run on regardless.
     const wasWaiting = [counted.state].flat().every((state) => waiting.includes(state));
     const state = verb !== "promote" && wasWaiting ? waiting : null;
-    const warning = danger && impactWarning(await findImpact(name, counted, signal));
+    const orphans = verb === "replay" && await countOrphans(name, counted, signal);
+    const warning = orphans ? orphanWarning(orphans) : danger && impactWarning(await findImpact(name, counted, signal));
     const confirm = `${label} ${plural(selected.matched, "message")}`;
-    const run = ({ rate }) => void carryOut(verb, { name, state, rate: wholeNumber("rate", rate) }, selected);
-    update({ title: `${confirm}?`, content: [scope, h("p", null, effect), warning], confirm, fields, run });
+    const run = (values) => {
+      const skip_orphans = orphans ? skipsOrphans(values) : null;
+      carryOut(verb, { name, state, rate: wholeNumber("rate", values.rate), skip_orphans }, selected);
+    };
+    update({
+      title: `${confirm}?`, content: [scope, h("p", null, effect), warning], confirm: confirmLabel(confirm, orphans), run,
+      fields: [...(orphans ? orphanFields(orphans) : []), ...fields],
+    });
   } catch (failure) {
     update({ title: "The messages cannot be counted", failure });
   }
@@ -94,6 +102,7 @@ export async function askToPurge(name) {
 export const inWords = (verb, result) => [
   `${verbs[verb].done} ${plural(result.done, "message")}.`,
   result.skipped > 0 && ` Skipped ${number(result.skipped)} that had left the queue or changed state.`,
+  result.orphans > 0 && ` Left out ${number(result.orphans)} that no flow waits for.`,
   result.failed > 0 && [` Failed for ${number(result.failed)}`, result.failures[0] ? [": ", text(result.failures[0].message)] : "."],
 ];
 

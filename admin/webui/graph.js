@@ -1,5 +1,6 @@
 // A flow as a graph. Each step shows its state by a symbol, a word and a colour, and links to its job.
 
+import { activityInAWord } from "./activity.js";
 import { h } from "./dom.js";
 import { number, visible } from "./format.js";
 import { card, cell, groupHead, groupPadding, layOut } from "./layout.js";
@@ -75,10 +76,11 @@ export class Graph {
   }
 
   #card(node, entry) {
-    return this.#link(node.names[0], entry, "card", ({ name, state, kind }) => [
-      h("rect", { ...card, rx: 8 }), symbol(state, 10, 16),
-      label("text.name", name, { x: 30, y: 4, width: card.width - 36, most: 18 }),
-      label("text.about", kind ? `${state} · ${kind}` : state, { x: 30, y: 22, width: card.width - 36, most: 22 }),
+    return this.#link(node.names[0], entry, "card", (step) => [
+      h("rect", { ...card, rx: 8 }), symbol(step.state, 10, 16),
+      label("text.name", step.name, { x: 30, y: 4, width: card.width - 36, most: 18 }),
+      label("text.about", [activityInAWord(step), step.kind].filter(Boolean).join(" · "),
+        { x: 30, y: 22, width: card.width - 36, most: 22 }),
     ]);
   }
 

@@ -7,6 +7,7 @@ import { h } from "./dom.js";
 import { number, plural, text } from "./format.js";
 import { findImpactOn, impactWarning } from "./impact.js";
 import { notify } from "./notices.js";
+import { confirmLabel, orphanFields, orphansAmong, orphanWarning, skipsOrphans } from "./orphans.js";
 import { change, quiet } from "./parts.js";
 import { session } from "./session.js";
 
@@ -77,7 +78,8 @@ export class Ticks {
   async #ask(verb, messages) {
     const { label, effect, danger } = verbs[verb];
     const confirm = `${label} ${plural(messages.length, "message")}`;
-    const warning = danger && impactWarning(await findImpactOn(this.#queue, messages));
+    const orphans = verb === "replay" && orphansAmong(messages);
+    const warning = orphans ? orphanWarning(orphans) : danger && impactWarning(await findImpactOn(this.#queue, messages));
     ask({
       title: `${confirm}?`,
       content: [
@@ -86,20 +88,21 @@ export class Ticks {
         h("p", null, effect, verb === "cancel" && " Running handlers are not stopped."),
         warning,
       ],
-      confirm,
+      confirm: confirmLabel(confirm, orphans),
       danger,
-      run: () => this.#carryOut(verb, messages),
+      fields: orphans ? orphanFields(orphans) : [],
+      run: (values) => this.#carryOut(verb, messages, orphans ? { skip_orphans: skipsOrphans(values) } : {}),
     });
   }
 
   // #carryOut takes one message after the other, which keeps their order in a replay. Those for which it fails stay ticked.
-  async #carryOut(verb, messages) {
-    const result = { done: 0, skipped: 0, failed: 0, failures: [] };
+  async #carryOut(verb, messages, params) {
+    const result = { done: 0, skipped: 0, orphans: 0, failed: 0, failures: [] };
     for (const m of messages) {
       try {
         const [method, action] = verb === "cancel" ? ["DELETE", ""] : ["POST", `/${verb}`];
-        await send(method, messagePath(m.ref) + action, { name: this.#queue });
-        result.done++;
+        const answer = await send(method, messagePath(m.ref) + action, { name: this.#queue, ...params });
+        result[answer?.orphans ? "orphans" : "done"]++;
       } catch (error) {
         if (!error.gone && error.type !== "not_waiting") {
           result.failures.push(error);
@@ -110,7 +113,7 @@ export class Ticks {
       }
       this.#ticked.delete(identity(m));
     }
-    result.failed = messages.length - result.done - result.skipped;
+    result.failed = messages.length - result.done - result.skipped - result.orphans;
     notify(inWords(verb, result), { tone: result.failed > 0 ? "error" : "good" });
   }
 }

@@ -77,6 +77,8 @@ type FlowsQuery struct {
 type FlowsPage struct {
 	Flows []FlowReport
 	Next  uint64 // 0: there are no more
+
+	NeverAny bool // no flow was ever started; an earlier release does not set it
 }
 
 // Check validates a and its messages, and returns the total size of their bodies.

@@ -77,6 +77,7 @@ func (c *call) showOne(api *apiClient, path string, raw bool) error {
 		{"kind", quoteName(m.Kind)}, {"shard", quoteName(m.Shard)}, {"waiting", m.Waiting}, {"last error", m.lastError()},
 		{"max retries", string(m.MaxRetries)}, {"backoff", string(m.Retry)}, {"progress", m.Progress.counts()},
 		{"checkpoint", m.Progress.checkpoint()}, {"flow", quoteName(m.Flow)}, {"step", quoteName(m.Step)},
+		{"orphan", describeOrphan(m.Orphan)},
 	} {
 		if field[1] != "" {
 			t.row(field[0], field[1])

@@ -30,6 +30,42 @@ type stepRow struct {
 	After       []string
 	AddedBy     string `json:"added_by"`
 	Dropped     bool   `json:"result_dropped"`
+	Activity    *stepActivity
+}
+
+// stepActivity says why an active step has not ended yet.
+type stepActivity struct {
+	job        // State, Due and the last error
+	Attempts   int
+	NoConsumer bool `json:"no_consumer"`
+	Paused     bool
+}
+
+var activityStates = map[string]string{
+	"limited": "held by a limit of its queue", "in_transit": "in transit", "unknown": "its queue has not answered",
+}
+
+// String describes a on one line.
+func (a *stepActivity) String() string {
+	parts := []string{cmp.Or(activityStates[a.State], escapeText(a.State))}
+	if a.Due != "" {
+		parts[0] += " until " + localTime(a.Due)
+	}
+	if a.Paused {
+		parts = append(parts, "queue paused")
+	}
+	if a.NoConsumer {
+		parts = append(parts, "no consumer")
+	}
+	if a.State == "running" {
+		parts = append(parts, fmt.Sprint("attempt ", a.Attempts))
+	} else if a.Attempts > 0 {
+		parts = append(parts, counted(a.Attempts, "failed attempt"))
+	}
+	if lastError := a.LastError + string(a.LastErrorBase64); lastError != "" {
+		parts = append(parts, "last error: "+shortened(escapeText(lastError), 60))
+	}
+	return strings.Join(parts, ", ")
 }
 
 // quoteNames joins names with commas, and quotes them where needed.
@@ -115,7 +151,7 @@ const stepsHelp = `  -state STATE  only waiting, active, done, dead, cancelled o
   -limit N      at most N steps; 0: all; default 50, and all with -json
 
 The jobs of a batch are listed in order, and named steps in no particular order. With -json each step is one line,
-with its whole result.
+with its whole result. In place of a result, an active step has what it waits for, its attempts and its last error.
 `
 
 func listSteps(c *call) error {
@@ -132,6 +168,9 @@ func listSteps(c *call) error {
 		}
 		if s.Dropped {
 			outcome = "(dropped)"
+		}
+		if s.Activity != nil {
+			outcome = s.Activity.String()
 		}
 		return []any{
 			quoteName(s.Name), s.State, cmp.Or(quoteName(s.Queue), "-"), cmp.Or(quoteName(s.Kind), "-"),

@@ -57,10 +57,18 @@ func (c *call) warnOfFlows(api *apiClient, queue string, query url.Values) (warn
 // confirmFlows calls warnOfFlows before a removal. On a terminal the user has to confirm a warning; a script continues.
 func (c *call) confirmFlows(api *apiClient, queue string, query url.Values, yes bool) error {
 	warned, err := c.warnOfFlows(api, queue, query)
-	if warned && !yes && isTerminal(c.in) && isTerminal(c.errs) && !(Call{c}).Confirmed("yes") {
-		return errors.New("nothing was changed")
+	if warned {
+		return c.confirmWarning(yes)
 	}
 	return err
+}
+
+// confirmWarning asks whether to continue, if the user is at a terminal and has not said yes already.
+func (c *call) confirmWarning(yes bool) error {
+	if !yes && isTerminal(c.in) && isTerminal(c.errs) && !(Call{c}).Confirmed("yes") {
+		return errors.New("nothing was changed")
+	}
+	return nil
 }
 
 // stepQuery returns the query of warnOfFlows for the message at a path.

@@ -36,7 +36,7 @@ var helpTexts = []commandHelp{
 	{"status", "[options] DIR QUEUE ID", "shows the state or the result of a job", statusHelp},
 	{"finished", "[options] DIR QUEUE", "lists the jobs that have finished, with their results", finishedHelp},
 	{"replay", "FILTER|-all [options] DIR [QUEUE]", "moves dead letters from QUEUE, default bourse.parked, back to their source queues",
-		"  -rate N   messages per second; default: unlimited\n" + actionHelp},
+		replayHelp},
 	{"cancel", "FILTER|-all [options] DIR QUEUE", "permanently deletes messages, in any state", removalHelp},
 	{"abort", "[FILTER|-all] [options] DIR QUEUE [ID]", "permanently deletes jobs, and stops their handlers", abortHelp},
 	{"purge", "-all [-yes] DIR QUEUE", "permanently deletes all ready and delayed messages", yesHelp},

@@ -157,9 +157,8 @@ func (l *listing) add(api *apiClient, queue string, message withJSON[apiMessage]
 		l.table = newTable(l.out, []any{"queue", "seq", "state", "age", "id", "kind", "failures", "error", "size", "body"}[skip:]...)
 	}
 	cells := []any{
-		quoteName(queue), m.Seq, strings.TrimSpace(m.State + " " + m.Progress.counts()), formatAge(m.Age), quoteName(m.ID),
-		cmp.Or(quoteName(m.Kind), "-"),
-		m.Failures, m.errorText(), formatBytes(m.Size), m.preview(),
+		quoteName(queue), m.Seq, strings.TrimSpace(m.State+" "+m.Progress.counts()) + m.orphanMark(), formatAge(m.Age),
+		quoteName(m.ID), cmp.Or(quoteName(m.Kind), "-"), m.Failures, m.errorText(), formatBytes(m.Size), m.preview(),
 	}
 	l.table.row(cells[skip:]...)
 	if l.count%1000 == 0 {

@@ -21,7 +21,7 @@ type apiMessage struct {
 	ReadyAt                   string  `json:"ready_at"`
 	ExpiresAt                 string  `json:"expires_at"`
 	Age                       float64 `json:"age_ms"`
-	Waiting                   string
+	Waiting, Orphan           string
 	LastError                 string `json:"last_error"`
 	LastErrorBase64           []byte `json:"last_error_base64"`
 	Progress                  *progress

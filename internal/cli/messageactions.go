@@ -19,6 +19,7 @@ type actionResult struct {
 	Done     int  `json:"done"`
 	Skipped  int  `json:"skipped"`
 	Failed   int  `json:"failed"`
+	Orphans  int  `json:"orphans,omitempty"`
 	Complete bool `json:"complete"`
 	Failures []struct {
 		Seq     string `json:"seq"`
@@ -81,12 +82,11 @@ func (c *call) abortByID(queue, id string, yes bool) error {
 func (c *call) runAction(done string, rate *int) error {
 	filter, all, seq := c.filterFlags(), c.flags.Bool("all", false, ""), c.flags.Uint64("seq", 0, "")
 	limit, dry := c.flags.Int("limit", 0, ""), c.flags.Bool("dry-run", false, "")
-	least, most, yes := 1, 1, false
-	if rate == nil {
-		c.flags.BoolVar(&yes, "yes", false, "")
-	}
+	least, most, yes, skipOrphans := 1, 1, false, false
+	c.flags.BoolVar(&yes, "yes", false, "")
 	if rate != nil {
 		least = 0
+		c.flags.BoolVar(&skipOrphans, "skip-orphans", false, "")
 	} else if c.name == "abort" {
 		most = 2
 	}
@@ -111,7 +111,11 @@ func (c *call) runAction(done string, rate *int) error {
 	case selected && *all:
 		return errors.New("-all cannot be combined with a filter: without -all, the command acts on all matching messages")
 	}
-	query := ofQueue(queue, filter)
+	query, queryOfOne := ofQueue(queue, filter), ofQueue(queue, nil)
+	if skipOrphans {
+		query.Set("skip_orphans", "true")
+		queryOfOne.Set("skip_orphans", "true")
+	}
 	if c.given("limit") { // reject 0: the API reads it as "all", which a script that computes a limit never means
 		err = checkRange("limit", *limit, 1, 1e9)
 		query.Set("limit", strconv.Itoa(*limit))
@@ -139,16 +143,25 @@ func (c *call) runAction(done string, rate *int) error {
 				err = c.confirmFlows(api, queue, removed, yes || *dry)
 			}
 		}
+		var leftOut orphanCount
+		switch {
+		case err != nil || n == 0 || rate == nil:
+		case !skipOrphans:
+			err = c.confirmOrphans(api, queue, one, filter, yes || *dry)
+		case *dry:
+			leftOut, err = api.countOrphans(queue, one, filter)
+		}
 		switch {
 		case err != nil:
 			return false, err
 		case n == 0 && filter.Has("id"):
 			return false, fmt.Errorf("no message of %s matches", quoteName(queue))
 		case *dry:
+			n = max(0, n-leftOut.Orphans)
 			if *limit > 0 {
 				n = min(n, *limit)
 			}
-			return false, c.reportDryRun(n, mark, done)
+			return false, c.reportDryRun(n, leftOut.Orphans, mark, done)
 		case n == 0:
 			return false, c.printActionResult(actionResult{Complete: true}, done, nil)
 		}
@@ -163,7 +176,7 @@ func (c *call) runAction(done string, rate *int) error {
 		case one == "":
 			err = api.call(http.MethodPost, "/queues/-/"+c.name, query, nil, &o)
 		case rate != nil:
-			err = api.call(http.MethodPost, one+"/replay", ofQueue(queue, nil), nil, &o)
+			err = api.call(http.MethodPost, one+"/replay", queryOfOne, nil, &o)
 		case c.name == "abort":
 			err = api.call(http.MethodPost, one+"/abort", ofQueue(queue, nil), nil, nil)
 			o = actionResult{Matched: 1, Done: 1, Complete: true}
@@ -224,12 +237,15 @@ func (api *apiClient) matching(queue, one string, filter url.Values, replay, exa
 }
 
 // reportDryRun prints how many messages an action would change, and how to keep later arrivals out of the real run.
-func (c *call) reportDryRun(n int, mark, done string) error {
+func (c *call) reportDryRun(n, orphans int, mark, done string) error {
 	result := map[string]any{"matched": n, "dry_run": true}
 	if mark != "" {
 		result["mark"] = mark
 	}
-	err := c.report(result, "%s would be %s", counted(n, "message"), done)
+	if orphans > 0 {
+		result["orphans"] = orphans
+	}
+	err := c.report(result, "%s would be %s%s", counted(n, "message"), done, orphansLeftOut(orphans))
 	if mark != "" && n > 0 && !c.json && !c.given("until") {
 		c.note("add -until %s to exclude messages that arrive from now on", mark)
 	}
@@ -242,6 +258,7 @@ func (c *call) printActionResult(o actionResult, done string, err error) error {
 	if o.Skipped > 0 {
 		line += fmt.Sprintf(", %d skipped: already gone or, for a replay, unacked or not dead letters", o.Skipped)
 	}
+	line += orphansLeftOut(o.Orphans)
 	if !o.Complete && err == nil {
 		line += "; -limit is reached"
 	}

@@ -62,7 +62,6 @@ func (c *call) printArrival(api *apiClient, queue string, m withJSON[apiMessage]
 		return c.printMessage(api, queue, m)
 	}
 	at, _ := time.Parse(time.RFC3339, m.v.EnqueuedAt) // the API always sends this format
-	return c.printLine("%s  %s  %s  %s  %s  %s", at.Local().Format("2006-01-02 15:04:05.000"), m.v.Seq, quoteName(m.v.ID),
-		quoteName(m.v.RoutingKey),
-		formatBytes(m.v.Size), m.v.preview())
+	return c.printLine("%s  %s  %s  %s  %s  %s", at.Local().Format("2006-01-02 15:04:05.000"), m.v.Seq,
+		quoteName(m.v.ID)+m.v.orphanMark(), quoteName(m.v.RoutingKey), formatBytes(m.v.Size), m.v.preview())
 }

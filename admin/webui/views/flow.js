@@ -1,5 +1,6 @@
 // One flow: its counts, its graph if it is small enough, and its steps.
 
+import { activityBadges, activityInBrief, stalledQueues } from "../activity.js";
 import { href } from "../address.js";
 import { get, send } from "../api.js";
 import { ask } from "../dialog.js";
@@ -13,6 +14,7 @@ import { flowBadges, isHeld, took } from "./flows.js";
 import { outcomeInBrief } from "./job.js";
 
 const mostDrawn = 500; // steps
+const mostNameBytes = 4000; // in the address of one request
 const mostNamed = 3; // of the steps that one waits for
 
 const states = { waiting: "Waiting", active: "Active", done: "Done", dead: "Dead", cancelled: "Cancelled" };
@@ -21,7 +23,7 @@ const policies = { wait: "wait for its replay", cancel: "cancel the rest", conti
 export function flowView({ flow: id = "", state, after }, signal) {
   const graph = new Graph(id);
   const steps = (params) => get("flows/-/steps", { flow: id, ...params }, signal);
-  let flow, page, callbacks, version;
+  let flow, page, callbacks, version, all;
 
   // Steps are read again only when the flow has moved: a search by state among a million takes the broker a while.
   async function load() {
@@ -29,22 +31,40 @@ export function flowView({ flow: id = "", state, after }, signal) {
     const called = (await steps({ step: ["OnSuccess", "OnEnd"] })).steps;
     const now = JSON.stringify([fresh, called]);
     if (now !== version) {
-      const all = fresh.counts.total <= mostDrawn ? await allSteps() : null;
+      all = fresh.counts.total <= mostDrawn ? await allSteps() : null;
       graph.update(all ?? []);
       page = all && !after ? { steps: all.filter((step) => !state || step.state === state) } : await pageOfSteps(fresh);
+    } else {
+      await updateActivities();
     }
     [flow, callbacks, version] = [fresh, called, now];
+  }
+
+  // A retry, or the loss of a consumer, changes no count of the flow. So the active steps are read again, by name, which needs no search.
+  async function updateActivities() {
+    const active = [...(all ?? []), ...page.steps].filter((step) => step.state === "active");
+    const names = [...new Set(active.map((step) => step.name))];
+    const activities = new Map();
+    while (names.length > 0) {
+      const some = [];
+      for (let bytes = 0; names.length > 0 && some.length < 256 && bytes < mostNameBytes;) {
+        some.push(names.pop());
+        bytes += "&step=".length + encodeURIComponent(some.at(-1)).length;
+      }
+      for (const step of (await steps({ step: some })).steps) activities.set(step.name, step.activity);
+    }
+    for (const step of active) step.activity = activities.get(step.name);
   }
 
   const pageOfSteps = ({ counts }) => (counts[state] === 0 ? { steps: [] } : steps({ state, after }));
 
   // allSteps returns null if the flow has outgrown the graph meanwhile.
   async function allSteps() {
-    const all = [];
-    for (let part = {}; all.length <= mostDrawn + 2;) {
+    const found = [];
+    for (let part = {}; found.length <= mostDrawn + 2;) {
       part = await steps({ after: part.next });
-      all.push(...part.steps);
-      if (!part.next) return all.sort((a, b) => (a.callback ?? 0) - (b.callback ?? 0) || (a.order ?? 0) - (b.order ?? 0));
+      found.push(...part.steps);
+      if (!part.next) return found.sort((a, b) => (a.callback ?? 0) - (b.callback ?? 0) || (a.order ?? 0) - (b.order ?? 0));
     }
     return null;
   }
@@ -71,6 +91,7 @@ export function flowView({ flow: id = "", state, after }, signal) {
         actions: flow.state === "running" && change("Cancel flow", cancel, "danger"),
       }),
       isHeld(flow) && heldBanner(flow),
+      stalledQueues([...(all ?? page.steps), ...callbacks]),
       flow.forgotten > 0 && h("p.banner", null, `To save memory, the flow has forgotten ${plural(flow.forgotten, "done step")}.`),
       tiles([
         { label: "Steps", value: number(counts.total), link: only(), note: flow.open && "more are expected" },
@@ -111,11 +132,13 @@ function waitsFor({ after = [], added_by, callback }) {
 
 function stepTable(flow, steps) {
   const name = (step) => [h("span.clip", null, stepLink(flow, step)), h("small.clip", null, waitsFor(step))];
+  const state = (step) => [stateBadge(step.state), activityBadges(step), step.activity && h("small.clip", null, activityInBrief(step))];
+  const outcome = (step) => (step.result_dropped ? quiet("result dropped") : outcomeInBrief(step.activity ?? step));
   return h("div.messages.outcomes.steps", null, table(steps, (step) => step.name, [
     { label: "Step", style: "main", cell: name },
     steps.some((step) => step.kind) && { label: "Kind", style: "kind", cell: ({ kind }) => kind && h("span.clip", null, text(kind)) },
-    { label: "State", cell: (step) => stateBadge(step.state) },
-    { label: "Result or error", style: "wide", cell: (step) => (step.result_dropped ? quiet("result dropped") : outcomeInBrief(step)) },
+    { label: "State", cell: state },
+    { label: "Result or error", style: "wide", cell: outcome },
   ]));
 }
 

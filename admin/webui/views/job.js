@@ -1,5 +1,6 @@
 // One job, by its id: its state, or how it ended and its result.
 
+import { activityBadges, activityInBrief } from "../activity.js";
 import { href } from "../address.js";
 import { get, send } from "../api.js";
 import { Body, preview } from "../body.js";
@@ -62,7 +63,7 @@ export function jobView({ name = "", job: id = "", flow, step: stepName }, signa
           h("a", { href: href("queues") }, "Queues"), " / ", queueLink(name), " / ",
           h("a", { href: href("queue", { name, tab: "jobs" }) }, "Jobs"),
         ],
-        badges: known && stateBadge(known.state),
+        badges: known && [stateBadge(known.state), step && activityBadges(step)],
         actions: [
           queued && [messageIn(name, "Show the message"), change("Abort", abort, "danger")],
           where && messageIn(where, "Show the dead letter"),
@@ -81,6 +82,7 @@ function outcome(job, result, isStep) {
   const error = (title, ...content) => panel(title, h("ol.history", null, h("li", null, content)));
   const note = (...words) => panel("Result", h("p.note", null, quiet(words)));
   const pre = (words) => words && h("pre", null, visibleLines(words));
+  const failure = lastError(job.activity ?? job);
   if (job.result_dropped) return note("The step is done. Its result was dropped, since the results of the flow had reached their limit.");
   if (isStep && job.state === "waiting") return note("The step waits for other steps, so its job is not in the queue yet.");
   switch (job.state) {
@@ -89,7 +91,7 @@ function outcome(job, result, isStep) {
     case "cancelled": return note("The job was cancelled or aborted", job.note ? [": ", text(job.note)] : ".");
     case "skipped": return note("The callback did not run, since not all steps have succeeded.");
     default: return [
-      progressPanel(job), lastError(job) && error("Last error", pre(lastError(job))), note("The job has not finished yet."),
+      progressPanel(job), failure && error("Last error", pre(failure)), note("The job has not finished yet."),
     ];
   }
 }
@@ -113,8 +115,9 @@ function details(job) {
   ];
 }
 
-function stepDetails({ kind, queue, message_id, after, added_by }) {
+function stepDetails({ kind, queue, message_id, after, added_by, activity }) {
   return [
+    ["Now", activityInBrief({ activity })],
     ["Kind", kind && text(kind)],
     ["Queue", queue ? queueLink(queue) : "deleted"],
     ["Job ID", text(message_id)],

@@ -9,6 +9,7 @@ import { bytes, duration, lastError, limit, moment, number, plural, reason, retr
 import { askToAbort } from "../forms.js";
 import { findImpactOn, impactWarning } from "../impact.js";
 import { perform } from "../notices.js";
+import { orphansAmong, orphanWarning } from "../orphans.js";
 import { change, exchangeLink, facts, heading, kindLink, panel, queueLink, quiet, shardLink } from "../parts.js";
 import { session } from "../session.js";
 import { flowLink } from "../states.js";
@@ -38,11 +39,23 @@ export function messageView({ name = "", ref = "" }, signal) {
     }
   }
 
-  const replay = () => perform(async () => {
-    await send("POST", `${path}/replay`, { name });
+  // The broker checks too, since the flow may have ended after the message was read.
+  async function sendReplay(skip_orphans) {
+    const { orphans } = await send("POST", `${path}/replay`, { name, skip_orphans });
+    if (orphans) return "The message was not replayed, since its flow has just stopped waiting for it.";
     go("queue", { name });
     return ["Replayed ", text(message.message_id), " to ", queueLink(message.deaths[0].queue), "."];
+  }
+
+  const askToReplayOrphan = () => ask({
+    title: ["Replay ", text(message.message_id), "?"],
+    content: orphanWarning(orphansAmong([message])),
+    confirm: "Replay as a plain job",
+    danger: true,
+    run: () => sendReplay(false),
   });
+
+  const replay = () => (message.orphan ? askToReplayOrphan() : perform(() => sendReplay(true)));
 
   const promote = () => perform(async () => {
     await send("POST", `${path}/promote`, { name });

@@ -8,6 +8,7 @@ import { exportMessages } from "../export.js";
 import { bytes, lastError, number, plural, reason, relative, text } from "../format.js";
 import { askToPublish } from "../forms.js";
 import { attempt } from "../notices.js";
+import { orphanBadge } from "../orphans.js";
 import {
   badge, change, count, cursorPager, empty, goString, kindLink, options, outdated, pageSize, panel, progress, quiet, shardLink, submitted,
   table, tabs,
@@ -33,8 +34,10 @@ function ageChoices(any, words, chosen) {
   return [["", any], ...[...spans, ...other].map(([ms, span]) => [String(ms), [words, " ", span]])];
 }
 
-export const stateBadges = ({ state, waiting }) =>
-  [badge(state, states[state]?.tone), waiting && [" ", badge(waiting, waiting === "retrying" && "warning")]];
+export const stateBadges = ({ state, waiting, orphan }) => [
+  badge(state, states[state]?.tone), waiting && [" ", badge(waiting, waiting === "retrying" && "warning")],
+  orphan && [" ", orphanBadge(orphan)],
+];
 
 export function messageList(params, signal) {
   const { name, after } = params;
@@ -47,7 +50,8 @@ export function messageList(params, signal) {
   const ticks = new Ticks(name);
 
   async function load({ queue }) {
-    if (page.result?.messages.some((m) => m.state === "unacked")) page.expire(); // progress changes no figure of the queue
+    // Neither progress nor the end of a dead letter's flow changes a figure of the queue.
+    if (page.result?.messages.some((m) => m.state === "unacked" || (m.flow && m.deaths))) page.expire();
     const version = JSON.stringify([queue.totals, queue.ready, queue.delayed, queue.dying, queue.bytes]);
     await Promise.all([page.update(version), (narrowed || queue.dead_letters > 0) && summary.update(version)]);
   }

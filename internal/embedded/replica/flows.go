@@ -167,6 +167,7 @@ func (f *Flows) List(ctx context.Context, q backend.FlowsQuery) (backend.FlowsPa
 
 func (f *Flows) list(ctx context.Context, q backend.FlowsQuery) (page backend.FlowsPage, _ error) {
 	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) {
+		page.NeverAny = !parking.HadFlows()
 		var all []model.FlowStatus
 		all, page.Next = parking.Flows(q.Before, q.States, f.state.NowLocked())
 		for _, flow := range all {
