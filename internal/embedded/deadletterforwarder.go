@@ -62,7 +62,7 @@ type move struct {
 	message     model.Message
 	body        *model.Compressed // the body as stored in the log; nil: not compressed
 	deaths      []model.Death
-	progress    string // encoded
+	carried     model.Carried
 	generatedID model.MessageID
 	targets     []model.QueueID
 	parkReason  string // ReasonUnroutable or ReasonCycle if it is parked despite a DeadLetter; otherwise empty
@@ -71,7 +71,7 @@ type move struct {
 func (m *move) AppendTo(dst []byte) []byte {
 	dst = model.AppendMove(dst, m.forwarder.broker.Now(), m.task.Queue, m.task.Seq)
 	dst = model.AppendTargets(dst, m.targets)
-	return model.AppendResumed(dst, &m.message, m.body, m.generatedID, m.deaths, m.progress)
+	return model.AppendResumed(dst, &m.message, m.body, m.generatedID, m.deaths, m.carried)
 }
 
 func (m *move) Durable() bool { return true }
@@ -146,7 +146,7 @@ func (m *move) transfer() error {
 		}
 		a, err := m.source.Transfers.Send(m.forwarder.Ctx, model.DeadLetterTransfer(m.task.Queue, m.task.Seq), target, id,
 			func(dst []byte) []byte {
-				return model.AppendResumed(dst, &m.message, m.body, m.generatedID, m.deaths, m.progress)
+				return model.AppendResumed(dst, &m.message, m.body, m.generatedID, m.deaths, m.carried)
 			})
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrQueueGone
@@ -311,7 +311,7 @@ func (f *forwarder) forward(task *forwardTask) {
 			"queue", def.Name, "msg", task.Seq, "err", err)
 		return
 	}
-	m.progress = m.source.Transfers.DyingProgress(task.Queue, task.Seq)
+	m.carried = m.source.Transfers.Carried(task.Queue, task.Seq)
 	m.from = def
 	behind := f.broker.Replicas.Behind() // before Routes.Load, since it says nothing about an earlier topology
 	t = f.broker.Routes.Load()

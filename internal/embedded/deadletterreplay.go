@@ -18,11 +18,11 @@ import (
 // replayMove is the move of one dead letter back to the queue where it died.
 type replayMove struct {
 	backend.Revision
-	broker   *Broker
-	source   *replica.Replica
-	call     *commandlog.PendingCall // not nil while the answer is outstanding
-	progress string                  // encoded
-	outcome  *backend.ReplayOutcome
+	broker  *Broker
+	source  *replica.Replica
+	call    *commandlog.PendingCall // not nil while the answer is outstanding
+	carried model.Carried
+	outcome *backend.ReplayOutcome
 }
 
 // Replay proposes all moves before it waits for the first, so that they share an fsync.
@@ -67,7 +67,11 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 	if err != nil && !errors.Is(err, engine.ErrNotFound) && !errors.Is(err, engine.ErrQueueGone) { // the command gets those errors too
 		return err
 	}
-	m.progress = now.Progress
+	if _, suspended := now.Journal.Pending(); suspended { // it was replayed before, and is being worked on
+		m.outcome.Skipped = true
+		return nil
+	}
+	m.carried = model.Carried{Progress: now.Progress, Journal: now.Journal}
 	body := there.Log.Compress(m.Message.Body)
 	defer payload.Release(body)
 	if m.source != there {
@@ -86,7 +90,7 @@ func (m *replayMove) appendMessage(dst []byte, body *model.Compressed) []byte {
 	before.Exchange = m.Deaths[0].Exchange
 	before.RoutingKey = m.Deaths[0].RoutingKey
 	before.DeliverAt = time.Time{}
-	return model.AppendResumed(dst, &before, body, model.MessageID{}, m.Deaths, m.progress)
+	return model.AppendResumed(dst, &before, body, model.MessageID{}, m.Deaths, m.carried)
 }
 
 // wait returns when no answer is outstanding.

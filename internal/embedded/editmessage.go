@@ -68,6 +68,8 @@ func changeError(a engine.Answer) error {
 		return backend.ErrNotWaiting
 	case machine.AnswerFull:
 		return backend.ErrQueueFull
+	case machine.AnswerError:
+		return machine.DecodeError(a.Data)
 	}
 	return nil
 }

@@ -23,6 +23,7 @@ const (
 	AnswerHeld              // the queue cannot deliver now: it is paused, at a limit, or has an exclusive consumer
 	AnswerFull              // some queues refused the message; Data says which, see DecodeRefused
 	AnswerLater             // the queue has work left before it can deliver, or is sealed: try again
+	AnswerConflict          // the job has that signal with another value
 	AnswerNumber     uint64 = 1 << 32
 )
 

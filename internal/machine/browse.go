@@ -90,7 +90,10 @@ func (q *Queue) item(p model.Position, e Entry) model.Item {
 	if number := q.number(e); number != e.Seq {
 		p.OriginalSeq = number
 	}
-	return model.Item{Position: p, Entry: e.Public(), Progress: q.extraOf(&e).progress, Shard: q.Def.ShardName(), Error: q.lastError(&e)}
+	return model.Item{
+		Position: p, Entry: e.Public(), Progress: q.extraOf(&e).progress, Journal: q.journalOf(&e).Journal, Shard: q.Def.ShardName(),
+		Error: q.lastError(&e),
+	}
 }
 
 // Messages yields all messages of q, in the order of Browse.

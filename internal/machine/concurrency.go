@@ -15,4 +15,6 @@ func (q *Queue) freeGroup(e *Entry) {
 }
 
 // backoffHoldsGroup reports whether e, which is delayed, counts against its message group if it has one.
-func (q *Queue) backoffHoldsGroup(e *Entry) bool { return e.Deliveries > 0 && !q.extraOf(e).freed }
+func (q *Queue) backoffHoldsGroup(e *Entry) bool {
+	return e.Deliveries > 0 && !q.extraOf(e).freed && !q.isSuspended(e)
+}

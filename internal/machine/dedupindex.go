@@ -156,7 +156,7 @@ func (x *idIndex) due(window time.Duration) model.Instant {
 }
 
 // stillCounts reports whether a message with a remembered id is a duplicate now. For UntilStarted, a message that was requeued without a
-// failure or a checkpoint has not started, because it will run from the beginning.
+// failure, a checkpoint or a step has not started, because it will run from the beginning.
 func (q *Queue) stillCounts(id idEntry) bool {
 	if id.until != 0 && id.until <= q.now {
 		return false
@@ -165,7 +165,7 @@ func (q *Queue) stillCounts(id idEntry) bool {
 		return true
 	}
 	_, e, waits := q.waitingMessage(id)
-	return waits && e.Failures == 0 && q.extraOf(&e).progress == ""
+	return waits && e.Failures == 0 && q.extraOf(&e).progress == "" && !q.started(&e)
 }
 
 // handleDuplicate reports whether the message at ref is a duplicate, and if so applies OnDuplicate. r is behind the attributes a. kept is
@@ -190,6 +190,7 @@ func (q *Queue) handleDuplicate(
 	at, e, waits := q.waitingMessage(id)
 	switch {
 	case !waits:
+	case q.Def.Dedup.OnDuplicate.Replaces() && q.started(&e): // its finished steps belong to its present content
 	case q.Def.Dedup.OnDuplicate.Replaces():
 		if x := q.extraOf(&e); x.label != "" {
 			x.label = labelOf(a, r)

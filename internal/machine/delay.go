@@ -25,6 +25,7 @@ func (q *Queue) delay(e Entry, at model.Instant) {
 	makeTree(&q.delayed, newDelayed)
 	btree.ReplaceOrInsert(q.delayed, delayed{at, e})
 	q.delayedBytes += int64(e.Size)
+	q.countSuspended(&e, 1)
 	q.noteDelay(&e, at)
 	if e.Deliveries > 0 {
 		makeTree(&q.backoffs, newBackoffs)
@@ -35,6 +36,7 @@ func (q *Queue) delay(e Entry, at model.Instant) {
 // removedFromDelayed updates the totals and the index after d was removed from the delayed messages.
 func (q *Queue) removedFromDelayed(d *delayed) {
 	q.delayedBytes -= int64(d.Size)
+	q.countSuspended(&d.Entry, -1)
 	if d.Deliveries > 0 {
 		btree.Delete(q.backoffs, backoffEntry{seq: d.Seq})
 	}
@@ -75,6 +77,10 @@ func (q *Queue) endDelays() {
 		btree.DeleteMin(q.delayed)
 		q.work++
 		q.removedFromDelayed(&d)
-		q.endDelay(q.toTail(d.Entry))
+		if q.isSuspended(&d.Entry) {
+			q.resume(d.Entry, "")
+		} else {
+			q.endDelay(q.toTail(d.Entry))
+		}
 	}
 }

@@ -164,6 +164,12 @@
 //   - lasterror.go, progress.go: the error of a message's latest failed delivery; the progress that a handler saves
 //   - deadletter.go, deadletterroute.go: dead letters until they are forwarded; the queues that get them
 //
+// Durable jobs:
+//
+//   - journal.go: the journals of a queue; what differs for a job that has started or is suspended
+//   - journalcommands.go: recording a step, suspending, and signals
+//   - journalsnapshot.go, journalrepair.go: journals in a snapshot, and their invariants; steps in a log with gaps
+//
 // Flows, whose state is in package flowgraph:
 //
 //   - flowcommand.go: the commands that add steps and cancel flows

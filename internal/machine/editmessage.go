@@ -43,6 +43,8 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		out = q.replayed(e, out)
 	case !waits:
 		res.Answer.Code = AnswerNotWaiting
+	case c.What == model.ChangePromote && q.isSuspended(&e):
+		res.Answer = q.promoteSuspended(p, &e)
 	case c.What == model.ChangePromote:
 		q.promote(p)
 	case c.What == model.ChangePriority:
@@ -54,6 +56,8 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	case c.What == model.ChangeEdit:
 		res.Kept = 1
 		out = q.edit(p, ref, 0, plain, out)
+	case c.What == model.ChangeReplay && !q.carriesJournal(&e, *r):
+		res.Answer.Code = AnswerStale
 	case c.What == model.ChangeReplay:
 		res, out = m.replay(q, p, ref, size, r, out)
 	}

@@ -116,6 +116,7 @@ func (q *Queue) enqueue(ref engine.Ref, size uint32, a *model.Attributes) {
 	q.remember(&e, a)
 	if a.Flags&model.FlagJob != 0 {
 		q.takeExtra(&e, a)
+		q.takeJournal(&e, a)
 	}
 	x := optional{seq: e.Seq, ttl: a.TTL, group: q.groupName(a.Group)}
 	if a.ReadyAt > q.now {

@@ -75,7 +75,11 @@ func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Ef
 			m.arm(q)
 			return out
 		}
-		e := q.victim()
+		p, ok := q.victim()
+		if !ok {
+			break
+		}
+		e := q.takeOut(p)
 		if q.number(e) >= first {
 			left--
 		}
@@ -105,15 +109,12 @@ func (q *Queue) evictLater(first uint64) {
 func (q *Queue) evictMore(out []Effect) []Effect {
 	v := &q.eviction
 	for n := 0; n < evictStep && v.levels > 0; n++ {
-		more := q.mustEvict()
-		if more && q.ready.Len() > 0 {
-			more = int(q.ready.Lowest().Level) < v.levels
-		} else if more {
-			last, _ := btree.Max(q.delayed)
-			more = v.from != 0 && last.at >= v.from
+		var p model.Position
+		if q.mustEvict() {
+			p, _ = q.victim()
 		}
-		if more {
-			out = q.evicted(q.victim(), out)
+		if p.State == model.StateReady && int(p.Level) < v.levels || p.State == model.StateDelayed && v.from != 0 && p.At >= v.from {
+			out = q.evicted(q.takeOut(p), out)
 		} else {
 			v.levels = 0
 			v.from = 0
@@ -140,14 +141,49 @@ func (q *Queue) evicted(e Entry, out []Effect) []Effect {
 	return q.deadLetter(e, model.DeadLength, "", out)
 }
 
-// victim removes and returns the message to evict: the oldest ready message of the lowest level. If no message is ready, it is the delayed
-// message that is due last, whatever its level, because that would be served last.
-func (q *Queue) victim() Entry {
+// victimScan is how many ready messages, and how many delayed ones, victim looks at.
+const victimScan = 64
+
+// victim returns the position of the message to evict: the oldest ready message of the lowest level. If no message is ready, it is the
+// delayed message that is due last, whatever its level, because that would be served last.
+//
+// Durable jobs that have started are skipped. There may be millions, so after victimScan of them the newest message is taken. The result is
+// false if that finds none either.
+func (q *Queue) victim() (model.Position, bool) {
 	if q.ready.Len() > 0 {
-		e := q.ready.Lowest()
-		return q.takeOut(model.Position{State: model.StateReady, Level: e.Level, Seq: e.Seq})
+		if e := q.ready.Lowest(); !q.started(&e) {
+			return model.Position{State: model.StateReady, Level: e.Level, Seq: e.Seq}, true
+		}
 	}
-	d, _ := btree.DeleteMax(q.delayed)
-	q.removedFromDelayed(&d)
-	return d.Entry
+	var found model.Position
+	left := victimScan
+	consider := func(p model.Position, e *Entry) (more bool) {
+		if !q.started(e) {
+			found = p
+		}
+		left--
+		return found.State == 0 && left > 0
+	}
+	for level := 0; level < q.ready.Levels() && found.State == 0 && left > 0; level++ {
+		if q.ready.LenAt(level) == 0 {
+			continue
+		}
+		q.ready.From(level, 0, func(e Entry) bool {
+			return consider(model.Position{State: model.StateReady, Level: e.Level, Seq: e.Seq}, &e)
+		})
+	}
+	if found.State == 0 && btree.Len(q.delayed) > 0 {
+		left = victimScan
+		last, _ := btree.Max(q.delayed)
+		btree.DescendLessOrEqual(q.delayed, last, func(d delayed) bool {
+			return consider(model.Position{State: model.StateDelayed, At: d.at, Seq: d.Seq}, &d.Entry)
+		})
+	}
+	// One command adds at most MaxParts messages.
+	for seq := q.NextSeq - 1; found.State == 0 && seq > 0 && q.NextSeq-seq <= model.MaxParts; seq-- {
+		if p, e, ok := q.searchIndexed(seq); ok && p.State != model.StateDying {
+			consider(p, &e)
+		}
+	}
+	return found, found.State != 0
 }

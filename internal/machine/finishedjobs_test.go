@@ -141,8 +141,8 @@ func TestProgressOfADelivery(t *testing.T) {
 	require.Equal(t, AnswerStale, s.apply(save.AppendTo(nil, s.now)).Answer.Code)
 	_, delivered := s.q.UnackedProgress(c.Consumer, c.Tag, c.Slot)
 	require.False(t, delivered)
-	require.Equal(t, want, model.DecodeProgress(s.q.DyingProgress(1)))
-	require.Empty(t, s.q.DyingProgress(2))
+	require.Equal(t, want, model.DecodeProgress(s.q.Carried(1).Progress))
+	require.Empty(t, s.q.Carried(2))
 }
 
 func TestGroupRateIsRefunded(t *testing.T) {

@@ -35,6 +35,7 @@ type interpreter struct {
 	deliveries []model.Settle
 	dying      []Effect
 	out        []Effect
+	durable    bool // it also makes the commands of durable jobs
 }
 
 func (p *interpreter) byte() int {
@@ -98,6 +99,9 @@ func (p *interpreter) command() []byte {
 	p.now += model.Instant(p.byte()) * model.Instant(50*time.Millisecond)
 	if kind >= 240 {
 		p.now -= model.Instant(time.Second) // a clock that lags
+	}
+	if p.durable && kind%7 < 3 {
+		return p.journalCommand()
 	}
 	switch kind % 25 {
 	case 0, 1, 2, 3:
@@ -290,6 +294,11 @@ func (p *interpreter) run(t require.TestingT) (log [][]byte) {
 		}
 		apply(AppendDeclare(nil, p.now, 0, topology.Limits{}, []model.Declaration{q}))
 	}
+	if p.durable {
+		for _, cmd := range p.durableQueue() {
+			apply(cmd)
+		}
+	}
 	for len(p.in) > 0 && len(log) < fuzzLimit {
 		apply(p.command())
 	}
@@ -312,7 +321,7 @@ func fuzzSeeds(f *testing.F) {
 func FuzzMachine(f *testing.F) {
 	fuzzSeeds(f)
 	f.Fuzz(func(t *testing.T, in []byte) {
-		p := &interpreter{in: in}
+		p := &interpreter{in: in, durable: len(in)%4 >= 2}
 		log := p.run(t)
 		// The state is what a snapshot says and what the log gives once more, and refers to what is held.
 		want := p.m.AppendTo(nil)
@@ -338,7 +347,7 @@ func FuzzSnapshot(f *testing.F) {
 		for i := range b {
 			b[i] = byte(rng.Uint32())
 		}
-		p := &interpreter{in: b}
+		p := &interpreter{in: b, durable: n >= 3}
 		p.run(f)
 		f.Add(p.m.AppendTo(nil))
 	}
@@ -383,6 +392,9 @@ func FuzzCommandDecode(f *testing.F) {
 	f.Add(Attach{1, 2, 3, -4, false}.AppendTo(nil, 4))
 	f.Add(model.Settle{Queue: 1, Consumer: 2, Tag: 3, Slot: 4, Kind: model.SettleNack, Pause: -1, Note: "note", Key: model.IDKey{},
 		Result: ""}.AppendTo(nil, 5))
+	f.Add(Record{1, 2, 3, 4, model.JournalWrite{Kind: model.EntryStep, Name: "step", Value: "5"}}.AppendTo(nil, 6))
+	f.Add(Signal{1, model.KeyOf([]byte("id")), "signal", "2"}.AppendTo(nil, 3))
+	f.Add(AppendDurableQueue(nil, 1, model.ParkingID))
 	f.Add(AppendRecalls(nil, 5, []Recall{{1, 2, 3, 4}, {2, 3, 4, 5}}))
 	f.Add(AppendAcks(nil, 5, 1, 2, AppendAck(AppendAck(nil, 7, 0, 1), 5, 7, 0), 16))
 	f.Add(model.Change{Queue: 1, Position: model.Position{Seq: 2, OriginalSeq: 1, At: 3, Slot: 4, State: model.StateDelayed, Level: 5},
@@ -399,6 +411,8 @@ func FuzzCommandDecode(f *testing.F) {
 			func(r *wire.Reader) []byte { return AppendRecalls(nil, 0, decodeRecalls(r))[model.CommandHeader:] },
 			func(r *wire.Reader) []byte { return model.DecodeChange(r).AppendTo(nil, 0)[model.CommandHeader:] },
 			func(r *wire.Reader) []byte { return model.AppendDeclarations(nil, model.DecodeDeclarations(r)) },
+			func(r *wire.Reader) []byte { return decodeRecord(r).AppendTo(nil, 0)[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return decodeSignal(r).AppendTo(nil, 0)[model.CommandHeader:] },
 			func(r *wire.Reader) []byte { decodeLimits(r); return nil },
 		} {
 			r := wire.NewReader(in)

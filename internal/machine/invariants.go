@@ -252,14 +252,16 @@ func (q *Queue) check(updated bool) {
 	optionals, errors, extras := 0, 0, 0
 	alive := make(map[uint64]bool)
 	fresh, freshBytes := int64(0), int64(0)
+	var withJournal journalTally
 	once := func(e Entry, dead bool) {
+		withJournal.add(q, &e)
 		alive[q.number(e)] = !dead
 		errors += int(bit(q.lastError(&e) != ""))
 		extras += int(bit(!q.extraOf(&e).isEmpty()))
 		if e.HasOptional {
 			optionals++
 		}
-		if e.Deliveries == 0 && !dead {
+		if e.Deliveries == 0 && !dead && !q.started(&e) {
 			fresh++
 			freshBytes += int64(e.Size)
 		}
@@ -293,6 +295,7 @@ func (q *Queue) check(updated bool) {
 	q.checkIDs(alive)
 	q.checkErrors(errors)
 	q.checkExtras(extras)
+	q.checkJournals(withJournal)
 	q.checkBuckets()
 	invariant.Check(updated || q.Def.Concurrency == 0 || q.ledger.n <= q.Def.Concurrency, "queue 2: %d unacked in all", q.ledger.n)
 	q.checkHolds()

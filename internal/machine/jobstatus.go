@@ -270,14 +270,21 @@ func (q *Queue) statusOfOutcome(o *outcome) model.Status {
 	}
 }
 
-func (q *Queue) statusOf(t tracked) model.Status {
+// locateTracked returns the message of t, and its position.
+func (q *Queue) locateTracked(t tracked) (model.Position, Entry) {
 	delivered := model.Position{Seq: q.seqOf(t.number), State: model.StateUnacked, Slot: t.slot}
 	if delivered.Seq != t.number {
 		delivered.OriginalSeq = t.number
 	}
 	p, e, _ := q.Locate(delivered)
+	return p, e
+}
+
+func (q *Queue) statusOf(t tracked) model.Status {
+	p, e := q.locateTracked(t)
 	s := model.Status{Position: p, Attempts: e.Failures, Arrived: e.Arrived, Error: q.lastError(&e)}
 	s.Progress = q.extraOf(&e).progress
+	s.Journal = q.journalOf(&e).Journal
 	s.Shard = q.Def.ShardName()
 	switch p.State {
 	case model.StateReady:

@@ -123,6 +123,7 @@ func (m *Machine) add(q *Queue) {
 	q.senders = &m.senders
 	q.sawAMQP = &m.sawAMQP
 	q.agenda = &m.agenda
+	q.clock = &m.Clock
 	if q.flows != nil { // the queue comes from another machine
 		q.flowsListed = false
 		q.listFlows()

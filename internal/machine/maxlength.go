@@ -11,10 +11,11 @@ import (
 // This file decides what a queue accepts at its length limits. blockedpublish.go has the publishes that wait, and evict.go makes room.
 
 // Length returns what counts against the length limits: the ready, delayed and dying messages. In a queue that evicts, dying messages do
-// not count, because an eviction would otherwise make no room.
+// not count, because an eviction would otherwise make no room. Suspended jobs have begun, and count no more than unacked messages do.
 func (q *Queue) Length() (messages, bytes int64) {
-	messages = int64(q.ready.Len() + btree.Len(q.delayed))
-	bytes = q.ready.Bytes() + q.delayedBytes
+	suspended, suspendedBytes := q.suspendedTotals()
+	messages = int64(q.ready.Len() + btree.Len(q.delayed) - suspended)
+	bytes = q.ready.Bytes() + q.delayedBytes - suspendedBytes
 	if !q.Def.Evicts() {
 		messages += int64(btree.Len(q.dying))
 		bytes += q.dyingBytes

@@ -17,7 +17,8 @@ type expiring struct {
 func byExpiry(a, b expiring) bool { return a.at < b.at || a.at == b.at && a.seq < b.seq }
 
 // Only ready messages expire. Messages that have their own TTL or were requeued are listed in Queue.expiring, by time of expiry. All others
-// have the TTL of the queue, so within each level they expire in order of arrival, and it is enough to look at the first of each level.
+// have the TTL of the queue, so within each level they expire in order of arrival, and it is enough to look at the first of each level. A
+// durable job that has started never expires, so it is kept with the requeued messages, and out of that order.
 
 // noWait reports whether e has the TTL NoWait, of its own or from its queue.
 func (q *Queue) noWait(e Entry) bool {
@@ -40,7 +41,7 @@ func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
 		}
 	}
 	switch {
-	case ttl == 0:
+	case ttl == 0 || q.started(&e):
 		return 0
 	case ttl > 0:
 		return start + model.Instant(ttl)
@@ -52,7 +53,7 @@ func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
 
 // pushReady makes a message that has just arrived ready.
 func (q *Queue) pushReady(e *Entry) {
-	if e.HasOptional || q.Def.TTL == model.NoWait {
+	if e.HasOptional || q.Def.TTL == model.NoWait || q.started(e) {
 		q.insertReady(*e)
 		return
 	}

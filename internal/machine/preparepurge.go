@@ -33,7 +33,7 @@ func (q *Queue) preparePurge() *preparation {
 type survivors struct {
 	q       *Queue
 	slot    model.SlotID // the walk has passed the slots below this one
-	kept    Queue        // optional attributes, last errors, extras, and ids if they last until their messages are done
+	kept    Queue        // optional attributes, last errors, extras, journals, and ids if they last until their messages are done
 	present present      // the index by id, if the queue has a StatusMemory
 	groups  *groups
 	numbers map[uint64]bool // of the unacked messages, if ids are kept; for lookup only
@@ -93,10 +93,25 @@ func (k *survivors) keep(e Entry) {
 		k.kept.putError(lastError{k.q.number(e), text})
 	}
 	k.kept.setExtra(k.q.extraOf(&e))
+	k.keepJournal(&e)
 	if s := k.q.status; s != nil {
 		if t, ok := btree.Get(s.messages, tracked{number: k.q.number(e)}); ok {
 			k.present.add(t)
 		}
+	}
+}
+
+func (k *survivors) keepJournal(e *Entry) {
+	if j := k.q.journalOf(e); j.Journal != "" {
+		k.kept.setJournal(j)
+	}
+}
+
+// refresh follows a change of the journal of e, which is kept.
+func (k *survivors) refresh(e *Entry) {
+	k.keepJournal(e)
+	if e.Failures == 0 && k.kept.lastErrors != nil {
+		btree.Delete(k.kept.lastErrors, lastError{number: k.q.number(*e)})
 	}
 }
 
@@ -105,6 +120,7 @@ func (k *survivors) drop(e Entry) {
 		k.present.remove(k.q.number(e))
 	}
 	k.kept.setExtra(extra{number: k.q.number(e)})
+	k.kept.dropJournal(&e)
 	k.kept.forgetError(&e)
 	k.kept.dropOptional(e)
 }
@@ -149,6 +165,9 @@ func (k *survivors) swap() {
 	q.timed = k.kept.timed
 	q.lastErrors = k.kept.lastErrors
 	q.extras = k.kept.extras
+	if s := q.journals; s != nil {
+		*s = journals{all: k.kept.makeJournals().all, durable: s.durable, latest: s.latest}
+	}
 	for h := range q.holds.all {
 		k.countIn(q.groups.byName[h.group], 1)
 	}

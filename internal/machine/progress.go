@@ -63,10 +63,15 @@ func (q *Queue) UnackedProgress(id model.ConsumerID, tag uint64, slot model.Slot
 	return q.extraOf(&q.ledger.slots[s].Entry).progress, true
 }
 
-// DyingProgress returns the encoded progress of the dying message with a seq.
-func (q *Queue) DyingProgress(seq uint64) string {
-	if d, ok := q.dyingMessage(seq); ok {
-		return q.extraOf(&d.Entry).progress
+// Carried returns what the dead letter of the dying message with a seq takes along.
+func (q *Queue) Carried(seq uint64) model.Carried {
+	d, ok := q.dyingMessage(seq)
+	if !ok {
+		return model.Carried{}
 	}
-	return ""
+	j := q.journalOf(&d.Entry)
+	if q.RunsDurableJobs() && d.Deliveries > 0 {
+		j = q.journalOrNew(&d.Entry)
+	}
+	return model.Carried{Progress: q.extraOf(&d.Entry).progress, Journal: j.Journal}
 }

@@ -25,7 +25,7 @@ import (
 //  10. If ids last until their messages are done, each belongs to a message that is ready, unacked or delayed.
 //  11. If Dedup.FindsMessages, the id of each delayed message says when that message becomes ready.
 //  12. The backlog of messages that were never delivered is within the length limits. The exceptions are a dead letter that alone is too
-//     large, duplicates that have replaced smaller messages, and limits that were changed.
+//     large, durable jobs that have started, duplicates that have replaced smaller messages, and limits that were changed.
 //  13. No turn of a blocked publish has ended that was not given out.
 //  14. With SingleActiveConsumer, the active consumer is subscribed and has an epoch, and no other subscribed consumer has unacked messages
 //     or is eligible. There is an active consumer whenever there is a candidate. Without the setting, singleActive is the zero value.
@@ -45,6 +45,7 @@ type Queue struct {
 	senders *senders  // of its machine
 	sawAMQP *amqpFlag // likewise
 	agenda  *agenda   // likewise
+	clock   *Clock    // likewise
 	NextSeq uint64    // of the next message that arrives; the first is 1
 	// Revision is the number of the last update that the metadata group has passed on to this queue.
 	Revision uint64
@@ -73,6 +74,7 @@ type Queue struct {
 	lastErrors               *btree.Tree[lastError] // nil until a message has one
 	flows                    *flowgraph.State       // nil until the queue takes part in a flow
 	extras                   *btree.Tree[extra]     // nil until a message has one
+	journals                 *journals              // nil until the queue has a durable job
 	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none
 	timer                    model.Instant          // when a tick next visits this queue; 0: not set
 	blocked                  blockedPublishes
@@ -112,6 +114,7 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 	if q.flows != nil {
 		q.endStep(&e, flowgraph.EventCancelled, "") // does nothing if an ack or a death has ended the step
 	}
+	q.dropJournal(&e)
 	q.forgetError(&e)
 	q.dropOptional(e)
 	out = append(out, Effect{})

@@ -11,8 +11,9 @@ import (
 
 // Stats returns what q holds now. The totals are in Count.
 func (q *Queue) Stats() model.Stats {
+	suspended, _ := q.suspendedTotals()
 	return model.Stats{
-		Ready: q.ready.Len(), Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Dying: btree.Len(q.dying),
+		Ready: q.ready.Len(), Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Suspended: suspended, Dying: btree.Len(q.dying),
 		Bytes:     q.ready.Bytes() + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
 		Consumers: q.consumerCount(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
 	}

@@ -31,6 +31,8 @@ type Salvager struct {
 	known    model.QueueID            // queues with this id or a higher one were declared after the gap, so their ids are uncertain
 	certain  map[model.QueueID]uint64 // for each queue that existed at the gap, the first seq that is uncertain
 
+	jobs jobIndex // for the steps of durable jobs behind the gap
+
 	applied uint64   // the sequence number of the last command
 	later   *Machine // the topology of the newest checkpoint, if only that part of it can be read
 	since   uint64   // the sequence number of the first command after that checkpoint
@@ -154,12 +156,21 @@ func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (
 			}
 			return 0, out
 		}
+		if kind == model.CmdRecord {
+			c := decodeRecord(&r)
+			mustDecode(kind, r.Done())
+			var salvaged bool
+			salvaged, out = s.salvageRecord(&c, out)
+			if salvaged {
+				return 0, out
+			}
+		}
 		if !s.applies(kind, r) || s.applied < s.since && kind.ChangesTopology() {
 			return 0, out
 		}
 	}
 	res, out := s.M.Apply(ref, cmd, out)
-	if s.afterGap && res.Answer.Code == AnswerStale {
+	if s.afterGap && res.Answer.Code == AnswerStale && kind != model.CmdSignal {
 		s.Redelivered++
 	}
 	if s.afterGap && kind.ChangesTopology() {

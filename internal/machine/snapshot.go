@@ -37,6 +37,7 @@ type View struct {
 	ruled     bool
 	sectioned bool
 	jobs      bool
+	durable   bool
 	head      []byte
 	queues    []queueView
 	tail      []byte
@@ -50,6 +51,7 @@ type queueView struct {
 	status    *statuses
 	errors    *btree.Tree[lastError]
 	jobs      jobsView
+	journals  *btree.Tree[journal]
 	groups    *btree.Tree[groupPosition]
 	order     []byte // what precedes the message groups, see groups.head
 	ready     backlog.View
@@ -62,7 +64,7 @@ type queueView struct {
 
 // View returns the state as it is now.
 func (m *Machine) View() *View {
-	v := &View{timed: m.timed(), ruled: m.hasRulesState(), sectioned: m.sectioned(), jobs: m.hasJobState()}
+	v := &View{timed: m.timed(), ruled: m.hasRulesState(), sectioned: m.sectioned(), jobs: m.hasJobState(), durable: m.hasDurableState()}
 	v.queues = make([]queueView, 0, len(m.Order))
 	v.head = []byte{snapshotVersion, byte(m.Role)}
 	v.head = wire.AppendVarint(v.head, int64(m.Now))
@@ -123,6 +125,7 @@ func (m *Machine) appendDeclared(dst []byte) []byte {
 
 func (q *Queue) view(ruled bool) queueView {
 	v := queueView{ready: q.ready.View(), status: q.status.view(), jobs: q.viewJobs(), sections: q.viewSections()}
+	v.journals = q.journals.view()
 	if ruled {
 		v.head = q.retained.appendTo(v.head)
 	}
@@ -240,6 +243,9 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		}
 		if v.jobs {
 			q.jobs.write(&buf, room)
+		}
+		if v.durable {
+			writeElements(q.journals, &buf, room)
 		}
 		buf = q.ready.Write(buf, q.moved, func(b []byte) ([]byte, bool) {
 			buf = b

@@ -136,7 +136,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	}
 	version, evicts, ruled := first&^snapshotAdded, first&snapshotEvicts != 0, first&snapshotRuled != 0
 	for i, q := range m.Order {
-		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, m.readsJobs, keep, source.readyOf(i))
+		q.decode(&r, m, version != snapshotVersion, ruled, keep, source.readyOf(i))
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
@@ -172,7 +172,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source backlog.View) {
+func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(engine.Ref), source backlog.View) {
 	if ruled {
 		q.decodeRetained(r)
 	}
@@ -183,23 +183,28 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 	q.consumers.deliveries = r.Uvarint()
 	q.decodeThrottle(r)
 	q.blocked = decodeBlockedPublishes(r)
-	q.decodeLifetime(r, own)
+	q.decodeLifetime(r, !m.Role.Declares())
 	q.decodeOptionals(r, timed)
 	restored := q.decodeGroups(r)
 	q.decodeIDs(r, ruled)
 	q.noteSeqs()
 	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
 	if q.status != nil {
-		q.status.decode(r, now)
+		q.status.decode(r, m.Now)
 		untaken = btree.Len(q.status.messages)
 	}
 	if ruled {
 		q.decodeErrors(r)
 	}
-	if jobs {
+	if m.readsJobs {
 		q.decodeJobs(r)
 	}
+	if m.readsDurable {
+		q.decodeJournals(r)
+	}
+	var withJournal journalTally
 	taken := func(e Entry) Entry {
+		withJournal.add(q, &e)
 		extras += int(bit(!q.extraOf(&e).isEmpty()))
 		errors += int(bit(q.lastError(&e) != ""))
 		if q.status != nil && btree.Has(q.status.messages, tracked{number: q.number(e)}) {
@@ -277,7 +282,8 @@ func (q *Queue) decode(r *wire.Reader, now model.Instant, own, timed, ruled, job
 		q.decodeHolds(r)
 	}
 	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.len() || untaken != 0 ||
-		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !q.restorePositions(restored) || !q.onlyActiveHolds() {
+		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) ||
+		!q.restorePositions(restored) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
 	for _, c := range q.consumers.all {

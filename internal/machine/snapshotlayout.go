@@ -126,6 +126,7 @@ func (m *Machine) readRules(r *wire.Reader) error {
 //	          status    with Settings.Status: see statuses.write
 //	          {errors   count, then by number: number, text}
 //	          jobs      see jobsView.write; only with jobsLayout
+//	          journals  count, then by number: number, journal, started; only with durableLayout
 //	          ready     count of levels, then by level: level, count, then by seq a chain, see appendDelta
 //	          delayed   count, then by time: at, entry
 //	          dying     count, then by seq: entry, at, reason, note

@@ -21,6 +21,7 @@ const firstDurableSection = 3
 var sections = []section{
 	{1, (*Queue).hasFlows, (*Queue).viewFlows, (*Machine).decodeFlows},
 	{2, (*Queue).hasWindows, (*Queue).viewWindows, (*Machine).decodeWindows},
+	{3, (*Queue).hasJournals, (*Queue).viewDurable, (*Machine).decodeDurable},
 }
 
 // sectionWriter is where the view of a section is written.

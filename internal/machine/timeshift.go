@@ -20,7 +20,10 @@ func (m *Machine) shift(by model.Instant) {
 		move(&w.used)
 	}
 	for _, q := range m.Order {
-		q.rewrite(func(e *Entry) { move(&e.Arrived) })
+		q.rewrite(func(e *Entry) {
+			q.pinOrigin(e)
+			move(&e.Arrived)
+		})
 		rewriteTree(&q.delayed, newDelayed, func(d *delayed) { move(&d.at) })
 		rewriteTree(&q.dying, newDying, func(d *dying) { move(&d.at) })
 		rewriteTree(&q.optionals, newOptionals, func(x *optional) { move(&x.start) })

@@ -27,6 +27,7 @@ var (
 	newOutcomes        = btree.Maker(func(a, b outcome) bool { return b.number < a.number }, outcomeTextBytes)
 	newListing         = btree.Maker(func(a, b listed) bool { return b.Compare(a.ListPosition) < 0 }, labelBytes)
 	newExtras          = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
+	newJournals        = btree.Maker(func(a, b journal) bool { return b.number < a.number }, journalBytes)
 	newBucketsByName   = btree.Maker(func(a, b groupBucket) bool { return b.name < a.name }, bucketNameBytes)
 	newBucketsByNext   = btree.Maker(func(a, b groupBucket) bool { return byNext(b, a) }, nil)
 	newExtended        = btree.Maker(func(a, b extension) bool { return byDeadline(b, a) }, nil)
@@ -56,6 +57,8 @@ func outcomeTextBytes(o outcome) int { return len(o.text) + len(o.where) }
 func labelBytes(l listed) int { return len(l.label) }
 
 func extraBytes(x extra) int { return len(x.retry) + len(x.progress) + len(x.label) }
+
+func journalBytes(j journal) int { return len(j.Journal) }
 
 func bucketNameBytes(b groupBucket) int { return len(b.name) }
 

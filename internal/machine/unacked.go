@@ -223,6 +223,13 @@ func (l *ledger) end(s model.SlotID) Entry {
 	return e
 }
 
+// changed must be called after a change of the journal of the delivery in s, which may also have removed its last error.
+func (l *ledger) changed(s model.SlotID) {
+	if k := l.survivors; k != nil && s < k.slot {
+		k.refresh(&l.slots[s].Entry)
+	}
+}
+
 // nextDeadline returns the slot of the delivery with the earliest deadline, or NoSlot.
 func (l *ledger) nextDeadline() model.SlotID {
 	first := l.oldest

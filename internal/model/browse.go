@@ -14,6 +14,7 @@ type Item struct {
 	Note     string
 	Error    string // of the latest failed delivery
 	Progress string // see Progress.Encode; "": none
+	Journal  Journal
 	Shard    string // see Settings.ShardName
 }
 

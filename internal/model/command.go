@@ -58,6 +58,10 @@ const (
 	CmdCancel   CommandKind = 41 // stop delivering to a consumer, which keeps its unacked messages
 
 	CmdLookahead CommandKind = 42 // set the prefetch of a consumer, and the window in which it takes messages that may wait
+
+	CmdRecord       CommandKind = 43 // write to the journal of a delivery, and perhaps suspend the job
+	CmdSignal       CommandKind = 44 // give a signal to a job
+	CmdDurableQueue CommandKind = 45 // tell a queue that it has durable jobs
 )
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

@@ -36,7 +36,7 @@ func Fingerprint(s *NewStep, m *Message) uint64 {
 	b = wire.AppendString(append(b, m.Priority), m.GroupID)
 	b = wire.AppendBool(b, m.OwnRetries())
 	if m.OwnRetries() {
-		b = appendJob(b, m, "")
+		b = appendJob(b, m, Carried{})
 	}
 	b = route.AppendHeaders(wire.AppendBytes(b, m.Properties), stableHeaders(m.Headers))
 	b = wire.AppendUvarint(b, uint64(len(m.Body)))

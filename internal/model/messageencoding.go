@@ -136,12 +136,18 @@ func AppendMessage(dst []byte, m *Message, made MessageID, deaths []Death) []byt
 
 // AppendCompressed is AppendMessage for a message whose body is in c. If c is nil, the body is in m.
 func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death) []byte {
-	return AppendResumed(dst, m, c, made, deaths, "")
+	return AppendResumed(dst, m, c, made, deaths, Carried{})
 }
 
-// AppendResumed is AppendCompressed for a message that carries its encoded Progress from one queue to another.
-func AppendResumed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, progress string) []byte {
-	return appendEncoded(dst, m, c, made, deaths, progress, m.EncodedHeaders())
+// Carried is the state of a job that moves with its message from one queue to another.
+type Carried struct {
+	Progress string  // see Progress.Encode
+	Journal  Journal // without a pending entry
+}
+
+// AppendResumed is AppendCompressed for a message that carries the state of its job.
+func AppendResumed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, job Carried) []byte {
+	return appendEncoded(dst, m, c, made, deaths, job, m.EncodedHeaders())
 }
 
 // EncodedHeaders returns the valid headers and the timeout of m as they are stored; nil if it has none.
@@ -154,12 +160,12 @@ func (m *Message) EncodedHeaders() []byte {
 
 // AppendStep is AppendCompressed for a message with an ID. It stores headers, a result of EncodedHeaders, in place of those of m.
 func AppendStep(dst []byte, m *Message, c *Compressed, headers []byte) []byte {
-	return appendEncoded(dst, m, c, MessageID{}, nil, "", headers)
+	return appendEncoded(dst, m, c, MessageID{}, nil, Carried{}, headers)
 }
 
-func appendEncoded(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, progress string, headers []byte) []byte {
+func appendEncoded(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, job Carried, headers []byte) []byte {
 	flags := uint64(0)
-	if m.OwnRetries() || progress != "" {
+	if m.OwnRetries() || job != (Carried{}) {
 		flags |= FlagJob
 	}
 	if c != nil {
@@ -219,7 +225,7 @@ func appendEncoded(dst []byte, m *Message, c *Compressed, made MessageID, deaths
 		dst = made.Stamp.AppendTo(dst)
 	}
 	if flags&FlagJob != 0 {
-		dst = appendJob(dst, m, progress)
+		dst = appendJob(dst, m, job)
 	}
 	if m.ID != "" {
 		dst = wire.AppendString(dst, m.ID)
@@ -250,14 +256,29 @@ func appendEncoded(dst []byte, m *Message, c *Compressed, made MessageID, deaths
 	return append(dst, m.Body...)
 }
 
-// appendJob appends the field that FlagJob announces: the retry policy and the progress, each with its length.
-func appendJob(dst []byte, m *Message, progress string) []byte {
-	return wire.AppendBytes(dst, wire.AppendString(wire.AppendBytes(nil, m.retryPolicy().appendTo(nil)), progress))
+// appendJob appends the field that FlagJob announces: the retry policy and the progress, each with its length, and then the journal.
+func appendJob(dst []byte, m *Message, job Carried) []byte {
+	field := wire.AppendString(wire.AppendBytes(nil, m.retryPolicy().appendTo(nil)), job.Progress)
+	return wire.AppendBytes(dst, append(field, job.Journal...))
 }
 
 // DecodeJob reads the field that FlagJob announces. It returns false if the content is invalid or empty.
 func DecodeJob(b []byte) (retry, progress []byte, ok bool) {
 	r := wire.NewReader(b)
 	retry, progress = r.Bytes(), r.Bytes()
-	return retry, progress, r.Done() == nil && len(retry)+len(progress) > 0 && ValidRetry(retry) && ValidProgress(progress)
+	ok = r.Err() == nil && len(retry)+len(progress)+r.Len() > 0 && ValidRetry(retry) && ValidProgress(progress)
+	if ok && r.Len() > 0 {
+		journal := Journal(text(r.Rest()))
+		_, pending := journal.Pending()
+		ok = journal.Valid() && !pending
+	}
+	return retry, progress, ok
+}
+
+// CarriedJournal returns a copy of the journal in the valid field that FlagJob announces, or "".
+func CarriedJournal(b []byte) Journal {
+	r := wire.NewReader(b)
+	r.Bytes()
+	r.Bytes()
+	return Journal(r.Rest())
 }

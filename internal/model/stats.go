@@ -7,6 +7,7 @@ type Stats struct {
 	Ready     int   // messages that wait for a consumer
 	Unacked   int   // messages that were delivered and are not settled
 	Delayed   int   // messages that wait for a time
+	Suspended int   // those of Delayed that are suspended durable jobs
 	Dying     int   // dead messages that are not in their dead-letter queues yet
 	Bytes     int64 // size of all these messages
 	Consumers int   // subscribed consumers; those for Get do not count

@@ -91,9 +91,10 @@ type Status struct {
 	Reason   DeathReason
 	Text     string // the result, or the note of the death
 	Where    []QueueID
-	Error    string // of the latest failed delivery, while the message is in the queue
-	Progress string // likewise, see Progress.Encode
-	Shard    string // see Settings.ShardName
+	Error    string  // of the latest failed delivery, while the message is in the queue
+	Progress string  // likewise, see Progress.Encode
+	Journal  Journal // likewise
+	Shard    string  // see Settings.ShardName
 }
 
 // Final reports whether the message has reached a final state: it has left the queue, or is dying.

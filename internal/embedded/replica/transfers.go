@@ -61,10 +61,10 @@ func (t *Transfers) IsDying(queue model.QueueID, seq uint64) bool {
 	return t.state.MachineLocked().TransferPending(model.DeadLetterTransfer(queue, seq))
 }
 
-// DyingProgress returns the encoded progress of a message that waits to be dead-lettered. Its dead letter keeps that progress.
-func (t *Transfers) DyingProgress(queue model.QueueID, seq uint64) (encoded string) {
-	t.state.InQueue(queue, func(q *machine.Queue) { encoded = q.DyingProgress(seq) })
-	return encoded
+// Carried returns the progress and the journal of a message that waits to be dead-lettered. Its dead letter keeps them.
+func (t *Transfers) Carried(queue model.QueueID, seq uint64) (job model.Carried) {
+	t.state.InQueue(queue, func(q *machine.Queue) { job = q.Carried(seq) })
+	return job
 }
 
 // Send stores the message of a pending transfer in a queue of another replica, and returns the answer, which is that of an enqueue. message

@@ -69,6 +69,10 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 	case sim.Save:
 		save := machine.SaveProgress{Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Progress: simProgress(c)}
 		return save.AppendTo(dst, at)
+	case sim.Record:
+		return simRecord(c).AppendTo(dst, at)
+	case sim.Signal:
+		return simSignal(c).AppendTo(dst, at)
 	case sim.AckUpTo:
 		return machine.AckUpTo{Queue: queue, Consumer: consumer, Tag: c.Tag}.AppendTo(dst, at)
 	case sim.Take:
@@ -114,6 +118,8 @@ func (s *simSystem) delivered(e *machine.Effect) sim.Effect {
 	delivered := simEffect(e, sim.Deliver)
 	progress, _ := s.m.Queues[e.Queue].UnackedProgress(e.Consumer, e.Tag, e.Slot)
 	delivered.Progress = model.DecodeProgress(progress).Done
+	opened, _ := s.m.Queues[e.Queue].UnackedJournal(e.Consumer, e.Tag, e.Slot)
+	delivered.Journal = simJournal(opened.Journal)
 	return delivered
 }
 
@@ -134,7 +140,8 @@ func (s *simSystem) Resend(dst []byte, c *sim.Command, read []byte) []byte {
 	p.message.DeliverAt = time.Time{}
 	p.deaths = model.AddDeath(p.deaths, model.Death{Queue: "elsewhere", Reason: model.ReasonRejected, Count: 1})
 	dst = model.AppendTargets(simChange(c).AppendTo(dst, model.Instant(c.At)), simIDs(c.Targets))
-	return model.AppendResumed(dst, &p.message, nil, model.MessageID{}, p.deaths, simProgress(c))
+	job := model.Carried{Progress: simProgress(c), Journal: s.journalOf(c)}
+	return model.AppendResumed(dst, &p.message, nil, model.MessageID{}, p.deaths, job)
 }
 
 // storedMessage is a message as a command holds it.
@@ -170,7 +177,7 @@ func simIDs(ids []uint64) []model.QueueID {
 func simDeclarations(s *sim.Spec) []model.Declaration {
 	q := model.Settings{
 		Name: s.Name, Priorities: s.Levels, MaxRetries: s.Retries, AckDeadline: s.Deadline, TTL: s.TTL,
-		Dedup: model.Dedup{Window: s.Window}, SingleActiveConsumer: s.Single, Concurrency: s.Most,
+		Dedup: model.Dedup{Window: s.Window}, SingleActiveConsumer: s.Single, Concurrency: s.Most, Status: simStatus(s),
 		Retry: model.Backoff{Min: s.Retry.Min, Max: s.Retry.Max, Factor: float64(s.Retry.Percent) / 100,
 			Jitter: float64(s.Retry.Jitter) / 100},
 	}
@@ -217,7 +224,7 @@ func (s *simSystem) DeadLetter(dst []byte, at int64, from *sim.Effect, dead []by
 	for i, id := range ids {
 		targets[i] = uint64(id)
 	}
-	return model.AppendResumed(dst, &p.message, nil, model.MessageID{}, deaths, s.m.Queues[e.Queue].DyingProgress(e.Seq)), targets
+	return model.AppendResumed(dst, &p.message, nil, model.MessageID{}, deaths, s.m.Queues[e.Queue].Carried(e.Seq)), targets
 }
 
 func (s *simSystem) Body(cmd []byte) []byte {
@@ -238,6 +245,11 @@ func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 		out.Code = sim.Number
 		out.Number = code - machine.AnswerNumber
 	case code == machine.AnswerOK:
+		if model.CommandKind(cmd[0]) == model.CmdRecord {
+			e := machine.DecodeRecorded("", res.Answer.Data)
+			out.Entry = sim.Entry(e.Kind)
+			out.Value = simValue(e)
+		}
 		if model.CommandKind(cmd[0]) == model.CmdTake {
 			e, err := machine.DecodeDelivery(res.Answer.Data)
 			if err != nil {
@@ -249,6 +261,7 @@ func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 		out.Code = map[uint64]sim.Code{
 			machine.AnswerGone: sim.Gone, machine.AnswerStale: sim.Stale, machine.AnswerEmpty: sim.Empty, machine.AnswerError: sim.Refused,
 			machine.AnswerAbsent: sim.Absent, machine.AnswerNotWaiting: sim.Busy, machine.AnswerHeld: sim.Held,
+			machine.AnswerConflict: sim.Conflict,
 		}[code]
 	}
 	s.effects(out)
@@ -395,7 +408,7 @@ func simTame(t *testing.T, r *sim.Report) {
 		"power cuts": r.PowerCuts, "commands lost with them": r.LostCommands, "unknown outcomes": r.Unknown,
 		"snapshots": r.Snapshots, "restores": r.Restores, "vanished consumers": r.Vanished, "deleted queues": r.Deleted,
 		"purges": r.Purged, "amendments": r.Changed, "repeated publishes": r.Repetitions, "late ticks": r.LateTicks,
-		"activations": r.Activated, "saves of progress": r.Saved,
+		"activations": r.Activated, "saves of progress": r.Saved, "suspensions": r.Suspended, "signals": r.Signalled,
 	} {
 		if n < r.Runs/4 {
 			t.Errorf("the simulation is too tame: only %d %s in %d runs", n, name, r.Runs)

@@ -57,7 +57,7 @@ func (b *bodies) completeDeadLetter(e *machine.Effect, have []model.QueueID) err
 		return nil
 	}
 	cmd := model.AppendTargets(model.AppendMove(nil, b.at(), e.Queue, e.Seq), targets)
-	b.apply(model.AppendResumed(cmd, &m, body, model.MessageID{}, deaths, b.Queues[e.Queue].DyingProgress(e.Seq)))
+	b.apply(model.AppendResumed(cmd, &m, body, model.MessageID{}, deaths, b.Queues[e.Queue].Carried(e.Seq)))
 	return nil
 }
 

@@ -94,7 +94,9 @@ func (w *Runner) step() {
 // act proposes one command, or a few. A new, independent feature of queues gets a line here, fields in Command and Spec, and rules
 // in the observer.
 func (w *Runner) act() {
-	switch k := w.rng.IntN(200); {
+	switch k := w.rng.IntN(212); {
+	case k >= 200:
+		w.signal()
 	case k < 66:
 		w.publish()
 	case k < 70:
@@ -258,6 +260,10 @@ func (w *Runner) settle() {
 		c.Kind = Save
 		c.Message.Progress = int64(len(w.steps))
 		w.submit(&c)
+		return
+	}
+	if w.oneIn(5) {
+		w.record(a, &c)
 		return
 	}
 	c.Settlement, c.Pause = w.randomSettlement(a)
@@ -469,6 +475,7 @@ func (w *Runner) spec(name string) Spec {
 		Deadline: [...]time.Duration{second, 3 * second, 10 * second, 30 * time.Minute}[w.rng.IntN(4)],
 		Dead:     Dead(w.rng.IntN(5)),
 		Joined:   w.oneIn(3),
+		Tracked:  !w.oneIn(3),
 		Single:   w.oneIn(5),
 		Most:     [...]int{0, 0, 0, 1, 4}[w.rng.IntN(5)],
 		Window:   [...]time.Duration{0, 0, second, time.Minute}[w.rng.IntN(4)],

@@ -10,6 +10,7 @@ func (w *Runner) change() {
 			c.Ref = m.ref
 			c.Message.Retries = m.retries
 			c.Message.Progress = m.progress
+			c.Message.Journal = m.journal
 		}
 	}
 	c.Queue = w.orAnyQueue(c.Queue)
@@ -21,8 +22,8 @@ func (w *Runner) change() {
 		w.message++
 		c.Message.Number = w.message
 	case Replay:
-		if c.Ref == 0 {
-			return // there is nothing to read
+		if c.Ref == 0 || c.Message.Journal.pending() >= 0 {
+			return // there is nothing to read, or the job is suspended
 		}
 		c.Targets = []uint64{w.queueID()}
 		from := len(w.log)
@@ -76,6 +77,10 @@ func (o *observer) changeOne(ref uint64, v *view, m *message, c *Command, out *O
 		o.end(v, m)
 	case m.state != waiting:
 		answered(c, out, Busy)
+	case c.Change == Promote && m.awaits():
+		if out.Code != Refused {
+			fail("I29", "queue %d: message %d waits for a signal, and is promoted", v.id, m.number)
+		}
 	case c.Change == Promote:
 		answered(c, out, OK)
 		o.promote(v, m)
@@ -92,8 +97,11 @@ func (o *observer) changeOne(ref uint64, v *view, m *message, c *Command, out *O
 		r.number = c.Message.Number
 		m.ref = ref
 		m.number = c.Message.Number
+		m.storedID = c.Message.id()
 		m.priority = 0
 		m.cycle = 0
+	case m.journal != c.Message.Journal || m.journal.pending() >= 0:
+		answered(c, out, Stale)
 	case c.Change == Replay:
 		o.replay(ref, v, m, c, out)
 	}
@@ -128,6 +136,7 @@ func (o *observer) promote(v *view, m *message) {
 	}
 	m.lo = v.now
 	m.hi = v.now
+	m.wakeIfDue(v.now)
 	o.expireDue(v, m)
 }
 
@@ -138,12 +147,13 @@ func (o *observer) replay(ref uint64, v *view, m *message, c *Command, out *Outc
 		o.kept(c, out, 0, 0)
 		return
 	}
-	msg := Message{Number: m.number, Priority: m.priority, Retries: m.retries, Progress: c.Message.Progress}
+	msg := Message{Number: m.number, Priority: m.priority, Retries: m.retries, Progress: c.Message.Progress, Journal: m.journal}
+	id := m.storedID
 	v.count.Replayed++
 	o.end(v, m)
 	target.touched = true
 	target.now = o.now
 	o.pass(target)
-	o.arrive(target, ref, &msg, 0)
+	o.arrive(target, ref, &msg, id, 0)
 	o.kept(c, out, 1, 1)
 }

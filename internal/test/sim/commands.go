@@ -35,6 +35,10 @@ func (o *observer) command(ref uint64, c *Command, out *Outcome) {
 		inQueue(o.settle, Gone)
 	case Save:
 		inQueue(o.save, Gone)
+	case Record:
+		inQueue(o.record, Gone)
+	case Signal:
+		inQueue(o.signal, Gone)
 	case AckUpTo:
 		inQueue(o.ackUpTo, Gone)
 	case Take:
@@ -74,7 +78,7 @@ func (o *observer) publish(ref uint64, c *Command, out *Outcome) {
 			v.count.Duplicates++
 			continue
 		}
-		o.arrive(v, ref, &c.Message, 0)
+		o.arrive(v, ref, &c.Message, c.Message.id(), 0)
 		kept++
 	}
 	o.kept(c, out, kept, taken)
@@ -107,10 +111,10 @@ func (o *observer) move(ref uint64, c *Command, out *Outcome) {
 		return
 	}
 	kept := 0
-	msg := Message{Number: dead.number, Priority: dead.priority, Retries: dead.retries, Progress: dead.progress}
+	msg := Message{Number: dead.number, Priority: dead.priority, Retries: dead.retries, Progress: dead.progress, Journal: dead.journal}
 	for _, id := range c.Targets {
 		if v := o.queue(id); v != nil {
-			o.arrive(v, ref, &msg, dead.cycle)
+			o.arrive(v, ref, &msg, dead.storedID, dead.cycle)
 			v.touched = true
 			kept++
 		}

@@ -40,6 +40,7 @@ type view struct {
 	active    uint64 // the single active consumer; 0: none
 	due       int64  // when something will be due here; 0: never
 	count     Counts
+	durable   bool // a handler has written to a journal here
 	touched   bool // this command concerns the queue
 	lapsed    bool // a message with the TTL NoWait has expired with this command
 }
@@ -87,6 +88,10 @@ type message struct {
 	deadline   int64
 	retries    int // Message.Retries
 	progress   int64
+	journal    Journal
+	started    bool   // it is a durable job of this queue, and has written to its journal
+	id         uint64 // as its queue knows it
+	storedID   uint64 // as the command at ref has it
 	seq        uint64 // of its arrival here, from 1
 	// cycle has a bit for each queue where the message was dead-lettered since a consumer last rejected it, to detect cycles. The bits
 	// come from queue names, since a deleted queue may be declared again.
@@ -231,6 +236,7 @@ func (o *observer) effect(e *Effect) {
 // pass advances the time in v to v.now.
 func (o *observer) pass(v *view) {
 	for m := range v.readyAt(v.now) {
+		m.wakeIfDue(v.now)
 		if m.deliveries == 0 && m.start > m.arrived && v.life(m) == NoWait {
 			m.start = v.now // its delay ends only now, so its TTL starts now
 		}
@@ -241,6 +247,9 @@ func (o *observer) pass(v *view) {
 // life returns how long m may wait in v; 0 means for ever. It is the shorter of the TTLs of the message and the queue. NoWait is
 // shorter than any other.
 func (v *view) life(m *message) time.Duration {
+	if m.started {
+		return 0
+	}
 	if m.ttl == 0 || v.spec.TTL == 0 {
 		return cmp.Or(m.ttl, v.spec.TTL)
 	}
@@ -415,10 +424,11 @@ func (o *observer) empty() {
 }
 
 // arrive puts a copy of a message into v.
-func (o *observer) arrive(v *view, ref uint64, msg *Message, cycle uint64) {
+func (o *observer) arrive(v *view, ref uint64, msg *Message, id, cycle uint64) {
 	m := message{
 		ref: ref, number: msg.Number, priority: msg.Priority, level: uint8(min(int(msg.Priority), v.spec.Levels-1)),
 		arrived: o.now, start: o.now, ttl: msg.TTL, cycle: cycle, lo: o.now, hi: o.now, retries: msg.Retries, progress: msg.Progress,
+		journal: msg.Journal, started: v.durable && msg.Journal.written(), id: id, storedID: id,
 	}
 	if msg.ReadyAt > o.now {
 		m.lo = msg.ReadyAt
@@ -625,6 +635,8 @@ func (o *observer) deliver(e *Effect, taken bool) {
 		fail("I12", "queue %d delivers message %d at %d until %d, the deadline is %v", v.id, m.number, v.now, e.At, v.spec.Deadline)
 	case e.Progress != m.progress:
 		fail("I24", "queue %d delivers message %d with the progress %d, want %d", v.id, m.number, e.Progress, m.progress)
+	case e.Journal != m.journal:
+		fail("I28", "queue %d delivers message %d with the journal %v, want %v", v.id, m.number, e.Journal, m.journal)
 	case v.atUnackedLimit():
 		fail("I25", "queue %d delivers message %d, and has %d unacked", v.id, m.number, v.spec.Most)
 	case !taken && !c.hasRoom():

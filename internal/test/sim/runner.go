@@ -51,6 +51,8 @@ type step struct {
 	number   uint64
 	kept     int
 	delivery Effect
+	entry    Entry
+	value    byte
 	first    int // its effects are effects[first:last]
 	last     int
 	applied  bool
@@ -60,7 +62,7 @@ type step struct {
 type Report struct {
 	Runs, Commands, Delivered, Acked, Deaths, Moves, Repeated, Parked, Deadlines, Expired, Delayed, Stale, Taken                      int
 	Kills, PowerCuts, LostCommands, Unknown, Snapshots, Restores, Replays, Vanished, Deleted, Purged, Changed, Repetitions, LateTicks int
-	Activated, Saved                                                                                                                  int
+	Activated, Saved, Suspended, Signalled                                                                                            int
 	Trace                                                                                                                             uint64
 }
 
@@ -189,6 +191,8 @@ func (w *Runner) apply(i int) {
 	s.number = w.out.Number
 	s.kept = w.out.Kept
 	s.delivery = w.out.Delivery
+	s.entry = w.out.Entry
+	s.value = w.out.Value
 	s.applied = true
 	s.first = len(w.effects)
 	w.effects = append(w.effects, w.out.Effects...)
@@ -488,6 +492,8 @@ func (w *Runner) rewind(n int) {
 		w.out.Number = s.number
 		w.out.Kept = s.kept
 		w.out.Delivery = s.delivery
+		w.out.Entry = s.entry
+		w.out.Value = s.value
 		w.out.Effects = append(w.out.Effects, w.effects[s.first:s.last]...)
 		w.obs.see(uint64(i+1), &s.command, &w.out)
 	}
@@ -526,6 +532,9 @@ func (w *Runner) last(n int) []string {
 			text += fmt.Sprintf(" %d queue %d seq %d ref %d %+v to %v", c.Change, c.Queue, c.Seq, c.Ref, c.Message, c.Targets)
 		case Attach, Detach, AckUpTo, Take, Purge, Save:
 			text += fmt.Sprintf(" queue %d consumer %x tag %d prefetch %d lost %v", c.Queue, c.Consumer, c.Tag, c.Prefetch, c.Lost)
+		case Record, Signal:
+			text += fmt.Sprintf(" queue %d consumer %x tag %d id %d: name %d entry %d value %d pause %v",
+				c.Queue, c.Consumer, c.Tag, c.Message.id(), c.Name, c.Entry, c.Value, c.Pause)
 		case Lookahead:
 			text += fmt.Sprintf(" queue %d consumer %x prefetch %d window %d", c.Queue, c.Consumer, c.Prefetch, c.Window)
 		}

@@ -31,6 +31,8 @@
 //	I25  a queue has no more unacked messages than its concurrency
 //	I26  a queue with a single active consumer delivers only to that one; its epochs rise, even across crashes and deletions
 //	I27  beyond its prefetch a consumer gets messages up to its window, after all free handlers, and none on its last attempt
+//	I28  a journal keeps each entry and the first value of each signal, also after a death and a replay; a wait ends once
+//	I29  Promote ends a sleep, and no wait
 package sim
 
 import (
@@ -88,6 +90,9 @@ type Command struct {
 	Seq        uint64   // Move, Change: of the message in Queue, by its arrival from 1
 	Change     ChangeKind
 	Ref        uint64 // Edit, Replay: where the message was read
+	Entry      Entry  // Record; Pause is how long it waits
+	Name       int    // Record, Signal; the Message of a Signal has the Key or the Number of its id
+	Value      byte   // Record, Signal
 	Spec       Spec   // Declare, Delete: the name
 	Unused     bool   // Delete: only without consumers
 	Emptied    bool   // Delete: only without messages
@@ -113,19 +118,21 @@ const (
 	Change
 	Save
 	Lookahead
+	Record
+	Signal
 )
 
 func (k Kind) String() string {
 	return [...]string{
 		"publish", "attach", "detach", "settle", "ack up to", "take", "tick", "open", "declare", "delete", "move", "purge", "amend", "save",
-		"lookahead",
+		"lookahead", "record", "signal",
 	}[k]
 }
 
 // durable reports whether the command is on disk by the time the proposer gets its answer.
 func (c *Command) durable() bool {
 	switch c.Kind {
-	case Publish, Declare, Delete, Move, Purge, Change, Save:
+	case Publish, Declare, Delete, Move, Purge, Change, Save, Record, Signal:
 		return true
 	case Attach, Detach, Settle, AckUpTo, Take, Tick, Open, Lookahead:
 	}
@@ -169,9 +176,10 @@ type Message struct {
 	Key      uint64 // its id; 0: the broker makes one
 	Priority uint8
 	TTL      time.Duration
-	ReadyAt  int64 // 0: at once
-	Retries  int   // its own retry limit, from 1; 0: that of its queue
-	Progress int64 // the progress that it brings from another queue
+	ReadyAt  int64   // 0: at once
+	Retries  int     // its own retry limit, from 1; 0: that of its queue
+	Progress int64   // the progress that it brings from another queue
+	Journal  Journal // likewise
 }
 
 // AppendBody appends the body of message number.
@@ -197,6 +205,7 @@ type Spec struct {
 	Window   time.Duration // how long message ids are remembered; 0: not at all
 	Joined   bool          // the exchange of DeadFan is bound to this queue
 	Single   bool          // one consumer at a time is active
+	Tracked  bool          // it finds its messages by their ids
 	Most     int           // limit on unacked messages; 0: none
 }
 
@@ -232,21 +241,24 @@ type Code byte
 
 // Answers.
 const (
-	OK      Code = iota
-	Number       // the answer is Outcome.Number
-	Gone         // the queue does not exist
-	Stale        // no such delivery, consumer or dead letter
-	Empty        // nothing is ready
-	Refused      // an error
-	Absent       // no such message
-	Busy         // the message is unacked or a dead letter
-	Held         // the queue refuses takes, since it has a single active consumer or Spec.Most unacked messages
+	OK       Code = iota
+	Number        // the answer is Outcome.Number
+	Gone          // the queue does not exist
+	Stale         // no such delivery, consumer or dead letter
+	Empty         // nothing is ready
+	Refused       // an error
+	Absent        // no such message
+	Busy          // the message is unacked or a dead letter
+	Held          // the queue refuses takes, since it has a single active consumer or Spec.Most unacked messages
+	Conflict      // the job has that signal with another value
 )
 
 // Outcome is the result of a command.
 type Outcome struct {
 	Code     Code
 	Number   uint64
+	Entry    Entry  // of a Record
+	Value    byte   // likewise
 	Kept     int    // how many references to the command the queues hold
 	Delivery Effect // the delivery in the answer to a take
 	Wake     int64  // when to propose a tick, if Woken; 0: the timer is off
@@ -271,8 +283,9 @@ type Effect struct {
 	Failures   uint32
 	At         int64 // Deliver: the deadline; Forward: the death
 	Arrived    int64
-	Progress   int64 // Deliver
-	CanWait    bool  // Deliver
+	Progress   int64   // Deliver
+	Journal    Journal // Deliver
+	CanWait    bool    // Deliver
 }
 
 // EffectKind is a kind of effect.

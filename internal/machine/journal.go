@@ -1,0 +1,192 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A durable job is an ordinary message with a journal. While it is suspended it is a delayed message, whose delay is the end of its sleep
+// or the timeout of its wait. Timers, Browse, purges and changes of the clock therefore treat it like any other. What differs follows from
+// two flags of its journal:
+//
+//   - started: it does not expire, is not evicted, and no duplicate replaces it.
+//   - suspended: it counts neither against the length limits nor against its message group, and Backoff.AtTail does not move it.
+
+// journals is what a queue knows about durable jobs.
+//
+// Invariants, tested by checkJournals:
+//  1. Each journal is valid, and belongs to a message that is in the queue.
+//  2. A journal is suspended exactly if it has a pending entry. Its message is then delayed.
+//  3. A journal is started only in a durable queue, and only if a handler has written to it.
+//  4. suspended and suspendedBytes are the sums over the suspended messages.
+type journals struct {
+	all *btree.Tree[journal]
+	// durable says that a durable handler has run in this queue. It is set before the first step runs, and is never cleared. From then on
+	// each dead letter gets a journal, which preserves the origin of a job that has died before its first commit.
+	durable bool
+
+	suspended      int
+	suspendedBytes int64
+
+	latest JournalChanges // not part of the state
+}
+
+// journal is the journal of one message. It is never changed in place.
+type journal struct {
+	number uint64 // of the message
+	model.Journal
+	// started is false in a dead-letter queue, whose TTL and length limits must apply to dead letters with journals too.
+	started   bool
+	suspended bool
+}
+
+// JournalChanges says what has to be durable before the journals of a queue may be shown.
+type JournalChanges struct {
+	Command engine.Ref    // the last command that wrote to a journal
+	Timer   model.Instant // when a timer last ended a suspension, which any command may do
+}
+
+func (q *Queue) makeJournals() *journals {
+	if q.journals == nil {
+		q.journals = &journals{all: newJournals()}
+	}
+	return q.journals
+}
+
+// journalOf returns the journal of e, which is "" if it has none.
+func (q *Queue) journalOf(e *Entry) journal {
+	if q.journals == nil {
+		return journal{}
+	}
+	j, _ := btree.Get(q.journals.all, journal{number: q.number(*e)})
+	return j
+}
+
+// journalOrNew is journalOf, but returns a journal without entries if e has none. It does not store that.
+func (q *Queue) journalOrNew(e *Entry) journal {
+	j := q.journalOf(e)
+	if j.Journal == "" {
+		j = journal{number: q.number(*e), Journal: model.NewJournal(q.originOf(e))}
+	}
+	return j
+}
+
+// originOf returns the origin for the first journal of e. It follows from what was durable before e was delivered, so a handler can use it
+// before anything is committed. The time of arrival tells apart the jobs of brokers that have begun with an empty log.
+func (q *Queue) originOf(e *Entry) uint64 {
+	return max(route.Mix64(route.Mix64(route.Mix64(uint64(q.Def.ID))^q.number(*e))^uint64(e.Arrived)), 1)
+}
+
+func (q *Queue) setJournal(j journal) { btree.ReplaceOrInsert(q.makeJournals().all, j) }
+
+func (q *Queue) dropJournal(e *Entry) {
+	if q.journals != nil {
+		btree.Delete(q.journals.all, journal{number: q.number(*e)})
+	}
+}
+
+func (q *Queue) started(e *Entry) bool { return q.journals != nil && q.journalOf(e).started }
+
+func (q *Queue) isSuspended(e *Entry) bool { return q.journals != nil && q.journalOf(e).suspended }
+
+// takeJournal gives e, which is arriving, the journal that its message carries. a has FlagJob.
+func (q *Queue) takeJournal(e *Entry, a *model.Attributes) {
+	j := journal{number: e.Seq, Journal: model.CarriedJournal(a.Job)}
+	if j.Journal == "" {
+		return
+	}
+	if j.Origin() == 0 {
+		j.Journal = j.WithOrigin(q.originOf(e))
+	}
+	j.started = q.RunsDurableJobs() && j.Started()
+	q.setJournal(j)
+}
+
+// carriesJournal reports whether the message of a replay has the present journal of e. r is at the targets of that message.
+func (q *Queue) carriesJournal(e *Entry, r wire.Reader) bool {
+	if q.journals == nil {
+		return true
+	}
+	model.DecodeTargets(&r)
+	var a model.Attributes
+	a.Decode(&r)
+	return model.CarriedJournal(a.Job) == q.journalOf(e).Journal
+}
+
+// countSuspended adds e, which enters or leaves the delayed messages, n times to the totals if it is suspended.
+func (q *Queue) countSuspended(e *Entry, n int) {
+	if q.isSuspended(e) {
+		q.journals.suspended += n
+		q.journals.suspendedBytes += int64(n) * int64(e.Size)
+	}
+}
+
+// suspendedTotals returns the number and the size of the suspended messages.
+func (q *Queue) suspendedTotals() (messages int, bytes int64) {
+	if q.journals == nil {
+		return 0, 0
+	}
+	return q.journals.suspended, q.journals.suspendedBytes
+}
+
+// resume ends the suspension of e, which was just taken out of the delayed messages, and makes it ready. signal is the value that ends its
+// wait, or "" if its time is over.
+func (q *Queue) resume(e Entry, signal string) {
+	j := q.journalOf(&e)
+	pending, _ := j.Pending()
+	ended := model.JournalEntry{Kind: model.EntrySlept, Name: pending.Name, Value: signal, At: q.wallTime()}
+	if signal != "" {
+		ended.Kind = model.EntryReceived
+	} else if pending.Kind == model.EntryAwaiting {
+		ended.Kind = model.EntryTimedOut
+	}
+	j.Journal = j.Without(pending.Kind, pending.Name).With(ended)
+	j.suspended = false
+	q.setJournal(j)
+	if signal == "" {
+		q.journals.latest.Timer = q.now
+	}
+	q.insertReady(e)
+}
+
+func (q *Queue) wallTime() model.Instant { return q.now + q.clock.Offset }
+
+// pinOrigin stores the journal of e, whose time of arrival is about to change, if a handler may know its origin.
+func (q *Queue) pinOrigin(e *Entry) {
+	if q.RunsDurableJobs() {
+		q.setJournal(q.journalOrNew(e))
+	}
+}
+
+// memory returns the memory that the journals take. s may be nil.
+func (s *journals) memory() int64 {
+	if s == nil {
+		return 0
+	}
+	return btree.Bytes(s.all)
+}
+
+// UnackedJournal returns the journal of an unacked message. It returns false if the delivery has ended.
+func (q *Queue) UnackedJournal(id model.ConsumerID, tag uint64, slot model.SlotID) (model.OpenedJournal, bool) {
+	s := q.ledger.find(id, tag, slot)
+	if s == model.NoSlot {
+		return model.OpenedJournal{}, false
+	}
+	e := &q.ledger.slots[s].Entry
+	j := q.journalOrNew(e)
+	return model.OpenedJournal{Journal: j.Journal, Job: model.JobRef{Ref: e.Ref, Part: e.Part, Origin: j.Origin()}}, true
+}
+
+// RunsDurableJobs reports whether the command of AppendDurableQueue has been applied to q.
+func (q *Queue) RunsDurableJobs() bool { return q.journals != nil && q.journals.durable }
+
+// JournalChanges returns the latest changes of the journals of q.
+func (q *Queue) JournalChanges() JournalChanges {
+	if q.journals == nil {
+		return JournalChanges{}
+	}
+	return q.journals.latest
+}

@@ -1,0 +1,237 @@
+package machine
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// AppendDurableQueue appends the command that tells a queue that it has durable jobs, see journals.durable.
+func AppendDurableQueue(dst []byte, at model.Instant, queue model.QueueID) []byte {
+	return wire.AppendUvarint(model.AppendHeader(dst, model.CmdDurableQueue, at), uint64(queue))
+}
+
+// Record is the command with which a handler writes to the journal of an unacked message. The Data of an AnswerOK is the entry that the
+// journal then has under that name, see DecodeRecorded. If that is pending, the delivery has ended and the job is suspended.
+//
+// It is idempotent: an entry that exists is answered again. Looking for a signal and suspending are one command, or a signal in between
+// would wake nothing.
+type Record struct {
+	Queue    model.QueueID
+	Consumer model.ConsumerID
+	Tag      uint64
+	Slot     model.SlotID
+	model.JournalWrite
+}
+
+// AppendTo appends the command.
+func (c Record) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdRecord, at), uint64(c.Queue))
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(c.Consumer)), c.Tag)
+	dst = append(wire.AppendUvarint(dst, uint64(uint32(c.Slot))), byte(c.Kind))
+	dst = wire.AppendVarint(wire.AppendString(wire.AppendString(dst, c.Name), c.Value), int64(c.Wait))
+	return wire.AppendUint64(append(wire.AppendUvarint(dst, uint64(c.Job.Ref)), c.Job.Part), c.Job.Origin)
+}
+
+func decodeRecord(r *wire.Reader) Record {
+	c := Record{Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(),
+		Slot: model.SlotID(model.DecodeUint32(r))}
+	c.JournalWrite = model.JournalWrite{Kind: model.EntryKind(r.Byte()), Name: r.String(), Value: r.String()}
+	c.Wait = time.Duration(r.Varint())
+	c.Job = model.JobRef{Ref: engine.Ref(r.Uvarint()), Part: r.Byte(), Origin: r.Uint64()}
+	if c.Slot < 0 || c.Validate() != nil {
+		r.Fail()
+	}
+	return c
+}
+
+// DecodeRecorded reads the Data of an AnswerOK to a Record for an entry with that name. The result has no time.
+func DecodeRecorded(name string, data []byte) model.JournalEntry {
+	r := wire.NewReader(data)
+	return model.JournalEntry{Name: name, Kind: model.EntryKind(r.Byte()), Value: string(r.Rest())}
+}
+
+// Signal is the command that gives a value to the newest message with an id. The answer is AnswerOK if the job has that value now,
+// AnswerAbsent if the queue knows no such job or it has ended, AnswerNotWaiting if it is dead, AnswerConflict if it has another value,
+// AnswerStale if its wait has timed out, and AnswerError at a limit.
+type Signal struct {
+	Queue       model.QueueID
+	Key         model.IDKey
+	Name, Value string
+}
+
+// AppendTo appends the command.
+func (c Signal) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = c.Key.AppendTo(wire.AppendUvarint(model.AppendHeader(dst, model.CmdSignal, at), uint64(c.Queue)))
+	return wire.AppendString(wire.AppendString(dst, c.Name), c.Value)
+}
+
+func decodeSignal(r *wire.Reader) Signal {
+	c := Signal{Queue: model.QueueID(r.Uvarint()), Key: model.DecodeIDKey(r), Name: r.String(), Value: r.String()}
+	if model.ValidateValue(c.Name, c.Value) != nil {
+		r.Fail()
+	}
+	return c
+}
+
+// applyJournal is Apply for the commands of this file. r is behind the header.
+func (m *Machine) applyJournal(kind model.CommandKind, ref engine.Ref, r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
+	var id model.QueueID
+	var apply func(q *Queue) engine.Answer
+	//exhaustive:ignore
+	switch kind {
+	case model.CmdRecord:
+		c := decodeRecord(r)
+		id = c.Queue
+		apply = func(q *Queue) engine.Answer { return q.recordUnacked(&c) }
+	case model.CmdSignal:
+		c := decodeSignal(r)
+		id = c.Queue
+		apply = func(q *Queue) engine.Answer { return q.signal(&c) }
+	default:
+		id = model.QueueID(r.Uvarint())
+		apply = func(q *Queue) engine.Answer {
+			q.makeJournals().durable = true
+			return engine.Answer{}
+		}
+	}
+	mustDecode(kind, r.Done())
+	q := m.queue(id)
+	if q == nil {
+		return engine.Answer{Code: AnswerGone}, out
+	}
+	answer := apply(q)
+	if answer.Code == AnswerOK {
+		q.journals.latest.Command = ref
+	}
+	return answer, m.advance(q, out)
+}
+
+func errorAnswer(err error) engine.Answer {
+	return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}
+}
+
+// recordUnacked carries out a CmdRecord. Only the present delivery may write, as in saveProgress.
+func (q *Queue) recordUnacked(c *Record) engine.Answer {
+	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	if s == model.NoSlot {
+		return engine.Answer{Code: AnswerStale}
+	}
+	dv := q.ledger.slots[s]
+	entry, err := q.record(&dv.Entry, &c.JournalWrite)
+	if err != nil {
+		return errorAnswer(err)
+	}
+	q.ledger.changed(s)
+	if entry.Kind.Pending() {
+		holder := dv.holder
+		e := q.ledger.end(s)
+		q.consumers.fix(holder)
+		q.Count.Released++
+		q.suspend(e, c.Wait)
+	}
+	return engine.Answer{Code: AnswerOK, Data: append([]byte{byte(entry.Kind)}, entry.Value...)}
+}
+
+// errNoSignals is why a job that Signal could not find must not wait for one.
+var errNoSignals = engine.Invalid("Queue.Status", "is not set, or was not when the job arrived, so no signal can reach the job")
+
+// record writes to the journal of e, which is neither ready nor delayed. If the resulting entry is pending, the caller must suspend e.
+func (q *Queue) record(e *Entry, w *model.JournalWrite) (model.JournalEntry, *engine.InvalidError) {
+	j := q.journalOrNew(e)
+	if entry, ok := j.Find(w.Name); ok {
+		return entry, nil
+	}
+	if err := j.CheckRoom(len(w.Name) + len(w.Value)); err != nil {
+		return model.JournalEntry{}, err
+	}
+	entry := model.JournalEntry{Kind: w.Kind, Name: w.Name, Value: w.Value, At: q.wallTime()}
+	switch signal, signalled := j.EarlySignal(w.Name); {
+	case w.Kind == model.EntrySleeping && w.Wait == 0:
+		entry.Kind = model.EntrySlept
+	case w.Kind != model.EntryAwaiting:
+	case signalled:
+		j.Journal = j.Without(model.EntrySignal, w.Name)
+		entry.Kind = model.EntryReceived
+		entry.Value = signal.Value
+	case q.status == nil || !btree.Has(q.status.messages, tracked{number: j.number}):
+		return model.JournalEntry{}, errNoSignals
+	case w.Wait == 0:
+		entry.Kind = model.EntryTimedOut
+	}
+	j.Journal = j.With(entry)
+	j.started = true
+	j.suspended = entry.Kind.Pending()
+	q.setJournal(j)
+	q.journals.durable = true
+	q.forgetError(e)
+	e.Failures = 0
+	return entry, nil
+}
+
+// suspend delays e, whose journal has just got a pending entry.
+func (q *Queue) suspend(e Entry, wait time.Duration) {
+	q.uncount(&e)
+	q.delay(e, q.now+model.Instant(wait))
+}
+
+// signal carries out a CmdSignal.
+func (q *Queue) signal(c *Signal) engine.Answer {
+	if q.status == nil {
+		return engine.Answer{Code: AnswerAbsent}
+	}
+	t, present := q.status.newest(c.Key)
+	if !present {
+		if o, ok := q.status.outcomeOf(c.Key); ok && o.fate == model.FateDead {
+			return engine.Answer{Code: AnswerNotWaiting}
+		}
+		return engine.Answer{Code: AnswerAbsent}
+	}
+	p, e := q.locateTracked(t)
+	j := q.journalOrNew(&e)
+	if p.State == model.StateDying || j.Started() && !j.started { // the second is a dead letter in its dead-letter queue
+		return engine.Answer{Code: AnswerNotWaiting}
+	}
+	switch had, known := j.ForSignal(c.Name); {
+	case !known:
+		return q.keepSignal(p, j, c)
+	case had.Kind == model.EntryAwaiting && p.At > q.now:
+		q.resume(q.takeOut(p), c.Value)
+	case had.Kind == model.EntryAwaiting: // the timeout is over, although its tick is late
+		q.resume(q.takeOut(p), "")
+		return engine.Answer{Code: AnswerStale}
+	case had.Kind == model.EntryTimedOut:
+		return engine.Answer{Code: AnswerStale}
+	case had.Value != c.Value:
+		return engine.Answer{Code: AnswerConflict}
+	}
+	return engine.Answer{Code: AnswerOK}
+}
+
+// keepSignal adds a signal to the journal j of the message at p, which does not wait for it.
+func (q *Queue) keepSignal(p model.Position, j journal, c *Signal) engine.Answer {
+	if err := j.CheckSignalRoom(len(c.Name) + len(c.Value)); err != nil {
+		return errorAnswer(err)
+	}
+	j.Journal = j.With(model.JournalEntry{Kind: model.EntrySignal, Name: c.Name, Value: c.Value, At: q.wallTime()})
+	q.setJournal(j)
+	if p.State == model.StateUnacked {
+		q.ledger.changed(p.Slot)
+	}
+	return engine.Answer{Code: AnswerOK}
+}
+
+// promoteSuspended ends the sleep of the suspended message e at p. A wait for a signal is refused: its handler would take the timeout for
+// the real one, and might undo an order that is about to be approved.
+func (q *Queue) promoteSuspended(p model.Position, e *Entry) engine.Answer {
+	if pending, _ := q.journalOf(e).Pending(); pending.Kind == model.EntryAwaiting {
+		return errorAnswer(errtext.Errorf("%w: the job waits for the signal %q; send that, or cancel the job",
+			engine.ErrPrecondition, pending.Name))
+	}
+	q.resume(q.takeOut(p), "")
+	return engine.Answer{Code: AnswerOK}
+}

@@ -1,0 +1,93 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// Behind a gap in the log nothing is delivered, so the delivery that a CmdRecord names does not exist. The job is then found by the place
+// of its message in the log. Repair delivers such a job again, and its finished steps must not run again.
+
+// storedAt is the place of a message of a queue in the log.
+type storedAt struct {
+	queue model.QueueID
+	ref   engine.Ref
+	part  uint8
+}
+
+// jobIndex finds messages by their place in the log. It is built when it is first needed. The maps are for lookup only.
+type jobIndex struct {
+	numbers map[storedAt]uint64
+	next    map[model.QueueID]uint64 // the first seq of each queue that is not indexed yet
+}
+
+// find returns the message that job refers to, if it is in q.
+func (x *jobIndex) find(q *Queue, job model.JobRef) (model.Position, Entry, bool) {
+	if x.numbers == nil {
+		x.numbers = map[storedAt]uint64{}
+		x.next = map[model.QueueID]uint64{}
+	}
+	id := q.Def.ID
+	if x.next[id] == 0 {
+		for m := range q.Messages {
+			x.numbers[storedAt{id, m.Entry.Ref, m.Entry.Part}] = m.Position.Number()
+		}
+		x.next[id] = q.NextSeq
+	}
+	for ; x.next[id] < q.NextSeq; x.next[id]++ {
+		if _, e, ok := q.searchIndexed(x.next[id]); ok {
+			x.numbers[storedAt{id, e.Ref, e.Part}] = q.number(e)
+		}
+	}
+	number, ok := x.numbers[storedAt{id, job.Ref, job.Part}]
+	if !ok {
+		return model.Position{}, Entry{}, false
+	}
+	return q.Locate(model.Position{Seq: number})
+}
+
+// salvageRecord applies a CmdRecord that follows a gap. It returns false if the command names a delivery from before the gap, and can be
+// applied as it is.
+func (s *Salvager) salvageRecord(c *Record, out []Effect) (bool, []Effect) {
+	q := s.M.queue(c.Queue)
+	if q == nil || q.ledger.find(c.Consumer, c.Tag, c.Slot) != model.NoSlot {
+		return false, out
+	}
+	out = q.expire(out)
+	p, e, ok := s.jobs.find(q, c.Job)
+	if ok && p.State != model.StateDying && c.Job.Origin != 0 {
+		q.recordAt(p, e, &c.JournalWrite)
+	}
+	return true, s.M.advance(q, out)
+}
+
+// recordAt writes to the journal of the message e at p, whose delivery is not known.
+func (q *Queue) recordAt(p model.Position, e Entry, w *model.JournalWrite) {
+	j := q.journalOrNew(&e)
+	j.Journal = j.WithOrigin(w.Job.Origin) // the message may have another number now
+	q.setJournal(j)
+	if p.State == model.StateUnacked { // its delivery has ended in the gap
+		dv := q.ledger.slots[p.Slot]
+		q.recordUnacked(&Record{Consumer: dv.holder.id, Tag: dv.tag, Slot: p.Slot, JournalWrite: *w})
+		return
+	}
+	e = q.takeOut(p)
+	if j.suspended { // what has ended the wait is in the gap, so the handler will wait again
+		pending, _ := j.Pending()
+		j.Journal = j.Without(pending.Kind, pending.Name)
+		j.suspended = false
+		j.started = j.Started()
+		q.setJournal(j)
+	}
+	if p.State == model.StateDelayed && e.Deliveries == 0 {
+		x := q.optionalOf(e)
+		x.timed = false
+		q.setOptional(x)
+	}
+	e.Deliveries = max(e.Deliveries, 1)
+	if entry, err := q.record(&e, w); err == nil && entry.Kind.Pending() {
+		q.suspend(e, w.Wait)
+	} else {
+		q.insertReady(e)
+	}
+}
