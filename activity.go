@@ -88,7 +88,7 @@ type KindActivity struct {
 	Done        uint64 // acked
 	Failed      uint64 // nacked, panicked or missed the ack deadline
 	Rejected    uint64
-	Released    uint64    // requeued without a failure, by Delivery.Release or because the Work stopped
+	Released    uint64    // requeued without a failure, by Delivery.Release or because the Work stopped; or suspended
 	Aborted     uint64    // removed by Broker.Abort or Cancel
 	Unknown     uint64    // requeued by Mux for lack of a handler; counted under OtherKinds
 	Handled     Histogram // run time of the handlers, excluding Unknown
@@ -128,7 +128,7 @@ func (m *kindMeters) add(j *observation) {
 		a.Failed++
 	case pool.EndRejected:
 		a.Rejected++
-	case pool.EndReleased:
+	case pool.EndReleased, pool.EndSuspended:
 		a.Released++
 	case pool.EndAborted:
 		a.Aborted++

@@ -17,7 +17,7 @@ type State uint8
 
 const (
 	StateReady   State = iota + 1 // waiting for a consumer
-	StateDelayed                  // waiting for its delivery time, or for the end of a backoff
+	StateDelayed                  // waiting for its delivery time, for the end of a backoff, or suspended
 	StateUnacked                  // delivered and not yet settled
 	StateDying                    // dead, and not yet moved to its dead-letter queues
 )
@@ -41,6 +41,7 @@ type Browsed struct {
 	// It is empty after Nack, which takes no reason.
 	LastError string
 	Progress  Progress // see Delivery.SaveProgress
+	Journal   Journal  // of a durable job, or of its dead letter
 	Shard     string   // the ShardName of its shard; "" without Queue.Shards
 
 	Holder   string    // StateUnacked: the Subscription.ID of the consumer
@@ -146,7 +147,7 @@ func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 		State: State(s.Position.State), Level: int(s.Entry.Level),
 		EnqueuedAt: clock.WallTime(s.Entry.Arrived, s.Offset), ExpiresAt: clock.WallTime(s.Expires, s.Offset),
 		Deliveries: int(s.Entry.Deliveries), Failures: int(s.Entry.Failures), LastError: s.Error, ref: s.Entry.Ref,
-		Progress: progressOf(s.Progress), Shard: s.Shard,
+		Progress: progressOf(s.Progress), Journal: journalOf(s.Journal, s.Position, s.Offset), Shard: s.Shard,
 	}
 	switch at := clock.WallTime(s.At, s.Offset); m.State {
 	case StateReady:

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/pool"
@@ -37,6 +38,10 @@ func init() {
 	backend.UnackedOf = func(delivery any) backend.Unacked {
 		d, _ := delivery.(*Delivery)
 		return backend.Unacked{Consumer: d.unacked.Consumer, Ticket: d.unacked.Ticket, Deadline: d.unacked.Deadline()}
+	}
+	pool.UnackedOf = func(delivery any) (*pool.Unacked, *clock.Keeper) {
+		d, _ := delivery.(*Delivery)
+		return &d.unacked, d.clock()
 	}
 }
 

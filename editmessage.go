@@ -22,7 +22,9 @@ func (b *Broker) Cancel(ctx context.Context, l Locator) error {
 }
 
 // Promote makes a delayed message ready now, at its position by arrival, and returns when that is durable. Its TTL counts as if the delay
-// had ended. A ready message is unchanged. Errors: ErrNotWaiting and those of Cancel.
+// had ended. A ready message is unchanged. It ends the Sleep of a durable job, but not its Await.
+//
+// Errors: ErrNotWaiting; ErrPrecondition, with the name of the signal, if the job is in an Await; and those of Cancel.
 func (b *Broker) Promote(ctx context.Context, l Locator) error {
 	return l.describe("promote", b.backend.Change(ctx, l.plain(), backend.Change{What: model.ChangePromote}))
 }

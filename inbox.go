@@ -102,14 +102,15 @@ func (i *Inbox) check(ctx context.Context, d *Delivery) error {
 	return engine.Invalid("Delivery", "is from queue %q, but the inbox belongs to %q", d.Queue, i.name)
 }
 
-// Handle returns a Handler that acks messages which were seen before, and passes the others to h. If h returns nil, it calls Done.
+// Handle returns a Handler that acks messages which were seen before, and passes the others to h. If h returns nil, it calls Done,
+// unless h has suspended a durable job.
 func (i *Inbox) Handle(h Handler) Handler {
 	return func(ctx context.Context, d *Delivery) error {
 		seen, err := i.Seen(ctx, d)
 		if err != nil || seen {
 			return err
 		}
-		if err := h(ctx, d); err != nil {
+		if err := h(ctx, d); err != nil || d.Suspended() {
 			return err
 		}
 		return i.Done(ctx, d)

@@ -96,6 +96,7 @@ type observation struct {
 //   - "job done" at Info: acked.
 //   - "job failed" at Warn: nacked, rejected or past its ack deadline.
 //   - "job released" at Info: requeued without a failure, by Delivery.Release or because the Work is stopping.
+//   - "job suspended" at Info: a durable job sleeps, or waits for a signal.
 //   - "job aborted" at Info: removed by Broker.Abort or Cancel.
 //   - "job put back" at Debug: requeued because Mux has no handler for its kind.
 //
@@ -111,6 +112,8 @@ func Logging(logger *slog.Logger) Middleware {
 			text = "job failed"
 		case pool.EndReleased:
 			text = "job released"
+		case pool.EndSuspended:
+			text = "job suspended"
 		case pool.EndAborted:
 			text = "job aborted"
 		case pool.EndUnknownKind:

@@ -17,6 +17,7 @@ type QueueStats struct {
 	Ready     int   // messages waiting for a consumer
 	Unacked   int   // messages delivered and not yet settled
 	Delayed   int   // messages waiting for their delivery time, or for the end of a backoff
+	Suspended int   // those of Delayed that are durable jobs in a Sleep or an Await; they do not count in Length
 	Dying     int   // dead letters that are not yet in a dead-letter queue, or are stuck because they are unreadable
 	Bytes     int64 // size of all these messages, including headers and names
 	Transient int   // how many of them are in memory only; the counters include such messages until the broker closes
@@ -46,7 +47,7 @@ type QueueStats struct {
 	Delivered uint64 // deliveries, including redeliveries
 	Acked     uint64 // messages that were acked
 	Failed    uint64 // deliveries that failed
-	Released  uint64 // deliveries that were requeued without a failure
+	Released  uint64 // deliveries that were requeued without a failure, or ended by a suspension
 	TimedOut  uint64 // failed deliveries that missed the ack deadline
 	Dead      uint64 // messages that died
 	Expired   uint64 // dead messages that exceeded their TTL
@@ -96,7 +97,7 @@ func queueStatsOf(q *backend.QueueStats) QueueStats {
 		return sumOf(q.Name, shards)
 	}
 	s := QueueStats{
-		Name: q.Name, Ready: q.Ready, Unacked: q.Unacked, Delayed: q.Delayed, Dying: q.Dying, Bytes: q.Bytes,
+		Name: q.Name, Ready: q.Ready, Unacked: q.Unacked, Delayed: q.Delayed, Suspended: q.Suspended, Dying: q.Dying, Bytes: q.Bytes,
 		Consumers: q.Consumers, Leader: q.Leader, Shard: q.Group, Waiting: q.Waiting, Nodes: q.Nodes, Stale: q.Stale,
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes,
 		Oldest: q.Oldest, Paused: q.Paused, HeldUntil: q.HeldUntil, Epoch: q.Epoch,
@@ -119,6 +120,7 @@ func (s *QueueStats) addOverlay(a QueueStats) {
 	s.Ready += a.Ready
 	s.Unacked += a.Unacked
 	s.Delayed += a.Delayed
+	s.Suspended += a.Suspended
 	s.Dying += a.Dying
 	s.Bytes += a.Bytes
 	s.Oldest = max(s.Oldest, a.Oldest)

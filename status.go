@@ -68,6 +68,8 @@ type Status struct {
 
 	// Progress is what a handler has saved with Delivery.SaveProgress, while the job is in the queue.
 	Progress Progress `json:"progress,omitzero"`
+	// Journal is the timeline of a durable job, while it is in the queue. A suspended job is JobWaiting, and Due is when it wakes up.
+	Journal Journal `json:"journal,omitzero"`
 	// Shard is the ShardName of the job's shard, in a queue with Queue.Shards.
 	Shard string `json:"shard,omitzero"`
 
@@ -152,6 +154,7 @@ func (b *Broker) statusOf(t *backend.Tracked, err error) (Status, error) {
 
 func statusOf(t *backend.Tracked, names *topology.Topology) Status {
 	s := Status{Attempt: int(t.Attempts), Since: clock.WallTime(t.At, t.Offset), Progress: progressOf(t.Progress), Shard: t.Shard}
+	s.Journal = journalOf(t.Journal, t.Position, t.Offset)
 	switch at := t.Position.State; {
 	case at == model.StateReady || at == model.StateDelayed:
 		s.State = JobWaiting

@@ -85,6 +85,12 @@ func (m *memoryLimit) admits(count, bytes, n int64) bool {
 	return true
 }
 
+// MemoryFull reports whether the memory limit would block a publish now.
+func (g *Gate) MemoryFull() bool {
+	pending := g.Pending()
+	return !g.memory.admits(pending.Count()+1, pending.bytes(), 0)
+}
+
 // AddUsage records a change in the memory of the machines.
 func (g *Gate) AddUsage(change model.MemoryUsage) {
 	if change.Messages != 0 {

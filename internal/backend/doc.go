@@ -24,6 +24,7 @@
 //   - query.go, stats.go: browsing and status; statistics and health
 //   - maintenance.go: changing single messages, replaying dead letters, backup and compaction, changing the members
 //   - jobs.go: the outcome of each publish; waiting for a job; finished jobs
+//   - signals.go: the signals and values of package durable
 //   - flows.go, flowroom.go: the calls of package flow; those that wait at full queues
 //   - clients.go: acting for clients in other processes, and what packages remote and flow need from a bourse.Broker
 //   - errors.go: the errors that package engine does not define

@@ -17,6 +17,9 @@ type Jobs interface {
 	// must not block. A watch needs no goroutine.
 	Watch(ctx context.Context, queue, id string, done func(Tracked, error)) Abandoner
 
+	// Signal stores a signal for a durable job, and returns when that is durable. durable.Signal documents the errors.
+	Signal(ctx context.Context, s JobSignal) error
+
 	// Finished returns a page of the listed outcomes of a queue, all of them durable. The request has passed its Check.
 	Finished(ctx context.Context, r FinishedRequest) (FinishedPage, error)
 }

@@ -53,7 +53,8 @@ type Browsed struct {
 	Err        error // matches ErrUnreadable; Message and Deaths are then empty
 }
 
-// PageBytes limits a page of Browse: the message that reaches it is the last. A page also has at most model.BrowsePage messages.
+// PageBytes limits a page of Browse, with its journals: the message that reaches it is the last. A page also has at most
+// model.BrowsePage messages.
 const PageBytes = 256 << 10
 
 // MaxArrivals is bourse.MaxArrivals.

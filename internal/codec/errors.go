@@ -31,7 +31,8 @@ var Sentinels = []Sentinel{
 	{"unknownDelivery", backend.ErrUnknownDelivery}, {"staleDelivery", backend.ErrStaleDelivery}, {"aborted", backend.ErrAborted},
 	{"unknownKind", backend.ErrUnknownKind}, {"autoAck", backend.ErrAutoAck}, {"notAtomic", backend.ErrNotAtomic},
 	{"unreadable", backend.ErrUnreadable}, {"noInbox", backend.ErrNoInbox}, {"cutOff", backend.ErrSessionLost},
-	{"wouldBlock", backend.ErrWouldBlock},
+	{"wouldBlock", backend.ErrWouldBlock}, {"signalConflict", backend.ErrSignalConflict}, {"signalTooLate", backend.ErrSignalTooLate},
+	{"signalDead", backend.ErrSignalDead},
 
 	{"disconnected", backend.ErrDisconnected}, {"denied", backend.ErrDenied}, {"unsupported", backend.ErrUnsupported},
 	{"canceled", context.Canceled}, {"deadlineExceeded", context.DeadlineExceeded}, {"exist", fs.ErrExist}, {"notExist", fs.ErrNotExist},

@@ -40,6 +40,7 @@
 //   - consume.go, get.go: attaching consumers; Get
 //   - purgepause.go, editmessage.go: Purge and Pause; cancelling, promoting and editing a message
 //   - browse.go, arrivals.go: Browse and Peek; the newest messages of a queue
+//   - signal.go: signals for durable jobs
 //   - jobstatus.go, jobsfinished.go: the status of a message ID; the finished jobs of a queue
 //   - deadletterforwarder.go, deadletterreplay.go: moving dead letters to their targets; moving them back
 //   - deadletterorder.go, deadletterlog.go: their order after downtime; logging them

@@ -26,6 +26,7 @@
 //   - handlercontext.go: a handler's context and timeout
 //   - unacked.go: ack, nack, reject and extend for one delivery
 //   - autoextend.go: extending ack deadlines while handlers run
+//   - suspend.go: ending a delivery by suspending its durable job
 //   - unknownkind.go: backoff and hand-over for jobs that this process has no handler for
 //   - weights.go: the weighted fair order of queues
 //   - pool.go, credit.go, creditplan.go: the default prefetch: dispatching deliveries; the prefetch of one queue; dividing it among queues

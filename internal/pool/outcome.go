@@ -75,6 +75,7 @@ const (
 	EndReleased
 	EndAborted
 	EndUnknownKind
+	EndSuspended
 )
 
 // errTooLate is reported for a handler that returned nil after its message was requeued.
@@ -96,6 +97,8 @@ func (u *Unacked) Outcome(err error) (JobEnd, error) {
 		if err == nil {
 			err = errTooLate
 		}
+	case u.Suspended():
+		return EndSuspended, nil
 	case u.notAcked.Load():
 		r.kind = u.kind
 		if err == nil && u.note != "" {

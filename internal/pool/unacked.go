@@ -16,6 +16,7 @@ const (
 	stateOpen uint32 = iota
 	stateSettled
 	stateAutoAcked // acked by SubscribeOptions.AutoAck
+	stateSuspended // see Suspend
 )
 
 // Unacked is the consumer's side of an unacked delivery. It ensures that the delivery is settled once, and keeps the pool's credit and the
@@ -51,7 +52,7 @@ func (u *Unacked) Deadline() model.Instant { return model.Instant(u.deadline.Loa
 // Check returns why the delivery can no longer be settled, as far as that is known without asking the queue.
 func (u *Unacked) Check() error {
 	switch state := u.state.Load(); {
-	case u.Consumer == nil || state == stateSettled:
+	case u.Consumer == nil || state == stateSettled || state == stateSuspended:
 		return backend.ErrUnknownDelivery
 	case state == stateAutoAcked:
 		return backend.ErrAutoAck

@@ -32,6 +32,8 @@ const (
 	DurablyEarly
 	// DurablyEarlyEvenIfFull is DurablyEarly for a command that a full disk must take.
 	DurablyEarlyEvenIfFull
+	// DurablyEarlyEvenIfLow is DurablyEarly for a command that lets a job go on. The log takes it below MinFreeDisk.
+	DurablyEarlyEvenIfLow
 	// LikeAnAck is LazilyEvenIfFull for a command whose answer need not wait for the fsyncs of earlier commands.
 	LikeAnAck
 )
@@ -51,11 +53,11 @@ func (p *proposal) Durable() bool {
 
 // Early implements localengine.Early.
 func (p *proposal) Early() bool {
-	return p.how == DurablyEarly || p.how == DurablyEarlyEvenIfFull || p.how == LikeAnAck
+	return p.how == DurablyEarly || p.how == DurablyEarlyEvenIfFull || p.how == DurablyEarlyEvenIfLow || p.how == LikeAnAck
 }
 
 // Moves implements storage.Mover.
-func (p *proposal) Moves() bool { return p.how == DurablyEvenIfLow }
+func (p *proposal) Moves() bool { return p.how == DurablyEvenIfLow || p.how == DurablyEarlyEvenIfLow }
 
 // Frees implements storage.Freer.
 func (p *proposal) Frees() bool {

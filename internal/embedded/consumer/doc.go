@@ -26,6 +26,7 @@
 //   - unsynced.go: deliveries whose publishes still wait for their fsync
 //   - settle.go, ackbatch.go, ackupto.go: ack, nack, reject and release; many acks in one log record; AckUpTo
 //   - extend.go, progress.go: extending ack deadlines; the progress of a job
+//   - journal.go: reading and writing the journal of a durable job
 //   - prefetch.go, backlog.go: changing the prefetch; what a pool of handlers asks about the queue
 //   - lookahead.go: what the automatic prefetch of a pool needs: probes, and whether a window may be set
 //   - recall.go: requeuing deliveries that wait in the buffer for too long

@@ -31,6 +31,8 @@ type Replica interface {
 	InboxHas(ctx context.Context, queue model.QueueID, id string) (bool, error)
 	// Progress returns the encoded progress of an unacked delivery.
 	Progress(ctx context.Context, queue model.QueueID, c model.ConsumerID, t backend.Ticket) (string, error)
+	// Journal returns the journal of an unacked delivery, once that is durable.
+	Journal(ctx context.Context, queue model.QueueID, c model.ConsumerID, t backend.Ticket) (UnackedJournal, error)
 
 	// Fetch gets messages from a host, as its log stores them. bytes is about their size together. Fetch fails only if the first message
 	// cannot be read, and leaves any later one empty that cannot.

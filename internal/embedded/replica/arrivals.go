@@ -93,7 +93,7 @@ func (a *Arrivals) newest(ctx context.Context, req ArrivalsRequest) (page Arriva
 		}
 		if ok {
 			page.Messages = append(page.Messages, m)
-			bytes += len(m.Message.Body)
+			bytes += len(m.Message.Body) + len(m.Journal)
 		}
 	}
 	return page, nil
@@ -150,7 +150,7 @@ func (a *Arrivals) recordLocked(effects []machine.Effect) {
 // delivery. The error is that of bodyReader.reserve, or of the wait for the message's fsync.
 func (a *Arrivals) read(ctx context.Context, id model.QueueID, seq uint64) (m backend.Browsed, ok bool, err error) {
 	readContent := func() (final bool) {
-		err = a.log.AwaitDurable(ctx, m.Entry.Ref)
+		err = a.browser.awaitDurable(ctx, id, &m.Item)
 		if err == nil {
 			err = a.bodies.reserve(ctx, m.Entry.Size)
 		}

@@ -17,6 +17,7 @@ import (
 type Browser struct {
 	core
 	bodies *bodyReader
+	fsync  *Fsync
 }
 
 func browserOf(r *Replica) *Browser { return &r.Browser }
@@ -85,7 +86,7 @@ func (b *Browser) readPage(
 		if item.Entry.Seq >= cur.End || item.Position.Number() <= since {
 			continue
 		}
-		if err := b.log.AwaitDurable(ctx, item.Entry.Ref); errors.Is(err, engine.ErrStorage) {
+		if err := b.awaitDurable(ctx, cur.QueueID, item); errors.Is(err, engine.ErrStorage) {
 			continue // its publish has failed, and the messages that are durable can still be listed
 		} else if err != nil {
 			return page[:before], req.Cursor, err
@@ -101,13 +102,21 @@ func (b *Browser) readPage(
 			page = page[:len(page)-1]
 			continue
 		}
-		bytes += int64(item.Entry.Size)
+		bytes += int64(item.Entry.Size) + int64(len(item.Journal))
 		if bytes >= backend.PageBytes || len(page)-before == req.Limit {
 			cur.After = item.Position
 			break
 		}
 	}
 	return page, cur, nil
+}
+
+// awaitDurable returns when a message of a queue, and its journal, may be shown.
+func (b *Browser) awaitDurable(ctx context.Context, queue model.QueueID, m *model.Item) error {
+	if err := b.log.AwaitDurable(ctx, m.Entry.Ref); err != nil {
+		return err
+	}
+	return b.fsync.AwaitJournal(ctx, queue, m.Journal)
 }
 
 // peekRequest asks for the message that was at a position.
@@ -139,7 +148,7 @@ func (b *Browser) peek(ctx context.Context, req peekRequest) (backend.Browsed, e
 		if err != nil || !req.Content {
 			return m, err
 		}
-		if err := b.log.AwaitDurable(ctx, m.Entry.Ref); err != nil {
+		if err := b.awaitDurable(ctx, req.Queue, &m.Item); err != nil {
 			return backend.Browsed{}, err
 		}
 		outbound.AccountOf(ctx).Release() // only an empty account waits for room

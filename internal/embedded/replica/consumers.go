@@ -43,6 +43,12 @@ func (f forConsumers) Progress(ctx context.Context, queue model.QueueID, c model
 	return f.r.Jobs.progress(ctx, queue, c, t)
 }
 
+func (f forConsumers) Journal(
+	ctx context.Context, queue model.QueueID, c model.ConsumerID, t backend.Ticket,
+) (consumer.UnackedJournal, error) {
+	return callJournal.do(ctx, &f.r.Jobs, unackedDelivery{queue, c, t})
+}
+
 func (f forConsumers) Fetch(ctx context.Context, places []consumer.Place, bytes int64) ([][]byte, error) {
 	return f.r.bodies.fetch(ctx, places, bytes)
 }

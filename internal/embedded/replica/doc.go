@@ -52,6 +52,7 @@
 //   - queues.go: the lifetime, revision, next message and overdue work of a queue
 //   - browse.go, arrivals.go: reading messages without consuming them; the newest messages of a queue
 //   - bodies.go: reading large bodies within the memory budgets; fetching bodies from a host
+//   - journals.go: reading the journal of a durable job, once it is durable
 //   - jobstatus.go: the status of a job, finished jobs, and waiting for the end of a job
 //   - flows.go: the status of flows, and waiting for their end
 //   - flowsteps.go: released steps on their way to a queue and in it; room for more

@@ -73,6 +73,7 @@ func TestHostCallsKeepTheirNames(t *testing.T) {
 	describeCall(s, callForwarded)
 	describeCall(s, callHead)
 	describeCall(s, callInbox)
+	describeCall(s, callJournal)
 	describeCall(s, callLastSeq)
 	describeCall(s, callLifetime)
 	describeCall(s, callMessages)

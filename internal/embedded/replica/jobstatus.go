@@ -90,6 +90,9 @@ func (j *Jobs) track(ctx context.Context, m messageInQueue) (t backend.Tracked, 
 	if !exists {
 		return t, engine.ErrNotFound
 	}
+	if err := j.fsync.AwaitJournal(ctx, m.Queue, t.Journal); err != nil {
+		return t, err
+	}
 	// A caller may take a status as proof that a publish with an unknown outcome has been stored.
 	return t, j.log.AwaitDurable(ctx, stored.Ref)
 }

@@ -124,7 +124,7 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 	r.Queues = Queues{core: c, leader: &r.Leader, isGroup: r.IsGroup}
 	r.Metadata = Metadata{state: state}
 	r.bodies = bodyReader{core: c}
-	r.Browser = Browser{core: c, bodies: &r.bodies}
+	r.Browser = Browser{core: c, bodies: &r.bodies, fsync: &r.Fsync}
 	r.Arrivals = Arrivals{core: c, bodies: &r.bodies, browser: &r.Browser}
 	r.Jobs = Jobs{core: c, fsync: &r.Fsync}
 	r.Flows = Flows{core: c, leader: &r.Leader}

@@ -23,6 +23,7 @@
 //   - calls.go: declarations, queries and maintenance
 //   - topology.go: the cached copy of the server's topology
 //   - jobs.go: waiting for a job, its progress, and finished jobs
+//   - journal.go: the journals and signals of durable jobs
 //   - flows.go: the calls of package flow
 //   - schedules.go: telling a restarted server which schedules this process has declared
 //   - consumer.go, prefetch.go, settle.go: the life of a consumer; its prefetched deliveries; acks and nacks

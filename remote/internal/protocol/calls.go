@@ -31,6 +31,7 @@ var (
 	Change        = newCall[Changing, None]("change")
 	Replace       = newCall[Replacing, bool]("replace")
 	Replay        = newCall[Replaying, []backend.ReplayOutcome]("replay")
+	Signal        = newCall[backend.JobSignal, None]("signal")
 	Compact       = newCall[None, None]("compact")
 	Disconnect    = newCall[Client, None]("disconnect")
 	RemoveNode    = newCall[Node, None]("removeNode")
@@ -79,6 +80,8 @@ var (
 	Seen          = newCall[Seeing, bool]("seen")
 	SaveProgress  = newCall[Progressing, None]("saveProgress")
 	Progress      = newCall[Progressing, model.Progress]("progress")
+	OpenJournal   = newCall[Recording, model.OpenedJournal]("openJournal")
+	Record        = newCall[Recording, model.JournalEntry]("record")
 	StandAside    = newCall[StandingAside, None]("standAside")
 	Peers         = newCall[Consumer, PeerCount]("peers")
 	CatchUp       = newCall[Consumer, None]("catchUp")
@@ -203,6 +206,11 @@ type (
 		Consumer uint64
 		Ticket   backend.Ticket
 		Progress model.Progress
+	}
+	Recording struct {
+		Consumer uint64
+		Ticket   backend.Ticket
+		Write    model.JournalWrite // only for Record
 	}
 	StandingAside struct {
 		Consumer uint64

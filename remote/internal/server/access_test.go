@@ -234,6 +234,8 @@ func permissionCases() []permissionCase {
 		needs(protocol.CancelFlow, backend.FlowQuery{ID: "orphan"}, administer),
 		hides(protocol.ListFlows, backend.FlowsQuery{}, listed("orphan"), administer),
 
+		needs(protocol.Signal, backend.JobSignal{Queue: "q", ID: "id", Name: "go", Value: []byte("1")},
+			Access{Action: Publish, Queue: "q"}),
 		needs(protocol.Pause, protocol.Pausing{Queue: "q"}, configure),
 		needs(protocol.Declare, declared(deadLetters("new", toX)), queue(Configure, "new"), exchange(Publish, "x")),
 		needs(protocol.Declare, declared(deadLetters("any", model.DeadLetter{DefaultExchange: true})),
@@ -287,6 +289,10 @@ func permissionCases() []permissionCase {
 		ofConsumer(protocol.Seen, protocol.Seeing{Consumer: 1}),
 		ofConsumer(protocol.SaveProgress, progressing),
 		ofConsumer(protocol.Progress, progressing),
+		ofConsumer(protocol.OpenJournal, protocol.Recording{Consumer: 1, Ticket: held}),
+		ofConsumer(protocol.Record, protocol.Recording{Consumer: 1, Ticket: held, Write: model.JournalWrite{
+			Kind: model.EntryStep, Name: "step", Value: "1",
+		}}),
 		ofConsumer(protocol.Extend, settling),
 		ofConsumer(protocol.Settle, settling),
 		ofConsumer(protocol.AckAndPublish, acked),

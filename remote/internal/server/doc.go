@@ -21,6 +21,7 @@
 //   - queuecalls.go: calls on queues and messages, and administration
 //   - largeresults.go: limiting the calls with large results
 //   - jobs.go: waiting for a job, its progress, and finished jobs
+//   - journal.go: the journals and signals of durable jobs
 //   - flows.go: the calls of package flow
 //   - declare.go, exclusive.go: calls on the topology; exclusive queues
 //   - consumer.go, deliver.go: attaching and closing consumers; sending their deliveries and events

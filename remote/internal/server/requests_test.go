@@ -202,6 +202,11 @@ func addSeeds(f *testing.F) {
 		callOf(id, protocol.Finished, backend.FinishedRequest{Queue: "q", Before: model.ListEnd, Limit: 5}),
 		callOf(id, protocol.SaveProgress, protocol.Progressing{Consumer: 1, Ticket: held, Progress: model.Progress{Done: 1}}),
 		callOf(id, protocol.Progress, protocol.Progressing{Consumer: 1, Ticket: held}),
+		callOf(id, protocol.OpenJournal, protocol.Recording{Consumer: 1, Ticket: held}),
+		callOf(id, protocol.Record, protocol.Recording{Consumer: 1, Ticket: held, Write: model.JournalWrite{
+			Kind: model.EntryStep, Name: "step", Value: "1",
+		}}),
+		callOf(id, protocol.Signal, backend.JobSignal{Queue: "q", ID: "id", Name: "signal", Value: []byte("true")}),
 		callOf(id, protocol.Pause, protocol.Pausing{Queue: "q", Paused: true}),
 		callOf(id, protocol.Backup, protocol.BackupPiece{Backup: 1, First: true}),
 		callOf(id, protocol.Attach, protocol.Attaching{Consumer: 3, Queue: "q", Options: backend.AttachOptions{Prefetch: 5, Priority: 1}}),

@@ -1,0 +1,27 @@
+package pool
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/internal/clock"
+)
+
+// UnackedOf returns the Unacked of a *bourse.Delivery, and the clock of its broker. Package bourse sets it, for package durable.
+var UnackedOf func(delivery any) (*Unacked, *clock.Keeper)
+
+// Suspend calls commit, which may end the delivery by suspending its job, and reports whether it has. That is a settlement, so the delivery
+// leaves its credit first. Unless the job is suspended, the delivery can be settled afterwards.
+func (u *Unacked) Suspend(ctx context.Context, commit func() (suspended bool)) error {
+	if err := u.begin(ctx); err != nil {
+		return err
+	}
+	if commit() {
+		u.state.Store(stateSuspended)
+	} else {
+		u.reopen()
+	}
+	return nil
+}
+
+// Suspended reports whether Suspend has ended the delivery.
+func (u *Unacked) Suspended() bool { return u.state.Load() == stateSuspended }

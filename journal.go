@@ -1,0 +1,71 @@
+package bourse
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// Journal is the timeline of a job of package durable, oldest entry first. Other messages have none.
+type Journal []JournalEntry
+
+// JournalEntry is a step, a sleep, a wait or a signal of a durable job.
+type JournalEntry struct {
+	Kind  EntryKind       `json:"kind"`
+	Name  string          `json:"name"`
+	At    time.Time       `json:"at"`             // when the entry got its Kind, to the millisecond
+	Until time.Time       `json:"until,omitzero"` // EntrySleeping, EntryAwaiting: when the sleep ends, or the wait times out
+	Value json.RawMessage `json:"value,omitzero"` // EntryStep, EntryReceived, EntrySignal; the caller owns it
+}
+
+// EntryKind says what a JournalEntry records.
+type EntryKind string
+
+const (
+	EntryStep     EntryKind = "step"      // a finished step
+	EntrySleeping EntryKind = "sleeping"  // a sleep for which the job is suspended
+	EntrySlept    EntryKind = "slept"     // a sleep that is over
+	EntryAwaiting EntryKind = "awaiting"  // a wait for a signal, for which the job is suspended
+	EntryReceived EntryKind = "received"  // a wait that has got its signal
+	EntryTimedOut EntryKind = "timed_out" // a wait that has timed out
+	EntrySignal   EntryKind = "signal"    // a signal that the job has not awaited yet
+)
+
+var entryKinds = [...]EntryKind{
+	model.EntryStep: EntryStep, model.EntrySleeping: EntrySleeping, model.EntrySlept: EntrySlept, model.EntryAwaiting: EntryAwaiting,
+	model.EntryReceived: EntryReceived, model.EntryTimedOut: EntryTimedOut, model.EntrySignal: EntrySignal,
+}
+
+// Suspension returns the sleep or the wait for which the job is suspended, and false if it is not.
+func (j Journal) Suspension() (JournalEntry, bool) {
+	for _, e := range j {
+		if e.Kind == EntrySleeping || e.Kind == EntryAwaiting {
+			return e, true
+		}
+	}
+	return JournalEntry{}, false
+}
+
+// Suspended reports whether package durable has ended the delivery by suspending its job. A durable handler then returns nil, so Middleware
+// that acts on success must check this. Settling the delivery fails with ErrUnknownDelivery, and changes nothing.
+func (d *Delivery) Suspended() bool { return d.unacked.Suspended() }
+
+// journalOf converts the journal of the message at p. offset converts the instants of p to wall-clock time.
+func journalOf(stored model.Journal, p model.Position, offset model.Instant) (j Journal) {
+	for e := range stored.All {
+		if int(e.Kind) >= len(entryKinds) { // from the server of a later release
+			continue
+		}
+		entry := JournalEntry{Kind: entryKinds[e.Kind], Name: e.Name, At: clock.WallTime(e.At, 0)}
+		if e.Kind.Pending() {
+			entry.Until = clock.WallTime(p.At, offset)
+		}
+		if e.Value != "" {
+			entry.Value = json.RawMessage(e.Value)
+		}
+		j = append(j, entry)
+	}
+	return j
+}
