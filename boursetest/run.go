@@ -24,12 +24,17 @@ type Run struct {
 	At      time.Time // the Clock's time when the call began
 	Err     error     // what the handler and its middleware returned; a panic is an error too
 
+	Suspended bool // a durable job has begun to sleep, or to wait for a signal; Err is nil
+
 	unacked string // what has happened instead of an ack, if Err is nil
 }
 
 // String describes r in one line.
 func (r Run) String() string {
 	result := cmp.Or(r.unacked, "done")
+	if r.Suspended {
+		result = "suspended"
+	}
 	if r.Err != nil {
 		result = fmt.Sprintf("%.200v", r.Err)
 	}
@@ -62,18 +67,29 @@ func (b *Broker) Handle(queue string, h bourse.Handler, opts bourse.WorkOptions)
 // backoff, a Queue.Rate limit, or a TTL that dead-letters it to one of these queues. A failed or dead-lettered job does not fail the
 // test; use RequireEmpty for that.
 //
+// Durable jobs sleep without delay, and each of their waits times out. Use RunUntilAwait to send a signal in between.
+//
 // Schedules run as the clock passes their times, but RunAll does not advance the clock just for a schedule; RunFor does. The test fails
 // if the jobs need more than MaxRuns calls, or if a Mux does not know a job's kind.
 //
 // The Clock does not move while a handler runs. To simulate a slow handler or a timeout, call Clock.Advance in the handler.
 func (b *Broker) RunAll() []Run {
 	b.t.Helper()
-	var runs []Run
+	runs, _ := b.runUntil(func() bool { return false })
+	return runs
+}
+
+// runUntil is RunAll, but stops if reached returns true while no job is ready, and reports whether it has.
+func (b *Broker) runUntil(reached func() bool) (runs []Run, _ bool) {
+	b.t.Helper()
 	for moves := 0; ; moves++ {
 		runs = b.runReady(runs, true)
+		if reached() {
+			return runs, true
+		}
 		next, ok := b.nextJob()
 		if !ok {
-			return runs
+			return runs, false
 		}
 		if moves > 10*MaxRuns {
 			b.t.Fatalf("boursetest: jobs are still pending after the clock was advanced %d times; use RunFor to limit the time%s",
@@ -151,6 +167,7 @@ func (b *Broker) runOne(h *handler) (r Run, ran bool) {
 	err := b.WorkOne(b.ctx, h.queue, func(ctx context.Context, d *bourse.Delivery) error {
 		r = Run{Message: clone(d.Message), Queue: d.Queue, Attempt: d.Failures + 1, At: b.Clock.Now(), Err: errNoReturn}
 		r.Err = h.h(ctx, d)
+		r.Suspended = d.Suspended()
 		return r.Err
 	}, h.opts)
 	if errors.Is(err, bourse.ErrEmpty) {

@@ -193,6 +193,10 @@ var layout = map[string]struct {
 	"internal/zones":     {tests: testModules},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},
+	// No package of the library imports durable, so only programs that use it link it.
+	"durable": {tests: append(testModules, "boursetest", "flow", "remote", "storage"), imports: []string{
+		".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock", "internal/pool", "internal/route",
+	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/model", "internal/topology"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
 	}},
@@ -233,7 +237,7 @@ var layout = map[string]struct {
 	"internal/cli": {tests: testModules, imports: []string{
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept",
 	}},
-	"boursetest":        {imports: []string{".", "flow"}, tests: testModules},
+	"boursetest":        {imports: []string{".", "flow"}, tests: append(testModules, "durable")},
 	"admin/browsertest": {tests: []string{".", "flow", "admin", "remote", "amqp", "*"}}, // a module of its own: it drives a browser
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
 		tests: append(testModules, "boursetest")},
@@ -251,7 +255,7 @@ var layout = map[string]struct {
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
 		"*",
 	}},
-	"replicate": {below: true, tests: []string{"admin", "flow", "remote", "internal/outbound"}, imports: []string{
+	"replicate": {below: true, tests: []string{"admin", "durable", "flow", "remote", "internal/outbound"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "*",

@@ -1,0 +1,132 @@
+package durable
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/pool"
+)
+
+// queue is the way from a run to the queue that has its journal.
+type queue struct {
+	unacked *pool.Unacked
+	clock   *clock.Keeper
+	job     model.JobRef // set by open
+}
+
+const (
+	// minCommitTimeout is how long a commit may take although the ack deadline is near or over. The queue may not have noticed that yet.
+	minCommitTimeout = 5 * time.Second
+	// The backoff between the attempts of a commit.
+	minCommitBackoff = 10 * time.Millisecond
+	maxCommitBackoff = time.Second
+)
+
+// open returns the journal of the delivery.
+func (q *queue) open(ctx context.Context) (model.Journal, error) {
+	if err := q.unacked.Check(); err != nil {
+		return "", err
+	}
+	opened, err := q.unacked.Consumer.OpenJournal(ctx, q.unacked.Ticket)
+	q.job = opened.Job
+	return opened.Journal, err
+}
+
+// commit writes to the journal, and returns the entry once it is durable. The effect of a step has happened by now, so the end of ctx does
+// not stop it. It gives up only with the delivery.
+func (q *queue) commit(ctx context.Context, w model.JournalWrite, maySuspend bool) (entry model.JournalEntry, err error) {
+	w.Job = q.job
+	ctx = context.WithoutCancel(ctx)
+	if !maySuspend {
+		if err := q.unacked.Check(); err != nil {
+			return entry, err
+		}
+		return q.retry(ctx, &w)
+	}
+	bounded, cancel := q.untilDeadline(ctx)
+	defer cancel()
+	if over := q.unacked.Suspend(bounded, func() bool {
+		entry, err = q.retry(ctx, &w)
+		return err == nil && entry.Kind.Pending()
+	}); over != nil {
+		return entry, over
+	}
+	return entry, err
+}
+
+// retry repeats a write, which is idempotent, while it fails for a temporary reason.
+func (q *queue) retry(ctx context.Context, w *model.JournalWrite) (model.JournalEntry, error) {
+	c, t := q.unacked.Consumer, q.unacked.Ticket
+	inDoubt := false
+	for backoff := minCommitBackoff; ; backoff = min(2*backoff, maxCommitBackoff) {
+		entry, err := q.attempt(ctx, w)
+		if inDoubt && w.Wait > 0 && errors.Is(err, bourse.ErrStaleDelivery) && c.Check(t) == nil {
+			return model.JournalEntry{Kind: w.Kind, Name: w.Name}, nil // nothing but the earlier attempt has ended the delivery
+		}
+		inDoubt = inDoubt || errors.Is(err, bourse.ErrUnknownOutcome)
+		if err == nil || refused(err) {
+			return entry, err
+		}
+		if !temporary(err) || q.left() <= 0 || !q.pause(backoff) || c.Check(t) != nil {
+			if inDoubt {
+				err = backend.UnknownOutcome(err)
+			}
+			return entry, err
+		}
+	}
+}
+
+func (q *queue) attempt(ctx context.Context, w *model.JournalWrite) (model.JournalEntry, error) {
+	ctx, cancel := q.untilDeadline(ctx)
+	defer cancel()
+	return q.unacked.Consumer.Record(ctx, q.unacked.Ticket, *w)
+}
+
+// temporary reports whether another attempt may succeed. context.Canceled comes from untilDeadline, and the deadline may have moved.
+func temporary(err error) bool {
+	if errors.Is(err, bourse.ErrDiskFull) {
+		return true
+	}
+	if errors.Is(err, bourse.ErrStorage) || errors.Is(err, bourse.ErrClosed) {
+		return false
+	}
+	return errors.Is(err, bourse.ErrUnknownOutcome) || errors.Is(err, bourse.ErrNoQuorum) || errors.Is(err, context.Canceled)
+}
+
+// left returns the time until the ack deadline.
+func (q *queue) left() time.Duration { return time.Duration(q.unacked.Deadline() - q.clock.Now()) }
+
+// untilDeadline returns a context that ends with the consumer, or at the present ack deadline.
+func (q *queue) untilDeadline(ctx context.Context) (context.Context, func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := q.clock.AfterFunc(max(q.left(), minCommitTimeout), cancel)
+	go func() { // ends with ctx, which the caller cancels
+		select {
+		case <-q.unacked.Consumer.Done():
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// pause waits for d, and returns false if the consumer ends first.
+func (q *queue) pause(d time.Duration) bool {
+	over := make(chan struct{})
+	stop := q.clock.AfterFunc(d, func() { close(over) })
+	defer stop()
+	select {
+	case <-over:
+		return true
+	case <-q.unacked.Consumer.Done():
+		return false
+	}
+}

@@ -1,0 +1,81 @@
+package durable_test
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/durable"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
+)
+
+// Goal: a million suspended jobs with three steps of 16 bytes fit into the default memory limit, do nothing, and are there after a restart.
+// Method: real handlers on a directory. The default size is scaled up to the million; -v shows the figures.
+func TestAMillionSuspendedJobs(t *testing.T) {
+	const million, defaultLimit = 1_000_000, 512 << 20
+	n, ctx, dir := testenv.Size(5000, million), t.Context(), t.TempDir()
+	b := brokertest.Open(t, bourse.Options{Dir: dir}, orders)
+	var suspended sync.WaitGroup
+	suspended.Add(n)
+	work, stop := context.WithCancel(ctx)
+	w, err := b.StartWork(work, "orders", handler(func(ctx context.Context, r *durable.Run) error {
+		defer suspended.Done()
+		calls, value := 0, r.Key("value")[:16]
+		return errors.Join(step(ctx, r, "reserve", &calls, value), step(ctx, r, "charge", &calls, value),
+			step(ctx, r, "invoice", &calls, value), await(ctx, r, 72*time.Hour))
+	}), bourse.WorkOptions{Concurrency: 500})
+	require.NoError(t, err)
+	var last string
+	for range n / 1000 {
+		jobs, err := order.SubmitBatch(ctx, b, make([]int, 1000))
+		require.NoError(t, err)
+		last = jobs[len(jobs)-1].ID
+	}
+	suspended.Wait()
+	stop()
+	require.NoError(t, w.Wait(ctx))
+	counted := b.Stats().Memory.Waiting
+	require.NoError(t, b.Close())
+
+	begin := time.Now()
+	clock := bourse.NewTestClock(begin)
+	b = brokertest.Open(t, bourse.Options{Dir: dir, Clock: clock})
+	t.Logf("%d jobs reopen in %v", n, time.Since(begin))
+	stats := brokertest.Stats(t, b, "orders")
+	require.Equal(t, []any{n, uint64(0), counted}, []any{stats.Suspended, stats.Failed, b.Stats().Memory.Waiting})
+	require.Less(t, counted*int64(million/n), int64(defaultLimit*3/4), "publishers would not resume once they were blocked")
+
+	// A TestClock ticks by itself when it is advanced, so an hour is compared with no time at all.
+	recordsIn := func(d time.Duration) uint64 {
+		before := b.Stats().Storage.Records
+		clock.Advance(d)
+		return b.Stats().Storage.Records - before
+	}
+	recordsIn(0)
+	require.Equal(t, recordsIn(0), recordsIn(60*time.Hour), "idle jobs write to the log")
+	require.Less(t, runtime.NumGoroutine(), 100)
+
+	require.NoError(t, durable.Signal(ctx, b, "orders", last, "approval", true))
+	require.Len(t, status(t, b, last).Journal, 4)
+	require.NoError(t, tryPublish(t, b, bourse.Message{RoutingKey: "orders"}))
+
+	// The purge frees the jobs and leaves the caches of the log, which are counted apart.
+	require.NoError(t, b.Compact(ctx))
+	growth := brokertest.HeapGrowth()
+	_, err = b.Purge(ctx, "orders")
+	require.NoError(t, err)
+	testenv.Until(t, func() bool {
+		clock.Advance(0)
+		return b.Stats().Memory.Waiting == 0
+	})
+	heap := -growth()
+	t.Logf("counted %d bytes a job, %d MiB in all; the heap had %d bytes a job", counted/int64(n), counted>>20, heap/int64(n))
+	require.InEpsilon(t, heap, counted, 0.15)
+}

@@ -1,0 +1,147 @@
+package durable
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"sync"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// Run is one call of a durable handler. Pass it to Step, Sleep and Await, one call at a time, until the handler returns.
+type Run struct {
+	delivery *bourse.Delivery // fixed, like the next two
+	queue    queue
+	identity string // of the job, for Key
+
+	// These belong to the call in progress.
+	journal model.Journal
+	used    map[string]bool // the names of the calls that have had a result in this run
+
+	mu      sync.Mutex // guards the fields below; leaf lock
+	current string     // the name of the call in progress; "": there is none
+	ended   error      // why no further call may do anything
+}
+
+// Handler adapts a durable handler to bourse.Kind.Handle or bourse.Handle. It reads the job's journal, and then calls h. The error of h
+// settles the delivery as that of any handler does, with two exceptions:
+//
+//   - If the job was suspended, the result is nil whatever h returns, and Delivery.Suspended is true.
+//   - If a commit has failed, the result is that error, so that a handler which ignores it cannot ack an unfinished job.
+//
+// In a cluster with a member of an earlier release the job fails with ErrOldMember before h is called, and through the server of an earlier
+// release with remote.ErrUnsupported. Handler panics if h is nil.
+func Handler[T any](h func(ctx context.Context, r *Run, v T) error) func(context.Context, T, *bourse.Delivery) error {
+	if h == nil {
+		panic(errNilHandler)
+	}
+	return func(ctx context.Context, v T, d *bourse.Delivery) error {
+		return run(ctx, d, func(r *Run) error { return h(ctx, r, v) })
+	}
+}
+
+// ResultHandler is Handler for a job with a result. Pass it to bourse.ResultKind.Handle or bourse.WithResult, which store the result of the
+// run that finishes the job.
+func ResultHandler[T, R any](h func(ctx context.Context, r *Run, v T) (R, error)) func(context.Context, T, *bourse.Delivery) (R, error) {
+	if h == nil {
+		panic(errNilHandler)
+	}
+	return func(ctx context.Context, v T, d *bourse.Delivery) (result R, err error) {
+		err = run(ctx, d, func(r *Run) (err error) {
+			result, err = h(ctx, r, v)
+			return err
+		})
+		return result, err
+	}
+}
+
+var errNilHandler = engine.Invalid("Handler", "is nil")
+
+func run(ctx context.Context, d *bourse.Delivery, h func(*Run) error) (err error) {
+	r := &Run{delivery: d, used: map[string]bool{}}
+	r.queue.unacked, r.queue.clock = pool.UnackedOf(d)
+	r.journal, err = r.queue.open(ctx)
+	if err != nil {
+		return errtext.Errorf("read the journal of job %.255q: %w", d.ID, err)
+	}
+	r.identity = identityOf(d, r.journal)
+	defer r.end(errReturned)
+	err = h(r)
+	switch ended := r.endedBy(); {
+	case d.Suspended():
+		return nil
+	case ended != nil:
+		return ended
+	}
+	return err
+}
+
+var errReturned = errtext.Errorf("the handler has returned: %w", bourse.ErrUnknownDelivery)
+
+// identityOf returns what tells a job from all others. The ack that releases a step of a flow has no fsync, so after a power cut the step
+// may arrive again, with another origin. The run of its flow is durable.
+func identityOf(d *bourse.Delivery, j model.Journal) string {
+	if _, _, isStep := model.StepOf(d.ID, d.Headers); isStep && model.RunOf(d.Headers) != 0 {
+		return fmt.Sprintf("step %x %d:%s", model.RunOf(d.Headers), len(d.ID), d.ID)
+	}
+	return fmt.Sprintf("job %x %d:%s", j.Origin(), len(d.ID), d.ID)
+}
+
+// Key returns an idempotency key of 32 hexadecimal digits, for a service that a step calls. It is the same for this job and this name in
+// every run: after retries, crashes, failovers, Replay, a restore and an import. It differs for another name, and for another job, even
+// one with the same ID. Key does not block, and may be called concurrently.
+func (r *Run) Key(name string) string {
+	sum := sha256.Sum256([]byte(r.identity + name)) // jobs outlive releases, so the formula never changes
+	return hex.EncodeToString(sum[:16])
+}
+
+// Delivery returns the delivery of this run. A commit that resets the failures of the job also sets its Failures to 0, so that LastAttempt
+// stays right.
+func (r *Run) Delivery() *bourse.Delivery { return r.delivery }
+
+// begin starts a call. Unless it fails, the caller must call finish.
+func (r *Run) begin(name string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.ended != nil:
+		return r.ended
+	case r.current != "":
+		return engine.Invalid("Run", "is in the call %.64q; steps can neither nest nor run concurrently, see package flow", r.current)
+	case r.used[name]:
+		return engine.Invalid("name", "was already used in this run; in a loop, add the index to it")
+	}
+	if err := route.ValidateName("name", name); err != nil {
+		return err
+	}
+	r.current = name
+	return nil
+}
+
+func (r *Run) finish() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.current = ""
+}
+
+// end makes all later calls fail with why, unless they fail already.
+func (r *Run) end(why error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ended == nil {
+		r.ended = why
+	}
+}
+
+func (r *Run) endedBy() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.ended
+}

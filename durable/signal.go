@@ -1,0 +1,40 @@
+package durable
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+)
+
+// Signal gives value, as JSON, to the Await with that name in the job with that ID, and returns when that is durable. It wakes the job if
+// that waits for the signal. Otherwise the signal is kept, whether the job is running or has not begun. If several messages have the ID,
+// the newest gets the signal, as Status reports the newest.
+//
+// If Signal returns nil, the Await returns this value. The first value wins, and sending it again returns nil while the job is in its
+// queue.
+//
+// Errors:
+//
+//   - ErrConflict, ErrTooLate and ErrDead, all of which match ErrPrecondition.
+//   - ErrNotFound: the job has ended or never existed, or the queue does not exist.
+//   - An *InvalidError: the queue has no Queue.Status, or a limit is exceeded.
+//   - ErrMemoryFull and ErrDiskFull, at once, for a signal that would have to be kept. One that wakes its job is accepted at
+//     Options.MemoryLimit, and below the free disk space that publishes need.
+//   - ErrUnknownOutcome: send the same value again. If that gets ErrNotFound, the first one may have let the job finish.
+//   - ErrOldMember, ErrNoQuorum, ErrClosed, ErrStorage or ctx.Err().
+func Signal(ctx context.Context, b *bourse.Broker, queue, id, name string, value any) error {
+	encoded, err := json.Marshal(value)
+	if err != nil {
+		err = engine.Invalid("value", "cannot be encoded: %v", err)
+	} else {
+		err = backend.PartsOf(b).Backend.Signal(ctx, backend.JobSignal{Queue: queue, ID: id, Name: name, Value: encoded})
+	}
+	if err != nil {
+		return errtext.Errorf("signal %.64q to %.255q in %.255q: %w", name, id, queue, err)
+	}
+	return nil
+}
