@@ -137,7 +137,7 @@ function stepTable(flow, steps) {
   return h("div.messages.outcomes.steps", null, table(steps, (step) => step.name, [
     { label: "Step", style: "main", cell: name },
     steps.some((step) => step.kind) && { label: "Kind", style: "kind", cell: ({ kind }) => kind && h("span.clip", null, text(kind)) },
-    { label: "State", cell: state },
+    { label: "State", style: "state", cell: state },
     { label: "Result or error", style: "wide", cell: outcome },
   ]));
 }
