@@ -21,6 +21,7 @@ const (
 	JobLimited   JobState = "limited"    // it is ready, but a rate, Queue.Concurrency or message groups hold its whole queue back
 	JobBackoff   JobState = "backoff"    // it has failed, and waits for its next attempt
 	JobDelayed   JobState = "delayed"    // it has not failed, and waits for its Delay or for the pause of Delivery.Release
+	JobSuspended JobState = "suspended"  // it is a durable job that sleeps, or awaits a signal
 	JobInTransit JobState = "in_transit" // it is on its way to its queue, or the report of its end is on its way to the flow
 	JobUnknown   JobState = "unknown"    // its queue has not answered, or the server or that node runs an earlier release
 )
@@ -30,7 +31,7 @@ type Activity struct {
 	State     JobState  `json:"state"`
 	Attempts  int       `json:"attempts,omitzero"`   // those that have failed, plus the running one; a replay restarts the count
 	LastError string    `json:"last_error,omitzero"` // see bourse.Browsed.LastError
-	Due       time.Time `json:"due,omitzero"`        // when the backoff, the delay or a rate limit ends
+	Due       time.Time `json:"due,omitzero"`        // when the backoff, the delay, the suspension or a rate limit ends
 
 	// These describe the queue, or the step's shard of it. They are false while the job is running.
 	NoConsumer bool `json:"no_consumer,omitzero"` // no Work or subscription consumes from it; callers of Get and WorkOne do not count
@@ -50,6 +51,8 @@ func activityOf(r *backend.FlowReport, index int) Activity {
 	switch {
 	case found.State == model.StateUnacked:
 		return Activity{State: JobRunning, Attempts: found.Failures + 1, LastError: found.LastError}
+	case found.Suspended:
+		a.State = JobSuspended
 	case found.Limited:
 		a.State = JobLimited
 	case found.State == model.StateReady:

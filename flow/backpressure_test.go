@@ -169,7 +169,9 @@ func TestBlockedBatchesHoldUpNoOtherCaller(t *testing.T) {
 		for i := range 130 {
 			all = append(all, closeInBackground(t, b, fmt.Sprint(i), 1, flow.NewJob(number, 1)))
 		}
-		_, err = flow.Start(t.Context(), b, one(inQueue("free")))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, err = flow.Start(ctx, b, one(inQueue("free")))
 		require.NoError(t, err)
 		require.NoError(t, b.Close())
 		for _, closed := range all {

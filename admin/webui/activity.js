@@ -7,7 +7,7 @@ import { session } from "./session.js";
 
 const states = new Map([
   ["running", "running"], ["ready", "in the queue"], ["limited", "held by a limit"], ["backoff", "retry"], ["delayed", "delayed"],
-  ["in_transit", "in transit"], ["unknown", "queue unreadable"],
+  ["suspended", "suspended"], ["in_transit", "in transit"], ["unknown", "queue unreadable"],
 ]);
 
 // activityBadges are the reasons that need an operator.
@@ -28,7 +28,7 @@ export function activityInBrief({ activity: a }) {
 export function activityInAWord({ state, activity: a }) {
   if (a?.paused) return "paused";
   if (a?.no_consumer) return "no consumer";
-  if (a?.state === "delayed") return "delayed";
+  if (a?.state === "delayed" || a?.state === "suspended") return a.state;
   return a?.attempts > (a?.state === "running" ? 1 : 0) ? "retrying" : state;
 }
 

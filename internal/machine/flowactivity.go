@@ -43,6 +43,7 @@ func (q *Queue) StepActivities(flow string, run int64, steps []string, now model
 		}
 		describe(a, p.State, &e)
 		a.Due = p.At
+		a.Suspended = q.isSuspended(&e)
 		if p.State == model.StateReady && limited {
 			a.Limited = true
 			a.Due = limitedUntil

@@ -4,6 +4,7 @@ package model
 type StepActivity struct {
 	State     State   // 0: the queue does not have the step
 	Limited   bool    // StateReady: a rate, Concurrency or message groups hold back all ready messages
+	Suspended bool    // StateDelayed: it is a durable job that sleeps or awaits a signal
 	Failures  int     // its failed deliveries
 	LastError string  // of the latest failed delivery
 	Due       Instant // the end of its delay, or of the rate limit if Limited; 0: none

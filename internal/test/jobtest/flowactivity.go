@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -85,6 +86,15 @@ func init() {
 			require.WithinDuration(c, c.find(c.r, f.id+"/later").ReadyAt, due, time.Minute)
 			f.serve(c.q)
 			require.WithinDuration(c, due, f.awaitActivity("b", flow.Activity{State: flow.JobLimited}), 10*time.Minute)
+		},
+		"a durable step that sleeps": func(c *callers) {
+			f := c.flows(bourse.Queue{}, nil)
+			f.start(flow.WaitForReplay, flow.NewStep("a", f.inQ, 1))
+			c.work(c.q, bourse.Mux(f.inQ.Handle(durable.Handler(func(ctx context.Context, r *durable.Run, _ int) error {
+				return durable.Sleep(ctx, r, "nap", time.Hour)
+			}))), bourse.WorkOptions{})
+			due := f.awaitActivity("a", flow.Activity{State: flow.JobSuspended})
+			require.WithinDuration(c, c.find(c.q, f.id+"/a").ReadyAt, due, time.Minute)
 		},
 		"the jobs of a batch in shards": func(c *callers) {
 			f := c.flows(bourse.Queue{Shards: 3}, nil)
