@@ -412,7 +412,7 @@ func durableFlowStep(c *callers) {
 }
 
 func transientDurable(c *callers) {
-	c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r, Transient: true})
+	c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r, Transient: true, AutoDelete: true})
 	for _, queue := range []string{c.q, c.r} {
 		var runs atomic.Int32
 		done := make(chan int32, 1)
