@@ -52,13 +52,14 @@ func TestAMillionSuspendedJobs(t *testing.T) {
 	require.Equal(t, []any{n, uint64(0), counted}, []any{stats.Suspended, stats.Failed, b.Stats().Memory.Waiting})
 	require.Less(t, counted*int64(million/n), int64(defaultLimit*3/4), "publishers would not resume once they were blocked")
 
-	// A TestClock ticks by itself when it is advanced, so an hour is compared with no time at all.
+	// A TestClock ticks by itself when it is advanced, so 60 hours are compared with no time at all. The first hour may have one tick
+	// for an ack deadline that has ended, since timers are not moved back.
 	recordsIn := func(d time.Duration) uint64 {
 		before := b.Stats().Storage.Records
 		clock.Advance(d)
 		return b.Stats().Storage.Records - before
 	}
-	recordsIn(0)
+	recordsIn(time.Hour)
 	require.Equal(t, recordsIn(0), recordsIn(60*time.Hour), "idle jobs write to the log")
 	require.Less(t, runtime.NumGoroutine(), 100)
 

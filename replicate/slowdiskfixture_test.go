@@ -108,7 +108,7 @@ const (
 	forwarded        // the step with which a follower forwards it is over; skipped if it goes past the step worker
 	appended         // the leader has begun to store it
 	received         // the first follower has begun to store it
-	durable          // the first follower has stored it
+	stored           // the first follower has stored it
 	committed        // the leader has committed it
 	confirmed
 	delivered
@@ -168,7 +168,7 @@ func (r *stepTracer) Saved() {
 	for i := range r.updates {
 		u := &r.updates[i]
 		if follows(u) {
-			r.noteAll(durable, u.EntriesToSave)
+			r.noteAll(stored, u.EntriesToSave)
 		}
 		for j := range u.Messages {
 			if u.Messages[j].Type == pb.Propose {
