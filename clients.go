@@ -20,6 +20,9 @@ type ClientStats struct {
 	Since     time.Time // start of the session
 	Connected bool      // false while the server waits for it to reconnect, until its lease ends
 
+	TokenExpires   time.Time // when the session ends, unless the client renews its token; zero if it has no token that expires
+	PreviousSecret bool      // its token is from remote.ServerOptions.PreviousSecret, so removing that would lock it out
+
 	Published, Delivered uint64 // messages confirmed to it and delivered to it in this session
 	Pending              int    // its unconfirmed publishes
 	Consumers            []ClientConsumer
@@ -35,7 +38,7 @@ type ClientConsumer struct {
 func clientStatsOf(c *backend.ClientStats) ClientStats {
 	return ClientStats{
 		ID: c.ID, Name: c.Name, Address: c.Address, Program: c.Program, Host: c.Host, PID: c.PID, Since: c.Since, Connected: c.Connected,
-		Published: c.Published, Delivered: c.Delivered, Pending: c.Pending,
+		Published: c.Published, Delivered: c.Delivered, Pending: c.Pending, TokenExpires: c.TokenExpires, PreviousSecret: c.PreviousSecret,
 		Consumers: convertEach(c.Consumers, func(c *backend.ClientConsumer) ClientConsumer { return ClientConsumer(*c) }),
 	}
 }

@@ -27,10 +27,18 @@ import (
 	"github.com/boursemq/bourse/remote/internal/link"
 )
 
-// Options configure a client. Over TCP it needs Token, TLS or both.
+// Options configure a client. Over TCP it needs a token, TLS or both.
 type Options struct {
 	// Token is the client's credential, from NewToken or `bourse token`. Unless TLS is set, it also identifies the server.
 	Token string
+	// NewToken, if set, returns a current token for the same name, for example from a file or a vault. The client calls it when half of its
+	// token's remaining time has passed, about once a minute while the token is from the server's PreviousSecret, and when a server refuses
+	// the client. The session and its handlers continue. If Token is empty, Dial calls it for the first token, and fails if it does.
+	//
+	// Its context ends after 10 seconds. After an error or a panic, or if it returns the same token or one that the server refuses, the
+	// client keeps its token and calls again later. Calls overlap only if one ignores its context. A Unix socket needs no token, and never
+	// calls it.
+	NewToken func(ctx context.Context) (string, error)
 	// TLS is for a server with ServerOptions.TLS. Only TLS 1.3 is used. ServerName defaults to the host of the address.
 	TLS *tls.Config
 	// Dialer opens connections, for example through a proxy. It gets the addresses as they were given. By default the client resolves a
@@ -50,24 +58,34 @@ type Options struct {
 // and moves to another if that dies or is not ready. A client without consumers that publishes mostly to one queue also moves to the
 // leader of that queue, if the cluster stores each queue on some of its nodes.
 //
-// Dial tries each server once, within ctx. If none can be reached it still succeeds, so that a client may start before its server: it keeps
-// trying, calls wait, and Broker.Health reports why. Closing the broker closes only this client.
+// Dial tries the servers side by side, within ctx. If none can be reached it still succeeds, so that a client may start before its server:
+// it keeps trying, calls wait, and Broker.Health reports why. Closing the broker closes only this client.
 //
-// Errors: a *bourse.InvalidError, ErrDenied, ErrUnsupported, or ErrDisconnected with ctx.Err().
+// Errors: a *bourse.InvalidError, ErrDenied, ErrUnsupported, ErrDisconnected with ctx.Err(), or that of Options.NewToken.
 func Dial(ctx context.Context, address string, opts Options) (*bourse.Broker, error) {
+	if opts.Dialer != nil {
+		return dialResolving(ctx, address, opts, nil)
+	}
+	return dialResolving(ctx, address, opts, net.DefaultResolver.LookupHost)
+}
+
+// dialResolving is Dial with a resolver. If that is nil, host names are dialled as they are.
+func dialResolving(ctx context.Context, address string, opts Options, lookup lookupFunc) (*bourse.Broker, error) {
 	log := logging.Detach(opts.Logger)
 	defer logging.Flush(log)
-	d := &dialer{custom: opts.Dialer, guard: guard.Guard{Log: log}}
+	d := &dialer{custom: opts.Dialer, guard: guard.Guard{Log: log}, book: newAddressBook(lookup)}
 	cfg := client.Config{Targets: d.targets, MaxBackoff: time.Second, Clock: clock.New(opts.Clock, log), Log: log, Near: opts.Near}
 	err := d.parse(address)
 	if len(opts.Near) > route.MaxNameBytes {
 		err = engine.Invalid("Options.Near", "has %d bytes, and the name of a queue at most %d", len(opts.Near), route.MaxNameBytes)
 	}
 	if err == nil {
-		err = d.secure(&opts, &cfg)
+		err = d.secure(ctx, &opts)
 	}
 	var b *bourse.Broker
 	if err == nil {
+		cfg.Tokens = d.tokens
+		cfg.Closed = d.book.close
 		b, err = connect(ctx, cfg, true)
 	}
 	if err != nil {
@@ -90,7 +108,9 @@ func connect(ctx context.Context, cfg client.Config, firstAttempt bool) (*bourse
 type dialer struct {
 	socket    string   // the path of a Unix socket, or of its directory
 	addresses []string // host:port of each server, if socket is empty
-	tls       *tls.Config
+	book      *addressBook
+	tls       *tls.Config // nil: the token identifies the server
+	tokens    *client.Tokens
 	custom    func(ctx context.Context, network, address string) (net.Conn, error)
 	guard     guard.Guard
 }
@@ -115,25 +135,33 @@ func (d *dialer) parse(address string) error {
 	return nil
 }
 
-func (d *dialer) secure(opts *Options, cfg *client.Config) (err error) {
+func (d *dialer) secure(ctx context.Context, opts *Options) (err error) {
+	var token *auth.Token
 	if opts.Token != "" {
-		token, err := auth.ParseToken(opts.Token)
+		token, err = auth.ParseToken(opts.Token)
 		if err != nil {
 			return engine.Invalid("Options.Token", "%v", err)
-		}
-		if d.socket == "" { // a Unix socket is not encrypted, and its server needs no token
-			d.tls = token.ClientConfig()
-			cfg.Name = token.Name
-			cfg.Key = token.Key
 		}
 	}
 	switch {
 	case opts.TLS != nil && d.socket != "":
 		return engine.Invalid("Options.TLS", "is set, but a Unix socket has no TLS")
+	case d.socket != "": // a Unix socket is not encrypted, and its server needs no token
+		return nil
 	case opts.TLS != nil:
 		d.tls, err = onlyTLS13("Options.TLS", opts.TLS)
-	case d.tls == nil && d.socket == "":
+	case token == nil && opts.NewToken == nil:
 		return engine.Invalid("Options.Token", "is empty; make one from the server's secret with remote.NewToken or `bourse token`")
+	}
+	var source *client.TokenSource
+	if opts.NewToken != nil {
+		source = client.NewTokenSource(opts.NewToken, d.guard)
+	}
+	if err == nil && token == nil && source != nil {
+		token, err = source.Get(d.guard.Shield(ctx))
+	}
+	if token != nil {
+		d.tokens = client.NewTokens(token, source)
 	}
 	return err
 }
@@ -142,18 +170,15 @@ func (d *dialer) targets(ctx context.Context) (all []client.Target, err error) {
 	if d.socket != "" {
 		return []client.Target{{Name: d.socket, Dial: d.dialSocket}}, nil
 	}
-	for _, address := range d.addresses {
-		host, port, _ := net.SplitHostPort(address)
-		hosts := []string{host}
-		if d.custom == nil && host != "" {
-			lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
-			hosts, err = net.DefaultResolver.LookupHost(lookup, host)
-			cancel()
-		}
-		for _, one := range hosts {
-			address := net.JoinHostPort(one, port)
-			dial := func(ctx context.Context) (net.Conn, error) { return d.dialTLS(ctx, host, address) }
-			all = append(all, client.Target{Name: address, Dial: dial})
+	hosts, ports := make([]string, len(d.addresses)), make([]string, len(d.addresses))
+	for i, address := range d.addresses {
+		hosts[i], ports[i], _ = net.SplitHostPort(address)
+	}
+	entries, err := d.book.resolve(ctx, hosts)
+	for i, e := range entries {
+		err = cmp.Or(err, e.err)
+		for _, one := range e.addresses {
+			all = append(all, d.target(hosts[i], net.JoinHostPort(one, ports[i]), e.err))
 		}
 	}
 	if len(all) > 0 {
@@ -162,7 +187,17 @@ func (d *dialer) targets(ctx context.Context) (all []client.Target, err error) {
 	return nil, err
 }
 
-const lookupTimeout = 5 * time.Second
+// target returns the server at an address of host. If lookupErr is not nil, the address is from an earlier lookup. It may then belong to
+// somebody else by now, so a server with another key does not count as a refusal.
+func (d *dialer) target(host, address string, lookupErr error) client.Target {
+	return client.Target{Name: address, Dial: func(ctx context.Context) (net.Conn, error) {
+		conn, err := d.dialTLS(ctx, host, address)
+		if err != nil && lookupErr != nil {
+			err = fmt.Errorf("%s (this is the last known address: %w)", errtext.Unnamed(err.Error()), lookupErr)
+		}
+		return conn, err
+	}}
+}
 
 func (d *dialer) dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
 	if d.custom == nil {
@@ -185,6 +220,9 @@ func (d *dialer) dialTLS(ctx context.Context, host, address string) (net.Conn, e
 		return nil, err
 	}
 	cfg := d.tls.Clone()
+	if cfg == nil {
+		cfg = d.tokens.InUse().ClientConfig()
+	}
 	cfg.ServerName = cmp.Or(cfg.ServerName, host)
 	cfg.DynamicRecordSizingDisabled = true
 	conn := link.Secure(tls.Client, raw, cfg)

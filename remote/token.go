@@ -1,6 +1,8 @@
 package remote
 
 import (
+	"time"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/remote/internal/auth"
@@ -10,8 +12,22 @@ import (
 // Stats.Clients, and ServerOptions.Authorize decides by it. Any number of processes may use one token.
 //
 // A token does not reveal the secret, and lets its client verify the server. The same arguments give the same token, and it does not
-// expire: refuse its name in ServerOptions.Authorize, or change the secret. The error is a *bourse.InvalidError.
-func NewToken(secret, name string) (string, error) {
+// expire: refuse its name in ServerOptions.Authorize, change the secret, or use NewExpiringToken. The error is a *bourse.InvalidError.
+func NewToken(secret, name string) (string, error) { return makeToken(secret, name, name) }
+
+// NewExpiringToken is NewToken for a token that is valid until expires, rounded down to a second, by the system clock of the server. Its
+// holder cannot change that time. From then on servers refuse the token with ErrDenied, and end the sessions that still use it, as
+// Broker.Disconnect does. Options.NewToken replaces the token of a running client.
+//
+// A server of an earlier release refuses such a token, and Dial then fails with ErrUnsupported.
+func NewExpiringToken(secret, name string, expires time.Time) (string, error) {
+	if expires.Unix() < 0 || expires.UTC().Year() > 9999 {
+		return "", errtext.Errorf("make a token: %w", engine.Invalid("expires", "is %v, want a time in the years 1970 to 9999", expires))
+	}
+	return makeToken(secret, name, auth.Subject(name, expires))
+}
+
+func makeToken(secret, name, subject string) (string, error) {
 	s, err := parseSecret("secret", secret)
 	if bad := auth.CheckName(name); err == nil && bad != nil {
 		err = engine.Invalid("name", "%v", bad)
@@ -19,7 +35,7 @@ func NewToken(secret, name string) (string, error) {
 	if err != nil {
 		return "", errtext.Errorf("make a token: %w", err)
 	}
-	return s.Token(name), nil
+	return s.Token(subject), nil
 }
 
 func parseSecret(field, text string) (*auth.Secret, error) {

@@ -54,6 +54,8 @@ type ClientStats struct {
 	Published, Delivered uint64
 	Pending              int
 	Consumers            []ClientConsumer
+	TokenExpires         time.Time
+	PreviousSecret       bool
 }
 
 // ClientConsumer is bourse.ClientConsumer.

@@ -2,15 +2,19 @@
 // and never change.
 //
 // The server's TLS key is derived from the secret. A token holds the public half of that key, which the client pins, and a client key,
-// which is an HMAC of the client's name. The client sends its key only after TLS has authenticated the server. Neither part reveals the
+// which is an HMAC of the token's subject. The client sends its key only after TLS has authenticated the server. Neither part reveals the
 // secret, so a client cannot impersonate the server or another client, and cannot join a cluster that uses the same secret.
 //
 // A token is tokenPrefix and then, in URL-safe base64:
 //
 //	server  32 bytes  Ed25519 public key
 //	key     32 bytes
-//	name    the rest, up to the checksum
+//	subject the rest, up to the checksum
 //	check   4 bytes   CRC-32 of all before it, which tells a mistyped token from a wrong one
+//
+// The subject is the client's name. In a token that expires, a zero byte and the Unix time in decimal seconds follow, so the client key
+// covers the expiry. A client of an earlier release passes such a subject on as its name. A server of an earlier release would take it for
+// a name too, so these keys come from an HMAC key that it does not have.
 package auth
 
 import (
@@ -30,6 +34,7 @@ import (
 	"hash/crc32"
 	"math/big"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -42,6 +47,7 @@ const (
 	maxNameBytes = 255
 	tokenPrefix  = credential.TokenPrefix
 	keyBytes     = sha256.Size
+	beforeExpiry = "\x00" // no name has a control character
 )
 
 // ErrOtherServer means that the server's key is not the one in the token.
@@ -50,8 +56,9 @@ var ErrOtherServer = errors.New("the server has another secret than the one that
 
 // Secret holds the keys that a server derives from its secret.
 type Secret struct {
-	server ed25519.PrivateKey
-	tokens []byte
+	server   ed25519.PrivateKey
+	tokens   []byte // the HMAC key of tokens that do not expire
+	expiring []byte // that of the others
 }
 
 // NewSecret derives the keys from text. It returns an error if text is not a valid secret. The error never contains text.
@@ -64,19 +71,56 @@ func NewSecret(text string) (*Secret, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Secret{ed25519.NewKeyFromSeed(derived[:ed25519.SeedSize]), derived[ed25519.SeedSize:]}, nil
+	expiring, err := hkdf.Key(sha256.New, material, nil, "bourse remote expiring tokens 1", keyBytes)
+	if err != nil {
+		return nil, err
+	}
+	return &Secret{ed25519.NewKeyFromSeed(derived[:ed25519.SeedSize]), derived[ed25519.SeedSize:], expiring}, nil
 }
 
 func (s *Secret) public() ed25519.PublicKey { return ed25519.PublicKey(s.server[ed25519.SeedSize:]) }
 
-func (s *Secret) keyOf(name string) []byte {
-	mac := hmac.New(sha256.New, s.tokens)
-	mac.Write([]byte(name))
+func sign(key []byte, text string) []byte {
+	mac := hmac.New(sha256.New, key)
+	mac.Write([]byte(text))
 	return mac.Sum(nil)
 }
 
-// Accepts reports whether key is the client key for that name.
-func (s *Secret) Accepts(name string, key []byte) bool { return hmac.Equal(s.keyOf(name), key) }
+// KeyOf returns the client key for a subject.
+func (s *Secret) KeyOf(subject string) []byte {
+	if Expires(subject) {
+		return sign(s.expiring, subject)
+	}
+	return sign(s.tokens, subject)
+}
+
+// Proof shows that a client has key, and is valid only in one session. A client renews its token with it, because the key from a new secret
+// must not go to a server that was authenticated only by the old one, which may have leaked.
+func Proof(key []byte, session string) []byte { return sign(key, session) }
+
+// SameKey compares two keys or proofs in constant time.
+func SameKey(a, b []byte) bool { return hmac.Equal(a, b) }
+
+// Subject returns the subject of a token that expires. The time is rounded down to a second.
+func Subject(name string, expires time.Time) string {
+	return name + beforeExpiry + strconv.FormatInt(expires.Unix(), 10)
+}
+
+// Expires reports whether a subject has an expiry.
+func Expires(subject string) bool { return strings.Contains(subject, beforeExpiry) }
+
+// SplitSubject returns the name in a subject, and its expiry or the zero time. A malformed expiry is in the past.
+func SplitSubject(subject string) (name string, expires time.Time) {
+	name, digits, ok := strings.Cut(subject, beforeExpiry)
+	if !ok {
+		return name, time.Time{}
+	}
+	seconds, err := strconv.ParseUint(digits, 10, 40)
+	if err != nil {
+		seconds = 0
+	}
+	return name, time.Unix(int64(seconds), 0).UTC()
+}
 
 // CheckName returns an error if name is not a valid client name.
 func CheckName(name string) error {
@@ -86,17 +130,18 @@ func CheckName(name string) error {
 	return nil
 }
 
-// Token returns the token of a client.
-func (s *Secret) Token(name string) string {
-	b := slices.Concat(s.public(), s.keyOf(name), []byte(name))
+// Token returns the token for a subject: a name, or the result of Subject.
+func (s *Secret) Token(subject string) string {
+	b := slices.Concat(s.public(), s.KeyOf(subject), []byte(subject))
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(binary.LittleEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
 }
 
 // Token is a client's credential.
 type Token struct {
-	Name   string
-	Key    []byte
-	server ed25519.PublicKey
+	Name    string
+	Subject string
+	Key     []byte
+	server  ed25519.PublicKey
 }
 
 // ParseToken reads what Secret.Token returned. The error never contains text.
@@ -111,7 +156,14 @@ func ParseToken(text string) (*Token, error) {
 	if err != nil || end <= keys || crc32.ChecksumIEEE(b[:end]) != binary.LittleEndian.Uint32(b[end:]) {
 		return nil, errors.New("is truncated or mistyped; copy it again")
 	}
-	return &Token{Name: string(b[keys:end]), Key: b[ed25519.PublicKeySize:keys], server: b[:ed25519.PublicKeySize]}, nil
+	t := &Token{Subject: string(b[keys:end]), Key: b[ed25519.PublicKeySize:keys], server: b[:ed25519.PublicKeySize]}
+	t.Name, _ = SplitSubject(t.Subject)
+	return t, nil
+}
+
+// Equal reports whether t and other are the same token.
+func (t *Token) Equal(other *Token) bool {
+	return t.Subject == other.Subject && SameKey(t.Key, other.Key)
 }
 
 // protocolOf returns the ALPN protocol name for a server key. A client offers it, so that a server with two secrets presents the right

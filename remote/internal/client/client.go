@@ -27,9 +27,8 @@ type Target struct {
 // Config says how a Client finds its servers.
 type Config struct {
 	Targets    func(context.Context) ([]Target, error) // called for each attempt, since names may resolve differently
-	Name       string
-	Key        []byte
-	Near       string // a queue whose nodes are preferred; "": none
+	Tokens     *Tokens                                 // nil: the client has no token
+	Near       string                                  // a queue whose nodes are preferred; "": none
 	MaxBackoff time.Duration
 	Clock      *clock.Keeper
 	Log        *slog.Logger
@@ -93,6 +92,9 @@ func New(cfg Config) *Client {
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.maxBodyBytes.Store(model.MaxBodyBytes)
 	c.running.Go(c.run) // ends with Close
+	if c.Tokens.renewable() {
+		c.running.Go(c.keepTokenFresh) // ends when Close begins
+	}
 	return c
 }
 

@@ -7,18 +7,18 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
 const (
-	// attemptTimeout bounds dialling and the handshake with one server, so that a dead host does not keep the client from the others.
+	// attemptTimeout bounds dialling one server, and its answer to a hello.
 	attemptTimeout = 4 * time.Second
-	// nearTimeout bounds the search for a node that stores Config.Near, from when another ready server is known.
-	nearTimeout  = time.Second
+	// The server of the session is dialled a twentieth of its lease before the others, within these bounds. A longer wait for a dead server
+	// would use up the lease.
+	minHeadStart, maxHeadStart = 100 * time.Millisecond, 2 * time.Second
+
 	firstBackoff = 2 * time.Millisecond
 )
 
@@ -139,8 +139,7 @@ func (c *Client) failed(err error) (retryNow bool) {
 
 var errElsewhere = errors.New("another node is nearer to the queue")
 
-// connect tries each server once, starting with that of the current session. It prefers a server that stores the queue Near, and then one
-// that is ready.
+// connect searches all servers once.
 func (c *Client) connect() (*connection, error) {
 	ctx, cancel := c.attemptContext()
 	defer cancel()
@@ -148,56 +147,60 @@ func (c *Client) connect() (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	rand.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
-	s := c.current()
-	if i := slices.IndexFunc(targets, func(t Target) bool { return s != nil && t.Name == s.target }); i > 0 {
-		targets[0], targets[i] = targets[i], targets[0]
+	conn, err := c.connectTo(ctx, targets, c.Tokens.renewable())
+	if c.Tokens.renewable() && isRefusal(err) {
+		return c.connectWithNewToken(ctx, targets, err)
 	}
-	several, answered, refusals := len(targets) > 1, []Target(nil), 0
-	var errs []error
-	search, endSearch := context.WithCancel(ctx)
-	defer endSearch()
-	var searched *time.Timer
-	for _, t := range targets {
+	return conn, err
+}
+
+// connectTo prefers the server of the current session, even if that is no longer among the targets. Next it prefers a server that stores
+// the queue Near, and then one that is ready. For hurry, see search.
+func (c *Client) connectTo(ctx context.Context, targets []Target, hurry bool) (*connection, error) {
+	several := len(targets) > 1
+	best := search{c: c, targets: shuffled(targets), hurry: hurry, hello: func() protocol.Hello {
 		hello := c.hello(several, true)
 		if several {
 			hello.Near = c.Near
 		}
-		conn, reached, err := c.attempt(search, t, hello)
-		switch {
-		case err == nil:
-			conn.others = several
-			return conn, nil
-		case errors.Is(err, protocol.ErrDenied), errors.Is(err, protocol.ErrUnsupported):
-			refusals++
-		case errors.Is(err, errElsewhere):
-			answered = slices.Insert(answered, 0, t)
-			if searched == nil {
-				searched = time.AfterFunc(nearTimeout, endSearch)
-				defer searched.Stop()
-			}
-		case reached && several:
-			answered = append(answered, t)
-		}
-		errs = append(errs, err)
-		if search.Err() != nil {
-			break
-		}
+		return hello
+	}}
+	if home, lease, ok := c.home(); ok {
+		best.targets = slices.Insert(without(best.targets, home.Name), 0, home)
+		best.headStart = min(max(lease/20, minHeadStart), maxHeadStart)
 	}
-	for _, t := range answered {
-		if conn, _, err := c.attempt(ctx, t, c.hello(false, true)); err == nil {
-			conn.others = true
-			return conn, nil
-		}
+	conn := best.run(ctx)
+	if conn == nil && several {
+		fallback := search{c: c, targets: best.fallbacks(), hello: func() protocol.Hello { return c.hello(false, true) }}
+		conn = fallback.run(ctx)
 	}
-	err = errs[0]
-	if several {
-		err = errtext.Wrap(strings.ReplaceAll(errors.Join(errs...).Error(), "\n", "; "), errors.Join(errs...))
+	if conn == nil {
+		return nil, best.failure()
 	}
-	if refusals == len(targets) {
-		return nil, refused{err}
+	conn.others = several
+	return conn, nil
+}
+
+// home returns the server and the lease of the current session, if there is one.
+func (c *Client) home() (_ Target, lease time.Duration, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.session; s != nil {
+		return s.conn.target, s.lease, true
 	}
-	return nil, err
+	return Target{}, 0, false
+}
+
+// shuffled returns a copy of targets in random order, which spreads the clients over the servers.
+func shuffled(targets []Target) []Target {
+	targets = slices.Clone(targets)
+	rand.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
+	return targets
+}
+
+// without removes the target with that name, in place.
+func without(targets []Target, name string) []Target {
+	return slices.DeleteFunc(targets, func(t Target) bool { return t.Name == name })
 }
 
 // attemptContext returns a context that ends when the client is closing and no longer needs a server.
@@ -218,13 +221,10 @@ func (c *Client) attemptContext() (context.Context, context.CancelFunc) {
 // connectElsewhere returns a connection to another server that accepts the hello, or nil.
 func (c *Client) connectElsewhere(ctx context.Context, s *session, hello protocol.Hello) *connection {
 	targets, _ := c.Targets(ctx)
-	for _, i := range rand.Perm(len(targets)) {
-		if t := targets[i]; t.Name != s.target && ctx.Err() == nil {
-			if conn, _, err := c.attempt(ctx, t, hello); err == nil {
-				conn.others = true
-				return conn
-			}
-		}
+	others := search{c: c, targets: without(shuffled(targets), s.target), hello: func() protocol.Hello { return hello }}
+	conn := others.run(ctx)
+	if conn != nil {
+		conn.others = true
 	}
-	return nil
+	return conn
 }

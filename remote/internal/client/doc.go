@@ -13,7 +13,8 @@
 // Files:
 //   - client.go: the Client and its health
 //   - close.go: Shutdown and Close, and the publishes that they drop
-//   - connect.go, handshake.go: choosing a server and reconnecting; the handshake with one server
+//   - connect.go, search.go, handshake.go: choosing a server and reconnecting; dialling servers side by side; the handshake with one
+//   - tokens.go, tokensource.go: replacing the token before it expires and after a refusal; calling the user's function for that
 //   - followleader.go: moving to the leader of the queue that gets most publishes
 //   - session.go, frames.go, lease.go: starting and ending a session; its incoming frames; renewing its lease
 //   - requests.go: sending, resending, cancelling and answering requests

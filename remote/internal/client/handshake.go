@@ -8,11 +8,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/auth"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -21,13 +23,31 @@ import (
 func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_ *connection, reached bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
+	raw, err := dialTarget(ctx, t)
+	if err != nil {
+		return nil, false, err
+	}
+	return c.greet(ctx, raw, t, hello)
+}
+
+// dialTarget is the part of attempt that has no effect at the server.
+func dialTarget(ctx context.Context, t Target) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
 	raw, err := t.Dial(ctx)
 	if op, ok := err.(*net.OpError); ok && op.Op == "dial" { //nolint:errorlint // a wrapper's text must stay
 		err = op.Err // the address is added below
 	}
 	if err != nil {
-		return nil, false, errtext.Errorf("%s: %w", t.Name, err)
+		return nil, errtext.Errorf("%s: %w", t.Name, err)
 	}
+	return raw, nil
+}
+
+// greet is the part of attempt that sends the hello. It closes raw after an error.
+func (c *Client) greet(ctx context.Context, raw net.Conn, t Target, hello protocol.Hello) (_ *connection, reached bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
 	conn := &connection{Conn: raw, target: t, sent: time.Now()}
 	stop := context.AfterFunc(ctx, func() { closeConn(raw) })
 	conn.welcome, err = exchangeHello(raw, hello)
@@ -47,8 +67,10 @@ func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_
 }
 
 func (c *Client) hello(needsReady, resume bool) protocol.Hello {
-	h := protocol.Hello{
-		Version: protocol.Version, OldestVersion: protocol.Version, Name: c.Name, Key: c.Key, PID: os.Getpid(), NeedsReady: needsReady,
+	h := protocol.Hello{Version: protocol.Version, OldestVersion: protocol.Version, PID: os.Getpid(), NeedsReady: needsReady}
+	if token := c.Tokens.InUse(); token != nil {
+		h.Name = token.Subject
+		h.Key = token.Key
 	}
 	h.Host, _ = os.Hostname()
 	if len(os.Args) > 0 {
@@ -83,6 +105,9 @@ func exchangeHello(conn net.Conn, hello protocol.Hello) (w protocol.Welcome, err
 	case w.Refusal == nil && w.Version != protocol.Version:
 		return w, errtext.Errorf("%w: the server needs protocol version %d, and this client has %d; upgrade the client",
 			protocol.ErrUnsupported, w.Version, protocol.Version)
+	case errors.Is(w.Refusal, protocol.ErrDenied) && auth.Expires(hello.Name) && !slices.Contains(w.Features, protocol.RenewToken.Name):
+		w.Refusal = errtext.Errorf("%w: the server does not know tokens that expire; upgrade it, or use a token without an expiry",
+			protocol.ErrUnsupported)
 	}
 	return w, nil
 }

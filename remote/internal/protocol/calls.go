@@ -40,6 +40,10 @@ var (
 	PauseMoves    = newCall[Placing, None]("pauseMoves")
 
 	ReleaseSchedules = newCall[Schedules, None]("releaseSchedules")
+
+	// RenewToken replaces the token of the session by another with the same name. A server with this call knows tokens that expire, and
+	// names the call in Welcome.Features even when it refuses a client.
+	RenewToken = newCall[Renewing, TokenState]("renewToken")
 )
 
 // The queries.
@@ -233,6 +237,12 @@ type (
 		Lost     bool
 	}
 )
+
+// Renewing is the argument of RenewToken.
+type Renewing struct {
+	Subject string
+	Proof   []byte // see auth.Proof
+}
 
 // Placing is the argument of Rebalance and of PauseMoves.
 type Placing struct {

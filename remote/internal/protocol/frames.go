@@ -86,7 +86,7 @@ type Hello struct {
 	Version, OldestVersion int
 	Features               []string
 
-	Name string // from the token, as is Key
+	Name string // the subject of the token, which includes its expiry; see package auth
 	Key  []byte
 
 	Program, Host string
@@ -122,6 +122,13 @@ type Welcome struct {
 	MaxBodyBytes int
 	Now          model.Instant
 	Health       backend.Health
+	Token        TokenState
+}
+
+// TokenState is what a server says about a token that it has accepted.
+type TokenState struct {
+	ValidFor       time.Duration // by the server's clock, with which the client's need not agree; 0: the token does not expire
+	PreviousSecret bool
 }
 
 // Pong answers a ping. The session lasts for at least a lease from when the ping was sent.

@@ -340,6 +340,7 @@ func (c *guardedClient) attach() error {
 
 func TestEveryRequestHasAPermissionCase(t *testing.T) {
 	missing := maps.Clone(protocol.Signatures)
+	delete(missing, protocol.RenewToken.Name) // it needs a token instead of a permission, see token_test.go
 	for _, p := range slices.Concat(permissionCases(), eitherCases()) {
 		delete(missing, p.request)
 	}

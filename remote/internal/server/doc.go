@@ -14,6 +14,7 @@
 // Files:
 //   - server.go: listeners, sessions and shutdown
 //   - handshake.go: TLS, authentication, and starting or resuming a session
+//   - token.go: verifying and renewing tokens, and ending a session whose token expires
 //   - session.go, sender.go: the state of a session and its reader; its sender
 //   - lease.go, sessionend.go: detecting a silent client; how a session ends
 //   - publish.go: the publisher

@@ -59,9 +59,11 @@ func (s *Server) accept(raw net.Conn, local bool) {
 	})
 }
 
-// warnOfRefusal logs why a handshake has failed. It ignores port probes, which send nothing.
+// warnOfRefusal logs why a handshake has failed. It ignores port probes, and clients that hang up because another server was faster.
 func (s *Server) warnOfRefusal(conn net.Conn, err error) {
-	if !errors.Is(err, io.EOF) && s.ctx.Err() == nil {
+	op, isOp := errors.AsType[*net.OpError](err)
+	hungUp := errors.Is(err, io.EOF) || isOp && (op.Op == "read" || op.Op == "write") && !op.Timeout()
+	if !hungUp && s.ctx.Err() == nil {
 		s.refusals.Warn("a connection was refused", "address", addressOf(conn), "err", err)
 	}
 }
@@ -89,8 +91,10 @@ func (s *Server) handshake(conn *connection, local bool) error {
 		}
 	}
 	hello, err := readHello(conn)
+	var id identity
 	if err == nil {
-		hello.Name, err = s.authenticate(&hello, secured)
+		id, err = s.authenticate(&hello, secured)
+		hello.Name = id.name
 	}
 	if err == nil && hello.Probes != "" {
 		sendWelcome(conn, s.probe(&hello))
@@ -101,10 +105,13 @@ func (s *Server) handshake(conn *connection, local bool) error {
 		c, err = s.sessionFor(&hello, conn, local)
 	}
 	welcome := protocol.Welcome{Refusal: err, Elsewhere: errors.Is(err, errElsewhere), Version: protocol.Version}
+	welcome.Features = []string{protocol.RenewToken.Name} // so that a client can tell why an earlier release refuses its token
 	if err == nil {
+		c.setToken(id)
 		welcome = protocol.Welcome{
 			Version: protocol.Version, Features: features, Session: c.secret, Received: c.link.Received(), Lease: s.Lease,
 			Resumable: !local, MaxBodyBytes: int(s.maxBodyBytes.Load()), Now: s.clock.Now(), Health: s.backend.Health(),
+			Token: id.state(),
 		}
 	}
 	sendWelcome(conn, welcome)
@@ -160,23 +167,24 @@ func readHello(from io.Reader) (hello protocol.Hello, err error) {
 	return hello, nil
 }
 
-// authenticate returns the name of a client. secured is nil on a Unix socket, which relies on file permissions.
-func (s *Server) authenticate(hello *protocol.Hello, secured *link.Secured) (name string, err error) {
+// authenticate returns the identity of a client. secured is nil on a Unix socket, which relies on file permissions.
+func (s *Server) authenticate(hello *protocol.Hello, secured *link.Secured) (id identity, err error) {
 	switch {
 	case secured == nil:
-	case slices.ContainsFunc(s.Secrets, func(secret *auth.Secret) bool { return secret.Accepts(hello.Name, hello.Key) }):
-		name = hello.Name
 	case len(s.Secrets) > 0:
-		return "", errtext.Errorf("%w: the client has no token from this server's secret", protocol.ErrDenied)
-	case len(secured.ConnectionState().VerifiedChains) == 0:
-		return "", errtext.Errorf("%w: the client has no certificate that the server accepts", protocol.ErrDenied)
-	default:
-		name, err = credential.ClientName(secured.ConnectionState().VerifiedChains[0][0])
+		id, err = s.verifyToken(hello.Name, func(key []byte) bool { return auth.SameKey(key, hello.Key) })
 		if err != nil {
-			return "", errtext.Errorf("%w: %w", protocol.ErrDenied, err)
+			return id, err
+		}
+	case len(secured.ConnectionState().VerifiedChains) == 0:
+		return id, errtext.Errorf("%w: the client has no certificate that the server accepts", protocol.ErrDenied)
+	default:
+		id.name, err = credential.ClientName(secured.ConnectionState().VerifiedChains[0][0])
+		if err != nil {
+			return id, errtext.Errorf("%w: %w", protocol.ErrDenied, err)
 		}
 	}
-	return name, s.permit(Access{Client: name, Action: Connect})
+	return id, s.permit(Access{Client: id.name, Action: Connect})
 }
 
 var errElsewhere = errors.New("another node is nearer to the queue")

@@ -41,6 +41,7 @@ type session struct {
 	topology             *topology.Topology // the one whose settings the consumers have; owned by the sender
 	waiting              waitQueue
 	publisher            publisher
+	token                sessionToken
 
 	mu        sync.Mutex
 	conn      *connection // the latest
@@ -238,6 +239,7 @@ func (r *request) finish(answer []byte) {
 
 func (c *session) stats() (_ backend.ClientStats, live bool) {
 	s := c.who
+	c.token.describe(&s)
 	s.Published = c.published.Load()
 	s.Delivered = c.delivered.Load()
 	c.mu.Lock()
