@@ -170,7 +170,8 @@ func wholeState(t *testing.T, b *bourse.Broker) string {
 		_, _ = fmt.Fprintf(&out, "schedule %s next %v last %v fired %d\n", s.Name, s.Next.UTC(), s.Last.UTC(), s.Fired)
 	}
 	for _, q := range all.Queues {
-		younger := strings.NewReplacer(" Leader:0 Shard:0", "", " Shards:[]", "", " Nodes:[] Stale:false", "") // fields added since
+		// These fields were added since.
+		younger := strings.NewReplacer(" Leader:0 Shard:0", "", " Shards:[]", "", " Nodes:[] Stale:false", "", " Suspended:0", "")
 		out.WriteString(younger.Replace(fmt.Sprintf("queue %+v\n", q)))
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			require.NoError(t, err)
