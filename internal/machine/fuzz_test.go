@@ -100,7 +100,7 @@ func (p *interpreter) command() []byte {
 	if kind >= 240 {
 		p.now -= model.Instant(time.Second) // a clock that lags
 	}
-	if p.durable && kind%7 < 3 {
+	if p.durable && (kind%7 < 3 || kind%25 == 22 || kind%25 == 23) { // schedules have nothing to do with journals
 		return p.journalCommand()
 	}
 	switch kind % 25 {

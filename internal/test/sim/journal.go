@@ -78,6 +78,10 @@ func (w *Runner) signal() {
 	m := v.find(func(m *message) bool { return m.journal.pending() >= 0 && !w.oneIn(3) })
 	if m != nil && !w.oneIn(4) {
 		c.Name = m.journal.pending()
+		if w.oneIn(3) { // at the moment of the timeout, and before its tick
+			w.clock = max(w.clock, m.hi)
+			c.At = w.clock
+		}
 	} else if len(v.copies) > 0 {
 		m = &v.copies[w.rng.IntN(len(v.copies))]
 	}
