@@ -21,7 +21,7 @@ type Queue struct {
 	// Message.Priority, which a dead-letter queue uses, does not change.
 	BumpOnRedelivery bool
 	// MaxMessages limits the queue length: the number of ready, delayed and dying messages. Unacked messages do not count, and can be
-	// requeued even if the queue is full. The default is no limit.
+	// requeued even if the queue is full. Nor do suspended jobs of package durable. The default is no limit.
 	MaxMessages int64
 	// MaxBytes limits the same messages by uncompressed size: body, headers, names and up to 60 bytes of overhead each. A message that
 	// alone exceeds the limit is refused. A duplicate may replace a smaller message; see Dedup. The default is no limit.
@@ -39,7 +39,8 @@ type Queue struct {
 	// requeued. The default is DefaultDeadline and the maximum MaxAckDeadline. For prefetched messages, see Subscription.
 	AckDeadline time.Duration
 	// TTL limits how long any message may wait in the queue, like Message.TTL: 0 (no limit) to MaxDelay, or NoWait. Expired messages are
-	// dead-lettered if DeadLetter has an Exchange or RoutingKey, and otherwise dropped and counted.
+	// dead-lettered if DeadLetter has an Exchange or RoutingKey, and otherwise dropped and counted. A job of package durable does not
+	// expire once it has started.
 	TTL time.Duration
 	// GroupConcurrency is how many messages of one Message.GroupID may be unacked or in backoff at once: 1 (the default) to
 	// MaxGroupConcurrency, or NoLimit. Above 1, a group's messages still start in order. With NoLimit, groups are only served round-robin.
@@ -154,7 +155,7 @@ const (
 	// RejectPublish refuses the new message with ErrQueueFull.
 	RejectPublish Overflow = iota
 	// DropHead evicts messages with ReasonMaxLength until the new one fits, starting with the oldest of the lowest priority level. The new
-	// message is itself evicted if it is alone in the lowest level.
+	// message is itself evicted if it is alone in the lowest level. A job of package durable is not evicted once it has started.
 	DropHead
 	// DeadLetterHead is DropHead, but guarantees that evicted messages are dead-lettered. DeadLetter must have an Exchange or RoutingKey.
 	DeadLetterHead
@@ -233,7 +234,7 @@ type DuplicateAction uint8
 const (
 	IgnoreDuplicate DuplicateAction = iota // the original is unchanged
 	// ReplaceWaiting gives the original the body, headers, keys, MaxRetries and Retry of the duplicate, and clears its Progress. Level,
-	// arrival, TTL, delay and counters stay.
+	// arrival, TTL, delay and counters stay. A job of package durable keeps its signals, and is not replaced once it has started.
 	ReplaceWaiting
 	// BumpWaiting raises the original to the duplicate's priority level if that is higher, ordered by arrival. It keeps its content.
 	BumpWaiting

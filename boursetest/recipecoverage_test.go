@@ -37,9 +37,10 @@ func TestEachRecipeHasATest(t *testing.T) {
 		require.NoError(t, err)
 		return strings.ReplaceAll(string(text), "\r\n", "\n")
 	}
-	source := read("recipes_test.go")
+	source := read("recipes_test.go") + read("recipes_durable_test.go")
 	pages := []string{
 		"../README.md", "../docs/jobs.md", "../docs/workers.md", "../docs/schedules.md", "../docs/declarations.md", "../docs/shards.md",
+		"../docs/durable.md",
 	}
 	for _, page := range pages {
 		recipes, missing := untested(read(page), source)

@@ -31,7 +31,8 @@ var packages = []string{
 	"bytes", "cmp", "context", "crypto/rand", "crypto/tls", "database/sql", "encoding/json", "errors", "fmt", "io", "log", "log/slog",
 	"maps", "net", "net/http", "os", "os/signal", "slices", "strconv", "strings", "sync", "syscall", "testing", "time",
 	bourse, bourse + "/admin", bourse + "/amqp", bourse + "/amqp/amqptest", bourse + "/boursetest", bourse + "/flow", bourse + "/remote",
-	bourse + "/otelbourse", bourse + "/replicate", bourse + "/watermillbourse", "github.com/ThreeDotsLabs/watermill/message",
+	bourse + "/durable", bourse + "/otelbourse", bourse + "/replicate", bourse + "/watermillbourse",
+	"github.com/ThreeDotsLabs/watermill/message",
 }
 
 // variables are those that a sample may use without declaring them, with their types. The text of its page introduces them.
@@ -51,7 +52,11 @@ var variables = map[string]string{
 
 // pageDeclarations are the further names that the samples of one page take from their context.
 var pageDeclarations = map[string]map[string]string{
-	"docs/admin.md":      {"server": "*amqp.Server"},
+	"docs/admin.md": {"server": "*amqp.Server"},
+	"docs/durable.md": {
+		"broker": "*boursetest.Broker", "order": "bourse.Kind[int]",
+		"charge": "func(context.Context, int, string) (string, error)", "refund": "func(context.Context, string, string) error",
+	},
 	"docs/monitoring.md": {"traced": "*otelbourse.Broker"},
 	"docs/outbox.md": { // as in examples/outbox, which is a program and cannot be imported
 		"addJob":   "func(context.Context, *sql.Tx, bourse.Message) (string, error)",
