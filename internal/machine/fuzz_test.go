@@ -100,7 +100,7 @@ func (p *interpreter) command() []byte {
 	if kind >= 240 {
 		p.now -= model.Instant(time.Second) // a clock that lags
 	}
-	if p.durable && (kind%7 < 3 || kind%25 == 22 || kind%25 == 23) { // schedules have nothing to do with journals
+	if p.durable && kind%7 < 3 {
 		return p.journalCommand()
 	}
 	switch kind % 25 {
@@ -253,7 +253,7 @@ func (p *interpreter) answerSchedule() []byte {
 // run applies what the input means and returns the log.
 func (p *interpreter) run(t require.TestingT) (log [][]byte) {
 	p.m = NewMachine(RoleAll, topology.New(topology.Limits{}))
-	p.now = model.Instant(time.Hour)
+	p.now = model.Instant(1000 * time.Hour) // so that no correction sets the wall clock to before 1970
 	p.held = map[engine.Ref]int{}
 	apply := func(cmd []byte) {
 		p.ref++
