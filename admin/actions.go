@@ -34,20 +34,26 @@ func (s *server) purgeQueue(r *request) (any, error) {
 	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
+	before, _ := s.b.QueueStats(r.name) // Purge returns only a total.
 	n, err := s.b.Purge(r.ctx, r.name)
-	return map[string]int{"purged": n}, err
+	return struct {
+		Purged    int `json:"purged"`
+		Suspended int `json:"suspended,omitempty"`
+	}{n, min(n, before.Suspended)}, err
 }
 
-// resultJSON is what an action has done. Matched is the sum of Done, Skipped, Failed and Orphans, plus the messages whose outcome is
-// unknown because of an interruption.
+// resultJSON is what an action has done. Matched is the sum of Done, Skipped, Failed, Orphans and Awaiting, plus the messages whose
+// outcome is unknown because of an interruption.
 type resultJSON struct {
-	Matched  int           `json:"matched"`
-	Done     int           `json:"done"`
-	Skipped  int           `json:"skipped"`
-	Failed   int           `json:"failed"`
-	Orphans  int           `json:"orphans,omitempty"`
-	Failures []failureJSON `json:"failures"`
-	Complete bool          `json:"complete"`
+	Matched   int           `json:"matched"`
+	Done      int           `json:"done"`
+	Skipped   int           `json:"skipped"`
+	Failed    int           `json:"failed"`
+	Orphans   int           `json:"orphans,omitempty"`
+	Awaiting  int           `json:"awaiting,omitempty"`  // the jobs that a promote has left, because they await a signal
+	Suspended int           `json:"suspended,omitempty"` // those of Done that were suspended jobs
+	Failures  []failureJSON `json:"failures"`
+	Complete  bool          `json:"complete"`
 }
 
 type failureJSON struct {
@@ -127,7 +133,7 @@ func (s *server) removeMatching(r *request, verb string, remove messageChange) (
 	if !f.narrows && !all {
 		return nil, apierror.Invalid("all", "must be true to %s without a filter, or with a filter that matches every message", verb)
 	}
-	return s.changeMatching(r, f, limit, remove)
+	return s.changeMatching(r, f, limit, bulkChange{apply: remove})
 }
 
 func (s *server) promoteMatching(r *request) (any, error) {
@@ -135,37 +141,56 @@ func (s *server) promoteMatching(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.changeMatching(r, f, limit, s.b.Promote)
+	return s.changeMatching(r, f, limit, bulkChange{apply: s.b.Promote, leavesAwaiting: true})
 }
 
 // messageChange is Broker.Cancel, Broker.AbortMessage or Broker.Promote.
 type messageChange func(context.Context, bourse.Locator) error
 
+// bulkChange is what an action does to each message that matches.
+type bulkChange struct {
+	apply messageChange
+	// leavesAwaiting says that apply refuses a job that awaits a signal, with ErrPrecondition.
+	leavesAwaiting bool
+}
+
+// changeOutcome is the result of bulkChange.apply for one message.
+type changeOutcome struct {
+	err       error
+	suspended bool // when it was read
+}
+
 // actionWindow is the number of concurrent changes, which lets them share fsyncs of the log.
 const actionWindow = 256
 
-// changeMatching calls change for the matching messages, until limit of them are changed. requestTimeout does not apply: it runs for as
+// changeMatching applies change to the matching messages, until limit of them are changed. requestTimeout does not apply: it runs for as
 // long as the client waits.
-func (s *server) changeMatching(r *request, f *filter, limit int, change messageChange) (any, error) {
+func (s *server) changeMatching(r *request, f *filter, limit int, change bulkChange) (any, error) {
 	return s.inPasses(r, f, func(j *resultJSON) error { return s.changeInOnePass(r, f, limit, change, j) })
 }
 
-func (s *server) changeInOnePass(r *request, f *filter, limit int, change messageChange, j *resultJSON) error {
+func (s *server) changeInOnePass(r *request, f *filter, limit int, change bulkChange, j *resultJSON) error {
 	var (
 		ctx      = r.Context()
-		outcomes = make(chan error, actionWindow) // each change sends one result
+		outcomes = make(chan changeOutcome, actionWindow) // each change sends one result
 		running  int
 		failed   error
 	)
 	settle := func() {
 		running--
-		switch err := <-outcomes; {
+		outcome := <-outcomes
+		switch err := outcome.err; {
 		case err == nil:
 			j.Done++
+			if outcome.suspended {
+				j.Suspended++
+			}
 		case errors.Is(err, bourse.ErrUnknownOutcome):
 			failed = err
 		case errors.Is(err, bourse.ErrNotFound), errors.Is(err, bourse.ErrNotWaiting): // A consumer took the message first.
 			j.Skipped++
+		case change.leavesAwaiting && errors.Is(err, bourse.ErrPrecondition): // Its wait began after it was read.
+			j.Awaiting++
 		default:
 			j.Failed++
 			failed = cmp.Or(failed, err)
@@ -190,9 +215,14 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 			break
 		}
 		j.Matched++
+		if change.leavesAwaiting && awaitsSignal(m) { // The refusal would cost a write to the log.
+			j.Awaiting++
+			continue
+		}
 		running++
+		l, suspended := m.Locator, isSuspended(m)
 		// The goroutine ends with its change, and settle waits for it.
-		go func(l bourse.Locator) { outcomes <- change(ctx, l) }(m.Locator)
+		go func() { outcomes <- changeOutcome{err: change.apply(ctx, l), suspended: suspended} }()
 	}
 	for running > 0 {
 		settle()

@@ -61,6 +61,8 @@ type messageJSON struct {
 	MaxRetries *int           `json:"max_retries,omitempty"`
 	Retry      *apijson.Retry `json:"retry,omitempty"`
 	Progress   *progressJSON  `json:"progress,omitempty"`
+	LastEntry  *entryJSON     `json:"last_entry,omitempty"`
+	Journal    []entryJSON    `json:"journal,omitempty"` // not in a list
 
 	LastError       string `json:"last_error,omitempty"`
 	LastErrorBase64 string `json:"last_error_base64,omitempty"`
@@ -110,7 +112,7 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: apijson.Time(m.Deadline),
 		DiedAt: apijson.Time(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
 		Kind: kindOf(&m.Message), Shard: m.Shard, Progress: progressToJSON(m.Progress), MoreKeys: m.MoreKeys,
-		Properties: base64.StdEncoding.EncodeToString(m.Properties),
+		Properties: base64.StdEncoding.EncodeToString(m.Properties), LastEntry: lastEntryToJSON(m.Journal),
 	}
 	j.MaxRetries = apijson.EncodeRetries(m.MaxRetries)
 	j.Retry = apijson.EncodeBackoff(m.Retry)
@@ -196,6 +198,9 @@ func bytesOfMessage(m *bourse.Browsed) int {
 	for _, key := range m.MoreKeys {
 		n += len(key)
 	}
+	for i := range m.Journal {
+		n += len(m.Journal[i].Name) + len(m.Journal[i].Value)
+	}
 	for name, value := range m.Headers {
 		n += len(name)
 		switch v := value.(type) {
@@ -238,10 +243,12 @@ func (s *server) getSummary(r *request) (any, error) {
 	}
 	matched, counts := 0, map[causeJSON]int{}
 	selects, selected := r.flag("select"), newSelection()
+	var suspended suspendedCounts
 	var account outbound.Account
 	defer account.Release()
 	scanned, err := s.scan(outbound.WithAccount(r.ctx, &account), r, func(m *bourse.Browsed, _ error, _ time.Time) bool {
 		matched++
+		suspended.add(m)
 		if selects {
 			selected.add(m)
 		}
@@ -267,11 +274,12 @@ func (s *server) getSummary(r *request) (any, error) {
 	}
 	return struct {
 		scanJSON
+		suspendedCounts
 		Matched     int         `json:"matched"`
 		Deaths      []countJSON `json:"deaths"`
 		OtherDeaths int         `json:"other_deaths"`
 		Selection   string      `json:"selection,omitempty"`
-	}{scanned, matched, deaths[:shown], others, encoded}, err
+	}{scanned, suspended, matched, deaths[:shown], others, encoded}, err
 }
 
 // peek calls Broker.Peek for the message that the path names.
@@ -290,7 +298,9 @@ func (s *server) getMessage(r *request) (any, error) {
 	if m == nil {
 		return response.finish(s, r, nil, err)
 	}
-	return response.finish(s, r, response.add(m, err, s.clock.Now(), preview), nil)
+	j := response.add(m, err, s.clock.Now(), preview)
+	j.Journal = journalToJSON(m.Journal)
+	return response.finish(s, r, j, nil)
 }
 
 // getBody sends a body as a download, whatever it contains. No data from the publisher gets into a response header.

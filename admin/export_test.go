@@ -29,7 +29,7 @@ func RouteTable() map[string][]string {
 	table := map[string][]string{}
 	for _, r := range routes {
 		params := strings.Fields(r.params)
-		for _, param := range []string{"name", "job", "flow"} {
+		for _, param := range []string{"name", "job", "flow", "signal"} {
 			if strings.Contains(r.path, "{"+param+"}") {
 				params = append(params, param)
 			}

@@ -33,7 +33,7 @@ type filter struct {
 
 var (
 	statesInJSON  = []string{"ready", "delayed", "unacked", "dying"} // from bourse.StateReady
-	waitsInJSON   = []string{"scheduled", "retrying", "released"}
+	waitsInJSON   = []string{"scheduled", "retrying", "released", "suspended"}
 	reasonsInJSON = []string{
 		bourse.ReasonRejected, bourse.ReasonDeliveryLimit, bourse.ReasonExpired, bourse.ReasonMaxLength, bourse.ReasonCycle,
 		bourse.ReasonUnroutable,
@@ -195,6 +195,8 @@ func (f *filter) exhausted() bool { return f.selected != nil && len(f.selected.w
 // waitOf says why m is waiting, as one of waitsInJSON. It is empty if m only waits for a consumer, or is not waiting.
 func waitOf(m *bourse.Browsed) string {
 	switch delayed := m.State == bourse.StateDelayed; {
+	case isSuspended(m):
+		return "suspended"
 	case m.Failures > 0 && (delayed || m.State == bourse.StateReady):
 		return "retrying"
 	case delayed && m.Deliveries > 0:

@@ -21,7 +21,9 @@ type jobJSON struct {
 	Place     int          `json:"place,omitempty"`
 	Due       apijson.Time `json:"due,omitzero"`
 
-	Progress *progressJSON `json:"progress,omitempty"`
+	Progress  *progressJSON `json:"progress,omitempty"`
+	LastEntry *entryJSON    `json:"last_entry,omitempty"`
+	Journal   []entryJSON   `json:"journal,omitempty"`
 
 	LastError       string `json:"last_error,omitempty"`
 	LastErrorBase64 string `json:"last_error_base64,omitempty"`
@@ -39,6 +41,7 @@ func jobToJSON(id string, s *bourse.Status) *jobJSON {
 	j := &jobJSON{
 		MessageID: id, State: string(s.State), Attempt: s.Attempt, Since: apijson.Time(s.Since), Place: s.Place, Due: apijson.Time(s.Due),
 		Reason: s.Reason, Where: s.Where, Shard: s.Shard, Progress: progressToJSON(s.Progress),
+		LastEntry: lastEntryToJSON(s.Journal), Journal: journalToJSON(s.Journal),
 	}
 	j.LastError, j.LastErrorBase64 = apijson.TextOrBase64([]byte(s.LastError))
 	j.Note, j.NoteBase64 = apijson.TextOrBase64([]byte(s.Note))
@@ -67,12 +70,16 @@ func withStatusAdvice(queue string, err error) error {
 	switch bad, _ := errors.AsType[*bourse.InvalidError](err); {
 	case bad == nil:
 	case bad.Field == "Queue.Status":
-		return apierror.Invalid("status",
-			"is not set for the queue %.255q, so it keeps no status of jobs; declare it with status.window_ms", queue)
+		return errNoStatus(queue)
 	case bad.Field == "Queue.Status.List":
 		return apierror.Invalid("status.list", "is not set for the queue %.255q, so it keeps no list of finished jobs", queue)
 	}
 	return err
+}
+
+func errNoStatus(queue string) error {
+	return apierror.Invalid("status",
+		"is not set for the queue %.255q, so it keeps no status of jobs; declare it with status.window_ms", queue)
 }
 
 func (s *server) getJob(r *request) (any, error) {

@@ -13,11 +13,12 @@ type overviewJSON struct {
 	Consumers int          `json:"consumers"`
 	Clients   int          `json:"clients"`
 	Messages  struct {
-		Ready   int   `json:"ready"`
-		Unacked int   `json:"unacked"`
-		Delayed int   `json:"delayed"`
-		Dying   int   `json:"dying"`
-		Bytes   int64 `json:"bytes"`
+		Ready     int   `json:"ready"`
+		Unacked   int   `json:"unacked"`
+		Delayed   int   `json:"delayed"`
+		Suspended int   `json:"suspended"`
+		Dying     int   `json:"dying"`
+		Bytes     int64 `json:"bytes"`
 	} `json:"messages"`
 	DeadLetters   int            `json:"dead_letters"`
 	Oldest        oldestJSON     `json:"oldest,omitzero"`
@@ -88,6 +89,7 @@ func (s *server) getOverview(r *request) (any, error) {
 		m.Ready += q.Ready
 		m.Unacked += q.Unacked
 		m.Delayed += q.Delayed
+		m.Suspended += q.Suspended
 		m.Dying += q.Dying
 		m.Bytes += q.Bytes
 		j.Consumers += q.Consumers

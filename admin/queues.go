@@ -15,6 +15,7 @@ type queueJSON struct {
 	Ready          int            `json:"ready"`
 	Unacked        int            `json:"unacked"`
 	Delayed        int            `json:"delayed"`
+	Suspended      int            `json:"suspended"`
 	Dying          int            `json:"dying"`
 	Messages       int            `json:"messages"`
 	Bytes          int64          `json:"bytes"`
@@ -66,7 +67,7 @@ func (s *server) queueToJSON(q *diagnosedQueue) queueJSON {
 		Consumers: q.Consumers, Oldest: apijson.Age(q.Oldest), Paused: q.Paused, DeadLetters: q.deadLetters, Waiting: q.Waiting,
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxLength: q.MaxMessages, MaxLengthBytes: q.MaxBytes,
 		Problems: append([]problemKind{}, q.problems...), Rates: s.history.rates(q.Name), Leader: q.Leader, Shard: q.Shard,
-		HeldUntil: apijson.Time(q.HeldUntil), Shards: shards, Nodes: nodesToJSON(q.Nodes), Stale: q.Stale,
+		HeldUntil: apijson.Time(q.HeldUntil), Shards: shards, Nodes: nodesToJSON(q.Nodes), Stale: q.Stale, Suspended: q.Suspended,
 		Totals: totalsJSON{
 			Published: q.Enqueued, Delivered: q.Delivered, Acked: q.Acked, Failed: q.Failed, Released: q.Released, TimedOut: q.TimedOut,
 			Dead: q.Dead, Expired: q.Expired, Evicted: q.Evicted, Discarded: q.Discarded, Purged: q.Purged, Cancelled: q.Cancelled,
@@ -82,6 +83,7 @@ var queueOrders = map[string]func(*diagnosedQueue, *history) float64{
 	"ready":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Ready) },
 	"unacked":      func(q *diagnosedQueue, _ *history) float64 { return float64(q.Unacked) },
 	"delayed":      func(q *diagnosedQueue, _ *history) float64 { return float64(q.Delayed) },
+	"suspended":    func(q *diagnosedQueue, _ *history) float64 { return float64(q.Suspended) },
 	"dying":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Dying) },
 	"messages":     func(q *diagnosedQueue, _ *history) float64 { return float64(q.messages()) },
 	"bytes":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Bytes) },

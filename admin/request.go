@@ -34,6 +34,7 @@ type request struct {
 	ctx       context.Context // ends with the request, or after requestTimeout
 	name, ref string          // from the path; ref is {ref} or {id}
 	job, flow string          // from the path: a Message.ID, and the ID of a flow
+	signal    string          // from the path: the name of a signal
 	query     url.Values
 	paramErr  error // the first error in a parameter that was read
 }
@@ -60,6 +61,9 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 		case "{flow}":
 			req.flow = path[i]
 			known = append(known, "flow")
+		case "{signal}":
+			req.signal = path[i]
+			known = append(known, "signal")
 		case "{ref}", "{id}":
 			req.ref = path[i]
 		}
@@ -74,7 +78,7 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 			return nil, apierror.Invalid(param, "is not UTF-8")
 		}
 	}
-	for param, value := range map[string]*string{"name": &req.name, "job": &req.job, "flow": &req.flow} {
+	for param, value := range map[string]*string{"name": &req.name, "job": &req.job, "flow": &req.flow, "signal": &req.signal} {
 		if !query.Has(param) {
 			continue
 		}
@@ -82,7 +86,8 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 			return nil, apierror.Invalid(param, `is given in the query, so the path must have "-" in its place`)
 		}
 		*value = query.Get(param)
-		if *value == "" && param != "name" { // The name of the default exchange is empty.
+		// The name of the default exchange is empty, and the broker checks the name of a signal.
+		if *value == "" && param != "name" && param != "signal" {
 			return nil, apierror.Invalid(param, "is empty, want an id")
 		}
 	}

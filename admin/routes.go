@@ -12,7 +12,7 @@ import (
 type route struct {
 	method string // every method but GET modifies the broker
 	path   string // a segment in braces matches any value
-	params string // the query parameters, separated by spaces; {name}, {job} and {flow} each add one of their own name
+	params string // the query parameters, separated by spaces; {name}, {job}, {signal} and {flow} each add one of their own name
 	// serve returns a value to be sent as JSON, an http.HandlerFunc that writes the response itself, or nil for status 204.
 	serve func(*server, *request) (any, error)
 }
@@ -84,6 +84,8 @@ var routes = []route{
 	{"GET", "queues/{name}/jobs", "state kind after limit", (*server).listFinished},
 	{"GET", "queues/{name}/jobs/{job}", "wait_ms", (*server).getJob},
 	{"POST", "queues/{name}/jobs/{job}/abort", "", (*server).abortJob},
+	{"POST", "queues/{name}/jobs/{job}/promote", "", (*server).promoteJob},
+	{"POST", "queues/{name}/jobs/{job}/signals/{signal}", "", (*server).signalJob},
 
 	{"GET", "flows", "state after", (*server).listFlows},
 	{"GET", "flows/{flow}", "wait_ms", (*server).getFlow},

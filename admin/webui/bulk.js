@@ -1,7 +1,7 @@
 // Replay, promote, cancel, abort and purge of all messages that match a filter. Each counts them first, asks, and then acts on the counted
 // messages and on no other.
 
-import { send } from "./api.js";
+import { get, send } from "./api.js";
 import { ask, wholeNumber } from "./dialog.js";
 import { h } from "./dom.js";
 import { duration, number, plural, reason, text } from "./format.js";
@@ -11,6 +11,7 @@ import { confirmLabel, countOrphans, orphanFields, orphanWarning, skipsOrphans }
 import { facts } from "./parts.js";
 import { selectAll } from "./search.js";
 import { session } from "./session.js";
+import { awaitingNote, suspendedWarning } from "./timeline.js";
 
 const waiting = ["ready", "delayed"];
 
@@ -24,7 +25,7 @@ export const verbs = {
   },
   promote: {
     label: "Promote", doing: "Promoting", done: "Promoted", route: "promote",
-    effect: "They become ready immediately, skipping the rest of their delay.",
+    effect: "They become ready immediately, skipping the rest of their delay or sleep.",
   },
   cancel: {
     label: "Cancel", doing: "Cancelling", done: "Cancelled", route: "cancel", danger: true,
@@ -66,19 +67,26 @@ export async function askForAll(verb, name, filter, alternative) {
       update({ title: "No message matches" });
       return;
     }
+    const left = verb === "promote" ? selected.awaiting : 0;
+    if (left === selected.matched) {
+      update({ title: "No message can be promoted", content: [scope, awaitingNote(left)] });
+      return;
+    }
     // The filter is not applied again, since a counted message may have aged or become ready by now. But one that was waiting and
     // that a consumer has taken since is not cancelled: its handler would run on regardless.
     const wasWaiting = [counted.state].flat().every((state) => waiting.includes(state));
     const state = verb !== "promote" && wasWaiting ? waiting : null;
     const orphans = verb === "replay" && await countOrphans(name, counted, signal);
     const warning = orphans ? orphanWarning(orphans) : danger && impactWarning(await findImpact(name, counted, signal));
-    const confirm = `${label} ${plural(selected.matched, "message")}`;
+    const confirm = `${label} ${plural(selected.matched - left, "message")}`;
     const run = (values) => {
       const skip_orphans = orphans ? skipsOrphans(values) : null;
       carryOut(verb, { name, state, rate: wholeNumber("rate", values.rate), skip_orphans }, selected);
     };
     update({
-      title: `${confirm}?`, content: [scope, h("p", null, effect), warning], confirm: confirmLabel(confirm, orphans), run,
+      title: `${confirm}?`,
+      content: [scope, h("p", null, effect), awaitingNote(left), danger && suspendedWarning(selected.suspended), warning],
+      confirm: confirmLabel(confirm, orphans), run,
       fields: [...(orphans ? orphanFields(orphans) : []), ...fields],
     });
   } catch (failure) {
@@ -88,19 +96,25 @@ export async function askForAll(verb, name, filter, alternative) {
 
 // askToPurge also offers Broker.Purge, which takes one step however long the backlog is.
 export async function askToPurge(name) {
+  const [impact, detail] = await Promise.all([
+    findImpact(name, { scope: "messages" }), get("queues/-", { name }).catch(() => null), // the count reports a failure
+  ]);
   askForAll("purge", name, {}, {
     label: "Purge without counting",
-    warning: impactWarning(await findImpact(name, { scope: "messages" })),
+    warning: [suspendedWarning(detail?.queue.suspended), impactWarning(impact)],
     async run() {
-      const { purged } = await send("POST", "queues/-/purge", { name });
-      return `Purged ${plural(purged, "message")}.`;
+      const { purged, suspended } = await send("POST", "queues/-/purge", { name });
+      return `Purged ${plural(purged, "message")}${including(suspended)}.`;
     },
   });
 }
 
+const including = (suspended) => (suspended > 0 ? `, including ${plural(suspended, "suspended job")}` : "");
+
 // inWords says what an action has done.
 export const inWords = (verb, result) => [
-  `${verbs[verb].done} ${plural(result.done, "message")}.`,
+  `${verbs[verb].done} ${plural(result.done, "message")}${including(result.suspended)}.`,
+  result.awaiting > 0 && ` Left ${number(result.awaiting)} that ${result.awaiting === 1 ? "awaits" : "await"} a signal.`,
   result.skipped > 0 && ` Skipped ${number(result.skipped)} that had left the queue or changed state.`,
   result.orphans > 0 && ` Left out ${number(result.orphans)} that no flow waits for.`,
   result.failed > 0 && [` Failed for ${number(result.failed)}`, result.failures[0] ? [": ", text(result.failures[0].message)] : "."],

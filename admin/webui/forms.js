@@ -8,6 +8,7 @@ import { plural, text } from "./format.js";
 import { findImpact, impactWarning } from "./impact.js";
 import { notifyFailure } from "./notices.js";
 import { session } from "./session.js";
+import { suspendedWarning } from "./timeline.js";
 
 const nameField = { name: "name", label: "Name", required: true };
 const headersField = { name: "headers", label: "Headers, as JSON", lines: 2, placeholder: '{"tenant": "acme"}' };
@@ -151,7 +152,7 @@ export function askToDeleteQueue(name) {
     title: ["Delete the queue ", text(name), "?"],
     confirm: "Delete queue",
     look: async () => ({ impact: await findImpact(name, { scope: "queue" }), ...(await get("queues/-", { name })).queue }),
-    warning: ({ impact }) => impactWarning(impact),
+    warning: ({ impact, suspended }) => [suspendedWarning(suspended), impactWarning(impact)],
     effect: ({ messages, consumers, stale }) => (stale
       ? "It is permanently deleted, with its bindings and all its messages. Their number is unknown, since none of its nodes has answered."
       : `It is permanently deleted, with ${plural(messages, "message")} and its bindings. It has ${plural(consumers, "consumer")}.`),

@@ -84,13 +84,15 @@ export async function findMessages(name, filter, { after, limit, preview, mostRe
 // summarise counts the matches among the first 100,000 messages, and groups them by their deaths.
 export const summarise = (name, filter, signal) => get("queues/-/summary", { name, ...filter }, signal);
 
-// selectAll counts the matches that are in the queue now, and tells progress how many it has so far. It returns their number, and the
-// selections that restrict an action to them.
+// selectAll counts the matches that are in the queue now, and tells progress how many it has so far. It returns their number, how many
+// of them are suspended and await a signal, and the selections that restrict an action to them.
 export async function selectAll(name, filter, signal, progress) {
-  const selected = { matched: 0, selections: [] };
+  const selected = { matched: 0, suspended: 0, awaiting: 0, selections: [] };
   for (let part = {}; ;) {
     part = await summarise(name, { ...filter, select: true, after: part.next, until: part.mark }, signal);
     selected.matched += part.matched;
+    selected.suspended += part.suspended ?? 0;
+    selected.awaiting += part.awaiting ?? 0;
     if (part.matched > 0) selected.selections.push(part.selection);
     if (!part.next) return selected;
     progress(selected.matched);

@@ -10,6 +10,7 @@ import { notify } from "./notices.js";
 import { confirmLabel, orphanFields, orphansAmong, orphanWarning, skipsOrphans } from "./orphans.js";
 import { change, quiet } from "./parts.js";
 import { session } from "./session.js";
+import { awaitingNote, awaitsSignal, isSuspended, suspendedWarning } from "./timeline.js";
 
 const mostNamed = 5; // ids in the dialog
 
@@ -20,6 +21,9 @@ export const nameOf = (m) => m.message_id || `number ${m.seq}`;
 
 // replayable says whether a message waits in another queue than the one where it died.
 export const replayable = (name, m) => (m.state === "ready" || m.state === "delayed") && m.deaths?.length > 0 && m.deaths[0].queue !== name;
+
+// affected leaves out the messages that a verb does not change.
+const affected = (verb, messages) => messages.filter((m) => verb !== "promote" || !awaitsSignal(m));
 
 export class Ticks {
   #queue;
@@ -65,8 +69,10 @@ export class Ticks {
 
   buttons() {
     const ticked = this.#shown.filter((m) => this.#ticked.has(identity(m)));
-    const button = (verb, messages, style) =>
-      messages.length > 0 && change(`${verbs[verb].label} ${number(messages.length)}`, () => this.#ask(verb, messages), style);
+    const button = (verb, messages, style) => {
+      const { length } = affected(verb, messages);
+      return length > 0 && change(`${verbs[verb].label} ${number(length)}`, () => this.#ask(verb, messages), style);
+    };
     return [
       button("replay", ticked.filter((m) => replayable(this.#queue, m)), "primary"),
       button("promote", ticked.filter((m) => m.state === "delayed")),
@@ -75,7 +81,9 @@ export class Ticks {
     ];
   }
 
-  async #ask(verb, messages) {
+  async #ask(verb, ticked) {
+    const messages = affected(verb, ticked);
+    const awaiting = ticked.length - messages.length;
     const { label, effect, danger } = verbs[verb];
     const confirm = `${label} ${plural(messages.length, "message")}`;
     const orphans = verb === "replay" && orphansAmong(messages);
@@ -86,25 +94,30 @@ export class Ticks {
         h("ul.chosen", null, messages.slice(0, mostNamed).map((m) => h("li.clip", null, text(nameOf(m)))),
           messages.length > mostNamed && h("li", null, quiet(`and ${number(messages.length - mostNamed)} more`))),
         h("p", null, effect, verb === "cancel" && " Running handlers are not stopped."),
+        awaitingNote(awaiting),
+        danger && suspendedWarning(messages.filter(isSuspended).length),
         warning,
       ],
       confirm: confirmLabel(confirm, orphans),
       danger,
       fields: orphans ? orphanFields(orphans) : [],
-      run: (values) => this.#carryOut(verb, messages, orphans ? { skip_orphans: skipsOrphans(values) } : {}),
+      run: (values) => this.#carryOut(verb, messages, orphans ? { skip_orphans: skipsOrphans(values) } : {}, awaiting),
     });
   }
 
   // #carryOut takes one message after the other, which keeps their order in a replay. Those for which it fails stay ticked.
-  async #carryOut(verb, messages, params) {
-    const result = { done: 0, skipped: 0, orphans: 0, failed: 0, failures: [] };
+  // left is the number of ticked jobs that are not among the messages, because they await a signal.
+  async #carryOut(verb, messages, params, left) {
+    const result = { done: 0, skipped: 0, orphans: 0, suspended: 0, failed: 0, failures: [] };
     for (const m of messages) {
       try {
         const [method, action] = verb === "cancel" ? ["DELETE", ""] : ["POST", `/${verb}`];
         const answer = await send(method, messagePath(m.ref) + action, { name: this.#queue, ...params });
         result[answer?.orphans ? "orphans" : "done"]++;
+        if (isSuspended(m)) result.suspended++;
       } catch (error) {
-        if (!error.gone && error.type !== "not_waiting") {
+        const awaitsByNow = verb === "promote" && error.type === "precondition";
+        if (!error.gone && error.type !== "not_waiting" && !awaitsByNow) {
           result.failures.push(error);
           if (error.type === "queue_full" || error.type === "unroutable") continue; // the next may go to another queue
           break;
@@ -114,7 +127,7 @@ export class Ticks {
       this.#ticked.delete(identity(m));
     }
     result.failed = messages.length - result.done - result.skipped - result.orphans;
-    notify(inWords(verb, result), { tone: result.failed > 0 ? "error" : "good" });
+    notify(inWords(verb, { ...result, awaiting: left }), { tone: result.failed > 0 ? "error" : "good" });
   }
 }
 

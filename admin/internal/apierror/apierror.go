@@ -50,6 +50,9 @@ var errorTypes = []struct {
 	{"no_exchange", http.StatusNotFound, bourse.ErrNoExchange},
 	{"no_route", http.StatusNotFound, nil},
 	{"method_not_allowed", http.StatusMethodNotAllowed, nil},
+	{"signal_conflict", http.StatusConflict, backend.ErrSignalConflict}, // These three also match ErrPrecondition.
+	{"signal_too_late", http.StatusConflict, backend.ErrSignalTooLate},
+	{"job_dead", http.StatusConflict, backend.ErrSignalDead},
 	{"precondition", http.StatusConflict, bourse.ErrPrecondition},
 	{"in_use", http.StatusConflict, bourse.ErrInUse},
 	{"not_empty", http.StatusConflict, bourse.ErrNotEmpty},
@@ -60,6 +63,7 @@ var errorTypes = []struct {
 	{"unsafe_change", http.StatusConflict, bourse.ErrUnsafeChange},
 	{"queue_full", http.StatusConflict, bourse.ErrQueueFull},
 	{"queue_gone", http.StatusGone, bourse.ErrQueueGone},
+	{"job_ended", http.StatusGone, nil},
 	{"too_large", http.StatusRequestEntityTooLarge, nil},
 	{"disk_full", http.StatusInsufficientStorage, bourse.ErrDiskFull},
 	{"storage", http.StatusInternalServerError, bourse.ErrStorage},

@@ -62,13 +62,14 @@ type queueSeries struct {
 
 // queueState holds the gauges of one queue, or of several together.
 type queueState struct {
-	ready, unacked, delayed, dying, bytes, consumers, oldest, waiting, paused, deadLetters, full float64
+	ready, unacked, delayed, suspended, dying, bytes, consumers, oldest, waiting, paused, deadLetters, full float64
 }
 
 func (s *queueState) add(q *bourse.QueueStats, dead bool) {
 	s.ready += float64(q.Ready)
 	s.unacked += float64(q.Unacked)
 	s.delayed += float64(q.Delayed)
+	s.suspended += float64(q.Suspended)
 	s.dying += float64(q.Dying)
 	s.bytes += float64(q.Bytes)
 	s.consumers += float64(q.Consumers)

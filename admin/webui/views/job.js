@@ -1,15 +1,17 @@
-// One job, by its id: its state, or how it ended and its result.
+// One job, by its id: its state and timeline, or how it ended and its result.
 
 import { activityBadges, activityInBrief } from "../activity.js";
 import { href } from "../address.js";
-import { get, send } from "../api.js";
+import { get, messagePath, send } from "../api.js";
 import { Body, preview } from "../body.js";
 import { h } from "../dom.js";
 import { decoded, lastError, moment, number, reason, text, visibleLines } from "../format.js";
 import { askToAbort } from "../forms.js";
 import { change, empty, facts, heading, panel, progress, queueLink, quiet, shardLink } from "../parts.js";
+import { Search } from "../search.js";
 import { session } from "../session.js";
 import { flowLink, stateBadge } from "../states.js";
+import { isSuspended, suspendedBadge, suspensionBanner, timelinePanel, wakeButtons } from "../timeline.js";
 
 const since = { waiting: "Arrived", running: "Started" };
 
@@ -17,6 +19,7 @@ const since = { waiting: "Arrived", running: "Started" };
 export function jobView({ name = "", job: id = "", flow, step: stepName }, signal) {
   let job, step, result, untracked, deadLetters = "bourse.parked";
   let shownResult;
+  const deadLetter = new Search(findDeadLetter);
 
   async function load() {
     [step, job] = await Promise.all([flow && loadStep(), loadJob()]);
@@ -24,6 +27,15 @@ export function jobView({ name = "", job: id = "", flow, step: stepName }, signa
     const fresh = source.result ?? source.result_base64;
     if (fresh !== shownResult) result = Body.of(source, "result", id, "Result");
     shownResult = fresh;
+    if (job?.where) await deadLetter.update(job.since);
+  }
+
+  // findDeadLetter fetches the timeline of a dead job, which has left the queue with its message.
+  async function findDeadLetter() {
+    const [queue] = job.where;
+    const { messages, scanned } = await get("queues/-/messages", { name: queue, id, died_in: name, preview: 0 }, signal);
+    const newest = messages.at(-1);
+    return { scanned, message: newest?.last_entry && await get(messagePath(newest.ref), { name: queue, preview: 0 }, signal) };
   }
 
   async function loadStep() {
@@ -44,6 +56,7 @@ export function jobView({ name = "", job: id = "", flow, step: stepName }, signa
   }
 
   const abort = () => askToAbort(name, id, () => send("POST", "queues/-/jobs/-/abort", { name, job: id }));
+  const promote = () => send("POST", "queues/-/jobs/-/promote", { name, job: id });
   const messageIn = (queue, label) => h("a.button", { key: label, href: href("queue", { name: queue, id }) }, label);
 
   function unknown() {
@@ -57,19 +70,21 @@ export function jobView({ name = "", job: id = "", flow, step: stepName }, signa
     const known = job ?? step;
     const queued = job ? job.state === "waiting" || job.state === "running" : step?.state === "active";
     const where = job ? job.where?.[0] : step?.state === "dead" && deadLetters;
+    const timeline = job?.where ? timelinePanel(deadLetter.result?.message, { dead: true }) : job && timelinePanel(job);
     return [
       heading(text(step?.name ?? id), {
         above: flow ? [h("a", { href: href("flows") }, "Flows"), " / ", flowLink(flow)] : [
           h("a", { href: href("queues") }, "Queues"), " / ", queueLink(name), " / ",
           h("a", { href: href("queue", { name, tab: "jobs" }) }, "Jobs"),
         ],
-        badges: known && [stateBadge(known.state), step && activityBadges(step)],
+        badges: known && [job && isSuspended(job) ? suspendedBadge() : stateBadge(known.state), step && activityBadges(step)],
         actions: [
-          queued && [messageIn(name, "Show the message"), change("Abort", abort, "danger")],
+          queued && [job && wakeButtons(name, job, promote), messageIn(name, "Show the message"), change("Abort", abort, "danger")],
           where && messageIn(where, "Show the dead letter"),
         ],
       }),
-      !known ? unknown() : h("div.columns", null, h("div.stack", null, outcome(known, result, !job)),
+      job && suspensionBanner(job),
+      !known ? unknown() : h("div.columns", null, h("div.stack", null, timeline, outcome(known, result, !job)),
         panel("Details", facts([...(step ? stepDetails(step) : []), ...(job ? details(job) : [])]))),
     ];
   }
@@ -91,7 +106,7 @@ function outcome(job, result, isStep) {
     case "cancelled": return note("The job was cancelled or aborted", job.note ? [": ", text(job.note)] : ".");
     case "skipped": return note("The callback did not run, since not all steps have succeeded.");
     default: return [
-      progressPanel(job), failure && error("Last error", pre(failure)), note("The job has not finished yet."),
+      progressPanel(job), failure && error("Last error", pre(failure)), !job.journal && note("The job has not finished yet."),
     ];
   }
 }
@@ -109,7 +124,7 @@ function details(job) {
     [since[job.state] ?? "Finished", moment(job.since, now)],
     ["Attempts", number(job.attempt)],
     ["Place in the queue", job.place > 0 && number(job.place)],
-    ["Due", job.due && moment(job.due, now)],
+    ["Due", job.due && !isSuspended(job) && moment(job.due, now)],
     ["Shard", job.shard && shardLink(job.shard)],
     ["Dead letter in", job.where?.map((queue, i) => [i > 0 && ", ", queueLink(queue, { id: job.message_id })])],
   ];

@@ -1,4 +1,4 @@
-// One message: its deaths, body, headers and attempts, and what can be done with it.
+// One message: its timeline, deaths, body, headers and attempts, and what can be done with it.
 
 import { go, href } from "../address.js";
 import { get, messagePath, send } from "../api.js";
@@ -14,6 +14,7 @@ import { change, exchangeLink, facts, heading, kindLink, panel, queueLink, quiet
 import { session } from "../session.js";
 import { flowLink } from "../states.js";
 import { replayable } from "../ticks.js";
+import { isSuspended, suspendedWarning, suspensionBanner, timelinePanel, wakeButtons } from "../timeline.js";
 import { progressPanel } from "./job.js";
 import { stateBadges } from "./messages.js";
 
@@ -25,12 +26,13 @@ export function messageView({ name = "", ref = "" }, signal) {
   let message, body, changes, gone = false;
 
   async function load() {
-    if (gone || (message?.body_size > mostRefreshed && changes === session.changes)) return;
+    const keepsBody = message?.body_size > mostRefreshed && changes === session.changes;
+    if (gone || (keepsBody && !message.journal)) return; // a timeline is refreshed whatever the size of the body
     const at = session.changes;
     try {
-      const fresh = await get(path, { name, preview: mostRefreshed }, signal);
+      const fresh = await get(path, { name, preview: keepsBody ? 0 : mostRefreshed }, signal);
       const same = message && !fresh.body_truncated && fresh.body === message.body && fresh.body_base64 === message.body_base64;
-      if (!same) body = await Body.load(name, fresh);
+      if (!same && !keepsBody) body = await Body.load(name, fresh);
       message = fresh;
       changes = at;
     } catch (error) {
@@ -57,8 +59,10 @@ export function messageView({ name = "", ref = "" }, signal) {
 
   const replay = () => (message.orphan ? askToReplayOrphan() : perform(() => sendReplay(true)));
 
+  const sendPromote = () => send("POST", `${path}/promote`, { name });
+
   const promote = () => perform(async () => {
-    await send("POST", `${path}/promote`, { name });
+    await sendPromote();
     return "The message is ready now.";
   });
 
@@ -67,6 +71,7 @@ export function messageView({ name = "", ref = "" }, signal) {
     content: [
       h("p", null, text(message.message_id), " is permanently deleted, and is not dead-lettered.",
         message.state === "unacked" && " Its running handler is not stopped."),
+      isSuspended(message) && suspendedWarning(1),
       impactWarning(await findImpactOn(name, [message])),
     ],
     confirm: "Cancel 1 message",
@@ -86,13 +91,15 @@ export function messageView({ name = "", ref = "" }, signal) {
   function draw() {
     const { now } = session.overview;
     const waiting = message.state === "ready" || message.state === "delayed";
+    const dead = message.state === "dying" || (!isSuspended(message) && replayable(name, message));
     return [
       heading(text(message.message_id || `Message ${message.seq}`), {
         above: [h("a", { href: href("queues") }, "Queues"), " / ", queueLink(name)],
         badges: !gone && stateBadges(message),
         actions: !gone && [
           replayable(name, message) && change("Replay", replay, "primary"),
-          message.state === "delayed" && change("Promote", promote),
+          !dead && wakeButtons(name, message, sendPromote),
+          message.state === "delayed" && !isSuspended(message) && change("Promote", promote),
           waiting && !message.error && change("Edit", () => askToEdit(path, name, message, body)),
           message.state === "unacked" && change("Abort", abort, "danger"),
           change("Cancel message", cancel, "danger"),
@@ -100,8 +107,9 @@ export function messageView({ name = "", ref = "" }, signal) {
       }),
       gone && h("p.banner", { role: "status" }, "This message has left the queue. This is its last known state."),
       message.error && h("p.banner.error", null, text(message.error)),
+      !gone && suspensionBanner(message),
       h("div.columns", null,
-        h("div.stack", null, progressPanel(message), errorPanel(message), deathsPanel(name, message, now),
+        h("div.stack", null, timelinePanel(message, { dead }), progressPanel(message), errorPanel(message), deathsPanel(name, message, now),
           !message.error && [body.draw(), headersPanel(message)]),
         panel("Details", details(name, message, now))),
     ];
@@ -150,7 +158,7 @@ function details(name, m, now) {
     ["Retry backoff", m.retry && retryPause(m.retry)],
     ["Earlier attempts", m.deaths?.[0].failures > 0 && `${number(m.deaths[0].failures)} failed`],
     ["Arrived", at(m.enqueued_at)],
-    ["Ready", at(m.ready_at)],
+    ["Ready", !isSuspended(m) && at(m.ready_at)],
     ["Expires", at(m.expires_at)],
     ["Consumer", m.consumer && text(m.consumer)],
     ["Ack deadline", at(m.deadline)],

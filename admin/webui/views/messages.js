@@ -16,17 +16,20 @@ import {
 import { filterOf, findMessages, Search, summarise } from "../search.js";
 import { session } from "../session.js";
 import { identity, nameOf, replayable, Ticks } from "../ticks.js";
+import { lastEntryInBrief, suspendedBadge } from "../timeline.js";
 import { deathsTable } from "./problems.js";
 
 const states = {
   ready: { label: "Ready", meaning: "A message is ready while it waits for a consumer." },
-  delayed: { label: "Delayed", meaning: "A message is delayed while it is scheduled for later or in retry backoff." },
+  delayed: { label: "Delayed", meaning: "A message is delayed while it is scheduled for later, in retry backoff or suspended." },
   unacked: { label: "Unacked", tone: "good", meaning: "A message is unacked while a consumer works on it." },
   dying: { label: "Dying", tone: "error", meaning: "A message is dying while it is being moved to its dead-letter queue." },
 };
 
 const spans = [[60e3, "1 minute"], [600e3, "10 minutes"], [3600e3, "1 hour"], [86400e3, "1 day"], [604800e3, "1 week"]];
-const waits = [["", "Wait reason…"], ["retrying", "Retrying"], ["scheduled", "Scheduled"], ["released", "Released"]];
+const waits = [
+  ["", "Wait reason…"], ["retrying", "Retrying"], ["scheduled", "Scheduled"], ["released", "Released"], ["suspended", "Suspended"],
+];
 
 // ageChoices includes an age that only the address has, so that submitting the form keeps it.
 function ageChoices(any, words, chosen) {
@@ -35,7 +38,8 @@ function ageChoices(any, words, chosen) {
 }
 
 export const stateBadges = ({ state, waiting, orphan }) => [
-  badge(state, states[state]?.tone), waiting && [" ", badge(waiting, waiting === "retrying" && "warning")],
+  waiting === "suspended" ? suspendedBadge()
+    : [badge(state, states[state]?.tone), waiting && [" ", badge(waiting, waiting === "retrying" && "warning")]],
   orphan && [" ", orphanBadge(orphan)],
 ];
 
@@ -52,19 +56,27 @@ export function messageList(params, signal) {
   async function load({ queue }) {
     // Neither progress nor the end of a dead letter's flow changes a figure of the queue.
     if (page.result?.messages.some((m) => m.state === "unacked" || (m.flow && m.deaths))) page.expire();
-    const version = JSON.stringify([queue.totals, queue.ready, queue.delayed, queue.dying, queue.bytes]);
+    const version = JSON.stringify([queue.totals, queue.ready, queue.delayed, queue.suspended, queue.dying, queue.bytes]);
     await Promise.all([page.update(version), (narrowed || queue.dead_letters > 0) && summary.update(version)]);
   }
 
   function draw({ queue, now }) {
     const deaths = queue.dead_letters > 0 && !(filter.died_in && filter.reason) && deathsTable(name, summary, 10, filter);
-    const link = (label, to, count) => ({ label, count, link: href("queue", { name, ...narrowing, state: to }), current: state === to });
+    // "Suspended" looks like a state, but is a reason for waiting. The links to the states leave that reason behind.
+    const suspended = filter.waiting === "suspended";
+    const kept = { name, ...narrowing, waiting: suspended ? null : filter.waiting };
+    const link = (label, to, count) => ({ label, count, link: href("queue", { ...kept, state: to }), current: state === to && !suspended });
+    const suspendedLink = {
+      label: "Suspended", count: queue.suspended, link: href("queue", { ...kept, state: "delayed", waiting: "suspended" }),
+      current: suspended,
+    };
     return [
       deaths && panel("Dead letters by cause", deaths),
       panel(null, [
         tabs("States", [
           link("All", undefined, queue.messages),
           ...Object.entries(states).map(([to, { label }]) => link(label, to, queue[to])),
+          ...(suspended || queue.suspended > 0 ? [suspendedLink] : []),
         ], "pills"),
         (narrowed || queue.messages > 0) && filterForm(),
         results(queue, now),
@@ -150,13 +162,14 @@ function messageTable(name, filter, messages, ticks, now) {
     h("code.clip.quiet", null, text(m.error ?? preview(m))),
   ];
   const cause = (d) => d && [reason(d.reason), d.note && h("span.clip", null, text(d.note))];
+  const due = (m) => m.ready_at && m.waiting !== "suspended" && h("small.clip", null, "ready ", relative(m.ready_at, now));
   return h("div.messages", null, table(messages, identity, [
     session.writable && { label: "Tick", style: "box", head: h("span.unseen", null, "Tick"), cell: (m) => ticks.box(m) },
     { label: "Message", style: "main", cell: content },
     messages.some((m) => m.kind) && { label: "Kind", style: "kind", cell: ({ kind }) => kindLink(kind, { name, ...filter }) },
     messages.some(lastError) && { label: "Last error", style: "wide", cell: (m) => h("span.clip", null, text(lastError(m) ?? "")) },
     messages.some(death) && { label: "Dead-letter reason", style: "wide", cell: (m) => cause(death(m)) },
-    { label: "State", cell: (m) => [stateBadges(m), m.ready_at && h("small.clip", null, "ready ", relative(m.ready_at, now))] },
+    { label: "State", cell: (m) => [stateBadges(m), lastEntryInBrief(m, now), due(m)] },
     messages.some((m) => m.progress) && { label: "Progress", cell: (m) => m.progress && progress(m.progress) },
     messages.some((m) => m.shard) && { label: "Shard", style: "number", cell: (m) => m.shard && shardLink(m.shard) },
     { label: "Deliveries", style: "number", cell: (m) => count(m.deliveries) },

@@ -80,7 +80,8 @@ function figures({ messages, dead_letters, oldest, consumers }) {
       : { label: "Oldest waiting", value: "none", link: by("oldest") },
     { label: "Ready", value: number(messages.ready), link: by("ready"), note: dead_letters > 0 && "dead letters included" },
     { label: "Unacked", value: number(messages.unacked), link: by("unacked") },
-    { label: "Delayed", value: number(messages.delayed), link: by("delayed") },
+    { label: "Delayed", value: number(messages.delayed), link: by("delayed"),
+      note: messages.suspended > 0 && `${number(messages.suspended)} suspended` },
     { label: "Consumers", value: number(consumers), link: by("consumers") },
   ]);
 }

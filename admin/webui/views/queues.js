@@ -13,6 +13,7 @@ const columns = [
   { sort: "ready", label: "Ready", brief: true, cell: (q) => count(q.ready) },
   { sort: "unacked", label: "Unacked", brief: true, cell: (q) => count(q.unacked) },
   { sort: "delayed", label: "Delayed", brief: true, cell: (q) => count(q.delayed) },
+  { sort: "suspended", label: "Suspended", optional: true, cell: (q) => count(q.suspended) },
   { sort: "oldest", label: "Oldest", brief: true, cell: (q) => (q.ready ? duration(q.oldest_ms) : h("span.quiet.zero", null, "–")) },
   { sort: "consumers", label: "Consumers", cell: (q) => count(q.consumers) },
   { sort: "published", label: "In/s", cell: (q) => count(q.rates.published, rate) },
@@ -63,7 +64,8 @@ export function queuesView(params, signal) {
 
 // queueTable lists queues. With the params of the view its heads are links that sort.
 export function queueTable(queues, { brief, params }) {
-  const shown = queues.some((queue) => queue.nodes) ? [...columns, nodesColumn] : columns;
+  const used = columns.filter((c) => !c.optional || c.sort === params?.sort || queues.some((queue) => queue[c.sort] > 0));
+  const shown = queues.some((queue) => queue.nodes) ? [...used, nodesColumn] : used;
   return table(queues, (queue) => queue.name, shown.filter((c) => !brief || c.brief).map((c) => {
     const column = { style: "number", ...c };
     if (!params || !c.sort) return column;

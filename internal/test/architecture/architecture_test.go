@@ -197,8 +197,9 @@ var layout = map[string]struct {
 	"durable": {tests: append(testModules, "boursetest", "flow", "remote", "storage"), imports: []string{
 		".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock", "internal/pool", "internal/route",
 	}},
-	"admin": {tests: append(testModules, "storage", "remote", "internal/model", "internal/topology"), imports: []string{
+	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
+		"internal/model",
 	}},
 	"admin/internal/jsonc":        {tests: testModules},
 	"admin/internal/apierror":     {imports: []string{".", "internal/backend"}, tests: testModules},
@@ -238,7 +239,7 @@ var layout = map[string]struct {
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept",
 	}},
 	"boursetest":        {imports: []string{".", "flow"}, tests: append(testModules, "durable")},
-	"admin/browsertest": {tests: []string{".", "flow", "admin", "remote", "amqp", "*"}}, // a module of its own: it drives a browser
+	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
 		tests: append(testModules, "boursetest")},
 	"cmd":                {below: true, imports: []string{"internal/cli"}},

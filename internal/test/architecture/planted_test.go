@@ -17,6 +17,8 @@ var planted = []struct{ rule, path, text, want string }{
 	{"imports", "broker.go", `import "github.com/klauspost/compressor"`, ". may not import"},
 	{"imports", "broker.go", `import "pgregory.net/rapid"`, ". may not import"},
 	{"imports", "broker.go", `import "github.com/boursemq/bourse/internal/test/sim"`, "internal/test/sim is for tests only"},
+	{"imports", "admin/signals.go", `import "` + modulePath + `/durable"`, "admin may not import"},
+	{"imports", "internal/cli/signal.go", `import "` + modulePath + `/durable"`, "internal/cli may not import"},
 	{"imports", "broker.go", `import . "strings"`, "dot import"},
 	{"imports", "broker.go", `import "C"`, "cgo"},
 	{"imports", "internal/payload/compress.go", `import ("github.com/klauspost/compress/s2"; "net/http")`, clean},
