@@ -16,7 +16,8 @@
 //	bourse browse DIR QUEUE            lists messages
 //	bourse find DIR ID                 searches all queues for messages
 //	bourse tail DIR QUEUE              shows messages as they arrive
-//	bourse status DIR QUEUE ID         shows the state or the result of a job
+//	bourse status DIR QUEUE ID         shows the state, the timeline or the result of a job
+//	bourse signal DIR QUEUE ID NAME V  sends a signal with the value V to a durable job
 //	bourse finished DIR QUEUE          lists the jobs that have finished
 //	bourse replay -all DIR             moves dead letters back to their source queues
 //	bourse cancel -id ID DIR QUEUE     deletes the matching messages

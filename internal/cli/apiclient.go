@@ -248,6 +248,8 @@ func (api *apiClient) decode(method string, status int, text []byte, answer any)
 	case ours && problem.Error.Type != "no_route":
 		problem.Error.result = problem.Result
 		return problem.Error
+	case ours:
+		return fmt.Errorf("%s, %w", said, errNoRoute)
 	case status/100 == 3:
 		return fmt.Errorf("%s, and redirects are not followed: check the scheme, the prefix and the credentials (-H)", said)
 	case status/100 == 5 && method != http.MethodGet:
@@ -258,8 +260,13 @@ func (api *apiClient) decode(method string, status int, text []byte, answer any)
 	return api.foreign(said)
 }
 
+const foreignAdvice = "which is not a response of admin.Handler: check the prefix in -at"
+
+// errNoRoute means that the handler does not know the path. Usually the prefix is wrong.
+var errNoRoute = errors.New(foreignAdvice)
+
 func (api *apiClient) foreign(said string) error {
-	return fmt.Errorf("%s, which is not a response of admin.Handler: check the prefix in -at", said)
+	return fmt.Errorf("%s, %s", said, foreignAdvice)
 }
 
 // getKnown is like get, but requires the response to have the field key. Without that check, the JSON of some other server would look like

@@ -11,7 +11,7 @@ import (
 )
 
 const browseHelp = `  -limit N  at most N messages; 0: all; default 50, and all with -json
-  -seq N    one message in full: headers, dead-letter history and body
+  -seq N    one message in full: headers, dead-letter history, the timeline of a durable job, and body
   -raw      with -seq: only the unmodified body, for a file or a pipe
 
 With -json each message is one line, with its whole body.
@@ -77,7 +77,7 @@ func (c *call) showOne(api *apiClient, path string, raw bool) error {
 		{"kind", quoteName(m.Kind)}, {"shard", quoteName(m.Shard)}, {"waiting", m.Waiting}, {"last error", m.lastError()},
 		{"max retries", string(m.MaxRetries)}, {"backoff", string(m.Retry)}, {"progress", m.Progress.counts()},
 		{"checkpoint", m.Progress.checkpoint()}, {"flow", quoteName(m.Flow)}, {"step", quoteName(m.Step)},
-		{"orphan", describeOrphan(m.Orphan)},
+		{"orphan", describeOrphan(m.Orphan)}, {"suspended", m.LastEntry.suspension()},
 	} {
 		if field[1] != "" {
 			t.row(field[0], field[1])
@@ -96,7 +96,7 @@ func (c *call) showOne(api *apiClient, path string, raw bool) error {
 		t.row("died", fmt.Sprintf("%s in %s, %s, last at %s: %s", d.Reason, quoteName(d.Queue), counted(d.Count, "time"), d.Last,
 			cmp.Or(d.Note, string(d.NoteBase64), "no note")))
 	}
-	return firstError(t.flush(), c.printBody(body))
+	return firstError(t.flush(), c.printTimeline(m.Journal), c.printBody(body))
 }
 
 // printBody prints a body or a result below its table: as lines of text, or as a hex dump.

@@ -21,6 +21,7 @@ const dumpHelp = `
 Text that is not UTF-8 is in Base64, in a field of its own: body_base64 for body, note_base64 for note,
 last_error_base64 for last_error, and NoteBase64 for Note in deaths. Control characters are written as \u and four
 digits, so that none reaches a terminal. properties_base64 is opaque metadata, such as the properties of AMQP.
+journal is the timeline of a durable job.
 
 Headers are strings, numbers and booleans. Where that does not show the type of a header, header_types has it:
   bytes   bytes, in Base64
@@ -57,6 +58,7 @@ type dumpLine struct {
 	HeaderTypes map[string]string `json:"header_types,omitempty"`
 	Properties  []byte            `json:"properties_base64,omitempty"`
 	Deaths      []death           `json:"deaths,omitempty"`
+	Journal     bourse.Journal    `json:"journal,omitempty"`
 	Body        string            `json:"body,omitempty"`
 	Base64      []byte            `json:"body_base64,omitempty"`
 	Error       string            `json:"error,omitempty"`
@@ -73,7 +75,7 @@ func lineOf(m *bourse.Browsed, err error) dumpLine {
 		Queue: m.Queue, Seq: m.Seq, State: m.State.String(), ID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey, Level: m.Level,
 		GroupID: m.GroupID, EnqueuedAt: m.EnqueuedAt, ReadyAt: m.ReadyAt, ExpiresAt: m.ExpiresAt, Deliveries: m.Deliveries,
 		Failures: m.Failures, Reason: m.Reason, Priority: m.Priority, Timestamp: m.Timestamp,
-		TimeoutMS: float64(m.Timeout) / float64(time.Millisecond), MoreKeys: m.MoreKeys, Properties: m.Properties,
+		TimeoutMS: float64(m.Timeout) / float64(time.Millisecond), MoreKeys: m.MoreKeys, Properties: m.Properties, Journal: m.Journal,
 	}
 	line.Note, line.NoteBase64 = text([]byte(m.Note))
 	line.LastError, line.LastBase64 = text([]byte(m.LastError))

@@ -11,8 +11,8 @@ import (
 
 const filterHelp = `Filters; a message must match all of them:
   -state STATE           ready, delayed, unacked or dying; several: any of them. Dead letters are ready in their queue
-  -waiting WHY           retrying (after a failure), scheduled (delayed, never delivered) or released (delayed by a
-                         consumer, without a failure); several: any of them
+  -waiting WHY           retrying (after a failure), scheduled (delayed, never delivered), released (delayed by a
+                         consumer, without a failure) or suspended (a durable job); several: any of them
   -id ID                 its id; several: any of them
   -kind KIND             a job of this kind; several: any of them
   -header NAME[=VALUE]   it has this header; several: all of them

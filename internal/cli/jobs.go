@@ -16,6 +16,8 @@ type job struct {
 	State, Since, Due, Reason, Note string
 	Kind, Shard                     string
 	Progress                        *progress
+	LastEntry                       *journalEntry `json:"last_entry"`
+	Journal                         []journalEntry
 	Attempt, Place                  int
 	LastError                       string `json:"last_error"`
 	LastErrorBase64                 []byte `json:"last_error_base64"`
@@ -63,7 +65,8 @@ func ofJob(queue, id string) url.Values { return ofQueue(queue, url.Values{"job"
 
 const statusHelp = `  -wait TIME  wait up to this long for the job to end; the exit status is then 0 only if the job is done
 
-The state is waiting, running, done, dead or cancelled. The result of a job that is done follows the table.
+The state is waiting, running, done, dead or cancelled. The result of a job that is done follows the table, as does
+the timeline of a durable job. For that of a dead letter, use bourse browse -seq.
 The queue must have Queue.Status. The exit status is 2 if the id is unknown.
 `
 
@@ -118,7 +121,7 @@ func (c *call) printJob(answer withJSON[job]) error {
 		{"id", quoteName(j.ID)}, {"state", j.State}, {"since", j.Since}, {"attempt", j.Attempt}, {"place", j.Place}, {"due", j.Due},
 		{"last error", j.LastError + string(j.LastErrorBase64)}, {"reason", j.Reason}, {"note", j.Note + string(j.NoteBase64)},
 		{"dead letter in", quoteNames(j.Where)}, {"shard", quoteName(j.Shard)}, {"progress", j.Progress.counts()},
-		{"checkpoint", j.Progress.checkpoint()},
+		{"checkpoint", j.Progress.checkpoint()}, {"suspended", j.LastEntry.suspension()},
 	} {
 		if field[1] != "" && field[1] != 0 {
 			t.row(field[0], field[1])
@@ -127,7 +130,7 @@ func (c *call) printJob(answer withJSON[job]) error {
 	if result := append(j.ResultBase64, j.Result...); len(result) > 0 {
 		return firstError(t.flush(), c.printBody(result))
 	}
-	return t.flush()
+	return firstError(t.flush(), c.printTimeline(j.Journal))
 }
 
 const finishedHelp = `  -state STATE  only done, dead or cancelled jobs

@@ -156,8 +156,12 @@ func (l *listing) add(api *apiClient, queue string, message withJSON[apiMessage]
 	if l.count == 1 {
 		l.table = newTable(l.out, []any{"queue", "seq", "state", "age", "id", "kind", "failures", "error", "size", "body"}[skip:]...)
 	}
+	state := m.State
+	if m.Waiting == "suspended" {
+		state = m.Waiting
+	}
 	cells := []any{
-		quoteName(queue), m.Seq, strings.TrimSpace(m.State+" "+m.Progress.counts()) + m.orphanMark(), formatAge(m.Age),
+		quoteName(queue), m.Seq, strings.TrimSpace(state+" "+m.Progress.counts()) + m.LastEntry.mark() + m.orphanMark(), formatAge(m.Age),
 		quoteName(m.ID), cmp.Or(quoteName(m.Kind), "-"), m.Failures, m.errorText(), formatBytes(m.Size), m.preview(),
 	}
 	l.table.row(cells[skip:]...)

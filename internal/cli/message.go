@@ -25,6 +25,8 @@ type apiMessage struct {
 	LastError                 string `json:"last_error"`
 	LastErrorBase64           []byte `json:"last_error_base64"`
 	Progress                  *progress
+	LastEntry                 *journalEntry `json:"last_entry"`
+	Journal                   []journalEntry
 	MaxRetries                json.RawMessage `json:"max_retries"`
 	Retry                     json.RawMessage
 	Priority                  int

@@ -15,13 +15,14 @@ import (
 
 // actionResult is the API's response to an action on all matching messages.
 type actionResult struct {
-	Matched  int  `json:"matched"`
-	Done     int  `json:"done"`
-	Skipped  int  `json:"skipped"`
-	Failed   int  `json:"failed"`
-	Orphans  int  `json:"orphans,omitempty"`
-	Complete bool `json:"complete"`
-	Failures []struct {
+	Matched   int   `json:"matched"`
+	Done      int   `json:"done"`
+	Skipped   int   `json:"skipped"`
+	Failed    int   `json:"failed"`
+	Orphans   int   `json:"orphans,omitempty"`
+	Suspended int64 `json:"suspended,omitempty"`
+	Complete  bool  `json:"complete"`
+	Failures  []struct {
 		Seq     string `json:"seq"`
 		ID      string `json:"message_id"`
 		Type    string `json:"type"`
@@ -56,11 +57,11 @@ func abort(c *call) error { return c.runAction("aborted", nil) }
 func (c *call) abortByID(queue, id string, yes bool) error {
 	check := func(api *apiClient) (bool, error) {
 		if api.offline {
-			n, _, err := api.matching(queue, "", url.Values{"id": {id}}, false, false)
+			found, err := api.matching(queue, "", url.Values{"id": {id}}, false, false)
 			if err != nil {
 				return false, err
 			}
-			if n == 0 {
+			if found.messages == 0 {
 				return false, fmt.Errorf("no message of %s matches", quoteName(queue))
 			}
 		}
@@ -130,10 +131,11 @@ func (c *call) runAction(done string, rate *int) error {
 		return err
 	}
 	check := func(api *apiClient) (bool, error) {
-		n, mark, err := api.matching(queue, one, filter, rate != nil, *dry)
-		if n == 0 && err == nil && !api.offline { // in a running program, a scan can miss a message that changes its state
-			n, mark, err = api.matching(queue, one, filter, rate != nil, *dry)
+		found, err := api.matching(queue, one, filter, rate != nil, *dry)
+		if found.messages == 0 && err == nil && !api.offline { // in a running program, a scan can miss a message that changes its state
+			found, err = api.matching(queue, one, filter, rate != nil, *dry)
 		}
+		n := found.messages
 		if err == nil && n > 0 && rate == nil {
 			removed := filter
 			if one != "" {
@@ -157,11 +159,12 @@ func (c *call) runAction(done string, rate *int) error {
 		case n == 0 && filter.Has("id"):
 			return false, fmt.Errorf("no message of %s matches", quoteName(queue))
 		case *dry:
-			n = max(0, n-leftOut.Orphans)
-			if *limit > 0 {
-				n = min(n, *limit)
+			found.messages = max(0, n-leftOut.Orphans)
+			if *limit > 0 && *limit < found.messages {
+				found.messages = *limit
+				found.suspended = 0 // it is unknown how many of them come first
 			}
-			return false, c.reportDryRun(n, leftOut.Orphans, mark, done)
+			return false, c.reportDryRun(found, leftOut.Orphans, done)
 		case n == 0:
 			return false, c.printActionResult(actionResult{Complete: true}, done, nil)
 		}
@@ -191,16 +194,26 @@ func (c *call) runAction(done string, rate *int) error {
 	})
 }
 
-// matching counts the messages that an action would change, and returns the mark of the queue at the start of the count. Unless exact,
-// it stops at the first message.
-func (api *apiClient) matching(queue, one string, filter url.Values, replay, exact bool) (n int, mark string, err error) {
+// matchCount is the number of messages that an action would change.
+type matchCount struct {
+	messages  int
+	suspended int64  // those of messages that are suspended jobs
+	mark      string // of the queue at the start of the count
+}
+
+// matching counts the messages that an action would change. Unless exact, it stops at the first message.
+func (api *apiClient) matching(queue, one string, filter url.Values, replay, exact bool) (found matchCount, err error) {
 	if one != "" {
 		var m apiMessage
 		err := api.getKnown(one, ofQueue(queue, url.Values{"preview": {"0"}}), "seq", &m)
 		if exact && replay && (len(m.Deaths) == 0 || m.State != "ready" && m.State != "delayed") {
-			return 0, "", err
+			return found, err
 		}
-		return 1, "", err
+		found.messages = 1
+		if m.Waiting == "suspended" && !replay {
+			found.suspended = 1
+		}
+		return found, err
 	}
 	path, query := "/queues/-/summary", ofQueue(queue, filter)
 	if !exact {
@@ -213,23 +226,27 @@ func (api *apiClient) matching(queue, one string, filter url.Values, replay, exa
 	for {
 		var page struct {
 			Matched     int
+			Suspended   int64
 			Deaths      []struct{ Count int }
 			OtherDeaths int `json:"other_deaths"`
 			Messages    []struct{}
 			Next, Mark  string
 		}
 		if err := api.getKnown(path, query, "scanned", &page); err != nil {
-			return 0, "", err
+			return matchCount{}, err
 		}
 		if replay { // a replay skips messages that are not dead letters
 			page.Matched = page.OtherDeaths
+			page.Suspended = 0
 			for _, d := range page.Deaths {
 				page.Matched += d.Count
 			}
 		}
-		n += page.Matched + len(page.Messages)
-		if page.Next == "" || n > 0 && !exact {
-			return n, page.Mark, nil
+		found.messages += page.Matched + len(page.Messages)
+		found.suspended += page.Suspended
+		if page.Next == "" || found.messages > 0 && !exact {
+			found.mark = page.Mark
+			return found, nil
 		}
 		query.Set("after", page.Next)
 		query.Set("until", page.Mark)
@@ -237,7 +254,8 @@ func (api *apiClient) matching(queue, one string, filter url.Values, replay, exa
 }
 
 // reportDryRun prints how many messages an action would change, and how to keep later arrivals out of the real run.
-func (c *call) reportDryRun(n, orphans int, mark, done string) error {
+func (c *call) reportDryRun(found matchCount, orphans int, done string) error {
+	n, mark := found.messages, found.mark
 	result := map[string]any{"matched": n, "dry_run": true}
 	if mark != "" {
 		result["mark"] = mark
@@ -245,7 +263,10 @@ func (c *call) reportDryRun(n, orphans int, mark, done string) error {
 	if orphans > 0 {
 		result["orphans"] = orphans
 	}
-	err := c.report(result, "%s would be %s%s", counted(n, "message"), done, orphansLeftOut(orphans))
+	if found.suspended > 0 {
+		result["suspended"] = found.suspended
+	}
+	err := c.report(result, "%s would be %s%s%s", counted(n, "message"), done, includingSuspended(found.suspended), orphansLeftOut(orphans))
 	if mark != "" && n > 0 && !c.json && !c.given("until") {
 		c.note("add -until %s to exclude messages that arrive from now on", mark)
 	}
@@ -254,7 +275,7 @@ func (c *call) reportDryRun(n, orphans int, mark, done string) error {
 
 // printActionResult prints the result of an action, even if err has ended the action early.
 func (c *call) printActionResult(o actionResult, done string, err error) error {
-	line := counted(o.Done, "message") + " " + done
+	line := counted(o.Done, "message") + " " + done + includingSuspended(o.Suspended)
 	if o.Skipped > 0 {
 		line += fmt.Sprintf(", %d skipped: already gone or, for a replay, unacked or not dead letters", o.Skipped)
 	}

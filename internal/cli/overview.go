@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"io"
 	"net/url"
 	"slices"
@@ -17,7 +18,7 @@ type rates struct{ Published, Delivered, Acked, Failed, Dead float64 }
 type queueRow struct {
 	Name                                                string
 	Ready, Unacked, Delayed, Dying, Messages, Consumers int64
-	Bytes                                               int64
+	Suspended, Bytes                                    int64
 	Oldest                                              float64 `json:"oldest_ms"`
 	Paused, Stale                                       bool
 	Problems, Nodes                                     []string
@@ -30,7 +31,7 @@ type brokerOverview struct {
 	Overview withJSON[struct {
 		Now               time.Time
 		Queues, Consumers int
-		Messages          struct{ Ready, Unacked, Delayed int64 }
+		Messages          struct{ Ready, Unacked, Delayed, Suspended int64 }
 		DeadLetters       int64 `json:"dead_letters"`
 		Problems          []struct{ Kind, Severity, Text, Reporter string }
 		Memory            struct{ Used, Limit int64 }
@@ -76,9 +77,13 @@ func (api *apiClient) overview(order string, limit int) (p brokerOverview, err e
 
 func (p brokerOverview) head(out io.Writer, mostProblems int) error {
 	o, lines := p.Overview.v, printer{out: out}
-	lines.line("%s, %s; %d ready, %d unacked, %d delayed, %s; memory %s of %s, disk %s", counted(o.Queues, "queue"),
-		counted(o.Consumers, "consumer"), o.Messages.Ready, o.Messages.Unacked, o.Messages.Delayed, counted(o.DeadLetters, "dead letter"),
-		formatBytes(o.Memory.Used), formatBytes(o.Memory.Limit), formatBytes(o.Disk.Bytes))
+	var suspended string
+	if o.Messages.Suspended > 0 {
+		suspended = fmt.Sprintf(" (%d suspended)", o.Messages.Suspended)
+	}
+	lines.line("%s, %s; %d ready, %d unacked, %d delayed%s, %s; memory %s of %s, disk %s", counted(o.Queues, "queue"),
+		counted(o.Consumers, "consumer"), o.Messages.Ready, o.Messages.Unacked, o.Messages.Delayed, suspended,
+		counted(o.DeadLetters, "dead letter"), formatBytes(o.Memory.Used), formatBytes(o.Memory.Limit), formatBytes(o.Disk.Bytes))
 	for _, problem := range o.Problems[:min(len(o.Problems), mostProblems)] {
 		if problem.Reporter != "" { // the text of a cluster problem does not include its kind
 			problem.Text = problem.Kind + ": " + problem.Text
@@ -104,16 +109,23 @@ func (q queueRow) problems() string {
 }
 
 // queueTable starts a table of the queues, and returns a function that adds a row. If queues are stored on only some of the nodes, a column
-// lists those nodes. It comes last, because scripts rely on the positions of the others.
+// lists those nodes, and if jobs are suspended, another counts them. These come last, because scripts rely on the positions of the others.
 func (p brokerOverview) queueTable(out io.Writer, heads ...any) (table, func(q queueRow, cells ...any)) {
 	placed := slices.ContainsFunc(p.Queues, func(q withJSON[queueRow]) bool { return len(q.v.Nodes) > 0 })
 	if placed {
 		heads = append(heads, "nodes")
 	}
+	suspended := slices.ContainsFunc(p.Queues, func(q withJSON[queueRow]) bool { return q.v.Suspended > 0 })
+	if suspended {
+		heads = append(heads, "suspended")
+	}
 	t := newTable(out, heads...)
 	return t, func(q queueRow, cells ...any) {
 		if placed {
 			cells = append(cells, cmp.Or(strings.Join(q.Nodes, ","), "all"))
+		}
+		if suspended {
+			cells = append(cells, q.Suspended)
 		}
 		t.row(cells...)
 	}

@@ -18,16 +18,16 @@ func purge(c *call) error {
 			err = c.confirmFlows(api, queue, url.Values{"state": {"ready", "delayed"}}, *yes || !*all)
 		}
 		if err == nil && !*all {
-			err = fmt.Errorf("this would permanently delete %s of %s: pass -all, which also deletes later arrivals",
-				counted(q.Ready+q.Delayed, "message"), quoteName(queue))
+			err = fmt.Errorf("this would permanently delete %s of %s%s: pass -all, which also deletes later arrivals",
+				counted(q.Ready+q.Delayed, "message"), quoteName(queue), includingSuspended(q.Suspended))
 		}
 		return true, err
 	}
 	return c.changing(check, func(api *apiClient) error {
-		var answer withJSON[struct{ Purged int }]
+		var answer withJSON[struct{ Purged, Suspended int64 }]
 		if err := api.call(http.MethodPost, "/queues/-/purge", ofQueue(queue, nil), nil, &answer); err != nil {
 			return err
 		}
-		return c.report(answer, "%s purged", counted(answer.v.Purged, "message"))
+		return c.report(answer, "%s purged%s", counted(answer.v.Purged, "message"), includingSuspended(answer.v.Suspended))
 	})
 }

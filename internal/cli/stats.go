@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"text/tabwriter"
 
 	"github.com/boursemq/bourse"
@@ -17,10 +18,19 @@ func stats(_ context.Context, b *bourse.Broker, _ dumpOptions, out io.Writer) (i
 		return exitError, err
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	_, _ = fmt.Fprintln(w, "queue\tready\tdelayed\tdying\tbytes\tenqueued\tacked\tdead\t") // Flush returns the error
+	heads := "queue\tready\tdelayed\tdying\tbytes\tenqueued\tacked\tdead\t"
+	suspended := slices.ContainsFunc(all.Queues, func(q bourse.QueueStats) bool { return q.Suspended > 0 })
+	if suspended {
+		heads += "suspended\t"
+	}
+	_, _ = fmt.Fprintln(w, heads) // Flush returns the error
 	for _, q := range all.Queues {
-		_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t\n",
+		_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t",
 			quoteName(q.Name), q.Ready, q.Delayed, q.Dying, q.Bytes, q.Enqueued, q.Acked, q.Dead)
+		if suspended {
+			_, _ = fmt.Fprintf(w, "%d\t", q.Suspended)
+		}
+		_, _ = fmt.Fprintln(w)
 	}
 	if err := w.Flush(); err != nil {
 		return exitError, err

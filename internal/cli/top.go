@@ -11,8 +11,8 @@ import (
 
 const topHelp = `  -every TIME  refresh interval; default 2s, at least 100ms
   -n N         how many queues; default 15
-  -sort BY     messages (default), name, ready, unacked, delayed, bytes, consumers, oldest, problems, or a rate: published,
-               delivered, acked, failed, dead
+  -sort BY     messages (default), name, ready, unacked, delayed, suspended, bytes, consumers, oldest, problems, or a rate:
+               published, delivered, acked, failed, dead
   -count N     exit after N refreshes; default: run until interrupted
 
 Rates cover the last five seconds. With -json each refresh is one line. On a closed directory it prints once and exits.

@@ -1,0 +1,94 @@
+package cli
+
+// Goal: the CLI shows durable jobs as text, and sends them the value that the user means, wherever the broker is.
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/ordertest"
+)
+
+func (p testBroker) signalOf(id, name string) (value string) {
+	p.with(func(b *bourse.Broker) { value = ordertest.Signal(p.t, b, id, name) })
+	return value
+}
+
+func TestDurableJobs(t *testing.T) {
+	everywhere(t, func(t *testing.T, p testBroker) {
+		p.with(func(b *bourse.Broker) { ordertest.Fill(t, b, 0) })
+		status := p.ok("status", "orders", ordertest.Awaiting)
+		require.Regexp(t, `suspended +awaits the signal "approval" until 2`, status)
+		require.Regexp(t, `step +charge +`+ordertest.Charge+`\n.*timed out +coupon +-\n.*awaiting signal +approval +until 2.*\n`+
+			`.*stored signal +"<img src=x>\\u202e" +"\\u003cb\\u003e\\u009b2J\\u202e"\n$`, status)
+		require.Regexp(t, `suspended \(sleeps in "cool-off" until 2.*\n.*suspended \(awaits .*\n.* delayed .* later `, p.ok("browse", "orders"))
+		require.Contains(t, p.ok("find", ordertest.Dead), `ready (after "charge")`)
+		require.Regexp(t, `step +charge +`+ordertest.Charge, p.ok("browse", bourse.ParkingQueue, "-seq", "2"))
+		require.Regexp(t, `(?s) suspended\n.*orders [^\n]* 2\n`, p.ok("stats"))
+		require.Contains(t, p.ok("top", "-count", "1", "-sort", "suspended"), "(2 suspended)")
+		if !isURL(p.at) {
+			dumped := p.ok("dump")
+			require.Contains(t, dumped, `"value":`+ordertest.Charge)
+			require.NotContains(t, dumped, "\u009b")
+		}
+		p.fails("3 messages of orders, including 2 suspended jobs", "purge", "orders")
+		require.Contains(t, p.ok("cancel", "orders", "-all", "-dry-run"), "3 messages would be cancelled, including 2 suspended jobs")
+
+		for range 2 {
+			require.Contains(t, p.ok("signal", "orders", ordertest.Awaiting, "approval", "true"), `signal "approval" sent to shop/17`)
+		}
+		require.Equal(t, "true", p.signalOf(ordertest.Awaiting, "approval"))
+		p.fails("another value", "signal", "orders", ordertest.Awaiting, "approval", "false")
+		p.fails("there is no job", "signal", "orders", "other", "go", "1")
+		p.fails("replay it first", "signal", "orders", ordertest.Dead, "go", "1")
+		p.fails("keeps no status", "signal", "jobs", "first", "go", "1")
+		require.Equal(t, "3 messages purged, including 1 suspended job\n", p.ok("purge", "orders", "-all"))
+	})
+}
+
+func TestSignalInput(t *testing.T) {
+	p := running(t, t.TempDir())
+	ordertest.Fill(t, p.b, 0)
+	file := saved(t, "\uFEFF{\n \"id\": 18446744073709551617\n}\n")
+	for name, c := range map[string]struct {
+		in, want string
+		args     []string
+	}{
+		"word":     {want: `"approved"`, args: []string{"approved"}},
+		"words":    {want: `"looks fine"`, args: []string{"looks fine"}},
+		"quoted":   {want: `"yes"`, args: []string{`"yes"`}},
+		"string":   {want: `"true"`, args: []string{"-string", "true"}},
+		"negative": {want: `-1.50`, args: []string{"--", "-1.50"}},
+		"file":     {want: `{"id":18446744073709551617}`, args: []string{"-file", file}},
+		"stdin":    {want: `[1,2]`, in: "[1, 2]\n"},
+	} {
+		status, _, errs := p.run(c.in, append([]string{"signal", "orders", "later", name}, c.args...)...)
+		require.Equal(t, exitOK, status, errs)
+		require.Equal(t, c.want, p.signalOf("later", name))
+	}
+	require.NotContains(t, p.ok("signal", "orders", "later", "escape", "a\u009b2J"), "\u009b")
+
+	send := []string{"signal", "orders", "later", "refused"}
+	for _, doubtful := range []string{"True", "yes", "NO", "007", "1,5", "{approved: true}", "'a'", `"open`, "", "-", "@a.json", file} {
+		p.fails("pass -string", append(send, doubtful)...)
+	}
+	p.fails("the input is empty", send...)
+	p.fails("not JSON", append(send, "-file", saved(t, "approved"))...)
+	p.fails("UTF-8", append(send, "-file", saved(t, "\xff\xfe1\x00"))...)
+	p.fails("not both", append(send, "1", "-file", file)...)
+	p.fails("-string needs VALUE", append(send, "-string", "-file", file)...)
+	p.fails("MaxValueBytes", append(send, strings.Repeat("x", 5000))...)
+	require.Empty(t, p.signalOf("later", "refused"))
+
+	h := admin.Handler(p.b, admin.Options{})
+	p.at = served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.URL.Path = strings.Replace(r.URL.Path, "signals", "unknown", 1)
+		h.ServeHTTP(w, r)
+	}))
+	p.fails("earlier release", append(send, "1")...)
+}

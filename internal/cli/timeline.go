@@ -1,0 +1,69 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+)
+
+// How the CLI shows durable jobs.
+
+// journalEntry is a step, a sleep, a wait or a signal in a response of the API.
+type journalEntry struct {
+	Kind, Name, At, Until string
+	Value                 string // JSON
+}
+
+// suspension says what a job with this last entry waits for, and until when. It is "" unless the job is suspended. e may be nil.
+func (e *journalEntry) suspension() string {
+	switch {
+	case e == nil:
+		return ""
+	case e.Kind == "sleeping":
+		return fmt.Sprintf("sleeps in %q until %s", e.Name, localTime(e.Until))
+	case e.Kind == "awaiting":
+		return fmt.Sprintf("awaits the signal %q until %s", e.Name, localTime(e.Until))
+	}
+	return ""
+}
+
+// mark returns the note that follows the state of a durable job in a list, or "" if e is nil.
+func (e *journalEntry) mark() string {
+	if e == nil {
+		return ""
+	}
+	short := *e
+	short.Name = shortened(e.Name, 30)
+	return " (" + cmp.Or(short.suspension(), fmt.Sprintf("after %q", short.Name)) + ")"
+}
+
+// entryWords puts the kinds of entries into words.
+var entryWords = map[string]string{
+	"received": "received signal", "awaiting": "awaiting signal", "timed_out": "timed out", "signal": "stored signal",
+}
+
+// printTimeline prints the journal of a job as a table, below an empty line. Other messages have none.
+func (c *call) printTimeline(journal []journalEntry) error {
+	if len(journal) == 0 {
+		return nil
+	}
+	if err := c.printLine(""); err != nil {
+		return err
+	}
+	t := newTable(c.out, "time", "event", "name", "value")
+	for _, e := range journal {
+		value := cmp.Or(e.Value, "-")
+		if e.Until != "" {
+			value = "until " + localTime(e.Until)
+		}
+		t.row(localTime(e.At), cmp.Or(entryWords[e.Kind], e.Kind), quoteName(e.Name), value)
+	}
+	return t.flush()
+}
+
+// includingSuspended returns the words that follow a number of messages, of which n are suspended jobs.
+func includingSuspended(n int64) string {
+	if n == 0 {
+		return ""
+	}
+	return ", including " + counted(n, "suspended job")
+}
