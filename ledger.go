@@ -3,6 +3,7 @@ package bourse
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -14,6 +15,9 @@ import (
 // This file has the operations on unacked deliveries: ack, nack, reject, release, and the ack deadline.
 
 func (d *Delivery) settle(op string, v model.SettleKind, pause time.Duration, note string) error {
+	if v == model.SettleAck {
+		d.unacked.AckCancelledStep()
+	}
 	return d.describe(op, d.unacked.Settle(v, pause, note))
 }
 
@@ -43,6 +47,9 @@ func (d *Delivery) settleSync(ctx context.Context, op string, v model.SettleKind
 	if err := ctx.Err(); err != nil {
 		return d.describe(op, err)
 	}
+	if v == model.SettleAck || v == model.SettleDone {
+		d.unacked.AckCancelledStep()
+	}
 	return d.describe(op, d.unacked.Send(ctx, &backend.Settlement{Verdict: v, Note: note, Sync: true}))
 }
 
@@ -70,11 +77,15 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 // Ack, AckSync, AckAndPublish, Inbox.Done or a Handler that returns nil. Any other way of settling, including AckUpTo, drops it.
 //
 // While the disk is full, acks are stored without their results, because acks are what frees space. This is logged at most once a minute.
-// A step of package flow keeps its result even then, and needs no Queue.Status.
+// A step of package flow keeps its result even then, and needs no Queue.Status. It can set its result after it was cancelled too,
+// since its flow records a late success.
 //
 // Errors: an *InvalidError if result exceeds MaxResultBytes or the queue has no Queue.Status; those of Ack if the delivery has ended.
 func (d *Delivery) SetResult(result []byte) error {
 	err := d.unacked.Check()
+	if errors.Is(err, ErrStaleDelivery) && d.isStep() && d.unacked.CancelledStep() {
+		err = nil
+	}
 	switch {
 	case err != nil:
 	case len(result) > MaxResultBytes:
@@ -133,6 +144,7 @@ func (d *Delivery) Extend(by time.Duration) error {
 	if by <= 0 || by > MaxAckDeadline {
 		return d.describe("extend", engine.Invalid("by", "%v, must be more than 0 and at most %v", by, MaxAckDeadline))
 	}
+	d.unacked.ExtendCancelledStep(by)
 	return d.describe("extend", d.unacked.Extend(by))
 }
 

@@ -168,6 +168,58 @@ func TestFlowRecipeCancel(t *testing.T) {
 	broker.RequireEmpty()
 }
 
+func TestFlowRecipeRetryAndSkip(t *testing.T) {
+	broker := boursetest.New(t, bourse.Queue{Name: "images"})
+	ctx, b := t.Context(), broker.Broker
+	broker.Handle("images", func(_ context.Context, d *bourse.Delivery) error {
+		if len(d.Deaths) == 0 {
+			return bourse.Reject(errors.New("down"))
+		}
+		return nil
+	}, bourse.WorkOptions{})
+	id := broker.RunFlow(flow.Flow{Steps: []flow.Step{flow.NewStep("fetch", fetch, ""), flow.NewStep("mail", publish, "")}}).ID
+	require.NoError(t, func() (err error) {
+		err = flow.Skip(ctx, b, id, "mail")
+		if err != nil {
+			return err
+		}
+		err = flow.Retry(ctx, b, id)
+		return err
+	}())
+	require.Len(t, broker.RunAll(), 1)
+	broker.RequireFlow(id, flow.Done)
+	broker.RequireEmpty()
+}
+
+func TestFlowRecipeCompensation(t *testing.T) {
+	broker := boursetest.New(t, bourse.Queue{Name: "images"})
+	b, undo := broker.Broker, bourse.Kind[string]{Name: "undo", Queue: "images"}
+	var refunded []string
+	refund := func(_ context.Context, order string) error {
+		refunded = append(refunded, order)
+		return nil
+	}
+	onUndo := undo.Handle(func(ctx context.Context, order string, d *bourse.Delivery) error {
+		effects, err := flow.Effects(ctx, b, d)
+		if err != nil {
+			return err
+		}
+		if e := effects["charge"]; e == flow.EffectApplied || e == flow.EffectUnknown {
+			return refund(ctx, order)
+		}
+		return nil
+	})
+	onCharge := fetch.Handle(func(context.Context, string, *bourse.Delivery) error { return nil })
+	onShip := resize.Handle(func(context.Context, int, *bourse.Delivery) error { return bourse.Reject(errors.New("sold out")) })
+	broker.Handle("images", bourse.Mux(onUndo, onCharge, onShip), bourse.WorkOptions{})
+	status := broker.RunFlow(flow.Flow{
+		OnDead: flow.CancelRest, OnFailure: flow.NewJob(undo, "17"),
+		Steps: flow.Chain(flow.NewStep("charge", fetch, ""), flow.NewStep("ship", resize, 0)),
+	})
+	require.Equal(t, `step "ship" is dead: sold out`, status.Reason.Text)
+	require.Equal(t, []string{"17"}, refunded)
+}
+
 func TestRequireFlowListsTheSteps(t *testing.T) {
 	text := failure(t, func(b *boursetest.Broker) {
 		b.Handle("images", func(context.Context, *bourse.Delivery) error { return bourse.Reject(errors.New("gone")) }, bourse.WorkOptions{})

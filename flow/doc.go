@@ -13,7 +13,7 @@
 // releases the step exactly once, even across crashes. No process has to stay up to drive a flow.
 //
 // Like any job, a step may run more than once, so its handler must be idempotent. A handler reads the results of earlier steps with Result
-// and Results, and extends its flow with Add.
+// and Results, and extends its flow with Add. After a failure, Retry and Skip continue a flow, or Flow.OnFailure undoes its work.
 //
 // All functions work with a broker in memory, on disk, behind package remote or in a cluster, and may be called concurrently. Beside their
 // own errors they return bourse.ErrClosed, ErrStorage, ErrNoQuorum and ctx.Err(), and ErrOldMember while a member of the cluster runs a

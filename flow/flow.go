@@ -32,6 +32,9 @@ const (
 	// that is the limit instead. Beyond the limit, the flow that has been stuck for longest forgets its done steps and keeps running; see
 	// Status.Forgotten. Neither ended flows nor done steps count against Options.MemoryLimit.
 	MaxDoneBytes = 128 << 20
+	// MaxKeptBytes limits the jobs that all failed flows keep for Retry. Each counts with its size and 192 bytes. Beyond the limit, the
+	// flow whose retention ends first drops its jobs, and can no longer be retried. Kept jobs do not count against Options.MemoryLimit.
+	MaxKeptBytes = 512 << 20
 
 	DefaultRetention = 24 * time.Hour
 	MaxRetention     = 90 * 24 * time.Hour
@@ -44,9 +47,10 @@ const (
 // one with the same ID.
 const Header = "bourse.flow"
 
-// These are the step names of the callbacks. Other steps cannot use them.
+// These are the step names of the callbacks. Other steps cannot use them, except for "OnFailure" in a flow without Flow.OnFailure.
 const (
 	OnSuccess = "OnSuccess"
+	OnFailure = "OnFailure"
 	OnEnd     = "OnEnd"
 )
 
@@ -62,11 +66,19 @@ type Flow struct {
 	Steps []Step
 
 	// OnSuccess runs when all steps have succeeded. OnEnd runs when all steps have ended in any way, also after Cancel. Both are optional,
-	// and neither waits for the other. The flow ends when both have ended.
+	// and neither waits for the other. The flow ends when its callbacks have ended.
 	OnSuccess, OnEnd Job
+	// OnFailure undoes the work of a flow whose steps have failed or were cancelled; see Effects. It is released once, after all handlers
+	// of the steps have returned or lost their deliveries, and OnEnd waits for it. From then on the flow cannot be retried. The failure of
+	// another callback does not release it.
+	OnFailure Job
 
-	// OnDead says what happens when a step is dead-lettered.
+	// OnDead says what happens when a step is dead-lettered, unless the step has its own; see Job.OnDead.
 	OnDead Policy
+	// Timeout cancels the flow if its steps have not ended that long after its start, even while it waits for a replay. Outages count.
+	// Callbacks are never cancelled, but after the timeout the flow no longer waits for the replay of a dead one. 0 means no limit, and
+	// the most is bourse.MaxDelay.
+	Timeout time.Duration
 	// Retention is how long the status and the results are kept after the flow has ended: DefaultRetention if 0, at most MaxRetention.
 	Retention time.Duration
 
@@ -80,11 +92,13 @@ type Policy uint8
 const (
 	// WaitForReplay holds back the steps that depend on the dead step until bourse.Broker.Replay has returned it to its queue and it has
 	// succeeded. Other steps keep running. If a step ends without a dead letter, because its queue discards dead letters or because it was
-	// aborted or purged, there is nothing to replay, and the rest is cancelled.
+	// aborted or purged, there is nothing to replay, and the rest is cancelled. So it is if its dead letter expires, or is purged or
+	// consumed.
 	WaitForReplay Policy = iota
 	// CancelRest cancels all steps that have not ended, as Cancel does, and the flow fails.
 	CancelRest
-	// Continue releases the steps that depend on the dead step; they find no result for it. The flow ends as failed.
+	// Continue releases the steps that depend on the dead step; they find no result for it. The flow ends as failed, unless this
+	// is the step's own policy; see Job.OnDead.
 	Continue
 )
 
@@ -114,6 +128,14 @@ func (p *Policy) UnmarshalText(text []byte) error {
 type Job struct {
 	message *bourse.Message
 	err     error
+	onDead  model.StepPolicy
+}
+
+// OnDead returns j with a policy of its own, in place of Flow.OnDead. With Continue the job is optional: if it dies, the flow goes on, and
+// can still end as Done.
+func (j Job) OnDead(p Policy) Job {
+	j.onDead = model.OwnPolicy(model.FlowPolicy(p))
+	return j
 }
 
 // NewJob encodes a job. If that fails, the call that gets the job returns the error.
@@ -122,7 +144,7 @@ type Job struct {
 // ID is the flow's ID, a slash and the step's name, so the kind cannot set one, and Queue.Dedup never drops a step.
 func NewJob[T any](kind bourse.Kind[T], args T) Job {
 	m, err := kind.Message(args)
-	return Job{&m, err}
+	return Job{message: &m, err: err}
 }
 
 // Step is a job that waits for other steps.
@@ -135,6 +157,12 @@ type Step struct {
 // NewStep returns a step with the result of NewJob.
 func NewStep[T any](name string, kind bourse.Kind[T], args T, after ...string) Step {
 	return Step{name, NewJob(kind, args), after}
+}
+
+// OnDead returns s with the result of Job.OnDead.
+func (s Step) OnDead(p Policy) Step {
+	s.Job = s.Job.OnDead(p)
+	return s
 }
 
 // Chain returns copies of the steps in which each also waits for the one before it.
@@ -205,10 +233,10 @@ func Add(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, steps ...Ste
 }
 
 // Cancel removes the steps of a flow that have not ended, and cancels the contexts of their running handlers as bourse.Broker.Abort does.
-// OnEnd runs afterwards. Cancel returns when the request is durable; use Wait for the end of the flow.
+// OnFailure and OnEnd run afterwards. Cancel returns when the request is durable; use Wait for the end of the flow.
 //
-// Once only the callbacks are left, Cancel gives up those that wait for a replay, and otherwise does nothing. The error is
-// bourse.ErrNotFound if there is no such flow.
+// Once only the callbacks are left, Cancel gives up those that wait for a replay, and otherwise does nothing. A flow that has failed
+// stays Failed, but drops the jobs that it has kept for Retry. The error is bourse.ErrNotFound if there is no such flow.
 func Cancel(ctx context.Context, b *bourse.Broker, id string) error {
 	if err := backend.PartsOf(b).Backend.CancelFlow(ctx, id); err != nil {
 		return errtext.Errorf("cancel flow %.255q: %w", id, err)
@@ -227,6 +255,11 @@ func stepOf(d *bourse.Delivery) (id, step string, err error) {
 	return id, step, nil
 }
 
+// callbacks returns the callbacks of f as steps, including those without a job.
+func (f *Flow) callbacks() []Step {
+	return []Step{{Name: OnSuccess, Job: f.OnSuccess}, {Name: OnFailure, Job: f.OnFailure}, {Name: OnEnd, Job: f.OnEnd}}
+}
+
 // newSubmission gives f an ID if it has none, and starts the submission with the callbacks, so that even an abandoned flow has them.
 func newSubmission(b *bourse.Broker, f *Flow) (*submission, error) {
 	if f.ID == "" {
@@ -236,12 +269,13 @@ func newSubmission(b *bourse.Broker, f *Flow) (*submission, error) {
 	s.next.Flow = f.ID
 	s.next.FlowSettings = model.FlowSettings{
 		Name: f.Name, Policy: model.FlowPolicy(f.OnDead), Retention: cmp.Or(f.Retention, DefaultRetention),
+		Timeout: f.Timeout, OnFailure: f.OnFailure.message != nil,
 	}
 	if err := s.next.FlowAddition.Check(); err != nil {
 		err.Field = "Flow." + err.Field
 		return s, err
 	}
-	for _, callback := range [...]Step{{Name: OnSuccess, Job: f.OnSuccess}, {Name: OnEnd, Job: f.OnEnd}} {
+	for _, callback := range f.callbacks() {
 		if callback.Job.message == nil {
 			continue
 		}

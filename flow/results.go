@@ -47,7 +47,7 @@ func Results[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery) (
 	results := map[string]R{}
 	take := func(s *StepStatus) error {
 		var r R
-		if s.Name == OnSuccess || s.Name == OnEnd || s.Result == nil && !s.ResultDropped {
+		if s.Callback || s.Result == nil && !s.ResultDropped {
 			return nil
 		} else if err := s.Decode(&r); err != nil {
 			return err
@@ -55,8 +55,15 @@ func Results[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery) (
 		results[s.Name] = r
 		return nil
 	}
-	complete := false
-	if f.step == OnSuccess || f.step == OnEnd {
+	complete, callback := false, f.step == OnSuccess || f.step == OnEnd
+	if f.step == OnFailure { // which may also be the name of an ordinary step
+		self, failed := f.find(ctx, f.step)
+		if failed != nil {
+			return nil, failed
+		}
+		callback = self.Callback
+	}
+	if callback {
 		err = f.each(ctx, StepOptions{}, take)
 	} else {
 		complete, err = f.eachBefore(ctx, take)

@@ -19,12 +19,12 @@ import (
 // State is the state of a flow.
 type State string
 
-// The states of a flow. All but Running are final.
+// The states of a flow. All but Running are final, unless Retry or Skip continues a flow that has failed.
 const (
 	Running   State = "running"   // also while it waits for a replay, see Counts.Dead
 	Done      State = "done"      // all steps and callbacks have succeeded
 	Failed    State = "failed"    // a step or a callback is dead or was removed
-	Cancelled State = "cancelled" // by Cancel, or after OpenTimeout
+	Cancelled State = "cancelled" // by Cancel, or after Flow.Timeout or OpenTimeout
 )
 
 var states = []State{model.FlowRunning: Running, model.FlowDone: Done, model.FlowFailed: Failed, model.FlowCancelled: Cancelled}
@@ -39,7 +39,7 @@ const (
 	StepDone      StepState = "done"      // acked
 	StepDead      StepState = "dead"      // dead-lettered; with WaitForReplay it becomes active again when it is replayed
 	StepCancelled StepState = "cancelled" // with its flow, or removed from its queue
-	StepSkipped   StepState = "skipped"   // OnSuccess, if not all steps have succeeded
+	StepSkipped   StepState = "skipped"   // given up by Skip, or a callback for another outcome
 )
 
 var stepStates = []StepState{
@@ -62,6 +62,16 @@ type Status struct {
 	Started   time.Time `json:"started"`
 	Ended     time.Time `json:"ended,omitzero"`
 	Expires   time.Time `json:"expires,omitzero"` // when its retention is over
+
+	// Outcome is the State in which the flow is ending or has ended, and "" until that is decided. OnEnd reads it, since State is still
+	// Running then. A callback that fails can still turn Done into Failed.
+	Outcome  State     `json:"outcome,omitzero"`
+	Reason   Reason    `json:"reason,omitzero"`   // set from the first failure on, and by a cancel
+	Deadline time.Time `json:"deadline,omitzero"` // when Flow.Timeout passes, while that can still happen
+	Resumed  int       `json:"resumed,omitzero"`  // how often Retry and Skip have continued it
+	// Recoverable is false if Retry and Skip are refused for good: OnFailure was released, or the flow was cancelled, has dropped its jobs,
+	// or was started by an earlier release.
+	Recoverable bool `json:"recoverable,omitzero"`
 }
 
 // Counts counts the steps of a flow by StepState, without the callbacks.
@@ -72,6 +82,7 @@ type Counts struct {
 	Done      int `json:"done"`
 	Dead      int `json:"dead"`
 	Cancelled int `json:"cancelled"`
+	Skipped   int `json:"skipped,omitzero"`
 }
 
 func statusOf(r *backend.FlowReport) Status {
@@ -85,11 +96,19 @@ func statusOf(r *backend.FlowReport) Status {
 	if f.Ended != 0 {
 		s.Expires = s.Ended.Add(f.Retention)
 	}
+	if outcome := max(f.Outcome, f.State); outcome != model.FlowRunning { // a server of an earlier release sends only State
+		s.Outcome = states[min(int(outcome), len(states)-1)]
+	}
+	s.Reason = reasonOf(f.Reason)
+	s.Deadline = clock.WallTime(f.Deadline, r.Offset)
+	s.Resumed = f.Resumed
+	s.Recoverable = f.Recoverable
 	c := &s.Counts
 	of := map[StepState]*int{
 		StepWaiting: &c.Waiting, StepActive: &c.Active, StepDone: &c.Done, StepDead: &c.Dead, StepCancelled: &c.Cancelled,
+		StepSkipped: &c.Skipped,
 	}
-	for state, n := range f.Counts[:min(len(f.Counts), int(model.StepSkipped))] {
+	for state, n := range f.Counts[:min(len(f.Counts), len(stepStates))] {
 		*of[stepStates[state]] += n
 		c.Total += n
 	}
@@ -199,6 +218,10 @@ type StepStatus struct {
 	Result        []byte `json:"result_base64,omitzero"`
 	ResultDropped bool   `json:"result_dropped,omitzero"` // see MaxResultBytes and MaxDoneBytes
 
+	Effect   Effect  `json:"effect,omitzero"`
+	Callback bool    `json:"callback,omitzero"` // it is OnSuccess, OnFailure or OnEnd
+	OnDead   *Policy `json:"on_dead,omitzero"`  // nil: that of the flow
+
 	Activity Activity `json:"activity,omitzero"` // StepActive: why it has not ended yet
 
 	adds    bool
@@ -296,12 +319,18 @@ func pageOf(r *backend.FlowReport) StepPage {
 		if at := slices.Index(r.Flow.Queues, s.Queue); at >= 0 && at < len(r.Names) {
 			step.Queue = r.Names[at]
 		}
+		step.Callback = r.Flow.IsCallback(model.StepKeyOf(s.Name))
+		step.Effect = effects[min(int(s.Outcome), len(effects)-1)]
+		if s.OnDead != 0 {
+			step.OnDead = new(Policy(s.OnDead.Or(0)))
+		}
 		if step.State == StepActive {
 			step.Activity = activityOf(r, i)
 		}
 		if step.State != StepDone {
 			step.Note = s.Text
 		} else {
+			step.Effect = EffectApplied
 			step.ResultDropped = s.Dropped
 			if s.Text != "" {
 				step.Result = []byte(s.Text)

@@ -31,7 +31,7 @@ type submission struct {
 // parts converts a step to the backend's form. The delay moves from the message to the step, since it starts when the step is released.
 func (step *Step) parts() (model.NewStep, model.Message) {
 	m := *backend.MessageOf(step.Job.message)
-	n := model.NewStep{Name: step.Name, Kind: m.Kind(), After: step.After, Delay: m.Delay}
+	n := model.NewStep{Name: step.Name, Kind: m.Kind(), After: step.After, Delay: m.Delay, OnDead: step.Job.onDead}
 	if m.Delay != 0 {
 		m.Delay = 0
 		m.DeliverAt = time.Time{}
@@ -127,6 +127,9 @@ func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
 		if err := s.check(&steps[i]); err != nil {
 			return err
 		}
+		if s.next.OnFailure && steps[i].Name == OnFailure {
+			return engine.Invalid("Step.Name", "is %q, which is reserved since Flow.OnFailure is set", OnFailure)
+		}
 	}
 	order, err := sortSteps(steps, s.next.Parent != "")
 	if err != nil {
@@ -192,12 +195,15 @@ func (s *submission) declaredName(queue string) string {
 func digest(f *Flow) uint64 {
 	var sum uint64
 	var b []byte
-	for _, steps := range [...][]Step{f.Steps, {{Name: OnSuccess, Job: f.OnSuccess}, {Name: OnEnd, Job: f.OnEnd}}} {
+	for _, steps := range [...][]Step{f.Steps, f.callbacks()} {
 		for i := range steps {
 			if step := &steps[i]; step.Job.message != nil {
 				m := backend.MessageOf(step.Job.message)
 				b = fmt.Appendf(b[:0], "%q %q %q %q ", step.Name, m.RoutingKey, m.Kind(), slices.Sorted(slices.Values(step.After)))
 				b = append(b, m.Body...)
+				if step.Job.onDead != 0 {
+					b = append(b, byte(step.Job.onDead))
+				}
 				h := sha256.Sum256(b)
 				sum += binary.BigEndian.Uint64(h[:]) // a sum ignores the order, which varies if the steps come from a map
 			}

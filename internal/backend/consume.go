@@ -95,6 +95,11 @@ type Receiver interface {
 	PutBack(ds []Delivery)
 }
 
+// Succeeds reports whether s is a kind of ack.
+func (s *Settlement) Succeeds() bool {
+	return s.Verdict == model.SettleAck || s.Verdict == model.SettleDone
+}
+
 // Settler settles (acks, nacks, rejects or releases) and extends the deliveries of a consumer.
 type Settler interface {
 	// Check returns why a delivery can no longer be settled, as far as that is known without asking the queue. An error is permanent.
@@ -103,6 +108,8 @@ type Settler interface {
 	Withdrawn(t Ticket) Withdrawal
 	// Abandon says that the consumer is done with a withdrawn delivery, so that the next message of its message group need not wait.
 	Abandon(t Ticket)
+	// AckRemoved is Abandon for a handler that has succeeded. The flow of a cancelled step records that, with the result unless it is nil.
+	AckRemoved(t Ticket, result *string)
 
 	// Settle proposes s. If accepted is false nothing was proposed, and the delivery is unchanged. ctx is used only with s.Sync.
 	Settle(ctx context.Context, s Settlement) (accepted bool, err error)

@@ -15,6 +15,10 @@ type Flows interface {
 	AddSteps(ctx context.Context, a FlowAddition) error
 	// CancelFlow starts to cancel a flow. It may be repeated.
 	CancelFlow(ctx context.Context, id string) error
+	// RetryFlow continues a failed or waiting flow. It may be repeated.
+	RetryFlow(ctx context.Context, id string) error
+	// SkipStep gives up a step. It may be repeated.
+	SkipStep(ctx context.Context, s FlowStep) error
 	// Flow returns a flow, and a page of its steps if the query asks for them.
 	Flow(ctx context.Context, q FlowQuery) (FlowReport, error)
 	// ListFlows returns a page of flows, newest first.
@@ -41,6 +45,9 @@ const (
 // it.
 const MaxStepBodyBytes = 16 << 20
 
+// FlowStep names a step.
+type FlowStep struct{ Flow, Step string }
+
 // FlowQuery asks for one flow.
 type FlowQuery struct {
 	ID    string
@@ -48,6 +55,7 @@ type FlowQuery struct {
 	Steps *model.StepQuery // nil: none
 
 	Activities bool // also ask the queues of the released steps
+	Synced     bool // wait until the flow is not FlowStatus.Syncing; for the nodes of a cluster, and not for clients
 }
 
 // FlowReport answers a FlowQuery.

@@ -153,7 +153,8 @@ func (b *Broker) backgroundDone() (done uint64, all bool) {
 	moved, allMoved := b.forwarder.Progress()
 	fired, allFired := b.scheduler.Progress()
 	retired, allRetired := b.Replicas.Expirer.Progress()
-	return moved + fired + retired, allMoved && allFired && allRetired
+	relayed, allRelayed := b.flowRelay.progress()
+	return moved + fired + retired + relayed, allMoved && allFired && allRetired && allRelayed
 }
 
 // keepTime tells all replicas that the wall clock was corrected.

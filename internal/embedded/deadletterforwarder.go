@@ -132,7 +132,9 @@ func (m *move) transfer() error {
 		return err
 	}
 	var near []model.QueueID
-	tracked := m.from.Status.Window != 0 // the status of the message names its targets, so the last step must list them all
+	// The status of the message names its targets, and a flow has to know those of its step. The last command must then list them all.
+	_, _, isStep := model.StepOf(m.message.ID, m.message.Headers)
+	tracked := m.from.Status.Window != 0 || isStep
 	for _, id := range m.targets {
 		target := m.forwarder.broker.Replicas.Of(id)
 		switch {

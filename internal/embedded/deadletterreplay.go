@@ -23,14 +23,22 @@ type replayMove struct {
 	call    *commandlog.PendingCall // not nil while the answer is outstanding
 	carried model.Carried
 	outcome *backend.ReplayOutcome
+
+	stepQueue *model.QueueDef // for the retry of a flow: the queue of the step, wherever its dead letter has died since; otherwise nil
 }
 
-// Replay proposes all moves before it waits for the first, so that they share an fsync.
-func (b *Broker) Replay(ctx context.Context, revisions []backend.Revision) (outcomes []backend.ReplayOutcome, err error) {
-	outcomes = make([]backend.ReplayOutcome, len(revisions))
+func (b *Broker) Replay(ctx context.Context, revisions []backend.Revision) ([]backend.ReplayOutcome, error) {
+	outcomes := make([]backend.ReplayOutcome, len(revisions))
 	moves := make([]replayMove, len(revisions))
-	for i := 0; i < len(moves) && err == nil; i++ {
+	for i := range moves {
 		moves[i] = replayMove{Revision: revisions[i], broker: b, outcome: &outcomes[i]}
+	}
+	return outcomes, replayAll(ctx, moves)
+}
+
+// replayAll proposes all moves before it waits for the first, so that they share an fsync.
+func replayAll(ctx context.Context, moves []replayMove) (err error) {
+	for i := 0; i < len(moves) && err == nil; i++ {
 		err = ctx.Err()
 		if err == nil {
 			err = moves[i].start(ctx)
@@ -44,17 +52,37 @@ func (b *Broker) Replay(ctx context.Context, revisions []backend.Revision) (outc
 			err = backend.UnknownOutcome(err)
 		}
 	}
-	return outcomes, err
+	return err
+}
+
+// death returns the death that the move undoes.
+func (m *replayMove) death() *model.Death {
+	for i := range m.Deaths {
+		if m.stepQueue != nil && m.Deaths[i].Queue == m.stepQueue.DeclaredName() {
+			return &m.Deaths[i]
+		}
+	}
+	return &m.Deaths[0]
+}
+
+// target returns the queue that gets the message, or 0 if that was deleted.
+func (m *replayMove) target() model.QueueID {
+	if m.stepQueue != nil {
+		return m.stepQueue.ID
+	}
+	back := model.Message{RoutingKey: m.death().Queue, GroupID: m.Message.GroupID, ID: m.Message.ID}
+	if found, _ := m.broker.Routes.Load().RouteMessage(&back); len(found) == 1 {
+		return found[0]
+	}
+	return 0
 }
 
 // start proposes the move. If the target is in another log it also completes the move.
 func (m *replayMove) start(ctx context.Context) (err error) {
-	var target model.QueueID
 	var there *replica.Replica
-	back := model.Message{RoutingKey: m.Deaths[0].Queue, GroupID: m.Message.GroupID, ID: m.Message.ID}
-	if found, _ := m.broker.Routes.Load().RouteMessage(&back); len(found) == 1 {
-		there = m.broker.Replicas.Of(found[0])
-		target = found[0]
+	target := m.target()
+	if target != 0 {
+		there = m.broker.Replicas.Of(target)
 	}
 	if there == nil {
 		return m.answered(ctx, engine.Answer{Code: machine.AnswerGone})
@@ -87,8 +115,8 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 // appendMessage appends the message as it was before it died.
 func (m *replayMove) appendMessage(dst []byte, body *model.Compressed) []byte {
 	before := m.Message
-	before.Exchange = m.Deaths[0].Exchange
-	before.RoutingKey = m.Deaths[0].RoutingKey
+	before.Exchange = m.death().Exchange
+	before.RoutingKey = m.death().RoutingKey
 	before.DeliverAt = time.Time{}
 	return model.AppendResumed(dst, &before, body, model.MessageID{}, m.Deaths, m.carried)
 }
@@ -120,7 +148,7 @@ func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
 	case machine.AnswerFull:
 		m.outcome.Failure = m.broker.fullError(a)
 	default:
-		m.outcome.Failure = errtext.Errorf("queue %q, where it died: %w", m.Deaths[0].Queue, engine.ErrQueueGone)
+		m.outcome.Failure = errtext.Errorf("queue %q, where it died: %w", m.death().Queue, engine.ErrQueueGone)
 	}
 	return nil
 }
@@ -153,6 +181,9 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 		return m.again(ctx)
 	}
 	transfer := model.ReplayTransfer(m.QueueID, m.Position.Number(), m.Ref)
+	if m.stepQueue != nil {
+		transfer.Kind = model.TransferRetry
+	}
 	a, err := m.source.Transfers.Send(ctx, transfer, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
 	switch {
 	case errors.Is(err, replica.ErrNotPending):
@@ -162,7 +193,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	case a.Code != machine.AnswerOK:
 		return m.answered(ctx, a)
 	}
-	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed}
+	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed, To: target}
 	a, err = m.source.Log.Call(ctx, commandlog.DurablyEvenIfFull, remove.AppendTo)
 	if err != nil {
 		return backend.UnknownOutcome(err)

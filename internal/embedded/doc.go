@@ -47,6 +47,7 @@
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - flows.go, flowaddsteps.go: the calls of package flow; one call that adds steps
 //   - flowroom.go, flowactivity.go: steps for queues with Block; asking queues about their steps
+//   - flowrecovery.go: Retry and Skip; replaying the dead letters of a retry, and confirming a failure before OnFailure
 //   - flowrelay.go: sending the events of flows between Raft groups
 //
 // Operating:

@@ -3,6 +3,7 @@ package embedded
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,8 +15,9 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// flowRelay sends the event batches of flows from the Raft groups that this node leads to other groups. In a single process it does
-// nothing. Outboxes are served concurrently, so that a group without a leader holds up only its own steps.
+// flowRelay sends the event batches of flows from the Raft groups that this node leads to other groups, and runs the tasks that
+// flows have for a leader. In a single process only transient dead-letter queues need batches. Outboxes are served concurrently, so that a
+// group without a leader holds up only its own steps.
 type flowRelay struct {
 	broker *Broker
 	ctx    context.Context // ends with stop
@@ -24,12 +26,16 @@ type flowRelay struct {
 	workers sync.WaitGroup
 	mu      invariant.Mutex // guards the fields below; taken under a replica lock
 	started bool
+	single  bool // the durable queues share one log, whose machine knows which of them exist
 	running int
+	resting int             // the workers that wait for their next attempt
+	served  uint64          // the attempts so far
 	waiting []outbox        // the outboxes that wait for a worker
 	known   map[outbox]bool // all that wait or are being served; true if add was called since the worker began
 }
 
-// outbox names the events that one queue has for another. The zero value stands for a check which destinations still exist.
+// outbox names the events that one queue has for another. Without a destination it stands for Broker.runFlowTasks, and the zero value for a
+// check which destinations still exist.
 type outbox struct{ from, to model.QueueID }
 
 const (
@@ -46,7 +52,11 @@ func newFlowRelay(b *Broker) *flowRelay {
 func (r *flowRelay) start() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.started = r.broker.Replicas.SeparateLogs
+	r.started = true
+	r.single = !r.broker.Replicas.SeparateLogs
+	if r.single {
+		r.waiting = slices.DeleteFunc(r.waiting, func(box outbox) bool { return box == outbox{} })
+	}
 	r.startWorkersLocked()
 }
 
@@ -65,6 +75,9 @@ func (r *flowRelay) add(from, to model.QueueID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	box := outbox{from, to}
+	if r.single && box == (outbox{}) {
+		return
+	}
 	if _, listed := r.known[box]; !listed {
 		r.waiting = append(r.waiting, box)
 	}
@@ -93,19 +106,44 @@ func (r *flowRelay) startWorkersLocked() {
 	}
 }
 
+// progress returns the number of attempts so far, and whether a single process has none under way. A test clock waits for that.
+func (r *flowRelay) progress() (attempts uint64, idle bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.single {
+		return 0, true // a Raft group may have no leader
+	}
+	return r.served, r.running == r.resting
+}
+
+// count adds to served and to resting.
+func (r *flowRelay) count(served uint64, resting int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.served += served
+	r.resting += resting
+}
+
 // serve sends the next batch of an outbox, and retries until it has arrived or another node has to send it.
 func (r *flowRelay) serve(box outbox) {
 	for tries := 0; ; tries++ {
 		err := r.try(box)
+		r.count(1, 0)
 		if err == nil || r.ctx.Err() != nil {
 			return
 		}
-		if tries == 5 {
+		if tries == 5 && box.to == 0 {
+			r.broker.Log.Warn("the retry of a flow, or its OnFailure, is held up", "queue", r.broker.QueueName(box.from), "err", err)
+		} else if tries == 5 {
 			r.broker.Log.Warn("the steps of flows are held up between two Raft groups", "from", r.broker.QueueName(box.from),
 				"to", r.broker.QueueName(box.to), "err", err)
 		}
 		due := make(chan struct{})
-		stop := r.broker.Clock.AfterFunc(min(minRelayBackoff<<min(tries, 10), maxMoveBackoff), func() { close(due) })
+		stop := r.broker.Clock.AfterFunc(min(minRelayBackoff<<min(tries, 10), maxMoveBackoff), func() {
+			r.count(0, -1)
+			close(due)
+		})
+		r.count(0, 1)
 		select {
 		case <-due:
 		case <-r.ctx.Done():
@@ -124,6 +162,9 @@ func (r *flowRelay) try(box outbox) error {
 	source, err := r.replicaOf(box.from)
 	if err != nil || source == nil || source.Leader.Elsewhere() {
 		return err
+	}
+	if box.to == 0 {
+		return r.broker.runFlowTasks(r.ctx, source, box.from)
 	}
 	target, err := r.replicaOf(box.to)
 	if err != nil {

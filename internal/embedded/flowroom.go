@@ -87,7 +87,7 @@ func (x *addition) blockingTargets() (all []*blockingTarget) {
 	harmless := "" // the last queue without Block, which saves routing most steps
 	for i := range x.given.Steps {
 		m, name := &x.given.Messages[i], x.given.Steps[i].Name
-		if m.RoutingKey == harmless || model.StepKeyOf(name).IsCallback() {
+		if m.RoutingKey == harmless || x.given.IsCallback(model.StepKeyOf(name)) {
 			continue
 		}
 		if _, isNew := slices.BinarySearch(x.found.New, i); x.checked && !isNew {
@@ -142,7 +142,7 @@ func (x *addition) measureRoom(ctx context.Context, awaited model.QueueID) (back
 		taken.Count = target.indexes[n]
 		taken.Full = &backend.StepWait{Flow: x.given.Flow, Queue: target.def.DeclaredName(), QueueID: target.def.ID}
 	}
-	isJob := func(s model.NewStep) bool { return !model.StepKeyOf(s.Name).IsCallback() }
+	isJob := func(s model.NewStep) bool { return !x.given.IsCallback(model.StepKeyOf(s.Name)) }
 	if taken.Full != nil && (graph || !slices.ContainsFunc(x.given.Steps[:taken.Count], isJob)) {
 		taken.Count = 0 // callbacks alone would start a flow that runs OnEnd if its submitter gives up
 	}

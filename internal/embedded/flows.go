@@ -47,11 +47,17 @@ func (b *Broker) beginAddition(ctx context.Context, a *backend.FlowAddition) (*a
 	for i := 0; i < len(a.Messages) && err == nil; i++ {
 		err = b.needFields(ctx, &a.Messages[i])
 	}
+	if field := a.RecoveryField(); err == nil && field != "" {
+		err = b.Mode.Need(ctx, engine.FeatureDurable, field)
+	}
 	if err == nil && b.Mode.AnyNode() {
 		// A step that is routed to a queue which has been recreated meanwhile would be cancelled, and not routed again.
 		err = b.Replicas.AwaitCurrent(ctx)
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := parking.Transfers.PassOnRules(ctx, b.Replicas.First.State.Rules()); err != nil {
 		return nil, err
 	}
 	x := b.newAddition(a, parking)
@@ -243,6 +249,8 @@ func (b *Broker) Flow(ctx context.Context, q backend.FlowQuery) (report backend.
 	}
 	if report.Flow.State != model.FlowRunning {
 		err = parking.Fsync.Await(ctx, report.Flow.Ended)
+	} else if report.Flow.Outcome > model.FlowDone && q.Steps == nil { // OnEnd may act on a failure
+		err = parking.Fsync.Await(ctx, b.Now()+parking.State.Ahead())
 	}
 	if err == nil && q.Activities {
 		report.Activities, err = b.stepActivities(ctx, &report)

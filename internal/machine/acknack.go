@@ -9,6 +9,7 @@ import (
 func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result string, out []Effect) (uint64, []Effect) {
 	s := q.ledger.find(id, tag, slot)
 	if s == model.NoSlot {
+		q.handlerReturned(id, tag, model.StepRunFinished, result)
 		q.endHolds(id, tag, tag)
 		return AnswerStale, out
 	}
@@ -46,6 +47,9 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	}
 	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
+		if c.Kind == model.SettleDone {
+			q.handlerReturned(c.Consumer, c.Tag, model.StepRunFinished, c.Result)
+		}
 		if c.Kind == model.SettleExtend {
 			q.extendHold(c.Consumer, c.Tag, q.now+model.Instant(min(c.Pause, model.MaxAckDeadline)))
 		} else {

@@ -190,7 +190,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer, out = m.retireNamed(&r, out)
 	case model.CmdScheduleRun:
 		res, out = m.runSchedule(ref, len(cmd), &r, out)
-	case model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch:
+	case model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch, model.CmdFlowRecovery, model.CmdLocalEvents:
 		res, out = m.applyFlow(kind, ref, &r, out)
 	default:
 		panic(NewerCommand(kind))

@@ -117,6 +117,10 @@ func TestCommandRoundTrip(t *testing.T) {
 			n.Abort = n.Priority%2 == 1
 			n.Priority = 0
 		}
+		if n.What == model.ChangeReplayed {
+			n.To = model.QueueID(n.Ref)
+			n.Ref = 0
+		}
 		r = header(t, n.AppendTo(nil, at), model.CmdChange, at)
 		require.Equal(t, n, model.DecodeChange(&r))
 		require.NoError(t, r.Done())
@@ -190,7 +194,7 @@ func refusedReasonOf(flag bool) RefusalReason {
 func TestCommandNumbers(t *testing.T) {
 	numbers := []model.CommandKind{
 		1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
-		34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45,
+		34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47,
 	}
 	require.Equal(t, numbers, []model.CommandKind{
 		model.CmdEnqueue, model.CmdAttach, model.CmdDetach, model.CmdSettle, model.CmdAckUpTo, model.CmdTake, model.CmdTick, model.CmdOpen,
@@ -201,6 +205,7 @@ func TestCommandNumbers(t *testing.T) {
 		model.CmdTransfer, model.CmdForget, model.CmdPace, model.CmdReconcile,
 		model.CmdRules, model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch,
 		model.CmdProgress, model.CmdCancel, model.CmdLookahead, model.CmdRecord, model.CmdSignal, model.CmdDurableQueue,
+		model.CmdFlowRecovery, model.CmdLocalEvents,
 	})
 	require.Equal(t, []model.SettleKind{0, 1, 2, 3, 4, 5}, []model.SettleKind{
 		model.SettleAck, model.SettleNack, model.SettleReject, model.SettleRelease, model.SettleExtend, model.SettleDone,
@@ -272,11 +277,11 @@ func TestAnswerErrorRoundTrip(t *testing.T) {
 
 func TestEffectNames(t *testing.T) {
 	var names []string
-	for kind := EffectDeliver; kind <= EffectFlowWarning+1; kind++ {
+	for kind := EffectDeliver; kind <= EffectFlowSync+1; kind++ {
 		names = append(names, kind.String())
 	}
 	require.Equal(t, "[deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold event batch "+
-		"flow ended deleted flow warning unknown]", fmt.Sprint(names))
+		"flow ended deleted flow warning flow synced unknown]", fmt.Sprint(names))
 }
 
 func TestEffectsForConsumers(t *testing.T) {

@@ -69,6 +69,7 @@ func (q *Queue) finishDeadLetter(seq uint64, where wire.Reader, out []Effect) (b
 	q.dyingBytes -= int64(d.Size)
 	q.Count.Moved++
 	q.recordDead(d, where)
+	q.letterMoved(&d.Entry, where)
 	return true, q.free(d.Entry, out)
 }
 
@@ -119,7 +120,7 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 }
 
 // AppendForwarded appends a command that drops a dying message of source, because its dead-letter queues in other logs have stored it. If
-// source has a StatusMemory, the caller appends those queues with AppendTargets.
+// source has a StatusMemory, or the message is a step of a flow, the caller appends those queues with AppendTargets.
 func AppendForwarded(dst []byte, at model.Instant, source model.QueueID, seq uint64) []byte {
 	dst = model.AppendHeader(dst, model.CmdForwarded, at)
 	dst = wire.AppendUvarint(dst, uint64(source))

@@ -90,6 +90,7 @@ func (m *Machine) dropAll(removed []model.QueueDef, out []Effect) []Effect {
 		m.Order = slices.DeleteFunc(m.Order, func(q *Queue) bool { return q.dropped })
 		m.noteDeletedQueues()
 	}
+	m.noteLostLetters()
 	return out
 }
 

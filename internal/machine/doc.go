@@ -176,6 +176,8 @@
 //   - flowwork.go: the bounded work of flows after each command
 //   - flowevents.go: delivering events between the flows and the queues, within a machine or between Raft groups
 //   - flowsteps.go: the messages of a queue that are steps
+//   - flowletters.go, flowshelf.go: the dead letters of steps in a queue; cancelled steps, their handlers and their kept jobs
+//   - flowrecovery.go: the commands that retry a flow, skip a step and release OnFailure
 //   - flowactivity.go: what the released steps of a flow are doing in their queue
 //   - flowoutage.go: the timeout of open flows across an outage
 //   - flowquery.go, flowsnapshot.go, flowrepair.go: status; flows in a snapshot; flows in a log with gaps

@@ -30,7 +30,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		res.Answer.Code = AnswerGone
 		return res, out
 	}
-	out = q.expire(out)
+	out = q.recallWanted(&c, q.expire(out))
 	p, e, ok := q.Locate(c.Position)
 	waits := p.State == model.StateReady || p.State == model.StateDelayed
 	switch {
@@ -40,7 +40,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		out = q.cancelAt(p, c.Abort, out)
 	case c.What == model.ChangeReplayed && p.State != model.StateDying:
 		e, out = q.withdraw(p, out)
-		out = q.replayed(e, out)
+		out = q.replayed(e, c.Targets(), out)
 	case !waits:
 		res.Answer.Code = AnswerNotWaiting
 	case c.What == model.ChangePromote && q.isSuspended(&e):
@@ -56,6 +56,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	case c.What == model.ChangeEdit:
 		res.Kept = 1
 		out = q.edit(p, ref, 0, plain, out)
+		q.letterEdited(&e)
 	case c.What == model.ChangeReplay && !q.carriesJournal(&e, *r):
 		res.Answer.Code = AnswerStale
 	case c.What == model.ChangeReplay:
@@ -68,19 +69,24 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	// The message leaves q first. If q is also the target, it must not be delivered from its old place.
 	e := q.takeOut(p)
-	res, out := m.enqueue(ref, size, r, arrivesAgain, out)
+	how, where := arrivesAgain, *r
+	if q.isWanted(&e) {
+		how = arrivesAsStep
+	}
+	res, out := m.enqueue(ref, size, r, how, out)
 	if res.Kept == 0 {
 		q.putBack(p, e)
 		return res, out
 	}
-	return res, q.replayed(e, out)
+	return res, q.replayed(e, where, out)
 }
 
-// replayed frees a message that has been replayed to another queue.
-func (q *Queue) replayed(e Entry, out []Effect) []Effect {
+// replayed frees a message that has been replayed to another queue. where is at the id of that queue, or empty.
+func (q *Queue) replayed(e Entry, where wire.Reader, out []Effect) []Effect {
 	q.Count.Replayed++
 	if q.flows != nil {
 		q.endStep(&e, flowgraph.EventDead, "") // a step that was replayed here, and is now replayed from here
+		q.letterMoved(&e, where)
 	}
 	return q.free(e, out)
 }
@@ -121,6 +127,7 @@ func (q *Queue) withdraw(p model.Position, out []Effect) (Entry, []Effect) {
 // cancelAt is like cancel, but keeps the message group of an unacked message blocked. With abort, it also asks the handler to stop.
 func (q *Queue) cancelAt(p model.Position, abort bool, out []Effect) []Effect {
 	var tell []Effect
+	q.cancelStep(p, false)
 	if p.State == model.StateUnacked {
 		tell = q.holdGroup(p.Slot)
 		if abort {

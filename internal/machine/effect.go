@@ -25,11 +25,12 @@ const (
 	EffectPlaced     // queues may have entered or left the Raft group
 	EffectAbort      // stop the handler of the delivery that was just withdrawn
 	EffectHold       // the delivery just withdrawn blocks its message group until it is settled
-	EffectEventBatch // send the batch of events for the queue with the id Seq, if there is one
+	EffectEventBatch // send the batch of events for the queue with the id Seq, if there is one; Seq 0: see flowTaskEffect
 	EffectFlowEnd    // the flow with the number Seq has ended
 	EffectDeleted    // the queue named Note was deleted with Seq messages; Tag is the DeleteReason
 
 	EffectFlowWarning // log the FlowWarning in Tag, about the flow with the id Note
+	EffectFlowSync    // the flow with the number Seq is no longer FlowStatus.Syncing
 )
 
 // ForConsumer reports whether an effect is meant for the broker that has the consumer.
@@ -38,14 +39,14 @@ func (k EffectKind) ForConsumer() bool {
 	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold:
 		return true
 	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectScheduleDue, EffectRetire, EffectMembers, EffectPlaced,
-		EffectEventBatch, EffectFlowEnd, EffectDeleted, EffectFlowWarning:
+		EffectEventBatch, EffectFlowEnd, EffectDeleted, EffectFlowWarning, EffectFlowSync:
 	}
 	return false
 }
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members", "placed", "abort", "hold", "event batch", "flow ended", "deleted", "flow warning"}
+		"members", "placed", "abort", "hold", "event batch", "flow ended", "deleted", "flow warning", "flow synced"}
 	if int(k) < len(names) {
 		return names[k]
 	}

@@ -25,6 +25,12 @@ func (m *Machine) applyFlow(kind model.CommandKind, ref engine.Ref, r *wire.Read
 	if kind == model.CmdEventBatch {
 		return m.takeEventBatch(ref, r, out)
 	}
+	if kind == model.CmdLocalEvents {
+		return m.takeLocalEvents(r, out)
+	}
+	if kind == model.CmdFlowRecovery {
+		return Applied{Answer: m.recoverFlow(r)}, out
+	}
 	if kind == model.CmdFlowAdd {
 		a, messages := flowgraph.DecodeAddition(ref, r)
 		mustDecode(kind, r.Done())
@@ -77,6 +83,7 @@ func (m *Machine) addSteps(a *flowgraph.Addition, messages []flowgraph.StepMessa
 		return res, out
 	}
 	home.flowState().MakeGraph()
+	a.Recoverable = a.Recoverable || m.rules >= RulesDurable
 	added, err := m.graph().Add(m.Now, a, messages)
 	switch {
 	case errors.Is(err, flowgraph.ErrStale):
@@ -95,9 +102,21 @@ func (m *Machine) noteDeletedQueues() {
 	}
 	if g := m.graph(); g != nil {
 		for _, o := range m.Queues[model.ParkingID].flows.Outboxes() {
-			if m.Queues[o.To()] == nil {
+			if m.Queues[o.To()] == nil && !m.isTransient(o.To()) {
 				g.QueueDeleted(o.To())
 			}
+		}
+	}
+}
+
+// noteLostLetters is noteDeletedQueues after a change of the topology, which may have removed transient queues with dead letters of steps.
+func (m *Machine) noteLostLetters() {
+	if m.Role != RoleAll || !m.TracksJobs() {
+		return
+	}
+	for _, o := range m.Queues[model.ParkingID].flows.Outboxes() {
+		if o.HasCopies() && m.Queues[o.To()] == nil && !m.isTransient(o.To()) {
+			m.graph().QueueDeleted(o.To())
 		}
 	}
 }

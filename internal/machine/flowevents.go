@@ -17,7 +17,7 @@ func (m *Machine) drainOutbox(q *Queue, o *flowgraph.Outbox, out []Effect) (did 
 		return 0, out
 	}
 	free := func(ref engine.Ref) { out = append(out, Effect{Kind: EffectFree, Ref: ref}) }
-	if m.Role != RoleAll {
+	if o.To() != q.Def.ID && (m.Role != RoleAll || m.isTransient(o.To())) {
 		did, sealed := q.flows.Drain(q.now, o, false, nil, free)
 		if sealed {
 			out = append(out, q.batchEffect(o))
@@ -25,11 +25,23 @@ func (m *Machine) drainOutbox(q *Queue, o *flowgraph.Outbox, out []Effect) (did 
 		return did, out
 	}
 	to := m.queue(o.To())
+	if to == nil && o.HasCopies() {
+		q.graph().QueueDeleted(o.To())
+	}
 	did, _ = q.flows.Drain(q.now, o, to == nil, func(n *flowgraph.Event) { out = m.handleEvent(q.Def.ID, to, n, out) }, free)
-	if to != nil && to.Def.ID != model.ParkingID {
+	if to != nil && (to.Def.ID != model.ParkingID || to == q) {
 		out = m.advance(to, out)
 	}
 	return did, out
+}
+
+// isTransient reports whether a queue that a machine with RoleAll does not hold exists nevertheless, on a log in memory.
+func (m *Machine) isTransient(id model.QueueID) bool {
+	if m.Queues[id] != nil {
+		return false
+	}
+	def, ok := m.Topology.QueueByID(id)
+	return ok && def.Transient
 }
 
 func (m *Machine) handleEvent(from model.QueueID, to *Queue, n *flowgraph.Event, out []Effect) []Effect {
@@ -38,6 +50,22 @@ func (m *Machine) handleEvent(from model.QueueID, to *Queue, n *flowgraph.Event,
 		return m.takeStep(to, n, out)
 	case flowgraph.EventCancelFlow:
 		to.startSweep(n.Flow)
+	case flowgraph.EventStop:
+		to.flowState().Stop(n, to.NextSeq)
+		to.listFlows()
+	case flowgraph.EventProbe:
+		to.flowState().Probe(n)
+		to.listFlows()
+	case flowgraph.EventWithdraw:
+		if p, e, ok := to.Locate(model.Position{Seq: n.Number}); ok && to.isStep(e) {
+			return to.withdrawStep(p, true, out)
+		}
+	case flowgraph.EventDiscard:
+		return to.discard(n.Number, out)
+	case flowgraph.EventReplay:
+		return to.wantLetter(n, out)
+	case flowgraph.EventRestore:
+		return m.restoreStep(to, n, out)
 	default:
 		if g := m.graph(); g != nil {
 			g.Handle(m.Now, from, n)
@@ -51,10 +79,15 @@ func (q *Queue) batchEffect(o *flowgraph.Outbox) Effect {
 }
 
 // leadFlows appends an EffectEventBatch for each outbox of q. The new leader then sends its batch again, or finds that its destination
-// was deleted.
-func (q *Queue) leadFlows(out []Effect) []Effect {
-	for _, o := range q.flows.Outboxes() {
-		out = append(out, q.batchEffect(o))
+// was deleted. A single process has no batch when it opens.
+func (m *Machine) leadFlows(q *Queue, out []Effect) []Effect {
+	if m.Role != RoleAll {
+		for _, o := range q.flows.Outboxes() {
+			out = append(out, q.batchEffect(o))
+		}
+	}
+	if q.AwaitsFsync() || len(q.WantedLetters(0, 1)) > 0 {
+		out = append(out, q.flowTaskEffect())
 	}
 	return out
 }
@@ -102,17 +135,50 @@ func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (
 		res.Answer.Code = AnswerStale
 	case q == nil:
 		res.Answer.Code = AnswerGone
-	case steps > 0 && q.sealedForPublish():
+	case q.sealedForPublish() && (steps > 0 || slices.ContainsFunc(events, restoresStep)):
 		res.Answer.Code = AnswerFull
 	default:
 		btree.ReplaceOrInsert(s.kept, receipt(c))
 		for i := range events {
+			s.passFence(c, &events[i])
 			out = m.handleEvent(model.QueueID(c.Transfer.From), q, &events[i], out)
 		}
 		out = m.advance(q, out)
 		res.Kept = steps
 	}
 	return res, out
+}
+
+func restoresStep(n flowgraph.Event) bool { return n.Kind == flowgraph.EventRestore }
+
+// passFence carries a fence from the loss of a dead letter to the queue of its step, see flowgraph.Fence. n has come with the receipt c.
+func (s *receipts) passFence(c model.Receipt, n *flowgraph.Event) {
+	switch {
+	case n.Loss == model.LossNone:
+	case n.Kind == flowgraph.EventLeft:
+		n.SetFence(flowgraph.Fence{Source: c.Source, Seen: c.Seen})
+	case n.Kind == flowgraph.EventProbe:
+		fence, ok := n.Fence()
+		if !ok { // the dead letter was parked, so it was lost in the Raft group that the probe comes from
+			fence = flowgraph.Fence{Source: c.Source, Seen: c.Seen}
+		}
+		s.raiseFloor(fence.Source, fence.Seen)
+	}
+}
+
+// takeLocalEvents is Apply for a CmdLocalEvents. The answer is AnswerOK or AnswerGone.
+func (m *Machine) takeLocalEvents(r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+	from, to, events := flowgraph.DecodeLocalEvents(r)
+	mustDecode(model.CmdLocalEvents, r.Done())
+	q := m.queue(to)
+	if q == nil {
+		res.Answer.Code = AnswerGone
+		return res, out
+	}
+	for i := range events {
+		out = m.handleEvent(from, q, &events[i], out)
+	}
+	return res, m.advance(q, out)
 }
 
 // mergeFlows turns the batches of a cluster back into waiting events of a single process. A batch with a receipt has arrived, and is

@@ -44,25 +44,25 @@ func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out [
 	return len(messages), s.M.advance(parking, out)
 }
 
-// discardSteps is Discard for the steps that are not in their queues yet. A discarded step fails when it would be released.
+// discardSteps is Discard for the steps that are not in their queues yet, or are kept for a retry. A discarded step fails when it
+// would be released.
 func (s *Salvager) discardSteps(read func(*model.Item) error, lost func(queue string, m *model.Item), free func(engine.Ref)) {
-	parking := s.M.Queues[model.ParkingID]
-	if parking == nil { // in a cluster, only one Raft group has it
-		return
-	}
-	parking.flows.EachMessage(func(m *flowgraph.StepMessage) {
+	discard := func(m *flowgraph.StepMessage) {
 		item := model.Item{Entry: model.Entry{Ref: m.Ref, Part: m.Part, Size: m.Size}}
 		if m.Ref != 0 && read(&item) != nil {
 			lost(s.M.Topology.NameOf(m.Queue), &item)
 			free(m.Ref)
 			m.Ref = 0
 		}
-	})
+	}
+	for _, q := range s.M.Order {
+		q.flows.EachMessage(q.Def.ID, discard)
+	}
 }
 
-// HeldSteps returns where the log has the messages of the steps that are not in their queues yet.
+// HeldSteps returns where the log has the messages of the steps that are not in their queues yet, or are kept for a retry.
 func (q *Queue) HeldSteps() (all []model.Entry) {
-	q.flows.EachMessage(func(m *flowgraph.StepMessage) {
+	q.flows.EachMessage(q.Def.ID, func(m *flowgraph.StepMessage) {
 		if m.Ref != 0 {
 			all = append(all, model.Entry{Ref: m.Ref, Part: m.Part, Size: m.Size})
 		}

@@ -26,6 +26,7 @@ type modelFlow struct {
 	policy    model.FlowPolicy
 	steps     []*modelStep // without the callbacks
 	cancelled bool
+	recoveryFlow
 }
 
 type modelStep struct {
@@ -38,6 +39,7 @@ type modelStep struct {
 	replays      int
 	acked        bool
 	doomed       bool // something has happened that may have ended it without an ack
+	recoveryStep
 }
 
 func (s *modelStep) ended() bool { return s.acked || s.doomed && s.flow.policy == model.FlowContinues }
@@ -78,6 +80,9 @@ func simulateFlows(t *testing.T, seed uint64, seen map[model.FlowState]int) {
 		{Name: "discards", MaxRetries: model.NoLimit, DeadLetter: model.DeadLetter{Discard: true}},
 	}}
 	s.flowWorld = newFlowWorld(t, s.queues...)
+	if seed%3 == 0 { // flows of earlier releases, which meet the latest rules after an import
+		s.apply(s.groups[0], RulesLookahead.AppendTo(nil, 0))
+	}
 	// so that a purge sets messages aside
 	s.twins = true
 	s.received = s.started
@@ -220,7 +225,7 @@ func (s *flowSim) draw(f *modelFlow, parent *modelStep, n int) (steps []*modelSt
 func (s *flowSim) submit(a model.FlowAddition, steps []*modelStep) error {
 	var queues []model.QueueID
 	for _, step := range steps {
-		n := model.NewStep{Name: step.name, Kind: "kind", Delay: time.Duration(s.rnd.IntN(8)/7) * time.Second}
+		n := model.NewStep{Name: step.name, Kind: "kind", Delay: time.Duration(s.rnd.IntN(8)/7) * time.Second, OnDead: step.policy}
 		for _, before := range step.after {
 			n.After = append(n.After, before.name)
 		}

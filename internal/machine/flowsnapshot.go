@@ -13,11 +13,15 @@ func (m *Machine) hasCheckedFlows() bool {
 	return q != nil && q.graph().Checked()
 }
 
-func (q *Queue) hasFlows() bool { return q.flows != nil }
+// The flows of a queue are in one of two sections, since earlier releases must refuse the extended format.
 
-// stepRefs yields the refs of the messages of the steps that are not in their queues yet.
+func (q *Queue) hasFlows() bool { return q.flows != nil && !q.flows.Extended() }
+
+func (q *Queue) hasExtendedFlows() bool { return q.flows.Extended() }
+
+// stepRefs yields the refs of the messages of the steps that are not in their queues yet, or are kept for a retry.
 func (q *Queue) stepRefs(yield func(engine.Ref)) {
-	q.flows.EachMessage(func(m *flowgraph.StepMessage) {
+	q.flows.EachMessage(q.Def.ID, func(m *flowgraph.StepMessage) {
 		if m.Ref != 0 {
 			yield(m.Ref)
 		}
@@ -32,5 +36,20 @@ func (q *Queue) viewFlows() func(*sectionWriter) {
 func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
 	s := m.queue(q.Def.ID).flowState()
 	q.listFlows()
-	s.Decode(r, q.Def.ID, q.NextSeq, keep)
+	s.Decode(r, q.Def.ID, q.NextSeq, false, keep)
+}
+
+func (m *Machine) decodeExtendedFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
+	if q.flows != nil {
+		r.Fail()
+		return
+	}
+	s := m.queue(q.Def.ID).flowState()
+	q.listFlows()
+	s.Decode(r, q.Def.ID, q.NextSeq, true, keep)
+	for id, tag := range s.Handlers {
+		if !m.Holds(q.Def.ID, id, tag) {
+			r.Fail()
+		}
+	}
 }

@@ -17,13 +17,44 @@ func (q *Queue) HasSteps() bool { return q.flows != nil && q.flows.HasLinks() }
 
 // endStep tells the flow of e, if it has one, that e is leaving the queue. q.flows is not nil.
 func (q *Queue) endStep(e *Entry, kind flowgraph.EventKind, text string) {
-	if q.flows.HasLinks() {
-		q.unlink(q.number(*e), kind, text)
+	if q.flows.HasLetters() && kind == flowgraph.EventDone {
+		q.letterLost(q.number(*e), model.LossConsumed)
+	} else if q.flows.HasLetters() && kind == flowgraph.EventCancelled {
+		q.letterLost(q.number(*e), model.LossRemoved)
 	}
+	if q.flows.HasLinks() {
+		n := flowgraph.Event{Kind: kind, Text: text}
+		if kind != flowgraph.EventDone {
+			n.Outcome = q.outcomeOf(e)
+		}
+		q.endLink(e, &n)
+	}
+}
+
+// leaveFlow is endStep for a message that is being freed. It reports whether the job was shelved, so that its record must stay.
+func (q *Queue) leaveFlow(e *Entry) (shelved bool) {
+	q.endStep(e, flowgraph.EventCancelled, "") // does nothing if an ack or a death has ended the step
+	return q.flows.IsShelved(q.number(*e))
+}
+
+// endLink sends n to the flow of e, and reports whether e is a step. See flowgraph.State.End.
+func (q *Queue) endLink(e *Entry, n *flowgraph.Event) bool {
+	n.Message.Size = e.Size
+	if !q.flows.End(q.number(*e), n, q.tracksJobs()) {
+		return false
+	}
+	if n.Keep {
+		q.shelve(e)
+	}
+	q.listFlows()
+	return true
 }
 
 // stepDied is endStep for a message that dies. If it is dropped, there is no dead letter that could be replayed.
 func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, dropped bool) {
+	if q.flows.HasLetters() {
+		q.letterDied(e, reason, dropped)
+	}
 	kind := flowgraph.EventDead
 	if dropped {
 		kind = flowgraph.EventDropped
@@ -32,13 +63,6 @@ func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, droppe
 }
 
 func (q *Queue) isStep(e Entry) bool { return q.HasSteps() && q.flows.IsLinked(q.number(e)) }
-
-// unlink ends the link of the message with a number, if it is a step.
-func (q *Queue) unlink(number uint64, kind flowgraph.EventKind, text string) {
-	if q.flows.Unlink(number, kind, text) {
-		q.listFlows()
-	}
-}
 
 // takeStep enqueues the message of a released step. Length limits do not refuse it, because its flow was already confirmed. Dedup ignores
 // it, so it is never a duplicate, and no duplicate replaces it.
@@ -62,16 +86,17 @@ func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect 
 			q.setLabel(newLabel(r.String(), n.Message.Kind))
 		}
 	}
-	q.flowState().Link(q.NextSeq-1, n.Flow, n.Step, false)
+	q.flowState().LinkReleased(q.NextSeq-1, n)
 	if q.Def.Evicts() {
 		out = m.evict(q, before, first, m.advance(q, out))
 	}
 	return out
 }
 
-// relink links the message that has just arrived if it is the replayed dead letter of a step of this queue. r is behind its attributes.
+// relink links the message that has just arrived if it is the replayed dead letter of a step of this queue, and reports any other dead
+// letter of a step. r is behind its attributes.
 func (q *Queue) relink(a *model.Attributes, r wire.Reader) {
-	if q.flows != nil {
+	if a.Flags&model.FlagGivenID != 0 && a.Flags&model.FlagHeaders != 0 {
 		e := model.Envelope{Attributes: *a}
 		e.DecodeAfterAttributes(&r)
 		q.relinkDecoded(&e)
@@ -79,16 +104,24 @@ func (q *Queue) relink(a *model.Attributes, r wire.Reader) {
 }
 
 func (q *Queue) relinkDecoded(e *model.Envelope) {
-	if q.flows == nil || q.Def.ID == model.ParkingID || !bytes.Contains(e.Headers, []byte(model.FlowHeader)) {
+	parked := q.Def.ID == model.ParkingID
+	if q.flows == nil && (parked || !q.tracksJobs()) || !bytes.Contains(e.Headers, []byte(model.FlowHeader)) {
 		return
 	}
 	headers, _ := route.DecodeHeaders(e.Headers) // on an error, the message is no step
 	deaths, _ := model.DecodeDeaths(e.Deaths)    // likewise
 	flow, name, ok := model.StepOf(string(e.ID), headers)
-	if ok && slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() }) {
-		q.flows.Relink(q.NextSeq-1, flowgraph.RunKey(flow, model.RunOf(headers)), model.StepKeyOf(name))
+	if !ok {
+		return
+	}
+	run, step, rank := flowgraph.RunKey(flow, model.RunOf(headers)), model.StepKeyOf(name), flowgraph.RankOf(deaths)
+	switch {
+	case q.flows != nil && !parked && slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() }):
+		q.flows.Relink(q.NextSeq-1, run, step, rank, q.tracksJobs())
 		q.listFlows()
-
+	case q.tracksJobs():
+		q.flowState().AddLetter(q.NextSeq-1, run, step, rank)
+		q.listFlows()
 	}
 }
 
@@ -98,6 +131,10 @@ func (q *Queue) startSweep(flow model.IDKey) {
 		q.flows.StartSweep(flow, q.NextSeq)
 		q.listFlows()
 	}
+	if flow == (model.IDKey{}) && q.flows.HasLetters() {
+		q.flows.StartLetterSweep(q.NextSeq)
+		q.listFlows()
+	}
 }
 
 // sweepLinks does the next step of a sweep, which covers one link, and returns the units of work.
@@ -105,9 +142,7 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 	x, ok := q.flows.NextSwept()
 	if !ok {
 		return 1, out
-
 	}
-
 	if x.Purge { // scan the unacked messages once; Locate would scan them for each purged message
 		for _, dv := range q.ledger.slots {
 			if dv != nil && q.number(dv.Entry)-x.First < flowgraph.LinkSpan {
@@ -124,10 +159,10 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 		}
 		if x.Purge {
 			if _, e, ok := q.searchIndexed(q.seqOf(number)); !ok || q.number(e) != number {
-				q.unlink(number, flowgraph.EventCancelled, "")
+				q.flows.End(number, &flowgraph.Event{Kind: flowgraph.EventCancelled, Outcome: model.StepRunUnknown}, q.tracksJobs())
 			}
 		} else if p, _, ok := q.Locate(model.Position{Seq: number}); ok { // otherwise a purge has removed it, and has its own sweep
-			out = q.cancelAt(p, true, out)
+			out = q.withdrawStep(p, x.Keep, out)
 		}
 	}
 	return did + 1, out

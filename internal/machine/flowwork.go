@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // flowStep is how many units of work on flows follow one command. A queue with work left is due at once, so ticks do the rest. Logs depend
@@ -59,7 +60,7 @@ func (m *Machine) runFlows(out []Effect) []Effect {
 				out = append(out, flowEffect(e))
 			}
 		}
-		s.DropUnusedOutboxes()
+		s.Tidy()
 		m.arm(q)
 		q.flowsListed = s.Busy()
 		return !q.flowsListed
@@ -74,6 +75,9 @@ func (m *Machine) flowRound(q *Queue, left int, out []Effect) (int, []Effect) {
 		did, out = q.sweepLinks(out)
 		out = m.advance(q, out)
 		left = left - did
+	}
+	if s.SweepingLetters() {
+		left -= q.sweepLetters()
 	}
 	for most := left - flowgraph.Quantum; s.Graph().HasTasks() && left > most; {
 		left -= s.Graph().RunTask(q.now)
@@ -97,6 +101,10 @@ func flowEffect(e flowgraph.Effect) Effect {
 	switch e.Kind {
 	case flowgraph.FlowEnded:
 		return Effect{Kind: EffectFlowEnd, Seq: e.Flow}
+	case flowgraph.FlowSynced:
+		return Effect{Kind: EffectFlowSync, Seq: e.Flow}
+	case flowgraph.FsyncAwaited:
+		return Effect{Kind: EffectEventBatch, Queue: model.ParkingID}
 	case flowgraph.FlowAbandoned:
 		return Effect{Kind: EffectFlowWarning, Note: e.ID, Tag: uint64(FlowAbandoned)}
 	case flowgraph.FlowTrimmed:

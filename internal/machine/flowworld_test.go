@@ -174,7 +174,7 @@ func (w *flowWorld) isUnacked(e Effect) bool {
 	return w.groupOf(e.Queue) != nil && w.queue(e.Queue).ledger.find(e.Consumer, e.Tag, e.Slot) != model.NoSlot
 }
 
-// forward moves the dying messages to ParkingQueue.
+// forward moves the dying messages to their dead-letter queues.
 func (w *flowWorld) forward() {
 	for len(w.dying) > 0 {
 		e := w.dying[0]
@@ -183,10 +183,40 @@ func (w *flowWorld) forward() {
 			continue
 		}
 		m, deaths := w.read(e.Ref, e.Part)
-		_, deaths, _ = RouteDead(w.groups[0].m.Topology, w.queue(e.Queue).Def, &e, 0, &m, deaths)
-		w.enqueue(model.ParkingID, &m, deaths)
-		w.at(e.Queue, AppendForwarded(nil, w.now, e.Queue, e.Seq))
+		targets, deaths, _ := RouteDead(w.groups[0].m.Topology, w.queue(e.Queue).Def, &e, 0, &m, deaths)
+		for _, id := range targets {
+			w.enqueue(id, &m, deaths)
+		}
+		w.at(e.Queue, model.AppendTargets(AppendForwarded(nil, w.now, e.Queue, e.Seq), targets))
 	}
+}
+
+// moveLetter replays a dead letter to a queue, as between two Raft groups.
+func (w *flowWorld) moveLetter(from model.QueueID, item model.Item, to model.QueueID) {
+	m, deaths := w.read(item.Entry.Ref, item.Entry.Part)
+	require.Equal(w.t, AnswerOK, w.enqueue(to, &m, deaths).Code)
+	w.at(from, model.Change{Queue: from, Position: item.Position, What: model.ChangeReplayed, To: to}.AppendTo(nil, w.now))
+}
+
+// runTasks replays the dead letters that retries ask for, and confirms failures. It reports whether there was anything to do.
+func (w *flowWorld) runTasks() (did bool) {
+	for _, g := range w.groups {
+		for _, q := range g.m.Order {
+			for _, wanted := range q.WantedLetters(0, 64) {
+				did = true
+				if p, _, ok := q.Locate(model.Position{Seq: wanted.Number}); w.groupOf(wanted.Target) == nil {
+					w.apply(g, AppendUnreplayable(nil, w.now, q.Def.ID, wanted.Number))
+				} else if ok && q.flows.IsWanted(wanted.Number) {
+					w.moveLetter(q.Def.ID, q.ItemAt(p), wanted.Target)
+				}
+			}
+			if q.AwaitsFsync() {
+				did = true
+				w.apply(g, AppendFlowsFsynced(nil, w.now))
+			}
+		}
+	}
+	return did
 }
 
 func (w *flowWorld) enqueue(id model.QueueID, m *model.Message, deaths []model.Death) engine.Answer {
@@ -282,7 +312,8 @@ func (w *flowWorld) rest() {
 		for i := range all {
 			w.ship(&all[i], false)
 		}
-		busy = w.tick() || len(all)+len(w.dying)+len(w.shipments()) > 0
+		ranTasks := w.runTasks()
+		busy = w.tick() || ranTasks || len(all)+len(w.dying)+len(w.shipments()) > 0
 	}
 }
 

@@ -13,13 +13,15 @@ import (
 // message of its message group were delivered then, two handlers would work on one group. So the delivery leaves a hold, which counts
 // against the group's limit as the message did. The hold ends when the delivery would have ended: when its consumer settles it in any way,
 // when it is recalled, when the consumer detaches, or at its deadline, which can be extended.
+//
+// A step of a flow leaves a hold too, with or without a group, since OnFailure must not start while its handler runs (flowshelf.go).
 
-// hold is what remains of a cancelled delivery of a message with a GroupID.
+// hold is what remains of a cancelled delivery of a message with a GroupID, or of a step.
 type hold struct {
 	consumer model.ConsumerID
 	tag      uint64
 	deadline model.Instant
-	group    string
+	group    string // "": none
 }
 
 func byDelivery(a, b hold) bool {
@@ -38,12 +40,19 @@ type holds struct{ byDelivery, byEnd *btree.Tree[hold] }
 func (q *Queue) holdGroup(s model.SlotID) (tell []Effect) {
 	dv := q.ledger.slots[s]
 	c := dv.holder
-	// no handler has a message that is being requeued
-	if q.rules < RulesJobs || !dv.Counted || c.requeue.why != requeueNone && dv.tag >= c.requeue.from {
+	h := hold{consumer: c.id, tag: dv.tag, deadline: dv.deadline}
+	if q.rules >= RulesJobs && dv.Counted && !dv.beingRequeued() {
+		h.group = q.groupOf(dv.Entry).name
+	} else if !q.flows.HasHandler(c.id, dv.tag) {
 		return nil
 	}
-	q.addHold(hold{c.id, dv.tag, dv.deadline, q.groupOf(dv.Entry).name})
+	q.addHold(h)
 	return []Effect{{Kind: EffectHold, Queue: q.Def.ID, Consumer: c.id, Tag: dv.tag}}
+}
+
+// beingRequeued reports whether dv waits for the next step of a requeue. No handler has such a message.
+func (dv *delivery) beingRequeued() bool {
+	return dv.holder.requeue.why != requeueNone && dv.tag >= dv.holder.requeue.from
 }
 
 func (q *Queue) addHold(h hold) {
@@ -52,7 +61,9 @@ func (q *Queue) addHold(h hold) {
 	}
 	btree.ReplaceOrInsert(q.holds.byDelivery, h)
 	btree.ReplaceOrInsert(q.holds.byEnd, h)
-	q.recount(q.groups.byName[h.group], 1)
+	if h.group != "" {
+		q.recount(q.groups.byName[h.group], 1)
+	}
 }
 
 func (q *Queue) endHold(h hold) {
@@ -61,7 +72,10 @@ func (q *Queue) endHold(h hold) {
 	if btree.Len(q.holds.byEnd) == 0 {
 		q.holds = nil
 	}
-	q.recount(q.groups.byName[h.group], -1)
+	if h.group != "" {
+		q.recount(q.groups.byName[h.group], -1)
+	}
+	q.handlerReturned(h.consumer, h.tag, model.StepRunUnknown, "")
 }
 
 // extendHold moves the deadline of a hold, if there is one.
@@ -89,13 +103,13 @@ func (q *Queue) endHolds(id model.ConsumerID, first, last uint64) bool {
 	return len(ending) > 0
 }
 
-// Holds reports whether a delivery that was cancelled still holds its group.
+// Holds reports whether a delivery that was cancelled still has its hold.
 func (m *Machine) Holds(queue model.QueueID, id model.ConsumerID, tag uint64) bool {
 	q := m.Queues[queue]
 	return q != nil && q.holds != nil && btree.Has(q.holds.byDelivery, hold{consumer: id, tag: tag})
 }
 
-// HoldsOf returns the tags of the cancelled deliveries of a consumer that still hold their groups.
+// HoldsOf returns the tags of the cancelled deliveries of a consumer that still have their holds.
 func (q *Queue) HoldsOf(id model.ConsumerID) (tags []uint64) {
 	for _, h := range q.holds.between(id, 0, lastTag) {
 		tags = append(tags, h.tag)
@@ -166,7 +180,7 @@ func (s *holds) appendTo(dst []byte) []byte {
 // decodeHolds reads what holds.appendTo wrote. The consumers and the groups must have been read before.
 func (q *Queue) decodeHolds(r *wire.Reader) {
 	last := hold{}
-	for range r.Count(5) {
+	for range r.Count(4) {
 		h := hold{model.ConsumerID(r.Uvarint()), r.Uvarint(), model.Instant(r.Varint()), r.String()}
 		if r.Err() != nil || !byDelivery(last, h) || !q.mayHold(h) {
 			r.Fail()
@@ -179,7 +193,7 @@ func (q *Queue) decodeHolds(r *wire.Reader) {
 
 func (q *Queue) mayHold(h hold) bool {
 	c := q.consumers.find(h.consumer)
-	return c != nil && h.tag > 0 && h.tag <= c.lastTag && q.groups != nil && q.groups.byName[h.group] != nil
+	return c != nil && h.tag > 0 && h.tag <= c.lastTag && (h.group == "" || q.groups != nil && q.groups.byName[h.group] != nil)
 }
 
 // checkHolds tests invariant 21 of a queue.

@@ -197,8 +197,9 @@ func (q *Queue) checkGroups(updated bool) {
 		}
 	}
 	for h := range q.holds.all {
-		c := want[h.group]
-		want[h.group] = tally{c.ready, c.counted + 1, c.delivered + 1}
+		if c := want[h.group]; h.group != "" {
+			want[h.group] = tally{c.ready, c.counted + 1, c.delivered + 1}
+		}
 	}
 	if q.groups.isEmpty() {
 		s := q.groups
@@ -414,4 +415,11 @@ func (q *Queue) checkFlows() {
 		p, _, ok := q.Locate(model.Position{Seq: number})
 		return ok && p.State != model.StateDying
 	})
+	q.flows.CheckLetters(func(number uint64) bool {
+		_, _, ok := q.Locate(model.Position{Seq: number})
+		return ok
+	})
+	for id, tag := range q.flows.Handlers {
+		invariant.Check(len(q.holds.between(id, tag, tag)) == 1, "flows: the handler of delivery %d has no hold", tag)
+	}
 }

@@ -46,6 +46,7 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 	if m.Role.Declares() && !m.Shared { // the transient queues of a cluster end with a session or a consumer
 		if next := m.Topology.WithoutTransient(); next != m.Topology {
 			m.Topology = next
+			m.noteLostLetters()
 			out = append(out, Effect{Kind: EffectTopology})
 		}
 	}
@@ -108,7 +109,7 @@ func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Eff
 		if q.lifetime.deleteReason != DeleteNone {
 			out = append(out, q.retireEffect())
 		}
-		out = q.leadFlows(out)
+		out = m.leadFlows(q, out)
 	}
 	m.woken = 0
 	out = m.schedules.lead(out)

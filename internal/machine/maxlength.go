@@ -52,6 +52,7 @@ const (
 	arrivesNew     arrival = iota // it was published
 	arrivesAgain                  // it comes from another queue, as a dead letter or by a replay
 	arrivesDecided                // all its queues have already been checked for room
+	arrivesAsStep                 // its flow is being retried, and no length limit refuses a step
 )
 
 // acceptLimited is accept and advance for a queue with length limits. Timers that are due fire first, because they may free room or use it
@@ -60,13 +61,13 @@ const (
 func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect) (
 	kept int, no Refusal, _ []Effect) {
 	out = m.advance(q, out)
-	if q.isDuplicate(a, r) && !q.sealedForPublish() || how == arrivesDecided {
+	if (how == arrivesAsStep || q.isDuplicate(a, r)) && !q.sealedForPublish() || how == arrivesDecided {
 		kept, out = m.admit(q, ref, size, a, r, out)
 		return kept, no, out
 	}
 	no = Refusal{Queue: q.Def.ID, Size: size}
 	switch {
-	case how == arrivesAgain:
+	case how == arrivesAgain, how == arrivesAsStep:
 		if !q.acceptsDeadLetter(size, 0, 0) {
 			no.Why = RefusedFull
 		}

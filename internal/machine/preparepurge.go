@@ -169,7 +169,9 @@ func (k *survivors) swap() {
 		*s = journals{all: k.kept.makeJournals().all, durable: s.durable, latest: s.latest}
 	}
 	for h := range q.holds.all {
-		k.countIn(q.groups.byName[h.group], 1)
+		if h.group != "" {
+			k.countIn(q.groups.byName[h.group], 1)
+		}
 	}
 	if q.status != nil {
 		q.status.present = k.present

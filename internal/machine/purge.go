@@ -3,6 +3,7 @@ package machine
 import (
 	"cmp"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/backlog"
@@ -23,6 +24,7 @@ type pendingFree struct {
 	delayed *btree.Tree[delayed]
 	dying   *btree.Tree[dying]
 	ledger  ledger
+	shelved []engine.Ref
 	durable bool
 	since   model.Instant // when it was set aside
 }
@@ -57,6 +59,7 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 		out = append(out, m.Deletion(q))
 	}
 	q.unprepare()
+	m.dropShelf(q)
 	q.flows = nil                                         // its flows learn of the deletion all at once, see noteDeletedQueues
 	if q.Size() == 0 || q.Size()+len(out) <= m.atOnce() { // one command may delete thousands of queues
 		return q.drop(out)
@@ -115,6 +118,10 @@ func (m *Machine) freePending(limit int, out []Effect) []Effect {
 // take removes one of the messages. There must be one.
 func (r *pendingFree) take() Entry {
 	switch {
+	case len(r.shelved) > 0:
+		e := Entry{Ref: r.shelved[0]}
+		r.shelved = r.shelved[1:]
+		return e
 	case r.ready.Len() > 0:
 		return r.ready.PopAny()
 	case btree.Len(r.delayed) > 0:
@@ -138,7 +145,7 @@ func (m *Machine) PendingFrees() (n int) {
 }
 
 func (r *pendingFree) size() int {
-	return r.ready.Len() + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying)
+	return r.ready.Len() + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying) + len(r.shelved)
 }
 
 // memory returns the memory that the messages in r take.

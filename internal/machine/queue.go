@@ -36,7 +36,7 @@ import (
 //     counts those.
 //  19. numbers lists those messages, and backoffs lists the delayed messages that were delivered before.
 //  20. Each last error belongs to a message that is in the queue and has failed.
-//  21. Each hold belongs to an attached consumer, and counts against its message group.
+//  21. Each hold belongs to an attached consumer, and counts against its message group if it has one.
 //  22. Each extra belongs to a message that is in the queue.
 type Queue struct {
 	Def     model.QueueDef
@@ -99,7 +99,7 @@ func newQueue(def model.QueueDef) *Queue {
 	return &Queue{Def: def, NextSeq: 1, ready: backlog.New(1), ledger: newLedger(), status: newStatuses(def.Status)}
 }
 
-// free drops all that the queue stores about e, which is leaving it, and appends its EffectFree.
+// free drops all that the queue stores about e, which is leaving it, and appends its EffectFree unless its flow keeps the job.
 func (q *Queue) free(e Entry, out []Effect) []Effect {
 	q.uncount(&e)
 	q.bytesGone += uint64(e.Size)
@@ -111,12 +111,13 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 	if q.extras != nil {
 		btree.Delete(q.extras, extra{number: q.number(e)})
 	}
-	if q.flows != nil {
-		q.endStep(&e, flowgraph.EventCancelled, "") // does nothing if an ack or a death has ended the step
-	}
+	shelved := q.flows != nil && q.leaveFlow(&e)
 	q.dropJournal(&e)
 	q.forgetError(&e)
 	q.dropOptional(e)
+	if shelved {
+		return out
+	}
 	out = append(out, Effect{})
 	free := &out[len(out)-1]
 	free.Kind = EffectFree

@@ -83,6 +83,11 @@ func AppendTransfer(dst []byte, at model.Instant, c model.Receipt) []byte {
 func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c, s := model.DecodeReceipt(r), &m.receipts
 	mustDecode(model.CmdTransfer, r.Err())
+	how := arrivesAgain
+	if c.Transfer.Kind == model.TransferRetry { // it shares its receipt with a Replay of the same dead letter, so only one of them counts
+		c.Transfer.Kind = model.TransferReplay
+		how = arrivesAsStep
+	}
 	s.open()
 	if btree.Has(s.kept, receipt(c)) {
 		return res, out
@@ -91,7 +96,7 @@ func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effec
 		res.Answer.Code = AnswerStale
 		return res, out
 	}
-	res, out = m.enqueue(ref, size, r, arrivesAgain, out)
+	res, out = m.enqueue(ref, size, r, how, out)
 	if res.Answer.Code == AnswerOK {
 		btree.ReplaceOrInsert(s.kept, receipt(c))
 	}
@@ -116,9 +121,14 @@ func (s *receipts) forget(r *wire.Reader) {
 	s.open()
 	for _, c := range completed {
 		btree.Delete(s.kept, receipt(c))
-		floor, _ := btree.Get(s.floors, receipt{Source: c.Source})
-		btree.ReplaceOrInsert(s.floors, receipt{Source: c.Source, Seen: max(floor.Seen, c.Seen)})
+		s.raiseFloor(c.Source, c.Seen)
 	}
+}
+
+// raiseFloor refuses from now on the transfers of a source that carry an index below seen.
+func (s *receipts) raiseFloor(source, seen uint64) {
+	floor, _ := btree.Get(s.floors, receipt{Source: source})
+	btree.ReplaceOrInsert(s.floors, receipt{Source: source, Seen: max(floor.Seen, seen)})
 }
 
 // appendTo encodes the receipts for a snapshot: count and each in order, for kept and then for floors.

@@ -22,6 +22,7 @@ var sections = []section{
 	{1, (*Queue).hasFlows, (*Queue).viewFlows, (*Machine).decodeFlows},
 	{2, (*Queue).hasWindows, (*Queue).viewWindows, (*Machine).decodeWindows},
 	{3, (*Queue).hasJournals, (*Queue).viewDurable, (*Machine).decodeDurable},
+	{4, (*Queue).hasExtendedFlows, (*Queue).viewFlows, (*Machine).decodeExtendedFlows},
 }
 
 // sectionWriter is where the view of a section is written.

@@ -39,7 +39,7 @@ func (m *Machine) shift(by model.Instant) {
 		if r := q.retained; r != nil {
 			move(&r.dedup.until, &r.inbox.until, &r.status.until)
 		}
-		q.graph().Shift(move)
+		q.flows.Shift(move)
 		move(&q.throttle.bucket.Full, &q.lifetime.since, &q.eviction.from)
 	}
 }

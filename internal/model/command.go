@@ -62,6 +62,9 @@ const (
 	CmdRecord       CommandKind = 43 // write to the journal of a delivery, and perhaps suspend the job
 	CmdSignal       CommandKind = 44 // give a signal to a job
 	CmdDurableQueue CommandKind = 45 // tell a queue that it has durable jobs
+
+	CmdFlowRecovery CommandKind = 46 // retry a flow, skip a step, or report on what those and OnFailure need
+	CmdLocalEvents  CommandKind = 47 // apply events of flows between a single process and one of its transient queues
 )
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

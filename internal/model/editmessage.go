@@ -25,6 +25,15 @@ type Change struct {
 	Priority uint8      // the new level, for ChangePriority
 	Abort    bool       // for ChangeCancel: also stop the handler that has the message
 	Ref      engine.Ref // for ChangeEdit and ChangeReplay: the content that was read; the command is stale if it has changed
+	To       QueueID    // for ChangeReplayed: the queue that has the message now; 0: unknown. It is encoded in place of Ref.
+}
+
+// Targets returns To as a reader of what AppendTargets writes, or an empty reader.
+func (c *Change) Targets() wire.Reader {
+	if c.To == 0 {
+		return wire.Reader{}
+	}
+	return wire.NewReader(AppendTargets(nil, []QueueID{c.To}))
 }
 
 // HasMessage reports whether targets and a message follow the command, as in a CmdEnqueue.
@@ -39,8 +48,8 @@ func (c Change) AppendTo(dst []byte, at Instant) []byte {
 	dst = append(dst, byte(c.Position.State), c.Position.Level)
 	dst = wire.AppendVarint(dst, int64(c.Position.At))
 	dst = wire.AppendUvarint(dst, uint64(uint32(c.Position.Slot)))
-	dst = append(dst, c.Priority|byte(bit(c.Abort))) // releases that do not know Abort reach the same state
-	return wire.AppendUvarint(dst, uint64(c.Ref))
+	dst = append(dst, c.Priority|byte(bit(c.Abort)))           // releases that do not know Abort reach the same state
+	return wire.AppendUvarint(dst, uint64(c.Ref)|uint64(c.To)) // releases that do not know To ignore it
 }
 
 // DecodeChange reads what Change.AppendTo wrote. r is behind the header.
@@ -59,7 +68,11 @@ func DecodeChange(r *wire.Reader) (c Change) {
 		c.Priority = 0
 		c.Abort = true
 	}
-	c.Ref = engine.Ref(r.Uvarint())
+	if c.What == ChangeReplayed {
+		c.To = QueueID(r.Uvarint())
+	} else {
+		c.Ref = engine.Ref(r.Uvarint())
+	}
 	if c.What < ChangeCancel || c.What > ChangeReplay || c.Position.State > StateDying || slot > 1<<31-1 {
 		r.Fail()
 		return Change{}

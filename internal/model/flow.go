@@ -34,6 +34,9 @@ const (
 	StepOnEnd     = "OnEnd"
 )
 
+// StepOnFailure is the name of a third callback in a flow with FlowSettings.OnFailure. In other flows it may name an ordinary step.
+const StepOnFailure = "OnFailure"
+
 // StepID returns the message id of a step.
 func StepID(flow, step string) string { return flow + "/" + step }
 
@@ -73,8 +76,12 @@ type StepKey uint64
 // NamedStepBit is set in the key of a step whose name is not a number.
 const NamedStepBit StepKey = 1 << 63
 
-// KeyOnSuccess and KeyOnEnd are the keys of the two callbacks.
-var KeyOnSuccess, KeyOnEnd = StepKeyOf(StepOnSuccess), StepKeyOf(StepOnEnd)
+// The keys of the callbacks.
+var (
+	KeyOnSuccess = StepKeyOf(StepOnSuccess)
+	KeyOnFailure = StepKeyOf(StepOnFailure)
+	KeyOnEnd     = StepKeyOf(StepOnEnd)
+)
 
 // StepKeyOf returns the key of the step with a name.
 func StepKeyOf(name string) StepKey {
@@ -85,9 +92,6 @@ func StepKeyOf(name string) StepKey {
 	}
 	return StepKey(HashName(name)) | NamedStepBit
 }
-
-// IsCallback reports whether k is the key of OnSuccess or OnEnd.
-func (k StepKey) IsCallback() bool { return k == KeyOnSuccess || k == KeyOnEnd }
 
 // FlowPolicy says what a flow does when a step dies.
 type FlowPolicy uint8
@@ -104,6 +108,15 @@ type FlowSettings struct {
 	Policy    FlowPolicy
 	Retention time.Duration
 	Digest    uint64 // a hash of all steps, which tells a repeated start from another flow; 0: the steps are streamed
+
+	// These need machine.RulesDurable.
+	Timeout   time.Duration // 0: none
+	OnFailure bool          // the step StepOnFailure is a callback
+}
+
+// IsCallback reports whether the step with a key is a callback in a flow with these settings.
+func (s *FlowSettings) IsCallback(key StepKey) bool {
+	return key == KeyOnSuccess || key == KeyOnEnd || s.OnFailure && key == KeyOnFailure
 }
 
 // The operations of a CmdFlow. The header is followed by one of these bytes, and then by its arguments.

@@ -27,6 +27,23 @@ type NewStep struct {
 	Name, Kind string
 	After      []string      // earlier steps with the same parent that it waits for
 	Delay      time.Duration // counts from its release
+	OnDead     StepPolicy    // needs machine.RulesDurable
+}
+
+// RecoveryField returns the name of a field of a that needs machine.RulesDurable, or "" if none is set.
+func (a *FlowAddition) RecoveryField() string {
+	switch {
+	case a.OnFailure:
+		return "Flow.OnFailure"
+	case a.Timeout != 0:
+		return "Flow.Timeout"
+	}
+	for i := range a.Steps {
+		if a.Steps[i].OnDead != 0 {
+			return "Step.OnDead"
+		}
+	}
+	return ""
 }
 
 // checkFlowID returns an *InvalidError unless id can name a flow.
@@ -61,6 +78,8 @@ func (a *FlowAddition) Check() *engine.InvalidError {
 		return engine.Invalid("OnDead", "is %d, which is not a valid policy", a.Policy)
 	case a.Retention < 0 || a.Retention > MaxStatusWindow || a.Retention == 0 && a.Parent == "":
 		return engine.Invalid("Retention", "is %v, want more than 0 and at most %v", a.Retention, MaxStatusWindow)
+	case a.Timeout < 0 || a.Timeout > MaxFlowTimeout:
+		return engine.Invalid("Timeout", "is %v, want 0 to %v", a.Timeout, time.Duration(MaxFlowTimeout))
 	case a.Before < 0 || a.Before > MaxFlowSteps || len(a.Parent) > MaxStepNameBytes || a.Parent != "" && a.Close:
 		return engine.Invalid("Steps", "continue a flow that cannot exist")
 	}
@@ -77,7 +96,8 @@ func (a *FlowAddition) Check() *engine.InvalidError {
 // the flow that now has the id.
 //
 //	head      length and bytes: flow, name, policy, retention, parent, digest, run, resumes, before, close, count; then for each step
-//	          name, kind, delay, count, and the names that it comes after; then the StepChecks, unless checks is nil
+//	          name, kind, delay, count, and the names that it comes after; then, if there is a RecoveryField, a 0, the timeout,
+//	          OnFailure, and the policy of each step; then the StepChecks, which never begin with a 0, unless checks is nil
 //	messages  as in a transaction
 func (a *FlowAddition) AppendTo(dst []byte, at Instant, checks *StepChecks, parts [][]byte) []byte {
 	head := append(wire.AppendString(wire.AppendString(make([]byte, 0, 512), a.Flow), a.Name), byte(a.Policy))
@@ -90,6 +110,12 @@ func (a *FlowAddition) AppendTo(dst []byte, at Instant, checks *StepChecks, part
 		head = wire.AppendUvarint(head, uint64(len(s.After)))
 		for _, name := range s.After {
 			head = wire.AppendString(head, name)
+		}
+	}
+	if a.RecoveryField() != "" {
+		head = wire.AppendBool(wire.AppendUvarint(append(head, 0), uint64(a.Timeout)), a.OnFailure)
+		for i := range a.Steps {
+			head = append(head, byte(a.Steps[i].OnDead))
 		}
 	}
 	if checks != nil {
@@ -108,6 +134,8 @@ func (s *NewStep) Check() *engine.InvalidError {
 		return engine.Invalid("Kind.Name", "has %d bytes, the limit is %d", len(s.Kind), route.MaxNameBytes)
 	case s.Delay < 0 || s.Delay > MaxDelay:
 		return engine.Invalid("Message.Delay", "is %v, want 0 to %v", s.Delay, time.Duration(MaxDelay))
+	case s.OnDead > OwnPolicy(FlowContinues):
+		return engine.Invalid("Step.OnDead", "is not a valid policy")
 	case len(s.After) > MaxStepAfter:
 		return engine.Invalid("Step.After", "of %q names %d steps, the limit is %d; use OnSuccess or OnEnd to wait for more", s.Name,
 			len(s.After), MaxStepAfter)

@@ -46,6 +46,9 @@ func Fingerprint(s *NewStep, m *Message) uint64 {
 		body := sha256.Sum256(m.Body)
 		b = append(b, body[:]...)
 	}
+	if s.OnDead != 0 {
+		b = append(b, byte(s.OnDead))
+	}
 	sum := sha256.Sum256(b)
 	return binary.BigEndian.Uint64(sum[:]) | 1
 }

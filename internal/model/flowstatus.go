@@ -24,6 +24,13 @@ type FlowStatus struct {
 	Queues       []QueueID
 	Forgotten    int  // done steps that were forgotten to save memory
 	LostResults  bool // some of them had a result
+
+	Outcome     FlowState // how it ends unless it is retried; FlowRunning: not decided yet
+	Reason      FlowReason
+	Deadline    Instant // when its Timeout passes; 0: never, or it has passed
+	Resumed     int     // how often a retry or a skip has continued it
+	Recoverable bool    // it can be retried, and its steps can be skipped
+	Syncing     bool    // it waits for its queues to confirm that they have reported everything
 }
 
 // StepState is the state of a step in its flow. The values are part of the format.
@@ -37,7 +44,7 @@ const (
 	StepDone                       // this state and the following are final
 	StepFailed                     // has died, and will not be replayed
 	StepCancelled                  // was removed, or never released
-	StepSkipped                    // OnSuccess of a flow that did not succeed
+	StepSkipped                    // was given up, or is a callback for another outcome
 	StepStates
 )
 
@@ -60,6 +67,8 @@ type StepStatus struct {
 	Text       string // the result, or why it has ended
 	Dropped    bool   // the text did not fit into MaxFlowResultBytes, or was forgotten
 	Partial    bool   // After leaves out steps that were forgotten
+	OnDead     StepPolicy
+	Outcome    StepOutcome
 }
 
 // StepQuery selects the steps of a flow.

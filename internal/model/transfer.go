@@ -23,6 +23,7 @@ const (
 	TransferReplay
 	TransferRun
 	TransferEventBatch
+	TransferRetry // a TransferReplay for the retry of a flow, which no length limit refuses; it needs machine.RulesDurable
 )
 
 // DeadLetterTransfer returns the id for the transfer of a dying message.
@@ -80,7 +81,7 @@ func DecodeReceipt(r *wire.Reader) Receipt {
 	c := Receipt{Source: r.Uvarint(), Transfer: TransferID{TransferKind(r.Byte()), r.Uvarint(), r.Uvarint(), engine.Ref(r.Uvarint())}}
 	c.Queue = QueueID(r.Uvarint())
 	c.Seen = r.Uvarint()
-	if c.Transfer.Kind > TransferEventBatch {
+	if c.Transfer.Kind > TransferRetry {
 		r.Fail()
 	}
 	return c

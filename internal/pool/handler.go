@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
@@ -81,6 +82,9 @@ func (w *Work) settle(sub *subscription, j *Job, r *result, canceled bool) {
 		}
 		*r = result{kind: model.SettleRelease}
 	}
+	if r.kind == model.SettleAck {
+		u.AckCancelledStep()
+	}
 	err := u.Settle(r.kind, r.backoff, r.note)
 	switch {
 	case err == nil && (r.kind == model.SettleNack || r.kind == model.SettleReject):
@@ -97,6 +101,25 @@ func (w *Work) settle(sub *subscription, j *Job, r *result, canceled bool) {
 			return
 		}
 		w.Log.Debug("a handler returned after its delivery had ended", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", err)
+	}
+}
+
+// CancelledStep reports whether the message was canceled or aborted, and has an id like that of a step of a flow. The flow waits for the
+// handler of such a delivery, so its deadline can still be extended, and its success and its result still count.
+func (u *Unacked) CancelledStep() bool { return strings.Contains(u.id, "/") && u.removed() }
+
+// AckCancelledStep tells the flow of a CancelledStep that its handler has succeeded. It must precede the ack, which only gives the delivery
+// up.
+func (u *Unacked) AckCancelledStep() {
+	if u.CancelledStep() {
+		u.Consumer.AckRemoved(u.Ticket, u.Result.Load())
+	}
+}
+
+// ExtendCancelledStep extends a CancelledStep, which Extend refuses.
+func (u *Unacked) ExtendCancelledStep(by time.Duration) {
+	if u.CancelledStep() {
+		_, _ = u.Consumer.Extend(u.Ticket, by) // the caller learns from Extend that the delivery has ended, whatever comes of this
 	}
 }
 

@@ -64,7 +64,7 @@ func (c *Consumer) accept(s *backend.Settlement, awaited *syncSettleProposal) er
 	c.settlements.enter()
 	defer c.settlements.leave()
 	if err := c.Check(s.Ticket); err != nil {
-		return c.refuse(s.Ticket, err)
+		return c.refuse(s, err)
 	}
 	if s.Spacing != 0 {
 		s.Pause = c.spacedPause(s.Pause, s.Spacing)
@@ -84,16 +84,20 @@ func (c *Consumer) Ack(t backend.Ticket) error {
 	c.settlements.enter()
 	defer c.settlements.leave()
 	if err := c.Check(t); err != nil {
-		return c.refuse(t, err)
+		return c.refuse(&backend.Settlement{Ticket: t, Verdict: model.SettleAck}, err)
 	}
 	return c.side(t.Overlay).send(&backend.Settlement{Ticket: t, Verdict: model.SettleAck})
 }
 
 // refuse returns err, an error of Check. A consumer that tries to settle a withdrawn delivery is done with it, so the delivery's message
-// group need not wait any longer.
-func (c *Consumer) refuse(t backend.Ticket, err error) error {
-	if errors.Is(err, backend.ErrStaleDelivery) {
-		c.Abandon(t)
+// group and its flow need not wait any longer.
+func (c *Consumer) refuse(s *backend.Settlement, err error) error {
+	switch {
+	case !errors.Is(err, backend.ErrStaleDelivery):
+	case s.Succeeds():
+		c.AckRemoved(s.Ticket, s.Result)
+	default:
+		c.Abandon(s.Ticket)
 	}
 	return err
 }

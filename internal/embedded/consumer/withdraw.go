@@ -60,15 +60,32 @@ func (c *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 
 func (c *Consumer) Abandon(t backend.Ticket) { c.side(t.Overlay).endHold(t.Tag) }
 
-// endHold tells the queue that the consumer is done with a withdrawn delivery, if that delivery still blocks its message group. After an
-// error the group is unblocked when the consumer ends, or at the ack deadline.
+func (c *Consumer) AckRemoved(t backend.Ticket, result *string) {
+	ack := model.Settle{Tag: t.Tag, Kind: model.SettleAck}
+	if result != nil {
+		ack.Result = *result
+	}
+	if c.Withdrawn(t).Removed() {
+		c.side(t.Overlay).settleHold(ack)
+	} else {
+		c.Abandon(t)
+	}
+}
+
+// endHold tells the queue that the consumer is done with a withdrawn delivery, if that delivery still blocks its message group or its flow.
+// After an error the hold ends when the consumer ends, or at the ack deadline.
 func (c *Consumer) endHold(tag uint64) {
+	c.settleHold(model.Settle{Tag: tag, Kind: model.SettleRelease})
+}
+
+func (c *Consumer) settleHold(s model.Settle) {
+	s.Queue = c.queue.ID
+	s.Consumer = c.id
 	c.state.Lock()
-	holds := c.state.IsProxy() || c.state.MachineLocked().Holds(c.queue.ID, c.id, tag)
+	holds := c.state.IsProxy() || c.state.MachineLocked().Holds(s.Queue, s.Consumer, s.Tag)
 	c.state.Unlock()
 	if holds {
-		release := model.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: tag, Kind: model.SettleRelease}
-		_ = c.log.PostAs(commandlog.LazilyEvenIfFull, release.AppendTo)
+		_ = c.log.PostAs(commandlog.LazilyEvenIfFull, s.AppendTo)
 	}
 }
 

@@ -85,7 +85,7 @@ func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effec
 		case e.Kind == machine.EffectPlaced:
 			r.State.AnnounceLocked()
 			continue
-		case e.Kind == machine.EffectFlowEnd:
+		case e.Kind == machine.EffectFlowEnd, e.Kind == machine.EffectFlowSync:
 			r.Flows.wakeLocked(e.Seq)
 			continue
 		case e.Kind == machine.EffectDeleted:
@@ -96,7 +96,7 @@ func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effec
 		}
 		switch e.Kind {
 		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced,
-			machine.EffectFlowEnd, machine.EffectDeleted: // handled above
+			machine.EffectFlowEnd, machine.EffectFlowSync, machine.EffectDeleted: // handled above
 		case machine.EffectFlowWarning:
 			r.Flows.warn(e)
 		case machine.EffectEventBatch:

@@ -149,7 +149,7 @@ func (f *Flows) get(ctx context.Context, q backend.FlowQuery) (report backend.Fl
 		if found && !q.Wait && q.Steps != nil {
 			report.Page = parking.Steps(report.Flow.Number, q.Steps)
 		}
-		return report.Flow.Number, q.Wait && found && report.Flow.State == model.FlowRunning
+		return report.Flow.Number, found && (q.Wait && report.Flow.State == model.FlowRunning || q.Synced && report.Flow.Syncing)
 	})
 	switch {
 	case err != nil:
@@ -219,6 +219,18 @@ func (f *Flows) Destinations() (all []model.QueueID) {
 	return all
 }
 
+// AwaitsFsync calls machine.Queue.AwaitsFsync. Like WantedLetters it is for the leader, and asks no host.
+func (f *Flows) AwaitsFsync() (awaits bool) {
+	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) { awaits = parking.AwaitsFsync() })
+	return awaits
+}
+
+// WantedLetters calls machine.Queue.WantedLetters for a queue of this replica.
+func (f *Flows) WantedLetters(queue model.QueueID, after uint64, n int) (some []machine.WantedLetter) {
+	f.state.InQueue(queue, func(q *machine.Queue) { some = q.WantedLetters(after, n) })
+	return some
+}
+
 // MayExist reports whether a flow was ever started. At a proxy, which cannot tell, it is true.
 func (f *Flows) MayExist() bool {
 	may := f.state.IsProxy()
@@ -226,10 +238,14 @@ func (f *Flows) MayExist() bool {
 	return may
 }
 
-// ReadHeldSteps reads the message of each step that is not in its queue yet, and yields the error or nil.
+// ReadHeldSteps reads the message of each step that is not in its queue yet or is kept for a retry, and yields the error or nil.
 func (f *Flows) ReadHeldSteps(yield func(error) bool) {
 	var held []model.Entry
-	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) { held = parking.HeldSteps() })
+	f.state.Look(func(m *machine.Machine) {
+		for _, q := range m.Order {
+			held = append(held, q.HeldSteps()...)
+		}
+	})
 	for _, e := range held {
 		if _, err := f.log.ReadMessage(nil, e.Ref, e.Part, e.Size, new(model.Message)); !yield(err) {
 			return

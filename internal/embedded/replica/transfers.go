@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
@@ -16,7 +17,10 @@ import (
 //
 // No command spans two logs. So the source keeps a transfer pending until the target has stored it, and sends it again after an
 // interruption. The target keeps a receipt, by which it recognizes the repeat. internal/machine/receipts.go has the target's side.
-type Transfers struct{ core }
+type Transfers struct {
+	core
+	hasRules atomic.Bool // PassOnRules has seen that the log follows machine.RulesDurable
+}
 
 // ErrNotPending means that the source has completed or dropped the transfer meanwhile.
 var ErrNotPending = errors.New("the transfer is not pending any more")
@@ -67,6 +71,24 @@ func (t *Transfers) Carried(queue model.QueueID, seq uint64) (job model.Carried)
 	return job
 }
 
+// PassOnRules makes the Raft group of t follow machine.RulesDurable, if the sender of a step already follows those rules. The leader of
+// the group does that too, but may be late, and the step's flow would then never hear of its dead letter.
+func (t *Transfers) PassOnRules(ctx context.Context, ofSender machine.Rules) error {
+	if ofSender < machine.RulesDurable || !t.env.Mode.AnyNode() || t.hasRules.Load() {
+		return nil
+	}
+	if t.state.Rules() < machine.RulesDurable { // which is always so at a proxy
+		if t.log.Stalled() {
+			return commandlog.ErrStalled
+		}
+		if _, _, err := t.log.CallUnlessStalled(ctx, commandlog.LazilyEvenIfFull, machine.RulesDurable.AppendTo); err != nil {
+			return err
+		}
+	}
+	t.hasRules.Store(true)
+	return nil
+}
+
 // Send stores the message of a pending transfer in a queue of another replica, and returns the answer, which is that of an enqueue. message
 // appends the encoded message.
 //
@@ -82,6 +104,9 @@ func (t *Transfers) Send(
 		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
 			return message(model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{queue}))
 		})
+	}
+	if err := to.Transfers.PassOnRules(ctx, t.state.Rules()); err != nil {
+		return engine.Answer{}, err
 	}
 	for {
 		pending, index, err := t.isPending(ctx, id)
@@ -115,6 +140,12 @@ func (t *Transfers) EventBatch(from, to model.QueueID) (batch machine.EventBatch
 // SendEventBatch stores a batch in the replica of its destination, and then removes it from this replica. It is idempotent, whichever node
 // repeats it. The error is ErrQueueGone if the destination was deleted.
 func (t *Transfers) SendEventBatch(ctx context.Context, batch *machine.EventBatch, to *Replica) error {
+	if t.env.Mode.Alone() {
+		return t.sendLocalEvents(ctx, batch, to)
+	}
+	if err := to.Transfers.PassOnRules(ctx, t.state.Rules()); err != nil {
+		return err
+	}
 	parts, err := t.readMessages(batch)
 	how := commandlog.DurablyEvenIfLow // otherwise released steps could keep the disk full
 	if len(parts) == 0 {
@@ -152,6 +183,19 @@ func (t *Transfers) SendEventBatch(ctx context.Context, batch *machine.EventBatc
 			_, err = t.log.Call(ctx, commandlog.LazilyEvenIfFull, machine.AppendTick) // catch up, for a newer index
 		}
 	}
+}
+
+// sendLocalEvents is SendEventBatch between the log of a single process and one of its transient queues.
+func (t *Transfers) sendLocalEvents(ctx context.Context, batch *machine.EventBatch, to *Replica) error {
+	a, err := to.Log.Call(ctx, commandlog.LazilyEvenIfFull, batch.AppendLocal)
+	switch {
+	case err != nil:
+		return err
+	case a.Code == machine.AnswerGone:
+		return engine.ErrQueueGone
+	}
+	_, err = t.log.Call(ctx, commandlog.LazilyEvenIfFull, batch.AppendDelivered)
+	return err
 }
 
 // readMessages returns the messages of a batch as they are stored. Consecutive messages mostly share a command, which is then read once.

@@ -29,12 +29,13 @@ func (*singleProcess) awaitServing(ctx context.Context, r *replica.Replica) erro
 func (*singleProcess) SetRules(r *replica.Replica) { r.Leader.SetRules(machine.RulesLatest) }
 
 // Leave also switches back to the first rules, so that an earlier release can open the directory after a clean shutdown. It does not switch
-// if those rules would delete dead letters. An earlier release cannot replay a lookahead either, so a checkpoint must cover those.
+// if those rules would delete dead letters, or hide them from their flows. An earlier release cannot replay a lookahead either, so a
+// checkpoint must cover those.
 func (m *singleProcess) Leave(r *replica.Replica) {
 	r.Leader.EndSession()
 	keepsDeadLetters, sawLookahead := false, false
 	r.State.Look(func(state *machine.Machine) {
-		keepsDeadLetters = state.KeptForDeadLetters()
+		keepsDeadLetters = state.KeptForDeadLetters() || state.TracksJobs()
 		sawLookahead = state.SawLookahead
 	})
 	if r == m.set.First && (sawLookahead || m.env.Lookahead.Load()) { // the first such command may not be applied yet

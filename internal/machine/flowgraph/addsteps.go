@@ -16,6 +16,8 @@ import (
 type Addition struct {
 	model.FlowAddition
 	checks *model.StepChecks // nil: the command predates machine.RulesFlowChecks, or only keeps the flow open
+
+	Recoverable bool // the machine follows RulesDurable, so a flow that this addition starts is recoverable
 }
 
 // stale reports whether the steps of f have changed since the proposer compared a with them.
@@ -58,6 +60,15 @@ func DecodeAddition(ref engine.Ref, r *wire.Reader) (a Addition, messages []Step
 		}
 		edges += len(s.After)
 	}
+	if behind := head; behind.Len() > 0 && behind.Byte() == 0 {
+		head = behind
+		a.Timeout = time.Duration(head.Uvarint())
+		a.OnFailure = head.Bool()
+		for i := range a.Steps {
+			a.Steps[i].OnDead = model.StepPolicy(head.Byte())
+		}
+		a.Recoverable = true
+	}
 	if head.Len() > 0 {
 		a.checks = model.DecodeStepChecks(&head, len(a.Steps))
 	}
@@ -83,7 +94,7 @@ func (g *Graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []St
 		parent = model.StepKeyOf(a.Parent)
 		if s, ok := g.step(f, parent); !ok || s.state == model.StepWaiting || s.state.Final() || f.stopping {
 			return nil, errtext.Errorf("%w: step %q has ended, or its flow is being cancelled", engine.ErrPrecondition, a.Parent)
-		} else if parent.IsCallback() {
+		} else if f.IsCallback(parent) {
 			return nil, engine.Invalid("Steps", "cannot be added by %s; start another flow", a.Parent)
 		}
 	case f.FlowSettings != a.FlowSettings:
@@ -107,12 +118,12 @@ func (g *Graph) admit(f *flow, exists bool, a *model.FlowAddition, messages []St
 			continue
 		case parent == 0 && f.phase != flowOpen:
 			return nil, errFlowClosed(s.Name)
-		case key.IsCallback() && (parent != 0 || len(s.After) > 0):
+		case f.IsCallback(key) && (parent != 0 || len(s.After) > 0):
 			return nil, engine.Invalid("Step.Name", "is %q, which is reserved", s.Name)
 		}
 		for _, name := range s.After {
 			before := model.StepKeyOf(name)
-			if sibling, ok := g.step(f, before); before.IsCallback() || !added[before] && (!ok || sibling.parent() != parent) {
+			if sibling, ok := g.step(f, before); f.IsCallback(before) || !added[before] && (!ok || sibling.parent() != parent) {
 				return nil, engine.Invalid("Step.After", "of %q names %q, which is not an earlier step from the same source", s.Name, name)
 			}
 		}
@@ -142,12 +153,8 @@ func (g *Graph) highestNumber(f *flow) (key model.StepKey) {
 
 // insert adds a step that admit has accepted, and releases it if it has nothing to wait for.
 func (g *Graph) insert(f *flow, n *model.NewStep, message StepMessage, parent model.StepKey, fingerprint uint64) {
-	s := step{stepID: stepID{f.number, model.StepKeyOf(n.Name)}, queue: message.Queue, fingerprint: fingerprint}
+	s := step{stepID: stepID{f.number, model.StepKeyOf(n.Name)}, queue: message.Queue, fingerprint: fingerprint, marks: marks(n.OnDead)}
 	h := heldStep{stepID: s.stepID, StepMessage: message}
-	wait := func(from model.StepKey, inner bool) {
-		_, twice := btree.ReplaceOrInsert(g.edges, edge{stepID{f.number, from}, s.key, f.added, inner})
-		h.waits += uint32(bit(!twice))
-	}
 	if s.key&model.NamedStepBit != 0 || parent != 0 || len(n.After) > 0 {
 		s.details = &stepDetails{name: n.Name, kind: n.Kind, parent: parent, order: f.added}
 	}
@@ -155,28 +162,34 @@ func (g *Graph) insert(f *flow, n *model.NewStep, message StepMessage, parent mo
 		before, _ := g.step(f, model.StepKeyOf(name))
 		s.details.after = append(s.details.after, before.key)
 		if !before.complete() {
-			wait(before.key, false)
+			g.addEdge(&h, before.key, f.added, false)
 		}
 	}
 	if parent != 0 {
-		wait(parent, true)
+		g.addEdge(&h, parent, f.added, true)
 	} else {
 		f.submitted++
 		f.sum += fingerprint
 	}
-	if !s.key.IsCallback() {
+	if !f.IsCallback(s.key) {
 		f.counts[model.StepWaiting]++
 		f.unfinished += uint32(bit(parent == 0))
 	}
 	f.added++
 	f.bytes += int64(stepBytes + s.details.bytes())
 	g.home.outboxTo(s.queue).users++
-	if h.waits == 0 && !s.key.IsCallback() {
+	if h.waits == 0 && !f.IsCallback(s.key) {
 		g.release(f, s, message)
 		return
 	}
 	btree.ReplaceOrInsert(g.steps, s)
 	btree.ReplaceOrInsert(g.held, h)
+}
+
+// addEdge makes the step of h, which has that order, wait for another. The caller stores h.
+func (g *Graph) addEdge(h *heldStep, from model.StepKey, order uint32, inner bool) {
+	_, twice := btree.ReplaceOrInsert(g.edges, edge{stepID{h.flow, from}, h.key, order, inner})
+	h.waits += uint32(bit(!twice))
 }
 
 // ErrStale is the error of Add if the addition was made for another run of its flow, or was compared with other steps than the flow has.
@@ -192,6 +205,10 @@ func (g *Graph) Add(now model.Instant, a *Addition, messages []StepMessage) (int
 	if !exists {
 		f = flow{number: g.last + 1, key: RunKey(a.Flow, a.Run), id: a.Flow, run: a.Run, FlowSettings: a.FlowSettings, began: now}
 		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
+		f.recoverable = a.Recoverable
+		if f.Timeout > 0 {
+			f.deadline = now + model.Instant(f.Timeout)
+		}
 	}
 	fresh, err := g.admit(&f, exists, &a.FlowAddition, messages)
 	if err != nil {
@@ -200,6 +217,12 @@ func (g *Graph) Add(now model.Instant, a *Addition, messages []StepMessage) (int
 	if !exists {
 		g.last++
 		g.index(&f)
+	}
+	if f.recoverable || a.RecoveryField() != "" {
+		g.home.extended = true
+	}
+	if a.Close && int(f.submitted) >= a.Before { // the flow had stopped, but no step was missing
+		f.incomplete = false
 	}
 	if a.checks != nil {
 		g.broker = a.checks.Broker

@@ -10,6 +10,8 @@ const (
 	FlowEnded                       // the flow with the number Flow has ended
 	FlowAbandoned                   // the flow with the id ID is cancelled, because its submitter went silent
 	FlowTrimmed                     // the flow with the id ID forgets its done steps
+	FlowSynced                      // the flow with the number Flow is no longer FlowStatus.Syncing
+	FsyncAwaited                    // see Graph.AwaitsFsync
 )
 
 // Effect is something that has happened in a Graph and that the broker must learn of.

@@ -25,7 +25,25 @@ const (
 	EventDropped   // it has died, and the queue keeps no dead letter
 	EventCancelled // it was removed in any other way
 	EventReplayed  // its dead letter is in the queue again
+
+	// The following kinds came with machine.RulesDurable. These are from a queue:
+	EventLetter     // a dead letter of the step has arrived, or was edited
+	EventLetterDies // it is being dead-lettered again
+	EventLeft       // it has left, or a shelved job has: for the queues in Text, or by Loss, and then Text may have a Fence
+	EventReturned   // the handler of a cancelled delivery has returned, or has lost that delivery
+	EventEcho       // the answer to EventStop or EventProbe
+
+	// These are to a queue:
+	EventStop     // cancel the steps of the flow, and shelve them with Keep
+	EventProbe    // answer behind all earlier events; with Loss, raise the fences first
+	EventWithdraw // cancel and shelve one step
+	EventDiscard  // remove a dead letter or a shelved job; the event names no flow
+	EventReplay   // replay a dead letter to the queue in Text
+	EventRestore  // enqueue a shelved job, whose id is Text
 )
+
+// ForGraph reports whether events of this kind go from a queue to the graph.
+func (k EventKind) ForGraph() bool { return k >= EventDone && k <= EventEcho }
 
 // Event is what the graph and the queue of a step tell each other.
 type Event struct {
@@ -35,6 +53,45 @@ type Event struct {
 	Message  StepMessage // of EventRelease
 	Kind     EventKind
 	Replayed bool
+
+	// The rest is set only in a tracked event.
+	Keep    bool // the job is shelved, and Message.Size is its size; to a queue: shelve the jobs, or a released one when it is acked
+	Running bool // a handler may still have the cancelled job, and EventReturned follows
+	Outcome model.StepOutcome
+	Loss    model.LetterLoss
+	Rank    Rank
+	Number  uint64 // of the message in its queue
+}
+
+// tracked reports whether n has anything that came with machine.RulesDurable. The release and the first ack of a step have not.
+func (n *Event) tracked() bool { return n.Kind > EventReplayed || n.Number != 0 || n.Keep }
+
+// trackedBit is set in the encoded kind of a tracked event, which ends with keep, running, outcome, loss, rank, number and size.
+const trackedBit = 0x80
+
+func encodeQueues(ids ...model.QueueID) string { return string(model.AppendTargets(nil, ids)) }
+
+func decodeQueues(text string) []model.QueueID {
+	r := wire.NewReader([]byte(text))
+	ids := model.DecodeTargets(&r)
+	if r.Done() != nil {
+		return nil
+	}
+	return ids
+}
+
+// Fence is an index in the log of a Raft group at which a dead letter had been lost there. A queue that has seen the fence refuses the
+// transfers that were pending only before.
+type Fence struct{ Source, Seen uint64 }
+
+// SetFence stores f in an event that reports a loss.
+func (n *Event) SetFence(f Fence) { n.Text = string(appendNumbers(nil, f.Source, f.Seen)) }
+
+// Fence returns what SetFence has stored, for the probe that follows such an event.
+func (n *Event) Fence() (_ Fence, ok bool) {
+	r := wire.NewReader([]byte(n.Text))
+	f := Fence{r.Uvarint(), r.Uvarint()}
+	return f, r.Done() == nil
 }
 
 func (n *Event) bytes() int64 {
@@ -42,8 +99,25 @@ func (n *Event) bytes() int64 {
 }
 
 func (n *Event) appendTo(dst []byte) []byte {
-	dst = wire.AppendBool(wire.AppendUvarint(n.Flow.AppendTo(append(dst, byte(n.Kind))), uint64(n.Step)), n.Replayed)
-	return wire.AppendString(wire.AppendUvarint(wire.AppendString(dst, n.Text), uint64(n.Message.Delay)), n.Message.Kind)
+	kind := byte(n.Kind)
+	if n.tracked() {
+		kind |= trackedBit
+	}
+	dst = wire.AppendBool(wire.AppendUvarint(n.Flow.AppendTo(append(dst, kind)), uint64(n.Step)), n.Replayed)
+	dst = wire.AppendString(wire.AppendUvarint(wire.AppendString(dst, n.Text), uint64(n.Message.Delay)), n.Message.Kind)
+	if n.tracked() {
+		dst = append(wire.AppendBool(wire.AppendBool(dst, n.Keep), n.Running), byte(n.Outcome), byte(n.Loss))
+		dst = appendNumbers(dst, uint64(n.Rank), n.Number, uint64(n.Message.Size))
+	}
+	return dst
+}
+
+func decodeRank(r *wire.Reader) Rank {
+	rank := r.Uvarint()
+	if rank > uint64(newestRank) {
+		r.Fail()
+	}
+	return Rank(rank)
 }
 
 // smallestEvent is the least number of bytes of an encoded notice.
@@ -51,14 +125,30 @@ const smallestEvent = 22
 
 // decodeEvent reads an event for the queue to, without its message.
 func decodeEvent(r *wire.Reader, to model.QueueID) Event {
-	n := Event{Kind: EventKind(r.Byte()), Flow: model.DecodeIDKey(r), Step: model.StepKey(r.Uvarint()), Replayed: r.Bool(),
+	kind := r.Byte()
+	n := Event{Kind: EventKind(kind &^ trackedBit), Flow: model.DecodeIDKey(r), Step: model.StepKey(r.Uvarint()), Replayed: r.Bool(),
 		Text: r.String()}
 	delay := r.Uvarint()
-	if n.Kind < EventRelease || n.Kind > EventReplayed || (n.Kind >= EventDone) != (to == model.ParkingID) || n.Flow == (model.IDKey{}) ||
-		len(n.Text) > model.MaxResultBytes || delay > uint64(model.MaxDelay) {
-		r.Fail()
-	}
 	n.Message.Kind = r.String()
 	n.Message.Delay = time.Duration(delay)
+	if kind&trackedBit != 0 {
+		n.Keep = r.Bool()
+		n.Running = r.Bool()
+		n.Outcome = model.StepOutcome(r.Byte())
+		n.Loss = model.LetterLoss(r.Byte())
+		n.Rank = decodeRank(r)
+		n.Number = r.Uvarint()
+		n.Message.Size = model.DecodeUint32(r)
+	}
+	if !n.validFor(to) || n.tracked() != (kind&trackedBit != 0) || delay > uint64(model.MaxDelay) {
+		r.Fail()
+	}
 	return n
+}
+
+func (n *Event) validFor(to model.QueueID) bool {
+	aboutLetters := n.Kind == EventProbe || n.Kind == EventDiscard || n.Kind == EventReplay // ParkingQueue has dead letters too
+	return n.Kind >= EventRelease && n.Kind <= EventRestore && (aboutLetters || n.Kind.ForGraph() == (to == model.ParkingID)) &&
+		(n.Flow == model.IDKey{}) == (n.Kind == EventDiscard) && len(n.Text) <= model.MaxResultBytes &&
+		n.Outcome <= model.StepRunFinished && n.Loss <= model.LossUnreplayable
 }

@@ -60,6 +60,30 @@ func (p *EventBatch) AppendTo(dst []byte, at model.Instant, c model.Receipt, par
 	return model.AppendParts(wire.AppendBytes(model.AppendHeader(dst, model.CmdEventBatch, at), head), parts)
 }
 
+// AppendLocal appends a CmdLocalEvents: from, to, count and the events. It carries a batch between the log of a single process and a
+// transient queue. Those end together, so the batch needs no receipt, and it holds no message, since no step is in such a queue.
+func (p *EventBatch) AppendLocal(dst []byte, at model.Instant) []byte {
+	dst = appendNumbers(model.AppendHeader(dst, model.CmdLocalEvents, at), uint64(p.From), uint64(p.To), uint64(len(p.events)))
+	for i := range p.events {
+		dst = p.events[i].appendTo(dst)
+	}
+	return dst
+}
+
+// DecodeLocalEvents reads what AppendLocal wrote. r is behind the header.
+func DecodeLocalEvents(r *wire.Reader) (from, to model.QueueID, events []Event) {
+	from = model.QueueID(r.Uvarint())
+	to = model.QueueID(r.Uvarint())
+	events = make([]Event, min(r.Count(smallestEvent), maxBatchEvents))
+	for i := range events {
+		events[i] = decodeEvent(r, to)
+		if events[i].Kind == EventRelease {
+			r.Fail()
+		}
+	}
+	return from, to, events
+}
+
 // HasBatch reports whether the batch with a number is still on its way. s may be nil.
 func (s *State) HasBatch(number uint64) bool { return s.sealedIn(number) != nil }
 

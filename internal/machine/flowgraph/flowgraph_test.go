@@ -148,7 +148,7 @@ func TestSnapshotOfAState(t *testing.T) {
 	for id, s := range map[model.QueueID]*State{model.ParkingID: &p.parking, stepQueue: &p.queue} {
 		var again State
 		r := wire.NewReader(encode(s))
-		again.Decode(&r, id, 4, func(engine.Ref) {})
+		again.Decode(&r, id, 4, false, func(engine.Ref) {})
 		require.NoError(t, r.Done())
 		again.Check(func(number uint64) bool { return number == 2 || number == 3 })
 		require.Equal(t, encode(s), encode(&again))

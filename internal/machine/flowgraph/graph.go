@@ -19,6 +19,7 @@ import (
 //  3. A flow is in opens while it is open, and in ends once it has ended. All steps of an ended flow have ended.
 //  4. The outbox for a queue counts the steps in that queue which have not ended.
 //  5. running has the sums and the trim candidates of the flows that have not ended.
+//  6. A flow is in deadlines, keepers and unsynced exactly if its fields say so, and the outboxes count the kept jobs, blockers and copies.
 type Graph struct {
 	home  *State // the State that g belongs to, whose outboxes it fills
 	last  uint64 // the number of the newest flow
@@ -38,19 +39,28 @@ type Graph struct {
 	edges *btree.Tree[edge]
 	tasks []task // in order; see tasks.go
 
+	// These are for recoverable flows, see recovery.go.
+	kept      *btree.Tree[heldStep]
+	copies    *btree.Tree[jobCopy]
+	blockers  *btree.Tree[blocker]
+	deadlines *btree.Tree[flowTimer]
+	unsynced  *btree.Tree[flowTimer] // the flows with fsyncAwaited
+	keepers   *btree.Tree[flowTimer] // see flow.keeper
+	keptBytes int64                  // of the flows in keepers
+
 	// No part of the state.
 	now     model.Instant // the time of the present command; each method that needs it sets it first
 	effects []Effect      // of the present command
 	recent  flow          // a cache of the flow stored last, since events come in runs; zero after other changes of flows
 }
 
-// flowPhase is how far a flow has come. It only advances.
+// flowPhase is how far a flow has come. It only advances, unless the flow is resumed.
 type flowPhase uint8
 
 const (
 	flowOpen      flowPhase = iota // the submitter is still adding steps
 	flowRunning                    // some steps have not ended
-	flowCallbacks                  // only OnSuccess and OnEnd are left
+	flowCallbacks                  // only the callbacks are left
 	flowEnded
 )
 
@@ -63,7 +73,7 @@ type flow struct {
 	began, at model.Instant // at: the last addition while the flow is open, its end once it has ended, and else 0
 	phase     flowPhase
 	stopping  bool // its steps are being cancelled
-	cancelled bool // on request, or because its submitter went silent
+	cancelled bool // on request, by its Timeout, or because its submitter went silent
 	failed    bool // a step has ended without success
 
 	counts     [model.StepStates]uint32 // without the callbacks
@@ -75,6 +85,7 @@ type flow struct {
 	results    int64  // the part of bytes that is texts
 	sum        uint64 // the sum of the fingerprints of the steps without a parent
 	trimState
+	recovery
 }
 
 // The sizes that count against MaxEndedFlowBytes, in addition to strings. They decide what is forgotten, so they are part of the format.
@@ -83,6 +94,8 @@ const (
 	stepBytes    = 52
 	detailsBytes = 80
 	textBytes    = 52
+	copyBytes    = 52
+	blockerBytes = 44
 )
 
 type flowTimer struct {
@@ -98,6 +111,14 @@ type stepID struct {
 
 func (a stepID) before(b stepID) bool { return a.flow < b.flow || a.flow == b.flow && a.key < b.key }
 
+// next returns the lowest id behind a.
+func (a stepID) next() stepID {
+	if a.key+1 == 0 {
+		return stepID{flow: a.flow + 1}
+	}
+	return stepID{a.flow, a.key + 1}
+}
+
 // step is one step of a flow. It is kept small, because a batch may have a million.
 type step struct {
 	stepID
@@ -107,6 +128,7 @@ type step struct {
 	open        uint32       // steps that it has added and that are not complete
 	state       model.StepState
 	adds        bool // it has added steps
+	marks       marks
 }
 
 func (s *step) complete() bool { return s.state.Final() && s.open == 0 }
@@ -134,8 +156,8 @@ func (a *stepDetails) bytes() int {
 
 type heldStep struct {
 	stepID
-	StepMessage
-	waits uint32 // edges that lead to it
+	StepMessage        // the zero value if the step was skipped, or waits again and its job is elsewhere
+	waits       uint32 // edges that lead to it
 }
 
 // stepText is the result of a step that is done, or the reason why a step is dead or cancelled. An empty text stands for a result that did
@@ -165,7 +187,9 @@ func (a edge) before(b edge) bool {
 
 var (
 	newFlows = btree.Maker(func(a, b flow) bool { return b.number < a.number },
-		func(f flow) int { return len(f.id) + len(f.Name) + 8*len(f.queues) })
+		func(f flow) int {
+			return len(f.id) + len(f.Name) + 8*(len(f.queues)+len(f.holders)) + int(reasonBytes(f.reason))
+		})
 	newFlowTimers = btree.Maker(func(a, b flowTimer) bool { return b.at < a.at || b.at == a.at && b.flow < a.flow }, nil)
 	newSteps      = btree.Maker(func(a, b step) bool { return b.before(a.stepID) }, func(s step) int { return s.details.bytes() })
 	newHeldSteps  = btree.Maker(func(a, b heldStep) bool { return b.before(a.stepID) }, func(h heldStep) int { return len(h.Head) })
@@ -190,6 +214,8 @@ func newGraph(home *State) *Graph {
 		home: home, flows: newFlows(), keys: newIDKeys(), opens: newFlowTimers(), ends: newFlowTimers(),
 		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(),
 		running: runningFlows{candidates: newTrimCandidates()},
+		kept:    newHeldSteps(), copies: newCopies(), blockers: newBlockers(),
+		deadlines: newFlowTimers(), unsynced: newFlowTimers(), keepers: newFlowTimers(),
 	}
 }
 
@@ -219,4 +245,12 @@ func (g *Graph) find(key model.IDKey) (flow, bool) {
 
 func (g *Graph) step(f *flow, key model.StepKey) (step, bool) {
 	return btree.Get(g.steps, step{stepID: stepID{f.number, key}})
+}
+
+// parentOf returns the step that has added s. It returns false if there is none, or if the flow has forgotten it.
+func (g *Graph) parentOf(f *flow, s *step) (step, bool) {
+	if s.parent() == 0 {
+		return step{}, false
+	}
+	return g.step(f, s.parent())
 }

@@ -27,14 +27,49 @@ func (s *State) Check(alive func(number uint64) bool) {
 	}
 }
 
+// CheckLetters is Check for the letters. present reports whether the queue has the message with a number.
+func (s *State) CheckLetters(present func(number uint64) bool) {
+	l, wanted := &s.letters, 0
+	for x := range btree.All(l.all) {
+		invariant.Check(x.number >= l.from && x.number < l.below || present(x.number), "letters 1: %+v is gone", x)
+		invariant.Check(btree.Has(l.wanted, x) == (x.target != 0), "letters 2: %+v", x)
+		wanted += int(bit(x.target != 0))
+	}
+	invariant.Check(wanted == btree.Len(l.wanted), "letters 2: %d are listed, %d are wanted", btree.Len(l.wanted), wanted)
+}
+
+// checkRecovery tests invariant 6.
+func (g *Graph) checkRecovery() {
+	want := newGraph(g.home)
+	for f := range btree.All(g.flows) {
+		want.reindex(&flow{}, &f)
+	}
+	same := func(a, b *btree.Tree[flowTimer]) bool {
+		return slices.Equal(slices.Collect(btree.All(a)), slices.Collect(btree.All(b)))
+	}
+	invariant.Check(same(want.deadlines, g.deadlines) && same(want.keepers, g.keepers) && same(want.unsynced, g.unsynced) &&
+		want.keptBytes == g.keptBytes, "graph 6")
+	pins := map[model.QueueID][2]int32{} // for lookup only
+	g.eachPin(func(id model.QueueID, jobs, copies int32) {
+		pins[id] = [2]int32{pins[id][0] + jobs, pins[id][1] + copies}
+	})
+	for _, o := range g.home.outboxes {
+		invariant.Check(pins[o.to] == [2]int32{o.jobs, o.copies}, "graph 6: the outbox for queue %d, counted %v", o.to, pins[o.to])
+		delete(pins, o.to)
+	}
+	invariant.Check(len(pins) == 0, "graph 6: a queue has jobs and no outbox")
+}
+
 func (g *Graph) check() {
+	g.checkRecovery()
 	users, waits := map[model.QueueID]uint32{}, map[stepID]uint32{} // for lookup only
 	opens, ends, ended := 0, 0, int64(0)
 	running := runningFlows{candidates: newTrimCandidates()}
 	for f := range btree.All(g.flows) {
 		want, valid := g.recount(f, func(id model.QueueID) { users[id]++ })
 		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted &&
-			want.bytes == f.bytes && want.results == f.results && want.done == f.done, "graph 1: %+v, counted %+v", f, want)
+			want.bytes == f.bytes && want.results == f.results && want.done == f.done && want.recoveryTotals == f.recoveryTotals,
+			"graph 1: %+v, counted %+v", f, want)
 		running.replace(&flow{}, &f)
 		if f.phase == flowOpen {
 			opens += int(bit(btree.Has(g.opens, f.timer())))
@@ -54,7 +89,7 @@ func (g *Graph) check() {
 		f, _ := btree.Get(g.flows, flow{number: h.flow})
 		s, ok := g.step(&f, h.key)
 		invariant.Check(ok && s.state == model.StepWaiting && h.waits == waits[h.stepID] &&
-			(h.waits > 0 || f.stopping || h.key.IsCallback()),
+			(h.waits > 0 || f.stopping || f.IsCallback(h.key)),
 			"graph 2: %+v is held for %d of %d edges", s, h.waits, waits[h.stepID])
 	}
 	known := 0

@@ -25,6 +25,7 @@ type link struct {
 	step     model.StepKey // the key of the step of bit 0
 	flow     model.IDKey
 	replayed bool // the link is for a single message, which has died before
+	keep     bool // the link is for a single message, which is shelved when it is acked
 }
 
 // LinkSpan is how many messages one link covers at most.
@@ -35,6 +36,8 @@ const LinkSpan = 64
 type sweep struct {
 	flow        model.IDKey
 	from, below uint64
+	keep        bool // the cancelled messages are shelved
+	confirm     bool // the sweep ends with an EventEcho
 }
 
 var newLinks = btree.Maker(func(a, b link) bool { return b.first < a.first }, nil)
@@ -56,13 +59,13 @@ func (s *State) Link(number uint64, flow model.IDKey, step model.StepKey, replay
 	l := &s.links
 	if btree.Len(l.byNumber) > 0 && !replayed {
 		x, _ := btree.Max(l.byNumber)
-		if d := number - x.first; d < LinkSpan && x.flow == flow && x.step+model.StepKey(d) == step && !x.replayed {
+		if d := number - x.first; d < LinkSpan && x.flow == flow && x.step+model.StepKey(d) == step && !x.replayed && !x.keep {
 			x.live |= 1 << d
 			btree.ReplaceOrInsert(l.byNumber, x)
 			return
 		}
 	}
-	l.put(link{number, 1, step, flow, replayed})
+	l.put(link{first: number, live: 1, step: step, flow: flow, replayed: replayed})
 }
 
 // find returns the link of the message with a number, if that is a step.
@@ -72,12 +75,14 @@ func (l *links) find(number uint64) (x link, ok bool) {
 	return x, d < LinkSpan && x.live&(1<<d) != 0
 }
 
-// Unlink ends the link of the message with a number, and sends its flow an event. It returns false if the message is no step.
-func (s *State) Unlink(number uint64, kind EventKind, text string) bool {
-	l := &s.links
+// remove ends the link of the message with a number, and returns what the link was for that message alone.
+func (l *links) remove(number uint64) (link, bool) {
+	if l.byNumber == nil {
+		return link{}, false
+	}
 	x, ok := l.find(number)
 	if !ok {
-		return false
+		return link{}, false
 	}
 	d := number - x.first
 	x.live &^= 1 << d
@@ -88,14 +93,61 @@ func (s *State) Unlink(number uint64, kind EventKind, text string) bool {
 		btree.Delete(l.byFlow, keyed{x.flow, x.first})
 		btree.Delete(l.byStep, x.indexEntry())
 	}
-	s.send(model.ParkingID, Event{Kind: kind, Flow: x.flow, Step: x.step + model.StepKey(d), Replayed: x.replayed, Text: text})
+	x.step += model.StepKey(d)
+	return x, true
+}
+
+// Unlink is End for a queue that does not track jobs.
+func (s *State) Unlink(number uint64, kind EventKind, text string) bool {
+	return s.End(number, &Event{Kind: kind, Text: text}, false)
+}
+
+// End ends the link of the message with a number, completes n, and sends it to the flow. It returns false if the message is no step.
+//
+// Unless the queue tracks jobs, only the kind and the text of n count. If n has Keep afterwards, the caller must call Shelve, and if it has
+// Running, AddHandler.
+func (s *State) End(number uint64, n *Event, tracks bool) bool {
+	x, ok := s.links.remove(number)
+	if !ok {
+		return false
+	}
+	n.Keep = n.Keep || x.keep && n.Kind == EventDone
+	if n.Keep || tracks && (n.Kind != EventDone || x.replayed) {
+		n.Number = number
+	} else {
+		*n = Event{Kind: n.Kind, Text: n.Text}
+	}
+	n.Flow = x.flow
+	n.Step = x.step
+	n.Replayed = x.replayed
+	if n.Kind == EventDead && n.Number != 0 {
+		s.letters.put(letter{number: number, flow: x.flow, step: x.step, rank: newestRank})
+	}
+	s.send(model.ParkingID, *n)
 	return true
 }
 
-// Relink is Link for the replayed dead letter of a step. It also tells the flow that the step is in its queue again.
-func (s *State) Relink(number uint64, flow model.IDKey, step model.StepKey) {
-	s.Link(number, flow, step, true)
-	s.send(model.ParkingID, Event{Kind: EventReplayed, Flow: flow, Step: step, Replayed: true})
+// LinkReleased is Link for the message of an EventRelease.
+func (s *State) LinkReleased(number uint64, n *Event) {
+	if !n.Keep {
+		s.Link(number, n.Flow, n.Step, false)
+		return
+	}
+	s.extended = true
+	s.links.put(link{first: number, live: 1, step: n.Step, flow: n.Flow, keep: true})
+}
+
+// Relink is Link for the replayed dead letter of a step, or for its restored job. It also tells the flow that the step is in its queue
+// again.
+func (s *State) Relink(number uint64, flow model.IDKey, step model.StepKey, rank Rank, tracks bool) {
+	// The queue cannot know whether the flow needs OnEnd again. If it does not, it discards the job.
+	s.links.put(link{first: number, live: 1, step: step, flow: flow, replayed: true, keep: tracks && step == model.KeyOnEnd})
+	n := Event{Kind: EventReplayed, Flow: flow, Step: step, Replayed: true}
+	if tracks {
+		n.Number = number
+		n.Rank = rank
+	}
+	s.send(model.ParkingID, n)
 }
 
 // HasLinks reports whether any message of the queue is a step.
@@ -112,6 +164,21 @@ func (s *State) StartSweep(flow model.IDKey, below uint64) {
 	s.links.sweeps = append(s.links.sweeps, sweep{flow: flow, below: below})
 }
 
+// Stop applies an EventStop to the messages with numbers under below.
+func (s *State) Stop(n *Event, below uint64) {
+	s.extended = true
+	s.links.sweeps = append(s.links.sweeps, sweep{flow: n.Flow, below: below, keep: n.Keep, confirm: true})
+}
+
+// Probe applies an EventProbe.
+func (s *State) Probe(n *Event) {
+	if n.Step == 0 && s.SweepingLetters() { // the flow wants to know of all that a purge has removed
+		s.Stop(n, 0)
+		return
+	}
+	s.send(model.ParkingID, Event{Kind: EventEcho, Flow: n.Flow, Step: n.Step})
+}
+
 // Sweeping reports whether NextSwept has something to do.
 func (s *State) Sweeping() bool { return len(s.links.sweeps) > 0 }
 
@@ -121,6 +188,7 @@ type Swept struct {
 	Live  uint64 // one bit for each linked message
 	Below uint64 // messages with this number or a higher one arrived after the sweep began, and are not part of it
 	Purge bool   // the sweep follows a purge, and not the cancellation of a flow
+	Keep  bool   // the messages are to be shelved
 }
 
 // NextSwept advances the first sweep by one link, and moves that sweep to the end of the list. It returns false, and drops the sweep, if
@@ -148,9 +216,12 @@ func (s *State) NextSwept() (Swept, bool) {
 		})
 	}
 	if x.live == 0 || x.first >= w.below {
+		if w.confirm {
+			s.Probe(&Event{Flow: w.flow})
+		}
 		return Swept{}, false
 	}
 	w.from = x.first + 1
 	l.sweeps = append(l.sweeps, w)
-	return Swept{First: x.first, Live: x.live, Below: w.below, Purge: purge}, true
+	return Swept{First: x.first, Live: x.live, Below: w.below, Purge: purge, Keep: w.keep}, true
 }

@@ -16,6 +16,8 @@ type Outbox struct {
 	number  uint64  // of the batch; 0: there is none
 	lost    bool    // the destination was deleted
 	users   uint32  // in ParkingQueue: the steps in the destination that have not ended; derived from the steps
+	jobs    int32   // likewise: the kept jobs and the blockers of steps in the destination
+	copies  int32   // likewise: the copies in the destination
 	bytes   int64   // of all events
 }
 
@@ -26,7 +28,9 @@ const (
 	maxBatchTextBytes = 1 << 20
 )
 
-func (o *Outbox) unused() bool { return o.users == 0 && len(o.waiting)+len(o.batch) == 0 }
+func (o *Outbox) unused() bool {
+	return o.users == 0 && o.jobs == 0 && o.copies == 0 && len(o.waiting)+len(o.batch) == 0
+}
 
 func (o *Outbox) unseal() {
 	o.waiting = slices.Concat(o.batch, o.waiting)
@@ -53,26 +57,37 @@ func (s *State) outboxTo(to model.QueueID) *Outbox {
 
 func (s *State) send(to model.QueueID, n Event) {
 	o := s.outboxTo(to)
+	s.extended = s.extended || n.tracked()
 	o.bytes = o.bytes + n.bytes()
 	o.waiting = append(o.waiting, n)
 }
 
-// undeliverable reports whether an event must be dropped. If the event releases a step, that step ends.
-func (s *State) undeliverable(now model.Instant, n *Event, to model.QueueID, lost bool) bool {
+// undeliverable reports whether an event must be dropped. If the event releases a step, that step ends, and its message is freed
+// unless the flow keeps it.
+func (s *State) undeliverable(now model.Instant, n *Event, to model.QueueID, lost bool, free func(engine.Ref)) bool {
 	if n.Kind != EventRelease {
 		return lost
 	}
+	kept := false
 	g, end := s.graph, Event{Kind: EventCancelled, Flow: n.Flow, Step: n.Step}
 	switch f, _ := g.find(n.Flow); {
 	case lost:
 		end.Text = noteQueueGone
+		end.Loss = model.LossQueueDeleted
 	case n.Message.Ref == 0:
 		end.Kind = EventDropped
 		end.Text = "its message was corrupt"
 	case !f.stopping:
 		return false
+	case f.keepsJobs():
+		released, _ := g.step(&f, n.Step)
+		kept = g.keep(&f, &released, n.Message)
+		g.store(&f)
 	}
 	g.Handle(now, to, &end)
+	if !kept && n.Message.Ref != 0 {
+		free(n.Message.Ref)
+	}
 	return true
 }
 
@@ -81,6 +96,9 @@ func (o *Outbox) To() model.QueueID { return o.to }
 
 // Lost reports whether that queue was deleted.
 func (o *Outbox) Lost() bool { return o.lost }
+
+// HasCopies reports whether the graph follows dead letters or other jobs in that queue, or waits for its answer.
+func (o *Outbox) HasCopies() bool { return o.copies > 0 }
 
 // Len returns how many events have yet to reach that queue.
 func (o *Outbox) Len() int { return len(o.waiting) + len(o.batch) }
@@ -95,9 +113,6 @@ func (s *State) Outboxes() []*Outbox {
 	}
 	return s.outboxes
 }
-
-// DropUnusedOutboxes removes the outboxes that hold no event and that no step needs.
-func (s *State) DropUnusedOutboxes() { s.outboxes = slices.DeleteFunc(s.outboxes, (*Outbox).unused) }
 
 // UnsealAll makes the events of all batches wait again, for a cluster that becomes a single process.
 func (s *State) UnsealAll() {
@@ -129,10 +144,7 @@ func (s *State) Drain(now model.Instant, o *Outbox, gone bool, deliver func(*Eve
 		}
 		o.waiting = o.waiting[1:]
 		switch {
-		case s.undeliverable(now, n, o.to, o.lost || gone):
-			if n.Message.Ref != 0 {
-				free(n.Message.Ref)
-			}
+		case s.undeliverable(now, n, o.to, o.lost || gone, free):
 		case deliver != nil:
 			deliver(n)
 		default:

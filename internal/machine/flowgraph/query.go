@@ -29,12 +29,32 @@ func (f *flow) status() model.FlowStatus {
 		s.Ended = f.at
 	}
 	s.State = f.state()
+	s.Outcome = f.outcome()
+	s.Deadline = f.deadline
+	s.Resumed = int(f.resumes)
+	s.Recoverable = f.recoverable && f.closed == notClosed
+	s.Syncing = f.unconfirmed > 0
+	switch {
+	case f.reason != nil:
+		s.Reason = *f.reason
+	case f.cancelled:
+		s.Reason.Cause = model.CauseCancelled
+	case f.failed:
+		s.Reason.Cause = model.CauseUnknown
+	}
 	return s
 }
 
 func (f *flow) state() model.FlowState {
+	if f.phase != flowEnded {
+		return model.FlowRunning
+	}
+	return f.outcome()
+}
+
+func (f *flow) outcome() model.FlowState {
 	switch {
-	case f.phase != flowEnded:
+	case !f.halted():
 		return model.FlowRunning
 	case f.cancelled:
 		return model.FlowCancelled
@@ -89,6 +109,7 @@ func (g *Graph) Flows(before uint64, states uint8, now model.Instant) (page []mo
 // Steps returns a page of the steps of the flow with a number. Numbered steps come first and in order.
 func (g *Graph) Steps(number uint64, query *model.StepQuery) (page model.StepPage) {
 	seen, bytes := 0, 0
+	f, _ := btree.Get(g.flows, flow{number: number})
 	var parent model.StepKey
 	if query.Parent != "" {
 		parent = model.StepKeyOf(query.Parent)
@@ -100,7 +121,7 @@ func (g *Graph) Steps(number uint64, query *model.StepQuery) (page model.StepPag
 			return false
 		}
 		if (query.States == 0 || query.States&(1<<s.state) != 0) && (parent == 0 || s.parent() == parent) {
-			status := g.stepStatus(&s)
+			status := g.stepStatus(&f, &s)
 			page.Steps = append(page.Steps, status)
 			bytes = bytes + len(status.Text) + model.MaxStepNameBytes*len(status.After)
 		}
@@ -119,11 +140,21 @@ func (g *Graph) Steps(number uint64, query *model.StepQuery) (page model.StepPag
 	return page
 }
 
-func (g *Graph) stepStatus(s *step) model.StepStatus {
+func (g *Graph) stepStatus(f *flow, s *step) model.StepStatus {
 	status := model.StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
+	status.OnDead = s.marks.policy()
+	status.Outcome = s.marks.outcome()
 	if t, ok := btree.Get(g.texts, stepText{stepID: s.stepID}); ok {
 		status.Text = t.text
 		status.Dropped = t.text == ""
+	}
+	switch {
+	case s.state == model.StepDone:
+	case status.Outcome == model.StepRunFinished: // the text is its result, which counts once the flow is resumed
+		status.Text = "its handler has succeeded after the flow had given it up"
+		status.Dropped = false
+	case !f.recoverable && s.state > model.StepReleased && s.state != model.StepSkipped:
+		status.Outcome = model.StepRunUnknown
 	}
 	if s.details == nil {
 		return status

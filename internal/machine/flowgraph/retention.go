@@ -16,28 +16,36 @@ func (f *flow) timer() flowTimer {
 // overfull reports whether an ended flow has to be forgotten before its retention is over. A single flow always fits.
 func (g *Graph) overfull() bool { return g.ended > model.MaxEndedFlowBytes && btree.Len(g.ends) > 1 }
 
-// Expire cancels the flows whose submitters have gone silent, trims running flows, and forgets flows whose retention is over. It handles at
-// most Quantum of them, and reports whether there were any.
+// Expire cancels the flows whose Timeout has passed or whose submitters have gone silent, trims running flows, drops kept jobs beyond their
+// limit, and forgets flows whose retention is over. It handles at most Quantum of them, and reports whether there were any.
 func (g *Graph) Expire(now model.Instant) (changed bool) {
 	g.now = now
 	for range Quantum {
 		open, isOpen := g.firstOpen()
 		end, hasEnded := btree.Min(g.ends)
+		deadline, hasDeadline := btree.Min(g.deadlines)
 		switch {
+		case hasDeadline && deadline.at <= now:
+			f, _ := btree.Get(g.flows, flow{number: deadline.flow})
+			g.timeOut(&f)
 		case isOpen && open.at <= now:
 			f, _ := btree.Get(g.flows, flow{number: open.flow})
 			g.effects = append(g.effects, Effect{Kind: FlowAbandoned, ID: f.id})
-			g.cancelFlow(f.key)
+			g.cancelFlow(f.key, model.CauseAbandoned)
 		case g.mustTrim():
 			g.startTrim()
 		case hasEnded && (end.at <= now || g.overfull()):
 			f, _ := btree.Delete(g.flows, flow{number: end.flow})
-			btree.Delete(g.ends, end)
+			g.reindex(&f, &flow{})
 			btree.Delete(g.keys, keyed{key: f.key})
 			btree.Delete(g.keys, keyed{key: model.KeyOf([]byte(f.id))})
-			g.ended = g.ended - f.bytes
 			g.recent = flow{}
 			g.addTask(task{kind: taskForget, at: stepID{flow: f.number}})
+		case g.keepsTooMuch():
+			first, _ := btree.Min(g.keepers)
+			f, _ := btree.Get(g.flows, flow{number: first.flow})
+			g.closeFlow(&f, closedByLimit)
+			g.store(&f)
 		default:
 			return changed
 		}

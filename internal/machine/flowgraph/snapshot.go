@@ -29,7 +29,7 @@ import (
 // If graph.checked, last is preceded by checkedGraph, broker and resumed. Each flow then ends with its sum and its trimState, and each step
 // with its fingerprint.
 //
-// The other counts follow from the steps and the edges.
+// snapshotrecovery.go has what an extended State adds. The other counts follow from the steps and the edges.
 
 // checkedGraph marks a graph with fingerprints in a snapshot. No flow can have this number.
 const checkedGraph = math.MaxUint64
@@ -74,6 +74,8 @@ type writer struct {
 	buf   *[]byte
 	room  func() bool
 	moved func(engine.Ref) engine.Ref
+
+	extended bool
 }
 
 // View returns a function that appends s, as it is now, to a snapshot. The function may run on another goroutine while s changes. It calls
@@ -86,15 +88,17 @@ func (s *State) View() func(buf *[]byte, room func() bool, moved func(engine.Ref
 			outboxes = append(outboxes, *o)
 		}
 	}
+	extended, writeRecovery := s.extended, s.viewQueueRecovery()
 	var g *Graph
 	if now := s.graph; now != nil {
 		g = &Graph{
 			last: now.last, flows: btree.Clone(now.flows), steps: btree.Clone(now.steps), held: btree.Clone(now.held),
 			texts: btree.Clone(now.texts), edges: btree.Clone(now.edges), tasks: now.tasks, broker: now.broker, resumed: now.resumed,
+			kept: btree.Clone(now.kept), copies: btree.Clone(now.copies), blockers: btree.Clone(now.blockers),
 		}
 	}
 	return func(buf *[]byte, room func() bool, moved func(engine.Ref) engine.Ref) {
-		w := &writer{buf: buf, room: room, moved: moved}
+		w := &writer{buf: buf, room: room, moved: moved, extended: extended}
 		*w.buf = appendNumbers(*w.buf, batches, uint64(len(outboxes)))
 		for _, o := range outboxes {
 			*w.buf = appendNumbers(*w.buf, uint64(o.to), bit(o.lost), o.number)
@@ -102,13 +106,49 @@ func (s *State) View() func(buf *[]byte, room func() bool, moved func(engine.Ref
 			writeSlice(w, o.waiting, w.appendEvent)
 		}
 		writeTree(w, links, func(b []byte, x link) []byte {
-			return wire.AppendBool(x.flow.AppendTo(appendNumbers(b, x.first, x.live, uint64(x.step))), x.replayed)
+			b = wire.AppendBool(x.flow.AppendTo(appendNumbers(b, x.first, x.live, uint64(x.step))), x.replayed)
+			return w.appendExtension(b, bit(x.keep))
 		})
-		writeSlice(w, sweeps, func(b []byte, s sweep) []byte { return appendNumbers(s.flow.AppendTo(b), s.from, s.below) })
+		writeSlice(w, sweeps, func(b []byte, s sweep) []byte {
+			return w.appendExtension(appendNumbers(s.flow.AppendTo(b), s.from, s.below), bit(s.keep), bit(s.confirm))
+		})
+		if extended {
+			writeRecovery(w)
+		}
 		if g != nil {
 			g.write(w)
 		}
 	}
+}
+
+// appendExtension appends numbers that only an extended State has.
+func (w *writer) appendExtension(dst []byte, numbers ...uint64) []byte {
+	if !w.extended {
+		return dst
+	}
+	return appendNumbers(dst, numbers...)
+}
+
+func (w *writer) appendHeld(dst []byte, h heldStep) []byte {
+	dst = w.appendExtension(h.appendTo(dst), bit(h.exists()))
+	if !h.exists() {
+		return dst
+	}
+	return w.appendMessage(wire.AppendString(wire.AppendUvarint(dst, uint64(h.Delay)), h.Kind), &h.StepMessage)
+}
+
+// decodeHeld reads what appendHeld wrote, and also returns the step.
+func (g *Graph) decodeHeld(r *wire.Reader, keep func(engine.Ref)) (h heldStep, s step, valid bool) {
+	h.stepID = decodeStepID(r)
+	s, valid = btree.Get(g.steps, step{stepID: h.stepID})
+	if g.home.extended && !r.Bool() {
+		return h, s, valid
+	}
+	h.Queue = s.queue
+	h.Delay = time.Duration(r.Uvarint())
+	h.Kind = r.String()
+	h.decode(r, keep)
+	return h, s, valid && h.Delay >= 0 && h.Delay <= model.MaxDelay
 }
 
 func (w *writer) appendEvent(dst []byte, n Event) []byte {
@@ -156,6 +196,9 @@ func (g *Graph) write(w *writer) {
 		if checked {
 			b = f.trimState.appendTo(wire.AppendUint64(b, f.sum))
 		}
+		if w.extended {
+			b = f.appendRecovery(b)
+		}
 		return b
 	})
 	writeTree(w, g.steps, func(b []byte, s step) []byte {
@@ -170,11 +213,9 @@ func (g *Graph) write(w *writer) {
 		if checked {
 			b = wire.AppendUint64(b, s.fingerprint)
 		}
-		return b
+		return w.appendExtension(b, uint64(s.marks))
 	})
-	writeTree(w, g.held, func(b []byte, h heldStep) []byte {
-		return w.appendMessage(wire.AppendString(wire.AppendUvarint(h.appendTo(b), uint64(h.Delay)), h.Kind), &h.StepMessage)
-	})
+	writeTree(w, g.held, w.appendHeld)
 	writeTree(w, g.texts, func(b []byte, t stepText) []byte { return wire.AppendString(t.appendTo(b), t.text) })
 	writeTree(w, g.edges, func(b []byte, e edge) []byte {
 		return appendNumbers(e.from.appendTo(b), bit(e.toChild), uint64(e.order), uint64(e.to))
@@ -182,6 +223,9 @@ func (g *Graph) write(w *writer) {
 	writeSlice(w, g.tasks, func(b []byte, c task) []byte {
 		return wire.AppendUvarint(c.at.appendTo(append(b, byte(c.kind))), uint64(c.queue))
 	})
+	if w.extended {
+		g.writeRecovery(w)
+	}
 }
 
 // readTree reads the elements of a tree, which must come in order. one decodes an element, and reports whether it is valid.
@@ -197,8 +241,9 @@ func readTree[T any](r *wire.Reader, t *btree.Tree[T], before func(a, b T) bool,
 }
 
 // Decode reads what View wrote into s, which is the zero value. id is its queue, whose next message gets the number nextSeq. Decode calls
-// keep for each reference to the log.
-func (s *State) Decode(r *wire.Reader, id model.QueueID, nextSeq uint64, keep func(engine.Ref)) {
+// keep for each reference to the log. extended is what Extended has returned.
+func (s *State) Decode(r *wire.Reader, id model.QueueID, nextSeq uint64, extended bool, keep func(engine.Ref)) {
+	s.extended = extended
 	s.lastBatch = r.Uvarint()
 	for range r.Count(5) {
 		o := &Outbox{to: model.QueueID(r.Uvarint()), lost: r.Bool(), number: r.Uvarint()}
@@ -213,14 +258,18 @@ func (s *State) Decode(r *wire.Reader, id model.QueueID, nextSeq uint64, keep fu
 				*list = append(*list, n)
 			}
 		}
-		if n := len(s.outboxes); n > 0 && s.outboxes[n-1].to >= o.to || (o.to == model.ParkingID) == (id == model.ParkingID) ||
+		toItself := extended && id == model.ParkingID && o.to == id // about the dead letters that are parked
+		if n := len(s.outboxes); n > 0 && s.outboxes[n-1].to >= o.to || (o.to == model.ParkingID) == (id == model.ParkingID) && !toItself ||
 			o.number > s.lastBatch || (o.number == 0) != (len(o.batch) == 0) {
 			r.Fail()
 			return
 		}
 		s.outboxes = append(s.outboxes, o)
 	}
-	s.links.decode(r, nextSeq)
+	s.links.decode(r, nextSeq, extended)
+	if extended {
+		s.decodeQueueRecovery(r, nextSeq, keep)
+	}
 	if id == model.ParkingID {
 		s.graph = newGraph(s)
 		s.graph.decode(r, keep)
@@ -230,10 +279,11 @@ func (s *State) Decode(r *wire.Reader, id model.QueueID, nextSeq uint64, keep fu
 	}
 }
 
-func (l *links) decode(r *wire.Reader, next uint64) {
+func (l *links) decode(r *wire.Reader, next uint64, extended bool) {
 	free := uint64(1) // the lowest number that the next link may have
 	for range r.Count(20) {
 		x := link{first: r.Uvarint(), live: r.Uvarint(), step: model.StepKey(r.Uvarint()), flow: model.DecodeIDKey(r), replayed: r.Bool()}
+		x.keep = extended && r.Bool()
 		if x.first < free || x.first >= next || x.live == 0 || x.flow == (model.IDKey{}) {
 			r.Fail()
 			return
@@ -242,7 +292,10 @@ func (l *links) decode(r *wire.Reader, next uint64) {
 		free = x.first + uint64(bits.Len64(x.live))
 	}
 	for range r.Count(18) {
-		l.sweeps = append(l.sweeps, sweep{model.DecodeIDKey(r), r.Uvarint(), r.Uvarint()})
+		w := sweep{flow: model.DecodeIDKey(r), from: r.Uvarint(), below: r.Uvarint()}
+		w.keep = extended && r.Bool()
+		w.confirm = extended && r.Bool()
+		l.sweeps = append(l.sweeps, w)
 	}
 }
 
@@ -274,6 +327,9 @@ func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 			f.sum = r.Uint64()
 			f.trimState = decodeTrimState(r)
 		}
+		if g.home.extended {
+			f.decodeRecovery(r)
+		}
 		f.key = RunKey(f.id, f.run)
 		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
 		valid := (&model.FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
@@ -291,16 +347,18 @@ func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 		if checked {
 			s.fingerprint = r.Uint64()
 		}
+		if g.home.extended {
+			bits := r.Uvarint()
+			s.marks = marks(bits)
+			if bits > uint64(allMarks) {
+				r.Fail()
+			}
+		}
 		return s, s.state < model.StepStates && s.queue > model.ParkingID
 	})
 	readTree(r, g.held, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
-		h := heldStep{stepID: decodeStepID(r)}
-		s, ok := btree.Get(g.steps, step{stepID: h.stepID})
-		h.Queue = s.queue
-		h.Delay = time.Duration(r.Uvarint())
-		h.Kind = r.String()
-		h.decode(r, keep)
-		return h, ok && s.state == model.StepWaiting && h.Delay >= 0 && h.Delay <= model.MaxDelay
+		h, s, ok := g.decodeHeld(r, keep)
+		return h, ok && s.state == model.StepWaiting
 	})
 	readTree(r, g.texts, func(a, b stepText) bool { return a.before(b.stepID) }, func() (stepText, bool) {
 		t := stepText{decodeStepID(r), r.String()}
@@ -317,9 +375,12 @@ func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	for range r.Count(4) {
 		c := task{taskKind(r.Byte()), decodeStepID(r), model.QueueID(r.Uvarint())}
 		g.addTask(c)
-		if c.kind < taskRemoveEdges || c.kind > taskTrim {
+		if c.kind < taskRemoveEdges || c.kind > taskRewire || c.kind > taskTrim && !g.home.extended {
 			r.Fail()
 		}
+	}
+	if g.home.extended {
+		g.decodeRecovery(r, keep)
 	}
 }
 
@@ -336,17 +397,18 @@ func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 		if s.flow != f.number {
 			return false
 		}
-		f.counts[s.state] += uint32(bit(!s.key.IsCallback()))
+		f.counts[s.state] += uint32(bit(!f.IsCallback(s.key)))
 		f.added = f.added + 1
 		f.submitted = f.submitted + uint32(bit(s.parent() == 0))
 		f.bytes = f.bytes + int64(stepBytes+s.details.bytes())
-		f.done += g.doneBytes(&s)
+		f.done += g.doneBytes(&f, &s)
 		if !s.state.Final() {
 			unended(s.queue)
 		}
 		valid = (s.state.Final() || f.phase != flowEnded) &&
 			(s.state != model.StepWaiting || btree.Has(g.held, heldStep{stepID: s.stepID})) &&
-			(s.parent() == 0 || f.forgotten > 0 && s.complete() || btree.Has(g.steps, step{stepID: stepID{s.flow, s.parent()}}))
+			(s.parent() == 0 || f.forgotten > 0 && (s.complete() || f.resumes > 0) ||
+				btree.Has(g.steps, step{stepID: stepID{s.flow, s.parent()}}))
 		return valid
 	})
 	btree.AscendGreaterOrEqual(g.texts, stepText{stepID: stepID{flow: f.number}}, func(t stepText) bool {
@@ -356,6 +418,7 @@ func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 		}
 		return t.flow == f.number
 	})
+	g.recountRecovery(&f)
 	return f, valid
 }
 
@@ -374,26 +437,39 @@ func (g *Graph) derive() (valid bool) {
 		if !ok {
 			return false
 		}
-		g.running.replace(&flow{}, &f)
+		g.reindex(&flow{}, &f)
 		if f.phase == flowOpen {
 			btree.ReplaceOrInsert(g.opens, f.timer())
-		} else if f.phase == flowEnded {
-			btree.ReplaceOrInsert(g.ends, f.timer())
-			g.ended += f.bytes
 		}
 	}
+	g.eachPin(func(id model.QueueID, jobs, copies int32) {
+		if o := g.home.findOutbox(id); o != nil {
+			o.jobs += jobs
+			o.copies += copies
+		} else {
+			valid = false
+		}
+	})
 	return valid
 }
 
-// Shift passes each time that a snapshot of g holds to move. Afterwards g is only good for writing that snapshot. g may be nil.
-func (g *Graph) Shift(move func(...*model.Instant)) {
+// Shift passes each time that a snapshot of s holds to move. Afterwards s is only good for writing that snapshot. s may be nil.
+func (s *State) Shift(move func(...*model.Instant)) {
+	if s == nil {
+		return
+	}
+	for j := range btree.All(btree.Clone(s.shelf)) {
+		move(&j.ReadyAt)
+		btree.ReplaceOrInsert(s.shelf, j)
+	}
+	g := s.graph
 	if g == nil {
 		return
 	}
 	g.recent = flow{}
 	shifted := newFlows()
 	for f := range btree.All(g.flows) {
-		move(&f.began, &f.at, &f.progressed)
+		move(&f.began, &f.at, &f.progressed, &f.deadline)
 		btree.ReplaceOrInsert(shifted, f)
 	}
 	g.flows = shifted

@@ -17,6 +17,29 @@ type State struct {
 	links     links     // only in the other queues
 	outboxes  []*Outbox // by ascending destination
 	lastBatch uint64    // the number of the newest batch
+
+	letters  letters
+	shelf    *btree.Tree[ShelvedJob] // nil until there is one
+	handlers *btree.Tree[handler]    // likewise
+	extended bool                    // s may have something that came with machine.RulesDurable; cleared when s is empty
+}
+
+// Extended reports whether a snapshot of s needs the format that came with machine.RulesDurable. s may be nil.
+func (s *State) Extended() bool { return s != nil && s.extended }
+
+// Tidy ends a command that has changed s. It removes the outboxes that hold no event and that nothing needs.
+func (s *State) Tidy() {
+	s.outboxes = slices.DeleteFunc(s.outboxes, (*Outbox).unused)
+	if s.extended && s.isEmpty() { // so that earlier releases can read the snapshot again
+		s.extended = false
+	}
+}
+
+func (s *State) isEmpty() bool {
+	if g := s.graph; g != nil && btree.Len(g.flows)+btree.Len(g.steps)+len(g.tasks) > 0 {
+		return false
+	}
+	return len(s.outboxes)+btree.Len(s.shelf)+btree.Len(s.handlers) == 0 && !s.HasLinks() && !s.HasLetters() && !s.Busy()
 }
 
 // Graph returns the flows, or nil if there never was one. s may be nil.
@@ -36,24 +59,28 @@ func (s *State) MakeGraph() {
 
 // Busy reports whether s has a sweep, a task or an outbox to work on.
 func (s *State) Busy() bool {
-	return s.Sweeping() || s.graph.HasTasks() || slices.ContainsFunc(s.outboxes, (*Outbox).CanDrain)
+	return s.Sweeping() || s.SweepingLetters() || s.graph.HasTasks() || slices.ContainsFunc(s.outboxes, (*Outbox).CanDrain)
 }
 
 // Due returns when s next needs a tick: now if it has work left, and 0 if it needs none.
 func (s *State) Due(now model.Instant) model.Instant {
 	g := s.graph
 	switch {
-	case s.Busy() || g != nil && (g.overfull() || g.mustTrim()):
+	case s.Busy() || g != nil && (g.overfull() || g.mustTrim() || g.keepsTooMuch()):
 		return now
 	case g == nil:
 		return 0
 	}
 	open, _ := g.firstOpen()
 	end, _ := btree.Min(g.ends)
-	if open.at == 0 || end.at != 0 && end.at < open.at {
-		return end.at
+	deadline, _ := btree.Min(g.deadlines)
+	due := open.at
+	for _, at := range [...]model.Instant{end.at, deadline.at} {
+		if due == 0 || at != 0 && at < due {
+			due = at
+		}
 	}
-	return open.at
+	return due
 }
 
 // bit returns 1 for true and 0 for false.
@@ -70,6 +97,9 @@ func (s *State) MemoryUsage() (w model.MemoryUsage) {
 		return w
 	}
 	w.Messages = btree.Bytes(s.links.byNumber) + btree.Bytes(s.links.byFlow) + btree.Bytes(s.links.byStep)
+	w.Messages += btree.Bytes(s.letters.all) + btree.Bytes(s.letters.wanted) + btree.Bytes(s.handlers)
+	w.IDs = btree.Bytes(s.shelf) // like the other kept jobs, these have a limit of their own
+	w.Done = w.IDs
 	for _, o := range s.outboxes {
 		w.Messages += o.bytes
 	}
@@ -77,6 +107,8 @@ func (s *State) MemoryUsage() (w model.MemoryUsage) {
 		w.Messages += btree.Bytes(g.held) + btree.Bytes(g.edges)
 		w.IDs = btree.Bytes(g.flows) + btree.Bytes(g.keys) + btree.Bytes(g.opens) + btree.Bytes(g.ends) +
 			btree.Bytes(g.steps) + btree.Bytes(g.texts) + btree.Bytes(g.running.candidates)
+		w.IDs += btree.Bytes(g.kept) + btree.Bytes(g.copies) + btree.Bytes(g.blockers) +
+			btree.Bytes(g.deadlines) + btree.Bytes(g.unsynced) + btree.Bytes(g.keepers)
 		w.Done = max(w.IDs-g.running.needed, 0)
 	}
 	return w

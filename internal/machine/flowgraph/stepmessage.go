@@ -20,6 +20,9 @@ type StepMessage struct {
 	Part  uint8
 }
 
+// exists reports whether m is not the zero value.
+func (m *StepMessage) exists() bool { return m.Part != 0 }
+
 func decodeStepMessages(ref engine.Ref, r *wire.Reader) []StepMessage {
 	n := r.Count(1)
 	if n > model.MaxParts {
@@ -50,18 +53,31 @@ func DecodeStepHead(r *wire.Reader) (a model.Attributes, ok bool) {
 	return a, r.Err() == nil && a.Flags&(model.FlagGivenID|model.FlagDeaths|model.FlagStamp) == model.FlagGivenID
 }
 
-// EachMessage calls change with the message of each step that is not in its queue yet, and keeps the result. No View of s may be in use. s
-// may be nil.
-func (s *State) EachMessage(change func(*StepMessage)) {
-	g := s.Graph()
+// EachMessage calls change with the message of each step that is not in its queue yet, or is kept for a retry, and keeps the resulting Ref.
+// own is the queue of s. No View of s may be in use. s may be nil.
+func (s *State) EachMessage(own model.QueueID, change func(*StepMessage)) {
+	if s == nil {
+		return
+	}
+	for j := range btree.All(btree.Clone(s.shelf)) {
+		m := StepMessage{Queue: own, Ref: j.Ref, Size: j.Size, Part: j.Part}
+		change(&m)
+		if m.Ref != j.Ref {
+			j.Ref = m.Ref
+			btree.ReplaceOrInsert(s.shelf, j)
+		}
+	}
+	g := s.graph
 	if g == nil {
 		return
 	}
-	for h := range btree.All(btree.Clone(g.held)) {
-		was := h.Ref
-		change(&h.StepMessage)
-		if h.Ref != was {
-			btree.ReplaceOrInsert(g.held, h)
+	for _, tree := range [...]*btree.Tree[heldStep]{g.held, g.kept} {
+		for h := range btree.All(btree.Clone(tree)) {
+			was := h.Ref
+			change(&h.StepMessage)
+			if h.Ref != was {
+				btree.ReplaceOrInsert(tree, h)
+			}
 		}
 	}
 	for _, o := range s.outboxes {

@@ -1,6 +1,8 @@
 package flowgraph
 
 import (
+	"slices"
+
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -16,15 +18,30 @@ const (
 	taskQueueDeleted                         // cancel the steps of all flows in a deleted queue, starting at a step
 	taskForget                               // remove the steps of a flow whose retention is over
 	taskTrim                                 // forget the done steps of a running flow, starting at a key
+
+	// These came with machine.RulesDurable.
+	taskForgetCopies    // forget the copies in a deleted queue, starting at a step
+	taskDropJobs        // drop the kept jobs of a closed flow, starting at a key
+	taskResume          // begin to resume a flow
+	taskReopenCancelled // the first pass of that after a skip, starting at a key
+	taskReopenAll       // the same after a retry
+	taskUncomplete      // the reverse of taskComplete
+	taskAwaitParents    // wait for those tasks
+	taskRewire          // the second pass, starting at a key
 )
 
 type task struct {
 	kind  taskKind
 	at    stepID
-	queue model.QueueID // of taskQueueDeleted
+	queue model.QueueID // of taskQueueDeleted and taskForgetCopies
 }
 
 func (g *Graph) addTask(c task) { g.tasks = append(g.tasks, c) }
+
+// hasTask reports whether f has a task of one of some kinds. It scans all tasks, so a flow calls it about once for each of its turns.
+func (g *Graph) hasTask(f *flow, kinds ...taskKind) bool {
+	return slices.ContainsFunc(g.tasks, func(t task) bool { return t.at.flow == f.number && slices.Contains(kinds, t.kind) })
+}
 
 // HasTasks reports whether RunTask has something to do. g may be nil.
 func (g *Graph) HasTasks() bool { return g != nil && len(g.tasks) > 0 }
@@ -39,7 +56,7 @@ func (g *Graph) RunTask(now model.Instant) (did int) {
 	}
 	f, exists := btree.Get(g.flows, flow{number: c.at.flow})
 	for more := true; more; did++ {
-		if did == Quantum {
+		if did >= Quantum {
 			g.addTask(c)
 			break
 		}
@@ -59,9 +76,31 @@ func (g *Graph) RunTask(now model.Instant) (did int) {
 			more = g.forgetNext(c.at)
 		case taskTrim:
 			more = exists && g.trimNext(&f, &c.at)
+		case taskForgetCopies:
+			more = g.forgetNextCopies(&c)
+		case taskDropJobs:
+			more = exists && g.dropNextJob(&f, &c.at)
+		case taskResume:
+			if exists {
+				g.beginResume(&f)
+			}
+			more = false
+		case taskReopenCancelled, taskReopenAll:
+			more = g.reopenNext(&f, &c)
+		case taskUncomplete:
+			s, _ := g.step(&f, c.at.key)
+			g.uncomplete(&f, &s)
+			more = false
+		case taskAwaitParents:
+			g.awaitParents(&f)
+			more = false
+		case taskRewire:
+			var looked int
+			looked, more = g.rewireNext(&f, &c.at)
+			did += looked
 		}
 	}
-	if exists && c.kind != taskQueueDeleted {
+	if exists && c.kind != taskQueueDeleted && c.kind != taskForgetCopies { // those store each flow that they change
 		g.store(&f)
 	}
 	return did
@@ -71,7 +110,7 @@ func (g *Graph) RunTask(now model.Instant) (did int) {
 // edge.
 func (g *Graph) removeEdge(f *flow, from stepID, inner bool) bool {
 	e, ok := g.firstEdge(from, inner)
-	if !ok {
+	if !ok || f.resumes > 0 && g.reopened(f, from.key, inner) {
 		return false
 	}
 	btree.Delete(g.edges, e)
@@ -90,6 +129,12 @@ func (g *Graph) removeEdge(f *flow, from stepID, inner bool) bool {
 	return true
 }
 
+// reopened reports whether the edges from a step count again, since it was reopened after the task that removes them was added.
+func (g *Graph) reopened(f *flow, key model.StepKey, inner bool) bool {
+	s, ok := g.step(f, key)
+	return ok && (!s.state.Final() || !inner && s.open > 0)
+}
+
 // next returns the first step at or after at, and advances at past it.
 func (g *Graph) next(at *stepID) (first step, ok bool) {
 	btree.AscendGreaterOrEqual(g.steps, step{stepID: *at}, func(s step) bool {
@@ -97,10 +142,7 @@ func (g *Graph) next(at *stepID) (first step, ok bool) {
 		ok = true
 		return false
 	})
-	*at = (stepID{first.flow, first.key + 1})
-	if at.key == 0 {
-		at.flow++
-	}
+	*at = first.next()
 	return first, ok
 }
 
@@ -109,10 +151,12 @@ func (g *Graph) stopNext(f *flow, at *stepID) bool {
 	switch {
 	case !ok || s.flow != f.number:
 		return false
-	case s.state == model.StepWaiting && !s.key.IsCallback():
+	case s.state == model.StepWaiting && !f.IsCallback(s.key):
 		g.unhold(f, s, model.StepCancelled)
 	case s.state == model.StepDead:
 		g.end(f, s, model.StepFailed, "")
+	case s.state == model.StepReplayed, s.marks.outcome() == model.StepRunFinished:
+		g.review(f, s)
 	}
 	return at.flow == f.number
 }
@@ -124,18 +168,32 @@ const noteQueueGone = "its queue was deleted"
 // its outbox, because the steps after it must still wait for the steps before it.
 func (g *Graph) cancelNextOfDeleted(c *task) bool {
 	s, ok := g.next(&c.at)
-	if ok && s.queue == c.queue && s.state != model.StepWaiting && !s.state.Final() {
-		f, _ := btree.Get(g.flows, flow{number: s.flow})
-		g.end(&f, s, model.StepCancelled, noteQueueGone)
+	if !ok || s.queue != c.queue || s.state == model.StepDone {
+		return ok
+	}
+	if f, _ := btree.Get(g.flows, flow{number: s.flow}); f.recoverable || s.state != model.StepWaiting && !s.state.Final() {
+		g.orphan(&f, s)
 		g.store(&f)
 	}
-	return ok
+	return true
 }
 
 func (g *Graph) forgetNext(at stepID) bool {
-	flow := at.flow
+	gone := flow{number: at.flow}
+	if c, ok := g.firstCopy(at); ok && c.flow == gone.number {
+		if c.kind == copyShelved {
+			g.discard(&gone, c)
+		} else {
+			g.removeCopy(&gone, c)
+		}
+		return true
+	}
 	s, ok := g.next(&at)
-	ok = ok && s.flow == flow
+	ok = ok && s.flow == gone.number
+	if ok && s.state != model.StepDone {
+		g.dropKept(&gone, s.stepID)
+		g.removeBlocker(&gone, &s)
+	}
 	if ok {
 		btree.Delete(g.steps, s)
 		btree.Delete(g.texts, stepText{stepID: s.stepID})

@@ -6,7 +6,7 @@ import (
 )
 
 func (g *Graph) setState(f *flow, s *step, state model.StepState) {
-	if !s.key.IsCallback() {
+	if !f.IsCallback(s.key) {
 		f.counts[s.state]--
 		f.counts[state]++
 	}
@@ -16,25 +16,52 @@ func (g *Graph) setState(f *flow, s *step, state model.StepState) {
 
 // release sends the message of a step to its queue. If the message can no longer go there, the outbox ends the step.
 func (g *Graph) release(f *flow, s step, message StepMessage) {
-	g.setState(f, &s, model.StepReleased)
-	g.home.send(s.queue, Event{Kind: EventRelease, Flow: f.key, Step: s.key, Message: message})
+	switch {
+	case message.exists():
+		g.setState(f, &s, model.StepReleased)
+		keep := s.key == model.KeyOnEnd && f.keepsJobs()
+		g.home.send(s.queue, Event{Kind: EventRelease, Flow: f.key, Step: s.key, Message: message, Keep: keep})
+	case s.marks.has(skipped):
+		s.marks |= excused
+		g.end(f, s, model.StepSkipped, "")
+	default:
+		g.replay(f, s)
+	}
 }
 
-// unhold ends a waiting step without releasing it, and frees its message.
+func (g *Graph) releaseHeld(f *flow, s step) {
+	h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
+	g.release(f, s, h.StepMessage)
+}
+
+// unhold ends a waiting step without releasing it, and frees its message unless the flow keeps it.
 func (g *Graph) unhold(f *flow, s step, state model.StepState) {
 	h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
-	if h.Ref != 0 {
-		g.effects = append(g.effects, Effect{Kind: FreeMessage, Ref: h.Ref})
+	if !g.keep(f, &s, h.StepMessage) {
+		g.free(h.StepMessage)
+	}
+	if s.marks.has(skipped) {
+		state = model.StepSkipped
+	} else if f.recoverable && g.home.outboxTo(s.queue).lost {
+		s.marks |= orphaned
 	}
 	g.end(f, s, state, "")
 }
 
-// Handle applies an event from the queue of a step. It ignores an event that does not fit the step's state. Such an event comes from a
-// second copy of the step's dead letter, or from a replay that the flow no longer waits for.
+// Handle applies an event from a queue. It ignores an event that does not fit the step's state. Such an event comes from a second copy of
+// the step's dead letter, or from a replay that the flow no longer waits for.
 func (g *Graph) Handle(now model.Instant, from model.QueueID, n *Event) {
 	g.now = now
 	f, ok := g.find(n.Flow)
-	if !ok {
+	if f.recoverable && n.tracked() {
+		g.track(&f, from, n)
+		g.store(&f)
+		return
+	}
+	if n.Keep {
+		g.home.send(from, Event{Kind: EventDiscard, Number: n.Number})
+	}
+	if !ok || n.Kind > EventReplayed {
 		return
 	}
 	s, ok := g.step(&f, n.Step)
@@ -46,17 +73,29 @@ func (g *Graph) Handle(now model.Instant, from model.QueueID, n *Event) {
 	case n.Kind == EventReplayed, !n.Replayed && s.state != model.StepReleased,
 		n.Replayed && s.state != model.StepReplayed && (s.state != model.StepDead || n.Kind != EventDone):
 		return
-	case n.Kind == EventDone:
-		g.end(&f, s, model.StepDone, n.Text)
-	case n.Kind == EventCancelled:
-		g.end(&f, s, model.StepCancelled, n.Text)
-	case n.Kind == EventDead && f.Policy == model.FlowWaits && !f.stopping:
-		g.setState(&f, &s, model.StepDead)
-		g.setText(&f, &s, n.Text)
 	default:
-		g.end(&f, s, model.StepFailed, n.Text)
+		g.applyEnd(&f, s, n)
 	}
 	g.store(&f)
+}
+
+// applyEnd applies an event which says that s has left its queue.
+func (g *Graph) applyEnd(f *flow, s step, n *Event) {
+	if f.recoverable && n.Loss == model.LossQueueDeleted {
+		s.marks |= orphaned
+	}
+	switch {
+	case n.Kind == EventDone:
+		g.end(f, s, model.StepDone, n.Text)
+	case n.Kind == EventCancelled:
+		g.end(f, s, model.StepCancelled, n.Text)
+	case n.Kind == EventDead && s.marks.policy().Or(f.Policy) == model.FlowWaits && !f.stopping && !f.expired:
+		g.setState(f, &s, model.StepDead)
+		g.setText(f, &s, n.Text)
+		g.review(f, s)
+	default:
+		g.end(f, s, model.StepFailed, n.Text)
+	}
 }
 
 // setText replaces the text of s, whose state has just changed.
@@ -76,9 +115,16 @@ func (g *Graph) setText(f *flow, s *step, text string) {
 	btree.ReplaceOrInsert(g.texts, stepText{s.stepID, text})
 }
 
-// end gives a step its final state. A dead step that fails keeps the note of its death unless text replaces it.
+// end gives a step its final state. Unless text replaces it, a dead step keeps the note of its death, and a step that has succeeded late
+// keeps its result.
 func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
-	keeps := s.state == model.StepDead && state == model.StepFailed && text == ""
+	wasDead := s.state == model.StepDead || s.state == model.StepReplayed && f.recoverable
+	keeps := text == "" && wasDead && (state == model.StepFailed || state == model.StepSkipped) ||
+		s.marks.outcome() == model.StepRunFinished
+	unsuccessful := state == model.StepFailed || state == model.StepCancelled
+	if unsuccessful && s.optional() && (state == model.StepFailed || !f.stopping) {
+		s.marks |= excused
+	}
 	g.setState(f, &s, state)
 	if !keeps {
 		g.setText(f, &s, text)
@@ -87,9 +133,12 @@ func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
 	if state == model.StepDone {
 		g.noteDone(f, &s)
 	}
-	if state == model.StepFailed || state == model.StepCancelled {
+	if unsuccessful && !s.marks.has(excused) {
 		f.failed = true
-		if f.Policy != model.FlowContinues {
+		if f.recoverable && f.reason == nil {
+			g.blame(f, &s)
+		}
+		if s.marks.policy().Or(f.Policy) != model.FlowContinues {
 			g.stop(f)
 		}
 	}
@@ -99,6 +148,7 @@ func (g *Graph) end(f *flow, s step, state model.StepState, text string) {
 	if s.open == 0 {
 		g.complete(f, &s)
 	}
+	g.review(f, s)
 }
 
 // complete passes the completion of s on to the steps that wait for s, and to its parent or its flow.
@@ -106,11 +156,11 @@ func (g *Graph) complete(f *flow, s *step) {
 	if _, ok := g.firstEdge(s.stepID, false); ok {
 		g.addTask(task{kind: taskRemoveEdges, at: s.stepID})
 	}
-	if s.parent() == 0 {
+	parent, ok := g.parentOf(f, s)
+	if !ok {
 		f.unfinished--
 		return
 	}
-	parent, _ := g.step(f, s.parent())
 	parent.open--
 	btree.ReplaceOrInsert(g.steps, parent)
 	if parent.complete() {
@@ -137,63 +187,110 @@ func (g *Graph) stop(f *flow) {
 	}
 	if f.phase == flowOpen {
 		btree.Delete(g.opens, f.timer())
+		f.incomplete = f.recoverable
 	}
 	f.stopping = true
 	f.phase = flowRunning
 	f.at = 0
 	g.addTask(task{kind: taskStop, at: stepID{flow: f.number}})
 	for _, id := range f.queues {
-		g.home.send(id, Event{Kind: EventCancelFlow, Flow: f.key})
+		if f.recoverable {
+			g.request(f, id, copyUnconfirmed, Event{Kind: EventStop, Keep: f.keepsJobs()})
+		} else {
+			g.home.send(id, Event{Kind: EventCancelFlow, Flow: f.key})
+		}
 	}
 }
 
-// cancelFlow cancels a flow, and reports whether it exists. If only callbacks are left, it fails those that wait for a replay.
-func (g *Graph) cancelFlow(key model.IDKey) bool {
+// cancel begins to cancel f, unless only its callbacks are left.
+func (g *Graph) cancel(f *flow, cause model.FlowCause) {
+	if f.phase > flowRunning && f.wish == resumeNone {
+		return
+	}
+	if f.recoverable && !f.cancelled {
+		f.setReason(&model.FlowReason{Cause: cause})
+	}
+	f.cancelled = true
+	g.closeFlow(f, closedByCancel)
+	g.stop(f)
+}
+
+// cancelFlow cancels a flow, and reports whether it exists. If only callbacks are left, it fails those that wait for a replay. A flow that
+// has failed can no longer be resumed afterwards.
+func (g *Graph) cancelFlow(key model.IDKey, cause model.FlowCause) bool {
 	f, ok := g.find(key)
 	if !ok {
 		return false
 	}
-	if f.phase <= flowRunning {
-		f.cancelled = true
-		g.stop(&f)
-	}
-	for _, callback := range [...]model.StepKey{model.KeyOnSuccess, model.KeyOnEnd} {
-		if s, ok := g.step(&f, callback); ok && s.state == model.StepDead {
-			g.end(&f, s, model.StepFailed, "")
-		}
+	g.cancel(&f, cause)
+	g.giveUpCallbacks(&f)
+	if f.failed {
+		g.closeFlow(&f, closedByCancel)
 	}
 	g.store(&f)
 	return true
 }
 
-// store saves f, and must end every change of a flow. If all steps are complete, it releases the callbacks, or ends the flow.
+// store saves f, and must end every change of a flow. If all steps are complete, it resumes the flow, releases the callbacks, or ends the
+// flow.
 func (g *Graph) store(f *flow) {
-	if f.phase == flowRunning && f.unfinished == 0 {
-		f.phase = flowCallbacks
-		f.stopping = false
-		for _, callback := range [...]model.StepKey{model.KeyOnSuccess, model.KeyOnEnd} {
-			s, ok := g.step(f, callback)
-			f.unfinished += uint32(bit(ok))
-			if ok && callback == model.KeyOnSuccess && (f.failed || f.cancelled) {
-				g.unhold(f, s, model.StepSkipped)
-			} else if ok {
-				h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
-				g.release(f, s, h.StepMessage)
-			}
-		}
+	if !f.resuming && f.mayResume() {
+		f.resuming = true
+		g.addTask(task{kind: taskResume, at: stepID{flow: f.number}})
 	}
-	if f.phase == flowCallbacks && f.unfinished == 0 {
+	if f.phase == flowRunning && f.unfinished == 0 && g.mayBeginCallbacks(f) {
+		g.beginCallbacks(f)
+	}
+	if f.phase == flowCallbacks && f.OnFailure {
+		g.releaseOnEnd(f)
+	}
+	if f.phase == flowCallbacks && f.unfinished == 0 && f.wish == resumeNone {
 		f.phase = flowEnded
 		f.at = g.now
-		btree.ReplaceOrInsert(g.ends, f.timer())
-		g.ended += f.bytes
+		f.deadline = 0
 		g.effects = append(g.effects, Effect{Kind: FlowEnded, Flow: f.number})
 	}
 	g.recent = *f
 	before, _ := btree.ReplaceOrInsert(g.flows, *f)
-	g.running.replace(&before, f)
+	g.reindex(&before, f)
 	if g.resumed != 0 && btree.Len(g.opens) == 0 {
 		g.resumed = 0
+	}
+}
+
+// reindex updates the indexes and the sums of g, except for opens, after a flow has changed. The zero value stands for no flow.
+func (g *Graph) reindex(before, after *flow) {
+	g.running.replace(before, after)
+	if before.phase == flowEnded {
+		btree.Delete(g.ends, before.timer())
+		g.ended -= before.bytes
+	}
+	if after.phase == flowEnded {
+		btree.ReplaceOrInsert(g.ends, after.timer())
+		g.ended += after.bytes
+	}
+	if place, ok := before.keeper(); ok {
+		btree.Delete(g.keepers, place)
+		g.keptBytes -= before.kept
+	}
+	if place, ok := after.keeper(); ok {
+		btree.ReplaceOrInsert(g.keepers, place)
+		g.keptBytes += after.kept
+	}
+	if before.deadline != after.deadline {
+		btree.Delete(g.deadlines, flowTimer{before.deadline, before.number})
+		if after.deadline != 0 {
+			btree.ReplaceOrInsert(g.deadlines, flowTimer{after.deadline, after.number})
+		}
+	}
+	if before.fsync == fsyncAwaited {
+		btree.Delete(g.unsynced, flowTimer{flow: before.number})
+	}
+	if after.fsync == fsyncAwaited {
+		btree.ReplaceOrInsert(g.unsynced, flowTimer{flow: after.number})
+	}
+	if before.unconfirmed > 0 && after.unconfirmed == 0 {
+		g.effects = append(g.effects, Effect{Kind: FlowSynced, Flow: before.number})
 	}
 }
 
@@ -205,11 +302,16 @@ func (g *Graph) QueueDeleted(queue model.QueueID) {
 	}
 	o.lost = true
 	o.unseal()
-	g.addTask(task{kind: taskQueueDeleted, queue: queue})
+	if o.users > 0 || o.jobs > 0 || o.copies == 0 { // otherwise it was only a dead-letter queue, and no step need be visited
+		g.addTask(task{kind: taskQueueDeleted, queue: queue})
+	}
+	if o.copies > 0 {
+		g.addTask(task{kind: taskForgetCopies, queue: queue})
+	}
 }
 
 // Cancel cancels the flow whose id has the given key, and reports whether there is such a flow.
 func (g *Graph) Cancel(now model.Instant, key model.IDKey) bool {
 	g.now = now
-	return g.cancelFlow(key)
+	return g.cancelFlow(key, model.CauseCancelled)
 }

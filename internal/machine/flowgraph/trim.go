@@ -67,11 +67,15 @@ func (f *flow) share() (needed, done int64, h trimCandidate) {
 		return 0, 0, h
 	}
 	unfinishedStart := f.phase == flowOpen && f.Digest != 0 // its remaining steps may depend on the done ones
-	if f.done == 0 || f.trimming || unfinishedStart {
+	if f.done == 0 || f.trimming || unfinishedStart || f.needsParents() {
 		return f.bytes - f.done, 0, h
 	}
 	return f.bytes - f.done, f.done, trimCandidate{small: f.done < largeCandidateBytes, progressed: f.progressed, flow: f.number}
 }
+
+// needsParents reports whether f may have cancelled steps that will be reopened. Their parents look complete, but are needed to restore
+// the order of the steps.
+func (f *flow) needsParents() bool { return f.resuming || f.halted() && f.keepsJobs() }
 
 // replace updates r after a flow has changed. before is the zero value for a new flow.
 func (r *runningFlows) replace(before, after *flow) {
@@ -88,8 +92,8 @@ func (r *runningFlows) replace(before, after *flow) {
 }
 
 // doneBytes returns how many bytes trimming s would free. A step whose added steps are not complete loses only its result.
-func (g *Graph) doneBytes(s *step) (n int64) {
-	if s.state != model.StepDone || s.key.IsCallback() {
+func (g *Graph) doneBytes(f *flow, s *step) (n int64) {
+	if s.state != model.StepDone || f.IsCallback(s.key) {
 		return 0
 	}
 	t, hasText := btree.Get(g.texts, stepText{stepID: s.stepID})
@@ -101,7 +105,7 @@ func (g *Graph) doneBytes(s *step) (n int64) {
 
 // noteDone counts a step that has just succeeded.
 func (g *Graph) noteDone(f *flow, s *step) {
-	f.done += g.doneBytes(s)
+	f.done += g.doneBytes(f, s)
 	if g.broker.MaxDoneBytes > 0 {
 		f.progressed = g.now - g.now%progressUnit
 	}
@@ -111,7 +115,7 @@ func (g *Graph) noteDone(f *flow, s *step) {
 func (g *Graph) noteComplete(f *flow, s *step) {
 	before := *s
 	before.open = 1
-	f.done += g.doneBytes(s) - g.doneBytes(&before)
+	f.done += g.doneBytes(f, s) - g.doneBytes(f, &before)
 }
 
 func (g *Graph) mustTrim() bool {
@@ -130,7 +134,7 @@ func (g *Graph) startTrim() {
 // trimNext trims the first step of f at or after at, and reports whether more may follow. It stops if the flow has ended meanwhile.
 func (g *Graph) trimNext(f *flow, at *stepID) bool {
 	s, ok := g.next(at)
-	if !ok || s.flow != f.number || f.phase == flowEnded {
+	if !ok || s.flow != f.number || f.phase == flowEnded || f.needsParents() {
 		f.trimming = false
 		return false
 	}
@@ -140,7 +144,7 @@ func (g *Graph) trimNext(f *flow, at *stepID) bool {
 }
 
 func (g *Graph) trimStep(f *flow, s *step) {
-	freed := g.doneBytes(s)
+	freed := g.doneBytes(f, s)
 	if freed == 0 || s.adds && slices.Contains(g.tasks, task{kind: taskComplete, at: s.stepID}) {
 		return
 	}

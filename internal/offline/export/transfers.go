@@ -15,6 +15,7 @@ import (
 func (b *bodies) completeTransfers() error {
 	for _, x := range b.Transits {
 		if c, ok := b.Replaying(x.Transfer); ok {
+			c.To = x.Have[0]
 			b.apply(c.AppendTo(nil, b.at()))
 		}
 		if a, runAt, ok := b.Running(x.Transfer); ok {

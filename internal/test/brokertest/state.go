@@ -72,7 +72,7 @@ func (b *bareMachine) check(e bourse.Engine) error {
 	b.m.Check()
 	held := b.m.PendingFrees()
 	for _, q := range b.m.Order {
-		held += q.Size()
+		held += q.Size() + len(q.HeldSteps())
 	}
 	counts, ok := e.(interface{ Stats() bourse.StorageStats })
 	if !ok {

@@ -101,10 +101,25 @@ func (r *Run) Serve(ctx context.Context, b *bourse.Broker, part, parts int) (sto
 func (r *Run) replayAll(ctx context.Context, b *bourse.Broker) {
 	r.repeat(ctx, func() bool {
 		if parked, _ := b.QueueStats(bourse.ParkingQueue); parked.Ready > 0 {
+			r.retryFirst(ctx, b)
 			_, _ = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{}) // the next round repeats it
 		}
 		return false
 	})
+}
+
+// retryFirst retries the flow of the first dead letter, if that flow waits for it. The Replay that follows races with the retry.
+func (r *Run) retryFirst(ctx context.Context, b *bourse.Broker) {
+	for m, err := range b.Browse(ctx, bourse.ParkingQueue, bourse.BrowseOptions{Limit: 1}) {
+		if err != nil {
+			return
+		}
+		id, _, _ := flow.Of(m.Message)
+		number, _ := strconv.Atoi(strings.TrimPrefix(id, idPrefix))
+		if g := r.graph(number); g.policy == flow.WaitForReplay && !g.stops {
+			_ = flow.Retry(ctx, b, id) // after an error the Replay moves it
+		}
+	}
 }
 
 func (r *Run) submitAll(ctx context.Context, b *bourse.Broker, part, parts int) {

@@ -153,6 +153,9 @@ func (g *graph) drawFates(rng *rand.Rand) {
 		}
 		g.callbacks = append(g.callbacks, s)
 	}
+	if _, succeeds := g.outcome(); g.number%2 == 0 && (succeeds || g.stops) { // it would stop the replays of a flow that continues
+		g.callbacks = append(g.callbacks, &step{name: flow.OnFailure})
+	}
 	queues := Queues
 	if g.stops {
 		queues = Queues[:stoppingQueues]
@@ -173,7 +176,12 @@ func (g *graph) drawFates(rng *rand.Rand) {
 
 func (g *graph) all() []*step { return slices.Concat(g.steps, g.callbacks) }
 
-func (s *step) isCallback() bool { return s.name == flow.OnSuccess || s.name == flow.OnEnd }
+func (s *step) isCallback() bool {
+	return s.name == flow.OnSuccess || s.name == flow.OnFailure || s.name == flow.OnEnd
+}
+
+// compensates reports whether g runs OnFailure. A step that succeeds after its cancellation then counts as done.
+func (g *graph) compensates() bool { return g.stops && g.byName[flow.OnFailure] != nil }
 
 // awaited returns the steps whose results s reads: those in its After with all that they add, or all steps for a callback.
 func (g *graph) awaited(s *step) []*step {
@@ -212,6 +220,9 @@ func (g *graph) settings() flow.Flow {
 	f := flow.Flow{ID: g.id, OnDead: g.policy}
 	if s := g.byName[flow.OnSuccess]; s != nil {
 		f.OnSuccess = g.job(s)
+	}
+	if s := g.byName[flow.OnFailure]; s != nil {
+		f.OnFailure = g.job(s)
 	}
 	if s := g.byName[flow.OnEnd]; s != nil {
 		f.OnEnd = g.job(s)

@@ -257,8 +257,10 @@ func (j *flowChecker) checkFlow(events []event) {
 func (j *flowChecker) allowedStates(s *step, succeeds bool) []flow.StepState {
 	allowed := []flow.StepState{flow.StepDone}
 	switch {
-	case s.name == flow.OnSuccess && !succeeds:
+	case s.name == flow.OnSuccess && !succeeds, s.name == flow.OnFailure && succeeds:
 		return []flow.StepState{flow.StepSkipped}
+	case j.diesForGood(s) && j.compensates(): // its replay may succeed before OnFailure
+		allowed = append(allowed, flow.StepDead)
 	case j.diesForGood(s):
 		allowed[0] = flow.StepDead
 	case j.stops && s.deaths > 0:
@@ -313,15 +315,22 @@ func (j *flowChecker) checkStep(s *step, state flow.StepState) {
 		if len(lives) > 0 {
 			j.fail("%s has run, although it was skipped", s.name)
 		}
-	case !j.stops || state == flow.StepDone:
+	case !j.stops || state == flow.StepDone && (s.isCallback() || !j.compensates()):
 		bounds.enqueued.add(s.deaths+1, s.deaths+1)
 		bounds.acked.add(1, 1)
 		bounds.dead.add(s.deaths, s.deaths)
 	default: // it may have been withdrawn before any of its deaths; after a replay it may have been acked as a plain job
 		bounds.enqueued.add(len(lives), s.deaths+1)
-		bounds.acked.add(0, min(s.deaths, 1))
+		bounds.acked.add(0, min(s.deaths+oneIf(state == flow.StepDone), 1))
 		bounds.dead.add(max(0, len(lives)-1), s.deaths)
 	}
+}
+
+func oneIf(set bool) int {
+	if set {
+		return 1
+	}
+	return 0
 }
 
 // checkDependencies checks an event of s against the steps that s waits for.
@@ -337,12 +346,17 @@ func (j *flowChecker) checkDependencies(s *step, e journalEntry) {
 		}
 		at, ok := j.end(before)
 		passes := !before.cancels && (j.states[before.name] == flow.StepDone || j.policy == flow.Continue)
-		if s.name == flow.OnEnd && j.stops { // it need not wait for the handlers of cancelled steps
+		if s.isCallback() && j.stops { // it need not wait for handlers that have lost their deliveries
 			ok = true
 			passes = true
 		}
 		if !ok || at > e.at || !passes {
 			j.fail("%s began before %s had ended, or although that is %q", s.name, before.name, j.states[before.name])
+		}
+	}
+	if onFailure := j.byName[flow.OnFailure]; e.Kind == began && s.name == flow.OnEnd && j.compensates() {
+		if at, ok := j.end(onFailure); !ok || at > e.at {
+			j.fail("OnEnd began before OnFailure had ended")
 		}
 	}
 	if e.Kind == began {
@@ -354,7 +368,7 @@ func (j *flowChecker) checkDependencies(s *step, e journalEntry) {
 		}
 	}
 	for name := range e.Saw {
-		if _, ok := want[name]; !ok && !(j.stops && s.name == flow.OnEnd) { // a step of a flow that stops may have added nothing
+		if _, ok := want[name]; !ok && !(j.stops && s.isCallback()) { // a step of a flow that stops may have added nothing
 			j.fail("%s has read a result of %s, which it does not wait for", s.name, name)
 		}
 	}

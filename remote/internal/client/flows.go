@@ -38,6 +38,14 @@ func (c *Client) CancelFlow(ctx context.Context, id string) error {
 	return errorOf(change(ctx, c, protocol.CancelFlow, backend.FlowQuery{ID: id}))
 }
 
+func (c *Client) RetryFlow(ctx context.Context, id string) error {
+	return errorOf(change(ctx, c, protocol.RetryFlow, backend.FlowQuery{ID: id}))
+}
+
+func (c *Client) SkipStep(ctx context.Context, s backend.FlowStep) error {
+	return errorOf(change(ctx, c, protocol.SkipStep, s))
+}
+
 func (c *Client) Flow(ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
 	if !q.Wait {
 		return query(ctx, c, protocol.Flow, q)

@@ -117,6 +117,26 @@ func (d *consumer) Abandon(t backend.Ticket) {
 	}
 }
 
+func (d *consumer) AckRemoved(t backend.Ticket, result *string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.pulled {
+		d.abandonLocked(&backend.Settlement{Ticket: t, Verdict: model.SettleAck, Result: result})
+	}
+}
+
+// abandonLocked replaces the settlement of a delivery that has ended. The ack of a removed message is sent nevertheless: the server refuses
+// it, and tells the flow of a step that its handler has succeeded.
+func (d *consumer) abandonLocked(s *backend.Settlement) {
+	cmd := protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: s.Ticket}}
+	if s.Succeeds() && d.over[keyOf(s.Ticket)].Removed() {
+		cmd.Op = protocol.OpSettle
+		cmd.Verdict = model.SettleAck
+		cmd.Result = s.Result
+	}
+	d.commandLocked(cmd)
+}
+
 func (d *consumer) Ack(t backend.Ticket) error {
 	if d.pulled {
 		return errorOf(d.Settle(context.Background(), backend.Settlement{Ticket: t}))
@@ -133,7 +153,7 @@ func (d *consumer) send(op protocol.Op, s backend.Settlement) error {
 		delete(d.publicTags, keyOf(s.Ticket))
 		d.commandLocked(protocol.Command{Op: op, Settlement: s})
 	} else if errors.Is(err, backend.ErrStaleDelivery) {
-		d.commandLocked(protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: s.Ticket}})
+		d.abandonLocked(&s)
 	}
 	return err
 }

@@ -232,6 +232,8 @@ func permissionCases() []permissionCase {
 		needs(protocol.Flow, backend.FlowQuery{ID: "orphan"}, administer),
 		needs(protocol.WaitFlow, backend.FlowQuery{ID: "orphan"}, administer),
 		needs(protocol.CancelFlow, backend.FlowQuery{ID: "orphan"}, administer),
+		needs(protocol.RetryFlow, backend.FlowQuery{ID: "orphan"}, administer),
+		needs(protocol.SkipStep, backend.FlowStep{Flow: "orphan", Step: "a"}, administer),
 		hides(protocol.ListFlows, backend.FlowsQuery{}, listed("orphan"), administer),
 
 		needs(protocol.Signal, backend.JobSignal{Queue: "q", ID: "id", Name: "go", Value: []byte("1")},
@@ -330,6 +332,8 @@ func eitherCases() []permissionCase {
 		needs(protocol.WaitFlow, backend.FlowQuery{ID: "open"}, Access{Queue: "s"}),
 		hides(protocol.ListFlows, backend.FlowsQuery{}, hidden, Access{Queue: "s"}),
 		needs(protocol.CancelFlow, backend.FlowQuery{ID: "f"}, Access{Queue: "r"}, Access{Queue: "s"}),
+		needs(protocol.RetryFlow, backend.FlowQuery{ID: "f"}, Access{Queue: "r"}, Access{Queue: "s"}),
+		needs(protocol.SkipStep, backend.FlowStep{Flow: "f", Step: "a"}, Access{Queue: "r"}, Access{Queue: "s"}),
 	}
 }
 

@@ -23,6 +23,18 @@ func init() {
 		}
 		return c.backend.CancelFlow(ctx, q.ID)
 	})
+	handleAction(protocol.RetryFlow, afterPublishes, func(c *session, ctx context.Context, q backend.FlowQuery) error {
+		if _, err := c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID}, true); err != nil {
+			return err
+		}
+		return c.backend.RetryFlow(ctx, q.ID)
+	})
+	handleAction(protocol.SkipStep, afterPublishes, func(c *session, ctx context.Context, s backend.FlowStep) error {
+		if _, err := c.mayUseFlow(ctx, backend.FlowQuery{ID: s.Flow}, true); err != nil {
+			return err
+		}
+		return c.backend.SkipStep(ctx, s)
+	})
 	handle(protocol.Flow, largeResult, func(c *session, ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
 		return c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID, Steps: q.Steps, Activities: q.Activities}, false)
 	})
@@ -85,7 +97,7 @@ func (c *session) awaitStepRoom(ctx context.Context, w backend.StepWait) error {
 	return c.backend.AwaitStepRoom(ctx, w)
 }
 
-// mayUseFlow answers q if the client may see the flow, or with all if it may cancel the flow.
+// mayUseFlow answers q if the client may see the flow, or with all if it may cancel or continue the flow.
 func (c *session) mayUseFlow(ctx context.Context, q backend.FlowQuery, all bool) (backend.FlowReport, error) {
 	report, err := c.backend.Flow(ctx, q)
 	if err == nil {
