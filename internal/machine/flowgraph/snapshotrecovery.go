@@ -6,7 +6,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -73,7 +72,7 @@ func (s *State) decodeQueueRecovery(r *wire.Reader, nextSeq uint64, keep func(en
 			keep(j.Ref)
 		}
 		return j, j.Number > 0 && j.Number < nextSeq && j.TTL >= model.NoWait && j.TTL <= model.MaxDelay &&
-			len(j.Group) <= route.MaxNameBytes && model.ValidRetry([]byte(j.Retry)) && model.ValidProgress([]byte(j.Progress))
+			model.ValidRetry([]byte(j.Retry)) && model.ValidProgress([]byte(j.Progress))
 	})
 	s.handlers = newHandlers()
 	readTree(r, s.handlers, handler.before, func() (handler, bool) {
