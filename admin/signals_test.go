@@ -105,6 +105,7 @@ func TestSignalsNeedOnlyPublish(t *testing.T) {
 	approve := "POST " + awaitingJob + "/signals/approval true"
 	allowing(remote.Consume).fails("denied", "", approve)
 	publisher := allowing(remote.Publish)
+	publisher.ok("GET /queues/orders") // the CLI asks for this first
 	publisher.ok(approve)
 	publisher.fails("not_found", "", "POST /queues/orders/jobs/other/signals/go 1")
 	publisher.fails("denied", "", "POST /queues/orders/jobs/sleeper/promote")
