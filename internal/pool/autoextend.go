@@ -43,6 +43,9 @@ func newExtender(sub *subscription) *extender {
 	return x
 }
 
+// AutoExtends tells a client of package remote that Attach must not wait for large deliveries, since the extender starts only after it.
+func (sub *subscription) AutoExtends() bool { return sub.w.AutoExtend }
+
 func (x *extender) begin(ctx *handlerContext, u *Unacked) *extendable {
 	if !x.auto {
 		return nil
@@ -118,6 +121,8 @@ func (x *extender) extend(by time.Duration, limit model.Instant) {
 		switch {
 		case e.ctx.expired() || e.unacked.Deadline() > limit:
 		case e.unacked.removed(): // its handler is still running, and may block a message group
+			_ = e.unacked.extendUnchecked(by)
+		case e.ctx.isCommitting() && e.unacked.Consumer.Check(e.unacked.Ticket) == nil:
 			_ = e.unacked.extendUnchecked(by)
 		default:
 			_ = e.unacked.Extend(by)

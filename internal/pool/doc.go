@@ -25,7 +25,7 @@
 //   - handler.go, outcome.go: calling a handler and settling its delivery; what its error means
 //   - handlercontext.go: a handler's context and timeout
 //   - unacked.go: ack, nack, reject and extend for one delivery
-//   - autoextend.go: extending ack deadlines while handlers run
+//   - autoextend.go, committing.go: extending ack deadlines while handlers run; while they wait for AckAndPublish
 //   - suspend.go: ending a delivery by suspending its durable job
 //   - unknownkind.go: backoff and hand-over for jobs that this process has no handler for
 //   - weights.go: the weighted fair order of queues

@@ -34,6 +34,7 @@ type handlerContext struct {
 	notify     func()                     // ends ctx with err
 	cancel     context.CancelCauseFunc    // ends ctx for another reason; nil until ctx exists, before which there is no timer
 	ended      bool                       // expired or canceled
+	commit     commitPhase                // of the handler's AckAndPublish
 	cause      error                      // of the cancellation
 	stopLater  func() bool                // stops the timer of later; may be nil
 	inner      map[*handlerContext]func() // the contexts that follow this one, each with the function that ends it

@@ -73,7 +73,7 @@ func (sub *subscription) Notify(e backend.Event, t backend.Ticket) {
 	case e == backend.Aborted:
 		sub.withHandler(t, func(h *handlerContext) { h.end(backend.ErrAborted) })
 	case e == backend.NotExtended:
-		sub.withHandler(t, func(h *handlerContext) { h.expire(0) })
+		sub.withHandler(t, (*handlerContext).notExtended)
 	case c != nil:
 		c.notify(e, t)
 	}

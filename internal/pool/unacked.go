@@ -132,7 +132,9 @@ func (u *Unacked) AckAndPublish(ctx context.Context, source backend.Source, died
 	if text := u.Result.Load(); text != nil {
 		ack.Result = *text
 	}
+	u.ctx.beginCommit()
 	err := source.AckAndPublish(ctx, u.Consumer, ack, ms)
+	u.ctx.endCommit(err)
 	if err == nil {
 		return nil
 	}
