@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -152,7 +153,7 @@ func (c *Client) Close() error {
 	fail(failed, engine.ErrClosed)
 	if s != nil {
 		s.endConsumers(engine.ErrClosed) // first, so that every accepted ack precedes the bye
-		s.bye()
+		s.bye(link.Ordered)
 	}
 	giveUp := time.AfterFunc(closeTimeout, c.cancel)
 	c.running.Wait()

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -91,7 +92,7 @@ func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOp
 		d.credit = opts.Credit != 0
 		err = s.register(d)
 		if err == nil {
-			d.info, err = create(ctx, d, protocol.Attach, protocol.Attaching{Consumer: d.id, Queue: queue, Options: opts})
+			d.info, err = create(ctx, d, s.attachCall(to), protocol.Attaching{Consumer: d.id, Queue: queue, Options: opts})
 		}
 		if err != nil {
 			s.unregister(d)
@@ -187,7 +188,7 @@ func (d *consumer) end(why error) {
 func (d *consumer) commandLocked(cmd protocol.Command) {
 	if d.ended == nil {
 		cmd.Consumer = d.id
-		d.s.link.End(cmd.AppendTo(d.s.link.Begin(protocol.FrameCommand)))
+		d.s.link.End(cmd.AppendTo(d.s.link.BeginAs(link.Prompt, protocol.FrameCommand)))
 		d.s.flush()
 	}
 }

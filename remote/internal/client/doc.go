@@ -18,6 +18,7 @@
 //   - followleader.go: moving to the leader of the queue that gets most publishes
 //   - session.go, frames.go, lease.go: starting and ending a session; its incoming frames; renewing its lease
 //   - requests.go: sending, resending, cancelling and answering requests
+//   - overtake.go: the requests that overtake large messages; deliveries that were extended on their way
 //   - rpc.go: making a call and waiting for its result
 //   - budget.go: keeping calls that block from using up the budget that consumers need
 //   - publish.go: publishes and their stamps

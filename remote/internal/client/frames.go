@@ -46,6 +46,11 @@ func (s *session) handleRare(kind byte, body []byte) error {
 		if d := s.find(e.Consumer); d != nil && r.Err() == nil {
 			d.notify(e)
 		}
+	case protocol.FrameExtended:
+		d := s.find(r.Uvarint())
+		if e := protocol.DecodeExtended(&r); d != nil && r.Err() == nil {
+			d.noteExtended(e)
+		}
 	case protocol.FrameSettings:
 		d := s.find(r.Uvarint())
 		if def, err := codec.Read[model.QueueDef](&r); d != nil && err == nil {

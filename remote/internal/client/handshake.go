@@ -72,6 +72,7 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 		h.Name = token.Subject
 		h.Key = token.Key
 	}
+	h.Features = append(h.Features, protocol.FeaturePieces)
 	h.Host, _ = os.Hostname()
 	if len(os.Args) > 0 {
 		h.Program = filepath.Base(os.Args[0])

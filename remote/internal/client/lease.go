@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -43,7 +44,7 @@ func (s *session) tick() {
 	now := time.Since(s.began)
 	if now >= s.nextPing {
 		s.nextPing = now + s.pingInterval()
-		s.link.End(wire.AppendVarint(s.link.Begin(protocol.FramePing), int64(now)))
+		s.link.End(wire.AppendVarint(s.link.BeginAs(link.Urgent, protocol.FramePing), int64(now)))
 		s.rest.Store(true)
 		s.flush()
 	}
@@ -54,7 +55,7 @@ func (s *session) tick() {
 	case s.link.Silence() > s.maxSilence() && time.Since(s.conn.sent) > s.maxSilence():
 		c.setConnErrLocked(s.silence())
 		closeConn(s.conn.Conn)
-	case overdue && s.link.Silence() < s.lease/3 && !s.probing.Swap(true):
+	case overdue && !s.link.Paced() && s.link.Silence() < s.lease/3 && !s.probing.Swap(true):
 		go s.probe(s.conn.target) // ends within attemptTimeout or with Close; nothing waits for it
 	}
 	s.timer.Reset(min(s.nextPing, time.Duration(s.validFor.Load())) - now)
@@ -77,8 +78,9 @@ func (s *session) pong(p *protocol.Pong) {
 	s.health = p.Health
 }
 
-// probe renews the lease over a second connection, while a ping or its pong is stuck behind a large message on a slow link. Arriving bytes
-// do not prove that the lease is valid, since the server may have written them long ago.
+// probe renews the lease over a second connection, while a ping or its pong is stuck behind a large message on a slow link. That happens
+// only with a server without protocol.FeaturePieces. Arriving bytes do not prove that the lease is valid, since the server may have written
+// them long ago.
 func (s *session) probe(at Target) {
 	defer s.probing.Store(false)
 	c := s.c

@@ -22,6 +22,8 @@ type buffer struct {
 	freed    int64                  // bytes that have left the buffer and are not yet reported to the server
 	halted   bool                   // Stop has emptied the buffer, and it stays empty
 	recall   func() bool            // stops the timer of recallOverdue; nil: none is set
+
+	extended map[deliveryKey]protocol.Extended // for deliveries that have not arrived yet; nil until it is needed
 }
 
 // deliveryKey is a ticket without its slot, which events do not carry.
@@ -48,6 +50,7 @@ func (d *consumer) arrive(r *wire.Reader, bytes int) {
 		d.waiting = d.waiting[:copy(d.waiting, d.waiting[d.first:])]
 		d.first = 0
 	}
+	d.applyExtendedLocked(&got)
 	d.contents[keyOf(got.Ticket)] = content
 	d.waiting = append(d.waiting, got)
 	wake := len(d.waiting)-d.first == 1
@@ -224,7 +227,9 @@ func (d *consumer) ExtendWaiting(by time.Duration, limit model.Instant) {
 			d.commandLocked(protocol.Command{Op: protocol.OpExtend, Settlement: backend.Settlement{Ticket: got.Ticket, Pause: by}})
 		}
 	}
-	if !d.credit && d.first < len(d.waiting) { // the server holds back deliveries only while this buffer is full
+	// The server holds back deliveries while this buffer is full. It also does on a slow link, but only a paced one lets this command
+	// take effect in time.
+	if d.s.link.Paced() || !d.credit && d.first < len(d.waiting) {
 		d.commandLocked(protocol.Command{Op: protocol.OpExtendWaiting, Settlement: backend.Settlement{Pause: by}, Number: int64(limit)})
 	}
 }

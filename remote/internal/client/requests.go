@@ -196,11 +196,12 @@ func (s *session) accepts(r *request) error {
 
 func (s *session) sendLocked(r *request) {
 	r.sent = true
+	class := s.classOfLocked(r)
 	if r.call != "" {
-		b := wire.AppendString(wire.AppendUvarint(s.link.Begin(protocol.FrameCall), r.id), r.call)
+		b := wire.AppendString(wire.AppendUvarint(s.link.BeginAs(class, protocol.FrameCall), r.id), r.call)
 		s.link.End(append(b, r.payload...))
 	} else {
-		s.link.End(protocol.AppendPublish(s.link.Begin(protocol.FramePublish), r.id, r.made, &r.message, r.payload))
+		s.link.End(protocol.AppendPublish(s.link.BeginAs(class, protocol.FramePublish), r.id, r.made, &r.message, r.payload))
 	}
 	s.flush()
 }

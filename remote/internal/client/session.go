@@ -138,7 +138,7 @@ func (c *Client) adopt(conn *connection) *session {
 	}
 	if closing {
 		s.endConsumers(engine.ErrClosed)
-		s.bye()
+		s.bye(link.Ordered)
 	}
 	return s
 }
@@ -151,6 +151,9 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}), moveTo: make(chan *connection),
 	}
 	s.link = link.New(s.flush)
+	if slices.Contains(w.Features, protocol.FeaturePieces) {
+		s.link.Pace(s.lease, time.Since(conn.sent))
+	}
 	s.nextPing = s.pingInterval()
 	s.renew(0)
 	if inProcess { // client and server are only ever suspended together
@@ -180,6 +183,7 @@ func (s *session) write() {
 				s.link.Rest()
 			}
 		case <-s.done:
+			s.link.Hurry()
 			s.link.Flush()
 			closeConn(s.conn.Conn)
 			return
@@ -187,9 +191,9 @@ func (s *session) write() {
 	}
 }
 
-func (s *session) bye() {
+func (s *session) bye(class link.Class) {
 	if !s.saidBye.Swap(true) {
-		s.link.End(s.link.Begin(protocol.FrameBye))
+		s.link.End(s.link.BeginAs(class, protocol.FrameBye))
 		s.flush()
 	}
 }
@@ -266,7 +270,7 @@ func (c *Client) drop(s *session, how ending) {
 	}
 	fail(failed, lost)
 	if how.bye {
-		s.bye()
+		s.bye(link.Prompt) // the requests that it overtakes are resent in the next session
 	}
 	_ = s.conn.SetWriteDeadline(time.Now().Add(time.Second / 2))
 	close(s.done)

@@ -1,12 +1,3 @@
-// Package link carries frames between a client and a server, in order and exactly once, over a series of connections. Each side keeps what
-// it has sent until the other has acknowledged it, and sends the rest again on the next connection. So a short interruption is invisible
-// to both, as long as both processes live.
-//
-// A frame:
-//
-//	length  4 bytes, little-endian: of the body
-//	kind    1 byte; 0 is an acknowledgement, whose body is the number of bytes received as a uvarint
-//	body
 package link
 
 import (
@@ -18,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -33,6 +25,8 @@ const (
 	// HeaderBytes is the size of a frame without its body.
 	HeaderBytes = 5
 	kindAck     = 0
+	kindMark    = 254
+	kindPiece   = 255
 	// ackBytes is the number of received bytes that triggers an acknowledgement of its own. Below it, the acknowledgement is piggybacked on
 	// the next write.
 	ackBytes = 128 << 10
@@ -48,16 +42,19 @@ type Link struct {
 	// Broken must be set before EndWith is used. Flush calls it if a body cannot be read, which means that the stream cannot continue.
 	Broken func(error)
 
-	chunks []chunk // the unacknowledged stream before base; owned by the goroutine of Flush
+	chunks    []chunk // the unacknowledged stream before base; owned by the goroutine of Flush, like readAhead
+	readAhead readAhead
+	assembly  assembly // owned by Run
 
-	wake  func() // fixed, like began
+	wake  func() // fixed, like began and paced
 	began time.Time
+	paced bool
 
 	lastRead  atomic.Int64  // time from began to the last read
 	lastWrite atomic.Int64  // time from began to the last write
 	received  atomic.Uint64 // bytes of the frames that were handled
 	backlog   atomic.Int64  // bytes that are not acknowledged
-	ackDue    atomic.Bool   // KeepAlive has made an acknowledgement due
+	ackDue    atomic.Bool   // KeepAlive or a mark has made an acknowledgement due
 	idle      atomic.Bool   // Rest was called, and the reader has not dropped its buffer yet
 
 	mu      sync.Mutex // guards the fields below; leaf lock
@@ -67,6 +64,12 @@ type Link struct {
 	written uint64 // on the current connection
 	lastAck uint64 // the value of received in the last acknowledgement
 	conn    io.Writer
+
+	window          window
+	prompt, ordered lane
+	hurried         bool
+	class           Class // of the frame between Begin and End
+	open            *lane // the lane of that frame; nil if it is in the stream
 }
 
 // New returns a link. It calls wake, which must not block, when Flush has work or Backlog has fallen.
@@ -81,16 +84,48 @@ func Finish(b []byte, start int) []byte {
 	return b
 }
 
-// Begin locks the link and starts a frame. The caller appends the body to the result, and passes that to End.
-func (l *Link) Begin(kind byte) []byte {
+// Begin locks the link and starts an ordered frame. The caller appends the body to the result, and passes that to End.
+func (l *Link) Begin(kind byte) []byte { return l.BeginAs(Ordered, kind) }
+
+// BeginAs is like Begin, for a frame of any class.
+func (l *Link) BeginAs(class Class, kind byte) []byte {
 	l.mu.Lock()
+	l.class = class
+	l.open = l.laneForLocked(class)
+	if l.open != nil {
+		return AppendHeader(l.open.buf, kind)
+	}
 	return AppendHeader(l.out, kind)
 }
 
 // End queues the frame for the next Flush and returns its size. It never blocks: the caller watches Backlog.
-func (l *Link) End(b []byte) int {
-	n := len(b) - len(l.out)
-	l.out = Finish(b, len(l.out))
+func (l *Link) End(b []byte) int { return l.EndWith(b) }
+
+// EndWith is like End, for a frame that continues with parts. The link takes ownership of them. With parts, the frame must be ordered, and
+// the caller must be the goroutine that calls Flush.
+func (l *Link) EndWith(b []byte, parts ...outbound.Part) int {
+	start := len(l.out)
+	if l.open != nil {
+		start = len(l.open.buf)
+	}
+	n := len(b) - start
+	for _, p := range parts {
+		n += p.Body.Len() + len(p.After)
+	}
+	binary.LittleEndian.PutUint32(b[start:], uint32(n-HeaderBytes))
+	switch {
+	case l.open != nil:
+		l.open.add(b, parts)
+	case l.paced && l.class == Ordered && n > l.window.pieceBytes():
+		l.ordered.add(append(l.ordered.buf, b[start:]...), parts)
+	default:
+		l.out = b
+		for _, p := range parts {
+			l.appendBodyLocked(p.Body, 0, p.Body.Len())
+			l.out = p.After
+		}
+		l.markLocked()
+	}
 	l.backlog.Add(int64(n))
 	l.mu.Unlock()
 	return n
@@ -110,6 +145,9 @@ func (l *Link) Rest() {
 	l.idle.Store(true)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.window.expire(time.Since(l.began))
+	l.prompt.shrink()
+	l.ordered.shrink()
 	if l.acked < l.base {
 		return
 	}
@@ -119,7 +157,8 @@ func (l *Link) Rest() {
 	}
 }
 
-// Flush writes the queued frames, if there is a connection. After a failed write they stay queued for the next connection.
+// Flush writes the queued frames as far as the window allows, if there is a connection. After a failed write they stay queued for the next
+// connection.
 func (l *Link) Flush() {
 	l.releaseChunks()
 	l.mu.Lock()
@@ -132,12 +171,14 @@ func (l *Link) Flush() {
 		l.out = l.out[:copy(l.out, l.out[done:])]
 		l.base = l.acked
 	}
-	if got := l.received.Load(); l.ackDue.Swap(false) || got-l.lastAck >= ackBytes || got > l.lastAck && l.written < l.endLocked() {
+	due := l.ackDue.Swap(false) // before received is read, or the acknowledgement might not cover the mark that has asked for it
+	if got := l.received.Load(); due || got-l.lastAck >= ackBytes || got > l.lastAck && l.written < l.endLocked() {
 		start := len(l.out)
 		l.out = Finish(binary.AppendUvarint(AppendHeader(l.out, kindAck), got), start)
 		l.lastAck = got
 		l.backlog.Add(int64(len(l.out) - start))
 	}
+	l.admitLocked()
 	from, inChunks := l.written, l.written < l.base
 	b := l.out[max(from, l.base)-l.base:]
 	l.written = l.endLocked()
@@ -192,24 +233,25 @@ func (l *Link) Run(conn io.ReadWriter, from uint64, maxFrame int, handle func(ki
 	}
 	l.conn = conn
 	l.written = from
+	l.window.restart()
 	_ = l.acknowledgeLocked(from) // cannot fail: from has just become written
 	l.mu.Unlock()
 	l.lastRead.Store(int64(time.Since(l.began)))
 	l.wake()
 	in, asked := Reader{From: trackingReader{l, conn}, MaxFrame: maxFrame}, l.received.Load()
 	for {
-		kind, body, err := in.Next()
-		switch {
-		case err != nil:
-		case kind == kindAck:
-			err = l.handleAck(body)
-		default:
-			err = handle(kind, body)
+		kind, n, err := in.header()
+		if err == nil {
+			err = l.receive(&in, kind, n, handle)
 		}
 		if err != nil {
 			return err
 		}
-		if got := l.received.Add(uint64(HeaderBytes + len(body))); got-asked >= ackBytes {
+		got := l.received.Add(uint64(HeaderBytes + n))
+		if kind == kindMark {
+			l.ackDue.Store(true)
+		}
+		if kind == kindMark || got-asked >= ackBytes {
 			asked = got
 			l.wake()
 		}
@@ -218,6 +260,30 @@ func (l *Link) Run(conn io.ReadWriter, from uint64, maxFrame int, handle func(ki
 			in.Shrink()
 		}
 	}
+}
+
+// receive reads and handles the body of a frame, which has n bytes.
+func (l *Link) receive(in *Reader, kind byte, n int, handle func(kind byte, body []byte) error) error {
+	if l.paced && kind == kindPiece {
+		frame, err := l.assembly.read(in, n)
+		if frame == nil {
+			return err
+		}
+		return handle(frame[HeaderBytes-1], frame[HeaderBytes:])
+	}
+	if l.paced && kind == kindMark && n > 0 {
+		return Violation("malformed mark")
+	}
+	body, err := in.body(n)
+	switch {
+	case err != nil:
+		return err
+	case kind == kindAck:
+		return l.handleAck(body)
+	case l.paced && kind == kindMark:
+		return nil
+	}
+	return handle(kind, body)
 }
 
 func (l *Link) handleAck(body []byte) error {
@@ -229,8 +295,12 @@ func (l *Link) handleAck(body []byte) error {
 	l.mu.Lock()
 	before := l.backlog.Load()
 	err := l.acknowledgeLocked(offset)
+	if marks := l.window.marks; len(marks) > 0 && marks[0].offset <= l.acked {
+		l.window.acknowledge(l.acked, l.received.Load(), time.Since(l.began))
+	}
+	waiting := l.waitingLocked()
 	l.mu.Unlock()
-	if before >= ackBytes { // with a smaller backlog, no owner is waiting for room
+	if waiting || before >= ackBytes { // with a smaller backlog, no owner is waiting for room
 		l.wake()
 	}
 	return err

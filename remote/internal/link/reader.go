@@ -22,21 +22,38 @@ type Reader struct {
 
 // Next returns the next frame.
 func (r *Reader) Next() (kind byte, body []byte, err error) {
-	if err := r.fill(HeaderBytes); err != nil {
-		return 0, nil, err
-	}
-	n, err := bodyLength(r.block, r.MaxFrame)
+	kind, n, err := r.header()
 	if err == nil {
-		err = r.fill(HeaderBytes + n)
+		body, err = r.body(n)
 	}
-	if err != nil {
-		return 0, nil, err
+	return kind, body, err
+}
+
+// header returns the kind of the next frame and the size of its body. The frame stays unread until body or bodyInto is called.
+func (r *Reader) header() (kind byte, n int, err error) {
+	if err := r.fill(HeaderBytes); err != nil {
+		return 0, 0, err
 	}
+	n, err = bodyLength(r.block, r.MaxFrame)
+	return r.block[HeaderBytes-1], n, err
+}
+
+func (r *Reader) body(n int) ([]byte, error) {
 	end := HeaderBytes + n
-	kind = r.block[HeaderBytes-1]
-	body = r.block[HeaderBytes:end:end]
+	if err := r.fill(end); err != nil {
+		return nil, err
+	}
+	body := r.block[HeaderBytes:end:end]
 	r.block = r.block[end:]
-	return kind, body, nil
+	return body, nil
+}
+
+// bodyInto reads a body of the size of dst. Only what has been read ahead is copied.
+func (r *Reader) bodyInto(dst []byte) error {
+	n := copy(dst, r.block[HeaderBytes:])
+	r.block = r.block[HeaderBytes+n:]
+	_, err := io.ReadFull(r.From, dst[n:])
+	return err
 }
 
 func bodyLength(header []byte, limit int) (int, error) {

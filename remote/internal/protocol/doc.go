@@ -15,5 +15,6 @@
 //   - flows.go: the calls of package flow
 //   - messages.go: publishes and deliveries
 //   - consumers.go: the commands of consumers, their events and their state
+//   - pieces.go: which frames overtake large messages
 //   - errors.go: the errors that package remote adds
 package protocol

@@ -17,7 +17,7 @@ const FeatureJobs = "jobs"
 // FeatureAMQP is among Welcome.Features if the server understands the flag hasProperties in a publish.
 const FeatureAMQP = "amqp"
 
-// The kinds of frames that a client sends. A request is a publish or a call. Requests have ascending ids, and each gets one answer.
+// The kinds of frames that a client sends. A request is a publish or a call. Requests get ascending ids, and each gets one answer.
 const (
 	FrameHello   = 1 // Hello
 	FramePing    = 2 // a varint for Pong.Sent
@@ -40,6 +40,7 @@ const (
 	FrameSettings = 72 // consumer, model.QueueDef
 	FrameEnded    = 73 // consumer, error
 	FrameEnd      = 74 // End
+	FrameExtended = 80 // see Extended; only with FeaturePieces
 )
 
 // These are the limits of a session. A server ends the session of a client that exceeds them.
@@ -95,7 +96,7 @@ type Hello struct {
 	Resume   string // the Welcome.Session to continue; if the server does not have it, a new session begins
 	Received uint64 // with Resume, see link.Link.Received
 	Replaces string // a session that the client has given up, so the server need not wait for its lease
-	Probes   string // a session whose Welcome.Silence the client wants to know; the connection then ends
+	Probes   string // a session whose Welcome.Silence the client wants to know; the connection then ends; see FeaturePieces
 
 	NeedsReady bool // refuse a new session unless the broker is ready, because the client knows other servers
 	// Near names a queue. A server whose node does not store it refuses a new session with Welcome.Elsewhere. With NeedsLeader, so does one
@@ -110,7 +111,7 @@ type Welcome struct {
 	Elsewhere bool  // the server is ready, and refuses only because of Hello.Near
 
 	Version  int
-	Features []string // the names of the calls that the server knows, FeatureJobs and FeatureAMQP
+	Features []string // the names of the calls that the server knows, and the constants that begin with Feature
 
 	Session  string // the session's ID, which must be kept secret
 	Received uint64

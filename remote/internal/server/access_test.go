@@ -219,6 +219,7 @@ func permissionCases() []permissionCase {
 			return !r[0].Moved
 		}, queue(Consume, bourse.ParkingQueue), publish),
 		needs(protocol.Attach, attaching, consume),
+		needs(protocol.AttachExtending, protocol.Attaching{Consumer: 20, Queue: "q", Options: attaching.Options}, consume),
 		needs(protocol.Get, protocol.Getting{Consumer: 3, Queue: "q"}, consume),
 		needs(protocol.Purge, q, consume),
 		ackAndPublish,

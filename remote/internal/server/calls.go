@@ -96,6 +96,7 @@ func (c *session) startCall(id uint64, name string, args []byte) error {
 	}
 	ctx, cancel := newRequestContext(c.calling)
 	r.cancel = cancel
+	r.prompt = protocol.IsPrompt(name) || name == protocol.AttachExtending.Name
 	var mark <-chan struct{} = chans.Closed
 	if h.order != atOnce && h.order != asPublish {
 		mark = c.publisher.markLocked()

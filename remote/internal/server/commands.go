@@ -45,6 +45,7 @@ func (c *session) command(body []byte) error {
 		}
 	case protocol.OpExtendWaiting:
 		d.ExtendWaiting(cmd.Pause, model.Instant(cmd.Number))
+		d.askExtension(cmd.Pause, model.Instant(cmd.Number))
 	case protocol.OpAbandon:
 		d.Abandon(t)
 	case protocol.OpSetPrefetch:

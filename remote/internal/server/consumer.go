@@ -52,6 +52,7 @@ type consumer struct {
 	endReported bool // the client has been told that the consumer has ended
 	stopped     bool // it gets no more deliveries; a further Take would only wake it again
 
+	transit      transit
 	awaitedBytes int64 // the size of the delivery for which it waits in session.waiting, or 0
 }
 

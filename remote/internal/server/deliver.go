@@ -64,7 +64,14 @@ func (e *event) send() {
 	if e.what == backend.Withdrew { // Notify passes it on only if d is ready
 		frame.Why = d.Withdrawn(e.ticket)
 	}
-	d.s.link.End(frame.AppendTo(d.s.link.Begin(protocol.FrameEvent)))
+	class := link.Ordered
+	if e.endsWork() && e.mayOvertake() {
+		class = link.Prompt
+	}
+	d.s.link.End(frame.AppendTo(d.s.link.BeginAs(class, protocol.FrameEvent)))
+	if e.endsWork() && class == link.Ordered {
+		d.transit.lastEvent = d.s.link.Position()
+	}
 }
 
 // roundBytes is how much one consumer may send before the other consumers and the answers get their turn.
@@ -133,6 +140,7 @@ func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int
 	} else {
 		bytes = c.link.EndWith(b, outbound.Part{Body: large})
 	}
+	d.noteTransit(got)
 	d.untaken.Add(int64(bytes - link.HeaderBytes))
 	c.delivered.Add(1)
 	return bytes

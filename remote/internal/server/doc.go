@@ -7,7 +7,8 @@
 //   - The publisher submits publishes in order. It is separate from the reader, so that backpressure does not delay acks and pings.
 //   - Each call has a goroutine of its own.
 //   - The sender (session.run) writes everything. It sends deliveries and events before any later answer, so a client sees the effects of
-//     a call when the call returns, as with an in-process broker. It pauses while the client is behind, which bounds memory.
+//     a call when the call returns, as with an in-process broker. It pauses while the client is behind, which bounds memory. Only
+//     the frames that protocol.FeaturePieces lists are exempt from both.
 //
 // Server.mu and session.mu are leaf locks. The backend's listeners take session.mu, so the backend is never called while it is held.
 //
@@ -16,6 +17,7 @@
 //   - handshake.go: TLS, authentication, and starting or resuming a session
 //   - token.go: verifying and renewing tokens, and ending a session whose token expires
 //   - session.go, sender.go: the state of a session and its reader; its sender
+//   - overtake.go, transit.go: what overtakes large messages on a slow link; extending the deliveries that wait there
 //   - lease.go, sessionend.go: detecting a silent client; how a session ends
 //   - publish.go: the publisher
 //   - calls.go: registering and running calls

@@ -39,6 +39,8 @@ type connection struct {
 	io.ReadWriter
 	raw  net.Conn      // below TLS, so closing it does not block on writing an alert
 	done chan struct{} // closed when its reader has ended
+
+	roundTrip time.Duration // an estimate: the time until the Hello had arrived
 }
 
 func (s *Server) accept(raw net.Conn, local bool) {
@@ -77,7 +79,8 @@ func addressOf(conn net.Conn) string {
 
 // handshake does the handshake, and hands the connection to its session.
 func (s *Server) handshake(conn *connection, local bool) error {
-	_ = conn.raw.SetDeadline(time.Now().Add(handshakeTimeout))
+	began := time.Now()
+	_ = conn.raw.SetDeadline(began.Add(handshakeTimeout))
 	var secured *link.Secured
 	if !local {
 		secured = link.Secure(tls.Server, conn.raw, s.TLS)
@@ -91,6 +94,7 @@ func (s *Server) handshake(conn *connection, local bool) error {
 		}
 	}
 	hello, err := readHello(conn)
+	conn.roundTrip = time.Since(began)
 	var id identity
 	if err == nil {
 		id, err = s.authenticate(&hello, secured)
@@ -148,7 +152,7 @@ func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
 	return protocol.Welcome{Version: protocol.Version, Refusal: engine.ErrNotFound}
 }
 
-var features = append(slices.Sorted(maps.Keys(protocol.Signatures)), protocol.FeatureJobs, protocol.FeatureAMQP)
+var features = append(slices.Sorted(maps.Keys(protocol.Signatures)), protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces)
 
 func readHello(from io.Reader) (hello protocol.Hello, err error) {
 	kind, body, err := link.ReadOne(from, protocol.MaxHelloBytes)
@@ -211,6 +215,9 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 		ID: strings.ToLower(rand.Text()[:12]), Name: hello.Name, Address: addressOf(conn.raw),
 		Program: printable(hello.Program), Host: printable(hello.Host), PID: hello.PID, Since: s.clock.Shown(),
 	})
+	if slices.Contains(hello.Features, protocol.FeaturePieces) && slices.Contains(features, protocol.FeaturePieces) {
+		c.link.Pace(s.Lease, conn.roundTrip)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {

@@ -166,7 +166,8 @@ func TestVersions(t *testing.T) {
 		require.ErrorIs(t, c.greet(protocol.Hello{Version: 3, OldestVersion: 2}).Refusal, protocol.ErrUnsupported)
 		w := c.greet(protocol.Hello{Version: 2, OldestVersion: 1, Features: []string{"later"}})
 		require.NoError(t, w.Refusal)
-		require.Equal(t, append(slices.Sorted(maps.Keys(handlers)), protocol.FeatureJobs, protocol.FeatureAMQP), w.Features)
+		want := append(slices.Sorted(maps.Keys(handlers)), protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces)
+		require.Equal(t, want, w.Features)
 		require.NoError(t, c.conn.Close())
 	})
 }
@@ -210,6 +211,7 @@ func addSeeds(f *testing.F) {
 		callOf(id, protocol.Pause, protocol.Pausing{Queue: "q", Paused: true}),
 		callOf(id, protocol.Backup, protocol.BackupPiece{Backup: 1, First: true}),
 		callOf(id, protocol.Attach, protocol.Attaching{Consumer: 3, Queue: "q", Options: backend.AttachOptions{Prefetch: 5, Priority: 1}}),
+		callOf(id, protocol.AttachExtending, protocol.Attaching{Consumer: 3, Queue: "q", Options: backend.AttachOptions{Prefetch: 5}}),
 		callOf(id, protocol.Settle, protocol.Settling{Consumer: 1, Settlement: done}),
 		callOf(id, protocol.Extend, protocol.Settling{Consumer: 2, Settlement: nack}),
 		callOf(id, protocol.AckAndPublish, protocol.AckedTransaction{Consumer: 1, Ack: backend.AtomicAck{Ticket: held}, Messages: ms}),

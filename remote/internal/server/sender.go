@@ -3,17 +3,19 @@ package server
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
 // outbox holds the work that is waiting for the sender.
 type outbox struct {
-	dirty   []*consumer
-	events  []event
-	answers []*request
-	ping    *time.Duration
+	dirty     []*consumer
+	extending []*consumer // see askExtension
+	events    []event
+	answers   []*request
+	ping      *time.Duration
+
+	keptEvents, keptAnswers int // how many at the front sendOvertaking has already passed over
 }
 
 // run is the sender goroutine.
@@ -28,6 +30,8 @@ func (c *session) run() {
 		case <-c.wake:
 			if c.link.Backlog() < maxBacklog {
 				c.send(&spare)
+			} else {
+				c.sendOvertaking()
 			}
 			c.link.Flush()
 		case <-c.over:
@@ -60,11 +64,12 @@ func (c *session) send(spare *outbox) {
 		d.send()
 	}
 	c.serveWaiting() // for the consumers that have just joined the wait queue
+	for _, d := range box.extending {
+		d.extendInTransit()
+	}
 	c.sendAnswers(box.answers)
 	if box.ping != nil {
-		pong := protocol.Pong{Sent: *box.ping, Now: c.clock.Now(), Health: c.backend.Health()}
-		c.link.End(codec.Append(c.link.Begin(protocol.FramePong), pong))
-		c.link.Rest()
+		c.sendPong(*box.ping)
 		*spare = outbox{}
 		return
 	}
@@ -77,7 +82,8 @@ func (c *session) send(spare *outbox) {
 func (c *session) sendAnswers(all []*request) {
 	for len(all) > 0 {
 		if r := all[0]; r.answer != nil {
-			c.link.EndWith(append(wire.AppendUvarint(c.link.Begin(protocol.FrameAnswer), r.id), r.answer...), r.parts...)
+			b := wire.AppendUvarint(c.link.BeginAs(r.answerClass(), protocol.FrameAnswer), r.id)
+			c.link.EndWith(append(b, r.answer...), r.parts...)
 			all = all[1:]
 			if r.sent != nil {
 				r.sent()

@@ -49,8 +49,8 @@ type session struct {
 	lease     *time.Timer
 	suspect   bool // the last check of the lease found it nearly over
 	ending    *ending
-	lastID    uint64 // the id of the last request
-	accepted  uint64 // the id of the last request that was not ignored
+	lastID    uint64 // the highest id of a request
+	accepted  uint64 // the highest id of a request that was not ignored
 	requests  map[uint64]*request
 	budgets   [3]protocol.Budget // by request.class
 	settled   chan struct{}      // closed when requests becomes empty; nil if nothing waits for that
@@ -74,6 +74,7 @@ type request struct {
 	id     uint64
 	class  int
 	bytes  int
+	prompt bool            // its answer may overtake other frames
 	answer []byte          // error and result; nil for a stored publish
 	parts  []outbound.Part // the rest of an answer that has large bodies
 	sent   func()          // called when the answer has left the outbox; may be nil
@@ -181,17 +182,17 @@ func (c *session) handle(kind byte, body []byte) error {
 func (c *session) admitLocked(id uint64, class, bytes int) (*request, error) {
 	limit := [...]int{publishing: protocol.MaxPublishes, calling: protocol.MaxCalls, watching: protocol.MaxWatches}[class]
 	switch {
-	case id <= c.lastID:
+	case id <= c.lastID && (!c.link.Paced() || c.requests[id] != nil): // on a paced link, a prompt call overtakes other requests
 		return nil, link.Violation("request %d follows request %d", id, c.lastID)
 	case !c.budgets[class].Admits(limit):
 		return nil, link.Violation("more than %d requests or %d bytes are unanswered", limit, protocol.MaxRequestBytes)
 	}
-	c.lastID = id
+	c.lastID = max(c.lastID, id)
 	if c.ending != nil {
 		return nil, nil
 	}
 	r := &request{s: c, id: id, class: class, bytes: bytes}
-	c.accepted = id
+	c.accepted = max(c.accepted, id)
 	c.requests[id] = r
 	c.budgets[class].Add(bytes)
 	return r, nil
@@ -232,7 +233,7 @@ func (r *request) finish(answer []byte) {
 	}
 	first := len(c.outbox.answers) == 1
 	c.mu.Unlock()
-	if first {
+	if first || r.prompt {
 		c.notify()
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
+	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -119,8 +120,9 @@ func (c *session) finishSession(spare *outbox) {
 func (c *session) sendEnd(spare *outbox, how *ending) {
 	_ = c.conn.raw.SetDeadline(time.Now().Add(endTimeout))
 	c.send(spare)
+	c.awaitOrdered()
 	end := protocol.End{Reason: how.reason, Violation: how.violation, Accepted: c.accepted}
-	c.link.End(codec.Append(c.link.Begin(protocol.FrameEnd), end))
+	c.link.End(codec.Append(c.link.BeginAs(link.Prompt, protocol.FrameEnd), end))
 	late := time.NewTimer(endTimeout)
 	defer late.Stop()
 	for {
