@@ -82,6 +82,27 @@ func TestAReplayRacesWithAPurge(t *testing.T) {
 	}
 }
 
+// The queue of a step reports that its dead letter has left before the dead-letter queue reports that it has arrived.
+func TestADeadLetterThatIsReportedLateIsNotGone(t *testing.T) {
+	w := newFlowWorld(t, model.Settings{Name: "q", DeadLetter: model.DeadLetter{RoutingKey: "letters"}}, model.Settings{Name: "letters"})
+	w.split(2)
+	q := w.names["q"]
+	w.attach(q, 1)
+	w.begin(model.FlowSettings{}, []model.QueueID{q}, "a")
+	w.settle(w.held[0], model.SettleReject, "")
+	w.forward()
+	for range 6 {
+		for _, s := range w.shipments() {
+			if s.From != w.names["letters"] {
+				w.ship(&s, false)
+			}
+		}
+	}
+	require.Equal(t, 1, w.flow("f").Counts[model.StepDead])
+	w.rest()
+	require.Equal(t, model.FlowRunning, w.flow("f").State)
+}
+
 func TestOnFailureWaitsForAHandlerUntilItsDeadline(t *testing.T) {
 	w, q := newStepWorld(t, model.Settings{AckDeadline: time.Minute})
 	w.attach(q[0], 9)
