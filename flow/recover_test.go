@@ -26,7 +26,7 @@ func openOnFS(t *testing.T, fs storage.FS, ds ...bourse.Declaration) *bourse.Bro
 }
 
 func TestOnFailureWaitsForAHandlerThatExtends(t *testing.T) {
-	for _, auto := range []bool{false} {
+	for _, auto := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx := t.Context()
 			b := brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q", AckDeadline: time.Minute})

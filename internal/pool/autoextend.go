@@ -119,7 +119,10 @@ func (x *extender) extend(by time.Duration, limit model.Instant) {
 	for _, e := range running {
 		// Errors are ignored: either the delivery has ended, or the next scan retries.
 		switch {
-		case e.ctx.expired() || e.unacked.Deadline() > limit:
+		case e.unacked.Deadline() > limit:
+		case e.unacked.CancelledStep() && (e.ctx.timeoutAt.IsZero() || e.ctx.timeoutAt.After(x.clock.Time())):
+			_ = e.unacked.extendUnchecked(by) // its context has ended, but OnFailure must wait for the handler
+		case e.ctx.expired():
 		case e.unacked.removed(): // its handler is still running, and may block a message group
 			_ = e.unacked.extendUnchecked(by)
 		case e.ctx.isCommitting() && e.unacked.Consumer.Check(e.unacked.Ticket) == nil:
