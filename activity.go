@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Activity holds counters and latency histograms since the broker was opened. They never decrease, so the difference between two values
@@ -47,6 +48,10 @@ type DeathCounts struct{ Rejected, DeliveryLimit, Expired, MaxLength uint64 }
 func (b *Broker) Activity(queues ...string) Activity {
 	a := b.backend.Activity(queues)
 	t, _ := b.backend.Topology()
+	return b.activityOf(&a, t, len(queues))
+}
+
+func (b *Broker) activityOf(a *backend.Activity, t *topology.Topology, requested int) Activity {
 	out := Activity{
 		Confirmed: a.Confirmed, Failed: a.Failed, Confirm: Histogram{a.Confirm}, Kinds: b.kinds.read(),
 		Total: queueActivityOf(&a.Total, b.handlers.Collect(t)),
@@ -57,7 +62,7 @@ func (b *Broker) Activity(queues ...string) Activity {
 		named.ID = uint64(q.ID)
 		return named
 	})
-	out.Queues = slices.Grow(out.Queues, len(queues)-len(out.Queues)) // so that it is not nil even if none of the queues exists
+	out.Queues = slices.Grow(out.Queues, requested-len(out.Queues)) // so that it is not nil even if none of the queues exists
 	return out
 }
 

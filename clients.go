@@ -26,6 +26,7 @@ type ClientStats struct {
 	Published, Delivered uint64 // messages confirmed to it and delivered to it in this session
 	Pending              int    // its unconfirmed publishes
 	Consumers            []ClientConsumer
+	AwaitedQueues        []string // that its calls of Work wait for, sorted; see WorkOptions.WaitForQueue
 }
 
 // ClientConsumer is a consumer of a client: a Subscription, or one queue or shard of a Work.
@@ -39,7 +40,8 @@ func clientStatsOf(c *backend.ClientStats) ClientStats {
 	return ClientStats{
 		ID: c.ID, Name: c.Name, Address: c.Address, Program: c.Program, Host: c.Host, PID: c.PID, Since: c.Since, Connected: c.Connected,
 		Published: c.Published, Delivered: c.Delivered, Pending: c.Pending, TokenExpires: c.TokenExpires, PreviousSecret: c.PreviousSecret,
-		Consumers: convertEach(c.Consumers, func(c *backend.ClientConsumer) ClientConsumer { return ClientConsumer(*c) }),
+		AwaitedQueues: c.AwaitedQueues,
+		Consumers:     convertEach(c.Consumers, func(c *backend.ClientConsumer) ClientConsumer { return ClientConsumer(*c) }),
 	}
 }
 

@@ -14,6 +14,10 @@ import (
 // The result is cached until the declarations change, and must not be modified.
 func (b *Broker) DeadLetterQueues() map[string][]string {
 	t, _ := b.backend.Topology()
+	return b.deadLetterQueuesIn(t)
+}
+
+func (b *Broker) deadLetterQueuesIn(t *topology.Topology) map[string][]string {
 	cached := b.deadLetterSources.Load()
 	if cached == nil || cached.of.Value() != t {
 		cached = &deadLetterSources{weak.Make(t), findDeadLetterSources(t)}

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Declaration is an Exchange, Queue, Binding or Schedule. No other type implements it.
@@ -47,14 +48,7 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 // mismatch with a majority, and returns ErrNoQuorum if it reaches none within a few seconds. It may return nil for a declaration that
 // another node has just changed or deleted.
 func (b *Broker) Check(declarations ...Declaration) error {
-	ds, err := converted(declarations, model.ValidateDeclarations)
-	if err == nil {
-		err = b.backend.Check(ds)
-	}
-	if err != nil {
-		return errorf("check: %w", err)
-	}
-	return nil
+	return b.CheckContext(context.Background(), declarations...)
 }
 
 // DeleteOnly holds the conditions of DeleteIf.
@@ -182,8 +176,10 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 // are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, and the Exclusive queues of other brokers
 // with their bindings. A cluster node returns its local view. The call blocks no queue.
 func (b *Broker) Declarations() []Declaration {
-	t, session := b.backend.Topology()
-	var all []Declaration
+	return declarationsOf(b.backend.Topology())
+}
+
+func declarationsOf(t *topology.Topology, session model.SessionID) (all []Declaration) {
 	for ex := range t.Exchanges {
 		all = append(all, declarationOf(ex))
 	}
@@ -227,6 +223,10 @@ func declarationOf(d model.Declaration) Declaration {
 // Queue returns the declaration of a queue with its defaults filled in, or false if there is none. Use it as the basis for an Update.
 func (b *Broker) Queue(name string) (Queue, bool) {
 	t, _ := b.backend.Topology()
+	return queueIn(t, name)
+}
+
+func queueIn(t *topology.Topology, name string) (Queue, bool) {
 	def, ok := t.Named(name)
 	if def.IsShard() {
 		def.Shards = 0 // a shard is not itself sharded

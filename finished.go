@@ -59,7 +59,10 @@ func (b *Broker) Finished(ctx context.Context, queue string, opts FinishedOption
 	all := FinishedJobs{Jobs: make([]FinishedJob, len(page.Jobs))}
 	for i, j := range page.Jobs {
 		if names == nil && len(j.Status.Where) > 0 {
-			names, _ = b.backend.Topology()
+			names, _, err = backend.AskerOf(b.backend).AskTopology(ctx)
+			if err != nil {
+				return FinishedJobs{}, errorf("finished jobs of %.255q: %w", queue, err)
+			}
 		}
 		all.Jobs[i] = FinishedJob{j.ID, j.Kind, statusOf(&backend.Tracked{Status: j.Status, Offset: j.Offset}, names)}
 	}

@@ -15,6 +15,11 @@ type Health struct {
 
 	WhyNotReady string // empty if Ready; also explains why the broker is not live
 	WhyNotSafe  string // empty if SafeToStop
+
+	// WaitingFor names the queues that calls of Work on this Broker wait for, such as: queue "mail". It is empty if there are none. A Work
+	// that waits makes the broker neither unready nor dead, since a web process would lose its traffic for it. Stats.AwaitedQueues has
+	// the whole list; see WorkOptions.WaitForQueue.
+	WaitingFor string
 }
 
 // Health returns the last known health of the broker. It never blocks, so you can call it for every probe, even after Close.
@@ -22,7 +27,11 @@ func (b *Broker) Health() Health {
 	if b.closing.Load() {
 		return Health{SafeToStop: true, WhyNotReady: "the broker is closed"}
 	}
-	h := Health(b.backend.Health())
+	of := b.backend.Health()
+	h := Health{
+		Live: of.Live, Ready: of.Ready, SafeToStop: of.SafeToStop, WhyNotReady: of.WhyNotReady, WhyNotSafe: of.WhyNotSafe,
+		WaitingFor: b.workers.WaitingFor(),
+	}
 	if _, draining := chans.Await(chans.Ended, b.draining); draining && h.Live {
 		h.Ready = false
 		h.WhyNotReady = "the broker is shutting down"

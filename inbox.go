@@ -46,20 +46,21 @@ type Inbox struct {
 
 // Inbox returns the inbox of a queue. Errors: ErrNotFound, an *InvalidError if Queue.Inbox is not set, or ErrNoQuorum as for Check.
 func (b *Broker) Inbox(queue string) (*Inbox, error) {
-	first, n, err := b.backend.FindInbox(queue)
-	if err != nil {
-		return nil, errorf("inbox of %.255q: %w", queue, err)
-	}
-	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
+	return b.InboxContext(context.Background(), queue)
 }
 
-// Seen reports whether Done has recorded the ID of d. It blocks only to ask a server. It fails if ctx has ended, or if d is from
-// another queue.
+// Seen reports whether Done has recorded the ID of d. It blocks only to ask a server or another node. It fails if ctx ends, or if d is
+// from another queue.
 func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
 	if err := i.check(ctx, d); err != nil {
 		return false, d.describe("look up", err)
 	}
-	seen, err := d.unacked.Consumer.Seen(inboxKey(d))
+	if !d.b.backend.Traits().Waits { // this saves a single process the closure
+		seen, err := d.unacked.Consumer.Seen(inboxKey(d))
+		return seen, d.describe("look up", err)
+	}
+	from, key := d.unacked.Consumer, inboxKey(d)
+	seen, _, err := backend.Within(ctx, d.b.backend, func() (bool, error) { return from.Seen(key) })
 	return seen, d.describe("look up", err)
 }
 

@@ -141,11 +141,18 @@ func (d *Delivery) Release(after time.Duration) error {
 // Extend sets the ack deadline to now plus by, which is at most MaxAckDeadline. The deadline of the Handler's context moves too, unless
 // WorkOptions.Timeout ends it earlier. Extend can be called repeatedly until the delivery is settled.
 func (d *Delivery) Extend(by time.Duration) error {
-	if by <= 0 || by > MaxAckDeadline {
-		return d.describe("extend", engine.Invalid("by", "%v, must be more than 0 and at most %v", by, MaxAckDeadline))
+	if err := checkExtension(by); err != nil {
+		return d.describe("extend", err)
 	}
 	d.unacked.ExtendCancelledStep(by)
 	return d.describe("extend", d.unacked.Extend(by))
+}
+
+func checkExtension(by time.Duration) error {
+	if by <= 0 || by > MaxAckDeadline {
+		return engine.Invalid("by", "%v, must be more than 0 and at most %v", by, MaxAckDeadline)
+	}
+	return nil
 }
 
 func checkDelay(field string, d time.Duration) error {
@@ -159,18 +166,24 @@ func checkDelay(field string, d time.Duration) error {
 // tag that it has not returned yet, the error is ErrUnknownDelivery and nothing is acked. More than 2,048 deliveries are acked in batches,
 // and the call waits for all but the last batch.
 func (s *Subscription) AckUpTo(tag uint64) error {
-	var err error
-	switch returned := s.returned.Load(); {
+	returned := s.returned.Load()
+	return s.describeAckUpTo(tag, returned, s.ackUpTo(tag, returned))
+}
+
+// ackUpTo is AckUpTo, given the highest tag that Next has returned.
+func (s *Subscription) ackUpTo(tag, returned uint64) error {
+	switch {
 	case s.auto:
-		err = cmp.Or(s.from.Consumer.AckUpTo(0), ErrAutoAck)
+		return cmp.Or(s.from.Consumer.AckUpTo(0), ErrAutoAck)
 	case tag > returned:
-		err = cmp.Or(s.from.Consumer.AckUpTo(0), ErrUnknownDelivery)
-	default:
-		tag = cmp.Or(tag, returned)
-		err = s.from.Consumer.AckUpTo(tag)
+		return cmp.Or(s.from.Consumer.AckUpTo(0), ErrUnknownDelivery)
 	}
-	if err != nil {
-		return s.from.Describe(fmt.Sprintf("ack up to %d", tag), err)
+	return s.from.Consumer.AckUpTo(cmp.Or(tag, returned))
+}
+
+func (s *Subscription) describeAckUpTo(tag, returned uint64, err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	return s.from.Describe(fmt.Sprintf("ack up to %d", cmp.Or(tag, returned)), err)
 }

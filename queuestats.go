@@ -190,7 +190,9 @@ type ConsumerStats struct {
 
 // Consumers returns the subscriptions of a queue on all nodes, oldest first and shard by shard. An unknown queue has none.
 func (b *Broker) Consumers(queue string) []ConsumerStats {
-	return convertEach(b.backend.Consumers(queue), func(c *model.ConsumerStats) ConsumerStats {
-		return ConsumerStats{ID: c.ID.String(), Prefetch: c.Prefetch, Unacked: c.Unacked, Priority: c.Priority, Standby: c.Standby}
-	})
+	return convertEach(b.backend.Consumers(queue), consumerStatsOf)
+}
+
+func consumerStatsOf(c *model.ConsumerStats) ConsumerStats {
+	return ConsumerStats{ID: c.ID.String(), Prefetch: c.Prefetch, Unacked: c.Unacked, Priority: c.Priority, Standby: c.Standby}
 }

@@ -27,11 +27,17 @@ type Stats struct {
 	Pinned  []PinnedMemory
 	Cluster ClusterStats  // zero for a single process
 	Clients []ClientStats // processes that are connected through package remote, oldest first; in a cluster, to this node
+
+	AwaitedQueues []string // that calls of Work on this Broker wait for, sorted; see WorkOptions.WaitForQueue
 }
 
 // Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
 func (b *Broker) Stats() Stats {
 	s := b.backend.Stats()
+	return b.statsOf(&s)
+}
+
+func (b *Broker) statsOf(s *backend.Stats) Stats {
 	return Stats{
 		Queues:    convertEach(s.Queues, queueStatsOf),
 		Schedules: convertEach(s.Schedules, func(s *backend.ScheduleStats) ScheduleStats { return ScheduleStats(*s) }),
@@ -39,7 +45,7 @@ func (b *Broker) Stats() Stats {
 		LogDropped: s.LogDropped + logging.Dropped(b.log),
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
 		Pinned:  convertEach(s.Pinned, func(p *backend.PinnedMemory) PinnedMemory { return PinnedMemory(*p) }),
-		Clients: convertEach(s.Clients, clientStatsOf),
+		Clients: convertEach(s.Clients, clientStatsOf), AwaitedQueues: b.workers.AwaitedQueues(),
 	}
 }
 

@@ -128,7 +128,7 @@ var errNoStatus = engine.Invalid("Queue.Status", "is not set")
 // set, ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
 func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 	t, err := b.backend.Track(ctx, queue, id, true)
-	s, err := b.statusOf(&t, err)
+	s, err := b.statusOf(ctx, &t, err)
 	if err != nil {
 		return s, errorf("status of %.255q in %.255q: %w", id, queue, err)
 	}
@@ -136,7 +136,7 @@ func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 }
 
 // statusOf converts the result of Track or Watch.
-func (b *Broker) statusOf(t *backend.Tracked, err error) (Status, error) {
+func (b *Broker) statusOf(ctx context.Context, t *backend.Tracked, err error) (Status, error) {
 	switch {
 	case err != nil:
 		return Status{}, err
@@ -147,7 +147,10 @@ func (b *Broker) statusOf(t *backend.Tracked, err error) (Status, error) {
 	}
 	var names *topology.Topology
 	if len(t.Where) > 0 { // over a connection this is another round trip
-		names, _ = b.backend.Topology()
+		names, _, err = backend.AskerOf(b.backend).AskTopology(ctx)
+		if err != nil {
+			return Status{}, err
+		}
 	}
 	return statusOf(t, names), nil
 }

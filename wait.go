@@ -30,7 +30,7 @@ func (b *Broker) Wait(ctx context.Context, queue, id string) (Status, error) {
 	if !known {
 		got.err = ctx.Err()
 	}
-	s, err := b.statusOf(&got.tracked, got.err)
+	s, err := b.statusOf(ctx, &got.tracked, got.err)
 	if err != nil {
 		return s, errorf("wait for %.255q in %.255q: %w", id, queue, err)
 	}

@@ -63,6 +63,10 @@ type WorkOptions struct {
 	// Timeout then defaults to 24 hours, and is at most MaxAckDeadline. Renewals stop at the timeout, so a handler that ignores its context
 	// loses the message within one AckDeadline.
 	AutoExtend bool
+	// WaitForQueue makes Work wait for a queue that is not declared yet, instead of failing with ErrNotFound. If the queue is deleted, Work
+	// cancels the handlers of that queue and waits for the next queue of that name, whatever its settings. WorkQueues serves its other
+	// queues meanwhile. A mistyped name is then no error: Health.WaitingFor and the log name the queue. WorkOne ignores the option.
+	WaitForQueue bool
 	// Middleware wraps the handler. Build it with Chain, from functions such as Logging, Timeout and Metrics.
 	Middleware *MiddlewareChain
 }
@@ -160,7 +164,8 @@ type Worker struct {
 }
 
 // StartWork runs Work in the background, until ctx ends or the broker shuts down. It returns once it has subscribed, or with the error that
-// prevented that, such as ErrNotFound or ErrTooMany. The Worker reports the final result.
+// prevented that, such as ErrNotFound or ErrTooMany. The Worker reports the final result. With opts.WaitForQueue it also
+// returns if the queue is missing.
 func (b *Broker) StartWork(ctx context.Context, queue string, h Handler, opts WorkOptions) (*Worker, error) {
 	return b.startWorker(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
 }
@@ -206,6 +211,9 @@ func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a 
 	if err == nil {
 		err = checkWeights(queues)
 	}
+	for i := 0; err == nil && opts.WaitForQueue && i < len(queues); i++ {
+		err = backend.CheckAwaitedName(queues[i].Name)
+	}
 	if err == nil && h == nil {
 		err = engine.Invalid("Handler", "is nil")
 	}
@@ -226,6 +234,7 @@ func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a 
 	a.Grace = opts.Grace
 	a.AutoExtend = opts.AutoExtend
 	a.AutoPrefetch = opts.AutoPrefetch
+	a.WaitForQueue = opts.WaitForQueue
 	return a, nil
 }
 
@@ -275,7 +284,8 @@ const MaxQueueWeight = 1_000_000
 // consequences. If their queue has not been served for one to two seconds and another consumer has room, they are requeued without a
 // failure. A handler gets at least 90% of Queue.AckDeadline, however long its message waited.
 //
-// WorkQueues stops like Work. If one subscription ends by itself, all of them end, and the error names that queue.
+// WorkQueues stops like Work. If one subscription ends by itself, all of them end, and the error names that queue. With
+// opts.WaitForQueue a deleted queue ends only its own handlers.
 func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) error {
 	return b.work(ctx, byName(weights), h, opts)
 }

@@ -25,6 +25,10 @@ type clientJSON struct {
 	Delivered uint64               `json:"delivered"`
 	Pending   int                  `json:"pending"`
 	Consumers []clientConsumerJSON `json:"consumers"`
+
+	TokenExpires   apijson.Time `json:"token_expires,omitzero"`
+	PreviousSecret bool         `json:"previous_secret"`
+	AwaitedQueues  []string     `json:"awaited_queues,omitempty"`
 }
 
 type clientConsumerJSON struct {
@@ -39,7 +43,7 @@ func clientNameToJSON(c *bourse.ClientStats) clientNameJSON {
 }
 
 func (s *server) listClients(r *request) (any, error) {
-	snap, err := s.history.current()
+	snap, err := s.history.current(r.read)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +55,7 @@ func (s *server) listClients(r *request) (any, error) {
 	for i, c := range part {
 		list[i] = clientJSON{
 			clientNameToJSON(&c), c.Address, apijson.Time(c.Since), c.Connected, c.Published, c.Delivered, c.Pending,
-			[]clientConsumerJSON{},
+			[]clientConsumerJSON{}, apijson.Time(c.TokenExpires), c.PreviousSecret, c.AwaitedQueues,
 		}
 		for _, consumer := range c.Consumers {
 			list[i].Consumers = append(list[i].Consumers, clientConsumerJSON(consumer))

@@ -4,9 +4,11 @@ package admin_test
 // clients over loopback.
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -65,6 +67,36 @@ func TestListClients(t *testing.T) {
 		"clients": 2, `client_sessions{client="worker"}`: 1, `client_consumers{client="worker"}`: 1, `client_consumers{client="test"}`: 0,
 		`client_messages_unacked{client="worker"}`: 2, `client_sessions_reconnecting{client="worker"}`: 0,
 	})
+}
+
+func TestTokensAndAwaitedQueuesAreShown(t *testing.T) {
+	f := newFixture(t)
+	const current = "the secret after a rotation, which is long enough"
+	srv, err := remote.NewServer(f.b, remote.ServerOptions{Secret: current, PreviousSecret: remotetest.Secret})
+	require.NoError(t, err)
+	pipes := remotetest.NewPipes()
+	go func() { _ = srv.Serve(pipes) }() // ends with the broker
+	expires := time.Date(2200, 1, 2, 3, 4, 5, 0, time.UTC)
+	token, err := remote.NewExpiringToken(remotetest.Secret, "worker", expires)
+	require.NoError(t, err)
+	c, err := remote.Dial(f.ctx, "pipes:1", remote.Options{Token: token, Dialer: pipes.Dial})
+	require.NoError(t, err)
+	defer c.Close()
+	idle := func(context.Context, *bourse.Delivery) error { return nil }
+	_, err = c.StartWork(f.ctx, "mial", idle, bourse.WorkOptions{WaitForQueue: true})
+	require.NoError(t, err)
+	testenv.Until(t, func() bool { return len(f.b.Stats().Clients[0].AwaitedQueues) == 1 })
+
+	f.ok("GET /clients").has(t, `{"clients.0.previous_secret":true,"clients.0.token_expires":"2200-01-02T03:04:05Z",
+		"clients.0.awaited_queues":["mial"]}`)
+	admintest.Scrape(t, admin.Metrics(f.b)).Has(t, map[string]float64{
+		`client_sessions_previous_secret{client="worker"}`:       1,
+		`client_token_expiry_timestamp_seconds{client="worker"}`: float64(expires.Unix()),
+	})
+	for _, at := range []*fixture{f, f.on(c)} {
+		at.ok("GET /overview").has(t, `{"problems.0.kind":"queue_awaited","problems.0.queue":"mial","problems.0.count":1}`)
+	}
+	f.on(c).ok("GET /health/ready").has(t, `{"ok":true,"waiting_for":"queue \"mial\""}`)
 }
 
 func TestDisconnectClient(t *testing.T) {

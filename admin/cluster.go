@@ -122,8 +122,8 @@ func clusterProblems(all []engine.Problem) []problemJSON {
 	return list
 }
 
-func (s *server) getCluster(*request) (any, error) {
-	snap, err := s.history.current()
+func (s *server) getCluster(r *request) (any, error) {
+	snap, err := s.history.current(r.read)
 	if err != nil {
 		return nil, err
 	}

@@ -85,6 +85,7 @@ func TestDeniedThroughConnection(t *testing.T) {
 type spy struct {
 	backend.Backend
 	backend.Connection
+	backend.Asker
 	calls      atomic.Int64
 	purge      error
 	noActivity bool
@@ -92,25 +93,30 @@ type spy struct {
 
 func (f *fixture) spied() (*fixture, *spy) {
 	parts := backend.PartsOf(f.b)
-	s := &spy{Backend: parts.Backend, Connection: parts.Backend.(backend.Connection)}
+	s := &spy{Backend: parts.Backend, Connection: parts.Backend.(backend.Connection), Asker: backend.AskerOf(parts.Backend)}
 	return f.on(backend.NewBroker(s, parts.Clock, parts.Log).(*bourse.Broker)), s
 }
 
 func (s *spy) Purge(context.Context, string) (int, error) { return 0, s.purge }
 
-func (s *spy) Stats() backend.Stats {
+func (s *spy) AskStats(ctx context.Context) (backend.Stats, error) {
 	s.calls.Add(1)
-	return s.Backend.Stats()
+	return s.Asker.AskStats(ctx)
 }
 
-func (s *spy) QueueStats(queue string) (backend.QueueStats, bool) {
+func (s *spy) AskQueueStats(ctx context.Context, queue string) (backend.QueueStats, error) {
 	s.calls.Add(1)
-	return s.Backend.QueueStats(queue)
+	return s.Asker.AskQueueStats(ctx, queue)
 }
 
-func (s *spy) Consumers(queue string) []model.ConsumerStats {
+func (s *spy) AskConsumers(ctx context.Context, queue string) ([]model.ConsumerStats, error) {
 	s.calls.Add(1)
-	return s.Backend.Consumers(queue)
+	return s.Asker.AskConsumers(ctx, queue)
+}
+
+func (s *spy) AskTopology(ctx context.Context) (*topology.Topology, model.SessionID, error) {
+	s.calls.Add(1)
+	return s.Asker.AskTopology(ctx)
 }
 
 func (s *spy) Topology() (*topology.Topology, model.SessionID) {
@@ -118,12 +124,12 @@ func (s *spy) Topology() (*topology.Topology, model.SessionID) {
 	return s.Backend.Topology()
 }
 
-func (s *spy) Activity(queues []string) backend.Activity {
+func (s *spy) AskActivity(ctx context.Context, queues []string) (backend.Activity, error) {
 	s.calls.Add(1)
 	if s.noActivity {
-		return backend.Activity{}
+		return backend.Activity{}, remote.ErrDisconnected
 	}
-	return s.Backend.Activity(queues)
+	return s.Asker.AskActivity(ctx, queues)
 }
 
 func TestRoundTripsAreBounded(t *testing.T) {
@@ -237,6 +243,11 @@ func TestUnreachableServer(t *testing.T) {
 			assert.Contains(t, near.fails("disconnected", "", "GET "+path).text("error.message"), "does not respond")
 		}
 		assert.Equal(t, http.StatusServiceUnavailable, get(metrics, "/").Code)
+		began = time.Now()
+		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		near.h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(impatient, http.MethodGet, "/exchanges", nil))
+		assert.Equal(t, time.Second, time.Since(began), "a read ends with its request")
 		resume()
 
 		require.NoError(t, srv.Shutdown(t.Context()))

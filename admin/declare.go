@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/admin/internal/availability"
 )
 
 // The routes that declare and delete queues, exchanges and bindings, and that list exchanges and bindings.
@@ -19,7 +20,7 @@ func (s *server) putQueue(r *request) (any, error) {
 	if err := r.decode(maxRequestBytes, &j); err != nil {
 		return nil, err
 	}
-	j.Replicas = s.replicasToDeclare(r.name, j.Replicas)
+	j.Replicas = replicasToDeclare(r, j.Replicas)
 	return s.setQueue(r, &j, func(q bourse.Queue) error { return s.b.Declare(r.ctx, q) })
 }
 
@@ -28,7 +29,7 @@ func (s *server) patchQueue(r *request) (any, error) {
 	if _, err := s.b.Mark(r.ctx, r.name); err != nil { // This makes a cluster node catch up, so that the settings are current.
 		return nil, err
 	}
-	have, _ := s.b.Queue(r.name)
+	have, _ := r.read.Queue(r.name)
 	j := apijson.EncodeQueue(have)
 	j.DeadLetterDefaultExchange = nil
 	j.DeadLetterEmptyKey = nil
@@ -53,7 +54,7 @@ func (s *server) setQueue(r *request, j *apijson.QueueSettings, set func(bourse.
 		return nil, err
 	}
 	err = set(q)
-	have, ok := s.b.Queue(q.Name)
+	have, ok := r.read.Queue(q.Name)
 	if !ok {
 		have = q
 	}
@@ -103,8 +104,8 @@ func valueInJSON(v any, field string) json.RawMessage {
 }
 
 // declaredOf returns the declarations of one kind that keep accepts.
-func declaredOf[D bourse.Declaration](b *bourse.Broker, keep func(D) bool) (all []D) {
-	for _, d := range b.Declarations() {
+func declaredOf[D bourse.Declaration](from *availability.Reader, keep func(D) bool) (all []D) {
+	for _, d := range from.Declarations() {
 		if d, ok := d.(D); ok && keep(d) {
 			all = append(all, d)
 		}
@@ -133,7 +134,7 @@ func exchangeToJSON(ex bourse.Exchange) exchangeJSON {
 
 func (s *server) listExchanges(r *request) (any, error) {
 	searched := r.searchFilter()
-	window, part := windowOf(r, declaredOf(s.b, func(ex bourse.Exchange) bool { return searched(ex.Name) }))
+	window, part := windowOf(r, declaredOf(r.read, func(ex bourse.Exchange) bool { return searched(ex.Name) }))
 	list := make([]exchangeJSON, len(part))
 	for i, ex := range part {
 		list[i] = exchangeToJSON(ex)
@@ -148,7 +149,7 @@ func (s *server) getExchange(r *request) (any, error) {
 	if r.name == "" {
 		return exchangeToJSON(bourse.Exchange{}), nil
 	}
-	if ex, ok := s.b.Exchange(r.name); ok {
+	if ex, ok := r.read.Exchange(r.name); ok {
 		return exchangeToJSON(ex), nil
 	}
 	return nil, apierror.New("no_exchange", "there is no exchange %.255q", r.name)
@@ -171,7 +172,7 @@ func (s *server) putExchange(r *request) (any, error) {
 		AutoDelete: j.AutoDelete, Internal: j.Internal, Note: j.Note,
 	}
 	err = s.b.Declare(r.ctx, ex)
-	have, ok := s.b.Exchange(r.name) // An exchange that already existed has kept its note.
+	have, ok := r.read.Exchange(r.name) // An exchange that already existed has kept its note.
 	if !ok {
 		have = ex
 	}
@@ -202,7 +203,7 @@ type bindingJSON struct {
 
 func (s *server) listBindings(r *request) (any, error) {
 	is := func(param, value string) bool { return !r.query.Has(param) || r.query.Get(param) == value }
-	window, part := windowOf(r, declaredOf(s.b, func(d bourse.Binding) bool {
+	window, part := windowOf(r, declaredOf(r.read, func(d bourse.Binding) bool {
 		return is("exchange", d.Exchange) && is("queue", d.Queue) && is("destination", d.Destination)
 	}))
 	list := make([]bindingJSON, len(part))

@@ -13,7 +13,7 @@ import (
 
 func (s *server) getDefinitions(r *request) (any, error) {
 	var file bytes.Buffer
-	omissions, err := ExportDefinitions(s.b, &file, r.query.Get("vhost"))
+	omissions, err := WriteDefinitions(&file, r.query.Get("vhost"), r.read.Declarations()...)
 	return struct {
 		Definitions json.RawMessage `json:"definitions"`
 		Omissions   []Omission      `json:"omissions"`
@@ -41,7 +41,7 @@ func (s *server) postDefinitions(r *request) (any, error) {
 	}
 	var d definitions.Result
 	if err == nil {
-		d, err = f.Convert(opts, s.b)
+		d, err = f.Convert(r.ctx, opts, s.b)
 	}
 	if bad, ok := errors.AsType[*bourse.InvalidError](err); ok { // The field belongs to the file, so its name is not translated.
 		return nil, apierror.Invalid(bad.Field, "%s", bad.Reason)
@@ -69,7 +69,7 @@ func (s *server) postDefinitions(r *request) (any, error) {
 		if !dry {
 			continue
 		}
-		if err := s.b.Check(declaration); errors.Is(err, bourse.ErrPrecondition) || errors.Is(err, bourse.ErrInvalid) {
+		if err := s.b.CheckContext(r.ctx, declaration); err != nil && !isMissing(err) {
 			return nil, err
 		}
 	}
@@ -77,4 +77,8 @@ func (s *server) postDefinitions(r *request) (any, error) {
 		err = s.b.Declare(r.ctx, d.Declarations...)
 	}
 	return response, err
+}
+
+func isMissing(err error) bool {
+	return errors.Is(err, bourse.ErrNotFound) || errors.Is(err, bourse.ErrNoExchange)
 }

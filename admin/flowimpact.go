@@ -145,7 +145,7 @@ func (s *server) addImpactsOfSteps(r *request, j *impactsJSON, jobs []string) er
 // addImpactsOfMatching adds the impacts of removing the messages that match the filter. It skips the scan if no running flow uses the
 // queue.
 func (s *server) addImpactsOfMatching(r *request, j *impactsJSON) error {
-	related, complete, err := s.flowsOfQueue(r.ctx, r.name)
+	related, complete, err := s.flowsOfQueue(r)
 	if err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (s *server) addImpactsOfMatching(r *request, j *impactsJSON) error {
 // addImpactsOfAll adds the impacts of removing all messages of the queue. If the queue is deleted too, the steps that are not enqueued yet
 // are also lost.
 func (s *server) addImpactsOfAll(r *request, j *impactsJSON, deletes bool) error {
-	related, complete, err := s.flowsOfQueue(r.ctx, r.name)
+	related, complete, err := s.flowsOfQueue(r)
 	if err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ func (s *server) addImpactsOfAll(r *request, j *impactsJSON, deletes bool) error
 	if deletes {
 		states = append(states, flow.StepWaiting, flow.StepDead)
 	}
-	queue, sources := backend.DeclaredName(r.name), s.b.DeadLetterQueues()
+	queue, sources := backend.DeclaredName(r.name), r.read.DeadLetterQueues()
 	for _, f := range related[:min(len(related), maxImpacts)] {
 		if mayWaitFor(&f, queue, sources) {
 			dead, err := flow.Steps(r.ctx, s.b, f.ID, flow.StepOptions{State: flow.StepDead})
@@ -255,8 +255,9 @@ func (s *server) addImpactOfState(ctx context.Context, j *impactsJSON, f *flow.S
 }
 
 // flowsOfQueue returns the running flows that have steps for a queue, or may have dead letters in it.
-func (s *server) flowsOfQueue(ctx context.Context, queue string) (related []flow.Status, complete bool, _ error) {
-	opts, sources := flow.ListOptions{State: flow.Running}, s.b.DeadLetterQueues()
+func (s *server) flowsOfQueue(r *request) (related []flow.Status, complete bool, _ error) {
+	ctx, queue := r.ctx, r.name
+	opts, sources := flow.ListOptions{State: flow.Running}, r.read.DeadLetterQueues()
 	for range maxFlowPages {
 		page, err := flow.List(ctx, s.b, opts)
 		if err != nil {

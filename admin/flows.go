@@ -117,7 +117,7 @@ func (s *server) getFlow(r *request) (any, error) {
 	}
 	j := flowToJSON(&status)
 	if status.Counts.Dead > 0 {
-		j.DeadLetterQueues = deadLetterQueuesOf(status.Queues, s.b.DeadLetterQueues())
+		j.DeadLetterQueues = deadLetterQueuesOf(status.Queues, r.read.DeadLetterQueues())
 	}
 	return j, err
 }

@@ -2,7 +2,7 @@ package admin
 
 import (
 	"cmp"
-	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -113,14 +113,17 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	if err := availability.Check(s.b); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
-	defer s.clock.AfterFunc(requestTimeout, cancel)()
+	read, ctx := availability.NewReader(r.Context(), s.b)
+	req.read = read
 	req.ctx = ctx
+	defer req.read.Close()
+	defer s.clock.AfterFunc(requestTimeout, req.read.Close)()
 	response, err := found.serve(s, req)
 	if found.method == http.MethodGet {
 		// If the connection was lost meanwhile, the response may consist of empty results.
-		err = cmp.Or(availability.CheckConnection(s.b), err)
+		err = cmp.Or(availability.CheckConnection(s.b), req.read.Err(), err)
+	} else if err != nil && !errors.Is(err, bourse.ErrUnknownOutcome) {
+		err = cmp.Or(req.read.Err(), err) // A failed read has cancelled the change, and says why.
 	}
 	return response, err
 }

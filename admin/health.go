@@ -16,8 +16,9 @@ import (
 //	mux.Handle("/health/", admin.Health(b))
 //
 // Mount it outside your authentication and your check of the Host header, because a kubelet has no credentials and sends the pod's IP
-// address. The handler is read-only, and its responses contain node IDs and counts but no addresses, names or messages. It never waits for
-// the network and starts no goroutine. It is safe for concurrent use, also after b is closed.
+// address. The handler is read-only, and its responses contain node IDs and counts but no addresses or messages. The only names are
+// those of bourse.Health.WaitingFor, in the field waiting_for. It never waits for the network and starts no goroutine.
+// It is safe for concurrent use, also after b is closed.
 func Health(b *bourse.Broker) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -52,10 +53,14 @@ var probes = map[string]probe{
 }
 
 func (p probe) respond(b *bourse.Broker) (any, error) {
-	if ok, why := p(b.Health()); !ok {
+	h := b.Health()
+	if ok, why := p(h); !ok {
 		return nil, apierror.New("unhealthy", "%s", why)
 	}
-	return map[string]bool{"ok": true}, nil
+	return struct {
+		OK         bool   `json:"ok"`
+		WaitingFor string `json:"waiting_for,omitempty"`
+	}{true, h.WaitingFor}, nil
 }
 
 // serve runs the probe as a route of Handler.
@@ -72,4 +77,5 @@ type healthJSON struct {
 	SafeToStop  bool   `json:"safe_to_stop"`
 	WhyNotReady string `json:"why_not_ready,omitempty"`
 	WhyNotSafe  string `json:"why_not_safe,omitempty"`
+	WaitingFor  string `json:"waiting_for,omitempty"`
 }

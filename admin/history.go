@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"math"
 	"slices"
 	"sync"
@@ -67,16 +68,18 @@ func sampleLater(clock bourse.Clock, of weak.Pointer[history]) {
 func (h *history) invalidate() { h.changes.Add(1) }
 
 // current returns a snapshot that is recent enough for a request.
-func (h *history) current() (*snapshot, error) { return h.read(snapshotMaxAge) }
+func (h *history) current(from *availability.Reader) (*snapshot, error) {
+	return h.read(from, snapshotMaxAge)
+}
 
 // read returns a snapshot that is younger than age. It fails if the broker is in another process and does not respond.
-func (h *history) read(age time.Duration) (*snapshot, error) {
+func (h *history) read(from *availability.Reader, age time.Duration) (*snapshot, error) {
 	h.reading.Lock()
 	defer h.reading.Unlock()
 	now, changes := h.clock.Now(), h.changes.Load()
 	if s := h.latest; s == nil || len(s.stats.Queues) <= snapshotFewQueues || s.changes != changes || now.Sub(s.at).Abs() >= age {
-		stats, err := availability.Stats(h.b)
-		if err != nil {
+		stats := from.Stats()
+		if err := from.Err(); err != nil {
 			return nil, err
 		}
 		h.latest = &snapshot{b: h.b, at: now, changes: changes, stats: stats}
@@ -85,7 +88,9 @@ func (h *history) read(age time.Duration) (*snapshot, error) {
 }
 
 func (h *history) sample() {
-	if s, err := h.read(0); err == nil { // After an error, the next sample covers the gap.
+	from, _ := availability.NewReader(context.Background(), h.b)
+	defer from.Close()
+	if s, err := h.read(from, 0); err == nil { // After an error, the next sample covers the gap.
 		h.record(s)
 	}
 }

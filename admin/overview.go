@@ -62,7 +62,7 @@ func (s *server) getOverview(r *request) (any, error) {
 	if r.paramErr != nil {
 		return nil, r.paramErr
 	}
-	snap, err := s.history.current()
+	snap, err := s.history.current(r.read)
 	if err != nil {
 		return nil, err
 	}

@@ -60,12 +60,12 @@ func (s *server) setMovesPaused(r *request, paused bool) error {
 // replicasToDeclare returns the Queue.Replicas for a PUT that asks for want. Earlier releases accepted the number of members and did not
 // store it, and such a request must stay valid and idempotent. So the number that a queue gets by default stands for the default, if the
 // queue exists without the setting or if no queue can ask for that number.
-func (s *server) replicasToDeclare(queue string, want int) int {
-	have, exists := s.b.Queue(queue)
+func replicasToDeclare(r *request, want int) int {
+	have, exists := r.read.Queue(r.name)
 	if want == 0 || (!exists || have.Replicas != 0) && (want == 1 || want == 3 || want == 5) {
 		return want
 	}
-	if c := s.b.Stats().Cluster; want == cmp.Or(c.Replicas, len(c.Members), len(c.Nodes), 1) {
+	if c := r.read.Stats().Cluster; want == cmp.Or(c.Replicas, len(c.Members), len(c.Nodes), 1) {
 		return 0
 	}
 	return want

@@ -2,7 +2,9 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -33,7 +35,9 @@ type diagnosedQueue struct {
 // queues returns all queues in order of name. It diagnoses them on the first call.
 func (s *snapshot) queues() []diagnosedQueue {
 	s.once.Do(func() {
-		sources, saturated := s.b.DeadLetterQueues(), findAtPrefetch(s.b, s.stats.Queues)
+		from, _ := availability.NewReader(context.Background(), s.b) // Other requests share the result, so none may cancel it.
+		defer from.Close()
+		sources, saturated := from.DeadLetterQueues(), findAtPrefetch(from, s.stats.Queues)
 		s.diagnosed = make([]diagnosedQueue, len(s.stats.Queues))
 		for i := range s.diagnosed {
 			s.diagnosed[i] = diagnoseQueue(&s.stats.Queues[i], sources, saturated)
@@ -55,6 +59,7 @@ const (
 	problemScheduleWaiting
 	problemScheduleUnroutable
 	problemNoConsumers // this kind and the following ones are only warnings
+	problemQueueAwaited
 	problemMemoryPinned
 	problemAtPrefetch
 	problemPaused
@@ -63,7 +68,7 @@ const (
 
 var problemKindsInJSON = []string{
 	"disk_full", "memory_full", "no_leader", "dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable",
-	"no_consumers", "memory_pinned", "at_prefetch", "paused", "unroutable",
+	"no_consumers", "queue_awaited", "memory_pinned", "at_prefetch", "paused", "unroutable",
 }
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
@@ -211,6 +216,7 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 		add(problemJSON{kind: problemMemoryFull, Text: "Options.MemoryLimit is reached, so publishers are blocked."})
 	}
 	pinnedProblems(st, add)
+	awaitedProblems(st, add)
 	if st.Cluster.Node != 0 && st.Cluster.Leader == 0 {
 		add(problemJSON{kind: problemNoLeader, Text: "This node knows no leader of the metadata group, so its data may be stale."})
 	}
@@ -227,6 +233,23 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	if n := int64(st.Unroutable); n > 0 {
 		add(problemJSON{kind: problemUnroutable, Count: n, Text: "Since the broker started, it has dropped " + messagesInWords(n) +
 			" as unroutable."})
+	}
+}
+
+// awaitedProblems reports the queues that calls of Work wait for, in this process and in the clients. Count is the number of processes.
+func awaitedProblems(st *bourse.Stats, add func(problemJSON)) {
+	processes := map[string]int64{}
+	for _, c := range st.Clients {
+		for _, queue := range c.AwaitedQueues {
+			processes[queue]++
+		}
+	}
+	for _, queue := range st.AwaitedQueues {
+		processes[queue] = max(processes[queue], 1) // If this process is a client, it may have been counted.
+	}
+	for _, queue := range slices.Sorted(maps.Keys(processes)) {
+		text := fmt.Sprintf("A worker waits for queue %q, which is not declared. Declare the queue, or correct its name.", queue)
+		add(problemJSON{kind: problemQueueAwaited, Queue: queue, Count: processes[queue], Text: text})
 	}
 }
 
@@ -272,7 +295,7 @@ const maxRemoteLookups = 16
 
 // findAtPrefetch returns the names of the queues and shards that have a backlog, and only consumers at their prefetch limit. Through a
 // connection it examines only the largest backlogs, concurrently, so that it takes one round trip however many queues there are.
-func findAtPrefetch(b *bourse.Broker, queues []bourse.QueueStats) map[string]bool {
+func findAtPrefetch(from *availability.Reader, queues []bourse.QueueStats) map[string]bool {
 	var suspects []*bourse.QueueStats
 	var collect func([]bourse.QueueStats)
 	collect = func(all []bourse.QueueStats) {
@@ -288,7 +311,7 @@ func findAtPrefetch(b *bourse.Broker, queues []bourse.QueueStats) map[string]boo
 
 	var lookups sync.WaitGroup
 	run := func(lookup func()) { lookup() }
-	if availability.IsRemote(b) {
+	if from.IsRemote() {
 		slices.SortStableFunc(suspects, func(x, y *bourse.QueueStats) int { return cmp.Compare(y.Ready, x.Ready) })
 		suspects = suspects[:min(len(suspects), maxRemoteLookups)]
 		run = lookups.Go
@@ -296,7 +319,8 @@ func findAtPrefetch(b *bourse.Broker, queues []bourse.QueueStats) map[string]boo
 	hasRoom := make([]bool, len(suspects))
 	for i, q := range suspects {
 		run(func() {
-			hasRoom[i] = slices.ContainsFunc(b.Consumers(q.Name), func(c bourse.ConsumerStats) bool { return !c.Standby && !atPrefetch(c) })
+			consumers := from.Consumers(q.Name)
+			hasRoom[i] = slices.ContainsFunc(consumers, func(c bourse.ConsumerStats) bool { return !c.Standby && !atPrefetch(c) })
 		})
 	}
 	lookups.Wait()

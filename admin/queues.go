@@ -114,7 +114,7 @@ func (s *server) listQueues(r *request) (any, error) {
 		key   float64
 		index int // in the order of the names
 	}
-	snap, err := s.history.current()
+	snap, err := s.history.current(r.read)
 	if err != nil {
 		return nil, err
 	}
@@ -175,11 +175,11 @@ func (s *server) getQueue(r *request) (any, error) {
 	if r.paramErr != nil {
 		return nil, r.paramErr
 	}
-	stats, ok := s.b.QueueStats(r.name)
-	settings, declared := s.b.Queue(r.name)
+	stats, ok := r.read.QueueStats(r.name)
+	settings, declared := r.read.Queue(r.name)
 	var holders map[string]*clientNameJSON
-	if !ok || stats.Consumers > 0 { // An unresponsive server also seems to lack the queue, and current reports that.
-		snap, err := s.history.current()
+	if stats.Consumers > 0 {
+		snap, err := s.history.current(r.read)
 		if err != nil {
 			return nil, err
 		}
@@ -188,14 +188,14 @@ func (s *server) getQueue(r *request) (any, error) {
 	if !ok || !declared {
 		return nil, apierror.New("not_found", "there is no queue %.255q", r.name)
 	}
-	sources := s.b.DeadLetterQueues()
-	diagnosed := diagnoseQueue(&stats, sources, findAtPrefetch(s.b, []bourse.QueueStats{stats}))
+	sources := r.read.DeadLetterQueues()
+	diagnosed := diagnoseQueue(&stats, sources, findAtPrefetch(r.read, []bourse.QueueStats{stats}))
 	j := queueDetailJSON{
 		Now: apijson.Time(s.clock.Now()), Queue: s.queueToJSON(&diagnosed), Settings: apijson.EncodeQueue(settings),
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),
 		History: s.history.toJSON(r.name, span),
 	}
-	for _, c := range s.b.Consumers(r.name) {
+	for _, c := range r.read.Consumers(r.name) {
 		j.Consumers = append(j.Consumers, consumerJSON{c.ID, c.Prefetch, c.Unacked, c.Priority, atPrefetch(c), c.Standby, holders[c.ID]})
 	}
 	for _, l := range stats.Levels {

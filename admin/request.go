@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/admin/internal/availability"
 )
 
 // Limits of a request.
@@ -31,10 +32,11 @@ const (
 // that a route checks once after reading them all.
 type request struct {
 	*http.Request
-	ctx       context.Context // ends with the request, or after requestTimeout
-	name, ref string          // from the path; ref is {ref} or {id}
-	job, flow string          // from the path: a Message.ID, and the ID of a flow
-	signal    string          // from the path: the name of a signal
+	ctx       context.Context      // ends with the request, or after requestTimeout
+	read      *availability.Reader // within ctx; server.call checks its error
+	name, ref string               // from the path; ref is {ref} or {id}
+	job, flow string               // from the path: a Message.ID, and the ID of a flow
+	signal    string               // from the path: the name of a signal
 	query     url.Values
 	paramErr  error // the first error in a parameter that was read
 }

@@ -37,8 +37,8 @@ func scheduleSettingsToJSON(d bourse.Schedule) scheduleSettingsJSON {
 }
 
 // schedulesToJSON returns the schedules that keep accepts, with their figures.
-func (s *server) schedulesToJSON(keep func(bourse.Schedule) bool) ([]scheduleJSON, error) {
-	snap, err := s.history.current()
+func (s *server) schedulesToJSON(r *request, keep func(bourse.Schedule) bool) ([]scheduleJSON, error) {
+	snap, err := s.history.current(r.read)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (s *server) schedulesToJSON(keep func(bourse.Schedule) bool) ([]scheduleJSO
 		figures[f.Name] = f
 	}
 	list := []scheduleJSON{}
-	for _, d := range declaredOf(s.b, keep) {
+	for _, d := range declaredOf(r.read, keep) {
 		f := figures[d.Name]
 		list = append(list, scheduleJSON{
 			d.Name, scheduleSettingsToJSON(d), apijson.Time(f.Next), apijson.Time(f.Last), f.Fired, f.Skipped, f.Unroutable, f.Waiting,
@@ -57,8 +57,8 @@ func (s *server) schedulesToJSON(keep func(bourse.Schedule) bool) ([]scheduleJSO
 	return list, nil
 }
 
-func (s *server) listSchedules(*request) (any, error) {
-	list, err := s.schedulesToJSON(func(bourse.Schedule) bool { return true })
+func (s *server) listSchedules(r *request) (any, error) {
+	list, err := s.schedulesToJSON(r, func(bourse.Schedule) bool { return true })
 	for i := range list {
 		m := &list[i].Settings.Message
 		// The bodies are left out, because a thousand schedules may have 64 MiB of them.
@@ -72,16 +72,16 @@ func (s *server) listSchedules(*request) (any, error) {
 	}{apijson.Time(s.clock.Now()), list}, err
 }
 
-func (s *server) schedule(name string) (scheduleJSON, error) {
-	if found, err := s.schedulesToJSON(func(d bourse.Schedule) bool { return d.Name == name }); err != nil {
+func (s *server) schedule(r *request) (scheduleJSON, error) {
+	if found, err := s.schedulesToJSON(r, func(d bourse.Schedule) bool { return d.Name == r.name }); err != nil {
 		return scheduleJSON{}, err
 	} else if len(found) > 0 {
 		return found[0], nil
 	}
-	return scheduleJSON{}, apierror.New("not_found", "there is no schedule %.255q", name)
+	return scheduleJSON{}, apierror.New("not_found", "there is no schedule %.255q", r.name)
 }
 
-func (s *server) getSchedule(r *request) (any, error) { return s.schedule(r.name) }
+func (s *server) getSchedule(r *request) (any, error) { return s.schedule(r) }
 
 func (s *server) putSchedule(r *request) (any, error) {
 	var j scheduleSettingsJSON
@@ -109,7 +109,7 @@ func (s *server) putSchedule(r *request) (any, error) {
 	}
 	err = s.b.Declare(r.ctx, d)
 	s.history.invalidate()
-	have, missing := s.schedule(r.name)
+	have, missing := s.schedule(r)
 	if err != nil {
 		return nil, withDifferences(err, have.Settings, scheduleSettingsToJSON(d))
 	}

@@ -169,7 +169,7 @@ func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps 
 	if err != nil {
 		return err
 	}
-	if own := pageOf(&r).Steps; len(own) == 0 || own[0].Queue != d.Queue && own[0].Queue != s.declaredName(d.Queue) {
+	if own := pageOf(&r).Steps; len(own) == 0 || own[0].Queue != d.Queue && own[0].Queue != s.declaredName(ctx, d.Queue) {
 		return errtext.Errorf("%w: the job in queue %q is a dead letter or a copy of step %q, and only the step itself can add steps",
 			bourse.ErrPrecondition, d.Queue, s.next.Parent)
 	}
@@ -182,8 +182,11 @@ func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps 
 }
 
 // declaredName returns the name of the declared queue, given that name or the name of one of its shards.
-func (s *submission) declaredName(queue string) string {
-	t, _ := s.Backend.Topology()
+func (s *submission) declaredName(ctx context.Context, queue string) string {
+	t, _, err := backend.AskerOf(s.Backend).AskTopology(ctx)
+	if err != nil { // the name has the answer too, unless it only looks like that of a shard
+		return model.DeclaredName(queue)
+	}
 	if def, ok := t.Named(queue); ok {
 		return def.DeclaredName()
 	}
@@ -224,7 +227,10 @@ func (s *submission) checkQueues(ctx context.Context, steps []Step) error {
 		if _, err := s.Backend.Resolve(ctx, queue, true); err != nil {
 			return errtext.Errorf("step %q: queue %q: %w", steps[i].Name, queue, err)
 		}
-		t, _ := s.Backend.Topology()
+		t, _, err := backend.AskerOf(s.Backend).AskTopology(ctx)
+		if err != nil {
+			return err
+		}
 		if def, ok := t.Named(queue); ok {
 			if err := backend.CheckStepQueue(&def, steps[i].Name); err != nil {
 				return err

@@ -125,7 +125,10 @@ func (g *sharer) health() (h backend.Health, ok bool) {
 	if g.gone.Load() {
 		return backend.Health{SafeToStop: true, WhyNotReady: errDirGone.Error()}, true
 	} else if b := g.owned.Load(); b != nil {
-		return backend.Health(b.Health()), true
+		own := b.Health()
+		return backend.Health{
+			Live: own.Live, Ready: own.Ready, SafeToStop: own.SafeToStop, WhyNotReady: own.WhyNotReady, WhyNotSafe: own.WhyNotSafe,
+		}, true
 	}
 	return h, false
 }

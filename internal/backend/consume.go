@@ -22,6 +22,10 @@ type Source interface {
 	// message. If check is false it does not fail for a missing queue, which Attach then reports.
 	Resolve(ctx context.Context, queue string, check bool) ([]string, error)
 
+	// AwaitQueue waits until a queue or shard has that name and an id other than other, which may be 0, and returns the id. It writes
+	// nothing to a log. Attach may still report the queue as missing, if it is being deleted.
+	AwaitQueue(ctx context.Context, queue string, other model.QueueID) (model.QueueID, error)
+
 	// FindInbox returns the ids of a queue that has an inbox: n consecutive ones if it has shards.
 	FindInbox(queue string) (first model.QueueID, n int, err error)
 

@@ -21,6 +21,8 @@
 //   - consume.go: consumers, deliveries, acks and events
 //   - largebodies.go: reading a large delivery for a server, within the budget of package outbound
 //   - unacked.go: the ack deadline of a delivery, for the AMQP listener
+//   - awaited.go: counting the waits for queues that are not declared
+//   - asker.go: the forms with a context of the queries that take none
 //   - query.go, stats.go: browsing and status; statistics and health
 //   - maintenance.go: changing single messages, replaying dead letters, backup and compaction, changing the members
 //   - jobs.go: the outcome of each publish; waiting for a job; finished jobs

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -13,6 +14,7 @@ import (
 const clientsHelp = `A client is a process that uses the broker through package remote. In a cluster these are the clients of one node. The
 name is from the client's token; program, host and pid are what the client says about itself, and are not verified.
 Unless it uses the HTTP API, this command is in the list too. With -json each client is one line.
+If a token expires or is from the previous secret, the columns secret and expires say so.
 AMQP connections are not listed here, but in the web UI.
 `
 
@@ -26,10 +28,24 @@ type clientRow struct {
 	Since                            time.Time
 	Connected                        bool
 	Published, Delivered             uint64
+	TokenExpires                     time.Time `json:"token_expires"`
+	PreviousSecret                   bool      `json:"previous_secret"`
 	Consumers                        []struct {
 		ID, Queue         string
 		Prefetch, Unacked int
 	}
+}
+
+// tokenCells returns the secret and the expiry of the client's token.
+func (v *clientRow) tokenCells() []any {
+	cells := []any{"-", "-"}
+	if v.PreviousSecret {
+		cells[0] = "previous"
+	}
+	if !v.TokenExpires.IsZero() {
+		cells[1] = v.TokenExpires.Format(time.RFC3339)
+	}
+	return cells
 }
 
 // clients returns all clients, oldest first, and the time of the broker.
@@ -81,7 +97,14 @@ func (c *call) printClients(all []withJSON[clientRow], now time.Time) error {
 		}
 		return quoteName(text)
 	}
-	t := newTable(c.out, "id", "name", "address", "program", "host", "pid", "state", "age", "published", "delivered", "consumers")
+	heads := []any{"id", "name", "address", "program", "host", "pid", "state", "age", "published", "delivered", "consumers"}
+	withTokens := slices.ContainsFunc(all, func(row withJSON[clientRow]) bool {
+		return row.v.PreviousSecret || !row.v.TokenExpires.IsZero()
+	})
+	if withTokens {
+		heads = append(heads, "secret", "expires")
+	}
+	t := newTable(c.out, heads...)
 	consumers := 0
 	for _, row := range all {
 		v, state := row.v, "connected"
@@ -89,8 +112,12 @@ func (c *call) printClients(all []withJSON[clientRow], now time.Time) error {
 		if !v.Connected {
 			state = "reconnecting"
 		}
-		t.row(v.ID, cell(v.Name), cell(v.Address), cell(shortened(v.Program, 40)), cell(shortened(v.Host, 64)), v.PID, state,
-			formatAge(float64(now.Sub(v.Since).Milliseconds())), v.Published, v.Delivered, len(v.Consumers))
+		cells := []any{v.ID, cell(v.Name), cell(v.Address), cell(shortened(v.Program, 40)), cell(shortened(v.Host, 64)), v.PID, state,
+			formatAge(float64(now.Sub(v.Since).Milliseconds())), v.Published, v.Delivered, len(v.Consumers)}
+		if withTokens {
+			cells = append(cells, v.tokenCells()...)
+		}
+		t.row(cells...)
 	}
 	if err := t.flush(); err != nil || consumers == 0 {
 		return err

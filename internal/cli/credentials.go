@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/remote"
@@ -17,9 +19,10 @@ const secretHelp = `The secret is 32 random bytes in hexadecimal. Give it to bou
 `
 
 const tokenHelp = `  -secret-file FILE  the server's secret; default: the environment variable BOURSE_SECRET
+  -expires WHEN      a duration such as 720h, or a time such as 2030-01-31T00:00:00Z; default: never
 
-NAME identifies the client in bourse clients and in remote.ServerOptions.Authorize. The same secret and name always give
-the same token. It is valid for as long as the server has that secret.
+NAME identifies the client in bourse clients and in remote.ServerOptions.Authorize. The same secret, name and expiry always
+give the same token. It is valid until it expires, for as long as the server has that secret.
 `
 
 // credentialSource is where a credential comes from: the file that an option names, or else the environment. No option takes the credential
@@ -114,6 +117,7 @@ func printSecret(c *call) error {
 
 func printToken(c *call) error {
 	c.flags.String(secretSource.option, "", "")
+	expires := c.flags.String("expires", "", "")
 	if err := firstError(c.parse(), c.operands(1, 1)); err != nil {
 		return err
 	}
@@ -124,7 +128,7 @@ func printToken(c *call) error {
 	if secret == "" {
 		return fmt.Errorf("pass the server's secret in %v; bourse secret makes a new one", secretSource)
 	}
-	token, err := remote.NewToken(secret, c.args[0])
+	token, err := c.makeToken(secret, *expires)
 	if err != nil {
 		return err
 	}
@@ -133,4 +137,37 @@ func printToken(c *call) error {
 			c.origin(secretSource), mistake)
 	}
 	return c.printLine("%s", token)
+}
+
+// makeToken returns the token that the command line asks for. expires is the value of -expires.
+func (c *call) makeToken(secret, expires string) (string, error) {
+	if !c.given("expires") {
+		return remote.NewToken(secret, c.args[0])
+	}
+	at, err := time.Parse(time.RFC3339, expires)
+	if d, notDuration := time.ParseDuration(expires); notDuration == nil {
+		at = time.Now().Add(d)
+	} else if err != nil {
+		return "", fmt.Errorf("-expires is %.64q, want a duration such as 720h, or a time such as 2030-01-31T00:00:00Z", expires)
+	}
+	if !at.Truncate(time.Second).After(time.Now()) {
+		return "", fmt.Errorf("-expires is %q, so the token would have expired already", expires)
+	}
+	return remote.NewExpiringToken(secret, c.args[0], at)
+}
+
+// tokenRereader returns a remote.Options.NewToken that reads the file of -token-file again, so that a long command outlasts its first
+// token. The result is nil unless that is a regular file.
+func (c *call) tokenRereader() func(context.Context) (string, error) {
+	if !c.given(tokenSource.option) {
+		return nil
+	}
+	name := c.flags.Lookup(tokenSource.option).Value.String()
+	if info, err := os.Stat(name); name == "-" || err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	return func(context.Context) (string, error) {
+		content, err := c.input(name, maxCredentialBytes)
+		return string(content), err
+	}
 }

@@ -6,8 +6,11 @@ package cli
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/remote"
 )
 
 // asSaved returns the ways in which editors and shells may save an ASCII text.
@@ -41,6 +44,13 @@ func TestSecretAndToken(t *testing.T) {
 	raw := "\xff\xfe" + strings.Repeat("\x80", 29) + "\n"
 	require.Equal(t, tokenOf(t, raw, "worker"), printed("token", "worker", "-secret-file", saved(t, raw)))
 
+	expiring, err := remote.NewExpiringToken(testSecret, "worker", time.Date(2200, 1, 31, 0, 0, 0, 0, time.UTC))
+	require.NoError(t, err)
+	require.Equal(t, expiring, printed("token", "worker", "-expires", "2200-01-31T01:00:00+01:00"))
+	require.Len(t, printed("token", "worker", "-expires", "720h"), len(expiring))
+	refused("would have expired", "token", "worker", "-expires", "-1h")
+	refused("want a duration", "token", "worker", "-expires", "30d")
+	refused("want a duration", "token", "worker", "-expires", "")
 	refused("too few arguments", "token")
 	refused("name", "token", "")
 	refused("too many arguments", "secret", "more")

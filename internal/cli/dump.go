@@ -146,7 +146,7 @@ func dump(ctx context.Context, b *bourse.Broker, o dumpOptions, out io.Writer) (
 	}
 	names := []string{o.queue}
 	if o.queue == "" {
-		all, err := statsOf(b)
+		all, err := statsOf(ctx, b)
 		if err != nil {
 			return exitError, err
 		}

@@ -55,7 +55,7 @@ var helpTexts = []commandHelp{
 		"shows or changes the members and replicas of a cluster, or runs a probe", clusterHelp},
 	{"serve", "-dir DIR [options]", "runs a broker for other processes, with the web UI, metrics and health probes", serveHelp},
 	{"secret", "", "prints a new secret for a server", secretHelp},
-	{"token", "[-secret-file FILE] NAME", "prints the token of a client", tokenHelp},
+	{"token", "[-expires WHEN] [-secret-file FILE] NAME", "prints the token of a client", tokenHelp},
 	{"bench", "[options]", "measures throughput and latency on this machine", benchHelp},
 	{"help", "[COMMAND]", "explains the commands", ""},
 	{"version", "", "prints the version", ""},

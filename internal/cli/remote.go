@@ -80,7 +80,7 @@ func (c *call) dial() (*connection, error) {
 	}
 	ctx, cancel := withTimeout(c.ctx, c.timeout)
 	defer cancel()
-	b, err := remote.Dial(ctx, c.at, remote.Options{Token: c.token})
+	b, err := remote.Dial(ctx, c.at, remote.Options{Token: c.token, NewToken: c.tokenRereader()})
 	if invalid, ok := errors.AsType[*bourse.InvalidError](err); ok && invalid.Field == "Options.Token" {
 		return nil, fmt.Errorf("the token in %s %s", c.origin(tokenSource), invalid.Reason)
 	} else if errors.Is(err, remote.ErrDisconnected) {
@@ -131,11 +131,12 @@ func (conn *connection) watch(ctx context.Context) (_ context.Context, stop func
 
 var errNoResponse = errors.New("the broker has stopped answering")
 
-// answers reports whether the server still answers. If it does not, calls that have no error result, such as Broker.Stats, may have
-// returned zero values, which must not be shown as an empty broker.
-func (conn *connection) answers() bool {
-	_, ok := conn.b.QueueStats(bourse.ParkingQueue)
-	return ok
+// answers reports whether the server still answers.
+func (conn *connection) answers(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
+	defer cancel()
+	_, err := conn.b.QueueStatsContext(ctx, bourse.ParkingQueue)
+	return err == nil
 }
 
 // run calls f with the broker, and cancels f if the connection is lost.
@@ -153,14 +154,17 @@ func (conn *connection) run(ctx context.Context, f func(context.Context, *bourse
 	return status, err
 }
 
-// statsOf is like Broker.Stats, but fails if the server has not answered. Every broker has ParkingQueue, so a result without queues means
-// no answer.
-func statsOf(b *bourse.Broker) (bourse.Stats, error) {
-	all := b.Stats()
-	if len(all.Queues) == 0 {
-		return all, errNoResponse
+// statsTimeout is how long statsOf waits for a server whose connection seems intact, as when its process is suspended.
+const statsTimeout = 5 * time.Second
+
+func statsOf(ctx context.Context, b *bourse.Broker) (bourse.Stats, error) {
+	brief, cancel := context.WithTimeout(ctx, statsTimeout)
+	defer cancel()
+	all, err := b.StatsContext(brief)
+	if err != nil && !errors.Is(err, remote.ErrDenied) && ctx.Err() == nil {
+		return all, fmt.Errorf("%w: %w", errNoResponse, err)
 	}
-	return all, nil
+	return all, err
 }
 
 // RoundTrip serves a request with an admin.Handler in this process. It waits for a connection, and repeats a GET that has lost it.
@@ -195,7 +199,7 @@ func (conn *connection) respond(r *http.Request) *http.Response {
 			case r.Method != http.MethodGet:
 				return response
 			case failed && conn.disconnectCause() != nil: // ask the next server
-			case conn.answers():
+			case conn.answers(ctx):
 				return response
 			default:
 				return nil

@@ -329,6 +329,8 @@ func TestServedAddress(t *testing.T) {
 	p.fails("needs the HTTP address", "cluster", "-probe", "safe-to-stop")
 	require.NotContains(t, p.ok("cluster")+p.ok("cluster", "-json"), "safe")
 
+	expiring, _ := remote.NewExpiringToken(testSecret, "cli", time.Date(2200, 1, 31, 0, 0, 0, 0, time.UTC))
+	require.Regexp(t, `(?si)secret +expires\n.* - +2200-01-31T00:00:00Z`, p.ok("-token-file", saved(t, expiring), "clients"))
 	t.Setenv("BOURSE_TOKEN", tokenOf(t, "another "+testSecret, "cli"))
 	p.fails("another secret", "stats")
 	for _, content := range asSaved(token) {

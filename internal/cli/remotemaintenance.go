@@ -88,14 +88,14 @@ func backupServed(c *call) error {
 
 func compactServed(c *call) error {
 	return c.maintain(0, func(ctx context.Context, b *bourse.Broker) (int, error) {
-		before, err := statsOf(b)
+		before, err := statsOf(ctx, b)
 		if err == nil {
 			err = b.Compact(ctx)
 		}
 		if err != nil {
 			return statusOf(err), err
 		}
-		after, err := statsOf(b)
+		after, err := statsOf(ctx, b)
 		if err != nil {
 			return exitError, err
 		}

@@ -12,8 +12,8 @@ import (
 )
 
 // stats prints a table of the queues.
-func stats(_ context.Context, b *bourse.Broker, _ dumpOptions, out io.Writer) (int, error) {
-	all, err := statsOf(b)
+func stats(ctx context.Context, b *bourse.Broker, _ dumpOptions, out io.Writer) (int, error) {
+	all, err := statsOf(ctx, b)
 	if err != nil {
 		return exitError, err
 	}

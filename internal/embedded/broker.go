@@ -62,8 +62,9 @@ type Broker struct {
 	unroutable    atomic.Uint64
 	missingQueues logging.Once[string] // missing queues for which a dropped message was logged
 
-	getConsumers getConsumers
-	servers      backend.Servers
+	getConsumers    getConsumers
+	servers         backend.Servers
+	topologyChanges topologyChanges
 }
 
 // Open recovers the queues of e and starts the background goroutines. After an error the caller must close e.
@@ -98,6 +99,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.Replicas = replicaset.New(&b.Env, e, func() {
 		b.routeCache.forget()
 		b.flowRelay.rerouted()
+		b.topologyChanges.announce()
 	})
 	b.Mode = b.Replicas.Mode
 	if err := b.Replicas.Start(ctx); err != nil {

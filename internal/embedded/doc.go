@@ -38,6 +38,7 @@
 // Queues and messages:
 //
 //   - consume.go, get.go: attaching consumers; Get
+//   - awaitqueue.go: waiting for a queue to be declared
 //   - purgepause.go, editmessage.go: Purge and Pause; cancelling, promoting and editing a message
 //   - browse.go, arrivals.go: Browse and Peek; the newest messages of a queue
 //   - signal.go: signals for durable jobs

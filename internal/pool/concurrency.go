@@ -70,7 +70,7 @@ func (s *slots) beginGrace(now model.Instant) {
 func (w *Work) replaceLeftovers(start func()) {
 	resume := make(chan struct{})
 	if w.freeAtStart == 0 && w.pool == nil { // prefetched messages would wait for a handler that may never return
-		for _, sub := range w.subs {
+		for _, sub := range w.subscriptions() {
 			sub.park(resume)
 		}
 	}

@@ -90,7 +90,7 @@ func (c *credit) refreshLocked() (grouped bool) {
 	}
 	c.rateOpens = b.Opens
 	// Without credit a NoWait message would be dead-lettered, and one for a consumer with priority would go to another consumer.
-	c.eager = len(c.p.w.subs) == 1 || b.NoWait || c.p.w.Priority > 0
+	c.eager = c.p.subs == 1 || b.NoWait || c.p.w.Priority > 0
 	c.requeueCost = 0
 	c.polled = false
 	if b.Charged {

@@ -20,7 +20,7 @@ func (p *pool) planLocked(last *credit) {
 		p.afterLocked(timerStall, stallTimeout/stalledAfter, p.skipStalledLocked)
 	}
 	idle, surplus := p.free-p.claims, 0
-	if last != nil && last.spare < min(idle, max(idle/len(p.credits), 2)) {
+	if last != nil && len(p.credits) > 0 && last.spare < min(idle, max(idle/len(p.credits), 2)) {
 		// This keeps the prefetch of last unchanged. With a spare credit of at least 2, a trickle of jobs needs no command at all.
 		last.spare++
 	}
@@ -135,7 +135,6 @@ func (p *pool) skipStalledLocked() {
 
 // subCredit is the state that a pool keeps for a subscription.
 type subCredit struct {
-	share   *share
 	credits []*credit // those of subscription.allCredits that the pool has adopted
 	served  uint64    // pool.served at its last job
 }

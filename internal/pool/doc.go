@@ -10,8 +10,9 @@
 //
 // # Goroutines and locks
 //
-// A Work has one goroutine for each handler, one that waits for those, and with a pool one for pool.dispatch. Work.spawn starts short-lived
-// goroutines that wait for a log. Timers run on the clock's goroutines, and the Listener methods of a subscription on the backend's.
+// A Work has one goroutine for each handler, one that waits for those, with a pool one for pool.dispatch, and with
+// WaitForQueue one follower for each queue. Work.spawn also starts short-lived goroutines that wait for a log. Timers run on the clock's
+// goroutines, and the Listener methods of a subscription on the backend's.
 //
 // The lock order is pool.stepping, credit.sending, pool.mu or turns.mu, the backend's locks, Work.mu, handlerContext.mu. No handler runs
 // under a lock.
@@ -20,6 +21,7 @@
 //
 //   - workers.go: starting, restarting and draining the calls of Work of a broker
 //   - work.go: one Work, from subscribing to graceful shutdown
+//   - waitforqueue.go: queues that join and leave a running Work
 //   - concurrency.go: Concurrency across sessions; handlers that outlive their Work
 //   - subscription.go, receiver.go: one consumer and its events; blocking receives
 //   - handler.go, outcome.go: calling a handler and settling its delivery; what its error means

@@ -42,10 +42,12 @@ type subTurn struct {
 // stallTimeout is how long handlers wait for the log of one queue while another queue has a backlog. It is also parkWaiting's interval.
 const stallTimeout = time.Second
 
-func newTurns(w *Work, order shares, signal backend.Signal) *turns {
+func byQueueID(a, b *subscription) int { return cmp.Compare(a.Info.Queue.ID, b.Info.Queue.ID) }
+
+func newTurns(w *Work, order shares) *turns {
 	starting := slices.Clone(w.subs) // sorted, so that failedBeforeLocked sees the same order in every process
-	slices.SortFunc(starting, func(a, b *subscription) int { return cmp.Compare(a.Info.Queue.ID, b.Info.Queue.ID) })
-	return &turns{w: w, signal: signal, shares: order, starting: starting}
+	slices.SortFunc(starting, byQueueID)
+	return &turns{w: w, signal: w.signal, shares: order, starting: starting}
 }
 
 // next waits for the next job of any subscription. last is the one that this handler served before, or nil. With the error of a
@@ -189,7 +191,7 @@ func (t *turns) parkWaiting() {
 	if t.closed || t.free > 0 {
 		return
 	}
-	for _, sub := range t.w.subs {
+	for _, sub := range t.w.subscriptions() {
 		h, has := sub.Consumer.Peek()
 		if has && h.Ticket == sub.head && sub.othersHaveRoom() {
 			t.parkLocked(sub)

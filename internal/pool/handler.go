@@ -37,7 +37,7 @@ func (w *Work) handle(sub *subscription, j *Job) {
 		u.abandonRemoved()
 		return // closing the consumer requeues it
 	}
-	if u.removed() { // the message may have been aborted before begin, when the event found no handler
+	if u.removed() || sub.isGone() { // either may have happened before begin, when the event found no handler
 		w.end(ctx)
 		w.free(j)
 		u.abandonRemoved()
@@ -56,7 +56,7 @@ func (w *Work) handle(sub *subscription, j *Job) {
 	defer func() {
 		sub.extender.end(extended)
 		ctx.end(nil)
-		canceled := w.end(ctx)
+		canceled := w.end(ctx) || sub.isGone()
 		w.free(j)
 		w.settle(sub, j, &r, canceled)
 	}()

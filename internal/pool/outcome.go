@@ -107,7 +107,7 @@ func (u *Unacked) Outcome(err error) (JobEnd, error) {
 	case err != nil && u.state.Load() != stateSettled:
 		r = result{kind: model.SettleNack, backoff: -1}
 		r.classify(err)
-		if u.sub != nil && (isClosed(u.sub.w.canceled) || u.sub.w.stopped(&r, err)) {
+		if u.sub != nil && (isClosed(u.sub.w.canceled) || u.sub.isGone() || u.sub.w.stopped(&r, err)) {
 			r.kind = model.SettleRelease
 		}
 	}

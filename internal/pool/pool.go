@@ -39,6 +39,7 @@ type pool struct {
 
 	mu       invariant.Mutex // guards the fields below, and some fields of each credit and subscription
 	shares   shares
+	subs     int // the subscriptions of all shares
 	credits  []*credit
 	changed  []*credit  // those whose prefetch must be sent, see unlock
 	ready    []assigned // ready[taken:] are the jobs that free handlers are about to take
@@ -72,9 +73,10 @@ const (
 	poolTimers
 )
 
-func newPool(w *Work, subs int, signal backend.Signal) *pool {
+// newPool returns a pool for that number of subscriptions, or for any number if subs is 0.
+func newPool(w *Work, subs int) *pool {
 	n := w.freeAtStart
-	p := &pool{w: w, signal: signal, more: make(chan struct{}, 1), handlers: n, free: n}
+	p := &pool{w: w, signal: w.signal, more: make(chan struct{}, 1), handlers: n, free: n}
 	p.initial = 1 // prefetch 0 would mean the consumer of Get
 	if subs == 1 {
 		p.initial = int32(max(n, 1))
@@ -89,6 +91,7 @@ func newPool(w *Work, subs int, signal backend.Signal) *pool {
 func (p *pool) open(all shares) {
 	p.mu.Lock()
 	p.shares = all
+	p.subs = len(p.w.subs)
 	for _, sub := range p.w.subs {
 		p.adoptLocked(sub.allCredits[0])
 	}

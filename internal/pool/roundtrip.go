@@ -92,7 +92,7 @@ func (l *lookahead) probe(c *credit, r *roundTrip) {
 	err := c.sub.Consumer.Probe(w.intake, c.overlay)
 	now := w.Clock.Own()
 	deadline := model.MaxAckDeadline
-	for _, sub := range w.subs {
+	for _, sub := range w.subscriptions() {
 		deadline = min(deadline, sub.Consumer.AckDeadline())
 	}
 	unsupported := errors.Is(err, backend.ErrUnsupported) || errors.Is(err, engine.ErrInvalid)

@@ -16,6 +16,7 @@ type subscription struct {
 	Receiver   // fixed after Attach, like all fields before suspended
 	w          *Work
 	name       string // of the queue as the caller gave it, even for a shard
+	share      *share
 	extender   *extender
 	times      *meter.Stopwatch // handler durations
 	allCredits [2]*credit       // for the queue and for its overlay; nil without a pool
@@ -30,8 +31,8 @@ type subscription struct {
 }
 
 // newSubscription attaches a consumer to queue, which is name or one of its shards.
-func (w *Work) newSubscription(ctx context.Context, name, queue string, signal backend.Signal) (*subscription, error) {
-	sub := &subscription{Receiver: Receiver{Signal: signal}, w: w, name: name}
+func (w *Work) newSubscription(ctx context.Context, name, queue string, s *share) (*subscription, error) {
+	sub := &subscription{Receiver: Receiver{Signal: w.signal}, w: w, name: name, share: s}
 	opts := backend.AttachOptions{Prefetch: int32(w.Prefetch), Priority: int32(w.Priority)}
 	if p := w.pool; p != nil {
 		sub.allCredits = [2]*credit{p.newCredit(sub, false), p.newCredit(sub, true)}
@@ -55,9 +56,13 @@ func (sub *subscription) creditOf(t backend.Ticket) *credit {
 
 func (sub *subscription) Wake() { sub.Signal.Wake() }
 
-// Ended cancels all handlers of the Work, because the deliveries of this subscription are being requeued.
+// Ended cancels all handlers of the Work, because the deliveries of this subscription are being requeued. For the exception, see
+// Work.survives.
 func (sub *subscription) Ended(err error) {
 	w := sub.w
+	if w.survives(sub, err) {
+		return
+	}
 	w.mu.Lock()
 	if w.lost == nil {
 		w.lost = err

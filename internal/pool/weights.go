@@ -15,7 +15,10 @@ type share struct {
 	next   int // the subscription that turns asks first
 	stride int64
 	due    int64
+	gone   chan struct{} // closed under Work.mu when the queue is deleted; nil without WaitForQueue
 }
+
+func (s *share) has(sub *subscription) bool { return sub.share == s }
 
 // unitStride is the stride of weight 1. The weights 1 to 16 divide it, and for the others the rounding error is below a billionth.
 const unitStride = 720720 << 40
@@ -26,6 +29,19 @@ func (all shares) begin() {
 		s.due = s.stride / 2
 	}
 	slices.SortStableFunc(all, func(a, b *share) int { return cmp.Compare(a.due, b.due) })
+}
+
+// add inserts a share as begin would have placed it.
+func (all *shares) add(s *share) {
+	*all = slices.Insert(*all, 0, s)
+	all.postpone(0, s.stride/2)
+}
+
+// remove reports whether s was among the shares.
+func (all *shares) remove(s *share) bool {
+	before := len(*all)
+	*all = slices.DeleteFunc(*all, func(other *share) bool { return other == s })
+	return len(*all) < before
 }
 
 // served moves the share at i to its next turn. The shares before it have no jobs.

@@ -1,6 +1,7 @@
 package pool
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -19,9 +20,11 @@ type Work struct {
 	Assignment
 	ctx    context.Context // the caller's, shielded so that it runs no user code
 	values context.Context // the caller's without its cancellation, for the handlers
-	subs   []*subscription // one per queue or shard
+	signal backend.Signal  // shared by all subscriptions
 	pool   *pool           // nil unless Pooled
-	turns  *turns          // nil if Pooled, or with a single subscription
+	turns  *turns          // nil if Pooled, or with a single subscription and without WaitForQueue
+
+	followers []*follower // one per queue with WaitForQueue
 
 	slots       *slots // shared with the earlier and later sessions
 	freeAtStart int    // the slots that no leftover had when this Work subscribed
@@ -37,6 +40,7 @@ type Work struct {
 	warnNil  sync.Once      // logs only once that a handler returned a nil pointer as its error
 
 	mu          invariant.Mutex // guards below
+	subs        []*subscription // one per queue or shard; replaced as a whole, and only with WaitForQueue
 	running     []*handlerContext
 	cause       error         // why the handlers were canceled; nil before
 	lost        error         // why the first consumer ended by itself
@@ -86,6 +90,9 @@ func (w *Work) run() error {
 	if w.pool != nil {
 		handlers.Go(w.pool.dispatch) // ends with intake
 	}
+	for _, f := range w.followers {
+		w.spawn(f.run) // ends with intake
+	}
 	done := make(chan struct{})
 	go func() { // ends with the handlers
 		handlers.Wait()
@@ -100,7 +107,7 @@ func (w *Work) run() error {
 		w.slots.beginGrace(w.Clock.Own())
 	}
 	w.stopIntake()
-	for _, sub := range w.subs {
+	for _, sub := range w.subscriptions() {
 		sub.stop()
 	}
 	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.cancelHandlers(errtext.Errorf("the grace period of %v is over", w.Grace)) })
@@ -141,6 +148,9 @@ func (w *Work) run() error {
 // caughtUp reports whether the Work has reacted to all events so far, so that a TestClock may advance.
 func (w *Work) caughtUp() bool {
 	if w.pool != nil && w.pool.step() {
+		return false
+	}
+	if slices.ContainsFunc(w.followers, func(f *follower) bool { return !f.caughtUp() }) {
 		return false
 	}
 	return w.stopping.Load() || w.intake.Err() == nil && !isClosed(w.Draining)
@@ -215,6 +225,8 @@ func (w *Work) loop() {
 		case errors.Is(err, backend.ErrUnreadable):
 			// The backend has settled this delivery, and the consumer continues.
 			w.Log.Error("a message cannot be read", "queue", sub.name, "err", err)
+		case w.survives(sub, cmp.Or(sub.Consumer.Err(), err)):
+			w.leave(sub.share) // at once, or this handler would get the same error until the follower has done it
 		case sub.Consumer.Err() == nil:
 			return // the consumer was stopped, and intake is about to end
 		default:
@@ -235,44 +247,78 @@ func (w *Work) awaitStopped(sub *subscription) bool {
 	}
 }
 
-// subscribe attaches all subscriptions, or none.
+// subscriptions returns the present subscriptions. The result is never modified.
+func (w *Work) subscriptions() []*subscription {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.subs
+}
+
+// subscribe attaches all subscriptions, or none. With WaitForQueue it leaves the missing queues to their followers.
 func (w *Work) subscribe(ctx context.Context) error {
 	all, subs := make([][]string, len(w.Queues)), 0
-	for i, q := range w.Queues {
+	for i := 0; i < len(w.Queues) && !w.WaitForQueue; i++ {
 		var err error
 		// Report a missing queue before any other one has delivered messages.
-		all[i], err = w.Source.Resolve(ctx, q.Name, len(w.Queues) > 1)
+		all[i], err = w.Source.Resolve(ctx, w.Queues[i].Name, len(w.Queues) > 1)
 		if err != nil {
-			return errtext.Errorf("work on %.255q: %w", q.Name, err)
+			return errtext.Errorf("work on %.255q: %w", w.Queues[i].Name, err)
 		}
 		subs += len(all[i])
 	}
-	signal := make(backend.Signal, 1)
 	w.freeAtStart = w.Concurrency - w.slots.inUse()
 	if w.Pooled {
-		w.pool = newPool(w, subs, signal)
+		w.pool = newPool(w, subs)
 	}
-	order := make(shares, len(w.Queues))
+	var order shares
 	for i, q := range w.Queues {
-		order[i] = &share{stride: unitStride / int64(q.Weight)}
-		for _, name := range all[i] {
-			sub, err := w.newSubscription(ctx, q.Name, name, signal)
-			if err != nil {
-				_ = w.unsubscribe() // the first error says more
-				return err
-			}
-			sub.share = order[i]
-			w.subs = append(w.subs, sub)
-			order[i].subs = append(order[i].subs, sub)
+		var s *share
+		var err error
+		if w.WaitForQueue {
+			f := &follower{w: w, queue: q}
+			w.followers = append(w.followers, f)
+			s, err = f.attachIfDeclared(ctx)
+			f.share.Store(s)
+		} else {
+			s, err = w.attach(ctx, q, all[i])
+		}
+		if err == nil {
+			order = append(order, s)
+			w.subs = append(w.subs, s.subs...)
+		} else if !errors.Is(err, errMissing) {
+			_ = w.unsubscribe() // the first error says more
+			return err
+		}
+	}
+	for _, f := range w.followers {
+		if f.share.Load() == nil {
+			w.awaited.Add(f.queue.Name) // here, so that Health knows when StartWork returns; follower.run removes it
 		}
 	}
 	order.begin()
 	if w.pool != nil {
 		w.pool.open(order)
-	} else if subs > 1 {
-		w.turns = newTurns(w, order, signal)
+	} else if subs != 1 {
+		w.turns = newTurns(w, order)
 	}
 	return nil
+}
+
+// attach attaches a subscription to each of names, which are q or its shards, or else none.
+func (w *Work) attach(ctx context.Context, q Weighted, names []string) (*share, error) {
+	s := &share{stride: unitStride / int64(q.Weight)}
+	if w.WaitForQueue {
+		s.gone = make(chan struct{})
+	}
+	for _, name := range names {
+		sub, err := w.newSubscription(ctx, q.Name, name, s)
+		if err != nil {
+			_ = closeAll(s.subs) // the first error says more
+			return nil, err
+		}
+		s.subs = append(s.subs, sub)
+	}
+	return s, nil
 }
 
 // unsubscribe closes the consumers. It first waits for the goroutines of spawn, because a change of prefetch is an attach command, which
@@ -284,9 +330,13 @@ func (w *Work) unsubscribe() error {
 	w.turns.close()
 	w.pool.close()
 	w.spawned.Wait()
-	errs := make([]error, len(w.subs))
+	return closeAll(w.subscriptions())
+}
+
+func closeAll(subs []*subscription) error {
+	errs := make([]error, len(subs))
 	var closing sync.WaitGroup
-	for i, sub := range w.subs { // concurrently, since each waits for a commit
+	for i, sub := range subs { // concurrently, since each waits for a commit
 		closing.Go(func() {
 			<-sub.stop()
 			errs[i] = sub.Consumer.Close()

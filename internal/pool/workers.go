@@ -37,7 +37,8 @@ type Workers struct {
 	// Nacked is called after a job has failed, unless its handler has settled it or chosen its backoff.
 	Nacked func(j *Job)
 
-	handlers atomic.Int64 // the handler goroutines of all Works, see slots.total
+	awaited  backend.Awaited // the queues of the followers that wait
+	handlers atomic.Int64    // the handler goroutines of all Works, see slots.total
 
 	warnNoLookahead sync.Once // logs only once that the server or the cluster lacks the automatic prefetch
 
@@ -51,9 +52,9 @@ type Assignment struct {
 	Queues  []Weighted // sorted by name
 	Handler func(ctx context.Context, delivery any) error
 
-	Concurrency, Prefetch, Priority int
-	Timeout, Grace                  time.Duration
-	AutoExtend, AutoPrefetch        bool
+	Concurrency, Prefetch, Priority        int
+	Timeout, Grace                         time.Duration
+	AutoExtend, AutoPrefetch, WaitForQueue bool
 
 	once   bool // WorkOne
 	Pooled bool // the prefetch is the default or automatic, and this is not WorkOne
@@ -165,7 +166,7 @@ func (ws *Workers) newWork(ctx, safe context.Context, a Assignment, shared *slot
 	}
 	w := &Work{
 		Workers: ws, Assignment: a, ctx: safe, values: context.WithoutCancel(ctx), slots: shared,
-		canceled: make(chan struct{}), closing: make(chan struct{}),
+		canceled: make(chan struct{}), closing: make(chan struct{}), signal: make(backend.Signal, 1),
 	}
 	w.intake, w.stopIntake = context.WithCancel(safe)
 	subscribing, end := ws.untilDraining(safe)
@@ -201,6 +202,24 @@ func (ws *Workers) Done() <-chan struct{} {
 // Leftovers returns how many handlers still run. It is meant for after Drain, since it also counts the idle handlers of a running Work.
 func (ws *Workers) Leftovers() int { return int(ws.handlers.Load()) }
 
+// AwaitedQueues returns the queues that calls of Work wait for, sorted.
+func (ws *Workers) AwaitedQueues() []string { return ws.awaited.Names() }
+
+// WaitingFor is bourse.Health.WaitingFor.
+func (ws *Workers) WaitingFor() string {
+	var queues []Weighted
+	for _, name := range ws.awaited.Names() {
+		queues = append(queues, Weighted{Name: name})
+	}
+	switch len(queues) {
+	case 0:
+		return ""
+	case 1:
+		return "queue " + quoted(queues)
+	}
+	return "queues " + quoted(queues)
+}
+
 // add counts a running Work, unless the broker is draining.
 func (ws *Workers) add() bool {
 	ws.mu.Lock()
@@ -235,6 +254,7 @@ func (ws *Workers) Drain() {
 func (ws *Workers) RunOnce(ctx context.Context, a Assignment) error {
 	a.once = true
 	a.Pooled = false
+	a.WaitForQueue = false
 	a.Concurrency = 1
 	a.Prefetch = 1
 	safe := ws.Guard.Shield(ctx)

@@ -44,23 +44,3 @@ func CheckConnection(b *bourse.Broker) error {
 	}
 	return err
 }
-
-// NoResponse is the error for an empty result of Stats or Activity. The connection may seem intact, as when the server is paused.
-func NoResponse(b *bourse.Broker) error {
-	return cmp.Or(Check(b), apierror.New("disconnected", "the broker is unreachable: its server does not respond"))
-}
-
-// Stats is like Broker.Stats, but returns an error instead of the empty result of an unreachable server.
-func Stats(b *bourse.Broker) (bourse.Stats, error) {
-	if err := CheckConnection(b); err != nil {
-		return bourse.Stats{}, err
-	}
-	stats := b.Stats()
-	if len(stats.Queues) == 0 && stats.Memory.Limit == 0 && connectionOf(b) != nil {
-		return stats, NoResponse(b)
-	}
-	return stats, nil
-}
-
-// IsRemote reports whether the queues of b are in another process.
-func IsRemote(b *bourse.Broker) bool { return connectionOf(b) != nil }

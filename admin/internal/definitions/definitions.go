@@ -33,7 +33,7 @@ func Read(r io.Reader, o Options) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	return f.Convert(o, nil)
+	return f.Convert(context.Background(), o, nil)
 }
 
 // Import implements admin.ImportDefinitions.
@@ -42,7 +42,7 @@ func Import(ctx context.Context, b *bourse.Broker, r io.Reader, o Options) (Resu
 	if err != nil {
 		return Result{}, err
 	}
-	result, err := f.Convert(o, b)
+	result, err := f.Convert(ctx, o, b)
 	if err == nil && len(result.Declarations) > 0 {
 		err = b.Declare(ctx, result.Declarations...)
 	}

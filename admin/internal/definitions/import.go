@@ -2,6 +2,7 @@ package definitions
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"strings"
 
@@ -35,19 +36,28 @@ type importer struct {
 // targetBroker is the broker for which a file is converted, with its existing declarations. The zero value stands for no broker.
 type targetBroker struct {
 	b         *bourse.Broker
+	check     func(bourse.Declaration) error // Broker.Check, within the context of the import
 	cluster   bool
 	exchanges map[string]bourse.Exchange
 	queues    map[string]bourse.Queue
 	members   int // of the cluster; 0 for a single process
 }
 
-func newTargetBroker(b *bourse.Broker) targetBroker {
-	c := b.Stats().Cluster
+func newTargetBroker(ctx context.Context, b *bourse.Broker) (targetBroker, error) {
+	stats, err := b.StatsContext(ctx)
+	if err != nil {
+		return targetBroker{}, err
+	}
+	declarations, err := b.DeclarationsContext(ctx)
+	if err != nil {
+		return targetBroker{}, err
+	}
+	c := stats.Cluster
 	target := targetBroker{
 		b: b, cluster: c.Node != 0, exchanges: map[string]bourse.Exchange{}, queues: map[string]bourse.Queue{},
-		members: len(c.Members),
+		members: len(c.Members), check: func(d bourse.Declaration) error { return b.CheckContext(ctx, d) },
 	}
-	for _, d := range b.Declarations() {
+	for _, d := range declarations {
 		switch d := d.(type) {
 		case bourse.Exchange:
 			target.exchanges[d.Name] = d
@@ -55,7 +65,7 @@ func newTargetBroker(b *bourse.Broker) targetBroker {
 			target.queues[d.Name] = d
 		}
 	}
-	return target
+	return target, nil
 }
 
 func (t *targetBroker) hasQueue(name string) bool {
@@ -64,10 +74,14 @@ func (t *targetBroker) hasQueue(name string) bool {
 }
 
 // Convert converts one virtual host, and declares nothing. If b is not nil, the result is fitted to what b already has. Call it only once.
-func (f *File) Convert(o Options, b *bourse.Broker) (Result, error) {
+func (f *File) Convert(ctx context.Context, o Options, b *bourse.Broker) (Result, error) {
 	var target targetBroker
 	if b != nil {
-		target = newTargetBroker(b)
+		var err error
+		target, err = newTargetBroker(ctx, b)
+		if err != nil {
+			return Result{}, err
+		}
 	}
 	vhost, sizes, err := f.chooseHost(o.VHost)
 	err = cmp.Or(f.err, err)

@@ -93,7 +93,7 @@ func (c *importer) existsAsClassic(t, arguments table) bool {
 	if quorum, ok := as("quorum"); !valid || c.err != nil || c.defaultType == "quorum" && ok && reflect.DeepEqual(classic, quorum) {
 		return false
 	}
-	err := c.target.b.Check(classic)
+	err := c.target.check(classic)
 	if err != nil && !errors.Is(err, bourse.ErrPrecondition) && !errors.Is(err, bourse.ErrNotFound) {
 		c.err = err // This ends the import: ErrNoQuorum, for example, would take seconds for each queue.
 	}

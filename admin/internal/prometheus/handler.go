@@ -100,7 +100,9 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, bourse.ErrClosed.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	text, err := h.scrape()
+	from, _ := availability.NewReader(r.Context(), h.b)
+	defer from.Close()
+	text, err := h.scrape(from)
 	if err != nil { // The text of err contains addresses, so it is not sent.
 		http.Error(w, "bourse: the broker is unreachable", http.StatusServiceUnavailable)
 		return
@@ -114,18 +116,18 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (h *handler) scrape() ([]byte, error) {
+func (h *handler) scrape(from *availability.Reader) ([]byte, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	stats, err := availability.Stats(h.b)
-	if err != nil {
+	stats, sources := from.Stats(), from.DeadLetterQueues()
+	if err := from.Err(); err != nil {
 		return nil, err
 	}
 	h.assignSeries(stats.Queues)
-	names, queues := h.collectGauges(stats.Queues, h.b.DeadLetterQueues())
-	activity := h.b.Activity(names...)
-	if len(activity.Queues) == 0 && len(names) > 0 && availability.IsRemote(h.b) { // Zeros would look like a counter reset.
-		return nil, availability.NoResponse(h.b)
+	names, queues := h.collectGauges(stats.Queues, sources)
+	activity := from.Activity(names...)
+	if err := from.Err(); err != nil { // Zeros would look like a counter reset.
+		return nil, err
 	}
 	total := counterRowOf(&activity.Total)
 	h.collectCounters(activity.Queues, total)

@@ -204,7 +204,7 @@ func TestClientMetricsAreBounded(t *testing.T) {
 		"clients": 1002, `client_sessions{client="a\"} 1\n\\�"}`: 1, `client_sessions{client=""}`: 1, `client_sessions{client="w97"}`: 2,
 		`client_sessions_reconnecting{client="w97"}`: 1, `client_sessions{client="bourse.other"}`: 804,
 	})
-	require.Len(t, s.Series, 1+4*101)
+	require.Len(t, s.Series, 1+5*101)
 }
 
 // maxQueues is the default of admin.MetricsOptions.MaxQueues.

@@ -49,8 +49,10 @@ export function clientsView(params, signal) {
 function clientTable({ clients, now }) {
   return table(clients, (c) => c.id, [
     { label: "Client", style: "main", cell: (c) => [
-      h("span.named", null, nameOf(c), c.connected ? badge("connected") : badge("reconnecting", "warning")),
-      h("small", null, c.address ? text(c.address) : "Unix socket"),
+      h("span.named", null, nameOf(c), c.connected ? badge("connected") : badge("reconnecting", "warning"),
+        c.previous_secret && badge("previous secret", "warning")),
+      h("small", null, c.address ? text(c.address) : "Unix socket",
+        c.token_expires && [", token expires ", relative(c.token_expires, now)]),
     ] },
     { label: "Process", style: "lines", cell: (c) => [text(c.program), " ", h("small", null, processOf(c))] },
     { label: "Since", cell: (c) => relative(c.since, now) },

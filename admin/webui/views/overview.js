@@ -54,7 +54,7 @@ function problems({ problems, problem_counts, cluster }, causes) {
     // Without a leader of the cluster, the queues that have none are only its consequence.
     const shown = kind === "no_leader" && !cluster.leader ? [{ kind, severity: "error" }] : ofKind(problems, kind);
     const more = problem_counts[kind] - shown.length;
-    const view = shown[0].reporter ? "cluster" : kind.startsWith("schedule_") && "schedules";
+    const view = shown[0].reporter ? "cluster" : kind === "queue_awaited" ? "clients" : kind.startsWith("schedule_") && "schedules";
     const link = view ? href(view) : href("queues", { problem: kind });
     return [
       shown.map((problem) => problemRow(problem, details(problem))),

@@ -50,6 +50,7 @@ export const kinds = {
   schedule_waiting: { label: "schedule blocked", title: (p) => ["The schedule ", text(p.schedule), " cannot run"] },
   schedule_unroutable: { label: "schedule unroutable", title: (p) => ["The schedule ", text(p.schedule), " reaches no queue"] },
   no_consumers: { label: "no consumer", title: (p, queue) => [queue, " has no consumer"], advice: waiting },
+  queue_awaited: { label: "queue awaited", title: (p) => ["A worker waits for the queue ", text(p.queue)] },
   at_prefetch: {
     label: "at prefetch", title: (p, queue) => ["The consumers of ", queue, " are at their prefetch limit"],
     advice: waiting, tab: "consumers",
@@ -65,6 +66,7 @@ export const problemBadges = (queue) => [
 
 function placeOf({ kind, queue, flow, reporter }) {
   if (reporter) return href("cluster");
+  if (kind === "queue_awaited") return href("clients");
   if (flow) return href("flow", { flow });
   if (queue) return href("queue", { name: queue, tab: kinds[kind]?.tab, state: kind === "dying" ? "dying" : null });
   const view = { no_leader: "cluster", schedule_waiting: "schedules", schedule_unroutable: "schedules", unroutable: "exchanges" }[kind];

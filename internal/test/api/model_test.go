@@ -17,6 +17,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -732,6 +733,7 @@ func TestModelDrawsAll(t *testing.T) {
 	known := map[string]bool{}
 	check := func(name, member string) {
 		known[name] = true
+		member = strings.TrimSuffix(member, "Context") // remote/contextforms_test.go compares those forms with their methods
 		if _, listed := undrawn[name]; !used[member] && !listed {
 			t.Errorf("%s is not drawn by the model: draw it in TestModelAPI, or put it on the list with the reason", name)
 		}

@@ -22,8 +22,10 @@ func (c *Client) Declare(ctx context.Context, ds []model.Declaration) error {
 	return c.schedules.declared(errorOf(change(ctx, c, protocol.Declare, protocol.Declarations{All: ds})), ds...)
 }
 
-func (c *Client) Check(ds []model.Declaration) error {
-	return errorOf(query(context.Background(), c, protocol.Check, protocol.Declarations{All: ds}))
+func (c *Client) Check(ds []model.Declaration) error { return c.AskCheck(context.Background(), ds) }
+
+func (c *Client) AskCheck(ctx context.Context, ds []model.Declaration) error {
+	return errorOf(query(ctx, c, protocol.Check, protocol.Declarations{All: ds}))
 }
 
 func (c *Client) Update(ctx context.Context, d model.Declaration) error {
@@ -134,7 +136,11 @@ func (c *Client) resolve(ctx context.Context, args protocol.Resolving) ([]string
 }
 
 func (c *Client) FindInbox(queue string) (model.QueueID, int, error) {
-	in, err := query(context.Background(), c, protocol.FindInbox, protocol.Queue{Queue: queue})
+	return c.AskInbox(context.Background(), queue)
+}
+
+func (c *Client) AskInbox(ctx context.Context, queue string) (model.QueueID, int, error) {
+	in, err := query(ctx, c, protocol.FindInbox, protocol.Queue{Queue: queue})
 	return in.First, in.Count, err
 }
 
@@ -157,31 +163,4 @@ func (c *Client) Arrivals(ctx context.Context, queue, after string, limit int) (
 
 func (c *Client) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
 	return query(ctx, c, protocol.Track, protocol.Tracking{Queue: queue, ID: id, Durable: durable})
-}
-
-func (c *Client) Stats() backend.Stats {
-	stats, _ := queryBriefly(c, protocol.Stats, protocol.None{})
-	stats.Clients = append(stats.Clients, c.servers.Clients()...)
-	return stats
-}
-
-func (c *Client) QueueStats(queue string) (backend.QueueStats, bool) {
-	if stats, _ := queryBriefly(c, protocol.QueueStats, protocol.Queue{Queue: queue}); stats != nil {
-		return *stats, true
-	}
-	return backend.QueueStats{}, false
-}
-
-func (c *Client) CurrentStats(ctx context.Context, queue string) (backend.QueueStats, error) {
-	return query(ctx, c, protocol.CurrentStats, protocol.Queue{Queue: queue})
-}
-
-func (c *Client) Activity(queues []string) backend.Activity {
-	a, _ := queryBriefly(c, protocol.Activity, protocol.Queues{Queues: queues})
-	return a
-}
-
-func (c *Client) Consumers(queue string) []model.ConsumerStats {
-	all, _ := queryBriefly(c, protocol.Consumers, protocol.Queue{Queue: queue})
-	return all
 }

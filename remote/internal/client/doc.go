@@ -13,6 +13,7 @@
 // Files:
 //   - client.go: the Client and its health
 //   - close.go: Shutdown and Close, and the publishes that they drop
+//   - idle.go: stopping without a server when nothing would be lost
 //   - connect.go, search.go, handshake.go: choosing a server and reconnecting; dialling servers side by side; the handshake with one
 //   - tokens.go, tokensource.go: replacing the token before it expires and after a refusal; calling the user's function for that
 //   - followleader.go: moving to the leader of the queue that gets most publishes
@@ -22,7 +23,8 @@
 //   - rpc.go: making a call and waiting for its result
 //   - budget.go: keeping calls that block from using up the budget that consumers need
 //   - publish.go: publishes and their stamps
-//   - calls.go: declarations, queries and maintenance
+//   - calls.go, stats.go: declarations, queries and maintenance; statistics, with and without a context
+//   - awaitqueue.go: waiting for a queue to be declared
 //   - topology.go: the cached copy of the server's topology
 //   - jobs.go: waiting for a job, its progress, and finished jobs
 //   - journal.go: the journals and signals of durable jobs

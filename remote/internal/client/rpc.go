@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -62,24 +61,6 @@ func sessionCall[A, R any](ctx context.Context, s *session, call protocol.Call[A
 // sessionCallAsync is like sessionCall, but runs in the background and drops the result.
 func sessionCallAsync[A, R any](s *session, call protocol.Call[A, R], args A) {
 	go func() { _, _ = sessionCall(context.Background(), s, call, args) }() // ends with the session at the latest
-}
-
-// briefQueryTimeout is how long a method that has neither a context nor an error result, such as Stats, waits for a server.
-const briefQueryTimeout = 5 * time.Second
-
-// queryBriefly is like query, for a method without a context. The timeout counts from the loss of the connection, so that a web page that
-// makes several such calls waits only once.
-func queryBriefly[A, R any](c *Client, call protocol.Call[A, R], args A) (R, bool) {
-	deadline := time.Now()
-	c.mu.Lock()
-	if c.connErr != nil {
-		deadline = c.since
-	}
-	c.mu.Unlock()
-	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(briefQueryTimeout))
-	defer cancel()
-	result, err := query(ctx, c, call, args)
-	return result, err == nil
 }
 
 // reply is the answer to a call.

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"context"
+	"errors"
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/internal/errtext"
@@ -24,22 +26,40 @@ type knownTopology struct {
 // ownSession is the owner of this client's exclusive queues in its copy of the topology.
 const ownSession = ^model.SessionID(0)
 
+// Topology returns the last known topology if it gets no current one.
 func (c *Client) Topology() (*topology.Topology, model.SessionID) {
+	ctx, cancel := c.Briefly(context.Background())
+	defer cancel()
+	t, _, err := c.AskTopology(ctx)
+	if errors.Is(err, errUnreadableTopology) {
+		c.Log.Error("the server's declarations cannot be read; upgrade this client", "err", errtext.Unnamed(err.Error()))
+	}
+	if err != nil {
+		return c.known().Topology, ownSession
+	}
+	return t, ownSession
+}
+
+var errUnreadableTopology = errtext.Errorf("%w: this client cannot read the server's declarations; upgrade it", protocol.ErrUnsupported)
+
+func (c *Client) AskTopology(ctx context.Context) (*topology.Topology, model.SessionID, error) {
 	known := c.known()
-	u, _ := queryBriefly(c, protocol.Topology, protocol.TopologyQuery{Have: known.version})
+	u, err := query(ctx, c, protocol.Topology, protocol.TopologyQuery{Have: known.version})
+	if err != nil {
+		return nil, 0, err
+	}
 	if u.Encoded != nil {
 		t, err := topology.Decode(u.Encoded)
 		if err != nil {
-			c.Log.Error("the server's declarations cannot be read; upgrade this client", "err", errtext.Unnamed(err.Error()))
-			return known.Topology, ownSession
+			return nil, 0, errtext.Errorf("%w: %w", errUnreadableTopology, err)
 		}
 		known = &knownTopology{t, u.Version}
 		c.topology.last.Store(known)
 	}
 	if len(u.Own) > 0 {
-		return known.OwnedBy(ownSession, u.Own), ownSession
+		return known.OwnedBy(ownSession, u.Own), ownSession, nil
 	}
-	return known.Topology, ownSession
+	return known.Topology, ownSession, nil
 }
 
 func (c *Client) known() *knownTopology {

@@ -65,7 +65,8 @@ var (
 	Consumers  = newCall[Queue, []model.ConsumerStats]("consumers")
 
 	CurrentStats = newCall[Queue, backend.QueueStats]("currentStats")
-	AwaitRoom    = newCall[None, None]("awaitRoom") // counts against MaxWatches
+	AwaitRoom    = newCall[None, None]("awaitRoom")               // counts against MaxWatches
+	AwaitQueue   = newCall[Awaiting, model.QueueID]("awaitQueue") // likewise
 
 	// Locate says which node leads a queue, and whether the client can leave its session.
 	Locate = newCall[Queue, Located]("locate")
@@ -237,6 +238,12 @@ type (
 		Lost     bool
 	}
 )
+
+// Awaiting is the argument of AwaitQueue.
+type Awaiting struct {
+	Queue string
+	Other model.QueueID
+}
 
 // Renewing is the argument of RenewToken.
 type Renewing struct {

@@ -288,6 +288,7 @@ func permissionCases() []permissionCase {
 		needs(protocol.Consumers, q),
 		needs(protocol.Locate, q),
 		needs(protocol.AwaitRoom, none),
+		needs(protocol.AwaitQueue, protocol.Awaiting{Queue: "q"}, Access{Action: Consume, Queue: "q"}),
 
 		ofConsumer(protocol.Seen, protocol.Seeing{Consumer: 1}),
 		ofConsumer(protocol.SaveProgress, progressing),

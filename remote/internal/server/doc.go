@@ -22,12 +22,14 @@
 //   - publish.go: the publisher
 //   - calls.go: registering and running calls
 //   - queuecalls.go: calls on queues and messages, and administration
+//   - awaitqueue.go: waiting for a queue to be declared
 //   - largeresults.go: limiting the calls with large results
 //   - jobs.go: waiting for a job, its progress, and finished jobs
 //   - journal.go: the journals and signals of durable jobs
 //   - flows.go: the calls of package flow
 //   - declare.go, exclusive.go: calls on the topology; exclusive queues
 //   - consumer.go, deliver.go: attaching and closing consumers; sending their deliveries and events
+//   - idle.go: telling a client that a consumer has no unacked deliveries
 //   - commands.go, consumercalls.go: what a consumer may do, without an answer and with one
 //   - largebodies.go: deliveries that wait for room in the broker's budget for large bodies
 //   - locate.go: telling a client whether this node is near its queue

@@ -80,3 +80,20 @@ func TestAutoPrefetchWithoutProbe(t *testing.T) {
 		require.Equal(t, 1, strings.Count(logged.String(), "AutoPrefetch has no effect"), logged.String())
 	})
 }
+
+func TestWorkWaitsForAQueueWithoutAwaitQueue(t *testing.T) {
+	all := features
+	defer func() { features = all }()
+	features = slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name == protocol.AwaitQueue.Name })
+	brokertest.Bubble(t, bourse.Options{}, nil, func(t *testing.T, b *bourse.Broker) {
+		c := clientOf(t, b, slog.New(slog.DiscardHandler))
+		defer func() { require.NoError(t, c.Close()) }()
+		h := func(context.Context, *bourse.Delivery) error { return nil }
+		brokertest.StartQueues(t, c, map[string]int{"q": 1}, h, bourse.WorkOptions{WaitForQueue: true})
+		brokertest.Elapse(5 * time.Second)
+		require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "q"}))
+		brokertest.Send(t, b, "q", "job")
+		brokertest.Elapse(time.Second)
+		require.EqualValues(t, 1, brokertest.Stats(t, b, "q").Acked)
+	})
+}

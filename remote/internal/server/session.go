@@ -42,6 +42,7 @@ type session struct {
 	waiting              waitQueue
 	publisher            publisher
 	token                sessionToken
+	awaited              backend.Awaited
 
 	mu        sync.Mutex
 	conn      *connection // the latest
@@ -241,6 +242,7 @@ func (r *request) finish(answer []byte) {
 func (c *session) stats() (_ backend.ClientStats, live bool) {
 	s := c.who
 	c.token.describe(&s)
+	s.AwaitedQueues = c.awaited.Names()
 	s.Published = c.published.Load()
 	s.Delivered = c.delivered.Load()
 	c.mu.Lock()

@@ -1,0 +1,113 @@
+package availability
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
+)
+
+// Reader reads the statistics and declarations of a broker for one request. Like a bufio.Scanner it keeps its first error, and returns
+// empty results from then on. So the caller must check Err before it shows a result. A Reader is safe for concurrent use.
+type Reader struct {
+	b      *bourse.Broker // fixed, like ctx and cancel
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	mu  sync.Mutex // guards err; leaf lock
+	err error
+}
+
+// NewReader returns a Reader, and the context for the request's other calls. That context also ends when a read fails, so that no change
+// is based on an empty result. The caller must call Close.
+func NewReader(ctx context.Context, b *bourse.Broker) (*Reader, context.Context) {
+	r := &Reader{b: b}
+	r.ctx, r.cancel = context.WithCancel(ctx)
+	return r, r.ctx
+}
+
+// Close ends the context of r.
+func (r *Reader) Close() { r.cancel() }
+
+// Err returns the error of the first read that has failed.
+func (r *Reader) Err() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.err
+}
+
+// IsRemote reports whether the queues are in another process.
+func (r *Reader) IsRemote() bool { return connectionOf(r.b) != nil }
+
+// read calls f. ok is false after an error, and if what f looks for does not exist.
+func read[T any](r *Reader, f func(context.Context) (T, error)) (result T, ok bool) {
+	ctx := r.ctx
+	if c := connectionOf(r.b); c != nil { // The connection may seem intact, as when the server's process is suspended.
+		var cancel context.CancelFunc
+		ctx, cancel = c.Briefly(ctx)
+		defer cancel()
+	}
+	err := CheckConnection(r.b)
+	if err == nil {
+		result, err = f(ctx)
+	}
+	if err == nil || errors.Is(err, bourse.ErrNotFound) || errors.Is(err, bourse.ErrNoExchange) {
+		return result, err == nil
+	}
+	if ctx.Err() != nil && r.ctx.Err() == nil {
+		err = cmp.Or(Check(r.b), apierror.New("disconnected", "the broker is unreachable: its server does not respond"))
+	}
+	r.mu.Lock()
+	r.err = cmp.Or(r.err, err)
+	r.mu.Unlock()
+	r.cancel()
+	return result, false
+}
+
+// Stats is Broker.Stats.
+func (r *Reader) Stats() bourse.Stats {
+	stats, _ := read(r, r.b.StatsContext)
+	return stats
+}
+
+// QueueStats is Broker.QueueStats.
+func (r *Reader) QueueStats(queue string) (bourse.QueueStats, bool) {
+	return read(r, func(ctx context.Context) (bourse.QueueStats, error) { return r.b.QueueStatsContext(ctx, queue) })
+}
+
+// Activity is Broker.Activity.
+func (r *Reader) Activity(queues ...string) bourse.Activity {
+	activity, _ := read(r, func(ctx context.Context) (bourse.Activity, error) { return r.b.ActivityContext(ctx, queues...) })
+	return activity
+}
+
+// Consumers is Broker.Consumers.
+func (r *Reader) Consumers(queue string) []bourse.ConsumerStats {
+	all, _ := read(r, func(ctx context.Context) ([]bourse.ConsumerStats, error) { return r.b.ConsumersContext(ctx, queue) })
+	return all
+}
+
+// Declarations is Broker.Declarations.
+func (r *Reader) Declarations() []bourse.Declaration {
+	all, _ := read(r, r.b.DeclarationsContext)
+	return all
+}
+
+// Queue is Broker.Queue.
+func (r *Reader) Queue(name string) (bourse.Queue, bool) {
+	return read(r, func(ctx context.Context) (bourse.Queue, error) { return r.b.QueueContext(ctx, name) })
+}
+
+// Exchange is Broker.Exchange.
+func (r *Reader) Exchange(name string) (bourse.Exchange, bool) {
+	return read(r, func(ctx context.Context) (bourse.Exchange, error) { return r.b.ExchangeContext(ctx, name) })
+}
+
+// DeadLetterQueues is Broker.DeadLetterQueues.
+func (r *Reader) DeadLetterQueues() map[string][]string {
+	sources, _ := read(r, r.b.DeadLetterQueuesContext)
+	return sources
+}

@@ -1,0 +1,234 @@
+package bourse
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
+)
+
+// This file has the forms with a context of the methods that take none, but can wait for a server or for other nodes. Each has the name of
+// its method with the suffix Context, as in database/sql. The form of Broker.Close is Shutdown.
+
+// asker returns the queries of the backend. It fails if the broker is closed or ctx has ended.
+func (b *Broker) asker(ctx context.Context) (backend.Asker, error) {
+	return backend.AskerOf(b.backend), cmp.Or(b.open(), ctx.Err())
+}
+
+// askTopology returns the declarations, and the session that owns this broker's exclusive queues.
+func (b *Broker) askTopology(ctx context.Context) (*topology.Topology, model.SessionID, error) {
+	a, err := b.asker(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+	return a.AskTopology(ctx)
+}
+
+// StatsContext is Stats with a context. A client of package remote waits for its server until ctx ends, and then fails instead of returning
+// an empty result. Errors: ErrClosed, remote.ErrDenied, or one that matches ctx.Err().
+func (b *Broker) StatsContext(ctx context.Context) (Stats, error) {
+	var s backend.Stats
+	a, err := b.asker(ctx)
+	if err == nil {
+		s, err = a.AskStats(ctx)
+	}
+	if err != nil {
+		return Stats{}, errorf("statistics: %w", err)
+	}
+	return b.statsOf(&s), nil
+}
+
+// QueueStatsContext is QueueStats with a context. Errors: ErrNotFound, and those of StatsContext.
+func (b *Broker) QueueStatsContext(ctx context.Context, queue string) (QueueStats, error) {
+	var q backend.QueueStats
+	a, err := b.asker(ctx)
+	if err == nil {
+		q, err = a.AskQueueStats(ctx, queue)
+	}
+	if err != nil {
+		return QueueStats{}, errorf("statistics of %.255q: %w", queue, err)
+	}
+	return queueStatsOf(&q), nil
+}
+
+// ActivityContext is Activity with a context. Errors are those of StatsContext.
+func (b *Broker) ActivityContext(ctx context.Context, queues ...string) (Activity, error) {
+	var activity backend.Activity
+	var t *topology.Topology
+	a, err := b.asker(ctx)
+	if err == nil {
+		activity, err = a.AskActivity(ctx, queues)
+	}
+	if err == nil {
+		t, _, err = a.AskTopology(ctx)
+	}
+	if err != nil {
+		return Activity{}, errorf("activity: %w", err)
+	}
+	return b.activityOf(&activity, t, len(queues)), nil
+}
+
+// ConsumersContext is Consumers with a context. Errors are those of StatsContext.
+func (b *Broker) ConsumersContext(ctx context.Context, queue string) ([]ConsumerStats, error) {
+	var all []model.ConsumerStats
+	a, err := b.asker(ctx)
+	if err == nil {
+		all, err = a.AskConsumers(ctx, queue)
+	}
+	if err != nil {
+		return nil, errorf("consumers of %.255q: %w", queue, err)
+	}
+	return convertEach(all, consumerStatsOf), nil
+}
+
+// DeclarationsContext is Declarations with a context. It never returns outdated declarations for lack of a server. Errors are those of
+// StatsContext.
+func (b *Broker) DeclarationsContext(ctx context.Context) ([]Declaration, error) {
+	t, session, err := b.askTopology(ctx)
+	if err != nil {
+		return nil, errorf("declarations: %w", err)
+	}
+	return declarationsOf(t, session), nil
+}
+
+// QueueContext is Queue with a context. Errors: ErrNotFound, and those of StatsContext.
+func (b *Broker) QueueContext(ctx context.Context, name string) (Queue, error) {
+	t, _, err := b.askTopology(ctx)
+	if err == nil {
+		if q, ok := queueIn(t, name); ok {
+			return q, nil
+		}
+		err = ErrNotFound
+	}
+	return Queue{}, errorf("queue %.255q: %w", name, err)
+}
+
+// ExchangeContext is Exchange with a context. Errors: ErrNoExchange, and those of StatsContext.
+func (b *Broker) ExchangeContext(ctx context.Context, name string) (Exchange, error) {
+	t, _, err := b.askTopology(ctx)
+	if err == nil {
+		if d, ok := t.Exchange(name); ok {
+			return exchangeOf(d), nil
+		}
+		err = ErrNoExchange
+	}
+	return Exchange{}, errorf("exchange %.255q: %w", name, err)
+}
+
+// DeadLetterQueuesContext is DeadLetterQueues with a context. Errors are those of StatsContext.
+func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]string, error) {
+	t, _, err := b.askTopology(ctx)
+	if err != nil {
+		return nil, errorf("dead-letter queues: %w", err)
+	}
+	return b.deadLetterQueuesIn(t), nil
+}
+
+// CheckContext is Check with a context. Errors: those of Check and of StatsContext.
+func (b *Broker) CheckContext(ctx context.Context, declarations ...Declaration) error {
+	ds, err := converted(declarations, model.ValidateDeclarations)
+	if err == nil {
+		err = backend.AskerOf(b.backend).AskCheck(ctx, ds)
+	}
+	if err != nil {
+		return errorf("check: %w", err)
+	}
+	return nil
+}
+
+// InboxContext is Inbox with a context. Errors: those of Inbox, or one that matches ctx.Err().
+func (b *Broker) InboxContext(ctx context.Context, queue string) (*Inbox, error) {
+	first, n, err := backend.AskerOf(b.backend).AskInbox(ctx, queue)
+	if err != nil {
+		return nil, errorf("inbox of %.255q: %w", queue, err)
+	}
+	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
+}
+
+// changeWithin makes a change whose call takes no context, as backend.Within does. b is nil for a delivery that a test has built.
+func changeWithin(ctx context.Context, b *Broker, change func() error) error {
+	if b == nil {
+		return change()
+	}
+	_, running, err := backend.Within(ctx, b.backend, func() (struct{}, error) { return struct{}{}, change() })
+	if running {
+		return backend.UnknownOutcome(err)
+	}
+	return err
+}
+
+func (d *Delivery) settleWithin(ctx context.Context, op string, v model.SettleKind, pause time.Duration, note string) error {
+	return d.describe(op, changeWithin(ctx, d.b, func() error { return d.unacked.Settle(v, pause, note) }))
+}
+
+// AckContext is Ack with a context. Ack waits for the network for a delivery of Get through package remote, and in a cluster while the log
+// of the queue is full. Unlike AckSync, AckContext does not wait for an fsync.
+//
+// If ctx has already ended, the error matches only ctx.Err(), and the delivery can still be settled. If it ends during the call, the error
+// also matches ErrUnknownOutcome, and the ack stays under way.
+func (d *Delivery) AckContext(ctx context.Context) error {
+	return d.settleWithin(ctx, "ack", model.SettleAck, 0, "")
+}
+
+// NackContext is Nack with a context, which works as for AckContext.
+func (d *Delivery) NackContext(ctx context.Context) error {
+	err := d.settleWithin(ctx, "nack", model.SettleNack, -1, "")
+	if err == nil {
+		d.warnIfRetriesBurned()
+	}
+	return err
+}
+
+// NackAfterContext is NackAfter with a context, which works as for AckContext.
+func (d *Delivery) NackAfterContext(ctx context.Context, pause time.Duration) error {
+	if err := checkDelay("pause", pause); err != nil {
+		return d.describe("nack", err)
+	}
+	return d.settleWithin(ctx, "nack", model.SettleNack, pause, "")
+}
+
+// RejectContext is Reject with a context, which works as for AckContext.
+func (d *Delivery) RejectContext(ctx context.Context, reason string) error {
+	return d.settleWithin(ctx, "reject", model.SettleReject, 0, reason)
+}
+
+// ReleaseContext is Release with a context, which works as for AckContext.
+func (d *Delivery) ReleaseContext(ctx context.Context, after time.Duration) error {
+	if err := checkDelay("after", after); err != nil {
+		return d.describe("release", err)
+	}
+	return d.settleWithin(ctx, "release", model.SettleRelease, after, "")
+}
+
+// ExtendContext is Extend with a context, which works as for AckContext.
+func (d *Delivery) ExtendContext(ctx context.Context, by time.Duration) error {
+	if err := checkExtension(by); err != nil {
+		return d.describe("extend", err)
+	}
+	return d.describe("extend", changeWithin(ctx, d.b, func() error { return d.unacked.Extend(by) }))
+}
+
+// AckUpToContext is AckUpTo with a context, which works as for Delivery.AckContext.
+func (s *Subscription) AckUpToContext(ctx context.Context, tag uint64) error {
+	returned := s.returned.Load() // now, since the ack may run after Next has returned more
+	return s.describeAckUpTo(tag, returned, changeWithin(ctx, s.b, func() error { return s.ackUpTo(tag, returned) }))
+}
+
+// CloseContext is Close with a context. If ctx ends first, or has ended already, the subscription is closed in the background, and the
+// error matches ctx.Err(). A single process does not wait for the network, and ignores ctx.
+func (s *Subscription) CloseContext(ctx context.Context) error {
+	if !s.b.backend.Traits().Waits {
+		return s.Close()
+	}
+	closed := make(chan error, 1)
+	go func() { closed <- s.Close() }() // ends with the session or the broker at the latest; nothing waits for it beyond ctx
+	err, known := chans.Await(ctx, closed)
+	if !known {
+		return s.from.Describe("close", ctx.Err())
+	}
+	return err
+}
