@@ -183,8 +183,9 @@ func (b *Broker) drain() {
 // complete, and those that are waiting for room fail with ErrClosed. Subscriptions end with ErrClosed, and their unacked messages are
 // requeued without counting a failure. Later calls return the result of the first.
 //
-// A client of package remote waits up to 5 seconds for its server. If it drops publishes that are still unconfirmed, it returns an error
-// with their number, which matches ErrUnknownOutcome if some of them may be stored. Their Confirms tell which they are.
+// A client of package remote waits up to 5 seconds for its server, unless it has no publish, delivery or ack to lose. If it drops publishes
+// that are still unconfirmed, it returns an error with their number, which matches ErrUnknownOutcome if some of them may be stored. Their
+// Confirms tell which they are. Shutdown is the form of Close with a context.
 func (b *Broker) Close() error {
 	b.mu.Lock()
 	if closed := b.closed; closed != nil {

@@ -140,13 +140,20 @@ func TestShutdownFailsABlockedPublishCallAsInOneProcess(t *testing.T) {
 }
 
 func TestShutdownKeepsToItsContextWithoutPublishes(t *testing.T) {
-	for _, name := range []string{"idle", "with a Work", "during Close"} {
+	for _, name := range []string{"with a delivery", "with a Work", "during Close"} {
 		inBubble(t, func(s *testServer) {
 			s.start(bourse.Queue{Name: "q"})
 			c := s.client("c")
+			brokertest.Send(s, c, "q", "held")
 			if name == "with a Work" {
-				holdJobs(s.T, c, "q")
+				must(c.StartWork(ctx, "q", func(context.Context, *bourse.Delivery) error {
+					s.dropReplies.Store(true) // so that its ack stays unanswered
+					return nil
+				}, bourse.WorkOptions{}))
+			} else {
+				must(c.Get(ctx, "q"))
 			}
+			synctest.Wait()
 			s.dropReplies.Store(true)
 			if name == "during Close" {
 				go c.Close() // Shutdown waits for it

@@ -92,7 +92,7 @@ func (c *Client) Flush(ctx context.Context) {
 		_, _ = c.resolve(ctx, protocol.Resolving{})
 	}
 	// This answer comes after the server has applied the acks of the subscriptions. There is no point in waiting beyond their session.
-	if s := c.current(); s != nil && s.hasConsumers() {
+	if s := c.current(); s != nil && s.hasConsumers() && !s.isIdle() {
 		_, _ = sessionCall(ctx, s, protocol.Resolve, protocol.Resolving{})
 	}
 }
@@ -151,6 +151,13 @@ func (c *Client) Close() error {
 	failed := c.removeLocked(func(r *request) bool { return r.class == calling && !r.sent || r.class == watching })
 	c.mu.Unlock()
 	fail(failed, engine.ErrClosed)
+	if s != nil && s.isIdle() {
+		go func() { // ends with the session, or at the end of Close
+			if s.awaitOutage(c.ctx.Done()) {
+				c.cancel()
+			}
+		}()
+	}
 	if s != nil {
 		s.endConsumers(engine.ErrClosed) // first, so that every accepted ack precedes the bye
 		s.bye(link.Ordered)

@@ -41,6 +41,7 @@ type consumer struct {
 	deliveryStates
 	backlogs   [2]backend.Backlog
 	hasOverlay bool
+	busy       bool          // the server may count deliveries of it as unacked, see idle.go
 	attached   bool          // Attach has returned, so the listener is told of the end
 	ended, why error         // as in package consumer: why is the first cause, and ended becomes ErrClosed with Close
 	stopped    chan struct{} // nil until Stop
@@ -130,6 +131,7 @@ func (c *Client) Get(ctx context.Context, queue string) (_ backend.Consumer, got
 	r := wire.NewReader(answer.Delivery)
 	protocol.DecodeDelivery(&r, &got)
 	d.contents[keyOf(got.Ticket)] = r.Rest()
+	d.setBusy(true)
 	d.info = answer.Info
 	d.settings.Store(&answer.Settings)
 	return d, got, r.Err()
@@ -175,6 +177,7 @@ func (d *consumer) end(why error) {
 	tell := first && d.attached
 	if first {
 		d.endLocked(why)
+		d.setBusyLocked(false)
 	}
 	d.mu.Unlock()
 	d.s.unregister(d)
@@ -203,6 +206,9 @@ func (d *consumer) setState(s *protocol.State) {
 	d.epoch.Store(s.Epoch)
 	d.mu.Lock()
 	d.backlogs = s.Backlogs
+	if d.credit || s.Answered { // other consumers also get a state when only their epoch has changed
+		d.setBusyLocked(s.Backlogs[0].Unacked+s.Backlogs[1].Unacked > 0)
+	}
 	d.mu.Unlock()
 	if s.Answered {
 		d.listener.Notify(backend.Answered, backend.Ticket{})
@@ -300,14 +306,20 @@ func (d *consumer) Stop() <-chan struct{} {
 		go func() { // ends with the session at the latest
 			defer close(stopped)
 			d.listener.Wake()
-			_ = d.wait(context.Background(), protocol.Stop) // no delivery follows the answer
-			d.mu.Lock()
-			d.halted = true
-			d.releaseLocked(func(*backend.Delivery) bool { return true })
-			d.mu.Unlock()
+			_ = d.callUnlessIdle(d.halt)
 		}()
 	}
 	return d.stopped
+}
+
+// halt stops the deliveries at the server, and requeues those that have not been taken.
+func (d *consumer) halt() error {
+	err := d.wait(context.Background(), protocol.Stop) // no delivery follows the answer
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.halted = true
+	d.releaseLocked(func(*backend.Delivery) bool { return true })
+	return err
 }
 
 func (d *consumer) Cancel(ctx context.Context) error {
@@ -390,7 +402,10 @@ func (d *consumer) close(lost bool) error {
 		d.mu.Unlock()
 		d.listener.Wake()
 		d.s.unregister(d)
-		err := errorOf(sessionCall(context.Background(), d.s, protocol.Close, protocol.Closing{Consumer: d.id, Lost: lost}))
+		err := d.callUnlessIdle(func() error {
+			defer d.setBusy(false)
+			return errorOf(sessionCall(context.Background(), d.s, protocol.Close, protocol.Closing{Consumer: d.id, Lost: lost}))
+		})
 		if before == nil && !errors.Is(err, backend.ErrSessionLost) && !errors.Is(err, engine.ErrClosed) &&
 			!errors.Is(err, backend.ErrStaleDelivery) { // in these cases the consumer has ended anyway
 			d.err = err

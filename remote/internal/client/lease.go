@@ -44,9 +44,8 @@ func (s *session) tick() {
 	now := time.Since(s.began)
 	if now >= s.nextPing {
 		s.nextPing = now + s.pingInterval()
-		s.link.End(wire.AppendVarint(s.link.BeginAs(link.Urgent, protocol.FramePing), int64(now)))
 		s.rest.Store(true)
-		s.flush()
+		s.ping(now)
 	}
 	switch overdue := time.Duration(s.validFor.Load())-now < s.lease/2; {
 	case c.SameHost:
@@ -59,6 +58,12 @@ func (s *session) tick() {
 		go s.probe(s.conn.target) // ends within attemptTimeout or with Close; nothing waits for it
 	}
 	s.timer.Reset(min(s.nextPing, time.Duration(s.validFor.Load())) - now)
+}
+
+// ping sends a ping. now is the time since the session began.
+func (s *session) ping(now time.Duration) {
+	s.link.End(wire.AppendVarint(s.link.BeginAs(link.Urgent, protocol.FramePing), int64(now)))
+	s.flush()
 }
 
 func (s *session) pong(p *protocol.Pong) {

@@ -51,6 +51,7 @@ func (d *consumer) arrive(r *wire.Reader, bytes int) {
 		d.first = 0
 	}
 	d.applyExtendedLocked(&got)
+	d.setBusyLocked(true)
 	d.contents[keyOf(got.Ticket)] = content
 	d.waiting = append(d.waiting, got)
 	wake := len(d.waiting)-d.first == 1

@@ -39,6 +39,7 @@ type session struct {
 	rest     atomic.Bool  // the writer has to call link.Link.Rest
 	saidBye  atomic.Bool
 	probing  atomic.Bool
+	idleness idleness
 
 	// These five fields are guarded by Client.mu.
 	conn     *connection

@@ -184,6 +184,9 @@ func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket
 	err = staleIfLost(err)
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.pulled && (err == nil || errors.Is(err, backend.ErrStaleDelivery)) {
+		d.setBusyLocked(false)
+	}
 	if err == nil {
 		delete(d.publicTags, keyOf(t))
 	} else if errors.Is(err, engine.ErrUnknownOutcome) || errors.Is(err, backend.ErrStaleDelivery) {

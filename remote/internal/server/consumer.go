@@ -49,8 +49,9 @@ type consumer struct {
 	state       protocol.State
 	settings    model.Settings
 	polling     atomic.Bool
-	endReported bool // the client has been told that the consumer has ended
-	stopped     bool // it gets no more deliveries; a further Take would only wake it again
+	endReported bool   // the client has been told that the consumer has ended
+	idleAt      uint64 // the sum of lastTag when reportIdle last reported it
+	stopped     bool   // it gets no more deliveries; a further Take would only wake it again
 
 	transit      transit
 	awaitedBytes int64 // the size of the delivery for which it waits in session.waiting, or 0

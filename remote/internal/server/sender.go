@@ -69,6 +69,7 @@ func (c *session) send(spare *outbox) {
 	}
 	c.sendAnswers(box.answers)
 	if box.ping != nil {
+		c.reportIdle()
 		c.sendPong(*box.ping)
 		*spare = outbox{}
 		return
