@@ -101,15 +101,21 @@ func TestALargeJobCrossesASlowLink(t *testing.T) {
 		size           int
 		opts           bourse.WorkOptions
 		one, transient bool
+		shards         int
 	}{
 		"Work":      {size: 6 << 20},
 		"Prefetch":  {size: 1 << 20, opts: bourse.WorkOptions{Prefetch: 2}},
 		"WorkOne":   {size: 1 << 20, one: true},
+		"shards":    {size: 1 << 20, shards: 2},
 		"transient": {size: 1 << 20, transient: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			overSlowLink(t, int64(c.size/12), 10*time.Millisecond, func(l *slowLink) {
 				body := sixMiB()[:c.size]
+				require.NoError(l, l.b.Delete(ctx, bourse.Queue{Name: "large"}))
+				require.NoError(l, l.b.Declare(ctx, bourse.Queue{
+					Name: "large", AckDeadline: shortDeadline, MaxRetries: bourse.NoRetry, Shards: c.shards,
+				}))
 				l.store(1, bourse.Message{RoutingKey: "large", Body: body, Transient: c.transient})
 				var runs atomic.Int32
 				h := func(ctx context.Context, d *bourse.Delivery) error {
@@ -283,17 +289,22 @@ func TestOrderOnASlowLink(t *testing.T) {
 		_, err := l.c.Purge(ctx, "jobs")
 		require.NoError(l, err)
 		require.Equal(l, len(sizes), brokertest.Stats(l, l.b, "sink").Ready, "a call follows the publishes before it")
-		sub := brokertest.Consume(l, l.c, "sink", 10)
+		sub := brokertest.Consume(l, l.c, "sink", 20)
 		for _, size := range sizes {
 			require.Equal(l, size, len(brokertest.Next(l, sub).Body))
 		}
 
 		require.NoError(l, l.c.Publish(ctx, bourse.Message{RoutingKey: "sink", Body: sixMiB()[:400_000]}))
-		_, err = l.c.Purge(ctx, "jobs")
-		require.NoError(l, err)
 		start := time.Now()
 		brokertest.Next(l, sub)
-		require.Zero(l, time.Since(start), "a delivery precedes later answers")
+		require.Zero(l, time.Since(start), "a delivery precedes the confirm of its publish")
+
+		require.NoError(l, l.b.Pause(ctx, "sink"))
+		l.store(1, bourse.Message{RoutingKey: "sink", Body: sixMiB()[:400_000]})
+		require.NoError(l, l.c.Resume(ctx, "sink"))
+		start = time.Now()
+		brokertest.Next(l, sub)
+		require.Zero(l, time.Since(start), "a delivery precedes the answer of the call that has caused it")
 
 		l.store(1, bourse.Message{RoutingKey: "sink", ID: "aborted", Body: sixMiB()[:2<<20]})
 		brokertest.Elapse(time.Second)
@@ -358,14 +369,17 @@ func TestALinkThatBecomesSlowKeepsItsLease(t *testing.T) {
 		size  int
 	}{
 		"at once":       {rate: 512 << 10, size: 6 << 20},
-		"after a pause": {pause: remote.DefaultLease, rate: 32 << 10, size: 512 << 10},
+		"after a pause": {pause: remote.DefaultLease, rate: 10 << 10, size: 256 << 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			overSlowLink(t, 100<<20, time.Millisecond, func(l *slowLink) {
 				require.NoError(l, l.c.Publish(ctx, bourse.Message{RoutingKey: "sink", Body: sixMiB(), Transient: true}))
+				require.NoError(l, l.b.Declare(ctx, bourse.Queue{Name: "q", Transient: true}))
 				brokertest.Elapse(c.pause + time.Millisecond)
 				l.Rate.Store(c.rate)
-				require.NoError(l, l.c.Publish(l.bounded(), bourse.Message{RoutingKey: "sink", Body: sixMiB()[:c.size], Transient: true}))
+				sub := brokertest.Consume(l, l.c, "q", 1)
+				require.NoError(l, l.c.Publish(l.bounded(), bourse.Message{RoutingKey: "q", Body: sixMiB()[:c.size]}))
+				require.NoError(l, brokertest.Next(l, sub).AckSync(ctx))
 			})
 		})
 	}
