@@ -29,6 +29,8 @@ type Stats struct {
 	Clients []ClientStats // processes that are connected through package remote, oldest first; in a cluster, to this node
 
 	AwaitedQueues []string // that calls of Work on this Broker wait for, sorted; see WorkOptions.WaitForQueue
+
+	Flows *FlowStats // nil if no flow was ever started, or if the server runs an earlier release
 }
 
 // Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
@@ -46,6 +48,7 @@ func (b *Broker) statsOf(s *backend.Stats) Stats {
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
 		Pinned:  convertEach(s.Pinned, func(p *backend.PinnedMemory) PinnedMemory { return PinnedMemory(*p) }),
 		Clients: convertEach(s.Clients, clientStatsOf), AwaitedQueues: b.workers.AwaitedQueues(),
+		Flows: flowStatsOf(s.Flows),
 	}
 }
 
@@ -73,6 +76,36 @@ type ScheduleStats struct {
 	NoRoute string
 	// Held means that a due run is waiting for the program to declare the schedule; see Options.ScheduleWait.
 	Held bool
+}
+
+// FlowStats sums up the flows of package flow. Its cost does not depend on the number of flows or steps.
+type FlowStats struct {
+	Running int           // flows that have not ended; in a cluster every node reports all of them
+	Oldest  time.Duration // since the start of the oldest running flow
+	// Done, Failed and Cancelled count the ends of flows since the broker was opened. A retried flow counts at each end. In a cluster only
+	// the node that leads ParkingQueue counts, so add up the nodes.
+	Done, Failed, Cancelled uint64
+	// Attention has an entry for each reason for which flows need attention, and for "no_consumer" one for each queue.
+	Attention []FlowAttention
+}
+
+// FlowAttention is the flows that need an operator for one reason.
+type FlowAttention struct {
+	Reason string // a flow.Attention
+	Flows  int    // how many; 0 for "no_consumer"
+	Flow   string // the ID of one of them; "" for a client without the permission Administer
+	Queue  string // for "no_consumer": the queue
+	Steps  int    // for "no_consumer": its active steps
+}
+
+func flowStatsOf(s *backend.FlowStats) *FlowStats {
+	if s == nil {
+		return nil
+	}
+	return &FlowStats{
+		Running: s.Running, Oldest: s.Oldest, Done: s.Done, Failed: s.Failed, Cancelled: s.Cancelled,
+		Attention: convertEach(s.Attention, func(a *backend.FlowAttention) FlowAttention { return FlowAttention(*a) }),
+	}
 }
 
 // StorageStats describes the local write-ahead log.

@@ -72,7 +72,27 @@ type Status struct {
 	// Recoverable is false if Retry and Skip are refused for good: OnFailure was released, or the flow was cancelled, has dropped its jobs,
 	// or was started by an earlier release.
 	Recoverable bool `json:"recoverable,omitzero"`
+
+	Timeout   time.Duration `json:"timeout,omitzero"`    // Flow.Timeout
+	OnFailure bool          `json:"on_failure,omitzero"` // it has that callback
+	Attention Attention     `json:"attention,omitzero"`  // why it needs an operator; "": it does not
 }
+
+// Attention is why a flow needs an operator. Of several reasons a flow has the first in this list.
+type Attention string
+
+// The reasons for attention.
+const (
+	// AttentionCompensation means that OnFailure is dead or was removed, so the work of the flow is not undone.
+	AttentionCompensation Attention = "compensation"
+	// AttentionReplay means that the flow waits for the replay of a dead step or callback.
+	AttentionReplay Attention = "replay"
+	// AttentionRetry means that the flow has ended as Failed, and is Recoverable. Retry or Skip continues it, and Cancel gives it up.
+	AttentionRetry Attention = "retry"
+	// AttentionNoConsumer means that the flow has an active step in a queue or shard that has ready messages and no consumer, and is not
+	// paused. Only List reports it; for one flow, see Activity.NoConsumer.
+	AttentionNoConsumer Attention = "no_consumer"
+)
 
 // Counts counts the steps of a flow by StepState, without the callbacks.
 type Counts struct {
@@ -103,6 +123,9 @@ func statusOf(r *backend.FlowReport) Status {
 	s.Deadline = clock.WallTime(f.Deadline, r.Offset)
 	s.Resumed = f.Resumed
 	s.Recoverable = f.Recoverable
+	s.Timeout = f.Timeout
+	s.OnFailure = f.OnFailure
+	s.Attention = Attention(f.Attention.String())
 	c := &s.Counts
 	of := map[StepState]*int{
 		StepWaiting: &c.Waiting, StepActive: &c.Active, StepDone: &c.Done, StepDead: &c.Dead, StepCancelled: &c.Cancelled,
@@ -141,7 +164,13 @@ func get(ctx context.Context, b *bourse.Broker, q backend.FlowQuery) (Status, er
 type ListOptions struct {
 	State State  // "": all
 	After string // the Next of the page before; "": the first page
+
+	Name           string // only the flows with exactly this Flow.Name; "": all
+	NeedsAttention bool   // only the flows with a Status.Attention
 }
+
+// maxFilterScans is how many times one call of List scans up to 8,192 flows for a name or for attention.
+const maxFilterScans = 8
 
 // Page is up to 256 flows, newest first.
 type Page struct {
@@ -149,22 +178,24 @@ type Page struct {
 	Next  string   `json:"next,omitzero"` // "": this is the last page
 }
 
-// List returns a page of the flows that are running or retained.
+// List returns a page of the flows that are running or retained. With Name or NeedsAttention one call searches at most 65,536 flows, so a
+// page before the last can be empty. A server of an earlier release refuses those two options with remote.ErrUnsupported.
 func List(ctx context.Context, b *bourse.Broker, opts ListOptions) (Page, error) {
-	page, q := Page{Flows: []Status{}}, backend.FlowsQuery{}
+	page, q := Page{Flows: []Status{}}, backend.FlowsQuery{Name: opts.Name, Attention: opts.NeedsAttention}
 	var err error
 	q.States, err = maskOf("ListOptions.State", states, opts.State)
 	if err == nil {
 		q.Before, err = cursorOf("ListOptions.After", opts.After)
 	}
-	for err == nil {
+	filtered := opts.Name != "" || opts.NeedsAttention
+	for scans := 1; err == nil; scans++ {
 		var found backend.FlowsPage
 		found, err = backend.PartsOf(b).Backend.ListFlows(ctx, q)
 		for i := range found.Flows {
 			page.Flows = append(page.Flows, statusOf(&found.Flows[i]))
 		}
 		q.Before = found.Next
-		if err == nil && (len(page.Flows) > 0 || found.Next == 0) {
+		if err == nil && (len(page.Flows) > 0 || found.Next == 0 || filtered && scans == maxFilterScans) {
 			page.Next = textOf(found.Next)
 			return page, nil
 		}

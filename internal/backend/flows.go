@@ -79,6 +79,15 @@ type StepActivity struct {
 type FlowsQuery struct {
 	Before uint64
 	States uint8
+
+	Name      string
+	Attention bool
+	Unserved  []model.QueueID // the broker sets it
+}
+
+// FlowFilter returns the filter of q. Its fields are not embedded, since their names are part of two protocols.
+func (q *FlowsQuery) FlowFilter() model.FlowFilter {
+	return model.FlowFilter{States: q.States, Name: q.Name, Attention: q.Attention, Unserved: q.Unserved}
 }
 
 // FlowsPage answers a FlowsQuery. It may be empty before the end.
@@ -87,6 +96,7 @@ type FlowsPage struct {
 	Next  uint64 // 0: there are no more
 
 	NeverAny bool // no flow was ever started; an earlier release does not set it
+	Filtered bool // Name and Attention were applied; a host of an earlier release ignores them
 }
 
 // Check validates a and its messages, and returns the total size of their bodies.

@@ -19,6 +19,24 @@ type Stats struct {
 	Pinned                        []PinnedMemory
 	Cluster                       ClusterStats
 	Clients                       []ClientStats
+	Flows                         *FlowStats
+}
+
+// FlowStats is bourse.FlowStats.
+type FlowStats struct {
+	Running                 int
+	Oldest                  time.Duration
+	Done, Failed, Cancelled uint64
+	Attention               []FlowAttention
+}
+
+// FlowAttention is bourse.FlowAttention.
+type FlowAttention struct {
+	Reason string
+	Flows  int
+	Flow   string
+	Queue  string
+	Steps  int
 }
 
 // PinnedMemory is bourse.PinnedMemory.
@@ -45,6 +63,9 @@ type QueueStats struct {
 
 	Overlay *QueueStats // the transient messages of a durable queue, which the fields above leave out
 	Shards  []QueueStats
+
+	// Flows takes the summary of the parking queue to a proxy, without a call of its own. The broker passes it on as Stats.Flows.
+	Flows *model.FlowSummary
 }
 
 // ScheduleStats is bourse.ScheduleStats.

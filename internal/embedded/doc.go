@@ -50,6 +50,7 @@
 //   - flowroom.go, flowactivity.go: steps for queues with Block; asking queues about their steps
 //   - flowrecovery.go: Retry and Skip; replaying the dead letters of a retry, and confirming a failure before OnFailure
 //   - flowrelay.go: sending the events of flows between Raft groups
+//   - flowstats.go: Stats.Flows, and the queues whose steps have no consumer
 //
 // Operating:
 //

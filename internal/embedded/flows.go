@@ -272,7 +272,12 @@ func (b *Broker) ListFlows(ctx context.Context, q backend.FlowsQuery) (page back
 	if err != nil {
 		return page, err
 	}
+	q.Unserved = b.currentUnservedQueues()
 	page, err = parking.Flows.List(ctx, q)
+	if err == nil && !page.Filtered && (q.Name != "" || q.Attention) {
+		return backend.FlowsPage{}, errtext.Errorf("%w: the node that stores the flows cannot filter them by name or attention; upgrade it",
+			engine.ErrOldMember)
+	}
 	for i := range page.Flows {
 		b.nameQueues(&page.Flows[i])
 	}

@@ -38,6 +38,7 @@ func (b *Broker) Stats() backend.Stats {
 			out.Queues = append(out.Queues, q)
 		}
 	}
+	out.Flows = b.flowStats(now)
 	return out
 }
 
@@ -111,6 +112,7 @@ func (b *Broker) queueStats(id model.QueueID, now model.Instant) (stats backend.
 	if r == nil || !r.Stats.Queue(id, now, &stats) {
 		return stats, false
 	}
+	stats.Flows = nil // it names flows, which not every client may see
 	b.Mode.AddQueueStats(r, &stats)
 	if overlay := b.Replicas.Overlay(id); overlay != nil {
 		stats.Overlay = new(backend.QueueStats)

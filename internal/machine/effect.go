@@ -26,7 +26,7 @@ const (
 	EffectAbort      // stop the handler of the delivery that was just withdrawn
 	EffectHold       // the delivery just withdrawn blocks its message group until it is settled
 	EffectEventBatch // send the batch of events for the queue with the id Seq, if there is one; Seq 0: see flowTaskEffect
-	EffectFlowEnd    // the flow with the number Seq has ended
+	EffectFlowEnd    // the flow with the number Seq has ended; Tag is its model.FlowState
 	EffectDeleted    // the queue named Note was deleted with Seq messages; Tag is the DeleteReason
 
 	EffectFlowWarning // log the FlowWarning in Tag, about the flow with the id Note

@@ -174,7 +174,7 @@ func TestAnAbandonedFlowIsCancelled(t *testing.T) {
 	require.Equal(t, model.FlowCancelled, w.flow("f").State)
 
 	w.now += model.Instant(time.Minute - 1)
-	page, next := w.queue(model.ParkingID).Flows(0, 1<<model.FlowCancelled, w.now)
+	page, next := w.queue(model.ParkingID).Flows(0, model.FlowFilter{States: 1 << model.FlowCancelled}, w.now)
 	require.Equal(t, []model.FlowStatus{w.flow("f")}, page)
 	require.Zero(t, next)
 	_, ok := w.queue(model.ParkingID).Flow("f", w.now+1)
@@ -248,7 +248,7 @@ func TestFlowMemoryIsBounded(t *testing.T) {
 			steps[strconv.Itoa(fit+1)])
 		w.now++
 	}
-	page, _ := w.queue(model.ParkingID).Flows(0, 0, w.now)
+	page, _ := w.queue(model.ParkingID).Flows(0, model.FlowFilter{}, w.now)
 	require.Equal(t, []model.FlowStatus{w.flow("second")}, page)
 	require.Less(t, w.queue(model.ParkingID).MemoryUsage().IDs, int64(model.MaxEndedFlowBytes))
 }
@@ -258,9 +258,9 @@ func TestFlowsArePaged(t *testing.T) {
 	for i := range flowgraph.PageSize + 1 {
 		require.NoError(t, w.add(model.FlowAddition{Flow: strconv.Itoa(i), Close: true}, q, model.Message{}))
 	}
-	page, next := w.queue(model.ParkingID).Flows(0, 0, w.now)
+	page, next := w.queue(model.ParkingID).Flows(0, model.FlowFilter{}, w.now)
 	require.Equal(t, []string{"256", "1"}, []string{page[0].ID, page[flowgraph.PageSize-1].ID})
-	page, next = w.queue(model.ParkingID).Flows(next, 0, w.now)
+	page, next = w.queue(model.ParkingID).Flows(next, model.FlowFilter{}, w.now)
 	require.Equal(t, []model.FlowStatus{w.flow("0")}, page)
 	require.Zero(t, next)
 }

@@ -20,9 +20,12 @@ func (q *Queue) Flow(id string, now model.Instant) (model.FlowStatus, bool) {
 func (q *Queue) FlowRun(id string) (run int64, ok bool) { return q.graph().FlowRun(id) }
 
 // Flows returns a page of flows, see flowgraph.Graph.Flows.
-func (q *Queue) Flows(before uint64, states uint8, now model.Instant) (page []model.FlowStatus, next uint64) {
-	return q.graph().Flows(before, states, now)
+func (q *Queue) Flows(before uint64, filter model.FlowFilter, now model.Instant) (page []model.FlowStatus, next uint64) {
+	return q.graph().Flows(before, filter, now)
 }
+
+// FlowSummary describes all flows. It returns nil if there never was one, and for any queue but ParkingQueue.
+func (q *Queue) FlowSummary(now model.Instant) *model.FlowSummary { return q.graph().Summary(now) }
 
 // Steps returns a page of the steps of the flow with a number. That flow must exist.
 func (q *Queue) Steps(number uint64, query *model.StepQuery) model.StepPage {

@@ -100,7 +100,7 @@ func (q *Queue) expireFlows() {
 func flowEffect(e flowgraph.Effect) Effect {
 	switch e.Kind {
 	case flowgraph.FlowEnded:
-		return Effect{Kind: EffectFlowEnd, Seq: e.Flow}
+		return Effect{Kind: EffectFlowEnd, Seq: e.Flow, Tag: uint64(e.Outcome)}
 	case flowgraph.FlowSynced:
 		return Effect{Kind: EffectFlowSync, Seq: e.Flow}
 	case flowgraph.FsyncAwaited:

@@ -31,6 +31,8 @@ type FlowStatus struct {
 	Resumed     int     // how often a retry or a skip has continued it
 	Recoverable bool    // it can be retried, and its steps can be skipped
 	Syncing     bool    // it waits for its queues to confirm that they have reported everything
+
+	Attention FlowAttention
 }
 
 // StepState is the state of a step in its flow. The values are part of the format.

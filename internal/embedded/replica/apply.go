@@ -87,6 +87,9 @@ func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effec
 			continue
 		case e.Kind == machine.EffectFlowEnd, e.Kind == machine.EffectFlowSync:
 			r.Flows.wakeLocked(e.Seq)
+			if e.Kind == machine.EffectFlowEnd && leading && r.Stats.countingLocked() {
+				r.Flows.countEnd(e)
+			}
 			continue
 		case e.Kind == machine.EffectDeleted:
 			r.logDeletion(e, e.Cause())

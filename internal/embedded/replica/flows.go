@@ -57,6 +57,9 @@ func (f *Flows) wakeLocked(key uint64) {
 	}
 }
 
+// countEnd counts a flow that has just ended. Only the leader counts, so that the sum over a cluster has each flow once.
+func (f *Flows) countEnd(e *machine.Effect) { f.env.Meters.EndedFlows[e.Tag].Add(1) }
+
 // storedLocked is called for each command that has stored messages.
 func (f *Flows) storedLocked(e *engine.Entry) {
 	if model.CommandKind(e.Cmd[0]) == model.CmdFlowAdd {
@@ -168,8 +171,9 @@ func (f *Flows) List(ctx context.Context, q backend.FlowsQuery) (backend.FlowsPa
 func (f *Flows) list(ctx context.Context, q backend.FlowsQuery) (page backend.FlowsPage, _ error) {
 	f.state.InQueue(model.ParkingID, func(parking *machine.Queue) {
 		page.NeverAny = !parking.HadFlows()
+		page.Filtered = true
 		var all []model.FlowStatus
-		all, page.Next = parking.Flows(q.Before, q.States, f.state.NowLocked())
+		all, page.Next = parking.Flows(q.Before, q.FlowFilter(), f.state.NowLocked())
 		for _, flow := range all {
 			page.Flows = append(page.Flows, backend.FlowReport{Flow: flow, Offset: f.state.MachineLocked().Offset})
 		}

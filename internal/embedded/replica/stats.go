@@ -30,6 +30,8 @@ type Meters struct {
 	Confirms meter.Stopwatch
 	Failed   atomic.Uint64
 	Queues   meter.Queues
+
+	EndedFlows [model.FlowCancelled + 1]atomic.Uint64 // by their outcome
 }
 
 func statsOf(r *Replica) *Stats { return &r.Stats }
@@ -103,6 +105,7 @@ func (s *Stats) readLocal(id model.QueueID, now model.Instant, stats *backend.Qu
 			HeldUntil: clock.WallTime(cmp.Or(q.RateLimitedUntil(now), q.GroupsOpen()), m.Offset), Paused: q.Paused(),
 		}
 		stats.Length, stats.LengthBytes = q.Length()
+		stats.Flows = q.FlowSummary(now)
 	})
 }
 

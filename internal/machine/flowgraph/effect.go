@@ -1,6 +1,9 @@
 package flowgraph
 
-import "github.com/boursemq/bourse/engine"
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // EffectKind says what an Effect reports.
 type EffectKind uint8
@@ -20,6 +23,8 @@ type Effect struct {
 	Ref  engine.Ref
 	Flow uint64
 	ID   string
+
+	Outcome model.FlowState // of FlowEnded
 }
 
 // TakeEffects returns the effects since the last call. The result is valid until g changes.

@@ -20,6 +20,7 @@ import (
 //  4. The outbox for a queue counts the steps in that queue which have not ended.
 //  5. running has the sums and the trim candidates of the flows that have not ended.
 //  6. A flow is in deadlines, keepers and unsynced exactly if its fields say so, and the outboxes count the kept jobs, blockers and copies.
+//  7. summary is what follows from the flows and their steps.
 type Graph struct {
 	home  *State // the State that g belongs to, whose outboxes it fills
 	last  uint64 // the number of the newest flow
@@ -32,6 +33,7 @@ type Graph struct {
 	broker  model.FlowBroker // zero until a command has StepChecks, and when no flow is left
 	resumed model.Instant    // the end of the last outage during which a flow was open, see Resume; 0 if no flow is open
 	running runningFlows
+	summary summary
 
 	steps *btree.Tree[step]
 	held  *btree.Tree[heldStep]
@@ -214,6 +216,7 @@ func newGraph(home *State) *Graph {
 		home: home, flows: newFlows(), keys: newIDKeys(), opens: newFlowTimers(), ends: newFlowTimers(),
 		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(),
 		running: runningFlows{candidates: newTrimCandidates()},
+		summary: newSummary(),
 		kept:    newHeldSteps(), copies: newCopies(), blockers: newBlockers(),
 		deadlines: newFlowTimers(), unsynced: newFlowTimers(), keepers: newFlowTimers(),
 	}

@@ -62,6 +62,7 @@ func (g *Graph) checkRecovery() {
 
 func (g *Graph) check() {
 	g.checkRecovery()
+	g.checkSummary()
 	users, waits := map[model.QueueID]uint32{}, map[stepID]uint32{} // for lookup only
 	opens, ends, ended := 0, 0, int64(0)
 	running := runningFlows{candidates: newTrimCandidates()}

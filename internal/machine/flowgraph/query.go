@@ -13,6 +13,8 @@ const (
 	PageSize      = 256
 	flowPageBytes = 256 << 10
 	flowScan      = 8192
+
+	queuesPerCandidate = 8 // a flow with many queues counts as several candidates
 )
 
 func (f *flow) over(now model.Instant) bool { return f.phase == flowEnded && f.timer().at <= now }
@@ -73,7 +75,9 @@ func (g *Graph) Flow(id string, now model.Instant) (model.FlowStatus, bool) {
 	if !ok || f.over(now) {
 		return model.FlowStatus{}, false
 	}
-	return f.status(), true
+	s := f.status()
+	s.Attention = g.summary.attention(f.number)
+	return s, true
 }
 
 // FlowRun returns the FlowAddition.Run of the flow that has an id, even if its retention is over. g may be nil.
@@ -86,8 +90,8 @@ func (g *Graph) FlowRun(id string) (run int64, ok bool) {
 }
 
 // Flows returns a page of the flows with numbers below before, newest first. next is the value of before for the next page, or 0 at the
-// end. states has a bit for each FlowState. For both arguments, 0 means all. g may be nil.
-func (g *Graph) Flows(before uint64, states uint8, now model.Instant) (page []model.FlowStatus, next uint64) {
+// end. A before of 0 means all. g may be nil.
+func (g *Graph) Flows(before uint64, filter model.FlowFilter, now model.Instant) (page []model.FlowStatus, next uint64) {
 	seen := 0
 	if g == nil {
 		return nil, 0
@@ -98,9 +102,19 @@ func (g *Graph) Flows(before uint64, states uint8, now model.Instant) (page []mo
 			next = f.number + 1
 			return false
 		}
-		if !f.over(now) && (states == 0 || states&(1<<f.state()) != 0) {
-			page = append(page, f.status())
+		if f.over(now) || filter.States != 0 && filter.States&(1<<f.state()) == 0 || filter.Name != "" && f.Name != filter.Name {
+			return true
 		}
+		attention := g.summary.attention(f.number)
+		if attention == model.AttentionNone && g.summary.hasUnservedStep(&f, filter.Unserved) {
+			attention = model.AttentionNoConsumer
+		}
+		if attention != model.AttentionNone || !filter.Attention {
+			s := f.status()
+			s.Attention = attention
+			page = append(page, s)
+		}
+		seen += len(f.queues) / queuesPerCandidate
 		return true
 	})
 	return page, next

@@ -425,6 +425,7 @@ func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 // derive computes the fields that a snapshot leaves out, and reports whether the steps are consistent with their flows.
 func (g *Graph) derive() (valid bool) {
 	valid = true
+	g.summary.countSteps(g.steps)
 	for f := range btree.All(btree.Clone(g.flows)) {
 		f, ok := g.recount(f, func(id model.QueueID) {
 			if o := g.home.findOutbox(id); o != nil {

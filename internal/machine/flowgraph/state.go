@@ -106,7 +106,7 @@ func (s *State) MemoryUsage() (w model.MemoryUsage) {
 	if g := s.graph; g != nil {
 		w.Messages += btree.Bytes(g.held) + btree.Bytes(g.edges)
 		w.IDs = btree.Bytes(g.flows) + btree.Bytes(g.keys) + btree.Bytes(g.opens) + btree.Bytes(g.ends) +
-			btree.Bytes(g.steps) + btree.Bytes(g.texts) + btree.Bytes(g.running.candidates)
+			btree.Bytes(g.steps) + btree.Bytes(g.texts) + btree.Bytes(g.running.candidates) + g.summary.bytes()
 		w.IDs += btree.Bytes(g.kept) + btree.Bytes(g.copies) + btree.Bytes(g.blockers) +
 			btree.Bytes(g.deadlines) + btree.Bytes(g.unsynced) + btree.Bytes(g.keepers)
 		w.Done = max(w.IDs-g.running.needed, 0)

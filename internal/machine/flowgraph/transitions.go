@@ -10,6 +10,7 @@ func (g *Graph) setState(f *flow, s *step, state model.StepState) {
 		f.counts[s.state]--
 		f.counts[state]++
 	}
+	g.summary.moveStep(s, state)
 	s.state = state
 	btree.ReplaceOrInsert(g.steps, *s)
 }
@@ -248,7 +249,7 @@ func (g *Graph) store(f *flow) {
 		f.phase = flowEnded
 		f.at = g.now
 		f.deadline = 0
-		g.effects = append(g.effects, Effect{Kind: FlowEnded, Flow: f.number})
+		g.effects = append(g.effects, Effect{Kind: FlowEnded, Flow: f.number, Outcome: f.outcome()})
 	}
 	g.recent = *f
 	before, _ := btree.ReplaceOrInsert(g.flows, *f)
@@ -261,6 +262,7 @@ func (g *Graph) store(f *flow) {
 // reindex updates the indexes and the sums of g, except for opens, after a flow has changed. The zero value stands for no flow.
 func (g *Graph) reindex(before, after *flow) {
 	g.running.replace(before, after)
+	g.summary.replaceFlow(before, after, g.attentionOf(after))
 	if before.phase == flowEnded {
 		btree.Delete(g.ends, before.timer())
 		g.ended -= before.bytes

@@ -70,6 +70,9 @@ func init() {
 			for i := range stats.Pinned {
 				stats.Pinned[i].Flow = ""
 			}
+			for i := 0; stats.Flows != nil && i < len(stats.Flows.Attention); i++ {
+				stats.Flows.Attention[i].Flow = ""
+			}
 		}
 		return stats, nil
 	})
