@@ -242,6 +242,9 @@ var layout = map[string]struct {
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
 		tests: append(testModules, "boursetest")},
+	// Its test finds the commits in the writes of the log.
+	"examples/saga": {imports: []string{".", "durable"}, tests: append(testModules, "storage", "internal/model")},
+
 	"cmd":                {below: true, imports: []string{"internal/cli"}},
 	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
 	"otelbourse":         {imports: []string{".", "internal/model", "*"}, tests: []string{"remote"}},
@@ -254,7 +257,7 @@ var layout = map[string]struct {
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
 	"replicate/test/internal/faults": {below: true, imports: []string{
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
-		"*",
+		"durable", "*",
 	}},
 	"replicate": {below: true, tests: []string{"admin", "durable", "flow", "remote", "internal/outbound"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",

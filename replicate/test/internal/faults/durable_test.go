@@ -1,0 +1,154 @@
+//go:build linux
+
+package faults
+
+import (
+	"flag"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
+)
+
+// Goal: under any fault, no committed step of a durable job runs again, no signal is lost, and each job sees either its signal or its
+// timeout. Method: runs with many more durable jobs than are drawn, and planted bugs that such runs must find.
+
+var durableJobs = flag.Int("durable", 0, "TestDurableJobs runs more jobs than this in one process, and again on three nodes; 0: skip it")
+
+func TestDurableJobs(t *testing.T) {
+	if *durableJobs == 0 {
+		t.Skip("needs -durable; make check-all runs it")
+	}
+	seed := freshSeed()
+	for name, specs := range map[string][]spec{
+		"one process": {{SetUp: "single", Faults: 26}, {SetUp: "server", Faults: 26}},
+		"three nodes": {{SetUp: "three", Faults: 20}, {SetUp: "fixed", Faults: 20}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var sum history.DurableCounts
+			faults := map[string]int{}
+			for i := 0; sum.Jobs <= *durableJobs; i++ {
+				s := specs[i%len(specs)]
+				s.Seed = seed + uint64(i)
+				s.NoFlows = true // or a single process would have no power cuts
+				s.Submitters = 20
+				if i%3 == 0 { // no sleep can be timed after a step of the clock
+					s.Kinds = allKindsBut("clock")
+				}
+				o := mustPass(t, s)
+				t.Logf("that was the set-up %s with the seed %d", s.SetUp, s.Seed)
+				sum.Add(o.Durable)
+				for kind, n := range o.Faults {
+					faults[kind] += n
+				}
+			}
+			t.Logf("%+v\n%d faults: %v", sum, outcome{Faults: faults}.faults(), faults)
+			if !sum.HasAllOutcomes() || min(sum.RacesWon, sum.RacesLost, sum.Conflicts, sum.Retried, sum.Replayed, sum.TimedWaits) == 0 {
+				t.Error("one kind of event has never happened")
+			}
+		})
+	}
+}
+
+func allKindsBut(name string) (kinds []string) {
+	for _, f := range faults {
+		if f.name != name {
+			kinds = append(kinds, f.name)
+		}
+	}
+	return kinds
+}
+
+// durableBugs are planted in one build, since each build takes a minute. In wrong, ON is true for the bug that the environment names.
+var durableBugs = []struct {
+	name, file, right, wrong string
+	setUp, fault, finding    string
+}{
+	{
+		// The handler looks for the signal in the journal that it has read, see lookApart, and the command suspends the job without a look.
+		"the look for a signal is apart from the suspension", "internal/machine/journalcommands.go",
+		"case signalled:", "case signalled && !(ON && w.Wait > 0):",
+		"single", "compact", `I31 .* has seen "time is up", but .* was accepted`,
+	},
+	{
+		"a signal is accepted after the timeout", "internal/machine/journalcommands.go",
+		"case had.Kind == model.EntryTimedOut:", "case had.Kind == model.EntryTimedOut && ON:\ncase had.Kind == model.EntryTimedOut:",
+		"single", "compact", `I31 .* has seen "time is up", but .* was accepted`,
+	},
+	{
+		"a sleep ends early", "internal/machine/journalcommands.go",
+		"q.uncount(&e)", "q.uncount(&e)\nif ON { wait -= wait / 4 }",
+		"single", "compact", `I32 .* too early`,
+	},
+	{
+		"a sleep never ends", "internal/machine/journalcommands.go",
+		"q.uncount(&e)", "q.uncount(&e)\nif ON && e.Seq == 7 { wait = time.Hour }",
+		"single", "compact", `I33 .* has not ended`,
+	},
+	{
+		"a dead letter loses its entries", "internal/machine/progress.go",
+		"return model.Carried{Progress:", "if ON { j.Journal = model.NewJournal(j.Origin()) }\nreturn model.Carried{Progress:",
+		"fixed", "kill a leader", `I30 .* again, which was committed`,
+	},
+	{
+		"a snapshot leaves the journals out", "internal/machine/journalsnapshot.go",
+		"return btree.Clone(s.all)", "if ON && s.durable { return newJournals() }\nreturn btree.Clone(s.all)",
+		"single", "stop", `I30 .* again, which was committed`,
+	},
+	{
+		"a journal is read before its fsync", "internal/embedded/replica/journals.go",
+		"if f.log.Local() == nil ||", "if ON || f.log.Local() == nil ||",
+		"single", "power cut on slow disks", `I28 .* gets .* from go, and has got .* before`,
+	},
+	{
+		"a step is confirmed without an fsync", "internal/embedded/consumer/journal.go",
+		"commandlog.DurablyEarlyEvenIfLow,", "map[bool]commandlog.Durability{false: commandlog.DurablyEarlyEvenIfLow}[ON],",
+		"single", "power cut on slow disks", `I30 .* again, which was committed`,
+	},
+	{
+		"a signal is confirmed without an fsync", "internal/embedded/signal.go",
+		"c := machine.Signal{", "if ON { how = commandlog.Lazily }\nc := machine.Signal{",
+		"single", "power cut on slow disks", `I31 .* was accepted`,
+	},
+}
+
+func TestPlantedInDurableJobs(t *testing.T) {
+	const variable = "BOURSE_PLANTED"
+	// lookApart changes no result by itself: a wait whose signal is known to be there needs no timeout.
+	lookApart := edit{
+		file: "durable/steps.go", right: "\tmaySuspend :=",
+		wrong: "if signalled && c.write.Kind == model.EntryAwaiting { c.write.Wait = 0 }\nmaySuspend :=",
+	}
+	edits := []edit{lookApart, {
+		file: "internal/machine/journal.go", right: "\n)\n",
+		wrong: fmt.Sprintf("\n\"os\"\n)\nvar Planted = os.Getenv(%q)\n", variable),
+	}}
+	for _, bug := range durableBugs {
+		on := fmt.Sprintf("(machine.Planted == %q)", bug.name)
+		if strings.HasPrefix(bug.file, "internal/machine/") {
+			on = strings.Replace(on, "machine.", "", 1)
+		}
+		require.Contains(t, bug.wrong, "ON")
+		edits = append(edits, edit{file: bug.file, right: bug.right, wrong: strings.ReplaceAll(bug.wrong, "ON", on)})
+	}
+	program := plant(t, edits...)
+	t.Run("no bug", func(t *testing.T) {
+		_, err := launch(program, spec{SetUp: "single", Seed: 1, Faults: 4, NoFlows: true, Submitters: 8})
+		require.NoError(t, err)
+	})
+	for _, bug := range durableBugs {
+		t.Run(bug.name, func(t *testing.T) {
+			t.Setenv(variable, bug.name)
+			s := spec{SetUp: bug.setUp, Faults: 4, Kinds: []string{bug.fault}, NoFlows: true, Submitters: 8}
+			if strings.Contains(bug.name, "fsync") { // the power must fail within milliseconds
+				s.Faults = 12
+				s.Submitters = 32
+			}
+			finds(t, program, s, 60, bug.finding)
+		})
+	}
+}
