@@ -25,6 +25,7 @@ TARGETS   ?= 30      # fuzz targets, at least
 TIMES     ?= 10      # rounds of make flaky
 GRAPHS    ?= 120     # random flows under kill -9
 CLUSTERS  ?= 24      # runs of the fault harness in virtual time, about 25 CPU seconds each
+DURABLE   ?= 10000   # durable jobs under faults in one process, and again on three nodes, at least
 PASSES    ?= 1       # rounds of the fault harness through every real fault kind; needs root
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
@@ -88,12 +89,14 @@ long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: GRAPHS    = 1000
 long: CLUSTERS  = 600
+long: DURABLE   = 100000
 long: PASSES    = 10
 long: LEADERS_GOALS =
 long: REPLACE_GOALS =
 long: BACKLOG_GOALS =
 long: invariants model sim remote fuzz soak idle space backlog kill power full crash damage faults
 long: replicate cluster cluster-real cluster-damage cluster-backlog leaders members-replace placement backup-memory import-memory raftlog
+long: cluster-durable
 
 speed:            ## all speed goals, also after a missed one; needs root and an idle machine
 	$(MAKE) -k floor rates depth growth backlog unused poison workqueues batch watch remote-figures leaders members-replace
@@ -172,6 +175,9 @@ replicate:        ## the tests of the cluster in full size and on disk
 cluster:          ## CLUSTERS runs of the fault harness with fresh seeds, in virtual time; SETUP=name restricts them to one set-up
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestFreshSeeds$$' -timeout 0 -runs $(CLUSTERS) $(if $(SETUP),-setup $(SETUP)) -v
 
+cluster-durable:  ## over DURABLE durable jobs whose signals race their timeouts, under faults, in one process and on three nodes
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestDurableJobs$$' -timeout 0 -durable $(DURABLE) -v
+
 cluster-real:     ## every fault kind with real processes, networks and disks; further PASSES have each in every set-up; needs root
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestEveryFault$$' -timeout 0 -processes -rounds $(PASSES) -v
 
@@ -229,7 +235,7 @@ planted-log:      ## early confirms and deliveries of a single process, for its 
 
 planted-cluster:  ## those in the log store of a node, and those for the fault harness
 	cd replicate && ../.ci/suite ./internal/raftlog '^TestPlanted$$' -planted -v
-	cd replicate && ../.ci/suite ./test/internal/faults '^TestPlanted$$' -timeout 0 -planted -v
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestPlanted' -timeout 0 -planted -v
 
 ##@ Clients, the web UI and integrations
 

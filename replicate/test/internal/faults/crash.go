@@ -217,7 +217,9 @@ func (r *run) stepClock() {
 	step := r.skippable(pick(r, 7*time.Second, time.Hour, -time.Hour, 24*time.Hour)) // at the next start it may count as downtime
 	m := r.anyBroker()
 	r.sayf("step the clock of %v by %v", m, step)
-	r.clockStepped = true
+	if r.firstClockStep.IsZero() {
+		r.firstClockStep = time.Now()
+	}
 	r.allFare(survives)
 	r.current.victims = []*member{m}
 	m.process.Send(app.Order{Verb: app.StepClock, Duration: step})

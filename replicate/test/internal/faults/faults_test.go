@@ -23,7 +23,7 @@ import (
 
 var (
 	runs       = flag.Int("runs", 0, "runs of TestFreshSeeds; 0: skip it")
-	firstSeed  = flag.Uint64("seed", 0, "seed of the first run of TestFreshSeeds and TestEveryFault; 0: a fresh one")
+	firstSeed  = flag.Uint64("seed", 0, "seed of the first run of the tests with fresh seeds; 0: a fresh one")
 	onlySetUp  = flag.String("setup", "", "the only set-up to run")
 	onlyKinds  = flag.String("kinds", "", "the only faults to draw, separated by commas")
 	faultCount = flag.Int("faults", 25, "faults in each run of TestFreshSeeds")
@@ -96,6 +96,8 @@ func replayFlags(t *testing.T, s spec) string {
 	switch test {
 	case "TestFreshSeeds":
 		return fmt.Sprintf("-run %s -runs 1 -setup %s -seed %d -faults %d -kinds %q", test, s.SetUp, s.Seed, s.Faults, *onlyKinds)
+	case "TestDurableJobs":
+		return fmt.Sprintf("-run '%s' -durable %d -seed %d", t.Name(), *durableJobs, *firstSeed)
 	case "TestEveryFault":
 		return fmt.Sprintf("-run %s -processes -rounds %d -setup %s -seed %d", test, *rounds, s.SetUp, *firstSeed)
 	}
@@ -135,12 +137,12 @@ func TestFixedSeeds(t *testing.T) {
 // fixedRuns has each set-up of a bubble, and the cases that have once failed.
 var fixedRuns = []spec{
 	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
-	{SetUp: "server", Seed: 1, Faults: 16},
+	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1},
 	{SetUp: "fixed", Seed: 1, Faults: 8, Full: true},
-	{SetUp: "everywhere", Seed: 1, Faults: 4},
+	{SetUp: "everywhere", Seed: 1, Faults: 4, Submitters: 1},
 	{SetUp: "three", Seed: 1, Faults: 6, Full: true},
-	{SetUp: "five", Seed: 1, Faults: 4},
-	{SetUp: "seven", Seed: 1, Faults: 3},
+	{SetUp: "five", Seed: 1, Faults: 4, Submitters: 1},
+	{SetUp: "seven", Seed: 1, Faults: 3, Submitters: 1},
 }
 
 // TestShortRun is for the race detector.

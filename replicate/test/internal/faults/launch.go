@@ -30,6 +30,8 @@ type spec struct {
 	Full    bool     // all workloads run, and otherwise they are drawn
 	NoFlows bool     // flows are never drawn
 
+	Submitters int // of durable jobs, in each slot; default: one or none is drawn
+
 	Scenario string        // a key of scenarios, in place of the faults
 	Size     int           // of the scenario
 	Duration time.Duration // likewise
@@ -70,8 +72,8 @@ func (o outcome) faults() (total int) {
 
 func (o outcome) String() string {
 	return fmt.Sprintf("%d faults in %v (%.1f CPU s), slowest recovery %v; %d confirmed, %d redelivered, %d steps of flows, "+
-		"%d rounds, %d states compared, %d replicas moved", o.faults(), o.Took.Round(time.Second), o.CPU.Seconds(),
-		o.SlowestHeal.Round(100*time.Millisecond), o.Confirmed, o.Redelivered, o.FlowSteps, o.Rounds, o.States, o.Moves)
+		"%d durable jobs, %d rounds, %d states compared, %d replicas moved", o.faults(), o.Took.Round(time.Second), o.CPU.Seconds(),
+		o.SlowestHeal.Round(100*time.Millisecond), o.Confirmed, o.Redelivered, o.FlowSteps, o.Durable.Jobs, o.Rounds, o.States, o.Moves)
 }
 
 const (

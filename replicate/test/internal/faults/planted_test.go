@@ -5,6 +5,7 @@ package faults
 import (
 	"encoding/json"
 	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -55,13 +56,13 @@ func slowPowerCuts(setUp string) spec {
 
 func TestPlanted(t *testing.T) {
 	t.Run("a placeholder panics", func(t *testing.T) { // that of a stalled proposal once did when it was asked whether it is durable
-		program := plant(t, "group/stall.go", "func (answered) Durable() bool { return false }",
-			"func (answered) Durable() bool { return struct{ engine.Proposal }{}.Durable() }")
+		program := plant(t, edit{"replicate/internal/group/stall.go", "func (answered) Durable() bool { return false }",
+			"func (answered) Durable() bool { return struct{ engine.Proposal }{}.Durable() }"})
 		finds(t, program, spec{SetUp: "three", Faults: *faultCount, Full: true}, 20, `group\.\(\*Log\)\.endStall`)
 	})
 	t.Run("a node answers during its fsync", func(t *testing.T) {
-		program := plant(t, "raftlog/logdb.go", "return s.write(true, records...)",
-			"defer func() { go s.SetNode(s.Node()) }(); return s.write(false, records...)")
+		program := plant(t, edit{"replicate/internal/raftlog/logdb.go", "return s.write(true, records...)",
+			"defer func() { go s.SetNode(s.Node()) }(); return s.write(false, records...)"})
 		// A message is lost, or a node has committed entries that the others have lost, and can no longer follow them.
 		finds(t, program, slowPowerCuts("fixed"), 20, `I1 .* was confirmed, and .*|has ended by itself.*|has discarded.*|not within .*`)
 	})
@@ -75,20 +76,35 @@ func TestPlanted(t *testing.T) {
 	})
 }
 
-// plant builds the harness with a change in a file below replicate/internal. Without -planted it only checks that the change has its place.
-func plant(t *testing.T, name, right, wrong string) (program string) {
-	file, err := filepath.Abs(filepath.Join("../../../internal", name))
-	require.NoError(t, err)
-	text, err := os.ReadFile(file)
-	require.NoError(t, err)
-	require.Contains(t, string(text), right)
+// edit replaces the first occurrence of right in a file, whose path begins at the root of the repository.
+type edit struct{ file, right, wrong string }
+
+// plant builds the harness with some edits. Without -planted it only checks that each has its place.
+func plant(t *testing.T, edits ...edit) (program string) {
+	texts := map[string]string{}
+	for _, e := range edits {
+		file, err := filepath.Abs(filepath.Join("../../../..", e.file))
+		require.NoError(t, err)
+		if texts[file] == "" {
+			text, err := os.ReadFile(file)
+			require.NoError(t, err)
+			texts[file] = string(text)
+		}
+		require.Contains(t, texts[file], e.right, e.file)
+		texts[file] = strings.Replace(texts[file], e.right, e.wrong, 1)
+	}
 	if !*planted {
 		t.Skip("needs -planted")
 	}
 	dir := t.TempDir()
-	changed, overlay, program := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "faults.test")
-	require.NoError(t, os.WriteFile(changed, []byte(strings.Replace(string(text), right, wrong, 1)), 0o600))
-	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{file: changed}})
+	changed := map[string]string{}
+	for file, text := range texts {
+		name := filepath.Join(dir, fmt.Sprint(len(changed), ".go"))
+		require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
+		changed[file] = name
+	}
+	overlay, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "faults.test")
+	replace, err := json.Marshal(map[string]any{"Replace": changed})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(overlay, replace, 0o600))
 	out, err := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-c", "-o", program, ".").CombinedOutput()

@@ -39,10 +39,10 @@ type run struct {
 	mode      app.Mode // of all members, apart from Slot and Bursts
 	current   episode
 
-	thaw         func() // nil unless a volume is frozen
-	clockStepped bool
-	skipped      time.Duration // by downtime and clock steps; see skippable
-	outcome      outcome
+	thaw           func()        // nil unless a volume is frozen
+	firstClockStep time.Time     // zero: there was none
+	skipped        time.Duration // by downtime and clock steps; see skippable
+	outcome        outcome
 }
 
 // numbering has the last numbers that were given out.
@@ -155,19 +155,52 @@ func (r *run) finish() {
 	if r.plan.Graphs > 0 {
 		r.outcome.FlowSteps = r.succeed(judge, app.Order{Verb: app.CheckFlows}).Count
 	}
+	r.awaitDurableJobs()
 	r.awaitEmpty(judge)
 	r.succeed(judge, app.Order{Verb: app.ReadKept})
 	r.stopAll()
-	rules := history.Rules{Queues: r.plan.Rules(), DurableDeliveries: r.has(cluster), ClockStepped: r.clockStepped}
+	rules := history.Rules{Queues: r.plan.Rules(), DurableDeliveries: r.has(cluster), FirstClockStep: r.firstClockStep}
+	rules.ClockStepped = !r.firstClockStep.IsZero()
 	result := history.Check(r.observer.events(), rules)
 	if len(result.Wrong) > 0 {
-		r.failf("%d things are wrong:\n%s", len(result.Wrong), strings.Join(result.Wrong[:min(len(result.Wrong), 10)], "\n"))
+		r.failf("%d things are wrong:\n%s", len(result.Wrong), strings.Join(samples(result.Wrong), "\n"))
 	}
 	r.outcome.Result = result
 	if result.Confirmed == 0 || r.plan.Streams && result.Found == 0 ||
 		r.plan.HasRounds(r.setUp.role, r.members[0].slot) && result.Rounds == 0 {
 		r.failf("a part of the checker had nothing to judge: %+v", result)
 	}
+	if jobs := result.Durable; r.plan.Durable.Submitters > 0 && jobs.Jobs == 0 || jobs.Jobs >= enoughJobs && !jobs.HasAllOutcomes() {
+		r.failf("the signals of durable jobs have not raced their timeouts: %+v", jobs)
+	}
+}
+
+// enoughJobs is the number of durable jobs among which no outcome can be missing by chance.
+const enoughJobs = 200
+
+// samples returns the first findings of each invariant, so that a frequent one hides no other. wrong is sorted.
+func samples(wrong []string) (some []string) {
+	const each = 4
+	counts := map[string]int{}
+	for _, finding := range wrong {
+		invariant, _, _ := strings.Cut(finding, " ")
+		counts[invariant]++
+		if counts[invariant] <= each {
+			some = append(some, finding)
+		}
+	}
+	return some
+}
+
+// awaitDurableJobs waits until those have ended. The check of the history names any that have not.
+func (r *run) awaitDurableJobs() {
+	r.within(r.limit(settleLimit), func() bool {
+		if history.Unfinished(r.observer.events()) == 0 {
+			return true
+		}
+		r.wait(2 * time.Second) // each look reads the whole history
+		return false
+	})
 }
 
 // awaitEmpty waits until the queues with consumers are empty. The dead-letter queue is the last, since the others feed it.

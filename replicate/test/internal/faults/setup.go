@@ -4,6 +4,8 @@ package faults
 
 import (
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -138,7 +140,33 @@ func (r *run) drawPlan() {
 		p.DelayTTL = pick(r, time.Second, 4*time.Second)
 	}
 	p.Stubborn = often()
+	p.Durable = r.drawDurableJobs()
 	r.plan = p
+}
+
+// drawDurableJobs draws that workload, and the settings of its queue. It has random numbers of its own, so that it does not change the
+// faults of a seed.
+func (r *run) drawDurableJobs() app.DurableJobs {
+	others := r.random
+	defer func() { r.random = others }()
+	r.random = rand.New(rand.NewPCG(r.Seed, math.MaxUint64))
+	if !r.oneIn(2) && !r.Full && r.Submitters == 0 {
+		return app.DurableJobs{}
+	}
+	q := bourse.Queue{
+		Name:        app.DurableQueue,
+		Status:      bourse.StatusMemory{Window: bourse.MaxStatusWindow}, // a dead letter must be known after days of downtime
+		DeadLetter:  bourse.DeadLetter{RoutingKey: app.DurableDead},
+		AckDeadline: pick(r, bourse.MaxAckDeadline, 5*time.Second),
+		MaxRetries:  pick(r, bourse.NoLimit, 1, 3),
+		Shards:      pick(r, 0, 0, 2),
+		Concurrency: pick(r, 0, 0, 8),
+		Retry:       pick(r, bourse.Backoff{}, bourse.Backoff{Min: 50 * time.Millisecond, Max: 500 * time.Millisecond, Jitter: 0.2}),
+	}
+	if r.has(placed) {
+		q.Replicas = pick(r, 0, 1, 3) // with one, most nodes are proxies
+	}
+	return app.DurableJobs{Queue: q, Submitters: max(r.Submitters, 1)}
 }
 
 // drawQueue draws the settings of a queue. Whatever dies in it goes to the queue app.DeadLetters, so that every message is accounted for.

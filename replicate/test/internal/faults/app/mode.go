@@ -131,5 +131,8 @@ func (a *app) startWorkloads(ctx context.Context) {
 		if a.Plan.DelayTTL > 0 {
 			a.startDelays(ctx)
 		}
+		if a.Plan.Durable.Submitters > 0 {
+			a.startDurableJobs(ctx, slot)
+		}
 	})
 }

@@ -31,6 +31,8 @@ type Plan struct {
 	DelayTTL time.Duration // of the queue DelayQueue; 0: there is none
 	Stubborn bool          // the handler of the long job goes on for a while after its context has ended
 
+	Durable DurableJobs
+
 	Measures bool // nothing runs but the orders of measure.go
 }
 
@@ -101,6 +103,9 @@ func (p *Plan) declarations() []bourse.Declaration {
 	}
 	if p.Graphs > 0 {
 		all = append(all, stepQueues()...)
+	}
+	if p.Durable.Submitters > 0 {
+		all = append(all, p.Durable.Queue, lasting(DurableDead, ""))
 	}
 	return all
 }

@@ -60,6 +60,9 @@ func (p *Plan) StreamNames() []string {
 	if p.DelayTTL > 0 {
 		names = append(names, DelayQueue)
 	}
+	if p.Durable.Submitters > 0 {
+		names = append(names, DurableQueue)
+	}
 	return names
 }
 

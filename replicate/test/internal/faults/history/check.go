@@ -14,6 +14,8 @@ type Rules struct {
 	DurableDeliveries bool
 	// ClockStepped means that times cannot be judged, since a broker may have started with another clock than it had before.
 	ClockStepped bool
+	// FirstClockStep is when that began. The waits of durable jobs are judged until then.
+	FirstClockStep time.Time
 }
 
 // QueueRules are the settings of a queue that the checker needs.
@@ -30,6 +32,8 @@ type Result struct {
 	Confirmed, Redelivered, DeadLettered, Found int // messages
 	Rounds, States, ScheduleRuns, Routes        int
 	Promotions, Moves                           int
+
+	Durable DurableCounts
 }
 
 func (r *Result) wrongf(invariant int, e Event, format string, args ...any) {
@@ -45,6 +49,7 @@ func Check(events []Event, rules Rules) Result {
 	var r Result
 	checkMessages(&r, events, rules)
 	checkRounds(&r, events)
+	checkDurableJobs(&r, events, rules)
 	checkReplicas(&r, events, rules)
 	checkRoutes(&r, events)
 	checkPromotions(&r, events)

@@ -20,6 +20,9 @@ type Event struct {
 	Count    int    `json:",omitzero"` // Delivery.Deliveries, unless the kind says otherwise; 0: unknown
 	Failures int    `json:",omitzero"`
 	Text     string `json:",omitzero"`
+
+	Run  int    `json:",omitzero"` // identifies a call of the handler of a durable job, within its process
+	Call string `json:",omitzero"` // the name of a step, a sleep or a signal of that job
 }
 
 // Kind says what an event is about.
@@ -66,6 +69,22 @@ const (
 	RoundPrefetch = 2
 )
 
+// The life of a durable job. Text is the value of a step or a signal, and is unique within a run.
+const (
+	Submitted Kind = "submitted" // its publish was confirmed
+	Begins    Kind = "begins"    // a run of its handler begins, and has not read the journal yet; Count is the number of its deaths
+	Executes  Kind = "executes"  // the function of a step is called
+	Waits     Kind = "waits"     // Sleep or Await is about to be called, for Count milliseconds
+	Returns   Kind = "returns"   // a call has returned a result
+	Finishes  Kind = "finishes"  // the handler has reached its end
+
+	Signals   Kind = "signals"   // a signal is about to be sent, and is repeated until it gets one of the next four answers
+	Accepted  Kind = "accepted"  // nil
+	TooLate   Kind = "too-late"  // durable.ErrTooLate
+	Conflicts Kind = "conflicts" // durable.ErrConflict
+	NoJob     Kind = "no-job"    // ErrNotFound
+)
+
 // Topology and replication.
 const (
 	Binds       Kind = "binds"    // the process begins to change its binding, the name
@@ -95,10 +114,13 @@ const (
 // String returns the event as a line of a transcript.
 func (e Event) String() string {
 	line := fmt.Sprintf("%s m%d/p%d %s", e.At.Format("02 15:04:05.000"), e.Member, e.Process, e.Kind)
-	for _, text := range []string{e.Queue, e.Name} {
+	for _, text := range []string{e.Queue, e.Name, e.Call} {
 		if text != "" {
 			line += " " + text
 		}
+	}
+	if e.Run != 0 {
+		line += fmt.Sprint(" run=", e.Run)
 	}
 	if e.Consumer != 0 {
 		line += fmt.Sprint(" consumer=", e.Consumer)
