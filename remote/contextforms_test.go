@@ -91,7 +91,8 @@ func TestEveryCallThatWaitsHasAFormWithAContext(t *testing.T) {
 				if plain, ok := strings.CutSuffix(m.Name, "Context"); ok {
 					checkForm(s.T, typ, plain, m)
 					if took > 0 && len(results) > 0 {
-						assert.ErrorIs(s, results[len(results)-1].Interface().(error), context.DeadlineExceeded, name)
+						err, _ := results[len(results)-1].Interface().(error)
+						assert.ErrorIs(s, err, context.DeadlineExceeded, name)
 					}
 				}
 				s.dropReplies.Store(false)
