@@ -734,7 +734,7 @@ func TestModelDrawsAll(t *testing.T) {
 	check := func(name, member string) {
 		known[name] = true
 		member = strings.TrimSuffix(member, "Context") // remote/contextforms_test.go compares those forms with their methods
-		if _, listed := undrawn[name]; !used[member] && !listed {
+		if _, listed := undrawn[strings.TrimSuffix(name, "Context")]; !used[member] && !listed {
 			t.Errorf("%s is not drawn by the model: draw it in TestModelAPI, or put it on the list with the reason", name)
 		}
 	}
