@@ -25,7 +25,7 @@ TARGETS   ?= 30      # fuzz targets, at least
 TIMES     ?= 10      # rounds of make flaky
 GRAPHS    ?= 120     # random flows under kill -9
 CLUSTERS  ?= 24      # runs of the fault harness in virtual time, about 25 CPU seconds each
-DURABLE   ?= 10000   # durable jobs under faults in one process, and again on three nodes, at least
+DURABLE   ?= 10000   # durable jobs under faults in one process, again with clients, and again on three nodes, at least
 PASSES    ?= 1       # rounds of the fault harness through every real fault kind; needs root
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
@@ -175,7 +175,7 @@ replicate:        ## the tests of the cluster in full size and on disk
 cluster:          ## CLUSTERS runs of the fault harness with fresh seeds, in virtual time; SETUP=name restricts them to one set-up
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestFreshSeeds$$' -timeout 0 -runs $(CLUSTERS) $(if $(SETUP),-setup $(SETUP)) -v
 
-cluster-durable:  ## over DURABLE durable jobs whose signals race their timeouts, under faults, in one process and on three nodes
+cluster-durable:  ## over DURABLE durable jobs whose signals race their timeouts, under faults, in each of three set-ups
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDurableJobs$$' -timeout 0 -durable $(DURABLE) -v
 
 cluster-real:     ## every fault kind with real processes, networks and disks; further PASSES have each in every set-up; needs root

@@ -16,7 +16,7 @@ import (
 // Goal: under any fault, no committed step of a durable job runs again, no signal is lost, and each job sees either its signal or its
 // timeout. Method: runs with many more durable jobs than are drawn, and planted bugs that such runs must find.
 
-var durableJobs = flag.Int("durable", 0, "TestDurableJobs runs more jobs than this in one process, and again on three nodes; 0: skip it")
+var durableJobs = flag.Int("durable", 0, "TestDurableJobs runs more jobs than this in each of its set-ups; 0: skip it")
 
 func TestDurableJobs(t *testing.T) {
 	if *durableJobs == 0 {
@@ -24,7 +24,8 @@ func TestDurableJobs(t *testing.T) {
 	}
 	seed := freshSeed()
 	for name, specs := range map[string][]spec{
-		"one process": {{SetUp: "single", Faults: 26}, {SetUp: "server", Faults: 26}},
+		"one process": {{SetUp: "single", Faults: 26}},
+		"clients":     {{SetUp: "server", Faults: 26}},
 		"three nodes": {{SetUp: "three", Faults: 20}, {SetUp: "fixed", Faults: 20}},
 	} {
 		t.Run(name, func(t *testing.T) {
