@@ -135,7 +135,7 @@ func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
 	case after.Queue != queue || after.position.State == 0:
 		return r, engine.Invalid("BrowseOptions.After", "is not a Locator that Browse returned for %q", queue)
 	default:
-		r.Cursor = backend.Cursor{QueueID: after.id, After: after.position}
+		r.Cursor = backend.Cursor{QueueID: after.id, After: after.position, Origin: after.origin}
 	}
 	return r, nil
 }
@@ -143,7 +143,7 @@ func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
 // browsedOf converts a message from the backend. It returns an error as well if the message is unreadable.
 func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	m := &Browsed{
-		Message: *messageOf(&s.Message), Deaths: deathsOf(s.Deaths), Locator: locatorAt(queue, s.QueueID, s.Position),
+		Message: *messageOf(&s.Message), Deaths: deathsOf(s.Deaths), Locator: locatorAt(queue, s.QueueID, s.Position, s.Origin),
 		State: State(s.Position.State), Level: int(s.Entry.Level),
 		EnqueuedAt: clock.WallTime(s.Entry.Arrived, s.Offset), ExpiresAt: clock.WallTime(s.Expires, s.Offset),
 		Deliveries: int(s.Entry.Deliveries), Failures: int(s.Entry.Failures), LastError: s.Error, ref: s.Entry.Ref,

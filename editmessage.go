@@ -76,6 +76,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		m.Headers = model.WithFlowHeaders(m.Headers, flowHeaders)
 		l.QueueID = now.QueueID
 		l.Position = now.Position
+		l.Origin = now.Origin
 		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: *m.plain(), Deaths: now.Deaths}
 		if replaced, err := b.backend.Replace(ctx, edited); replaced || err != nil {
 			return err
@@ -130,7 +131,7 @@ func (b *Broker) locate(ctx context.Context, queue, id string) (Locator, error) 
 	case err != nil:
 		return Locator{}, err
 	case t.Position.State != 0:
-		return locatorAt(queue, t.QueueID, t.Position), nil
+		return locatorAt(queue, t.QueueID, t.Position, t.Origin), nil
 	case t.KnowsAll:
 		return Locator{}, ErrNotFound
 	}

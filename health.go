@@ -20,6 +20,10 @@ type Health struct {
 	// that waits makes the broker neither unready nor dead, since a web process would lose its traffic for it. Stats.AwaitedQueues has
 	// the whole list; see WorkOptions.WaitForQueue.
 	WaitingFor string
+
+	// BrokerChanged says when and how a client of package remote last found another broker behind its address, such as a restored one. It
+	// is empty if that has never happened, and does not affect the probes.
+	BrokerChanged string
 }
 
 // Health returns the last known health of the broker. It never blocks, so you can call it for every probe, even after Close.
@@ -30,7 +34,7 @@ func (b *Broker) Health() Health {
 	of := b.backend.Health()
 	h := Health{
 		Live: of.Live, Ready: of.Ready, SafeToStop: of.SafeToStop, WhyNotReady: of.WhyNotReady, WhyNotSafe: of.WhyNotSafe,
-		WaitingFor: b.workers.WaitingFor(),
+		WaitingFor: b.workers.WaitingFor(), BrokerChanged: of.BrokerChanged,
 	}
 	if _, draining := chans.Await(chans.Ended, b.draining); draining && h.Live {
 		h.Ready = false

@@ -21,12 +21,13 @@ type Locator struct {
 
 	id       queueID        // tells apart queues that had the same name; 0: unknown
 	position model.Position // where the message was last seen
+	origin   uint64         // see backend.Locator.Origin
 }
 
 type queueID = model.QueueID
 
-func locatorAt(queue string, id queueID, p model.Position) Locator {
-	return Locator{Queue: queue, Seq: p.Number(), id: id, position: p}
+func locatorAt(queue string, id queueID, p model.Position, origin uint64) Locator {
+	return Locator{Queue: queue, Seq: p.Number(), id: id, position: p, origin: origin}
 }
 
 // plain converts l for the backend. It drops the position if the caller has changed Seq.
@@ -34,7 +35,7 @@ func (l Locator) plain() backend.Locator {
 	if l.position.Number() != l.Seq {
 		l.position = model.Position{Seq: l.Seq}
 	}
-	return backend.Locator{Queue: l.Queue, QueueID: l.id, Position: l.position}
+	return backend.Locator{Queue: l.Queue, QueueID: l.id, Position: l.position, Origin: l.origin}
 }
 
 // Token encodes l, without its Queue, as a short URL-safe string. ParseLocator decodes it in any process of the same release.
@@ -43,7 +44,11 @@ func (l Locator) Token() string {
 		return strconv.FormatUint(l.Seq, 10)
 	}
 	var buf [64]byte
-	return "m" + base64.RawURLEncoding.EncodeToString(l.position.AppendTo(binary.AppendUvarint(buf[:0], uint64(l.id))))
+	token := "m" + base64.RawURLEncoding.EncodeToString(l.position.AppendTo(binary.AppendUvarint(buf[:0], uint64(l.id))))
+	if l.origin != 0 {
+		return "b" + strconv.FormatUint(l.origin, 16) + token
+	}
+	return token
 }
 
 // ParseLocator returns the Locator for a token from Locator.Token, or for a decimal Locator.Seq. Any other token is an *InvalidError.
@@ -51,11 +56,19 @@ func ParseLocator(queue, token string) (Locator, error) {
 	if seq, err := strconv.ParseUint(token, 10, 63); err == nil && seq > 0 {
 		return Locator{Queue: queue, Seq: seq}, nil
 	}
-	if text, ok := strings.CutPrefix(token, "m"); ok {
+	prefix, text, ok := strings.Cut(token, "m")
+	var origin uint64
+	if prefix != "" {
+		digits, marked := strings.CutPrefix(prefix, "b")
+		parsed, err := strconv.ParseUint(digits, 16, 64)
+		origin = parsed
+		ok = ok && marked && err == nil
+	}
+	if ok {
 		b, err := base64.RawURLEncoding.DecodeString(text)
 		if id, size := binary.Uvarint(b); err == nil && size > 0 && uint64(queueID(id)) == id {
 			if p, ok := model.DecodePosition(b[size:]); ok {
-				return locatorAt(queue, queueID(id), p), nil
+				return locatorAt(queue, queueID(id), p, origin), nil
 			}
 		}
 	}

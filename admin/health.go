@@ -78,4 +78,6 @@ type healthJSON struct {
 	WhyNotReady string `json:"why_not_ready,omitempty"`
 	WhyNotSafe  string `json:"why_not_safe,omitempty"`
 	WaitingFor  string `json:"waiting_for,omitempty"`
+
+	BrokerChanged string `json:"broker_changed,omitempty"`
 }

@@ -40,13 +40,15 @@ const (
 	FeatureLookahead Feature = "lookahead"
 	// FeatureDurable adds package durable, and what flows do after a failure: Retry, Skip, OnFailure and Timeout.
 	FeatureDurable Feature = "durable"
+	// FeatureSessions keeps the deliveries of a client of package remote when its server stops, or the client moves to another node.
+	FeatureSessions Feature = "sessions"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
-		FeatureFlowChecks, FeatureLookahead, FeatureDurable,
+		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions,
 	}
 }
 

@@ -240,7 +240,7 @@ func TestAutoPrefetchLooksOneCommitAhead(t *testing.T) {
 			for jobs := 1; jobs <= 4; jobs += 3 { // the first probe, and a later one
 				w.commitsUntil(jobs)
 				w.lag.Store(int64(2 * time.Second))
-				brokertest.Elapse(time.Second)
+				brokertest.Elapse(time.Second / 2) // less than a ping, which would be a second outage
 				w.lag.Store(int64(commit))
 			}
 			require.Equal(s, 1, w.mostUnacked(2*time.Second))
@@ -345,6 +345,8 @@ func TestALastAttemptIsNeverFetchedAhead(t *testing.T) {
 				s.crash()
 				w.stop()
 				s.start()
+				s.cut(true)
+				brokertest.Elapse(lease + time.Second)
 				stats := s.stats("q")
 				require.Equal(s, []int{6, 0, 10 + 1}, []int{int(stats.Failed), int(stats.Dead), stats.Ready})
 			})

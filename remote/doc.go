@@ -16,8 +16,8 @@
 // # When a connection or a server is lost
 //
 // Calls wait for a server until their context ends, and are sent again if necessary. A resent publish is stored once. A short interruption
-// affects nothing else. If the server restarts, the client moves to another node, or the interruption outlasts ServerOptions.Lease, the
-// client's session ends: the contexts of its running handlers are cancelled, their acks are refused, and their jobs are requeued. Work then
+// affects nothing else, even if the server restarts or the client moves to another node. If it lasts for more than about half of
+// ServerOptions.Lease, the contexts of the running handlers are cancelled, their acks are refused, and their jobs are requeued. Work then
 // subscribes again, while a Subscription ends with ErrDisconnected.
 //
 // docs/remote.md describes deployment, permissions, limits, and the few differences from a broker in the same process.

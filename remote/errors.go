@@ -10,6 +10,10 @@ var (
 	ErrDisconnected = protocol.ErrDisconnected
 	// ErrDenied means that the client and the server do not accept each other's credentials, or that ServerOptions.Authorize has refused.
 	ErrDenied = protocol.ErrDenied
+	// ErrOtherBroker means that a delivery, a locator or a call belongs to data that the server no longer has: its broker was restored,
+	// emptied or replaced. Broker.Health says when. A call that may have taken effect on the earlier data also matches
+	// bourse.ErrUnknownOutcome.
+	ErrOtherBroker = protocol.ErrOtherBroker
 	// ErrUnsupported means that the other side runs an earlier release, which lacks a call or an option. Upgrade it.
 	ErrUnsupported = protocol.ErrUnsupported
 )

@@ -166,7 +166,7 @@ func TestLargeAndSmallDeliveriesKeepTheirOrderAcrossBrokenConnections(t *testing
 			for _, sub := range subs {
 				d := brokertest.Next(s, sub)
 				require.True(s, string(d.Body) == body, "message %d", i)
-				require.Equal(s, 1, d.Deliveries)
+				require.Zero(s, d.Failures)
 			}
 		}
 		require.Greater(s, cuts, 3)
@@ -180,7 +180,7 @@ func TestADroppedBodyThatIsGoneEndsItsSession(t *testing.T) {
 		body, resume := string(brokertest.Noise(0, 2*largeBytes)), make(chan struct{})
 		stalled := s.stallingClient(resume)
 		brokertest.Send(s, s.b, "jobs", "small")
-		_, err := stalled.Get(ctx, "jobs")
+		kept, err := stalled.Get(ctx, "jobs")
 		require.NoError(s, err)
 		sub := brokertest.Consume(s, stalled, "brief", 1)
 		brokertest.Send(s, s.b, "brief", body)
@@ -194,11 +194,8 @@ func TestADroppedBodyThatIsGoneEndsItsSession(t *testing.T) {
 		brokertest.Elapse(time.Second)
 		close(resume)
 
-		_, err = sub.Next(ctx)
+		_, err = sub.Next(s.within(time.Second))
 		require.Error(s, err, "no part of a message is delivered")
-		brokertest.Elapse(time.Second)
-		d, err := stalled.Get(ctx, "jobs")
-		require.NoError(s, err, "the client has a new session")
-		require.Zero(s, d.Failures)
+		require.NoError(s, kept.AckSync(ctx), "the next session has the other delivery")
 	})
 }

@@ -34,10 +34,11 @@ func (h *stubbornHandlers) handle(context.Context, *bourse.Delivery) error {
 	return nil
 }
 
-// endSessions restarts the server, and lets its clients connect again.
+// endSessions disconnects the clients, and lets them connect again.
 func (s *testServer) endSessions() {
-	require.NoError(s, s.srv.Shutdown(ctx))
-	s.serve()
+	for _, c := range s.b.Stats().Clients {
+		require.NoError(s, s.b.Disconnect(ctx, c.ID))
+	}
 	brokertest.Elapse(5 * time.Second)
 }
 
@@ -76,7 +77,7 @@ func TestHandlersOfALostSessionCountAgainstConcurrency(t *testing.T) {
 func TestStoppingWaitsForHandlersOfALostSession(t *testing.T) {
 	const grace = time.Minute
 	losses := map[string]func(s *testServer){
-		"restart": (*testServer).endSessions,
+		"kicked":  (*testServer).endSessions,
 		"outage":  func(s *testServer) { s.cut(true) },
 		"deleted": func(s *testServer) { require.NoError(s, s.b.Delete(ctx, bourse.Queue{Name: "q"})) },
 		"deleted in an outage": func(s *testServer) {

@@ -156,7 +156,7 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 		started, _, _ := holdJobs(s.T, c, "q")
 		job := <-started
 		s.dropReplies.Store(true)
-		<-time.After(5 * time.Second)
+		<-time.After(4 * time.Second)
 		s.dropReplies.Store(false)
 		<-time.After(time.Minute)
 		require.NoError(s, job.ctx.Err())
@@ -252,9 +252,9 @@ func TestWorkOutlivesItsSession(t *testing.T) {
 		end      func(s *testServer)
 		failures int
 	}{
-		"a crash":  {func(s *testServer) { s.crash(); s.start() }, 1},
-		"Close":    {func(s *testServer) { require.NoError(s, s.b.Close()); s.start() }, 0},
-		"Shutdown": {func(s *testServer) { require.NoError(s, s.srv.Shutdown(ctx)); s.serve() }, 0},
+		"a crash":  {func(s *testServer) { s.crash(); <-time.After(lease); s.start() }, 1},
+		"Close":    {func(s *testServer) { s.stop(); <-time.After(lease); s.start() }, 0},
+		"Shutdown": {func(s *testServer) { require.NoError(s, s.srv.Shutdown(ctx)); <-time.After(lease); s.serve() }, 0},
 		"a wrong secret for a while": {func(s *testServer) {
 			require.NoError(s, s.srv.Shutdown(ctx))
 			s.opts.Secret += " of another deploy"

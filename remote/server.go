@@ -41,7 +41,7 @@ type ServerOptions struct {
 
 	// Lease is how long a client may be silent before its unacked messages are requeued, with one failure each: DefaultLease by default,
 	// and from 100 ms to one hour. The client cancels its handlers after three quarters of that. On a Unix socket the end of a process is
-	// noticed at once.
+	// noticed at once. Running jobs survive a restart of the server that takes up to half of the lease.
 	Lease time.Duration
 	// MaxClients limits the sessions. The default is 10,000. Further clients wait, and try again.
 	MaxClients int
@@ -128,6 +128,6 @@ func NewServer(b *bourse.Broker, opts ServerOptions) (*Server, error) {
 func (s *Server) Serve(l net.Listener) error { return s.s.Serve(l) }
 
 // Shutdown closes the listeners and ends all sessions. Requests in flight get a moment to finish, and the clients resend the rest to the
-// next server that they find. Their handlers are cancelled, and their unacked messages are requeued without counting a failure. The broker
-// stays open. If ctx ends first, Shutdown closes the connections and returns an error that matches ctx.Err().
+// next server that they find. They keep their unacked messages for one lease, after which those are requeued without counting a failure.
+// The broker stays open. If ctx ends first, Shutdown closes the connections and returns an error that matches ctx.Err().
 func (s *Server) Shutdown(ctx context.Context) error { return s.s.Shutdown(ctx) }

@@ -34,8 +34,8 @@ func TestAnOwnerHandsOverWithoutAFailure(t *testing.T) {
 			first, second, third := share(t, dir), share(t, dir), share(t, dir)
 			require.NoError(t, third.Declare(ctx, bourse.Queue{Name: "q"}, bourse.Queue{Name: "kept"}))
 			brokertest.Send(t, second, "q", "job")
-			started, acks, w := holdJobs(t, third, "q")
-			<-started
+			started, _, w := holdJobs(t, third, "q")
+			job := <-started
 			require.Len(t, first.Stats().Clients, 2)
 			_, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 			require.ErrorIs(t, err, bourse.ErrDirInUse)
@@ -45,8 +45,8 @@ func TestAnOwnerHandsOverWithoutAFailure(t *testing.T) {
 				require.NoError(t, leaving.Close())
 				require.NoError(t, confirm.Wait(ctx))
 			}
-			require.ErrorIs(t, <-acks, bourse.ErrStaleDelivery)
-			require.Zero(t, (<-started).Failures)
+			require.NoError(t, job.AckSync(ctx))
+			require.NoError(t, job.ctx.Err())
 			require.Equal(t, numbers(2), bodies(t, third, "kept"))
 			require.NoError(t, w.Err())
 			require.NoError(t, third.Close())

@@ -30,6 +30,16 @@ func (n *Node) Open(ctx context.Context, shard uint64, m engine.Machine) (engine
 // Node returns NodeID.
 func (n *Node) Node() uint64 { return n.cfg.NodeID }
 
+// ClusterID returns the random number that the cluster chose when it formed, or 0 while this node does not know it. Clients of package
+// remote tell clusters apart by it.
+func (n *Node) ClusterID() uint64 {
+	if !n.identity.HasBegun() {
+		return 0
+	}
+	record, _ := n.identity.State()
+	return record.Cluster
+}
+
 // Upgraded returns Config.Upgraded.
 func (n *Node) Upgraded() bool { return n.cfg.Upgraded }
 

@@ -26,6 +26,8 @@ type appender struct {
 	cache       *chunkCache
 	preallocate signal
 
+	recovered uint64 // the last sequence number that recovery found; fixed after Replay
+
 	seq     uint64   // the last sequence number assigned
 	pending int      // bytes appended but not yet committed
 	open    *batch   // the batch that receives new records

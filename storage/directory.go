@@ -197,7 +197,7 @@ func (d *directory) removeTemporaryFiles(names []string) error {
 		stem, ok := strings.CutSuffix(n, tempSuffix)
 		_, checkpoint := parseNumberedName(stem, checkpointSuffix)
 		_, segment := parseNumberedName(stem, segmentSuffix)
-		if ok && (checkpoint || segment || stem == formatName || stem == reserveName) {
+		if ok && (checkpoint || segment || stem == formatName || stem == reserveName || stem == labelName) {
 			if err := d.Remove(d.join(n)); err != nil {
 				return err
 			}

@@ -144,6 +144,7 @@ func (r *recovery) finish() { r.chain = nil }
 // resume does step 9. New records go into the tail's segment if nothing was ever written to it, and otherwise into a new segment.
 func (r *recovery) resume(t tail) error {
 	r.collectSpares(t.segment)
+	r.appender.recovered = t.seq - 1
 	s, first, hasHeader := t.segment, t.seq, t.segment.hasHeader
 	if t.used || s.size < headerBytes+endBytes {
 		next, err := r.endSegment(t)

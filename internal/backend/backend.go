@@ -16,6 +16,7 @@ type Backend interface {
 	Maintainer
 	Follower
 	Relayer
+	Leaser
 	Flows
 
 	// HandOver announces Close: a cluster node transfers the leadership of its Raft groups. It may be called more than once.

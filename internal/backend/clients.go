@@ -27,6 +27,9 @@ type Relayer interface {
 	// ReleaseSchedules ends Options.ScheduleWait for the schedules that a client declared before this backend started.
 	ReleaseSchedules(names []string)
 
+	// Identity returns that of the data. Only its first call may wait.
+	Identity() Identity
+
 	// Servers returns the servers whose clients appear in Stats.
 	Servers() *Servers
 }

@@ -179,6 +179,7 @@ type ConsumerInfo struct {
 	ID       model.ConsumerID
 	Queue    model.QueueDef
 	Prefetch int32 // 0 for the consumer of Get
+	Leased   bool  // see Leaser.AttachLeased
 }
 
 // Ticket identifies a delivery of one consumer.
@@ -295,6 +296,7 @@ const (
 	Answered                     // the queue has applied a settlement or a prefetch
 	PrefetchUnknown              // the queue's prefetch may differ from the last one that was set
 	OverlayAttached              // the consumer has an overlay from now on; it comes before the first delivery from there
+	Lost                         // a delivery that was taken has not outlived its server, so its handler must stop; it follows Withdrew
 )
 
 // Signal is a Listener that only wakes a goroutine. It needs a capacity of 1, or may be nil.

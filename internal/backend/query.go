@@ -41,6 +41,7 @@ type Locator struct {
 	Queue    string
 	QueueID  model.QueueID  // if not 0, the queue or its shard must have this id
 	Position model.Position // where the message was seen, or only its Seq
+	Origin   uint64         // a client of package remote marks the broker where it was seen, and sends no server this field
 }
 
 // Browsed is a message as it was seen in a queue.
@@ -50,7 +51,8 @@ type Browsed struct {
 	Offset     model.Instant // converts the instants of Item to wall-clock time
 	Message    model.Message
 	Deaths     []model.Death
-	Err        error // matches ErrUnreadable; Message and Deaths are then empty
+	Err        error  // matches ErrUnreadable; Message and Deaths are then empty
+	Origin     uint64 // see Locator.Origin
 }
 
 // PageBytes limits a page of Browse, with its journals: the message that reaches it is the last. A page also has at most
@@ -75,6 +77,7 @@ type Cursor struct {
 	After   model.Position
 	End     uint64 // seq of the first message that arrived after the Browse began; 0 in the first cursor
 	Done    bool
+	Origin  uint64 // see Locator.Origin
 }
 
 // TransientSeq separates sequence numbers: those in the overlay of a durable queue are higher, and all others are lower.
@@ -124,4 +127,5 @@ type Tracked struct {
 	Tracks   bool          // the queue has Queue.Status
 	KnowsAll bool          // it knows each of its messages by id
 	Found    bool
+	Origin   uint64 // see Locator.Origin
 }

@@ -112,6 +112,7 @@ type QueueLoad struct {
 type Health struct {
 	Live, Ready, SafeToStop bool
 	WhyNotReady, WhyNotSafe string
+	BrokerChanged           string
 }
 
 // Activity is bourse.Activity without the figures of handlers, which the process that runs them counts.

@@ -48,8 +48,9 @@ type Broker struct {
 	instance    uint64 // random; the Instance of the message IDs that this broker generates
 	unregister  func() // stops following the clock
 
-	hasAMQP       atomic.Bool  // engine.FeatureAMQP is known to have started, so that a publish need not ask
-	redeclared    atomic.Int64 // bytes that redeclare has spent since the log last accepted a declaration
+	hasAMQP       atomic.Bool   // engine.FeatureAMQP is known to have started, so that a publish need not ask
+	redeclared    atomic.Int64  // bytes that redeclare has spent since the log last accepted a declaration
+	clusterID     atomic.Uint64 // see Identity
 	routeCache    routeCache
 	syncPublishes sync.Pool // of *syncPublish; not global, because a channel made in a synctest bubble must stay in it
 	_             [64]byte
@@ -62,7 +63,7 @@ type Broker struct {
 	unroutable    atomic.Uint64
 	missingQueues logging.Once[string] // missing queues for which a dropped message was logged
 
-	getConsumers    getConsumers
+	getter          *getter
 	servers         backend.Servers
 	topologyChanges topologyChanges
 }
@@ -74,7 +75,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
 	}
 	b := &Broker{opts: opts, engine: e, instance: brokerenv.RandomID()}
-	b.getConsumers.all = make(map[getConsumerKey]*getConsumer)
+	b.getter = newGetter(b, model.ClientLease{})
 	b.Clock = opts.Clock
 	b.Guard = guard.Guard{Log: opts.Log}
 	b.Log = opts.Log

@@ -12,6 +12,12 @@ import (
 )
 
 func (b *Broker) Attach(ctx context.Context, queue string, opts backend.AttachOptions, to backend.Listener) (backend.Consumer, error) {
+	return b.AttachLeased(ctx, queue, opts, model.ClientLease{}, to)
+}
+
+func (b *Broker) AttachLeased(
+	ctx context.Context, queue string, opts backend.AttachOptions, lease model.ClientLease, to backend.Listener,
+) (backend.Consumer, error) {
 	ctx = b.Guard.Shield(ctx) // a panic in ctx would leak the consumer
 	def, r, err := b.find(ctx, queue, 0)
 	if err == nil && opts.Exclusive {
@@ -19,7 +25,7 @@ func (b *Broker) Attach(ctx context.Context, queue string, opts backend.AttachOp
 	}
 	var c *consumer.Consumer
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &r) {
-		c, err = r.Consumers.Attach(ctx, def, opts, to)
+		c, err = r.Consumers.AttachLeased(ctx, def, opts, b.grantedLease(&def, lease), to)
 	}
 	if err != nil {
 		return nil, err

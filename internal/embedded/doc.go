@@ -23,7 +23,7 @@
 // Publishing:
 //
 //   - publish.go, publishbatch.go, transaction.go: Publish, PublishAsync, TryPublish and AwaitRoom; PublishBatch; PublishAtomic
-//   - clientpublish.go: publishes of clients in other processes
+//   - clientpublish.go, clientlease.go: publishes of clients in other processes; their claims, and the identity of the broker
 //   - publication.go: one message on its way through backpressure and routing into the log
 //   - autobatch.go: batching of many concurrent calls of Publish
 //   - fanout.go: a publish to several replicas, or one that waits at full queues

@@ -16,18 +16,23 @@ import (
 )
 
 func (b *Broker) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
+	return b.getter.Get(ctx, queue)
+}
+
+func (g *getter) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
+	b := g.broker
 	ctx = b.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nobody to settle it
 	def, r, err := b.find(ctx, queue, 0)
 	var got pulled
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &r) {
-		got, err = b.get(ctx, def, r)
+		got, err = g.get(ctx, def, r)
 		if errors.Is(err, engine.ErrQueueGone) {
 			err = engine.ErrNotFound // it was deleted meanwhile
 		}
 	}
 	if shardedIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // the queue may have been recreated with shards
 		if w := b.Routes.Load().Sharded(queue); w != nil {
-			got, err = b.getFromShards(ctx, w)
+			got, err = g.getFromShards(ctx, w)
 		}
 	}
 	if err != nil {
@@ -42,10 +47,10 @@ type pulled struct {
 	from *consumer.Consumer
 }
 
-func (b *Broker) get(ctx context.Context, def model.QueueDef, r *replica.Replica) (pulled, error) {
-	overlay := b.Replicas.Overlay(def.ID)
+func (g *getter) get(ctx context.Context, def model.QueueDef, r *replica.Replica) (pulled, error) {
+	overlay := g.broker.Replicas.Overlay(def.ID)
 	if overlay == nil {
-		return b.getFrom(ctx, def, r)
+		return g.getFrom(ctx, def, r)
 	}
 	first, second := r, overlay
 	if def.Expires == 0 { // a Get from the queue's own replica restarts Expires
@@ -54,16 +59,16 @@ func (b *Broker) get(ctx context.Context, def model.QueueDef, r *replica.Replica
 			second = r
 		}
 	}
-	got, err := b.getFrom(ctx, def, first)
+	got, err := g.getFrom(ctx, def, first)
 	if errors.Is(err, backend.ErrEmpty) {
-		got, err = b.getFrom(ctx, def, second)
+		got, err = g.getFrom(ctx, def, second)
 	}
 	return got, err
 }
 
 // getFrom is Get from one replica: the queue's own, or its overlay.
-func (b *Broker) getFrom(ctx context.Context, def model.QueueDef, r *replica.Replica) (got pulled, err error) {
-	got.from, err = b.getConsumers.consumer(ctx, def, r)
+func (g *getter) getFrom(ctx context.Context, def model.QueueDef, r *replica.Replica) (got pulled, err error) {
+	got.from, err = g.consumer(ctx, def, r)
 	if err == nil {
 		got.Delivery, err = got.from.Pull(ctx)
 	}
@@ -71,15 +76,15 @@ func (b *Broker) getFrom(ctx context.Context, def model.QueueDef, r *replica.Rep
 }
 
 // getFromShards is Get from the first shard that has a message to deliver, in the order of sortByNextMessage.
-func (b *Broker) getFromShards(ctx context.Context, w *topology.ShardedQueue) (pulled, error) {
-	all, err := b.shardsOf(w)
+func (g *getter) getFromShards(ctx context.Context, w *topology.ShardedQueue) (pulled, error) {
+	all, err := g.broker.shardsOf(w)
 	if err != nil {
 		return pulled{}, err
 	}
 	sortByNextMessage(all)
 	none := backend.ErrEmpty
 	for _, q := range all {
-		switch d, err := b.getFrom(ctx, q.def, q.replica); {
+		switch d, err := g.getFrom(ctx, q.def, q.replica); {
 		case errors.Is(err, backend.ErrHeldBack):
 			none = err
 		case errors.Is(err, engine.ErrQueueGone):
@@ -113,11 +118,29 @@ func sortByNextMessage(all []located) {
 	})
 }
 
-// getConsumers holds the consumers that Get uses, one for each queue and one for each overlay. Each is attached by the first Get, and stays
-// until its queue or its session ends.
-type getConsumers struct {
+// getter implements backend.Getter. It has one consumer for each queue and one for each overlay. Each is attached by the first Get, and
+// stays until its queue or its session ends. The broker's own getter has no lease, and takes the calls for which another one gets none.
+type getter struct {
+	broker *Broker // fixed, like lease
+	lease  model.ClientLease
+
+	attaching chan struct{} // capacity 1: held while a consumer with the lease is attached, since a key is valid only once in a queue
+
 	mu  sync.Mutex // guards all; leaf lock
 	all map[getConsumerKey]*getConsumer
+}
+
+func newGetter(b *Broker, lease model.ClientLease) *getter {
+	return &getter{broker: b, lease: lease, attaching: make(chan struct{}, 1), all: map[getConsumerKey]*getConsumer{}}
+}
+
+func (g *getter) Consumers() (all []backend.Leased) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.all {
+		all = append(all, p.consumer)
+	}
+	return all
 }
 
 type getConsumerKey struct {
@@ -128,7 +151,7 @@ type getConsumerKey struct {
 // getConsumer is a consumer of Get together with its listener.
 type getConsumer struct {
 	backend.Signal // nil, since Get takes its message from the answer
-	in             *getConsumers
+	in             *getter
 	key            getConsumerKey
 	consumer       *consumer.Consumer
 }
@@ -143,28 +166,55 @@ func (p *getConsumer) Ended(error) {
 }
 
 // consumer returns the consumer for a queue in a replica, and attaches it if necessary.
-func (ps *getConsumers) consumer(ctx context.Context, def model.QueueDef, r *replica.Replica) (_ *consumer.Consumer, err error) {
+func (g *getter) consumer(ctx context.Context, def model.QueueDef, r *replica.Replica) (*consumer.Consumer, error) {
 	if def.RefusesGet() {
 		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
 	}
-	key := getConsumerKey{r, def.ID}
-	ps.mu.Lock()
-	p := ps.all[key]
-	ps.mu.Unlock()
-	if p != nil {
-		return p.consumer, nil
+	if c := g.find(getConsumerKey{r, def.ID}); c != nil {
+		return c, nil
 	}
-	p = &getConsumer{in: ps, key: key}
-	p.consumer, err = r.Consumers.Attach(ctx, def, backend.AttachOptions{}, p)
+	if r.Base != nil || g.broker.grantedLease(&def, g.lease).Length == 0 {
+		return g.broker.getter.attach(ctx, def, r)
+	}
+	select {
+	case g.attaching <- struct{}{}:
+		defer func() { <-g.attaching }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	c, err := g.attach(ctx, def, r)
+	if errors.Is(err, engine.ErrTooMany) || errors.Is(err, engine.ErrClosed) { // the second: an earlier consumer still has the key
+		return g.broker.getter.attach(ctx, def, r)
+	}
+	return c, err
+}
+
+func (g *getter) find(key getConsumerKey) *consumer.Consumer {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if p := g.all[key]; p != nil {
+		return p.consumer
+	}
+	return nil
+}
+
+// attach is consumer, once it is decided that g is to have it.
+func (g *getter) attach(ctx context.Context, def model.QueueDef, r *replica.Replica) (_ *consumer.Consumer, err error) {
+	key := getConsumerKey{r, def.ID}
+	if c := g.find(key); c != nil {
+		return c, nil
+	}
+	p := &getConsumer{in: g, key: key}
+	p.consumer, err = r.Consumers.AttachLeased(ctx, def, backend.AttachOptions{}, g.lease, p)
 	if err != nil {
 		return nil, err
 	}
-	ps.mu.Lock()
-	other := ps.all[key]
+	g.mu.Lock()
+	other := g.all[key]
 	if other == nil {
-		ps.all[key] = p
+		g.all[key] = p
 	}
-	ps.mu.Unlock()
+	g.mu.Unlock()
 	if other != nil {
 		// A concurrent Get has won. This consumer holds no deliveries, so nobody needs to wait for its Close.
 		go func() { _ = p.consumer.Close() }()

@@ -36,6 +36,7 @@ type Engine struct {
 	final    finalMark      // the checkpoint of Close
 
 	unsynced unsynced
+	identity identity
 
 	entries []engine.Entry // owned by commit; reused
 	bodies  bodies         // owned by commit

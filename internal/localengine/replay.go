@@ -66,6 +66,7 @@ func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (en
 			return nil, openError(err)
 		}
 		e.running = true
+		e.identity.openedAt = e.store.Recovered()
 	}
 	delete(e.unopened, replica)
 	s := &Log{e: e, replica: replica, m: m, empty: make(chan struct{}, 1)}

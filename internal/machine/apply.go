@@ -88,6 +88,8 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 			out = q.detach(c.Consumer, c.Failed, out)
 			out = m.advance(q, out)
 		}
+	case model.CmdAttachLeased, model.CmdClaim, model.CmdLeave:
+		res.Answer, out = m.applyLeased(kind, &r, out)
 	case model.CmdCancel:
 		out = m.cancelConsumer(&r, out)
 	case model.CmdTake:

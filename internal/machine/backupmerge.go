@@ -97,7 +97,7 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 func (m *Machine) prepareMerge(c Clock) (*Machine, error) {
 	m.unpace(nil)
 	for _, q := range m.Order {
-		m.queue(q.Def.ID).detachAll(func(model.ConsumerID) bool { return true }, true, nil)
+		m.queue(q.Def.ID).loseAll(nil)
 		m.advance(q, nil)
 	}
 	if by := c.Ahead - m.Ahead; by != 0 { // a clock was corrected while the groups still had leaders with separate clocks

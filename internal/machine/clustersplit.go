@@ -25,6 +25,11 @@ func (m *Machine) Split(now model.Instant, groups int) []Piece {
 	m.SetRules(RulesLatest)
 	m.Apply(0, AppendOpenWithClock(nil, now, true, m.Clock, m.Resume(now, 0, true)), nil) // messages that this frees are not copied
 
+	// Clients do not claim their consumers from another broker.
+	for _, q := range m.Order {
+		m.advance(q, m.queue(q.Def.ID).loseAll(nil))
+	}
+
 	var defs []model.QueueDef
 	for _, q := range m.Order {
 		if q.Def.ID != model.ParkingID {

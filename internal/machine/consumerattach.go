@@ -10,13 +10,21 @@ import (
 // MaxConsumers limits the consumers of a queue. It is a constant, so that every replica gives the same answer.
 const MaxConsumers = 1000
 
-func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
+// mayAttach reports whether id belongs to a session that can have consumers.
+func (m *Machine) mayAttach(id model.ConsumerID) bool {
+	return id.Session() == m.session || m.Shared && id.OfNode()
+}
+
+func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) { return m.attachWith(c, nil, out) }
+
+// attachWith is attach, and calls complete, unless that is nil, before the consumer gets its first delivery.
+func (m *Machine) attachWith(c Attach, complete func(*consumer), out []Effect) (uint64, []Effect) {
 	out = m.deleteExpired(out)
 	q := m.queue(c.Queue)
 	switch {
 	case q == nil || q.lifetime.deleteReason != DeleteNone:
 		return AnswerGone, out
-	case c.Consumer.Session() != m.session && !(m.Shared && c.Consumer.OfNode()):
+	case !m.mayAttach(c.Consumer):
 		return AnswerStale, out
 	case q.sealed&model.OnlyUnused != 0 && c.Prefetch > 0 && q.consumers.find(c.Consumer) == nil:
 		return AnswerLater, out
@@ -26,8 +34,12 @@ func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
 		return AnswerHeld, out
 	}
 	q.attach(c.Consumer, c.Prefetch, c.Priority)
-	if added := q.consumers.find(c.Consumer); c.Exclusive && added.receives() {
+	added := q.consumers.find(c.Consumer)
+	if c.Exclusive && added.receives() {
 		added.exclusive = true
+	}
+	if complete != nil {
+		complete(added)
 	}
 	q.markUsed()
 	return AnswerOK, m.advance(q, out)
@@ -44,7 +56,7 @@ func (q *Queue) conflictsWithExclusive(exclusive bool) bool {
 // by Take.
 func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
 	if c := q.consumers.find(id); c != nil {
-		if !c.requeue.detaches() && !c.cancelled {
+		if !c.requeue.detaches() && !c.cancelled && !c.orphaned() {
 			c.setPrefetch(prefetch)
 			q.consumers.fix(c)
 		}
@@ -78,7 +90,10 @@ type Attach struct {
 
 // AppendTo appends the command.
 func (c Attach) AppendTo(dst []byte, at model.Instant) []byte {
-	dst = model.AppendHeader(dst, model.CmdAttach, at)
+	return c.appendFields(model.AppendHeader(dst, model.CmdAttach, at))
+}
+
+func (c Attach) appendFields(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(c.Queue))
 	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
 	dst = wire.AppendUvarint(dst, uint64(c.Prefetch))

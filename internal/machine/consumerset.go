@@ -24,6 +24,7 @@ type consumer struct {
 	standby     bool  // another consumer is the active one, see singleActive
 	index       int   // in consumer set.eligible; -1: it is not there
 	requeue     requeueState
+	lease       *clientLease // nil unless it outlives its server
 }
 
 // receives reports whether c is a subscription as users see it: it is neither for Get nor cancelled.
@@ -80,6 +81,8 @@ type consumerSet struct {
 	eligible   []*consumer
 	deliveries uint64
 	requeueing int // consumers whose messages are being requeued
+
+	firstExpiry model.Instant // when the lease of an orphan next ends; 0: there is no orphan
 }
 
 // maxLinearSearch is the number of consumers up to which find scans the list and needs no map.

@@ -155,6 +155,7 @@
 //   - consumerattach.go, consumerset.go: adding a consumer; choosing the next one by priority and prefetch
 //   - lookahead.go: the window in which a consumer takes messages beyond its prefetch
 //   - consumercancel.go: a consumer that only keeps its unacked messages; DeleteOnCancel
+//   - clientlease.go, clientclaim.go: consumers that outlive their server; moving them to another one
 //   - singleactive.go: the single active consumer and its epoch
 //   - deliver.go, get.go: delivering to subscribed consumers, and on request
 //   - unacked.go: unacked deliveries and their deadlines

@@ -118,6 +118,7 @@ func (q *Queue) withdraw(p model.Position, out []Effect) (Entry, []Effect) {
 	}
 	dv := q.ledger.slots[p.Slot]
 	holder := dv.holder
+	holder.lease.noteWithdrawal(dv.tag, model.TagCancelled)
 	out = append(out, Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: dv.tag})
 	e := q.ledger.end(p.Slot)
 	q.consumers.fix(holder)
@@ -132,6 +133,7 @@ func (q *Queue) cancelAt(p model.Position, abort bool, out []Effect) []Effect {
 		tell = q.holdGroup(p.Slot)
 		if abort {
 			dv := q.ledger.slots[p.Slot]
+			dv.holder.lease.noteWithdrawal(dv.tag, model.TagAborted)
 			tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: dv.holder.id, Tag: dv.tag})
 		}
 	}

@@ -36,6 +36,7 @@ type interpreter struct {
 	dying      []Effect
 	out        []Effect
 	durable    bool // it also makes the commands of durable jobs
+	leased     bool // and those of clients' leases
 }
 
 func (p *interpreter) byte() int {
@@ -99,6 +100,9 @@ func (p *interpreter) command() []byte {
 	p.now += model.Instant(p.byte()) * model.Instant(50*time.Millisecond)
 	if kind >= 240 {
 		p.now -= model.Instant(time.Second) // a clock that lags
+	}
+	if p.leased && kind%5 == 4 {
+		return p.leasedCommand()
 	}
 	if p.durable && kind%7 < 3 {
 		return p.journalCommand()
@@ -321,7 +325,7 @@ func fuzzSeeds(f *testing.F) {
 func FuzzMachine(f *testing.F) {
 	fuzzSeeds(f)
 	f.Fuzz(func(t *testing.T, in []byte) {
-		p := &interpreter{in: in, durable: len(in)%4 >= 2}
+		p := &interpreter{in: in, durable: len(in)%4 >= 2, leased: len(in)%3 == 0}
 		log := p.run(t)
 		// The state is what a snapshot says and what the log gives once more, and refers to what is held.
 		want := p.m.AppendTo(nil)
@@ -395,6 +399,9 @@ func FuzzCommandDecode(f *testing.F) {
 	f.Add(Record{1, 2, 3, 4, model.JournalWrite{Kind: model.EntryStep, Name: "step", Value: "5"}}.AppendTo(nil, 6))
 	f.Add(Signal{1, model.KeyOf([]byte("id")), "signal", "2"}.AppendTo(nil, 3))
 	f.Add(AppendDurableQueue(nil, 1, model.ParkingID))
+	f.Add(AttachLeased{Attach{1, 2, 3, -4, true}, testLease, 5}.AppendTo(nil, 6))
+	f.Add(Claim{1, 2, testLease, 3, 4, 9, []uint64{5, 8}}.AppendTo(nil, 6))
+	f.Add(Leave{1, 2, true}.AppendTo(nil, 3))
 	f.Add(AppendRecalls(nil, 5, []Recall{{1, 2, 3, 4}, {2, 3, 4, 5}}))
 	f.Add(AppendAcks(nil, 5, 1, 2, AppendAck(AppendAck(nil, 7, 0, 1), 5, 7, 0), 16))
 	f.Add(model.Change{Queue: 1, Position: model.Position{Seq: 2, OriginalSeq: 1, At: 3, Slot: 4, State: model.StateDelayed, Level: 5},
@@ -413,6 +420,7 @@ func FuzzCommandDecode(f *testing.F) {
 			func(r *wire.Reader) []byte { return model.AppendDeclarations(nil, model.DecodeDeclarations(r)) },
 			func(r *wire.Reader) []byte { return decodeRecord(r).AppendTo(nil, 0)[model.CommandHeader:] },
 			func(r *wire.Reader) []byte { return decodeSignal(r).AppendTo(nil, 0)[model.CommandHeader:] },
+			func(r *wire.Reader) []byte { return decodeClaim(r).AppendTo(nil, 0)[model.CommandHeader:] },
 			func(r *wire.Reader) []byte { decodeLimits(r); return nil },
 		} {
 			r := wire.NewReader(in)

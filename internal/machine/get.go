@@ -32,7 +32,7 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	}
 	out = q.expire(out)
 	holder := q.consumers.find(c.Consumer)
-	if holder == nil || holder.requeue.detaches() {
+	if holder == nil || holder.requeue.detaches() || holder.orphaned() {
 		return engine.Answer{Code: AnswerStale}, m.advance(q, out) // messages that became due above go to other consumers
 	}
 	revived := q.horizon() < q.now

@@ -127,7 +127,11 @@ func (q *Queue) expireHolds() {
 		if h.deadline > q.now {
 			break
 		}
-		q.endHold(h)
+		if l := q.consumers.find(h.consumer).lease; l.postpones(h.tag, h.deadline) {
+			q.extendHold(h.consumer, h.tag, l.until)
+		} else {
+			q.endHold(h)
+		}
 		q.work++
 	}
 }

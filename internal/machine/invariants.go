@@ -50,7 +50,7 @@ func (m *Machine) Check() {
 		invariant.Check(due == 0 || q.timer != 0 && q.timer <= due, "machine 2: queue %d due at %d, timer %d", q.Def.ID, due, q.timer)
 		invariant.Check(q.timer == 0 || btree.Has(m.timers, timer{q.timer, q.Def.ID}), "machine 2: timer of queue %d is not set", q.Def.ID)
 		for _, c := range q.consumers.all {
-			known := c.id.Session() == m.session || m.Shared && (c.id.OfNode() || c.requeue.detaches())
+			known := m.mayAttach(c.id) || c.orphaned() || c.requeue.detaches() && (m.Shared || c.lease != nil)
 			invariant.Check(known, "machine 3: consumer %x in session %d", c.id, m.session)
 		}
 		m.checkMemory(q)
@@ -300,6 +300,7 @@ func (q *Queue) check(updated bool) {
 	q.checkBuckets()
 	invariant.Check(updated || q.Def.Concurrency == 0 || q.ledger.n <= q.Def.Concurrency, "queue 2: %d unacked in all", q.ledger.n)
 	q.checkHolds()
+	q.checkLeases()
 	q.checkGroups(updated)
 	q.checkLimits(fresh, freshBytes, updated)
 	q.checkSingleActive()

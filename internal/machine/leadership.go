@@ -35,8 +35,8 @@ func aheadOfOpen(r wire.Reader, before model.Instant) model.Instant {
 	return decodeClock(&r).Ahead
 }
 
-// open starts a new session. It removes all consumers except those of nodes, and requeues their messages. If the consumers were lost, each
-// of those messages counts a failure.
+// open starts a new session. It removes all consumers except those of nodes and those with a lease, and requeues their messages. If the
+// consumers were lost, each of those messages counts a failure.
 func (m *Machine) open(lost bool, out []Effect) []Effect {
 	m.session++
 	m.resumeFlows()
@@ -53,7 +53,10 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 	m.keepAwaited(m.Now)
 	for _, q := range m.Order {
 		q = m.queue(q.Def.ID)
-		out = q.detachAll(func(c model.ConsumerID) bool { return !c.OfNode() }, lost, out)
+		out = q.leaveAll(func(c model.ConsumerID) bool { return !c.OfNode() }, lost, out)
+		if lost || m.Shared { // otherwise the broker is closing
+			q.renewOrphans()
+		}
 		q.beginLifetime()
 		out = m.advance(q, out)
 	}

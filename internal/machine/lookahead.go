@@ -54,7 +54,7 @@ func (m *Machine) setLookahead(l Lookahead, out []Effect) (uint64, []Effect) {
 		return AnswerGone, out
 	}
 	c := q.consumers.find(l.Consumer)
-	if c == nil || !c.receives() || c.requeue.detaches() {
+	if c == nil || !c.receives() || c.requeue.detaches() || c.orphaned() {
 		return AnswerStale, m.advance(q, out)
 	}
 	c.prefetch = l.Prefetch

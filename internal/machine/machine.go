@@ -16,7 +16,7 @@ import (
 //  1. Order holds the queues of the topology that belong to this machine, by ascending id, and Queues finds each of them by its id. With
 //     RoleGroup the topology is empty.
 //  2. A queue that has something due has a timer no later than that.
-//  3. Every consumer belongs to the session of the last CmdOpen, or to the session of a node.
+//  3. Every consumer belongs to the session of the last CmdOpen, or to the session of a node, unless it is an orphan.
 //  4. The recorded memory usage of each queue is current, or else the queue is listed once in memory.stale.
 //  5. Only a shared machine has members. They are ordered by node, and their sessions have been issued.
 //  6. The Raft group of a queue exists, and has been assigned that queue.
@@ -57,7 +57,8 @@ type Machine struct {
 	readsJobs     bool // the same for jobsLayout
 	readsDurable  bool // the same for durableLayout
 
-	// SawLookahead says that m has applied a CmdLookahead, or comes from a snapshot with lookaheadLayout. It is not part of the state.
+	// SawLookahead says that m has applied a CmdLookahead or a command of a client's lease, or comes from a snapshot with a window. Earlier
+	// releases cannot replay such a log. It is not part of the state.
 	SawLookahead bool
 
 	Deleted model.Activity // the uncollected activity of deleted queues; not part of the state

@@ -256,16 +256,16 @@ func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
 	}
 	for _, q := range m.Order {
 		q = m.queue(q.Def.ID)
-		out = m.advance(q, q.detachAll(func(c model.ConsumerID) bool { return c.Session() == session }, lost, out))
+		out = m.advance(q, q.leaveAll(func(c model.ConsumerID) bool { return c.Session() == session }, lost, out))
 	}
 	return out
 }
 
-// Sessions appends the sessions of nodes that have consumers here.
+// Sessions appends the sessions of nodes that have consumers here, other than orphans.
 func (m *Machine) Sessions(dst []uint32) []uint32 {
 	for _, q := range m.Order {
 		for _, c := range q.consumers.all {
-			if session := c.id.Session(); c.id.OfNode() && !slices.Contains(dst, session) {
+			if session := c.id.Session(); c.id.OfNode() && !c.orphaned() && !slices.Contains(dst, session) {
 				dst = append(dst, session)
 			}
 		}

@@ -185,7 +185,7 @@ func (s *Salvager) applies(kind model.CommandKind, r wire.Reader) bool {
 	//exhaustive:ignore
 	switch kind {
 	case model.CmdAttach, model.CmdTake, model.CmdRecall, model.CmdAckUpTo, model.CmdPurge, model.CmdForwarded, model.CmdQueueUpdate,
-		model.CmdRetire, model.CmdPace, model.CmdCancel, model.CmdLookahead:
+		model.CmdRetire, model.CmdPace, model.CmdCancel, model.CmdLookahead, model.CmdAttachLeased, model.CmdClaim, model.CmdLeave:
 		return false
 	case model.CmdDetach: // there may have been other consumers, so a queue with AutoDelete must stay
 		q := s.M.Queues[decodeDetach(&r).Queue]

@@ -42,6 +42,7 @@ func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect 
 		return out
 	}
 	q.endHolds(id, 0, lastTag)
+	q.consumers.endOrphanhood(c)
 	c.setPrefetch(0)
 	q.consumers.setRequeue(c, requeueState{why: requeueClosed + requeueReason(bit(failed))})
 	if q.share == 0 {
@@ -92,8 +93,9 @@ func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect 
 	for ; s != model.NoSlot && most > 0; most-- {
 		next := q.ledger.slots[s].nextOfHolder
 		if e := q.ledger.end(s); c.requeue.why == requeueLost {
-			q.noteError(&e, model.ErrorLost)
-			out = q.fail(e, 0, "", out)
+			lastError, note := q.lossOf(c)
+			q.noteError(&e, lastError)
+			out = q.fail(e, 0, note, out)
 		} else {
 			q.Count.Released++
 			q.insertReady(e)
@@ -158,7 +160,10 @@ type Detach struct {
 
 // AppendTo appends the command.
 func (c Detach) AppendTo(dst []byte, at model.Instant) []byte {
-	dst = model.AppendHeader(dst, model.CmdDetach, at)
+	return c.appendFields(model.AppendHeader(dst, model.CmdDetach, at))
+}
+
+func (c Detach) appendFields(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(c.Queue))
 	dst = wire.AppendUvarint(dst, uint64(c.Consumer))
 	return wire.AppendBool(dst, c.Failed)
@@ -205,12 +210,10 @@ func decodeRecalls(r *wire.Reader) []Recall {
 	return list
 }
 
-// detachAll detaches the consumers for which gone returns true.
-func (q *Queue) detachAll(gone func(model.ConsumerID) bool, failed bool, out []Effect) []Effect {
+// loseAll detaches all consumers, including those with a lease. Each of their messages counts a failure.
+func (q *Queue) loseAll(out []Effect) []Effect {
 	for _, c := range slices.Clone(q.consumers.all) {
-		if gone(c.id) {
-			out = q.detach(c.id, failed, out)
-		}
+		out = q.detach(c.id, true, out)
 	}
 	return out
 }

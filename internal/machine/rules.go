@@ -45,9 +45,11 @@ const (
 	RulesLookahead
 	// RulesDurable says that all replicas know journals and signals, and gives new flows their behaviour after a failure.
 	RulesDurable
+	// RulesSessions says that all replicas know the leases of clients (clientlease.go). A message that dies with its consumer gets a note.
+	RulesSessions
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesDurable
+	RulesLatest = RulesSessions
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
@@ -55,7 +57,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
 	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
 	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
-	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable,
+	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable, RulesSessions: engine.FeatureSessions,
 }
 
 // RulesOf returns the highest version that needs no other features than these.

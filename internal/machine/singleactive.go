@@ -74,6 +74,7 @@ func (q *Queue) candidate() (best *consumer) {
 func (q *Queue) deactivate(c *consumer) {
 	if q.singleActive.active == c {
 		q.singleActive.active = nil
+		q.skipEpochs(c)
 	}
 }
 

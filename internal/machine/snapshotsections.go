@@ -23,6 +23,7 @@ var sections = []section{
 	{2, (*Queue).hasWindows, (*Queue).viewWindows, (*Machine).decodeWindows},
 	{3, (*Queue).hasJournals, (*Queue).viewDurable, (*Machine).decodeDurable},
 	{4, (*Queue).hasExtendedFlows, (*Queue).viewFlows, (*Machine).decodeExtendedFlows},
+	{8, (*Queue).hasLeases, (*Queue).viewLeases, (*Machine).decodeLeases},
 }
 
 // sectionWriter is where the view of a section is written.

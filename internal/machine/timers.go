@@ -94,6 +94,9 @@ const stepLimit = 4096
 // expire fires the timers of q that are due: deliveries past their deadline fail, delayed messages become ready, and messages past their
 // TTL are dead-lettered.
 func (q *Queue) expire(out []Effect) []Effect {
+	if at := q.consumers.firstExpiry; at != 0 && at <= q.now {
+		out = q.expireOrphans(out)
+	}
 	if s := q.ledger.nextDeadline(); s != model.NoSlot && q.ledger.slots[s].deadline <= q.now {
 		out = q.missDeadlines(out)
 	}
@@ -118,7 +121,7 @@ func (q *Queue) due() model.Instant {
 	if q.eviction.levels > 0 || q.unfinished() {
 		return q.now
 	}
-	at := q.messagesDue()
+	at := earlier(q.messagesDue(), q.consumers.firstExpiry)
 	if q.holds != nil {
 		h, _ := btree.Min(q.holds.byEnd)
 		at = earlier(at, h.deadline)

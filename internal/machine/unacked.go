@@ -255,6 +255,11 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 			break // it is already being requeued, so it does not fail
 		}
 		q.work++
+		if holder.lease.postpones(dv.tag, dv.deadline) {
+			q.ledger.extend(s, holder.lease.until)
+			continue
+		}
+		holder.lease.noteWithdrawal(dv.tag, model.TagTimedOut)
 		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: dv.tag}
 		deadline := dv.deadline
 		e := q.ledger.end(s)

@@ -65,6 +65,10 @@ const (
 
 	CmdFlowRecovery CommandKind = 46 // retry a flow, skip a step, or report on what those and OnFailure need
 	CmdLocalEvents  CommandKind = 47 // apply events of flows between a single process and one of its transient queues
+
+	CmdAttachLeased CommandKind = 49 // add a consumer that outlives its server
+	CmdClaim        CommandKind = 50 // move such a consumer to another server
+	CmdLeave        CommandKind = 51 // keep such a consumer for its lease, since its server stops
 )
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

@@ -180,4 +180,6 @@ func DecodeDeaths(b []byte) ([]Death, error) {
 const (
 	ErrorDeadline = "the ack deadline passed"
 	ErrorLost     = "the consumer was lost: its process ended, or its node left the cluster"
+
+	ErrorSessionLost = "the session of its client was lost: the process ended, or reached no server within its lease"
 )

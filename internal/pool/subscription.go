@@ -77,6 +77,8 @@ func (sub *subscription) Notify(e backend.Event, t backend.Ticket) {
 	switch c := sub.creditOf(t); {
 	case e == backend.Aborted:
 		sub.withHandler(t, func(h *handlerContext) { h.end(backend.ErrAborted) })
+	case e == backend.Lost:
+		sub.withHandler(t, func(h *handlerContext) { h.end(backend.ErrDeliveryLost) })
 	case e == backend.NotExtended:
 		sub.withHandler(t, (*handlerContext).notExtended)
 	case c != nil:

@@ -37,6 +37,13 @@ func attachDurability(d *model.QueueDef) commandlog.Durability {
 
 // Attach attaches a new consumer to a queue. The listener may get deliveries before Attach returns.
 func (s *Set) Attach(ctx context.Context, def model.QueueDef, opts backend.AttachOptions, listener backend.Listener) (*Consumer, error) {
+	return s.AttachLeased(ctx, def, opts, model.ClientLease{}, listener)
+}
+
+// AttachLeased is Attach for a consumer that may have a lease.
+func (s *Set) AttachLeased(
+	ctx context.Context, def model.QueueDef, opts backend.AttachOptions, lease model.ClientLease, listener backend.Listener,
+) (*Consumer, error) {
 	if err := s.cluster.UnlessDiskFull(ctx, s.replica.AwaitServing); errors.Is(err, engine.ErrQueueGone) {
 		return nil, engine.ErrNotFound
 	} else if err != nil {
@@ -46,10 +53,11 @@ func (s *Set) Attach(ctx context.Context, def model.QueueDef, opts backend.Attac
 	if c.id == 0 {
 		return nil, backend.ErrSessionLost
 	}
+	c.lease.ClientLease = lease
 	c.inSet.attach = attachPending
 	s.add(c) // before the command, because deliveries may come before its answer
 	s.replica.PaceFor(opts.Prefetch)
-	answer, pending, err := s.log.CallUnlessStalled(ctx, attachDurability(&def), c.attachCommand().AppendTo)
+	answer, pending, err := s.log.CallUnlessStalled(ctx, attachDurability(&def), c.attachCommand())
 	if pending != nil {
 		c.attachLater(pending)
 		return c, nil
@@ -57,7 +65,7 @@ func (s *Set) Attach(ctx context.Context, def model.QueueDef, opts backend.Attac
 	for err == nil && answer.Code == machine.AnswerLater { // a DeleteIf is under way
 		err = s.replica.AwaitUnsealed(ctx, def.ID)
 		if err == nil {
-			answer, err = s.log.Call(ctx, attachDurability(&def), c.attachCommand().AppendTo)
+			answer, err = s.log.Call(ctx, attachDurability(&def), c.attachCommand())
 		}
 	}
 	if err == nil {
@@ -94,10 +102,14 @@ func (s *Set) Attach(ctx context.Context, def model.QueueDef, opts backend.Attac
 	return nil, err
 }
 
-func (c *Consumer) attachCommand() machine.Attach {
-	return machine.Attach{
+func (c *Consumer) attachCommand() commandlog.Encoder {
+	attach := machine.Attach{
 		Queue: c.queue.ID, Consumer: c.id, Prefetch: cmp.Or(c.credit, c.prefetch.Load()), Priority: c.priority, Exclusive: c.exclusive,
 	}
+	if c.lease == (leaseState{}) {
+		return attach.AppendTo
+	}
+	return machine.AttachLeased{Attach: attach, ClientLease: c.lease.ClientLease, LastTag: c.lease.lastTag}.AppendTo
 }
 
 // markAttached lets the listener hear of the end of c. The listener must not hear of a consumer whose attach has failed, because the caller

@@ -30,6 +30,7 @@ type Consumer struct {
 	priority  int32     // this and the next two are those of backend.AttachOptions
 	credit    int32
 	exclusive bool
+	lease     leaseState
 
 	prefetch atomic.Int32 // 0 for the consumer of Get; changed under the replica lock
 
@@ -104,7 +105,7 @@ func (s *Set) newConsumer(def model.QueueDef, opts backend.AttachOptions, listen
 func (c *Consumer) Replica() Replica { return c.set.replica }
 
 func (c *Consumer) Info() backend.ConsumerInfo {
-	return backend.ConsumerInfo{ID: c.id, Queue: c.queue, Prefetch: c.prefetch.Load()}
+	return backend.ConsumerInfo{ID: c.id, Queue: c.queue, Prefetch: c.prefetch.Load(), Leased: c.leased()}
 }
 
 func (c *Consumer) Settings() model.QueueDef { return c.set.durable.SettingsOr(c.queue) }

@@ -231,11 +231,13 @@ func (c *Consumer) Close() error { return c.closeOnce(false) }
 func (c *Consumer) CloseAsFailed() error { return c.closeOnce(true) }
 
 func (c *Consumer) closeOnce(failed bool) error {
-	c.closing.Do(func() { c.closeErr = c.close(failed) })
+	c.closing.Do(func() {
+		c.closeErr = c.close(failed, machine.Detach{Queue: c.queue.ID, Consumer: c.id, Failed: failed}.AppendTo)
+	})
 	return c.closeErr
 }
 
-func (c *Consumer) close(failed bool) error {
+func (c *Consumer) close(failed bool, detach commandlog.Encoder) error {
 	c.mu.Lock()
 	before, stopped := c.ended, c.stopped
 	c.endLocked(engine.ErrClosed)
@@ -264,8 +266,7 @@ func (c *Consumer) close(failed bool) error {
 	if c.queue.AutoDelete {
 		c.awaitDeadLetters(life)
 	}
-	detach := machine.Detach{Queue: c.queue.ID, Consumer: c.id, Failed: failed}
-	_, pending, err := c.log.CallUnlessStalled(life, attachDurability(&c.queue), detach.AppendTo)
+	_, pending, err := c.log.CallUnlessStalled(life, attachDurability(&c.queue), detach)
 	if pending != nil { // a stalled group applies the detach when it is back, or removes the consumer with its session
 		return nil
 	}

@@ -21,6 +21,7 @@
 //   - set.go, replica.go: the consumers of a replica; what they need from that replica and from the cluster
 //   - consumer.go: the Consumer and its state
 //   - attach.go, detach.go: attaching a consumer; stopping, draining, cancelling and closing it
+//   - lease.go: the consumers of clients, which outlive this broker
 //   - dispatch.go, resync.go: carrying out effects; catching up after a snapshot has skipped some
 //   - buffer.go, get.go, read.go: prefetched deliveries; single deliveries for Get; reading their messages
 //   - unsynced.go: deliveries whose publishes still wait for their fsync

@@ -57,6 +57,7 @@ func (c *Consumer) MergeWith(transient *Set) {
 	opts := backend.AttachOptions{Prefetch: c.prefetch.Load(), Priority: c.priority, Credit: c.credit}
 	overlay := transient.newConsumer(c.queue, opts, c.listener)
 	overlay.outer = c
+	overlay.lease.lastTag = c.lease.lastTag
 	m := &merge{overlay: overlay, taken: make(map[deliveryKey]uint64)}
 	transient.add(overlay) // before Drain can ask for its unacked deliveries
 	if !c.connect(m) {
@@ -64,7 +65,7 @@ func (c *Consumer) MergeWith(transient *Set) {
 		return
 	}
 	// An error means that the overlay is being closed, and its consumer with it.
-	_, _ = transient.log.Call(context.Background(), commandlog.Lazily, overlay.attachCommand().AppendTo)
+	_, _ = transient.log.Call(context.Background(), commandlog.Lazily, overlay.attachCommand())
 	c.listener.Notify(backend.OverlayAttached, overlay.ticket(0, 0))
 	m.attached.Store(true)
 	c.wake()

@@ -41,13 +41,13 @@ func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n, window int3
 		return
 	}
 	window = c.admitWindow(window)
-	if !resend && pf.amend(n, window) {
+	if !resend && !c.mayBeElected(n) && pf.amend(n, window) {
 		return
 	}
 	if c.Err() != nil || c.session().Err() != nil {
 		return // a prefetch is set by an attach command, which would bring the detached consumer back
 	}
-	p := &prefetchProposal{consumer: c, prefetch: n, window: window, ctx: ctx}
+	p := &prefetchProposal{consumer: c, prefetch: n, window: window, ctx: ctx, elects: c.mayBeElected(n)}
 	if c.log.Local() != nil {
 		pf.mu.Lock()
 		pf.open = p
@@ -83,7 +83,13 @@ type prefetchProposal struct {
 	prefetch int32
 	window   int32
 	at       model.Instant
+	elects   bool // see mayBeElected
 }
+
+func (p *prefetchProposal) Durable() bool { return p.elects }
+
+// Early implements localengine.Early.
+func (p *prefetchProposal) Early() bool { return !p.elects }
 
 func (p *prefetchProposal) AppendTo(dst []byte) []byte {
 	p.at = p.consumer.env.Now()
@@ -91,7 +97,7 @@ func (p *prefetchProposal) AppendTo(dst []byte) []byte {
 }
 
 func (p *prefetchProposal) encode(dst []byte) []byte {
-	if p.window > 0 {
+	if p.window > 0 || p.consumer.leased() { // see prefetchCommand
 		both := machine.Lookahead{Queue: p.consumer.queue.ID, Consumer: p.consumer.id, Prefetch: p.prefetch, Window: p.window}
 		return both.AppendTo(dst, p.at)
 	}
@@ -154,7 +160,7 @@ func (c *Consumer) beginResize(ctx context.Context, n int32) (*commandlog.Pendin
 	}
 	before := c.setPrefetch(n)
 	c.set.replica.PaceFor(n)
-	pending, err := c.log.Begin(ctx, commandlog.LazilyEvenIfFull, machine.Attach{Queue: c.queue.ID, Consumer: c.id, Prefetch: n}.AppendTo)
+	pending, err := c.log.Begin(ctx, commandlog.LazilyEvenIfFull, c.prefetchCommand(n))
 	if err != nil {
 		c.setPrefetch(before)
 	}
@@ -193,8 +199,11 @@ func (c *Consumer) Suspend(suspend bool) error {
 
 // awaitPrefetch sets the prefetch and waits for the answer.
 func (c *Consumer) awaitPrefetch(n int32) error {
-	attach := machine.Attach{Queue: c.queue.ID, Consumer: c.id, Prefetch: n}
-	_, pending, err := c.log.CallUnlessStalled(c.session(), commandlog.Lazily, attach.AppendTo)
+	how := commandlog.Lazily
+	if c.mayBeElected(n) {
+		how = commandlog.DurablyEvenIfFull
+	}
+	_, pending, err := c.log.CallUnlessStalled(c.session(), how, c.prefetchCommand(n))
 	if pending != nil { // the group is stalled, and delivers nothing before it has applied the command
 		return nil
 	}

@@ -173,14 +173,14 @@ var mistakes = []struct{ name, file, right, wrong string }{
 		"Duplicates - before\n\t\tout = m.advance(q, out)\n\t\tbreak\n",
 	},
 	{
-		"a session does not end for its last consumer", "internal/machine/requeue.go",
+		"a session does not end for its last consumer", "internal/machine/clientlease.go",
 		"if gone(c.id) {\n",
 		"if gone(c.id) && len(q.consumers.all) > 1 {\n",
 	},
 	{
 		"a consumer of an old session attaches", "internal/machine/consumerattach.go",
-		"case c.Consumer.Session() != m.session &&",
-		"case c.Consumer.Session() > m.session &&",
+		"return id.Session() == m.session ||",
+		"return id.Session() <= m.session ||",
 	},
 	{
 		"only ready messages keep a queue from being deleted", "internal/machine/declare.go",
@@ -279,8 +279,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{
 		"the order comes out of a map", "internal/machine/leadership.go",
-		"\tfor _, q := range m.Order {\n\t\tq = m.queue(q.Def.ID)\n\t\tout = q.detachAll(",
-		"\tfor _, q := range m.Queues {\n\t\tq = m.queue(q.Def.ID)\n\t\tout = q.detachAll(",
+		"\tfor _, q := range m.Order {\n\t\tq = m.queue(q.Def.ID)\n\t\tout = q.leaveAll(",
+		"\tfor _, q := range m.Queues {\n\t\tq = m.queue(q.Def.ID)\n\t\tout = q.leaveAll(",
 	},
 }
 

@@ -283,6 +283,7 @@ func TestRestartKeepsWhatIsConfirmed(t *testing.T) {
 
 // A message that kills its process each time is delivered MaxRetries+1 times, and then dead-lettered.
 func TestPoisonDies(t *testing.T) {
+	inProcessOnly(t, clientsOutliveACrash)
 	const retries = 4
 	fs := new(storage.MemFS)
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q", MaxRetries: retries})

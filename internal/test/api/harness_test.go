@@ -68,6 +68,8 @@ func init() {
 
 var throughRemote bool
 
+const clientsOutliveACrash = "after a crash, the deliveries of a client stay with it for one lease"
+
 // inProcessOnly skips a test under the flag -remote.
 func inProcessOnly(t *testing.T, why string) {
 	if throughRemote {

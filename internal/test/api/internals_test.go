@@ -69,10 +69,10 @@ func encodedTopology(b *bourse.Broker) []byte { return nodeOf(b).Routes.Load().A
 
 // getConsumers returns the number of queues for which the broker keeps a hidden consumer for Get.
 func getConsumers(b *bourse.Broker) int {
-	mu := privateAs[sync.Locker](nodeOf(b), "getConsumers", "mu")
+	mu := privateAs[sync.Locker](nodeOf(b), "getter", "mu")
 	mu.Lock()
 	defer mu.Unlock()
-	return private(nodeOf(b), "getConsumers", "all").Len()
+	return private(nodeOf(b), "getter", "all").Len()
 }
 
 // atRest reports whether no blocked publish is on its way into a queue, and each schedule has its next run in the log. If so, it also

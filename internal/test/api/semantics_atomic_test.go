@@ -164,6 +164,7 @@ func TestSemanticsAckAndPublish(t *testing.T) {
 	require.NoError(t, d.AckAndPublish(ctx), "an ack alone")
 
 	// A restart and a crash later, both have happened.
+	inProcessOnly(t, clientsOutliveACrash)
 	fs = crashed(fs)
 	b = open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)})
 	require.Equal(t, []string{"2", "3", "4"}, drain(t, b, "a"))

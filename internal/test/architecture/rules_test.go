@@ -283,7 +283,8 @@ var errno = regexp.MustCompile(`^E[A-Z0-9]+$|^Errno$`)
 func checkFileCalls(s *source) (found []string) {
 	home := s.dir() == "storage" && strings.HasPrefix(path.Base(s.path), "fs")
 	program := s.under("cmd", "internal/cli", "examples", "bench")
-	if home || s.isTestCode() || program || s.under("replicate") || strings.HasPrefix(s.path, "remote/socket") {
+	clock := s.path == "remote/internal/client/suspended_linux.go" // its system calls read clocks
+	if home || clock || s.isTestCode() || program || s.under("replicate") || strings.HasPrefix(s.path, "remote/socket") {
 		return nil
 	}
 	for _, spec := range s.file.Imports {

@@ -45,7 +45,10 @@ func (c *Client) Delete(ctx context.Context, only model.RemoveOnly, ds []model.D
 }
 
 func (c *Client) Change(ctx context.Context, l backend.Locator, what backend.Change) error {
-	return errorOf(change(ctx, c, protocol.Change, protocol.Changing{Locator: l, Change: what}))
+	origin := takeOrigin(&l.Origin)
+	r := newCall(protocol.Change, protocol.Changing{Locator: l, Change: what})
+	r.origin = origin
+	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }
 
 func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error) {
@@ -54,7 +57,9 @@ func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error
 		return false, err
 	}
 	content := model.Message{Body: m.Body, Headers: m.Headers, Timestamp: m.Timestamp}
+	origin := takeOrigin(&rev.Locator.Origin)
 	r := newCall(protocol.Replace, protocol.Replacing{Locator: rev.Locator, Ref: rev.Ref, Message: content})
+	r.origin = origin
 	replaced, err := exchange[bool](ctx, c, r, nil)
 	if err == nil && !replaced && !r.unknownSince.IsZero() { // a resent call may have seen its own change, which must not be applied twice
 		err = backend.UnknownOutcome(protocol.ErrDisconnected)
@@ -64,10 +69,14 @@ func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error
 
 func (c *Client) Replay(ctx context.Context, moves []backend.Revision) ([]backend.ReplayOutcome, error) {
 	var a protocol.Replaying
+	var origin uint64 // they come from one Browse
 	for i := range moves {
 		a.Moves = append(a.Moves, moves[i].Locator)
+		origin = takeOrigin(&a.Moves[i].Origin)
 	}
-	got, err := change(ctx, c, protocol.Replay, a)
+	r := newCall(protocol.Replay, a)
+	r.origin = origin
+	got, err := exchange[[]backend.ReplayOutcome](ctx, c, r, nil)
 	outcomes := make([]backend.ReplayOutcome, len(moves))
 	copy(outcomes, got)
 	return outcomes, err
@@ -145,12 +154,18 @@ func (c *Client) AskInbox(ctx context.Context, queue string) (model.QueueID, int
 }
 
 func (c *Client) Browse(ctx context.Context, r backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
-	got, err := query(ctx, c, protocol.Browse, r)
+	from := takeOrigin(&r.Cursor.Origin)
+	got, origin, err := locate(ctx, c, protocol.Browse, r, from)
+	setOrigin(got.Messages, origin)
+	got.Next.Origin = origin
 	return append(page, got.Messages...), got.Next, err
 }
 
 func (c *Client) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
-	return query(ctx, c, protocol.Peek, l)
+	from := takeOrigin(&l.Origin)
+	got, origin, err := locate(ctx, c, protocol.Peek, l, from)
+	got.Origin = origin
+	return got, err
 }
 
 func (c *Client) Mark(ctx context.Context, queue string) (backend.Mark, error) {
@@ -158,9 +173,13 @@ func (c *Client) Mark(ctx context.Context, queue string) (backend.Mark, error) {
 }
 
 func (c *Client) Arrivals(ctx context.Context, queue, after string, limit int) (backend.Arrivals, error) {
-	return query(ctx, c, protocol.Arrivals, protocol.Following{Queue: queue, After: after, Limit: limit})
+	got, origin, err := locate(ctx, c, protocol.Arrivals, protocol.Following{Queue: queue, After: after, Limit: limit}, 0)
+	setOrigin(got.Messages, origin)
+	return got, err
 }
 
 func (c *Client) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
-	return query(ctx, c, protocol.Track, protocol.Tracking{Queue: queue, ID: id, Durable: durable})
+	got, origin, err := locate(ctx, c, protocol.Track, protocol.Tracking{Queue: queue, ID: id, Durable: durable}, 0)
+	got.Origin = origin
+	return got, err
 }

@@ -36,6 +36,8 @@ type Config struct {
 	// SameHost means that no network lies between the client and its server. The server then lets a lease expire only if the client's
 	// process is not running, so the client can wait for a suspended server without cancelling its handlers.
 	SameHost bool
+	// Suspended, if set, is the function of that name. It is nil with SameHost, where the server sleeps when its client does.
+	Suspended func() (total time.Duration, known bool)
 	// Unreachable, if set, is called when no server has answered. An error fails all calls until a later attempt succeeds.
 	Unreachable func(context.Context) (retryNow bool, err error)
 	// Own, if set, returns the health of the server if this process runs it.
@@ -61,6 +63,10 @@ type Client struct {
 	topology     topologyCache
 	schedules    scheduleNames
 	shares       callShares
+	leaseClock   leaseClock
+	carrier      carrier
+	busy         atomic.Int64 // busy consumers, including the unsettled deliveries of Get; see idle.go
+	dropping     atomic.Int32 // calls of drop that have not given their consumers to carrier yet
 
 	mu           sync.Mutex
 	session      *session // nil: there is none
@@ -75,6 +81,7 @@ type Client struct {
 	reserved     map[protocol.Destination]protocol.Budget // see admitsLocked
 	room         chan struct{}                            // closed when a request leaves a budget; nil if nothing is waiting
 	sender       *sender
+	broker       knownBroker
 	busiestQueue busiestQueue
 	dropped      droppedPublishes
 	outageLogged bool // the loss of the connection has been logged
@@ -91,6 +98,9 @@ func New(cfg Config) *Client {
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.maxBodyBytes.Store(model.MaxBodyBytes)
+	c.leaseClock.init(cfg.Suspended)
+	c.carrier.all = map[*consumer]struct{}{}
+	c.broker.retired = map[uint64]bool{}
 	c.running.Go(c.run) // ends with Close
 	if c.Tokens.renewable() {
 		c.running.Go(c.keepTokenFresh) // ends when Close begins
@@ -148,6 +158,9 @@ func (c *Client) Health() backend.Health {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	h := backend.Health{Live: true, SafeToStop: true}
+	if c.broker.change != nil {
+		h.BrokerChanged = errtext.Unnamed(c.broker.change.Error())
+	}
 	switch s := c.session; {
 	case c.connErr != nil:
 		h.WhyNotReady = "not connected to a server: " + errtext.Unnamed(c.connErr.Error())

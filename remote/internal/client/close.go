@@ -144,6 +144,8 @@ func (c *Client) LimitClose(ctx context.Context) (stop func() (cutShort bool)) {
 }
 
 func (c *Client) Close() error {
+	giveUp := time.AfterFunc(closeTimeout, c.cancel)
+	c.awaitClaims()
 	c.mu.Lock()
 	close(c.closing)
 	c.dropped.counting = true
@@ -162,8 +164,9 @@ func (c *Client) Close() error {
 		s.endConsumers(engine.ErrClosed) // first, so that every accepted ack precedes the bye
 		s.bye(link.Ordered)
 	}
-	giveUp := time.AfterFunc(closeTimeout, c.cancel)
+	c.endCarried()
 	c.running.Wait()
+	c.endCarried()
 	giveUp.Stop()
 	c.cancel()
 

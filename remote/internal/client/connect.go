@@ -60,7 +60,7 @@ func (c *Client) run() {
 			return
 		}
 		if backoff > 0 && next == nil {
-			c.sleep(jittered(backoff))
+			c.sleep(jittered(c.hurried(backoff)))
 		}
 		backoff = min(max(2*backoff, firstBackoff), c.MaxBackoff)
 	}
@@ -115,7 +115,8 @@ func (c *Client) failed(err error) (retryNow bool) {
 	}
 	var failed []*request
 	if permanent {
-		c.drop(c.current(), ending{cause: err})
+		c.drop(c.current(), ending{cause: err, releases: true})
+		c.giveUp(c.carrier.list(), err)
 	}
 	c.mu.Lock()
 	// A shared directory has no server for a moment whenever its owner changes.

@@ -21,22 +21,26 @@ import (
 // consumer implements backend.Consumer. It answers a pool's questions about its queue from the last protocol.State, without a round trip.
 type consumer struct {
 	// The fields up to settings do not change.
-	s        *session
+	c        *Client
 	id       uint64
 	listener backend.Listener
 	credit   bool // a pool controls the prefetch
 	pulled   bool // it holds the delivery of one Get, for which the server sends no events
 	done     chan struct{}
 	info     backend.ConsumerInfo // written before Attach returns
+	ticket   backend.Ticket       // of a Get
 
-	settings atomic.Pointer[model.QueueDef]
-	epoch    atomic.Uint64
-	resized  atomic.Int32 // the prefetch after a Resize; 0: there was none
-	drained  atomic.Bool
-	once     sync.Once // runs Close once
-	err      error     // the result of Close
+	settings  atomic.Pointer[model.QueueDef]
+	epoch     atomic.Uint64
+	resized   atomic.Int32  // the prefetch after a Resize; 0: there was none
+	claimedID atomic.Uint64 // its ID in the queue after a claim; 0: there was none
+	drained   atomic.Bool
+	once      sync.Once // runs Close once
+	err       error     // the result of Close
 
-	mu sync.Mutex // guards the fields below; held while a command is queued, so that none follows the close
+	mu    sync.Mutex // guards the fields below; held while a command is queued, so that none follows the close
+	s     *session   // the one in which it is attached or being claimed, or was last
+	lease *lease     // nil: it ends with s
 	buffer
 	deliveryStates
 	backlogs   [2]backend.Backlog
@@ -48,7 +52,7 @@ type consumer struct {
 }
 
 func (s *session) newConsumer(listener backend.Listener) *consumer {
-	d := &consumer{s: s, id: s.c.consumerIDs.Add(1), listener: listener, done: make(chan struct{})}
+	d := &consumer{c: s.c, s: s, id: s.c.consumerIDs.Add(1), listener: listener, done: make(chan struct{})}
 	d.contents = map[deliveryKey][]byte{}
 	return d
 }
@@ -62,7 +66,14 @@ func (s *session) find(id uint64) *consumer {
 func (s *session) register(d *consumer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended == nil {
+	switch {
+	case s.ended != nil:
+	case d.pulled:
+		s.gets[d.id] = d
+		if len(s.gets)%syncAfter == 0 {
+			go s.syncAll() // it does not wait
+		}
+	default:
 		s.consumers[d.id] = d
 	}
 	return s.ended
@@ -72,14 +83,15 @@ func (s *session) unregister(d *consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.consumers, d.id)
+	delete(s.gets, d.id)
 }
 
-// create makes the call that creates d at the server. If the call succeeds after ctx has ended, d is closed again.
-func create[A, R any](ctx context.Context, d *consumer, call protocol.Call[A, R], args A) (R, error) {
+// create makes the call that creates d in s. If the call succeeds after ctx has ended, d is closed again.
+func create[A, R any](ctx context.Context, s *session, d *consumer, call protocol.Call[A, R], args A) (R, error) {
 	r := newCall(call, args)
-	r.bind(d.s)
+	r.bind(s)
 	r.query = true
-	return exchange[R](ctx, d.s.c, r, func(err error) {
+	return exchange[R](ctx, d.c, r, func(err error) {
 		if err == nil {
 			_ = d.Close()
 		}
@@ -87,59 +99,121 @@ func create[A, R any](ctx context.Context, d *consumer, call protocol.Call[A, R]
 }
 
 func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOptions, to backend.Listener) (backend.Consumer, error) {
+	return c.attach(ctx, protocol.Attaching{Queue: queue, Options: opts}, to)
+}
+
+// attachIn attaches a new consumer in s. If s ends first, that consumer is given up.
+func (s *session) attachIn(ctx context.Context, a protocol.Attaching, to backend.Listener) (*consumer, error) {
+	s.c.awaitReleased(ctx, a.Queue)
+	d := s.newConsumer(to)
+	d.credit = a.Options.Credit != 0
+	a.Consumer = d.id
+	if !s.relays {
+		a.Lease = model.ClientLease{}
+	}
+	if s.leases { // deliveries may come before the answer, which says whether it has a lease
+		d.lease = &lease{secret: s.secret, queue: a.Queue, options: a.Options, relayed: a.Lease}
+	}
+	err := s.register(d)
+	if err == nil {
+		d.info, err = create(ctx, s, d, s.attachCall(to), a)
+	}
+	switch {
+	case isLost(err):
+		d.end(err)
+	case err != nil:
+		d.dropLease(s)
+		s.unregister(d)
+	case !d.info.Leased:
+		d.dropLease(s)
+	}
+	d.info.Leased = d.info.Leased && a.Lease.Length > 0 // the caller asks about its own lease
+	return d, err
+}
+
+// dropLease makes d end with s.
+func (d *consumer) dropLease(s *session) {
+	d.mu.Lock()
+	moved := d.s != s || !d.liveLocked()
+	if !moved {
+		d.lease = nil
+	}
+	d.mu.Unlock()
+	if moved {
+		d.end(lostError{errEnded})
+	}
+}
+
+func (c *Client) attach(ctx context.Context, a protocol.Attaching, to backend.Listener) (backend.Consumer, error) {
 	var d *consumer
 	attach := func(s *session) (again bool, err error) {
-		d = s.newConsumer(to)
-		d.credit = opts.Credit != 0
-		err = s.register(d)
-		if err == nil {
-			d.info, err = create(ctx, d, s.attachCall(to), protocol.Attaching{Consumer: d.id, Queue: queue, Options: opts})
-		}
-		if err != nil {
-			s.unregister(d)
-		}
+		d, err = s.attachIn(ctx, a, to)
 		return true, err
 	}
 	if err := c.retryWhileRefused(ctx, func() error { return c.inSession(ctx, attach) }); err != nil {
 		return nil, err
 	}
 	d.settings.CompareAndSwap(nil, &d.info.Queue)
-	d.mu.Lock()
-	ended := d.ended
-	d.attached = true
-	d.mu.Unlock()
-	if ended != nil {
-		to.Ended(ended)
-	}
+	d.markAttached()
 	return d, nil
 }
 
-// Get fetches one delivery. It does not register the consumer with the session, since the delivery may never be settled. Check looks at the
-// session instead.
+func (d *consumer) markAttached() {
+	d.mu.Lock()
+	ended := d.ended
+	d.attached = true
+	if d.lease != nil {
+		d.lease.queueID = d.info.Queue.ID
+	}
+	d.mu.Unlock()
+	if ended != nil {
+		d.listener.Ended(ended)
+	}
+}
+
+// Get fetches one delivery. Without a lease it does not register the consumer with the session, since the delivery may never be settled.
+// Check looks at the session instead.
 func (c *Client) Get(ctx context.Context, queue string) (_ backend.Consumer, got backend.Delivery, _ error) {
 	var d *consumer
-	var answer protocol.Got
 	err := c.inSession(ctx, func(s *session) (again bool, err error) {
 		d = s.newConsumer(backend.Signal(nil))
 		d.pulled = true
-		answer, err = create(ctx, d, protocol.Get, protocol.Getting{Consumer: d.id, Queue: queue})
+		answer, err := create(ctx, s, d, protocol.Get, protocol.Getting{Consumer: d.id, Queue: queue})
+		if err == nil {
+			got, err = d.pull(s, &answer)
+		}
 		return true, err
 	})
 	if err != nil {
 		return nil, got, err
 	}
+	return d, got, nil
+}
+
+// pull gives d the delivery of a Get.
+func (d *consumer) pull(s *session, answer *protocol.Got) (got backend.Delivery, err error) {
 	r := wire.NewReader(answer.Delivery)
 	protocol.DecodeDelivery(&r, &got)
 	d.contents[keyOf(got.Ticket)] = r.Rest()
 	d.setBusy(true)
+	d.ticket = got.Ticket
 	d.info = answer.Info
+	d.info.Leased = false // see relayedGetter
 	d.settings.Store(&answer.Settings)
-	return d, got, r.Err()
+	if r.Err() != nil || !answer.Info.Leased {
+		return got, r.Err()
+	}
+	d.attached = true
+	d.lease = &lease{secret: s.secret, queue: d.info.Queue.Name, queueID: d.info.Queue.ID}
+	d.lease.arrived(got.Ticket, 0)
+	d.lease.entryOf(got.Ticket).details().deadline = got.Deadline
+	return got, s.register(d)
 }
 
 func (d *consumer) Info() backend.ConsumerInfo {
 	info := d.info
 	info.Prefetch = cmp.Or(d.resized.Load(), info.Prefetch)
+	info.ID = cmp.Or(model.ConsumerID(d.claimedID.Load()), info.ID)
 	return info
 }
 
@@ -164,13 +238,17 @@ func (d *consumer) endLocked(why error) {
 	}
 	d.ended = why
 	d.dropBufferLocked()
+	d.endRequeuesLocked()
+}
+
+func (d *consumer) endRequeuesLocked() {
 	for _, requeued := range d.requeues {
 		close(requeued)
 	}
 	d.requeues = nil
 }
 
-// end ends the consumer for a reason other than its own Close.
+// end ends the consumer for a reason other than its own Close. It stays in its session, which may have to close it at the server.
 func (d *consumer) end(why error) {
 	d.mu.Lock()
 	first := d.ended == nil
@@ -179,8 +257,11 @@ func (d *consumer) end(why error) {
 		d.endLocked(why)
 		d.setBusyLocked(false)
 	}
+	if l := d.lease; l != nil && l.givenUp == nil {
+		l.givenUp = why
+		l.announce()
+	}
 	d.mu.Unlock()
-	d.s.unregister(d)
 	if tell {
 		d.listener.Ended(why)
 	}
@@ -189,11 +270,19 @@ func (d *consumer) end(why error) {
 
 // commandLocked sends a command, unless the consumer has ended.
 func (d *consumer) commandLocked(cmd protocol.Command) {
-	if d.ended == nil {
-		cmd.Consumer = d.id
-		d.s.link.End(cmd.AppendTo(d.s.link.BeginAs(link.Prompt, protocol.FrameCommand)))
-		d.s.flush()
+	if d.ended != nil || d.lease != nil && !d.lease.note(&cmd, d.c.Clock.Now) {
+		return
 	}
+	d.writeLocked(&cmd)
+	if d.lease != nil && d.lease.ledgers[0].unsynced >= syncAfter && d.wantsSyncLocked() {
+		go d.s.sync([]*consumer{d}) // ends with the session at the latest
+	}
+}
+
+func (d *consumer) writeLocked(cmd *protocol.Command) {
+	cmd.Consumer = d.id
+	d.s.link.End(cmd.AppendTo(d.s.link.BeginAs(link.Prompt, protocol.FrameCommand)))
+	d.s.flush()
 }
 
 func (d *consumer) command(cmd protocol.Command) {
@@ -230,6 +319,14 @@ func (d *consumer) notify(e protocol.Event) {
 	case backend.OverlayAttached:
 		tell = tell && !d.hasOverlay
 		d.hasOverlay = true
+		if l := d.lease; l != nil && l.overlayUnknown {
+			l.overlayUnknown = false
+			if l.prefetch[1].Op != 0 {
+				d.commandLocked(l.prefetch[1])
+			}
+		}
+	case backend.NotSettled:
+		d.lease.notSettled(e.Ticket)
 	case protocol.Requeued:
 		tell = false
 		d.requeuedLocked(e.Ticket)
@@ -262,19 +359,26 @@ func side(overlay bool) int {
 func (d *consumer) SetPrefetch(_ context.Context, overlay bool, n, window int32, resend bool) {
 	s := backend.Settlement{Ticket: backend.Ticket{Overlay: overlay}, Sync: resend}
 	cmd := protocol.Command{Op: protocol.OpSetPrefetch, Settlement: s, Number: int64(n)}
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if window > 0 && slices.Contains(d.s.features, protocol.Probe.Name) {
 		cmd.Op = protocol.OpSetWindow
 		cmd.Tag = uint64(window)
 	}
-	d.command(cmd)
+	d.commandLocked(cmd)
 }
 
 func (d *consumer) Probe(ctx context.Context, overlay bool) error {
-	return errorOf(sessionCall(ctx, d.s, protocol.Probe, protocol.Probing{Consumer: d.id, Overlay: overlay}))
+	return errorOf(consumerCall(ctx, d, protocol.Probe, protocol.Probing{Consumer: d.id, Overlay: overlay}))
 }
 
 func (d *consumer) Suspend(aside bool) error {
-	return errorOf(sessionCall(context.Background(), d.s, protocol.StandAside, protocol.StandingAside{Consumer: d.id, Aside: aside}))
+	d.mu.Lock()
+	if d.lease != nil {
+		d.lease.aside = aside
+	}
+	d.mu.Unlock()
+	return errorOf(consumerCall(context.Background(), d, protocol.StandAside, protocol.StandingAside{Consumer: d.id, Aside: aside}))
 }
 
 // Peers gives up after a second, because a pool may hold a lock during the call. The answer only decides whether to hand messages to other
@@ -282,12 +386,12 @@ func (d *consumer) Suspend(aside bool) error {
 func (d *consumer) Peers() (n int, room bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	peers, _ := sessionCall(ctx, d.s, protocol.Peers, protocol.Consumer{Consumer: d.id})
+	peers, _ := consumerCall(ctx, d, protocol.Peers, protocol.Consumer{Consumer: d.id})
 	return peers.Count, peers.Room
 }
 
 func (d *consumer) wait(ctx context.Context, call protocol.Call[protocol.Consumer, protocol.None]) error {
-	return errorOf(sessionCall(ctx, d.s, call, protocol.Consumer{Consumer: d.id}))
+	return errorOf(consumerCall(ctx, d, call, protocol.Consumer{Consumer: d.id}))
 }
 
 func (d *consumer) CatchUp() { _ = d.wait(context.Background(), protocol.CatchUp) }
@@ -339,7 +443,7 @@ func (d *consumer) Cancel(ctx context.Context) error {
 func (d *consumer) Resize(ctx context.Context, n int32) error {
 	err := d.Err()
 	if err == nil {
-		err = errorOf(sessionCall(ctx, d.s, protocol.Resize, protocol.Resizing{Consumer: d.id, Prefetch: n}))
+		err = errorOf(consumerCall(ctx, d, protocol.Resize, protocol.Resizing{Consumer: d.id, Prefetch: n}))
 	}
 	if err != nil {
 		return cmp.Or(d.Err(), err)
@@ -372,23 +476,25 @@ func (d *consumer) Drain(ctx context.Context) error {
 // awaitSettled waits until all deliveries are settled. The call counts as a watch or as a draining call, so that it cannot use up the
 // budget that the acks need.
 func (d *consumer) awaitSettled(ctx context.Context) error {
-	r := newCall(protocol.WatchDrain, protocol.Consumer{Consumer: d.id})
-	r.bound = d.s
-	r.query = true
-	if slices.Contains(d.s.features, r.call) {
-		r.class = watching
-	} else {
-		r.call = protocol.Drain.Name
-		r.share = draining
-	}
-	return errorOf(exchange[protocol.None](ctx, d.s.c, r, nil))
+	return errorOf(repeat[protocol.None](ctx, d, repeatable{request: func(s *session) *request {
+		r := newCall(protocol.WatchDrain, protocol.Consumer{Consumer: d.id})
+		r.query = true
+		if slices.Contains(s.features, r.call) {
+			r.class = watching
+		} else {
+			r.call = protocol.Drain.Name
+			r.share = draining
+		}
+		return r
+	}}))
 }
 
-func (d *consumer) Close() error { return d.close(false) }
+func (d *consumer) Close() error { return d.close(protocol.Closing{}) }
 
-func (d *consumer) CloseAsFailed() error { return d.close(true) }
+func (d *consumer) CloseAsFailed() error { return d.close(protocol.Closing{Lost: true}) }
 
-func (d *consumer) close(lost bool) error {
+func (d *consumer) close(how protocol.Closing) error {
+	how.Consumer = d.id
 	d.once.Do(func() {
 		d.mu.Lock()
 		stopped := d.stopped
@@ -401,10 +507,16 @@ func (d *consumer) close(lost bool) error {
 		d.endLocked(engine.ErrClosed)
 		d.mu.Unlock()
 		d.listener.Wake()
-		d.s.unregister(d)
+		// It stays in its session until the answer, so that its last settlements reach the next server if this one goes.
 		err := d.callUnlessIdle(func() error {
-			defer d.setBusy(false)
-			return errorOf(sessionCall(context.Background(), d.s, protocol.Close, protocol.Closing{Consumer: d.id, Lost: lost}))
+			err := errorOf(consumerCall(context.Background(), d, protocol.Close, how))
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			d.setBusyLocked(false)
+			if d.liveLocked() {
+				d.s.unregister(d)
+			}
+			return err
 		})
 		if before == nil && !errors.Is(err, backend.ErrSessionLost) && !errors.Is(err, engine.ErrClosed) &&
 			!errors.Is(err, backend.ErrStaleDelivery) { // in these cases the consumer has ended anyway

@@ -4,7 +4,8 @@
 //   - After a lost connection the session resumes, and nothing else notices (package link).
 //   - After a lost session, unanswered requests are sent again in order. A publish carries a stamp, so it is stored once. The other calls
 //     are idempotent, or report an unknown outcome.
-//   - Consumers end with their session, before the server can give their deliveries to others. Package pool then attaches new ones.
+//   - Consumers with a lease are claimed in the next session, and their settlements are sent again. If the lease runs out first they end,
+//     before a queue can give their deliveries to others. Package pool then attaches new ones. Other consumers end with their session.
 //
 // Client.run is the goroutine that connects. Each session adds a writer, the reader of its connection and, if there are several servers,
 // session.follow. The reader calls the listeners of consumers without holding a lock. The lock order is Client.mu or consumer.mu, and then
@@ -30,5 +31,10 @@
 //   - journal.go: the journals and signals of durable jobs
 //   - flows.go: the calls of package flow
 //   - schedules.go: telling a restarted server which schedules this process has declared
+//   - identity.go: noticing another broker, and keeping from it what was meant for the earlier one
+//   - consumerlease.go, claim.go: consumers that outlive their session, and their calls; carrying them to the next one
+//   - ledger.go, sync.go: the deliveries and settlements that a claim names; learning that those are durable
+//   - relay.go: the leases of the clients of a server in this process
+//   - leaseclock.go, suspended_linux.go, suspended_other.go: the time of leases, which includes suspensions of the machine
 //   - consumer.go, prefetch.go, settle.go: the life of a consumer; its prefetched deliveries; acks and nacks
 package client

@@ -61,6 +61,8 @@ func (s *session) handleRare(kind byte, body []byte) error {
 		d := s.find(r.Uvarint())
 		if why, _ := codec.Read[error](&r); d != nil && why != nil {
 			d.end(why)
+			s.unregister(d)
+			s.c.carrier.remove(d)
 		}
 	case protocol.FramePong:
 		if pong, err := codec.Read[protocol.Pong](&r); err == nil {
@@ -68,7 +70,7 @@ func (s *session) handleRare(kind byte, body []byte) error {
 		}
 	case protocol.FrameEnd:
 		if end, err := codec.Read[protocol.End](&r); err == nil {
-			s.c.drop(s, ending{cause: errors.New(end.Reason), end: &end})
+			s.c.drop(s, ending{cause: errors.New(end.Reason), end: &end, keeps: end.Keeps})
 			return errEnded
 		}
 	default:

@@ -77,9 +77,13 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 	if len(os.Args) > 0 {
 		h.Program = filepath.Base(os.Args[0])
 	}
+	h.Features = append(h.Features, protocol.FeatureLeases)
+	carries := c.dropping.Load() > 0 || c.carrier.carries()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h.Replaces = c.replaces
+	if !carries { // the server would requeue what the client is about to claim
+		h.Replaces = c.replaces
+	}
 	if c.session != nil && resume {
 		h.Received = c.session.link.Received()
 		h.Resume = c.session.secret

@@ -23,8 +23,7 @@ const (
 
 // idleness is what a session knows about whether waiting for its server is worthwhile.
 type idleness struct {
-	busy     atomic.Int64 // busy consumers, including the unsettled deliveries of Get
-	gaveUpAt atomic.Int64 // time from session.began to when a ping was last found unanswered; 0: never
+	gaveUpAt atomic.Int64 // on the leaseClock, when a ping was last found unanswered; 0: never
 }
 
 func (d *consumer) setBusyLocked(busy bool) {
@@ -33,9 +32,9 @@ func (d *consumer) setBusyLocked(busy bool) {
 	}
 	d.busy = busy
 	if busy {
-		d.s.idleness.busy.Add(1)
+		d.c.busy.Add(1)
 	} else {
-		d.s.idleness.busy.Add(-1)
+		d.c.busy.Add(-1)
 	}
 }
 
@@ -49,11 +48,11 @@ func (d *consumer) setBusy(busy bool) {
 func (d *consumer) callUnlessIdle(call func() error) error {
 	var err error
 	returned, cancel := context.WithCancel(context.Background())
-	go func() { // ends with the session at the latest
+	go func() { // ends with the lease at the latest
 		defer cancel()
 		err = call()
 	}()
-	if d.s.awaitOutage(returned.Done()) {
+	if s := d.c.current(); s == nil || s.awaitOutage(returned.Done()) || d.c.current() != s {
 		d.mu.Lock()
 		busy := d.busy
 		d.mu.Unlock()
@@ -75,7 +74,7 @@ func (s *session) isIdle() bool {
 			return false
 		}
 	}
-	return s.idleness.busy.Load() == 0
+	return c.busy.Load() == 0
 }
 
 // awaitOutage returns true as soon as the server is found not to answer. It returns false if until is closed first, or the session ends.
@@ -91,7 +90,7 @@ func (s *session) awaitOutage(until <-chan struct{}) bool {
 			return false
 		}
 		gaveUpAt := time.Duration(s.idleness.gaveUpAt.Load())
-		if connErr != nil || gaveUpAt != 0 && s.link.Silence() > time.Since(s.began)-gaveUpAt {
+		if connErr != nil || gaveUpAt != 0 && s.link.Silence() > c.leaseClock.now()-gaveUpAt {
 			return true
 		}
 		select {
@@ -99,11 +98,12 @@ func (s *session) awaitOutage(until <-chan struct{}) bool {
 		case <-changed:
 		case <-timer.C:
 			if pinged && s.link.Silence() > pongTimeout {
-				s.idleness.gaveUpAt.Store(int64(time.Since(s.began)))
+				s.idleness.gaveUpAt.Store(int64(c.leaseClock.now()))
 				return true
 			}
 			pinged = true
-			s.ping(time.Since(s.began))
+			s.appendPing(c.leaseClock.now())
+			s.flush()
 			timer.Reset(pongTimeout)
 		}
 	}

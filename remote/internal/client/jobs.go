@@ -52,12 +52,10 @@ func (c *Client) Finished(ctx context.Context, r backend.FinishedRequest) (backe
 }
 
 func (d *consumer) SaveProgress(ctx context.Context, t backend.Ticket, p model.Progress) error {
-	r := newCall(protocol.SaveProgress, protocol.Progressing{Consumer: d.id, Ticket: t, Progress: p})
-	r.bind(d.s)
-	return staleIfLost(errorOf(exchange[protocol.None](ctx, d.s.c, r, nil)))
+	_, _, err := deliveryCall(ctx, d, t, false, protocol.SaveProgress, protocol.Progressing{Consumer: d.id, Ticket: t, Progress: p})
+	return err
 }
 
 func (d *consumer) Progress(ctx context.Context, t backend.Ticket) (model.Progress, error) {
-	p, err := sessionCall(ctx, d.s, protocol.Progress, protocol.Progressing{Consumer: d.id, Ticket: t})
-	return p, staleIfLost(err)
+	return deliveryQuery(ctx, d, t, protocol.Progress, protocol.Progressing{Consumer: d.id, Ticket: t})
 }

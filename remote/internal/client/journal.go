@@ -12,22 +12,24 @@ import (
 )
 
 func (d *consumer) OpenJournal(ctx context.Context, t backend.Ticket) (model.OpenedJournal, error) {
-	j, err := sessionCall(ctx, d.s, protocol.OpenJournal, protocol.Recording{Consumer: d.id, Ticket: t})
-	return j, staleIfLost(err)
+	return deliveryQuery(ctx, d, t, protocol.OpenJournal, protocol.Recording{Consumer: d.id, Ticket: t})
 }
 
 func (d *consumer) Record(ctx context.Context, t backend.Ticket, w model.JournalWrite) (model.JournalEntry, error) {
-	r := newCall(protocol.Record, protocol.Recording{Consumer: d.id, Ticket: t, Write: w})
-	r.bind(d.s)
-	entry, err := exchange[model.JournalEntry](ctx, d.s.c, r, nil)
-	err = staleIfLost(err)
-	switch {
-	case entry.Kind.Pending():
-		d.mu.Lock()
+	entry, suspended, err := deliveryCall(ctx, d, t, w.Wait > 0, protocol.Record, protocol.Recording{Consumer: d.id, Ticket: t, Write: w})
+	if suspended {
+		entry = model.JournalEntry{Kind: w.Kind, Name: w.Name, Value: w.Value}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if entry.Kind.Pending() {
 		delete(d.publicTags, keyOf(t))
-		d.mu.Unlock()
-	case errors.Is(err, backend.ErrStaleDelivery), w.Wait > 0 && errors.Is(err, engine.ErrUnknownOutcome):
-		d.markEnded(t)
+		d.lease.forget(t)
+		return entry, err
+	}
+	d.reopenLocked(t)
+	if errors.Is(err, backend.ErrStaleDelivery) || w.Wait > 0 && errors.Is(err, engine.ErrUnknownOutcome) {
+		d.markLocked(t, d.over[keyOf(t)])
 	}
 	return entry, err
 }

@@ -12,17 +12,30 @@ import (
 
 // The timeouts are fractions of the lease. The client uses only three quarters of it, so that its handlers are cancelled before the server
 // requeues their jobs.
-func (s *session) pingInterval() time.Duration { return s.lease / 5 }
-func (s *session) maxSilence() time.Duration   { return s.lease * 2 / 5 }
+func (s *session) trustPeriod() time.Duration { return s.lease * 3 / 4 }
+func (s *session) maxSilence() time.Duration  { return s.lease * 2 / 5 }
 func (s *session) renew(sent time.Duration) {
-	s.validFor.Store(max(s.validFor.Load(), int64(sent+s.lease*3/4)))
+	s.validFor.Store(max(s.validFor.Load(), int64(sent+s.trustPeriod())))
 }
 
-// expired reports whether the lease may have expired. A process that was suspended finds out here, before its timer fires.
-func (s *session) expired() bool { return int64(time.Since(s.began)) >= s.validFor.Load() }
+// pingInterval leaves 0.65 of the lease when a server goes just before a ping. That is enough for a deploy of half a lease, and a claim.
+func (s *session) pingInterval() time.Duration {
+	if s.leases {
+		return s.lease / 10
+	}
+	return s.lease / 5
+}
 
-func (s *session) expiry() ending {
-	return ending{cause: errtext.Errorf("the lease of %v was not renewed in time", s.lease)}
+// wakeChecks is how often per lease a client with consumers looks at its clock. No timer fires when a suspended machine wakes up.
+const wakeChecks = 40
+
+// expired reports whether the lease may have expired. A process that was suspended finds out here, before its timer fires.
+func (s *session) expired() bool { return int64(s.c.leaseClock.now()) >= s.validFor.Load() }
+
+func (s *session) expiry() ending { return ending{cause: leaseExpiry(s.lease), releases: true} }
+
+func leaseExpiry(lease time.Duration) error {
+	return errtext.Errorf("the lease of %v was not renewed in time", lease)
 }
 
 // silence returns the error for a connection that the client closes because the server does not answer. The reader's own error would only
@@ -32,20 +45,28 @@ func (s *session) silence() error { return errtext.Errorf("%s: the server does n
 // tick pings the server, closes a connection that has gone silent, and ends the session when its lease expires.
 func (s *session) tick() {
 	c := s.c
+	now := c.leaseClock.checked()
 	if s.expired() {
 		c.drop(s, s.expiry())
 		return
 	}
+	pinged := false
+	defer func() {
+		if pinged {
+			s.syncAll()
+		}
+	}()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.session != s {
 		return
 	}
-	now := time.Since(s.began)
 	if now >= s.nextPing {
 		s.nextPing = now + s.pingInterval()
+		s.appendPing(now)
+		pinged = c.connErr == nil
 		s.rest.Store(true)
-		s.ping(now)
+		s.flush()
 	}
 	switch overdue := time.Duration(s.validFor.Load())-now < s.lease/2; {
 	case c.SameHost:
@@ -57,13 +78,16 @@ func (s *session) tick() {
 	case overdue && !s.link.Paced() && s.link.Silence() < s.lease/3 && !s.probing.Swap(true):
 		go s.probe(s.conn.target) // ends within attemptTimeout or with Close; nothing waits for it
 	}
-	s.timer.Reset(min(s.nextPing, time.Duration(s.validFor.Load())) - now)
+	wait := min(s.nextPing, time.Duration(s.validFor.Load())) - now
+	if c.Suspended != nil && s.hasConsumers() {
+		wait = min(wait, s.lease/wakeChecks)
+	}
+	s.timer.Reset(wait)
 }
 
-// ping sends a ping. now is the time since the session began.
-func (s *session) ping(now time.Duration) {
+// appendPing queues a ping, which the caller must flush. now is from the leaseClock.
+func (s *session) appendPing(now time.Duration) {
 	s.link.End(wire.AppendVarint(s.link.BeginAs(link.Urgent, protocol.FramePing), int64(now)))
-	s.flush()
 }
 
 func (s *session) pong(p *protocol.Pong) {
@@ -73,7 +97,7 @@ func (s *session) pong(p *protocol.Pong) {
 	if c.session != s || s.expired() { // a lease that has once been seen as expired stays expired
 		return
 	}
-	s.renew(min(p.Sent, time.Since(s.began)))
+	s.renew(min(p.Sent, c.leaseClock.now()))
 	if c.Clock.IsSystem() { // a clock for tests may jump while a pong is on its way
 		c.Clock.Follow(p.Now, true)
 	}
@@ -81,6 +105,9 @@ func (s *session) pong(p *protocol.Pong) {
 		chans.Notify(s.unready)
 	}
 	s.health = p.Health
+	if p.Run.ID != 0 {
+		c.broker.identity.Run = p.Run
+	}
 }
 
 // probe renews the lease over a second connection, while a ping or its pong is stuck behind a large message on a slow link. That happens
@@ -100,6 +127,6 @@ func (s *session) probe(at Target) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if conn.welcome.Session == s.secret && !s.expired() {
-		s.renew(conn.sent.Sub(s.began) - conn.welcome.Silence)
+		s.renew(c.leaseClock.when(conn.sent) - conn.welcome.Silence)
 	}
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"encoding/binary"
 	"slices"
 	"time"
 
@@ -52,6 +53,8 @@ func (d *consumer) arrive(r *wire.Reader, bytes int) {
 	}
 	d.applyExtendedLocked(&got)
 	d.setBusyLocked(true)
+	public, _ := binary.Uvarint(content)
+	d.lease.arrived(got.Ticket, public)
 	d.contents[keyOf(got.Ticket)] = content
 	d.waiting = append(d.waiting, got)
 	wake := len(d.waiting)-d.first == 1
@@ -68,7 +71,7 @@ func (d *consumer) arrive(r *wire.Reader, bytes int) {
 func (d *consumer) freeLocked(got *backend.Delivery) {
 	d.freed = d.freed + int64(got.Ref)
 	got.Ref = 0
-	if d.freed >= protocol.ConsumerWindow/4 {
+	if d.freed >= protocol.ConsumerWindow/4 && d.liveLocked() {
 		d.commandLocked(protocol.Command{Op: protocol.OpTaken, Number: d.freed})
 		d.freed = 0
 	}
@@ -114,7 +117,7 @@ func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *model.Message
 	d.mu.Lock()
 	frame, ok := d.contents[key]
 	delete(d.contents, key)
-	ended := d.ended
+	ended, expired := d.ended, d.expiredLocked()
 	if !got.Overlay {
 		d.lastRead = max(d.lastRead, got.Tag)
 	}
@@ -122,7 +125,7 @@ func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *model.Message
 		d.commandLocked(protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: got.Ticket}})
 	}
 	d.mu.Unlock()
-	if !ok || d.s.expired() {
+	if !ok || expired {
 		return backend.Details{}, cmp.Or(ended, backend.ErrStaleDelivery)
 	}
 	tag, content, err := protocol.DecodeContent(frame, m)
@@ -195,14 +198,14 @@ func (d *consumer) dropBufferLocked() {
 }
 
 func (d *consumer) setRecallLocked(at model.Instant) {
-	clock := d.s.c.Clock
+	clock := d.c.Clock
 	d.recall = clock.AfterFunc(time.Duration(min(at, model.Never-1)-clock.Now()), d.recallOverdue)
 }
 
 // recallOverdue requeues the whole buffer if a delivery has waited there for most of its ack deadline, as package consumer does. Nobody has
 // seen these messages, so they must not count a failure.
 func (d *consumer) recallOverdue() {
-	now := d.s.c.Clock.Now()
+	now := d.c.Clock.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	next := model.Never
@@ -218,7 +221,7 @@ func (d *consumer) recallOverdue() {
 }
 
 func (d *consumer) ExtendWaiting(by time.Duration, limit model.Instant) {
-	until := d.s.c.Clock.Now() + model.Instant(by)
+	until := d.c.Clock.Now() + model.Instant(by)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for i := d.first; i < len(d.waiting); i++ {

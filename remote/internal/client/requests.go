@@ -41,6 +41,7 @@ type request struct {
 	reports bool   // its caller wants to know whether the publish was a duplicate
 	last    bool   // later requests are held back, see session.hold
 	bound   *session
+	origin  uint64 // of the data that it concerns, or 0; after the answer, of the broker that has answered
 	message model.Message
 	made    model.MessageID // of a publish
 	stamp   model.Stamp
@@ -100,6 +101,9 @@ func (c *Client) register(ctx context.Context, r *request) error {
 		if err := s.accepts(r); err != nil {
 			return err
 		}
+	}
+	if r.origin == 0 && r.concernsData() {
+		r.origin = c.broker.origin
 	}
 	if r.call == "" && r.made.Stamp == nil {
 		r.made = c.stampLocked(r, 1)
@@ -191,7 +195,7 @@ func (s *session) accepts(r *request) error {
 	case !r.unknownSince.IsZero() && r.made.Stamp != nil && time.Since(r.unknownSince) > model.SenderMemory/2:
 		return errtext.Errorf("%w for too long to resend it safely", protocol.ErrDisconnected)
 	}
-	return nil
+	return s.c.broker.checkLocked(r.origin)
 }
 
 func (s *session) sendLocked(r *request) {
@@ -289,6 +293,7 @@ func (s *session) takeLocked(id uint64) *request {
 		return nil
 	}
 	s.c.forgetLocked(r)
+	r.origin = s.c.broker.origin
 	return r
 }
 

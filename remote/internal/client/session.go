@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -28,14 +29,15 @@ type session struct {
 	maxFrame  int
 	lease     time.Duration
 	resumable bool
-	began     time.Time
+	leases    bool // the server has the call Claim
+	relays    bool // see protocol.Welcome.Relays
 	link      *link.Link
 	wake      chan struct{}    // capacity 1: the writer has work
 	unready   chan struct{}    // capacity 1: the server has not been ready for a while
 	moveTo    chan *connection // unbuffered; follow sends use a connection to move to
 	done      chan struct{}    // closed when the session has been dropped
 
-	validFor atomic.Int64 // time from began until which the server will not give the session's deliveries to others
+	validFor atomic.Int64 // the time of leaseClock until which the server will not give the session's deliveries to others
 	rest     atomic.Bool  // the writer has to call link.Link.Rest
 	saidBye  atomic.Bool
 	probing  atomic.Bool
@@ -50,7 +52,8 @@ type session struct {
 
 	mu        sync.Mutex // guards the fields below; leaf lock
 	consumers map[uint64]*consumer
-	ended     error // the error with which all consumers have ended
+	gets      map[uint64]*consumer // the consumers of Get that have a lease
+	ended     error                // the error with which all consumers have ended
 }
 
 func (s *session) flush() { chans.Notify(s.wake) }
@@ -72,11 +75,11 @@ func (c *Client) use(conn *connection) (next *connection) {
 				next = c.connectElsewhere(ctx, s, c.hello(true, false))
 				cancel()
 				if next != nil {
-					c.drop(s, ending{cause: errors.New("the server is not ready, and another one is"), bye: true})
+					c.drop(s, ending{cause: errors.New("the server is not ready, and another one is"), bye: true, keeps: true})
 				}
 			}
 		case moveTo := <-s.moveTo:
-			c.drop(s, ending{cause: errMoving, bye: true})
+			c.drop(s, ending{cause: errMoving, bye: true, keeps: true})
 			if next == nil {
 				next = moveTo
 			} else {
@@ -99,8 +102,9 @@ func (c *Client) use(conn *connection) (next *connection) {
 // session that the client has just dropped.
 func (c *Client) adopt(conn *connection) *session {
 	w := &conn.welcome
+	c.meet(&w.Identity, conn.target.Name)
 	if old := c.current(); old != nil && old.secret != w.Session {
-		c.drop(old, ending{cause: errors.New("the server has restarted, or another one has taken over")})
+		c.drop(old, ending{cause: errors.New("the server has restarted, or another one has taken over"), keeps: true})
 	} else if old != nil && old.expired() { // acks may have been refused meanwhile
 		c.drop(old, old.expiry())
 	}
@@ -124,7 +128,7 @@ func (c *Client) adopt(conn *connection) *session {
 	c.connErr = nil
 	c.refusal = nil
 	c.outageLogged = false
-	s.renew(conn.sent.Sub(s.began))
+	s.renew(c.leaseClock.when(conn.sent))
 	c.changeLocked()
 	closing := c.isClosing()
 	c.mu.Unlock()
@@ -132,6 +136,7 @@ func (c *Client) adopt(conn *connection) *session {
 		r.fail(r.unsendable)
 	}
 	if begins {
+		c.claimAll()
 		c.announceSchedules(s)
 	}
 	if outageLogged {
@@ -148,19 +153,20 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	w := &conn.welcome
 	s := &session{
 		c: c, secret: w.Session, target: conn.target.Name, features: w.Features, maxFrame: protocol.MaxFrameBytes(w.MaxBodyBytes),
-		lease: w.Lease, resumable: w.Resumable, began: conn.sent, consumers: map[uint64]*consumer{},
+		lease: w.Lease, resumable: w.Resumable, consumers: map[uint64]*consumer{}, gets: map[uint64]*consumer{},
+		leases: slices.Contains(w.Features, protocol.Claim.Name), relays: w.Relays,
 		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}), moveTo: make(chan *connection),
 	}
 	s.link = link.New(s.flush)
 	if slices.Contains(w.Features, protocol.FeaturePieces) {
 		s.link.Pace(s.lease, time.Since(conn.sent))
 	}
-	s.nextPing = s.pingInterval()
-	s.renew(0)
+	s.nextPing = c.leaseClock.when(conn.sent) + s.pingInterval()
+	s.renew(c.leaseClock.when(conn.sent))
 	if inProcess { // client and server are only ever suspended together
 		s.validFor.Store(math.MaxInt64)
 	}
-	s.timer = time.AfterFunc(s.nextPing, s.tick)
+	s.timer = time.AfterFunc(s.pingInterval(), s.tick)
 	c.session = s
 	c.replaces = ""
 	c.accepted.Store(true)
@@ -207,7 +213,7 @@ func (c *Client) interrupted(s *session, conn *connection, err error) {
 	closeConn(conn.Conn)
 	err = errtext.Errorf("%s: the connection was lost: %w", conn.target.Name, err)
 	if !s.resumable || errors.Is(err, link.ErrProtocol) {
-		c.drop(s, ending{cause: err})
+		c.drop(s, ending{cause: err, keeps: !errors.Is(err, link.ErrProtocol)})
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -230,8 +236,9 @@ func (e lostError) Error() string {
 	return errtext.Named("disconnected: the session has ended, and its messages are requeued: " + errtext.Unnamed(e.cause.Error()))
 }
 
-func (lostError) Is(target error) bool {
-	return target == protocol.ErrDisconnected || target == backend.ErrSessionLost
+func (e lostError) Is(target error) bool {
+	return target == protocol.ErrDisconnected || target == backend.ErrSessionLost ||
+		target == backend.ErrOtherBroker && errors.Is(e.cause, target)
 }
 
 // ending says how a session is dropped.
@@ -239,6 +246,9 @@ type ending struct {
 	cause error
 	bye   bool          // send the server a bye frame
 	end   *protocol.End // the server's last frame, if it has ended the session
+
+	keeps    bool // the consumers with a lease go on until that is over
+	releases bool // they end, but a queue may still have them, so the next session closes them
 }
 
 // drop ends s, which may be nil or have ended already. Its requests wait for the next session, unless they depend on its consumers.
@@ -248,6 +258,7 @@ func (c *Client) drop(s *session, how ending) {
 		c.mu.Unlock()
 		return
 	}
+	c.dropping.Add(1)
 	c.session = nil
 	c.replaces = s.secret
 	c.setConnErrLocked(how.cause)
@@ -264,32 +275,44 @@ func (c *Client) drop(s *session, how ending) {
 	c.announceRoomLocked() // the calls of its consumers must not wait for the next session
 	c.mu.Unlock()
 	lost := lostError{how.cause}
-	if had := s.endConsumers(lost); violation {
+	how.releases = how.releases || how.keeps
+	had := c.carry(s, s.takeConsumers(lost), &how)
+	c.dropping.Add(-1)
+	c.carrier.remove() // only to wake those who wait
+	if violation {
 		c.Log.Error("the server has ended the session because of a malformed request", "err", how.cause)
 	} else if had {
 		c.Log.Warn("the session has ended, and running handlers are cancelled", "server", s.target, "err", how.cause)
 	}
 	fail(failed, lost)
-	if how.bye {
+	if how.bye && s.leases { // if this frame is lost, the claims still take the consumers from that server
+		s.saidBye.Store(true)
+		s.link.End(wire.AppendBool(s.link.BeginAs(link.Prompt, protocol.FrameBye), true))
+	} else if how.bye {
 		s.bye(link.Prompt) // the requests that it overtakes are resent in the next session
 	}
 	_ = s.conn.SetWriteDeadline(time.Now().Add(time.Second / 2))
 	close(s.done)
 }
 
-// endConsumers ends all consumers of s, and refuses new ones. It reports whether there were any.
-func (s *session) endConsumers(why error) bool {
+// takeConsumers removes all consumers from s, and refuses new ones.
+func (s *session) takeConsumers(why error) []*consumer {
 	s.mu.Lock()
-	all := slices.Collect(maps.Values(s.consumers))
+	defer s.mu.Unlock()
+	all := slices.AppendSeq(slices.Collect(maps.Values(s.consumers)), maps.Values(s.gets))
 	clear(s.consumers)
+	clear(s.gets)
 	if s.ended == nil {
 		s.ended = why
 	}
-	s.mu.Unlock()
-	for _, d := range all {
+	return all
+}
+
+// endConsumers ends all consumers of s, and refuses new ones.
+func (s *session) endConsumers(why error) {
+	for _, d := range s.takeConsumers(why) {
 		d.end(why)
 	}
-	return len(all) > 0
 }
 
 var errEnded = errors.New("the session has ended")

@@ -34,13 +34,13 @@ func (d *consumer) Check(t backend.Ticket) error {
 
 func (d *consumer) checkLocked(t backend.Ticket) error {
 	ended := d.ended
-	if d.pulled && ended == nil {
+	if d.pulled && ended == nil && d.lease == nil {
 		d.s.mu.Lock()
 		ended = d.s.ended
 		d.s.mu.Unlock()
 	}
 	switch why := d.over[keyOf(t)]; {
-	case ended == nil && d.s.expired():
+	case ended == nil && d.expiredLocked():
 		return backend.ErrStaleDelivery
 	case ended == nil && t.Tag <= d.ackedTo[side(t.Overlay)]:
 		return backend.ErrUnknownDelivery
@@ -52,6 +52,8 @@ func (d *consumer) checkLocked(t backend.Ticket) error {
 		return nil
 	case errors.Is(ended, engine.ErrClosed):
 		return backend.ErrUnknownDelivery
+	case errors.Is(ended, backend.ErrOtherBroker):
+		return errtext.Errorf("%w: %w", backend.ErrStaleDelivery, backend.ErrOtherBroker)
 	case errors.Is(ended, backend.ErrSessionLost):
 		return backend.ErrStaleDelivery
 	}
@@ -66,16 +68,18 @@ func (d *consumer) markLocked(t backend.Ticket, why backend.Withdrawal) {
 	delete(d.publicTags, keyOf(t))
 }
 
-// markEnded records that the queue may have ended a delivery.
+// markEnded records that the queue has ended a delivery.
 func (d *consumer) markEnded(t backend.Ticket) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.markLocked(t, d.over[keyOf(t)])
+	d.lease.forget(t)
 }
 
 // withdrawLocked ends a delivery that the queue has withdrawn, and reports whether it had already been taken from the buffer.
 func (d *consumer) withdrawLocked(t backend.Ticket, why backend.Withdrawal) (taken bool) {
 	key := keyOf(t)
+	d.lease.withdrew(t, why)
 	if _, unread := d.contents[key]; unread {
 		for _, buffered := range d.removeLocked(func(got *backend.Delivery) bool { return keyOf(got.Ticket) == key }) {
 			d.commandLocked(protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: buffered}})
@@ -165,32 +169,42 @@ func (d *consumer) Settle(ctx context.Context, s backend.Settlement) (accepted b
 		err = d.send(protocol.OpSettle, s)
 		return err == nil, err
 	}
-	accepted, err = settleAtServer(ctx, d, s.Ticket, protocol.Settle, protocol.Settling{Consumer: d.id, Settlement: s})
+	accepted, err = settleAtServer(ctx, d, s.Ticket, &s, protocol.Settle, protocol.Settling{Consumer: d.id, Settlement: s})
 	if !s.Sync && errors.Is(err, engine.ErrUnknownOutcome) {
 		return true, nil // as after a crash: it may be delivered again
 	}
-	return accepted || errors.Is(err, engine.ErrUnknownOutcome), err
+	return accepted || err == nil || errors.Is(err, engine.ErrUnknownOutcome), err
 }
 
-// settleAtServer makes a call that ends a delivery. If the session ends before the server has the call, the delivery is stale.
-func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket, call protocol.Call[A, R], args A) (result R, err error) {
+// settleAtServer makes a call that ends a delivery. If the consumer ends before a server has the call, the delivery is stale. s is the
+// settlement that the call makes, or nil if it does more.
+func settleAtServer[A, R any](
+	ctx context.Context, d *consumer, t backend.Ticket, s *backend.Settlement, call protocol.Call[A, R], args A,
+) (result R, err error) {
 	err = d.Check(t)
 	if err != nil {
 		return result, err
 	}
-	r := newCall(call, args)
-	r.bind(d.s)
-	result, err = exchange[R](ctx, d.s.c, r, nil)
-	err = staleIfLost(err)
+	result, found, err := deliveryCall(ctx, d, t, true, call, args)
+	unknown := errors.Is(err, engine.ErrUnknownOutcome)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.pulled && (err == nil || errors.Is(err, backend.ErrStaleDelivery)) {
 		d.setBusyLocked(false)
 	}
-	if err == nil {
+	switch {
+	case err == nil:
 		delete(d.publicTags, keyOf(t))
-	} else if errors.Is(err, engine.ErrUnknownOutcome) || errors.Is(err, backend.ErrStaleDelivery) {
+	case unknown || errors.Is(err, backend.ErrStaleDelivery):
 		d.markLocked(t, d.over[keyOf(t)])
+	default:
+		d.reopenLocked(t)
+		return result, err
+	}
+	if d.lease != nil && s != nil && (unknown || err == nil && !s.Sync && !found) {
+		d.lease.settle(s) // it may not be durable
+	} else {
+		d.lease.forget(t)
 	}
 	return result, err
 }
@@ -198,6 +212,9 @@ func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket
 // staleIfLost converts the error of a call to ErrStaleDelivery if the session was lost before the call was carried out.
 func staleIfLost(err error) error {
 	if _, lost := errors.AsType[lostError](err); lost && !errors.Is(err, engine.ErrUnknownOutcome) {
+		if errors.Is(err, backend.ErrOtherBroker) {
+			return errtext.Errorf("%w: %w", backend.ErrStaleDelivery, backend.ErrOtherBroker)
+		}
 		return backend.ErrStaleDelivery
 	}
 	return err
@@ -212,7 +229,7 @@ func (c *Client) AckAndPublish(ctx context.Context, from backend.Consumer, ack b
 		return err
 	}
 	args := protocol.AckedTransaction{Consumer: d.id, Ack: ack, Messages: ms}
-	return errorOf(settleAtServer(ctx, d, ack.Ticket, protocol.AckAndPublish, args))
+	return errorOf(settleAtServer(ctx, d, ack.Ticket, nil, protocol.AckAndPublish, args))
 }
 
 func (d *consumer) noteTag(key deliveryKey, public uint64) {
@@ -235,9 +252,10 @@ func (d *consumer) AckUpTo(tag uint64) error {
 		return backend.ErrUnknownDelivery
 	case d.ended != nil || tag == 0:
 		return d.ended
-	case d.s.expired():
+	case d.expiredLocked():
 		return backend.ErrStaleDelivery
 	}
+	before := d.ackedTo
 	own := tag // public tags ascend, and are never below those of the queue's tickets
 	for key, public := range d.publicTags {
 		switch {
@@ -251,8 +269,30 @@ func (d *consumer) AckUpTo(tag uint64) error {
 		}
 	}
 	d.ackedTo[0] = max(d.ackedTo[0], min(own, d.lastRead))
-	d.commandLocked(protocol.Command{Op: protocol.OpAckUpTo, Settlement: backend.Settlement{Ticket: backend.Ticket{Tag: tag}}})
+	d.ackRangeLocked(before, tag)
 	return nil
+}
+
+// ackRangeLocked acks the deliveries between before and ackedTo, which are those up to a public tag. A server knows only the public tags
+// that it has issued itself, so after a claim the deliveries of a consumer with an overlay are acked one by one.
+func (d *consumer) ackRangeLocked(before [2]uint64, public uint64) {
+	l := d.lease
+	singly := l != nil && l.claimedTag > 0 && d.hasOverlay
+	for i := 0; l != nil && i < len(l.ledgers); i++ {
+		var all []backend.Ticket
+		l.ledgers[i].unsettled(before[i], d.ackedTo[i], func(t backend.Ticket) { all = append(all, t) })
+		for _, t := range all {
+			t.Overlay = i == 1
+			if singly {
+				d.commandLocked(protocol.Command{Op: protocol.OpAck, Settlement: backend.Settlement{Ticket: t}})
+			} else {
+				l.settle(&backend.Settlement{Ticket: t})
+			}
+		}
+	}
+	if !singly {
+		d.commandLocked(protocol.Command{Op: protocol.OpAckUpTo, Settlement: backend.Settlement{Ticket: backend.Ticket{Tag: public}}})
+	}
 }
 
 func (d *consumer) Requeue(t backend.Ticket) <-chan struct{} {
@@ -260,7 +300,8 @@ func (d *consumer) Requeue(t backend.Ticket) <-chan struct{} {
 	defer d.mu.Unlock()
 	done := make(chan struct{})
 	delete(d.contents, keyOf(t))
-	if d.ended != nil {
+	d.commandLocked(protocol.Command{Op: protocol.OpRequeue, Settlement: backend.Settlement{Ticket: t}})
+	if d.ended != nil || !d.liveLocked() || d.claimedErrLocked(t) != nil {
 		close(done)
 		return done
 	}
@@ -268,7 +309,6 @@ func (d *consumer) Requeue(t backend.Ticket) <-chan struct{} {
 		d.requeues = map[deliveryKey]chan struct{}{}
 	}
 	d.requeues[keyOf(t)] = done
-	d.commandLocked(protocol.Command{Op: protocol.OpRequeue, Settlement: backend.Settlement{Ticket: t}})
 	return done
 }
 
@@ -283,13 +323,23 @@ func (d *consumer) requeuedLocked(t backend.Ticket) {
 func (d *consumer) Extend(t backend.Ticket, by time.Duration) (model.Instant, error) {
 	s := backend.Settlement{Ticket: t, Pause: by}
 	if d.pulled {
-		return sessionCall(context.Background(), d.s, protocol.Extend, protocol.Settling{Consumer: d.id, Settlement: s})
+		return d.extendPulled(s)
 	}
-	until := d.s.c.Clock.Now() + model.Instant(by)
+	until := d.c.Clock.Now() + model.Instant(by)
 	d.command(protocol.Command{Op: protocol.OpExtend, Settlement: s})
 	return until, nil
 }
 
+func (d *consumer) extendPulled(s backend.Settlement) (model.Instant, error) {
+	until, err := consumerCall(context.Background(), d, protocol.Extend, protocol.Settling{Consumer: d.id, Settlement: s})
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if e := d.lease.entryOf(s.Ticket); e != nil && err == nil {
+		e.details().deadline = until
+	}
+	return until, err
+}
+
 func (d *consumer) Seen(id string) (bool, error) {
-	return sessionCall(context.Background(), d.s, protocol.Seen, protocol.Seeing{Consumer: d.id, Queue: d.info.Queue.ID, ID: id})
+	return consumerCall(context.Background(), d, protocol.Seen, protocol.Seeing{Consumer: d.id, Queue: d.info.Queue.ID, ID: id})
 }

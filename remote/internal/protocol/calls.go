@@ -183,6 +183,7 @@ type (
 		Consumer uint64
 		Queue    string
 		Options  backend.AttachOptions
+		Lease    model.ClientLease // only from a server that relays for its own client, see Welcome.Relays
 	}
 	Getting struct {
 		Consumer uint64
@@ -236,6 +237,7 @@ type (
 	Closing struct {
 		Consumer uint64
 		Lost     bool
+		Leave    bool // see backend.Leased.Leave; only for a consumer with Attaching.Lease
 	}
 )
 

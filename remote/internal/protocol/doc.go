@@ -16,5 +16,6 @@
 //   - messages.go: publishes and deliveries
 //   - consumers.go: the commands of consumers, their events and their state
 //   - pieces.go: which frames overtake large messages
+//   - leases.go: the calls of consumers that outlive their session
 //   - errors.go: the errors that package remote adds
 package protocol

@@ -6,5 +6,6 @@ import "github.com/boursemq/bourse/internal/backend"
 var (
 	ErrDisconnected = backend.ErrDisconnected
 	ErrDenied       = backend.ErrDenied
+	ErrOtherBroker  = backend.ErrOtherBroker
 	ErrUnsupported  = backend.ErrUnsupported
 )

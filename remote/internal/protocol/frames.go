@@ -124,6 +124,8 @@ type Welcome struct {
 	Now          model.Instant
 	Health       backend.Health
 	Token        TokenState
+	Identity     backend.Identity
+	Relays       bool // the client may set Attaching.Lease
 }
 
 // TokenState is what a server says about a token that it has accepted.
@@ -137,6 +139,7 @@ type Pong struct {
 	Sent   time.Duration
 	Now    model.Instant
 	Health backend.Health
+	Run    backend.Run // of Welcome.Identity, as it is now
 }
 
 // End is the last frame of a session.
@@ -144,4 +147,5 @@ type End struct {
 	Reason    string
 	Violation bool   // the client is at fault, so it must not resend its requests
 	Accepted  uint64 // the server has ignored the requests with a higher id
+	Keeps     bool   // the queues keep the consumers that have a lease, so the client can claim them
 }

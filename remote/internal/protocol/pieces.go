@@ -20,7 +20,8 @@ const FeaturePieces = "pieces"
 // on no earlier request, and running handlers depend on it. The server does not make it wait for publishes either.
 func IsPrompt(call string) bool {
 	switch call {
-	case Settle.Name, Extend.Name, Seen.Name, SaveProgress.Name, Progress.Name, OpenJournal.Name, Record.Name, Peers.Name, RenewToken.Name:
+	case Settle.Name, Extend.Name, Seen.Name, SaveProgress.Name, Progress.Name, OpenJournal.Name, Record.Name, Peers.Name, RenewToken.Name,
+		Claim.Name, Sync.Name:
 		return true
 	}
 	return false

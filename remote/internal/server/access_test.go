@@ -306,6 +306,7 @@ func permissionCases() []permissionCase {
 		ofConsumer(protocol.CatchUp, one),
 		ofConsumer(protocol.Probe, protocol.Probing{Consumer: 1}),
 		ofConsumer(protocol.AwaitSteps, one),
+		needs(protocol.Claim, protocol.Claiming{Consumer: 21, Claim: backend.Claim{Queue: "q", Options: attaching.Options}}, consume),
 		ofConsumer(protocol.Stop, one),
 		ofConsumer(protocol.Cancel, one),
 		ofConsumer(protocol.Drain, one),
@@ -346,6 +347,7 @@ func (c *guardedClient) attach() error {
 
 func TestEveryRequestHasAPermissionCase(t *testing.T) {
 	missing := maps.Clone(protocol.Signatures)
+	delete(missing, protocol.Sync.Name)       // it only waits for what the client's consumers have done
 	delete(missing, protocol.RenewToken.Name) // it needs a token instead of a permission, see token_test.go
 	for _, p := range slices.Concat(permissionCases(), eitherCases()) {
 		delete(missing, p.request)

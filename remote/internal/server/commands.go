@@ -59,18 +59,16 @@ func (c *session) command(body []byte) error {
 			d.Wake()
 		}
 	}
+	if d.pulled != nil && cmd.Op != protocol.OpExtend {
+		c.unregister(d)
+	}
 	return nil
-}
-
-func (d *consumer) setPrefetch(cmd *protocol.Command, window int32) {
-	d.prefetch[side(cmd.Overlay)].Store(int32(cmd.Number))
-	d.SetPrefetch(d.s.calling, cmd.Overlay, int32(cmd.Number), window, cmd.Sync)
 }
 
 // permits reports whether the Go API could have produced cmd. Any other command might fail to decode when the log is applied.
 func (d *consumer) permits(cmd *protocol.Command) bool {
-	if d.pulled != nil {
-		return false
+	if d.pulled != nil && (d.leased == nil || cmd.Op != protocol.OpAck && cmd.Op != protocol.OpSettle && cmd.Op != protocol.OpExtend) {
+		return false // a Get makes calls, and uses commands only to repeat them after a claim
 	}
 	switch cmd.Op {
 	case protocol.OpAck, protocol.OpRequeue, protocol.OpAbandon:

@@ -18,17 +18,22 @@ import (
 
 // consumer is the server's side of a client's consumer. It is also the backend.Listener of the corresponding consumer in the backend.
 type consumer struct {
-	// These three fields do not change.
-	s      *session
-	id     uint64
-	credit bool // the client controls the prefetch
+	// These fields do not change once the backend has the consumer.
+	s       *session
+	id      uint64
+	credit  bool // the client controls the prefetch
+	claimed bool // it comes from an earlier session
+	relayed bool // it belongs to a client of the client
 
-	// These four fields do not change once ready is set.
+	// These five fields do not change once ready is set.
 	backend.Consumer
 	bodies backend.BodySource // the same consumer; nil if the backend is in another process
+	leased backend.Leased     // the same consumer; nil unless it has a lease
 	info   backend.ConsumerInfo
 	pulled *backend.Ticket // the only delivery of a Get, whose backend consumer all clients share
 	ready  bool            // guarded by session.mu
+	early  []event         // what a claimed consumer was told before it was ready; guarded by session.mu
+	intake intake
 
 	dirty      atomic.Bool      // it is in the session's outbox, or not ready yet
 	answered   atomic.Bool      // for State.Answered
@@ -129,10 +134,17 @@ func (c *session) listConsumers(pulled bool) (all []*consumer) {
 	return all
 }
 
-func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backend.ConsumerInfo, err error) {
-	if o := a.Options; o.Prefetch < 1 || o.Prefetch > model.MaxPrefetch || o.Credit < 0 || o.Credit > model.MaxPrefetch ||
+func checkOptions(o backend.AttachOptions) error {
+	if o.Prefetch < 1 || o.Prefetch > model.MaxPrefetch || o.Credit < 0 || o.Credit > model.MaxPrefetch ||
 		o.Priority < -model.MaxConsumerPriority || o.Priority > model.MaxConsumerPriority {
-		return info, engine.Invalid("SubscribeOptions", "has a prefetch or a priority that is out of range")
+		return engine.Invalid("SubscribeOptions", "has a prefetch or a priority that is out of range")
+	}
+	return nil
+}
+
+func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backend.ConsumerInfo, err error) {
+	if err := checkOptions(a.Options); err != nil {
+		return info, err
 	}
 	if err := c.mayUse(Consume, a.Queue); err != nil {
 		return info, err
@@ -141,20 +153,37 @@ func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backen
 	if err != nil {
 		return info, err
 	}
-	d.Consumer, err = c.backend.Attach(ctx, a.Queue, a.Options, d)
+	lease, err := d.chooseLease(c.secret, a.Lease)
+	if err == nil {
+		d.Consumer, err = c.backend.AttachLeased(ctx, a.Queue, a.Options, lease, d)
+	}
 	if err != nil {
 		c.unregister(d)
 		return info, err
 	}
+	d.start()
+	return d.info, nil
+}
+
+// start makes a consumer ready that has been attached or claimed.
+func (d *consumer) start() {
+	c := d.s
 	d.info = d.Info()
+	if d.info.Leased {
+		d.leased, _ = d.Consumer.(backend.Leased)
+	}
 	d.bodies, _ = d.Consumer.(backend.BodySource)
 	d.settings = d.info.Queue.Settings
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// There is no need to wake the sender, since the answer to this call does.
 	c.outbox.dirty = append(c.outbox.dirty, d)
+	c.outbox.events = append(c.outbox.events, d.early...)
+	d.early = nil
 	d.ready = true
-	return d.info, nil
+	if !c.connected {
+		d.followConnectionLocked()
+	}
 }
 
 func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got, err error) {
@@ -167,7 +196,7 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 	}
 	var m model.Message
 	var details backend.Details
-	d.Consumer, d.taken[0], err = c.backend.Get(ctx, a.Queue)
+	d.Consumer, d.taken[0], err = c.leases.getter.Get(ctx, a.Queue)
 	if err == nil {
 		err = backend.ReadPulled(ctx, d.Consumer, &d.taken[0], func() (body []byte, err error) {
 			details, err = d.Read(&d.taken[0], new(payload.Slab), &m)
@@ -179,6 +208,9 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 		return got, err
 	}
 	d.info = d.Info()
+	if d.info.Leased {
+		d.leased, _ = d.Consumer.(backend.Leased)
+	}
 	d.pulled = &d.taken[0].Ticket
 	content := protocol.Content{Deaths: details.Deaths}
 	got = protocol.Got{Info: d.info, Settings: d.Settings()}
@@ -203,6 +235,7 @@ func (d *consumer) close(lost bool) error {
 		s := backend.Settlement{Ticket: *d.pulled, Verdict: model.SettleRelease}
 		if lost {
 			s.Verdict = model.SettleNack
+			s.Note = model.ErrorSessionLost
 		}
 		_, err := d.Settle(context.Background(), s)
 		return err
@@ -214,6 +247,9 @@ func (d *consumer) close(lost bool) error {
 
 // Wake implements backend.Listener.
 func (d *consumer) Wake() {
+	if d.credit && d.intake.away.Load() {
+		go d.requeueUnsent() // a delivery may have been on its way; the goroutine waits only for room in the log
+	}
 	if d.dirty.Load() || d.dirty.Swap(true) {
 		return
 	}

@@ -21,7 +21,8 @@ func handleConsumer[A, R any](
 		if d == nil || d.pulled != nil && !anyKind {
 			return result, backend.ErrStaleDelivery
 		}
-		return f(d, ctx, args)
+		result, err := f(d, ctx, args)
+		return result, d.withholdIfCutOff(ctx, err)
 	})
 }
 
@@ -61,6 +62,10 @@ func init() {
 	handleConsumer(protocol.Close, true, func(a protocol.Closing) uint64 { return a.Consumer },
 		func(d *consumer, _ context.Context, a protocol.Closing) (protocol.None, error) {
 			d.s.unregister(d)
+			if a.Leave && d.leased != nil && d.relayed {
+				d.leave(a.Lost)
+				return protocol.None{}, nil
+			}
 			return protocol.None{}, d.close(a.Lost)
 		})
 	handleWait(protocol.CatchUp, func(d *consumer, _ context.Context) error { d.CatchUp(); return nil })
@@ -127,7 +132,8 @@ func (d *consumer) standAside(_ context.Context, a protocol.StandingAside) (prot
 	if d.credit || d.closed.Load() {
 		return protocol.None{}, errOutOfRange
 	}
-	return protocol.None{}, d.Suspend(a.Aside)
+	d.intake.aside = a.Aside
+	return protocol.None{}, d.Suspend(a.Aside || d.intake.away.Load())
 }
 
 func (d *consumer) resize(ctx context.Context, a protocol.Resizing) (protocol.None, error) {

@@ -42,7 +42,15 @@ func (d *consumer) Notify(e backend.Event, t backend.Ticket) {
 		d.hasOverlay.Store(true)
 	}
 	c := d.s
+	if e == backend.Lost && !c.leases.granted {
+		e = backend.NotExtended // this ends a handler at a client of an earlier release too
+	}
 	c.mu.Lock()
+	if d.claimed && !d.ready {
+		d.early = append(d.early, event{d, e, t})
+		c.mu.Unlock()
+		return
+	}
 	if e == backend.Withdrew && !d.ready { // a snapshot can cause that while Attach runs; the client has no delivery yet
 		c.mu.Unlock()
 		return
@@ -107,7 +115,10 @@ func (d *consumer) send() {
 		slab.Rewind() // the link has a copy; reuse saves garbage collections, which scan the stacks of all clients
 	}
 	slabs.Put(slab)
-	if err := d.Err(); err != nil && !d.closed.Load() {
+	if err := d.Err(); d.leased != nil && errors.Is(err, backend.ErrSessionLost) {
+		d.endReported = true
+		c.endCutOff()
+	} else if err != nil && !d.closed.Load() {
 		d.endReported = true
 		c.link.End(codec.Append(wire.AppendUvarint(c.link.Begin(protocol.FrameEnded), d.id), err))
 		c.unregister(d) // a program need not close a subscription that has ended

@@ -31,6 +31,8 @@
 //   - consumer.go, deliver.go: attaching and closing consumers; sending their deliveries and events
 //   - idle.go: telling a client that a consumer has no unacked deliveries
 //   - commands.go, consumercalls.go: what a consumer may do, without an answer and with one
+//   - claim.go: consumers that outlive their session
+//   - intake.go: no deliveries to a client that has no connection
 //   - largebodies.go: deliveries that wait for room in the broker's budget for large bodies
 //   - locate.go: telling a client whether this node is near its queue
 //   - backup.go: sending a backup in pieces

@@ -115,7 +115,7 @@ func (s *Server) handshake(conn *connection, local bool) error {
 		welcome = protocol.Welcome{
 			Version: protocol.Version, Features: features, Session: c.secret, Received: c.link.Received(), Lease: s.Lease,
 			Resumable: !local, MaxBodyBytes: int(s.maxBodyBytes.Load()), Now: s.clock.Now(), Health: s.backend.Health(),
-			Token: id.state(),
+			Token: id.state(), Identity: s.backend.Identity(), Relays: c.mayRelay(),
 		}
 	}
 	sendWelcome(conn, welcome)
@@ -142,7 +142,7 @@ func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
 	s.mu.Lock()
 	c := s.sessions[hello.Probes]
 	s.mu.Unlock()
-	if c != nil && c.who.Name == hello.Name {
+	if c != nil && c.who.Name == hello.Name && c.mayRenew() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.ending == nil {
@@ -218,6 +218,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	if slices.Contains(hello.Features, protocol.FeaturePieces) && slices.Contains(features, protocol.FeaturePieces) {
 		c.link.Pace(s.Lease, conn.roundTrip)
 	}
+	c.grantLeases(hello)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {

@@ -106,7 +106,7 @@ func (c *session) releaseBodies() {
 // bodyGone ends a session whose stream cannot continue because a large body can no longer be read. The client reconnects, and its
 // deliveries count no failure.
 func (c *session) bodyGone(err error) {
-	if c.end(ending{reason: err.Error()}) {
+	if c.end(ending{reason: err.Error(), keeps: true}) {
 		c.log.Warn("ending the session of a client", "client", c.who.ID, "name", c.who.Name, "err", err)
 	}
 }

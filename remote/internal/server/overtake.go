@@ -37,7 +37,7 @@ func (c *session) sendOvertaking() {
 }
 
 func (c *session) sendPong(sent time.Duration) {
-	pong := protocol.Pong{Sent: sent, Now: c.clock.Now(), Health: c.backend.Health()}
+	pong := protocol.Pong{Sent: sent, Now: c.clock.Now(), Health: c.backend.Health(), Run: c.backend.Identity().Run}
 	c.link.End(codec.Append(c.link.BeginAs(link.Urgent, protocol.FramePong), pong))
 	c.link.Rest()
 }
@@ -66,7 +66,7 @@ func (c *session) takeOvertakingEventsLocked() (taken []event) {
 // endsWork reports whether e tells a handler that its delivery is over. A pool reads the other events together with the deliveries and
 // states around them, so they keep their place.
 func (e *event) endsWork() bool {
-	return e.what == backend.Aborted || e.what == backend.NotExtended || e.what == backend.Withdrew
+	return e.what == backend.Aborted || e.what == backend.NotExtended || e.what == backend.Withdrew || e.what == backend.Lost
 }
 
 // mayOvertake reports whether e, which ends work, would still arrive after its delivery and after earlier such events.

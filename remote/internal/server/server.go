@@ -64,6 +64,7 @@ func New(of backend.Parts, cfg Config) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.handshakes = accept.NewHandshakes(maxHandshakes)
 	s.refusals = accept.NewRefusals(of.Log)
+	of.Backend.Identity() // the first call may wait for the disk, which no handshake should
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	remove, ok := of.BeforeClose(func() {
@@ -157,7 +158,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 	for _, c := range s.list() {
-		c.end(ending{reason: "the server is shutting down", orderly: true})
+		c.end(ending{reason: "the server is shutting down", orderly: true, keeps: true})
 	}
 	select {
 	case <-s.done:

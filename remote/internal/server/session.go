@@ -25,17 +25,18 @@ const maxBacklog = 1 << 20
 type session struct {
 	// The fields before mu do not change after newSession.
 	*Server
-	secret  string
-	who     backend.ClientStats
-	local   bool // on a Unix socket
-	link    *link.Link
-	wake    chan struct{} // capacity 1: the sender has work
-	over    chan struct{} // closed when the session has nothing more to send; see windDown
-	gone    chan struct{} // closed when its consumers and exclusive queues have ended
-	results *resultSlots
-	calling context.Context
-	abort   context.CancelFunc // ends calling
-	workers sync.WaitGroup     // the publisher and the calls; added to under mu while ending is nil
+	secret   string
+	who      backend.ClientStats
+	local    bool // on a Unix socket
+	identity backend.Identity
+	link     *link.Link
+	wake     chan struct{} // capacity 1: the sender has work
+	over     chan struct{} // closed when the session has nothing more to send; see windDown
+	gone     chan struct{} // closed when its consumers and exclusive queues have ended
+	results  *resultSlots
+	calling  context.Context
+	abort    context.CancelFunc // ends calling
+	workers  sync.WaitGroup     // the publisher and the calls; added to under mu while ending is nil
 
 	published, delivered atomic.Uint64
 	topology             *topology.Topology // the one whose settings the consumers have; owned by the sender
@@ -43,6 +44,7 @@ type session struct {
 	publisher            publisher
 	token                sessionToken
 	awaited              backend.Awaited
+	leases               leases
 
 	mu        sync.Mutex
 	conn      *connection // the latest
@@ -89,7 +91,7 @@ type request struct {
 
 func newSession(s *Server, conn *connection, local bool, who backend.ClientStats) *session {
 	c := &session{
-		Server: s, secret: rand.Text(), who: who, local: local, conn: conn, connected: true,
+		Server: s, secret: rand.Text(), who: who, local: local, identity: s.backend.Identity(), conn: conn, connected: true,
 		wake: make(chan struct{}, 1), over: make(chan struct{}), gone: make(chan struct{}), results: newResultSlots(),
 		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{}, inboxes: map[model.QueueID]backend.Consumer{},
 	}
@@ -108,7 +110,7 @@ func (c *session) resume(conn *connection) bool {
 	before := c.conn
 	c.mu.Unlock()
 	_ = before.raw.Close()
-	if !await(before.done, c.Lease/2) {
+	if !await(before.done, c.Lease/2) || !c.mayRenew() {
 		return false
 	}
 	c.mu.Lock()
@@ -124,6 +126,7 @@ func (c *session) resume(conn *connection) bool {
 // read is the reader of one connection.
 func (c *session) read(conn *connection, from uint64) {
 	defer close(conn.done)
+	c.followConnection()
 	err := c.link.Run(conn, from, protocol.MaxFrameBytes(int(c.maxBodyBytes.Load())), c.handle)
 	if errors.Is(err, link.ErrProtocol) {
 		c.endForViolation(err) // the sender tells the client why, and then closes the connection
@@ -136,6 +139,7 @@ func (c *session) read(conn *connection, from uint64) {
 	if c.local {
 		c.end(ending{reason: "its process has ended", lost: true})
 	}
+	c.followConnection()
 }
 
 func (c *session) endForViolation(err error) {
@@ -163,12 +167,15 @@ func (c *session) handle(kind byte, body []byte) error {
 		c.cancelRequest(id, why)
 	case protocol.FramePing:
 		sent := time.Duration(r.Varint())
+		if !c.mayRenew() {
+			break
+		}
 		c.mu.Lock()
 		c.outbox.ping = &sent
 		c.mu.Unlock()
 		c.notify()
 	case protocol.FrameBye:
-		c.end(ending{reason: "the client has closed", orderly: true, bye: true})
+		c.end(ending{reason: "the client has closed", orderly: true, bye: true, keeps: r.Len() > 0 && r.Bool()})
 	default:
 		return link.Violation("unknown frame kind %d", kind)
 	}

@@ -20,6 +20,7 @@ type ending struct {
 	lost      bool // its deliveries count a failure
 	orderly   bool // the client is alive, so requests in flight get time to finish
 	bye       bool // the client has closed
+	keeps     bool // the queues keep the consumers that have a lease, for the client to claim
 	violation bool
 }
 
@@ -103,7 +104,7 @@ func (c *session) finishSession(spare *outbox) {
 	}
 	c.closeConn()
 	<-c.conn.done
-	if how.lost && (how.violation || c.delivered.Load() > 0) {
+	if how.lost && (how.violation || c.delivered.Load() > 0 && !c.hasMoved()) {
 		c.log.Warn("a client is lost, and its unacked messages count a failure",
 			"client", c.who.ID, "name", c.who.Name, "program", c.who.Program, "address", c.who.Address, "reason", how.reason)
 	} else {
@@ -121,7 +122,7 @@ func (c *session) sendEnd(spare *outbox, how *ending) {
 	_ = c.conn.raw.SetDeadline(time.Now().Add(endTimeout))
 	c.send(spare)
 	c.awaitOrdered()
-	end := protocol.End{Reason: how.reason, Violation: how.violation, Accepted: c.accepted}
+	end := protocol.End{Reason: how.reason, Violation: how.violation, Accepted: c.accepted, Keeps: how.keeps}
 	c.link.End(codec.Append(c.link.BeginAs(link.Prompt, protocol.FrameEnd), end))
 	late := time.NewTimer(endTimeout)
 	defer late.Stop()
@@ -148,6 +149,7 @@ func (c *session) release(lost bool) {
 	c.closeConsumers(lost) // at once, since a call may be slow to end
 	c.workers.Wait()
 	c.closeConsumers(lost)
+	c.closeGetters(lost)
 	c.deleteOwned()
 }
 
@@ -174,7 +176,7 @@ func (c *session) closeConsumers(lost bool) {
 	}
 	var closing sync.WaitGroup
 	for _, d := range all {
-		closing.Go(func() { _ = d.close(lost) }) // concurrently, since each waits for a commit
+		closing.Go(func() { d.release(lost) }) // concurrently, since each waits for a commit
 	}
 	closing.Wait()
 }

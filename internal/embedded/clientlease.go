@@ -1,0 +1,64 @@
+package embedded
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// grantedLease returns the lease that a consumer of a queue gets. An exclusive queue ends with the session of its client, so there is
+// nothing to keep.
+func (b *Broker) grantedLease(def *model.QueueDef, lease model.ClientLease) model.ClientLease {
+	if lease.Length == 0 || def.Exclusive || !b.Mode.Alone() && !slices.Contains(b.Replicas.First.Features(), engine.FeatureSessions) {
+		return model.ClientLease{}
+	}
+	return lease
+}
+
+func (b *Broker) Claim(ctx context.Context, x backend.Claim, to backend.Listener) (backend.Leased, []model.TagState, error) {
+	if err := x.Check(); err != nil {
+		return nil, nil, err
+	}
+	def, r, err := b.find(ctx, x.Queue, x.QueueID)
+	if err == nil && !b.Mode.Alone() {
+		err = b.Mode.Need(ctx, engine.FeatureSessions, "a client's claim")
+	}
+	if err != nil {
+		return nil, nil, notFoundIfGone(err)
+	}
+	c, states, err := r.Consumers.Claim(ctx, def, &x, to)
+	if err != nil {
+		return nil, nil, notFoundIfGone(err)
+	}
+	if overlay := b.Replicas.Overlay(def.ID); overlay != nil && x.Options.Prefetch > 0 {
+		c.MergeWith(overlay.Consumers)
+	}
+	return c, states, nil
+}
+
+func notFoundIfGone(err error) error {
+	if errors.Is(err, engine.ErrQueueGone) {
+		return engine.ErrNotFound
+	}
+	return err
+}
+
+func (b *Broker) NewGetter(lease model.ClientLease) backend.Getter { return newGetter(b, lease) }
+
+// Identity is unknown with an engine that has neither of these methods.
+func (b *Broker) Identity() backend.Identity {
+	switch e := b.engine.(type) {
+	case interface{ Identity() backend.Identity }:
+		return e.Identity()
+	case interface{ ClusterID() uint64 }:
+		if b.clusterID.Load() == 0 { // it does not change, and the engine takes a lock for it
+			b.clusterID.Store(e.ClusterID())
+		}
+		return backend.Identity{ID: b.clusterID.Load()}
+	}
+	return backend.Identity{}
+}

@@ -1,0 +1,155 @@
+package machine
+
+import (
+	"math"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Claim is the command with which a server takes over the consumer that has a key, whether that is an orphan or still has a server. The
+// consumer gets a new id, so all commands of its former server are stale from then on. It keeps the deliveries in Tags, and its other
+// deliveries are requeued without a failure.
+//
+// The answer is AnswerAbsent if there is no such consumer, and AnswerStale if a later claim has come first. For AnswerOK see DecodeClaimed.
+// A broker fsyncs a claim before it is applied, so that what the answer says is final.
+type Claim struct {
+	Queue    model.QueueID
+	Consumer model.ConsumerID // the new id
+	model.ClientLease
+	Generation uint64 // rises with each claim of the client, since one that it has given up may still arrive
+	Prefetch   int32
+	// LastTag is the highest tag that the client has seen. A power cut may have undone that delivery, and no other must get its tag.
+	LastTag uint64
+	Tags    []uint64 // ascending, and none above LastTag
+}
+
+// AppendTo appends the command.
+func (c Claim) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdClaim, at), uint64(c.Queue))
+	dst = appendClientLease(wire.AppendUvarint(dst, uint64(c.Consumer)), c.ClientLease)
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.Generation), uint64(c.Prefetch))
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.LastTag), uint64(len(c.Tags)))
+	before := uint64(0)
+	for _, tag := range c.Tags {
+		dst = wire.AppendUvarint(dst, tag-before)
+		before = tag
+	}
+	return dst
+}
+
+func decodeClaim(r *wire.Reader) Claim {
+	c := Claim{
+		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), ClientLease: decodeClientLease(r),
+		Generation: r.Uvarint(), Prefetch: decodePrefetch(r), LastTag: decodeLastTag(r),
+	}
+	tag := uint64(0)
+	for range r.Count(1) {
+		step := r.Uvarint()
+		if step == 0 || step > c.LastTag-tag {
+			r.Fail()
+			break
+		}
+		tag += step
+		c.Tags = append(c.Tags, tag)
+	}
+	if c.Length == 0 {
+		r.Fail()
+	}
+	return c
+}
+
+// DecodeClaimed reads the Data of an AnswerOK to a Claim: the consumer's epoch, and the state of each of Claim.Tags.
+func DecodeClaimed(data []byte) (epoch uint64, states []model.TagState) {
+	r := wire.NewReader(data)
+	epoch = r.Uvarint()
+	for _, state := range r.Rest() {
+		states = append(states, model.TagState(state))
+	}
+	return epoch, states
+}
+
+func (m *Machine) claim(x *Claim, out []Effect) (engine.Answer, []Effect) {
+	q := m.queue(x.Queue)
+	if q == nil {
+		return engine.Answer{Code: AnswerGone}, out
+	}
+	c := q.consumers.withKey(x.Key)
+	switch {
+	case c == nil:
+		return engine.Answer{Code: AnswerAbsent}, out
+	case x.Generation <= c.lease.generation || !m.mayAttach(x.Consumer) || q.consumers.find(x.Consumer) != nil:
+		return engine.Answer{Code: AnswerStale}, out
+	}
+	if c.requeue.why == requeueRecalled {
+		out = q.requeueDeliveries(c, math.MaxInt, out)
+	}
+	q.consumers.endOrphanhood(c)
+	states := q.keepOnly(c, x.Tags)
+	c.lastTag = max(c.lastTag, x.LastTag)
+	q.rename(c, x.Consumer, x.Tags)
+	l := c.lease
+	l.Length = x.Length
+	l.generation = x.Generation
+	l.until = q.now + model.Instant(x.Length/2) // the client now sends what it could not
+	l.keptTag = c.lastTag
+	if c.receives() {
+		c.setPrefetch(x.Prefetch)
+	}
+	q.consumers.fix(c)
+	out = m.advance(q, out)
+	return engine.Answer{Code: AnswerOK, Data: append(wire.AppendUvarint(nil, q.EpochOf(c.id)), states...)}, out
+}
+
+// keepOnly requeues the deliveries of c that are not in tags, and returns the model.TagState of each of tags.
+func (q *Queue) keepOnly(c *consumer, tags []uint64) []byte {
+	states, l := make([]byte, len(tags)), c.lease
+	for i, tag := range tags {
+		switch {
+		case tag > c.lastTag:
+			states[i] = byte(model.TagUndone)
+		case tag <= l.forgotten:
+			states[i] = byte(model.TagUnknown)
+		default:
+			states[i] = byte(model.TagSettled)
+		}
+	}
+	for _, w := range l.withdrawn {
+		if i, named := slices.BinarySearch(tags, w.tag); named {
+			states[i] = byte(w.state)
+		}
+	}
+	for s := c.oldest; s != model.NoSlot; {
+		next := q.ledger.slots[s].nextOfHolder
+		if i, named := slices.BinarySearch(tags, q.ledger.slots[s].tag); named {
+			states[i] = byte(model.TagHeld)
+		} else {
+			q.Count.Released++
+			q.insertReady(q.ledger.end(s))
+		}
+		s = next
+	}
+	for _, tag := range tags {
+		if tag > c.lastTag { // the answer may be lost, and the next claim would take this delivery for a settled one
+			l.noteWithdrawal(tag, model.TagUndone)
+		}
+	}
+	return states
+}
+
+// rename gives c another id. Of its holds on message groups it keeps those in tags. The caller must call consumerSet.fix.
+func (q *Queue) rename(c *consumer, id model.ConsumerID, tags []uint64) {
+	for _, h := range q.holds.between(c.id, 0, lastTag) {
+		if _, named := slices.BinarySearch(tags, h.tag); named {
+			q.addHold(hold{id, h.tag, h.deadline, h.group}) // first, so that the group is never free
+		}
+		q.endHold(h)
+	}
+	if byID := q.consumers.byID; byID != nil {
+		delete(byID, c.id)
+		byID[id] = c
+	}
+	c.id = id
+}

@@ -1,0 +1,115 @@
+package machine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// Goal: what the tests of package remote do not reach of clients' leases: claims that come late or twice, restarts in a row, epochs, and
+// the format. Method: a machine with one queue, which is replaced by its snapshot.
+
+var testLease = model.ClientLease{Key: model.ClientKey{1}, Length: 10 * time.Second}
+
+// newLeased returns a machine whose consumer 1 has a lease and n deliveries.
+func newLeased(t *testing.T, def model.Settings, n int) *single {
+	s := newSingle(t, def)
+	s.apply(AttachLeased{Attach: Attach{Queue: s.q.Def.ID, Consumer: s.consumer(1), Prefetch: int32(n)}, ClientLease: testLease}.
+		AppendTo(nil, s.now))
+	for range n {
+		s.enqueue(0)
+	}
+	return s
+}
+
+func (s *single) claim(n int, generation, last uint64, tags ...uint64) (code uint64, states []model.TagState) {
+	c := Claim{Queue: s.q.Def.ID, Consumer: s.consumer(n), ClientLease: testLease, Generation: generation, LastTag: last, Tags: tags}
+	answer := s.apply(c.AppendTo(nil, s.now)).Answer
+	s.reload()
+	_, states = DecodeClaimed(answer.Data)
+	return answer.Code, states
+}
+
+func (s *single) restartAfter(d time.Duration) {
+	s.now += model.Instant(d)
+	s.apply(AppendOpen(nil, s.now, true))
+	s.reload()
+}
+
+func TestAClaimFencesEarlierServersAndClaims(t *testing.T) {
+	s := newLeased(t, model.Settings{}, 4)
+	s.apply(AckUpTo{s.q.Def.ID, s.consumer(1), 1}.AppendTo(nil, s.now))
+	for n := range 2 { // the answer to the first is lost
+		_, states := s.claim(2+n, uint64(5+n), 6, 1, 2, 3, 6)
+		require.Equal(t, []model.TagState{model.TagSettled, model.TagHeld, model.TagHeld, model.TagUndone}, states)
+	}
+	code, _ := s.claim(4, 6, 6)
+	require.Equal(t, AnswerStale, code)
+	s.apply(Detach{s.q.Def.ID, s.consumer(1), true}.AppendTo(nil, s.now))
+	s.apply(Leave{s.q.Def.ID, s.consumer(2), true}.AppendTo(nil, s.now))
+	require.Equal(t, []int{1, 2, 0}, []int{s.q.Stats().Ready, s.q.UnackedOf(s.consumer(3)), int(s.q.Count.Failed)})
+	require.EqualValues(t, 7, s.lookahead(3, 3, 0)[0].Tag)
+}
+
+func TestAClaimDoesNotMistakeAForgottenTimeoutForAnAck(t *testing.T) {
+	s := newLeased(t, model.Settings{AckDeadline: time.Second}, maxWithdrawals+1)
+	s.lookahead(1, 0, 0)
+	s.now += model.Instant(time.Second)
+	s.apply(AppendTick(nil, s.now))
+	_, states := s.claim(2, 1, 2, 1, 2)
+	require.Equal(t, []model.TagState{model.TagUnknown, model.TagTimedOut}, states)
+}
+
+func TestRestartsDoNotKeepAnOrphanForEver(t *testing.T) {
+	s := newLeased(t, model.Settings{AckDeadline: time.Second}, 1)
+	for range 1 + maxRenewals + 1 {
+		s.restartAfter(6 * time.Second)
+		require.Equal(t, 1, s.q.Stats().Unacked)
+	}
+	s.restartAfter(6 * time.Second)
+	require.Equal(t, []int{1, 1}, []int{s.q.Stats().Ready, int(s.q.Count.Failed)})
+	require.False(t, s.m.hasDurableState(), "earlier releases can read the snapshot again")
+}
+
+func TestAPowerCutRepeatsNoEpochThatALeaseHasEnded(t *testing.T) {
+	s := newLeased(t, model.Settings{SingleActiveConsumer: true}, 1)
+	var epochs []uint64
+	for range 2 {
+		s.restartAfter(time.Second)
+		s.attach(2, 1)
+		durable := restored(t, s.m)
+		s.apply(AppendTick(nil, s.now+model.Instant(testLease.Length)))
+		epochs = append(epochs, s.q.EpochOf(s.consumer(2)))
+		s.m = durable
+	}
+	require.NotZero(t, epochs[0])
+	require.Greater(t, epochs[1], epochs[0])
+}
+
+func TestASplitEndsLeases(t *testing.T) {
+	s := newLeased(t, model.Settings{}, 1)
+	for _, p := range s.m.Split(s.now, 1) {
+		for _, q := range p.Machine.Order {
+			require.Empty(t, q.consumers.all)
+		}
+	}
+}
+
+// leasedCommand makes a command of a client's lease, for FuzzMachine.
+func (p *interpreter) leasedCommand() []byte {
+	lease := model.ClientLease{Key: model.ClientKey{byte(p.byte() % 3)}, Length: time.Duration(1+p.byte()%4) * time.Second}
+	switch c := p.unacked(); p.byte() % 4 {
+	case 0:
+		return Leave{c.Queue, c.Consumer, p.byte()%2 == 0}.AppendTo(nil, p.now)
+	case 1:
+		return Claim{
+			Queue: c.Queue, Consumer: p.consumer(), ClientLease: lease, Generation: uint64(p.ref), Prefetch: int32(p.byte() % 8),
+			LastTag: c.Tag + 2, Tags: []uint64{c.Tag, c.Tag + 2},
+		}.AppendTo(nil, p.now)
+	}
+	attach := Attach{Queue: p.queue(), Consumer: p.consumer(), Prefetch: int32(p.byte() % 8)}
+	return AttachLeased{Attach: attach, ClientLease: lease}.AppendTo(nil, p.now)
+}

@@ -1,0 +1,48 @@
+package storage
+
+import (
+	"errors"
+	"io/fs"
+)
+
+const (
+	labelName     = "LABEL"
+	maxLabelBytes = 64 << 10
+)
+
+// Label returns what SetLabel has last stored in the directory, or nil.
+func (l *Log) Label() ([]byte, error) {
+	f, err := l.dir.openEvicting(l.dir.join(labelName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+	size, err := f.Size()
+	if err != nil || size == 0 {
+		return nil, err
+	}
+	content := make([]byte, min(size, maxLabelBytes))
+	_, err = f.ReadAt(content, 0)
+	return content, err
+}
+
+// SetLabel atomically replaces a file of up to 64 KiB in which the owner describes the directory, and makes it durable. The label is not
+// part of a backup. SetLabel must not run concurrently with itself or with Close.
+func (l *Log) SetLabel(content []byte) error {
+	err := l.dir.replaceFile(l.dir.join(labelName), func(f File) error {
+		_, err := f.WriteAt(content, 0)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return l.dir.sync()
+}
+
+// Fsynced returns the sequence number up to which all records are durable.
+func (l *Log) Fsynced() uint64 { return l.syncer.lastFsynced() }
+
+// Recovered returns the sequence number at which Replay found the end of the log. It is at least what Fsynced had returned before.
+func (l *Log) Recovered() uint64 { return l.appender.recovered }
