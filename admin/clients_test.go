@@ -6,6 +6,8 @@ package admin_test
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"testing"
 	"time"
@@ -97,6 +99,10 @@ func TestTokensAndAwaitedQueuesAreShown(t *testing.T) {
 		at.ok("GET /overview").has(t, `{"problems.0.kind":"queue_awaited","problems.0.queue":"mial","problems.0.count":1}`)
 	}
 	f.on(c).ok("GET /health/ready").has(t, `{"ok":true,"waiting_for":"queue \"mial\""}`)
+
+	public := httptest.NewRecorder()
+	admin.Health(c).ServeHTTP(public, httptest.NewRequest(http.MethodGet, "/health/ready", nil))
+	require.JSONEq(t, `{"ok":true,"waiting_for":"a queue"}`, public.Body.String(), "a probe without authentication shows no name")
 }
 
 func TestDisconnectClient(t *testing.T) {

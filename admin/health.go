@@ -16,9 +16,8 @@ import (
 //	mux.Handle("/health/", admin.Health(b))
 //
 // Mount it outside your authentication and your check of the Host header, because a kubelet has no credentials and sends the pod's IP
-// address. The handler is read-only, and its responses contain node IDs and counts but no addresses or messages. The only names are
-// those of bourse.Health.WaitingFor, in the field waiting_for. It never waits for the network and starts no goroutine.
-// It is safe for concurrent use, also after b is closed.
+// address. The handler is read-only, and its responses contain node IDs and counts but no addresses, names or messages. It never waits for
+// the network and starts no goroutine. It is safe for concurrent use, also after b is closed.
 func Health(b *bourse.Broker) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -30,7 +29,11 @@ func Health(b *bourse.Broker) http.Handler {
 			w.Header().Set("Allow", "GET, HEAD")
 			writeError(w, apierror.New("method_not_allowed", "a probe takes GET or HEAD"))
 		default:
-			if response, err := probe.respond(b); err != nil {
+			h := b.Health()
+			if h.WaitingFor != "" {
+				h.WaitingFor = "a queue" // only routes behind authentication give its name
+			}
+			if response, err := probe.respond(h); err != nil {
 				// The rest of the text contains addresses.
 				if before, _, found := strings.Cut(err.Error(), availability.NotConnected); found {
 					err = apierror.New("unhealthy", "%s", before+availability.NotConnected)
@@ -52,8 +55,7 @@ var probes = map[string]probe{
 	"safe-to-stop": func(h bourse.Health) (bool, string) { return h.SafeToStop, "not safe to stop: " + h.WhyNotSafe },
 }
 
-func (p probe) respond(b *bourse.Broker) (any, error) {
-	h := b.Health()
+func (p probe) respond(h bourse.Health) (any, error) {
 	if ok, why := p(h); !ok {
 		return nil, apierror.New("unhealthy", "%s", why)
 	}
@@ -64,7 +66,7 @@ func (p probe) respond(b *bourse.Broker) (any, error) {
 }
 
 // serve runs the probe as a route of Handler.
-func (p probe) serve(s *server, _ *request) (any, error) { return p.respond(s.b) }
+func (p probe) serve(s *server, _ *request) (any, error) { return p.respond(s.b.Health()) }
 
 // isProbe reports whether path is exactly the route of a probe.
 func isProbe(path []string) bool {
