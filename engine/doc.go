@@ -13,7 +13,8 @@
 //
 // To keep a broker's data elsewhere, implement [Engine] and [Log], and pass the engine as bourse.Options.Engine. The broker implements
 // [Machine] and [Proposal], and your log provides the [Bodies] that it passes to the machine. Test the engine with the conformance suite,
-// [github.com/boursemq/bourse/engine/enginetest]. Broker.Backup and Broker.Compact are not available with such an engine.
+// [github.com/boursemq/bourse/engine/enginetest]. Broker.Backup and Broker.Compact are not available with such an engine, and
+// neither is what needs a [Feature] after [FeatureAnyNode], such as flows and durable jobs.
 //
 // # Clusters
 //

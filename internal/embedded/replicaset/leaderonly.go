@@ -96,5 +96,5 @@ func (m *leaderOnly) Need(_ context.Context, f engine.Feature, field string) err
 }
 
 func cannotStart(f engine.Feature, field string) error {
-	return engine.Invalid(field, "needs the feature %s, which this Engine cannot start; use a newer module replicate", f)
+	return engine.Invalid(field, "needs the feature %s, which this Engine cannot start; use Options.Dir, or a newer module replicate", f)
 }
