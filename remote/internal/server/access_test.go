@@ -79,7 +79,7 @@ func withGuardedClient(t *testing.T, f func(c *guardedClient)) {
 		c.allowAllBut()
 		c.srv, err = New(parts, Config{Lease: time.Minute, MaxClients: 2, Authorize: func(a Access) bool { return (*c.allow.Load())(a) }})
 		require.NoError(t, err)
-		require.NoError(t, c.greet(protocol.Hello{Version: protocol.Version}).Refusal)
+		require.NoError(t, c.greet(protocol.Hello{Version: protocol.Version, Features: []string{protocol.FeatureLeases}}).Refusal)
 		go c.readAnswers() // ends with the connection
 		f(c)
 	})
