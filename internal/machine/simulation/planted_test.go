@@ -201,7 +201,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"an edited body is kept", "internal/machine/editmessage.go", "\tout = append(out, Effect{Kind: EffectFree, Ref: e.Ref})\n", ""},
 	{
 		"a replayed message is in both queues", "internal/machine/editmessage.go",
-		"\treturn res, q.replayed(e, out)",
+		"\treturn res, q.replayed(e, where, out)",
 		"\tq.putBack(p, e)\n\treturn res, out",
 	},
 	{

@@ -257,11 +257,13 @@ func TestIdleCommands(t *testing.T) {
 			require.NoError(t, b.Close())
 		})
 	}
-	for kind := 1; kind <= commandKinds(); kind++ {
+	for _, kind := range commandKinds() {
 		switch model.CommandKind(kind) { //nolint:exhaustive // these are for clusters, or come once in a session
 		case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer,
 			model.CmdForget, model.CmdPace, model.CmdRules, model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal,
 			model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch, model.CmdProgress,
+			model.CmdRecord, model.CmdSignal, model.CmdDurableQueue, model.CmdFlowRecovery, model.CmdLocalEvents,
+			model.CmdAttachLeased, model.CmdClaim, model.CmdLeave,
 			model.CmdCancel, model.CmdLookahead: // this engine cannot start their feature
 			continue
 		}
@@ -271,8 +273,8 @@ func TestIdleCommands(t *testing.T) {
 	}
 }
 
-// commandKinds is how many kinds of commands a machine knows.
-func commandKinds() (n int) {
+// commandKinds returns the kinds of commands that a machine knows.
+func commandKinds() (kinds []int) {
 	knows := func(kind int) (known bool) {
 		defer func() {
 			_, newer := recover().(machine.NewerCommand) // known kinds panic because the command is truncated
@@ -282,8 +284,10 @@ func commandKinds() (n int) {
 		m.Apply(0, model.AppendHeader(nil, model.CommandKind(kind), 1), nil)
 		return true
 	}
-	for knows(n + 1) {
-		n++
+	for kind := range 256 {
+		if knows(kind) {
+			kinds = append(kinds, kind)
+		}
 	}
-	return n
+	return kinds
 }
