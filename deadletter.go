@@ -50,6 +50,7 @@ const (
 	ReasonExpired       = "expired"        // exceeded its own TTL or that of the queue
 	ReasonMaxLength     = "maxlen"         // evicted from a full queue, see DropHead
 	ReasonCycle         = "cycle"          // parked, because dead-lettering would have formed a cycle
+	ReasonOrphan        = "orphan"         // parked, because it is a step that has returned to a flow which no longer waits for it
 	ReasonUnroutable    = "unroutable"     // parked, because Queue.DeadLetter routed it to no queue
 )
 

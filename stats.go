@@ -17,7 +17,7 @@ type Stats struct {
 	Unroutable uint64          // confirmed messages that were dropped because they matched no queue
 	Pending    int             // unconfirmed publishes
 	// Parked counts the dead letters, since the broker was opened, that fell back to ParkingQueue because their Queue.DeadLetter target was
-	// missing, routed to no queue or formed a cycle. The log names the queues.
+	// missing, routed to no queue or formed a cycle, and the steps that were parked with ReasonOrphan. The log names the queues.
 	Parked uint64
 	// LogDropped counts the log records that were lost because the handler of Options.Logger was too slow or panicked.
 	LogDropped uint64

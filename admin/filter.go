@@ -36,7 +36,7 @@ var (
 	waitsInJSON   = []string{"scheduled", "retrying", "released", "suspended"}
 	reasonsInJSON = []string{
 		bourse.ReasonRejected, bourse.ReasonDeliveryLimit, bourse.ReasonExpired, bourse.ReasonMaxLength, bourse.ReasonCycle,
-		bourse.ReasonUnroutable,
+		bourse.ReasonUnroutable, bourse.ReasonOrphan,
 	}
 )
 

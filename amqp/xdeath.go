@@ -12,7 +12,7 @@ import (
 // is that copy. RabbitMQ has no such entries, and clients count their retries by the first entry.
 func visibleDeaths(d *bourse.Delivery) []bourse.Death {
 	parked := func(death bourse.Death) bool {
-		return death.Reason == bourse.ReasonCycle || death.Reason == bourse.ReasonUnroutable
+		return death.Reason == bourse.ReasonCycle || death.Reason == bourse.ReasonUnroutable || death.Reason == bourse.ReasonOrphan
 	}
 	if d.Queue == bourse.ParkingQueue || !slices.ContainsFunc(d.Deaths, parked) {
 		return d.Deaths

@@ -82,6 +82,7 @@ const reasons = new Map([
   ["maxlen", "evicted from a full queue"],
   ["cycle", "dead-letter cycle"],
   ["unroutable", "no dead-letter queue"],
+  ["orphan", "not awaited by its flow"],
 ]);
 
 // decoded returns a field that the API gives as Base64 if it is not UTF-8. Such bytes become U+FFFD.

@@ -65,7 +65,7 @@ type move struct {
 	carried     model.Carried
 	generatedID model.MessageID
 	targets     []model.QueueID
-	parkReason  string // ReasonUnroutable or ReasonCycle if it is parked despite a DeadLetter; otherwise empty
+	parkReason  string // ReasonUnroutable, ReasonCycle or ReasonOrphan if it is parked despite a DeadLetter; otherwise empty
 }
 
 func (m *move) AppendTo(dst []byte) []byte {
@@ -113,6 +113,11 @@ func (m *move) moved() {
 // warnIfParked logs that the DeadLetter of a queue does not work, once per queue and reason.
 func (m *move) warnIfParked(def model.QueueDef) {
 	if m.parkReason == "" || !m.forwarder.warned.First(parkCause{def.ID, m.parkReason}) {
+		return
+	}
+	if m.parkReason == model.ReasonOrphan {
+		m.forwarder.broker.Log.Warn("dead letters of steps are parked, since they have returned to flows that no longer wait for them",
+			"queue", def.Name, "reason", m.parkReason)
 		return
 	}
 	if def.DeadLetter.Exchange == "" {

@@ -66,7 +66,7 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 		q.blocked.end(turn)
 		var res Applied
 		before := q.Count.Duplicates
-		res.Kept, out = m.admit(q, ref, no.Size, &a, r, out)
+		res.Kept, out = m.admit(q, ref, no.Size, &a, r, arrivesNew, out)
 		if q.Count.Duplicates > before {
 			res.Answer.Data = duplicateData
 		}

@@ -12,7 +12,7 @@ import (
 // offset is the Clock.Offset of the source's machine. The queues in expired count as deleted.
 //
 // The message is parked if the dead-letter exchange does not exist, matches no queue, or leads into a cycle. parkReason is then
-// ReasonUnroutable or ReasonCycle.
+// ReasonUnroutable, ReasonCycle or ReasonOrphan.
 func RouteDead(
 	t *topology.Topology, def model.QueueDef, e *Effect, offset model.Instant, m *model.Message, had []model.Death,
 	expired ...model.QueueID,
@@ -30,6 +30,10 @@ func RouteDead(
 		death.First = time.Unix(0, int64(e.At+offset))
 	}
 	death.Last = death.First
+	if e.parksOrphan() { // its dead-letter queue would only return it again
+		death.Reason = model.ReasonOrphan
+		return []model.QueueID{model.ParkingID}, model.AddDeath(had, death), model.ReasonOrphan
+	}
 	deaths = model.AddDeath(had, death)
 	if !def.DeadLetter.HasTarget() {
 		return []model.QueueID{model.ParkingID}, deaths, ""

@@ -178,6 +178,7 @@
 //   - flowevents.go: delivering events between the flows and the queues, within a machine or between Raft groups
 //   - flowsteps.go: the messages of a queue that are steps
 //   - flowletters.go, flowshelf.go: the dead letters of steps in a queue; cancelled steps, their handlers and their kept jobs
+//   - flowadmission.go: dead letters that return by themselves, and wait until their flow admits them
 //   - flowrecovery.go: the commands that retry a flow, skip a step and release OnFailure
 //   - flowactivity.go: what the released steps of a flow are doing in their queue
 //   - flowoutage.go: the timeout of open flows across an outage

@@ -28,7 +28,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 	}
 	plain := a.UncompressedSize(size)
 	if how == arrivesNew && a.Flags&model.FlagDeaths != 0 {
-		how = arrivesAgain
+		how = arrivesCopied
 	}
 	var res Applied
 	taken := 0 // queues that have stored the message, now or before
@@ -58,7 +58,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 		}
 		taken++
 		var kept int
-		kept, out = q.accept(ref, plain, &a, r, out)
+		kept, out = q.accept(ref, plain, &a, r, how, out)
 		res.Kept = res.Kept + kept
 		duplicates = duplicates + q.Count.Duplicates - before
 		out = m.advance(q, out)
@@ -79,7 +79,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 
 // accept enqueues the message at ref, unless it is a duplicate. r is behind the attributes a. kept is how many references to ref the queue
 // has taken.
-func (q *Queue) accept(ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
+func (q *Queue) accept(ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect) (kept int, _ []Effect) {
 	if a.Flags&model.FlagStamp != 0 && !q.senders.add(q.Def.ID, a.Stamp, q.now) {
 		return 0, out
 	}
@@ -91,15 +91,16 @@ func (q *Queue) accept(ref engine.Ref, size uint32, a *model.Attributes, r *wire
 			return kept, out
 		}
 	}
-	q.enqueue(ref, size, a)
+	if a.Flags&model.FlagDeaths != 0 {
+		q.enqueueLetter(ref, size, a, *r, how)
+	} else {
+		q.enqueue(ref, size, a)
+	}
 	if q.status != nil {
 		q.track(idKey(a, *r))
 		if q.Def.Status.List {
 			q.setLabel(labelOf(a, *r))
 		}
-	}
-	if a.Flags&model.FlagDeaths != 0 {
-		q.relink(a, *r)
 	}
 	return 1, out
 }

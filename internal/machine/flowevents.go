@@ -66,7 +66,13 @@ func (m *Machine) handleEvent(from model.QueueID, to *Queue, n *flowgraph.Event,
 		return to.wantLetter(n, out)
 	case flowgraph.EventRestore:
 		return m.restoreStep(to, n, out)
+	case flowgraph.EventAdmit, flowgraph.EventPark:
+		return to.endHoldBack(n, out)
 	default:
+		if n.AsksAdmission() { // the queue needs its answer even if the message only looks like a step, and there never was a flow
+			to.flowState().MakeGraph()
+			m.graph().AnswerReturn(from, n)
+		}
 		if g := m.graph(); g != nil {
 			g.Handle(m.Now, from, n)
 		}

@@ -57,11 +57,7 @@ func TestAReplayRacesWithAPurge(t *testing.T) {
 				w.attach(q, 1)
 				w.begin(model.FlowSettings{}, []model.QueueID{q}, "a")
 				w.rejectAll()
-				item, source := slices.Collect(w.queue(from).Messages)[0], w.groupOf(from)
-				m, deaths := w.read(item.Entry.Ref, item.Entry.Part)
-				id := model.ReplayTransfer(from, 1, item.Entry.Ref)
-				c := model.Receipt{Source: source.number, Transfer: id, Queue: q, Seen: source.index}
-				transfer := model.AppendMessage(AppendTransfer(nil, w.now, c), &m, model.MessageID{}, deaths)
+				transfer := w.transferOf(from, slices.Collect(w.queue(from).Messages)[0], q)
 				w.at(from, AppendPurge(nil, w.now, from))
 				if arrives == "after the probe" {
 					w.rest()
@@ -120,6 +116,18 @@ func TestOnFailureWaitsForAHandlerUntilItsDeadline(t *testing.T) {
 	require.Empty(t, w.held, "the failure may not be durable yet")
 	require.Equal(t, []string{"f/OnFailure"}, w.ackAll(""))
 	require.Equal(t, model.StepRunUnknown, w.steps("f", model.StepQuery{})["a"].Outcome)
+}
+
+// OnEnd runs at each end. If it is dead, it has yet to do that for the failure, so one retry releases it twice.
+func TestARetryWhileOnEndIsDead(t *testing.T) {
+	w, q := newStepWorld(t, model.Settings{})
+	w.attach(q[0], 9)
+	a := model.FlowAddition{Flow: "f", Close: true, Steps: stepsOf(model.StepOnEnd, "a")}
+	a.Steps[1].OnDead = model.OwnPolicy(model.FlowCancels)
+	require.NoError(t, w.add(a, q, model.Message{}))
+	w.rejectAll()
+	require.NoError(t, w.retry("f"))
+	require.Equal(t, []string{"f/OnEnd", "f/a", "f/OnEnd"}, w.ackAll(""))
 }
 
 func TestTheTimeoutOfAFlow(t *testing.T) {

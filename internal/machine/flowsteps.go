@@ -6,6 +6,7 @@ import (
 	"math/bits"
 	"slices"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -93,35 +94,44 @@ func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect 
 	return out
 }
 
-// relink links the message that has just arrived if it is the replayed dead letter of a step of this queue, and reports any other dead
-// letter of a step. r is behind its attributes.
-func (q *Queue) relink(a *model.Attributes, r wire.Reader) {
-	if a.Flags&model.FlagGivenID != 0 && a.Flags&model.FlagHeaders != 0 {
-		e := model.Envelope{Attributes: *a}
-		e.DecodeAfterAttributes(&r)
-		q.relinkDecoded(&e)
+// enqueueLetter is enqueue for a message that has died before. It links the message if it is the replayed dead letter of a step of this
+// queue, and reports any other dead letter of a step. r is behind its attributes.
+func (q *Queue) enqueueLetter(ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, how arrival) {
+	if a.Flags&model.FlagGivenID == 0 || a.Flags&model.FlagHeaders == 0 {
+		q.enqueue(ref, size, a)
+		return
 	}
+	e := model.Envelope{Attributes: *a}
+	e.DecodeAfterAttributes(&r)
+	q.enqueueDecodedLetter(ref, size, &e, how)
 }
 
-func (q *Queue) relinkDecoded(e *model.Envelope) {
-	parked := q.Def.ID == model.ParkingID
+func (q *Queue) enqueueDecodedLetter(ref engine.Ref, size uint32, e *model.Envelope, how arrival) {
+	a, parked := e.Attributes, q.Def.ID == model.ParkingID
 	if q.flows == nil && (parked || !q.tracksJobs()) || !bytes.Contains(e.Headers, []byte(model.FlowHeader)) {
+		q.enqueue(ref, size, &a)
 		return
 	}
 	headers, _ := route.DecodeHeaders(e.Headers) // on an error, the message is no step
 	deaths, _ := model.DecodeDeaths(e.Deaths)    // likewise
-	flow, name, ok := model.StepOf(string(e.ID), headers)
-	if !ok {
-		return
-	}
+	flow, name, isStep := model.StepOf(string(e.ID), headers)
+	diedHere := slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() })
 	run, step, rank := flowgraph.RunKey(flow, model.RunOf(headers)), model.StepKeyOf(name), flowgraph.RankOf(deaths)
 	switch {
-	case q.flows != nil && !parked && slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() }):
-		q.flows.Relink(q.NextSeq-1, run, step, rank, q.tracksJobs())
+	case isStep && diedHere && q.flows != nil && !parked:
+		returned := q.returnOf(e, &deaths[0], how)
+		if returned != flowgraph.ReturnReplayed {
+			q.holdBack(&a)
+		}
+		q.enqueue(ref, size, &a)
+		q.flows.RelinkReturned(q.NextSeq-1, run, step, rank, returned, q.tracksJobs())
 		q.listFlows()
-	case q.tracksJobs():
+	case isStep && q.tracksJobs():
+		q.enqueue(ref, size, &a)
 		q.flowState().AddLetter(q.NextSeq-1, run, step, rank)
 		q.listFlows()
+	default:
+		q.enqueue(ref, size, &a)
 	}
 }
 
@@ -161,7 +171,11 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 			if _, e, ok := q.searchIndexed(q.seqOf(number)); !ok || q.number(e) != number {
 				q.flows.End(number, &flowgraph.Event{Kind: flowgraph.EventCancelled, Outcome: model.StepRunUnknown}, q.tracksJobs())
 			}
-		} else if p, _, ok := q.Locate(model.Position{Seq: number}); ok { // otherwise a purge has removed it, and has its own sweep
+			continue
+		}
+		// If the message is gone, a purge has removed it, and has its own sweep. One that is held back is left to the answer of its flow,
+		// which parks it. The flow also withdraws a restored job that only looks like that.
+		if p, e, ok := q.Locate(model.Position{Seq: number}); ok && !(x.Replayed && q.mayBeHeldBack(p, &e)) {
 			out = q.withdrawStep(p, x.Keep, out)
 		}
 	}

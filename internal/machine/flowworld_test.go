@@ -29,6 +29,8 @@ type flowWorld struct {
 	dying    []Effect
 	twins    bool // each machine has a twin that is restored from a snapshot now and then
 	received func(e *Effect, m *model.Message)
+
+	confirmed int // the commands of AppendFlowsFsynced so far
 }
 
 type flowGroup struct {
@@ -191,10 +193,31 @@ func (w *flowWorld) forward() {
 	}
 }
 
-// moveLetter replays a dead letter to a queue, as between two Raft groups.
-func (w *flowWorld) moveLetter(from model.QueueID, item model.Item, to model.QueueID) {
+// readLetter returns a dead letter as a Replay sends it.
+func (w *flowWorld) readLetter(item model.Item) (model.Message, []model.Death) {
 	m, deaths := w.read(item.Entry.Ref, item.Entry.Part)
-	require.Equal(w.t, AnswerOK, w.enqueue(to, &m, deaths).Code)
+	m.Exchange = deaths[0].Exchange
+	m.RoutingKey = deaths[0].RoutingKey
+	return m, deaths
+}
+
+// transferOf returns the command that stores a replayed dead letter in another Raft group.
+func (w *flowWorld) transferOf(from model.QueueID, item model.Item, to model.QueueID) []byte {
+	m, deaths := w.readLetter(item)
+	source, id := w.groupOf(from), model.ReplayTransfer(from, item.Position.Number(), item.Entry.Ref)
+	c := model.Receipt{Source: source.number, Transfer: id, Queue: to, Seen: source.index}
+	return model.AppendMessage(AppendTransfer(nil, w.now, c), &m, model.MessageID{}, deaths)
+}
+
+// moveLetter replays a dead letter to a queue.
+func (w *flowWorld) moveLetter(from model.QueueID, item model.Item, to model.QueueID) {
+	if w.groupOf(from) == w.groupOf(to) {
+		m, deaths := w.readLetter(item)
+		c := model.Change{Queue: from, Position: item.Position, What: model.ChangeReplay, Ref: item.Entry.Ref}
+		w.at(from, model.AppendMessage(model.AppendTargets(c.AppendTo(nil, w.now), []model.QueueID{to}), &m, model.MessageID{}, deaths))
+		return
+	}
+	require.Equal(w.t, AnswerOK, w.at(to, w.transferOf(from, item, to)).Code)
 	w.at(from, model.Change{Queue: from, Position: item.Position, What: model.ChangeReplayed, To: to}.AppendTo(nil, w.now))
 }
 
@@ -212,6 +235,7 @@ func (w *flowWorld) runTasks() (did bool) {
 			}
 			if q.AwaitsFsync() {
 				did = true
+				w.confirmed++
 				w.apply(g, AppendFlowsFsynced(nil, w.now))
 			}
 		}
@@ -227,7 +251,7 @@ func (w *flowWorld) enqueue(id model.QueueID, m *model.Message, deaths []model.D
 // replay returns the first dead letter to a queue of the name that it died in, and reports whether there was one.
 func (w *flowWorld) replay(replaying func(*model.Message)) bool {
 	for item := range w.queue(model.ParkingID).Messages {
-		m, deaths := w.read(item.Entry.Ref, item.Entry.Part)
+		m, deaths := w.readLetter(item)
 		if id := w.names[deaths[0].Queue]; w.groupOf(id) != nil {
 			replaying(&m)
 			if w.enqueue(id, &m, deaths).Code != AnswerOK {

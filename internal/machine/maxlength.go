@@ -51,6 +51,7 @@ type arrival byte
 const (
 	arrivesNew     arrival = iota // it was published
 	arrivesAgain                  // it comes from another queue, as a dead letter or by a replay
+	arrivesCopied                 // likewise, but from another log and without a receipt
 	arrivesDecided                // all its queues have already been checked for room
 	arrivesAsStep                 // its flow is being retried, and no length limit refuses a step
 )
@@ -62,12 +63,12 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.
 	kept int, no Refusal, _ []Effect) {
 	out = m.advance(q, out)
 	if (how == arrivesAsStep || q.isDuplicate(a, r)) && !q.sealedForPublish() || how == arrivesDecided {
-		kept, out = m.admit(q, ref, size, a, r, out)
+		kept, out = m.admit(q, ref, size, a, r, how, out)
 		return kept, no, out
 	}
 	no = Refusal{Queue: q.Def.ID, Size: size}
 	switch {
-	case how == arrivesAgain, how == arrivesAsStep:
+	case how == arrivesAgain, how == arrivesCopied, how == arrivesAsStep:
 		if !q.acceptsDeadLetter(size, 0, 0) {
 			no.Why = RefusedFull
 		}
@@ -83,7 +84,7 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.
 		q.blocked.given++
 	}
 	if no.Why == 0 {
-		kept, out = m.admit(q, ref, size, a, r, out)
+		kept, out = m.admit(q, ref, size, a, r, how, out)
 	}
 	return kept, no, out
 }
@@ -154,10 +155,12 @@ func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reade
 }
 
 // admit accepts a message, and evicts others if the queue's overflow policy says so.
-func (m *Machine) admit(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
+func (m *Machine) admit(
+	q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect,
+) (kept int, _ []Effect) {
 	before, _ := q.Length()
 	first := q.NextSeq
-	kept, out = q.accept(ref, size, a, r, out)
+	kept, out = q.accept(ref, size, a, r, how, out)
 	out = m.advance(q, out)
 	if q.Def.Evicts() && first < q.NextSeq {
 		out = m.evict(q, before, first, out)

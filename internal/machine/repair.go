@@ -370,15 +370,16 @@ func (s *Salvager) enqueue(
 				continue
 			}
 			q.sawAMQP.note(&e.Attributes)
-			q.enqueue(ref, size, &e.Attributes)
+			if e.Flags&model.FlagDeaths != 0 {
+				q.enqueueDecodedLetter(ref, size, &e, arrivesAgain)
+			} else {
+				q.enqueue(ref, size, &e.Attributes)
+			}
 			if q.status != nil {
 				q.track(model.KeyOf([]byte(e.IDText())))
 				if q.Def.Status.List {
 					q.setLabel(envelopeLabel(&e))
 				}
-			}
-			if e.Flags&model.FlagDeaths != 0 {
-				q.relinkDecoded(&e)
 			}
 			out = s.M.advance(q, out)
 			kept++

@@ -74,7 +74,7 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 				q.ids.forget(q.keyOf(&p.Attributes, p.Rest))
 			}
 			var kept int
-			kept, out = q.accept(ref, p.Size, &p.Attributes, &p.Rest, out)
+			kept, out = q.accept(ref, p.Size, &p.Attributes, &p.Rest, arrivesDecided, out)
 			res.Kept += kept
 		})
 	}

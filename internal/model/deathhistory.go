@@ -16,6 +16,7 @@ const (
 	ReasonMaxLength     = "maxlen"         // it was evicted at a length limit of its queue, see DropHead
 	ReasonCycle         = "cycle"          // parked: dead-lettering would have looped forever
 	ReasonUnroutable    = "unroutable"     // parked: Settings.DeadLetter routed it to no queue
+	ReasonOrphan        = "orphan"         // parked: it has returned by itself to a flow that no longer waits for it
 )
 
 // DeathReason is why a message died, as the state and the effects store it. Its String is the value of Death.Reason.

@@ -40,6 +40,8 @@ const (
 	EventDiscard  // remove a dead letter or a shelved job; the event names no flow
 	EventReplay   // replay a dead letter to the queue in Text
 	EventRestore  // enqueue a shelved job, whose id is Text
+	EventAdmit    // deliver a returned dead letter, see admission.go
+	EventPark     // park it instead
 )
 
 // ForGraph reports whether events of this kind go from a queue to the graph.
@@ -148,7 +150,7 @@ func decodeEvent(r *wire.Reader, to model.QueueID) Event {
 
 func (n *Event) validFor(to model.QueueID) bool {
 	aboutLetters := n.Kind == EventProbe || n.Kind == EventDiscard || n.Kind == EventReplay // ParkingQueue has dead letters too
-	return n.Kind >= EventRelease && n.Kind <= EventRestore && (aboutLetters || n.Kind.ForGraph() == (to == model.ParkingID)) &&
+	return n.Kind >= EventRelease && n.Kind <= EventPark && (aboutLetters || n.Kind.ForGraph() == (to == model.ParkingID)) &&
 		(n.Flow == model.IDKey{}) == (n.Kind == EventDiscard) && len(n.Text) <= model.MaxResultBytes &&
 		n.Outcome <= model.StepRunFinished && n.Loss <= model.LossUnreplayable
 }

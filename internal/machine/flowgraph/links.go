@@ -140,12 +140,18 @@ func (s *State) LinkReleased(number uint64, n *Event) {
 // Relink is Link for the replayed dead letter of a step, or for its restored job. It also tells the flow that the step is in its queue
 // again.
 func (s *State) Relink(number uint64, flow model.IDKey, step model.StepKey, rank Rank, tracks bool) {
+	s.RelinkReturned(number, flow, step, rank, ReturnReplayed, tracks)
+}
+
+// RelinkReturned is Relink for a dead letter that the queue may hold back. how counts only if the queue tracks jobs.
+func (s *State) RelinkReturned(number uint64, flow model.IDKey, step model.StepKey, rank Rank, how Return, tracks bool) {
 	// The queue cannot know whether the flow needs OnEnd again. If it does not, it discards the job.
 	s.links.put(link{first: number, live: 1, step: step, flow: flow, replayed: true, keep: tracks && step == model.KeyOnEnd})
 	n := Event{Kind: EventReplayed, Flow: flow, Step: step, Replayed: true}
 	if tracks {
 		n.Number = number
 		n.Rank = rank
+		n.Text = string(how)
 	}
 	s.send(model.ParkingID, n)
 }
@@ -189,6 +195,8 @@ type Swept struct {
 	Below uint64 // messages with this number or a higher one arrived after the sweep began, and are not part of it
 	Purge bool   // the sweep follows a purge, and not the cancellation of a flow
 	Keep  bool   // the messages are to be shelved
+
+	Replayed bool // the link is for a single message, which has died or was shelved before
 }
 
 // NextSwept advances the first sweep by one link, and moves that sweep to the end of the list. It returns false, and drops the sweep, if
@@ -223,5 +231,5 @@ func (s *State) NextSwept() (Swept, bool) {
 	}
 	w.from = x.first + 1
 	l.sweeps = append(l.sweeps, w)
-	return Swept{First: x.first, Live: x.live, Below: w.below, Purge: purge, Keep: w.keep}, true
+	return Swept{First: x.first, Live: x.live, Below: w.below, Purge: purge, Keep: w.keep, Replayed: x.replayed}, true
 }
