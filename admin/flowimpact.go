@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -22,23 +22,11 @@ import (
 // Limits of one request.
 const (
 	maxImpacts      = 100 // flows that are examined
-	maxFlowPages    = 32  // pages of running flows
+	maxFlowPages    = 32  // pages of running flows, and of failed ones
 	maxStepPages    = 16  // pages of the steps of one flow
 	maxStepsToCheck = 1000
+	maxStepsOfRole  = 256 // matching jobs, dead letters or callbacks of one flow
 )
-
-// flowEffect is what a removal does to a flow. Lower values are more severe.
-type flowEffect uint8
-
-const (
-	effectCancels flowEffect = iota
-	effectFails
-	effectBlocks
-)
-
-func (e flowEffect) MarshalText() ([]byte, error) {
-	return []byte([...]string{"cancels", "fails", "blocks"}[e]), nil
-}
 
 type impactJSON struct {
 	ID         string     `json:"id"`
@@ -55,20 +43,12 @@ type impactsJSON struct {
 }
 
 // add records the effect of losing a step of f. Of two effects on one flow, the more severe one is kept.
-func (j *impactsJSON) add(f *flow.Status, effect flowEffect) {
-	unfinished := f.Counts.Waiting + f.Counts.Active
-	var text string
-	switch effect {
-	case effectCancels:
-		text = fmt.Sprintf("This cancels the rest of the flow %q, %d of its %d steps, and the flow ends as failed.",
-			f.ID, unfinished, f.Counts.Total)
-	case effectFails:
-		text = fmt.Sprintf("This makes the flow %q fail. Its other steps still run, but OnSuccess is skipped unless it has started.", f.ID)
-	case effectBlocks:
-		text = fmt.Sprintf("This deletes a dead letter of the flow %q, which will then wait for its replay until you cancel it.", f.ID)
+func (j *impactsJSON) add(f *flow.Status, step *flow.StepStatus, effect flowEffect) {
+	if effect == effectNone {
+		return
 	}
-	impact := impactJSON{ID: f.ID, Effect: effect, Unfinished: unfinished, Text: text}
-	at := slices.IndexFunc(j.Flows, func(other impactJSON) bool { return other.ID == f.ID })
+	impact := impactJSON{ID: f.ID, Effect: effect, Unfinished: f.Counts.Waiting + f.Counts.Active, Text: effect.describe(f, step)}
+	at := j.indexOf(f.ID)
 	if at < 0 {
 		j.Flows = append(j.Flows, impact)
 	} else if effect < j.Flows[at].Effect {
@@ -76,12 +56,8 @@ func (j *impactsJSON) add(f *flow.Status, effect flowEffect) {
 	}
 }
 
-// effectOfLosing returns what becomes of f if one of its steps ends without a dead letter.
-func effectOfLosing(f *flow.Status, step *flow.StepStatus) flowEffect {
-	if f.OnDead == flow.Continue || step.Name == flow.OnSuccess || step.Name == flow.OnEnd {
-		return effectFails
-	}
-	return effectCancels
+func (j *impactsJSON) indexOf(id string) int {
+	return slices.IndexFunc(j.Flows, func(impact impactJSON) bool { return impact.ID == id })
 }
 
 func (s *server) getFlowImpacts(r *request) (any, error) {
@@ -118,32 +94,42 @@ func (s *server) getFlowImpacts(r *request) (any, error) {
 
 // addImpactsOfSteps adds the impacts of removing the jobs with these IDs. Jobs that are not steps of a flow have none.
 func (s *server) addImpactsOfSteps(r *request, j *impactsJSON, jobs []string) error {
+	names := map[string][]string{}
 	for _, job := range jobs {
-		id, name, _ := strings.Cut(job, "/")
-		if id == "" || name == "" {
-			continue
+		if id, name, _ := strings.Cut(job, "/"); id != "" && name != "" {
+			names[id] = append(names[id], name)
 		}
-		f, err := flow.Get(r.ctx, s.b, id)
-		var page flow.StepPage
-		if err == nil && f.State == flow.Running && !f.Stopping {
-			page, err = flow.Steps(r.ctx, s.b, id, flow.StepOptions{Names: []string{name}})
-		}
-		if err != nil && !errors.Is(err, bourse.ErrNotFound) {
+	}
+	for _, id := range slices.Sorted(maps.Keys(names)) {
+		if err := s.addImpactsOfNamed(r, j, id, names[id]); err != nil && !errors.Is(err, bourse.ErrNotFound) {
 			return err
-		}
-		for _, step := range page.Steps {
-			if step.State == flow.StepActive && step.Queue == backend.DeclaredName(r.name) {
-				j.add(&f, effectOfLosing(&f, &step))
-			} else if step.State == flow.StepDead && f.OnDead == flow.WaitForReplay {
-				j.add(&f, effectBlocks)
-			}
 		}
 	}
 	return nil
 }
 
-// addImpactsOfMatching adds the impacts of removing the messages that match the filter. It skips the scan if no running flow uses the
-// queue.
+func (s *server) addImpactsOfNamed(r *request, j *impactsJSON, id string, names []string) error {
+	f, err := flow.Get(r.ctx, s.b, id)
+	if err != nil || !mayBeAffected(&f) {
+		return err
+	}
+	for opts := (flow.StepOptions{Names: names}); ; {
+		page, err := flow.Steps(r.ctx, s.b, id, opts)
+		for _, step := range page.Steps {
+			if step.State == flow.StepActive && step.Queue == backend.DeclaredName(r.name) {
+				j.add(&f, &step, effectOfLosing(&f, &step))
+			} else if step.State == flow.StepDead {
+				j.add(&f, &step, effectOfLosingLetter(&f, &step))
+			}
+		}
+		if err != nil || page.Next == "" {
+			return err
+		}
+		opts.After = page.Next
+	}
+}
+
+// addImpactsOfMatching adds the impacts of removing the messages that match the filter. It skips the scan if it can affect no flow.
 func (s *server) addImpactsOfMatching(r *request, j *impactsJSON) error {
 	related, complete, err := s.flowsOfQueue(r)
 	if err != nil {
@@ -153,30 +139,32 @@ func (s *server) addImpactsOfMatching(r *request, j *impactsJSON) error {
 		_, err := s.newFilter(r)
 		return err
 	}
-	running := map[string]bool{}
+	affectable := map[string]bool{}
 	for i := range related {
-		running[related[i].ID] = true
+		affectable[related[i].ID] = true
 	}
 	type role struct {
 		flow     string
 		dead     bool
 		callback bool
 	}
-	seen := map[role]bool{}
-	var jobs []string // one for each role
+	seen := map[role]int{}
+	var jobs []string // a few for each role, since steps can have their own policies
 	var account outbound.Account
 	defer account.Release()
 	scanned, err := s.scan(outbound.WithAccount(r.ctx, &account), r, func(m *bourse.Browsed, _ error, _ time.Time) bool {
 		id, step, ok := flow.Of(m.Message)
 		dead := m.State == bourse.StateDying || len(m.Deaths) > 0 && m.Deaths[0].Queue != backend.DeclaredName(r.name)
-		is := role{id, dead, step == flow.OnSuccess || step == flow.OnEnd}
+		is := role{id, dead, step == flow.OnSuccess || step == flow.OnFailure || step == flow.OnEnd}
 		switch {
-		case !ok || seen[is] || complete && !running[id]:
-		case len(jobs) == maxImpacts:
+		case !ok || complete && !affectable[id]:
+		case seen[is] == 0 && len(seen) == maxImpacts:
 			j.Unchecked = true
 		default:
-			seen[is] = true
-			jobs = append(jobs, m.ID)
+			seen[is]++
+			if seen[is] <= maxStepsOfRole {
+				jobs = append(jobs, m.ID)
+			}
 		}
 		return true
 	})
@@ -185,7 +173,11 @@ func (s *server) addImpactsOfMatching(r *request, j *impactsJSON) error {
 	}
 	j.Next = scanned.Next
 	j.Mark = scanned.Mark
-	return s.addImpactsOfSteps(r, j, jobs)
+	err = s.addImpactsOfSteps(r, j, jobs)
+	for is, n := range seen {
+		j.Unchecked = j.Unchecked || n > maxStepsOfRole && j.indexOf(is.flow) < 0
+	}
+	return err
 }
 
 // addImpactsOfAll adds the impacts of removing all messages of the queue. If the queue is deleted too, the steps that are not enqueued yet
@@ -198,27 +190,28 @@ func (s *server) addImpactsOfAll(r *request, j *impactsJSON, deletes bool) error
 	j.Unchecked = !complete || len(related) > maxImpacts
 	states := []flow.StepState{flow.StepActive}
 	if deletes {
-		states = append(states, flow.StepWaiting, flow.StepDead)
+		states = append(states, flow.StepWaiting, flow.StepDead, flow.StepCancelled)
 	}
 	queue, sources := backend.DeclaredName(r.name), r.read.DeadLetterQueues()
+	holdsLettersOf := map[string]bool{}
 	for _, f := range related[:min(len(related), maxImpacts)] {
-		if mayWaitFor(&f, queue, sources) {
-			dead, err := flow.Steps(r.ctx, s.b, f.ID, flow.StepOptions{State: flow.StepDead})
-			if err != nil && !errors.Is(err, bourse.ErrNotFound) {
-				return err
+		for _, source := range f.Queues {
+			if _, known := holdsLettersOf[source]; !known {
+				holdsLettersOf[source] = slices.Contains(deadLetterQueuesOf([]string{source}, sources), queue)
 			}
-			if len(dead.Steps) > 0 {
-				j.add(&f, effectBlocks)
+		}
+		if mayHaveLettersIn(&f, queue, sources) {
+			inQueue := func(step *flow.StepStatus) bool { return holdsLettersOf[step.Queue] }
+			if err := s.addImpactOfState(r.ctx, j, &f, flow.StepDead, inQueue, effectOfLosingLetter); err != nil {
+				return err
 			}
 		}
 		if !slices.Contains(f.Queues, queue) {
 			continue
 		}
 		for _, state := range states {
-			if state == flow.StepDead && f.OnDead != flow.WaitForReplay {
-				continue
-			}
-			if err := s.addImpactOfState(r.ctx, j, &f, queue, state); err != nil {
+			inQueue := func(step *flow.StepStatus) bool { return step.Queue == queue }
+			if err := s.addImpactOfState(r.ctx, j, &f, state, inQueue, effectOfLosing); err != nil {
 				return err
 			}
 		}
@@ -226,59 +219,63 @@ func (s *server) addImpactsOfAll(r *request, j *impactsJSON, deletes bool) error
 	return nil
 }
 
-// addImpactOfState looks for a step of f that has the given state and queue. If there are too many steps to check, it assumes that one
-// exists.
-func (s *server) addImpactOfState(ctx context.Context, j *impactsJSON, f *flow.Status, queue string, state flow.StepState) error {
-	opts := flow.StepOptions{State: state}
+// addImpactOfState adds the effects of losing the steps of f that have a state and are in the queue. If there are too many steps to check,
+// it assumes that one with the flow's policy is among them.
+func (s *server) addImpactOfState(
+	ctx context.Context, j *impactsJSON, f *flow.Status, state flow.StepState,
+	inQueue func(*flow.StepStatus) bool, effectOf func(*flow.Status, *flow.StepStatus) flowEffect,
+) error {
+	opts, ordinary := flow.StepOptions{State: state}, &flow.StepStatus{State: state}
 	for range maxStepPages {
 		page, err := flow.Steps(ctx, s.b, f.ID, opts)
 		if err != nil && !errors.Is(err, bourse.ErrNotFound) {
 			return err
 		}
+		found := false
 		for _, step := range page.Steps {
-			if step.Queue != queue {
-				continue
-			}
-			effect := effectOfLosing(f, &step)
-			j.add(f, effect)
-			if effect == effectOfLosing(f, &flow.StepStatus{}) {
-				return nil
+			if inQueue(&step) {
+				effect := effectOf(f, &step)
+				j.add(f, &step, effect)
+				found = found || effect <= effectOf(f, ordinary)
 			}
 		}
-		if page.Next == "" {
+		if found || page.Next == "" {
 			return nil
 		}
 		opts.After = page.Next
 	}
-	j.add(f, effectOfLosing(f, &flow.StepStatus{}))
+	j.add(f, ordinary, effectOf(f, ordinary))
 	return nil
 }
 
-// flowsOfQueue returns the running flows that have steps for a queue, or may have dead letters in it.
+// flowsOfQueue returns the running and the failed flows that can lose steps or dead letters in the queue of r.
 func (s *server) flowsOfQueue(r *request) (related []flow.Status, complete bool, _ error) {
-	ctx, queue := r.ctx, r.name
-	opts, sources := flow.ListOptions{State: flow.Running}, r.read.DeadLetterQueues()
-	for range maxFlowPages {
-		page, err := flow.List(ctx, s.b, opts)
-		if err != nil {
-			return nil, false, err
-		}
-		for _, f := range page.Flows {
-			if !f.Stopping && (slices.Contains(f.Queues, backend.DeclaredName(queue)) || mayWaitFor(&f, queue, sources)) {
-				related = append(related, f)
+	queue, sources := backend.DeclaredName(r.name), r.read.DeadLetterQueues()
+	complete = true
+	for _, state := range []flow.State{flow.Running, flow.Failed} {
+		opts := flow.ListOptions{State: state}
+		for range maxFlowPages {
+			page, err := flow.List(r.ctx, s.b, opts)
+			if err != nil {
+				return nil, false, err
+			}
+			for _, f := range page.Flows {
+				if mayBeAffected(&f) && (slices.Contains(f.Queues, queue) || mayHaveLettersIn(&f, queue, sources)) {
+					related = append(related, f)
+				}
+			}
+			opts.After = page.Next
+			if opts.After == "" {
+				break
 			}
 		}
-		if page.Next == "" {
-			return related, true, nil
-		}
-		opts.After = page.Next
+		complete = complete && opts.After == ""
 	}
-	return related, false, nil
+	return related, complete, nil
 }
 
-// mayWaitFor reports whether f may wait for the replay of a dead letter in queue. sources is the result of Broker.DeadLetterQueues.
-func mayWaitFor(f *flow.Status, queue string, sources map[string][]string) bool {
+// mayHaveLettersIn reports whether f may have a dead letter in queue. sources is the result of Broker.DeadLetterQueues.
+func mayHaveLettersIn(f *flow.Status, queue string, sources map[string][]string) bool {
 	onlyCallbacks := f.Counts.Waiting+f.Counts.Active == 0 // The counts leave out callbacks.
-	return f.OnDead == flow.WaitForReplay && (f.Counts.Dead > 0 || onlyCallbacks) &&
-		slices.Contains(deadLetterQueuesOf(f.Queues, sources), backend.DeclaredName(queue))
+	return (f.Counts.Dead > 0 || onlyCallbacks) && slices.Contains(deadLetterQueuesOf(f.Queues, sources), queue)
 }

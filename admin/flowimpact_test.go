@@ -39,9 +39,9 @@ func TestFlowImpacts(t *testing.T) {
 			"later/flows":                            ": ",
 			"later/flows?scope=messages":             ": ",
 			"later/flows?scope=queue":                "chain: cancels",
-			"dlq/flows":                              "held: blocks",
-			"dlq/flows?scope=queue":                  "held: blocks",
-			"dlq/flows?step=held/a":                  "held: blocks",
+			"dlq/flows":                              "held: cancels",
+			"dlq/flows?scope=queue":                  "held: cancels",
+			"dlq/flows?step=held/a":                  "held: cancels",
 		} {
 			answer := f.ok("GET /queues/" + query)
 			assert.Equal(t, want, answer.column("flows", "id")+": "+answer.column("flows", "effect"), query)

@@ -26,6 +26,22 @@ type flowJSON struct {
 
 	Forgotten        int      `json:"forgotten,omitempty"`
 	DeadLetterQueues []string `json:"dead_letter_queues,omitempty"` // set only for a single flow that has dead steps
+
+	Outcome     flow.State     `json:"outcome,omitempty"`
+	Reason      reasonJSON     `json:"reason,omitzero"`
+	Attention   flow.Attention `json:"attention,omitempty"`
+	Recoverable bool           `json:"recoverable,omitempty"`
+	Resumed     int            `json:"resumed,omitempty"`
+	OnFailure   bool           `json:"on_failure,omitempty"`
+	Timeout     apijson.Millis `json:"timeout_ms,omitempty"`
+	Deadline    apijson.Time   `json:"deadline,omitzero"`
+}
+
+// reasonJSON is a flow.Reason. The step has the exact bytes of the error.
+type reasonJSON struct {
+	Cause flow.Cause `json:"cause"`
+	Step  string     `json:"step,omitempty"`
+	Text  string     `json:"text"`
 }
 
 func flowToJSON(s *flow.Status) *flowJSON {
@@ -34,6 +50,9 @@ func flowToJSON(s *flow.Status) *flowJSON {
 		Queues: append([]string{}, s.Queues...), Started: apijson.Time(s.Started), Ended: apijson.Time(s.Ended),
 		Expires:   apijson.Time(s.Expires),
 		Forgotten: s.Forgotten,
+		Outcome:   s.Outcome, Reason: reasonJSON{Cause: s.Reason.Cause, Step: s.Reason.Step, Text: s.Reason.Text}, Attention: s.Attention,
+		Recoverable: s.Recoverable, Resumed: s.Resumed, OnFailure: s.OnFailure, Timeout: apijson.Millis(s.Timeout),
+		Deadline: apijson.Time(s.Deadline),
 	}
 }
 
@@ -48,6 +67,10 @@ type stepJSON struct {
 	AddedBy   string   `json:"added_by,omitempty"`
 	Order     int      `json:"order,omitempty"`
 	Callback  bool     `json:"callback,omitempty"`
+
+	OnDead   *flow.Policy `json:"on_dead,omitempty"`
+	Optional bool         `json:"optional,omitempty"`
+	Effect   flow.Effect  `json:"effect,omitempty"`
 
 	Note          string `json:"note,omitempty"`
 	NoteBase64    string `json:"note_base64,omitempty"`
@@ -75,11 +98,14 @@ func activityToJSON(a *flow.Activity) activityJSON {
 	return j
 }
 
+// isOptional reports whether the flow can succeed without s.
+func isOptional(s *flow.StepStatus) bool { return s.OnDead != nil && *s.OnDead == flow.Continue }
+
 func stepToJSON(s *flow.StepStatus) *stepJSON {
 	j := &stepJSON{
 		Name: s.Name, State: string(s.State), Kind: s.Kind, Queue: s.Queue, MessageID: s.JobID, After: s.After, AddedBy: s.AddedBy,
-		Order: s.Order, Callback: s.Name == flow.OnSuccess || s.Name == flow.OnEnd, ResultDropped: s.ResultDropped,
-		Activity: activityToJSON(&s.Activity),
+		Order: s.Order, Callback: s.Callback, ResultDropped: s.ResultDropped,
+		Activity: activityToJSON(&s.Activity), OnDead: s.OnDead, Optional: isOptional(s), Effect: s.Effect,
 	}
 	j.Note, j.NoteBase64 = apijson.TextOrBase64([]byte(s.Note))
 	j.Result, j.ResultBase64 = apijson.TextOrBase64(s.Result)
@@ -87,7 +113,9 @@ func stepToJSON(s *flow.StepStatus) *stepJSON {
 }
 
 func (s *server) listFlows(r *request) (any, error) {
-	opts := flow.ListOptions{State: flow.State(r.single("state")), After: r.single("after")}
+	opts := flow.ListOptions{
+		State: flow.State(r.single("state")), Name: r.single("name"), NeedsAttention: r.flag("attention"), After: r.single("after"),
+	}
 	if r.paramErr != nil {
 		return nil, r.paramErr
 	}
@@ -116,10 +144,15 @@ func (s *server) getFlow(r *request) (any, error) {
 		status, err = flow.Get(r.ctx, s.b, r.flow)
 	}
 	j := flowToJSON(&status)
-	if status.Counts.Dead > 0 {
+	if status.Counts.Dead > 0 || mayHaveDeadCallback(&status) {
 		j.DeadLetterQueues = deadLetterQueuesOf(status.Queues, r.read.DeadLetterQueues())
 	}
 	return j, err
+}
+
+// mayHaveDeadCallback reports whether f may have a dead callback, which its counts leave out.
+func mayHaveDeadCallback(f *flow.Status) bool {
+	return f.Attention == flow.AttentionCompensation || f.Attention == flow.AttentionReplay || f.Attention == flow.AttentionRetry
 }
 
 // deadLetterQueuesOf returns the queues to which queues send their dead letters. all is the result of Broker.DeadLetterQueues.
@@ -169,4 +202,22 @@ func (s *server) cancelFlow(r *request) (any, error) {
 		return nil, err
 	}
 	return nil, flow.Cancel(r.ctx, s.b, r.flow)
+}
+
+func (s *server) retryFlow(r *request) (any, error) {
+	if err := r.checkNoBody(); err != nil {
+		return nil, err
+	}
+	return nil, flow.Retry(r.ctx, s.b, r.flow)
+}
+
+func (s *server) skipStep(r *request) (any, error) {
+	step := r.single("step")
+	if step == "" {
+		r.reject(apierror.Invalid("step", "is missing, want the name of the step to skip"))
+	}
+	if err := r.checkNoBody(); err != nil {
+		return nil, err
+	}
+	return nil, flow.Skip(r.ctx, s.b, r.flow, step)
 }

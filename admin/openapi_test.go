@@ -212,7 +212,8 @@ var tour = []string{
 	`POST /queues/q/messages {"message_id":"j"}`, "GET /queues/q/jobs/j",
 	"POST /queues/q/jobs/j/signals/go true", "POST /queues/q/jobs/j/promote", "POST /queues/q/jobs/j/abort",
 	"GET /queues/q/jobs", "POST /queues/q/messages/2/abort", "POST /queues/q/abort?kind=k",
-	"GET /queues/q/orphans", "GET /queues/q/flows", "GET /flows", "GET /flows/f", "GET /flows/f/steps", "POST /flows/f/cancel",
+	"GET /queues/q/orphans", "GET /queues/q/flows", "GET /flows", "GET /flows/f", "GET /flows/f/steps", "POST /flows/f/retry",
+	"POST /flows/f/skip?step=b", "POST /flows/f/cancel",
 	"POST /queues/q/pause", "POST /queues/q/resume", "POST /queues/q/purge",
 	`DELETE /bindings {"exchange":"e","queue":"q","headers":{"a":null}}`, "DELETE /schedules/s", "DELETE /exchanges/e", "DELETE /queues/q",
 }
@@ -223,7 +224,9 @@ func tourFixture(t *testing.T) *fixture {
 	f.sendMany("later", 3, bourse.Message{Delay: time.Hour})
 	f.sendMany("jobs", 2, bourse.Message{})
 	f.kill("jobs", 2, "no")
-	f.startFlow(flow.Flow{ID: "f", Steps: []flow.Step{flow.NewStep("a", bourse.Kind[int]{Name: "k", Queue: "jobs"}, 1)}})
+	kind := bourse.Kind[int]{Name: "k", Queue: "jobs"}
+	f.startFlow(flow.Flow{ID: "f", Steps: flow.Chain(flow.NewStep("a", kind, 1), flow.NewStep("b", kind, 2))})
+	require.NoError(t, flow.Skip(f.ctx, f.b, "f", "b"))
 	f.untilReady("jobs", 1)
 	require.NoError(t, f.take("jobs").Ack())
 	f.awaitFlow("f")

@@ -58,8 +58,12 @@ const (
 	problemQueueFull
 	problemScheduleWaiting
 	problemScheduleUnroutable
+	problemFlowCompensation
+	problemFlowWaiting
 	problemNoConsumers // this kind and the following ones are only warnings
 	problemQueueAwaited
+	problemFlowNoConsumer
+	problemFlowFailed
 	problemMemoryPinned
 	problemAtPrefetch
 	problemPaused
@@ -68,7 +72,8 @@ const (
 
 var problemKindsInJSON = []string{
 	"disk_full", "memory_full", "no_leader", "dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable",
-	"no_consumers", "queue_awaited", "memory_pinned", "at_prefetch", "paused", "unroutable",
+	"flow_compensation", "flow_waiting",
+	"no_consumers", "queue_awaited", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch", "paused", "unroutable",
 }
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
@@ -217,6 +222,7 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	}
 	pinnedProblems(st, add)
 	awaitedProblems(st, add)
+	flowProblems(st.Flows, add)
 	if st.Cluster.Node != 0 && st.Cluster.Leader == 0 {
 		add(problemJSON{kind: problemNoLeader, Text: "This node knows no leader of the metadata group, so its data may be stale."})
 	}

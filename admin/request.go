@@ -81,7 +81,7 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 		}
 	}
 	for param, value := range map[string]*string{"name": &req.name, "job": &req.job, "flow": &req.flow, "signal": &req.signal} {
-		if !query.Has(param) {
+		if !query.Has(param) || !strings.Contains(to.path, "{"+param+"}") { // Without the placeholder it is an ordinary parameter.
 			continue
 		}
 		if *value != "-" {

@@ -87,10 +87,12 @@ var routes = []route{
 	{"POST", "queues/{name}/jobs/{job}/promote", "", (*server).promoteJob},
 	{"POST", "queues/{name}/jobs/{job}/signals/{signal}", "", (*server).signalJob},
 
-	{"GET", "flows", "state after", (*server).listFlows},
+	{"GET", "flows", "state name attention after", (*server).listFlows},
 	{"GET", "flows/{flow}", "wait_ms", (*server).getFlow},
 	{"GET", "flows/{flow}/steps", "state step added_by after", (*server).listSteps},
 	{"POST", "flows/{flow}/cancel", "", (*server).cancelFlow},
+	{"POST", "flows/{flow}/retry", "", (*server).retryFlow},
+	{"POST", "flows/{flow}/skip", "step", (*server).skipStep},
 }
 
 // findRoute returns the route for a request, or nil, and all methods that the path supports.

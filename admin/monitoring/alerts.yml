@@ -100,6 +100,20 @@ groups:
         annotations:
           summary: "The schedule {{ $labels.schedule }} reaches no queue, so its runs are dropped."
           description: "Correct its routing key, or declare its queue or binding. bourse stats says what is missing."
+      - alert: BourseFlowsNeedAttention
+        expr: bourse_flows_needing_attention{reason!="compensation"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Flows wait for a {{ $labels.reason }}."
+          description: "bourse flows -attention lists them. Retry them, skip their dead steps, or cancel them."
+      - alert: BourseFlowIsNotUndone
+        expr: bourse_flows_needing_attention{reason="compensation"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "OnFailure of a flow is dead or was removed, so its work is not undone."
+          description: "bourse flows -attention names the flow. Replay the dead letter of OnFailure, or undo the work by hand."
       - alert: BourseNoLeader
         expr: bourse_cluster_has_leader == 0 or bourse_cluster_leaderless_queues > 0
         for: 1m

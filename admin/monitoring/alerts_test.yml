@@ -399,3 +399,24 @@ tests:
             exp_annotations:
               summary: "Moves have been paused for an hour, so lost replicas are not rebuilt."
               description: "Resume them with bourse cluster moves resume."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_flows_needing_attention{instance="bad",reason="replay"}', values: 2x120}
+      - {series: 'bourse_flows_needing_attention{instance="bad",reason="compensation"}', values: 1x120}
+      - {series: 'bourse_flows_needing_attention{instance="good",reason="retry"}', values: 0x110 1x9}
+      - {series: 'bourse_flows_needing_attention{instance="good",reason="compensation"}', values: 0x120}
+    alert_rule_test:
+      - alertname: BourseFlowsNeedAttention
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, reason: replay, severity: warning}
+            exp_annotations:
+              summary: "Flows wait for a replay."
+              description: "bourse flows -attention lists them. Retry them, skip their dead steps, or cancel them."
+      - alertname: BourseFlowIsNotUndone
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, reason: compensation, severity: critical}
+            exp_annotations:
+              summary: "OnFailure of a flow is dead or was removed, so its work is not undone."
+              description: "bourse flows -attention names the flow. Replay the dead letter of OnFailure, or undo the work by hand."

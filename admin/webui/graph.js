@@ -79,7 +79,7 @@ export class Graph {
     return this.#link(node.names[0], entry, "card", (step) => [
       h("rect", { ...card, rx: 8 }), symbol(step.state, 10, 16),
       label("text.name", step.name, { x: 30, y: 4, width: card.width - 36, most: 18 }),
-      label("text.about", [activityInAWord(step), step.kind].filter(Boolean).join(" · "),
+      label("text.about", [activityInAWord(step), step.optional ? "optional" : step.kind].filter(Boolean).join(" · "),
         { x: 30, y: 22, width: card.width - 36, most: 22 }),
     ]);
   }

@@ -5,6 +5,11 @@ import { h } from "./dom.js";
 import { plural, text } from "./format.js";
 
 const mostNamed = 5; // flows in a dialog
+const mostIDBytes = 4000; // in the address of one request
+
+function keepWorst(flows, more) {
+  for (const flow of more) if (!flows.has(flow.id) || flow.effect === "cancels") flows.set(flow.id, flow);
+}
 
 // findImpact takes the parameters of queues/-/flows. It does not fail: an operator may have to remove messages while flows are unreadable.
 export async function findImpact(name, params, signal) {
@@ -13,7 +18,7 @@ export async function findImpact(name, params, signal) {
   try {
     for (let part = {}; ;) {
       part = await get("queues/-/flows", { name, ...params, after: part.next, until: part.mark }, signal);
-      for (const flow of part.flows) if (!flows.has(flow.id) || flow.effect === "cancels") flows.set(flow.id, flow);
+      keepWorst(flows, part.flows);
       unchecked ||= Boolean(part.unchecked);
       if (!part.next) return { flows: [...flows.values()], unchecked };
     }
@@ -24,14 +29,24 @@ export async function findImpact(name, params, signal) {
 
 // findImpactOn takes messages as the API lists them.
 export async function findImpactOn(name, messages) {
-  const role = (m) => JSON.stringify([m.flow, m.state === "dying" || m.deaths?.[0]?.queue, m.step === "OnSuccess" || m.step === "OnEnd"]);
-  const step = [...new Map(messages.filter((m) => m.flow).map((m) => [role(m), m.message_id])).values()];
-  return step.length > 0 ? findImpact(name, { step }) : { flows: [] };
+  const ids = [...new Set(messages.filter((m) => m.flow).map((m) => m.message_id))]; // each step can have its own policy
+  const flows = new Map();
+  let failure;
+  while (ids.length > 0 && !failure) {
+    const step = [];
+    for (let bytes = 0; ids.length > 0 && bytes < mostIDBytes; bytes += "&step=".length + encodeURIComponent(step.at(-1)).length) {
+      step.push(ids.shift());
+    }
+    const part = await findImpact(name, { step });
+    keepWorst(flows, part.flows);
+    failure = part.failure;
+  }
+  return { flows: [...flows.values()], failure };
 }
 
 export function impactWarning({ flows, unchecked, failure }) {
   const lines = flows.slice(0, mostNamed).map((flow) => text(flow.text));
-  if (flows.length > mostNamed) lines.push(`This also cancels, fails or blocks ${plural(flows.length - mostNamed, "more flow")}.`);
+  if (flows.length > mostNamed) lines.push(`This also affects ${plural(flows.length - mostNamed, "more flow")}.`);
   if (unchecked) lines.push("This may end further flows. There are too many to check them all.");
   if (failure) lines.push(["It is unknown whether this ends a flow: ", text(failure.message)]);
   return lines.map((line) => h("p.banner.error", null, h("span", null, line)));

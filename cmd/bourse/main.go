@@ -28,6 +28,8 @@
 //	bourse flows DIR                   lists the flows
 //	bourse flow DIR ID                 shows the status of a flow, and bourse steps DIR ID its steps
 //	bourse cancel-flow DIR ID          cancels a flow
+//	bourse retry-flow DIR ID           continues a flow from its dead steps
+//	bourse skip-step DIR ID STEP       gives up a step of a flow
 //	bourse clients DIR                 lists the processes that use the broker, with their consumers
 //	bourse disconnect DIR ID           ends the session of one of them
 //	bourse definitions import FILE DIR imports a RabbitMQ definitions file; export writes one

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,25 @@ type flowRow struct {
 	Counts                  flow.Counts
 	Queues                  []string
 	DeadLetterQueues        []string `json:"dead_letter_queues"`
+
+	Outcome, Attention, Deadline string
+	Reason                       struct{ Cause, Text string }
+	Recoverable                  bool
+	Resumed                      int
+	OnFailure                    bool    `json:"on_failure"`
+	TimeoutMillis                float64 `json:"timeout_ms"`
+}
+
+// attentionWords has a label and a remedy for each value of the API's field attention.
+var attentionWords = map[string]struct{ label, remedy string }{
+	"compensation": {"not undone", "OnFailure is dead or was removed; replay its dead letter, or undo the work by hand"},
+	"replay":       {"needs a replay", "use retry-flow, skip-step or replay, or cancel-flow"},
+	"retry":        {"can be retried", "use retry-flow or skip-step, or give it up with cancel-flow"},
+	"no_consumer":  {"no consumer", "start a worker"},
+}
+
+func (f *flowRow) attentionLabel() string {
+	return cmp.Or(attentionWords[f.Attention].label, f.Attention)
 }
 
 // stepRow is a step in a response of the API.
@@ -31,6 +51,8 @@ type stepRow struct {
 	AddedBy     string `json:"added_by"`
 	Dropped     bool   `json:"result_dropped"`
 	Activity    *stepActivity
+
+	Callback, Optional bool
 }
 
 // stepActivity says why an active step has not ended yet.
@@ -78,20 +100,27 @@ func quoteNames(names []string) string {
 }
 
 const flowsHelp = `  -state STATE  only running, done, failed or cancelled flows
+  -name NAME    only the flows with exactly this name
+  -attention    only the flows that wait for a replay, can be retried, are not undone, or have steps without a consumer
   -limit N      at most N flows; 0: all; default 50, and all with -json
 `
 
 func listFlows(c *call) error {
-	limit, query := c.limitFlag(), c.queryFlags("state")
+	limit, query := c.limitFlag(), c.queryFlags("state", "name")
+	attention := c.flags.Bool("attention", false, "")
 	if err := c.target(0, 0); err != nil {
 		return err
 	}
-	heads := []any{"started", "id", "name", "state", "steps", "waiting", "active", "done", "dead", "cancelled"}
+	if *attention {
+		query.Set("attention", "true")
+	}
+	heads := []any{"started", "id", "name", "state", "steps", "waiting", "active", "done", "dead", "cancelled", "note"}
 	return listPages(c, limit, "/flows", query, "flows", heads, func(f flowRow) []any {
 		n := f.Counts
+		notes := slices.DeleteFunc([]string{f.attentionLabel(), f.Reason.Text}, func(note string) bool { return note == "" })
 		return []any{
 			localTime(f.Started), quoteName(f.ID), cmp.Or(quoteName(f.Name), "-"), f.State,
-			n.Total, n.Waiting, n.Active, n.Done, n.Dead, n.Cancelled,
+			n.Total, n.Waiting, n.Active, n.Done, n.Dead, n.Cancelled, cmp.Or(shortened(escapeText(strings.Join(notes, ": ")), 70), "-"),
 		}
 	})
 }
@@ -129,13 +158,33 @@ func (c *call) printFlow(answer withJSON[flowRow]) error {
 	f, n, t := answer.v, answer.v.Counts, newTable(c.out)
 	if f.Stopping && f.State == "running" {
 		f.State += ", being cancelled"
+	} else if f.Outcome != "" && f.State == "running" {
+		f.State += ", ending as " + f.Outcome
 	} else if f.Open {
 		f.State += ", expects more steps"
 	}
 	steps := fmt.Sprintf("%d: %d waiting, %d active, %d done, %d dead, %d cancelled",
 		n.Total, n.Waiting, n.Active, n.Done, n.Dead, n.Cancelled)
+	if n.Skipped > 0 {
+		steps += fmt.Sprintf(", %d skipped", n.Skipped)
+	}
+	var attention, onFailure, timeout, resumed string
+	if words, known := attentionWords[f.Attention]; known {
+		attention = words.label + ": " + words.remedy
+	}
+	if f.OnFailure {
+		onFailure = "OnFailure undoes its work"
+	}
+	if f.TimeoutMillis > 0 {
+		timeout = time.Duration(f.TimeoutMillis * float64(time.Millisecond)).String()
+	}
+	if f.Resumed > 0 {
+		resumed = counted(f.Resumed, "time")
+	}
 	for _, field := range [][2]string{
-		{"id", quoteName(f.ID)}, {"name", quoteName(f.Name)}, {"state", f.State}, {"steps", steps}, {"on a dead step", f.OnDead},
+		{"id", quoteName(f.ID)}, {"name", quoteName(f.Name)}, {"state", f.State}, {"reason", f.Reason.Text},
+		{"attention", cmp.Or(attention, f.Attention)}, {"steps", steps}, {"on a dead step", f.OnDead}, {"on a failure", onFailure},
+		{"timeout", timeout}, {"times out", f.Deadline}, {"resumed", resumed},
 		{"queues", quoteNames(f.Queues)}, {"dead letters in", quoteNames(f.DeadLetterQueues)}, {"started", f.Started}, {"ended", f.Ended},
 		{"kept until", f.Expires},
 	} {
@@ -172,6 +221,9 @@ func listSteps(c *call) error {
 		if s.Activity != nil {
 			outcome = s.Activity.String()
 		}
+		if s.Optional {
+			s.State += " (optional)"
+		}
 		return []any{
 			quoteName(s.Name), s.State, cmp.Or(quoteName(s.Queue), "-"), cmp.Or(quoteName(s.Kind), "-"),
 			cmp.Or(shortened(after, 40), "-"), outcome,
@@ -179,14 +231,24 @@ func listSteps(c *call) error {
 	})
 }
 
+const cancelFlowHelp = `  -yes  do not ask on a terminal before giving up a failed flow that could be retried
+`
+
 func cancelFlow(c *call) error {
+	yes := c.flags.Bool("yes", false, "")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
 	id, query := c.args[0], url.Values{"flow": c.args}
+	report := "%s is being cancelled"
 	check := func(api *apiClient) (bool, error) {
 		var f flowRow
 		err := api.getKnown("/flows/-", query, "counts", &f)
+		if f.Attention == "retry" {
+			report = "%s stays failed, and can no longer be retried"
+			c.note("%s has failed. This gives it up, and permanently deletes the jobs that a retry needs.", quoteName(id))
+			return true, c.confirmWarning(*yes)
+		}
 		if err == nil && f.State != "running" {
 			return false, c.report(map[string]any{"flow": id, "cancelled": false}, "%s has already ended: %s", quoteName(id), f.State)
 		}
@@ -196,6 +258,6 @@ func cancelFlow(c *call) error {
 		if err := api.call(http.MethodPost, "/flows/-/cancel", query, nil, nil); err != nil {
 			return err
 		}
-		return c.report(map[string]any{"flow": id, "cancelled": true}, "%s is being cancelled", quoteName(id))
+		return c.report(map[string]any{"flow": id, "cancelled": true}, report, quoteName(id))
 	})
 }

@@ -32,7 +32,7 @@ func TestFlows(t *testing.T) {
 				return parked.Ready == 2
 			})
 		})
-		require.Regexp(t, ` f +"import\\u202e" +running +3 +1 +0 +1 +1 +0\n$`, p.ok("flows"))
+		require.Regexp(t, ` f +"import\\u202e" +running +3 +1 +0 +1 +1 +0 +needs a replay\n$`, p.ok("flows"))
 		require.Empty(t, p.ok("flows", "-state", "done"))
 		require.Regexp(t, `(?s)steps +3: 1 waiting, 0 active, 1 done, 1 dead, 0 cancelled\n.*dead letters in +bourse.parked`,
 			p.ok("flow", "f"))

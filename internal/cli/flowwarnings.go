@@ -46,7 +46,7 @@ func (c *call) warnOfFlows(api *apiClient, queue string, query url.Values) (warn
 		query.Set("until", page.Mark)
 	}
 	if more := len(effects) - maxNamedFlows; more > 0 {
-		c.note("warning: This also cancels, fails or blocks %s.", counted(more, "more flow"))
+		c.note("warning: This also affects %s.", counted(more, "more flow"))
 	}
 	if unchecked {
 		c.note("warning: This may end further flows. There are too many to check them all.")

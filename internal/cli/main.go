@@ -101,7 +101,7 @@ var apiCommands = map[string]func(*call) error{
 	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
 	"status": jobStatus, "finished": finished, "abort": abort, "clients": listClients, "disconnect": disconnect,
 	"signal": sendSignal,
-	"flows":  listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow,
+	"flows":  listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow, "retry-flow": retryFlow, "skip-step": skipStep,
 }
 
 // standaloneCommands lists the commands that contact no other broker, and so have none of sharedFlags.

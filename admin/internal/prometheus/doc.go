@@ -8,6 +8,7 @@
 //   - handler.go: the handler, and which queues get their own series
 //   - metrics.go: names and help texts of the metrics of the broker, its queues, jobs and schedules
 //   - cluster.go, clients.go, amqp.go: the same for a cluster, the clients of package remote, and AMQP connections
+//   - flows.go: the same for flows
 //   - textformat.go: the text format
 //   - doc.go: this overview
 package prometheus

@@ -15,3 +15,10 @@ func ClusterMetrics(c bourse.ClusterStats) string {
 	t.cluster(&c)
 	return string(t.buf)
 }
+
+// FlowMetrics is what flows add to a scrape.
+func FlowMetrics(s bourse.Stats) string {
+	var t textWriter
+	t.flows(&s)
+	return string(t.buf)
+}

@@ -142,6 +142,7 @@ func (h *handler) scrape(from *availability.Reader) ([]byte, error) {
 	t.queues(queues)
 	t.kinds(activity.Kinds)
 	t.schedules(stats.Schedules)
+	t.flows(&stats)
 	t.clients(stats.Clients)
 	if h.amqp != nil {
 		t.amqp(h.amqp.Connections())

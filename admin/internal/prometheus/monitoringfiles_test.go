@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/prometheus"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/engine"
@@ -47,7 +48,7 @@ func metricsOfAll(t *testing.T) admintest.Metrics {
 	b := busyBroker(t)
 	remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))
 	h := prometheus.NewHandler(b, prometheus.Options{MaxQueues: maxQueues, AMQP: idleAMQPServer{}})
-	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster)
+	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster+prometheus.FlowMetrics(bourse.Stats{Flows: &bourse.FlowStats{}}))
 }
 
 type idleAMQPServer struct{}

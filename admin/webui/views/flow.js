@@ -5,9 +5,10 @@ import { href } from "../address.js";
 import { get, send } from "../api.js";
 import { ask } from "../dialog.js";
 import { h } from "../dom.js";
-import { moment, number, plural, text } from "../format.js";
+import { duration, moment, number, plural, text } from "../format.js";
 import { Graph } from "../graph.js";
-import { change, cursorPager, empty, facts, heading, panel, queueLink, quiet, table, tabs, tiles } from "../parts.js";
+import { badge, change, cursorPager, empty, facts, heading, panel, queueLink, quiet, table, tabs, tiles } from "../parts.js";
+import { giveUpButton, isSkippable, retryButton, skipButton, whyNotRecoverable } from "../recovery.js";
 import { session } from "../session.js";
 import { deadLettersOf, stateBadge, stepAddress } from "../states.js";
 import { flowBadges, isHeld, took } from "./flows.js";
@@ -17,7 +18,7 @@ const mostDrawn = 500; // steps
 const mostNameBytes = 4000; // in the address of one request
 const mostNamed = 3; // of the steps that one waits for
 
-const states = { waiting: "Waiting", active: "Active", done: "Done", dead: "Dead", cancelled: "Cancelled" };
+const states = { waiting: "Waiting", active: "Active", done: "Done", dead: "Dead", cancelled: "Cancelled", skipped: "Skipped" };
 const policies = { wait: "wait for its replay", cancel: "cancel the rest", continue: "continue" };
 
 export function flowView({ flow: id = "", state, after }, signal) {
@@ -28,7 +29,7 @@ export function flowView({ flow: id = "", state, after }, signal) {
   // Steps are read again only when the flow has moved: a search by state among a million takes the broker a while.
   async function load() {
     const fresh = await get("flows/-", { flow: id }, signal);
-    const called = (await steps({ step: ["OnSuccess", "OnEnd"] })).steps;
+    const called = (await steps({ step: ["OnSuccess", "OnFailure", "OnEnd"] })).steps.filter((step) => step.callback);
     const now = JSON.stringify([fresh, called]);
     if (now !== version) {
       all = fresh.counts.total <= mostDrawn ? await allSteps() : null;
@@ -61,7 +62,7 @@ export function flowView({ flow: id = "", state, after }, signal) {
   // allSteps returns null if the flow has outgrown the graph meanwhile.
   async function allSteps() {
     const found = [];
-    for (let part = {}; found.length <= mostDrawn + 2;) {
+    for (let part = {}; found.length <= mostDrawn + 3;) {
       part = await steps({ after: part.next });
       found.push(...part.steps);
       if (!part.next) return found.sort((a, b) => (a.callback ?? 0) - (b.callback ?? 0) || (a.order ?? 0) - (b.order ?? 0));
@@ -72,6 +73,7 @@ export function flowView({ flow: id = "", state, after }, signal) {
   const cancel = () => ask({
     title: ["Cancel the flow ", text(id), "?"],
     content: h("p", null, "Its steps that have not ended are permanently removed, and their running handlers are stopped.",
+      " The flow cannot be retried afterwards.", flow.on_failure && !flow.outcome && " OnFailure then undoes its work.",
       callbacks.some((step) => step.name === "OnEnd") && " Then OnEnd runs."),
     confirm: "Cancel flow",
     danger: true,
@@ -83,27 +85,29 @@ export function flowView({ flow: id = "", state, after }, signal) {
 
   function draw() {
     const { counts } = flow;
+    const shown = Object.entries(states).filter(([to]) => to !== "skipped" || counts.skipped > 0 || state === to);
     const only = (to) => href("flow", { flow: id, state: to });
     return [
       heading(text(id), {
         above: [h("a", { href: href("flows") }, "Flows"), flow.name && [" / ", text(flow.name)]],
         badges: flowBadges(flow),
-        actions: flow.state === "running" && change("Cancel flow", cancel, "danger"),
+        actions: [retryButton(flow), giveUpButton(flow), flow.state === "running" && change("Cancel flow", cancel, "danger")],
       }),
-      isHeld(flow) && heldBanner(flow),
+      flow.reason && reasonBanner(flow),
+      (isHeld(flow) || flow.attention === "compensation") && heldBanner(flow, callbacks),
       stalledQueues([...(all ?? page.steps), ...callbacks]),
       flow.forgotten > 0 && h("p.banner", null, `To save memory, the flow has forgotten ${plural(flow.forgotten, "done step")}.`),
       tiles([
         { label: "Steps", value: number(counts.total), link: only(), note: flow.open && "more are expected" },
-        ...Object.entries(states).map(([to, label]) =>
-          ({ label, value: number(counts[to]), link: only(to), tone: to === "dead" && counts.dead > 0 && "error" })),
+        ...shown.map(([to, label]) =>
+          ({ label, value: number(counts[to] ?? 0), link: only(to), tone: to === "dead" && counts.dead > 0 && "error" })),
       ]),
       graph.drawable && graph.draw(),
       h("div.columns.flow", null,
         panel("Steps", [
-          tabs("States", [[undefined, "All"], ...Object.entries(states)].map(([to, label]) =>
+          tabs("States", [[undefined, "All"], ...shown].map(([to, label]) =>
             ({ label, link: only(to), current: state === to })), "pills"),
-          page.steps.length > 0 ? stepTable(id, page.steps) : empty(after ? "No more steps" : ["No step is ", text(state ?? "stored")]),
+          page.steps.length > 0 ? stepTable(flow, page.steps) : empty(after ? "No more steps" : ["No step is ", text(state ?? "stored")]),
           cursorPager("flow", { flow: id, state }, { after, next: page.next, shown: page.steps.length }),
         ], { actions: !graph.drawable && counts.total > 0 && quiet("Too large for a graph") }),
         panel("Details", details(flow, callbacks))),
@@ -113,9 +117,25 @@ export function flowView({ flow: id = "", state, after }, signal) {
   return { title: `Flow ${id}`, load, draw };
 }
 
-function heldBanner({ id, counts, dead_letter_queues: queues = [] }) {
-  return h("p.banner.error", null,
-    h("span", null, `The flow waits for the replay of ${plural(counts.dead, "dead step")}. Independent steps continue.`),
+function reasonBanner(flow) {
+  const cancelled = flow.outcome === "cancelled";
+  const why = whyNotRecoverable(flow);
+  return h("p.banner", { key: "reason", class: !cancelled && "error" },
+    h("span", null, cancelled ? "Cancelled: " : "Failed: ", text(flow.reason.text), ".", why && ` ${why}`));
+}
+
+function whyHeld({ attention, counts }, callbacks) {
+  if (attention === "compensation") {
+    return "OnFailure has not succeeded, so the work of the flow is not undone. Replay its dead letter, or undo the work by hand.";
+  }
+  if (callbacks.some((step) => step.state === "dead")) return "The flow waits for the replay of a dead callback.";
+  return `The flow has ${plural(counts.dead, "dead step")}, and waits for the replay. Independent steps continue.`;
+}
+
+function heldBanner(flow, callbacks) {
+  const { id, dead_letter_queues: queues = [] } = flow;
+  return h("p.banner.error", { key: "held" },
+    h("span", null, whyHeld(flow, callbacks)),
     h("span.buttons", null, queues.map((queue) => h("a.button", { key: queue, href: deadLettersOf(id, queue) },
       queues.length > 1 ? text(queue) : "Show the dead letters"))));
 }
@@ -131,14 +151,19 @@ function waitsFor({ after = [], added_by, callback }) {
 }
 
 function stepTable(flow, steps) {
-  const name = (step) => [h("span.clip", null, stepLink(flow, step)), h("small.clip", null, waitsFor(step))];
-  const state = (step) => [stateBadge(step.state), activityBadges(step), step.activity && h("small.clip", null, activityInBrief(step))];
+  const name = (step) => [h("span.clip", null, stepLink(flow.id, step)), h("small.clip", null, waitsFor(step))];
+  const state = (step) => [
+    stateBadge(step.state), step.optional && [" ", badge("optional")], activityBadges(step),
+    step.activity && h("small.clip", null, activityInBrief(step)),
+  ];
+  const skips = session.writable && steps.some((step) => isSkippable(flow, step));
   const outcome = (step) => (step.result_dropped ? quiet("result dropped") : outcomeInBrief(step.activity ?? step));
   return h("div.messages.outcomes.steps", null, table(steps, (step) => step.name, [
     { label: "Step", style: "main", cell: name },
     steps.some((step) => step.kind) && { label: "Kind", style: "kind", cell: ({ kind }) => kind && h("span.clip", null, text(kind)) },
     { label: "State", style: "state", cell: state },
     { label: "Result or error", style: "wide", cell: outcome },
+    skips && { label: "Action", head: h("span.unseen", null, "Action"), style: "action", cell: (step) => skipButton(flow, step) },
   ]));
 }
 
@@ -148,6 +173,9 @@ function details(flow, callbacks) {
     ["Started", at(flow.started)],
     ["Ended", at(flow.ended)],
     ["Duration", took(flow)],
+    ["Timeout", flow.timeout_ms > 0 && duration(flow.timeout_ms)],
+    ["Times out", at(flow.deadline)],
+    ["Resumed", flow.resumed > 0 && plural(flow.resumed, "time")],
     ["Kept until", at(flow.expires)],
     ["On a dead step", policies[flow.on_dead]],
     ...callbacks.map((step) => [step.name, stepLink(flow.id, step, stateBadge(step.state))]),

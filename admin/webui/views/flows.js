@@ -10,22 +10,37 @@ import { flowLink, stateBadge } from "../states.js";
 
 const states = [["All"], ["Running", "running"], ["Done", "done"], ["Failed", "failed"], ["Cancelled", "cancelled"]];
 
-// isHeld says whether a flow cannot end until a dead step is replayed.
-export const isHeld = (flow) => flow.state === "running" && flow.on_dead === "wait" && flow.counts.dead > 0 && !flow.stopping;
+const mostRequests = 4; // for one page, while they find nothing
+
+const attentions = new Map([
+  ["compensation", ["not undone", "error"]], ["replay", ["needs a replay", "error"]], ["retry", ["can be retried", "warning"]],
+  ["no_consumer", ["no consumer", "error"]],
+]);
+
+// isHeld says whether a flow cannot end until a dead step is replayed. A broker of an earlier release reports no attention.
+export const isHeld = (flow) => flow.attention === "replay" ||
+  (!flow.recoverable && !flow.outcome && flow.state === "running" && flow.on_dead === "wait" && flow.counts.dead > 0 && !flow.stopping);
+
+function attentionBadge(flow) {
+  const words = attentions.get(isHeld(flow) ? "replay" : flow.attention);
+  return words && badge(...words);
+}
 
 export const flowBadges = (flow) => [
-  stateBadge(flow.state), isHeld(flow) && badge("needs a replay", "error"), flow.open && badge("open"),
+  stateBadge(flow.state), attentionBadge(flow), flow.open && badge("open"),
   flow.stopping && flow.state === "running" && badge("stopping", "warning"),
 ];
 
 // took is how long a flow has run.
 export const took = (flow) => duration(Math.max(0, new Date(flow.ended ?? session.overview.now) - new Date(flow.started)));
 
-export function flowsView({ state, after }, signal) {
+export function flowsView({ state, name, attention, after }, signal) {
   let page;
 
   function nothing() {
-    if (state || after) return empty("No flow matches", "A flow that has ended is forgotten after its retention.");
+    if (page.next) return empty("No match so far", "Older flows have not been searched yet. Next continues the search.");
+    if (attention && !name && !after) return empty("No flow needs attention", "None waits for a replay, a retry or a consumer.");
+    if (state || name || after) return empty("No flow matches", "A flow that has ended is forgotten after its retention.");
     return empty("No flows", "A flow is a set of jobs that wait for each other. To start one:", [
       "flow.Start(ctx, b, flow.Flow{Steps: []flow.Step{\n",
       '  flow.NewStep("fetch", Fetch, url),\n  flow.NewStep("resize", Resize, 800, "fetch"),\n}})',
@@ -36,20 +51,32 @@ export function flowsView({ state, after }, signal) {
     title: "Flows",
 
     async load() {
-      page = await get("flows", { state, after }, signal);
+      let found = { next: after };
+      for (let requests = 0; requests < mostRequests; requests++) {
+        found = await get("flows", { state, name, attention, after: found.next }, signal);
+        if (found.flows.length > 0 || !found.next) break;
+      }
+      page = found;
     },
 
     draw() {
       const open = (form) => go("flow", { flow: form.elements.flow.value });
+      const filter = (form) => go("flows", { state, attention, name: form.elements.name.value || null });
+      const pills = states.map(([label, to]) => ({ label, link: href("flows", { state: to, name }), current: !attention && state === to }));
+      pills.splice(1, 0, { label: "Needs attention", link: href("flows", { attention: "true", name }), current: Boolean(attention) });
       return [
         heading("Flows"),
         panel(null, [
-          tabs("States", states.map(([label, to]) => ({ label, link: href("flows", { state: to }), current: state === to })), "pills"),
-          h("form.toolbar", { role: "search", onsubmit: submitted(open) },
-            h("input", { type: "search", name: "flow", required: true, placeholder: "Flow ID", "aria-label": "Flow ID" }),
-            h("button", null, "Look up")),
+          tabs("States", pills, "pills"),
+          h("div.toolbars", null,
+            h("form.toolbar", { key: `name ${name}`, role: "search", onsubmit: submitted(filter) },
+              h("input", { type: "search", name: "name", value: name, placeholder: "Exact name", "aria-label": "Flow name" }),
+              h("button", null, "Filter")),
+            h("form.toolbar", { key: "id", role: "search", onsubmit: submitted(open) },
+              h("input", { type: "search", name: "flow", required: true, placeholder: "Flow ID", "aria-label": "Flow ID" }),
+              h("button", null, "Look up"))),
           page.flows.length > 0 ? flowTable(page.flows) : nothing(),
-          cursorPager("flows", { state }, { after, next: page.next, shown: page.flows.length }),
+          cursorPager("flows", { state, name, attention }, { after, next: page.next, shown: page.flows.length }),
         ], { key: "flows" }),
       ];
     },
@@ -57,9 +84,11 @@ export function flowsView({ state, after }, signal) {
 }
 
 function flowTable(flows) {
+  const idAndReason = ({ id, reason }) => [h("span.clip", null, flowLink(id)), reason && h("small.clip", null, text(reason.text))];
+  const nameLink = ({ name }) => name && h("a.clip", { href: href("flows", { name }), title: "Show only this name" }, text(name));
   return h("div.messages.flows", null, table(flows, (flow) => flow.id, [
-    { label: "Flow", style: "main", cell: (flow) => h("span.clip", null, flowLink(flow.id)) },
-    flows.some((flow) => flow.name) && { label: "Name", style: "kind", cell: ({ name }) => name && h("span.clip", null, text(name)) },
+    { label: "Flow", style: "main", cell: idAndReason },
+    flows.some((flow) => flow.name) && { label: "Name", style: "kind", cell: nameLink },
     { label: "State", cell: (flow) => h("span.named", null, flowBadges(flow)) },
     { label: "Steps done", cell: ({ counts }) => progress(counts) },
     { label: "Dead", style: "number", cell: ({ counts }) => count(counts.dead) },

@@ -9,6 +9,7 @@ import { decoded, lastError, moment, number, reason, text, visibleLines } from "
 import { askToAbort } from "../forms.js";
 import { change, empty, facts, heading, panel, progress, queueLink, quiet, shardLink } from "../parts.js";
 import { Search } from "../search.js";
+import { skipButton } from "../recovery.js";
 import { session } from "../session.js";
 import { flowLink, stateBadge } from "../states.js";
 import { isSuspended, suspendedBadge, suspensionBanner, timelinePanel, wakeButtons } from "../timeline.js";
@@ -17,12 +18,12 @@ const since = { waiting: "Arrived", running: "Started" };
 
 // With flow and step, the job is a step of a flow.
 export function jobView({ name = "", job: id = "", flow, step: stepName }, signal) {
-  let job, step, result, untracked, deadLetters = "bourse.parked";
+  let job, step, ofFlow, result, untracked, deadLetters = "bourse.parked";
   let shownResult;
   const deadLetter = new Search(findDeadLetter);
 
   async function load() {
-    [step, job] = await Promise.all([flow && loadStep(), loadJob()]);
+    [step, job, ofFlow] = await Promise.all([flow && loadStep(), loadJob(), flow && get("flows/-", { flow }, signal)]);
     const source = job ?? step ?? {};
     const fresh = source.result ?? source.result_base64;
     if (fresh !== shownResult) result = Body.of(source, "result", id, "Result");
@@ -81,6 +82,7 @@ export function jobView({ name = "", job: id = "", flow, step: stepName }, signa
         actions: [
           queued && [job && wakeButtons(name, job, promote), messageIn(name, "Show the message"), change("Abort", abort, "danger")],
           where && messageIn(where, "Show the dead letter"),
+          step && skipButton(ofFlow, step),
         ],
       }),
       job && suspensionBanner(job),
@@ -130,7 +132,11 @@ function details(job) {
   ];
 }
 
-function stepDetails({ kind, queue, message_id, after, added_by, activity }) {
+const ownPolicies = {
+  wait: "the flow waits for its replay", cancel: "the rest is cancelled", continue: "the flow goes on, since it is optional",
+};
+
+function stepDetails({ kind, queue, message_id, after, added_by, activity, on_dead }) {
   return [
     ["Now", activityInBrief({ activity })],
     ["Kind", kind && text(kind)],
@@ -138,6 +144,7 @@ function stepDetails({ kind, queue, message_id, after, added_by, activity }) {
     ["Job ID", text(message_id)],
     ["Waits for", after?.map((name, i) => [i > 0 && ", ", text(name)])],
     ["Added by", added_by && text(added_by)],
+    ["If it dies", ownPolicies[on_dead]],
   ];
 }
 

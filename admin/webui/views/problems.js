@@ -49,6 +49,10 @@ export const kinds = {
   },
   schedule_waiting: { label: "schedule blocked", title: (p) => ["The schedule ", text(p.schedule), " cannot run"] },
   schedule_unroutable: { label: "schedule unroutable", title: (p) => ["The schedule ", text(p.schedule), " reaches no queue"] },
+  flow_compensation: { label: "flow not undone", title: (p) => `${plural(p.count, "flow")} not undone` },
+  flow_waiting: { label: "flow waits", title: (p) => `${plural(p.count, "flow")} waiting for a replay` },
+  flow_failed: { label: "flow failed", title: (p) => plural(p.count, "failed flow") },
+  flow_no_consumer: { label: "flow stalled", title: (p, queue) => [plural(p.count, "step"), " without a consumer in ", queue] },
   no_consumers: { label: "no consumer", title: (p, queue) => [queue, " has no consumer"], advice: waiting },
   queue_awaited: { label: "queue awaited", title: (p) => ["A worker waits for the queue ", text(p.queue)] },
   at_prefetch: {
@@ -64,9 +68,10 @@ export const problemBadges = (queue) => [
   queue.stale && badge("stale figures", "warning"),
 ];
 
-function placeOf({ kind, queue, flow, reporter }) {
+function placeOf({ kind, queue, flow, reporter, count }) {
   if (reporter) return href("cluster");
   if (kind === "queue_awaited") return href("clients");
+  if (kind.startsWith("flow_") && (count > 1 || !flow)) return href("flows", { attention: "true" });
   if (flow) return href("flow", { flow });
   if (queue) return href("queue", { name: queue, tab: kinds[kind]?.tab, state: kind === "dying" ? "dying" : null });
   const view = { no_leader: "cluster", schedule_waiting: "schedules", schedule_unroutable: "schedules", unroutable: "exchanges" }[kind];

@@ -159,7 +159,8 @@ func (g *Graph) Summary(now model.Instant) *model.FlowSummary {
 	}
 	for reason, flows := range m.inNeed {
 		if n := btree.Len(flows); n > 0 {
-			all.Attention = append(all.Attention, model.FlowsInNeed{Reason: model.FlowAttention(reason), Flows: n, Oldest: oldestOf(flows).id})
+			some := model.FlowsInNeed{Reason: model.FlowAttention(reason), Flows: n, Oldest: oldestOf(flows).id}
+			all.Attention = append(all.Attention, some)
 		}
 	}
 	for _, o := range g.home.outboxes {
