@@ -51,7 +51,20 @@ func (r *Run) graph(number int) *graph {
 func repeat(ctx context.Context, f func() bool) bool { return repeatEvery(ctx, defaultPause, f) }
 
 func (r *Run) repeat(ctx context.Context, f func() bool) bool {
-	return repeatEvery(ctx, cmp.Or(r.Pause, defaultPause), f)
+	return repeatEvery(ctx, r.pause(), f)
+}
+
+func (r *Run) pause() time.Duration { return cmp.Or(r.Pause, defaultPause) }
+
+// stepOf returns the graph and the step of a job. The step is nil if the job is none.
+func (r *Run) stepOf(m bourse.Message) (*graph, *step) {
+	id, name, _ := flow.Of(m)
+	number, err := strconv.Atoi(strings.TrimPrefix(id, idPrefix))
+	g := r.graph(number)
+	if err != nil {
+		return g, nil
+	}
+	return g, g.byName[name]
 }
 
 func repeatEvery(ctx context.Context, pause time.Duration, f func() bool) bool {
@@ -102,7 +115,8 @@ func (r *Run) replayAll(ctx context.Context, b *bourse.Broker) {
 	r.repeat(ctx, func() bool {
 		if parked, _ := b.QueueStats(bourse.ParkingQueue); parked.Ready > 0 {
 			r.retryFirst(ctx, b)
-			_, _ = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{}) // the next round repeats it
+			unattended := func(m *bourse.Browsed) bool { return !r.attend(ctx, b, m) }
+			_, _ = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{Filter: unattended}) // the next round repeats it
 		}
 		return false
 	})
@@ -114,10 +128,8 @@ func (r *Run) retryFirst(ctx context.Context, b *bourse.Broker) {
 		if err != nil {
 			return
 		}
-		id, _, _ := flow.Of(m.Message)
-		number, _ := strconv.Atoi(strings.TrimPrefix(id, idPrefix))
-		if g := r.graph(number); g.policy == flow.WaitForReplay && !g.stops {
-			_ = flow.Retry(ctx, b, id) // after an error the Replay moves it
+		if g, _ := r.stepOf(m.Message); g.policy == flow.WaitForReplay && !g.stops && g.victim == nil {
+			_ = flow.Retry(ctx, b, g.id) // after an error the Replay moves it
 		}
 	}
 }
@@ -220,7 +232,7 @@ func (r *Run) await(ctx context.Context, b *bourse.Broker, g *graph) bool {
 	status, err := flow.Wait(ctx, b, g.id)
 	if impossible(err) {
 		r.recordError(g.number, "%v", err)
-	} else if err != nil {
+	} else if err != nil || g.resumes() && status.State == flow.Failed {
 		return false
 	}
 	r.record(flowsFile, event{Kind: ended, Graph: g.number, Text: string(status.State)})
@@ -230,14 +242,12 @@ func (r *Run) await(ctx context.Context, b *bourse.Broker, g *graph) bool {
 var errPlanned = errors.New("as planned")
 
 func (r *Run) handle(ctx context.Context, b *bourse.Broker, d *bourse.Delivery) error {
-	id, name, _ := flow.Of(d.Message)
-	number, err := strconv.Atoi(strings.TrimPrefix(id, idPrefix))
-	g := r.graph(number)
-	s := g.byName[name]
-	if err != nil || s == nil {
-		r.recordError(number, "the job %q is no step", d.ID)
+	g, s := r.stepOf(d.Message)
+	if s == nil {
+		r.recordError(g.number, "the job %q is no step", d.ID)
 		return nil
 	}
+	number, name := g.number, s.name
 	e := event{Kind: began, Graph: number, Step: name, Attempt: rand.Text()[:12], Delivery: d.Deliveries}
 	for _, death := range d.Deaths {
 		e.Deaths += death.Count
@@ -246,6 +256,7 @@ func (r *Run) handle(ctx context.Context, b *bourse.Broker, d *bourse.Delivery) 
 	if args, err := kindIn(s.queue).Decode(d.Message); err != nil || args != g.args(s) || d.Queue != s.queue {
 		r.recordError(number, "%s came from %s with the body %.50q: %v", name, d.Queue, d.Body, err)
 	}
+	var err error
 	e.Saw, err = readResults(ctx, b, d, s)
 	if err == nil {
 		err = g.act(ctx, b, d, s)
@@ -253,9 +264,12 @@ func (r *Run) handle(ctx context.Context, b *bourse.Broker, d *bourse.Delivery) 
 	if impossible(err) {
 		r.recordError(number, "%s: %v", name, err)
 	} else if errors.Is(err, bourse.ErrDiskFull) { // without a backoff the step would spin until there is room
-		return bourse.RetryAfter(err, cmp.Or(r.Pause, defaultPause))
+		return bourse.RetryAfter(err, r.pause())
 	} else if err != nil {
 		return err
+	}
+	if s.lingers {
+		r.linger(ctx)
 	}
 	if e.Deaths < s.deaths {
 		e.Kind = rejecting
@@ -284,12 +298,15 @@ func (g *graph) act(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, s
 		return errPlanned
 	}
 	// flow.Add is refused for a step that has ended. If it is wrongly refused for another step, the oracle reports the added steps as
-	// missing.
-	if err := flow.Add(ctx, b, d, g.flowSteps(s.adds)...); err != nil && !errors.Is(err, bourse.ErrPrecondition) {
+	// missing. In a flow that is resumed, a late ack counts, so the step must not succeed without them.
+	if err := flow.Add(ctx, b, d, g.flowSteps(s.adds)...); err != nil && (g.resumes() || !errors.Is(err, bourse.ErrPrecondition)) {
 		return err
 	}
-	if s.cancels {
-		return flow.Cancel(ctx, b, g.id)
+	if !s.cancels {
+		return nil
+	}
+	if err := flow.Cancel(ctx, b, g.id); err != nil && !aborted(ctx) { // the cancel ends ctx, too
+		return err
 	}
 	return nil
 }

@@ -5,6 +5,7 @@
 // outside the broker. The oracle compares the graphs, the journal, the counters of the queues and what package flow reports.
 //
 //	graph.go    generates the random graphs
+//	remedy.go   what becomes of a dead step besides a replay: retries, skips, timeouts, lost dead letters
 //	journal.go  the files that all processes of a run append to
 //	app.go      the application: submitters, handlers, and an operator who replays dead letters
 //	oracle.go   the checks of a finished run

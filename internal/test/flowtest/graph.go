@@ -26,7 +26,7 @@ var Queues = []bourse.Queue{
 
 const stoppingQueues = 2
 
-// step describes a step of a graph. The last four fields say what its handler does, in that order.
+// step describes a step of a graph. The last five fields say what its handler does, in that order.
 type step struct {
 	name, queue string
 	after       []*step
@@ -37,6 +37,7 @@ type step struct {
 	failsOnce bool
 	adds      []*step
 	cancels   bool
+	lingers   bool
 	deaths    int // it is rejected until it has been dead-lettered this many times
 }
 
@@ -45,11 +46,15 @@ type graph struct {
 	id        string
 	policy    flow.Policy
 	batch     bool
-	stops     bool    // by Cancel, or by a dead step under CancelRest
+	stops     bool    // for good: by Cancel, by a dead step under CancelRest, or by its remedy
 	submitted []*step // without the callbacks
 	steps     []*step // also those that are added, without the callbacks
 	callbacks []*step
 	byName    map[string]*step
+
+	remedy  remedy
+	victim  *step // nil without a remedy
+	timeout time.Duration
 }
 
 const idPrefix = "graph"
@@ -142,27 +147,32 @@ func (g *graph) drawFates(rng *rand.Rand) {
 			g.steps[rng.IntN(len(g.steps))].deaths = 1 + rng.IntN(2)
 		}
 		g.stops = g.policy == flow.CancelRest
+	case fate < 7:
+		g.drawRemedy(rng)
 	}
 	for _, name := range []string{flow.OnSuccess, flow.OnEnd} {
 		if rng.IntN(4) == 0 {
 			continue
 		}
 		s := &step{name: name}
-		if !g.stops && rng.IntN(10) == 0 {
+		if !g.withdraws() && rng.IntN(10) == 0 {
 			s.deaths = 1
 		}
 		g.callbacks = append(g.callbacks, s)
 	}
-	if _, succeeds := g.outcome(); g.number%2 == 0 && (succeeds || g.stops) { // it would stop the replays of a flow that continues
+	// OnFailure would stop the replays of a flow that continues, and a flow that has released it cannot be resumed.
+	if _, succeeds := g.outcome(); (g.number%2 == 0 || g.stops && g.victim != nil) && (succeeds || g.stops) && !g.resumes() {
 		g.callbacks = append(g.callbacks, &step{name: flow.OnFailure})
 	}
 	queues := Queues
-	if g.stops {
+	if g.withdraws() {
 		queues = Queues[:stoppingQueues]
+		g.steps[rng.IntN(len(g.steps))].lingers = true
 	}
 	for _, s := range g.all() {
 		g.byName[s.name] = s
 		s.queue = queues[rng.IntN(len(queues))].Name
+		s.lingers = s.lingers || s.cancels
 		s.failsOnce = rng.IntN(20) == 0
 		s.padding = rng.IntN(100)
 		switch rng.IntN(50) {
@@ -201,7 +211,11 @@ func kindIn(queue string) bourse.Kind[string] { return bourse.Kind[string]{Name:
 func (g *graph) args(s *step) string { return g.id + "/" + s.name + strings.Repeat("-", s.padding) }
 
 func (g *graph) job(s *step) flow.Job {
-	return flow.NewJob(kindIn(s.queue).With(bourse.Message{Delay: s.delay, Priority: uint8(s.padding % 2)}), g.args(s))
+	job := flow.NewJob(kindIn(s.queue).With(bourse.Message{Delay: s.delay, Priority: uint8(s.padding % 2)}), g.args(s))
+	if s == g.victim {
+		return job.OnDead(g.policyOf(s))
+	}
+	return job
 }
 
 func (g *graph) flowSteps(steps []*step) (all []flow.Step) {
@@ -217,7 +231,7 @@ func (g *graph) flowSteps(steps []*step) (all []flow.Step) {
 
 // settings returns the flow without its steps.
 func (g *graph) settings() flow.Flow {
-	f := flow.Flow{ID: g.id, OnDead: g.policy}
+	f := flow.Flow{ID: g.id, OnDead: g.policy, Timeout: g.timeout}
 	if s := g.byName[flow.OnSuccess]; s != nil {
 		f.OnSuccess = g.job(s)
 	}

@@ -26,13 +26,14 @@ type Report struct {
 	Resubmitted                     int // calls of Start, and batches, that were repeated after a crash or an error
 	Steps, Added                    int // steps that were stored, including callbacks; and those of them that a step has added
 	Redelivered, Replayed           int // attempts
+	Remedied, Compensated           int // graphs with a victim; graphs that have run OnFailure
 }
 
 // String returns the figures.
 func (r Report) String() string {
 	return fmt.Sprintf("%d graphs (%d done, %d failed, %d cancelled; %d submissions repeated), %d steps (%d added by steps), "+
-		"%d redeliveries and retries, %d replays", r.Graphs, r.Done, r.Failed, r.Cancelled, r.Resubmitted, r.Steps, r.Added, r.Redelivered,
-		r.Replayed)
+		"%d redeliveries and retries, %d replays, %d other remedies, %d compensations", r.Graphs, r.Done, r.Failed, r.Cancelled,
+		r.Resubmitted, r.Steps, r.Added, r.Redelivered, r.Replayed, r.Remedied, r.Compensated)
 }
 
 const maxFailures = 30
@@ -162,6 +163,7 @@ type flowChecker struct {
 	status  flow.Status
 	states  map[string]flow.StepState // of the steps that are stored
 	results map[string]string
+	effects map[string]flow.Effect
 }
 
 func (j *flowChecker) fail(format string, args ...any) {
@@ -171,6 +173,7 @@ func (j *flowChecker) fail(format string, args ...any) {
 func (j *flowChecker) read(ctx context.Context, b *bourse.Broker) (err error) {
 	j.states = map[string]flow.StepState{}
 	j.results = map[string]string{}
+	j.effects = map[string]flow.Effect{}
 	j.status, err = flow.Get(ctx, b, j.id)
 	if err != nil {
 		return err
@@ -182,6 +185,7 @@ func (j *flowChecker) read(ctx context.Context, b *bourse.Broker) (err error) {
 			_ = s.Decode(&result) // checkStep notices if one is missing
 			j.states[s.Name] = s.State
 			j.results[s.Name] = result
+			j.effects[s.Name] = s.Effect
 		}
 		opts.After = page.Next
 		if err != nil || page.Next == "" {
@@ -190,15 +194,17 @@ func (j *flowChecker) read(ctx context.Context, b *bourse.Broker) (err error) {
 	}
 }
 
-// diesForGood reports whether s ends when it is first dead-lettered.
-func (g *graph) diesForGood(s *step) bool { return s.deaths > 0 && g.policy != flow.WaitForReplay }
+// diesForGood reports whether s ends when it is first dead-lettered, and so makes its flow fail.
+func (g *graph) diesForGood(s *step) bool {
+	return s.deaths > 0 && s != g.victim && g.policy != flow.WaitForReplay
+}
 
 // outcome returns the expected final state of the flow, which follows from the graph alone.
 func (g *graph) outcome() (state flow.State, succeeds bool) {
 	switch {
-	case slices.ContainsFunc(g.steps, func(s *step) bool { return s.cancels }):
+	case slices.ContainsFunc(g.steps, func(s *step) bool { return s.cancels }), g.remedy == awaitTimeout:
 		return flow.Cancelled, false
-	case slices.ContainsFunc(g.steps, g.diesForGood):
+	case slices.ContainsFunc(g.steps, g.diesForGood), g.remedy == loseLetter:
 		return flow.Failed, false
 	case slices.ContainsFunc(g.callbacks, g.diesForGood):
 		return flow.Failed, true
@@ -213,6 +219,12 @@ func (j *flowChecker) checkFlow(events []event) {
 	if j.status.State != want || j.status.Open || j.status.Stopping {
 		j.fail("the status is %+v, want %s", j.status, want)
 	}
+	if cause, known := j.cause(); known && j.status.Reason.Cause != cause {
+		j.fail("the reason is %q, want %q", j.status.Reason, cause)
+	}
+	j.Remedied += oneIf(j.victim != nil)
+	j.Compensated += oneIf(j.compensates())
+	j.checkCompensation()
 	whole, tries := false, 0
 	for _, e := range events {
 		whole = whole || e.Kind == submitted
@@ -224,7 +236,9 @@ func (j *flowChecker) checkFlow(events []event) {
 	}
 	j.Resubmitted += max(0, tries-1)
 	var counts flow.Counts
-	of := map[flow.StepState]*int{flow.StepDone: &counts.Done, flow.StepDead: &counts.Dead, flow.StepCancelled: &counts.Cancelled}
+	of := map[flow.StepState]*int{
+		flow.StepDone: &counts.Done, flow.StepDead: &counts.Dead, flow.StepCancelled: &counts.Cancelled, flow.StepSkipped: &counts.Skipped,
+	}
 	stored := 0
 	for _, s := range j.all() {
 		state, ok := j.states[s.name]
@@ -257,8 +271,12 @@ func (j *flowChecker) checkFlow(events []event) {
 func (j *flowChecker) allowedStates(s *step, succeeds bool) []flow.StepState {
 	allowed := []flow.StepState{flow.StepDone}
 	switch {
-	case s.name == flow.OnSuccess && !succeeds, s.name == flow.OnFailure && succeeds:
+	case s.name == flow.OnSuccess && !succeeds, s.name == flow.OnFailure && succeeds, j.skips(s):
 		return []flow.StepState{flow.StepSkipped}
+	case s == j.victim && j.remedy == awaitTimeout:
+		return []flow.StepState{flow.StepDead, flow.StepCancelled}
+	case s == j.victim && j.remedy != retryFailed:
+		return []flow.StepState{flow.StepDead}
 	case j.diesForGood(s) && j.compensates(): // its replay may succeed before OnFailure
 		allowed = append(allowed, flow.StepDead)
 	case j.diesForGood(s):
@@ -276,7 +294,8 @@ func (j *flowChecker) allowedStates(s *step, succeeds bool) []flow.StepState {
 func (j *flowChecker) end(s *step) (at int, ok bool) {
 	for _, e := range j.events[s.name] {
 		state := j.states[s.name]
-		if state == flow.StepDone && e.Kind == acking && e.Attempt == j.results[s.name] || state == flow.StepDead && e.Kind == rejecting {
+		died := state == flow.StepDead || j.skips(s)
+		if state == flow.StepDone && e.Kind == acking && e.Attempt == j.results[s.name] || died && e.Kind == rejecting {
 			return e.at, true
 		}
 	}
@@ -290,7 +309,7 @@ func (j *flowChecker) checkStep(s *step, state flow.StepState) {
 	if state != flow.StepDone && j.results[s.name] != "" {
 		j.fail("%s is %s, and has a result", s.name, state)
 	}
-	deliveries, lives := map[[2]int]bool{}, map[int]bool{}
+	deliveries, lives, releases := map[[2]int]int{}, map[int]bool{}, 1+oneIf(j.mayRestart(s))
 	for _, e := range j.events[s.name] {
 		if e.Maybe {
 			continue
@@ -303,14 +322,24 @@ func (j *flowChecker) checkStep(s *step, state flow.StepState) {
 			j.Redelivered++
 		}
 		delivery := [2]int{e.Deaths, e.Delivery}
-		if deliveries[delivery] {
+		deliveries[delivery]++
+		if deliveries[delivery] > releases {
 			j.fail("%s was released twice: two of its deliveries have the number %d, after %d deaths", s.name, e.Delivery, e.Deaths)
 		}
-		deliveries[delivery] = true
 		lives[e.Deaths] = true
 	}
 	bounds := j.bounds[s.queue]
 	switch {
+	case s == j.victim && j.remedy != retryFailed && j.remedy != doWithout:
+		if lives[1] {
+			j.fail("%s has run again after its death", s.name)
+		}
+		least := oneIf(j.remedy != awaitTimeout)
+		bounds.enqueued.add(least, 1)
+		bounds.dead.add(least, 1)
+	case j.mayRestart(s): // a late ack is not counted by the queue, and OnEnd is acked at each end
+		bounds.enqueued.add(1, releases)
+		bounds.acked.add(0, 1+oneIf(s.isCallback()))
 	case state == flow.StepSkipped:
 		if len(lives) > 0 {
 			j.fail("%s has run, although it was skipped", s.name)
@@ -326,6 +355,15 @@ func (j *flowChecker) checkStep(s *step, state flow.StepState) {
 	}
 }
 
+// checkDoneStay checks a run of OnEnd that may be from before the flow was resumed. A done step that ran again would have another result.
+func (j *flowChecker) checkDoneStay(e journalEntry) {
+	for name, result := range e.Saw {
+		if result != j.results[name] {
+			j.fail("%s was done with the result %q, and now has %q", name, result, j.results[name])
+		}
+	}
+}
+
 func oneIf(set bool) int {
 	if set {
 		return 1
@@ -336,6 +374,10 @@ func oneIf(set bool) int {
 // checkDependencies checks an event of s against the steps that s waits for.
 func (j *flowChecker) checkDependencies(s *step, e journalEntry) {
 	awaited, want := j.awaited(s), map[string]string{}
+	if j.mayRestart(s) && s.isCallback() && e.Attempt != j.results[s.name] {
+		j.checkDoneStay(e)
+		return
+	}
 	if s.parent != nil {
 		awaited = append(awaited, s.parent)
 	}
@@ -345,7 +387,7 @@ func (j *flowChecker) checkDependencies(s *step, e journalEntry) {
 			continue
 		}
 		at, ok := j.end(before)
-		passes := !before.cancels && (j.states[before.name] == flow.StepDone || j.policy == flow.Continue)
+		passes := !before.cancels && (j.states[before.name] == flow.StepDone || j.policyOf(before) == flow.Continue || j.skips(before))
 		if s.isCallback() && j.stops { // it need not wait for handlers that have lost their deliveries
 			ok = true
 			passes = true
