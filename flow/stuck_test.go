@@ -87,6 +87,7 @@ func TestDowntimeLeavesAnOpenBatchAlone(t *testing.T) {
 		s, err := flow.Wait(t.Context(), b, "f")
 		require.NoError(t, err)
 		require.Equal(t, flow.Cancelled, s.State, "its submitter has not come back")
+		require.Equal(t, flow.CauseAbandoned, s.Reason.Cause)
 		testenv.Until(t, func() bool { return log.count("neither extended nor closed") == 1 })
 	}
 }

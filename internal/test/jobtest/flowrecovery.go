@@ -99,6 +99,8 @@ func init() {
 		"a step named OnFailure":              stepNamedOnFailure,
 		"an optional step":                    optionalStep,
 		"a timeout":                           flowTimeout,
+		"a dead letter returns by itself":     returningLetter,
+		"the reasons without a death":         reasonsWithoutDeath,
 		"a dead callback":                     deadCallback,
 	}
 	for _, policy := range []flow.Policy{flow.WaitForReplay, flow.CancelRest, flow.Continue} {
@@ -378,6 +380,42 @@ func deadCallback(c *callers) {
 	require.NoError(c, err)
 	require.Contains(c, f.ends(flow.Failed, flow.Counts{Total: 1, Done: 1}), "OnFailure:skipped=")
 	require.Equal(c, flow.OnSuccess, f.wait().Reason.Step)
+}
+
+// returningLetter has a retry loop through the queue x. Its rejects stand for a TTL, so that the test decides when the step returns.
+func returningLetter(c *callers) {
+	f := &flows{callers: c, id: rand.Text(), inQ: bourse.Kind[int]{Name: "sum", Queue: c.q}}
+	c.declare(bourse.Queue{Name: c.q, DeadLetter: bourse.DeadLetter{RoutingKey: c.x}},
+		bourse.Queue{Name: c.x, DeadLetter: bourse.DeadLetter{RoutingKey: c.q}})
+	f.startWith(flow.Flow{OnFailure: flow.NewJob(f.inQ, 0)}, flow.NewStep("charge", f.inQ, 1))
+	for range 2 {
+		f.kill("charge")
+		require.NoError(c, f.take(c.x, "charge").Reject(""))
+	}
+	f.kill("charge")
+	require.NoError(c, flow.Cancel(c.ctx, c.next(), f.id))
+	require.NoError(c, f.take(c.q, flow.OnFailure).Ack())
+	require.NoError(c, f.take(c.x, "charge").Reject(""))
+	parked := f.awaitLetter(bourse.ParkingQueue, "charge")
+	require.Equal(c, []string{c.q, bourse.ReasonOrphan}, []string{parked.Deaths[0].Queue, parked.Deaths[0].Reason})
+	_, err := c.next().Replay(c.ctx, bourse.ParkingQueue, bourse.ReplayOptions{Only: parked.Locator})
+	require.NoError(c, errors.Join(err, f.take(c.q, "charge").Ack()), "a Replay still runs it")
+}
+
+func reasonsWithoutDeath(c *callers) {
+	f := c.flows(bourse.Queue{}, nil)
+	f.startWith(flow.Flow{}, flow.NewStep("a", f.inQ, 1))
+	require.NoError(c, c.next().Cancel(c.ctx, f.awaitLetter(c.q, "a").Locator))
+	removed := flow.Reason{Cause: flow.CauseRemoved, Step: "a", Text: `step "a" was cancelled or purged in its queue`}
+	require.Equal(c, removed, f.wait().Reason)
+	f.refused(f.retry(), "it was cancelled or purged in its queue")
+
+	f.id += "2"
+	f.startWith(flow.Flow{}, flow.NewStep("b", f.inQ, 1))
+	f.awaitLetter(c.q, "b")
+	require.NoError(c, c.next().Delete(c.ctx, bourse.Queue{Name: c.q}))
+	require.Equal(c, flow.Reason{Cause: flow.CauseQueueDeleted, Step: "b", Text: `the queue of step "b" was deleted`}, f.wait().Reason)
+	f.refused(f.retry(), "its queue was deleted")
 }
 
 func lostLetter(c *callers, how string, transient bool) {

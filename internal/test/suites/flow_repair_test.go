@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // markedCommands has the marks of each command in the history. They are IDs of jobs, except for the result.
@@ -159,4 +160,75 @@ func checkRepairedFlows(t *testing.T, dir string, corrupt []string) {
 	require.NoError(t, b.Close())
 	_, err = brokertest.Recover(dir, bourse.LocalOptions{ReadOnly: true})
 	require.NoError(t, err)
+}
+
+// A failed flow has its jobs in three places: a dead letter, a job on the shelf of its queue, and a job that was never released. After
+// Repair, Retry and Skip run each job that is intact once. A job that is corrupt is reported, and fails its step.
+func TestKeptJobsRepaired(t *testing.T) {
+	kind := bourse.Kind[string]{Name: "step", Queue: "steps"}
+	for _, checkpoint := range []bool{false, true} {
+		dir := t.TempDir()
+		b := openMarked(t, dir)
+		then := func(err error) { // so that corruption reaches no other mark
+			require.NoError(t, err)
+			send(t, b, "filler", strings.Repeat("-", 400))
+		}
+		then(b.Declare(ctx, bourse.Queue{Name: "steps"}, bourse.Queue{Name: "filler"}))
+		_, err := flow.Start(ctx, b, flow.Flow{ID: "f", OnDead: flow.CancelRest, Steps: []flow.Step{
+			flow.NewStep("dead", kind, ""), flow.NewStep("shelved", kind, ""), flow.NewStep("kept", kind, "", "dead"),
+		}})
+		then(err)
+		shelved, err := b.Find(ctx, "steps", "f/shelved")
+		require.NoError(t, err)
+		then(b.Edit(ctx, shelved.Locator, func(m *bourse.Message) error { // which gives it a record of its own
+			m.Body = []byte(mark("shelved"))
+			return nil
+		}))
+		d, err := b.Get(ctx, "steps")
+		require.NoError(t, err)
+		then(d.Reject("no"))
+		testenv.Until(t, func() bool { return brokertest.Stats(t, b, bourse.ParkingQueue).Ready == 1 })
+		send(t, b, "filler", mark("other"))
+		if checkpoint {
+			then(b.Compact(ctx))
+		}
+		then(nil)
+		files := brokertest.ReadFiles(t, dir)
+		for _, corrupt := range []string{"other", "shelved"} {
+			t.Run(fmt.Sprint(corrupt, " checkpoint=", checkpoint), func(t *testing.T) {
+				retryRepaired(t, corruptMark(t, files, corrupt, 0), corrupt == "shelved")
+			})
+		}
+	}
+}
+
+func retryRepaired(t *testing.T, dir string, shelvedIsCorrupt bool) {
+	require.NotEmpty(t, dir)
+	report, err := bourse.Repair(ctx, dir)
+	require.NoError(t, err)
+	require.NotEmpty(t, report.Losses)
+	b := openMarked(t, dir)
+	ran := map[string]int{}
+	finish := func() (status flow.Status) {
+		testenv.Until(t, func() bool {
+			if d, err := b.Get(ctx, "steps"); err == nil {
+				ran[d.ID]++
+				require.NoError(t, d.AckSync(ctx))
+			}
+			status, err = flow.Get(ctx, b, "f")
+			require.NoError(t, err)
+			return status.State != flow.Running
+		})
+		return status
+	}
+	require.NoError(t, flow.Retry(ctx, b, "f"))
+	want := map[string]int{"f/dead": 1, "f/shelved": 1, "f/kept": 1}
+	if status := finish(); shelvedIsCorrupt && status.State == flow.Failed { // otherwise only its edit was lost
+		require.Equal(t, "shelved", status.Reason.Step)
+		require.ErrorContains(t, flow.Retry(ctx, b, "f"), `the job of step "shelved" is gone`)
+		require.NoError(t, errors.Join(flow.Skip(ctx, b, "f", "shelved"), flow.Retry(ctx, b, "f")))
+		delete(want, "f/shelved")
+	}
+	require.Equal(t, flow.Done, finish().State)
+	require.Equal(t, want, ran)
 }
