@@ -40,11 +40,11 @@ func TestOrphans(t *testing.T) {
 		f.ok("POST /flows/order/cancel")
 		f.killFlow(flow.Flow{ID: "lost", OnDead: flow.CancelRest}, 1)
 		f.killFlow(flow.Flow{ID: "held"}, 2)
-		const marks = "forgotten cancelled cancelled failed <nil> <nil>"
+		const marks = "forgotten cancelled cancelled retryable <nil> <nil>"
 		require.Equal(t, marks, f.ok("GET /queues/dlq/messages").column("messages", "orphan"))
 		require.Equal(t, marks, f.ok("GET /queues/dlq/arrivals").column("messages", "orphan"))
 		f.ok("GET /queues/dlq/messages/2").has(t, `{"orphan":"cancelled"}`)
-		f.ok("GET /queues/dlq/orphans").has(t, `{"orphans":4,"unknown":0,"flows.1.id":"order","flows.2.reason":"failed"}`)
+		f.ok("GET /queues/dlq/orphans").has(t, `{"orphans":4,"unknown":0,"flows.1.id":"order","flows.2.reason":"retryable"}`)
 		f.ok("GET /queues/dlq/orphans?header=bourse.flow=held").has(t, `{"orphans":0,"flows":[]}`)
 
 		f.fails("invalid", "skip_orphans", "POST /queues/dlq/replay?skip_orphans=maybe")

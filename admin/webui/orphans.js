@@ -10,7 +10,7 @@ const mostNamed = 5; // flows in a dialog
 
 const reasons = new Map([
   ["cancelled", "flow cancelled"], ["failed", "flow failed"], ["done", "flow done"], ["forgotten", "flow forgotten"],
-  ["given_up", "step given up"], ["unknown", "flow unreadable"],
+  ["given_up", "step given up"], ["unknown", "flow unreadable"], ["retryable", "flow can be retried"],
 ]);
 
 const inWords = (reason) => reasons.get(reason) ?? text(reason);
@@ -42,6 +42,8 @@ export function orphanWarning({ orphans, unknown, flows }) {
   return [
     orphans > 0 && [`No flow waits for ${plural(orphans, "dead letter")} any more: `, named, distinct.length > mostNamed && " and more",
       ". A replay runs such a step as a plain job, even if its flow has been undone."],
+    distinct.some(({ reason }) => reason === "retryable") &&
+      "A replay does not continue a failed flow. Retry the flow instead, which replays its dead letters.",
     unknown > 0 && `${plural(unknown, "dead letter")} may belong to a flow that has ended. The flow cannot be read now.`,
   ].filter(Boolean).map((line) => h("p.banner.error", null, h("span", null, line)));
 }

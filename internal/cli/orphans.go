@@ -16,7 +16,7 @@ const replayHelp = `  -rate N   messages per second; default: unlimited
 // orphanReasons puts the API's field orphan into words.
 var orphanReasons = map[string]string{
 	"cancelled": "flow cancelled", "failed": "flow failed", "done": "flow done", "forgotten": "flow forgotten",
-	"given_up": "step given up", "unknown": "flow unreadable",
+	"given_up": "step given up", "unknown": "flow unreadable", "retryable": "flow can be retried",
 }
 
 func describeOrphan(reason string) string { return cmp.Or(orphanReasons[reason], escapeText(reason)) }
@@ -95,6 +95,9 @@ func (c *call) confirmOrphans(api *apiClient, queue, one string, filter url.Valu
 		c.note("warning: This includes %s that no flow waits for any more: %s.", counted(found.Orphans, "dead letter"),
 			strings.Join(names, ", "))
 		c.note("warning: Such a step runs as a plain job, even if its flow has been undone. -skip-orphans leaves it out.")
+		if slices.ContainsFunc(found.Flows, func(f orphanFlow) bool { return f.Reason == "retryable" }) {
+			c.note("warning: A replay does not continue a failed flow. Retry the flow instead, which replays its dead letters.")
+		}
 	}
 	if found.Unknown > 0 {
 		c.note("warning: This includes %s of flows that cannot be read now, and may have ended.", counted(found.Unknown, "dead letter"))

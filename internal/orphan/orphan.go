@@ -23,9 +23,10 @@ type Reason string
 const (
 	Cancelled Reason = "cancelled" // its flow was cancelled
 	Failed    Reason = "failed"    // its flow has failed
+	Retryable Reason = "retryable" // its flow has failed, and a retry of the flow would run it
 	Done      Reason = "done"      // its flow has succeeded without it
 	Forgotten Reason = "forgotten" // the retention of its flow is over
-	GivenUp   Reason = "given_up"  // its flow still runs, but has gone on without the step, or is being stopped
+	GivenUp   Reason = "given_up"  // its flow still runs, but has gone on without the step
 )
 
 // Step identifies the step of a dead letter.
@@ -98,7 +99,7 @@ func (p *Page) LookUp(ctx context.Context, from backend.Flows, run Run) error {
 	var ofFlow Reason
 	for names := range slices.Chunk(slices.Collect(maps.Keys(f.reasons)), namesPerQuery) {
 		for _, name := range names {
-			f.reasons[name] = cmp.Or(ofFlow, GivenUp) // a step that is not listed is done, and was forgotten to save memory
+			f.reasons[name] = ofFlow
 		}
 		if ofFlow != "" {
 			continue
@@ -113,7 +114,7 @@ func (p *Page) LookUp(ctx context.Context, from backend.Flows, run Run) error {
 	return nil
 }
 
-// read sets the reasons of some steps. If the flow has ended, it returns the reason that holds for all its steps.
+// read sets the reasons of some steps. If the flow is gone, it returns the reason that holds for all its steps.
 func (f *flowSteps) read(ctx context.Context, from backend.Flows, run Run, names []string) (ofFlow Reason, _ error) {
 	query := model.StepQuery{Names: names}
 	for {
@@ -123,7 +124,7 @@ func (f *flowSteps) read(ctx context.Context, from backend.Flows, run Run, names
 		}
 		ofFlow = Forgotten
 		if err == nil && r.Flow.Run == run.Number {
-			ofFlow = reasonOfState(r.Flow.State)
+			ofFlow = ""
 		}
 		if ofFlow != "" {
 			for _, name := range names {
@@ -131,10 +132,13 @@ func (f *flowSteps) read(ctx context.Context, from backend.Flows, run Run, names
 			}
 			return ofFlow, nil
 		}
-		for _, s := range r.Page.Steps {
-			if !s.State.Final() && !r.Flow.Stopping {
-				f.reasons[s.Name] = ""
+		for _, name := range names {
+			if query.From == 0 { // a step that is not listed is done, and was forgotten to save memory
+				f.reasons[name] = reasonOf(&r.Flow, &model.StepStatus{State: model.StepDone})
 			}
+		}
+		for _, s := range r.Page.Steps {
+			f.reasons[s.Name] = reasonOf(&r.Flow, &s)
 		}
 		query.From = r.Page.Next
 		if query.From == 0 {
@@ -143,8 +147,18 @@ func (f *flowSteps) read(ctx context.Context, from backend.Flows, run Run, names
 	}
 }
 
-func reasonOfState(state model.FlowState) Reason {
-	switch state {
+// reasonOf goes by the outcome of the flow, which is decided while it is being stopped and while its callbacks run. It may still wait for
+// the replay of a callback then.
+func reasonOf(f *model.FlowStatus, s *model.StepStatus) Reason {
+	if !s.State.Final() && !f.Stopping {
+		return ""
+	}
+	optional := s.OnDead == model.OwnPolicy(model.FlowContinues)
+	failed := s.State == model.StepFailed && s.Outcome != model.StepRunFinished || !s.State.Final()
+	if f.Recoverable && failed && !optional {
+		return Retryable
+	}
+	switch max(f.Outcome, f.State) { // the server of an earlier release sends no outcome
 	case model.FlowRunning:
 	case model.FlowDone:
 		return Done
@@ -153,7 +167,7 @@ func reasonOfState(state model.FlowState) Reason {
 	case model.FlowCancelled:
 		return Cancelled
 	}
-	return ""
+	return GivenUp
 }
 
 // LookUpAll calls LookUp for all flows, concurrently, since each is a round trip in a cluster. It returns one of the errors.
