@@ -43,10 +43,17 @@ func (q *queue) commit(ctx context.Context, w model.JournalWrite, maySuspend boo
 	w.Job = q.job
 	ctx = context.WithoutCancel(ctx)
 	if !maySuspend {
-		if err := q.unacked.Check(); err != nil {
-			return entry, err
+		ended := q.unacked.Check()
+		if ended == nil {
+			return q.retry(ctx, &w)
 		}
-		return q.retry(ctx, &w)
+		// A failed flow keeps the job of a cancelled step. Its retry must not repeat the effect.
+		if w.Kind == model.EntryStep && errors.Is(ended, bourse.ErrStaleDelivery) && q.unacked.CancelledStep() {
+			if late, err := q.attempt(ctx, &w); err == nil {
+				return late, nil
+			}
+		}
+		return entry, ended
 	}
 	bounded, cancel := q.untilDeadline(ctx)
 	defer cancel()

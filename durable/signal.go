@@ -12,7 +12,8 @@ import (
 
 // Signal gives value, as JSON, to the Await with that name in the job with that ID, and returns when that is durable. It wakes the job if
 // that waits for the signal. Otherwise the signal is kept, whether the job is running or has not begun. If several messages have the ID,
-// the newest gets the signal, as Status reports the newest.
+// the newest gets the signal, as Status reports the newest. For a step that its flow has not released yet, or keeps for a retry, the
+// signal is kept with the step.
 //
 // If Signal returns nil, the Await returns this value. The first value wins, and sending it again returns nil while the job is in its
 // queue.

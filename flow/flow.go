@@ -24,13 +24,15 @@ const (
 	MaxStepNameBytes = 154
 	MaxBodyBytes     = 16 << 20 // of one step, if Options.MaxBodyBytes allows that much
 	// MaxResultBytes limits the results of one flow together. A step whose result does not fit still counts as done, but Result and Results
-	// return ErrResultDropped for it. Each result is also limited by bourse.MaxResultBytes.
+	// return ErrResultDropped for it. While a step or a callback may still ask for results, the limit is a quarter of
+	// Options.MemoryLimit if that is more. Each result is also limited by bourse.MaxResultBytes.
 	MaxResultBytes = 64 << 20
 	// MaxEndedBytes limits the memory of all flows that have ended. Beyond it, the flow whose retention ends first is forgotten early.
 	MaxEndedBytes = 128 << 20
 	// MaxDoneBytes limits the memory that the done steps of all running flows take, with their results. If Options.MemoryLimit is higher,
 	// that is the limit instead. Beyond the limit, the flow that has been stuck for longest forgets its done steps and keeps running; see
-	// Status.Forgotten. Neither ended flows nor done steps count against Options.MemoryLimit.
+	// Status.Forgotten. Neither ended flows nor done steps count against Options.MemoryLimit. Results that a step or a callback may still
+	// ask for are never forgotten. They have a second allowance of this size, and count against Options.MemoryLimit beyond it.
 	MaxDoneBytes = 128 << 20
 	// MaxKeptBytes limits the jobs that all failed flows keep for Retry. Each counts with its size and 192 bytes. Beyond the limit, the
 	// flow whose retention ends first drops its jobs, and can no longer be retried. Kept jobs do not count against Options.MemoryLimit.

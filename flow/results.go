@@ -13,10 +13,10 @@ import (
 var (
 	// ErrNoResult means that a step has not succeeded, or has set no result.
 	ErrNoResult = errors.New("bourse: the step has no result")
-	// ErrResultDropped means that the results of a flow have exceeded MaxResultBytes, or that the flow has forgotten them; see
-	// MaxDoneBytes.
-	ErrResultDropped = errors.New("bourse: the result was dropped, since the results of a flow are limited to 64 MiB, " +
-		"and those of all running flows are limited too")
+	// ErrResultDropped means that the results of a flow have exceeded MaxResultBytes, or that the flow has forgotten results which no step
+	// was waiting for; see MaxDoneBytes.
+	ErrResultDropped = errors.New("bourse: the result was dropped, since the results of a flow are limited to 64 MiB " +
+		"or a quarter of Options.MemoryLimit, and those of all running flows are limited too")
 )
 
 // Result returns the result of another step of the flow that d belongs to. It decodes JSON, as bourse.WithResult stores it; for another
@@ -38,7 +38,8 @@ func Result[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery, st
 
 // Results returns, by name, the results of the steps that the step of d has waited for: those in its After, or for a callback all steps.
 // That includes the steps which those have added, so after a dynamic fan-out the fan-in gets the results of the added steps. Steps without
-// a result are left out. All other results must decode as R. Errors are those of Result.
+// a result are left out. All other results must decode as R, so earlier steps of a chain are left out too; Result reads those. Errors are
+// those of Result.
 func Results[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery) (map[string]R, error) {
 	f, err := flowOf(b, d)
 	if err != nil {

@@ -165,11 +165,11 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 	})
 }
 
-// Three stuck batches exceed MaxDoneBytes. The first forgets its results, and its callback is told so.
-func TestForgottenResultsAreAnError(t *testing.T) {
+// Three stuck batches exceed MaxDoneBytes. Their callbacks still get all results.
+func TestStuckFlowsKeepAwaitedResults(t *testing.T) {
 	testenv.OnlyLong(t)
 	const jobs = flow.MaxDoneBytes * 2 / 5 / bourse.MaxResultBytes
-	opts, queues := bourse.Options{MemoryLimit: 8 << 20}, []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "calls"}}
+	opts, queues := bourse.Options{MemoryLimit: 64 << 20}, []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "calls"}}
 	brokertest.Bubble(t, opts, queues, func(t *testing.T, b *bourse.Broker) {
 		ctx, result := t.Context(), fmt.Appendf(nil, "%q", strings.Repeat("x", bourse.MaxResultBytes-2))
 		_, err := b.StartWork(ctx, "q", func(_ context.Context, d *bourse.Delivery) error {
@@ -183,18 +183,16 @@ func TestForgottenResultsAreAnError(t *testing.T) {
 			require.NoError(t, newBatch(t, b, flow.Flow{ID: id, OnSuccess: inQueue("calls").Job}, jobs).Close(ctx))
 			brokertest.Elapse(24 * time.Hour)
 		}
-		require.Less(t, b.Stats().Memory.IDs, int64(flow.MaxDoneBytes))
-		require.Equal(t, jobs-1, statusOf(t, b, "first").Forgotten)
-		for id, want := range map[string]error{"first": flow.ErrResultDropped, "second": nil} {
+		require.Greater(t, b.Stats().Memory.IDs, int64(flow.MaxDoneBytes))
+		for _, id := range []string{"first", "second"} {
 			_, err = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{IDs: []string{id + "/1"}})
 			require.NoError(t, err)
 			synctest.Wait()
 			d, err := b.Get(ctx, "calls")
 			require.NoError(t, err)
-			_, err = flow.Results[string](ctx, b, d)
-			require.ErrorIs(t, err, want)
-			_, err = flow.Result[string](ctx, b, d, "2")
-			require.ErrorIs(t, err, want)
+			results, err := flow.Results[string](ctx, b, d)
+			require.NoError(t, err)
+			require.Len(t, results, jobs)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // deleteSealed is a Delete with conditions, for queues that are not in the log of their declarations. It seals each queue in its own log,
@@ -29,16 +30,23 @@ func (b *Broker) deleteSealed(ctx context.Context, only model.RemoveOnly, ds []m
 			}
 		}
 		sealed, again, err := b.Replicas.Seal(ctx, only, t.Seals(ds, b.Replicas.SeparateLogs))
+		var inFlows []topology.Seal
+		if err == nil && !again && only&model.OnlyEmpty != 0 {
+			inFlows, err = b.Replicas.SealFlows(ctx, sealed)
+		}
 		if err == nil && !again {
 			var a engine.Answer
 			a, err = b.change(ctx, commandlog.DurablyEvenIfFull, func(dst []byte, at model.Instant) []byte {
 				return machine.AppendRemove(machine.AppendRemoveSealed(dst, at, sealed), at, b.Mode.Session(), only, ds)
 			})
 			if err == nil && a.Code != machine.AnswerStale {
+				_ = b.Replicas.UnsealFlows(ctx, inFlows) // a seal that is left does no harm
 				return nil
 			}
 		}
-		_ = b.Replicas.Unseal(ctx, sealed) // after an error, the leader of the metadata group unseals them
+		if b.Replicas.Unseal(ctx, sealed) == nil { // after an error, the leader of the metadata group unseals them
+			_ = b.Replicas.UnsealFlows(ctx, inFlows)
+		}
 		if err != nil {
 			return err
 		}

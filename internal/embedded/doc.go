@@ -49,6 +49,7 @@
 //   - flows.go, flowaddsteps.go: the calls of package flow; one call that adds steps
 //   - flowroom.go, flowactivity.go: steps for queues with Block; asking queues about their steps
 //   - flowrecovery.go: Retry and Skip; replaying the dead letters of a retry, and confirming a failure before OnFailure
+//   - stepsignal.go: a signal for a step that is not in its queue
 //   - flowrelay.go: sending the events of flows between Raft groups
 //   - flowstats.go: Stats.Flows, and the queues whose steps have no consumer
 //

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // keepOpenInterval is how often a submitter that cannot store its steps restarts the timeout of its open flow.
@@ -33,6 +34,8 @@ type addition struct {
 	found  model.Comparison
 	fresh  backend.FlowAddition // given, without the steps that the flow has
 	checks model.StepChecks     // for fresh
+
+	queues []model.QueueID // of fresh; set by encodeSteps
 }
 
 func (b *Broker) newAddition(a *backend.FlowAddition, parking *replica.Replica) *addition {
@@ -192,7 +195,13 @@ func (x *addition) store(ctx context.Context) error {
 	partly := false // an earlier try may have stored steps
 	for {
 		err := x.try(ctx)
-		switch {
+		switch sealed, isSealed := errors.AsType[*sealedError](err); {
+		case isSealed:
+			partly = partly || errors.Is(err, engine.ErrUnknownOutcome)
+			err = x.broker.Replicas.BreakSeals(ctx, sealed.seals)
+			if err == nil {
+				err = x.compare(ctx)
+			}
 		case errors.Is(err, errFlowChanged) && x.given.Parent != "":
 			return errtext.Errorf("%w: the flow of step %q has ended", engine.ErrPrecondition, x.given.Parent)
 		case errors.Is(err, errFlowChanged):
@@ -205,7 +214,7 @@ func (x *addition) store(ctx context.Context) error {
 			}
 		case err == nil:
 			x.logDifferent()
-			return nil
+			return x.confirmQueues(ctx)
 		}
 		if err != nil && partly {
 			return backend.UnknownOutcome(err)
@@ -214,6 +223,27 @@ func (x *addition) store(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// sealedError means that steps were refused because a deletion under a condition has sealed their queues.
+type sealedError struct{ seals []topology.Seal }
+
+func (*sealedError) Error() string { return "the queue of a step is about to be deleted" }
+
+// confirmQueues fails if the queue of a step that was just stored is gone. A deletion may have come and removed its seal after the step was
+// routed.
+func (x *addition) confirmQueues(ctx context.Context) error {
+	b := x.broker
+	if len(x.queues) == 0 || !b.Replicas.SealsFlows() {
+		return nil
+	}
+	if err := b.Replicas.AwaitCurrent(ctx); err != nil {
+		return backend.UnknownOutcome(err)
+	}
+	if slices.ContainsFunc(x.queues, b.Routes.Load().Deleted) {
+		return backend.UnknownOutcome(errtext.Errorf("the queue of a step was deleted meanwhile: %w", engine.ErrQueueGone))
+	}
+	return nil
 }
 
 func (x *addition) try(ctx context.Context) error {

@@ -86,6 +86,7 @@ var errFlowChanged = errors.New("the flow has changed")
 func (x *addition) encodeSteps(ctx context.Context) ([][]byte, error) {
 	b, a, parking := x.broker, &x.fresh, x.parking
 	t, parts, checked := b.Routes.Load(), make([][]byte, len(a.Steps)), map[model.QueueID]bool{}
+	x.queues = x.queues[:0]
 	var all []byte
 	var few [1]model.QueueID
 	var headers []byte
@@ -105,6 +106,7 @@ func (x *addition) encodeSteps(ctx context.Context) ([][]byte, error) {
 			return nil, errtext.Errorf("step %q: %w", a.Steps[i].Name, backend.NoQueue(m.RoutingKey))
 		}
 		if !checked[targets[0]] {
+			x.queues = append(x.queues, targets[0])
 			if err := x.checkQueue(ctx, t, targets[0], a.Steps[i].Name); err != nil {
 				return nil, err
 			}
@@ -187,6 +189,9 @@ func (b *Broker) proposeSteps(
 			failed = machine.DecodeError(answer.Data)
 		case answer.Code == machine.AnswerTargetGone:
 			failed = engine.ErrQueueGone
+			if len(answer.Data) > 0 {
+				failed = &sealedError{machine.DecodeSeals(answer.Data)}
+			}
 		case answer.Code == machine.AnswerStale:
 			failed = errFlowChanged
 		}

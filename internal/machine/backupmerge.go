@@ -120,6 +120,7 @@ func (m *Machine) adoptQueue(q *Queue, def model.QueueDef) {
 	q.Revision = 0
 	q.lifetime.deleteReason = DeleteNone
 	q.sealed = 0
+	q.flowSeals = nil
 	m.add(q)
 	m.waitsForWall = m.waitsForWall || q.timed > 0
 	m.queue(def.ID).beginLifetime()

@@ -38,7 +38,7 @@ func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
 	q.deactivate(c)
 	out = q.consumerLeft(out)
 	switch {
-	case !q.Def.DeleteOnCancel || q.hasConsumers() || q.lifetime.deleteReason != DeleteNone:
+	case !q.Def.DeleteOnCancel || q.hasConsumers() || q.lifetime.deleteReason != DeleteNone || q.awaited():
 	case m.Role.Declares():
 		q.lifetime.deleteReason = DeleteNoConsumers // so that EffectDeleted reports the cause
 		return m.deleteQueue(q.Def, out)

@@ -124,6 +124,8 @@ func (m *Machine) queueRemovable(only model.RemoveOnly, def *model.QueueDef) err
 		return errtext.Errorf("queue %q has %d consumers: %w", def.Name, q.consumerCount(), engine.ErrInUse)
 	case only&model.OnlyEmpty != 0 && q.Size() > 0:
 		return errtext.Errorf("queue %q holds %d messages: %w", def.Name, q.Size(), engine.ErrNotEmpty)
+	case only&model.OnlyEmpty != 0 && q.awaited():
+		return AwaitedError(def.Name)
 	}
 	return nil
 }

@@ -180,6 +180,8 @@
 //   - flowletters.go, flowshelf.go: the dead letters of steps in a queue; cancelled steps, their handlers and their kept jobs
 //   - flowadmission.go: dead letters that return by themselves, and wait until their flow admits them
 //   - flowrecovery.go: the commands that retry a flow, skip a step and release OnFailure
+//   - flowsignals.go: the signals and journals of steps that are not in their queues
+//   - flowwaiters.go: keeping the queues that steps wait for
 //   - flowactivity.go: what the released steps of a flow are doing in their queue
 //   - flowoutage.go: the timeout of open flows across an outage
 //   - flowquery.go, flowsnapshot.go, flowrepair.go: status; flows in a snapshot; flows in a log with gaps

@@ -80,4 +80,5 @@ type FlowWarning uint8
 const (
 	FlowAbandoned FlowWarning = iota // the flow is cancelled, because it was neither extended nor closed for FlowOpenTimeout
 	FlowTrimmed
+	FlowResultDropped
 )

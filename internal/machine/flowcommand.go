@@ -82,6 +82,10 @@ func (m *Machine) addSteps(a *flowgraph.Addition, messages []flowgraph.StepMessa
 		res.Answer.Code = AnswerTargetGone
 		return res, out
 	}
+	if seals := home.sealsAgainst(messages); len(seals) > 0 {
+		res.Answer = engine.Answer{Code: AnswerTargetGone, Data: appendSeals(nil, seals...)}
+		return res, out
+	}
 	home.flowState().MakeGraph()
 	a.Recoverable = a.Recoverable || m.rules >= RulesDurable
 	added, err := m.graph().Add(m.Now, a, messages)

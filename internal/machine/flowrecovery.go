@@ -63,6 +63,21 @@ func (m *Machine) recoverFlow(r *wire.Reader) engine.Answer {
 		if q := m.queue(id); q != nil && q.flows.IsWanted(number) {
 			q.letterLost(number, model.LossUnreplayable)
 		}
+	case model.RecoveryOpSignal:
+		c := decodeStepSignal(r)
+		mustDecode(model.CmdFlowRecovery, r.Done())
+		return m.signalStep(&c)
+	case model.RecoveryOpSeal, model.RecoveryOpUnseal:
+		seals := decodeSeals(r)
+		mustDecode(model.CmdFlowRecovery, r.Done())
+		if op == model.RecoveryOpSeal {
+			return m.sealFlows(seals)
+		}
+		m.unsealFlows(seals)
+	case model.RecoveryOpKeepQueue:
+		id := model.QueueID(r.Uvarint())
+		mustDecode(model.CmdFlowRecovery, r.Done())
+		m.keepQueue(id)
 	default:
 		mustDecode(model.CmdFlowRecovery, wire.ErrMalformed)
 	}

@@ -31,6 +31,8 @@ type recoveryStep struct {
 	policy  model.StepPolicy
 	skipped bool
 	stray   bool // it was replayed when its flow may have given it up, and then runs as a plain job
+	paid    bool // its journal has a step
+	signal  string
 }
 
 // recoveryFlow is what only this simulation knows of a flow.
@@ -52,7 +54,8 @@ func TestFlowRecoverySimulation(t *testing.T) {
 		t.Run(fmt.Sprint("-flow.seed=", seed), func(t *testing.T) { simulateRecovery(t, seed, seen) })
 	}
 	t.Log(seen)
-	for _, what := range []string{"retry", "skip", "refused", "OnFailure", "late success", "timeout", "letter gone", "recovered"} {
+	for _, what := range []string{"retry", "skip", "refused", "OnFailure", "late success", "timeout", "letter gone", "recovered",
+		"signal to a held step", "signal to a shelved step", "late commit"} {
 		require.True(t, seen[what] > 0 || *flowSeed != 0 || t.Failed(), "no %s in %v", what, seen)
 	}
 }
@@ -85,6 +88,9 @@ func simulateRecovery(t *testing.T, seed uint64, seen map[string]int) {
 	s.attachAll()
 	for range 400 {
 		s.act()
+		if s.rnd.IntN(4) == 0 {
+			s.signal()
+		}
 		s.checkLosses()
 	}
 	s.finish()
@@ -112,6 +118,7 @@ func (s *recoverySim) act() {
 		s.tick()
 	case n < 83:
 		s.check()
+		s.checkAwaited()
 	case n < 90:
 		s.resume()
 	case n < 98:
@@ -186,6 +193,7 @@ func (s *recoverySim) started(e *Effect, m *model.Message) {
 	step, q := s.steps[m.ID], s.queue(e.Queue)
 	f, first := step.flow, len(step.arrivals) == 0
 	step.arrivals[cmp.Or(q.optionalOf(Entry{Seq: e.Seq, HasOptional: q.optionals != nil}).number, e.Seq)] = true
+	s.checkJournal(e, step)
 	resumes := f.resumes
 	if step.name == model.StepOnEnd { // one retry can replay it for the last end, and release it for the next
 		resumes *= 2
@@ -256,7 +264,7 @@ func (s *recoverySim) handle(calm bool) {
 	}
 	s.held = slices.Delete(s.held, i, i+1)
 	switch n := s.rnd.IntN(20); {
-	case !s.isLive(e):
+	case s.runDurably(e, step), !s.isLive(e):
 	case n == 0 || n < 10 && !s.isUnacked(e):
 		s.settle(e, model.SettleNack, "")
 	case n < 6 && !calm:

@@ -52,8 +52,9 @@ func (q *Queue) handlerReturned(id model.ConsumerID, tag uint64, outcome model.S
 	}
 }
 
-// shelve keeps the job of e, which is about to be freed. The shelf takes over its reference to the log.
-func (q *Queue) shelve(e *Entry) {
+// shelve keeps the job of e, which is about to be freed. The shelf takes over its reference to the log. A job that is done runs
+// anew, without its journal.
+func (q *Queue) shelve(e *Entry, done bool) {
 	optional, extra := q.optionalOf(*e), q.extraOf(e)
 	j := flowgraph.ShelvedJob{
 		Number: q.number(*e), Ref: e.Ref, Part: e.Part, Size: e.Size, Level: e.Level, TTL: optional.ttl, Group: optional.group,
@@ -62,13 +63,21 @@ func (q *Queue) shelve(e *Entry) {
 	if e.Deliveries == 0 {
 		j.ReadyAt = optional.start
 	}
-	q.flows.Shelve(j)
+	var own journal
+	if !done {
+		own = q.journalOf(e)
+	}
+	if own.suspended {
+		j.ReadyAt = q.delayOf(e.Seq)
+	}
+	q.flows.Shelve(j, own.Journal)
 }
 
 // restoreStep applies an EventRestore. As in a replay, the job goes to the tail of its level, and its attempts count from the start.
 func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect {
 	q.flowState()
 	q.listFlows()
+	own, _, _ := q.flows.ShelvedJournal(n.Number)
 	j, ok := q.flows.Unshelve(n.Number)
 	if !ok || j.Ref == 0 {
 		q.flows.Restored(n, model.LossUnreplayable)
@@ -76,7 +85,9 @@ func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effe
 	}
 	before, _ := q.Length()
 	number := q.NextSeq
-	q.enqueue(j.Ref, j.Size, &model.Attributes{Priority: j.Level, TTL: j.TTL, ReadyAt: j.ReadyAt, Part: j.Part, Group: []byte(j.Group)})
+	a := model.Attributes{Priority: j.Level, TTL: j.TTL, ReadyAt: j.ReadyAt, Part: j.Part, Group: []byte(j.Group)}
+	q.stepArrived()
+	q.enqueueStep(&flowgraph.StepMessage{Ref: j.Ref, Size: j.Size}, &a, own)
 	q.setExtra(extra{number: number, retry: j.Retry, progress: j.Progress})
 	if q.status != nil {
 		q.track(model.KeyOf([]byte(n.Text)))

@@ -45,7 +45,7 @@ func (q *Queue) endLink(e *Entry, n *flowgraph.Event) bool {
 		return false
 	}
 	if n.Keep {
-		q.shelve(e)
+		q.shelve(e, n.Kind == flowgraph.EventDone)
 	}
 	q.listFlows()
 	return true
@@ -80,7 +80,8 @@ func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect 
 	}
 	before, _ := q.Length()
 	first := q.NextSeq
-	q.enqueue(n.Message.Ref, n.Message.Size, &a)
+	q.stepArrived()
+	q.enqueueStep(&n.Message, &a, model.Journal(n.Text))
 	if q.status != nil {
 		q.track(idKey(&a, r))
 		if q.Def.Status.List {

@@ -88,6 +88,7 @@ func TestDoneStepsAreBounded(t *testing.T) {
 func TestATrimmedFlowGoesOn(t *testing.T) {
 	w, q := newStepWorld(t, model.Settings{})
 	w.twins = true
+	w.apply(w.groups[0], RulesLookahead.AppendTo(nil, 0)) // later flows keep the results that steps wait for
 	broker := model.FlowBroker{MaxDoneBytes: 1}
 	w.attach(q[0], 1)
 	start := model.FlowAddition{Flow: "f", FlowSettings: model.FlowSettings{Digest: 1}, Close: true,

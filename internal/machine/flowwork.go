@@ -60,6 +60,7 @@ func (m *Machine) runFlows(out []Effect) []Effect {
 				out = append(out, flowEffect(e))
 			}
 		}
+		s.TakeUnawaited(m.restartLifetime)
 		s.Tidy()
 		m.arm(q)
 		q.flowsListed = s.Busy()
@@ -107,6 +108,8 @@ func flowEffect(e flowgraph.Effect) Effect {
 		return Effect{Kind: EffectEventBatch, Queue: model.ParkingID}
 	case flowgraph.FlowAbandoned:
 		return Effect{Kind: EffectFlowWarning, Note: e.ID, Tag: uint64(FlowAbandoned)}
+	case flowgraph.FlowResultDropped:
+		return Effect{Kind: EffectFlowWarning, Note: e.ID, Tag: uint64(FlowResultDropped)}
 	case flowgraph.FlowTrimmed:
 		return Effect{Kind: EffectFlowWarning, Note: e.ID, Tag: uint64(FlowTrimmed)}
 	case flowgraph.FreeMessage:

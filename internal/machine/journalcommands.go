@@ -119,7 +119,7 @@ func errorAnswer(err error) engine.Answer {
 func (q *Queue) recordUnacked(c *Record) engine.Answer {
 	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
-		return engine.Answer{Code: AnswerStale}
+		return q.recordShelved(c)
 	}
 	dv := q.ledger.slots[s]
 	entry, err := q.record(&dv.Entry, &c.JournalWrite)
@@ -134,6 +134,10 @@ func (q *Queue) recordUnacked(c *Record) engine.Answer {
 		q.Count.Released++
 		q.suspend(e, c.Wait)
 	}
+	return recordedAnswer(entry)
+}
+
+func recordedAnswer(entry model.JournalEntry) engine.Answer {
 	return engine.Answer{Code: AnswerOK, Data: append([]byte{byte(entry.Kind)}, entry.Value...)}
 }
 

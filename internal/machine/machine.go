@@ -125,6 +125,7 @@ func (m *Machine) add(q *Queue) {
 	q.sawAMQP = &m.sawAMQP
 	q.agenda = &m.agenda
 	q.clock = &m.Clock
+	q.siblings = m.Queues
 	if q.flows != nil { // the queue comes from another machine
 		q.flowsListed = false
 		q.listFlows()

@@ -39,14 +39,15 @@ import (
 //  21. Each hold belongs to an attached consumer, and counts against its message group if it has one.
 //  22. Each extra belongs to a message that is in the queue.
 type Queue struct {
-	Def     model.QueueDef
-	now     model.Instant
-	rules   Rules     // those of its machine
-	senders *senders  // of its machine
-	sawAMQP *amqpFlag // likewise
-	agenda  *agenda   // likewise
-	clock   *Clock    // likewise
-	NextSeq uint64    // of the next message that arrives; the first is 1
+	Def      model.QueueDef
+	now      model.Instant
+	rules    Rules                    // those of its machine
+	senders  *senders                 // of its machine
+	sawAMQP  *amqpFlag                // likewise
+	agenda   *agenda                  // likewise
+	clock    *Clock                   // likewise
+	siblings map[model.QueueID]*Queue // Machine.Queues
+	NextSeq  uint64                   // of the next message that arrives; the first is 1
 	// Revision is the number of the last update that the metadata group has passed on to this queue.
 	Revision uint64
 
@@ -73,6 +74,7 @@ type Queue struct {
 	retained                 *retained              // see disabledsettings.go; nil: nothing is retained
 	lastErrors               *btree.Tree[lastError] // nil until a message has one
 	flows                    *flowgraph.State       // nil until the queue takes part in a flow
+	flowSeals                *btree.Tree[flowSeal]  // only in ParkingQueue of a cluster, see flowwaiters.go; nil until there is one
 	extras                   *btree.Tree[extra]     // nil until a message has one
 	journals                 *journals              // nil until the queue has a durable job
 	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none

@@ -79,7 +79,7 @@ func (q *Queue) hasConsumers() bool {
 
 // UnusedUntil returns when q expires or has expired, or 0 if its lifetime is not running.
 func (q *Queue) UnusedUntil() model.Instant {
-	if !q.lifetime.begun || q.hasConsumers() {
+	if !q.lifetime.begun || q.hasConsumers() || q.awaited() {
 		return 0
 	}
 	return q.lifetime.since + model.Instant(q.Def.Expires)

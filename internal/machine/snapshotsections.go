@@ -23,6 +23,8 @@ var sections = []section{
 	{2, (*Queue).hasWindows, (*Queue).viewWindows, (*Machine).decodeWindows},
 	{3, (*Queue).hasJournals, (*Queue).viewDurable, (*Machine).decodeDurable},
 	{4, (*Queue).hasExtendedFlows, (*Queue).viewFlows, (*Machine).decodeExtendedFlows},
+	{5, (*Queue).hasStepJournals, (*Queue).viewStepJournals, (*Machine).decodeStepJournals},
+	{6, (*Queue).hasFlowSeals, (*Queue).viewFlowSeals, (*Machine).decodeFlowSeals},
 	{8, (*Queue).hasLeases, (*Queue).viewLeases, (*Machine).decodeLeases},
 }
 

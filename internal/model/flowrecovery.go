@@ -18,6 +18,10 @@ const (
 	RecoveryOpSkip
 	RecoveryOpFsynced
 	RecoveryOpUnreplayable
+	RecoveryOpSignal
+	RecoveryOpSeal
+	RecoveryOpUnseal
+	RecoveryOpKeepQueue
 )
 
 // StepPolicy is the FlowPolicy of a single step. The zero value stands for that of its flow.

@@ -262,6 +262,9 @@ func (f *Flows) warn(e *machine.Effect) {
 	switch machine.FlowWarning(e.Tag) {
 	case machine.FlowAbandoned:
 		f.env.Log.Warn("a flow is cancelled, since it was neither extended nor closed for an hour", "flow", e.Note)
+	case machine.FlowResultDropped:
+		f.env.Log.Warn("a flow drops results that its steps may ask for, since they exceed 64 MiB and a quarter of the memory limit",
+			"flow", e.Note, "cure", "return smaller results, or raise Options.MemoryLimit")
 	case machine.FlowTrimmed:
 		f.env.Log.Warn("a running flow forgets its done steps and their results, since those of all running flows exceed their limit",
 			"flow", e.Note, "cure", "replay or cancel the flows that are stuck, or raise Options.MemoryLimit")

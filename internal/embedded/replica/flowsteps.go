@@ -13,6 +13,7 @@ import (
 var (
 	callStepActivity = newHostCall("stepActivity", browserOf, (*Browser).stepActivity)
 	callUnsentTo     = newHostCall("unsentTo", flowsOf, (*Flows).unsentTo)
+	callStepPlace    = newHostCall("stepPlace", flowsOf, (*Flows).stepPlace)
 )
 
 // StepActivityRequest names steps of one run of a flow, which were released to one queue.
@@ -51,6 +52,7 @@ func (b *Browser) stepActivity(ctx context.Context, req StepActivityRequest) (al
 type unsentRequest struct {
 	Queue model.QueueID
 	Wait  bool // first wait until as many have arrived as are on their way now
+	Back  bool // count the events from the queue to the flows instead
 }
 
 // UnsentTo returns how many events, such as released steps, have yet to reach a queue. It needs machine.RulesDurable.
@@ -64,14 +66,24 @@ func (f *Flows) AwaitSentTo(ctx context.Context, queue model.QueueID) error {
 	return err
 }
 
+// AwaitReported returns when the flows have the events that a queue of this replica has for them now. It needs machine.RulesDurable.
+func (f *Flows) AwaitReported(ctx context.Context, queue model.QueueID) error {
+	_, err := callUnsentTo.do(ctx, f, unsentRequest{Queue: queue, Wait: true, Back: true})
+	return err
+}
+
 // unsentTo counts arrivals, and does not wait for an empty outbox, which other flows could prevent for ever.
 func (f *Flows) unsentTo(ctx context.Context, req unsentRequest) (unsent int, _ error) {
+	from, to := model.ParkingID, req.Queue
+	if req.Back {
+		from, to = to, from
+	}
 	awaited := -1
 	err := f.state.Await(ctx, func(m *machine.Machine) bool {
 		before := unsent
 		unsent = 0
-		if parking := m.Queues[model.ParkingID]; parking != nil {
-			unsent = parking.UnsentTo(req.Queue)
+		if source := m.Queues[from]; source != nil {
+			unsent = source.UnsentTo(to)
 		}
 		if awaited < 0 {
 			awaited = unsent
@@ -83,6 +95,38 @@ func (f *Flows) unsentTo(ctx context.Context, req unsentRequest) (unsent int, _ 
 		return 0, err
 	}
 	return unsent, nil
+}
+
+// placeRequest asks where the job of a step is.
+type placeRequest struct {
+	Flow, Step string
+	Left       model.StepPlace // unless this is the zero value, first wait until the job is elsewhere
+}
+
+// StepPlace returns where the job of a step is. It needs machine.RulesDurable.
+func (f *Flows) StepPlace(ctx context.Context, flow, step string) (model.StepPlace, error) {
+	return callStepPlace.do(ctx, f, placeRequest{Flow: flow, Step: step})
+}
+
+// AwaitMove returns when the job of a step has left a place, or when the replica closes. It needs machine.RulesDurable.
+func (f *Flows) AwaitMove(ctx context.Context, flow, step string, from model.StepPlace) error {
+	_, err := callStepPlace.do(ctx, f, placeRequest{Flow: flow, Step: step, Left: from})
+	return err
+}
+
+func (f *Flows) stepPlace(ctx context.Context, req placeRequest) (model.StepPlace, error) {
+	var place model.StepPlace
+	err := f.state.Await(ctx, func(m *machine.Machine) bool {
+		place = model.StepPlace{}
+		if parking := m.Queues[model.ParkingID]; parking != nil {
+			place = parking.StepPlace(req.Flow, req.Step, f.state.NowLocked())
+		}
+		return place.Kind == model.PlaceNone || place != req.Left
+	})
+	if err != nil {
+		return model.StepPlace{}, err
+	}
+	return place, nil
 }
 
 // CountFitting returns how many messages of these sizes a queue has room for, in order.

@@ -88,6 +88,7 @@ func TestHostCallsKeepTheirNames(t *testing.T) {
 	describeCall(s, callRenew)
 	describeCall(s, callRoom)
 	describeCall(s, callStats)
+	describeCall(s, callStepPlace)
 	describeCall(s, callStepActivity)
 	describeCall(s, callTrack)
 	describeCall(s, callUnsealed)

@@ -22,6 +22,7 @@
 //
 //   - queueupdates.go: bringing changed settings to the replica of a queue
 //   - deleteif.go: sealing queues for DeleteIf
+//   - flowseals.go: keeping the queues that steps of flows wait for
 //   - expirer.go, taskqueue.go: Expires and AutoDelete; the queue for such background tasks
 //   - latemessages.go: keeping a queue for the messages that were due before it expired
 //   - receipts.go: dropping the receipts of completed transfers

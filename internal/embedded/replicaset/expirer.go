@@ -68,6 +68,17 @@ func (e *expirer) deleteEnding(ctx context.Context, id model.QueueID) error {
 			return err
 		}
 	}
+	var sealed []topology.Seal
+	if e.set.mayHaveSteps(id) {
+		if life.Ending == machine.DeleteNoConsumers { // only the deletion of an expired queue yields to a higher revision
+			life.Ending = machine.DeleteExpired
+			life.Revision = e.env.Routes.Load().Revision(id)
+		}
+		sealed = []topology.Seal{{Queue: id, Revision: life.Revision}}
+		if kept, err := e.set.keepForFlows(ctx, r, sealed[0]); kept || err != nil {
+			return err
+		}
+	}
 	how := commandlog.DurablyEvenIfFull
 	if def, ok := e.env.Routes.Load().QueueByID(id); ok && def.Transient {
 		how = commandlog.LazilyEvenIfFull
@@ -77,6 +88,9 @@ func (e *expirer) deleteEnding(ctx context.Context, id model.QueueID) error {
 	})
 	if MachineRepeats(err) {
 		return nil
+	}
+	if err == nil {
+		_ = e.set.UnsealFlows(ctx, sealed) // a seal that is left does no harm
 	}
 	if err == nil && a.Code == machine.AnswerStale {
 		_, err = e.set.SendUpdate(ctx, e.env.QueueName(id))

@@ -178,6 +178,8 @@ func (g *Graph) insert(f *flow, n *model.NewStep, message StepMessage, parent mo
 	f.added++
 	f.bytes += int64(stepBytes + s.details.bytes())
 	g.home.outboxTo(s.queue).users++
+	g.countWaiters(s.queue, 1)
+	f.readers += uint32(bit(s.mayAskForResults(f)))
 	if h.waits == 0 && !f.IsCallback(s.key) {
 		g.release(f, s, message)
 		return

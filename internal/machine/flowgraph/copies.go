@@ -86,10 +86,12 @@ func (g *Graph) putCopy(f *flow, c jobCopy) bool {
 	}
 	if had, ok := btree.ReplaceOrInsert(g.copies, c); ok {
 		f.countCopy(&had, -1)
+		o.waiters -= int32(bit(had.kind == copyShelved))
 	} else {
 		o.copies++
 	}
 	f.countCopy(&c, 1)
+	o.waiters += int32(bit(c.kind == copyShelved))
 	return true
 }
 
@@ -97,6 +99,7 @@ func (g *Graph) removeCopy(f *flow, c jobCopy) {
 	if had, ok := btree.Delete(g.copies, c); ok {
 		f.countCopy(&had, -1)
 		g.home.outboxTo(c.queue).copies--
+		g.countWaiters(c.queue, -int32(bit(had.kind == copyShelved)))
 	}
 }
 

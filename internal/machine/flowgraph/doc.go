@@ -11,6 +11,8 @@
 // After a failure, the queues also report where the dead letters of steps are (letters.go), keep the jobs of cancelled steps (shelf.go),
 // and say when their handlers have returned (handlers.go). recovery.go introduces the graph's side of that.
 //
+// A step that is not in its queue can have a journal (journals.go), and keeps that queue from being deleted as unused (waiters.go).
+//
 // summary.go keeps what operators ask about all flows: how many run, and which need attention.
 //
 // The package is deterministic, like package machine. It knows no queue and no consumer, and is for one goroutine at a time.

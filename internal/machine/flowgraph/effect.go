@@ -9,12 +9,13 @@ import (
 type EffectKind uint8
 
 const (
-	FreeMessage   EffectKind = iota // the message at Ref belongs to a step that will never be released
-	FlowEnded                       // the flow with the number Flow has ended
-	FlowAbandoned                   // the flow with the id ID is cancelled, because its submitter went silent
-	FlowTrimmed                     // the flow with the id ID forgets its done steps
-	FlowSynced                      // the flow with the number Flow is no longer FlowStatus.Syncing
-	FsyncAwaited                    // see Graph.AwaitsFsync
+	FreeMessage       EffectKind = iota // the message at Ref belongs to a step that will never be released
+	FlowEnded                           // the flow with the number Flow has ended
+	FlowAbandoned                       // the flow with the id ID is cancelled, because its submitter went silent
+	FlowTrimmed                         // the flow with the id ID forgets its done steps
+	FlowResultDropped                   // the flow with the id ID has no room for a result that a step may ask for
+	FlowSynced                          // the flow with the number Flow is no longer FlowStatus.Syncing
+	FsyncAwaited                        // see Graph.AwaitsFsync
 )
 
 // Effect is something that has happened in a Graph and that the broker must learn of.

@@ -51,7 +51,7 @@ func (k EventKind) ForGraph() bool { return k >= EventDone && k <= EventEcho }
 type Event struct {
 	Flow     model.IDKey // its RunKey
 	Step     model.StepKey
-	Text     string      // the result, or why the step has ended
+	Text     string      // the result, or why the step has ended; in an EventRelease the journal with its signals, or ""
 	Message  StepMessage // of EventRelease
 	Kind     EventKind
 	Replayed bool
@@ -65,8 +65,10 @@ type Event struct {
 	Number  uint64 // of the message in its queue
 }
 
-// tracked reports whether n has anything that came with machine.RulesDurable. The release and the first ack of a step have not.
-func (n *Event) tracked() bool { return n.Kind > EventReplayed || n.Number != 0 || n.Keep }
+// tracked reports whether n has anything that came with machine.RulesDurable. A plain release and the first ack have not.
+func (n *Event) tracked() bool {
+	return n.Kind > EventReplayed || n.Number != 0 || n.Keep || n.Kind == EventRelease && n.Text != ""
+}
 
 // trackedBit is set in the encoded kind of a tracked event, which ends with keep, running, outcome, loss, rank, number and size.
 const trackedBit = 0x80
@@ -150,7 +152,11 @@ func decodeEvent(r *wire.Reader, to model.QueueID) Event {
 
 func (n *Event) validFor(to model.QueueID) bool {
 	aboutLetters := n.Kind == EventProbe || n.Kind == EventDiscard || n.Kind == EventReplay // ParkingQueue has dead letters too
+	validText := len(n.Text) <= model.MaxResultBytes
+	if n.Kind == EventRelease && n.Text != "" {
+		validText = onlySignals(model.Journal(n.Text))
+	}
 	return n.Kind >= EventRelease && n.Kind <= EventPark && (aboutLetters || n.Kind.ForGraph() == (to == model.ParkingID)) &&
-		(n.Flow == model.IDKey{}) == (n.Kind == EventDiscard) && len(n.Text) <= model.MaxResultBytes &&
+		(n.Flow == model.IDKey{}) == (n.Kind == EventDiscard) && validText &&
 		n.Outcome <= model.StepRunFinished && n.Loss <= model.LossUnreplayable
 }

@@ -34,6 +34,15 @@ func (s *State) HasHandler(consumer model.ConsumerID, tag uint64) bool {
 	return s != nil && btree.Has(s.handlers, handler{consumer: consumer, tag: tag})
 }
 
+// HandledNumber returns the number that the message of such a delivery had, or 0 if there is no such delivery. s may be nil.
+func (s *State) HandledNumber(consumer model.ConsumerID, tag uint64) uint64 {
+	if s == nil {
+		return 0
+	}
+	h, _ := btree.Get(s.handlers, handler{consumer: consumer, tag: tag})
+	return h.number
+}
+
 // HandlerReturned tells the flow that such a delivery has ended. HasHandler must be true for it.
 func (s *State) HandlerReturned(consumer model.ConsumerID, tag uint64, outcome model.StepOutcome, result string) {
 	h, _ := btree.Delete(s.handlers, handler{consumer: consumer, tag: tag})

@@ -22,6 +22,9 @@ func (s *State) Check(alive func(number uint64) bool) {
 			invariant.Check(alive(x.first+uint64(bits.TrailingZeros64(x.live))), "links 2: a message of %+v is gone or dead", x)
 		}
 	}
+	for t := range btree.All(s.journals) {
+		invariant.Check(s.validJournal(t), "journals: %+v is invalid, or its job is gone", t.stepID)
+	}
 	if s.graph != nil {
 		s.graph.check()
 	}
@@ -53,7 +56,9 @@ func (g *Graph) checkRecovery() {
 	g.eachPin(func(id model.QueueID, jobs, copies int32) {
 		pins[id] = [2]int32{pins[id][0] + jobs, pins[id][1] + copies}
 	})
+	waiters := g.recountWaiters()
 	for _, o := range g.home.outboxes {
+		invariant.Check(o.waiters == waiters[o.to], "graph 6: %d steps wait for queue %d, counted %d", o.waiters, o.to, waiters[o.to])
 		invariant.Check(pins[o.to] == [2]int32{o.jobs, o.copies}, "graph 6: the outbox for queue %d, counted %v", o.to, pins[o.to])
 		delete(pins, o.to)
 	}
@@ -71,6 +76,7 @@ func (g *Graph) check() {
 		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted &&
 			want.bytes == f.bytes && want.results == f.results && want.done == f.done && want.recoveryTotals == f.recoveryTotals,
 			"graph 1: %+v, counted %+v", f, want)
+		invariant.Check(want.asked == f.asked && want.readers == f.readers, "graph 1: %+v, counted %+v", f.trimState, want.trimState)
 		running.replace(&flow{}, &f)
 		if f.phase == flowOpen {
 			opens += int(bit(btree.Has(g.opens, f.timer())))
@@ -81,7 +87,7 @@ func (g *Graph) check() {
 	}
 	invariant.Check(opens == btree.Len(g.opens) && ends == btree.Len(g.ends) && ended == g.ended &&
 		btree.Len(g.keys) == 2*btree.Len(g.flows), "graph 3")
-	invariant.Check(running.needed == g.running.needed && running.done == g.running.done &&
+	invariant.Check(running.needed == g.running.needed && running.done == g.running.done && running.awaited == g.running.awaited &&
 		slices.Equal(slices.Collect(btree.All(running.candidates)), slices.Collect(btree.All(g.running.candidates))), "graph 5")
 	for e := range btree.All(g.edges) {
 		waits[stepID{e.from.flow, e.to}]++

@@ -31,6 +31,7 @@ func (g *Graph) keep(f *flow, s *step, message StepMessage) bool {
 	btree.ReplaceOrInsert(g.kept, heldStep{stepID: s.stepID, StepMessage: message})
 	f.kept += keptBytes(message.Size)
 	o.jobs++
+	o.waiters++
 	return true
 }
 
@@ -40,13 +41,18 @@ func (g *Graph) takeKept(f *flow, id stepID) StepMessage {
 	if ok {
 		f.kept -= keptBytes(h.Size)
 		g.home.outboxTo(h.Queue).jobs--
+		g.countWaiters(h.Queue, -1)
 	}
 	return h.StepMessage
 }
 
-func (g *Graph) dropKept(f *flow, id stepID) { g.free(g.takeKept(f, id)) }
+func (g *Graph) dropKept(f *flow, id stepID) { g.free(id, g.takeKept(f, id)) }
 
-func (g *Graph) free(message StepMessage) {
+// free drops the message of a step, which may be the zero value, with its signals.
+func (g *Graph) free(id stepID, message StepMessage) {
+	if message.exists() {
+		g.home.takeJournal(id)
+	}
 	if message.Ref != 0 {
 		g.effects = append(g.effects, Effect{Kind: FreeMessage, Ref: message.Ref})
 	}
@@ -125,6 +131,7 @@ func (g *Graph) removeBlocker(f *flow, s *step) {
 	for _, lost := range [...]bool{true, false} {
 		if _, ok := btree.Delete(g.blockers, blocker{stepID: s.stepID, lost: lost}); ok {
 			g.countBlocker(f, s.queue, -1)
+			g.countWaiters(s.queue, -int32(bit(!lost)))
 		}
 	}
 }
@@ -143,5 +150,6 @@ func (g *Graph) updateBlocker(f *flow, s *step) {
 	if lost || !kept || s.state == model.StepFailed {
 		btree.ReplaceOrInsert(g.blockers, blocker{s.stepID, s.queue, lost})
 		g.countBlocker(f, s.queue, 1)
+		g.countWaiters(s.queue, int32(bit(!lost)))
 	}
 }

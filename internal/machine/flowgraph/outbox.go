@@ -18,7 +18,10 @@ type Outbox struct {
 	users   uint32  // in ParkingQueue: the steps in the destination that have not ended; derived from the steps
 	jobs    int32   // likewise: the kept jobs and the blockers of steps in the destination
 	copies  int32   // likewise: the copies in the destination
+	waiters int32   // likewise: see waiters.go
 	bytes   int64   // of all events
+
+	hadWaiters bool // at the end of the last command
 }
 
 // Limits of a batch. A delivery reads the whole command that holds its message, so a batch of steps is kept small.
@@ -82,6 +85,9 @@ func (s *State) undeliverable(now model.Instant, n *Event, to model.QueueID, los
 	case f.keepsJobs():
 		released, _ := g.step(&f, n.Step)
 		kept = g.keep(&f, &released, n.Message)
+		if kept {
+			s.setJournal(released.stepID, model.Journal(n.Text))
+		}
 		g.store(&f)
 	}
 	g.Handle(now, to, &end)

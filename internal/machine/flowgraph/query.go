@@ -205,7 +205,9 @@ func (s *step) name() string {
 func (g *Graph) LargestFlow() (id string) {
 	seen, most := 0, int64(0)
 	for f := range btree.All(g.flows) {
-		if needed, _, _ := f.share(); needed > most {
+		needed, _, _ := f.share()
+		needed += f.awaitedBytes()
+		if needed > most {
 			most = needed
 			id = f.id
 		}

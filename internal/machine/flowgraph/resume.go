@@ -161,7 +161,7 @@ func (g *Graph) skip(f *flow, s step) {
 		return
 	case s.state == model.StepWaiting: // it keeps its place, since the steps behind it must still wait for the steps before it
 		h, _ := btree.Get(g.held, heldStep{stepID: s.stepID})
-		g.free(h.StepMessage)
+		g.free(s.stepID, h.StepMessage)
 		h.StepMessage = StepMessage{}
 		btree.ReplaceOrInsert(g.held, h)
 		btree.ReplaceOrInsert(g.steps, s)
@@ -291,9 +291,9 @@ func (g *Graph) uncomplete(f *flow, s *step) {
 	if parent.complete() {
 		g.addTask(task{kind: taskUncomplete, at: parent.stepID}) // a task, since the chain of parents may be long
 	}
-	f.done -= g.doneBytes(f, &parent)
+	g.countDone(f, &parent, -1)
 	parent.open++
-	f.done += g.doneBytes(f, &parent)
+	g.countDone(f, &parent, 1)
 	btree.ReplaceOrInsert(g.steps, parent)
 }
 

@@ -17,7 +17,7 @@ type ShelvedJob struct {
 	Number  uint64 // that its message had
 	Ref     engine.Ref
 	TTL     time.Duration
-	ReadyAt model.Instant // the end of its first delay; 0: it had none
+	ReadyAt model.Instant // the end of its first delay or of its suspension; 0: it has neither
 
 	Group, Retry, Progress, Label string
 
@@ -28,12 +28,13 @@ type ShelvedJob struct {
 var newShelf = btree.Maker(func(a, b ShelvedJob) bool { return b.Number < a.Number },
 	func(j ShelvedJob) int { return len(j.Group) + len(j.Retry) + len(j.Progress) + len(j.Label) })
 
-// Shelve keeps a job for which End has just returned an event with Keep.
-func (s *State) Shelve(j ShelvedJob) {
+// Shelve keeps a job for which End has just returned an event with Keep. journal may be "".
+func (s *State) Shelve(j ShelvedJob, journal model.Journal) {
 	if s.shelf == nil {
 		s.shelf = newShelf()
 	}
 	btree.ReplaceOrInsert(s.shelf, j)
+	s.setJournal(shelfID(j.Number), journal)
 }
 
 // IsShelved reports whether the shelf has taken over the record of the message with a number.
@@ -41,11 +42,12 @@ func (s *State) IsShelved(number uint64) bool {
 	return btree.Len(s.shelf) > 0 && btree.Has(s.shelf, ShelvedJob{Number: number})
 }
 
-// Unshelve removes a job from the shelf, and returns it. Its Ref is 0 if Repair has found it corrupt.
+// Unshelve removes a job from the shelf, drops its journal, and returns the job. Its Ref is 0 if Repair has found it corrupt.
 func (s *State) Unshelve(number uint64) (ShelvedJob, bool) {
 	if s.shelf == nil {
 		return ShelvedJob{}, false
 	}
+	s.takeJournal(shelfID(number))
 	return btree.Delete(s.shelf, ShelvedJob{Number: number})
 }
 

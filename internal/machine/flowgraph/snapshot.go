@@ -391,6 +391,8 @@ func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 	f.submitted = f.forgottenSubmitted
 	f.results = 0
 	f.done = 0
+	f.asked = 0
+	f.readers = 0
 	f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
 	valid = true
 	btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{flow: f.number}}, func(s step) bool {
@@ -401,7 +403,8 @@ func (g *Graph) recount(f flow, unended func(model.QueueID)) (_ flow, valid bool
 		f.added = f.added + 1
 		f.submitted = f.submitted + uint32(bit(s.parent() == 0))
 		f.bytes = f.bytes + int64(stepBytes+s.details.bytes())
-		f.done += g.doneBytes(&f, &s)
+		g.countDone(&f, &s, 1)
+		f.readers += uint32(bit(s.state != model.StepDone && s.mayAskForResults(&f)))
 		if !s.state.Final() {
 			unended(s.queue)
 		}
@@ -442,6 +445,11 @@ func (g *Graph) derive() (valid bool) {
 		if f.phase == flowOpen {
 			btree.ReplaceOrInsert(g.opens, f.timer())
 		}
+	}
+	waiters := g.recountWaiters()
+	for _, o := range g.home.outboxes {
+		o.waiters = waiters[o.to]
+		o.hadWaiters = o.waiters > 0
 	}
 	g.eachPin(func(id model.QueueID, jobs, copies int32) {
 		if o := g.home.findOutbox(id); o != nil {

@@ -21,6 +21,7 @@ type State struct {
 	letters  letters
 	shelf    *btree.Tree[ShelvedJob] // nil until there is one
 	handlers *btree.Tree[handler]    // likewise
+	journals *btree.Tree[stepText]   // likewise; see journals.go
 	extended bool                    // s may have something that came with machine.RulesDurable; cleared when s is empty
 }
 
@@ -97,7 +98,7 @@ func (s *State) MemoryUsage() (w model.MemoryUsage) {
 		return w
 	}
 	w.Messages = btree.Bytes(s.links.byNumber) + btree.Bytes(s.links.byFlow) + btree.Bytes(s.links.byStep)
-	w.Messages += btree.Bytes(s.letters.all) + btree.Bytes(s.letters.wanted) + btree.Bytes(s.handlers)
+	w.Messages += btree.Bytes(s.letters.all) + btree.Bytes(s.letters.wanted) + btree.Bytes(s.handlers) + btree.Bytes(s.journals)
 	w.IDs = btree.Bytes(s.shelf) // like the other kept jobs, these have a limit of their own
 	w.Done = w.IDs
 	for _, o := range s.outboxes {
@@ -109,7 +110,7 @@ func (s *State) MemoryUsage() (w model.MemoryUsage) {
 			btree.Bytes(g.steps) + btree.Bytes(g.texts) + btree.Bytes(g.running.candidates) + g.summary.bytes()
 		w.IDs += btree.Bytes(g.kept) + btree.Bytes(g.copies) + btree.Bytes(g.blockers) +
 			btree.Bytes(g.deadlines) + btree.Bytes(g.unsynced) + btree.Bytes(g.keepers)
-		w.Done = max(w.IDs-g.running.needed, 0)
+		w.Done = max(w.IDs-g.pinnedBytes(), 0)
 	}
 	return w
 }

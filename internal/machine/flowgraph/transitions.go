@@ -11,6 +11,11 @@ func (g *Graph) setState(f *flow, s *step, state model.StepState) {
 		f.counts[state]++
 	}
 	g.summary.moveStep(s, state)
+	if s.mayAskForResults(f) {
+		f.readers += uint32(bit(state != model.StepDone))
+		f.readers -= uint32(bit(s.state != model.StepDone))
+	}
+	g.countWaiters(s.queue, awaitsQueue(state)-awaitsQueue(s.state))
 	s.state = state
 	btree.ReplaceOrInsert(g.steps, *s)
 }
@@ -21,7 +26,8 @@ func (g *Graph) release(f *flow, s step, message StepMessage) {
 	case message.exists():
 		g.setState(f, &s, model.StepReleased)
 		keep := s.key == model.KeyOnEnd && f.keepsJobs()
-		g.home.send(s.queue, Event{Kind: EventRelease, Flow: f.key, Step: s.key, Message: message, Keep: keep})
+		signals := string(g.home.takeJournal(s.stepID))
+		g.home.send(s.queue, Event{Kind: EventRelease, Flow: f.key, Step: s.key, Message: message, Text: signals, Keep: keep})
 	case s.marks.has(skipped):
 		s.marks |= excused
 		g.end(f, s, model.StepSkipped, "")
@@ -39,7 +45,7 @@ func (g *Graph) releaseHeld(f *flow, s step) {
 func (g *Graph) unhold(f *flow, s step, state model.StepState) {
 	h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
 	if !g.keep(f, &s, h.StepMessage) {
-		g.free(h.StepMessage)
+		g.free(s.stepID, h.StepMessage)
 	}
 	if s.marks.has(skipped) {
 		state = model.StepSkipped
@@ -108,8 +114,9 @@ func (g *Graph) setText(f *flow, s *step, text string) {
 	if text == "" {
 		return
 	}
-	if f.results+int64(len(text)) > model.MaxFlowResultBytes {
+	if f.results+int64(len(text)) > g.maxResultBytes(f) {
 		text = ""
+		g.noteDropped(f, s)
 	}
 	f.bytes = f.bytes + int64(textBytes+len(text))
 	f.results = f.results + int64(len(text))

@@ -13,14 +13,20 @@ import (
 // A flow can run for months, for example while it waits for a replay, and no consumer can free its done steps. So done steps do not count
 // against the memory limit, but against a limit of their own, FlowBroker.MaxDoneBytes. Beyond that limit a flow is trimmed: it forgets its
 // done steps and their results, keeps their count, and continues.
+//
+// A result must reach the steps that wait for it, directly or through others. So while a flow has a step that may ask, it keeps its results
+// and the steps that have added others, through which results are found. These have a second allowance of that size, and
+// beyond it they count against the memory limit, which holds new steps back.
 
 // trimState is the part of a flow that trimming needs.
 type trimState struct {
 	done               int64         // the part of bytes that a trim would free; derived from the steps
+	asked              int64         // the part of done that has results or leads to them; likewise
+	readers            uint32        // the steps with mayAskForResults that are not done; likewise
 	progressed         model.Instant // when a step was last done, rounded down to progressUnit; 0: unknown
 	forgotten          uint32        // done steps that were removed
 	forgottenSubmitted uint32        // those of them without a parent
-	lostResults        bool          // one of them had a result
+	lostResults        bool          // one of them had a result, or see noteDropped
 	trimming           bool          // a taskTrim is under way
 }
 
@@ -47,6 +53,7 @@ func decodeTrimState(r *wire.Reader) trimState {
 type runningFlows struct {
 	needed     int64                      // their bytes that no trim frees, which count against the memory limit
 	done       int64                      // the bytes that trimming all candidates would free
+	awaited    int64                      // their awaitedBytes
 	candidates *btree.Tree[trimCandidate] // the flows that can be trimmed, in the order in which they will be
 }
 
@@ -67,10 +74,53 @@ func (f *flow) share() (needed, done int64, h trimCandidate) {
 		return 0, 0, h
 	}
 	unfinishedStart := f.phase == flowOpen && f.Digest != 0 // its remaining steps may depend on the done ones
-	if f.done == 0 || f.trimming || unfinishedStart || f.needsParents() {
+	done = f.done - f.awaitedBytes()
+	if done == 0 || f.trimming || unfinishedStart || f.needsParents() {
 		return f.bytes - f.done, 0, h
 	}
-	return f.bytes - f.done, f.done, trimCandidate{small: f.done < largeCandidateBytes, progressed: f.progressed, flow: f.number}
+	return f.bytes - f.done, done, trimCandidate{small: done < largeCandidateBytes, progressed: f.progressed, flow: f.number}
+}
+
+// mayAskForResults reports whether s waits for other steps.
+func (s *step) mayAskForResults(f *flow) bool {
+	return s.details != nil && (len(s.details.after) > 0 || s.details.parent != 0 || f.IsCallback(s.key))
+}
+
+// keepsResults reports whether a trim has to leave the results of f alone.
+func (f *flow) keepsResults() bool { return f.recoverable && f.readers > 0 }
+
+// awaitedBytes returns the part of the done steps of a running flow that no trim frees.
+func (f *flow) awaitedBytes() int64 {
+	if f.phase == flowEnded || !f.keepsResults() {
+		return 0
+	}
+	return f.asked
+}
+
+// pinnedBytes returns what the running flows count against the memory limit.
+func (g *Graph) pinnedBytes() int64 {
+	if g.broker.MaxDoneBytes == 0 {
+		return g.running.needed
+	}
+	return g.running.needed + max(0, g.running.awaited-g.broker.MaxDoneBytes)
+}
+
+// maxResultBytes returns the limit for the texts of f. Results that a step may ask for may take a quarter of the memory limit. If one flow
+// could take it all, its own submitter would wait for ever.
+func (g *Graph) maxResultBytes(f *flow) int64 {
+	if f.keepsResults() {
+		return max(model.MaxFlowResultBytes, g.broker.MaxDoneBytes/4)
+	}
+	return model.MaxFlowResultBytes
+}
+
+// noteDropped is called when the text of s exceeds maxResultBytes. It warns once of a result that a step may ask for.
+func (g *Graph) noteDropped(f *flow, s *step) {
+	isResult := s.state == model.StepDone || s.marks.outcome() == model.StepRunFinished
+	if isResult && f.keepsResults() && !f.lostResults && g.Checked() {
+		f.lostResults = true
+		g.effects = append(g.effects, Effect{Kind: FlowResultDropped, ID: f.id})
+	}
 }
 
 // needsParents reports whether f may have cancelled steps that will be reopened. Their parents look complete, but are needed to restore
@@ -83,6 +133,7 @@ func (r *runningFlows) replace(before, after *flow) {
 	needed, done, is := after.share()
 	r.needed += needed - hadNeeded
 	r.done += done - hadDone
+	r.awaited += after.awaitedBytes() - before.awaitedBytes()
 	if was != is && was != (trimCandidate{}) {
 		btree.Delete(r.candidates, was)
 	}
@@ -103,9 +154,21 @@ func (g *Graph) doneBytes(f *flow, s *step) (n int64) {
 	return int64(stepBytes+s.details.bytes()+len(t.text)) + textBytes*int64(bit(hasText))
 }
 
+// isAsked reports whether the doneBytes of s, which are n, belong to trimState.asked.
+func (s *step) isAsked(n int64) bool { return s.adds || n > int64(stepBytes+s.details.bytes()) }
+
+// countDone adds the doneBytes of s to the sums of f, or with a sign of -1 subtracts them.
+func (g *Graph) countDone(f *flow, s *step, sign int64) {
+	n := g.doneBytes(f, s)
+	f.done += sign * n
+	if s.isAsked(n) {
+		f.asked += sign * n
+	}
+}
+
 // noteDone counts a step that has just succeeded.
 func (g *Graph) noteDone(f *flow, s *step) {
-	f.done += g.doneBytes(f, s)
+	g.countDone(f, s, 1)
 	if g.broker.MaxDoneBytes > 0 {
 		f.progressed = g.now - g.now%progressUnit
 	}
@@ -115,7 +178,8 @@ func (g *Graph) noteDone(f *flow, s *step) {
 func (g *Graph) noteComplete(f *flow, s *step) {
 	before := *s
 	before.open = 1
-	f.done += g.doneBytes(f, s) - g.doneBytes(f, &before)
+	g.countDone(f, &before, -1)
+	g.countDone(f, s, 1)
 }
 
 func (g *Graph) mustTrim() bool {
@@ -148,7 +212,10 @@ func (g *Graph) trimStep(f *flow, s *step) {
 	if freed == 0 || s.adds && slices.Contains(g.tasks, task{kind: taskComplete, at: s.stepID}) {
 		return
 	}
-	f.done -= freed
+	if s.isAsked(freed) && f.keepsResults() {
+		return
+	}
+	g.countDone(f, s, -1)
 	f.bytes -= freed
 	t, hadText := btree.Delete(g.texts, stepText{stepID: s.stepID})
 	f.results -= int64(len(t.text))

@@ -1,0 +1,158 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// This file has the journals of the steps that are not in their queues: held or kept by their flow, or shelved.
+
+// StepSignal is Signal for such a step. It goes to ParkingQueue for model.PlaceHeld, and to the queue of the step for model.PlaceShelved.
+// It must be durable before it is applied, since no reader of a journal waits for it. The answers are those of Signal. AnswerAbsent means
+// that the job has moved, and AnswerFull that NoRoom has refused the signal.
+type StepSignal struct {
+	Flow, Step  string
+	Place       model.StepPlace // without Resumes
+	Name, Value string
+	NoRoom      bool // the signal is refused if it would have to be kept
+}
+
+// AppendTo appends the command.
+func (c *StepSignal) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = wire.AppendString(wire.AppendString(appendRecovery(dst, at, model.RecoveryOpSignal), c.Flow), c.Step)
+	dst = wire.AppendUvarint(wire.AppendVarint(wire.AppendUvarint(dst, uint64(c.Place.Queue)), c.Place.Run), c.Place.Number)
+	return wire.AppendBool(wire.AppendString(wire.AppendString(dst, c.Name), c.Value), c.NoRoom)
+}
+
+func decodeStepSignal(r *wire.Reader) StepSignal {
+	c := StepSignal{Flow: r.String(), Step: r.String()}
+	c.Place = model.StepPlace{Queue: model.QueueID(r.Uvarint()), Run: r.Varint(), Number: r.Uvarint()}
+	c.Name = r.String()
+	c.Value = r.String()
+	c.NoRoom = r.Bool()
+	if model.ValidateValue(c.Name, c.Value) != nil {
+		r.Fail()
+	}
+	return c
+}
+
+// StepPlace returns where the job of a step is. q is ParkingQueue.
+func (q *Queue) StepPlace(flow, step string, now model.Instant) model.StepPlace {
+	return q.graph().Place(flow, step, now)
+}
+
+// signalStep carries out a StepSignal. A machine with the flows looks the place up again, since Repair may have renumbered the jobs.
+func (m *Machine) signalStep(c *StepSignal) engine.Answer {
+	g, place := m.graph(), c.Place
+	if g != nil {
+		place = g.Place(c.Flow, c.Step, m.Now)
+	}
+	switch q := m.queue(place.Queue); {
+	case place.Queue != c.Place.Queue || place.Run != c.Place.Run:
+	case place.Kind == model.PlaceHeld:
+		j, answer := m.withSignal(g.Signals(c.Flow, c.Step), 0, c)
+		g.SetSignals(c.Flow, c.Step, j)
+		return answer
+	case q != nil:
+		if j, timeout, ok := q.flows.ShelvedJournal(place.Number); ok {
+			j, answer := m.withSignal(j, timeout, c)
+			q.flows.SetShelvedJournal(place.Number, j)
+			return answer
+		}
+	}
+	return engine.Answer{Code: AnswerAbsent}
+}
+
+// withSignal applies the rules of Queue.signal to a journal that may be "". timeout is when its pending wait ends.
+func (m *Machine) withSignal(j model.Journal, timeout model.Instant, c *StepSignal) (model.Journal, engine.Answer) {
+	entry := model.JournalEntry{Kind: model.EntrySignal, Name: c.Name, Value: c.Value, At: m.Now + m.Offset}
+	switch had, known := j.ForSignal(c.Name); {
+	case !known && c.NoRoom:
+		return j, engine.Answer{Code: AnswerFull}
+	case !known:
+		if err := j.CheckSignalRoom(len(c.Name) + len(c.Value)); err != nil {
+			return j, errorAnswer(err)
+		}
+		if j == "" {
+			j = model.NewJournal(0)
+		}
+		j = j.With(entry)
+	case had.Kind == model.EntryAwaiting && timeout > m.Now:
+		entry.Kind = model.EntryReceived
+		j = j.Without(had.Kind, had.Name).With(entry)
+	case had.Kind == model.EntryAwaiting, had.Kind == model.EntryTimedOut:
+		return j, engine.Answer{Code: AnswerStale}
+	case had.Value != c.Value:
+		return j, engine.Answer{Code: AnswerConflict}
+	}
+	return j, engine.Answer{Code: AnswerOK}
+}
+
+// recordShelved carries out a CmdRecord whose delivery has ended. If its flow has just shelved the job, a finished step is still recorded.
+// The retry waits for that handler, so it does not repeat the step.
+func (q *Queue) recordShelved(c *Record) engine.Answer {
+	number := q.flows.HandledNumber(c.Consumer, c.Tag)
+	j, _, ok := q.flows.ShelvedJournal(number)
+	if !ok || c.Kind != model.EntryStep {
+		return engine.Answer{Code: AnswerStale}
+	}
+	if j == "" {
+		j = model.NewJournal(c.Job.Origin)
+	}
+	entry, found := j.Find(c.Name)
+	if !found {
+		if err := j.CheckRoom(len(c.Name) + len(c.Value)); err != nil {
+			return errorAnswer(err)
+		}
+		entry = model.JournalEntry{Kind: c.Kind, Name: c.Name, Value: c.Value, At: q.wallTime()}
+		q.flows.SetShelvedJournal(number, j.With(entry))
+	}
+	q.makeJournals().durable = true
+	return recordedAnswer(entry)
+}
+
+// enqueueStep is enqueue for a released or restored step with the journal j, which may be "". If j has a pending entry, the job is
+// suspended until a.ReadyAt.
+func (q *Queue) enqueueStep(message *flowgraph.StepMessage, a *model.Attributes, j model.Journal) {
+	if j == "" {
+		q.enqueue(message.Ref, message.Size, a)
+		return
+	}
+	seq, wake := q.NextSeq, a.ReadyAt
+	if j.Origin() == 0 {
+		j = j.WithOrigin(q.originOf(&Entry{Seq: seq, Arrived: q.now}))
+	}
+	_, suspended := j.Pending()
+	if suspended {
+		a.ReadyAt = 0
+	}
+	own := journal{number: seq, Journal: j, started: j.Started()}
+	q.setJournal(own)
+	q.journals.durable = q.journals.durable || own.started
+	q.enqueue(message.Ref, message.Size, a)
+	if suspended {
+		e, _ := q.takeReady(q.level(a.Priority), seq)
+		e.Deliveries = 1 // a suspended job has been delivered
+		own.suspended = true
+		q.setJournal(own)
+		q.uncount(&e)
+		q.delay(e, max(wake, q.now))
+	}
+}
+
+func (q *Queue) hasStepJournals() bool { return q.flows.HasJournals() }
+
+func (q *Queue) viewStepJournals() func(*sectionWriter) {
+	write := q.flows.ViewJournals()
+	return func(w *sectionWriter) { write(w.buf, w.room) }
+}
+
+func (*Machine) decodeStepJournals(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+	if !q.flows.Extended() {
+		r.Fail()
+		return
+	}
+	q.flows.DecodeJournals(r)
+}
