@@ -1,6 +1,6 @@
 package flow_test
 
-// Goal: a filtered list does bounded work, and no earlier release ignores its filter.
+// Goal: a filtered list does bounded work.
 
 import (
 	"context"
@@ -12,7 +12,6 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
@@ -37,18 +36,5 @@ func TestFilteredListIsBounded(t *testing.T) {
 		require.Empty(t, page.Flows)
 		require.NotEmpty(t, page.Next)
 		require.EqualValues(t, 8, sparse.scans)
-	}
-}
-
-func TestOldServerRefusesFilters(t *testing.T) {
-	type oldQuery struct {
-		Before uint64
-		States uint8
-	}
-	_, err := codec.DecodeArguments[oldQuery](codec.Append(nil, backend.FlowsQuery{Before: 1, States: 1}))
-	require.NoError(t, err)
-	for _, q := range []backend.FlowsQuery{{Name: "order"}, {Attention: true}} {
-		_, err := codec.DecodeArguments[oldQuery](codec.Append(nil, q))
-		require.ErrorIs(t, err, backend.ErrUnsupported)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/flow"
 )
 
 // flows writes the metrics of flows. No label has a name that a user has chosen. In a cluster, the gauges are 0 except on the node that
@@ -19,16 +18,16 @@ func (t *textWriter) flows(s *bourse.Stats) {
 	}) {
 		now = *s.Flows
 	}
-	flows, steps := map[flow.Attention]int{}, 0
+	flows, steps := map[string]int{}, 0
 	for _, a := range now.Attention {
-		flows[flow.Attention(a.Reason)] += a.Flows
+		flows[a.Reason] += a.Flows
 		steps += a.Steps
 	}
 	t.gauge("flows_running", "Flows that have not ended.", float64(now.Running))
 	t.gauge("flows_oldest_running_age_seconds", "Time since the start of the oldest running flow.", now.Oldest.Seconds())
 	t.family("flows_needing_attention", "gauge", "Flows that need an operator, by reason.")
-	for _, reason := range [...]flow.Attention{flow.AttentionCompensation, flow.AttentionReplay, flow.AttentionRetry} {
-		t.sample("", float64(flows[reason]), formatLabel("reason", string(reason)))
+	for _, reason := range [...]string{"compensation", "replay", "retry"} {
+		t.sample("", float64(flows[reason]), formatLabel("reason", reason))
 	}
 	t.gauge("flows_steps_without_consumer", "Active steps in queues that have ready messages and no consumer.", float64(steps))
 	t.family("flows_ended_total", "counter", "Ends of flows, by outcome.")
