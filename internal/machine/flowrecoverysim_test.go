@@ -24,6 +24,7 @@ import (
 type recoverySim struct {
 	*flowSim
 	seen map[string]int // what has happened, over all seeds
+	slow model.QueueID  // the queue whose events do not arrive for now
 }
 
 // recoveryStep is what only this simulation knows of a step.
@@ -33,12 +34,17 @@ type recoveryStep struct {
 	stray   bool // it was replayed when its flow may have given it up, and then runs as a plain job
 	paid    bool // its journal has a step
 	signal  string
+
+	// calledBack counts the retries that found OnEnd dead in a failed flow. Such a retry replays it, since it has yet to succeed for the
+	// last end, and then releases it for the next.
+	calledBack int
 }
 
 // recoveryFlow is what only this simulation knows of a flow.
 type recoveryFlow struct {
 	resumes      int // the retries and skips that were accepted
 	compensating bool
+	failedAfter  int // flowWorld.confirmed when the flow was last seen to have no outcome
 }
 
 var deadLetterQueues = []string{model.ParkingQueue, "first", "second", "expiring", "waiting"}
@@ -54,8 +60,10 @@ func TestFlowRecoverySimulation(t *testing.T) {
 		t.Run(fmt.Sprint("-flow.seed=", seed), func(t *testing.T) { simulateRecovery(t, seed, seen) })
 	}
 	t.Log(seen)
-	for _, what := range []string{"retry", "skip", "refused", "OnFailure", "late success", "timeout", "letter gone", "recovered",
-		"signal to a held step", "signal to a shelved step", "late commit"} {
+	for _, what := range []string{
+		"retry", "skip", "refused", "OnFailure", "late success", "timeout", "letter gone", "recovered", "fenced", "orphan",
+		"signal to a held step", "signal to a shelved step", "late commit",
+	} {
 		require.True(t, seen[what] > 0 || *flowSeed != 0 || t.Failed(), "no %s in %v", what, seen)
 	}
 }
@@ -80,6 +88,7 @@ func simulateRecovery(t *testing.T, seed uint64, seen map[string]int) {
 		route.Binding{Exchange: "both", Queue: "first"}, route.Binding{Exchange: "both", Queue: "second"},
 	})).Code)
 	s.twins = true
+	s.slow = s.names["plain"]
 	s.received = s.started
 	s.groups[0].m.step = 2
 	if seed%2 == 0 {
@@ -92,6 +101,7 @@ func simulateRecovery(t *testing.T, seed uint64, seen map[string]int) {
 			s.signal()
 		}
 		s.checkLosses()
+		s.noteRunning()
 	}
 	s.finish()
 	s.check()
@@ -108,8 +118,12 @@ func (s *recoverySim) act() {
 		s.start()
 	case n < 34:
 		s.handle(false)
-	case n < 64:
+	case n < 56:
 		s.carry()
+	case n < 61:
+		s.outrun()
+	case n < 64:
+		s.replayRacingWithPurge()
 	case n < 70:
 		s.forward()
 	case n < 75:
@@ -132,6 +146,59 @@ func (s *recoverySim) act() {
 		s.late = nil
 		s.attachAll()
 	}
+}
+
+// outrun lets all events arrive, except those of one queue. Uniform draws almost never hold a queue back for a whole exchange.
+func (s *recoverySim) outrun() {
+	if s.rnd.IntN(3) == 0 {
+		name, _ := pickOne(s.rnd, deadLetterQueues)
+		s.slow = s.names[name]
+	}
+	s.forward()
+	for range 4 {
+		for _, p := range s.shipments() {
+			if p.From != s.slow || p.From == model.ParkingID {
+				s.ship(&p, false)
+			}
+		}
+	}
+}
+
+// replayRacingWithPurge finds a dead letter that a flow waits for, and that a Replay would send to another Raft group.
+func (s *recoverySim) replayRacingWithPurge() {
+	for _, name := range deadLetterQueues {
+		source := s.groupOf(s.names[name])
+		if source == nil {
+			continue
+		}
+		for item := range s.queue(s.names[name]).Messages {
+			m, deaths := s.read(item.Entry.Ref, item.Entry.Part)
+			step := s.steps[m.ID]
+			target := s.groupOf(step.queue)
+			if item.Position.State == model.StateDying || s.names[deaths[0].Queue] != step.queue || target == nil || target == source {
+				continue
+			}
+			if s.flowWorld.steps(step.flow.id, model.StepQuery{})[step.name].State == model.StepDead {
+				s.purgeBeforeArrival(name, step, s.transferOf(s.names[name], item, step.queue))
+				return
+			}
+		}
+	}
+}
+
+func (s *recoverySim) purgeBeforeArrival(letters string, step *modelStep, transfer []byte) {
+	s.purge(letters)
+	s.slow = 0
+	for range s.rnd.IntN(4) {
+		s.outrun()
+	}
+	got := s.flow(step.flow.id)
+	lost := got.Reason.Cause == model.CauseLetterGone && got.Reason.Step == step.name && got.Reason.Loss == model.LossRemoved
+	step.replays++
+	step.stray = step.stray || got.Outcome != model.FlowRunning
+	answer := s.at(step.queue, transfer)
+	require.False(s.t, lost && answer.Code == AnswerOK, "%s arrives after its flow has failed for its loss", step.name)
+	s.seen["fenced"] += int(bit(lost))
 }
 
 func (s *recoverySim) start() {
@@ -194,11 +261,7 @@ func (s *recoverySim) started(e *Effect, m *model.Message) {
 	f, first := step.flow, len(step.arrivals) == 0
 	step.arrivals[cmp.Or(q.optionalOf(Entry{Seq: e.Seq, HasOptional: q.optionals != nil}).number, e.Seq)] = true
 	s.checkJournal(e, step)
-	resumes := f.resumes
-	if step.name == model.StepOnEnd { // one retry can replay it for the last end, and release it for the next
-		resumes *= 2
-	}
-	require.LessOrEqual(s.t, len(step.arrivals), 1+step.replays+resumes, "%s was released twice", m.ID)
+	require.LessOrEqual(s.t, len(step.arrivals), 1+step.replays+step.calledBack+f.resumes, "%s was released twice", m.ID)
 	if step.replays > 0 {
 		require.False(s.t, f.compensating && !step.stray && slices.Contains(f.steps, step), "%s starts after OnFailure", m.ID)
 		return
@@ -230,6 +293,7 @@ func (s *recoverySim) started(e *Effect, m *model.Message) {
 func (s *recoverySim) compensate(f *modelFlow) {
 	s.seen["OnFailure"]++
 	f.compensating = true
+	require.Greater(s.t, s.confirmed, f.failedAfter, "OnFailure of %s starts before its failure is known to be durable", f.id)
 	for _, e := range s.held {
 		if other := s.stepOf(&e); slices.Contains(f.steps, other) && !other.stray {
 			require.False(s.t, s.isLive(e), "OnFailure of %s starts while %s is running", f.id, other.name)
@@ -271,7 +335,6 @@ func (s *recoverySim) handle(calm bool) {
 		step.doomed = true
 		if e.Queue == s.names["loops"] { // it returns by itself, at any time
 			step.replays++
-			step.stray = true
 		}
 		s.settle(e, model.SettleReject, "")
 	default:
@@ -292,6 +355,9 @@ func (s *recoverySim) recover(f *modelFlow, name string) bool {
 		step.skipped = true
 	}
 	f.resumes++
+	onEnd := s.steps[model.StepID(f.id, model.StepOnEnd)]
+	callsBack := int(bit(step == nil && before[model.StepOnEnd].State == model.StepDead && s.flow(f.id).Outcome == model.FlowFailed))
+	onEnd.calledBack += callsBack
 	idle := !s.queue(model.ParkingID).flows.Busy()
 	answer := s.at(model.ParkingID, cmd)
 	if answer.Code == AnswerOK {
@@ -305,6 +371,7 @@ func (s *recoverySim) recover(f *modelFlow, name string) bool {
 	}
 	s.seen["refused"]++
 	f.resumes--
+	onEnd.calledBack -= callsBack
 	if step != nil {
 		step.skipped = was
 	}
@@ -397,12 +464,21 @@ func (s *recoverySim) letters() map[string]bool {
 	for _, name := range deadLetterQueues {
 		if s.groupOf(s.names[name]) != nil {
 			for item := range s.queue(s.names[name]).Messages {
-				m, _ := s.read(item.Entry.Ref, item.Entry.Part)
+				m, deaths := s.read(item.Entry.Ref, item.Entry.Part)
 				ids[m.ID] = true
+				s.seen["orphan"] += int(bit(deaths[0].Reason == model.ReasonOrphan))
 			}
 		}
 	}
 	return ids
+}
+
+func (s *recoverySim) noteRunning() {
+	for _, f := range s.flows {
+		if s.flow(f.id).Outcome == model.FlowRunning {
+			f.failedAfter = s.confirmed
+		}
+	}
 }
 
 // checkLosses checks that no flow has failed for a dead letter that still exists. A queue that is deleted may not report where its dead
