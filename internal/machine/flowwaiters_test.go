@@ -54,12 +54,7 @@ func (s *recoverySim) signal() {
 	step, _ := pickOne(s.rnd, f.steps)
 	place := s.queue(model.ParkingID).StepPlace(f.id, step.name, s.now)
 	value := strconv.Itoa(s.rnd.IntN(2))
-	had := step.signal
-	if had == "" { // the model has it first, since the command may deliver the step
-		step.signal = value
-	}
 	code := s.signalStep(f.id, step.name, "go", value).Code
-	step.signal = had
 	if code == AnswerOK {
 		require.True(s.t, step.signal == "" || step.signal == value || step.doomed, "%s/%s has taken a second value", f.id, step.name)
 		step.signal = value
