@@ -51,11 +51,22 @@ func get(h http.Handler, path string) *httptest.ResponseRecorder {
 	return w
 }
 
+// withoutRefs removes the refs of the messages in a response. Those of a client also name its broker.
+func withoutRefs(response object) object {
+	messages, _ := response["messages"].([]any)
+	for _, m := range messages {
+		if fields, ok := m.(map[string]any); ok {
+			delete(fields, "ref")
+		}
+	}
+	return response
+}
+
 func TestThroughConnection(t *testing.T) {
 	far := tourFixture(t)
 	near := far.dialled(remote.ServerOptions{})
 	for _, line := range []string{"GET /queues/dead/messages", "GET /queues/later/summary", "GET /definitions", "GET /exchanges"} {
-		assert.Equal(t, far.ok(line), near.ok(line), line)
+		assert.Equal(t, withoutRefs(far.ok(line)), withoutRefs(near.ok(line)), line)
 	}
 	near.ok("GET /overview").has(t, `{"queues":4,"clients":1,"dead_letters":2,"messages.delayed":3,"problems.0.kind":"dead_letters"}`)
 	admintest.Scrape(t, admin.Metrics(near.b)).Has(t, map[string]float64{`queue_messages_ready{queue="dead"}`: 2, "clients": 1})

@@ -70,7 +70,7 @@ func TestServeStopsCleanly(t *testing.T) {
 		require.Contains(t, s.log.String(), "level=INFO msg=stopped")
 		require.NoFileExists(t, filepath.Join(dir, "bourse.sock"))
 		m := testBroker{t: t, dir: dir}.messages("mail")[0]
-		require.Equal(t, []any{"held", bourse.StateReady, 0}, []any{m.ID, m.State, m.Failures})
+		require.Equal(t, []any{"held", bourse.StateUnacked, 0}, []any{m.ID, m.State, m.Failures}, "the worker may claim its job again")
 	}
 }
 

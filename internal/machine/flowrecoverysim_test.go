@@ -34,6 +34,7 @@ type recoveryStep struct {
 	stray   bool // it was replayed when its flow may have given it up, and then runs as a plain job
 	paid    bool // its journal has a step
 	signal  string
+	sending string // the value of a signal whose command is being applied
 
 	// calledBack counts the retries that found OnEnd dead in a failed flow. Such a retry replays it, since it has yet to succeed for the
 	// last end, and then releases it for the next.

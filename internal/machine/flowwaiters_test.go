@@ -54,7 +54,9 @@ func (s *recoverySim) signal() {
 	step, _ := pickOne(s.rnd, f.steps)
 	place := s.queue(model.ParkingID).StepPlace(f.id, step.name, s.now)
 	value := strconv.Itoa(s.rnd.IntN(2))
+	step.sending = value
 	code := s.signalStep(f.id, step.name, "go", value).Code
+	step.sending = ""
 	if code == AnswerOK {
 		require.True(s.t, step.signal == "" || step.signal == value || step.doomed, "%s/%s has taken a second value", f.id, step.name)
 		step.signal = value
@@ -85,7 +87,11 @@ func (s *recoverySim) checkJournal(e *Effect, step *modelStep) {
 	}
 	signal, _ := s.journalOf(e).EarlySignal("go")
 	_, paid := s.journalOf(e).Find("pay")
-	require.Equal(s.t, []any{step.signal, step.paid}, []any{signal.Value, paid}, "the journal of %s/%s", step.flow.id, step.name)
+	want := step.signal
+	if want == "" && signal.Value == step.sending { // the command of the signal has delivered the step
+		want = step.sending
+	}
+	require.Equal(s.t, []any{want, step.paid}, []any{signal.Value, paid}, "the journal of %s/%s", step.flow.id, step.name)
 	known := s.flowWorld.steps(step.flow.id, model.StepQuery{})
 	for _, before := range step.after {
 		if status := known[before.name]; status.State == model.StepDone {

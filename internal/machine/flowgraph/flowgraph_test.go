@@ -101,7 +101,7 @@ func TestAStepWaitsForAllItsDependencies(t *testing.T) {
 	require.Equal(t, model.FlowRunning, p.state())
 	p.ack(4)
 	require.Equal(t, model.FlowDone, p.state())
-	require.Equal(t, []Effect{{Kind: FlowEnded, Flow: 1}}, p.parking.Graph().TakeEffects())
+	require.Equal(t, []Effect{{Kind: FlowEnded, Flow: 1, Outcome: model.FlowDone}}, p.parking.Graph().TakeEffects())
 	require.False(t, p.queue.HasLinks())
 }
 
