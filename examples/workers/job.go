@@ -10,8 +10,14 @@ import (
 var (
 	mailQueue = bourse.Queue{Name: "mail", Status: bourse.StatusMemory{Window: time.Hour}}
 	welcome   = bourse.Kind[signup]{Name: "welcome", Queue: mailQueue.Name}
+	mailing   = bourse.Kind[newsletter]{Name: "newsletter", Queue: mailQueue.Name}
 )
 
 type signup struct {
 	Email string `json:"email"`
+}
+
+// newsletter is a job that takes longer than a deploy.
+type newsletter struct {
+	Takes time.Duration `json:"takes"`
 }

@@ -1,20 +1,23 @@
-// Workers runs a web process and two worker processes that share one broker, and shows that killing them loses no job.
+// Workers runs a web process and two worker processes with one broker, and shows that a kill loses no job and a deploy disturbs none.
 //
-//	go run ./examples/workers
+//	go run ./examples/workers [-lease 4s]
 //
-// The web process has the broker's directory, and the workers reach it through package remote. The program kills a worker and then the
-// web process, restarts the web process, and accounts for every confirmed job. It exits with status 1 if one is not done.
+// The web process has the broker's directory, and the workers reach it through package remote. The program kills a worker. Then it
+// deploys the web process five times, with kill -9 and gracefully, under jobs that take longer than a deploy. It accounts for every
+// confirmed job, and exits with status 1 if one is not done, or if a deploy has cancelled or repeated one or has taken over half a lease.
 //
 // Copy job.go, web.go and worker.go. The other files only run the demonstration.
 package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 )
 
 func main() {
@@ -29,11 +32,16 @@ func main() {
 
 // run is the supervisor, or one of the processes that the supervisor starts. Credentials are in the environment, which ps does not show.
 func run(ctx context.Context, args []string) error {
+	flags := flag.NewFlagSet("workers", flag.ExitOnError)
+	lease := flags.Duration("lease", 4*time.Second, "the lease of the workers; a deploy may take half of it")
+	_ = flags.Parse(args) // an error ends the program
+	args = flags.Args()
 	switch {
 	case len(args) == 0:
-		return supervise(ctx)
+		return supervise(ctx, *lease)
 	case len(args) == 4 && args[0] == "web":
-		return web(whileSupervised(ctx), webConfig{dir: args[1], http: args[2], broker: args[3], secret: os.Getenv("BOURSE_SECRET")})
+		config := webConfig{dir: args[1], http: args[2], broker: args[3], secret: os.Getenv("BOURSE_SECRET"), lease: *lease}
+		return web(whileSupervised(ctx), config)
 	case len(args) == 2 && args[0] == "worker":
 		return worker(whileSupervised(ctx), args[1], os.Getenv("BOURSE_TOKEN"))
 	}

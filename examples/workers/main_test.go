@@ -1,7 +1,7 @@
 package main
 
-// Goal: the program accounts for every job, fails if one is lost, and leaves no process or file behind, also after Ctrl-C. Method: the
-// test binary runs itself as the program.
+// Goal: the program accounts for every job, no deploy disturbs one, and no process or file is left behind, also after Ctrl-C. Method:
+// the test binary runs itself as the program.
 
 import (
 	"bufio"
@@ -29,9 +29,9 @@ func TestMain(m *testing.M) {
 }
 
 // runProgram calls started when the processes run. It returns when all of them have ended, since each holds the pipe open.
-func runProgram(t *testing.T, started func(*os.Process)) (string, error) {
+func runProgram(t *testing.T, started func(*os.Process), args ...string) (string, error) {
 	tmp := t.TempDir()
-	cmd := exec.Command(os.Args[0])
+	cmd := exec.Command(os.Args[0], args...)
 	cmd.Env = append(os.Environ(), childEnv+"=1", "TMPDIR="+tmp, "TMP="+tmp)
 	pipe, err := cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -55,8 +55,21 @@ func runProgram(t *testing.T, started func(*os.Process)) (string, error) {
 
 func TestEveryJobIsDone(t *testing.T) {
 	t.Parallel()
-	out, err := runProgram(t, func(*os.Process) {})
+	// A busy computer can hold a process up for most of a short lease. Only that is excused, and a bug would also show with a long one.
+	heldUp := regexp.MustCompile(`more than half of the lease|was not renewed in time`)
+	var out string
+	var err error
+	for _, lease := range []string{"1500ms", "10s", "1m"} {
+		out, err = runProgram(t, func(*os.Process) {}, "-lease", lease)
+		if err == nil || !heldUp.MatchString(out) {
+			break
+		}
+		t.Logf("with a lease of %s:\n%s", lease, out)
+	}
 	require.NoError(t, err, out)
+	require.Len(t, regexp.MustCompile(`(?m)^deploy \d: killed the web process under [1-9]`).FindAllString(out, -1), 3, out)
+	require.Len(t, regexp.MustCompile(`(?m)^deploy \d: stopped the web process under [1-9]`).FindAllString(out, -1), 2, out)
+	require.Regexp(t, `\n\d{3} jobs during the deploys: 0 handlers cancelled, 0 ran twice\n`, out)
 	totals := regexp.MustCompile(`(?s)killed worker 1.*killed the web process.*\n(\d{3,}) jobs confirmed, (\d+) done, 0 lost\n`)
 	require.Regexp(t, totals, out)
 	counts := totals.FindStringSubmatch(out)
@@ -71,6 +84,16 @@ func TestInterrupt(t *testing.T) {
 	out, err := runProgram(t, func(p *os.Process) { require.NoError(t, p.Signal(os.Interrupt)) })
 	require.EqualError(t, err, "exit status 1", out)
 	require.Contains(t, out, "interrupt")
+}
+
+func TestDisturbedJobIsAnError(t *testing.T) {
+	for want, e := range map[string]entry{
+		"a deploy has cancelled a handler: why": {round: 2, started: []int{2, 2}, finished: true, done: true, cancelled: "why"},
+		"the deploys have repeated 1 jobs":      {round: 2, started: []int{2, 2}, finished: true, done: true},
+	} {
+		l := jobLog{jobs: map[string]*entry{"disturbed": &e}}
+		require.EqualError(t, l.report(io.Discard), want)
+	}
 }
 
 func TestLostJobIsAnError(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -13,11 +14,12 @@ import (
 // process is a child process, which runs this program in another role.
 type process struct {
 	cmd    *exec.Cmd
-	killed atomic.Bool
+	input  io.Closer     // its standard input; see whileSupervised
+	ending atomic.Bool   // it was told to end
 	ended  chan struct{} // closed when it has exited and all its output is read
 }
 
-// start runs a process, and calls onLine with the words of each line that it prints. If it exits without being killed, start calls fail.
+// start runs a process, and calls onLine with the words of each line that it prints. If it exits without being told to, start calls fail.
 func start(fail context.CancelCauseFunc, env string, onLine func(words []string), args ...string) (*process, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -26,7 +28,8 @@ func start(fail context.CancelCauseFunc, env string, onLine func(words []string)
 	p := &process{cmd: exec.Command(self, args...), ended: make(chan struct{})} //nolint:gosec // this program itself
 	p.cmd.Env = append(os.Environ(), env)
 	p.cmd.Stderr = os.Stderr
-	if _, err := p.cmd.StdinPipe(); err != nil { // see whileSupervised
+	p.input, err = p.cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
 	out, err := p.cmd.StdoutPipe()
@@ -42,8 +45,8 @@ func start(fail context.CancelCauseFunc, env string, onLine func(words []string)
 			onLine(strings.Fields(lines.Text()))
 		}
 		_ = p.cmd.Wait()
-		if !p.killed.Load() {
-			fail(fmt.Errorf("the %s process has ended: %s", args[0], p.cmd.ProcessState))
+		if !p.ending.Load() {
+			fail(fmt.Errorf("the process %q has ended: %s", args, p.cmd.ProcessState))
 		}
 	}()
 	return p, nil
@@ -51,7 +54,18 @@ func start(fail context.CancelCauseFunc, env string, onLine func(words []string)
 
 // kill sends SIGKILL, and waits until the process is gone.
 func (p *process) kill() {
-	p.killed.Store(true)
+	p.ending.Store(true)
 	_ = p.cmd.Process.Kill() // fails if it has already exited
 	<-p.ended
+}
+
+// stop makes the process shut down as after SIGTERM, which Windows lacks, and waits for that.
+func (p *process) stop() error {
+	p.ending.Store(true)
+	_ = p.input.Close() // fails if it has already exited
+	<-p.ended
+	if !p.cmd.ProcessState.Success() {
+		return fmt.Errorf("a shutdown has failed: %s", p.cmd.ProcessState)
+	}
+	return nil
 }

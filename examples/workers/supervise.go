@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +17,11 @@ import (
 	"github.com/boursemq/bourse/remote"
 )
 
-const jobsPerRound = 100
+const (
+	jobsPerRound = 100
+	deploys      = 5
+	pollInterval = 20 * time.Millisecond
+)
 
 // supervisor starts and kills the processes, and sends the requests of the web process's users.
 type supervisor struct {
@@ -25,22 +30,23 @@ type supervisor struct {
 	processes []*process
 	pending   []string // the IDs of confirmed jobs whose outcome is not known yet
 	jobLog    jobLog
+	slow      error // a deploy has taken more than half of the lease
 }
 
-func supervise(ctx context.Context) (err error) {
+func supervise(ctx context.Context, lease time.Duration) (err error) {
 	dir, err := os.MkdirTemp("", "bourse-workers-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Minute, errors.New("the jobs are not done after two minutes"))
+	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Minute+2*lease, errors.New("the jobs are not done in time"))
 	defer cancel()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 
 	s := &supervisor{
 		fail: fail, jobLog: jobLog{jobs: map[string]*entry{}},
-		config: webConfig{dir: dir, http: "127.0.0.1:0", broker: "127.0.0.1:0", secret: rand.Text() + rand.Text()},
+		config: webConfig{dir: dir, http: "127.0.0.1:0", broker: "127.0.0.1:0", secret: rand.Text() + rand.Text(), lease: lease},
 	}
 	err = s.run(ctx)
 	for _, p := range s.processes {
@@ -49,7 +55,7 @@ func supervise(ctx context.Context) (err error) {
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	return s.jobLog.report(os.Stdout)
+	return errors.Join(s.jobLog.report(os.Stdout), s.slow)
 }
 
 func (s *supervisor) run(ctx context.Context) error {
@@ -79,24 +85,20 @@ func (s *supervisor) run(ctx context.Context) error {
 	}
 	fmt.Println("worker 2 has taken over")
 
-	for n := range jobsPerRound {
-		if err := s.signUp(ctx, 2, n); err != nil {
+	for n := range deploys {
+		site, err = s.deploy(ctx, site, n)
+		if err != nil {
 			return err
 		}
 	}
-	site.kill()
-	fmt.Printf("killed the web process right after it had confirmed %d more jobs\n", jobsPerRound)
-	if _, err := s.startWeb(ctx); err != nil {
-		return err
-	}
-	fmt.Println("restarted the web process; worker 2 reconnects by itself")
 	return s.awaitOutcomes(ctx)
 }
 
 // startWeb returns when the web process listens. After a restart the workers find it at the same address.
 func (s *supervisor) startWeb(ctx context.Context) (*process, error) {
 	c, listening := &s.config, make(chan []string, 1) // it prints one line
-	p, err := start(s.fail, "BOURSE_SECRET="+c.secret, func(words []string) { listening <- words }, "web", c.dir, "127.0.0.1:0", c.broker)
+	args := []string{"-lease", c.lease.String(), "web", c.dir, "127.0.0.1:0", c.broker}
+	p, err := start(s.fail, "BOURSE_SECRET="+c.secret, func(words []string) { listening <- words }, args...)
 	if err != nil {
 		return nil, err
 	}
@@ -118,11 +120,15 @@ func (s *supervisor) startWorker(n int, running *atomic.Int32) (*process, error)
 	}
 	p, err := start(s.fail, "BOURSE_TOKEN="+token, func(words []string) {
 		s.jobLog.update(words[1], func(e *entry) {
-			if words[0] == "started" {
+			switch words[0] {
+			case "started":
 				e.started = append(e.started, n)
 				running.Add(1)
-			} else {
+			case "finished":
 				e.finished = true
+				running.Add(-1)
+			default:
+				e.cancelled = strings.Join(words[2:], " ")
 				running.Add(-1)
 			}
 		})
@@ -134,18 +140,22 @@ func (s *supervisor) startWorker(n int, running *atomic.Int32) (*process, error)
 }
 
 func (s *supervisor) signUp(ctx context.Context, round, n int) error {
-	var id string
-	if err := s.call(ctx, http.MethodPost, fmt.Sprintf("/signup?email=user%d.%d@example.com", round, n), &id); err != nil {
-		return err
+	_, err := s.enqueue(ctx, round, fmt.Sprintf("/signup?email=user%d.%d@example.com", round, n))
+	return err
+}
+
+func (s *supervisor) enqueue(ctx context.Context, round int, path string) (id string, err error) {
+	if err := s.call(ctx, http.MethodPost, path, &id); err != nil {
+		return "", err
 	}
 	s.pending = append(s.pending, id)
 	s.jobLog.update(id, func(e *entry) { e.round = round })
-	return nil
+	return id, nil
 }
 
 // awaitOutcomes polls until each pending job has ended, or is unknown to the broker.
 func (s *supervisor) awaitOutcomes(ctx context.Context) error {
-	poll := time.NewTicker(20 * time.Millisecond)
+	poll := time.NewTicker(pollInterval)
 	defer poll.Stop()
 	for len(s.pending) > 0 {
 		var status bourse.Status

@@ -19,6 +19,7 @@ type webConfig struct {
 	dir          string
 	http, broker string // listen addresses, for users and for workers
 	secret       string // from `bourse secret`
+	lease        time.Duration
 }
 
 // web enqueues jobs for HTTP requests, and serves its broker to the workers, until ctx ends.
@@ -32,9 +33,9 @@ func web(ctx context.Context, c webConfig) error {
 		return err
 	}
 
-	// A dead worker's jobs are requeued when its lease ends. One second keeps the demonstration short. In production keep the default of
-	// ten seconds, so that a network hiccup does not cancel running jobs.
-	broker, err := remote.NewServer(b, remote.ServerOptions{Secret: c.secret, Lease: time.Second})
+	// Running jobs survive a deploy that takes up to half of the lease, and a dead worker's jobs are requeued when its lease ends. The
+	// demonstration has a short one. In production use twice the time of a deploy, and at least the default of ten seconds.
+	broker, err := remote.NewServer(b, remote.ServerOptions{Secret: c.secret, Lease: c.lease})
 	if err != nil {
 		return err
 	}
@@ -75,6 +76,15 @@ func routes(b *bourse.Broker) http.Handler {
 		}
 		id, err := welcome.Enqueue(r.Context(), b, signup{Email: address.Address})
 		reply(w, id, err) // without an error, the job is on disk
+	})
+	mux.HandleFunc("POST /newsletter", func(w http.ResponseWriter, r *http.Request) {
+		takes, err := time.ParseDuration(r.URL.Query().Get("takes"))
+		if err != nil {
+			http.Error(w, "takes: "+err.Error(), http.StatusBadRequest)
+			return
+		}
+		id, err := mailing.Enqueue(r.Context(), b, newsletter{Takes: takes})
+		reply(w, id, err)
 	})
 	mux.HandleFunc("GET /jobs/{id}", func(w http.ResponseWriter, r *http.Request) {
 		status, err := b.Status(r.Context(), mailQueue.Name, r.PathValue("id"))
