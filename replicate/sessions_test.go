@@ -105,6 +105,19 @@ func TestAClientOutlivesItsNode(t *testing.T) {
 	}
 }
 
+// The balancer would never break this connection, and the client knows no other address.
+func TestAClientBehindABalancerLeavesANodeWithoutQuorum(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b, c := startGroups(t, 1), newCallers(t)
+		l, client := newBalancer(t, b.all)
+		c.ok(client.Declare(c.ctx, bourse.Queue{Name: c.q}))
+		l.node.Store(1)
+		defer b.cutOff(1)()
+		until(t, "the client has moved", func() bool { return len(b.at(1).Stats().Clients) == 1 })
+		brokertest.Send(t, client, c.q, "stored")
+	})
+}
+
 func TestTheJobsOfADeadClientOutliveItsNodeForOneLease(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b, c := startGroups(t, 1), newCallers(t)

@@ -219,6 +219,22 @@ func (c *Client) attemptContext() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
+// connectToReady returns a connection to a ready server in place of conn, or nil. The only address of a cluster may be that of a load
+// balancer, so it is dialled again. A single process is all that its address can lead to.
+func (c *Client) connectToReady(s *session, conn *connection) *connection {
+	ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
+	defer cancel()
+	hello := c.hello(true, false)
+	if conn.others {
+		return c.connectElsewhere(ctx, s, hello)
+	}
+	if id := &conn.welcome.Identity; id.ID == 0 || id.Run.ID != 0 || c.SameHost { // only a cluster has an identity without runs
+		return nil
+	}
+	again := search{c: c, targets: []Target{conn.target}, hello: func() protocol.Hello { return hello }}
+	return again.run(ctx)
+}
+
 // connectElsewhere returns a connection to another server that accepts the hello, or nil.
 func (c *Client) connectElsewhere(ctx context.Context, s *session, hello protocol.Hello) *connection {
 	targets, _ := c.Targets(ctx)

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"math"
@@ -70,10 +69,8 @@ func (c *Client) use(conn *connection) (next *connection) {
 	for giveUp := c.ctx.Done(); ; {
 		select {
 		case <-s.unready:
-			if conn.others && next == nil {
-				ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
-				next = c.connectElsewhere(ctx, s, c.hello(true, false))
-				cancel()
+			if next == nil {
+				next = c.connectToReady(s, conn)
 				if next != nil {
 					c.drop(s, ending{cause: errors.New("the server is not ready, and another one is"), bye: true, keeps: true})
 				}
