@@ -13,30 +13,23 @@ import (
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
 )
 
-// bounce ends some members, and starts them again after an outage.
-func (r *run) bounce(end func(...*member), members ...*member) {
+// bounce ends some members, and starts them again after an outage. It returns for how long they were down.
+func (r *run) bounce(end func(...*member), members ...*member) time.Duration {
+	began := time.Now()
 	r.current.victims = members
 	end(members...)
 	r.last(r.drawOutage())
 	r.startShuffled(members)
+	return time.Since(began)
 }
 
-func (r *run) killOne() {
-	m := r.anyMember()
-	r.strikes(m, oneFailure)
-	r.bounce(r.kill, m)
-}
-
-func (r *run) killLeader() {
-	m := r.anyLeader()
-	r.strikes(m, oneFailure)
-	r.bounce(r.kill, m)
-}
-
-func (r *run) killZone() { r.bounce(r.kill, r.anyZone()...) }
+func (r *run) killOne()    { r.bounceOne(r.kill, r.anyMember(), oneFailure) }
+func (r *run) killLeader() { r.bounceOne(r.kill, r.anyLeader(), oneFailure) }
+func (r *run) killZone()   { r.bounce(r.kill, r.anyZone()...) }
 
 func (r *run) killAll() {
 	r.kill(r.brokers()...)
@@ -44,20 +37,15 @@ func (r *run) killAll() {
 	r.startShuffled(r.brokers())
 }
 
-func (r *run) stopOne() {
-	m := r.anyMember()
-	r.strikes(m, noFailure)
-	r.bounce(r.stop, m)
-}
-
-func (r *run) stopServer() {
-	r.allFare(noFailure)
-	r.bounce(r.stop, r.anyBroker())
-}
+func (r *run) stopOne()    { r.bounceOne(r.stop, r.anyMember(), noFailure) }
+func (r *run) stopServer() { r.bounceOne(r.stop, r.anyBroker(), noFailure) }
 
 // restartInTurn is a deploy: each node goes as soon as it says that this is safe.
 func (r *run) restartInTurn() {
 	r.allFare(noFailure)
+	for _, m := range r.clients() {
+		r.current.fates[m] = survives
+	}
 	for _, m := range r.some(3, r.brokers()) {
 		r.untilEach([]*member{m}, "it is safe to stop", settleLimit, func(s *app.Status) bool { return s.Ready && s.SafeToStop })
 		r.stop(m)
@@ -90,12 +78,17 @@ func (r *run) cutPower(members ...*member) {
 		members = r.members
 	}
 	r.current.victims = members
-	r.kill(members...)
-	for _, m := range members {
-		m.volume.CutPower()
-	}
+	r.killAndCutPower(members...)
 	r.last(r.draw(3 * time.Second))
 	r.startShuffled(members)
+}
+
+func (r *run) killAndCutPower(members ...*member) {
+	r.kill(members...)
+	for _, m := range members {
+		r.observer.note(m.process, history.PowerFails, "")
+		m.volume.CutPower()
+	}
 }
 
 func (r *run) cutPowerOfOne() { r.cutPower(r.anyBroker()) }
@@ -199,8 +192,7 @@ func (r *run) suspend(m *member) {
 		r.strikes(m, oneFailure)
 	}
 	r.current.splits = true
-	r.sayf("pause %v", m)
-	m.realProcess().Pause()
+	resume := r.freeze(m)
 	if long {
 		r.last(max(lease, remote.DefaultLease) * 3 / 2)
 	} else {
@@ -209,7 +201,17 @@ func (r *run) suspend(m *member) {
 	if long && !owns && m.args.Role != app.Node && m.slot != app.NoSlot {
 		m.process.Send(app.Order{Verb: app.AckLate, Count: r.current.jobs[m].deliveries})
 	}
-	m.realProcess().Resume()
+	resume()
+}
+
+func (r *run) freeze(m *member) (resume func()) {
+	r.sayf("pause %v", m)
+	r.observer.note(m.process, history.Suspends, "")
+	m.realProcess().Pause()
+	return func() {
+		m.realProcess().Resume()
+		r.observer.note(m.process, history.Resumes, "")
+	}
 }
 
 // stepClock sets the wall clock of a broker until its next start.

@@ -4,7 +4,6 @@ package faults
 
 import (
 	"flag"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -64,11 +63,8 @@ func allKindsBut(name string) (kinds []string) {
 	return kinds
 }
 
-// durableBugs are planted in one build, since each build takes a minute. In wrong, ON is true for the bug that the environment names.
-var durableBugs = []struct {
-	name, file, right, wrong string
-	setUp, fault, finding    string
-}{
+// durableBugs are planted in one build, since each build takes a minute.
+var durableBugs = []plantedBug{
 	{
 		// The handler looks for the signal in the journal that it has read, see lookApart, and the command suspends the job without a look.
 		"the look for a signal is apart from the suspension", "internal/machine/journalcommands.go",
@@ -118,32 +114,19 @@ var durableBugs = []struct {
 }
 
 func TestPlantedInDurableJobs(t *testing.T) {
-	const variable = "BOURSE_PLANTED"
 	// lookApart changes no result by itself: a wait whose signal is known to be there needs no timeout.
 	lookApart := edit{
 		file: "durable/steps.go", right: "\tmaySuspend :=",
 		wrong: "if signalled && c.write.Kind == model.EntryAwaiting { c.write.Wait = 0 }\nmaySuspend :=",
 	}
-	edits := []edit{lookApart, {
-		file: "internal/machine/journal.go", right: "\n)\n",
-		wrong: fmt.Sprintf("\n\"os\"\n)\nvar Planted = os.Getenv(%q)\n", variable),
-	}}
-	for _, bug := range durableBugs {
-		on := fmt.Sprintf("(machine.Planted == %q)", bug.name)
-		if strings.HasPrefix(bug.file, "internal/machine/") {
-			on = strings.Replace(on, "machine.", "", 1)
-		}
-		require.Contains(t, bug.wrong, "ON")
-		edits = append(edits, edit{file: bug.file, right: bug.right, wrong: strings.ReplaceAll(bug.wrong, "ON", on)})
-	}
-	program := plant(t, edits...)
+	program := plantSwitchable(t, durableBugs, lookApart)
 	t.Run("no bug", func(t *testing.T) {
 		_, err := launch(program, spec{SetUp: "single", Seed: 1, Faults: 4, NoFlows: true, Submitters: 8})
 		require.NoError(t, err)
 	})
 	for _, bug := range durableBugs {
 		t.Run(bug.name, func(t *testing.T) {
-			t.Setenv(variable, bug.name)
+			t.Setenv(plantedVariable, bug.name)
 			s := spec{SetUp: bug.setUp, Faults: 4, Kinds: []string{bug.fault}, NoFlows: true, Submitters: 8}
 			if strings.Contains(bug.name, "fsync") { // the power must fail within milliseconds
 				s.Faults = 12

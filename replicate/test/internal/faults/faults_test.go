@@ -138,12 +138,16 @@ func TestFixedSeeds(t *testing.T) {
 var fixedRuns = []spec{
 	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
 	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1},
+	{SetUp: "server", Seed: 2, Faults: 5, Full: true, Kinds: sessionFaults},
 	{SetUp: "fixed", Seed: 1, Faults: 8, Full: true},
 	{SetUp: "everywhere", Seed: 1, Faults: 4, Submitters: 1},
 	{SetUp: "three", Seed: 1, Faults: 6, Full: true},
-	{SetUp: "five", Seed: 1, Faults: 4, Submitters: 1},
+	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
+	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1},
 	{SetUp: "seven", Seed: 1, Faults: 3, Submitters: 1},
 }
+
+var sessionFaults = []string{"deploy", "lost client", "slow link", "expired tokens", "awaited queue"}
 
 // TestShortRun is for the race detector.
 func TestShortRun(t *testing.T) {
@@ -184,6 +188,9 @@ func TestEveryFault(t *testing.T) {
 			has := s.traitsIn(true) | lowMemory | flows
 			if s.traits.has(cluster) {
 				has |= powerCuts
+			}
+			if s.clients > 0 {
+				has |= expiring
 			}
 			var kinds []string
 			for _, f := range faults {

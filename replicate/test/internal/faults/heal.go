@@ -19,6 +19,7 @@ type episode struct {
 	fault
 	trouble trouble
 	events  int // the length of the history at its beginning
+	began   time.Time
 
 	// How things were before.
 	stats    *bourse.Stats
@@ -30,9 +31,10 @@ type episode struct {
 	outlasted  bool // Config.ReplaceAfter
 	ends       int  // of processes
 	poisonings int
+	undoable   time.Time // a power cut may undo the deliveries from then on; zero: there is none
 }
 
-// fate is the expected effect of a fault on the long job of a member. If a member has no fate, only the general checks of messages apply.
+// fate is the expected effect of a fault on the jobs of a member. If a member has no fate, only the general checks of messages apply.
 type fate string
 
 const (
@@ -52,6 +54,7 @@ func (r *run) newEpisode(f fault) episode {
 		e.jobs[m] = r.observer.job(m.process)
 	}
 	e.events = len(r.observer.events())
+	e.began = time.Now()
 	return e
 }
 
@@ -215,5 +218,5 @@ func (r *run) checkFates() string {
 			return fmt.Sprint("a live node was taken for dead: ", event)
 		}
 	}
-	return ""
+	return r.checkTimedJobs()
 }

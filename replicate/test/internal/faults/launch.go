@@ -45,6 +45,7 @@ type spec struct {
 // scenarios are scripted runs.
 var scenarios = map[string]func(*run){
 	"failovers": (*run).failovers, "replace all": (*run).replaceAll, "rollback": (*run).rollBackAll,
+	"deploys": (*run).deploys, "other broker": (*run).replaceBroker,
 	"idle": (*run).measureIdle, "scale": (*run).measureScale,
 	"backlog": (*run).measureBacklog, "catch up": (*run).measureCatchUp, "join": (*run).measureJoin,
 }
@@ -72,8 +73,9 @@ func (o outcome) faults() (total int) {
 
 func (o outcome) String() string {
 	return fmt.Sprintf("%d faults in %v (%.1f CPU s), slowest recovery %v; %d confirmed, %d redelivered, %d steps of flows, "+
-		"%d durable jobs, %d rounds, %d states compared, %d replicas moved", o.faults(), o.Took.Round(time.Second), o.CPU.Seconds(),
-		o.SlowestHeal.Round(100*time.Millisecond), o.Confirmed, o.Redelivered, o.FlowSteps, o.Durable.Jobs, o.Rounds, o.States, o.Moves)
+		"%d durable jobs, %d runs of timed jobs, %d rounds, %d states compared, %d replicas moved",
+		o.faults(), o.Took.Round(time.Second), o.CPU.Seconds(), o.SlowestHeal.Round(100*time.Millisecond), o.Confirmed, o.Redelivered,
+		o.FlowSteps, o.Durable.Jobs, o.TimedRuns, o.Rounds, o.States, o.Moves)
 }
 
 const (

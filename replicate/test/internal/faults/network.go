@@ -58,6 +58,7 @@ func (r *run) isolate(m *member, from []*member) {
 	if d > 2*lease && d < replaceAfter && m.args.Role == app.Node {
 		r.awaitProblem("unreachable", without(r.brokers(), m)...)
 		r.awaitProblem("no_majority", m)
+		r.untilEach(r.clients(), "it has found a ready node", reconnectLimit, func(s *app.Status) bool { return s.Ready })
 	}
 	restore()
 	if d < replaceAfter {

@@ -75,8 +75,11 @@ func (o *observer) expect(order int) <-chan app.Reply {
 	return o.replies[order]
 }
 
-func (o *observer) end(p *process) {
-	e := history.Event{At: time.Now(), Process: p.args.Process, Member: p.args.Member, Kind: history.Ended, Text: string(p.Exit().Reason)}
+func (o *observer) end(p *process) { o.note(p, history.Ended, string(p.Exit().Reason)) }
+
+// note records what a process cannot report itself.
+func (o *observer) note(p *process, kind history.Kind, text string) {
+	e := history.Event{At: time.Now(), Process: p.args.Process, Member: p.args.Member, Kind: kind, Text: text}
 	o.take(p, app.Output{Event: &e})
 }
 

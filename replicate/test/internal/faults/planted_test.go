@@ -79,6 +79,30 @@ func TestPlanted(t *testing.T) {
 // edit replaces the first occurrence of right in a file, whose path begins at the root of the repository.
 type edit struct{ file, right, wrong string }
 
+// plantedBug is an edit that can be switched on, and how it is found. In wrong, ON is true if plantedVariable has the name of the bug.
+type plantedBug struct {
+	name, file, right, wrong string
+	setUp, fault, finding    string
+}
+
+const plantedVariable = "BOURSE_PLANTED"
+
+// plantSwitchable is plant for several bugs in one build, beside some edits that change no result.
+func plantSwitchable(t *testing.T, bugs []plantedBug, edits ...edit) (program string) {
+	imported := map[string]bool{}
+	for _, bug := range bugs {
+		if !imported[bug.file] {
+			imported[bug.file] = true
+			clause := "package " + filepath.Base(filepath.Dir(bug.file)) + "\n"
+			edits = append(edits, edit{file: bug.file, right: clause, wrong: clause + `import plantedos "os"` + "\n"})
+		}
+		require.Contains(t, bug.wrong, "ON")
+		on := fmt.Sprintf("(plantedos.Getenv(%q) == %q)", plantedVariable, bug.name)
+		edits = append(edits, edit{file: bug.file, right: bug.right, wrong: strings.ReplaceAll(bug.wrong, "ON", on)})
+	}
+	return plant(t, edits...)
+}
+
 // plant builds the harness with some edits. Without -planted it only checks that each has its place.
 func plant(t *testing.T, edits ...edit) (program string) {
 	texts := map[string]string{}

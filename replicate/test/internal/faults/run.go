@@ -111,23 +111,27 @@ func (r *run) inflictAll() {
 		if i%len(kinds) == 0 {
 			order.Shuffle(len(kinds), func(a, b int) { kinds[a], kinds[b] = kinds[b], kinds[a] })
 		}
-		f := kinds[i%len(kinds)]
-		r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
-		// On a busy computer a real process can lose its session without a fault. A bug would show each time.
-		for attempt := 1; ; attempt++ {
-			r.random = rand.New(rand.NewPCG(r.Seed, uint64(i+1)))
-			r.sayf("fault %d: %s", i+1, f.name)
-			complaint := r.inflict(f)
-			if complaint == "" {
-				break
-			}
-			r.sayf("%s", complaint)
-			if r.has(virtual) || attempt == 3 {
-				r.failf("after the fault %q: %s", f.name, complaint)
-			}
-		}
-		r.outcome.Faults[f.name]++
+		r.inflictUntilSpared(i, kinds[i%len(kinds)])
 	}
+}
+
+// inflictUntilSpared runs the fault with a number from 0 on. On a busy computer a real process can lose its session without a fault, so
+// the fault is then repeated. A bug would show each time.
+func (r *run) inflictUntilSpared(number int, f fault) {
+	r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
+	for attempt := 1; ; attempt++ {
+		r.random = rand.New(rand.NewPCG(r.Seed, uint64(number+1)))
+		r.sayf("fault %d: %s", number+1, f.name)
+		complaint := r.inflict(f)
+		if complaint == "" {
+			break
+		}
+		r.notef("attempt %d of the fault %q: %s", attempt, f.name, complaint)
+		if r.has(virtual) || attempt == 3 {
+			r.failf("after the fault %q: %s", f.name, complaint)
+		}
+	}
+	r.outcome.Faults[f.name]++
 }
 
 // inflict runs one fault, and waits until all has healed. It returns what has happened to a process that should have been spared, if any.
@@ -139,6 +143,7 @@ func (r *run) inflict(f fault) (complaint string) {
 	r.disturb()
 	r.heal()
 	r.checkDataKept()
+	r.checkSameBroker()
 	return r.checkFates()
 }
 
@@ -161,12 +166,13 @@ func (r *run) finish() {
 	r.stopAll()
 	rules := history.Rules{Queues: r.plan.Rules(), DurableDeliveries: r.has(cluster), FirstClockStep: r.firstClockStep}
 	rules.ClockStepped = !r.firstClockStep.IsZero()
+	rules.Leases = history.LeaseRules{Trust: trustPeriod, Slack: r.slack()}
 	result := history.Check(r.observer.events(), rules)
 	if len(result.Wrong) > 0 {
 		r.failf("%d things are wrong:\n%s", len(result.Wrong), strings.Join(samples(result.Wrong), "\n"))
 	}
 	r.outcome.Result = result
-	if result.Confirmed == 0 || r.plan.Streams && result.Found == 0 ||
+	if result.Confirmed == 0 || r.plan.Streams && result.Found == 0 || r.plan.Timed && result.TimedRuns == 0 ||
 		r.plan.HasRounds(r.setUp.role, r.members[0].slot) && result.Rounds == 0 {
 		r.failf("a part of the checker had nothing to judge: %+v", result)
 	}
@@ -207,7 +213,7 @@ func (r *run) awaitDurableJobs() {
 func (r *run) awaitEmpty(judge *member) {
 	var queues []string
 	for _, q := range r.survey(judge).Queues {
-		if r.plan.Consumed(q.Name) && q.Name != app.DeadLetters {
+		if r.plan.Consumed(q.Name) && q.Name != app.DeadLetters || q.Name == app.TimedQueue {
 			queues = append(queues, q.Name)
 		}
 	}

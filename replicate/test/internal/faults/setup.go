@@ -33,6 +33,9 @@ const (
 	lowMemory                    // the memory limit is the lowest possible
 	powerCuts                    // its checkers can bear a power cut
 	flows                        // it runs flows
+	sessions                     // it has clients, or a shared directory
+	balanced                     // its clients go through a TCP balancer
+	expiring                     // their tokens expire
 )
 
 func (t traits) has(needs traits) bool { return t&needs == needs }
@@ -53,6 +56,7 @@ var setUps = []setUp{
 	{name: "fixed", role: app.Node, brokers: 3, clients: 1, traits: cluster | network | fixed},
 	{name: "everywhere", role: app.Node, brokers: 4, traits: cluster | network | joined},
 	{name: "three", role: app.Node, brokers: 3, clients: 1, traits: placedCluster},
+	{name: "balanced", role: app.Node, brokers: 3, clients: 2, traits: placedCluster | balanced},
 	{name: "five", role: app.Node, brokers: 5, clients: 1, traits: placedCluster | zones},
 	{name: "seven", role: app.Node, brokers: 7, traits: placedCluster | zones},
 }
@@ -73,6 +77,9 @@ func (s setUp) traitsIn(realWorld bool) traits {
 	}
 	if s.clients > 0 {
 		t |= clients
+	}
+	if s.clients > 0 || s.role == app.Shared {
+		t |= sessions
 	}
 	return t
 }
@@ -141,6 +148,12 @@ func (r *run) drawPlan() {
 	}
 	p.Stubborn = often()
 	p.Durable = r.drawDurableJobs()
+	p.Timed = r.has(sessions)
+	p.Balanced = r.has(balanced)
+	if often() && r.has(clients) {
+		p.TokenLife = pick(r, shortestTokenLife, 2*shortestTokenLife)
+		r.traits |= expiring
+	}
 	r.plan = p
 }
 

@@ -44,6 +44,12 @@ var faults = []fault{
 	{name: "stuck batch", needs: lowMemory | flows, run: (*run).stickBatch},
 	{name: "wide fan-out", run: (*run).fanOutWidely, alone: true},
 
+	{name: "deploy", needs: sessions, run: (*run).deploy, alone: true},
+	{name: "lost client", needs: clients, run: (*run).loseClient, alone: true},
+	{name: "slow link", needs: clients, run: (*run).slowLink, alone: true},
+	{name: "expired tokens", needs: expiring, run: (*run).expireTokens, alone: true, refuses: true},
+	{name: "awaited queue", needs: sessions, run: (*run).declareAndDelete},
+
 	{name: "cut", needs: network, run: (*run).cutOne},
 	{name: "cut a client", needs: clients, run: (*run).cutClient},
 	{name: "cut a zone", needs: zones, run: (*run).cutZone},
@@ -169,7 +175,7 @@ func (r *run) last(d time.Duration) {
 // anyMember returns a broker or a client.
 func (r *run) anyMember() *member { return pick(r, r.members...) }
 
-func (r *run) anyClient() *member { return pick(r, without(r.members, r.brokers()...)...) }
+func (r *run) anyClient() *member { return pick(r, r.clients()...) }
 
 // anyBroker returns a random broker. It prefers leaders, and the source and the target of a move.
 func (r *run) anyBroker() *member {

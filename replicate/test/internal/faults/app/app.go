@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -106,6 +107,7 @@ type app struct {
 	amqp   *amqp.Server
 
 	stopping   atomic.Bool
+	denied     atomic.Bool  // it has been refused a new token, so calls may fail with remote.ErrDenied
 	consumers  atomic.Int64 // numbers the subscriptions
 	held       atomic.Pointer[bourse.Delivery]
 	publishing atomic.Int64 // the goroutines that may still publish
@@ -200,14 +202,19 @@ var faultErrors = []error{
 	bourse.ErrMemoryFull, bourse.ErrQueueFull, bourse.ErrStaleDelivery, bourse.ErrUnknownDelivery, remote.ErrDisconnected,
 }
 
+// otherDataErrors are what calls may return when another broker answers.
+var otherDataErrors = []error{remote.ErrOtherBroker, bourse.ErrNotFound, bourse.ErrUnroutable}
+
 // expect reports an error that no fault explains.
 func (a *app) expect(call string, err error) {
-	for _, explained := range faultErrors {
-		if err == nil || errors.Is(err, explained) {
-			return
-		}
+	is := func(target error) bool { return errors.Is(err, target) }
+	switch {
+	case err == nil || slices.ContainsFunc(faultErrors, is):
+	case is(remote.ErrDenied) && a.denied.Load():
+	case slices.ContainsFunc(otherDataErrors, is) && a.modes.get().OtherData:
+	default:
+		a.wrongf("%s has failed: %v", call, err)
 	}
-	a.wrongf("%s has failed: %v", call, err)
 }
 
 // retryPause is the time between a failed call and the next attempt.

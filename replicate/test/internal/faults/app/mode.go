@@ -19,6 +19,9 @@ type Mode struct {
 	Drain  bool // the queue Backlog is consumed
 	Churn  bool // replicas move all the time
 	Graphs int  // the number of flows that may be submitted
+
+	NoTokens  bool // clients get no new tokens
+	OtherData bool // the broker may be replaced by another one
 }
 
 // NoSlot is a value of Mode.Slot.
@@ -127,6 +130,9 @@ func (a *app) startWorkloads(ctx context.Context) {
 		if a.Plan.Graphs > 0 {
 			a.running.Go(func() { a.runFlows(ctx, slot) })
 			a.running.Go(func() { a.runTasks(ctx) })
+		}
+		if a.Plan.Timed {
+			a.startTimedJobs(ctx)
 		}
 		if a.Plan.DelayTTL > 0 {
 			a.startDelays(ctx)

@@ -75,24 +75,57 @@ func (a *app) open(ctx context.Context) (err error) {
 	return nil
 }
 
-func (a *app) dial(ctx context.Context) error {
-	token, err := remote.NewToken(Secret, fmt.Sprint("client ", a.Process))
-	if err != nil {
-		return err
-	}
+func (a *app) dial(ctx context.Context) (err error) {
 	var addresses []string
 	for _, server := range a.Plan.Servers {
 		addresses = append(addresses, fmt.Sprint(server, ":", remotePort))
 	}
+	address := strings.Join(addresses, ",")
+	if a.Plan.Balanced {
+		address, err = a.startBalancer(ctx, addresses)
+		if err != nil {
+			return err
+		}
+	}
+	var connected atomic.Bool
 	dialer := func(ctx context.Context, _, address string) (net.Conn, error) {
 		conn, err := a.connect(ctx, address)
 		if err != nil {
 			return nil, err
 		}
+		if connected.Swap(true) {
+			a.emit(history.Event{Kind: history.Reconnects, Name: address})
+		}
 		return a.traps.watch(conn), nil
 	}
-	a.broker, err = remote.Dial(ctx, strings.Join(addresses, ","), remote.Options{Token: token, Logger: a.log, Dialer: dialer})
+	opts := remote.Options{Logger: a.log, Dialer: dialer}
+	if a.Plan.TokenLife > 0 {
+		opts.NewToken = a.newToken
+	} else {
+		opts.Token, err = remote.NewToken(Secret, a.clientName())
+	}
+	if err != nil {
+		return err
+	}
+	a.broker, err = remote.Dial(ctx, address, opts)
 	return err
+}
+
+func (a *app) clientName() string { return fmt.Sprint("client ", a.Process) }
+
+func (a *app) newToken(context.Context) (string, error) {
+	if a.modes.get().NoTokens {
+		a.denied.Store(true)
+		return "", errors.New("the vault is down")
+	}
+	return remote.NewExpiringToken(Secret, a.clientName(), time.Now().Add(a.Plan.TokenLife))
+}
+
+func (a *app) listen(address string) (net.Listener, error) {
+	if a.env.Listen != nil {
+		return a.env.Listen("tcp", address)
+	}
+	return net.Listen("tcp", address)
 }
 
 func (a *app) connect(ctx context.Context, address string) (net.Conn, error) {
@@ -124,12 +157,8 @@ func (a *app) serve() (err error) {
 	if err != nil {
 		return err
 	}
-	listen := a.env.Listen
-	if listen == nil {
-		listen = net.Listen
-	}
 	for port, serve := range map[uint16]func(net.Listener) error{remotePort: a.server.Serve, amqpPort: a.amqp.Serve} {
-		l, err := listen("tcp", netip.AddrPortFrom(a.IP, port).String())
+		l, err := a.listen(netip.AddrPortFrom(a.IP, port).String())
 		if err != nil {
 			return err
 		}

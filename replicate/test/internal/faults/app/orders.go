@@ -62,6 +62,9 @@ const (
 	CancelBatch Verb = "cancel batch" // number Count
 	BlockStarts Verb = "block starts" // of flows, while the memory is full
 	FanOut      Verb = "fan out"      // one large message
+
+	SetFleeting   Verb = "set fleeting"   // declare that queue if Count is 1, and otherwise delete it
+	ReceiveSlowly Verb = "receive slowly" // one large job
 )
 
 // Reply is the outcome of an order.
@@ -186,6 +189,10 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		err = a.blockStarts(ctx)
 	case FanOut:
 		err = a.fanOut(ctx, order)
+	case SetFleeting:
+		err = a.setFleeting(ctx, order.Count == 1)
+	case ReceiveSlowly:
+		err = a.receiveSlowly(ctx, order)
 	default:
 		reply.Count, err = a.measure(ctx, order)
 	}
@@ -194,7 +201,7 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 
 func (a *app) publishOne(ctx context.Context, order Order) error {
 	m := bourse.Message{RoutingKey: order.Queue, Mandatory: true}
-	if order.Queue == Poison {
+	if order.Queue == Poison || order.Queue == Fleeting {
 		return a.broker.Publish(ctx, m)
 	}
 	p := &publication{Message: m, name: fmt.Sprint(a.Process, "-", order.ID), queues: []string{order.Queue}}

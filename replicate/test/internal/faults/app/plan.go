@@ -33,6 +33,10 @@ type Plan struct {
 
 	Durable DurableJobs
 
+	Timed     bool          // timed jobs
+	Balanced  bool          // clients reach the servers through a balancer
+	TokenLife time.Duration // of the tokens of clients; 0: they do not expire
+
 	Measures bool // nothing runs but the orders of measure.go
 }
 
@@ -95,6 +99,9 @@ func (p *Plan) declarations() []bourse.Declaration {
 			all = append(all, bourse.Binding{Exchange: fanOut, Queue: queue})
 		}
 	}
+	if p.Timed {
+		all = append(all, lasting(TimedQueue, ""))
+	}
 	if p.AMQP {
 		all = append(all, lasting(amqpWork, ""), lasting(amqpKept, ""))
 	}
@@ -150,6 +157,9 @@ func bodyOf(name string) []byte {
 	size := random.Uint64() % 500
 	if random.Uint64()%64 == 0 {
 		size = random.Uint64() % 200_000
+	}
+	if isTimed(name) && random.Uint64()%largeTimedOneIn == 0 {
+		size = largeTimedBytes
 	}
 	return sizedBody(name, int(size))
 }

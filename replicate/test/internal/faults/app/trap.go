@@ -4,6 +4,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Trap breaks the connection of a client in the middle of its traffic.
@@ -15,6 +16,8 @@ type Trap struct {
 
 // traps has at most one trap that is set.
 type traps struct {
+	bytesPerSecond atomic.Int64 // that the client can read; 0: no limit
+
 	mu     sync.Mutex
 	trap   Trap
 	sprung chan struct{} // nil: no trap is set
@@ -69,6 +72,9 @@ func (c *trappedConn) Read(b []byte) (int, error) {
 		n, err := c.Conn.Read(b)
 		if c.silent.Load() {
 			n = 0
+		}
+		if rate := c.traps.bytesPerSecond.Load(); rate > 0 && n > 0 {
+			<-time.After(time.Duration(n) * time.Second / time.Duration(rate))
 		}
 		n, trap := c.traps.pass(n, true)
 		c.spring(trap)

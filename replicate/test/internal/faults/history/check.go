@@ -16,6 +16,8 @@ type Rules struct {
 	ClockStepped bool
 	// FirstClockStep is when that began. The waits of durable jobs are judged until then.
 	FirstClockStep time.Time
+
+	Leases LeaseRules
 }
 
 // QueueRules are the settings of a queue that the checker needs.
@@ -31,7 +33,7 @@ type Result struct {
 
 	Confirmed, Redelivered, DeadLettered, Found int // messages
 	Rounds, States, ScheduleRuns, Routes        int
-	Promotions, Moves                           int
+	Promotions, Moves, TimedRuns                int
 
 	Durable DurableCounts
 }
@@ -48,6 +50,7 @@ func (r *Result) wrongf(invariant int, e Event, format string, args ...any) {
 func Check(events []Event, rules Rules) Result {
 	var r Result
 	checkMessages(&r, events, rules)
+	checkLeases(&r, events, rules)
 	checkRounds(&r, events)
 	checkDurableJobs(&r, events, rules)
 	checkReplicas(&r, events, rules)

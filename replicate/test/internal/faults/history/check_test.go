@@ -56,6 +56,7 @@ func TestEachInvariantIsChecked(t *testing.T) {
 		{"", published + "2 got q/a 1;3 got q/a 2;3 acks q/a 2;2 unsubscribed q 0"},
 		{"", published + "2 ended - 0;3 got q/a 2;3 acks q/a 2"},
 		{"", published + "2 got q/a 1;2 fails q/a 1;3 got q/a 2;3 acks q/a 2" + stillGood},
+		{"", published + "2 reconnects - 0;3 got q/a 2;3 acks q/a 2"},
 		{"", published + "3 got d/a 1;3 acks d/a 1"},
 		{"", twoKept + "1 found k/p.1 0;1 found k/p.2 0"},
 		{"", twoKept + "1 found k/p.2 0;1 found k/p.1 1"},

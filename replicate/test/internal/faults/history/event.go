@@ -21,7 +21,7 @@ type Event struct {
 	Failures int    `json:",omitzero"`
 	Text     string `json:",omitzero"`
 
-	Run  int    `json:",omitzero"` // identifies a call of the handler of a durable job, within its process
+	Run  int    `json:",omitzero"` // identifies a call of the handler of a durable or timed job, within its process
 	Call string `json:",omitzero"` // the name of a step, a sleep or a signal of that job
 }
 
@@ -45,6 +45,7 @@ const (
 	Subscribes   Kind = "subscribes"   // Subscribe is about to be called
 	Unsubscribed Kind = "unsubscribed" // the subscription has ended, or Subscribe has failed
 	Ended        Kind = "ended"        // the process has ended
+	Reconnects   Kind = "reconnects"   // a client has opened a connection that is not its first
 	Wrong        Kind = "wrong"        // the process has seen what must not be
 )
 
@@ -83,6 +84,16 @@ const (
 	TooLate   Kind = "too-late"  // durable.ErrTooLate
 	Conflicts Kind = "conflicts" // durable.ErrConflict
 	NoJob     Kind = "no-job"    // ErrNotFound
+)
+
+// The handlers of timed jobs, and what can keep one from ending in time.
+const (
+	Starts     Kind = "starts"      // a handler has the job
+	Completes  Kind = "completes"   // it is about to return nil, and its context is live
+	Loses      Kind = "loses"       // its context has ended, with the cause in Text
+	Suspends   Kind = "suspends"    // the process is about to be stopped by a signal
+	Resumes    Kind = "resumes"     // it has been continued
+	PowerFails Kind = "power-fails" // the disk of the process loses what was not fsynced
 )
 
 // Topology and replication.

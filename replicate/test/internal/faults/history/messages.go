@@ -10,6 +10,8 @@ import (
 const (
 	// unnoticed is how long a queue may go on delivering to a consumer that has ended.
 	unnoticed = 2 * time.Minute
+	// longestReconnect is how long a subscription can outlive its connection.
+	longestReconnect = 7500 * time.Millisecond
 	// clockSlack is how far a broker's time may be from that of the history.
 	clockSlack = time.Second
 )
@@ -37,6 +39,7 @@ type messageCheck struct {
 	messages      map[messageKey]message
 	subscriptions map[consumerKey]*subscription
 	ends          []time.Time             // of processes
+	reconnects    []time.Time             // of clients
 	orphans       map[int][]*subscription // of the members that are down
 }
 
@@ -69,6 +72,8 @@ func (c *messageCheck) add(e Event) {
 			s.end = e.At
 		}
 		delete(c.orphans, e.Member)
+	case Reconnects:
+		c.reconnects = append(c.reconnects, e.At)
 	case Unsubscribed:
 		c.subscriptions[consumer].end = e.At
 	case Ended:
@@ -180,7 +185,7 @@ func (c *messageCheck) checkSuccessor(m message, before, d Event) {
 		c.wrongf(7, d, "had %d failures at delivery %d, and %d at delivery %d", before.Failures, before.Count, d.Failures, d.Count)
 	case holder != nil && !failed && holder.good.After(d.At):
 		c.wrongf(4, d, "was redelivered while member %d held it in a valid subscription", before.Member)
-	case d.Consumer != 0 && d.Count > before.Count+1 && m.has(Tried) && !c.subscriptionEnded(m[Tried][0].At.Add(-unnoticed), d.At):
+	case d.Consumer != 0 && d.Count > before.Count+1 && m.has(Tried) && !c.mayHaveMissed(m[Tried][0].At, d.At):
 		c.wrongf(4, d, "was sent to consumers that did not get it, although none has ended")
 	}
 }
@@ -191,6 +196,12 @@ func (c *messageCheck) processEnded(a, b time.Time) bool {
 		a, b = b, a
 	}
 	return slices.ContainsFunc(c.ends, func(end time.Time) bool { return end.After(a.Add(-clockSlack)) && !end.After(b.Add(clockSlack)) })
+}
+
+// mayHaveMissed reports whether a consumer may have missed a delivery between two moments: it has ended, or it has outlived a connection.
+func (c *messageCheck) mayHaveMissed(from, to time.Time) bool {
+	around := func(at time.Time) bool { return at.After(from) && at.Before(to.Add(longestReconnect)) }
+	return c.subscriptionEnded(from.Add(-unnoticed), to) || slices.ContainsFunc(c.reconnects, around)
 }
 
 // subscriptionEnded reports whether some subscription may have ended between two moments.
