@@ -96,7 +96,7 @@ long: REPLACE_GOALS =
 long: BACKLOG_GOALS =
 long: invariants model sim remote fuzz soak idle space backlog kill power full crash damage faults
 long: replicate cluster cluster-real cluster-damage cluster-backlog leaders members-replace placement backup-memory import-memory raftlog
-long: cluster-durable
+long: cluster-durable cluster-deploys
 
 speed:            ## all speed goals, also after a missed one; needs root and an idle machine
 	$(MAKE) -k floor rates depth growth backlog unused poison workqueues batch watch remote-figures leaders members-replace
@@ -177,6 +177,9 @@ cluster:          ## CLUSTERS runs of the fault harness with fresh seeds, in vir
 
 cluster-durable:  ## over DURABLE durable jobs whose signals race their timeouts, under faults, in each of three set-ups
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDurableJobs$$' -timeout 0 -durable $(DURABLE) -v
+
+cluster-deploys:  ## five deploys each of a server, a shared directory and three nodes, as real processes: no job is disturbed; needs root
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestDeploys$$' -processes -v
 
 cluster-real:     ## every fault kind with real processes, networks and disks; further PASSES have each in every set-up; needs root
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestEveryFault$$' -timeout 0 -processes -rounds $(PASSES) -v
