@@ -302,6 +302,21 @@ func (j *flowChecker) end(s *step) (at int, ok bool) {
 	return 0, false
 }
 
+// wasRevived reports whether the flow has continued without s, and a replay of s has then succeeded before OnFailure.
+func (j *flowChecker) wasRevived(s *step) bool {
+	return j.diesForGood(s) && j.policyOf(s) == flow.Continue && j.states[s.name] == flow.StepDone
+}
+
+// death returns the position in the journal after which s may have died, or false if no attempt has rejected it.
+func (j *flowChecker) death(s *step) (at int, ok bool) {
+	for _, e := range j.events[s.name] {
+		if e.Kind == rejecting {
+			return e.at, true
+		}
+	}
+	return 0, false
+}
+
 func (j *flowChecker) checkStep(s *step, state flow.StepState) {
 	if _, ok := j.end(s); !ok && (state == flow.StepDone || state == flow.StepDead) {
 		j.fail("%s is %s with the result %q, but no attempt ended so", s.name, state, j.results[s.name])
@@ -383,10 +398,16 @@ func (j *flowChecker) checkDependencies(s *step, e journalEntry) {
 	}
 	for _, before := range awaited {
 		want[before.name] = j.results[before.name]
+		at, ok := j.end(before)
+		if !s.isCallback() && j.wasRevived(before) { // its death has released s, which may have been faster than the replay
+			at, ok = j.death(before)
+			if e.Saw[before.name] == "" {
+				want[before.name] = ""
+			}
+		}
 		if e.Kind != began {
 			continue
 		}
-		at, ok := j.end(before)
 		passes := !before.cancels && (j.states[before.name] == flow.StepDone || j.policyOf(before) == flow.Continue || j.skips(before))
 		if s.isCallback() && j.stops { // it need not wait for handlers that have lost their deliveries
 			ok = true
