@@ -44,9 +44,11 @@ type testServer struct {
 
 // inBubble runs f in a synctest bubble, with a server that is not started yet.
 func inBubble(t *testing.T, f func(s *testServer)) {
-	synctest.Test(t, func(t *testing.T) {
-		f(&testServer{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret}, disk: new(storage.MemFS)})
-	})
+	synctest.Test(t, func(t *testing.T) { f(newTestServer(t)) })
+}
+
+func newTestServer(t *testing.T) *testServer {
+	return &testServer{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret}, disk: new(storage.MemFS)}
 }
 
 func (s *testServer) start(ds ...bourse.Declaration) {

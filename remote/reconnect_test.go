@@ -156,7 +156,7 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 		started, _, _ := holdJobs(s.T, c, "q")
 		job := <-started
 		s.dropReplies.Store(true)
-		<-time.After(4 * time.Second)
+		<-time.After(5 * time.Second)
 		s.dropReplies.Store(false)
 		<-time.After(time.Minute)
 		require.NoError(s, job.ctx.Err())

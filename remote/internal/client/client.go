@@ -60,6 +60,7 @@ type Client struct {
 	maxBodyBytes atomic.Int64 // the limit of the most recent server
 	accepted     atomic.Bool  // a server has accepted this client at least once
 	consumerIDs  atomic.Uint64
+	hellos       atomic.Uint64 // for protocol.Hello.Attempt
 	topology     topologyCache
 	schedules    scheduleNames
 	shares       callShares

@@ -73,6 +73,7 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 		h.Key = token.Key
 	}
 	h.Features = append(h.Features, protocol.FeaturePieces)
+	h.Attempt = c.hellos.Add(1)
 	h.Host, _ = os.Hostname()
 	if len(os.Args) > 0 {
 		h.Program = filepath.Base(os.Args[0])

@@ -26,6 +26,8 @@ const (
 //
 // A hello begins, resumes or replaces a session, so hellos do not race: the goroutine of run sends one at a time. A server that loses the
 // race sees only a connection that is closed.
+//
+// While a lease is running out, a dial that hangs gets a second one beside it, and a hello that hangs is given up; see Client.patience.
 type search struct {
 	c         *Client
 	targets   []Target              // in the order of preference
@@ -39,15 +41,16 @@ type search struct {
 
 // try is the state of one target in a search.
 type try struct {
-	dialling bool
-	reached  bool  // the server has answered the hello
-	err      error // nil until an attempt has ended
+	dials   int   // how many are under way
+	reached bool  // the server has answered the hello
+	err     error // nil until an attempt has ended
 }
 
 type dialled struct {
 	index int
 	conn  net.Conn
 	err   error
+	took  time.Duration
 }
 
 // run returns the connection to the winner, or nil once each target has failed.
@@ -57,6 +60,7 @@ func (s *search) run(ctx context.Context) *connection {
 	s.tries = make([]try, len(s.targets))
 	s.dialled = make(chan dialled)
 	var next, deadline <-chan time.Time
+	overdue := s.c.overdue()
 	started, startNext := 0, true
 	for slices.ContainsFunc(s.tries, func(t try) bool { return t.err == nil }) {
 		if startNext && started < len(s.targets) {
@@ -73,6 +77,10 @@ func (s *search) run(ctx context.Context) *connection {
 		select {
 		case <-next:
 			startNext = true
+		case <-overdue:
+			s.overlap(ctx)
+			overdue = s.c.overdue()
+			startNext = started < len(s.targets)
 		case d := <-s.dialled:
 			if conn := s.greet(ctx, d); conn != nil {
 				return conn
@@ -95,11 +103,12 @@ func (s *search) delayAfter(index int) time.Duration {
 }
 
 func (s *search) dial(ctx context.Context, index int) {
-	s.tries[index].dialling = true
+	s.tries[index].dials++
+	target, began := s.targets[index], time.Now()
 	go func() { // ends with the search, or after it if Options.Dialer ignores its context; nothing waits for it
-		conn, err := dialTarget(ctx, s.targets[index])
+		conn, err := dialTarget(ctx, target)
 		select {
-		case s.dialled <- dialled{index, conn, err}:
+		case s.dialled <- dialled{index, conn, err, time.Since(began)}:
 		case <-ctx.Done():
 			if err == nil {
 				closeConn(conn)
@@ -111,23 +120,49 @@ func (s *search) dial(ctx context.Context, index int) {
 // redial dials the targets that were down. Otherwise a server that restarts would wait for the timeout of a silent one.
 func (s *search) redial(ctx context.Context) {
 	for i, t := range s.tries {
-		if !t.dialling && !t.reached && !isRefusal(t.err) {
+		if t.dials == 0 && !t.reached && !isRefusal(t.err) {
 			s.dial(ctx, i)
+		}
+	}
+}
+
+// overlap dials again the targets whose dials hang, and adds the addresses that are new. The earlier dials go on, since they may only be
+// slow.
+func (s *search) overlap(ctx context.Context) {
+	for i, t := range s.tries {
+		if t.dials > 0 && !t.reached {
+			s.dial(ctx, i)
+		}
+	}
+	targets, _ := s.c.Targets(ctx) // after an error the known ones remain
+	for _, t := range shuffled(targets) {
+		if !slices.ContainsFunc(s.targets, func(known Target) bool { return known.Name == t.Name }) {
+			s.targets = append(s.targets, t)
+			s.tries = append(s.tries, try{})
 		}
 	}
 }
 
 // greet sends the hello on a dialled connection. It returns nil if the dial or the handshake has failed.
 func (s *search) greet(ctx context.Context, d dialled) (conn *connection) {
-	t := try{err: d.err}
-	if d.err == nil {
-		token := s.c.Tokens.InUse()
-		conn, t.reached, t.err = s.c.greet(ctx, d.conn, s.targets[d.index], s.hello())
-		if conn != nil {
-			s.c.Tokens.accepted(token, conn.welcome.Token)
+	t := &s.tries[d.index]
+	t.dials--
+	if d.err != nil {
+		if !t.reached { // an answer says more than the failure of an overlapping dial
+			t.err = d.err
 		}
+		return nil
 	}
-	s.tries[d.index] = t
+	if wait, ok := s.c.patience(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, wait+min(d.took, 2*wait)) // a slow link needs more, but the dial may also have hung
+		defer cancel()
+	}
+	token := s.c.Tokens.InUse()
+	conn, t.reached, t.err = s.c.greet(ctx, d.conn, s.targets[d.index], s.hello())
+	if conn != nil {
+		s.c.Tokens.accepted(token, conn.welcome.Token)
+	}
 	return conn
 }
 

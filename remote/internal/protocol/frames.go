@@ -103,6 +103,9 @@ type Hello struct {
 	// whose node is not known to lead it. A server without the call Locate ignores both.
 	Near        string
 	NeedsLeader bool
+
+	// Attempt rises with each hello of a client. One that the client has given up may arrive late, and must not resume the session.
+	Attempt uint64
 }
 
 // Welcome answers a Hello.

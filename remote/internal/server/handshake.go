@@ -198,7 +198,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	s.mu.Lock()
 	resumed, replaced := s.sessions[hello.Resume], s.sessions[hello.Replaces]
 	s.mu.Unlock()
-	if resumed != nil && resumed.who.Name == hello.Name && resumed.resume(conn) {
+	if resumed != nil && resumed.who.Name == hello.Name && resumed.resume(conn, hello.Attempt) {
 		return resumed, nil
 	}
 	if replaced != nil && replaced.who.Name == hello.Name {

@@ -48,6 +48,7 @@ type session struct {
 
 	mu        sync.Mutex
 	conn      *connection // the latest
+	attempt   uint64      // the highest Hello.Attempt that has asked to resume
 	connected bool
 	lease     *time.Timer
 	suspect   bool // the last check of the lease found it nearly over
@@ -104,18 +105,23 @@ func newSession(s *Server, conn *connection, local bool, who backend.ClientStats
 
 func (c *session) notify() { chans.Notify(c.wake) }
 
-// resume makes conn the connection of the session, once the reader of the previous one has ended.
-func (c *session) resume(conn *connection) bool {
+// resume makes conn the connection of the session, once the reader of the previous one has ended. It refuses a hello that a later
+// one has overtaken, whose Received is out of date.
+func (c *session) resume(conn *connection, attempt uint64) bool {
 	c.mu.Lock()
-	before := c.conn
+	before, overtaken := c.conn, attempt < c.attempt
+	c.attempt = max(c.attempt, attempt)
 	c.mu.Unlock()
+	if overtaken {
+		return false
+	}
 	_ = before.raw.Close()
 	if !await(before.done, c.Lease/2) || !c.mayRenew() {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ending != nil || c.conn != before {
+	if c.ending != nil || c.conn != before || attempt < c.attempt {
 		return false
 	}
 	c.conn = conn
