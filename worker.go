@@ -62,6 +62,9 @@ type WorkOptions struct {
 	//
 	// Timeout then defaults to 24 hours, and is at most MaxAckDeadline. Renewals stop at the timeout, so a handler that ignores its context
 	// loses the message within one AckDeadline.
+	//
+	// For a client that has dialled its broker over TCP, the deadline is at least 1.5 times remote.ServerOptions.Lease, so that its jobs
+	// outlast the search for another server. The lease then determines how soon the messages of a lost process are requeued.
 	AutoExtend bool
 	// WaitForQueue makes Work wait for a queue that is not declared yet, instead of failing with ErrNotFound. If the queue is deleted, Work
 	// cancels the handlers of that queue and waits for the next queue of that name, whatever its settings. WorkQueues serves its other

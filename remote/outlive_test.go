@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -127,6 +128,60 @@ func TestAStartingServerWaitsOneLeaseForADeadClient(t *testing.T) {
 				require.NoError(s, err)
 				require.Contains(s, dead.Deaths[0].Note, "the session of its client was lost")
 			})
+		})
+	}
+}
+
+// A supervisor may stop the server in order as soon as the worker has died, and restarts come faster than the lease ends.
+func TestAJobThatKillsItsWorkerAndItsServerDies(t *testing.T) {
+	for name, stop := range stops {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(s *testServer) {
+				s.start(bourse.Queue{Name: "q", MaxRetries: 2})
+				brokertest.Send(s, s.b, "q", "poison")
+				for failures := range 3 {
+					var dead atomic.Bool
+					c, err := remote.Dial(ctx, "site:1", remote.Options{
+						Token: remotetest.Token(s, "c"),
+						Dialer: func(ctx context.Context, network, address string) (net.Conn, error) {
+							if dead.Load() {
+								return nil, net.ErrClosed
+							}
+							return s.Dial(ctx, network, address)
+						},
+					})
+					require.NoError(s, err)
+					s.Cleanup(func() { _ = c.Close() })
+					require.Equal(s, failures, (<-startJobs(s.T, c, "q", bourse.WorkOptions{})).Failures)
+					dead.Store(true)
+					s.cut(false)
+					synctest.Wait()
+					stop(s)
+					s.start()
+				}
+				brokertest.Elapse(lease + time.Second)
+				require.Equal(s, []string{"poison"}, bodies(s, s.b, bourse.ParkingQueue))
+			})
+		})
+	}
+}
+
+// The queue keeps running, and does not know that the client is looking for a server. So it is when a cluster loses a node.
+func TestAutoExtendOutlastsTheSearchForAServer(t *testing.T) {
+	for _, after := range []time.Duration{0, 4999 * time.Millisecond, 9999 * time.Millisecond} {
+		inBubble(t, func(s *testServer) {
+			s.start(bourse.Queue{Name: "q", MaxRetries: bourse.NoRetry, AckDeadline: time.Second})
+			jobs := startJobs(s.T, s.client("c"), "q", bourse.WorkOptions{AutoExtend: true})
+			brokertest.Send(s, s.b, "q", "job")
+			j := <-jobs
+			brokertest.Elapse(after)
+			s.cut(true)
+			brokertest.Elapse(lease / 2)
+			s.serve()
+			brokertest.Elapse(2 * lease)
+			require.NoError(s, j.ctx.Err())
+			j.end <- nil
+			require.Equal(s, "ready 0, unacked 0, acked 1, failed 0", s.counts())
 		})
 	}
 }

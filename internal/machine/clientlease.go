@@ -91,17 +91,25 @@ func (c AttachLeased) AppendTo(dst []byte, at model.Instant) []byte {
 	return c.appendFields(wire.AppendUvarint(dst, c.LastTag))
 }
 
+// autoExtendBit is set in the encoded length of a lease with AutoExtend. It is far above model.MaxClientLease.
+const autoExtendBit = 1 << 48
+
 func appendClientLease(dst []byte, l model.ClientLease) []byte {
-	return wire.AppendUvarint(wire.AppendBytes(dst, l.Key[:]), uint64(l.Length))
+	length := uint64(l.Length)
+	if l.AutoExtend {
+		length |= autoExtendBit
+	}
+	return wire.AppendUvarint(wire.AppendBytes(dst, l.Key[:]), length)
 }
 
 func decodeClientLease(r *wire.Reader) (l model.ClientLease) {
-	key, length := r.Bytes(), r.Uvarint()
+	key, encoded := r.Bytes(), r.Uvarint()
+	length := encoded &^ autoExtendBit
 	if len(key) != len(l.Key) || length > uint64(model.MaxClientLease) {
 		r.Fail()
 		return l
 	}
-	return model.ClientLease{Key: model.ClientKey(key), Length: time.Duration(length)}
+	return model.ClientLease{Key: model.ClientKey(key), Length: time.Duration(length), AutoExtend: encoded&autoExtendBit != 0}
 }
 
 func decodeLastTag(r *wire.Reader) uint64 {

@@ -63,6 +63,16 @@ func TestAClaimDoesNotMistakeAForgottenTimeoutForAnAck(t *testing.T) {
 	require.Equal(t, []model.TagState{model.TagUnknown, model.TagTimedOut}, states)
 }
 
+func TestAutoExtendGetsADeadlineThatCoversItsLease(t *testing.T) {
+	s := newSingle(t, model.Settings{AckDeadline: time.Second})
+	lease := testLease
+	lease.AutoExtend = true
+	s.apply(AttachLeased{Attach: Attach{Queue: s.q.Def.ID, Consumer: s.consumer(1), Prefetch: 1}, ClientLease: lease}.AppendTo(nil, s.now))
+	s.claim(2, 1, 0)
+	s.enqueue(0)
+	require.Equal(t, 15*time.Second, time.Duration(s.lookahead(2, 1, 0)[0].At-s.now))
+}
+
 func TestRestartsDoNotKeepAnOrphanForEver(t *testing.T) {
 	s := newLeased(t, model.Settings{AckDeadline: time.Second}, 1)
 	for range 1 + maxRenewals + 1 {
@@ -101,6 +111,7 @@ func TestASplitEndsLeases(t *testing.T) {
 // leasedCommand makes a command of a client's lease, for FuzzMachine.
 func (p *interpreter) leasedCommand() []byte {
 	lease := model.ClientLease{Key: model.ClientKey{byte(p.byte() % 3)}, Length: time.Duration(1+p.byte()%4) * time.Second}
+	lease.AutoExtend = lease.Key[0] == 1
 	switch c := p.unacked(); p.byte() % 4 {
 	case 0:
 		return Leave{c.Queue, c.Consumer, p.byte()%2 == 0}.AppendTo(nil, p.now)

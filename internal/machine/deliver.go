@@ -24,7 +24,11 @@ func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
 	if q.status != nil {
 		q.trackDelivery(&dv.Entry, s)
 	}
-	q.ledger.grant(s, c, q.now+model.Instant(q.Def.AckDeadline))
+	ackDeadline := q.Def.AckDeadline
+	if c.lease != nil {
+		ackDeadline = max(ackDeadline, c.lease.MinAckDeadline())
+	}
+	q.ledger.grant(s, c, q.now+model.Instant(ackDeadline))
 	q.Count.Delivered++
 	q.takeToken()
 	q.consumers.deliveries++

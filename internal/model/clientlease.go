@@ -10,6 +10,19 @@ type ClientKey [16]byte
 type ClientLease struct {
 	Key    ClientKey
 	Length time.Duration // 0: the consumer has no lease
+
+	// AutoExtend says that the client extends its deliveries by itself, see MinAckDeadline.
+	AutoExtend bool
+}
+
+// MinAckDeadline returns the shortest ack deadline of the consumer's deliveries. A client cannot extend them while it looks for a server,
+// and a queue does not know when that is. The client extends a deadline before half of it has passed, so the rest covers the three quarters
+// of the lease for which the client keeps its handlers.
+func (l ClientLease) MinAckDeadline() time.Duration {
+	if !l.AutoExtend {
+		return 0
+	}
+	return l.Length * 3 / 2
 }
 
 // The limits of a claim.

@@ -100,11 +100,19 @@ func (x *extender) setLocked(after time.Duration) {
 // ackDeadline returns the current Queue.AckDeadline.
 func (x *extender) ackDeadline() time.Duration { return x.sub.Consumer.AckDeadline() }
 
+// extension returns the length of a deadline that is renewed. A client of package remote needs one that outlasts the loss of its server.
+func (x *extender) extension() time.Duration {
+	if c, ok := x.sub.Consumer.(interface{ MinExtension() time.Duration }); ok && x.auto {
+		return max(x.ackDeadline(), c.MinExtension())
+	}
+	return x.ackDeadline()
+}
+
 func (x *extender) interval() time.Duration { return x.ackDeadline() / 6 }
 
 // scan runs on a timer goroutine.
 func (x *extender) scan() {
-	by := x.ackDeadline()
+	by := x.extension()
 	x.extend(by, x.clock.Now()+model.Instant(by-by/3))
 	x.mu.Lock()
 	defer x.mu.Unlock()

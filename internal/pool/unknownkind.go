@@ -42,7 +42,11 @@ func (u *Unacked) ReleaseUnknownKind(ctx context.Context, clock *clock.Keeper, r
 // the time that this delivery has taken.
 func (u *Unacked) unknownSpacing(now model.Instant) time.Duration {
 	def := u.Consumer.Settings()
-	took := time.Duration(now-u.Deadline()) + def.AckDeadline
+	whole := def.AckDeadline
+	if u.sub != nil && !u.Ticket.Overlay {
+		whole = u.sub.extender.extension()
+	}
+	took := time.Duration(now-u.Deadline()) + whole
 	spacing := min(max(3*took/time.Duration(max(u.Consumer.Info().Prefetch, 1)), minUnknownSpacing), maxUnknownSpacing)
 	return max(spacing, rateSpacing(u.Consumer, &def))
 }

@@ -1,7 +1,10 @@
 package client
 
 import (
+	"time"
+
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -27,6 +30,13 @@ func (s *session) attachCall(to backend.Listener) protocol.Call[protocol.Attachi
 		return protocol.AttachExtending
 	}
 	return protocol.Attach
+}
+
+// MinExtension tells a pool with AutoExtend by how much it has to extend at least, see model.ClientLease.MinAckDeadline.
+func (d *consumer) MinExtension() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return model.ClientLease{Length: d.s.lease, AutoExtend: d.lease != nil && d.s.resumable}.MinAckDeadline()
 }
 
 // noteExtended keeps the new times of a delivery that is still on its way.

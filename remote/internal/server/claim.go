@@ -218,7 +218,7 @@ func (c *session) closeGetters(lost bool) {
 		closing.Go(func() { // concurrently, since each waits for a commit
 			switch {
 			case c.ending.keeps:
-				from.Leave(false)
+				from.Leave(c.ending.away)
 			case lost:
 				_ = from.CloseAsFailed()
 			default:
@@ -234,7 +234,7 @@ func (d *consumer) release(lost bool) {
 	switch {
 	case d.leased != nil && d.pulled != nil: // see closeGetters
 	case d.leased != nil && (d.s.ending.keeps || d.relayed): // the client of a relaying server outlives that server too
-		d.leave(lost)
+		d.leave(lost || d.s.ending.away)
 	default:
 		_ = d.close(lost)
 	}

@@ -142,7 +142,16 @@ func checkOptions(o backend.AttachOptions) error {
 	return nil
 }
 
-func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backend.ConsumerInfo, err error) {
+func (c *session) attach(ctx context.Context, a protocol.Attaching) (backend.ConsumerInfo, error) {
+	return c.attachWith(ctx, &a, false)
+}
+
+// attachExtending keeps the exact ack deadline on a Unix socket, where the only outage is the end of the server.
+func (c *session) attachExtending(ctx context.Context, a protocol.Attaching) (backend.ConsumerInfo, error) {
+	return c.attachWith(ctx, &a, c.leases.granted && !c.local)
+}
+
+func (c *session) attachWith(ctx context.Context, a *protocol.Attaching, autoExtend bool) (info backend.ConsumerInfo, err error) {
 	if err := checkOptions(a.Options); err != nil {
 		return info, err
 	}
@@ -155,6 +164,7 @@ func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backen
 	}
 	lease, err := d.chooseLease(c.secret, a.Lease)
 	if err == nil {
+		lease.AutoExtend = lease.AutoExtend || autoExtend
 		d.Consumer, err = c.backend.AttachLeased(ctx, a.Queue, a.Options, lease, d)
 	}
 	if err != nil {

@@ -37,7 +37,7 @@ func consumerOf(a protocol.Consumer) uint64 { return a.Consumer }
 
 func init() {
 	handle(protocol.Attach, afterPublishes, (*session).attach)
-	handle(protocol.AttachExtending, afterPublishes, (*session).attach)
+	handle(protocol.AttachExtending, afterPublishes, (*session).attachExtending)
 	handle(protocol.Get, largeResult, (*session).get)
 	handle(protocol.Resolve, afterPublishes, func(c *session, ctx context.Context, a protocol.Resolving) ([]string, error) {
 		return c.backend.Resolve(ctx, a.Queue, a.Check)
