@@ -283,18 +283,18 @@ func TestRestartKeepsWhatIsConfirmed(t *testing.T) {
 
 // A message that kills its process each time is delivered MaxRetries+1 times, and then dead-lettered.
 func TestPoisonDies(t *testing.T) {
-	inProcessOnly(t, clientsOutliveACrash)
 	const retries = 4
-	fs := new(storage.MemFS)
-	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q", MaxRetries: retries})
+	clock, fs := newClock(), new(storage.MemFS)
+	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, bourse.Queue{Name: "q", MaxRetries: retries})
 	send(t, b, "q", "poison", "neighbour")
 	for i := range retries + 1 {
 		d := next(t, consume(t, b, "q", 1))
 		require.Equal(t, "poison", string(d.Body))
 		require.Equal(t, []int{i + 1, i}, []int{d.Deliveries, d.Failures})
 		fs = crashed(fs) // the process is gone
-		b = open(t, bourse.Options{Engine: onFS(t, fs)})
-		barrier(t, b, nil)
+		b = open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)})
+		outlastLease(t, b, clock)
+		barrier(t, b, clock)
 	}
 	d := next(t, consume(t, b, "q", 1))
 	require.Equal(t, "neighbour", string(d.Body))

@@ -68,7 +68,12 @@ func init() {
 
 var throughRemote bool
 
-const clientsOutliveACrash = "after a crash, the deliveries of a client stay with it for one lease"
+// outlastLease is called after a crash. Under the flag -remote, the deliveries of the dead client stay with it for one lease.
+func outlastLease(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) {
+	if throughRemote {
+		advance(t, b, clock, remotetest.ThroughLease)
+	}
+}
 
 // inProcessOnly skips a test under the flag -remote.
 func inProcessOnly(t *testing.T, why string) {

@@ -164,9 +164,9 @@ func TestSemanticsAckAndPublish(t *testing.T) {
 	require.NoError(t, d.AckAndPublish(ctx), "an ack alone")
 
 	// A restart and a crash later, both have happened.
-	inProcessOnly(t, clientsOutliveACrash)
 	fs = crashed(fs)
 	b = open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)})
+	outlastLease(t, b, clock)
 	require.Equal(t, []string{"2", "3", "4"}, drain(t, b, "a"))
 	require.Equal(t, []string{"result"}, drain(t, b, "b"))
 

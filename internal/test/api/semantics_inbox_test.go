@@ -90,9 +90,8 @@ func TestSemanticsInboxWindow(t *testing.T) {
 // After a crash between the work and Done, the message is redelivered and is not seen. After a crash following Done, it is acked and its ID
 // is recorded: never one without the other. The scripts and models of the state machine check that snapshots hold the inbox.
 func TestSemanticsInboxCrash(t *testing.T) {
-	inProcessOnly(t, clientsOutliveACrash)
 	clock, fs := newClock(), new(storage.MemFS)
-	q := bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}}
+	q := bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: 24 * time.Hour}}
 	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, q)
 	reopen := func(crash bool) {
 		if crash {
@@ -100,6 +99,7 @@ func TestSemanticsInboxCrash(t *testing.T) {
 		}
 		require.NoError(t, b.Close())
 		b = open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, q)
+		outlastLease(t, b, clock)
 	}
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"})) // its id is made by the broker
 	id := take(t, b, "q").ID

@@ -127,7 +127,7 @@ func TestSemanticsUpdateKeepsEverything(t *testing.T) {
 		s := stats(t, b, "q")
 		require.Equal(t, 9, s.Ready+s.Unacked)
 	}
-	inProcessOnly(t, clientsOutliveACrash)
+	outlastLease(t, b, clock)
 	// After the restart the consumers are gone; levels above the highest are the highest, in order of arrival.
 	require.Equal(t, []string{"b", "c", "d", "e", "g", "h", "i", "j", "f"}, withoutFirst(t, b))
 	barrier(t, b, clock)

@@ -49,9 +49,12 @@ func Dial(t testing.TB, address string) *bourse.Broker {
 	return b
 }
 
+// ThroughLease is the lease of the client of Through.
+const ThroughLease = time.Hour
+
 // Through returns a client of far, over TLS on pipes in memory, which also work in a synctest bubble. Closing the client closes far.
 func Through(far *bourse.Broker, opts bourse.Options) (*bourse.Broker, error) {
-	srv, err := remote.NewServer(far, remote.ServerOptions{Secret: Secret, Lease: time.Hour})
+	srv, err := remote.NewServer(far, remote.ServerOptions{Secret: Secret, Lease: ThroughLease})
 	if err != nil {
 		return nil, err
 	}
