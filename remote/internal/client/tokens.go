@@ -260,5 +260,8 @@ func (c *Client) renewToken(ctx context.Context) error {
 	if err == nil {
 		t.accepted(token, state)
 	}
+	if isLost(err) { // the token stays the candidate for the next session
+		return nil
+	}
 	return err
 }
