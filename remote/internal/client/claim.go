@@ -442,9 +442,9 @@ func (d *consumer) resendLocked() {
 		switch e := &l.ledgers[0].entries[i]; {
 		case e.isSettled():
 			e.round = l.ledgers[0].round
-			d.writeLocked(new(e.command()))
-		case e.rare != nil && e.rare.deadline > now:
-			by := min(time.Duration(e.rare.deadline-now), model.MaxAckDeadline)
+			d.writeLocked(new(l.ledgers[0].command(e)))
+		case l.ledgers[0].deadline(e) > now:
+			by := min(time.Duration(l.ledgers[0].deadline(e)-now), model.MaxAckDeadline)
 			t := backend.Ticket{Tag: e.tag, Slot: e.slot}
 			d.writeLocked(&protocol.Command{Op: protocol.OpExtend, Settlement: backend.Settlement{Ticket: t, Pause: by}})
 		}

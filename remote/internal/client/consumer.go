@@ -206,7 +206,7 @@ func (d *consumer) pull(s *session, answer *protocol.Got) (got backend.Delivery,
 	d.attached = true
 	d.lease = &lease{secret: s.secret, queue: d.info.Queue.Name, queueID: d.info.Queue.ID}
 	d.lease.arrived(got.Ticket, 0)
-	d.lease.entryOf(got.Ticket).details().deadline = got.Deadline
+	d.lease.extended(got.Ticket, got.Deadline)
 	return got, s.register(d)
 }
 

@@ -57,11 +57,14 @@ func (d *consumer) liveLocked() bool { return d.lease == nil || d.lease.phase ==
 
 // expiredLocked reports whether the queue may have given the deliveries of d to others. While a claim is under way it is unknown whose
 // lease counts, and the new server's may be the shorter one.
-func (d *consumer) expiredLocked() bool {
+func (d *consumer) expiredLocked() bool { return d.expiredAtLocked(d.c.leaseClock.now()) }
+
+func (d *consumer) expiredAtLocked(now time.Duration) bool {
+	sessionExpired := int64(now) >= d.s.validFor.Load()
 	if d.liveLocked() {
-		return d.s.expired()
+		return sessionExpired
 	}
-	return d.c.leaseClock.now() >= d.lease.until || d.lease.phase == claiming && d.s.expired()
+	return now >= d.lease.until || d.lease.phase == claiming && sessionExpired
 }
 
 func (l *lease) announce() {
@@ -85,6 +88,14 @@ func (l *lease) entryOf(t backend.Ticket) *entry {
 		return nil
 	}
 	return l.ledgers[side(t.Overlay)].find(t.Tag)
+}
+
+// extended records the new deadline of a delivery. l may be nil.
+func (l *lease) extended(t backend.Ticket, deadline model.Instant) {
+	if e := l.entryOf(t); e != nil {
+		e.slot = t.Slot
+		l.ledgers[side(t.Overlay)].details(e).deadline = deadline
+	}
 }
 
 // forget records that a delivery has ended for good. l may be nil.
@@ -131,10 +142,7 @@ func (l *lease) note(cmd *protocol.Command, now func() model.Instant) (send bool
 			l.settle(new(releaseOf(cmd.Ticket)))
 		}
 	case protocol.OpExtend:
-		if e := l.entryOf(cmd.Ticket); e != nil {
-			e.slot = cmd.Slot
-			e.details().deadline = now() + model.Instant(cmd.Pause)
-		}
+		l.extended(cmd.Ticket, now()+model.Instant(cmd.Pause))
 	case protocol.OpSetPrefetch, protocol.OpSetWindow:
 		l.prefetch[side(cmd.Overlay)] = *cmd
 		return l.phase == attached && !(cmd.Overlay && l.overlayUnknown)

@@ -33,7 +33,17 @@ func (k *leaseClock) init(suspended func() (time.Duration, bool)) {
 	}
 }
 
-func (k *leaseClock) now() time.Duration { return k.at(k.read(), false) }
+func (k *leaseClock) now() time.Duration {
+	if k.suspended == nil {
+		return k.unchecked()
+	}
+	return k.at(k.read(), false)
+}
+
+// unchecked is now without a suspension that has not been noticed yet. It reads one clock instead of two.
+func (k *leaseClock) unchecked() time.Duration {
+	return time.Since(k.start) + time.Duration(k.slept.Load())
+}
 
 // checked is now, but also notices a suspension that a correction of the wall clock has hidden. It makes system calls.
 func (k *leaseClock) checked() time.Duration { return k.at(k.read(), true) }

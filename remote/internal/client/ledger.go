@@ -18,6 +18,9 @@ type ledger struct {
 	gone    int     // how many of them are in the state gone
 	round   uint32  // how many calls of Sync have begun
 
+	// rare has the details of some entries, by tag. An entry has no pointer, or each garbage collection would scan the whole list.
+	rare map[uint64]*rareEntry
+
 	unsynced int // settlements since the last Sync began, with large ones counted several times
 	pending  int // entries for which isSettled is true
 }
@@ -33,7 +36,7 @@ type entry struct {
 	slot  model.SlotID
 	round uint32 // ledger.round at its settlement
 	state entryState
-	rare  *rareEntry // nil for most
+	rare  bool // it has details
 }
 
 type rareEntry struct {
@@ -83,11 +86,24 @@ func (l *ledger) find(tag uint64) *entry {
 	return nil
 }
 
-func (e *entry) details() *rareEntry {
-	if e.rare == nil {
-		e.rare = new(rareEntry)
+// details returns the details of e, which it creates if necessary.
+func (l *ledger) details(e *entry) *rareEntry {
+	if l.rare == nil {
+		l.rare = map[uint64]*rareEntry{}
 	}
-	return e.rare
+	if !e.rare {
+		e.rare = true
+		l.rare[e.tag] = new(rareEntry)
+	}
+	return l.rare[e.tag]
+}
+
+// deadline returns the deadline of e after its last extension, or 0 if there was none.
+func (l *ledger) deadline(e *entry) model.Instant {
+	if !e.rare {
+		return 0
+	}
+	return l.rare[e.tag].deadline
 }
 
 // set changes the state of e, which is not gone.
@@ -98,7 +114,10 @@ func (l *ledger) set(e *entry, to entryState) {
 	e.state = to
 	switch {
 	case to == gone:
-		e.rare = nil
+		if e.rare {
+			e.rare = false
+			delete(l.rare, e.tag)
+		}
 		l.gone++
 	case e.isSettled():
 		e.round = l.round
@@ -135,8 +154,9 @@ func (l *ledger) settle(s *backend.Settlement) {
 		l.set(e, requeued)
 	default:
 		l.set(e, settled)
-		e.details().settlement = *s
-		e.rare.settlement.Sync = false
+		kept := &l.details(e).settlement
+		*kept = *s
+		kept.Sync = false
 		l.unsynced += len(s.Note) / bytesPerSettlement
 		if s.Result != nil {
 			l.unsynced += len(*s.Result) / bytesPerSettlement
@@ -174,11 +194,12 @@ func (l *ledger) confirm(round uint32) {
 	l.compact()
 	if len(l.entries) == 0 && l.unsynced == 0 && cap(l.entries) > 2*syncAfter {
 		l.entries = nil
+		l.rare = nil
 	}
 }
 
 // command returns the command that repeats the settlement of e.
-func (e *entry) command() protocol.Command {
+func (l *ledger) command(e *entry) protocol.Command {
 	t := backend.Ticket{Tag: e.tag, Slot: e.slot}
 	switch e.state { //nolint:exhaustive // the others have no settlement
 	case acked:
@@ -186,5 +207,5 @@ func (e *entry) command() protocol.Command {
 	case requeued:
 		return protocol.Command{Op: protocol.OpSettle, Settlement: releaseOf(t)}
 	}
-	return protocol.Command{Op: protocol.OpSettle, Settlement: e.rare.settlement}
+	return protocol.Command{Op: protocol.OpSettle, Settlement: l.rare[e.tag].settlement}
 }

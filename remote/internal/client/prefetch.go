@@ -27,13 +27,13 @@ type buffer struct {
 	extended map[deliveryKey]protocol.Extended // for deliveries that have not arrived yet; nil until it is needed
 }
 
-// deliveryKey is a ticket without its slot, which events do not carry.
-type deliveryKey struct {
-	tag     uint64
-	overlay bool
-}
+// deliveryKey is a ticket without its slot, which events do not carry. It is one number, for which maps are faster.
+type deliveryKey uint64
 
-func keyOf(t backend.Ticket) deliveryKey { return deliveryKey{t.Tag, t.Overlay} }
+func keyOf(t backend.Ticket) deliveryKey { return deliveryKey(t.Tag<<1 | uint64(side(t.Overlay))) }
+
+func (k deliveryKey) tag() uint64   { return uint64(k >> 1) }
+func (k deliveryKey) overlay() bool { return k&1 != 0 }
 
 func (d *consumer) arrive(r *wire.Reader, bytes int) {
 	got := backend.Delivery{Ref: engine.Ref(bytes)}

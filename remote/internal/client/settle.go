@@ -32,6 +32,7 @@ func (d *consumer) Check(t backend.Ticket) error {
 	return d.checkLocked(t)
 }
 
+// checkLocked runs twice for each ack, so it leaves noticing a suspension to the timers and to Read. A queue ignores a late settlement.
 func (d *consumer) checkLocked(t backend.Ticket) error {
 	ended := d.ended
 	if d.pulled && ended == nil && d.lease == nil {
@@ -40,7 +41,7 @@ func (d *consumer) checkLocked(t backend.Ticket) error {
 		d.s.mu.Unlock()
 	}
 	switch why := d.over[keyOf(t)]; {
-	case ended == nil && d.expiredLocked():
+	case ended == nil && d.expiredAtLocked(d.c.leaseClock.unchecked()):
 		return backend.ErrStaleDelivery
 	case ended == nil && t.Tag <= d.ackedTo[side(t.Overlay)]:
 		return backend.ErrUnknownDelivery
@@ -261,11 +262,11 @@ func (d *consumer) AckUpTo(tag uint64) error {
 		switch {
 		case public <= tag:
 			delete(d.publicTags, key)
-			if key.overlay {
-				d.ackedTo[1] = max(d.ackedTo[1], key.tag)
+			if key.overlay() {
+				d.ackedTo[1] = max(d.ackedTo[1], key.tag())
 			}
-		case !key.overlay:
-			own = min(own, key.tag-1)
+		case !key.overlay():
+			own = min(own, key.tag()-1)
 		}
 	}
 	d.ackedTo[0] = max(d.ackedTo[0], min(own, d.lastRead))
@@ -334,8 +335,8 @@ func (d *consumer) extendPulled(s backend.Settlement) (model.Instant, error) {
 	until, err := consumerCall(context.Background(), d, protocol.Extend, protocol.Settling{Consumer: d.id, Settlement: s})
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if e := d.lease.entryOf(s.Ticket); e != nil && err == nil {
-		e.details().deadline = until
+	if err == nil {
+		d.lease.extended(s.Ticket, until)
 	}
 	return until, err
 }

@@ -39,7 +39,10 @@ func (d *consumer) wantsSyncLocked() bool {
 // isOverLocked reports whether the delivery of a Get needs no claim any more. A program need not settle it.
 func (d *consumer) isOverLocked() bool {
 	e := d.lease.entryOf(d.ticket)
-	return d.lease.phase == attached && (e == nil || e.state == held && e.details().deadline+model.Instant(d.s.lease) < d.c.Clock.Now())
+	if d.lease.phase != attached {
+		return false
+	}
+	return e == nil || e.state == held && d.lease.ledgers[side(d.ticket.Overlay)].deadline(e)+model.Instant(d.s.lease) < d.c.Clock.Now()
 }
 
 func (s *session) sync(group []*consumer) {
