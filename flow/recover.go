@@ -83,8 +83,8 @@ type Effect string
 // The effects of a step.
 const (
 	EffectNone    Effect = ""        // no handler has had the step, or it is in its first run
-	EffectFailed  Effect = "failed"  // its last attempt has returned an error
-	EffectUnknown Effect = "unknown" // an attempt was cut short by a cancel, a deadline or a crash, so its work may have been done
+	EffectFailed  Effect = "failed"  // its last attempt has returned an error, and it has committed no durable.Step
+	EffectUnknown Effect = "unknown" // it may have done work: a cancel, a deadline or a crash has cut it short, or it has a durable.Step
 	EffectApplied Effect = "applied" // a handler has succeeded, possibly after the step was cancelled
 )
 

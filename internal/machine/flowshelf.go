@@ -12,6 +12,8 @@ import (
 // outcomeOf returns what is known of the effect of a step that is not unacked, and has not succeeded.
 func (q *Queue) outcomeOf(e *Entry) model.StepOutcome {
 	switch last := q.lastError(e); {
+	case q.journalOf(e).Has(model.EntryStep): // a part of its work is done, however its last attempt has ended
+		return model.StepRunUnknown
 	case e.Deliveries == 0:
 		return model.StepNotRun
 	case e.Deliveries > e.Failures || last == model.ErrorDeadline || last == model.ErrorLost:
