@@ -2,7 +2,6 @@ package durable
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
@@ -16,7 +15,7 @@ import (
 // signal is kept with the step.
 //
 // If Signal returns nil, the Await returns this value. The first value wins, and sending it again returns nil while the job is in its
-// queue.
+// queue. White space, escapes and the order of keys do not make it another value.
 //
 // Errors:
 //
@@ -28,7 +27,7 @@ import (
 //   - ErrUnknownOutcome: send the same value again. If that gets ErrNotFound, the first one may have let the job finish.
 //   - ErrOldMember, ErrNoQuorum, ErrClosed, ErrStorage or ctx.Err().
 func Signal(ctx context.Context, b *bourse.Broker, queue, id, name string, value any) error {
-	encoded, err := json.Marshal(value)
+	encoded, err := backend.EncodeValue(value)
 	if err != nil {
 		err = engine.Invalid("value", "cannot be encoded: %v", err)
 	} else {

@@ -34,7 +34,7 @@ func Step[T any](ctx context.Context, r *Run, name string, f func(ctx context.Co
 		if err != nil {
 			return err
 		}
-		encoded, err := json.Marshal(v)
+		encoded, err := backend.EncodeValue(v)
 		if err != nil {
 			return c.describe(engine.Invalid("value", "cannot be encoded: %v", err))
 		}

@@ -3,6 +3,8 @@ package backend
 import (
 	"bytes"
 	"encoding/json"
+	"reflect"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse/engine"
@@ -20,7 +22,7 @@ var (
 // JobSignal is a value for a durable job. Clients send it to servers, so the names of its fields must not change.
 type JobSignal struct {
 	Queue, ID, Name string
-	Value           []byte // JSON; white space between its tokens is not stored, and does not make it another value
+	Value           []byte // JSON; white space between its tokens is not stored
 }
 
 // Stored returns the value as it is stored, or an *InvalidError if s breaks a rule.
@@ -34,6 +36,32 @@ func (s *JobSignal) Stored() (value string, _ error) {
 		return "", err
 	}
 	return value, nil
+}
+
+// EncodeValue returns the JSON of a step's value or of a signal. Unlike json.Marshal it leaves <, > and & as they are: their escapes would
+// take six bytes each of the limit, and make a timeline hard to read.
+func EncodeValue(v any) ([]byte, error) {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(v); err != nil {
+		return nil, err
+	}
+	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), nil
+}
+
+// SameValue reports whether two JSON texts differ at most in white space, escapes and the order of keys. Numbers must be written alike,
+// since a handler can decode 1 into an int, but not 1.0.
+func SameValue(a, b string) bool {
+	var values [2]any
+	for i, text := range []string{a, b} {
+		decoder := json.NewDecoder(strings.NewReader(text))
+		decoder.UseNumber()
+		if decoder.Decode(&values[i]) != nil {
+			return false
+		}
+	}
+	return reflect.DeepEqual(values[0], values[1])
 }
 
 // CheckJournalWrite returns an *InvalidError if w breaks a rule. All values are JSON, so that they can be shown as they are.

@@ -70,7 +70,7 @@ func (b *Broker) signalInQueue(ctx context.Context, s *backend.JobSignal, value 
 	if err != nil {
 		return false, err
 	}
-	return a.Code == machine.AnswerAbsent || a.Code == machine.AnswerNotWaiting, signalError(a)
+	return a.Code == machine.AnswerAbsent || a.Code == machine.AnswerNotWaiting, signalError(a, value)
 }
 
 // refuseDeadLetter returns ErrSignalDead for the dead letter of another queue, unless a handler has begun it. A Replay to another log may
@@ -90,15 +90,18 @@ func refuseDeadLetter(ctx context.Context, holder *replica.Replica, queue string
 	return nil
 }
 
-// signalError converts the answer to a machine.Signal.
-func signalError(a engine.Answer) error {
+// signalError converts the answer to a machine.Signal with a value. The machine compares only texts, so that no replica's state depends on
+// its JSON parser.
+func signalError(a engine.Answer, value string) error {
 	switch a.Code {
 	case machine.AnswerGone, machine.AnswerAbsent:
 		return engine.ErrNotFound
 	case machine.AnswerNotWaiting:
 		return backend.ErrSignalDead
 	case machine.AnswerConflict:
-		return backend.ErrSignalConflict
+		if !backend.SameValue(string(a.Data), value) {
+			return backend.ErrSignalConflict
+		}
 	case machine.AnswerStale:
 		return backend.ErrSignalTooLate
 	case machine.AnswerError:

@@ -102,5 +102,5 @@ func (x *stepSignal) store(ctx context.Context, r *replica.Replica) (again bool,
 	case a.Code == machine.AnswerAbsent:
 		return true, nil
 	}
-	return false, signalError(a)
+	return false, signalError(a, c.Value)
 }

@@ -85,7 +85,7 @@ func (m *Machine) withSignal(j model.Journal, timeout model.Instant, c *StepSign
 	case had.Kind == model.EntryAwaiting, had.Kind == model.EntryTimedOut:
 		return j, engine.Answer{Code: AnswerStale}
 	case had.Value != c.Value:
-		return j, engine.Answer{Code: AnswerConflict}
+		return j, engine.Answer{Code: AnswerConflict, Data: []byte(had.Value)}
 	}
 	return j, engine.Answer{Code: AnswerOK}
 }

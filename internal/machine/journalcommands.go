@@ -56,8 +56,8 @@ func DecodeRecorded(name string, data []byte) model.JournalEntry {
 }
 
 // Signal is the command that gives a value to the newest message with an id. The answer is AnswerOK if the job has that value now,
-// AnswerAbsent if the queue knows no such job or it has ended, AnswerNotWaiting if it is dead, AnswerConflict if it has another value,
-// AnswerStale if its wait has timed out, and AnswerError at a limit.
+// AnswerAbsent if the queue knows no such job or it has ended, AnswerNotWaiting if it is dead, AnswerConflict if it has another text,
+// which is then the Data, AnswerStale if its wait has timed out, and AnswerError at a limit.
 type Signal struct {
 	Queue       model.QueueID
 	Key         model.IDKey
@@ -211,7 +211,7 @@ func (q *Queue) signal(c *Signal) engine.Answer {
 	case had.Kind == model.EntryTimedOut:
 		return engine.Answer{Code: AnswerStale}
 	case had.Value != c.Value:
-		return engine.Answer{Code: AnswerConflict}
+		return engine.Answer{Code: AnswerConflict, Data: []byte(had.Value)}
 	}
 	return engine.Answer{Code: AnswerOK}
 }

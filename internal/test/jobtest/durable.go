@@ -2,6 +2,7 @@ package jobtest
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -280,6 +281,18 @@ func earlySignals(c *callers) {
 	}
 	require.NoError(c, d.AckSync(c.ctx))
 	require.ErrorIs(c, c.signal(id, "before", "first"), bourse.ErrNotFound)
+}
+
+// sameValueIsNoConflict sends a value as different JSON encoders write it.
+func sameValueIsNoConflict(c *callers) {
+	f := c.flows(bourse.Queue{Status: forAnHour}, nil)
+	f.startWith(flow.Flow{}, flow.Chain(flow.NewStep("queued", f.inQ, 0), flow.NewStep("held", f.inQ, 0))...)
+	for _, step := range []string{"queued", "held"} {
+		require.NoError(c, f.signalStep(step, json.RawMessage(`{"id": 9007199254740993, "by": "\u003c\u00e9\/"}`)))
+		require.NoError(c, f.signalStep(step, map[string]any{"by": "<é/", "id": int64(9007199254740993)}))
+		require.ErrorIs(c, f.signalStep(step, map[string]any{"by": "<é/", "id": int64(9007199254740992)}), durable.ErrConflict)
+	}
+	require.NoError(c, c.signal(f.id+"/held", "markup", strings.Repeat("<", durable.MaxValueBytes-2)))
 }
 
 func refusedSignals(c *callers) {

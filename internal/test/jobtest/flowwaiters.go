@@ -23,6 +23,8 @@ func init() {
 		"a retry keeps the journal of the dead":   retryOfDeadDurableStep,
 		"a step commits after the failure":        lateStepCommit,
 		"OnFailure is durable":                    durableOnFailure,
+		"a committed step is an effect":           committedStepIsAnEffect,
+		"the same value is no conflict":           sameValueIsNoConflict,
 		"a dead letter takes no signal":           signalToDeadLetter,
 		"DeleteIf sees them":                      deleteIfSeesSteps,
 		"DeleteIf races with Start":               deleteIfRacesWithStart,
@@ -198,6 +200,19 @@ func durableOnFailure(c *callers) {
 	require.NoError(c, f.runStep(flow.OnFailure, undo).AckSync(c.ctx))
 	require.Equal(c, flow.Failed, f.wait().State)
 	require.ErrorIs(c, f.signalStep("a", "late"), bourse.ErrNotFound)
+}
+
+// committedStepIsAnEffect charges the card and fails in the same run. With EffectFailed, OnFailure would not refund the charge.
+func committedStepIsAnEffect(c *callers) {
+	f := c.flows(bourse.Queue{Status: forAnHour}, nil)
+	f.startWith(flow.Flow{OnDead: flow.CancelRest, OnFailure: flow.NewJob(f.inQ, 0)}, flow.NewStep("a", f.inQ, 0))
+	require.NoError(c, f.runStep("a", func(ctx context.Context, r *durable.Run) error {
+		_, err := counted(ctx, r, "charge", new(atomic.Int32))
+		return err
+	}).Reject("out of stock"))
+	effects, err := flow.Effects(c.ctx, c.next(), f.take(c.q, flow.OnFailure))
+	require.NoError(c, err)
+	require.Equal(c, map[string]flow.Effect{"a": flow.EffectUnknown}, effects)
 }
 
 func signalToDeadLetter(c *callers) {
