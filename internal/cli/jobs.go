@@ -66,7 +66,7 @@ func ofJob(queue, id string) url.Values { return ofQueue(queue, url.Values{"job"
 const statusHelp = `  -wait TIME  wait up to this long for the job to end; the exit status is then 0 only if the job is done
 
 The state is waiting, running, done, dead or cancelled. The result of a job that is done follows the table, as does
-the timeline of a durable job. For that of a dead letter, use bourse browse -seq.
+the timeline of a durable job. That of a dead job is read from its dead letter.
 The queue must have Queue.Status. The exit status is 2 if the id is unknown.
 `
 
@@ -84,6 +84,9 @@ func jobStatus(c *call) error {
 		})
 		if err != nil {
 			return err
+		}
+		if !c.json && len(answer.v.Where) > 0 {
+			answer.v.Journal = c.journalOfDeadLetter(api, c.args[0], &answer.v)
 		}
 		err = c.printJob(answer)
 		if err == nil && c.given("wait") && answer.v.State != "done" {

@@ -84,9 +84,23 @@ func (c *call) signalValue(file string, asString bool) ([]byte, error) {
 	}
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, input); err != nil {
-		return nil, fmt.Errorf("the input is not JSON: %w; a string needs double quotes", err)
+		return nil, notJSON(input)
 	}
 	return compact.Bytes(), nil
+}
+
+// notJSON says where and why input is not JSON. json.Compact finds the same errors, but not their positions.
+func notJSON(input []byte) error {
+	err := json.Unmarshal(input, new(json.RawMessage))
+	line := 1
+	if bad, ok := errors.AsType[*json.SyntaxError](err); ok {
+		line += bytes.Count(input[:max(bad.Offset-1, 0)], []byte("\n"))
+	}
+	var advice string
+	if !bytes.ContainsAny(input, "{[") {
+		advice = "; a string needs double quotes"
+	}
+	return fmt.Errorf("the input is not JSON at line %d: %w%s", line, err, advice)
 }
 
 var (

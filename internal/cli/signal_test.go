@@ -25,10 +25,11 @@ func TestDurableJobs(t *testing.T) {
 		status := p.ok("status", "orders", ordertest.Awaiting)
 		require.Regexp(t, `suspended +awaits the signal "approval" until 2`, status)
 		require.Regexp(t, `step +charge +`+ordertest.Charge+`\n.*timed out +coupon +-\n.*awaiting signal +approval +until 2.*\n`+
-			`.*stored signal +"<img src=x>\\u202e" +"\\u003cb\\u003e\\u009b2J\\u202e"\n$`, status)
+			`.*stored signal +"<img src=x>\\u202e" +"<b>\\u009b2J\\u202e"\n$`, status)
 		require.Regexp(t, `suspended \(sleeps in "cool-off" until 2.*\n.*suspended \(awaits .*\n.* delayed .* later `, p.ok("browse", "orders"))
 		require.Contains(t, p.ok("find", ordertest.Dead), `ready (after "charge")`)
 		require.Regexp(t, `step +charge +`+ordertest.Charge, p.ok("browse", bourse.ParkingQueue, "-seq", "2"))
+		require.Regexp(t, `(?s)state +dead\n.*step +charge +`+ordertest.Charge, p.ok("status", "orders", ordertest.Dead))
 		require.Regexp(t, `(?s) suspended\n.*orders [^\n]* 2\n`, p.ok("stats"))
 		require.Contains(t, p.ok("top", "-count", "1", "-sort", "suspended"), "(2 suspended)")
 		if !isURL(p.at) {
@@ -78,7 +79,8 @@ func TestSignalInput(t *testing.T) {
 		p.fails("pass -string", append(send, doubtful)...)
 	}
 	p.fails("the input is empty", send...)
-	p.fails("not JSON", append(send, "-file", saved(t, "approved"))...)
+	p.fails("needs double quotes", append(send, "-file", saved(t, "approved"))...)
+	p.fails("not JSON at line 3", append(send, "-file", saved(t, "{\n\"a\": 1,\n}\n"))...)
 	p.fails("UTF-8", append(send, "-file", saved(t, "\xff\xfe1\x00"))...)
 	p.fails("not both", append(send, "1", "-file", file)...)
 	p.fails("-string needs VALUE", append(send, "-string", "-file", file)...)

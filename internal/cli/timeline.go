@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 )
 
 // How the CLI shows durable jobs.
@@ -58,6 +59,31 @@ func (c *call) printTimeline(journal []journalEntry) error {
 		t.row(localTime(e.At), cmp.Or(entryWords[e.Kind], e.Kind), quoteName(e.Name), value)
 	}
 	return t.flush()
+}
+
+// journalOfDeadLetter returns the journal of a job that has died in a queue. It has left that queue with the message. Dead letters have no
+// index, so the search is a single request with its scan limit. The status is worth showing without a journal, so a failure is only a note.
+func (c *call) journalOfDeadLetter(api *apiClient, queue string, j *job) []journalEntry {
+	where := j.Where[0]
+	var page struct {
+		Messages []apiMessage
+		Next     string
+	}
+	filter := url.Values{"id": {j.ID}, "died_in": {queue}, "preview": {"0"}, "limit": {"1000"}}
+	err := api.getKnown("/queues/-/messages", ofQueue(where, filter), "messages", &page)
+	var letter apiMessage
+	switch n := len(page.Messages); {
+	case err != nil:
+	case page.Next != "": // a match may be an earlier job with the same ID
+		c.note("%s has too many messages to search for the timeline; use bourse browse with -id, and then with -seq", quoteName(where))
+	case n > 0 && page.Messages[n-1].LastEntry != nil:
+		ref := url.PathEscape(page.Messages[n-1].Ref)
+		err = api.getKnown("/queues/-/messages/"+ref, ofQueue(where, url.Values{"preview": {"0"}}), "seq", &letter)
+	}
+	if err != nil && !isGone(err) {
+		c.note("the timeline cannot be read from the dead letter: %v", err)
+	}
+	return letter.Journal
 }
 
 // includingSuspended returns the words that follow a number of messages, of which n are suspended jobs.
