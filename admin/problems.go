@@ -284,6 +284,12 @@ func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
 			texts.what = fmt.Sprintf("The entries of %q", p.Use)
 			texts.remedy = "Reduce them"
 		}
+		suspends := func(q bourse.QueueStats) bool { return q.Name == p.Queue && q.Suspended > 0 }
+		if p.Use == "delayed" && slices.ContainsFunc(st.Queues, suspends) {
+			// Promote does not end a wait for a signal, and a cancel leaves a saga half done.
+			texts.what = "Delayed messages and suspended jobs"
+			texts.remedy = "Send the signals that the jobs await, store smaller values in their steps"
+		}
 		var largest string
 		if p.Queue != "" {
 			largest = fmt.Sprintf("; queue %q has the most", p.Queue)

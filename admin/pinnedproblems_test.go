@@ -1,0 +1,23 @@
+package admin
+
+// Goal: the problem memory_pinned gives advice that works for what takes the memory. Method: statistics as a broker reports them.
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+func TestPinnedMemoryOfSuspendedJobs(t *testing.T) {
+	for queue, advice := range map[string]string{"orders": "Send the signals", "reminders": "Promote or cancel"} {
+		var text string
+		pinnedProblems(&bourse.Stats{
+			Queues: []bourse.QueueStats{{Name: "orders", Delayed: 9, Suspended: 9}, {Name: "reminders", Delayed: 9}},
+			Memory: bourse.MemoryStats{Limit: 100, Full: true},
+			Pinned: []bourse.PinnedMemory{{Use: "delayed", Queue: queue, Bytes: 90}},
+		}, func(p problemJSON) { text = p.Text })
+		require.Contains(t, text, advice)
+	}
+}
