@@ -153,6 +153,9 @@ func reasonOf(f *model.FlowStatus, s *model.StepStatus) Reason {
 	if !s.State.Final() && !f.Stopping {
 		return ""
 	}
+	if f.Attention == model.AttentionCompensation && model.StepKeyOf(s.Name) == model.KeyOnFailure {
+		return "" // however the flow has ended, only this replay undoes its work
+	}
 	optional := s.OnDead == model.OwnPolicy(model.FlowContinues)
 	failed := s.State == model.StepFailed && s.Outcome != model.StepRunFinished || !s.State.Final()
 	if f.Recoverable && failed && !optional {

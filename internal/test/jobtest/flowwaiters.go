@@ -25,6 +25,7 @@ func init() {
 		"OnFailure is durable":                    durableOnFailure,
 		"a committed step is an effect":           committedStepIsAnEffect,
 		"the same value is no conflict":           sameValueIsNoConflict,
+		"a dead OnFailure is no orphan":           deadOnFailureIsNoOrphan,
 		"a dead letter takes no signal":           signalToDeadLetter,
 		"DeleteIf sees them":                      deleteIfSeesSteps,
 		"DeleteIf races with Start":               deleteIfRacesWithStart,
@@ -330,6 +331,24 @@ func resultsOfAcks(c *callers) {
 	direct, err := flow.Results[int](c.ctx, c.next(), last)
 	require.NoError(c, err)
 	require.Equal(c, map[string]int{"s3": 3}, direct)
+}
+
+// deadOnFailureIsNoOrphan replays the safe way after a refund has died, and its flow has ended.
+func deadOnFailureIsNoOrphan(c *callers) {
+	f := c.flows(bourse.Queue{}, nil)
+	f.startWith(flow.Flow{OnDead: flow.CancelRest, OnFailure: flow.NewJob(f.inQ, 0)}, flow.NewStep("a", f.inQ, 0))
+	f.kill("a")
+	f.kill(flow.OnFailure)
+	require.Equal(c, flow.AttentionCompensation, f.wait().Attention)
+	done, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{SkipOrphans: true})
+	require.NoError(c, err)
+	require.Equal(c, bourse.Replayed{Moved: 1, Orphans: 1}, done)
+	undo := f.take(c.q, flow.OnFailure)
+	effects, err := flow.Effects(c.ctx, c.next(), undo)
+	require.NoError(c, err)
+	require.Equal(c, map[string]flow.Effect{"a": flow.EffectFailed}, effects)
+	require.NoError(c, undo.AckSync(c.ctx))
+	testenv.Until(c, func() bool { return f.wait().Attention == "" }, "the end of the need for attention")
 }
 
 func deadCallbackIsNoOrphan(c *callers) {
