@@ -71,11 +71,17 @@ func effectOfLosingLetter(f *flow.Status, step *flow.StepStatus) flowEffect {
 	return effectOfLosing(f, step)
 }
 
+// The last sentence of a warning about a flow with OnFailure.
+const (
+	thenOnFailureRuns = " Then OnFailure runs."
+	onFailureIsLost   = " OnFailure is deleted too, so the work of the flow will not be undone."
+)
+
 // describe returns the warning for the loss of a step of f.
 func (e flowEffect) describe(f *flow.Status, step *flow.StepStatus) string {
 	unfinished, undo := f.Counts.Waiting+f.Counts.Active, ""
 	if f.OnFailure && !step.Callback {
-		undo = " Then OnFailure runs."
+		undo = thenOnFailureRuns
 	}
 	switch {
 	case isCompensation(step):

@@ -215,6 +215,31 @@ func (s *server) addImpactsOfAll(r *request, j *impactsJSON, deletes bool) error
 				return err
 			}
 		}
+		if deletes && f.OnFailure {
+			if err := s.noteLostCompensation(r.ctx, j, f.ID, queue); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// noteLostCompensation corrects the warning for a flow whose OnFailure would be deleted with the queue.
+func (s *server) noteLostCompensation(ctx context.Context, j *impactsJSON, id, queue string) error {
+	at := j.indexOf(id)
+	if at < 0 {
+		return nil
+	}
+	text, promised := strings.CutSuffix(j.Flows[at].Text, thenOnFailureRuns)
+	if !promised {
+		return nil
+	}
+	page, err := flow.Steps(ctx, s.b, id, flow.StepOptions{Names: []string{flow.OnFailure}})
+	if err != nil && !errors.Is(err, bourse.ErrNotFound) {
+		return err
+	}
+	if len(page.Steps) > 0 && page.Steps[0].Queue == queue {
+		j.Flows[at].Text = text + onFailureIsLost
 	}
 	return nil
 }

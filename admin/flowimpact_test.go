@@ -52,6 +52,21 @@ func TestFlowImpacts(t *testing.T) {
 	}, bourse.Queue{Name: "dlq"}, bourse.Queue{Name: "later"}, bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{RoutingKey: "dlq"}})
 }
 
+func TestADeletedQueueTakesOnFailureAlong(t *testing.T) {
+	f := newFixture(t, bourse.Queue{Name: "q"}, bourse.Queue{Name: "later"})
+	later := bourse.Kind[int]{Name: "work", Queue: "later"}
+	steps := flow.Chain(flow.NewStep("a", work, 1), flow.NewStep("b", later, 2))
+	f.startFlow(flow.Flow{ID: "saga", Steps: steps, OnFailure: flow.NewJob(work, 0)})
+	f.untilReady("q", 1)
+	for query, want := range map[string]string{
+		"q/flows?scope=queue":     "will not be undone",
+		"q/flows?scope=messages":  "Then OnFailure runs",
+		"later/flows?scope=queue": "Then OnFailure runs",
+	} {
+		assert.Contains(t, f.ok("GET /queues/"+query).text("flows.0.text"), want, query)
+	}
+}
+
 func TestPinnedMemoryIsAProblem(t *testing.T) {
 	f := newFixtureWith(t, bourse.Options{MemoryLimit: 8 << 20}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "later", Transient: true},
 		bourse.Queue{Name: "unique", Dedup: bourse.Dedup{Window: time.Hour}, MaxMessages: 1, Overflow: bourse.DropHead})
