@@ -175,6 +175,9 @@ replicate:        ## the tests of the cluster in full size and on disk
 cluster:          ## CLUSTERS runs of the fault harness with fresh seeds, in virtual time; SETUP=name restricts them to one set-up
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestFreshSeeds$$' -timeout 0 -runs $(CLUSTERS) $(if $(SETUP),-setup $(SETUP)) -v
 
+cluster-jobs:     ## every job test on three nodes, through proxies and through clients; by default each runs in one of these
+	cd replicate && ../.ci/suite . '^TestJobs(ThroughProxies|ThroughClients)?$$' -all-jobs
+
 cluster-durable:  ## over DURABLE durable jobs whose signals race their timeouts, under faults, in each of three set-ups
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDurableJobs$$' -timeout 0 -durable $(DURABLE) -v
 

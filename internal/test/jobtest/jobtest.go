@@ -32,11 +32,22 @@ func Run(t *testing.T, brokers ...*bourse.Broker) {
 	running.Wait()
 }
 
-// RunInBubble is Run without subtests, which a testing/synctest bubble does not allow.
-func RunInBubble(t *testing.T, brokers ...*bourse.Broker) {
+// Share selects every Of-th case, beginning with the one at First. The zero value selects all.
+type Share struct{ First, Of int }
+
+func (s Share) has(index int) bool { return s.Of == 0 || index%s.Of == s.First }
+
+// RunInBubble is Run for a share of the cases, and without subtests, which a testing/synctest bubble does not allow.
+func RunInBubble(t *testing.T, share Share, brokers ...*bourse.Broker) {
 	var running sync.WaitGroup
-	for feature, cases := range features {
-		for name, run := range cases {
+	index := -1
+	for _, feature := range slices.Sorted(maps.Keys(features)) {
+		for _, name := range slices.Sorted(maps.Keys(features[feature])) {
+			index++
+			if !share.has(index) {
+				continue
+			}
+			run := features[feature][name]
 			running.Go(func() {
 				name := strings.ReplaceAll(feature+"/"+name, " ", "_")
 				returned := false
