@@ -39,14 +39,14 @@ func (a *app) startBalancer(ctx context.Context, servers []string) (string, erro
 
 // forward copies bytes in both directions until one side closes. If the server is down, the client sees its connection close.
 func (a *app) forward(ctx context.Context, client net.Conn, address string) {
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	dialling, cancel := context.WithTimeout(ctx, balancerTimeout)
 	server, err := a.connect(dialling, address)
 	cancel()
 	if err != nil {
 		return
 	}
-	defer server.Close()
+	defer func() { _ = server.Close() }()
 	ctx, cancel = context.WithCancel(ctx)
 	defer cancel()
 	pump := func(to, from net.Conn) {
