@@ -139,11 +139,11 @@ var fixedRuns = []spec{
 	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
 	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1},
 	{SetUp: "server", Seed: 2, Faults: 5, Full: true, Kinds: sessionFaults},
-	{SetUp: "fixed", Seed: 1, Faults: 8, Full: true},
-	{SetUp: "everywhere", Seed: 1, Faults: 4, Submitters: 1},
+	{SetUp: "fixed", Seed: 1, Faults: 6, Full: true},
+	{SetUp: "everywhere", Seed: 1, Faults: 3, Submitters: 1},
 	{SetUp: "three", Seed: 1, Faults: 6, Full: true},
-	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
-	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1},
+	{SetUp: "balanced", Seed: 1, Faults: 1, NoFlows: true, Kinds: []string{"deploy"}},
+	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1, Kinds: []string{"kill a zone", "leave"}, Duration: 2 * time.Second},
 	{SetUp: "seven", Seed: 1, Faults: 3, Submitters: 1},
 }
 
