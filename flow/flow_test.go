@@ -228,8 +228,10 @@ func TestStatusAsJSON(t *testing.T) {
 		"started":"2030-01-01T00:00:00Z","ended":"2030-01-01T00:00:00Z","expires":"2030-01-02T00:00:00Z"}]}`)
 	steps, err := flow.Steps(ctx, b, "f", flow.StepOptions{Names: []string{"a", "b"}})
 	require.NoError(t, err)
-	requireJSON(t, steps, `{"steps":[{"name":"a","state":"done","kind":"number","queue":"q","job_id":"f/a","order":1,"result":{"rows":1}},
-		{"name":"b","state":"done","kind":"number","queue":"q","job_id":"f/b","after":["a"],"order":2,"result_base64":"/w=="}]}`)
+	requireJSON(t, steps, `{"steps":[{"name":"a","state":"done","kind":"number","queue":"q","job_id":"f/a","order":1,"result":{"rows":1},
+		"effect":"applied"},
+		{"name":"b","state":"done","kind":"number","queue":"q","job_id":"f/b","after":["a"],"order":2,"result_base64":"/w==",
+		"effect":"applied"}]}`)
 
 	clock.Advance(flow.DefaultRetention)
 	_, err = flow.Get(ctx, b, "f")
