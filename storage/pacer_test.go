@@ -229,6 +229,9 @@ func TestPreallocationIsPaced(t *testing.T) {
 		})
 	})
 	t.Run("a log that writes faster than that is not zero-filled", func(t *testing.T) {
+		if raceDetector {
+			t.Skip("the race detector shuffles the goroutines that reach the disk at the same instant, on whose order the counts depend")
+		}
 		synctest.Test(t, func(t *testing.T) {
 			c := newLoneCaller(t, o, true)
 			for n := 0; !c.hasSpares(spare)(); n++ {
