@@ -24,16 +24,17 @@ const (
 	watching
 )
 
-// request is a publish or a call that has no answer yet. Client.mu guards it while it is in Client.requests.
+// request is a publish or a call that has no answer yet. Client.mu guards it while it is in Client.requests. Each publish allocates
+// one, so the fields of one byte stand together, which keeps it within the allocator's size class of 480 bytes.
 type request struct {
 	id    uint64
 	class int
-	share share // of a call
 	bytes int
 	done  outcome
 
-	reserved    bool // it counts in Client.reserved
-	nonBlocking bool // from TryPublish: fail instead of waiting for room
+	share       share // of a call
+	reserved    bool  // it counts in Client.reserved
+	nonBlocking bool  // from TryPublish: fail instead of waiting for room
 
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish
@@ -48,8 +49,8 @@ type request struct {
 	sender  *sender // nil unless this client has issued the stamp
 	stamps  int     // the number of stamps
 
-	sent         bool      // in the current session
 	unknownSince time.Time // when a session ended that may have carried it out; zero if none did
+	sent         bool      // in the current session
 	abandoned    bool      // its caller has stopped waiting, so it is not resent
 	unsendable   error
 }
