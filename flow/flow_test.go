@@ -223,7 +223,7 @@ func TestStatusAsJSON(t *testing.T) {
 	s.Ended = s.Ended.UTC()
 	s.Expires = s.Expires.UTC()
 	requireJSON(t, flows, `{"flows":[{"id":"f","name":"n","state":"done","on_dead":"continue","queues":["q"],
-		"outcome":"done","recoverable":true,
+		"outcome":"done",
 		"counts":{"total":2,"waiting":0,"active":0,"done":2,"dead":0,"cancelled":0},
 		"started":"2030-01-01T00:00:00Z","ended":"2030-01-01T00:00:00Z","expires":"2030-01-02T00:00:00Z"}]}`)
 	steps, err := flow.Steps(ctx, b, "f", flow.StepOptions{Names: []string{"a", "b"}})

@@ -70,7 +70,7 @@ type Status struct {
 	Deadline time.Time `json:"deadline,omitzero"` // when Flow.Timeout passes, while that can still happen
 	Resumed  int       `json:"resumed,omitzero"`  // how often Retry and Skip have continued it
 	// Recoverable is false if Retry and Skip are refused for good: OnFailure was released, or the flow was cancelled, has dropped its jobs,
-	// or was started by an earlier release.
+	// or was started by an earlier release. It is false too once the flow is Done.
 	Recoverable bool `json:"recoverable,omitzero"`
 
 	Timeout   time.Duration `json:"timeout,omitzero"`    // Flow.Timeout
@@ -122,7 +122,7 @@ func statusOf(r *backend.FlowReport) Status {
 	s.Reason = reasonOf(f.Reason)
 	s.Deadline = clock.WallTime(f.Deadline, r.Offset)
 	s.Resumed = f.Resumed
-	s.Recoverable = f.Recoverable
+	s.Recoverable = f.Recoverable && f.State != model.FlowDone
 	s.Timeout = f.Timeout
 	s.OnFailure = f.OnFailure
 	s.Attention = Attention(f.Attention.String())
