@@ -81,12 +81,14 @@ func (w *window) acknowledge(offset, received uint64, now time.Duration) {
 }
 
 func (w *window) adapt(m *mark, received uint64, now time.Duration) {
-	took := max(now-m.sent, time.Microsecond)
+	// A coarse clock may show no time at all. The round trip is then 0, or all bytes in flight would seem to be needed to cover it.
+	elapsed := now - m.sent
+	took := max(elapsed, time.Microsecond)
 	// The round trip may rise, as after a change of the route, but only if the smallest window was in use and the peer has sent little.
 	// Otherwise each side would take its own queue, or that of the peer, for distance, and the queues would keep growing.
 	unloaded := w.bytes == minWindowBytes && m.inFlight < w.promptBytes() && received-m.received < minWindowBytes/marksPerWindow
-	if took < w.roundTrip || unloaded {
-		w.roundTrip = min(took, w.lease/8)
+	if elapsed < w.roundTrip || unloaded {
+		w.roundTrip = min(elapsed, w.lease/8)
 	}
 	carried := func(d time.Duration) float64 { return float64(m.inFlight) * float64(d) / float64(took) }
 	delay := min(w.roundTrip+queueDelay, w.lease/8)
