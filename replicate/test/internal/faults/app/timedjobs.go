@@ -97,16 +97,27 @@ const (
 	slowBytesPerSecond = 256 << 10
 )
 
+// The simulated network has no limit on its throughput, so a server may have megabytes in flight, which no lease survives on the slow link.
+// The link therefore has the speed of a real one first, for more than the half lease in which a server forgets its last measurement.
+const (
+	ordinaryBytesPerSecond = 4 << 20
+	ordinaryFor            = 7 * time.Second
+)
+
 // receiveSlowly publishes a large job, and consumes it over a slow link. Its first delivery must arrive.
 func (a *app) receiveSlowly(ctx context.Context, order Order) error {
 	body := sizedBody(fmt.Sprint(slowQueue, order.ID), slowJobBytes)
 	if err := a.broker.Declare(ctx, lasting(slowQueue, "")); err != nil {
 		return err
 	}
+	a.traps.bytesPerSecond.Store(ordinaryBytesPerSecond)
+	defer a.traps.bytesPerSecond.Store(0)
+	if !sleep(ctx, ordinaryFor) {
+		return ctx.Err()
+	}
 	if _, err := a.broker.Enqueue(ctx, slowQueue, bourse.Message{Body: body}); err != nil {
 		return err
 	}
 	a.traps.bytesPerSecond.Store(slowBytesPerSecond)
-	defer a.traps.bytesPerSecond.Store(0)
 	return a.receiveWide(ctx, slowQueue, body)
 }
