@@ -381,6 +381,7 @@ func (d *consumer) claiming() protocol.Claiming {
 // claimed attaches d to s, and sends what the earlier servers may have missed or lost.
 func (d *consumer) claimed(s *session, info *backend.ConsumerInfo, tags []uint64, states []model.TagState) {
 	c := d.c
+	d.settings.CompareAndSwap(nil, &info.Queue) // a relayed consumer has none yet, and needs them even if s has ended
 	d.mu.Lock()
 	if d.lease.givenUp == nil && d.expiredLocked() { // settlements may have been refused meanwhile
 		d.mu.Unlock()
