@@ -42,13 +42,16 @@ const (
 	FeatureDurable Feature = "durable"
 	// FeatureSessions keeps the deliveries of a client of package remote when its server stops, or the client moves to another node.
 	FeatureSessions Feature = "sessions"
+	// FeatureAMQPParity adds the settings of exchanges and queues that complete RabbitMQ's behaviour, such as Exchange.HashHeader,
+	// Exchange.Delayed and Queue.ZeroLength.
+	FeatureAMQPParity Feature = "amqp_parity"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
-		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions,
+		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions, FeatureAMQPParity,
 	}
 }
 

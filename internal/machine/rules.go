@@ -47,9 +47,11 @@ const (
 	RulesDurable
 	// RulesSessions says that all replicas know the leases of clients (clientlease.go). A message that dies with its consumer gets a note.
 	RulesSessions
+	// RulesAMQPParity says that all replicas know what engine.FeatureAMQPParity lists.
+	RulesAMQPParity
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesSessions
+	RulesLatest = RulesAMQPParity
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
@@ -58,6 +60,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
 	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
 	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable, RulesSessions: engine.FeatureSessions,
+	RulesAMQPParity: engine.FeatureAMQPParity,
 }
 
 // RulesOf returns the highest version that needs no other features than these.
