@@ -34,10 +34,22 @@ func (d *sharedDir) path() (string, error) {
 	if d.isAt(d.real) {
 		return d.real, nil
 	}
-	if moved, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", d.open.Fd())); err == nil && d.isAt(moved) {
+	if moved, err := d.pathOfDescriptor(); err == nil && d.isAt(moved) {
 		return moved, nil
 	}
 	return "", fmt.Errorf("%s: %w", d.real, errDirGone)
+}
+
+// pathOfDescriptor asks Linux for the path. A dial may outlive the client, and File.Fd is not safe beside Close.
+func (d *sharedDir) pathOfDescriptor() (path string, err error) {
+	raw, err := d.open.SyscallConn()
+	if err != nil {
+		return "", err
+	}
+	closed := raw.Control(func(fd uintptr) {
+		path, err = os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd))
+	})
+	return path, errors.Join(closed, err)
 }
 
 func (d *sharedDir) isAt(path string) bool {
