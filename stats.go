@@ -174,9 +174,14 @@ type ClusterStats struct {
 	Stopped     []string      // the queues that take no calls because their Raft group has lost its majority, sorted
 }
 
+// NodeName returns the text by which messages and views refer to a node, such as Leader or one of QueueStats.Nodes: the name of the member,
+// or else the id.
+func (c ClusterStats) NodeName(node uint64) string { return engine.NamesOf(c.Members).Of(node) }
+
 // NodeStats is the state of one node of a cluster.
 type NodeStats struct {
 	Node    uint64
+	Name    string        // as in engine.MemberStats
 	Leads   int           // number of queues that it leads
 	Load    float64       // total QueueLoad.Load of those queues
 	Session uint32        // increases each time the node joins, after a start or a lost lease; 0: no session

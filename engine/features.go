@@ -45,13 +45,16 @@ const (
 	// FeatureAMQPParity adds the settings of exchanges and queues that complete RabbitMQ's behaviour, such as Exchange.HashHeader,
 	// Exchange.Delayed and Queue.ZeroLength.
 	FeatureAMQPParity Feature = "amqp_parity"
+	// FeatureNamedNodes stores the names of nodes in the member table, so that an empty node can replace the member of its name. It also
+	// covers the requests between nodes that came with it.
+	FeatureNamedNodes Feature = "named_nodes"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
-		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions, FeatureAMQPParity,
+		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions, FeatureAMQPParity, FeatureNamedNodes,
 	}
 }
 

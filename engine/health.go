@@ -30,7 +30,10 @@ type Report struct {
 
 // MemberStats is the state of one member of a cluster. For a member that is down, the figures are the last that it reported.
 type MemberStats struct {
-	Node    uint64
+	Node uint64
+	// Name identifies the member in messages and views: its Config.Name or host name, followed by "~" and the first digits of Node if
+	// another member has the same. It is empty for a member that has announced no name. NamesOf falls back to Node.
+	Name    string
 	Address string // where this node dials it
 	State   MemberState
 	Role    MemberRole

@@ -2,15 +2,16 @@ package replicate
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
 	"maps"
+	"os"
 	"slices"
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -70,6 +71,14 @@ type Config struct {
 	// replicas of a queue go to different zones, and so do the voters when they are chosen. A node without one shares no zone.
 	// It needs Join.
 	Zone string
+
+	// Name is what messages and views call this node: up to 63 ASCII letters, digits, '-', '_' and '.', and not a number. It may change
+	// between starts. With Join the default comes from the host name, may be shared by several nodes, and is only shown.
+	//
+	// A Name that is set must be unique, and identifies the node in place of its address. An empty node replaces the member of its Name
+	// once that has been unreachable for a lease, whatever ReplaceAfter is. While that member is running, the node waits and reports a
+	// problem. With Members, a Name is only shown.
+	Name string
 
 	// NodeID is the key of this node in Members. It cannot change for a Dir.
 	NodeID uint64
@@ -172,6 +181,8 @@ func (c Config) complete() (Config, error) {
 	switch err := check(); {
 	case err != nil:
 		return c, err
+	case c.Name != "" && membership.CheckName(c.Name) != nil:
+		return c, invalid("Name", "%.80q %v", c.Name, membership.CheckName(c.Name))
 	case c.Dir == "":
 		return c, invalid("Dir", "is empty")
 	case c.RTT < 10*time.Millisecond || c.RTT > time.Second:
@@ -247,11 +258,18 @@ func (c Config) located() (_ Config, file datadir.Members, err error) {
 	return c, at.File, err
 }
 
-func (c Config) nodeName() string {
-	if c.NodeID == 0 {
-		return "a node"
+// naming returns what the node calls itself. Fixed members have ids that an operator chose, so they need no default.
+func (c Config) naming() membership.Naming {
+	if c.Name != "" || !c.joins() {
+		return membership.Naming{NodeName: c.Name, Named: c.Name != ""}
 	}
-	return fmt.Sprint("node ", c.NodeID)
+	host, _ := os.Hostname() // DefaultName has a name for "" too
+	return membership.Naming{NodeName: membership.DefaultName(host)}
+}
+
+// nodeName returns the node's name for the errors of Start.
+func (c Config) nodeName() string {
+	return engine.NodeNames{c.NodeID: c.naming().NodeName}.Of(c.NodeID)
 }
 
 // joins reports whether the node finds its cluster by Join, and not by Members.

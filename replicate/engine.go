@@ -30,6 +30,9 @@ func (n *Node) Open(ctx context.Context, shard uint64, m engine.Machine) (engine
 // Node returns NodeID.
 func (n *Node) Node() uint64 { return n.cfg.NodeID }
 
+// Name returns the text by which messages and views refer to this node; see Config.Name.
+func (n *Node) Name() string { return n.cluster.Name(n.cfg.NodeID) }
+
 // ClusterID returns the random number that the cluster chose when it formed, or 0 while this node does not know it. Clients of package
 // remote tell clusters apart by it.
 func (n *Node) ClusterID() uint64 {

@@ -111,14 +111,14 @@ func Start(cfg Config) (*Node, error) {
 func startNode(cfg Config, moreGroups bool) (*Node, error) {
 	cfg, file, err := cfg.located()
 	if err != nil {
-		return nil, fmt.Errorf("replicate: start %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
+		return nil, fmt.Errorf("replicate: start node %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
 	n := newNode(cfg, file)
 	n.moreGroups = moreGroups
 	if err := n.starter.Start(); err != nil {
 		n.starter.Release()
 		datadir.Unclaim(cfg.Dir)
-		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
+		return nil, fmt.Errorf("replicate: start node %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
 	n.run()
 	return n, nil

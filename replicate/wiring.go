@@ -58,6 +58,7 @@ func (n *Node) wireView(table *membership.Table) {
 	n.peers = new(peers.Table)
 	n.followers = flowcontrol.New(cfg.RTT)
 	n.cluster = clustermap.New(cfg.NodeID, cfg.RaftAddress, cfg.Members, n.peers)
+	n.cluster.SetOwnNaming(cfg.naming())
 	if table != nil {
 		n.cluster.SetTable(table)
 	}

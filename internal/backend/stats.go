@@ -94,6 +94,7 @@ type ClusterStats struct {
 // NodeStats is bourse.NodeStats.
 type NodeStats struct {
 	Node    uint64
+	Name    string
 	Leads   int
 	Load    float64
 	Session uint32

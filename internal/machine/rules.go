@@ -49,9 +49,11 @@ const (
 	RulesSessions
 	// RulesAMQPParity says that all replicas know what engine.FeatureAMQPParity lists.
 	RulesAMQPParity
+	// RulesNamedNodes changes no command. It records that the cluster has started engine.FeatureNamedNodes.
+	RulesNamedNodes
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesAMQPParity
+	RulesLatest = RulesNamedNodes
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
@@ -60,7 +62,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
 	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
 	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable, RulesSessions: engine.FeatureSessions,
-	RulesAMQPParity: engine.FeatureAMQPParity,
+	RulesAMQPParity: engine.FeatureAMQPParity, RulesNamedNodes: engine.FeatureNamedNodes,
 }
 
 // RulesOf returns the highest version that needs no other features than these.

@@ -47,6 +47,10 @@ func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 			return !slices.ContainsFunc(c.Members, func(m engine.MemberStats) bool { return m.Node == n.Node })
 		})
 	}
+	names := engine.NamesOf(c.Members)
+	for i := range c.Nodes {
+		c.Nodes[i].Name = names[c.Nodes[i].Node]
+	}
 	slices.SortStableFunc(c.Busiest, func(a, b backend.QueueLoad) int { return cmp.Compare(b.Load, a.Load) })
 	c.Busiest = c.Busiest[:min(len(c.Busiest), maxBusiest)]
 	stats.Cluster = c

@@ -14,6 +14,7 @@ const clusterHelp = `  -join ADDRESSES              HOST:PORT[,HOST:PORT] of the
   -expect N                    how many nodes form the cluster, and vote; further nodes become spares
   -raft-listen HOST:PORT       for the other nodes; always TLS; default :7000
   -advertise HOST:PORT         where the other nodes reach this one, if it cannot find that out, as behind NAT
+  -name NAME                   unique; an empty node replaces the member of its name; default: the host name, which is only shown
   -cluster NAME                nodes with different names refuse each other; default bourse
   -replace-after TIME          how long a member may be down before a spare takes its place; see Config.ReplaceAfter
   -replicas N                  how many nodes of a new cluster store each queue: 1, 3, 5, or -1 for all; see Config.Replicas
@@ -28,7 +29,7 @@ var optionOf = map[string]string{
 	"Dir": "-dir", "Join": "-join", "Expect": "-expect", "Listen": "-raft-listen", "Advertise": "-advertise", "Cluster": "-cluster",
 	"ReplaceAfter": "-replace-after", "RTT": "-rtt", "CAFile": "-raft-ca", "CertFile": "-raft-cert", "KeyFile": "-raft-key",
 	"CertName": "-raft-cert-name", "Secret": "the secret", "PreviousSecret": "the previous secret",
-	"Replicas": "-replicas", "Zone": "-zone",
+	"Replicas": "-replicas", "Zone": "-zone", "Name": "-name",
 }
 
 // defineCluster defines the options of clusterHelp. Call the result once the command line is parsed.
@@ -39,6 +40,7 @@ func defineCluster(c cli.Call) func(dir string) (replicate.Config, error) {
 	f.IntVar(&cfg.Expect, "expect", 0, "")
 	f.StringVar(&cfg.Listen, "raft-listen", ":7000", "")
 	f.StringVar(&cfg.Advertise, "advertise", "", "")
+	f.StringVar(&cfg.Name, "name", "", "")
 	f.StringVar(&cfg.Cluster, "cluster", "", "")
 	f.DurationVar(&cfg.ReplaceAfter, "replace-after", 0, "")
 	f.IntVar(&cfg.Replicas, "replicas", 0, "")

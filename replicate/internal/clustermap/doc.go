@@ -5,11 +5,12 @@
 // leaders. Each of these values is immutable and is replaced atomically, so a reader never blocks, but two calls may see different
 // versions.
 //
-// The package has no goroutines, and the lock of a Map is a leaf.
+// The package has no goroutines, and the locks of a Map are leaves.
 //
 // # Files
 //
 //   - members.go: the members, and the addresses by which Dragonboat knows them
+//   - names.go: what the nodes are called
 //   - layout.go: the replicas and the leader of each group
 //   - replicaids.go: the ids of this node's own replicas
 package clustermap

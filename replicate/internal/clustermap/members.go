@@ -61,6 +61,8 @@ type Map struct {
 	seeker     atomic.Pointer[membership.Seeker] // nil once the node has the data of a cluster
 	fixedNames atomic.Pointer[map[uint64]string] // see RaftAddresses; nil until the node has chosen them
 
+	naming naming
+
 	owner    datadir.Owner // set before Dragonboat starts, and read only after that
 	replicas sync.Map      // by group: the id of this node's replica, if package layout has issued it
 

@@ -230,9 +230,7 @@ func (n *Negotiator) Agree() (agreed []engine.Feature) {
 			}
 		}
 		for _, name := range missing(n.stored, n.agreed) {
-			if !slices.ContainsFunc(others, func(s memberFeatures) bool {
-				return !s.down() && slices.Contains(s.has, name) && !slices.Contains(s.has, peers.RequiredMark+name)
-			}) {
+			if allRequire(others, name) {
 				n.agreed = append(n.agreed, name)
 			}
 		}
@@ -240,7 +238,29 @@ func (n *Negotiator) Agree() (agreed []engine.Feature) {
 			agreed = append(agreed, engine.Feature(name))
 		}
 	})
+	n.noteNamedNodes()
 	return agreed
+}
+
+// allRequire reports whether all members that are up and have a feature have stored that the cluster requires it.
+func allRequire(others []memberFeatures, name string) bool {
+	return !slices.ContainsFunc(others, func(s memberFeatures) bool {
+		return !s.down() && slices.Contains(s.has, name) && !slices.Contains(s.has, peers.RequiredMark+name)
+	})
+}
+
+// noteNamedNodes tells the cluster map when engine.FeatureNamedNodes may be used. The condition is that of Agree. It does not wait for the
+// log, because a node needs the answer before its broker is open.
+func (n *Negotiator) noteNamedNodes() {
+	const name = string(engine.FeatureNamedNodes)
+	if n.env.Cluster.NamedNodes() {
+		return
+	}
+	n.withMembers(func(others []memberFeatures) {
+		if slices.Contains(n.stored, name) && allRequire(others, name) {
+			n.env.Cluster.StartNamedNodes()
+		}
+	})
 }
 
 // Found does what engine.Upgrader describes: it requires the features of a new cluster, without the members that have not started.
@@ -305,6 +325,7 @@ func (n *Negotiator) Run() {
 			n.env.Logger.Error("new features do not start until this node can store them", "err", err)
 		}
 		failed = err != nil
+		n.noteNamedNodes()
 		for node, text := range n.oldMembers() {
 			if text != "" {
 				n.env.Problems.Raise(problems.OldRelease, node, text)

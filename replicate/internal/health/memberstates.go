@@ -23,6 +23,7 @@ type census struct {
 	joins   bool     // the members can change
 	behind  string   // why self has not caught up
 	members []Member // by ascending node
+	names   engine.NodeNames
 }
 
 // Member is the state of one member.
@@ -35,6 +36,7 @@ type Member struct {
 
 	Drained          bool // for membership.Status
 	AnnouncedAddress string
+	Naming           membership.Naming
 	Expect           int
 	Headroom         int64 // for placement.Node
 }
@@ -48,7 +50,7 @@ const (
 
 // Census returns the state of all members.
 func (h *Monitor) Census(now time.Time) census {
-	c := census{self: h.env.NodeID, joins: h.env.Joins}
+	c := census{self: h.env.NodeID, joins: h.env.Joins, names: h.env.Cluster.Names()}
 	_, c.behind = h.progress.caughtUp(now, h.caughtUpFor())
 	table, changes := h.env.Cluster.Table(), map[uint64]string{}
 	for _, id := range slices.Sorted(maps.Keys(h.env.Cluster.Members())) {
@@ -56,7 +58,7 @@ func (h *Monitor) Census(now time.Time) census {
 		if id == c.self {
 			v.Hello = &peers.Hello{
 				Address: v.Address, Expect: h.env.Expect, Features: h.env.Features(), Space: h.env.Space(), Progress: h.ownProgress(now),
-				Zone: h.env.Zone,
+				Zone: h.env.Zone, Naming: h.env.Cluster.OwnNaming(),
 			}
 		} else {
 			v = h.env.Peers.View(id)
@@ -69,7 +71,11 @@ func (h *Monitor) Census(now time.Time) census {
 				v.Refusal = &peers.Refusal{Kind: peers.Held}
 			}
 		}
-		c.members = append(c.members, memberOf(v, now))
+		member := memberOf(v, now)
+		if c.names[id] != "" {
+			member.Name = c.names.Of(id)
+		}
+		c.members = append(c.members, member)
 		if v.Exchanges() && v.Hello != nil {
 			maps.Copy(changes, v.Hello.Progress.Changes)
 		}
@@ -147,6 +153,7 @@ func memberOf(v peers.View, now time.Time) Member {
 	s.Drained = h.Progress.Drained
 	s.AnnouncedAddress = h.Address
 	s.Expect = h.Expect
+	s.Naming = h.Naming
 	return s
 }
 
@@ -182,7 +189,7 @@ func (c census) notUp(except uint64) string {
 	var all []string
 	for _, m := range c.members {
 		if m.State != engine.MemberUp && m.Node != except && !m.spare {
-			all = append(all, fmt.Sprintf("node %d is %s", m.Node, strings.ReplaceAll(string(m.State), "_", " ")))
+			all = append(all, fmt.Sprintf("node %s is %s", c.names.Of(m.Node), strings.ReplaceAll(string(m.State), "_", " ")))
 		}
 	}
 	if len(all) == 0 {

@@ -24,7 +24,7 @@ func (c *Coordinator) Statuses() membership.Statuses {
 	for _, m := range all.All() {
 		s := membership.Status{
 			Up: m.Votes, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect,
-			Zone: m.Zone,
+			Zone: m.Zone, Naming: m.Naming,
 		}
 		// A refused member counts as down: whatever answers at its address is not the member.
 		if m.State != engine.MemberDown && m.State != engine.MemberRefused {

@@ -18,5 +18,6 @@
 //   - doc.go: this overview
 //   - table.go: the table, and the requests that change it
 //   - plan.go: the next change of the table, and the next step in a Raft group
+//   - names.go: what nodes are called, and which member takes the place of which
 //   - forming.go: how empty nodes agree on the first table
 package membership

@@ -17,6 +17,7 @@ type Status struct {
 	Expect   int           // its Config.Expect
 	Zone     string        // its Config.Zone
 	Holds    int           // in a placed cluster, the groups that it stores; they must move before it is removed
+	Naming                 // as it last announced it
 }
 
 // Statuses is the status of all members, by node.
@@ -97,7 +98,7 @@ func (t *Table) unsafe(m Member, seen Statuses) string {
 	if m.Role == Spare || !seen[m.Node].Up && len(others) > 0 {
 		return ""
 	}
-	return seen.noMajority(m.Node, others)
+	return seen.noMajority(t.Names(seen), m.Node, others)
 }
 
 // begin starts the most urgent change: it first removes dead members, then promotes spares, and then removes running members that are
@@ -144,7 +145,7 @@ func (t *Table) timedOut(m Member, needed bool, seen Statuses, timeouts Timeouts
 // probably lost.
 func (t *Table) Succeeded(m Member, seen Statuses, timeouts Timeouts) bool {
 	return timeouts.Absent > 0 && seen[m.Node].DownFor >= timeouts.Brief && slices.ContainsFunc(t.Members, func(o Member) bool {
-		return o.Succeeds && o.Generation > m.Generation && o.Address == m.Address && seen[o.Node].Up && seen[o.Node].CaughtUp
+		return o.IsSuccessor(m) && seen[o.Node].Up && seen[o.Node].CaughtUp
 	})
 }
 
@@ -159,12 +160,12 @@ func (t *Table) Obstacle(m Member, seen Statuses) string {
 	}
 	for _, o := range t.Members {
 		if o.Node != m.Node && o.changing() {
-			return fmt.Sprintf("the change of node %d comes first", o.Node)
+			return fmt.Sprintf("the change of node %s comes first", t.Names(seen).Of(o.Node))
 		}
 	}
 	if m.Role == Voter && len(t.nodes(Member.stays)) < t.Voters {
 		if spares := t.nodes(func(o Member) bool { return o.Role == Spare && !o.Leaving && seen[o.Node].Up }); len(spares) > 0 {
-			return fmt.Sprintf("node %d catches up to take its place", spares[0])
+			return fmt.Sprintf("node %s catches up to take its place", t.Names(seen).Of(spares[0]))
 		}
 	}
 	return t.unsafe(m, seen)

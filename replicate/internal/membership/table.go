@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/boursemq/bourse/engine"
 )
 
 const (
@@ -39,6 +41,7 @@ type Member struct {
 	Address string // where it was last reached
 	Role    Role   `json:",omitempty"`
 	Zone    string `json:",omitempty"` // the zone that it last announced; set only with Table.Replicas
+	Naming         // set only once the cluster has engine.FeatureNamedNodes
 
 	// Generation is the version of the table that admitted its present replicas, and 0 for those of a founder.
 	Generation uint64 `json:",omitempty"`
@@ -71,7 +74,8 @@ func (m Member) stays() bool    { return m.Role == Voter && !m.Leaving }
 // Gone is a former member.
 type Gone struct {
 	Node     uint64
-	Replaced bool `json:",omitempty"`
+	Replaced bool   `json:",omitempty"`
+	NodeName string `json:",omitempty"`
 }
 
 // Table lists the members of a cluster. It is never modified: changes return a new table, or the same one if there is nothing to do.
@@ -124,6 +128,12 @@ func (t *Table) Valid() bool {
 		if m.Node == 0 || m.Name == "" || m.Role < Spare || m.Role > Removing || i > 0 && t.Members[i-1].Node >= m.Node {
 			return false
 		}
+		if !m.Naming.Valid() {
+			return false
+		}
+	}
+	if slices.ContainsFunc(t.Gone, func(g Gone) bool { return !Naming{NodeName: g.NodeName}.Valid() }) {
+		return false
 	}
 	return t.Cluster != 0 && t.Version != 0 && len(t.Members) > 0 && len(t.Members) <= MaxNodes && t.Voters > 0
 }
@@ -191,7 +201,7 @@ func (t *Table) with(m Member) *Table {
 func (t *Table) without(m Member) *Table {
 	next := t.next()
 	next.Members = slices.DeleteFunc(next.Members, func(o Member) bool { return o.Node == m.Node })
-	next.Gone = append(next.Gone[max(0, len(next.Gone)+1-goneKept):], Gone{m.Node, m.Replaced})
+	next.Gone = append(next.Gone[max(0, len(next.Gone)+1-goneKept):], Gone{Node: m.Node, Replaced: m.Replaced, NodeName: m.NodeName})
 	return next
 }
 
@@ -277,7 +287,7 @@ func (t *Table) Remove(node uint64, seen Statuses) (*Table, error) {
 		after := t.nodes(func(o Member) bool { return o.Node != node && !o.Leaving && o.Role != Spare })
 		spares := t.nodes(func(o Member) bool { return o.Role == Spare && !o.Leaving && seen[o.Node].Up })
 		after = append(after, spares[:max(0, min(len(spares), t.Voters-len(after)))]...)
-		if why := seen.noMajority(node, after); why != "" {
+		if why := seen.noMajority(t.Names(seen), node, after); why != "" {
 			return nil, unsafeError(why)
 		}
 	}
@@ -287,19 +297,19 @@ func (t *Table) Remove(node uint64, seen Statuses) (*Table, error) {
 }
 
 // noMajority returns why the voters that remain without a node would have no running majority, or "" if they would have one.
-func (s Statuses) noMajority(without uint64, voters []uint64) string {
+func (s Statuses) noMajority(names engine.NodeNames, without uint64, voters []uint64) string {
 	if len(voters) == 0 {
-		return fmt.Sprintf("node %d is the last voter that stays. Start another node first", without)
+		return fmt.Sprintf("node %s is the last voter that stays. Start another node first", names.Of(without))
 	}
 	var down []string
 	for _, node := range voters {
 		if !s[node].Up {
-			down = append(down, fmt.Sprintf("node %d", node))
+			down = append(down, "node "+names.Of(node))
 		}
 	}
 	if up := len(voters) - len(down); 2*up <= len(voters) {
-		return fmt.Sprintf("without node %d only %d of %d voters would be running; down: %s. Start or remove those first, or add a node",
-			without, up, len(voters), strings.Join(down, ", "))
+		return fmt.Sprintf("without node %s only %d of %d voters would be running; down: %s. Start or remove those first, or add a node",
+			names.Of(without), up, len(voters), strings.Join(down, ", "))
 	}
 	return ""
 }

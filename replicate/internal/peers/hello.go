@@ -26,6 +26,8 @@ type Hello struct {
 	Expect int               `json:",omitempty"` // Config.Expect; 0: the node has fixed members
 	Table  *membership.Table `json:",omitempty"` // the newest member table that it knows
 
+	membership.Naming
+
 	Claim    identity.Claim
 	Features []string `json:",omitempty"`
 	Space    SpaceReport
@@ -42,7 +44,7 @@ type Hello struct {
 // Refusal says why two nodes exchange no Raft messages. Both report it as a problem.
 type Refusal struct {
 	Kind problems.Kind
-	Text string // the cause and the remedy; it names nodes by their ids, so that it is right on both sides
+	Text string // the cause and the remedy; it names nodes and never says "this node", so that it is right on both sides
 	Node uint64 `json:",omitempty"` // the member that the problem concerns; 0: each side names the other
 
 	Raised bool `json:"-"` // the code that found the cause raises the problem itself

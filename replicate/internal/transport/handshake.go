@@ -22,7 +22,7 @@ const (
 func (t *Transport) settings() peers.Hello {
 	return peers.Hello{
 		Cluster: t.env.ClusterName, Node: t.env.NodeID, Members: t.env.Cluster.Members(), Address: t.env.Address, Start: t.start,
-		Expect: t.env.Expect, Table: t.env.Cluster.Table(),
+		Expect: t.env.Expect, Table: t.env.Cluster.Table(), Naming: t.env.Cluster.OwnNaming(),
 	}
 }
 
@@ -77,7 +77,7 @@ func decodeHello(b []byte) (*peers.Hello, error) {
 	h := new(peers.Hello)
 	if len(b) > peers.MaxHelloBytes || json.Unmarshal(b, h) != nil || h.Node == 0 || h.Start == 0 || hostport.Check(h.Address) != nil ||
 		h.RaftAddresses != nil && !clustermap.SameIDs(h.RaftAddresses, h.Members) || h.Refusal != nil && !h.Refusal.Kind.Valid() ||
-		h.Table != nil && !h.Table.Valid() || !peers.ValidZone(h.Zone) {
+		h.Table != nil && !h.Table.Valid() || !peers.ValidZone(h.Zone) || !h.Naming.Valid() {
 		return nil, ErrBadFrame
 	}
 	for _, addresses := range []map[uint64]string{h.Members, h.Moved, h.RaftAddresses} {

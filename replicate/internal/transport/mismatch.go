@@ -13,6 +13,7 @@ import (
 
 // mismatch compares the settings in a hello with this node's. The addresses in Members may differ, since members move.
 func (t *Transport) mismatch(h *peers.Hello) *peers.Refusal {
+	t.env.Cluster.NoteOutsider(h.Node, h.NodeName)
 	self, other := fmt.Sprintf("node %d at %q", t.env.NodeID, t.env.Address), fmt.Sprintf("node %d at %q", h.Node, h.Address)
 	mine, theirs := slices.Sorted(maps.Keys(t.env.Cluster.Members())), slices.Sorted(maps.Keys(h.Members))
 	seeker := t.env.Cluster.Seeker()

@@ -91,6 +91,7 @@ func (r *remote) disconnectLocked(except *scope, which func(*scope) bool) {
 // refusal, or nil. If the hello is an answer, dialed is the address that this node has dialed. It is empty if the other node has opened the
 // connection.
 func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peers.Refusal {
+	t.env.Cluster.NoteName(h.Node, h.NodeName)
 	r, theirs := t.remotes()[h.Node], h.Refusal
 	if r == nil {
 		return &peers.Refusal{Kind: peers.Held, Text: "the member was removed"}
