@@ -31,6 +31,7 @@ type call struct {
 	args    []string // after parse, only the positional arguments
 	status  int      // the exit status if the command returns no error
 
+	environment environment
 	credentials map[credentialSource]string // a cache, since a file may be a pipe that can be read only once
 
 	at      string
@@ -79,6 +80,11 @@ func isURL(arg string) bool {
 
 // runCommand runs a command until it ends or is interrupted, and returns the exit status.
 func runCommand(con console, name string, command func(*call) error, args []string) int {
+	return newBourseCall(con, name, args).run(command)
+}
+
+// newBourseCall returns a call of a command of bourse, with sharedFlags if the command has them.
+func newBourseCall(con console, name string, args []string) *call {
 	c := newCall(con, name, args)
 	if standaloneCommands[name] == nil {
 		c.flags.StringVar(&c.at, "at", "", "")
@@ -88,7 +94,7 @@ func runCommand(con console, name string, command func(*call) error, args []stri
 		c.flags.DurationVar(&c.timeout, "timeout", time.Minute, "")
 		c.flags.BoolVar(&c.json, "json", false, "")
 	}
-	return c.run(command)
+	return c
 }
 
 func newCall(con console, name string, args []string) *call {
@@ -111,7 +117,9 @@ func (c *call) run(command func(*call) error) int {
 	case err == nil:
 		return c.status
 	}
-	c.note("%s: %s: %s", c.programName(), c.name, strings.TrimPrefix(withoutLogins(err.Error()), "bourse: "))
+	text := strings.TrimPrefix(withoutLogins(err.Error()), "bourse: ")
+	text = strings.ReplaceAll(text, "see bourse help", "see "+c.programName()+" help")
+	c.note("%s: %s: %s", c.programName(), c.name, c.environment.explain(text))
 	if refusal, ok := errors.AsType[*apiError](err); c.status == exitCorrupt || ok && refusal.Type == "storage" {
 		return exitCorrupt
 	}
@@ -135,6 +143,9 @@ func (c *call) parse() error {
 		args = rest[1:]
 	}
 	c.args = others
+	if err := c.readEnvironment(); err != nil {
+		return err
+	}
 	if c.given("H") && !c.given("at") {
 		return errors.New("-H passes credentials for -at, which is not given; for a message header use -header NAME=VALUE")
 	}

@@ -18,7 +18,7 @@ import (
 const secretHelp = `The secret is 32 random bytes in hexadecimal. Give it to bourse serve or remote.ServerOptions, and never to a client.
 `
 
-const tokenHelp = `  -secret-file FILE  the server's secret; default: the environment variable BOURSE_SECRET
+const tokenHelp = `  -secret-file FILE  the server's secret; default: the environment variable BOURSE_SECRET_FILE or BOURSE_SECRET
   -expires WHEN      a duration such as 720h, or a time such as 2030-01-31T00:00:00Z; default: never
 
 NAME identifies the client in bourse clients and in remote.ServerOptions.Authorize. The same secret, name and expiry always
@@ -117,6 +117,7 @@ func printSecret(c *call) error {
 
 func printToken(c *call) error {
 	c.flags.String(secretSource.option, "", "")
+	c.environment.options = []string{secretSource.option}
 	expires := c.flags.String("expires", "", "")
 	if err := firstError(c.parse(), c.operands(1, 1)); err != nil {
 		return err
@@ -154,6 +155,25 @@ func (c *call) makeToken(secret, expires string) (string, error) {
 		return "", fmt.Errorf("-expires is %q, so the token would have expired already", expires)
 	}
 	return remote.NewExpiringToken(secret, c.args[0], at)
+}
+
+// tokenFromSecret returns a token for the secret that serve would take from this environment, or "" if there is none. A container without
+// a shell cannot pass the output of bourse token to another command.
+func (c *call) tokenFromSecret() (string, error) {
+	server := newCall(c.console, c.name, nil)
+	server.flags.String(secretSource.option, "", "")
+	server.environment.options = []string{secretSource.option}
+	if err := server.parse(); err != nil {
+		return "", err
+	}
+	secret, err := server.secret(secretSource)
+	if err != nil {
+		return "", errors.New(server.environment.explain(err.Error()))
+	}
+	if secret == "" {
+		return "", nil
+	}
+	return remote.NewToken(secret, "cli")
 }
 
 // tokenRereader returns a remote.Options.NewToken that reads the file of -token-file again, so that a long command outlasts its first

@@ -55,6 +55,7 @@ var helpTexts = []commandHelp{
 	{"disconnect", "DIR ID", "ends the session of a client, and requeues its unacked messages", disconnectHelp},
 	{"cluster", "[remove NODE | voters N | rebalance N | moves [pause|resume]] [options] -at ADDRESS",
 		"shows or changes the members and replicas of a cluster, or runs a probe", clusterHelp},
+	{"probe", "[live|ready|safe-to-stop] [-wait TIME] [-at ADDRESS]", "runs a health probe, as the health check of a container", probeHelp},
 	{"serve", "-dir DIR [options]", "runs a broker for other processes, with the web UI, metrics and health probes", serveHelp},
 	{"secret", "", "prints a new secret for a server", secretHelp},
 	{"token", "[-expires WHEN] [-secret-file FILE] NAME", "prints the token of a client", tokenHelp},
@@ -66,7 +67,8 @@ var helpTexts = []commandHelp{
 // atHelp explains the options that stats and the commands from top to cluster have.
 const atHelp = `  -at ADDRESS    instead of DIR, a running program that serves admin.Handler: http://HOST/PREFIX, https://HOST/PREFIX,
                  unix:SOCKET or unix:SOCKET:/PREFIX; or HOST:PORT[,HOST:PORT] of bourse serve or remote.NewServer
-  -token-file F  for HOST:PORT, a file with a token from bourse token; default: the environment variable BOURSE_TOKEN
+  -token-file F  for HOST:PORT, a file with a token from bourse token; default: the environment variable BOURSE_TOKEN,
+                 or else a token that is made from the secret in BOURSE_SECRET_FILE or BOURSE_SECRET
   -H HEADER      HTTP credentials, such as "Authorization: Bearer TOKEN"; default: the environment variable BOURSE_HEADER,
                  which does not show in the process list; for basic authentication, use http://USER:PASSWORD@HOST/PREFIX
   -timeout TIME  per request; default 1m, and none for replay, cancel and abort; 0: none
@@ -97,6 +99,23 @@ const statuses = "The exit status is 0 on success, 1 if corruption was found, an
 
 func (v commandHelp) line() string { return strings.TrimSpace("bourse " + v.name + " " + v.args) }
 
+// details returns the paragraphs that follow the summary in the help of a command. Each begins with an empty line.
+func (v commandHelp) details() (text string) {
+	if v.more != "" {
+		text = "\n" + v.more
+	}
+	switch {
+	case v.name == "bench" || v.name == "probe":
+	case apiCommands[v.name] != nil:
+		text += "\n" + atHelp
+	case remoteMaintenance[v.name] != nil:
+		text += "\n" + servedHelp
+	case dirCommands[v.name] != nil || backupCommands[v.name] != nil:
+		text += "\nIt needs the files to itself, so no other process may have DIR open.\n"
+	}
+	return text
+}
+
 // usage returns one line for each command. It is printed after an error.
 func usage() string {
 	var b strings.Builder
@@ -125,17 +144,7 @@ func help(args []string, out, errs io.Writer) int {
 		if v.name == "" {
 			return noSuch(args[0], errs)
 		}
-		text = v.line() + "\n\n" + v.name + " " + v.does + ".\n"
-		if v.more != "" {
-			text += "\n" + v.more
-		}
-		if apiCommands[v.name] != nil && v.name != "bench" {
-			text += "\n" + atHelp
-		} else if remoteMaintenance[v.name] != nil {
-			text += "\n" + servedHelp
-		} else if dirCommands[v.name] != nil || backupCommands[v.name] != nil {
-			text += "\nIt needs the files to itself, so no other process may have DIR open.\n"
-		}
+		text = v.line() + "\n\n" + v.name + " " + v.does + ".\n" + v.details()
 	default:
 		_, _ = fmt.Fprintf(errs, "bourse: help: want one command, got %d\n%s", len(args), usage())
 		return exitError

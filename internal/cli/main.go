@@ -100,8 +100,8 @@ var apiCommands = map[string]func(*call) error{
 	"stats": statsFromAPI, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
 	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
 	"status": jobStatus, "finished": finished, "abort": abort, "clients": listClients, "disconnect": disconnect,
-	"signal": sendSignal,
-	"flows":  listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow, "retry-flow": retryFlow, "skip-step": skipStep,
+	"signal": sendSignal, "probe": runProbe,
+	"flows": listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow, "retry-flow": retryFlow, "skip-step": skipStep,
 }
 
 // standaloneCommands lists the commands that contact no other broker, and so have none of sharedFlags.

@@ -14,7 +14,8 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Program is a command-line program that shares the conventions of bourse: options, credentials, signals, help and exit statuses.
+// Program is a command-line program that shares the conventions of bourse: options, credentials, signals, help and exit statuses. It
+// also has the commands of bourse that manage a running broker.
 type Program struct {
 	Name     string
 	Does     string // a one-line summary, which follows the name
@@ -35,6 +36,7 @@ func (p *Program) Main() {
 }
 
 func (p *Program) run(con console, args []string) int {
+	args = commandFirst(args)
 	switch {
 	case len(args) == 0:
 		_, _ = io.WriteString(con.errs, p.overview())
@@ -44,7 +46,12 @@ func (p *Program) run(con console, args []string) int {
 	case strings.TrimLeft(args[0], "-") == "version":
 		return version(p.Name, con.out, con.errs)
 	}
-	command := p.command(args[0])
+	if client := p.clientCommand(args[0], args[1:]); client != nil {
+		c := newBourseCall(con, args[0], args[1:])
+		c.program = p
+		return c.run(client)
+	}
+	command := p.ownCommand(args[0])
 	if command.Run == nil {
 		return p.help(args[:1], con)
 	}
@@ -59,15 +66,17 @@ func (p *Program) run(con console, args []string) int {
 	})
 }
 
-// command returns the zero Command if there is no such command.
-func (p *Program) command(name string) Command {
+// ownCommand returns the zero Command if Commands has no such command.
+func (p *Program) ownCommand(name string) Command {
 	if i := slices.IndexFunc(p.Commands, func(c Command) bool { return c.Name == name }); i >= 0 {
 		return p.Commands[i]
 	}
 	return Command{}
 }
 
-func (p *Program) line(c Command) string { return p.Name + " " + c.Name + " " + c.Args }
+func (p *Program) line(c Command) string {
+	return strings.TrimSpace(p.Name + " " + c.Name + " " + c.Args)
+}
 
 func (p *Program) overview() string {
 	var b strings.Builder
@@ -75,7 +84,7 @@ func (p *Program) overview() string {
 	for _, c := range p.Commands {
 		b.WriteString("  " + p.line(c) + "\n      " + c.Does + "\n")
 	}
-	return b.String() + "  " + p.Name + " help [COMMAND]\n  " + p.Name + " version\n\n" +
+	return b.String() + "  " + p.Name + " help [COMMAND]\n  " + p.Name + " version\n\n" + p.clientOverview() + "\n" +
 		"The exit status is 0 on success, 1 if corruption was found, and 2 for any other error.\n"
 }
 
@@ -85,7 +94,7 @@ func (p *Program) help(args []string, con console) int {
 	}
 	name := strings.Join(args, " ")
 	c := p.command(name)
-	if c.Run == nil {
+	if c.Name == "" {
 		_, _ = fmt.Fprintf(con.errs, "%s: there is no command %q\n%s", p.Name, withoutLogins(name), p.overview())
 		return exitError
 	}
@@ -103,7 +112,10 @@ func (c *call) usageLine() string {
 	if c.program == nil {
 		return helpFor(c.name).line()
 	}
-	return c.program.line(c.program.command(c.name))
+	if own := c.program.ownCommand(c.name); own.Run != nil {
+		return c.program.line(own)
+	}
+	return c.program.line(Command{Name: c.name, Args: helpFor(c.name).args})
 }
 
 // Call is one invocation of a Command. It is not safe for concurrent use.
@@ -114,6 +126,14 @@ func (c Call) Context() context.Context { return c.c.ctx }
 
 // Flags returns the set in which a command defines its options, before it calls Parse, Serve or Dump.
 func (c Call) Flags() *flag.FlagSet { return c.c.flags }
+
+// FromEnvironment lets the options that define adds come from the environment, as all options of Serve can.
+func (c Call) FromEnvironment(define func()) {
+	before := c.c.optionNames()
+	define()
+	added := slices.DeleteFunc(c.c.optionNames(), func(name string) bool { return slices.Contains(before, name) })
+	c.c.environment.options = append(c.c.environment.options, added...)
+}
 
 // Parse parses the options, and returns the positional arguments. Their number must be in the given range.
 func (c Call) Parse(least, most int) ([]string, error) {

@@ -71,6 +71,9 @@ func (c *call) dial() (*connection, error) {
 	if isServed(c.at) && c.token == "" { // it is read once, since the file may be a pipe
 		var err error
 		c.token, err = c.credential(tokenSource)
+		if err == nil && c.token == "" {
+			c.token, err = c.tokenFromSecret()
+		}
 		if err != nil {
 			return nil, err
 		} else if c.token == "" {

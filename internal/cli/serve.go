@@ -2,19 +2,13 @@ package cli
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
-	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/remote"
 )
-
-// httpStopTimeout is how long HTTP requests may take to finish once the broker is closed.
-const httpStopTimeout = 5 * time.Second
 
 // Served is the broker that Call.Serve serves. Only Broker is required.
 type Served struct {
@@ -38,31 +32,24 @@ func serve(c *call) error {
 
 // serve runs a broker until the command is interrupted.
 func (c *call) serve(open func(bourse.Options) (Served, error)) error {
+	hangups := catchHangups()
 	cfg, err := c.serveConfig()
+	c.warnOfUnknownVariables() // also after an error, which a misspelled name may have caused
 	if err != nil {
 		return err
 	}
+	log := slog.New(slog.NewTextHandler(c.errs, &slog.HandlerOptions{Level: cfg.logLevel}))
+	ls := newListeners(log)
+	defer ls.close()
 	// Bind the ports first, so that a port that is in use fails the command before it creates a directory or joins a running broker.
-	var clients, web net.Listener
-	if cfg.listen != nil {
-		clients, err = net.ListenTCP("tcp", cfg.listen)
-		if err != nil {
-			return fmt.Errorf("%w; choose another address with -listen", err)
-		}
-		defer func() { _ = clients.Close() }() // its server may have closed it
-	}
-	if cfg.http != nil {
-		web, err = net.ListenTCP("tcp", cfg.http)
-		if err != nil {
-			return fmt.Errorf("%w; choose another address with -http", err)
-		}
-		defer func() { _ = web.Close() }() // its server may have closed it
-	}
-	if err := cfg.amqp.listen(); err != nil {
+	ports, err := cfg.bind(ls)
+	if err != nil {
 		return err
 	}
-	defer cfg.amqp.close()
-	log := slog.New(slog.NewTextHandler(c.errs, &slog.HandlerOptions{Level: cfg.logLevel}))
+	var probes probeSite
+	if ports.probes != nil {
+		ls.startHTTP(&probes, ports.probes)
+	}
 	log.Info("opening the directory", "dir", cfg.broker.Dir)
 	cfg.broker.Logger = log
 	cfg.broker.ScheduleWait = bourse.NoWait // restarting this process is not a deploy of the schedules' program
@@ -77,44 +64,56 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 		return err
 	}
 
-	b, failure := served.Broker, make(chan error, 3) // each server sends once
-	if clients != nil {
+	b := served.Broker
+	if ports.clients != nil {
 		server, err := remote.NewServer(b, cfg.server)
 		if err != nil {
 			return errors.Join(err, b.Close())
 		}
-		go func() { failure <- server.Serve(clients) }() // ends when b closes, which waits for it
+		ls.start(server.Serve, ports.clients) // ends when b closes
 	}
-	stopAMQP, err := cfg.amqp.serve(b, log, failure)
+	stopAMQP, err := cfg.amqp.serve(b, ls)
 	if err != nil {
 		return errors.Join(err, b.Close())
 	}
-	site := newHTTPServer(log)
-	if web != nil {
-		l := web
-		site.Handler = routes(c.ctx, b, cfg.amqp.server, cfg.login)
-		if cfg.tls != nil {
-			l = tls.NewListener(web, cfg.tls)
-		}
-		go func() { failure <- site.Serve(l) }() // ends with site.Shutdown, which waits for it
+	if ports.web != nil {
+		ls.startHTTP(routes(c.ctx, b, cfg.amqp.forAdmin(), cfg.login), ports.web)
 	}
-	err = cfg.announce(c, served.Facts, clients, web)
+	if ports.probes != nil {
+		probes.opened.Store(routes(c.ctx, b, cfg.amqp.forAdmin(), nil))
+	}
+	stopReloads := cfg.reloads.start(hangups, log)
+	err = cfg.announce(c, served.Facts, ports)
 	if err == nil {
-		err = cfg.await(c.ctx, served, failure)
+		err = cfg.await(c.ctx, served, ls.ended)
 	}
 
+	stopReloads()
 	stopAMQP() // its clients need the broker for their last acks
-	// The broker stops before the HTTP server, so that the probes answer until it is closed, and requests that wait for it can end.
+	// The broker stops before the HTTP servers, so that the probes answer until it is closed, and requests that wait for it can end.
 	err = errors.Join(err, b.Shutdown(context.Background()))
-	ctx, cancel := context.WithTimeout(context.Background(), httpStopTimeout)
-	defer cancel()
-	if site.Shutdown(ctx) != nil {
-		_ = site.Close() // these requests can change nothing any more
-	}
+	ls.close()
 	if err == nil {
 		log.Info("stopped")
 	}
 	return err
+}
+
+// servePorts are the listeners of -listen, -http and -probes. One that is off is nil.
+type servePorts struct{ clients, web, probes net.Listener }
+
+func (cfg *serveConfig) bind(ls *listeners) (ports servePorts, err error) {
+	ports.clients, err = ls.listen("listen", cfg.listen, nil) // package remote has its own TLS
+	if err == nil {
+		ports.web, err = ls.listen("http", cfg.http, cfg.tls)
+	}
+	if err == nil {
+		ports.probes, err = ls.listen("probes", cfg.probes, nil)
+	}
+	if err == nil {
+		err = cfg.amqp.listen(ls)
+	}
+	return ports, err
 }
 
 // await blocks until the broker has to shut down: after a signal, a server's failure or the broker's own end.
@@ -137,22 +136,27 @@ func (cfg *serveConfig) await(running context.Context, s Served, failure <-chan 
 }
 
 // announce prints the address of each service, or the reason why it is off.
-func (cfg *serveConfig) announce(c *call, facts [][2]string, clients, web net.Listener) error {
+func (cfg *serveConfig) announce(c *call, facts [][2]string, ports servePorts) error {
 	tcp, ui := "off, because "+cfg.whyNoListen, "off, because "+cfg.whyNoUI
 	metrics, probes := ui, ui
-	if clients != nil {
-		tcp = clients.Addr().String()
+	if ports.clients != nil {
+		tcp = ports.clients.Addr().String()
 	}
-	if web != nil {
-		base := "http://" + web.Addr().String()
+	if ports.web != nil {
+		base := "http://" + ports.web.Addr().String()
 		if cfg.tls != nil {
-			base = "https://" + web.Addr().String()
+			base = "https://" + ports.web.Addr().String()
 		}
 		metrics = base + "/metrics"
 		probes = base + "/health/ready"
-		if cfg.login != "" {
+		if cfg.login != nil {
 			ui = base + "/admin/"
 		}
+	}
+	if ports.probes != nil {
+		base := "http://" + ports.probes.Addr().String()
+		metrics = base + "/metrics"
+		probes = base + "/health/ready"
 	}
 	t := newTable(c.out)
 	t.row("directory:", cfg.broker.Dir)

@@ -148,8 +148,9 @@ func TestServeConfig(t *testing.T) {
 	}
 	cfg := accepted("")
 	require.Nil(t, cfg.listen)
-	require.Equal(t, []string{"127.0.0.1:8080", "", "there is no login in BOURSE_LOGIN or -login-file"},
-		[]string{cfg.http.String(), cfg.login, cfg.whyNoUI})
+	require.Equal(t, []string{"127.0.0.1:8080", "there is no login in BOURSE_LOGIN or -login-file"},
+		[]string{cfg.http.String(), cfg.whyNoUI})
+	require.Nil(t, cfg.login)
 	refused("-listen needs a secret", "-listen "+anyPort)
 	refused("-http needs USER:PASSWORD", "-http "+anyPort)
 	refused("needs the new secret", "-previous-secret-file", saved(t, testSecret))
@@ -158,7 +159,7 @@ func TestServeConfig(t *testing.T) {
 		refused("one line USER:PASSWORD", "-login-file", saved(t, login))
 	}
 	for _, content := range asSaved("ops:s3cret") {
-		require.Equal(t, "ops:s3cret", accepted("-login-file", saved(t, content)).login)
+		require.True(t, accepted("-login-file", saved(t, content)).login.admits("ops", "s3cret"))
 	}
 
 	t.Setenv("BOURSE_SECRET", testSecret)

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -12,7 +11,6 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/credential"
 )
 
 // amqpStopTimeout is how long AMQP consumers may take to settle their deliveries after a signal.
@@ -25,11 +23,12 @@ type amqpConfig struct {
 	given, cert, key  string // the values of -amqp, -amqp-cert and -amqp-key
 	insecure, discard bool
 
-	address   *net.TCPAddr // nil: off
-	passwords map[string]string
-	tls       *tls.Config // nil: plaintext
-	listener  net.Listener
-	server    admin.AMQPServer // nil until serve has started one
+	address  *net.TCPAddr // nil: off
+	logins   *amqpLogins
+	tls      *tls.Config // nil: plaintext
+	listener net.Listener
+	server   *amqp.Server // nil until serve has started one
+	log      *slog.Logger // set with server
 }
 
 func (a *amqpConfig) define(c *call) {
@@ -42,10 +41,10 @@ func (a *amqpConfig) define(c *call) {
 }
 
 // read validates the parsed options, and reads the logins and the certificate.
-func (a *amqpConfig) read(c *call) (err error) {
+func (a *amqpConfig) read(c *call, reloads *reloader) (err error) {
 	if a.given == "off" {
 		for _, option := range []string{"amqp-cert", "amqp-key", "insecure-amqp", "amqp-discard", amqpLoginsSource.option} {
-			if c.given(option) && !c.given("amqp") {
+			if c.given(option) && c.flags.Lookup(option).Value.String() != "false" && !c.given("amqp") {
 				return fmt.Errorf("-%s needs -amqp HOST:PORT", option)
 			}
 		}
@@ -55,11 +54,11 @@ func (a *amqpConfig) read(c *call) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := a.readLogins(c); err != nil {
+	if err := a.readLogins(c, reloads); err != nil {
 		return err
 	}
 	if c.given("amqp-cert") || c.given("amqp-key") {
-		a.tls, err = loadTLSConfig("amqp", a.cert, a.key)
+		a.tls, err = loadTLSConfig(reloads, "amqp", a.cert, a.key)
 	} else if !a.address.IP.IsLoopback() && !a.insecure {
 		err = fmt.Errorf("-amqp %s is not a loopback address, so passwords would cross the network in plaintext: "+
 			"pass -amqp-cert and -amqp-key, or -insecure-amqp", a.given)
@@ -67,44 +66,28 @@ func (a *amqpConfig) read(c *call) (err error) {
 	return err
 }
 
-func (a *amqpConfig) readLogins(c *call) error {
-	text, err := c.credential(amqpLoginsSource)
+func (a *amqpConfig) readLogins(c *call, reloads *reloader) error {
+	a.logins = &amqpLogins{origin: c.origin(amqpLoginsSource)}
+	text, err := c.followCredential(reloads, amqpLoginsSource, func(ctx context.Context, text string) error {
+		return a.logins.replace(ctx, text, a.server, a.log)
+	})
 	if err != nil {
 		return err
 	}
-	logins, err := credential.Logins(text)
-	if bad, ok := errors.AsType[*credential.LoginError](err); ok {
-		return fmt.Errorf("login %d in %s %s", bad.Number, c.origin(amqpLoginsSource), bad.Reason)
-	}
-	a.passwords = map[string]string{}
-	for _, login := range logins {
-		a.passwords[login.User] = login.Password
-	}
-	if len(a.passwords) == 0 {
-		return fmt.Errorf("-amqp needs lines of USER:PASSWORD in %v", amqpLoginsSource)
-	}
-	return nil
+	return a.logins.set(text)
 }
 
-func (a *amqpConfig) listen() error {
-	if a.address == nil {
+func (a *amqpConfig) listen(ls *listeners) (err error) {
+	a.listener, err = ls.listen("amqp", a.address, a.tls)
+	return err
+}
+
+// forAdmin returns a nil interface if there is no server.
+func (a *amqpConfig) forAdmin() admin.AMQPServer {
+	if a.server == nil {
 		return nil
 	}
-	l, err := net.ListenTCP("tcp", a.address)
-	if err != nil {
-		return fmt.Errorf("%w; choose another address with -amqp", err)
-	}
-	a.listener = l
-	if a.tls != nil {
-		a.listener = tls.NewListener(l, a.tls)
-	}
-	return nil
-}
-
-func (a *amqpConfig) close() {
-	if a.listener != nil {
-		_ = a.listener.Close() // its server may have closed it
-	}
+	return a.server
 }
 
 func (a *amqpConfig) url() string {
@@ -114,23 +97,24 @@ func (a *amqpConfig) url() string {
 	return "amqp://" + a.listener.Addr().String()
 }
 
-// serve starts the server, if there is a listener. The result of Serve goes to failure.
-func (a *amqpConfig) serve(b *bourse.Broker, log *slog.Logger, failure chan<- error) (stop func(), err error) {
+// serve starts the server, if there is a listener.
+func (a *amqpConfig) serve(b *bourse.Broker, ls *listeners) (stop func(), err error) {
 	if a.listener == nil {
 		return func() {}, nil
 	}
-	opts := amqp.Options{Login: amqp.Users(a.passwords), AllowPlaintext: a.insecure, Discard: a.discard, Logger: log}
+	a.log = ls.log
+	opts := amqp.Options{Login: a.logins.login, AllowPlaintext: a.insecure, Discard: a.discard, Logger: a.log}
 	server, err := amqp.NewServer(b, opts)
 	if err != nil {
 		return nil, err
 	}
 	a.server = server
-	go func() { failure <- server.Serve(a.listener) }() // ends with stop, which closes the listener
+	ls.start(server.Serve, a.listener) // ends with stop, which closes the listener
 	return func() {
 		ctx, cancel := context.WithTimeout(context.Background(), amqpStopTimeout)
 		defer cancel()
 		if server.Shutdown(ctx) != nil {
-			log.Warn("AMQP clients did not settle their deliveries in time, so these are requeued")
+			a.log.Warn("AMQP clients did not settle their deliveries in time, so these are requeued")
 		}
 	}, nil
 }

@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -21,6 +19,7 @@ const ServeHelp = `  -listen HOST:PORT|off        for remote.Dial and bourse -at
   -secret-file FILE            from bourse secret; default: the environment variable BOURSE_SECRET
   -previous-secret-file FILE   keeps old tokens valid during a rotation; default: BOURSE_PREVIOUS_SECRET
   -http HOST:PORT|off          for the web UI at /admin/, and without a login /metrics and /health/; default 127.0.0.1:8080
+  -probes HOST:PORT            a listener with only /health/ and /metrics, which answers while the directory opens; default off
   -login-file FILE             USER:PASSWORD for the web UI and its API; default: BOURSE_LOGIN
   -no-ui                       serve only metrics and probes on -http
   -http-cert FILE, -http-key FILE  serve HTTPS with this PEM certificate and key
@@ -37,8 +36,12 @@ const ServeHelp = `  -listen HOST:PORT|off        for remote.Dial and bourse -at
 
 There are no default credentials. Without a secret there is no TCP listener, and without a login no web UI; -listen, -http or
 -amqp without its credential is an error. Port 0 picks a free port. The addresses go to stdout, and the log to stderr.
+Every option can come from the environment: -foo-bar is BOURSE_FOO_BAR. The command line wins, and an empty variable is unset.
+Certificates and logins are reloaded on SIGHUP, and when their files change. A new secret needs a restart.
 SIGINT or SIGTERM stops the broker cleanly, with exit status 0. A second signal ends the process at once.
 `
+
+const defaultHTTPAddress = "127.0.0.1:8080"
 
 // serveConfig is the validated command line and environment of serve.
 type serveConfig struct {
@@ -47,19 +50,23 @@ type serveConfig struct {
 	logLevel  slog.Level
 	stopDelay time.Duration
 
-	listen, http *net.TCPAddr // nil: none
-	login        string       // USER:PASSWORD; empty: no web UI
-	tls          *tls.Config  // of http; nil: plaintext
+	listen, http, probes *net.TCPAddr // nil: none
+	login                *uiLogin     // nil: no web UI
+	tls                  *tls.Config  // of http; nil: plaintext
 
-	amqp amqpConfig
+	amqp    *amqpConfig
+	reloads *reloader
 
 	whyNoListen, whyNoUI string
 }
 
 // serveConfig reads all options and credentials. It opens neither a port nor the directory.
 func (c *call) serveConfig() (cfg serveConfig, err error) {
+	cfg.amqp = &amqpConfig{}
+	cfg.reloads = &reloader{}
 	c.flags.StringVar(&cfg.broker.Dir, "dir", "", "")
-	listen, web := c.flags.String("listen", "127.0.0.1:7001", ""), c.flags.String("http", "127.0.0.1:8080", "")
+	listen, web := c.flags.String("listen", "127.0.0.1:7001", ""), c.flags.String("http", defaultHTTPAddress, "")
+	probes := c.flags.String("probes", "off", "")
 	for _, s := range []credentialSource{secretSource, previousSource, loginSource} {
 		c.flags.String(s.option, "", "")
 	}
@@ -69,11 +76,14 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	c.flags.DurationVar(&cfg.server.Lease, "lease", remote.DefaultLease, "")
 	c.flags.DurationVar(&cfg.stopDelay, "stop-delay", 0, "")
 	cfg.amqp.define(c)
+	c.environment.options = c.optionNames()
 	if err := c.parse(); err != nil {
 		return cfg, err
 	}
+	c.reportChangedSecret(cfg.reloads, secretSource)
+	c.reportChangedSecret(cfg.reloads, previousSource)
 	if cfg.broker.Dir == "" {
-		return cfg, fmt.Errorf("name the data directory with -dir; see %s help serve", c.programName())
+		return cfg, fmt.Errorf("name the data directory with -dir or BOURSE_DIR; see %s help serve", c.programName())
 	}
 	if cfg.logLevel.UnmarshalText([]byte(*level)) != nil {
 		return cfg, fmt.Errorf("-log-level is %q, want debug, info, warn or error", *level)
@@ -93,13 +103,16 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	if err == nil {
 		err = cfg.readHTTP(c, *web, *noUI)
 	}
+	if err == nil && *probes != "off" {
+		cfg.probes, err = resolveAddress("probes", *probes)
+	}
 	if err == nil {
-		err = cfg.amqp.read(c)
+		err = cfg.amqp.read(c, cfg.reloads)
 	}
 	if err == nil && cfg.http != nil && (c.given("http-cert") || c.given("http-key")) {
-		cfg.tls, err = loadTLSConfig("http", *cert, *key)
+		cfg.tls, err = loadTLSConfig(cfg.reloads, "http", *cert, *key)
 	}
-	if err == nil && cfg.login != "" && cfg.tls == nil && !cfg.http.IP.IsLoopback() && !*insecure {
+	if err == nil && cfg.login != nil && cfg.tls == nil && !cfg.http.IP.IsLoopback() && !*insecure {
 		err = fmt.Errorf("-http %s is not a loopback address, so the login would cross the network in plaintext: "+
 			"pass -http-cert and -http-key, or -insecure-http behind a TLS proxy, or -no-ui", *web)
 	}
@@ -145,21 +158,19 @@ func (cfg *serveConfig) readHTTP(c *call, address string, noUI bool) (err error)
 		cfg.whyNoUI = "-no-ui is set"
 		return err
 	}
-	text, err := c.credential(loginSource)
+	login := &uiLogin{origin: c.origin(loginSource)}
+	text, err := c.followCredential(cfg.reloads, loginSource, login.set)
 	if err != nil {
 		return err
 	}
-	switch logins, err := credential.Logins(text); {
+	switch {
 	case text == "" && c.given("http"):
 		return fmt.Errorf("-http needs USER:PASSWORD in %v, or -no-ui to serve only metrics and probes", loginSource)
 	case text == "":
 		cfg.whyNoUI = "there is no login in " + loginSource.String()
-	case err != nil:
-		return fmt.Errorf("%s must hold one line USER:PASSWORD, but %w", c.origin(loginSource), err)
-	case len(logins) != 1:
-		return fmt.Errorf("%s must hold one line USER:PASSWORD, and has %d", c.origin(loginSource), len(logins))
 	default:
-		cfg.login = logins[0].User + ":" + logins[0].Password
+		cfg.login = login
+		return login.set(c.ctx, text)
 	}
 	return nil
 }
@@ -174,23 +185,4 @@ func resolveAddress(option, address string) (*net.TCPAddr, error) {
 		return nil, fmt.Errorf("-%s: %w", option, err)
 	}
 	return a, nil
-}
-
-func loadTLSConfig(option, certFile, keyFile string) (*tls.Config, error) {
-	if certFile == "" || keyFile == "" {
-		return nil, fmt.Errorf("-%[1]s-cert and -%[1]s-key need each other", option)
-	}
-	var pem [2][]byte
-	for i, name := range []string{certFile, keyFile} {
-		content, err := os.ReadFile(name)
-		if err != nil {
-			return nil, err
-		}
-		pem[i] = credential.PEM(content)
-	}
-	pair, err := tls.X509KeyPair(pem[0], pem[1])
-	if err != nil {
-		return nil, fmt.Errorf("-%[1]s-cert and -%[1]s-key: %[2]w", option, err)
-	}
-	return &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, nil
 }

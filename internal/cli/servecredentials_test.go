@@ -61,8 +61,8 @@ func TestServeReadsBothKindsOfLoginsAlike(t *testing.T) {
 	for _, content := range []string{`"ann:s3cret"`, "# staff\nann: s3cret\n"} {
 		web, amqp, errs := read(content)
 		require.Zero(t, errs, content)
-		require.Equal(t, "ann:s3cret", web.login)
-		require.Equal(t, map[string]string{"ann": "s3cret"}, amqp.amqp.passwords)
+		require.True(t, web.login.admits("ann", "s3cret"))
+		require.Equal(t, map[string]string{"ann": "s3cret"}, amqp.amqp.logins.current.Load().passwords)
 	}
 	for _, content := range []string{"USER:PASSWORD\n", "USER:PASSWORD\nann:s3cret\n", `"ann":"s3cret"`, "# ann:s3cret\n"} {
 		_, _, errs := read(content)

@@ -2,13 +2,12 @@ package cli
 
 import (
 	"context"
-	"crypto/sha256"
-	"crypto/subtle"
 	"io"
 	"log"
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -42,23 +41,20 @@ func (l httpLog) Write(p []byte) (int, error) {
 }
 
 // routes returns the handler for everything that bourse serve offers over HTTP. The readiness probe fails once running has ended.
-func routes(running context.Context, b *bourse.Broker, amqp admin.AMQPServer, login string) http.Handler {
+func routes(running context.Context, b *bourse.Broker, amqp admin.AMQPServer, login *uiLogin) *http.ServeMux {
 	mux, health := http.NewServeMux(), admin.Health(b)
 	ready := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if running.Err() == nil {
 			health.ServeHTTP(w, r)
 			return
 		}
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Cache-Control", "no-store")
-		w.WriteHeader(http.StatusServiceUnavailable)
-		_, _ = io.WriteString(w, `{"error":{"type":"unhealthy","message":"not ready: the broker is shutting down"}}`+"\n")
+		writeUnhealthy(w, "not ready: the broker is shutting down")
 	})
 	mux.Handle("/health/", health)
 	mux.Handle("/health/ready", ready)
 	metrics, _ := admin.MetricsWith(b, admin.MetricsOptions{AMQP: amqp}) // only MaxQueues can be invalid
 	mux.Handle("GET /metrics", metrics)
-	if login != "" {
+	if login != nil {
 		mux.Handle("/admin/", requireLogin(login, admin.Handler(b, admin.Options{AMQP: amqp})))
 		mux.Handle("/admin/health/ready", requireLogin(login, ready))
 		mux.Handle("GET /{$}", http.RedirectHandler("/admin/", http.StatusFound))
@@ -66,16 +62,45 @@ func routes(running context.Context, b *bourse.Broker, amqp admin.AMQPServer, lo
 	return mux
 }
 
-// requireLogin adds basic authentication to next. It compares hashes, so that its timing reveals neither the login nor its length.
-func requireLogin(login string, next http.Handler) http.Handler {
-	want := sha256.Sum256([]byte(login))
+// requireLogin adds basic authentication to next.
+func requireLogin(login *uiLogin, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		user, password, _ := r.BasicAuth()
-		if got := sha256.Sum256([]byte(user + ":" + password)); subtle.ConstantTimeCompare(got[:], want[:]) != 1 {
+		if !login.admits(user, password) {
 			w.Header().Set("WWW-Authenticate", `Basic realm="bourse", charset="UTF-8"`)
 			http.Error(w, "a login is required", http.StatusUnauthorized)
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// probeSite is the handler of -probes. It answers before the broker is open, so that a long recovery does not fail the liveness probe.
+type probeSite struct {
+	opened atomic.Pointer[http.ServeMux] // nil until the broker is open
+}
+
+func (s *probeSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch opened := s.opened.Load(); {
+	case opened != nil:
+		opened.ServeHTTP(w, r)
+	case r.URL.Path == "/health/live":
+		writeProbe(w, http.StatusOK, `{"ok":true}`)
+	case r.URL.Path == "/metrics" || strings.HasPrefix(r.URL.Path, "/health/"):
+		writeUnhealthy(w, "the broker is starting")
+	default:
+		http.NotFound(w, r)
+	}
+}
+
+// writeUnhealthy fails a probe as admin.Health does. The reason must need no escapes in JSON.
+func writeUnhealthy(w http.ResponseWriter, reason string) {
+	writeProbe(w, http.StatusServiceUnavailable, `{"error":{"type":"unhealthy","message":"`+reason+`"}}`)
+}
+
+func writeProbe(w http.ResponseWriter, status int, body string) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, body+"\n")
 }

@@ -1,7 +1,10 @@
 package credential
 
 import (
+	"bytes"
 	"encoding/binary"
+	"encoding/pem"
+	"errors"
 	"regexp"
 	"strings"
 	"unicode/utf16"
@@ -74,6 +77,21 @@ func withoutSpace(text string) string {
 // PEM returns the content of a PEM file as package pem needs it, which would silently skip a block after a byte order mark.
 func PEM(content []byte) []byte {
 	return []byte(strings.TrimLeft(decoded(string(content)), whiteSpace))
+}
+
+// CheckWholePEM returns an error if a PEM file has a block that package pem would silently skip, as in a file that is still being written.
+// The text of the error follows the name of the file.
+func CheckWholePEM(content []byte) error {
+	text := PEM(content)
+	begun := bytes.Count(text, []byte("-----BEGIN"))
+	block, rest := pem.Decode(text)
+	for ; block != nil; block, rest = pem.Decode(rest) {
+		begun--
+	}
+	if begun > 0 || bytes.HasPrefix(bytes.TrimSpace(rest), []byte("-")) {
+		return errors.New("has an incomplete PEM block")
+	}
+	return nil
 }
 
 // TokenPrefix begins every token.
