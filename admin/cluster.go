@@ -32,6 +32,7 @@ type clusterJSON struct {
 
 type nodeJSON struct {
 	Node    uint64         `json:"node,string"`
+	Name    string         `json:"name,omitempty"`
 	Leads   int            `json:"leads"`
 	Load    float64        `json:"load"`
 	Session uint32         `json:"session"`
@@ -48,6 +49,7 @@ type loadJSON struct {
 // memberJSON describes a member of the cluster. It omits the figures that are unknown.
 type memberJSON struct {
 	Node        uint64             `json:"node,string"`
+	Name        string             `json:"name,omitempty"`
 	Address     string             `json:"address"`
 	State       engine.MemberState `json:"state"`
 	Role        engine.MemberRole  `json:"role,omitempty"`
@@ -64,11 +66,11 @@ type memberJSON struct {
 func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 	j := &clusterJSON{
 		Clustered: c.Node != 0, Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Voters: c.Voters, Nodes: []nodeJSON{},
-		Busiest: []loadJSON{}, Members: []memberJSON{}, Problems: clusterProblems(c.Problems), Health: healthJSON(h),
+		Busiest: []loadJSON{}, Members: []memberJSON{}, Problems: clusterProblems(&c), Health: healthJSON(h),
 		Replicas: c.Replicas, Moves: movesToJSON(c.Moves), MovesPaused: c.MovesPaused, Stopped: append([]string{}, c.Stopped...),
 	}
 	for _, n := range c.Nodes {
-		j.Nodes = append(j.Nodes, nodeJSON{n.Node, n.Leads, n.Load, n.Session, apijson.Age(n.Lease)})
+		j.Nodes = append(j.Nodes, nodeJSON{n.Node, n.Name, n.Leads, n.Load, n.Session, apijson.Age(n.Lease)})
 	}
 	for _, q := range c.Busiest {
 		j.Busiest = append(j.Busiest, loadJSON{q.Name, q.Leader, q.Load, q.Lag})
@@ -77,6 +79,7 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 		member := memberJSON{
 			Node: m.Node, Address: m.Address, State: m.State, Role: m.Role, Change: m.Change, Features: append([]string{}, m.Features...),
 			Lag: unlessNegative(m.Lag), DiskFree: unlessNegative(m.DiskFree), DiskTotal: unlessNegative(m.DiskTotal), Zone: m.Zone,
+			Name: m.Name,
 		}
 		if c.Replicas > 0 {
 			member.Replicas = new(m.Replicas)
@@ -101,10 +104,13 @@ var clusterWarnings = []string{"unreachable", "rejoining", "old_release"}
 
 // clusterProblems returns the problems worst first. A kind of a later release becomes "other", since the API lists its kinds.
 // A problem between two nodes is reported for each of them with the same text, and is listed once.
-func clusterProblems(all []engine.Problem) []problemJSON {
+func clusterProblems(c *bourse.ClusterStats) []problemJSON {
 	list, kinds := []problemJSON{}, append(engine.ProblemKinds(), "other")
-	for _, p := range all {
+	names := engine.NamesOf(c.Members)
+	for _, p := range c.Problems {
 		j := problemJSON{Kind: p.Kind, Severity: "error", Text: p.Text, Node: p.Node, Reporter: p.Reporter}
+		j.NodeName = names[p.Node]
+		j.ReporterName = names[p.Reporter]
 		if !slices.Contains(kinds, p.Kind) {
 			j.Text = p.Kind + ": " + p.Text
 			j.Kind = "other"
@@ -136,9 +142,20 @@ func (s *server) removeMember(r *request) (any, error) {
 	}
 	node, err := strconv.ParseUint(r.ref, 10, 64)
 	if err != nil {
-		return nil, apierror.Invalid("id", "is %.40q, want the id of a member, as in GET /cluster", r.ref)
+		node, err = findMember(r.read.Stats().Cluster.Members, r.ref)
+	}
+	if err != nil {
+		return nil, err
 	}
 	return nil, s.b.RemoveNode(r.ctx, node)
+}
+
+// findMember returns the id of the member with a name.
+func findMember(members []engine.MemberStats, name string) (uint64, error) {
+	if !slices.ContainsFunc(members, func(m engine.MemberStats) bool { return m.Name != "" }) {
+		return 0, apierror.Invalid("id", "is %.40q, want the id of a member, as in GET /cluster", name)
+	}
+	return engine.NamesOf(members).Find(name)
 }
 
 func (s *server) putVoters(r *request) (any, error) {

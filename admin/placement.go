@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 
 	"github.com/boursemq/bourse/admin/internal/apierror"
@@ -31,6 +32,26 @@ func nodesToJSON(nodes []uint64) (ids []string) {
 		ids = append(ids, strconv.FormatUint(node, 10))
 	}
 	return ids
+}
+
+// namesToJSON returns what the nodes are called, or nil if none has a name.
+func namesToJSON(names engine.NodeNames, nodes []uint64) (all []string) {
+	if !slices.ContainsFunc(nodes, func(node uint64) bool { return names[node] != "" }) {
+		return nil
+	}
+	for _, node := range nodes {
+		all = append(all, cmp.Or(names[node], strconv.FormatUint(node, 10)))
+	}
+	return all
+}
+
+// nodeNames returns the names of the members. It returns nil if they cannot be read now, since a view can do with ids.
+func (s *server) nodeNames(r *request) engine.NodeNames {
+	snap, err := s.history.current(r.read)
+	if err != nil {
+		return nil
+	}
+	return engine.NamesOf(snap.stats.Cluster.Members)
 }
 
 // rebalance requires the number of replicas. There is no default, since the first call cannot be undone.

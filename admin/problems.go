@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/admin/internal/availability"
+	"github.com/boursemq/bourse/engine"
 )
 
 // snapshot holds the statistics of a broker at one moment. Requests share it, and do not change it.
@@ -30,6 +31,7 @@ type diagnosedQueue struct {
 	*bourse.QueueStats
 	deadLetters int
 	problems    []problemKind // ascending
+	nodeNames   engine.NodeNames
 }
 
 // queues returns all queues in order of name. It diagnoses them on the first call.
@@ -39,8 +41,10 @@ func (s *snapshot) queues() []diagnosedQueue {
 		defer from.Close()
 		sources, saturated := from.DeadLetterQueues(), findAtPrefetch(from, s.stats.Queues)
 		s.diagnosed = make([]diagnosedQueue, len(s.stats.Queues))
+		nodeNames := engine.NamesOf(s.stats.Cluster.Members)
 		for i := range s.diagnosed {
 			s.diagnosed[i] = diagnoseQueue(&s.stats.Queues[i], sources, saturated)
+			s.diagnosed[i].nodeNames = nodeNames
 		}
 	})
 	return s.diagnosed
@@ -123,6 +127,9 @@ type problemJSON struct {
 	Age      apijson.Millis `json:"age_ms,omitempty"`
 	Node     uint64         `json:"node,string,omitempty"`
 	Reporter uint64         `json:"reporter,string,omitempty"` // only problems of the cluster have one
+
+	NodeName     string `json:"node_name,omitempty"`
+	ReporterName string `json:"reporter_name,omitempty"`
 }
 
 // bySeverity puts errors before warnings.
@@ -151,7 +158,7 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 		}
 	}
 	list = []problemJSON{}
-	for _, p := range clusterProblems(s.stats.Cluster.Problems) { // These come first, since they cause other problems.
+	for _, p := range clusterProblems(&s.stats.Cluster) { // These come first, since they cause other problems.
 		counts[p.Kind]++
 		if counts[p.Kind] <= maxProblemsOfKind {
 			list = append(list, p)

@@ -35,6 +35,8 @@ type queueJSON struct {
 	Shard          uint64         `json:"shard,string,omitempty"`
 	Shards         []string       `json:"shards,omitempty"`
 	Nodes          []string       `json:"nodes,omitempty"`
+	LeaderName     string         `json:"leader_name,omitempty"`
+	NodeNames      []string       `json:"node_names,omitempty"`
 	Stale          bool           `json:"stale,omitempty"`
 	HeldUntil      apijson.Time   `json:"held_until,omitzero"`
 }
@@ -68,6 +70,7 @@ func (s *server) queueToJSON(q *diagnosedQueue) queueJSON {
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxLength: q.MaxMessages, MaxLengthBytes: q.MaxBytes,
 		Problems: append([]problemKind{}, q.problems...), Rates: s.history.rates(q.Name), Leader: q.Leader, Shard: q.Shard,
 		HeldUntil: apijson.Time(q.HeldUntil), Shards: shards, Nodes: nodesToJSON(q.Nodes), Stale: q.Stale, Suspended: q.Suspended,
+		LeaderName: q.nodeNames[q.Leader], NodeNames: namesToJSON(q.nodeNames, q.Nodes),
 		Totals: totalsJSON{
 			Published: q.Enqueued, Delivered: q.Delivered, Acked: q.Acked, Failed: q.Failed, Released: q.Released, TimedOut: q.TimedOut,
 			Dead: q.Dead, Expired: q.Expired, Evicted: q.Evicted, Discarded: q.Discarded, Purged: q.Purged, Cancelled: q.Cancelled,
@@ -190,6 +193,9 @@ func (s *server) getQueue(r *request) (any, error) {
 	}
 	sources := r.read.DeadLetterQueues()
 	diagnosed := diagnoseQueue(&stats, sources, findAtPrefetch(r.read, []bourse.QueueStats{stats}))
+	if stats.Leader != 0 || len(stats.Nodes) > 0 {
+		diagnosed.nodeNames = s.nodeNames(r)
+	}
 	j := queueDetailJSON{
 		Now: apijson.Time(s.clock.Now()), Queue: s.queueToJSON(&diagnosed), Settings: apijson.EncodeQueue(settings),
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),

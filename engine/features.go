@@ -87,6 +87,7 @@ type FeatureError struct {
 	Field   string // what needs the feature, such as "ReconcileOptions.Version"
 	Feature Feature
 	Members []uint64 // the nodes that block the feature
+	Names   []string // what messages call each of Members; nil if that is unknown
 }
 
 func (e *FeatureError) Error() string { return e.Unwrap().Error() }
@@ -99,6 +100,9 @@ func (e *FeatureError) Unwrap() error {
 	names := make([]string, len(e.Members))
 	for i, id := range e.Members {
 		names[i] = "node " + strconv.FormatUint(id, 10)
+		if i < len(e.Names) {
+			names[i] = "node " + e.Names[i]
+		}
 	}
 	return &InvalidError{Field: e.Field, Reason: fmt.Sprintf(
 		"needs the feature %s, which starts once all members run a release that has it; not upgraded or not running: %s",

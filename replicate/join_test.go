@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -95,7 +94,7 @@ func testRemovingADeadNode(t *testing.T) {
 	all[2].stop()
 	until(t, "it is down", func() bool { return !all[0].node.coordinator.Statuses()[dead].Up })
 	if err := all[0].node.Remove(ctx, all[1].node.Node()); !errors.Is(err, bourse.ErrUnsafeChange) ||
-		!strings.Contains(err.Error(), fmt.Sprint("down: node ", dead)) {
+		!strings.Contains(err.Error(), "down: node "+all[0].node.cluster.Name(dead)) {
 		t.Fatalf("removing a running voter beside a dead one: %v", err)
 	}
 	if err := all[0].node.Remove(ctx, 7); !errors.Is(err, bourse.ErrNotFound) {

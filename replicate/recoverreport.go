@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/offline"
 )
 
@@ -28,6 +29,7 @@ type Recovery struct {
 type RecoveryDir struct {
 	Path       string    // as it was given
 	Node       uint64    // 0: unknown
+	Name       string    // as in engine.MemberStats, by the last member table of the directory; "": unknown
 	Cluster    uint64    // the random id of its cluster; 0: unknown, or from a release without such ids
 	LastActive time.Time // the time of its newest command, by the cluster's clock
 	Groups     int       // the Raft groups of which it has a usable copy
@@ -89,7 +91,7 @@ func (r Recovery) Contents() string {
 		if d.Unusable != nil {
 			fmt.Fprintf(&out, "%s: not used: %v\n", d.Path, d.Unusable)
 		} else {
-			fmt.Fprintf(&out, "%s: node %d", d.Path, d.Node)
+			fmt.Fprintf(&out, "%s: node %s", d.Path, engine.NodeNames{d.Node: d.Name}.Of(d.Node))
 			if d.Cluster != 0 {
 				fmt.Fprintf(&out, " of cluster %016x", d.Cluster)
 			}

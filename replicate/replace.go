@@ -21,7 +21,7 @@ import (
 // have been removed from some Raft groups by then, so the old data in Dir can never vote again. Other errors are the same as for Start.
 func Replace(ctx context.Context, cfg Config) error {
 	if err := replace(ctx, cfg); err != nil {
-		return fmt.Errorf("replicate: replace node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
+		return fmt.Errorf("replicate: replace node %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
 	return nil
 }

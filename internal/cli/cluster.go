@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-const clusterHelp = `  remove NODE  remove the member with this id or address, running or not, and show the progress until it is done
+const clusterHelp = `  remove NODE  remove the member with this name, id or address, running or not, and show the progress until it is done
   voters N     set how many members vote: 1, 3, 5 or 7; a lower number demotes nobody, so remove members afterwards
   rebalance N  store each queue on N nodes by default: 1, 3 or 5. A cluster in which every member stores every queue
                cannot return to that placement
@@ -56,6 +56,7 @@ type clusterView struct {
 // clusterMember is a member in the response of GET /cluster. A nil field is unknown.
 type clusterMember struct {
 	Node, Address, State string
+	Name                 string
 	Role, Change         string
 	LastContact          *float64 `json:"last_contact_ms"`
 	Lag                  *int64
@@ -200,14 +201,15 @@ func (v clusterView) healthy() bool {
 }
 
 func (c *call) printCluster(v clusterView) (err error) {
+	self, leader := v.nameOf(v.Node), v.nameOf(v.Leader)
 	say := func(format string, args ...any) { err = firstError(err, c.printLine(format, args...)) }
 	switch {
 	case !v.Clustered:
 		say("this broker is a single process, not a member of a cluster")
 	case v.Leader == "":
-		say("seen from node %s; the metadata group has no leader; %s without a leader", v.Node, counted(v.Leaderless, "queue"))
+		say("seen from node %s; the metadata group has no leader; %s without a leader", self, counted(v.Leaderless, "queue"))
 	default:
-		say("seen from node %s; node %s leads the metadata group; %s without a leader", v.Node, v.Leader, counted(v.Leaderless, "queue"))
+		say("seen from node %s; node %s leads the metadata group; %s without a leader", self, leader, counted(v.Leaderless, "queue"))
 	}
 	if h := v.Health; h != nil {
 		say("ready: %s", yesOr(h.Ready, h.WhyNotReady))
@@ -232,7 +234,7 @@ func (c *call) printCluster(v clusterView) (err error) {
 	}
 	for _, m := range v.Members {
 		if m.Change != "" {
-			say("node %s: %s", m.Node, m.Change)
+			say("node %s: %s", m.name(), m.Change)
 		}
 	}
 	if !v.Clustered {
@@ -264,7 +266,7 @@ func (c *call) printCluster(v clusterView) (err error) {
 	for _, m := range members {
 		lag := formatOptional(m.Lag, func(n int64) string { return strconv.FormatInt(n, 10) })
 		row(cmp.Or(m.Role, "-"), m.Replicas, cmp.Or(m.Zone, "-"),
-			m.Node, cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), formatOptional(m.LastContact, formatAge), leads[m.Node], lag,
+			m.name(), cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), formatOptional(m.LastContact, formatAge), leads[m.Node], lag,
 			formatOptional(m.DiskFree, formatBytes), formatOptional(m.DiskTotal, formatBytes), cmp.Or(strings.Join(m.Features, ","), "-"))
 	}
 	return firstError(err, t.flush())

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -40,26 +39,6 @@ func (c *call) changeMembers(wait time.Duration, noWait bool) error {
 	})
 }
 
-// member finds a member by its id or its address. A machine that has lost its directory can be two members at one address.
-func (v clusterView) member(name string) (clusterMember, error) {
-	var found []clusterMember
-	var all, ids []string
-	for _, m := range v.Members {
-		all = append(all, m.Node+" at "+m.Address)
-		if m.Node == name || strings.EqualFold(m.Address, name) {
-			found = append(found, m)
-			ids = append(ids, m.Node+" ("+m.State+")")
-		}
-	}
-	switch len(found) {
-	case 0:
-		return clusterMember{}, fmt.Errorf("no member has the id or address %q; the members are %s", name, strings.Join(all, ", "))
-	case 1:
-		return found[0], nil
-	}
-	return clusterMember{}, fmt.Errorf("%s is the address of the nodes %s; name one by its id", name, strings.Join(ids, " and "))
-}
-
 func (c *call) remove(api *apiClient, v clusterView, wait time.Duration, noWait bool) error {
 	m, err := v.member(c.args[1])
 	if err == nil {
@@ -69,7 +48,7 @@ func (c *call) remove(api *apiClient, v clusterView, wait time.Duration, noWait 
 		return err
 	}
 	result := func(removed bool, text string) error {
-		return c.report(map[string]any{"node": m.Node, "removed": removed}, "node %s at %s %s", m.Node, m.Address, text)
+		return c.report(map[string]any{"node": m.Node, "removed": removed}, "node %s at %s %s", m.name(), m.Address, text)
 	}
 	if noWait {
 		return result(false, "is being removed; bourse cluster shows the progress")
@@ -98,13 +77,13 @@ func (c *call) remove(api *apiClient, v clusterView, wait time.Duration, noWait 
 		}
 		if progress != told && progress != "" {
 			told = progress
-			c.note("node %s: %s", m.Node, progress)
+			c.note("node %s: %s", m.name(), progress)
 		}
 		return false, nil
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w; the removal of node %s continues", err, m.Node)
+		return fmt.Errorf("%w; the removal of node %s continues", err, m.name())
 	case silent: // it may have crashed instead, which does not stop the removal
 		return result(false, "has accepted its removal and has stopped; bourse cluster at another node shows when it is gone")
 	case done:

@@ -57,7 +57,7 @@ func TestClusterVoters(t *testing.T) {
 func TestClusterRefusals(t *testing.T) {
 	p, _ := resizable(t)
 	p.fails("would cost the majority: node 3 is down", "cluster", "remove", "2")
-	p.fails(`no member has the id or address "node3"; the members are 1 at node1:7000, `, "cluster", "remove", "node3")
+	p.fails(`no member has the name, id or address "node3"; the members are 1 at node1:7000, `, "cluster", "remove", "node3")
 	p.fails("want 1, 3, 5 or 7", "cluster", "voters", "4")
 	p.fails("want 1, 3, 5 or 7", "cluster", "voters", "many")
 	p.fails("too few", "cluster", "remove")
@@ -75,5 +75,5 @@ func TestClusterRefusals(t *testing.T) {
 	running(t, t.TempDir()).fails("single process", "cluster", "voters", "3")
 	answering(t, `{"clustered":true}`).fails("earlier release", "cluster", "remove", "3")
 	answering(t, `{"clustered":true,"voters":3,"members":[{"node":"5","address":"a:1","state":"down"},`+
-		`{"node":"6","address":"a:1","state":"up"}]}`).fails("nodes 5 (down) and 6 (up); name one by its id", "cluster", "remove", "a:1")
+		`{"node":"6","address":"a:1","state":"up"}]}`).fails("nodes 5 (down) and 6 (up); name one of them", "cluster", "remove", "a:1")
 }

@@ -93,7 +93,7 @@ func (c *call) printMoves(v clusterView) error {
 		if !m.Since.IsZero() {
 			since = m.Since.Local().Format(time.DateTime)
 		}
-		t.row(m.Group, cmp.Or(m.From, "-"), cmp.Or(m.To, "-"), m.Reason, since, m.Text)
+		t.row(m.Group, cmp.Or(v.nameOf(m.From), "-"), cmp.Or(v.nameOf(m.To), "-"), m.Reason, since, m.Text)
 	}
 	return firstError(err, t.flush())
 }

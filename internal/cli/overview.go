@@ -22,6 +22,7 @@ type queueRow struct {
 	Oldest                                              float64 `json:"oldest_ms"`
 	Paused, Stale                                       bool
 	Problems, Nodes                                     []string
+	NodeNames                                           []string `json:"node_names"`
 	Rates                                               rates
 	Totals                                              struct{ Published, Acked, Dead uint64 }
 }
@@ -122,7 +123,7 @@ func (p brokerOverview) queueTable(out io.Writer, heads ...any) (table, func(q q
 	t := newTable(out, heads...)
 	return t, func(q queueRow, cells ...any) {
 		if placed {
-			cells = append(cells, cmp.Or(strings.Join(q.Nodes, ","), "all"))
+			cells = append(cells, cmp.Or(strings.Join(q.NodeNames, ","), strings.Join(q.Nodes, ","), "all"))
 		}
 		if suspended {
 			cells = append(cells, q.Suspended)

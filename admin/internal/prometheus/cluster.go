@@ -48,6 +48,11 @@ var memberGauges = []struct {
 }
 
 func (t *textWriter) members(all []engine.MemberStats) {
+	t.family("cluster_member_info", "gauge", "Always 1. The label name is what messages and views call the member.")
+	names := engine.NamesOf(all)
+	for _, m := range all {
+		t.sample("", 1, nodeLabel(m.Node), formatLabel("name", names.Of(m.Node)))
+	}
 	for _, g := range memberGauges {
 		t.family("cluster_member_"+g.name, "gauge", g.help)
 		for i := range all {

@@ -6,7 +6,7 @@ import { h } from "../dom.js";
 import { bytes, duration, number, rate, text } from "../format.js";
 import { badge, change, count, empty, facts, heading, panel, queueLink, quiet, table, tiles } from "../parts.js";
 import { session } from "../session.js";
-import { movesPanel, stoppedPanel } from "./placement.js";
+import { movesPanel, nodeLabel, stoppedPanel } from "./placement.js";
 import { problemRow } from "./problems.js";
 
 export function clusterView(params, signal) {
@@ -20,13 +20,13 @@ export function clusterView(params, signal) {
   };
 }
 
-const named = (id) => (id ? `node ${id}` : "none");
 const known = (figure, format) => (figure === undefined ? quiet("unknown") : format(figure));
 const ago = (ms) => (ms < 1000 ? "now" : `${duration(ms)} ago`);
 const tones = { up: "good", catching_up: "warning", joining: "warning", leaving: "warning" }; // all other states are errors
 
 function sections(cluster) {
   const { node, leader, lag, leaderless, nodes, busiest, members, voters, problems, health, replicas, stopped } = cluster;
+  const named = (id) => (id ? nodeLabel(members, id) : "none");
   const up = members.filter((m) => m.state === "up").length;
   const voting = members.filter((m) => m.role !== "spare").length;
   const majority = `a majority is ${Math.floor(voting / 2) + 1}`;
@@ -64,7 +64,7 @@ function sections(cluster) {
       { label: "Lag", style: "number", cell: (m) => known(m.lag, count) },
       { label: "Free disk", style: "number", cell: (m) => known(m.disk_free, bytes) },
       resizable && session.writable && { label: "Action", head: h("span.unseen", null, "Action"), style: "action", cell: (m) =>
-        change("Remove", () => askToRemove(m, m.node === node), "danger") },
+        change("Remove", () => askToRemove(m, named(m.node), m.node === node), "danger") },
     ]), { actions: resizable && change("Set voters", () => askForVoters(voters)) }),
     (resizable || replicas > 0) && movesPanel(cluster),
     panel("Leaders and leases", table(rows, (m) => m.node, [
@@ -85,12 +85,12 @@ function sections(cluster) {
   ];
 }
 
-function askToRemove(member, isThisNode) {
+function askToRemove(member, label, isThisNode) {
   ask({
-    title: `Remove ${named(member.node)}?`,
+    title: `Remove ${label}?`,
     content: [
-      h("p", null, "The member at ", text(member.address), " leaves the cluster for good. If it is running, it shuts its broker down. ",
-        "It can only come back with an empty directory, as a new member."),
+      h("p", null, "The member at ", text(member.address), " leaves the cluster. If it is running, it shuts its broker down. ",
+        "If it is started again, it joins as a new member, without its data."),
       member.role === "voter" && h("p", null, "A spare takes its place as a voter, unless the cluster has enough voters without it."),
       isThisNode && h("p", null, "This node serves this page. Open the web UI of another node to follow the removal."),
     ],
@@ -98,7 +98,7 @@ function askToRemove(member, isThisNode) {
     danger: true,
     async run() {
       await send("DELETE", `cluster/members/${member.node}`);
-      return `The removal of ${named(member.node)} has started.`;
+      return `The removal of ${label} has started.`;
     },
   });
 }
@@ -122,7 +122,7 @@ function featuresOf(members) {
   const groups = new Map();
   for (const { node, features } of members) {
     const list = features.join(", ");
-    groups.set(list, [...(groups.get(list) ?? []), named(node)]);
+    groups.set(list, [...(groups.get(list) ?? []), nodeLabel(members, node)]);
   }
   return [...groups].map(([list, nodes]) => [nodes.join(", "), list ? text(list) : quiet("none reported")]);
 }

@@ -10,7 +10,9 @@ import { change, panel, queueLink, quiet, table } from "../parts.js";
 import { session } from "../session.js";
 
 const mostStopped = 200;
-const nodeOrNone = (id) => (id ? `node ${id}` : quiet("none"));
+// nodeLabel returns what a node is called: the name of the member, or else the id.
+export const nodeLabel = (members, id) => `node ${members.find((m) => m.node === id)?.name ?? id}`;
+const nodeOrNone = (members, id) => (id ? nodeLabel(members, id) : quiet("none"));
 
 export function stoppedPanel(stopped) {
   return panel("Stopped queues", h("p.note", null,
@@ -19,7 +21,7 @@ export function stoppedPanel(stopped) {
     stopped.length > mostStopped && ` and ${number(stopped.length - mostStopped)} more`));
 }
 
-export function movesPanel({ replicas, moves, moves_paused: paused }) {
+export function movesPanel({ members, replicas, moves, moves_paused: paused }) {
   const toggle = () => perform(async () => {
     await send("POST", `cluster/moves/${paused ? "resume" : "pause"}`);
     return paused ? "Resumed the moves." : "Paused the moves. Those that have begun are completed.";
@@ -38,8 +40,8 @@ export function movesPanel({ replicas, moves, moves_paused: paused }) {
       { label: "Move", style: "main", cell: (m) => text(m.text) },
       { label: "Reason", cell: (m) => text(m.reason) },
       { label: "Raft group", style: "number", cell: (m) => m.group },
-      { label: "From", style: "number", cell: (m) => nodeOrNone(m.from) },
-      { label: "To", style: "number", cell: (m) => nodeOrNone(m.to) },
+      { label: "From", style: "number", cell: (m) => nodeOrNone(members, m.from) },
+      { label: "To", style: "number", cell: (m) => nodeOrNone(members, m.to) },
       { label: "Started", style: "number", cell: (m) => m.since && session.overview && relative(m.since, session.overview.now) },
     ]),
   ], { actions });

@@ -7,28 +7,31 @@ import { duration, number, plural, reason, text } from "../format.js";
 import { badge, change, outdated, queueLink, quiet, table } from "../parts.js";
 
 const waiting = (p) => `${plural(p.count, "message")} ready${p.age_ms ? `, the oldest for ${duration(p.age_ms)}` : ""}.`;
-const about = (p) => (p.node ? ` (node ${p.node})` : "");
+const nodeOf = (p) => p.node_name ?? p.node;
+const about = (p) => (p.node ? ` (node ${nodeOf(p)})` : "");
 
 // A kind has a label for badges and filters, and a title that takes the problem and the link to its queue. Its advice replaces the text
 // of the API, which names the queue again. With tab it is explained on that tab of the queue.
 export const kinds = {
-  no_majority: { label: "no majority", title: (p) => (p.node ? `Node ${p.node} has no quorum` : "Some queues have lost their majority") },
+  no_majority: {
+    label: "no majority", title: (p) => (p.node ? `Node ${nodeOf(p)} has no quorum` : "Some queues have lost their majority"),
+  },
   at_risk: {
     label: "at risk", title: () => "One more failure stops the cluster",
     advice: (p) => text(p.text.replace(/^one more failure[^:]*: /, "")),
   },
-  unreachable: { label: "unreachable", title: (p) => `Node ${p.node} is unreachable` },
+  unreachable: { label: "unreachable", title: (p) => `Node ${nodeOf(p)} is unreachable` },
   certificate: { label: "certificate", title: (p) => `A certificate or secret does not work${about(p)}` },
   other_cluster: { label: "other cluster", title: (p) => `A node belongs to another cluster${about(p)}` },
   other_members: { label: "other members", title: (p) => `A node has a different member list${about(p)}` },
-  duplicate_node: { label: "duplicate node", title: (p) => `Two processes share a node ID${about(p)}` },
+  duplicate_node: { label: "duplicate node", title: (p) => `Two processes share a node ID or name${about(p)}` },
   stale_data: { label: "stale data", title: (p) => `A node has stale or corrupt data${about(p)}` },
   removed: { label: "removed", title: (p) => `A node was removed from the cluster${about(p)}` },
   joining: { label: "joining", title: (p) => `A node is waiting to form or join a cluster${about(p)}` },
   rejoining: { label: "rejoining", title: (p) => `A node is rejoining${about(p)}` },
   old_release: { label: "old release", title: (p) => `A node runs an older release${about(p)}` },
-  other: { label: "other", title: (p) => `Node ${p.reporter} reports a problem` },
-  disk_full: { label: "disk full", title: (p) => (p.node ? `The disk of node ${p.node} is full` : "The disk is full") },
+  other: { label: "other", title: (p) => `Node ${p.reporter_name ?? p.reporter} reports a problem` },
+  disk_full: { label: "disk full", title: (p) => (p.node ? `The disk of node ${nodeOf(p)} is full` : "The disk is full") },
   memory_full: { label: "memory full", title: () => "The memory limit is reached" },
   memory_pinned: { label: "memory pinned", title: () => "Memory is taken that consumers cannot free" },
   no_leader: {

@@ -148,9 +148,9 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Atomic set", optional(s.atomic_set, text)],
     ["Shards", s.shards > 0 && number(s.shards)],
     ["Replicas", s.replicas > 0 ? number(s.replicas) : queue.nodes && "the cluster's default"],
-    ["Stored on", queue.nodes && `${queue.nodes.length === 1 ? "node" : "nodes"} ${queue.nodes.join(", ")}`],
+    ["Stored on", queue.nodes && `${queue.nodes.length === 1 ? "node" : "nodes"} ${(queue.node_names ?? queue.nodes).join(", ")}`],
     ["Raft group", queue.nodes && queue.shard],
-    ["Leader", queue.leader && `node ${queue.leader}`],
+    ["Leader", queue.leader && `node ${queue.leader_name ?? queue.leader}`],
     ["Note", optional(s.note, text)],
   ]);
 }

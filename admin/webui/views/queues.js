@@ -20,7 +20,7 @@ const columns = [
   { sort: "acked", label: "Acked/s", cell: (q) => count(q.rates.acked, rate) },
   { sort: "failed", label: "Failed/s", cell: (q) => count(q.rates.failed, rate) },
 ];
-const nodesColumn = { label: "Nodes", style: "lines", cell: (q) => q.nodes?.join(", ") ?? "all" };
+const nodesColumn = { label: "Nodes", style: "lines", cell: (q) => (q.node_names ?? q.nodes)?.join(", ") ?? "all" };
 
 const problemChoices = [
   ["", "All queues"],

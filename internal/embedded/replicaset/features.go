@@ -57,7 +57,7 @@ func (m *clusterNode) Need(ctx context.Context, f engine.Feature, field string) 
 			continue
 		}
 		if lacking := m.upgrader.Lacking(f); len(lacking) > 0 {
-			return &engine.FeatureError{Field: field, Feature: f, Members: lacking}
+			return &engine.FeatureError{Field: field, Feature: f, Members: lacking, Names: m.namesOf(lacking...)}
 		}
 		pause, end := m.withTimeout(model.Instant(tickInterval)) // check again, since a member may go down before all have agreed
 		select {

@@ -165,8 +165,8 @@ func (rs *Set) addStalled(c *backend.ClusterStats) {
 	})
 	remedy := "Their data is lost: delete the queues, or recover the cluster"
 	if len(missing) > 0 {
-		remedy = fmt.Sprintf("Start the nodes %v with their volumes; if those are lost, delete the queues, or recover the cluster",
-			missing[:min(len(missing), 16)])
+		remedy = fmt.Sprintf("Start the nodes %s with their volumes; if those are lost, delete the queues, or recover the cluster",
+			engine.NamesOf(c.Members).List(missing[:min(len(missing), 8)]))
 	}
 	var names []string
 	for _, name := range c.Stopped[:min(len(c.Stopped), maxNamedQueues)] {

@@ -223,7 +223,8 @@ func (m *clusterNode) lose(why error) {
 	end := m.endSession
 	m.mu.Unlock()
 	end()
-	m.env.Log.Warn("this node lost its session: its consumers have ended, and it rejoins the cluster", "node", m.node.Node(), "err", why)
+	m.env.Log.Warn("this node lost its session: its consumers have ended, and it rejoins the cluster", "node",
+		m.namesOf(m.node.Node())[0], "err", why)
 	for _, r := range m.set.All() {
 		r.Consumers.LoseSession()
 	}

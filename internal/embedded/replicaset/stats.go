@@ -56,6 +56,18 @@ func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 	stats.Cluster = c
 }
 
+// namesOf returns what messages call some nodes.
+func (m *clusterNode) namesOf(nodes ...uint64) (all []string) {
+	var names engine.NodeNames
+	if monitor, ok := m.node.(engine.Monitor); ok {
+		names = engine.NamesOf(monitor.Report().Members)
+	}
+	for _, node := range nodes {
+		all = append(all, names.Of(node))
+	}
+	return all
+}
+
 // addLoad counts a queue for its leader.
 func addLoad(c *backend.ClusterStats, q backend.QueueLoad) {
 	if q.Load > 0 || q.Lag > 0 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -40,7 +39,7 @@ func serve(c cli.Call) error {
 		}
 		opts.Dir = ""
 		opts.Engine = node
-		s.Facts = [][2]string{{"node", strconv.FormatUint(node.Node(), 10)}}
+		s.Facts = [][2]string{{"node", node.Name()}}
 		s.Ended = node.Removed()
 		if *leave > 0 {
 			s.BeforeStop = func() error { return leaveWithin(node, *leave) }

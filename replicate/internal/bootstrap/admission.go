@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
@@ -125,8 +128,8 @@ func (a *applicant) obstacle(r identity.Record, s identity.Status) string {
 	}
 	switch {
 	case s.State == identity.Displaced:
-		return fmt.Sprintf("node %d reaches another process that runs as node %d. Stop that one first, or correct NodeID and Members",
-			s.Witness, r.Node)
+		return fmt.Sprintf("node %s reaches another process that runs as node %s. Stop that one first, or correct NodeID and Members",
+			a.env.Cluster.Name(s.Witness), a.env.Cluster.Name(r.Node))
 	case s.State == identity.Gathering:
 		return fmt.Sprintf("it needs %d of the %d members to form a new cluster, or the others to admit it. Start them%s",
 			majority, voters, refused)
@@ -142,12 +145,17 @@ func (a *applicant) obstacle(r identity.Record, s identity.Status) string {
 		return "no member can admit it: their brokers are not open, the cluster has not started the feature any_node yet, or they " +
 			"run an earlier release and know another address for it"
 	case len(a.failed) > 0:
-		return fmt.Sprintf("last answers by node: %v", a.failed)
+		var answers []string
+		for _, node := range slices.Sorted(maps.Keys(a.failed)) {
+			answers = append(answers, fmt.Sprintf("node %s: %v", a.env.Cluster.Name(node), a.failed[node]))
+		}
+		return "last answers by " + strings.Join(answers, "; ")
 	case s.State == identity.Rejoinable && !s.Reached:
 		return fmt.Sprintf("the others know another address for it, and it takes that place when nothing has answered there for %v",
 			a.moveGrace())
 	case s.State == identity.Rejoinable:
 		return "it asks the others to admit it"
 	}
-	return fmt.Sprintf("not all members have answered, or they still try to reach another process as node %d%s", r.Node, refused)
+	return fmt.Sprintf("not all members have answered, or they still try to reach another process as node %s%s",
+		a.env.Cluster.Name(r.Node), refused)
 }

@@ -35,7 +35,7 @@ func (w *watcher) findCluster(ctx context.Context) {
 			w.env.Stopper.Sleep(w.env.Timing.RTT)
 			continue
 		}
-		text := fmt.Sprintf("node %d at %s is in no cluster yet: %s", w.env.NodeID, w.env.Address, waits)
+		text := fmt.Sprintf("node %s at %s is in no cluster yet: %s", w.env.Cluster.Name(w.env.NodeID), w.env.Address, waits)
 		if time.Since(w.began) >= w.env.Timing.Forming() {
 			w.env.Problems.Raise(problems.Joining, w.env.NodeID, text)
 		} else if said == "" {

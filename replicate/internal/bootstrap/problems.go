@@ -44,30 +44,33 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 	lasts := !r.Blank() || time.Since(w.since) >= 2*tickInterval // a founding member that starts late passes through these states
 	switch obstacle := w.applicant.obstacle(r, s); {
 	case s.State == identity.Gathering && time.Since(w.since) >= w.env.Timing.Forming():
-		raise(problems.Rejoining, self, fmt.Sprintf("node %d has no data and does not vote: %s", self, obstacle))
+		raise(problems.Rejoining, self, fmt.Sprintf("node %s has no data and does not vote: %s", w.env.Cluster.Name(self), obstacle))
 	case s.State == identity.Excluded && s.Unrecoverable:
-		raise(problems.StaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
+		raise(problems.StaleData, self, fmt.Sprintf("node %s does not vote: while it was away, other members went on with a restored "+
 			"copy. It may hold the only copy of confirmed messages, and keeps them. To give them up, stop it and call replicate.Replace. "+
-			"Do not empty the other members: there is no way yet to go on from this node's data. %s", self, noRecoveryText))
+			"Do not empty the other members: there is no way yet to go on from this node's data. %s",
+			w.env.Cluster.Name(self), noRecoveryText))
 	case s.State == identity.Excluded:
-		raise(problems.StaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
-			"copy, as node %d shows. It may hold the only copy of confirmed messages, and keeps them. %s", self, s.Witness,
+		raise(problems.StaleData, self, fmt.Sprintf("node %s does not vote: while it was away, other members went on with a restored "+
+			"copy, as node %s shows. It may hold the only copy of confirmed messages, and keeps them. %s",
+			w.env.Cluster.Name(self), w.env.Cluster.Name(s.Witness),
 			fencing.ConflictRemedy))
 	case s.State == identity.RestoreRefused:
-		raise(problems.StaleData, self, fmt.Sprintf("node %d is a restored copy, and node %d does not accept that. Restart node %[2]d too "+
-			"with the file %s in its directory", self, s.Witness, datadir.RestoredFile))
+		raise(problems.StaleData, self, fmt.Sprintf("node %s is a restored copy, and node %s does not accept that. Restart node %[2]s too "+
+			"with the file %s in its directory", w.env.Cluster.Name(self), w.env.Cluster.Name(s.Witness), datadir.RestoredFile))
 	case blocked != "":
 		raise(problems.StaleData, self, w.describeLoss(r)+". "+blocked)
 	case s.State == identity.Stranded && !r.Blank():
 		raise(problems.StaleData, self, w.describeLoss(r)+". It keeps its data, and cannot rejoin: "+obstacle)
 	case w.failed != nil && s.State != identity.Voting:
-		raise(problems.Rejoining, self, fmt.Sprintf("node %d does not vote, since it cannot write to its directory: %v", self, w.failed))
+		raise(problems.Rejoining, self, fmt.Sprintf("node %s does not vote, since it cannot write to its directory: %v",
+			w.env.Cluster.Name(self), w.failed))
 	case (s.State == identity.Stranded || s.State == identity.Rejoinable) && lasts:
 		raise(problems.Rejoining, self, w.describeLoss(r)+". It rejoins by itself: "+obstacle)
 	}
 	if s.HasDuplicate && s.State != identity.Displaced { // the duplicate process learns this from the members that refuse it
-		raise(problems.DuplicateNode, self, fmt.Sprintf("another process runs as node %d, and the members refuse it. Stop that process: %s",
-			self, fencing.DuplicateCause(w.env.Joins)))
+		raise(problems.DuplicateNode, self, fmt.Sprintf("another process runs as node %s, and the members refuse it. Stop that process: %s",
+			w.env.Cluster.Name(self), fencing.DuplicateCause(w.env.Joins)))
 	}
 	decisions := map[uint64]identity.Decision{}
 	w.env.Identity.Consult(func(rules *identity.Node) {
@@ -75,8 +78,9 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 			decisions[id] = rules.Standing(id)
 		}
 	})
+	names := w.env.Cluster.Names()
 	for id, decision := range decisions {
-		if kind, text := fencing.DescribeOutsider(id, decision); kind != "" {
+		if kind, text := fencing.DescribeOutsider(names, id, decision); kind != "" {
 			raise(kind, id, text)
 		}
 	}
@@ -90,16 +94,16 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 
 // describeLoss says why the node has to rejoin.
 func (w *watcher) describeLoss(r identity.Record) string {
-	why := fmt.Sprintf("its directory is an old copy, and lacks what node %d remembers of it", r.Witness)
+	why := fmt.Sprintf("its directory is an old copy, and lacks what node %s remembers of it", w.env.Cluster.Name(r.Witness))
 	switch {
 	case r.Blank():
 		why = "its directory is empty, and the cluster exists already"
 	case r.Cause == identity.Corrupt:
 		why = fmt.Sprint(w.starter.corrupt)
 	case r.Cause == identity.Superseded:
-		why = fmt.Sprintf("node %d knows that its directory was replaced", r.Witness)
+		why = fmt.Sprintf("node %s knows that its directory was replaced", w.env.Cluster.Name(r.Witness))
 	case r.Cause == identity.Unused:
 		why = "the other members have formed the cluster without it"
 	}
-	return fmt.Sprintf("node %d does not vote: %s", r.Node, why)
+	return fmt.Sprintf("node %s does not vote: %s", w.env.Cluster.Name(r.Node), why)
 }

@@ -117,9 +117,9 @@ func (w *watcher) checkFiles() error {
 	if gone == "" {
 		return nil
 	}
-	return fmt.Errorf("replicate: %s of node %d in %s was deleted, moved or replaced while the node ran. The process ends once, since "+
+	return fmt.Errorf("replicate: %s of node %s in %s was deleted, moved or replaced while the node ran. The process ends once, since "+
 		"its writes are no longer durable. Start it again: if data is missing, the node then rejoins by itself",
-		gone, w.env.NodeID, w.env.Dir)
+		gone, w.env.Cluster.Name(w.env.NodeID), w.env.Dir)
 }
 
 // store gives the rules the current facts, and stores records until none is due.
@@ -172,7 +172,7 @@ func (w *watcher) startDragonboat() {
 		err = w.starter.startHost(c)
 	}
 	if err != nil {
-		w.exit(fmt.Errorf("replicate: start node %d in %s: %w", w.env.NodeID, w.env.Dir, err))
+		w.exit(fmt.Errorf("replicate: start node %s in %s: %w", w.env.Cluster.Name(w.env.NodeID), w.env.Dir, err))
 	}
 }
 

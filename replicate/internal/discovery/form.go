@@ -47,8 +47,8 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 	}
 	for _, o := range others {
 		if s.reached[o.Address] != o.Node {
-			return fmt.Sprintf("it does not reach node %d at %q, which that node advertises. Config.Advertise must be the address of "+
-				"each node itself", o.Node, o.Address), nil
+			return fmt.Sprintf("it does not reach node %s at %q, which that node advertises. Config.Advertise must be the address of "+
+				"each node itself", f.env.Cluster.Name(o.Node), o.Address), nil
 		}
 	}
 	// Members of an earlier cluster get a moment to call, since Join may no longer name any of them.
@@ -68,19 +68,19 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 		f.env.Cluster.SetSeeker(&next)
 		return "", nil
 	}
-	return formingObstacle(*seeker, others, s.missing), nil
+	return f.formingObstacle(*seeker, others, s.missing), nil
 }
 
 // formingObstacle explains to an operator why no cluster has formed yet.
-func formingObstacle(s membership.Seeker, others []membership.Seeker, missing []string) string {
+func (f *Finder) formingObstacle(s membership.Seeker, others []membership.Seeker, missing []string) string {
 	p, expect := s.Promise, s.Expect
 	for _, o := range others {
 		expect = max(expect, o.Expect)
 	}
 	switch {
 	case p != nil && p.Proposer != s.Node && !slices.ContainsFunc(others, func(o membership.Seeker) bool { return o.Node == p.Proposer }):
-		return fmt.Sprintf("node %d at %q was forming one with it, and does not answer. Start that node; if its directory is lost, empty "+
-			"the directories of the waiting nodes, which hold no messages", p.Proposer, p.Nodes[p.Proposer])
+		return fmt.Sprintf("node %s at %q was forming one with it, and does not answer. Start that node; if its directory is lost, empty "+
+			"the directories of the waiting nodes, which hold no messages", f.env.Cluster.Name(p.Proposer), p.Nodes[p.Proposer])
 	case len(missing) > 0:
 		return fmt.Sprintf("a new one forms only when every address in Config.Join answers, since any of them may have the data of an "+
 			"existing one, and %s. Start the missing instances, or correct the Config", strings.Join(missing, ", and "))

@@ -68,7 +68,7 @@ func (f *Finder) CheckAdvertise(ctx context.Context) {
 		r, err := f.env.Transport.Call(try, f.env.Advertise, transport.Call{})
 		cancel()
 		if err == nil && r.Node != f.env.NodeID {
-			err = fmt.Errorf("node %d answers there", r.Node)
+			err = fmt.Errorf("node %s answers there", f.env.Cluster.Name(r.Node))
 		}
 		if err == nil || ctx.Err() != nil {
 			return

@@ -61,13 +61,14 @@ func (s *Monitor) limitProposals(state *State, done int64, low *storage.LowDiskE
 				full = append(full, node)
 			}
 		}
-		return fmt.Errorf("%w: nodes %v have no space, and the other members that are up are no majority", bourse.ErrDiskFull, full)
+		return fmt.Errorf("%w: nodes %s have no space, and the other members that are up are no majority",
+			bourse.ErrDiskFull, s.env.Cluster.Names().List(full))
 	}
 	limit := func(of func(peers.SpaceReport) int64, reason func(*refusals) *error) (int64, error) {
 		own, all := of(state.SpaceReport), int64(Unlimited)
 		switch {
 		case own <= 0 || state.Degraded:
-			return 0, fmt.Errorf("%w: node %d: %w", bourse.ErrDiskFull, s.env.NodeID, low)
+			return 0, fmt.Errorf("%w: node %s: %w", bourse.ErrDiskFull, s.env.Cluster.Name(s.env.NodeID), low)
 		case !s.env.Cluster.Placed():
 			all = s.quorumOf(state, 1, of)
 			if all <= 0 {
@@ -167,7 +168,8 @@ func (s *Monitor) AwaitShare(ctx context.Context, late <-chan time.Time) error {
 	case <-done:
 		return ctx.Err()
 	case <-late:
-		return fmt.Errorf("%w: earlier proposals of node %d take the space that is left", bourse.ErrDiskFull, s.env.NodeID)
+		return fmt.Errorf("%w: earlier proposals of node %s take the space that is left",
+			bourse.ErrDiskFull, s.env.Cluster.Name(s.env.NodeID))
 	case <-s.env.Stopper.Done():
 		return bourse.ErrClosed
 	}

@@ -326,11 +326,11 @@ func (s *Monitor) addPeerReports(next, before *State, written int64) {
 func (s *Monitor) Degraded() error {
 	switch state := s.State(); {
 	case state.Degraded:
-		return fmt.Errorf("%w: node %d has %d bytes free in %s, too few to keep up with the cluster; use another node",
-			bourse.ErrDiskFull, s.env.NodeID, state.Free, s.env.Dir)
+		return fmt.Errorf("%w: node %s has %d bytes free in %s, too few to keep up with the cluster; use another node",
+			bourse.ErrDiskFull, s.env.Cluster.Name(s.env.NodeID), state.Free, s.env.Dir)
 	case len(state.DegradedPeers) > 0 && 2*s.storingVoters(state) <= len(s.env.Cluster.Voters()):
-		return fmt.Errorf("%w: nodes %v have no space to keep up, and the other members that are up are no majority; enlarge their volumes",
-			bourse.ErrDiskFull, slices.Sorted(maps.Keys(state.DegradedPeers)))
+		return fmt.Errorf("%w: nodes %s have no space to keep up, and the other members that are up are no majority; enlarge their volumes",
+			bourse.ErrDiskFull, s.env.Cluster.Names().List(slices.Sorted(maps.Keys(state.DegradedPeers))))
 	}
 	return nil
 }

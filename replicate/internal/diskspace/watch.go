@@ -59,11 +59,12 @@ func (w *watcher) report(state *State, now time.Time) {
 	for node, r := range all {
 		switch {
 		case r.Degraded:
-			raise(node, fmt.Sprintf("node %d has %d MiB of disk space free, too little to keep up with the others, so it does not count "+
-				"towards a majority; enlarge its volume or drain the queues, and it catches up by itself", node, r.Free>>20))
+			raise(node, fmt.Sprintf("node %s has %d MiB of disk space free, too little to keep up with the others, so it does not count "+
+				"towards a majority; enlarge its volume or drain the queues, and it catches up by itself",
+				s.env.Cluster.Name(node), r.Free>>20))
 		case r.Full:
-			raise(node, fmt.Sprintf("node %d has %d MiB of disk space free, which is at the limit of Config.MinFreeDisk, so it refuses "+
-				"publishes; drain the queues, free space or enlarge its volume", node, r.Free>>20))
+			raise(node, fmt.Sprintf("node %s has %d MiB of disk space free, which is at the limit of Config.MinFreeDisk, so it refuses "+
+				"publishes; drain the queues, free space or enlarge its volume", s.env.Cluster.Name(node), r.Free>>20))
 		}
 	}
 	if state.PublishErr != nil && s.quorumOf(state, 1, headroomOf) <= 0 && len(all) > 1 {

@@ -165,20 +165,20 @@ func (n *Negotiator) JudgeFeatures(node uint64, h *peers.Hello) *peers.Refusal {
 	defer n.mu.Unlock()
 	n.heard[node] = has
 	if lacks := missing(requires, n.own()); lacks != nil {
-		return &peers.Refusal{Kind: problems.OldRelease, Text: tooOld(n.env.NodeID, lacks), Node: n.env.NodeID}
+		return &peers.Refusal{Kind: problems.OldRelease, Text: n.tooOld(n.env.NodeID, lacks), Node: n.env.NodeID}
 	}
 	for _, name := range requires {
 		n.requireLocked(name)
 	}
 	if lacks := missing(n.required, has); lacks != nil {
-		return &peers.Refusal{Kind: problems.OldRelease, Text: tooOld(node, lacks), Node: node}
+		return &peers.Refusal{Kind: problems.OldRelease, Text: n.tooOld(node, lacks), Node: node}
 	}
 	return nil
 }
 
-func tooOld(node uint64, lacks []string) string {
-	return fmt.Sprintf("node %d is refused: its release lacks features that the cluster already uses (%.200s). Upgrade node %d",
-		node, strings.Join(lacks, ", "), node)
+func (n *Negotiator) tooOld(node uint64, lacks []string) string {
+	return fmt.Sprintf("node %s is refused: its release lacks features that the cluster already uses (%.200s). Upgrade node %s",
+		n.env.Cluster.Name(node), strings.Join(lacks, ", "), n.env.Cluster.Name(node))
 }
 
 // HasFeatures reports whether a member can read what the logs may hold. It does not block. The member may have connected before a
@@ -357,13 +357,13 @@ func (n *Negotiator) oldMembers() map[uint64]string {
 			refused, held := missing(n.required, s.has), missing(waiting, s.has)
 			switch {
 			case s.heard && refused != nil:
-				texts[s.node] = tooOld(s.node, refused)
+				texts[s.node] = n.tooOld(s.node, refused)
 			case s.heard && held != nil:
-				texts[s.node] = fmt.Sprintf("node %d runs an earlier release, so the cluster cannot start new features (%s). Upgrade it",
-					s.node, strings.Join(held, ", "))
+				texts[s.node] = fmt.Sprintf("node %s runs an earlier release, so the cluster cannot start new features (%s). Upgrade it",
+					n.env.Cluster.Name(s.node), strings.Join(held, ", "))
 			case s.down() && waiting != nil && n.env.Shared(): // before Share the cluster may be new, and then does not wait for it
-				texts[s.node] = fmt.Sprintf("node %d is down, so the cluster cannot start new features (%s). Start it with this release",
-					s.node, strings.Join(waiting, ", "))
+				texts[s.node] = fmt.Sprintf("node %s is down, so the cluster cannot start new features (%s). Start it with this release",
+					n.env.Cluster.Name(s.node), strings.Join(waiting, ", "))
 			default:
 				texts[s.node] = ""
 			}

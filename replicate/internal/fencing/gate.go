@@ -39,19 +39,22 @@ func (t *Tracker) Judge(h *peers.Hello, answered bool) *peers.Refusal {
 		return t.env.Features.JudgeFeatures(h.Node, h)
 	case identity.Duplicate:
 		return peers.RefuseAbout(problems.DuplicateNode, h.Node,
-			"two processes run as node %d: node %d reaches the member at %q, and refuses another one that announces %q. Stop that "+
-				"process: %s", h.Node, self, t.env.Peers.View(h.Node).Address, h.Address, DuplicateCause(t.env.Joins))
+			"two processes run as node %s: node %s reaches the member at %q, and refuses another one that announces %q. Stop that "+
+				"process: %s", t.env.Cluster.Name(h.Node), t.env.Cluster.Name(self), t.env.Peers.View(h.Node).Address, h.Address,
+			DuplicateCause(t.env.Joins))
 	case identity.OtherCluster:
 		return peers.Refuse(problems.OtherCluster,
-			"nodes %d and %d have the data of different clusters named %q: empty nodes have formed a new one, a volume is misplaced, "+
+			"nodes %s and %s have the data of different clusters named %q: empty nodes have formed a new one, a volume is misplaced, "+
 				"or a file %s was deleted. Both keep their data, and each may hold the only copy of confirmed messages. Start the right "+
 				"volumes if they exist. Otherwise choose one node. %s",
-			min(self, h.Node), max(self, h.Node), t.env.ClusterName, datadir.IdentityFile, ConflictRemedy)
+			t.env.Cluster.Name(min(self, h.Node)), t.env.Cluster.Name(max(self, h.Node)), t.env.ClusterName, datadir.IdentityFile,
+			ConflictRemedy)
 	case identity.Undecided:
-		return peers.Refuse(peers.Held, "node %d checks whether another process runs as node %d", self, h.Node)
+		return peers.Refuse(peers.Held, "node %s checks whether another process runs as node %s",
+			t.env.Cluster.Name(self), t.env.Cluster.Name(h.Node))
 	case identity.Rejoining, identity.Outdated, identity.Conflicting:
 	}
-	_, text := DescribeOutsider(h.Node, decision)
+	_, text := DescribeOutsider(t.env.Cluster.Names(), h.Node, decision)
 	return &peers.Refusal{Kind: peers.Held, Text: text}
 }
 
@@ -63,8 +66,8 @@ func (t *Tracker) JudgeEarlier(node uint64) *peers.Refusal {
 		return why
 	}
 	return peers.RefuseAbout(problems.OldRelease, node,
-		"node %d runs an earlier release, which cannot show whose data it has. A cluster accepts that only until all members have "+
-			"been upgraded. Run the current release on node %[1]d", node)
+		"node %s runs an earlier release, which cannot show whose data it has. A cluster accepts that only until all members have "+
+			"been upgraded. Run the current release on node %[1]s", t.env.Cluster.Name(node))
 }
 
 // Overhear inspects the dropped Raft messages of a member that runs an earlier release. They are the only sign of whether its cluster has

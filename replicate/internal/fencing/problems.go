@@ -3,6 +3,7 @@ package fencing
 import (
 	"fmt"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -14,16 +15,17 @@ const ConflictRemedy = "To give up that node's messages, stop it and call replic
 	"directory of each node, and start them all; that works only if the others have never rejoined or been replaced"
 
 // DescribeOutsider describes a member whose data must not vote. kind is empty for other decisions.
-func DescribeOutsider(node uint64, decision identity.Decision) (kind problems.Kind, text string) {
+func DescribeOutsider(names engine.NodeNames, node uint64, decision identity.Decision) (kind problems.Kind, text string) {
 	const more = ". Its own log says what it waits for"
 	switch decision {
 	case identity.Rejoining:
-		return problems.Rejoining, fmt.Sprintf("node %d has lost data, and does not vote until it has rejoined"+more, node)
+		return problems.Rejoining, fmt.Sprintf("node %s has lost data, and does not vote until it has rejoined"+more, names.Of(node))
 	case identity.Outdated:
-		return problems.Rejoining, fmt.Sprintf("node %d has an old copy of its data, and does not vote until it has rejoined"+more, node)
+		return problems.Rejoining, fmt.Sprintf("node %s has an old copy of its data, and does not vote until it has rejoined"+more,
+			names.Of(node))
 	case identity.Conflicting:
-		return problems.StaleData, fmt.Sprintf("the data of node %d conflicts with the majority's, and may hold the only copy of "+
-			"confirmed messages. %s", node, ConflictRemedy)
+		return problems.StaleData, fmt.Sprintf("the data of node %s conflicts with the majority's, and may hold the only copy of "+
+			"confirmed messages. %s", names.Of(node), ConflictRemedy)
 	case identity.Accepted, identity.Undecided, identity.Duplicate, identity.OtherCluster:
 	}
 	return "", ""

@@ -233,7 +233,8 @@ func (t *Tracker) tellMembers(rules *identity.Node) {
 func (t *Tracker) CheckVacant(node uint64) (err error) {
 	t.Consult(func(rules *identity.Node) {
 		if rules.Occupied(node) {
-			err = fmt.Errorf("node %d is running at %q, or was not tried there yet", node, t.env.Peers.View(node).Address)
+			err = fmt.Errorf("node %s is running at %q, or was not tried there yet",
+				t.env.Cluster.Name(node), t.env.Peers.View(node).Address)
 		}
 	})
 	return err

@@ -67,7 +67,7 @@ func (w *problemWatch) raiseOwn(c census, views []peers.View, now time.Time) {
 		key := problems.Key{Kind: problems.Unreachable, Node: v.Node}
 		explained := v.Contact == peers.Refused &&
 			slices.ContainsFunc(found, func(p problems.Problem) bool { return p.Node == v.Node && p.Kind != problems.Unreachable })
-		w.set(key, w.hasLasted(key, v.Contact != peers.Up, now) && !explained, func() string { return unreachableText(c.self, v) })
+		w.set(key, w.hasLasted(key, v.Contact != peers.Up, now) && !explained, func() string { return c.unreachableText(v) })
 	}
 	key, lacks := problems.Key{Kind: problems.NoMajority, Node: c.self}, c.votingCount() < c.majority()
 	stops := w.hasLasted(key, lacks, now)
@@ -127,7 +127,7 @@ func (c census) atRisk() string {
 		"Stop no other node until they are back", c.up(), c.voterCount(), c.majority(), c.notUp(0))
 }
 
-func unreachableText(self uint64, v peers.View) string {
+func (c census) unreachableText(v peers.View) string {
 	cause := "it does not answer. Check its machine, its name in DNS, and the network between the two"
 	if v.Contact == peers.Gone {
 		cause = "its port refuses connections. Start its process, or check the address on which it listens"
@@ -139,7 +139,7 @@ func unreachableText(self uint64, v peers.View) string {
 	if v.Failure != nil {
 		cause += fmt.Sprintf(" (%v)", v.Failure)
 	}
-	return fmt.Sprintf("node %d cannot reach node %d at %s: %s", self, v.Node, v.Address, cause)
+	return fmt.Sprintf("node %s cannot reach node %s at %s: %s", c.names.Of(c.self), c.names.Of(v.Node), v.Address, cause)
 }
 
 // adoptReported shows the problems that other members report. These too must last for the grace period, since the first hello after a

@@ -16,9 +16,10 @@ func (h *Monitor) Report() engine.Report {
 	c := h.Census(time.Now())
 	r := engine.Report{Problems: h.env.Problems.WithReported(c.self), NotReady: c.whyNotReady(), NotSafeToStop: c.whyNotSafe()}
 	if h.env.Cluster.Seeker() != nil {
-		r.NotReady = fmt.Sprintf("node %d is in no cluster yet", c.self) // the probe is public, and the problem has the addresses
+		// The probe is public, so only the problem has the addresses.
+		r.NotReady = fmt.Sprintf("node %s is in no cluster yet", c.names.Of(c.self))
 	} else if h.env.Cluster.Removed() {
-		r.NotReady = fmt.Sprintf("node %d was removed from the cluster", c.self)
+		r.NotReady = fmt.Sprintf("node %s was removed from the cluster", c.names.Of(c.self))
 		r.NotSafeToStop = ""
 	}
 	if table := h.env.Cluster.Table(); table != nil {
@@ -34,7 +35,7 @@ func (h *Monitor) Report() engine.Report {
 }
 
 func (c census) noMajority() string {
-	who := fmt.Sprintf("node %d", c.self)
+	who := "node " + c.names.Of(c.self)
 	if c.count(func(m Member) bool { return m.Node == c.self && !m.Votes }) > 0 {
 		who += ", which does not vote itself,"
 	}
@@ -46,15 +47,16 @@ func (c census) whyNotReady() string {
 	own := c.members[slices.IndexFunc(c.members, func(m Member) bool { return m.Node == c.self })]
 	switch {
 	case own.State == engine.MemberJoining:
-		return fmt.Sprintf("node %d does not vote yet, since it waits to form the cluster or to rejoin it%s", c.self, c.notUp(c.self))
+		return fmt.Sprintf("node %s does not vote yet, since it waits to form the cluster or to rejoin it%s",
+			c.names.Of(c.self), c.notUp(c.self))
 	case own.State == engine.MemberDegraded:
-		return fmt.Sprintf("the disk of node %d is too full to store entries", c.self)
+		return fmt.Sprintf("the disk of node %s is too full to store entries", c.names.Of(c.self))
 	case own.State == engine.MemberLeaving:
-		return fmt.Sprintf("node %d is shutting down", c.self)
+		return fmt.Sprintf("node %s is shutting down", c.names.Of(c.self))
 	case c.votingCount() < c.majority():
 		return c.noMajority()
 	case own.State != engine.MemberUp:
-		return fmt.Sprintf("node %d has not caught up: %s", c.self, cmp.Or(c.behind, "it was out of touch"))
+		return fmt.Sprintf("node %s has not caught up: %s", c.names.Of(c.self), cmp.Or(c.behind, "it was out of touch"))
 	}
 	return ""
 }
@@ -67,15 +69,15 @@ func (c census) whyNotSafe() string {
 		return ""
 	}
 	if c.voterCount() == 1 {
-		return fmt.Sprintf("node %d is the only voter, and the spares stop without it", c.self)
+		return fmt.Sprintf("node %s is the only voter, and the spares stop without it", c.names.Of(c.self))
 	}
 	if c.voterCount() == 2 {
 		return "a cluster of two members stops when either of them does"
 	}
 	stays := func(m Member) bool { return m.Node != c.self && m.State == engine.MemberUp && !m.spare }
 	if left := c.count(stays); left < c.majority() {
-		return fmt.Sprintf("without node %d only %d of %d members would be up, and a majority is %d%s",
-			c.self, left, c.voterCount(), c.majority(), c.notUp(c.self))
+		return fmt.Sprintf("without node %s only %d of %d members would be up, and a majority is %d%s",
+			c.names.Of(c.self), left, c.voterCount(), c.majority(), c.notUp(c.self))
 	}
 	reaches := func(a, b Member) bool { return a.earlier || slices.Contains(a.reaches, b.Node) }
 	for _, m := range c.members {
@@ -84,7 +86,7 @@ func (c census) whyNotSafe() string {
 			return ""
 		}
 	}
-	return fmt.Sprintf("the members other than node %d do not reach each other", c.self)
+	return fmt.Sprintf("the members other than node %s do not reach each other", c.names.Of(c.self))
 }
 
 // reportLayout adds the layout to a report that has its members.
@@ -110,7 +112,8 @@ func (h *Monitor) reportLayout(r *engine.Report, c census) {
 		if m := g.Move; m != nil {
 			move := placement.Move{Group: g.ID, From: m.From.Node, To: m.To.Node, Reason: m.Reason}
 			r.Moves = append(r.Moves, engine.Move{
-				Group: g.ID, From: move.From, To: move.To, Reason: string(m.Reason), Text: move.String(), Since: time.UnixMilli(m.Since),
+				Group: g.ID, From: move.From, To: move.To, Reason: string(m.Reason), Text: move.Describe(c.names.Of),
+				Since: time.UnixMilli(m.Since),
 			})
 		}
 		// A group with one replica always stops with its node, so waiting would not make that safer.
@@ -123,7 +126,7 @@ func (h *Monitor) reportLayout(r *engine.Report, c census) {
 		r.Members[i].Replicas = slots[r.Members[i].Node]
 	}
 	if stops > 0 && r.NotSafeToStop == "" {
-		r.NotSafeToStop = fmt.Sprintf("without node %d, %d Raft groups would have too few replicas that are up and have caught up",
-			c.self, stops)
+		r.NotSafeToStop = fmt.Sprintf("without node %s, %d Raft groups would have too few replicas that are up and have caught up",
+			c.names.Of(c.self), stops)
 	}
 }

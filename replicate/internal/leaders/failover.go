@@ -146,7 +146,7 @@ func (f *Failover) failOver(now time.Time) (again time.Duration) {
 	}
 	f.reportLosses(groups)
 	for node, count := range agreed {
-		f.env.Logger.Warn(electsAtOnce, "node", node, "groups", count)
+		f.env.Logger.Warn(electsAtOnce, "node", f.env.Cluster.Name(node), "groups", count)
 	}
 	return again
 }

@@ -78,7 +78,7 @@ func (a *Admitter) admitNew(ctx context.Context, c transport.Call) error {
 	}
 	r, err := a.env.Transport.Call(ctx, c.Address, transport.Call{})
 	if err == nil && r.Node != c.Node {
-		err = fmt.Errorf("node %d answers there", r.Node)
+		err = fmt.Errorf("node %s answers there", a.env.Cluster.Name(r.Node))
 	}
 	if err != nil {
 		return fmt.Errorf("it cannot reach the new node at %q (%w). Set Config.Advertise to the address at which the others reach the "+

@@ -75,7 +75,7 @@ func (a *Admitter) Admit(ctx context.Context, other *datadir.Owner) error {
 	swaps.Wait()
 	err := cmp.Or(errs...)
 	if err == nil {
-		a.env.Logger.Info("a node was replaced", "node", other.Node, "replica", other.Replica)
+		a.env.Logger.Info("a node was replaced", "node", a.env.Cluster.Name(other.Node), "replica", other.Replica)
 	}
 	return err
 }

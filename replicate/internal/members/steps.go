@@ -40,7 +40,7 @@ func (s *Stepper) Take(ctx context.Context, groupID uint64, step membership.Step
 	case membership.Promote:
 		r, err := s.env.Transport.Call(ctx, s.env.Cluster.AddressOf(step.Node), transport.Call{CatchUp: groupID})
 		if err != nil || r.Node != step.Node {
-			return cmp.Or(err, fmt.Errorf("another node has the address of node %d", step.Node))
+			return cmp.Or(err, fmt.Errorf("another node has the address of node %s", s.env.Cluster.Name(step.Node)))
 		}
 		if hook := s.env.Promoting; hook != nil {
 			hook(step.Node)
@@ -48,7 +48,7 @@ func (s *Stepper) Take(ctx context.Context, groupID uint64, step membership.Step
 		return s.env.Host.NodeHost().SyncRequestAddReplica(ctx, groupID, step.Replica, step.Name, since)
 	case membership.Remove:
 		if s.env.Groups.Leader(groupID) == step.Node { // removing the leader would stall the group until an election
-			return fmt.Errorf("node %d still leads", step.Node)
+			return fmt.Errorf("node %s still leads", s.env.Cluster.Name(step.Node))
 		}
 	case membership.None, membership.Drop:
 	}

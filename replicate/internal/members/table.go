@@ -105,15 +105,15 @@ func (t *Tables) logChanges(before, now *membership.Table) {
 	if before == nil {
 		return
 	}
-	log := t.env.Logger
+	log, names := t.env.Logger, t.env.Cluster.Names()
 	for _, m := range now.Members {
 		if was, ok := before.Member(m.Node); !ok || clustermap.StageOf(was) != clustermap.StageOf(m) {
-			log.Info("the membership has changed", "node", m.Node, "address", m.Address, "stage", clustermap.StageOf(m))
+			log.Info("the membership has changed", "node", names.Of(m.Node), "address", m.Address, "stage", clustermap.StageOf(m))
 		}
 	}
 	for _, m := range before.Members {
 		if _, ok := now.Member(m.Node); !ok {
-			log.Info("the membership has changed", "node", m.Node, "address", m.Address, "stage", "removed")
+			log.Info("the membership has changed", "node", names.Of(m.Node), "address", m.Address, "stage", "removed")
 		}
 	}
 	if before.Voters != now.Voters {

@@ -19,6 +19,7 @@ type Report struct {
 type DirReport struct {
 	Path       string
 	Node       uint64
+	Name       string
 	Cluster    uint64
 	LastActive time.Time
 	Groups     int

@@ -153,6 +153,11 @@ func (d *stoppedDir) readLabels() error {
 		d.Node = record.Node
 		d.Cluster = record.Cluster
 	}
+	if file, _ := datadir.ReadMembers(d.real); file.Table != nil { // a recovery does not need the file
+		if names := file.Table.Names(nil); names[file.Node] != "" {
+			d.Name = names.Of(file.Node)
+		}
+	}
 	return cmp.Or(d.note(err), d.note(datadir.CheckDragonboatFiles(d.real)))
 }
 

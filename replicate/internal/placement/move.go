@@ -28,24 +28,24 @@ const (
 	Shards  Reason = "shards"  // From has too many shards of one queue
 )
 
-// String describes the move and its reason for an operator.
-func (m Move) String() string {
-	what := fmt.Sprintf("move a replica from node %d to node %d", m.From, m.To)
+// Describe explains the move and its reason to an operator. name returns what a node is called.
+func (m Move) Describe(name func(node uint64) string) string {
+	what := fmt.Sprintf("move a replica from node %s to node %s", name(m.From), name(m.To))
 	switch {
 	case m.From == 0:
-		what = fmt.Sprintf("add a replica on node %d", m.To)
+		what = fmt.Sprintf("add a replica on node %s", name(m.To))
 	case m.To == 0:
-		what = fmt.Sprintf("remove the replica on node %d", m.From)
+		what = fmt.Sprintf("remove the replica on node %s", name(m.From))
 	}
-	return fmt.Sprintf("group %d: %s, because %s", m.Group, what, m.why())
+	return fmt.Sprintf("group %d: %s, because %s", m.Group, what, m.why(name))
 }
 
-func (m Move) why() string {
+func (m Move) why(name func(node uint64) string) string {
 	switch m.Reason {
 	case Rebuild:
-		return fmt.Sprintf("node %d has been away for too long", m.From)
+		return fmt.Sprintf("node %s has been away for too long", name(m.From))
 	case Drain:
-		return fmt.Sprintf("node %d is leaving", m.From)
+		return fmt.Sprintf("node %s is leaving", name(m.From))
 	case Raise:
 		return "its queues ask for more replicas"
 	case Reduce:
@@ -53,15 +53,15 @@ func (m Move) why() string {
 	case Zones:
 		return "its replicas share a zone"
 	case Disk:
-		return fmt.Sprintf("the disk of node %d is nearly full", m.From)
+		return fmt.Sprintf("the disk of node %s is nearly full", name(m.From))
 	case Load:
-		return fmt.Sprintf("node %d has far more load than the mean", m.From)
+		return fmt.Sprintf("node %s has far more load than the mean", name(m.From))
 	case Bytes:
-		return fmt.Sprintf("node %d stores far more than the mean", m.From)
+		return fmt.Sprintf("node %s stores far more than the mean", name(m.From))
 	case Share:
-		return fmt.Sprintf("node %d has less than its share of replicas", m.To)
+		return fmt.Sprintf("node %s has less than its share of replicas", name(m.To))
 	case Shards:
-		return fmt.Sprintf("node %d has too many shards of one queue", m.From)
+		return fmt.Sprintf("node %s has too many shards of one queue", name(m.From))
 	}
 	return fmt.Sprintf("of %q", string(m.Reason)) // stored by a later release
 }

@@ -42,9 +42,10 @@ type Problem struct {
 
 // List holds the current problems of a node, and logs when each begins and ends. Its methods may be called concurrently.
 type List struct {
-	log *slog.Logger // fixed; detached, so it never blocks
+	log  *slog.Logger             // fixed; detached, so it never blocks
+	name func(node uint64) string // see SetNames
 
-	mu       sync.Mutex // guards below; leaf
+	mu       sync.Mutex // guards below; only the lock of the names is taken under it
 	open     map[Key]Problem
 	members  map[uint64]string      // see LimitTo; nil while the members are fixed
 	reported map[Key]engine.Problem // from other members; never forwarded, or a problem would circulate for ever
@@ -57,7 +58,10 @@ type Key struct {
 }
 
 // NewList returns an empty list that logs to log.
-func NewList(log *slog.Logger) *List { return &List{log: log} }
+func NewList(log *slog.Logger) *List { return &List{log: log, name: engine.NodeNames(nil).Of} }
+
+// SetNames sets how log records call a node. name must not block, and must be set before the list is used.
+func (l *List) SetNames(name func(node uint64) string) { l.name = name }
 
 // Raise reports a problem until Clear. Raising it again only replaces the text.
 func (l *List) Raise(kind Kind, node uint64, text string) {
@@ -69,7 +73,7 @@ func (l *List) Raise(kind Kind, node uint64, text string) {
 		return
 	}
 	if _, known := l.open[key]; !known {
-		l.log.Warn("the cluster has a problem", "kind", kind, "node", node, "problem", text)
+		l.log.Warn("the cluster has a problem", "kind", kind, "node", l.name(node), "problem", text)
 	}
 	if l.open == nil {
 		l.open = map[Key]Problem{}
@@ -84,7 +88,7 @@ func (l *List) Clear(kind Kind, node uint64) {
 	key := Key{Kind: kind, Node: node}
 	if _, known := l.open[key]; known {
 		delete(l.open, key)
-		l.log.Info("a problem of the cluster is over", "kind", kind, "node", node)
+		l.log.Info("a problem of the cluster is over", "kind", kind, "node", l.name(node))
 	}
 }
 
@@ -103,12 +107,13 @@ func (l *List) SetReported(reported map[Key]engine.Problem) {
 	defer l.mu.Unlock()
 	for key, r := range reported {
 		if _, known := l.reported[key]; !known {
-			l.log.Warn("another member reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter, "problem", r.Text)
+			l.log.Warn("another member reports a problem", "kind", r.Kind, "node", l.name(r.Node), "reporter",
+				l.name(r.Reporter), "problem", r.Text)
 		}
 	}
 	for key, r := range l.reported {
 		if _, still := reported[key]; !still {
-			l.log.Info("another member no longer reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter)
+			l.log.Info("another member no longer reports a problem", "kind", r.Kind, "node", l.name(r.Node), "reporter", l.name(r.Reporter))
 		}
 	}
 	l.reported = reported

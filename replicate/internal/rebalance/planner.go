@@ -103,9 +103,11 @@ func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen member
 	if len(change.Groups) == 0 || !proposeLayout(ctx, p.env.Groups, change) {
 		return
 	}
+	names := p.env.Cluster.Names()
 	for _, g := range change.Groups {
 		if m := g.Move; m != nil {
-			p.env.Logger.Info("a move of a replica was decided", "shard", g.ID, "from", m.From.Node, "to", m.To.Node, "reason", m.Reason,
+			p.env.Logger.Info("a move of a replica was decided", "shard", g.ID, "from", names.Of(m.From.Node), "to",
+				names.Of(m.To.Node), "reason", m.Reason,
 				"cancelled", m.Cancelled)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 // Inbound is a connection on which snapshots arrive. transport.Inbound implements it, and describes the methods.
 type Inbound interface {
 	Node() uint64
+	NodeName() string
 	Context() context.Context
 	TransportClosed() <-chan struct{}
 	Flows() bool
@@ -163,7 +164,7 @@ func (c *receiver) TakeChunk(chunk pb.Chunk) error {
 		return transport.ErrRejected
 	}
 	if !c.passOn(chunk) { // the frame is intact: the transfer was given up, or the replica is not ready for it
-		c.t.env.Warn("a part of a snapshot was declined; the leader sends the snapshot again", "node", c.conn.Node(), "shard",
+		c.t.env.Warn("a part of a snapshot was declined; the leader sends the snapshot again", "node", c.conn.NodeName(), "shard",
 			chunk.ShardID)
 		return transport.ErrRejected
 	}

@@ -123,6 +123,7 @@ func linkTo(n *fakeNode) *link {
 }
 
 func (l *link) Node() uint64                     { return 2 }
+func (l *link) NodeName() string                 { return "other" }
 func (l *link) Context() context.Context         { return l.to.Context() }
 func (l *link) TransportClosed() <-chan struct{} { return nil }
 func (l *link) Flows() bool                      { return true }

@@ -96,7 +96,7 @@ func (t *Transport) saveMovedAddresses() {
 }
 
 func (t *Transport) noteMove(node uint64, from, to string) {
-	t.env.Logger.Info("a member has a new address", "node", node, "from", from, "to", to)
+	t.env.Logger.Info("a member has a new address", "node", t.name(node), "from", from, "to", to)
 	chansync.Signal(t.book.moved)
 }
 

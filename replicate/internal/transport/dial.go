@@ -141,9 +141,9 @@ func (t *Transport) dialBare(node uint64, address string, scope *scope) (*outbou
 func (t *Transport) tlsError(node uint64, address string, err error) error {
 	name := "a node"
 	if node != 0 {
-		name = fmt.Sprint("node ", node)
+		name = "node " + t.name(node)
 	}
-	why := peers.Refuse(problems.Certificate, "TLS from node %d to %s at %q fails: %v", t.env.NodeID, name, address, err)
+	why := peers.Refuse(problems.Certificate, "TLS from node %s to %s at %q fails: %v", t.name(t.env.NodeID), name, address, err)
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		why.Text += ". Correct the address in " + map[bool]string{false: "Config.Members", true: "Config.Join"}[t.env.Joins] +
 			", or set InsecureLoopback on all nodes or on none"
@@ -191,8 +191,8 @@ func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*out
 		err = t.tlsError(r.node, address, err)
 	case errors.Is(err, ErrBadFrame):
 		err = wrongPeerError{peers.Refuse(problems.OtherMembers,
-			"what answers at %q, the address of node %d, is no node, or differs from node %d in InsecureLoopback. Correct "+
-				"Config.Members", address, r.node, t.env.NodeID)}
+			"what answers at %q, the address of node %s, is no node, or differs from node %s in InsecureLoopback. Correct "+
+				"Config.Members", address, t.name(r.node), t.name(t.env.NodeID))}
 	}
 	l.drop()
 	return nil, err
@@ -211,7 +211,7 @@ func (t *Transport) acceptAnswer(r *remote, l *outbound, h *peers.Hello) (*peers
 	case h.To == 0 && h.Refusal != nil:
 		why = h.Refusal
 	case why == nil && h.Node != r.node:
-		why = misdirected(t.env.NodeID, r.node, h.Node, h.Address)
+		why = t.misdirected(t.env.NodeID, r.node, h.Node, h.Address)
 	}
 	if why != nil {
 		return nil, wrongPeerError{why}

@@ -68,8 +68,8 @@ func (t *Transport) serve(raw net.Conn) {
 	switch {
 	case errors.Is(err, ErrBadFrame) && c.from == nil && bytes.HasPrefix(c.in.head[:], tlsRecord):
 		t.ReportRefusal(peers.Refuse(problems.Certificate,
-			"a process connects to node %d with TLS, but that node has Config.InsecureLoopback. Set it on all nodes or on none",
-			t.env.NodeID), 0)
+			"a process connects to node %s with TLS, but that node has Config.InsecureLoopback. Set it on all nodes or on none",
+			c.t.name(t.env.NodeID)), 0)
 		_ = write(c.conn, c.in.encodeBytes(frameWorking, nil, nil)) // so that the other side can name the cause too
 	case errors.Is(err, errCloseFrame):
 		_ = write(c.conn, closeFrame)
@@ -177,13 +177,13 @@ func (c *Inbound) mismatch(h *peers.Hello) *peers.Refusal {
 		return why
 	}
 	if h.To != c.t.env.NodeID && h.Table != nil { // an address that another node has taken over is no mistake
-		return peers.Refuse(peers.Held, "node %d has the address of node %d now", c.t.env.NodeID, h.To)
+		return peers.Refuse(peers.Held, "node %s has the address of node %s now", c.t.name(c.t.env.NodeID), c.t.name(h.To))
 	}
 	if h.To != c.t.env.NodeID {
-		return misdirected(h.Node, h.To, c.t.env.NodeID, c.t.env.Address)
+		return c.t.misdirected(h.Node, h.To, c.t.env.NodeID, c.t.env.Address)
 	}
 	if err := c.speaksFor(h.Node, h.Address); err != nil {
-		return peers.Refuse(problems.Certificate, "node %d refuses node %d: %v", c.t.env.NodeID, h.Node, err)
+		return peers.Refuse(problems.Certificate, "node %s refuses node %s: %v", c.t.name(c.t.env.NodeID), c.t.name(h.Node), err)
 	}
 	return nil
 }
@@ -222,8 +222,8 @@ func (c *Inbound) SentBy(replica, deployment uint64) error {
 	why := t.mismatchEarlier(replica, deployment)
 	if why == nil && !c.is(node) {
 		why = peers.Refuse(problems.Certificate,
-			"a process sends Raft messages as node %d, but its certificate is not valid for that node. Give node %[1]d a certificate "+
-				"for the host of its RaftAddress", node)
+			"a process sends Raft messages as node %s, but its certificate is not valid for that node. Give node %[1]s a certificate "+
+				"for the host of its RaftAddress", c.t.name(node))
 	}
 	if why != nil {
 		t.ReportRefusal(why, 0)

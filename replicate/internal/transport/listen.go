@@ -68,8 +68,8 @@ func (t *Transport) listen() error {
 
 func (t *Transport) raiseNotListening(host string, err error) {
 	t.env.Problems.Raise(problems.Unreachable, t.env.NodeID, fmt.Sprintf(
-		"node %d does not listen yet, and waits for its name %q to resolve "+
-			"to an address of its machine: %v. Publish the name in DNS, or set Config.Listen", t.env.NodeID, host, err))
+		"node %s does not listen yet, and waits for its name %q to resolve "+
+			"to an address of its machine: %v. Publish the name in DNS, or set Config.Listen", t.name(t.env.NodeID), host, err))
 }
 
 // followName listens on the addresses that the node's name gets later: its first one, or a new one after the machine has moved.

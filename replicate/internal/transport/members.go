@@ -78,3 +78,6 @@ func (t *Transport) startPings(all []*remote) {
 		t.serving.Go(func() { t.forwardLoop(r) }) // likewise
 	}
 }
+
+// name returns the text by which a message refers to a node.
+func (t *Transport) name(node uint64) string { return t.env.Cluster.Name(node) }

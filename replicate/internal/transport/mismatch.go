@@ -14,30 +14,31 @@ import (
 // mismatch compares the settings in a hello with this node's. The addresses in Members may differ, since members move.
 func (t *Transport) mismatch(h *peers.Hello) *peers.Refusal {
 	t.env.Cluster.NoteOutsider(h.Node, h.NodeName)
-	self, other := fmt.Sprintf("node %d at %q", t.env.NodeID, t.env.Address), fmt.Sprintf("node %d at %q", h.Node, h.Address)
+	self := func() string { return fmt.Sprintf("node %s at %q", t.name(t.env.NodeID), t.env.Address) }
+	other := func() string { return fmt.Sprintf("node %s at %q", t.name(h.Node), h.Address) }
 	mine, theirs := slices.Sorted(maps.Keys(t.env.Cluster.Members())), slices.Sorted(maps.Keys(h.Members))
 	seeker := t.env.Cluster.Seeker()
 	switch tabled := h.Table != nil || t.env.Cluster.Table() != nil; {
 	case h.Cluster != string([]rune(t.env.ClusterName)): // the conversion replaces invalid UTF-8, as JSON has done
 		return peers.Refuse(problems.OtherCluster,
 			"%s has Config.Cluster %.100q, but %s has %.100q. Give all members the same name, or correct the Members that lead into "+
-				"another cluster", other, h.Cluster, self, t.env.ClusterName)
+				"another cluster", other(), h.Cluster, self(), t.env.ClusterName)
 	case seeker != nil && t.env.Cluster.Table() == nil:
 		t.NoteSighting(0, h.Address)
-		return &peers.Refusal{Kind: peers.Held, Text: self + " is in no cluster yet"}
+		return &peers.Refusal{Kind: peers.Held, Text: self() + " is in no cluster yet"}
 	case tabled && h.Node != t.env.NodeID:
 		return t.tableMismatch(h)
 	case tabled && h.Start == t.start:
-		return &peers.Refusal{Kind: peers.Held, Text: self + " has the address of another member now"}
+		return &peers.Refusal{Kind: peers.Held, Text: self() + " has the address of another member now"}
 	case tabled:
 	case !slices.Equal(mine, theirs) || !slices.Contains(mine, h.Node):
 		return peers.Refuse(problems.OtherMembers,
 			"%s has the ids %v in Config.Members, but %s has %v. Give all nodes the ids that the cluster was formed with",
-			other, theirs[:min(len(theirs), membership.MaxVoters+1)], self, mine)
+			other(), theirs[:min(len(theirs), membership.MaxVoters+1)], self(), mine)
 	}
 	switch {
 	case h.Node == t.env.NodeID && h.Start == t.start:
-		return misdirected(h.Node, h.To, h.Node, h.Address)
+		return t.misdirected(h.Node, h.To, h.Node, h.Address)
 	case h.Node == t.env.NodeID:
 		return peers.RefuseAbout(problems.DuplicateNode, h.Node,
 			"two processes have the NodeID %d, at %q and at %q. Stop one, or correct its Config.NodeID",
@@ -47,10 +48,10 @@ func (t *Transport) mismatch(h *peers.Hello) *peers.Refusal {
 }
 
 // misdirected is the refusal for a connection that was meant for one member and has reached another.
-func misdirected(from, meant, reached uint64, address string) *peers.Refusal {
+func (t *Transport) misdirected(from, meant, reached uint64, address string) *peers.Refusal {
 	return peers.Refuse(problems.OtherMembers,
-		"the address that node %d has for node %d leads to node %d at %q. Correct Config.Members of node %[1]d, or the DNS record",
-		from, meant, reached, address)
+		"the address that node %s has for node %s leads to node %s at %q. Correct Config.Members of node %[1]s, or the DNS record",
+		t.name(from), t.name(meant), t.name(reached), address)
 }
 
 // mismatchEarlier is mismatch for a Raft message that has come without a hello.
@@ -62,8 +63,8 @@ func (t *Transport) mismatchEarlier(replica, deployment uint64) *peers.Refusal {
 				"the same name, or correct its Members", uint32(replica), t.env.ClusterName)
 	case node == 0:
 		return peers.Refuse(problems.OtherMembers,
-			"a node of an earlier release sends Raft messages as node %d, which is not in Config.Members of node %d. Give all nodes "+
-				"the ids that the cluster was formed with", uint32(replica), t.env.NodeID)
+			"a node of an earlier release sends Raft messages with the id %d, which is not in Config.Members of node %s. Give all nodes "+
+				"the ids that the cluster was formed with", uint32(replica), t.name(t.env.NodeID))
 	case node == t.env.NodeID:
 		return peers.RefuseAbout(problems.DuplicateNode, node,
 			"a node of an earlier release has the NodeID %d too. Stop it, or correct its Config.NodeID", node)
@@ -82,8 +83,8 @@ func (t *Transport) earlierAddressMismatch(node uint64, address string) *peers.R
 		return nil
 	}
 	return peers.Refuse(problems.OtherMembers,
-		"node %d runs an earlier release at %.300q, but node %d began with %q for it. Give all nodes the same Config.Members until "+
-			"all are upgraded", node, address, t.env.NodeID, names[node])
+		"node %s runs an earlier release at %.300q, but node %s began with %q for it. Give all nodes the same Config.Members until "+
+			"all are upgraded", t.name(node), address, t.name(t.env.NodeID), names[node])
 }
 
 // movedUnknownToEarlier returns a refusal if this node has moved, since a member of an earlier release cannot learn the new address.
@@ -94,8 +95,8 @@ func (t *Transport) movedUnknownToEarlier(node uint64) *peers.Refusal {
 		return nil
 	}
 	return peers.Refuse(problems.OtherMembers,
-		"node %d has moved to %q, but node %d runs an earlier release, which goes on dialing %q. Upgrade node %[3]d, or move node "+
-			"%[1]d back", t.env.NodeID, t.env.Address, node, first)
+		"node %s has moved to %q, but node %s runs an earlier release, which goes on dialing %q. Upgrade node %[3]s, or move node "+
+			"%[1]s back", t.name(t.env.NodeID), t.env.Address, t.name(node), first)
 }
 
 // tableMismatch compares the member tables of two nodes, of which at least one has a table. It first adopts a newer table, so that this
@@ -107,8 +108,8 @@ func (t *Transport) tableMismatch(h *peers.Hello) *peers.Refusal {
 	self, mine := t.env.NodeID, t.env.Cluster.Table()
 	fixed := func(node, other uint64) *peers.Refusal {
 		return peers.RefuseAbout(problems.OtherMembers, node,
-			"node %d has Config.Members, but the cluster of node %d uses Config.Join. Start node %[1]d with Join and Expect instead "+
-				"of NodeID, RaftAddress and Members", node, other)
+			"node %s has Config.Members, but the cluster of node %s uses Config.Join. Start node %[1]s with Join and Expect instead "+
+				"of NodeID, RaftAddress and Members", t.name(node), t.name(other))
 	}
 	switch _, member := t.env.Cluster.Members()[h.Node]; {
 	case !t.env.Joins:
@@ -117,13 +118,13 @@ func (t *Transport) tableMismatch(h *peers.Hello) *peers.Refusal {
 		return fixed(h.Node, self)
 	case mine == nil, h.Table == nil && !member:
 		t.NoteSighting(0, h.Address)
-		return peers.Refuse(peers.Held, "nodes %d and %d are not in one cluster yet", self, h.Node)
+		return peers.Refuse(peers.Held, "nodes %s and %s are not in one cluster yet", t.name(self), t.name(h.Node))
 	case h.Table != nil && h.Table.Cluster != mine.Cluster:
 		return &peers.Refusal{Kind: problems.OtherCluster, Text: TwoClusters(t.env.Address, h.Address)}
 	case t.env.Cluster.Removed():
-		return peers.Refuse(peers.Held, "node %d was removed from the cluster", self)
+		return peers.Refuse(peers.Held, "node %s was removed from the cluster", t.name(self))
 	case !member:
-		return peers.Refuse(peers.Held, "node %d was removed from the cluster", h.Node)
+		return peers.Refuse(peers.Held, "node %s was removed from the cluster", t.name(h.Node))
 	}
 	return nil
 }
@@ -143,6 +144,6 @@ func (t *Transport) raftAddressMismatch(h *peers.Hello) *peers.Refusal {
 		return nil
 	}
 	return peers.Refuse(problems.OtherMembers,
-		"node %d began with the Members %v, but node %d with %v. Stop the node that differs from the majority, empty its Dir, and "+
-			"start it while the others run", h.Node, h.RaftAddresses, t.env.NodeID, names)
+		"node %s began with the Members %v, but node %s with %v. Stop the node that differs from the majority, empty its Dir, and "+
+			"start it while the others run", t.name(h.Node), h.RaftAddresses, t.name(t.env.NodeID), names)
 }

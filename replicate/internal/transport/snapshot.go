@@ -124,6 +124,9 @@ func (c *Inbound) Context() context.Context { return c.scope.ctx }
 // Node returns the member at the other end. It is known once SentBy has succeeded.
 func (c *Inbound) Node() uint64 { return c.from.node }
 
+// NodeName returns what messages call that member.
+func (c *Inbound) NodeName() string { return c.t.name(c.from.node) }
+
 // AnswerOffer tells the sender of a snapshot up to which entry this node needs no blocks.
 func (c *Inbound) AnswerOffer(has uint64) error {
 	answer := c.t.settings()

@@ -189,10 +189,10 @@ func acceptError(err error) error {
 func (p *acceptedConn) speaksFor(node uint64, address string) error {
 	switch {
 	case !p.is(node):
-		return fmt.Errorf("its certificate does not name the host that node %d has in Config.Members; "+
-			"add that host to the certificate, or put the node's address %q into Members on all nodes", node, address)
+		return fmt.Errorf("its certificate does not name the host that the node has in Config.Members; "+
+			"add that host to the certificate, or put the node's address %q into Members on all nodes", address)
 	case p.plain && address != "" && !hostport.IsLoopback(hostport.Host(address)):
-		return fmt.Errorf("node %d is at %q, and Config.InsecureLoopback allows only loopback addresses", node, address)
+		return fmt.Errorf("it is at %q, and Config.InsecureLoopback allows only loopback addresses", address)
 	}
 	return nil
 }
