@@ -109,6 +109,9 @@ func (c *Credentials) readPairLocked() error {
 	if c.newest != nil && bytes.Equal(cert, c.pemText[0]) && bytes.Equal(key, c.pemText[1]) {
 		return nil
 	}
+	if err := credential.CheckWholePEM(cert); err != nil && c.newest != nil { // it would lose its intermediate certificates
+		return &FileError{"CertFile", err}
+	}
 	pair := new(keyPair)
 	pair.Certificate, err = tls.X509KeyPair(credential.PEM(cert), credential.PEM(key))
 	if err != nil {
@@ -134,6 +137,9 @@ func (c *Credentials) readRootsLocked() error {
 	}
 	if c.files.roots != nil && bytes.Equal(text, c.caText) {
 		return nil
+	}
+	if err := credential.CheckWholePEM(text); err != nil && c.files.roots != nil { // the connections of a missing CA would be closed
+		return &FileError{"CAFile", err}
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(credential.PEM(text)) {

@@ -8,8 +8,10 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"log/slog"
 	"net"
 	"os"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -178,4 +180,17 @@ func TestSpeaksFor(t *testing.T) {
 	l.Equal("[true true false]", allowed(accepted()))
 	c.shareSecret()
 	l.Equal("[true true true]", allowed(accepted()))
+}
+
+func TestUnusableFileIsLoggedOnce(t *testing.T) {
+	c, l := newTrioConfig(t), testkit.Check(t)
+	c.secure(t)
+	var log strings.Builder
+	c.cfgs[0].Logger = slog.New(slog.NewTextHandler(&log, nil))
+	to, _ := rawTransport(t, c.cfgs[0])
+	to.reviewCredentials()
+	l.OK(os.WriteFile(to.env.TLS.KeyFile, nil, 0o600))
+	to.reviewCredentials()
+	to.reviewCredentials()
+	l.Equal("1", strings.Count(log.String(), "a PEM file was not reloaded"))
 }

@@ -55,6 +55,10 @@ func (t *Transport) reviewCredentials() {
 	if (own.Untrusted == nil) != (r.own.Untrusted == nil) {
 		r.accepted = false
 	}
+	// The problem for this may be hidden by a more urgent one, and a cluster of one has none.
+	if own.Ignored != nil && fmt.Sprint(own.Ignored) != fmt.Sprint(r.own.Ignored) {
+		t.env.Logger.Warn("a PEM file was not reloaded; its earlier content stays in use", "err", own.Ignored)
+	}
 	r.own = own
 	for node := range r.faults {
 		if contact := t.env.Peers.View(node).Contact; contact == peers.Gone || contact == peers.Silent {
