@@ -36,7 +36,7 @@ func TestEveryOptionOfServeHasAVariable(t *testing.T) {
 		variable := "BOURSE_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
 		require.Contains(t, serveHelp, "-"+f.Name+" ")
 		require.NotRegexp(t, `_PORT$|_SERVICE_`, variable, "Kubernetes may set this variable")
-		require.NotContains(t, []string{secretSource.variable, loginSource.variable, tokenSource.variable, amqpLoginsSource.variable}, variable)
+		require.NotRegexp(t, `^BOURSE_(SECRET|PREVIOUS_SECRET|LOGIN|AMQP_LOGINS|TOKEN|HEADER)$`, variable, "it holds a credential")
 
 		t.Setenv(variable, fromVariable+"\n")
 		c := parsedServe()

@@ -59,7 +59,8 @@ func localProbes() (string, error) {
 	address := cmp.Or(value(option), defaultHTTPAddress)
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || port == "0" {
-		return "", fmt.Errorf("%s is %.64q, which is no address to probe; set BOURSE_PROBES for serve, or pass -at", variableOf(option), address)
+		return "", fmt.Errorf("%s is %.64q, which is no address to probe; set BOURSE_PROBES for serve, or pass -at",
+			variableOf(option), address)
 	}
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host = "localhost"

@@ -33,7 +33,8 @@ func TestHangupReloads(t *testing.T) {
 	ann, bob := dial(), dial()
 	for user, socket := range map[string]*tls.Conn{"ann": ann, "bob": bob} {
 		require.True(t, admitted(t, socket, user, "first"))
-		exchangeFrames(t, socket, methodFrame("\x00\x0a\x00\x1f\x00\x00\x00\x00\x00\x00\x00\x00")+methodFrame("\x00\x0a\x00\x28\x01/\x00\x00"))
+		tuneOk, open := "\x00\x0a\x00\x1f\x00\x00\x00\x00\x00\x00\x00\x00", "\x00\x0a\x00\x28\x01/\x00\x00"
+		exchangeFrames(t, socket, methodFrame(tuneOk)+methodFrame(open))
 	}
 
 	newCert, newKey, trusted := certificate(t)
@@ -55,7 +56,8 @@ func TestHangupReloads(t *testing.T) {
 	require.False(t, admitted(t, dial(), "bob", "first"))
 	require.Contains(t, s.log.String(), `since its login was removed" user=bob`)
 	require.Equal(t, "\x00\x0a\x00\x32\x01\x40", exchangeFrames(t, bob, "")[:6], "connection.close with the code 320")
-	require.Equal(t, "\x00\x14\x00\x0b", exchangeFrames(t, ann, sized("\x01\x00\x01", "\x00\x14\x00\x0a\x00", "\xce"))[:4], "channel.open-ok")
+	channelOpen := sized("\x01\x00\x01", "\x00\x14\x00\x0a\x00", "\xce")
+	require.Equal(t, "\x00\x14\x00\x0b", exchangeFrames(t, ann, channelOpen)[:4], "channel.open-ok")
 }
 
 func TestHangupNeverKills(t *testing.T) {

@@ -8,14 +8,14 @@
 //	bourse-node dump [options] DIR                         prints its messages as JSON, one per line
 //	bourse-node backup DIR TO                              writes a backup of it
 //
-// The program bourse manages a running node, with -at. docs/cli.md has the details of both.
+// It also has the commands of bourse that manage a running node, with -at. docs/cli.md has the details of both programs.
 package main
 
 import "github.com/boursemq/bourse/internal/cli"
 
 var program = cli.Program{
 	Name: "bourse-node",
-	Does: "runs a node of a cluster, and works on the directory of a stopped node. bourse -at manages a running node",
+	Does: "runs a node of a cluster, manages a running one, and works on the directory of a stopped one",
 	Commands: []cli.Command{
 		{
 			Name: "serve", Args: "-dir DIR -join ADDRESSES -expect N [options]", Run: serve, More: serveHelp,

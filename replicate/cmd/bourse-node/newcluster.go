@@ -11,7 +11,8 @@ import (
 const newClusterHelp = `  -dir DIR                     the data directory of the first node; it must be empty or not exist
   -secret-file FILE            default: the environment variable BOURSE_SECRET
 ` + clusterHelp + `
-Pass the options that bourse-node serve gets next. The command uses no network, and can be repeated after a crash.
+Pass the options that bourse-node serve gets next, or the same environment: -foo-bar is BOURSE_FOO_BAR.
+The command uses no network, and can be repeated after a crash.
 Then start this node, and the others with empty directories. They join it, and copy the queues.
 `
 
@@ -23,8 +24,13 @@ cluster, and acked ones may be delivered again. Never start a node of the old cl
 
 // parseNewCluster reads the command line of a command that fills the directory of a first node from 1 to most sources.
 func parseNewCluster(c cli.Call, most int) (cfg replicate.Config, from []string, err error) {
-	config, dir := defineCluster(c), c.Flags().String("dir", "", "")
-	c.DefineSecrets()
+	var config func(dir string) (replicate.Config, error)
+	var dir *string
+	c.FromEnvironment(func() { // only the options of serve, so that no variable can stand in for -yes
+		config = defineCluster(c)
+		dir = c.Flags().String("dir", "", "")
+		c.DefineSecrets()
+	})
 	from, err = c.Parse(1, most)
 	if err == nil {
 		cfg, err = config(*dir)

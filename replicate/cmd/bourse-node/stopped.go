@@ -9,7 +9,7 @@ import (
 )
 
 const stoppedHelp = `It only reads DIR, which no node may have open. The directory shows what this node knew when it stopped.
-Other nodes may know more. For a running cluster, bourse dump and bourse backup take -at HOST:PORT.
+Other nodes may know more. For a running cluster, dump and backup take -at HOST:PORT in place of DIR.
 `
 
 const dumpHelp = cli.DumpHelp + "\n" + stoppedHelp + `
