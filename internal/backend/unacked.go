@@ -17,6 +17,19 @@ type Unacked struct {
 // deadline before it sends the message again.
 var UnackedOf func(delivery any) Unacked
 
+// ConsumerOf is set by package bourse too. It returns the consumer of a *bourse.Subscription.
+var ConsumerOf func(subscription any) Consumer
+
+// UnsentRelease returns the settlement that undoes a delivery which no client has seen.
+func UnsentRelease(t Ticket) Settlement {
+	return Settlement{Ticket: t, Verdict: model.SettleRelease, Pause: model.NotStarted, Note: model.Unsent}
+}
+
+// Undo requeues a delivery that no client has seen, without marking its message as redelivered.
+func (u Unacked) Undo() {
+	_, _ = u.Consumer.Settle(context.Background(), UnsentRelease(u.Ticket)) // after an error the queue ends the delivery itself
+}
+
 // Overdue reports whether the ack deadline has passed. The queue may say so first, if it runs on another clock.
 func (u Unacked) Overdue(now model.Instant) bool {
 	return u.Deadline <= now || u.Consumer.Withdrawn(u.Ticket) == ByDeadline

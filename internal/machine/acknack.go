@@ -89,6 +89,10 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 			q.refundToken()
 			q.refundGroup(e)
 		}
+		if c.Pause == model.NotStarted && c.Note == model.Unsent && q.rules >= RulesAMQPParity {
+			e.Deliveries--
+			q.sawUnsent = true
+		}
 		q.requeueAfter(e, c.Pause)
 	case model.SettleAck, model.SettleExtend: // returned above
 	}

@@ -173,7 +173,7 @@ func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	invariant.Check(q.Count.Evicted <= q.Count.Dead, "queue 12: %d evicted, %d dead", q.Count.Evicted, q.Count.Dead)
 	invariant.Check(q.blocked.over <= q.blocked.given, "queue 13: turn %d is over, %d were given", q.blocked.over, q.blocked.given)
 	invariant.Check(q.blocked.given > 0 || q.blocked == blockedPublishes{}, "queue 13: turns %+v", q.blocked)
-	if updated || q.flows != nil { // no limit refuses a step
+	if updated || q.sawUnsent || q.flows != nil { // no limit refuses a step
 		return
 	}
 	if q.Def.Dedup.OnDuplicate.Replaces() {

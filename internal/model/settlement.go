@@ -22,6 +22,11 @@ const (
 // machine.RulesJobs on, the delivery does not count against the queue's Rate; under earlier rules this is an ordinary release.
 const NotStarted time.Duration = -1
 
+// Unsent is the Note of a SettleRelease with the Pause NotStarted, for a delivery that a server has not passed on to its client. From
+// machine.RulesAMQPParity on, it does not count among the deliveries of its message. It is a note and not another pause, because servers of
+// earlier releases refuse an unknown pause, and ignore the note of a release.
+const Unsent = "unsent"
+
 // Settle is the command that settles one delivery. Tag and Slot come from the delivery's EffectDeliver.
 type Settle struct {
 	Queue    QueueID

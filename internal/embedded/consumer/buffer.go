@@ -163,7 +163,11 @@ func (c *Consumer) endedLocked(tag uint64) bool {
 	return stale || tag <= c.ackedTo
 }
 
+func (c *Consumer) ExemptUnsent() { c.exempt.Store(true) }
+
 func (c *Consumer) RequeueBuffered() {
+	owner, _ := c.owner()
+	unsent := owner.exempt.Load()
 	c.mu.Lock()
 	rest := slices.Clone(c.buffer[c.first:])
 	c.buffer = c.buffer[:0]
@@ -171,8 +175,11 @@ func (c *Consumer) RequeueBuffered() {
 	c.mu.Unlock()
 	for i := range rest {
 		cmd := model.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: rest[i].Tag, Slot: rest[i].Slot, Kind: model.SettleRelease}
-		if c.credit != 0 {
+		if c.credit != 0 || unsent {
 			cmd.Pause = model.NotStarted
+		}
+		if unsent {
+			cmd.Note = model.Unsent
 		}
 		if i%1024 == 1023 { // wait now and then, so that other proposals get into the log
 			_, _ = c.log.Call(c.session(), commandlog.Lazily, cmd.AppendTo)

@@ -22,6 +22,7 @@ type buffer struct {
 	contents map[deliveryKey][]byte // the undecoded rest of each frame; Read decodes it
 	freed    int64                  // bytes that have left the buffer and are not yet reported to the server
 	halted   bool                   // Stop has emptied the buffer, and it stays empty
+	exempt   bool                   // ExemptUnsent was called
 	recall   func() bool            // stops the timer of recallOverdue; nil: none is set
 
 	extended map[deliveryKey]protocol.Extended // for deliveries that have not arrived yet; nil until it is needed
@@ -176,14 +177,39 @@ func (d *consumer) releaseLocked(match func(*backend.Delivery) bool) {
 	if d.credit {
 		release.Pause = model.NotStarted
 	}
+	if d.exempt {
+		release = backend.UnsentRelease(backend.Ticket{})
+	}
 	for _, release.Ticket = range d.removeLocked(match) {
 		d.commandLocked(protocol.Command{Op: protocol.OpSettle, Settlement: release})
+	}
+}
+
+func (d *consumer) ExemptUnsent() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.exempt = true
+}
+
+// requeueUnsentLocked empties the buffers of a suspended consumer. The server would count the deliveries that it requeues from its own
+// buffer, so they are fetched first, until none comes. The lock is released meanwhile.
+func (d *consumer) requeueUnsentLocked() {
+	for more := true; more; {
+		d.mu.Unlock()
+		d.AwaitSteps()
+		d.mu.Lock()
+		more = d.first < len(d.waiting)
+		d.releaseLocked(func(*backend.Delivery) bool { return true })
 	}
 }
 
 func (d *consumer) RequeueBuffered() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.exempt {
+		d.requeueUnsentLocked()
+		return
+	}
 	d.commandLocked(protocol.Command{Op: protocol.OpGiveBack})
 	d.releaseLocked(func(got *backend.Delivery) bool { return !got.Overlay })
 }
