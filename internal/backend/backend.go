@@ -37,6 +37,12 @@ type Flusher interface {
 	LimitClose(ctx context.Context) (stop func() (cutShort bool))
 }
 
+// Remote is implemented by a Backend whose queues are in another process.
+type Remote interface {
+	// Sessions returns how many sessions with a server have begun. The exclusive queues of a session end with it.
+	Sessions() uint64
+}
+
 // Follower returns the declared exchanges, queues, bindings and schedules.
 type Follower interface {
 	// Topology returns an immutable snapshot, and the session that owns this broker's exclusive queues. It may ask a server.

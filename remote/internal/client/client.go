@@ -66,8 +66,9 @@ type Client struct {
 	shares       callShares
 	leaseClock   leaseClock
 	carrier      carrier
-	busy         atomic.Int64 // busy consumers, including the unsettled deliveries of Get; see idle.go
-	dropping     atomic.Int32 // calls of drop that have not given their consumers to carrier yet
+	busy         atomic.Int64  // busy consumers, including the unsettled deliveries of Get; see idle.go
+	sessions     atomic.Uint64 // how many have begun
+	dropping     atomic.Int32  // calls of drop that have not given their consumers to carrier yet
 
 	mu           sync.Mutex
 	session      *session // nil: there is none
@@ -174,6 +175,9 @@ func (c *Client) Health() backend.Health {
 	}
 	return h
 }
+
+// Sessions implements backend.Remote.
+func (c *Client) Sessions() uint64 { return c.sessions.Load() }
 
 func (*Client) Traits() backend.Traits { return backend.Traits{Waits: true, Resumes: true} }
 

@@ -114,23 +114,42 @@ func (c *Client) TryPublish(ctx context.Context, m model.Message) *backend.Confi
 	return c.publishAsync(ctx, &m, true)
 }
 
-// AwaitRoom waits for room in the budget of publishes, and then at the server.
+// AwaitRoom waits for room in the budget of publishes, and then at the server. It asks the server even if ctx has ended, because only the
+// server knows why there is no room.
 func (c *Client) AwaitRoom(ctx context.Context) error {
-	for ctx = c.guard.Shield(ctx); ; {
+	ctx = c.guard.Shield(ctx)
+	fits := c.awaitBudget(ctx)
+	w := make(waiter, 1)
+	r := newCall(protocol.AwaitRoom, protocol.None{})
+	r.class = watching
+	r.query = true
+	r.done = w
+	if err := c.submit(ctx, r); err != nil {
+		return err
+	}
+	got, known := chans.Await(ctx, w)
+	if !known && c.abandon(r, ctx.Err()) {
+		got, known = awaitCancelled(w)
+	}
+	if !known || got.err == nil && !fits {
+		return c.explain(ctx.Err())
+	}
+	return got.err
+}
+
+// awaitBudget waits for room in the budget of publishes, and returns false if ctx ends first.
+func (c *Client) awaitBudget(ctx context.Context) bool {
+	for {
 		c.mu.Lock()
 		fits, room := below(c.budgets[publishing], 2), c.roomLocked()
 		c.mu.Unlock()
 		if fits {
-			break
+			return true
 		}
 		if _, changed := chans.Await(ctx, room); !changed { // Close fails all requests, which makes room
-			return c.explain(ctx.Err())
+			return false
 		}
 	}
-	r := newCall(protocol.AwaitRoom, protocol.None{})
-	r.class = watching
-	r.query = true
-	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }
 
 func (c *Client) publishAsync(ctx context.Context, m *model.Message, nonBlocking bool) *backend.Confirm {

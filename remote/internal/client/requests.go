@@ -376,6 +376,11 @@ func await[T any](ctx context.Context, c *Client, done <-chan T, all ...*request
 	if !soon {
 		return chans.Await(chans.Ended, done)
 	}
+	return awaitCancelled(done)
+}
+
+// awaitCancelled waits up to cancelTimeout for the outcome of a request that was abandoned.
+func awaitCancelled[T any](done <-chan T) (v T, known bool) {
 	brief, cancel := context.WithTimeout(context.Background(), cancelTimeout)
 	defer cancel()
 	return chans.Await(brief, done)

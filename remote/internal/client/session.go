@@ -165,6 +165,7 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	}
 	s.timer = time.AfterFunc(s.pingInterval(), s.tick)
 	c.session = s
+	c.sessions.Add(1)
 	c.replaces = ""
 	c.accepted.Store(true)
 	c.maxBodyBytes.Store(int64(w.MaxBodyBytes))
