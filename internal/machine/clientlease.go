@@ -53,7 +53,7 @@ const (
 	maxRenewals    = 3
 	maxWithdrawals = 128
 	// maxLeasedPulls is the number of consumers from which a queue refuses leases for Get, so that subscriptions still have room.
-	maxLeasedPulls = MaxConsumers / 2
+	maxLeasedPulls = MaxConsumersFirst / 2
 )
 
 func (c *consumer) orphaned() bool { return c.lease != nil && c.lease.orphan }

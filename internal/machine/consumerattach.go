@@ -7,8 +7,18 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// MaxConsumers limits the consumers of a queue. It is a constant, so that every replica gives the same answer.
-const MaxConsumers = 1000
+// The limits on the consumers of a queue. They are constants, so that every replica gives the same answer.
+const (
+	MaxConsumers      = 20_000
+	MaxConsumersFirst = 1000 // before RulesAMQPParity
+)
+
+func (m *Machine) maxConsumers() int {
+	if m.rules < RulesAMQPParity {
+		return MaxConsumersFirst
+	}
+	return MaxConsumers
+}
 
 // mayAttach reports whether id belongs to a session that can have consumers.
 func (m *Machine) mayAttach(id model.ConsumerID) bool {
@@ -28,7 +38,7 @@ func (m *Machine) attachWith(c Attach, complete func(*consumer), out []Effect) (
 		return AnswerStale, out
 	case q.sealed&model.OnlyUnused != 0 && c.Prefetch > 0 && q.consumers.find(c.Consumer) == nil:
 		return AnswerLater, out
-	case len(q.consumers.all) >= MaxConsumers && q.consumers.find(c.Consumer) == nil:
+	case len(q.consumers.all) >= m.maxConsumers() && q.consumers.find(c.Consumer) == nil:
 		return AnswerTooMany, out
 	case c.Prefetch > 0 && q.consumers.find(c.Consumer) == nil && q.conflictsWithExclusive(c.Exclusive):
 		return AnswerHeld, out

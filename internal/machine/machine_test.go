@@ -113,13 +113,15 @@ func TestMachineStepLimit(t *testing.T) {
 
 func TestMachineConsumerLimit(t *testing.T) {
 	s := newSingle(t, model.Settings{})
-	for i := range MaxConsumers {
+	for i := range MaxConsumersFirst {
 		require.Equal(t, AnswerOK, s.attach(1+i, 1).Answer.Code)
 	}
-	require.Equal(t, AnswerTooMany, s.attach(1+MaxConsumers, 1).Answer.Code)
+	require.Equal(t, AnswerTooMany, s.attach(1+MaxConsumersFirst, 1).Answer.Code)
 	require.Equal(t, AnswerOK, s.attach(1, 7).Answer.Code, "another prefetch is no other consumer")
 	s.apply(Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now))
-	require.Equal(t, AnswerOK, s.attach(1+MaxConsumers, 1).Answer.Code)
+	require.Equal(t, AnswerOK, s.attach(1+MaxConsumersFirst, 1).Answer.Code)
+	s.m.SetRules(RulesAMQPParity)
+	require.Equal(t, AnswerOK, s.attach(2+MaxConsumersFirst, 1).Answer.Code)
 	s.m.Check()
 }
 

@@ -187,12 +187,10 @@ func TestStartWork(t *testing.T) {
 	_, err = b.StartWork(ctx, "q", nil, bourse.WorkOptions{})
 	require.ErrorIs(t, err, bourse.ErrInvalid)
 
-	for range 1000 {
-		_, err := b.Subscribe(ctx, "full", bourse.SubscribeOptions{})
-		require.NoError(t, err)
-	}
+	_, err = b.Subscribe(ctx, "full", bourse.SubscribeOptions{Exclusive: true})
+	require.NoError(t, err)
 	_, err = b.StartWork(ctx, "full", acks, bourse.WorkOptions{})
-	require.ErrorIs(t, err, bourse.ErrTooMany)
+	require.ErrorIs(t, err, bourse.ErrInUse)
 
 	stop, end := context.WithCancel(ctx)
 	w, err := b.StartWork(stop, "q", acks, bourse.WorkOptions{})

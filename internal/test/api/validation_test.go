@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // refusal is one row: call must return an error that matches is and whose text has all of says.
@@ -612,13 +613,17 @@ func TestRedeclareNamesAllFields(t *testing.T) {
 
 func TestConsumerLimit(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "other"})
-	for range 1000 {
+	const limit = 20_000
+	n := testenv.Size(1001, limit) // the short size only passes the limit of earlier rules
+	for range n {
 		consume(t, b, "q", 1)
 	}
-	_, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
-	require.ErrorIs(t, err, bourse.ErrTooMany)
-	require.ErrorContains(t, err, "limit 1000")
-	require.Equal(t, 1000, stats(t, b, "q").Consumers)
+	if n == limit {
+		_, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+		require.ErrorIs(t, err, bourse.ErrTooMany)
+		require.ErrorContains(t, err, "limit 20000")
+	}
+	require.Equal(t, n, stats(t, b, "q").Consumers)
 	consume(t, b, "other", 1)
 }
 
