@@ -3,5 +3,6 @@
 //
 //   - gate.go: the limit on unconfirmed publishes, and the queue of waiting publishers
 //   - memory.go: the memory limit
+//   - pool.go: one memory limit for several brokers
 //   - fullqueues.go: the limit on publishes that wait at full queues
 package admit

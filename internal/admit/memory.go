@@ -29,6 +29,9 @@ type memoryLimit struct {
 	warned   atomic.Bool  // OutcomesExceed has reported that outcomes take more than half of the limit
 	bodies   atomic.Int64 // held by memory logs
 	full     atomic.Bool  // usage has reached high, and is not below low yet
+
+	pool   atomic.Pointer[Pool] // nil unless the limit is shared with other brokers
+	pooled atomic.Int64         // what pool counts for this broker
 }
 
 // Shares of Options.MemoryLimit.
@@ -61,7 +64,8 @@ func (m *memoryLimit) remembered() int64 {
 
 // certainlyAdmits reports whether admits would certainly return true for this load or a smaller one. It changes nothing.
 func (m *memoryLimit) certainlyAdmits(count, bytes int64) bool {
-	return !m.full.Load() && m.messages.Load()+m.bodies.Load()+m.remembered()+bytes+count*pendingBytes <= m.high
+	_, high, _ := m.bounds()
+	return !m.full.Load() && m.messages.Load()+m.bodies.Load()+m.remembered()+bytes+count*pendingBytes <= high
 }
 
 // admits reports whether there is room for count publishes whose bodies have that many bytes. These are all publishes under way, including
@@ -72,13 +76,14 @@ func (m *memoryLimit) admits(count, bytes, n int64) bool {
 		return true
 	}
 	total := waiting + m.remembered() + bytes + count*pendingBytes
+	_, high, low := m.bounds()
 	if m.full.Load() {
-		if total-n-pendingBytes > m.low {
+		if total-n-pendingBytes > low {
 			return false
 		}
 		m.full.Store(false)
 	}
-	if total > m.high {
+	if total > high {
 		m.full.Store(true)
 		return false
 	}
@@ -109,6 +114,7 @@ func (g *Gate) AddUsage(change model.MemoryUsage) {
 	if change.Outcomes != 0 {
 		g.memory.outcomes.Add(change.Outcomes)
 	}
+	g.reportToPool()
 	if change.Messages < 0 || change.IDs < 0 || change.Done > change.IDs {
 		g.admitWaiters()
 	}
@@ -120,6 +126,7 @@ func (g *Gate) AddTransient(change int64) {
 		return
 	}
 	g.memory.bodies.Add(change)
+	g.reportToPool()
 	if change < 0 {
 		g.admitWaiters()
 	}
@@ -134,8 +141,9 @@ func (g *Gate) OutcomesExceed() (limit int64, first bool) {
 // Usage returns what is counted here. The caller adds the caches of the log.
 func (g *Gate) Usage() backend.MemoryStats {
 	m, pending := &g.memory, g.Pending()
+	limit, _, _ := m.bounds()
 	return backend.MemoryStats{
-		Limit: m.limit, Waiting: m.messages.Load(), Transient: m.bodies.Load(), IDs: m.ids.Load(),
+		Limit: limit, Waiting: m.messages.Load(), Transient: m.bodies.Load(), IDs: m.ids.Load(),
 		Pending: pending.bytes() + pendingBytes*pending.Count(), Full: m.full.Load(), Waiters: g.waiting(), DoneSteps: m.done.Load(),
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/cron"
@@ -16,6 +17,9 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
+
+// JoinMemoryPool makes the broker share its memory limit with others, until leave is called.
+func (b *Broker) JoinMemoryPool(p *admit.Pool) (leave func()) { return p.Join(&b.Gate) }
 
 func (b *Broker) Stats() backend.Stats {
 	now := b.Now()
