@@ -6,7 +6,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/definitions"
+	"github.com/boursemq/bourse/internal/amqpdefs"
 )
+
+func init() { amqpdefs.Parse = definitions.ReadForServer }
 
 // Limits of a definitions file. A larger one is refused as a whole, before it is decoded. So is one with more than 5,000,000 JSON
 // values, 64 levels of nesting, 1,000 keys in an object, or 1 MiB in a string.

@@ -52,7 +52,6 @@ type connection struct {
 	vhost      *vhost
 	broker     *bourse.Broker
 	user       string
-	access     Access
 	client     client
 	secure     bool
 	opened     bool // the handshake has succeeded
@@ -69,6 +68,7 @@ type connection struct {
 
 	goroutines sync.WaitGroup // the writer, and the confirmers of the channels
 	brokerFull atomic.Bool    // the reader waits for the broker's memory or disk
+	access     currentAccess  // set by the handshake
 
 	mu            sync.Mutex // guards the fields below, and the shared fields of channels, consumers and sources
 	changed       sync.Cond  // broadcast when confirms are done, output is written, deliveries are settled, or ctx ends

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/amqpnote"
 )
 
@@ -108,6 +109,7 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	if err != nil {
 		return err
 	}
+	defined := v.defined.Load()
 	have, _, err := v.lookUpExchange(r.name)
 	switch {
 	case errors.Is(err, bourse.ErrNoExchange) && strings.HasPrefix(r.name, reservedPrefix):
@@ -118,18 +120,21 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	default:
 		// In a cluster, an auto-delete exchange is declared again: this node may not know yet that it was deleted with its last bound
 		// queue.
-		if err := compareExchange(r, x, have); err != nil || !have.AutoDelete || !v.clustered() {
+		if err := compareExchange(r, x, defined.exchangeAsDeclared(have)); err != nil || !have.AutoDelete || !v.clustered() {
 			return err
 		}
 	}
 	ctx, cancel := c.call()
 	defer cancel()
-	err = v.broker.Declare(ctx, x)
+	err = v.broker.Declare(ctx, defined.newExchange(x, m))
+	if err == nil && v.defined.Load() != defined { // Enforce may have missed it
+		err = v.enforceOnExchange(ctx, r.name, new(amqpdefs.Outcome))
+	}
 	if err != nil && !errors.Is(err, bourse.ErrPrecondition) {
 		return err
 	}
 	if have, ok := v.broker.Exchange(r.name); ok { // a concurrent declaration may have won
-		return cmp.Or(compareExchange(r, x, have), err)
+		return cmp.Or(compareExchange(r, x, defined.exchangeAsDeclared(have)), err)
 	}
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -37,9 +38,15 @@ func (c *connection) handshake() error {
 	}
 	// Clients expect a bad password to be refused now, but name their virtual host only at the end. With one virtual host there is no need
 	// to wait for that.
-	early := len(c.server.vhosts) == 1
+	authorizer, authenticate := c.server.authorizer.Load(), c.server.opts.Authenticate
+	early := authenticate == nil && len(c.server.allVHosts()) == 1
 	if early {
 		if err := c.login(login); err != nil {
+			return err
+		}
+	} else if authenticate != nil {
+		login.VHost = ""
+		if err := c.askLogin(login, func() error { return authenticate(c.ctx, login) }); err != nil {
 			return err
 		}
 	}
@@ -56,9 +63,12 @@ func (c *connection) handshake() error {
 			return err
 		}
 	}
-	c.vhost = c.server.vhosts[login.VHost]
+	c.vhost = c.server.vhostNamed(login.VHost)
 	if c.vhost == nil {
 		return refuse(notAllowed, "vhost %s not found", login.VHost)
+	}
+	if c.vhost.starting.Load() {
+		return refuse(connectionForced, "vhost '%s' is not ready: its definitions are not applied yet", login.VHost)
 	}
 	if err := c.vhost.unavailable(); err != nil { // refuse, so that a client with several addresses tries the next
 		return exceptionOf(err)
@@ -72,6 +82,11 @@ func (c *connection) handshake() error {
 	c.mu.Unlock()
 	if err := c.server.open(c); err != nil {
 		return err
+	}
+	if c.server.authorizer.Load() != authorizer { // Reauthorize may have missed this connection
+		if refusal := c.reauthorize(); refusal != nil {
+			return refusal
+		}
 	}
 	c.send(0, &frame.Method{ID: frame.ConnectionOpenOk})
 	c.sendHeartbeat()
@@ -204,7 +219,24 @@ func (c *connection) refuseLogin(mechanism string, cause error) error {
 	return &exception{code: accessRefused, reason: "Login was refused using authentication mechanism " + mechanism, cause: cause}
 }
 
-func (c *connection) login(login Credentials) (err error) {
+// login calls Options.Login, and keeps the permissions.
+func (c *connection) login(login Credentials) error {
+	return c.askLogin(login, func() error {
+		access, err := c.server.opts.Login(c.ctx, login)
+		if err == nil {
+			c.user = cmp.Or(access.User, login.User)
+			c.access.Store(&access)
+		} else if c.server.opts.Authenticate != nil {
+			reason := fmt.Sprintf("access to vhost '%s' refused for user '%s'", login.VHost, login.User)
+			return &exception{code: notAllowed, reason: reason, cause: err}
+		}
+		return err
+	})
+}
+
+// askLogin runs the program's code for a login, within the limit on concurrent calls. Unless its error is an exception, the login is
+// refused.
+func (c *connection) askLogin(login Credentials, ask func() error) error {
 	c.user = login.User
 	defer c.slot.Pause()()
 	select {
@@ -213,11 +245,11 @@ func (c *connection) login(login Credentials) (err error) {
 	case <-c.ctx.Done():
 		return errDisconnect
 	}
-	c.access, err = c.server.opts.Login(c.ctx, login)
-	if err != nil {
+	err := ask()
+	if _, explained := errors.AsType[*exception](err); err != nil && !explained {
 		return c.refuseLogin(login.Mechanism, err)
 	}
-	return nil
+	return err
 }
 
 // tune returns the limits that the client has chosen. A client that asks for no limit gets the server's.

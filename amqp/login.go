@@ -31,6 +31,8 @@ type Access struct {
 
 	// Impersonate allows any user-id in a publish, as RabbitMQ's tag impersonator does. It is for relays.
 	Impersonate bool
+	// User, if not empty, replaces Credentials.User as the name of the user, such as for a certificate that stands for another name.
+	User string
 }
 
 // Users returns an Options.Login that grants all permissions but Impersonate, in all virtual hosts, to a user with the right password.

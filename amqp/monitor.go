@@ -18,7 +18,7 @@ func (s *Server) monitor() {
 			c.close(&exception{code: resourceError, reason: stalledReason}, 0)
 		}
 		unavailable := map[*vhost]error{}
-		for _, v := range s.vhosts {
+		for _, v := range s.allVHosts() {
 			unavailable[v] = v.unavailable()
 			if unavailable[v] == nil && tick%slowTicks == 0 {
 				v.sweep()

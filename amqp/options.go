@@ -18,6 +18,9 @@ type Options struct {
 	// Login authenticates a client and returns its permissions; see Users. Any error refuses the client, and is logged but not sent. It is
 	// called concurrently, and ctx ends when the handshake times out.
 	Login func(ctx context.Context, c Credentials) (Access, error)
+	// Authenticate, if not nil, checks the credentials before the client has named its virtual host, so Credentials.VHost is empty. An
+	// error is a refused login. Login is then called with the virtual host, and its error is a refused virtual host, as in RabbitMQ.
+	Authenticate func(ctx context.Context, c Credentials) error
 	// AllowPlaintext serves peers without TLS at any address. By default only those on loopback or a Unix socket are served, and others
 	// are disconnected before they send a password.
 	AllowPlaintext bool
@@ -33,13 +36,20 @@ type Options struct {
 	// the goroutines of connections. Warnings about clients that have not logged in are limited to a burst of ten, and then one a second.
 	Logger *slog.Logger
 
-	// Heartbeat is the interval that the server proposes, in whole seconds: 60 s by default. The client decides.
+	// Heartbeat is the interval that the server proposes, in whole seconds: 60 s by default, or NoHeartbeat. The client decides.
 	Heartbeat time.Duration
 	// MaxBodyBytes limits a message body before it is read. Set it to the broker's Options.MaxBodyBytes, whose default it shares.
 	MaxBodyBytes   int
-	MaxConnections int // default 1,024
-	MaxConsumers   int // per connection; default 1,024
+	MaxConnections int // default DefaultMaxConnections; each takes a file descriptor
+	MaxConsumers   int // per connection; default 20,000, as for a queue
 }
+
+const (
+	// NoHeartbeat is the Options.Heartbeat that proposes none.
+	NoHeartbeat time.Duration = -1
+	// DefaultMaxConnections leaves room for 10,000 clients that reconnect before their old connections have timed out.
+	DefaultMaxConnections = 20_000
+)
 
 // Limits that are not options.
 const (
@@ -78,7 +88,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, invalid("Options.Login", "is nil, and there is no default password; see Users")
 	case hasRoot:
 		return o, invalid("Options.VHosts", `has "/", which is the broker of NewServer`)
-	case o.Heartbeat < 0 || o.Heartbeat%time.Second != 0 || o.Heartbeat > 65535*time.Second:
+	case o.Heartbeat != NoHeartbeat && (o.Heartbeat < 0 || o.Heartbeat%time.Second != 0 || o.Heartbeat > 65535*time.Second):
 		return o, invalid("Options.Heartbeat", "is %v, want 0 to 65535 whole seconds", o.Heartbeat)
 	case o.MaxBodyBytes < 0 || o.MaxBodyBytes > bourse.MaxBodyBytes:
 		return o, invalid("Options.MaxBodyBytes", "is %d, want 0 to %d", o.MaxBodyBytes, bourse.MaxBodyBytes)
@@ -97,8 +107,8 @@ func (o Options) withDefaults() (Options, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.Heartbeat = cmp.Or(o.Heartbeat, time.Minute)
 	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, bourse.DefaultBodyBytes)
-	o.MaxConnections = cmp.Or(o.MaxConnections, 1024)
-	o.MaxConsumers = cmp.Or(o.MaxConsumers, 1024)
+	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
+	o.MaxConsumers = cmp.Or(o.MaxConsumers, 20_000)
 	return o, nil
 }
 

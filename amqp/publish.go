@@ -98,7 +98,7 @@ func (ch *channel) onHeader(payload []byte) error {
 		return err
 	case size > uint64(limit):
 		return refuse(preconditionFailed, "message size %d is larger than configured max size %d", size, limit)
-	case p[frame.UserID] != nil && string(p[frame.UserID]) != c.user && !c.access.Impersonate:
+	case p[frame.UserID] != nil && string(p[frame.UserID]) != c.user && !c.access.Load().Impersonate:
 		return refuse(preconditionFailed, "user_id property set to '%s' but authenticated user was '%s'", p[frame.UserID], c.user)
 	}
 	// The properties are stored once, and most headers a second time. A header or a key takes three bytes at least.

@@ -102,6 +102,8 @@ func (c *connection) renewQueue(name string) error {
 
 func (c *connection) declareQueue(r resource, m *frame.Method) error {
 	v := c.vhost
+	defined := v.defined.Load()
+	m = defined.withDefaultType(m)
 	want, err := c.queueOf(r, m)
 	if err != nil {
 		return err
@@ -112,14 +114,14 @@ func (c *connection) declareQueue(r resource, m *frame.Method) error {
 		if strings.HasPrefix(m.Queue, reservedPrefix) {
 			return reservedName(r)
 		}
-		err = v.createQueue(c, want.Queue)
+		err = v.createDeclared(c, want, m)
 		if !errors.Is(err, bourse.ErrPrecondition) {
 			return err
 		}
 		have, err = v.findQueue(c, r.name) // Go code or another node has just created it
 	}
 	if err == nil {
-		err = want.compare(r, have)
+		err = want.compare(r, v.queueAsDeclared(defined, have))
 	}
 	if err != nil || have.Expires == 0 && !have.AutoDelete && !have.DeleteOnCancel {
 		return err

@@ -21,7 +21,6 @@ type Server struct {
 	// These fields do not change after NewServer.
 	opts       Options
 	timers     timers
-	vhosts     map[string]*vhost
 	handshakes *accept.Handshakes
 	logins     chan struct{} // a semaphore for calls of Options.Login
 	refusals   *accept.Refusals
@@ -29,9 +28,12 @@ type Server struct {
 	running    context.Context // ends when Shutdown begins
 	stop       context.CancelFunc
 
+	authorizer atomic.Pointer[authorizer] // nil before the first Reauthorize
+
 	goroutines sync.WaitGroup // all connections, and the monitor; added to only under mu, before Shutdown
 
 	mu          sync.Mutex // guards the fields below; leaf lock
+	vhosts      map[string]*vhost
 	listeners   map[*net.Listener]bool
 	connections map[*connection]bool // true once the handshake is done
 	opened      int                  // number of connections whose handshake is done
@@ -89,6 +91,19 @@ func (s *Server) Serve(l net.Listener) error {
 			return fmt.Errorf("bourse: serve AMQP: %w", err)
 		}
 	}
+}
+
+// vhostNamed returns nil if there is no such virtual host.
+func (s *Server) vhostNamed(name string) *vhost {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.vhosts[name]
+}
+
+func (s *Server) allVHosts() []*vhost {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.vhosts))
 }
 
 func (s *Server) addListener(l *net.Listener) bool {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/boursemq/bourse"
 )
@@ -23,6 +24,9 @@ type vhost struct {
 	name   string
 	broker *bourse.Broker
 	node   uint64 // 0 unless the broker is in a cluster
+
+	defined  atomic.Pointer[definition] // nil without a definitions file
+	starting atomic.Bool                // the topology of that file may not exist yet
 
 	// names are locks, chosen by the hash of a queue's name. They serialize the creation and deletion of a queue, so that owners stays in
 	// step with the broker. They are held during calls of the broker. A goroutine holds at most one, and takes it before mu.
@@ -96,14 +100,19 @@ func (v *vhost) ownerOf(queue string) *connection {
 	return v.owners[queue]
 }
 
-// createQueue declares a queue that does not exist. Unless its name is random, the caller holds lockName.
-func (v *vhost) createQueue(c *connection, q bourse.Queue) error {
+// placed returns a new queue with its AtomicSet.
+func (v *vhost) placed(q bourse.Queue) bourse.Queue {
 	if v.clustered() && (q.Transient || q.DeleteOnCancel || q.Expires != 0) {
 		q.AtomicSet = temporarySet
 	}
+	return q
+}
+
+// createQueue declares a queue that does not exist. Unless its name is random, the caller holds lockName.
+func (v *vhost) createQueue(c *connection, q bourse.Queue) error {
 	ctx, cancel := c.call()
 	defer cancel()
-	err := v.broker.Declare(ctx, q)
+	err := v.broker.Declare(ctx, v.placed(q))
 	// Unless the declaration was clearly refused, the queue may exist, and must then be deleted with its connection.
 	if q.Exclusive && !isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrLocked, bourse.ErrTooMany) {
 		v.mu.Lock()

@@ -15,6 +15,8 @@ type Note struct {
 	Digest string `json:"digest,omitempty"`
 	// Policy names the arguments that an import of definitions took from a policy. Clients do not declare them, so they are not compared.
 	Policy []string `json:"policy,omitempty"`
+	// Declared holds the declared arguments that a policy can set. It is nil unless the server had a definitions file.
+	Declared map[string]json.RawMessage `json:"declared,omitzero"`
 	// Arguments holds the arguments that have no effect, for people to read. They are never compared.
 	Arguments map[string]any `json:"arguments,omitempty"`
 }

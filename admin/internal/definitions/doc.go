@@ -14,6 +14,7 @@
 //   - exchange.go, queue.go, binding.go: importing each kind of declaration
 //   - policy.go, pattern.go: applying policies; matching their PCRE patterns
 //   - omissions.go: the list of omissions, and its size limit
+//   - server.go, serverusers.go, serverpolicies.go: the whole file as the configuration of a server, with its users and policies
 //   - export.go: Write
 //   - exact.go: the field "bourse", which makes an export import again unchanged
 //   - doc.go: this overview

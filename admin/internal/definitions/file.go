@@ -22,6 +22,8 @@ type File struct {
 	exported  bool   // bourse wrote it
 	omissions *omissionList
 	err       error // the error for the first invalid field
+
+	only map[string][]int // if not nil, the indexes of the entries that count, for each list
 }
 
 var (
@@ -154,8 +156,15 @@ func entryPath(list string, i int) string { return list + "[" + strconv.Itoa(i) 
 func (f *File) entries(lists ...string) iter.Seq[table] {
 	return func(yield func(table) bool) {
 		for _, list := range lists {
-			for i, entry := range f.lists[list] {
-				if !yield(f.table(entryPath(list, i), entry)) {
+			count := len(f.lists[list])
+			if f.only != nil {
+				count = len(f.only[list])
+			}
+			for i := range count {
+				if f.only != nil {
+					i = f.only[list][i]
+				}
+				if !yield(f.table(entryPath(list, i), f.lists[list][i])) {
 					return
 				}
 			}

@@ -88,13 +88,8 @@ func (f *File) Convert(ctx context.Context, o Options, b *bourse.Broker) (Result
 	if err != nil {
 		return Result{}, err
 	}
-	c := &importer{
-		File: f, omissionList: f.omissions, target: target, vhost: vhost, kinds: map[string]bourse.ExchangeKind{},
-		isQueue:        map[string]bool{},
-		namedExchanges: map[string]bool{}, namedQueues: map[string]bool{}, hashBound: map[[3]string]bool{}, amqp: o.AMQP,
-	}
-	if err := cmp.Or(c.tooMany("exchanges", bourse.MaxExchanges), c.tooMany("queues", bourse.MaxQueues),
-		c.tooMany("bindings", bourse.MaxBindings), c.tooMany("policies", MaxPolicies)); err != nil {
+	c := f.newImporter(vhost, o.AMQP, target)
+	if err := c.checkSizes(); err != nil {
 		return Result{}, err
 	}
 	c.readHost()
@@ -119,6 +114,19 @@ func (f *File) Convert(ctx context.Context, o Options, b *bourse.Broker) (Result
 	d := Result{VHost: vhost, Omissions: c.all()}
 	d.Declarations = appendDeclarations(appendDeclarations(appendDeclarations(nil, c.exchanges), c.queues), c.bindings)
 	return d, nil
+}
+
+func (f *File) newImporter(vhost string, amqp bool, target targetBroker) *importer {
+	return &importer{
+		File: f, omissionList: f.omissions, target: target, vhost: vhost, kinds: map[string]bourse.ExchangeKind{},
+		isQueue:        map[string]bool{},
+		namedExchanges: map[string]bool{}, namedQueues: map[string]bool{}, hashBound: map[[3]string]bool{}, amqp: amqp,
+	}
+}
+
+func (c *importer) checkSizes() error {
+	return cmp.Or(c.tooMany("exchanges", bourse.MaxExchanges), c.tooMany("queues", bourse.MaxQueues),
+		c.tooMany("bindings", bourse.MaxBindings), c.tooMany("policies", MaxPolicies))
 }
 
 // tooMany returns an error if a list has more than maximum entries in the virtual host.

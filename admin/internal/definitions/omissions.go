@@ -106,8 +106,8 @@ func whyUnsupported(key string) string {
 	return "bourse has no such setting"
 }
 
-// reportRest reports everything that is not a queue, an exchange, a binding or a policy.
-func (c *importer) reportRest(sizes map[string]int) {
+// reportParameters reports the parameters of the virtual host that are not policies.
+func (c *importer) reportParameters() {
 	for t := range c.inHost("parameters") {
 		switch component := t.text("component"); component {
 		case "operator_policy":
@@ -119,6 +119,11 @@ func (c *importer) reportRest(sizes map[string]int) {
 			c.omit("parameter", t.text("name"), component, "left out: %s", whyUnsupported(component))
 		}
 	}
+}
+
+// reportRest reports everything that is not a queue, an exchange, a binding or a policy.
+func (c *importer) reportRest(sizes map[string]int) {
+	c.reportParameters()
 	for t := range c.entries("global_parameters") {
 		c.omit("global parameter", t.text("name"), "", "left out: it is a setting of the server")
 	}
@@ -133,10 +138,15 @@ func (c *importer) reportRest(sizes map[string]int) {
 		c.omit("topic permission", t.text("user"), "", login)
 	}
 	c.reportOtherHosts(sizes)
-	for _, name := range c.top.keys() {
-		if !c.top.values[name].Empty() && !slices.Contains(slices.Concat(listNames, fileLabels, hostLabels), name) {
-			c.omit("section", name, "", "left out: bourse has no such thing")
-			c.omissions.lostEntries(name, c.top.values[name])
+	c.reportSections()
+}
+
+// reportSections reports the unknown keys at the top of the file.
+func (f *File) reportSections() {
+	for _, name := range f.top.keys() {
+		if !f.top.values[name].Empty() && !slices.Contains(slices.Concat(listNames, fileLabels, hostLabels), name) {
+			f.omissions.omit("section", name, "", "left out: bourse has no such thing")
+			f.omissions.lostEntries(name, f.top.values[name])
 		}
 	}
 }

@@ -199,14 +199,14 @@ var layout = map[string]struct {
 	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
-		"internal/model",
+		"internal/model", "internal/amqpdefs",
 	}},
 	"admin/internal/jsonc":        {tests: testModules},
 	"admin/internal/apierror":     {imports: []string{".", "internal/backend"}, tests: testModules},
 	"admin/internal/apijson":      {imports: []string{".", "admin/internal/apierror", "admin/internal/jsonc"}, tests: testModules},
 	"admin/internal/availability": {imports: []string{".", "internal/backend", "admin/internal/apierror"}},
 	"admin/internal/definitions": {tests: testModules, imports: []string{
-		".", "internal/route", "internal/amqpnote", "admin/internal/apijson", "admin/internal/jsonc",
+		".", "internal/route", "internal/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/amqpdefs", "internal/users",
 	}},
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
 		".", "amqp", "engine", "admin/internal/availability",
@@ -218,7 +218,7 @@ var layout = map[string]struct {
 		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser",
 	}},
 	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser"}, testModules...), imports: []string{
-		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
+		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept", "internal/amqpdefs",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 	}},
 
@@ -231,12 +231,17 @@ var layout = map[string]struct {
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
-	"internal/accept":     {imports: []string{"internal/clock"}},
-	"internal/amqpnote":   {},
-	"internal/amqpuser":   {},
+	"internal/accept":   {imports: []string{"internal/clock"}},
+	"internal/amqpnote": {},
+	"internal/amqpuser": {},
+	"internal/users":    {tests: testModules},
+	"internal/amqpdefs": {imports: []string{".", "internal/users"}},
+	"internal/deployment": {tests: testModules, imports: []string{
+		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
+	}},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: testModules, imports: []string{
-		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept",
+		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment",
 	}},
 	"boursetest":        {imports: []string{".", "flow"}, tests: append(testModules, "durable")},
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser

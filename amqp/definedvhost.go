@@ -1,0 +1,226 @@
+package amqp
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpdefs"
+)
+
+func init() {
+	amqpdefs.ListenerOf = func(server any) amqpdefs.Listener {
+		s, _ := server.(*Server)
+		return definer{s}
+	}
+}
+
+// definition is what a definitions file says about a virtual host. It is immutable. Nil stands for a virtual host without a file.
+type definition struct {
+	*amqpdefs.VHost
+	queues    map[string]*amqpdefs.Queue
+	exchanges map[string]*amqpdefs.Exchange
+}
+
+func newDefinition(v *amqpdefs.VHost) *definition {
+	d := &definition{VHost: v, queues: map[string]*amqpdefs.Queue{}, exchanges: map[string]*amqpdefs.Exchange{}}
+	for i := range v.Queues {
+		d.queues[v.Queues[i].Name] = &v.Queues[i]
+	}
+	for i := range v.Exchanges {
+		d.exchanges[v.Exchanges[i].Name] = &v.Exchanges[i]
+	}
+	return d
+}
+
+// definer implements amqpdefs.Listener.
+type definer struct{ server *Server }
+
+func (f definer) Define(def *amqpdefs.VHost, b *bourse.Broker) {
+	s := f.server
+	v := s.vhostNamed(def.Name)
+	if v == nil || v.defined.Load() == nil {
+		v = newVHost(s, def.Name, b)
+		v.starting.Store(true)
+	}
+	v.defined.Store(newDefinition(def))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.vhosts[def.Name] = v
+}
+
+func (f definer) Admit(name string) {
+	if v := f.server.vhostNamed(name); v != nil {
+		v.starting.Store(false)
+	}
+}
+
+func (f definer) Remove(name string) {
+	s := f.server
+	s.mu.Lock()
+	v := s.vhosts[name]
+	delete(s.vhosts, name)
+	s.mu.Unlock()
+	for _, c := range s.openConnections() {
+		if c.vhost == v {
+			c.close(&exception{code: connectionForced, reason: fmt.Sprintf("vhost '%s' is deleted", name)}, 0)
+		}
+	}
+}
+
+func (f definer) Check(ctx context.Context, def *amqpdefs.VHost, b *bourse.Broker) error {
+	missing, _, err := newVHost(f.server, def.Name, b).undeclared(newDefinition(def))
+	if err == nil {
+		_, err = b.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, missing...)
+	}
+	return err
+}
+
+func (f definer) Declare(ctx context.Context, name string) (out amqpdefs.Outcome, err error) {
+	v := f.server.vhostNamed(name)
+	if v == nil {
+		return out, bourse.ErrNotFound
+	}
+	// A dry run makes a node of a cluster catch up with the declarations of the others.
+	if _, err := v.broker.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}); err != nil {
+		return out, err
+	}
+	var missing []bourse.Declaration
+	missing, out.Warnings, err = v.undeclared(v.defined.Load())
+	if err != nil || len(missing) == 0 {
+		return out, err
+	}
+	// Only Declare leaves a queue alone that somebody else has just created. It does not say what it has done, so the dry run counts.
+	changes, err := v.broker.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, missing...)
+	if err != nil || len(changes) == 0 {
+		return out, err
+	}
+	out.Created = len(changes)
+	return out, v.broker.Declare(ctx, missing...)
+}
+
+func (f definer) Enforce(ctx context.Context, name string) (out amqpdefs.Outcome, err error) {
+	v := f.server.vhostNamed(name)
+	if v == nil {
+		return out, bourse.ErrNotFound
+	}
+	for _, d := range v.broker.Declarations() {
+		switch d := d.(type) {
+		case bourse.Exchange:
+			err = v.enforceOnExchange(ctx, d.Name, &out)
+		case bourse.Queue:
+			unlock := v.lockName(d.Name)
+			err = v.enforceOnQueue(ctx, d.Name, &out)
+			unlock()
+		}
+		if err != nil {
+			return out, err
+		}
+	}
+	return out, nil
+}
+
+// declarer returns a client that may do everything, and has no socket. It converts the declarations that come from a file or a policy.
+func (v *vhost) declarer() *connection {
+	all := func(string) bool { return true }
+	c := &connection{server: v.server, vhost: v, broker: v.broker}
+	c.access.Store(&Access{Configure: all, Write: all, Read: all})
+	return c
+}
+
+// undeclared returns the exchanges and queues of d that the broker lacks, and all bindings. As in RabbitMQ, what exists keeps its
+// arguments, and each difference is a warning.
+func (v *vhost) undeclared(d *definition) (missing []bourse.Declaration, warnings []string, err error) {
+	c := v.declarer()
+	warn := func(difference error) {
+		if difference != nil {
+			warnings = append(warnings, reasonOf(difference)+"; it stays as it is until it is deleted")
+		}
+	}
+	otherKind := map[string]bool{}
+	for _, e := range d.Exchanges {
+		r := v.exchange(e.Name)
+		m := &frame.Method{Type: e.Type, Durable: e.Durable, AutoDelete: e.AutoDelete, Internal: e.Internal, Table: tableOf(e.Arguments)}
+		want, err := c.exchangeOf(r, m)
+		if err != nil {
+			return nil, nil, errors.New(reasonOf(err))
+		}
+		if have, exists := v.broker.Exchange(e.Name); exists {
+			warn(compareExchange(r, want, d.exchangeAsDeclared(have)))
+			otherKind[e.Name] = have.Kind != want.Kind
+		} else {
+			missing = append(missing, d.newExchange(want, m))
+		}
+	}
+	missing = append(missing, v.undeclaredBuiltIn(d)...)
+	for _, q := range d.Queues {
+		r := v.queue(q.Name)
+		m := &frame.Method{Durable: q.Durable, AutoDelete: q.AutoDelete, Table: tableOf(q.Arguments)}
+		want, err := c.queueOf(r, m)
+		if err != nil {
+			return nil, nil, errors.New(reasonOf(err))
+		}
+		if have, exists := v.broker.Queue(q.Name); exists {
+			warn(want.compare(r, v.queueAsDeclared(d, have)))
+			continue
+		}
+		created, err := v.newQueue(d, want, m)
+		if err != nil {
+			return nil, nil, errors.New(reasonOf(err))
+		}
+		missing = append(missing, v.placed(created))
+	}
+	for _, b := range d.Bindings {
+		if !otherKind[b.Exchange] {
+			missing = append(missing, b)
+		}
+	}
+	return missing, warnings, nil
+}
+
+// undeclaredBuiltIn returns the built-in exchanges that the broker lacks, and that have a binding or a policy.
+func (v *vhost) undeclaredBuiltIn(d *definition) (missing []bourse.Declaration) {
+	for _, name := range slices.Sorted(maps.Keys(builtIn)) {
+		if _, exists := v.broker.Exchange(name); exists || d.exchanges[name] != nil {
+			continue
+		}
+		x := bourse.Exchange{Name: name, Kind: builtIn[name], Alternate: d.alternateOf(name, nil)}
+		bound := slices.ContainsFunc(d.Bindings, func(b bourse.Binding) bool { return b.Exchange == name || b.Destination == name })
+		if bound || x.Alternate != "" {
+			missing = append(missing, x)
+		}
+	}
+	return missing
+}
+
+// reasonOf returns the text of an error without an AMQP reply code.
+func reasonOf(err error) string {
+	if e, ok := errors.AsType[*exception](err); ok {
+		return e.reason
+	}
+	return err.Error()
+}
+
+// tableOf converts arguments to what a client would send.
+func tableOf(arguments amqpdefs.Arguments) (t frame.Table) {
+	for _, name := range slices.Sorted(maps.Keys(arguments)) {
+		var value any
+		var whole int64
+		_ = json.Unmarshal(arguments[name], &value) // after an error the value is void
+		if number, ok := value.(float64); ok {
+			if json.Unmarshal(arguments[name], &whole) == nil {
+				value = whole
+			} else if number == math.Trunc(number) && math.Abs(number) <= 1<<53 { // such as 6e4
+				value = int64(number)
+			}
+		}
+		t = t.With(name, fieldValue(value))
+	}
+	return t
+}

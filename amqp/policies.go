@@ -1,0 +1,283 @@
+package amqp
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/amqpnote"
+)
+
+// A policy is applied to arguments, and the result is converted like any declaration. The Note of a queue or an exchange keeps the
+// arguments that it was declared with. Its settings are therefore a function of the Note and of today's policies, whatever policies there
+// were before, and on whichever node it was created.
+
+// withDefaultType returns m with the default queue type of the virtual host. Only a classic queue can be transient, exclusive or
+// auto-delete, so such a queue ignores the default.
+func (d *definition) withDefaultType(m *frame.Method) *frame.Method {
+	if d == nil || d.DefaultQueueType == "" || !m.Durable || m.Exclusive || m.AutoDelete {
+		return m
+	}
+	if v, named := m.Table.Get("x-queue-type"); named && v.Type != 'V' {
+		return m
+	}
+	typed := *m
+	typed.Table = append(frame.Table{}.With("x-queue-type", frame.Text(d.DefaultQueueType)), without(m.Table, "x-queue-type")...)
+	return &typed
+}
+
+// noteDeclared adds to a stored note those arguments of t that a policy can set, and returns them too.
+func noteDeclared(stored string, t frame.Table, names []string) (string, amqpdefs.Arguments) {
+	note := amqpnote.Parse(stored)
+	note.Declared = amqpdefs.Arguments{}
+	for _, name := range names {
+		v, _ := t.Get(name)
+		if n, isInt := v.Int(); isInt {
+			note.Declared[name] = strconv.AppendInt(nil, n, 10)
+		} else if v.Type == 'S' {
+			note.Declared[name], _ = json.Marshal(v.Text()) // Marshal cannot fail for a string.
+		}
+	}
+	if len(note.String()) > bourse.MaxNoteBytes {
+		note.Arguments = nil
+	}
+	return note.String(), note.Declared
+}
+
+// newQueue returns the queue to create for a declaration: want itself, or what the policies of d make of it.
+func (v *vhost) newQueue(d *definition, want declaredQueue, m *frame.Method) (bourse.Queue, error) {
+	q := want.Queue
+	if d == nil {
+		return q, nil
+	}
+	var declared amqpdefs.Arguments
+	q.Note, declared = noteDeclared(q.Note, m.Table, amqpdefs.QueuePolicyArguments)
+	return v.withArguments(q, want.typ, d.Policies.Apply(want.typ, q.Name, declared))
+}
+
+// withArguments returns q with the settings that a policy can set taken from arguments.
+func (v *vhost) withArguments(q bourse.Queue, typ string, arguments amqpdefs.Arguments) (bourse.Queue, error) {
+	m := &frame.Method{Durable: true, Table: tableOf(arguments).With("x-queue-type", frame.Text(typ))}
+	from, err := v.declarer().queueOf(v.queue(q.Name), m)
+	if err != nil {
+		return q, err
+	}
+	q.TTL = from.TTL
+	q.Expires = from.Expires
+	q.MaxMessages = from.MaxMessages
+	q.MaxBytes = from.MaxBytes
+	q.Overflow = from.Overflow
+	q.DeadLetter = from.DeadLetter
+	q.MaxRetries = from.MaxRetries
+	q.AckDeadline = from.AckDeadline
+	return q, nil
+}
+
+// declaredArguments returns the type of q and the arguments that it has without policies. For a queue that was created without a
+// definitions file these are unknown, unless the file has the queue.
+func (d *definition) declaredArguments(q bourse.Queue) (typ string, declared amqpdefs.Arguments, known bool) {
+	if d == nil {
+		return "", nil, false
+	}
+	note := amqpnote.Parse(q.Note)
+	if note.Declared != nil {
+		return note.Type, note.Declared, true
+	}
+	inFile := d.queues[q.Name]
+	if inFile == nil || q.Shards > 0 {
+		return "", nil, false
+	}
+	return inFile.Type, only(inFile.Arguments, amqpdefs.QueuePolicyArguments), true
+}
+
+func only(arguments amqpdefs.Arguments, names []string) amqpdefs.Arguments {
+	some := maps.Clone(arguments)
+	maps.DeleteFunc(some, func(name string, _ json.RawMessage) bool { return !slices.Contains(names, name) })
+	return some
+}
+
+// queueAsDeclared returns q without the effects of policies, which a redeclaration does not mention.
+func (v *vhost) queueAsDeclared(d *definition, q bourse.Queue) bourse.Queue {
+	if typ, declared, known := d.declaredArguments(q); known {
+		q, _ = v.withArguments(q, typ, declared) // after an error q is unchanged
+	}
+	return q
+}
+
+// createDeclared creates the queue of a queue.declare. The caller holds lockName, so Enforce either has not looked at the name yet or waits
+// for it. But Enforce may have listed the queues already.
+func (v *vhost) createDeclared(c *connection, want declaredQueue, m *frame.Method) error {
+	d := v.defined.Load()
+	q, err := v.newQueue(d, want, m)
+	if err == nil {
+		err = v.createQueue(c, q)
+	}
+	if err != nil || v.defined.Load() == d {
+		return err
+	}
+	ctx, cancel := c.call()
+	defer cancel()
+	return v.enforceOnQueue(ctx, q.Name, new(amqpdefs.Outcome))
+}
+
+// enforceOnQueue brings a queue in line with the policies. The caller holds lockName.
+func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.Outcome) error {
+	d, r := v.defined.Load(), v.queue(name)
+	have, exists := v.broker.Queue(name)
+	if !exists {
+		return nil
+	}
+	typ, declared, known := d.declaredArguments(have)
+	if !known {
+		typ = cmp.Or(amqpnote.Parse(have.Note).Type, "classic")
+		if !have.Exclusive && len(d.Policies.Apply(typ, name, nil)) > 0 {
+			out.Warnings = append(out.Warnings, unmanaged(r))
+		}
+		return nil
+	}
+	want, err := v.withArguments(have, typ, d.Policies.Apply(typ, name, declared))
+	if err != nil {
+		return errors.New(reasonOf(err))
+	}
+	if want.TTL != 0 && (have.TTL == 0 || want.TTL < have.TTL) {
+		stats, err := v.broker.CurrentStats(ctx, name)
+		if err != nil {
+			return unlessGone(err)
+		}
+		// The broker applies a TTL to the backlog too, and RabbitMQ only to later messages.
+		if age, waits := oldestOf(stats); waits && age >= want.TTL {
+			want.TTL = have.TTL
+			out.Deferred = true
+			out.Warnings = append(out.Warnings, fmt.Sprintf("the new message TTL of %v waits until its older messages are consumed or "+
+				"purged, since it would expire them at once", r))
+		}
+	}
+	differences := settingsChanged(have, want)
+	if differences == "" {
+		return nil
+	}
+	if err := v.broker.Update(ctx, want); err != nil {
+		return unlessGone(err)
+	}
+	out.Changes = append(out.Changes, fmt.Sprintf("%v: %s", r, differences))
+	return nil
+}
+
+func unmanaged(r resource) string {
+	return fmt.Sprintf("no policy is applied to %v, since it was declared in Go or without the definitions file; add it to the file", r)
+}
+
+func unlessGone(err error) error {
+	if isAny(err, bourse.ErrNotFound, bourse.ErrQueueGone) {
+		return nil
+	}
+	return err
+}
+
+// oldestOf returns the age of the oldest ready message, if there is one.
+func oldestOf(stats bourse.QueueStats) (age time.Duration, waits bool) {
+	age = stats.Oldest
+	for _, level := range stats.Levels {
+		age = max(age, level.Oldest)
+	}
+	return age, stats.Ready > 0
+}
+
+// settingsChanged describes the differences in the settings of withArguments. It is empty if there are none.
+func settingsChanged(have, want bourse.Queue) (text string) {
+	add := func(field string, from, to any) {
+		if from == to {
+			return
+		}
+		if text != "" {
+			text += ", "
+		}
+		text += fmt.Sprintf("%s from %+v to %+v", field, from, to)
+	}
+	add("TTL", have.TTL, want.TTL)
+	add("Expires", have.Expires, want.Expires)
+	add("MaxMessages", have.MaxMessages, want.MaxMessages)
+	add("MaxBytes", have.MaxBytes, want.MaxBytes)
+	add("Overflow", have.Overflow, want.Overflow)
+	add("DeadLetter", have.DeadLetter, want.DeadLetter)
+	add("MaxRetries", have.MaxRetries, want.MaxRetries)
+	add("AckDeadline", have.AckDeadline, want.AckDeadline)
+	return text
+}
+
+// newExchange is like newQueue.
+func (d *definition) newExchange(x bourse.Exchange, m *frame.Method) bourse.Exchange {
+	if d == nil {
+		return x
+	}
+	var declared amqpdefs.Arguments
+	x.Note, declared = noteDeclared(x.Note, m.Table, amqpdefs.ExchangePolicyArguments)
+	if x.Alternate == "" {
+		x.Alternate = d.alternateOf(x.Name, declared)
+	}
+	return x
+}
+
+func (d *definition) alternateOf(exchange string, declared amqpdefs.Arguments) string {
+	return alternateIn(d.Policies.Apply(amqpdefs.ExchangeType, exchange, declared))
+}
+
+func alternateIn(arguments amqpdefs.Arguments) (name string) {
+	_ = json.Unmarshal(arguments["alternate-exchange"], &name) // after an error there is none
+	return name
+}
+
+// exchangeArguments is like declaredArguments.
+func (d *definition) exchangeArguments(x bourse.Exchange) (declared amqpdefs.Arguments, known bool) {
+	if d == nil {
+		return nil, false
+	}
+	if note := amqpnote.Parse(x.Note); note.Declared != nil {
+		return note.Declared, true
+	}
+	if inFile := d.exchanges[x.Name]; inFile != nil {
+		return only(inFile.Arguments, amqpdefs.ExchangePolicyArguments), true
+	}
+	_, known = builtIn[x.Name]
+	return nil, known
+}
+
+// exchangeAsDeclared is like queueAsDeclared.
+func (d *definition) exchangeAsDeclared(x bourse.Exchange) bourse.Exchange {
+	if declared, known := d.exchangeArguments(x); known {
+		x.Alternate = alternateIn(declared)
+	}
+	return x
+}
+
+// enforceOnExchange brings an exchange in line with the policies.
+func (v *vhost) enforceOnExchange(ctx context.Context, name string, out *amqpdefs.Outcome) error {
+	d, r := v.defined.Load(), v.exchange(name)
+	have, exists := v.broker.Exchange(name)
+	if !exists {
+		return nil
+	}
+	declared, known := d.exchangeArguments(have)
+	want := have
+	want.Alternate = d.alternateOf(name, declared)
+	if !known && have.Alternate == "" && want.Alternate != "" {
+		out.Warnings = append(out.Warnings, unmanaged(r))
+	}
+	if !known || want == have {
+		return nil
+	}
+	if _, err := v.broker.Reconcile(ctx, bourse.ReconcileOptions{}, want); err != nil {
+		return err
+	}
+	out.Changes = append(out.Changes, fmt.Sprintf("%v: Alternate from %q to %q", r, have.Alternate, want.Alternate))
+	return nil
+}

@@ -1,0 +1,106 @@
+// Package amqpdefs holds a RabbitMQ definitions file as the configuration of a server. Package admin reads it, package amqp serves its
+// virtual hosts, and package deployment connects the two.
+//
+// Queues and exchanges keep RabbitMQ's arguments here. The listener converts them as it converts the declarations of clients, so the two
+// cannot differ.
+package amqpdefs
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/users"
+)
+
+// DefaultVHost is the virtual host that every File has.
+const DefaultVHost = "/"
+
+// MaxVHosts limits the virtual hosts of a file, since each is a broker with its own log.
+const MaxVHosts = 1000
+
+// File is a valid definitions file. It is immutable.
+type File struct {
+	Users  users.List
+	VHosts map[string]*VHost
+	Notes  []string // what the file has and the server does not honour; they contain no password
+}
+
+// VHost is a virtual host with its topology.
+type VHost struct {
+	Name             string
+	DefaultQueueType string // classic, quorum or stream; may be empty
+	Exchanges        []Exchange
+	Queues           []Queue
+	Bindings         []bourse.Binding
+	Policies         Policies
+}
+
+// Arguments are those of a queue or an exchange.
+type Arguments = map[string]json.RawMessage
+
+// Exchange is the content of an exchange.declare.
+type Exchange struct {
+	Name, Type                    string
+	Durable, AutoDelete, Internal bool
+	Arguments                     Arguments
+}
+
+// Queue is the content of a queue.declare. Its Arguments name its Type too.
+type Queue struct {
+	Name, Type          string
+	Durable, AutoDelete bool
+	Arguments           Arguments
+}
+
+// ExchangeType stands for an exchange where a type of queue is expected.
+const ExchangeType = "exchange"
+
+// The arguments that a policy can set. In a policy their keys lack the prefix "x-".
+var (
+	QueuePolicyArguments = []string{
+		"x-message-ttl", "x-expires", "x-max-length", "x-max-length-bytes", "x-overflow", "x-dead-letter-exchange",
+		"x-dead-letter-routing-key", "x-delivery-limit", "x-consumer-timeout",
+	}
+	ExchangePolicyArguments = []string{"alternate-exchange"}
+)
+
+// Policies are the policies and the operator policies of a virtual host. They are safe for concurrent use.
+type Policies interface {
+	// Apply combines the arguments that a policy can set with the policies that match a queue of that type, or an exchange. It returns
+	// the arguments that are in effect, and does not change declared.
+	Apply(typ, name string, declared Arguments) Arguments
+}
+
+// Listener is the part of an amqp.Server that serves the virtual hosts of a File. It is safe for concurrent use.
+type Listener interface {
+	// Check returns the error that Declare would return for v on b, and changes nothing.
+	Check(ctx context.Context, v *VHost, b *bourse.Broker) error
+	// Define adds a virtual host, or replaces its definition. From then on, its policies apply to what clients declare. A virtual host
+	// keeps its broker, and refuses clients until Admit.
+	Define(v *VHost, b *bourse.Broker)
+	// Declare creates the exchanges, queues and bindings of a defined virtual host that its broker lacks, atomically.
+	Declare(ctx context.Context, vhost string) (Outcome, error)
+	// Enforce applies the policies of a defined virtual host to the queues and exchanges that exist.
+	Enforce(ctx context.Context, vhost string) (Outcome, error)
+	// Admit lets clients connect to a defined virtual host.
+	Admit(vhost string)
+	// Remove closes the connections to a virtual host, and forgets it.
+	Remove(vhost string)
+}
+
+// Outcome is what Declare or Enforce did.
+type Outcome struct {
+	Created  int
+	Changes  []string // of existing queues and exchanges
+	Warnings []string
+	Deferred bool // Enforce has held a change back, and must be called again later
+}
+
+// Packages admin and amqp set these functions when they are initialized. They give the programs what the two packages can do for a server,
+// without an exported name that users could come to depend on.
+var (
+	// Parse reads a file. The error is a *bourse.InvalidError that names the place.
+	Parse      func(text []byte) (*File, error)
+	ListenerOf func(server any) Listener
+)

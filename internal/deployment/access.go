@@ -1,0 +1,59 @@
+package deployment
+
+import (
+	"context"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"errors"
+
+	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/users"
+)
+
+// identify returns the user of an AMQP client. A certificate stands for the user with its subject as RabbitMQ writes it by default, such
+// as "CN=worker,O=shop", or else for the user with its common name.
+func identify(all users.List, c amqp.Credentials) (*users.User, error) {
+	if c.Mechanism != "EXTERNAL" {
+		if u := all.Login(c.User, c.Password); u != nil {
+			return u, nil
+		}
+		return nil, errors.New("unknown user or wrong password")
+	}
+	var subject pkix.RDNSequence
+	if _, err := asn1.Unmarshal(c.TLS.VerifiedChains[0][0].RawSubject, &subject); err == nil && all[subject.String()] != nil {
+		return all[subject.String()], nil
+	}
+	if u := all[c.User]; u != nil {
+		return u, nil
+	}
+	return nil, errors.New("no user has the subject or the name of the certificate")
+}
+
+func (d *Deployment) authenticate(_ context.Context, c amqp.Credentials) error {
+	_, err := identify(d.Users(), c)
+	return err
+}
+
+func (d *Deployment) login(_ context.Context, c amqp.Credentials) (amqp.Access, error) {
+	u, err := identify(d.Users(), c) // the file may have changed since authenticate
+	if err != nil {
+		return amqp.Access{}, err
+	}
+	if d.VHost(c.VHost) == nil {
+		return amqp.Access{User: u.Name}, nil // the server says that there is no such virtual host
+	}
+	return d.access(u.Name, c.VHost)
+}
+
+// access returns the AMQP permissions of a user.
+func (d *Deployment) access(user, vhost string) (amqp.Access, error) {
+	s := d.state.Load()
+	u := s.users[user]
+	p, connects := u.In(vhost)
+	if !connects || s.hosts[vhost] == nil {
+		return amqp.Access{}, errors.New("the definitions give the user no permissions in this virtual host")
+	}
+	return amqp.Access{
+		User: user, Configure: p.Configure.Allows, Write: p.Write.Allows, Read: p.Read.Allows, Impersonate: u.Has(users.Impersonator),
+	}, nil
+}
