@@ -5,11 +5,18 @@ import (
 	"runtime/debug"
 )
 
+// The linker sets these for the archives of a release, which are built before its tags exist. See .ci/archives.
+var releaseVersion, releaseCommit string
+
 // version prints the version from the build information.
 func version(program string, out, errs io.Writer) int {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return printText(program+", unknown version\n", out, errs)
+	}
+	if releaseVersion != "" {
+		info.Main.Version = releaseVersion
+		info.Settings = []debug.BuildSetting{{Key: "vcs.revision", Value: releaseCommit}}
 	}
 	return printText(program+" "+versionOf(info)+"\n", out, errs)
 }

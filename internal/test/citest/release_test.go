@@ -1,0 +1,62 @@
+//go:build ci
+
+package citest
+
+// Goal: a release is made whole or not at all. Method: .ci/release runs in a small repository with the modules' names. It compiles nothing
+// here, since a stand-in takes the place of .ci/archives; .ci/check-release runs the real one.
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func newUnreleased(t *testing.T) repository {
+	const root = "github.com/boursemq/bourse"
+	r := repository{t, t.TempDir()}
+	if err := os.CopyFS(filepath.Join(r.dir, ".ci"), os.DirFS("../../../.ci")); err != nil {
+		t.Fatal(err)
+	}
+	r.write(".ci/archives", "#!/bin/sh\nmkdir $2 && git log -1 --format=%s $3 >$2/built && eval \"$WHILE_BUILDING\"\n")
+	r.write(".gitignore", "/dist/\n")
+	r.write("go.mod", "module "+root+"\n")
+	r.write("go.sum", "")
+	r.write("replicate/go.mod", "module "+root+"/replicate\nrequire "+root+" v0.0.0-20260101000000-000000000000\nreplace "+root+" => ../\n")
+	r.write("bench/go.mod", "module "+root+"/bench\nrequire "+root+" v0.0.0\nrequire "+root+"/replicate v0.0.0\n"+
+		"replace "+root+" => ../\nreplace "+root+"/replicate => ../replicate\n")
+	r.write("CHANGELOG.md", "## Unreleased\n\n### Added\n\n## abc\n\n### Fixed\n")
+	r.write("docs/upgrading.md", "| `timers` | unreleased | text |\n")
+	r.write("Makefile", "PREVIOUS  ?= abc # why\n")
+	r.write("deploy/helm/bourse/Chart.yaml", "apiVersion: v2\nversion: 0.0.0\nappVersion: main\n")
+	r.must("git init -q && git config user.name test && git config user.email test@localhost && git add . && git commit -qm first")
+	return r
+}
+
+func TestRelease(t *testing.T) {
+	newUnreleased(t).check("", []scriptCase{
+		{"a bad version", ".ci/release v0.01.0", true, "name a version"},
+		{"a release", ".ci/release v0.1.0", false, "git push --atomic origin main v0.1.0 replicate/v0.1.0\n$"},
+		{"its tags and archives", "git tag --points-at HEAD^; cat dist/v0.1.0/built; git status --porcelain", false,
+			"^replicate/v0.1.0\nv0.1.0\nrelease: v0.1.0\n$"},
+		{"the tagged module", "git show v0.1.0:replicate/go.mod", false, `bourse v0.1.0\n$`},
+		{"the tagged changelog", "git show v0.1.0:CHANGELOG.md v0.1.0:docs/upgrading.md", false,
+			`^## 0.1.0 \(\d+ \w+ \d{4}\)\n\n### Added in 0.1.0\n\n## abc\n\n### Fixed\n\| .timers. \| 0.1.0 \|`},
+		{"the tagged chart", "git show v0.1.0:deploy/helm/bourse/Chart.yaml", false, "^apiVersion: v2\nversion: 0.1.0\nappVersion: \"0.1.0\"\n$"},
+		{"the work goes on", "cat Makefile CHANGELOG.md replicate/go.mod", false,
+			`(?s)^PREVIOUS  \?= v0.1.0 # why\n## Unreleased\n\n## 0.1.0 .*bourse => ../\n$`},
+		{"an unpublished module still builds", "GOFLAGS=-mod=readonly go list -C bench -m all && .ci/install --list", false, "\n.\nreplicate\n$"},
+		{"the same version again", ".ci/release v0.1.0", true, "has tags already"},
+		{"a candidate without archives", "PLATFORMS= .ci/release v0.2.0-rc.1 >/dev/null && ls dist && git diff HEAD~2 CHANGELOG.md", false,
+			"^v0.1.0\n$"},
+	})
+}
+
+func TestFailedReleaseLeavesNothing(t *testing.T) {
+	const leftovers = ` .ci/release v0.1.0 >/dev/null 2>&1 && echo passed
+		git tag; ls dist 2>/dev/null; git status --porcelain; git worktree list | wc -l; git log -1 --format=%s`
+	newUnreleased(t).check("", []scriptCase{
+		{"a build fails", "WHILE_BUILDING=false" + leftovers, false, "^1\nfirst\n$"},
+		{"it is terminated", `WHILE_BUILDING='kill $PPID'` + leftovers, false, "^(.*Terminated.*\n)?1\nfirst\n$"},
+		{"the branch moves on", `WHILE_BUILDING="git -C $PWD commit -q --allow-empty -m second"` + leftovers, false, "^1\nsecond\n$"},
+	})
+}
