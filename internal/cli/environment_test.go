@@ -45,6 +45,7 @@ func TestEveryOptionOfServeHasAVariable(t *testing.T) {
 		if _, ok := f.Value.(flag.Getter); ok {
 			require.Equal(t, fromVariable, c.flags.Lookup(f.Name).Value.String())
 			c = parsedServe("-" + f.Name + "=" + fromLine)
+			require.NoError(t, c.readEnvironment(), "the two values do not conflict")
 			require.Equal(t, fromLine, c.flags.Lookup(f.Name).Value.String())
 			require.Empty(t, c.environment.taken)
 		}

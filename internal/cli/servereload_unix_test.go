@@ -77,7 +77,12 @@ func TestHangupNeverKills(t *testing.T) {
 	var secret *os.File
 	testenv.Within("serve reading its secret", func() { secret, err = os.OpenFile(pipe, os.O_WRONLY, 0) })
 	require.NoError(t, err)
-	require.NoError(t, cmd.Process.Signal(syscall.SIGHUP))
+	sent := 0
+	testenv.Until(t, func() bool { // the handler of a single signal might run only after the options are read
+		cmd.Process.Signal(syscall.SIGHUP)
+		sent++
+		return sent == 100
+	})
 	secret.WriteString(testSecret)
 	require.NoError(t, secret.Close())
 	testenv.Until(t, func() bool {
