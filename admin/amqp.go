@@ -46,7 +46,7 @@ func (s *server) listAMQPConnections(r *request) (any, error) {
 	var found []amqpConnectionJSON
 	if s.opts.AMQP != nil {
 		searched := r.searchFilter()
-		for _, c := range s.opts.AMQP.Connections() {
+		for _, c := range s.amqpConnections(r) {
 			if j := amqpConnectionToJSON(&c); slices.ContainsFunc([]string{j.Name, j.User, j.VHost, j.ClientName, j.Product}, searched) {
 				found = append(found, j)
 			}
@@ -66,6 +66,10 @@ func (s *server) dropAMQPConnection(r *request) (any, error) {
 	}
 	if s.opts.AMQP == nil {
 		return nil, apierror.New("not_found", "this handler has no AMQP server")
+	}
+	named := func(c amqp.Connection) bool { return c.Name == r.name }
+	if viewOf(r.Request).User != "" && !slices.ContainsFunc(s.amqpConnections(r), named) {
+		return nil, apierror.New("not_found", "there is no AMQP connection %.255q", r.name)
 	}
 	return nil, s.opts.AMQP.Drop(r.name)
 }

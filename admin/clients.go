@@ -49,7 +49,7 @@ func (s *server) listClients(r *request) (any, error) {
 	}
 	searched := r.searchFilter()
 	window, part := windowOf(r, slices.DeleteFunc(slices.Clone(snap.stats.Clients), func(c bourse.ClientStats) bool {
-		return !slices.ContainsFunc([]string{c.ID, c.Name, c.Program, c.Host, c.Address}, searched)
+		return !viewOf(r.Request).sees(c.Name) || !slices.ContainsFunc([]string{c.ID, c.Name, c.Program, c.Host, c.Address}, searched)
 	}))
 	list := make([]clientJSON, len(part))
 	for i, c := range part {

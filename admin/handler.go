@@ -95,7 +95,7 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 		if err := s.opts.CrossOrigin.Check(r); err != nil {
 			return nil, apierror.New("cross_origin", "cross-origin requests may not modify the broker: %v", err)
 		}
-		if s.opts.ReadOnly {
+		if s.readOnly(r) {
 			return nil, apierror.New("read_only", "this handler is read-only")
 		}
 		defer s.history.invalidate() // Even a failed request may have changed something.
@@ -103,6 +103,9 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	req, err := newRequest(r, found, path)
 	if err == nil && found.method == http.MethodGet {
 		err = req.checkNoBody()
+	}
+	if err == nil {
+		err = viewOf(r).check(found, req)
 	}
 	if err != nil {
 		return nil, err

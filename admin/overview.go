@@ -34,6 +34,9 @@ type overviewJSON struct {
 	Cluster       *clusterJSON   `json:"cluster,omitempty"`
 
 	AMQPConnections *int `json:"amqp_connections,omitempty"`
+
+	VHosts     []VHostLink `json:"vhosts,omitempty"`
+	Restricted bool        `json:"restricted,omitempty"`
 }
 
 // oldestJSON is the message that has waited longest for a consumer. Dead letters do not count.
@@ -68,7 +71,7 @@ func (s *server) getOverview(r *request) (any, error) {
 	}
 	st := &snap.stats
 	j := overviewJSON{
-		Now: apijson.Time(s.clock.Now()), ReadOnly: s.opts.ReadOnly, Queues: len(st.Queues), Schedules: len(st.Schedules),
+		Now: apijson.Time(s.clock.Now()), ReadOnly: s.readOnly(r.Request), Queues: len(st.Queues), Schedules: len(st.Schedules),
 		Published: st.Published, Unroutable: st.Unroutable, Pending: st.Pending, Clients: len(st.Clients),
 		Memory: memoryJSON{st.Memory.Limit, st.Memory.Used, st.Memory.Full, st.Memory.Waiters},
 		Disk:   diskJSON{st.Storage.Bytes, st.Storage.DiskFree, st.Storage.DiskFull, st.Storage.DiskLow, st.Storage.Segments},
@@ -81,8 +84,11 @@ func (s *server) getOverview(r *request) (any, error) {
 		j.Cluster = clusterToJSON(st.Cluster, s.b.Health())
 	}
 	if s.opts.AMQP != nil {
-		j.AMQPConnections = new(len(s.opts.AMQP.Connections()))
+		j.AMQPConnections = new(len(s.amqpConnections(r)))
 	}
+	view := viewOf(r.Request)
+	j.VHosts = view.VHosts
+	j.Restricted = view.Reads != nil
 	j.Problems, j.ProblemCounts = snap.problems()
 	for _, q := range snap.queues() {
 		m := &j.Messages

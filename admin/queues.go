@@ -155,6 +155,8 @@ type queueDetailJSON struct {
 	Levels          []levelJSON           `json:"levels"`
 	DeadLettersFrom []string              `json:"dead_letters_from"`
 	History         historyJSON           `json:"history"`
+
+	MessagesHidden bool `json:"messages_hidden,omitempty"`
 }
 
 type consumerJSON struct {
@@ -199,7 +201,7 @@ func (s *server) getQueue(r *request) (any, error) {
 	j := queueDetailJSON{
 		Now: apijson.Time(s.clock.Now()), Queue: s.queueToJSON(&diagnosed), Settings: apijson.EncodeQueue(settings),
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),
-		History: s.history.toJSON(r.name, span),
+		History: s.history.toJSON(r.name, span), MessagesHidden: !viewOf(r.Request).reads(r.name),
 	}
 	for _, c := range r.read.Consumers(r.name) {
 		j.Consumers = append(j.Consumers, consumerJSON{c.ID, c.Prefetch, c.Unacked, c.Priority, atPrefetch(c), c.Standby, holders[c.ID]})

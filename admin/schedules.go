@@ -65,6 +65,9 @@ func (s *server) listSchedules(r *request) (any, error) {
 		m.Body = nil
 		m.BodyBase64 = nil
 		m.Properties = ""
+		if viewOf(r.Request).Reads != nil {
+			*m = publishJSON{Exchange: m.Exchange, RoutingKey: m.RoutingKey, DeliveryMode: m.DeliveryMode}
+		}
 	}
 	return struct {
 		Now       apijson.Time   `json:"now"`

@@ -156,6 +156,7 @@ function drawFrame() {
       name === "" && problems > 0 && h("span.count", { class: severity, title: "Problems" }, problems > 99 ? "99+" : problems))));
 
   render(document.getElementById("controls"), [
+    vhostMenu(session.overview?.vhosts ?? []),
     session.overview?.read_only && h("span.badge", { title: "This web UI is configured as read-only" }, "Read-only"),
     h("button.plain", { id: "live", title: live ? "Stop refreshing" : "Refresh every two seconds", onclick: toggleLive },
       h("span.dot", { class: broken ? "error" : live && "good" }), !live ? "Frozen" : broken ? "Offline" : "Live"),
@@ -165,6 +166,13 @@ function drawFrame() {
   render(document.getElementById("connection"), broken && h("p.banner.error", null,
     h("span", null, h("strong", null, text(failure.message)), loadedAt && ` Last updated at ${timeOfDay(loadedAt)}.`),
     h("button", { onclick: refresh }, "Try again")));
+}
+
+// Each virtual host has a web UI of its own.
+function vhostMenu(vhosts) {
+  const go = (event) => location.assign(vhosts[event.target.selectedIndex].url ?? "");
+  return vhosts.length > 0 && h("select", { id: "vhost", key: "vhost", title: "Virtual host", "aria-label": "Virtual host", onchange: go },
+    vhosts.map(({ name, url }) => h("option", { key: name, selected: !url }, visible(name))));
 }
 
 function toggleLive() {

@@ -25,7 +25,7 @@ export function overviewView(params, signal) {
 
     async load() {
       largest = await get("queues", { sort: "messages", limit: 8 }, signal);
-      const dead = ofKind(session.overview.problems, "dead_letters");
+      const dead = session.overview.restricted ? [] : ofKind(session.overview.problems, "dead_letters");
       causes = new Map(dead.map(({ queue }) => [queue, causes.get(queue) ?? new Search(() => summarise(queue, {}, signal))]));
       await Promise.all(dead.map(({ queue, count }) => causes.get(queue).update(count)));
     },
@@ -49,7 +49,7 @@ export function overviewView(params, signal) {
 }
 
 function problems({ problems, problem_counts, cluster }, causes) {
-  const details = ({ kind, queue }) => kind === "dead_letters" && deathsTable(queue, causes.get(queue), mostCauses);
+  const details = ({ kind, queue }) => kind === "dead_letters" && causes.has(queue) && deathsTable(queue, causes.get(queue), mostCauses);
   const rows = [...new Set(problems.map((p) => p.kind))].map((kind) => {
     // Without a leader of the cluster, the queues that have none are only its consequence.
     const shown = kind === "no_leader" && !cluster.leader ? [{ kind, severity: "error" }] : ofKind(problems, kind);

@@ -32,12 +32,14 @@ export function queueView(params, signal) {
       detail = await get("queues/-", { name, range: chartRange() }, signal);
       if (tab === "bindings") bindings = await get("bindings", { queue: name, offset, limit: pageSize }, signal);
       if (detail.queue.stale) return; // the lists would wait for its nodes, and keep the view from saying so
+      if (detail.messages_hidden) return;
       if (tab === "jobs") await jobs.load(detail);
       if (!tab) await messages.load(detail);
     },
 
     draw() {
       const { queue, history, now } = detail;
+      const listed = !queue.stale && !detail.messages_hidden;
       const link = (label, to, count) => ({ label, count, link: href("queue", { name, tab: to }), current: tab === to });
       return [
         heading(text(name), {
@@ -52,8 +54,10 @@ export function queueView(params, signal) {
           link("Messages", null, queue.messages), link("Jobs", "jobs"), link("Consumers", "consumers", queue.consumers),
           link("Bindings", "bindings"), link("Settings", "settings"),
         ]),
-        !tab && !queue.stale && messages.draw(detail),
-        tab === "jobs" && !queue.stale && jobs.draw(detail),
+        !tab && listed && messages.draw(detail),
+        tab === "jobs" && listed && jobs.draw(detail),
+        detail.messages_hidden && (!tab || tab === "jobs") &&
+          panel(null, empty("The messages are hidden", "Your user has no permission to read this queue."), { key: "hidden" }),
         tab === "consumers" && consumersPanel(detail),
         tab === "bindings" && bindingsPanel(params, bindings),
         tab === "settings" && h("div.columns", null, panel("Settings", settingsList(detail)), panel("Totals", totalsList(detail))),
