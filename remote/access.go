@@ -23,6 +23,8 @@ const (
 	// Impersonate is needed to publish, schedule or edit a message whose AMQP property user-id is not the client's name. It is for relays,
 	// such as an AMQP listener on a broker from this package.
 	Impersonate Action = "impersonate"
+	// Bind is asked only with ServerOptions.AMQPRules, in place of Publish on the target of a binding. Status needs it beside Publish.
+	Bind Action = "bind"
 )
 
 // Access is the request that ServerOptions.Authorize decides. For Connect, Administer and Impersonate the last three fields are empty, and

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"io"
 	"net"
 	"time"
 
@@ -39,6 +40,12 @@ type ServerOptions struct {
 	// a refusal of Connect then ends the session, and one of Consume the consumers of that queue. Their messages are requeued.
 	Authorize func(Access) bool
 
+	// AMQPRules lets Authorize grant no more than RabbitMQ's permissions would. A binding then needs Bind on its target, so that Publish on
+	// a queue stands only for the default exchange. Declaring a dead-letter target or an alternate exchange needs Consume on its source.
+	AMQPRules bool
+	// Backup, if not nil, answers a client's Broker.Backup, for a server whose broker is only a part of its data. It must end with ctx.
+	Backup func(ctx context.Context, w io.Writer) error
+
 	// Lease is how long a client may be silent before its unacked messages are requeued, with one failure each: DefaultLease by default,
 	// and from 100 ms to one hour. The client cancels its handlers after three quarters of that. On a Unix socket the end of a process is
 	// noticed at once. Running jobs survive a restart of the server that takes up to half of the lease.
@@ -50,6 +57,8 @@ type ServerOptions struct {
 // config validates the options.
 func (o *ServerOptions) config() (cfg server.Config, err error) {
 	cfg = server.Config{Lease: cmp.Or(o.Lease, DefaultLease), MaxClients: cmp.Or(o.MaxClients, 10_000)}
+	cfg.AMQPRules = o.AMQPRules
+	cfg.Backup = o.Backup
 	switch {
 	case cfg.Lease < 100*time.Millisecond || cfg.Lease > time.Hour:
 		return cfg, engine.Invalid("ServerOptions.Lease", "is %v, want 100ms to 1h, or 0", o.Lease)

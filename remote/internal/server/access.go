@@ -23,6 +23,7 @@ const (
 	Configure   Action = "configure"
 	Administer  Action = "administer"
 	Impersonate Action = "impersonate"
+	Bind        Action = "bind"
 )
 
 // Access is remote.Access.
@@ -69,7 +70,7 @@ func (c *session) mayUse(action Action, queue string) error {
 }
 
 func (c *session) mayPublishOrConsume(queue string) error {
-	if c.may(Access{Action: Publish, Queue: queue}) == nil {
+	if c.may(Access{Action: Publish, Queue: queue}) == nil && (!c.AMQPRules || c.may(Access{Action: Bind, Queue: queue}) == nil) {
 		return nil
 	}
 	return c.may(Access{Action: Consume, Queue: queue})
@@ -131,6 +132,17 @@ func (c *session) mayDeclare(d model.Declaration, removes bool) error {
 	}
 	if err := c.may(own); err != nil || removes || exchange == "" && key == "" {
 		return err
+	}
+	if c.AMQPRules {
+		switch d.(type) {
+		case route.Binding:
+			return c.may(Access{Action: Bind, Exchange: exchange, Queue: key})
+		case model.Settings, route.Exchange:
+			own.Action = Consume
+			if err := c.may(own); err != nil {
+				return err
+			}
+		}
 	}
 	return c.mayPublishTo(exchange, key)
 }

@@ -68,9 +68,19 @@ func (c *session) findBackup(a protocol.BackupPiece) (*backup, error) {
 	ctx, cancel := context.WithCancel(c.calling)
 	from, to := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = to.CloseWithError(errBackupAborted) })
-	c.workers.Go(func() { _ = to.CloseWithError(c.backend.Backup(ctx, to)) }) // ends with ctx
+	c.workers.Go(func() { _ = to.CloseWithError(c.writeBackup(ctx, to)) }) // ends with ctx
 	c.backups[a.Backup] = &backup{from: from, cancel: cancel, busy: true}
 	return c.backups[a.Backup], nil
+}
+
+func (s *Server) writeBackup(ctx context.Context, to io.Writer) (err error) {
+	if s.Backup == nil {
+		return s.backend.Backup(ctx, to)
+	}
+	if panicked := s.guard.Call("ServerOptions.Backup", "", "", func() { err = s.Backup(ctx, to) }); panicked != nil {
+		return panicked
+	}
+	return err
 }
 
 var errBackupAborted = errors.New("the backup was aborted")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"log/slog"
 	"maps"
 	"net"
@@ -28,6 +29,8 @@ type Config struct {
 	Authorize  func(Access) bool
 	Lease      time.Duration
 	MaxClients int
+	AMQPRules  bool
+	Backup     func(context.Context, io.Writer) error // nil: that of the backend
 }
 
 // Server is remote.Server.
