@@ -10,6 +10,7 @@ import (
 	"runtime"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/deployment"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -26,13 +27,21 @@ func backup(args []string, errs io.Writer) int {
 	if !twoNames("backup", args, errs) {
 		return exitError
 	}
-	status, err := useReadOnly(context.Background(), args[0], func(ctx context.Context, b *bourse.Broker) (int, error) {
-		return writeBackup(args[1], func(w io.Writer) error { return b.Backup(ctx, w) })
-	})
+	status, err := backupDir(context.Background(), args[0], args[1])
 	if err != nil {
 		printFailure(errs, "backup", err)
 	}
 	return status
+}
+
+// backupDir writes the backup of a directory with all its virtual hosts to a file.
+func backupDir(ctx context.Context, dir, to string) (int, error) {
+	return writeBackup(to, func(w io.Writer) error {
+		return deployment.Backup(dir, w, func(dir string, w io.Writer) error {
+			_, err := useReadOnly(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return exitOK, b.Backup(ctx, w) })
+			return err
+		})
+	})
 }
 
 // writeBackup writes to a temporary file, and renames it only when it is complete and fsynced. It does not replace an existing file.
@@ -88,7 +97,7 @@ func restore(args []string, errs io.Writer) int {
 	}
 	f, err := os.Open(args[0])
 	if err == nil {
-		err = bourse.Restore(args[1], f)
+		err = deployment.Restore(args[1], f)
 		_ = f.Close() // it was only read
 	}
 	if err == nil {

@@ -179,6 +179,7 @@ func (c *call) target(least, most int) error {
 func (c *call) takeDir(i int) error {
 	switch {
 	case c.given("at"):
+		c.noteVHostsIn(c.sharedDir())
 		return nil
 	case len(c.args) <= i || c.args[i] == "":
 		return fmt.Errorf("name a directory, or a running program with -at; see bourse help %s", c.name)
@@ -186,6 +187,7 @@ func (c *call) takeDir(i int) error {
 		return errors.New("pass the address with -at")
 	}
 	c.dir = c.args[i]
+	c.noteVHostsIn(c.dir)
 	c.args = slices.Delete(c.args, i, i+1)
 	return nil
 }

@@ -59,8 +59,7 @@ func runOn(con console, args []string) int {
 	if copying := backupCommands[args[0]]; copying != nil {
 		return copying(args[1:], errs)
 	}
-	command, ok := dirCommands[args[0]]
-	if !ok {
+	if dirCommands[args[0]] == nil {
 		return noSuch(args[0], errs)
 	}
 	var o dumpOptions
@@ -77,11 +76,7 @@ func runOn(con console, args []string) int {
 		_, _ = fmt.Fprintf(errs, "bourse: %s: want one directory, got %d\n%s", args[0], flags.NArg(), usage())
 		return exitError
 	}
-	status, err := command(context.Background(), flags.Arg(0), o, out)
-	if err != nil {
-		printFailure(errs, args[0], err)
-	}
-	return status
+	return forEachVHost(args[0], flags.Arg(0), o, out, errs)
 }
 
 // printFailure prints why a command failed. It removes the prefix "bourse: " from the error, since the line already begins with it.

@@ -38,6 +38,7 @@ type brokerOverview struct {
 		Memory            struct{ Used, Limit int64 }
 		Disk              struct{ Bytes int64 }
 		Rates             rates
+		VHosts            []struct{ Name, URL string }
 	}] `json:"overview"`
 	Queues    []withJSON[queueRow] `json:"queues"`
 	Schedules []withJSON[struct {
@@ -90,6 +91,11 @@ func (p brokerOverview) head(out io.Writer, mostProblems int) error {
 			problem.Text = problem.Kind + ": " + problem.Text
 		}
 		lines.line("%s", escapeText(problem.Severity+": "+problem.Text))
+	}
+	for _, v := range o.VHosts {
+		if v.URL != "" {
+			lines.line("not included: the virtual host %s, whose API is at the relative URL %s", quoteName(v.Name), escapeText(v.URL))
+		}
 	}
 	lines.line("")
 	return lines.err

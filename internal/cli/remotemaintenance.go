@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/deployment"
 )
 
 // remoteMaintenance lists the maintenance commands that also work with -at, because they need a broker but not its files.
@@ -82,6 +83,9 @@ func dumpServed(c *call) error {
 
 func backupServed(c *call) error {
 	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
+		if others, _ := deployment.Directories(c.sharedDir()); len(others) > 0 { // the socket is that of one broker
+			return backupDir(ctx, c.sharedDir(), c.args[0])
+		}
 		return writeBackup(c.args[0], func(w io.Writer) error { return b.Backup(ctx, w) })
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/deployment"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -18,6 +19,8 @@ type Served struct {
 	Ended <-chan struct{}
 	// BeforeStop runs after a signal and -stop-delay. The broker shuts down even if it fails.
 	BeforeStop func() error
+	// SetDefinitions gets a text that identifies the file of -definitions, at the start and after each reload.
+	SetDefinitions func(digest string)
 }
 
 func serve(c *call) error {
@@ -65,22 +68,18 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	}
 
 	b := served.Broker
-	if ports.clients != nil {
-		server, err := remote.NewServer(b, cfg.server)
-		if err != nil {
-			return errors.Join(err, b.Close())
-		}
-		ls.start(server.Serve, ports.clients) // ends when b closes
-	}
-	stopAMQP, err := cfg.amqp.serve(b, ls)
+	stopAMQP, err := cfg.start(c, &served, ls, ports)
 	if err != nil {
-		return errors.Join(err, b.Close())
+		if statusOf(err) == exitCorrupt {
+			c.status = exitCorrupt
+		}
+		return errors.Join(err, cfg.definitions.close(), b.Close())
 	}
 	if ports.web != nil {
-		ls.startHTTP(routes(c.ctx, b, cfg.amqp.forAdmin(), cfg.login), ports.web)
+		ls.startHTTP(cfg.routes(c.ctx, b, cfg.hasUI), ports.web)
 	}
 	if ports.probes != nil {
-		probes.opened.Store(routes(c.ctx, b, cfg.amqp.forAdmin(), nil))
+		probes.opened.Store(cfg.routes(c.ctx, b, false))
 	}
 	stopReloads := cfg.reloads.start(hangups, log)
 	err = cfg.announce(c, served.Facts, ports)
@@ -91,12 +90,35 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	stopReloads()
 	stopAMQP() // its clients need the broker for their last acks
 	// The broker stops before the HTTP servers, so that the probes answer until it is closed, and requests that wait for it can end.
-	err = errors.Join(err, b.Shutdown(context.Background()))
+	err = errors.Join(err, cfg.definitions.close(), b.Shutdown(context.Background()))
 	ls.close()
 	if err == nil {
 		log.Info("stopped")
 	}
 	return err
+}
+
+// start opens the virtual hosts of -definitions, and starts the servers of -listen and -amqp.
+func (cfg *serveConfig) start(c *call, served *Served, ls *listeners, ports servePorts) (stopAMQP func(), _ error) {
+	amqpOptions := cfg.amqp.options(cfg.broker)
+	if err := cfg.definitions.open(c.ctx, served, cfg.broker, amqpOptions); err != nil {
+		return nil, err
+	}
+	b, opts, d := served.Broker, cfg.server, cfg.definitions.deployment
+	if d != nil {
+		b = d.Main().Broker
+		opts = d.RemoteOptions(opts)
+	} else if others, _ := deployment.Directories(cfg.broker.Dir); len(others) > 0 {
+		ls.log.Warn("the directory has virtual hosts, which only -definitions serves and backs up", "dirs", pathsOf(others))
+	}
+	if ports.clients != nil {
+		server, err := remote.NewServer(b, opts)
+		if err != nil {
+			return nil, err
+		}
+		ls.start(server.Serve, ports.clients) // ends when b closes
+	}
+	return cfg.amqp.serve(b, amqpOptions, d, ls)
 }
 
 // servePorts are the listeners of -listen, -http and -probes. One that is off is nil.
@@ -149,7 +171,7 @@ func (cfg *serveConfig) announce(c *call, facts [][2]string, ports servePorts) e
 		}
 		metrics = base + "/metrics"
 		probes = base + "/health/ready"
-		if cfg.login != nil {
+		if cfg.hasUI {
 			ui = base + "/admin/"
 		}
 	}
@@ -164,8 +186,8 @@ func (cfg *serveConfig) announce(c *call, facts [][2]string, ports servePorts) e
 		t.row(fact[0]+":", fact[1])
 	}
 	t.row("clients:", tcp)
-	if cfg.amqp.listener != nil {
-		t.row("AMQP:", cfg.amqp.url())
+	for _, fact := range cfg.amqp.facts() {
+		t.row(fact[0]+":", fact[1])
 	}
 	t.row("web UI:", ui)
 	t.row("metrics:", metrics)

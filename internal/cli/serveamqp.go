@@ -1,16 +1,22 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
+	"os"
 	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/credential"
+	"github.com/boursemq/bourse/internal/deployment"
 )
 
 // amqpStopTimeout is how long AMQP consumers may take to settle their deliveries after a signal.
@@ -18,55 +24,118 @@ const amqpStopTimeout = 10 * time.Second
 
 var amqpLoginsSource = credentialSource{"amqp-logins-file", "BOURSE_AMQP_LOGINS"}
 
-// amqpConfig holds the options and the state of the AMQP listener of bourse serve.
-type amqpConfig struct {
-	given, cert, key  string // the values of -amqp, -amqp-cert and -amqp-key
-	insecure, discard bool
+// amqpOptions lists the options that have no effect without a listener.
+var amqpOptions = []string{
+	"amqp-cert", "amqp-key", "amqp-ca", "amqp-client-cert", "insecure-amqp", amqpLoginsSource.option, "amqp-max-connections",
+	"amqp-heartbeat", "amqp-product", "amqp-version",
+}
 
-	address  *net.TCPAddr // nil: off
-	logins   *amqpLogins
-	tls      *tls.Config // nil: plaintext
-	listener net.Listener
-	server   *amqp.Server // nil until serve has started one
-	log      *slog.Logger // set with server
+// amqpConfig holds the options and the state of the AMQP listeners of bourse serve.
+type amqpConfig struct {
+	given, givenTLS            string // the values of -amqp and -amqps
+	cert, key, ca, clientCerts string
+	insecure                   bool
+	opts                       amqp.Options
+
+	address, tlsAddress   *net.TCPAddr // of the plaintext port and of the TLS port; nil: off
+	logins                *amqpLogins  // nil with -definitions
+	tls                   *tls.Config
+	listener, tlsListener net.Listener
+	server                *amqp.Server // nil until serve has started one
+	log                   *slog.Logger // set by options
 }
 
 func (a *amqpConfig) define(c *call) {
 	c.flags.StringVar(&a.given, "amqp", "off", "")
+	c.flags.StringVar(&a.givenTLS, "amqps", "off", "")
 	c.flags.StringVar(&a.cert, "amqp-cert", "", "")
 	c.flags.StringVar(&a.key, "amqp-key", "", "")
+	c.flags.StringVar(&a.ca, "amqp-ca", "", "")
+	c.flags.StringVar(&a.clientCerts, "amqp-client-cert", "required", "")
 	c.flags.BoolVar(&a.insecure, "insecure-amqp", false, "")
-	c.flags.BoolVar(&a.discard, "amqp-discard", false, "")
+	c.flags.BoolVar(&a.opts.Discard, "amqp-discard", false, "")
+	c.flags.IntVar(&a.opts.MaxConnections, "amqp-max-connections", amqp.DefaultMaxConnections, "")
+	c.flags.DurationVar(&a.opts.Heartbeat, "amqp-heartbeat", time.Minute, "")
+	c.flags.StringVar(&a.opts.Product, "amqp-product", "", "")
+	c.flags.StringVar(&a.opts.Version, "amqp-version", "", "")
 	c.flags.String(amqpLoginsSource.option, "", "")
 }
 
-// read validates the parsed options, and reads the logins and the certificate.
-func (a *amqpConfig) read(c *call, reloads *reloader) (err error) {
-	if a.given == "off" {
-		for _, option := range []string{"amqp-cert", "amqp-key", "insecure-amqp", "amqp-discard", amqpLoginsSource.option} {
-			if c.given(option) && c.flags.Lookup(option).Value.String() != "false" && !c.given("amqp") {
-				return fmt.Errorf("-%s needs -amqp HOST:PORT", option)
-			}
-		}
-		return nil
+// read validates the parsed options, and reads the logins and the certificates.
+func (a *amqpConfig) read(c *call, reloads *reloader) error {
+	if err := a.readLimits(); err != nil {
+		return err
 	}
-	a.address, err = resolveAddress("amqp", a.given)
-	if err != nil {
+	if a.given == "off" && a.givenTLS == "off" {
+		return refuseWithoutListener(c)
+	}
+	if err := a.readAddresses(c); err != nil {
 		return err
 	}
 	if err := a.readLogins(c, reloads); err != nil {
 		return err
 	}
-	if c.given("amqp-cert") || c.given("amqp-key") {
-		a.tls, err = loadTLSConfig(reloads, "amqp", a.cert, a.key)
-	} else if !a.address.IP.IsLoopback() && !a.insecure {
-		err = fmt.Errorf("-amqp %s is not a loopback address, so passwords would cross the network in plaintext: "+
-			"pass -amqp-cert and -amqp-key, or -insecure-amqp", a.given)
+	// RabbitMQ serves plaintext on all interfaces by default, so whoever brings its definitions gets only a warning.
+	if a.exposed() && !a.insecure && !c.given("definitions") {
+		return fmt.Errorf("-amqp %s is not a loopback address, so passwords would cross the network in plaintext: "+
+			"pass -amqp-cert and -amqp-key without -amqps, or -insecure-amqp", a.given)
+	}
+	return a.readTLS(c, reloads)
+}
+
+func refuseWithoutListener(c *call) error {
+	options := amqpOptions
+	if !c.given("definitions") { // the queues of the file get it too
+		options = append([]string{"amqp-discard"}, options...)
+	}
+	for _, option := range options {
+		if c.given(option) && c.flags.Lookup(option).Value.String() != "false" && !c.given("amqp") && !c.given("amqps") {
+			return fmt.Errorf("-%s needs -amqp HOST:PORT", option)
+		}
+	}
+	return nil
+}
+
+func (a *amqpConfig) readLimits() error {
+	if a.opts.Heartbeat%time.Second != 0 {
+		return fmt.Errorf("-amqp-heartbeat is %v, want whole seconds", a.opts.Heartbeat)
+	}
+	err := firstError(checkRange("amqp-heartbeat", a.opts.Heartbeat, 0, math.MaxUint16*time.Second),
+		checkRange("amqp-max-connections", a.opts.MaxConnections, 1, 1_000_000))
+	if max(len(a.opts.Product), len(a.opts.Version)) > bourse.MaxNameBytes {
+		err = fmt.Errorf("-amqp-product and -amqp-version are limited to %d bytes", bourse.MaxNameBytes)
+	}
+	a.opts.Heartbeat = cmp.Or(a.opts.Heartbeat, amqp.NoHeartbeat)
+	return err
+}
+
+// readAddresses makes -amqp the TLS port if there is a certificate and no -amqps.
+func (a *amqpConfig) readAddresses(c *call) (err error) {
+	if a.given != "off" {
+		a.address, err = resolveAddress("amqp", a.given)
+	}
+	switch {
+	case err != nil:
+	case a.givenTLS != "off":
+		a.tlsAddress, err = resolveAddress("amqps", a.givenTLS)
+	case c.given("amqp-cert") || c.given("amqp-key"):
+		a.tlsAddress = a.address
+		a.address = nil
 	}
 	return err
 }
 
+// exposed reports whether passwords can cross the network in plaintext.
+func (a *amqpConfig) exposed() bool { return a.address != nil && !a.address.IP.IsLoopback() }
+
 func (a *amqpConfig) readLogins(c *call, reloads *reloader) error {
+	if c.given("definitions") {
+		if c.given(amqpLoginsSource.option) || !credential.IsBlank(os.Getenv(amqpLoginsSource.variable)) {
+			return fmt.Errorf(`%s cannot be combined with -definitions, which has the only list of users; add the user there, with `+
+				`"password" or "password_hash"`, c.origin(amqpLoginsSource))
+		}
+		return nil
+	}
 	a.logins = &amqpLogins{origin: c.origin(amqpLoginsSource)}
 	text, err := c.followCredential(reloads, amqpLoginsSource, func(ctx context.Context, text string) error {
 		return a.logins.replace(ctx, text, a.server, a.log)
@@ -77,8 +146,36 @@ func (a *amqpConfig) readLogins(c *call, reloads *reloader) error {
 	return a.logins.set(text)
 }
 
+func (a *amqpConfig) readTLS(c *call, reloads *reloader) (err error) {
+	switch {
+	case c.given("amqp-client-cert") && !c.given("amqp-ca"):
+		return errors.New("-amqp-client-cert needs -amqp-ca FILE")
+	case a.clientCerts != "required" && a.clientCerts != "optional":
+		return fmt.Errorf("-amqp-client-cert is %q, want required or optional", a.clientCerts)
+	case a.tlsAddress == nil && c.given("amqp-ca"):
+		return errors.New("-amqp-ca needs -amqp-cert and -amqp-key")
+	case a.tlsAddress == nil:
+		return nil
+	case !c.given("amqp-cert") && !c.given("amqp-key"):
+		return errors.New("-amqps needs -amqp-cert and -amqp-key")
+	}
+	a.tls, err = loadTLSConfig(reloads, "amqp", a.cert, a.key)
+	if err == nil && c.given("amqp-ca") {
+		a.tls, err = withClientCAs(reloads, a.tls, "-amqp-ca", a.ca, a.clientCerts == "required")
+	}
+	return err
+}
+
 func (a *amqpConfig) listen(ls *listeners) (err error) {
-	a.listener, err = ls.listen("amqp", a.address, a.tls)
+	a.listener, err = ls.listen("amqp", a.address, nil)
+	if err != nil {
+		return err
+	}
+	option := "amqps"
+	if a.givenTLS == "off" {
+		option = "amqp"
+	}
+	a.tlsListener, err = ls.listen(option, a.tlsAddress, a.tls)
 	return err
 }
 
@@ -90,30 +187,65 @@ func (a *amqpConfig) forAdmin() admin.AMQPServer {
 	return a.server
 }
 
-func (a *amqpConfig) url() string {
-	if a.tls != nil {
-		return "amqps://" + a.listener.Addr().String()
+// facts returns the labels and the URLs of the listeners.
+func (a *amqpConfig) facts() (all [][2]string) {
+	label := "AMQP"
+	if a.listener != nil {
+		all = append(all, [2]string{label, "amqp://" + a.listener.Addr().String()})
+		label = "AMQP with TLS"
 	}
-	return "amqp://" + a.listener.Addr().String()
+	if a.tlsListener != nil {
+		all = append(all, [2]string{label, "amqps://" + a.tlsListener.Addr().String()})
+	}
+	return all
 }
 
-// serve starts the server, if there is a listener.
-func (a *amqpConfig) serve(b *bourse.Broker, ls *listeners) (stop func(), err error) {
-	if a.listener == nil {
+// options returns those of the server without its logins, and warns of what they imply.
+func (a *amqpConfig) options(broker bourse.Options) amqp.Options {
+	a.log = broker.Logger
+	opts := a.opts
+	opts.Logger = a.log
+	opts.MaxBodyBytes = broker.MaxBodyBytes
+	opts.AllowPlaintext = a.insecure || a.exposed()
+	if a.exposed() && !a.insecure {
+		a.log.Warn("AMQP passwords and messages cross the network in plaintext", "address", a.given,
+			"cure", "-amqp-cert and -amqp-key without -amqps; -insecure-amqp silences this warning")
+	}
+	if files := openFileLimit(); len(a.facts()) > 0 && connectionsWithin(files) < opts.MaxConnections {
+		opts.MaxConnections = connectionsWithin(files)
+		a.log.Warn("the limit on open files lowers the limit on AMQP connections", "files", files, "connections", opts.MaxConnections,
+			"cure", "raise it, as with ulimit -Hn or LimitNOFILE, or lower -amqp-max-connections")
+	}
+	return opts
+}
+
+// connectionsWithin returns how many connections leave enough of that many file descriptors to the log, to the other listeners, and to the
+// 1,024 connections that may be in their handshake.
+func connectionsWithin(files int) int { return files - min(files/2, 2048) }
+
+// serve starts the server on its listeners, if there are any. With a deployment it is that deployment's.
+func (a *amqpConfig) serve(b *bourse.Broker, opts amqp.Options, d *deployment.Deployment, ls *listeners) (stop func(), err error) {
+	switch {
+	case len(a.facts()) == 0:
 		return func() {}, nil
+	case d != nil:
+		a.server = d.AMQP()
+	default:
+		opts.Login = a.logins.login
+		a.server, err = amqp.NewServer(b, opts)
+		if err != nil {
+			return nil, err
+		}
 	}
-	a.log = ls.log
-	opts := amqp.Options{Login: a.logins.login, AllowPlaintext: a.insecure, Discard: a.discard, Logger: a.log}
-	server, err := amqp.NewServer(b, opts)
-	if err != nil {
-		return nil, err
+	for _, l := range []net.Listener{a.listener, a.tlsListener} {
+		if l != nil {
+			ls.start(a.server.Serve, l) // ends with stop, which closes the listener
+		}
 	}
-	a.server = server
-	ls.start(server.Serve, a.listener) // ends with stop, which closes the listener
 	return func() {
 		ctx, cancel := context.WithTimeout(context.Background(), amqpStopTimeout)
 		defer cancel()
-		if server.Shutdown(ctx) != nil {
+		if a.server.Shutdown(ctx) != nil {
 			a.log.Warn("AMQP clients did not settle their deliveries in time, so these are requeued")
 		}
 	}, nil

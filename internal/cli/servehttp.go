@@ -41,8 +41,14 @@ func (l httpLog) Write(p []byte) (int, error) {
 }
 
 // routes returns the handler for everything that bourse serve offers over HTTP. The readiness probe fails once running has ended.
-func routes(running context.Context, b *bourse.Broker, amqp admin.AMQPServer, login *uiLogin) *http.ServeMux {
+func (cfg *serveConfig) routes(running context.Context, b *bourse.Broker, withUI bool) *http.ServeMux {
+	amqp, d := cfg.amqp.forAdmin(), cfg.definitions.deployment
 	mux, health := http.NewServeMux(), admin.Health(b)
+	metrics, _ := admin.MetricsWith(b, admin.MetricsOptions{AMQP: amqp}) // only MaxQueues can be invalid
+	if d != nil {
+		health = d.Health()
+		metrics = d.Metrics()
+	}
 	ready := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if running.Err() == nil {
 			health.ServeHTTP(w, r)
@@ -52,13 +58,19 @@ func routes(running context.Context, b *bourse.Broker, amqp admin.AMQPServer, lo
 	})
 	mux.Handle("/health/", health)
 	mux.Handle("/health/ready", ready)
-	metrics, _ := admin.MetricsWith(b, admin.MetricsOptions{AMQP: amqp}) // only MaxQueues can be invalid
 	mux.Handle("GET /metrics", metrics)
-	if login != nil {
-		mux.Handle("/admin/", requireLogin(login, admin.Handler(b, admin.Options{AMQP: amqp})))
-		mux.Handle("/admin/health/ready", requireLogin(login, ready))
-		mux.Handle("GET /{$}", http.RedirectHandler("/admin/", http.StatusFound))
+	if !withUI {
+		return mux
 	}
+	mux.Handle("GET /{$}", http.RedirectHandler("/admin/", http.StatusFound))
+	if d != nil {
+		mux.Handle("/admin/health/", health) // they show no more than those without a login
+		mux.Handle("/admin/health/ready", ready)
+		d.MountWebUI(mux, func(user, password string) bool { return cfg.login != nil && cfg.login.admits(user, password) })
+		return mux
+	}
+	mux.Handle("/admin/", requireLogin(cfg.login, admin.Handler(b, admin.Options{AMQP: amqp})))
+	mux.Handle("/admin/health/ready", requireLogin(cfg.login, ready))
 	return mux
 }
 

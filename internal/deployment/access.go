@@ -1,6 +1,7 @@
 package deployment
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509/pkix"
 	"encoding/asn1"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/remote"
 )
 
 // identify returns the user of an AMQP client. A certificate stands for the user with its subject as RabbitMQ writes it by default, such
@@ -56,4 +58,41 @@ func (d *Deployment) access(user, vhost string) (amqp.Access, error) {
 	return amqp.Access{
 		User: user, Configure: p.Configure.Allows, Write: p.Write.Allows, Read: p.Read.Allows, Impersonate: u.Has(users.Impersonator),
 	}, nil
+}
+
+// RemoteOptions returns opts for a server of the main virtual host. The name in a client's token is that of a user.
+func (d *Deployment) RemoteOptions(opts remote.ServerOptions) remote.ServerOptions {
+	opts.Authorize = d.authorize
+	opts.AMQPRules = true
+	opts.Backup = d.Backup
+	return opts
+}
+
+func (d *Deployment) authorize(a remote.Access) bool {
+	s := d.state.Load()
+	u := s.users[a.Client]
+	p, connects := u.In(s.scope.VHost)
+	name := cmp.Or(a.Queue, a.Exchange, a.Schedule)
+	switch a.Action {
+	case remote.Connect:
+		return connects
+	case remote.Publish:
+		return p.Write.Allows(cmp.Or(a.Exchange, "amq.default"))
+	case remote.Bind:
+		return p.Write.Allows(name)
+	case remote.Consume:
+		return p.Read.Allows(name)
+	case remote.Configure:
+		return p.Configure.Allows(name)
+	case remote.Impersonate:
+		return connects && u.Has(users.Impersonator)
+	case remote.Administer: // a backup has the messages of every virtual host
+		for vhost := range s.hosts {
+			if !u.Administers(vhost) {
+				return false
+			}
+		}
+		return true
+	}
+	return false
 }

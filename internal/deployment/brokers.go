@@ -19,6 +19,7 @@ type VHost struct {
 	Name   string
 	Broker *bourse.Broker
 
+	dirName   string
 	leavePool func()
 	webUI     func() http.Handler // made on first use, since it samples the broker's statistics from then on
 	metrics   http.Handler
@@ -26,7 +27,7 @@ type VHost struct {
 }
 
 func (d *Deployment) newVHost(name string, b *bourse.Broker) *VHost {
-	v := &VHost{Name: name, Broker: b, leavePool: func() {}}
+	v := &VHost{Name: name, Broker: b, dirName: dirName(name), leavePool: func() {}}
 	v.webUI = sync.OnceValue(func() http.Handler { return admin.Handler(b, admin.Options{AMQP: d.server}) })
 	var opts admin.MetricsOptions
 	if b == d.root {
