@@ -1,5 +1,6 @@
 # Alert rules for the metrics of admin.Metrics. The thresholds are meant for job queues; adjust them to your workload.
 # In a cluster every node shows every queue and every member, so group these alerts by alertname, queue and node.
+# A summary looks up the name of its node, and shows the id if no node reports one.
 groups:
   - name: bourse
     rules:
@@ -126,7 +127,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} has no quorum, so its publishes and acks are blocked."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has no quorum, so its publishes and acks are blocked."
           description: "Start the missing members, or repair the network."
       - alert: BourseClusterAtRisk
         expr: bourse_cluster_problem{kind="at_risk"} == 1
@@ -140,91 +141,91 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.node }} does not respond."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} does not respond."
           description: "Check its process, its name in DNS and the network."
       - alert: BourseCertificateIsUnusable
         expr: bourse_cluster_problem{kind="certificate"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "A certificate or a secret of node {{ $labels.node }} does not work."
+          summary: "A certificate or a secret of node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} does not work."
           description: "bourse cluster says what is wrong with it."
       - alert: BourseOtherCluster
         expr: bourse_cluster_problem{kind="other_cluster"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} belongs to another cluster."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} belongs to another cluster."
           description: "Compare Config.Cluster and the volumes of the nodes. bourse cluster has the details."
       - alert: BourseOtherMembers
         expr: bourse_cluster_problem{kind="other_members"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} has a different member list than its peers."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has a different member list than its peers."
           description: "Give all nodes the same Config.Members."
       - alert: BourseDuplicateNode
         expr: bourse_cluster_problem{kind="duplicate_node"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Two processes run as node {{ $labels.node }}."
+          summary: "Two processes run as node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }}."
           description: "Stop the copy, or give it its own NodeID and directory."
       - alert: BourseMemberHasStaleData
         expr: bourse_cluster_problem{kind="stale_data"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} has stale or corrupt data, and cannot rejoin automatically."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has stale or corrupt data, and cannot rejoin automatically."
           description: "bourse cluster names the remedy."
       - alert: BourseMemberDiskFull
         expr: bourse_cluster_problem{kind="disk_full"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} has no disk space for new messages."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has no disk space for new messages."
           description: "Enlarge its volume, or consume or purge the backlog."
       - alert: BourseNodeWasRemoved
         expr: bourse_cluster_problem{kind="removed"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.node }} was removed from its cluster, and serves no calls."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} was removed from its cluster, and serves no calls."
           description: "Stop its process. To add the machine again, start it with an empty directory."
       - alert: BourseNodeCannotJoin
         expr: bourse_cluster_problem{kind="joining"} == 1
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} has not formed or joined a cluster, and serves no calls."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has not formed or joined a cluster, and serves no calls."
           description: "Check Config.Join and Config.Expect. bourse cluster says what the node waits for."
       - alert: BourseMemberIsRejoining
         expr: bourse_cluster_problem{kind="rejoining"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.node }} has lost its data, and has not rejoined yet."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has lost its data, and has not rejoined yet."
           description: "It needs a majority of the other members. bourse cluster says what it waits for."
       - alert: BourseMemberRunsOldRelease
         expr: bourse_cluster_problem{kind="old_release"} == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.node }} lacks features that the other members have."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} lacks features that the other members have."
           description: "Finish the upgrade."
       - alert: BourseMemberIsNotUp
         expr: bourse_cluster_member_up == 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.node }} has not been up for 15 minutes."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has not been up for 15 minutes."
           description: "bourse cluster shows its state and its lag."
       - alert: BourseMemberChangeIsStuck
         expr: bourse_cluster_member_changing == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.node }} has been joining or leaving for an hour."
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has been joining or leaving for an hour."
           description: "bourse cluster shows the progress, and what the change waits for."
       - alert: BourseVotersAreMissing
         expr: bourse_cluster_voters < bourse_cluster_voters_wanted
@@ -252,5 +253,5 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "At the current rate, the disk of node {{ $labels.node }} will be full within four hours."
+          summary: "At the current rate, the disk of node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} will be full within four hours."
           description: "Look for a queue with a growing backlog."

@@ -420,3 +420,15 @@ tests:
             exp_annotations:
               summary: "OnFailure of a flow is dead or was removed, so its work is not undone."
               description: "bourse flows -attention names the flow. Replay the dead letter of OnFailure, or undo the work by hand."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_cluster_problem{instance="a",kind="unreachable",node="123456789"}', values: "1x10"}
+      - {series: 'bourse_cluster_member_info{instance="a",node="123456789",name="web-2"}', values: "1x10"}
+    alert_rule_test:
+      - alertname: BourseMemberIsUnreachable
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: a, kind: unreachable, node: "123456789", severity: warning}
+            exp_annotations:
+              summary: "Node web-2 does not respond."
+              description: "Check its process, its name in DNS and the network."
