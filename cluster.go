@@ -16,9 +16,24 @@ func (b *Broker) RemoveNode(ctx context.Context, node uint64) error {
 	return nil
 }
 
+// CancelRemoval keeps a member that RemoveNode or a Leave of package replicate has begun to remove. The moves that drain the node stop, and
+// a Leave that waits returns an error. A spare that has taken the node's vote meanwhile makes one voter too many, so one voter becomes a
+// spare. CancelRemoval returns nil once that is durable, and also if the member is not being removed. It does not keep the cluster from
+// replacing a member that stays down.
+//
+// A removal can be cancelled while the member's Stage is engine.StageLeaving, which lasts until it has neither replicas nor a needed vote.
+//
+// Errors: ErrRemovalFinal after that, ErrOldMember, and those of RemoveNode. After ErrUnknownOutcome, repeat the call.
+func (b *Broker) CancelRemoval(ctx context.Context, node uint64) error {
+	if err := b.backend.CancelRemoval(b.guard.Shield(ctx), node); err != nil {
+		return errorf("cancel the removal of node %d: %w", node, err)
+	}
+	return nil
+}
+
 // SetVoters sets how many members of the cluster vote: 1, 3, 5 or 7. It returns nil once the number is durable. While voters are missing,
-// spares are promoted as soon as they have caught up. A lower number demotes nobody: voters that leave are not replaced. So to shrink a
-// cluster, call SetVoters first and then RemoveNode.
+// spares are promoted as soon as they have caught up. Voters beyond the number become spares, one at a time, while they keep serving. To
+// shrink a cluster, call SetVoters first and then RemoveNode.
 //
 // Errors: an *InvalidError for another number, for a single process and for a cluster with fixed members; ErrNoQuorum or ErrClosed. After
 // ErrUnknownOutcome, repeat the call.

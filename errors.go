@@ -82,6 +82,9 @@ var (
 	// ErrUnsafeChange means that a change of a cluster's members was refused, because too few voters would be running afterwards to form a
 	// majority. The error names the members that are down. Nothing was changed.
 	ErrUnsafeChange = engine.ErrUnsafeChange
+	// ErrRemovalFinal means that Broker.CancelRemoval came too late: the node is being taken out of its Raft groups, or is out already. The
+	// error says how to add the node again.
+	ErrRemovalFinal = engine.ErrRemovalFinal
 )
 
 // Faults: something outside the broker failed.

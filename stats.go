@@ -172,6 +172,10 @@ type ClusterStats struct {
 	Moves       []engine.Move // the replicas that are being moved to other nodes
 	MovesPaused bool          // by Broker.PauseMoves
 	Stopped     []string      // the queues that take no calls because their Raft group has lost its majority, sorted
+	// NeededBy lists the queues that would lose their majority if this node stopped now, sorted. Health.WhyNotSafe only counts their groups.
+	NeededBy []string
+	// MostReplicas is the highest Queue.Replicas of all queues. No removal may leave fewer nodes.
+	MostReplicas int
 }
 
 // NodeName returns the text by which messages and views refer to a node, such as Leader or one of QueueStats.Nodes: the name of the member,
@@ -199,8 +203,9 @@ type QueueLoad struct {
 func clusterStatsOf(c *backend.ClusterStats) ClusterStats {
 	return ClusterStats{
 		Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Members: c.Members, Problems: c.Problems, Voters: c.Voters,
-		Replicas: c.Replicas, Moves: c.Moves, MovesPaused: c.MovesPaused, Stopped: c.Stopped,
-		Nodes:   convertEach(c.Nodes, func(n *backend.NodeStats) NodeStats { return NodeStats(*n) }),
-		Busiest: convertEach(c.Busiest, func(q *backend.QueueLoad) QueueLoad { return QueueLoad(*q) }),
+		Replicas: c.Replicas, Moves: c.Moves, MovesPaused: c.MovesPaused, Stopped: c.Stopped, NeededBy: c.NeededBy,
+		MostReplicas: c.MostReplicas,
+		Nodes:        convertEach(c.Nodes, func(n *backend.NodeStats) NodeStats { return NodeStats(*n) }),
+		Busiest:      convertEach(c.Busiest, func(q *backend.QueueLoad) QueueLoad { return QueueLoad(*q) }),
 	}
 }

@@ -26,6 +26,7 @@
 //	Upgrader           features are negotiated, for rolling upgrades
 //	Monitor, Limited   the health of the members, and their disk space
 //	Resizer            members can be removed, and the number of voters changed
+//	RemovalCanceller   a removal can be cancelled
 //	Placer, Asker      each Raft group is stored on some of the nodes
 //	Pinner, Compactor  Broker.Backup and Broker.Compact
 package engine

@@ -26,6 +26,8 @@ type Report struct {
 	NotReady string
 	// NotSafeToStop says why stopping this node would stall the cluster. It is empty if the other members keep a caught-up quorum.
 	NotSafeToStop string
+	// NeededBy lists the Raft groups with queues that would lose their majority if this node stopped.
+	NeededBy []uint64
 }
 
 // MemberStats is the state of one member of a cluster. For a member that is down, the figures are the last that it reported.
@@ -40,6 +42,9 @@ type MemberStats struct {
 	// Change describes the membership change that the member is going through or waiting for, with its progress, such as "being removed:
 	// 3 of 5 Raft groups done". It is one line of printable characters, and empty if there is none.
 	Change string
+	Stage  MemberStage
+	// Demotable reports whether it can turn from a voter into a spare. That needs FeatureNamedNodes, and a log store other than Pebble.
+	Demotable bool
 	// LastContact is the time since the member last responded. It is 0 for this node, and negative if the member has not responded since
 	// this node started.
 	LastContact time.Duration

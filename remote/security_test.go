@@ -225,6 +225,7 @@ func TestPermissions(t *testing.T) {
 		"backup":     {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Backup(ctx, io.Discard) }},
 		"compact":    {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Compact(ctx) }},
 		"disconnect": {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Disconnect(ctx, "x") }},
+		"keep":       {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.CancelRemoval(ctx, 1) }},
 		"remove":     {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.RemoveNode(ctx, 1) }},
 		"rebalance":  {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Rebalance(ctx, 3) }},
 		"moves":      {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.PauseMoves(ctx, true) }},

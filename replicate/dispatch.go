@@ -33,6 +33,7 @@ func (p peerHandler) Filter(all []pb.Message) []pb.Message {
 	}
 	all = n.departure.HideCommits(all)
 	all = n.reconciler.HideOwnRemoval(all)
+	all = n.demoter.Filter(all)
 	all = n.groups.DropWhileRestoring(all)
 	all = n.identity.Filter(all, n.groups.CheckCommit)
 	all = n.space.DropUnstorable(all)

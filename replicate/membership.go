@@ -1,6 +1,12 @@
 package replicate
 
-import "context"
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+var _ engine.RemovalCanceller = (*Node)(nil)
 
 // Leave removes this node from the cluster for good, and returns when the node is removed and closed. To restart a node, use
 // Broker.Shutdown instead.
@@ -13,6 +19,19 @@ import "context"
 // continues, even if the process stops.
 func (n *Node) Leave(ctx context.Context) error { return n.departure.Leave(ctx) }
 
+// CancelRemoval implements engine.RemovalCanceller, see bourse.Broker.CancelRemoval.
+func (n *Node) CancelRemoval(ctx context.Context, node uint64) error {
+	if n.cluster.Table() != nil && !n.cluster.NamedNodes() {
+		refusal := &engine.FeatureError{Field: "Broker.CancelRemoval", Feature: engine.FeatureNamedNodes}
+		refusal.Members = n.features.Lacking(refusal.Feature)
+		for _, member := range refusal.Members {
+			refusal.Names = append(refusal.Names, n.cluster.Name(member))
+		}
+		return refusal
+	}
+	return n.coordinator.CancelRemoval(ctx, node)
+}
+
 // Remove starts to remove a member for good, whether it is running or dead. It returns nil once the request is durable, and
 // Stats().Cluster.Members shows the progress. A running member shuts its broker down when its turn has come, see Leave.
 //
@@ -20,8 +39,8 @@ func (n *Node) Leave(ctx context.Context) error { return n.departure.Leave(ctx) 
 // ends without a majority, bourse.ErrClosed, or a *bourse.InvalidError if the cluster has fixed members or the node has no broker.
 func (n *Node) Remove(ctx context.Context, node uint64) error { return n.coordinator.Remove(ctx, node) }
 
-// SetVoters sets how many members vote: 1, 3, 5 or 7. Spares are promoted, one at a time, as soon as they have caught up. A lower number
-// demotes nobody: voters that leave are then not replaced. Errors are those of Remove.
+// SetVoters sets how many members vote: 1, 3, 5 or 7. Spares are promoted, one at a time, as soon as they have caught up, and voters
+// beyond the number become spares. Errors are those of Remove.
 func (n *Node) SetVoters(ctx context.Context, voters int) error {
 	return n.coordinator.SetVoters(ctx, voters)
 }

@@ -67,6 +67,7 @@ type Node struct {
 	planner     *rebalance.Planner
 	reporter    *rebalance.Reporter
 	reconciler  *rebalance.Reconciler
+	demoter     *rebalance.Demoter
 	placer      *rebalance.Placer
 	starter     *bootstrap.Starter
 

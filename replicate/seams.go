@@ -32,7 +32,7 @@ func inspect(n *Node) seam.State {
 	if !n.host.Running() {
 		return s
 	}
-	s.Replica = n.cluster.ReplicaID(1)
+	s.Replica = n.cluster.MemberReplicaID(1)
 	if store := n.host.LogStore(); store != nil {
 		s.LogBytes = int64(store.Stats().Written)
 	}

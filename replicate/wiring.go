@@ -156,6 +156,7 @@ func (n *Node) wireHealth() {
 		Drained:  func() bool { return n.departure.IsDrained() },
 		Features: n.features.Announced,
 		Space:    n.space.Report,
+		Transfer: n.transfers.Report,
 		Changes:  func() map[uint64]string { return n.coordinator.InProgress() },
 		Announce: n.announce,
 	})
@@ -209,7 +210,10 @@ func (n *Node) wireMembers() {
 		NodeID: cfg.NodeID, Joins: cfg.joins(), Expect: cfg.Expect, ReplaceAfter: cfg.ReplaceAfter, Timing: cfg.timing(),
 		Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Identity: n.identity, Host: n.host, Groups: n.groups, Health: n.health,
 		Tables: n.tables, Steps: n.steps, Planner: n.planner,
-		EachRound: func() { n.departure.FollowTable() },
+		EachRound: func() {
+			n.demoter.Step()
+			n.departure.FollowTable()
+		},
 	})
 	n.departure = members.NewDeparture(members.DepartureEnv{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
@@ -230,12 +234,14 @@ func (n *Node) wirePlacement() {
 		Features: n.features.Announced,
 		Announce: n.announce,
 	})
-	n.reconciler = rebalance.NewReconciler(rebalance.ReconcilerEnv{
+	replicas := rebalance.ReconcilerEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(),
 		Cluster: n.cluster, Stopper: n.stopper, Host: n.host, Groups: n.groups, Steps: n.steps, Reporter: n.reporter,
 		Exit:   n.exit,
 		Moving: cfg.seams.Moving,
-	})
+	}
+	n.reconciler = rebalance.NewReconciler(replicas)
+	n.demoter = rebalance.NewDemoter(replicas, n.coordinator.Poke)
 	n.placer = rebalance.NewPlacer(rebalance.PlacerEnv{
 		Timing: cfg.timing(), Cluster: n.cluster, Stopper: n.stopper, Groups: n.groups, Tables: n.tables, Coordinator: n.coordinator,
 		Planner: n.planner,

@@ -24,6 +24,8 @@ type Maintainer interface {
 	// RemoveNode and SetVoters are the methods of engine.Resizer.
 	RemoveNode(ctx context.Context, node uint64) error
 	SetVoters(ctx context.Context, voters int) error
+	// CancelRemoval is the method of engine.RemovalCanceller.
+	CancelRemoval(ctx context.Context, node uint64) error
 	// Rebalance and PauseMoves are the methods of engine.Placer.
 	Rebalance(ctx context.Context, replicas int) error
 	PauseMoves(ctx context.Context, paused bool) error

@@ -88,7 +88,8 @@ type ClusterStats struct {
 	Voters, Replicas  int
 	Moves             []engine.Move
 	MovesPaused       bool
-	Stopped           []string
+	Stopped, NeededBy []string
+	MostReplicas      int
 }
 
 // NodeStats is bourse.NodeStats.

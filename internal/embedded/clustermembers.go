@@ -10,6 +10,16 @@ func (b *Broker) RemoveNode(ctx context.Context, node uint64) error {
 	return b.resize(func(e engine.Resizer) error { return e.Remove(ctx, node) })
 }
 
+func (b *Broker) CancelRemoval(ctx context.Context, node uint64) error {
+	return b.resize(func(e engine.Resizer) error {
+		canceller, ok := e.(engine.RemovalCanceller)
+		if !ok {
+			return engine.Invalid("Options.Engine", "cannot cancel a removal; use a newer module replicate")
+		}
+		return canceller.CancelRemoval(ctx, node)
+	})
+}
+
 func (b *Broker) SetVoters(ctx context.Context, voters int) error {
 	return b.resize(func(e engine.Resizer) error { return e.SetVoters(ctx, voters) })
 }

@@ -57,5 +57,5 @@
 //
 //   - stats.go, pinnedmemory.go: statistics, metrics and health; the memory that consumers cannot free
 //   - backup.go: Backup and Compact
-//   - clustermembers.go: RemoveNode, SetVoters, Rebalance and PauseMoves
+//   - clustermembers.go: RemoveNode, CancelRemoval, SetVoters, Rebalance and PauseMoves
 package embedded

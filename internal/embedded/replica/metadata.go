@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -89,6 +91,32 @@ func (r *Replica) Shards() (all []uint64) {
 
 // Needs implements engine.Needer.
 func (r *Replica) Needs() []engine.Need { return r.Metadata.topology().Needs() }
+
+// QueuesIn implements engine.QueueLister.
+func (r *Replica) QueuesIn(groups []uint64) (names []string) {
+	if len(groups) == 0 {
+		return nil
+	}
+	t := r.Metadata.topology()
+	for def := range t.Queues {
+		if slices.Contains(groups, cmp.Or(t.Group(def.ID), topology.OwnLog(def.ID))) {
+			names = append(names, def.DeclaredName())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// QueuesAbove implements engine.QueueLister.
+func (r *Replica) QueuesAbove(replicas int) (names []string) {
+	for def := range r.Metadata.topology().Queues {
+		if def.Replicas > replicas {
+			names = append(names, def.DeclaredName())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
 
 // Apart returns sets of Raft groups whose leaders should be on different nodes: for each sharded queue, the groups of its shards. Package
 // replicate finds this method by its name.

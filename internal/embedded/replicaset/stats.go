@@ -26,6 +26,7 @@ func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 		c.Replicas = report.Replicas
 		c.Moves = report.Moves
 		c.MovesPaused = report.MovesPaused
+		c.NeededBy = first.QueuesIn(report.NeededBy)
 	}
 	c.Nodes = first.Metadata.NodeStats(now)
 	loads := map[*replica.Replica]backend.QueueLoad{}
@@ -35,6 +36,7 @@ func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 		c.Lag += lag
 	}
 	for def := range m.env.Routes.Load().Queues {
+		c.MostReplicas = max(c.MostReplicas, def.Replicas)
 		if q, ok := loads[m.set.Of(def.ID)]; ok {
 			q.Load = q.Load * m.traffic.share(def.ID)
 			q.Name = def.Name

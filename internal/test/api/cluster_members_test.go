@@ -26,6 +26,9 @@ func TestChangingMembers(t *testing.T) {
 
 	require.EqualError(t, b.RemoveNode(ctx, 2), "bourse: remove node 2: the change would cost the majority: node 3 is down")
 	require.ErrorIs(t, b.RemoveNode(ctx, 9), bourse.ErrNotFound)
+	require.ErrorIs(t, b.CancelRemoval(ctx, 9), bourse.ErrNotFound)
+	require.NoError(t, b.CancelRemoval(ctx, 3))
+	require.Empty(t, b.Stats().Cluster.Members[2].Stage)
 	require.ErrorIs(t, b.SetVoters(ctx, 4), bourse.ErrInvalid)
 
 	testenv.Until(t, func() bool { return len(b.Stats().Cluster.Nodes) == 1 })
@@ -39,7 +42,7 @@ func TestChangingMembers(t *testing.T) {
 
 func TestSingleProcessHasNoMembers(t *testing.T) {
 	b := brokertest.Open(t, bourse.Options{})
-	for _, err := range []error{b.RemoveNode(t.Context(), 1), b.SetVoters(t.Context(), 3)} {
+	for _, err := range []error{b.RemoveNode(t.Context(), 1), b.CancelRemoval(t.Context(), 1), b.SetVoters(t.Context(), 3)} {
 		var invalid *bourse.InvalidError
 		require.ErrorAs(t, err, &invalid)
 		require.Contains(t, invalid.Reason, "not a cluster")

@@ -698,6 +698,7 @@ var undrawn = map[string]string{
 	"Options.Logger":            "nothing to compare",
 	"Options.MaxPending":        "backpressure_test.go",
 	"Broker.Disconnect":         "package remote",
+	"Broker.CancelRemoval":      "the model is one process: cluster_members_test.go",
 	"Broker.RemoveNode":         "the model is one process: cluster_members_test.go",
 	"Queue.Replicas":            "the model is one process: replicate/placed_test.go",
 	"Broker.Rebalance":          "the model is one process: replicate/placed_test.go",

@@ -64,7 +64,31 @@ func (r *Resizer) Remove(_ context.Context, node uint64) error {
 	if !r.Progress(node, "being removed: 0 of 2 Raft groups done") {
 		return engine.ErrNotFound
 	}
+	r.SetStage(node, engine.StageLeaving)
 	return nil
+}
+
+// CancelRemoval ends the change of a member, unless its stage is engine.StageRemoving.
+func (r *Resizer) CancelRemoval(_ context.Context, node uint64) error {
+	if slices.ContainsFunc(r.Report().Members, func(m engine.MemberStats) bool { return m.Node == node && m.Stage == engine.StageRemoving }) {
+		return engine.ErrRemovalFinal
+	}
+	if !r.Progress(node, "") {
+		return engine.ErrNotFound
+	}
+	r.SetStage(node, "")
+	return nil
+}
+
+// SetStage sets the Stage of a member.
+func (r *Resizer) SetStage(node uint64, stage engine.MemberStage) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i := range r.report.Members {
+		if r.report.Members[i].Node == node {
+			r.report.Members[i].Stage = stage
+		}
+	}
 }
 
 // SetVoters records the number of voters, but promotes no member.

@@ -105,6 +105,10 @@ func (c *Client) PauseMoves(ctx context.Context, paused bool) error {
 	return errorOf(change(ctx, c, protocol.PauseMoves, protocol.Placing{Paused: paused}))
 }
 
+func (c *Client) CancelRemoval(ctx context.Context, node uint64) error {
+	return errorOf(change(ctx, c, protocol.CancelRemoval, protocol.Node{Node: node}))
+}
+
 func (c *Client) SetVoters(ctx context.Context, voters int) error {
 	return errorOf(change(ctx, c, protocol.SetVoters, protocol.Voters{Voters: voters}))
 }

@@ -35,6 +35,7 @@ var (
 	Compact       = newCall[None, None]("compact")
 	Disconnect    = newCall[Client, None]("disconnect")
 	RemoveNode    = newCall[Node, None]("removeNode")
+	CancelRemoval = newCall[Node, None]("cancelRemoval")
 	SetVoters     = newCall[Voters, None]("setVoters")
 	Rebalance     = newCall[Placing, None]("rebalance")
 	PauseMoves    = newCall[Placing, None]("pauseMoves")

@@ -271,6 +271,7 @@ func permissionCases() []permissionCase {
 		needs(protocol.Compact, none, administer),
 		needs(protocol.Backup, protocol.BackupPiece{Backup: 1, First: true, Abort: true}, administer),
 		needs(protocol.Disconnect, protocol.Client{ID: "other"}, administer),
+		administers(protocol.CancelRemoval, protocol.Node{Node: 1}),
 		administers(protocol.RemoveNode, protocol.Node{Node: 1}),
 		administers(protocol.SetVoters, protocol.Voters{Voters: 3}),
 		administers(protocol.Rebalance, protocol.Placing{Replicas: 3}),

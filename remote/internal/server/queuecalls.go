@@ -47,6 +47,9 @@ func init() {
 	handleAdministration(protocol.PauseMoves, atOnce, func(c *session, ctx context.Context, a protocol.Placing) error {
 		return c.backend.PauseMoves(ctx, a.Paused)
 	})
+	handleAdministration(protocol.CancelRemoval, atOnce, func(c *session, ctx context.Context, a protocol.Node) error {
+		return c.backend.CancelRemoval(ctx, a.Node)
+	})
 	handleAdministration(protocol.SetVoters, atOnce, func(c *session, ctx context.Context, a protocol.Voters) error {
 		return c.backend.SetVoters(ctx, a.Voters)
 	})

@@ -24,13 +24,14 @@ import (
 // InLog is a Store that leaves the commands where Raft has written them. A kept command takes 4 bytes of memory, and its entry 56.
 type InLog struct {
 	store   *raftlog.Store // never changes, like the other fields of this block
-	id      raftio.NodeInfo
+	groupID uint64
 	cache   *Cache
 	space   DiskBudget
 	packing PackPolicy
 
-	freed   atomic.Int64 // bytes of blocks that only the last snapshot still needs
-	aborted atomic.Bool  // a snapshot was given up for lack of disk space; reset by TakeAborted
+	replica atomic.Uint64 // the id of the replica; see Rename
+	freed   atomic.Int64  // bytes of blocks that only the last snapshot still needs
+	aborted atomic.Bool   // a snapshot was given up for lack of disk space; reset by TakeAborted
 
 	mu sync.Mutex // guards below; taken before the locks of store
 	blockTable
@@ -81,20 +82,28 @@ func (unlimited) RoomToPack(int64) bool                                   { retu
 
 // NewInLog returns an empty store for a replica.
 func NewInLog(env Env, id raftio.NodeInfo) *InLog {
-	return &InLog{
+	l := &InLog{
 		store:   env.Log,
-		id:      id,
+		groupID: id.ShardID,
 		cache:   env.Cache,
 		space:   cmp.Or[DiskBudget](env.Space, unlimited{}),
 		packing: cmp.Or[PackPolicy](env.Packing, unlimited{}),
 	}
+	l.replica.Store(id.ReplicaID)
+	return l
 }
 
 // ReplicaInfo identifies the replica whose bodies these are.
-func (l *InLog) ReplicaInfo() raftio.NodeInfo { return l.id }
+func (l *InLog) ReplicaInfo() raftio.NodeInfo { return raftio.GetNodeInfo(l.groupID, l.replica.Load()) }
+
+// Rename follows raftlog.Store.Rename. The kept commands stay readable.
+func (l *InLog) Rename(replica uint64) {
+	l.store.Offer(l.ReplicaInfo(), nil) // this drops the offer of a snapshot that was given up
+	l.replica.Store(replica)
+}
 
 // LogBytes returns the size of the replica's Raft log.
-func (l *InLog) LogBytes() int64 { return l.store.LogBytes(l.id) }
+func (l *InLog) LogBytes() int64 { return l.store.LogBytes(l.ReplicaInfo()) }
 
 // FreedBytes returns the size of the blocks that only the last snapshot still needs. The next snapshot frees them.
 func (l *InLog) FreedBytes() int64 { return l.freed.Load() }
@@ -243,7 +252,7 @@ func (l *InLog) Garbage(applied, limit uint64, keep int64) (cut uint64, frees in
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	blocks := l.blocks
-	for index, size := range l.store.Backward(l.id, applied) {
+	for index, size := range l.store.Backward(l.ReplicaInfo(), applied) {
 		for len(blocks) > 0 && blocks[len(blocks)-1].Index > index {
 			blocks = blocks[:len(blocks)-1]
 		}
@@ -297,7 +306,7 @@ func (l *InLog) Close() {
 	defer l.mu.Unlock()
 	l.releaseLocked(l.list(true)...)
 	l.blockTable = blockTable{}
-	l.store.Offer(l.id, nil) // this drops the offer of a snapshot that was given up
+	l.store.Offer(l.ReplicaInfo(), nil) // this drops the offer of a snapshot that was given up
 }
 
 // Applying implements Store.
@@ -332,16 +341,16 @@ func (a *logApplying) hold(index uint64) raftlog.Block {
 	}
 	commands := a.entries[first(index):first(index+1)]
 	invariant.Check(len(commands) > 0, "Keep of a command that is neither applied now nor held")
-	b, ok := a.store.Hold(a.id, index)
+	b, ok := a.store.Hold(a.ReplicaInfo(), index)
 	if !ok { // a snapshot from another node has replaced the log, and is applied next
 		var p Packer
 		for _, e := range commands {
 			_, offset := raftentry.SplitRef(e.Ref)
 			p.Add(offset, e.Cmd)
 		}
-		put, err := a.store.Put(a.id.ShardID, p.Pack())
+		put, err := a.store.Put(a.groupID, p.Pack())
 		if err != nil {
-			crash.Exit(fmt.Errorf("replicate: shard %d: %w", a.id.ShardID, err))
+			crash.Exit(fmt.Errorf("replicate: shard %d: %w", a.groupID, err))
 		}
 		b = put[0]
 	}

@@ -88,7 +88,7 @@ func (m *bodyModel) restore(add func(Restorer) error) {
 
 // ship returns the file of bodies that another node would get.
 func (m *bodyModel) ship() string {
-	blocks, _, _ := m.store.HoldSnapshot(m.id)
+	blocks, _, _ := m.store.HoldSnapshot(m.ReplicaInfo())
 	defer m.store.Release(blocks...)
 	file, path := []byte(FileMagic), filepath.Join(m.TempDir(), "bodies")
 	for _, b := range blocks {

@@ -25,7 +25,7 @@ func (l *InLog) Capture(m *Captured) {
 	defer l.mu.Unlock()
 	all := l.list(true)
 	var sparse []block
-	thorough := l.packing.PacksThoroughly(l.id.ShardID)
+	thorough := l.packing.PacksThoroughly(l.groupID)
 	for _, b := range l.blocks {
 		if b.live > 0 && (thorough || b.live < int(b.RepackBelow)) && b.Size >= minPackedBytes {
 			b.refs = slices.DeleteFunc(slices.Clone(b.refs), func(r uint32) bool { return r&maxRefs == 0 })
@@ -45,7 +45,7 @@ func (l *InLog) Capture(m *Captured) {
 				l.pack(all, some, thorough)
 			}
 		}
-		l.store.Offer(l.id, all)
+		l.store.Offer(l.ReplicaInfo(), all)
 		l.mu.Lock()
 		deferred := l.deferred
 		l.saving = false
@@ -88,7 +88,7 @@ func (l *InLog) pack(all []raftlog.Block, sparse []block, thorough bool) {
 		}
 	}
 	if len(packs) > 0 && (!thorough || l.packing.RoomToPack(bytes)) && l.space.HasRoom(bytes) {
-		put, _ := l.store.Put(l.id.ShardID, packs...)
+		put, _ := l.store.Put(l.groupID, packs...)
 		for i, at := range put {
 			packed[i].Pos = at.Pos
 			packed[i].Size = at.Size
@@ -131,8 +131,8 @@ type logRestorer struct {
 }
 
 func (r *logRestorer) AddOwn() error {
-	blocks, index, refers := r.of.store.HoldSnapshot(r.of.id)
-	r.of.store.Restoring(r.of.id, index)
+	blocks, index, refers := r.of.store.HoldSnapshot(r.of.ReplicaInfo())
+	r.of.store.Restoring(r.of.ReplicaInfo(), index)
 	r.blocks = make([]block, len(blocks))
 	for i, b := range blocks {
 		r.blocks[i].Block = b
@@ -168,7 +168,7 @@ func (r *logRestorer) flush(least int) error {
 	if !r.of.space.AwaitRoom(int64(r.pendingBytes), r.stop) {
 		return sm.ErrSnapshotStopped
 	}
-	put, err := r.of.store.Put(r.of.id.ShardID, r.packs...)
+	put, err := r.of.store.Put(r.of.groupID, r.packs...)
 	for i, b := range put {
 		b.Index = r.pending[i].Index
 		b.RepackBelow = r.pending[i].RepackBelow

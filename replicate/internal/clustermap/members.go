@@ -19,7 +19,8 @@ type memberView struct {
 	addresses map[uint64]string // of all members, and of this node even if it was removed
 	names     map[uint64]string // the Raft addresses of the same nodes
 	voters    map[uint64]string
-	peers     []uint64 // see PeerIDs
+	peers     []uint64          // see PeerIDs
+	own       membership.Member // zero if this node was removed
 }
 
 func newMemberView(self uint64, address string, table *membership.Table) *memberView {
@@ -37,7 +38,8 @@ func newMemberView(self uint64, address string, table *membership.Table) *member
 		}
 	}
 	r.addresses[self] = address
-	if _, member := table.Member(self); member {
+	if own, member := table.Member(self); member {
+		r.own = own
 		r.peers = without(r.addresses, self)
 	}
 	return r
@@ -64,7 +66,7 @@ type Map struct {
 	naming naming
 
 	owner    datadir.Owner // set before Dragonboat starts, and read only after that
-	replicas sync.Map      // by group: the id of this node's replica, if package layout has issued it
+	replicas sync.Map      // by group: the id of this node's replica, if package layout or a demotion has issued it
 
 	layout  atomic.Pointer[layout.Layout]             // as far as the metadata group is applied on this node
 	leaders atomic.Pointer[map[uint64]peers.LedGroup] // by group, the last report of its leader; never modified
@@ -210,6 +212,8 @@ func StageOf(m membership.Member) string {
 		return "being removed"
 	case m.Role == membership.Promoting:
 		return "being promoted"
+	case m.Demoting:
+		return "handing over its vote"
 	case m.Leaving:
 		return "leaving"
 	case m.Role == membership.Spare:

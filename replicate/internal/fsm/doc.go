@@ -11,6 +11,7 @@
 // # Files
 //
 //   - replica.go: applying entries, and Dragonboat's calls for snapshots
+//   - resume.go: continuing with the same machine when a Raft replica is started again
 //   - status.go: what other goroutines may read
 //   - position.go, streams.go: ordering and deduplication of the batches of epochs and streams
 //   - membertable.go, layout.go: the member table and the layout in the metadata group

@@ -44,7 +44,7 @@ type Replica struct {
 	env      Env
 
 	store  atomic.Pointer[bodystore.Store]  // replaced each time that the log gets a new replica
-	closed chan struct{}                    // closed by Close; replaced by Renew
+	closed atomic.Pointer[chan struct{}]    // closed by Close; replaced by Renew and Resume
 	table  atomic.Pointer[membership.Table] // the table in position.members, for readers without the lock
 
 	sinceSnapshot atomic.Int64  // bytes of commands applied since the last snapshot
@@ -61,6 +61,7 @@ type Replica struct {
 	detached bool // the machine is not called any more
 	retired  bool // the node has given up the replica, so Dragonboat's remaining calls are ignored
 	position position
+	replay   replay
 
 	logged int64  // bytes of entries since the start
 	marks  []mark // places among the newest entries, in order, for CompactTo
@@ -142,7 +143,8 @@ func New(groupID uint64, m engine.Machine, observer Observer, env Env) *Replica 
 	if observer == nil {
 		observer = unobserved{}
 	}
-	r := &Replica{groupID: groupID, machine: m, observer: observer, env: env, closed: make(chan struct{})}
+	r := &Replica{groupID: groupID, machine: m, observer: observer, env: env}
+	r.reopen()
 	r.SetBodies(bodystore.NewInMemory())
 	return r
 }
@@ -166,12 +168,13 @@ func (r *Replica) Bodies() bodystore.Store { return *r.store.Load() }
 func (r *Replica) SetBodies(b bodystore.Store) { r.store.Store(&b) }
 
 // Update applies committed entries. It never returns an error: a refused batch is a result.
-func (r *Replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
+func (r *Replica) Update(all []sm.Entry) ([]sm.Entry, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.detached || r.retired {
-		return entries, nil // the replica is being stopped, and its state is not needed any more
+		return all, nil // the replica is being stopped, and its state is not needed any more
 	}
+	entries := r.replay.skip(all)
 	bytes := 0
 	for i := range entries {
 		e := &entries[i]
@@ -214,10 +217,10 @@ func (r *Replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 		}
 	}
 	r.flush()
-	if n := len(entries); n > 0 {
-		r.index.Store(entries[n-1].Index)
+	if n := len(all); n > 0 {
+		r.index.Store(all[n-1].Index)
 	}
-	return entries, nil
+	return all, nil
 }
 
 // flush applies the collected commands to the machine and reports the answers to the observer.
@@ -260,6 +263,9 @@ func (r *Replica) PrepareSnapshot() (any, error) {
 	defer r.mu.Unlock()
 	if r.detached || r.retired {
 		return snapshotState{failed: sm.ErrSnapshotStopped}, nil
+	}
+	if r.replay.until != 0 { // Dragonboat would give the snapshot an index that is older than the state
+		return snapshotState{failed: sm.ErrSnapshotAborted}, nil
 	}
 	w, err := r.machine.Snapshot()
 	if err != nil {
@@ -315,6 +321,12 @@ func (r *Replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 		return sm.ErrSnapshotStopped
 	}
 	defer r.mu.Unlock()
+	if r.replay.snapshot {
+		r.replay.snapshot = false
+		_, err := io.Copy(io.Discard, from) // Dragonboat verifies the file when it closes it
+		return err
+	}
+	r.replay = replay{}
 	r.restoring.Store(true)
 	defer r.restoring.Store(false)
 	p, err := readSnapshot(from, files, r.machine, r.Bodies(), stop)
@@ -352,7 +364,7 @@ func (r *Replica) Close() error {
 	if r.detached || r.env.KeepsBodies == nil || !r.env.KeepsBodies() { // otherwise whoever deletes the replica closes them
 		r.Bodies().Close()
 	}
-	close(r.closed)
+	close(*r.closed.Load())
 	return nil
 }
 
@@ -379,7 +391,8 @@ func (r *Replica) Renew() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.retired = false
-	r.closed = make(chan struct{})
+	r.reopen()
+	r.replay = replay{}
 	r.logged = 0
 	r.marks = nil
 	r.SetBodies(bodystore.NewInMemory())

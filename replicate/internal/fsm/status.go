@@ -53,7 +53,7 @@ func (r *Replica) MemberTable() *membership.Table { return r.table.Load() }
 func (r *Replica) Needs() []engine.Need { return needsOf(r.machine) }
 
 // Closed returns a channel that is closed when Dragonboat has closed the replica.
-func (r *Replica) Closed() <-chan struct{} { return r.closed }
+func (r *Replica) Closed() <-chan struct{} { return *r.closed.Load() }
 
 // EpochLocked returns the last epoch that was opened.
 func (r *Replica) EpochLocked() uint64 { return r.position.epoch }

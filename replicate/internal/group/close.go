@@ -96,6 +96,9 @@ func (r *Registry) stopReplica(l *Log) error {
 		return fmt.Errorf("replicate: close shard %d: %w", l.groupID, err)
 	}
 	l.awaitClosed()
+	if chansync.IsClosed(l.replica.Closed()) {
+		l.replica.Bodies().Close() // a replica that had stopped by itself has left them open
+	}
 	r.forget(l)
 	return nil
 }

@@ -144,7 +144,7 @@ func newLog(groups *Registry, groupID uint64, m engine.Machine) *Log {
 		TableApplied:  env.Events.TableApplied,
 		LayoutApplied: groups.layoutApplied,
 		Applied:       env.Applied,
-		KeepsBodies:   env.Cluster.Placed,
+		KeepsBodies:   func() bool { return env.Cluster.Table() != nil },
 	})
 	l.client = env.Proxies.NewClient(groupID, l)
 	l.server = env.Proxies.NewServer(groupID, l.replica, l)

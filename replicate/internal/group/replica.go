@@ -34,6 +34,8 @@ func (r *Registry) prepareLog(l *Log) (stores bool, _ error) {
 			return false, l.dropReplica()
 		}
 		r.env.Cluster.SetReplicaID(l.groupID, id)
+	} else {
+		r.chooseReplicaID(l.groupID)
 	}
 	l.keepBodiesInLog()
 	return true, nil

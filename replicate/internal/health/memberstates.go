@@ -35,6 +35,7 @@ type Member struct {
 	reaches []uint64 // the members with which it exchanges Raft messages
 
 	Drained          bool // for membership.Status
+	TableVersion     uint64
 	AnnouncedAddress string
 	Naming           membership.Naming
 	Expect           int
@@ -58,7 +59,10 @@ func (h *Monitor) Census(now time.Time) census {
 		if id == c.self {
 			v.Hello = &peers.Hello{
 				Address: v.Address, Expect: h.env.Expect, Features: h.env.Features(), Space: h.env.Space(), Progress: h.ownProgress(now),
-				Zone: h.env.Zone, Naming: h.env.Cluster.OwnNaming(),
+				Zone: h.env.Zone, Naming: h.env.Cluster.OwnNaming(), Table: table,
+			}
+			if h.env.Transfer != nil {
+				v.Hello.Transfer = h.env.Transfer()
 			}
 		} else {
 			v = h.env.Peers.View(id)
@@ -72,6 +76,7 @@ func (h *Monitor) Census(now time.Time) census {
 			}
 		}
 		member := memberOf(v, now)
+		member.Demotable = member.Demotable && table != nil && h.env.Cluster.NamedNodes()
 		if c.names[id] != "" {
 			member.Name = c.names.Of(id)
 		}
@@ -92,12 +97,13 @@ func (h *Monitor) Census(now time.Time) census {
 func (s *Member) applyTable(table *membership.Table, progress string) {
 	m, _ := table.Member(s.Node)
 	s.Zone = cmp.Or(s.Zone, m.Zone)
+	s.Stage = m.Stage()
 	s.spare = m.Role != membership.Voter
 	if s.spare {
 		s.Role = engine.RoleSpare
 	}
 	s.Change = problems.Printable(progress, problems.MaxTextBytes)
-	if s.Change == "" && (m.Leaving || m.Role == membership.Promoting) {
+	if s.Change == "" && s.Stage != "" {
 		s.Change = clustermap.StageOf(m)
 	}
 }
@@ -151,6 +157,10 @@ func memberOf(v peers.View, now time.Time) Member {
 		s.Votes = true
 	}
 	s.Drained = h.Progress.Drained
+	s.Demotable = h.Transfer.Blocks // a Pebble store takes no blocks, and cannot rename a replica
+	if h.Table != nil {
+		s.TableVersion = h.Table.Version
+	}
 	s.AnnouncedAddress = h.Address
 	s.Expect = h.Expect
 	s.Naming = h.Naming

@@ -43,12 +43,13 @@ type Env struct {
 	// IsOpen reports whether the node has a log of a group, with or without a replica.
 	IsOpen func(groupID uint64) bool
 
-	Running  func() bool              // Dragonboat has started
-	Leaving  func() bool              // the node is giving up its leaderships
-	Drained  func() bool              // it is being removed, and its broker has shut down
-	Features func() []string          // as in its hellos
-	Space    func() peers.SpaceReport // likewise
-	Changes  func() map[uint64]string // see peers.ProgressReport.Changes
+	Running  func() bool                 // Dragonboat has started
+	Leaving  func() bool                 // the node is giving up its leaderships
+	Drained  func() bool                 // it is being removed, and its broker has shut down
+	Features func() []string             // as in its hellos
+	Space    func() peers.SpaceReport    // likewise
+	Transfer func() peers.TransferReport // likewise; may be nil
+	Changes  func() map[uint64]string    // see peers.ProgressReport.Changes
 
 	// Announce sends a hello to all members now.
 	Announce func()

@@ -102,7 +102,7 @@ func (h *Monitor) reportLayout(r *engine.Report, c census) {
 		up[m.Node] = m.State == engine.MemberUp
 	}
 	staysUp := func(node uint64) bool { return up[node] && node != c.self }
-	stops := 0
+	var missing []uint64 // the other hosts of the groups in r.NeededBy that are not up
 	for _, g := range l.All() {
 		for _, s := range g.Slots {
 			if s.Live(table) {
@@ -119,14 +119,23 @@ func (h *Monitor) reportLayout(r *engine.Report, c census) {
 		// A group with one replica always stops with its node, so waiting would not make that safer.
 		if len(g.Slots) > 1 && slices.ContainsFunc(g.Slots, func(s layout.Slot) bool { return s.Node == c.self }) &&
 			g.HasMajority(table, h.env.Cluster.MayBeUp) && !g.HasMajority(table, staysUp) {
-			stops++
+			r.NeededBy = append(r.NeededBy, g.ID)
+			for _, s := range g.Slots {
+				if !up[s.Node] && s.Node != c.self {
+					missing = append(missing, s.Node)
+				}
+			}
 		}
 	}
 	for i := range r.Members {
 		r.Members[i].Replicas = slots[r.Members[i].Node]
 	}
-	if stops > 0 && r.NotSafeToStop == "" {
+	if len(r.NeededBy) > 0 && r.NotSafeToStop == "" {
 		r.NotSafeToStop = fmt.Sprintf("without node %s, %d Raft groups would have too few replicas that are up and have caught up",
-			c.names.Of(c.self), stops)
+			c.names.Of(c.self), len(r.NeededBy))
+		slices.Sort(missing)
+		if len(missing) > 0 {
+			r.NotSafeToStop += "; not up: node " + c.names.List(slices.Compact(missing))
+		}
 	}
 }

@@ -150,7 +150,11 @@ func Converted(t *membership.Table, groups []uint64) *Layout {
 	var slots []Slot
 	for _, m := range t.Members {
 		if m.Role == membership.Voter {
-			slots = append(slots, Slot{Node: m.Node, Generation: m.Generation})
+			slot := Slot{Node: m.Node, Generation: m.Generation}
+			if m.Demoted != 0 {
+				slot.Replica = m.Replica()
+			}
+			slots = append(slots, slot)
 		}
 	}
 	l := new(Layout)

@@ -33,8 +33,9 @@ type Coordinator struct {
 	wake     chan struct{}                     // capacity 1
 	progress atomic.Pointer[map[uint64]string] // see peers.ProgressReport.Changes; never modified
 
-	mu        sync.Mutex           // guards downSince; leaf
+	mu        sync.Mutex           // guards downSince and upSince; leaf
 	downSince map[uint64]time.Time // when each unresponsive member was first seen to be down
+	upSince   map[uint64]time.Time // since when each member is up and has caught up
 
 	// settled has, for each group, the version of the table that the group is known to match. Only Run uses it.
 	settled map[uint64]uint64
@@ -75,11 +76,17 @@ type Planner interface {
 
 // NewCoordinator returns the coordinator of a node.
 func NewCoordinator(env CoordinatorEnv) *Coordinator {
+	timeouts := membership.Timeouts{Absent: max(env.ReplaceAfter, 0), Brief: 20 * env.Timing.Election()}
+	timeouts.Steady = 3 * timeouts.Brief
+	if timeouts.Absent > 0 {
+		timeouts.Steady = min(timeouts.Steady, timeouts.Absent)
+	}
 	return &Coordinator{
 		env:       env,
-		timeouts:  membership.Timeouts{Absent: max(env.ReplaceAfter, 0), Brief: 20 * env.Timing.Election()},
+		timeouts:  timeouts,
 		wake:      make(chan struct{}, 1),
 		downSince: map[uint64]time.Time{},
+		upSince:   map[uint64]time.Time{},
 	}
 }
 
@@ -107,7 +114,7 @@ func (c *Coordinator) Run(ctx context.Context) {
 		}
 		seen := c.Statuses()
 		c.env.EachRound()
-		if first == nil || !c.env.Groups.IsShared() || c.env.Groups.Leader(1) != c.env.NodeID || c.env.Groups.IsLeaving() {
+		if first == nil || !c.coordinates() {
 			c.settled = nil
 			c.env.Planner.Reset()
 			c.progress.Store(nil)
@@ -122,6 +129,15 @@ func (c *Coordinator) Run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// coordinates reports whether this node is the coordinator. A node that is being demoted is not: it would not see its own replicas removed.
+func (c *Coordinator) coordinates() bool {
+	if !c.env.Groups.IsShared() || c.env.Groups.Leader(1) != c.env.NodeID || c.env.Groups.IsLeaving() {
+		return false
+	}
+	_, demoting := c.env.Cluster.DemotedReplicaID()
+	return !demoting
 }
 
 // reconcile does one round of the leader's work, and reports whether more is to be done.
@@ -159,7 +175,7 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 		if text := changeText(table, m, seen, len(groups)+1-left[m.Node], len(groups)+1); text != "" {
 			progress[m.Node] = text
 		}
-		busy = busy || unsettled[m.Node] && !m.Paused && (seen[m.Node].Up || m.Role == membership.Removing)
+		busy = busy || unsettled[m.Node] && !m.Paused && (seen[m.Node].Up || m.Role == membership.Removing || m.Demoting)
 	}
 	c.progress.Store(&progress)
 	if next := table.Next(c.Statuses(), unsettled, c.timeouts); next != table {
@@ -247,6 +263,10 @@ func changeText(table *membership.Table, m membership.Member, seen membership.St
 	switch s := seen[m.Node]; {
 	case m.Role == membership.Promoting:
 		return "being promoted: " + groups
+	case m.Demoting && m.Paused:
+		return "waiting to hand over its vote, until more voters are up"
+	case m.Demoting:
+		return "handing over its vote: " + groups
 	case m.Role == membership.Removing && !m.Paused && s.Up && !s.Drained:
 		return "being removed: its broker is shutting down"
 	case m.Role == membership.Removing && !m.Paused:

@@ -17,8 +17,10 @@
 //   - table.go: keeping the newest member table, and committing changes to it
 //   - coordinator.go: bringing every Raft group in line with the table
 //   - status.go: what the coordinator knows about each member
+//   - holds.go: naming the queues that hold up a removal
 //   - steps.go: adding, promoting and removing one replica
 //   - resize.go: Remove and SetVoters
+//   - cancel.go: CancelRemoval
 //   - admit.go: admitting a new node
 //   - readmit.go: giving a member that has lost its data new replicas
 //   - leave.go: Leave, and the shutdown of a node that is being removed

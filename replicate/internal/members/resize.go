@@ -76,20 +76,26 @@ func (c *Coordinator) Resize(ctx context.Context, removes uint64, change func(*m
 	return err
 }
 
+// mostReplicas returns the highest Queue.Replicas of all queues.
+func (c *Coordinator) mostReplicas() (most int) {
+	for _, need := range c.env.Groups.Needs() {
+		most = max(most, need.Replicas)
+	}
+	return most
+}
+
 // checkEnoughStay refuses to remove a node if a queue would have fewer replicas than it asks for.
 func (c *Coordinator) checkEnoughStay(table *membership.Table, leaves uint64) error {
-	staying, asked := 0, 0
+	staying, asked := 0, c.mostReplicas()
 	for _, m := range table.Members {
 		if m.Node != leaves && !m.Leaving && (table.Replicas != 0 || m.Role != membership.Removing) {
 			staying++
 		}
 	}
-	for _, need := range c.env.Groups.Needs() {
-		asked = max(asked, need.Replicas)
+	if _, member := table.Member(leaves); !member || staying >= asked {
+		return nil
 	}
-	if _, member := table.Member(leaves); member && staying < asked {
-		return fmt.Errorf("%w: a queue asks for %d replicas, and without node %d only %d nodes would be left. Add a node first, or lower "+
-			"Queue.Replicas", bourse.ErrUnsafeChange, asked, leaves, staying)
-	}
-	return nil
+	return fmt.Errorf("%w: without node %s only %d nodes would be left, and a queue asks for %d replicas. Add a node first, or lower "+
+		"Queue.Replicas of %s", bourse.ErrUnsafeChange, c.env.Cluster.Name(leaves), staying, asked,
+		engine.ListQueues(c.queues().QueuesAbove(staying)))
 }

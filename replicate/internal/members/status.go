@@ -25,6 +25,14 @@ func (c *Coordinator) Statuses() membership.Statuses {
 		s := membership.Status{
 			Up: m.Votes, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect,
 			Zone: m.Zone, Naming: m.Naming,
+			Stopping: m.State == engine.MemberLeaving, Demotable: m.Demotable, Version: m.TableVersion,
+		}
+		if since, up := c.upSince[m.Node]; !s.CaughtUp {
+			delete(c.upSince, m.Node)
+		} else if up {
+			s.UpFor = now.Sub(since)
+		} else {
+			c.upSince[m.Node] = now
 		}
 		// A refused member counts as down: whatever answers at its address is not the member.
 		if m.State != engine.MemberDown && m.State != engine.MemberRefused {
@@ -36,7 +44,9 @@ func (c *Coordinator) Statuses() membership.Statuses {
 		}
 		seen[m.Node] = s
 	}
-	maps.DeleteFunc(c.downSince, func(node uint64, _ time.Time) bool { _, member := seen[node]; return !member })
+	former := func(node uint64, _ time.Time) bool { _, member := seen[node]; return !member }
+	maps.DeleteFunc(c.downSince, former)
+	maps.DeleteFunc(c.upSince, former)
 	return seen
 }
 
@@ -51,6 +61,9 @@ func (c *Coordinator) countHolds(seen membership.Statuses) {
 	for node, holds := range c.env.Cluster.Layout().Holds(table, c.env.Groups.Needs(), func(node uint64) bool { return seen[node].Up }) {
 		if s, ok := seen[node]; ok {
 			s.Holds = holds
+			if m, _ := table.Member(node); m.Leaving {
+				s.Holding = c.describeHolds(table, node, seen)
+			}
 			seen[node] = s
 		}
 	}

@@ -6,10 +6,10 @@
 //     promise until the proposer gives up. So two clusters never form among nodes whose Join addresses overlap.
 //  2. The [Table] is the desired state. It changes only by compare-and-swap in the log of the metadata group, so a table with a higher
 //     version can be taken from any member.
-//  3. A node enters as a spare, with a non-voting replica in each Raft group. It is promoted only if voters are missing, and in each group
-//     only after it has caught up there.
-//  4. One member at a time is promoted or removed. Each step follows from the table and the groups' actual members, so any node can
-//     continue after a crash.
+//  3. A node enters as a spare, with a non-voting replica in each Raft group. It is promoted only if voters are missing or its zone
+//     has too few, and in each group only after it has caught up there. A voter beyond the wanted number is demoted.
+//  4. One member at a time is promoted, demoted or removed. Each step follows from the table and the groups' actual members, so any
+//     node can continue after a crash.
 //  5. No step leaves a group with fewer running voters than a majority.
 //  6. A replica is removed only on evidence in the table, never because the table lacks it. So an outdated table does no harm.
 //
@@ -18,6 +18,9 @@
 //   - doc.go: this overview
 //   - table.go: the table, and the requests that change it
 //   - plan.go: the next change of the table, and the next step in a Raft group
+//   - demote.go: which voter becomes a spare, and when votes move between zones
+//   - cancel.go: cancelled and tentative removals
+//   - holding.go: describing what a removal waits for
 //   - names.go: what nodes are called, and which member takes the place of which
 //   - forming.go: how empty nodes agree on the first table
 package membership

@@ -18,6 +18,12 @@ type Status struct {
 	Zone     string        // its Config.Zone
 	Holds    int           // in a placed cluster, the groups that it stores; they must move before it is removed
 	Naming                 // as it last announced it
+
+	Holding   Holding       // set if it is leaving
+	UpFor     time.Duration // for how long it has been up and caught up without a break
+	Stopping  bool          // it is shutting down
+	Demotable bool          // the cluster has engine.FeatureNamedNodes, and the node's log store can rename a replica
+	Version   uint64        // of the table that it last announced
 }
 
 // Statuses is the status of all members, by node.
@@ -27,6 +33,7 @@ type Statuses map[uint64]Status
 type Timeouts struct {
 	Absent time.Duration // until the member is replaced; 0 means for ever
 	Brief  time.Duration // applies instead if the member holds up a change, or a new node has its address
+	Steady time.Duration // how long a spare must have been up to take over a vote for the sake of its zone
 }
 
 // Next returns the next version of the table, or t if nothing is to change. unsettled is true for the members for which a step remains in
@@ -47,6 +54,9 @@ func (t *Table) Next(seen Statuses, unsettled map[uint64]bool, timeouts Timeouts
 		next.Voters = expect
 		return next
 	}
+	if next := t.cancelAbandoned(seen); next != t {
+		return next
+	}
 	if i := slices.IndexFunc(t.Members, Member.changing); i >= 0 {
 		return t.proceed(t.Members[i], seen, unsettled[t.Members[i].Node], timeouts)
 	}
@@ -62,9 +72,11 @@ func (s Statuses) commonExpect(t *Table) int {
 	return expect
 }
 
-// proceed completes or interrupts the promotion or removal of a member. It returns t while the change is still under way.
+// proceed completes or interrupts the promotion, demotion or removal of a member. It returns t while the change is still under way.
 func (t *Table) proceed(m Member, seen Statuses, unsettled bool, timeouts Timeouts) *Table {
 	switch s := seen[m.Node]; {
+	case m.Demoting:
+		return t.proceedDemotion(m, seen, unsettled)
 	case m.Role == Removing && !unsettled:
 		return t.without(m)
 	case m.Role == Removing && (t.unsafe(m, seen) != "" || s.Up && t.pausedAndDown(seen)):
@@ -73,11 +85,13 @@ func (t *Table) proceed(m Member, seen Statuses, unsettled bool, timeouts Timeou
 		return t
 	case !unsettled:
 		m.Role = Voter
+	case s.DownFor >= timeouts.Brief && s.Demotable:
+		return t.demote(m)
 	case s.Holds > 0:
 		return t
 	case m.Leaving && !s.Up:
 		m.Role = Removing
-	case s.DownFor >= timeouts.Brief: // a voter cannot be made a spare again
+	case s.DownFor >= timeouts.Brief: // it cannot be made a spare again
 		m.Role = Removing
 		m.Leaving = true
 		m.Replaced = true
@@ -87,7 +101,7 @@ func (t *Table) proceed(m Member, seen Statuses, unsettled bool, timeouts Timeou
 	return t.with(m)
 }
 
-// pausedAndDown reports whether a member is down whose removal is paused. It may still vote in some Raft groups, so it has to go first.
+// pausedAndDown reports whether a member is down whose removal or demotion is paused. It may still vote in some Raft groups, so it has to go first.
 func (t *Table) pausedAndDown(seen Statuses) bool {
 	return slices.ContainsFunc(t.Members, func(m Member) bool { return m.Paused && !seen[m.Node].Up })
 }
@@ -95,15 +109,18 @@ func (t *Table) pausedAndDown(seen Statuses) bool {
 // unsafe returns why a member cannot be removed now, or "" if it can. Removing a member that is down never costs a majority.
 func (t *Table) unsafe(m Member, seen Statuses) string {
 	others := t.nodes(func(o Member) bool { return o.Node != m.Node && o.Role == Voter })
-	if m.Role == Spare || !seen[m.Node].Up && len(others) > 0 {
+	if m.Role == Spare && !m.Demoting || !seen[m.Node].Up && len(others) > 0 {
 		return ""
 	}
 	return seen.noMajority(t.Names(seen), m.Node, others)
 }
 
-// begin starts the most urgent change: it first removes dead members, then promotes spares, and then removes running members that are
-// leaving.
+// begin starts the most urgent change: it first removes dead members, then promotes spares, then removes running members that are
+// leaving, and then demotes voters.
 func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
+	if next := t.resumeDemotion(seen); next != t {
+		return next
+	}
 	remove := func(m Member) *Table {
 		m.Role = Removing
 		m.Paused = false
@@ -112,28 +129,27 @@ func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
 		return t.with(m)
 	}
 	staying := len(t.nodes(Member.stays))
-	ready := t.nodes(func(m Member) bool { return m.Role == Spare && !m.Leaving && seen[m.Node].Up && seen[m.Node].CaughtUp })
+	ready := t.nodes(func(m Member) bool {
+		return m.Role == Spare && !m.Demoting && !m.Leaving && seen[m.Node].Up && seen[m.Node].CaughtUp
+	})
 	for _, m := range t.Members {
+		if m.Demoting {
+			continue
+		}
 		needed := m.Role == Voter && staying-1+len(ready) < t.Voters
 		if s := seen[m.Node]; !s.Up && s.Holds == 0 && (m.Leaving || t.timedOut(m, needed, seen, timeouts)) && t.unsafe(m, seen) == "" {
 			return remove(m)
 		}
 	}
 	if staying < t.Voters && len(ready) > 0 {
-		beside := func(node uint64) int {
-			zone := seen[node].Zone
-			return len(t.nodes(func(o Member) bool { return o.stays() && zone != "" && o.Zone == zone }))
-		}
-		m, _ := t.Member(slices.MinFunc(ready, func(a, b uint64) int { return beside(a) - beside(b) }))
-		m.Role = Promoting
-		return t.with(m)
+		return t.promote(ready, seen)
 	}
 	for _, m := range t.Members {
-		if m.Leaving && t.Obstacle(m, seen) == "" {
+		if m.Leaving && !m.Tentative && !m.Demoting && t.Obstacle(m, seen) == "" {
 			return remove(m)
 		}
 	}
-	return t
+	return t.adjustVoters(ready, seen, timeouts)
 }
 
 // timedOut reports whether the cluster stops waiting for a member. needed says that no spare can take its place.
@@ -151,12 +167,8 @@ func (t *Table) Succeeded(m Member, seen Statuses, timeouts Timeouts) bool {
 
 // Obstacle returns what the removal of a Leaving member waits for, or "" if it can begin.
 func (t *Table) Obstacle(m Member, seen Statuses) string {
-	if holds := seen[m.Node].Holds; holds > 0 {
-		if !seen[m.Node].Up {
-			return fmt.Sprintf("%d of its replicas have yet to be rebuilt on other nodes. If moves are paused, resume them. If queues are "+
-				"stopped, start the node, or give up their messages by deleting them", holds)
-		}
-		return fmt.Sprintf("%d of its replicas have yet to move to other nodes, unless moves are paused", holds)
+	if seen[m.Node].Holds > 0 {
+		return t.holdsText(m, seen)
 	}
 	for _, o := range t.Members {
 		if o.Node != m.Node && o.changing() {
@@ -224,7 +236,9 @@ func (t *Table) Step(g Group, seen Statuses) (next Step, unsettled []uint64) {
 			switch {
 			case generation < m.Generation:
 				due(m, Drop, replica, true)
-			case generation > m.Generation: // this table is out of date
+			case generation > m.issued(): // this table is out of date
+			case generation < m.Demoted: // a node that runs must know of its demotion, or its replica would just stop
+				due(m, Remove, replica, !m.Paused && (!s.Up || s.Version >= m.Demoted) && (!votes || t.survives(g, replica, seen)))
 			case m.Role == Removing:
 				due(m, Remove, replica, !m.Paused && (!s.Up || s.Drained && (!votes || t.survives(g, replica, seen))))
 			case m.Role != Spare && !votes:
@@ -243,7 +257,8 @@ func (t *Table) survives(g Group, replica uint64, seen Statuses) bool {
 	up := 0
 	for _, m := range t.Members {
 		for voter := range g.Voters {
-			if voter != replica && m.Owns(voter) && m.GenerationOf(voter) == m.Generation && seen[m.Node].Up {
+			generation := m.GenerationOf(voter)
+			if voter != replica && m.Owns(voter) && generation >= m.Generation && generation <= m.issued() && seen[m.Node].Up {
 				up++
 			}
 		}

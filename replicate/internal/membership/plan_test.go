@@ -12,14 +12,19 @@ import (
 // Goal: members change one at a time, nobody is promoted too early, no step costs a majority, and every change ends. Method: a Raft group
 // is reduced to its membership, which changes only while a majority runs. Failures and requests come between any two steps.
 
-var testTimeouts = Timeouts{Absent: time.Minute, Brief: 10 * time.Second}
+var testTimeouts = Timeouts{Absent: time.Minute, Brief: 10 * time.Second, Steady: 30 * time.Second}
 
 // machine is a node in the planning simulation.
 type machine struct {
 	Status
 	replica uint64 // 0: its data is lost
 	dead    bool   // for good
+	fixed   bool   // it cannot be demoted
+	zone    string
 }
+
+// has reports whether the machine has the data of a replica. A demotion gives that data a later id.
+func (m *machine) has(replica uint64) bool { return m.replica != 0 && replica>>32 >= m.replica>>32 }
 
 type simCluster struct {
 	t        *testing.T
@@ -38,12 +43,20 @@ func newSimCluster(t *testing.T, size int, seed uint64) *simCluster {
 	names := map[uint64]string{}
 	for node := uint64(1); node <= s.lastNode; node++ {
 		names[node] = NameOf(node)
-		s.machines[node] = &machine{Status: Status{Up: true, CaughtUp: true}, replica: node}
+		s.machines[node] = &machine{Status: Status{Up: true, CaughtUp: true}, replica: node, zone: s.drawZone()}
 	}
 	s.table = First(1, names, nil, size)
 	s.addGroup()
 	s.addGroup()
 	return s
+}
+
+// drawZone returns no zone for an even seed.
+func (s *simCluster) drawZone() string {
+	if s.seed%2 == 0 {
+		return ""
+	}
+	return pick(s.rnd, []string{"a", "b", "c", ""})
 }
 
 func (s *simCluster) fail(format string, args ...any) {
@@ -54,7 +67,11 @@ func (s *simCluster) fail(format string, args ...any) {
 func (s *simCluster) statuses() Statuses {
 	seen := make(Statuses, len(s.table.Members))
 	for _, m := range s.table.Members {
-		seen[m.Node] = s.machines[m.Node].Status
+		machine := s.machines[m.Node]
+		status := machine.Status
+		status.Zone = machine.zone
+		status.Demotable = !machine.fixed
+		seen[m.Node] = status
 	}
 	return seen
 }
@@ -63,7 +80,7 @@ func (s *simCluster) statuses() Statuses {
 func (s *simCluster) majority(voters map[uint64]string, counts func(*machine) bool) bool {
 	n := 0
 	for replica := range voters {
-		if m := s.machines[uint64(uint32(replica))]; m != nil && m.replica == replica && counts(m) {
+		if m := s.machines[uint64(uint32(replica))]; m != nil && m.has(replica) && counts(m) {
 			n++
 		}
 	}
@@ -87,7 +104,7 @@ func (s *simCluster) commit(next *Table) bool {
 		return false
 	}
 	s.table = next
-	busy := next.nodes(func(m Member) bool { return m.Role == Promoting || m.Role == Removing && !m.Paused })
+	busy := next.nodes(func(m Member) bool { return m.Role == Promoting || (m.Role == Removing || m.Demoting) && !m.Paused })
 	if len(busy) > 1 || !next.Valid() {
 		s.fail("the table is invalid, or more than one of the nodes %v changes", busy)
 	}
@@ -99,7 +116,7 @@ func (s *simCluster) join() {
 	s.lastNode++
 	if next, _ := s.table.Admit(s.lastNode, addressOf(s.lastNode)); s.commit(next) {
 		m, _ := next.Member(s.lastNode)
-		s.machines[m.Node] = &machine{Status: Status{Up: true}, replica: m.Replica()}
+		s.machines[m.Node] = &machine{Status: Status{Up: true}, replica: m.Replica(), zone: s.drawZone()}
 	}
 }
 
@@ -111,7 +128,7 @@ func (s *simCluster) remove(node uint64) {
 // lose destroys the data of a machine, if every group has a majority without it.
 func (s *simCluster) lose(lost *machine, dead bool) {
 	if !slices.ContainsFunc(s.groups, func(g Group) bool { return !s.majority(g.Voters, func(m *machine) bool { return m != lost }) }) {
-		*lost = machine{dead: dead || lost.dead}
+		*lost = machine{dead: dead || lost.dead, zone: lost.zone}
 	}
 }
 
@@ -127,8 +144,9 @@ func (s *simCluster) advance(member Member) {
 	case !m.Up:
 		m.Status = Status{Up: true}
 	default:
+		m.Version = s.table.Version
 		m.Drained = member.Role == Removing
-		m.CaughtUp = !slices.ContainsFunc(s.groups, func(g Group) bool { return g.Voters[m.replica]+g.Spares[m.replica] == "" })
+		m.CaughtUp = !slices.ContainsFunc(s.groups, func(g Group) bool { return g.Voters[member.Replica()]+g.Spares[member.Replica()] == "" })
 	}
 }
 
@@ -136,6 +154,8 @@ func (s *simCluster) wait(d time.Duration) {
 	for _, m := range s.machines {
 		if !m.Up {
 			m.DownFor += d
+		} else if m.CaughtUp {
+			m.UpFor += d
 		}
 	}
 }
@@ -155,15 +175,19 @@ func (s *simCluster) align(g Group) {
 		if _, removed := g.Removed[step.Replica]; removed || g.Voters[step.Replica]+g.Spares[step.Replica] != "" {
 			s.fail("%+v uses a replica id again", step)
 		}
+		if slices.ContainsFunc(slices.AppendSeq(slices.Collect(maps.Keys(g.Voters)), maps.Keys(g.Spares)), member.Owns) {
+			s.fail("%+v gives a node two replicas", step)
+		}
 		g.Spares[step.Replica] = step.Name
 	case Promote:
-		if !m.Up || m.replica != step.Replica || member.Role == Spare || g.Spares[step.Replica] == "" {
+		if !m.Up || !m.has(step.Replica) || member.Role == Spare || g.Spares[step.Replica] == "" {
 			s.fail("%+v promotes a replica that is down or not chosen", step)
 		}
 		g.Voters[step.Replica] = step.Name
 		delete(g.Spares, step.Replica)
 	case Drop, Remove:
-		if m != nil && m.Up && m.replica == step.Replica && !m.Drained {
+		demoted := step.Replica != member.Replica() && m != nil && m.Version >= member.Demoted
+		if m != nil && m.Up && m.has(step.Replica) && !m.Drained && !demoted {
 			s.fail("%+v removes a replica that is in use", step)
 		}
 		g.Removed[step.Replica] = struct{}{}
@@ -192,7 +216,9 @@ func (s *simCluster) plan() {
 		if was, _ := s.table.Member(m.Node); was.Role != Spare || m.Role == Spare || m.Role == Removing {
 			continue
 		}
-		if staying := s.table.nodes(Member.stays); !seen[m.Node].Up || !seen[m.Node].CaughtUp || len(staying) >= s.table.Voters {
+		staying := s.table.nodes(Member.stays)
+		spreads := len(staying) == s.table.Voters && seen[m.Node].UpFor >= testTimeouts.Steady
+		if !seen[m.Node].Up || !seen[m.Node].CaughtUp || len(staying) >= s.table.Voters && !spreads {
 			s.fail("node %d is promoted, though it is down, behind or not needed", m.Node)
 		}
 	}
@@ -213,7 +239,12 @@ func (s *simCluster) randomStep() {
 		s.commit(s.table.WithVoters(1 + 2*s.rnd.IntN(4)))
 	case n < 11:
 		s.addGroup()
-	case n < 15:
+	case n < 12:
+		next, _ := s.table.CancelRemoval(member.Node)
+		s.commit(next)
+	case n < 13:
+		s.stop(member.Node, map[uint64]bool{member.Node: member.Tentative})
+	case n < 17:
 		s.wait(time.Duration(s.rnd.IntN(40)) * time.Second)
 	case n < 45:
 		s.advance(member)
@@ -226,11 +257,11 @@ func (s *simCluster) randomStep() {
 	}
 }
 
-// settled reports whether only running members are left, with enough voters, and every group has exactly their replicas.
+// settled reports whether only running members are left, with the wanted voters, and every group has exactly their replicas.
 func (s *simCluster) settled() bool {
 	spares, voters := map[uint64]string{}, s.table.Founders()
 	for _, m := range s.table.Members {
-		if m.Leaving || !s.machines[m.Node].Up {
+		if machine := s.machines[m.Node]; m.Leaving || m.Demoting || !machine.Up || machine.UpFor < testTimeouts.Steady {
 			return false
 		}
 		if m.Role != Voter {
@@ -238,28 +269,37 @@ func (s *simCluster) settled() bool {
 		}
 	}
 	differs := func(g Group) bool { return !maps.Equal(g.Voters, voters) || !maps.Equal(g.Spares, spares) }
-	return len(voters) >= s.table.Voters && !slices.ContainsFunc(s.groups, differs)
+	return len(voters) == s.table.Voters && !slices.ContainsFunc(s.groups, differs)
 }
 
 // settle runs without failures. An operator starts nodes while there are too few.
 func (s *simCluster) settle() {
 	for range 300 {
-		for _, m := range s.table.Members {
-			s.advance(m)
-		}
-		if len(s.table.nodes(func(m Member) bool { return !m.Leaving && !s.machines[m.Node].dead })) < s.table.Voters {
-			s.join()
-		}
-		for _, g := range s.groups {
-			s.align(g)
-		}
-		s.wait(testTimeouts.Brief)
-		s.plan()
-		if !s.commit(s.proposed) && s.settled() {
+		if !s.step() && s.settled() {
 			return
 		}
 	}
 	s.fail("the cluster does not settle")
+}
+
+// step is one round of settle, and reports whether the coordinator has changed the table.
+func (s *simCluster) step() bool {
+	for _, m := range s.table.Members {
+		s.advance(m)
+		if m.Tentative { // its process has not asked for that, or has given up
+			next, _ := s.table.CancelRemoval(m.Node)
+			s.commit(next)
+		}
+	}
+	if len(s.table.nodes(func(m Member) bool { return (!m.Leaving || m.Tentative) && !s.machines[m.Node].dead })) < s.table.Voters {
+		s.join()
+	}
+	for _, g := range s.groups {
+		s.align(g)
+	}
+	s.wait(testTimeouts.Brief)
+	s.plan()
+	return s.commit(s.proposed)
 }
 
 func (s *simCluster) run() {
@@ -267,13 +307,7 @@ func (s *simCluster) run() {
 		s.randomStep()
 	}
 	s.settle()
-	for range len(s.table.Founders()) - s.table.Voters { // nobody is demoted, so an operator removes the surplus
-		s.remove(pick(s.rnd, s.table.nodes(Member.stays)))
-	}
-	s.settle()
-	if len(s.table.Founders()) != s.table.Voters {
-		s.fail("the number of voters is not the wanted one")
-	}
+	s.checkSpread()
 }
 
 func TestChangesAreSafeAndEnd(t *testing.T) {

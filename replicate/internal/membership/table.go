@@ -48,19 +48,29 @@ type Member struct {
 	Ticket     uint64 `json:",omitempty"` // identifies the request that began the generation
 	Succeeds   bool   `json:",omitempty"` // another member had its address when it was admitted
 
-	Leaving  bool `json:",omitempty"` // its removal was decided
-	Replaced bool `json:",omitempty"` // the cluster removed it, and not an operator, so it may return as a new node
-	Paused   bool `json:",omitempty"` // it is Removing, but a voter has failed since, and other changes may go first
+	// Demoted is the version of the table that last demoted it, and 0 if none has since its generation began. It and Demoting, like
+	// Tentative, are set only once the cluster has engine.FeatureNamedNodes.
+	Demoted  uint64 `json:",omitempty"`
+	Demoting bool   `json:",omitempty"` // it is a Spare, but may still vote in some Raft groups
+
+	Leaving   bool `json:",omitempty"` // its removal was decided
+	Tentative bool `json:",omitempty"` // it is Leaving because it is being stopped, and only it may make that final
+	Replaced  bool `json:",omitempty"` // the cluster removed it, and not an operator, so it may return as a new node
+	Paused    bool `json:",omitempty"` // it is Removing or Demoting, but a voter has failed since, and other changes may go first
 }
 
 // Replica returns the id of the member's replicas. A founder that rejoined while the members were still fixed also has replicas with other
 // ids.
-func (m Member) Replica() uint64 { return m.Node ^ m.Generation<<32 }
+func (m Member) Replica() uint64 { return m.Node ^ m.issued()<<32 }
+
+// issued returns the version of the table that gave the member its present replica id.
+func (m Member) issued() uint64 { return max(m.Generation, m.Demoted) }
 
 // Owns reports whether a replica is of this member, in any generation.
 func (m Member) Owns(replica uint64) bool { return uint32(replica) == uint32(m.Node) }
 
-// GenerationOf returns the generation of one of the member's replicas. A rejoin among fixed members sets the highest bit.
+// GenerationOf returns the version of the table that issued the id of one of the member's replicas: a Generation, or a value of Demoted. A
+// rejoin among fixed members sets the highest bit.
 func (m Member) GenerationOf(replica uint64) uint64 {
 	if generation := (replica ^ m.Node) >> 32; generation < 1<<31 {
 		return generation
@@ -68,8 +78,11 @@ func (m Member) GenerationOf(replica uint64) uint64 {
 	return 0
 }
 
-func (m Member) changing() bool { return m.Role == Promoting || m.Role == Removing && !m.Paused }
-func (m Member) stays() bool    { return m.Role == Voter && !m.Leaving }
+func (m Member) changing() bool {
+	return m.Role == Promoting || (m.Role == Removing || m.Demoting) && !m.Paused
+}
+
+func (m Member) stays() bool { return m.Role == Voter && !m.Leaving }
 
 // Gone is a former member.
 type Gone struct {
@@ -98,7 +111,7 @@ type Table struct {
 // These are the errors of the methods that change a table.
 var (
 	ErrUnknown  = errors.New("no such member")
-	ErrChanging = errors.New("a member is being promoted or removed")
+	ErrChanging = errors.New("a member is being promoted, demoted or removed")
 	ErrUnsafe   = errors.New("unsafe")
 )
 
@@ -242,10 +255,13 @@ func (t *Table) Renew(node, ticket uint64) (*Table, error) {
 	m.Role = Spare
 	m.Generation = t.Version + 1
 	m.Ticket = ticket
+	m.Demoted = 0
+	m.Demoting = false
+	m.Paused = false
 	return t.with(m), nil
 }
 
-// WithVoters sets how many members should vote. Nobody is demoted for it, since Dragonboat cannot do that.
+// WithVoters sets how many members should vote.
 func (t *Table) WithVoters(voters int) *Table {
 	if voters == t.Voters {
 		return t
@@ -256,7 +272,7 @@ func (t *Table) WithVoters(voters int) *Table {
 }
 
 // WithReplicas sets Replicas. Setting it for the first time requires the same voters in all Raft groups, so that fails with ErrChanging
-// while a member is being promoted or removed.
+// while a member is being promoted, demoted or removed.
 func (t *Table) WithReplicas(replicas int) (*Table, error) {
 	if replicas == t.Replicas {
 		return t, nil
@@ -266,7 +282,7 @@ func (t *Table) WithReplicas(replicas int) (*Table, error) {
 	if t.Replicas != 0 {
 		return next, nil
 	}
-	if slices.ContainsFunc(t.Members, func(m Member) bool { return m.Role == Promoting || m.Role == Removing }) {
+	if slices.ContainsFunc(t.Members, func(m Member) bool { return m.Role == Promoting || m.Role == Removing || m.Demoting }) {
 		return nil, ErrChanging
 	}
 	next.Converted = next.Version
@@ -280,7 +296,7 @@ func (t *Table) Remove(node uint64, seen Statuses) (*Table, error) {
 	switch {
 	case !ok:
 		return nil, ErrUnknown
-	case m.Leaving && !m.Replaced:
+	case m.Leaving && !m.Replaced && !m.Tentative:
 		return t, nil
 	}
 	if m.Role != Spare && m.Role != Removing {
@@ -292,6 +308,7 @@ func (t *Table) Remove(node uint64, seen Statuses) (*Table, error) {
 		}
 	}
 	m.Leaving = true
+	m.Tentative = false
 	m.Replaced = false
 	return t.with(m), nil
 }

@@ -68,6 +68,8 @@ func (p *planner) applyMovesInFlight() {
 // mayContinue reports whether the remaining steps of a move are possible and safe.
 func (g *group) mayContinue(from, to *node) bool {
 	switch {
+	case g.Move.Reason == Drain && from != nil && !from.departs && !g.has(to): // the removal of the node was cancelled
+		return false
 	case to == nil:
 		return g.survivesRemoval(from)
 	case g.has(to): // Dragonboat cannot demote it, so giving up would leave a replica too many

@@ -1,6 +1,7 @@
 package rafthost
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/vfs"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
@@ -39,6 +41,9 @@ func New(self uint64, cluster *clustermap.Map) *Host {
 // the caller closes the store.
 func (h *Host) Start(hc config.NodeHostConfig, store *raftlog.Store, log *slog.Logger) error {
 	h.store = store
+	if store != nil {
+		hc.Expert.FS = stableSnapshotDirs{FS: cmp.Or[vfs.FS](hc.Expert.FS, datadir.DragonboatFS), cluster: h.cluster}
+	}
 	host, err := NewNodeHost(hc, store, log)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@
 //	cut        replica, the index up to which entries are removed
 //	bootstrap  replica, Dragonboat's description
 //	remove     replica
+//	rename     replica, its new id, Dragonboat's description
 //	bodies     what was given to Put
 //	node       what was given to SetNode
 //
@@ -34,6 +35,7 @@
 //   - store.go: opening, appending, and writing checkpoints
 //   - state.go: what the records mean, and the format of checkpoints
 //   - logdb.go: the interface that Dragonboat calls
+//   - rename.go: giving the log of a replica another id
 //   - readlimit.go: how much is read for a follower that catches up
 //   - blocks.go: records that state machines refer to
 //   - incomingsnapshot.go: the blocks of a snapshot from another node

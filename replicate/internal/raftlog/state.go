@@ -22,6 +22,7 @@ const (
 	kindRemove
 	kindBodies
 	kindNode
+	kindRename
 )
 
 // group is what is stored for one replica. The elements of its slices never change, so a view can share them.
@@ -159,6 +160,8 @@ func (s *Store) applyLocked(kind byte, id raftio.NodeInfo, r *wire.Reader) {
 		s.cutLocked(g, r.Uvarint())
 	case kindBootstrap:
 		g.bootstrap = bytes.Clone(r.Rest())
+	case kindRename:
+		s.renameLocked(id, g, r)
 	case kindRemove:
 		s.truncateLocked(g, 0)
 		s.setSnapshotLocked(g, snapshot{})

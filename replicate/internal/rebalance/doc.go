@@ -15,6 +15,7 @@
 //   - planner.go: giving new groups their replicas, and starting and cancelling moves
 //   - replicas.go: starting and deleting this node's replicas
 //   - mover.go: the steps of a move, on the leader of the group
+//   - demoter.go: a node's own part when it gives up its vote
 //   - leaderreports.go: what leaders tell all nodes about their groups
 //   - placer.go: a broker's questions about the layout, Rebalance and PauseMoves
 package rebalance

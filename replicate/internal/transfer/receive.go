@@ -194,8 +194,9 @@ func (c *receiver) passOn(chunk pb.Chunk) bool {
 		return false
 	}
 	c.t.env.Host.LogStore().Expect(r.bodies.ReplicaInfo(), r.index, r.blocks)
+	closed := r.replica.Closed()
 	taken := c.conn.PassChunk(chunk)
-	if taken && !c.awaitRestore(r) {
+	if taken && !c.awaitRestore(r, closed) {
 		// Dragonboat may still save the snapshot, so its blocks stay held until the log is closed.
 		r.own = nil
 		r.put = nil
@@ -207,10 +208,10 @@ func (c *receiver) passOn(chunk pb.Chunk) bool {
 }
 
 // awaitRestore waits until Dragonboat has begun to restore the snapshot, or never will. It returns false if the node closes first.
-func (c *receiver) awaitRestore(r *incoming) bool {
+func (c *receiver) awaitRestore(r *incoming, closed <-chan struct{}) bool {
 	for c.t.env.Host.LogStore().Expects(r.bodies.ReplicaInfo()) && r.replica.AppliedIndex() <= r.index {
 		select {
-		case <-r.replica.Closed():
+		case <-closed:
 			return true
 		case <-c.conn.TransportClosed():
 			return false
