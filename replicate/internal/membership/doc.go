@@ -22,5 +22,7 @@
 //   - cancel.go: cancelled and tentative removals
 //   - holding.go: describing what a removal waits for
 //   - names.go: what nodes are called, and which member takes the place of which
+//   - newcomers.go: which members are new
+//   - stops.go: requests and reservations to stop
 //   - forming.go: how empty nodes agree on the first table
 package membership

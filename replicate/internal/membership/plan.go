@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -112,7 +113,7 @@ func (t *Table) unsafe(m Member, seen Statuses) string {
 	if m.Role == Spare && !m.Demoting || !seen[m.Node].Up && len(others) > 0 {
 		return ""
 	}
-	return seen.noMajority(t.Names(seen), m.Node, others)
+	return cmp.Or(seen.noMajority(t.Names(seen), m.Node, others), t.reservedVotes(m.Node, others, seen))
 }
 
 // begin starts the most urgent change: it first removes dead members, then promotes spares, then removes running members that are
@@ -132,6 +133,7 @@ func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
 	ready := t.nodes(func(m Member) bool {
 		return m.Role == Spare && !m.Demoting && !m.Leaving && seen[m.Node].Up && seen[m.Node].CaughtUp
 	})
+	ready = slices.DeleteFunc(ready, t.HoldsStop)
 	for _, m := range t.Members {
 		if m.Demoting {
 			continue

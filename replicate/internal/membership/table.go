@@ -57,6 +57,10 @@ type Member struct {
 	Tentative bool `json:",omitempty"` // it is Leaving because it is being stopped, and only it may make that final
 	Replaced  bool `json:",omitempty"` // the cluster removed it, and not an operator, so it may return as a new node
 	Paused    bool `json:",omitempty"` // it is Removing or Demoting, but a voter has failed since, and other changes may go first
+
+	// These two are set only once the cluster has engine.FeatureNamedNodes.
+	Newcomer bool `json:",omitempty"` // it has not been ready in this generation, since it may be due to take a vote or replicas
+	Stop     Stop `json:",omitzero"`
 }
 
 // Replica returns the id of the member's replicas. A founder that rejoined while the members were still fixed also has replicas with other
