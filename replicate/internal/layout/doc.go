@@ -16,5 +16,6 @@
 //   - doc.go: this overview
 //   - layout.go: the state, and its changes
 //   - plan.go: the next change, for the leader of the metadata group
+//   - wants.go: how many replicas each group should have
 //   - movestep.go: the next step, for the leader of a group
 package layout

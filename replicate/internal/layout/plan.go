@@ -40,7 +40,8 @@ func (s ClusterState) up(node uint64) bool {
 	return slices.ContainsFunc(s.Nodes, func(n placement.Node) bool { return n.ID == node && n.AwaySince.IsZero() })
 }
 
-// want returns how many slots a group should have. An empty group keeps what it has, since its next queue is not known.
+// want returns how many slots a group should have. An empty group keeps what it has, since its next queue is not known, but an even
+// number means that it has lost one.
 func (s ClusterState) want(i int, g *Group) int {
 	need, staying := s.Needs[i], 0
 	for _, n := range s.Nodes {
@@ -50,7 +51,7 @@ func (s ClusterState) want(i int, g *Group) int {
 	}
 	usual := 0
 	if i > 0 && need.Queues == 0 && g != nil {
-		usual = len(g.Slots)
+		usual = len(g.Slots) | 1
 	} else if i == 0 { // the parking queue cannot be deleted, so its loss would need a recovery
 		usual = max(s.Table.Replicas, min(s.Table.Voters, 3))
 	} else if need.Queues == 0 || need.Default {

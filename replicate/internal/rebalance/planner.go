@@ -90,6 +90,8 @@ func (p *Planner) Plan(ctx context.Context, table *membership.Table, seen member
 			node.AwaySince = now.Add(-s.Policy.RebuildAfter)
 		case !status.Up || standing.State == engine.MemberLeaving:
 			node.AwaySince = now.Add(-status.DownFor)
+		case table.HoldsStop(m.Node) && !m.Leaving: // one that is leaving gets no replica anyway, and must be able to give its own away
+			node.AwaySince = now
 		}
 		s.Nodes = append(s.Nodes, node)
 	}
