@@ -197,6 +197,10 @@ func (c *session) mayRenew() bool {
 		c.end(ending{reason: "the server has another broker now: " + change, orderly: true})
 		return false
 	}
+	if c.lostOwned() {
+		c.endCutOff()
+		return false
+	}
 	return c.holdsLeases()
 }
 

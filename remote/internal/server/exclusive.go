@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -24,7 +25,9 @@ func (c *session) declare(ctx context.Context, ds []model.Declaration, change fu
 			exclusive = append(exclusive, q.Name)
 		}
 	}
+	var brokerSession uint64
 	if len(exclusive) > 0 {
+		brokerSession = c.brokerSession()
 		select {
 		case c.exclusive <- struct{}{}:
 			defer func() { <-c.exclusive }()
@@ -40,17 +43,20 @@ func (c *session) declare(ctx context.Context, ds []model.Declaration, change fu
 	}
 	err := change(ctx)
 	if len(exclusive) > 0 {
-		c.own(exclusive)
+		c.own(exclusive, brokerSession)
 	}
 	return err
 }
 
-func (c *session) own(names []string) {
+func (c *session) own(names []string, brokerSession uint64) {
 	t, _ := c.backend.Topology()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.owned == nil {
 		c.owned = map[model.QueueID]string{}
+	}
+	if len(c.owned) == 0 {
+		c.ownedIn = brokerSession
 	}
 	maps.DeleteFunc(c.owned, func(id model.QueueID, _ string) bool { return t.Deleted(id) })
 	for _, name := range names {
@@ -58,6 +64,24 @@ func (c *session) own(names []string) {
 			c.owned[def.ID] = name
 		}
 	}
+}
+
+// brokerSession returns a number that changes when the server's own broker loses its exclusive queues.
+func (c *session) brokerSession() uint64 {
+	if relayed, ok := c.backend.(backend.Remote); ok {
+		return relayed.Sessions()
+	}
+	_, session := c.backend.Topology()
+	return uint64(session)
+}
+
+// lostOwned reports whether the client's exclusive queues have ended with a session of the server's broker. Only the end of its own session
+// tells the client of that.
+func (c *session) lostOwned() bool {
+	c.mu.Lock()
+	owns, since := len(c.owned) > 0, c.ownedIn
+	c.mu.Unlock()
+	return owns && c.brokerSession() != since
 }
 
 // deleteOwned deletes the exclusive queues of a session whose calls have ended.
