@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -14,6 +15,7 @@ const (
 	ack        settlement = iota
 	ackDurably            // ack, and wait until the ack is fsynced
 	retry                 // requeue, and count a failure
+	giveUp                // retry, without the queue's backoff
 	release               // requeue, without counting a failure
 	reject
 )
@@ -59,7 +61,16 @@ func (ch *channel) onRecover(m *frame.Method) error {
 		ch.sendLocked(&frame.Method{ID: frame.BasicRecoverOk}) // must reach the client before the redeliveries
 	}
 	ch.conn.mu.Unlock()
-	return ch.applyAll(all, release)
+	var first error
+	for _, u := range all {
+		how := release
+		if u.limited {
+			how = giveUp
+		}
+		first = cmp.Or(first, ch.apply(u, how))
+	}
+	ch.closeIdleSources(all)
+	return first
 }
 
 // takeLocked removes deliveries from the channel's unacked deliveries and from the prefetch counts. The caller has to settle them.
@@ -77,7 +88,16 @@ func (ch *channel) takeLocked(tags []uint64) []unacked {
 	if ch.conn.unacked == 0 {
 		ch.conn.changed.Broadcast()
 	}
-	ch.waiting = wakeAll(ch.waiting)
+	var reviewed *consumer
+	for i := range all {
+		if s := all[i].source; s != nil && s.consumer != reviewed && !ch.closing {
+			reviewed = s.consumer
+			reviewed.reviewLocked()
+			if ch.shared > 0 { // that has covered all consumers
+				break
+			}
+		}
+	}
 	return all
 }
 
@@ -110,6 +130,8 @@ func (ch *channel) apply(u unacked, v settlement) (err error) {
 		cancel()
 	case retry:
 		err = d.Nack()
+	case giveUp:
+		err = d.NackAfter(0)
 	case release:
 		err = d.Release(0)
 	case reject:

@@ -20,6 +20,9 @@ var errBudget = errors.New("the budget for unfinished messages is used up")
 
 // publish passes m to the broker once there is room for it.
 func (c *connection) publish(m *bourse.Message) *bourse.Confirm {
+	if c.vhost.remote != nil {
+		c.awaitRemoteRoom()
+	}
 	confirm, err := c.broker.TryPublish(c.ctx, *m)
 	if err == nil {
 		err = confirm.Err()
@@ -50,8 +53,19 @@ func (c *connection) awaitRoom() {
 	}
 }
 
-// block sends connection.blocked, and returns the function that sends connection.unblocked.
+// block is called before the reader waits, and returns the function to call afterwards.
 func (c *connection) block(why error) (unblock func()) {
+	c.brokerFull.Store(isAny(why, bourse.ErrMemoryFull, bourse.ErrDiskFull))
+	announceEnd := c.announceBlocked(why)
+	return func() {
+		c.brokerFull.Store(false)
+		announceEnd()
+	}
+}
+
+// announceBlocked sends connection.blocked, and returns the function that sends connection.unblocked. If calls overlap, the client gets
+// each method once.
+func (c *connection) announceBlocked(why error) (unblock func()) {
 	reason := "a queue is full"
 	switch {
 	case isAny(why, bourse.ErrMemoryFull, errBudget):
@@ -59,15 +73,16 @@ func (c *connection) block(why error) (unblock func()) {
 	case errors.Is(why, bourse.ErrDiskFull):
 		reason = "low on disk"
 	}
-	set := func(blocked bool, m *frame.Method) {
-		c.brokerFull.Store(blocked && isAny(why, bourse.ErrMemoryFull, bourse.ErrDiskFull))
+	count := func(change int8, m *frame.Method) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.blocked = blocked
-		if c.client.blockedNotify && !c.closing {
+		c.blockers += change
+		changed := c.blocked != (c.blockers > 0)
+		c.blocked = c.blockers > 0
+		if changed && c.client.blockedNotify && !c.closing {
 			c.out.appendMethodLocked(0, m)
 		}
 	}
-	set(true, &frame.Method{ID: frame.ConnectionBlocked, Text: reason})
-	return func() { set(false, &frame.Method{ID: frame.ConnectionUnblocked}) }
+	count(1, &frame.Method{ID: frame.ConnectionBlocked, Text: reason})
+	return func() { count(-1, &frame.Method{ID: frame.ConnectionUnblocked}) }
 }

@@ -2,7 +2,6 @@ package amqp
 
 import (
 	"errors"
-	"slices"
 	"strings"
 	"sync"
 
@@ -26,6 +25,8 @@ type channel struct {
 	published  uint64          // publishes since confirm.select
 	tx         *transaction    // nil unless tx.select was called
 	unsettled  map[string]bool // queues that may not have applied a nack or a reject yet
+	note       *parsedNote     // nil until the first basic.get
+	crossed    bool            // the client's channel.close has crossed the server's, and was answered
 	confirmer  bool            // the confirmer goroutine has been started
 
 	// These fields are guarded by connection.mu. Once closing is set, nothing more is sent on the channel.
@@ -38,7 +39,7 @@ type channel struct {
 	timeout   consumerTimeout
 	shared    int       // the prefetch of all consumers together; 0: no limit
 	consumed  int       // unacked deliveries of consumers
-	waiting   []*source // pumps that wait for an ack
+	line      []*source // sources that have a message and wait for room, the longest first
 	publishes []publish // publishes that the confirmer has not taken yet
 	pending   int       // unconfirmed publishes
 	toConfirm sync.Cond // signalled when publishes grows or tornDown is set
@@ -122,6 +123,7 @@ func (ch *channel) onMethod(m *frame.Method) error {
 		m.Exchange = lineEnds.Replace(m.Exchange)
 		m.Destination = lineEnds.Replace(m.Destination)
 	}
+	defer escapeNames(m).setIn(m)
 	// The methods of a channel must take effect in order, but the broker publishes and settles in the background. Wait for it.
 	ch.awaitConfirms()
 	if m.ID != frame.BasicQos && m.ID != frame.TxCommit {
@@ -135,6 +137,7 @@ var lineEnds = strings.NewReplacer("\r", "", "\n", "")
 
 var handlers = map[frame.ID]func(*channel, *frame.Method) error{
 	frame.ChannelOpen:       func(*channel, *frame.Method) error { return refuse(channelError, "second 'channel.open' seen") },
+	frame.AccessRequest:     (*channel).onAccessRequest,
 	frame.ChannelFlow:       (*channel).onFlow,
 	frame.ChannelClose:      (*channel).onClose,
 	frame.ExchangeDeclare:   (*channel).onExchangeDeclare,
@@ -167,23 +170,36 @@ func (ch *channel) onFlow(m *frame.Method) error {
 	return nil
 }
 
+// onAccessRequest answers a method that AMQP 0-9-1 has dropped, and that older libraries still send.
+func (ch *channel) onAccessRequest(*frame.Method) error {
+	ch.send(&frame.Method{ID: frame.AccessRequestOk})
+	return nil
+}
+
 func (ch *channel) onClose(*frame.Method) error {
 	ch.remove()
+	ch.conn.closedAt = ch.conn.received
 	ch.conn.send(ch.id, &frame.Method{ID: frame.ChannelCloseOk})
 	return nil
 }
 
-// onFrameWhileClosing discards what the client sent before it saw the server's close.
-func (ch *channel) onFrameWhileClosing(head frame.Head, payload []byte) {
+// onFrameWhileClosing discards what the client sent before it saw the server's close. If both sides close the channel at once, some clients
+// answer the server's close, and others just open the channel again.
+func (ch *channel) onFrameWhileClosing(head frame.Head, payload []byte) error {
 	m := &ch.conn.method
 	ch.tearDown(false)
 	switch {
 	case head.Type != frame.TypeMethod || m.Decode(payload) != nil:
 	case m.ID == frame.ChannelClose:
-		_ = ch.onClose(m) // it cannot fail
+		ch.crossed = true
+		ch.conn.send(ch.id, &frame.Method{ID: frame.ChannelCloseOk})
 	case m.ID == frame.ChannelCloseOk:
 		ch.remove()
+	case m.ID == frame.ChannelOpen && ch.crossed:
+		ch.remove()
+		return ch.conn.openChannel(ch.id)
 	}
+	return nil
 }
 
 func (ch *channel) remove() {
@@ -205,7 +221,7 @@ func (ch *channel) markClosingLocked() (wasOpen bool) {
 	ch.closing = true
 	ch.timeout.stopLocked()
 	for s := range ch.sources {
-		s.stop()
+		s.stopLocked()
 	}
 	return wasOpen
 }
@@ -227,7 +243,8 @@ func (ch *channel) fail(err error, failed frame.ID) {
 }
 
 // failLocked sends channel.close, unless the channel is already closing, and requeues its unacked deliveries. The reader would requeue them
-// only at the channel's next frame, which a client that hangs never sends. report, if not nil, runs afterwards without the lock.
+// only at the channel's next frame, which a client that hangs never sends. report, if not nil, runs afterwards without the lock. failed is
+// 0 unless a method of the client is at fault.
 func (ch *channel) failLocked(e *exception, failed frame.ID, report func()) {
 	ch.sendLocked(e.method(frame.ChannelClose, failed))
 	if !ch.markClosingLocked() {
@@ -240,80 +257,9 @@ func (ch *channel) failLocked(e *exception, failed frame.ID, report func()) {
 	// This goroutine ends when the broker has answered. tearDown waits for it, but first marks the channel as closing, so that none can
 	// start during the wait.
 	ch.pumps.Go(func() {
-		ch.abandon(sources)
+		ch.abandon(sources, failed != 0)
 		if report != nil {
 			report()
 		}
 	})
-}
-
-// abandon is the part of tearDown that can run outside the reader: it closes the sources and requeues the unacked deliveries. Only an
-// overdue delivery counts as a failure.
-func (ch *channel) abandon(sources []*source) {
-	for _, s := range sources {
-		<-s.done
-	}
-	c := ch.conn
-	c.mu.Lock()
-	all := slices.Clone(ch.unacked.entries)
-	ch.takeLocked(ch.unacked.upTo(nil, 0)) // deliveries in an open transaction stay until the reader rolls it back
-	c.mu.Unlock()
-	now := ch.timeout.clock.Now()
-	for _, u := range all {
-		if u.delivery == nil {
-			continue
-		}
-		if inBroker := backend.UnackedOf(u.delivery); inBroker.Overdue(now) {
-			inBroker.Fail()
-		} else if !u.held && (u.source == nil || u.source.consumer.endsQueue) {
-			_ = u.delivery.Release(0) // if the broker has failed, it requeues at its next start
-		}
-	}
-	for _, s := range sources {
-		s.leave()
-		s.close()
-	}
-}
-
-// tearDown ends the consumers, requeues all unacked deliveries, and rolls back an open transaction. lost means that the client has
-// vanished. The deliveries that it may have received then count as failures, since one of them may have crashed it.
-func (ch *channel) tearDown(lost bool) {
-	if ch.tornDown {
-		return
-	}
-	c := ch.conn
-	c.mu.Lock()
-	ch.tornDown = true
-	ch.toConfirm.Signal()
-	ch.markClosingLocked()
-	c.mu.Unlock()
-	ch.pumps.Wait()
-	ch.dropIncoming()
-	ch.rollBack()
-
-	c.mu.Lock()
-	for _, k := range ch.consumers {
-		ch.removeConsumerLocked(k)
-	}
-	var sources []*source
-	for s := range ch.sources {
-		sources = append(sources, s)
-	}
-	all, started := ch.takeLocked(ch.unacked.upTo(nil, 0)), c.out.started
-	c.mu.Unlock()
-
-	for _, u := range all {
-		if lost && u.offset < started {
-			_ = ch.apply(u, retry) // the connection is gone, so there is nobody to tell
-		} else if u.source == nil || u.source.consumer.endsQueue { // after a cancel, another consumer could overtake these
-			_ = ch.apply(u, release) // if the broker has failed, it requeues at its next start
-		}
-	}
-	for _, s := range sources {
-		s.leave()
-		s.close() // requeues the remaining deliveries
-	}
-	if !lost {
-		ch.awaitSettlements()
-	}
 }

@@ -154,7 +154,8 @@ func succeeded(confirm *bourse.Confirm) bool {
 func (ch *channel) returnLocked(exchange string, r *returned) {
 	if ch.openLocked() {
 		m := frame.Method{
-			ID: frame.BasicReturn, Code: uint16(noRoute), Text: codeNames[noRoute], Exchange: exchange, RoutingKey: r.routingKey,
+			ID: frame.BasicReturn, Code: uint16(noRoute), Text: codeNames[noRoute],
+			Exchange: unescape(exchange), RoutingKey: unescape(r.routingKey),
 		}
 		ch.conn.out.appendContentLocked(ch.id, &m, r.stored[1:], r.body, ch.conn.frameMax)
 	}

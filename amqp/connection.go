@@ -64,6 +64,8 @@ type connection struct {
 	large    []byte       // buffer for a frame that is larger than readBufferBytes
 	method   frame.Method // the last method read
 	account  account
+	received int64 // bytes read from the socket
+	closedAt int64 // the value of received when the client last closed a channel, or 0
 	tornDown bool
 
 	goroutines sync.WaitGroup // the writer, and the confirmers of the channels
@@ -78,7 +80,9 @@ type connection struct {
 	unacked       int
 	pending       int // unconfirmed publishes
 	pendingBytes  int
-	blocked       bool // the reader waits for room in the broker
+	blocked       bool // the reader or a publish waits for room in the broker
+	blockers      int8 // the calls of announceBlocked that are in effect
+	forced        bool // the server closes the connection, and the client is not at fault
 	busy          bool // the reader is executing a frame
 	discarding    bool // the reader discards everything except connection.close and close-ok
 	closing       bool // connection.close has been sent, and nothing may follow it
@@ -234,9 +238,9 @@ func (c *connection) readFrames() error {
 			err = c.onConnectionFrame(head, payload, discarding)
 		case discarding:
 		case ch == nil:
-			err = c.openChannel(head, payload)
+			err = c.onFrameWithoutChannel(head, payload)
 		case channelClosing:
-			ch.onFrameWhileClosing(head, payload)
+			err = ch.onFrameWhileClosing(head, payload)
 		default:
 			err = ch.onFrame(head, payload)
 		}
@@ -266,28 +270,45 @@ func (c *connection) onConnectionFrame(head frame.Head, payload []byte, discardi
 	case err != nil:
 		return err
 	case id == frame.ConnectionUpdateSecret:
-		return refuse(notImplemented, "connection.update-secret: reconnect with the new secret")
+		c.send(0, &frame.Method{ID: frame.ConnectionUpdateSecretOk}) // a login does not expire, so there is nothing to renew
+		return nil
 	case id>>16 != frame.ConnectionClose>>16:
 		return refuse(channelError, "method %v on channel 0", id)
 	}
 	return refuse(commandInvalid, "unexpected method %v", c.method.ID)
 }
 
-func (c *connection) openChannel(head frame.Head, payload []byte) error {
-	if head.Type != frame.TypeMethod {
+// onFrameWithoutChannel handles a frame for a channel that is not open. A client with several threads may go on using a channel until it
+// has seen close-ok. RabbitMQ ignores such frames, and answers a second close.
+func (c *connection) onFrameWithoutChannel(head frame.Head, payload []byte) error {
+	m := &c.method
+	m.ID = 0
+	if head.Type == frame.TypeMethod {
+		if err := m.Decode(payload); err != nil {
+			return err
+		}
+	}
+	began := c.received - int64(c.in.Buffered()+head.Size+frame.Overhead)
+	settles := m.ID == frame.BasicAck || m.ID == frame.BasicNack || m.ID == frame.BasicReject
+	switch {
+	case m.ID == frame.ChannelOpen:
+		return c.openChannel(head.Channel)
+	case m.ID == frame.ChannelCloseOk: // both sides closed the channel at the same time
+	case m.ID == frame.ChannelClose && c.closedAt > 0:
+		c.send(head.Channel, &frame.Method{ID: frame.ChannelCloseOk})
+	case began < c.closedAt, settles && c.closedAt > 0:
+	default:
 		return refuse(channelError, "expected 'channel.open'")
 	}
-	switch err := c.method.Decode(payload); {
-	case err != nil:
-		return err
-	case c.method.ID == frame.ChannelCloseOk: // both sides closed the channel at the same time
-		return nil
-	case c.method.ID != frame.ChannelOpen:
-		return refuse(channelError, "expected 'channel.open'")
-	case head.Channel > c.channelMax:
-		return refuse(notAllowed, "channel %d is above the negotiated channel_max (%d)", head.Channel, c.channelMax)
+	return nil
+}
+
+// openChannel accepts any number. As in RabbitMQ, channel_max limits only how many channels are open.
+func (c *connection) openChannel(id uint16) error {
+	if len(c.channels) >= int(c.channelMax) {
+		return refuse(notAllowed, "number of channels opened (%d) has reached the negotiated channel_max (%[1]d)", c.channelMax)
 	}
-	ch := newChannel(c, head.Channel)
+	ch := newChannel(c, id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.channels[ch.id] = ch
@@ -309,6 +330,7 @@ func (c *connection) close(e *exception, failed frame.ID) {
 	c.mu.Lock()
 	first := !c.closing
 	if first {
+		c.forced = e.code == connectionForced || e.code == resourceError || e.code == internalError
 		c.out.appendMethodLocked(0, e.method(frame.ConnectionClose, failed))
 		c.beginClosingLocked()
 	}

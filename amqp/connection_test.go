@@ -239,21 +239,19 @@ func TestBadFramesEndTheirConnectionOnly(t *testing.T) {
 		{unexpectedFrame, publish + strings.Replace(header, "\x3c", "\x32", 1)},
 		{unexpectedFrame, publish + publish},
 		{unexpectedFrame, publish + header + header},
-		{notAllowed, on(channelMax+1, method{ID: frame.ChannelOpen})},
 		{notAllowed, consume + consume},
-		{notImplemented, string(frame.Append(nil, frame.TypeMethod, 1, []byte("\x00\x1e\x00\x0a")))},
+		{notImplemented, string(frame.Append(nil, frame.TypeMethod, 1, []byte("\x00\x1f\x00\x0a")))},
 		{notImplemented, on(1, method{ID: frame.BasicPublish, Immediate: true})},
 		{notImplemented, on(1, method{ID: frame.BasicQos, PrefetchSize: 1})},
 		{notImplemented, on(1, method{ID: frame.ChannelFlow})},
 		{notImplemented, on(1, method{ID: frame.BasicRecover})},
-		{notImplemented, on(0, method{ID: frame.ConnectionUpdateSecret})},
 	} {
 		p := s.connect()
 		p.write([]byte(c.bytes))
 		p.dropped(c.code, codeNames[c.code]+" - ")
 	}
 	early := s.dial()
-	early.write(frame.AppendHead([]byte(frame.Protocol), frame.TypeMethod, 0, handshakeFrameMax))
+	early.write(frame.AppendHead([]byte(frame.Protocol), frame.TypeMethod, 0, handshakeFrameMax+1))
 	early.expect(frame.ConnectionStart)
 	early.dropped(frameError, "larger than frame_max 8192")
 	require.Zero(t, bystander.ready("jobs"))

@@ -1,10 +1,13 @@
 package amqp
 
 import (
+	"cmp"
 	"crypto/rand"
+	"math"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpnote"
 )
 
 const (
@@ -31,10 +34,10 @@ type consumer struct {
 	exclusive bool
 	direct    bool // it consumes replyQueue (direct reply-to)
 	priority  int
+	terms     terms
 	prefetch  int       // 0: no limit
 	sources   []*source // one for each target
 
-	window    int  // owned by the reader: the prefetch of the subscriptions
 	unacked   int  // guarded by connection.mu
 	cancelled bool // the client has sent basic.cancel; guarded by connection.mu
 }
@@ -112,8 +115,14 @@ func (k *consumer) locate(m *frame.Method) error {
 	if v, ok := m.Table.Get("x-priority"); ok && v.Type == 'V' {
 		args.refuse("x-priority", "not an integer")
 	}
-	priority, _ := args.number("x-priority", -bourse.MaxConsumerPriority, bourse.MaxConsumerPriority)
-	k.priority = int(priority)
+	priority, _ := args.number("x-priority", math.MinInt64, math.MaxInt64)
+	k.priority = int(min(max(priority, -bourse.MaxConsumerPriority), bourse.MaxConsumerPriority))
+	if int64(k.priority) != priority {
+		c.server.warnOnce("an AMQP consumer priority beyond ±1,000 counts as ±1,000", "x-priority", r)
+	}
+	note := amqpnote.Parse(q.Note)
+	k.terms = c.server.termsOf(&q, &note)
+	k.terms.timeout = cmp.Or(args.consumerTimeout(), k.terms.timeout)
 	return args.finish(c.server)
 }
 
@@ -124,9 +133,8 @@ func (ch *channel) removeConsumerLocked(k *consumer) {
 		ch.replies = nil
 	}
 	for _, s := range k.sources {
-		s.stop()
+		s.stopLocked()
 	}
-	ch.waiting = wakeAll(ch.waiting) // removes the stopped sources from the list
 }
 
 func (ch *channel) onCancel(m *frame.Method) error {

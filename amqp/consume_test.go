@@ -105,7 +105,8 @@ func TestPrefetchPerChannel(t *testing.T) {
 			p.send(method{ID: frame.BasicAck, Multiple: true})
 			p.gets(1)
 			require.Len(t, s.broker.Consumers("q"), 2)
-			require.Equal(t, 300-2-2*40, p.ready("q"), "each consumer has prefetched up to the highest limit")
+			brokertest.Elapse(holdInterval)
+			require.Equal(t, 300-43, p.ready("q"), "no consumer has more than it has sent")
 		})
 	}
 }

@@ -1,9 +1,11 @@
 package amqp
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/model"
@@ -11,6 +13,8 @@ import (
 
 // consumerTimeout closes a channel when one of its deliveries misses its ack deadline. The broker requeues that delivery, but AMQP has no
 // way to tell the client. On an open channel it would get the message again while it still holds the first copy, and run both.
+//
+// A consumer timeout may differ from the queue's AckDeadline. The timer then ends a delivery early, or keeps extending it.
 //
 // There is one timer, set to the earliest deadline at the last scan of the unacked deliveries, so an ack does not touch it. The fields are
 // guarded by connection.mu.
@@ -62,18 +66,82 @@ func (ch *channel) checkDeadlinesLocked() {
 		return
 	}
 	now, next := ch.timeout.clock.Now(), model.Never
-	for _, entry := range ch.unacked.entries {
-		if entry.delivery == nil {
-			continue
-		}
-		u := backend.UnackedOf(entry.delivery)
-		if u.Overdue(now) {
-			ch.timeOutLocked(entry.delivery.Queue, u.Consumer.AckDeadline())
+	var renewals []unacked
+	for i := range ch.unacked.entries {
+		u := &ch.unacked.entries[i]
+		switch {
+		case u.delivery == nil:
+		case u.overdue(now):
+			ch.timeOutLocked(u.delivery.Queue, ch.timeoutOf(u))
 			return
+		case u.needsRenewal(now):
+			u.renewed = true
+			renewals = append(renewals, *u)
+			next = min(next, backend.UnackedOf(u.delivery).Deadline) // in case the renewal fails
+		default:
+			next = min(next, u.nextCheck())
 		}
-		next = min(next, u.Deadline)
 	}
 	ch.watchDeadlineLocked(next)
+	if len(renewals) > 0 {
+		ch.pumps.Go(func() { ch.renew(renewals) }) // ends when the log has taken the commands; tearDown waits
+	}
+}
+
+func (u *unacked) overdue(now model.Instant) bool {
+	return u.due != 0 && u.due <= now || backend.UnackedOf(u.delivery).Overdue(now)
+}
+
+// nextCheck returns when u times out or, if its ack deadline comes first, when half of the time to that deadline is left.
+func (u *unacked) nextCheck() model.Instant {
+	inBroker := backend.UnackedOf(u.delivery)
+	if u.due <= inBroker.Deadline {
+		return cmp.Or(u.due, inBroker.Deadline)
+	}
+	return inBroker.Deadline - model.Instant(u.period()/2)
+}
+
+// period returns the time that the ack deadline of u has last allowed.
+func (u *unacked) period() time.Duration {
+	if u.renewed {
+		return bourse.MaxAckDeadline
+	}
+	return backend.UnackedOf(u.delivery).Consumer.AckDeadline()
+}
+
+// needsRenewal is true somewhat before nextCheck, so that one scan renews many deliveries.
+func (u *unacked) needsRenewal(now model.Instant) bool {
+	inBroker := backend.UnackedOf(u.delivery)
+	return u.due > inBroker.Deadline && time.Duration(inBroker.Deadline-now) <= u.period()/4*3
+}
+
+// renew extends deliveries whose consumer timeout is longer than their ack deadline.
+func (ch *channel) renew(all []unacked) {
+	next := model.Never
+	for _, u := range all {
+		left := time.Duration(u.due - ch.timeout.clock.Now() + clockMargin)
+		if u.delivery.Extend(min(left, bourse.MaxAckDeadline)) == nil {
+			next = min(next, u.nextCheck())
+		}
+	}
+	ch.conn.mu.Lock()
+	defer ch.conn.mu.Unlock()
+	if ch.openLocked() {
+		ch.watchDeadlineLocked(next)
+	}
+}
+
+// timeoutOf returns the consumer timeout of u, for an error text.
+func (ch *channel) timeoutOf(u *unacked) time.Duration {
+	queue := backend.UnackedOf(u.delivery).Consumer
+	switch {
+	case u.due == 0:
+		return queue.AckDeadline()
+	case u.source != nil:
+		return u.source.consumer.terms.timeout
+	}
+	note := amqpnote.Parse(queue.Info().Queue.Note)
+	return ch.conn.server.consumerTimeout(&note, queue.AckDeadline())
 }
 
 func (ch *channel) timeOutLocked(queue string, timeout time.Duration) {

@@ -4,6 +4,8 @@ package amqp
 // where the broker's deadline and the channel's timer are due at the same instant, in either order.
 
 import (
+	"fmt"
+	"math"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
@@ -126,4 +129,59 @@ func TestAcksInTimeKeepTheChannelOpen(t *testing.T) {
 		brokertest.Elapse(time.Minute)
 		p.quiet()
 	})
+}
+
+func TestConsumerTimeoutOfAnySize(t *testing.T) {
+	const month = 30 * 24 * time.Hour
+	arg := func(d time.Duration) frame.Table { return table("x-consumer-timeout", int(d.Milliseconds())) }
+	for name, c := range map[string]struct {
+		server          time.Duration
+		queue, consumer frame.Table
+		get             bool
+		want            time.Duration
+	}{
+		"queue":              {server: time.Hour, queue: arg(month), want: month},
+		"get":                {queue: arg(month), get: true, want: month},
+		"longer consumer":    {queue: arg(time.Second), consumer: arg(month), want: month},
+		"shorter consumer":   {queue: arg(month), consumer: arg(time.Minute), want: time.Minute},
+		"longer default":     {server: month, want: month},
+		"shorter default":    {server: time.Hour, queue: table("x-consumer-timeout", "no number"), want: time.Hour},
+		"queue with a limit": {server: time.Hour, queue: arg(bourse.MaxAckDeadline), want: bourse.MaxAckDeadline},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				clock := bourse.NewTestClock(time.Now())
+				b, l := brokertest.Open(t, bourse.Options{Clock: clock}), newPipes()
+				s := serveOn(t, b, Options{AllowPlaintext: true, ConsumerTimeout: c.server}, l)
+				p := newPeer(t, l.dial()).open(hello{})
+				p.declare(method{Queue: "q", Durable: true, Table: c.queue})
+				for _, other := range []frame.Table{nil, arg(time.Millisecond), table("x-consumer-timeout", math.MaxInt)} {
+					p.declare(method{Queue: "q", Durable: true, Table: other})
+				}
+				p.enqueue("q", "late")
+				if c.get {
+					p.get("q")
+				} else {
+					p.consume(method{Queue: "q", Table: c.consumer})
+					p.delivered("late")
+				}
+				for left, step := c.want-time.Millisecond, 600*time.Millisecond; left > 0; step = 24 * time.Hour {
+					clock.Advance(min(left, step))
+					left -= step
+					p.gets(0)
+				}
+				require.Equal(t, map[string]int{"late": 0}, s.failures("q"))
+				clock.Advance(time.Millisecond)
+				p.closed(preconditionFailed, fmt.Sprintf("Timeout value used: %d ms", c.want.Milliseconds()))
+				synctest.Wait()
+				require.Equal(t, map[string]int{"late": 1}, s.failures("q"))
+			})
+		})
+	}
+}
+
+func TestDigestOfAnEarlierReleaseStillMatches(t *testing.T) {
+	note := amqpnote.Note{Type: "classic", Digest: digestOf([]setting{{"x-consumer-timeout", 5000}})}
+	p := newTestServer(t, bourse.Queue{Name: "q", MaxMessages: 9, Note: note.String()}).connect()
+	p.declare(method{Queue: "q", Durable: true, Table: table("x-consumer-timeout", 5000)})
 }

@@ -4,35 +4,49 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
 // outgoing is a delivery that is ready for the write buffer.
 type outgoing struct {
 	delivery   *bourse.Delivery
+	terms      terms
 	properties []byte
 	body       *outbound.Body // replaces delivery.Body if the body is large; otherwise nil
 }
 
 // prepare encodes the properties of d. A large body moves from account, which was charged when d was read, to the broker's budget.
-// Properties cannot span frames, so if they do not fit into one, prepare nacks d and returns an error.
-func (ch *channel) prepare(d *bourse.Delivery, account *outbound.Account) (outgoing, error) {
-	out := outgoing{delivery: d, properties: encodeProperties(&d.Message, visibleDeaths(d))}
-	if limit := ch.conn.frameMax; len(out.properties)+frame.HeaderOverhead > limit {
-		_ = d.Nack() // an error means that the broker has requeued it
-		return out, refuse(contentTooLarge, "a message has properties of %d bytes, which exceed frame_max %d", len(out.properties), limit)
+//
+// Properties cannot span frames. If they exceed the client's frame_max they are sent all the same, as RabbitMQ does: most clients take
+// them.
+func prepare(d *bourse.Delivery, t terms, account *outbound.Account) outgoing {
+	out := outgoing{delivery: d, terms: t, properties: encodeProperties(&d.Message, visibleDeaths(d))}
+	if t.showsCount && d.Redelivered() {
+		out.properties = withDeliveryCount(out.properties, d.Deliveries-1)
 	}
 	out.body = account.Claim(d.Body)
 	if out.body != nil {
 		d.Body = nil
 	}
-	return out, nil
+	return out
+}
+
+// withDeliveryCount sets the header x-delivery-count, in place of any that the publisher has sent.
+func withDeliveryCount(encoded []byte, earlier int) []byte {
+	const name = "x-delivery-count"
+	var p frame.Properties
+	if p.Parse(encoded) != nil {
+		return encoded
+	}
+	p[frame.Headers] = without(p[frame.Headers], name).With(name, frame.Int(int64(earlier)))
+	return p.Append(nil)
 }
 
 // requeue returns a delivery that will not be sent to its queue.
 func (o *outgoing) requeue() {
 	o.body.Release()
-	_ = o.delivery.Release(0) // an error means that the broker has already requeued it
+	backend.UnackedOf(o.delivery).Undo()
 }
 
 // deliverLocked completes and sends m, which is basic.deliver or basic.get-ok, and records the delivery.
@@ -41,9 +55,9 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 	ch.unacked.lastTag++
 	m.Redelivered = d.Redelivered()
 	m.DeliveryTag = ch.unacked.lastTag
-	m.Exchange = d.Exchange
-	m.RoutingKey = d.RoutingKey
-	offset := c.out.queued
+	m.Exchange = unescape(d.Exchange)
+	m.RoutingKey = unescape(d.RoutingKey)
+	ch.unacked.noteOutput(c.out.queued, c.out.started)
 	if out.body == nil {
 		c.out.appendContentLocked(ch.id, m, out.properties, d.Body, c.frameMax)
 	} else {
@@ -56,8 +70,12 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 		c.out.batch.noAck = append(c.out.batch.noAck, d)
 		return
 	}
-	ch.unacked.entries = append(ch.unacked.entries, unacked{tag: m.DeliveryTag, delivery: d, source: from, offset: offset})
-	ch.watchDeadlineLocked(backend.UnackedOf(d).Deadline)
+	u := unacked{tag: m.DeliveryTag, delivery: d, source: from, limited: out.terms.limited}
+	if out.terms.timeout != 0 {
+		u.due = ch.timeout.clock.Now() + model.Instant(out.terms.timeout)
+	}
+	ch.unacked.entries = append(ch.unacked.entries, u)
+	ch.watchDeadlineLocked(u.nextCheck())
 	c.unacked++
 	if from != nil {
 		from.unacked++

@@ -14,6 +14,10 @@ func (ch *channel) onGet(m *frame.Method) error {
 	if err != nil {
 		return err
 	}
+	if q.SingleActiveConsumer && !q.AllowGet {
+		return refuse(resourceLocked, "cannot obtain access to locked %v. basic.get operations are not supported by quorum queues "+
+			"with single active consumer", r)
+	}
 	ctx, cancel := c.call()
 	defer cancel()
 	var account outbound.Account
@@ -25,10 +29,7 @@ func (ch *channel) onGet(m *frame.Method) error {
 	} else if err != nil {
 		return r.explain(err)
 	}
-	out, err := ch.prepare(d, &account)
-	if err != nil {
-		return err
-	}
+	out := prepare(d, ch.termsOfGet(&q), &account)
 	account.Release()
 	stats, _ := c.broker.QueueStats(q.Name)
 	c.mu.Lock()

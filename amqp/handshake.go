@@ -117,7 +117,7 @@ func (c *connection) greet(login *Credentials) error {
 	if _, err := io.ReadFull(c.in, header[:]); err != nil {
 		return errDisconnect
 	}
-	if string(header[:]) != frame.Protocol {
+	if string(header[:]) != frame.Protocol && string(header[:]) != frame.OldProtocol {
 		c.mu.Lock()
 		c.out.appendRawLocked(frame.Protocol)
 		c.mu.Unlock()

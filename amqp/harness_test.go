@@ -95,8 +95,8 @@ type peer struct {
 
 // hello holds the parameters with which a peer logs in. The zero value works.
 type hello struct {
-	mechanism, response, vhost, product string
-	tune                                method
+	protocol, mechanism, response, vhost, product string
+	tune                                          method
 }
 
 func newPeer(t testing.TB, socket net.Conn) *peer {
@@ -123,7 +123,7 @@ func (p *peer) open(h hello) *peer {
 
 // logIn returns connection.open-ok, or the connection.close that came in its place.
 func (p *peer) logIn(h hello) method {
-	p.write([]byte(frame.Protocol))
+	p.write([]byte(cmp.Or(h.protocol, frame.Protocol)))
 	p.hello = p.expect(frame.ConnectionStart).method
 	can := table("consumer_cancel_notify", true, "connection.blocked", true, "authentication_failure_close", true)
 	p.send(method{
@@ -170,8 +170,9 @@ func (p *peer) frame() (frame.Head, []byte) {
 	b := make([]byte, frame.HeadBytes)
 	_, err := io.ReadFull(p.in, b)
 	require.NoError(p.t, err)
-	head, err := frame.ParseHead(b, p.frameMax)
+	head, err := frame.ParseHead(b, 1<<20)
 	require.NoError(p.t, err)
+	require.True(p.t, head.Size+frame.Overhead <= p.frameMax || head.Type == frame.TypeHeader, "a frame exceeds frame_max")
 	b = make([]byte, head.Size+1)
 	_, err = io.ReadFull(p.in, b)
 	require.NoError(p.t, err)

@@ -171,7 +171,7 @@ func addKeys(m *bourse.Message, name string, array frame.Value) error {
 			return refuse(preconditionFailed, "the headers CC and BCC are limited to %d keys of %d bytes", bourse.MaxMoreKeys,
 				bourse.MaxNameBytes)
 		}
-		m.MoreKeys = append(m.MoreKeys, v.Text())
+		m.MoreKeys = append(m.MoreKeys, escape(v.Text()))
 	}
 	return nil
 }

@@ -25,7 +25,9 @@ func (r timedReader) Read(b []byte) (int, error) {
 	if c := r.c; c.heartbeat > 0 {
 		_ = c.socket.SetReadDeadline(c.timers.now().Add(missedHeartbeats * c.heartbeat)) // if the socket is closed, Read says so
 	}
-	return r.c.socket.Read(b)
+	n, err := r.c.socket.Read(b)
+	r.c.received += int64(n)
+	return n, err
 }
 
 // probe sends a heartbeat to a blocked client. A blocked reader cannot notice that the client has gone, but a write fails.

@@ -38,6 +38,10 @@ type Options struct {
 
 	// Heartbeat is the interval that the server proposes, in whole seconds: 60 s by default, or NoHeartbeat. The client decides.
 	Heartbeat time.Duration
+	// ConsumerTimeout is how long a client may leave a delivery unacked, like consumer_timeout in rabbitmq.conf: 7 days by default, with no
+	// upper limit. It applies to the queues whose AckDeadline is bourse.MaxAckDeadline, unless they or the consumer have an
+	// x-consumer-timeout. Those are the queues that clients declare without that argument.
+	ConsumerTimeout time.Duration
 	// MaxBodyBytes limits a message body before it is read. Set it to the broker's Options.MaxBodyBytes, whose default it shares.
 	MaxBodyBytes   int
 	MaxConnections int // default DefaultMaxConnections; each takes a file descriptor
@@ -92,6 +96,8 @@ func (o Options) withDefaults() (Options, error) {
 		return o, invalid("Options.Heartbeat", "is %v, want 0 to 65535 whole seconds", o.Heartbeat)
 	case o.MaxBodyBytes < 0 || o.MaxBodyBytes > bourse.MaxBodyBytes:
 		return o, invalid("Options.MaxBodyBytes", "is %d, want 0 to %d", o.MaxBodyBytes, bourse.MaxBodyBytes)
+	case o.ConsumerTimeout < 0:
+		return o, invalid("Options.ConsumerTimeout", "is negative")
 	case o.MaxConnections < 0:
 		return o, invalid("Options.MaxConnections", "is negative")
 	case o.MaxConsumers < 0:

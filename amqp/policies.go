@@ -79,6 +79,13 @@ func (v *vhost) withArguments(q bourse.Queue, typ string, arguments amqpdefs.Arg
 	q.DeadLetter = from.DeadLetter
 	q.MaxRetries = from.MaxRetries
 	q.AckDeadline = from.AckDeadline
+	if q.Retry.Min <= requeueAtTail.Min && len(q.Retry.Pauses) == 0 { // an operator's backoff stays
+		q.Retry = from.Retry
+	}
+	if note, timeout := amqpnote.Parse(q.Note), amqpnote.Parse(from.Note).ConsumerTimeout; note.ConsumerTimeout != timeout {
+		note.ConsumerTimeout = timeout
+		q.Note = note.String()
+	}
 	return q, nil
 }
 
@@ -211,6 +218,7 @@ func settingsChanged(have, want bourse.Queue) (text string) {
 	add("DeadLetter", have.DeadLetter, want.DeadLetter)
 	add("MaxRetries", have.MaxRetries, want.MaxRetries)
 	add("AckDeadline", have.AckDeadline, want.AckDeadline)
+	add("consumer timeout in ms", amqpnote.Parse(have.Note).ConsumerTimeout, amqpnote.Parse(want.Note).ConsumerTimeout)
 	return text
 }
 

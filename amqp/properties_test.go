@@ -160,8 +160,7 @@ func TestMessageFromGo(t *testing.T) {
 
 	require.NoError(t, s.broker.Publish(ctx, bourse.Message{RoutingKey: "jobs", Headers: map[string]any{"k": make([]byte, 5000)}}))
 	narrow := s.dial().open(hello{tune: method{FrameMax: frame.MinMax}})
-	narrow.refused(method{ID: frame.BasicGet, Queue: "jobs"}, contentTooLarge, "frame_max")
-	s.until("jobs", 1, 1)
+	require.Len(t, narrow.get("jobs").header("k").Data, 5000, "properties beyond frame_max are sent, as in RabbitMQ")
 }
 
 func TestKindsCrossOver(t *testing.T) {

@@ -32,13 +32,20 @@ func (ch *channel) onPublish(m *frame.Method) error {
 	if m.Immediate {
 		return refuse(notImplemented, "immediate=true")
 	}
-	if err := ch.conn.permit(mayWrite, ch.conn.vhost.exchange(m.Exchange)); err != nil {
+	exchange := escape(m.Exchange)
+	if err := ch.conn.permit(mayWrite, ch.conn.vhost.exchange(exchange)); err != nil {
 		return err
+	}
+	if ch.tx != nil {
+		if err := ch.tx.checkExchange(ch.conn.vhost, exchange); err != nil {
+			return err
+		}
 	}
 	// A direct reply is never returned: it is not the responder's fault if the requester has gone.
 	reply := m.Exchange == "" && strings.HasPrefix(m.RoutingKey, replyPrefix)
 	ch.incoming = incoming{
-		want: frame.TypeHeader, message: bourse.Message{Exchange: m.Exchange, RoutingKey: m.RoutingKey, Mandatory: m.Mandatory && !reply},
+		want:    frame.TypeHeader,
+		message: bourse.Message{Exchange: exchange, RoutingKey: escape(m.RoutingKey), Mandatory: m.Mandatory && !reply},
 	}
 	return nil
 }
@@ -91,6 +98,7 @@ func (ch *channel) onHeader(payload []byte) error {
 	size, encoded, err := frame.ParseHeader(payload)
 	var p frame.Properties
 	if err == nil {
+		frame.ClearUnusedFlags(encoded)
 		err = p.Parse(encoded)
 	}
 	switch limit := c.server.opts.MaxBodyBytes; {

@@ -94,8 +94,8 @@ func TestRefusedPublishes(t *testing.T) {
 		p.publish(method{Exchange: "amq.direct", RoutingKey: "jobs"}, properties, "body")
 		p.closed(preconditionFailed, reason)
 	}
-	p.publish(method{RoutingKey: "a\x00"}, persistent, "")
-	p.closed(preconditionFailed, "control character")
+	p.publish(method{RoutingKey: strings.Repeat("\x00", 64)}, persistent, "") // each is stored in four bytes
+	p.closed(preconditionFailed, "with key")
 	p.send(method{ID: frame.BasicPublish})
 	p.write(frame.AppendHeader(nil, 1, 1<<63, []byte{0, 0}))
 	p.closed(preconditionFailed, "message size 9223372036854775808 is larger than configured max size 16777216")

@@ -13,9 +13,10 @@ import (
 // declaredQueue is the content of a queue.declare.
 type declaredQueue struct {
 	bourse.Queue
-	typ                      string
-	durable, autoDelete      bool // the flags as the client sent them
-	hasLimit, hasAckDeadline bool // whether an argument has set MaxRetries, and AckDeadline
+	typ                 string
+	durable, autoDelete bool          // the flags as the client sent them
+	hasLimit            bool          // an argument has set MaxRetries
+	timeout             time.Duration // x-consumer-timeout, or 0; as in RabbitMQ, it is not compared
 }
 
 // queueOf converts a queue.declare to a queue, and checks the permissions that its dead-letter exchange needs.
@@ -33,6 +34,9 @@ func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error)
 	c.readDeadLetter(&q.Queue, &args)
 	q.AllowGet = q.SingleActiveConsumer && q.typ == "classic" // RabbitMQ's quorum queues also refuse basic.get then
 	args.note = amqpnote.Note{Type: q.typ, Durable: &m.Durable, Digest: digestOf(q.settings(&q.Queue))}
+	if q.timeout >= bourse.MaxAckDeadline {
+		args.note.ConsumerTimeout = q.timeout.Milliseconds()
+	}
 	err := args.finish(c.server)
 	q.Note = args.note.String()
 	if to := q.DeadLetter; err != nil || to.Exchange == "" && to.RoutingKey == "" && !to.DefaultExchange {
@@ -66,11 +70,16 @@ func (q *declaredQueue) readRetries(args *arguments, m *frame.Method) {
 	default:
 		q.MaxRetries = cmp.Or(int(limit), bourse.NoRetry)
 	}
-	q.AckDeadline, q.hasAckDeadline = args.millis("x-consumer-timeout", 1, bourse.MaxAckDeadline)
-	if !q.hasAckDeadline {
-		q.AckDeadline = bourse.MaxAckDeadline
+	if q.typ == "quorum" && q.MaxRetries == bourse.NoLimit {
+		q.Retry = requeueAtTail
 	}
+	q.timeout = args.consumerTimeout()
+	q.AckDeadline = min(cmp.Or(q.timeout, bourse.MaxAckDeadline), bourse.MaxAckDeadline)
 }
+
+// requeueAtTail is how RabbitMQ requeues in a quorum queue without a delivery limit. A message that always fails would otherwise stay at
+// the head for ever.
+var requeueAtTail = bourse.Backoff{Min: time.Nanosecond, AtTail: true}
 
 func (q *declaredQueue) readLimits(args *arguments) {
 	if ttl, ok := args.millis("x-message-ttl", 0, bourse.MaxDelay); ok {
@@ -101,7 +110,7 @@ func (c *connection) readDeadLetter(q *bourse.Queue, args *arguments) {
 		args.refuse(keyArg, "routing_key_but_no_dlx_defined")
 	}
 	q.DeadLetter = bourse.DeadLetter{
-		Exchange: exchange, RoutingKey: key, Discard: c.server.opts.Discard && !hasExchange,
+		Exchange: escape(exchange), RoutingKey: escape(key), Discard: c.server.opts.Discard && !hasExchange,
 		EmptyKey: hasKey && key == "", DefaultExchange: hasExchange && exchange == "" && key == "",
 	}
 }
@@ -136,7 +145,6 @@ func (q *declaredQueue) settings(of *bourse.Queue) []setting {
 		{"x-dead-letter-exchange", shownExchange(of.DeadLetter)},
 		{"x-dead-letter-routing-key", shownKey(of.DeadLetter)},
 		{"x-delivery-limit", only(q.hasLimit, shownLimit(of.MaxRetries))},
-		{"x-consumer-timeout", only(q.hasAckDeadline, shownMillis(of.AckDeadline))},
 	}
 }
 
@@ -159,6 +167,10 @@ func (q *declaredQueue) compare(r resource, have bourse.Queue) error {
 		return r.inequivalent("auto_delete", q.autoDelete, autoDelete)
 	case note.Type != "" && q.typ != note.Type:
 		return r.inequivalent("x-queue-type", q.typ, note.Type)
+	}
+	// Earlier releases have stored a digest that includes the timeout.
+	if q.timeout != 0 && note.Digest == digestOf(append(q.settings(&q.Queue), setting{"x-consumer-timeout", q.timeout.Milliseconds()})) {
+		return nil
 	}
 	return compareSettings(r, note, q.settings(&q.Queue), q.settings(&have))
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpnote"
 )
 
 // queueNamed resolves the empty name, which stands for the last queue that the channel has declared.
@@ -72,10 +73,19 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 	if shards := len(stats.Shards); shards > 0 { // a consumer subscribes to every shard
 		stats.Consumers = (stats.Consumers + shards - 1) / shards
 	}
+	if stats.Consumers > 1 && ch.hidesStandby(r.name) {
+		stats.Consumers = 1
+	}
 	ch.answer(m, &frame.Method{
-		ID: frame.QueueDeclareOk, Queue: r.name, Messages: count32(stats.Ready), Consumers: count32(stats.Consumers),
+		ID: frame.QueueDeclareOk, Queue: unescape(r.name), Messages: count32(stats.Ready), Consumers: count32(stats.Consumers),
 	})
 	return nil
+}
+
+// hidesStandby reports whether a queue counts only its active consumer, as RabbitMQ's quorum queues do.
+func (ch *channel) hidesStandby(name string) bool {
+	q, _ := ch.conn.broker.Queue(name)
+	return q.SingleActiveConsumer && amqpnote.Parse(q.Note).Type == "quorum"
 }
 
 // countQueue returns the current statistics of a queue that c may use.

@@ -65,7 +65,6 @@ func TestQueueArguments(t *testing.T) {
 		p.refused(method{ID: frame.QueueDeclare, Queue: q.Name}, preconditionFailed, "inequivalent arg 'x-dead-letter-exchange'")
 	}
 	p.refused(method{ID: frame.QueueDeclare, Queue: "quorum", Durable: true}, preconditionFailed, "'classic' but current is 'quorum'")
-	p.refused(method{ID: frame.QueueDeclare, Queue: "a\tb"}, preconditionFailed, "control character")
 	require.Equal(t, "ab", p.declare(method{Queue: "a\nb\r\n"}).Queue)
 	p.refused(method{ID: frame.QueueDeclare, Queue: "amq.a"}, accessRefused, "queue name 'amq.a' contains reserved prefix 'amq.*'")
 	p.refused(method{ID: frame.QueueDeclare, Queue: strings.Repeat("é", 127), Passive: true}, notFound, "no queue 'é")

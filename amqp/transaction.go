@@ -13,6 +13,21 @@ type transaction struct {
 	messages    []bourse.Message
 	settlements []txSettlement
 	reserved    int64
+	exchange    string // the last one that was found
+}
+
+// checkExchange reports a missing exchange at the publish, and not only at the commit.
+func (tx *transaction) checkExchange(v *vhost, name string) error {
+	if name == tx.exchange {
+		return nil
+	}
+	if _, ok := builtIn[name]; !ok && name != "" {
+		if _, err := v.findExchange(name); err != nil {
+			return v.exchange(name).explain(err)
+		}
+	}
+	tx.exchange = name
+	return nil
 }
 
 // txSettlement is an uncommitted ack, nack or reject. Its delivery stays among the channel's unacked deliveries, marked as held.

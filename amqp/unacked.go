@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // unacked is a delivery that the client has to settle.
@@ -12,7 +13,9 @@ type unacked struct {
 	tag      uint64
 	delivery *bourse.Delivery // nil once it is settled
 	source   *source          // nil for basic.get
-	offset   uint64           // position of its first byte in the connection's output
+	due      model.Instant    // when its consumer timeout ends; 0: at its ack deadline
+	limited  bool             // see terms
+	renewed  bool             // its ack deadline has been extended towards due
 	held     bool             // an open transaction has settled it
 }
 
@@ -22,6 +25,25 @@ type unackedList struct {
 	lastTag uint64
 	entries []unacked
 	holes   int
+
+	// The deliveries from batchTag on were put into one batch of the connection's output, the first of them at batchOffset.
+	batchTag, batchOffset uint64
+}
+
+// noteOutput records where the delivery with lastTag begins in the output. started is output.started.
+func (l *unackedList) noteOutput(offset, started uint64) {
+	if l.batchOffset < started {
+		l.batchTag = l.lastTag
+		l.batchOffset = offset
+	}
+}
+
+// firstUnwritten returns the lowest tag of which the writer has not begun to write anything.
+func (l *unackedList) firstUnwritten(started uint64) uint64 {
+	if l.batchOffset < started {
+		return l.lastTag + 1
+	}
+	return l.batchTag
 }
 
 // find returns the delivery with that tag, or nil. The result is valid until the list changes.

@@ -23,7 +23,8 @@ type vhost struct {
 	server *Server
 	name   string
 	broker *bourse.Broker
-	node   uint64 // 0 unless the broker is in a cluster
+	node   uint64        // 0 unless the broker is in a cluster
+	remote *remoteBroker // nil unless it is a client of package remote
 
 	defined  atomic.Pointer[definition] // nil without a definitions file
 	starting atomic.Bool                // the topology of that file may not exist yet
@@ -32,12 +33,13 @@ type vhost struct {
 	// step with the broker. They are held during calls of the broker. A goroutine holds at most one, and takes it before mu.
 	names [64]sync.Mutex
 
-	mu     sync.Mutex // guards owners; leaf lock
-	owners map[string]*connection
+	mu      sync.Mutex // guards the fields below; only checkSession takes another lock under it, inside the broker
+	owners  map[string]*connection
+	session uint64 // the currentSession to which owners belongs
 }
 
 func newVHost(s *Server, name string, b *bourse.Broker) *vhost {
-	return &vhost{server: s, name: name, broker: b, node: b.Stats().Cluster.Node, owners: map[string]*connection{}}
+	return &vhost{server: s, name: name, broker: b, node: b.Stats().Cluster.Node, remote: remoteOf(b), owners: map[string]*connection{}}
 }
 
 func (v *vhost) clustered() bool { return v.node != 0 }
@@ -112,12 +114,16 @@ func (v *vhost) placed(q bourse.Queue) bourse.Queue {
 func (v *vhost) createQueue(c *connection, q bourse.Queue) error {
 	ctx, cancel := c.call()
 	defer cancel()
+	session := v.checkSession()
 	err := v.broker.Declare(ctx, v.placed(q))
 	// Unless the declaration was clearly refused, the queue may exist, and must then be deleted with its connection.
 	if q.Exclusive && !isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrLocked, bourse.ErrTooMany) {
 		v.mu.Lock()
 		v.owners[q.Name] = c
 		v.mu.Unlock()
+		if v.checkSession() != session {
+			c.closeForLostQueues()
+		}
 	}
 	return v.queue(q.Name).explain(err)
 }
@@ -154,6 +160,7 @@ func (v *vhost) forgetIfGone(queue string) {
 	}
 	defer v.lockName(queue)()
 	if _, exists := v.broker.Queue(queue); !exists {
+		v.checkSession()
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		delete(v.owners, queue)

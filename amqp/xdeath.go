@@ -42,20 +42,20 @@ func withDeaths(headers frame.Table, deaths []bourse.Death) frame.Table {
 	entries := make([]frame.Value, len(deaths))
 	for i := range deaths {
 		d := &deaths[i]
-		keys := []frame.Value{frame.Text(d.RoutingKey)}
+		keys := []frame.Value{nameValue(d.RoutingKey)}
 		if d.RoutingKey == first.RoutingKey {
 			keys = slices.AppendSeq(keys, textsOf(copies))
 		}
 		entry := frame.Table{}.With("count", frame.Int(int64(d.Count))).With("reason", frame.Text(d.Reason)).
-			With("queue", frame.Text(d.Queue)).With("time", frame.Time(max(0, d.First.Unix()))).
-			With("exchange", frame.Text(d.Exchange)).With("routing-keys", frame.Array(keys...))
+			With("queue", nameValue(d.Queue)).With("time", frame.Time(max(0, d.First.Unix()))).
+			With("exchange", nameValue(d.Exchange)).With("routing-keys", frame.Array(keys...))
 		if d.TTL != 0 {
 			entry = entry.With("original-expiration", frame.Text(expirationOf(d.TTL)))
 		}
 		entries[i] = frame.Nested(entry)
 	}
 	summarize := func(prefix string, d *bourse.Death) {
-		all = all.With(prefix+"exchange", frame.Text(d.Exchange)).With(prefix+"queue", frame.Text(d.Queue)).
+		all = all.With(prefix+"exchange", nameValue(d.Exchange)).With(prefix+"queue", nameValue(d.Queue)).
 			With(prefix+"reason", frame.Text(d.Reason))
 	}
 	all = all.With("x-death", frame.Array(entries...))

@@ -30,6 +30,7 @@ func TestCluster(t *testing.T) {
 		{"DirectReplyTo", testDirectReplyTo},
 		{"CancelNotification", testCancelNotification},
 		{"CancelKeepsUnacked", testCancelKeepsUnacked},
+		{"SharedPrefetch", testSharedPrefetch},
 		{"Transaction", testTransaction},
 		{"DeadLetter", testDeadLetter},
 	} {
@@ -252,6 +253,25 @@ func testCancelKeepsUnacked(t *testing.T, name string, a, b, c *node) {
 	require.NoError(t, leaving.conn.Close())
 	publisher.send("", name, "next")
 	require.Equal(t, "next", string(receive(t, second, "the next job").Body))
+}
+
+// A channel that is at its limit leaves the messages of its other queue to a client of another node.
+func testSharedPrefetch(t *testing.T, name string, a, b, c *node) {
+	publisher, busy, idle := a.confirming(t), b.connect(t), c.connect(t)
+	long, short := name+".long", name+".short"
+	publisher.declare(long, nil)
+	publisher.declare(short, nil)
+	publisher.send("", long, "long")
+	publisher.send("", short, "0")
+	publisher.send("", short, "1")
+	require.NoError(t, busy.Qos(1, 0, true))
+	running := receive(t, busy.consume(long, false), "the long job")
+	later := busy.consume(short, false) // it gets the first message, and has to give it back
+	poll(t, "the messages to be ready", func() bool { return publisher.inspect(short).Messages == 2 })
+	first := idle.get(short, true)
+	require.NoError(t, running.Ack(false))
+	second := receive(t, later, "the second job")
+	require.Equal(t, []any{"0", false, "1", false}, []any{string(first.Body), first.Redelivered, string(second.Body), second.Redelivered})
 }
 
 func testTransaction(t *testing.T, name string, a, b, c *node) {

@@ -2,7 +2,10 @@
 // has no setting. The AMQP listener and the import of definitions both read and write it.
 package amqpnote
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"time"
+)
 
 // Delayed is the type of the exchanges of RabbitMQ's delayed message plugin.
 const Delayed = "x-delayed-message"
@@ -17,8 +20,19 @@ type Note struct {
 	Policy []string `json:"policy,omitempty"`
 	// Declared holds the declared arguments that a policy can set. It is nil unless the server had a definitions file.
 	Declared map[string]json.RawMessage `json:"declared,omitzero"`
+	// ConsumerTimeout is a queue's consumer timeout in milliseconds, if it is not below the limit of Queue.AckDeadline. It applies only
+	// while AckDeadline is at that limit.
+	ConsumerTimeout int64 `json:"consumerTimeout,omitempty"`
 	// Arguments holds the arguments that have no effect, for people to read. They are never compared.
 	Arguments map[string]any `json:"arguments,omitempty"`
+}
+
+// MaxTimeout is what any longer consumer timeout counts as, so that its end is a valid time.
+const MaxTimeout = 100 * 365 * 24 * time.Hour
+
+// Timeout converts a consumer timeout in milliseconds.
+func Timeout(millis int64) time.Duration {
+	return time.Duration(min(millis, MaxTimeout.Milliseconds())) * time.Millisecond
 }
 
 // String returns the stored form, which is "" for an empty note.

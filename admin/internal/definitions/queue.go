@@ -155,6 +155,9 @@ func (c *importer) adaptQueue(q *bourse.Queue) {
 		q.MaxRetries = cmp.Or(q.MaxRetries, have.MaxRetries)
 		q.AckDeadline = cmp.Or(q.AckDeadline, have.AckDeadline)
 		*to = cmp.Or(*to, bourse.DeadLetter{Discard: have.DeadLetter.Discard})
+		if q.MaxRetries == bourse.NoLimit && have.Retry.AtTail && !c.exported {
+			q.Retry = have.Retry
+		}
 	}
 	if c.keepsFlags() && (!exists || have.DeleteOnCancel || have.AllowGet || have.Note != "") {
 		return

@@ -21,7 +21,7 @@ var policyLimits = map[string]struct{ minimum, maximum int64 }{
 	"max-length":       {0, math.MaxInt64},
 	"max-length-bytes": {0, math.MaxInt64},
 	"delivery-limit":   {math.MinInt64, math.MaxInt32},
-	"consumer-timeout": {1, bourse.MaxAckDeadline.Milliseconds()},
+	"consumer-timeout": {1, math.MaxInt64},
 }
 
 var applyToValues = []string{"all", "exchanges", "queues", "classic_queues", "quorum_queues", "streams"}

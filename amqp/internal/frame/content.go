@@ -68,6 +68,13 @@ var fixedBytes = [propertyCount]uint64{DeliveryMode: 1, Priority: 1, Timestamp: 
 // Properties holds the bytes of each Property, without a length. Nil means absent, which differs from empty.
 type Properties [propertyCount][]byte
 
+// ClearUnusedFlags clears the two flags in encoded properties that stand for no property. RabbitMQ ignores them, and Parse does not.
+func ClearUnusedFlags(encoded []byte) {
+	if len(encoded) >= 2 {
+		encoded[1] &^= byte(propertyCount.flag()<<1 - 1)
+	}
+}
+
 // Parse sets p to the encoded properties in b, and validates the headers.
 func (p *Properties) Parse(b []byte) error {
 	c := cursor{rest: b}

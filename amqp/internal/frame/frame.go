@@ -17,6 +17,9 @@ import (
 // Protocol is what a client sends first, and what a server answers to any other greeting.
 const Protocol = "AMQP\x00\x00\x09\x01"
 
+// OldProtocol is the greeting of AMQP 0-9, whose clients can talk to a server of 0-9-1.
+const OldProtocol = "AMQP\x01\x01\x00\x09"
+
 // Type is the type of a frame.
 type Type uint8
 
@@ -50,7 +53,8 @@ type Head struct {
 	Size    int // of the payload
 }
 
-// ParseHead decodes the first HeadBytes of b. It refuses a frame of more than frameMax bytes, so the caller may allocate Size bytes.
+// ParseHead decodes the first HeadBytes of b. It refuses a payload of more than frameMax bytes, so the caller may allocate Size bytes.
+// The Overhead should count too, but some clients forget it, and RabbitMQ allows that.
 func ParseHead(b []byte, frameMax int) (Head, error) {
 	if len(b) < HeadBytes {
 		return Head{}, malformed("%d bytes are too few", len(b))
@@ -59,8 +63,8 @@ func ParseHead(b []byte, frameMax int) (Head, error) {
 	switch {
 	case t != TypeMethod && t != TypeHeader && t != TypeBody && t != TypeHeartbeat:
 		return Head{}, malformed("unknown type %d", t)
-	case size+Overhead > int64(frameMax):
-		return Head{}, malformed("size %d is larger than frame_max %d", size+Overhead, frameMax)
+	case size > int64(frameMax):
+		return Head{}, malformed("size %d is larger than frame_max %d", size, frameMax)
 	case t == TypeHeartbeat && size != 0:
 		return Head{}, malformed("heartbeat with %d bytes", size)
 	}

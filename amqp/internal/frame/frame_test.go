@@ -47,11 +47,11 @@ func everyMethod() (all []Method) {
 }
 
 func TestHead(t *testing.T) {
-	h, err := ParseHead([]byte("\x03\x01\x02\x00\x00\x0f\xf8"), MinMax)
+	h, err := ParseHead([]byte("\x03\x01\x02\x00\x00\x10\x00"), MinMax)
 	require.NoError(t, err)
-	require.Equal(t, Head{TypeBody, 258, 4088}, h)
+	require.Equal(t, Head{TypeBody, 258, 4096}, h)
 	for bad, why := range map[string]string{
-		"\x03\x00\x01\x00\x00\x0f\xf9": "larger than frame_max",
+		"\x03\x00\x01\x00\x00\x10\x01": "larger than frame_max",
 		"\x03\x00\x01\xff\xff\xff\xff": "larger than frame_max",
 		"\x04\x00\x01\x00\x00\x00\x00": "unknown type",
 		"\x08\x00\x00\x00\x00\x00\x01": "heartbeat",
@@ -88,7 +88,7 @@ func TestMethodBytes(t *testing.T) {
 
 func TestEveryMethod(t *testing.T) {
 	all := everyMethod()
-	require.Len(t, all, 64)
+	require.Len(t, all, 66)
 	for _, m := range all {
 		whole := m.Append([]byte("before"), 7)[len("before"):]
 		payload := payloadOf(t, whole)
@@ -100,7 +100,7 @@ func TestEveryMethod(t *testing.T) {
 		}
 		require.ErrorIs(t, got.Decode(append(payload, 0)), ErrMalformed)
 	}
-	require.ErrorIs(t, new(Method).Decode([]byte("\x00\x1e\x00\x0a")), ErrUnknownMethod)
+	require.ErrorIs(t, new(Method).Decode([]byte("\x00\x1f\x00\x0a")), ErrUnknownMethod)
 }
 
 func TestLongTextIsCut(t *testing.T) {

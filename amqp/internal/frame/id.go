@@ -29,6 +29,9 @@ const (
 	ChannelClose   ID = 20<<16 | 40
 	ChannelCloseOk ID = 20<<16 | 41
 
+	AccessRequest   ID = 30<<16 | 10 // of AMQP 0-9
+	AccessRequestOk ID = 30<<16 | 11
+
 	ExchangeDeclare   ID = 40<<16 | 10
 	ExchangeDeclareOk ID = 40<<16 | 11
 	ExchangeDelete    ID = 40<<16 | 20

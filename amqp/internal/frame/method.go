@@ -109,6 +109,12 @@ func (m *Method) layout(c *codec) (known bool) {
 		c.reserved(4)
 	case ChannelFlow, ChannelFlowOk:
 		c.bits(&m.Active)
+	case AccessRequest:
+		c.reserved(1)
+		c.bits()
+	case AccessRequestOk:
+		ticket := uint16(1) // RabbitMQ's
+		number(c, &ticket, 2)
 	case ExchangeDeclare:
 		c.ticket()
 		c.short(&m.Exchange, &m.Type)

@@ -1,0 +1,257 @@
+package amqp
+
+import (
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// The queues behind one limit may be in different logs, so none of them can enforce it. Each gets credit for all the room that is left,
+// since nobody knows where the next message will arrive. When the room is used up, a source that still has credit withdraws it: it suspends
+// its subscription, and returns what it has not sent as model.Unsent. It asks for credit again when an ack has made room.
+//
+// A source that is alone under its limit never has to do any of this, and neither does an idle channel.
+
+// A busy channel reaches its limit with every delivery, and withdrawing each time would multiply its commands. So a source withdraws at
+// once only if it has not just done so.
+const (
+	holdInterval  = 20 * time.Millisecond  // between withdrawals of a message, and so the longest that one is held
+	spareInterval = 200 * time.Millisecond // between withdrawals of credit that the queue has not used
+)
+
+// callTurn is how long a source keeps its place in the line while its queue does not answer. It is also the backoff after a failed call.
+const callTurn = 250 * time.Millisecond
+
+// credit is what a source has allowed its queue. connection.mu guards it.
+type credit struct {
+	window   int  // the prefetch in the queue; 0 while the subscription is suspended
+	prefetch int  // of the subscription, which resuming restores
+	offered  bool // there was room while the source had no credit, so it gets to look for a message
+
+	withdrawn model.Instant // by the system clock, like due
+	due       model.Instant
+	stopTimer func() bool // nil unless a timer wakes the pump at due
+}
+
+// step is what a pump does next.
+type step uint8
+
+const (
+	takeNext  step = iota // wait for a delivery
+	takeTurn              // take a delivery if there is one, and otherwise leave the line
+	sendHeld              // send the delivery that it holds
+	widen                 // give the queue more credit
+	withdraw              // take all credit and all unsent messages back
+	awaitRoom             // in the prefetch
+	awaitOutput
+)
+
+func (s *source) nextStepLocked() step {
+	room, holds := s.roomLocked(), s.held.delivery != nil
+	canWrite := s.consumer.channel.conn.out.hasRoomLocked()
+	switch {
+	case s.credit.window > s.consumer.fullWindowLocked(): // the client has lowered its prefetch
+		return withdraw
+	case holds && room <= 0:
+		s.joinLineLocked()
+		if s.mayWithdrawLocked(holdInterval) {
+			return withdraw
+		}
+		return awaitRoom
+	case holds && canWrite:
+		return sendHeld
+	case holds:
+		return awaitOutput
+	case s.needsCreditLocked(room):
+		return widen
+	case room <= 0 && s.hasCreditLocked() && s.mayWithdrawLocked(spareInterval):
+		return withdraw
+	case !canWrite:
+		return awaitOutput
+	case s.inLine && room > 0:
+		return takeTurn
+	}
+	return takeNext
+}
+
+// reviewLocked wakes the pump if a change of its room gives it something to do.
+func (s *source) reviewLocked() {
+	if !s.hasCreditLocked() && !s.inLine && s.consumer.roomLocked() > 0 {
+		s.credit.offered = true
+	}
+	room := s.roomLocked()
+	spare := room <= 0 && s.hasCreditLocked() && s.credit.stopTimer == nil
+	if spare || room > 0 && s.inLine || s.needsCreditLocked(room) || s.credit.window > s.consumer.fullWindowLocked() {
+		s.wakeLocked()
+	}
+}
+
+func (s *source) hasCreditLocked() bool { return s.credit.window > s.unacked }
+
+func (s *source) wantedWindowLocked(room int) int {
+	full := s.consumer.fullWindowLocked()
+	if s.consumer.noAck && room > 0 {
+		return full
+	}
+	return min(s.unacked+max(room, 1), full)
+}
+
+// needsCreditLocked does not follow each ack: a source that has some credit gets more only when the whole limit is free for it.
+func (s *source) needsCreditLocked(room int) bool {
+	want := s.wantedWindowLocked(room)
+	if want <= s.credit.window {
+		s.credit.offered = false
+		return false
+	}
+	return s.credit.offered || room > 0 && (!s.hasCreditLocked() || want == s.consumer.fullWindowLocked())
+}
+
+// mayWithdrawLocked reports whether the last withdrawal was at least interval ago. If not, the pump is woken when it is.
+func (s *source) mayWithdrawLocked(interval time.Duration) bool {
+	c, credit := s.consumer.channel.conn, &s.credit
+	due := credit.withdrawn + model.Instant(interval)
+	if credit.stopTimer != nil && credit.due <= due {
+		return false
+	}
+	left := time.Duration(due - c.timers.system.Now())
+	credit.cancelTimer()
+	if left <= 0 {
+		return true
+	}
+	credit.due = due
+	credit.stopTimer = c.timers.after(left, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		credit.cancelTimer()
+		s.wakeLocked()
+	})
+	return false
+}
+
+func (c *credit) cancelTimer() {
+	if c.stopTimer != nil {
+		c.stopTimer()
+		c.stopTimer = nil
+	}
+}
+
+// widenLocked gives the queue credit for the room that s has. It returns false if the pump has to end.
+func (s *source) widenLocked() bool {
+	before, want := s.credit, s.wantedWindowLocked(s.roomLocked())
+	s.credit.offered = false
+	queue := backend.ConsumerOf(s.subscription)
+	err := s.callLocked(func() (err error) {
+		if want != before.prefetch {
+			err = s.subscription.SetPrefetch(s.ctx, want)
+		}
+		if err == nil && before.window == 0 {
+			err = queue.Suspend(false)
+		}
+		if err == nil {
+			queue.AwaitSteps() // at a remote broker, the deliveries could otherwise come after the answer
+		}
+		return err
+	})
+	if err != nil {
+		s.credit.prefetch = 0 // it is unknown
+		return s.survivesLocked(err)
+	}
+	s.credit.window = want
+	s.credit.prefetch = want
+	return true
+}
+
+// withdrawLocked takes back all credit, and requeues what s has not sent. It returns false if the pump has to end.
+func (s *source) withdrawLocked() bool {
+	before := s.credit.window
+	s.credit.window = 0
+	hadMessage := false
+	err := s.callLocked(func() error {
+		err := s.suspend() // first, or a later message could take the place of one that is requeued
+		if err == nil {
+			hadMessage = s.hasUnsent()
+			s.requeueUnsent()
+		}
+		return err
+	})
+	if err != nil {
+		s.credit.window = before
+		return s.survivesLocked(err)
+	}
+	s.credit.withdrawn = s.consumer.channel.conn.timers.system.Now()
+	s.credit.cancelTimer()
+	if hadMessage {
+		s.joinLineLocked()
+	}
+	return true
+}
+
+// callLocked runs a call of the queue without the lock.
+func (s *source) callLocked(call func() error) error {
+	c := s.consumer.channel.conn
+	if s.inLine { // a queue without a quorum must not hold up the channel's other queues
+		defer c.timers.after(callTurn, func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			s.leaveLineLocked()
+		})()
+	}
+	c.mu.Unlock()
+	defer c.mu.Lock()
+	return call()
+}
+
+// survivesLocked handles the error of a call, and reports whether the pump should try again. It releases the lock meanwhile.
+func (s *source) survivesLocked(err error) bool {
+	ch := s.consumer.channel
+	s.leaveLineLocked()
+	ch.conn.mu.Unlock()
+	defer ch.conn.mu.Lock()
+	switch {
+	case s.ctx.Err() != nil || s.subscription.Err() != nil:
+	case errors.Is(err, bourse.ErrQueueGone):
+		s.onQueueGone()
+	case isAny(err, bourse.ErrNoQuorum, bourse.ErrNotLeader, bourse.ErrUnknownOutcome):
+		return ch.conn.timers.pause(s.ctx, callTurn)
+	default:
+		ch.fail(err, 0)
+	}
+	return false
+}
+
+// suspend stops the queue's deliveries to s.
+func (s *source) suspend() error {
+	if err := s.subscription.Err(); err != nil {
+		return err
+	}
+	return backend.ConsumerOf(s.subscription).Suspend(true)
+}
+
+// hasUnsent reports whether the queue has assigned s a message that the client has not got.
+func (s *source) hasUnsent() bool {
+	c := s.consumer.channel.conn
+	_, buffered := backend.ConsumerOf(s.subscription).Peek()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return buffered || s.held.delivery != nil
+}
+
+// requeueUnsent returns those messages to the queue, as if they had never left it. s must be suspended.
+func (s *source) requeueUnsent() {
+	s.requeueHeld()
+	backend.ConsumerOf(s.subscription).RequeueBuffered()
+}
+
+func (s *source) requeueHeld() {
+	c := s.consumer.channel.conn
+	c.mu.Lock()
+	held := s.held
+	s.held = outgoing{}
+	c.mu.Unlock()
+	if held.delivery != nil {
+		held.requeue()
+	}
+}

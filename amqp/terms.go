@@ -1,0 +1,63 @@
+package amqp
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/amqpnote"
+)
+
+// terms are the rules for the deliveries of one consumer, or of basic.get, that follow from RabbitMQ's type and arguments of the queue.
+type terms struct {
+	timeout    time.Duration // the consumer timeout; 0 if that is the queue's AckDeadline
+	showsCount bool          // a redelivery has the header x-delivery-count
+	// limited says that basic.recover and closing the channel count towards x-delivery-limit. They do not for a queue from Go, whose jobs
+	// may have no retries, and would be dead-lettered by a worker that stops before it has started them.
+	limited bool
+}
+
+// parsedNote caches the note of the queue of a channel's last basic.get, which needs it for each message.
+type parsedNote struct {
+	stored string
+	amqpnote.Note
+}
+
+func (ch *channel) termsOfGet(q *bourse.Queue) terms {
+	if ch.note == nil || ch.note.stored != q.Note {
+		ch.note = &parsedNote{stored: q.Note, Note: amqpnote.Parse(q.Note)}
+	}
+	return ch.conn.server.termsOf(q, &ch.note.Note)
+}
+
+func (s *Server) termsOf(q *bourse.Queue, note *amqpnote.Note) terms {
+	t := terms{showsCount: note.Type != "classic", limited: note.Type != "" && q.MaxRetries != bourse.NoLimit}
+	if timeout := s.consumerTimeout(note, q.AckDeadline); timeout != q.AckDeadline {
+		t.timeout = timeout
+	}
+	return t
+}
+
+// consumerTimeout returns the consumer timeout of a queue. The highest AckDeadline stands for a longer timeout in the note, or for none.
+func (s *Server) consumerTimeout(note *amqpnote.Note, ackDeadline time.Duration) time.Duration {
+	switch {
+	case ackDeadline != bourse.MaxAckDeadline:
+	case note.ConsumerTimeout > 0:
+		return amqpnote.Timeout(note.ConsumerTimeout)
+	case s.opts.ConsumerTimeout > 0:
+		return min(s.opts.ConsumerTimeout, amqpnote.MaxTimeout)
+	}
+	return ackDeadline
+}
+
+// consumerTimeout reads x-consumer-timeout, and returns 0 if there is none. RabbitMQ accepts any value, so one that makes no sense is
+// treated like an unknown argument.
+func (a *arguments) consumerTimeout() time.Duration {
+	const name = "x-consumer-timeout"
+	v, _ := a.table.Get(name)
+	millis, _ := v.Int()
+	if millis <= 0 {
+		return 0
+	}
+	a.read = append(a.read, name)
+	return amqpnote.Timeout(millis)
+}
