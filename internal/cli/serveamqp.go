@@ -27,7 +27,7 @@ var amqpLoginsSource = credentialSource{"amqp-logins-file", "BOURSE_AMQP_LOGINS"
 // amqpOptions lists the options that have no effect without a listener.
 var amqpOptions = []string{
 	"amqp-cert", "amqp-key", "amqp-ca", "amqp-client-cert", "insecure-amqp", amqpLoginsSource.option, "amqp-max-connections",
-	"amqp-heartbeat", "amqp-product", "amqp-version",
+	"amqp-heartbeat", "amqp-consumer-timeout", "amqp-product", "amqp-version",
 }
 
 // amqpConfig holds the options and the state of the AMQP listeners of bourse serve.
@@ -56,6 +56,7 @@ func (a *amqpConfig) define(c *call) {
 	c.flags.BoolVar(&a.opts.Discard, "amqp-discard", false, "")
 	c.flags.IntVar(&a.opts.MaxConnections, "amqp-max-connections", amqp.DefaultMaxConnections, "")
 	c.flags.DurationVar(&a.opts.Heartbeat, "amqp-heartbeat", time.Minute, "")
+	c.flags.DurationVar(&a.opts.ConsumerTimeout, "amqp-consumer-timeout", bourse.MaxAckDeadline, "")
 	c.flags.StringVar(&a.opts.Product, "amqp-product", "", "")
 	c.flags.StringVar(&a.opts.Version, "amqp-version", "", "")
 	c.flags.String(amqpLoginsSource.option, "", "")
@@ -101,6 +102,7 @@ func (a *amqpConfig) readLimits() error {
 		return fmt.Errorf("-amqp-heartbeat is %v, want whole seconds", a.opts.Heartbeat)
 	}
 	err := firstError(checkRange("amqp-heartbeat", a.opts.Heartbeat, 0, math.MaxUint16*time.Second),
+		checkRange("amqp-consumer-timeout", a.opts.ConsumerTimeout, time.Millisecond, math.MaxInt64),
 		checkRange("amqp-max-connections", a.opts.MaxConnections, 1, 1_000_000))
 	if max(len(a.opts.Product), len(a.opts.Version)) > bourse.MaxNameBytes {
 		err = fmt.Errorf("-amqp-product and -amqp-version are limited to %d bytes", bourse.MaxNameBytes)

@@ -36,6 +36,7 @@ const ServeHelp = `  -definitions FILE            RabbitMQ's export: users, perm
   -amqp-client-cert WHEN       required (default) or optional
   -amqp-max-connections N      default 20000, or fewer if the limit on open files demands it
   -amqp-heartbeat TIME         the interval that the server proposes; default 60s; 0: none
+  -amqp-consumer-timeout TIME  how long a client may leave a delivery unacked, without x-consumer-timeout; default 168h
   -amqp-product NAME, -amqp-version VERSION  what the server calls itself; default bourse and its version
   -amqp-discard                drop what AMQP clients reject from queues without a dead-letter exchange, and do not park it
   -insecure-amqp               allow AMQP without TLS on an address other than loopback
