@@ -11,7 +11,7 @@ import "context"
 // or an *InvalidError for a single process and for a cluster with fixed members. After ErrUnknownOutcome, repeat the call.
 func (b *Broker) RemoveNode(ctx context.Context, node uint64) error {
 	if err := b.backend.RemoveNode(b.guard.Shield(ctx), node); err != nil {
-		return errorf("remove node %d: %w", node, err)
+		return errorf("remove node %s: %w", b.nodeName(ctx, node), err)
 	}
 	return nil
 }
@@ -26,7 +26,7 @@ func (b *Broker) RemoveNode(ctx context.Context, node uint64) error {
 // Errors: ErrRemovalFinal after that, ErrOldMember, and those of RemoveNode. After ErrUnknownOutcome, repeat the call.
 func (b *Broker) CancelRemoval(ctx context.Context, node uint64) error {
 	if err := b.backend.CancelRemoval(b.guard.Shield(ctx), node); err != nil {
-		return errorf("cancel the removal of node %d: %w", node, err)
+		return errorf("cancel the removal of node %s: %w", b.nodeName(ctx, node), err)
 	}
 	return nil
 }
@@ -67,4 +67,10 @@ func (b *Broker) PauseMoves(ctx context.Context, paused bool) error {
 		return errorf("pause or resume moves: %w", err)
 	}
 	return nil
+}
+
+// nodeName returns what an error calls a node. That is its id if the broker is in another process and does not answer.
+func (b *Broker) nodeName(ctx context.Context, node uint64) string {
+	stats, _ := b.StatsContext(ctx) // after an error it has no members
+	return stats.Cluster.NodeName(node)
 }

@@ -65,7 +65,8 @@ type Config struct {
 	ReplaceAfter time.Duration
 	// Replicas is how many nodes of a new cluster store a queue that does not set Queue.Replicas: 1, 3, 5 or EveryNode. The default
 	// tolerates as many failures as Expect suggests: 3, and 5 from Expect 5 on, and EveryNode below Expect 3. It counts only while the
-	// cluster forms; for one that exists, or that was imported or restored, call Broker.Rebalance. It needs Join.
+	// cluster forms, and when it is imported, restored or recovered; there the default is EveryNode unless RestoreID is set. For a cluster
+	// that exists, call Broker.Rebalance. It needs Join.
 	Replicas int
 	// Zone names the failure domain of this node, such as a rack or an availability zone: up to 64 printable ASCII characters. The
 	// replicas of a queue go to different zones, and so do the voters when they are chosen. A node without one shares no zone.
@@ -79,6 +80,13 @@ type Config struct {
 	// once that has been unreachable for a lease, whatever ReplaceAfter is. While that member is running, the node waits and reports a
 	// problem. With Members, a Name is only shown.
 	Name string
+
+	// RestoreID makes a restore safe whatever the other nodes have on their volumes, and in any order of starts. It is a label like Name,
+	// or a number, and is new for each restore. Give it to Restore, Recover or Import, and to Start on all nodes. A node whose data is not
+	// of the cluster with this id moves that data into a folder of Dir, where it stays. Such a node forms no cluster, and joins only that
+	// one. The restored node serves only when all Join addresses answer and Expect nodes have met; if it finds that the cluster exists
+	// already, it joins instead. So the id may stay set, and may be unset later. It needs Join.
+	RestoreID string
 
 	// NodeID is the key of this node in Members. It cannot change for a Dir.
 	NodeID uint64
@@ -132,6 +140,7 @@ type Config struct {
 	Upgraded bool
 
 	// NoRejoin disables the automatic rejoin of a node whose directory is empty, corrupt or stale. You must then call Replace.
+	// It also makes Start return ErrRemoved for a node that has left or that an operator has removed.
 	NoRejoin bool
 
 	// KeepDamaged lets the node run with corrupt message bodies; reading one returns ErrStorage. Use it if too few nodes are intact for
@@ -232,22 +241,29 @@ func (c Config) nodeHost() config.NodeHostConfig {
 
 // located returns a completed Config with the real path of its directory, and claims that directory. With Join it also fills in NodeID,
 // RaftAddress and Members. After an error nothing is claimed.
-func (c Config) located() (_ Config, file datadir.Members, err error) {
+func (c Config) located() (_ Config, at bootstrap.Location, err error) {
 	if c.joins() {
 		c.RaftAddress, err = hostport.Advertised(c.Advertise, c.Listen, c.Join)
 		if err != nil {
-			return c, file, err
+			return c, at, err
 		}
 	}
 	dir, err := datadir.RealPath(c.Dir)
 	if err != nil {
-		return c, file, datadir.StoreError(err)
+		return c, at, datadir.StoreError(err)
 	}
 	c.Dir = dir
 	if !datadir.Claim(dir) {
-		return c, file, bourse.ErrDirInUse
+		return c, at, bourse.ErrDirInUse
 	}
-	at, err := bootstrap.Locate(bootstrap.LocateEnv{Dir: dir, Joins: c.joins(), Address: c.RaftAddress, Logger: c.Logger})
+	at, err = bootstrap.Locate(bootstrap.LocateEnv{
+		Dir: dir, Joins: c.joins(), Address: c.RaftAddress, NoRejoin: c.NoRejoin, RestoreID: c.RestoreID, Logger: c.Logger,
+	})
+	if o := at.Origin; o != nil {
+		c.Replicas = cmp.Or(c.Replicas, o.Replicas)
+		c.Name = cmp.Or(c.Name, o.Name)
+		c.Zone = cmp.Or(c.Zone, o.Zone)
+	}
 	if c.joins() {
 		c.NodeID = at.NodeID
 		c.Members = at.Members
@@ -255,7 +271,7 @@ func (c Config) located() (_ Config, file datadir.Members, err error) {
 	if err != nil {
 		datadir.Unclaim(dir)
 	}
-	return c, at.File, err
+	return c, at, err
 }
 
 // naming returns what the node calls itself. Fixed members have ids that an operator chose, so they need no default.
@@ -274,6 +290,18 @@ func (c Config) nodeName() string {
 
 // joins reports whether the node finds its cluster by Join, and not by Members.
 func (c Config) joins() bool { return len(c.Join) > 0 || c.Expect != 0 }
+
+// restoration returns what the first member table of a filled directory records, or nil for any other directory.
+func (c Config) restoration(at bootstrap.Location) *membership.Restoration {
+	if at.Origin == nil || at.File.Table != nil {
+		return nil
+	}
+	r := &membership.Restoration{ID: at.Origin.RestoreID}
+	if c.Replicas != 0 || r.ID != "" {
+		r.Replicas = c.formingReplicas()
+	}
+	return r
+}
 
 // formingReplicas returns the membership.Table.Replicas that the node asks of a new cluster.
 func (c Config) formingReplicas() int {

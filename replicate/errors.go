@@ -7,5 +7,6 @@ import "github.com/boursemq/bourse/replicate/internal/datadir"
 // bourse.ErrStorage.
 var ErrDamaged = datadir.ErrCorrupt
 
-// ErrRemoved is the error of Start for the directory of a node that was removed from its cluster. It matches bourse.ErrForeignDir.
+// ErrRemoved is the error of Start for the directory of a node that was removed from its cluster, if Config.NoRejoin is set. It
+// matches bourse.ErrForeignDir.
 var ErrRemoved = datadir.ErrRemoved

@@ -23,6 +23,9 @@ var ErrNothingToImport = offline.ErrNothingToImport
 // The cluster has all that the single process would have after a restart. Its queues are spread over cfg.Groups Raft groups. The disk of
 // cfg.Dir needs room for the backlog, with a copy of a message for each Raft group that holds it.
 //
+// The directory keeps cfg.Replicas, cfg.Name and cfg.Zone, which apply whenever the Config of Start leaves them unset. With cfg.RestoreID,
+// other data of a node in cfg.Dir is moved into a folder there, and the call does nothing if cfg.Dir is of the cluster with that id.
+//
 // Import retires dir, so that its jobs cannot run twice: NewBroker refuses it from then on. The data stays as it is. To roll back, stop the
 // cluster and rename the file FORMAT.imported in dir to FORMAT. Otherwise delete dir when it is no longer needed.
 //
@@ -40,7 +43,8 @@ func Import(ctx context.Context, cfg Config, dir string) error {
 }
 
 // Restore is Import for an archive that Broker.Backup has written, in a single process or in a cluster. The new cluster has a new id, so
-// nodes of the old one cannot join it with their data. Nothing retires the origin of a backup: stop it first, or jobs run twice.
+// nodes of the old one cannot join it with their data. Stop the origin of the backup first, or jobs run twice. Old nodes
+// that come back yield to the new cluster as soon as their Join addresses lead to it; with Config.RestoreID they never serve.
 //
 // Restore reads from to its end. It unpacks the archive inside cfg.Dir, so until it returns it needs room for the archive too.
 //
@@ -80,7 +84,12 @@ func withTarget(cfg Config, fill func(offline.Target) error) error {
 	if err != nil {
 		return datadir.StoreError(err)
 	}
+	var origin *datadir.Origin
+	if cfg.joins() {
+		origin = &datadir.Origin{RestoreID: cfg.RestoreID, Replicas: cfg.Replicas, Name: cfg.Name, Zone: cfg.Zone}
+	}
 	return fill(offline.Target{
+		Origin:       origin,
 		Dir:          dir,
 		ClusterName:  cfg.Cluster,
 		NodeID:       node,

@@ -69,6 +69,7 @@ func testGrowingAndShrinking(t *testing.T) {
 	if _, err := one.broker.Enqueue(ctx, "first", bourse.Message{}); !errors.Is(err, bourse.ErrClosed) {
 		t.Errorf("the broker of a node that has left: %v", err)
 	}
+	one.cfg.NoRejoin = true
 	if _, err := c.try(one.cfg); !errors.Is(err, ErrRemoved) {
 		t.Errorf("the start of a node that has left: %v", err)
 	}
@@ -102,10 +103,12 @@ func testRemovingADeadNode(t *testing.T) {
 	}
 	c.ok(all[0].broker.RemoveNode(ctx, dead))
 	c.await(2, all[:2]...)
-	if _, err := c.try(all[2].cfg); !errors.Is(err, ErrRemoved) {
+	pinned := all[2].cfg
+	pinned.NoRejoin = true
+	if _, err := c.try(pinned); !errors.Is(err, ErrRemoved) {
 		t.Errorf("the start of a node that was removed while it was down: %v", err)
 	}
-	next := c.add(all[1])
+	next := c.run(all[2].cfg)
 	c.await(3, all[0], all[1], next)
 	c.take(next, "jobs", 30)
 

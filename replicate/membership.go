@@ -8,7 +8,7 @@ import (
 
 var _ engine.RemovalCanceller = (*Node)(nil)
 
-// Leave removes this node from the cluster for good, and returns when the node is removed and closed. To restart a node, use
+// Leave removes this node from the cluster, and returns when the node is removed and closed. To restart a node, use
 // Broker.Shutdown instead.
 //
 // If the node votes and a spare is running, the spare first catches up and takes its place; the broker keeps working meanwhile. Then the
@@ -32,7 +32,7 @@ func (n *Node) CancelRemoval(ctx context.Context, node uint64) error {
 	return n.coordinator.CancelRemoval(ctx, node)
 }
 
-// Remove starts to remove a member for good, whether it is running or dead. It returns nil once the request is durable, and
+// Remove starts to remove a member, whether it is running or dead. It returns nil once the request is durable, and
 // Stats().Cluster.Members shows the progress. A running member shuts its broker down when its turn has come, see Leave.
 //
 // Errors: bourse.ErrUnsafeChange if too few running voters would be left, bourse.ErrNotFound for an unknown node, bourse.ErrNoQuorum if ctx
@@ -50,7 +50,8 @@ func (n *Node) SetVoters(ctx context.Context, voters int) error {
 func (n *Node) Removed() <-chan struct{} { return n.departure.Removed() }
 
 // Replaced reports whether the cluster has removed this node by itself, because the node was paused or cut off for Config.ReplaceAfter.
-// After Close, Start with the same Config joins the cluster as a new node. After any other removal, Start returns ErrRemoved.
+// After Close, Start with the same Config joins the cluster as a new node. After any other removal it does so too, unless
+// Config.NoRejoin is set; but a program should then stay stopped, since somebody has asked for the removal.
 func (n *Node) Replaced() bool { return n.cluster.Replaced() }
 
 // OnRemoval implements engine.Resizer. Only brokers call it.

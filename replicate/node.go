@@ -64,6 +64,7 @@ type Node struct {
 	coordinator *members.Coordinator
 	departure   *members.Departure
 	finder      *discovery.Finder
+	arbiter     *discovery.Arbiter
 	planner     *rebalance.Planner
 	reporter    *rebalance.Reporter
 	reconciler  *rebalance.Reconciler
@@ -90,7 +91,8 @@ var (
 // A node whose directory is empty, corrupt or an old copy starts too, but does not vote. It forms a new cluster with other empty nodes, or
 // rejoins the existing one automatically. Until then calls on its broker block, and its log and its problems give the reason.
 //
-// The directory of a node that was removed is refused with ErrRemoved.
+// A node that was removed moves its data aside and joins as a new node; it never forms a cluster. With Config.NoRejoin, Start returns
+// ErrRemoved instead. A node whose cluster was restored elsewhere behind the same Join addresses starts, but does not serve.
 //
 // The error is a *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen. All other errors match ErrDirInUse,
 // ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset. Start returns it only for a corrupt
@@ -110,11 +112,11 @@ func Start(cfg Config) (*Node, error) {
 }
 
 func startNode(cfg Config, moreGroups bool) (*Node, error) {
-	cfg, file, err := cfg.located()
+	cfg, at, err := cfg.located()
 	if err != nil {
 		return nil, fmt.Errorf("replicate: start node %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
-	n := newNode(cfg, file)
+	n := newNode(cfg, at)
 	n.moreGroups = moreGroups
 	if err := n.starter.Start(); err != nil {
 		n.starter.Release()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -63,8 +64,11 @@ func Export(ctx context.Context, to io.Writer, dirs ...string) (Recovery, error)
 // PlanRecovery does, and passes the report to confirm. Only if that returns true does it fill cfg.Dir, as Restore does. Start with the same
 // cfg then runs the node, and empty nodes can join it. The directories stay as they are, and are locked until Recover returns.
 //
-// The new cluster has a new id, so it refuses the old nodes. But nothing keeps those from running: if a majority of them does come back,
-// there are two clusters, and jobs run twice. So never call Recover automatically.
+// The new cluster has a new id, so it refuses the old nodes. They yield to it as they do after Restore. But if a majority of
+// them comes back where it cannot see the new cluster, jobs run twice. So never call Recover automatically.
+//
+// With cfg.RestoreID, cfg.Dir may be one of dirs; its data is then moved into a folder there. If cfg.Dir is of the cluster with that id
+// already, Recover returns an empty report. If none of dirs has data, the error is ErrNothingToImport.
 //
 // After an error or a crash, call Recover again; Start refuses a half-filled cfg.Dir. After a success a call with the same directories
 // returns nil and changes nothing.
@@ -82,7 +86,8 @@ func recoverWith(ctx context.Context, cfg Config, dirs []string, confirm func(Re
 	if confirm == nil {
 		return report, &bourse.InvalidError{Field: "confirm", Reason: "is nil"}
 	}
-	if err := offline.CheckOutside(cfg.Dir, dirs); err != nil {
+	others := slices.DeleteFunc(slices.Clone(dirs), func(dir string) bool { return cfg.RestoreID != "" && datadir.SameFile(dir, cfg.Dir) })
+	if err := offline.CheckOutside(cfg.Dir, others); err != nil {
 		return report, err
 	}
 	err := withTarget(cfg, func(to offline.Target) (err error) { // cfg is checked before the directories are read, which takes long

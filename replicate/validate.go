@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/hostport"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/mtls"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/transport"
@@ -41,6 +42,8 @@ func (c Config) checkFixed() error {
 		return invalid("Replicas", without)
 	case c.Zone != "":
 		return invalid("Zone", without)
+	case c.RestoreID != "":
+		return invalid("RestoreID", without)
 	}
 	return nil
 }
@@ -74,6 +77,8 @@ func (c Config) checkJoin() error {
 		return invalid("Replicas", "%d is not 1, 3, 5 or EveryNode, which is -1", c.Replicas)
 	case !peers.ValidZone(c.Zone):
 		return invalid("Zone", "%.80q is not up to %d printable ASCII characters without spaces", c.Zone, peers.MaxZoneBytes)
+	case c.RestoreID != "" && membership.CheckLabel(c.RestoreID) != nil:
+		return invalid("RestoreID", "%.80q %v", c.RestoreID, membership.CheckLabel(c.RestoreID))
 	case c.ReplaceAfter > 0 && c.ReplaceAfter < 10*c.timing().Election():
 		return invalid("ReplaceAfter", "%v is less than %v, which a restart may take", c.ReplaceAfter, 10*c.timing().Election())
 	}

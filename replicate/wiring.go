@@ -9,7 +9,6 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
 	"github.com/boursemq/bourse/replicate/internal/crash"
-	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/discovery"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 	"github.com/boursemq/bourse/replicate/internal/features"
@@ -35,10 +34,11 @@ import (
 // This file creates the parts of a node, from the bottom up, and gives each what it needs. Where a part has to call one above it, it gets
 // a function that finds that part when it is called. So no part imports one above it, and none knows Node.
 
-// newNode returns a node that has neither touched its directory nor started a goroutine. file is what its directory says about its cluster.
-func newNode(cfg Config, file datadir.Members) *Node {
+// newNode returns a node that has neither touched its directory nor started a goroutine. at is what its directory says.
+func newNode(cfg Config, at bootstrap.Location) *Node {
 	n := &Node{cfg: cfg, stopper: stopper.New(), suspends: timing.NewSuspendMeter(cfg.seams.Suspended)}
-	n.wireView(file.Table)
+	n.wireView(at.File.Table)
+	n.wireArbiter(cfg.restoration(at))
 	n.wireFeatures()
 	n.wireTransport(n.features, peerHandler{n})
 	n.wireSpace()
@@ -47,7 +47,7 @@ func newNode(cfg Config, file datadir.Members) *Node {
 	n.wireLeaders()
 	n.wireMembers()
 	n.wirePlacement()
-	n.wireStarter(file.Promise)
+	n.wireStarter(at.File.Promise)
 	return n
 }
 
@@ -59,9 +59,22 @@ func (n *Node) wireView(table *membership.Table) {
 	n.followers = flowcontrol.New(cfg.RTT)
 	n.cluster = clustermap.New(cfg.NodeID, cfg.RaftAddress, cfg.Members, n.peers)
 	n.cluster.SetOwnNaming(cfg.naming())
+	n.problems.SetNames(n.cluster.Name)
 	if table != nil {
 		n.cluster.SetTable(table)
 	}
+}
+
+// wireArbiter creates the part that keeps two clusters from serving the same jobs. restored is nil unless the directory was just filled.
+func (n *Node) wireArbiter(restored *membership.Restoration) {
+	cfg := &n.cfg
+	n.arbiter = discovery.NewArbiter(discovery.ArbiterEnv{
+		NodeID: cfg.NodeID, Dir: cfg.Dir, Expect: cfg.Expect, Timing: cfg.timing(), Logger: cfg.Logger,
+		Cluster: n.cluster, Problems: n.problems,
+		Restored:  restored,
+		ClusterID: n.ClusterID,
+		Serves:    func() bool { return n.host.Running() && n.groups.Leader(1) != 0 },
+	})
 }
 
 func (n *Node) wireFeatures() {
@@ -87,6 +100,7 @@ func (n *Node) wireTransport(gate fencing.FeatureGate, h transport.Handler) {
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Listen: cfg.Listen, ClusterName: cfg.Cluster, Joins: cfg.joins(),
 		Expect: cfg.Expect, Zone: cfg.Zone, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger, TLS: cfg.tls(),
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Followers: n.followers, Gate: n.identity, Handler: h,
+		Standing:     func() *membership.Standing { return n.arbiter.Standing() },
 		DeploymentID: rafthost.DeploymentID(cfg.Cluster),
 		Network:      transport.Network{Listen: cfg.seams.Listen, Dial: cfg.seams.Dial, Lookup: cfg.seams.Lookup},
 	})
@@ -192,10 +206,12 @@ func (n *Node) wireMembers() {
 	n.finder = discovery.New(discovery.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Advertise: cfg.Advertise, Join: cfg.Join, Dir: cfg.Dir, Timing: cfg.timing(),
 		Logger: cfg.Logger, Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Transport: n.transport, Tables: n.tables,
+		Arbiter: n.arbiter, Exit: n.exit,
 	})
 	n.admitter = members.NewAdmitter(members.AdmitterEnv{
 		Timing: cfg.timing(), Logger: cfg.Logger, Cluster: n.cluster, Stopper: n.stopper, Transport: n.transport, Identity: n.identity,
 		Host: n.host, Groups: n.groups, Tables: n.tables,
+		Statuses: func() membership.Statuses { return n.coordinator.Statuses() },
 	})
 	n.steps = members.NewStepper(members.StepperEnv{
 		Cluster: n.cluster, Transport: n.transport, Host: n.host, Groups: n.groups,
@@ -210,6 +226,7 @@ func (n *Node) wireMembers() {
 		NodeID: cfg.NodeID, Joins: cfg.joins(), Expect: cfg.Expect, ReplaceAfter: cfg.ReplaceAfter, Timing: cfg.timing(),
 		Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Identity: n.identity, Host: n.host, Groups: n.groups, Health: n.health,
 		Tables: n.tables, Steps: n.steps, Planner: n.planner,
+		Restoration: n.arbiter.Restoration,
 		EachRound: func() {
 			n.demoter.Step()
 			n.departure.FollowTable()
@@ -260,9 +277,10 @@ func (n *Node) wireStarter(promise *membership.Proposal) {
 	n.starter = bootstrap.New(bootstrap.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Dir: cfg.Dir, Members: cfg.Members, Joins: cfg.joins(), Expect: cfg.Expect,
 		Replicas: cfg.formingReplicas(), Zone: cfg.Zone, NoRejoin: cfg.NoRejoin, KeepDamaged: cfg.KeepDamaged,
-		CacheBytes: cfg.CacheBytes, Timing: cfg.timing(), Logger: cfg.Logger,
+		RestoreID: cfg.RestoreID, CacheBytes: cfg.CacheBytes, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Followers: n.followers, Transport: n.transport,
 		Identity: n.identity, Features: n.features, Host: n.host, Groups: n.groups, Health: n.health, Finder: n.finder,
+		Arbiter:    n.arbiter,
 		Promise:    promise,
 		HostConfig: hc,
 		Log:        n.space.LimitLog(n.logWithSeams()),

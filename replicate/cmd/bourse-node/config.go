@@ -19,6 +19,7 @@ const clusterHelp = `  -join ADDRESSES              HOST:PORT[,HOST:PORT] of the
   -replace-after TIME          how long a member may be down before a spare takes its place; see Config.ReplaceAfter
   -replicas N                  how many nodes of a new cluster store each queue: 1, 3, 5, or -1 for all; see Config.Replicas
   -zone NAME                   the failure domain of this node; the replicas of a queue go to different ones
+  -restore-id ID               new for each restore, and the same on all nodes; other data is set aside; see Config.RestoreID
   -rtt TIME                    the heartbeat interval; default 50ms
   -raft-ca FILE, -raft-cert FILE, -raft-key FILE  PEM files for the nodes; with a secret too, a node accepts either
   -raft-cert-name NAME         the name that the certificates of all nodes have
@@ -29,7 +30,7 @@ var optionOf = map[string]string{
 	"Dir": "-dir", "Join": "-join", "Expect": "-expect", "Listen": "-raft-listen", "Advertise": "-advertise", "Cluster": "-cluster",
 	"ReplaceAfter": "-replace-after", "RTT": "-rtt", "CAFile": "-raft-ca", "CertFile": "-raft-cert", "KeyFile": "-raft-key",
 	"CertName": "-raft-cert-name", "Secret": "the secret", "PreviousSecret": "the previous secret",
-	"Replicas": "-replicas", "Zone": "-zone", "Name": "-name",
+	"Replicas": "-replicas", "Zone": "-zone", "Name": "-name", "RestoreID": "-restore-id",
 }
 
 // defineCluster defines the options of clusterHelp. Call the result once the command line is parsed.
@@ -45,6 +46,7 @@ func defineCluster(c cli.Call) func(dir string) (replicate.Config, error) {
 	f.DurationVar(&cfg.ReplaceAfter, "replace-after", 0, "")
 	f.IntVar(&cfg.Replicas, "replicas", 0, "")
 	f.StringVar(&cfg.Zone, "zone", "", "")
+	f.StringVar(&cfg.RestoreID, "restore-id", "", "")
 	f.DurationVar(&cfg.RTT, "rtt", 0, "")
 	f.StringVar(&cfg.CAFile, "raft-ca", "", "")
 	f.StringVar(&cfg.CertFile, "raft-cert", "", "")

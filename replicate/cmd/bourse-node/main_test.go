@@ -197,11 +197,12 @@ func TestLifeOfACluster(t *testing.T) {
 
 	// A new machine takes the place of the stopped one, which learns that when it comes back.
 	nodes = append(nodes, s.serve(s.options(3, 3, 3)+" -leave-on-stop 10m"))
-	start(t, "bourse cluster remove %s -at %s", nodes[2].announced("node"), nodes[1].announced("clients")).ends(0, "is removed")
+	start(t, "bourse cluster remove %s -at %s", s.raft[2], nodes[1].announced("clients")).ends(0, "is removed")
 	nodes[1].shows("3 voters and 0 spares; 3 wanted")
-	for range 2 {
-		s.serve(s.options(2, 2, 3)).ends(0, "this node was removed")
-	}
+	back := s.serve(s.options(2, 2, 3) + " -name back")
+	nodes[1].shows("3 voters and 1 spare; 3 wanted")
+	start(t, "bourse cluster remove back -at %s", nodes[1].api()).ends(0, "node back at .* is removed")
+	back.ends(0, "this node was removed")
 
 	start(t, "bourse cluster voters 1 -at %s", nodes[1].announced("clients")).ends(0, "remove 2 voters")
 	nodes[3].signal(syscall.SIGTERM).ends(0, "this node was removed")

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"log/slog"
 	"maps"
-	"path/filepath"
 
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/identity"
@@ -16,10 +15,12 @@ func NewNodeID() uint64 { return 1e8 + randid.New()%9e8 }
 
 // LocateEnv is what Locate needs from a node's Config.
 type LocateEnv struct {
-	Dir     string
-	Joins   bool // the node finds its cluster by Config.Join
-	Address string
-	Logger  *slog.Logger
+	Dir       string
+	Joins     bool // the node finds its cluster by Config.Join
+	Address   string
+	NoRejoin  bool
+	RestoreID string
+	Logger    *slog.Logger
 }
 
 // Location is what a directory says about its node. With Config.Members all of it is zero.
@@ -27,11 +28,17 @@ type Location struct {
 	NodeID  uint64
 	Members map[uint64]string // this node, and the others if the directory was last used with Config.Members
 	File    datadir.Members
+	Origin  *datadir.Origin // nil unless the directory was filled
 }
 
 // Locate finds the id of a node that uses Config.Join, or draws one for an empty directory. It also refuses a directory that does not fit
 // the way in which the node is to find its cluster. The caller has claimed the directory.
 func Locate(env LocateEnv) (at Location, _ error) {
+	if env.Joins {
+		if err := moveOldDataAside(env); err != nil {
+			return at, err
+		}
+	}
 	file, err := datadir.ReadMembers(env.Dir)
 	switch {
 	case !env.Joins && file.Table != nil:
@@ -41,13 +48,6 @@ func Locate(env LocateEnv) (at Location, _ error) {
 		return at, nil
 	case err != nil:
 		return at, err
-	case file.Replaced():
-		if err := datadir.Discard(env.Dir); err != nil {
-			return at, err
-		}
-		env.Logger.Warn("the cluster has replaced this node while it was away, so it joins as a new one", "node", file.Node,
-			"data", filepath.Join(env.Dir, datadir.RejoinFolder))
-		file = datadir.Members{}
 	case datadir.Exists(env.Dir, datadir.RestoredFile):
 		return at, datadir.SettingError(
 			"the file " + datadir.RestoredFile + " works only with Config.Members. Delete it; if the majority is lost, " +
@@ -76,6 +76,10 @@ func Locate(env LocateEnv) (at Location, _ error) {
 	at.NodeID = cmp.Or(at.NodeID, NewNodeID())
 	at.Members[at.NodeID] = env.Address
 	at.File = file
+	at.Origin, err = datadir.ReadOrigin(env.Dir)
+	if file.Table == nil { // otherwise the table has all that matters
+		return at, err
+	}
 	return at, nil
 }
 

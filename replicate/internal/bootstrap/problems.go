@@ -29,7 +29,7 @@ func (w *watcher) logState(r identity.Record, s identity.Status) {
 	case s.State == identity.Forming && r.Phase == identity.Empty:
 		log.Info("a majority of the members has no data, and forms a new cluster unless another member has some",
 			"wait", w.env.Timing.Forming())
-	case s.State == identity.Voting && !w.env.Host.Running():
+	case s.State == identity.Voting && !w.env.Host.Running() && w.env.Cluster.Held() == "":
 		log.Info("this node is a member of the cluster", "cluster", fmt.Sprintf("%016x", r.Cluster))
 	}
 }

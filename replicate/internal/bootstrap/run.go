@@ -81,7 +81,8 @@ func (w *watcher) step(ctx context.Context, tick bool) {
 		w.since = time.Now()
 		w.logState(record, status)
 	}
-	if record.Phase == identity.Member && status.State == identity.Voting && !w.env.Host.Running() && !w.starter.exited {
+	mayStart := !w.starter.exited && w.env.Cluster.Held() == ""
+	if record.Phase == identity.Member && status.State == identity.Voting && !w.env.Host.Running() && mayStart {
 		w.startDragonboat()
 	}
 	if tick && status.State == identity.Voting {

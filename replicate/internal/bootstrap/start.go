@@ -56,6 +56,7 @@ type Env struct {
 	Expect      int
 	Replicas    int // what the node asks of a new cluster, as in membership.Table
 	Zone        string
+	RestoreID   string
 	NoRejoin    bool
 	KeepDamaged bool
 	CacheBytes  int
@@ -83,6 +84,7 @@ type Env struct {
 	Groups    *group.Registry
 	Health    *health.Monitor
 	Finder    *discovery.Finder
+	Arbiter   *discovery.Arbiter // nil in tests of fixed members
 
 	// Admits reports whether this node can give other members new replicas.
 	Admits func() bool
@@ -94,9 +96,9 @@ type Env struct {
 	Exit func(error)
 }
 
-// ErrReplaced is the error of Start for a node that finds out that the cluster has replaced it. A second attempt usually succeeds as a
-// new node, since the directory says so by then.
-var ErrReplaced = fmt.Errorf("%w: the cluster has replaced this node, and it cannot note that in its directory", bourse.ErrStorage)
+// ErrReplaced is the error of Start for a node that finds out that it has to join as a new one. A second attempt usually succeeds,
+// since the directory says so by then.
+var ErrReplaced = fmt.Errorf("%w: this node has to join as a new one, and it cannot note that in its directory", bourse.ErrStorage)
 
 // New returns the starter of a node. It does not touch the directory yet.
 func New(env Env) *Starter {
@@ -207,10 +209,13 @@ func (s *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
 	}
 	s.env.Identity.Begin(record)
 	if record.Blank() && s.env.Joins {
-		s.env.Cluster.SetSeeker(&membership.Seeker{
-			Node: record.Node, Address: s.env.Address, Expect: s.env.Expect, Promise: s.env.Promise,
-			Replicas: s.env.Replicas, Zone: s.env.Zone,
-		})
+		s.env.Cluster.SetSeeker(s.seeker())
+	}
+	surveys := s.env.Joins && !record.Blank()
+	if surveys {
+		if err := s.env.Arbiter.Hold(); err != nil {
+			return err
+		}
 	}
 	if err := s.env.Transport.Open(); err != nil {
 		return datadir.StartError(err)
@@ -218,14 +223,17 @@ func (s *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
 	if record.Blank() {
 		s.blank = c.Take()
 	}
-	good := record.Phase == identity.Member && s.probe()
-	if err := s.checkRemoved(); err != nil || !good {
-		return err
+	judge := func() error { return nil }
+	if surveys {
+		judge = s.env.Finder.FirstSurvey()
 	}
-	if s.env.Joins {
-		if err := s.env.Finder.CheckAlone(); err != nil {
-			return err
-		}
+	good := record.Phase == identity.Member && s.probe()
+	err = judge()
+	if errors.Is(err, discovery.ErrStartAgain) {
+		return ErrReplaced
+	}
+	if err := cmp.Or(s.checkRemoved(), err); err != nil || !good || s.env.Cluster.Held() != "" {
+		return err
 	}
 	err = s.startHost(c.Take())
 	if fresh && errors.Is(err, bourse.ErrForeignDir) {
@@ -236,12 +244,25 @@ func (s *Starter) enter(c *datadir.Contents, corrupt error) (err error) {
 	return err
 }
 
+// seeker returns what an empty node tells others while it looks for its cluster.
+func (s *Starter) seeker() *membership.Seeker {
+	left, restoreID := datadir.HasLeft(s.env.Dir)
+	seeker := &membership.Seeker{
+		Node: s.env.NodeID, Address: s.env.Address, Expect: s.env.Expect, Replicas: s.env.Replicas, Zone: s.env.Zone,
+		Naming: s.env.Cluster.OwnNaming(), JoinsOnly: left || s.env.RestoreID != "", RestoreID: s.env.RestoreID, Left: restoreID,
+	}
+	if !seeker.JoinsOnly {
+		seeker.Promise = s.env.Promise
+	}
+	return seeker
+}
+
 // checkRemoved returns the error of Start for a node that knows that it was removed, and otherwise nil.
 func (s *Starter) checkRemoved() error {
 	switch {
 	case !s.env.Cluster.Removed():
 		return nil
-	case s.env.Cluster.Replaced():
+	case s.env.Cluster.Replaced() || !s.env.NoRejoin:
 		return ErrReplaced
 	}
 	return datadir.ErrRemoved

@@ -110,6 +110,7 @@ func TestRemovedNodeDoesNotStart(t *testing.T) {
 	testkit.Simulate(t, func(t *testing.T) {
 		for replaced, want := range map[bool]error{false: datadir.ErrRemoved, true: ErrReplaced} {
 			s, _ := newStarter(t, t.TempDir())
+			s.env.NoRejoin = true
 			s.env.Cluster.SetTable(tableWithout(1, replaced))
 			require.ErrorIs(t, s.Start(), want)
 		}
@@ -135,6 +136,7 @@ func TestLocateKeepsTheIDUnlessTheNodeWasReplaced(t *testing.T) {
 		require.ErrorIs(t, err, bourse.ErrForeignDir, "a start with Config.Members")
 
 		env.Joins = true
+		env.NoRejoin = true
 		at, err := Locate(env)
 		require.NoError(t, err)
 		require.Equal(t, replaced, at.NodeID != 1)

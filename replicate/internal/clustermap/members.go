@@ -60,6 +60,7 @@ type Map struct {
 	peers      *peers.Table
 
 	view       atomic.Pointer[memberView]        // nil while the members are fixed
+	held       atomic.Pointer[string]            // see Held
 	seeker     atomic.Pointer[membership.Seeker] // nil once the node has the data of a cluster
 	fixedNames atomic.Pointer[map[uint64]string] // see RaftAddresses; nil until the node has chosen them
 
@@ -100,6 +101,18 @@ func (m *Map) Seeker() *membership.Seeker { return m.seeker.Load() }
 
 // SetSeeker sets the result of Seeker.
 func (m *Map) SetSeeker(seeker *membership.Seeker) { m.seeker.Store(seeker) }
+
+// Held returns why the data of this node must not serve now, because another cluster may have the same jobs, or "". The text has no
+// addresses, since a public probe shows it.
+func (m *Map) Held() string {
+	if why := m.held.Load(); why != nil {
+		return *why
+	}
+	return ""
+}
+
+// SetHeld sets the result of Held.
+func (m *Map) SetHeld(why string) { m.held.Store(&why) }
 
 // Replaced reports whether the cluster has removed this node by itself, because it was away for Config.ReplaceAfter.
 func (m *Map) Replaced() bool { return datadir.Members{Node: m.self, Table: m.Table()}.Replaced() }

@@ -13,10 +13,12 @@
 //   - claim.go: keeping two nodes of one process out of one directory
 //   - openlog.go, logowner.go: opening and verifying the log, and whose log it is
 //   - identityfile.go, membersfile.go, addressfile.go, featuresfile.go: the files IDENTITY, MEMBERS, members+addresses and FEATURES
+//   - origin.go: the files ORIGIN and YIELDED, which are about restored clusters
 //   - smallfile.go: writing small files, and their checksums
 //   - foreign.go: refusing a directory that holds other data
 //   - hostname.go: migration after a change of the host name or the mount path, and Dragonboat's own small files
 //   - moveaside.go: moving the data aside when a node rejoins or was replaced
+//   - setaside.go: setting the data of another cluster aside for a restore
 //   - watch.go: detecting that files were deleted or replaced while the node runs
 //   - ballast.go: space that is reserved for a full disk
 //   - permissions.go, permissions_unix.go, permissions_windows.go: the owner and permissions of new files, and Dragonboat's lock

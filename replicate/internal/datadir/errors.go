@@ -107,4 +107,4 @@ var ErrNewerRelease = fmt.Errorf("%w: it was written by a newer release; use tha
 
 // ErrRemoved is the error for the directory of a node that was removed from its cluster. Package replicate exports it as ErrRemoved.
 var ErrRemoved error = SettingError("this node was removed from its cluster, which has all its messages. To run it again as a new " +
-	"node, empty its directory")
+	"node, empty its directory or unset Config.NoRejoin")

@@ -1,10 +1,6 @@
 package datadir
 
 import (
-	"encoding/json"
-	"errors"
-	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -18,26 +14,27 @@ type Members struct {
 }
 
 // Write replaces MembersFile in a directory, atomically and durably.
-func (f Members) Write(dir string) error {
-	body, _ := json.Marshal(f) // it has only strings and numbers
-	path := filepath.Join(dir, MembersFile)
-	_ = os.Remove(path + ".tmp") // left by a crash
-	return ReplaceFile(path, withChecksum(body))
-}
+func (f Members) Write(dir string) error { return writeJSON(filepath.Join(dir, MembersFile), f) }
 
 // ReadMembers reads MembersFile. The result is zero if the directory has none.
-func ReadMembers(dir string) (f Members, _ error) {
-	b, err := os.ReadFile(filepath.Join(dir, MembersFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return f, nil
-	}
-	if err != nil {
-		return f, StoreError(err)
-	}
-	if body, ok := withoutChecksum(b); !ok || json.Unmarshal(body, &f) != nil || f.Table != nil && !f.Table.Valid() {
+func ReadMembers(dir string) (Members, error) {
+	f, err := readJSON[Members](dir, MembersFile)
+	switch {
+	case f == nil:
+		return Members{}, err
+	case f.Table != nil && !f.Table.Valid():
 		return Members{}, Unusable(dir, "its file "+MembersFile+" is corrupt")
 	}
-	return f, nil
+	return *f, nil
+}
+
+// Removed reports whether the node is no longer a member, for whatever reason.
+func (f Members) Removed() bool {
+	if f.Table == nil {
+		return false
+	}
+	_, member := f.Table.Member(f.Node)
+	return !member
 }
 
 // Replaced reports whether the cluster has removed the node by itself.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -73,8 +74,8 @@ func Renew(dir, aside string, self Owner, opts raftlog.Options, commit func() er
 	return cmp.Or(os.Remove(filepath.Join(dir, DamagedFile)), SyncDir(dir))
 }
 
-// Discard moves the data of a removed node aside. MEMBERS, which records the removal, is moved last, so that the next start completes an
-// interrupted call.
+// Discard moves the data of a node aside that is to join as a new one. MEMBERS or YIELDED, which has the reason, is moved last, so that the
+// next start completes an interrupted call.
 func Discard(dir string) error {
 	lock, err := LockUnused(dir)
 	if err != nil {
@@ -92,7 +93,8 @@ func Discard(dir string) error {
 	if err != nil {
 		return StoreError(err)
 	}
-	for _, name := range append(append([]string{IdentityFile}, names...), AddressesFile, FeaturesFile, DamagedFile, MembersFile) {
+	last := []string{AddressesFile, FeaturesFile, DamagedFile, OriginFile, YieldedFile, MembersFile}
+	for _, name := range slices.Concat([]string{IdentityFile}, names, last) {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(aside, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return StoreError(err)
 		}

@@ -10,9 +10,10 @@ import (
 // The entries in the directory of a node. In addition, a folder with the name of the host holds the snapshots, and in a directory of an
 // earlier release also Dragonboat's Pebble store. A plus in a name keeps it apart from every host name.
 const (
-	LogFolder      = "raft+log"                // the write-ahead log of all groups
-	ReplacedFolder = "replaced+"               // followed by a number: the data that a call of Replace has found
-	RejoinFolder   = ReplacedFolder + "rejoin" // the data from before the node last rejoined by itself
+	LogFolder      = "raft+log"                 // the write-ahead log of all groups
+	ReplacedFolder = "replaced+"                // followed by a number: the data that a call of Replace has found
+	RejoinFolder   = ReplacedFolder + "rejoin"  // the data from before the node last rejoined by itself
+	BeforeFolder   = ReplacedFolder + "before-" // followed by a Config.RestoreID: the data that was here before that restore
 
 	IdentityFile  = "IDENTITY"          // see IdentityStore
 	MembersFile   = "MEMBERS"           // see Members; only nodes with Config.Join have it
@@ -21,6 +22,9 @@ const (
 	DamagedFile   = "DAMAGED"           // says why the data must not vote
 	RestoredFile  = "RESTORED"          // created by an operator, to accept restored copies
 	ImportingFile = "IMPORTING"         // exists until Import or Restore has finished
+	ImportedFile  = "IMPORTED"          // one line that identifies the import or the archive
+	OriginFile    = "ORIGIN"            // see Origin
+	YieldedFile   = "YIELDED"           // see Yielded
 
 	DragonboatFile = "dragonboat.ds" // binds the directory to a host name and a cluster
 	DragonboatLock = "LOCK"          // Dragonboat's lock file

@@ -5,7 +5,7 @@
 // proposal is durable before any other node hears of it.
 //
 // The node runs Finder.Watch and Finder.CheckAdvertise on a goroutine each. A survey calls all addresses in parallel, and waits for those
-// goroutines. A Finder has no state and no lock.
+// goroutines. A Finder has no state and no lock; the lock of an Arbiter is a leaf.
 //
 // # Files
 //
@@ -14,4 +14,6 @@
 //   - dns.go: resolving an entry of Join to the addresses of its nodes
 //   - form.go: forming a cluster, or asking one for admission
 //   - watch.go: looking for moved members and for a second cluster, and checking the node's own address
+//   - arbiter.go: keeping the node's data from serving while another cluster has the same jobs
+//   - filled.go: when a restored, recovered or imported directory becomes a cluster
 package discovery

@@ -33,6 +33,10 @@ type Env struct {
 	Stopper   *stopper.Stopper
 	Transport Transport
 	Tables    Tables
+	Arbiter   *Arbiter
+
+	// Exit is told of an error after which the node cannot go on. It usually ends the process.
+	Exit func(error)
 }
 
 // Transport is how a finder reaches other processes. transport.Transport implements it, and describes the methods.

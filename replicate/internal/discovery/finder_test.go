@@ -45,6 +45,9 @@ func newFixture(t *testing.T, join ...string) *fixture {
 		Cluster: clustermap.New(1, self, map[uint64]string{1: self}, views), Peers: views, Stopper: stopper.New(),
 		Transport: f, Tables: f,
 	})
+	f.env.Arbiter = NewArbiter(ArbiterEnv{
+		Cluster: f.env.Cluster, ClusterID: func() uint64 { return 9 }, Serves: func() bool { return true },
+	})
 	f.env.Cluster.SetSeeker(&membership.Seeker{Node: 1, Address: self, Expect: 2})
 	return f
 }
@@ -156,9 +159,9 @@ func TestMemberNoticesASecondCluster(t *testing.T) {
 	inBubble(t, []string{second}, func(t *testing.T, f *fixture) {
 		f.env.Cluster.SetSeeker(nil)
 		f.seekerAt(second, 2, nil)
-		require.NoError(t, f.CheckAlone())
+		require.NoError(t, f.FirstSurvey()())
 		f.memberAt(second, 2, 8)
-		require.ErrorIs(t, f.CheckAlone(), bourse.ErrForeignDir)
+		require.ErrorIs(t, f.FirstSurvey()(), bourse.ErrForeignDir)
 
 		f.env.Cluster.SetTable(membership.First(9, f.env.Cluster.Members(), f.env.Cluster.Members(), 1))
 		f.env.Stopper.Go(func() { f.Watch(f.env.Stopper.Context()) })

@@ -25,10 +25,17 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 	s := f.survey(ctx, bound...)
 	var others []membership.Seeker
 	var members []transport.Reply
+	var filled string
 	for _, r := range s.replies {
 		switch {
+		case r.Seeker != nil && r.Seeker.JoinsOnly:
 		case r.Seeker != nil:
 			others = append(others, *r.Seeker)
+		case r.Standing != nil && r.Standing.YieldedTo != 0:
+			waits = fmt.Sprintf("the node at %q has yielded to another cluster, which does not answer. Start that cluster", r.Address)
+		case r.Table == nil && r.Standing != nil && r.Standing.Restored.At != 0:
+			filled = fmt.Sprintf("the node at %q has restored data, and has not begun to serve. Its log says what it waits for", r.Address)
+		case seeker.RestoreID != "" && (r.Table == nil || r.Table.Restored.ID != seeker.RestoreID):
 		case r.Table != nil && len(members) > 0 && members[0].Table.Cluster != r.Table.Cluster:
 			return transport.TwoClusters(members[0].Address, r.Address), nil
 		case r.Table != nil:
@@ -41,7 +48,7 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 	if len(members) > 0 && s.duplicateID == "" {
 		return f.requestAdmission(ctx, members)
 	}
-	waits = cmp.Or(s.duplicateID, waits)
+	waits = cmp.Or(s.duplicateID, filled, waits, whyNotForming(seeker))
 	if waits != "" || ctx.Err() != nil {
 		return waits, nil
 	}
@@ -71,6 +78,30 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 	return f.formingObstacle(*seeker, others, s.missing), nil
 }
 
+// whyNotForming explains why a node only joins an existing cluster. It returns "" for a node that may form one.
+func whyNotForming(s *membership.Seeker) string {
+	switch {
+	case s.RestoreID != "":
+		return fmt.Sprintf("it joins only the cluster with Config.RestoreID %q, and no node of that cluster answers. Start its nodes, or "+
+			"restore, recover or import on one node with that id", s.RestoreID)
+	case s.JoinsOnly:
+		return "it has been in a cluster, so it forms no new one, and no member answers. Start the members, or correct Config.Join. To " +
+			"form a new cluster, empty the directory of this node"
+	}
+	return ""
+}
+
+// sharedName describes two seekers with one Config.Name, or returns "".
+func sharedName(all []membership.Seeker) string {
+	for i, s := range all {
+		if j := slices.IndexFunc(all[:i], func(o membership.Seeker) bool { return s.Named && o.Naming == s.Naming }); j >= 0 {
+			return fmt.Sprintf("the nodes at %q and %q both have the Config.Name %s, and count as one. Give each its own name, or start "+
+				"more nodes", all[j].Address, s.Address, s.NodeName)
+		}
+	}
+	return ""
+}
+
 // formingObstacle explains to an operator why no cluster has formed yet.
 func (f *Finder) formingObstacle(s membership.Seeker, others []membership.Seeker, missing []string) string {
 	p, expect := s.Promise, s.Expect
@@ -87,7 +118,8 @@ func (f *Finder) formingObstacle(s membership.Seeker, others []membership.Seeker
 	case len(others)+1 < expect:
 		return fmt.Sprintf("%d of the %d nodes that Config.Expect asks for have met. Start more", len(others)+1, expect)
 	}
-	return "the nodes are agreeing to form one. If this lasts, check that each reaches all others at their Config.Advertise"
+	return cmp.Or(sharedName(append(slices.Clip(others), s)),
+		"the nodes are agreeing to form one. If this lasts, check that each reaches all others at their Config.Advertise")
 }
 
 // requestAdmission asks the members in turn to admit this node, and installs the first table that lists it.

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse/replicate/internal/chansync"
+	"github.com/boursemq/bourse/replicate/internal/hostport"
 	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
@@ -17,6 +18,20 @@ type surveyResult struct {
 	missing     []string          // one error for each entry of Join that has not answered
 	reached     map[string]uint64 // the node that answered at each address
 	duplicateID string            // describes two processes that answered with the same id; otherwise empty
+
+	listed   map[string]bool   // the addresses that Join stands for
+	hasNames bool              // an entry of Join is a DNS name
+	clusters map[string]uint64 // the cluster of the node with data that answered at each address
+}
+
+// lists reports whether the Join addresses lead to a cluster.
+func (s *surveyResult) lists(cluster uint64) bool {
+	for address := range s.listed {
+		if s.clusters[address] == cluster {
+			return true
+		}
+	}
+	return false
 }
 
 // survey calls the Join addresses, the addresses at which other nodes were seen recently, and the further ones. It calls each address once.
@@ -26,6 +41,8 @@ func (f *Finder) survey(ctx context.Context, further ...string) (s surveyResult)
 	var mu sync.Mutex
 	results := map[string]func() error{}
 	s.reached = map[string]uint64{}
+	s.listed = map[string]bool{}
+	s.clusters = map[string]uint64{}
 	ask := func(address string) error {
 		r, err := f.env.Transport.Call(ctx, address, transport.Call{})
 		if err != nil {
@@ -34,6 +51,9 @@ func (f *Finder) survey(ctx context.Context, further ...string) (s surveyResult)
 		mu.Lock()
 		defer mu.Unlock()
 		s.reached[address] = r.Node
+		if r.Standing != nil {
+			s.clusters[address] = r.Standing.Cluster
+		}
 		f.add(&s, r)
 		return nil
 	}
@@ -50,10 +70,17 @@ func (f *Finder) survey(ctx context.Context, further ...string) (s surveyResult)
 		}
 		return results[address]
 	}
+	tryListed := func(address string) func() error {
+		mu.Lock()
+		s.listed[address] = true
+		mu.Unlock()
+		return try(address)
+	}
 	missing := make([]error, len(f.env.Join))
 	var calls sync.WaitGroup
 	for i, entry := range f.env.Join {
-		calls.Go(func() { missing[i] = f.callAll(entry, try) })
+		s.hasNames = s.hasNames || !hostport.IsIP(hostport.Host(entry))
+		calls.Go(func() { missing[i] = f.callAll(entry, tryListed) })
 	}
 	for _, address := range append(f.env.Transport.Sighted(func(uint64) bool { return true }), further...) {
 		calls.Go(func() { _ = try(address)() }) // only the Join addresses have to answer

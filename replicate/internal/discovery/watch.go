@@ -1,11 +1,13 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -25,16 +27,32 @@ func (f *Finder) Watch(ctx context.Context) {
 			version = table.Version
 		}
 		lost := slices.ContainsFunc(f.env.Cluster.Others(), func(node uint64) bool { return f.env.Peers.View(node).Contact != peers.Up })
-		if f.env.Cluster.Seeker() != nil || !lost && round%idleSurveys != 0 {
+		if f.env.Cluster.Seeker() != nil {
+			continue
+		}
+		held := f.env.Cluster.Held() != ""
+		if !lost && !held && round%idleSurveys != 0 {
+			f.env.Arbiter.noteService(nil)
 			continue
 		}
 		var foreign string
-		s := f.survey(ctx)
+		var further []string
+		if held {
+			further = f.absentMembers()
+		}
+		s := f.survey(ctx, further...)
+		if ctx.Err() != nil {
+			return // the survey is incomplete
+		}
+		f.adoptTables(s)
+		if err := f.judge(s); err != nil {
+			f.exit(err)
+			return
+		}
 		if len(s.missing) > 0 { // an empty node that starts there must hear of this cluster before it forms one
 			round = -1
 		}
 		for _, r := range s.replies {
-			f.env.Tables.Adopt(r.Table)
 			if r.Table != nil && f.env.Cluster.Table() != nil && r.Table.Cluster != f.env.Cluster.Table().Cluster {
 				foreign = r.Address
 			}
@@ -45,6 +63,14 @@ func (f *Finder) Watch(ctx context.Context) {
 			round = -1
 		}
 	}
+}
+
+// exit ends the process of a node whose broker has loaded data that must not serve.
+func (f *Finder) exit(why error) {
+	why = fmt.Errorf("replicate: the process of node %s ends once: %w", f.env.Cluster.Name(f.env.NodeID), why)
+	f.env.Logger.Error("the process ends", "err", why)
+	logging.Flush(f.env.Logger)
+	f.env.Exit(why)
 }
 
 // surveyPause returns the time between two rounds. It grows with the size of a placed cluster, so that each Join address is called about as
@@ -81,20 +107,56 @@ func (f *Finder) CheckAdvertise(ctx context.Context) {
 	}
 }
 
-// CheckAlone returns an error if this directory holds a cluster of one that has never run with Join, and Join leads to a node with other
-// data. That happens if one backup is restored on every instance: each would be a cluster of its own, and run all jobs.
-func (f *Finder) CheckAlone() error {
-	if f.env.Cluster.Table() != nil || len(f.env.Cluster.Members()) > 1 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(f.env.Stopper.Context(), timing.ProbeTimeout)
-	defer cancel()
-	for _, r := range f.survey(ctx).replies {
-		if r.Seeker == nil {
-			return datadir.SettingError(fmt.Sprintf(
-				"this directory holds a new cluster, but Config.Join leads to a node with other data at %q. "+
-					"Import, restore or recover on one instance only, and start the others with empty directories", r.Address))
+// FirstSurvey begins the survey of a node that starts with data. The result waits for the survey, for little more than timing.ProbeTimeout,
+// and passes it to the arbiter. If DNS takes longer, the node stays held until Watch has surveyed.
+func (f *Finder) FirstSurvey() (judge func() error) {
+	done, late := make(chan surveyResult, 1), time.After(timing.ProbeTimeout*5/4)
+	go func() { // ends with its calls and lookups, which end with the transport
+		ctx, cancel := context.WithTimeout(f.env.Stopper.Context(), timing.ProbeTimeout)
+		defer cancel()
+		done <- f.survey(ctx, f.absentMembers()...)
+	}()
+	return func() error {
+		select {
+		case s := <-done:
+			f.adoptTables(s)
+			return cmp.Or(f.checkAlone(s), f.judge(s))
+		case <-late:
+			return nil
 		}
 	}
-	return nil
+}
+
+// absentMembers returns the addresses of the members that are not known to be up. A restored node may have taken one, before DNS says so.
+func (f *Finder) absentMembers() (addresses []string) {
+	for _, node := range f.env.Cluster.Others() {
+		if address := f.env.Cluster.AddressOf(node); f.env.Peers.View(node).Contact != peers.Up && f.env.Transport.MayDial(address) {
+			addresses = append(addresses, address)
+		}
+	}
+	return addresses
+}
+
+func (f *Finder) adoptTables(s surveyResult) {
+	for _, r := range s.replies {
+		f.env.Tables.Adopt(r.Table)
+	}
+}
+
+// judge passes a survey to the arbiter, unless the node was removed, and so serves no more.
+func (f *Finder) judge(s surveyResult) error {
+	if f.env.Cluster.Removed() {
+		return nil
+	}
+	return f.env.Arbiter.judge(s)
+}
+
+// checkAlone returns an error if this directory holds a cluster of one that has never run with Join, and Join leads to a node with other
+// data. That happens if one backup is restored on every instance: each would be a cluster of its own, and run all jobs. A directory with a
+// Config.RestoreID waits instead.
+func (f *Finder) checkAlone(s surveyResult) error {
+	if f.env.Cluster.Table() != nil || len(f.env.Cluster.Members()) > 1 || f.env.Arbiter.Restoration().ID != "" || otherData(s) == "" {
+		return nil
+	}
+	return datadir.SettingError(otherData(s))
 }

@@ -175,6 +175,13 @@ func (c census) majority() int { return c.voterCount()/2 + 1 }
 // HasMajority reports whether the node reaches a majority of the voters.
 func (c census) HasMajority() bool { return c.votingCount() >= c.majority() }
 
+// IsReached reports whether a member that this node hears from says that it exchanges Raft messages with a node.
+func (c census) IsReached(node uint64) bool {
+	return slices.ContainsFunc(c.members, func(m Member) bool {
+		return m.State != engine.MemberDown && m.State != engine.MemberRefused && slices.Contains(m.reaches, node)
+	})
+}
+
 // All returns the members in the order of their ids.
 func (c census) All() []Member { return c.members }
 

@@ -21,6 +21,9 @@ func (h *Monitor) Report() engine.Report {
 	} else if h.env.Cluster.Removed() {
 		r.NotReady = fmt.Sprintf("node %s was removed from the cluster", c.names.Of(c.self))
 		r.NotSafeToStop = ""
+	} else if why := h.env.Cluster.Held(); why != "" {
+		r.NotReady = fmt.Sprintf("node %s does not serve: %s", c.names.Of(c.self), why)
+		r.NotSafeToStop = ""
 	}
 	if table := h.env.Cluster.Table(); table != nil {
 		r.Voters = table.Voters

@@ -37,6 +37,9 @@ type AdmitterEnv struct {
 	Host      *rafthost.Host
 	Groups    *group.Registry
 	Tables    *Tables
+
+	// Statuses returns the status of all members.
+	Statuses func() membership.Statuses
 }
 
 // NewAdmitter returns the admitter of a node.
@@ -84,6 +87,12 @@ func (a *Admitter) admitNew(ctx context.Context, c transport.Call) error {
 		return fmt.Errorf("it cannot reach the new node at %q (%w). Set Config.Advertise to the address at which the others reach the "+
 			"new node", c.Address, err)
 	}
-	_, err = a.env.Tables.Change(ctx, func(table *membership.Table) (*membership.Table, error) { return table.Admit(c.Node, c.Address) })
-	return err
+	table, err := a.env.Tables.Change(ctx, func(table *membership.Table) (*membership.Table, error) { return a.admit(table, c) })
+	if err != nil {
+		return err
+	}
+	if _, admitted := table.Member(c.Node); !admitted {
+		return errMakingRoom
+	}
+	return nil
 }

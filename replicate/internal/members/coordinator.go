@@ -39,6 +39,7 @@ type Coordinator struct {
 
 	// settled has, for each group, the version of the table that the group is known to match. Only Run uses it.
 	settled map[uint64]uint64
+	names   nameWatch // only Run uses it
 }
 
 // CoordinatorEnv is what a coordinator needs from its node.
@@ -63,6 +64,9 @@ type CoordinatorEnv struct {
 
 	// EachRound is called at the start of each round, whether the node leads or not.
 	EachRound func()
+
+	// Restoration returns what the first table of a filled directory records. It may be nil.
+	Restoration func() membership.Restoration
 }
 
 // Planner decides where the replicas of a placed cluster are. The coordinator calls it on its own goroutine.
@@ -114,6 +118,7 @@ func (c *Coordinator) Run(ctx context.Context) {
 		}
 		seen := c.Statuses()
 		c.env.EachRound()
+		c.names.follow(&c.env.Tables.env)
 		if first == nil || !c.coordinates() {
 			c.settled = nil
 			c.env.Planner.Reset()
@@ -155,6 +160,10 @@ func (c *Coordinator) reconcile(ctx context.Context, seen membership.Statuses) (
 	}
 	if applied := first.Replica().MemberTable(); table.Version > 1 && (applied == nil || applied.Version < table.Version) {
 		return true // until the replica has applied this table, it may not know all groups
+	}
+	if next := c.nextByName(table, seen); next != table {
+		c.env.Tables.propose(ctx, next)
+		return true
 	}
 	groups := []uint64{}
 	if table.Replicas != 0 {
@@ -201,7 +210,11 @@ func (c *Coordinator) firstTable(seen membership.Statuses, except uint64) (_ *me
 	if fixed != nil || record.Cluster == 0 || !c.env.Groups.IsShared() {
 		return nil, fixed
 	}
-	return membership.First(record.Cluster, c.env.Cluster.RaftAddresses(), addresses, c.env.Expect), nil
+	first := membership.First(record.Cluster, c.env.Cluster.RaftAddresses(), addresses, c.env.Expect)
+	if c.env.Restoration != nil {
+		first.Restored = c.env.Restoration()
+	}
+	return first, nil
 }
 
 // alignGroups takes all steps that are possible now in the given groups. It returns, for each member, the number of groups in which a step

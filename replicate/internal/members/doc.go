@@ -22,6 +22,7 @@
 //   - resize.go: Remove and SetVoters
 //   - cancel.go: CancelRemoval
 //   - admit.go: admitting a new node
+//   - names.go: admitting and replacing nodes by their names
 //   - readmit.go: giving a member that has lost its data new replicas
 //   - leave.go: Leave, and the shutdown of a node that is being removed
 package members

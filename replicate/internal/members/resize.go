@@ -63,7 +63,7 @@ func (c *Coordinator) Resize(ctx context.Context, removes uint64, change func(*m
 		}
 		first, fixed = c.firstTable(c.Statuses(), removes)
 		if first == nil {
-			return nil, engine.Invalid("Config.Members", "%s; not done or not running: nodes %v", move, fixed)
+			return nil, engine.Invalid("Config.Members", "%s; not done or not running: nodes %s", move, c.env.Cluster.Names().List(fixed))
 		}
 		return first, nil
 	})

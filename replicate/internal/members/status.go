@@ -24,7 +24,7 @@ func (c *Coordinator) Statuses() membership.Statuses {
 	for _, m := range all.All() {
 		s := membership.Status{
 			Up: m.Votes, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect,
-			Zone: m.Zone, Naming: m.Naming,
+			Zone: m.Zone, Naming: m.Naming, Reached: all.IsReached(m.Node),
 			Stopping: m.State == engine.MemberLeaving, Demotable: m.Demotable, Version: m.TableVersion,
 		}
 		if since, up := c.upSince[m.Node]; !s.CaughtUp {

@@ -12,6 +12,7 @@
 //     node can continue after a crash.
 //  5. No step leaves a group with fewer running voters than a majority.
 //  6. A replica is removed only on evidence in the table, never because the table lacks it. So an outdated table does no harm.
+//  7. A Config.Name passes to an empty node only after its holder has been unreachable for a lease. A member with data replaces nobody.
 //
 // # Files
 //
@@ -24,5 +25,7 @@
 //   - names.go: what nodes are called, and which member takes the place of which
 //   - newcomers.go: which members are new
 //   - stops.go: requests and reservations to stop
+//   - namesakes.go: admitting and replacing members by their names
+//   - restoration.go: which of two clusters with the same jobs goes on
 //   - forming.go: how empty nodes agree on the first table
 package membership

@@ -13,6 +13,7 @@ type Proposal struct {
 	Expect   int
 	Replicas int               `json:",omitempty"` // Table.Replicas
 	Zones    map[uint64]string `json:",omitempty"` // of Nodes; only with Replicas
+	Namings  map[uint64]Naming `json:",omitempty"` // of Nodes
 }
 
 // Seeker is the state of an empty node that is looking for a cluster to join or to form.
@@ -25,6 +26,12 @@ type Seeker struct {
 	// Replicas is the Table.Replicas that the node asks for. The new cluster is placed only if all its seekers set it.
 	Replicas int    `json:",omitempty"`
 	Zone     string `json:",omitempty"`
+	Naming
+
+	// JoinsOnly says that the node takes no part in forming a cluster: it has been in one, or has a RestoreID.
+	JoinsOnly bool   `json:",omitempty"`
+	RestoreID string `json:",omitempty"` // Config.RestoreID
+	Left      string `json:",omitempty"` // the Config.RestoreID of the cluster that it has left
 }
 
 // Form returns the promise that a seeker is to store next, and the first table of the cluster if that has formed.
@@ -61,8 +68,12 @@ func (s Seeker) Form(others []Seeker, complete bool, random func() uint64) (prom
 		}
 	} else if len(met) >= expect {
 		p := &Proposal{Cluster: random(), Proposer: s.Node, Nodes: met, Expect: expect}
-		p.place(append(slices.Clip(others), s))
-		return p, nil
+		all := append(slices.Clip(others), s)
+		p.place(all)
+		p.name(all)
+		if len(p.candidates()) >= expect {
+			return p, nil
+		}
 	}
 	return nil, nil
 }
@@ -93,7 +104,7 @@ func covers(proposed, met map[uint64]string) bool {
 // table returns the first table. Its members are the nodes with the lowest ids, spread over as many zones as possible. The other nodes join
 // like any later node.
 func (p *Proposal) table() *Table {
-	names, inZone, left := map[uint64]string{}, map[string]int{}, slices.Sorted(maps.Keys(p.Nodes))
+	names, inZone, left := map[uint64]string{}, map[string]int{}, p.candidates()
 	for range p.Expect {
 		node := slices.MinFunc(left, func(a, b uint64) int { return inZone[p.Zones[a]] - inZone[p.Zones[b]] })
 		names[node] = NameOf(node)
@@ -106,6 +117,7 @@ func (p *Proposal) table() *Table {
 	t.Replicas = p.Replicas
 	for i := range t.Members {
 		t.Members[i].Zone = p.Zones[t.Members[i].Node]
+		t.Members[i].Naming = p.Namings[t.Members[i].Node]
 	}
 	return t
 }

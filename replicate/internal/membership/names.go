@@ -21,13 +21,22 @@ type Naming struct {
 
 // CheckName returns why a text cannot be the name of a node, or nil.
 func CheckName(name string) error {
-	switch {
-	case len(name) > MaxNameBytes:
-		return fmt.Errorf("is longer than %d characters", MaxNameBytes)
-	case name == "" || !isAlphanumeric(rune(name[0])) || strings.ContainsFunc(name, isNotOfName):
-		return fmt.Errorf("must begin with a letter or a digit, and may have only ASCII letters, digits and the characters %s", namePunctuation)
-	case strings.Trim(name, "0123456789") == "":
+	if err := CheckLabel(name); err != nil {
+		return err
+	}
+	if strings.Trim(name, "0123456789") == "" {
 		return fmt.Errorf("is a number, which would be taken for the id of a node; use a name such as node-%s", name)
+	}
+	return nil
+}
+
+// CheckLabel is CheckName for a text that may be a number. Such a text is safe in a URL, a shell and the name of a file.
+func CheckLabel(label string) error {
+	switch {
+	case len(label) > MaxNameBytes:
+		return fmt.Errorf("is longer than %d characters", MaxNameBytes)
+	case label == "" || !isAlphanumeric(rune(label[0])) || strings.ContainsFunc(label, isNotOfName):
+		return fmt.Errorf("must begin with a letter or a digit, and may have only ASCII letters, digits and any of %q", namePunctuation)
 	}
 	return nil
 }
@@ -55,7 +64,7 @@ func DefaultName(host string) string {
 	return name[:min(len(name), MaxNameBytes)]
 }
 
-// OutsiderName returns how messages call a node that is not a member. It always has digits of the id, since a member may have the same name.
+// OutsiderName returns how messages call a node that is not a member. It always has digits of the id, since a member may have that name.
 func OutsiderName(node uint64, name string) string {
 	if name == "" {
 		return ""

@@ -14,6 +14,7 @@ type Status struct {
 	CaughtUp bool          // it has recently caught up in all Raft groups
 	Drained  bool          // its broker has shut down
 	DownFor  time.Duration // since it stopped answering; 0: it answers
+	Reached  bool          // another member says that it reaches this one
 	Address  string        // the address that it announces
 	Expect   int           // its Config.Expect
 	Zone     string        // its Config.Zone
@@ -40,6 +41,9 @@ type Timeouts struct {
 // Next returns the next version of the table, or t if nothing is to change. unsettled is true for the members for which a step remains in
 // some Raft group.
 func (t *Table) Next(seen Statuses, unsettled map[uint64]bool, timeouts Timeouts) *Table {
+	if next := t.placedAsRestored(); next != t {
+		return next
+	}
 	for _, m := range t.Members {
 		if s := seen[m.Node]; s.Up && s.Address != "" && s.Address != m.Address {
 			m.Address = s.Address
@@ -160,10 +164,10 @@ func (t *Table) timedOut(m Member, needed bool, seen Statuses, timeouts Timeouts
 }
 
 // Succeeded reports whether a member is down, and an empty node has joined at its address and caught up. The member's directory is then
-// probably lost.
+// probably lost. NextByName deals with members that have a Config.Name.
 func (t *Table) Succeeded(m Member, seen Statuses, timeouts Timeouts) bool {
 	return timeouts.Absent > 0 && seen[m.Node].DownFor >= timeouts.Brief && slices.ContainsFunc(t.Members, func(o Member) bool {
-		return o.IsSuccessor(m) && seen[o.Node].Up && seen[o.Node].CaughtUp
+		return !o.Named && o.IsSuccessor(m) && seen[o.Node].Up && seen[o.Node].CaughtUp
 	})
 }
 

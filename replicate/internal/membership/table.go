@@ -110,6 +110,8 @@ type Table struct {
 	// group.
 	Replicas  int    `json:",omitempty"`
 	Converted uint64 `json:",omitempty"` // the version that first had Replicas; 0: the cluster was formed with it
+
+	Restored Restoration `json:",omitzero"`
 }
 
 // These are the errors of the methods that change a table.

@@ -30,7 +30,7 @@ import (
 // So there is no moment at which both the source and the node can run. If a call finds that the source was retired with the id in
 // IMPORTING, only step 4 is left. Any other call starts over, since the source may have run in between.
 const (
-	importedFile   = "IMPORTED"    // one line that identifies the import or the archive
+	importedFile   = datadir.ImportedFile
 	importLock     = "import+lock" // Dragonboat needs LOCK for itself
 	UnpackedFolder = "import+backup"
 )
@@ -47,6 +47,7 @@ type Target struct {
 	Groups      int    // how many Raft groups the queues are spread over
 	MinFreeDisk int64
 	Logger      *slog.Logger
+	Origin      *datadir.Origin // nil with Config.Members
 
 	// The rest is for tests, and may be zero.
 	SegmentBytes int                             // of the node's log
@@ -78,6 +79,9 @@ func Import(ctx context.Context, to Target, dir string) error {
 	if err != nil {
 		return err
 	}
+	if done, err := im.hasRestoreID(); done || err != nil {
+		return err
+	}
 	return im.importDir(dir)
 }
 
@@ -85,6 +89,9 @@ func Import(ctx context.Context, to Target, dir string) error {
 func Restore(ctx context.Context, to Target, from io.Reader) error {
 	im, err := newImporter(ctx, to)
 	if err != nil {
+		return err
+	}
+	if done, err := im.hasRestoreID(); done || err != nil {
 		return err
 	}
 	return im.restore(from)
@@ -99,7 +106,7 @@ func (im *importer) importDir(dir string) error {
 	if datadir.SameFile(dir, im.to.Dir) {
 		return engine.Invalid("Config.Dir", "is the directory to import; give the node a directory of its own")
 	}
-	if datadir.Exists(im.path(importedFile)) {
+	if datadir.Exists(im.path(importedFile)) && im.restoreID() == "" {
 		if _, retired := retiredFor(dir); !retired && datadir.BrokerFile(dir) != "" {
 			return fmt.Errorf("%w: Config.Dir was filled by an earlier import, and lacks the data of this directory. If you have rolled "+
 				"that import back, empty Config.Dir to import again", bourse.ErrForeignDir)
@@ -130,7 +137,7 @@ func (im *importer) importDir(dir string) error {
 
 func (im *importer) restore(from io.Reader) error {
 	archive := &summingReader{ctx: im.ctx, from: from}
-	if done, err := os.ReadFile(im.path(importedFile)); err == nil {
+	if done, err := os.ReadFile(im.path(importedFile)); err == nil && im.restoreID() == "" {
 		id, err := archive.finish()
 		if err == nil && id != string(done) {
 			err = fmt.Errorf("%w: it was filled from another source; empty it, or set Dir to an empty directory", bourse.ErrForeignDir)
@@ -162,7 +169,13 @@ func (im *importer) restore(from io.Reader) error {
 // locked calls fill while nothing else uses Config.Dir, and takes step 4 if that succeeds.
 func (im *importer) locked(fill func() error) error {
 	dir := im.to.Dir
-	if err := cmp.Or(im.ctx.Err(), im.refuseOtherData()); err != nil { // before anything is created
+	if err := im.ctx.Err(); err != nil {
+		return err
+	}
+	if _, err := im.setOtherDataAside(); err != nil {
+		return err
+	}
+	if err := im.refuseOtherData(); err != nil { // before anything is created
 		return err
 	}
 	if !datadir.Claim(dir) {
@@ -224,7 +237,7 @@ func (im *importer) mark(id string) error {
 func (im *importer) clear() error {
 	folder, empty, err := datadir.HostFolders(im.to.Dir, im.host)
 	ours := append(empty, folder, UnpackedFolder, datadir.LogFolder, datadir.DragonboatFile, datadir.IdentityFile, datadir.AddressesFile,
-		datadir.FeaturesFile)
+		datadir.FeaturesFile, datadir.OriginFile)
 	entries, unlisted := os.ReadDir(im.to.Dir)
 	for _, e := range entries {
 		name := strings.TrimSuffix(e.Name(), ".tmp")

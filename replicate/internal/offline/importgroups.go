@@ -265,6 +265,11 @@ func (im *importer) writeIdentity(metadata *machine.Machine) error {
 	for _, f := range metadata.Features() {
 		required = append(required, string(f))
 	}
+	if origin := im.to.Origin; origin != nil {
+		if err := origin.Write(im.to.Dir); err != nil {
+			return err
+		}
+	}
 	file := datadir.NewIdentityStore(im.to.Dir)
 	defer file.Close()
 	return cmp.Or(

@@ -40,6 +40,13 @@ func Recover(ctx context.Context, to Target, dirs []string, confirm func(Report)
 	if err != nil {
 		return Report{}, err
 	}
+	if done, err := im.hasRestoreID(); done || err != nil {
+		return Report{}, err
+	}
+	dirs, err = im.survivors(dirs)
+	if err != nil {
+		return Report{}, err
+	}
 	var s dirSet
 	defer s.close()
 	if err := s.gather(ctx, dirs); err != nil {
@@ -47,6 +54,9 @@ func Recover(ctx context.Context, to Target, dirs []string, confirm func(Report)
 	}
 	if !confirm(s.Report) {
 		return s.Report, ErrNotConfirmed
+	}
+	if err := s.vacate(ctx, im, dirs); err != nil {
+		return s.Report, err
 	}
 	err = s.restoreWith(ctx, im)
 	return s.Report, err

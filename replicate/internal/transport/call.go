@@ -21,6 +21,7 @@ type Call struct {
 	Address string
 	Apply   uint64 `json:",omitempty"` // the id of the cluster that is to admit the caller
 	CatchUp uint64 `json:",omitempty"` // a Raft group: the reply comes when the node has applied all that is committed there
+	membership.Naming
 }
 
 // Reply says who the called node is. At most one of Seeker and Table is set; with neither, the node is in a cluster with fixed members.
@@ -32,6 +33,9 @@ type Reply struct {
 	Table   *membership.Table  `json:",omitempty"`
 	Found   []string           `json:",omitempty"` // the addresses at which the called node has met others; only with Seeker
 	Failure string             `json:",omitempty"` // why Apply or CatchUp has failed
+
+	membership.Naming
+	Standing *membership.Standing `json:",omitempty"` // nil from a Seeker, and from an earlier release
 }
 
 // Call sends a request to an address. The error includes Reply.Failure.
@@ -46,6 +50,7 @@ func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, 
 	c.Cluster = t.env.ClusterName
 	c.Node = t.env.NodeID
 	c.Address = t.env.Address
+	c.Naming = t.env.Cluster.OwnNaming()
 	request, _ := json.Marshal(c) // it has only strings and numbers
 	kind, body := uint16(frameWorking), []byte(nil)
 	err = l.withSilenceTimeout(func() (err error) {
@@ -65,7 +70,9 @@ func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, 
 		return Reply{}, errors.New("what answers there is no node")
 	case r.Cluster != string([]rune(t.env.ClusterName)):
 		return Reply{}, fmt.Errorf("it has Config.Cluster %.100q, and this node has %.100q", r.Cluster, t.env.ClusterName)
-	case r.Failure != "":
+	}
+	t.env.Cluster.NoteOutsider(r.Node, r.NodeName)
+	if r.Failure != "" {
 		return r, errors.New(problems.Printable(r.Failure, problems.MaxTextBytes))
 	}
 	return r, nil
@@ -74,23 +81,25 @@ func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, 
 func (r *Reply) wellFormed() bool {
 	if s := r.Seeker; s != nil {
 		if s.Node != r.Node || s.Address != r.Address || s.Expect < 1 || s.Expect > membership.MaxVoters ||
-			s.Replicas != 0 && !clustermap.ValidReplicas(s.Replicas) || !peers.ValidZone(s.Zone) {
+			s.Replicas != 0 && !clustermap.ValidReplicas(s.Replicas) || !peers.ValidZone(s.Zone) || !s.Naming.Valid() {
 			return false
 		}
 	}
-	return r.Node != 0 && hostport.Check(r.Address) == nil && (r.Table == nil || r.Table.Valid())
+	return r.Node != 0 && hostport.Check(r.Address) == nil && (r.Table == nil || r.Table.Valid()) && r.Naming.Valid()
 }
 
 // serveCall answers a frameCall. It always returns an error, because the connection ends after one call.
 func (c *Inbound) serveCall(body []byte) error {
 	t := c.t
 	var request Call
-	if len(body) > peers.MaxHelloBytes || json.Unmarshal(body, &request) != nil || t.env.Handler == nil || c.from != nil {
+	if len(body) > peers.MaxHelloBytes || json.Unmarshal(body, &request) != nil || t.env.Handler == nil || c.from != nil ||
+		!request.Naming.Valid() {
 		return ErrBadFrame
 	}
-	r := Reply{Cluster: t.env.ClusterName, Node: t.env.NodeID, Address: t.env.Address}
+	r := Reply{Cluster: t.env.ClusterName, Node: t.env.NodeID, Address: t.env.Address, Naming: t.env.Cluster.OwnNaming()}
 	if request.Cluster == string([]rune(t.env.ClusterName)) && t.env.Joins && t.MayDial(request.Address) {
 		t.NoteSighting(request.Node, request.Address)
+		t.env.Cluster.NoteOutsider(request.Node, request.NodeName)
 		c.withKeepAlive(func() {
 			ctx, cancel := context.WithTimeout(t.ctx, 2*t.env.Timing.Request())
 			defer cancel()
@@ -107,6 +116,9 @@ func (c *Inbound) serveCall(body []byte) error {
 		if r.Table != nil {
 			r.Seeker = nil
 			r.Found = nil
+		}
+		if r.Seeker == nil && t.env.Standing != nil {
+			r.Standing = t.env.Standing()
 		}
 	}
 	answer, _ := json.Marshal(r) // it has only strings and numbers

@@ -45,6 +45,9 @@ type Env struct {
 
 	Gate Gate
 
+	// Standing returns Reply.Standing. It may be nil.
+	Standing func() *membership.Standing
+
 	// Handler is nil for a process that only asks to be admitted, and runs no replicas.
 	Handler Handler
 }

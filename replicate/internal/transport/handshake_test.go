@@ -152,7 +152,7 @@ func TestEarlierReleaseOfOtherClusterIsNamed(t *testing.T) {
 	to, got := listening(t, c.cfgs[0])
 	for text, change := range map[string]func(*pb.MessageBatch){
 		"Config.Cluster is not": func(b *pb.MessageBatch) { b.DeploymentId++ },
-		"as node 9":             func(b *pb.MessageBatch) { b.Requests[0].From = 9 },
+		"with the id 9":         func(b *pb.MessageBatch) { b.Requests[0].From = 9 },
 		`at "elsewhere:1"`:      func(b *pb.MessageBatch) { b.SourceAddress = "elsewhere:1" },
 	} {
 		b := numbered(1, 1)

@@ -86,14 +86,14 @@ func (t *Transport) reportTLSLocked() {
 	defer func() { t.tls.raised = raised }()
 	for node := range t.env.Cluster.Members() {
 		var text string
-		const unfit = "the credentials of node %d do not fit those of node %d: %v"
+		const unfit = "the credentials of node %s do not fit those of node %s: %v"
 		switch fault := t.tls.faults[node]; {
 		case node == t.env.NodeID:
 			text = t.ownTLSProblemLocked()
 		case fault.refusal != nil && !fault.refusal.Ours:
-			text = fmt.Sprintf(unfit, node, t.env.NodeID, fault.refusal)
+			text = fmt.Sprintf(unfit, t.name(node), t.name(t.env.NodeID), fault.refusal)
 		case fault.warning != nil:
-			text = fmt.Sprintf(unfit, node, t.env.NodeID, fault.warning)
+			text = fmt.Sprintf(unfit, t.name(node), t.name(t.env.NodeID), fault.warning)
 		}
 		if text != "" {
 			t.env.Problems.Raise(problems.Certificate, node, text)
@@ -122,17 +122,17 @@ func (t *Transport) ownTLSProblemLocked() string {
 	case others == 0:
 		return ""
 	case r.own.Unusable != nil:
-		return fmt.Sprintf("node %d cannot use its %v", self, r.own.Unusable)
+		return fmt.Sprintf("node %s cannot use its %v", t.name(self), r.own.Unusable)
 	case refuser != 0:
-		return fmt.Sprintf("node %d refuses the certificate of node %d: %s", refuser, self, r.faults[refuser].refusal.Text)
+		return fmt.Sprintf("node %s refuses the certificate of node %s: %s", t.name(refuser), t.name(self), r.faults[refuser].refusal.Text)
 	case r.own.Untrusted != nil && !r.accepted:
-		return fmt.Sprintf("node %d cannot verify its own CertFile: %v", self, r.own.Untrusted)
+		return fmt.Sprintf("node %s cannot verify its own CertFile: %v", t.name(self), r.own.Untrusted)
 	case failing >= others && others > 1:
-		return fmt.Sprintf("the credentials of node %d fit those of no other member; correct its Secret or its PEM files", self)
+		return fmt.Sprintf("the credentials of node %s fit those of no other member; correct its Secret or its PEM files", t.name(self))
 	case r.own.Ignored != nil:
-		return fmt.Sprintf("node %d keeps using the earlier content of its %v", self, r.own.Ignored)
+		return fmt.Sprintf("node %s keeps using the earlier content of its %v", t.name(self), r.own.Ignored)
 	case r.own.Expiring != nil:
-		return fmt.Sprintf("node %d will lose its connections: %v", self, r.own.Expiring)
+		return fmt.Sprintf("node %s will lose its connections: %v", t.name(self), r.own.Expiring)
 	}
 	return ""
 }

@@ -40,6 +40,9 @@ func (r *run) dismiss(themselves bool, nodes ...*member) {
 	r.current.victims = nodes
 	r.members = without(r.members, nodes...)
 	r.leaving = nodes
+	for _, m := range nodes {
+		m.args.Config.NoRejoin = true // a node that is restarted after its removal would otherwise join again
+	}
 	staying := r.brokers()[0]
 	var asked time.Time
 	ask := func() { // again and again, since a kill may undo an order, and since it is refused while it is not safe
@@ -68,6 +71,7 @@ func (r *run) dismiss(themselves bool, nodes ...*member) {
 			r.start(m)
 			r.until(fmt.Sprint(m, " says that it was removed"), settleLimit, func() bool { return m.down })
 		}
+		m.args.Config.NoRejoin = false
 		r.empty(m)
 		r.passOnSlot(m)
 	}
