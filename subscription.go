@@ -54,7 +54,7 @@ func init() {
 }
 
 // Subscribe starts a consumer on a queue, or on one shard (see ShardName), until the Subscription is closed. Prefetching begins
-// immediately. Errors: ErrNotFound, ErrLocked, ErrInUse, ErrTooMany above 1,000 consumers per queue, an *InvalidError, ErrClosed,
+// immediately. Errors: ErrNotFound, ErrLocked, ErrInUse, ErrTooMany above 20,000 consumers per queue, an *InvalidError, ErrClosed,
 // ErrStorage, ErrNotLeader or ctx.Err().
 func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOptions) (*Subscription, error) {
 	if opts.Prefetch < 0 || opts.Prefetch > MaxPrefetch {

@@ -370,16 +370,19 @@ func TestStalledClientIsDropped(t *testing.T) {
 }
 
 func TestHandshakesAreLimited(t *testing.T) {
-	inBubble(t, func(t *testing.T, s *testServer, l *pipes) {
+	slots := testenv.Size(minHandshakes, maxHandshakes)
+	brokertest.Bubble(t, bourse.Options{}, nil, func(t *testing.T, b *bourse.Broker) {
+		l := newPipes()
+		serveOn(t, b, Options{AllowPlaintext: true, MaxConnections: testenv.Size(100, 0)}, l)
 		start := time.Now()
 		first := newPeer(t, l.dial())
-		for range maxHandshakes - 1 {
+		for range slots - 1 {
 			newPeer(t, l.dial())
 			brokertest.Elapse(time.Microsecond)
 		}
 		newPeer(t, l.dial()).open(hello{})
 		first.ends()
-		require.InDelta(t, 1, time.Since(start).Seconds(), 0.1, "it got the place of the first silent client")
+		require.InDelta(t, slots/minHandshakes, time.Since(start).Seconds(), 0.1, "it got the place of the first silent client")
 
 		start = time.Now()
 		newPeer(t, l.dial()).ends()

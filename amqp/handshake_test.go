@@ -74,13 +74,13 @@ func TestSlowLoginsQueueUp(t *testing.T) {
 		var running atomic.Int32
 		release := make(chan struct{})
 		l := newPipes()
-		serveOn(t, b, Options{AllowPlaintext: true, Login: func(context.Context, Credentials) (Access, error) {
+		serveOn(t, b, Options{AllowPlaintext: true, MaxConnections: 100, Login: func(context.Context, Credentials) (Access, error) {
 			running.Add(1)
 			<-release
 			return Access{}, nil
 		}}, l)
 		var peers []*peer
-		for range maxHandshakes {
+		for range minHandshakes {
 			p := newPeer(t, l.dial())
 			p.write([]byte(frame.Protocol))
 			p.expect(frame.ConnectionStart)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/accept"
 )
 
 // Options configure a Server. Only Login is required.
@@ -60,8 +61,9 @@ const (
 	channelMax = 2047
 	frameMax   = 128 << 10
 
-	maxHandshakes     = 1024 // connections that have not logged in yet
-	maxLogins         = 128  // concurrent calls of Options.Login
+	minHandshakes     = 1024 // connections that have not logged in yet; see newHandshakes
+	maxHandshakes     = 4096
+	maxLogins         = 128 // concurrent calls of Options.Login
 	handshakeFrameMax = 8 << 10
 	handshakeTimeout  = 10 * time.Second
 	closeTimeout      = 5 * time.Second        // for the answer to connection.close
@@ -116,6 +118,14 @@ func (o Options) withDefaults() (Options, error) {
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxConsumers = cmp.Or(o.MaxConsumers, 20_000)
 	return o, nil
+}
+
+// newHandshakes returns the limit on connections that have not logged in. When thousands of clients reconnect at once, they and the server
+// are short of CPU, and honest handshakes take seconds. So a server for that many has more slots, and waits longer before it gives one to
+// another client. Either way it clears a thousand idle sockets a second.
+func (o Options) newHandshakes() *accept.Handshakes {
+	slots := min(max(o.MaxConnections/4, minHandshakes), maxHandshakes)
+	return accept.NewHandshakes(slots, accept.SlowHandshake*time.Duration(slots)/minHandshakes)
 }
 
 func invalid(field, format string, args ...any) error {

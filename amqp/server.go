@@ -53,7 +53,7 @@ func NewServer(b *bourse.Broker, opts Options) (*Server, error) {
 	}
 	s := &Server{
 		opts: opts, timers: newTimers(), vhosts: map[string]*vhost{}, budget: newBudget(opts.MaxBodyBytes),
-		handshakes: accept.NewHandshakes(maxHandshakes), logins: make(chan struct{}, maxLogins), refusals: accept.NewRefusals(opts.Logger),
+		handshakes: opts.newHandshakes(), logins: make(chan struct{}, maxLogins), refusals: accept.NewRefusals(opts.Logger),
 		listeners: map[*net.Listener]bool{}, connections: map[*connection]bool{}, warned: map[string]bool{},
 	}
 	s.running, s.stop = context.WithCancel(context.Background())

@@ -10,12 +10,14 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 )
 
-// SlowHandshake is the age at which a handshake may be aborted to make room for a new one, so that idle sockets cannot lock clients out.
+// SlowHandshake is the usual age at which a handshake may be aborted to make room for a new one, so that idle sockets cannot lock clients
+// out.
 const SlowHandshake = time.Second
 
 // Handshakes limits the connections that have not logged in yet. It is safe for concurrent use.
 type Handshakes struct {
-	clock *clock.Keeper // fixed, like slots
+	clock *clock.Keeper // fixed, like slow and slots
+	slow  time.Duration
 	slots chan struct{} // a semaphore
 
 	mu  sync.Mutex   // guards all, and the fields of its elements; leaf lock
@@ -31,9 +33,9 @@ type Handshake struct {
 	paused bool
 }
 
-// NewHandshakes returns a limit of that many connections.
-func NewHandshakes(limit int) *Handshakes {
-	return &Handshakes{clock: clock.New(nil, nil), slots: make(chan struct{}, limit)}
+// NewHandshakes returns a limit of that many connections, which may be aborted from the age slow on.
+func NewHandshakes(limit int, slow time.Duration) *Handshakes {
+	return &Handshakes{clock: clock.New(nil, nil), slow: slow, slots: make(chan struct{}, limit)}
 }
 
 // Begin waits for a slot, so that a burst of reconnects queues up in the listener's backlog instead of being refused. It returns nil if
@@ -78,7 +80,7 @@ func (hs *Handshakes) acquire(stop <-chan struct{}) bool {
 func (hs *Handshakes) abortSlow() {
 	now := hs.now()
 	hs.mu.Lock()
-	i := slices.IndexFunc(hs.all, func(h *Handshake) bool { return !h.paused && now-h.began >= SlowHandshake })
+	i := slices.IndexFunc(hs.all, func(h *Handshake) bool { return !h.paused && now-h.began >= hs.slow })
 	if i < 0 {
 		hs.mu.Unlock()
 		return

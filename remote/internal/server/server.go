@@ -65,7 +65,7 @@ func New(of backend.Parts, cfg Config) (*Server, error) {
 		done: make(chan struct{}), exclusive: make(chan struct{}, 1), sessions: map[string]*session{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.handshakes = accept.NewHandshakes(maxHandshakes)
+	s.handshakes = accept.NewHandshakes(maxHandshakes, accept.SlowHandshake)
 	s.refusals = accept.NewRefusals(of.Log)
 	of.Backend.Identity() // the first call may wait for the disk, which no handshake should
 	s.mu.Lock()
