@@ -83,14 +83,14 @@ func TestACertificateWithoutACommonName(t *testing.T) {
 func TestNoWayAroundThePermissionToRead(t *testing.T) {
 	all := func(string) bool { return true }
 	login := func(context.Context, Credentials) (Access, error) {
-		return Access{Configure: all, Write: all, Read: func(name string) bool { return name != "secret" }}, nil
+		return Access{Configure: all, Write: all, Read: func(name string) bool { return name != "secret" && name != "new" }}, nil
 	}
 	b := brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "secret", Shards: 2}, bourse.Exchange{Name: "secret"})
 	s := serveBroker(t, b, Options{Login: login})
 	for _, m := range []method{
-		{ID: frame.QueueDeclare, Queue: "secret", Durable: true, Table: table("x-dead-letter-exchange", "mine")},
-		{ID: frame.QueueDeclare, Queue: "secret", Table: table("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "q")},
-		{ID: frame.ExchangeDeclare, Exchange: "secret", Type: "direct", Durable: true, Table: table("alternate-exchange", "mine")},
+		{ID: frame.QueueDeclare, Queue: "new", Durable: true, Table: table("x-dead-letter-exchange", "mine")},
+		{ID: frame.QueueDeclare, Queue: "new", Table: table("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "q")},
+		{ID: frame.ExchangeDeclare, Exchange: "new", Type: "direct", Durable: true, Table: table("alternate-exchange", "mine")},
 		{ID: frame.BasicGet, Queue: bourse.ShardName("secret", 1)},
 		{ID: frame.BasicConsume, Queue: bourse.ShardName("secret", 1)},
 		{ID: frame.QueuePurge, Queue: bourse.ShardName("secret", 1)},

@@ -38,6 +38,11 @@ func (ch *channel) onExchangeBind(m *frame.Method) error {
 // onQueueBind handles queue.bind and queue.unbind.
 func (ch *channel) onQueueBind(m *frame.Method) error {
 	c := ch.conn
+	if r, err := ch.queueNamed(m.Queue); err == nil { // useQueue reports an error; RabbitMQ checks this permission first
+		if err := c.permit(mayWrite, r); err != nil {
+			return err
+		}
+	}
 	if m.Exchange == "" {
 		return errDefaultExchange
 	}

@@ -126,12 +126,9 @@ func (f definer) Enforce(ctx context.Context, name string) (out amqpdefs.Outcome
 	return out, nil
 }
 
-// declarer returns a client that may do everything, and has no socket. It converts the declarations that come from a file or a policy.
+// declarer returns a client without a socket. It converts the declarations that come from a file or a policy.
 func (v *vhost) declarer() *connection {
-	all := func(string) bool { return true }
-	c := &connection{server: v.server, vhost: v, broker: v.broker}
-	c.access.Store(&Access{Configure: all, Write: all, Read: all})
-	return c
+	return &connection{server: v.server, vhost: v, broker: v.broker}
 }
 
 // undeclared returns the exchanges and queues of d that the broker lacks, and all bindings. As in RabbitMQ, what exists keeps its
@@ -219,6 +216,9 @@ func tableOf(arguments amqpdefs.Arguments) (t frame.Table) {
 			} else if number == math.Trunc(number) && math.Abs(number) <= 1<<53 { // such as 6e4
 				value = int64(number)
 			}
+		}
+		if text, ok := value.(string); ok {
+			value = unescape(text)
 		}
 		t = t.With(name, fieldValue(value))
 	}

@@ -65,7 +65,7 @@ func (ch *channel) onExchangeDeclare(m *frame.Method) (err error) {
 	return r.explain(err)
 }
 
-// exchangeOf converts an exchange.declare to an exchange, and checks the permissions that its alternate exchange needs.
+// exchangeOf converts an exchange.declare to an exchange.
 func (c *connection) exchangeOf(r resource, m *frame.Method) (x bourse.Exchange, err error) {
 	args, typ := arguments{table: m.Table, of: r}, m.Type
 	if typ == amqpnote.Delayed {
@@ -97,8 +97,6 @@ func (c *connection) exchangeOf(r resource, m *frame.Method) (x bourse.Exchange,
 		return x, err
 	case !known:
 		return x, refuse(preconditionFailed, "unknown exchange type '%s'", typ)
-	case hasAlternate:
-		return x, cmp.Or(c.permit(mayRead, r), c.permit(mayWrite, c.vhost.exchange(alternate)))
 	}
 	return x, nil
 }
@@ -114,6 +112,10 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	switch {
 	case errors.Is(err, bourse.ErrNoExchange) && strings.HasPrefix(r.name, reservedPrefix):
 		return reservedName(r)
+	case errors.Is(err, bourse.ErrNoExchange) && x.Alternate != "":
+		if err := c.permitRedirect(r, x.Alternate); err != nil {
+			return err
+		}
 	case errors.Is(err, bourse.ErrNoExchange):
 	case err != nil:
 		return err

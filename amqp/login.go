@@ -29,6 +29,8 @@ type Access struct {
 	Write     func(name string) bool // publish to an exchange; be the target of a binding
 	Read      func(name string) bool // consume, get and purge; be the source of a binding
 
+	// Inspect allows a passive declare of any name, as RabbitMQ 4.2 does. Without it, that needs one of the three permissions.
+	Inspect bool
 	// Impersonate allows any user-id in a publish, as RabbitMQ's tag impersonator does. It is for relays.
 	Impersonate bool
 	// User, if not empty, replaces Credentials.User as the name of the user, such as for a certificate that stands for another name.

@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/boursemq/bourse"
@@ -51,9 +52,15 @@ func (c *connection) permit(p permission, r resource) error {
 	return refuse(accessRefused, "%s access to %v refused for user '%s'", p, r, c.user)
 }
 
+// permitRedirect checks the creation of a queue or an exchange that passes messages on to another exchange. As in RabbitMQ, a
+// redeclaration does not need these permissions.
+func (c *connection) permitRedirect(from resource, exchange string) error {
+	return cmp.Or(c.permit(mayRead, from), c.permit(mayWrite, c.vhost.exchange(exchange)))
+}
+
 // permitPassive is like permit, for a passive declare. Any of the three permissions is enough.
 func (c *connection) permitPassive(r resource) error {
-	if c.access.allows(mayRead, r.declaredName()) || c.access.allows(mayWrite, r.declaredName()) {
+	if c.access.Load().Inspect || c.access.allows(mayRead, r.declaredName()) || c.access.allows(mayWrite, r.declaredName()) {
 		return nil
 	}
 	return c.permit(mayConfigure, r)

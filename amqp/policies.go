@@ -44,7 +44,7 @@ func noteDeclared(stored string, t frame.Table, names []string) (string, amqpdef
 		if n, isInt := v.Int(); isInt {
 			note.Declared[name] = strconv.AppendInt(nil, n, 10)
 		} else if v.Type == 'S' {
-			note.Declared[name], _ = json.Marshal(v.Text()) // Marshal cannot fail for a string.
+			note.Declared[name], _ = json.Marshal(escape(v.Text())) // JSON cannot hold all bytes. Marshal cannot fail for a string.
 		}
 	}
 	if len(note.String()) > bourse.MaxNoteBytes {
@@ -168,6 +168,11 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 				"purged, since it would expire them at once", r))
 		}
 	}
+	// Update keeps the note, which holds a consumer timeout that is too long for AckDeadline.
+	if want.Note != have.Note && want.AckDeadline == bourse.MaxAckDeadline {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("the consumer timeout of %v cannot be changed to or from more than 7 days while "+
+			"the queue exists; use -amqp-consumer-timeout", r))
+	}
 	differences := settingsChanged(have, want)
 	if differences == "" {
 		return nil
@@ -218,7 +223,6 @@ func settingsChanged(have, want bourse.Queue) (text string) {
 	add("DeadLetter", have.DeadLetter, want.DeadLetter)
 	add("MaxRetries", have.MaxRetries, want.MaxRetries)
 	add("AckDeadline", have.AckDeadline, want.AckDeadline)
-	add("consumer timeout in ms", amqpnote.Parse(have.Note).ConsumerTimeout, amqpnote.Parse(want.Note).ConsumerTimeout)
 	return text
 }
 

@@ -19,7 +19,7 @@ type declaredQueue struct {
 	timeout             time.Duration // x-consumer-timeout, or 0; as in RabbitMQ, it is not compared
 }
 
-// queueOf converts a queue.declare to a queue, and checks the permissions that its dead-letter exchange needs.
+// queueOf converts a queue.declare to a queue.
 func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error) {
 	q := declaredQueue{durable: m.Durable, autoDelete: m.AutoDelete}
 	q.Name = r.name
@@ -39,10 +39,7 @@ func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error)
 	}
 	err := args.finish(c.server)
 	q.Note = args.note.String()
-	if to := q.DeadLetter; err != nil || to.Exchange == "" && to.RoutingKey == "" && !to.DefaultExchange {
-		return q, err
-	}
-	return q, cmp.Or(c.permit(mayRead, r), c.permit(mayWrite, c.vhost.exchange(q.DeadLetter.Exchange)))
+	return q, err
 }
 
 func (q *declaredQueue) readRetries(args *arguments, m *frame.Method) {

@@ -29,7 +29,24 @@ func (ch *channel) useQueue(name string, p permission) (q bourse.Queue, r resour
 	if err == nil {
 		q, err = c.vhost.findQueue(c, r.name)
 	}
+	if err == nil && p == mayRead {
+		c.discardIfImported(q)
+	}
 	return q, r, r.explain(err)
+}
+
+// discardIfImported applies Options.Discard to a queue that was imported for AMQP clients, before one of them can reject a message. The
+// import could not know the option.
+func (c *connection) discardIfImported(q bourse.Queue) {
+	if !c.server.opts.Discard || q.DeadLetter != (bourse.DeadLetter{}) || !amqpnote.Parse(q.Note).Imported {
+		return
+	}
+	q.DeadLetter.Discard = true
+	ctx, cancel := c.call()
+	defer cancel()
+	if err := c.broker.Update(ctx, q); err != nil { // consumers must work on a full disk too; the next one tries again
+		c.log().Warn("cannot make an imported queue discard rejected messages", "queue", q.Name, "err", err)
+	}
 }
 
 func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
@@ -59,6 +76,9 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 			r.name = "amq.gen-" + randomName()
 		}
 		err = c.permit(mayConfigure, r)
+		if err != nil && strings.HasPrefix(m.Queue, reservedPrefix) {
+			err = reservedName(r)
+		}
 		for again := err == nil; again; again = errors.Is(err, bourse.ErrNotFound) { // retry after a concurrent delete
 			err = c.declareQueue(r, m)
 			if err == nil {
@@ -123,6 +143,11 @@ func (c *connection) declareQueue(r resource, m *frame.Method) error {
 	if errors.Is(err, bourse.ErrNotFound) {
 		if strings.HasPrefix(m.Queue, reservedPrefix) {
 			return reservedName(r)
+		}
+		if to := want.DeadLetter; to.Exchange != "" || to.RoutingKey != "" || to.DefaultExchange {
+			if err := c.permitRedirect(r, to.Exchange); err != nil {
+				return err
+			}
 		}
 		err = v.createDeclared(c, want, m)
 		if !errors.Is(err, bourse.ErrPrecondition) {

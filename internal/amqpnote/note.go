@@ -18,6 +18,8 @@ type Note struct {
 	Digest string `json:"digest,omitempty"`
 	// Policy names the arguments that an import of definitions took from a policy. Clients do not declare them, so they are not compared.
 	Policy []string `json:"policy,omitempty"`
+	// Imported says that an import of definitions for AMQP clients has created the queue.
+	Imported bool `json:"imported,omitempty"`
 	// Declared holds the declared arguments that a policy can set. It is nil unless the server had a definitions file.
 	Declared map[string]json.RawMessage `json:"declared,omitzero"`
 	// ConsumerTimeout is a queue's consumer timeout in milliseconds, if it is not below the limit of Queue.AckDeadline. It applies only

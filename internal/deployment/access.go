@@ -56,7 +56,8 @@ func (d *Deployment) access(user, vhost string) (amqp.Access, error) {
 		return amqp.Access{}, errors.New("the definitions give the user no permissions in this virtual host")
 	}
 	return amqp.Access{
-		User: user, Configure: p.Configure.Allows, Write: p.Write.Allows, Read: p.Read.Allows, Impersonate: u.Has(users.Impersonator),
+		User: user, Configure: p.Configure.Allows, Write: p.Write.Allows, Read: p.Read.Allows, Inspect: true,
+		Impersonate: u.Has(users.Impersonator),
 	}, nil
 }
 

@@ -56,6 +56,9 @@ func Read(ctx context.Context, text []byte, scope Scope) (*Config, error) {
 // MainVHost returns the name of the main virtual host.
 func (c *Config) MainVHost() string { return c.scope.VHost }
 
+// VHostCount returns the number of virtual hosts that are served.
+func (c *Config) VHostCount() int { return len(c.vhosts) }
+
 func (c *Config) names() []string { return slices.Sorted(maps.Keys(c.vhosts)) }
 
 // chooseVHost fills in the main virtual host, and in a cluster removes the others.

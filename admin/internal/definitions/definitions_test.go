@@ -327,10 +327,11 @@ func TestDefinitionsExported(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "shop", d.VHost)
 	require.NoError(t, b.Check(admintest.AsImported(all[0], all[1], all[6], all[7], all[8], all[9], all[11], all[13], all[23], all[24],
-		bourse.Queue{Name: "cancelled", DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true,
+		bourse.Queue{Name: "cancelled", DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true, MaxRetries: bourse.NoLimit,
 			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}},
-		bourse.Queue{Name: "other", Priorities: 4, MaxMessages: 5, TTL: time.Millisecond},
-		bourse.Queue{Name: "passing", DeleteOnCancel: true}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5})...))
+		bourse.Queue{Name: "other", Priorities: 4, MaxMessages: 5, TTL: time.Millisecond, MaxRetries: bourse.NoLimit},
+		bourse.Queue{Name: "passing", DeleteOnCancel: true, MaxRetries: bourse.NoLimit},
+		bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5})...))
 	require.Len(t, d.Declarations, 15)
 }
 

@@ -47,6 +47,9 @@ func (c *importer) queue(t table) {
 		q = c.plainQueue(t, s, typ)
 	}
 	c.adaptQueue(&q)
+	if !ok && q.MaxRetries == 0 && (typ == "classic" || c.before(4, 0)) {
+		c.unlimited++
+	}
 	c.adaptReplicas(&q)
 	c.unused("queue", name, s)
 	c.unknownFields("queue", name, t, "name", "vhost", "type", "durable", "auto_delete", "exclusive", "arguments", exactField)
@@ -112,7 +115,11 @@ func (c *importer) plainQueue(t table, s *settingSources, typ string) bourse.Que
 	if !c.amqp {
 		return q
 	}
-	amqpNote := amqpnote.Note{Policy: s.byPolicy}
+	// The result of Read may be declared over the queues of an earlier release, so only an import gives new queues the listener's defaults.
+	amqpNote := amqpnote.Note{Policy: s.byPolicy, Imported: c.target.b != nil && !c.exported && !c.target.hasQueue(q.Name)}
+	if amqpNote.Imported && q.MaxRetries == 0 && typ == "classic" {
+		q.MaxRetries = bourse.NoLimit
+	}
 	if !t.flag("durable", true) && !q.Transient {
 		amqpNote.Durable = new(false)
 	}
@@ -151,7 +158,7 @@ func (c *importer) adaptQueue(q *bourse.Queue) {
 		q.Note = have.Note
 	}
 	to := &q.DeadLetter
-	if amqpnote.Parse(have.Note).Type != "" { // An AMQP client declared the queue, with the listener's defaults.
+	if note := amqpnote.Parse(have.Note); note.Type != "" || note.Imported { // The queue has the listener's defaults.
 		q.MaxRetries = cmp.Or(q.MaxRetries, have.MaxRetries)
 		q.AckDeadline = cmp.Or(q.AckDeadline, have.AckDeadline)
 		*to = cmp.Or(*to, bourse.DeadLetter{Discard: have.DeadLetter.Discard})
@@ -315,8 +322,6 @@ func (c *importer) deadLetters(q *bourse.Queue, s *settingSources, typ string) {
 		}
 	}
 	switch limit, ok := lowestLimit(s.sources("delivery-limit"), math.MinInt64); {
-	case !ok && (typ == "classic" || c.before(4, 0)):
-		c.unlimited++
 	case !ok:
 	case limit < 0:
 		q.MaxRetries = bourse.NoLimit

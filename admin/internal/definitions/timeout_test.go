@@ -23,8 +23,9 @@ func TestImportedQueuesGetTheLongTimeout(t *testing.T) {
 			d, err := definitions.Import(t.Context(), b, strings.NewReader(file), opts)
 			require.NoError(t, err)
 			require.Equal(t, opts.AMQP, slices.Contains(notesOf(t, d), "queue old consumer-timeout"))
-			require.NoError(t, b.Check(bourse.Queue{Name: "new", AckDeadline: 7 * 24 * time.Hour}, bourse.Queue{Name: "old"},
-				bourse.Queue{Name: "own", AckDeadline: time.Minute}))
+			retries := map[bool]int{true: bourse.NoLimit}[opts.AMQP]
+			require.NoError(t, b.Check(bourse.Queue{Name: "new", AckDeadline: 7 * 24 * time.Hour, MaxRetries: retries},
+				bourse.Queue{Name: "old"}, bourse.Queue{Name: "own", AckDeadline: time.Minute, MaxRetries: retries}))
 		}
 	}
 }
