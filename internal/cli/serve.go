@@ -100,7 +100,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 
 // start opens the virtual hosts of -definitions, and starts the servers of -listen and -amqp.
 func (cfg *serveConfig) start(c *call, served *Served, ls *listeners, ports servePorts) (stopAMQP func(), _ error) {
-	amqpOptions := cfg.amqp.options(cfg.broker)
+	amqpOptions := cfg.amqp.options(cfg.broker, cfg.definitions.vhostCount())
 	if err := cfg.definitions.open(c.ctx, served, cfg.broker, amqpOptions); err != nil {
 		return nil, err
 	}

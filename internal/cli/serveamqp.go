@@ -203,7 +203,7 @@ func (a *amqpConfig) facts() (all [][2]string) {
 }
 
 // options returns those of the server without its logins, and warns of what they imply.
-func (a *amqpConfig) options(broker bourse.Options) amqp.Options {
+func (a *amqpConfig) options(broker bourse.Options, vhosts int) amqp.Options {
 	a.log = broker.Logger
 	opts := a.opts
 	opts.Logger = a.log
@@ -213,17 +213,20 @@ func (a *amqpConfig) options(broker bourse.Options) amqp.Options {
 		a.log.Warn("AMQP passwords and messages cross the network in plaintext", "address", a.given,
 			"cure", "-amqp-cert and -amqp-key without -amqps; -insecure-amqp silences this warning")
 	}
-	if files := openFileLimit(); len(a.facts()) > 0 && connectionsWithin(files) < opts.MaxConnections {
-		opts.MaxConnections = connectionsWithin(files)
+	if files := openFileLimit(); len(a.facts()) > 0 && connectionsWithin(files, vhosts) < opts.MaxConnections {
+		opts.MaxConnections = connectionsWithin(files, vhosts)
 		a.log.Warn("the limit on open files lowers the limit on AMQP connections", "files", files, "connections", opts.MaxConnections,
 			"cure", "raise it, as with ulimit -Hn or LimitNOFILE, or lower -amqp-max-connections")
 	}
 	return opts
 }
 
-// connectionsWithin returns how many connections leave enough of that many file descriptors to the log, to the other listeners, and to the
-// 1,024 connections that may be in their handshake.
-func connectionsWithin(files int) int { return files - min(files/2, 2048) }
+// connectionsWithin returns how many connections leave enough of that many file descriptors to the log of each virtual host, to the other
+// listeners, and to the connections that may be in their handshake.
+func connectionsWithin(files, vhosts int) int {
+	const forEachLog, forOthers = 140, 5000
+	return files - min(files/2, forOthers+vhosts*forEachLog)
+}
 
 // serve starts the server on its listeners, if there are any. With a deployment it is that deployment's.
 func (a *amqpConfig) serve(b *bourse.Broker, opts amqp.Options, d *deployment.Deployment, ls *listeners) (stop func(), err error) {

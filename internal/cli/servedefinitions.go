@@ -47,6 +47,13 @@ func (d *definitionsConfig) read(c *call, reloads *reloader) error {
 	return nil
 }
 
+func (d *definitionsConfig) vhostCount() int {
+	if d.config == nil {
+		return 1
+	}
+	return d.config.VHostCount()
+}
+
 // open opens the other virtual hosts beside the broker that is served, if there is a file.
 func (d *definitionsConfig) open(ctx context.Context, s *Served, broker bourse.Options, server amqp.Options) (err error) {
 	if d.config == nil {
