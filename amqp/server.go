@@ -176,7 +176,8 @@ func (s *Server) openConnections() (all []*connection) {
 
 // Shutdown stops the server gracefully. It closes the listeners and stops all deliveries. Each connection is closed with the reply code 320
 // once its deliveries are settled and its publishes confirmed. If ctx ends first, the remaining connections are closed at once, their
-// unacked messages are requeued without counting a failure, and the error matches ctx.Err().
+// unacked messages are requeued without counting a failure, and the error matches ctx.Err(). The same happens, with ErrNoQuorum, when a
+// cluster node has been without a majority for some seconds.
 //
 // A client may hold a delivery for ever, so ctx should have a deadline. Shutdown returns when all goroutines of the server have ended.
 func (s *Server) Shutdown(ctx context.Context) error {
@@ -188,9 +189,14 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		_ = (*l).Close() // Serve may have closed it
 	}
 	var draining sync.WaitGroup
+	var cutOff atomic.Bool
 	for c, open := range connections {
 		if open {
-			draining.Go(c.drain) // ends with the connection at the latest
+			draining.Go(func() { // ends with the connection at the latest
+				if c.drainUnlessCutOff() {
+					cutOff.Store(true)
+				}
+			})
 		} else {
 			c.abort()
 		}
@@ -211,6 +217,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 	if late.Load() {
 		return fmt.Errorf("bourse: shut down the AMQP server: connections were cut: %w", ctx.Err())
+	}
+	if cutOff.Load() {
+		return fmt.Errorf("bourse: shut down the AMQP server: connections were cut: %w", bourse.ErrNoQuorum)
 	}
 	return nil
 }

@@ -110,6 +110,12 @@ type QueueLoad struct {
 	Lag    uint64
 }
 
+// Node is a Backend that may be one node of a cluster.
+type Node interface {
+	// CutOff reports whether the node has no session in its cluster, so that its calls wait for a majority. It does not block.
+	CutOff() bool
+}
+
 // Health is bourse.Health.
 type Health struct {
 	Live, Ready, SafeToStop bool

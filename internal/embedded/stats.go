@@ -182,3 +182,5 @@ func (b *Broker) Activity(queues []string) backend.Activity {
 	out.Total = m.Queues.Total(t)
 	return out
 }
+
+func (b *Broker) CutOff() bool { return b.Mode.Joining() }
