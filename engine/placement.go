@@ -98,6 +98,15 @@ type Sharer interface {
 	Answer(ctx context.Context, query []byte) ([]byte, error)
 }
 
+// PinKeeper is an optional extension of Sharer, whose backups continue when the replica that they read from moves to another node.
+type PinKeeper interface {
+	Sharer
+
+	// AnswerPinned is Answer for a node that is no host any more. It answers only the queries about what Pinner.Pin has kept, and returns
+	// ErrMoved for all others. It may be called at any time.
+	AnswerPinned(ctx context.Context, query []byte) ([]byte, error)
+}
+
 // Feed collects the events for one proxy.
 type Feed interface {
 	// Take returns a function that appends all events up to the last Apply. That function may read from the log, and may be called at any

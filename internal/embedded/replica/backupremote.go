@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
+	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
@@ -18,6 +20,9 @@ import (
 
 // A node that writes a backup may be only a proxy for a Raft group. It then asks one host to make the Cut, and reads it in chunks. The
 // host's side is a servedCut, and the proxy's side is a RemoteCut.
+//
+// A cut pins its bodies, so it outlives the replica if that moves to another node. The move never waits for it. Once the replica is gone
+// the cut alone takes that disk space, so it is then given up if the backup is stuck.
 
 const (
 	cutChunkBytes        = 1 << 20
@@ -28,7 +33,8 @@ const (
 
 // servedCut is a Cut that a host keeps for a proxy.
 type servedCut struct {
-	used atomic.Bool // the proxy has called since the last check for cutIdleTimeout
+	role replicastate.Role // of the replica when the cut was made; fixed
+	used atomic.Bool       // the proxy has called since the last check for cutIdleTimeout
 
 	mu    sync.Mutex // guards the fields below; taken before the replica lock
 	cut   *Cut       // nil once it is released
@@ -40,6 +46,7 @@ type cutRequest struct {
 	ID     uint64
 	Offset int
 	Refs   []engine.Ref
+	Stuck  bool // the writer of the backup has been blocked for a long time
 }
 
 // recording has the results of Cut.Stop.
@@ -48,9 +55,9 @@ type recording struct {
 	Complete bool
 }
 
-// ErrCutLost says that the host of a RemoteCut has stopped, or no longer stores the group.
-var ErrCutLost = errtext.Errorf("%w: a node that the backup reads from has stopped, or its replica has moved; retry, and pause moves for "+
-	"a long backup", engine.ErrNoQuorum)
+// ErrCutLost says that the host of a RemoteCut has stopped, or that a cut was given up.
+var ErrCutLost = errtext.Errorf("%w: a node that the backup reads from has stopped, or has freed a replica that moved while the backup's "+
+	"writer was blocked; retry", engine.ErrNoQuorum)
 
 func backupsOf(r *Replica) *Backups { return &r.Backups }
 
@@ -69,6 +76,17 @@ var (
 	})
 )
 
+// AnswerPinned implements engine.PinKeeper: it serves the calls about a cut that exists, whatever the role of the replica is now.
+func (r *Replica) AnswerPinned(ctx context.Context, request []byte) ([]byte, error) {
+	in := wire.NewReader(request)
+	name := in.String()
+	serve, known := hostCallHandlers[name]
+	if !known || !strings.HasPrefix(name, callCut.name+".") {
+		return nil, engine.ErrMoved
+	}
+	return serve(r, ctx, in.Rest()), nil
+}
+
 // newCutCall registers a host call that runs f, under servedCut.mu, on the cut that the request names.
 func newCutCall[R any](name string, f func(*servedCut, cutRequest) (R, error)) hostCall[*Backups, cutRequest, R] {
 	return newHostCall(name, backupsOf, func(b *Backups, _ context.Context, q cutRequest) (result R, _ error) {
@@ -77,7 +95,9 @@ func newCutCall[R any](name string, f func(*servedCut, cutRequest) (R, error)) h
 		if !ok {
 			return result, ErrCutLost
 		}
-		s.used.Store(true)
+		if !q.Stuck || b.state.Role() == s.role {
+			s.used.Store(true)
+		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.cut == nil {
@@ -91,11 +111,12 @@ func newCutCall[R any](name string, f func(*servedCut, cutRequest) (R, error)) h
 func (b *Backups) serveCut(_ context.Context, q cutRequest) (index uint64, _ error) {
 	budget := new(atomic.Int64)
 	budget.Store(remoteRecordingBytes)
+	role := b.state.Role()
 	cut, err := b.Cut(budget)
 	if err != nil {
 		return 0, err
 	}
-	s := &servedCut{cut: cut}
+	s := &servedCut{role: role, cut: cut}
 	b.served.Store(q.ID, s)
 	var checkIdle func()
 	checkIdle = func() {
@@ -166,6 +187,7 @@ type RemoteCut struct {
 	env      *Env
 	host     engine.Host
 	id       uint64
+	stuck    func() bool
 	released atomic.Bool
 
 	refs      []engine.Ref // all that the machine refers to, ascending
@@ -173,10 +195,11 @@ type RemoteCut struct {
 	first     int
 }
 
-// RemoteCut chooses the host. The error is ErrCutLost if the replica is no proxy any more. The caller must call Release.
-func (b *Backups) RemoteCut(ctx context.Context) (*RemoteCut, error) {
+// RemoteCut chooses the host. stuck reports whether the writer of the backup has been blocked for a long time. The error is ErrCutLost if
+// the replica is no proxy any more. The caller must call Release.
+func (b *Backups) RemoteCut(ctx context.Context, stuck func() bool) (*RemoteCut, error) {
 	host, err := b.hosts().Host(ctx)
-	return &RemoteCut{env: b.env, host: host, id: brokerenv.RandomID()}, orCutLost(err)
+	return &RemoteCut{env: b.env, host: host, id: brokerenv.RandomID(), stuck: stuck}, orCutLost(err)
 }
 
 func orCutLost(err error) error {
@@ -189,6 +212,7 @@ func orCutLost(err error) error {
 // sendCutCall runs a call at the host of c.
 func sendCutCall[R any](ctx context.Context, c *RemoteCut, call hostCall[*Backups, cutRequest, R], request cutRequest) (R, error) {
 	request.ID = c.id
+	request.Stuck = c.stuck()
 	result, err := call.send(ctx, c.env, c.host, request)
 	return result, orCutLost(err)
 }

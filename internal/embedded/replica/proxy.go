@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-var _ engine.Sharer = (*Replica)(nil)
+var _ engine.PinKeeper = (*Replica)(nil)
 
 // Visit implements engine.Sharer: the replica becomes a proxy.
 func (r *Replica) Visit() {

@@ -68,9 +68,10 @@ func (m *clusterNode) backUp(ctx context.Context, w io.Writer) error {
 	all := m.set.raftGroups()
 	var budget atomic.Int64
 	budget.Store(recordingBytes)
+	out := &watchedWriter{to: w, env: m.env}
 	sources := make([]backupSource, len(all))
 	for i, r := range all {
-		s, err := sourceOf(ctx, r, &budget)
+		s, err := sourceOf(ctx, r, &budget, out)
 		if err != nil {
 			return m.orRetryBackup(err, all)
 		}
@@ -81,7 +82,7 @@ func (m *clusterNode) backUp(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return m.orRetryBackup(err, all)
 	}
-	_, err = export.Write(ctx, w, groups)
+	_, err = export.Write(ctx, out, groups)
 	return err
 }
 

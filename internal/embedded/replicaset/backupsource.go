@@ -2,7 +2,10 @@ package replicaset
 
 import (
 	"context"
+	"io"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replica"
@@ -23,13 +26,34 @@ type backupSource interface {
 	Release()
 }
 
+// stuckAfter is for how long one write may block before its backup counts as stuck. A stuck backup keeps no replica that has moved away.
+const stuckAfter = 5 * time.Minute
+
+// watchedWriter is the writer of a backup. Other goroutines may ask whether it is stuck.
+type watchedWriter struct {
+	to      io.Writer
+	env     *replica.Env
+	stuckAt atomic.Int64 // when the running write counts as stuck, on the scale of Clock.Own; 0 between writes
+}
+
+func (w *watchedWriter) Write(p []byte) (int, error) {
+	w.stuckAt.Store(int64(w.env.Clock.Own()) + int64(stuckAfter))
+	defer w.stuckAt.Store(0)
+	return w.to.Write(p)
+}
+
+func (w *watchedWriter) isStuck() bool {
+	at := w.stuckAt.Load()
+	return at != 0 && int64(w.env.Clock.Own()) >= at
+}
+
 // sourceOf returns the source for a group. budget limits the bytes of commands that the replicas of this node record.
-func sourceOf(ctx context.Context, r *replica.Replica, budget *atomic.Int64) (backupSource, error) {
+func sourceOf(ctx context.Context, r *replica.Replica, budget *atomic.Int64, out *watchedWriter) (backupSource, error) {
 	if role := r.State.Role(); !r.State.IsProxy() {
 		log, _ := r.Log.Engine().(engine.Pinner) // all logs of an engine are alike
-		return &localSource{Pinner: log, replica: r, role: role, budget: budget}, nil
+		return &localSource{Pinner: log, replica: r, role: role, budget: budget, out: out}, nil
 	}
-	return r.Backups.RemoteCut(ctx)
+	return r.Backups.RemoteCut(ctx, out.isStuck)
 }
 
 type localSource struct {
@@ -37,7 +61,12 @@ type localSource struct {
 	replica *replica.Replica
 	role    replicastate.Role
 	budget  *atomic.Int64
+	out     *watchedWriter
 	cut     *replica.Cut
+
+	mu        sync.Mutex // guards the fields below, and is held while the cut is read; taken before the replica lock
+	released  bool
+	stopTimer func() bool
 }
 
 func (s *localSource) Cut(context.Context) (_ uint64, err error) {
@@ -45,7 +74,24 @@ func (s *localSource) Cut(context.Context) (_ uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watchLocked()
 	return s.cut.Index(), nil
+}
+
+// watchLocked releases the cut as soon as the replica has moved away and the backup is stuck, as a host does for a RemoteCut.
+func (s *localSource) watchLocked() {
+	s.stopTimer = s.out.env.Clock.AfterFunc(stuckAfter/5, func() {
+		if s.out.isStuck() && s.replica.State.Role() != s.role {
+			s.Release()
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if !s.released {
+			s.watchLocked()
+		}
+	})
 }
 
 func (s *localSource) Recorded(context.Context) (int, error) { return s.cut.Recorded(), nil }
@@ -62,12 +108,21 @@ func (s *localSource) Machine(context.Context) (*machine.Machine, error) {
 }
 
 func (s *localSource) Read(_ context.Context, ref engine.Ref, dst []byte) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.released {
+		return dst, replica.ErrCutLost
+	}
 	return s.cut.Read(ref, dst)
 }
 
 func (s *localSource) Release() {
-	if s.cut != nil {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cut != nil && !s.released {
+		s.stopTimer()
 		s.cut.Stop()
 		s.cut.Release()
 	}
+	s.released = true
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -28,8 +29,24 @@ func (l *Log) Pin(f func()) (engine.Pinned, error) {
 		return nil, fmt.Errorf("replicate: pin shard %d: %w", l.groupID, bourse.ErrClosed)
 	}
 	f()
-	return r.Bodies().Pin(r.CommandsLocked()), nil
+	l.groups.pins.Add(1)
+	return countedPin{Pinned: r.Bodies().Pin(r.CommandsLocked()), pins: &l.groups.pins}, nil
 }
+
+// countedPin is a pin that Registry.HasPins knows of.
+type countedPin struct {
+	engine.Pinned
+	pins *atomic.Int64
+}
+
+// Release implements engine.Pinned.
+func (p countedPin) Release() {
+	p.Pinned.Release()
+	p.pins.Add(-1)
+}
+
+// HasPins reports whether a backup reads from this node, on whichever node it runs.
+func (r *Registry) HasPins() bool { return r.pins.Load() > 0 }
 
 // CatchUp implements engine.Follower. Without a majority it waits until ctx ends.
 func (l *Log) CatchUp(ctx context.Context) error {

@@ -38,8 +38,9 @@ type Registry struct {
 	env   Env
 	cache bodystore.Cache
 
-	shared  atomic.Bool // set by Share
-	leaving atomic.Bool // set by Leave
+	shared  atomic.Bool  // set by Share
+	leaving atomic.Bool  // set by Leave
+	pins    atomic.Int64 // results of Log.Pin that are not released
 
 	mu      sync.Mutex      // guards the maps; leaf
 	hosted  map[uint64]*Log // logs that have a replica on this node

@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -170,6 +171,7 @@ func (d *Departure) drain() {
 	for time.Now().Before(limit) && !d.mayDrain() && d.env.Stopper.Sleep(d.env.Timing.RTT) {
 		continue
 	}
+	d.awaitBackups()
 	d.mu.Lock()
 	shutdown, ctx := d.shutdown, d.leaveCtx
 	d.mu.Unlock()
@@ -185,6 +187,30 @@ func (d *Departure) drain() {
 		}
 	}
 	_ = d.env.Close() // the broker has reported the error
+}
+
+// backupTimeout is the longest time for which backups delay the removal of a node. Other changes of the members wait meanwhile.
+const backupTimeout = 10 * time.Minute
+
+// awaitBackups waits for the backups that read from this node, since the shutdown would end them. A call of Leave keeps half of its time
+// for the shutdown and the removal.
+func (d *Departure) awaitBackups() {
+	if !d.env.Groups.HasPins() || d.env.Cluster.Removed() {
+		return
+	}
+	d.mu.Lock()
+	ctx := cmp.Or(d.leaveCtx, context.Background())
+	d.mu.Unlock()
+	limit := backupTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2)
+	}
+	d.env.Logger.Info("this node is being removed from the cluster, and waits for the backups that read from it", "limit", limit)
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for d.env.Groups.HasPins() && d.env.Stopper.SleepContext(ctx, d.env.Timing.RTT) == nil {
+		continue
+	}
 }
 
 // mayDrain reports whether the broker is open, and the node has caught up or was removed already.

@@ -117,6 +117,12 @@ func (c *serverConn) answer(ctx context.Context, server *Server, m message, seen
 		}
 		break
 	}
+	commands := uint64(0)
+	if err == nil {
+		commands = applied()
+	} else if m.verb == verbAsk {
+		answer, err = c.answerPinned(ctx, m.groupID, query)
+	}
 	c.out.awaitRoom()
 	if ctx.Err() != nil {
 		return
@@ -124,6 +130,16 @@ func (c *serverConn) answer(ctx context.Context, server *Server, m message, seen
 	if err != nil {
 		c.out.send(verbNoAnswer, m.groupID, m.number, nil, nil)
 	} else {
-		c.out.send(verbAnswer, m.groupID, m.number, appendVarints(nil, applied()), answer)
+		c.out.send(verbAnswer, m.groupID, m.number, appendVarints(nil, commands), answer)
 	}
+}
+
+// answerPinned answers a query that the node can still answer after its replica has moved away, which is one of a backup.
+func (c *serverConn) answerPinned(ctx context.Context, groupID uint64, query []byte) ([]byte, error) {
+	if client := c.env.Client(groupID); client != nil {
+		if keeper, ok := client.log.Sharer().(engine.PinKeeper); ok {
+			return keeper.AnswerPinned(ctx, query)
+		}
+	}
+	return nil, engine.ErrMoved
 }
