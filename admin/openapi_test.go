@@ -249,6 +249,8 @@ func TestOpenAPITour(t *testing.T) {
 	for _, path := range []string{"rebalance", "moves/pause", "moves/resume"} { // see TestPlacingReplicas
 		delete(left, "POST /cluster/"+path)
 	}
+	delete(left, "GET /queues/{name}/revival") // see TestRevival
+	delete(left, "POST /queues/{name}/revival")
 	assert.Empty(t, left, "not called")
 	assert.Equal(t, openAPI(), f.ok("GET /openapi.json"))
 	for _, param := range []string{"sort", "problem"} {

@@ -57,6 +57,8 @@ var routes = []route{
 	{"PUT", "queues/{name}", "", (*server).putQueue},
 	{"PATCH", "queues/{name}", "", (*server).patchQueue},
 	{"DELETE", "queues/{name}", "if_unused if_empty", (*server).deleteQueue},
+	{"GET", "queues/{name}/revival", "", (*server).planRevival},
+	{"POST", "queues/{name}/revival", "", (*server).revive},
 	{"POST", "queues/{name}/pause", "", (*server).pauseQueue},
 	{"POST", "queues/{name}/resume", "", (*server).resumeQueue},
 	{"POST", "queues/{name}/purge", "", (*server).purgeQueue},

@@ -29,4 +29,6 @@
 //	RemovalCanceller   a removal can be cancelled
 //	Placer, Asker      each Raft group is stored on some of the nodes
 //	Pinner, Compactor  Broker.Backup and Broker.Compact
+//	PinKeeper          a backup continues when a replica moves
+//	Reviver            a Raft group continues from one surviving replica
 package engine

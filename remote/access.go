@@ -17,8 +17,8 @@ const (
 	Consume Action = "consume"
 	// Configure is needed on a queue, exchange or schedule to declare, update or delete it, and on a queue to pause it.
 	Configure Action = "configure"
-	// Administer is needed for Backup, Compact, Disconnect, RemoveNode, CancelRemoval, SetVoters, Rebalance, PauseMoves, Stats.Clients,
-	// and Reconcile with Prune or Version; also for a flow whose queues were all deleted.
+	// Administer is needed for Backup, Compact, Disconnect, RemoveNode, CancelRemoval, SetVoters, Rebalance, PauseMoves, PlanRevival,
+	// Revive, Stats.Clients, and Reconcile with Prune or Version; also for a flow whose queues were all deleted.
 	Administer Action = "administer"
 	// Impersonate is needed to publish, schedule or edit a message whose AMQP property user-id is not the client's name. It is for relays,
 	// such as an AMQP listener on a broker from this package.

@@ -31,6 +31,7 @@ func (p peerHandler) Filter(all []pb.Message) []pb.Message {
 	if deaf := n.cfg.seams.Deaf; deaf != nil && deaf() {
 		return nil
 	}
+	all = n.reviver.Filter(all)
 	all = n.departure.HideCommits(all)
 	all = n.reconciler.HideOwnRemoval(all)
 	all = n.demoter.Filter(all)

@@ -27,6 +27,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/proxy"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/rebalance"
+	"github.com/boursemq/bourse/replicate/internal/rebalance/revive"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 	"github.com/boursemq/bourse/replicate/internal/transfer"
@@ -70,6 +71,7 @@ type Node struct {
 	reconciler  *rebalance.Reconciler
 	demoter     *rebalance.Demoter
 	placer      *rebalance.Placer
+	reviver     *revive.Reviver
 	starter     *bootstrap.Starter
 
 	closeOnce chansync.Once
@@ -140,6 +142,7 @@ func (n *Node) run() {
 		n.stopper.Go(func() { n.finder.Watch(ctx) })
 		n.stopper.Go(func() { n.finder.CheckAdvertise(ctx) })
 		n.stopper.Go(func() { n.reconciler.Run(ctx) })
+		n.stopper.Go(func() { n.reviver.Run(ctx) })
 		n.stopper.Go(func() { n.coordinator.Run(ctx) })
 	}
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/proxy"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/rebalance"
+	"github.com/boursemq/bourse/replicate/internal/rebalance/revive"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 	"github.com/boursemq/bourse/replicate/internal/transfer"
@@ -101,6 +102,7 @@ func (n *Node) wireTransport(gate fencing.FeatureGate, h transport.Handler) {
 		Expect: cfg.Expect, Zone: cfg.Zone, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger, TLS: cfg.tls(),
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Followers: n.followers, Gate: n.identity, Handler: h,
 		Standing:     func() *membership.Standing { return n.arbiter.Standing() },
+		Inspect:      func(groupID uint64) ([]byte, error) { return n.reviver.Inspect(groupID) },
 		DeploymentID: rafthost.DeploymentID(cfg.Cluster),
 		Network:      transport.Network{Listen: cfg.seams.Listen, Dial: cfg.seams.Dial, Lookup: cfg.seams.Lookup},
 	})
@@ -251,11 +253,19 @@ func (n *Node) wirePlacement() {
 		Features: n.features.Announced,
 		Announce: n.announce,
 	})
+	n.reviver = revive.New(revive.Env{
+		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
+		Cluster: n.cluster, Stopper: n.stopper, Transport: n.transport, Host: n.host, Groups: n.groups,
+		Slept:   n.suspends.Total,
+		HasRoom: func(bytes int64) bool { return n.space.Measure().Headroom > bytes },
+		Reached: cfg.seams.Reviving,
+	})
 	replicas := rebalance.ReconcilerEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(),
 		Cluster: n.cluster, Stopper: n.stopper, Host: n.host, Groups: n.groups, Steps: n.steps, Reporter: n.reporter,
-		Exit:   n.exit,
-		Moving: cfg.seams.Moving,
+		Exit:      n.exit,
+		Supersede: n.reviver.Supersede,
+		Moving:    cfg.seams.Moving,
 	}
 	n.reconciler = rebalance.NewReconciler(replicas)
 	n.demoter = rebalance.NewDemoter(replicas, n.coordinator.Poke)

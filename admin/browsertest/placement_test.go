@@ -32,6 +32,12 @@ func (c *placement) serve(w http.ResponseWriter, r *http.Request) bool {
 		c.placed.Store(string(body) == `{"replicas":3}`)
 	case "POST cluster/moves/pause", "POST cluster/moves/resume":
 		c.paused.Store(strings.HasSuffix(route, "pause"))
+	case "GET queues/-/revival":
+		w.Header().Set("Content-Type", "application/json")
+		return json.NewEncoder(w).Encode(fields{"plan": "2-abc", "report": []string{"May be lost: <i>some</i>"}}) == nil
+	case "POST queues/-/revival":
+		body, _ := io.ReadAll(r.Body)
+		c.stalled.Store(string(body) != `{"plan":"2-abc"}`)
 	case "GET overview", "GET cluster", "GET queues", "GET queues/-":
 		got, answer := httptest.NewRecorder(), fields{}
 		c.api.ServeHTTP(got, r)
@@ -127,4 +133,8 @@ func TestPlacement(t *testing.T) {
 	p.phone()
 	p.picture("placement-phone")
 	p.want(fits)
+	p.click("main", "Revive")
+	p.see("dialog", "May be lost: <i>some</i>")
+	p.click("dialog", "Revive")
+	p.want(`!test.$("main").textContent.includes("Stopped queues")`)
 }

@@ -29,6 +29,9 @@ type Maintainer interface {
 	// Rebalance and PauseMoves are the methods of engine.Placer.
 	Rebalance(ctx context.Context, replicas int) error
 	PauseMoves(ctx context.Context, paused bool) error
+	// PlanRevival and Revive are the methods of bourse.Broker.
+	PlanRevival(ctx context.Context, queue string) (engine.RevivalPlan, error)
+	Revive(ctx context.Context, queue, planID string) error
 
 	// Backup streams an archive of the broker to w.
 	Backup(ctx context.Context, w io.Writer) error

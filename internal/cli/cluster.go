@@ -16,6 +16,7 @@ const clusterHelp = `  remove NODE  remove the member with this name, id or addr
   rebalance N  store each queue on N nodes by default: 1, 3 or 5. A cluster in which every member stores every queue
                cannot return to that placement
   moves        list the replicas that are being moved; moves pause lets no further move start, until moves resume
+  revive QUEUE continue a stopped queue from its surviving replica. It reports what may be lost, and asks unless -yes is given
   -probe NAME  run one health probe: live, ready or safe-to-stop. -at may then also be
                a server that has admin.Health at ADDRESS/health/, which needs no credentials;
                live and safe-to-stop need an HTTP address
@@ -76,6 +77,7 @@ const (
 func cluster(c *call) error {
 	probe, wait := c.flags.String("probe", "", ""), c.flags.Duration("wait", 0, "")
 	noWait := c.flags.Bool("no-wait", false, "")
+	yes := c.flags.Bool("yes", false, "")
 	if err := firstError(c.parse(), checkRange("wait", *wait, 0, maxWait)); err != nil {
 		return err
 	}
@@ -84,6 +86,12 @@ func cluster(c *call) error {
 	}
 	if c.given("no-wait") && (len(c.args) == 0 || c.args[0] != "remove") {
 		return errors.New("-no-wait is for bourse cluster remove")
+	}
+	if len(c.args) > 0 && c.args[0] == "revive" {
+		return c.revive(*yes)
+	}
+	if c.given("yes") {
+		return errors.New("-yes is for bourse cluster revive")
 	}
 	if len(c.args) > 0 && (c.args[0] == "remove" || c.args[0] == "voters") {
 		return c.changeMembers(*wait, *noWait)

@@ -58,4 +58,5 @@
 //   - stats.go, pinnedmemory.go: statistics, metrics and health; the memory that consumers cannot free
 //   - backup.go: Backup and Compact
 //   - clustermembers.go: RemoveNode, CancelRemoval, SetVoters, Rebalance and PauseMoves
+//   - revival.go, revivalreport.go: PlanRevival and Revive; the text of a plan
 package embedded

@@ -122,7 +122,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		out = m.open(lost, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
 	case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer, model.CmdForget,
-		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal:
+		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdRevive:
 		res, out = m.applyShared(ref, cmd, &r, out)
 	case model.CmdPace:
 		m.pace.step = decodeStep(&r)
@@ -242,6 +242,8 @@ func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []
 		res.Answer, out = m.removeSealed(r, out)
 	case model.CmdUnseal:
 		out = m.unseal(r, out)
+	case model.CmdRevive:
+		out = m.revive(r, out)
 	}
 	return res, out
 }

@@ -197,6 +197,7 @@
 //
 //   - nodesessions.go: the sessions and leases of nodes, and their consumers
 //   - placement.go: adding queues to their Raft group, and removing them
+//   - revival.go: the first command of a log that continues from one replica
 //   - receipts.go: deduplication of messages from other Raft groups
 //   - deleteif.go: conditional deletion across logs
 //   - routingchanges.go: routing changes that all nodes must confirm

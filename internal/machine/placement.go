@@ -109,6 +109,7 @@ func (m *Machine) place(r *wire.Reader, out []Effect) []Effect {
 	out = m.dropAll(drop, out)
 	for _, q := range add {
 		if q.Def.ID > m.placed {
+			q.NextSeq += m.skippedNumbers()
 			m.create(q)
 		}
 	}

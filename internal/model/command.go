@@ -69,6 +69,8 @@ const (
 	CmdAttachLeased CommandKind = 49 // add a consumer that outlives its server
 	CmdClaim        CommandKind = 50 // move such a consumer to another server
 	CmdLeave        CommandKind = 51 // keep such a consumer for its lease, since its server stops
+
+	CmdRevive CommandKind = 56 // begin a log that continues from one replica, and may have lost its end
 )
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

@@ -22,6 +22,7 @@ var fieldsInJSON = map[string]string{
 	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode", "Message.Timeout": "message.timeout_ms",
 	"BrowseOptions.After": "after", "DeleteOnly": "if_unused, if_empty",
 	"Broker.Rebalance": "request", "Broker.PauseMoves": "request",
+	"Broker.PlanRevival": "request", "Broker.Revive": "request",
 }
 
 // fieldInJSON translates the name of a field of package bourse, such as Queue.MaxMessages.

@@ -8,6 +8,7 @@ import { replicaChoices } from "../forms.js";
 import { perform } from "../notices.js";
 import { change, panel, queueLink, quiet, table } from "../parts.js";
 import { session } from "../session.js";
+import { askToRevive } from "./revival.js";
 
 const mostStopped = 200;
 // nodeLabel returns what a node is called: the name of the member, or else the id.
@@ -18,7 +19,20 @@ export function stoppedPanel(stopped) {
   return panel("Stopped queues", h("p.note", null,
     "These queues take no calls until a majority of their replicas is up: ",
     stopped.slice(0, mostStopped).map((name, i) => [i > 0 && ", ", queueLink(name)]),
-    stopped.length > mostStopped && ` and ${number(stopped.length - mostStopped)} more`));
+    stopped.length > mostStopped && ` and ${number(stopped.length - mostStopped)} more`),
+  { actions: [change("Revive", () => chooseToRevive(stopped))] });
+}
+
+function chooseToRevive(stopped) {
+  if (stopped.length === 1) return askToRevive(stopped[0]);
+  ask({
+    title: "Revive a queue",
+    content: [
+      h("p", null, "Choose a queue to see what its revival may lose. Nothing is changed yet."),
+      h("ul", null, stopped.slice(0, mostStopped).map((name) =>
+        h("li", null, h("button", { type: "button", onclick: () => askToRevive(name) }, text(name))))),
+    ],
+  });
 }
 
 export function movesPanel({ members, replicas, moves, moves_paused: paused }) {

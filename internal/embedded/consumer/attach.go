@@ -21,9 +21,10 @@ import (
 type attachState uint8
 
 const (
-	attachDone    attachState = iota
-	attachPending             // the answer has not been read yet
-	attachInDoubt             // as attachPending, and a state without the queue has come meanwhile
+	attachDone       attachState = iota
+	attachPending                // the answer has not been read yet
+	attachInDoubt                // as attachPending, and a state without the queue has come meanwhile
+	attachSuperseded             // as attachPending, and Set.Supersede has ended the consumer meanwhile
 )
 
 // attachDurability returns the durability of the commands that attach and detach a consumer. With a single active consumer they are
@@ -144,10 +145,13 @@ func (c *Consumer) attachLater(pending *commandlog.PendingCall) {
 // answer.
 func (c *Consumer) attachAnswered() {
 	c.state.Lock()
-	inDoubt := c.inSet.attach == attachInDoubt
+	before := c.inSet.attach
 	c.inSet.attach = attachDone
 	c.state.Unlock()
-	if !inDoubt {
+	if before == attachSuperseded {
+		c.leaveRevived()
+	}
+	if before != attachInDoubt {
 		return
 	}
 	go func() { // ends with the reply, or with the session of c

@@ -29,6 +29,7 @@
 //   - apply.go, snapshot.go: applying commands and their effects; taking and restoring snapshots
 //   - proxy.go, hostcall.go: changing between host and proxy; the calls of a proxy to a host
 //   - consumers.go: what package consumer needs from a replica
+//   - revival.go: what the engine needs to revive the Raft group
 //   - metadata.go: what the engine and the broker read from the metadata group
 //
 // Leadership and time:

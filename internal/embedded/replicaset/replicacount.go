@@ -163,10 +163,11 @@ func (rs *Set) addStalled(c *backend.ClusterStats) {
 	missing = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(missing))), func(node uint64) bool {
 		return !slices.ContainsFunc(c.Members, func(m engine.MemberStats) bool { return m.Node == node && m.State != engine.MemberUp })
 	})
-	remedy := "Their data is lost: delete the queues, or recover the cluster"
+	const giveUp = "revive each queue from a surviving replica (bourse cluster revive QUEUE, or Broker.Revive), or delete it"
+	remedy := "Their other replicas are lost: " + giveUp
 	if len(missing) > 0 {
-		remedy = fmt.Sprintf("Start the nodes %s with their volumes; if those are lost, delete the queues, or recover the cluster",
-			engine.NamesOf(c.Members).List(missing[:min(len(missing), 8)]))
+		remedy = fmt.Sprintf("Start the nodes %s with their volumes; if those are lost, %s",
+			engine.NamesOf(c.Members).List(missing[:min(len(missing), 8)]), giveUp)
 	}
 	var names []string
 	for _, name := range c.Stopped[:min(len(c.Stopped), maxNamedQueues)] {

@@ -84,6 +84,9 @@ func DecodeLocalEvents(r *wire.Reader) (from, to model.QueueID, events []Event) 
 	return from, to, events
 }
 
+// SkipBatches makes the next batch skip n numbers.
+func (s *State) SkipBatches(n uint64) { s.lastBatch += n }
+
 // HasBatch reports whether the batch with a number is still on its way. s may be nil.
 func (s *State) HasBatch(number uint64) bool { return s.sealedIn(number) != nil }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -107,6 +108,14 @@ func (c *Client) PauseMoves(ctx context.Context, paused bool) error {
 
 func (c *Client) CancelRemoval(ctx context.Context, node uint64) error {
 	return errorOf(change(ctx, c, protocol.CancelRemoval, protocol.Node{Node: node}))
+}
+
+func (c *Client) PlanRevival(ctx context.Context, queue string) (engine.RevivalPlan, error) {
+	return query(ctx, c, protocol.PlanRevival, protocol.Reviving{Queue: queue})
+}
+
+func (c *Client) Revive(ctx context.Context, queue, planID string) error {
+	return errorOf(change(ctx, c, protocol.Revive, protocol.Reviving{Queue: queue, Plan: planID}))
 }
 
 func (c *Client) SetVoters(ctx context.Context, voters int) error {

@@ -39,6 +39,8 @@ var (
 	SetVoters     = newCall[Voters, None]("setVoters")
 	Rebalance     = newCall[Placing, None]("rebalance")
 	PauseMoves    = newCall[Placing, None]("pauseMoves")
+	PlanRevival   = newCall[Reviving, engine.RevivalPlan]("planRevival")
+	Revive        = newCall[Reviving, None]("revive")
 
 	ReleaseSchedules = newCall[Schedules, None]("releaseSchedules")
 
@@ -252,6 +254,12 @@ type Awaiting struct {
 type Renewing struct {
 	Subject string
 	Proof   []byte // see auth.Proof
+}
+
+// Reviving is the argument of PlanRevival and of Revive.
+type Reviving struct {
+	Queue string
+	Plan  string
 }
 
 // Placing is the argument of Rebalance and of PauseMoves.

@@ -276,6 +276,8 @@ func permissionCases() []permissionCase {
 		administers(protocol.SetVoters, protocol.Voters{Voters: 3}),
 		administers(protocol.Rebalance, protocol.Placing{Replicas: 3}),
 		administers(protocol.PauseMoves, protocol.Placing{}),
+		administers(protocol.PlanRevival, protocol.Reviving{Queue: "q"}),
+		administers(protocol.Revive, protocol.Reviving{Queue: "q"}),
 		hides(protocol.Stats, none, func(_ *guardedClient, s backend.Stats) bool { return len(s.Clients) == 0 }, administer),
 
 		// These reveal only declarations and statistics.
@@ -317,7 +319,7 @@ func permissionCases() []permissionCase {
 }
 
 // administers is for the calls that a single process refuses as invalid.
-func administers[A any](call protocol.Call[A, protocol.None], args A) permissionCase {
+func administers[A, R any](call protocol.Call[A, R], args A) permissionCase {
 	return permissionCase{request: call.Name, needs: []Access{{Action: Administer}}, refused: func(c *guardedClient) bool {
 		_, err := ask(c, call, args)
 		return errors.Is(err, protocol.ErrDenied)

@@ -50,6 +50,15 @@ func init() {
 	handleAdministration(protocol.CancelRemoval, atOnce, func(c *session, ctx context.Context, a protocol.Node) error {
 		return c.backend.CancelRemoval(ctx, a.Node)
 	})
+	handle(protocol.PlanRevival, atOnce, func(c *session, ctx context.Context, a protocol.Reviving) (engine.RevivalPlan, error) {
+		if err := c.may(Access{Action: Administer}); err != nil {
+			return engine.RevivalPlan{}, err
+		}
+		return c.backend.PlanRevival(ctx, a.Queue)
+	})
+	handleAdministration(protocol.Revive, atOnce, func(c *session, ctx context.Context, a protocol.Reviving) error {
+		return c.backend.Revive(ctx, a.Queue, a.Plan)
+	})
 	handleAdministration(protocol.SetVoters, atOnce, func(c *session, ctx context.Context, a protocol.Voters) error {
 		return c.backend.SetVoters(ctx, a.Voters)
 	})

@@ -21,6 +21,7 @@ const (
 	FeaturesFile  = "FEATURES"          // the features that the cluster requires
 	DamagedFile   = "DAMAGED"           // says why the data must not vote
 	RestoredFile  = "RESTORED"          // created by an operator, to accept restored copies
+	RevivedFile   = "revived+"          // followed by the group: a backup of a replica that a revival has given up
 	ImportingFile = "IMPORTING"         // exists until Import or Restore has finished
 	ImportedFile  = "IMPORTED"          // one line that identifies the import or the archive
 	OriginFile    = "ORIGIN"            // see Origin

@@ -38,6 +38,10 @@ func (p *position) advance(h raftentry.Header, payload []byte) uint64 {
 	case raftentry.KindForgetStream:
 		p.streams.forget(raftentry.NodeOf(payload))
 		return ResultApplied
+	case raftentry.KindRevival:
+		p.streams = streams{}
+		p.commands += raftentry.RevivalCommands + uint64(h.Commands)
+		return ResultApplied
 	case raftentry.KindStreamed:
 		result := p.streams.advance(h)
 		if result == ResultApplied {

@@ -190,7 +190,6 @@ func (r *Replica) Update(all []sm.Entry) ([]sm.Entry, error) {
 			e.Result.Value = r.changeLayout(e.Cmd)
 			continue
 		}
-		first := r.position.commands + 1
 		result := r.position.advance(h, e.Cmd)
 		e.Result.Value = result
 		switch {
@@ -207,7 +206,7 @@ func (r *Replica) Update(all []sm.Entry) ([]sm.Entry, error) {
 		case h.Kind == raftentry.KindBeginStream:
 			r.observer.Began(h.Epoch)
 		default:
-			r.entries = raftentry.Commands(r.entries, e.Cmd, h, e.Index, first)
+			r.entries = raftentry.Commands(r.entries, e.Cmd, h, e.Index, r.position.commands+1-uint64(h.Commands))
 			r.spans = append(r.spans, span{h.Epoch, h.Seq, len(r.entries)})
 			bytes += len(e.Cmd)
 			if bytes >= applyBytes || len(r.entries) >= applyEntries {

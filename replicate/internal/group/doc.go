@@ -33,6 +33,7 @@
 //   - read.go: reading bodies, and linearizable reads
 //   - replica.go: starting, adding and deleting the replica of a log
 //   - proxied.go: a log that has no replica on this node
+//   - revival.go: starting afresh when the group is revived
 //   - handover.go: the log's side of a transfer of leadership
 //   - load.go: measuring the load, for leader balancing
 //   - heartbeat.go: heartbeats for non-voting replicas, which Dragonboat omits during reads

@@ -212,6 +212,7 @@ func (l *Log) firstInFlight() *batch {
 
 // step does all the work that is due. It returns the longest time until it must be called again. more is false once the log is closed.
 func (l *Log) step(now time.Time) (again time.Duration, more bool) {
+	l.followRevival()
 	l.chooseStream()
 	term, sure := l.leads()
 	proxied, soon, held := l.Proxied(), time.Duration(0), false

@@ -165,7 +165,7 @@ func (r *Registry) ProxyClient(groupID uint64) *proxy.Client {
 // ProxyServer returns the proxy server of a group if this node can serve proxies there now, and otherwise nil.
 func (r *Registry) ProxyServer(groupID uint64) *proxy.Server {
 	l := r.Hosted(groupID)
-	if l == nil || l.Proxied() || l.Sharer() == nil || !r.env.Cluster.Placed() || !l.started() {
+	if l == nil || l.Proxied() || l.Sharer() == nil || !r.env.Cluster.Placed() || !l.started() || l.isFenced() {
 		return nil
 	}
 	return l.server

@@ -301,6 +301,7 @@ func (r *Registry) LeaderUpdated(info raftio.LeaderInfo) {
 // layoutApplied is called with each new layout of the metadata group.
 func (r *Registry) layoutApplied(l *layout.Layout) {
 	r.env.Cluster.SetLayout(l)
+	r.pokeRevived(l)
 	r.env.Events.LayoutChanged()
 }
 

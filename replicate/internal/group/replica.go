@@ -34,6 +34,7 @@ func (r *Registry) prepareLog(l *Log) (stores bool, _ error) {
 			return false, l.dropReplica()
 		}
 		r.env.Cluster.SetReplicaID(l.groupID, id)
+		l.streaming.firstReplica = id
 	} else {
 		r.chooseReplicaID(l.groupID)
 	}
@@ -70,7 +71,7 @@ func (l *Log) moveBetween(from, to map[uint64]*Log) {
 	to[l.groupID] = l
 }
 
-// CreateReplica gives a proxy an empty replica.
+// CreateReplica gives a proxy a replica. That is empty, unless a revival has stored a log under its id.
 func (l *Log) CreateReplica(ctx context.Context, id uint64) error {
 	l.env.Cluster.SetReplicaID(l.groupID, id)
 	l.replica.Renew()
@@ -90,6 +91,14 @@ func (l *Log) CreateReplica(ctx context.Context, id uint64) error {
 
 // DeleteReplica makes a log a proxy, and deletes the data of a replica that its group has removed.
 func (l *Log) DeleteReplica(ctx context.Context, id uint64) error {
+	if err := l.StopReplica(ctx); err != nil {
+		return err
+	}
+	return l.RemoveReplicaData(ctx, id)
+}
+
+// StopReplica makes a log a proxy, and returns when Dragonboat writes nothing for its replica any more.
+func (l *Log) StopReplica(ctx context.Context) error {
 	_ = l.env.Host.NodeHost().StopShard(l.groupID) // it has stopped by itself if it has applied its removal
 	if err := l.dropReplica(); err != nil {
 		return err
@@ -101,6 +110,11 @@ func (l *Log) DeleteReplica(ctx context.Context, id uint64) error {
 		return ctx.Err() // the next start deletes it
 	}
 	l.replica.Bodies().Close()
+	return nil
+}
+
+// RemoveReplicaData deletes the data of a replica after StopReplica.
+func (l *Log) RemoveReplicaData(ctx context.Context, id uint64) error {
 	for {
 		err := l.env.Host.NodeHost().RemoveData(l.groupID, id)
 		if !errors.Is(err, dragonboat.ErrShardNotStopped) {

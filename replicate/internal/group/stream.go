@@ -17,6 +17,7 @@ type streaming struct {
 	sentAt        time.Time                // when the batches were last sent, or when the first of them was applied
 	first         uint64                   // the sequence number of the first batch in flight at sentAt
 	timeout       time.Duration            // how long to wait for that batch before all are resent
+	firstReplica  uint64                   // the id of the replica with which the log has started, or 0; see followRevival
 }
 
 // chooseStream gives the log its stream number once Registry.Share was called and the batches of its last epoch are done.
@@ -44,7 +45,7 @@ func (l *Log) beginStream(now time.Time) {
 		s.beginAt = time.Time{}
 		s.leaderChanges = changes
 	}
-	if id == 0 || begun || s.beginning != nil || now.Before(s.beginAt) || !l.hasLeader {
+	if id == 0 || begun || s.beginning != nil || now.Before(s.beginAt) || !l.hasLeader || l.isFenced() {
 		return
 	}
 	if l.Proxied() {

@@ -62,6 +62,7 @@ type Group struct {
 	Slots    []Slot            `json:"Seats"`      // the voters, apart from what Move has changed so far; by ascending node
 	Move     *Move             `json:",omitempty"`
 	MovedAt  int64             `json:",omitempty"` // when the last move ended, in Unix milliseconds
+	Revival  *Revival          `json:",omitempty"` // the last one
 }
 
 // SlotOf returns the slot that a node has or is getting.
@@ -92,7 +93,7 @@ func (g *Group) Assured(t *membership.Table) (slots int) {
 	return slots
 }
 
-// HasMajority reports whether most of the slots are live and on nodes that are up.
+// HasMajority reports whether most of the slots are live and on nodes that are up, and no revival has stopped them.
 func (g *Group) HasMajority(t *membership.Table, up func(node uint64) bool) bool {
 	running := 0
 	for _, s := range g.Slots {
@@ -100,7 +101,7 @@ func (g *Group) HasMajority(t *membership.Table, up func(node uint64) bool) bool
 			running++
 		}
 	}
-	return 2*running > len(g.Slots)
+	return 2*running > len(g.Slots) && !g.IsReviving()
 }
 
 func (g Group) next() Group {
@@ -184,7 +185,8 @@ func (l *Layout) After(c Change, needs func() []engine.Need) *Layout {
 			next.Groups = slices.Insert(next.Groups, i, g)
 			changed = true
 		case !known || g.Version != next.Groups[i].Version+1:
-		case g.Move != nil && !g.Move.Cancelled && (next.Paused || g.removesNeededReplica(needs)):
+		case next.Groups[i].disturbsRevival(&g):
+		case g.Move != nil && !g.Move.Cancelled && !g.IsReviving() && (next.Paused || g.removesNeededReplica(needs)):
 		default:
 			next.Groups[i] = g
 			changed = true

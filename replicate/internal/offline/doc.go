@@ -14,6 +14,7 @@
 //   - importgroups.go: writing the first snapshot of each group
 //   - recover.go: planning, exporting and recovering
 //   - recoveryplan.go: choosing the most complete copy of each group
+//   - exportreplica.go: writing one replica that a revival has left out as a backup
 //   - report.go: what survives, and what may be lost
 //   - stoppeddir.go: opening, locking and verifying a directory
 //   - replay.go: replaying one group

@@ -252,8 +252,12 @@ func (s *dirSet) choose(ctx context.Context, groupID uint64, metadata *machine.M
 		if _, votes := best.voters[c.id.ReplicaID]; votes && c.complete && !c.dir.Outdated && s.inLayout(c) {
 			present[c.id.ReplicaID] = true
 		}
-		commit = max(commit, c.commit)
-		if c != best && best.dir.corruptLog {
+		// A replica from before a revival may have committed other entries.
+		related := raftentry.IncarnationOf(c.term) == raftentry.IncarnationOf(best.term)
+		if related {
+			commit = max(commit, c.commit)
+		}
+		if c != best && best.dir.corruptLog && related {
 			g.fallbacks = append(g.fallbacks, c)
 		} else if c != best && c.replica != nil {
 			c.release()

@@ -31,6 +31,7 @@ type Client struct {
 	deliverMu sync.Mutex
 
 	// owned by the goroutine of the log
+	incarnation   uint64               // see SetIncarnation
 	avoided       map[uint64]time.Time // until when a host is tried only if no other is left
 	failed        int                  // sessions in a row in which the host has sent nothing
 	nextSessionAt time.Time            // the end of the backoff after such a session
@@ -94,6 +95,19 @@ func (c *Client) TakeoverRequested() bool { return c.takeover.Load() }
 
 // HasSeenCommands reports whether the group is known to have applied any command.
 func (c *Client) HasSeenCommands() bool { return c.seen.Load() > 0 }
+
+// SeenCommands returns the most commands that a host, or the node's former replica, is known to have applied.
+func (c *Client) SeenCommands() uint64 { return c.seen.Load() }
+
+// Incarnation returns the argument of the last SetIncarnation. Only the goroutine of the log calls it.
+func (c *Client) Incarnation() uint64 { return c.incarnation }
+
+// SetIncarnation ends the session, because the group is being revived. From now on the client uses only the hosts that know of the same
+// layout.Group.Incarnation. Only the goroutine of the log calls it.
+func (c *Client) SetIncarnation(incarnation uint64) {
+	c.EndSession()
+	c.incarnation = incarnation
+}
 
 // Deactivate lets the node's own replica take over. It calls takeOver while updates from hosts are blocked. It returns false, and does
 // nothing, if the replica has applied fewer commands than the client has seen. The caller holds the replica's lock.
@@ -259,7 +273,7 @@ func (c *Client) openSession(host uint64, session uint32, now time.Time) *client
 	s.stream = stream
 	c.session.Store(s)
 	c.log.EndTerm() // after the store, so that a request which has missed the session is sent again
-	conn.send(verbOpen, c.groupID, s.number, appendVarints(nil, uint64(session), s.stream, answered, c.seen.Load()), nil)
+	conn.send(verbOpen, c.groupID, s.number, appendVarints(nil, uint64(session), s.stream, answered, c.seen.Load(), c.incarnation), nil)
 	return s
 }
 

@@ -237,7 +237,11 @@ type fakeHost struct {
 func newFakeHost(t *testing.T, node uint64) *fakeHost {
 	h := &fakeHost{node: node}
 	h.ctx, h.cancel = context.WithCancel(t.Context())
-	h.pool = NewPool(Env{NodeID: node, Timing: testTiming, Stopper: stopper.New(), Server: func(uint64) *Server { return h.server }})
+	h.pool = NewPool(Env{
+		NodeID: node, Timing: testTiming, Stopper: stopper.New(), Cluster: clustermap.New(node, "", nil, new(peers.Table)),
+		Server: func(uint64) *Server { return h.server },
+		Client: func(uint64) *Client { return nil },
+	})
 	h.replica = fsm.New(testGroup, enginetest.NewMachine(), h, fsm.Env{})
 	h.server = h.pool.NewServer(testGroup, h.replica, h)
 	return h

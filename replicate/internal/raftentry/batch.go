@@ -30,8 +30,9 @@ const (
 	KindTable        = 5 // the next membership.Table as JSON; only in the metadata group
 	KindForgetStream = 6 // ends the stream of a removed node, whose NodeID follows
 	KindLayout       = 7 // a layout.Change as JSON; only in the metadata group
+	KindRevival      = 8 // ends all streams, skips RevivalCommands, and has the first command of a revived log
 
-	lastKind = KindLayout
+	lastKind = KindRevival
 )
 
 const (

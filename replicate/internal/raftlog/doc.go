@@ -14,6 +14,7 @@
 //	rename     replica, its new id, Dragonboat's description
 //	bodies     what was given to Put
 //	node       what was given to SetNode
+//	continue   new replica, old replica, Dragonboat's descriptions of the new one and of its snapshot; the rest as in a step
 //
 // A step is one update that Dragonboat saves for a group. It is written as one record for each entry, followed by a step record. Entries
 // count only once their step record exists, so a crash leaves all of the update or nothing. Each entry has a record of its own so that it
@@ -39,6 +40,7 @@
 //   - readlimit.go: how much is read for a follower that catches up
 //   - blocks.go: records that state machines refer to
 //   - incomingsnapshot.go: the blocks of a snapshot from another node
+//   - continuation.go: giving the log of a replica to a new one, for a revival
 //   - shrink.go: freeing disk space on request
 //   - space.go: waiting for space on a full disk, and listing the sizes of entries
 //   - verify.go: finding corruption

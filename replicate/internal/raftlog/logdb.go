@@ -225,10 +225,14 @@ func (s *Store) describe(of pb.Snapshot) (n snapshot, err error) {
 	if of.Filepath != "" {
 		n.sums, err = sumFile(of.Filepath)
 	}
-	of = withPaths(of, func(path string) string { return filepath.ToSlash(strings.TrimPrefix(path, s.opts.Root)) })
+	of = withPaths(of, s.relativePath)
 	n.description = pb.MustMarshal(&of)
 	n.index = of.Index
 	return n, err
+}
+
+func (s *Store) relativePath(path string) string {
+	return filepath.ToSlash(strings.TrimPrefix(path, s.opts.Root))
 }
 
 func withPaths(n pb.Snapshot, change func(string) string) pb.Snapshot {

@@ -23,6 +23,7 @@ const (
 	kindBodies
 	kindNode
 	kindRename
+	kindContinue
 )
 
 // group is what is stored for one replica. The elements of its slices never change, so a view can share them.
@@ -162,6 +163,8 @@ func (s *Store) applyLocked(kind byte, id raftio.NodeInfo, r *wire.Reader) {
 		g.bootstrap = bytes.Clone(r.Rest())
 	case kindRename:
 		s.renameLocked(id, g, r)
+	case kindContinue:
+		s.continueLocked(g, id.ShardID, r)
 	case kindRemove:
 		s.truncateLocked(g, 0)
 		s.setSnapshotLocked(g, snapshot{})

@@ -41,6 +41,9 @@ type ReconcilerEnv struct {
 	Steps    *members.Stepper
 	Reporter *Reporter
 
+	// Supersede takes the place of group.Log.DeleteReplica for a replica that a revival has fenced.
+	Supersede func(ctx context.Context, l *group.Log, g *layout.Group, wanted uint64) error
+
 	// Exit is told of an error after which the node cannot go on. It usually ends the process.
 	Exit func(error)
 
@@ -128,6 +131,8 @@ func (r *Reconciler) reconcile(ctx context.Context, l *group.Log) {
 	var err error
 	switch has, wanted := l.ReplicaID(), r.WantedReplica(g); {
 	case closing:
+	case has != wanted && has != 0 && g.Fences(r.env.NodeID, has):
+		err = r.env.Supersede(ctx, l, g, wanted)
 	case has != wanted && has != 0:
 		err = l.DeleteReplica(ctx, has)
 	case has != wanted:

@@ -95,6 +95,9 @@ type Hooks struct {
 	// Moving is called before each step in the move of a replica.
 	Moving func(membership.Step)
 
+	// Reviving is called between the steps with which a node ends a replica that a revival has fenced.
+	Reviving func(step string)
+
 	// Importing is called between the steps of Import, Restore and Recover.
 	Importing func(step string)
 }

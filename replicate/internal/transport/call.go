@@ -21,6 +21,7 @@ type Call struct {
 	Address string
 	Apply   uint64 `json:",omitempty"` // the id of the cluster that is to admit the caller
 	CatchUp uint64 `json:",omitempty"` // a Raft group: the reply comes when the node has applied all that is committed there
+	Inspect uint64 `json:",omitempty"` // a Raft group: the reply has the result of Env.Inspect
 	membership.Naming
 }
 
@@ -36,6 +37,8 @@ type Reply struct {
 
 	membership.Naming
 	Standing *membership.Standing `json:",omitempty"` // nil from a Seeker, and from an earlier release
+
+	Inspected json.RawMessage `json:",omitempty"` // see Call.Inspect
 }
 
 // Call sends a request to an address. The error includes Reply.Failure.
@@ -106,6 +109,7 @@ func (c *Inbound) serveCall(body []byte) error {
 			if err := t.env.Handler.ServeCall(ctx, request); err != nil {
 				r.Failure = err.Error()
 			}
+			t.serveInspection(request, &r)
 		})
 		// The seeker is read before the table, because a node gets its table before it stops being a seeker. In the other order a reply
 		// could have neither.
@@ -123,4 +127,16 @@ func (c *Inbound) serveCall(body []byte) error {
 	}
 	answer, _ := json.Marshal(r) // it has only strings and numbers
 	return cmp.Or(write(c.conn, c.in.encodeBytes(frameCall, answer, nil)), ErrRejected)
+}
+
+// serveInspection answers Call.Inspect, if that is set.
+func (t *Transport) serveInspection(request Call, r *Reply) {
+	if request.Inspect == 0 || t.env.Inspect == nil {
+		return
+	}
+	var err error
+	r.Inspected, err = t.env.Inspect(request.Inspect)
+	if err != nil {
+		r.Failure = err.Error()
+	}
 }

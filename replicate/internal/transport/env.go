@@ -50,6 +50,9 @@ type Env struct {
 
 	// Handler is nil for a process that only asks to be admitted, and runs no replicas.
 	Handler Handler
+
+	// Inspect describes this node's replica of a group as JSON, for the plan of a revival. It may be nil.
+	Inspect func(groupID uint64) ([]byte, error)
 }
 
 // Network lets tests replace the network. Where a function is nil, the operating system is used.

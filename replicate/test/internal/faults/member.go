@@ -186,6 +186,8 @@ func (r *run) judgeExit(m *member, exit app.Exit) (restart bool) {
 	case exit.Reason == app.Refused && m.mayEnd && strings.Contains(exit.Text, "MEMBERS is corrupt. Empty the directory"):
 		m.mayEnd = false
 		r.empty(m)
+	case exit.Reason == app.AtStep:
+		r.diedAtStep(m)
 	case exit.Reason == app.Poisoned:
 		r.current.poisonings++
 	default:

@@ -66,6 +66,10 @@ func TestPlanted(t *testing.T) {
 		// A message is lost, or a node has committed entries that the others have lost, and can no longer follow them.
 		finds(t, program, slowPowerCuts("fixed"), 20, `I1 .* was confirmed, and .*|has ended by itself.*|has discarded.*|not within .*`)
 	})
+	t.Run("replicas that a revival has left out need no lease", func(t *testing.T) {
+		program := plant(t, edit{"replicate/internal/rebalance/revive/fence.go", "return !leased", "return false && !leased"})
+		finds(t, program, spec{SetUp: "five", Faults: 1, Kinds: []string{"revive"}, NoFlows: true}, 10, `I1 .*`)
+	})
 	t.Run("a single process confirms during its fsync", func(t *testing.T) {
 		if !*planted {
 			t.Skip("needs -planted")

@@ -35,6 +35,7 @@ var faults = []fault{
 	{name: "power cut on slow disks", needs: virtual | powerCuts, run: (*run).cutPowerOnSlowDisks},
 	{name: "no majority", needs: cluster, run: (*run).loseMajority},
 	{name: "stopped queue", needs: placed, run: (*run).stopQueue},
+	{name: "revive", needs: zones, run: (*run).revive},
 	{name: "kill a zone", needs: zones, run: (*run).killZone},
 	{name: "pause", needs: real, run: (*run).pause, alone: true},
 	{name: "pause a client", needs: real | clients, run: (*run).pauseClient, alone: true},

@@ -90,6 +90,7 @@ const (
 	Removed  Reason = "removed"  // from its cluster, on request
 	Replaced Reason = "replaced" // by its cluster, since it was away for too long
 	Poisoned Reason = "poisoned" // by a job
+	AtStep   Reason = "at step"  // of a revival, on order
 )
 
 type app struct {
@@ -110,6 +111,7 @@ type app struct {
 	denied     atomic.Bool  // it has been refused a new token, so calls may fail with remote.ErrDenied
 	consumers  atomic.Int64 // numbers the subscriptions
 	held       atomic.Pointer[bourse.Delivery]
+	dieAt      atomic.Pointer[string]
 	publishing atomic.Int64 // the goroutines that may still publish
 	load       measuredLoad
 	running    sync.WaitGroup // all goroutines, which end with the context of Run

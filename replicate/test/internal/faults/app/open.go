@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
@@ -205,6 +206,7 @@ func (a *app) hooks() seam.Hooks {
 		Applied:   a.reportState,
 		Proposing: a.checkOneChange,
 		Planning:  a.churn,
+		Reviving:  a.dieIfArmed,
 		Elected: func(group, term, leader uint64) {
 			// Only a leader's own word counts. A snapshot carries no term, so a follower takes even its deposed sender for the leader.
 			if node := a.node.Load(); node != nil && node.Node() == leader {
@@ -231,7 +233,7 @@ func (a *app) reportRise(what string, group, value uint64) {
 // reportState hashes a machine at indexes that are the same on all nodes. They get rarer as the state grows.
 func (a *app) reportState(group, index uint64, m engine.Machine) {
 	every := uint64(32)
-	for every*16 < index {
+	for every*16 < index%raftentry.RevivalCommands {
 		every *= 2
 	}
 	if index%every != 0 {

@@ -22,6 +22,7 @@ type Order struct {
 	Method   StopMethod    `json:",omitzero"`
 	Trap     Trap          `json:",omitzero"`
 	Queue    string        `json:",omitzero"`
+	Step     string        `json:",omitzero"`
 	Node     uint64        `json:",omitzero"`
 	Count    int           `json:",omitzero"`
 	Bytes    int           `json:",omitzero"`
@@ -37,6 +38,7 @@ const (
 	Stop      Verb = "stop"       // by Method
 	StepClock Verb = "step clock" // by Duration
 	AckLate   Verb = "ack late"   // ack the delivery number Count of the long job, which must be refused
+	DieAt     Verb = "die at"     // this Step of a revival; "": at none
 )
 
 // These orders get a reply. The comment of each names the fields that it uses.
@@ -52,6 +54,7 @@ const (
 	Remove     Verb = "remove"      // Node
 	SetVoters  Verb = "set voters"  // to Count
 	PauseMoves Verb = "pause moves" // if Count is 1, and otherwise resume them
+	Revive     Verb = "revive"      // all stopped queues that have a survivor; Reply.Count is their number
 	CountLeft  Verb = "count left"  // Reply.Count is the number of messages in Queue
 	ReadKept   Verb = "read kept"   // report the messages of the queues that nobody consumes
 	CheckFlows Verb = "check flows" // Reply.Count is the number of their steps
@@ -104,6 +107,8 @@ func (a *app) takeOrders(ctx context.Context, orders <-chan Order, stop chan<- S
 			a.clock.step.Add(int64(order.Duration))
 		case AckLate:
 			a.ackLate(order.Count)
+		case DieAt:
+			a.dieAt.Store(&order.Step)
 		case Stop:
 			select {
 			case stop <- order.Method:
@@ -166,6 +171,8 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		err = b.SetVoters(ctx, order.Count)
 	case PauseMoves:
 		err = b.PauseMoves(ctx, order.Count == 1)
+	case Revive:
+		reply.Count, err = a.revive(ctx)
 	case CountLeft:
 		var s bourse.QueueStats
 		s, err = b.CurrentStats(ctx, order.Queue)

@@ -1,0 +1,29 @@
+package replica
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+var _ engine.Revivable = (*Replica)(nil)
+
+// Contents implements engine.Revivable.
+func (r *Replica) Contents() (c engine.ReplicaContents) {
+	r.State.Look(func(m *machine.Machine) {
+		c.LastActive = clock.WallTime(m.Now, m.Offset)
+		for _, q := range m.Order {
+			s := q.Stats()
+			c.Queues = append(c.Queues, engine.RevivedQueue{
+				Name: q.Def.Name, Ready: s.Ready, Unacked: s.Unacked, Delayed: s.Delayed, Dying: s.Dying,
+			})
+		}
+	})
+	return c
+}
+
+// AppendRevival implements engine.Revivable.
+func (*Replica) AppendRevival(dst []byte) []byte { return machine.AppendRevival(dst) }
+
+// Superseded implements engine.Revivable.
+func (r *Replica) Superseded() { r.Consumers.Supersede() }

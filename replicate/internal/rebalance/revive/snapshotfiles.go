@@ -1,0 +1,72 @@
+package revive
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+)
+
+// linkSnapshot makes the files of a snapshot appear in the folder of another replica too, durably, and returns the snapshot with those
+// paths. Dragonboat keeps a snapshot in snapshot-GROUP-REPLICA/snapshot-INDEX, and reads it from nowhere else.
+func linkSnapshot(s pb.Snapshot, old raftio.NodeInfo, replica uint64) (pb.Snapshot, error) {
+	if s.Index == 0 {
+		return s, nil
+	}
+	from := filepath.Dir(s.Filepath)
+	folder := filepath.Dir(from)
+	if want := folderName(old.ShardID, old.ReplicaID); filepath.Base(folder) != want {
+		return s, fmt.Errorf("the snapshot %s is not in a folder %s", s.Filepath, want)
+	}
+	part := filepath.Dir(folder)
+	to := filepath.Join(part, folderName(old.ShardID, replica), filepath.Base(from))
+	if err := cmp.Or(os.RemoveAll(filepath.Dir(to)), linkFolder(from, to)); err != nil { // a crash may have left a part of it
+		return s, err
+	}
+	s.Filepath = filepath.Join(to, filepath.Base(s.Filepath))
+	for _, f := range s.Files {
+		f.Filepath = filepath.Join(to, filepath.Base(f.Filepath))
+	}
+	return s, cmp.Or(datadir.SyncDir(to), datadir.SyncDir(filepath.Dir(to)), datadir.SyncDir(part))
+}
+
+func folderName(groupID, replica uint64) string {
+	return fmt.Sprintf("snapshot-%d-%d", groupID, replica)
+}
+
+// linkFolder links the files of a folder into a new one. It copies them on a file system without hard links.
+func linkFolder(from, to string) error {
+	entries, err := os.ReadDir(from)
+	if err := cmp.Or(err, os.MkdirAll(to, 0o750)); err != nil {
+		return err
+	}
+	for _, e := range entries {
+		source, target := filepath.Join(from, e.Name()), filepath.Join(to, e.Name())
+		if os.Link(source, target) == nil {
+			continue
+		}
+		if err := copyFile(source, target); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func copyFile(source, target string) error {
+	in, err := os.Open(source)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = in.Close() }() // it was only read
+	out, err := os.OpenFile(target, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = in.WriteTo(out)
+	return cmp.Or(err, out.Sync(), out.Close())
+}

@@ -1,0 +1,19 @@
+package replicate
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+var _ engine.Reviver = (*Node)(nil)
+
+// PlanRevival implements engine.Reviver. Programs use Broker.PlanRevival.
+func (n *Node) PlanRevival(ctx context.Context, shard uint64) (engine.GroupRevival, error) {
+	return n.reviver.Plan(ctx, shard)
+}
+
+// Revive implements engine.Reviver. Programs use Broker.Revive.
+func (n *Node) Revive(ctx context.Context, plans map[uint64]string) error {
+	return n.reviver.Revive(ctx, plans)
+}
