@@ -104,7 +104,7 @@ func (d *Departure) Leave(ctx context.Context) error {
 	}()
 	if !d.draining.Load() {
 		if err := d.env.Coordinator.Remove(ctx, d.env.NodeID); err != nil && !d.draining.Load() {
-			return fmt.Errorf("replicate: leave as node %d: %w", d.env.NodeID, err)
+			return fmt.Errorf("replicate: leave as node %s: %w", d.env.Cluster.Name(d.env.NodeID), err)
 		}
 	}
 	for stop := d.env.Stopper.Done(); ; stop = nil {
@@ -119,10 +119,11 @@ func (d *Departure) Leave(ctx context.Context) error {
 			}
 		case <-ctx.Done():
 			d.overdue.Store(d.draining.Load())
-			return fmt.Errorf("replicate: node %d has not left yet, and its removal continues (%s): %w",
-				d.env.NodeID, d.ownChange(), ctx.Err())
+			return fmt.Errorf("replicate: node %s has not left yet, and its removal continues (%s): %w",
+				d.env.Cluster.Name(d.env.NodeID), d.ownChange(), ctx.Err())
 		}
-		return fmt.Errorf("replicate: node %d has not left yet, and the others continue its removal: %w", d.env.NodeID, bourse.ErrClosed)
+		return fmt.Errorf("replicate: node %s has not left yet, and the others continue its removal: %w",
+			d.env.Cluster.Name(d.env.NodeID), bourse.ErrClosed)
 	}
 }
 
@@ -140,11 +141,11 @@ func (d *Departure) FollowTable() {
 	}
 	m, member := table.Member(d.env.NodeID)
 	if !member && !chansync.IsClosed(d.removed) {
-		text := fmt.Sprintf("node %d was removed from the cluster, and takes no calls. Stop it; to run it as a new node, empty %s",
-			d.env.NodeID, d.env.Dir)
+		text := fmt.Sprintf("node %s was removed from the cluster, and takes no calls. Stop it. If it is started again, it joins as a "+
+			"new node, unless Config.NoRejoin is set", d.env.Cluster.Name(d.env.NodeID))
 		if d.env.Cluster.Replaced() {
-			text = fmt.Sprintf("node %d was away for so long that the cluster has replaced it, and takes no calls. Start it again: "+
-				"it then joins as a new node", d.env.NodeID)
+			text = fmt.Sprintf("node %s was away for so long that the cluster has replaced it, and takes no calls. Start it again: "+
+				"it then joins as a new node", d.env.Cluster.Name(d.env.NodeID))
 		}
 		if d.draining.Load() && !d.env.Cluster.Replaced() {
 			d.env.Logger.Info("this node has left the cluster")

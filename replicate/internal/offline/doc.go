@@ -10,6 +10,7 @@
 // # Files
 //
 //   - import.go: the steps of an import or a restore
+//   - restoreid.go: what Config.RestoreID changes about filling a directory
 //   - importsource.go: locking and retiring the directory of a single process
 //   - importgroups.go: writing the first snapshot of each group
 //   - recover.go: planning, exporting and recovering
