@@ -1,15 +1,20 @@
 package replicate
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
@@ -24,7 +29,8 @@ func (c *cluster) awaitVoters(voters int, all ...*instance) {
 		return !slices.ContainsFunc(all, func(in *instance) bool {
 			last = in.node.Report()
 			id, _ := in.node.cluster.DemotedReplicaID()
-			return len(last.Members) != len(all) || len(in.node.cluster.Voters()) != voters || id != 0 && id != in.node.cluster.ReplicaID(1) ||
+			renaming := id != 0 && id != in.node.cluster.ReplicaID(1)
+			return renaming || len(last.Members) != len(all) || len(in.node.cluster.Voters()) != voters ||
 				slices.ContainsFunc(last.Members, func(m engine.MemberStats) bool { return m.State != engine.MemberUp || m.Change != "" })
 		})
 	}) {
@@ -108,7 +114,9 @@ func TestDemotionSurvivesRestarts(t *testing.T) {
 	for _, replicas := range []int{EveryNode, 3} {
 		for step := range 4 {
 			for _, delay := range []time.Duration{0, 2 * time.Millisecond, 60 * time.Millisecond} {
-				simulateCase(t, fmt.Sprint(replicas, step, delay), func(t *testing.T) { testDemotionSurvivesRestart(t, replicas, step, delay) })
+				simulateCase(t, fmt.Sprint(replicas, step, delay), func(t *testing.T) {
+					testDemotionSurvivesRestart(t, replicas, step, delay)
+				})
 			}
 		}
 	}
@@ -163,4 +171,106 @@ func TestAnAbsentVoterIsDemotedFirst(t *testing.T) {
 		c.take(all[2], "jobs", 5)
 		c.take(all[2], "more", 5)
 	})
+}
+
+func TestCancellingARemoval(t *testing.T) { simulate(t, testCancellingARemoval) }
+
+func testCancellingARemoval(t *testing.T) {
+	c, all := placedCluster(t, 4, 3, 2)
+	ctx := ctxOf(t)
+	c.put(all[0], "jobs", 5)
+	hosts, _ := hostsAndProxies(all, c.nodesOf(all[0], "jobs"))
+	leaver := hosts[slices.IndexFunc(hosts, func(in *instance) bool { return in.node.cluster.IsVoter(in.node.Node()) })]
+	other := all[slices.IndexFunc(all, func(in *instance) bool { return in != leaver })]
+	c.ok(other.broker.PauseMoves(ctx, true))
+	left := make(chan error, 1)
+	go func() { left <- leaver.node.Leave(ctx) }() // ends with ctx; the test receives its result
+	until(t, "the spare has taken its place", func() bool { return len(other.node.cluster.Voters()) == 4 })
+	until(t, "the obstacle names the queue", func() bool {
+		return slices.ContainsFunc(other.broker.Stats().Cluster.Members, func(m engine.MemberStats) bool {
+			return m.Stage == engine.StageLeaving && strings.Contains(m.Change, `"jobs"`) && strings.Contains(m.Change, "Moves are paused")
+		})
+	})
+	c.ok(other.broker.CancelRemoval(ctx, leaver.node.Node()))
+	require.ErrorIs(t, <-left, ErrRemovalCancelled)
+	c.awaitVoters(3, all...)
+	c.take(leaver, "jobs", 5)
+
+	require.ErrorIs(t, other.broker.CancelRemoval(ctx, 7), bourse.ErrNotFound)
+	c.ok(other.broker.PauseMoves(ctx, false))
+	c.ok(leaver.node.LeaveOnStop(ctx))
+	require.ErrorIs(t, other.broker.CancelRemoval(ctx, leaver.node.Node()), bourse.ErrRemovalFinal)
+}
+
+// stopAsOnSignal does what a program does on SIGTERM, and returns the result of LeaveOnStop.
+func (in *instance) stopAsOnSignal(ctx context.Context) error {
+	defer in.stop()
+	return in.node.LeaveOnStop(ctx)
+}
+
+func TestStoppingAllNodesKeepsTheCluster(t *testing.T) {
+	simulate(t, testStoppingAllNodesKeepsTheCluster)
+}
+
+func testStoppingAllNodesKeepsTheCluster(t *testing.T) {
+	c, all := placedCluster(t, 4, 3, 2)
+	ctx := ctxOf(t)
+	c.put(all[0], "jobs", 5)
+	errs := make([]error, len(all))
+	together(len(all), func(i int) { errs[i] = all[i].stopAsOnSignal(ctx) })
+	for _, err := range errs {
+		require.ErrorIs(t, err, ErrStillMember)
+	}
+	c.restart(all)
+	c.awaitVoters(3, all...)
+
+	c.ok(all[0].stopAsOnSignal(ctx)) // one after another, the first has a successor
+	all = all[1:]
+	for _, in := range all {
+		began := time.Now()
+		require.ErrorContains(t, in.node.LeaveOnStop(ctx), "the cluster needs 3 running nodes")
+		require.Zero(t, time.Since(began), "virtual time that a refusal takes")
+		in.stop()
+	}
+	c.restart(all)
+	c.awaitVoters(3, all...)
+	c.take(all[0], "jobs", 5)
+}
+
+// This is what the preStop hooks of a StatefulSet do when it shrinks from five pods to three.
+func TestTwoNodesLeaveAtOnce(t *testing.T) {
+	onlyLong(t)
+	for _, replicas := range []int{EveryNode, 3, 5} {
+		for _, onStop := range []bool{false, true} {
+			simulateCase(t, fmt.Sprint(replicas, onStop), func(t *testing.T) { testTwoNodesLeaveAtOnce(t, replicas, onStop) })
+		}
+	}
+}
+
+func testTwoNodesLeaveAtOnce(t *testing.T, replicas int, onStop bool) {
+	c, ctx := newJoinCluster(t, 5, 5), ctxOf(t)
+	c.base.Replicas = replicas
+	all := c.form()
+	c.put(all[0], "jobs", 5)
+	if onStop && replicas == 5 {
+		c.ok(all[3].broker.SetVoters(ctx, 3))
+		require.ErrorContains(t, all[3].node.LeaveOnStop(ctx), "needs 5 running nodes for the replicas")
+		c.ok(all[3].broker.Rebalance(ctx, 3))
+	}
+	errs := make([]error, 2)
+	together(2, func(i int) {
+		in := all[3+i]
+		errs[i] = in.broker.SetVoters(ctx, 3)
+		if onStop {
+			errs[i] = errors.Join(errs[i], in.node.LeaveOnStop(ctx))
+		} else {
+			errs[i] = errors.Join(errs[i], in.broker.RemoveNode(ctx, in.node.Node()))
+		}
+	})
+	c.ok(errors.Join(errs...))
+	until(t, "both know that they are out", func() bool {
+		return chansync.IsClosed(all[3].node.Removed()) && chansync.IsClosed(all[4].node.Removed())
+	})
+	c.awaitVoters(3, all[:3]...)
+	c.take(all[1], "jobs", 5)
 }

@@ -4,6 +4,15 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/members"
+)
+
+var (
+	// ErrRemovalCancelled ends a Leave or LeaveOnStop whose removal was cancelled. The node remains a member.
+	ErrRemovalCancelled = members.ErrCancelled
+
+	// ErrStillMember means that LeaveOnStop has not removed the node, and that no removal is pending.
+	ErrStillMember = members.ErrStillMember
 )
 
 var _ engine.RemovalCanceller = (*Node)(nil)
@@ -16,8 +25,19 @@ var _ engine.RemovalCanceller = (*Node)(nil)
 // directory.
 //
 // Errors are those of Remove. If ctx ends after the request was accepted, the error says what the removal waits for, and the removal
-// continues, even if the process stops.
+// continues, even if the process stops. After CancelRemoval the error matches ErrRemovalCancelled, and the broker keeps working.
+//
+// Leave shrinks the cluster as long as a majority remains. So in a handler of SIGTERM, call LeaveOnStop instead.
 func (n *Node) Leave(ctx context.Context) error { return n.departure.Leave(ctx) }
+
+// LeaveOnStop is Leave for a process that has been told to stop, and cannot know whether the other nodes were told so too. The node leaves
+// only if enough other nodes keep running for the wanted voters and for the replicas of the queues, both the default number and each
+// Queue.Replicas. So stopping all nodes, at once or in turn, never takes the cluster below those numbers.
+//
+// Otherwise it returns promptly with an error that matches ErrStillMember and says why. It does so too if ctx ends while the node's
+// replicas still move. No removal is then pending, and the broker keeps working: call Broker.Shutdown, and keep the directory. Any other
+// error is one of Leave, for a removal that continues.
+func (n *Node) LeaveOnStop(ctx context.Context) error { return n.departure.LeaveOnStop(ctx) }
 
 // CancelRemoval implements engine.RemovalCanceller, see bourse.Broker.CancelRemoval.
 func (n *Node) CancelRemoval(ctx context.Context, node uint64) error {

@@ -237,7 +237,7 @@ func (n *Node) wireMembers() {
 	n.departure = members.NewDeparture(members.DepartureEnv{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Problems: n.problems, Stopper: n.stopper, Identity: n.identity, Host: n.host, Groups: n.groups,
-		Health: n.health, Coordinator: n.coordinator,
+		Peers: n.peers, Health: n.health, Tables: n.tables, Coordinator: n.coordinator,
 		Announce: n.announce,
 		HandOver: n.balancer.HandOver,
 		Close:    n.Close,

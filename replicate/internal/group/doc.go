@@ -32,6 +32,7 @@
 //   - stream.go: beginning the stream with which any node proposes
 //   - read.go: reading bodies, and linearizable reads
 //   - replica.go: starting, adding and deleting the replica of a log
+//   - rename.go: continuing a log under a new replica id, for a demotion
 //   - proxied.go: a log that has no replica on this node
 //   - revival.go: starting afresh when the group is revived
 //   - handover.go: the log's side of a transfer of leadership

@@ -94,8 +94,9 @@ func (c census) crowdedZone() string {
 	}
 	for _, zone := range slices.Sorted(maps.Keys(voters)) {
 		if len(voters) >= 3 && voters[zone] > 1 && c.voterCount()-voters[zone] < c.majority() {
-			return fmt.Sprintf("the loss of zone %q stops the cluster: it has %d of the %d voters. Let one of them leave, so that a spare "+
-				"of another zone takes its place, and then add it again", zone, voters[zone], c.voterCount())
+			return fmt.Sprintf("the loss of zone %q stops the cluster: it has %d of the %d voters. A spare of another zone takes over a "+
+				"vote once it has been up for a while. If that does not happen, let one of them leave, and then add it again",
+				zone, voters[zone], c.voterCount())
 		}
 	}
 	return ""

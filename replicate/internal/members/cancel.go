@@ -26,5 +26,6 @@ func (c *Coordinator) CancelRemoval(ctx context.Context, node uint64) error {
 		return fmt.Errorf("%w: node %s is being taken out of its Raft groups. When it is gone, start it again, and it joins "+
 			"as a new node", engine.ErrRemovalFinal, c.env.Cluster.Name(node))
 	}
-	return fmt.Errorf("%w: node %s is removed already. Start it again, and it joins as a new node", engine.ErrRemovalFinal, c.env.Cluster.Name(node))
+	return fmt.Errorf("%w: node %s is removed already. Start it again, and it joins as a new node",
+		engine.ErrRemovalFinal, c.env.Cluster.Name(node))
 }

@@ -25,4 +25,5 @@
 //   - names.go: admitting and replacing nodes by their names
 //   - readmit.go: giving a member that has lost its data new replicas
 //   - leave.go: Leave, and the shutdown of a node that is being removed
+//   - stopleave.go: LeaveOnStop
 package members

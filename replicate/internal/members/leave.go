@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/health"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
@@ -39,7 +40,8 @@ type Departure struct {
 
 	draining atomic.Bool
 	drained  atomic.Bool
-	overdue  atomic.Bool // a call of Leave has timed out during the drain, so Close does not wait
+	overdue  atomic.Bool  // a call of Leave has timed out during the drain, so Close does not wait
+	stopping atomic.Int32 // the calls of LeaveOnStop that wait to confirm a tentative removal
 
 	mu       sync.Mutex // guards below; leaf
 	shutdown func(context.Context) error
@@ -53,12 +55,14 @@ type DepartureEnv struct {
 	Timing      timing.Timeouts
 	Logger      *slog.Logger
 	Cluster     *clustermap.Map
+	Peers       *peers.Table
 	Problems    *problems.List
 	Stopper     *stopper.Stopper
 	Identity    *fencing.Tracker
 	Host        *rafthost.Host
 	Groups      *group.Registry
 	Health      *health.Monitor
+	Tables      *Tables
 	Coordinator *Coordinator
 
 	// Announce sends a hello to all members now.
@@ -94,23 +98,41 @@ func (d *Departure) Removed() <-chan struct{} { return d.removed }
 
 // Leave removes this node from the cluster, as replicate.Node.Leave describes.
 func (d *Departure) Leave(ctx context.Context) error {
-	d.mu.Lock()
-	d.leaveCtx = ctx
-	d.mu.Unlock()
-	defer func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.leaveCtx = nil
-	}()
+	defer d.beginLeave(ctx)()
 	if !d.draining.Load() {
 		if err := d.env.Coordinator.Remove(ctx, d.env.NodeID); err != nil && !d.draining.Load() {
 			return fmt.Errorf("replicate: leave as node %s: %w", d.env.Cluster.Name(d.env.NodeID), err)
 		}
 	}
-	for stop := d.env.Stopper.Done(); ; stop = nil {
+	return d.awaitLeft(ctx)
+}
+
+// beginLeave makes a drain use ctx, until end is called.
+func (d *Departure) beginLeave(ctx context.Context) (end func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.leaveCtx = ctx
+	return func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.leaveCtx = nil
+	}
+}
+
+// awaitLeft waits for the end of this node's removal, which the table has already.
+func (d *Departure) awaitLeft(ctx context.Context) error {
+	name := d.env.Cluster.Name(d.env.NodeID)
+	for stop := d.env.Stopper.Done(); ; {
+		changed := d.env.Peers.Changed()
+		if m, member := d.own(); member && !m.Leaving {
+			return fmt.Errorf("replicate: node %s remains a member: %w", name, ErrCancelled)
+		}
 		select {
+		case <-changed:
+			continue
 		case <-stop:
 			if d.draining.Load() {
+				stop = nil
 				continue
 			}
 		case <-d.done:
@@ -119,11 +141,9 @@ func (d *Departure) Leave(ctx context.Context) error {
 			}
 		case <-ctx.Done():
 			d.overdue.Store(d.draining.Load())
-			return fmt.Errorf("replicate: node %s has not left yet, and its removal continues (%s): %w",
-				d.env.Cluster.Name(d.env.NodeID), d.ownChange(), ctx.Err())
+			return fmt.Errorf("replicate: node %s has not left yet, and its removal continues (%s): %w", name, d.ownChange(), ctx.Err())
 		}
-		return fmt.Errorf("replicate: node %s has not left yet, and the others continue its removal: %w",
-			d.env.Cluster.Name(d.env.NodeID), bourse.ErrClosed)
+		return fmt.Errorf("replicate: node %s has not left yet, and the others continue its removal: %w", name, bourse.ErrClosed)
 	}
 }
 
@@ -156,9 +176,10 @@ func (d *Departure) FollowTable() {
 	}
 	// The table has a newer generation than this node's replicas. So a request to rejoin, which the node had given up, has taken effect
 	// after all, and the data must no longer vote.
-	if member && d.env.Host.Running() && m.GenerationOf(d.env.Cluster.ReplicaID(1)) < m.Generation {
+	if member && d.env.Host.Running() && m.GenerationOf(d.env.Cluster.MemberReplicaID(1)) < m.Generation {
 		d.env.Identity.Consult(func(rules *identity.Node) { rules.Forget(0) })
 	}
+	d.withdraw(d.env.Stopper.Context())
 	if (!member || m.Role == membership.Removing) && !d.env.Stopper.Stopped() && d.draining.CompareAndSwap(false, true) {
 		go d.drain() // drain ends by closing the node, so Close cannot wait for it
 	}

@@ -30,6 +30,7 @@ func (t *Table) CancelRemoval(node uint64) (*Table, error) {
 		return t, nil
 	}
 	m.Leaving = false
+	m.Replaced = false
 	m.Tentative = false
 	return t.with(m), nil
 }

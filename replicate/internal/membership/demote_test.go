@@ -152,7 +152,8 @@ func TestStoppingAllNodesLeavesEnough(t *testing.T) {
 			}
 			s.table.Replicas = c.replicas
 			running, asked := s.table.nodes(func(Member) bool { return true }), map[uint64]bool{}
-			for len(running) > 0 {
+			for steps := 0; len(running) > 0; steps++ {
+				require.Less(t, steps, 2000, "%v seed %d: the nodes %v do not stop", c, seed, running)
 				node := running[s.rnd.IntN(min(len(running), 1+int(seed%8)))] // so many nodes are being stopped at once
 				if s.stop(node, asked) {
 					running = slices.DeleteFunc(running, func(n uint64) bool { return n == node })

@@ -106,7 +106,8 @@ func (t *Table) proceed(m Member, seen Statuses, unsettled bool, timeouts Timeou
 	return t.with(m)
 }
 
-// pausedAndDown reports whether a member is down whose removal or demotion is paused. It may still vote in some Raft groups, so it has to go first.
+// pausedAndDown reports whether a member is down whose removal or demotion is paused. It may still vote in some Raft groups, so it has
+// to go first.
 func (t *Table) pausedAndDown(seen Statuses) bool {
 	return slices.ContainsFunc(t.Members, func(m Member) bool { return m.Paused && !seen[m.Node].Up })
 }

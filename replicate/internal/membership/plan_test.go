@@ -146,7 +146,8 @@ func (s *simCluster) advance(member Member) {
 	default:
 		m.Version = s.table.Version
 		m.Drained = member.Role == Removing
-		m.CaughtUp = !slices.ContainsFunc(s.groups, func(g Group) bool { return g.Voters[member.Replica()]+g.Spares[member.Replica()] == "" })
+		id := member.Replica()
+		m.CaughtUp = !slices.ContainsFunc(s.groups, func(g Group) bool { return g.Voters[id]+g.Spares[id] == "" })
 	}
 }
 
