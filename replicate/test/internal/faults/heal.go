@@ -155,9 +155,9 @@ func (r *run) awaitSettled() {
 		if slices.ContainsFunc(s.Inside.Groups, func(g seam.Group) bool { return g.ID != 1 && (!g.Intact || len(g.Voters)%2 == 0) }) {
 			return false
 		}
-		// A zone may come to have a majority of the voters, which is for an operator to change.
+		// A zone may have a majority of the voters, until a spare of another zone has been up for some time.
 		problem := slices.ContainsFunc(s.Cluster.Problems, func(p engine.Problem) bool { return p.Kind != "at_risk" || !r.has(zones) })
-		return s.Ready && !problem && len(s.Cluster.Members) == len(nodes) && voters >= min(r.voters, len(nodes))
+		return s.Ready && !problem && len(s.Cluster.Members) == len(nodes) && voters == min(r.voters, len(nodes))
 	})
 }
 

@@ -7,6 +7,7 @@ package faults
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -116,21 +117,67 @@ func (r *run) replaceDead() {
 
 // growAndShrink adds two nodes and two voters, and then lets two nodes leave together.
 func (r *run) growAndShrink() {
-	setVoters := func(voters int) {
-		r.voters = voters
-		r.until("the number of voters is set", settleLimit, func() bool {
-			return r.call(r.brokers()[0], app.Order{Verb: app.SetVoters, Count: voters}).Err == ""
-		})
-	}
 	usual := r.voters
 	for range 2 {
 		r.join(pick(r, r.brokers()...).args.Config.Zone)
 	}
-	setVoters(usual + 2)
+	r.setVoters(usual + 2)
 	if r.oneIn(2) {
 		r.disturb()
 	}
 	r.awaitSettled()
-	setVoters(usual)
+	r.setVoters(usual)
 	r.dismiss(true, r.some(2, r.brokers())...)
+}
+
+// setVoters sets the number of voters, and repeats that until it is confirmed.
+func (r *run) setVoters(voters int) {
+	r.voters = voters
+	r.until("the number of voters is set", settleLimit, func() bool {
+		return r.call(r.brokers()[0], app.Order{Verb: app.SetVoters, Count: voters}).Err == ""
+	})
+}
+
+// demoteVoters lets all voters but one become spares, and then promotes them again.
+func (r *run) demoteVoters() {
+	usual := r.voters
+	r.setVoters(1)
+	r.disturb()
+	r.awaitSettled()
+	r.setVoters(usual)
+}
+
+// cancelRemoval starts to remove a node, and cancels that. The removal may be final by then, so a successor joins first, and whichever of
+// the two is not needed leaves in the end.
+func (r *run) cancelRemoval() {
+	old := r.anyBroker()
+	successor := r.join(old.args.Config.Zone)
+	r.awaitSettled()
+	id := r.status(old).Node
+	r.members = without(r.members, old)
+	r.leaving = []*member{old}
+	r.until("the removal is accepted", settleLimit, func() bool {
+		return r.call(successor, app.Order{Verb: app.Remove, Node: id}).Err == ""
+	})
+	r.wait(r.draw(time.Second >> r.random.IntN(10)))
+	final := false
+	r.until("the cancellation is answered", settleLimit, func() bool {
+		reply := r.call(successor, app.Order{Verb: app.CancelRemoval, Node: id})
+		final = strings.Contains(reply.Err, "can no longer be cancelled")
+		return final || reply.Err == ""
+	})
+	r.sayf("the removal of %v was final: %v", old, final)
+	r.until("the removed node has ended", settleLimit, func() bool { return !final || old.down })
+	r.members = append(r.members, old)
+	r.leaving = nil
+	if final {
+		r.dismiss(false, old)
+		return
+	}
+	r.disturb()
+	r.awaitSettled()
+	if r.status(old).Node != id {
+		r.failf("%v was removed, although that was cancelled", old)
+	}
+	r.dismiss(true, successor)
 }

@@ -91,6 +91,8 @@ var faults = []fault{
 	{name: "leave", needs: joined, run: (*run).replaceByLeaving},
 	{name: "evict", needs: joined, run: (*run).replaceByEviction},
 	{name: "remove a dead node", needs: joined, run: (*run).replaceDead},
+	{name: "demote", needs: joined, run: (*run).demoteVoters},
+	{name: "cancelled removal", needs: joined, run: (*run).cancelRemoval},
 	{name: "grow and shrink", needs: joined, run: (*run).growAndShrink},
 }
 

@@ -252,7 +252,7 @@ func (a *app) reportState(group, index uint64, m engine.Machine) {
 func (a *app) checkOneChange(table *membership.Table) {
 	changing := 0
 	for _, m := range table.Members {
-		if m.Role == membership.Promoting || m.Role == membership.Removing && !m.Paused {
+		if m.Role == membership.Promoting || (m.Role == membership.Removing || m.Demoting) && !m.Paused {
 			changing++
 		}
 	}

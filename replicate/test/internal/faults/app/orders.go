@@ -43,21 +43,22 @@ const (
 
 // These orders get a reply. The comment of each names the fields that it uses.
 const (
-	Report     Verb = "report"      // Reply.Status, which needs no other process
-	Survey     Verb = "survey"      // the same with Status.Stats, for which other nodes may be asked
-	Declare    Verb = "declare"     // the queues of the plan
-	Publish    Verb = "publish"     // one message to Queue
-	Fill       Verb = "fill"        // Count messages of Bytes to the queue Backlog; Reply.Count says how many were stored
-	SetTrap    Verb = "set trap"    // the reply comes when Trap has sprung
-	Compact    Verb = "compact"     // the directory
-	Leave      Verb = "leave"       // the cluster
-	Remove     Verb = "remove"      // Node
-	SetVoters  Verb = "set voters"  // to Count
-	PauseMoves Verb = "pause moves" // if Count is 1, and otherwise resume them
-	Revive     Verb = "revive"      // all stopped queues that have a survivor; Reply.Count is their number
-	CountLeft  Verb = "count left"  // Reply.Count is the number of messages in Queue
-	ReadKept   Verb = "read kept"   // report the messages of the queues that nobody consumes
-	CheckFlows Verb = "check flows" // Reply.Count is the number of their steps
+	Report        Verb = "report"         // Reply.Status, which needs no other process
+	Survey        Verb = "survey"         // the same with Status.Stats, for which other nodes may be asked
+	Declare       Verb = "declare"        // the queues of the plan
+	Publish       Verb = "publish"        // one message to Queue
+	Fill          Verb = "fill"           // Count messages of Bytes to the queue Backlog; Reply.Count says how many were stored
+	SetTrap       Verb = "set trap"       // the reply comes when Trap has sprung
+	Compact       Verb = "compact"        // the directory
+	Leave         Verb = "leave"          // the cluster
+	Remove        Verb = "remove"         // Node
+	SetVoters     Verb = "set voters"     // to Count
+	PauseMoves    Verb = "pause moves"    // if Count is 1, and otherwise resume them
+	Revive        Verb = "revive"         // all stopped queues that have a survivor; Reply.Count is their number
+	CancelRemoval Verb = "cancel removal" // of Node
+	CountLeft     Verb = "count left"     // Reply.Count is the number of messages in Queue
+	ReadKept      Verb = "read kept"      // report the messages of the queues that nobody consumes
+	CheckFlows    Verb = "check flows"    // Reply.Count is the number of their steps
 
 	OpenBatch   Verb = "open batch"   // number Count; with a Duration, add all its jobs over that time
 	CloseBatch  Verb = "close batch"  // number Count, and wait until it is done
@@ -167,6 +168,8 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		err = a.node.Load().Leave(ctx)
 	case Remove:
 		err = b.RemoveNode(ctx, order.Node)
+	case CancelRemoval:
+		err = b.CancelRemoval(ctx, order.Node)
 	case SetVoters:
 		err = b.SetVoters(ctx, order.Count)
 	case PauseMoves:
