@@ -33,6 +33,10 @@ func (n *Node) Node() uint64 { return n.cfg.NodeID }
 // Name returns the text by which messages and views refer to this node; see Config.Name.
 func (n *Node) Name() string { return n.cluster.Name(n.cfg.NodeID) }
 
+// SetDefinitions tells the other members a short text that identifies the users and policies which this node has from a file, such as a
+// digest. While members that have set one disagree, the cluster has the problem other_definitions.
+func (n *Node) SetDefinitions(digest string) { n.health.SetDefinitions(digest) }
+
 // ClusterID returns the random number that the cluster chose when it formed, or 0 while this node does not know it. Clients of package
 // remote tell clusters apart by it.
 func (n *Node) ClusterID() uint64 {

@@ -51,6 +51,7 @@ func importDir(c cli.Call) error {
 	if err != nil {
 		return err
 	}
+	c.NoteVHostsIn(from[0])
 	return reportNewCluster(c, cfg, replicate.Import(c.Context(), cfg, from[0]))
 }
 
@@ -64,7 +65,11 @@ func restore(c cli.Call) error {
 		return err
 	}
 	defer func() { _ = archive.Close() }() // it is only read
-	return reportNewCluster(c, cfg, replicate.Restore(c.Context(), cfg, archive))
+	backup, err := cli.OneVHost(archive)
+	if err != nil {
+		return err
+	}
+	return reportNewCluster(c, cfg, replicate.Restore(c.Context(), cfg, backup))
 }
 
 func recoverDirs(c cli.Call) error {

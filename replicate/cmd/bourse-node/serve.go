@@ -41,6 +41,7 @@ func serve(c cli.Call) error {
 		opts.Engine = node
 		s.Facts = [][2]string{{"node", node.Name()}}
 		s.Ended = node.Removed()
+		s.SetDefinitions = node.SetDefinitions
 		if *leave > 0 {
 			s.BeforeStop = func() error { return leaveWithin(node, *leave) }
 		}

@@ -10,5 +10,6 @@
 //   - caughtup.go: finding out whether this node has caught up
 //   - memberstates.go: the state of each member at one moment
 //   - problems.go: raising and clearing unreachable, no_majority and at_risk, and the problems that others report
+//   - definitions.go: comparing the definitions files of the members
 //   - readiness.go: the report for Stats and Health
 package health

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -19,6 +20,8 @@ import (
 type Monitor struct {
 	env      Env
 	progress progress
+
+	definitions atomic.Pointer[string] // see SetDefinitions
 }
 
 // Env is what a Monitor needs from its node.
@@ -86,6 +89,7 @@ func (h *Monitor) CaughtUp(now time.Time) bool {
 // ProgressReport returns the section of a hello that says how far the node has caught up, and which problems it has found.
 func (h *Monitor) ProgressReport() peers.ProgressReport {
 	r := h.ownProgress(time.Now())
+	r.Definitions = h.ownDefinitions()
 	r.Problems = toReport(h.env.Problems.All())
 	return r
 }
@@ -137,6 +141,7 @@ func (h *Monitor) Run() {
 			h.progress.invalidate()
 		}
 		w.raiseOwn(c, views, now)
+		w.compareDefinitions(c, h.ownDefinitions(), views, now)
 		w.adoptReported(c, views, now)
 	}
 }

@@ -99,6 +99,8 @@ type ProgressReport struct {
 	Lag      uint64            `json:",omitempty"` // see engine.MemberStats
 	Reaches  []uint64          `json:",omitempty"` // the members with which it exchanges Raft messages
 	Problems []ReportedProblem `json:",omitempty"`
+
+	Definitions string `json:",omitempty"` // see Node.SetDefinitions
 }
 
 // ReportedProblem is a problem in a hello.

@@ -31,6 +31,8 @@ const (
 	Removed       Kind = "removed"        // this node was removed from its cluster
 	AtRisk        Kind = "at_risk"        // one more failure stops the cluster
 	NoMajority    Kind = "no_majority"    // this node reaches no majority
+
+	OtherDefinitions Kind = "other_definitions" // the members have different definitions files
 )
 
 // Problem is one such state.
