@@ -8,32 +8,20 @@ package definitions_test
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
-	"fmt"
-	"io"
-	"net"
-	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/admintest"
-	"github.com/boursemq/bourse/internal/test/testenv"
-)
-
-var (
-	rabbitScripts = flag.String("rabbitmq", "", "the directory of rabbitmq-server and rabbitmqctl; empty: no test with a real RabbitMQ")
-	rabbitKeep    = flag.Bool("rabbitmq.keep", false, "write what RabbitMQ exports and does to testdata")
+	"github.com/boursemq/bourse/internal/test/rabbittest"
 )
 
 // rabbitTopology has a request on each line: the major version that it is for or *, the path, and the body.
@@ -139,97 +127,8 @@ func rabbitProbes() (all []bourse.Message) {
 	return all
 }
 
-// rabbitNode is a running RabbitMQ.
-type rabbitNode struct {
-	t   *testing.T
-	dir string
-	env []string
-	api string
-}
-
-// startRabbit starts a node. Without transientQueues it refuses transient queues that are not exclusive, as RabbitMQ 4.3 does by
-// default; versions before 3.13 ignore the setting.
-func startRabbit(t *testing.T, transientQueues bool) *rabbitNode {
-	var ports []int
-	var listeners []net.Listener
-	for range 3 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
-		listeners = append(listeners, l)
-	}
-	for _, l := range listeners {
-		require.NoError(t, l.Close())
-	}
-	n := &rabbitNode{t: t, dir: t.TempDir(), api: fmt.Sprintf("http://guest:guest@127.0.0.1:%d/api/", ports[0])}
-	file := func(name, text string) string {
-		require.NoError(t, os.WriteFile(filepath.Join(n.dir, name), []byte(text), 0o600))
-		return filepath.Join(n.dir, name)
-	}
-	n.env = []string{
-		"PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8", "HOME=" + n.dir, "RABBITMQ_NODENAME=test@localhost",
-		"ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT=" + strconv.Itoa(ports[1]), "RABBITMQ_DIST_PORT=" + strconv.Itoa(ports[2]),
-		"ERL_AFLAGS=-start_epmd false -kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none",
-		"RABBITMQ_MNESIA_BASE=" + n.dir, "RABBITMQ_LOG_BASE=" + n.dir, "RABBITMQ_CONF_ENV_FILE=" + file("env.conf", ""),
-		"RABBITMQ_ADVANCED_CONFIG_FILE=" + file("advanced.config",
-			fmt.Sprintf("[{rabbit, [{permit_deprecated_features, #{transient_nonexcl_queues => %v}}]}].", transientQueues)),
-		"RABBITMQ_ENABLED_PLUGINS_FILE=" + file("plugins",
-			"[rabbitmq_management,rabbitmq_consistent_hash_exchange,rabbitmq_random_exchange,rabbitmq_federation]."),
-		"RABBITMQ_CONFIG_FILE=" + file("rabbitmq.conf", fmt.Sprintf("cluster_name = example\nlisteners.tcp = none\n"+
-			"distribution.listener.interface = 127.0.0.1\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = %d\n", ports[0])),
-	}
-	epmd := n.command("epmd")
-	require.NoError(t, epmd.Start(), "install Debian's package rabbitmq-server")
-	t.Cleanup(func() { _, _ = epmd.Process.Kill(), epmd.Wait() })
-	var said bytes.Buffer
-	server, ended := n.command(filepath.Join(*rabbitScripts, "rabbitmq-server")), make(chan error, 1)
-	server.Stdout = &said
-	server.Stderr = &said
-	require.NoError(t, server.Start(), "install Debian's package rabbitmq-server")
-	go func() { ended <- server.Wait() }() // the cleanup ends it and waits
-	t.Cleanup(func() { _, _ = server.Process.Signal(syscall.SIGTERM), <-ended })
-	testenv.Until(t, func() bool {
-		if len(ended) > 0 {
-			t.Fatalf("RabbitMQ has ended:\n%s", &said)
-		}
-		r, err := http.Get(n.api + "overview")
-		return err == nil && r.Body.Close() == nil && r.StatusCode == http.StatusOK
-	})
-	return n
-}
-
-func (n *rabbitNode) command(name string, args ...string) *exec.Cmd {
-	c := exec.Command(name, args...)
-	c.Env = n.env
-	c.Dir = n.dir
-	return c
-}
-
-func (n *rabbitNode) control(args ...string) {
-	out, err := n.command(filepath.Join(*rabbitScripts, "rabbitmqctl"), args...).CombinedOutput()
-	require.NoError(n.t, err, "%s", out)
-}
-
-func (n *rabbitNode) try(method, path, body string) (int, []byte) {
-	request, err := http.NewRequest(method, n.api+path, strings.NewReader(body))
-	require.NoError(n.t, err)
-	request.Header.Set("Content-Type", "application/json")
-	r, err := http.DefaultClient.Do(request)
-	require.NoError(n.t, err)
-	defer r.Body.Close()
-	answer, err := io.ReadAll(r.Body)
-	require.NoError(n.t, err)
-	return r.StatusCode, answer
-}
-
-func (n *rabbitNode) call(method, path, body string) []byte {
-	status, answer := n.try(method, path, body)
-	require.Less(n.t, status, 300, "%s %s: %s", method, path, answer)
-	return answer
-}
-
 // probe publishes rabbitProbes, and returns the numbers in each of the queues that want has, once there are as many as there.
-func (n *rabbitNode) probe(vhost string, want map[string][]int) map[string][]int {
+func probeRabbit(t *testing.T, n *rabbittest.Node, vhost string, want map[string][]int) map[string][]int {
 	for _, m := range rabbitProbes() {
 		properties := map[string]any{}
 		if m.Headers != nil {
@@ -238,18 +137,18 @@ func (n *rabbitNode) probe(vhost string, want map[string][]int) map[string][]int
 		body, err := json.Marshal(map[string]any{
 			"routing_key": m.RoutingKey, "payload": string(m.Body), "payload_encoding": "string", "properties": properties,
 		})
-		require.NoError(n.t, err)
+		require.NoError(t, err)
 		if m.Exchange == "" {
 			m.Exchange = "amq.default"
 		}
-		n.try("POST", "exchanges/"+vhost+"/"+m.Exchange+"/publish", string(body)) // a full queue refuses some
+		n.Try("POST", "exchanges/"+vhost+"/"+m.Exchange+"/publish", string(body)) // a full queue refuses some
 	}
 	have := map[string][]int{}
 	for queue := range want {
 		have[queue] = []int{}
 		for round := range 200 { // dead letters may be on their way
 			var got []struct{ Payload json.Number }
-			require.NoError(n.t, json.Unmarshal(n.call("POST", "queues/"+vhost+"/"+url.PathEscape(queue)+"/get",
+			require.NoError(t, json.Unmarshal(n.Call("POST", "queues/"+vhost+"/"+url.PathEscape(queue)+"/get",
 				`{"count":100,"ackmode":"ack_requeue_false","encoding":"auto"}`), &got))
 			for _, m := range got {
 				number, _ := m.Payload.Int64()
@@ -268,32 +167,29 @@ func (n *rabbitNode) probe(vhost string, want map[string][]int) map[string][]int
 var rabbitPrivate = regexp.MustCompile(`("password_hash":")[^"]*|(rabbitmq-cluster-id-)[^"]*`)
 
 func TestRealRabbitMQ(t *testing.T) {
-	if *rabbitScripts == "" {
-		t.Skip("needs RabbitMQ: make rabbitmq")
-	}
-	n := startRabbit(t, true)
+	n := rabbittest.Start(t, true)
 	var overview struct {
 		Version string `json:"rabbitmq_version"`
 	}
-	require.NoError(t, json.Unmarshal(n.call("GET", "overview", ""), &overview))
+	require.NoError(t, json.Unmarshal(n.Call("GET", "overview", ""), &overview))
 	t.Log("RabbitMQ", overview.Version)
 	for line := range strings.Lines(strings.ReplaceAll(rabbitTopology, "\n\t", "")[1:]) {
 		if part := strings.SplitN(line, " ", 3); part[0] == "*" || part[0] == overview.Version[:1] {
-			n.call(map[bool]string{false: "PUT", true: "POST"}[strings.HasPrefix(part[1], "bindings/")], part[1], part[2])
+			n.Call(map[bool]string{false: "PUT", true: "POST"}[strings.HasPrefix(part[1], "bindings/")], part[1], part[2])
 		}
 	}
-	n.control("export_definitions", filepath.Join(n.dir, "all.json"))
+	n.Control("export_definitions", filepath.Join(n.Dir, "all.json"))
 	files := map[string][]byte{
-		"rabbitmqctl.json": readFile(t, filepath.Join(n.dir, "all.json")),
-		"management.json":  n.call("GET", "definitions", ""),
-		"shop.json":        n.call("GET", "definitions/shop", ""),
+		"rabbitmqctl.json": readFile(t, filepath.Join(n.Dir, "all.json")),
+		"management.json":  n.Call("GET", "definitions", ""),
+		"shop.json":        n.Call("GET", "definitions/shop", ""),
 	}
 	b, _ := imported(t, files["rabbitmqctl.json"], "shop")
 	ours := probed(t, b)
-	theirs := n.probe("shop", ours)
+	theirs := probeRabbit(t, n, "shop", ours)
 	files["delivered.json"], _ = json.Marshal(theirs)
 	dir := t.TempDir()
-	if *rabbitKeep {
+	if *rabbittest.Keep {
 		dir = filepath.Join("testdata", "rabbitmq", overview.Version)
 		require.NoError(t, os.MkdirAll(filepath.Dir(dir), 0o777))
 		require.NoError(t, os.Mkdir(dir, 0o777), "the files of a version are not written anew")
@@ -309,15 +205,15 @@ func TestRealRabbitMQ(t *testing.T) {
 		_, err := exportBroker(b, &export, vhost)
 		require.NoError(t, err)
 		if byHTTP {
-			n.call("POST", "definitions", export.String())
+			n.Call("POST", "definitions", export.String())
 		} else {
-			require.NoError(t, os.WriteFile(filepath.Join(n.dir, "ours.json"), export.Bytes(), 0o600))
-			n.control("import_definitions", filepath.Join(n.dir, "ours.json"))
+			require.NoError(t, os.WriteFile(filepath.Join(n.Dir, "ours.json"), export.Bytes(), 0o600))
+			n.Control("import_definitions", filepath.Join(n.Dir, "ours.json"))
 		}
 		want, _ := imported(t, asRabbitReads(t, export.Bytes()), vhost)
 		var have *bourse.Broker
 		for range 200 { // rabbitmqctl does not wait for the import
-			have, _ = imported(t, n.call("GET", "definitions", ""), vhost)
+			have, _ = imported(t, n.Call("GET", "definitions", ""), vhost)
 			if len(have.Declarations()) == len(want.Declarations()) {
 				break
 			}
@@ -326,19 +222,19 @@ func TestRealRabbitMQ(t *testing.T) {
 		return have.Declarations()
 	}
 	require.NotEmpty(t, back(b, "again", false))
-	n.call("PUT", "permissions/again/guest", `{"configure":".*","write":".*","read":".*"}`)
+	n.Call("PUT", "permissions/again/guest", `{"configure":".*","write":".*","read":".*"}`)
 	// The export lists two differences here: the alternate of a built-in exchange, and that a quorum queue takes one more.
-	n.call("PUT", "policies/again/fallback", `{"pattern":"^amq\\.topic$","definition":{"alternate-exchange":"unrouted"}}`)
+	n.Call("PUT", "policies/again/fallback", `{"pattern":"^amq\\.topic$","definition":{"alternate-exchange":"unrouted"}}`)
 	theirs["short.higher"] = append(theirs["short.higher"], 39)
-	require.Equal(t, theirs, n.probe("again", ours), "our export does in RabbitMQ what the original did")
+	require.Equal(t, theirs, probeRabbit(t, n, "again", ours), "our export does in RabbitMQ what the original did")
 
 	if overview.Version[0] != '3' {
-		n.call("POST", "definitions", defaultTypeFile)
+		n.Call("POST", "definitions", defaultTypeFile)
 		b, _ = imported(t, []byte(defaultTypeFile), "")
-		typed, _ := imported(t, n.call("GET", "definitions/typed", ""), "")
+		typed, _ := imported(t, n.Call("GET", "definitions/typed", ""), "")
 		require.ElementsMatch(t, typed.Declarations(), b.Declarations(), "the default queue type applies as in RabbitMQ")
-		n = startRabbit(t, false)
-		status, _ := n.try("PUT", "queues/%2F/transient", `{"durable":false}`)
+		n = rabbittest.Start(t, false)
+		status, _ := n.Try("PUT", "queues/%2F/transient", `{"durable":false}`)
 		require.GreaterOrEqual(t, status, 400)
 	}
 	require.NotEmpty(t, back(declaredBroker(t, admintest.EveryFeature()...), "features", true))
