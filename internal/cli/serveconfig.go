@@ -17,7 +17,7 @@ const serveHelp = `  -dir DIR                     the data directory; it is crea
 ` + ServeHelp
 
 // ServeHelp explains the options of Call.Serve, apart from -dir.
-const ServeHelp = `  -definitions FILE            RabbitMQ's export: users, permissions, virtual hosts, policies, exchanges, queues and bindings
+const ServeHelp = `  -definitions FILE            RabbitMQ's export: users, permissions, virtual hosts, policies and topology
   -vhost NAME                  the virtual host of the file for -listen and /admin/, default /; a cluster serves only this one
   -listen HOST:PORT|off        for remote.Dial and bourse -at; always TLS; default 127.0.0.1:7001 if there is a secret
   -secret-file FILE            from bourse secret; default: the environment variable BOURSE_SECRET

@@ -105,7 +105,8 @@ func TestServeDefinitions(t *testing.T) {
 	require.Equal(t, "/, shop", at["virtual hosts"])
 
 	secured := func(own ...tls.Certificate) net.Conn {
-		socket, err := tls.Dial("tcp", strings.TrimPrefix(at["AMQP with TLS"], "amqps://"), &tls.Config{RootCAs: trusted, Certificates: own})
+		address := strings.TrimPrefix(at["AMQP with TLS"], "amqps://")
+		socket, err := tls.Dial("tcp", address, &tls.Config{RootCAs: trusted, Certificates: own})
 		require.NoError(t, err)
 		return socket
 	}
@@ -121,7 +122,8 @@ func TestServeDefinitions(t *testing.T) {
 		require.NoError(t, err)
 		t.Cleanup(func() { socket.Close() })
 		require.Regexp(t, `(?s)RabbitMQ.*4\.2\.5`, exchangeFrames(t, socket, "AMQP\x00\x00\x09\x01"))
-		tune := exchangeFrames(t, socket, methodFrame(sized(sized("\x00\x0a\x00\x0b", "", "\x05PLAIN"), "\x00ann\x00password", "\x05en_US")))
+		startOk := sized(sized("\x00\x0a\x00\x0b", "", "\x05PLAIN"), "\x00ann\x00password", "\x05en_US")
+		tune := exchangeFrames(t, socket, methodFrame(startOk))
 		require.True(t, strings.HasSuffix(tune, "\x00\x07\xce"), "the heartbeat")
 		tuneOk, open := "\x00\x0a\x00\x1f\x00\x00\x00\x00\x00\x00\x00\x00", "\x00\x0a\x00\x28\x04shop\x00\x00"
 		return socket, exchangeFrames(t, socket, methodFrame(tuneOk)+methodFrame(open))

@@ -166,7 +166,7 @@ func (d *Deployment) report(s *state) {
 	}
 	for _, dir := range found {
 		if !served[dir.Path] {
-			d.log.Warn("a virtual host is not in the definitions, so it is not served; its data is kept", "vhost", dir.VHost, "dir", dir.Path)
+			d.log.Warn("a virtual host is not in the definitions; its data is kept, but not served", "vhost", dir.VHost, "dir", dir.Path)
 		}
 	}
 }

@@ -123,7 +123,7 @@ func (c *importer) permission(t table, key string, compiled map[string]users.Pat
 		_, err = syntax.Parse(bytewise(text), syntax.Perl)
 	}
 	if err != nil {
-		c.err = invalid(t.path+"."+key, "of user %.255q cannot be matched, so rewrite it in the syntax of Go, which has no lookahead: %.300q",
+		c.err = invalid(t.path+"."+key, "of user %.255q cannot be matched; rewrite it in Go's syntax, which has no lookahead: %.300q",
 			t.text("user"), err.Error())
 	}
 	compiled[text] = p
