@@ -39,7 +39,7 @@ const maxSources = 100
 func findDeadLetterSources(t *topology.Topology) map[string][]string {
 	byTarget, bound := map[model.DeadLetter][]string{}, map[string]*exchangeTargets{}
 	for def := range t.AllNamed {
-		if to := def.DeadLetter; to.HasTarget() && len(byTarget[to]) < maxSources {
+		if to := def.DeadLetter; to.HasTarget() && !def.IsDelayQueue() && len(byTarget[to]) < maxSources {
 			byTarget[to] = append(byTarget[to], def.Name)
 		}
 	}
@@ -49,7 +49,7 @@ func findDeadLetterSources(t *topology.Topology) map[string][]string {
 	}
 	for ex := range t.Exchanges {
 		kind := ExchangeKind(ex.Kind)
-		byKey := kind == Direct || kind == Topic || kind == ConsistentHash
+		byKey := kind == Direct || kind == Topic || kind == ConsistentHash && ex.HashHeader == "" && ex.HashProperty == ""
 		bound[ex.Name] = &exchangeTargets{byKey: byKey, exchanges: []string{ex.Alternate}}
 	}
 	for d := range t.Bindings {

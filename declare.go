@@ -173,8 +173,8 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 }
 
 // Declarations returns a copy of the topology: exchanges, queues, bindings and schedules, in that order and each sorted by name. Defaults
-// are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, and the Exclusive queues of other brokers
-// with their bindings. A cluster node returns its local view. The call blocks no queue.
+// are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, delay queues, and the Exclusive queues of
+// other brokers with their bindings. A cluster node returns its local view. The call blocks no queue.
 func (b *Broker) Declarations() []Declaration {
 	return declarationsOf(b.backend.Topology())
 }
@@ -187,7 +187,7 @@ func declarationsOf(t *topology.Topology, session model.SessionID) (all []Declar
 	for def := range t.AllNamed {
 		if def.Exclusive && t.LockedFor(session, def) != nil {
 			locked[def.Name] = true
-		} else if def.Name != ParkingQueue {
+		} else if def.Name != ParkingQueue && !def.IsDelayQueue() {
 			all = append(all, queueOf(def.Settings))
 		}
 	}

@@ -129,6 +129,25 @@ type Queue struct {
 	// Note is text of up to MaxNoteBytes that is stored when the queue is created, such as who declared it and how. It has no effect and is
 	// never compared, and Update and Reconcile keep it.
 	Note string
+	// StrictLimits makes MaxMessages and MaxBytes work as in RabbitMQ. The queues of AMQP clients have it. It does not go with Block.
+	//
+	//   - MaxBytes counts only bodies, and dying messages count against neither limit.
+	//   - DropHead and DeadLetterHead also evict after a requeue or an Update.
+	//   - A message that alone exceeds MaxBytes is treated like any other. So DropHead evicts the whole backlog and then that message,
+	//     unless a consumer takes it at once.
+	StrictLimits bool
+	// ZeroMessages and ZeroBytes stand for a MaxMessages and a MaxBytes of zero, and need StrictLimits. With DropHead, the queue then
+	// delivers a message only if a consumer has room for it. With RejectPublish, it refuses the message even then.
+	ZeroMessages, ZeroBytes bool
+	// DeadLetterRefused dead-letters each message that RejectPublish refuses, with ReasonMaxLength, if DeadLetter has a target. The
+	// publisher still gets ErrQueueFull. A refused transaction leaves no dead letters. It needs StrictLimits.
+	DeadLetterRefused bool
+	// QuorumPriorities gives the queue the two levels of a quorum queue in RabbitMQ 4.2: priorities from 5 up are high, and the others
+	// normal. Every third delivery goes to a normal message if that has waited longer, and requeued messages come first. Priorities is
+	// then 2, and Fairness must not be set.
+	//
+	// A queue with a Note and StrictLimits or QuorumPriorities also matches a declaration without the two. Update switches them off.
+	QuorumPriorities bool
 }
 
 func (q Queue) settings() model.Settings {
@@ -144,7 +163,8 @@ func (q Queue) settings() model.Settings {
 		Transient: q.Transient, Inbox: model.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
 		AtomicSet: q.AtomicSet, Status: model.StatusMemory(q.Status), Shards: q.Shards,
 		Concurrency: q.Concurrency, GroupRate: model.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
-		DeleteOnCancel: q.DeleteOnCancel, AllowGet: q.AllowGet, Note: q.Note,
+		DeleteOnCancel: q.DeleteOnCancel, AllowGet: q.AllowGet, Note: q.Note, StrictLimits: q.StrictLimits, ZeroMessages: q.ZeroMessages,
+		ZeroBytes: q.ZeroBytes, DeadLetterRefused: q.DeadLetterRefused, QuorumPriorities: q.QuorumPriorities,
 	}
 }
 
@@ -300,6 +320,7 @@ func queueOf(s model.Settings) Queue {
 		Transient: s.Transient, Inbox: InboxMemory(s.Inbox), Expires: s.Expires, AutoDelete: s.AutoDelete, Exclusive: s.Exclusive,
 		AtomicSet: s.AtomicSet, Status: StatusMemory(s.Status), Shards: s.Shards,
 		Concurrency: s.Concurrency, GroupRate: Rate(s.GroupRate), BackoffFreesGroup: s.BackoffFreesGroup, Replicas: s.Replicas,
-		DeleteOnCancel: s.DeleteOnCancel, AllowGet: s.AllowGet, Note: s.Note,
+		DeleteOnCancel: s.DeleteOnCancel, AllowGet: s.AllowGet, Note: s.Note, StrictLimits: s.StrictLimits, ZeroMessages: s.ZeroMessages,
+		ZeroBytes: s.ZeroBytes, DeadLetterRefused: s.DeadLetterRefused, QuorumPriorities: s.QuorumPriorities,
 	}
 }

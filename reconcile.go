@@ -94,8 +94,8 @@ func (c Change) String() string {
 }
 
 // Reconcile makes the topology match the declarations, and is meant to be called at every start. It creates what is missing, like Declare,
-// and changes queues and schedules that differ, like Update. It also updates Exchange.Alternate, and with opts.Prune removes undeclared
-// schedules and bindings. It returns the changes in the order of the declarations, but with new bindings and then removals last.
+// and changes queues and schedules that differ, like Update. It also updates Exchange.Alternate and Delayed, and with opts.Prune removes
+// undeclared schedules and bindings. It returns the changes in the order of the declarations, but with new bindings and then removals last.
 //
 // The comparison and all changes are one transaction, also in a cluster, which is durable when Reconcile returns. No publish sees a partial
 // change. Concurrent calls with equal declarations all succeed, and only one of them returns changes. If calls differ, the last one wins,
@@ -106,7 +106,8 @@ func (c Change) String() string {
 //
 // After ErrUnknownOutcome, all or none of the changes were made: call Reconcile again. After any other error nothing has changed. Errors
 // are those of Declare, but a *PreconditionError lists only fields that cannot change: those that Update names, and all of an
-// Exchange but Alternate. In a cluster even a dry run needs a quorum, and ErrOldMember names a member whose release cannot apply the call.
+// Exchange but Alternate and Delayed.
+// In a cluster even a dry run needs a quorum, and ErrOldMember names a member whose release cannot apply the call.
 func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
 	if err := backend.ReconcileOptions(opts).Check(); err != nil {
 		return nil, errorf("reconcile: %w", err)

@@ -121,15 +121,25 @@ type exchangeJSON struct {
 	AutoDelete bool   `json:"auto_delete,omitempty"`
 	Internal   bool   `json:"internal,omitempty"`
 	Note       string `json:"note,omitempty"`
+
+	HashHeader   string `json:"hash_header,omitempty"`
+	HashProperty string `json:"hash_property,omitempty"`
+	Delayed      bool   `json:"delayed,omitempty"`
+	DelayQueue   string `json:"delay_queue,omitempty"` // read only
 }
 
 var exchangeKindsInJSON = []string{"direct", "fanout", "topic", "headers", "consistent-hash"}
 
 func exchangeToJSON(ex bourse.Exchange) exchangeJSON {
-	return exchangeJSON{
+	j := exchangeJSON{
 		Name: ex.Name, Type: exchangeKindsInJSON[ex.Kind], Durable: new(!ex.Transient), Alternate: ex.Alternate,
 		AutoDelete: ex.AutoDelete, Internal: ex.Internal, Note: ex.Note,
+		HashHeader: ex.HashHeader, HashProperty: ex.HashProperty, Delayed: ex.Delayed,
 	}
+	if ex.Delayed {
+		j.DelayQueue = bourse.DelayQueueName(ex.Name)
+	}
+	return j
 }
 
 func (s *server) listExchanges(r *request) (any, error) {
@@ -170,6 +180,7 @@ func (s *server) putExchange(r *request) (any, error) {
 	ex := bourse.Exchange{
 		Name: r.name, Kind: bourse.ExchangeKind(kind), Alternate: j.Alternate, Transient: j.Durable != nil && !*j.Durable,
 		AutoDelete: j.AutoDelete, Internal: j.Internal, Note: j.Note,
+		HashHeader: j.HashHeader, HashProperty: j.HashProperty, Delayed: j.Delayed,
 	}
 	err = s.b.Declare(r.ctx, ex)
 	have, ok := r.read.Exchange(r.name) // An exchange that already existed has kept its note.
@@ -199,6 +210,8 @@ type bindingJSON struct {
 	HeaderTypes map[string]string `json:"header_types,omitempty"`
 	Weight      int               `json:"weight,omitempty"`
 	Note        string            `json:"note,omitempty"`
+
+	WeightFactor int `json:"weight_factor,omitempty"`
 }
 
 func (s *server) listBindings(r *request) (any, error) {
@@ -210,6 +223,7 @@ func (s *server) listBindings(r *request) (any, error) {
 	for i, d := range part {
 		list[i] = bindingJSON{
 			Exchange: d.Exchange, Queue: d.Queue, Destination: d.Destination, RoutingKey: d.Key, Weight: d.Weight, Note: d.Note,
+			WeightFactor: d.WeightFactor,
 		}
 		list[i].Headers, list[i].HeaderTypes = apijson.EncodeHeaders(d.Headers)
 	}
@@ -227,7 +241,7 @@ func (r *request) binding() (bourse.Binding, error) {
 	headers, err := apijson.DecodeHeaders(j.Headers, j.HeaderTypes)
 	return bourse.Binding{
 		Exchange: j.Exchange, Queue: j.Queue, Destination: j.Destination, Key: j.RoutingKey, Headers: headers, Weight: j.Weight,
-		Note: j.Note,
+		WeightFactor: j.WeightFactor, Note: j.Note,
 	}, err
 }
 

@@ -89,6 +89,7 @@ func TestSettingsReadBack(t *testing.T) {
 			DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true, Note: "by <é>\n",
 			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true},
 		},
+		{StrictLimits: true, ZeroMessages: true, ZeroBytes: true, DeadLetterRefused: true, QuorumPriorities: true},
 		{},
 	}
 	for i, field := range reflect.VisibleFields(reflect.TypeFor[bourse.Queue]())[1:] {
@@ -153,8 +154,21 @@ func TestPatchDeadLetterFlags(t *testing.T) {
 
 func TestExchangesAndBindingsReadBack(t *testing.T) {
 	ex := bourse.Exchange{Name: "e", Kind: bourse.Topic, Alternate: "a", AutoDelete: true, Internal: true, Transient: true, Note: "n"}
-	for field, value := range reflect.ValueOf(ex).Fields() {
-		require.False(t, value.IsZero(), "the exchange of this test has no %s", field.Name)
+	hashing := []bourse.Exchange{
+		{Name: "h", Kind: bourse.ConsistentHash, HashHeader: "id", Delayed: true},
+		{Name: "h", Kind: bourse.ConsistentHash, HashProperty: bourse.HashMessageID},
+	}
+	for field := range reflect.TypeFor[bourse.Exchange]().Fields() {
+		has := func(x bourse.Exchange) bool { return !reflect.ValueOf(x).FieldByIndex(field.Index).IsZero() }
+		require.True(t, has(ex) || slices.ContainsFunc(hashing, has), "no exchange of this test has %s", field.Name)
+	}
+	for _, x := range hashing {
+		from, to := newFixture(t, x, bourse.Binding{Exchange: "h", Destination: "h", WeightFactor: 500}), newFixture(t)
+		binding, err := json.Marshal(from.ok("GET /bindings").at("bindings.0"))
+		require.NoError(t, err)
+		to.ok("PUT /exchanges/h " + from.serve("GET /exchanges/h").Body.String())
+		to.ok("PUT /bindings " + string(binding))
+		require.Equal(t, from.b.Declarations(), to.b.Declarations())
 	}
 	q := bourse.Queue{Name: "q"}
 	from, to := newFixture(t, ex, q, bourse.Binding{Exchange: "e", Queue: "q", Key: "k", Note: "m"}), newFixture(t, q)

@@ -85,20 +85,42 @@ func TestDefinitionsFlags(t *testing.T) {
 	require.NoError(t, err)
 	b, f := declaredBroker(t), newFixture(t)
 	first, again := importForAMQP(t, b, flagsFile), importForAMQP(t, b, flagsFile)
-	for _, d := range []admin.Definitions{read, first, again, importInto(t, b, flagsFile)} {
-		require.Equal(t, admintest.AsImported(
-			bourse.Exchange{Name: "flags", Kind: bourse.Fanout, Transient: true, AutoDelete: true, Internal: true},
-			bourse.Exchange{Name: "later", Kind: bourse.Topic, Note: admintest.DelayedNote},
-			bourse.Exchange{Name: "ruled", Alternate: "flags", Note: `{"policy":["alternate-exchange"]}`},
-			bourse.Queue{Name: "auto", DeleteOnCancel: true},
-			bourse.Queue{Name: "both", DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}},
-			bourse.Queue{Name: "classic", SingleActiveConsumer: true, AllowGet: true},
-			bourse.Queue{Name: "key", DeadLetter: bourse.DeadLetter{Exchange: "flags", EmptyKey: true}},
-			bourse.Queue{Name: "quorum", SingleActiveConsumer: true},
-			bourse.Queue{Name: "ruled", MaxMessages: 1, Overflow: bourse.DropHead, Note: `{"policy":["x-max-length","x-overflow"]}`},
-		), d.Declarations)
-		require.Equal(t, []string{"exchange flags durable", "exchange later type", "queues priorities", "policy p pattern",
-			"policy q pattern"}, notesOf(t, d))
+	want := admintest.AsImported(
+		bourse.Exchange{Name: "flags", Kind: bourse.Fanout, Transient: true, AutoDelete: true, Internal: true},
+		bourse.Exchange{Name: "later", Kind: bourse.Topic, Note: admintest.DelayedNote},
+		bourse.Exchange{Name: "ruled", Alternate: "flags", Note: `{"policy":["alternate-exchange"]}`},
+		bourse.Queue{Name: "auto", DeleteOnCancel: true},
+		bourse.Queue{Name: "both", DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}},
+		bourse.Queue{Name: "classic", SingleActiveConsumer: true, AllowGet: true},
+		bourse.Queue{Name: "key", DeadLetter: bourse.DeadLetter{Exchange: "flags", EmptyKey: true}},
+		bourse.Queue{Name: "quorum", SingleActiveConsumer: true},
+		bourse.Queue{Name: "ruled", MaxMessages: 1, Overflow: bourse.DropHead, Note: `{"policy":["x-max-length","x-overflow"]}`},
+	)
+	require.Equal(t, want, read.Declarations)
+	require.Equal(t, []string{"exchange flags durable", "exchange later type", "queues priorities", "policy p pattern",
+		"policy q pattern"}, notesOf(t, read))
+
+	// An import gives what it creates the listener's defaults too.
+	want[1] = bourse.Exchange{Name: "later", Kind: bourse.Topic, Note: admintest.DelayedNote, Delayed: true}
+	for i, d := range want[3:] {
+		q := d.(bourse.Queue)
+		q.MaxRetries = bourse.NoLimit
+		q.Note = `{"imported":true}`
+		switch q.Name {
+		case "quorum":
+			q.MaxRetries = 0
+			q.Priorities = 2
+			q.QuorumPriorities = true
+		case "ruled":
+			q.StrictLimits = true
+			q.Note = `{"policy":["x-max-length","x-overflow"],"imported":true}`
+		}
+		want[3+i] = q
+	}
+	require.Equal(t, want, first.Declarations)
+	for _, d := range []admin.Definitions{first, again, importInto(t, b, flagsFile)} {
+		require.NoError(t, b.Check(d.Declarations...))
+		require.Equal(t, []string{"exchange flags durable", "policy p pattern", "policy q pattern"}, notesOf(t, d))
 	}
 	f.ok("POST /definitions?amqp=true " + flagsFile)
 	require.Equal(t, b.Declarations(), f.b.Declarations())
@@ -156,8 +178,8 @@ func TestDefinitionsFlagsDuringAnUpgrade(t *testing.T) {
 func TestDefinitionsTransientInACluster(t *testing.T) {
 	f, _ := newPlacedFixture(t)
 	d := importForAMQP(t, f.b, `{"exchanges":[{"name":"e","type":"direct","durable":false}],"queues":[{"name":"q","durable":false}]}`)
-	require.Equal(t, admintest.AsImported(bourse.Exchange{Name: "e", Transient: true}, bourse.Queue{Name: "q", Note: `{"durable":false}`}),
-		d.Declarations)
+	require.Equal(t, admintest.AsImported(bourse.Exchange{Name: "e", Transient: true},
+		bourse.Queue{Name: "q", MaxRetries: bourse.NoLimit, Note: `{"durable":false,"imported":true}`}), d.Declarations)
 	require.Equal(t, []string{"queue q durable"}, notesOf(t, d))
 }
 

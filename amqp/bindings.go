@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpprop"
 )
 
 // onExchangeBind handles exchange.bind and exchange.unbind.
@@ -115,11 +116,15 @@ func (c *connection) completeBinding(b *bourse.Binding, kind bourse.ExchangeKind
 	r := c.vhost.exchange(b.Exchange)
 	if kind == bourse.ConsistentHash {
 		weight, err := strconv.Atoi(b.Key)
-		if err != nil || weight < 1 || weight > bourse.MaxWeight {
-			return refuse(preconditionFailed, "the binding key '%s' of %v is not a weight from 1 to %d", b.Key, r, bourse.MaxWeight)
+		if err != nil || weight < 1 || weight > bourse.MaxWeightFactor {
+			return refuse(preconditionFailed, "the binding key '%s' of %v is not a weight from 1 to %d", b.Key, r, bourse.MaxWeightFactor)
 		}
 		b.Key = ""
 		b.Weight = weight
+		if weight > bourse.MaxWeight {
+			b.Weight = 1
+			b.WeightFactor = weight
+		}
 	}
 	if kind != bourse.HeadersMatch {
 		idle := arguments{table: args, of: r}
@@ -129,9 +134,10 @@ func (c *connection) completeBinding(b *bourse.Binding, kind bourse.ExchangeKind
 	}
 	for name, v := range args.All() {
 		value, ok := headerValue(v)
+		if !ok && v.Type != 'V' {
+			value = amqpprop.Opaque(v.Type, v.Data)
+		}
 		switch {
-		case !ok && v.Type != 'V':
-			return refuse(preconditionFailed, "invalid arg '%s' for a binding of %v: this type cannot be matched", name, r)
 		case len(b.Headers) == bourse.MaxHeaders:
 			return refuse(preconditionFailed, "a binding of %v has more than %d arguments", r, bourse.MaxHeaders)
 		case b.Headers == nil:

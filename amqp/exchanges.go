@@ -79,13 +79,10 @@ func (c *connection) exchangeOf(r resource, m *frame.Method) (x bourse.Exchange,
 	x = bourse.Exchange{Name: r.name, Kind: kind, AutoDelete: m.AutoDelete, Internal: m.Internal, Transient: !m.Durable}
 	alternate, hasAlternate := args.text("alternate-exchange")
 	x.Alternate = alternate
-	if hasAlternate && alternate == "" {
-		args.refuse("alternate-exchange", "the default exchange cannot be an alternate")
-	}
-	for _, name := range []string{"hash-header", "hash-property"} {
-		if _, set := args.text(name); set {
-			args.refuse(name, "only the routing key can be hashed")
-		}
+	x.Delayed = m.Type == amqpnote.Delayed
+	if kind == bourse.ConsistentHash { // As in RabbitMQ, a redeclaration does not compare these.
+		x.HashHeader, _ = args.text("hash-header")
+		x.HashProperty, _ = args.text("hash-property")
 	}
 	if hasAlternate {
 		args.note.Digest = digestOf(exchangeSettings(&x))
@@ -125,10 +122,14 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 		if err := compareExchange(r, x, defined.exchangeAsDeclared(have)); err != nil || !have.AutoDelete || !v.clustered() {
 			return err
 		}
+		x.HashHeader = have.HashHeader
+		x.HashProperty = have.HashProperty
+		x.Delayed = have.Delayed
 	}
 	ctx, cancel := c.call()
 	defer cancel()
-	err = v.broker.Declare(ctx, defined.newExchange(x, m))
+	created := defined.newExchange(x, m)
+	err = v.declareOrEarlier(ctx, created, earlierExchange(created))
 	if err == nil && v.defined.Load() != defined { // Enforce may have missed it
 		err = v.enforceOnExchange(ctx, r.name, new(amqpdefs.Outcome))
 	}

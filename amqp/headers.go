@@ -7,52 +7,23 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpprop"
 )
 
-// These are the limits of copiedHeaders. They are part of the format of the stored properties, so they must not change when the broker's
-// limits do.
-const (
-	maxCopies      = 60
-	copyBudget     = 60 << 10 // leaves room for Go code to add a few headers
-	copyExtraBytes = 16       // upper bound on the size of a copied header besides its name and value
-)
-
-// copiedHeaders iterates, in wire order, over the headers of a publish that are copied to Message.Headers for routing and for Go code. A
-// header is copied if it has a valid name and a type that headerValue converts, and fits the limits. If a name occurs twice, only the first
-// counts. Names that begin with "bourse." control the broker, so they are skipped, except for the kind of a job.
+// copiedHeaders iterates, in wire order, over the headers of a publish that are copied to Message.Headers for Go code.
 func copiedHeaders(headers frame.Table) iter.Seq2[[]byte, frame.Value] {
 	return func(yield func([]byte, frame.Value) bool) {
-		var space [maxCopies][]byte
-		names, budget := space[:0], copyBudget
+		var copier amqpprop.Copier
 		for name, v := range headers.All() {
-			cost := len(name) + len(v.Data) + copyExtraBytes
-			reserved := bytes.HasPrefix(name, []byte("bourse.")) && string(name) != bourse.KindHeader
-			if len(names) == maxCopies {
-				return
-			}
-			if cost > budget || reserved || strings.IndexByte("AFDV", v.Type) >= 0 || !isName(name) ||
-				slices.ContainsFunc(names, func(n []byte) bool { return bytes.Equal(n, name) }) {
-				continue
-			}
-			names = append(names, name)
-			budget = budget - cost
-			if !yield(name, v) {
+			if copier.Copies(name, v.Type, v.Data) && !yield(name, v) {
 				return
 			}
 		}
 	}
-}
-
-// isName reports whether the broker accepts a short string as a header name or a message ID.
-func isName(b []byte) bool {
-	return len(b) > 0 && utf8.Valid(b) && !bytes.ContainsFunc(b, unicode.IsControl)
 }
 
 // headerValue converts v to the type in which the broker returns it. False means that Message.Headers cannot hold it.

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpprop"
 )
 
 func TestSloppyClients(t *testing.T) {
@@ -107,7 +108,7 @@ func TestOddCharactersComeBack(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pieces := rapid.SampledFrom([]string{"a", "é", "\n", "\u0085", "\xc2", "\x85", "\xf4\x8f", "\uFFFD", escape("\n")})
 		sent := strings.Join(rapid.SliceOfN(pieces, 0, 8).Draw(t, "key"), "")
-		require.True(t, sent == "" || isName([]byte(escape(sent))))
+		require.True(t, sent == "" || amqpprop.IsName([]byte(escape(sent))))
 		require.Equal(t, sent, unescape(escape(sent)))
 	})
 }

@@ -23,6 +23,9 @@ func (s *Server) monitor() {
 			if unavailable[v] == nil {
 				v.checkSession()
 			}
+			if unavailable[v] == nil {
+				v.upgradeSome(tick%slowTicks == 0)
+			}
 			if unavailable[v] == nil && tick%slowTicks == 0 {
 				v.sweep()
 			}

@@ -64,7 +64,7 @@ func compareSettings(r resource, n amqpnote.Note, want, have []setting) error {
 
 // typeOf returns the type of an exchange as clients name it.
 func typeOf(x bourse.Exchange) string {
-	if amqpnote.Parse(x.Note).Type == amqpnote.Delayed {
+	if x.Delayed || amqpnote.Parse(x.Note).Type == amqpnote.Delayed {
 		return amqpnote.Delayed
 	}
 	return typeName(x.Kind)

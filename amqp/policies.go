@@ -76,6 +76,10 @@ func (v *vhost) withArguments(q bourse.Queue, typ string, arguments amqpdefs.Arg
 	q.MaxMessages = from.MaxMessages
 	q.MaxBytes = from.MaxBytes
 	q.Overflow = from.Overflow
+	q.StrictLimits = from.StrictLimits
+	q.ZeroMessages = from.ZeroMessages
+	q.ZeroBytes = from.ZeroBytes
+	q.DeadLetterRefused = from.DeadLetterRefused
 	q.DeadLetter = from.DeadLetter
 	q.MaxRetries = from.MaxRetries
 	q.AckDeadline = from.AckDeadline
@@ -220,6 +224,10 @@ func settingsChanged(have, want bourse.Queue) (text string) {
 	add("MaxMessages", have.MaxMessages, want.MaxMessages)
 	add("MaxBytes", have.MaxBytes, want.MaxBytes)
 	add("Overflow", have.Overflow, want.Overflow)
+	add("StrictLimits", have.StrictLimits, want.StrictLimits)
+	add("ZeroMessages", have.ZeroMessages, want.ZeroMessages)
+	add("ZeroBytes", have.ZeroBytes, want.ZeroBytes)
+	add("DeadLetterRefused", have.DeadLetterRefused, want.DeadLetterRefused)
 	add("DeadLetter", have.DeadLetter, want.DeadLetter)
 	add("MaxRetries", have.MaxRetries, want.MaxRetries)
 	add("AckDeadline", have.AckDeadline, want.AckDeadline)

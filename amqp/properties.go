@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpprop"
 )
 
 // A message keeps its AMQP properties in Message.Properties. They are stored, so later releases must be able to read this format:
@@ -44,7 +45,7 @@ func storedProperties(m *bourse.Message, p *frame.Properties) []byte {
 // disk, whereas a transient message stays in memory. So the queue alone decides whether a message is stored.
 func setProperties(m *bourse.Message, p *frame.Properties) error {
 	m.Priority = uint8(p.Number(frame.Priority))
-	if isName(p[frame.MessageID]) {
+	if amqpprop.IsName(p[frame.MessageID]) {
 		m.ID = string(p[frame.MessageID])
 	}
 	var valid bool
@@ -107,6 +108,7 @@ func encodeProperties(m *bourse.Message, deaths []bourse.Death) []byte {
 		}
 	}
 	fields := mergeFields(&p, m, encoded == nil)
+	fields = mergeGroup(&p, m.GroupID) || fields
 	headers, changed := mergeHeaders(p[frame.Headers], m.Headers)
 	if encoded != nil && !fields && !changed && len(deaths) == 0 {
 		return encoded
@@ -118,7 +120,7 @@ func encodeProperties(m *bourse.Message, deaths []bourse.Death) []byte {
 // mergeFields updates the properties that differ from the fields of m, for example after an edit, or in a dead letter, which has lost its
 // TTL. An ID that the broker has generated for a client's message does not count as a difference.
 func mergeFields(p *frame.Properties, m *bourse.Message, ofGo bool) (changed bool) {
-	if id := p[frame.MessageID]; string(id) != m.ID && m.ID != "" && (ofGo || isName(id)) {
+	if id := p[frame.MessageID]; string(id) != m.ID && m.ID != "" && (ofGo || amqpprop.IsName(id)) {
 		p[frame.MessageID] = []byte(m.ID)
 		changed = true
 	}

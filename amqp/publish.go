@@ -131,19 +131,25 @@ func (ch *channel) onHeader(payload []byte) error {
 	return setProperties(&in.message, &p)
 }
 
-// readRouting applies the properties that affect routing: the headers CC, BCC and x-delay, and reply-to. It reports whether it has changed
-// p.
+// readRouting applies the properties that affect routing: the headers CC, BCC, x-delay and bourse.group, and reply-to. It reports whether
+// it has changed p.
 func (ch *channel) readRouting(m *bourse.Message, p *frame.Properties) (changed bool, err error) {
-	c, hidden := ch.conn, false
+	c, hidden, grouped := ch.conn, false, false
 	for name, v := range frame.Table(p[frame.Headers]).All() {
 		switch string(name) {
 		case "CC", "BCC":
 			err = addKeys(m, string(name), v)
 			hidden = hidden || string(name) == "BCC"
 		case "x-delay":
-			if x, _ := c.vhost.findExchange(m.Exchange); typeOf(x) == amqpnote.Delayed {
+			if x, _ := c.vhost.findExchange(m.Exchange); !x.Delayed && typeOf(x) == amqpnote.Delayed { // see upgrade.go
+				c.vhost.upgrades.done.Store(false)
 				err = setDelay(m, v)
 			}
+		case bourse.GroupHeader:
+			if !grouped {
+				err = setGroup(m, p[frame.Headers])
+			}
+			grouped = true
 		}
 		if err != nil {
 			return false, err

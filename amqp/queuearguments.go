@@ -31,6 +31,7 @@ func (c *connection) queueOf(r resource, m *frame.Method) (declaredQueue, error)
 	args := arguments{table: m.Table, of: r}
 	q.readRetries(&args, m)
 	q.readLimits(&args)
+	q.readGroups(&args)
 	c.readDeadLetter(&q.Queue, &args)
 	q.AllowGet = q.SingleActiveConsumer && q.typ == "classic" // RabbitMQ's quorum queues also refuse basic.get then
 	args.note = amqpnote.Note{Type: q.typ, Durable: &m.Durable, Digest: digestOf(q.settings(&q.Queue))}
@@ -83,19 +84,30 @@ func (q *declaredQueue) readLimits(args *arguments) {
 		q.TTL = cmp.Or(ttl, bourse.NoWait)
 	}
 	q.Expires, _ = args.millis("x-expires", 1, bourse.MaxDelay)
-	q.MaxMessages, _ = args.number("x-max-length", 1, math.MaxInt64)
-	q.MaxBytes, _ = args.number("x-max-length-bytes", 1, math.MaxInt64)
+	messages, hasMessages := args.number("x-max-length", 0, math.MaxInt64)
+	q.MaxMessages = messages
+	q.ZeroMessages = hasMessages && messages == 0
+	bytes, hasBytes := args.number("x-max-length-bytes", 0, math.MaxInt64)
+	q.MaxBytes = bytes
+	q.ZeroBytes = hasBytes && bytes == 0
+	q.StrictLimits = hasMessages || hasBytes
 	highest, _ := args.number("x-max-priority", 0, bourse.MaxPriorities-1)
 	q.Priorities = int(highest) + 1
+	if q.typ == "quorum" && highest == 0 {
+		q.Priorities = 2
+		q.QuorumPriorities = true
+	}
 	q.SingleActiveConsumer = args.flag("x-single-active-consumer")
 	switch overflow, _ := args.text("x-overflow"); overflow {
 	case "", "drop-head":
-		if q.MaxMessages > 0 || q.MaxBytes > 0 {
+		if q.StrictLimits {
 			q.Overflow = bourse.DropHead
 		}
 	case "reject-publish":
+	case "reject-publish-dlx":
+		q.DeadLetterRefused = q.StrictLimits
 	default:
-		args.refuse("x-overflow", "'%s' is not supported; use drop-head or reject-publish", overflow)
+		args.refuse("x-overflow", "'%s' is not drop-head, reject-publish or reject-publish-dlx", overflow)
 	}
 }
 
@@ -131,18 +143,21 @@ func (q *declaredQueue) settings(of *bourse.Queue) []setting {
 	if of.Overflow == bourse.DropHead || of.Overflow == bourse.DeadLetterHead {
 		overflow = "drop-head"
 	}
-	return []setting{
+	if of.DeadLetterRefused {
+		overflow = "reject-publish-dlx"
+	}
+	return append([]setting{
 		{"x-message-ttl", shownMillis(of.TTL)},
 		{"x-expires", shownMillis(of.Expires)},
-		{"x-max-length", shown(of.MaxMessages)},
-		{"x-max-length-bytes", shown(of.MaxBytes)},
-		{"x-overflow", only(q.MaxMessages > 0 || q.MaxBytes > 0, overflow)},
-		{"x-max-priority", shown(of.Priorities - 1)},
+		{"x-max-length", only(of.MaxMessages > 0 || of.ZeroMessages, of.MaxMessages)},
+		{"x-max-length-bytes", only(of.MaxBytes > 0 || of.ZeroBytes, of.MaxBytes)},
+		{"x-overflow", only(q.StrictLimits, overflow)},
+		{"x-max-priority", only(!of.QuorumPriorities, shown(of.Priorities-1))},
 		{"x-single-active-consumer", shown(of.SingleActiveConsumer)},
 		{"x-dead-letter-exchange", shownExchange(of.DeadLetter)},
 		{"x-dead-letter-routing-key", shownKey(of.DeadLetter)},
 		{"x-delivery-limit", only(q.hasLimit, shownLimit(of.MaxRetries))},
-	}
+	}, q.groupSettings(of)...)
 }
 
 // compare returns an error if the existing queue differs from q in a setting that AMQP can express. Other settings are ignored, so a queue

@@ -47,10 +47,10 @@ func TestQueueArguments(t *testing.T) {
 	for reason, args := range map[string]frame.Table{
 		"streams are not supported":    table("x-queue-type", "stream"),
 		"must be durable":              table("x-queue-type", "quorum"),
-		"'x-max-length' for queue 'q'": table("x-max-length", 0),
+		"'x-max-length' for queue 'q'": table("x-max-length", -1),
 		"not an integer":               table("x-message-ttl", "5"),
 		"not a string":                 table("x-dead-letter-exchange", 5),
-		"'reject-publish-dlx' is not":  table("x-overflow", "reject-publish-dlx"),
+		"'drop-tail' is not":           table("x-overflow", "drop-tail"),
 		"no_dlx_defined":               table("x-dead-letter-routing-key", "k"),
 	} {
 		p.refused(method{ID: frame.QueueDeclare, Queue: "q", Table: args}, preconditionFailed, reason)
@@ -250,9 +250,7 @@ func TestExchangesAndBindings(t *testing.T) {
 		{method{ID: frame.QueueBind, Queue: "jobs"}, accessRefused, "not permitted on the default exchange"},
 		{method{ID: frame.QueueBind, Queue: "jobs", Exchange: "y"}, notFound, "no exchange 'y'"},
 		{method{ID: frame.QueueBind, Queue: "q", Exchange: "x"}, notFound, "no queue 'q'"},
-		{method{ID: frame.QueueBind, Queue: "jobs", Exchange: "hash", RoutingKey: "101"}, preconditionFailed, "not a weight"},
-		{method{ID: frame.QueueBind, Queue: "jobs", Exchange: "amq.match", Table: table("k", frame.Array())},
-			preconditionFailed, "cannot be matched"},
+		{method{ID: frame.QueueBind, Queue: "jobs", Exchange: "hash", RoutingKey: "0"}, preconditionFailed, "not a weight"},
 	} {
 		p.refused(c.m, c.code, c.reason)
 	}

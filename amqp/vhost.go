@@ -27,7 +27,8 @@ type vhost struct {
 	remote *remoteBroker // nil unless it is a client of package remote
 
 	defined  atomic.Pointer[definition] // nil without a definitions file
-	starting atomic.Bool                // the topology of that file may not exist yet
+	upgrades upgradeState
+	starting atomic.Bool // the topology of that file may not exist yet
 
 	// names are locks, chosen by the hash of a queue's name. They serialize the creation and deletion of a queue, so that owners stays in
 	// step with the broker. They are held during calls of the broker. A goroutine holds at most one, and takes it before mu.
@@ -115,7 +116,8 @@ func (v *vhost) createQueue(c *connection, q bourse.Queue) error {
 	ctx, cancel := c.call()
 	defer cancel()
 	session := v.checkSession()
-	err := v.broker.Declare(ctx, v.placed(q))
+	q = v.placed(q)
+	err := v.declareOrEarlier(ctx, q, earlierQueue(q))
 	// Unless the declaration was clearly refused, the queue may exist, and must then be deleted with its connection.
 	if q.Exclusive && !isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrLocked, bourse.ErrTooMany) {
 		v.mu.Lock()

@@ -43,7 +43,7 @@ const (
 	// FeatureSessions keeps the deliveries of a client of package remote when its server stops, or the client moves to another node.
 	FeatureSessions Feature = "sessions"
 	// FeatureAMQPParity adds the settings of exchanges and queues that complete RabbitMQ's behaviour, such as Exchange.HashHeader,
-	// Exchange.Delayed and Queue.ZeroLength.
+	// Exchange.Delayed and Queue.StrictLimits.
 	FeatureAMQPParity Feature = "amqp_parity"
 	// FeatureNamedNodes stores the names of nodes in the member table, so that an empty node can replace the member of its name. It also
 	// covers the requests between nodes that came with it.

@@ -20,6 +20,9 @@ func (b *Broker) AttachLeased(
 ) (backend.Consumer, error) {
 	ctx = b.Guard.Shield(ctx) // a panic in ctx would leak the consumer
 	def, r, err := b.find(ctx, queue, 0)
+	if err == nil {
+		err = refuseDelayQueue(&def)
+	}
 	if err == nil && opts.Exclusive {
 		err = b.Mode.Need(ctx, engine.FeatureAMQP, "SubscribeOptions.Exclusive")
 	}
@@ -34,6 +37,15 @@ func (b *Broker) AttachLeased(
 		c.MergeWith(overlay.Consumers)
 	}
 	return c, nil
+}
+
+// refuseDelayQueue keeps consumers from a delay queue, whose messages they would take from the exchange.
+func refuseDelayQueue(def *model.QueueDef) error {
+	if def.IsDelayQueue() {
+		return engine.Invalid("queue", "holds the delayed messages of exchange %q; consume from a queue that is bound to the exchange",
+			def.DeadLetter.Exchange)
+	}
+	return nil
 }
 
 func (b *Broker) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {

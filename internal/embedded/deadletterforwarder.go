@@ -46,6 +46,7 @@ type forwardTask struct {
 	machine.Effect
 	tries  int             // failed attempts
 	missed bool            // its targets were deleted, which this node's topology may not show yet
+	apart  bool            // a target is full, and the others get the due message of a delay queue without it
 	copied []model.QueueID // targets in other replicas that already hold the message
 
 	expected bool          // LateMessages.Expect has prepared its targets
@@ -91,6 +92,10 @@ func (m *move) Done(a engine.Answer, err error) {
 		again := m.task
 		again.missed = true
 		m.forwarder.Add(again)
+	case err == nil && a.Code == machine.AnswerFull && m.from.IsDelayQueue() && len(m.targets) > 1:
+		again := m.task
+		again.apart = true
+		m.forwarder.Add(again)
 	case err == nil && a.Code == machine.AnswerFull:
 		m.forwarder.retryLater(&m.task, m.forwarder.broker.fullError(a))
 	case err != nil:
@@ -102,6 +107,8 @@ func (m *move) Done(a engine.Answer, err error) {
 func (m *move) moved() {
 	if m.parkReason != "" {
 		m.forwarder.parked.Add(1)
+	} else if m.from.IsDelayQueue() {
+		return
 	}
 	what := "a message is dead-lettered"
 	if m.parkReason != "" || !m.from.DeadLetter.HasTarget() {
@@ -118,6 +125,11 @@ func (m *move) warnIfParked(def model.QueueDef) {
 	if m.parkReason == model.ReasonOrphan {
 		m.forwarder.broker.Log.Warn("dead letters of steps are parked, since they have returned to flows that no longer wait for them",
 			"queue", def.Name, "reason", m.parkReason)
+		return
+	}
+	if def.IsDelayQueue() {
+		m.forwarder.broker.Log.Warn("delayed messages are parked, since their exchange routes them to no queue when they are due",
+			"exchange", def.DeadLetter.Exchange)
 		return
 	}
 	if def.DeadLetter.Exchange == "" {
@@ -137,6 +149,7 @@ func (m *move) transfer() error {
 		return err
 	}
 	var near []model.QueueID
+	var full error
 	// The status of the message names its targets, and a flow has to know those of its step. The last command must then list them all.
 	_, _, isStep := model.StepOf(m.message.ID, m.message.Headers)
 	tracked := m.from.Status.Window != 0 || isStep
@@ -147,7 +160,7 @@ func (m *move) transfer() error {
 			continue // stored by an earlier attempt, in which another target was full
 		case target == nil:
 			return engine.ErrQueueGone
-		case target == m.source && target.IsGroup && !tracked:
+		case target == m.source && target.IsGroup && !tracked && !m.from.IsDelayQueue():
 			near = append(near, id)
 			continue
 		}
@@ -160,11 +173,18 @@ func (m *move) transfer() error {
 		}
 		if err == nil && a.Code == machine.AnswerFull {
 			err = m.forwarder.broker.fullError(a)
+			if m.from.IsDelayQueue() {
+				full = err
+				continue
+			}
 		}
 		if err != nil {
 			return err
 		}
 		m.task.copied = append(m.task.copied, id)
+	}
+	if full != nil {
+		return full
 	}
 	m.targets = near
 	if len(near) > 0 {
@@ -190,8 +210,8 @@ func (m *move) read() (err error) {
 
 // isUnroutable reports whether the queue has a dead-letter target that matches no queue in t.
 func (m *move) isUnroutable(t *topology.Topology) bool {
-	found, _ := t.RouteMessage(new(m.from.AsDeadLetter(m.message)))
-	return m.from.DeadLetter.HasTarget() && len(found) == 0
+	_, _, parkReason := machine.RouteDead(t, m.from, &m.task.Effect, m.source.State.Offset(), new(m.message), m.deaths)
+	return parkReason == model.ReasonUnroutable
 }
 
 // route finds the queues for the dead letter and adds this death to its history.
@@ -335,7 +355,7 @@ func (f *forwarder) forward(task *forwardTask) {
 	}
 	m.warnIfParked(def)
 	for _, id := range m.targets {
-		if f.broker.Replicas.Of(id) != m.source {
+		if f.broker.Replicas.Of(id) != m.source || m.task.apart {
 			if err := m.transfer(); err != nil && !errors.Is(err, replica.ErrNotPending) {
 				f.retryLater(&m.task, err)
 			}

@@ -70,6 +70,9 @@ func (m *replayMove) target() model.QueueID {
 	if m.stepQueue != nil {
 		return m.stepQueue.ID
 	}
+	if def, ok := m.broker.Routes.Load().Queue(m.death().Queue); ok && def.IsDelayQueue() { // no routing key names such a queue
+		return def.ID
+	}
 	back := model.Message{RoutingKey: m.death().Queue, GroupID: m.Message.GroupID, ID: m.Message.ID}
 	if found, _ := m.broker.Routes.Load().RouteMessage(&back); len(found) == 1 {
 		return found[0]

@@ -23,6 +23,9 @@ func (g *getter) Get(ctx context.Context, queue string) (backend.Consumer, backe
 	b := g.broker
 	ctx = b.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nobody to settle it
 	def, r, err := b.find(ctx, queue, 0)
+	if err == nil {
+		err = refuseDelayQueue(&def)
+	}
 	var got pulled
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &r) {
 		got, err = g.get(ctx, def, r)

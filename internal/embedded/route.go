@@ -49,7 +49,8 @@ func (r *cachedRoute) is(t *topology.Topology, key string) bool {
 func (b *Broker) route(m *model.Message, generatedID model.MessageID, dst []model.QueueID) (_ []model.QueueID, err error) {
 	c, t := &b.routeCache, b.Routes.Load()
 	if m.Exchange != "" || m.MoreKeys != nil {
-		dst, err = t.RouteKeys(m.Exchange, m.RoutingKey, m.MoreKeys, m.Headers, dst, true)
+		content := m.Content(nil)
+		dst, err = t.RouteContent(m.Exchange, m.RoutingKey, m.MoreKeys, m.Headers, &content, dst, true)
 	} else {
 		place := c.slot(m.RoutingKey)
 		known := place.Load()

@@ -33,6 +33,9 @@ func (b *Broker) needRetries(ctx context.Context, m *model.Message, prefix strin
 
 // needSettings returns nil once all replicas can read d.
 func (b *Broker) needSettings(ctx context.Context, d model.Declaration) error {
+	if field := model.ParityField(d); field != "" {
+		return b.Mode.Need(ctx, engine.FeatureAMQPParity, field)
+	}
 	if field := model.AMQPField(d); field != "" {
 		return b.Mode.Need(ctx, engine.FeatureAMQP, field)
 	}

@@ -39,7 +39,7 @@ func (q *Queue) Untimed(off bool) { q.activity.untimed = off }
 
 // Collect adds to a what has happened in q since the last call, and reports whether there was anything.
 func (q *Queue) Collect(a *model.Activity) bool {
-	c, n := &q.Count, &q.activity
+	c, n := q.Counters(), &q.activity
 	is := model.Flow{Enqueued: c.Enqueued, Delivered: c.Delivered, Acked: c.Acked, Failed: c.Failed, Released: c.Released,
 		TimedOut: c.TimedOut, Rejected: c.Rejected, Duplicates: c.Duplicates, Discarded: c.Discarded, Deaths: n.deaths}
 	var was model.Flow

@@ -303,6 +303,9 @@ func (m *Machine) advance(q *Queue, out []Effect) []Effect {
 	} else {
 		out = q.expireNoWait(q.dispatch(q.elect(q.expire(out))))
 	}
+	if q.Def.StrictLimits {
+		out = q.evictExcess(out)
+	}
 	if q.eviction.inSteps {
 		q.endEviction()
 	}

@@ -57,7 +57,7 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 		no.Why = RefusedLarge
 		q.Count.Rejected++
 	case q.blocked.stalled:
-	case !q.fits(no.Size):
+	case !q.fits(q.counted(no.Size, &a, r)):
 		q.blocked.stalled = q.blocked.given > 0
 	default:
 		no.Why = 0

@@ -21,7 +21,10 @@ func bySeqDying(a, b dying) bool { return a.Seq < b.Seq }
 func (q *Queue) deadLetter(e Entry, reason model.DeathReason, note string, out []Effect) []Effect {
 	q.uncount(&e)
 	q.Count.Dead++
-	q.activity.deaths[reason]++
+	if !q.delays {
+		q.activity.deaths[reason]++
+	}
+	q.dropOverhead(&e)
 	q.forgetID(&e)
 	q.noteEnd(&e)
 	dropped := q.Def.DeadLetter.Discard || reason.DropsByDefault() && !q.Def.DeadLetter.HasTarget()
@@ -68,6 +71,9 @@ func (q *Queue) finishDeadLetter(seq uint64, where wire.Reader, out []Effect) (b
 	}
 	q.dyingBytes -= int64(d.Size)
 	q.Count.Moved++
+	if q.delays {
+		q.markUsed()
+	}
 	q.recordDead(d, where)
 	q.letterMoved(&d.Entry, where)
 	return true, q.free(d.Entry, out)
@@ -112,7 +118,8 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	}
 	where := *r
 	res, out := m.enqueue(ref, size, r, arrivesDecided, out)
-	if res.Kept > 0 {
+	moved := res.Kept > 0 || source.delays && res.Answer.Code == AnswerOK // a due message may be a duplicate
+	if moved {
 		_, out = source.finishDeadLetter(seq, where, out)
 		m.armAfterMove(source)
 	}

@@ -24,12 +24,15 @@ func RouteDead(
 		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Note: e.Note,
 	}
 	death.TTL = m.TTL
-	m.TTL = 0
-	m.DeliverAt = time.Time{} // that time has passed, or a consumer got the message early
 	if e.At != 0 {
 		death.First = time.Unix(0, int64(e.At+offset))
 	}
 	death.Last = death.First
+	m.DeliverAt = time.Time{} // that time has passed, or a consumer got the message early
+	if def.IsDelayQueue() {
+		return routeDue(t, &def, death, m, had, expired)
+	}
+	m.TTL = 0
 	if e.parksOrphan() { // its dead-letter queue would only return it again
 		death.Reason = model.ReasonOrphan
 		return []model.QueueID{model.ParkingID}, model.AddDeath(had, death), model.ReasonOrphan
@@ -39,7 +42,7 @@ func RouteDead(
 		return []model.QueueID{model.ParkingID}, deaths, ""
 	}
 	dead := def.AsDeadLetter(*m)
-	found, err := t.RouteMessage(&dead)
+	found, err := t.RouteFrom(dead.Exchange, &dead, dead.Content(deaths))
 	found = slices.DeleteFunc(found, func(id model.QueueID) bool { return slices.Contains(expired, id) })
 	if err != nil || len(found) == 0 {
 		parkReason = model.ReasonUnroutable

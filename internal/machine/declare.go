@@ -42,6 +42,7 @@ func (m *Machine) declare(d *Draft, out []Effect) (engine.Answer, []Effect) {
 func (m *Machine) adopt(next *topology.Topology, out []Effect) []Effect {
 	changed := !next.SameSchedules(m.Topology)
 	m.Topology = next
+	m.followDelayQueues()
 	if changed {
 		out = m.schedules.follow(next, m.Now, out)
 	}

@@ -139,6 +139,7 @@
 //   - priorityaging.go, priorityfairness.go: raising a priority by age or failure; which level is served next
 //   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery that blocks its group
 //   - maxlength.go, evict.go: length limits; which messages are evicted
+//   - strictlimits.go: length limits as RabbitMQ has them
 //   - blockedpublish.go, refusal.go: publishes that wait for room; the answer to a refused publish
 //   - ratelimit.go, grouprate.go: the rate limit of a queue, and of each message group
 //   - pause.go, concurrency.go: paused queues; Concurrency and BackoffFreesGroup
@@ -163,6 +164,7 @@
 //   - requeue.go: requeueing when a consumer leaves or does not read its deliveries
 //   - retry.go, retryattail.go: the retry limit, backoff and jitter; Backoff.AtTail
 //   - lasterror.go, progress.go: the error of a message's latest failed delivery; the progress that a handler saves
+//   - delayqueue.go: the queue in which a delayed exchange holds its messages
 //   - deadletter.go, deadletterroute.go: dead letters until they are forwarded; the queues that get them
 //
 // Durable jobs:

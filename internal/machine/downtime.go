@@ -59,7 +59,7 @@ func (q *Queue) messagesDue() model.Instant {
 // HasPendingDeadLetters reports whether dead letters have yet to leave q, or may still result from timers that are due by now.
 func (q *Queue) HasPendingDeadLetters(now model.Instant) bool {
 	due := q.messagesDue()
-	return btree.Len(q.dying) > 0 || due != 0 && due <= now || q.eviction.levels > 0 || q.consumers.requeueing > 0
+	return btree.Len(q.dying) > 0 || due != 0 && due <= now || q.eviction.levels > 0 || q.consumers.requeueing > 0 || q.hasExcess()
 }
 
 // KeptForDeadLetters reports whether an expired queue is being kept only for its dead letters, which earlier rules would delete with it.

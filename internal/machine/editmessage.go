@@ -48,7 +48,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	case c.What == model.ChangePromote:
 		q.promote(p)
 	case c.What == model.ChangePriority:
-		q.move(p, min(c.Priority, uint8(q.Def.Priorities-1)))
+		q.move(p, q.level(c.Priority))
 	case c.Ref != e.Ref:
 		res.Answer.Code = AnswerStale
 	case c.What == model.ChangeEdit && !q.fitsEdited(e, plain):
@@ -181,6 +181,9 @@ func (q *Queue) edit(p model.Position, ref engine.Ref, part uint8, size uint32, 
 	out = append(out, Effect{Kind: EffectFree, Ref: e.Ref})
 	q.bytesGone += uint64(e.Size)
 	q.bytesIn += uint64(size)
+	if q.overheadOf(&e) > size {
+		q.dropOverhead(&e)
+	}
 	e.Ref = ref
 	e.Size = size
 	e.Part = part

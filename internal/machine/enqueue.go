@@ -47,12 +47,12 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 			var no Refusal
 			var kept int
 			kept, no, out = m.acceptLimited(q, ref, plain, &a, r, how, out)
+			res.Kept = res.Kept + kept
 			if no.Why != 0 {
 				refused = append(refused, no)
 				continue
 			}
 			taken++
-			res.Kept = res.Kept + kept
 			duplicates = duplicates + q.Count.Duplicates - before
 			continue
 		}
@@ -91,10 +91,16 @@ func (q *Queue) accept(ref engine.Ref, size uint32, a *model.Attributes, r *wire
 			return kept, out
 		}
 	}
+	if q.delays {
+		a = q.delayedAttributes(a, *r)
+	}
 	if a.Flags&model.FlagDeaths != 0 {
 		q.enqueueLetter(ref, size, a, *r, how)
 	} else {
 		q.enqueue(ref, size, a)
+	}
+	if q.Def.CountsBodies() {
+		q.addOverhead(overhead{q.NextSeq - 1, size - q.counted(size, a, r)})
 	}
 	if q.status != nil {
 		q.track(idKey(a, *r))
@@ -136,4 +142,9 @@ func (q *Queue) enqueue(ref engine.Ref, size uint32, a *model.Attributes) {
 }
 
 // level returns the level for a message of that priority.
-func (q *Queue) level(priority uint8) uint8 { return uint8(min(int(priority), q.Def.Priorities-1)) }
+func (q *Queue) level(priority uint8) uint8 {
+	if q.Def.QuorumPriorities {
+		return uint8(bit(priority >= model.QuorumHighPriority))
+	}
+	return uint8(min(int(priority), q.Def.Priorities-1))
+}

@@ -130,10 +130,11 @@ func (q *Queue) endEviction() {
 	}
 }
 
-// mustEvict reports whether q is above its limits. The last message is never evicted, even if it alone exceeds them.
+// mustEvict reports whether q is above its limits. The last message is never evicted, even if it alone exceeds them. Strict limits
+// are left to evictExcess.
 func (q *Queue) mustEvict() bool {
 	messages, bytes := q.Length()
-	return !q.salvaging && messages > 1 && q.Def.Exceeds(messages, bytes)
+	return !q.salvaging && !q.Def.StrictLimits && messages > 1 && q.Def.Exceeds(messages, bytes)
 }
 
 func (q *Queue) evicted(e Entry, out []Effect) []Effect {

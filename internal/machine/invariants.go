@@ -296,6 +296,7 @@ func (q *Queue) check(updated bool) {
 	q.checkIDs(alive)
 	q.checkErrors(errors)
 	q.checkExtras(extras)
+	q.checkOverheads(alive)
 	q.checkJournals(withJournal)
 	q.checkBuckets()
 	invariant.Check(updated || q.Def.Concurrency == 0 || q.ledger.n <= q.Def.Concurrency, "queue 2: %d unacked in all", q.ledger.n)

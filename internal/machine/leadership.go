@@ -46,6 +46,7 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 	if m.Role.Declares() && !m.Shared { // the transient queues of a cluster end with a session or a consumer
 		if next := m.Topology.WithoutTransient(); next != m.Topology {
 			m.Topology = next
+			m.followDelayQueues()
 			m.noteLostLetters()
 			out = append(out, Effect{Kind: EffectTopology})
 		}

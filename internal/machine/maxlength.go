@@ -16,12 +16,14 @@ func (q *Queue) Length() (messages, bytes int64) {
 	suspended, suspendedBytes := q.suspendedTotals()
 	messages = int64(q.ready.Len() + btree.Len(q.delayed) - suspended)
 	bytes = q.ready.Bytes() + q.delayedBytes - suspendedBytes
-	if !q.Def.Evicts() {
+	if q.countsDying() {
 		messages += int64(btree.Len(q.dying))
 		bytes += q.dyingBytes
 	}
-	return messages, bytes
+	return messages, max(bytes-q.waitingOverhead(), 0)
 }
+
+func (q *Queue) countsDying() bool { return !q.Def.Evicts() && !q.Def.StrictLimits }
 
 // fits reports whether there is room for one more message of that size.
 func (q *Queue) fits(size uint32) bool {
@@ -42,8 +44,11 @@ func (q *Queue) WouldBlock(n int64) bool {
 	return q.Def.Overflow == model.Block && !q.fits(size) && !q.tooLarge(size)
 }
 
-// tooLarge reports whether a message does not fit even into the empty queue.
-func (q *Queue) tooLarge(size uint32) bool { return q.Def.Exceeds(1, int64(size)) }
+// tooLarge reports whether a message is refused because it does not fit even into the empty queue. Under strict limits, the overflow policy
+// applies to such a message as to any other.
+func (q *Queue) tooLarge(size uint32) bool {
+	return !q.Def.StrictLimits && q.Def.Exceeds(1, int64(size))
+}
 
 // arrival says where a message comes from, which decides how limits apply.
 type arrival byte
@@ -62,6 +67,14 @@ const (
 func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect) (
 	kept int, no Refusal, _ []Effect) {
 	out = m.advance(q, out)
+	counted := q.counted(size, a, r)
+	if q.deadLettersRefused() && how != arrivesAsStep && !q.fits(counted) && !q.isDuplicate(a, r) {
+		if how == arrivesNew {
+			no = Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: size, Turn: turnDeadLettered}
+			q.Count.Rejected++
+		}
+		return 1, no, m.deadLetterRefused(q, ref, size, *a, *r, how, out)
+	}
 	if (how == arrivesAsStep || q.isDuplicate(a, r)) && !q.sealedForPublish() || how == arrivesDecided {
 		kept, out = m.admit(q, ref, size, a, r, how, out)
 		return kept, no, out
@@ -69,13 +82,13 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.
 	no = Refusal{Queue: q.Def.ID, Size: size}
 	switch {
 	case how == arrivesAgain, how == arrivesCopied, how == arrivesAsStep:
-		if !q.acceptsDeadLetter(size, 0, 0) {
+		if !q.acceptsDeadLetter(counted, 0, 0) {
 			no.Why = RefusedFull
 		}
 	case q.tooLarge(size):
 		no.Why = RefusedLarge
 		q.Count.Rejected++
-	case q.Def.Overflow == model.RejectPublish && !q.fits(size):
+	case q.Def.Overflow == model.RejectPublish && !q.fits(counted):
 		no.Why = RefusedFull
 		q.Count.Rejected++
 	case q.holdsPublishes(), q.Def.Overflow == model.Block && (q.blocked.over < q.blocked.given || !q.fits(size)):
@@ -111,7 +124,7 @@ func (q *Queue) acceptsDeadLetter(size uint32, lessMessages, lessBytes int64) bo
 	switch {
 	case q.sealedForPublish():
 		return false
-	case messages == 0:
+	case messages == 0, q.deadLettersRefused():
 		return true
 	case q.Def.Evicts():
 		return !q.tooLarge(size)
@@ -143,11 +156,11 @@ func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reade
 		}
 		out = m.advance(q, out)
 		lessMessages, lessBytes := int64(0), int64(0)
-		if q == source && !q.Def.Evicts() {
+		if q == source && q.countsDying() {
 			lessMessages = 1
 			lessBytes = int64(d.Size)
 		}
-		if !q.acceptsDeadLetter(size, lessMessages, lessBytes) {
+		if !q.acceptsDeadLetter(q.counted(size, &a, &message), lessMessages, lessBytes) {
 			refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: size})
 		}
 	}
@@ -176,7 +189,10 @@ func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	if updated || q.sawUnsent || q.flows != nil { // no limit refuses a step
 		return
 	}
-	if q.Def.Dedup.OnDuplicate.Replaces() {
+	if q.Def.StrictLimits && q.Def.Evicts() { // its excess may wait for a tick
+		return
+	}
+	if q.Def.Dedup.OnDuplicate.Replaces() || q.Def.StrictLimits {
 		freshBytes = 0
 	}
 	invariant.Check(fresh <= 1 || !q.Def.Exceeds(fresh, freshBytes), "queue 12: %d messages of %d bytes arrived and wait, limits %d and %d",

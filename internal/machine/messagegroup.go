@@ -175,6 +175,9 @@ func (s *groups) first(g *group) (m member) {
 // next returns the level to serve at a given time, and the group whose turn it is at that level. g is nil for the messages without a group.
 // The level is noLevel if nothing can be served.
 func (q *Queue) next(at model.Instant) (level int, g *group) {
+	if q.Def.QuorumPriorities {
+		return q.quorumNext()
+	}
 	if q.Def.Fairness == (model.Fairness{}) {
 		return q.nextFrom(model.MaxPriorities - 1)
 	}

@@ -94,7 +94,7 @@ func (q *Queue) popReady(e *Entry) {
 	switch {
 	case !q.groups.isEmpty():
 		q.popNext(e)
-	case q.Def.Fairness == (model.Fairness{}):
+	case q.Def.Fairness == (model.Fairness{}) && (!q.Def.QuorumPriorities || q.ready.Top() == 0):
 		q.ready.PopOf(q.ready.Top(), e)
 	default:
 		level, _ := q.next(q.now)

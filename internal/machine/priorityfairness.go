@@ -50,3 +50,26 @@ func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 	}
 	return first.level, first.group
 }
+
+// quorumNext is next for a queue with QuorumPriorities. As in RabbitMQ, requeued messages come first. After those, every third delivery
+// goes to the lower level, if its message has waited longer.
+func (q *Queue) quorumNext() (level int, g *group) {
+	level, g = q.nextFrom(model.QuorumLevels - 1)
+	if level < 1 {
+		return level, g
+	}
+	lower, lowerGroup := q.nextFrom(0)
+	if lower == noLevel {
+		return level, g
+	}
+	high, normal := q.firstAt(level, g), q.firstAt(lower, lowerGroup)
+	older := normal.Seq < high.Seq
+	normalFirst := older && q.consumers.deliveries%3 == 2
+	if high.Deliveries > 0 || normal.Deliveries > 0 {
+		normalFirst = normal.Deliveries > 0 && (high.Deliveries == 0 || older)
+	}
+	if normalFirst {
+		return lower, lowerGroup
+	}
+	return level, g
+}

@@ -39,6 +39,7 @@ import (
 //  20. Each last error belongs to a message that is in the queue and has failed.
 //  21. Each hold belongs to an attached consumer, and counts against its message group if it has one.
 //  22. Each extra belongs to a message that is in the queue.
+//  23. Each overhead belongs to a message that is ready, delayed or unacked, and their sums are right.
 type Queue struct {
 	Def      model.QueueDef
 	now      model.Instant
@@ -78,6 +79,7 @@ type Queue struct {
 	flowSeals                *btree.Tree[flowSeal]  // only in ParkingQueue of a cluster, see flowwaiters.go; nil until there is one
 	extras                   *btree.Tree[extra]     // nil until a message has one
 	journals                 *journals              // nil until the queue has a durable job
+	overheads                *overheads             // nil until a message has one, see strictlimits.go
 	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none
 	timer                    model.Instant          // when a tick next visits this queue; 0: not set
 	blocked                  blockedPublishes
@@ -88,6 +90,7 @@ type Queue struct {
 	bytesIn                  uint64 // total size of the messages that have arrived
 	bytesGone                uint64 // total size of the messages that are gone
 	salvaging                bool   // no message dies of its age, its failures or a limit, see Salvager
+	delays                   bool   // it is the delay queue of an exchange, see delayqueue.go
 	dropped                  bool   // the queue has been deleted from its machine
 	flowsListed              bool   // the queue is in the agenda of its machine; not part of the state
 	sawUnsent                bool   // a delivery was undone, which is an exception to invariant 12; not part of the state
@@ -100,7 +103,9 @@ type Queue struct {
 }
 
 func newQueue(def model.QueueDef) *Queue {
-	return &Queue{Def: def, NextSeq: 1, ready: backlog.New(1), ledger: newLedger(), status: newStatuses(def.Status)}
+	return &Queue{
+		Def: def, NextSeq: 1, ready: backlog.New(1), ledger: newLedger(), status: newStatuses(def.Status), delays: def.IsDelayQueue(),
+	}
 }
 
 // free drops all that the queue stores about e, which is leaving it, and appends its EffectFree unless its flow keeps the job.
@@ -115,6 +120,7 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 	if q.extras != nil {
 		btree.Delete(q.extras, extra{number: q.number(e)})
 	}
+	q.dropOverhead(&e)
 	shelved := q.flows != nil && q.leaveFlow(&e)
 	q.dropJournal(&e)
 	q.forgetError(&e)

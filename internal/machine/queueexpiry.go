@@ -79,7 +79,7 @@ func (q *Queue) hasConsumers() bool {
 
 // UnusedUntil returns when q expires or has expired, or 0 if its lifetime is not running.
 func (q *Queue) UnusedUntil() model.Instant {
-	if !q.lifetime.begun || q.hasConsumers() || q.awaited() {
+	if !q.lifetime.begun || q.hasConsumers() || q.awaited() || q.delays && q.Size() > 0 {
 		return 0
 	}
 	return q.lifetime.since + model.Instant(q.Def.Expires)
@@ -144,8 +144,8 @@ func (q *Queue) retireEffect() Effect { return Effect{Kind: EffectRetire, Queue:
 
 // deleteQueue removes a queue from the topology, and drops its messages if they are in this machine.
 func (m *Machine) deleteQueue(def model.QueueDef, out []Effect) []Effect {
-	next, removed, err := m.Topology.Remove([]model.Declaration{model.Settings{Name: def.Name}})
-	invariant.Check(err == nil && len(removed) == 1, "queue %q cannot be removed: %v", def.Name, err)
+	next, removed := m.Topology.WithoutQueue(def.Name)
+	invariant.Check(len(removed) == 1, "queue %q cannot be removed", def.Name)
 	return append(m.dropAll(removed, m.adopt(next, out)), Effect{Kind: EffectTopology})
 }
 

@@ -269,7 +269,7 @@ func (q *plainQueue) amend(
 	case model.ChangePromote:
 		q.promote(m)
 	case model.ChangePriority:
-		m.level = min(int(c.Priority), q.def.Priorities-1)
+		m.level = q.levelOf(c.Priority)
 	case model.ChangeEdit:
 		if _, bytes := q.waits(nil); size > m.size && !q.room(0, bytes-int64(m.size)+int64(size)) {
 			r.refused = append(r.refused, Refusal{Queue: q.id, Why: RefusedFull, Size: size})
@@ -279,6 +279,9 @@ func (q *plainQueue) amend(
 		m.ref = ref
 		m.part = 0
 		m.size = size
+		if m.overhead > size {
+			m.overhead = 0
+		}
 		return AnswerOK, 1
 	case model.ChangeReplay:
 		// It leaves first; nobody can be served meanwhile.

@@ -53,6 +53,9 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg model.Message, r *
 			m.ref = ref
 			m.part = q.part
 			m.size = size
+			if m.overhead > size {
+				m.overhead = 0
+			}
 			m.retries = msg.MaxRetries
 			m.backoff = msg.Retry
 			m.progress = ""
@@ -61,7 +64,7 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg model.Message, r *
 			}
 			return true, true
 		case model.BumpWaiting:
-			m.level = max(m.level, min(int(msg.Priority), q.def.Priorities-1))
+			m.level = max(m.level, q.levelOf(msg.Priority))
 		}
 		return true, false
 	}

@@ -50,6 +50,17 @@ func (q *plainQueue) next() *plainMessage {
 	slices.SortFunc(all, func(a, b *plainMessage) int {
 		return cmp.Or(cmp.Compare(q.risen(b), q.risen(a)), cmp.Compare(a.seq, b.seq))
 	})
+	if q.def.QuorumPriorities && len(all) == 2 {
+		high, normal := all[0], all[1]
+		switch {
+		case (high.deliveries > 0) != (normal.deliveries > 0):
+			if normal.deliveries > 0 {
+				return normal
+			}
+		case normal.seq < high.seq && (normal.deliveries > 0 || (q.turn+1)%3 == 0):
+			return normal
+		}
+	}
 	if n := uint64(q.def.Fairness.LowerOneIn); n != 0 && (q.turn+1)%n == 0 {
 		for _, lower := range all {
 			if q.risen(lower) < q.risen(all[0]) {
@@ -58,6 +69,14 @@ func (q *plainQueue) next() *plainMessage {
 		}
 	}
 	return all[0]
+}
+
+// levelOf is the level at which a message of that priority waits.
+func (q *plainQueue) levelOf(priority uint8) int {
+	if q.def.QuorumPriorities {
+		return min(int(priority)/5, 1)
+	}
+	return min(int(priority), q.def.Priorities-1)
 }
 
 // risen is the level of m with one more for each period of aging that it is here.

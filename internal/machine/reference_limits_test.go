@@ -9,7 +9,44 @@ import (
 
 // The rules about full queues, for the naive model of reference_machine_test.go.
 
-func (q *plainQueue) bounded() bool { return q.def.MaxMessages != 0 || q.def.MaxBytes != 0 }
+func (q *plainQueue) bounded() bool {
+	return q.def.MaxMessages != 0 || q.def.MaxBytes != 0 || q.def.ZeroMessages || q.def.ZeroBytes
+}
+
+// counts is how much of a message counts against MaxBytes.
+func (q *plainQueue) counts(size uint32, msg model.Message) uint32 {
+	if q.def.StrictLimits && (q.def.MaxBytes != 0 || q.def.ZeroBytes) {
+		return uint32(len(msg.Body) + savedBytes(msg))
+	}
+	return size
+}
+
+// passesOn reports whether a message that does not fit is dead-lettered.
+func (q *plainQueue) passesOn() bool { return q.def.DeadLetterRefused && q.def.DeadLetter.HasTarget() }
+
+// passOn dead-letters a message at once if it does not fit and the queue does that.
+func (q *plainQueue) passOn(ref engine.Ref, size uint32, msg model.Message, died bool, r *report) bool {
+	if !q.passesOn() || !q.bounded() {
+		return false
+	}
+	q.settled(r)
+	if n, bytes := q.waits(nil); q.room(n+1, bytes+int64(q.counts(size, msg))) || q.knows(msg, died) {
+		return false
+	}
+	q.enqueue(ref, size, msg)
+	q.count.Evicted++
+	q.die(q.messages[len(q.messages)-1], model.ReasonMaxLength, "", r)
+	q.settled(r)
+	return true
+}
+
+// shed evicts until a queue with strict limits is within them.
+func (q *plainQueue) shed(r *report) {
+	for q.def.StrictLimits && q.drops() && !q.room(q.waits(nil)) {
+		q.count.Evicted++
+		q.die(q.first(), model.ReasonMaxLength, "", r)
+	}
+}
 
 func (q *plainQueue) drops() bool {
 	return q.def.Overflow == model.DropHead || q.def.Overflow == model.DeadLetterHead
@@ -17,15 +54,21 @@ func (q *plainQueue) drops() bool {
 
 // room reports whether n messages of so many bytes are within the limits.
 func (q *plainQueue) room(n, bytes int64) bool {
+	if q.def.ZeroMessages && n > 0 || q.def.ZeroBytes && bytes > 0 {
+		return false
+	}
 	return (q.def.MaxMessages == 0 || n <= q.def.MaxMessages) && (q.def.MaxBytes == 0 || bytes <= q.def.MaxBytes)
 }
 
 // waits counts what is ready or delayed, and the dying but for leaving, unless they made room by dying.
 func (q *plainQueue) waits(leaving *plainMessage) (n, bytes int64) {
 	for _, m := range q.messages {
-		if m.state == plainReady || m.state == plainDelayed || m.state == plainDying && m != leaving && !q.drops() {
+		if m.state == plainReady || m.state == plainDelayed || m.state == plainDying && m != leaving && !q.drops() && !q.def.StrictLimits {
 			n++
 			bytes += int64(m.size)
+			if q.def.StrictLimits && (q.def.MaxBytes != 0 || q.def.ZeroBytes) {
+				bytes -= int64(m.overhead)
+			}
 		}
 	}
 	return n, bytes
@@ -33,12 +76,14 @@ func (q *plainQueue) waits(leaving *plainMessage) (n, bytes int64) {
 
 // refuses says why a message may not come in. A dead letter does not wait; it may be as large as it likes if it finds
 // nothing.
-func (q *plainQueue) refuses(size uint32, dead bool, leaving *plainMessage) Refusal {
+func (q *plainQueue) refuses(size uint32, msg model.Message, dead bool, leaving *plainMessage) Refusal {
 	no := Refusal{Queue: q.id, Size: size}
+	size = q.counts(size, msg)
 	n, bytes := q.waits(leaving)
 	switch {
+	case q.def.StrictLimits && q.drops(), dead && q.passesOn():
 	case dead && (q.drops() && q.room(1, int64(size)) || n == 0):
-	case !dead && !q.room(1, int64(size)):
+	case !dead && !q.def.StrictLimits && !q.room(1, int64(size)):
 		no.Why = RefusedLarge
 	case q.drops() && !dead:
 	case !dead && q.def.Overflow == model.Block && len(q.waiting) > 0:
@@ -121,9 +166,19 @@ func (p *plainMachine) enqueue(
 		if q.bounded() {
 			q.settled(r)
 		}
+		if q.passOn(ref, size, msg, died, r) {
+			kept++
+			if died {
+				r.stored++
+			} else {
+				q.count.Rejected++
+				r.refused = append(r.refused, Refusal{Queue: id, Why: RefusedFull, Size: size, Turn: turnDeadLettered})
+			}
+			continue
+		}
 		no := Refusal{}
 		if q.bounded() && !q.knows(msg, died) {
-			no = q.refuses(size, died, nil)
+			no = q.refuses(size, msg, died, nil)
 		}
 		if no.Why == 0 {
 			if q.takeIn(ref, size, msg, died, r) {
@@ -148,11 +203,11 @@ func (p *plainMachine) enqueue(
 }
 
 // refusing reports whether one of the queues has no room for what is to be in all of them.
-func (p *plainMachine) refusing(leaving *plainMessage, size uint32, targets []model.QueueID, r *report) bool {
+func (p *plainMachine) refusing(leaving *plainMessage, size uint32, msg model.Message, targets []model.QueueID, r *report) bool {
 	for _, id := range targets {
 		if q := p.queue(id); q != nil && q.bounded() {
 			q.settled(r)
-			if no := q.refuses(size, true, leaving); no.Why != 0 {
+			if no := q.refuses(size, msg, true, leaving); no.Why != 0 {
 				r.refused = append(r.refused, no)
 			}
 		}
@@ -166,7 +221,7 @@ func (p *plainMachine) bring(ref engine.Ref, size uint32, msg model.Message, die
 	for _, id := range targets {
 		if q := p.queue(id); q != nil {
 			code = AnswerOK
-			if q.takeIn(ref, size, msg, died, r) {
+			if q.passOn(ref, size, msg, died, r) || q.takeIn(ref, size, msg, died, r) {
 				kept++
 			}
 		}
@@ -185,7 +240,7 @@ func (p *plainMachine) move(
 	if dead == nil || dead.state != plainDying {
 		return AnswerStale, 0
 	}
-	if p.refusing(dead, size, targets, r) {
+	if p.refusing(dead, size, msg, targets, r) {
 		return AnswerFull, 0
 	}
 	code, kept := p.bring(ref, size, msg, true, targets, r)
@@ -212,13 +267,13 @@ func (p *plainMachine) enter(
 	n, bytes := q.waits(nil)
 	switch {
 	case q.knows(msg, false):
-	case !q.room(1, int64(size)):
+	case !q.def.StrictLimits && !q.room(1, int64(size)):
 		no.Why = RefusedLarge
 		q.count.Rejected++
 	case q.drops():
 	case q.stalled:
 		no.Why = RefusedWaits
-	case !q.room(n+1, bytes+int64(size)):
+	case !q.room(n+1, bytes+int64(q.counts(size, msg))):
 		no.Why = RefusedWaits
 		q.stalled = q.given > 0
 	}
@@ -253,11 +308,11 @@ func (p *plainMachine) transactionRefused(ack *model.Settle, parts []plainPart, 
 				continue
 			}
 			more[id]++
-			moreBytes[id] += int64(part.size)
+			moreBytes[id] += int64(q.counts(part.size, part.msg))
 			n, bytes := q.waits(nil)
 			no := Refusal{Queue: id, Size: part.size, Turn: uint64(i)}
 			switch {
-			case !q.room(1, int64(part.size)):
+			case !q.def.StrictLimits && !q.room(1, int64(part.size)):
 				no.Why = RefusedLarge
 			case q.drops():
 			case !q.room(n+more[id], bytes+moreBytes[id]):

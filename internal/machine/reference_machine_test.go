@@ -70,6 +70,7 @@ type plainMessage struct {
 	ref        engine.Ref
 	part       uint8
 	size       uint32
+	overhead   uint32 // the part of size that may not count
 	level      int
 	arrived    model.Instant
 	deliveries uint32
@@ -272,9 +273,8 @@ func (q *plainQueue) enqueue(ref engine.Ref, size uint32, msg model.Message) {
 			m.timed = msg.Delay == 0
 		}
 	}
-	if m.level > q.def.Priorities-1 {
-		m.level = q.def.Priorities - 1
-	}
+	m.level = q.levelOf(msg.Priority)
+	m.overhead = size - q.counts(size, msg)
 	q.nextSeq++
 	q.count.Enqueued++
 	q.messages = append(q.messages, m)
@@ -322,6 +322,7 @@ func (q *plainQueue) settled(r *report) {
 		r.delivered = append(r.delivered, q.deliver(m, c))
 	}
 	q.expire(r, true)
+	q.shed(r)
 }
 
 // life is how long m may wait: the shorter of both TTLs; NoWait is shorter than any, 0 is none.

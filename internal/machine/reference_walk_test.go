@@ -634,6 +634,7 @@ func (w *walker) settings(def *model.Settings) {
 		def.Fairness.Aging = []time.Duration{0, 0, 50 * time.Millisecond, time.Second, time.Minute}[w.rng.IntN(5)]
 		def.BumpOnRedelivery = w.one(2)
 	}
+	def.QuorumPriorities = def.Priorities == 2 && def.Fairness == model.Fairness{}
 	def.MaxRetries = []int{0, 1, 2, 3, model.NoRetry, model.NoLimit}[w.rng.IntN(6)]
 	def.AckDeadline = []time.Duration{0, time.Second, 3 * time.Second, 10 * time.Second}[w.rng.IntN(4)]
 	def.Retry = []model.Backoff{
@@ -689,6 +690,10 @@ func (w *walker) update() {
 			w.settings(&other)
 			def.MaxMessages = other.MaxMessages
 			def.MaxBytes = other.MaxBytes
+			def.StrictLimits = other.StrictLimits
+			def.ZeroMessages = other.ZeroMessages
+			def.ZeroBytes = other.ZeroBytes
+			def.DeadLetterRefused = other.DeadLetterRefused
 			def.Overflow = other.Overflow % model.DeadLetterHead
 			if !validLimits(def.MaxMessages, def.MaxBytes, def.Overflow, def.DeadLetter) {
 				def.Overflow = model.RejectPublish
@@ -702,6 +707,7 @@ func (w *walker) update() {
 			def.Dedup = other.Dedup
 			def.Inbox = other.Inbox
 			def.Fairness = other.Fairness
+			def.QuorumPriorities = other.QuorumPriorities
 			def.BumpOnRedelivery = other.BumpOnRedelivery
 		case 2:
 			w.settings(&other)
@@ -730,6 +736,12 @@ func (w *walker) limits(def *model.Settings) {
 	def.Overflow = model.Overflow(w.rng.IntN(int(model.Block) + 1))
 	if !validLimits(def.MaxMessages, def.MaxBytes, def.Overflow, def.DeadLetter) {
 		def.Overflow = model.RejectPublish
+	}
+	if def.Overflow != model.Block && w.one(3) {
+		def.StrictLimits = true
+		def.ZeroMessages = def.MaxMessages == 0 && w.one(4)
+		def.ZeroBytes = def.MaxBytes == 0 && w.one(4)
+		def.DeadLetterRefused = def.Overflow == model.RejectPublish && w.one(2)
 	}
 }
 

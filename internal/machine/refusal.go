@@ -15,6 +15,12 @@ type Refusal struct {
 	Turn  uint64 // with RefusedWaits, its place among the blocked publishes; in a transaction, the message's index
 }
 
+// turnDeadLettered is the Turn of a RefusedFull whose message has become a dead letter.
+const turnDeadLettered = 1
+
+// DeadLettered reports whether the queue has dead-lettered a refused publish that is not in a transaction.
+func (no Refusal) DeadLettered() bool { return no.Why == RefusedFull && no.Turn == turnDeadLettered }
+
 // RefusalReason says why a queue did not accept a publish.
 type RefusalReason byte
 

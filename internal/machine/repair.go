@@ -370,9 +370,12 @@ func (s *Salvager) enqueue(
 				continue
 			}
 			q.sawAMQP.note(&e.Attributes)
-			if e.Flags&model.FlagDeaths != 0 {
+			switch {
+			case q.delays:
+				q.enqueue(ref, size, q.delayedEnvelope(&e))
+			case e.Flags&model.FlagDeaths != 0:
 				q.enqueueDecodedLetter(ref, size, &e, arrivesAgain)
-			} else {
+			default:
 				q.enqueue(ref, size, &e.Attributes)
 			}
 			if q.status != nil {

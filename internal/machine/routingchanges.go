@@ -45,7 +45,7 @@ func (m *Machine) reroute(had, next *topology.Topology, ds []model.Declaration, 
 		case route.Binding:
 			return true
 		case route.Exchange:
-			return removes || d.Alternate != "" // it may be the alternate of another
+			return removes || d.Alternate != "" || d.Delayed // it may be the alternate of another
 		case model.Settings:
 			def, ok := had.Queue(d.Name)
 			return removes && ok && had.Group(def.ID) == 0

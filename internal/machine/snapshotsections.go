@@ -26,6 +26,7 @@ var sections = []section{
 	{5, (*Queue).hasStepJournals, (*Queue).viewStepJournals, (*Machine).decodeStepJournals},
 	{6, (*Queue).hasFlowSeals, (*Queue).viewFlowSeals, (*Machine).decodeFlowSeals},
 	{8, (*Queue).hasLeases, (*Queue).viewLeases, (*Machine).decodeLeases},
+	{9, (*Queue).hasOverheads, (*Queue).viewOverheads, (*Machine).decodeOverheads},
 }
 
 // sectionWriter is where the view of a section is written.

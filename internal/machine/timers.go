@@ -118,7 +118,7 @@ func (q *Queue) expire(out []Effect) []Effect {
 
 // due returns when a tick next has something to do; 0: never.
 func (q *Queue) due() model.Instant {
-	if q.eviction.levels > 0 || q.unfinished() {
+	if q.eviction.levels > 0 || q.unfinished() || q.Def.StrictLimits && q.hasExcess() {
 		return q.now
 	}
 	at := earlier(q.messagesDue(), q.consumers.firstExpiry)

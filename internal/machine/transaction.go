@@ -120,7 +120,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 				return
 			}
 			s.messages = s.messages + 1
-			s.bytes = s.bytes + int64(p.Size)
+			s.bytes = s.bytes + int64(q.counted(p.Size, &p.Attributes, &p.Rest))
 			messages, bytes := q.Length()
 			switch {
 			case q.tooLarge(p.Size):

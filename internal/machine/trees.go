@@ -27,6 +27,7 @@ var (
 	newOutcomes        = btree.Maker(func(a, b outcome) bool { return b.number < a.number }, outcomeTextBytes)
 	newListing         = btree.Maker(func(a, b listed) bool { return b.Compare(a.ListPosition) < 0 }, labelBytes)
 	newExtras          = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
+	newOverheads       = btree.Maker(func(a, b overhead) bool { return b.number < a.number }, nil)
 	newJournals        = btree.Maker(func(a, b journal) bool { return b.number < a.number }, journalBytes)
 	newBucketsByName   = btree.Maker(func(a, b groupBucket) bool { return b.name < a.name }, bucketNameBytes)
 	newBucketsByNext   = btree.Maker(func(a, b groupBucket) bool { return byNext(b, a) }, nil)

@@ -11,7 +11,8 @@ type delivery struct {
 	holder   *consumer
 	tag      uint64 // identifies the delivery to its holder
 	deadline model.Instant
-	extended bool // it is in ledger.extended, and not in the list by deadline
+	extended bool   // it is in ledger.extended, and not in the list by deadline
+	overhead uint32 // of its message, see overheads
 
 	prevOfHolder, nextOfHolder int32 // neighbours in the holder's list by tag, or NoSlot
 	older, newer               int32 // neighbours in the list by deadline, unless extended
@@ -38,6 +39,7 @@ type ledger struct {
 	free     []model.SlotID // a stack
 	n        int
 	bytes    int64
+	overhead int64        // the sum over all deliveries
 	oldest   model.SlotID // ends of the list by deadline
 	newest   model.SlotID
 	extended *btree.Tree[extension] // nil until a delivery is extended
@@ -211,6 +213,8 @@ func (l *ledger) end(s model.SlotID) Entry {
 	c.bytes -= int64(dv.Size)
 	l.n--
 	l.bytes -= int64(dv.Size)
+	l.overhead -= int64(dv.overhead)
+	dv.overhead = 0
 	e := dv.Entry
 	if l.survivors != nil {
 		l.survivors.ended(s, e)

@@ -158,6 +158,9 @@ func (d Settings) AppendTo(dst []byte) []byte {
 	if fields&withAMQP != 0 {
 		dst = d.appendAMQP(dst)
 	}
+	if fields&withParity != 0 {
+		dst = append(dst, d.parityBits())
+	}
 	return dst
 }
 
@@ -169,13 +172,14 @@ const (
 	withJobLimits
 	withReplicas
 	withAMQP
+	withParity
 )
 
 // optionalFields returns which of the optional fields are set.
 func (d *Settings) optionalFields() byte {
 	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{})) |
 		withShards*byte(bit(d.Shards != 0)) | withJobLimits*byte(bit(d.hasJobLimits())) | withReplicas*byte(bit(d.Replicas != 0)) |
-		withAMQP*byte(bit(d.amqpField() != ""))
+		withAMQP*byte(bit(d.amqpField() != "")) | withParity*byte(bit(d.parityBits() != 0))
 }
 
 // Extended reports whether d has fields that older releases cannot read. A snapshot with such a queue says so in its version.
@@ -223,6 +227,9 @@ func DecodeSettings(r *wire.Reader) Settings {
 	}
 	if last&withAMQP != 0 {
 		d.decodeAMQP(r)
+	}
+	if last&withParity != 0 {
+		d.decodeParity(r)
 	}
 	d.Exclusive = last&1 != 0
 	if last&^1 != d.optionalFields() {

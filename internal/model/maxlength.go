@@ -38,7 +38,7 @@ func (d Settings) validateLimits() *engine.InvalidError {
 		return engine.Invalid("Queue.MaxBytes", "is %d, which is negative", d.MaxBytes)
 	case d.Overflow > Block:
 		return engine.Invalid("Queue.Overflow", "is %d, which is not a valid overflow policy", d.Overflow)
-	case d.Overflow != RejectPublish && d.MaxMessages == 0 && d.MaxBytes == 0:
+	case d.Overflow != RejectPublish && !d.Limited():
 		return engine.Invalid("Queue.Overflow", "is %v, but neither MaxMessages nor MaxBytes is set", d.Overflow)
 	case d.Overflow == DeadLetterHead && !d.DeadLetter.HasTarget():
 		return engine.Invalid("Queue.Overflow", "is DeadLetterHead, but there is no DeadLetter.Exchange or DeadLetter.RoutingKey")
@@ -54,12 +54,14 @@ func (d Settings) compareLimits(have Settings, f *route.Differences) {
 }
 
 // Limited reports whether the length of the queue is limited.
-func (d *Settings) Limited() bool { return d.MaxMessages > 0 || d.MaxBytes > 0 }
+func (d *Settings) Limited() bool {
+	return d.MaxMessages > 0 || d.MaxBytes > 0 || d.ZeroMessages || d.ZeroBytes
+}
 
 // Evicts reports whether the queue evicts messages to make room for new ones.
 func (d *Settings) Evicts() bool { return d.Overflow == DropHead || d.Overflow == DeadLetterHead }
 
 // Exceeds reports whether a length is above the limits.
 func (d *Settings) Exceeds(messages, bytes int64) bool {
-	return d.MaxMessages > 0 && messages > d.MaxMessages || d.MaxBytes > 0 && bytes > d.MaxBytes
+	return (d.MaxMessages > 0 || d.ZeroMessages) && messages > d.MaxMessages || (d.MaxBytes > 0 || d.ZeroBytes) && bytes > d.MaxBytes
 }

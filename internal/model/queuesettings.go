@@ -42,6 +42,11 @@ type Settings struct {
 	Replicas             int           // the least number of nodes that store the queue; 0: the cluster's default
 	DeleteOnCancel       bool          // the queue is deleted when its last consumer is cancelled
 	AllowGet             bool          // Get works despite SingleActiveConsumer
+	StrictLimits         bool          // the length limits hold as in RabbitMQ
+	ZeroMessages         bool          // the limit of the backlog is 0 messages
+	ZeroBytes            bool          // the limit of the backlog is 0 bytes
+	DeadLetterRefused    bool          // a message that is refused at a limit is dead-lettered too
+	QuorumPriorities     bool          // two levels, served 2:1
 	Note                 string        // never compared or changed
 }
 
@@ -92,6 +97,7 @@ func (d Settings) ValidateFields() *engine.InvalidError {
 		d.Rate.Validate(),
 		d.validateJobLimits(),
 		d.validateAMQP(),
+		d.validateParity(),
 		d.Dedup.Validate(),
 		d.Inbox.Validate(),
 		d.Status.Validate(),
@@ -102,7 +108,7 @@ func (d Settings) ValidateFields() *engine.InvalidError {
 
 // WithDefaults returns d with the default in each field that is not set.
 func (d Settings) WithDefaults() Settings {
-	d.Priorities = cmp.Or(d.Priorities, 1)
+	d.Priorities = cmp.Or(d.Priorities, QuorumLevels*int(bit(d.QuorumPriorities)), 1)
 	d.MaxRetries = cmp.Or(d.MaxRetries, DefaultRetries)
 	d.Retry = d.Retry.WithDefaults()
 	d.Rate = d.Rate.withDefaults()

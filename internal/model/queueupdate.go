@@ -31,6 +31,7 @@ var mutable = []func(q *Settings, to *Settings){
 	},
 	func(q, to *Settings) { q.BackoffFreesGroup = to.BackoffFreesGroup },
 	func(q, to *Settings) { q.Replicas = to.Replicas },
+	func(q, to *Settings) { q.setParityBits(to.parityBits()) },
 }
 
 // WithMutableOf returns d with the mutable fields of to.

@@ -10,6 +10,7 @@ import (
 // Compare returns a *PreconditionError with each field in which the existing settings have differ from d, or nil if none does. Both must
 // have their defaults applied.
 func (d Settings) Compare(have Settings) error {
+	d.implyParity(&have)
 	var f route.Differences
 	f.Add("Priorities", strconv.Itoa(have.Priorities), strconv.Itoa(d.Priorities))
 	f.Add("Fairness.LowerOneIn", strconv.Itoa(have.Fairness.LowerOneIn), strconv.Itoa(d.Fairness.LowerOneIn))
@@ -38,6 +39,7 @@ func (d Settings) Compare(have Settings) error {
 	f.Add("Shards", strconv.Itoa(have.Shards), strconv.Itoa(d.Shards))
 	f.Add("Replicas", strconv.Itoa(have.Replicas), strconv.Itoa(d.Replicas))
 	d.compareAMQP(&have, &f)
+	d.compareParity(&have, &f)
 	return f.Precondition(fmt.Sprintf("queue %q", d.Name))
 }
 

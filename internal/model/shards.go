@@ -55,8 +55,11 @@ func (d *Settings) ShardName() string {
 	return d.Name
 }
 
-// ValidateStored is Validate for settings that may be those of a shard.
+// ValidateStored is Validate for settings that may be those of a shard or of a delay queue.
 func (d Settings) ValidateStored() *engine.InvalidError {
+	if d.IsDelayQueue() && d.Equal(DelayQueue(d.DeadLetter.Exchange, d.Expires != 0)) {
+		return route.ValidateExchangeName("Exchange.Name", d.DeadLetter.Exchange)
+	}
 	d.Name = d.DeclaredName()
 	return d.Validate()
 }

@@ -48,7 +48,8 @@ func (b *binding) compareTarget(o *binding) int {
 
 // compareRest orders bindings of one exchange to one target.
 func (b *binding) compareRest(o *binding) int {
-	return cmp.Or(strings.Compare(b.Key, o.Key), strings.Compare(b.identity, o.identity), cmp.Compare(b.Weight, o.Weight))
+	return cmp.Or(strings.Compare(b.Key, o.Key), strings.Compare(b.identity, o.identity), cmp.Compare(b.Weight, o.Weight),
+		cmp.Compare(b.WeightFactor, o.WeightFactor))
 }
 
 // compareBinding is the order of the bindings of one exchange, and of Table.Bindings.

@@ -44,7 +44,7 @@ func (ts hashTargets) change(b *binding, n int) hashTargets {
 	if b.Weight < 0 {
 		t.drains += n
 	} else {
-		t.weight += uint64(n * b.Weight)
+		t.weight += uint64(int64(n*b.Weight) * int64(max(b.WeightFactor, 1)))
 	}
 	if t.weight == 0 && t.drains == 0 {
 		left, _ := ts.without(t, compareHashTarget)

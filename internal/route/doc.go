@@ -35,6 +35,9 @@
 //   - exchangesettings.go: validation, defaults, comparison and encoding of exchanges and bindings
 //   - topic.go, headermatch.go, consistenthash.go: topic, headers and consistent-hash exchanges
 //   - alternate.go: alternate exchanges
+//   - delayed.go: Delayed exchanges
+//   - content.go: what exchanges read of a message besides its keys and Message.Headers
+//   - parity.go: the fields that came with the feature amqp_parity
 //   - reach.go: all queues to which an exchange may route
 //   - headers.go, headerlimits.go: header types, encoding and comparison; header validation
 //   - names.go: validation of names and keys; routing limits

@@ -10,9 +10,11 @@ import (
 // Editor derives one Table from another. It copies at the first real change, so without a change the result is the original.
 type Editor struct {
 	*Table
-	Each   func() // is called for each binding that is removed with its queue or exchange
-	copied bool
-	own    *exchange // the exchange copied last; the next binding often belongs to the same one
+	Each func() // is called for each binding that is removed with its queue or exchange
+	// Undelayed lists the exchanges that were Delayed, and have been removed or updated since. The caller empties it.
+	Undelayed []string
+	copied    bool
+	own       *exchange // the exchange copied last; the next binding often belongs to the same one
 
 	unbound []string // AutoDelete exchanges that have lost their last binding; empty between calls
 }
@@ -50,8 +52,8 @@ func (e *Editor) AddExchange(d Exchange, most int) error {
 	return nil
 }
 
-// UpdateExchange gives the exchange of d's name the Alternate of d, and returns it as it was. Errors: ErrNoExchange; a *PreconditionError
-// if another field differs.
+// UpdateExchange gives the exchange of d's name the Alternate and Delayed of d, and returns it as it was. Errors: ErrNoExchange; a
+// *PreconditionError if another field differs.
 func (e *Editor) UpdateExchange(d Exchange) (before Exchange, err error) {
 	have, ok := e.exchange(d.Name)
 	if !ok {
@@ -60,10 +62,14 @@ func (e *Editor) UpdateExchange(d Exchange) (before Exchange, err error) {
 	before = have.Exchange
 	after := before
 	after.Alternate = d.Alternate
+	after.Delayed = d.delayedOver(before)
 	if err := d.Compare(after); err != nil {
 		return before, err
 	}
-	e.writeExchange(have).Alternate = d.Alternate
+	e.writeExchange(have).Exchange = after
+	if before.Delayed && !after.Delayed {
+		e.Undelayed = append(e.Undelayed, d.Name)
+	}
 	return before, nil
 }
 
@@ -145,6 +151,9 @@ func (e *Editor) removeExchange(name string) {
 	ex, ok := e.exchange(name)
 	if !ok {
 		return
+	}
+	if ex.Delayed {
+		e.Undelayed = append(e.Undelayed, name)
 	}
 	t := e.write()
 	e.removeInbound(&binding{Binding: Binding{Destination: name, Weight: -1}})

@@ -38,6 +38,10 @@ type Exchange struct {
 	Internal   bool   // it takes no publishes, see Table.RouteKeys
 	Transient  bool   // it is removed when a single process opens its log
 	Note       string // never compared
+
+	HashHeader   string // a ConsistentHash exchange hashes this header, and not the routing key
+	HashProperty string // or this property
+	Delayed      bool   // it holds the messages that have a DelayHeader, see delayed.go
 }
 
 // Binding leads from an exchange to a queue or to another exchange, as bourse.Binding describes it. Two bindings are the same if all
@@ -50,6 +54,8 @@ type Binding struct {
 	Headers     map[string]any // the criteria of a HeadersMatch exchange
 	Weight      int            // the target's share at a ConsistentHash exchange: 1 (default) to MaxWeight; negative: no keys
 	Note        string
+
+	WeightFactor int // multiplies Weight; 0: 1
 }
 
 // Validate checks everything that does not depend on what else is declared.
@@ -60,7 +66,7 @@ func (d Exchange) Validate() *engine.InvalidError {
 	if d.Kind > ConsistentHash {
 		return engine.Invalid("Exchange.Kind", "is %d, which is not a valid exchange kind", d.Kind)
 	}
-	return cmp.Or(ValidateKey("Exchange.Alternate", d.Alternate), ValidateNote("Exchange.Note", d.Note))
+	return cmp.Or(ValidateKey("Exchange.Alternate", d.Alternate), ValidateNote("Exchange.Note", d.Note), d.validateParity())
 }
 
 // Validate checks everything that does not depend on what else is declared. What depends on the kind of the exchange is checked when the
@@ -76,6 +82,8 @@ func (d Binding) Validate() *engine.InvalidError {
 		return engine.Invalid("Binding.Destination", "is set together with Queue: a binding has one target")
 	case d.Weight > MaxWeight:
 		return engine.Invalid("Binding.Weight", "is %d, the limit is %d", d.Weight, MaxWeight)
+	case d.WeightFactor < 0 || d.WeightFactor > MaxWeightFactor:
+		return engine.Invalid("Binding.WeightFactor", "is %d, want 0 to %d", d.WeightFactor, MaxWeightFactor)
 	}
 	var err *engine.InvalidError
 	if d.Queue != "" {
@@ -96,6 +104,9 @@ func (d Binding) validateFor(kind ExchangeKind) *engine.InvalidError {
 	if d.Weight != 0 && kind != ConsistentHash {
 		return engine.Invalid("Binding.Weight", "is set, but exchange %q is of kind %v", d.Exchange, kind)
 	}
+	if d.WeightFactor != 0 && kind != ConsistentHash {
+		return engine.Invalid("Binding.WeightFactor", "is set, but exchange %q is of kind %v", d.Exchange, kind)
+	}
 	return nil
 }
 
@@ -103,6 +114,9 @@ func (d Binding) validateFor(kind ExchangeKind) *engine.InvalidError {
 func (d Binding) WithDefaults(kind ExchangeKind) Binding {
 	if kind == ConsistentHash {
 		d.Weight = max(cmp.Or(d.Weight, 1), -1)
+	}
+	if d.WeightFactor == 1 {
+		d.WeightFactor = 0
 	}
 	return d
 }
@@ -133,6 +147,7 @@ func (d Exchange) Compare(have Exchange) error {
 	f.Add("AutoDelete", strconv.FormatBool(have.AutoDelete), strconv.FormatBool(d.AutoDelete))
 	f.Add("Internal", strconv.FormatBool(have.Internal), strconv.FormatBool(d.Internal))
 	f.Add("Transient", strconv.FormatBool(have.Transient), strconv.FormatBool(d.Transient))
+	d.compareParity(have, &f)
 	return f.Precondition(d.Title())
 }
 
@@ -166,11 +181,15 @@ func (d Binding) Title() string {
 }
 
 // AppendTo appends name, kind and alternate. If any other field is set, those fields come first, after an empty string. That is
-// unambiguous, because no encoded exchange has an empty name.
+// unambiguous, because no encoded exchange has an empty name. The fields of parity.go follow them, after another empty string.
 func (d Exchange) AppendTo(dst []byte) []byte {
-	if d.AMQPField() != "" {
+	if d.AMQPField() != "" || d.ParityField() != "" {
 		dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(wire.AppendString(dst, ""), d.AutoDelete), d.Internal), d.Transient)
 		dst = wire.AppendString(dst, d.Note)
+	}
+	if d.ParityField() != "" {
+		dst = wire.AppendString(wire.AppendString(wire.AppendString(dst, ""), d.HashHeader), d.HashProperty)
+		dst = wire.AppendBool(dst, d.Delayed)
 	}
 	dst = wire.AppendString(dst, d.Name)
 	dst = append(dst, byte(d.Kind))
@@ -186,7 +205,16 @@ func DecodeExchange(r *wire.Reader) (d Exchange) {
 		d.Transient = r.Bool()
 		d.Note = r.String()
 		d.Name = r.String()
-		if d.AMQPField() == "" {
+		if d.Name != "" && d.AMQPField() == "" {
+			r.Fail()
+		}
+	}
+	if d.Name == "" {
+		d.HashHeader = r.String()
+		d.HashProperty = r.String()
+		d.Delayed = r.Bool()
+		d.Name = r.String()
+		if d.ParityField() == "" {
 			r.Fail()
 		}
 	}
@@ -195,15 +223,18 @@ func DecodeExchange(r *wire.Reader) (d Exchange) {
 	return d
 }
 
-// AppendTo appends the fields in the order of the struct. A note comes first, behind an empty string, as in Exchange.AppendTo.
+// AppendTo appends the fields in the order of the struct. Note and WeightFactor come first, as in Exchange.AppendTo.
 func (d Binding) AppendTo(dst []byte) []byte {
 	return appendBinding(dst, &d, AppendHeaders(nil, d.Headers))
 }
 
 // appendBinding is Binding.AppendTo for headers that are encoded already.
 func appendBinding[H string | []byte](dst []byte, d *Binding, headers H) []byte {
-	if d.Note != "" {
+	if d.Note != "" || d.WeightFactor != 0 {
 		dst = wire.AppendString(wire.AppendString(dst, ""), d.Note)
+	}
+	if d.WeightFactor != 0 {
+		dst = wire.AppendVarint(wire.AppendString(dst, ""), int64(d.WeightFactor))
 	}
 	dst = wire.AppendString(dst, d.Exchange)
 	dst = wire.AppendString(dst, d.Queue)
@@ -219,7 +250,14 @@ func DecodeBinding(r *wire.Reader) (d Binding) {
 	if d.Exchange == "" {
 		d.Note = r.String()
 		d.Exchange = r.String()
-		if d.Note == "" {
+		if d.Exchange != "" && d.Note == "" {
+			r.Fail()
+		}
+	}
+	if d.Exchange == "" {
+		d.WeightFactor = r.Int()
+		d.Exchange = r.String()
+		if d.WeightFactor == 0 {
 			r.Fail()
 		}
 	}

@@ -3,6 +3,7 @@ package route
 import (
 	"strings"
 
+	"github.com/boursemq/bourse/internal/amqpprop"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 )
@@ -49,29 +50,32 @@ func newCriteria(h map[string]any) criteria {
 
 // match reports whether h fulfils the criteria of a binding that is indexed under pair. Without criteria, every message does. If one
 // criterion is enough, pair must be the first that holds, so that a message with several matching pairs finds the binding only once.
-func (c *criteria) match(h map[string]any, pair uint64) bool {
+// With bytesAreText, a string equals the same bytes, as it does in RabbitMQ.
+func (c *criteria) match(h map[string]any, pair uint64, bytesAreText bool) bool {
 	for i := range c.list {
-		if c.list[i].match(h) == c.any {
+		if c.list[i].match(h, bytesAreText) == c.any {
 			return c.any && c.list[i].pair == pair
 		}
 	}
 	return !c.any
 }
 
-func (c *criterion) match(h map[string]any) bool {
+func (c *criterion) match(h map[string]any, bytesAreText bool) bool {
 	v, ok := h[c.name]
 	if !ok || c.value.tag == tagNil {
 		return ok
 	}
 	f, ok := plainForm(v)
-	return ok && f.equal(c.value)
+	return ok && (f.equal(c.value) || bytesAreText && (f.spells(c.value) || c.value.spells(f)))
 }
 
 // pairOf returns a hash of a name and a value in plain form. tagNil stands for any value. Equal values have equal hashes. A collision costs
 // time, but changes no result. The hash is never stored, so it may change.
 func pairOf(name string, v *headerValue) uint64 {
 	h := hashString(fnvOffset, name)
-	h = (h ^ uint64(v.tag)) * fnvPrime
+	if v.tag != tagString && v.tag != tagBytes {
+		h = (h ^ uint64(v.tag)) * fnvPrime
+	}
 	h = hashEnds(hashEnds(h, v.text), v.raw)
 	h = (h ^ v.bits) * fnvPrime
 	return (h ^ uint64(v.nsec)) * fnvPrime
@@ -180,7 +184,7 @@ func matchHeaders(w *walk, hop int, x headerIndex) {
 func emitListed(w *walk, hop int, x headerIndex, pair uint64) {
 	for _, chunk := range x.under(pair) {
 		for _, b := range chunk {
-			if b.criteria.match(w.headers, pair) {
+			if b.criteria.match(w.headers, pair, amqpprop.FromClient(w.content.Properties)) {
 				w.emitTarget(hop, b.queue, b.Destination)
 			}
 		}

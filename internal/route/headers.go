@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse/internal/errtext"
@@ -135,6 +136,30 @@ func (a headerValue) equal(b headerValue) bool {
 		return math.Float64frombits(a.bits) == math.Float64frombits(b.bits)
 	}
 	return a.bits == b.bits && a.nsec == b.nsec && a.text == b.text && bytes.Equal(a.raw, b.raw)
+}
+
+// spells reports whether a is a string, and b has the same bytes.
+func (a headerValue) spells(b headerValue) bool {
+	return a.tag == tagString && b.tag == tagBytes && a.text == string(b.raw)
+}
+
+// wholeNumber converts a number, or the text of one, to an integer from 0 to most. Anything else is 0.
+func wholeNumber(v any, most int64) int64 {
+	var x float64
+	switch f, _ := encodeForm(v); f.tag {
+	case tagInt:
+		return min(max(int64(f.bits), 0), most)
+	case tagUint:
+		return most
+	case tagFloat:
+		x = math.Float64frombits(f.bits)
+	case tagString, tagBytes:
+		x, _ = strconv.ParseFloat(f.text+string(f.raw), 64) // 0 if it is no number
+	}
+	if x >= 1 {
+		return int64(min(x, float64(most)))
+	}
+	return 0
 }
 
 // headerValueSize is the number of bytes that v takes encoded, with its tag.

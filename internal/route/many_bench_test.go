@@ -47,7 +47,7 @@ func BenchmarkManyBindings(b *testing.B) {
 			run("route, all tried", func() {
 				found := 0
 				for _, o := range all {
-					if !slices.ContainsFunc(o.criteria.list, func(c criterion) bool { return !c.match(headers) }) {
+					if !slices.ContainsFunc(o.criteria.list, func(c criterion) bool { return !c.match(headers, false) }) {
 						found++
 					}
 				}

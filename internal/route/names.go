@@ -18,6 +18,7 @@ const (
 	MaxBindings     = 100_000  // of a broker
 	MaxBindingBytes = 64 << 20 // of all bindings of a broker, encoded; in the data of earlier versions there may be more
 	MaxWeight       = 100      // of a binding to a ConsistentHash exchange
+	MaxWeightFactor = 1 << 24  // of such a binding
 	MaxNoteBytes    = 4 << 10  // of the note of a declaration
 )
 

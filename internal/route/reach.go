@@ -23,7 +23,7 @@ func (t *Table) Reach(exchange string) (queues []QueueID, byKey bool) {
 			}
 		}
 		follow(ex.Alternate)
-		byKey = byKey && ex.Kind != HeadersMatch && ex.Kind != ConsistentHash
+		byKey = byKey && ex.Kind != HeadersMatch && ex.Kind != ConsistentHash && !ex.Delayed
 		for b := range btree.All(ex.bindings) {
 			if b.queue != 0 {
 				queues = append(queues, b.queue)

@@ -27,10 +27,17 @@ func (t *Table) Route(exchange, key string, headers map[string]any, dst []QueueI
 // if none leads to a queue. published says that the message is neither a dead letter nor the run of a schedule; an Internal exchange then
 // refuses it with an *InvalidError.
 func (t *Table) RouteKeys(exchange, key string, more []string, headers map[string]any, dst []QueueID, published bool) ([]QueueID, error) {
+	return t.RouteContent(exchange, key, more, headers, &Content{}, dst, published)
+}
+
+// RouteContent is RouteKeys for a whole message.
+func (t *Table) RouteContent(
+	exchange, key string, more []string, headers map[string]any, content *Content, dst []QueueID, published bool,
+) ([]QueueID, error) {
 	if exchange == "" && len(key) <= MaxNameBytes && len(more) == 0 {
 		// The default exchange has no bindings and no alternate, so most messages need no walk.
-		if q, ok := btree.Find(t.queues, named[QueueID]{name: key}); ok {
-			dst = append(dst, q.value)
+		if id, ok := t.queueNamed(key); ok {
+			dst = append(dst, id)
 		}
 		return dst, nil
 	}
@@ -50,12 +57,15 @@ func (t *Table) RouteKeys(exchange, key string, more []string, headers map[strin
 			return dst, ValidateKey("Message.MoreKeys", key)
 		}
 	}
-	w := walk{table: t, key: key, more: more, headers: headers, dst: dst}
+	w := walk{table: t, key: key, more: more, headers: headers, content: *content, dst: dst}
 	w.add(ex)
 	w.run()
 	if w.tooMany {
 		return dst, errtext.Errorf("exchange %q: its bindings route through more than %d exchanges: %w",
 			exchange, MaxExchangeHops, engine.ErrTooMany)
+	}
+	if published && w.delayMillis > MaxDelayMillis {
+		return dst, engine.Invalid("Message.Headers", "%s is larger than the limit of %d", DelayHeader, int64(MaxDelayMillis))
 	}
 	if w.emits > 1 {
 		found := w.dst[len(dst):]
@@ -81,6 +91,10 @@ type walk struct {
 	dst     []QueueID
 	emits   int // how often queues were appended to dst; a single append has no duplicates
 
+	content     Content
+	headersRead bool  // see readHeaders
+	delayMillis int64 // set by a Delayed exchange
+
 	hops       [MaxExchangeHops]*exchange // the exchanges found so far; those before next have been matched
 	n, next    int
 	routed     hopSet                  // the hops that have routed the message to a queue
@@ -94,8 +108,11 @@ func (w *walk) run() {
 	for {
 		for ; w.next < w.n; w.next++ {
 			ex := w.hops[w.next]
+			if ex.Delayed && w.holds(w.next, ex) {
+				continue
+			}
 			w.match(w.next, ex, w.key)
-			for i := 0; i < len(w.more) && ex.Kind != Fanout && ex.Kind != HeadersMatch; i++ { // those two ignore keys
+			for i := 0; i < len(w.more) && w.matchesEachKey(ex); i++ {
 				w.match(w.next, ex, w.more[i])
 			}
 		}
@@ -131,8 +148,8 @@ func (w *walk) match(at int, ex *exchange, key string) {
 	switch ex.Kind {
 	case Direct:
 		if ex.Name == "" {
-			if q, ok := btree.Find(w.table.queues, named[QueueID]{name: key}); ok {
-				w.emitQueue(at, q.value)
+			if id, ok := w.table.queueNamed(key); ok {
+				w.emitQueue(at, id)
 			}
 			return
 		}
@@ -143,9 +160,10 @@ func (w *walk) match(at int, ex *exchange, key string) {
 	case Topic:
 		matchTopic(w, at, ex.topic, key)
 	case HeadersMatch:
+		w.readHeaders()
 		matchHeaders(w, at, ex.headers)
 	case ConsistentHash:
-		if t := ex.hash.pick(key); t != nil {
+		if t := ex.hash.pick(w.hashKey(ex, key)); t != nil {
 			w.emitTarget(at, t.queue, t.name)
 		}
 	}

@@ -54,7 +54,7 @@ func (e *Editor) DecodeBindings(r *wire.Reader) error {
 		}
 		ex, _ := e.exchange(d.Exchange)
 		b := newBinding(d, ex.Kind, 0)
-		if before != nil && compareBinding(before, b) >= 0 || b.Weight != d.Weight {
+		if before != nil && compareBinding(before, b) >= 0 || b.Weight != d.Weight || b.WeightFactor != d.WeightFactor {
 			return wire.ErrMalformed
 		}
 		before = b

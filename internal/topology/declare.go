@@ -27,6 +27,9 @@ func (t *Topology) DeclareCounted(ds []model.Declaration, each func()) (next *To
 		switch d := d.(type) {
 		case route.Exchange:
 			err = change.routes.AddExchange(d, change.limits.Exchanges)
+			if err == nil && d.Delayed {
+				err = change.addDelayQueue(d.Name)
+			}
 		case model.Settings:
 			err = change.addQueue(d.WithDefaults())
 		case model.Schedule:

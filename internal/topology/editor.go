@@ -35,6 +35,7 @@ func (e *editor) write() *Topology {
 
 // done returns the topology with all changes.
 func (e *editor) done() *Topology {
+	e.orphanDelayQueues()
 	if e.routes.Table != e.Table {
 		e.write().Table = e.routes.Table
 	}

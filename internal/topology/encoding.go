@@ -20,14 +20,16 @@ import (
 // so equal topologies have equal encodings, whatever their history.
 //
 // The version is 2 if a field that came with engine.FeatureAMQP is set, so that earlier releases report newer data, and not corruption.
+// It is 3 with a field of engine.FeatureAMQPParity, or a delay queue.
 const (
-	topologyVersion     = 1
-	topologyVersionAMQP = 2
+	topologyVersion       = 1
+	topologyVersionAMQP   = 2
+	topologyVersionParity = 3
 )
 
 // AppendTo appends the topology for a checkpoint.
 func (t *Topology) AppendTo(dst []byte) []byte {
-	dst = append(dst, topologyVersion+byte(bit(t.needsAMQP())))
+	dst = append(dst, t.version())
 	dst = wire.AppendUvarint(dst, uint64(t.nextID))
 	dst = t.AppendExchanges(dst)
 	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.queueNames)))
@@ -36,6 +38,46 @@ func (t *Topology) AppendTo(dst []byte) []byte {
 		dst = t.appendOwner(t.appendRevision(q.Settings.AppendTo(dst), q.ID), q)
 	}
 	return t.appendSchedules(t.AppendBindings(dst))
+}
+
+func (t *Topology) version() byte {
+	if t.needsParity() {
+		return topologyVersionParity
+	}
+	return topologyVersion + byte(bit(t.needsAMQP()))
+}
+
+func (t *Topology) needsParity() bool {
+	for def := range t.Queues {
+		if def.HasParity() || def.IsDelayQueue() || new(t.Declared(def)).HasParity() {
+			return true
+		}
+	}
+	return t.NeedsParity()
+}
+
+// AppendEarlier is AppendTo for a client that does not know engine.FeatureAMQPParity. It leaves out what came with that feature, and
+// appends nothing if there is none of it.
+func (t *Topology) AppendEarlier(dst []byte) []byte {
+	if !t.needsParity() {
+		return dst
+	}
+	var queues []byte
+	count := uint64(0)
+	for q := range t.Queues {
+		if q.IsDelayQueue() {
+			continue
+		}
+		count++
+		queues = wire.AppendUvarint(q.WithoutParity().AppendTo(wire.AppendUvarint(queues, uint64(q.ID))), t.Revision(q.ID))
+		if t.Revision(q.ID) > 0 {
+			queues = t.Declared(q).WithoutParity().AppendTo(queues)
+		}
+		queues = t.appendOwner(queues, q)
+	}
+	dst = wire.AppendUvarint(append(dst, topologyVersion+byte(bit(t.needsAMQP()))), uint64(t.nextID))
+	dst = append(wire.AppendUvarint(t.AppendEarlierExchanges(dst), count), queues...)
+	return t.appendSchedules(t.AppendEarlierBindings(dst))
 }
 
 // needsAMQP reports whether t has a field that needs engine.FeatureAMQP. The settings with which a queue was first declared count too.
@@ -81,8 +123,8 @@ func decodeTopologyBody(r *wire.Reader) (*Topology, error) {
 	version := r.Byte()
 	if r.Err() != nil {
 		return nil, wire.ErrMalformed
-	} else if version != topologyVersion && version != topologyVersionAMQP {
-		return nil, errtext.Errorf("%w: version %d, this binary reads up to %d", engine.ErrForeignDir, version, topologyVersionAMQP)
+	} else if version < topologyVersion || version > topologyVersionParity {
+		return nil, errtext.Errorf("%w: version %d, this binary reads up to %d", engine.ErrForeignDir, version, topologyVersionParity)
 	}
 	e := New(Limits{}).edit()
 	e.copied = true
@@ -96,7 +138,7 @@ func decodeTopologyBody(r *wire.Reader) (*Topology, error) {
 	if err := e.routes.DecodeBindings(r); err != nil {
 		return nil, err
 	}
-	if r.Err() != nil || e.decodeSchedules(r) != nil || e.done().needsAMQP() != (version == topologyVersionAMQP) {
+	if r.Err() != nil || e.decodeSchedules(r) != nil || e.done().version() != version {
 		return nil, wire.ErrMalformed
 	}
 	return e.done(), nil

@@ -55,6 +55,9 @@ func (c *Reconciliation) Apply(had *Topology, ds []model.Declaration, each func(
 				return had, nil, err
 			}
 			c.Differences = append(c.Differences, model.Difference{Kind: model.Updated, Declaration: d, Fields: differs.Fields})
+			if x, ok := d.(route.Exchange); ok && x.Delayed {
+				missing = append(missing, d) // for its delay queue
+			}
 		case err != nil: // Declare reports any problem other than its absence
 			missing = append(missing, d)
 			c.Differences = append(c.Differences, model.Difference{Kind: model.Created, Declaration: d})

@@ -112,7 +112,12 @@ func (t *Topology) PickShards(targets []model.QueueID, group, id string) {
 
 // RouteMessage is RouteKeys and Pick for a message that has its id.
 func (t *Topology) RouteMessage(m *model.Message) ([]model.QueueID, error) {
-	targets, err := t.RouteKeys(m.Exchange, m.RoutingKey, m.MoreKeys, m.Headers, nil, false)
+	return t.RouteFrom(m.Exchange, m, m.Content(nil))
+}
+
+// RouteFrom is RouteMessage for a message with that content, which begins at another exchange than its own.
+func (t *Topology) RouteFrom(exchange string, m *model.Message, content route.Content) ([]model.QueueID, error) {
+	targets, err := t.RouteContent(exchange, m.RoutingKey, m.MoreKeys, m.Headers, &content, nil, false)
 	t.PickShards(targets, m.GroupID, m.ID)
 	return slices.Compact(targets), err // one key may name a sharded queue, and another one of its shards
 }

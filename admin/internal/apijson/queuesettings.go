@@ -42,6 +42,11 @@ type QueueSettings struct {
 	BumpOnRedelivery     bool   `json:"bump_on_redelivery,omitempty"`
 	SingleActiveConsumer bool   `json:"single_active_consumer,omitempty"`
 	AllowGet             bool   `json:"allow_get,omitempty"`
+	StrictLimits         bool   `json:"strict_limits,omitempty"`
+	ZeroMessages         bool   `json:"zero_messages,omitempty"`
+	ZeroBytes            bool   `json:"zero_bytes,omitempty"`
+	DeadLetterRefused    bool   `json:"dead_letter_refused,omitempty"`
+	QuorumPriorities     bool   `json:"quorum_priorities,omitempty"`
 	AutoDelete           bool   `json:"auto_delete,omitempty"`
 	DeleteOnCancel       bool   `json:"delete_on_cancel,omitempty"`
 	Exclusive            bool   `json:"exclusive,omitempty"`
@@ -109,7 +114,8 @@ func EncodeQueue(q bourse.Queue) QueueSettings {
 		SingleActiveConsumer: q.SingleActiveConsumer, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, AtomicSet: q.AtomicSet,
 		Shards: q.Shards, Concurrency: q.Concurrency, BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
 		DeadLetterDefaultExchange: trueOrNil(q.DeadLetter.DefaultExchange), DeadLetterEmptyKey: trueOrNil(q.DeadLetter.EmptyKey),
-		AllowGet: q.AllowGet, DeleteOnCancel: q.DeleteOnCancel, Note: q.Note,
+		AllowGet: q.AllowGet, DeleteOnCancel: q.DeleteOnCancel, Note: q.Note, StrictLimits: q.StrictLimits, ZeroMessages: q.ZeroMessages,
+		ZeroBytes: q.ZeroBytes, DeadLetterRefused: q.DeadLetterRefused, QuorumPriorities: q.QuorumPriorities,
 	}
 	if r := q.Retry; r.Min != 0 || r.Max != 0 || len(r.Pauses) > 0 || r.Jitter != 0 || r.AtTail {
 		j.Retry = EncodeBackoff(&r)
@@ -143,6 +149,11 @@ func (j *QueueSettings) Queue(name string) (bourse.Queue, error) {
 		SingleActiveConsumer: j.SingleActiveConsumer, AutoDelete: j.AutoDelete, Exclusive: j.Exclusive, AtomicSet: j.AtomicSet,
 		Shards: j.Shards, Concurrency: j.Concurrency, BackoffFreesGroup: j.BackoffFreesGroup, Rate: j.Rate.rate(),
 		GroupRate: j.GroupRate.rate(), Replicas: j.Replicas, AllowGet: j.AllowGet, DeleteOnCancel: j.DeleteOnCancel, Note: j.Note,
+		StrictLimits: j.StrictLimits, ZeroMessages: j.ZeroMessages, ZeroBytes: j.ZeroBytes, DeadLetterRefused: j.DeadLetterRefused,
+		QuorumPriorities: j.QuorumPriorities,
+	}
+	if q.QuorumPriorities && j.MaxPriority == 0 {
+		q.Priorities = 0 // its default
 	}
 	if err != nil {
 		return q, err

@@ -83,6 +83,9 @@ func (c *importer) addBinding(t table, b bourse.Binding, kind bourse.ExchangeKin
 			continue
 		}
 		value, ok := decodeHeader(arguments.values[key])
+		if !ok && (c.amqp || c.forServer) {
+			value, ok = decodeOpaque(arguments.values[key])
+		}
 		if !ok {
 			c.omit("binding", name, "", "left out: %.255q is a list, a table or too large a number, which no header can be", key)
 			return

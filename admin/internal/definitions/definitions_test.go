@@ -320,19 +320,20 @@ func TestDefinitionsExported(t *testing.T) {
 		"queue same MaxMessages, MaxBytes", "binding match -> passing", "queue wide Status", "queue wide Shards",
 		"queue other Concurrency", "queue other GroupRate", "queue other BackoffFreesGroup", "queue other Replicas",
 		"queue passing Transient", "queue passing AckDeadline", "queue cancelled Note", "exchange flagged Note",
-		"binding flagged -> same Note",
+		"binding flagged -> same Note", "queue strict DeadLetterRefused",
 	}, omitted(t, omissions))
 	b := declaredBroker(t)
 	d, err := definitions.Import(t.Context(), b, bytes.NewReader(asRabbitReads(t, file.Bytes())), definitions.Options{AMQP: true})
 	require.NoError(t, err)
 	require.Equal(t, "shop", d.VHost)
 	require.NoError(t, b.Check(admintest.AsImported(all[0], all[1], all[6], all[7], all[8], all[9], all[11], all[13], all[23], all[24],
+		all[25],
 		bourse.Queue{Name: "cancelled", DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true, MaxRetries: bourse.NoLimit,
 			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}},
 		bourse.Queue{Name: "other", Priorities: 4, MaxMessages: 5, TTL: time.Millisecond, MaxRetries: bourse.NoLimit},
 		bourse.Queue{Name: "passing", DeleteOnCancel: true, MaxRetries: bourse.NoLimit},
 		bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5})...))
-	require.Len(t, d.Declarations, 15)
+	require.Len(t, d.Declarations, 16)
 }
 
 // Whatever is read can be declared, exported and read again. The exceptions are a file that says two things of one name, and the

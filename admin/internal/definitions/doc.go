@@ -12,6 +12,7 @@
 //   - vhost.go: selecting the virtual host, and its default queue type
 //   - import.go: the order of an import, the broker that it is for, and dangling references
 //   - exchange.go, queue.go, binding.go: importing each kind of declaration
+//   - parity.go: the settings that came with the feature amqp_parity
 //   - policy.go, pattern.go: applying policies; matching their PCRE patterns
 //   - omissions.go: the list of omissions, and its size limit
 //   - server.go, serverusers.go, serverpolicies.go: the whole file as the configuration of a server, with its users and policies

@@ -23,7 +23,9 @@ const exactField = "bourse"
 // exportProduct is the product_name of an export.
 const exportProduct = "bourse"
 
-func isDelayed(e bourse.Exchange) bool { return amqpnote.Parse(e.Note).Type == amqpnote.Delayed }
+func isDelayed(e bourse.Exchange) bool {
+	return e.Delayed || amqpnote.Parse(e.Note).Type == amqpnote.Delayed
+}
 
 // exactNote returns the note in the exactField of an exchange or a binding, or "".
 func (c *importer) exactNote(t table, kind, name string) string {
@@ -121,7 +123,7 @@ func decodeExactQueue(name string, v jsonc.Value) (bourse.Queue, error) {
 
 // addExactBindings adds the exactField to the one entry that stands for all bindings of a target to a ConsistentHash exchange.
 func addExactBindings(entry jsonObject, all []bourse.Binding) {
-	if len(all) == 1 && all[0].Key == "" && all[0].Note == "" {
+	if len(all) == 1 && all[0].Key == "" && all[0].Note == "" && all[0].WeightFactor == 0 {
 		return
 	}
 	var parts []jsonObject
@@ -129,6 +131,9 @@ func addExactBindings(entry jsonObject, all []bourse.Binding) {
 		part := jsonObject{"routing_key": b.Key, "weight": cmp.Or(b.Weight, 1)}
 		if b.Note != "" {
 			part["note"] = b.Note
+		}
+		if b.WeightFactor != 0 {
+			part["weight_factor"] = b.WeightFactor
 		}
 		parts = append(parts, part)
 	}
@@ -149,14 +154,16 @@ func (c *importer) exactBindings(t table, sum bourse.Binding) (parts []bourse.Bi
 			b.Key = part.text("routing_key")
 			b.Weight = int(min(part.number("weight", 1), bourse.MaxWeight+1))
 			b.Note = part.text("note")
+			b.WeightFactor = int(min(part.number("weight_factor", 1), bourse.MaxWeightFactor+1))
 			delete(part.values, "note")
+			delete(part.values, "weight_factor")
 			if len(part.values) != 2 || b.Weight == 0 || routing.Binding(b).Validate() != nil ||
 				len(c.bindings)+len(parts) >= bourse.MaxBindings {
 				parts = nil
 				return
 			}
 			parts = append(parts, b)
-			total += b.Weight
+			total += weightOf(b)
 		}
 	})
 	if err != nil || parts == nil || total != sum.Weight {

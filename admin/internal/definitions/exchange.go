@@ -78,12 +78,13 @@ func (c *importer) exchange(t table) {
 	e.Internal = t.flag("internal", false)
 	e.Note = c.exchangeNote(t, s, delayed)
 	c.adaptExchange(&e, delayed)
+	c.exchangeParity(&e, s)
 	if e.Transient && !c.target.cluster {
 		c.omit("exchange", name, "durable", "imported as Transient: it is gone with its bindings when the broker closes, "+
 			"so declare them at each start")
 	}
-	if isDelayed(e) {
-		c.omit("exchange", name, "type", "imported, but the header x-delay works for AMQP clients only; in Go set Message.Delay")
+	if isDelayed(e) && !e.Delayed {
+		c.omit("exchange", name, "type", "imported, but x-delay works only for direct publishes of AMQP clients until a listener starts")
 	}
 	c.unused("exchange", name, s)
 	c.unknownFields("exchange", name, t, "name", "vhost", "type", "durable", "auto_delete", "internal", "arguments", exactField)

@@ -108,6 +108,12 @@ func (x *exporter) exchange(e bourse.Exchange) {
 	if e.Alternate != "" {
 		arguments["alternate-exchange"] = e.Alternate
 	}
+	if e.HashHeader != "" {
+		arguments["hash-header"] = e.HashHeader
+	}
+	if e.HashProperty != "" {
+		arguments["hash-property"] = e.HashProperty
+	}
 	x.kinds[e.Name] = e.Kind
 	entry := jsonObject{
 		"name": e.Name, "type": rabbitTypes[e.Kind], "durable": !e.Transient, "auto_delete": e.AutoDelete, "internal": e.Internal,
@@ -121,7 +127,7 @@ func (x *exporter) exchange(e bourse.Exchange) {
 		x.omit("exchange", e.Name, "type", "exported, but needs the plugin rabbitmq_delayed_message_exchange")
 	}
 	x.note("exchange", e.Name, e.Note)
-	if e.Note != amqpNote.String() {
+	if e.Note != amqpNote.String() && e.Note != "" {
 		entry[exactField] = jsonObject{"note": e.Note}
 	}
 	x.add("exchanges", entry)
@@ -161,7 +167,8 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	fromAMQP := amqpNote.Type == "classic" || amqpNote.Type == "quorum"
 	a := jsonObject{"x-queue-type": "quorum"}
 	switch retries, unlimited := cmp.Or(q.MaxRetries, bourse.DefaultRetries), q.MaxRetries == bourse.NoLimit; {
-	case q.Transient, q.Priorities > 1, q.DeleteOnCancel, q.AllowGet, amqpNote.Type == "classic", unlimited && !fromAMQP:
+	case q.Transient, q.Priorities > 1 && !q.QuorumPriorities, q.DeleteOnCancel, q.AllowGet, amqpNote.Type == "classic",
+		unlimited && !fromAMQP:
 		a["x-queue-type"] = "classic"
 		if !unlimited {
 			x.omit("queue", q.Name, "MaxRetries", "left out: its other settings make this a classic queue, which has no limit")
@@ -174,7 +181,10 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	if q.Transient || amqpNote.Durable != nil && !*amqpNote.Durable {
 		x.omit("queue", q.Name, "Transient", "exported as durable: RabbitMQ 4.3 refuses a transient queue that is not exclusive")
 	}
-	if q.Priorities > 1 {
+	if q.QuorumPriorities && a["x-queue-type"] == "classic" {
+		x.omit("queue", q.Name, "QuorumPriorities", "left out: its other settings make this a classic queue")
+	}
+	if q.Priorities > 1 && !q.QuorumPriorities {
 		a["x-max-priority"] = q.Priorities - 1
 	}
 	if q.Replicas > 0 && a["x-queue-type"] == "quorum" {
@@ -244,18 +254,24 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 }
 
 func (x *exporter) lengths(q bourse.Queue, a jsonObject) {
-	if q.MaxMessages == 0 && q.MaxBytes == 0 {
+	if q.MaxMessages == 0 && q.MaxBytes == 0 && !q.ZeroMessages && !q.ZeroBytes {
 		return
 	}
-	if q.MaxMessages > 0 {
+	if q.MaxMessages > 0 || q.ZeroMessages {
 		a["x-max-length"] = q.MaxMessages
 	}
-	if q.MaxBytes > 0 {
+	if q.MaxBytes > 0 || q.ZeroBytes {
 		a["x-max-length-bytes"] = q.MaxBytes
 	}
 	switch q.Overflow {
 	case bourse.RejectPublish:
 		a["x-overflow"] = "reject-publish"
+		if q.DeadLetterRefused {
+			a["x-overflow"] = "reject-publish-dlx"
+		}
+		if q.DeadLetterRefused && a["x-queue-type"] == "quorum" {
+			x.omit("queue", q.Name, "DeadLetterRefused", "exported as reject-publish-dlx, which a quorum queue treats as drop-head")
+		}
 	case bourse.Block:
 		a["x-overflow"] = "reject-publish"
 		x.omit("queue", q.Name, "Overflow", "exported as reject-publish: RabbitMQ does not block publishers when a queue is full")
@@ -292,7 +308,7 @@ func (x *exporter) bindings(all []bourse.Binding) {
 			delete(hashed, bindingEnds(b))
 			weight, drained := 0, false
 			for _, part := range parts {
-				weight += cmp.Or(part.Weight, 1)
+				weight += weightOf(part)
 				drained = drained || part.Weight < 0
 			}
 			if drained {

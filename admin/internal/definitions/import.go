@@ -28,6 +28,7 @@ type importer struct {
 	isQueue        map[string]bool
 	namedQueues    map[string]bool // in the file, imported or not
 	bindings       []bourse.Binding
+	forServer      bool               // the bindings are for a server's AMQP clients
 	hashBound      map[[3]string]bool // the source and target of each binding of a ConsistentHash exchange
 	unlimited      int                // queues that have no delivery limit in RabbitMQ
 	prioritized    int                // quorum queues that have priorities in RabbitMQ, and none here

@@ -101,6 +101,7 @@ type settingSources struct {
 	policy, operator *policy         // each may be nil
 	trial            bool            // the policies do not count as used
 	byPolicy         []string        // see amqpnote.Note.Policy
+	parity           bool            // see givesParity
 }
 
 func (c *importer) settings(typ, name string, arguments table) *settingSources {
@@ -128,7 +129,7 @@ func (c *importer) settings(typ, name string, arguments table) *settingSources {
 		}
 		return won
 	}
-	return &settingSources{arguments, prefix, map[string]bool{}, winner(c.policies), winner(c.operators), c.trial, nil}
+	return &settingSources{arguments, prefix, map[string]bool{}, winner(c.policies), winner(c.operators), c.trial, nil, false}
 }
 
 // settingSource is one setting in one of its sources.

@@ -106,7 +106,11 @@ func (c *importer) existsAsClassic(t, arguments table) bool {
 // plainQueue converts a queue without an exactField. The note for AMQP clients names no type, because the listener would then reject a
 // client that relies on the virtual host's default type.
 func (c *importer) plainQueue(t table, s *settingSources, typ string) bourse.Queue {
+	s.parity = c.givesParity(t.text("name"))
 	q := c.queueSettings(t, s, typ)
+	if s.parity {
+		c.groups(&q, s)
+	}
 	// An export states AllowGet in its exactField. Exports of earlier releases have no such field, and their queues did not allow Get.
 	q.AllowGet = q.SingleActiveConsumer && typ == "classic" && !c.exported
 	if q.AckDeadline == 0 {
@@ -205,9 +209,7 @@ func (c *importer) queueSettings(t table, s *settingSources, typ string) bourse.
 	return q
 }
 
-// priorities sets Queue.Priorities. A quorum queue gets a single level, unless the file asks for more. Since RabbitMQ 4.0 such a queue has
-// priorities without an argument, but RabbitMQ treats a missing priority as 4, and bourse as 0. With several levels, messages marked as low
-// priority would overtake ordinary ones.
+// priorities sets Queue.Priorities. Since RabbitMQ 4.0 a quorum queue has priorities without an argument.
 func (c *importer) priorities(q *bourse.Queue, s *settingSources, typ string) {
 	switch highest := s.arguments.number("x-max-priority", 0); {
 	case highest >= bourse.MaxPriorities:
@@ -215,6 +217,9 @@ func (c *importer) priorities(q *bourse.Queue, s *settingSources, typ string) {
 		c.omit("queue", q.Name, "x-max-priority", "imported as %d, which is the limit", bourse.MaxPriorities-1)
 	case highest > 0:
 		q.Priorities = int(highest) + 1
+	case typ == "quorum" && s.parity:
+		q.Priorities = 2
+		q.QuorumPriorities = true
 	case typ == "quorum" && !c.before(4, 0) && !c.exported:
 		c.prioritized++
 	}
@@ -258,8 +263,7 @@ func (c *importer) reportQueues() {
 	}
 	if c.prioritized > 0 {
 		c.omit("queues", "", "priorities", "left out: quorum queues (%d) have 2 priority levels in RabbitMQ 4.0 to 4.2 and 32 since 4.3, "+
-			"but one here; if publishers set priorities, add x-max-priority to the queue's arguments, and publish ordinary messages "+
-			"with priority 4, since a missing priority is 0 here", c.prioritized)
+			"but one here; if publishers set priorities, set Queue.QuorumPriorities", c.prioritized)
 	}
 }
 
@@ -336,17 +340,19 @@ func (c *importer) deadLetters(q *bourse.Queue, s *settingSources, typ string) {
 }
 
 func (c *importer) lengths(q *bourse.Queue, s *settingSources, typ string) {
-	limit := func(key string) int64 {
+	limit := func(key string, zero *bool) int64 {
 		n, ok := lowestLimit(s.sources(key), 0)
-		if ok && n == 0 {
+		*zero = ok && n == 0 && s.parity
+		q.StrictLimits = q.StrictLimits || ok && s.parity
+		if ok && n == 0 && !s.parity {
 			c.omit("queue", q.Name, key, "imported as 1: a limit of 0 would mean unlimited")
 			return 1
 		}
 		return n
 	}
-	q.MaxMessages = limit("max-length")
-	q.MaxBytes = limit("max-length-bytes")
-	if q.MaxBytes > 0 {
+	q.MaxMessages = limit("max-length", &q.ZeroMessages)
+	q.MaxBytes = limit("max-length-bytes", &q.ZeroBytes)
+	if q.MaxBytes > 0 && !s.parity {
 		c.omit("queue", q.Name, "max-length-bytes", "imported, but MaxBytes counts headers and names too, so fewer messages fit")
 	}
 	if slices.Contains(s.byPolicy, "x-max-length") || slices.Contains(s.byPolicy, "x-max-length-bytes") {
@@ -363,9 +369,11 @@ func (c *importer) lengths(q *bourse.Queue, s *settingSources, typ string) {
 	switch {
 	case overflow != "drop-head" && overflow != "reject-publish" && overflow != "reject-publish-dlx":
 		sources[0].fail(sources[0].key, "drop-head, reject-publish or reject-publish-dlx")
-	case q.MaxMessages == 0 && q.MaxBytes == 0: // Without a limit, overflow has no effect.
+	case q.MaxMessages == 0 && q.MaxBytes == 0 && !q.StrictLimits: // Without a limit, overflow has no effect.
 	case overflow == "drop-head":
 		q.Overflow = bourse.DropHead
+	case overflow == "reject-publish-dlx" && s.parity:
+		q.DeadLetterRefused = true
 	case overflow == "reject-publish-dlx" && typ == "quorum":
 		q.Overflow = bourse.DropHead
 		c.omit("queue", q.Name, "overflow", "imported as DropHead, which is what a quorum queue makes of reject-publish-dlx")

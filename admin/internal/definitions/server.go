@@ -94,6 +94,7 @@ func (f *File) splitByHost() map[string]map[string][]int {
 
 // readForServer reads the virtual host of c.
 func (c *importer) readForServer() *amqpdefs.VHost {
+	c.forServer = true
 	all := c.omissionList
 	c.omissionList = &omissionList{limit: max(1, all.limit-all.bytes)}
 	c.err = cmp.Or(c.err, c.checkSizes())
@@ -116,7 +117,7 @@ func (c *importer) readForServer() *amqpdefs.VHost {
 	for t := range c.inHost("bindings") {
 		c.binding(t)
 	}
-	c.scaleWeights()
+	c.factorWeights()
 	c.followReferences()
 	v.Bindings = c.bindings
 	c.reportParameters()

@@ -34,7 +34,7 @@ func TestDefinitionsExportSuitsRabbitMQ43(t *testing.T) {
 		}
 	}
 	require.NoError(t, json.Unmarshal(export.Bytes(), &file))
-	require.Len(t, file.Queues, 14)
+	require.Len(t, file.Queues, 15)
 	for _, q := range file.Queues {
 		t.Run(q.Name, func(t *testing.T) {
 			typ := q.Arguments["x-queue-type"]

@@ -9,8 +9,10 @@ import {
   badge, change, empty, exchangeLink, goString, heading, pager, pageSize, panel, queueLink, quiet, searchForm, table,
 } from "../parts.js";
 
-const badges = (e) => [e.type, !e.durable && "transient", e.auto_delete && "auto-delete", e.internal && "internal"]
-  .filter(Boolean).map((label) => badge(label));
+const badges = (e) => [
+  e.type, !e.durable && "transient", e.auto_delete && "auto-delete", e.internal && "internal", e.delayed && "delayed",
+  e.hash_header && `hashes header ${e.hash_header}`, e.hash_property && `hashes ${e.hash_property}`,
+].filter(Boolean).map((label) => badge(label));
 
 export function exchangesView(params, signal) {
   const { search, offset } = params;
@@ -59,7 +61,11 @@ export function exchangeView(params, signal) {
     draw: () => [
       heading(text(name), {
         above: h("a", { href: href("exchanges") }, "Exchanges"),
-        badges: [badges(exchange), exchange.alternate_exchange && quiet(["alternate: ", exchangeLink(exchange.alternate_exchange)])],
+        badges: [
+          badges(exchange),
+          exchange.alternate_exchange && quiet(["alternate: ", exchangeLink(exchange.alternate_exchange)]),
+          exchange.delay_queue && quiet(["delayed messages: ", queueLink(exchange.delay_queue)]),
+        ],
         actions: [
           !exchange.internal && change("Publish", () => askToPublish({ exchange: name })),
           change("Delete", () => askToDeleteExchange(name), "danger"),
@@ -77,7 +83,8 @@ export function exchangeView(params, signal) {
 }
 
 export function bindingTable(bindings) {
-  const condition = (b) => [b.routing_key, b.headers && JSON.stringify(b.headers), b.weight && `weight ${b.weight}`].filter(Boolean);
+  const weight = (b) => b.weight && `weight ${b.weight * (b.weight_factor ?? 1)}`;
+  const condition = (b) => [b.routing_key, b.headers && JSON.stringify(b.headers), weight(b)].filter(Boolean);
   return table(bindings, (b) => JSON.stringify(b), [
     { label: "From", cell: (b) => exchangeLink(b.exchange) },
     { label: "To", cell: (b) => (b.queue ? queueLink(b.queue) : [exchangeLink(b.destination), " ", badge("exchange")]) },

@@ -53,6 +53,7 @@ func OverlaySettings(d model.QueueDef) model.QueueDef {
 	d.MaxMessages = 0
 	d.MaxBytes = 0
 	d.Overflow = 0
+	d.Settings = d.WithoutParity()
 	d.Expires = 0
 	d.Dedup = model.Dedup{}
 	d.Inbox = model.InboxMemory{}

@@ -100,7 +100,7 @@ func (s *Stats) readLocal(id model.QueueID, now model.Instant, stats *backend.Qu
 		m := s.state.MachineLocked()
 		now += m.Ahead
 		*stats = backend.QueueStats{
-			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), Oldest: q.Oldest(now), Epoch: q.Epoch(),
+			Stats: q.Stats(), Name: q.Def.Name, Count: q.Counters(), Levels: q.Levels(now), Oldest: q.Oldest(now), Epoch: q.Epoch(),
 			MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes, Waiting: s.backpressure.blockedLocked(id),
 			HeldUntil: clock.WallTime(cmp.Or(q.RateLimitedUntil(now), q.GroupsOpen()), m.Offset), Paused: q.Paused(),
 		}

@@ -101,9 +101,7 @@ func (t *Transfers) Send(
 		how = commandlog.DurablyEvenIfLow
 	}
 	if !t.env.Mode.AnyNode() || t.log.InMemory() { // an overlay may be left from before the cluster was upgraded
-		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
-			return message(model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), []model.QueueID{queue}))
-		})
+		return sendWithoutReceipt(ctx, how, to, queue, message)
 	}
 	if err := to.Transfers.PassOnRules(ctx, t.state.Rules()); err != nil {
 		return engine.Answer{}, err
@@ -129,6 +127,30 @@ func (t *Transfers) Send(
 			return engine.Answer{}, err
 		}
 	}
+}
+
+// sendWithoutReceipt stores a copy by an ordinary publish. Unless the message is a dead letter, a full queue takes it for one.
+func sendWithoutReceipt(
+	ctx context.Context, how commandlog.Durability, to *Replica, queue model.QueueID, message func([]byte) []byte,
+) (engine.Answer, error) {
+	target := []model.QueueID{queue}
+	a, err := to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
+		return message(model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), target))
+	})
+	if err != nil || a.Code != machine.AnswerFull {
+		return a, err
+	}
+	_, refused, err := machine.DecodeRefused(a.Data)
+	switch {
+	case err != nil || len(refused) != 1:
+	case refused[0].DeadLettered(): // a retry would make another dead letter
+		return engine.Answer{Code: machine.AnswerOK}, nil
+	case refused[0].Why == machine.RefusedWaits: // a retry would wait behind the turn of this attempt for ever
+		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
+			return message(model.AppendTargets(machine.AppendBlockedEnqueue(dst, at, refused[0].Turn, true), target))
+		})
+	}
+	return a, err
 }
 
 // EventBatch returns the batch of flow events that a queue of this replica has for another queue.

@@ -36,7 +36,7 @@ func (o *overlays) load() replicasByQueue {
 func FitsOverlay(d *model.QueueDef, m *model.Message) bool {
 	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
 		d.Dedup == (model.Dedup{}) && d.Inbox == (model.InboxMemory{}) && d.Fairness == (model.Fairness{}) &&
-		d.Rate == (model.Rate{}) && d.Status.Window == 0 && d.Shards == 0 && d.Concurrency == 0
+		d.Rate == (model.Rate{}) && d.Status.Window == 0 && d.Shards == 0 && d.Concurrency == 0 && !d.QuorumPriorities && !d.IsDelayQueue()
 }
 
 // Overlay returns the overlay of a queue, or nil if it is not open.

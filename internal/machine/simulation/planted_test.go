@@ -136,20 +136,20 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{
 		"a dead message is moved twice", "internal/machine/deadletter.go",
-		"\tif res.Kept > 0 {\n\t\t_, out = source.finishDeadLetter(seq, where, out)",
-		"\tif res.Kept > 1 {\n\t\t_, out = source.finishDeadLetter(seq, where, out)",
+		"\tif moved {\n\t\t_, out = source.finishDeadLetter(seq, where, out)",
+		"\tif moved && res.Kept > 1 {\n\t\t_, out = source.finishDeadLetter(seq, where, out)",
 	},
 	{
 		"a move forgets its queue that is gone", "internal/machine/deadletter.go",
-		"\tif res.Kept > 0 {\n\t\t_, out = source.finishDeadLetter(seq, where, out)",
-		"\t{\n\t\t_, out = source.finishDeadLetter(seq, where, out)",
+		"\tif moved {\n\t\t_, out = source.finishDeadLetter(seq, where, out)",
+		"\tif moved || true {\n\t\t_, out = source.finishDeadLetter(seq, where, out)",
 	},
 	{
 		"a dead-letter cycle is not seen", "internal/model/deathhistory.go",
 		"\t\tif h.Queue == target {\n",
 		"\t\tif h.Queue == target+target {\n",
 	},
-	{"a moved message keeps its TTL", "internal/machine/deadletterroute.go", "death.TTL = m.TTL\n\tm.TTL = 0\n", "death.TTL = m.TTL\n"},
+	{"a moved message keeps its TTL", "internal/machine/deadletterroute.go", "\tm.TTL = 0\n", ""},
 	{"a new leader orders no moves", "internal/machine/leadership.go", "more && !q.dropped", "more && q.dropped"},
 	{
 		"a body is freed while its message is dead", "internal/machine/deadletter.go",

@@ -41,6 +41,8 @@ func EveryFeature() []bourse.Declaration {
 			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}, Note: "of a queue"},
 		bourse.Exchange{Name: "flagged", AutoDelete: true, Internal: true, Transient: true, Note: "of an exchange"},
 		bourse.Binding{Exchange: "flagged", Queue: "same", Note: "of a binding"},
+		bourse.Queue{Name: "strict", StrictLimits: true, ZeroMessages: true, ZeroBytes: true, DeadLetterRefused: true, Priorities: 2,
+			QuorumPriorities: true, DeadLetter: bourse.DeadLetter{RoutingKey: "same"}},
 	}
 }
 
@@ -54,7 +56,10 @@ func AwkwardDeclarations() []bourse.Declaration {
 			Expires: bourse.MaxDelay - 1},
 		bourse.Queue{Name: "evicts", MaxMessages: 1, Overflow: bourse.DeadLetterHead, DeadLetter: bourse.DeadLetter{RoutingKey: "plain"}},
 		bourse.Queue{Name: "no get", MaxRetries: bourse.NoLimit, SingleActiveConsumer: true},
-		bourse.Exchange{Name: "later", Kind: bourse.Topic, Note: DelayedNote},
+		bourse.Exchange{Name: "later", Kind: bourse.Topic, Note: DelayedNote, Delayed: true},
+		bourse.Exchange{Name: "by header", Kind: bourse.ConsistentHash, HashHeader: "id"},
+		bourse.Exchange{Name: "by property", Kind: bourse.ConsistentHash, HashProperty: bourse.HashTimestamp},
+		bourse.Binding{Exchange: "by header", Queue: "plain", Weight: 2, WeightFactor: 500},
 		bourse.Exchange{Name: "ring", Kind: bourse.ConsistentHash}, bourse.Binding{Exchange: "ring", Queue: "listed", Note: "n"},
 		bourse.Binding{Exchange: "ring", Queue: "plain", Key: "a", Weight: 100},
 		bourse.Binding{Exchange: "ring", Queue: "plain", Weight: 99},

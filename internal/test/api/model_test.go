@@ -729,6 +729,16 @@ var undrawn = map[string]string{
 	"Binding.Note":               "likewise",
 	"Broker.TryPublish":          "likewise",
 	"Broker.AwaitRoom":           "likewise",
+
+	"Exchange.HashHeader":     "internal/test/jobtest/parity.go, and the tests of package amqp",
+	"Exchange.HashProperty":   "likewise",
+	"Exchange.Delayed":        "likewise",
+	"Binding.WeightFactor":    "likewise",
+	"Queue.StrictLimits":      "the reference model of internal/machine draws it",
+	"Queue.ZeroMessages":      "likewise",
+	"Queue.ZeroBytes":         "likewise",
+	"Queue.DeadLetterRefused": "likewise",
+	"Queue.QuorumPriorities":  "likewise",
 }
 
 func TestModelDrawsAll(t *testing.T) {

@@ -32,6 +32,7 @@ const modulePath = "github.com/boursemq/bourse"
 // every restart.
 var pureFolders = []string{
 	"internal/machine", "internal/machine/backlog", "internal/machine/flowgraph", "internal/model", "internal/route", "internal/topology",
+	"internal/amqpprop",
 }
 
 // pureImports lists everything that pure files may import. It is an allow list because a deny list would have to know every package with a
@@ -44,7 +45,7 @@ var pureImports = []string{
 	modulePath + "/engine", modulePath + "/internal/route", modulePath + "/internal/errtext",
 	modulePath + "/internal/model", modulePath + "/internal/topology",
 	modulePath + "/internal/machine/backlog", modulePath + "/internal/machine/flowgraph",
-	modulePath + "/internal/btree",
+	modulePath + "/internal/btree", modulePath + "/internal/amqpprop",
 	modulePath + "/internal/wire",
 	modulePath + "/internal/invariant",
 }
@@ -57,6 +58,7 @@ var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", 
 var calendarFiles = []string{
 	"internal/route/headers.go", "internal/model/deathhistory.go", "internal/model/envelope.go", "internal/model/message.go",
 	"internal/model/messagecheck.go", "internal/model/schedule.go", "internal/model/time.go", "internal/machine/deadletterroute.go",
+	"internal/amqpprop/headers.go",
 }
 
 // linkedModules are the only modules that a program with a broker links. Tests may also use testModules.
@@ -182,6 +184,7 @@ var layout = map[string]struct {
 	}},
 	"internal/model": {tests: testModules, imports: []string{"engine", "internal/route", "internal/wire", "internal/invariant"}},
 	"internal/route": {tests: testModules, imports: []string{
+		"internal/amqpprop",
 		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
 	"internal/orphan":    {tests: testModules, imports: []string{"engine", "internal/backend", "internal/errtext", "internal/model"}},
@@ -206,6 +209,7 @@ var layout = map[string]struct {
 	"admin/internal/apijson":      {imports: []string{".", "admin/internal/apierror", "admin/internal/jsonc"}, tests: testModules},
 	"admin/internal/availability": {imports: []string{".", "internal/backend", "admin/internal/apierror"}},
 	"admin/internal/definitions": {tests: testModules, imports: []string{
+		"internal/amqpprop",
 		".", "internal/route", "internal/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/amqpdefs", "internal/users",
 	}},
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
@@ -219,6 +223,7 @@ var layout = map[string]struct {
 	}},
 	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser"}, testModules...), imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept", "internal/amqpdefs",
+		"engine", "internal/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 	}},
 
@@ -233,7 +238,8 @@ var layout = map[string]struct {
 
 	"internal/accept":   {imports: []string{"internal/clock"}},
 	"internal/amqpnote": {},
-	"internal/amqpuser": {},
+	"internal/amqpuser": {imports: []string{"internal/amqpprop"}},
+	"internal/amqpprop": {},
 	"internal/users":    {tests: testModules},
 	"internal/amqpdefs": {imports: []string{".", "internal/users"}},
 	"internal/deployment": {tests: testModules, imports: []string{

@@ -48,6 +48,9 @@ func (c *Client) AskTopology(ctx context.Context) (*topology.Topology, model.Ses
 	if err != nil {
 		return nil, 0, err
 	}
+	if u.Whole != nil {
+		u.Encoded = u.Whole
+	}
 	if u.Encoded != nil {
 		t, err := topology.Decode(u.Encoded)
 		if err != nil {

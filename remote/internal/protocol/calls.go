@@ -153,8 +153,10 @@ type (
 	TopologyQuery  struct{ Have string } // a TopologyUpdate.Version
 	TopologyUpdate struct {
 		Version string
-		Encoded []byte          // topology.Topology.AppendTo; nil if the client has this version
-		Own     []model.QueueID // the exclusive queues of this session
+		Encoded []byte // topology.Topology.AppendTo; nil if the client has this version
+		// Whole replaces Encoded if the topology has something of engine.FeatureAMQPParity. Encoded then lacks that, for earlier clients.
+		Whole []byte
+		Own   []model.QueueID // the exclusive queues of this session
 	}
 	Resolving struct {
 		Queue string

@@ -124,6 +124,10 @@ func (c *session) currentTopology(_ context.Context, a protocol.TopologyQuery) (
 	cache.mu.Unlock()
 	if u.Version != a.Have {
 		u.Encoded = t.AppendTo(nil)
+		if earlier := t.AppendEarlier(nil); earlier != nil {
+			u.Whole = u.Encoded
+			u.Encoded = earlier
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -211,6 +211,11 @@ func (r *run) drawQueue(number int) app.Queue {
 	if r.oneIn(3) {
 		q.MaxMessages = 100
 		q.Overflow = pick(r, bourse.RejectPublish, bourse.Block, bourse.DeadLetterHead)
+		q.StrictLimits = q.Overflow != bourse.Block && number%2 == 0
+	}
+	if q.Priorities > 1 && number%2 == 1 {
+		q.Priorities = 2
+		q.QuorumPriorities = true
 	}
 	// This is never due, since it would rightly delete the backlog. The queue app.DelayQueue does expire.
 	if q.Shards == 0 && r.oneIn(3) {

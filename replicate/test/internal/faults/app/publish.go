@@ -91,7 +91,7 @@ func (a *app) compose(s stream, number int) *publication {
 	}
 	if s.queue.Name != "" {
 		p.ID = name
-		p.Priority = uint8(number % 3)
+		p.Priority = [...]uint8{0, 1, 5}[number%3] // 5 is high with QuorumPriorities too
 	}
 	if s.queue.Groups {
 		p.GroupID = fmt.Sprint("group", number%5)

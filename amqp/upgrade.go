@@ -1,0 +1,133 @@
+package amqp
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/backend"
+)
+
+// The queues and exchanges of clients get StrictLimits, QuorumPriorities and Delayed without asking for them. Earlier releases did not have
+// those settings, and a cluster lacks them until all its members are upgraded. So the listener does without them when it must, and adds
+// them to what clients have declared as soon as it can.
+
+// upgradeState says whether a virtual host may have declarations that lack those settings.
+type upgradeState struct {
+	done   atomic.Bool
+	failed bool // the last attempt failed; owned by the monitor
+}
+
+// upgradesPerTick bounds how long the monitor is busy with upgrades.
+const upgradesPerTick = 50
+
+// lacksFeature reports whether err means that the broker is too old for a setting.
+func lacksFeature(err error) bool { return isAny(err, bourse.ErrOldMember, backend.ErrUnsupported) }
+
+// lacksOnlyParity reports whether err refuses one of the newer settings. The cluster can serve the client's other requests.
+func lacksOnlyParity(err error) bool {
+	refusal, ok := errors.AsType[*engine.FeatureError](err)
+	return ok && refusal.Feature == engine.FeatureAMQPParity
+}
+
+// declareOrEarlier declares d. If the broker is too old for d, it declares earlier.
+func (v *vhost) declareOrEarlier(ctx context.Context, d, earlier bourse.Declaration) error {
+	err := v.broker.Declare(ctx, d)
+	if lacksFeature(err) {
+		err = v.broker.Declare(ctx, earlier)
+		v.upgrades.done.Store(false)
+	}
+	return err
+}
+
+// earlierQueue returns q without the settings that its client has not asked for.
+func earlierQueue(q bourse.Queue) bourse.Queue {
+	q.StrictLimits = q.ZeroMessages || q.ZeroBytes || q.DeadLetterRefused
+	if q.QuorumPriorities {
+		q.QuorumPriorities = false
+		q.Priorities = 1
+	}
+	return q
+}
+
+func earlierExchange(x bourse.Exchange) bourse.Exchange {
+	x.Delayed = false
+	return x
+}
+
+// upgradedQueue is the inverse of earlierQueue. It reports whether q is a client's queue that lacks a setting.
+func upgradedQueue(q bourse.Queue) (_ bourse.Queue, changed bool) {
+	typ := amqpnote.Parse(q.Note).Type
+	if typ != "" && !q.StrictLimits && (q.MaxMessages > 0 || q.MaxBytes > 0) && q.Overflow != bourse.Block {
+		q.StrictLimits = true
+		changed = true
+	}
+	if typ == "quorum" && q.Priorities == 1 {
+		q.Priorities = 0
+		q.QuorumPriorities = true
+		changed = true
+	}
+	return q, changed
+}
+
+// upgradeSome is called by the monitor at every tick. After a failure it waits for a slow tick.
+func (v *vhost) upgradeSome(slowTick bool) {
+	u := &v.upgrades
+	if u.failed && !slowTick || u.done.Swap(true) {
+		return
+	}
+	ctx, cancel := v.server.timers.within(v.server.running, closeTimeout)
+	defer cancel()
+	all, err := v.broker.DeclarationsContext(ctx)
+	left := upgradesPerTick
+	for i := 0; i < len(all) && err == nil && left > 0; i++ {
+		var changed bool
+		switch d := all[i].(type) {
+		case bourse.Exchange:
+			changed, err = v.upgradeExchange(ctx, d)
+		case bourse.Queue:
+			unlock := v.lockName(d.Name)
+			changed, err = v.upgradeQueue(ctx, d)
+			unlock()
+		}
+		if changed {
+			left--
+		}
+	}
+	if err != nil && !u.failed && !lacksFeature(err) && ctx.Err() == nil {
+		v.server.opts.Logger.Warn("cannot upgrade what AMQP clients have declared", "vhost", v.name, "err", err)
+	}
+	u.failed = err != nil
+	if err != nil || left == 0 {
+		u.done.Store(false)
+	}
+}
+
+func (v *vhost) upgradeExchange(ctx context.Context, x bourse.Exchange) (changed bool, _ error) {
+	if x.Delayed || typeOf(x) != amqpnote.Delayed {
+		return false, nil
+	}
+	if now, _ := v.broker.Exchange(x.Name); now != x { // Reconcile would bring a deleted exchange back.
+		return false, nil
+	}
+	x.Delayed = true
+	_, err := v.broker.Reconcile(ctx, bourse.ReconcileOptions{}, x)
+	return true, err
+}
+
+// upgradeQueue leaves a queue alone whose settings a program or an operator has changed, since it is theirs. The caller holds lockName.
+func (v *vhost) upgradeQueue(ctx context.Context, q bourse.Queue) (changed bool, _ error) {
+	want, lacks := upgradedQueue(q)
+	if !lacks {
+		return false, nil
+	}
+	t, session := backend.PartsOf(v.broker).Backend.Topology()
+	def, exists := t.Queue(q.Name)
+	if !exists || def.Note != q.Note || !def.Equal(t.Declared(def)) || t.LockedFor(session, def) != nil {
+		return false, nil
+	}
+	return true, unlessGone(v.broker.Update(ctx, want))
+}

@@ -1,0 +1,181 @@
+package model
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// This file has the queue settings that came with engine.FeatureAMQPParity, and the delay queues of exchanges.
+
+// ParityField returns the name of a field of d that needs engine.FeatureAMQPParity, or "" if none is set.
+func ParityField(d Declaration) string {
+	switch d := d.(type) {
+	case route.Exchange:
+		return d.ParityField()
+	case Settings:
+		for _, f := range d.parityFlags() {
+			if *f.set {
+				return "Queue." + f.name
+			}
+		}
+	case route.Binding:
+		if d.WeightFactor != 0 {
+			return "Binding.WeightFactor"
+		}
+	}
+	return ""
+}
+
+type parityFlag struct {
+	name string
+	set  *bool
+}
+
+// parityFlags returns the fields in the order of their bits, which is a format.
+func (d *Settings) parityFlags() [5]parityFlag {
+	return [...]parityFlag{
+		{"StrictLimits", &d.StrictLimits}, {"ZeroMessages", &d.ZeroMessages}, {"ZeroBytes", &d.ZeroBytes},
+		{"DeadLetterRefused", &d.DeadLetterRefused}, {"QuorumPriorities", &d.QuorumPriorities},
+	}
+}
+
+func (d *Settings) parityBits() (bits byte) {
+	for i, f := range d.parityFlags() {
+		bits |= byte(bit(*f.set)) << i
+	}
+	return bits
+}
+
+func (d *Settings) setParityBits(bits byte) {
+	for i, f := range d.parityFlags() {
+		*f.set = bits&(1<<i) != 0
+	}
+}
+
+func (d *Settings) decodeParity(r *wire.Reader) {
+	bits := r.Byte()
+	d.setParityBits(bits)
+	if bits != d.parityBits() {
+		r.Fail()
+	}
+}
+
+func (d *Settings) compareParity(have *Settings, f *route.Differences) {
+	had := have.parityFlags()
+	for i, want := range d.parityFlags() {
+		f.Add(want.name, strconv.FormatBool(*had[i].set), strconv.FormatBool(*want.set))
+	}
+}
+
+// implyParity lets d match the queue of an AMQP client, which has a Note, without the settings that the listener adds by itself. Programs
+// declare such queues as earlier releases created them.
+func (d *Settings) implyParity(have *Settings) {
+	if have.Note == "" || d.HasParity() {
+		return
+	}
+	d.StrictLimits = have.StrictLimits
+	if have.QuorumPriorities && d.Priorities == 1 {
+		d.QuorumPriorities = true
+		d.Priorities = QuorumLevels
+	}
+}
+
+func (d *Settings) validateParity() *engine.InvalidError {
+	const needsStrict = "is set without StrictLimits"
+	switch {
+	case d.ZeroMessages && !d.StrictLimits:
+		return engine.Invalid("Queue.ZeroMessages", needsStrict)
+	case d.ZeroBytes && !d.StrictLimits:
+		return engine.Invalid("Queue.ZeroBytes", needsStrict)
+	case d.DeadLetterRefused && !d.StrictLimits:
+		return engine.Invalid("Queue.DeadLetterRefused", needsStrict)
+	case d.ZeroMessages && d.MaxMessages != 0:
+		return engine.Invalid("Queue.ZeroMessages", "is set together with MaxMessages")
+	case d.ZeroBytes && d.MaxBytes != 0:
+		return engine.Invalid("Queue.ZeroBytes", "is set together with MaxBytes")
+	case d.StrictLimits && d.Overflow == Block:
+		return engine.Invalid("Queue.StrictLimits", "is set, but Overflow is Block")
+	case d.DeadLetterRefused && d.Overflow != RejectPublish:
+		return engine.Invalid("Queue.DeadLetterRefused", "is set, but Overflow is %v, which refuses no message", d.Overflow)
+	case d.QuorumPriorities && (d.Priorities != 0 && d.Priorities != QuorumLevels || d.Fairness != Fairness{}):
+		return engine.Invalid("Queue.QuorumPriorities", "is set together with Fairness, or with Priorities other than %d", QuorumLevels)
+	}
+	return nil
+}
+
+// HasParity reports whether d has a field that needs engine.FeatureAMQPParity.
+func (d *Settings) HasParity() bool { return d.parityBits() != 0 }
+
+// WithoutParity returns valid settings that are like d, and that earlier releases can read.
+func (d Settings) WithoutParity() Settings {
+	d.setParityBits(0)
+	if !d.Limited() {
+		d.Overflow = RejectPublish
+	}
+	return d
+}
+
+// The priorities of a queue with Settings.QuorumPriorities.
+const (
+	QuorumLevels       = 2
+	QuorumHighPriority = 5 // the lowest priority of the upper level
+)
+
+// CountsBodies reports whether the queue has a limit in bytes that counts only the bodies of messages.
+func (d *Settings) CountsBodies() bool { return d.StrictLimits && (d.MaxBytes > 0 || d.ZeroBytes) }
+
+// delayQueueExpires is how long the delay queue of a deleted exchange stays after its last message.
+const delayQueueExpires = time.Minute
+
+// DelayQueue returns the settings of the queue in which a Delayed exchange holds its messages. The queue has no consumers, so a message
+// expires as soon as it is due, and goes back to the exchange. The queue outlives the exchange, which a client may be about to declare
+// again. It is then orphaned, and expires when it is empty.
+func DelayQueue(exchange string, orphaned bool) Settings {
+	d := Settings{Name: route.DelayQueueName(exchange), TTL: NoWait, MaxRetries: NoLimit, DeadLetter: DeadLetter{Exchange: exchange}}
+	if orphaned {
+		d.Expires = delayQueueExpires
+	}
+	return d.WithDefaults()
+}
+
+// IsDelayQueue reports whether d comes from DelayQueue.
+func (d *Settings) IsDelayQueue() bool { return route.IsDelayQueue(d.Name) }
+
+// Content returns what exchanges may read of m. deaths is its history, if it is a dead letter.
+func (m *Message) Content(deaths []Death) route.Content {
+	c := route.Content{
+		Properties: m.Properties, ID: m.ID, GroupID: m.GroupID, Seconds: m.Timestamp.Unix(), HasTimestamp: !m.Timestamp.IsZero(),
+	}
+	if len(deaths) > 0 {
+		c.Deaths = summaryOf(deaths)
+	}
+	return c
+}
+
+// summaryOf returns the first and the last death of a history. The entries that say why a message was parked are no deaths to AMQP clients.
+func summaryOf(history []Death) []route.Death {
+	var first, last *Death
+	for i := range history {
+		d := &history[i]
+		if d.Reason == ReasonCycle || d.Reason == ReasonUnroutable || d.Reason == ReasonOrphan {
+			continue
+		}
+		if last == nil {
+			last = d
+		}
+		if first == nil || !d.First.After(first.First) {
+			first = d
+		}
+	}
+	if last == nil {
+		return nil
+	}
+	return []route.Death{
+		{Queue: first.Queue, Reason: first.Reason, Exchange: first.Exchange},
+		{Queue: last.Queue, Reason: last.Reason, Exchange: last.Exchange},
+	}
+}

@@ -1,0 +1,79 @@
+package api_test
+
+// Goal: what a Delayed exchange holds survives restarts, backups and the exchange itself, and its queue goes when it has no more use.
+// Method: a broker on a disk in memory, in a bubble. internal/test/jobtest has the cases that every backend must pass.
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/topology"
+	"github.com/boursemq/bourse/storage"
+)
+
+func publishDelayed(t *testing.T, b *bourse.Broker, exchange string, delay time.Duration) {
+	m := bourse.Message{Exchange: exchange, Headers: map[string]any{bourse.DelayHeader: delay.Milliseconds()}, Body: []byte(delay.String())}
+	require.NoError(t, b.Publish(t.Context(), m))
+}
+
+func TestDelayedMessagesSurviveRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		x := bourse.Exchange{Name: strings.Repeat("é", 127), Delayed: true, Transient: true}
+		ds := []bourse.Declaration{x, bourse.Queue{Name: "q"}, bourse.Binding{Exchange: x.Name, Queue: "q"}}
+		fs := new(storage.MemFS)
+		b := brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, fs)}, ds...)
+		for _, delay := range []time.Duration{3 * time.Hour, time.Hour, 2 * time.Hour} {
+			publishDelayed(t, b, x.Name, delay)
+		}
+		fs = brokertest.Crashed(fs)
+		require.NoError(t, b.Close())
+		b = brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, fs)})
+		require.NoError(t, b.Compact(t.Context()))
+		require.NoError(t, b.Close())
+		b = brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, fs)})
+
+		brokertest.Elapse(90 * time.Minute) // The exchange has not been declared again.
+		require.NoError(t, b.Declare(t.Context(), ds...))
+		require.Len(t, b.Declarations(), len(ds))
+		replayed, err := b.Replay(t.Context(), bourse.ParkingQueue, bourse.ReplayOptions{})
+		require.NoError(t, err)
+		require.Equal(t, 1, replayed.Moved)
+		brokertest.Elapse(time.Hour)
+		require.Equal(t, []string{"1h0m0s", "2h0m0s"}, brokertest.Drain(t, b, "q"))
+
+		x.Delayed = false
+		_, err = b.Reconcile(t.Context(), bourse.ReconcileOptions{}, x)
+		require.NoError(t, err)
+		publishDelayed(t, b, x.Name, time.Minute)
+		brokertest.Elapse(time.Hour)
+		require.Equal(t, []string{"1m0s", "3h0m0s"}, brokertest.Drain(t, b, "q"))
+		_, exists := b.Queue(bourse.DelayQueueName(x.Name))
+		require.False(t, exists)
+	})
+}
+
+func TestEarlierClientsReadTheTopology(t *testing.T) {
+	ds := []bourse.Declaration{
+		bourse.Exchange{Name: "x", Kind: bourse.ConsistentHash, HashHeader: "id", Delayed: true},
+		bourse.Queue{Name: "q", StrictLimits: true, ZeroMessages: true, Overflow: bourse.DropHead, QuorumPriorities: true},
+		bourse.Binding{Exchange: "x", Queue: "q", WeightFactor: 500}, bourse.Binding{Exchange: "x", Queue: "q"},
+	}
+	b := brokertest.Open(t, bourse.Options{}, ds...)
+	require.NoError(t, b.Update(t.Context(), bourse.Queue{Name: "q"}))
+	whole, _ := backend.PartsOf(b).Backend.Topology()
+	_, err := topology.Decode(whole.AppendTo(nil))
+	require.NoError(t, err)
+	encoded := whole.AppendEarlier(nil)
+	require.Equal(t, byte(1), encoded[0])
+	earlier, err := topology.Decode(encoded)
+	require.NoError(t, err)
+	exchanges, bindings, _ := earlier.Size()
+	require.Equal(t, []int{1, 2, 1}, []int{exchanges, earlier.QueueCount(), bindings})
+}
