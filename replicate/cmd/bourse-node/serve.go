@@ -15,14 +15,13 @@ const serveHelp = `  -dir DIR                     the data directory of this nod
 ` + clusterHelp + `  -leave-on-stop TIME          after a signal, leave the cluster for good, within this time; default: stay
 ` + cli.ServeHelp + `
 All nodes can have the same options. The secret authenticates the nodes to each other, and makes the tokens of clients.
-A node that is removed from its cluster says so and exits with status 0, also at each later start.
-One that the cluster has replaced after a long absence fails, and joins as a new node at its next start.
+A node that is removed from its cluster says so and exits with status 0; one that the cluster has replaced fails.
+At its next start either moves its data aside, and joins as a new node.
 `
 
 func serve(c cli.Call) error {
 	config, leave := defineCluster(c), c.Flags().Duration("leave-on-stop", 0, "")
 	var node *replicate.Node
-	var dir string
 	err := c.Serve(func(opts bourse.Options) (s cli.Served, err error) {
 		if *leave < 0 {
 			return s, fmt.Errorf("-leave-on-stop is %v, want a time such as 1m", *leave)
@@ -31,7 +30,6 @@ func serve(c cli.Call) error {
 		if err != nil {
 			return s, err
 		}
-		dir = opts.Dir
 		cfg.Logger = opts.Logger
 		node, err = replicate.Start(cfg)
 		if err != nil {
@@ -52,8 +50,8 @@ func serve(c cli.Call) error {
 		return errors.New("this node was away for so long that the cluster has replaced it; start it again, and it joins as a new node")
 	}
 	// A supervisor should not restart a removed node, so that is no failure.
-	if errors.Is(err, replicate.ErrRemoved) || err == nil && node != nil && isClosed(node.Removed()) {
-		return c.Print("this node was removed from its cluster; to add the machine again, use an empty directory in place of " + dir)
+	if err == nil && node != nil && isClosed(node.Removed()) {
+		return c.Print("this node was removed from its cluster; if it is started again, it joins as a new node")
 	}
 	return err
 }
