@@ -390,6 +390,7 @@ var rules = []rule{
 	{"clock", goOnly(checkClock)},
 	{"file calls", goOnly(checkFileCalls)},
 	{"randomness", goOnly(checkRandomness)},
+	{"node names", goOnly(checkNodeNames)},
 }
 
 func goOnly(check func(*source) []string) func(*source) []string {
