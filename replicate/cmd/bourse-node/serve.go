@@ -12,7 +12,8 @@ import (
 )
 
 const serveHelp = `  -dir DIR                     the data directory of this node; it is created if necessary
-` + clusterHelp + `  -leave-on-stop TIME          after a signal, leave the cluster for good, within this time; default: stay
+` + clusterHelp + `  -leave-on-stop TIME          after a signal, leave the cluster within this time, if enough other nodes keep running
+                               for its voters and replicas; default: stay
 ` + cli.ServeHelp + `
 All nodes can have the same options. The secret authenticates the nodes to each other, and makes the tokens of clients.
 A node that is removed from its cluster says so and exits with status 0; one that the cluster has replaced fails.
@@ -41,7 +42,7 @@ func serve(c cli.Call) error {
 		s.Ended = node.Removed()
 		s.SetDefinitions = node.SetDefinitions
 		if *leave > 0 {
-			s.BeforeStop = func() error { return leaveWithin(node, *leave) }
+			s.BeforeStop = func() error { return leaveWithin(c, node, *leave) }
 		}
 		s.Broker, err = bourse.NewBroker(c.Context(), opts)
 		return s, err
@@ -56,10 +57,12 @@ func serve(c cli.Call) error {
 	return err
 }
 
-func leaveWithin(node *replicate.Node, limit time.Duration) error {
+func leaveWithin(c cli.Call, node *replicate.Node, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	if err := node.Leave(ctx); err != nil {
+	if err := node.LeaveOnStop(ctx); errors.Is(err, replicate.ErrStillMember) {
+		return c.Print("this node stops as a member, so keep its directory: " + err.Error())
+	} else if err != nil {
 		return fmt.Errorf("the node has stopped, and may still be a member; see bourse cluster at another node: %w", err)
 	}
 	return nil
