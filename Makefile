@@ -281,8 +281,9 @@ amqp-suites:      ## the suites of the Java, PHP and watermill clients; needs De
 	.ci/amqp-suites $(SUITES)
 
 RABBITMQ ?= /usr/lib/rabbitmq/bin
-rabbitmq:         ## definitions go to and from a real RabbitMQ; needs Debian's package rabbitmq-server
-	go test -count=1 -run '^TestRealRabbitMQ$$' -v ./admin/internal/definitions -rabbitmq $(RABBITMQ) $(RABBITMQ_FLAGS)
+rabbitmq:         ## definitions and permissions, on bourse and a real RabbitMQ; needs Debian's package rabbitmq-server
+	go test -count=1 -run '^TestRealRabbitMQ$$' -v ./admin/internal/definitions ./amqp/internal/deploymenttest \
+		-rabbitmq $(RABBITMQ) $(RABBITMQ_FLAGS)
 
 outbox-postgres:  ## the same on a PostgreSQL that it starts; needs Debian's package postgresql
 	.ci/postgres

@@ -222,7 +222,8 @@ var layout = map[string]struct {
 		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser",
 	}},
 	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser"}, testModules...), imports: []string{
-		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept", "internal/amqpdefs",
+		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
+		"internal/amqpdefs",
 		"engine", "internal/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 	}},
@@ -232,6 +233,8 @@ var layout = map[string]struct {
 	"internal/test/sim":      {tests: testModules},                      // judges the state machine without sharing code with it
 	"internal/test/crossvet": {imports: []string{"golang.org/x/tools"}}, // a module of its own
 	"engine/enginetest":      {imports: []string{"engine"}, tests: []string{"."}},
+
+	"amqp/internal/deploymenttest": {tests: append([]string{".", "admin", "amqp", "remote", "internal/deployment"}, testModules...)},
 
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},

@@ -1,0 +1,2 @@
+// Package deploymenttest has only tests: those of package deployment that need an AMQP client.
+package deploymenttest

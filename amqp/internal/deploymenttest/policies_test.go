@@ -1,0 +1,126 @@
+package deploymenttest
+
+// Goal: the settings of a queue follow from its declaration and today's policies, whoever has declared it and whenever the file has
+// changed. Method: the broker's settings are compared after reloads and restarts.
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
+)
+
+func TestFileAndClientGiveEqualSettings(t *testing.T) {
+	arguments := map[string][2]string{ // as JSON, and as operands
+		"plain":  {``, ``},
+		"quorum": {`"x-queue-type":"quorum"`, `x-queue-type=quorum`},
+		"limits": {`"x-message-ttl":6e4,"x-max-length":7,"x-max-priority":3`, `x-message-ttl=60000 x-max-length=7 x-max-priority=3`},
+		"dead":   {`"x-dead-letter-exchange":"","x-dead-letter-routing-key":"k"`, `x-dead-letter-exchange= x-dead-letter-routing-key=k`},
+		"tries": {`"x-queue-type":"quorum","x-delivery-limit":0,"x-consumer-timeout":5000`,
+			`x-queue-type=quorum x-delivery-limit=0 x-consumer-timeout=5000`},
+		"ruled": {`"x-expires":900000,"x-queue-mode":"lazy"`, `x-expires=900000 x-queue-mode=lazy`},
+	}
+	entries := []string{policy("ruled", `{"expires":600000,"max-length-bytes":4096,"dead-letter-exchange":"dead"}`)}
+	for name, both := range arguments {
+		entries = append(entries, `queues {"name":"file.`+name+`","durable":true,"arguments":{`+both[0]+`}}`)
+	}
+	s := serve(t, file(entries...), bourse.Options{}, amqp.Options{Discard: true})
+	runImport := func() {
+		text := strings.ReplaceAll(file(entries...), `"file.`, `"import.`)
+		_, err := admin.DefinitionsOptions{AMQP: true}.Import(ctx, s.Main().Broker, strings.NewReader(text))
+		require.NoError(t, err)
+	}
+	runImport()
+	defer runImport() // it stays idempotent
+	for name, both := range arguments {
+		s.answers("admin / queue client."+name+" "+both[1]+"; queue file."+name+" "+both[1], "ok")
+		want := s.queue("/", "client."+name)
+		want.Name = "file." + name
+		require.Equal(t, want, s.queue("/", want.Name))
+		s.answers("admin / queue import."+name+" "+both[1]+"; get import."+name, "empty")
+		byImport := s.queue("/", "import."+name)
+		byImport.Name = want.Name
+		byImport.Note = want.Note
+		require.Equal(t, want, byImport)
+	}
+	require.Equal(t, bourse.NoLimit, s.queue("/", "file.plain").MaxRetries)
+	require.True(t, s.queue("/", "file.plain").DeadLetter.Discard)
+}
+
+func TestPoliciesFollowTheFile(t *testing.T) {
+	dir := t.TempDir()
+	topology := []string{`queues {"name":"file","arguments":{"x-max-length":50}}`, `exchanges {"name":"file","type":"fanout"}`}
+	with := func(definition string) string { return file(append(topology, policy("", definition))...) }
+	s := serve(t, with(`{"max-length":10,"dead-letter-exchange":"a","alternate-exchange":"a"}`), bourse.Options{Dir: dir}, amqp.Options{})
+	require.NoError(t, s.Main().Broker.Declare(ctx, bourse.Queue{Name: "go", MaxMessages: 99}))
+	has := func(length int64, target string) {
+		t.Helper()
+		for _, name := range []string{"file", "client"} {
+			s.answers("admin / queue "+name+" x-max-length=50; exchange "+name, "ok")
+			require.Equal(t, length, s.queue("/", name).MaxMessages, name)
+			require.Equal(t, target, s.queue("/", name).DeadLetter.Exchange, name)
+			x, _ := s.Main().Broker.Exchange(name)
+			require.Equal(t, target, x.Alternate, name)
+		}
+		require.EqualValues(t, 99, s.queue("/", "go").MaxMessages)
+	}
+	has(10, "a")
+	tuned := s.queue("/", "client")
+	tuned.Concurrency = 3
+	require.NoError(t, s.Main().Broker.Update(ctx, tuned))
+	s.reload(with(`{"max-length":70,"dead-letter-exchange":"b","alternate-exchange":"b"}`))
+	has(50, "b")
+	require.Contains(t, s.logged(), "no policy is applied to queue 'go'")
+	s.reload(file(topology...))
+	has(50, "")
+	s.reload(with(`{"max-length":5,"dead-letter-exchange":"c","alternate-exchange":"c"}`))
+	has(5, "c")
+	s.answers("admin / publish - file times=2", "2 confirmed")
+	s.stop()
+
+	s = serve(t, file(), bourse.Options{Dir: dir}, amqp.Options{})
+	has(50, "")
+	require.Equal(t, 3, s.queue("/", "client").Concurrency, "no policy can set it, so it stays")
+	s.reload(file(`queues {"name":"file","arguments":{"x-max-length":1}}`))
+	require.Contains(t, s.logged(), "inequivalent arg 'x-max-length' for queue 'file'")
+	s.answers("admin / publish - file; count file", "3 messages")
+}
+
+func TestNewTTLSparesTheBacklog(t *testing.T) {
+	clock := bourse.NewTestClock(time.Now())
+	const q = `queues {"name":"q"}`
+	s := serve(t, file(q), bourse.Options{Clock: clock}, amqp.Options{})
+	s.answers("admin / publish - q", "1 confirmed")
+	clock.Advance(time.Hour)
+	s.reload(file(q, policy("q", `{"message-ttl":60000,"max-length":9}`)))
+	clock.Advance(time.Second)
+	require.Contains(t, s.logged(), "the new message TTL of queue 'q'")
+	require.EqualValues(t, 9, s.queue("/", "q").MaxMessages)
+	s.answers("admin / get q no-ack", "ok")
+	testenv.Until(t, func() bool {
+		clock.Advance(10 * time.Second)
+		return s.queue("/", "q").TTL == time.Minute
+	})
+}
+
+func TestFileTakesOverAnEarlierImport(t *testing.T) {
+	dir, text := t.TempDir(), file(`queues {"name":"q"}`, policy("q", `{"max-length":4}`))
+	b := brokertest.Open(t, bourse.Options{Dir: dir})
+	_, err := admin.ImportDefinitions(ctx, b, strings.NewReader(text), "")
+	require.NoError(t, err)
+	require.NoError(t, b.Close())
+
+	s := serve(t, text, bourse.Options{Dir: dir}, amqp.Options{Discard: true})
+	q := s.queue("/", "q")
+	require.Equal(t, []any{bourse.NoLimit, true, int64(4)}, []any{q.MaxRetries, q.DeadLetter.Discard, q.MaxMessages})
+	s.answers("admin / queue q", "ok")
+	s.reload(file(`queues {"name":"q"}`))
+	require.Zero(t, s.queue("/", "q").MaxMessages)
+}
