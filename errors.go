@@ -82,6 +82,9 @@ var (
 	// ErrUnsafeChange means that a change of a cluster's members was refused, because too few voters would be running afterwards to form a
 	// majority. The error names the members that are down. Nothing was changed.
 	ErrUnsafeChange = engine.ErrUnsafeChange
+	// ErrNotSafeToStop means that ReserveStop has got no reservation yet, because a majority needs this node. The error names the members
+	// that it waits for. Call ReserveStop again.
+	ErrNotSafeToStop = engine.ErrNotSafeToStop
 	// ErrRemovalFinal means that Broker.CancelRemoval came too late: the node is being taken out of its Raft groups, or is out already. The
 	// error says how to add the node again.
 	ErrRemovalFinal = engine.ErrRemovalFinal

@@ -7,9 +7,10 @@ type Health struct {
 	// Live is false if only a restart helps: the broker is closed, or its log has failed. A node that is waiting for a quorum is live.
 	Live bool
 	// Ready means that the broker should get traffic: it is live and not shutting down, and in a cluster it has a quorum and has caught up
-	// in all Raft groups. It stays ready with a full disk or at MemoryLimit, because consumers must drain the backlog.
+	// in all Raft groups. A new node must also have taken over the vote and the replicas of a member that is down. A broker stays ready
+	// with a full disk or at MemoryLimit, because consumers must drain the backlog.
 	Ready bool
-	// SafeToStop means that the other members form a quorum that has caught up. It reserves nothing, so stop one node at a time. It is
+	// SafeToStop means that the other members form a quorum that has caught up. It reserves nothing; ReserveStop does. It is
 	// always true for a single process or a cluster of one, and never for a running member of a cluster of two.
 	SafeToStop bool
 

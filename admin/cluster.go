@@ -28,6 +28,8 @@ type clusterJSON struct {
 	Moves       []moveJSON `json:"moves"`
 	MovesPaused bool       `json:"moves_paused"`
 	Stopped     []string   `json:"stopped"`
+
+	ReplicasNote string `json:"replicas_note,omitempty"`
 }
 
 type nodeJSON struct {
@@ -54,6 +56,7 @@ type memberJSON struct {
 	State       engine.MemberState `json:"state"`
 	Role        engine.MemberRole  `json:"role,omitempty"`
 	Change      string             `json:"change,omitempty"`
+	Stop        engine.StopState   `json:"stop,omitempty"`
 	LastContact *apijson.Millis    `json:"last_contact_ms,omitempty"`
 	Lag         *int64             `json:"lag,omitempty"`
 	DiskFree    *int64             `json:"disk_free,omitempty"`
@@ -69,6 +72,7 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 		Busiest: []loadJSON{}, Members: []memberJSON{}, Problems: clusterProblems(&c), Health: healthJSON(h),
 		Replicas: c.Replicas, Moves: movesToJSON(c.Moves), MovesPaused: c.MovesPaused, Stopped: append([]string{}, c.Stopped...),
 	}
+	j.ReplicasNote = replicasNote(c.Voters, c.Replicas)
 	for _, n := range c.Nodes {
 		j.Nodes = append(j.Nodes, nodeJSON{n.Node, n.Name, n.Leads, n.Load, n.Session, apijson.Age(n.Lease)})
 	}
@@ -79,7 +83,7 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 		member := memberJSON{
 			Node: m.Node, Address: m.Address, State: m.State, Role: m.Role, Change: m.Change, Features: append([]string{}, m.Features...),
 			Lag: unlessNegative(m.Lag), DiskFree: unlessNegative(m.DiskFree), DiskTotal: unlessNegative(m.DiskTotal), Zone: m.Zone,
-			Name: m.Name,
+			Name: m.Name, Stop: m.Stop,
 		}
 		if c.Replicas > 0 {
 			member.Replicas = new(m.Replicas)
@@ -100,7 +104,7 @@ func unlessNegative(n int64) *int64 {
 }
 
 // clusterWarnings are the kinds of problem that need no immediate action. If they endanger the cluster, at_risk is reported too.
-var clusterWarnings = []string{"unreachable", "rejoining", "old_release"}
+var clusterWarnings = []string{"unreachable", "rejoining", "newcomer_waits", "too_few_nodes", "old_release"}
 
 // clusterProblems returns the problems worst first. A kind of a later release becomes "other", since the API lists its kinds.
 // A problem between two nodes is reported for each of them with the same text, and is listed once.
@@ -156,17 +160,4 @@ func findMember(members []engine.MemberStats, name string) (uint64, error) {
 		return 0, apierror.Invalid("id", "is %.40q, want the id of a member, as in GET /cluster", name)
 	}
 	return engine.NamesOf(members).Find(name)
-}
-
-func (s *server) putVoters(r *request) (any, error) {
-	var body struct {
-		Voters *int `json:"voters"`
-	}
-	if _, err := r.decodeRequired(maxRequestBytes, &body, `{"voters": 3}`); err != nil {
-		return nil, err
-	}
-	if body.Voters == nil {
-		return nil, apierror.Invalid("voters", "is missing, want 1, 3, 5 or 7")
-	}
-	return nil, s.b.SetVoters(r.ctx, *body.Voters)
 }

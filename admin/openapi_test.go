@@ -246,6 +246,8 @@ func TestOpenAPITour(t *testing.T) {
 	delete(left, "DELETE /clients/{id}")            // needs an ID; see TestDisconnectClient
 	delete(left, "DELETE /cluster/members/{id}")    // these need a cluster; see TestChangingMembers
 	delete(left, "PUT /cluster/voters")
+	f.ok("POST /cluster/reserve-stop").has(t, `{"ok":true,"for_ms":null}`)
+	delete(left, "POST /cluster/reserve-stop")
 	for _, path := range []string{"rebalance", "moves/pause", "moves/resume"} { // see TestPlacingReplicas
 		delete(left, "POST /cluster/"+path)
 	}

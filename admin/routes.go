@@ -25,6 +25,7 @@ var routes = []route{
 	{"POST", "cluster/rebalance", "", (*server).rebalance},
 	{"POST", "cluster/moves/pause", "", (*server).pauseMoves},
 	{"POST", "cluster/moves/resume", "", (*server).resumeMoves},
+	{"POST", "cluster/reserve-stop", "wait_ms", (*server).reserveStop},
 	{"GET", "health/live", "", probes["live"].serve},
 	{"GET", "health/ready", "", probes["ready"].serve},
 	{"GET", "health/safe-to-stop", "", probes["safe-to-stop"].serve},

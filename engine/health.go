@@ -21,8 +21,8 @@ type Report struct {
 	// Moves lists the replicas that are being moved, by Raft group. While MovesPaused is set no further move starts.
 	Moves       []Move
 	MovesPaused bool
-	// NotReady says why this node should get no traffic: it cannot reach a quorum, or has not caught up. It is empty if the node is
-	// ready.
+	// NotReady says why this node should get no traffic: it cannot reach a quorum, has not caught up, or is new and has yet to take
+	// over a vote or replicas. It is empty if the node is ready.
 	NotReady string
 	// NotSafeToStop says why stopping this node would stall the cluster. It is empty if the other members keep a caught-up quorum.
 	NotSafeToStop string
@@ -42,7 +42,9 @@ type MemberStats struct {
 	// Change describes the membership change that the member is going through or waiting for, with its progress, such as "being removed:
 	// 3 of 5 Raft groups done". It is one line of printable characters, and empty if there is none.
 	Change string
-	Stage  MemberStage
+	// Stop says whether the member holds a reservation to stop, or waits for one.
+	Stop  StopState
+	Stage MemberStage
 	// Demotable reports whether it can turn from a voter into a spare. That needs FeatureNamedNodes, and a log store other than Pebble.
 	Demotable bool
 	// LastContact is the time since the member last responded. It is 0 for this node, and negative if the member has not responded since
@@ -82,7 +84,7 @@ type Problem struct {
 // ProblemKinds returns the values of Problem.Kind, worst first.
 func ProblemKinds() []string {
 	return []string{
-		"no_majority", "at_risk", "unreachable", "certificate", "other_cluster", "other_members", "duplicate_node", "stale_data",
-		"disk_full", "removed", "joining", "rejoining", "old_release",
+		"no_majority", "at_risk", "single_copy", "under_replicated", "unreachable", "certificate", "other_cluster", "other_members",
+		"duplicate_node", "stale_data", "disk_full", "removed", "joining", "rejoining", "newcomer_waits", "too_few_nodes", "old_release",
 	}
 }

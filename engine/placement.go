@@ -38,6 +38,7 @@ type Move struct {
 type Need struct {
 	Group    uint64
 	Queues   int
+	Queue    string   // the name of one of those with the highest Queue.Replicas, for messages
 	Replicas int      // the highest Queue.Replicas among them
 	Default  bool     // at least one queue uses the cluster's default of Queue.Replicas
 	ShardsOf []uint64 // for each shard of a sharded queue in the group, a number that identifies that queue

@@ -69,7 +69,7 @@ func (n *Node) Groups() int {
 func (n *Node) Share() { n.groups.Share() }
 
 // Report implements engine.Monitor. Programs use Broker.Stats and Broker.Health, which call it.
-func (n *Node) Report() engine.Report { return n.health.Report() }
+func (n *Node) Report() engine.Report { return n.guard.Report() }
 
 // Progress returns the throughput of an open group on this node, in commands per second averaged over a few seconds, and its lag: the
 // number of log entries that are stored but not yet applied.

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/discovery"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/disruption"
 	"github.com/boursemq/bourse/replicate/internal/features"
 	"github.com/boursemq/bourse/replicate/internal/fencing"
 	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
@@ -64,6 +65,7 @@ type Node struct {
 	steps       *members.Stepper
 	coordinator *members.Coordinator
 	departure   *members.Departure
+	guard       *disruption.Guard
 	finder      *discovery.Finder
 	arbiter     *discovery.Arbiter
 	planner     *rebalance.Planner
@@ -85,6 +87,8 @@ var (
 	_ engine.Placer   = (*Node)(nil)
 	_ engine.Resizer  = (*Node)(nil)
 	_ engine.Upgrader = (*Node)(nil)
+
+	_ engine.StopReserver = (*Node)(nil)
 )
 
 // Start starts or restarts this node. It waits at most one second for unresponsive members, and does not wait for a quorum.
@@ -144,6 +148,7 @@ func (n *Node) run() {
 		n.stopper.Go(func() { n.reconciler.Run(ctx) })
 		n.stopper.Go(func() { n.reviver.Run(ctx) })
 		n.stopper.Go(func() { n.coordinator.Run(ctx) })
+		n.stopper.Go(func() { n.guard.Run(ctx) })
 	}
 }
 

@@ -36,12 +36,25 @@ func inspect(n *Node) seam.State {
 	if store := n.host.LogStore(); store != nil {
 		s.LogBytes = int64(store.Stats().Written)
 	}
+	s.Replicas = runningReplicas(n)
 	s.Groups = []seam.Group{{ID: 1, Voters: slices.Sorted(maps.Keys(n.cluster.Voters())), Intact: true}}
 	for _, g := range n.cluster.Layout().All() {
 		voters := slices.Sorted(maps.Keys(n.cluster.VotersIn(g.ID)))
 		s.Groups = append(s.Groups, seam.Group{ID: g.ID, Voters: voters, Intact: s.Table != nil && g.Assured(s.Table) == len(voters)})
 	}
 	return s
+}
+
+func runningReplicas(n *Node) (all []seam.Replica) {
+	info := n.host.NodeHost().GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true})
+	if info == nil {
+		return nil
+	}
+	for _, s := range info.ShardInfoList {
+		voters := slices.Sorted(maps.Keys(s.Replicas))
+		all = append(all, seam.Replica{Group: s.ShardID, ID: s.ReplicaID, Voters: voters, Change: s.ConfigChangeIndex})
+	}
+	return all
 }
 
 // logWithSeams returns the options of the node's log.

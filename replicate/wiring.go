@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/crash"
 	"github.com/boursemq/bourse/replicate/internal/discovery"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
+	"github.com/boursemq/bourse/replicate/internal/disruption"
 	"github.com/boursemq/bourse/replicate/internal/features"
 	"github.com/boursemq/bourse/replicate/internal/fencing"
 	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
@@ -48,6 +49,7 @@ func newNode(cfg Config, at bootstrap.Location) *Node {
 	n.wireLeaders()
 	n.wireMembers()
 	n.wirePlacement()
+	n.wireGuard()
 	n.wireStarter(at.File.Promise)
 	return n
 }
@@ -262,7 +264,7 @@ func (n *Node) wirePlacement() {
 	})
 	replicas := rebalance.ReconcilerEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(),
-		Cluster: n.cluster, Stopper: n.stopper, Host: n.host, Groups: n.groups, Steps: n.steps, Reporter: n.reporter,
+		Cluster: n.cluster, Stopper: n.stopper, Host: n.host, Groups: n.groups, Tables: n.tables, Steps: n.steps, Reporter: n.reporter,
 		Exit:      n.exit,
 		Supersede: n.reviver.Supersede,
 		Moving:    cfg.seams.Moving,
@@ -272,6 +274,17 @@ func (n *Node) wirePlacement() {
 	n.placer = rebalance.NewPlacer(rebalance.PlacerEnv{
 		Timing: cfg.timing(), Cluster: n.cluster, Stopper: n.stopper, Groups: n.groups, Tables: n.tables, Coordinator: n.coordinator,
 		Planner: n.planner,
+	})
+}
+
+func (n *Node) wireGuard() {
+	cfg := &n.cfg
+	n.guard = disruption.New(disruption.Env{
+		NodeID: cfg.NodeID, Joins: cfg.joins(), ReplaceAfter: cfg.ReplaceAfter, Timing: cfg.timing(),
+		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Health: n.health, Tables: n.tables,
+		Needs:   n.groups.Needs,
+		Leads:   func() bool { return n.groups.Leader(1) == cfg.NodeID },
+		Lacking: n.features.Lacking,
 	})
 }
 

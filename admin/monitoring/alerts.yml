@@ -136,6 +136,34 @@ groups:
         annotations:
           summary: "One more failure stops the cluster."
           description: "Bring back the members that are not up, and stop no other. bourse cluster names them."
+      - alert: BourseSingleCopy
+        expr: bourse_cluster_problem{kind="single_copy"} == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} confirms messages on its own disk alone."
+          description: "Start the other nodes with empty directories. Until they vote, the loss of that disk loses confirmed messages."
+      - alert: BourseQueuesAreUnderReplicated
+        expr: bourse_cluster_problem{kind="under_replicated"} == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some queues lack a replica, so one more failure stops them."
+          description: "bourse cluster names the queues, and the node to start or replace."
+      - alert: BourseTooFewNodes
+        expr: bourse_cluster_problem{kind="too_few_nodes"} == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Some queues want more replicas than the cluster has nodes."
+          description: "Add nodes, or lower the number of replicas. bourse cluster names the queue."
+      - alert: BourseNewcomerWaits
+        expr: bourse_cluster_problem{kind="newcomer_waits"} == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} is new, and is not ready until it has taken over a vote or replicas."
+          description: "Rolling updates wait for it. bourse cluster says what it waits for."
       - alert: BourseMemberIsUnreachable
         expr: bourse_cluster_problem{kind="unreachable"} == 1
         for: 5m

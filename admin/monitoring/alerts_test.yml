@@ -401,6 +401,55 @@ tests:
               description: "Resume them with bourse cluster moves resume."
   - interval: 1m
     input_series:
+      - {series: 'bourse_cluster_problem{instance="bad",kind="single_copy",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="single_copy",node="3"}', values: _x110 1x9}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="under_replicated",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="under_replicated",node="3"}', values: _x110 1x9}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="too_few_nodes",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="too_few_nodes",node="3"}', values: _x110 1x9}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="newcomer_waits",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="newcomer_waits",node="3"}', values: _x110 1x9}
+    alert_rule_test:
+      - alertname: BourseSingleCopy
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: single_copy, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 confirms messages on its own disk alone."
+              description: "Start the other nodes with empty directories. Until they vote, the loss of that disk loses confirmed messages."
+      - alertname: BourseQueuesAreUnderReplicated
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: under_replicated, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Some queues lack a replica, so one more failure stops them."
+              description: "bourse cluster names the queues, and the node to start or replace."
+      - alertname: BourseTooFewNodes
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: too_few_nodes, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Some queues want more replicas than the cluster has nodes."
+              description: "Add nodes, or lower the number of replicas. bourse cluster names the queue."
+      - alertname: BourseNewcomerWaits
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: newcomer_waits, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 is new, and is not ready until it has taken over a vote or replicas."
+              description: "Rolling updates wait for it. bourse cluster says what it waits for."
+  # A rolling restart lasts for 20 minutes, and some queue always lacks a replica.
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_cluster_problem{kind="under_replicated",node="1"}', values: 1x3 stale}
+      - {series: 'bourse_cluster_problem{kind="under_replicated",node="2"}', values: _x4 1x3 stale}
+      - {series: 'bourse_cluster_problem{kind="under_replicated",node="3"}', values: _x8 1x3 stale}
+      - {series: 'bourse_cluster_problem{kind="under_replicated",node="4"}', values: _x12 1x3 stale}
+      - {series: 'bourse_cluster_problem{kind="under_replicated",node="5"}', values: _x16 1x3 stale}
+    alert_rule_test:
+      - {alertname: BourseQueuesAreUnderReplicated, eval_time: 19m, exp_alerts: []}
+  - interval: 1m
+    input_series:
       - {series: 'bourse_flows_needing_attention{instance="bad",reason="replay"}', values: 2x120}
       - {series: 'bourse_flows_needing_attention{instance="bad",reason="compensation"}', values: 1x120}
       - {series: 'bourse_flows_needing_attention{instance="good",reason="retry"}', values: 0x110 1x9}

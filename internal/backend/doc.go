@@ -25,6 +25,7 @@
 //   - asker.go: the forms with a context of the queries that take none
 //   - query.go, stats.go: browsing and status; statistics and health
 //   - maintenance.go: changing single messages, replaying dead letters, backup and compaction, changing the members
+//   - reservestop.go: the permission to stop a node
 //   - jobs.go: the outcome of each publish; waiting for a job; finished jobs
 //   - signals.go: the signals and values of package durable
 //   - flows.go, flowroom.go: the calls of package flow; those that wait at full queues

@@ -17,6 +17,10 @@ const clusterHelp = `  remove NODE  remove the member with this name, id or addr
                cannot return to that placement
   moves        list the replicas that are being moved; moves pause lets no further move start, until moves resume
   revive QUEUE continue a stopped queue from its surviving replica. It reports what may be lost, and asks unless -yes is given
+  reserve-stop wait until this node may stop, and keep other nodes that a majority needs from stopping too; for a
+               preStop hook. At a loopback address it logs in with BOURSE_LOGIN. The exit status is that of a probe
+  -for TIME    for reserve-stop: how long the reservation lasts; default 1m
+  -replicas N  for voters: also set the default number of replicas, as rebalance does
   -probe NAME  run one health probe: live, ready or safe-to-stop. -at may then also be
                a server that has admin.Health at ADDRESS/health/, which needs no credentials;
                live and safe-to-stop need an HTTP address
@@ -52,6 +56,8 @@ type clusterView struct {
 	Moves       []withJSON[clusterMove]
 	MovesPaused bool `json:"moves_paused"`
 	Stopped     []string
+
+	ReplicasNote string `json:"replicas_note"`
 }
 
 // clusterMember is a member in the response of GET /cluster. A nil field is unknown.
@@ -59,6 +65,7 @@ type clusterMember struct {
 	Node, Address, State string
 	Name                 string
 	Role, Change         string
+	Stop                 string
 	LastContact          *float64 `json:"last_contact_ms"`
 	Lag                  *int64
 	DiskFree             *int64 `json:"disk_free"`
@@ -77,12 +84,16 @@ const (
 func cluster(c *call) error {
 	probe, wait := c.flags.String("probe", "", ""), c.flags.Duration("wait", 0, "")
 	noWait := c.flags.Bool("no-wait", false, "")
+	lasts, replicas := c.flags.Duration("for", time.Minute, ""), c.flags.Int("replicas", 0, "")
 	yes := c.flags.Bool("yes", false, "")
 	if err := firstError(c.parse(), checkRange("wait", *wait, 0, maxWait)); err != nil {
 		return err
 	}
 	if !c.given("at") {
 		return errors.New("name a running program with -at; see bourse help cluster")
+	}
+	if err := firstError(c.onlyFor("for", "reserve-stop"), c.onlyFor("replicas", "voters")); err != nil {
+		return err
 	}
 	if c.given("no-wait") && (len(c.args) == 0 || c.args[0] != "remove") {
 		return errors.New("-no-wait is for bourse cluster remove")
@@ -93,8 +104,11 @@ func cluster(c *call) error {
 	if c.given("yes") {
 		return errors.New("-yes is for bourse cluster revive")
 	}
+	if len(c.args) > 0 && c.args[0] == "reserve-stop" {
+		return c.reserveStop(*wait, *lasts)
+	}
 	if len(c.args) > 0 && (c.args[0] == "remove" || c.args[0] == "voters") {
-		return c.changeMembers(*wait, *noWait)
+		return c.changeMembers(*replicas, *wait, *noWait)
 	}
 	if len(c.args) > 0 && (c.args[0] == "rebalance" || c.args[0] == "moves") {
 		return c.placeReplicas()
@@ -117,6 +131,14 @@ func cluster(c *call) error {
 		}
 		return c.members(api, *wait)
 	})
+}
+
+// onlyFor refuses an option without the subcommand that takes it.
+func (c *call) onlyFor(option, subcommand string) error {
+	if c.given(option) && (len(c.args) == 0 || c.args[0] != subcommand) {
+		return fmt.Errorf("-%s is for bourse cluster %s", option, subcommand)
+	}
+	return nil
 }
 
 // until calls ask until it returns true, wait has passed or the command is interrupted. It also retries if the broker does not answer.
@@ -234,6 +256,10 @@ func (c *call) printCluster(v clusterView) (err error) {
 	if v.placed() {
 		say("%s", v.replicasLine())
 	}
+	if advice := v.replicasAdvice(); advice != "" {
+		say("%s", advice)
+	}
+	err = firstError(err, c.printStops(v))
 	if len(v.Stopped) > 0 {
 		say("%s", v.stoppedLine())
 	}

@@ -10,13 +10,15 @@ import (
 )
 
 // changeMembers runs bourse cluster remove or bourse cluster voters.
-func (c *call) changeMembers(wait time.Duration, noWait bool) error {
+func (c *call) changeMembers(replicas int, wait time.Duration, noWait bool) error {
 	removes := c.args[0] == "remove"
 	switch {
 	case c.given("probe"):
 		return fmt.Errorf("-probe does not go with %s", c.args[0])
 	case !removes && c.given("wait"):
 		return errors.New("voters does not wait; bourse cluster -wait TIME does, until no change is running")
+	case c.given("replicas") && replicas != 1 && replicas != 3 && replicas != 5:
+		return fmt.Errorf("-replicas is %d, want 1, 3 or 5", replicas)
 	case noWait && c.given("wait"):
 		return errors.New("-wait and -no-wait exclude each other")
 	}
@@ -35,7 +37,7 @@ func (c *call) changeMembers(wait time.Duration, noWait bool) error {
 		case removes:
 			return c.remove(api, v, wait, noWait)
 		}
-		return c.setVoters(api, v)
+		return c.setVoters(api, v, replicas)
 	})
 }
 
@@ -93,7 +95,7 @@ func (c *call) remove(api *apiClient, v clusterView, wait time.Duration, noWait 
 	return result(false, "is not removed yet; the removal continues, and bourse cluster shows the progress")
 }
 
-func (c *call) setVoters(api *apiClient, v clusterView) error {
+func (c *call) setVoters(api *apiClient, v clusterView, replicas int) error {
 	n, err := strconv.Atoi(c.args[1])
 	if err != nil {
 		return fmt.Errorf("the number of voters is %q, want 1, 3, 5 or 7", c.args[1])
@@ -102,7 +104,15 @@ func (c *call) setVoters(api *apiClient, v clusterView) error {
 		return err
 	}
 	v.Voters = &n
-	return c.report(map[string]int{"voters": n}, "%s", v.votersLine())
+	result := map[string]any{"voters": n}
+	more, err := c.followVoters(api, replicas, result)
+	if err == nil {
+		err = c.report(result, "%s", v.votersLine())
+	}
+	if err != nil || more == "" || c.json {
+		return err
+	}
+	return c.printLine("%s", more)
 }
 
 // votersLine compares the number of voters with the wanted number, and says what to do about a difference.

@@ -25,6 +25,7 @@ var Sentinels = []Sentinel{
 	{"notFound", engine.ErrNotFound}, {"noExchange", engine.ErrNoExchange}, {"precondition", engine.ErrPrecondition},
 	{"inUse", engine.ErrInUse}, {"locked", engine.ErrLocked}, {"notEmpty", engine.ErrNotEmpty}, {"tooMany", engine.ErrTooMany},
 	{"queueGone", engine.ErrQueueGone}, {"oldMember", engine.ErrOldMember}, {"unsafeChange", engine.ErrUnsafeChange},
+	{"notSafeToStop", engine.ErrNotSafeToStop},
 	{"removalFinal", engine.ErrRemovalFinal},
 
 	{"notWaiting", backend.ErrNotWaiting}, {"unroutable", backend.ErrUnroutable}, {"empty", backend.ErrEmpty},

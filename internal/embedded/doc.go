@@ -59,4 +59,5 @@
 //   - backup.go: Backup and Compact
 //   - clustermembers.go: RemoveNode, CancelRemoval, SetVoters, Rebalance and PauseMoves
 //   - revival.go, revivalreport.go: PlanRevival and Revive; the text of a plan
+//   - reservestop.go: ReserveStop
 package embedded

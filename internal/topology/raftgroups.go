@@ -196,6 +196,9 @@ func (t *Topology) Needs() []engine.Need {
 			i, needs = len(needs), append(needs, engine.Need{Group: OwnLog(q.id)})
 		}
 		n := &needs[i]
+		if n.Queues == 0 || q.def.Replicas > n.Replicas {
+			n.Queue = q.def.DeclaredName()
+		}
 		n.Queues++
 		n.Default = n.Default || q.def.Replicas == 0
 		most = max(most, q.def.Replicas)

@@ -20,6 +20,7 @@ var fieldsInJSON = map[string]string{
 	"StepOptions.Names": "step",
 	"Message.ID":        "message.message_id", "Message.GroupID": "message.group_id", "Message.TTL": "message.expiration_ms",
 	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode", "Message.Timeout": "message.timeout_ms",
+	"Broker.ReserveStop": "cluster", "StopOptions.For": "for_ms",
 	"BrowseOptions.After": "after", "DeleteOnly": "if_unused, if_empty",
 	"Broker.Rebalance": "request", "Broker.PauseMoves": "request",
 	"Broker.PlanRevival": "request", "Broker.Revive": "request",

@@ -3,7 +3,7 @@
 import { get, send } from "../api.js";
 import { ask } from "../dialog.js";
 import { h } from "../dom.js";
-import { bytes, duration, number, rate, text } from "../format.js";
+import { bytes, duration, number, plural, rate, text } from "../format.js";
 import { badge, change, count, empty, facts, heading, panel, queueLink, quiet, table, tiles } from "../parts.js";
 import { session } from "../session.js";
 import { movesPanel, nodeLabel, stoppedPanel } from "./placement.js";
@@ -22,6 +22,7 @@ export function clusterView(params, signal) {
 
 const known = (figure, format) => (figure === undefined ? quiet("unknown") : format(figure));
 const ago = (ms) => (ms < 1000 ? "now" : `${duration(ms)} ago`);
+const stops = { reserved: "stop reserved", waiting: "waits to stop" };
 const tones = { up: "good", catching_up: "warning", joining: "warning", leaving: "warning" }; // all other states are errors
 
 function sections(cluster) {
@@ -55,7 +56,8 @@ function sections(cluster) {
     changing.length > 0 && panel("Membership changes", facts(changing.map((m) => [named(m.node), text(m.change)]))),
     members.length > 0 && panel("Members", table(members, (m) => m.node, [
       { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node), m.node === node && badge("this node")) },
-      { label: "State", cell: (m) => badge(m.state.replace("_", " "), tones[m.state] ?? "error") },
+      { label: "State", cell: (m) => h("span.named", null,
+        badge(m.state.replace("_", " "), tones[m.state] ?? "error"), m.stop && badge(stops[m.stop], "warning")) },
       resizable && { label: "Role", cell: (m) => m.role },
       members.some((m) => m.zone) && { label: "Zone", cell: (m) => (m.zone ? text(m.zone) : quiet("none")) },
       { label: "Address", cell: (m) => text(m.address) },
@@ -65,7 +67,7 @@ function sections(cluster) {
       { label: "Free disk", style: "number", cell: (m) => known(m.disk_free, bytes) },
       resizable && session.writable && { label: "Action", head: h("span.unseen", null, "Action"), style: "action", cell: (m) =>
         change("Remove", () => askToRemove(m, named(m.node), m.node === node), "danger") },
-    ]), { actions: resizable && change("Set voters", () => askForVoters(voters)) }),
+    ]), { actions: resizable && change("Set voters", () => askForVoters(voters, replicas)) }),
     (resizable || replicas > 0) && movesPanel(cluster),
     panel("Leaders and leases", table(rows, (m) => m.node, [
       { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node),
@@ -103,15 +105,22 @@ function askToRemove(member, label, isThisNode) {
   });
 }
 
-function askForVoters(voters) {
+function askForVoters(voters, replicas) {
+  const few = replicas > 0 && replicas < 5;
   ask({
     title: "Set the number of voters",
     content: h("p", null, "While voters are missing, spares are promoted as soon as they have caught up. ",
       "A lower number demotes nobody: voters that you remove are not replaced."),
-    fields: [{ name: "voters", label: "Voters", value: String(voters), choices: ["1", "3", "5", "7"].map((n) => [n, n]) }],
+    fields: [
+      { name: "voters", label: "Voters", value: String(voters), choices: ["1", "3", "5", "7"].map((n) => [n, n]) },
+      ...(few ? [{
+        name: "replicas", label: "Default replicas", value: "", choices: [["", `keep ${replicas}`], ["5", "5"]],
+        hint: `More voters do not change the queues: they keep ${plural(replicas, "replica")}. To survive two failures, they need 5.`,
+      }] : []),
+    ],
     confirm: "Set voters",
     async run(values) {
-      await send("PUT", "cluster/voters", {}, { voters: Number(values.voters) });
+      await send("PUT", "cluster/voters", {}, { voters: Number(values.voters), replicas: Number(values.replicas) || undefined });
       return `The number of voters is set to ${values.voters}.`;
     },
   });

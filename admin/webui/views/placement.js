@@ -35,7 +35,7 @@ function chooseToRevive(stopped) {
   });
 }
 
-export function movesPanel({ members, replicas, moves, moves_paused: paused }) {
+export function movesPanel({ members, replicas, replicas_note: note, moves, moves_paused: paused }) {
   const toggle = () => perform(async () => {
     await send("POST", `cluster/moves/${paused ? "resume" : "pause"}`);
     return paused ? "Resumed the moves." : "Paused the moves. Those that have begun are completed.";
@@ -50,6 +50,7 @@ export function movesPanel({ members, replicas, moves, moves_paused: paused }) {
       replicas > 0 ? `Queues have ${plural(replicas, "replica")} by default. ` : "Every member stores every queue.",
       paused ? h("strong", null, "Moves are paused, so lost replicas are not rebuilt.")
         : replicas > 0 && moves.length === 0 && "No replica is being moved."),
+    note && h("p.note", null, h("strong", null, text(note), ". "), "Rebalance to 5 to change that."),
     moves.length > 0 && table(moves, (m) => [m.group, m.from, m.to].join(), [
       { label: "Move", style: "main", cell: (m) => text(m.text) },
       { label: "Reason", cell: (m) => text(m.reason) },

@@ -705,6 +705,7 @@ var undrawn = map[string]string{
 	"Broker.PauseMoves":         "the model is one process: replicate/placed_test.go",
 	"Broker.PlanRevival":        "the model is one process: replicate/revive_test.go",
 	"Broker.Revive":             "the model is one process: replicate/revive_test.go",
+	"Broker.ReserveStop":        "the model is one process: replicate/stop_test.go",
 	"Broker.SetVoters":          "the model is one process: cluster_members_test.go",
 	"Options.MaxPendingBytes":   "backpressure_test.go",
 	"Options.MaxBodyBytes":      "validation_test.go",

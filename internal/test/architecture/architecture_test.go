@@ -286,7 +286,7 @@ var replicateLayers = [][]string{
 	{"chansync", "crash", "flowcontrol", "hostport", "problems", "raftentry", "randid", "stdlog", "stopper", "timing"},
 	{"identity", "membership", "mtls", "pacing", "placement", "raftlog"},
 	{"bodystore", "handover", "layout", "legacy", "peers"},
-	{"datadir", "seam"},
+	{"datadir", "safety", "seam"},
 	{"clustermap", "fsm"},
 	{"features", "fencing", "rafthost"},
 	{"transport"},
@@ -295,7 +295,7 @@ var replicateLayers = [][]string{
 	{"group"},
 	{"health", "leaders", "transfer"},
 	{"bootstrap", "members"},
-	{"rebalance"},
+	{"disruption", "rebalance"},
 }
 
 // forTestsOnly reports whether only test code may import the package in a folder, so that no user's program links it. That holds for

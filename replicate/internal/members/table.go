@@ -121,6 +121,14 @@ func (t *Tables) logChanges(before, now *membership.Table) {
 	}
 }
 
+// Applied returns the current table, which is at least as new as the last that this node has applied in the metadata group.
+func (t *Tables) Applied() *membership.Table {
+	if first := t.env.Groups.Hosted(1); first != nil {
+		t.Adopt(first.Replica().MemberTable())
+	}
+	return t.env.Cluster.Table()
+}
+
 // ErrNoBroker says that the node cannot reach the metadata group, because no broker has opened it.
 var ErrNoBroker = errors.New("its broker is not open")
 
@@ -147,6 +155,9 @@ func (t *Tables) Change(ctx context.Context, change func(*membership.Table) (*me
 		next, err := change(table)
 		if err != nil || next == table {
 			return next, err
+		}
+		if t.knowsNewcomers() {
+			next = next.MarkNewcomers()
 		}
 		if t.propose(ctx, next) {
 			return next, nil

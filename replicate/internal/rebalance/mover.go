@@ -38,17 +38,19 @@ func (m *mover) hasSteps(g *layout.Group) bool {
 
 // takeStep takes the steps of a move that are possible now. If a step has to wait, it sleeps briefly before it returns.
 func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
-	table := m.env.Cluster.Table()
+	// A reservation that was committed before the move must count, and the node may not have taken that table over yet.
+	table := m.env.Tables.Applied()
 	try, cancel := context.WithTimeout(ctx, 2*m.env.Timing.Request())
 	defer cancel()
 	defer context.AfterFunc(m.log.TermContext(), cancel)() // a request that went to an earlier leader is never answered
+	staysUp := func(node uint64) bool { return m.env.Cluster.MayBeUp(node) && !table.HoldsStop(node) }
 	for more := true; more; {
 		actual, err := m.env.Host.NodeHost().SyncGetShardMembership(try, m.log.ID())
 		if err != nil {
 			break
 		}
 		members := membership.Group{Voters: actual.Nodes, Spares: actual.NonVotings, Removed: actual.Removed}
-		switch step, outcome := g.Step(members, table, m.env.Cluster.MayBeUp); {
+		switch step, outcome := g.Step(members, table, staysUp); {
 		case outcome != layout.Open:
 			ended := g.Ended(outcome == layout.Complete, time.Now().UnixMilli())
 			if proposeLayout(ctx, m.env.Groups, layout.Change{Groups: []layout.Group{ended}}) {
@@ -62,6 +64,8 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 				m.doneAt.Store(&versions{g.Version, table.Version})
 				return
 			}
+		case step.Action == membership.Promote && table.HoldsStop(step.Node): // the planner is about to cancel the move
+			more = false
 		case step.Action == membership.Remove && step.Node == m.env.NodeID:
 			m.yield(g.Occupied())
 			more = false

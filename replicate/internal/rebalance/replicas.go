@@ -38,6 +38,7 @@ type ReconcilerEnv struct {
 	Stopper  *stopper.Stopper
 	Host     *rafthost.Host
 	Groups   *group.Registry
+	Tables   *members.Tables
 	Steps    *members.Stepper
 	Reporter *Reporter
 

@@ -107,6 +107,7 @@ type State struct {
 	Replica  uint64            // its id in the metadata group, which changes when the node rejoins; 0: it has none yet
 	Table    *membership.Table // nil: the members are fixed, or the node has not joined yet
 	Groups   []Group           // the metadata group, and in a placed cluster all others
+	Replicas []Replica         // those that run in Dragonboat
 	LogBytes int64             // written to its log since the start
 }
 
@@ -115,6 +116,13 @@ type Group struct {
 	ID     uint64
 	Voters []uint64
 	Intact bool // no voter is known to have lost its replica
+}
+
+// Replica is a running replica, and the membership that it has applied.
+type Replica struct {
+	Group, ID uint64
+	Voters    []uint64 // their replica ids
+	Change    uint64   // the index of the last change of the membership
 }
 
 // Package replicate sets these functions, so that it needs no exported names for tests.

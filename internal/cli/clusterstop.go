@@ -1,0 +1,140 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse/internal/credential"
+)
+
+// stopPoll is the longest wait of one request. The node keeps its place in the line from one request to the next.
+const stopPoll = 10 * time.Second
+
+// stopResult is the output of reserve-stop. The answer of POST /cluster/reserve-stop has the same fields, apart from Reason.
+type stopResult struct {
+	OK       bool    `json:"ok"`
+	For      float64 `json:"for_ms,omitempty"`
+	Needless string  `json:"needless,omitempty"`
+	Reason   string  `json:"reason,omitempty"`
+}
+
+// reserveStop runs bourse cluster reserve-stop.
+func (c *call) reserveStop(wait, lasts time.Duration) error {
+	switch {
+	case c.given("probe"):
+		return errors.New("-probe does not go with reserve-stop")
+	case c.dials(): // the reservation would be for this process
+		return errors.New("reserve-stop needs the HTTP API of the node that is to stop, as in -at http://HOST:PORT")
+	}
+	if err := firstError(c.operands(1, 1), checkRange("for", lasts, 5*time.Second, time.Hour)); err != nil {
+		return err
+	}
+	end := time.Now().Add(wait)
+	return c.reading(func(api *apiClient) error {
+		if err := c.useOwnLogin(api); err != nil {
+			return err
+		}
+		if !c.given("timeout") { // or a program that hangs would block a preStop hook far beyond -wait
+			api.timeout = min(wait, stopPoll) + stopPoll
+		}
+		result, err := c.askToStop(api, end, lasts)
+		if refused, ok := errors.AsType[*apiError](err); ok && refused.Type == "invalid" && refused.Field == "cluster" {
+			c.note("nothing is reserved, and the probe safe-to-stop decides instead (%s)", refused.Message)
+			return c.probe(api, "safe-to-stop", max(0, time.Until(end)))
+		}
+		if err != nil {
+			return err
+		}
+		if !result.OK {
+			c.status = exitUnhealthy
+		}
+		reserved := fmt.Sprintf("safe to stop, and reserved for %v", (time.Duration(result.For) * time.Millisecond).Round(time.Second))
+		if result.Needless != "" {
+			reserved = "safe to stop: " + result.Needless
+		}
+		return c.report(result, "%s", cmp.Or(result.Reason, reserved))
+	})
+}
+
+// askToStop repeats the request until it is granted, waiting cannot help, or the time is over.
+func (c *call) askToStop(api *apiClient, end time.Time, lasts time.Duration) (result stopResult, _ error) {
+	body := fmt.Appendf(nil, `{"for_ms":%d}`, lasts.Milliseconds())
+	_, err := c.until(time.Until(end), func() (done bool, _ error) {
+		poll := min(max(0, time.Until(end)), stopPoll)
+		if api.timeout > 0 {
+			poll = min(poll, api.timeout/2)
+		}
+		result = stopResult{}
+		query := url.Values{"wait_ms": {strconv.FormatInt(poll.Milliseconds(), 10)}}
+		err := api.call(http.MethodPost, "/cluster/reserve-stop", query, body, &result)
+		refused, ok := errors.AsType[*apiError](err)
+		if ok && slices.Contains([]string{"unhealthy", "unsafe_change", "no_quorum"}, refused.Type) {
+			result.Reason = refused.Message
+			return refused.Type != "unhealthy", nil
+		}
+		if ok && refused.Type == "closed" {
+			result = stopResult{OK: true, Needless: refused.Message}
+			return true, nil
+		}
+		if err == nil && !result.OK {
+			err = api.foreign(api.where + " answers with other JSON")
+		}
+		return err == nil, err
+	})
+	if errors.Is(err, errUnreachable) {
+		return stopResult{Reason: withoutLogins(err.Error())}, nil
+	}
+	return result, err
+}
+
+// useOwnLogin logs in with the login of a serve command that has the same environment, unless the command has other credentials. It sends
+// that login only to this machine.
+func (c *call) useOwnLogin(api *apiClient) error {
+	u, err := url.Parse(api.base)
+	if err != nil || api.login.Get("Authorization") != "" {
+		return err
+	}
+	if ip, _ := netip.ParseAddr(u.Hostname()); u.Hostname() != "localhost" && !ip.IsLoopback() {
+		return nil
+	}
+	c.flags.String(loginSource.option, "", "")
+	c.environment.options = []string{loginSource.option}
+	if err := c.readEnvironment(); err != nil {
+		return err
+	}
+	text, err := c.credential(loginSource)
+	if err != nil || text == "" {
+		return err
+	}
+	logins, err := credential.Logins(text)
+	if err != nil || len(logins) != 1 {
+		return fmt.Errorf("%s must hold one line USER:PASSWORD", c.origin(loginSource))
+	}
+	(&http.Request{Header: api.login}).SetBasicAuth(logins[0].User, logins[0].Password)
+	return nil
+}
+
+// printStops lists the members that hold a reservation, or wait for one.
+func (c *call) printStops(v clusterView) error {
+	var all []string
+	for _, m := range v.Members {
+		switch m.Stop {
+		case "reserved":
+			all = append(all, "node "+m.name()+" has reserved a stop")
+		case "waiting":
+			all = append(all, "node "+m.name()+" waits for its turn to stop")
+		}
+	}
+	if all == nil {
+		return nil
+	}
+	return c.printLine("%s", strings.Join(all, "; "))
+}

@@ -1,0 +1,9 @@
+package problems
+
+// These kinds say what a cluster lacks to survive a failure.
+const (
+	UnderReplicated Kind = "under_replicated" // a queue lacks a replica, and one more failure stops it
+	SingleCopy      Kind = "single_copy"      // the only voter confirms alone, although the cluster wants several
+	TooFewNodes     Kind = "too_few_nodes"    // a queue wants more replicas than there are nodes
+	NewcomerWaits   Kind = "newcomer_waits"   // a new member is not ready, since it has yet to take a vote or replicas
+)
