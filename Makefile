@@ -26,6 +26,7 @@ TIMES     ?= 10      # rounds of make flaky
 GRAPHS    ?= 120     # random flows under kill -9
 CLUSTERS  ?= 24      # runs of the fault harness in virtual time, about 25 CPU seconds each
 DURABLE   ?= 10000   # durable jobs under faults in one process, again with clients, and again on three nodes, at least
+PODS      ?= 200     # pods that the scheduler of the fault harness replaces
 PASSES    ?= 1       # rounds of the fault harness through every real fault kind; needs root
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
@@ -96,7 +97,7 @@ long: REPLACE_GOALS =
 long: BACKLOG_GOALS =
 long: invariants model sim remote fuzz soak idle space backlog kill power full crash damage faults
 long: replicate cluster cluster-real cluster-damage cluster-backlog leaders members-replace placement backup-memory import-memory raftlog
-long: cluster-durable cluster-deploys
+long: cluster-durable cluster-deploys cluster-scheduler
 
 speed:            ## all speed goals, also after a missed one; needs root and an idle machine
 	$(MAKE) -k floor rates depth growth backlog unused poison workqueues batch watch remote-figures leaders members-replace
@@ -180,6 +181,9 @@ cluster-jobs:     ## every job test on three nodes, through proxies and through 
 
 cluster-durable:  ## over DURABLE durable jobs whose signals race their timeouts, under faults, in each of three set-ups
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDurableJobs$$' -timeout 0 -durable $(DURABLE) -v
+
+cluster-scheduler: ## a scheduler that acts on the probes alone replaces PODS pods, and never costs a majority
+	cd replicate && ../.ci/suite ./test/internal/faults '^Test(Scheduler|AllNodesStopInSeconds)$$' -timeout 0 -replacements $(PODS) -v
 
 cluster-deploys:  ## five deploys each of a server, a shared directory and three nodes, as real processes: no job is disturbed; needs root
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDeploys$$' -processes -v

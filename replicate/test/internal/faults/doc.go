@@ -12,6 +12,7 @@
 //	heal.go      what must hold after each fault
 //	table.go     all faults, and what each needs
 //	crash.go, network.go, disk.go, operator.go, resize.go, revive.go, workload.go, sessions.go   the faults
+//	scheduler.go, majorities.go   a scheduler that acts on the probes, and the check that it costs no majority
 //	certificate.go  certificates for nodes
 //	failover.go, memory.go, cost.go   measurements, which use the same processes
 package faults

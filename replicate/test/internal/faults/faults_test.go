@@ -85,6 +85,9 @@ func mustPass(t *testing.T, s spec) outcome {
 		t.Fatalf("%v\nRepeat it in replicate/ with: go test ./test/internal/faults %s", err, replayFlags(t, s))
 	}
 	t.Log(o)
+	if s.Scenario == "scheduler" || s.Scenario == "stop all nodes" {
+		logFigures(t, o.Figures)
+	}
 	for _, note := range o.Notes {
 		t.Log(note)
 	}
@@ -98,6 +101,8 @@ func replayFlags(t *testing.T, s spec) string {
 		return fmt.Sprintf("-run %s -runs 1 -setup %s -seed %d -faults %d -kinds %q", test, s.SetUp, s.Seed, s.Faults, *onlyKinds)
 	case "TestDurableJobs":
 		return fmt.Sprintf("-run '%s' -durable %d -seed %d", t.Name(), *durableJobs, *firstSeed)
+	case "TestScheduler":
+		return fmt.Sprintf("-run '%s' -replacements %d -seed %d", t.Name(), *replacements, *firstSeed)
 	case "TestEveryFault":
 		return fmt.Sprintf("-run %s -processes -rounds %d -setup %s -seed %d", test, *rounds, s.SetUp, *firstSeed)
 	}

@@ -36,6 +36,8 @@ type spec struct {
 	Size     int           // of the scenario
 	Duration time.Duration // likewise
 
+	Deployment deployment // of the scenario "scheduler"
+
 	IgnoreSync, EarlySync bool // each plants a bug; see world.Bubble
 
 	Dir  string // for the transcript and the outcome
@@ -46,6 +48,7 @@ type spec struct {
 var scenarios = map[string]func(*run){
 	"failovers": (*run).failovers, "replace all": (*run).replaceAll, "rollback": (*run).rollBackAll,
 	"deploys": (*run).deploys, "other broker": (*run).replaceBroker,
+	"scheduler": (*run).schedule, "stop all nodes": (*run).stopAllNodes,
 	"idle": (*run).measureIdle, "scale": (*run).measureScale,
 	"backlog": (*run).measureBacklog, "catch up": (*run).measureCatchUp, "join": (*run).measureJoin,
 }

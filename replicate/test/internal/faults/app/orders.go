@@ -67,6 +67,8 @@ const (
 	BlockStarts Verb = "block starts" // of flows, while the memory is full
 	FanOut      Verb = "fan out"      // one large message
 
+	ReserveStop Verb = "reserve stop" // as a preStop hook does
+
 	SetFleeting   Verb = "set fleeting"   // declare that queue if Count is 1, and otherwise delete it
 	ReceiveSlowly Verb = "receive slowly" // one large job
 )
@@ -172,6 +174,8 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		err = b.CancelRemoval(ctx, order.Node)
 	case SetVoters:
 		err = b.SetVoters(ctx, order.Count)
+	case ReserveStop:
+		_, err = b.ReserveStop(ctx, bourse.StopOptions{})
 	case PauseMoves:
 		err = b.PauseMoves(ctx, order.Count == 1)
 	case Revive:

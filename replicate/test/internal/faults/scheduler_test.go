@@ -1,0 +1,83 @@
+//go:build linux
+
+package faults
+
+import (
+	"flag"
+	"testing"
+
+	"github.com/boursemq/bourse/replicate"
+)
+
+// Goal: a scheduler that acts on the probes alone never costs a Raft group its majority, and is never held up for long. Method: see
+// scheduler.go. Planted bugs show that the oracle in majorities.go notices.
+
+var replacements = flag.Int("replacements", 0, "pods that TestScheduler replaces in all deployments together; 0: two, in one of them")
+
+// schedulerRuns has three and five pods, with and without zones, spares, placement and names.
+var schedulerRuns = []spec{
+	{SetUp: "three", Deployment: deployment{Pods: 3, Voters: 3, Replicas: 3, Named: true}},
+	{SetUp: "three", Deployment: deployment{Pods: 3, Voters: 3, Replicas: 3}},
+	{SetUp: "everywhere", Deployment: deployment{Pods: 3, Voters: 3, Replicas: replicate.EveryNode, Named: true}},
+	{SetUp: "everywhere", Deployment: deployment{Pods: 3, Voters: 3, Replicas: replicate.EveryNode}},
+	{SetUp: "everywhere", Deployment: deployment{Pods: 5, Voters: 5, Replicas: replicate.EveryNode, Named: true}},
+	{SetUp: "everywhere", Deployment: deployment{Pods: 5, Voters: 3, Replicas: replicate.EveryNode}},
+	{SetUp: "five", Deployment: deployment{Pods: 5, Voters: 5, Replicas: 5, Named: true}},
+	{SetUp: "five", Deployment: deployment{Pods: 5, Voters: 5, Replicas: 3, Named: true}},
+	{SetUp: "five", Deployment: deployment{Pods: 5, Voters: 3, Replicas: 3, Named: true}},
+	{SetUp: "five", Deployment: deployment{Pods: 5, Voters: 3, Replicas: 3}},
+}
+
+func scheduled(s spec, seed uint64, size int) spec {
+	s.Scenario = "scheduler"
+	s.Seed = seed
+	s.Size = size
+	s.NoFlows = true
+	return s
+}
+
+func TestScheduler(t *testing.T) {
+	if *replacements == 0 {
+		perform(t, scheduled(schedulerRuns[0], 1, shortestSchedule))
+		return
+	}
+	seed, each := freshSeed(), (*replacements+len(schedulerRuns)-1)/len(schedulerRuns)
+	var specs []spec
+	for i, s := range schedulerRuns {
+		specs = append(specs, scheduled(s, seed+uint64(i), each))
+	}
+	perform(t, specs...)
+}
+
+// probeBugs are planted in one build, like durableBugs.
+var probeBugs = []plantedBug{
+	{
+		name: "a newcomer is ready once it has caught up", file: "replicate/internal/disruption/report.go",
+		right: "case self.Newcomer:", wrong: "case self.Newcomer && !ON:",
+	},
+	{
+		name: "every stop is granted", file: "replicate/internal/disruption/reserve.go",
+		right: "\tif !g.env.Joins {", wrong: "if ON { return engine.StopReservation{For: opts.For}, nil }\nif !g.env.Joins {",
+	},
+}
+
+func TestPlantedInProbes(t *testing.T) {
+	program := plantSwitchable(t, probeBugs)
+	for _, bug := range probeBugs {
+		t.Run(bug.name, func(t *testing.T) {
+			t.Setenv(plantedVariable, bug.name)
+			finds(t, program, scheduled(schedulerRuns[0], 0, 8), 4, `a majority is lost: .*`)
+		})
+	}
+}
+
+func TestAllNodesStopInSeconds(t *testing.T) {
+	if *replacements == 0 {
+		t.Skip("needs -replacements; make check-all runs it")
+	}
+	var specs []spec
+	for i, setUp := range []string{"three", "fixed", "balanced", "five"} {
+		specs = append(specs, spec{SetUp: setUp, Seed: freshSeed() + uint64(i), Scenario: "stop all nodes", Size: 5, Full: true})
+	}
+	perform(t, specs...)
+}
