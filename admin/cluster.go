@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strconv"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/advice"
 )
 
 type clusterJSON struct {
@@ -29,7 +31,10 @@ type clusterJSON struct {
 	MovesPaused bool       `json:"moves_paused"`
 	Stopped     []string   `json:"stopped"`
 
-	ReplicasNote string `json:"replicas_note,omitempty"`
+	ReplicasNote    string            `json:"replicas_note,omitempty"`
+	MostReplicas    int               `json:"most_replicas,omitempty"`
+	Advice          []string          `json:"advice,omitempty"`
+	RemovalWarnings map[uint64]string `json:"removal_warnings,omitempty"` // by member
 }
 
 type nodeJSON struct {
@@ -64,6 +69,9 @@ type memberJSON struct {
 	Features    []string           `json:"features"`
 	Zone        string             `json:"zone,omitempty"`
 	Replicas    *int               `json:"replicas,omitempty"` // nil if every member stores every queue
+
+	Stage     engine.MemberStage `json:"stage,omitempty"`
+	Demotable bool               `json:"demotable,omitempty"`
 }
 
 func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
@@ -73,6 +81,21 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 		Replicas: c.Replicas, Moves: movesToJSON(c.Moves), MovesPaused: c.MovesPaused, Stopped: append([]string{}, c.Stopped...),
 	}
 	j.ReplicasNote = replicasNote(c.Voters, c.Replicas)
+	j.MostReplicas = c.MostReplicas
+	j.RemovalWarnings = map[uint64]string{}
+	if !h.SafeToStop && len(c.NeededBy) > 0 { // the probe itself is public, and names no queue
+		j.Health.WhyNotSafe += "; that would stop " + engine.ListQueues(c.NeededBy)
+	}
+	state := advice.Cluster{
+		Members: c.Members, Voters: c.Voters, Replicas: c.Replicas, MostReplicas: c.MostReplicas, MovesPaused: c.MovesPaused,
+		Stopped: c.Stopped,
+	}
+	for _, step := range state.Advice() {
+		j.Advice = append(j.Advice, step.Text)
+	}
+	if _, due := state.VotersStep(); due {
+		j.Advice = append(j.Advice, state.Summary())
+	}
 	for _, n := range c.Nodes {
 		j.Nodes = append(j.Nodes, nodeJSON{n.Node, n.Name, n.Leads, n.Load, n.Session, apijson.Age(n.Lease)})
 	}
@@ -83,13 +106,16 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 		member := memberJSON{
 			Node: m.Node, Address: m.Address, State: m.State, Role: m.Role, Change: m.Change, Features: append([]string{}, m.Features...),
 			Lag: unlessNegative(m.Lag), DiskFree: unlessNegative(m.DiskFree), DiskTotal: unlessNegative(m.DiskTotal), Zone: m.Zone,
-			Name: m.Name, Stop: m.Stop,
+			Name: m.Name, Stop: m.Stop, Stage: m.Stage, Demotable: m.Demotable,
 		}
 		if c.Replicas > 0 {
 			member.Replicas = new(m.Replicas)
 		}
 		if m.LastContact >= 0 {
 			member.LastContact = new(apijson.Age(m.LastContact))
+		}
+		if warning := state.RemovalWarning(m.Node); warning != "" {
+			j.RemovalWarnings[m.Node] = warning
 		}
 		j.Members = append(j.Members, member)
 	}
@@ -140,7 +166,12 @@ func (s *server) getCluster(r *request) (any, error) {
 	return clusterToJSON(snap.stats.Cluster, s.b.Health()), nil
 }
 
-func (s *server) removeMember(r *request) (any, error) {
+func (s *server) removeMember(r *request) (any, error) { return changeMember(r, s.b.RemoveNode) }
+
+func (s *server) cancelRemoval(r *request) (any, error) { return changeMember(r, s.b.CancelRemoval) }
+
+// changeMember calls change with the member that the path names.
+func changeMember(r *request, change func(context.Context, uint64) error) (any, error) {
 	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
@@ -151,7 +182,7 @@ func (s *server) removeMember(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.b.RemoveNode(r.ctx, node)
+	return nil, change(r.ctx, node)
 }
 
 // findMember returns the id of the member with a name.

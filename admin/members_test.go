@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/resizetest"
@@ -27,6 +28,7 @@ func TestChangingMembers(t *testing.T) {
 			}
 			f.h = admin.Handler(f.b, admin.Options{ReadOnly: true})
 			f.fails("read_only", "", "DELETE /cluster/members/3")
+			f.fails("read_only", "", "DELETE /cluster/members/3/removal")
 			f.fails("read_only", "", `PUT /cluster/voters {"voters":5}`)
 
 			f.h = admin.Handler(f.b, admin.Options{})
@@ -40,6 +42,9 @@ func TestChangingMembers(t *testing.T) {
 			f.fails("invalid", "request", `PUT /cluster/voters`)
 			f.ok("GET /cluster").has(t, `{"voters":3,"members.2.role":"voter","members.2.change":null,"members.3.role":"spare"}`)
 
+			f.ok("GET /cluster").has(t, `{"removal_warnings.3":null,"removal_warnings.4":"without node 4 the cluster has 3 voters `+
+				`(not running: node 3), and stops if one more fails. Start what is not running first to avoid that"}`)
+
 			f.ok(`PUT /cluster/voters {"voters":5}`)
 			f.ok("DELETE /cluster/members/3")
 			f.ok("GET /cluster").has(t, `{"voters":5,"members.2.change":"being removed: 0 of 2 Raft groups done"}`)
@@ -49,6 +54,13 @@ func TestChangingMembers(t *testing.T) {
 				`cluster_member_voter{node="3"}`: 1, `cluster_member_voter{node="4"}`: 0,
 				`cluster_member_changing{node="3"}`: 1, `cluster_member_changing{node="4"}`: 0,
 			})
+
+			f.ok("GET /cluster").has(t, `{"members.2.stage":"leaving","advice.0":"3 voters and 1 spare; 5 wanted: start 2 more nodes"}`)
+			f.ok("DELETE /cluster/members/3/removal")
+			require.Empty(t, cluster.Report().Members[2].Stage)
+			cluster.SetStage(3, engine.StageRemoving)
+			f.fails("removal_final", "", "DELETE /cluster/members/3/removal")
+			f.fails("not_found", "", "DELETE /cluster/members/9/removal")
 
 			cluster.Drop(3)
 			require.Equal(t, "1 2 4", f.ok("GET /cluster").column("members", "node"))

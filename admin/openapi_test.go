@@ -245,6 +245,7 @@ func TestOpenAPITour(t *testing.T) {
 	delete(left, "DELETE /amqp-connections/{name}") // needs a server; see TestDropAMQPConnection
 	delete(left, "DELETE /clients/{id}")            // needs an ID; see TestDisconnectClient
 	delete(left, "DELETE /cluster/members/{id}")    // these need a cluster; see TestChangingMembers
+	delete(left, "DELETE /cluster/members/{id}/removal")
 	delete(left, "PUT /cluster/voters")
 	f.ok("POST /cluster/reserve-stop").has(t, `{"ok":true,"for_ms":null}`)
 	delete(left, "POST /cluster/reserve-stop")

@@ -21,6 +21,7 @@ var routes = []route{
 	{"GET", "overview", "range", (*server).getOverview},
 	{"GET", "cluster", "", (*server).getCluster},
 	{"DELETE", "cluster/members/{id}", "", (*server).removeMember},
+	{"DELETE", "cluster/members/{id}/removal", "", (*server).cancelRemoval},
 	{"PUT", "cluster/voters", "", (*server).putVoters},
 	{"POST", "cluster/rebalance", "", (*server).rebalance},
 	{"POST", "cluster/moves/pause", "", (*server).pauseMoves},

@@ -18,7 +18,9 @@ func TestMembers(t *testing.T) {
 	p.see("main", "Members up 3 of 4", "Voters 3 of 3", "a majority is 2", "node 4 up spare")
 
 	const row = "main tbody tr:nth-child"
+	p.see("main", "start node 3")
 	p.click(row+"(2)", "Remove")
+	p.see("dialog", "without node 2 the cluster has 3 voters (not running: node 3), and stops if one more fails")
 	p.click("dialog", "Remove node")
 	p.see("dialog", "would cost the majority: node 3 is down")
 	p.click("dialog", "Back")
@@ -28,6 +30,10 @@ func TestMembers(t *testing.T) {
 	p.click("dialog", "Remove node")
 	p.see("main", "being removed: 0 of 2 Raft groups done")
 	p.picture("members-desk")
+	p.click(row+"(3)", "Cancel removal")
+	p.click("dialog", "Keep node")
+	p.see("main", "start node 3")
+	equal(t, "the change after the cancellation", cluster.Report().Members[2].Change, "")
 
 	cluster.Drop(3)
 	p.click("main", "Set voters")

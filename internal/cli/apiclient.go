@@ -63,7 +63,7 @@ func (c *call) withAPI(as bourse.LocalOptions, f func(*apiClient) error) error {
 		if err != nil {
 			return err
 		}
-		defer conn.close()
+		defer conn.closeBy(c.ctx)
 		api.transport = conn
 		api.where = c.at
 		return f(api)

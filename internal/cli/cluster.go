@@ -9,10 +9,14 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/boursemq/bourse/engine"
 )
 
 const clusterHelp = `  remove NODE  remove the member with this name, id or address, running or not, and show the progress until it is done
-  voters N     set how many members vote: 1, 3, 5 or 7; a lower number demotes nobody, so remove members afterwards
+  cancel-removal NODE
+               keep a member that waits to be removed
+  voters N     set how many members vote: 1, 3, 5 or 7; spares are promoted, or voters become spares
   rebalance N  store each queue on N nodes by default: 1, 3 or 5. A cluster in which every member stores every queue
                cannot return to that placement
   moves        list the replicas that are being moved; moves pause lets no further move start, until moves resume
@@ -25,11 +29,13 @@ const clusterHelp = `  remove NODE  remove the member with this name, id or addr
                a server that has admin.Health at ADDRESS/health/, which needs no credentials;
                live and safe-to-stop need an HTTP address
   -wait TIME   retry until the check succeeds, for at most this long; for a preStop hook or a rolling restart.
-               For remove it limits the wait, which has no limit by default
+               It limits the whole command, which otherwise ends within -timeout. Without it, remove waits for as long
+               as the cluster is available
   -no-wait     for remove: return as soon as the request is durable
+  -yes         for remove and voters: on a terminal, do not pause after a warning that the cluster will survive no failure
 
 The exit status is 0 if all members are up and there is neither a problem nor a change of members, or if the probe passes.
-It is 1 if not, if a probe gets no response, and if remove stops waiting before the member is removed. It is 2 for any
+It is 1 if not, if a probe gets no response, and if remove ends before the member is removed. It is 2 for any
 other error, such as a change that is refused.
 `
 
@@ -58,6 +64,7 @@ type clusterView struct {
 	Stopped     []string
 
 	ReplicasNote string `json:"replicas_note"`
+	MostReplicas int    `json:"most_replicas"`
 }
 
 // clusterMember is a member in the response of GET /cluster. A nil field is unknown.
@@ -66,6 +73,8 @@ type clusterMember struct {
 	Name                 string
 	Role, Change         string
 	Stop                 string
+	Stage                engine.MemberStage
+	Demotable            bool
 	LastContact          *float64 `json:"last_contact_ms"`
 	Lag                  *int64
 	DiskFree             *int64 `json:"disk_free"`
@@ -101,14 +110,14 @@ func cluster(c *call) error {
 	if len(c.args) > 0 && c.args[0] == "revive" {
 		return c.revive(*yes)
 	}
-	if c.given("yes") {
-		return errors.New("-yes is for bourse cluster revive")
+	if len(c.args) > 0 && slices.Contains([]string{"remove", "cancel-removal", "voters"}, c.args[0]) {
+		return c.changeMembers(memberFlags{replicas: *replicas, wait: *wait, noWait: *noWait, yes: *yes})
 	}
 	if len(c.args) > 0 && c.args[0] == "reserve-stop" {
 		return c.reserveStop(*wait, *lasts)
 	}
-	if len(c.args) > 0 && (c.args[0] == "remove" || c.args[0] == "voters") {
-		return c.changeMembers(*replicas, *wait, *noWait)
+	if c.given("yes") {
+		return errors.New("-yes is for bourse cluster revive, remove and voters")
 	}
 	if len(c.args) > 0 && (c.args[0] == "rebalance" || c.args[0] == "moves") {
 		return c.placeReplicas()
@@ -122,10 +131,7 @@ func cluster(c *call) error {
 	if err := c.operands(0, 0); err != nil {
 		return err
 	}
-	return c.reading(func(api *apiClient) error {
-		if *wait > 0 && !c.given("timeout") { // or a program that hangs would block a preStop hook far beyond -wait
-			api.timeout = min(api.timeout, max(*wait, 5*time.Second))
-		}
+	return c.within(*wait, func(api *apiClient) error {
 		if *probe != "" {
 			return c.probe(api, *probe, *wait)
 		}
@@ -158,9 +164,14 @@ func (c *call) probe(api *apiClient, name string, wait time.Duration) error {
 		Reason string `json:"reason,omitempty"`
 	}
 	_, err := c.until(wait, func() (bool, error) {
+		before := result.Reason
 		result.OK = false
 		result.Reason = ""
 		err := api.getKnown("/health/"+name, nil, "ok", &result)
+		if err != nil && c.ctx.Err() != nil && before != "" { // the time has run out during this request, so the last answer counts
+			result.Reason = before
+			return false, nil
+		}
 		if refused, ok := errors.AsType[*apiError](err); ok && refused.Type == "unhealthy" {
 			result.Reason = refused.Message
 			err = nil
@@ -183,8 +194,13 @@ func (c *call) probe(api *apiClient, name string, wait time.Duration) error {
 func (c *call) members(api *apiClient, wait time.Duration) error {
 	var view withJSON[clusterView]
 	ok, err := c.until(wait, func() (bool, error) {
+		before := view
 		view = withJSON[clusterView]{}
 		err := api.getKnown("/cluster", nil, "clustered", &view)
+		if err != nil && c.ctx.Err() != nil && before.text != nil { // as in probe
+			view = before
+			return false, nil
+		}
 		return err == nil && view.v.healthy(), err
 	})
 	if err != nil {
@@ -251,7 +267,7 @@ func (c *call) printCluster(v clusterView) (err error) {
 	}
 	resizable := v.Voters != nil && *v.Voters > 0
 	if resizable {
-		say("%s", v.votersLine())
+		say("%s", v.state().Summary())
 	}
 	if v.placed() {
 		say("%s", v.replicasLine())
@@ -270,6 +286,9 @@ func (c *call) printCluster(v clusterView) (err error) {
 		if m.Change != "" {
 			say("node %s: %s", m.name(), m.Change)
 		}
+	}
+	for _, step := range v.state().Advice() {
+		say("advice: %s", step.Text)
 	}
 	if !v.Clustered {
 		return err

@@ -32,6 +32,7 @@ func TestClusterTable(t *testing.T) {
 ready: yes
 safe to stop: no, node 2 is down
 error: at_risk: one\nmore
+advice: start node 2 with the old data. The members cannot change until a majority of the voters is up
 
 node  address   state  last contact  leads  lag  disk free  disk size  features
 1     a:1       up     0ms           4      7    1.0 KiB    2.0 KiB    x,y

@@ -9,23 +9,33 @@ import (
 	"time"
 )
 
-// changeMembers runs bourse cluster remove or bourse cluster voters.
-func (c *call) changeMembers(replicas int, wait time.Duration, noWait bool) error {
-	removes := c.args[0] == "remove"
+// memberFlags are the options of the commands that change the members.
+type memberFlags struct {
+	replicas    int
+	wait        time.Duration
+	noWait, yes bool
+}
+
+// changeMembers runs bourse cluster remove, cancel-removal or voters.
+func (c *call) changeMembers(flags memberFlags) error {
+	verb := c.args[0]
 	switch {
 	case c.given("probe"):
-		return fmt.Errorf("-probe does not go with %s", c.args[0])
-	case !removes && c.given("wait"):
-		return errors.New("voters does not wait; bourse cluster -wait TIME does, until no change is running")
-	case c.given("replicas") && replicas != 1 && replicas != 3 && replicas != 5:
-		return fmt.Errorf("-replicas is %d, want 1, 3 or 5", replicas)
-	case noWait && c.given("wait"):
+		return fmt.Errorf("-probe does not go with %s", verb)
+	case verb != "remove" && c.given("wait"):
+		return fmt.Errorf("%s does not wait; bourse cluster -wait TIME does, until no change is running", verb)
+	case c.given("replicas") && flags.replicas != 1 && flags.replicas != 3 && flags.replicas != 5:
+		return fmt.Errorf("-replicas is %d, want 1, 3 or 5", flags.replicas)
+	case flags.noWait && c.given("wait"):
 		return errors.New("-wait and -no-wait exclude each other")
 	}
 	if err := c.operands(2, 2); err != nil {
 		return err
 	}
-	return c.reading(func(api *apiClient) error {
+	if verb == "remove" && !flags.noWait && !c.given("wait") {
+		flags.wait = maxWait
+	}
+	return c.within(flags.wait, func(api *apiClient) error {
 		var v clusterView
 		switch err := api.getKnown("/cluster", nil, "clustered", &v); {
 		case err != nil:
@@ -34,60 +44,50 @@ func (c *call) changeMembers(replicas int, wait time.Duration, noWait bool) erro
 			return errors.New("this broker is a single process, not a member of a cluster")
 		case v.Voters == nil:
 			return errors.New("this node runs an earlier release, whose members cannot change; upgrade the cluster")
-		case removes:
-			return c.remove(api, v, wait, noWait)
+		case verb == "remove":
+			return c.remove(api, v, flags)
+		case verb == "voters":
+			return c.setVoters(api, v, flags)
 		}
-		return c.setVoters(api, v, replicas)
+		return c.cancelRemoval(api, v)
 	})
 }
 
-func (c *call) remove(api *apiClient, v clusterView, wait time.Duration, noWait bool) error {
-	m, err := v.member(c.args[1])
-	if err == nil {
-		err = api.call(http.MethodDelete, "/cluster/members/"+m.Node, nil, nil, nil)
+// explain adds to the error of a request that got no answer why the node was not ready, which names the nodes that it lacks.
+func (v clusterView) explain(err error) error {
+	if errors.Is(err, errUnreachable) && v.Health != nil && !v.Health.Ready {
+		return fmt.Errorf("%w; %s", err, v.Health.WhyNotReady)
 	}
+	return err
+}
+
+func (c *call) remove(api *apiClient, v clusterView, flags memberFlags) error {
+	m, err := v.member(c.args[1])
 	if err != nil {
 		return err
+	}
+	if err := c.warn(v.state().RemovalWarning(m.id()), flags.yes); err != nil {
+		return err
+	}
+	if err := api.call(http.MethodDelete, "/cluster/members/"+m.Node, nil, nil, nil); err != nil {
+		return v.explain(err)
 	}
 	result := func(removed bool, text string) error {
 		return c.report(map[string]any{"node": m.Node, "removed": removed}, "node %s at %s %s", m.name(), m.Address, text)
 	}
-	if noWait {
+	if flags.noWait {
 		return result(false, "is being removed; bourse cluster shows the progress")
 	}
-	if !c.given("wait") {
-		wait = maxWait
-	}
-	asked, told, silent := v.Node, "", false
-	done, err := c.until(wait, func() (bool, error) {
-		var now clusterView
-		err := api.getKnown("/cluster", nil, "clustered", &now)
-		progress := ""
-		switch i := slices.IndexFunc(now.Members, func(o clusterMember) bool { return o.Node == m.Node }); {
-		case c.ctx.Err() != nil:
-			return false, nil
-		case isUnavailable(err) && asked == m.Node:
-			silent = true
-			return true, nil
-		case isUnavailable(err):
-			progress = "trying again: " + withoutLogins(err.Error())
-		case err != nil || i < 0:
-			return err == nil, err
-		default:
-			asked = now.Node
-			progress = now.Members[i].Change
-		}
-		if progress != told && progress != "" {
-			told = progress
-			c.note("node %s: %s", m.name(), progress)
-		}
-		return false, nil
-	})
+	w := removalWatch{c: c, api: api, member: m, asked: v.Node, began: time.Now(), working: time.Now()}
+	done, err := c.until(flags.wait, w.look)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w; the removal of node %s continues", err, m.name())
-	case silent: // it may have crashed instead, which does not stop the removal
-		return result(false, "has accepted its removal and has stopped; bourse cluster at another node shows when it is gone")
+	case w.silent: // it may have crashed instead, which does not stop the removal
+		return result(false, "has accepted its removal and has stopped answering; bourse cluster at another node shows when it is gone")
+	case w.cancelled:
+		c.status = exitUnhealthy
+		return result(false, "stays, since its removal was cancelled")
 	case done:
 		return result(true, "is removed")
 	}
@@ -95,44 +95,108 @@ func (c *call) remove(api *apiClient, v clusterView, wait time.Duration, noWait 
 	return result(false, "is not removed yet; the removal continues, and bourse cluster shows the progress")
 }
 
-func (c *call) setVoters(api *apiClient, v clusterView, replicas int) error {
+// staleView is how long after a request the answers of a node may still lack it.
+const staleView = 5 * time.Second
+
+// removalWatch follows a removal that the cluster has accepted.
+type removalWatch struct {
+	c      *call
+	api    *apiClient
+	member clusterMember
+
+	began   time.Time
+	working time.Time // when a node last answered and knew a leader
+	asked   string    // the node that answered last
+	sawBy   string    // the last node that showed the member as leaving
+	told    string    // the progress that was printed last
+
+	silent, cancelled bool
+}
+
+// look asks once, and reports whether the wait is over.
+func (w *removalWatch) look() (over bool, _ error) {
+	var now clusterView
+	err := w.api.getKnown("/cluster", nil, "clustered", &now)
+	i := slices.IndexFunc(now.Members, func(o clusterMember) bool { return o.Node == w.member.Node })
+	switch {
+	case w.c.ctx.Err() != nil:
+		return false, nil
+	case isUnavailable(err) && w.asked == w.member.Node:
+		w.silent = true
+		return true, nil
+	case isUnavailable(err):
+		w.tell("trying again: " + withoutLogins(err.Error()))
+		return false, w.giveUp(withoutLogins(err.Error()))
+	case err != nil || i < 0:
+		return err == nil, err
+	}
+	w.asked = now.Node
+	if now.Members[i].isLeaving() {
+		w.sawBy = now.Node
+	} else if w.sawBy == now.Node || time.Since(w.began) > staleView {
+		w.cancelled = true
+		return true, nil
+	}
+	w.tell(now.Members[i].Change)
+	if now.Leader == "" && now.Health != nil && !now.Health.Ready {
+		return false, w.giveUp(now.Health.WhyNotReady)
+	}
+	w.working = time.Now()
+	return false, nil
+}
+
+// giveUp returns an error once the cluster has not worked for -timeout. With -wait, only that limits the wait.
+func (w *removalWatch) giveUp(why string) error {
+	if w.c.given("wait") || w.c.timeout == 0 || time.Since(w.working) < w.c.timeout {
+		return nil
+	}
+	return fmt.Errorf("the cluster has not been available for the -timeout of %v: %s", w.c.timeout, why)
+}
+
+func (w *removalWatch) tell(progress string) {
+	if progress != w.told && progress != "" {
+		w.told = progress
+		w.c.note("node %s: %s", w.member.name(), progress)
+	}
+}
+
+func (c *call) cancelRemoval(api *apiClient, v clusterView) error {
+	m, err := v.member(c.args[1])
+	if err != nil {
+		return fmt.Errorf("%w. A node that is removed already joins as a new one when it is started again", err)
+	}
+	err = api.call(http.MethodDelete, "/cluster/members/"+m.Node+"/removal", nil, nil, nil)
+	if errors.Is(err, errNoRoute) {
+		return errors.New("this node runs an earlier release, which cannot cancel a removal; upgrade the cluster")
+	} else if err != nil {
+		return v.explain(err)
+	}
+	text := "stays; its removal is cancelled"
+	if !m.isLeaving() {
+		text = "stays; no removal of it is pending"
+	}
+	return c.report(map[string]any{"node": m.Node, "cancelled": m.isLeaving()}, "node %s at %s %s", m.name(), m.Address, text)
+}
+
+func (c *call) setVoters(api *apiClient, v clusterView, flags memberFlags) error {
 	n, err := strconv.Atoi(c.args[1])
 	if err != nil {
 		return fmt.Errorf("the number of voters is %q, want 1, 3, 5 or 7", c.args[1])
 	}
-	if err := api.call(http.MethodPut, "/cluster/voters", nil, fmt.Appendf(nil, `{"voters":%d}`, n), nil); err != nil {
+	if err := c.warn(v.state().VotersWarning(n), flags.yes); err != nil {
 		return err
+	}
+	if err := api.call(http.MethodPut, "/cluster/voters", nil, fmt.Appendf(nil, `{"voters":%d}`, n), nil); err != nil {
+		return v.explain(err)
 	}
 	v.Voters = &n
 	result := map[string]any{"voters": n}
-	more, err := c.followVoters(api, replicas, result)
+	more, err := c.followVoters(api, flags.replicas, result)
 	if err == nil {
-		err = c.report(result, "%s", v.votersLine())
+		err = c.report(result, "%s", v.state().Summary())
 	}
 	if err != nil || more == "" || c.json {
 		return err
 	}
 	return c.printLine("%s", more)
-}
-
-// votersLine compares the number of voters with the wanted number, and says what to do about a difference.
-func (v clusterView) votersLine() string {
-	want, voters, spares := *v.Voters, 0, 0
-	for _, m := range v.Members {
-		if m.Role == "spare" {
-			spares++
-		} else {
-			voters++
-		}
-	}
-	line := fmt.Sprintf("%s and %s; %d wanted", counted(voters, "voter"), counted(spares, "spare"), want)
-	switch {
-	case voters+spares < want:
-		return line + ": start " + counted(want-voters-spares, "more node")
-	case voters < want:
-		return line + ": a spare is promoted when it has caught up"
-	case voters > want:
-		return line + ": remove " + counted(voters-want, "voter") + " with bourse cluster remove"
-	}
-	return line
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/resizetest"
 )
@@ -27,7 +28,7 @@ func TestClusterRemove(t *testing.T) {
 	cluster.Progress(3, "being removed: 1 of 2 Raft groups done")
 	out.await(t, "node 3: being removed: 1 of 2")
 	_, table, _ := p.run("", "cluster")
-	require.Regexp(t, `(?s)3 voters and 1 spare; 3 wanted\n.*node 3: being removed: 1 of 2.*node4:7000 +up +spare`, table)
+	require.Regexp(t, `(?s)3 voters and 1 spare; 3 wanted: a spare is promoted.*node 3: being removed: 1 of 2.*node4:7000 +up +spare`, table)
 	require.NotContains(t, out.String(), "is removed")
 	cluster.Drop(3)
 	require.Equal(t, exitOK, result())
@@ -51,7 +52,32 @@ func TestClusterVoters(t *testing.T) {
 	p, _ := resizable(t)
 	require.Equal(t, "3 voters and 1 spare; 5 wanted: start 1 more node\n", p.ok("cluster", "voters", "5"))
 	require.Equal(t, 5, p.b.Stats().Cluster.Voters)
-	require.Contains(t, p.ok("cluster", "voters", "1"), "remove 2 voters")
+	status, out, warning := p.run("", "cluster", "voters", "1")
+	require.Equal(t, exitOK, status)
+	require.Contains(t, out, "the surplus stays while node 3 cannot vote")
+	require.Contains(t, warning, "warning: with 1 voter the cluster stops if that node fails")
+}
+
+func TestClusterCancelRemoval(t *testing.T) {
+	p, cluster := resizable(t)
+	require.Contains(t, p.ok("cluster", "cancel-removal", "3"), "no removal of it is pending")
+	out, result := runInBackground(t, "cluster", "remove", "3", "-at", p.at)
+	out.await(t, "node 3: being removed")
+	require.Equal(t, "node 3 at node3:7000 stays; its removal is cancelled\n", p.ok("cluster", "cancel-removal", "3"))
+	require.Equal(t, exitUnhealthy, result())
+	require.Contains(t, out.String(), "stays, since its removal was cancelled")
+	cluster.SetStage(3, engine.StageRemoving)
+	p.fails("can no longer be cancelled", "cluster", "cancel-removal", "3")
+}
+
+func TestClusterRemoveWarnsAndGoesOn(t *testing.T) {
+	p, cluster := resizable(t)
+	_, table, _ := p.run("", "cluster")
+	require.Contains(t, table, "advice: start node 3. Remove a node that is lost for good")
+	cluster.Drop(4)
+	status, _, warning := p.run("", "cluster", "remove", "3", "-no-wait")
+	require.Equal(t, exitOK, status)
+	require.Contains(t, warning, "warning: without node 3 the cluster has 2 voters, and stops if one more fails. Add a node first")
 }
 
 func TestClusterRefusals(t *testing.T) {

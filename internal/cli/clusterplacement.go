@@ -33,7 +33,7 @@ func (c *call) placeReplicas() error {
 	if !rebalances && len(c.args) == 2 && c.args[1] != "pause" && c.args[1] != "resume" {
 		return fmt.Errorf("moves is followed by %q, want pause, resume or nothing", c.args[1])
 	}
-	return c.reading(func(api *apiClient) error {
+	return c.within(0, func(api *apiClient) error {
 		var v clusterView
 		switch err := api.getKnown("/cluster", nil, "clustered", &v); {
 		case err != nil:
@@ -45,7 +45,7 @@ func (c *call) placeReplicas() error {
 		case rebalances:
 			return c.rebalance(api, v)
 		case len(c.args) == 2:
-			return c.pauseMoves(api, c.args[1])
+			return v.explain(c.pauseMoves(api, c.args[1]))
 		}
 		return c.printMoves(v)
 	})
@@ -57,7 +57,7 @@ func (c *call) rebalance(api *apiClient, v clusterView) error {
 		return fmt.Errorf("the number of replicas is %q, want 1, 3 or 5", c.args[1])
 	}
 	if err := api.call(http.MethodPost, "/cluster/rebalance", nil, fmt.Appendf(nil, `{"replicas":%d}`, n), nil); err != nil {
-		return err
+		return v.explain(err)
 	}
 	next := "bourse cluster moves shows the progress"
 	if v.MovesPaused {

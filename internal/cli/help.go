@@ -53,7 +53,8 @@ var helpTexts = []commandHelp{
 	{"definitions", "[options] import FILE DIR | export DIR [FILE]", "imports or exports a RabbitMQ definitions file", definitionsHelp},
 	{"clients", "DIR", "lists the processes that use the broker, with their consumers", clientsHelp},
 	{"disconnect", "DIR ID", "ends the session of a client, and requeues its unacked messages", disconnectHelp},
-	{"cluster", "[remove NODE | voters N | rebalance N | moves [pause|resume] | reserve-stop | revive QUEUE] [options] -at ADDRESS",
+	{"cluster", "[remove|cancel-removal NODE | voters N | rebalance N | moves [pause|resume] | reserve-stop | revive QUEUE] " +
+		"[options] -at ADDRESS",
 		"shows or changes the members and replicas of a cluster, or runs a probe", clusterHelp},
 	{"probe", "[live|ready|safe-to-stop] [-wait TIME] [-at ADDRESS]", "runs a health probe, as the health check of a container", probeHelp},
 	{"serve", "-dir DIR [options]", "runs a broker for other processes, with the web UI, metrics and health probes", serveHelp},

@@ -105,6 +105,23 @@ func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, c
 // close ignores the error, because each call has reported its own outcome.
 func (conn *connection) close() { _ = conn.b.Close() }
 
+// closeBy is close, but returns at the deadline of ctx, since a server that has stopped answering would delay it.
+func (conn *connection) closeBy(ctx context.Context) {
+	var late <-chan time.Time
+	if deadline, ok := ctx.Deadline(); ok {
+		late = time.After(max(time.Until(deadline), connectionPoll))
+	}
+	closed := make(chan struct{})
+	go func() { // ends when the client gives up on its server; the process may end before that
+		defer close(closed)
+		conn.close()
+	}()
+	select {
+	case <-closed:
+	case <-late:
+	}
+}
+
 // disconnectCause returns why there is no connection, or nil. A server that is not ready, such as a node without a quorum, still answers.
 func (conn *connection) disconnectCause() error {
 	if why, ok := strings.CutPrefix(conn.b.Health().WhyNotReady, "not connected to a server: "); ok {

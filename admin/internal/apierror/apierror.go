@@ -61,6 +61,7 @@ var errorTypes = []struct {
 	{"locked", http.StatusConflict, bourse.ErrLocked},
 	{"too_many", http.StatusConflict, bourse.ErrTooMany},
 	{"unsafe_change", http.StatusConflict, bourse.ErrUnsafeChange},
+	{"removal_final", http.StatusConflict, bourse.ErrRemovalFinal},
 	{"queue_full", http.StatusConflict, bourse.ErrQueueFull},
 	{"queue_gone", http.StatusGone, bourse.ErrQueueGone},
 	{"job_ended", http.StatusGone, nil},

@@ -22,7 +22,8 @@ var fieldsInJSON = map[string]string{
 	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode", "Message.Timeout": "message.timeout_ms",
 	"Broker.ReserveStop": "cluster", "StopOptions.For": "for_ms",
 	"BrowseOptions.After": "after", "DeleteOnly": "if_unused, if_empty",
-	"Broker.Rebalance": "request", "Broker.PauseMoves": "request",
+	"Broker.CancelRemoval": "request",
+	"Broker.Rebalance":     "request", "Broker.PauseMoves": "request",
 	"Broker.PlanRevival": "request", "Broker.Revive": "request",
 }
 

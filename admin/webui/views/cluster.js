@@ -53,6 +53,7 @@ function sections(cluster) {
       ["Ready", health.ready ? "yes" : ["no: ", text(health.why_not_ready)]],
       ["Safe to stop", health.safe_to_stop ? "yes" : ["no: ", text(health.why_not_safe)]],
     ])),
+    cluster.advice && panel("Advice", cluster.advice.map((step) => h("p.note", null, text(step)))),
     changing.length > 0 && panel("Membership changes", facts(changing.map((m) => [named(m.node), text(m.change)]))),
     members.length > 0 && panel("Members", table(members, (m) => m.node, [
       { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node), m.node === node && badge("this node")) },
@@ -66,7 +67,7 @@ function sections(cluster) {
       { label: "Lag", style: "number", cell: (m) => known(m.lag, count) },
       { label: "Free disk", style: "number", cell: (m) => known(m.disk_free, bytes) },
       resizable && session.writable && { label: "Action", head: h("span.unseen", null, "Action"), style: "action", cell: (m) =>
-        change("Remove", () => askToRemove(m, named(m.node), m.node === node), "danger") },
+        memberAction({ ...m, warning: cluster.removal_warnings?.[m.node] }, named(m.node), m.node === node) },
     ]), { actions: resizable && change("Set voters", () => askForVoters(voters, replicas)) }),
     (resizable || replicas > 0) && movesPanel(cluster),
     panel("Leaders and leases", table(rows, (m) => m.node, [
@@ -87,12 +88,32 @@ function sections(cluster) {
   ];
 }
 
+function memberAction(member, label, isThisNode) {
+  if (member.stage === "removing") return quiet("being removed");
+  if (member.stage === "leaving") return change("Cancel removal", () => askToKeep(member, label));
+  return change("Remove", () => askToRemove(member, label, isThisNode), "danger");
+}
+
+function askToKeep(member, label) {
+  ask({
+    title: `Cancel the removal of ${label}?`,
+    content: h("p", null, "The member stays, and its replicas stop moving to other nodes. ",
+      "If a spare has taken its vote already, one voter becomes a spare."),
+    confirm: "Keep node",
+    async run() {
+      await send("DELETE", `cluster/members/${member.node}/removal`);
+      return `The removal of ${label} is cancelled.`;
+    },
+  });
+}
+
 function askToRemove(member, label, isThisNode) {
   ask({
     title: `Remove ${label}?`,
     content: [
       h("p", null, "The member at ", text(member.address), " leaves the cluster. If it is running, it shuts its broker down. ",
         "If it is started again, it joins as a new member, without its data."),
+      member.warning && h("p", null, badge("warning", "warning"), " ", text(member.warning), "."),
       member.role === "voter" && h("p", null, "A spare takes its place as a voter, unless the cluster has enough voters without it."),
       isThisNode && h("p", null, "This node serves this page. Open the web UI of another node to follow the removal."),
     ],
@@ -110,7 +131,7 @@ function askForVoters(voters, replicas) {
   ask({
     title: "Set the number of voters",
     content: h("p", null, "While voters are missing, spares are promoted as soon as they have caught up. ",
-      "A lower number demotes nobody: voters that you remove are not replaced."),
+      "Voters beyond the number become spares. With one voter, the cluster stops if that node fails."),
     fields: [
       { name: "voters", label: "Voters", value: String(voters), choices: ["1", "3", "5", "7"].map((n) => [n, n]) },
       ...(few ? [{

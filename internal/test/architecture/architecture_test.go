@@ -202,7 +202,7 @@ var layout = map[string]struct {
 	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
-		"internal/model", "internal/amqpdefs",
+		"internal/model", "internal/amqpdefs", "internal/advice",
 	}},
 	"admin/internal/jsonc":        {tests: testModules},
 	"admin/internal/apierror":     {imports: []string{".", "internal/backend"}, tests: testModules},
@@ -240,6 +240,7 @@ var layout = map[string]struct {
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
 	"internal/accept":   {imports: []string{"internal/clock"}},
+	"internal/advice":   {imports: []string{"engine"}},
 	"internal/amqpnote": {},
 	"internal/amqpuser": {imports: []string{"internal/amqpprop"}},
 	"internal/amqpprop": {},
@@ -250,7 +251,8 @@ var layout = map[string]struct {
 	}},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: testModules, imports: []string{
-		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment",
+		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
+		"internal/advice",
 	}},
 	"boursetest":        {imports: []string{".", "flow"}, tests: append(testModules, "durable")},
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser
@@ -273,7 +275,9 @@ var layout = map[string]struct {
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
 		"durable", "*",
 	}},
-	"replicate": {below: true, tests: []string{"admin", "durable", "flow", "remote", "internal/outbound"}, imports: []string{
+	"replicate": {below: true, tests: []string{
+		"admin", "durable", "flow", "remote", "internal/outbound", "internal/advice",
+	}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "*",

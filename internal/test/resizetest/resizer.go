@@ -70,7 +70,8 @@ func (r *Resizer) Remove(_ context.Context, node uint64) error {
 
 // CancelRemoval ends the change of a member, unless its stage is engine.StageRemoving.
 func (r *Resizer) CancelRemoval(_ context.Context, node uint64) error {
-	if slices.ContainsFunc(r.Report().Members, func(m engine.MemberStats) bool { return m.Node == node && m.Stage == engine.StageRemoving }) {
+	final := func(m engine.MemberStats) bool { return m.Node == node && m.Stage == engine.StageRemoving }
+	if slices.ContainsFunc(r.Report().Members, final) {
 		return engine.ErrRemovalFinal
 	}
 	if !r.Progress(node, "") {

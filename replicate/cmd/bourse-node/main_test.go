@@ -204,7 +204,7 @@ func TestLifeOfACluster(t *testing.T) {
 	start(t, "bourse cluster remove back -at %s", nodes[1].api()).ends(0, "node back at .* is removed")
 	back.ends(0, "this node was removed")
 
-	start(t, "bourse cluster voters 1 -at %s", nodes[3].announced("clients")).ends(0, "remove 2 voters")
+	start(t, "bourse cluster voters 1 -at %s", nodes[3].announced("clients")).ends(0, "demotes 2 voters")
 	start(t, "bourse cluster rebalance 1 -at %s", nodes[3].api()).ends(0, "1 replica")
 	nodes[3].signal(syscall.SIGTERM).ends(0, "this node was removed")
 	start(t, "bourse cluster remove %s -at %s", s.raft[0], nodes[1].api()).ends(0, "is removed")
