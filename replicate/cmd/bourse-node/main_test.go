@@ -239,6 +239,13 @@ func TestStoppedNode(t *testing.T) {
 	}
 	start(t, "bourse-node recover -yes %s %s", s.options("new", 0, 1), dir).ends(0, "(?s)jobs.*holds the first node")
 	serves("new")
+
+	inPlace := s.options("new", 0, 1) + " -name web-0 -restore-id r1"
+	start(t, "bourse-node restore %s -only-on web-1 %s", inPlace, s.path("node.tar")).ends(0, "nothing was done")
+	start(t, "bourse-node restore %s -only-on web-0 %s", inPlace, s.path("node.tar")).ends(0, "has the data of the restore r1")
+	start(t, "bourse-node restore %s %s", inPlace, s.path("deleted.tar")).ends(0, "joins the cluster with -restore-id r1")
+	start(t, "bourse-node restore %s %s", s.options("new", 0, 1), s.path("deleted.tar")).ends(2, "deleted.tar")
+	start(t, "bourse-node check %s", filepath.Join(s.path("new"), "replaced+before-r1")).ends(0, "jobs")
 }
 
 func TestRefusals(t *testing.T) {

@@ -2,25 +2,36 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"io/fs"
 	"math"
 
 	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/replicate"
 )
 
-const newClusterHelp = `  -dir DIR                     the data directory of the first node; it must be empty or not exist
+const newClusterHelp = `  -dir DIR                     the data directory of the first node; without -restore-id it must be empty
+  -only-on NAME                do nothing unless -name is NAME; for a command that runs on every node
   -secret-file FILE            default: the environment variable BOURSE_SECRET
 ` + clusterHelp + `
 Pass the options that bourse-node serve gets next, or the same environment: -foo-bar is BOURSE_FOO_BAR.
+The directory keeps -cluster, -replicas, -name, -zone and -restore-id. The other options are only checked.
 The command uses no network, and can be repeated after a crash.
 Then start this node, and the others with empty directories. They join it, and copy the queues.
+
+With -restore-id the command can run before every start. It moves other data in DIR aside, and does nothing if DIR is of
+that restore already, or if the source does not exist. Give serve the same -restore-id on all nodes, whatever data they have.
 `
 
 const recoverHelp = `  -yes                         do not ask; without it and without a terminal, the command only prints what may be lost
 ` + newClusterHelp + `
 Pass the directories of all nodes that have survived; they are only read. Confirmed messages may be missing from the new
-cluster, and acked ones may be delivered again. Never start a node of the old cluster again.
+cluster, and acked ones may be delivered again. With -restore-id, DIR may be one of them.
+Never start a node of the old cluster again without -restore-id.
 `
+
+// errNotHere ends a command whose -only-on names another node. That is no failure.
+var errNotHere = errors.New("nothing was done")
 
 // parseNewCluster reads the command line of a command that fills the directory of a first node from 1 to most sources.
 func parseNewCluster(c cli.Call, most int) (cfg replicate.Config, from []string, err error) {
@@ -31,17 +42,32 @@ func parseNewCluster(c cli.Call, most int) (cfg replicate.Config, from []string,
 		dir = c.Flags().String("dir", "", "")
 		c.DefineSecrets()
 	})
+	onlyOn := c.Flags().String("only-on", "", "")
 	from, err = c.Parse(1, most)
 	if err == nil {
 		cfg, err = config(*dir)
+	}
+	switch {
+	case err != nil || *onlyOn == "":
+	case cfg.Name == "":
+		err = errors.New("-only-on needs -name")
+	case cfg.Name != *onlyOn:
+		err = fmt.Errorf("%w: this is node %s, and the command is only for node %s", errNotHere, cfg.Name, *onlyOn)
 	}
 	return cfg, from, err
 }
 
 // reportNewCluster ends such a command.
 func reportNewCluster(c cli.Call, cfg replicate.Config, err error) error {
-	if err != nil {
+	switch {
+	case errors.Is(err, errNotHere):
+		return c.Print(err.Error())
+	case cfg.RestoreID != "" && errors.Is(err, replicate.ErrNothingToImport): // the source is usually deleted after the restore
+		return c.Print(fmt.Sprintf("%v; so this node joins the cluster with -restore-id %s, or waits for it", err, cfg.RestoreID))
+	case err != nil:
 		return withOption(err)
+	case cfg.RestoreID != "":
+		return c.Print(fmt.Sprintf("%s has the data of the restore %s; start all nodes with that -restore-id", cfg.Dir, cfg.RestoreID))
 	}
 	return c.Print(cfg.Dir + " holds the first node of the new cluster; start it, and the others with empty directories")
 }
@@ -49,7 +75,7 @@ func reportNewCluster(c cli.Call, cfg replicate.Config, err error) error {
 func importDir(c cli.Call) error {
 	cfg, from, err := parseNewCluster(c, 1)
 	if err != nil {
-		return err
+		return reportNewCluster(c, cfg, err)
 	}
 	c.NoteVHostsIn(from[0])
 	return reportNewCluster(c, cfg, replicate.Import(c.Context(), cfg, from[0]))
@@ -58,11 +84,14 @@ func importDir(c cli.Call) error {
 func restore(c cli.Call) error {
 	cfg, from, err := parseNewCluster(c, 1)
 	if err != nil {
-		return err
+		return reportNewCluster(c, cfg, err)
 	}
 	archive, err := c.Open(from[0])
+	if cfg.RestoreID != "" && errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w: %w", replicate.ErrNothingToImport, err)
+	}
 	if err != nil {
-		return err
+		return reportNewCluster(c, cfg, err)
 	}
 	defer func() { _ = archive.Close() }() // it is only read
 	backup, err := cli.OneVHost(archive)
@@ -76,7 +105,7 @@ func recoverDirs(c cli.Call) error {
 	yes := c.Flags().Bool("yes", false, "")
 	cfg, from, err := parseNewCluster(c, math.MaxInt)
 	if err != nil {
-		return err
+		return reportNewCluster(c, cfg, err)
 	}
 	var unprinted error
 	_, err = replicate.Recover(c.Context(), cfg, from, func(r replicate.Recovery) bool {
