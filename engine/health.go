@@ -86,5 +86,6 @@ func ProblemKinds() []string {
 	return []string{
 		"no_majority", "at_risk", "single_copy", "under_replicated", "unreachable", "certificate", "other_cluster", "other_members",
 		"duplicate_node", "stale_data", "disk_full", "removed", "joining", "rejoining", "newcomer_waits", "too_few_nodes", "old_release",
+		"other_definitions",
 	}
 }

@@ -241,6 +241,13 @@ groups:
         annotations:
           summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} lacks features that the other members have."
           description: "Finish the upgrade."
+      - alert: BourseDefinitionsDiffer
+        expr: bourse_cluster_problem{kind="other_definitions"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes have different definitions files, so users and policies depend on the node."
+          description: "Give all nodes the same file. bourse cluster shows their digests."
       - alert: BourseMemberIsNotUp
         expr: bourse_cluster_member_up == 0
         for: 15m

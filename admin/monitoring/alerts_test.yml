@@ -238,6 +238,8 @@ tests:
       - {series: 'bourse_cluster_problem{instance="good",kind="rejoining",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="old_release",node="3"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="old_release",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="other_definitions",node="0"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="other_definitions",node="0"}', values: _x120 1}
     alert_rule_test:
       - alertname: BourseNoMajority
         eval_time: 2h
@@ -330,6 +332,13 @@ tests:
             exp_annotations:
               summary: "Node 3 lacks features that the other members have."
               description: "Finish the upgrade."
+      - alertname: BourseDefinitionsDiffer
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: other_definitions, node: "0", severity: warning}
+            exp_annotations:
+              summary: "The nodes have different definitions files, so users and policies depend on the node."
+              description: "Give all nodes the same file. bourse cluster shows their digests."
   - interval: 1m
     input_series:
       - {series: 'bourse_cluster_member_up{instance="bad",node="3"}', values: 0x120}

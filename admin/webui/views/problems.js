@@ -34,6 +34,7 @@ export const kinds = {
   joining: { label: "joining", title: (p) => `A node is waiting to form or join a cluster${about(p)}` },
   rejoining: { label: "rejoining", title: (p) => `A node is rejoining${about(p)}` },
   old_release: { label: "old release", title: (p) => `A node runs an older release${about(p)}` },
+  other_definitions: { label: "other definitions", title: () => "The nodes have different definitions files" },
   other: { label: "other", title: (p) => `Node ${p.reporter_name ?? p.reporter} reports a problem` },
   disk_full: { label: "disk full", title: (p) => (p.node ? `The disk of node ${nodeOf(p)} is full` : "The disk is full") },
   memory_full: { label: "memory full", title: () => "The memory limit is reached" },
