@@ -66,7 +66,8 @@ func TestPlantedInProbes(t *testing.T) {
 	for _, bug := range probeBugs {
 		t.Run(bug.name, func(t *testing.T) {
 			t.Setenv(plantedVariable, bug.name)
-			finds(t, program, scheduled(schedulerRuns[0], 0, 8), 4, `a majority is lost: .*`)
+			// A pod with a name takes over so soon after its admission that an early readiness seldom shows.
+			finds(t, program, scheduled(schedulerRuns[1], 0, 8), 4, `a majority is lost: .*`)
 		})
 	}
 }

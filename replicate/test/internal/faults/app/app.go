@@ -213,6 +213,8 @@ func (a *app) expect(call string, err error) {
 	switch {
 	case err == nil || slices.ContainsFunc(faultErrors, is):
 	case is(remote.ErrDenied) && a.denied.Load():
+	case a.stopping.Load() && strings.Contains(err.Error(), "handlers still run"):
+		// The handlers ignore their own context, so one that waits for a majority outlasts the grace period of a shutdown.
 	case slices.ContainsFunc(otherDataErrors, is) && a.modes.get().OtherData:
 	default:
 		a.wrongf("%s has failed: %v", call, err)

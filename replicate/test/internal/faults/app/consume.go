@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -151,14 +150,7 @@ func (a *app) work(ctx context.Context, q Queue) {
 		opts.Concurrency = 1
 		opts.AutoPrefetch = true
 	}
-	a.keepCalling(ctx, "Work on "+q.Name, func() error {
-		err := a.broker.Work(ctx, q.Name, handle, opts)
-		// The handlers ignore their own context, so one whose ack waits for a majority outlasts the grace period of a shutdown.
-		if a.stopping.Load() && strings.Contains(errorText(err), "handlers still run") {
-			return nil
-		}
-		return err
-	})
+	a.keepCalling(ctx, "Work on "+q.Name, func() error { return a.broker.Work(ctx, q.Name, handle, opts) })
 }
 
 // handle ends a job in a way that follows from its name.
