@@ -13,6 +13,9 @@ import (
 
 // Advertised returns the address at which the other nodes reach this one, given Config.Advertise, Config.Listen and Config.Join.
 func Advertised(advertise, listen string, join []string) (string, error) {
+	if host, port, err := net.SplitHostPort(advertise); err == nil {
+		return net.JoinHostPort(host, port), nil // a template for both families puts an IPv4 address into brackets too
+	}
 	host, port, _ := net.SplitHostPort(listen)
 	if advertise != "" || !IsUnspecified(host) {
 		return cmp.Or(advertise, listen), nil

@@ -23,7 +23,9 @@ func TestIsLoopback(t *testing.T) {
 }
 
 func TestAdvertisedPrefersTheConfiguredAddress(t *testing.T) {
-	for advertise, want := range map[string]string{"": "127.0.0.1:7000", "a.example:1": "a.example:1"} {
+	for advertise, want := range map[string]string{
+		"": "127.0.0.1:7000", "a.example:1": "a.example:1", "[192.0.2.1]:1": "192.0.2.1:1", "[2001:db8::1]:1": "[2001:db8::1]:1",
+	} {
 		got, err := Advertised(advertise, "127.0.0.1:7000", nil)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
