@@ -27,7 +27,7 @@ var helpTexts = []commandHelp{
 			"removed. If acks were lost, it is not always known which messages they belonged to, so some messages are\n" +
 			"redelivered. A flow that has lost the message of a step ends as failed. A directory without corruption is not changed.\n" +
 			"The exit status is 0 if nothing is lost, 1 if something is, and 2 if the directory was not repaired.\n"},
-	{"backup", "DIR TO", "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory", ""},
+	{"backup", "DIR TO", "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory", BackupHelp},
 	{"restore", "FROM DIR", "creates DIR, which must be empty or not exist, from a backup", ""},
 	{"top", "[options] DIR", "shows the largest queues and their throughput, continuously", topHelp},
 	{"browse", "[options] DIR QUEUE", "lists messages without consuming them", browseHelp},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/deployment"
@@ -82,11 +83,21 @@ func dumpServed(c *call) error {
 }
 
 func backupServed(c *call) error {
+	keep := c.flags.Int("keep", 0, "")
 	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
-		if others, _ := deployment.Directories(c.sharedDir()); len(others) > 0 { // the socket is that of one broker
-			return backupDir(ctx, c.sharedDir(), c.args[0])
+		write := func(to string) (int, error) {
+			if others, _ := deployment.Directories(c.sharedDir()); len(others) > 0 { // the socket is that of one broker
+				return backupDir(ctx, c.sharedDir(), to)
+			}
+			return writeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
 		}
-		return writeBackup(c.args[0], func(w io.Writer) error { return b.Backup(ctx, w) })
+		if !c.given("keep") {
+			return write(c.args[0])
+		}
+		if err := checkRange("keep", *keep, 1, maxKeptBackups); err != nil {
+			return exitError, err
+		}
+		return c.addToSeries(c.args[0], *keep, time.Now(), write)
 	})
 }
 

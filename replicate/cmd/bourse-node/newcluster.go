@@ -86,7 +86,7 @@ func restore(c cli.Call) error {
 	if err != nil {
 		return reportNewCluster(c, cfg, err)
 	}
-	archive, err := c.Open(from[0])
+	archive, err := c.OpenBackup(from[0])
 	if cfg.RestoreID != "" && errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: %w", replicate.ErrNothingToImport, err)
 	}

@@ -1,0 +1,91 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// BackupHelp explains the options of backup with -at.
+const BackupHelp = `With -at HOST:PORT in place of DIR, for a schedule:
+  -keep N  write bourse-backup-TIME.tar into the directory TO, and then delete all but the newest N of those files
+`
+
+const (
+	maxKeptBackups = 10_000
+	seriesLayout   = "bourse-backup-20060102T150405Z.tar" // in UTC, so that the names sort by time
+)
+
+var seriesFile = regexp.MustCompile(`^bourse-backup-\d{8}T\d{6}Z\.tar(\.tmp)?$`)
+
+// listSeries returns the backups that -keep has written into dir, oldest first, and the files of those that it did not finish.
+func listSeries(dir string) (complete, unfinished []string, _ error) {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		switch name := entry.Name(); {
+		case !seriesFile.MatchString(name):
+		case strings.HasSuffix(name, ".tmp"):
+			unfinished = append(unfinished, name)
+		default:
+			complete = append(complete, name)
+		}
+	}
+	return complete, unfinished, err
+}
+
+// addToSeries writes a backup into dir, and prints the backups that are there afterwards. It deletes old ones only when the new one is
+// durable, and never deletes the new one, even if the clock has gone back.
+func (c *call) addToSeries(dir string, keep int, now time.Time, write func(to string) (int, error)) (int, error) {
+	older, unfinished, err := listSeries(dir)
+	if err != nil {
+		return exitError, fmt.Errorf("-keep needs a directory for the backups: %w", err)
+	}
+	if err := removeFrom(dir, unfinished); err != nil {
+		return exitError, err
+	}
+	name := now.UTC().Format(seriesLayout)
+	if status, err := write(filepath.Join(dir, name)); err != nil {
+		return status, err
+	}
+	surplus := max(0, len(older)+1-keep)
+	if err := removeFrom(dir, older[:surplus]); err != nil {
+		return exitError, fmt.Errorf("%s is written, but an old backup remains: %w", name, err)
+	}
+	for _, kept := range slices.Concat(older[surplus:], []string{name}) {
+		if err := c.printLine("%s", filepath.Join(dir, kept)); err != nil {
+			return exitError, err
+		}
+	}
+	return exitOK, nil
+}
+
+func removeFrom(dir string, names []string) error {
+	for _, name := range names {
+		if err := os.Remove(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// OpenBackup is Open for a backup. A directory stands for the newest backup that backup -keep has written into it.
+func (c Call) OpenBackup(name string) (io.ReadCloser, error) {
+	if info, err := os.Stat(name); name == "-" || err != nil || !info.IsDir() {
+		return c.Open(name)
+	}
+	all, _, err := listSeries(name)
+	if err != nil {
+		return nil, err
+	}
+	if len(all) == 0 {
+		return nil, fmt.Errorf("the directory %s has no file bourse-backup-TIME.tar; name the file of the backup", name)
+	}
+	newest := filepath.Join(name, all[len(all)-1])
+	c.Note("the newest backup is %s", newest)
+	return c.Open(newest)
+}
