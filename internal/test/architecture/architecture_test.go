@@ -266,7 +266,7 @@ var layout = map[string]struct {
 	"otelbourse":         {imports: []string{".", "internal/model", "*"}, tests: []string{"remote"}},
 	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":    {imports: []string{".", "*"}}, // a module of its own: it needs a database
-	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "replicate"}},
+	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "remote", "replicate"}},
 	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
 	// A module of its own: it needs the clients of the peers that we compare with.
 	"bench/peers": {below: true, imports: []string{".", "remote", "amqp", "replicate", "bench", "*"}},
@@ -275,6 +275,7 @@ var layout = map[string]struct {
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
 		"durable", "*",
 	}},
+	"replicate/test/internal/deploy": {tests: []string{".", "remote", "replicate/test/internal/faults/world", "*"}},
 	"replicate": {below: true, tests: []string{
 		"admin", "durable", "flow", "remote", "internal/outbound", "internal/advice",
 	}, imports: []string{
@@ -287,7 +288,7 @@ var layout = map[string]struct {
 // replicateLayers orders the packages under replicate/internal, from the bottom up. A package may import only those of earlier layers, and
 // none may import package replicate itself, which creates and connects them.
 var replicateLayers = [][]string{
-	{"chansync", "crash", "flowcontrol", "hostport", "problems", "raftentry", "randid", "stdlog", "stopper", "timing"},
+	{"chansync", "crash", "flowcontrol", "hostport", "kube", "problems", "raftentry", "randid", "stdlog", "stopper", "timing"},
 	{"identity", "membership", "mtls", "pacing", "placement", "raftlog"},
 	{"bodystore", "handover", "layout", "legacy", "peers"},
 	{"datadir", "safety", "seam"},

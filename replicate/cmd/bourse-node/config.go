@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/boursemq/bourse"
@@ -19,6 +20,7 @@ const clusterHelp = `  -join ADDRESSES              HOST:PORT[,HOST:PORT] of the
   -replace-after TIME          how long a member may be down before a spare takes its place; see Config.ReplaceAfter
   -replicas N                  how many nodes of a new cluster store each queue: 1, 3, 5, or -1 for all; see Config.Replicas
   -zone NAME                   the failure domain of this node; the replicas of a queue go to different ones
+  -zone-file FILE              a file with that name, in place of -zone
   -restore-id ID               new for each restore, and the same on all nodes; other data is set aside; see Config.RestoreID
   -rtt TIME                    the heartbeat interval; default 50ms
   -raft-ca FILE, -raft-cert FILE, -raft-key FILE  PEM files for the nodes; with a secret too, a node accepts either
@@ -46,6 +48,7 @@ func defineCluster(c cli.Call) func(dir string) (replicate.Config, error) {
 	f.DurationVar(&cfg.ReplaceAfter, "replace-after", 0, "")
 	f.IntVar(&cfg.Replicas, "replicas", 0, "")
 	f.StringVar(&cfg.Zone, "zone", "", "")
+	zoneFile := f.String("zone-file", "", "")
 	f.StringVar(&cfg.RestoreID, "restore-id", "", "")
 	f.DurationVar(&cfg.RTT, "rtt", 0, "")
 	f.StringVar(&cfg.CAFile, "raft-ca", "", "")
@@ -56,6 +59,9 @@ func defineCluster(c cli.Call) func(dir string) (replicate.Config, error) {
 		cfg.Dir = dir
 		cfg.Join = strings.Fields(strings.ReplaceAll(*join, ",", " "))
 		cfg.Secret, cfg.PreviousSecret, err = c.Secrets()
+		if err == nil && *zoneFile != "" {
+			cfg.Zone, err = readZone(*zoneFile)
+		}
 		switch {
 		case err != nil:
 		case dir == "":
@@ -68,6 +74,18 @@ func defineCluster(c cli.Call) func(dir string) (replicate.Config, error) {
 		}
 		return cfg, err
 	}
+}
+
+func readZone(file string) (string, error) {
+	content, err := os.ReadFile(file)
+	if err != nil {
+		return "", fmt.Errorf("-zone-file: %w", err)
+	}
+	zone := strings.TrimSpace(string(content))
+	if zone == "" {
+		return "", errors.New("the file of -zone-file is empty")
+	}
+	return zone, nil
 }
 
 // withOption names the option behind a field of replicate.Config that is refused.

@@ -7,6 +7,8 @@
 //	bourse-node check DIR                                  verifies a stopped node's directory
 //	bourse-node dump [options] DIR                         prints its messages as JSON, one per line
 //	bourse-node backup DIR TO                              writes a backup of it
+//	bourse-node prestop [options]                          waits until this machine's node may stop
+//	bourse-node prepare-pod [options] DIR                  is the init container of the Helm chart
 //
 // It also has the commands of bourse that manage a running node, with -at. docs/cli.md has the details of both programs.
 package main
@@ -27,7 +29,7 @@ var program = cli.Program{
 		},
 		{
 			Name: "restore", Args: "-dir DIR [options] FILE", Run: restore, More: newClusterHelp,
-			Does: "makes a new cluster from a backup; - is stdin",
+			Does: "makes a new cluster from a backup; - is stdin, and a directory stands for the newest of backup -keep",
 		},
 		{
 			Name: "recover", Args: "-dir DIR [-yes] [options] FROM...", Run: recoverDirs, More: recoverHelp,
@@ -39,8 +41,16 @@ var program = cli.Program{
 			Does: "prints the messages of a stopped node as JSON, one per line",
 		},
 		{
-			Name: "backup", Args: "DIR TO", Run: backup, More: stoppedHelp,
+			Name: "backup", Args: "DIR TO", Run: backup, More: stoppedHelp + "\n" + cli.BackupHelp,
 			Does: "writes a backup of a stopped node to the file TO, or to bourse-backup.tar if TO is a directory",
+		},
+		{
+			Name: "prestop", Args: "[options]", Run: prestop, More: prestopHelp,
+			Does: "waits until this machine's node may stop, or lets it leave if its pod is scaled away",
+		},
+		{
+			Name: "prepare-pod", Args: "[options] DIR", Run: preparePod, More: preparePodHelp,
+			Does: "writes the zone of a pod into DIR, as the init container of the Helm chart",
 		},
 	},
 }
