@@ -1,0 +1,45 @@
+{{/* The rules between values, which values.schema.json could not explain. */}}
+{{- define "bourse.checks" -}}
+{{- $replicas := int .Values.replicas }}
+{{- $voters := int .Values.voters }}
+{{- if not (regexMatch "^[a-z]([a-z0-9-]{0,43}[a-z0-9])?$" (include "bourse.name" .)) }}
+{{- fail "the release name must begin with a letter, and have at most 45 letters, digits and hyphens; or set nameOverride" }}
+{{- end }}
+{{- if not .Values.image.repository }}
+{{- fail "no image is published: build deploy/Containerfile, push it, and set image.repository and image.tag" }}
+{{- end }}
+{{- if or (eq $replicas 2) (and (gt $replicas 1) (eq $voters 1)) }}
+{{- fail "several pods need at least 3 replicas and 3 voters, or one failure would stop them all" }}
+{{- end }}
+{{- if and (gt $replicas 0) (gt $voters $replicas) }}
+{{- fail (printf "voters is %d, but replicas is only %d; change both" $voters $replicas) }}
+{{- end }}
+{{- with .Values.amqp }}
+{{- if and .enabled (not .tlsSecret) (not .plaintext) }}
+{{- fail "amqp.enabled needs amqp.tlsSecret, or amqp.plaintext=true to let passwords cross the network in plaintext" }}
+{{- end }}
+{{- if and .enabled (not $.Values.app.image) (eq (empty .loginsSecret) (empty $.Values.definitionsSecret)) }}
+{{- fail "amqp.enabled needs either amqp.loginsSecret or definitionsSecret for its users" }}
+{{- end }}
+{{- end }}
+{{- if and (not .Values.app.image) (or .Values.app.command .Values.app.args .Values.app.ports) }}
+{{- fail "app.command, app.args and app.ports need app.image; for bourse-node, set variables in env" }}
+{{- end }}
+{{- with .Values.restore }}
+{{- if and .action (not .id) }}
+{{- fail "restore.action needs a restore.id that was not used before, such as r1" }}
+{{- end }}
+{{- if and .action (ge (int .pod) $replicas) }}
+{{- fail (printf "restore.pod is %d, but replicas is %d; set replicas to the size of the new cluster" (int .pod) $replicas) }}
+{{- end }}
+{{- if and (eq .action "import") (not .claim) }}
+{{- fail "restore.action=import needs restore.claim, the volume of the single process" }}
+{{- end }}
+{{- if and (eq .action "restore") (not .claim) (not $.Values.backup.enabled) (not $.Values.backup.existingClaim) }}
+{{- fail "restore.action=restore needs restore.claim, the volume with the backup" }}
+{{- end }}
+{{- if and (eq .action "recover") (has (toString .pod) (toStrings .survivors)) }}
+{{- fail "restore.survivors lists the other pods, without restore.pod" }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,86 @@
+{{/* The environment and the volumes of a node. A restore gets the same, since it prepares that node's directory. */}}
+{{- define "bourse.node" -}}
+{{- $secret := include "bourse.secretName" . | quote -}}
+env:
+  - {name: BOURSE_DIR, value: /data/bourse}
+  - {name: BOURSE_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+  {{- /* IPv6 needs the brackets, and IPv4 allows them. */}}
+  - {name: BOURSE_ADVERTISE, value: "[$(POD_IP)]:{{ .Values.ports.raft }}"}
+  - {name: BOURSE_RAFT_LISTEN, value: ":{{ .Values.ports.raft }}"}
+  - {name: BOURSE_JOIN, value: "{{ include "bourse.name" . }}-nodes.{{ .Release.Namespace }}.svc:{{ .Values.ports.raft }}"}
+  - {name: BOURSE_EXPECT, value: "{{ .Values.voters }}"}
+  - {name: BOURSE_LISTEN, value: ":{{ .Values.ports.clients }}"}
+  - {name: BOURSE_PROBES, value: ":{{ .Values.ports.probes }}"}
+  {{- if .Values.ui.expose }}
+  - {name: BOURSE_HTTP, value: ":{{ .Values.ports.ui }}"}
+  - {name: BOURSE_INSECURE_HTTP, value: "true"}
+  {{- else }}
+  - {name: BOURSE_HTTP, value: "127.0.0.1:{{ .Values.ports.ui }}"}
+  {{- end }}
+  - {name: BOURSE_SECRET, valueFrom: {secretKeyRef: {name: {{ $secret }}, key: secret}}}
+  - {name: BOURSE_PREVIOUS_SECRET, valueFrom: {secretKeyRef: {name: {{ $secret }}, key: previous-secret, optional: true}}}
+  - {name: BOURSE_LOGIN, valueFrom: {secretKeyRef: {name: {{ $secret }}, key: login}}}
+  {{- if ne .Values.zones.source "none" }}
+  - {name: BOURSE_ZONE_FILE, value: /bourse/zone}
+  {{- end }}
+  {{- with .Values.restore.id }}
+  - {name: BOURSE_RESTORE_ID, value: {{ quote . }}}
+  {{- end }}
+  {{- if .Values.amqp.enabled }}
+  - {name: BOURSE_AMQP, value: ":{{ include "bourse.amqpPort" . }}"}
+  {{- if .Values.amqp.tlsSecret }}
+  - {name: BOURSE_AMQP_CERT, value: /secrets/amqp-tls/tls.crt}
+  - {name: BOURSE_AMQP_KEY, value: /secrets/amqp-tls/tls.key}
+  {{- else }}
+  - {name: BOURSE_INSECURE_AMQP, value: "true"}
+  {{- end }}
+  {{- if .Values.amqp.loginsSecret }}
+  - {name: BOURSE_AMQP_LOGINS_FILE, value: /secrets/amqp-logins/logins}
+  {{- end }}
+  {{- end }}
+  {{- if .Values.definitionsSecret }}
+  - {name: BOURSE_DEFINITIONS, value: /secrets/definitions/definitions.json}
+  {{- end }}
+  {{- with .Values.env }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- with .Values.envFrom }}
+envFrom: {{- toYaml . | nindent 2 }}
+{{- end }}
+resources: {{- toYaml .Values.resources | nindent 2 }}
+volumeMounts:
+  - {name: data, mountPath: /data}
+  - {name: bourse, mountPath: /bourse, readOnly: true}
+  - {name: tmp, mountPath: /tmp}
+  {{- range $volume, $_ := include "bourse.secretVolumes" . | fromYaml }}
+  - {name: {{ $volume }}, mountPath: /secrets/{{ $volume }}, readOnly: true}
+  {{- end }}
+  {{- with .Values.volumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end }}
+
+{{/* The Secrets that are mounted, by the name of their volume. A node reloads these files when they change. */}}
+{{- define "bourse.secretVolumes" -}}
+{{- with .Values.amqp.tlsSecret }}
+amqp-tls: {{ quote . }}
+{{- end }}
+{{- with .Values.amqp.loginsSecret }}
+amqp-logins: {{ quote . }}
+{{- end }}
+{{- with .Values.definitionsSecret }}
+definitions: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* The claims that restore.action reads, by the name of their volume. */}}
+{{- define "bourse.sourceVolumes" -}}
+{{- if eq .Values.restore.action "recover" }}
+{{- range .Values.restore.survivors }}
+survivor-{{ . }}: data-{{ include "bourse.name" $ }}-{{ . }}
+{{- end }}
+{{- else if .Values.restore.action }}
+source: {{ .Values.restore.claim | default (include "bourse.backupClaim" .) | quote }}
+{{- end }}
+{{- end }}

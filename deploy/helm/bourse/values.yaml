@@ -1,0 +1,118 @@
+# docs/kubernetes.md explains the procedures. All objects are named after the release, or after nameOverride.
+nameOverride: ""
+
+# No image is published. Build one in the root of the repository, and push it to your registry:
+#   docker build -f deploy/Containerfile -t REGISTRY/bourse:TAG . && docker push REGISTRY/bourse:TAG
+image:
+  repository: "" # REGISTRY/bourse
+  tag: "" # default: the chart's appVersion
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The number of pods: 0, 1, or 3 to 64. Pods that a lower number takes away leave the cluster first. With 0 all stop, and stay members.
+replicas: 3
+# How many of them vote: 3, 5 or 7, or 1 for a single pod. Changing it restarts the pods, one at a time.
+voters: 3
+
+secret:
+  # A Secret with the keys `secret`, `login` (USER:PASSWORD), and during a rotation `previous-secret`. If this is empty, the chart
+  # generates one. Set it for `helm template` and Argo CD, which cannot read what they generated before.
+  existing: ""
+
+# The volume of each pod. Kubernetes does not let these change after the installation.
+storage:
+  size: 20Gi
+  className: "" # default: that of the Kubernetes cluster
+
+resources:
+  requests: {cpu: 250m, memory: 1Gi}
+
+zones:
+  # Where a pod gets its zone from.
+  #   auto   its label topology.kubernetes.io/zone, or else that of its Node, or else the Node's name. This creates a ClusterRole.
+  #   label  only its own label, which Kubernetes sets from 1.35 on. A pod without that label does not start.
+  #   none   it has none, so the replicas of a queue may all be in one zone.
+  source: auto
+  # DoNotSchedule enforces an even spread, and needs the label on the Nodes.
+  whenUnsatisfiable: ScheduleAnyway
+# Set this to false only for a trial on fewer machines than pods.
+onePodPerHost: true
+
+# A stopping pod waits for its turn, or moves its replicas away, for this long minus 60 seconds.
+terminationGracePeriodSeconds: 600
+
+ports: {raft: 7000, clients: 7001, ui: 8080, probes: 8081}
+service:
+  type: ClusterIP
+  annotations: {}
+ui:
+  # The web UI and the HTTP API listen only on the pod's loopback, for `kubectl port-forward`. This adds them to the Service, with a login
+  # but without TLS, for an Ingress that terminates TLS.
+  expose: false
+
+metrics:
+  annotations: true # prometheus.io/scrape on the pods
+  # These need the Prometheus operator.
+  serviceMonitor: false
+  rules: "" # the text of a PrometheusRule: --set-file metrics.rules=admin/monitoring/alerts.yml
+  labels: {} # by which your Prometheus selects those two objects
+
+backup:
+  # The claim may stay Pending until the first backup, and `helm --wait` then waits for it.
+  enabled: false
+  schedule: "0 3 * * *"
+  keep: 7
+  timeoutSeconds: 21600
+  existingClaim: "" # default: a new claim, which `helm uninstall` keeps
+  size: 100Gi
+  className: ""
+
+amqp:
+  enabled: false
+  loginsSecret: "" # a Secret with the key `logins`, one USER:PASSWORD per line; not with definitionsSecret
+  tlsSecret: "" # a Secret of the type kubernetes.io/tls; the port is then 5671
+  plaintext: false # allows port 5672, without TLS
+# A Secret with the key `definitions.json`, which holds RabbitMQ's export. Backups then need an administrator named `cli` in it.
+definitionsSecret: ""
+
+# Replaces the data of the cluster. While `action` is set, only one pod runs. Follow the steps in docs/kubernetes.md.
+restore:
+  id: "" # new for each restore, import or recovery; it may stay afterwards
+  action: "" # restore, import or recover
+  pod: 0 # the ordinal of the pod that does it
+  claim: "" # the volume with the source; for restore the default is that of the backups
+  path: "." # the source on that volume; for restore, a directory stands for its newest backup
+  survivors: [] # for recover: the ordinals of the other pods whose volumes have survived
+  confirm: false # for recover: accepts what the report says may be lost
+
+# An application that embeds a node, such as replicate/examples/kubernetes. It runs in place of `bourse-node serve`, and `image` still
+# provides the preStop hook, backups and restores.
+app:
+  image: "" # with its tag
+  command: []
+  args: []
+  ports: [] # for the Service too, such as {name: web, containerPort: 9000}
+
+# More variables. Every flag of `bourse-node help serve` has one, such as {name: BOURSE_MEMORY_LIMIT, value: 2GiB}.
+env: []
+envFrom: []
+volumes: []
+volumeMounts: []
+
+podAnnotations: {}
+podLabels: {}
+serviceAccountAnnotations: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
