@@ -188,6 +188,10 @@ cluster-scheduler: ## a scheduler that acts on the probes alone replaces PODS po
 cluster-deploys:  ## five deploys each of a server, a shared directory and three nodes, as real processes: no job is disturbed; needs root
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDeploys$$' -processes -v
 
+cluster-chart:    ## the Helm chart, Compose files and systemd units as real processes; SCENARIO=scaling runs one; needs root
+	helm=$$(.ci/tool helm) && compose=$$(.ci/tool docker-compose) && cd replicate && ../.ci/suite ./test/internal/deploy '^Test' \
+		$(if $(SCENARIO),-run '^TestScenarios/^$(SCENARIO)$$') -parallel 4 -v -helm "$$helm" -compose "$$compose"
+
 cluster-real:     ## every fault kind with real processes, networks and disks; further PASSES have each in every set-up; needs root
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestEveryFault$$' -timeout 0 -processes -rounds $(PASSES) -v
 

@@ -78,6 +78,9 @@ func (w *Namespaces) NewMachine() netip.Addr {
 	return address
 }
 
+// Namespace returns the name by which the program ip knows the network namespace of a machine.
+func (w *Namespaces) Namespace(machine netip.Addr) string { return w.machines[machine] }
+
 // SetName implements World. Go's resolver may use the old addresses for 5 seconds more.
 func (w *Namespaces) SetName(name string, machines ...netip.Addr) {
 	w.names[name] = machines
