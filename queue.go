@@ -126,9 +126,6 @@ type Queue struct {
 	DeleteOnCancel bool
 	// AllowGet lets Get bypass the active consumer of a queue with SingleActiveConsumer. Such a delivery has no epoch.
 	AllowGet bool
-	// Note is text of up to MaxNoteBytes that is stored when the queue is created, such as who declared it and how. It has no effect and is
-	// never compared, and Update and Reconcile keep it.
-	Note string
 	// StrictLimits makes MaxMessages and MaxBytes work as in RabbitMQ. The queues of AMQP clients have it. It does not go with Block.
 	//
 	//   - MaxBytes counts only bodies, and dying messages count against neither limit.
@@ -148,6 +145,9 @@ type Queue struct {
 	//
 	// A queue with a Note and StrictLimits or QuorumPriorities also matches a declaration without the two. Update switches them off.
 	QuorumPriorities bool
+	// Note is text of up to MaxNoteBytes that is stored when the queue is created, such as who declared it and how. It has no effect and is
+	// never compared, and Update and Reconcile keep it.
+	Note string
 }
 
 func (q Queue) settings() model.Settings {
