@@ -224,7 +224,7 @@ func (a *amqpConfig) options(broker bourse.Options, vhosts int) amqp.Options {
 // connectionsWithin returns how many connections leave enough of that many file descriptors to the log of each virtual host, to the other
 // listeners, and to the connections that may be in their handshake.
 func connectionsWithin(files, vhosts int) int {
-	const forEachLog, forOthers = 140, 5000
+	const forEachLog, forOthers = 140, 4900
 	return files - min(files/2, forOthers+vhosts*forEachLog)
 }
 
