@@ -219,8 +219,8 @@ func TestQueuesShareRaftGroupsByReplicas(t *testing.T) {
 	require.Equal(t, other, group(model.Settings{Name: "e"}, topology.Load{Group: usual, Commands: topology.Stalled},
 		topology.Load{Group: other, Commands: 1000}))
 	require.Equal(t, []engine.Need{
-		{Group: 2, Queues: 1, Replicas: 3, Default: true}, {Group: usual, Queues: 1, Default: true},
-		{Group: other, Queues: 2, Replicas: 3, Default: true}, {Group: single, Queues: 2, Replicas: 1},
+		{Group: 2, Queues: 1, Queue: "bourse.parked", Replicas: 3, Default: true}, {Group: usual, Queues: 1, Queue: "a", Default: true},
+		{Group: other, Queues: 2, Queue: "b", Replicas: 3, Default: true}, {Group: single, Queues: 2, Queue: "c", Replicas: 1},
 	}, s.m.Topology.Needs())
 
 	s.declares(topology.Grouping{MaxGroups: 2, Replicas: 3}, model.Settings{Name: "shards", Shards: 2})
