@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/admin/internal/jsonc"
 	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/pcre"
 	"github.com/boursemq/bourse/internal/users"
 )
 
@@ -120,7 +121,7 @@ func (c *importer) permission(t table, key string, compiled map[string]users.Pat
 	var err error
 	p.Match, err = compilePattern(text, &c.policySize)
 	if err == nil { // compilePattern also imitates some lookaheads, where a mistake would grant access
-		_, err = syntax.Parse(bytewise(text), syntax.Perl)
+		_, err = syntax.Parse(pcre.Bytewise(text), syntax.Perl)
 	}
 	if err != nil {
 		c.err = invalid(t.path+"."+key, "of user %.255q cannot be matched; rewrite it in Go's syntax, which has no lookahead: %.300q",

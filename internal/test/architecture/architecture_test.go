@@ -211,6 +211,7 @@ var layout = map[string]struct {
 	"admin/internal/definitions": {tests: testModules, imports: []string{
 		"internal/amqpprop",
 		".", "internal/route", "internal/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/amqpdefs", "internal/users",
+		"internal/pcre",
 	}},
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
 		".", "amqp", "engine", "admin/internal/availability",
@@ -227,6 +228,10 @@ var layout = map[string]struct {
 		"engine", "internal/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 	}},
+	"amqp/management": {tests: testModules, imports: []string{
+		".", "amqp", "engine", "internal/accept", "internal/amqpnote", "internal/backend", "internal/clock",
+		"internal/model", "internal/pcre", "internal/users",
+	}},
 
 	// What serves only tests may import any package of the repository; see forTestsOnly for who may import it.
 	"internal/test":          {below: true, imports: append([]string{"./..."}, testModules...), tests: linkedModules},
@@ -242,6 +247,7 @@ var layout = map[string]struct {
 	"internal/accept":   {imports: []string{"internal/clock"}},
 	"internal/advice":   {imports: []string{"engine"}},
 	"internal/amqpnote": {},
+	"internal/pcre":     {},
 	"internal/amqpuser": {imports: []string{"internal/amqpprop"}},
 	"internal/amqpprop": {},
 	"internal/users":    {tests: testModules},
@@ -277,7 +283,7 @@ var layout = map[string]struct {
 	}},
 	"replicate/test/internal/deploy": {tests: []string{".", "remote", "replicate/test/internal/faults/world", "*"}},
 	"replicate": {below: true, tests: []string{
-		"admin", "durable", "flow", "remote", "internal/outbound", "internal/advice",
+		"admin", "amqp", "durable", "flow", "remote", "internal/outbound", "internal/advice",
 	}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
