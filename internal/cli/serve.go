@@ -82,7 +82,10 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 		probes.opened.Store(cfg.routes(c.ctx, b, false))
 	}
 	stopReloads := cfg.reloads.start(hangups, log)
-	err = cfg.announce(c, served.Facts, ports)
+	err = cfg.management.serve(cfg.amqp, cfg.definitions.deployment, ls)
+	if err == nil {
+		err = cfg.announce(c, served.Facts, ports)
+	}
 	if err == nil {
 		err = cfg.await(c.ctx, served, ls.ended)
 	}
@@ -92,6 +95,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	// The broker stops before the HTTP servers, so that the probes answer until it is closed, and requests that wait for it can end.
 	err = errors.Join(err, cfg.definitions.close(), b.Shutdown(context.Background()))
 	ls.close()
+	cfg.management.close()
 	if err == nil {
 		log.Info("stopped")
 	}
@@ -134,6 +138,9 @@ func (cfg *serveConfig) bind(ls *listeners) (ports servePorts, err error) {
 	}
 	if err == nil {
 		err = cfg.amqp.listen(ls)
+	}
+	if err == nil {
+		err = cfg.management.listen(ls)
 	}
 	return ports, err
 }
@@ -186,7 +193,7 @@ func (cfg *serveConfig) announce(c *call, facts [][2]string, ports servePorts) e
 		t.row(fact[0]+":", fact[1])
 	}
 	t.row("clients:", tcp)
-	for _, fact := range cfg.amqp.facts() {
+	for _, fact := range append(cfg.amqp.facts(), cfg.management.facts()...) {
 		t.row(fact[0]+":", fact[1])
 	}
 	t.row("web UI:", ui)

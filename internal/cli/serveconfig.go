@@ -40,6 +40,9 @@ const ServeHelp = `  -definitions FILE            RabbitMQ's export: users, perm
   -amqp-product NAME, -amqp-version VERSION  what the server calls itself; default bourse and its version
   -amqp-discard                drop what AMQP clients reject from queues without a dead-letter exchange, and do not park it
   -insecure-amqp               allow AMQP without TLS on an address other than loopback
+  -management HOST:PORT        RabbitMQ's management API, read-only, usually on port 15672; default off
+  -management-cert FILE, -management-key FILE  serve it over HTTPS with this PEM certificate and key
+  -insecure-management         allow it without TLS on an address other than loopback
   -memory-limit BYTES          for all virtual hosts together, such as 2GiB; default 512MiB, at least 8MiB
   -max-body BYTES              the largest body of a message; default 16MiB, at most 128MiB
   -lease TIME                  how long a TCP client may be silent before its messages are requeued; default 10s
@@ -70,6 +73,7 @@ type serveConfig struct {
 
 	amqp        *amqpConfig
 	definitions *definitionsConfig
+	management  *managementConfig
 	reloads     *reloader
 
 	whyNoListen, whyNoUI string
@@ -79,6 +83,7 @@ type serveConfig struct {
 func (c *call) serveConfig() (cfg serveConfig, err error) {
 	cfg.amqp = &amqpConfig{}
 	cfg.definitions = &definitionsConfig{}
+	cfg.management = &managementConfig{}
 	cfg.reloads = &reloader{}
 	c.flags.StringVar(&cfg.broker.Dir, "dir", "", "")
 	listen, web := c.flags.String("listen", "127.0.0.1:7001", ""), c.flags.String("http", defaultHTTPAddress, "")
@@ -94,6 +99,7 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	maxBody := c.flags.String("max-body", "", "")
 	cfg.amqp.define(c)
 	cfg.definitions.define(c)
+	cfg.management.define(c)
 	c.environment.options = c.optionNames()
 	if err := c.parse(); err != nil {
 		return cfg, err
@@ -142,6 +148,9 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	}
 	if err == nil {
 		err = cfg.definitions.read(c, cfg.reloads)
+	}
+	if err == nil {
+		err = cfg.management.read(c, cfg.reloads, cfg.amqp.logins)
 	}
 	if err == nil && cfg.http != nil && (c.given("http-cert") || c.given("http-key")) {
 		cfg.tls, err = loadTLSConfig(cfg.reloads, "http", *cert, *key)

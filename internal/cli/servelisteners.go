@@ -56,6 +56,11 @@ func (ls *listeners) start(serve func(net.Listener) error, l net.Listener) {
 func (ls *listeners) startHTTP(handler http.Handler, l net.Listener) {
 	site := newHTTPServer(ls.log)
 	site.Handler = handler
+	ls.startSite(site, l)
+}
+
+// startSite runs an HTTP server on l, until close.
+func (ls *listeners) startSite(site *http.Server, l net.Listener) {
 	ls.sites = append(ls.sites, site)
 	ls.start(site.Serve, l)
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/amqp/management"
 	"github.com/boursemq/bourse/internal/users"
 	"github.com/boursemq/bourse/remote"
 )
@@ -59,6 +60,19 @@ func (d *Deployment) access(user, vhost string) (amqp.Access, error) {
 		User: user, Configure: p.Configure.Allows, Write: p.Write.Allows, Read: p.Read.Allows, Inspect: true,
 		Impersonate: u.Has(users.Impersonator),
 	}, nil
+}
+
+// ManagementLogin is a management.Options.Login.
+func (d *Deployment) ManagementLogin(_ context.Context, name, password string) (management.User, error) {
+	u, err := identify(d.Users(), amqp.Credentials{User: name, Password: password})
+	if err != nil {
+		return management.User{}, err
+	}
+	shown := management.User{VHosts: u.VHosts()}
+	for _, tag := range u.Tags {
+		shown.Tags = append(shown.Tags, string(tag))
+	}
+	return shown, nil
 }
 
 // RemoteOptions returns opts for a server of the main virtual host. The name in a client's token is that of a user.

@@ -1,0 +1,117 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/amqp/management"
+	"github.com/boursemq/bourse/internal/deployment"
+)
+
+// maxManagementConnections leaves file descriptors to the logs. KEDA keeps a connection for each scaler.
+const maxManagementConnections = 2048
+
+// managementConfig holds the options and the state of the management API of bourse serve.
+type managementConfig struct {
+	given, cert, key string
+	insecure         bool
+
+	address  *net.TCPAddr // nil: off
+	tls      *tls.Config  // nil: plaintext
+	listener net.Listener
+	handler  *management.Handler // nil until serve
+}
+
+func (m *managementConfig) define(c *call) {
+	c.flags.StringVar(&m.given, "management", "off", "")
+	c.flags.StringVar(&m.cert, "management-cert", "", "")
+	c.flags.StringVar(&m.key, "management-key", "", "")
+	c.flags.BoolVar(&m.insecure, "insecure-management", false, "")
+}
+
+// read validates the parsed options, and reads the certificate. The logins are those of -amqp, and nil without them.
+func (m *managementConfig) read(c *call, reloads *reloader, logins *amqpLogins) (err error) {
+	hasCertificate := c.given("management-cert") || c.given("management-key")
+	if m.given == "off" {
+		if (hasCertificate || m.insecure) && !c.given("management") {
+			return errors.New("-management-cert, -management-key and -insecure-management need -management HOST:PORT")
+		}
+		return nil
+	}
+	m.address, err = resolveAddress("management", m.given)
+	switch {
+	case err != nil:
+	case logins == nil && !c.given("definitions"):
+		err = errors.New("-management needs the users of -definitions FILE, or -amqp with its logins")
+	case hasCertificate:
+		m.tls, err = loadTLSConfig(reloads, "management", m.cert, m.key)
+	case m.exposed() && !c.given("definitions"): // as for -amqp
+		err = fmt.Errorf("-management %s is not a loopback address, so passwords would cross the network in plaintext: "+
+			"pass -management-cert and -management-key, or -insecure-management", m.given)
+	}
+	return err
+}
+
+// exposed reports whether passwords can cross the network in plaintext, without the operator's consent.
+func (m *managementConfig) exposed() bool {
+	return m.tls == nil && !m.insecure && !m.address.IP.IsLoopback()
+}
+
+func (m *managementConfig) listen(ls *listeners) (err error) {
+	m.listener, err = ls.listen("management", m.address, m.tls)
+	return err
+}
+
+// serve starts the API on its listener, if there is one. With a deployment it has that deployment's users.
+func (m *managementConfig) serve(a *amqpConfig, d *deployment.Deployment, ls *listeners) (err error) {
+	if m.listener == nil {
+		return nil
+	}
+	if m.exposed() {
+		ls.log.Warn("passwords for the management API cross the network in plaintext", "address", m.given,
+			"cure", "-management-cert and -management-key; -insecure-management silences this warning")
+	}
+	server, opts := a.server, management.Options{Logger: ls.log, Login: a.logins.managementLogin}
+	if d != nil {
+		server = d.AMQP()
+		opts.Login = d.ManagementLogin
+	}
+	m.handler, err = management.NewHandler(server, opts)
+	if err != nil {
+		return err
+	}
+	site := newHTTPServer(ls.log)
+	site.Handler = m.handler
+	site.MaxHeaderBytes = 32 << 10
+	site.ConnState = newConnectionLimit(maxManagementConnections).track
+	ls.startSite(site, m.listener)
+	return nil
+}
+
+// managementLogin is a management.Options.Login. The logins have all permissions in the one virtual host.
+func (l *amqpLogins) managementLogin(ctx context.Context, user, password string) (management.User, error) {
+	_, err := l.login(ctx, amqp.Credentials{User: user, Password: password})
+	return management.User{Tags: []string{"administrator"}, VHosts: []string{"/"}}, err
+}
+
+func (m *managementConfig) close() {
+	if m.handler != nil {
+		m.handler.Close()
+	}
+}
+
+// facts returns the label and the URL of the listener, if there is one.
+func (m *managementConfig) facts() [][2]string {
+	if m.listener == nil {
+		return nil
+	}
+	scheme := "http://"
+	if m.tls != nil {
+		scheme = "https://"
+	}
+	return [][2]string{{"management API", scheme + m.listener.Addr().String() + "/api/"}}
+}
