@@ -289,9 +289,10 @@ amqp-suites:      ## the suites of the Java, PHP and watermill clients; needs De
 	.ci/amqp-suites $(SUITES)
 
 RABBITMQ ?= /usr/lib/rabbitmq/bin
-rabbitmq:         ## definitions and permissions, on bourse and a real RabbitMQ; needs Debian's package rabbitmq-server
+rabbitmq:         ## definitions, permissions and a shovel, with a real RabbitMQ; needs Debian's package rabbitmq-server
 	go test -count=1 -run '^TestRealRabbitMQ$$' -v ./admin/internal/definitions ./amqp/internal/deploymenttest \
 		-rabbitmq $(RABBITMQ) $(RABBITMQ_FLAGS)
+	cd amqp/clienttest && go test -count=1 -run '^TestShovel$$' -v . -shovel $(RABBITMQ)
 
 outbox-postgres:  ## the same on a PostgreSQL that it starts; needs Debian's package postgresql
 	.ci/postgres

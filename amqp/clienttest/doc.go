@@ -3,7 +3,8 @@
 //
 //	make amqp-clients-short   a cluster, jobs between Go and Python, and the example; needs Debian's python3-pika
 //	make amqp-clients         also the scenarios of eight client libraries, on one process, on a cluster and on RabbitMQ; Symfony
-//	                          across a downtime
+//	                          across a downtime; rabbitmqadmin and rabbit-hole on the management API
+//	make rabbitmq             RabbitMQ's shovel moves a backlog into bourse
 //
 // A scenario is a script in testdata that prints what it observes. Every broker must produce the transcript that lies beside the script.
 // The transcripts are recorded from RabbitMQ, with the flag -record.

@@ -99,16 +99,26 @@ func runScript(t *testing.T, url, interpreter, script string, args ...string) st
 	return string(transcript)
 }
 
-// startRabbitMQ starts a RabbitMQ with an epmd of its own, both on loopback. It reads no configuration of the machine.
 func startRabbitMQ(t *testing.T) (url string) {
-	dir, bin, password := t.TempDir(), filepath.Join(*tools, "bin"), rand.Text()
+	url, _ = startRabbitMQFrom(t, filepath.Join(*tools, "bin"), "", "")
+	return url
+}
+
+// startRabbitMQFrom starts the RabbitMQ in bin with an epmd of its own, both on loopback. It reads no configuration of the machine. plugins
+// is a list with commas, and settings are lines for rabbitmq.conf.
+func startRabbitMQFrom(t *testing.T, bin, plugins, settings string) (url string, server *process) {
+	dir, password := t.TempDir(), rand.Text()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "plugins"), []byte("["+plugins+"]."), 0o600))
 	address, epmd, distribution := freeAddress(t), freeAddress(t), freeAddress(t)
 	port := func(address string) string { return strings.TrimPrefix(address, "127.0.0.1:") }
 	config := "listeners.tcp.1 = " + address + "\ndefault_user = test\ndefault_pass = " + password +
 		"\nlog.console = true\nlog.console.level = warning\nlog.file = false\nhandshake_timeout = 300000\n"
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "rabbitmq.conf"), []byte(config), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "rabbitmq.conf"), []byte(config+settings), 0o600))
 	run := func(name string, args ...string) *process {
-		cmd := exec.Command(filepath.Join(bin, name), args...)
+		if path, err := exec.LookPath(filepath.Join(bin, name)); err == nil { // Debian's epmd is on PATH instead
+			name = path
+		}
+		cmd := exec.Command(name, args...)
 		cmd.Dir = dir
 		cmd.Env = []string{
 			"PATH=" + bin + ":" + os.Getenv("PATH"), "HOME=" + dir, "LANG=C.UTF-8",
@@ -130,6 +140,7 @@ func startRabbitMQ(t *testing.T) (url string) {
 		})
 	}
 	await(run("epmd"), epmd) // a node that finds no epmd starts one as a daemon
-	await(run("rabbitmq-server", "-noinput"), address)
-	return "amqp://test:" + password + "@" + address + "/%2F"
+	server = run("rabbitmq-server", "-noinput")
+	await(server, address)
+	return "amqp://test:" + password + "@" + address + "/%2F", server
 }
