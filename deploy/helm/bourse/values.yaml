@@ -72,6 +72,7 @@ amqp:
   loginsSecret: "" # a Secret with the key `logins`, one USER:PASSWORD per line; not with definitionsSecret
   tlsSecret: "" # a Secret of the type kubernetes.io/tls; the port is then 5671
   plaintext: false # allows port 5672, without TLS
+  management: false # adds RabbitMQ's management API, read-only, on port 15672, or with tlsSecret on 15671
 # A Secret with the key `definitions.json`, which holds RabbitMQ's export. Backups then need an administrator named `cli` in it.
 definitionsSecret: ""
 

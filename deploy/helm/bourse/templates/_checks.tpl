@@ -15,6 +15,9 @@
 {{- fail (printf "voters is %d, but replicas is only %d; change both" $voters $replicas) }}
 {{- end }}
 {{- with .Values.amqp }}
+{{- if and .management (not .enabled) }}
+{{- fail "amqp.management needs amqp.enabled" }}
+{{- end }}
 {{- if and .enabled (not .tlsSecret) (not .plaintext) }}
 {{- fail "amqp.enabled needs amqp.tlsSecret, or amqp.plaintext=true to let passwords cross the network in plaintext" }}
 {{- end }}

@@ -10,6 +10,10 @@
 {{ .Values.backup.existingClaim | default (printf "%s-backups" (include "bourse.name" .)) }}
 {{- end }}
 
+{{- define "bourse.managementPort" -}}
+{{ if .Values.amqp.tlsSecret }}15671{{ else }}15672{{ end }}
+{{- end }}
+
 {{- define "bourse.amqpPort" -}}
 {{ if .Values.amqp.tlsSecret }}5671{{ else }}5672{{ end }}
 {{- end }}

@@ -27,6 +27,15 @@ env:
   {{- with .Values.restore.id }}
   - {name: BOURSE_RESTORE_ID, value: {{ quote . }}}
   {{- end }}
+  {{- if .Values.amqp.management }}
+  - {name: BOURSE_MANAGEMENT, value: ":{{ include "bourse.managementPort" . }}"}
+  {{- if .Values.amqp.tlsSecret }}
+  - {name: BOURSE_MANAGEMENT_CERT, value: /secrets/amqp-tls/tls.crt}
+  - {name: BOURSE_MANAGEMENT_KEY, value: /secrets/amqp-tls/tls.key}
+  {{- else }}
+  - {name: BOURSE_INSECURE_MANAGEMENT, value: "true"}
+  {{- end }}
+  {{- end }}
   {{- if .Values.amqp.enabled }}
   - {name: BOURSE_AMQP, value: ":{{ include "bourse.amqpPort" . }}"}
   {{- if .Values.amqp.tlsSecret }}

@@ -32,6 +32,9 @@ spec:
     {{- if .Values.amqp.enabled }}
     - {name: amqp, port: {{ include "bourse.amqpPort" . }}, targetPort: amqp}
     {{- end }}
+    {{- if .Values.amqp.management }}
+    - {name: management, port: {{ include "bourse.managementPort" . }}, targetPort: management}
+    {{- end }}
     {{- range .Values.app.ports }}
     - {name: {{ .name }}, port: {{ .containerPort }}, targetPort: {{ .name }}, protocol: {{ .protocol | default "TCP" }}}
     {{- end }}

@@ -129,6 +129,9 @@ spec:
             {{- if .Values.amqp.enabled }}
             - {name: amqp, containerPort: {{ include "bourse.amqpPort" . }}}
             {{- end }}
+            {{- if .Values.amqp.management }}
+            - {name: management, containerPort: {{ include "bourse.managementPort" . }}}
+            {{- end }}
             {{- with .Values.app.ports }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

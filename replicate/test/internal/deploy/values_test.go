@@ -31,6 +31,7 @@ func TestRefusedValues(t *testing.T) {
 		"voters=5":                            "change both",
 		"amqp.enabled=true":                   "amqp.plaintext",
 		"amqp.enabled=true,amqp.tlsSecret=a":  "for its users",
+		"amqp.management=true":                "needs amqp.enabled",
 		"app.command={a}":                     "need app.image",
 		"metrics.rules=alerts.yml":            "--set-file",
 		"restore.action=recover":              "needs a restore.id",
