@@ -31,7 +31,7 @@ var packages = []string{
 	"bytes", "cmp", "context", "crypto/rand", "crypto/tls", "database/sql", "encoding/json", "errors", "fmt", "io", "log", "log/slog",
 	"maps", "net", "net/http", "os", "os/signal", "slices", "strconv", "strings", "sync", "syscall", "testing", "time",
 	bourse, bourse + "/admin", bourse + "/amqp", bourse + "/amqp/amqptest", bourse + "/boursetest", bourse + "/flow", bourse + "/remote",
-	bourse + "/durable", bourse + "/otelbourse", bourse + "/replicate", bourse + "/watermillbourse",
+	bourse + "/durable", bourse + "/otelbourse", bourse + "/replicate", bourse + "/watermillbourse", bourse + "/amqp/management",
 	"github.com/ThreeDotsLabs/watermill/message",
 }
 
@@ -57,7 +57,9 @@ var pageDeclarations = map[string]map[string]string{
 		"broker": "*boursetest.Broker", "order": "bourse.Kind[int]",
 		"charge": "func(context.Context, int, string) (string, error)", "refund": "func(context.Context, string, string) error",
 	},
-	"docs/monitoring.md": {"traced": "*otelbourse.Broker"},
+	"docs/management.md":      {"server": "*amqp.Server", "login": "func(context.Context, amqp.Credentials) (amqp.Access, error)"},
+	"docs/moving-messages.md": {"far": "*bourse.Broker"},
+	"docs/monitoring.md":      {"traced": "*otelbourse.Broker"},
 	"docs/outbox.md": { // as in examples/outbox, which is a program and cannot be imported
 		"addJob":   "func(context.Context, *sql.Tx, bourse.Message) (string, error)",
 		"db":       "*sql.DB",
