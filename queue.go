@@ -140,8 +140,8 @@ type Queue struct {
 	// publisher still gets ErrQueueFull. A refused transaction leaves no dead letters. It needs StrictLimits.
 	DeadLetterRefused bool
 	// QuorumPriorities gives the queue the two levels of a quorum queue in RabbitMQ 4.2: priorities from 5 up are high, and the others
-	// normal. Every third delivery goes to a normal message if that has waited longer, and requeued messages come first. Priorities is
-	// then 2, and Fairness must not be set.
+	// normal. Every third delivery goes to a normal message if that has waited longer, and requeued messages come first unless
+	// Retry.AtTail is set. Redeliveries do not count. Priorities is then 2, and Fairness must not be set.
 	//
 	// A queue with a Note and StrictLimits or QuorumPriorities also matches a declaration without the two. Update switches them off.
 	QuorumPriorities bool

@@ -35,6 +35,10 @@ func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
 	q.Count.Delivered++
 	q.takeToken()
 	q.consumers.deliveries++
+	if dv.Deliveries > 1 && q.Def.QuorumPriorities {
+		// A redelivery counts as a whole round. If it took a turn, that could always be the turn of the lower level.
+		q.consumers.deliveries += quorumRound - 1
+	}
 	c.lastServed = q.consumers.deliveries
 	q.consumers.fix(c)
 	return q.appendDelivery(s, out)

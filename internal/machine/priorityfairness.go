@@ -51,6 +51,16 @@ func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 	return first.level, first.group
 }
 
+// quorumRound is the number of first deliveries of which the lower level of a queue with QuorumPriorities gets one.
+const quorumRound = 3
+
+// restartRound gives the next two deliveries of a queue with QuorumPriorities to the higher level, as a purge does in RabbitMQ.
+func (q *Queue) restartRound() {
+	if q.Def.QuorumPriorities {
+		q.consumers.deliveries += (quorumRound - q.consumers.deliveries%quorumRound) % quorumRound
+	}
+}
+
 // quorumNext is next for a queue with QuorumPriorities. As in RabbitMQ, requeued messages come first. After those, every third delivery
 // goes to the lower level, if its message has waited longer.
 func (q *Queue) quorumNext() (level int, g *group) {
@@ -64,8 +74,12 @@ func (q *Queue) quorumNext() (level int, g *group) {
 	}
 	high, normal := q.firstAt(level, g), q.firstAt(lower, lowerGroup)
 	older := normal.Seq < high.Seq
-	normalFirst := older && q.consumers.deliveries%3 == 2
-	if high.Deliveries > 0 || normal.Deliveries > 0 {
+	normalFirst := older && q.consumers.deliveries%quorumRound == quorumRound-1
+	switch {
+	case high.Deliveries == 0 && normal.Deliveries == 0:
+	case q.Def.Retry.AtTail: // a message that always fails must not stay ahead of the other level
+		normalFirst = older
+	default:
 		normalFirst = normal.Deliveries > 0 && (high.Deliveries == 0 || older)
 	}
 	if normalFirst {

@@ -211,6 +211,9 @@ func (p *plainMachine) purge(id model.QueueID, r *report) uint64 {
 	if q == nil {
 		return AnswerGone
 	}
+	for q.def.QuorumPriorities && q.turn%3 != 0 {
+		q.turn++
+	}
 	n := uint64(0)
 	for _, m := range slices.Clone(q.messages) {
 		if m.state == plainReady || m.state == plainDelayed {

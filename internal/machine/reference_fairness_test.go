@@ -53,6 +53,10 @@ func (q *plainQueue) next() *plainMessage {
 	if q.def.QuorumPriorities && len(all) == 2 {
 		high, normal := all[0], all[1]
 		switch {
+		case q.def.Retry.AtTail && high.deliveries+normal.deliveries > 0:
+			if normal.seq < high.seq {
+				return normal
+			}
 		case (high.deliveries > 0) != (normal.deliveries > 0):
 			if normal.deliveries > 0 {
 				return normal

@@ -286,6 +286,9 @@ func (q *plainQueue) enqueue(ref engine.Ref, size uint32, msg model.Message) {
 func (q *plainQueue) deliver(m *plainMessage, c *plainConsumer) plainDelivery {
 	c.lastTag++
 	q.turn++
+	if m.deliveries > 0 && q.def.QuorumPriorities {
+		q.turn += 2
+	}
 	c.turn = q.turn
 	if len(q.turns) > 0 {
 		q.groupTurn++
