@@ -48,6 +48,7 @@ func (ch *channel) onSettle(tag uint64, multiple bool, v settlement) error {
 	}
 	all := ch.takeLocked(tags)
 	c.mu.Unlock()
+	sortForSettling(all, v)
 	return ch.applyAll(all, v)
 }
 
@@ -61,11 +62,14 @@ func (ch *channel) onRecover(m *frame.Method) error {
 		ch.sendLocked(&frame.Method{ID: frame.BasicRecoverOk}) // must reach the client before the redeliveries
 	}
 	ch.conn.mu.Unlock()
+	sortForSettling(all, release)
 	var first error
 	for _, u := range all {
 		how := release
 		if u.limited {
 			how = giveUp
+		} else if u.retriesAtTail() {
+			how = retry
 		}
 		first = cmp.Or(first, ch.apply(u, how))
 	}

@@ -39,10 +39,12 @@ func (ch *channel) onExchangeBind(m *frame.Method) error {
 // onQueueBind handles queue.bind and queue.unbind.
 func (ch *channel) onQueueBind(m *frame.Method) error {
 	c := ch.conn
-	if r, err := ch.queueNamed(m.Queue); err == nil { // useQueue reports an error; RabbitMQ checks this permission first
-		if err := c.permit(mayWrite, r); err != nil {
-			return err
-		}
+	named, err := ch.queueNamed(m.Queue)
+	if err == nil {
+		err = c.permit(mayWrite, named) // RabbitMQ checks this permission first
+	}
+	if err != nil {
+		return err
 	}
 	if m.Exchange == "" {
 		return errDefaultExchange
@@ -51,6 +53,10 @@ func (ch *channel) onQueueBind(m *frame.Method) error {
 		return err
 	}
 	q, target, err := ch.useQueue(m.Queue, mayWrite)
+	if err != nil && exceptionOf(err).code == resourceLocked { // RabbitMQ looks for both ends before it checks the owner
+		_, _, missing := c.vhost.lookUpExchange(m.Exchange)
+		err = cmp.Or(c.vhost.exchange(m.Exchange).explain(missing), err)
+	}
 	binding := bourse.Binding{Exchange: m.Exchange, Queue: q.Name, Key: m.RoutingKey}
 	if m.Queue == "" && m.RoutingKey == "" {
 		binding.Key = q.Name
@@ -66,8 +72,8 @@ func (ch *channel) onQueueBind(m *frame.Method) error {
 	}
 	if err == nil {
 		err = c.unbind(binding, m.Table)
-	} else if target.name != "" && exceptionOf(err).code == notFound {
-		err = nil
+	} else if code := exceptionOf(err).code; code == notFound || code == resourceLocked && !c.isBound(binding, m.Table) {
+		err = nil // as in RabbitMQ, there is nothing to remove
 	}
 	if err == nil {
 		ch.send(&frame.Method{ID: frame.QueueUnbindOk})
@@ -105,10 +111,23 @@ func (c *connection) unbind(b bourse.Binding, args frame.Table) error {
 		defer cancel()
 		err = c.broker.Delete(ctx, b)
 	}
-	if isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange) {
+	badMatch := x.Kind == bourse.HeadersMatch && errors.Is(err, bourse.ErrInvalid) // no such binding can exist
+	if badMatch || isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange) {
 		return nil
 	}
 	return err
+}
+
+// isBound reports whether b may exist.
+func (c *connection) isBound(b bourse.Binding, args frame.Table) bool {
+	x, err := c.vhost.findExchange(b.Exchange)
+	if err == nil {
+		err = c.completeBinding(&b, x.Kind, args)
+	}
+	if err == nil {
+		err = c.broker.Check(b)
+	}
+	return !isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange, bourse.ErrInvalid)
 }
 
 // completeBinding sets the fields of b that depend on the kind of its exchange.

@@ -52,7 +52,7 @@ func (ch *channel) classifyPublish(exchange string, err error, confirming bool) 
 	case isAny(err, bourse.ErrUnroutable, bourse.ErrNotFound):
 		return unroutable, nil
 	case invalid != nil && invalid.Field == "Message.Exchange":
-		return refused, refuse(accessRefused, "cannot publish to internal %v", ch.conn.vhost.exchange(exchange))
+		return refused, internalExchange(ch.conn.vhost.exchange(exchange))
 	case errors.Is(err, bourse.ErrNoExchange):
 		if _, ok := builtIn[exchange]; ok { // a built-in exchange is created only with its first binding
 			return unroutable, nil

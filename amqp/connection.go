@@ -413,7 +413,11 @@ func (c *connection) tearDown(lost bool) {
 	}
 	c.tornDown = true
 	c.stopDelivering() // first, or one channel would receive the messages that another requeues
-	for _, ch := range slices.Collect(maps.Values(c.channels)) {
+	channels := slices.Collect(maps.Values(c.channels))
+	for _, ch := range channels {
+		ch.suspendSources()
+	}
+	for _, ch := range channels {
 		ch.tearDown(lost)
 	}
 	c.vhost.deleteQueuesOf(c)

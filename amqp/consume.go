@@ -121,6 +121,9 @@ func (k *consumer) locate(m *frame.Method) error {
 		c.server.warnOnce("an AMQP consumer priority beyond ±1,000 counts as ±1,000", "x-priority", r)
 	}
 	note := amqpnote.Parse(q.Note)
+	if m.Exclusive && q.SingleActiveConsumer && note.Type == "classic" { // as in RabbitMQ: the consumer would lock out its standbys
+		return r.inExclusiveUse()
+	}
 	k.terms = c.server.termsOf(&q, &note)
 	k.terms.timeout = cmp.Or(args.consumerTimeout(), k.terms.timeout)
 	return args.finish(c.server)

@@ -64,13 +64,13 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 		c.out.appendLargeContentLocked(ch.id, m, out.properties, out.body, c.frameMax)
 	}
 	// Free the message's memory, since the client may leave the delivery unacked for days.
-	d.Message = bourse.Message{Transient: d.Transient}
+	d.Message = bourse.Message{Transient: d.Transient, Priority: min(d.Priority, out.terms.topLevel)}
 	d.Deaths = nil
 	if noAck {
 		c.out.batch.noAck = append(c.out.batch.noAck, d)
 		return
 	}
-	u := unacked{tag: m.DeliveryTag, delivery: d, source: from, limited: out.terms.limited}
+	u := unacked{tag: m.DeliveryTag, delivery: d, source: from, limited: out.terms.limited, quorum: out.terms.quorum}
 	if out.terms.timeout != 0 {
 		u.due = ch.timeout.clock.Now() + model.Instant(out.terms.timeout)
 	}

@@ -75,6 +75,8 @@ func (r resource) locked() error {
 	return refuse(resourceLocked, "cannot obtain exclusive access to locked %v", r)
 }
 
+func (r resource) inExclusiveUse() error { return refuse(accessRefused, "%v in exclusive use", r) }
+
 func (r resource) inequivalent(arg string, received, current any) error {
 	return refuse(preconditionFailed, "inequivalent arg '%s' for %v: received '%v' but current is '%v'", arg, r, received, current)
 }

@@ -42,6 +42,22 @@ func (v *vhost) lookUpExchange(name string) (bourse.Exchange, []bourse.Declarati
 	return x, nil, err
 }
 
+// checkPublish returns an error if the exchange is missing or internal.
+func (v *vhost) checkPublish(name string) error {
+	if name == "" {
+		return nil
+	}
+	x, _, err := v.lookUpExchange(name)
+	if err == nil && x.Internal {
+		return internalExchange(v.exchange(name))
+	}
+	return v.exchange(name).explain(err)
+}
+
+func internalExchange(r resource) error {
+	return refuse(accessRefused, "cannot publish to internal %v", r)
+}
+
 func (ch *channel) onExchangeDeclare(m *frame.Method) (err error) {
 	c := ch.conn
 	r := c.vhost.exchange(m.Exchange)

@@ -2,6 +2,7 @@ package amqp
 
 import (
 	"bytes"
+	"cmp"
 	"strings"
 
 	"github.com/boursemq/bourse"
@@ -36,8 +37,8 @@ func (ch *channel) onPublish(m *frame.Method) error {
 	if err := ch.conn.permit(mayWrite, ch.conn.vhost.exchange(exchange)); err != nil {
 		return err
 	}
-	if ch.tx != nil {
-		if err := ch.tx.checkExchange(ch.conn.vhost, exchange); err != nil {
+	if ch.tx != nil { // the error is due now, and not only at the commit
+		if err := ch.conn.vhost.checkPublish(exchange); err != nil {
 			return err
 		}
 	}
@@ -60,6 +61,9 @@ func (ch *channel) onContent(t frame.Type, payload []byte) (err error) {
 		return refuse(unexpectedFrame, "expected a content frame of type %d, got type %d", in.want, t)
 	case t == frame.TypeHeader:
 		err = ch.onHeader(payload)
+		if err != nil && exceptionOf(err).code == preconditionFailed { // RabbitMQ checks the exchange before the properties
+			err = cmp.Or(ch.conn.vhost.checkPublish(in.message.Exchange), err)
+		}
 	default:
 		err = ch.onBody(payload)
 	}

@@ -130,8 +130,8 @@ type setting struct {
 	value any
 }
 
-// settings converts the settings of a queue to arguments. An argument that has a default is included only if the client has sent it. The
-// names, order and formats must not change, because the stored Note.Digest is computed from them.
+// settings converts the settings of a queue to arguments. An argument that has a default is included only if the client has sent it, or
+// if the queue differs. The names, order and formats must not change, because the stored Note.Digest is computed from them.
 func (q *declaredQueue) settings(of *bourse.Queue) []setting {
 	only := func(given bool, value any) any {
 		if given {
@@ -156,7 +156,7 @@ func (q *declaredQueue) settings(of *bourse.Queue) []setting {
 		{"x-single-active-consumer", shown(of.SingleActiveConsumer)},
 		{"x-dead-letter-exchange", shownExchange(of.DeadLetter)},
 		{"x-dead-letter-routing-key", shownKey(of.DeadLetter)},
-		{"x-delivery-limit", only(q.hasLimit, shownLimit(of.MaxRetries))},
+		{"x-delivery-limit", only(q.hasLimit || of.MaxRetries != q.MaxRetries, shownLimit(of.MaxRetries))},
 	}, q.groupSettings(of)...)
 }
 
@@ -165,15 +165,14 @@ func (q *declaredQueue) settings(of *bourse.Queue) []setting {
 func (q *declaredQueue) compare(r resource, have bourse.Queue) error {
 	note := amqpnote.Parse(have.Note)
 	durable := !have.Transient
-	// Queue.Transient does not always reflect the client's flag: an exclusive queue is always transient, and in a cluster any other queue
-	// that is not auto-delete is durable.
+	// Queue.Transient does not always reflect the client's flag: in a cluster, a queue that is not auto-delete is durable.
 	if note.Durable != nil {
 		durable = *note.Durable
 	}
 	switch autoDelete := have.AutoDelete || have.DeleteOnCancel; {
 	case q.Exclusive != have.Exclusive:
 		return r.locked()
-	case q.durable != durable:
+	case q.durable != durable && !q.Exclusive: // an exclusive queue is never durable
 		return r.inequivalent("durable", q.durable, durable)
 	case q.autoDelete != autoDelete:
 		return r.inequivalent("auto_delete", q.autoDelete, autoDelete)

@@ -136,6 +136,13 @@ func (c *connection) declareQueue(r resource, m *frame.Method) error {
 	m = defined.withDefaultType(m)
 	want, err := c.queueOf(r, m)
 	if err != nil {
+		// RabbitMQ checks the owner and the name of a queue before the arguments.
+		switch have, found := v.findQueue(c, r.name); {
+		case errors.Is(found, bourse.ErrLocked), found == nil && have.Exclusive != m.Exclusive:
+			return r.locked()
+		case found != nil && strings.HasPrefix(m.Queue, reservedPrefix):
+			return reservedName(r)
+		}
 		return err
 	}
 	defer v.lockName(r.name)()

@@ -20,6 +20,7 @@ type source struct {
 	done         chan struct{} // closed when the pump has ended
 
 	retired   bool // the consumer is cancelled and the pump has ended; owned by the reader
+	suspended bool // by suspendSources; owned by the reader
 	behind    bool // the pump has waited, so the next deliveries may have waited too; owned by the pump, like restarted
 	restarted bool // held has just got a new deadline
 
@@ -65,7 +66,7 @@ func (k *consumer) subscribe() (err error) {
 	}
 	r := c.vhost.queue(k.queue)
 	if errors.Is(err, bourse.ErrInUse) {
-		return refuse(accessRefused, "%v in exclusive use", r)
+		return r.inExclusiveUse()
 	}
 	return r.explain(err)
 }

@@ -66,11 +66,14 @@ func (ch *channel) tearDown(lost bool) {
 	byClient := !c.forced && c.server.running.Err() == nil
 	c.mu.Unlock()
 
+	sortForSettling(all, release)
 	endSources(sources, func() {
 		for _, u := range all { // if the broker has failed, it requeues at its next start
 			switch {
 			case lost && u.tag >= unwritten:
 				backend.UnackedOf(u.delivery).Undo()
+			case lost && u.retriesAtTail():
+				_ = ch.apply(u, giveUp)
 			case lost:
 				_ = ch.apply(u, retry)
 			case byClient && u.limited:
@@ -85,6 +88,19 @@ func (ch *channel) tearDown(lost bool) {
 	}
 }
 
+// suspendSources stops the queues' deliveries to a channel whose connection ends. Otherwise they would assign it messages that the other
+// channels requeue, and later ones would overtake those.
+func (ch *channel) suspendSources() {
+	ch.markClosing()
+	ch.pumps.Wait()
+	ch.conn.mu.Lock()
+	sources := slices.Collect(maps.Keys(ch.sources))
+	ch.conn.mu.Unlock()
+	for _, s := range sources {
+		s.suspended = !s.isCancelled() && s.prepareEnd()
+	}
+}
+
 // needsRelease reports whether u cannot wait until closing its source requeues it, because later messages would overtake it.
 func (u *unacked) needsRelease() bool {
 	return u.source == nil || u.source.consumer.endsQueue || u.source.hasUnsent()
@@ -95,7 +111,7 @@ func (u *unacked) needsRelease() bool {
 func endSources(sources []*source, settle func()) {
 	var suspended []*source
 	for _, s := range sources {
-		if !s.isCancelled() && s.prepareEnd() {
+		if s.suspended || !s.isCancelled() && s.prepareEnd() {
 			suspended = append(suspended, s)
 		}
 	}

@@ -13,7 +13,9 @@ type terms struct {
 	showsCount bool          // a redelivery has the header x-delivery-count
 	// limited says that basic.recover and closing the channel count towards x-delivery-limit. They do not for a queue from Go, whose jobs
 	// may have no retries, and would be dead-lettered by a worker that stops before it has started them.
-	limited bool
+	limited  bool
+	quorum   bool
+	topLevel uint8 // the highest priority that the queue tells from others
 }
 
 // parsedNote caches the note of the queue of a channel's last basic.get, which needs it for each message.
@@ -31,6 +33,8 @@ func (ch *channel) termsOfGet(q *bourse.Queue) terms {
 
 func (s *Server) termsOf(q *bourse.Queue, note *amqpnote.Note) terms {
 	t := terms{showsCount: note.Type != "classic", limited: note.Type != "" && q.MaxRetries != bourse.NoLimit}
+	t.quorum = note.Type == "quorum"
+	t.topLevel = uint8(max(q.Priorities-1, 0))
 	if timeout := s.consumerTimeout(note, q.AckDeadline); timeout != q.AckDeadline {
 		t.timeout = timeout
 	}

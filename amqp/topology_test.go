@@ -142,7 +142,6 @@ func TestExclusiveQueue(t *testing.T) {
 		for _, m := range []method{
 			{ID: frame.QueueDeclare, Exclusive: true}, {ID: frame.QueueDeclare, Passive: true}, {ID: frame.BasicGet}, {ID: frame.BasicConsume},
 			{ID: frame.QueuePurge}, {ID: frame.QueueDelete}, {ID: frame.QueueBind, Exchange: "amq.topic"},
-			{ID: frame.QueueUnbind, Exchange: "amq.topic"},
 		} {
 			m.Queue = queue
 			other.refused(m, resourceLocked, "cannot obtain exclusive access to locked queue '"+queue+"'")

@@ -13,21 +13,6 @@ type transaction struct {
 	messages    []bourse.Message
 	settlements []txSettlement
 	reserved    int64
-	exchange    string // the last one that was found
-}
-
-// checkExchange reports a missing exchange at the publish, and not only at the commit.
-func (tx *transaction) checkExchange(v *vhost, name string) error {
-	if name == tx.exchange {
-		return nil
-	}
-	if _, ok := builtIn[name]; !ok && name != "" {
-		if _, err := v.findExchange(name); err != nil {
-			return v.exchange(name).explain(err)
-		}
-	}
-	tx.exchange = name
-	return nil
 }
 
 // txSettlement is an uncommitted ack, nack or reject. Its delivery stays among the channel's unacked deliveries, marked as held.
@@ -154,6 +139,13 @@ func (ch *channel) commitSettlements() error {
 	ch.conn.mu.Lock()
 	all := ch.takeLocked(tags)
 	ch.conn.mu.Unlock()
+	for start, end := 0, 0; start < len(all); start = end {
+		v := settlements[start].settlement
+		for end < len(all) && settlements[end].settlement == v {
+			end++
+		}
+		sortForSettling(all[start:end], v)
+	}
 
 	type log struct {
 		source    *source

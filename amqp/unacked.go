@@ -15,9 +15,31 @@ type unacked struct {
 	source   *source          // nil for basic.get
 	due      model.Instant    // when its consumer timeout ends; 0: at its ack deadline
 	limited  bool             // see terms
+	quorum   bool             // likewise
 	renewed  bool             // its ack deadline has been extended towards due
 	held     bool             // an open transaction has settled it
 }
+
+// sortForSettling puts deliveries into the order in which a classic queue would settle them all at once: by priority, and for a requeue
+// then by position. They are settled one by one, and an idle consumer gets each at once. A quorum queue keeps the order of the tags.
+func sortForSettling(all []unacked, v settlement) {
+	if len(all) < 2 || v == ack {
+		return
+	}
+	slices.SortStableFunc(all, func(a, b unacked) int {
+		x, y := a.delivery, b.delivery
+		if order := cmp.Compare(x.Queue, y.Queue); order != 0 || a.quorum {
+			return order
+		}
+		if order := cmp.Compare(y.Priority, x.Priority); order != 0 || v == reject {
+			return order
+		}
+		return x.EnqueuedAt.Compare(y.EnqueuedAt)
+	})
+}
+
+// retriesAtTail reports whether a nack moves the message to the tail of its queue, see requeueAtTail.
+func (u *unacked) retriesAtTail() bool { return u.quorum && !u.limited }
 
 // unackedList holds the unacked deliveries of a channel, sorted by tag. Settled entries stay as holes until they make up half of the list.
 // A ring buffer indexed by tag would grow without bound behind one delivery that is never settled.
