@@ -78,8 +78,8 @@ func (d *Departure) removeIfSurplus(ctx context.Context) error {
 // ownRequest is a method of membership.Table by which a node that is being stopped changes its own removal.
 type ownRequest func(_ *membership.Table, node uint64, _ membership.Statuses, replicas int) (*membership.Table, error)
 
-// changeOwn commits a request. It tries the request on the known table first, so a refusal needs no majority, and it waits for a majority
-// only as long as an election takes.
+// changeOwn commits a request. It tries the request on the known table first, so a refusal needs no majority. Raft may drop a request
+// while the voters change, so it tries again for up to a lease, but only while this node reaches a majority.
 func (d *Departure) changeOwn(ctx context.Context, request ownRequest) error {
 	change := func(table *membership.Table) (*membership.Table, error) {
 		return request(table, d.env.NodeID, d.env.Coordinator.Statuses(), d.env.Coordinator.mostReplicas())
@@ -88,10 +88,16 @@ func (d *Departure) changeOwn(ctx context.Context, request ownRequest) error {
 	if next, err := change(known); err != nil || next == known {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, d.env.Timing.Request())
-	defer cancel()
-	_, err := d.env.Tables.Change(ctx, change)
-	return err
+	giveUp := time.Now().Add(d.env.Timing.Lease())
+	for {
+		attempt, cancel := context.WithTimeout(ctx, d.env.Timing.Request())
+		_, err := d.env.Tables.Change(attempt, change)
+		unanswered := err != nil && attempt.Err() != nil && ctx.Err() == nil
+		cancel()
+		if now := time.Now(); !unanswered || now.After(giveUp) || !d.env.Health.Census(now).HasMajority() {
+			return err
+		}
+	}
 }
 
 // withdraw cancels a tentative removal of this node for which no call waits. A failure does no harm: the coordinator cancels the removal
