@@ -284,8 +284,9 @@ func TestMoveText(t *testing.T) {
 		{7, 0, 2, Raise}:   "group 7: add a replica on node 2, because its queues ask for more replicas",
 		{7, 1, 0, "later"}: `group 7: remove the replica on node 1, because of "later"`,
 	} {
-		if m.Describe(func(node uint64) string { return fmt.Sprint(node) }) != want {
-			t.Errorf("got %q, want %q", m, want)
+		got := m.Describe(func(node uint64) string { return fmt.Sprint(node) })
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
