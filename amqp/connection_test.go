@@ -23,6 +23,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -387,6 +388,49 @@ func TestHandshakesAreLimited(t *testing.T) {
 		start = time.Now()
 		newPeer(t, l.dial()).ends()
 		require.Equal(t, handshakeTimeout, time.Since(start), "a silent client is closed even if nobody needs its place")
+	})
+}
+
+// A storm has more clients than slots, and each of their steps takes longer than a silent client may hold a slot.
+func TestReconnectStormEvictsOnlyTheSilent(t *testing.T) {
+	const slots, step = 30, 6 * time.Second
+	brokertest.Bubble(t, bourse.Options{}, nil, func(t *testing.T, b *bourse.Broker) {
+		l := newPipes()
+		s := serveOn(t, b, Options{AllowPlaintext: true}, l)
+		s.server.handshakes = accept.NewHandshakes(slots, accept.SlowHandshake)
+		var storm []*peer
+		for range slots + 1 {
+			storm = append(storm, newPeer(t, l.dial()))
+		}
+		for _, turn := range []func(p *peer){
+			func(p *peer) {
+				p.write([]byte(frame.Protocol))
+				p.expect(frame.ConnectionStart)
+			},
+			func(p *peer) {
+				p.call(method{ID: frame.ConnectionStartOk, Mechanism: "PLAIN", Secret: []byte("\x00ann\x00secret")}, frame.ConnectionTune)
+			},
+			func(p *peer) {
+				p.send(method{ID: frame.ConnectionTuneOk})
+				p.call(method{ID: frame.ConnectionOpen, VHost: "/"}, frame.ConnectionOpenOk)
+			},
+		} {
+			for _, p := range storm[:slots] {
+				turn(p)
+				brokertest.Elapse(step / slots)
+			}
+		}
+		require.Len(t, s.server.Connections(), slots)
+
+		for range slots - 1 { // with the last client of the storm, they leave no slot
+			newPeer(t, l.dial())
+		}
+		start := time.Now()
+		for range 10 {
+			newPeer(t, l.dial()).open(hello{})
+			newPeer(t, l.dial())
+		}
+		require.Less(t, time.Since(start), 2*accept.SlowHandshake, "the logins of others do not protect silent clients")
 	})
 }
 

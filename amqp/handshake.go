@@ -28,14 +28,22 @@ type client struct {
 
 // handshake runs from the first byte to connection.open-ok.
 func (c *connection) handshake() error {
-	defer c.timers.after(handshakeTimeout, c.abort)()
+	stopTimeout := c.timers.after(handshakeTimeout, c.abort)
+	defer func() { stopTimeout() }()
+	advance := func() {
+		c.slot.Advance()
+		stopTimeout()
+		stopTimeout = c.timers.after(handshakeTimeout, c.abort)
+	}
 	login := Credentials{Peer: c.socket.RemoteAddr(), VHost: "/"}
 	if err := c.greet(&login); err != nil {
 		return err
 	}
+	advance()
 	if err := c.start(&login); err != nil {
 		return err
 	}
+	advance()
 	// Clients expect a bad password to be refused now, but name their virtual host only at the end. With one virtual host there is no need
 	// to wait for that.
 	authorizer, authenticate := c.server.authorizer.Load(), c.server.opts.Authenticate
@@ -57,6 +65,7 @@ func (c *connection) handshake() error {
 	if err := c.expect(frame.ConnectionOpen); err != nil {
 		return err
 	}
+	advance()
 	login.VHost = c.method.VHost
 	if !early {
 		if err := c.login(login); err != nil {

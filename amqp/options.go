@@ -65,7 +65,7 @@ const (
 	maxHandshakes     = 4096
 	maxLogins         = 128 // concurrent calls of Options.Login
 	handshakeFrameMax = 8 << 10
-	handshakeTimeout  = 10 * time.Second
+	handshakeTimeout  = 10 * time.Second       // for each step
 	closeTimeout      = 5 * time.Second        // for the answer to connection.close
 	forceCloseTimeout = 100 * time.Millisecond // for writing connection.close when the time for a shutdown is over
 	lingerTimeout     = time.Second            // for the client to close its socket after connection.close-ok

@@ -20,8 +20,10 @@ type Handshakes struct {
 	slow  time.Duration
 	slots chan struct{} // a semaphore
 
-	mu  sync.Mutex   // guards all, and the fields of its elements; leaf lock
-	all []*Handshake // oldest first; aborted handshakes are removed
+	mu       sync.Mutex    // guards the fields below, and those of each Handshake; leaf lock
+	all      []*Handshake  // oldest first; aborted handshakes are removed
+	advanced time.Duration // when a handshake last completed a step
+	front    time.Duration // the latest beginning of a step that has been completed
 }
 
 // Handshake is the slot of one connection.
@@ -29,7 +31,7 @@ type Handshake struct {
 	limiter *Handshakes // fixed, like abort
 	abort   func()
 
-	began  time.Duration // by the monotonic clock
+	began  time.Duration // its current step, by the monotonic clock
 	paused bool
 }
 
@@ -76,10 +78,15 @@ func (hs *Handshakes) acquire(stop <-chan struct{}) bool {
 	}
 }
 
-// abortSlow ends the oldest handshake that is slow, if there is one.
+// abortSlow ends the oldest handshake that is slow, if there is one. In a reconnect storm all steps take long, because the server or the
+// clients are short of CPU, and an abort would only waste the work done so far. So while steps are being completed, a handshake is slow
+// only if much younger steps have overtaken it.
 func (hs *Handshakes) abortSlow() {
 	now := hs.now()
 	hs.mu.Lock()
+	if now-hs.advanced < SlowHandshake {
+		now = hs.front
+	}
 	i := slices.IndexFunc(hs.all, func(h *Handshake) bool { return !h.paused && now-h.began >= hs.slow })
 	if i < 0 {
 		hs.mu.Unlock()
@@ -89,6 +96,17 @@ func (hs *Handshakes) abortSlow() {
 	hs.all = slices.Delete(hs.all, i, i+1)
 	hs.mu.Unlock()
 	slow.abort()
+}
+
+// Advance records that the client has completed a step, and restarts the age of h. A handshake must have a fixed number of steps.
+func (h *Handshake) Advance() {
+	hs := h.limiter
+	now := hs.now()
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	hs.advanced = now
+	hs.front = max(hs.front, h.began)
+	h.began = now
 }
 
 // Pause stops h from aging while the client waits for the server. Otherwise a server with slow logins would abort each handshake to make
