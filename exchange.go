@@ -79,6 +79,9 @@ type Binding struct {
 	// default), any, all-with-x or any-with-x; all and any ignore criteria that start with "x-". A nil value only requires the header to be
 	// present. Numbers are compared exactly by value, regardless of type, and other values by type and value. A dead letter also
 	// has the headers x-first-death-queue, -reason and -exchange here, and likewise x-last-death-*.
+	//
+	// At a Direct, Topic or Fanout exchange, the only entry allowed is a string named "bourse.arguments". It has no effect on routing, and
+	// tells apart the bindings that AMQP clients make with different arguments.
 	Headers map[string]any
 	// Weight is the target's share of the keys at a ConsistentHash exchange: 1 (the default) to MaxWeight. The weights of several bindings
 	// to one target add up. A negative weight drains the target: it gets no keys while that binding exists.

@@ -2,12 +2,15 @@ package amqp
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"strconv"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/amqpprop"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/route"
 )
 
 // onExchangeBind handles exchange.bind and exchange.unbind.
@@ -93,12 +96,20 @@ func (c *connection) bind(b bourse.Binding, args frame.Table, target resource, w
 	}
 	ctx, cancel := c.call()
 	defer cancel()
-	err = c.broker.Declare(ctx, append(append(with, undeclared...), b)...)
+	with = append(with, undeclared...)
+	err = c.broker.Declare(ctx, append(with, b)...)
+	if x.Kind != bourse.HeadersMatch && b.Headers != nil && lacksVariants(err) {
+		b.Headers = nil
+		err = c.broker.Declare(ctx, append(with, b)...)
+	}
 	if errors.Is(err, bourse.ErrNoExchange) {
 		return from.missing()
 	}
 	return target.explain(err)
 }
+
+// lacksVariants reports whether err may mean that the broker is too old for a route.Variant.
+func lacksVariants(err error) bool { return lacksFeature(err) || errors.Is(err, bourse.ErrInvalid) }
 
 // unbind deletes b. A binding that does not exist is no error.
 func (c *connection) unbind(b bourse.Binding, args frame.Table) error {
@@ -110,6 +121,9 @@ func (c *connection) unbind(b bourse.Binding, args frame.Table) error {
 		ctx, cancel := c.call()
 		defer cancel()
 		err = c.broker.Delete(ctx, b)
+		if x.Kind != bourse.HeadersMatch && b.Headers != nil && (err == nil || errors.Is(err, bourse.ErrNotFound) || lacksVariants(err)) {
+			err = c.unbindEarlier(ctx, b)
+		}
 	}
 	badMatch := x.Kind == bourse.HeadersMatch && errors.Is(err, bourse.ErrInvalid) // no such binding can exist
 	if badMatch || isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange) {
@@ -128,6 +142,15 @@ func (c *connection) isBound(b bourse.Binding, args frame.Table) bool {
 		err = c.broker.Check(b)
 	}
 	return !isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange, bourse.ErrInvalid)
+}
+
+// unbindEarlier deletes the binding that a broker without variants has made for b. Only its note shows the arguments.
+func (c *connection) unbindEarlier(ctx context.Context, b bourse.Binding) error {
+	b.Headers = nil
+	if t, _ := backend.PartsOf(c.broker).Backend.Topology(); t.BindingNote(route.Binding(b)) != b.Note {
+		return nil
+	}
+	return c.broker.Delete(ctx, b)
 }
 
 // completeBinding sets the fields of b that depend on the kind of its exchange.
@@ -149,7 +172,9 @@ func (c *connection) completeBinding(b *bourse.Binding, kind bourse.ExchangeKind
 		idle := arguments{table: args, of: r}
 		err := idle.finish(c.server)
 		b.Note = idle.note.String()
-		return err
+		if err != nil || kind == bourse.ConsistentHash {
+			return err
+		}
 	}
 	for name, v := range args.All() {
 		value, ok := headerValue(v)
@@ -163,6 +188,9 @@ func (c *connection) completeBinding(b *bourse.Binding, kind bourse.ExchangeKind
 			b.Headers = map[string]any{}
 		}
 		b.Headers[string(name)] = value
+	}
+	if kind != bourse.HeadersMatch {
+		b.Headers = route.Variant(b.Headers)
 	}
 	return nil
 }

@@ -158,8 +158,10 @@ func bindingObject(v *host, b *bourse.Binding, kind bourse.ExchangeKind) object 
 	}
 	arguments := object{}
 	maps.Copy(arguments, amqpnote.Parse(b.Note).Arguments)
-	for name, value := range b.Headers {
-		arguments[name] = jsonValue(value)
+	if len(arguments) == 0 { // otherwise Headers has only their digest
+		for name, value := range b.Headers {
+			arguments[name] = jsonValue(value)
+		}
 	}
 	return object{
 		"source": b.Exchange, "vhost": v.Name(), "destination": cmp.Or(b.Queue, b.Destination), "destination_type": destinationType,

@@ -26,6 +26,9 @@ func ParityField(d Declaration) string {
 		if d.WeightFactor != 0 {
 			return "Binding.WeightFactor"
 		}
+		if route.IsVariant(d.Headers) {
+			return "Binding.Headers"
+		}
 	}
 	return ""
 }

@@ -36,6 +36,7 @@
 //   - topic.go, headermatch.go, consistenthash.go: topic, headers and consistent-hash exchanges
 //   - alternate.go: alternate exchanges
 //   - delayed.go: Delayed exchanges
+//   - variant.go: bindings that differ only in AMQP arguments without effect
 //   - content.go: what exchanges read of a message besides its keys and Message.Headers
 //   - parity.go: the fields that came with the feature amqp_parity
 //   - reach.go: all queues to which an exchange may route

@@ -69,6 +69,9 @@ func (ex *exchange) add(b *binding) {
 // remove removes b, which ex has. No table may refer to ex yet.
 func (ex *exchange) remove(b *binding) {
 	btree.Delete(ex.bindings, b)
+	if ex.Kind.HasVariants() && ex.hasVariantOf(b) {
+		return
+	}
 	switch ex.Kind {
 	case Direct:
 		entry, _ := btree.Find(ex.direct, named[*targets]{name: b.Key})

@@ -98,7 +98,7 @@ func (d Binding) Validate() *engine.InvalidError {
 // validateFor checks the fields that have a meaning only for some kinds of exchange. A field without a meaning is refused rather than
 // ignored, because a caller that sets it expects an effect. Key is the exception, because it also tells bindings apart.
 func (d Binding) validateFor(kind ExchangeKind) *engine.InvalidError {
-	if len(d.Headers) > 0 && kind != HeadersMatch {
+	if len(d.Headers) > 0 && kind != HeadersMatch && (!kind.HasVariants() || !IsVariant(d.Headers)) {
 		return engine.Invalid("Binding.Headers", "is set, but exchange %q is of kind %v", d.Exchange, kind)
 	}
 	if d.Weight != 0 && kind != ConsistentHash {

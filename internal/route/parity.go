@@ -57,7 +57,7 @@ func (t *Table) NeedsParity() bool {
 		}
 	}
 	for b := range btree.All(t.inbound) {
-		if b.WeightFactor != 0 {
+		if b.WeightFactor != 0 || t.isVariant(b) {
 			return true
 		}
 	}
@@ -76,7 +76,7 @@ func (t *Table) AppendEarlierExchanges(dst []byte) []byte {
 	return dst
 }
 
-// AppendEarlierBindings is AppendBindings without WeightFactor. Bindings that differ only in that field become one.
+// AppendEarlierBindings is AppendBindings without WeightFactor and variants. Bindings that differ only in those become one.
 func (t *Table) AppendEarlierBindings(dst []byte) []byte {
 	var all []byte
 	var last binding
@@ -84,6 +84,9 @@ func (t *Table) AppendEarlierBindings(dst []byte) []byte {
 	for b := range t.eachBinding {
 		plain := *b
 		plain.WeightFactor = 0
+		if t.isVariant(b) {
+			plain.identity = ""
+		}
 		if compareBinding(&last, &plain) != 0 {
 			all = appendBinding(all, &plain.Binding, plain.identity)
 			count++

@@ -77,9 +77,14 @@ func (c *importer) binding(t table) {
 // addBinding completes b for an exchange of the given kind.
 func (c *importer) addBinding(t table, b bourse.Binding, kind bourse.ExchangeKind) {
 	name, arguments := bindingName(b), t.table("arguments")
+	if routing.ExchangeKind(kind).HasVariants() {
+		b.Headers = c.variant(arguments)
+	}
 	for _, key := range arguments.keys() {
 		if kind != bourse.HeadersMatch {
-			c.omit("binding", name, settingName(key), "left out: only a headers exchange looks at arguments")
+			if key != routing.VariantHeader || b.Headers == nil {
+				c.omit("binding", name, settingName(key), "left out: only a headers exchange looks at arguments")
+			}
 			continue
 		}
 		value, ok := decodeHeader(arguments.values[key])
@@ -118,6 +123,26 @@ func (c *importer) addBinding(t table, b bourse.Binding, kind bourse.ExchangeKin
 		c.hashBound[bindingEnds(b)] = true
 	}
 	c.bindings = append(c.bindings, c.exactBindings(t, b)...)
+}
+
+// variant returns the Headers that a binding with these arguments gets from an AMQP client, so that the client can remove it.
+func (c *importer) variant(arguments table) map[string]any {
+	values := map[string]any{}
+	for _, key := range arguments.keys() {
+		value, ok := decodeHeader(arguments.values[key])
+		if !ok {
+			value, ok = decodeOpaque(arguments.values[key])
+		}
+		if !ok {
+			return nil
+		}
+		values[key] = value
+	}
+	forClients := c.forServer || c.amqp && c.target.b != nil
+	if len(values) == 0 || len(values) > bourse.MaxHeaders || !forClients && !routing.IsVariant(values) {
+		return nil
+	}
+	return routing.Variant(values)
 }
 
 // decodeHeader returns a JSON value as the value of a header.
