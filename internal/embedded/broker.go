@@ -86,6 +86,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.forwarder = &forwarder{broker: b}
 	b.forwarder.Init()
 	b.forwarder.order.forwarder = b.forwarder
+	b.forwarder.full = fullTargets{forwarder: b.forwarder, backlogs: map[model.QueueID]*targetBacklog{}}
 	b.scheduler = &scheduler{broker: b, copied: make(map[string]runCopies)}
 	b.scheduler.Init()
 	b.deadLetters.broker = b

@@ -24,6 +24,7 @@ type forwarder struct {
 	replicaset.TaskQueue[forwardTask]
 	broker *Broker
 	order  deadLetterOrder
+	full   fullTargets
 
 	parked atomic.Uint64 // see Stats.Parked
 	warned logging.Once[parkCause]
@@ -49,9 +50,11 @@ type forwardTask struct {
 	apart  bool            // a target is full, and the others get the due message of a delay queue without it
 	copied []model.QueueID // targets in other replicas that already hold the message
 
+	backlog *targetBacklog // the last one that has retried the task, or nil
+
 	expected bool          // LateMessages.Expect has prepared its targets
 	release  model.Instant // if not 0, the task only starts a round of deadLetterOrder up to that time
-	reached  chan struct{} // if not nil, the task only closes this channel, see flush
+	only     func()        // if not nil, the task only calls this function
 }
 
 // move is the engine.Proposal that moves one dead letter.
@@ -66,7 +69,8 @@ type move struct {
 	carried     model.Carried
 	generatedID model.MessageID
 	targets     []model.QueueID
-	parkReason  string // ReasonUnroutable, ReasonCycle or ReasonOrphan if it is parked despite a DeadLetter; otherwise empty
+	fullTarget  model.QueueID // one that has refused the due message of a delay queue in transfer
+	parkReason  string        // ReasonUnroutable, ReasonCycle or ReasonOrphan if it is parked despite a DeadLetter; otherwise empty
 }
 
 func (m *move) AppendTo(dst []byte) []byte {
@@ -96,11 +100,26 @@ func (m *move) Done(a engine.Answer, err error) {
 		again := m.task
 		again.apart = true
 		m.forwarder.Add(again)
+	case err == nil && a.Code == machine.AnswerFull && m.from.IsDelayQueue():
+		m.forwarder.call(func() { m.forwarder.full.add(m, m.targets[0]) })
 	case err == nil && a.Code == machine.AnswerFull:
 		m.forwarder.retryLater(&m.task, m.forwarder.broker.fullError(a))
 	case err != nil:
 		m.forwarder.refused(&m.task, err)
 	}
+	if b := m.task.backlog; b != nil {
+		m.forwarder.call(func() { b.unanswered-- })
+	}
+}
+
+// propose proposes m in the log of its source.
+func (m *move) propose() error {
+	b := m.task.backlog
+	err := m.source.Log.Engine().Propose(m)
+	if err == nil && b != nil {
+		b.unanswered++
+	}
+	return err
 }
 
 // moved counts and logs a message that has left the queue where it died.
@@ -175,6 +194,7 @@ func (m *move) transfer() error {
 			err = m.forwarder.broker.fullError(a)
 			if m.from.IsDelayQueue() {
 				full = err
+				m.fullTarget = id
 				continue
 			}
 		}
@@ -188,7 +208,7 @@ func (m *move) transfer() error {
 	}
 	m.targets = near
 	if len(near) > 0 {
-		return m.source.Log.Engine().Propose(m)
+		return m.propose()
 	}
 	a, err := m.source.Log.Call(m.forwarder.Ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq)
@@ -272,10 +292,13 @@ func (m *move) logMissedDeadline(def model.QueueDef) {
 	m.forwarder.broker.Log.Debug("a deadline was missed", "queue", def.Name, "id", id, "attempt", m.task.Failures)
 }
 
+// call has do called on the forwarder's goroutine, behind the tasks so far.
+func (f *forwarder) call(do func()) { f.Add(forwardTask{only: do}) }
+
 // flush returns when the tasks so far have been run once.
 func (f *forwarder) flush(ctx context.Context) {
 	reached := make(chan struct{})
-	f.Add(forwardTask{reached: reached})
+	f.call(func() { close(reached) })
 	select {
 	case <-reached:
 	case <-ctx.Done():
@@ -354,15 +377,22 @@ func (f *forwarder) forward(task *forwardTask) {
 		return
 	}
 	m.warnIfParked(def)
+	if f.full.defers(m) {
+		return
+	}
 	for _, id := range m.targets {
 		if f.broker.Replicas.Of(id) != m.source || m.task.apart {
-			if err := m.transfer(); err != nil && !errors.Is(err, replica.ErrNotPending) {
+			switch err := m.transfer(); {
+			case err == nil, errors.Is(err, replica.ErrNotPending):
+			case m.fullTarget != 0:
+				f.full.add(m, m.fullTarget)
+			default:
 				f.retryLater(&m.task, err)
 			}
 			return
 		}
 	}
-	if err := m.source.Log.Engine().Propose(m); err != nil {
+	if err := m.propose(); err != nil {
 		f.refused(task, err)
 	}
 }

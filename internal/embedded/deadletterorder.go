@@ -39,8 +39,8 @@ const (
 func (o *deadLetterOrder) take(task *forwardTask) {
 	f := o.forwarder
 	switch {
-	case task.reached != nil:
-		close(task.reached)
+	case task.only != nil:
+		task.only()
 	case task.release != 0:
 		o.round(task.release)
 	case task.Kind != machine.EffectForward || task.tries > 0 || task.missed:

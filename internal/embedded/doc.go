@@ -44,6 +44,7 @@
 //   - signal.go: signals for durable jobs
 //   - jobstatus.go, jobsfinished.go: the status of a message ID; the finished jobs of a queue
 //   - deadletterforwarder.go, deadletterreplay.go: moving dead letters to their targets; moving them back
+//   - fulltargets.go: the due messages of delayed exchanges that wait for a full queue
 //   - deadletterorder.go, deadletterlog.go: their order after downtime; logging them
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - flows.go, flowaddsteps.go: the calls of package flow; one call that adds steps

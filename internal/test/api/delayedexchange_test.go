@@ -59,6 +59,40 @@ func TestDelayedMessagesSurviveRestarts(t *testing.T) {
 	})
 }
 
+func TestDueMessagesWaitForAFullQueueInOrder(t *testing.T) {
+	for name, transient := range map[string]bool{"in the same log": false, "in another log": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS))}, bourse.Exchange{Name: "x", Delayed: true},
+					bourse.Queue{Name: "q", Transient: transient, MaxMessages: 1}, bourse.Binding{Exchange: "x", Queue: "q"})
+				want := []string{"first"}
+				brokertest.Send(t, b, "q", want...)
+				for i := range 100 {
+					delay := time.Second + time.Duration(i)*time.Millisecond
+					publishDelayed(t, b, "x", delay)
+					want = append(want, delay.String())
+				}
+				brokertest.Elapse(time.Minute)
+
+				var got []string
+				for i := 0; i < 100 && len(got) < 30; i++ {
+					if brokertest.Stats(t, b, "q").Ready > 0 {
+						d, err := b.Get(t.Context(), "q")
+						require.NoError(t, err)
+						require.NoError(t, d.AckSync(t.Context()))
+						got = append(got, string(d.Body))
+					}
+					brokertest.Elapse(time.Second)
+				}
+				require.Len(t, got, 30, "room in the queue is used soon")
+				require.NoError(t, b.Update(t.Context(), bourse.Queue{Name: "q", Transient: transient}))
+				brokertest.Elapse(5 * time.Second)
+				require.Equal(t, want, append(got, brokertest.Drain(t, b, "q")...))
+			})
+		})
+	}
+}
+
 func TestEarlierClientsReadTheTopology(t *testing.T) {
 	ds := []bourse.Declaration{
 		bourse.Exchange{Name: "x", Kind: bourse.ConsistentHash, HashHeader: "id", Delayed: true},
