@@ -150,6 +150,7 @@ func (v *vhost) undeclared(d *definition) (missing []bourse.Declaration, warning
 		}
 		if have, exists := v.broker.Exchange(e.Name); exists {
 			warn(compareExchange(r, want, d.exchangeAsDeclared(have)))
+			warn(compareHashing(r, want, have))
 			otherKind[e.Name] = have.Kind != want.Kind
 		} else {
 			missing = append(missing, d.newExchange(want, m))
@@ -179,6 +180,17 @@ func (v *vhost) undeclared(d *definition) (missing []bourse.Declaration, warning
 		}
 	}
 	return missing, warnings, nil
+}
+
+// compareHashing reports the difference that a redeclaration does not compare.
+func compareHashing(r resource, want, have bourse.Exchange) error {
+	switch {
+	case want.HashHeader != have.HashHeader:
+		return r.inequivalent("hash-header", want.HashHeader, have.HashHeader)
+	case want.HashProperty != have.HashProperty:
+		return r.inequivalent("hash-property", want.HashProperty, have.HashProperty)
+	}
+	return nil
 }
 
 // undeclaredBuiltIn returns the built-in exchanges that the broker lacks, and that have a binding or a policy.

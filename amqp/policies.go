@@ -155,9 +155,29 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 		}
 		return nil
 	}
-	want, err := v.withArguments(have, typ, d.Policies.Apply(typ, name, declared))
+	arguments := d.Policies.Apply(typ, name, declared)
+	want, err := v.withArguments(have, typ, arguments)
 	if err != nil {
 		return errors.New(reasonOf(err))
+	}
+	// A queue without a limit in bytes does not record the sizes of bodies, so its backlog would count with headers and names.
+	if want.MaxBytes > 0 && have.MaxBytes == 0 && !have.ZeroBytes && want.Overflow != bourse.RejectPublish {
+		stats, err := v.broker.CurrentStats(ctx, name)
+		if err != nil {
+			return unlessGone(err)
+		}
+		if stats.Bytes > want.MaxBytes {
+			arguments = maps.Clone(arguments)
+			delete(arguments, "x-max-length-bytes")
+			want, _ = v.withArguments(have, typ, arguments) // they were valid with that argument
+			out.Deferred = true
+			out.Warnings = append(out.Warnings, fmt.Sprintf("the new max-length-bytes of %v waits until its backlog, with headers, is "+
+				"within that limit, since it could drop messages whose bodies fit; consume or purge them", r))
+		}
+	}
+	if typ == "quorum" && amqpnote.Parse(have.Note).Type == "" && have.Priorities == 1 { // as an earlier release has imported it
+		want.Priorities = 0
+		want.QuorumPriorities = true
 	}
 	if want.TTL != 0 && (have.TTL == 0 || want.TTL < have.TTL) {
 		stats, err := v.broker.CurrentStats(ctx, name)
@@ -228,6 +248,7 @@ func settingsChanged(have, want bourse.Queue) (text string) {
 	add("ZeroMessages", have.ZeroMessages, want.ZeroMessages)
 	add("ZeroBytes", have.ZeroBytes, want.ZeroBytes)
 	add("DeadLetterRefused", have.DeadLetterRefused, want.DeadLetterRefused)
+	add("QuorumPriorities", have.QuorumPriorities, want.QuorumPriorities)
 	add("DeadLetter", have.DeadLetter, want.DeadLetter)
 	add("MaxRetries", have.MaxRetries, want.MaxRetries)
 	add("AckDeadline", have.AckDeadline, want.AckDeadline)

@@ -93,6 +93,44 @@ func TestPoliciesFollowTheFile(t *testing.T) {
 	s.answers("admin / publish - file; count file", "3 messages")
 }
 
+func TestNewByteLimitSparesTheBacklog(t *testing.T) {
+	clock := bourse.NewTestClock(time.Now())
+	const q = `queues {"name":"q"}`
+	s := serve(t, file(q), bourse.Options{Clock: clock}, amqp.Options{})
+	s.answers("admin / publish - q times=5", "5 confirmed")
+	s.reload(file(q, policy("q", `{"max-length-bytes":10,"max-length":9}`)))
+	s.answers("admin / publish - q; count q", "6 messages") // their bodies are empty
+	require.Contains(t, s.logged(), "the new max-length-bytes of queue 'q'")
+	require.EqualValues(t, 9, s.queue("/", "q").MaxMessages)
+	_, err := s.Main().Broker.Purge(ctx, "q")
+	require.NoError(t, err)
+	testenv.Until(t, func() bool {
+		clock.Advance(10 * time.Second)
+		return s.queue("/", "q").MaxBytes == 10
+	})
+}
+
+func TestEarlierImportAndNewerArguments(t *testing.T) {
+	s := serve(t, file(), bourse.Options{}, amqp.Options{})
+	require.NoError(t, s.Main().Broker.Declare(ctx, bourse.Queue{Name: "q"}, bourse.Exchange{Name: "x", Kind: bourse.ConsistentHash}))
+	s.reload(file(`queues {"name":"q","arguments":{"x-queue-type":"quorum"}}`,
+		`exchanges {"name":"x","type":"x-consistent-hash","arguments":{"hash-header":"id"}}`))
+	require.True(t, s.queue("/", "q").QuorumPriorities)
+	require.Contains(t, s.logged(), "inequivalent arg 'hash-header' for exchange 'x'")
+}
+
+func TestClientRemovesABindingOfTheFile(t *testing.T) {
+	const bound = `bindings {"source":"amq.fanout","destination":"q","destination_type":"queue","routing_key":"","arguments":`
+	s := serve(t, file(`queues {"name":"q"}`, bound+`{"a":1}}`, bound+`{"a":"b"}}`), bourse.Options{}, amqp.Options{})
+	var exported strings.Builder
+	_, err := admin.ExportDefinitions(s.Main().Broker, &exported, "/")
+	require.NoError(t, err)
+	_, err = admin.ImportDefinitions(ctx, s.Main().Broker, strings.NewReader(exported.String()), "/")
+	require.NoError(t, err)
+	s.answers("admin / unbind q amq.fanout a=1; publish amq.fanout k; count q", "1 messages")
+	s.answers("admin / unbind q amq.fanout a=b; publish amq.fanout k; count q", "1 messages")
+}
+
 func TestNewTTLSparesTheBacklog(t *testing.T) {
 	clock := bourse.NewTestClock(time.Now())
 	const q = `queues {"name":"q"}`
