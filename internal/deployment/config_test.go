@@ -117,3 +117,15 @@ func TestDirNames(t *testing.T) {
 		require.Regexp(t, validDirName, want)
 	}
 }
+
+func TestUnfinishedDirectoryIsNoVirtualHost(t *testing.T) {
+	dir := t.TempDir()
+	for _, file := range []string{"unfinished/LOCK", "corrupt/LOCK", "corrupt/0000000000000001.log"} {
+		path := filepath.Join(dir, vhostsDir, file)
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		require.NoError(t, os.WriteFile(path, nil, 0o600))
+	}
+	found, err := Directories(dir)
+	require.NoError(t, err)
+	require.Equal(t, []Directory{{VHost: "corrupt", Path: DirOf(dir, "corrupt")}}, found)
+}

@@ -60,6 +60,12 @@ func DirOf(dir, vhost string) string {
 	return filepath.Join(dir, vhostsDir, dirName(vhost))
 }
 
+// holdsNoData reports whether a crash or a full disk has stopped the creation of a directory before its first file.
+func holdsNoData(dir string) bool {
+	files, err := storage.OS.ReadDir(dir)
+	return err == nil && !slices.ContainsFunc(files, func(name string) bool { return name != "LOCK" && !strings.HasSuffix(name, ".tmp") })
+}
+
 // Directories returns the virtual hosts other than "/" that have data in dir, whether or not a file still names them.
 func Directories(dir string) (all []Directory, _ error) {
 	top, _ := storage.OS.ReadDir(dir) // whoever opens dir reports an error
@@ -73,8 +79,7 @@ func Directories(dir string) (all []Directory, _ error) {
 	slices.Sort(names)
 	for _, name := range names {
 		path := filepath.Join(dir, vhostsDir, name)
-		// A crash can leave an empty directory, which holds no data.
-		if files, err := storage.OS.ReadDir(path); !validDirName.MatchString(name) || err == nil && len(files) == 0 {
+		if !validDirName.MatchString(name) || holdsNoData(path) {
 			continue
 		}
 		vhost, err := url.PathUnescape(strings.ReplaceAll(name, "~", "%"))
