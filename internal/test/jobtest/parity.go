@@ -122,6 +122,16 @@ func init() {
 			require.Equal(c, []string{"refused", bourse.ReasonMaxLength}, []string{string(d.Body), d.Deaths[0].Reason})
 			c.ready(c.q, 1)
 		},
+		"the retry of a refused message is no duplicate": func(c *callers) {
+			c.withDeadLetters(bourse.Queue{MaxMessages: 1, StrictLimits: true, DeadLetterRefused: true, Dedup: bourse.Dedup{Window: time.Hour}})
+			c.enqueue(c.q, bourse.Message{Body: []byte("first")})
+			m := bourse.Message{ID: "retried", Body: []byte("retried")}
+			_, err := c.next().Enqueue(c.ctx, c.q, m)
+			require.ErrorIs(c, err, bourse.ErrQueueFull)
+			require.Equal(c, []string{"first"}, c.bodies(c.q, 1))
+			c.enqueue(c.q, m)
+			require.Equal(c, []string{"retried"}, c.bodies(c.q, 1))
+		},
 		"quorum priorities": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, QuorumPriorities: true})
 			for i, priority := range []uint8{0, 4, 0, 9, 5, 200, 5, 9, 1, 9, 9, 9, 9, 9, 2} {
