@@ -212,6 +212,9 @@ func (r *run) awaitDurableJobs() {
 // awaitEmpty waits until the queues with consumers are empty. The dead-letter queue is the last, since the others feed it.
 func (r *run) awaitEmpty(judge *member) {
 	var queues []string
+	if r.plan.Holds() {
+		queues = append(queues, bourse.DelayQueueName(app.HoldingExchange))
+	}
 	for _, q := range r.survey(judge).Queues {
 		if r.plan.Consumed(q.Name) && q.Name != app.DeadLetters || q.Name == app.TimedQueue {
 			queues = append(queues, q.Name)

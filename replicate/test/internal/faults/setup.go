@@ -217,6 +217,12 @@ func (r *run) drawQueue(number int) app.Queue {
 		q.Priorities = 2
 		q.QuorumPriorities = true
 	}
+	// Enqueue bypasses exchanges. A publisher that repeats its calls needs the answer of the queue, and a held message waits longer for a
+	// full queue than the checks allow.
+	q.Held = q.Method != app.Enqueue && q.Dedup.Window == 0 && q.MaxMessages == 0 && (q.Delay > 0 || number == 1)
+	if q.Held {
+		q.Delay = 2 * time.Second
+	}
 	// This is never due, since it would rightly delete the backlog. The queue app.DelayQueue does expire.
 	if q.Shards == 0 && r.oneIn(3) {
 		q.Expires = bourse.MaxDelay

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -45,6 +46,7 @@ type Queue struct {
 	bourse.Queue
 	Method Method
 	Delay  time.Duration // of each message
+	Held   bool          // the exchange HoldingExchange delays its messages, and Message.Delay does not
 	Groups bool          // its messages have a GroupID
 	Work   bool          // it is consumed by Work, and otherwise by subscriptions
 	Slow   bool          // one of those always holds a message
@@ -57,6 +59,9 @@ const (
 	Backlog     = "backlog"
 	Poison      = "poison"
 	PoisonDead  = "poison-dead"
+
+	// HoldingExchange is a Delayed exchange, see Queue.Held.
+	HoldingExchange = "holding"
 
 	// PoisonRetries is the retry limit of the queue Poison.
 	PoisonRetries = 3
@@ -85,6 +90,14 @@ func (p *Plan) declarations() []bourse.Declaration {
 	}
 	for _, q := range p.Queues {
 		all = append(all, q.Queue)
+	}
+	if p.Holds() {
+		all = append(all, bourse.Exchange{Name: HoldingExchange, Delayed: true})
+	}
+	for _, q := range p.Queues {
+		if q.Held {
+			all = append(all, bourse.Binding{Exchange: HoldingExchange, Queue: q.Name, Key: q.Name})
+		}
 	}
 	for slot := range p.Slots {
 		held := lasting(heldQueue(slot), "")
@@ -115,6 +128,11 @@ func (p *Plan) declarations() []bourse.Declaration {
 		all = append(all, p.Durable.Queue, lasting(DurableDead, ""))
 	}
 	return all
+}
+
+// Holds reports whether the run has the exchange HoldingExchange.
+func (p *Plan) Holds() bool {
+	return slices.ContainsFunc(p.Queues, func(q Queue) bool { return q.Held })
 }
 
 var fanOutQueues = []string{kept, copies, jobs}

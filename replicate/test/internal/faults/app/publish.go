@@ -93,6 +93,11 @@ func (a *app) compose(s stream, number int) *publication {
 		p.ID = name
 		p.Priority = [...]uint8{0, 1, 5}[number%3] // 5 is high with QuorumPriorities too
 	}
+	if s.queue.Held {
+		p.Exchange = HoldingExchange
+		p.Headers = map[string]any{bourse.DelayHeader: p.Delay.Milliseconds()}
+		p.Delay = 0
+	}
 	if s.queue.Groups {
 		p.GroupID = fmt.Sprint("group", number%5)
 	}
