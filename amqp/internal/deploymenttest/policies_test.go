@@ -110,6 +110,15 @@ func TestNewByteLimitSparesTheBacklog(t *testing.T) {
 	})
 }
 
+func TestPolicyDeadLettersEveryPublish(t *testing.T) {
+	s := serve(t, file(`queues {"name":"q"}`, `queues {"name":"dead"}`), bourse.Options{}, amqp.Options{})
+	const refusing = `{"max-length":0,"overflow":"reject-publish-dlx","dead-letter-exchange":"","dead-letter-routing-key":"dead"}`
+	s.reload(file(policy("q", refusing)))
+	_, err := s.Main().Broker.Enqueue(ctx, "q", bourse.Message{})
+	require.ErrorIs(t, err, bourse.ErrQueueFull)
+	require.EqualValues(t, 1, brokertest.Stats(t, s.Main().Broker, "q").Dead)
+}
+
 func TestEarlierImportAndNewerArguments(t *testing.T) {
 	s := serve(t, file(), bourse.Options{}, amqp.Options{})
 	require.NoError(t, s.Main().Broker.Declare(ctx, bourse.Queue{Name: "q"}, bourse.Exchange{Name: "x", Kind: bourse.ConsistentHash}))
