@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
@@ -47,7 +46,7 @@ type consumer struct {
 
 	// attaching keeps Suspend from running during or after close. Suspend changes the prefetch with an attach command, which would
 	// bring a closed consumer back.
-	attaching sync.Mutex
+	attaching waitLock
 
 	// These fields are owned by the sender.
 	taken       [1]backend.Delivery
@@ -72,7 +71,7 @@ func side(overlay bool) int {
 
 // register reserves a consumer id. find does not return the consumer until ready is set.
 func (c *session) register(id uint64, credit int32) (*consumer, error) {
-	d := &consumer{s: c, id: id, credit: credit != 0}
+	d := &consumer{s: c, id: id, credit: credit != 0, attaching: make(waitLock, 1)}
 	d.dirty.Store(true)
 	d.prefetch[0].Store(credit)
 	d.prefetch[1].Store(credit)

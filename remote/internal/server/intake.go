@@ -18,6 +18,13 @@ type intake struct {
 	window [2]int32   // the last one that the client has set, beside consumer.prefetch
 }
 
+// waitLock is a lock that is held until the log answers. Its capacity is 1. A goroutine that waited for a sync.Mutex instead would stop the
+// clock of a testing/synctest bubble, and the answer would never come.
+type waitLock chan struct{}
+
+func (l waitLock) Lock()   { l <- struct{}{} }
+func (l waitLock) Unlock() { <-l }
+
 // followConnection is called when the session has lost or regained its connection. It does not wait.
 func (c *session) followConnection() {
 	all := c.listConsumers(false)
