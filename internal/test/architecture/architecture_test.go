@@ -222,11 +222,12 @@ var layout = map[string]struct {
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
 		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser",
 	}},
-	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser"}, testModules...), imports: []string{
+	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser", "internal/topology"}, testModules...), imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
 		"internal/amqpdefs",
 		"engine", "internal/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
+		"internal/route", // for the variants of a binding
 	}},
 	"amqp/management": {tests: testModules, imports: []string{
 		".", "amqp", "engine", "internal/accept", "internal/amqpnote", "internal/backend", "internal/clock",
