@@ -63,7 +63,8 @@ func TestDueMessagesWaitForAFullQueueInOrder(t *testing.T) {
 	for name, transient := range map[string]bool{"in the same log": false, "in another log": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS))}, bourse.Exchange{Name: "x", Delayed: true},
+				b := brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS))},
+					bourse.Exchange{Name: "x", Delayed: true},
 					bourse.Queue{Name: "q", Transient: transient, MaxMessages: 1}, bourse.Binding{Exchange: "x", Queue: "q"})
 				want := []string{"first"}
 				brokertest.Send(t, b, "q", want...)

@@ -222,13 +222,13 @@ var layout = map[string]struct {
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
 		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser",
 	}},
-	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser", "internal/topology"}, testModules...), imports: []string{
+	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
 		"internal/amqpdefs",
 		"engine", "internal/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 		"internal/route", // for the variants of a binding
-	}},
+	}, tests: append([]string{"storage", "remote", "internal/amqpuser", "internal/topology"}, testModules...)},
 	"amqp/management": {tests: testModules, imports: []string{
 		".", "amqp", "engine", "internal/accept", "internal/amqpnote", "internal/backend", "internal/clock",
 		"internal/model", "internal/pcre", "internal/users",

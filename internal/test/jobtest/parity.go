@@ -123,7 +123,8 @@ func init() {
 			c.ready(c.q, 1)
 		},
 		"the retry of a refused message is no duplicate": func(c *callers) {
-			c.withDeadLetters(bourse.Queue{MaxMessages: 1, StrictLimits: true, DeadLetterRefused: true, Dedup: bourse.Dedup{Window: time.Hour}})
+			dedup := bourse.Dedup{Window: time.Hour}
+			c.withDeadLetters(bourse.Queue{MaxMessages: 1, StrictLimits: true, DeadLetterRefused: true, Dedup: dedup})
 			c.enqueue(c.q, bourse.Message{Body: []byte("first")})
 			m := bourse.Message{ID: "retried", Body: []byte("retried")}
 			_, err := c.next().Enqueue(c.ctx, c.q, m)
