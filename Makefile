@@ -259,9 +259,9 @@ amqp091:          ## the integration suite of RabbitMQ's Go client against packa
 amqp-clients-short: ## AMQP clients on a cluster, and jobs between Go and Python; needs Debian's package python3-pika
 	cd amqp/clienttest && go test -count=1 -timeout 30m -v .
 
-SEQUENCES ?= 200
+AMQP_SEQUENCES ?= 200
 amqp-differential: ## random sequences of AMQP operations on bourse and on RabbitMQ, which it installs; needs micromamba
-	.ci/amqp-differential -sequences $(SEQUENCES)
+	.ci/amqp-differential -sequences $(AMQP_SEQUENCES)
 
 browser:          ## the page in a real browser; needs chromium on PATH; SCREENSHOTS=folder leaves pictures
 	cd admin/browsertest && go test -count=1 . -screenshots "$(abspath $(SCREENSHOTS))"

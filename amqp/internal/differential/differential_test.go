@@ -54,7 +54,7 @@ func TestSameAsRabbitMQ(t *testing.T) {
 					if failures.Add(1) <= int64(*shrinks) {
 						d = shrink(t, address, d)
 					}
-					t.Errorf("replay: BOURSE_TEST_SEED=%d make amqp-differential SEQUENCES=1\n%v", first+i, d)
+					t.Errorf("replay: BOURSE_TEST_SEED=%d make amqp-differential AMQP_SEQUENCES=1\n%v", first+i, d)
 				})
 			}
 		})

@@ -154,6 +154,17 @@ var rules = []*rule{
 		}
 		return false
 	}},
+	{name: "alternate behind a bound exchange", topic: "Alternate exchange", explains: func(d *difference) bool {
+		sourceHasAlternate := func(bind *step) bool {
+			alternate := func(s *step) bool {
+				return s.ID == frame.ExchangeDeclare && s.Exchange == bind.Exchange && len(s.Table) > 0
+			}
+			return bind.ID == frame.ExchangeBind && slices.ContainsFunc(d.steps, alternate)
+		}
+		s := d.last()
+		routes := s.ID == frame.BasicPublish && s.Exchange != "" || s.firstPublish > 0 || s.mayDeadLetter()
+		return routes && slices.ContainsFunc(d.steps, sourceHasAlternate)
+	}},
 	{name: "float in a headers exchange", topic: "Headers exchange", explains: func(d *difference) bool {
 		hasFloat := func(t frame.Table) bool { return strings.Contains(showValue(frame.Nested(t)), "=d:") }
 		binds := slices.ContainsFunc(d.steps, func(s *step) bool { return hasFloat(s.Table) })
