@@ -136,5 +136,5 @@ func TestPlacement(t *testing.T) {
 	p.click("main", "Revive")
 	p.see("dialog", "May be lost: <i>some</i>")
 	p.click("dialog", "Revive")
-	p.want(`!test.$("main").textContent.includes("Stopped queues")`)
+	p.until(`!test.$("main").textContent.includes("Stopped queues")`)
 }
