@@ -348,7 +348,7 @@ func TestNewerVersionRefused(t *testing.T) {
 					at += n
 				}
 				require.Equal(t, byte(1), b[at])
-				b[at] = 3 // 2 is that of the feature amqp
+				b[at] = 4 // 2 and 3 are those of the features amqp and amqp_parity
 			})
 		}},
 	}
