@@ -4,11 +4,12 @@ package clienttest
 
 // Goal: RabbitMQ's shovel moves a backlog into bourse as docs/moving-messages.md says, and a crash of bourse loses none of it. Method: a
 // real RabbitMQ exports the definitions with which bourse starts. Each shovel connects through a relay, at which the test can kill bourse
-// after a known number of bytes.
+// after a known number of bytes. bourse stays down until the shovel has failed to reconnect.
 
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -45,6 +47,7 @@ func startMigration(t *testing.T, queues map[string]amqp091.Table) *migration {
 	apiAddress := freeAddress(t)
 	rabbitURL, server := startRabbitMQFrom(t, *shovelFrom, "rabbitmq_management,rabbitmq_shovel,rabbitmq_shovel_management",
 		"management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = "+strings.TrimPrefix(apiAddress, "127.0.0.1:")+"\n")
+	t.Log("RabbitMQ has started")
 	rabbit, err := url.Parse(rabbitURL)
 	require.NoError(t, err)
 	m := &migration{t: t, api: fmt.Sprintf("http://%s@%s/api/", rabbit.User, apiAddress), address: freeAddress(t)}
@@ -61,12 +64,23 @@ func startMigration(t *testing.T, queues map[string]amqp091.Table) *migration {
 		require.NoError(t, source.QueueBind(name, name+".*", "orders", false, nil))
 	}
 	file := filepath.Join(t.TempDir(), "rabbit.json")
-	require.NoError(t, os.WriteFile(file, askAPI(t, "GET", m.api, "definitions", nil), 0o600))
+	definitions := askAPI(t, "GET", m.api, "definitions", nil)
+	require.NoError(t, os.WriteFile(file, definitions, 0o600))
+	if !bytes.Contains(definitions, []byte(`"rabbitmq_version":"3.`)) { // RabbitMQ 3 has no default delivery limit
+		m.turnOffDeliveryLimit()
+	}
 	m.to = &node{name: "bourse", url: "amqp://app:secret@" + m.address + "/shop", args: []string{
 		program(t, "cmd/bourse"), "serve", "-dir", t.TempDir(), "-definitions", file, "-http", "off", "-amqp", m.address,
 	}}
 	m.startBourse()
 	return m
+}
+
+// turnOffDeliveryLimit sets the policy of the manual.
+func (m *migration) turnOffDeliveryLimit() {
+	askAPI(m.t, "PUT", m.api, "policies/shop/moving", map[string]any{
+		"pattern": ".*", "apply-to": "quorum_queues", "priority": 1000, "definition": map[string]int{"delivery-limit": -1},
+	})
 }
 
 func (m *migration) startBourse() {
@@ -105,48 +119,63 @@ func (m *migration) fill(queue string, count int) {
 	for _, confirm := range confirms {
 		require.True(m.t, confirm.Wait())
 	}
+	poll(m.t, "the length of the full queue", func() bool { return m.backlog(queue) == count })
 }
 
-// shovel declares the shovel of the manual.
+// backlog returns the number of ready and unacked messages in a queue of RabbitMQ, as rabbitmqctl list_queues does. For a quorum queue,
+// the number can be a few seconds old.
+func (m *migration) backlog(queue string) int {
+	var totals struct{ Messages int }
+	answer := askAPI(m.t, "GET", m.api, "queues/shop/"+queue+"?disable_stats=true&enable_queue_totals=true", nil)
+	require.NoError(m.t, json.Unmarshal(answer, &totals))
+	return totals.Messages
+}
+
+// shovel declares the shovel of the manual. It has no src-delete-after, because RabbitMQ never restarts such a shovel once it has failed
+// to connect.
 func (m *migration) shovel(queue, user, address string) {
 	askAPI(m.t, "PUT", m.api, "parameters/shovel/shop/"+queue, map[string]any{"value": map[string]any{
-		"src-uri": "amqp:///shop", "src-queue": queue, "src-prefetch-count": shovelPrefetch, "src-delete-after": "queue-length",
+		"src-uri": "amqp:///shop", "src-queue": queue, "src-prefetch-count": shovelPrefetch,
 		"dest-uri": "amqp://" + user + ":secret@" + address + "/shop", "dest-queue": queue, "ack-mode": "on-confirm", "reconnect-delay": 1,
 	}})
 }
 
-// finish waits until the shovel has deleted itself, and returns the number of messages that it has left.
-func (m *migration) finish(queue string) int {
+// finish waits until a queue of RabbitMQ is empty, deletes its shovel, and checks that no message has been requeued.
+func (m *migration) finish(queue string) {
+	poll(m.t, "the end of the backlog", func() bool { return m.backlog(queue) == 0 })
+	askAPI(m.t, "DELETE", m.api, "parameters/shovel/shop/"+queue, nil)
 	source := m.from.connect(m.t)
-	poll(m.t, "the end of the shovel", func() bool {
-		shovels := askAPI(m.t, "GET", m.api, "parameters/shovel/shop", nil)
-		return !bytes.Contains(shovels, []byte(`"`+queue+`"`)) && source.inspect(queue).Consumers == 0
-	})
-	return source.inspect(queue).Messages
+	poll(m.t, "the end of the shovel", func() bool { return source.inspect(queue).Consumers == 0 })
+	require.Zero(m.t, source.inspect(queue).Messages)
 }
 
-// mutingWriter discards everything once muted is closed.
+// mutingWriter discards everything once muted is set.
 type mutingWriter struct {
 	io.Writer
-	muted chan struct{}
+	muted *atomic.Bool
 }
 
 func (w mutingWriter) Write(p []byte) (int, error) {
-	select {
-	case <-w.muted:
+	if w.muted.Load() {
 		return len(p), nil
-	default:
-		return w.Writer.Write(p)
 	}
+	return w.Writer.Write(p)
 }
 
-// relay forwards connections to bourse, and closes the channel when the first has sent so many bytes. From then on that connection gets no
-// confirms, and only a few more of its messages arrive. So the shovel has unconfirmed messages that bourse has, and others that it lacks.
-func (m *migration) relay(stallAfter int64) (address string, stalled chan struct{}) {
+// relay forwards connections to bourse. It stalls when the first connection has sent a given number of bytes. From then on that connection
+// gets no confirms, and only a few more of its messages arrive. So the shovel has unconfirmed messages that bourse has, and others that
+// bourse lacks.
+type relay struct {
+	address string
+	stalled atomic.Bool
+	refused atomic.Bool // whether a connection has found bourse down
+}
+
+func (m *migration) startRelay(stallAfterBytes int64) *relay {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(m.t, err)
 	m.t.Cleanup(func() { l.Close() })
-	stalled = make(chan struct{})
+	r := &relay{address: l.Addr().String()}
 	go func() { // ends with l, and the other goroutines with the processes
 		for first := true; ; first = false {
 			near, err := l.Accept()
@@ -156,11 +185,12 @@ func (m *migration) relay(stallAfter int64) (address string, stalled chan struct
 			far, err := net.Dial("tcp", m.address)
 			if err != nil {
 				near.Close()
+				r.refused.Store(true)
 				continue
 			}
-			replies := mutingWriter{Writer: near}
+			var replies io.Writer = near
 			if first {
-				replies.muted = stalled
+				replies = mutingWriter{Writer: near, muted: &r.stalled}
 			}
 			go func() {
 				io.Copy(replies, far)
@@ -168,13 +198,20 @@ func (m *migration) relay(stallAfter int64) (address string, stalled chan struct
 			}()
 			if !first {
 				go io.Copy(far, near)
-			} else if _, err := io.CopyN(far, near, stallAfter); err == nil {
-				close(stalled)
+			} else if _, err := io.CopyN(far, near, stallAfterBytes); err == nil {
+				r.stalled.Store(true)
 				go io.CopyN(far, near, shovelPrefetch/4*1000)
 			}
 		}
 	}()
-	return l.Addr().String(), stalled
+	return r
+}
+
+// crash kills bourse, and starts it again when the shovel has tried in vain to reconnect.
+func (m *migration) crash(r *relay) {
+	m.to.kill()
+	poll(m.t, "a failed attempt to reconnect", r.refused.Load)
+	m.startBourse()
 }
 
 // arrived returns the numbers of the messages in a queue of bourse, and checks the content of each.
@@ -206,54 +243,58 @@ func TestShovel(t *testing.T) {
 	}
 	m := startMigration(t, map[string]amqp091.Table{
 		"classic": {"x-message-ttl": 7_200_000}, "urgent": {"x-max-priority": 3}, "quorum": {"x-queue-type": "quorum"},
-		"signed": nil, "bounded": {"x-max-length": 10, "x-overflow": "reject-publish"},
+		"signed": nil, "bounded": {"x-queue-type": "quorum", "x-max-length": 10, "x-overflow": "reject-publish"},
 	})
 	for _, queue := range []string{"classic", "urgent", "quorum"} {
 		m.moveThroughACrash(queue)
 	}
-
-	// What a full queue refuses stays in RabbitMQ.
-	m.fill("bounded", 10)
-	target := m.to.confirming(t)
-	for range 4 {
-		target.publish("", "bounded", backlogMessage(0))
-	}
-	m.shovel("bounded", "shovel", m.address)
-	left := m.finish("bounded")
-	require.Equal(t, [2]int{4, 10}, [2]int{left, target.inspect("bounded").Messages})
+	m.moveIntoAFullQueue("bounded")
 
 	// Without the tag impersonator, the shovel cannot pass on the user-id of another user. The messages stay in RabbitMQ.
 	m.fill("signed", 5)
 	m.shovel("signed", "plain", m.address)
 	poll(t, "the refusal", func() bool { return strings.Contains(m.from.log(), "authenticated user was 'plain'") })
-	require.Zero(t, target.inspect("signed").Messages)
+	require.Zero(t, m.to.connect(t).inspect("signed").Messages)
 	askAPI(t, "DELETE", m.api, "parameters/shovel/shop/signed", nil)
 	source := m.from.connect(t)
 	poll(t, "the return of the messages", func() bool { return source.inspect("signed").Messages == 5 })
 }
 
+// moveIntoAFullQueue checks that the messages which bourse refuses stay in RabbitMQ until there is room. Four messages are refused more
+// than 30 times each, so without the policy of the manual the quorum queue would drop them at its default delivery limit of 20.
+func (m *migration) moveIntoAFullQueue(queue string) {
+	t := m.t
+	m.fill(queue, 10)
+	target := m.to.confirming(t)
+	for range 4 {
+		target.publish("", queue, backlogMessage(0))
+	}
+	r := m.startRelay(200_000)
+	m.shovel(queue, "shovel", r.address)
+	poll(t, "many refusals", func() bool {
+		require.NotZero(t, m.backlog(queue), "RabbitMQ has dropped the refused messages")
+		return r.stalled.Load()
+	})
+	require.Equal(t, 10, target.inspect(queue).Messages)
+	m.crash(r)
+	target = m.to.connect(t)
+	for range 4 {
+		target.get(queue, true)
+	}
+	m.finish(queue)
+	require.ElementsMatch(t, []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, m.arrived(queue))
+}
+
 func (m *migration) moveThroughACrash(queue string) {
 	t := m.t
 	m.fill(queue, backlogSize)
-	address, stalled := m.relay(backlogSize / 2 * 1000)
-	m.shovel(queue, "shovel", address)
-	poll(t, "half of the backlog", func() bool {
-		select {
-		case <-stalled:
-			return true
-		default:
-			return false
-		}
-	})
+	r := m.startRelay(backlogSize / 2 * 1000)
+	m.shovel(queue, "shovel", r.address)
+	poll(t, "half of the backlog", r.stalled.Load)
 	target := m.to.connect(t)
 	poll(t, "the first messages", func() bool { return target.inspect(queue).Messages > 0 })
-	m.to.kill()
-	m.startBourse()
-	left := m.finish(queue)
-	if left > 0 {
-		m.shovel(queue, "shovel", address)
-		require.Zero(t, m.finish(queue))
-	}
+	m.crash(r)
+	m.finish(queue)
 
 	numbers := m.arrived(queue)
 	var firsts []int
@@ -262,7 +303,7 @@ func (m *migration) moveThroughACrash(queue string) {
 			firsts = append(firsts, number)
 		}
 	}
-	t.Logf("%s: %d doubled, %d left for a second shovel", queue, len(numbers)-len(firsts), left)
+	t.Logf("%s: %d duplicates", queue, len(numbers)-len(firsts))
 	require.Len(t, firsts, backlogSize, "none is lost")
 	require.LessOrEqual(t, len(numbers), backlogSize+shovelPrefetch)
 	if queue == "urgent" {
