@@ -25,7 +25,7 @@ func (x *link) indexEntry() stepIndexEntry { return stepIndexEntry{stepHash(x.fl
 // NumberOf returns the number of the message that is a step of the flow with a RunKey. It looks at about LinkSpan links at most, however
 // many the flow has. s may be nil.
 func (s *State) NumberOf(flow model.IDKey, step model.StepKey) (number uint64, ok bool) {
-	if s == nil {
+	if s == nil || !s.HasLinks() { // the index is nil until the first link, also after a restart
 		return 0, false
 	}
 	hash := stepHash(flow, step)

@@ -12,6 +12,12 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
+// A queue has such a state after a restart if all its steps have ended, and flow.Steps may then ask for one that is on its way.
+func TestNumberOfBeforeTheFirstLink(t *testing.T) {
+	_, ok := new(State).NumberOf(model.IDKey{Low: 1}, 1)
+	require.False(t, ok)
+}
+
 func TestNumberOf(t *testing.T) {
 	type stepOfFlow struct {
 		flow model.IDKey
