@@ -22,6 +22,7 @@ type GroupRevival struct {
 	Survivor uint64   // the node whose replica continues
 	Missing  []uint64 // the nodes whose replicas are given up, since they are down or have lost their data
 	Behind   []uint64 // the nodes that are up, and whose replicas have nothing that the survivor lacks
+	Begun    bool     // an earlier revival has stopped all replicas, and has not completed; this plan would replace it
 
 	ReplicaContents
 

@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
 // Goal: a stopped queue continues from a replica that lacks the end of its log, and nothing that happens afterwards is lost. Method: five
@@ -240,6 +241,10 @@ func TestReviveFromAnotherSurvivor(t *testing.T) {
 		brief, cancel := context.WithTimeout(c.ctx, 2*time.Second)
 		defer cancel()
 		require.ErrorIs(t, b.Revive(brief, "q", plan.ID), bourse.ErrUnknownOutcome)
+		plan, err = b.PlanRevival(c.ctx, "q")
+		c.ok(err)
+		require.Contains(t, plan.Report[0], "has begun already")
+		require.NotContains(t, plan.Report[0], "loses nothing")
 
 		back := c.run(c.lost[0].cfg)
 		until(t, "the node is back", func() bool { return back.node.Report().NotReady == "" })
@@ -271,6 +276,27 @@ func TestReviveRefusals(t *testing.T) {
 		requireInvalid(t, err, "has no surviving replica")
 		_, err = rest[0].broker.PlanRevival(c.ctx, "unknown")
 		require.ErrorIs(t, err, bourse.ErrNotFound)
+	})
+}
+
+// The step has reached only the lost replicas, so its queue knows nothing of flows.
+func TestReviveEndsAFlowWhoseStepIsLost(t *testing.T) {
+	simulateLong(t, func(t *testing.T) {
+		c, nodes := newRevivalCluster(t, 1, bourse.Queue{Name: "q"})
+		c.cast(nodes, "q")
+		b := c.proxies[0].broker
+		c.send("q", "a")
+		c.statsOf(c.survivor, "q", func(s bourse.QueueStats) bool { return s.Ready == 1 })
+		c.lose("q", func() {
+			step := flow.NewStep("only", bourse.Kind[int]{Name: "step", Queue: "q"}, 1)
+			_, err := flow.Start(c.ctx, b, flow.Flow{ID: "f", Steps: []flow.Step{step}})
+			c.ok(err)
+			c.statsOf(c.proxies[0], "q", func(s bourse.QueueStats) bool { return s.Ready == 2 })
+			testkit.Passes(time.Second) // until the flow has noted that the step has arrived
+		})
+		c.reviveAll()
+		status, _ := flow.Wait(c.ctx, b, "f")
+		require.Equal(t, flow.Failed, status.State)
 	})
 }
 

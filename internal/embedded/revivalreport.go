@@ -25,9 +25,9 @@ func revivalReport(groups []engine.GroupRevival, refusals []*engine.InvalidError
 	}
 	if parks {
 		text = append(text, "The parking queue also holds all flows. Flows that began after that time are lost, and the others go back to "+
-			"it: their steps may run again, or wait for a result that was lost, until the flow is cancelled or times out.")
+			"it: their steps may run again, and a step whose result is lost fails.")
 	} else {
-		text = append(text, "A flow whose step is lost waits until it is cancelled or times out.")
+		text = append(text, "A step of a flow fails if its job is lost.")
 	}
 	text = append(text, "Calls that wait for these queues fail, and their subscriptions end; workers continue by themselves. If a missing "+
 		"node returns, it writes its old replica to a backup file in its directory, and takes no further part with it.")
@@ -39,7 +39,10 @@ func revivalReport(groups []engine.GroupRevival, refusals []*engine.InvalidError
 
 func describeReplicas(g engine.GroupRevival, names engine.NodeNames) string {
 	text := fmt.Sprintf("Raft group %d continues from its replica on node %s.", g.Group, names.Of(g.Survivor))
-	if len(g.Missing) > 0 {
+	if g.Begun {
+		text += " A revival of this group has begun already, and continues while its survivor is up. The missing replicas take no part" +
+			" even if their nodes return. To keep what they have, start those nodes and at once ask for a new plan."
+	} else if len(g.Missing) > 0 {
 		text += fmt.Sprintf(" It gives up the missing replicas on %s. If those nodes can be started with their volumes, do that instead: "+
 			"it loses nothing.", names.List(g.Missing))
 	}

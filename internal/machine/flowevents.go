@@ -68,6 +68,11 @@ func (m *Machine) handleEvent(from model.QueueID, to *Queue, n *flowgraph.Event,
 		return m.restoreStep(to, n, out)
 	case flowgraph.EventAdmit, flowgraph.EventPark:
 		return to.endHoldBack(n, out)
+	case flowgraph.EventAudit:
+		to.flowState().AnswerAudit(n)
+		to.listFlows()
+	case flowgraph.EventRevived:
+		m.auditFlows()
 	default:
 		if n.AsksAdmission() { // the queue needs its answer even if the message only looks like a step, and there never was a flow
 			to.flowState().MakeGraph()

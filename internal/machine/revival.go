@@ -37,11 +37,23 @@ func (m *Machine) revive(r *wire.Reader, out []Effect) []Effect {
 		if q.flows != nil {
 			q.flows.SkipBatches(revivalGap)
 		}
+		if q.Def.ID != model.ParkingID { // also a queue without steps, since the lost commands may have brought its first
+			q.flowState().ReportRevival()
+			q.listFlows()
+		}
 		out = q.leaveAll(func(model.ConsumerID) bool { return true }, false, out)
 		q.skipLostEpochs()
 		out = m.advance(q, out)
 	}
+	m.auditFlows()
 	return out
+}
+
+// auditFlows makes the flows, if m has any, find out what a revival has lost of them.
+func (m *Machine) auditFlows() {
+	if g := m.graph(); g != nil {
+		g.Audit()
+	}
 }
 
 // skippedNumbers returns the sum of the gaps of all revivals. A new queue skips them too, since the lost commands may have created it.

@@ -13,6 +13,8 @@
 //
 // A step that is not in its queue can have a journal (journals.go), and keeps that queue from being deleted as unused (waiters.go).
 //
+// After a revival the graph asks the queues about all that it waits for, and gives up what is lost (audit.go).
+//
 // summary.go keeps what operators ask about all flows: how many run, and which need attention.
 //
 // The package is deterministic, like package machine. It knows no queue and no consumer, and is for one goroutine at a time.

@@ -42,10 +42,15 @@ const (
 	EventRestore  // enqueue a shelved job, whose id is Text
 	EventAdmit    // deliver a returned dead letter, see admission.go
 	EventPark     // park it instead
+
+	// These follow a revival, see audit.go.
+	EventAudit   // to a queue: does it have what Text names?
+	EventMissing // from a queue: it does not
+	EventRevived // from a queue: its Raft group was revived; the event names no flow
 )
 
 // ForGraph reports whether events of this kind go from a queue to the graph.
-func (k EventKind) ForGraph() bool { return k >= EventDone && k <= EventEcho }
+func (k EventKind) ForGraph() bool { return k >= EventDone && k <= EventEcho || k >= EventMissing }
 
 // Event is what the graph and the queue of a step tell each other.
 type Event struct {
@@ -151,12 +156,13 @@ func decodeEvent(r *wire.Reader, to model.QueueID) Event {
 }
 
 func (n *Event) validFor(to model.QueueID) bool {
-	aboutLetters := n.Kind == EventProbe || n.Kind == EventDiscard || n.Kind == EventReplay // ParkingQueue has dead letters too
+	// ParkingQueue has dead letters too.
+	aboutLetters := n.Kind == EventProbe || n.Kind == EventDiscard || n.Kind == EventReplay || n.Kind == EventAudit
 	validText := len(n.Text) <= model.MaxResultBytes
 	if n.Kind == EventRelease && n.Text != "" {
 		validText = onlySignals(model.Journal(n.Text))
 	}
-	return n.Kind >= EventRelease && n.Kind <= EventPark && (aboutLetters || n.Kind.ForGraph() == (to == model.ParkingID)) &&
-		(n.Flow == model.IDKey{}) == (n.Kind == EventDiscard) && validText &&
+	return n.Kind >= EventRelease && n.Kind <= EventRevived && (aboutLetters || n.Kind.ForGraph() == (to == model.ParkingID)) &&
+		(n.Flow == model.IDKey{}) == (n.Kind == EventDiscard || n.Kind == EventRevived) && validText &&
 		n.Outcome <= model.StepRunFinished && n.Loss <= model.LossUnreplayable
 }

@@ -375,7 +375,7 @@ func (g *Graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	for range r.Count(4) {
 		c := task{taskKind(r.Byte()), decodeStepID(r), model.QueueID(r.Uvarint())}
 		g.addTask(c)
-		if c.kind < taskRemoveEdges || c.kind > taskRewire || c.kind > taskTrim && !g.home.extended {
+		if c.kind < taskRemoveEdges || c.kind > taskAuditCopies || c.kind > taskTrim && !g.home.extended {
 			r.Fail()
 		}
 	}

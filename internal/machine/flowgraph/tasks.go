@@ -28,6 +28,10 @@ const (
 	taskUncomplete      // the reverse of taskComplete
 	taskAwaitParents    // wait for those tasks
 	taskRewire          // the second pass, starting at a key
+
+	// These follow a revival.
+	taskAuditSteps  // ask the queues about the released steps of all flows, starting at a step
+	taskAuditCopies // the same for the copies
 )
 
 type task struct {
@@ -98,6 +102,10 @@ func (g *Graph) RunTask(now model.Instant) (did int) {
 			var looked int
 			looked, more = g.rewireNext(&f, &c.at)
 			did += looked
+		case taskAuditSteps:
+			more = g.auditNextStep(&c.at)
+		case taskAuditCopies:
+			more = g.auditNextCopies(&c.at)
 		}
 	}
 	if exists && c.kind != taskQueueDeleted && c.kind != taskForgetCopies { // those store each flow that they change

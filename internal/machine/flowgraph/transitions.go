@@ -59,6 +59,10 @@ func (g *Graph) unhold(f *flow, s step, state model.StepState) {
 // the step's dead letter, or from a replay that the flow no longer waits for.
 func (g *Graph) Handle(now model.Instant, from model.QueueID, n *Event) {
 	g.now = now
+	if n.Kind == EventMissing {
+		g.handleMissing(from, n)
+		return
+	}
 	f, ok := g.find(n.Flow)
 	if f.recoverable && n.tracked() {
 		g.track(&f, from, n)

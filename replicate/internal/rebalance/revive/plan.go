@@ -105,7 +105,7 @@ func (r *Reviver) ask(ctx context.Context, node, groupID uint64) (t testimony, _
 
 // choose makes the plan for a group from the testimonies of the nodes that are up.
 func choose(g *layout.Group, table *membership.Table, heard map[uint64]testimony, names engine.NodeNames) (plan, error) {
-	p := plan{GroupRevival: engine.GroupRevival{Group: g.ID}, group: g}
+	p := plan{GroupRevival: engine.GroupRevival{Group: g.ID, Begun: g.IsReviving()}, group: g}
 	seen := uint64(0)
 	for _, node := range slices.Sorted(maps.Keys(heard)) {
 		if heard[node].Majority {
