@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
@@ -20,8 +21,9 @@ func linkSnapshot(s pb.Snapshot, old raftio.NodeInfo, replica uint64) (pb.Snapsh
 	}
 	from := filepath.Dir(s.Filepath)
 	folder := filepath.Dir(from)
-	if want := folderName(old.ShardID, old.ReplicaID); filepath.Base(folder) != want {
-		return s, fmt.Errorf("the snapshot %s is not in a folder %s", s.Filepath, want)
+	// After a demotion the folder has the name of an earlier id than the present one.
+	if want := fmt.Sprintf("snapshot-%d-", old.ShardID); !strings.HasPrefix(filepath.Base(folder), want) {
+		return s, fmt.Errorf("the snapshot %s is not in a folder %s*", s.Filepath, want)
 	}
 	part := filepath.Dir(folder)
 	to := filepath.Join(part, folderName(old.ShardID, replica), filepath.Base(from))
