@@ -9,7 +9,8 @@
 //  3. A node may stop if each of its groups keeps a majority without it and without the holders of reservations. That must hold for every
 //     set of voters that a running promotion, demotion, removal or move can lead to.
 //  4. A waiting node also leaves room for those that asked before it. The first of them waits for no other, so there is no deadlock.
-//  5. A group with one replica, and one that has no majority anyway, keeps no node from stopping, since waiting would not help it.
+//  5. A group with one replica, and one that has no majority anyway, keeps no node from stopping, since waiting would not help it. But
+//     the survivor of a revival waits, and so does the only replica of a group while it is copied to a second node.
 //
 // # Files
 //

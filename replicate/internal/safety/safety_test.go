@@ -165,11 +165,21 @@ func TestStopOfTheFirstMember(t *testing.T) {
 		{"V V V V Vh", []string{"345 3>1"}, "node 5 has reserved a stop"},
 		{"V V V V Vh", []string{"12345 2>0"}, "1 Raft group"},
 		{"S V V V", []string{"234", "1", "1 1>2"}, ""},
+		{"S V V V", []string{"1 0>2"}, "1 Raft group"},
+		{"S V V V", []string{"2 0>3"}, ""},
 		{"S V V V Sd Sd", []string{"234", "156"}, ""},
 	} {
 		c, _ := madeUp(3, tc.members, tc.groups...)
 		requireText(t, tc.why, c.WhyNotStop(1), tc)
 	}
+}
+
+func TestTheSurvivorOfARevivalWaits(t *testing.T) {
+	c, _ := madeUp(3, "S V V V Sd Sd", "156")
+	g := &c.Layout.Groups[0]
+	*g = g.Reviving(g.Slots[0], "plan")
+	require.Contains(t, c.WhyNotStop(1), "1 Raft group")
+	require.Empty(t, c.WhyNotStop(2))
 }
 
 func TestWaitersAreServedInOrder(t *testing.T) {

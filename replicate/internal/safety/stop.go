@@ -85,6 +85,9 @@ func (c Cluster) worstVoters(up func(uint64) bool) (left int, missing []uint64) 
 
 // lostMajority returns the nodes for want of which a group could lose its majority when a node stops, or nil.
 func (c Cluster) lostMajority(g *layout.Group, node uint64, up func(uint64) bool) []uint64 {
+	if isBeingCopied(g, node) {
+		return []uint64{node}
+	}
 	if len(g.Slots) == 1 || !g.HasMajority(c.Table, func(other uint64) bool { return c.Nodes[other].MayBeUp }) {
 		return nil
 	}
@@ -106,6 +109,14 @@ func (c Cluster) lostMajority(g *layout.Group, node uint64, up func(uint64) bool
 		}
 	}
 	return nil
+}
+
+// isBeingCopied reports whether a node has the only usable replica of a group that is about to get more, as during and after a revival.
+func isBeingCopied(g *layout.Group, node uint64) bool {
+	if g.IsReviving() {
+		return g.Revival.Survivor.Node == node
+	}
+	return len(g.Slots) == 1 && g.Slots[0].Node == node && g.Move != nil && g.Move.From.Node == 0
 }
 
 // WhyNeverStop returns why waiting would not make it safe to stop a node, or "". A member that has been silent for a lease is not expected
