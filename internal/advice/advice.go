@@ -51,6 +51,7 @@ type member = engine.MemberStats
 
 func isVoter(m member) bool  { return m.Role != engine.RoleSpare }
 func isAbsent(m member) bool { return m.State == engine.MemberDown || m.State == engine.MemberRefused }
+func isDown(m member) bool   { return m.State == engine.MemberDown }
 func stays(m member) bool    { return m.Stage != engine.StageLeaving && m.Stage != engine.StageRemoving }
 
 // willVote reports whether a member is a voter once the running changes have ended.
@@ -153,7 +154,8 @@ func (c Cluster) surplusStep(surplus int) Step {
 // Advice returns what to do about members that are down and about paused moves, most urgent first. VotersStep is not among the steps.
 func (c Cluster) Advice() (steps []Step) {
 	if !c.hasMajority() {
-		if absent := c.nodes(isVoter, isAbsent); len(absent) > 0 {
+		// A refused node runs already, and its problem has the remedy. It may be a restored cluster that old data must not replace.
+		if absent := c.nodes(isVoter, isDown); len(absent) > 0 {
 			text := "start " + c.named(absent) + " with the old data. The members cannot change until a majority of the voters is up"
 			steps = append(steps, Step{Action: Start, Nodes: absent, Text: text})
 		}
@@ -173,8 +175,8 @@ func (c Cluster) Advice() (steps []Step) {
 func (c Cluster) absentStep() (_ Step, ok bool) {
 	holding := c.nodes(isAbsent, func(m member) bool { return m.Replicas > 0 })
 	if len(c.Stopped) > 0 && len(holding) > 0 {
-		text := fmt.Sprintf("start %s with the old data, for %s. A removal would wait for that too", c.named(holding),
-			engine.ListQueues(c.Stopped))
+		text := fmt.Sprintf("start %s with the old data, for %s. A removal would wait for that too. If that data is lost, revive or "+
+			"delete the queues", c.named(holding), engine.ListQueues(c.Stopped))
 		return Step{Action: Start, Nodes: holding, Text: text}, true
 	}
 	absent := c.nodes(isAbsent, stays)

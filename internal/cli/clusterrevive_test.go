@@ -36,3 +36,11 @@ func TestClusterRevive(t *testing.T) {
 	p.fails("-yes is for", "cluster", "moves", "-yes")
 	p.fails("not a cluster that places replicas", "cluster", "revive", "mail", "-yes")
 }
+
+func TestReviveWithoutAMajorityOfTheVoters(t *testing.T) {
+	p := testBroker{t: t, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"clustered":true,"health":{"ready":false},"members":[{"role":"voter","state":"catching_up"},`+
+			`{"role":"voter","state":"down"},{"role":"voter","state":"down"},{"role":"spare","state":"up"}]}`)
+	}))}
+	p.fails("2 of 3 are down", "cluster", "revive", "mail")
+}

@@ -18,6 +18,9 @@ import (
 // stopPoll is the longest wait of one request. The node keeps its place in the line from one request to the next.
 const stopPoll = 10 * time.Second
 
+// stopMargin is how long before the end of -wait the node stops waiting, so that its reason arrives in time.
+const stopMargin = time.Second
+
 // stopResult is the output of reserve-stop. The answer of POST /cluster/reserve-stop has the same fields, apart from Reason.
 type stopResult struct {
 	OK       bool    `json:"ok"`
@@ -38,16 +41,16 @@ func (c *call) reserveStop(wait, lasts time.Duration) error {
 		return err
 	}
 	end := time.Now().Add(wait)
-	return c.reading(func(api *apiClient) error {
+	return c.within(wait, func(api *apiClient) error {
 		if err := c.useOwnLogin(api); err != nil {
 			return err
 		}
-		if !c.given("timeout") { // or a program that hangs would block a preStop hook far beyond -wait
+		if !c.given("timeout") { // a request that hangs is then repeated within -wait
 			api.timeout = min(wait, stopPoll) + stopPoll
 		}
 		result, err := c.askToStop(api, end, lasts)
-		if refused, ok := errors.AsType[*apiError](err); ok && refused.Type == "invalid" && refused.Field == "cluster" {
-			c.note("nothing is reserved, and the probe safe-to-stop decides instead (%s)", refused.Message)
+		if why := whyNoReservations(err); why != "" {
+			c.note("nothing is reserved, and the probe safe-to-stop decides instead (%s)", why)
 			return c.probe(api, "safe-to-stop", max(0, time.Until(end)))
 		}
 		if err != nil {
@@ -64,17 +67,33 @@ func (c *call) reserveStop(wait, lasts time.Duration) error {
 	})
 }
 
+// whyNoReservations returns the reason if err says that the node cannot reserve any stop, and otherwise "".
+func whyNoReservations(err error) string {
+	if refused, ok := errors.AsType[*apiError](err); ok && refused.Type == "invalid" && refused.Field == "cluster" {
+		return refused.Message
+	}
+	if errors.Is(err, errNoRoute) { // with a wrong prefix the probe fails too, and says so
+		return "this node runs an earlier release"
+	}
+	return ""
+}
+
 // askToStop repeats the request until it is granted, waiting cannot help, or the time is over.
 func (c *call) askToStop(api *apiClient, end time.Time, lasts time.Duration) (result stopResult, _ error) {
 	body := fmt.Appendf(nil, `{"for_ms":%d}`, lasts.Milliseconds())
 	_, err := c.until(time.Until(end), func() (done bool, _ error) {
-		poll := min(max(0, time.Until(end)), stopPoll)
+		poll := min(max(0, time.Until(end)-stopMargin), stopPoll)
 		if api.timeout > 0 {
 			poll = min(poll, api.timeout/2)
 		}
+		before := result
 		result = stopResult{}
 		query := url.Values{"wait_ms": {strconv.FormatInt(poll.Milliseconds(), 10)}}
 		err := api.call(http.MethodPost, "/cluster/reserve-stop", query, body, &result)
+		if err != nil && c.ctx.Err() != nil && before.Reason != "" { // the time has run out during this request, so the last answer counts
+			result = before
+			return false, nil
+		}
 		refused, ok := errors.AsType[*apiError](err)
 		if ok && slices.Contains([]string{"unhealthy", "unsafe_change", "no_quorum"}, refused.Type) {
 			result.Reason = refused.Message

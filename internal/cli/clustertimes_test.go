@@ -59,11 +59,12 @@ func TestClusterCommandsEndAtTheirLimit(t *testing.T) {
 		silentAfter(t, 1000).fails("2s: node 3 is down; the removal", "cluster", "remove", "2", "-timeout", "2s")
 	})
 	outputs := map[string]string{"remove 2": "is not removed yet", "": "ready: no", "-probe ready": "-wait of 2s has expired"}
+	outputs["reserve-stop"] = "-wait of 2s has expired"
 	for command, want := range outputs {
 		t.Run("-wait for "+command, func(t *testing.T) {
 			t.Parallel()
 			answers := int32(2)
-			if command == "-probe ready" {
+			if command == "-probe ready" || command == "reserve-stop" {
 				answers = 0
 			}
 			status, out, _ := silentAfter(t, answers).run("", strings.Fields("cluster -wait 2s -timeout 0 "+command)...)

@@ -29,7 +29,7 @@ func (t *Table) holdsText(m Member, seen Statuses) string {
 	down := t.nodes(func(o Member) bool { return !seen[o.Node].Up })
 	switch names := t.Names(seen); {
 	case len(s.Holding.Stopped) > 0:
-		text += fmt.Sprintf(". Too few replicas are up for %s: start the nodes that are down (%s), or give up the messages by deleting "+
+		text += fmt.Sprintf(". Too few replicas are up for %s: start the nodes that are down (%s). If those are lost, revive or delete "+
 			"the queues", engine.ListQueues(s.Holding.Stopped), names.List(down))
 	case s.Up && len(down) > 0:
 		text += ". They may have to wait for the nodes that are down: " + names.List(down)

@@ -1,0 +1,19 @@
+package advice
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// An old volume that has yielded sees the restored node as a refused member. Starting that one with its old data would undo the restore.
+func TestARefusedNodeIsNotToBeStarted(t *testing.T) {
+	c := Cluster{Voters: 3, Members: []engine.MemberStats{
+		{Node: 1, State: engine.MemberRefused}, {Node: 2, State: engine.MemberJoining}, {Node: 3, State: engine.MemberJoining},
+	}}
+	require.Empty(t, c.Advice())
+	c.Members[0].State = engine.MemberDown
+	require.Len(t, c.Advice(), 1)
+}
