@@ -89,6 +89,7 @@ func TestMetricsInFiles(t *testing.T) {
 	for name := range s.Kinds {
 		require.True(t, strings.Contains(manual, "`bourse_"+name+"`"), "the manual lacks %s", name)
 	}
+	s.Kinds["definitions_info"] = "gauge" // package deployment adds it, and its tests check it
 	for _, m := range named.FindAllStringSubmatch(manual, -1) {
 		require.Contains(t, s.Kinds, admintest.HistogramSuffix.ReplaceAllString(m[1], ""), "the manual")
 	}

@@ -246,7 +246,7 @@ var layout = map[string]struct {
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
 	"internal/accept":   {imports: []string{"internal/clock"}},
-	"internal/advice":   {imports: []string{"engine"}},
+	"internal/advice":   {tests: testModules, imports: []string{"engine"}},
 	"internal/amqpnote": {},
 	"internal/pcre":     {},
 	"internal/amqpuser": {imports: []string{"internal/amqpprop"}},
