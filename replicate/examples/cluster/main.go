@@ -51,7 +51,7 @@ func life(d *director) {
 
 	d.order(1, "voters", 3)
 	d.remove(1, 0)
-	d.settle("It is removed", "4 of 4")
+	d.settle("It is removed, and a voter has become a spare", "3 of 4")
 	d.remove(1, 4) // a running node shuts down by itself
 	d.settle("Three nodes again", "3 of 3")
 
