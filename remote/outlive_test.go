@@ -440,6 +440,7 @@ func TestADisconnectedWorkerGetsNoJobs(t *testing.T) {
 			brokertest.Send(s, s.b, "q", "running")
 			j := <-jobs
 			heal := s.cut(true)
+			synctest.Wait() // a job that is sent before the server has noticed may have arrived, so it stays with the client
 			brokertest.Send(s, s.b, "q", "a", "b")
 			require.Equal(s, "ready 2, unacked 1, acked 0, failed 0", s.counts())
 			require.Equal(s, []string{"a", "b", "running"}, bodies(s, s.b, "q"))
