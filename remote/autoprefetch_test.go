@@ -184,13 +184,16 @@ func TestAutoPrefetchSavesTheRoundTrip(t *testing.T) {
 				c.queue.Name = "q"
 				s.start(c.queue)
 				s.fill("q", jobs, c.message)
-				commits := s.distantWork(onlyQ, c.opts).commitsUntil(jobs)
+				w := s.distantWork(onlyQ, c.opts)
+				commits := w.commitsUntil(jobs * 3 / 4)
+				require.Less(s, s.stats("q").Released, uint64(20), "only the excess of the start is requeued")
+				commits += w.commitsUntil(jobs)
 				s.Log(commits, "commits")
 				require.LessOrEqual(s, commits, c.commits)
 				brokertest.Elapse(time.Second)
 				stats := s.stats("q")
 				require.EqualValues(s, jobs, stats.Acked)
-				require.Less(s, stats.Released, uint64(20), "only the excess of the start is requeued")
+				require.Less(s, stats.Released, uint64(20+c.queue.Shards), "shards may requeue a few more when their backlog runs out")
 
 				written := s.b.Stats().Storage.Records
 				brokertest.Elapse(time.Minute)
