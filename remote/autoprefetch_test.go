@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -193,7 +194,8 @@ func TestAutoPrefetchSavesTheRoundTrip(t *testing.T) {
 				brokertest.Elapse(time.Second)
 				stats := s.stats("q")
 				require.EqualValues(s, jobs, stats.Acked)
-				if c.queue.Shards == 0 { // shards sometimes requeue more when their backlogs run out, and the commits limit what that costs
+				// Shards sometimes requeue more when their backlogs run out. That depends on goroutine order, so only long runs judge it.
+				if long := testenv.Size(0, 1) == 1; long || c.queue.Shards == 0 {
 					require.Less(s, stats.Released, uint64(20), "the end of the backlog requeues nothing")
 				}
 
