@@ -48,13 +48,15 @@ const (
 	// FeatureNamedNodes stores the names of nodes in the member table, so that an empty node can replace the member of its name. It also
 	// covers the requests between nodes that came with it.
 	FeatureNamedNodes Feature = "named_nodes"
+	// FeatureTenants adds Broker.PauseGroup, Broker.SetGroupLimits and Queue.GroupMaxMessages.
+	FeatureTenants Feature = "tenants"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
-		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions, FeatureAMQPParity, FeatureNamedNodes,
+		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions, FeatureAMQPParity, FeatureNamedNodes, FeatureTenants,
 	}
 }
 

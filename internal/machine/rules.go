@@ -51,9 +51,11 @@ const (
 	RulesAMQPParity
 	// RulesNamedNodes changes no command. It records that the cluster has started engine.FeatureNamedNodes.
 	RulesNamedNodes
+	// RulesTenants says that all replicas know what engine.FeatureTenants lists.
+	RulesTenants
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesNamedNodes
+	RulesLatest = RulesTenants
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
@@ -62,7 +64,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
 	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
 	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable, RulesSessions: engine.FeatureSessions,
-	RulesAMQPParity: engine.FeatureAMQPParity, RulesNamedNodes: engine.FeatureNamedNodes,
+	RulesAMQPParity: engine.FeatureAMQPParity, RulesNamedNodes: engine.FeatureNamedNodes, RulesTenants: engine.FeatureTenants,
 }
 
 // RulesOf returns the highest version that needs no other features than these.
