@@ -3,6 +3,7 @@ package replicate
 import (
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -190,7 +191,9 @@ func testNamesWaitForTheirFeature(t *testing.T) {
 	exits := p.prepare
 	p.prepare = func(cfg *Config) {
 		exits(cfg)
-		cfg.seams.Features = func() []engine.Feature { return engine.Features()[:len(engine.Features())-1] }
+		cfg.seams.Features = func() []engine.Feature {
+			return engine.Features()[:slices.Index(engine.Features(), engine.FeatureNamedNodes)]
+		}
 	}
 	first := p.upAt(p.volume("web-0"), "")
 	p.await(1, first)
