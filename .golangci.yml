@@ -73,6 +73,9 @@ linters:
         text: time comes from
       - path: ^remote/(socket[a-z_]*|internal/client/connect)\.go$
         linters: [forbidigo]
+      # It starts real database servers.
+      - path: ^outbox/dbtest/internal/databases/
+        linters: [forbidigo]
       # It times the real disk, which a test replaces as a whole.
       - path: ^storage/fs_datasync_linux\.go$
         linters: [forbidigo]

@@ -242,6 +242,9 @@ var layout = map[string]struct {
 
 	"amqp/internal/deploymenttest": {tests: append([]string{".", "admin", "amqp", "remote", "internal/deployment"}, testModules...)},
 
+	// A module of its own: it needs database drivers and servers.
+	"outbox/dbtest": {below: true, imports: []string{"outbox", "*"}, tests: []string{".", "storage", "remote", "boursetest"}},
+
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
@@ -350,7 +353,7 @@ func (s *source) dir() string { return path.Dir(s.path) }
 // isTestCode reports whether s is part of a test, and so may import packages for tests and use the real clock and file system. The
 // simulator is not: a seed must replay its runs, so it follows the rules of the code that it simulates.
 func (s *source) isTestCode() bool {
-	return s.isTest() || s.under("engine/enginetest", "replicate/test/internal/faults") ||
+	return s.isTest() || s.under("engine/enginetest", "replicate/test/internal/faults", "outbox/dbtest") ||
 		strings.Contains("/"+s.path, "/internal/test/") && !s.under("internal/test/sim")
 }
 
