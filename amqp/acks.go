@@ -2,6 +2,7 @@ package amqp
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -46,7 +47,8 @@ func (ch *channel) onSettle(tag uint64, multiple bool, v settlement) error {
 		}
 		tags = nil
 	}
-	all := ch.takeLocked(tags)
+	var single [1]unacked // most acks are for one delivery, and the pump waits for the lock meanwhile
+	all := ch.takeLocked(single[:0], tags)
 	c.mu.Unlock()
 	sortForSettling(all, v)
 	return ch.applyAll(all, v)
@@ -57,7 +59,7 @@ func (ch *channel) onRecover(m *frame.Method) error {
 		return refuse(notImplemented, "requeue=false")
 	}
 	ch.conn.mu.Lock()
-	all := ch.takeLocked(ch.unacked.upTo(nil, 0))
+	all := ch.takeLocked(nil, ch.unacked.upTo(nil, 0))
 	if m.ID == frame.BasicRecover {
 		ch.sendLocked(&frame.Method{ID: frame.BasicRecoverOk}) // must reach the client before the redeliveries
 	}
@@ -78,8 +80,9 @@ func (ch *channel) onRecover(m *frame.Method) error {
 }
 
 // takeLocked removes deliveries from the channel's unacked deliveries and from the prefetch counts. The caller has to settle them.
-func (ch *channel) takeLocked(tags []uint64) []unacked {
-	all := make([]unacked, len(tags))
+// The result uses the memory of buffer if that is large enough.
+func (ch *channel) takeLocked(buffer []unacked, tags []uint64) []unacked {
+	all := slices.Grow(buffer[:0], len(tags))[:len(tags)]
 	for i, tag := range tags {
 		all[i] = ch.unacked.take(tag)
 		if s := all[i].source; s != nil {

@@ -2,6 +2,7 @@ package amqp
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 
@@ -33,8 +34,8 @@ type channel struct {
 	closing   bool
 	tornDown  bool // set by the reader; no more publishes follow
 	consumers map[string]*consumer
-	sources   map[*source]bool // all open sources, including those of cancelled consumers
-	replies   *consumer        // the consumer of direct replies
+	sources   sourceSet // all open sources, including those of cancelled consumers
+	replies   *consumer // the consumer of direct replies
 	unacked   unackedList
 	timeout   consumerTimeout
 	shared    int       // the prefetch of all consumers together; 0: no limit
@@ -46,7 +47,7 @@ type channel struct {
 }
 
 func newChannel(c *connection, id uint16) *channel {
-	ch := &channel{conn: c, id: id, consumers: map[string]*consumer{}, sources: map[*source]bool{}}
+	ch := &channel{conn: c, id: id, consumers: map[string]*consumer{}}
 	ch.toConfirm.L = &c.mu
 	ch.timeout = consumerTimeout{clock: backend.PartsOf(c.broker).Clock, due: model.Never}
 	return ch
@@ -220,7 +221,7 @@ func (ch *channel) markClosingLocked() (wasOpen bool) {
 	wasOpen = !ch.closing
 	ch.closing = true
 	ch.timeout.stopLocked()
-	for s := range ch.sources {
+	for _, s := range ch.sources.all {
 		s.stopLocked()
 	}
 	return wasOpen
@@ -250,10 +251,7 @@ func (ch *channel) failLocked(e *exception, failed frame.ID, report func()) {
 	if !ch.markClosingLocked() {
 		return
 	}
-	var sources []*source
-	for s := range ch.sources {
-		sources = append(sources, s)
-	}
+	sources := slices.Clone(ch.sources.all)
 	// This goroutine ends when the broker has answered. tearDown waits for it, but first marks the channel as closing, so that none can
 	// start during the wait.
 	ch.pumps.Go(func() {

@@ -79,12 +79,17 @@ func (s *source) nextStepLocked() step {
 
 // reviewLocked wakes the pump if a change of its room gives it something to do.
 func (s *source) reviewLocked() {
-	if !s.hasCreditLocked() && !s.inLine && s.consumer.roomLocked() > 0 {
+	k := s.consumer
+	if len(k.channel.line) == 0 && s.credit.window == k.fullWindowLocked() && k.roomLocked() > 0 { // as after most acks
+		s.credit.offered = false
+		return
+	}
+	if !s.hasCreditLocked() && !s.inLine && k.roomLocked() > 0 {
 		s.credit.offered = true
 	}
 	room := s.roomLocked()
 	spare := room <= 0 && s.hasCreditLocked() && s.credit.stopTimer == nil
-	if spare || room > 0 && s.inLine || s.needsCreditLocked(room) || s.credit.window > s.consumer.fullWindowLocked() {
+	if spare || room > 0 && s.inLine || s.needsCreditLocked(room) || s.credit.window > k.fullWindowLocked() {
 		s.wakeLocked()
 	}
 }

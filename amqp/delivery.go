@@ -16,12 +16,13 @@ type outgoing struct {
 	body       *outbound.Body // replaces delivery.Body if the body is large; otherwise nil
 }
 
-// prepare encodes the properties of d. A large body moves from account, which was charged when d was read, to the broker's budget.
+// prepare encodes the properties of d, into buffer if they fit. A large body moves from account, which was charged when d was read, to the
+// broker's budget.
 //
 // Properties cannot span frames. If they exceed the client's frame_max they are sent all the same, as RabbitMQ does: most clients take
 // them.
-func prepare(d *bourse.Delivery, t terms, account *outbound.Account) outgoing {
-	out := outgoing{delivery: d, terms: t, properties: encodeProperties(&d.Message, visibleDeaths(d))}
+func prepare(d *bourse.Delivery, t terms, account *outbound.Account, buffer []byte) outgoing {
+	out := outgoing{delivery: d, terms: t, properties: encodeProperties(buffer, &d.Message, visibleDeaths(d))}
 	if t.showsCount && d.Redelivered() {
 		out.properties = withDeliveryCount(out.properties, d.Deliveries-1)
 	}
@@ -74,7 +75,7 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 	if out.terms.timeout != 0 {
 		u.due = ch.timeout.clock.Now() + model.Instant(out.terms.timeout)
 	}
-	ch.unacked.entries = append(ch.unacked.entries, u)
+	ch.unacked.add(u)
 	ch.watchDeadlineLocked(u.nextCheck())
 	c.unacked++
 	if from != nil {

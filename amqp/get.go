@@ -29,7 +29,7 @@ func (ch *channel) onGet(m *frame.Method) error {
 	} else if err != nil {
 		return r.explain(err)
 	}
-	out := prepare(d, ch.termsOfGet(&q), &account)
+	out := prepare(d, ch.termsOfGet(&q), &account, nil)
 	account.Release()
 	stats, _ := c.broker.QueueStats(q.Name)
 	c.mu.Lock()

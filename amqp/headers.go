@@ -93,6 +93,9 @@ func sameValue(v frame.Value, value any) bool {
 
 // mergeHeaders returns the published headers, updated with what Go code has since changed, deleted or added in current.
 func mergeHeaders(published frame.Table, current map[string]any) (_ frame.Table, changed bool) {
+	if len(published) == 0 && len(current) == 0 { // the loops below allocate, even over an empty table
+		return published, false
+	}
 	expected := 0
 	for name, v := range copiedHeaders(published) {
 		expected++

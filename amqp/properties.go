@@ -97,14 +97,18 @@ func setDelay(m *bourse.Message, v frame.Value) error {
 	return nil
 }
 
-// encodeProperties returns the encoded properties of m for a client. Usually these are the stored bytes, unchanged.
-func encodeProperties(m *bourse.Message, deaths []bourse.Death) []byte {
+// The encoded delivery modes. They are shared, and never modified.
+var transientMode, persistentMode = []byte{1}, []byte{2}
+
+// encodeProperties returns the encoded properties of m for a client. Usually these are the stored bytes, unchanged. Others use the
+// memory of buffer if they fit.
+func encodeProperties(buffer []byte, m *bourse.Message, deaths []bourse.Death) []byte {
 	var p frame.Properties
 	encoded := storedProperties(m, &p)
 	if encoded == nil {
-		p.SetNumber(frame.DeliveryMode, 2)
+		p[frame.DeliveryMode] = persistentMode
 		if m.Transient {
-			p.SetNumber(frame.DeliveryMode, 1)
+			p[frame.DeliveryMode] = transientMode
 		}
 	}
 	fields := mergeFields(&p, m, encoded == nil)
@@ -114,7 +118,7 @@ func encodeProperties(m *bourse.Message, deaths []bourse.Death) []byte {
 		return encoded
 	}
 	p[frame.Headers] = withDeaths(headers, deaths)
-	return p.Append(nil)
+	return p.Append(buffer[:0])
 }
 
 // mergeFields updates the properties that differ from the fields of m, for example after an edit, or in a dead letter, which has lost its

@@ -274,6 +274,6 @@ func FuzzProperties(f *testing.F) {
 		d, err := b.Get(ctx, "jobs")
 		require.NoError(t, err)
 		require.NoError(t, d.Ack())
-		require.Equal(t, encoded, encodeProperties(&d.Message, d.Deaths))
+		require.Equal(t, encoded, encodeProperties(nil, &d.Message, d.Deaths))
 	})
 }

@@ -36,7 +36,7 @@ func (s *source) isForgotten() bool {
 	ch := s.consumer.channel
 	ch.conn.mu.Lock()
 	defer ch.conn.mu.Unlock()
-	return !ch.sources[s]
+	return !ch.sources.has(s)
 }
 
 // forward takes deliveries one by one, so that at most one body waits outside the write buffer. A large body is charged to the broker's
@@ -93,7 +93,7 @@ func (s *source) takeLocked(ctx context.Context, account *outbound.Account) bool
 	var out outgoing
 	d, err := s.subscription.Next(ctx)
 	if err == nil {
-		out = prepare(d, k.terms, account)
+		out = prepare(d, k.terms, account, s.properties[:0])
 	}
 	account.Release()
 	alive := err == nil || s.survivesNext(ctx, err)

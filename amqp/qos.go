@@ -29,7 +29,7 @@ func (ch *channel) onQos(m *frame.Method) error {
 		ch.shared = 0 // as in RabbitMQ
 	}
 	ch.sendLocked(&frame.Method{ID: frame.BasicQosOk})
-	for s := range ch.sources {
+	for _, s := range ch.sources.all {
 		s.reviewLocked()
 	}
 	return nil
@@ -100,13 +100,13 @@ func (s *source) leaveLineLocked() {
 
 // sharesLimitLocked reports whether a delivery of k takes room from another source.
 func (k *consumer) sharesLimitLocked() bool {
-	return k.channel.shared > 0 && len(k.channel.sources) > 1 || k.prefetch > 0 && len(k.sources) > 1
+	return k.channel.shared > 0 && len(k.channel.sources.all) > 1 || k.prefetch > 0 && len(k.sources) > 1
 }
 
 // reviewLocked is called when the room of k has changed. It reviews all sources that this concerns.
 func (k *consumer) reviewLocked() {
 	if k.channel.shared > 0 {
-		for s := range k.channel.sources {
+		for _, s := range k.channel.sources.all {
 			s.reviewLocked()
 		}
 		return

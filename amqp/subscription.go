@@ -24,6 +24,8 @@ type source struct {
 	behind    bool // the pump has waited, so the next deliveries may have waited too; owned by the pump, like restarted
 	restarted bool // held has just got a new deadline
 
+	properties [64]byte // memory for the properties of held; owned by the pump
+
 	// These fields are guarded by connection.mu.
 	stopped      bool
 	taking       bool            // the pump waits for a delivery
@@ -32,6 +34,7 @@ type source struct {
 	ctx          context.Context // of the pump's waits; only the pump replaces it
 	interrupt    context.CancelFunc
 	held         outgoing // taken from the subscription, and not sent yet
+	index        int      // in channel.sources
 	unacked      int
 	credit       credit
 }
@@ -78,7 +81,7 @@ func (k *consumer) startLocked() {
 		if ch.closing || ch.consumers[k.tag] != k {
 			s.stopLocked()
 		}
-		ch.sources[s] = true
+		ch.sources.add(s)
 		ch.pumps.Go(s.pump) // ends with stopLocked, connection.delivering or the subscription; retire and tearDown wait
 	}
 }
@@ -94,12 +97,12 @@ func (s *source) onQueueGone() {
 	k, ch := s.consumer, s.consumer.channel
 	c := ch.conn
 	c.mu.Lock()
-	delete(ch.sources, s)
+	ch.sources.remove(s)
 	first := ch.consumers[k.tag] == k
 	if first {
 		ch.removeConsumerLocked(k)
 		for _, other := range k.sources {
-			delete(ch.sources, other) // the broker ends their subscriptions
+			ch.sources.remove(other) // the broker ends their subscriptions
 		}
 	}
 	c.mu.Unlock()
@@ -181,8 +184,8 @@ func (s *source) close() {
 	c := ch.conn
 	s.requeueHeld()
 	c.mu.Lock()
-	open := ch.sources[s]
-	delete(ch.sources, s)
+	open := ch.sources.has(s)
+	ch.sources.remove(s)
 	if open && k.noAck {
 		c.flushLocked() // the writer acks what it has written
 	}

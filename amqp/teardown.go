@@ -1,7 +1,6 @@
 package amqp
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/boursemq/bourse/internal/backend"
@@ -22,7 +21,7 @@ func (ch *channel) abandon(sources []*source, byClient bool) {
 	c := ch.conn
 	c.mu.Lock()
 	all := slices.Clone(ch.unacked.entries)
-	ch.takeLocked(ch.unacked.upTo(nil, 0)) // deliveries in an open transaction stay until the reader rolls it back
+	ch.takeLocked(nil, ch.unacked.upTo(nil, 0)) // deliveries in an open transaction stay until the reader rolls it back
 	c.mu.Unlock()
 	now := ch.timeout.clock.Now()
 	endSources(sources, func() {
@@ -60,8 +59,8 @@ func (ch *channel) tearDown(lost bool) {
 	for _, k := range ch.consumers {
 		ch.removeConsumerLocked(k)
 	}
-	sources := slices.Collect(maps.Keys(ch.sources))
-	all := ch.takeLocked(ch.unacked.upTo(nil, 0))
+	sources := slices.Clone(ch.sources.all)
+	all := ch.takeLocked(nil, ch.unacked.upTo(nil, 0))
 	unwritten := ch.unacked.firstUnwritten(c.out.started)
 	byClient := !c.forced && c.server.running.Err() == nil
 	c.mu.Unlock()
@@ -94,7 +93,7 @@ func (ch *channel) suspendSources() {
 	ch.markClosing()
 	ch.pumps.Wait()
 	ch.conn.mu.Lock()
-	sources := slices.Collect(maps.Keys(ch.sources))
+	sources := slices.Clone(ch.sources.all)
 	ch.conn.mu.Unlock()
 	for _, s := range sources {
 		s.suspended = !s.isCancelled() && s.prepareEnd()

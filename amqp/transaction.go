@@ -137,7 +137,7 @@ func (ch *channel) commitSettlements() error {
 		tags[i] = s.tag
 	}
 	ch.conn.mu.Lock()
-	all := ch.takeLocked(tags)
+	all := ch.takeLocked(nil, tags)
 	ch.conn.mu.Unlock()
 	for start, end := 0, 0; start < len(all); start = end {
 		v := settlements[start].settlement

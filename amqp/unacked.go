@@ -47,6 +47,7 @@ type unackedList struct {
 	lastTag uint64
 	entries []unacked
 	holes   int
+	memory  []unacked // the array that entries is a part of
 
 	// The deliveries from batchTag on were put into one batch of the connection's output, the first of them at batchOffset.
 	batchTag, batchOffset uint64
@@ -67,6 +68,23 @@ func (l *unackedList) firstUnwritten(started uint64) uint64 {
 	}
 	return l.batchTag
 }
+
+// add appends u, which has the highest tag. Acks take entries from the front, so the list moves through its array, and returns to the start
+// when it reaches the end. The array is replaced if the list has become much shorter, or fills more than half of it.
+func (l *unackedList) add(u unacked) {
+	if n := len(l.entries); n == cap(l.entries) {
+		if size := len(l.memory); size <= 2*n || size > max(8*n, keptUnacked) {
+			l.memory = make([]unacked, 3*n+1)
+		}
+		copy(l.memory, l.entries)
+		clear(l.memory[n:])
+		l.entries = l.memory[:n]
+	}
+	l.entries = append(l.entries, u)
+}
+
+// keptUnacked is the size of an array that unackedList keeps however short the list is.
+const keptUnacked = 256
 
 // find returns the delivery with that tag, or nil. The result is valid until the list changes.
 func (l *unackedList) find(tag uint64) *unacked {
