@@ -84,6 +84,7 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		"DeadLetterHead":      {DeadLetterHead, model.DeadLetterHead},
 		"DebounceWaiting":     {DebounceWaiting, model.DebounceWaiting},
 		"MaxCheckpointBytes":  {MaxCheckpointBytes, model.MaxCheckpointBytes},
+		"MaxListedGroups":     {MaxListedGroups, backend.MaxListedGroups},
 		"MaxFinished":         {MaxFinished, backend.MaxFinished},
 		"DefaultDeadline":     {DefaultDeadline, model.DefaultDeadline},
 		"DefaultDedupIDs":     {DefaultDedupIDs, model.DefaultDedupIDs},

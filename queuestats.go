@@ -39,6 +39,13 @@ type QueueStats struct {
 	HeldUntil time.Time     // when Queue.Rate allows the next delivery, even if the queue is empty, or else GroupRate does; zero: now
 	Epoch     uint64        // Delivery.Epoch of the single active consumer; 0: there is none
 	Levels    []LevelStats  // by priority level, from 0; nil if there is only one
+
+	// Groups is the number of message groups with ready or delayed messages. LargestGroups lists the 10 largest of them, as
+	// Broker.LargestGroups does. In Broker.Stats, which covers all queues, it has only the largest one. The IDs are empty for a remote
+	// client that may not consume from the queue. A server or node of an earlier release reports no groups.
+	Groups        int
+	LargestGroups []GroupStats
+
 	// Shards holds the statistics of each shard of a sharded queue. The other numbers, including limits and Consumers, are then sums.
 	// Oldest is the maximum, RateLimitedUntil the earliest, and Paused means that all shards are paused. Leader, Shard and Epoch are 0.
 	Shards []QueueStats
@@ -88,19 +95,25 @@ func (b *Broker) CurrentStats(ctx context.Context, queue string) (QueueStats, er
 	return queueStatsOf(&q), nil
 }
 
-func queueStatsOf(q *backend.QueueStats) QueueStats {
+func queueStatsOf(q *backend.QueueStats) QueueStats { return statsWithGroups(q, backend.GroupsOfQueue) }
+
+// statsWithGroups converts q, in which each shard lists up to that many message groups.
+func statsWithGroups(q *backend.QueueStats, groups int) QueueStats {
 	if q.Shards != nil {
 		shards := make([]QueueStats, len(q.Shards))
 		for i := range shards {
 			shards[i] = queueStatsOf(&q.Shards[i])
 		}
-		return sumOf(q.Name, shards)
+		whole := sumOf(q.Name, shards)
+		whole.LargestGroups = largestOfShards(q.Shards, groups)
+		return whole
 	}
 	s := QueueStats{
 		Name: q.Name, Ready: q.Ready, Unacked: q.Unacked, Delayed: q.Delayed, Suspended: q.Suspended, Dying: q.Dying, Bytes: q.Bytes,
 		Consumers: q.Consumers, Leader: q.Leader, Shard: q.Group, Waiting: q.Waiting, Nodes: q.Nodes, Stale: q.Stale,
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes,
 		Oldest: q.Oldest, Paused: q.Paused, HeldUntil: q.HeldUntil, Epoch: q.Epoch,
+		Groups: q.Groups, LargestGroups: convertEach(q.LargestGroups, groupStatsOf),
 		Levels:   convertEach(q.Levels, func(l *model.LevelStats) LevelStats { return LevelStats(*l) }),
 		Enqueued: q.Count.Enqueued, Delivered: q.Count.Delivered, Acked: q.Count.Acked, Failed: q.Count.Failed,
 		Released: q.Count.Released, TimedOut: q.Count.TimedOut, Dead: q.Count.Dead,

@@ -41,7 +41,7 @@ func (b *Broker) Stats() Stats {
 
 func (b *Broker) statsOf(s *backend.Stats) Stats {
 	return Stats{
-		Queues:    convertEach(s.Queues, queueStatsOf),
+		Queues:    convertEach(s.Queues, func(q *backend.QueueStats) QueueStats { return statsWithGroups(q, backend.GroupsOfEach) }),
 		Schedules: convertEach(s.Schedules, func(s *backend.ScheduleStats) ScheduleStats { return ScheduleStats(*s) }),
 		Published: s.Published, Unroutable: s.Unroutable, Pending: s.Pending, Parked: s.Parked,
 		LogDropped: s.LogDropped + logging.Dropped(b.log),

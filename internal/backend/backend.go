@@ -12,6 +12,7 @@ type Backend interface {
 	Proposer
 	Source
 	Querier
+	GroupReader
 	Jobs
 	Maintainer
 	Follower

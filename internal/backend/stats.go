@@ -60,6 +60,8 @@ type QueueStats struct {
 	Epoch, Leader, Group                       uint64
 	Nodes                                      []uint64
 	Stale                                      bool
+	Groups                                     int
+	LargestGroups                              []model.GroupStats
 
 	Overlay *QueueStats // the transient messages of a durable queue, which the fields above leave out
 	Shards  []QueueStats

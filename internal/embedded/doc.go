@@ -52,6 +52,7 @@
 //   - flowrecovery.go: Retry and Skip; replaying the dead letters of a retry, and confirming a failure before OnFailure
 //   - stepsignal.go: a signal for a step that is not in its queue
 //   - flowrelay.go: sending the events of flows between Raft groups
+//   - groupstats.go: the statistics of message groups, across shards
 //   - flowstats.go: Stats.Flows, and the queues whose steps have no consumer
 //
 // Operating:

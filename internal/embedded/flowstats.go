@@ -11,14 +11,14 @@ import (
 func (b *Broker) flowSummary(now model.Instant) *model.FlowSummary {
 	var stats backend.QueueStats
 	if parking := b.Replicas.Of(model.ParkingID); parking != nil {
-		parking.Stats.Queue(model.ParkingID, now, &stats)
+		parking.Stats.Queue(model.ParkingID, now, 0, &stats)
 	}
 	return stats.Flows
 }
 
 // isUnserved reports whether a queue has ready messages and no consumer. A paused queue waits on purpose.
 func (b *Broker) isUnserved(id model.QueueID, now model.Instant) bool {
-	q, ok := b.queueStats(id, now)
+	q, ok := b.queueStats(id, now, 0)
 	return ok && q.Ready > 0 && q.Consumers == 0 && !q.Paused && !q.Stale
 }
 

@@ -38,7 +38,7 @@ func (b *Broker) Stats() backend.Stats {
 	}
 	out.Queues = make([]backend.QueueStats, 0, t.QueueCount())
 	for def := range t.AllNamed {
-		if q, ok := b.namedStats(&def, now); ok {
+		if q, ok := b.namedStats(&def, now, backend.GroupsOfEach); ok {
 			out.Queues = append(out.Queues, q)
 		}
 	}
@@ -54,7 +54,7 @@ func (b *Broker) QueueStats(queue string) (backend.QueueStats, bool) {
 	if b.Replicas.SeparateLogs {
 		b.refreshStats(slices.Values(b.Routes.Load().QueuesOf(queue)))
 	}
-	return b.namedStats(&def, b.Now())
+	return b.namedStats(&def, b.Now(), backend.GroupsOfQueue)
 }
 
 func (b *Broker) CurrentStats(ctx context.Context, queue string) (stats backend.QueueStats, _ error) {
@@ -95,15 +95,15 @@ func (b *Broker) refreshStats(queues iter.Seq[model.QueueDef]) {
 	asking.Wait()
 }
 
-// namedStats returns the statistics of a queue from Topology.Named, which may be sharded.
-func (b *Broker) namedStats(def *model.QueueDef, now model.Instant) (backend.QueueStats, bool) {
+// namedStats returns the statistics of a queue from Topology.Named, which may be sharded. They list up to that many message groups.
+func (b *Broker) namedStats(def *model.QueueDef, now model.Instant, groups int) (backend.QueueStats, bool) {
 	if !def.IsSharded() {
-		return b.queueStats(def.ID, now)
+		return b.queueStats(def.ID, now, groups)
 	}
 	shards := make([]backend.QueueStats, def.Shards)
 	for i := range shards {
 		var ok bool
-		shards[i], ok = b.queueStats(def.ID+model.QueueID(i), now)
+		shards[i], ok = b.queueStats(def.ID+model.QueueID(i), now, groups)
 		if !ok {
 			return backend.QueueStats{}, false
 		}
@@ -111,16 +111,16 @@ func (b *Broker) namedStats(def *model.QueueDef, now model.Instant) (backend.Que
 	return backend.QueueStats{Name: def.Name, Shards: shards}, true
 }
 
-func (b *Broker) queueStats(id model.QueueID, now model.Instant) (stats backend.QueueStats, ok bool) {
+func (b *Broker) queueStats(id model.QueueID, now model.Instant, groups int) (stats backend.QueueStats, ok bool) {
 	r := b.Replicas.Of(id)
-	if r == nil || !r.Stats.Queue(id, now, &stats) {
+	if r == nil || !r.Stats.Queue(id, now, groups, &stats) {
 		return stats, false
 	}
 	stats.Flows = nil // it names flows, which not every client may see
 	b.Mode.AddQueueStats(r, &stats)
 	if overlay := b.Replicas.Overlay(id); overlay != nil {
 		stats.Overlay = new(backend.QueueStats)
-		overlay.Stats.Queue(id, now, stats.Overlay)
+		overlay.Stats.Queue(id, now, 0, stats.Overlay)
 	}
 	return stats, true
 }

@@ -26,6 +26,7 @@ func (q *Queue) delay(e Entry, at model.Instant) {
 	btree.ReplaceOrInsert(q.delayed, delayed{at, e})
 	q.delayedBytes += int64(e.Size)
 	q.countSuspended(&e, 1)
+	q.addDelayedToGroup(&e)
 	q.noteDelay(&e, at)
 	if e.Deliveries > 0 {
 		makeTree(&q.backoffs, newBackoffs)
@@ -37,6 +38,7 @@ func (q *Queue) delay(e Entry, at model.Instant) {
 func (q *Queue) removedFromDelayed(d *delayed) {
 	q.delayedBytes -= int64(d.Size)
 	q.countSuspended(&d.Entry, -1)
+	q.removeDelayedFromGroup(&d.Entry)
 	if d.Deliveries > 0 {
 		btree.Delete(q.backoffs, backoffEntry{seq: d.Seq})
 	}

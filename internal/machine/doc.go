@@ -138,6 +138,7 @@
 //   - delay.go, messagettl.go: delayed messages; expiry
 //   - priorityaging.go, priorityfairness.go: raising a priority by age or failure; which level is served next
 //   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery that blocks its group
+//   - groupbacklog.go, groupstats.go: the message groups, sorted by their backlogs; their statistics
 //   - maxlength.go, evict.go: length limits; which messages are evicted
 //   - strictlimits.go: length limits as RabbitMQ has them
 //   - blockedpublish.go, refusal.go: publishes that wait for room; the answer to a refused publish

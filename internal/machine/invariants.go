@@ -303,6 +303,7 @@ func (q *Queue) check(updated bool) {
 	q.checkHolds()
 	q.checkLeases()
 	q.checkGroups(updated)
+	q.checkBacklogs()
 	q.checkLimits(fresh, freshBytes, updated)
 	q.checkSingleActive()
 }

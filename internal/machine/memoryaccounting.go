@@ -43,7 +43,8 @@ func (q *Queue) MemoryUsage() model.MemoryUsage {
 	w := model.MemoryUsage{
 		Messages: q.ready.Memory() + q.ledger.memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
 			btree.Bytes(q.optionals) + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.backoffs) + btree.Bytes(q.numbers) +
-			btree.Bytes(q.lastErrors) + q.holds.memory() + btree.Bytes(q.extras) + q.journals.memory() + q.overheads.memory(),
+			btree.Bytes(q.lastErrors) + q.holds.memory() + btree.Bytes(q.extras) + q.journals.memory() + q.overheads.memory() +
+			q.backlogs.memory(),
 		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory(), Outcomes: q.ids.generatedMemory(),
 	}
 	if !q.Def.Transient {

@@ -41,6 +41,7 @@ type group struct {
 	level   int    // of its position when that was added; an update of the queue may have moved it since
 	ready   int
 	counted int
+	backlog *groupBacklog // nil unless it has ready messages
 }
 
 // noLevel is the level of a group that is blocked. As a result, it means that there is nothing to serve.
@@ -114,6 +115,7 @@ func (q *Queue) insertGrouped(e Entry, name string) {
 		g.counted--
 	}
 	g.ready++
+	q.backlogs.addReady(g)
 	btree.ReplaceOrInsert(s.members, member{g.number, e.Seq, e.Level})
 	q.ready.InsertGrouped(e)
 	q.addPosition(g)
@@ -244,6 +246,7 @@ func (q *Queue) popNext(e *Entry) {
 func (q *Queue) countInFlight(g *group, e *Entry) {
 	btree.Delete(q.groups.members, member{group: g.number, seq: e.Seq})
 	g.ready--
+	q.backlogs.removeReady(g)
 	g.counted++
 	e.Counted = true
 	q.addPosition(g)

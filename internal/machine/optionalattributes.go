@@ -31,6 +31,9 @@ func (q *Queue) optionalOf(e Entry) optional {
 func (q *Queue) setOptional(x optional) {
 	makeTree(&q.optionals, newOptionals)
 	had, _ := btree.ReplaceOrInsert(q.optionals, x)
+	if x.group != "" && q.backlogs == nil {
+		q.backlogs = new(groupBacklogs)
+	}
 	q.activity.starts = q.activity.starts || x.start != 0
 	q.timed += int(bit(x.timed)) - int(bit(had.timed))
 	if x.number != 0 && had.number == 0 {

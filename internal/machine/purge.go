@@ -97,6 +97,7 @@ func (q *Queue) clear() {
 	q.ready = backlog.New(1)
 	q.delayed = nil
 	q.backoffs = nil
+	q.backlogs.clear()
 	q.delayedBytes = 0
 	q.expiring = nil
 }

@@ -66,6 +66,7 @@ type Queue struct {
 	timed      int                       // how many optionals have timed set
 	expiring   *btree.Tree[expiring]     // ready messages by time of expiry, see messagettl.go; nil until needed
 	groups     *groups                   // nil until a message has a GroupID
+	backlogs   *groupBacklogs            // an index of the messages with a GroupID; nil until there is one
 	holds      *holds                    // nil while there is none
 	noWaits    []expiring                // messages with the TTL NoWait that the present command has made ready
 

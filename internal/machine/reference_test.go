@@ -441,6 +441,7 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 			q.ready.Len(), q.ledger.n, btree.Len(q.delayed), btree.Len(q.dying),
 			p.in(plainReady), p.in(plainDelivered), p.in(plainDelayed), p.in(plainDying))
 	}
+	w.groupStats(q, p)
 	q.ready.Each(func(e Entry) bool {
 		w.entry(p, e, plainReady)
 		return true

@@ -33,6 +33,9 @@ func (w *ShardedQueue) Has(id model.QueueID) bool {
 	return id >= w.First && id-w.First < model.QueueID(w.Shards)
 }
 
+// ShardOf returns the shard that gets the messages of a message group.
+func (w *ShardedQueue) ShardOf(group string) model.QueueID { return w.hash.Pick(group) }
+
 // Sharded returns the queue of that name if it has shards, and else nil.
 func (t *Topology) Sharded(name string) *ShardedQueue { return t.shardedOf(t.Target(name)) }
 

@@ -40,8 +40,12 @@ var (
 	// callStats returns the statistics of some queues. Those of a missing queue have an empty name.
 	callStats = newHostCall("stats", statsOf, func(s *Stats, _ context.Context, ids []model.QueueID) ([]backend.QueueStats, error) {
 		all, now := make([]backend.QueueStats, len(ids)), s.env.Now()
+		groups := backend.GroupsOfQueue
+		if len(ids) > model.MaxShards { // these are not the shards of one queue
+			groups = backend.GroupsOfEach
+		}
 		for i, id := range ids {
-			s.readLocal(id, now, &all[i])
+			s.readLocal(id, now, groups, &all[i])
 		}
 		return all, nil
 	})
@@ -76,9 +80,9 @@ func (s *Stats) Refresh(ids []model.QueueID) {
 // forgetRemoteLocked is called when the replica has become a host.
 func (s *Stats) forgetRemoteLocked() { s.remote = nil }
 
-// Queue fills in the statistics of a queue. It returns false if the replica does not have the queue.
-func (s *Stats) Queue(id model.QueueID, now model.Instant, stats *backend.QueueStats) bool {
-	if !s.state.IsProxy() && s.readLocal(id, now, stats) {
+// Queue fills in the statistics of a queue, with up to that many message groups. It returns false if the replica does not have the queue.
+func (s *Stats) Queue(id model.QueueID, now model.Instant, groups int, stats *backend.QueueStats) bool {
+	if !s.state.IsProxy() && s.readLocal(id, now, groups, stats) {
 		return true
 	}
 	if !s.state.IsProxy() { // checked again, since the replica may have moved away meanwhile
@@ -89,13 +93,14 @@ func (s *Stats) Queue(id model.QueueID, now model.Instant, stats *backend.QueueS
 	defer s.state.Unlock()
 	remote, refreshed := s.remote[id]
 	*stats = remote
+	stats.LargestGroups = remote.LargestGroups[:min(groups, len(remote.LargestGroups))]
 	stats.Waiting = s.backpressure.blockedLocked(id)
 	stats.Name = def.Name
 	stats.Stale = remote.Stale || !refreshed
 	return ok
 }
 
-func (s *Stats) readLocal(id model.QueueID, now model.Instant, stats *backend.QueueStats) bool {
+func (s *Stats) readLocal(id model.QueueID, now model.Instant, groups int, stats *backend.QueueStats) bool {
 	return s.state.InQueue(id, func(q *machine.Queue) {
 		m := s.state.MachineLocked()
 		now += m.Ahead
@@ -103,6 +108,7 @@ func (s *Stats) readLocal(id model.QueueID, now model.Instant, stats *backend.Qu
 			Stats: q.Stats(), Name: q.Def.Name, Count: q.Counters(), Levels: q.Levels(now), Oldest: q.Oldest(now), Epoch: q.Epoch(),
 			MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes, Waiting: s.backpressure.blockedLocked(id),
 			HeldUntil: clock.WallTime(cmp.Or(q.RateLimitedUntil(now), q.GroupsOpen()), m.Offset), Paused: q.Paused(),
+			Groups: q.Groups(), LargestGroups: q.LargestGroups(groups, now),
 		}
 		stats.Length, stats.LengthBytes = q.Length()
 		stats.Flows = q.FlowSummary(now)

@@ -171,7 +171,10 @@ func wholeState(t *testing.T, b *bourse.Broker) string {
 	}
 	for _, q := range all.Queues {
 		// These fields were added since.
-		younger := strings.NewReplacer(" Leader:0 Shard:0", "", " Shards:[]", "", " Nodes:[] Stale:false", "", " Suspended:0", "")
+		q.Groups = 0
+		q.LargestGroups = nil
+		younger := strings.NewReplacer(" Leader:0 Shard:0", "", " Shards:[]", "", " Nodes:[] Stale:false", "", " Suspended:0", "",
+			" Groups:0 LargestGroups:[]", "")
 		out.WriteString(younger.Replace(fmt.Sprintf("queue %+v\n", q)))
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			require.NoError(t, err)

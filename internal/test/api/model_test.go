@@ -623,6 +623,7 @@ func (s *sequence) compare() {
 		q.Oldest = 0
 		q.IDs = 0
 		q.InboxIDs = 0
+		s.compareGroups(&q)
 		have = append(have, q)
 		if q.Name != "memory" {
 			references += q.Ready + q.Unacked + q.Delayed + q.Dying

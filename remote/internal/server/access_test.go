@@ -211,6 +211,7 @@ func permissionCases() []permissionCase {
 		needs(protocol.Browse, backend.BrowseRequest{Queue: "q"}, consume),
 		needs(protocol.Peek, at, consume),
 		needs(protocol.Mark, q, consume),
+		needs(protocol.LargestGroups, protocol.Largest{Queue: "q", N: 1}, consume),
 		needs(protocol.Arrivals, protocol.Following{Queue: "q"}, consume),
 		needs(protocol.Finished, backend.FinishedRequest{Queue: "q", Before: model.ListEnd, Limit: 1}, consume),
 		needs(protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: model.ChangeCancel}}, consume),
@@ -333,6 +334,7 @@ func eitherCases() []permissionCase {
 	}
 	return []permissionCase{
 		needs(protocol.Track, protocol.Tracking{Queue: "q", ID: "id"}, Access{Queue: "q"}),
+		needs(protocol.GroupStats, protocol.Group{Queue: "q", Group: "g"}, Access{Queue: "q"}),
 		needs(protocol.Watch, protocol.Watching{Queue: "q", ID: "id"}, Access{Queue: "q"}),
 		needs(protocol.Flow, backend.FlowQuery{ID: "open"}, Access{Queue: "s"}),
 		needs(protocol.WaitFlow, backend.FlowQuery{ID: "open"}, Access{Queue: "s"}),

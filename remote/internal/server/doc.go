@@ -22,6 +22,7 @@
 //   - publish.go: the publisher
 //   - calls.go: registering and running calls
 //   - queuecalls.go: calls on queues and messages, and administration
+//   - groupstats.go: the statistics of message groups, and who sees their IDs
 //   - awaitqueue.go: waiting for a queue to be declared
 //   - largeresults.go: limiting the calls with large results
 //   - jobs.go: waiting for a job, its progress, and finished jobs

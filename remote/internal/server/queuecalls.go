@@ -77,6 +77,9 @@ func init() {
 	})
 	handle(protocol.Stats, largeResult, func(c *session, _ context.Context, _ protocol.None) (backend.Stats, error) {
 		stats := c.backend.Stats()
+		for i := range stats.Queues {
+			c.hideGroupIDs(&stats.Queues[i])
+		}
 		if c.may(Access{Action: Administer}) != nil {
 			stats.Clients = nil
 			for i := range stats.Pinned {
@@ -90,6 +93,7 @@ func init() {
 	})
 	handle(protocol.QueueStats, largeResult, func(c *session, _ context.Context, a protocol.Queue) (*backend.QueueStats, error) {
 		if stats, ok := c.backend.QueueStats(a.Queue); ok {
+			c.hideGroupIDs(&stats)
 			return &stats, nil
 		}
 		return nil, nil
@@ -98,7 +102,9 @@ func init() {
 		if err := c.checkLock(a.Queue); err != nil {
 			return backend.QueueStats{}, err
 		}
-		return c.backend.CurrentStats(ctx, a.Queue)
+		stats, err := c.backend.CurrentStats(ctx, a.Queue)
+		c.hideGroupIDs(&stats)
+		return stats, err
 	})
 	handleAction(protocol.AwaitRoom, asWatch, func(c *session, ctx context.Context, _ protocol.None) error {
 		return c.backend.AwaitRoom(ctx)

@@ -198,6 +198,8 @@ func addSeeds(f *testing.F) {
 		callOf(id, protocol.Browse, backend.BrowseRequest{Queue: "q", States: 255, Cursor: backend.Cursor{After: at.Position, End: 9}}),
 		callOf(id, protocol.Peek, at),
 		callOf(id, protocol.Arrivals, protocol.Following{Queue: "q", After: "1.1", Limit: 5}),
+		callOf(id, protocol.LargestGroups, protocol.Largest{Queue: "q", N: 5}),
+		callOf(id, protocol.GroupStats, protocol.Group{Queue: "q", Group: "g"}),
 		callOf(id, protocol.Track, protocol.Tracking{Queue: "q", ID: "id", Durable: true}),
 		callOf(id, protocol.Watch, protocol.Watching{Queue: "q", ID: "id"}),
 		callOf(id, protocol.Finished, backend.FinishedRequest{Queue: "q", Before: model.ListEnd, Limit: 5}),

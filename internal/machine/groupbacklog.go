@@ -1,0 +1,366 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/invariant"
+)
+
+// groupBacklogs counts the backlog of each message group, and keeps the groups sorted by it. A backlog is the ready and the delayed
+// messages, without suspended jobs. It changes by one message at a time, so the groups are kept in a list of ranks, as in an LFU cache: a
+// change takes constant time, and reading the largest n groups takes n steps.
+//
+// It is derived from the messages, and rebuilt as a snapshot is read. The order within a rank depends on the history, and differs between
+// replicas, so no command may depend on it.
+//
+// A groupBacklog is found through group.backlog while it has ready messages, and through withDelayed while it has delayed ones. So a group
+// without delayed messages needs no entry in a second map.
+//
+// Invariants, tested by checkBacklogs:
+//  1. Each message group with a backlog is in the rank of that size, and no other group is. groups and ranks count them.
+//  2. The ranks are in order of size, and none is empty.
+//  3. group.backlog is set exactly if the group has ready messages. withDelayed has exactly the groups with delayed messages.
+//  4. retries lists the delayed messages that were delivered before.
+type groupBacklogs struct {
+	smallest, largest *rank
+	groups, ranks     int
+
+	withDelayed map[string]*groupBacklog // for lookup only, never walked
+	capacity    int                      // the most groups that withDelayed has held
+	retries     *btree.Tree[groupRetry]  // nil until there is one
+
+	// The last of each that was removed is used again, so that a message that passes through an empty group allocates nothing here.
+	spareBacklog *groupBacklog
+	spareRank    *rank
+}
+
+// groupBacklog is the backlog of one message group. Its size is that of its rank.
+type groupBacklog struct {
+	name       string
+	rank       *rank
+	prev, next *groupBacklog // a ring of the groups of the rank
+	delayed    uint32
+	blocking   uint32 // those of delayed that count against the group's concurrency
+}
+
+// rank holds the groups whose backlogs have one size.
+type rank struct {
+	size            int
+	first           *groupBacklog // the group that has had this size longest
+	smaller, larger *rank
+}
+
+// groupRetry is a message of a group that is in a backoff.
+type groupRetry struct {
+	group string
+	seq   uint64
+}
+
+func byGroupAndSeq(a, b groupRetry) bool {
+	return a.group < b.group || a.group == b.group && a.seq < b.seq
+}
+
+var newGroupRetries = btree.Maker(func(a, b groupRetry) bool { return byGroupAndSeq(b, a) }, nil)
+
+// size returns the number of messages. b may be nil.
+func (b *groupBacklog) size() int {
+	if b == nil || b.rank == nil {
+		return 0
+	}
+	return b.rank.size
+}
+
+// backlogOf returns the backlog of a message group, or nil if it is empty.
+func (q *Queue) backlogOf(name string) *groupBacklog {
+	if q.backlogs == nil {
+		return nil
+	}
+	if q.groups != nil {
+		if g := q.groups.byName[name]; g != nil && g.backlog != nil {
+			return g.backlog
+		}
+	}
+	return q.backlogs.withDelayed[name]
+}
+
+// addReady counts a message that has become ready in g.
+func (s *groupBacklogs) addReady(g *group) {
+	if g.backlog == nil && len(s.withDelayed) > 0 {
+		g.backlog = s.withDelayed[g.name]
+	}
+	if g.backlog == nil {
+		g.backlog = s.create(g.name)
+	}
+	s.grow(g.backlog)
+}
+
+// removeReady undoes addReady. g.ready no longer counts the message.
+func (s *groupBacklogs) removeReady(g *group) {
+	s.shrink(g.backlog)
+	if g.ready == 0 {
+		g.backlog = nil
+	}
+}
+
+// delayedGroup returns the message group in whose backlog the delayed message e counts, or "".
+func (q *Queue) delayedGroup(e *Entry) string {
+	if q.backlogs == nil || !e.HasOptional || q.isSuspended(e) {
+		return ""
+	}
+	return q.optionalOf(*e).group
+}
+
+// addDelayedToGroup counts e, which has become delayed.
+func (q *Queue) addDelayedToGroup(e *Entry) {
+	name := q.delayedGroup(e)
+	if name == "" {
+		return
+	}
+	s, b := q.backlogs, q.backlogOf(name)
+	if b == nil {
+		b = s.create(name)
+	}
+	if b.delayed == 0 {
+		if s.withDelayed == nil {
+			s.withDelayed = make(map[string]*groupBacklog)
+		}
+		s.withDelayed[b.name] = b
+		s.capacity = max(s.capacity, len(s.withDelayed))
+	}
+	b.delayed++
+	b.blocking += uint32(bit(e.Counted))
+	if e.Deliveries > 0 {
+		makeTree(&s.retries, newGroupRetries)
+		btree.ReplaceOrInsert(s.retries, groupRetry{b.name, e.Seq})
+	}
+	s.grow(b)
+}
+
+// removeDelayedFromGroup undoes addDelayedToGroup.
+func (q *Queue) removeDelayedFromGroup(e *Entry) {
+	name := q.delayedGroup(e)
+	if name == "" {
+		return
+	}
+	s := q.backlogs
+	b := s.withDelayed[name]
+	b.delayed--
+	b.blocking -= uint32(bit(e.Counted))
+	if e.Deliveries > 0 {
+		btree.Delete(s.retries, groupRetry{b.name, e.Seq})
+	}
+	if b.delayed == 0 {
+		delete(s.withDelayed, name)
+	}
+	if len(s.withDelayed) == 0 && s.capacity > 1000 { // a map never shrinks
+		s.withDelayed = nil
+		s.capacity = 0
+	}
+	s.shrink(b)
+}
+
+// create returns an empty backlog, which the caller must grow.
+func (s *groupBacklogs) create(name string) *groupBacklog {
+	b := s.spareBacklog
+	s.spareBacklog = nil
+	if b == nil {
+		b = new(groupBacklog)
+	}
+	b.name = name
+	s.groups++
+	return b
+}
+
+// grow adds one message to b.
+func (s *groupBacklogs) grow(b *groupBacklog) {
+	from, to, size := b.rank, s.smallest, b.size()+1
+	if from != nil {
+		to = from.larger
+	}
+	if to == nil || to.size != size {
+		if b.next == b { // it is alone, and takes its rank along
+			from.size = size
+			return
+		}
+		to = s.insertRank(size, from, to)
+	}
+	if from != nil {
+		s.leave(b)
+	}
+	to.append(b)
+}
+
+// shrink removes one message from b. An empty backlog must not be used again.
+func (s *groupBacklogs) shrink(b *groupBacklog) {
+	from := b.rank
+	to, size := from.smaller, from.size-1
+	if size == 0 {
+		s.leave(b)
+		s.groups--
+		*b = groupBacklog{}
+		s.spareBacklog = b
+		return
+	}
+	if to == nil || to.size != size {
+		if b.next == b {
+			from.size = size
+			return
+		}
+		to = s.insertRank(size, to, from)
+	}
+	s.leave(b)
+	to.append(b)
+}
+
+// insertRank adds an empty rank between two neighbours, each of which may be nil.
+func (s *groupBacklogs) insertRank(size int, smaller, larger *rank) *rank {
+	r := s.spareRank
+	s.spareRank = nil
+	if r == nil {
+		r = new(rank)
+	}
+	r.size = size
+	s.link(smaller, r)
+	s.link(r, larger)
+	s.ranks++
+	return r
+}
+
+// link makes two ranks neighbours. nil stands for an end of the list.
+func (s *groupBacklogs) link(smaller, larger *rank) {
+	if smaller == nil {
+		s.smallest = larger
+	} else {
+		smaller.larger = larger
+	}
+	if larger == nil {
+		s.largest = smaller
+	} else {
+		larger.smaller = smaller
+	}
+}
+
+// leave takes b out of its rank, and removes the rank if it is then empty.
+func (s *groupBacklogs) leave(b *groupBacklog) {
+	r := b.rank
+	if b.next == b {
+		s.link(r.smaller, r.larger)
+		s.ranks--
+		*r = rank{}
+		s.spareRank = r
+		return
+	}
+	b.prev.next = b.next
+	b.next.prev = b.prev
+	if r.first == b {
+		r.first = b.next
+	}
+}
+
+// append makes b the last group of r. The groups that were there before keep their places among the largest.
+func (r *rank) append(b *groupBacklog) {
+	b.rank = r
+	if r.first == nil {
+		r.first = b
+		b.prev = b
+	}
+	b.prev = r.first.prev
+	b.next = r.first
+	b.prev.next = b
+	r.first.prev = b
+}
+
+// all yields the backlogs, largest first. s may be nil, as in the methods below.
+func (s *groupBacklogs) all(yield func(*groupBacklog) bool) {
+	if s == nil {
+		return
+	}
+	for r := s.largest; r != nil; r = r.smaller {
+		for b, more := r.first, true; more; b = b.next {
+			if !yield(b) {
+				return
+			}
+			more = b.next != r.first
+		}
+	}
+}
+
+// len returns the number of message groups with a backlog.
+func (s *groupBacklogs) len() int {
+	if s == nil {
+		return 0
+	}
+	return s.groups
+}
+
+// clear empties all backlogs. The caller replaces the groups that refer to them.
+func (s *groupBacklogs) clear() {
+	if s != nil {
+		*s = groupBacklogs{}
+	}
+}
+
+// memory returns the memory that s takes. The names belong to the groups and their messages.
+func (s *groupBacklogs) memory() int64 {
+	const backlogBytes, rankBytes, mapEntryBytes = 48, 32, 40
+	if s == nil {
+		return 0
+	}
+	return backlogBytes*int64(s.groups) + rankBytes*int64(s.ranks) + mapEntryBytes*int64(len(s.withDelayed)) + btree.Bytes(s.retries)
+}
+
+// checkBacklogs counts the backlog of each message group, and compares that with q.backlogs.
+func (q *Queue) checkBacklogs() {
+	type tally struct{ ready, delayed, blocking int }
+	want, retries := make(map[string]tally), 0
+	s := q.backlogs
+	if s == nil {
+		s = new(groupBacklogs)
+	}
+	for e := range q.ready.Grouped {
+		name := q.optionalOf(e).group
+		c := want[name]
+		c.ready++
+		want[name] = c
+	}
+	for d := range btree.All(q.delayed) {
+		name := q.optionalOf(d.Entry).group
+		if name == "" || q.isSuspended(&d.Entry) {
+			continue
+		}
+		c := want[name]
+		want[name] = tally{c.ready, c.delayed + 1, c.blocking + int(bit(d.Counted))}
+		if d.Deliveries > 0 {
+			retries++
+			invariant.Check(btree.Has(s.retries, groupRetry{name, d.Seq}), "backlogs 4: message %d is not listed", d.Seq)
+		}
+	}
+	invariant.Check(retries == btree.Len(s.retries), "backlogs 4: %d listed, %d in a backoff", btree.Len(s.retries), retries)
+	listed, withDelayed := 0, 0
+	for b := range s.all {
+		is := tally{b.size() - int(b.delayed), int(b.delayed), int(b.blocking)}
+		invariant.Check(is == want[b.name] && b.size() > 0, "backlogs 1: group %q has %+v, not %+v", b.name, want[b.name], is)
+		invariant.Check(b.next.prev == b && b.next.rank == b.rank, "backlogs 1: the ring is broken behind group %q", b.name)
+		invariant.Check(q.backlogOf(b.name) == b && (s.withDelayed[b.name] == b) == (b.delayed > 0), "backlogs 3: group %q", b.name)
+		listed++
+		withDelayed += int(bit(b.delayed > 0))
+	}
+	invariant.Check(listed == len(want) && listed == s.groups, "backlogs 1: %d groups, %d listed, %d counted", len(want), listed, s.groups)
+	invariant.Check(withDelayed == len(s.withDelayed), "backlogs 3: %d with delayed messages, not %d", withDelayed, len(s.withDelayed))
+	if !q.groups.isEmpty() {
+		for at := range btree.All(q.groups.positions) {
+			invariant.Check((at.group.backlog != nil) == (at.group.ready > 0), "backlogs 3: group %q", at.group.name)
+		}
+	}
+	s.checkRanks()
+}
+
+func (s *groupBacklogs) checkRanks() {
+	n := 0
+	var last *rank
+	for r := s.smallest; r != nil; r = r.larger {
+		invariant.Check(r.smaller == last && (last == nil || last.size < r.size) && r.first.rank == r, "backlogs 2: rank %d", r.size)
+		last = r
+		n++
+	}
+	invariant.Check(last == s.largest && n == s.ranks, "backlogs 2: %d ranks, %d counted", n, s.ranks)
+}

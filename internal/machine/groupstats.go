@@ -1,0 +1,75 @@
+package machine
+
+import (
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// This file has the statistics of message groups, which the broker reads between two commands. Nothing here changes the queue.
+
+// Groups returns the number of message groups that have a backlog.
+func (q *Queue) Groups() int { return q.backlogs.len() }
+
+// LargestGroups returns the n message groups with the largest backlogs, in the order of model.CompareGroups. If equal groups compete for
+// the last places, those that have had their size longest get them.
+func (q *Queue) LargestGroups(n int, now model.Instant) []model.GroupStats {
+	n = min(n, q.backlogs.len())
+	if n <= 0 {
+		return nil
+	}
+	largest := make([]model.GroupStats, 0, n)
+	for b := range q.backlogs.all {
+		largest = append(largest, q.GroupStats(b.name, now))
+		if len(largest) == n {
+			break
+		}
+	}
+	slices.SortFunc(largest, model.CompareGroups)
+	return largest
+}
+
+// GroupStats returns the statistics of one message group, which need not exist, in logarithmic time.
+func (q *Queue) GroupStats(name string, now model.Instant) model.GroupStats {
+	s := model.GroupStats{ID: name}
+	var g *group
+	if q.groups != nil {
+		g = q.groups.byName[name]
+	}
+	if g != nil {
+		s.Ready = g.ready
+		s.Unacked = g.counted
+	}
+	if b := q.backlogOf(name); b != nil {
+		s.Backlog = b.size()
+		s.Delayed = int(b.delayed)
+		s.Unacked -= int(b.blocking)
+	}
+	if s.Ready > 0 {
+		first := q.groups.first(g)
+		e, _ := q.ready.Find(first.level, first.seq)
+		s.Oldest = max(0, time.Duration(now-e.Arrived))
+	}
+	if s.Delayed > 0 {
+		s.Oldest = max(s.Oldest, q.oldestRetry(name, now))
+	}
+	return s
+}
+
+// oldestRetry returns the age of the oldest message of a group that is in a backoff, or 0. A message with a group never gets a new seq, so
+// the lowest seq has arrived first.
+func (q *Queue) oldestRetry(name string, now model.Instant) (age time.Duration) {
+	if q.backlogs.retries == nil {
+		return 0
+	}
+	btree.AscendGreaterOrEqual(q.backlogs.retries, groupRetry{group: name}, func(first groupRetry) bool {
+		if first.group == name {
+			d, _ := btree.Get(q.delayed, delayed{q.delayOf(first.seq), Entry{Seq: first.seq}})
+			age = max(0, time.Duration(now-d.Arrived))
+		}
+		return false
+	})
+	return age
+}
