@@ -76,6 +76,7 @@ func (s *server) launch(words []string) (cmd *exec.Cmd, exited chan struct{}, er
 	go func() { // ends with the child
 		// Pdeathsig fires when the thread that has started the child ends, so this goroutine keeps that thread.
 		runtime.LockOSThread()
+		defer runtime.UnlockOSThread() // or the thread would end, and with it other children that it has started
 		defer close(exited)
 		err := cmd.Start()
 		started <- err
