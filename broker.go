@@ -40,6 +40,7 @@ type Broker struct {
 	uniqueChecked logging.Once[[2]string] // queues and unique kinds whose Dedup has been checked
 	noBackoff     *logging.Once[string]   // queues whose missing retry backoff has been warned about
 	unknownKinds  unknownKinds
+	outboxes      backend.Outboxes
 
 	mu     sync.Mutex       // guards the fields below; leaf lock
 	closed chan struct{}    // closed when Close has finished; nil before the first Close
@@ -107,7 +108,9 @@ func init() {
 	}
 	backend.PartsOf = func(broker any) backend.Parts {
 		b, _ := broker.(*Broker)
-		return backend.Parts{Backend: b.backend, Clock: b.clock, Log: b.log, NewDir: b.newDir, BeforeClose: b.beforeClose}
+		return backend.Parts{
+			Backend: b.backend, Clock: b.clock, Log: b.log, NewDir: b.newDir, BeforeClose: b.beforeClose, Outboxes: &b.outboxes,
+		}
 	}
 }
 

@@ -131,6 +131,7 @@ type Parts struct {
 	NewDir bool
 	// BeforeClose registers a function that Close calls before it closes the backend. ok is false if Close has already begun.
 	BeforeClose func(f func()) (remove func(), ok bool)
+	Outboxes    *Outboxes
 }
 
 // Package bourse sets these functions when it is initialized. They let packages remote and flow get at the parts of a *bourse.Broker, and

@@ -10,6 +10,9 @@ import (
 
 func (b *Broker) checkMessage(m *model.Message) error { return m.Check(b.opts.MaxBodyBytes, b.Clock) }
 
+// BodyLimit implements backend.BodyLimiter.
+func (b *Broker) BodyLimit() int { return b.opts.MaxBodyBytes }
+
 // needFields returns nil once the cluster has the features that the fields of m need, so that all replicas can read m.
 func (b *Broker) needFields(ctx context.Context, m *model.Message) error {
 	switch field := m.AMQPField(); {

@@ -200,6 +200,11 @@ var layout = map[string]struct {
 	"durable": {tests: append(testModules, "boursetest", "flow", "remote", "storage"), imports: []string{
 		".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock", "internal/pool", "internal/route",
 	}},
+	// Nor does any import outbox, which would link database/sql.
+	"outbox": {tests: append(testModules, "storage"), imports: []string{
+		".", "engine", "internal/backend", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/clock",
+		"internal/chans", "internal/codec", "internal/guard", "internal/logging", "internal/wire",
+	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
 		"internal/model", "internal/amqpdefs", "internal/advice",

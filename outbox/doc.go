@@ -1,0 +1,34 @@
+// Package outbox enqueues jobs in a transaction of your database: PostgreSQL, MySQL or SQLite. A job is enqueued if and only if its
+// transaction commits.
+//
+//	box, err := outbox.New(db, b, outbox.Options{Dialect: outbox.Postgres})
+//	err = box.CreateTables(ctx)
+//	go box.Run(ctx)
+//
+//	id, err := welcome.Enqueue(ctx, box.Tx(tx), user)
+//
+// The transaction inserts a row, and a relay moves the rows to the broker. Every instance of a program calls Run, and one of them relays at
+// a time. Delivery is at least once; Box.Once makes the database changes of a handler happen once. docs/outbox.md is the manual.
+//
+// # Files
+//
+//   - box.go: Options and New
+//   - tx.go: inserting jobs, and the adapter for pgx
+//   - once.go: idempotent handlers
+//   - stats.go: statistics
+//   - errors.go: errors
+//   - dialect.go: what differs between the databases
+//   - schema.go: the tables
+//   - row.go: a row and its encoding
+//   - rows.go: the relay's statements on rows
+//   - statement.go: running a statement with a time limit
+//   - run.go: Run, and the goroutines of the active relay
+//   - lease.go: which instance relays
+//   - relay.go: relaying new rows, and when to look for them
+//   - held.go: retrying the rows that were refused
+//   - attempt.go: publishing one batch in order
+//   - fanout.go: publishing to queues that share no log
+//   - oldtables.go: the tables of the earlier outbox example
+//   - report.go: bounded logging
+//   - doc.go: this overview
+package outbox

@@ -1,0 +1,145 @@
+package outbox
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// Once makes the database changes of a handler happen once. It runs f in a transaction as Transact does, and records the job in the same
+// transaction. If the job is recorded already, it returns nil without calling f. A concurrent duplicate waits for the outcome of the first.
+// Effects outside the transaction, such as an email, can still happen twice. Call Once once for a delivery.
+//
+// A job is identified by its queue, its Message.ID and its row in the outbox. So each run of a unique job applies, and so does the copy in
+// each queue of a fan-out. A retry, or a dead letter that is replayed, is the same job. A handler that publishes its own message as a new
+// job must clear the ID, or enqueue it through the outbox. Jobs are remembered for Options.Remember.
+//
+// A job that did not come through an outbox is identified by its queue and its ID. If its Kind is unique, its time of arrival counts too.
+// A replay changes that time, so for a replayed unique job Once returns bourse.ErrPrecondition if any run of it is recorded.
+func (b *Box) Once(ctx context.Context, d *bourse.Delivery, f func(tx *sql.Tx) error) error {
+	err := b.Transact(ctx, func(tx *sql.Tx) error {
+		first, err := b.Tx(tx).First(ctx, d)
+		if err != nil {
+			return err
+		}
+		if !first {
+			return errRecorded
+		}
+		return f(tx)
+	})
+	if errors.Is(err, errRecorded) {
+		return nil
+	}
+	return err
+}
+
+// errRecorded makes Transact roll back, which saves a duplicate the fsync. It never leaves Once.
+var errRecorded = errors.New("the job is recorded")
+
+// First is Box.Once for a transaction that you have begun yourself, for example with pgx or an ORM. It records the job in the transaction,
+// and reports whether the job is new. If it is, make your changes and commit. Otherwise roll back, and return nil from the handler.
+func (t *Tx) First(ctx context.Context, d *bourse.Delivery) (bool, error) {
+	if d == nil || d.ID == "" {
+		return false, errorf("%w", engine.Invalid("Delivery.ID", "is empty, so the job cannot be told from others"))
+	}
+	first, err := t.first(ctx, d)
+	if err != nil {
+		return false, errorf("record job %.255q: %w", d.ID, err)
+	}
+	return first, nil
+}
+
+func (t *Tx) first(ctx context.Context, d *bourse.Delivery) (bool, error) {
+	if err := checkTransaction(t.tx); err != nil {
+		return false, err
+	}
+	row := headerText(d, Header)
+	if row == "" || row == d.ID { // a handler of the old example may have seen the job, and that goes by the ID
+		if first, err := t.firstInOldTable(ctx, d); err != nil || !first {
+			return false, err
+		}
+	}
+	if row != "" || !isUniqueID(d.ID) {
+		return t.record(ctx, digest(d.Queue, d.ID, row, headerText(d, model.FlowRunHeader)))
+	}
+	first, err := t.record(ctx, digest(d.Queue, d.ID, strconv.FormatInt(d.EnqueuedAt.UnixNano(), 10)))
+	if err != nil || !first {
+		return false, err
+	}
+	firstRun, err := t.record(ctx, digest(d.Queue, d.ID))
+	if err == nil && !firstRun && len(d.Deaths) > 0 {
+		err = errorf("a run of this unique job is recorded, and may be this dead letter; to apply it anyway, enqueue it again: %w",
+			bourse.ErrPrecondition)
+	}
+	return err == nil, err
+}
+
+// isUniqueID reports whether a Kind has derived an ID from the arguments, so that several runs share it.
+func isUniqueID(id string) bool {
+	return strings.HasPrefix(id, "unique-") && len(id) == len("unique-")+32
+}
+
+func headerText(d *bourse.Delivery, name string) string {
+	switch v := d.Headers[name].(type) {
+	case string:
+		return v
+	case []byte:
+		return string(v)
+	case int64:
+		return strconv.FormatInt(v, 10)
+	case uint64:
+		return strconv.FormatUint(v, 10)
+	}
+	return ""
+}
+
+// record inserts a key, and reports whether it is new.
+func (t *Tx) record(ctx context.Context, key []byte) (bool, error) {
+	b := t.box
+	d := b.opts.Dialect
+	n, err := exec(ctx, t.tx, d.bind(d.insertUnlessExists(b.tables.once+" (id, created) VALUES (?, ?)")), key, b.nowMicros())
+	return n > 0, err
+}
+
+const (
+	pruneRows  = 1000
+	prunePause = time.Minute
+)
+
+// pruneOnce deletes what Once no longer has to remember, until the term ends. It uses at most half of the time of one connection.
+func (t *term) pruneOnce() {
+	var f failures
+	for t.opts.Remember != bourse.NoLimit && t.ctx.Err() == nil {
+		began := t.timers.Time()
+		more, err := t.pruneSome()
+		if !t.pauseAfter(&f, err) {
+			continue
+		}
+		pause := min(prunePause, max(t.opts.Remember/2, t.opts.Poll))
+		if more {
+			pause = t.since(began)
+		}
+		t.sleep(t.ctx, pause, nil)
+	}
+}
+
+// pruneSome reads keys and then deletes them. A DELETE by time would lock gaps on MySQL, and wait for the transactions of handlers.
+func (t *term) pruneSome() (more bool, err error) {
+	d := t.opts.Dialect
+	before := t.nowMicros() - t.opts.Remember.Microseconds()
+	keys, err := read(t.grace, t.Box, scanValue[[]byte],
+		"SELECT id FROM "+t.tables.once+" WHERE created < ? ORDER BY created LIMIT "+strconv.Itoa(pruneRows), before)
+	if len(keys) == 0 || err != nil {
+		return false, err
+	}
+	these := d.bytesIn("id", keys)
+	_, err = t.write(t.grace, d.deleteByKey(t.tables.once)+" WHERE "+these.text+" AND created < ?", append(these.args, before)...)
+	return len(keys) == pruneRows, err
+}

@@ -1,0 +1,175 @@
+package outbox
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/chans"
+)
+
+// minPause is the least time between the beginnings of two looks at the table, unless rows are waiting. Under load it makes the batches
+// larger, which leaves the CPU to the writers.
+const minPause = time.Millisecond
+
+// pace tells the relay about the jobs of its own Box.
+type pace struct {
+	inserts atomic.Uint64
+	commit  atomic.Bool   // a transaction with jobs has committed since the last look
+	signal  chan struct{} // capacity 1; sent by the two methods, received by relayNew, never closed
+}
+
+func (p *pace) inserted() {
+	p.inserts.Add(1)
+	chans.Notify(p.signal)
+}
+
+func (p *pace) committed() {
+	p.commit.Store(true)
+	chans.Notify(p.signal)
+}
+
+// relayNew relays the rows that are not held, until the term ends.
+func (t *term) relayNew() {
+	m := &t.relay.newRows
+	busy := t.timers.Time() // when a row was last inserted or found
+	for t.ctx.Err() == nil {
+		looked := t.timers.Time()
+		t.pace.commit.Store(false)
+		found, more, err := t.moveNew(m)
+		if !t.pauseAfter(&m.failures, err) || more {
+			continue
+		}
+		if found {
+			busy = t.timers.Time()
+		}
+		busy = t.awaitRows(looked, busy)
+	}
+}
+
+// awaitRows waits until the next look is due, and returns the new value of busy. The relay cannot see a commit that does not go through
+// Transact. But an insert or a found row makes one likely, so each pause is half the time since then, up to Options.Poll.
+func (t *term) awaitRows(looked, busy time.Time) time.Time {
+	due := looked.Add(min(max(looked.Sub(busy)/2, minPause), t.opts.Poll))
+	for t.ctx.Err() == nil {
+		now := t.timers.Time()
+		if n := t.pace.inserts.Load(); n != t.insertsSeen {
+			t.insertsSeen = n
+			busy = now
+			due = earlier(due, now.Add(minPause))
+		}
+		if t.pace.commit.Load() {
+			due = looked.Add(minPause)
+		}
+		if !now.Before(due) {
+			break
+		}
+		wake := t.pace.signal
+		if !due.After(looked.Add(minPause)) { // no signal could make it sooner
+			wake = nil
+		}
+		t.sleep(t.ctx, due.Sub(now), wake)
+	}
+	return busy
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// moveNew relays one batch.
+func (t *term) moveNew(m *mover) (found, more bool, err error) {
+	if err := m.deleteStored(t.grace, t.Box); err != nil {
+		return false, false, err
+	}
+	rows, more, err := t.readNew(t.grace)
+	if len(rows) == 0 {
+		return false, more, err
+	}
+	a := t.newAttempt(rows)
+	t.holds.copyRefusals(a)
+	return true, more, t.move(m, a)
+}
+
+// A mover is what one of the two goroutines that publish rows keeps from one term to the next.
+type mover struct {
+	// stored names the rows that the broker has confirmed, until they are deleted. While the DELETE fails, as it does while another
+	// connection writes to SQLite, reading on would publish them again and again.
+	stored   *condition
+	failures failures
+}
+
+func (m *mover) deleteStored(ctx context.Context, b *Box) error {
+	if m.stored == nil {
+		return nil
+	}
+	if err := b.deleteRows(ctx, *m.stored); err != nil {
+		return err
+	}
+	m.stored = nil
+	return nil
+}
+
+// move runs an attempt, and writes its outcome to the table. A crash before that repeats the batch from its beginning, so the first copy of
+// each job still arrives in order.
+func (t *term) move(m *mover, a *attempt) error {
+	a.run(t.grace)
+	var stored []*row
+	unsettled := false
+	for _, j := range a.jobs {
+		if j.stored {
+			stored = append(stored, j.row)
+		}
+		unsettled = unsettled || !j.stored && j.refusal == nil
+	}
+	t.health.published(len(stored) > 0, a.fault, t.timers.Time())
+	if len(stored) > 0 {
+		m.stored = new(t.these(stored))
+	}
+	if err := m.deleteStored(t.grace, t.Box); err != nil {
+		return err
+	}
+	if err := t.holdRefused(a); err != nil || !unsettled {
+		return err
+	}
+	return a.fault
+}
+
+// holdRefused holds the refused rows that are new, and updates the reason of the others if it has changed. One statement has all rows of a
+// lane, so that no later row is held without the earlier ones.
+func (t *term) holdRefused(a *attempt) error {
+	type change struct {
+		hold   int64
+		reason string
+	}
+	changes := map[change][]*row{}
+	for _, j := range a.jobs {
+		r := j.refusal
+		if r == nil {
+			continue
+		}
+		if r.seq == j.seq {
+			t.reportHeld(j)
+		}
+		if j.hold == 0 {
+			c := change{hold: r.hold, reason: r.reason}
+			changes[c] = append(changes[c], j.row)
+		} else if j.reason != r.reason {
+			c := change{reason: r.reason}
+			changes[c] = append(changes[c], j.row)
+		}
+	}
+	for c, rows := range changes {
+		err := t.holdRows(t.grace, rows, c.hold, c.reason)
+		if c.hold != 0 { // also after an error, since the statement may have committed
+			t.holds.add(c.hold, a.routes[routeOf(c.hold)], t.timers.Time())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

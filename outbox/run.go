@@ -1,0 +1,198 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/logging"
+)
+
+// stopGrace is how long a relay that stops may take to finish its batch, and again to delete its rows and release the lease. An orderly
+// stop thus duplicates no job.
+const stopGrace = time.Second
+
+// Run relays the rows to the broker until ctx ends, and then returns nil. Call it in every instance of the program: one relays, and the
+// others stand by. It outlasts outages of the database and of the broker. Wait for it to return before you close either, so that it can
+// release its lease.
+//
+// Errors: ErrNoTables if they are missing at the start, bourse.ErrClosed or bourse.ErrStorage if the broker is closed or has failed, that
+// of a closed sql.DB, a *bourse.InvalidError for unsafe settings of MySQL, and bourse.ErrInUse while another Run of b is running. Run also
+// logs each of them except ErrClosed, since a go statement discards its result.
+func (b *Box) Run(ctx context.Context) error {
+	defer logging.Flush(b.log)
+	err := b.run(ctx)
+	if err == nil {
+		return nil
+	}
+	err = errorf("run: %w", err)
+	if !errors.Is(err, bourse.ErrClosed) {
+		b.log.Error("the outbox relay does not run", "table", b.opts.Table, "err", err)
+	}
+	return err
+}
+
+func (b *Box) run(outer context.Context) error {
+	if !b.running.CompareAndSwap(false, true) {
+		return errorf("this Box is running already: %w", bourse.ErrInUse)
+	}
+	defer b.running.Store(false)
+	ctx, cancel := context.WithCancel(outer)
+	defer cancel()
+	remove, open := b.parts.BeforeClose(cancel)
+	if !open {
+		return bourse.ErrClosed
+	}
+	defer remove()
+	r := &relay{Box: b, lease: newLease(b)}
+	defer r.stop(ctx)
+	err := r.standBy(ctx)
+	switch {
+	case outer.Err() != nil:
+		return nil
+	case ctx.Err() != nil:
+		return bourse.ErrClosed
+	}
+	return err
+}
+
+// A relay is one call of Run.
+type relay struct {
+	*Box
+	lease    *lease // these three belong to Run's goroutine
+	term     *term  // nil on standby
+	failures failures
+
+	newRows, heldRows mover // each belongs to one goroutine of the term
+	health            health
+	partial           partialStores
+	reports           reports
+}
+
+// standBy tends the lease and starts and ends terms, until ctx ends or the relay cannot go on.
+func (r *relay) standBy(ctx context.Context) error {
+	for checked := false; ctx.Err() == nil; {
+		h := r.broker.Health()
+		if !h.Live {
+			return brokerError(h)
+		}
+		var err error
+		if checked {
+			err = r.tendLease(ctx, r.health.check(h.Ready, r.timers.Time(), r.opts.Lease))
+		} else {
+			_, err = within(ctx, r.Box, statementTimeout, func(ctx context.Context) (any, error) { return nil, r.checkDatabase(ctx) })
+		}
+		switch {
+		case isUnusable(err):
+			return err
+		case err != nil:
+			r.sleep(ctx, min(r.failed(ctx, &r.failures, err), r.opts.Lease/5), nil)
+		case !checked:
+			checked = true
+		case r.lease.held:
+			r.succeeded(&r.failures)
+			r.sleep(ctx, r.opts.Lease/5, nil)
+		default:
+			r.succeeded(&r.failures)
+			r.sleep(ctx, r.opts.Lease/20, nil)
+		}
+	}
+	return nil
+}
+
+// brokerError returns the error for a broker that is not live.
+func brokerError(h bourse.Health) error {
+	if h.WhyNotReady == "the broker is closed" {
+		return bourse.ErrClosed
+	}
+	return errorf("%w: %s", bourse.ErrStorage, h.WhyNotReady)
+}
+
+func (r *relay) tendLease(ctx context.Context, state fitness) error {
+	began := r.timers.Time()
+	if err := r.lease.tend(ctx, state); err != nil {
+		return err
+	}
+	if r.term != nil && (!r.lease.held || !r.term.stopExpiry()) {
+		r.endTerm()
+	}
+	if !r.lease.held {
+		return nil
+	}
+	if r.term == nil {
+		r.beginTerm(ctx)
+	}
+	// The others count from when they saw this renewal, which is after it began.
+	r.term.stopExpiry = r.timers.AfterFunc(r.opts.Lease-r.since(began), r.term.cancel)
+	return nil
+}
+
+// A term is a time in which this instance relays.
+type term struct {
+	*relay
+	ctx        context.Context // ends with the term
+	grace      context.Context // ends stopGrace later; for the calls of a batch
+	cancel     func()
+	stopExpiry func() bool // belongs to Run's goroutine
+	running    sync.WaitGroup
+
+	holds       holds
+	insertsSeen uint64 // belongs to relayNew
+}
+
+func (r *relay) beginTerm(ctx context.Context) {
+	t := &term{relay: r}
+	t.holds.all = map[int64]*hold{}
+	t.holds.added = make(chan struct{}, 1)
+	t.ctx, t.cancel = context.WithCancel(ctx)
+	grace, endGrace := context.WithCancel(context.WithoutCancel(ctx))
+	t.grace = grace
+	r.term = t
+	r.active.Store(true)
+	r.reportActive()
+	// The goroutines end with t.ctx, and endTerm waits for them.
+	t.running.Go(func() {
+		defer endGrace()
+		var workers sync.WaitGroup
+		workers.Go(t.relayNew)
+		workers.Go(t.retryHeld)
+		workers.Go(t.moveOldRows)
+		workers.Go(t.pruneOnce)
+		<-t.ctx.Done()
+		r.active.Store(false)
+		stop := r.timers.AfterFunc(stopGrace, endGrace)
+		defer stop()
+		workers.Wait()
+	})
+}
+
+func (r *relay) endTerm() {
+	r.term.stopExpiry()
+	r.term.cancel()
+	r.term.running.Wait()
+	r.term = nil
+}
+
+func (r *relay) stop(ctx context.Context) {
+	if r.term != nil {
+		r.endTerm()
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
+	defer cancel()
+	// If these fail, the next relay publishes the rows again.
+	_ = r.newRows.deleteStored(ctx, r.Box)
+	_ = r.heldRows.deleteStored(ctx, r.Box)
+	r.lease.release(ctx)
+}
+
+// pauseAfter takes the result of a step of one of the term's goroutines. After an error it waits for the backoff, and returns false.
+func (t *term) pauseAfter(f *failures, err error) (succeeded bool) {
+	if err == nil {
+		t.succeeded(f)
+		return true
+	}
+	t.sleep(t.ctx, t.failed(t.ctx, f, err), nil)
+	return false
+}

@@ -1,0 +1,105 @@
+package outbox
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/guard"
+)
+
+// statementTimeout limits each of the relay's statements, so that a half-open connection does not stop it for good.
+const statementTimeout = 10 * time.Second
+
+// querier is a sql.DB or a sql.Tx.
+type querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// query returns all rows of a query, each converted by scan.
+func query[T any](ctx context.Context, on querier, scan func(*sql.Rows) (T, error), statement string, args ...any) ([]T, error) {
+	rows, err := on.QueryContext(ctx, statement, args...)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = rows.Close() }() // rows.Err has the error
+	var all []T
+	for rows.Next() {
+		v, err := scan(rows)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, v)
+	}
+	return all, rows.Err()
+}
+
+func scanValue[T any](rows *sql.Rows) (v T, err error) {
+	err = rows.Scan(&v)
+	return v, err
+}
+
+// within calls f with a time limit. It returns at the limit even if f does not: some drivers cancel a statement by asking the server, and
+// then wait for an answer that a dead connection never brings. So f must change nothing that its caller reads.
+func within[T any](ctx context.Context, b *Box, limit time.Duration, f func(context.Context) (T, error)) (T, error) {
+	type result struct {
+		value T
+		err   error
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	done := make(chan result, 1)
+	// The goroutine ends when the driver returns, at the latest when TCP gives up the connection. Nothing waits for it beyond the limit.
+	go func() {
+		var r result
+		if err := (guard.Guard{Log: b.log}).Call("the database driver", "", "", func() { r.value, r.err = f(ctx) }); err != nil {
+			r.err = err
+		}
+		done <- r
+	}()
+	r, known := chans.Await(ctx, done)
+	if !known {
+		r.err = errtext.Errorf("the database has not answered: %w", ctx.Err())
+	}
+	return r.value, r.err
+}
+
+// read runs a query of the relay.
+func read[T any](ctx context.Context, b *Box, scan func(*sql.Rows) (T, error), statement string, args ...any) ([]T, error) {
+	return within(ctx, b, statementTimeout, func(ctx context.Context) ([]T, error) {
+		return query(ctx, b.db, scan, b.opts.Dialect.bind(statement), args...)
+	})
+}
+
+// write runs a statement of the relay in a transaction of its own, and returns the number of affected rows.
+func (b *Box) write(ctx context.Context, statement string, args ...any) (int64, error) {
+	return within(ctx, b, statementTimeout, func(ctx context.Context) (int64, error) {
+		return exec(ctx, b.db, b.opts.Dialect.bind(statement), args...)
+	})
+}
+
+// exec runs a statement, and returns the number of affected rows.
+func exec(ctx context.Context, on Execer, statement string, args ...any) (int64, error) {
+	result, err := on.ExecContext(ctx, statement, args...)
+	if err != nil {
+		return 0, err
+	}
+	return result.RowsAffected()
+}
+
+// sleep waits for d, or for a signal on wake, which may be nil. It returns false if ctx has ended.
+func (b *Box) sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	if d > 0 {
+		due := make(chan struct{})
+		stop := b.timers.AfterFunc(d, func() { close(due) })
+		defer stop()
+		select {
+		case <-due:
+		case <-wake:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
