@@ -269,7 +269,7 @@ func isFault(err error) bool {
 
 // failsAll reports whether a fault concerns all queues. In a cluster, the Raft group of one queue can be without a quorum.
 func (r *relay) failsAll(fault error) bool {
-	if _, remote := r.parts.Backend.(backend.Remote); remote && !r.broker.Health().Ready {
+	if _, isClient := r.parts.Backend.(backend.Remote); isClient && !r.broker.Health().Ready {
 		return true
 	}
 	return matchesAny(fault, bourse.ErrClosed, bourse.ErrStorage, bourse.ErrDiskFull, bourse.ErrMemoryFull)

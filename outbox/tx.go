@@ -136,7 +136,7 @@ func (b *Box) prepare(m *bourse.Message, rowID string) error {
 	maps.Copy(headers, m.Headers)
 	headers[Header] = rowID
 	m.Headers = headers
-	if err := backend.MessageOf(m).Check(backend.BodyLimit(b.parts.Backend), b.parts.Clock); err != nil {
+	if err := backend.MessageOf(m).Check(b.parts.Backend.BodyLimit(), b.parts.Clock); err != nil {
 		if wrong, ok := errors.AsType[*bourse.InvalidError](err); ok && wrong.Field == "Message.Headers" {
 			return engine.Invalid(wrong.Field, "%s (the outbox adds the header %s)", wrong.Reason, Header)
 		}

@@ -16,6 +16,9 @@ type Relayer interface {
 	// CanRelay returns nil once all replicas can store a model.Stamp, and the largest body that a publish may have.
 	CanRelay(ctx context.Context) (maxBodyBytes int, err error)
 
+	// BodyLimit returns that size without waiting. A client knows the limit of its last server, and before the first model.MaxBodyBytes.
+	BodyLimit() int
+
 	// Relay is PublishAsync for a message whose ID and stamp come from a client. done gets the outcome once, and must not block. Unlike
 	// with PublishAsync, the publish can be abandoned while it waits at a full queue. If too many publishes already wait at full queues, a
 	// further publish to such a queue blocks. If mayBlock is false, Relay then does nothing and returns nil.

@@ -32,6 +32,6 @@
 //   - flows.go, flowroom.go: the calls of package flow; those that wait at full queues
 //   - clients.go: acting for clients in other processes, and what packages remote and flow need from a bourse.Broker
 //   - leases.go, identity.go: the consumers of such clients, which outlive their server; telling brokers apart
-//   - outboxes.go: what package outbox needs from a broker, and gives to the metrics
+//   - outboxes.go: the metrics of package outbox
 //   - errors.go: the errors that package engine does not define
 package backend

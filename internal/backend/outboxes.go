@@ -5,22 +5,7 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/boursemq/bourse/internal/model"
 )
-
-// BodyLimiter is implemented by a Backend that knows its Options.MaxBodyBytes without waiting. A client knows that of its last server.
-type BodyLimiter interface {
-	BodyLimit() int
-}
-
-// BodyLimit returns the largest body that b may accept. It never blocks.
-func BodyLimit(b Backend) int {
-	if limiter, ok := b.(BodyLimiter); ok {
-		return limiter.BodyLimit()
-	}
-	return model.MaxBodyBytes
-}
 
 // Outboxes are the outboxes of a broker. Package outbox adds them, and package admin reads their metrics; neither imports the other.
 type Outboxes struct {

@@ -10,7 +10,6 @@ import (
 
 func (b *Broker) checkMessage(m *model.Message) error { return m.Check(b.opts.MaxBodyBytes, b.Clock) }
 
-// BodyLimit implements backend.BodyLimiter.
 func (b *Broker) BodyLimit() int { return b.opts.MaxBodyBytes }
 
 // needFields returns nil once the cluster has the features that the fields of m need, so that all replicas can read m.

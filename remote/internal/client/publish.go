@@ -254,7 +254,6 @@ func (c *Client) RelayAtomic(ctx context.Context, ms []model.Message, first mode
 	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }
 
-// BodyLimit implements backend.BodyLimiter.
 func (c *Client) BodyLimit() int { return int(c.maxBodyBytes.Load()) }
 
 func (c *Client) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
