@@ -35,7 +35,8 @@ var (
 	ErrNotEmpty = engine.ErrNotEmpty
 	// ErrEmpty means that Get or WorkOne found no ready message.
 	ErrEmpty = backend.ErrEmpty
-	// ErrHeldBack means that Get was refused because the queue is paused, or has reached its Rate or Concurrency.
+	// ErrHeldBack means that Get was refused because the queue is paused, or has reached its Rate or Concurrency. It also means that Get
+	// found no message to deliver while those of a paused message group are ready.
 	ErrHeldBack = backend.ErrHeldBack
 	// ErrQueueFull means that a full queue refused the message; see Queue.Overflow. The error is a *RejectedError that names the queue.
 	ErrQueueFull = backend.ErrQueueFull
@@ -62,7 +63,7 @@ var (
 	// ErrAutoAck means that the delivery came from an AutoAck subscription, and is already settled.
 	ErrAutoAck = backend.ErrAutoAck
 	// ErrTooMany means that a limit is reached: the number of queues, exchanges, bindings, schedules or consumers, or MaxBindingBytes,
-	// MaxDeclarations or MaxExchangeHops.
+	// MaxDeclarations, MaxExchangeHops or MaxConfiguredGroups.
 	ErrTooMany = engine.ErrTooMany
 	// ErrDirInUse means that another broker, in any process, has the directory open. For overlapping restarts, set Options.DirWait.
 	ErrDirInUse = engine.ErrDirInUse

@@ -23,13 +23,13 @@ type GroupStats struct {
 	// with Delay or DeliverAt is left out until it is due, so a job for next week does not hide how far the group is behind.
 	Oldest time.Duration
 	Paused bool        // the group itself is paused, whether or not its queue is
-	Limits GroupLimits // the group's own limits; zero: those of the queue
+	Limits GroupLimits // see Broker.SetGroupLimits, with the defaults of Rate filled in; zero: those of the queue
 }
 
 // GroupLimits are the limits of one message group. For a field that is zero, the setting of the queue applies.
 type GroupLimits struct {
-	Concurrency int  // replaces Queue.GroupConcurrency
-	Rate        Rate // replaces Queue.GroupRate
+	Concurrency int  // replaces Queue.GroupConcurrency: 1 to MaxGroupConcurrency, or NoLimit
+	Rate        Rate // replaces Queue.GroupRate; Rate{Deliveries: NoLimit} exempts the group from it
 }
 
 // LargestGroups returns the n message groups of a queue that have the largest backlogs, largest first, and equal ones by ID. n is 1 to

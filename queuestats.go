@@ -34,9 +34,9 @@ type QueueStats struct {
 	MaxMessages int64 // the limits of the queue; 0: none
 	MaxBytes    int64
 
-	Oldest    time.Duration // age of the next ready message; 0 if there is none
+	Oldest    time.Duration // age of the next ready message outside paused groups; 0 if there is none
 	Paused    bool          // by Broker.Pause
-	HeldUntil time.Time     // when Queue.Rate allows the next delivery, even if the queue is empty, or else GroupRate does; zero: now
+	HeldUntil time.Time     // when Queue.Rate allows the next delivery, even if the queue is empty, or else a group's rate; zero: now
 	Epoch     uint64        // Delivery.Epoch of the single active consumer; 0: there is none
 	Levels    []LevelStats  // by priority level, from 0; nil if there is only one
 
@@ -45,6 +45,8 @@ type QueueStats struct {
 	// client that may not consume from the queue. A server or node of an earlier release reports no groups.
 	Groups        int
 	LargestGroups []GroupStats
+	PausedGroups  int // message groups that Broker.PauseGroup has paused, with or without messages
+	PausedReady   int // those of Ready that belong to these groups
 
 	// Shards holds the statistics of each shard of a sharded queue. The other numbers, including limits and Consumers, are then sums.
 	// Oldest is the maximum, RateLimitedUntil the earliest, and Paused means that all shards are paused. Leader, Shard and Epoch are 0.
@@ -75,7 +77,7 @@ type QueueStats struct {
 // LevelStats is the state of one priority level of a queue.
 type LevelStats struct {
 	Ready  int           // messages waiting for a consumer
-	Oldest time.Duration // age of the first of them; 0 if there is none
+	Oldest time.Duration // age of the first of them; if its group is paused, of the one that the level delivers next; 0: none
 }
 
 // QueueStats returns a snapshot of one queue, or false if it does not exist.
@@ -113,6 +115,7 @@ func statsWithGroups(q *backend.QueueStats, groups int) QueueStats {
 		Consumers: q.Consumers, Leader: q.Leader, Shard: q.Group, Waiting: q.Waiting, Nodes: q.Nodes, Stale: q.Stale,
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes,
 		Oldest: q.Oldest, Paused: q.Paused, HeldUntil: q.HeldUntil, Epoch: q.Epoch,
+		PausedGroups: q.PausedGroups, PausedReady: q.PausedReady,
 		Groups: q.Groups, LargestGroups: convertEach(q.LargestGroups, groupStatsOf),
 		Levels:   convertEach(q.Levels, func(l *model.LevelStats) LevelStats { return LevelStats(*l) }),
 		Enqueued: q.Count.Enqueued, Delivered: q.Count.Delivered, Acked: q.Count.Acked, Failed: q.Count.Failed,

@@ -35,7 +35,7 @@ const (
 	MaxPauses        = 64 // of Backoff.Pauses
 )
 
-// Values for Queue.MaxRetries. NoLimit is also a value for Queue.GroupConcurrency.
+// Values for Queue.MaxRetries. NoLimit is also a value for Queue.GroupConcurrency and in GroupLimits.
 const (
 	NoRetry = -2 // dead-letter a message at its first failure
 	NoLimit = -1 // retry forever; allow a group any number of unacked messages

@@ -146,7 +146,8 @@ type MemoryStats struct {
 // PinnedMemory is a use of Options.MemoryLimit that consumers cannot free.
 type PinnedMemory struct {
 	// Use is "flows" for running flows without their done steps, "delayed" for messages that wait for a time, "dedup", "inbox" or "status"
-	// for what those settings remember, or "group_rates" for the rate limits of message groups. Later releases may add others.
+	// for what those settings remember, "group_rates" for Queue.GroupRate, or "group_limits" for the pauses and limits of single
+	// message groups. Later releases may add others.
 	Use   string
 	Bytes int64  // in all queues of this process
 	Queue string // the queue with the largest share; "" for flows

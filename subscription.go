@@ -267,8 +267,9 @@ func (s *Subscription) Close() error { return s.from.Consumer.Close() }
 // Get polls a queue for one message, without a subscription. Settle the delivery as usual; otherwise the message is requeued at its ack
 // deadline or when the broker closes. Get is meant for tests and tools, because each call costs a round trip through the log.
 //
-// Errors: ErrNotFound; ErrEmpty if no message is ready; ErrHeldBack if the queue is paused or rate-limited (see QueueStats.HeldUntil); an
-// *InvalidError if the queue has SingleActiveConsumer without AllowGet.
+// Errors: ErrNotFound; ErrEmpty if no message is ready; ErrHeldBack if the queue is paused or rate-limited (see QueueStats.HeldUntil), or
+// in place of ErrEmpty while a paused message group has ready messages; an *InvalidError if the queue has SingleActiveConsumer without
+// AllowGet.
 func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 	var d *Delivery
 	c, got, err := b.backend.Get(ctx, queue)

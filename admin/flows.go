@@ -90,10 +90,14 @@ type activityJSON struct {
 	Due             apijson.Time  `json:"due,omitzero"`
 	NoConsumer      bool          `json:"no_consumer,omitempty"`
 	Paused          bool          `json:"paused,omitempty"`
+	GroupPaused     bool          `json:"group_paused,omitempty"`
 }
 
 func activityToJSON(a *flow.Activity) activityJSON {
-	j := activityJSON{State: a.State, Attempts: a.Attempts, Due: apijson.Time(a.Due), NoConsumer: a.NoConsumer, Paused: a.Paused}
+	j := activityJSON{
+		State: a.State, Attempts: a.Attempts, Due: apijson.Time(a.Due), NoConsumer: a.NoConsumer, Paused: a.Paused,
+		GroupPaused: a.GroupPaused,
+	}
 	j.LastError, j.LastErrorBase64 = apijson.TextOrBase64([]byte(a.LastError))
 	return j
 }

@@ -1,6 +1,7 @@
 package admin
 
-// Goal: the problem memory_pinned gives advice that works for what takes the memory. Method: statistics as a broker reports them.
+// Goal: the problem memory_pinned gives advice that works for what takes the memory, and a backlog that waits on purpose is no problem.
+// Method: statistics as a broker reports them.
 
 import (
 	"testing"
@@ -20,4 +21,11 @@ func TestPinnedMemoryOfSuspendedJobs(t *testing.T) {
 		}, func(p problemJSON) { text = p.Text })
 		require.Contains(t, text, advice)
 	}
+}
+
+func TestAPausedGroupNeedsNoConsumer(t *testing.T) {
+	q := bourse.QueueStats{Name: "q", Ready: 9, PausedGroups: 1, PausedReady: 9}
+	require.Empty(t, diagnoseQueue(&q, nil, nil).problems)
+	q.Ready++
+	require.Equal(t, []problemKind{problemNoConsumers}, diagnoseQueue(&q, nil, nil).problems)
 }

@@ -96,7 +96,7 @@ func diagnoseQueue(q *bourse.QueueStats, sources map[string][]string, saturated 
 			j.deadLetters = waiting
 		}
 	}
-	backlog := q.Ready > 0 && !q.Paused
+	backlog := q.Ready > q.PausedReady && !q.Paused
 	has(problemNoLeader, q.Shard != 0 && q.Leader == 0)
 	has(problemDeadLetters, j.deadLetters > 0)
 	has(problemDying, q.Dying > 0)
@@ -268,12 +268,13 @@ func awaitedProblems(st *bourse.Stats, add func(problemJSON)) {
 
 // pinnedTexts say, for each bourse.PinnedMemory.Use, what takes the memory and what frees it.
 var pinnedTexts = map[string]struct{ what, remedy string }{
-	"flows":       {"Running flows and their waiting steps", "Replay the dead steps of the flows that are stuck, or cancel those flows"},
-	"delayed":     {"Delayed messages", "Promote or cancel them"},
-	"dedup":       {"The IDs that Queue.Dedup remembers", "Lower Dedup.Window or Dedup.MaxIDs"},
-	"inbox":       {"The IDs that Queue.Inbox remembers", "Lower InboxMemory.Window or InboxMemory.MaxIDs"},
-	"status":      {"The outcomes that Queue.Status remembers", "Lower StatusMemory.Window or StatusMemory.MaxBytes"},
-	"group_rates": {"The rate limits of message groups", "Use fewer groups or a shorter period"},
+	"flows":        {"Running flows and their waiting steps", "Replay the dead steps of the flows that are stuck, or cancel those flows"},
+	"delayed":      {"Delayed messages", "Promote or cancel them"},
+	"dedup":        {"The IDs that Queue.Dedup remembers", "Lower Dedup.Window or Dedup.MaxIDs"},
+	"inbox":        {"The IDs that Queue.Inbox remembers", "Lower InboxMemory.Window or InboxMemory.MaxIDs"},
+	"status":       {"The outcomes that Queue.Status remembers", "Lower StatusMemory.Window or StatusMemory.MaxBytes"},
+	"group_rates":  {"The rate limits of message groups", "Use fewer groups or a shorter period"},
+	"group_limits": {"The pauses and limits of single message groups", "Resume the groups and clear their limits"},
 }
 
 // pinnedProblems reports the memory that consumers cannot free, once it takes half of the memory limit or publishers are blocked.
@@ -320,7 +321,7 @@ func findAtPrefetch(from *availability.Reader, queues []bourse.QueueStats) map[s
 	collect = func(all []bourse.QueueStats) {
 		for i := range all {
 			q := &all[i]
-			if q.Ready > 0 && !q.Paused && q.Consumers > 0 && q.Unacked > 0 {
+			if q.Ready > q.PausedReady && !q.Paused && q.Consumers > 0 && q.Unacked > 0 {
 				suspects = append(suspects, q)
 			}
 			collect(q.Shards)

@@ -219,8 +219,12 @@ func unlessGone(err error) error {
 	return err
 }
 
-// oldestOf returns the age of the oldest ready message, if there is one.
+// oldestOf returns the age of the oldest ready message, if there is one. The statistics do not have the age of paused message groups, so
+// their messages count as older than any TTL.
 func oldestOf(stats bourse.QueueStats) (age time.Duration, waits bool) {
+	if stats.PausedReady > 0 {
+		return bourse.MaxDelay, true
+	}
 	age = stats.Oldest
 	for _, level := range stats.Levels {
 		age = max(age, level.Oldest)

@@ -132,6 +132,19 @@ func TestRunAllLeavesAPausedQueue(t *testing.T) {
 	require.Zero(t, b.Clock.Elapsed())
 }
 
+func TestRunAllLeavesAPausedGroup(t *testing.T) {
+	b := boursetest.New(t, bourse.Queue{Name: "q"})
+	b.Handle("q", acks, none)
+	require.NoError(t, b.PauseGroup(ctx, "q", "paused"))
+	require.NoError(t, b.SetGroupLimits(ctx, "q", "slow", bourse.GroupLimits{Rate: bourse.Rate{Deliveries: 1, Per: time.Minute}}))
+	put(t, b, "q", "waits", bourse.Message{GroupID: "paused"})
+	put(t, b, "q", "1", bourse.Message{GroupID: "slow"})
+	put(t, b, "q", "2", bourse.Message{GroupID: "slow"})
+	require.Equal(t, []string{"1 q 0s", "2 q 1m0s"}, formatRuns(b.RunAll()))
+	require.NoError(t, b.ResumeGroup(ctx, "q", "paused"))
+	require.Equal(t, []string{"waits q 1m0s"}, formatRuns(b.RunAll()))
+}
+
 func TestRunAllWithShards(t *testing.T) {
 	b := boursetest.New(t, bourse.Queue{Name: "q", Shards: 8, Rate: bourse.Rate{Deliveries: 1, Per: time.Minute}})
 	b.Handle("q", acks, none)

@@ -36,6 +36,8 @@ type Activity struct {
 	// These describe the queue, or the step's shard of it. They are false while the job is running.
 	NoConsumer bool `json:"no_consumer,omitzero"` // no Work or subscription consumes from it; callers of Get and WorkOne do not count
 	Paused     bool `json:"paused,omitzero"`
+	// GroupPaused says that the step's message group is paused in that queue, see bourse.Broker.PauseGroup.
+	GroupPaused bool `json:"group_paused,omitzero"`
 }
 
 // activityOf returns the Activity of an active step, by its index in the page of r.
@@ -46,7 +48,7 @@ func activityOf(r *backend.FlowReport, index int) Activity {
 	found := &r.Activities[index]
 	a := Activity{
 		State: JobInTransit, Attempts: found.Failures, LastError: found.LastError, Due: clock.WallTime(found.Due, found.Offset),
-		NoConsumer: found.NoConsumer, Paused: found.Paused,
+		NoConsumer: found.NoConsumer, Paused: found.Paused, GroupPaused: found.GroupPaused,
 	}
 	switch {
 	case found.State == model.StateUnacked:

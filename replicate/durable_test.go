@@ -74,6 +74,19 @@ func testDurableJobsWaitForTheLastMember(t *testing.T) {
 	c.equal("yes", o.approval)
 }
 
+// compactLogs makes the first two nodes drop their logs of the Raft group that has the queue c.q.
+func (b *brokers) compactLogs(t *testing.T, c *callers, groupID uint64) {
+	for _, n := range b.nodes[:2] {
+		until(t, "the log is compacted", func() bool {
+			c.ok(b.at(int(n.cfg.NodeID)-1).Resume(c.ctx, c.q))
+			index, err := n.host.NodeHost().SyncRequestSnapshot(c.ctx, groupID, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+			c.ok(b.at(0).Resume(c.ctx, c.q))
+			before, _ := storedRange(n, groupID)
+			return err == nil && before+1 >= index
+		})
+	}
+}
+
 func TestJournalsOutlastLeadersSnapshotsAndImports(t *testing.T) {
 	simulate(t, testJournalsOutlastLeadersSnapshotsAndImports)
 }
@@ -93,15 +106,7 @@ func testJournalsOutlastLeadersSnapshotsAndImports(t *testing.T) {
 	c.ok(o.run(c, b.at(0), c.q))
 	want, err := b.at(0).Status(c.ctx, c.q, "job")
 	c.ok(err)
-	for _, n := range b.nodes[:2] {
-		until(t, "the log is compacted", func() bool {
-			c.ok(b.at(int(n.cfg.NodeID)-1).Resume(c.ctx, c.q))
-			index, err := n.host.NodeHost().SyncRequestSnapshot(c.ctx, groupID, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
-			c.ok(b.at(0).Resume(c.ctx, c.q))
-			before, _ := storedRange(n, groupID)
-			return err == nil && before+1 >= index
-		})
-	}
+	b.compactLogs(t, c, groupID)
 	mend()
 	_, err = b.at(2).Status(c.ctx, c.q, "job")
 	c.ok(err)

@@ -154,6 +154,11 @@ func holdings(t *testing.T, b *bourse.Broker, times bool) string {
 		}
 		s, _ := b.QueueStats(queue)
 		fmt.Fprintln(&out, queue, s.Paused, s.Bytes, s.Enqueued, s.Acked, s.IDs, s.InboxIDs)
+		configured, err := b.ConfiguredGroups(l.ctx, queue, "", 10)
+		l.ok(err)
+		for _, g := range configured {
+			fmt.Fprintln(&out, g.ID, g.Paused, g.Limits)
+		}
 	}
 	for _, s := range b.Stats().Schedules {
 		if times {
@@ -222,7 +227,7 @@ func TestImportOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{
 		"golden/closed", "golden/killed", "goldenjobs/killed", "goldenrules/first", "goldenrules/jobs", "goldenamqp/killed",
-		"goldendurable/killed",
+		"goldendurable/killed", "goldentenants/killed",
 	} {
 		simulateCase(t, name, func(t *testing.T) {
 			l, cfg, golden := newCallers(t), loneConfig(t), filepath.Join("..", "testdata", name)

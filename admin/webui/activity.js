@@ -12,7 +12,8 @@ const states = new Map([
 
 // activityBadges are the reasons that need an operator.
 export const activityBadges = ({ activity: a }) => a && [
-  a.paused && [" ", badge("paused", "warning")], a.no_consumer && [" ", badge("no consumer", "error")],
+  a.paused && [" ", badge("paused", "warning")], a.group_paused && [" ", badge("group paused", "warning")],
+  a.no_consumer && [" ", badge("no consumer", "error")],
 ];
 
 // activityInBrief says what the job of a step is doing, until when, and after how many attempts.
@@ -26,7 +27,7 @@ export function activityInBrief({ activity: a }) {
 
 // activityInAWord is for the graph, which has no room for more.
 export function activityInAWord({ state, activity: a }) {
-  if (a?.paused) return "paused";
+  if (a?.paused || a?.group_paused) return "paused";
   if (a?.no_consumer) return "no consumer";
   if (a?.state === "delayed" || a?.state === "suspended") return a.state;
   return a?.attempts > (a?.state === "running" ? 1 : 0) ? "retrying" : state;
@@ -36,5 +37,8 @@ export function activityInAWord({ state, activity: a }) {
 export function stalledQueues(steps) {
   const banners = (flag, words) => [...new Set(steps.filter((step) => step.activity?.[flag]).map((step) => step.queue))].map((queue) =>
     h("p.banner", { key: `${flag} ${queue}` }, h("span", null, "Steps wait in the queue ", queueLink(queue), words)));
-  return [banners("paused", ", which is paused."), banners("no_consumer", ", which has no consumer.")];
+  return [
+    banners("paused", ", which is paused."), banners("group_paused", ", where their message group is paused."),
+    banners("no_consumer", ", which has no consumer."),
+  ];
 }

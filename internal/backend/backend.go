@@ -13,6 +13,7 @@ type Backend interface {
 	Source
 	Querier
 	GroupReader
+	GroupController
 	Jobs
 	Maintainer
 	Follower

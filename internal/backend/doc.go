@@ -24,7 +24,7 @@
 //   - awaited.go: counting the waits for queues that are not declared
 //   - asker.go: the forms with a context of the queries that take none
 //   - query.go, stats.go: browsing and status; statistics and health
-//   - groupstats.go: the statistics of message groups
+//   - groupstats.go, groupcontrol.go: the statistics of message groups; their pauses and limits
 //   - maintenance.go: changing single messages, replaying dead letters, backup and compaction, changing the members
 //   - reservestop.go: the permission to stop a node
 //   - jobs.go: the outcome of each publish; waiting for a job; finished jobs

@@ -57,10 +57,11 @@ type stepRow struct {
 
 // stepActivity says why an active step has not ended yet.
 type stepActivity struct {
-	job        // State, Due and the last error
-	Attempts   int
-	NoConsumer bool `json:"no_consumer"`
-	Paused     bool
+	job         // State, Due and the last error
+	Attempts    int
+	NoConsumer  bool `json:"no_consumer"`
+	Paused      bool
+	GroupPaused bool `json:"group_paused"`
 }
 
 var activityStates = map[string]string{
@@ -75,6 +76,9 @@ func (a *stepActivity) String() string {
 	}
 	if a.Paused {
 		parts = append(parts, "queue paused")
+	}
+	if a.GroupPaused {
+		parts = append(parts, "message group paused")
 	}
 	if a.NoConsumer {
 		parts = append(parts, "no consumer")

@@ -39,6 +39,7 @@
 //
 //   - consume.go, get.go: attaching consumers; Get
 //   - awaitqueue.go: waiting for a queue to be declared
+//   - groupcontrol.go: the pause and the limits of one message group
 //   - purgepause.go, editmessage.go: Purge and Pause; cancelling, promoting and editing a message
 //   - browse.go, arrivals.go: Browse and Peek; the newest messages of a queue
 //   - signal.go: signals for durable jobs

@@ -16,10 +16,10 @@ func (b *Broker) flowSummary(now model.Instant) *model.FlowSummary {
 	return stats.Flows
 }
 
-// isUnserved reports whether a queue has ready messages and no consumer. A paused queue waits on purpose.
+// isUnserved reports whether a queue has ready messages and no consumer. A paused queue or message group waits on purpose.
 func (b *Broker) isUnserved(id model.QueueID, now model.Instant) bool {
 	q, ok := b.queueStats(id, now, 0)
-	return ok && q.Ready > 0 && q.Consumers == 0 && !q.Paused && !q.Stale
+	return ok && q.Ready > q.PausedReady && q.Consumers == 0 && !q.Paused && !q.Stale
 }
 
 // flowStats returns Stats.Flows.

@@ -63,10 +63,14 @@ func (g *getter) get(ctx context.Context, def model.QueueDef, r *replica.Replica
 		}
 	}
 	got, err := g.getFrom(ctx, def, first)
-	if errors.Is(err, backend.ErrEmpty) {
-		got, err = g.getFrom(ctx, def, second)
+	if !errors.Is(err, backend.ErrEmpty) && !errors.Is(err, backend.ErrHeldBack) { // a paused group must not hold up transient messages
+		return got, err
 	}
-	return got, err
+	got, secondErr := g.getFrom(ctx, def, second)
+	if errors.Is(secondErr, backend.ErrEmpty) {
+		return got, err
+	}
+	return got, secondErr
 }
 
 // getFrom is Get from one replica: the queue's own, or its overlay.

@@ -10,7 +10,7 @@ import (
 
 var pinnedUseNames = [machine.PinnedUses]string{
 	machine.PinnedFlows: "flows", machine.PinnedDelayed: "delayed", machine.PinnedDedup: "dedup", machine.PinnedInbox: "inbox",
-	machine.PinnedStatus: "status", machine.PinnedRates: "group_rates",
+	machine.PinnedStatus: "status", machine.PinnedRates: "group_rates", machine.PinnedControls: "group_limits",
 }
 
 // pinnedMemory returns Stats.Pinned: the memory that consumers cannot free, by its use. It lists only uses that take a sixteenth of the

@@ -16,11 +16,11 @@ const (
 	AnswerStale             // the delivery has ended, or the command came too late and did nothing
 	AnswerEmpty             // no message is ready
 	AnswerError             // Data is an error, see DecodeError
-	AnswerTooMany           // a limit on consumers is reached
+	AnswerTooMany           // a limit on consumers or on configured message groups is reached
 	AnswerAbsent            // the queue does not hold the message
 	AnswerNotWaiting        // the message is unacked or dying
 	AnswerTargetGone        // all queues of some message in a transaction were deleted
-	AnswerHeld              // the queue cannot deliver now: it is paused, at a limit, or has an exclusive consumer
+	AnswerHeld              // the queue cannot deliver now: it or a group is paused, it is at a limit, or has an exclusive consumer
 	AnswerFull              // some queues refused the message; Data says which, see DecodeRefused
 	AnswerLater             // the queue has work left before it can deliver, or is sealed: try again
 	AnswerConflict          // the job has that signal with another value

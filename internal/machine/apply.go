@@ -160,6 +160,8 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer, out = m.applyJournal(kind, ref, &r, out)
 	case model.CmdPause:
 		res.Answer, out = m.pause(&r, out)
+	case model.CmdControlGroup:
+		res.Answer.Code, out = m.controlGroup(&r, out)
 	case model.CmdPurge:
 		id := model.QueueID(r.Uvarint())
 		mustDecode(kind, r.Done())

@@ -194,7 +194,7 @@ func refusedReasonOf(flag bool) RefusalReason {
 func TestCommandNumbers(t *testing.T) {
 	numbers := []model.CommandKind{
 		1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
-		34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 49, 50, 51, 56,
+		34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 49, 50, 51, 56, 57,
 	}
 	require.Equal(t, numbers, []model.CommandKind{
 		model.CmdEnqueue, model.CmdAttach, model.CmdDetach, model.CmdSettle, model.CmdAckUpTo, model.CmdTake, model.CmdTick, model.CmdOpen,
@@ -206,6 +206,7 @@ func TestCommandNumbers(t *testing.T) {
 		model.CmdRules, model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch,
 		model.CmdProgress, model.CmdCancel, model.CmdLookahead, model.CmdRecord, model.CmdSignal, model.CmdDurableQueue,
 		model.CmdFlowRecovery, model.CmdLocalEvents, model.CmdAttachLeased, model.CmdClaim, model.CmdLeave, model.CmdRevive,
+		model.CmdControlGroup,
 	})
 	require.Equal(t, []model.SettleKind{0, 1, 2, 3, 4, 5}, []model.SettleKind{
 		model.SettleAck, model.SettleNack, model.SettleReject, model.SettleRelease, model.SettleExtend, model.SettleDone,

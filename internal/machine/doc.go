@@ -143,6 +143,8 @@
 //   - strictlimits.go: length limits as RabbitMQ has them
 //   - blockedpublish.go, refusal.go: publishes that wait for room; the answer to a refused publish
 //   - ratelimit.go, grouprate.go: the rate limit of a queue, and of each message group
+//   - groupcontrol.go: the pause and the limits of one message group
+//   - groupcontrolquery.go, groupcontrolsnapshot.go: those in the statistics; in a snapshot, with their invariants
 //   - pause.go, concurrency.go: paused queues; Concurrency and BackoffFreesGroup
 //   - dedupindex.go, debounce.go, inbox.go: remembered ids; duplicates that move a due time; completed ids
 //   - resentpublishes.go: storing a publish once, however often its client resends it

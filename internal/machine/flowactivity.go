@@ -23,6 +23,7 @@ func (q *Queue) StepActivities(flow string, run int64, steps []string, now model
 		a.State = state
 		a.Failures = int(e.Failures)
 		a.LastError = q.lastError(e)
+		a.GroupPaused = q.inPausedGroup(*e)
 		newest = max(newest, e.Ref)
 	}
 	unacked := map[uint64][]int{} // the indexes in all, by seq; for lookup only
@@ -44,7 +45,7 @@ func (q *Queue) StepActivities(flow string, run int64, steps []string, now model
 		describe(a, p.State, &e)
 		a.Due = p.At
 		a.Suspended = q.isSuspended(&e)
-		if p.State == model.StateReady && limited {
+		if p.State == model.StateReady && limited && !a.GroupPaused {
 			a.Limited = true
 			a.Due = limitedUntil
 		}

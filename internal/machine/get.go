@@ -46,6 +46,9 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	if q.share > 0 && q.deliveryMustWait() {
 		return engine.Answer{Code: AnswerLater}, m.advance(q, out)
 	}
+	if !q.servable() && q.pausedReady() > 0 {
+		return engine.Answer{Code: AnswerHeld}, m.advance(q, out)
+	}
 	if !q.servable() {
 		return engine.Answer{Code: AnswerEmpty}, m.advance(q, out)
 	}

@@ -75,11 +75,15 @@ func (q *Queue) changeBucket(g *group, change func(model.TokenBucket, model.Inst
 
 // refundGroup returns the token of a delivery of e to the bucket of its group.
 func (q *Queue) refundGroup(e Entry) {
-	if g := q.groupOf(e); g != nil && q.buckets != nil {
-		q.removePosition(g)
-		q.changeBucket(g, q.Def.GroupRate.Refund)
-		q.addPosition(g)
+	g := q.groupOf(e)
+	if g == nil || q.buckets == nil && q.controls == nil {
+		return
 	}
+	q.removePosition(g)
+	if !q.changeOwnBucket(g, model.Rate.Refund) && q.buckets != nil {
+		q.changeBucket(g, q.Def.GroupRate.Refund)
+	}
+	q.addPosition(g)
 }
 
 // refillBuckets opens the buckets whose time has come, and drops those that are full.
@@ -113,14 +117,22 @@ func (q *Queue) refillBuckets() {
 	}
 }
 
-// GroupsOpen returns when GroupRate next unblocks a message group, if messages are ready and none can be delivered. Otherwise it returns 0.
-// It scans a bounded number of buckets, so the time may be too early.
-func (q *Queue) GroupsOpen() (at model.Instant) {
-	if q.buckets == nil || q.ready.Len() == 0 || q.servable() {
+// GroupsOpen returns when a rate next unblocks a message group, if messages outside paused groups are ready and none can be delivered.
+// Otherwise it returns 0. It scans a bounded number of buckets, and ignores whether their groups wait, so the time may be too early.
+func (q *Queue) GroupsOpen() model.Instant {
+	if q.buckets == nil && q.controls == nil || q.ready.Len() == q.pausedReady() || q.servable() {
+		return 0
+	}
+	return earlier(q.buckets.nextOpening(), q.controls.nextOpening())
+}
+
+// nextOpening returns a time no later than when the first closed bucket opens, or 0 if none is closed. s may be nil.
+func (s *groupBuckets) nextOpening() (at model.Instant) {
+	if s == nil {
 		return 0
 	}
 	n := 0
-	btree.Ascend(q.buckets.byNext, func(b groupBucket) bool {
+	btree.Ascend(s.byNext, func(b groupBucket) bool {
 		n++
 		if b.closed || n == stepLimit {
 			at = b.next

@@ -33,7 +33,8 @@ func (q *Queue) LargestGroups(n int, now model.Instant) []model.GroupStats {
 
 // GroupStats returns the statistics of one message group, which need not exist, in logarithmic time.
 func (q *Queue) GroupStats(name string, now model.Instant) model.GroupStats {
-	s := model.GroupStats{ID: name}
+	control := q.controls.of(name)
+	s := model.GroupStats{ID: name, Paused: control.paused, Limits: control.limits}
 	var g *group
 	if q.groups != nil {
 		g = q.groups.byName[name]

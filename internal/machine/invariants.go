@@ -15,7 +15,7 @@ import (
 func (m *Machine) inspect() {
 	n := 0
 	for _, q := range m.Order {
-		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.graph().Elements()
+		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.graph().Elements() + q.controls.len()
 	}
 	m.uninspected++
 	if n <= 1000 || m.uninspected*100 >= n {
@@ -224,9 +224,16 @@ func (q *Queue) checkGroups(updated bool) {
 		invariant.Check(s.byName[g.name] == g, "groups 1: group %q is another", g.name)
 		invariant.Check(c.ready == g.ready && c.counted == g.counted, "groups 1: group %q has %d ready and %d counted, not %d and %d",
 			g.name, c.ready, c.counted, g.ready, g.counted)
-		invariant.Check(c.delivered <= q.Def.GroupLimit() || updated, "groups 4: group %q has %d unacked", g.name, c.delivered)
+		own := q.controls.of(g.name)
+		limit, throttled := own.limits.ConcurrencyIn(&q.Def.Settings), own.closed
+		if own.limits.Rate.Deliveries == 0 {
+			throttled = q.throttled(&q.Def.Settings, g)
+		}
+		invariant.Check(c.delivered <= limit || updated || s.sawExcess, "groups 4: group %q has %d unacked", g.name, c.delivered)
 		level := noLevel
-		if g.ready > 0 && g.counted < q.Def.GroupLimit() && !q.throttled(&q.Def.Settings, g) {
+		if g.ready > 0 && own.paused {
+			level = pausedLevel
+		} else if g.ready > 0 && g.counted < limit && !throttled {
 			level = int(s.first(g).level)
 		}
 		invariant.Check(at.level == level && at.turn == g.turn, "groups 3: group %q at level %d, want %d",
@@ -299,6 +306,7 @@ func (q *Queue) check(updated bool) {
 	q.checkOverheads(alive)
 	q.checkJournals(withJournal)
 	q.checkBuckets()
+	q.checkControls()
 	invariant.Check(updated || q.Def.Concurrency == 0 || q.ledger.n <= q.Def.Concurrency, "queue 2: %d unacked in all", q.ledger.n)
 	q.checkHolds()
 	q.checkLeases()

@@ -56,9 +56,10 @@ type Machine struct {
 	readsSections bool // set only while a snapshot with sectionsLayout is read
 	readsJobs     bool // the same for jobsLayout
 	readsDurable  bool // the same for durableLayout
+	readsControls bool // the same for controlsLayout
 
-	// SawLookahead says that m has applied a CmdLookahead or a command of a client's lease, or comes from a snapshot with a window. Earlier
-	// releases cannot replay such a log. It is not part of the state.
+	// SawLookahead says that m has applied a CmdLookahead, a CmdControlGroup or a command of a client's lease, or comes from a snapshot
+	// with a window. Earlier releases cannot replay such a log. It is not part of the state.
 	SawLookahead bool
 
 	Deleted model.Activity // the uncollected activity of deleted queues; not part of the state

@@ -45,7 +45,7 @@ func (q *Queue) MemoryUsage() model.MemoryUsage {
 			btree.Bytes(q.optionals) + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.backoffs) + btree.Bytes(q.numbers) +
 			btree.Bytes(q.lastErrors) + q.holds.memory() + btree.Bytes(q.extras) + q.journals.memory() + q.overheads.memory() +
 			q.backlogs.memory(),
-		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory(), Outcomes: q.ids.generatedMemory(),
+		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory() + q.controls.memory(), Outcomes: q.ids.generatedMemory(),
 	}
 	if !q.Def.Transient {
 		w.Messages += RecordBytes * int64(q.Size())

@@ -12,9 +12,10 @@ import (
 // has more messages in flight than the limit, each group is served in order of arrival, and groups take turns.
 //
 // Each group has one position, which consists of a level and a turn. A group is blocked, and has noLevel, if none of its messages is ready
-// or it has reached a limit (see also grouprate.go). Otherwise it has the level of its first ready message. The next message comes from the
-// highest level, and within it from the group that was served longest ago. At each level, the messages without a group take turns like one
-// more group that has no limit. Blocked groups are never looked at, so each choice takes logarithmic time in the number of groups.
+// or it has reached a limit (see also grouprate.go). A paused group with ready messages is blocked too, and has pausedLevel (see
+// groupcontrol.go). Any other group has the level of its first ready message. The next message comes from the highest level, and within it
+// from the group that was served longest ago. At each level, the messages without a group take turns like one more group that has no limit.
+// Blocked groups are never looked at, so each choice takes logarithmic time in the number of groups.
 //
 // A group exists while it has messages here. A new group gets the last turn. When no group is left, turns count from the beginning again.
 //
@@ -23,7 +24,7 @@ import (
 //     each group has.
 //  2. members lists the ready messages, which are the grouped messages of Queue.ready.
 //  3. Each group has one position, at its level, and no turn is taken twice.
-//  4. A group has no more unacked messages than the limit, unless the limit was lowered.
+//  4. A group has no more unacked messages than its limit, unless the limit was lowered.
 type groups struct {
 	byName         map[string]*group // for lookup only, never walked
 	positions      *btree.Tree[groupPosition]
@@ -32,6 +33,8 @@ type groups struct {
 	ungroupedTurns []uint64 // for each level, the turn in which a message without a group was last served
 	capacity       int      // the most groups that byName has held
 	number         uint64   // of the newest group
+	pausedReady    int      // the ready messages of the groups with pausedLevel
+	sawExcess      bool     // a group has had more in flight than its limit, an exception to invariant 4; not part of the state
 }
 
 type group struct {
@@ -46,6 +49,9 @@ type group struct {
 
 // noLevel is the level of a group that is blocked. As a result, it means that there is nothing to serve.
 const noLevel = -1
+
+// pausedLevel is the level of a paused group that has ready messages. It keeps them out of the way of a scan over the other blocked groups.
+const pausedLevel = -2
 
 // groupPosition is the place of a group in the order of service.
 type groupPosition struct {
@@ -146,12 +152,18 @@ func (q *Queue) addPosition(g *group) {
 		return
 	}
 	g.level = q.levelUnder(&q.Def.Settings, g)
+	if g.level == pausedLevel {
+		s.pausedReady += g.ready
+	}
 	btree.ReplaceOrInsert(s.positions, groupPosition{g.level, g.turn, g})
 }
 
 // removePosition removes the position of g. It must precede any change of g or of its members.
 func (q *Queue) removePosition(g *group) {
 	s := q.groups
+	if g.level == pausedLevel { // no update of the queue changes that level
+		s.pausedReady -= g.ready
+	}
 	if _, ok := btree.Delete(s.positions, groupPosition{level: g.level, turn: g.turn}); !ok {
 		btree.Delete(s.positions, groupPosition{level: q.levelUnder(&q.Def.Settings, g), turn: g.turn})
 	}
@@ -159,9 +171,19 @@ func (q *Queue) removePosition(g *group) {
 
 // levelUnder returns the level that the position of g has in a queue with the settings d.
 func (q *Queue) levelUnder(d *model.Settings, g *group) int {
-	if g.ready == 0 || g.counted >= d.GroupLimit() || q.throttled(d, g) {
+	switch {
+	case g.ready == 0:
+		return noLevel
+	case q.controls != nil:
+		return q.controlledLevel(d, g)
+	case g.counted >= d.GroupLimit() || q.throttled(d, g):
 		return noLevel
 	}
+	return q.firstLevel(d, g)
+}
+
+// firstLevel returns the level of the first ready message of g in a queue with the settings d.
+func (q *Queue) firstLevel(d *model.Settings, g *group) int {
 	return min(int(q.groups.first(g).level), d.Priorities-1)
 }
 
@@ -218,7 +240,7 @@ func (q *Queue) servable() bool {
 		return q.ready.Len() > 0
 	}
 	top, _ := btree.Max(q.groups.positions)
-	return top.level != noLevel || q.ready.Ungrouped() > 0
+	return top.level > noLevel || q.ready.Ungrouped() > 0
 }
 
 // popNext removes the next message to serve, in a queue that has groups. If the message has a group, it counts against the group's limit
@@ -236,7 +258,7 @@ func (q *Queue) popNext(e *Entry) {
 	*e, _ = q.ready.RemoveGrouped(m.level, m.seq)
 	q.removePosition(g)
 	g.turn = s.turn
-	if q.Def.GroupRate.Deliveries != 0 {
+	if !q.changeOwnBucket(g, model.Rate.Take) && q.Def.GroupRate.Deliveries != 0 {
 		q.changeBucket(g, q.Def.GroupRate.Take)
 	}
 	q.countInFlight(g, e)
@@ -253,9 +275,9 @@ func (q *Queue) countInFlight(g *group, e *Entry) {
 }
 
 // Head returns the message that would be served next at a given time. If all groups are blocked, it ignores that. It returns false if no
-// message is ready.
+// message is ready, or only those of paused groups.
 func (q *Queue) Head(at model.Instant) (Entry, bool) {
-	if q.ready.Len() == 0 {
+	if q.ready.Len() == q.pausedReady() {
 		return Entry{}, false
 	}
 	level, g := q.next(at)
@@ -364,6 +386,7 @@ func (q *Queue) restorePositions(restored []*group) bool {
 		}
 		last, ok := btree.Max(s.positions)
 		q.addPosition(g)
+		q.noteExcess(g)
 		if at := (groupPosition{g.level, g.turn, g}); ok && !byPosition(last, at) {
 			return false
 		}

@@ -11,7 +11,8 @@ const (
 	PinnedDedup
 	PinnedInbox
 	PinnedStatus
-	PinnedRates // the token buckets of message groups
+	PinnedRates    // the token buckets of message groups
+	PinnedControls // the pauses and limits of single message groups
 	PinnedUses
 )
 
@@ -33,5 +34,6 @@ func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 	bytes[PinnedInbox] = q.inbox.memory()
 	bytes[PinnedStatus] = q.status.memory().IDs
 	bytes[PinnedRates] = q.buckets.memory()
+	bytes[PinnedControls] = q.controls.memory()
 	return bytes
 }

@@ -183,6 +183,7 @@ func (k *survivors) swap() {
 		s.byName = k.groups.byName
 		s.positions = k.groups.positions
 		s.members = k.groups.members
+		s.pausedReady = 0
 		if s.isEmpty() {
 			s.turn = 0
 			clear(s.ungroupedTurns)

@@ -48,7 +48,7 @@ func (k *bookkeeper) apply(ref engine.Ref, cmd []byte) Applied {
 func (k *bookkeeper) rest(ref engine.Ref, now model.Instant) (ticks int) {
 	for ; len(k.m.pendingFrees) > 0; ticks++ {
 		require.NotZero(k.t, k.m.woken, "records wait to be freed, and no tick is ordered")
-		require.LessOrEqual(k.t, k.m.woken, now)
+		require.LessOrEqual(k.t, k.m.woken, now+k.m.Ahead)
 		k.apply(ref, AppendTick(nil, now))
 	}
 	return ticks

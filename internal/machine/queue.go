@@ -82,6 +82,7 @@ type Queue struct {
 	journals                 *journals              // nil until the queue has a durable job
 	overheads                *overheads             // nil until a message has one, see strictlimits.go
 	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none
+	controls                 *groupControls         // the message groups that are paused or have limits; nil while there is none
 	timer                    model.Instant          // when a tick next visits this queue; 0: not set
 	blocked                  blockedPublishes
 	singleActive             singleActive

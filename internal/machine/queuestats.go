@@ -16,13 +16,14 @@ func (q *Queue) Stats() model.Stats {
 		Ready: q.ready.Len(), Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Suspended: suspended, Dying: btree.Len(q.dying),
 		Bytes:     q.ready.Bytes() + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
 		Consumers: q.consumerCount(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
+		PausedGroups: q.pausedGroups(), PausedReady: q.pausedReady(),
 	}
 }
 
 // Deliverable returns an upper bound for the messages that a consumer with room would get at the time now. It is 0 only if there are none:
 // the queue is empty, paused or at a limit, or all ready messages belong to blocked message groups.
 func (q *Queue) Deliverable(now model.Instant) int {
-	most := q.ready.Len()
+	most := q.ready.Len() - q.pausedReady()
 	if q.Def.Concurrency != 0 {
 		most = min(most, q.Def.Concurrency-q.ledger.n)
 	}
@@ -43,17 +44,19 @@ func (q *Queue) Levels(now model.Instant) []model.LevelStats {
 	all := make([]model.LevelStats, q.Def.Priorities)
 	for i := range q.ready.Levels() {
 		all[i].Ready = q.ready.LenAt(i)
-		q.ready.From(i, 0, func(e Entry) bool {
+		if e, ok := q.firstUnpausedAt(i); ok {
 			all[i].Oldest = max(0, time.Duration(now-e.Arrived))
-			return false
-		})
+		}
 	}
 	return all
 }
 
-// Oldest returns how long the next message to be served has waited, or 0 if no message is ready.
+// Oldest returns how long the next message to be served has waited, or 0 if no message is ready. It leaves out paused groups.
 func (q *Queue) Oldest(now model.Instant) time.Duration {
 	next, ok := q.Head(now)
+	if ok && q.inPausedGroup(next) { // then all groups are blocked
+		next, ok = q.firstAtLimit()
+	}
 	if !ok {
 		return 0
 	}

@@ -157,6 +157,8 @@ func (p *plainMachine) take(c Take, r *report) (uint64, plainDelivery) {
 		code = AnswerStale
 	case q.paused || q.def.SingleActiveConsumer || q.saturated() || q.heldUntil() != 0:
 		code = AnswerHeld
+	case m == nil && q.pausedReady() > 0:
+		code = AnswerHeld
 	case m == nil:
 		code = AnswerEmpty
 	default:

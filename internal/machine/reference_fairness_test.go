@@ -30,8 +30,7 @@ func (q *plainQueue) next() *plainMessage {
 		seen[who] = true
 		turn := q.ungrouped[m.level]
 		if m.group != "" {
-			if limit := q.def.GroupConcurrency; limit != model.NoLimit && q.counted(m.group) >= limit ||
-				q.rateOf(m.group).heldUntil() != 0 {
+			if q.blocked(m.group) {
 				continue
 			}
 			turn = q.turns[m.group]

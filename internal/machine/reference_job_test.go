@@ -17,6 +17,10 @@ func (q *plainQueue) saturated() bool {
 
 // rateOf returns a queue whose Rate is that of a group. Its credit is never forgotten.
 func (q *plainQueue) rateOf(group string) *plainQueue {
+	if own := q.controls[group].credit; own != nil {
+		own.now = q.now
+		return own
+	}
 	if group == "" || q.def.GroupRate.Deliveries == 0 {
 		return &unlimited
 	}

@@ -36,7 +36,8 @@ type plainQueue struct {
 	credit      plainCredit            // of Rate
 	used        model.Instant          // the last time that counts for Expires
 	groupCredit map[string]*plainQueue // of GroupRate: a queue that has it as its Rate
-	messages    []*plainMessage        // those that are not gone, by seq
+	controls    map[string]plainControl
+	messages    []*plainMessage // those that are not gone, by seq
 	consumers   []*plainConsumer
 	known       []plainID      // that deduplication remembers, in order
 	done        []plainID      // that the inbox does

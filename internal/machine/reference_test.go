@@ -61,6 +61,7 @@ func TestMachineModel(t *testing.T) {
 			"duplicates": total.duplicates, "held back": total.throttled, "at the tail": total.tailed,
 			"full": total.refusals[RefusedFull], "too large": total.refusals[RefusedLarge],
 			"waits": total.refusals[RefusedWaits], "entered": total.entered, "evicted": total.evicted, "progress saved": total.saved,
+			"paused groups": total.pausedGroups,
 		} {
 			if n < 100 {
 				t.Errorf("the walk is too tame: only %d %s", n, name)
@@ -75,7 +76,7 @@ type walkCount struct {
 	delivered, deaths, moves, deadlines, stale, deletes, takes  int
 	sessions, delays, expired, duplicates, updates, held        int
 	transactions, transactionAcks, transactionsRefused, renewed int
-	evicted, entered, saved                                     int
+	evicted, entered, saved, pausedGroups                       int
 	amended                                                     [model.ChangeReplay + 1]int
 	runs, throttled, ended, tailed                              int
 	activations, successions                                    int
@@ -116,6 +117,7 @@ func (c *walkCount) add(o walkCount) {
 	c.evicted += o.evicted
 	c.entered += o.entered
 	c.saved += o.saved
+	c.pausedGroups += o.pausedGroups
 	for i, n := range o.refusals {
 		c.refusals[i] += n
 	}
@@ -442,6 +444,7 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 			p.in(plainReady), p.in(plainDelivered), p.in(plainDelayed), p.in(plainDying))
 	}
 	w.groupStats(q, p)
+	w.controls(q, p)
 	q.ready.Each(func(e Entry) bool {
 		w.entry(p, e, plainReady)
 		return true

@@ -30,6 +30,9 @@ func (w *walker) step() {
 	case 12, 13, 14, 15, 16, 17, 18, 19:
 		w.saveProgress()
 		return
+	case 20, 21, 22, 23, 24, 25, 26, 27, 28, 29:
+		w.controlGroup()
+		return
 	}
 	most := 30
 	if w.deep {
@@ -814,6 +817,8 @@ func describeCommand(cmd []byte) string {
 		what = model.DecodeSettle(&r)
 	case model.CmdProgress:
 		what = decodeSaveProgress(&r)
+	case model.CmdControlGroup:
+		what = decodeControlGroup(&r)
 	case model.CmdAckUpTo:
 		what = decodeAckUpTo(&r)
 	case model.CmdAcks:

@@ -197,7 +197,7 @@ func (s *Salvager) applies(kind model.CommandKind, r wire.Reader) bool {
 		s.renew()
 	case model.CmdTick, model.CmdDeclare, model.CmdUpdate, model.CmdReconcile, model.CmdOpen:
 		s.renew()
-	case model.CmdPause:
+	case model.CmdPause, model.CmdControlGroup:
 		return model.QueueID(r.Uvarint()) < s.known
 	}
 	return true

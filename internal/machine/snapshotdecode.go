@@ -136,12 +136,15 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	}
 	version, evicts, ruled := first&^snapshotAdded, first&snapshotEvicts != 0, first&snapshotRuled != 0
 	for i, q := range m.Order {
-		q.decode(&r, m, version != snapshotVersion, ruled, keep, source.readyOf(i))
+		groups := q.decode(&r, m, version != snapshotVersion, ruled, keep, source.readyOf(i))
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
 		if m.readsSections {
 			m.decodeSections(q, &r, keep)
+		}
+		if r.Err() == nil && !q.restorePositions(groups) { // only now, since a section says which groups are paused
+			r.Fail()
 		}
 		if r.Err() != nil {
 			return nil, errtext.Errorf("snapshot: queue %q: %w", q.Def.Name, r.Err())
@@ -157,12 +160,13 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	}
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
 		ruled != m.hasRulesState() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() ||
-		m.SawLookahead != m.hasLookahead() || m.readsDurable != m.hasDurableState() {
+		m.SawLookahead != m.hasLookahead() || m.readsDurable != m.hasDurableState() || m.readsControls != m.hasGroupControls() {
 		r.Fail() // a machine would have written another version
 	}
 	m.readsSections = false
 	m.readsJobs = false
 	m.readsDurable = false
+	m.readsControls = false
 	if err := r.Done(); err != nil {
 		return nil, errtext.Errorf("snapshot: %w", err)
 	}
@@ -172,7 +176,8 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(engine.Ref), source backlog.View) {
+// decode reads a queue up to its sections. It returns the message groups for restorePositions.
+func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(engine.Ref), source backlog.View) (restored []*group) {
 	if ruled {
 		q.decodeRetained(r)
 	}
@@ -185,7 +190,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(
 	q.blocked = decodeBlockedPublishes(r)
 	q.decodeLifetime(r, !m.Role.Declares())
 	q.decodeOptionals(r, timed)
-	restored := q.decodeGroups(r)
+	restored = q.decodeGroups(r)
 	q.decodeIDs(r, ruled)
 	q.noteSeqs()
 	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
@@ -228,7 +233,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(
 	take := func() Entry { return taken(decodeEntry(r, q.Def.Priorities)) }
 	q.ready.Decode(r, q.Def.Priorities, source, taken, func(e Entry) { q.pushReady(&e) })
 	if r.Err() != nil {
-		return
+		return nil
 	}
 	if n := r.Count(smallestEntry); n > 0 {
 		last := delayed{}
@@ -236,7 +241,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(
 			d := delayed{at: model.Instant(r.Varint()), Entry: take()}
 			if i > 0 && !byTime(last, d) || q.backoffHoldsGroup(&d.Entry) && !q.restoreCount(&d.Entry) {
 				r.Fail()
-				return
+				return nil
 			}
 			q.delay(d.Entry, d.at)
 			last = d
@@ -250,7 +255,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(
 			if i > 0 && !bySeqDying(last, d) || d.reason < model.DeadRejected || d.reason > model.LastDeathReason ||
 				q.dedup().EndsWithMessage() && q.ids.has(q.number(d.Entry)) {
 				r.Fail()
-				return
+				return nil
 			}
 			btree.ReplaceOrInsert(q.dying, d)
 			q.dyingBytes += int64(d.Size)
@@ -260,7 +265,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(
 	consumers := r.Count(6)
 	if consumers > MaxConsumers {
 		r.Fail()
-		return
+		return nil
 	}
 	for range consumers {
 		c := &consumer{id: model.ConsumerID(r.Uvarint())}
@@ -272,7 +277,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(
 		c.lastServed = r.Uvarint()
 		if prefetch > model.MaxPrefetch || !c.setFlags(flags) || q.consumers.find(c.id) != nil {
 			r.Fail()
-			return
+			return nil
 		}
 		q.consumers.add(c)
 	}
@@ -282,13 +287,13 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(
 		q.decodeHolds(r)
 	}
 	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.len() || untaken != 0 ||
-		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) ||
-		!q.restorePositions(restored) || !q.onlyActiveHolds() {
+		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
 	for _, c := range q.consumers.all {
 		q.consumers.fix(c)
 	}
+	return restored
 }
 
 func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {

@@ -45,10 +45,11 @@ const (
 	checkedLayout   = 6 // like jobsLayout, with a byte for amqpLayout, and flows for which Graph.Checked is true
 	lookaheadLayout = 7 // like checkedLayout, and a consumer has a window
 	durableLayout   = 8 // like checkedLayout, with state that came with RulesDurable; a consumer may have a window
-	latestLayout    = durableLayout
+	controlsLayout  = 9 // like durableLayout, and a message group is paused or has limits
+	latestLayout    = controlsLayout
 )
 
-// hasDurableState reports whether the snapshot needs durableLayout.
+// hasDurableState reports whether the snapshot needs durableLayout or a later one.
 func (m *Machine) hasDurableState() bool {
 	return slices.ContainsFunc(m.Order, func(q *Queue) bool {
 		return slices.ContainsFunc(sections, func(s section) bool { return s.tag >= firstDurableSection && s.has(q) })
@@ -57,6 +58,8 @@ func (m *Machine) hasDurableState() bool {
 
 func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 	switch {
+	case m.hasGroupControls():
+		dst = wire.AppendBool(wire.AppendBool(append(dst, controlsLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
 	case m.hasDurableState():
 		dst = wire.AppendBool(wire.AppendBool(append(dst, durableLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
 	case m.hasLookahead():
@@ -91,7 +94,8 @@ func (m *Machine) readRules(r *wire.Reader) error {
 	m.readsJobs = layout >= jobsLayout
 	m.sawAMQP = layout == amqpLayout
 	m.SawLookahead = layout == lookaheadLayout
-	m.readsDurable = layout == durableLayout
+	m.readsDurable = layout >= durableLayout
+	m.readsControls = layout == controlsLayout
 	if layout >= checkedLayout {
 		m.sawAMQP = amqpFlag(r.Bool())
 	}
@@ -126,7 +130,7 @@ func (m *Machine) readRules(r *wire.Reader) error {
 //	          status    with Settings.Status: see statuses.write
 //	          {errors   count, then by number: number, text}
 //	          jobs      see jobsView.write; only with jobsLayout
-//	          journals  count, then by number: number, journal, started; only with durableLayout
+//	          journals  count, then by number: number, journal, started; from durableLayout on
 //	          ready     count of levels, then by level: level, count, then by seq a chain, see appendDelta
 //	          delayed   count, then by time: at, entry
 //	          dying     count, then by seq: entry, at, reason, note

@@ -27,6 +27,7 @@ var sections = []section{
 	{6, (*Queue).hasFlowSeals, (*Queue).viewFlowSeals, (*Machine).decodeFlowSeals},
 	{8, (*Queue).hasLeases, (*Queue).viewLeases, (*Machine).decodeLeases},
 	{9, (*Queue).hasOverheads, (*Queue).viewOverheads, (*Machine).decodeOverheads},
+	{10, (*Queue).hasControls, (*Queue).viewControls, (*Machine).decodeControls},
 }
 
 // sectionWriter is where the view of a section is written.

@@ -112,6 +112,9 @@ func (q *Queue) expire(out []Effect) []Effect {
 	if q.buckets != nil {
 		q.refillBuckets()
 	}
+	if q.controls != nil {
+		q.openOwnBuckets()
+	}
 	q.expireIDs()
 	return q.expireReady(out)
 }
@@ -132,6 +135,9 @@ func (q *Queue) due() model.Instant {
 	if q.buckets != nil {
 		b, _ := btree.Min(q.buckets.byNext)
 		at = earlier(at, b.next)
+	}
+	if q.controls != nil {
+		at = earlier(at, q.controls.nextOpening())
 	}
 	return earlier(q.idsDue(earlier(at, q.nextTokenAt())), q.lifetimeEnd())
 }

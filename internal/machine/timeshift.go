@@ -36,6 +36,9 @@ func (m *Machine) shift(by model.Instant) {
 		if s := q.buckets; s != nil {
 			rewriteTree(&s.byName, newBucketsByName, func(b *groupBucket) { move(&b.bucket.Full) })
 		}
+		if s := q.controls; s != nil {
+			rewriteTree(&s.byName, newControls, func(c *groupControl) { move(&c.bucket.Full) })
+		}
 		if r := q.retained; r != nil {
 			move(&r.dedup.until, &r.inbox.until, &r.status.until)
 		}

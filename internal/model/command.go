@@ -71,6 +71,8 @@ const (
 	CmdLeave        CommandKind = 51 // keep such a consumer for its lease, since its server stops
 
 	CmdRevive CommandKind = 56 // begin a log that continues from one replica, and may have lost its end
+
+	CmdControlGroup CommandKind = 57 // pause or resume one message group, or set its limits
 )
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

@@ -13,6 +13,9 @@ type Stats struct {
 	Consumers int   // subscribed consumers; those for Get do not count
 	IDs       int   // message ids that Settings.Dedup remembers; some may have expired
 	InboxIDs  int   // likewise, ids that the inbox remembers
+
+	PausedGroups int // message groups that are paused, with or without messages
+	PausedReady  int // those of Ready that belong to them
 }
 
 // Counters are the totals of a queue since it was declared. They are part of the machine's state.

@@ -10,4 +10,5 @@ type StepActivity struct {
 	Due       Instant // the end of its delay, or of the rate limit if Limited; 0: none
 
 	Paused, NoConsumer bool // of the queue
+	GroupPaused        bool // its message group is paused
 }

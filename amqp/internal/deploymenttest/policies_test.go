@@ -157,6 +157,18 @@ func TestNewTTLSparesTheBacklog(t *testing.T) {
 	})
 }
 
+func TestNewTTLSparesAPausedGroup(t *testing.T) {
+	clock := bourse.NewTestClock(time.Now())
+	const q = `queues {"name":"q"}`
+	s := serve(t, file(q), bourse.Options{Clock: clock}, amqp.Options{})
+	b := s.VHost("/").Broker
+	require.NoError(t, b.PauseGroup(t.Context(), "q", "tenant"))
+	require.NoError(t, b.Publish(t.Context(), bourse.Message{RoutingKey: "q", GroupID: "tenant"}))
+	clock.Advance(time.Hour)
+	s.reload(file(q, policy("q", `{"message-ttl":60000}`)))
+	require.Zero(t, s.queue("/", "q").TTL)
+}
+
 func TestFileTakesOverAnEarlierImport(t *testing.T) {
 	dir, text := t.TempDir(), file(`queues {"name":"q"}`, policy("q", `{"max-length":4}`))
 	b := brokertest.Open(t, bourse.Options{Dir: dir})

@@ -59,6 +59,6 @@
 //   - flowsteps.go: released steps on their way to a queue and in it; room for more
 //   - backup.go, backupremote.go: the state at one moment for a backup, on this node or at a host
 //   - stats.go, memoryusage.go: statistics; reporting to the memory limit
-//   - groupstats.go: the statistics of message groups
+//   - groupstats.go, configuredgroups.go: the statistics of message groups; those that are paused or have limits
 //   - deletionlog.go: logging queues that are deleted with messages in them
 package replica

@@ -72,6 +72,7 @@ func TestHostCallsKeepTheirNames(t *testing.T) {
 	describeCall(s, callFollows)
 	describeCall(s, callForwarded)
 	describeCall(s, callGroupStats)
+	describeCall(s, callConfiguredGroups)
 	describeCall(s, callHead)
 	describeCall(s, callInbox)
 	describeCall(s, callJournal)

@@ -49,6 +49,7 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 		dst = model.AppendTargets(model.AppendHeader(dst, model.CmdEnqueue, at), simIDs(c.Targets))
 		m := model.Message{Priority: c.Message.Priority, TTL: c.Message.TTL, Body: sim.AppendBody(nil, c.Message.Number)}
 		m.MaxRetries = c.Message.Retries
+		m.GroupID = simGroups[c.Message.Group]
 		if c.Message.Key != 0 {
 			m.ID = strconv.FormatUint(c.Message.Key, 10)
 		}
@@ -73,6 +74,8 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 		return simRecord(c).AppendTo(dst, at)
 	case sim.Signal:
 		return simSignal(c).AppendTo(dst, at)
+	case sim.Control:
+		return machine.ControlGroup{Queue: queue, GroupChange: simGroupChange(c)}.AppendTo(dst, at)
 	case sim.AckUpTo:
 		return machine.AckUpTo{Queue: queue, Consumer: consumer, Tag: c.Tag}.AppendTo(dst, at)
 	case sim.Take:
@@ -104,6 +107,19 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 	case sim.Move: // made by DeadLetter
 	}
 	panic("a kind of command that Encode does not know")
+}
+
+var simGroups = [...]string{"", "a", "b", "c"}
+
+func simGroupChange(c *sim.Command) model.GroupChange {
+	change := model.GroupChange{
+		Group: simGroups[c.Message.Group], Action: []model.GroupAction{model.GroupPause, model.GroupResume, model.GroupSetLimits}[c.Action],
+		Limits: model.GroupLimits{Concurrency: c.Limits.Most},
+	}
+	if c.Limits.Every > 0 {
+		change.Limits.Rate = model.Rate{Deliveries: 1, Per: c.Limits.Every}
+	}
+	return change
 }
 
 func simProgress(c *sim.Command) string {
@@ -178,6 +194,7 @@ func simDeclarations(s *sim.Spec) []model.Declaration {
 	q := model.Settings{
 		Name: s.Name, Priorities: s.Levels, MaxRetries: s.Retries, AckDeadline: s.Deadline, TTL: s.TTL,
 		Dedup: model.Dedup{Window: s.Window}, SingleActiveConsumer: s.Single, Concurrency: s.Most, Status: simStatus(s),
+		GroupConcurrency: model.NoLimit,
 		Retry: model.Backoff{Min: s.Retry.Min, Max: s.Retry.Max, Factor: float64(s.Retry.Percent) / 100,
 			Jitter: float64(s.Retry.Jitter) / 100},
 	}
@@ -409,6 +426,7 @@ func simTame(t *testing.T, r *sim.Report) {
 		"snapshots": r.Snapshots, "restores": r.Restores, "vanished consumers": r.Vanished, "deleted queues": r.Deleted,
 		"purges": r.Purged, "amendments": r.Changed, "repeated publishes": r.Repetitions, "late ticks": r.LateTicks,
 		"activations": r.Activated, "saves of progress": r.Saved, "suspensions": r.Suspended, "signals": r.Signalled,
+		"changes of message groups": r.Controlled,
 	} {
 		if n < r.Runs/4 {
 			t.Errorf("the simulation is too tame: only %d %s in %d runs", n, name, r.Runs)

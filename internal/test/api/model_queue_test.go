@@ -103,7 +103,8 @@ func (q *refQueue) heads() (heads []*refEntry) {
 		} else {
 			firsts[e.group] = true
 			turn = q.turns[e.group]
-			if limit := q.GroupConcurrency; limit != bourse.NoLimit && q.atWork(e.group) >= limit || !q.throttled[e.group].IsZero() {
+			limit := cmp.Or(q.controls[e.group].concurrency, q.GroupConcurrency)
+			if q.controls[e.group].paused || limit != bourse.NoLimit && q.atWork(e.group) >= limit || !q.throttled[e.group].IsZero() {
 				continue
 			}
 		}

@@ -53,6 +53,7 @@ type refQueue struct {
 	paused     bool
 	tokens     refCredit            // see model_queue_test.go
 	groupRates map[string]*refQueue // for each group, a queue that has GroupRate as its Rate
+	controls   map[string]refControl
 	throttled  map[string]time.Time // the groups at their rate, and until when
 	count      bourse.QueueStats
 }
@@ -455,6 +456,9 @@ func (r *reference) get(queue string) (*refDelivery, *refConsumer, error) {
 	if q.paused || q.saturated() || !q.heldUntil(r.clock.Now()).IsZero() {
 		return nil, nil, bourse.ErrHeldBack
 	}
+	if len(q.heads()) == 0 && q.pausedReady() > 0 {
+		return nil, nil, bourse.ErrHeldBack
+	}
 	if len(q.heads()) == 0 {
 		return nil, nil, bourse.ErrEmpty
 	}
@@ -712,7 +716,7 @@ func (q *refQueue) stats(now time.Time) bourse.QueueStats {
 	s.Delayed = len(q.delayed)
 	s.HeldUntil = q.heldUntil(now)
 	s.Paused = q.paused
-	if s.HeldUntil.IsZero() && len(q.throttled) > 0 && len(q.ready) > 0 && len(q.heads()) == 0 {
+	if s.HeldUntil.IsZero() && len(q.throttled) > 0 && len(q.ready) > q.pausedReady() && len(q.heads()) == 0 {
 		s.HeldUntil = slices.MinFunc(slices.Collect(maps.Values(q.throttled)), time.Time.Compare)
 	}
 	if q.Priorities > 1 {
@@ -726,6 +730,7 @@ func (q *refQueue) stats(now time.Time) bourse.QueueStats {
 			l.Oldest = now.Sub(e.arrived) // the first of them is the last here
 		}
 	}
+	q.addPausedGroups(&s, now)
 	s.Length = int64(s.Ready + s.Delayed)
 	s.MaxMessages = q.MaxMessages
 	s.MaxBytes = q.MaxBytes

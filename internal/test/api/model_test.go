@@ -261,7 +261,7 @@ func (s *sequence) operation() {
 		},
 		func() { s.declare(s.exchange(one(s.t, "exchange", modelExchanges))) }, s.remove, s.update,
 		s.publishAtomic, s.ackAndPublish, s.ackAndPublish,
-		s.pause, s.plan, s.giveUp, s.flood, s.submit, s.submit, s.saveProgress, s.saveProgress,
+		s.pause, s.plan, s.giveUp, s.flood, s.submit, s.submit, s.saveProgress, s.saveProgress, s.controlGroup, s.controlGroup,
 	}
 	ops[rapid.IntRange(0, len(ops)-1).Draw(s.t, "operation")]()
 }

@@ -88,6 +88,8 @@ func TestSemanticsExclusive(t *testing.T) {
 		"purge":              func() error { _, err := b.Purge(ctx, "theirs"); return err },
 		"pause":              func() error { return b.Pause(ctx, "theirs") },
 		"resume":             func() error { return b.Resume(ctx, "theirs") },
+		"pause a group":      func() error { return b.PauseGroup(ctx, "theirs", "g") },
+		"configured groups":  func() error { _, err := b.ConfiguredGroups(ctx, "theirs", "", 1); return err },
 		"subscribe":          func() error { _, err := b.Subscribe(ctx, "theirs", bourse.SubscribeOptions{}); return err },
 		"get":                func() error { _, err := b.Get(ctx, "theirs"); return err },
 		"inbox":              func() error { _, err := b.Inbox("theirs"); return err },

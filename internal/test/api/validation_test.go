@@ -433,6 +433,7 @@ func TestRefusals(t *testing.T) {
 		"ack":                func() error { return delivered.AckSync(ended) },
 		"pause":              func() error { return b.Pause(ended, "q") },
 		"resume":             func() error { return b.Resume(ended, "q") },
+		"pause a group":      func() error { return b.PauseGroup(ended, "q", "g") },
 	} {
 		row(name+" with an ended context", context.Canceled, call)
 	}

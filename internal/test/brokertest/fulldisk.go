@@ -19,13 +19,18 @@ func Program() []bourse.Declaration {
 	}
 }
 
-// Install gives b the declarations of Program at version 1. By then "q" was updated once, and is paused.
+var tenantLimits = bourse.GroupLimits{Rate: bourse.Rate{Deliveries: 5}}
+
+// Install gives b the declarations of Program at version 1. By then "q" was updated once, and is paused. So is one of its message
+// groups, which has limits too.
 func Install(ctx context.Context, t *testing.T, b *bourse.Broker) {
 	t.Helper()
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	_, err := b.Reconcile(ctx, bourse.ReconcileOptions{Version: 1}, Program()...)
 	require.NoError(t, err)
 	require.NoError(t, b.Pause(ctx, "q"))
+	require.NoError(t, b.PauseGroup(ctx, "q", "tenant"))
+	require.NoError(t, b.SetGroupLimits(ctx, "q", "tenant", tenantLimits))
 }
 
 // StartOnFullDisk makes the calls of a program that starts after Install, and consumes one message. The disk must stay full meanwhile.
@@ -60,6 +65,13 @@ func StartOnFullDisk(ctx context.Context, t *testing.T, b *bourse.Broker) {
 	require.ErrorIs(t, b.Update(ctx, changed), bourse.ErrDiskFull)
 	require.ErrorIs(t, b.Declare(ctx, append(Program(), bourse.Queue{Name: "new"})...), bourse.ErrDiskFull)
 	require.NoError(t, b.Check(Program()...))
+
+	require.NoError(t, b.PauseGroup(ctx, "q", "tenant"))
+	require.NoError(t, b.SetGroupLimits(ctx, "q", "tenant", tenantLimits))
+	require.ErrorIs(t, b.PauseGroup(ctx, "q", "another"), bourse.ErrDiskFull)
+	require.ErrorIs(t, b.SetGroupLimits(ctx, "q", "tenant", bourse.GroupLimits{Concurrency: 2}), bourse.ErrDiskFull)
+	require.NoError(t, b.ResumeGroup(ctx, "q", "tenant"))
+	require.NoError(t, b.SetGroupLimits(ctx, "q", "tenant", bourse.GroupLimits{}))
 
 	require.NoError(t, b.Resume(ctx, "q"))
 	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})

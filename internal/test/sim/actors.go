@@ -94,6 +94,10 @@ func (w *Runner) step() {
 // act proposes one command, or a few. A new, independent feature of queues gets a line here, fields in Command and Spec, and rules
 // in the observer.
 func (w *Runner) act() {
+	if w.grouped && w.oneIn(15) {
+		w.control()
+		return
+	}
 	switch k := w.rng.IntN(212); {
 	case k >= 200:
 		w.signal()
@@ -207,6 +211,9 @@ func (w *Runner) publishOne() {
 	}
 	if w.oneIn(4) {
 		c.Message.Key = 1 + uint64(w.rng.IntN(12))
+	}
+	if w.grouped && w.oneIn(2) {
+		c.Message.Group = w.anyGroup()
 	}
 	if w.oneIn(6) {
 		c.Message.Retries = 1 + w.rng.IntN(4)
@@ -514,6 +521,7 @@ func (w *Runner) drain() {
 		c := Command{Kind: Attach, At: w.clock, Queue: v.id, Consumer: w.session<<32 | uint64(w.numbers), Prefetch: 1 + w.rng.IntN(20)}
 		w.addActor(c.Consumer, v.id, good)
 		w.submit(&c)
+		w.resumeGroups(v)
 	}
 	for n := 1; w.drainOnce(); n++ {
 		if n > 10_000 {

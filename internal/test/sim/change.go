@@ -98,6 +98,7 @@ func (o *observer) changeOne(ref uint64, v *view, m *message, c *Command, out *O
 		m.ref = ref
 		m.number = c.Message.Number
 		m.storedID = c.Message.id()
+		m.storedGroup = 0
 		m.priority = 0
 		m.cycle = 0
 	case m.journal != c.Message.Journal || m.journal.pending() >= 0:
@@ -148,6 +149,7 @@ func (o *observer) replay(ref uint64, v *view, m *message, c *Command, out *Outc
 		return
 	}
 	msg := Message{Number: m.number, Priority: m.priority, Retries: m.retries, Progress: c.Message.Progress, Journal: m.journal}
+	msg.Group = m.storedGroup
 	id := m.storedID
 	v.count.Replayed++
 	o.end(v, m)

@@ -37,6 +37,8 @@ func (o *observer) command(ref uint64, c *Command, out *Outcome) {
 		inQueue(o.save, Gone)
 	case Record:
 		inQueue(o.record, Gone)
+	case Control:
+		inQueue(o.control, Gone)
 	case Signal:
 		inQueue(o.signal, Gone)
 	case AckUpTo:
@@ -112,6 +114,7 @@ func (o *observer) move(ref uint64, c *Command, out *Outcome) {
 	}
 	kept := 0
 	msg := Message{Number: dead.number, Priority: dead.priority, Retries: dead.retries, Progress: dead.progress, Journal: dead.journal}
+	msg.Group = dead.storedGroup
 	for _, id := range c.Targets {
 		if v := o.queue(id); v != nil {
 			o.arrive(v, ref, &msg, dead.storedID, dead.cycle)
@@ -244,7 +247,9 @@ func (o *observer) take(v *view, c *Command, out *Outcome) {
 		return
 	}
 	if out.Code != OK { // a message that is ready now should have been delivered
-		answered(c, out, Empty)
+		if out.Code != Held || !v.mayHoldBack() {
+			answered(c, out, Empty)
+		}
 		v.refused(o.now)
 	}
 }
@@ -252,7 +257,7 @@ func (o *observer) take(v *view, c *Command, out *Outcome) {
 // refused checks that no message of v is ready. A message that is just becoming due may still end before it is delivered.
 func (v *view) refused(now int64) {
 	for m := range v.readyAt(now) {
-		if life := v.life(m); life == 0 || life > 0 && m.start+int64(life) > now {
+		if life := v.life(m); (life == 0 || life > 0 && m.start+int64(life) > now) && !v.mayBeBlocked(m, now) {
 			fail("I21", "queue %d: message %d is ready, and is not given to who asks", v.id, m.number)
 		}
 	}

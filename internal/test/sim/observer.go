@@ -40,9 +40,10 @@ type view struct {
 	active    uint64 // the single active consumer; 0: none
 	due       int64  // when something will be due here; 0: never
 	count     Counts
-	durable   bool // a handler has written to a journal here
-	touched   bool // this command concerns the queue
-	lapsed    bool // a message with the TTL NoWait has expired with this command
+	controls  [1 + messageGroups]control // by message group; the first stays zero
+	durable   bool                       // a handler has written to a journal here
+	touched   bool                       // this command concerns the queue
+	lapsed    bool                       // a message with the TTL NoWait has expired with this command
 }
 
 // repeats reports whether v has taken a message with that id within its window. If not, it remembers the id from now on.
@@ -69,30 +70,32 @@ const (
 
 // message is the copy of a message in one queue.
 type message struct {
-	ref        uint64
-	number     uint64
-	priority   uint8
-	level      uint8
-	state      state
-	reason     Reason
-	ordered    bool // if dying: its move has been requested
-	arrived    int64
-	start      int64 // its TTL counts from here
-	ttl        time.Duration
-	lo, hi     int64
-	deliveries uint32
-	failures   uint32
-	consumer   uint64
-	tag        uint64
-	slot       int32
-	deadline   int64
-	retries    int // Message.Retries
-	progress   int64
-	journal    Journal
-	started    bool   // it is a durable job of this queue, and has written to its journal
-	id         uint64 // as its queue knows it
-	storedID   uint64 // as the command at ref has it
-	seq        uint64 // of its arrival here, from 1
+	ref         uint64
+	number      uint64
+	priority    uint8
+	level       uint8
+	state       state
+	reason      Reason
+	ordered     bool // if dying: its move has been requested
+	arrived     int64
+	start       int64 // its TTL counts from here
+	ttl         time.Duration
+	lo, hi      int64
+	deliveries  uint32
+	failures    uint32
+	consumer    uint64
+	tag         uint64
+	slot        int32
+	deadline    int64
+	retries     int // Message.Retries
+	progress    int64
+	journal     Journal
+	started     bool   // it is a durable job of this queue, and has written to its journal
+	id          uint64 // as its queue knows it
+	storedID    uint64 // as the command at ref has it
+	group       int    // as its queue knows it
+	storedGroup int    // as the command at ref has it
+	seq         uint64 // of its arrival here, from 1
 	// cycle has a bit for each queue where the message was dead-lettered since a consumer last rejected it, to detect cycles. The bits
 	// come from queue names, since a deleted queue may be declared again.
 	cycle uint64
@@ -281,16 +284,22 @@ func (o *observer) expireDue(v *view, m *message) {
 func (o *observer) finish(v *view) {
 	v.due = 0
 	ready, unsure, delayed, held, dead := 0, 0, 0, 0, 0
+	deliverable := 0
 	for m := range v.present {
 		at := int64(0)
 		switch m.state {
 		case waiting:
 			switch {
 			case m.hi <= v.now && v.life(m) == NoWait:
-				o.die(v, m, Expired)
-				v.lapsed = true
+				o.lapse(v, m)
 			case m.hi <= v.now:
 				ready++
+				if !v.mayBeBlocked(m, v.now) {
+					deliverable++
+				}
+				if opens := v.controls[m.group].opens; opens > v.now && (v.due == 0 || opens < v.due) {
+					v.due = opens
+				}
 				at = v.expires(m)
 			case m.lo > v.now:
 				delayed++
@@ -315,10 +324,10 @@ func (o *observer) finish(v *view) {
 			fail("I10", "queue %d: message %d is dead, and nobody is told to move it", v.id, m.number)
 		}
 	}
-	if (ready > 0 || v.lapsed) && !v.atUnackedLimit() {
+	if (deliverable > 0 || v.lapsed) && !v.atUnackedLimit() {
 		for i := range v.consumers {
 			if c := &v.consumers[i]; c.outstanding < c.prefetch && v.serves(c.id) {
-				fail("I21", "queue %d: %d messages are ready and consumer %x has room", v.id, ready, c.id)
+				fail("I21", "queue %d: %d messages are ready and consumer %x has room", v.id, deliverable, c.id)
 			}
 		}
 	}
@@ -333,6 +342,12 @@ func (o *observer) finish(v *view) {
 		v.copies = slices.DeleteFunc(v.copies, func(m message) bool { return m.state == ended })
 		v.ended = 0
 	}
+}
+
+// lapse expires m, which has the TTL NoWait and was not delivered. Unless its group is the reason, no consumer may have room.
+func (o *observer) lapse(v *view, m *message) {
+	v.lapsed = v.lapsed || !v.mayBeBlocked(m, v.now)
+	o.die(v, m, Expired)
 }
 
 // atUnackedLimit reports whether v has reached its limit of unacked messages.
@@ -428,7 +443,7 @@ func (o *observer) arrive(v *view, ref uint64, msg *Message, id, cycle uint64) {
 	m := message{
 		ref: ref, number: msg.Number, priority: msg.Priority, level: uint8(min(int(msg.Priority), v.spec.Levels-1)),
 		arrived: o.now, start: o.now, ttl: msg.TTL, cycle: cycle, lo: o.now, hi: o.now, retries: msg.Retries, progress: msg.Progress,
-		journal: msg.Journal, started: v.durable && msg.Journal.written(), id: id, storedID: id,
+		journal: msg.Journal, started: v.durable && msg.Journal.written(), id: id, storedID: id, group: msg.Group, storedGroup: msg.Group,
 	}
 	if msg.ReadyAt > o.now {
 		m.lo = msg.ReadyAt
@@ -558,8 +573,7 @@ func (o *observer) forward(e *Effect) {
 		fail("I10", "queue %d: the order to move what lies at %d, which is not there", v.id, e.Ref)
 	}
 	if m.state == waiting && m.hi <= v.now && v.touched && v.life(m) == NoWait { // the effect comes before finish has expired the message
-		o.die(v, m, Expired)
-		v.lapsed = true
+		o.lapse(v, m)
 	}
 	if m.state != dying || m.ordered {
 		fail("I10", "queue %d: the order to move message %d, which is in state %d", v.id, m.number, m.state)
@@ -643,6 +657,7 @@ func (o *observer) deliver(e *Effect, taken bool) {
 		fail("I11", "queue %d: consumer %x holds %d of %d and is sent message %d", v.id, c.id, c.outstanding, c.prefetch, m.number)
 	}
 	o.ranked(v, m)
+	v.charge(m)
 	if !taken {
 		v.mayWait(e, c, m)
 		v.balanced(c)
@@ -661,13 +676,19 @@ func (o *observer) deliver(e *Effect, taken bool) {
 }
 
 // ranked checks that m is the next message to deliver. No message of a higher level may be ready, and none of the same level that
-// arrived earlier.
+// arrived earlier. A message group is served in order of arrival, whatever the levels.
 func (o *observer) ranked(v *view, m *message) {
 	for x := range v.readyAt(v.now) {
+		if x.group != 0 && x.group == m.group && x.seq < m.seq {
+			fail("I8", "queue %d delivers message %d before %d of its group, which came before it", v.id, m.number, x.number)
+		}
+		if x.group != 0 {
+			continue
+		}
 		if x.level > m.level {
 			fail("I9", "queue %d delivers message %d of level %d before %d of level %d", v.id, m.number, m.level, x.number, x.level)
 		}
-		if x.level == m.level && x.seq < m.seq {
+		if m.group == 0 && x.level == m.level && x.seq < m.seq {
 			fail("I8", "queue %d delivers message %d before %d, which came before it", v.id, m.number, x.number)
 		}
 	}

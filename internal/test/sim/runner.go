@@ -39,6 +39,7 @@ type Runner struct {
 	gone         []uint64          // ids of deleted queues
 	epochs       map[string]uint64 // the last epoch announced for each queue name
 	most         int               // limit of messages in all queues; at the limit nothing is published
+	grouped      bool              // this run has message groups
 
 	report Report
 }
@@ -62,7 +63,7 @@ type step struct {
 type Report struct {
 	Runs, Commands, Delivered, Acked, Deaths, Moves, Repeated, Parked, Deadlines, Expired, Delayed, Stale, Taken                      int
 	Kills, PowerCuts, LostCommands, Unknown, Snapshots, Restores, Replays, Vanished, Deleted, Purged, Changed, Repetitions, LateTicks int
-	Activated, Saved, Suspended, Signalled                                                                                            int
+	Activated, Saved, Suspended, Signalled, Controlled                                                                                int
 	Trace                                                                                                                             uint64
 }
 
@@ -138,6 +139,7 @@ func (w *Runner) begin(seed uint64) {
 	w.message = 0
 	w.gone = w.gone[:0]
 	w.failing = false
+	w.grouped = seed%4 == 0
 	w.epochs = map[string]uint64{}
 	w.clearProcessState()
 	w.most = 10 + w.rng.IntN(60)
@@ -535,6 +537,8 @@ func (w *Runner) last(n int) []string {
 		case Record, Signal:
 			text += fmt.Sprintf(" queue %d consumer %x tag %d id %d: name %d entry %d value %d pause %v",
 				c.Queue, c.Consumer, c.Tag, c.Message.id(), c.Name, c.Entry, c.Value, c.Pause)
+		case Control:
+			text += fmt.Sprintf(" queue %d group %d action %d %+v", c.Queue, c.Message.Group, c.Action, c.Limits)
 		case Lookahead:
 			text += fmt.Sprintf(" queue %d consumer %x prefetch %d window %d", c.Queue, c.Consumer, c.Prefetch, c.Window)
 		}

@@ -33,6 +33,7 @@
 //	I27  beyond its prefetch a consumer gets messages up to its window, after all free handlers, and none on its last attempt
 //	I28  a journal keeps each entry and the first value of each signal, also after a death and a replay; a wait ends once
 //	I29  Promote ends a sleep, and no wait
+//	I30  a paused message group gets no delivery, and one with limits stays within them; neither holds up another message (see I21)
 package sim
 
 import (
@@ -89,13 +90,15 @@ type Command struct {
 	Message    Message  // Publish; Change: of Edit; its Priority is that of Reprioritize; Save, Replay: its Progress
 	Seq        uint64   // Move, Change: of the message in Queue, by its arrival from 1
 	Change     ChangeKind
-	Ref        uint64 // Edit, Replay: where the message was read
-	Entry      Entry  // Record; Pause is how long it waits
-	Name       int    // Record, Signal; the Message of a Signal has the Key or the Number of its id
-	Value      byte   // Record, Signal
-	Spec       Spec   // Declare, Delete: the name
-	Unused     bool   // Delete: only without consumers
-	Emptied    bool   // Delete: only without messages
+	Ref        uint64      // Edit, Replay: where the message was read
+	Entry      Entry       // Record; Pause is how long it waits
+	Name       int         // Record, Signal; the Message of a Signal has the Key or the Number of its id
+	Value      byte        // Record, Signal
+	Spec       Spec        // Declare, Delete: the name
+	Unused     bool        // Delete: only without consumers
+	Emptied    bool        // Delete: only without messages
+	Action     GroupAction // Control; its Message has the Group
+	Limits     GroupLimits // Control
 }
 
 // Kind is a kind of command.
@@ -120,19 +123,20 @@ const (
 	Lookahead
 	Record
 	Signal
+	Control
 )
 
 func (k Kind) String() string {
 	return [...]string{
 		"publish", "attach", "detach", "settle", "ack up to", "take", "tick", "open", "declare", "delete", "move", "purge", "amend", "save",
-		"lookahead", "record", "signal",
+		"lookahead", "record", "signal", "control",
 	}[k]
 }
 
 // durable reports whether the command is on disk by the time the proposer gets its answer.
 func (c *Command) durable() bool {
 	switch c.Kind {
-	case Publish, Declare, Delete, Move, Purge, Change, Save, Record, Signal:
+	case Publish, Declare, Delete, Move, Purge, Change, Save, Record, Signal, Control:
 		return true
 	case Attach, Detach, Settle, AckUpTo, Take, Tick, Open, Lookahead:
 	}
@@ -180,6 +184,7 @@ type Message struct {
 	Retries  int     // its own retry limit, from 1; 0: that of its queue
 	Progress int64   // the progress that it brings from another queue
 	Journal  Journal // likewise
+	Group    int     // its message group, from 1; 0: none
 }
 
 // AppendBody appends the body of message number.
@@ -249,7 +254,7 @@ const (
 	Refused       // an error
 	Absent        // no such message
 	Busy          // the message is unacked or a dead letter
-	Held          // the queue refuses takes, since it has a single active consumer or Spec.Most unacked messages
+	Held          // the queue refuses takes, since it has a single active consumer, Spec.Most unacked messages or a paused group
 	Conflict      // the job has that signal with another value
 )
 

@@ -26,7 +26,7 @@
 //   - budget.go: keeping calls that block from using up the budget that consumers need
 //   - publish.go: publishes and their stamps
 //   - calls.go, stats.go: declarations, queries and maintenance; statistics, with and without a context
-//   - groupstats.go: the statistics of message groups
+//   - groupstats.go, groupcontrol.go: the statistics of message groups; their pauses and limits
 //   - awaitqueue.go: waiting for a queue to be declared
 //   - topology.go: the cached copy of the server's topology
 //   - jobs.go: waiting for a job, its progress, and finished jobs

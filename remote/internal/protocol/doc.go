@@ -12,7 +12,7 @@
 // Files:
 //   - frames.go: frame kinds, limits, the handshake and the end of a session
 //   - calls.go: the list of calls
-//   - groupstats.go: the calls for the statistics of message groups
+//   - groupstats.go, groupcontrol.go: the calls for the statistics of message groups; for their pauses and limits
 //   - flows.go: the calls of package flow
 //   - messages.go: publishes and deliveries
 //   - consumers.go: the commands of consumers, their events and their state

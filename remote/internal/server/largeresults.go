@@ -107,6 +107,8 @@ func queueOf(args any) string {
 		return a.Queue
 	case protocol.Largest:
 		return a.Queue
+	case protocol.GroupPage:
+		return a.Queue
 	case backend.Locator:
 		return a.Queue
 	case backend.FlowQuery, backend.FlowsQuery:

@@ -199,6 +199,10 @@ func addSeeds(f *testing.F) {
 		callOf(id, protocol.Peek, at),
 		callOf(id, protocol.Arrivals, protocol.Following{Queue: "q", After: "1.1", Limit: 5}),
 		callOf(id, protocol.LargestGroups, protocol.Largest{Queue: "q", N: 5}),
+		callOf(id, protocol.ConfiguredGroups, protocol.GroupPage{Queue: "q", After: "a", N: 5}),
+		callOf(id, protocol.ControlGroup, protocol.Controlling{Queue: "q", Change: model.GroupChange{
+			Group: "g", Action: model.GroupSetLimits, Limits: model.GroupLimits{Concurrency: 2, Rate: model.Rate{Deliveries: 3}},
+		}}),
 		callOf(id, protocol.GroupStats, protocol.Group{Queue: "q", Group: "g"}),
 		callOf(id, protocol.Track, protocol.Tracking{Queue: "q", ID: "id", Durable: true}),
 		callOf(id, protocol.Watch, protocol.Watching{Queue: "q", ID: "id"}),
