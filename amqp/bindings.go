@@ -67,6 +67,8 @@ func (ch *channel) onQueueBind(m *frame.Method) error {
 	if m.ID == frame.QueueBind {
 		if err == nil {
 			err = c.bind(binding, m.Table, target, nil)
+		} else if exceptionOf(err).code == resourceLocked { // RabbitMQ also validates the binding before it checks the owner
+			err = cmp.Or(c.validateBinding(binding, m.Table), err)
 		}
 		if err == nil {
 			ch.answer(m, &frame.Method{ID: frame.QueueBindOk})
@@ -142,6 +144,21 @@ func (c *connection) isBound(b bourse.Binding, args frame.Table) bool {
 		err = c.broker.Check(b)
 	}
 	return !isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange, bourse.ErrInvalid)
+}
+
+// validateBinding returns the exception for a key or arguments that the exchange of b does not accept.
+func (c *connection) validateBinding(b bourse.Binding, args frame.Table) error {
+	x, _, missing := c.vhost.lookUpExchange(b.Exchange)
+	if missing != nil {
+		return c.vhost.exchange(b.Exchange).explain(missing)
+	}
+	if err := c.completeBinding(&b, x.Kind, args); err != nil || x.Kind != bourse.HeadersMatch {
+		return err
+	}
+	if err := c.broker.Check(b); errors.Is(err, bourse.ErrInvalid) {
+		return err
+	}
+	return nil
 }
 
 // unbindEarlier deletes the binding that a broker without variants has made for b. Only its note shows the arguments.

@@ -199,3 +199,17 @@ func TestUnbindingAnInvalidBindingSucceeds(t *testing.T) {
 	p.boundQueue("q", "amq.headers", "", "colour", "red")
 	p.call(method{ID: frame.QueueUnbind, Queue: "q", Exchange: "amq.headers", Table: table("x-match", "other")}, frame.QueueUnbindOk)
 }
+
+func TestABindingIsValidatedBeforeTheOwnerOfItsQueue(t *testing.T) {
+	s := newTestServer(t)
+	owner := s.connect()
+	owner.declare(method{Queue: "q", Exclusive: true})
+	owner.exchange("hash", "x-consistent-hash")
+	bind := func(exchange, key string, args ...any) method {
+		return method{ID: frame.QueueBind, Queue: "q", Exchange: exchange, RoutingKey: key, Table: table(args...)}
+	}
+	s.connect().refused(bind("amq.headers", "", "x-match", "other"), preconditionFailed, "x-match")
+	s.connect().refused(bind("hash", "heavy"), preconditionFailed, "not a weight")
+	s.connect().refused(bind("amq.headers", "", "x-match", "any"), resourceLocked, "locked")
+	s.connect().refused(bind("hash", "1"), resourceLocked, "locked")
+}

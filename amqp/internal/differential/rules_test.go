@@ -136,24 +136,6 @@ var rules = []*rule{
 			return s.ID == frame.BasicConsume && s.target == q && q.quorum() && q.singleActive() && len(s.Table) > 0
 		})
 	}},
-	{name: "binding arguments", topic: "Other arguments, such as `x-queue-mode`, and `no-local`", explains: func(d *difference) bool {
-		byHeaders := map[string]bool{}
-		for i, s := range d.steps {
-			if s.ID == frame.ExchangeDeclare && !s.Passive && !s.seen.has("channel.close") {
-				byHeaders[s.Exchange] = s.Type == "headers"
-			}
-			twin := func(b *step) bool {
-				same := b.Exchange == s.Exchange && b.RoutingKey == s.RoutingKey && b.Destination == s.Destination
-				return same && (b.ID == frame.QueueBind && b.target == s.target || b.ID == frame.ExchangeBind) &&
-					!slices.Equal(b.Table, s.Table)
-			}
-			unbinds := s.ID == frame.QueueUnbind || s.ID == frame.ExchangeUnbind
-			if unbinds && !byHeaders[s.Exchange] && slices.ContainsFunc(d.steps[:i], twin) {
-				return true
-			}
-		}
-		return false
-	}},
 	{name: "alternate behind a bound exchange", topic: "Alternate exchange", explains: func(d *difference) bool {
 		sourceHasAlternate := func(bind *step) bool {
 			alternate := func(s *step) bool {
