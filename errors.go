@@ -40,6 +40,9 @@ var (
 	ErrHeldBack = backend.ErrHeldBack
 	// ErrQueueFull means that a full queue refused the message; see Queue.Overflow. The error is a *RejectedError that names the queue.
 	ErrQueueFull = backend.ErrQueueFull
+	// ErrGroupFull means that the message group of a message has reached Queue.GroupMaxMessages. An error that matches it also matches
+	// ErrQueueFull, and names the queue and the group. The queue may still accept the messages of other groups.
+	ErrGroupFull = backend.ErrGroupFull
 	// ErrMemoryFull means that a publish was blocked by Options.MemoryLimit until its context ended. The error also matches that of the
 	// context. Consume the backlog, or retry later.
 	ErrMemoryFull = backend.ErrMemoryFull

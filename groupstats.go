@@ -15,7 +15,7 @@ const MaxListedGroups = 1000
 // and a dead letter that is leaving the queue, count in none of its figures.
 type GroupStats struct {
 	ID      string // Message.GroupID
-	Backlog int    // Ready + Delayed
+	Backlog int    // Ready + Delayed, which counts against Queue.GroupMaxMessages
 	Ready   int    // messages waiting for a consumer, or for their turn within the group
 	Delayed int    // messages waiting for their delivery time, or for the end of a backoff
 	Unacked int    // messages delivered and not yet settled, including cancelled ones whose handlers have not returned

@@ -109,6 +109,17 @@ type Queue struct {
 	// A group's bucket takes about 130 bytes plus its name until it is full again, even if the group has no messages. Changing GroupRate
 	// refills all buckets.
 	GroupRate Rate
+	// GroupMaxMessages limits the backlog of each Message.GroupID, so that one tenant cannot fill the queue. The backlog is the group's
+	// ready and delayed messages, including those in a backoff; see GroupStats. 0, the default, is no limit. Messages without a GroupID are
+	// not limited. The limit holds in a Transient queue too, and Message.Transient does not evade it. Lowering it drops nothing.
+	//
+	// A publish to a full group is refused with ErrGroupFull, whatever Overflow is: it does not wait, evicts nothing, and leaves no dead
+	// letter. A duplicate needs no room. A transaction is refused as a whole, and the delivery that it acks frees no room. A schedule
+	// retries its run until there is room. A flow or batch is refused if the group of a step is full when the step is submitted.
+	//
+	// Messages that the broker has already accepted are never refused, and may take a group above its limit: retries, requeues, released
+	// steps, dead letters, replayed messages, and the due messages of a Delayed exchange.
+	GroupMaxMessages int64
 	// BackoffFreesGroup stops counting a message against GroupConcurrency while it is in backoff or was released with a delay, so that
 	// failing jobs do not block the healthy ones of their group. Later messages then overtake it, and it goes to the front of its group
 	// when its delay is over. An update does not affect the delays that have begun.
@@ -165,6 +176,7 @@ func (q Queue) settings() model.Settings {
 		Concurrency: q.Concurrency, GroupRate: model.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
 		DeleteOnCancel: q.DeleteOnCancel, AllowGet: q.AllowGet, Note: q.Note, StrictLimits: q.StrictLimits, ZeroMessages: q.ZeroMessages,
 		ZeroBytes: q.ZeroBytes, DeadLetterRefused: q.DeadLetterRefused, QuorumPriorities: q.QuorumPriorities,
+		GroupMaxMessages: q.GroupMaxMessages,
 	}
 }
 
@@ -322,5 +334,6 @@ func queueOf(s model.Settings) Queue {
 		Concurrency: s.Concurrency, GroupRate: Rate(s.GroupRate), BackoffFreesGroup: s.BackoffFreesGroup, Replicas: s.Replicas,
 		DeleteOnCancel: s.DeleteOnCancel, AllowGet: s.AllowGet, Note: s.Note, StrictLimits: s.StrictLimits, ZeroMessages: s.ZeroMessages,
 		ZeroBytes: s.ZeroBytes, DeadLetterRefused: s.DeadLetterRefused, QuorumPriorities: s.QuorumPriorities,
+		GroupMaxMessages: s.GroupMaxMessages,
 	}
 }

@@ -65,7 +65,7 @@ type QueueStats struct {
 	Purged    uint64 // messages that Purge removed
 	Cancelled uint64 // messages that Cancel removed, except dying ones
 	Replayed  uint64 // messages that Replay returned to the queue where they had died
-	Rejected  uint64 // publishes that the full queue refused
+	Rejected  uint64 // publishes that were refused because the queue or their message group was full
 
 	IDs        int    // IDs that Queue.Dedup remembers; some of them may have expired
 	InboxIDs   int    // the same for Queue.Inbox

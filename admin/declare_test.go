@@ -81,7 +81,7 @@ func TestSettingsReadBack(t *testing.T) {
 		},
 		{Shards: 2, Replicas: 5, Status: bourse.StatusMemory{Window: time.Hour, MaxBytes: 1 << 20}},
 		{
-			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true,
+			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true, GroupMaxMessages: 4,
 			Dedup:  bourse.Dedup{UntilStarted: true, OnDuplicate: bourse.DebounceWaiting},
 			Status: bourse.StatusMemory{Window: time.Hour, List: true},
 		},

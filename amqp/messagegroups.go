@@ -3,6 +3,7 @@ package amqp
 import (
 	"bytes"
 	"cmp"
+	"math"
 	"strconv"
 
 	"github.com/boursemq/bourse"
@@ -62,18 +63,25 @@ func (q *declaredQueue) readGroups(args *arguments) {
 		args.refuse(amqpnote.GroupRatePeriod, "it needs %s", amqpnote.GroupRate)
 	}
 	q.GroupRate = bourse.Rate{Deliveries: int(deliveries), Per: period}
+	q.GroupMaxMessages, _ = args.number(amqpnote.GroupMaxLength, 1, math.MaxInt64)
 }
 
 // groupSettings is the part of settings for message groups. Only the arguments that the client has sent are compared, so that workers and
 // publishers need not know them.
 func (q *declaredQueue) groupSettings(of *bourse.Queue) []setting {
-	all := []setting{{amqpnote.GroupConcurrency, absent{}}, {amqpnote.GroupRate, absent{}}, {amqpnote.GroupRatePeriod, absent{}}}
+	all := []setting{
+		{amqpnote.GroupConcurrency, absent{}}, {amqpnote.GroupRate, absent{}}, {amqpnote.GroupRatePeriod, absent{}},
+		{amqpnote.GroupMaxLength, absent{}},
+	}
 	if q.GroupConcurrency != 0 {
 		all[0].value = of.GroupConcurrency
 	}
 	if q.GroupRate.Deliveries != 0 {
 		all[1].value = shown(of.GroupRate.Deliveries)
 		all[2].value = cmp.Or(of.GroupRate.Per.Milliseconds(), 1000)
+	}
+	if q.GroupMaxMessages != 0 {
+		all[3].value = shown(of.GroupMaxMessages)
 	}
 	return all
 }

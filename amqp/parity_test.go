@@ -143,6 +143,18 @@ func TestGroupHeader(t *testing.T) {
 	p.closed(preconditionFailed, bourse.GroupHeader)
 }
 
+func TestGroupMaxLength(t *testing.T) {
+	p := newTestServer(t).connect()
+	p.confirms()
+	p.declare(method{Queue: "q", Table: table(amqpnote.GroupMaxLength, 1)})
+	p.declare(method{Queue: "q"})
+	require.True(t, p.confirmed(method{RoutingKey: "q"}, withHeaders(bourse.GroupHeader, "a"), ""))
+	require.False(t, p.confirmed(method{RoutingKey: "q"}, withHeaders(bourse.GroupHeader, "a"), ""))
+	require.True(t, p.confirmed(method{RoutingKey: "q"}, withHeaders(bourse.GroupHeader, "b"), ""))
+	p.refused(method{ID: frame.QueueDeclare, Queue: "q", Table: table(amqpnote.GroupMaxLength, 2)}, preconditionFailed, "inequivalent")
+	p.refused(method{ID: frame.QueueDeclare, Queue: "r", Table: table(amqpnote.GroupMaxLength, 0)}, preconditionFailed, "max-length")
+}
+
 func TestLengthLimits(t *testing.T) {
 	for _, c := range []struct {
 		overflow, argument string

@@ -30,7 +30,7 @@ func lacksFeature(err error) bool { return isAny(err, bourse.ErrOldMember, backe
 // lacksOnlyParity reports whether err refuses one of the newer settings. The cluster can serve the client's other requests.
 func lacksOnlyParity(err error) bool {
 	refusal, ok := errors.AsType[*engine.FeatureError](err)
-	return ok && refusal.Feature == engine.FeatureAMQPParity
+	return ok && (refusal.Feature == engine.FeatureAMQPParity || refusal.Feature == engine.FeatureTenants)
 }
 
 // declareOrEarlier declares d. If the broker is too old for d, it declares earlier.

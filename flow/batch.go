@@ -19,7 +19,8 @@ import (
 // Close, the call that sends them fails with bourse.ErrPrecondition. Start says what is compared.
 //
 // Add, Flush and Close wait at a full queue with bourse.Block, and store jobs as its consumers make room. If ctx ends first, the error
-// matches both bourse.ErrQueueFull and ctx.Err(). As with Publish, a handler must not wait for room in its own queue.
+// matches both bourse.ErrQueueFull and ctx.Err(). As with Publish, a handler must not wait for room in its own queue. They do not wait
+// for a full message group, but fail with bourse.ErrGroupFull and can be called again.
 //
 // A flow that gets no jobs for OpenTimeout before Close is cancelled. That time starts again after an outage of the broker, and does not
 // run while a call waits for room.

@@ -180,7 +180,8 @@ func Chain(steps ...Step) []Step {
 //
 // Nothing is stored if the error is a *bourse.InvalidError (for example for a cycle, or an unknown name in After), bourse.ErrNotFound for a
 // queue that does not exist, or ErrQueueFull (see Flow.WaitForRoom). Like Publish, Start blocks while Options.MemoryLimit is reached.
-// Repeating steps that are already stored needs no room, either in memory or in their queues.
+// Repeating steps that are already stored needs no room, either in memory or in their queues. If the message group of a step is full, the
+// error is bourse.ErrGroupFull, also with WaitForRoom.
 //
 // ErrPrecondition means that the ID belongs to a flow with other steps, arguments or settings. Everything that is stored of a job is
 // compared, except what can differ between two attempts: trace headers, values of type time.Time, and a Delay, TTL or Timeout that is not a

@@ -37,6 +37,8 @@ var (
 var (
 	// ErrUnreadable is an engine.ErrStorage that concerns one message; the log continues to work.
 	ErrUnreadable = errtext.Errorf("%w: unreadable", engine.ErrStorage)
+	// ErrGroupFull is the ErrQueueFull of one message group.
+	ErrGroupFull = errtext.Errorf("%w: the message group has reached Queue.GroupMaxMessages", ErrQueueFull)
 	// ErrNoInbox is the error for a queue without an inbox.
 	ErrNoInbox = engine.Invalid("Queue.Inbox", "is not set")
 	// ErrDeliveryLost is why the handler of a client is cancelled after the event Lost.
@@ -48,6 +50,9 @@ var (
 
 // NoQueue returns ErrNotFound with the name of the queue.
 func NoQueue(name string) error { return errtext.Errorf("queue %.255q: %w", name, engine.ErrNotFound) }
+
+// GroupFull returns ErrGroupFull with the ID of the message group.
+func GroupFull(group string) error { return errtext.Errorf("group %q: %w", group, ErrGroupFull) }
 
 // UnknownOutcome adds ErrUnknownOutcome to the error of a call that has already changed something, or may have. By itself, err would say
 // that nothing has changed.

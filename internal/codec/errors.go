@@ -34,7 +34,7 @@ var Sentinels = []Sentinel{
 	{"unknownKind", backend.ErrUnknownKind}, {"autoAck", backend.ErrAutoAck}, {"notAtomic", backend.ErrNotAtomic},
 	{"unreadable", backend.ErrUnreadable}, {"noInbox", backend.ErrNoInbox}, {"cutOff", backend.ErrSessionLost},
 	{"wouldBlock", backend.ErrWouldBlock}, {"signalConflict", backend.ErrSignalConflict}, {"signalTooLate", backend.ErrSignalTooLate},
-	{"signalDead", backend.ErrSignalDead}, {"otherBroker", backend.ErrOtherBroker},
+	{"signalDead", backend.ErrSignalDead}, {"otherBroker", backend.ErrOtherBroker}, {"groupFull", backend.ErrGroupFull},
 
 	{"disconnected", backend.ErrDisconnected}, {"denied", backend.ErrDenied}, {"unsupported", backend.ErrUnsupported},
 	{"canceled", context.Canceled}, {"deadlineExceeded", context.DeadlineExceeded}, {"exist", fs.ErrExist}, {"notExist", fs.ErrNotExist},

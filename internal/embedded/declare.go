@@ -135,7 +135,7 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 	// Only these settings need a check against the engine. The others that it may refuse cannot be updated.
 	s, _ := d.(model.Schedule)
 	newer := q.Replicas != 0 || q.WorkflowField() != "" || s.Message.OwnRetries() || model.AMQPField(d) != "" || q.HasParity()
-	if err == nil && (q.Status.Window != 0 || newer) {
+	if err == nil && (q.Status.Window != 0 || q.GroupMaxMessages != 0 || newer) {
 		err = b.checkPlacement(ctx, ds)
 	}
 	if err != nil {

@@ -100,6 +100,9 @@ func (t *tally) refusedBy(a engine.Answer) {
 // refusal converts the machine's refusal to the one that the caller gets.
 func (b *Broker) refusal(refusal machine.Refusal) backend.Refusal {
 	r := backend.Refusal{Queue: b.QueueName(refusal.Queue), Err: backend.ErrQueueFull}
+	if refusal.Why == machine.RefusedGroupFull {
+		r.Err = backend.GroupFull(refusal.Group)
+	}
 	if refusal.Why == machine.RefusedLarge {
 		r.Err = engine.Invalid("Message.Body", "takes %d bytes with headers and names, more than Queue.MaxBytes", refusal.Size)
 	}
@@ -215,11 +218,15 @@ func (br *branch) Done(a engine.Answer, err error) {
 	}
 }
 
-// fullError converts an AnswerFull to an error that names the full queues.
+// fullError converts an AnswerFull to an error that names the full queues. It names no message group, since Stats and Health show it.
 func (b *Broker) fullError(a engine.Answer) error {
 	_, refused, err := machine.DecodeRefused(a.Data)
 	for _, refusal := range refused {
-		err = errors.Join(err, errtext.Errorf("queue %q: %w", b.QueueName(refusal.Queue), backend.ErrQueueFull))
+		why := backend.ErrQueueFull
+		if refusal.Why == machine.RefusedGroupFull {
+			why = backend.ErrGroupFull
+		}
+		err = errors.Join(err, errtext.Errorf("queue %q: %w", b.QueueName(refusal.Queue), why))
 	}
 	return err
 }

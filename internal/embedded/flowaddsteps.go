@@ -247,6 +247,9 @@ func (x *addition) confirmQueues(ctx context.Context) error {
 }
 
 func (x *addition) try(ctx context.Context) error {
+	if err := x.checkGroups(ctx); err != nil {
+		return err
+	}
 	parts, err := x.encodeSteps(ctx)
 	if err != nil {
 		return err

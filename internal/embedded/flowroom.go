@@ -41,7 +41,7 @@ func (b *Broker) OfferSteps(ctx context.Context, o backend.StepOffer) (taken bac
 		if x.found.Idle >= keepOpenInterval { // a caller with a short timeout never waits long enough for AwaitStepRoom to do this
 			x.keepOpen(x.fresh.Run)
 		}
-		return taken, nil
+		return taken, x.checkGroups(ctx) // a full group does not wait for room in its queue
 	}
 	x.keepFirst(taken.Count)
 	if err := x.compare(ctx); err != nil {

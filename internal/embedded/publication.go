@@ -323,7 +323,7 @@ func (p *publication) reserve(ctx context.Context) error {
 	targets, _ := p.broker.route(&p.message, p.id(), nil)
 	for _, id := range targets {
 		if r := p.broker.Replicas.Of(id); r != nil {
-			reserved, err := r.Backpressure.Reserve(ctx, id, p.cost())
+			reserved, err := r.Backpressure.Reserve(ctx, id, p.message.GroupID, p.cost())
 			p.reserved = reserved
 			if reserved || err != nil {
 				return err

@@ -35,6 +35,9 @@ func (b *Broker) needRetries(ctx context.Context, m *model.Message, prefix strin
 
 // needSettings returns nil once all replicas can read d.
 func (b *Broker) needSettings(ctx context.Context, d model.Declaration) error {
+	if q, _ := d.(model.Settings); q.GroupMaxMessages != 0 {
+		return b.Mode.Need(ctx, engine.FeatureTenants, "Queue.GroupMaxMessages")
+	}
 	if field := model.ParityField(d); field != "" {
 		return b.Mode.Need(ctx, engine.FeatureAMQPParity, field)
 	}

@@ -49,6 +49,12 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 	no := Refusal{Queue: id, Why: RefusedWaits, Size: a.UncompressedSize(size), Turn: turn}
 	q.blocked.stalled = q.blocked.stalled && !first
 	switch {
+	case q.groupRefuses(&a, r):
+		no = q.groupRefusal(no.Size, &a)
+		q.Count.Rejected++
+		if !q.blocked.stalled { // otherwise earlier turns still wait
+			q.blocked.end(turn)
+		}
 	case q.sealedForPublish():
 		q.blocked.stalled = q.blocked.given > 0
 	case q.isDuplicate(&a, r) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has changed the overflow policy

@@ -165,7 +165,7 @@ func TestCommandRoundTrip(t *testing.T) {
 		require.Equal(t, flag, r.Bool())
 		require.NoError(t, r.Done())
 
-		refused := []Refusal{{queue, refusedReasonOf(flag), uint32(tag), tag}, {queue + 1, RefusedFull, 0, 0}}
+		refused := []Refusal{{queue, refusedReasonOf(flag), uint32(tag), tag, ""}, {queue + 1, RefusedGroupFull, 0, 0, "group"}}
 		answer := refusedAnswer(3, refused)
 		require.Equal(t, AnswerFull, answer.Code)
 		kept, got, err := DecodeRefused(answer.Data)

@@ -140,6 +140,7 @@
 //   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery that blocks its group
 //   - groupbacklog.go, groupstats.go: the message groups, sorted by their backlogs; their statistics
 //   - maxlength.go, evict.go: length limits; which messages are evicted
+//   - groupmaxlength.go: the length limit of each message group
 //   - strictlimits.go: length limits as RabbitMQ has them
 //   - blockedpublish.go, refusal.go: publishes that wait for room; the answer to a refused publish
 //   - ratelimit.go, grouprate.go: the rate limit of a queue, and of each message group

@@ -43,7 +43,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 			continue
 		}
 		before := q.Count.Duplicates
-		if q.Def.Limited() || q.holdsPublishes() {
+		if q.Def.Limited() || q.holdsPublishes() || q.limitsGroupOf(&a) {
 			var no Refusal
 			var kept int
 			kept, no, out = m.acceptLimited(q, ref, plain, &a, r, how, out)

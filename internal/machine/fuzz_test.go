@@ -463,7 +463,8 @@ func decodes(m *Machine, cmd []byte) (ok bool) {
 
 func FuzzRefused(f *testing.F) {
 	for _, refused := range [][]Refusal{
-		nil, {{Queue: 3, Why: RefusedFull, Size: 100}}, {{1, RefusedWaits, 7, 1 << 40}, {2, RefusedLarge, 1 << 31, 0}},
+		nil, {{Queue: 3, Why: RefusedFull, Size: 100}}, {{1, RefusedWaits, 7, 1 << 40, ""}, {2, RefusedLarge, 1 << 31, 0, ""}},
+		{{3, RefusedGroupFull, 7, 0, "group"}},
 	} {
 		f.Add(refusedAnswer(2, refused).Data)
 	}
@@ -475,7 +476,7 @@ func FuzzRefused(f *testing.F) {
 			return
 		}
 		for _, no := range refused {
-			require.Contains(t, []RefusalReason{RefusedFull, RefusedLarge, RefusedWaits}, no.Why)
+			require.Contains(t, []RefusalReason{RefusedFull, RefusedLarge, RefusedWaits, RefusedGroupFull}, no.Why)
 		}
 		out := refusedAnswer(kept, refused).Data
 		require.LessOrEqual(t, len(out), len(in)) // numbers may only get shorter

@@ -59,6 +59,7 @@ const (
 	arrivesCopied                 // likewise, but from another log and without a receipt
 	arrivesDecided                // all its queues have already been checked for room
 	arrivesAsStep                 // its flow is being retried, and no length limit refuses a step
+	arrivesAsRun                  // it is the run of a schedule, from another log
 )
 
 // acceptLimited is accept and advance for a queue with length limits. Timers that are due fire first, because they may free room or use it
@@ -67,6 +68,10 @@ const (
 func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect) (
 	kept int, no Refusal, _ []Effect) {
 	out = m.advance(q, out)
+	if (how == arrivesNew || how == arrivesAsRun) && q.groupRefuses(a, r) {
+		q.Count.Rejected += uint64(bit(how == arrivesNew))
+		return 0, q.groupRefusal(size, a), out
+	}
 	counted := q.counted(size, a, r)
 	if q.deadLettersRefused() && how != arrivesAsStep && !q.fits(counted) && !q.isDuplicate(a, r) {
 		if how == arrivesNew {
@@ -81,7 +86,7 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.
 	}
 	no = Refusal{Queue: q.Def.ID, Size: size}
 	switch {
-	case how == arrivesAgain, how == arrivesCopied, how == arrivesAsStep:
+	case how == arrivesAgain, how == arrivesCopied, how == arrivesAsStep, how == arrivesAsRun:
 		if !q.acceptsDeadLetter(counted, 0, 0) {
 			no.Why = RefusedFull
 		}
@@ -151,10 +156,14 @@ func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reade
 	var refused []Refusal
 	for range ids.Count(1) {
 		q := m.queue(model.QueueID(ids.Uvarint()))
-		if q == nil || !q.Def.Limited() && !q.sealedForPublish() {
+		if q == nil || !q.Def.Limited() && !q.sealedForPublish() && (source != nil || !q.limitsGroupOf(&a)) {
 			continue
 		}
 		out = m.advance(q, out)
+		if source == nil && q.groupRefuses(&a, &message) {
+			refused = append(refused, q.groupRefusal(size, &a))
+			continue
+		}
 		lessMessages, lessBytes := int64(0), int64(0)
 		if q == source && q.countsDying() {
 			lessMessages = 1

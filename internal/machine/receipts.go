@@ -80,10 +80,22 @@ func AppendTransfer(dst []byte, at model.Instant, c model.Receipt) []byte {
 	return model.AppendTargets(c.AppendTo(model.AppendHeader(dst, model.CmdTransfer, at)), []model.QueueID{c.Queue})
 }
 
+// AppendBareTransfer is AppendTransfer without a receipt, so a repeat stores a duplicate. Unlike a CmdEnqueue, it is not taken for a
+// publish. It needs RulesTenants.
+func AppendBareTransfer(dst []byte, at model.Instant, queue model.QueueID) []byte {
+	return AppendTransfer(dst, at, model.Receipt{Queue: queue})
+}
+
 func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c, s := model.DecodeReceipt(r), &m.receipts
 	mustDecode(model.CmdTransfer, r.Err())
+	if c == (model.Receipt{Queue: c.Queue}) {
+		return m.enqueue(ref, size, r, arrivesCopied, out)
+	}
 	how := arrivesAgain
+	if c.Transfer.Kind == model.TransferRun {
+		how = arrivesAsRun
+	}
 	if c.Transfer.Kind == model.TransferRetry { // it shares its receipt with a Replay of the same dead letter, so only one of them counts
 		c.Transfer.Kind = model.TransferReplay
 		how = arrivesAsStep

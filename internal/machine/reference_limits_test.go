@@ -13,6 +13,20 @@ func (q *plainQueue) bounded() bool {
 	return q.def.MaxMessages != 0 || q.def.MaxBytes != 0 || q.def.ZeroMessages || q.def.ZeroBytes
 }
 
+func (q *plainQueue) limitsGroupOf(msg model.Message) bool {
+	return q.def.GroupMaxMessages != 0 && msg.GroupID != ""
+}
+
+// groupLacksRoom reports whether the group of msg cannot take so many more messages.
+func (q *plainQueue) groupLacksRoom(msg model.Message, more int64) bool {
+	for _, m := range q.messages {
+		if m.group == msg.GroupID && (m.state == plainReady || m.state == plainDelayed) {
+			more++
+		}
+	}
+	return q.limitsGroupOf(msg) && more > q.def.GroupMaxMessages
+}
+
 // counts is how much of a message counts against MaxBytes.
 func (q *plainQueue) counts(size uint32, msg model.Message) uint32 {
 	if q.def.StrictLimits && (q.def.MaxBytes != 0 || q.def.ZeroBytes) {
@@ -163,8 +177,13 @@ func (p *plainMachine) enqueue(
 			continue
 		}
 		code = AnswerOK
-		if q.bounded() {
+		if q.bounded() || q.limitsGroupOf(msg) {
 			q.settled(r)
+		}
+		if !died && q.groupLacksRoom(msg, 1) && !q.knows(msg, died) {
+			q.count.Rejected++
+			r.refused = append(r.refused, Refusal{Queue: id, Why: RefusedGroupFull, Size: size, Group: msg.GroupID})
+			continue
 		}
 		if q.passOn(ref, size, msg, died, r) {
 			kept++
@@ -221,6 +240,9 @@ func (p *plainMachine) bring(ref engine.Ref, size uint32, msg model.Message, die
 	for _, id := range targets {
 		if q := p.queue(id); q != nil {
 			code = AnswerOK
+			if q.limitsGroupOf(msg) {
+				q.settled(r)
+			}
 			if q.passOn(ref, size, msg, died, r) || q.takeIn(ref, size, msg, died, r) {
 				kept++
 			}
@@ -267,6 +289,12 @@ func (p *plainMachine) enter(
 	n, bytes := q.waits(nil)
 	switch {
 	case q.knows(msg, false):
+	case q.groupLacksRoom(msg, 1):
+		no = Refusal{Queue: id, Why: RefusedGroupFull, Size: size, Group: msg.GroupID}
+		q.count.Rejected++
+		for !q.stalled && turn < q.given && len(q.waiting) > 0 && q.waiting[0] <= turn {
+			q.waiting = q.waiting[1:]
+		}
 	case !q.def.StrictLimits && !q.room(1, int64(size)):
 		no.Why = RefusedLarge
 		q.count.Rejected++
@@ -294,10 +322,15 @@ func (p *plainMachine) enter(
 func (p *plainMachine) transactionRefused(ack *model.Settle, parts []plainPart, r *report) bool {
 	rested := map[model.QueueID]bool{}
 	more, moreBytes := map[model.QueueID]int64{}, map[model.QueueID]int64{}
+	type inGroup struct {
+		queue model.QueueID
+		group string
+	}
+	moreInGroup := map[inGroup]int64{}
 	for i, part := range parts {
 		for _, id := range part.targets {
 			q := p.queue(id)
-			if q == nil || !q.bounded() {
+			if q == nil || !q.bounded() && !q.limitsGroupOf(part.msg) {
 				continue
 			}
 			if !rested[id] && (ack == nil || ack.Queue != id) {
@@ -311,7 +344,12 @@ func (p *plainMachine) transactionRefused(ack *model.Settle, parts []plainPart, 
 			moreBytes[id] += int64(q.counts(part.size, part.msg))
 			n, bytes := q.waits(nil)
 			no := Refusal{Queue: id, Size: part.size, Turn: uint64(i)}
+			group, isNew := inGroup{id, part.msg.GroupID}, slices.Contains(part.again, id) || !q.knows(part.msg, false)
+			moreInGroup[group] += int64(bit(isNew))
 			switch {
+			case isNew && q.groupLacksRoom(part.msg, moreInGroup[group]):
+				no.Why = RefusedGroupFull
+				no.Group = part.msg.GroupID
 			case !q.def.StrictLimits && !q.room(1, int64(part.size)):
 				no.Why = RefusedLarge
 			case q.drops():

@@ -59,7 +59,7 @@ func TestMachineModel(t *testing.T) {
 			"priorities changed": total.amended[model.ChangePriority], "messages edited": total.amended[model.ChangeEdit],
 			"messages replayed": total.amended[model.ChangeReplay], "messages replayed elsewhere": total.amended[model.ChangeReplayed],
 			"duplicates": total.duplicates, "held back": total.throttled, "at the tail": total.tailed,
-			"full": total.refusals[RefusedFull], "too large": total.refusals[RefusedLarge],
+			"full groups": total.refusals[RefusedGroupFull], "full": total.refusals[RefusedFull], "too large": total.refusals[RefusedLarge],
 			"waits": total.refusals[RefusedWaits], "entered": total.entered, "evicted": total.evicted, "progress saved": total.saved,
 			"paused groups": total.pausedGroups,
 		} {
@@ -80,7 +80,7 @@ type walkCount struct {
 	amended                                                     [model.ChangeReplay + 1]int
 	runs, throttled, ended, tailed                              int
 	activations, successions                                    int
-	refusals                                                    [RefusedWaits + 1]int
+	refusals                                                    [RefusedGroupFull + 1]int
 }
 
 func (c *walkCount) add(o walkCount) {

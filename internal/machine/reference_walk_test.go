@@ -735,6 +735,7 @@ func (w *walker) update() {
 // limits draws limits that are met often.
 func (w *walker) limits(def *model.Settings) {
 	def.MaxMessages = []int64{0, 0, 1, 4, 12, 100}[w.rng.IntN(6)]
+	def.GroupMaxMessages = []int64{0, 0, 1, 3}[w.rng.IntN(4)]
 	def.MaxBytes = []int64{0, 0, 45, 150, 500}[w.rng.IntN(5)]
 	def.Overflow = model.Overflow(w.rng.IntN(int(model.Block) + 1))
 	if !validLimits(def.MaxMessages, def.MaxBytes, def.Overflow, def.DeadLetter) {

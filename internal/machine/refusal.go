@@ -13,6 +13,7 @@ type Refusal struct {
 	Why   RefusalReason
 	Size  uint32 // the size of the message as the queue counted it
 	Turn  uint64 // with RefusedWaits, its place among the blocked publishes; in a transaction, the message's index
+	Group string // only with RefusedGroupFull
 }
 
 // turnDeadLettered is the Turn of a RefusedFull whose message has become a dead letter.
@@ -25,13 +26,14 @@ func (no Refusal) DeadLettered() bool { return no.Why == RefusedFull && no.Turn 
 type RefusalReason byte
 
 const (
-	RefusedFull  RefusalReason = iota + 1 // no room
-	RefusedLarge                          // the message would not fit even into the empty queue
-	RefusedWaits                          // there is no room, or others are waiting: retry when there is room
+	RefusedFull      RefusalReason = iota + 1 // no room
+	RefusedLarge                              // the message would not fit even into the empty queue
+	RefusedWaits                              // there is no room, or others are waiting: retry when there is room
+	RefusedGroupFull                          // its message group has no room
 )
 
 // refusedAnswer is the answer to a publish that some queues refused: how many queues accepted it, and for each other queue its id, reason,
-// size and turn.
+// size and turn. RefusedGroupFull has the message group too.
 func refusedAnswer(kept int, refused []Refusal) engine.Answer {
 	data := wire.AppendUvarint(nil, uint64(kept))
 	data = wire.AppendUvarint(data, uint64(len(refused)))
@@ -40,6 +42,9 @@ func refusedAnswer(kept int, refused []Refusal) engine.Answer {
 		data = append(data, byte(no.Why))
 		data = wire.AppendUvarint(data, uint64(no.Size))
 		data = wire.AppendUvarint(data, no.Turn)
+		if no.Why == RefusedGroupFull {
+			data = wire.AppendString(data, no.Group)
+		}
 	}
 	return engine.Answer{Code: AnswerFull, Data: data}
 }
@@ -50,7 +55,10 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 	kept = int(model.DecodeUint32(&r))
 	for range r.Count(4) {
 		no := Refusal{Queue: model.QueueID(r.Uvarint()), Why: RefusalReason(r.Byte()), Size: model.DecodeUint32(&r), Turn: r.Uvarint()}
-		if no.Why < RefusedFull || no.Why > RefusedWaits {
+		if no.Why == RefusedGroupFull {
+			no.Group = r.String()
+		}
+		if no.Why < RefusedFull || no.Why > RefusedGroupFull {
 			r.Fail()
 		}
 		refused = append(refused, no)

@@ -430,7 +430,7 @@ func (s *Salvager) ApplyCorrupt(ref engine.Ref, cmd []byte) (kept int, ok bool) 
 	ids := model.DecodeTargets(&r)
 	for _, id := range ids {
 		q := s.M.Queues[id]
-		if q == nil || q.Def.Priorities > 1 || q.dedup().Enabled() || q.Def.Limited() {
+		if q == nil || q.Def.Priorities > 1 || q.dedup().Enabled() || q.Def.Limited() || q.Def.GroupMaxMessages != 0 {
 			return 0, false
 		}
 	}

@@ -93,6 +93,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 	type sum struct {
 		q               *Queue
 		messages, bytes int64
+		groups          groupDemand
 	}
 	var sums []sum
 	var refused []Refusal
@@ -102,7 +103,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 			if q.sealedForPublish() && len(refused) == 0 {
 				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedWaits, Size: p.Size, Turn: uint64(i)})
 			}
-			if !q.Def.Limited() || len(refused) > 0 {
+			if !q.Def.Limited() && !q.limitsGroupOf(&p.Attributes) || len(refused) > 0 {
 				return
 			}
 			at := slices.IndexFunc(sums, func(s sum) bool { return s.q == q })
@@ -123,6 +124,10 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 			s.bytes = s.bytes + int64(q.counted(p.Size, &p.Attributes, &p.Rest))
 			messages, bytes := q.Length()
 			switch {
+			case !s.groups.add(q, p, x.Republishes(uint8(i+1), q.Def.ID)):
+				no := q.groupRefusal(p.Size, &p.Attributes)
+				no.Turn = uint64(i)
+				refused = append(refused, no)
 			case q.tooLarge(p.Size):
 				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedLarge, Size: p.Size, Turn: uint64(i)})
 			case !q.Def.Evicts() && q.Def.Exceeds(messages+s.messages, bytes+s.bytes):

@@ -159,7 +159,7 @@ func (d Settings) AppendTo(dst []byte) []byte {
 		dst = d.appendAMQP(dst)
 	}
 	if fields&withParity != 0 {
-		dst = append(dst, d.parityBits())
+		dst = d.appendParityAndLater(dst)
 	}
 	return dst
 }
@@ -179,7 +179,7 @@ const (
 func (d *Settings) optionalFields() byte {
 	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{})) |
 		withShards*byte(bit(d.Shards != 0)) | withJobLimits*byte(bit(d.hasJobLimits())) | withReplicas*byte(bit(d.Replicas != 0)) |
-		withAMQP*byte(bit(d.amqpField() != "")) | withParity*byte(bit(d.parityBits() != 0))
+		withAMQP*byte(bit(d.amqpField() != "")) | withParity*byte(bit(d.HasParity() || d.GroupMaxMessages != 0))
 }
 
 // Extended reports whether d has fields that older releases cannot read. A snapshot with such a queue says so in its version.
@@ -229,7 +229,7 @@ func DecodeSettings(r *wire.Reader) Settings {
 		d.decodeAMQP(r)
 	}
 	if last&withParity != 0 {
-		d.decodeParity(r)
+		d.decodeParityAndLater(r)
 	}
 	d.Exclusive = last&1 != 0
 	if last&^1 != d.optionalFields() {

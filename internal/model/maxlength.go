@@ -36,6 +36,8 @@ func (d Settings) validateLimits() *engine.InvalidError {
 		return engine.Invalid("Queue.MaxMessages", "is %d, which is negative", d.MaxMessages)
 	case d.MaxBytes < 0:
 		return engine.Invalid("Queue.MaxBytes", "is %d, which is negative", d.MaxBytes)
+	case d.GroupMaxMessages < 0:
+		return engine.Invalid("Queue.GroupMaxMessages", "is %d, which is negative", d.GroupMaxMessages)
 	case d.Overflow > Block:
 		return engine.Invalid("Queue.Overflow", "is %d, which is not a valid overflow policy", d.Overflow)
 	case d.Overflow != RejectPublish && !d.Limited():
@@ -50,6 +52,7 @@ func (d Settings) validateLimits() *engine.InvalidError {
 func (d Settings) compareLimits(have Settings, f *route.Differences) {
 	f.Add("MaxMessages", strconv.FormatInt(have.MaxMessages, 10), strconv.FormatInt(d.MaxMessages, 10))
 	f.Add("MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))
+	f.Add("GroupMaxMessages", strconv.FormatInt(have.GroupMaxMessages, 10), strconv.FormatInt(d.GroupMaxMessages, 10))
 	f.Add("Overflow", have.Overflow.String(), d.Overflow.String())
 }
 

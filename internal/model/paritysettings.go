@@ -6,7 +6,6 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/route"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
 // This file has the queue settings that came with engine.FeatureAMQPParity, and the delay queues of exchanges.
@@ -59,14 +58,6 @@ func (d *Settings) setParityBits(bits byte) {
 	}
 }
 
-func (d *Settings) decodeParity(r *wire.Reader) {
-	bits := r.Byte()
-	d.setParityBits(bits)
-	if bits != d.parityBits() {
-		r.Fail()
-	}
-}
-
 func (d *Settings) compareParity(have *Settings, f *route.Differences) {
 	had := have.parityFlags()
 	for i, want := range d.parityFlags() {
@@ -113,8 +104,9 @@ func (d *Settings) validateParity() *engine.InvalidError {
 // HasParity reports whether d has a field that needs engine.FeatureAMQPParity.
 func (d *Settings) HasParity() bool { return d.parityBits() != 0 }
 
-// WithoutParity returns valid settings that are like d, and that earlier releases can read.
+// WithoutParity returns valid settings that are like d, and that releases without engine.FeatureAMQPParity can read.
 func (d Settings) WithoutParity() Settings {
+	d = d.WithoutTenants()
 	d.setParityBits(0)
 	if !d.Limited() {
 		d.Overflow = RejectPublish

@@ -38,6 +38,7 @@ type Settings struct {
 	Shards               int           // the number of shards; 0: the queue is not sharded
 	Concurrency          int           // how many messages may be unacked at a time; 0: any number
 	GroupRate            Rate          // how fast the messages of each message group are delivered
+	GroupMaxMessages     int64         // the limit of the backlog of each message group; 0: none
 	BackoffFreesGroup    bool          // a message in a backoff does not count against GroupConcurrency
 	Replicas             int           // the least number of nodes that store the queue; 0: the cluster's default
 	DeleteOnCancel       bool          // the queue is deleted when its last consumer is cancelled

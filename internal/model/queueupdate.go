@@ -30,6 +30,7 @@ var mutable = []func(q *Settings, to *Settings){
 		q.GroupRate = to.GroupRate
 	},
 	func(q, to *Settings) { q.BackoffFreesGroup = to.BackoffFreesGroup },
+	func(q, to *Settings) { q.GroupMaxMessages = to.GroupMaxMessages },
 	func(q, to *Settings) { q.Replicas = to.Replicas },
 	func(q, to *Settings) { q.setParityBits(to.parityBits()) },
 }

@@ -20,11 +20,12 @@ import (
 // so equal topologies have equal encodings, whatever their history.
 //
 // The version is 2 if a field that came with engine.FeatureAMQP is set, so that earlier releases report newer data, and not corruption.
-// It is 3 with a field of engine.FeatureAMQPParity, or a delay queue.
+// It is 3 with a field of engine.FeatureAMQPParity, or a delay queue, and 4 with a field of engine.FeatureTenants.
 const (
-	topologyVersion       = 1
-	topologyVersionAMQP   = 2
-	topologyVersionParity = 3
+	topologyVersion        = 1
+	topologyVersionAMQP    = 2
+	topologyVersionParity  = 3
+	topologyVersionTenants = 4
 )
 
 // AppendTo appends the topology for a checkpoint.
@@ -41,10 +42,23 @@ func (t *Topology) AppendTo(dst []byte) []byte {
 }
 
 func (t *Topology) version() byte {
+	if t.NeedsTenants() {
+		return topologyVersionTenants
+	}
 	if t.needsParity() {
 		return topologyVersionParity
 	}
 	return topologyVersion + byte(bit(t.needsAMQP()))
+}
+
+// NeedsTenants reports whether t has a field that needs engine.FeatureTenants.
+func (t *Topology) NeedsTenants() bool {
+	for def := range t.Queues {
+		if def.GroupMaxMessages != 0 || t.Declared(def).GroupMaxMessages != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *Topology) needsParity() bool {
@@ -56,10 +70,10 @@ func (t *Topology) needsParity() bool {
 	return t.NeedsParity()
 }
 
-// AppendEarlier is AppendTo for a client that does not know engine.FeatureAMQPParity. It leaves out what came with that feature, and
-// appends nothing if there is none of it.
+// AppendEarlier is AppendTo for a client that does not know engine.FeatureAMQPParity. It leaves out what came with that feature or
+// later, and appends nothing if there is none of it.
 func (t *Topology) AppendEarlier(dst []byte) []byte {
-	if !t.needsParity() {
+	if !t.needsParity() && !t.NeedsTenants() {
 		return dst
 	}
 	var queues []byte
@@ -69,15 +83,34 @@ func (t *Topology) AppendEarlier(dst []byte) []byte {
 			continue
 		}
 		count++
-		queues = wire.AppendUvarint(q.WithoutParity().AppendTo(wire.AppendUvarint(queues, uint64(q.ID))), t.Revision(q.ID))
-		if t.Revision(q.ID) > 0 {
-			queues = t.Declared(q).WithoutParity().AppendTo(queues)
-		}
-		queues = t.appendOwner(queues, q)
+		queues = t.appendReduced(queues, q, model.Settings.WithoutParity)
 	}
 	dst = wire.AppendUvarint(append(dst, topologyVersion+byte(bit(t.needsAMQP()))), uint64(t.nextID))
 	dst = append(wire.AppendUvarint(t.AppendEarlierExchanges(dst), count), queues...)
 	return t.appendSchedules(t.AppendEarlierBindings(dst))
+}
+
+// AppendWithoutTenants is AppendEarlier for a client that knows engine.FeatureAMQPParity, but not engine.FeatureTenants. It appends nothing
+// if AppendEarlier or AppendTo gives such a client all that it can read.
+func (t *Topology) AppendWithoutTenants(dst []byte) []byte {
+	if !t.NeedsTenants() || !t.needsParity() {
+		return dst
+	}
+	dst = t.AppendExchanges(wire.AppendUvarint(append(dst, topologyVersionParity), uint64(t.nextID)))
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.queueNames)))
+	for q := range t.Queues {
+		dst = t.appendReduced(dst, q, model.Settings.WithoutTenants)
+	}
+	return t.appendSchedules(t.AppendBindings(dst))
+}
+
+// appendReduced appends a queue as AppendTo does, with the settings that reduce leaves.
+func (t *Topology) appendReduced(dst []byte, q model.QueueDef, reduce func(model.Settings) model.Settings) []byte {
+	dst = wire.AppendUvarint(reduce(q.Settings).AppendTo(wire.AppendUvarint(dst, uint64(q.ID))), t.Revision(q.ID))
+	if t.Revision(q.ID) > 0 {
+		dst = reduce(t.Declared(q)).AppendTo(dst)
+	}
+	return t.appendOwner(dst, q)
 }
 
 // needsAMQP reports whether t has a field that needs engine.FeatureAMQP. The settings with which a queue was first declared count too.
@@ -123,8 +156,8 @@ func decodeTopologyBody(r *wire.Reader) (*Topology, error) {
 	version := r.Byte()
 	if r.Err() != nil {
 		return nil, wire.ErrMalformed
-	} else if version < topologyVersion || version > topologyVersionParity {
-		return nil, errtext.Errorf("%w: version %d, this binary reads up to %d", engine.ErrForeignDir, version, topologyVersionParity)
+	} else if version < topologyVersion || version > topologyVersionTenants {
+		return nil, errtext.Errorf("%w: version %d, this binary reads up to %d", engine.ErrForeignDir, version, topologyVersionTenants)
 	}
 	e := New(Limits{}).edit()
 	e.copied = true

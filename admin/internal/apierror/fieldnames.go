@@ -6,7 +6,8 @@ import "strings"
 var fieldsInJSON = map[string]string{
 	"Kind": "type", "Alternate": "alternate_exchange", "Key": "routing_key",
 	"Transient": "durable", "Priorities": "max_priority", "MaxMessages": "max_length", "MaxBytes": "max_length_bytes",
-	"TTL": "message_ttl_ms", "Expires": "expires_ms", "AckDeadline": "ack_deadline_ms",
+	"GroupMaxMessages": "group_max_length",
+	"TTL":              "message_ttl_ms", "Expires": "expires_ms", "AckDeadline": "ack_deadline_ms",
 	"DeadLetter.Exchange": "dead_letter_exchange", "DeadLetter.RoutingKey": "dead_letter_routing_key",
 	"DeadLetter.Discard": "dead_letter_discard", "DeadLetter.EmptyKey": "dead_letter_empty_key",
 	"DeadLetter.DefaultExchange": "dead_letter_default_exchange", "Message.Properties": "message.properties_base64",

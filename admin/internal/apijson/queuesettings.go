@@ -25,6 +25,7 @@ type QueueSettings struct {
 	AckDeadline          Millis  `json:"ack_deadline_ms"`
 	Concurrency          int     `json:"concurrency,omitempty"`
 	GroupConcurrency     int     `json:"group_concurrency"`
+	GroupMaxLength       int64   `json:"group_max_length,omitempty"`
 	BackoffFreesGroup    bool    `json:"backoff_frees_group,omitempty"`
 
 	// These two are pointers, so that KeepDeadLetterFlags can tell whether a patch names them.
@@ -116,6 +117,7 @@ func EncodeQueue(q bourse.Queue) QueueSettings {
 		DeadLetterDefaultExchange: trueOrNil(q.DeadLetter.DefaultExchange), DeadLetterEmptyKey: trueOrNil(q.DeadLetter.EmptyKey),
 		AllowGet: q.AllowGet, DeleteOnCancel: q.DeleteOnCancel, Note: q.Note, StrictLimits: q.StrictLimits, ZeroMessages: q.ZeroMessages,
 		ZeroBytes: q.ZeroBytes, DeadLetterRefused: q.DeadLetterRefused, QuorumPriorities: q.QuorumPriorities,
+		GroupMaxLength: q.GroupMaxMessages,
 	}
 	if r := q.Retry; r.Min != 0 || r.Max != 0 || len(r.Pauses) > 0 || r.Jitter != 0 || r.AtTail {
 		j.Retry = EncodeBackoff(&r)
@@ -150,7 +152,7 @@ func (j *QueueSettings) Queue(name string) (bourse.Queue, error) {
 		Shards: j.Shards, Concurrency: j.Concurrency, BackoffFreesGroup: j.BackoffFreesGroup, Rate: j.Rate.rate(),
 		GroupRate: j.GroupRate.rate(), Replicas: j.Replicas, AllowGet: j.AllowGet, DeleteOnCancel: j.DeleteOnCancel, Note: j.Note,
 		StrictLimits: j.StrictLimits, ZeroMessages: j.ZeroMessages, ZeroBytes: j.ZeroBytes, DeadLetterRefused: j.DeadLetterRefused,
-		QuorumPriorities: j.QuorumPriorities,
+		QuorumPriorities: j.QuorumPriorities, GroupMaxMessages: j.GroupMaxLength,
 	}
 	if q.QuorumPriorities && j.MaxPriority == 0 {
 		q.Priorities = 0 // its default

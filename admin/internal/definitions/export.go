@@ -243,6 +243,7 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	lacks("Rate", q.Rate.Deliveries > 0, "RabbitMQ has no rate limit per queue")
 	lacks("Concurrency", q.Concurrency > 0, "RabbitMQ limits unacked messages per consumer, not per queue")
 	lacks("GroupRate", q.GroupRate.Deliveries > 0, "RabbitMQ has no message groups")
+	lacks("GroupMaxMessages", q.GroupMaxMessages > 0, "RabbitMQ has no message groups")
 	lacks("BackoffFreesGroup", q.BackoffFreesGroup, "RabbitMQ has no message groups")
 	lacks("Dedup", q.Dedup.Window > 0 || q.Dedup.UntilDone || q.Dedup.UntilStarted, "RabbitMQ does not deduplicate by message id")
 	lacks("Status", q.Status.Window > 0, "RabbitMQ cannot look up messages by id")

@@ -23,7 +23,7 @@ func (c *importer) givesParity(name string) bool {
 		return c.amqp && c.target.b != nil && !c.exported
 	}
 	note := amqpnote.Parse(have.Note)
-	grouped := have.GroupConcurrency != 1 || have.GroupRate != bourse.Rate{}
+	grouped := have.GroupConcurrency != 1 || have.GroupRate != bourse.Rate{} || have.GroupMaxMessages != 0
 	return (note.Imported || note.Type != "") && (have.StrictLimits || have.QuorumPriorities || grouped)
 }
 
@@ -36,6 +36,8 @@ func (c *importer) groups(q *bourse.Queue, s *settingSources) {
 	q.GroupConcurrency = int(number(amqpnote.GroupConcurrency, bourse.NoLimit))
 	q.GroupRate.Deliveries = int(number(amqpnote.GroupRate, 1))
 	q.GroupRate.Per = time.Duration(number(amqpnote.GroupRatePeriod, 1)) * time.Millisecond
+	s.used[amqpnote.GroupMaxLength] = true
+	q.GroupMaxMessages = s.arguments.number(amqpnote.GroupMaxLength, 1)
 }
 
 // exchangeParity sets Delayed, and what a ConsistentHash exchange hashes.

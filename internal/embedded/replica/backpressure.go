@@ -210,14 +210,18 @@ func (b *Backpressure) removeQueueLocked(full *fullQueue) {
 
 // Reserve is called before a publish of n bytes is proposed, if the publishes that wait at full queues have reached their limit. If the
 // queue is full or has waiters, the publish is deferred: Reserve blocks until a publish at any full queue is done, or until this queue has
-// room and no waiters. For any other queue it returns at once.
+// room and no waiters. For any other queue it returns at once, and also if the message group is full, which will refuse the publish.
 //
 // If reserved is true, the publish holds a reservation in the admit.Gate, which the caller must end with Gate.EndReservation.
-func (b *Backpressure) Reserve(ctx context.Context, queue model.QueueID, n int64) (reserved bool, err error) {
+func (b *Backpressure) Reserve(ctx context.Context, queue model.QueueID, group string, n int64) (reserved bool, err error) {
 	b.state.Lock()
+	q := b.state.QueueLocked(queue)
+	if q != nil && q.GroupIsFull(group) {
+		b.state.Unlock()
+		return false, nil
+	}
 	full := b.full[queue]
 	if full == nil {
-		q := b.state.QueueLocked(queue)
 		if b.state.ClosingLocked() || b.state.IsProxy() || !b.takesPublishesLocked() || q == nil || !q.WouldBlock(n) {
 			b.state.Unlock()
 			return false, nil

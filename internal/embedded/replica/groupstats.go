@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
@@ -20,7 +21,14 @@ type groupInQueue struct {
 	Group string
 }
 
+// groupsInQueue names several message groups of a queue.
+type groupsInQueue struct {
+	Queue  model.QueueID
+	Groups []string
+}
+
 var (
+	callFullGroup     = newHostCall("fullGroup", statsOf, (*Stats).findFullGroup)
 	callLargestGroups = newHostCall("largestGroups", statsOf, (*Stats).readLargestGroups)
 	callGroupStats    = newHostCall("groupStats", statsOf, (*Stats).readGroup)
 )
@@ -48,4 +56,19 @@ func (s *Stats) readGroup(_ context.Context, a groupInQueue) (stats model.GroupS
 		return stats, engine.ErrNotFound
 	}
 	return stats, nil
+}
+
+// FullGroup returns the first of some message groups that has reached Queue.GroupMaxMessages. It returns "" if none has, or if the queue is
+// gone.
+func (s *Stats) FullGroup(ctx context.Context, queue model.QueueID, groups []string) (string, error) {
+	return callFullGroup.do(ctx, s, groupsInQueue{queue, groups})
+}
+
+func (s *Stats) findFullGroup(_ context.Context, a groupsInQueue) (full string, _ error) {
+	s.state.InQueue(a.Queue, func(q *machine.Queue) {
+		if i := slices.IndexFunc(a.Groups, q.GroupIsFull); i >= 0 {
+			full = a.Groups[i]
+		}
+	})
+	return full, nil
 }

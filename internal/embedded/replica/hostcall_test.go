@@ -71,6 +71,7 @@ func TestHostCallsKeepTheirNames(t *testing.T) {
 	describeCall(s, callFlows)
 	describeCall(s, callFollows)
 	describeCall(s, callForwarded)
+	describeCall(s, callFullGroup)
 	describeCall(s, callGroupStats)
 	describeCall(s, callConfiguredGroups)
 	describeCall(s, callHead)

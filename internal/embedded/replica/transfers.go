@@ -100,6 +100,11 @@ func (t *Transfers) Send(
 	if id.IsDeadLetter() { // otherwise rejected messages would keep the disk full
 		how = commandlog.DurablyEvenIfLow
 	}
+	if !t.env.Mode.AnyNode() && id.IsDeadLetter() && t.limitsGroups(queue) { // the due message of a delayed exchange looks like a publish
+		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
+			return message(machine.AppendBareTransfer(dst, at, queue))
+		})
+	}
 	if !t.env.Mode.AnyNode() || t.log.InMemory() { // an overlay may be left from before the cluster was upgraded
 		return sendWithoutReceipt(ctx, how, to, queue, message)
 	}
@@ -127,6 +132,12 @@ func (t *Transfers) Send(
 			return engine.Answer{}, err
 		}
 	}
+}
+
+// limitsGroups reports whether a queue has GroupMaxMessages.
+func (t *Transfers) limitsGroups(queue model.QueueID) bool {
+	def, _ := t.env.Routes.Load().QueueByID(queue)
+	return def.GroupMaxMessages != 0
 }
 
 // sendWithoutReceipt stores a copy by an ordinary publish. Unless the message is a dead letter, a full queue takes it for one.

@@ -351,7 +351,7 @@ func TestNewerVersionRefused(t *testing.T) {
 					at += n
 				}
 				require.Equal(t, byte(1), b[at])
-				b[at] = 4 // 2 and 3 are those of the features amqp and amqp_parity
+				b[at] = 5 // 2 to 4 are those of the features amqp, amqp_parity and tenants
 			})
 		}},
 	}

@@ -66,6 +66,16 @@ func (q *refQueue) fits(m *refMessage) bool {
 	return !q.exceeds(n+1, bytes+int64(len(m.Body)))
 }
 
+// groupLacksRoom reports whether the group of m cannot take so many more messages.
+func (q *refQueue) groupLacksRoom(m *refMessage, more int64) bool {
+	for _, e := range slices.Concat(q.ready, q.delayed) {
+		if e.group == m.GroupID {
+			more++
+		}
+	}
+	return q.GroupMaxMessages > 0 && m.GroupID != "" && more > q.GroupMaxMessages
+}
+
 func (q *refQueue) tooLarge(m *refMessage) bool { return q.exceeds(1, int64(len(m.Body))) }
 
 // takesAgain reports whether a queue has room for a message that died in it.
@@ -89,6 +99,10 @@ func (r *reference) goTo(p *refPublication, routed []*refQueue, err error) {
 		switch {
 		case q.knows(p.m, r.clock.Now()) >= 0:
 			p.repeats++
+		case q.groupLacksRoom(p.m, 1):
+			p.refused = bourse.ErrGroupFull
+			q.count.Rejected++
+			continue
 		case !q.limited():
 		case q.tooLarge(p.m):
 			p.refused = bourse.ErrInvalid
@@ -132,6 +146,12 @@ func (r *reference) letIn() (any bool) {
 			q.line = q.line[1:]
 			q.over = w.turn + 1
 			any = true
+			if q.groupLacksRoom(w.p.m, 1) && q.knows(w.p.m, r.clock.Now()) < 0 {
+				w.p.refused = bourse.ErrGroupFull
+				q.count.Rejected++
+				r.partDone(w.p)
+				continue
+			}
 			r.admit(w.p.m, q)
 			w.p.taken++
 			r.partDone(w.p)
@@ -200,9 +220,21 @@ func (q *refQueue) victim() (v *refEntry) {
 // again.
 func (r *reference) refusesTransaction(ms []bourse.Message, routes [][]*refQueue, acked *refQueue, again *back) error {
 	more, moreBytes := map[*refQueue]int64{}, map[*refQueue]int64{}
+	type inGroup struct {
+		queue *refQueue
+		group string
+	}
+	moreInGroup := map[inGroup]int64{}
 	for i := range ms {
 		m := &refMessage{Message: ms[i]}
 		for _, q := range routes[i] {
+			if group := (inGroup{q, m.GroupID}); again.knows(&ms[i], q) || q.knows(m, r.clock.Now()) < 0 {
+				moreInGroup[group]++
+				if q.groupLacksRoom(m, moreInGroup[group]) {
+					q.count.Rejected++
+					return bourse.ErrGroupFull
+				}
+			}
 			if !q.limited() || more[q] == 0 && q != acked && !again.knows(&ms[i], q) && q.knows(m, r.clock.Now()) >= 0 {
 				continue
 			}
@@ -229,6 +261,9 @@ func (r *reference) refusesTransaction(ms []bourse.Message, routes [][]*refQueue
 // limit draws limits for a queue. Only the queue "full" refuses or blocks publishes. No dead letter goes there, since it would be retried
 // after backoffs that the reference does not know.
 func (s *sequence) limit(q *bourse.Queue) {
+	if q.Name == "full" {
+		q.GroupMaxMessages = one(s.t, "group max messages", []int64{0, 1, 2})
+	}
 	if rapid.Bool().Draw(s.t, "unlimited") {
 		return
 	}

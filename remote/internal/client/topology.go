@@ -51,6 +51,9 @@ func (c *Client) AskTopology(ctx context.Context) (*topology.Topology, model.Ses
 	if u.Whole != nil {
 		u.Encoded = u.Whole
 	}
+	if u.Tenants != nil {
+		u.Encoded = u.Tenants
+	}
 	if u.Encoded != nil {
 		t, err := topology.Decode(u.Encoded)
 		if err != nil {

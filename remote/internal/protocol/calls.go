@@ -156,7 +156,9 @@ type (
 		Encoded []byte // topology.Topology.AppendTo; nil if the client has this version
 		// Whole replaces Encoded if the topology has something of engine.FeatureAMQPParity. Encoded then lacks that, for earlier clients.
 		Whole []byte
-		Own   []model.QueueID // the exclusive queues of this session
+		// Tenants likewise replaces both if the topology has something of engine.FeatureTenants.
+		Tenants []byte
+		Own     []model.QueueID // the exclusive queues of this session
 	}
 	Resolving struct {
 		Queue string

@@ -128,6 +128,10 @@ func (c *session) currentTopology(_ context.Context, a protocol.TopologyQuery) (
 			u.Whole = u.Encoded
 			u.Encoded = earlier
 		}
+		if t.NeedsTenants() {
+			u.Tenants = u.Whole
+			u.Whole = t.AppendWithoutTenants(nil)
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

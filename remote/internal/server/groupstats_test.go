@@ -1,15 +1,19 @@
 package server
 
 import (
+	"log/slog"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-// Goal: statistics, which any client may read, name message groups only to a client that may consume from their queue.
+// Goal: statistics, which any client may read, name message groups only to a client that may consume from their queue. Clients and
+// servers of earlier releases get what they can read, or a clear error.
 
 func TestStatisticsHideGroupIDs(t *testing.T) {
 	withGuardedClient(t, func(c *guardedClient) {
@@ -28,5 +32,33 @@ func TestStatisticsHideGroupIDs(t *testing.T) {
 			require.Equal(t, want, all.Queues[0].Shards[0].LargestGroups[0].ID)
 			c.allowAllBut(Access{Action: Consume, Queue: "a"})
 		}
+	})
+}
+
+// A client reads the newest encoding of the topology that it knows.
+func TestEachClientCanReadATopologyWithGroupMaxMessages(t *testing.T) {
+	withGuardedClient(t, func(c *guardedClient) {
+		require.NoError(t, c.b.Declare(c.Context(), bourse.Queue{Name: "a", GroupMaxMessages: 3, MaxMessages: 9, StrictLimits: true}))
+		u, err := ask(c, protocol.Topology, protocol.TopologyQuery{})
+		require.NoError(t, err)
+		require.Equal(t, []byte{1, 3, 4}, []byte{u.Encoded[0], u.Whole[0], u.Tenants[0]})
+	})
+}
+
+func TestGroupStatsOfAnOldServer(t *testing.T) {
+	all := features
+	defer func() { features = all }()
+	isNew := func(name string) bool { return name == protocol.LargestGroups.Name || name == protocol.GroupStats.Name }
+	features = slices.DeleteFunc(slices.Clone(all), isNew)
+	declared := []bourse.Declaration{bourse.Queue{Name: "q", GroupMaxMessages: 3}}
+	brokertest.Bubble(t, bourse.Options{}, declared, func(t *testing.T, b *bourse.Broker) {
+		c := clientOf(t, b, slog.New(slog.DiscardHandler))
+		defer func() { require.NoError(t, c.Close()) }()
+		_, err := c.LargestGroups(t.Context(), "q", 1)
+		require.ErrorIs(t, err, protocol.ErrUnsupported)
+		_, err = c.GroupStats(t.Context(), "q", "g")
+		require.ErrorIs(t, err, protocol.ErrUnsupported)
+		q, _ := c.Queue("q")
+		require.EqualValues(t, 3, q.GroupMaxMessages)
 	})
 }

@@ -212,6 +212,9 @@ func (r *run) drawQueue(number int) app.Queue {
 		q.MaxMessages = 100
 		q.Overflow = pick(r, bourse.RejectPublish, bourse.Block, bourse.DeadLetterHead)
 		q.StrictLimits = q.Overflow != bourse.Block && number%2 == 0
+		if q.Groups {
+			q.GroupMaxMessages = 20
+		}
 	}
 	if q.Priorities > 1 && number%2 == 1 {
 		q.Priorities = 2

@@ -1,0 +1,54 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Settings.GroupMaxMessages refuses only messages that their sender still has: publishes, and the runs of schedules. It never blocks and
+// never evicts, because the line of blocked publishes and the order of eviction are shared by all groups.
+//
+// A message that the broker has accepted is never refused: a dead letter, a replayed message, a due message of a delayed exchange, a
+// released step. Those wait in the order of their source, so a refusal would hold up the messages of other groups behind them.
+
+// limitsGroupOf reports whether GroupMaxMessages concerns the message with the attributes a.
+func (q *Queue) limitsGroupOf(a *model.Attributes) bool {
+	return q.Def.GroupMaxMessages != 0 && len(a.Group) > 0
+}
+
+// GroupIsFull reports whether a message group has reached GroupMaxMessages.
+func (q *Queue) GroupIsFull(name string) bool { return !q.groupFits(name, 1) }
+
+// groupFits reports whether a message group has room for n more messages.
+func (q *Queue) groupFits(name string, n int64) bool {
+	return q.Def.GroupMaxMessages == 0 || int64(q.backlogOf(name).size())+n <= q.Def.GroupMaxMessages
+}
+
+// groupRefuses reports whether a new message finds its group full. A duplicate needs no room. r is behind the attributes a.
+func (q *Queue) groupRefuses(a *model.Attributes, r *wire.Reader) bool {
+	return q.limitsGroupOf(a) && q.GroupIsFull(string(a.Group)) && !q.isDuplicate(a, r)
+}
+
+// groupRefusal returns the refusal of a message whose group is full.
+func (q *Queue) groupRefusal(size uint32, a *model.Attributes) Refusal {
+	return Refusal{Queue: q.Def.ID, Why: RefusedGroupFull, Size: size, Group: string(a.Group)}
+}
+
+// groupDemand counts the messages that a transaction has for each message group of one queue.
+type groupDemand map[string]int64
+
+// add counts the part p, and reports whether its group has room for it after the earlier parts.
+//
+// A duplicate needs no room. If the transaction itself makes the queue forget that id, the group may end up above its limit, as it may
+// through a retry. That is better than refusing a repeated job because of its neighbours.
+func (d *groupDemand) add(q *Queue, p *model.TransactionPart, republished bool) (fits bool) {
+	if !q.limitsGroupOf(&p.Attributes) || !republished && q.isDuplicate(&p.Attributes, &p.Rest) {
+		return true
+	}
+	if *d == nil {
+		*d = groupDemand{}
+	}
+	name := string(p.Group)
+	(*d)[name]++
+	return q.groupFits(name, (*d)[name])
+}
