@@ -93,7 +93,7 @@ func init() {
 		"a pause with a single active consumer and a rate": pausedGroupHoldsUpNoOther(
 			bourse.Queue{SingleActiveConsumer: true, Rate: bourse.Rate{Deliveries: 4, Per: time.Hour}}, bourse.WorkOptions{}),
 		"a pause with shards":          pausedGroupHoldsUpNoOther(bourse.Queue{Shards: 3}, bourse.WorkOptions{Concurrency: 2}),
-		"a pause in a transient queue": pausedGroupHoldsUpNoOther(bourse.Queue{Transient: true}, bourse.WorkOptions{}),
+		"a pause in a transient queue": pausedGroupHoldsUpNoOther(bourse.Queue{Transient: true, AutoDelete: true}, bourse.WorkOptions{}),
 		"a running job finishes, and a retry waits": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, GroupConcurrency: 2})
 			c.enqueueIn(c.q, "g", 2)
