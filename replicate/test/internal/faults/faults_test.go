@@ -141,7 +141,7 @@ func TestFixedSeeds(t *testing.T) {
 
 // fixedRuns has each set-up of a bubble, and the cases that have once failed.
 var fixedRuns = []spec{
-	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
+	{SetUp: "single", Seed: 1, Faults: 12, Full: true, Tenants: true},
 	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1},
 	{SetUp: "server", Seed: 2, Faults: 5, Full: true, Kinds: sessionFaults},
 	{SetUp: "fixed", Seed: 1, Faults: 6, Full: true},
@@ -167,7 +167,9 @@ func TestFreshSeeds(t *testing.T) {
 	chosen, seed := chosenSetUps(t, false), freshSeed()
 	var specs []spec
 	for i := range *runs {
-		specs = append(specs, spec{SetUp: chosen[i%len(chosen)].name, Seed: seed + uint64(i), Faults: *faultCount, Kinds: chosenKinds(t)})
+		s := spec{SetUp: chosen[i%len(chosen)].name, Seed: seed + uint64(i), Faults: *faultCount, Kinds: chosenKinds(t)}
+		s.Tenants = s.Seed%3 != 0
+		specs = append(specs, s)
 	}
 	perform(t, specs...)
 }
@@ -212,7 +214,7 @@ func TestEveryFault(t *testing.T) {
 			}
 			for part := range slices.Chunk(kinds, 12) { // so that runs side by side end at about the same time
 				specs = append(specs, spec{SetUp: s.name, Seed: seed + uint64(round), Real: true, Full: true, Faults: len(part),
-					Kinds: part})
+					Kinds: part, Tenants: true})
 			}
 		}
 	}

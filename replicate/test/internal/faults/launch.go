@@ -29,6 +29,7 @@ type spec struct {
 	Kinds   []string // the faults to draw from, in shuffled rounds; default: all that the set-up allows
 	Full    bool     // all workloads run, and otherwise they are drawn
 	NoFlows bool     // flows are never drawn
+	Tenants bool     // message groups are paused and get limits
 
 	Submitters int // of durable jobs, in each slot; default: one or none is drawn
 

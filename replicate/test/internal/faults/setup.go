@@ -148,6 +148,7 @@ func (r *run) drawPlan() {
 	}
 	p.Stubborn = often()
 	p.Durable = r.drawDurableJobs()
+	p.Tenants = r.Tenants
 	p.Timed = r.has(sessions)
 	p.Balanced = r.has(balanced)
 	if often() && r.has(clients) {

@@ -134,6 +134,9 @@ func (a *app) startWorkloads(ctx context.Context) {
 		if a.Plan.Timed {
 			a.startTimedJobs(ctx)
 		}
+		if a.Plan.Tenants && slot < tenantSlots {
+			a.startTenants(ctx)
+		}
 		if a.Plan.DelayTTL > 0 {
 			a.startDelays(ctx)
 		}

@@ -33,6 +33,7 @@ type Plan struct {
 	Stubborn bool          // the handler of the long job goes on for a while after its context has ended
 
 	Durable DurableJobs
+	Tenants bool // message groups that are paused and have limits
 
 	Timed     bool          // timed jobs
 	Balanced  bool          // clients reach the servers through a balancer
@@ -111,6 +112,11 @@ func (p *Plan) declarations() []bourse.Declaration {
 		for _, queue := range fanOutQueues {
 			all = append(all, bourse.Binding{Exchange: fanOut, Queue: queue})
 		}
+	}
+	if p.Tenants {
+		tenants := lasting(tenantQueue, "")
+		tenants.Shards = 2
+		all = append(all, tenants)
 	}
 	if p.Timed {
 		all = append(all, lasting(TimedQueue, ""))
