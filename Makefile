@@ -27,6 +27,8 @@ GRAPHS    ?= 120     # random flows under kill -9
 CLUSTERS  ?= 24      # runs of the fault harness in virtual time, about 25 CPU seconds each
 DURABLE   ?= 10000   # durable jobs under faults in one process, again with clients, and again on three nodes, at least
 PODS      ?= 200     # pods that the scheduler of the fault harness replaces
+STRIKES   ?= 3       # each fault strikes the outbox so often, in each of three set-ups on each database
+DATABASES ?= sqlite,postgres,mysql # for the outbox; also pq, which is PostgreSQL through lib/pq, and mariadb
 PASSES    ?= 1       # rounds of the fault harness through every real fault kind; needs root
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
@@ -92,12 +94,13 @@ long: GRAPHS    = 1000
 long: CLUSTERS  = 600
 long: DURABLE   = 100000
 long: PASSES    = 10
+long: STRIKES   = 30
 long: LEADERS_GOALS =
 long: REPLACE_GOALS =
 long: BACKLOG_GOALS =
 long: invariants model sim remote fuzz soak idle space backlog kill power full crash damage faults
 long: replicate cluster cluster-real cluster-damage cluster-backlog leaders members-replace placement backup-memory import-memory raftlog
-long: cluster-durable cluster-deploys cluster-scheduler
+long: cluster-durable cluster-deploys cluster-scheduler outbox-databases
 
 speed:            ## all speed goals, also after a missed one; needs root and an idle machine
 	$(MAKE) -k floor rates depth growth backlog unused poison workqueues batch watch remote-figures leaders members-replace
@@ -239,7 +242,7 @@ compatible-clients: ## its clients work with these servers, and the reverse
 ##@ Planted bugs, each of which the tests must find
 
 planted:          ## all of them
-planted: planted-machine planted-log planted-cluster
+planted: planted-machine planted-log planted-cluster planted-outbox
 
 planted-machine:  ## those in the state machine, for the simulation; each takes a build
 	.ci/suite ./internal/machine/simulation '^TestSimPlanted$$' -timeout 0 -sim.planted -v
@@ -250,6 +253,10 @@ planted-log:      ## early confirms and deliveries of a single process, for its 
 planted-cluster:  ## those in the log store of a node, and those for the fault harness
 	cd replicate && ../.ci/suite ./internal/raftlog '^TestPlanted$$' -planted -v
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestPlanted' -timeout 0 -planted -v
+
+planted-outbox:   ## those in package outbox, for its kill test on PostgreSQL; each takes a build; needs micromamba
+	servers=$$(.ci/databases) && cd outbox/dbtest && go test -count=1 -timeout 30m -v -run '^TestPlanted$$' ./killtest \
+		-planted -servers "$$servers"
 
 ##@ Clients, the web UI and integrations
 
@@ -281,6 +288,15 @@ watermill:        ## watermill's own suite in three modes, in memory and on disk
 outbox:           ## the outbox on SQLite, killed at every step
 	cd examples/outbox && go test -count=1 ./...
 
+outbox-databases: ## the outbox on DATABASES, which it installs and starts: its semantics, then kill -9 with a fresh seed; needs micromamba
+	servers=$$(.ci/databases) && cd outbox/dbtest && go test -count=1 -timeout 30m . ./internal/... \
+		-databases $(DATABASES) -servers "$$servers"
+	servers=$$(.ci/databases) && cd outbox/dbtest && BOURSE_TEST_SEED=$${BOURSE_TEST_SEED:-fresh} go test -count=1 -timeout 0 -v \
+		-run '^TestOutboxUnderKills$$' ./killtest -rounds $(STRIKES) -databases $(DATABASES) -servers "$$servers"
+
+outbox-postgres:  ## the same on PostgreSQL alone, through both drivers; BOURSE_TEST_SERVERS=/usr takes Debian's server
+	$(MAKE) outbox-databases DATABASES=postgres,pq
+
 peers-test:       ## the tests of that comparison, which need no server
 	cd bench/peers && go test -count=1 ./...
 
@@ -298,10 +314,7 @@ rabbitmq:         ## definitions, permissions and a shovel, with a real RabbitMQ
 		-rabbitmq $(RABBITMQ) $(RABBITMQ_FLAGS)
 	cd amqp/clienttest && go test -count=1 -run '^TestShovel$$' -v . -shovel $(RABBITMQ)
 
-outbox-postgres:  ## the same on a PostgreSQL that it starts; needs Debian's package postgresql
-	.ci/postgres
-
-watermill-cluster: ## the same on three nodes; some minutes
+watermill-cluster: ## watermill's suite on three nodes; some minutes
 	.ci/watermill-cluster -timeout 1h
 
 windows:          ## what uses files, and the job queue, as Windows programs under Wine; needs root or sudo

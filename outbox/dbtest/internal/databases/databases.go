@@ -30,6 +30,7 @@ import (
 	_ "modernc.org/sqlite"             // the driver sqlite
 
 	"github.com/boursemq/bourse/internal/test/testenv"
+	"github.com/boursemq/bourse/outbox"
 )
 
 var (
@@ -40,25 +41,27 @@ var (
 
 // Database is an empty database that belongs to one test.
 type Database struct {
-	Name   string // as in the flag -databases
-	Driver string // for sql.Open
-	DSN    string // for sql.Open, also in another process; that of PostgreSQL suits pgx and lib/pq
+	Name    string // as in the flag -databases
+	Dialect outbox.Dialect
+	Driver  string // for sql.Open
+	DSN     string // for sql.Open, also in another process; that of PostgreSQL suits pgx and lib/pq
 
 	server *server // nil for SQLite
 }
 
 // kind is what a name in the flag -databases stands for.
 type kind struct {
+	dialect outbox.Dialect
 	driver  string
 	product *product // nil for SQLite
 }
 
 var kinds = map[string]kind{
-	"sqlite":   {driver: "sqlite"},
-	"postgres": {driver: "pgx", product: postgres},
-	"pq":       {driver: "postgres", product: postgres},
-	"mysql":    {driver: "mysql", product: mySQL},
-	"mariadb":  {driver: "mysql", product: mariaDB},
+	"sqlite":   {dialect: outbox.SQLite, driver: "sqlite"},
+	"postgres": {dialect: outbox.Postgres, driver: "pgx", product: postgres},
+	"pq":       {dialect: outbox.Postgres, driver: "postgres", product: postgres},
+	"mysql":    {dialect: outbox.MySQL, driver: "mysql", product: mySQL},
+	"mariadb":  {dialect: outbox.MySQL, driver: "mysql", product: mariaDB},
 }
 
 var (
@@ -99,7 +102,7 @@ func create(t testing.TB, name string) *Database {
 	if !ok {
 		t.Fatalf("-databases has %q; choose among sqlite, postgres, pq, mysql and mariadb", name)
 	}
-	d := &Database{Name: name, Driver: k.driver}
+	d := &Database{Name: name, Dialect: k.dialect, Driver: k.driver}
 	if k.product == nil {
 		d.DSN = filepath.Join(t.TempDir(), "test.db") +
 			fmt.Sprintf("?_pragma=busy_timeout(%d)&_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)", testenv.Limit.Milliseconds())

@@ -1,0 +1,95 @@
+package killtest
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+var planted = flag.Bool("planted", false, "build package outbox with each planted bug, and run the kill test on PostgreSQL")
+
+var bugs = []struct {
+	name, file   string
+	right, wrong string
+	extra        string // declarations that wrong needs
+	found        string // a pattern for the failure
+}{
+	{
+		name: "delete before publish", file: "relay.go",
+		right: "\ta.run(t.grace)\n",
+		wrong: "\tfor _, j := range a.jobs {\n_ = t.deleteRows(t.grace, t.these([]*row{j.row}))\n}\n\ta.run(t.grace)\n",
+		found: "is lost",
+	},
+	{
+		name: "a cursor after the last ID", file: "rows.go",
+		right: `return b.readRows(ctx, laneHold, "o.hold <= 0 ORDER BY o.hold, o.place, o.seq", batchRows)`,
+		wrong: `rows, more, err = b.readRows(ctx, laneHold, "o.seq > ? ORDER BY o.seq", batchRows, cursor)
+			for _, r := range rows { cursor = r.seq }
+			return rows, more, err`,
+		extra: "var cursor int64",
+		found: "waited .* for an empty outbox",
+	},
+	{
+		name: "the newest rows first", file: "rows.go",
+		right: `"o.hold <= 0 ORDER BY o.hold, o.place, o.seq"`,
+		wrong: `"o.hold <= 0 ORDER BY o.seq DESC"`,
+		found: "is out of order",
+	},
+	{
+		name: "an insert outside the transaction", file: "tx.go",
+		right: "b.insert(ctx, t.tx,",
+		wrong: "b.insert(ctx, b.db,",
+		found: "has arrived without a commit",
+	},
+	{
+		name: "Once without its record", file: "once.go",
+		right: "key, b.nowMicros())",
+		wrong: "newRowID(), b.nowMicros())",
+		found: "was applied [0-9]+ times",
+	},
+	{
+		name: "Once with its record outside the transaction", file: "once.go",
+		right: "exec(ctx, t.tx, d.bind(d.insertUnlessExists(",
+		wrong: "exec(ctx, b.db, d.bind(d.insertUnlessExists(",
+		found: "was never applied",
+	},
+	{
+		name: "a lease that never expires", file: "lease.go",
+		right: "&& !expired &&",
+		wrong: "&& (!expired || true) &&",
+		found: "the run hangs",
+	},
+}
+
+// Without -planted, this only checks that the bugs still fit the source.
+func TestPlanted(t *testing.T) {
+	for _, bug := range bugs {
+		t.Run(bug.name, func(t *testing.T) {
+			file, err := filepath.Abs(filepath.Join("..", "..", bug.file))
+			require.NoError(t, err)
+			text, err := os.ReadFile(file)
+			require.NoError(t, err)
+			require.Equal(t, 1, strings.Count(string(text), bug.right))
+			if !*planted {
+				return
+			}
+			dir := t.TempDir()
+			changed, overlay := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json")
+			require.NoError(t, os.WriteFile(changed, []byte(strings.Replace(string(text), bug.right, bug.wrong, 1)+bug.extra), 0o600))
+			replace, err := json.Marshal(map[string]any{"Replace": map[string]string{file: changed}})
+			require.NoError(t, err)
+			require.NoError(t, os.WriteFile(overlay, replace, 0o600))
+			out, err := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestOutboxUnderKills$/^server$", ".",
+				"-databases", "postgres", "-servers", flag.Lookup("servers").Value.String(),
+				"-rounds", "1", "-hang", "15s").CombinedOutput()
+			require.Error(t, err, "the bug was not found")
+			require.Regexp(t, bug.found, string(out))
+		})
+	}
+}
