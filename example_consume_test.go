@@ -383,3 +383,33 @@ func ExampleHandler_panic() {
 	// good is done
 	// bad is dead: panic: nobody thought of this
 }
+
+// One call serves many jobs, and each job has its own outcome.
+func ExampleKind_HandleMany() {
+	b := memory(bourse.JobQueue("mail"))
+	defer b.Close()
+	mail := bourse.Kind[string]{Name: "mail", Queue: "mail"}
+	_, err := mail.SubmitBatch(ctx, b, []string{"ann@example.com", "", "bob@example.com"})
+	check(err)
+
+	ctx, stop := context.WithCancel(ctx)
+	onMail := mail.HandleMany(bourse.Many{Size: 3, Wait: time.Minute}, func(_ context.Context, jobs []bourse.Job[string]) error {
+		defer stop()
+		var to []string
+		for _, job := range jobs {
+			if job.Args == "" {
+				job.Fail(bourse.Reject(errors.New("no address")))
+				continue
+			}
+			to = append(to, job.Args)
+		}
+		fmt.Println("one request for", to)
+		return nil // acks the jobs that have not failed
+	})
+	check(b.Work(ctx, "mail", bourse.Mux(onMail), bourse.WorkOptions{Concurrency: 3})) // Concurrency counts jobs
+	s, _ := b.QueueStats("mail")
+	fmt.Println(s.Acked, "acked")
+	// Output:
+	// one request for [ann@example.com bob@example.com]
+	// 2 acked
+}

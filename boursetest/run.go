@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/collect"
+	"github.com/boursemq/bourse/internal/pool"
 )
 
 // MaxRuns limits the handler calls in one RunAll or RunFor. Exceeding it fails the test.
 const MaxRuns = 10_000
 
-// Run records one handler call.
+// Run records one handler call, or one job of a call of Kind.HandleMany.
 type Run struct {
 	bourse.Message // as it was delivered
 
@@ -43,9 +45,10 @@ func (r Run) String() string {
 
 // handler is the handler of one queue.
 type handler struct {
-	queue string
-	h     bourse.Handler // wrapped in its middleware
-	opts  bourse.WorkOptions
+	queue   string
+	h       bourse.Handler // wrapped in its middleware
+	opts    bourse.WorkOptions
+	stepper *collect.Stepper
 }
 
 // Handle registers a queue's handler for RunAll and RunFor, replacing any earlier one. It takes the same arguments as Work, and runs
@@ -59,7 +62,7 @@ func (b *Broker) Handle(queue string, h bourse.Handler, opts bourse.WorkOptions)
 	}
 	opts.Middleware = nil
 	b.handlers = slices.DeleteFunc(b.handlers, func(other *handler) bool { return other.queue == queue })
-	b.handlers = append(b.handlers, &handler{queue, h, opts})
+	b.handlers = append(b.handlers, &handler{queue, h, opts, collect.NewStepper(opts.Concurrency)})
 }
 
 // RunAll processes the queues that have a handler until no job is left, and returns the handler calls. Handlers run one at a time, and
@@ -71,6 +74,9 @@ func (b *Broker) Handle(queue string, h bourse.Handler, opts bourse.WorkOptions)
 //
 // Schedules run as the clock passes their times, but RunAll does not advance the clock just for a schedule; RunFor does. The test fails
 // if the jobs need more than MaxRuns calls, or if a Mux does not know a job's kind.
+//
+// A handler of Kind.HandleMany gets the jobs that are ready, up to Many.Size and WorkOptions.Concurrency, without waiting for more. Each
+// job has a Run. A queue with SingleActiveConsumer has calls of one job.
 //
 // The Clock does not move while a handler runs. To simulate a slow handler or a timeout, call Clock.Advance in the handler.
 func (b *Broker) RunAll() []Run {
@@ -130,20 +136,17 @@ func (b *Broker) runReady(runs []Run, known bool) []Run {
 	for more := true; more; {
 		more = false
 		for _, h := range b.handlers {
-			r, ran := b.runOne(h)
-			if !ran {
-				continue
-			}
-			runs = append(runs, r)
-			more = true
-			b.updateHistory()
-			switch {
-			case known && errors.Is(r.Err, bourse.ErrUnknownKind):
-				b.t.Fatalf("boursetest: the handler of %q does not know the kind %q, so this job would never end:\n\t%v",
-					r.Queue, r.Kind(), r)
-			case len(runs) > MaxRuns:
-				b.t.Fatalf("boursetest: the jobs did not finish within %d runs; use RunFor to limit the time. The last runs:%s",
-					MaxRuns, lines(runs[len(runs)-5:], Run.String))
+			for _, r := range b.runNext(h) {
+				runs = append(runs, r)
+				more = true
+				switch {
+				case known && errors.Is(r.Err, bourse.ErrUnknownKind):
+					b.t.Fatalf("boursetest: the handler of %q does not know the kind %q, so this job would never end:\n\t%v",
+						r.Queue, r.Kind(), r)
+				case len(runs) > MaxRuns:
+					b.t.Fatalf("boursetest: the jobs did not finish within %d runs; use RunFor to limit the time. The last runs:%s",
+						MaxRuns, lines(runs[len(runs)-5:], Run.String))
+				}
 			}
 		}
 	}
@@ -153,35 +156,73 @@ func (b *Broker) runReady(runs []Run, known bool) []Run {
 // errNoReturn is the Run.Err of a handler that did not return. The broker logs a panic with its stack.
 var errNoReturn = errors.New("the handler panicked, or ended its goroutine")
 
-// runOne runs the next job of a queue, if there is one.
-func (b *Broker) runOne(h *handler) (r Run, ran bool) {
+// runNext runs the next job of a queue, if there is one. While jobs wait for a call of Kind.HandleMany, it goes on with the following ones.
+func (b *Broker) runNext(h *handler) (runs []Run) {
 	b.t.Helper()
-	before, ok := b.QueueStats(h.queue)
+	var all []*attempt
+	for {
+		empty := !b.hasReady(h.queue)
+		if empty && len(all) == 0 {
+			return nil
+		}
+		if !empty {
+			a := new(attempt)
+			all = append(all, a)
+			ended := h.stepper.Go(func(step *collect.Step) { b.runOne(h, step, a) })
+			empty = ended && a.err != nil
+		}
+		if empty || len(all) > MaxRuns {
+			h.stepper.Flush()
+		}
+		h.stepper.RunDue()
+		b.updateHistory()
+		if h.stepper.Idle() {
+			break
+		}
+	}
+	for _, a := range all {
+		if !errors.Is(a.err, bourse.ErrEmpty) {
+			b.check(a.err)
+			runs = append(runs, a.run)
+		}
+	}
+	return runs
+}
+
+func (b *Broker) hasReady(queue string) bool {
+	b.t.Helper()
+	s, ok := b.QueueStats(queue)
 	if !ok {
 		b.t.Fatalf("boursetest: the queue %q has a handler but was deleted with its jobs: it has no consumer between jobs, "+
-			"so AutoDelete and Expires delete it", h.queue)
+			"so AutoDelete and Expires delete it", queue)
 	}
-	if before.Ready == 0 {
-		return r, false
-	}
-	err := b.WorkOne(b.ctx, h.queue, func(ctx context.Context, d *bourse.Delivery) error {
-		r = Run{Message: clone(d.Message), Queue: d.Queue, Attempt: d.Failures + 1, At: b.Clock.Now(), Err: errNoReturn}
+	return s.Ready > 0
+}
+
+// attempt is the result of one WorkOne.
+type attempt struct {
+	run Run
+	err error
+}
+
+// runOne runs one job of a queue, as a step of its Stepper.
+func (b *Broker) runOne(h *handler, step *collect.Step, a *attempt) {
+	r := &a.run
+	a.err = b.WorkOne(b.ctx, h.queue, func(ctx context.Context, d *bourse.Delivery) error {
+		unacked, _ := pool.UnackedOf(d)
+		unacked.CollectIn(step)
+		*r = Run{Message: clone(d.Message), Queue: d.Queue, Attempt: d.Failures + 1, At: b.Clock.Now(), Err: errNoReturn}
 		r.Err = h.h(ctx, d)
 		r.Suspended = d.Suspended()
+		switch end, _ := unacked.Outcome(nil); end { // the handler may have settled the delivery itself
+		case pool.EndFailed, pool.EndRejected:
+			r.unacked = "failed"
+		case pool.EndReleased:
+			r.unacked = "released"
+		case pool.EndDone, pool.EndAborted, pool.EndUnknownKind, pool.EndSuspended:
+		}
 		return r.Err
 	}, h.opts)
-	if errors.Is(err, bourse.ErrEmpty) {
-		return r, false
-	}
-	b.check(err)
-	switch after, ok := b.QueueStats(h.queue); { // the handler may have settled the delivery itself
-	case r.Err != nil || !ok || after.Acked > before.Acked:
-	case after.Failed > before.Failed:
-		r.unacked = "failed"
-	case after.Released > before.Released:
-		r.unacked = "released"
-	}
-	return r, true
 }
 
 func clone(m bourse.Message) bourse.Message {

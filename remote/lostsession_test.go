@@ -152,3 +152,39 @@ func TestWorkReportsHandlersOfALostSession(t *testing.T) {
 		})
 	}
 }
+
+func TestCallsDoNotWaitForHandlersOfALostSession(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		s.start(bourse.Queue{Name: "q", AckDeadline: 24 * time.Hour, MaxRetries: bourse.NoRetry})
+		h, sizes := newStubbornHandlers(s), make(chan int, 9)
+		stubborn, number := bourse.Kind[int]{Name: "stubborn", Queue: "q"}, bourse.Kind[int]{Name: "number", Queue: "q"}
+		mux := bourse.Mux(
+			bourse.KindHandler{Kind: stubborn.Name, Handler: h.handle},
+			number.HandleMany(bourse.Many{Size: 3, Wait: time.Hour}, func(_ context.Context, jobs []bourse.Job[int]) error {
+				sizes <- len(jobs)
+				return nil
+			}))
+		put := func(kind bourse.Kind[int], n int) {
+			_, err := kind.SubmitBatch(ctx, s.b, make([]int, n))
+			require.NoError(s, err)
+			brokertest.Elapse(time.Second)
+		}
+		c := s.client("c")
+		brokertest.StartQueues(s.T, c, map[string]int{"q": 1}, mux, bourse.WorkOptions{Concurrency: 3})
+		put(stubborn.With(bourse.Message{ID: "stubborn"}), 1)
+		put(number, 1) // it waits for its call when the session ends, which is no failure
+		require.NoError(s, s.b.Abort(ctx, "q", "stubborn"))
+		s.endSessions()
+		require.Empty(s, sizes)
+		put(number, 1)
+		require.Len(s, sizes, 1, "both free handlers wait")
+
+		h.finish <- struct{}{}
+		put(number, 2)
+		require.Len(s, sizes, 1, "a third handler is free now")
+		put(number, 1)
+		require.Equal(s, []int{2, 3}, []int{<-sizes, <-sizes})
+		require.EqualValues(s, 5, brokertest.Stats(s, s.b, "q").Acked)
+		require.NoError(s, c.Shutdown(ctx))
+	})
+}

@@ -81,6 +81,7 @@ func (w *Work) replaceLeftovers(start func()) {
 		if w.pool != nil {
 			w.pool.addHandler()
 		}
+		w.collector.AddHandlers(1)
 		start()
 	}
 }

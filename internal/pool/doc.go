@@ -14,8 +14,8 @@
 // WaitForQueue one follower for each queue. Work.spawn also starts short-lived goroutines that wait for a log. Timers run on the clock's
 // goroutines, and the Listener methods of a subscription on the backend's.
 //
-// The lock order is pool.stepping, credit.sending, pool.mu or turns.mu, the backend's locks, Work.mu, handlerContext.mu. No handler runs
-// under a lock.
+// The lock order is pool.stepping, credit.sending, pool.mu or turns.mu, the backend's locks, Work.mu, the collector's lock,
+// handlerContext.mu. No handler runs under a lock.
 //
 // # Files
 //
@@ -28,6 +28,7 @@
 //   - handlercontext.go: a handler's context and timeout
 //   - unacked.go: ack, nack, reject and extend for one delivery
 //   - autoextend.go, committing.go: extending ack deadlines while handlers run; while they wait for AckAndPublish
+//   - many.go: what package collect needs for the calls of Kind.HandleMany
 //   - suspend.go: ending a delivery by suspending its durable job
 //   - unknownkind.go: backoff and hand-over for jobs that this process has no handler for
 //   - weights.go: the weighted fair order of queues

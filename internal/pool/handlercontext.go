@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/collect"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
@@ -30,14 +31,14 @@ type handlerContext struct {
 	deadline   time.Time
 	generation int // of the timer, so that a timer which was replaced just as it expired does nothing
 	stopTimer  func() bool
-	err        error                      // context.DeadlineExceeded after expiry
-	notify     func()                     // ends ctx with err
-	cancel     context.CancelCauseFunc    // ends ctx for another reason; nil until ctx exists, before which there is no timer
-	ended      bool                       // expired or canceled
-	commit     commitPhase                // of the handler's AckAndPublish
-	cause      error                      // of the cancellation
-	stopLater  func() bool                // stops the timer of later; may be nil
-	inner      map[*handlerContext]func() // the contexts that follow this one, each with the function that ends it
+	err        error                   // context.DeadlineExceeded after expiry
+	notify     func()                  // ends ctx with err
+	cancel     context.CancelCauseFunc // ends ctx for another reason; nil until ctx exists, before which there is no timer
+	ended      bool                    // expired or canceled
+	commit     commitPhase             // of the handler's AckAndPublish
+	cause      error                   // of the cancellation
+	stopLater  func() bool             // stops the timer of later; may be nil
+	inner      map[*func()]struct{}    // the functions of watch, which are called when this context has ended
 }
 
 // newHandlerContext returns a context without a deadline. The caller must call setDeadline before it is used.
@@ -74,25 +75,23 @@ func (h *handlerContext) Value(key any) any {
 // innermostKey is the context key of the innermost *handlerContext.
 type innermostKey struct{}
 
-// follow makes h end when ctx does, until stop is called. If it is an outer handlerContext that ends ctx, h has ended when the outer one's
-// call returns, which TestClock.Advance relies on. context.AfterFunc alone would end h later, on another goroutine.
-func (h *handlerContext) follow(ctx context.Context) (stop func()) {
+// watch calls f once when ctx ends, until stop is called. If it is an outer handlerContext that ends ctx, f has returned when the outer
+// one's call returns, which TestClock.Advance relies on. context.AfterFunc alone would call f later, on another goroutine.
+func watch(ctx context.Context, f collect.EndFunc) (stop func()) {
 	probe, cancel := context.WithCancel(ctx) // unlike ctx it runs no user code, so it may be used under locks
 	var once sync.Once
 	end := func() {
-		if err := probe.Err(); errors.Is(err, context.DeadlineExceeded) {
-			once.Do(func() { h.expire(0) })
-		} else if err != nil {
-			once.Do(func() { h.end(context.Cause(probe)) })
+		if err := probe.Err(); err != nil {
+			once.Do(func() { f(err, context.Cause(probe)) })
 		}
 	}
 	outer, _ := ctx.Value(innermostKey{}).(*handlerContext)
 	if outer != nil {
 		outer.mu.Lock()
 		if outer.inner == nil {
-			outer.inner = map[*handlerContext]func(){}
+			outer.inner = map[*func()]struct{}{}
 		}
-		outer.inner[h] = end
+		outer.inner[&end] = struct{}{}
 		outer.mu.Unlock()
 	}
 	end()
@@ -103,8 +102,17 @@ func (h *handlerContext) follow(ctx context.Context) (stop func()) {
 		if outer != nil {
 			outer.mu.Lock()
 			defer outer.mu.Unlock()
-			delete(outer.inner, h)
+			delete(outer.inner, &end)
 		}
+	}
+}
+
+// endLike ends h as another context has ended.
+func (h *handlerContext) endLike(err, cause error) {
+	if errors.Is(err, context.DeadlineExceeded) {
+		h.expire(0)
+	} else {
+		h.end(cause)
 	}
 }
 
@@ -113,8 +121,8 @@ func (h *handlerContext) endInner() {
 	inner := h.inner
 	h.inner = nil
 	h.mu.Unlock()
-	for _, end := range inner {
-		end()
+	for end := range inner {
+		(*end)()
 	}
 }
 
@@ -256,7 +264,7 @@ func (u *Unacked) Within(ctx context.Context, clock *clock.Keeper, timeout time.
 	if u.ctx != nil && u.ctx.timeoutAt.IsZero() { // otherwise the Work extends the delivery for its own timeout
 		u.sub.extender.coverTimeout(u, h)
 	}
-	defer h.follow(ctx)()
+	defer watch(ctx, h.endLike)()
 	return run(timeoutContext{h, ctx})
 }
 

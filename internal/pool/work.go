@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/collect"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 )
@@ -25,6 +26,9 @@ type Work struct {
 	turns  *turns          // nil if Pooled, or with a single subscription and without WaitForQueue
 
 	followers []*follower // one per queue with WaitForQueue
+
+	collector *collect.Collector // gathers the calls of Kind.HandleMany
+	step      *collect.Step      // nil except in a WorkOne of package boursetest; see CollectIn
 
 	slots       *slots // shared with the earlier and later sessions
 	freeAtStart int    // the slots that no leftover had when this Work subscribed
@@ -78,6 +82,7 @@ func (w *Work) run() error {
 			returned = true
 		})
 	}
+	w.collector.AddHandlers(w.freeAtStart)
 	for range w.freeAtStart {
 		w.slots.take(nil)
 		start()
@@ -110,6 +115,7 @@ func (w *Work) run() error {
 	for _, sub := range w.subscriptions() {
 		sub.stop()
 	}
+	w.collector.Stop()
 	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.cancelHandlers(errtext.Errorf("the grace period of %v is over", w.Grace)) })
 	defer stopGrace()
 	w.stopping.Store(true)

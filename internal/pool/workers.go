@@ -15,8 +15,10 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/collect"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -41,6 +43,7 @@ type Workers struct {
 	handlers atomic.Int64    // the handler goroutines of all Works, see slots.total
 
 	warnNoLookahead sync.Once // logs only once that the server or the cluster lacks the automatic prefetch
+	warnedMany      logging.Once[collect.Warning]
 
 	mu   sync.Mutex    // guards below; leaf lock
 	n    int           // running calls of Work, and those whose leftovers have not had their Grace
@@ -168,6 +171,7 @@ func (ws *Workers) newWork(ctx, safe context.Context, a Assignment, shared *slot
 		Workers: ws, Assignment: a, ctx: safe, values: context.WithoutCancel(ctx), slots: shared,
 		canceled: make(chan struct{}), closing: make(chan struct{}), signal: make(backend.Signal, 1),
 	}
+	w.collector = w.newCollector()
 	w.intake, w.stopIntake = context.WithCancel(safe)
 	subscribing, end := ws.untilDraining(safe)
 	err := w.subscribe(subscribing)

@@ -81,14 +81,18 @@ var layout = map[string]struct {
 			"engine", "storage", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/logging",
 			"internal/backend",
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
-			"internal/outbound", "internal/orphan",
+			"internal/outbound", "internal/orphan", "internal/collect",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair",
 		}},
 	"internal/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
-		"internal/guard", "internal/meter",
+		"internal/guard", "internal/meter", "internal/collect", "internal/logging",
 	}},
+	"internal/collect": {
+		tests:   append([]string{".", "storage"}, testModules...),
+		imports: []string{"internal/model", "internal/clock", "internal/guard", "internal/invariant", "internal/logging"},
+	},
 	"internal/embedded": {tests: append([]string{"internal/route", "internal/wire"}, testModules...), imports: []string{
 		"engine", "storage", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/cron", "internal/errtext",
 		"internal/guard", "internal/invariant", "internal/localengine", "internal/logging", "internal/machine", "internal/model",
@@ -269,7 +273,7 @@ var layout = map[string]struct {
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
 		"internal/advice",
 	}},
-	"boursetest":        {imports: []string{".", "flow"}, tests: append(testModules, "durable")},
+	"boursetest":        {imports: []string{".", "flow", "internal/collect", "internal/pool"}, tests: append(testModules, "durable")},
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
 		tests: append(testModules, "boursetest")},
