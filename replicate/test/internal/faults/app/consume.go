@@ -149,9 +149,35 @@ func (a *app) work(ctx context.Context, q Queue) {
 	if draws(fmt.Sprint(a.Plan.Seed, q.Name)).Uint64()%2 == 0 { // four handlers would seldom be busy enough to look ahead
 		opts.Concurrency = 1
 		opts.AutoPrefetch = true
+	} else if draws(fmt.Sprint(a.Plan.Seed, q.Name, "many")).Uint64()%2 == 0 {
+		handle = a.handleMany(q)
 	}
 	a.keepCalling(ctx, "Work on "+q.Name, func() error { return a.broker.Work(ctx, q.Name, handle, opts) })
 }
+
+// handleMany is handle for calls of several jobs. A call returns its last error, which no other job must get.
+func (a *app) handleMany(q Queue) bourse.Handler {
+	kind := bourse.Kind[struct{}]{Name: q.Name, Codec: noArguments{}}
+	return kind.HandleMany(bourse.Many{Size: 3, Wait: 5 * time.Millisecond}, func(ctx context.Context, all []bourse.Job[struct{}]) error {
+		var last error
+		for _, j := range all {
+			if err := a.handle(ctx, q, j.Delivery); err != nil {
+				j.Fail(err)
+				last = err
+			} else {
+				j.Succeed()
+			}
+		}
+		return last
+	}).Handler
+}
+
+// noArguments is the codec of jobs whose handler reads the body itself.
+type noArguments struct{}
+
+func (noArguments) Encode(struct{}) ([]byte, error) { return nil, nil }
+
+func (noArguments) Decode([]byte) (struct{}, error) { return struct{}{}, nil }
 
 // handle ends a job in a way that follows from its name.
 func (a *app) handle(ctx context.Context, q Queue, d *bourse.Delivery) error {
