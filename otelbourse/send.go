@@ -15,20 +15,12 @@ import (
 // Publish is bourse.Broker.Publish in a "send" span, whose trace context the message carries. If m already has a valid trace context, it
 // keeps it and the span links to it, so a delivered message that is republished stays in its trace.
 func (b *Broker) Publish(ctx context.Context, m bourse.Message) error {
-	ctx, span := b.send(ctx, &m)
-	return end(span, b.Broker.Publish(ctx, m))
+	return via{b, b.Broker}.Publish(ctx, m)
 }
 
 // Enqueue is bourse.Broker.Enqueue, traced like Publish. The span records the message id, even a generated one.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m bourse.Message) (id string, err error) {
-	m.Exchange = ""
-	m.RoutingKey = queue
-	ctx, span := b.send(ctx, &m)
-	id, err = b.Broker.Enqueue(ctx, queue, m)
-	if id != "" {
-		span.SetAttributes(semconv.MessagingMessageID(id))
-	}
-	return id, end(span, err)
+	return via{b, b.Broker}.Enqueue(ctx, queue, m)
 }
 
 // Submit is bourse.Broker.Submit, traced like Enqueue.
