@@ -35,9 +35,11 @@ type MetricsOptions struct {
 //
 //	mux.Handle("GET /metrics", admin.Metrics(b))
 //
-// It exposes the names of queues, schedules, job kinds and clients, but no message content. It has no authentication, starts no goroutine,
-// and is safe for concurrent use. It returns status 503 after b is closed, and while a broker from package remote has no server. Create it
-// once and reuse it, because it remembers which queues have their own series.
+// It exposes the names of queues, schedules, job kinds and clients, but no message content. It has no authentication, starts no goroutine
+// that outlives a request, and is safe for concurrent use. It returns status 503 after b is closed, and while a broker from package remote
+// has no server. Create it once and reuse it, because it remembers which queues have their own series.
+//
+// If b has an outbox.Box, a scrape also queries that table, at most once a second, and waits up to two seconds for it.
 //
 // docs/monitoring.md lists the metrics.
 func Metrics(b *bourse.Broker) http.Handler {

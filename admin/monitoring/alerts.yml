@@ -115,6 +115,20 @@ groups:
         annotations:
           summary: "OnFailure of a flow is dead or was removed, so its work is not undone."
           description: "bourse flows -attention names the flow. Replay the dead letter of OnFailure, or undo the work by hand."
+      - alert: BourseOutboxIsBehind
+        expr: bourse_outbox_oldest_age_seconds > 60
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Jobs wait in the outbox table {{ $labels.table }}."
+          description: "If rows are held, their column reason says why. Otherwise check that an instance runs the relay, and read its log."
+      - alert: BourseOutboxIsUnreadable
+        expr: bourse_outbox_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The outbox table {{ $labels.table }} cannot be read."
+          description: "Check the database, the pool of connections, and that the tables exist."
       - alert: BourseNoLeader
         expr: bourse_cluster_has_leader == 0 or bourse_cluster_leaderless_queues > 0
         for: 1m

@@ -459,6 +459,27 @@ tests:
       - {alertname: BourseQueuesAreUnderReplicated, eval_time: 19m, exp_alerts: []}
   - interval: 1m
     input_series:
+      - {series: 'bourse_outbox_oldest_age_seconds{instance="bad",table="jobs"}', values: 0+60x10}
+      - {series: 'bourse_outbox_oldest_age_seconds{instance="good",table="jobs"}', values: 5x10}
+      - {series: 'bourse_outbox_up{instance="bad",table="jobs"}', values: 0x10}
+      - {series: 'bourse_outbox_up{instance="good",table="jobs"}', values: 1x8 0x1}
+    alert_rule_test:
+      - alertname: BourseOutboxIsBehind
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, table: jobs, severity: critical}
+            exp_annotations:
+              summary: "Jobs wait in the outbox table jobs."
+              description: "If rows are held, their column reason says why. Otherwise check that an instance runs the relay, and read its log."
+      - alertname: BourseOutboxIsUnreadable
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, table: jobs, severity: warning}
+            exp_annotations:
+              summary: "The outbox table jobs cannot be read."
+              description: "Check the database, the pool of connections, and that the tables exist."
+  - interval: 1m
+    input_series:
       - {series: 'bourse_flows_needing_attention{instance="bad",reason="replay"}', values: 2x120}
       - {series: 'bourse_flows_needing_attention{instance="bad",reason="compensation"}', values: 1x120}
       - {series: 'bourse_flows_needing_attention{instance="good",reason="retry"}', values: 0x110 1x9}

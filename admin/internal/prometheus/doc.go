@@ -9,6 +9,7 @@
 //   - metrics.go: names and help texts of the metrics of the broker, its queues, jobs and schedules
 //   - cluster.go, clients.go, amqp.go: the same for a cluster, the clients of package remote, and AMQP connections
 //   - flows.go: the same for flows
+//   - outbox.go: the same for outboxes, and querying their databases
 //   - textformat.go: the text format
 //   - doc.go: this overview
 package prometheus

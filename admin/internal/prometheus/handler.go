@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/availability"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // OtherQueues is the value of the label "queue" for all queues without their own series.
@@ -38,6 +39,8 @@ type handler struct {
 	maxQueues int
 	prefixes  []string
 	amqp      AMQPServer
+
+	outboxes outboxReader
 
 	mu         sync.Mutex // guards the fields below; not held while a response is sent
 	own        map[string]*queueSeries
@@ -100,9 +103,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, bourse.ErrClosed.Error(), http.StatusServiceUnavailable)
 		return
 	}
+	outboxes := h.outboxes.read(h.b) // before scrape takes its lock, since it waits for databases
 	from, _ := availability.NewReader(r.Context(), h.b)
 	defer from.Close()
-	text, err := h.scrape(from)
+	text, err := h.scrape(from, outboxes)
 	if err != nil { // The text of err contains addresses, so it is not sent.
 		http.Error(w, "bourse: the broker is unreachable", http.StatusServiceUnavailable)
 		return
@@ -116,7 +120,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (h *handler) scrape(from *availability.Reader) ([]byte, error) {
+func (h *handler) scrape(from *availability.Reader, outboxes []backend.OutboxStats) ([]byte, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	stats, sources := from.Stats(), from.DeadLetterQueues()
@@ -143,6 +147,7 @@ func (h *handler) scrape(from *availability.Reader) ([]byte, error) {
 	t.kinds(activity.Kinds)
 	t.schedules(stats.Schedules)
 	t.flows(&stats)
+	t.outboxes(outboxes)
 	t.clients(stats.Clients)
 	if h.amqp != nil {
 		t.amqp(h.amqp.Connections())

@@ -46,6 +46,7 @@ func metricQueries(t *testing.T) (all []string) {
 func metricsOfAll(t *testing.T) admintest.Metrics {
 	cluster := prometheus.ClusterMetrics(admintest.TroubledCluster())
 	b := busyBroker(t)
+	addIdleOutbox(b)
 	remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))
 	h := prometheus.NewHandler(b, prometheus.Options{MaxQueues: maxQueues, AMQP: idleAMQPServer{}})
 	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster+prometheus.FlowMetrics(bourse.Stats{Flows: &bourse.FlowStats{}}))
