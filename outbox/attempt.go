@@ -61,7 +61,7 @@ type attempt struct {
 
 // newAttempt decodes and routes rows, in which each lane is in order.
 func (r *relay) newAttempt(rows []*row) *attempt {
-	a := &attempt{relay: r, topology: r.parts.Backend.Known(), lanes: map[int64]*refusal{}, routes: map[int64]*refusal{}}
+	a := &attempt{relay: r, topology: r.recentTopology(), lanes: map[int64]*refusal{}, routes: map[int64]*refusal{}}
 	for _, row := range rows {
 		j := &job{row: row, route: hashOf(row.destination)}
 		a.jobs = append(a.jobs, j)
@@ -80,13 +80,22 @@ func (r *relay) newAttempt(rows []*row) *attempt {
 	return a
 }
 
+// recentTopology returns the topology. A client of package remote knows none until it asks its server, so it asks once a second.
+func (r *relay) recentTopology() *topology.Topology {
+	now := r.timers.Time()
+	if asked := r.topologyAsked.Load(); asked != nil && now.Sub(*asked) < time.Second {
+		return r.parts.Backend.Known()
+	}
+	r.topologyAsked.Store(&now)
+	t, _ := r.parts.Backend.Topology()
+	return t
+}
+
 // findRoute sets the targets and the route of j. They only decide which jobs are tried together, so a stale topology does no harm.
 func (a *attempt) findRoute(j *job) {
 	m := backend.MessageOf(&j.message)
-	if a.topology == nil || m.Exchange == "" && len(m.MoreKeys) == 0 && a.topology.Sharded(m.RoutingKey) == nil {
-		if a.topology != nil {
-			j.targets, _ = a.topology.Route("", m.RoutingKey, nil, nil)
-		}
+	if m.Exchange == "" && len(m.MoreKeys) == 0 && a.topology.Sharded(m.RoutingKey) == nil {
+		j.targets, _ = a.topology.Route("", m.RoutingKey, nil, nil)
 		return // the route of a plain queue does not change when the queue is declared
 	}
 	if m.Check(model.MaxBodyBytes, a.relay.parts.Clock) != nil { // only valid headers can be matched
@@ -152,7 +161,7 @@ func (a *attempt) send(ctx context.Context, jobs []*job, byLane bool) bool {
 		}
 		chunk := firstChunk(jobs)
 		err := publish(ctx, chunk, a.relay.broker.PublishAtomic)
-		if isGroupFull(err) {
+		if errors.Is(err, bourse.ErrGroupFull) {
 			fullGroups++
 		}
 		if !a.settleChunk(ctx, chunk, err) {
@@ -186,7 +195,7 @@ func firstChunk(jobs []*job) []*job {
 	bytes := int64(0)
 	for i, j := range jobs {
 		bytes += j.size
-		if i > 0 && bytes > chunkBytes {
+		if i > 0 && bytes > chunkBytes || i == bourse.MaxAtomicMessages {
 			return jobs[:i]
 		}
 	}
@@ -279,15 +288,13 @@ func matchesAny(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
-func isGroupFull(err error) bool { return false }
-
 // refusalFor returns the refusal for the error of publishing j.
 func refusalFor(j *job, err error) *refusal {
 	r := newRefusal(j, err, "")
 	direct := j.message.Exchange == "" && len(j.message.MoreKeys) == 0
 	routeKnown := direct || len(j.targets) > 0
 	switch {
-	case isGroupFull(err) && j.lane != 0:
+	case errors.Is(err, bourse.ErrGroupFull) && j.lane != 0:
 		r.cause = "group full"
 		r.hold = j.lane // each group gets room at its own time
 		r.noRoom = true

@@ -112,7 +112,8 @@ func (d Dialect) numberIn(column string, values []int64) condition {
 func (d Dialect) bytesIn(column string, values [][]byte) condition {
 	before, after := "x'", "'"
 	if d == Postgres {
-		before, after = `\\x`, ""
+		before = `\\x`
+		after = ""
 	}
 	texts := make([]string, len(values))
 	for i, v := range values {

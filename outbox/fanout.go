@@ -95,6 +95,15 @@ func (r *room) check(ctx context.Context, j *job, def *model.QueueDef) (*bourse.
 	if def.MaxBytes > 0 && int64(len(j.message.Body)) > def.MaxBytes && !def.StrictLimits {
 		return nil, refused(engine.Invalid("Message.Body", "%d bytes, and Queue.MaxBytes is %d", len(j.message.Body), def.MaxBytes))
 	}
+	if def.GroupMaxMessages > 0 && j.message.GroupID != "" { // a wave has one job of each lane, so there is nothing to reserve
+		group, err := r.attempt.relay.broker.GroupStats(ctx, name, j.message.GroupID)
+		if isFault(err) {
+			return nil, err
+		}
+		if int64(group.Backlog) >= def.GroupMaxMessages {
+			return nil, refused(bourse.ErrGroupFull)
+		}
+	}
 	if !def.Limited() || def.Evicts() {
 		return nil, nil
 	}

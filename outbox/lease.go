@@ -54,7 +54,8 @@ func (l *lease) tend(ctx context.Context, state fitness) error {
 		return err
 	}
 	if len(rows) == 0 {
-		return l.update(ctx, b.opts.Dialect.insertUnlessExists(b.tables.lease+" (id, holder, millis, beat) VALUES (1, ?, ?, 0)"), l.name, millis)
+		insert := b.opts.Dialect.insertUnlessExists(b.tables.lease + " (id, holder, millis, beat) VALUES (1, ?, ?, 0)")
+		return l.update(ctx, insert, l.name, millis)
 	}
 	row := rows[0]
 	if row != l.seen {

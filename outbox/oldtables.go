@@ -98,7 +98,8 @@ func (t *term) moveOldRows() {
 }
 
 func (b *Box) moveOldBatch(ctx context.Context) (moved int, err error) {
-	ids, err := query(ctx, b.db, scanValue[string], b.opts.Dialect.bind("SELECT id FROM outbox ORDER BY refusals, created LIMIT ?"), oldBatchRows)
+	oldest := b.opts.Dialect.bind("SELECT id FROM outbox ORDER BY refusals, created LIMIT ?")
+	ids, err := query(ctx, b.db, scanValue[string], oldest, oldBatchRows)
 	if len(ids) == 0 || err != nil {
 		return 0, err
 	}
@@ -119,7 +120,8 @@ func (b *Box) moveOldBatch(ctx context.Context) (moved int, err error) {
 func (b *Box) moveOldRow(ctx context.Context, tx *sql.Tx, id string) (size int, err error) {
 	var message []byte
 	var created int64
-	err = tx.QueryRowContext(ctx, b.opts.Dialect.bind("DELETE FROM outbox WHERE id = ? RETURNING message, created"), id).Scan(&message, &created)
+	take := b.opts.Dialect.bind("DELETE FROM outbox WHERE id = ? RETURNING message, created")
+	err = tx.QueryRowContext(ctx, take, id).Scan(&message, &created)
 	if errors.Is(err, sql.ErrNoRows) {
 		return 0, nil
 	}

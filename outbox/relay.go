@@ -43,6 +43,9 @@ func (t *term) relayNew() {
 		if found {
 			busy = t.timers.Time()
 		}
+		if t.readTook > slowRead { // such queries should not keep a CPU of the database busy
+			t.sleep(t.ctx, min(t.readTook, t.opts.Poll), nil)
+		}
 		busy = t.awaitRows(looked, busy)
 	}
 }
@@ -85,7 +88,9 @@ func (t *term) moveNew(m *mover) (found, more bool, err error) {
 	if err := m.deleteStored(t.grace, t.Box); err != nil {
 		return false, false, err
 	}
-	rows, more, err := t.readNew(t.grace)
+	began := t.timers.Time()
+	rows, more, err := t.readNew(t.grace, rowsAfter(t.readTook))
+	t.readTook = t.since(began)
 	if len(rows) == 0 {
 		return false, more, err
 	}

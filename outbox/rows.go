@@ -14,22 +14,35 @@ import (
 const (
 	batchRows  = bourse.MaxAtomicMessages
 	batchBytes = 4 << 20
-	smallBytes = batchBytes / batchRows // a larger message is read by a second query, once the sizes are known
 )
+
+// slowRead is the time of a query for new rows above which the batch grows.
+const slowRead = 20 * time.Millisecond
+
+// rowsAfter returns the size of the next batch of new rows, given how long the last query took. While any transaction stays open, a
+// database keeps the rows that were deleted since, and each query must skip them. A batch that grows with that time keeps up the
+// throughput. A cursor would avoid the cost, but could publish a row before an earlier one of its lane that committed late.
+func rowsAfter(took time.Duration) int {
+	rows := batchRows
+	for limit := slowRead; took > limit && rows < 32*batchRows; limit *= 2 {
+		rows *= 2
+	}
+	return rows
+}
 
 // readNew returns the oldest rows that are not held. It keeps no cursor, because transactions commit in any order: a row can appear that
 // is older than those already relayed. more reports whether the batch is full.
 //
 // The conditions are ranges and not equations, so that ORDER BY names columns that only the right index has. PostgreSQL could otherwise
 // walk the primary key past all held rows, or scan the table for a lane.
-func (b *Box) readNew(ctx context.Context) (rows []*row, more bool, err error) {
+func (b *Box) readNew(ctx context.Context, limit int) (rows []*row, more bool, err error) {
 	d, t := b.opts.Dialect, &b.tables
 	sameLane := "h.lane = o.lane AND h.hold > 0"
 	if d == Postgres {
 		sameLane = "h.lane >= o.lane AND h.lane <= o.lane AND h.hold > 0 ORDER BY h.lane"
 	}
-	laneHold := "CASE WHEN o.lane <> 0 THEN (SELECT h.hold FROM " + d.byIndex(t.rows+" h", t.byLane) + " WHERE " + sameLane + " LIMIT 1) END"
-	return b.readRows(ctx, laneHold, "o.hold <= 0 ORDER BY o.hold, o.place, o.seq", batchRows)
+	laneHold := "(SELECT h.hold FROM " + d.byIndex(t.rows+" h", t.byLane) + " WHERE " + sameLane + " LIMIT 1)"
+	return b.readRows(ctx, "CASE WHEN o.lane <> 0 THEN "+laneHold+" END", "o.hold <= 0 ORDER BY o.hold, o.place, o.seq", limit)
 }
 
 // readHeld returns up to limit rows of a hold, from the first place behind after.
@@ -38,6 +51,7 @@ func (b *Box) readHeld(ctx context.Context, hold, after int64, limit int) (rows 
 }
 
 func (b *Box) readRows(ctx context.Context, laneHold, where string, limit int, args ...any) (rows []*row, more bool, err error) {
+	smallBytes := batchBytes / limit // a larger message is read by a second query, once the sizes are known
 	rows, err = read(ctx, b, scanRow, "SELECT o.seq, o.id, o.hold, o.place, o.lane, o.size, o.destination, COALESCE(o.reason, ''), "+
 		"CASE WHEN o.size <= "+strconv.Itoa(smallBytes)+" THEN o.message END, COALESCE("+laneHold+", 0) "+
 		"FROM "+b.opts.Dialect.byIndex(b.tables.rows+" o", b.tables.byHold)+" WHERE "+where+" LIMIT "+strconv.Itoa(limit), args...)
@@ -54,7 +68,7 @@ func (b *Box) readRows(ctx context.Context, laneHold, where string, limit int, a
 		}
 		bytes += r.size
 	}
-	rows, err = b.readLarge(ctx, rows, bytes)
+	rows, err = b.readLarge(ctx, rows, int64(smallBytes), bytes)
 	return rows, more, err
 }
 
@@ -64,7 +78,7 @@ func scanRow(rows *sql.Rows) (*row, error) {
 }
 
 // readLarge adds the messages that are not small to rows. It leaves out the rows that are gone by now.
-func (b *Box) readLarge(ctx context.Context, rows []*row, bytes int64) ([]*row, error) {
+func (b *Box) readLarge(ctx context.Context, rows []*row, smallBytes, bytes int64) ([]*row, error) {
 	large := slices.DeleteFunc(slices.Clone(rows), func(r *row) bool { return r.size <= smallBytes })
 	if len(large) == 0 {
 		return rows, nil
@@ -112,8 +126,9 @@ func (b *Box) deleteRows(ctx context.Context, these condition) error {
 // holdRows sets the reason of rows, and adds those that are not held yet to a hold.
 func (b *Box) holdRows(ctx context.Context, rows []*row, hold int64, reason string) error {
 	these := b.these(rows)
-	_, err := b.write(ctx, "UPDATE "+b.opts.Dialect.byKey(b.tables.rows)+" SET reason = ?, hold = CASE WHEN hold = 0 THEN ? ELSE hold END, "+
-		"place = CASE WHEN lane = 0 THEN seq ELSE lane END WHERE "+these.text, append([]any{reason, hold}, these.args...)...)
+	const set = " SET reason = ?, hold = CASE WHEN hold = 0 THEN ? ELSE hold END, place = CASE WHEN lane = 0 THEN seq ELSE lane END"
+	args := append([]any{reason, hold}, these.args...)
+	_, err := b.write(ctx, "UPDATE "+b.opts.Dialect.byKey(b.tables.rows)+set+" WHERE "+these.text, args...)
 	return err
 }
 

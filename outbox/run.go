@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -69,6 +70,7 @@ type relay struct {
 	health            health
 	partial           partialStores
 	reports           reports
+	topologyAsked     atomic.Pointer[time.Time]
 }
 
 // standBy tends the lease and starts and ends terms, until ctx ends or the relay cannot go on.
@@ -139,7 +141,8 @@ type term struct {
 	running    sync.WaitGroup
 
 	holds       holds
-	insertsSeen uint64 // belongs to relayNew
+	insertsSeen uint64        // these two belong to relayNew
+	readTook    time.Duration // the last query for new rows
 }
 
 func (r *relay) beginTerm(ctx context.Context) {

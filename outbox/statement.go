@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"time"
 
 	"github.com/boursemq/bourse/internal/chans"
@@ -76,7 +77,17 @@ func read[T any](ctx context.Context, b *Box, scan func(*sql.Rows) (T, error), s
 // write runs a statement of the relay in a transaction of its own, and returns the number of affected rows.
 func (b *Box) write(ctx context.Context, statement string, args ...any) (int64, error) {
 	return within(ctx, b, statementTimeout, func(ctx context.Context) (int64, error) {
-		return exec(ctx, b.db, b.opts.Dialect.bind(statement), args...)
+		conn, err := b.db.Conn(ctx)
+		if err != nil {
+			return 0, err
+		}
+		defer func() { _ = conn.Close() }() // it fails only if the connection is discarded
+		n, err := exec(ctx, conn, b.opts.Dialect.bind(statement), args...)
+		if err != nil && b.opts.Dialect != SQLite {
+			// A failover can turn a server into a read-only replica without closing its connections, and the pool would keep them.
+			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+		}
+		return n, err
 	})
 }
 

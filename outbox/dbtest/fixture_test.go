@@ -73,7 +73,9 @@ func onServers(t *testing.T, f func(t *testing.T, in *instance)) {
 }
 
 func dialectOf(d *databases.Database) outbox.Dialect {
-	return map[string]outbox.Dialect{"sqlite": outbox.SQLite, "pgx": outbox.Postgres, "postgres": outbox.Postgres, "mysql": outbox.MySQL}[d.Driver]
+	return map[string]outbox.Dialect{
+		"sqlite": outbox.SQLite, "pgx": outbox.Postgres, "postgres": outbox.Postgres, "mysql": outbox.MySQL,
+	}[d.Driver]
 }
 
 func newInstance(t *testing.T, d *databases.Database) *instance {

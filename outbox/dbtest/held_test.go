@@ -27,8 +27,7 @@ func inSetUps(t *testing.T, f func(t *testing.T, in *instance)) {
 	})
 	t.Run("remote", func(t *testing.T) {
 		onEach(t, func(t *testing.T, in *instance) {
-			client := clientOf(t, in.b)
-			f(t, in.with(client, outbox.Options{}))
+			f(t, in.with(clientOf(t, in.b), outbox.Options{}))
 		})
 	})
 }
@@ -67,7 +66,8 @@ func TestARefusedRowHoldsBackOnlyItsGroup(t *testing.T) {
 	inSetUps(t, func(t *testing.T, in *instance) {
 		in.declare(bourse.Queue{Name: "small", MaxBytes: 3000})
 		large := strings.Repeat("x", 2000)
-		in.commit(job("small", "", large), job("small", "a", large), job("small", "a", "a2"), job("small", "b", "b1"), job("small", "", "none"))
+		in.commit(job("small", "", large), job("small", "a", large), job("small", "a", "a2"))
+		in.commit(job("small", "b", "b1"), job("small", "", "none"))
 		in.run()
 		in.settled(2)
 		in.commit(job("small", "a", "a3"), job("small", "b", "b2"), job("q", "a", "elsewhere"))
@@ -76,6 +76,38 @@ func TestARefusedRowHoldsBackOnlyItsGroup(t *testing.T) {
 		require.Equal(t, 1, in.enqueued("q"))
 		got := slices.DeleteFunc(in.take("small", 7), func(body string) bool { return body[0] == 'b' || body == "none" })
 		require.Equal(t, []string{large, large, "a2", "a3"}, got)
+	})
+}
+
+// The transient queue has a log of its own.
+func TestAFullGroupStallsNoOtherGroup(t *testing.T) {
+	onEach(t, func(t *testing.T, in *instance) {
+		in.declare(bourse.Queue{Name: "tenants", GroupMaxMessages: 2}, bourse.Queue{Name: "memory", Transient: true},
+			bourse.Exchange{Name: "x", Kind: bourse.Fanout},
+			bourse.Binding{Exchange: "x", Queue: "tenants"}, bourse.Binding{Exchange: "x", Queue: "memory"})
+		want := map[string][]string{}
+		for _, group := range []string{"a", "b", "c", "fan-out"} {
+			var ms []bourse.Message
+			ms, want[group] = numbered(4, "tenants", group)
+			for i := range ms {
+				ms[i].Exchange = map[string]string{"fan-out": "x"}[group]
+			}
+			in.commit(ms...)
+		}
+		in.run()
+		in.settled(8)
+		in.idle(time.Second)
+		want["d"] = []string{"d0"}
+		in.commit(job("tenants", "d", "d0"))
+		in.settled(8)
+		got := map[string][]string{}
+		for range 17 {
+			d := in.next("tenants")
+			got[d.GroupID] = append(got[d.GroupID], string(d.Body))
+		}
+		require.Equal(t, want, got)
+		in.settled(0)
+		require.Equal(t, 4, in.enqueued("memory"))
 	})
 }
 

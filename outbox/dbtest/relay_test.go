@@ -250,6 +250,36 @@ func TestAStatementThatHangsIsAbandoned(t *testing.T) {
 	})
 }
 
+func TestAConnectionThatHasBecomeReadOnlyIsReplaced(t *testing.T) {
+	onServers(t, func(t *testing.T, in *instance) {
+		in.db.SetMaxOpenConns(1)
+		in.commit(job("q", "", "a"))
+		if dialectOf(in.data) == outbox.Postgres {
+			in.exec("SET default_transaction_read_only = on")
+		} else {
+			in.exec("SET SESSION TRANSACTION READ ONLY")
+		}
+		in.run()
+		in.settled(0)
+		require.Equal(t, 1, in.enqueued("q"))
+	})
+}
+
+// A transaction that stays open makes the query slow, since the database keeps the deleted rows for it.
+func TestBatchesGrowWhenTheQueryIsSlow(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, in *instance) {
+		ms, _ := numbered(3*255+1, "q", "")
+		in.commit(ms...)
+		in.tap.on(readsNew, func() error {
+			time.Sleep(50 * time.Millisecond)
+			return nil
+		})
+		in.run()
+		time.Sleep(110 * time.Millisecond)
+		require.Equal(t, len(ms), in.enqueued("q"))
+	})
+}
+
 func TestSQLiteIsBusy(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, in *instance) {
 		impatient := *in.data

@@ -69,7 +69,8 @@ func TestEveryFieldArrives(t *testing.T) {
 		in.declare(bourse.Exchange{Name: "x", Kind: bourse.Direct}, bourse.Binding{Exchange: "x", Queue: "q", Key: "more"})
 		past := time.Unix(1e8, 7)
 		m := bourse.Message{
-			Exchange: "x", RoutingKey: "key", MoreKeys: []string{"more"}, Mandatory: true, ID: "ID 😀", Priority: 3, GroupID: "grüße 😀",
+			Exchange: "x", RoutingKey: "key", MoreKeys: []string{"more"}, Mandatory: true,
+			ID: "ID 😀", Priority: 3, GroupID: "grüße 😀",
 			TTL: time.Hour, Timeout: time.Minute, MaxRetries: 7, Retry: &bourse.Backoff{Min: time.Second, Max: time.Hour}, DeliverAt: past,
 			Timestamp: past, Body: []byte("\x00\xff'?"), Properties: []byte{0, 1}, Transient: true,
 			Headers: map[string]any{

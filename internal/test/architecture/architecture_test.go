@@ -223,7 +223,7 @@ var layout = map[string]struct {
 		"internal/pcre",
 	}},
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
-		".", "amqp", "engine", "admin/internal/availability",
+		".", "amqp", "engine", "admin/internal/availability", "internal/backend",
 	}},
 	"remote": {below: true, tests: append([]string{"admin", "amqp", "durable", "flow", "remote", "storage"}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
@@ -252,7 +252,9 @@ var layout = map[string]struct {
 	"amqp/internal/deploymenttest": {tests: append([]string{".", "admin", "amqp", "remote", "internal/deployment"}, testModules...)},
 
 	// A module of its own: it needs database drivers and servers.
-	"outbox/dbtest": {below: true, imports: []string{"outbox", "*"}, tests: []string{".", "storage", "remote", "boursetest"}},
+	"outbox/dbtest": {below: true, imports: []string{"outbox", "*"}, tests: []string{
+		".", "storage", "remote", "boursetest", "internal/backend",
+	}},
 
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
@@ -282,9 +284,9 @@ var layout = map[string]struct {
 
 	"cmd":                {below: true, imports: []string{"internal/cli"}},
 	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
-	"otelbourse":         {imports: []string{".", "internal/model", "*"}, tests: []string{"remote"}},
+	"otelbourse":         {imports: []string{".", "internal/model", "*"}, tests: []string{"remote", "outbox"}},
 	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
-	"examples/outbox":    {imports: []string{".", "*"}}, // a module of its own: it needs a database
+	"examples/outbox":    {imports: []string{".", "outbox", "*"}}, // a module of its own: it needs a database
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "remote", "replicate"}},
 	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
 	// A module of its own: it needs the clients of the peers that we compare with.

@@ -265,6 +265,9 @@ func checkClock(s *source) (found []string) {
 	if s.path == "storage/fs_datasync_linux.go" { // it times the real disk, which a test replaces as a whole
 		return nil
 	}
+	if s.under("outbox") || s.path == "admin/internal/prometheus/outbox.go" { // a database does not stand still with a test clock
+		return nil
+	}
 	s.selectors(func(pkg, name string, pos token.Pos) {
 		if pkg == "time" && slices.Contains(clockCalls, name) {
 			found = append(found, s.at(pos, "time.%s outside package clock", name))

@@ -1,0 +1,90 @@
+package outbox
+
+// Goal: rows that a release has written stay readable, and the hashes in them keep their values. Method: golden data, which is never
+// regenerated. The tests on databases are in the module dbtest.
+
+import (
+	"database/sql"
+	"encoding/hex"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/codec"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+)
+
+// goldenMessage is the content of testdata/format1.hex.
+func goldenMessage() bourse.Message {
+	return bourse.Message{
+		Exchange: "x", RoutingKey: "key", Mandatory: true, ID: "id", Priority: 3, Transient: true, GroupID: "group", TTL: time.Hour,
+		Timeout: time.Minute, MaxRetries: 7, Delay: time.Second, DeliverAt: time.Unix(2e9, 1), Timestamp: time.Unix(1e9, 2),
+		Retry: &bourse.Backoff{Min: time.Second, Max: time.Hour, Factor: 3, Jitter: 0.5},
+		Headers: map[string]any{
+			"text": "a", "number": int64(1<<62 + 1), "large": uint64(1 << 63), "float": 1.0, "bytes": []byte{0}, "bool": true,
+			"time": time.Unix(1, 5).UTC(),
+		},
+		Body: []byte("\x00\xff"), Properties: []byte{1}, MoreKeys: []string{"more"},
+	}
+}
+
+func goldenRow(t testing.TB) []byte {
+	text, err := os.ReadFile("testdata/format1.hex")
+	require.NoError(t, err)
+	encoded, err := hex.DecodeString(strings.Join(strings.Fields(string(text)), ""))
+	require.NoError(t, err)
+	return encoded
+}
+
+func TestGoldenRow(t *testing.T) {
+	want := goldenMessage()
+	for field, v := range reflect.ValueOf(want).Fields() {
+		require.False(t, v.IsZero(), "add a second golden row with %s", field.Name)
+	}
+	for _, encoded := range [][]byte{goldenRow(t), encode(&want)} {
+		got, err := decode(encoded)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+	}
+	require.Equal(t, int64(4499239168844134134), laneOf(&want))
+	require.Equal(t, "af2eff0dc1e090e710dcaeb04d531d07", hex.EncodeToString(digest("queue", "id", "row", "")))
+}
+
+func TestAFieldOfALaterReleaseIsNotDropped(t *testing.T) {
+	_, err := decode(codec.Append([]byte{formatFields}, struct{ RoutingKey, Unknown string }{"q", "set"}))
+	require.ErrorIs(t, err, errLaterRelease)
+}
+
+func TestATruncatedRowIsAnError(t *testing.T) {
+	encoded := goldenRow(t)
+	for n := range len(encoded) {
+		_, err := decode(encoded[:n])
+		require.Error(t, err, n)
+	}
+}
+
+func TestOptions(t *testing.T) {
+	b := brokertest.Open(t, bourse.Options{})
+	for text, opts := range map[string]Options{
+		"outbox.Postgres, outbox.MySQL or outbox.SQLite": {},
+		"Options.Table":         {Dialect: MySQL, Table: "a; b"},
+		"48 lower-case":         {Dialect: Postgres, Table: strings.Repeat("a", 49)},
+		"SQLite has no schemas": {Dialect: SQLite, Table: "a.b"},
+		"Options.Poll":          {Dialect: SQLite, Poll: -1},
+		"Options.Lease":         {Dialect: SQLite, Lease: 5},
+		"Options.Remember":      {Dialect: SQLite, Remember: -time.Hour},
+	} {
+		_, err := New(new(sql.DB), b, opts)
+		require.ErrorIs(t, err, bourse.ErrInvalid)
+		require.ErrorContains(t, err, text)
+	}
+	_, err := New(nil, b, Options{Dialect: SQLite})
+	require.ErrorIs(t, err, bourse.ErrInvalid)
+	_, err = New(new(sql.DB), nil, Options{Dialect: SQLite})
+	require.ErrorIs(t, err, bourse.ErrInvalid)
+}
