@@ -20,6 +20,7 @@
 // # Other packages
 //
 //   - [github.com/boursemq/bourse/flow] runs jobs that wait for other jobs: chains, fan-in and batches.
+//   - [github.com/boursemq/bourse/outbox] enqueues jobs in a transaction of your database.
 //   - [github.com/boursemq/bourse/remote] returns a Broker whose queues are in another process: one that shares its directory, or a server
 //     on another host.
 //   - [github.com/boursemq/bourse/replicate] runs a Raft cluster behind the same API. It is a module of its own.

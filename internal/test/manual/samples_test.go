@@ -32,7 +32,7 @@ var packages = []string{
 	"maps", "net", "net/http", "os", "os/signal", "slices", "strconv", "strings", "sync", "syscall", "testing", "time",
 	bourse, bourse + "/admin", bourse + "/amqp", bourse + "/amqp/amqptest", bourse + "/boursetest", bourse + "/flow", bourse + "/remote",
 	bourse + "/durable", bourse + "/otelbourse", bourse + "/replicate", bourse + "/watermillbourse", bourse + "/amqp/management",
-	"github.com/ThreeDotsLabs/watermill/message",
+	bourse + "/outbox", "github.com/ThreeDotsLabs/watermill/message",
 }
 
 // variables are those that a sample may use without declaring them, with their types. The text of its page introduces them.
@@ -60,13 +60,9 @@ var pageDeclarations = map[string]map[string]string{
 	"docs/management.md":      {"server": "*amqp.Server", "login": "func(context.Context, amqp.Credentials) (amqp.Access, error)"},
 	"docs/moving-messages.md": {"far": "*bourse.Broker"},
 	"docs/monitoring.md":      {"traced": "*otelbourse.Broker"},
-	"docs/outbox.md": { // as in examples/outbox, which is a program and cannot be imported
-		"addJob":   "func(context.Context, *sql.Tx, bourse.Message) (string, error)",
-		"db":       "*sql.DB",
-		"o":        "struct{ Customer string; Amount int }",
-		"placed":   "bourse.Kind[any]",
-		"relay":    "interface{ wake() }",
-		"transact": "func(context.Context, *sql.DB, func(*sql.Tx) error) error",
+	"docs/outbox.md": {
+		"box": "*outbox.Box", "db": "*sql.DB", "tx": "*sql.Tx", "traced": "*otelbourse.Broker",
+		"o": "struct{ Customer string; Amount int }", "placed": "bourse.Kind[any]",
 	},
 	"docs/routing.md":   {"handle": "bourse.Handler", "clearCache": "func()"},
 	"docs/watermill.md": {"router": "*message.Router", "bill": "message.HandlerFunc"},
