@@ -26,6 +26,7 @@
 //   - lease.go: which instance relays
 //   - relay.go: relaying new rows, and when to look for them
 //   - held.go: retrying the rows that were refused
+//   - applied.go: leaving out the unique jobs that Once has applied
 //   - attempt.go: publishing one batch in order
 //   - fanout.go: publishing to queues that share no log
 //   - oldtables.go: the tables of the earlier outbox example

@@ -21,6 +21,9 @@ import (
 // each queue of a fan-out. A retry, or a dead letter that is replayed, is the same job. A handler that publishes its own message as a new
 // job must clear the ID, or enqueue it through the outbox. Jobs are remembered for Options.Remember.
 //
+// After a crash, a relay can publish a unique job a second time while Once has not committed it yet, or through an exchange. In a queue
+// with Dedup.UntilDone or UntilStarted, that copy can make a later run a duplicate, and is then skipped itself. ReplaceWaiting prevents it.
+//
 // A job that did not come through an outbox is identified by its queue and its ID. If its Kind is unique, its time of arrival counts too.
 // A replay changes that time, so for a replayed unique job Once returns bourse.ErrPrecondition if any run of it is recorded.
 func (b *Box) Once(ctx context.Context, d *bourse.Delivery, f func(tx *sql.Tx) error) error {
@@ -60,14 +63,14 @@ func (t *Tx) first(ctx context.Context, d *bourse.Delivery) (bool, error) {
 	if err := checkTransaction(t.tx); err != nil {
 		return false, err
 	}
-	row := headerText(d, Header)
+	row := headerText(d.Headers, Header)
 	if row == "" || row == d.ID { // a handler of the old example may have seen the job, and that goes by the ID
 		if first, err := t.firstInOldTable(ctx, d); err != nil || !first {
 			return false, err
 		}
 	}
 	if row != "" || !isUniqueID(d.ID) {
-		return t.record(ctx, digest(d.Queue, d.ID, row, headerText(d, model.FlowRunHeader)))
+		return t.record(ctx, keyOf(d.Queue, &d.Message))
 	}
 	first, err := t.record(ctx, digest(d.Queue, d.ID, strconv.FormatInt(d.EnqueuedAt.UnixNano(), 10)))
 	if err != nil || !first {
@@ -86,8 +89,13 @@ func isUniqueID(id string) bool {
 	return strings.HasPrefix(id, "unique-") && len(id) == len("unique-")+32
 }
 
-func headerText(d *bourse.Delivery, name string) string {
-	switch v := d.Headers[name].(type) {
+// keyOf returns the key by which Once records a job.
+func keyOf(queue string, m *bourse.Message) []byte {
+	return digest(queue, m.ID, headerText(m.Headers, Header), headerText(m.Headers, model.FlowRunHeader))
+}
+
+func headerText(headers map[string]any, name string) string {
+	switch v := headers[name].(type) {
 	case string:
 		return v
 	case []byte:
