@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -105,7 +106,7 @@ func TestReplicasWithWindowsAgree(t *testing.T) {
 		for i, l := range w.log {
 			k.apply(0, paceBy(1+seed%2))
 			for _, q := range k.m.Order {
-				for _, c := range q.consumers.all {
+				for _, c := range slices.Clone(q.consumers.all) { // a command may finish a detach
 					if c.window == 0 && random.IntN(4) == 0 {
 						k.apply(0, Lookahead{q.Def.ID, c.id, random.Int32N(2), 50}.AppendTo(nil, 0))
 					}

@@ -224,11 +224,15 @@ func (p *plainMachine) enqueue(
 // refusing reports whether one of the queues has no room for what is to be in all of them.
 func (p *plainMachine) refusing(leaving *plainMessage, size uint32, msg model.Message, targets []model.QueueID, r *report) bool {
 	for _, id := range targets {
-		if q := p.queue(id); q != nil && q.bounded() {
-			q.settled(r)
-			if no := q.refuses(size, msg, true, leaving); no.Why != 0 {
-				r.refused = append(r.refused, no)
-			}
+		q := p.queue(id)
+		if q == nil || !q.bounded() && (leaving != nil || !q.limitsGroupOf(msg)) {
+			continue
+		}
+		q.settled(r)
+		if leaving == nil && q.groupLacksRoom(msg, 1) && !q.knows(msg, false) {
+			r.refused = append(r.refused, Refusal{Queue: id, Why: RefusedGroupFull, Size: size, Group: msg.GroupID})
+		} else if no := q.refuses(size, msg, true, leaving); no.Why != 0 {
+			r.refused = append(r.refused, no)
 		}
 	}
 	return len(r.refused) > 0

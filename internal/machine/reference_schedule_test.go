@@ -39,7 +39,7 @@ func (p *plainMachine) answerSchedule(
 		}
 		switch c.Outcome {
 		case model.OutcomeHere:
-			if p.refusing(nil, size, model.Message{}, targets, r) {
+			if p.refusing(nil, size, msg, targets, r) {
 				return AnswerFull, 0
 			}
 			code, kept = p.bring(ref, size, msg, false, targets, r)

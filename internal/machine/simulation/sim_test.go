@@ -198,7 +198,7 @@ func simDeclarations(s *sim.Spec) []model.Declaration {
 		Retry: model.Backoff{Min: s.Retry.Min, Max: s.Retry.Max, Factor: float64(s.Retry.Percent) / 100,
 			Jitter: float64(s.Retry.Jitter) / 100},
 	}
-	q.GroupMaxMessages = int64(s.Most) // no message of the simulation has a group, so it must refuse none
+	q.GroupMaxMessages = 1000 * int64(s.Most) // no run holds that many messages, so it must refuse none
 	q.Retry.Pauses = append(q.Retry.Pauses, s.Retry.Pauses[:s.Retry.Listed]...)
 	switch s.Retries {
 	case 0:
