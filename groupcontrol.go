@@ -17,9 +17,9 @@ const MaxConfiguredGroups = model.MaxConfiguredGroups
 // their deadlines and can be settled; if they are requeued, they wait too. Get returns ErrHeldBack if it finds no message to deliver while
 // those of a paused group are ready.
 //
-// Publishing to the group continues. Its messages still expire, those with a TTL of NoWait at once, and they still count against
-// Queue.MaxMessages and Options.MemoryLimit. Set Queue.GroupMaxMessages to keep a paused group from filling its queue. QueueStats counts
-// them in Ready and in PausedReady, and leaves them out of Oldest.
+// Publishing to the group continues. Its messages still expire, those with a TTL of NoWait at once. They count against Queue.MaxMessages
+// and Options.MemoryLimit, and a full queue evicts them like any others. Set Queue.GroupMaxMessages to keep a paused group from filling its
+// queue. QueueStats counts them in Ready and in PausedReady, and leaves them out of Oldest.
 //
 // With Queue.Shards the call goes to the shard that the group is assigned to, and the name of another shard is refused. A remote client
 // needs the permission to configure the queue, as for Pause.
