@@ -90,7 +90,8 @@ func TestEveryFieldArrives(t *testing.T) {
 		delete(got.Headers, outbox.Header)
 		require.Equal(t, want, got)
 
-		in.commit(bourse.Message{RoutingKey: "q", Transient: true})
+		in.declare(bourse.Queue{Name: "memory", Transient: true}) // with it the publish is not atomic, which would store it anyway
+		in.commit(bourse.Message{RoutingKey: "q", MoreKeys: []string{"memory"}, Transient: true})
 		require.False(t, in.next("q").Transient, "a crash of the broker would lose it")
 	})
 }
