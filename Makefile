@@ -285,7 +285,8 @@ otelbourse:       ## the tests of the OpenTelemetry module, with the race detect
 watermill:        ## watermill's own suite in three modes, in memory and on disk; most of its time is waiting
 	cd watermillbourse && go test -count=1 -parallel 8 ./...
 
-outbox:           ## the outbox on SQLite, killed at every step
+outbox:           ## the outbox on SQLite, and its example
+	cd outbox/dbtest && go test -count=1 ./...
 	cd examples/outbox && go test -count=1 ./...
 
 outbox-databases: ## the outbox on DATABASES, which it installs and starts: its semantics, then kill -9 with a fresh seed; needs micromamba
