@@ -55,7 +55,7 @@ var SchemaTypes = map[string]reflect.Type{
 	"Binding":  reflect.TypeFor[bindingJSON](), "QueueDetail": reflect.TypeFor[queueDetailJSON](), "Edit": reflect.TypeFor[editJSON](),
 	"Message": reflect.TypeFor[messageJSON](), "Result": reflect.TypeFor[resultJSON](), "Schedule": reflect.TypeFor[scheduleJSON](),
 	"Job": reflect.TypeFor[jobJSON](), "Flow": reflect.TypeFor[flowJSON](), "Step": reflect.TypeFor[stepJSON](),
-	"AMQPConnection": reflect.TypeFor[amqpConnectionJSON](),
+	"AMQPConnection": reflect.TypeFor[amqpConnectionJSON](), "GroupList": reflect.TypeFor[groupListJSON](),
 }
 
 // Limits that tests reach.

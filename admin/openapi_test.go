@@ -214,6 +214,8 @@ var tour = []string{
 	"GET /queues/q/jobs", "POST /queues/q/messages/2/abort", "POST /queues/q/abort?kind=k",
 	"GET /queues/q/orphans", "GET /queues/q/flows", "GET /flows", "GET /flows/f", "GET /flows/f/steps", "POST /flows/f/retry",
 	"POST /flows/f/skip?step=b", "POST /flows/f/cancel",
+	"POST /queues/q/group/pause?group_id=g", `PUT /queues/q/group/limits?group_id=g {"concurrency":2}`, "GET /queues/q/groups",
+	"GET /queues/q/groups/configured", "GET /queues/q/group?group_id=g", "POST /queues/q/group/resume?group_id=g",
 	"POST /queues/q/pause", "POST /queues/q/resume", "POST /queues/q/purge",
 	`DELETE /bindings {"exchange":"e","queue":"q","headers":{"a":null}}`, "DELETE /schedules/s", "DELETE /exchanges/e", "DELETE /queues/q",
 }

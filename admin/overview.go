@@ -100,7 +100,8 @@ func (s *server) getOverview(r *request) (any, error) {
 		m.Bytes += q.Bytes
 		j.Consumers += q.Consumers
 		j.DeadLetters += q.deadLetters
-		if age := apijson.Age(q.Oldest); q.Ready > 0 && q.deadLetters == 0 && (j.Oldest.Queue == "" || age > j.Oldest.Age) {
+		waits := q.Ready > q.PausedReady && q.deadLetters == 0
+		if age := apijson.Age(q.Oldest); waits && (j.Oldest.Queue == "" || age > j.Oldest.Age) {
 			j.Oldest = oldestJSON{q.Name, age}
 		}
 	}

@@ -25,7 +25,7 @@ func TestPinnedMemoryOfSuspendedJobs(t *testing.T) {
 
 func TestAPausedGroupNeedsNoConsumer(t *testing.T) {
 	q := bourse.QueueStats{Name: "q", Ready: 9, PausedGroups: 1, PausedReady: 9}
-	require.Empty(t, diagnoseQueue(&q, nil, nil).problems)
+	require.Equal(t, []problemKind{problemPausedGroups}, diagnoseQueue(&q, nil, nil).problems)
 	q.Ready++
-	require.Equal(t, []problemKind{problemNoConsumers}, diagnoseQueue(&q, nil, nil).problems)
+	require.Equal(t, []problemKind{problemNoConsumers, problemPausedGroups}, diagnoseQueue(&q, nil, nil).problems)
 }

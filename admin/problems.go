@@ -71,13 +71,15 @@ const (
 	problemMemoryPinned
 	problemAtPrefetch
 	problemPaused
+	problemPausedGroups
 	problemUnroutable
 )
 
 var problemKindsInJSON = []string{
 	"disk_full", "memory_full", "no_leader", "dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable",
 	"flow_compensation", "flow_waiting",
-	"no_consumers", "queue_awaited", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch", "paused", "unroutable",
+	"no_consumers", "queue_awaited", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch", "paused", "paused_groups",
+	"unroutable",
 }
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
@@ -105,6 +107,7 @@ func diagnoseQueue(q *bourse.QueueStats, sources map[string][]string, saturated 
 	has(problemNoConsumers, backlog && q.Consumers == 0 && j.deadLetters == 0)
 	has(problemAtPrefetch, saturated[q.Name])
 	has(problemPaused, q.Paused)
+	has(problemPausedGroups, q.PausedGroups > 0)
 	for i := range q.Shards { // A single shard may be full or have no consumer although the totals look fine.
 		for _, kind := range diagnoseQueue(&q.Shards[i], nil, saturated).problems {
 			has(kind, !slices.Contains(j.problems, kind) && (kind != problemNoConsumers || j.deadLetters == 0))
@@ -173,7 +176,7 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 				p.Severity = "warning"
 			}
 			if p.Text == "" {
-				p.Text = fmt.Sprintf(problemTexts[p.kind], p.Queue, messagesInWords(p.Count))
+				p.Text = fmt.Sprintf(problemTexts[p.kind], p.Queue, p.countInWords())
 			}
 			list = append(list, p)
 		}
@@ -185,7 +188,7 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 	return list, counts
 }
 
-// problemTexts are format strings for the name of the queue and a number of messages.
+// problemTexts are format strings for the name of the queue and for countInWords.
 var problemTexts = map[problemKind]string{
 	problemNoLeader:    "Queue %q has no leader, and holds %s.",
 	problemDeadLetters: "Queue %q holds dead letters: %s.",
@@ -194,6 +197,19 @@ var problemTexts = map[problemKind]string{
 	problemNoConsumers: "Queue %q has no consumer, and %s ready.",
 	problemAtPrefetch:  "All consumers of queue %q have reached their prefetch limit, with %s still ready.",
 	problemPaused:      "Queue %q is paused, with %s ready.",
+
+	problemPausedGroups: "Queue %q has %s, whose messages are not delivered.",
+}
+
+// countInWords returns Count with its noun.
+func (p *problemJSON) countInWords() string {
+	switch {
+	case p.kind != problemPausedGroups:
+		return messagesInWords(p.Count)
+	case p.Count == 1:
+		return "1 paused group"
+	}
+	return fmt.Sprintf("%d paused groups", p.Count)
 }
 
 func messagesInWords(n int64) string {
@@ -203,7 +219,7 @@ func messagesInWords(n int64) string {
 	return fmt.Sprintf("%d messages", n)
 }
 
-// countOf returns how many messages a problem of q is about.
+// countOf returns how many messages or groups a problem of q is about.
 func (q diagnosedQueue) countOf(kind problemKind) int64 {
 	switch {
 	case kind == problemDeadLetters:
@@ -212,6 +228,8 @@ func (q diagnosedQueue) countOf(kind problemKind) int64 {
 		return int64(q.Dying)
 	case kind == problemQueueFull, kind == problemNoLeader:
 		return q.Length
+	case kind == problemPausedGroups:
+		return int64(q.PausedGroups)
 	}
 	return int64(q.Ready)
 }

@@ -22,6 +22,9 @@ type queueJSON struct {
 	Consumers      int            `json:"consumers"`
 	Oldest         apijson.Millis `json:"oldest_ms"`
 	Paused         bool           `json:"paused"`
+	Groups         int            `json:"groups,omitempty"`
+	PausedGroups   int            `json:"paused_groups,omitempty"`
+	PausedReady    int            `json:"paused_ready,omitempty"`
 	DeadLetters    int            `json:"dead_letters"`
 	Waiting        int            `json:"waiting"`
 	Length         int64          `json:"length"`
@@ -71,6 +74,7 @@ func (s *server) queueToJSON(q *diagnosedQueue) queueJSON {
 		Problems: append([]problemKind{}, q.problems...), Rates: s.history.rates(q.Name), Leader: q.Leader, Shard: q.Shard,
 		HeldUntil: apijson.Time(q.HeldUntil), Shards: shards, Nodes: nodesToJSON(q.Nodes), Stale: q.Stale, Suspended: q.Suspended,
 		LeaderName: q.nodeNames[q.Leader], NodeNames: namesToJSON(q.nodeNames, q.Nodes),
+		Groups: q.Groups, PausedGroups: q.PausedGroups, PausedReady: q.PausedReady,
 		Totals: totalsJSON{
 			Published: q.Enqueued, Delivered: q.Delivered, Acked: q.Acked, Failed: q.Failed, Released: q.Released, TimedOut: q.TimedOut,
 			Dead: q.Dead, Expired: q.Expired, Evicted: q.Evicted, Discarded: q.Discarded, Purged: q.Purged, Cancelled: q.Cancelled,

@@ -65,6 +65,13 @@ var routes = []route{
 	{"POST", "queues/{name}/resume", "", (*server).resumeQueue},
 	{"POST", "queues/{name}/purge", "", (*server).purgeQueue},
 
+	{"GET", "queues/{name}/groups", "limit", (*server).listLargestGroups},
+	{"GET", "queues/{name}/groups/configured", "after limit", (*server).listConfiguredGroups},
+	{"GET", "queues/{name}/group", "group_id", (*server).getGroup},
+	{"POST", "queues/{name}/group/pause", "group_id", (*server).pauseGroup},
+	{"POST", "queues/{name}/group/resume", "group_id", (*server).resumeGroup},
+	{"PUT", "queues/{name}/group/limits", "group_id", (*server).putGroupLimits},
+
 	{"POST", "publish", "", (*server).publishMessage},
 	{"POST", "queues/{name}/messages", "", (*server).enqueueMessage},
 	{"GET", "queues/{name}/messages", filterParams + " after limit preview", (*server).listMessages},

@@ -12,12 +12,13 @@ import (
 )
 
 // View is what one user may see and do through a Handler; see WithView. The zero value restricts nothing. Every view includes the
-// declarations and the statistics of the broker.
+// declarations and the statistics of the broker, except those of single message groups.
 type View struct {
 	// ReadOnly is like Options.ReadOnly.
 	ReadOnly bool
-	// Reads, if not nil, reports whether the user may see the messages and jobs of a queue. Flows and the messages of schedules can
-	// concern any queue, so they are then hidden. It implies ReadOnly, since a change could move messages to a queue that the user reads.
+	// Reads, if not nil, reports whether the user may see the messages, jobs and groups of a queue. Flows and the messages of schedules
+	// can concern any queue, so they are then hidden. It implies ReadOnly, since a change could move messages to a queue that the user
+	// reads.
 	Reads func(queue string) bool
 	// User, if not empty, limits the lists of AMQP connections and of clients to those with this user name.
 	User string

@@ -80,6 +80,24 @@ groups:
         annotations:
           summary: "{{ $labels.queue }} is above 90 % of its limit."
           description: "Increase the concurrency, or raise MaxMessages or MaxBytes."
+      - alert: BourseOneGroupFillsQueue
+        expr: >-
+          bourse_queue_largest_group_backlog
+          > 0.8 * (bourse_queue_messages_ready + bourse_queue_messages_delayed - bourse_queue_messages_suspended)
+          and (bourse_queue_limit_used_ratio > 0.5 or bourse_queue_largest_group_backlog > 100000)
+          unless bourse_queue_dead_letters > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "One message group has over 80 % of the backlog of {{ $labels.queue }}."
+          description: "Find it with bourse groups or in the web UI. Queue.GroupMaxMessages limits each group."
+      - alert: BourseGroupsArePaused
+        expr: bourse_queue_groups_paused > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.queue }} has had paused message groups for a day."
+          description: "List them with bourse groups -configured, and resume those that were forgotten."
       - alert: BourseDeliveriesFail
         expr: rate(bourse_queue_messages_failed_total[5m]) > 0.1 * rate(bourse_queue_messages_delivered_total[5m])
         for: 10m

@@ -143,6 +143,57 @@ tests:
               description: "Increase the concurrency, or look for stuck handlers."
   - interval: 1m
     input_series:
+      - {series: 'bourse_queue_largest_group_backlog{instance="bad",queue="q"}', values: 900x120}
+      - {series: 'bourse_queue_messages_ready{instance="bad",queue="q"}', values: 1000x120}
+      - {series: 'bourse_queue_messages_delayed{instance="bad",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_messages_suspended{instance="bad",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_limit_used_ratio{instance="bad",queue="q"}', values: 0.6x120}
+      - {series: 'bourse_queue_largest_group_backlog{instance="huge",queue="q"}', values: 200000x120}
+      - {series: 'bourse_queue_messages_ready{instance="huge",queue="q"}', values: 200000x120}
+      - {series: 'bourse_queue_messages_delayed{instance="huge",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_messages_suspended{instance="huge",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_largest_group_backlog{instance="even",queue="q"}', values: 700x120}
+      - {series: 'bourse_queue_messages_ready{instance="even",queue="q"}', values: 1000x120}
+      - {series: 'bourse_queue_messages_delayed{instance="even",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_messages_suspended{instance="even",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_limit_used_ratio{instance="even",queue="q"}', values: 0.6x120}
+      - {series: 'bourse_queue_largest_group_backlog{instance="small",queue="q"}', values: 900x120}
+      - {series: 'bourse_queue_messages_ready{instance="small",queue="q"}', values: 1000x120}
+      - {series: 'bourse_queue_messages_delayed{instance="small",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_messages_suspended{instance="small",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_limit_used_ratio{instance="small",queue="q"}', values: 0.1x120}
+      - {series: 'bourse_queue_largest_group_backlog{instance="dead",queue="q"}', values: 900x120}
+      - {series: 'bourse_queue_messages_ready{instance="dead",queue="q"}', values: 1000x120}
+      - {series: 'bourse_queue_messages_delayed{instance="dead",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_messages_suspended{instance="dead",queue="q"}', values: 500x120}
+      - {series: 'bourse_queue_limit_used_ratio{instance="dead",queue="q"}', values: 0.6x120}
+      - {series: 'bourse_queue_dead_letters{instance="dead",queue="q"}', values: 1000x120}
+    alert_rule_test:
+      - alertname: BourseOneGroupFillsQueue
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, severity: warning}
+            exp_annotations:
+              summary: "One message group has over 80 % of the backlog of q."
+              description: "Find it with bourse groups or in the web UI. Queue.GroupMaxMessages limits each group."
+          - exp_labels: {instance: huge, queue: q, severity: warning}
+            exp_annotations:
+              summary: "One message group has over 80 % of the backlog of q."
+              description: "Find it with bourse groups or in the web UI. Queue.GroupMaxMessages limits each group."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_queue_groups_paused{instance="bad",queue="q"}', values: 1x1500}
+      - {series: 'bourse_queue_groups_paused{instance="good",queue="q"}', values: 0x120 1x1379}
+    alert_rule_test:
+      - alertname: BourseGroupsArePaused
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, severity: warning}
+            exp_annotations:
+              summary: "q has had paused message groups for a day."
+              description: "List them with bourse groups -configured, and resume those that were forgotten."
+  - interval: 1m
+    input_series:
       - {series: 'bourse_queue_limit_used_ratio{instance="bad",queue="q"}', values: 0.95x120}
       - {series: 'bourse_queue_limit_used_ratio{instance="good",queue="q"}', values: 0.85x120}
     alert_rule_test:

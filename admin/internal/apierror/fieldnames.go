@@ -26,6 +26,8 @@ var fieldsInJSON = map[string]string{
 	"Broker.CancelRemoval": "request",
 	"Broker.Rebalance":     "request", "Broker.PauseMoves": "request",
 	"Broker.PlanRevival": "request", "Broker.Revive": "request",
+
+	"group": "group_id",
 }
 
 // fieldInJSON translates the name of a field of package bourse, such as Queue.MaxMessages.
@@ -33,7 +35,7 @@ func fieldInJSON(field string) string {
 	if strings.HasPrefix(field, "Message.") { // This is a published message, and not the message of a schedule.
 		return strings.TrimPrefix(MemberName(field), "message.")
 	}
-	for _, of := range []string{"Queue.", "Exchange.", "Binding.", "Schedule."} {
+	for _, of := range []string{"Queue.", "Exchange.", "Binding.", "Schedule.", "GroupLimits."} {
 		if member, ok := strings.CutPrefix(field, of); ok {
 			return MemberName(member)
 		}

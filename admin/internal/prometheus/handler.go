@@ -66,6 +66,8 @@ type queueSeries struct {
 // queueState holds the gauges of one queue, or of several together.
 type queueState struct {
 	ready, unacked, delayed, suspended, dying, bytes, consumers, oldest, waiting, paused, deadLetters, full float64
+
+	groups groupState
 }
 
 func (s *queueState) add(q *bourse.QueueStats, dead bool) {
@@ -78,6 +80,7 @@ func (s *queueState) add(q *bourse.QueueStats, dead bool) {
 	s.consumers += float64(q.Consumers)
 	s.waiting += float64(q.Waiting)
 	s.paused += boolValue(q.Paused)
+	s.groups.add(q)
 	if dead {
 		s.deadLetters += float64(q.Ready + q.Delayed)
 	}
@@ -144,6 +147,7 @@ func (h *handler) scrape(from *availability.Reader, outboxes []backend.OutboxSta
 	t := textWriter{buf: make([]byte, 0, h.size+h.size/16)}
 	t.broker(&stats, &activity, total, h.received, len(h.aggregated))
 	t.queues(queues)
+	t.groups(queues)
 	t.kinds(activity.Kinds)
 	t.schedules(stats.Schedules)
 	t.flows(&stats)

@@ -47,6 +47,7 @@ func metricsOfAll(t *testing.T) admintest.Metrics {
 	cluster := prometheus.ClusterMetrics(admintest.TroubledCluster())
 	b := busyBroker(t)
 	addIdleOutbox(b)
+	require.NoError(t, b.PauseGroup(t.Context(), "jobs", "acme"))
 	remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))
 	h := prometheus.NewHandler(b, prometheus.Options{MaxQueues: maxQueues, AMQP: idleAMQPServer{}})
 	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster+prometheus.FlowMetrics(bourse.Stats{Flows: &bourse.FlowStats{}}))

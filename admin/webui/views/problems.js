@@ -68,6 +68,10 @@ export const kinds = {
     advice: waiting, tab: "consumers",
   },
   paused: { label: "paused", title: (p, queue) => [queue, " is paused"], advice: waiting },
+  paused_groups: {
+    label: "paused groups", title: (p, queue) => [plural(p.count, "paused group"), " in ", queue],
+    advice: () => "The messages of a paused group are not delivered until it is resumed.", tab: "groups",
+  },
   unroutable: { label: "unroutable", title: (p) => `${plural(p.count, "message")} reached no queue` },
 };
 

@@ -1,4 +1,4 @@
-// One queue: its figures and actions, and tabs for messages, jobs, consumers, bindings and settings.
+// One queue: its figures and actions, and tabs for messages, groups, jobs, consumers, bindings and settings.
 
 import { href } from "../address.js";
 import { get, send } from "../api.js";
@@ -14,15 +14,17 @@ import {
 import { session } from "../session.js";
 import { clientLink } from "./clients.js";
 import { bindingTable } from "./exchanges.js";
+import { groupList } from "./groups.js";
 import { jobList } from "./jobs.js";
 import { messageList } from "./messages.js";
 import { problemBadges } from "./problems.js";
 
 export function queueView(params, signal) {
   const { name = "", offset } = params;
-  const tab = ["jobs", "consumers", "bindings", "settings"].includes(params.tab) ? params.tab : null;
+  const tab = ["groups", "jobs", "consumers", "bindings", "settings"].includes(params.tab) ? params.tab : null;
   const messages = messageList(params, signal);
   const jobs = jobList(params, signal);
+  const groups = groupList(params, signal);
   let detail, bindings;
 
   return {
@@ -33,8 +35,7 @@ export function queueView(params, signal) {
       if (tab === "bindings") bindings = await get("bindings", { queue: name, offset, limit: pageSize }, signal);
       if (detail.queue.stale) return; // the lists would wait for its nodes, and keep the view from saying so
       if (detail.messages_hidden) return;
-      if (tab === "jobs") await jobs.load(detail);
-      if (!tab) await messages.load(detail);
+      await Promise.all([groups.load(detail), tab === "jobs" && jobs.load(detail), !tab && messages.load(detail)]);
     },
 
     draw() {
@@ -51,12 +52,15 @@ export function queueView(params, signal) {
           "No node that stores this queue has answered. Its figures are the last known ones, or zero."),
         charts(history, queue.rates, queue.ready),
         tabs("Queue sections", [
-          link("Messages", null, queue.messages), link("Jobs", "jobs"), link("Consumers", "consumers", queue.consumers),
+          link("Messages", null, queue.messages),
+          ...(groups.exist() ? [link("Groups", "groups", queue.groups)] : []),
+          link("Jobs", "jobs"), link("Consumers", "consumers", queue.consumers),
           link("Bindings", "bindings"), link("Settings", "settings"),
         ]),
-        !tab && listed && messages.draw(detail),
+        !tab && listed && [groups.brief(detail), messages.draw(detail)],
+        tab === "groups" && listed && groups.draw(detail),
         tab === "jobs" && listed && jobs.draw(detail),
-        detail.messages_hidden && (!tab || tab === "jobs") &&
+        detail.messages_hidden && (!tab || tab === "groups" || tab === "jobs") &&
           panel(null, empty("The messages are hidden", "Your user has no permission to read this queue."), { key: "hidden" }),
         tab === "consumers" && consumersPanel(detail),
         tab === "bindings" && bindingsPanel(params, bindings),
@@ -132,6 +136,7 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Highest priority", !s.quorum_priorities && s.max_priority > 0 && number(s.max_priority)],
     ["Priorities", s.quorum_priorities && "high from 5 up, weighted 2:1"],
     ["Max messages", s.zero_messages ? "0" : optional(s.max_length, number)],
+    ["Max messages per group", optional(s.group_max_length, number)],
     ["Max bytes", s.zero_bytes ? "0" : optional(s.max_length_bytes, bytes)],
     ["When full", Boolean(s.max_length || s.max_length_bytes || s.zero_messages || s.zero_bytes) && s.overflow],
     ["Refused messages", s.dead_letter_refused && "are dead-lettered"],

@@ -8,13 +8,15 @@ import { askForQueue } from "../forms.js";
 import { change, count, empty, heading, options, pager, pageSize, panel, queueLink, quiet, searchForm, table } from "../parts.js";
 import { kinds, problemBadges } from "./problems.js";
 
+const oldest = (q) => (q.ready > (q.paused_ready ?? 0) ? duration(q.oldest_ms) : h("span.quiet.zero", null, "–"));
+
 const columns = [
   { sort: "name", label: "Queue", style: "main", brief: true, cell: (q) => h("span.named", null, queueLink(q.name), problemBadges(q)) },
   { sort: "ready", label: "Ready", brief: true, cell: (q) => count(q.ready) },
   { sort: "unacked", label: "Unacked", brief: true, cell: (q) => count(q.unacked) },
   { sort: "delayed", label: "Delayed", brief: true, cell: (q) => count(q.delayed) },
   { sort: "suspended", label: "Suspended", optional: true, cell: (q) => count(q.suspended) },
-  { sort: "oldest", label: "Oldest", brief: true, cell: (q) => (q.ready ? duration(q.oldest_ms) : h("span.quiet.zero", null, "–")) },
+  { sort: "oldest", label: "Oldest", brief: true, cell: oldest },
   { sort: "consumers", label: "Consumers", cell: (q) => count(q.consumers) },
   { sort: "published", label: "In/s", cell: (q) => count(q.rates.published, rate) },
   { sort: "acked", label: "Acked/s", cell: (q) => count(q.rates.acked, rate) },
@@ -24,7 +26,7 @@ const nodesColumn = { label: "Nodes", style: "lines", cell: (q) => (q.node_names
 
 const problemChoices = [
   ["", "All queues"],
-  ...["dead_letters", "no_consumers", "at_prefetch", "paused", "queue_full", "dying", "no_leader"]
+  ...["dead_letters", "no_consumers", "at_prefetch", "paused", "paused_groups", "queue_full", "dying", "no_leader"]
     .map((kind) => [kind, `Only: ${kinds[kind].label}`]),
 ];
 const sortChoices = [
