@@ -96,6 +96,7 @@ var apiCommands = map[string]func(*call) error{
 	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
 	"status": jobStatus, "finished": finished, "abort": abort, "clients": listClients, "disconnect": disconnect,
 	"signal": sendSignal, "probe": runProbe,
+	"groups": listGroups, "pause-group": pauseGroup, "resume-group": pauseGroup, "limit-group": limitGroup,
 	"flows": listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow, "retry-flow": retryFlow, "skip-step": skipStep,
 }
 

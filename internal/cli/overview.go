@@ -21,6 +21,9 @@ type queueRow struct {
 	Suspended, Bytes                                    int64
 	Oldest                                              float64 `json:"oldest_ms"`
 	Paused, Stale                                       bool
+	Groups                                              int
+	PausedGroups                                        int   `json:"paused_groups"`
+	PausedReady                                         int64 `json:"paused_ready"`
 	Problems, Nodes                                     []string
 	NodeNames                                           []string `json:"node_names"`
 	Rates                                               rates
@@ -102,7 +105,7 @@ func (p brokerOverview) head(out io.Writer, mostProblems int) error {
 }
 
 func (q queueRow) oldest() string {
-	if q.Ready == 0 {
+	if q.Ready == q.PausedReady {
 		return "-"
 	}
 	return formatAge(q.Oldest)
