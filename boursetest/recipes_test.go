@@ -575,8 +575,8 @@ func TestRecipeBatch(t *testing.T) {
 
 func TestRecipeLimits(t *testing.T) {
 	b := boursetest.New(t)
-	recipe(t, func() (err error) {
-		err = b.Declare(ctx, bourse.Queue{
+	recipe(t, func() error {
+		err := b.Declare(ctx, bourse.Queue{
 			Name:              "sync",
 			Concurrency:       50,
 			GroupConcurrency:  2,

@@ -79,7 +79,7 @@ var modules = map[string]string{
 }
 
 // recipePages share variables between their blocks named go. Tests in package boursetest compile and run each of those blocks.
-var recipePages = []string{"docs/jobs.md", "docs/batch-handlers.md", "docs/flows.md"}
+var recipePages = []string{"docs/jobs.md", "docs/tenants.md", "docs/batch-handlers.md", "docs/flows.md"}
 
 func TestSamples(t *testing.T) {
 	dir := t.TempDir()
