@@ -28,8 +28,8 @@ var bugs = []struct {
 	},
 	{
 		name: "a cursor after the last ID", file: "rows.go",
-		right: `return b.readRows(ctx, laneHold, "o.hold <= 0 ORDER BY o.hold, o.place, o.seq", batchRows)`,
-		wrong: `rows, more, err = b.readRows(ctx, laneHold, "o.seq > ? ORDER BY o.seq", batchRows, cursor)
+		right: `return b.readRows(ctx, "CASE WHEN o.lane <> 0 THEN "+laneHold+" END", "o.hold <= 0 ORDER BY o.hold, o.place, o.seq", limit)`,
+		wrong: `rows, more, err = b.readRows(ctx, laneHold, "o.seq > ? ORDER BY o.seq", limit, cursor)
 			for _, r := range rows { cursor = r.seq }
 			return rows, more, err`,
 		extra: "var cursor int64",
