@@ -371,6 +371,9 @@ bench:            ## the benchmarks; say machine, commit and options with every 
 peers:            ## bourse beside RabbitMQ, NATS, River and asynq, whose servers it installs; PEERS_FLAGS takes the flags
 	cd bench/peers && go run . -install $(PEERS_FLAGS)
 
+peers-outbox:     ## fail unless the outbox beats River's InsertTx on one PostgreSQL, which it installs; PEERS_FLAGS=-docs publishes the run
+	servers=$$(.ci/databases) && cd bench/peers && go run . outbox -check -servers "$$servers" $(PEERS_FLAGS)
+
 cluster-figures:  ## three nodes beside the Raft library alone, and what idle nodes take; needs root
 	cd replicate && go test -run '^$$' -bench ThreeNodes -benchtime 30x -v .
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestIdle$$' -idle 20s -v

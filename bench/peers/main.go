@@ -105,6 +105,9 @@ func absolute(path string) (string, error) {
 
 // run writes the report to stdout, and the progress to stderr.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	if len(args) > 0 && args[0] == "outbox" {
+		return runOutbox(ctx, args[1:], stdout, stderr)
+	}
 	f := flag.NewFlagSet("peers", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	var s sizes
@@ -189,7 +192,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err := delay.SetDisk(delay.Disk{Fsync: s.fsync}); err != nil {
 		return err
 	}
-	rec := recorder{path: *out, command: command(f), machine: machine, targets: *targets}
+	rec := recorder{path: *out, command: command(f, "go run ."), machine: machine, targets: *targets}
 	err = rec.runAll(ctx, plans)
 	fmt.Fprint(stdout, report.Markdown(rec.finished))
 	return err
@@ -210,11 +213,11 @@ func reportSaved(paths, charts string, docs bool, stdout io.Writer) error {
 	return err
 }
 
-// command returns the command that repeats a run. It leaves out the paths, which mean nothing on another machine.
-func command(f *flag.FlagSet) string {
-	words := []string{"go run ."}
+// command returns the command that repeats a run. It leaves out the given flags, and the paths, which mean nothing on another machine.
+func command(f *flag.FlagSet, program string, without ...string) string {
+	words := []string{program}
 	f.Visit(func(set *flag.Flag) {
-		if slices.Contains([]string{"dir", "servers", "install", "cpuprofile", "out"}, set.Name) {
+		if slices.Contains([]string{"dir", "servers", "install", "cpuprofile", "out"}, set.Name) || slices.Contains(without, set.Name) {
 			return
 		}
 		value := set.Value.String()

@@ -290,7 +290,7 @@ var layout = map[string]struct {
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "remote", "replicate"}},
 	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
 	// A module of its own: it needs the clients of the peers that we compare with.
-	"bench/peers": {below: true, imports: []string{".", "remote", "amqp", "replicate", "bench", "*"}},
+	"bench/peers": {below: true, imports: []string{".", "outbox", "remote", "amqp", "replicate", "bench", "*"}},
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
 	"replicate/test/internal/faults": {below: true, imports: []string{
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",

@@ -48,14 +48,22 @@ func Docs(root string, runs results.Runs) (map[string]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		before, rest, begins := strings.Cut(string(text), beginMarker)
-		_, after, ends := strings.Cut(rest, endMarker)
-		if !begins || !ends {
-			return nil, fmt.Errorf("%s lacks the lines %q and %q", name, beginMarker, endMarker)
+		files[name], err = replaceGenerated(name, string(text), beginMarker, generated)
+		if err != nil {
+			return nil, err
 		}
-		files[name] = before + beginMarker + generated + endMarker + after
 	}
 	return files, nil
+}
+
+// replaceGenerated returns the text of the page name, with generated between the line begin and the next endMarker.
+func replaceGenerated(name, text, begin, generated string) (string, error) {
+	before, rest, begins := strings.Cut(text, begin)
+	_, after, ends := strings.Cut(rest, endMarker)
+	if !begins || !ends {
+		return "", fmt.Errorf("%s lacks the lines %q and %q", name, begin, endMarker)
+	}
+	return before + begin + generated + endMarker + after, nil
 }
 
 func allCharts(runs results.Runs) map[string]string {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/boursemq/bourse/bench"
 	"github.com/boursemq/bourse/bench/peers/internal/process"
 )
 
@@ -23,6 +24,43 @@ var postgresSettings = []string{"shared_buffers=1GB", "max_wal_size=4GB", "fsync
 
 // postgresConnections gives each publisher of the job API a connection, so that their commits share an fsync, and leaves some for River.
 const postgresConnections = 80
+
+// Postgres is a server for a measurement that brings its own clients.
+type Postgres struct {
+	URL      string
+	Dir      string // on the same disk, and removed by Close
+	Version  string
+	Settings []string
+
+	group *process.Group
+}
+
+// StartPostgres starts a server with an empty database. It returns a *MissingError if PostgreSQL is not installed.
+func StartPostgres(ctx context.Context, env Env) (*Postgres, error) {
+	server, err := env.Programs.find(ctx, postgresServer)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := bench.Dir(env.Dir)
+	if err != nil {
+		return nil, err
+	}
+	r := &Running{server: server, group: &process.Group{Dir: dir}}
+	pool, err := startPostgres(ctx, r)
+	if err != nil {
+		return nil, errors.Join(err, r.group.Close())
+	}
+	defer pool.Close()
+	r.uses(postgresServer.title+" "+server.version+", River", "github.com/riverqueue/river")
+	r.uses("pgx", "github.com/jackc/pgx/v5")
+	return &Postgres{URL: pool.Config().ConnString(), Dir: dir, Version: r.Version, Settings: postgresSettings, group: r.group}, nil
+}
+
+// Close stops the server and removes its data. It also reports if the server has exited by itself.
+func (p *Postgres) Close() error {
+	failure := p.group.Failure()
+	return errors.Join(failure, p.group.Close())
+}
 
 // startPostgres creates a database and starts its server.
 func startPostgres(ctx context.Context, r *Running) (*pgxpool.Pool, error) {
