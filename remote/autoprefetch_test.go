@@ -20,7 +20,6 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
-	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -185,19 +184,13 @@ func TestAutoPrefetchSavesTheRoundTrip(t *testing.T) {
 				c.queue.Name = "q"
 				s.start(c.queue)
 				s.fill("q", jobs, c.message)
-				w := s.distantWork(onlyQ, c.opts)
-				commits := w.commitsUntil(jobs / 2)
-				require.Less(s, s.stats("q").Released, uint64(20), "only the excess of the start is requeued")
-				commits += w.commitsUntil(jobs)
+				commits := s.distantWork(onlyQ, c.opts).commitsUntil(jobs)
 				s.Log(commits, "commits")
 				require.LessOrEqual(s, commits, c.commits)
 				brokertest.Elapse(time.Second)
 				stats := s.stats("q")
 				require.EqualValues(s, jobs, stats.Acked)
-				// Shards sometimes requeue more when their backlogs run out. That depends on goroutine order, so only long runs judge it.
-				if long := testenv.Size(0, 1) == 1; long || c.queue.Shards == 0 {
-					require.Less(s, stats.Released, uint64(20), "the end of the backlog requeues nothing")
-				}
+				require.Less(s, stats.Released, uint64(20), "only the excess of the start is requeued")
 
 				written := s.b.Stats().Storage.Records
 				brokertest.Elapse(time.Minute)
@@ -329,6 +322,31 @@ func TestAutoPrefetchKeepsTheWeights(t *testing.T) {
 			require.InDelta(s, 5, len(light), 1)
 		}
 		w.commitsUntil(2400)
+	})
+}
+
+// The pool has planned turns for the purged queues. If its handler waited a commit for each of them, the jobs of "q" would be recalled.
+func TestAutoPrefetchSkipsQueuesThatHaveRunEmpty(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		purged := strings.Split("abcdefgh", "")
+		weights := map[string]int{"q": 1}
+		s.start(bourse.Queue{Name: "q"})
+		s.fill("q", 100, bourse.Message{})
+		for _, name := range purged {
+			require.NoError(s, s.b.Declare(ctx, bourse.Queue{Name: name}))
+			s.fill(name, 100, bourse.Message{})
+			weights[name] = 1
+		}
+		w := s.distantWork(weights, bourse.WorkOptions{})
+		w.commitsUntil(100)
+		released := s.stats("q").Released
+		for _, name := range purged {
+			_, err := s.b.Purge(ctx, name)
+			require.NoError(s, err)
+		}
+		brokertest.Elapse(time.Second)
+		require.EqualValues(s, 100, s.stats("q").Acked)
+		require.Equal(s, released, s.stats("q").Released)
 	})
 }
 

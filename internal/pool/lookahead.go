@@ -14,7 +14,8 @@ import (
 //
 // With one credit, its window has the whole lookahead. With several, the pool takes their next turns in advance, by weight, and each turn
 // widens the window of its credit by one. A free handler follows these turns in order. If the job of a turn has not arrived, the handler
-// makes a claim, as it does without a lookahead. That is also how a job on its last attempt gets a handler.
+// makes a claim, as it does without a lookahead. That is also how a job on its last attempt gets a handler. The turns of a queue that has
+// run empty are skipped.
 //
 // When a job has waited for a few commits, all waiting jobs are recalled, and the lookahead starts again from 0.
 //
@@ -83,9 +84,11 @@ func (l *lookahead) finishedLocked(c *credit, began model.Instant) {
 
 // takeTurnLocked returns the credit that a free handler serves next, or nil if the lookahead has none. l may be nil.
 func (l *lookahead) takeTurnLocked() *credit {
-	switch {
-	case l == nil:
+	if l == nil {
 		return nil
+	}
+	l.skipEmptyLocked()
+	switch {
 	case len(l.turns) > 0:
 		c := l.turns[0]
 		l.turns = l.turns[1:]
@@ -95,6 +98,21 @@ func (l *lookahead) takeTurnLocked() *credit {
 		return l.p.credits[0]
 	}
 	return nil
+}
+
+// skipEmptyLocked drops the turns of each queue that is next and has no job to come. Turns are planned by an earlier state of the queue, so
+// there can be more turns than jobs at the end of a backlog. A claim would find that out too, but only after a commit. A few empty shards
+// in a row would then make the jobs of the others wait until they are recalled.
+func (l *lookahead) skipEmptyLocked() {
+	for len(l.turns) > 0 && len(l.turns[0].ahead.waiting) == 0 {
+		c := l.turns[0]
+		b, ok := c.queueState()
+		if !ok || b.Deliverable > 0 || b.Buffered > 0 || b.Grouped {
+			return
+		}
+		c.backlog = 0
+		l.dropTurnsLocked(c)
+	}
 }
 
 // planLocked takes turns in advance, while no handler is idle. last is as for pool.planLocked. l may be nil.
