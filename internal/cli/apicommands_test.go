@@ -43,7 +43,10 @@ type testBroker struct {
 }
 
 func opened(t *testing.T, dir string) *bourse.Broker {
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
+	// Opening a directory reads a whole segment, which takes longer than most commands. The long sizes have the default segments.
+	e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{SegmentBytes: testenv.Size(256<<10, 0)})
+	require.NoError(t, err)
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
 	require.NoError(t, err)
 	t.Cleanup(func() { b.Close() })
 	return b

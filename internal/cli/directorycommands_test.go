@@ -25,8 +25,7 @@ var ctx = context.Background()
 func filled(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
-	require.NoError(t, err)
+	b := opened(t, dir)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "jobs", Priorities: 3}, bourse.Queue{Name: "mail"},
 		bourse.Schedule{Name: "nightly", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "mail"}}))
 	for _, m := range []bourse.Message{

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -29,7 +30,6 @@ var (
 	advance   = brokertest.Advance
 	barrier   = brokertest.Barrier
 	noLeaks   = testenv.NoLeaks
-	open      = brokertest.Open
 	onFS      = brokertest.OnFS
 	crashed   = brokertest.Crashed
 	send      = brokertest.Send
@@ -151,4 +151,25 @@ func (l hookedLog) Propose(p engine.Proposal) error {
 func (l hookedLog) Close() error {
 	l.e.closing()
 	return l.Log.Close()
+}
+
+// open is brokertest.Open. Opening a directory reads a whole segment and fills others with zeros, which takes longer than most tests do.
+// So only the long sizes have segments of the default size.
+func open(t testing.TB, opts bourse.Options, ds ...bourse.Declaration) *bourse.Broker {
+	t.Helper()
+	segment := testenv.Size(256<<10, 0)
+	if segment == 0 || opts.Dir == "" || opts.Engine != nil || opts.Preallocate > 1 {
+		return brokertest.Open(t, opts, ds...)
+	}
+	noLeaks(t) // the engine starts before Open looks at the goroutines
+	e, err := bourse.NewLocalEngine(opts.Dir, bourse.LocalOptions{
+		SegmentBytes: segment, Logger: opts.Logger, DirWait: opts.DirWait, Clock: opts.Clock, Preallocate: opts.Preallocate,
+		MinFreeDisk: opts.MinFreeDisk, CacheBytes: admit.CacheOf(opts.MemoryLimit),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	opts.Engine = e
+	opts.Dir = ""
+	return brokertest.Open(t, opts, ds...)
 }
