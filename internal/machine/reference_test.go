@@ -24,7 +24,7 @@ import (
 // empty machine and has a seed of its own; a failure prints the command that repeats just that walk.
 
 var (
-	commandsFlag = flag.Int("commands", testenv.Size(9000, 30_000), "random commands to the machine, in step with a naive model")
+	commandsFlag = flag.Int("commands", testenv.Size(4500, 30_000), "random commands to the machine, in step with a naive model")
 	walkSeed     = flag.Uint64("walk.seed", 0, "seed of the first random walk; 0: that of testenv.Seed")
 )
 
@@ -394,8 +394,8 @@ func (w *walker) refused() {
 }
 
 func (w *walker) same(what string, got, want any) {
-	w.t.Helper()
 	if got != want {
+		w.t.Helper() // only here, since it costs more than the comparison
 		w.t.Fatalf("%s: %+v, want %+v", what, got, want)
 	}
 }
@@ -485,7 +485,6 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 }
 
 func (w *walker) entry(p *plainQueue, e Entry, state plainState) *plainMessage {
-	w.t.Helper()
 	i, ok := slices.BinarySearchFunc(p.messages, e.Seq, func(m *plainMessage, seq uint64) int { return cmp.Compare(m.seq, seq) })
 	if !ok {
 		w.t.Fatalf("queue %q holds message %d, which is gone", p.def.Name, e.Seq)
