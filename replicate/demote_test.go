@@ -41,12 +41,6 @@ func (c *cluster) awaitVoters(voters int, all ...*instance) {
 	require.Equal(c.tb, []int{voters, len(all) - voters}, []int{len(actual.Nodes), len(actual.NonVotings)})
 }
 
-func onlyLong(t *testing.T) {
-	if !*long {
-		t.Skip("it runs with -long")
-	}
-}
-
 func TestDemotedVotersKeepServing(t *testing.T) { simulate(t, testDemotedVotersKeepServing) }
 
 func testDemotedVotersKeepServing(t *testing.T) {
@@ -250,7 +244,13 @@ func TestTwoNodesLeaveAtOnce(t *testing.T) {
 func testTwoNodesLeaveAtOnce(t *testing.T, replicas int, onStop bool) {
 	c, ctx := newJoinCluster(t, 5, 5), ctxOf(t)
 	c.base.Replicas = replicas
-	all := c.form()
+	var all []*instance
+	if replicas == 3 { // form would wait for five replicas of each group
+		all = c.launch()
+		c.awaitVoters(5, all...)
+	} else {
+		all = c.form()
+	}
 	c.put(all[0], "jobs", 5)
 	if onStop && replicas == 5 {
 		c.ok(all[3].broker.SetVoters(ctx, 3))
