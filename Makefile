@@ -170,8 +170,9 @@ faults:           ## every call of the file system fails, in every way, or hangs
 
 ##@ Clusters
 
-race-cluster:     ## the tests of the module replicate under the race detector
-	cd replicate && go test -count=1 -race -timeout 1h ./...
+race-cluster:     ## the tests of the module replicate under the race detector, with the variants and fixed seeds that CI leaves out
+	cd replicate && go test -count=1 -race -timeout 1h -tags long . ./test/internal/faults
+	cd replicate && go test -count=1 -race -timeout 1h $$(go list ./... | grep -vE '/(replicate|test/internal/faults)$$')
 
 replicate:        ## the tests of the cluster in full size and on disk
 	cd replicate && go test -timeout 1h . ./internal/raftlog -long
