@@ -148,14 +148,18 @@ func TestAChangeOfAGroupWaitsForItsFsync(t *testing.T) {
 func TestGroupsAreControlledAtTheMemoryLimit(t *testing.T) {
 	testenv.OnlyLong(t)
 	b := brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS)), MemoryLimit: 8 << 20}, bourse.Queue{Name: "q"})
-	for i := 0; !b.Stats().Memory.Full; i++ {
+	brokertest.Send(t, b, "q", "waits") // a broker without messages always takes one
+	for i := 0; b.Stats().Memory.IDs < 9<<20; i++ {
 		require.NoError(t, b.PauseGroup(ctx, "q", fmt.Sprintf("%0255d", i)))
 	}
+	published := make(chan error, 1)
+	go func() { published <- b.Publish(ctx, bourse.Message{RoutingKey: "q"}) }() // ends when there is room, or with the broker
+	testenv.Until(t, func() bool { return b.Stats().Memory.Full })
 	require.Equal(t, "group_limits", b.Stats().Pinned[0].Use)
 	for i := range brokertest.Stats(t, b, "q").PausedGroups {
 		require.NoError(t, b.ResumeGroup(ctx, "q", fmt.Sprintf("%0255d", i)))
 	}
-	brokertest.Send(t, b, "q", "there is room again")
+	require.NoError(t, <-published)
 }
 
 func TestTooManyConfiguredGroups(t *testing.T) {
