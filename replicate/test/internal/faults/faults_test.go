@@ -142,8 +142,8 @@ func TestFixedSeeds(t *testing.T) {
 
 // fixedRuns has each kind of set-up of a bubble, and the cases that have once failed. The set-up "three" is in TestShortRun.
 var fixedRuns = []spec{
-	{SetUp: "single", Seed: 1, Faults: 12, Full: true, Tenants: true},
-	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1},
+	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
+	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1, Tenants: true},
 	{SetUp: "server", Seed: 2, Faults: 5, Full: true, Kinds: sessionFaults},
 	{SetUp: "fixed", Seed: 1, Faults: 6, Full: true},
 	{SetUp: "balanced", Seed: 1, Faults: 1, NoFlows: true, Kinds: []string{"deploy"}},

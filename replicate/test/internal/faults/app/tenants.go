@@ -10,7 +10,8 @@ import (
 // A process takes one message group after the other through three stages, with time for a fault between them. It pauses the group and
 // limits it to one delivery, then resumes it, and then clears its limits. Workers consume the queue all the time.
 //
-// A call that has failed may still take effect later, so its group is given up.
+// A call that has failed may still take effect later, so its group is given up. A process that dies forgets its group, so restarts are
+// checked by the processes that outlive them.
 
 const (
 	tenantQueue = "tenants"
