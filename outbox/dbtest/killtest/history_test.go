@@ -20,6 +20,7 @@ type history struct {
 	latestBegun  int                   // the highest begun of the transactions of which a job has arrived
 
 	relay   int // the instance that has last deleted rows
+	deletes int
 	trapped event
 
 	takeOvers    int
@@ -96,6 +97,7 @@ func (h *history) add(e event) {
 			h.takeOvers++
 		}
 		h.relay = e.Instance
+		h.deletes++
 	case arrived:
 		h.addArrival(e)
 	case skipped:

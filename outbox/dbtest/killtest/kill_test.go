@@ -174,12 +174,12 @@ func (r *run) suspend(relay *instance) {
 	r.withoutWriters(func() { require.NoError(r.t, relay.cmd.Process.Signal(syscall.SIGSTOP)) })
 	relay.suspended = true
 	since, h := time.Now(), r.history
-	takeOvers := h.takeOvers
-	r.await("a take-over from a suspended relay", func() bool {
+	deletes := h.deletes // the instance may have lost its lease before, and be finishing its batch
+	r.await(fmt.Sprint("another relay than the suspended instance ", relay.id), func() bool {
 		if r.setup == shared && time.Since(since) > 2*lease {
 			return true // the relay may own the directory, and then nobody can publish
 		}
-		return h.takeOvers > takeOvers && h.relay != relay.id
+		return h.deletes > deletes && h.relay != relay.id
 	}, r.trickle)
 	require.NoError(r.t, relay.cmd.Process.Signal(syscall.SIGCONT))
 	relay.suspended = false
