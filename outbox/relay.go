@@ -8,9 +8,13 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 )
 
-// minPause is the least time between the beginnings of two looks at the table, unless rows are waiting. Under load it makes the batches
-// larger, which leaves the CPU to the writers.
-const minPause = time.Millisecond
+const (
+	// minPause is the least time from the beginning of a look that has found rows to the next look, unless rows are waiting. Under load it
+	// makes the batches larger, which leaves the CPU to the writers.
+	minPause = time.Millisecond
+	// quickCommit is the time from an insert to the first look for its row: about what a commit takes on a fast disk.
+	quickCommit = 250 * time.Microsecond
+)
 
 // pace tells the relay about the jobs of its own Box.
 type pace struct {
@@ -42,6 +46,7 @@ func (t *term) relayNew() {
 		}
 		if found {
 			busy = t.timers.Time()
+			t.notBefore = looked.Add(minPause)
 		}
 		if t.readTook > slowRead { // such queries should not keep a CPU of the database busy
 			t.sleep(t.ctx, min(t.readTook, t.opts.Poll), nil)
@@ -59,21 +64,31 @@ func (t *term) awaitRows(looked, busy time.Time) time.Time {
 		if n := t.pace.inserts.Load(); n != t.insertsSeen {
 			t.insertsSeen = n
 			busy = now
-			due = earlier(due, now.Add(minPause))
+			due = earlier(due, t.lookForInsert(now))
 		}
 		if t.pace.commit.Load() {
-			due = looked.Add(minPause)
+			due = t.notBefore
 		}
 		if !now.Before(due) {
 			break
 		}
 		wake := t.pace.signal
-		if !due.After(looked.Add(minPause)) { // no signal could make it sooner
+		if !due.After(t.notBefore) { // no signal could make it sooner
 			wake = nil
 		}
 		t.sleep(t.ctx, due.Sub(now), wake)
 	}
 	return busy
+}
+
+// lookForInsert returns when to look for a row that has just been inserted. Only one such look in each minPause is early, since a
+// transaction may go on inserting for long.
+func (t *term) lookForInsert(now time.Time) time.Time {
+	if now.Sub(t.lookedEarly) < minPause {
+		return now.Add(minPause)
+	}
+	t.lookedEarly = now
+	return now.Add(max(quickCommit, t.notBefore.Sub(now)))
 }
 
 func earlier(a, b time.Time) time.Time {

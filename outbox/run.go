@@ -141,8 +141,10 @@ type term struct {
 	running    sync.WaitGroup
 
 	holds       holds
-	insertsSeen uint64        // these two belong to relayNew
+	insertsSeen uint64        // these four belong to relayNew
 	readTook    time.Duration // the last query for new rows
+	notBefore   time.Time     // the earliest time for a look at new rows
+	lookedEarly time.Time     // when an insert has last caused an early look
 }
 
 func (r *relay) beginTerm(ctx context.Context) {
