@@ -10,7 +10,8 @@ import (
 	"syscall"
 )
 
-// product describes a database server. In commands, $DIR is the server's directory, and the first word is a program of the product.
+// product describes a database server. In commands, the first word is a program of the product, $PREFIX is where that is installed, and
+// $DIR is the server's directory.
 type product struct {
 	title      string
 	install    string // how to get it
@@ -69,7 +70,7 @@ var mariaDB = &product{
 	install: "`apt-get install mariadb-server`",
 	initialize: []string{
 		"mariadb-install-db", "--no-defaults", "--datadir=$DIR/data", "--auth-root-authentication-method=normal", "--skip-test-db",
-		"--skip-name-resolve", "--innodb-log-file-size=16M",
+		"--basedir=$PREFIX", "--skip-name-resolve", "--innodb-log-file-size=16M",
 	},
 	run:    slices.Concat([]string{"mariadbd"}, innoDB, []string{"--innodb-log-file-size=16M"}),
 	quit:   syscall.SIGKILL,

@@ -62,7 +62,7 @@ func (s *server) launch(words []string) (cmd *exec.Cmd, exited chan struct{}, er
 	defer func() { _ = log.Close() }() // only the child writes it
 	cmd = exec.Command(s.program(words[0]))
 	for _, word := range words[1:] {
-		cmd.Args = append(cmd.Args, strings.ReplaceAll(word, "$DIR", s.dir))
+		cmd.Args = append(cmd.Args, strings.NewReplacer("$DIR", s.dir, "$PREFIX", s.prefix).Replace(word))
 	}
 	cmd.Dir = s.dir
 	cmd.Stdout = log
