@@ -33,7 +33,7 @@ var bugs = []struct {
 			for _, r := range rows { cursor = r.seq }
 			return rows, more, err`,
 		extra: "var cursor int64",
-		found: "waited .* for an empty outbox",
+		found: "waited .* for an empty outbox|is out of order", // the next relay finds the rows, but too late
 	},
 	{
 		name: "the newest rows first", file: "rows.go",
