@@ -171,7 +171,12 @@ func (r *run) strike(f fault) {
 
 // suspend stops the relay until another instance has taken over. It then goes on with what it was doing.
 func (r *run) suspend(relay *instance) {
-	r.withoutWriters(func() { require.NoError(r.t, relay.cmd.Process.Signal(syscall.SIGSTOP)) })
+	r.withoutWriters(func() {
+		require.NoError(r.t, relay.cmd.Process.Signal(syscall.SIGSTOP))
+		// Its threads go on until one of them has taken the signal, and could still get the lock.
+		_, err := syscall.Wait4(relay.cmd.Process.Pid, nil, syscall.WUNTRACED, nil)
+		require.NoError(r.t, err)
+	})
 	relay.suspended = true
 	since, h := time.Now(), r.history
 	deletes := h.deletes // the instance may have lost its lease before, and be finishing its batch
