@@ -69,12 +69,20 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	// The message leaves q first. If q is also the target, it must not be delivered from its old place.
 	e := q.takeOut(p)
+	var gone overhead // it would make the other messages of q look smaller
+	if q.rules >= RulesTenants {
+		gone = overhead{q.number(e), q.overheadOf(&e)}
+		q.dropOverhead(&e)
+	}
 	how, where := arrivesAgain, *r
 	if q.isWanted(&e) {
 		how = arrivesAsStep
 	}
 	res, out := m.enqueue(ref, size, r, how, out)
 	if res.Kept == 0 {
+		if gone.bytes != 0 {
+			q.addOverhead(gone)
+		}
 		q.putBack(p, e)
 		return res, out
 	}

@@ -84,8 +84,12 @@ func (q *plainQueue) waits(leaving *plainMessage) (n, bytes int64) {
 				bytes -= int64(m.overhead)
 			}
 		}
+		// The walk has the first rules. TestReplayIntoTheSameQueueKeepsStrictLimits shows the later ones.
+		if m.state == plainInHand && q.def.CountsBodies() {
+			bytes -= int64(m.overhead)
+		}
 	}
-	return n, bytes
+	return n, max(bytes, 0)
 }
 
 // refuses says why a message may not come in. A dead letter does not wait; it may be as large as it likes if it finds

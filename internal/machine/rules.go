@@ -51,7 +51,7 @@ const (
 	RulesAMQPParity
 	// RulesNamedNodes changes no command. It records that the cluster has started engine.FeatureNamedNodes.
 	RulesNamedNodes
-	// RulesTenants says that all replicas know what engine.FeatureTenants lists.
+	// RulesTenants says that all replicas know what engine.FeatureTenants lists. A replay into its own queue keeps strict limits.
 	RulesTenants
 
 	// RulesLatest is the highest version that this release knows.

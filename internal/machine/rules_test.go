@@ -196,3 +196,21 @@ func TestRulesOfACluster(t *testing.T) {
 	require.Equal(t, RulesFirst, RulesOf(nil))
 	require.False(t, KnowsTime(RulesLatest.AppendTo(nil, 0)), "a node that joins would take the time of the last run for the present")
 }
+
+// Goal: with RulesTenants, the headers of a message that is replayed into its own queue make no room there. Before them they do.
+func TestReplayIntoTheSameQueueKeepsStrictLimits(t *testing.T) {
+	for rules, want := range map[Rules]uint64{RulesNamedNodes: AnswerOK, RulesTenants: AnswerFull} {
+		s := newSingle(t, model.Settings{StrictLimits: true, MaxBytes: 100})
+		s.m.SetRules(rules)
+		s.send(model.Message{Body: make([]byte, 10), Headers: map[string]any{"text": longText}})
+		c := model.Change{Queue: s.q.Def.ID, Position: model.Position{Seq: 1}, What: model.ChangeReplay, Ref: s.ref}
+		s.send(model.Message{Body: make([]byte, 90)})
+		cmd := model.AppendTargets(c.AppendTo(nil, s.now), []model.QueueID{s.q.Def.ID})
+		res := s.apply(model.AppendMessage(cmd, &model.Message{Body: make([]byte, 11)}, model.MessageID{}, nil))
+		require.Equal(t, want, res.Answer.Code, "rules %d", rules)
+		if want == AnswerFull {
+			_, length := s.q.Length()
+			require.EqualValues(t, 100, length, "the refused message is as it was")
+		}
+	}
+}
