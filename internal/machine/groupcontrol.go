@@ -79,7 +79,8 @@ func (s *groupControls) memory() int64 {
 	if s == nil {
 		return 0
 	}
-	return btree.Bytes(s.byName) + btree.Bytes(s.openings)
+	bytes := btree.Bytes(s.byName) + btree.Bytes(s.openings)
+	return bytes + bytes/12 // tenants come in any order, which leaves the nodes emptier than the estimate assumes
 }
 
 // putControl stores c, or forgets its group if nothing is set. The caller has removed the group's position.

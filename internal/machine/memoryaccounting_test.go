@@ -121,6 +121,12 @@ var memoryFeatures = []struct {
 			return model.Message{GroupID: fmt.Sprint(longText, i), DeliverAt: s.later()}
 		})
 	}},
+	{"paused groups", model.Settings{}, nil, func(s *single) {
+		s.several(func(i int) { s.control(fmt.Sprintf("%08d", i), model.GroupPause, model.GroupLimits{}) })
+	}},
+	{"groups with limits, in any order", model.Settings{}, nil, func(s *single) {
+		s.several(func(i int) { s.limitGroup(fmt.Sprintf("%08d", i*7919%filled), hourly) })
+	}},
 	{"a TTL", model.Settings{}, nil, func(s *single) { s.sendSeveral(func(int) model.Message { return model.Message{TTL: time.Hour} }) }},
 	{"all kinds of TTL", model.Settings{}, nil, func(s *single) {
 		r := rand.New(rand.NewPCG(1, 1))
