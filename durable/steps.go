@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/stepcontext"
 )
 
 // Step calls f unless the job has finished a step with this name, and returns the step's value. The value is stored as JSON in one commit,
@@ -30,7 +31,7 @@ import (
 func Step[T any](ctx context.Context, r *Run, name string, f func(ctx context.Context) (T, error)) (T, error) {
 	c := call{r: r, what: "step", write: model.JournalWrite{Kind: model.EntryStep, Name: name}}
 	return valueOf[T](&c, c.do(ctx, func() error {
-		v, err := f(ctx)
+		v, err := f(stepcontext.With(ctx, stepcontext.Step{Job: r.identity, Name: name}))
 		if err != nil {
 			return err
 		}

@@ -61,7 +61,8 @@ type attempt struct {
 
 // newAttempt decodes and routes rows, in which each lane is in order.
 func (r *relay) newAttempt(rows []*row) *attempt {
-	a := &attempt{relay: r, topology: r.recentTopology(), lanes: map[int64]*refusal{}, routes: map[int64]*refusal{}}
+	a := &attempt{relay: r, lanes: map[int64]*refusal{}, routes: map[int64]*refusal{}}
+	ownIDs := false
 	for _, row := range rows {
 		j := &job{row: row, route: hashOf(row.destination)}
 		a.jobs = append(a.jobs, j)
@@ -75,15 +76,22 @@ func (r *relay) newAttempt(rows []*row) *attempt {
 			a.record(j, newRefusal(j, err, "undecodable"))
 			continue
 		}
-		a.findRoute(j)
+		ownIDs = ownIDs || hasOwnID(&j.message)
+	}
+	a.topology = r.recentTopology(ownIDs)
+	for _, j := range a.jobs {
+		if j.refusal == nil {
+			a.findRoute(j)
+		}
 	}
 	return a
 }
 
-// recentTopology returns the topology. A client of package remote knows none until it asks its server, so it asks once a second.
-func (r *relay) recentTopology() *topology.Topology {
+// recentTopology returns the topology. A client of package remote knows none until it asks its server, so it asks once a second, or
+// whenever the result must be fresh.
+func (r *relay) recentTopology(fresh bool) *topology.Topology {
 	now := r.timers.Time()
-	if asked := r.topologyAsked.Load(); asked != nil && now.Sub(*asked) < time.Second {
+	if asked := r.topologyAsked.Load(); !fresh && asked != nil && now.Sub(*asked) < time.Second {
 		return r.parts.Backend.Known()
 	}
 	r.topologyAsked.Store(&now)
@@ -91,7 +99,8 @@ func (r *relay) recentTopology() *topology.Topology {
 	return t
 }
 
-// findRoute sets the targets and the route of j. They only decide which jobs are tried together, so a stale topology does no harm.
+// findRoute sets the targets and the route of j. For a job with a generated ID they only decide which jobs are tried together, so a
+// stale topology does no harm.
 func (a *attempt) findRoute(j *job) {
 	m := backend.MessageOf(&j.message)
 	if m.Exchange == "" && len(m.MoreKeys) == 0 && a.topology.Sharded(m.RoutingKey) == nil {

@@ -25,8 +25,8 @@ const (
 // Options configures New. Only Dialect is required.
 type Options struct {
 	Dialect Dialect
-	// Table is the name of the table of jobs, by default DefaultTable. The other two have the suffixes _lease and _once. It has at most 48
-	// lower-case letters, digits and underscores. On PostgreSQL and MySQL, a schema and a dot may precede it.
+	// Table is the name of the table of jobs, by default DefaultTable. The others have the suffixes _lease, _once and _runs. It has at most
+	// 48 lower-case letters, digits and underscores. On PostgreSQL and MySQL, a schema and a dot may precede it.
 	Table string
 	// Poll is the longest time between two looks at the table, by default DefaultPoll. An idle relay takes up to this long to notice a job
 	// of another instance. The relay looks sooner after a job of its own Box, and while rows keep coming.
@@ -56,8 +56,9 @@ type Box struct {
 
 	pace    pace
 	old     oldTables
-	running atomic.Bool // Run has begun and not returned
-	active  atomic.Bool // this instance relays
+	spare   atomic.Pointer[spare] // nil until Run keeps a connection
+	running atomic.Bool           // Run has begun and not returned
+	active  atomic.Bool           // this instance relays
 }
 
 // New returns the outbox in db, whose jobs go to b. It does no I/O. From now on, package admin serves its metrics with those of b. The

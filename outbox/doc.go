@@ -15,6 +15,9 @@
 //   - box.go: Options and New
 //   - tx.go: inserting jobs, and the adapter for pgx
 //   - once.go: idempotent handlers
+//   - unique.go: making sure that a run follows each row of a unique job
+//   - step.go: Once in the steps of a durable job
+//   - wait.go: waiting for the result of a job
 //   - stats.go: statistics
 //   - errors.go: errors
 //   - dialect.go: what differs between the databases
@@ -22,11 +25,11 @@
 //   - row.go: a row and its encoding
 //   - rows.go: the relay's statements on rows
 //   - statement.go: running a statement with a time limit
+//   - spare.go: the connection that the relay keeps
 //   - run.go: Run, and the goroutines of the active relay
 //   - lease.go: which instance relays
 //   - relay.go: relaying new rows, and when to look for them
 //   - held.go: retrying the rows that were refused
-//   - applied.go: leaving out the unique jobs that Once has applied
 //   - attempt.go: publishing one batch in order
 //   - fanout.go: publishing to queues that share no log
 //   - oldtables.go: the tables of the earlier outbox example

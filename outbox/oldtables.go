@@ -69,9 +69,9 @@ func (p *presence) forgetAfter(err error) {
 	}
 }
 
-func (b *Box) hasOldOutbox(ctx context.Context) (bool, error) {
+func (b *Box) hasOldOutbox(ctx context.Context, conn *sql.Conn) (bool, error) {
 	return b.old.outbox.get(b, func() (bool, error) {
-		columns, err := b.columns(ctx, b.db, "outbox")
+		columns, err := b.columns(ctx, conn, "outbox")
 		return strings.Join(columns, " ") == oldOutboxColumns, err
 	})
 }
@@ -80,14 +80,14 @@ func (b *Box) hasOldOutbox(ctx context.Context) (bool, error) {
 func (t *term) moveOldRows() {
 	var f failures
 	for logged := false; t.ctx.Err() == nil; {
-		exists, err := within(t.grace, t.Box, statementTimeout, t.hasOldOutbox)
+		exists, err := onConn(t.grace, t.Box, statementTimeout, t.hasOldOutbox)
 		moved, pause := 0, oldTablesPause
 		if exists {
 			if !logged {
 				logged = true
 				t.log.Info("the rows of the old outbox example are relayed too", "table", "outbox")
 			}
-			moved, err = within(t.grace, t.Box, statementTimeout, t.moveOldBatch)
+			moved, err = onConn(t.grace, t.Box, statementTimeout, t.moveOldBatch)
 			t.old.outbox.forgetAfter(err)
 			pause = t.opts.Poll
 		}
@@ -97,13 +97,13 @@ func (t *term) moveOldRows() {
 	}
 }
 
-func (b *Box) moveOldBatch(ctx context.Context) (moved int, err error) {
+func (b *Box) moveOldBatch(ctx context.Context, conn *sql.Conn) (moved int, err error) {
 	oldest := b.opts.Dialect.bind("SELECT id FROM outbox ORDER BY refusals, created LIMIT ?")
-	ids, err := query(ctx, b.db, scanValue[string], oldest, oldBatchRows)
+	ids, err := query(ctx, conn, scanValue[string], oldest, oldBatchRows)
 	if len(ids) == 0 || err != nil {
 		return 0, err
 	}
-	return len(ids), b.Transact(ctx, func(tx *sql.Tx) error {
+	return len(ids), b.transact(ctx, conn, func(tx *sql.Tx) error {
 		total := 0
 		for _, id := range ids {
 			size, err := b.moveOldRow(ctx, tx, id)

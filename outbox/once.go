@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -11,18 +12,20 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/stepcontext"
 )
 
 // Once makes the database changes of a handler happen once. It runs f in a transaction as Transact does, and records the job in the same
 // transaction. If the job is recorded already, it returns nil without calling f. A concurrent duplicate waits for the outcome of the first.
-// Effects outside the transaction, such as an email, can still happen twice. Call Once once for a delivery.
+// Effects outside the transaction, such as an email, can still happen twice. A second call for the same job is skipped too. The
+// exception is a durable job: with the context that durable.Step passes to its function, Once applies once in each step.
 //
 // A job is identified by its queue, its Message.ID and its row in the outbox. So each run of a unique job applies, and so does the copy in
 // each queue of a fan-out. A retry, or a dead letter that is replayed, is the same job. A handler that publishes its own message as a new
 // job must clear the ID, or enqueue it through the outbox. Jobs are remembered for Options.Remember.
 //
-// After a crash, a relay can publish a unique job a second time while Once has not committed it yet, or through an exchange. In a queue
-// with Dedup.UntilDone or UntilStarted, that copy can make a later run a duplicate, and is then skipped itself. ReplaceWaiting prevents it.
+// A queue with Dedup.UntilDone or UntilStarted may have dropped a later row as a duplicate of a job that is recorded. So if a row with the
+// same ID was relayed after the last run began, Once applies the job in place of that row. There are never more runs than rows.
 //
 // A job that did not come through an outbox is identified by its queue and its ID. If its Kind is unique, its time of arrival counts too.
 // A replay changes that time, so for a replayed unique job Once returns bourse.ErrPrecondition if any run of it is recorded.
@@ -32,10 +35,13 @@ func (b *Box) Once(ctx context.Context, d *bourse.Delivery, f func(tx *sql.Tx) e
 		if err != nil {
 			return err
 		}
-		if !first {
-			return errRecorded
+		if first {
+			return f(tx)
 		}
-		return f(tx)
+		if _, inStep := stepcontext.From(ctx); inStep {
+			return nil // the commit keeps the decision for the later steps
+		}
+		return errRecorded
 	})
 	if errors.Is(err, errRecorded) {
 		return nil
@@ -47,32 +53,43 @@ func (b *Box) Once(ctx context.Context, d *bourse.Delivery, f func(tx *sql.Tx) e
 var errRecorded = errors.New("the job is recorded")
 
 // First is Box.Once for a transaction that you have begun yourself, for example with pgx or an ORM. It records the job in the transaction,
-// and reports whether the job is new. If it is, make your changes and commit. Otherwise roll back, and return nil from the handler.
+// and reports whether the job is new. If it is, make your changes and commit. Otherwise make none, and return nil from the handler. You may
+// then roll back, except in a step of a durable job. One transaction may record several jobs.
 func (t *Tx) First(ctx context.Context, d *bourse.Delivery) (bool, error) {
 	if d == nil || d.ID == "" {
 		return false, errorf("%w", engine.Invalid("Delivery.ID", "is empty, so the job cannot be told from others"))
 	}
-	first, err := t.first(ctx, d)
+	first, err := t.firstInJobOrStep(ctx, d)
 	if err != nil {
 		return false, errorf("record job %.255q: %w", d.ID, err)
 	}
 	return first, nil
 }
 
-func (t *Tx) first(ctx context.Context, d *bourse.Delivery) (bool, error) {
+func (t *Tx) firstInJobOrStep(ctx context.Context, d *bourse.Delivery) (bool, error) {
 	if err := checkTransaction(t.tx); err != nil {
 		return false, err
 	}
+	if step, ok := stepcontext.From(ctx); ok {
+		return t.firstInStep(ctx, d, step)
+	}
+	return t.first(ctx, d)
+}
+
+func (t *Tx) first(ctx context.Context, d *bourse.Delivery) (bool, error) {
 	row := headerText(d.Headers, Header)
 	if row == "" || row == d.ID { // a handler of the old example may have seen the job, and that goes by the ID
 		if first, err := t.firstInOldTable(ctx, d); err != nil || !first {
 			return false, err
 		}
 	}
-	if row != "" || !isUniqueID(d.ID) {
+	if hasOwnID(&d.Message) {
+		return t.firstOrStandIn(ctx, d, keyOf(d.Queue, &d.Message))
+	}
+	if !isUniqueID(d.ID) {
 		return t.record(ctx, keyOf(d.Queue, &d.Message))
 	}
-	first, err := t.record(ctx, digest(d.Queue, d.ID, strconv.FormatInt(d.EnqueuedAt.UnixNano(), 10)))
+	first, err := t.firstOrStandIn(ctx, d, digest(d.Queue, d.ID, strconv.FormatInt(d.EnqueuedAt.UnixNano(), 10)))
 	if err != nil || !first {
 		return false, err
 	}
@@ -126,12 +143,13 @@ func (t *term) pruneOnce() {
 	var f failures
 	for t.opts.Remember != bourse.NoLimit && t.ctx.Err() == nil {
 		began := t.timers.Time()
-		more, err := t.pruneSome()
-		if !t.pauseAfter(&f, err) {
+		moreJobs, jobsErr := t.pruneSome(t.tables.once)
+		moreRuns, runsErr := t.pruneSome(t.tables.runs)
+		if !t.pauseAfter(&f, cmp.Or(jobsErr, runsErr)) {
 			continue
 		}
 		pause := min(prunePause, max(t.opts.Remember/2, t.opts.Poll))
-		if more {
+		if moreJobs || moreRuns {
 			pause = t.since(began)
 		}
 		t.sleep(t.ctx, pause, nil)
@@ -139,15 +157,15 @@ func (t *term) pruneOnce() {
 }
 
 // pruneSome reads keys and then deletes them. A DELETE by time would lock gaps on MySQL, and wait for the transactions of handlers.
-func (t *term) pruneSome() (more bool, err error) {
+func (t *term) pruneSome(table string) (more bool, err error) {
 	d := t.opts.Dialect
 	before := t.nowMicros() - t.opts.Remember.Microseconds()
 	keys, err := read(t.grace, t.Box, scanValue[[]byte],
-		"SELECT id FROM "+t.tables.once+" WHERE created < ? ORDER BY created LIMIT "+strconv.Itoa(pruneRows), before)
+		"SELECT id FROM "+table+" WHERE created < ? ORDER BY created LIMIT "+strconv.Itoa(pruneRows), before)
 	if len(keys) == 0 || err != nil {
 		return false, err
 	}
 	these := d.bytesIn("id", keys)
-	_, err = t.write(t.grace, d.deleteByKey(t.tables.once)+" WHERE "+these.text+" AND created < ?", append(these.args, before)...)
+	_, err = t.write(t.grace, d.deleteByKey(table)+" WHERE "+these.text+" AND created < ?", append(these.args, before)...)
 	return len(keys) == pruneRows, err
 }

@@ -136,7 +136,7 @@ func (m *mover) deleteStored(ctx context.Context, b *Box) error {
 // move runs an attempt, and writes its outcome to the table. A crash before that repeats the batch from its beginning, so the first copy of
 // each job still arrives in order.
 func (t *term) move(m *mover, a *attempt) error {
-	if err := t.skipApplied(a); err != nil {
+	if err := t.noteUnique(a); err != nil {
 		return err
 	}
 	a.run(t.grace)

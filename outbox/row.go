@@ -22,6 +22,7 @@ import (
 //	hold         0, or for a held row the set of rows with which it is retried; see held.go
 //	place        0, or for a held row its place in that set: its lane, or its seq if it has no lane
 //	lane         0, or a hash of destination and group_id. The rows of a lane are published in the order of seq
+//	own_id       NULL, or for a Message.ID that the outbox has not generated, a hash of destination and that ID; see Box.Wait
 //	created      the time of the insert, in microseconds since the Unix epoch
 //	size         the length of message
 //	destination  the queue, or "exchange " and the exchange; for operators, like the next two
@@ -116,7 +117,11 @@ func hashOf(parts ...string) int64 { return int64(binary.BigEndian.Uint64(digest
 
 // insert adds the row for m, which is encoded.
 func (b *Box) insert(ctx context.Context, tx Execer, id []byte, m *bourse.Message, encoded []byte, createdMicros int64) error {
-	_, err := tx.ExecContext(ctx, b.tables.insert, id, laneOf(m), createdMicros, int64(len(encoded)),
+	var ownID any
+	if hasOwnID(m) {
+		ownID = hashOf(destinationOf(m), m.ID)
+	}
+	_, err := tx.ExecContext(ctx, b.tables.insert, id, laneOf(m), ownID, createdMicros, int64(len(encoded)),
 		columnText(destinationOf(m)), columnText(m.GroupID), encoded)
 	return err
 }

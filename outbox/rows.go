@@ -85,8 +85,8 @@ func (b *Box) readLarge(ctx context.Context, rows []*row, smallBytes, bytes int6
 	}
 	these := b.these(large)
 	statement := b.opts.Dialect.bind("SELECT id, message FROM " + b.opts.Dialect.byKey(b.tables.rows) + " WHERE " + these.text)
-	found, err := within(ctx, b, statementTimeout+timeForBytes(bytes), func(ctx context.Context) ([]row, error) {
-		return query(ctx, b.db, func(rows *sql.Rows) (r row, err error) {
+	found, err := onConn(ctx, b, statementTimeout+timeForBytes(bytes), func(ctx context.Context, conn *sql.Conn) ([]row, error) {
+		return query(ctx, conn, func(rows *sql.Rows) (r row, err error) {
 			err = rows.Scan(&r.id, &r.encoded)
 			return r, err
 		}, statement, these.args...)

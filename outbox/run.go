@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -17,7 +18,7 @@ const stopGrace = time.Second
 
 // Run relays the rows to the broker until ctx ends, and then returns nil. Call it in every instance of the program: one relays, and the
 // others stand by. It outlasts outages of the database and of the broker. Wait for it to return before you close either, so that it can
-// release its lease.
+// release its lease. If the pool of the sql.DB has more than one connection, Run keeps one of them.
 //
 // Errors: ErrNoTables if they are missing at the start, bourse.ErrClosed or bourse.ErrStorage if the broker is closed or has failed, that
 // of a closed sql.DB, a *bourse.InvalidError for unsafe settings of MySQL, and bourse.ErrInUse while another Run of b is running. Run also
@@ -47,6 +48,11 @@ func (b *Box) run(outer context.Context) error {
 		return bourse.ErrClosed
 	}
 	defer remove()
+	keeping, stopKeeping := context.WithCancel(context.WithoutCancel(ctx))
+	var keeper sync.WaitGroup
+	keeper.Go(func() { b.keepSpare(keeping) }) // ends after the last statement of the relay
+	defer keeper.Wait()
+	defer stopKeeping()
 	r := &relay{Box: b, lease: newLease(b)}
 	defer r.stop(ctx)
 	err := r.standBy(ctx)
@@ -84,7 +90,9 @@ func (r *relay) standBy(ctx context.Context) error {
 		if checked {
 			err = r.tendLease(ctx, r.health.check(h.Ready, r.timers.Time(), r.opts.Lease))
 		} else {
-			_, err = within(ctx, r.Box, statementTimeout, func(ctx context.Context) (any, error) { return nil, r.checkDatabase(ctx) })
+			_, err = onConn(ctx, r.Box, statementTimeout, func(ctx context.Context, conn *sql.Conn) (any, error) {
+				return nil, r.checkDatabase(ctx, conn)
+			})
 		}
 		switch {
 		case isUnusable(err):

@@ -14,9 +14,10 @@ import (
 
 // tables holds the quoted names of the tables and their indexes.
 type tables struct {
-	rows, lease, once             string
-	byHold, byLane, onceByCreated string
-	insert                        string // the statement that inserts a row
+	rows, lease, once, runs           string
+	byHold, byLane, onceByCreated     string
+	byOwnID, runsByJob, runsByCreated string
+	insert                            string // the statement that inserts a row
 }
 
 func tablesOf(d Dialect, name string) tables {
@@ -24,8 +25,11 @@ func tablesOf(d Dialect, name string) tables {
 	t := tables{
 		rows: d.quote(name), lease: d.quote(name + "_lease"), once: d.quote(name + "_once"),
 		byHold: d.quote(bare + "_by_hold"), byLane: d.quote(bare + "_by_lane"), onceByCreated: d.quote(bare + "_once_by_time"),
+		runs: d.quote(name + "_runs"), runsByJob: d.quote(bare + "_runs_by_job"), runsByCreated: d.quote(bare + "_runs_by_time"),
+		byOwnID: d.quote(bare + "_by_own_id"),
 	}
-	t.insert = d.bind("INSERT INTO " + t.rows + " (id, lane, created, size, destination, group_id, message) VALUES (?, ?, ?, ?, ?, ?, ?)")
+	t.insert = d.bind("INSERT INTO " + t.rows +
+		" (id, lane, own_id, created, size, destination, group_id, message) VALUES (?, ?, ?, ?, ?, ?, ?, ?)")
 	return t
 }
 
@@ -40,7 +44,7 @@ func checkTableName(d Dialect, name string) error {
 }
 
 // The statements that create the tables. The table of the lease comes last, so that its existence shows that the others are complete.
-// row.go explains the columns.
+// row.go and unique.go explain the columns.
 const (
 	postgresSchema = `CREATE TABLE IF NOT EXISTS {rows} (
 	seq         BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -48,6 +52,7 @@ const (
 	hold        BIGINT NOT NULL DEFAULT 0,
 	place       BIGINT NOT NULL DEFAULT 0,
 	lane        BIGINT NOT NULL,
+	own_id      BIGINT,
 	created     BIGINT NOT NULL,
 	size        BIGINT NOT NULL,
 	destination TEXT NOT NULL,
@@ -57,8 +62,19 @@ const (
 );
 CREATE INDEX IF NOT EXISTS {byHold} ON {rows} (hold, place, seq);
 CREATE INDEX IF NOT EXISTS {byLane} ON {rows} (lane, hold) WHERE hold > 0;
+CREATE INDEX IF NOT EXISTS {byOwnID} ON {rows} (own_id) WHERE own_id IS NOT NULL;
 CREATE TABLE IF NOT EXISTS {once} (id BYTEA PRIMARY KEY, created BIGINT NOT NULL);
 CREATE INDEX IF NOT EXISTS {onceByCreated} ON {once} (created);
+CREATE TABLE IF NOT EXISTS {runs} (
+	id      BYTEA PRIMARY KEY,
+	seq     BIGINT GENERATED ALWAYS AS IDENTITY,
+	job     BYTEA NOT NULL,
+	is_row  SMALLINT NOT NULL,
+	body    BYTEA,
+	created BIGINT NOT NULL
+);
+CREATE INDEX IF NOT EXISTS {runsByJob} ON {runs} (job, seq);
+CREATE INDEX IF NOT EXISTS {runsByCreated} ON {runs} (created);
 CREATE TABLE IF NOT EXISTS {lease} (id INTEGER PRIMARY KEY, holder TEXT NOT NULL, beat BIGINT NOT NULL, millis BIGINT NOT NULL);
 `
 	mysqlSchema = `CREATE TABLE IF NOT EXISTS {rows} (
@@ -67,6 +83,7 @@ CREATE TABLE IF NOT EXISTS {lease} (id INTEGER PRIMARY KEY, holder TEXT NOT NULL
 	hold        BIGINT NOT NULL DEFAULT 0,
 	place       BIGINT NOT NULL DEFAULT 0,
 	lane        BIGINT NOT NULL,
+	own_id      BIGINT,
 	created     BIGINT NOT NULL,
 	size        BIGINT NOT NULL,
 	destination VARCHAR(300) NOT NULL,
@@ -74,9 +91,21 @@ CREATE TABLE IF NOT EXISTS {lease} (id INTEGER PRIMARY KEY, holder TEXT NOT NULL
 	reason      VARCHAR(1000),
 	message     LONGBLOB NOT NULL,
 	INDEX {byHold} (hold, place, seq),
-	INDEX {byLane} (lane, hold)
+	INDEX {byLane} (lane, hold),
+	INDEX {byOwnID} (own_id)
 ) ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin;
 CREATE TABLE IF NOT EXISTS {once} (id BINARY(16) PRIMARY KEY, created BIGINT NOT NULL, INDEX {onceByCreated} (created)) ENGINE = InnoDB;
+CREATE TABLE IF NOT EXISTS {runs} (
+	id      BINARY(16) PRIMARY KEY,
+	seq     BIGINT NOT NULL AUTO_INCREMENT,
+	job     BINARY(16) NOT NULL,
+	is_row  SMALLINT NOT NULL,
+	body    BINARY(16),
+	created BIGINT NOT NULL,
+	INDEX (seq),
+	INDEX {runsByJob} (job, seq),
+	INDEX {runsByCreated} (created)
+) ENGINE = InnoDB;
 CREATE TABLE IF NOT EXISTS {lease} (
 	id     INTEGER PRIMARY KEY,
 	holder VARCHAR(64) NOT NULL,
@@ -90,6 +119,7 @@ CREATE TABLE IF NOT EXISTS {lease} (
 	hold        INTEGER NOT NULL DEFAULT 0,
 	place       INTEGER NOT NULL DEFAULT 0,
 	lane        INTEGER NOT NULL,
+	own_id      INTEGER,
 	created     INTEGER NOT NULL,
 	size        INTEGER NOT NULL,
 	destination TEXT NOT NULL,
@@ -99,8 +129,19 @@ CREATE TABLE IF NOT EXISTS {lease} (
 );
 CREATE INDEX IF NOT EXISTS {byHold} ON {rows} (hold, place, seq);
 CREATE INDEX IF NOT EXISTS {byLane} ON {rows} (lane, hold) WHERE hold > 0;
+CREATE INDEX IF NOT EXISTS {byOwnID} ON {rows} (own_id) WHERE own_id IS NOT NULL;
 CREATE TABLE IF NOT EXISTS {once} (id BLOB PRIMARY KEY, created INTEGER NOT NULL) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS {onceByCreated} ON {once} (created);
+CREATE TABLE IF NOT EXISTS {runs} (
+	id      BLOB NOT NULL UNIQUE,
+	seq     INTEGER PRIMARY KEY,
+	job     BLOB NOT NULL,
+	is_row  INTEGER NOT NULL,
+	body    BLOB,
+	created INTEGER NOT NULL
+);
+CREATE INDEX IF NOT EXISTS {runsByJob} ON {runs} (job, seq);
+CREATE INDEX IF NOT EXISTS {runsByCreated} ON {runs} (created);
 CREATE TABLE IF NOT EXISTS {lease} (id INTEGER PRIMARY KEY, holder TEXT NOT NULL, beat INTEGER NOT NULL, millis INTEGER NOT NULL);
 `
 )
@@ -110,7 +151,8 @@ CREATE TABLE IF NOT EXISTS {lease} (id INTEGER PRIMARY KEY, holder TEXT NOT NULL
 func (b *Box) Schema() string {
 	t := &b.tables
 	names := strings.NewReplacer("{rows}", t.rows, "{lease}", t.lease, "{once}", t.once,
-		"{byHold}", t.byHold, "{byLane}", t.byLane, "{onceByCreated}", t.onceByCreated)
+		"{byHold}", t.byHold, "{byLane}", t.byLane, "{onceByCreated}", t.onceByCreated,
+		"{byOwnID}", t.byOwnID, "{runs}", t.runs, "{runsByJob}", t.runsByJob, "{runsByCreated}", t.runsByCreated)
 	return names.Replace([...]string{Postgres: postgresSchema, MySQL: mysqlSchema, SQLite: sqliteSchema}[b.opts.Dialect])
 }
 
@@ -168,8 +210,9 @@ func (b *Box) runSchema(ctx context.Context, on Execer) error {
 // missingTable returns the name of a table that does not exist, or "". A table that lacks a column is an error that matches ErrNoTables.
 func (b *Box) missingTable(ctx context.Context, on querier) (string, error) {
 	for _, want := range []struct{ suffix, columns string }{
-		{"", "seq id hold place lane created size destination group_id reason message"},
+		{"", "seq id hold place lane own_id created size destination group_id reason message"},
 		{"_once", "id created"},
+		{"_runs", "id seq job is_row body created"},
 		{"_lease", "id holder beat millis"},
 	} {
 		name := b.opts.Table + want.suffix
@@ -195,8 +238,8 @@ func (b *Box) columns(ctx context.Context, on querier, table string) ([]string, 
 }
 
 // checkDatabase returns an error for which isUnusable holds if the relay cannot work with the database as it is.
-func (b *Box) checkDatabase(ctx context.Context) error {
-	missing, err := b.missingTable(ctx, b.db)
+func (b *Box) checkDatabase(ctx context.Context, conn *sql.Conn) error {
+	missing, err := b.missingTable(ctx, conn)
 	switch {
 	case err != nil:
 		return err
@@ -205,7 +248,7 @@ func (b *Box) checkDatabase(ctx context.Context) error {
 	case b.opts.Dialect != MySQL:
 		return nil
 	}
-	settings, err := query(ctx, b.db, func(rows *sql.Rows) (s [2]string, err error) {
+	settings, err := query(ctx, conn, func(rows *sql.Rows) (s [2]string, err error) {
 		err = rows.Scan(&s[0], &s[1])
 		return s, err
 	}, "SHOW VARIABLES WHERE Variable_name IN ('autocommit', 'transaction_isolation', 'tx_isolation')")

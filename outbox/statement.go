@@ -4,6 +4,9 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
+	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/internal/chans"
@@ -14,7 +17,7 @@ import (
 // statementTimeout limits each of the relay's statements, so that a half-open connection does not stop it for good.
 const statementTimeout = 10 * time.Second
 
-// querier is a sql.DB or a sql.Tx.
+// querier is a sql.DB, a sql.Conn or a sql.Tx.
 type querier interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 }
@@ -67,21 +70,55 @@ func within[T any](ctx context.Context, b *Box, limit time.Duration, f func(cont
 	return r.value, r.err
 }
 
+// onConn is within for statements on one connection, which is the spare if that is free.
+func onConn[T any](ctx context.Context, b *Box, limit time.Duration, f func(context.Context, *sql.Conn) (T, error)) (T, error) {
+	var waiting atomic.Bool
+	waiting.Store(true)
+	value, err := within(ctx, b, limit, func(ctx context.Context) (value T, err error) {
+		s := b.spare.Load()
+		conn, err := s.take(ctx, b.db)
+		waiting.Store(err != nil && ctx.Err() != nil)
+		if err != nil {
+			return value, err
+		}
+		usable := false
+		defer func() {
+			if usable {
+				s.put(conn)
+			} else {
+				giveBack(conn)
+			}
+		}()
+		value, err = f(ctx, conn)
+		usable = err == nil || isBusy(err)
+		return value, err
+	})
+	if waiting.Load() && errors.Is(err, context.DeadlineExceeded) {
+		err = b.noConnection()
+	}
+	return value, err
+}
+
+// noConnection returns the error for a wait for a connection that has timed out.
+func (b *Box) noConnection() error {
+	cause := "the database does not answer, or the pool is exhausted"
+	if s := b.db.Stats(); s.MaxOpenConnections > 0 && s.InUse >= s.MaxOpenConnections {
+		cause = fmt.Sprintf("the pool is exhausted, with %d of %d in use", s.InUse, s.MaxOpenConnections)
+	}
+	return errtext.Errorf("no connection of the sql.DB is free: %s; hold no transaction or rows while you wait for a job, "+
+		"or enlarge the pool: %w", cause, context.DeadlineExceeded)
+}
+
 // read runs a query of the relay.
 func read[T any](ctx context.Context, b *Box, scan func(*sql.Rows) (T, error), statement string, args ...any) ([]T, error) {
-	return within(ctx, b, statementTimeout, func(ctx context.Context) ([]T, error) {
-		return query(ctx, b.db, scan, b.opts.Dialect.bind(statement), args...)
+	return onConn(ctx, b, statementTimeout, func(ctx context.Context, conn *sql.Conn) ([]T, error) {
+		return query(ctx, conn, scan, b.opts.Dialect.bind(statement), args...)
 	})
 }
 
 // write runs a statement of the relay in a transaction of its own, and returns the number of affected rows.
 func (b *Box) write(ctx context.Context, statement string, args ...any) (int64, error) {
-	return within(ctx, b, statementTimeout, func(ctx context.Context) (int64, error) {
-		conn, err := b.db.Conn(ctx)
-		if err != nil {
-			return 0, err
-		}
-		defer func() { _ = conn.Close() }() // it fails only if the connection is discarded
+	return onConn(ctx, b, statementTimeout, func(ctx context.Context, conn *sql.Conn) (int64, error) {
 		n, err := exec(ctx, conn, b.opts.Dialect.bind(statement), args...)
 		if err != nil && b.opts.Dialect != SQLite {
 			// A failover can turn a server into a read-only replica without closing its connections, and the pool would keep them.

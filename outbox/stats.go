@@ -24,7 +24,7 @@ type Stats struct {
 
 // Stats queries the table. It works in every instance, with or without Run. After an error only Active is set.
 func (b *Box) Stats(ctx context.Context) (Stats, error) {
-	s, err := within(ctx, b, statementTimeout, b.queryStats)
+	s, err := onConn(ctx, b, statementTimeout, b.queryStats)
 	if err != nil {
 		return Stats{Active: b.active.Load()}, errorf("read the statistics: %w", err)
 	}
@@ -32,8 +32,8 @@ func (b *Box) Stats(ctx context.Context) (Stats, error) {
 	return s, nil
 }
 
-func (b *Box) queryStats(ctx context.Context) (s Stats, err error) {
-	old, err := b.hasOldOutbox(ctx)
+func (b *Box) queryStats(ctx context.Context, conn *sql.Conn) (s Stats, err error) {
+	old, err := b.hasOldOutbox(ctx, conn)
 	if err != nil {
 		return s, err
 	}
@@ -49,7 +49,7 @@ func (b *Box) queryStats(ctx context.Context) (s Stats, err error) {
 	}
 	var created [2]sql.NullInt64
 	var reason sql.NullString
-	err = b.db.QueryRowContext(ctx, "SELECT "+count("hold <= 0")+" + "+oldRows+", "+count("hold > 0")+", "+
+	err = conn.QueryRowContext(ctx, "SELECT "+count("hold <= 0")+" + "+oldRows+", "+count("hold > 0")+", "+
 		"(SELECT created FROM "+b.tables.rows+" ORDER BY seq LIMIT 1), "+oldCreated+", "+
 		"(SELECT reason FROM "+byHold+" WHERE hold > 0 ORDER BY hold, place, seq LIMIT 1)",
 	).Scan(&s.Rows, &s.Held, &created[0], &created[1], &reason)

@@ -59,12 +59,13 @@ func checkTransaction(e Execer) error {
 		Ping(context.Context) error
 		Reset()
 	}
+	type gormPool interface{ GetDBConn() (*sql.DB, error) } // with prepared statements
 	if tx == nil || guard.NilPointer(tx) {
 		return engine.Invalid("tx", "is nil")
 	}
 	switch tx.(type) {
 	case interface{ Commit() error }: // the transaction of an ORM may also have the methods of its pool
-	case interface{ Stats() sql.DBStats }, pgxPool:
+	case interface{ Stats() sql.DBStats }, pgxPool, gormPool:
 		return engine.Invalid("tx", "is a %T, which is a pool and not a transaction; use Box.Transact, or begin one", tx)
 	}
 	return nil
@@ -154,7 +155,16 @@ func (b *Box) prepare(m *bourse.Message, rowID string) error {
 //
 // If the commit itself fails, the database may still have committed. The jobs are then enqueued too.
 func (b *Box) Transact(ctx context.Context, f func(tx *sql.Tx) error) error {
-	tx, err := b.db.BeginTx(ctx, nil)
+	return b.transact(ctx, b.db, f)
+}
+
+// beginner is a sql.DB or a sql.Conn.
+type beginner interface {
+	BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, error)
+}
+
+func (b *Box) transact(ctx context.Context, on beginner, f func(tx *sql.Tx) error) error {
+	tx, err := on.BeginTx(ctx, nil)
 	if err != nil {
 		return errorf("begin a transaction: %w", err)
 	}

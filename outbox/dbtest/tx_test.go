@@ -112,6 +112,11 @@ func TestADelayCountsFromTheInsert(t *testing.T) {
 	})
 }
 
+// gormPool has the methods by which GORM's pool with prepared statements is recognised.
+type gormPool struct{ outbox.Execer }
+
+func (gormPool) GetDBConn() (*sql.DB, error) { return nil, nil }
+
 func TestABadMessageFailsAtTheInsert(t *testing.T) {
 	onEach(t, func(t *testing.T, in *instance) {
 		ctx := t.Context()
@@ -137,7 +142,7 @@ func TestABadMessageFailsAtTheInsert(t *testing.T) {
 			require.ErrorIs(t, in.box.Tx(tx).Publish(ctx, bourse.Message{Exchange: "\xff"}), bourse.ErrInvalid)
 			return nil
 		}))
-		for _, notTx := range []outbox.Execer{in.db, nil, (*sql.Tx)(nil), outbox.Pgx(new(pgxpool.Pool))} {
+		for _, notTx := range []outbox.Execer{in.db, nil, (*sql.Tx)(nil), outbox.Pgx(new(pgxpool.Pool)), gormPool{in.db}} {
 			_, err := welcome.Enqueue(ctx, in.box.Tx(notTx), "ann")
 			require.ErrorIs(t, err, bourse.ErrInvalid)
 			_, err = in.box.Tx(notTx).First(ctx, &bourse.Delivery{Message: bourse.Message{ID: "id"}})

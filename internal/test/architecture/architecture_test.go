@@ -203,11 +203,13 @@ var layout = map[string]struct {
 	// No package of the library imports durable, so only programs that use it link it.
 	"durable": {tests: append(testModules, "boursetest", "flow", "remote", "storage"), imports: []string{
 		".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock", "internal/pool", "internal/route",
+		"internal/stepcontext",
 	}},
+	"internal/stepcontext": {},
 	// Nor does any import outbox, which would link database/sql.
 	"outbox": {tests: append(testModules, "storage"), imports: []string{
 		".", "engine", "internal/backend", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/clock",
-		"internal/chans", "internal/codec", "internal/guard", "internal/logging", "internal/wire",
+		"internal/chans", "internal/codec", "internal/guard", "internal/logging", "internal/wire", "internal/stepcontext",
 	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
@@ -253,7 +255,7 @@ var layout = map[string]struct {
 
 	// A module of its own: it needs database drivers and servers.
 	"outbox/dbtest": {below: true, imports: []string{"outbox", "*"}, tests: []string{
-		".", "storage", "remote", "boursetest", "internal/backend",
+		".", "storage", "remote", "boursetest", "durable", "internal/backend",
 	}},
 
 	// A module of its own: it needs RabbitMQ's Go client.

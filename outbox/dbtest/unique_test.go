@@ -1,0 +1,201 @@
+package dbtest_test
+
+// Goal: a run follows the commit of each row of a unique job, and there are never more runs than rows. Method: each test brings a job
+// that Once will skip into the queue, in one of the ways in which a crash does, and commits the next row before or after that.
+
+import (
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/outbox"
+)
+
+var (
+	untilDone    = bourse.Dedup{UntilDone: true}
+	untilStarted = bourse.Dedup{UntilStarted: true}
+	replacing    = bourse.Dedup{UntilStarted: true, OnDuplicate: bourse.ReplaceWaiting}
+)
+
+// runOf returns a job for the queue "unique", always with the same ID.
+func runOf(body string) bourse.Message {
+	return bourse.Message{RoutingKey: "unique", ID: "ann", Body: []byte(body)}
+}
+
+// relayed commits the messages, and waits until their rows are gone.
+func (in *instance) relayed(ms ...bourse.Message) {
+	in.t.Helper()
+	in.commit(ms...)
+	in.settled(0)
+}
+
+// leftBehind publishes m and leaves its row in the table, like a relay that dies. It returns the delivery, which is acked.
+func (in *instance) leftBehind(m bourse.Message) *bourse.Delivery {
+	in.tap.on(deletes, func() error { return errPlanned })
+	defer in.tap.off()
+	stop := in.run()
+	in.commit(m)
+	d := in.next("unique")
+	require.NoError(in.t, stop())
+	return d
+}
+
+// runs empties the queue "unique", and returns the bodies that Once applies.
+func (in *instance) runs() (bodies []string) {
+	for brokertest.Stats(in.t, in.b, "unique").Ready > 0 {
+		d := in.next("unique")
+		if in.applies(d) {
+			bodies = append(bodies, string(d.Body))
+		}
+		require.False(in.t, in.applies(d))
+	}
+	return bodies
+}
+
+func TestTheCopyOfAUniqueJobCostsNoRun(t *testing.T) {
+	for name, c := range map[string]struct {
+		queue    bourse.Queue
+		exchange string
+		remote   bool
+		want     string
+	}{
+		"UntilDone":    {queue: bourse.Queue{Dedup: untilDone}, want: "1"},
+		"UntilStarted": {queue: bourse.Queue{Dedup: untilStarted}, want: "1", remote: true},
+		"exchange":     {queue: bourse.Queue{Dedup: untilDone, Shards: 2}, exchange: "x", want: "1"},
+		"replacing":    {queue: bourse.Queue{Dedup: replacing}, want: "2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEach(t, func(t *testing.T, in *instance) {
+				c.queue.Name = "unique"
+				in.declare(c.queue, bourse.Exchange{Name: "x", Kind: bourse.Fanout}, bourse.Binding{Exchange: "x", Queue: "unique"})
+				relay := in.b
+				if c.remote {
+					relay = clientOf(t, in.b)
+				}
+				one, two := runOf("1"), runOf("2")
+				one.Exchange = c.exchange
+				two.Exchange = c.exchange
+				for _, firstRun := range []string{"before the copy", "before the next row", "after the next row"} {
+					first := in.leftBehind(one)
+					if firstRun == "before the copy" {
+						in.requireAppliesOnce(first)
+					}
+					stop := in.with(relay, outbox.Options{}).run()
+					in.settled(0)
+					if firstRun == "before the next row" {
+						in.requireAppliesOnce(first)
+					}
+					in.relayed(two)
+					want := []string{c.want}
+					if firstRun == "after the next row" {
+						in.requireAppliesOnce(first)
+						want = want[:0] // that run has followed both rows
+						if c.want == "2" {
+							want = append(want, "2")
+						}
+					}
+					require.ElementsMatch(t, want, in.runs(), firstRun)
+					require.False(t, in.applies(first), firstRun)
+					require.NoError(t, stop())
+				}
+			})
+		})
+	}
+}
+
+func TestARunThatIsStillOpenDoesNotCountForALaterRow(t *testing.T) {
+	onServers(t, func(t *testing.T, in *instance) {
+		in.declare(bourse.Queue{Name: "unique", Dedup: untilStarted})
+		first := in.leftBehind(runOf("1"))
+		require.NoError(t, in.box.Once(t.Context(), first, func(*sql.Tx) error {
+			in.run()
+			in.relayed(runOf("2")) // the relay must not wait for this transaction
+			return nil
+		}))
+		require.Len(t, in.runs(), 1)
+	})
+}
+
+// The consumer dies between the commit of Once and the ack. A stand-in that fails must stand in again.
+func TestARequeuedUniqueJobCostsNoRun(t *testing.T) {
+	onEach(t, func(t *testing.T, in *instance) {
+		in.declare(bourse.Queue{Name: "unique", Dedup: untilStarted})
+		in.run()
+		m, err := unique.Message("ann")
+		require.NoError(t, err)
+		for _, enqueue := range []func(){func() { in.relayed(m) }, func() { require.NoError(t, in.b.Publish(t.Context(), m)) }} {
+			enqueue()
+			d, err := in.b.Get(t.Context(), "unique")
+			require.NoError(t, err)
+			in.requireAppliesOnce(d)
+			require.NoError(t, d.Release(0))
+			in.until("it is requeued", func() bool { return brokertest.Stats(t, in.b, "unique").Ready == 1 })
+			in.relayed(m)
+			require.Equal(t, 1, brokertest.Stats(t, in.b, "unique").Ready)
+			require.Equal(t, errPlanned, in.box.Once(t.Context(), d, func(*sql.Tx) error { return errPlanned }))
+			require.Len(t, in.runs(), 1)
+		}
+	})
+}
+
+func TestAJobStandsInOnlyWhereItMay(t *testing.T) {
+	for name, c := range map[string]struct {
+		dedup    bourse.Dedup
+		standsIn bool
+		want     []string
+	}{
+		"a row that was stored is not applied too": {dedup: untilStarted, standsIn: true},
+		"the latest content runs":                  {dedup: replacing, want: []string{"2"}},
+		"Window":                                   {dedup: bourse.Dedup{Window: time.Hour}},
+		"no Dedup":                                 {want: []string{"2"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEach(t, func(t *testing.T, in *instance) {
+				in.declare(bourse.Queue{Name: "unique", Dedup: c.dedup})
+				in.run()
+				in.relayed(runOf("1"))
+				first := in.next("unique")
+				in.requireAppliesOnce(first)
+				in.relayed(runOf("2"))
+				require.Equal(t, c.standsIn, in.applies(first))
+				require.Equal(t, c.want, in.runs())
+			})
+		})
+	}
+}
+
+// The transaction of the later row has the lower number, so the copy would be published last.
+func TestACopyReplacesNoLaterRow(t *testing.T) {
+	onEach(t, func(t *testing.T, in *instance) {
+		in.declare(bourse.Queue{Name: "unique", Dedup: replacing})
+		first := in.leftBehind(runOf("1"))
+		in.requireAppliesOnce(first)
+		in.commit(runOf("2"))
+		in.exec("UPDATE bourse_outbox SET hold = 1, place = seq WHERE seq = 1")
+		in.tap.on(readsHeld, func() error { return errPlanned })
+		in.run()
+		in.settled(1)
+		in.tap.off()
+		in.settled(0)
+		require.Equal(t, []string{"2"}, in.runs())
+	})
+}
+
+func TestAUniqueJobWaitsForItsQueueAndItsHistoryIsPruned(t *testing.T) {
+	onEach(t, func(t *testing.T, in *instance) {
+		stop := in.run()
+		in.commit(runOf("1"), bourse.Message{Exchange: "x", ID: "bob"})
+		in.settled(2)
+		in.declare(bourse.Queue{Name: "unique", Dedup: untilDone}, bourse.Exchange{Name: "x", Kind: bourse.Fanout})
+		in.settled(0)
+		require.Equal(t, []string{"1"}, in.runs())
+		require.Equal(t, []string{"1", "0"}, in.column("SELECT is_row FROM bourse_outbox_runs ORDER BY seq"))
+		require.NoError(t, stop())
+		in.with(in.b, outbox.Options{Remember: time.Millisecond}).run()
+		in.until("it is pruned", func() bool { return len(in.column("SELECT seq FROM bourse_outbox_runs")) == 0 })
+	})
+}
