@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -71,6 +72,9 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 			if err := c.mayRedirect(ctx, a.All); err != nil {
 				return err
 			}
+			if err := c.keepUnknownSettings(ctx, a.All); err != nil {
+				return err
+			}
 			return c.backend.Update(ctx, a.All[0])
 		}
 	}
@@ -89,10 +93,42 @@ func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done m
 		if err := c.mayRedirect(ctx, a.All); err != nil {
 			return err
 		}
-		done, err = c.backend.Reconcile(ctx, a.Options, slices.Clone(a.All))
+		ds := slices.Clone(a.All)
+		if err := c.keepUnknownSettings(ctx, ds); err != nil {
+			return err
+		}
+		done, err = c.backend.Reconcile(ctx, a.Options, ds)
 		return err
 	})
 	return done, err
+}
+
+// keepUnknownSettings gives the queues in ds their present GroupMaxMessages if the client does not know that setting. Such a client can
+// neither read nor send it, so each of its updates would remove the limit.
+func (c *session) keepUnknownSettings(ctx context.Context, ds []model.Declaration) error {
+	if c.knowsGroupMax {
+		return nil
+	}
+	// A node of a cluster may not know the latest declarations yet. A dry run makes it catch up. A cluster that is too old for a dry run
+	// cannot have the setting.
+	_, err := c.backend.Reconcile(ctx, backend.ReconcileOptions{DryRun: true}, nil)
+	if errors.Is(err, engine.ErrOldMember) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	t, _ := c.backend.Topology()
+	for i, d := range ds {
+		q, isQueue := d.(model.Settings)
+		if !isQueue || q.GroupMaxMessages != 0 {
+			continue
+		}
+		have, _ := t.Named(q.Name)
+		q.GroupMaxMessages = have.GroupMaxMessages
+		ds[i] = q
+	}
+	return nil
 }
 
 func (c *session) delete(ctx context.Context, a protocol.Deleting) error {

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -42,6 +43,32 @@ func TestEachClientCanReadATopologyWithGroupMaxMessages(t *testing.T) {
 		u, err := ask(c, protocol.Topology, protocol.TopologyQuery{})
 		require.NoError(t, err)
 		require.Equal(t, []byte{1, 3, 4}, []byte{u.Encoded[0], u.Whole[0], u.Tenants[0]})
+	})
+}
+
+func TestOnlyAClientThatKnowsGroupMaxMessagesRemovesIt(t *testing.T) {
+	withGuardedClient(t, func(c *guardedClient) {
+		require.NoError(t, c.b.Declare(c.Context(), bourse.Queue{Name: "a", Shards: 2, GroupMaxMessages: 3}))
+		all := []model.Declaration{model.Settings{Name: "a", Shards: 2, MaxRetries: 4}}
+		_, err := ask(c, protocol.Update, protocol.Declarations{All: all})
+		require.NoError(t, err)
+		q, _ := c.b.Queue("a")
+		require.Equal(t, 4, q.MaxRetries)
+		require.EqualValues(t, 3, q.GroupMaxMessages)
+
+		all = []model.Declaration{model.Settings{Name: "a", Shards: 2, MaxRetries: 5}, model.Settings{Name: "new"}}
+		_, err = ask(c, protocol.Reconcile, protocol.Reconciling{All: all})
+		require.NoError(t, err)
+		q, _ = c.b.Queue("a")
+		require.Equal(t, 5, q.MaxRetries)
+		require.EqualValues(t, 3, q.GroupMaxMessages)
+
+		current := clientOf(c.T, c.b, slog.New(slog.DiscardHandler))
+		defer func() { require.NoError(t, current.Close()) }()
+		q.GroupMaxMessages = 0
+		require.NoError(t, current.Update(c.Context(), q))
+		q, _ = c.b.Queue("a")
+		require.Zero(t, q.GroupMaxMessages)
 	})
 }
 

@@ -219,6 +219,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 		c.link.Pace(s.Lease, conn.roundTrip)
 	}
 	c.grantLeases(hello)
+	c.knowsGroupMax = slices.Contains(hello.Features, protocol.FeatureGroupMaxMessages)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {

@@ -45,6 +45,7 @@ type session struct {
 	token                sessionToken
 	awaited              backend.Awaited
 	leases               leases
+	knowsGroupMax        bool // the client has protocol.FeatureGroupMaxMessages
 
 	mu        sync.Mutex
 	conn      *connection // the latest
