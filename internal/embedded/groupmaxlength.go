@@ -11,7 +11,13 @@ import (
 
 // checkGroups returns ErrGroupFull if the message group of a new step has reached Queue.GroupMaxMessages. Like the check of MaxMessages, it
 // reads the backlog before the steps are stored, since a queue never refuses a stored step. It asks each queue once.
+//
+// The steps that a running step adds are not checked. That step may hold the only slot of the full group, also during its backoff, so the
+// group could not drain until the step had used up its retries.
 func (x *addition) checkGroups(ctx context.Context) error {
+	if x.given.Parent != "" {
+		return nil
+	}
 	b := x.broker
 	t := b.Routes.Load()
 	var queues []model.QueueID

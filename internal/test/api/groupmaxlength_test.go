@@ -46,6 +46,27 @@ func TestFullGroupBlocksNobody(t *testing.T) {
 	})
 }
 
+// The running step holds the only slot of its group, so a refusal would last until the step has no retries left.
+func TestStepAddsStepsToItsFullGroup(t *testing.T) {
+	q := bourse.Queue{Name: "q", GroupMaxMessages: 1}
+	brokertest.Bubble(t, bourse.Options{}, []bourse.Declaration{q}, func(t *testing.T, b *bourse.Broker) {
+		kind := bourse.Kind[int]{Name: "k", Queue: "q", Defaults: bourse.Message{GroupID: "a"}}
+		_, err := flow.Start(ctx, b, flow.Flow{Steps: []flow.Step{flow.NewStep("parent", kind, 1)}})
+		require.NoError(t, err)
+		synctest.Wait()
+		parent := mustGet(t, b, "q")
+		_, err = kind.Enqueue(ctx, b, 2)
+		require.NoError(t, err)
+		_, err = kind.Enqueue(ctx, b, 3)
+		require.ErrorIs(t, err, bourse.ErrGroupFull)
+
+		require.NoError(t, flow.Add(ctx, b, parent, flow.NewStep("child", kind, 4)))
+		require.NoError(t, parent.AckSync(ctx))
+		synctest.Wait()
+		require.Equal(t, 2, backlogOfGroup(t, b, "a"))
+	})
+}
+
 // A transient queue has a log of its own, which messages from the durable log reach by another command.
 func TestFullGroupAndMessagesFromElsewhere(t *testing.T) {
 	for _, transient := range []bool{false, true} {
