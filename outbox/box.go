@@ -56,9 +56,8 @@ type Box struct {
 
 	pace    pace
 	old     oldTables
-	spare   atomic.Pointer[spare] // nil until Run keeps a connection
-	running atomic.Bool           // Run has begun and not returned
-	active  atomic.Bool           // this instance relays
+	running atomic.Bool // Run has begun and not returned
+	active  atomic.Bool // this instance relays
 }
 
 // New returns the outbox in db, whose jobs go to b. It does no I/O. From now on, package admin serves its metrics with those of b. The

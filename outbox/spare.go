@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/internal/chans"
@@ -26,8 +28,31 @@ type spare struct {
 	failed chan error      // unbuffered; sent by keepSpare, received by take, never closed
 }
 
-// keepSpare keeps a spare until ctx ends or the pool is closed.
+// spares maps a *sql.DB to the *atomic.Pointer[spare] of the Run that keeps its spare. The Boxes of a pool share one, since a spare for
+// each could leave the application no connection.
+var spares sync.Map
+
+// spareOf returns the spare of db, or nil.
+func spareOf(db *sql.DB) *spare {
+	value, _ := spares.Load(db)
+	if slot, ok := value.(*atomic.Pointer[spare]); ok {
+		return slot.Load()
+	}
+	return nil
+}
+
+// keepSpare keeps a spare until ctx ends or the pool is closed. It first waits until no other Run does.
 func (b *Box) keepSpare(ctx context.Context) {
+	slot := new(atomic.Pointer[spare])
+	for {
+		if _, taken := spares.LoadOrStore(b.db, slot); !taken {
+			break
+		}
+		if !b.sleep(ctx, swapPause, nil) {
+			return
+		}
+	}
+	defer spares.Delete(b.db)
 	if !b.awaitTwo(ctx) {
 		return
 	}
@@ -35,7 +60,7 @@ func (b *Box) keepSpare(ctx context.Context) {
 	s := &spare{ctx: ctx, idle: make(chan *sql.Conn, 1), wanted: make(chan struct{}, 1), failed: make(chan error)}
 	defer s.drop()
 	defer cancel()
-	b.spare.Store(s)
+	slot.Store(s)
 	for {
 		_, err := within(ctx, b, statementTimeout, func(ctx context.Context) (any, error) {
 			conn, err := b.db.Conn(ctx)
@@ -59,7 +84,7 @@ func isPoolClosed(err error) bool {
 }
 
 // awaitTwo waits until the pool has lent two connections at once, so that a spare leaves one to the application. The pool's limit does not
-// show that: a pgx pool may be behind it, and other Boxes may have spares. It returns false if ctx has ended.
+// show that: a pgx pool may be behind it. It returns false if ctx has ended.
 func (b *Box) awaitTwo(ctx context.Context) bool {
 	for pause := swapPause; ; {
 		if b.db.Stats().MaxOpenConnections != 1 {

@@ -75,7 +75,7 @@ func onConn[T any](ctx context.Context, b *Box, limit time.Duration, f func(cont
 	var waiting atomic.Bool
 	waiting.Store(true)
 	value, err := within(ctx, b, limit, func(ctx context.Context) (value T, err error) {
-		s := b.spare.Load()
+		s := spareOf(b.db)
 		conn, err := s.take(ctx, b.db)
 		waiting.Store(err != nil && ctx.Err() != nil)
 		if err != nil {

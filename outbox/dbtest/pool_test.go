@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/outbox"
@@ -73,6 +75,23 @@ func TestAnExhaustedPoolOfOneIsLogged(t *testing.T) {
 	})
 }
 
+// The limit of a pgx pool does not show in the sql.DB.
+func TestTheRelayLeavesAPgxPoolItsOnlyConnection(t *testing.T) {
+	onServers(t, func(t *testing.T, in *instance) {
+		if in.data.Driver != "pgx" {
+			t.Skip("it needs pgx")
+		}
+		pool, err := pgxpool.New(t.Context(), in.data.DSN+" pool_max_conns=1")
+		require.NoError(t, err)
+		defer pool.Close()
+		in.db = stdlib.OpenDBFromPool(pool)
+		in = in.with(in.b, outbox.Options{})
+		stop := in.lead()
+		in.relayed(job("q", "", "a"))
+		require.NoError(t, stop())
+	})
+}
+
 func TestRelaysLeaveAConnectionAndGiveTheirsBack(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, in *instance) {
 		in.db.SetMaxOpenConns(2)
@@ -81,6 +100,7 @@ func TestRelaysLeaveAConnectionAndGiveTheirsBack(t *testing.T) {
 		in.keeps(1)
 		in.relayed(job("q", "", "a"))
 		require.NoError(t, stop())
+		in.keeps(1)
 		require.NoError(t, stopOther())
 		in.keeps(0)
 
