@@ -114,12 +114,12 @@ type Queue struct {
 	// not limited. The limit holds in a Transient queue too, and Message.Transient does not evade it. Lowering it drops nothing.
 	//
 	// A publish to a full group is refused with ErrGroupFull, whatever Overflow is: it does not wait, evicts nothing, and leaves no dead
-	// letter. A duplicate needs no room. A transaction is refused as a whole, and the delivery that it acks frees no room. A schedule
-	// retries its run until there is room. A flow or batch is refused if the group of a step is full when the step is submitted.
-	// That is checked once for up to 4,096 steps, which may take the group above its limit. flow.Add is never refused.
+	// letter. A duplicate needs no room. A transaction is refused as a whole. A schedule retries its run until there is room. A flow or
+	// batch is refused if the group of a step is full when the step is submitted. That is checked once for up to 4,096 steps, which may
+	// take the group above its limit.
 	//
-	// If handlers publish to their own group, set BackoffFreesGroup. Otherwise a job that fails with ErrGroupFull keeps its slot during its
-	// backoff, and the group may not drain until that job has used up its retries.
+	// A job can always continue in its own queue and group with AckAndPublish, and with flow.Add. An Enqueue from a handler is an ordinary
+	// publish: if the job then fails with ErrGroupFull, it blocks its group during its backoff, unless BackoffFreesGroup is set.
 	//
 	// Messages that the broker has already accepted are never refused, and may take a group above its limit: retries, requeues, released
 	// steps, dead letters, replayed messages, and the due messages of a Delayed exchange.

@@ -40,10 +40,9 @@ func TestRecipeBulkMailer(t *testing.T) {
 	recipe(t, func() (err error) {
 		mail := bourse.Kind[Mail]{Name: "mail", Queue: "mail"}
 		queue := bourse.JobQueue("mail")
-		queue.GroupConcurrency = 50 // the limits of each tenant
+		queue.GroupConcurrency = bourse.NoLimit // a call may be full of one tenant's mails
 		queue.GroupRate = bourse.Rate{Deliveries: 100, Per: time.Second}
 		queue.GroupMaxMessages = 100_000
-		queue.BackoffFreesGroup = true
 		if err := b.Declare(ctx, queue); err != nil {
 			return err
 		}

@@ -34,6 +34,16 @@ func (q *Queue) groupRefusal(size uint32, a *model.Attributes) Refusal {
 	return Refusal{Queue: q.Def.ID, Why: RefusedGroupFull, Size: size, Group: string(a.Group)}
 }
 
+// continuesGroup reports whether the part p of x goes to the queue and the message group of the delivery that x acks. Such a message is
+// never refused for its group: the refused job would keep the group's slot, so the group could not drain.
+func (q *Queue) continuesGroup(x *model.Transaction, p *model.TransactionPart) bool {
+	if !x.Acks || x.Ack.Queue != q.Def.ID || !q.limitsGroupOf(&p.Attributes) {
+		return false
+	}
+	slot := q.ledger.find(x.Ack.Consumer, x.Ack.Tag, x.Ack.Slot)
+	return q.optionalOf(q.ledger.slots[slot].Entry).group == string(p.Group)
+}
+
 // groupDemand counts the messages that a transaction has for each message group of one queue.
 type groupDemand map[string]int64
 

@@ -353,6 +353,9 @@ func (p *plainMachine) transactionRefused(ack *model.Settle, parts []plainPart, 
 			n, bytes := q.waits(nil)
 			no := Refusal{Queue: id, Size: part.size, Turn: uint64(i)}
 			group, isNew := inGroup{id, part.msg.GroupID}, slices.Contains(part.again, id) || !q.knows(part.msg, false)
+			if ack != nil && ack.Queue == id && q.unacked(ack.Consumer, ack.Tag).group == part.msg.GroupID {
+				isNew = false
+			}
 			moreInGroup[group] += int64(bit(isNew))
 			switch {
 			case isNew && q.groupLacksRoom(part.msg, moreInGroup[group]):

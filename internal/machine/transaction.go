@@ -124,7 +124,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 			s.bytes = s.bytes + int64(q.counted(p.Size, &p.Attributes, &p.Rest))
 			messages, bytes := q.Length()
 			switch {
-			case !s.groups.add(q, p, x.Republishes(uint8(i+1), q.Def.ID)):
+			case !q.continuesGroup(x, p) && !s.groups.add(q, p, x.Republishes(uint8(i+1), q.Def.ID)):
 				no := q.groupRefusal(p.Size, &p.Attributes)
 				no.Turn = uint64(i)
 				refused = append(refused, no)

@@ -216,9 +216,9 @@ func (q *refQueue) victim() (v *refEntry) {
 	return v
 }
 
-// refusesTransaction returns why ms do not all fit, or nil. The transaction may ack a delivery of the queue acked, and publish its message
-// again.
-func (r *reference) refusesTransaction(ms []bourse.Message, routes [][]*refQueue, acked *refQueue, again *back) error {
+// refusesTransaction returns why ms do not all fit, or nil. The transaction may ack a delivery of the queue acked and the group
+// ofGroup, and publish its message again.
+func (r *reference) refusesTransaction(ms []bourse.Message, routes [][]*refQueue, acked *refQueue, ofGroup string, again *back) error {
 	more, moreBytes := map[*refQueue]int64{}, map[*refQueue]int64{}
 	type inGroup struct {
 		queue *refQueue
@@ -228,7 +228,8 @@ func (r *reference) refusesTransaction(ms []bourse.Message, routes [][]*refQueue
 	for i := range ms {
 		m := &refMessage{Message: ms[i]}
 		for _, q := range routes[i] {
-			if group := (inGroup{q, m.GroupID}); again.knows(&ms[i], q) || q.knows(m, r.clock.Now()) < 0 {
+			group := inGroup{q, m.GroupID}
+			if group != (inGroup{acked, ofGroup}) && (again.knows(&ms[i], q) || q.knows(m, r.clock.Now()) < 0) {
 				moreInGroup[group]++
 				if q.groupLacksRoom(m, moreInGroup[group]) {
 					q.count.Rejected++
@@ -525,7 +526,7 @@ func (r *reference) enqueueAll(ms []bourse.Message, routes [][]*refQueue, acked 
 func (s *sequence) publishAtomic() {
 	ms, routes, want := s.transaction(nil, nil)
 	if want == nil {
-		want = s.ref.refusesTransaction(ms, routes, nil, nil)
+		want = s.ref.refusesTransaction(ms, routes, nil, "", nil)
 	}
 	if want == nil {
 		s.ref.enqueueAll(ms, routes, nil)
@@ -546,7 +547,7 @@ func (s *sequence) ackAndPublish() {
 		s.ref.tooLate(d.consumer, d.Tag)
 	}
 	if err == nil && want == nil {
-		want = s.ref.refusesTransaction(ms, routes, q, again)
+		want = s.ref.refusesTransaction(ms, routes, q, d.GroupID, again)
 	}
 	if err == nil && want == nil {
 		d.consumer.ack(d.Tag)

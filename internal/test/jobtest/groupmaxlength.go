@@ -27,6 +27,16 @@ func (c *callers) awaitBacklog(group string, n int) {
 
 func init() {
 	features["groupmaxlength"] = map[string]func(c *callers){
+		"a job continues in its own full group": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q, GroupMaxMessages: 1})
+			next := bourse.Message{RoutingKey: c.q, GroupID: "a"}
+			c.enqueue(c.q, next)
+			d := c.get(c.q)
+			c.enqueue(c.q, next)
+			c.groupFull(c.next().Publish(c.ctx, next))
+			require.NoError(c, d.AckAndPublish(c.ctx, next, next))
+			c.awaitBacklog("a", 3)
+		},
 		"a full group refuses new messages": func(c *callers) {
 			q := bourse.Queue{Name: c.q, GroupMaxMessages: 2, MaxMessages: 5, Overflow: bourse.DropHead}
 			q.Dedup.Window = time.Hour
@@ -46,7 +56,7 @@ func init() {
 
 			c.groupFull(c.next().Publish(c.ctx, bourse.Message{Exchange: c.x, GroupID: "a", Transient: true}))
 			c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready == 1 })
-			c.groupFull(d.AckAndPublish(c.ctx, a))
+			require.ErrorIs(c, d.AckAndPublish(c.ctx, b, b, b), bourse.ErrGroupFull)
 			require.NoError(c, d.Release(time.Hour))
 			c.awaitBacklog("a", 3)
 			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Rejected == 4 && s.Evicted == 0 })
