@@ -61,7 +61,7 @@ func (q *refQueue) pausedReady() (n int) {
 	return n
 }
 
-// addPausedGroups completes the statistics of q, whose ready messages are sorted with the newest first.
+// addPausedGroups completes the statistics of q.
 func (q *refQueue) addPausedGroups(s *bourse.QueueStats, now time.Time) {
 	s.PausedReady = q.pausedReady()
 	for _, c := range q.controls {
@@ -72,7 +72,7 @@ func (q *refQueue) addPausedGroups(s *bourse.QueueStats, now time.Time) {
 	for level := range s.Levels {
 		var first *refEntry
 		for _, e := range q.ready {
-			if e.level == level {
+			if e.level == level && (first == nil || e.seq < first.seq) {
 				first = e
 			}
 		}
