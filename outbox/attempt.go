@@ -159,14 +159,17 @@ func (a *attempt) concurrently(ctx context.Context, jobs []*job, byLane bool, ke
 	sending.Wait()
 }
 
-// send publishes jobs in order. It returns false if the broker has failed, so that some are neither stored nor refused. byLane says that
-// the jobs have already been divided by lane.
+// send publishes jobs in order. It returns false if the broker has failed or the lease has expired, so that some are neither stored nor
+// refused. byLane says that the jobs have already been divided by lane.
 func (a *attempt) send(ctx context.Context, jobs []*job, byLane bool) bool {
 	fullGroups := 0
 	for jobs = a.open(jobs); len(jobs) > 0; jobs = a.open(jobs) {
 		if fullGroups > 1 && !byLane { // each refusal takes a commit, and concurrent ones share it
 			a.concurrently(ctx, jobs, true, func(j *job) int64 { return j.lane })
 			return len(a.open(jobs)) == 0
+		}
+		if a.relay.leaseExpired() {
+			return false
 		}
 		chunk := firstChunk(jobs)
 		err := publish(ctx, chunk, a.relay.broker.PublishAtomic)

@@ -41,6 +41,9 @@ func (a *attempt) sendSeparately(ctx context.Context, jobs []*job) bool {
 }
 
 func (a *attempt) sendWave(ctx context.Context, wave []*job) (settled bool) {
+	if a.relay.leaseExpired() {
+		return false
+	}
 	err := publish(ctx, wave, a.relay.broker.PublishBatch)
 	outcomes := slices.Repeat([]error{err}, len(wave))
 	if each, ok := errors.AsType[*bourse.BatchError](err); ok {

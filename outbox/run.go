@@ -76,6 +76,7 @@ type relay struct {
 	health            health
 	partial           partialStores
 	reports           reports
+	renewed           atomic.Pointer[time.Time] // when the last successful renewal of the lease began
 	topologyAsked     atomic.Pointer[time.Time]
 }
 
@@ -131,13 +132,18 @@ func (r *relay) tendLease(ctx context.Context, state fitness) error {
 	if !r.lease.held {
 		return nil
 	}
+	// The others count from when they saw this renewal, which is after it began.
+	r.renewed.Store(&began)
 	if r.term == nil {
 		r.beginTerm(ctx)
 	}
-	// The others count from when they saw this renewal, which is after it began.
 	r.term.stopExpiry = r.timers.AfterFunc(r.opts.Lease-r.since(began), r.term.cancel)
 	return nil
 }
+
+// leaseExpired reports whether another relay may have taken over. The timer that ends the term can be late: a process that was suspended
+// may continue with its batch first, whose copies could then replace newer jobs in a queue with Dedup.
+func (r *relay) leaseExpired() bool { return r.since(*r.renewed.Load()) >= r.opts.Lease }
 
 // A term is a time in which this instance relays.
 type term struct {

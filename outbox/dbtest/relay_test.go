@@ -125,6 +125,29 @@ func TestAStaleRelayDeletesNoOtherRow(t *testing.T) {
 	})
 }
 
+// The query for new rows stands for a suspended process: it returns just after the lease has expired.
+func TestARelayPublishesNothingAfterItsLease(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, in *instance) {
+		in.commit(job("q", "", "a"))
+		var reading atomic.Bool
+		hook := func(statement string) error {
+			if strings.Contains(statement, readsNew) && !reading.Swap(true) {
+				time.Sleep(outbox.DefaultLease + time.Millisecond)
+			} else if reading.Load() {
+				return errPlanned // no renewal succeeds
+			}
+			return nil
+		}
+		in.tap.hook.Store(&hook)
+		in.run()
+		time.Sleep(2 * outbox.DefaultLease)
+		require.True(t, reading.Load())
+		require.Zero(t, in.enqueued("q"))
+		in.tap.off()
+		require.Equal(t, []string{"a"}, in.take("q", 1))
+	})
+}
+
 func TestOneRelayIsActiveAndHandsOver(t *testing.T) {
 	onEach(t, func(t *testing.T, in *instance) {
 		first := in.with(in.b, outbox.Options{Lease: time.Hour})
