@@ -19,7 +19,9 @@ type OutboxRow struct {
 	Title  string
 	Role   Role
 	Judged bool // a row of bourse that must beat every row of the peer
-	Rounds []OutboxRound
+	// Extreme is a row of the peer at the limit of its settings, where both systems query without a pause. Only its throughput counts.
+	Extreme bool
+	Rounds  []OutboxRound
 }
 
 // OutboxRound holds jobs per second, and latencies in seconds.
@@ -57,7 +59,11 @@ func (o Outbox) Check() (err error) {
 	}
 	for _, ours := range o.Rows {
 		for _, peer := range o.Rows {
-			for _, goal := range goals {
+			against := goals
+			if peer.Extreme {
+				against = goals[:1]
+			}
+			for _, goal := range against {
 				if ours.Judged && peer.Role == Peer && ours.Median(goal.figure) <= peer.Median(goal.figure) {
 					err = errors.Join(err, fmt.Errorf("%q does not beat %q in %s", ours.Title, peer.Title, goal.name))
 				}
