@@ -93,7 +93,7 @@ func sameValue(v frame.Value, value any) bool {
 
 // mergeHeaders returns the published headers, updated with what Go code has since changed, deleted or added in current.
 func mergeHeaders(published frame.Table, current map[string]any) (_ frame.Table, changed bool) {
-	if len(published) == 0 && len(current) == 0 { // the loops below allocate, even over an empty table
+	if len(published) == 0 && len(current) == 0 { // copiedHeaders sets up a table of names, even for no headers
 		return published, false
 	}
 	expected := 0

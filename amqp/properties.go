@@ -54,6 +54,9 @@ func setProperties(m *bourse.Message, p *frame.Properties) error {
 		return refuse(preconditionFailed, "invalid expiration '%s'", p[frame.Expiration])
 	}
 	m.Timestamp = timestampOf(p)
+	if len(p[frame.Headers]) == 0 { // copiedHeaders sets up a table of names, even for no headers
+		return nil
+	}
 	for name, v := range copiedHeaders(p[frame.Headers]) {
 		if m.Headers == nil {
 			m.Headers = map[string]any{}

@@ -3,6 +3,8 @@ package amqp
 import (
 	"bufio"
 	"runtime"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -32,6 +34,29 @@ func BenchmarkConsume(b *testing.B) {
 			}
 			ackAll(b, p)
 		})
+	}
+}
+
+// BenchmarkPublish sends messages through a topic exchange from a client on loopback, until all are confirmed.
+func BenchmarkPublish(b *testing.B) {
+	p := newTestServer(b, bourse.Queue{Name: "a"}).connect()
+	p.call(method{ID: frame.QueueBind, Queue: "a", Exchange: "amq.topic", RoutingKey: "order.*"}, frame.QueueBindOk)
+	p.confirms()
+	m := method{ID: frame.BasicPublish, Exchange: "amq.topic", RoutingKey: "order.placed"}
+	encoded := p.encode(m, frame.Properties{}, strings.Repeat("x", 100))
+	b.ReportAllocs()
+	b.ResetTimer()
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	sending.Go(func() { // ends after b.N messages; a write error ends the reads below too
+		out := bufio.NewWriter(p.socket)
+		for range b.N {
+			out.Write(encoded)
+		}
+		out.Flush()
+	})
+	for confirmed := uint64(0); confirmed < uint64(b.N); {
+		confirmed = p.expect(frame.BasicAck).DeliveryTag
 	}
 }
 
