@@ -20,7 +20,7 @@ const maxOutcomeQueues = 64
 //
 // Invariants, tested by checkStatus:
 //  1. Each element of present is a message in the queue. Messages that arrived before an update enabled the StatusMemory are not in
-//     present.
+//     present, and nor are the dead letters of refused publishes.
 //  2. Each pair of trees holds the same elements. There is at most one outcome for a key.
 //  3. Outcomes are in the order of their times.
 //  4. bytes is the sum over all outcomes and the listing. While it is above the limit, a tick is due.
@@ -393,7 +393,13 @@ func (q *Queue) checkStatus(updated bool) {
 	if s == nil {
 		return
 	}
-	invariant.Check(updated || q.KnowsAll(), "statuses 1: %d of %d messages", btree.Len(s.messages), q.Size())
+	refused := 0 // the dead letter of a refused publish is no job, and must not hide the status of one with its ID
+	for d := range btree.All(q.dying) {
+		if q.Def.DeadLetterRefused && !btree.Has(s.messages, tracked{number: q.number(d.Entry)}) {
+			refused++
+		}
+	}
+	invariant.Check(updated || btree.Len(s.messages)+refused == q.Size(), "statuses 1: %d of %d messages", btree.Len(s.messages), q.Size())
 	invariant.Check(btree.Len(s.keys) == btree.Len(s.messages) && btree.Len(s.outcomeKeys) == btree.Len(s.outcomes),
 		"statuses 2: the trees differ in length")
 	for t := range btree.All(s.messages) {

@@ -69,6 +69,9 @@ func seenByID(
 			require.NoError(t, e.FindIn(part))
 		}
 		place++
+		if q.Def.DeadLetterRefused && m.Position.State == model.StateDying && m.Reason == model.DeadLength { // its publish was refused
+			continue
+		}
 		name := [2]uint64{uint64(q.Def.ID), m.Position.Number()}
 		ids[name] = cmp.Or(ids[name], e.IDText())
 		if id := ids[name]; m.Position.Number() > items[id].Position.Number() {
