@@ -180,6 +180,7 @@ func TestCallsDoNotWaitForHandlersOfALostSession(t *testing.T) {
 		require.Len(s, sizes, 1, "both free handlers wait")
 
 		h.finish <- struct{}{}
+		brokertest.Elapse(time.Second) // until that handler has returned, and its slot is free
 		put(number, 2)
 		require.Len(s, sizes, 1, "a third handler is free now")
 		put(number, 1)
