@@ -40,9 +40,10 @@ type terminal struct {
 	dir string
 
 	// These describe the running program. cmd is nil if there is none.
-	cmd     *exec.Cmd
-	output  *output
-	address string
+	cmd         *exec.Cmd
+	output      *output
+	address     string
+	interrupted bool
 }
 
 func newTerminal(t *testing.T) *terminal {
@@ -68,10 +69,14 @@ func (term *terminal) play(transcript block, binary, selector string) {
 			term.start(binary, strings.Fields(start[2]), append(strings.Fields(start[1]), selector))
 			from = term.output
 		case strings.HasPrefix(line, "$ "):
+			if term.interrupted { // a shell shows its prompt only then
+				term.awaitExit()
+			}
 			from = term.runCommand(transcript, line[2:])
 		case line == "^C":
 			require.NotNil(term.t, term.cmd, "%s: no program is running", transcript)
 			require.NoError(term.t, term.cmd.Process.Signal(os.Interrupt))
+			term.interrupted = true
 			from = term.output
 		default:
 			require.NotNil(term.t, from, "%s: no program is running", transcript)
@@ -106,6 +111,7 @@ func (term *terminal) awaitExit() {
 	err := term.cmd.Wait()
 	term.cmd = nil
 	term.address = ""
+	term.interrupted = false
 	require.NoError(term.t, err, "the program's output is:\n%s", &term.output.all)
 }
 
