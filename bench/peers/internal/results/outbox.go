@@ -19,9 +19,7 @@ type OutboxRow struct {
 	Title  string
 	Role   Role
 	Judged bool // a row of bourse that must beat every row of the peer
-	// Extreme is a row of the peer at the limit of its settings, where both systems query without a pause. Only its throughput counts.
-	Extreme bool
-	Rounds  []OutboxRound
+	Rounds []OutboxRound
 }
 
 // OutboxRound holds jobs per second, and latencies in seconds.
@@ -59,11 +57,7 @@ func (o Outbox) Check() (err error) {
 	}
 	for _, ours := range o.Rows {
 		for _, peer := range o.Rows {
-			against := goals
-			if peer.Extreme {
-				against = goals[:1]
-			}
-			for _, goal := range against {
+			for _, goal := range goals {
 				if ours.Judged && peer.Role == Peer && ours.Median(goal.figure) <= peer.Median(goal.figure) {
 					err = errors.Join(err, fmt.Errorf("%q does not beat %q in %s", ours.Title, peer.Title, goal.name))
 				}

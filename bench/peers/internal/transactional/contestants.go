@@ -22,7 +22,6 @@ type contestant struct {
 	name, title string
 	role        results.Role
 	judged      bool
-	extreme     bool
 	start       func(context.Context, *site) (queue, error)
 }
 
@@ -36,7 +35,7 @@ var contestants = []contestant{
 	{name: "river-10ms", title: "River, cooldown 10 ms", role: results.Peer,
 		start: riverSettings{workers: workers, cooldown: 10 * time.Millisecond, poll: shortPoll}.start},
 	{name: "outbox-apart", title: "outbox, pgx, relay in another instance", role: results.Bourse, start: outboxSettings{apart: true}.start},
-	{name: "river-1ms", title: "River, cooldown 1 ms", role: results.Peer, extreme: true,
+	{name: "river-1ms", title: "River, cooldown 1 ms", role: results.Peer,
 		start: riverSettings{workers: workers, cooldown: river.FetchCooldownMin, poll: shortPoll}.start},
 }
 
