@@ -83,7 +83,7 @@ func isPoolClosed(err error) bool {
 	return isDatabaseClosed(err) || err != nil && strings.HasSuffix(err.Error(), "closed pool")
 }
 
-// awaitTwo waits until the pool has lent two connections at once, so that a spare leaves one to the application. The pool's limit does not
+// awaitTwo waits until the pool has given two connections at once, so that a spare leaves one to the application. The pool's limit does not
 // show that: a pgx pool may be behind it. It returns false if ctx has ended.
 func (b *Box) awaitTwo(ctx context.Context) bool {
 	for pause := swapPause; ; {
