@@ -50,6 +50,9 @@ const (
 	FeatureNamedNodes Feature = "named_nodes"
 	// FeatureTenants adds Broker.PauseGroup, Broker.SetGroupLimits and Queue.GroupMaxMessages.
 	FeatureTenants Feature = "tenants"
+	// FeatureTaggedState adds tagged queue settings and snapshot sections. With it, a message has the same size and holds its unique ID
+	// however it has entered its queue, also as the step of a flow or by Broker.Replay.
+	FeatureTaggedState Feature = "tagged_state"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
@@ -57,6 +60,7 @@ func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
 		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions, FeatureAMQPParity, FeatureNamedNodes, FeatureTenants,
+		FeatureTaggedState,
 	}
 }
 

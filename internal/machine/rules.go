@@ -53,9 +53,11 @@ const (
 	RulesNamedNodes
 	// RulesTenants says that all replicas know what engine.FeatureTenants lists. A replay into its own queue keeps strict limits.
 	RulesTenants
+	// RulesTaggedState says that all replicas know what engine.FeatureTaggedState lists.
+	RulesTaggedState
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesTenants
+	RulesLatest = RulesTaggedState
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
@@ -65,6 +67,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
 	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable, RulesSessions: engine.FeatureSessions,
 	RulesAMQPParity: engine.FeatureAMQPParity, RulesNamedNodes: engine.FeatureNamedNodes, RulesTenants: engine.FeatureTenants,
+	RulesTaggedState: engine.FeatureTaggedState,
 }
 
 // RulesOf returns the highest version that needs no other features than these.
