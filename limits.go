@@ -2,7 +2,7 @@ package bourse
 
 import "time"
 
-// Limits and defaults. Options can lower some of the limits. docs/limits.md lists all of them, including those of a cluster.
+// Limits and defaults. Options can lower some of the limits. docs/reference/limits.md lists all of them, including those of a cluster.
 const (
 	MaxNameBytes     = 255       // of a name, routing key, binding key or message ID
 	MaxHeaders       = 64        // per message

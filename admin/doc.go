@@ -10,5 +10,6 @@
 //
 // Health and Metrics expose no message content, and are meant to be mounted without authentication.
 //
-// docs/admin.md introduces the API. The OpenAPI specification, which Handler serves as openapi.json, has every route and field.
+// docs/reference/http-api.md introduces the API. The OpenAPI specification, which Handler serves as openapi.json, has every route and
+// field.
 package admin

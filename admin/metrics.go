@@ -41,7 +41,7 @@ type MetricsOptions struct {
 //
 // If b has an outbox.Box, a scrape also queries that table, at most once a second, and waits up to two seconds for it.
 //
-// docs/monitoring.md lists the metrics.
+// docs/reference/metrics.md lists the metrics.
 func Metrics(b *bourse.Broker) http.Handler {
 	return prometheus.NewHandler(b, prometheus.Options{MaxQueues: DefaultMetricsQueues})
 }

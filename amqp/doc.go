@@ -5,5 +5,5 @@
 //	err = srv.Serve(l)
 //
 // AMQP clients and Go code share the broker's exchanges, queues and messages. PropertiesOf and WithProperties give Go code the AMQP
-// properties of a message. Package amqptest starts a server for a test. docs/amqp.md lists the differences from RabbitMQ.
+// properties of a message. Package amqptest starts a server for a test. docs/rabbitmq/differences.md lists the differences from RabbitMQ.
 package amqp

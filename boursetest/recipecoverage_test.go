@@ -39,8 +39,8 @@ func TestEachRecipeHasATest(t *testing.T) {
 	}
 	source := read("recipes_test.go") + read("recipes_durable_test.go") + read("recipes_many_test.go") + read("recipes_tenants_test.go")
 	pages := []string{
-		"../README.md", "../docs/jobs.md", "../docs/workers.md", "../docs/schedules.md", "../docs/declarations.md", "../docs/shards.md",
-		"../docs/durable.md", "../docs/batch-handlers.md", "../docs/tenants.md",
+		"../README.md", "../docs/jobs.md", "../docs/workers.md", "../docs/schedules.md", "../docs/declarations.md",
+		"../docs/reference/shards.md", "../docs/durable.md", "../docs/batch-handlers.md", "../docs/tenants.md",
 	}
 	for _, page := range pages {
 		recipes, missing := untested(read(page), source)

@@ -12,7 +12,7 @@ import (
 
 func TestServersHaveReadTimeouts(t *testing.T) {
 	server, found := regexp.MustCompile(`http\.Server\{[^}]*\}|http\.(ListenAndServe|Serve)(TLS)?\(`), 0
-	for _, pattern := range []string{"*/*.go", "../*.md", "../docs/*.md", "../*/doc.go", "../example*_test.go"} {
+	for _, pattern := range []string{"*/*.go", "../*.md", "../docs/*.md", "../docs/*/*.md", "../*/doc.go", "../example*_test.go"} {
 		files, _ := filepath.Glob(pattern)
 		for _, file := range files {
 			text, err := os.ReadFile(file)

@@ -17,8 +17,8 @@
 // All instances use the same Config. Later ones join as spares, and [Node.Leave] takes a node out. [Import] and [Restore] start a cluster
 // with the data of a single process or of a backup, and [Recover] with what is left after a majority is lost.
 //
-// For deployment and operation see docs/cluster.md, for replicas and zones docs/cluster-placement.md, and for the guarantees of a clustered
-// broker docs/cluster-semantics.md.
+// For deployment and operation see docs/cluster/start.md, for replicas and zones docs/reference/cluster-placement.md, and for the
+// guarantees of a clustered broker docs/cluster/differences.md.
 //
 // # Engine guarantees
 //

@@ -27,7 +27,7 @@
 //     are rejected too, and the others continue. An accepted record that cannot be written waits for space.
 //  6. A live record can be read at the position with which it was committed.
 //  7. Disk usage at rest is bounded by 2 × live bytes plus the checkpoint, the spare segments and a fixed overhead, if the owner writes a
-//     checkpoint whenever Reclaimable is positive. "Disk usage" in docs/limits.md has the formula.
+//     checkpoint whenever Reclaimable is positive. "Disk usage" in docs/reference/limits.md has the formula.
 //
 // # Directory
 //

@@ -34,7 +34,7 @@ func runOutbox(ctx context.Context, args []string, stdout, stderr io.Writer) err
 		dir     = f.String("dir", "", "`directory` on the disk to measure; default: the temporary directory")
 		servers = f.String("servers", ".servers", "`prefix` whose bin has PostgreSQL; Debian's directories and PATH come after it")
 		check   = f.Bool("check", false, "fail unless the outbox has more throughput and a lower median latency than River")
-		docs    = f.Bool("docs", false, "also write the tables into docs/performance.md")
+		docs    = f.Bool("docs", false, "also write the tables into docs/reference/performance.md")
 	)
 	switch err := f.Parse(args); {
 	case err != nil:

@@ -50,7 +50,7 @@
 // schedule first.
 //
 // The exit status is 0 on success, 1 if corruption was found, and 2 for any other error, for example if the directory is not a broker's, is
-// in use and not shared, or the command line is invalid. docs/cli.md has the details.
+// in use and not shared, or the command line is invalid. docs/reference/cli.md has the details.
 package main
 
 import "github.com/boursemq/bourse/internal/cli"

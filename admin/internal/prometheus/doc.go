@@ -1,7 +1,7 @@
 // Package prometheus serves the metrics of a broker in the Prometheus text format. Package admin has the public API and its documentation.
 //
 // The number of series is bounded, and no counter decreases or loses a message when queues are created and deleted. Where RabbitMQ has the
-// same metric, the name is RabbitMQ's with the prefix "bourse_". A new metric also needs a row in docs/monitoring.md.
+// same metric, the name is RabbitMQ's with the prefix "bourse_". A new metric also needs a row in docs/reference/metrics.md.
 //
 // # Files
 //

@@ -87,7 +87,8 @@ func TestMetricsInFiles(t *testing.T) {
 	}
 	metricQueries(t)
 
-	manual, tests := metricFile(t, "../../../docs/monitoring.md"), metricFile(t, "../../monitoring/alerts_test.yml")
+	manual := metricFile(t, "../../../docs/reference/metrics.md") + metricFile(t, "../../../docs/reference/monitoring.md")
+	tests := metricFile(t, "../../monitoring/alerts_test.yml")
 	for name := range s.Kinds {
 		require.True(t, strings.Contains(manual, "`bourse_"+name+"`"), "the manual lacks %s", name)
 	}

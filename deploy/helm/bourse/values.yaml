@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains the procedures. All objects are named after the release, or after nameOverride.
+# docs/cluster/kubernetes.md explains the procedures. All objects are named after the release, or after nameOverride.
 nameOverride: ""
 
 # No image is published. Build one in the root of the repository, and push it to your registry:
@@ -76,7 +76,7 @@ amqp:
 # A Secret with the key `definitions.json`, which holds RabbitMQ's export. Backups then need an administrator named `cli` in it.
 definitionsSecret: ""
 
-# Replaces the data of the cluster. While `action` is set, only one pod runs. Follow the steps in docs/kubernetes.md.
+# Replaces the data of the cluster. While `action` is set, only one pod runs. Follow the steps in docs/cluster/kubernetes.md.
 restore:
   id: "" # new for each restore, import or recovery; it may stay afterwards
   action: "" # restore, import or recover

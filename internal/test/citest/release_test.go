@@ -25,7 +25,7 @@ func newUnreleased(t *testing.T) repository {
 	r.write("bench/go.mod", "module "+root+"/bench\nrequire "+root+" v0.0.0\nrequire "+root+"/replicate v0.0.0\n"+
 		"replace "+root+" => ../\nreplace "+root+"/replicate => ../replicate\n")
 	r.write("CHANGELOG.md", "## Unreleased\n\n### Added\n\n## abc\n\n### Fixed\n")
-	r.write("docs/upgrading.md", "| `timers` | unreleased | text |\n")
+	r.write("docs/reference/upgrading.md", "| `timers` | unreleased | text |\n")
 	r.write("Makefile", "PREVIOUS  ?= abc # why\n")
 	r.write("deploy/helm/bourse/Chart.yaml", "apiVersion: v2\nversion: 0.0.0\nappVersion: main\n")
 	r.must("git init -q && git config user.name test && git config user.email test@localhost && git add . && git commit -qm first")
@@ -39,7 +39,7 @@ func TestRelease(t *testing.T) {
 		{"its tags and archives", "git tag --points-at HEAD^; cat dist/v0.1.0/built; git status --porcelain", false,
 			"^replicate/v0.1.0\nv0.1.0\nrelease: v0.1.0\n$"},
 		{"the tagged module", "git show v0.1.0:replicate/go.mod", false, `bourse v0.1.0\n$`},
-		{"the tagged changelog", "git show v0.1.0:CHANGELOG.md v0.1.0:docs/upgrading.md", false,
+		{"the tagged changelog", "git show v0.1.0:CHANGELOG.md v0.1.0:docs/reference/upgrading.md", false,
 			`^## 0.1.0 \(\d+ \w+ \d{4}\)\n\n### Added in 0.1.0\n\n## abc\n\n### Fixed\n\| .timers. \| 0.1.0 \|`},
 		{"the tagged chart", "git show v0.1.0:deploy/helm/bourse/Chart.yaml", false,
 			"^apiVersion: v2\nversion: 0.1.0\nappVersion: \"0.1.0\"\n$"},

@@ -52,14 +52,16 @@ var variables = map[string]string{
 
 // pageDeclarations are the further names that the samples of one page take from their context.
 var pageDeclarations = map[string]map[string]string{
-	"docs/admin.md": {"server": "*amqp.Server"},
+	"docs/reference/http-api.md": {"server": "*amqp.Server"},
 	"docs/durable.md": {
 		"broker": "*boursetest.Broker", "order": "bourse.Kind[int]",
 		"charge": "func(context.Context, int, string) (string, error)", "refund": "func(context.Context, string, string) error",
 	},
-	"docs/management.md":      {"server": "*amqp.Server", "login": "func(context.Context, amqp.Credentials) (amqp.Access, error)"},
-	"docs/moving-messages.md": {"far": "*bourse.Broker"},
-	"docs/monitoring.md":      {"traced": "*otelbourse.Broker"},
+	"docs/reference/management-api.md": {
+		"server": "*amqp.Server", "login": "func(context.Context, amqp.Credentials) (amqp.Access, error)",
+	},
+	"docs/reference/moving-messages.md": {"far": "*bourse.Broker"},
+	"docs/reference/monitoring.md":      {"traced": "*otelbourse.Broker"},
 	"docs/outbox.md": {
 		"box": "*outbox.Box", "db": "*sql.DB", "tx": "*sql.Tx", "traced": "*otelbourse.Broker",
 		"o": "struct{ Customer string; Amount int }", "placed": "bourse.Kind[any]",

@@ -1,8 +1,8 @@
 package suites_test
 
-// Goal: the formula under "Disk usage" in docs/limits.md holds with a large Preallocate, where drained segments are kept for reuse besides
-// the prepared ones. Method: a burst of several times Preallocate is drained. Segments have a sixteenth of their usual size, and so has the
-// formula's constant.
+// Goal: the formula under "Disk usage" in docs/reference/limits.md holds with a large Preallocate, where drained segments are kept for
+// reuse besides the prepared ones. Method: a burst of several times Preallocate is drained. Segments have a sixteenth of their usual size,
+// and so has the formula's constant.
 
 import (
 	"slices"

@@ -10,7 +10,7 @@
 //	bourse-node prestop [options]                          waits until this machine's node may stop
 //	bourse-node prepare-pod [options] DIR                  is the init container of the Helm chart
 //
-// It also has the commands of bourse that manage a running node, with -at. docs/cli.md has the details of both programs.
+// It also has the commands of bourse that manage a running node, with -at. docs/reference/cli.md has the details of both programs.
 package main
 
 import "github.com/boursemq/bourse/internal/cli"

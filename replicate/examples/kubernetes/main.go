@@ -1,5 +1,5 @@
 // Kubernetes is an application that embeds a node, for the Helm chart in deploy/helm/bourse. Build a static binary, put it into an image,
-// and name that image in the chart's value app.image. docs/kubernetes.md has the steps.
+// and name that image in the chart's value app.image. docs/cluster/kubernetes.md has the steps.
 package main
 
 import (

@@ -43,7 +43,8 @@ func Docs(root string, runs results.Runs) (map[string]string, error) {
 	for _, name := range []string{throughputChart, slowDiskChart, cpuChart, confirmChart, deliveryChart, memoryChart} {
 		files[path.Join("docs", chartDir, name)] = drawn[name]
 	}
-	for name, generated := range map[string]string{"bench/README.md": full, "docs/performance.md": performance, "README.md": readme} {
+	pages := map[string]string{"bench/README.md": full, "docs/reference/performance.md": performance, "README.md": readme}
+	for name, generated := range pages {
 		text, err := os.ReadFile(filepath.Join(root, name))
 		if err != nil {
 			return nil, err

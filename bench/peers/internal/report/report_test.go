@@ -165,8 +165,8 @@ func TestWriteDocs(t *testing.T) {
 	root, page := t.TempDir(), "before\n"+beginMarker+"old\n"+endMarker+"after\n"
 	read := func(name string) string { text, _ := os.ReadFile(filepath.Join(root, name)); return string(text) }
 	require.NoError(t, os.MkdirAll(filepath.Join(root, "bench", "peers"), 0o700))
-	require.NoError(t, os.Mkdir(filepath.Join(root, "docs"), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(root, "docs", "performance.md"), []byte(page), 0o600))
+	require.NoError(t, os.MkdirAll(filepath.Join(root, "docs", "reference"), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(root, "docs", "reference", "performance.md"), []byte(page), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(root, "bench", "README.md"), []byte(page), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(root, "README.md"), nil, 0o600))
 	r := madeUpRun()
@@ -178,13 +178,13 @@ func TestWriteDocs(t *testing.T) {
 	require.NoError(t, WriteDocs(root, runs))
 	require.Regexp(t, `^before\n<!--.*\n\n(?s:.*)!\[.*\]\(docs/peers/throughput.svg\)\n\n<!--.*\nafter\n$`, read("README.md"))
 	require.Contains(t, read("bench/README.md"), "(../docs/peers/memory.svg)")
-	require.Contains(t, read("docs/performance.md"), "(peers/throughput.svg)")
-	require.Contains(t, read("docs/performance.md"), "| **<bourse-amqp>** | 60,000 | 25.0 | 2.00 | 10.0 | 2.00 | 10.0 |")
-	require.Contains(t, read("docs/performance.md"), "(peers/throughput-slow-disk.svg)")
-	require.Contains(t, read("docs/performance.md"), "| 12.0 jobs per F (4,000/s) | – |\n")
+	require.Contains(t, read("docs/reference/performance.md"), "(../peers/throughput.svg)")
+	require.Contains(t, read("docs/reference/performance.md"), "| **<bourse-amqp>** | 60,000 | 25.0 | 2.00 | 10.0 | 2.00 | 10.0 |")
+	require.Contains(t, read("docs/reference/performance.md"), "(../peers/throughput-slow-disk.svg)")
+	require.Contains(t, read("docs/reference/performance.md"), "| 12.0 jobs per F (4,000/s) | – |\n")
 	for _, internal := range []string{"missed", "0123abcd", "W2", "Target"} {
 		require.Contains(t, read("bench/README.md"), internal)
-		require.NotContains(t, read("docs/performance.md"), internal)
+		require.NotContains(t, read("docs/reference/performance.md"), internal)
 	}
 	saved, err := results.Load(filepath.Join(root, ResultsFile))
 	require.NoError(t, err)
