@@ -15,7 +15,7 @@
 // Here send is a [Handler]. If it returns nil, the job is done; if it returns an error, the job is retried. Add [Kind] and [Mux] for typed
 // jobs, and use [Broker.Reconcile] in place of Declare if your settings change between releases.
 //
-// The manual is in the module's docs directory. Begin with docs/tutorial.md, or with docs/rabbitmq/move.md if you know AMQP.
+// The manual is in the module's docs directory. Begin with docs/guide/tutorial.md, or with docs/rabbitmq/move.md if you know AMQP.
 //
 // # Other packages
 //

@@ -24,7 +24,7 @@ type KindHandler struct {
 //
 // The message goes to another consumer if one has room, regardless of consumer priorities. Otherwise it backs off for 100 ms or less at
 // first, doubling up to 30 s, or longer if there are many such messages. Meanwhile other messages pass it, but its TTL runs and it blocks
-// its group. See "Unknown kinds" in docs/workers.md for the details.
+// its group. See "Unknown kinds" in docs/reference/workers.md for the details.
 func Mux(handlers ...KindHandler) Handler {
 	byKind := make(map[string]Handler, len(handlers))
 	for _, h := range handlers {

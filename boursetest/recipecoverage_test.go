@@ -39,7 +39,7 @@ func TestEachRecipeHasATest(t *testing.T) {
 	}
 	source := read("recipes_test.go") + read("recipes_durable_test.go") + read("recipes_many_test.go") + read("recipes_tenants_test.go")
 	pages := []string{
-		"../README.md", "../docs/jobs.md", "../docs/workers.md", "../docs/schedules.md", "../docs/declarations.md",
+		"../README.md", "../docs/reference/jobs.md", "../docs/reference/workers.md", "../docs/reference/schedules.md", "../docs/reference/declarations.md",
 		"../docs/reference/shards.md", "../docs/durable.md", "../docs/batch-handlers.md", "../docs/tenants.md",
 	}
 	for _, page := range pages {

@@ -1,6 +1,6 @@
 package boursetest_test
 
-// Goal: each recipe of docs/routing.md does what its text says. Method: its lines stand in a test here as they are printed.
+// Goal: each recipe of docs/reference/routing.md does what its text says. Method: its lines stand in a test here as they are printed.
 
 import (
 	"context"
@@ -27,7 +27,7 @@ func TestEachRoutingRecipeHasATest(t *testing.T) {
 		require.NoError(t, err)
 		return strings.ReplaceAll(string(text), "\r\n", "\n")
 	}
-	recipes, missing := untested(read("../docs/routing.md"), read("routing_test.go"))
+	recipes, missing := untested(read("../docs/reference/routing.md"), read("routing_test.go"))
 	require.Positive(t, recipes)
 	require.Empty(t, missing)
 }

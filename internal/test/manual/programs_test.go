@@ -21,7 +21,7 @@ import (
 )
 
 // finishedPrograms has the directory that holds the files which a page ends up with.
-var finishedPrograms = map[string]string{"README.md": "examples/hello", "docs/tutorial.md": "examples/tutorial"}
+var finishedPrograms = map[string]string{"README.md": "examples/hello", "docs/guide/tutorial.md": "examples/tutorial"}
 
 // program holds the texts of source files, by name.
 type program map[string]string

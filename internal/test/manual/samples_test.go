@@ -66,8 +66,8 @@ var pageDeclarations = map[string]map[string]string{
 		"box": "*outbox.Box", "db": "*sql.DB", "tx": "*sql.Tx", "traced": "*otelbourse.Broker",
 		"o": "struct{ Customer string; Amount int }", "placed": "bourse.Kind[any]",
 	},
-	"docs/routing.md":   {"handle": "bourse.Handler", "clearCache": "func()"},
-	"docs/watermill.md": {"router": "*message.Router", "bill": "message.HandlerFunc"},
+	"docs/reference/routing.md": {"handle": "bourse.Handler", "clearCache": "func()"},
+	"docs/watermill.md":         {"router": "*message.Router", "bill": "message.HandlerFunc"},
 }
 
 // modules has the directory of the module in which a sample is compiled, by a prefix of one of its imports. The default is the root module.
@@ -81,7 +81,7 @@ var modules = map[string]string{
 }
 
 // recipePages share variables between their blocks named go. Tests in package boursetest compile and run each of those blocks.
-var recipePages = []string{"docs/jobs.md", "docs/tenants.md", "docs/batch-handlers.md", "docs/flows.md"}
+var recipePages = []string{"docs/reference/jobs.md", "docs/tenants.md", "docs/batch-handlers.md", "docs/flows.md"}
 
 func TestSamples(t *testing.T) {
 	dir := t.TempDir()
