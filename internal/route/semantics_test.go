@@ -8,10 +8,9 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-// Goal: every row of SEMANTICS sections 4 (alternates) and 5 (routing) is a row here.
-// Method: tables over the public declarations and
+// Goal: each kind of exchange, and alternate exchanges, route as documented.
+// Method: tables of declarations and messages, with the queues that each message must reach.
 
-// declared returns a topology of ds, which must be acceptable.
 func TestSemanticsTopicTable(t *testing.T) {
 	keys := []string{"", "a", "a.b", "a.b.c", "a..b", "."}
 	rows := []struct{ pattern, want string }{

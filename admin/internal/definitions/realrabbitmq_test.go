@@ -127,7 +127,7 @@ func rabbitProbes() (all []bourse.Message) {
 	return all
 }
 
-// probe publishes rabbitProbes, and returns the numbers in each of the queues that want has, once there are as many as there.
+// probeRabbit publishes rabbitProbes, and returns the numbers in each of the queues that want has, once there are as many as there.
 func probeRabbit(t *testing.T, n *rabbittest.Node, vhost string, want map[string][]int) map[string][]int {
 	for _, m := range rabbitProbes() {
 		properties := map[string]any{}

@@ -315,7 +315,6 @@ func TestReadySetLevels(t *testing.T) {
 	require.Equal(t, [4]uint64{}, r.occupied)
 }
 
-// each stops when it is told to.
 func TestReadySetEachStops(t *testing.T) {
 	r := New(2)
 	for seq := range uint64(6) {

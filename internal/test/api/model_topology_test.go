@@ -422,7 +422,7 @@ func (s *sequence) find(q *refQueue) {
 	require.True(s.t, got.Seq == all[i].number || all[i].delivery != nil)
 }
 
-// change draws a message, in any state or already gone, and an operation on it.
+// amend draws a message, in any state or already gone, and an operation on it.
 func (s *sequence) amend() {
 	barrier(s.t, s.b, s.clock)
 	s.ref.rests()

@@ -273,7 +273,7 @@ func mixed(t *testing.T, rng *rand.Rand) *storage.MemFS {
 	return crashed(fs)
 }
 
-// name is what a body begins with, and the length of all names.
+// nameLength is the length of the name with which each body begins.
 const nameLength = 6
 
 func TestRepairDrawn(t *testing.T) {

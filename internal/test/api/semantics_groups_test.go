@@ -26,7 +26,7 @@ func sendGroup(t require.TestingT, b *bourse.Broker, bodies ...string) {
 	}
 }
 
-// bodies returns the bodies of the next deliveries of s.
+// nexts returns the bodies of the next deliveries of s.
 func nexts(t require.TestingT, s *bourse.Subscription, n int) (ds []*bourse.Delivery, bodies []string) {
 	for range n {
 		d := next(t, s)

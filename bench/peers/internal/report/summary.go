@@ -5,7 +5,7 @@ import "github.com/boursemq/bourse/bench/peers/internal/results"
 // summary returns the part of the report that the manual shows. It has one figure for each thing that a user asks about, and leaves
 // targets, commits and the names of workloads to the full report.
 func summary(runs results.Runs) string {
-	w := &writer{chartPath: chartDir}
+	w := &writer{chartPath: "../" + chartDir}
 	for _, r := range runs.Comparisons() {
 		w.begin(r)
 		w.heading("The run")
