@@ -40,31 +40,31 @@ func (c *callers) abortRunning(q bourse.Queue, m bourse.Message) (id string) {
 	return id
 }
 
-func init() {
-	features["abort"] = map[string]func(c *callers){
-		"a job that runs": func(c *callers) {
-			id := c.abortRunning(bourse.Queue{Status: forAnHour}, bourse.Message{})
-			c.statusIs(c.q, id, bourse.Status{State: bourse.JobCancelled, Attempt: 1})
-		},
-		"in a queue without Status": func(c *callers) { c.abortRunning(bourse.Queue{}, bourse.Message{}) },
-		"a transient job":           func(c *callers) { c.abortRunning(bourse.Queue{}, bourse.Message{Transient: true}) },
-		"a job that waits": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, Status: forAnHour}, bourse.Queue{Name: c.r})
-			for _, queue := range []string{c.q, c.r} {
-				id, other := c.enqueue(queue, bourse.Message{}), c.enqueue(queue, bourse.Message{})
-				require.NoError(c, c.next().Abort(c.ctx, queue, id))
-				require.Equal(c, other, c.get(queue).ID)
-			}
-		},
-		"a consumer without Work": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
-			id := c.enqueue(c.q, bourse.Message{})
-			d := c.get(c.q)
-			require.NoError(c, c.next().Abort(c.ctx, c.q, id))
-			c.statusIs(c.q, id, bourse.Status{State: bourse.JobCancelled, Attempt: 1}) // so each node has heard of it
-			err := d.Ack()
-			require.ErrorIs(c, err, bourse.ErrAborted)
-			require.ErrorIs(c, err, bourse.ErrStaleDelivery)
-		},
+func abortRunningJob(c *callers) {
+	id := c.abortRunning(bourse.Queue{Status: forAnHour}, bourse.Message{})
+	c.statusIs(c.q, id, bourse.Status{State: bourse.JobCancelled, Attempt: 1})
+}
+
+func abortWithoutStatus(c *callers) { c.abortRunning(bourse.Queue{}, bourse.Message{}) }
+
+func abortTransientJob(c *callers) { c.abortRunning(bourse.Queue{}, bourse.Message{Transient: true}) }
+
+func abortWaitingJob(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Status: forAnHour}, bourse.Queue{Name: c.r})
+	for _, queue := range []string{c.q, c.r} {
+		id, other := c.enqueue(queue, bourse.Message{}), c.enqueue(queue, bourse.Message{})
+		require.NoError(c, c.next().Abort(c.ctx, queue, id))
+		require.Equal(c, other, c.get(queue).ID)
 	}
+}
+
+func abortWithoutWork(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
+	id := c.enqueue(c.q, bourse.Message{})
+	d := c.get(c.q)
+	require.NoError(c, c.next().Abort(c.ctx, c.q, id))
+	c.statusIs(c.q, id, bourse.Status{State: bourse.JobCancelled, Attempt: 1}) // so each node has heard of it
+	err := d.Ack()
+	require.ErrorIs(c, err, bourse.ErrAborted)
+	require.ErrorIs(c, err, bourse.ErrStaleDelivery)
 }

@@ -70,24 +70,6 @@ func (c *callers) suspended(n int) bourse.QueueStats {
 	return c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Suspended == n && s.Unacked == 0 })
 }
 
-func init() {
-	features["durable"] = map[string]func(c *callers){
-		"a step resets the failures, and a wake-up is none":  stepsResetFailures,
-		"a suspended job is not an expired one":              suspendedJobsStay,
-		"a suspended job holds no slot":                      suspendedJobsHoldNothing,
-		"duplicates and Edit keep the journal":               duplicatesKeepJournals,
-		"Promote ends a sleep and no wait":                   promoteEndsSleep,
-		"a swallowed suspension holds":                       swallowedSuspension,
-		"an early signal is kept":                            earlySignals,
-		"a signal that cannot be stored says why":            refusedSignals,
-		"a job sees either its signal or its timeout":        racingSignals,
-		"a replay resumes at the failed step, with its keys": replayResumes,
-		"an attempt that is over cannot commit":              staleRun,
-		"as a step of a flow":                                durableFlowStep,
-		"transient":                                          transientDurable,
-	}
-}
-
 func stepsResetFailures(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, Status: forAnHour, MaxRetries: 1})
 	var tries [3]atomic.Int32

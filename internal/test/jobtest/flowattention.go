@@ -34,43 +34,41 @@ func (f *flows) awaitAttention(want flow.Attention) {
 	}
 }
 
-func init() {
-	features["flow attention"] = map[string]func(c *callers){
-		"no consumer, a replay, and a retry": func(c *callers) {
-			f := c.flows(bourse.Queue{}, nil)
-			f.startWith(flow.Flow{Name: f.id}, flow.Chain(flow.NewStep("a", f.inQ, 1), flow.NewStep("b", f.inR, 2))...)
-			f.awaitAttention(flow.AttentionNoConsumer)
-			d := f.take(c.q, "a")
-			_, err := c.next().Enqueue(c.ctx, c.r, bourse.Message{}) // the flow has a step for that queue, but has not released it
-			require.NoError(c, err)
-			f.awaitAttention("")
-			require.NoError(c, d.Reject("bad row"))
-			f.awaitAttention(flow.AttentionReplay)
-			require.NoError(c, c.next().Cancel(c.ctx, f.awaitLetter(c.x, "a").Locator))
-			f.awaitAttention(flow.AttentionRetry)
-			require.NoError(c, flow.Cancel(c.ctx, c.next(), f.id))
-			f.awaitAttention("")
-		},
-		"a dead compensation": func(c *callers) {
-			f := c.flows(bourse.Queue{}, nil)
-			f.startWith(flow.Flow{Name: f.id, OnDead: flow.CancelRest, OnFailure: flow.NewJob(f.inQ, 0)}, flow.NewStep("a", f.inQ, 1))
-			f.kill("a")
-			f.kill(flow.OnFailure)
-			require.Equal(c, flow.AttentionCompensation, f.wait().Attention)
-			f.awaitAttention(flow.AttentionCompensation)
-			_, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{IDs: []string{f.id + "/" + flow.OnFailure}})
-			require.NoError(c, err)
-			require.NoError(c, f.take(c.q, flow.OnFailure).Ack())
-			f.awaitAttention("")
-		},
-		"a dead callback": func(c *callers) {
-			f := c.flows(bourse.Queue{}, nil)
-			f.startWith(flow.Flow{Name: f.id, OnEnd: flow.NewJob(f.inQ, 0)}, flow.NewStep("a", f.inQ, 1))
-			require.NoError(c, f.take(c.q, "a").Ack())
-			f.kill(flow.OnEnd)
-			f.awaitAttention(flow.AttentionReplay)
-			require.NoError(c, f.skip(flow.OnEnd))
-			f.awaitAttention("")
-		},
-	}
+func attentionForConsumerAndReplay(c *callers) {
+	f := c.flows(bourse.Queue{}, nil)
+	f.startWith(flow.Flow{Name: f.id}, flow.Chain(flow.NewStep("a", f.inQ, 1), flow.NewStep("b", f.inR, 2))...)
+	f.awaitAttention(flow.AttentionNoConsumer)
+	d := f.take(c.q, "a")
+	_, err := c.next().Enqueue(c.ctx, c.r, bourse.Message{}) // the flow has a step for that queue, but has not released it
+	require.NoError(c, err)
+	f.awaitAttention("")
+	require.NoError(c, d.Reject("bad row"))
+	f.awaitAttention(flow.AttentionReplay)
+	require.NoError(c, c.next().Cancel(c.ctx, f.awaitLetter(c.x, "a").Locator))
+	f.awaitAttention(flow.AttentionRetry)
+	require.NoError(c, flow.Cancel(c.ctx, c.next(), f.id))
+	f.awaitAttention("")
+}
+
+func attentionForDeadCompensation(c *callers) {
+	f := c.flows(bourse.Queue{}, nil)
+	f.startWith(flow.Flow{Name: f.id, OnDead: flow.CancelRest, OnFailure: flow.NewJob(f.inQ, 0)}, flow.NewStep("a", f.inQ, 1))
+	f.kill("a")
+	f.kill(flow.OnFailure)
+	require.Equal(c, flow.AttentionCompensation, f.wait().Attention)
+	f.awaitAttention(flow.AttentionCompensation)
+	_, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{IDs: []string{f.id + "/" + flow.OnFailure}})
+	require.NoError(c, err)
+	require.NoError(c, f.take(c.q, flow.OnFailure).Ack())
+	f.awaitAttention("")
+}
+
+func attentionForDeadCallback(c *callers) {
+	f := c.flows(bourse.Queue{}, nil)
+	f.startWith(flow.Flow{Name: f.id, OnEnd: flow.NewJob(f.inQ, 0)}, flow.NewStep("a", f.inQ, 1))
+	require.NoError(c, f.take(c.q, "a").Ack())
+	f.kill(flow.OnEnd)
+	f.awaitAttention(flow.AttentionReplay)
+	require.NoError(c, f.skip(flow.OnEnd))
+	f.awaitAttention("")
 }

@@ -87,31 +87,23 @@ func (f *flows) runs(step string) (n int) {
 	return n
 }
 
-func init() {
-	cases := map[string]func(c *callers){
-		"a retry keeps edits and progress":    retryKeepsEditsAndProgress,
-		"a retry races with others":           retryRaces,
-		"a retry is not refused by a limit":   retryIntoFullQueue,
-		"a retry finds a letter that moved":   retryOfMovedLetter,
-		"a retry continues an unclosed batch": retryOfOpenBatch,
-		"a skipped step":                      skippedStep,
-		"OnFailure waits for the handlers":    compensation,
-		"a step named OnFailure":              stepNamedOnFailure,
-		"an optional step":                    optionalStep,
-		"a timeout":                           flowTimeout,
-		"a dead letter returns by itself":     returningLetter,
-		"the reasons without a death":         reasonsWithoutDeath,
-		"a dead callback":                     deadCallback,
-	}
-	for _, policy := range []flow.Policy{flow.WaitForReplay, flow.CancelRest, flow.Continue} {
-		cases["a retry under "+policy.String()] = func(c *callers) { retryUnder(c, policy) }
-	}
-	for _, how := range []string{"has expired", "was purged", "was cancelled", "was consumed", "was evicted", "was deleted"} {
-		cases["a dead letter that "+how] = func(c *callers) { lostLetter(c, how, false) }
-		cases["a transient dead letter that "+how] = func(c *callers) { lostLetter(c, how, true) }
-	}
-	features["flow recovery"] = cases
-}
+func retryUnderWaitForReplay(c *callers) { retryUnder(c, flow.WaitForReplay) }
+func retryUnderCancelRest(c *callers)    { retryUnder(c, flow.CancelRest) }
+func retryUnderContinue(c *callers)      { retryUnder(c, flow.Continue) }
+
+func deadLetterExpired(c *callers)   { lostLetter(c, "has expired", false) }
+func deadLetterPurged(c *callers)    { lostLetter(c, "was purged", false) }
+func deadLetterCancelled(c *callers) { lostLetter(c, "was cancelled", false) }
+func deadLetterConsumed(c *callers)  { lostLetter(c, "was consumed", false) }
+func deadLetterEvicted(c *callers)   { lostLetter(c, "was evicted", false) }
+func deadLetterDeleted(c *callers)   { lostLetter(c, "was deleted", false) }
+
+func transientDeadLetterExpired(c *callers)   { lostLetter(c, "has expired", true) }
+func transientDeadLetterPurged(c *callers)    { lostLetter(c, "was purged", true) }
+func transientDeadLetterCancelled(c *callers) { lostLetter(c, "was cancelled", true) }
+func transientDeadLetterConsumed(c *callers)  { lostLetter(c, "was consumed", true) }
+func transientDeadLetterEvicted(c *callers)   { lostLetter(c, "was evicted", true) }
+func transientDeadLetterDeleted(c *callers)   { lostLetter(c, "was deleted", true) }
 
 func retryUnder(c *callers, policy flow.Policy) {
 	outcomes := make(chan flow.Status, 2)

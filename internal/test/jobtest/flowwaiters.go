@@ -15,26 +15,6 @@ import (
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
-func init() {
-	features["waiting steps"] = map[string]func(c *callers){
-		"a signal is kept with the flow":          signalBeforeRelease,
-		"a signal races with the release":         signalRacesWithRelease,
-		"a retry keeps journals":                  retryKeepsJournals,
-		"a retry keeps the journal of the dead":   retryOfDeadDurableStep,
-		"a step commits after the failure":        lateStepCommit,
-		"OnFailure is durable":                    durableOnFailure,
-		"a committed step is an effect":           committedStepIsAnEffect,
-		"the same value is no conflict":           sameValueIsNoConflict,
-		"a dead OnFailure is no orphan":           deadOnFailureIsNoOrphan,
-		"a dead letter takes no signal":           signalToDeadLetter,
-		"DeleteIf sees them":                      deleteIfSeesSteps,
-		"DeleteIf races with Start":               deleteIfRacesWithStart,
-		"Expires and DeleteOnCancel see them":     lifetimesSeeSteps,
-		"each kind of ack passes the result on":   resultsOfAcks,
-		"a dead callback of a failure is awaited": deadCallbackIsNoOrphan,
-	}
-}
-
 func (f *flows) signalStep(step string, value any) error { return f.signal(f.id+"/"+step, "go", value) }
 
 // runStep runs the next step of the queue q as a durable job.

@@ -25,41 +25,37 @@ func (c *callers) groupStats(queue, group string) bourse.GroupStats {
 	return g
 }
 
-func init() {
-	features["groupstats"] = map[string]func(c *callers){
-		"the largest groups of all shards": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, Shards: 2})
-			batch := []bourse.Message{{RoutingKey: c.q}, {RoutingKey: c.q, GroupID: "c", Delay: time.Hour}}
-			for _, id := range "abcdefghijklllcc" {
-				batch = append(batch, bourse.Message{RoutingKey: c.q, GroupID: string(id)})
-			}
-			require.NoError(c, c.next().PublishBatch(c.ctx, batch))
-			largest, err := c.next().LargestGroups(c.ctx, c.q, 2)
-			require.NoError(c, err)
-			require.Equal(c, []string{"c=4", "l=3"}, backlogsOf(largest))
-			for _, id := range "abdefghijk" {
-				require.Equal(c, 1, c.groupStats(c.q, string(id)).Ready)
-			}
-			require.Equal(c, 1, c.groupStats(c.q, "c").Delayed)
-			require.Equal(c, bourse.GroupStats{ID: "none"}, c.groupStats(c.q, "none"))
-
-			b := c.next()
-			s, err := b.CurrentStats(c.ctx, c.q)
-			require.NoError(c, err)
-			require.Equal(c, []int{12, 10}, []int{s.Groups, len(s.LargestGroups)})
-			require.Equal(c, backlogsOf(largest), backlogsOf(s.LargestGroups[:2]))
-			all := b.Stats().Queues
-			s = all[slices.IndexFunc(all, func(s bourse.QueueStats) bool { return s.Name == c.q })]
-			require.Equal(c, []string{"c=4"}, backlogsOf(s.LargestGroups))
-
-			for _, n := range []int{0, bourse.MaxListedGroups + 1} {
-				_, err = b.LargestGroups(c.ctx, c.q, n)
-				require.ErrorIs(c, err, bourse.ErrInvalid)
-			}
-			_, err = b.GroupStats(c.ctx, c.q, "")
-			require.ErrorIs(c, err, bourse.ErrInvalid)
-			_, err = b.LargestGroups(c.ctx, c.r, 1)
-			require.ErrorIs(c, err, bourse.ErrNotFound)
-		},
+func largestGroupsOfAllShards(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Shards: 2})
+	batch := []bourse.Message{{RoutingKey: c.q}, {RoutingKey: c.q, GroupID: "c", Delay: time.Hour}}
+	for _, id := range "abcdefghijklllcc" {
+		batch = append(batch, bourse.Message{RoutingKey: c.q, GroupID: string(id)})
 	}
+	require.NoError(c, c.next().PublishBatch(c.ctx, batch))
+	largest, err := c.next().LargestGroups(c.ctx, c.q, 2)
+	require.NoError(c, err)
+	require.Equal(c, []string{"c=4", "l=3"}, backlogsOf(largest))
+	for _, id := range "abdefghijk" {
+		require.Equal(c, 1, c.groupStats(c.q, string(id)).Ready)
+	}
+	require.Equal(c, 1, c.groupStats(c.q, "c").Delayed)
+	require.Equal(c, bourse.GroupStats{ID: "none"}, c.groupStats(c.q, "none"))
+
+	b := c.next()
+	s, err := b.CurrentStats(c.ctx, c.q)
+	require.NoError(c, err)
+	require.Equal(c, []int{12, 10}, []int{s.Groups, len(s.LargestGroups)})
+	require.Equal(c, backlogsOf(largest), backlogsOf(s.LargestGroups[:2]))
+	all := b.Stats().Queues
+	s = all[slices.IndexFunc(all, func(s bourse.QueueStats) bool { return s.Name == c.q })]
+	require.Equal(c, []string{"c=4"}, backlogsOf(s.LargestGroups))
+
+	for _, n := range []int{0, bourse.MaxListedGroups + 1} {
+		_, err = b.LargestGroups(c.ctx, c.q, n)
+		require.ErrorIs(c, err, bourse.ErrInvalid)
+	}
+	_, err = b.GroupStats(c.ctx, c.q, "")
+	require.ErrorIs(c, err, bourse.ErrInvalid)
+	_, err = b.LargestGroups(c.ctx, c.r, 1)
+	require.ErrorIs(c, err, bourse.ErrNotFound)
 }

@@ -1,11 +1,11 @@
 // Package jobtest holds the tests of jobs that must pass wherever a broker keeps its queues: in memory, on disk and on three nodes. Each
-// file has the cases of one feature. The tests of each backend call Run.
+// file has the cases of one feature, and cases.go lists them. The tests of each backend call Run.
 package jobtest
 
 import (
 	"context"
-	"maps"
-	"slices"
+	"reflect"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -16,18 +16,19 @@ import (
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
-// features has the cases of each file, by the name of its feature.
-var features = map[string]map[string]func(c *callers){}
+// nameOf returns the name of a case's function.
+func nameOf(run func(*callers)) string {
+	name := runtime.FuncForPC(reflect.ValueOf(run).Pointer()).Name()
+	return name[strings.LastIndex(name, ".")+1:]
+}
 
 // Run runs all cases at the same time on brokers, which are one broker or the nodes of one cluster. Their clock must be the real one.
 func Run(t *testing.T, brokers ...*bourse.Broker) {
 	var running sync.WaitGroup
-	for _, feature := range slices.Sorted(maps.Keys(features)) {
-		for name, run := range features[feature] {
-			running.Go(func() {
-				t.Run(feature+"/"+name, func(t *testing.T) { runCase(t, t.Name(), run, brokers) })
-			})
-		}
+	for _, run := range cases {
+		running.Go(func() {
+			t.Run(nameOf(run), func(t *testing.T) { runCase(t, t.Name(), run, brokers) })
+		})
 	}
 	running.Wait()
 }
@@ -40,26 +41,21 @@ func (s Share) has(index int) bool { return s.Of == 0 || index%s.Of == s.First }
 // RunInBubble is Run for a share of the cases, and without subtests, which a testing/synctest bubble does not allow.
 func RunInBubble(t *testing.T, share Share, brokers ...*bourse.Broker) {
 	var running sync.WaitGroup
-	index := -1
-	for _, feature := range slices.Sorted(maps.Keys(features)) {
-		for _, name := range slices.Sorted(maps.Keys(features[feature])) {
-			index++
-			if !share.has(index) {
-				continue
-			}
-			run := features[feature][name]
-			running.Go(func() {
-				name := strings.ReplaceAll(feature+"/"+name, " ", "_")
-				returned := false
-				defer func() {
-					if !returned {
-						t.Errorf("the case %s has failed", name)
-					}
-				}()
-				runCase(t, name, run, brokers)
-				returned = true
-			})
+	for index, run := range cases {
+		if !share.has(index) {
+			continue
 		}
+		running.Go(func() {
+			name := nameOf(run)
+			returned := false
+			defer func() {
+				if !returned {
+					t.Errorf("the case %s has failed", name)
+				}
+			}()
+			runCase(t, name, run, brokers)
+			returned = true
+		})
 	}
 	running.Wait()
 }

@@ -82,61 +82,58 @@ func refusedWithoutItsQueue(c *callers) {
 	require.ErrorIs(c, err, bourse.ErrUnroutable)
 }
 
-func init() {
-	features["kinds"] = map[string]func(c *callers){
-		"each kind of a queue goes to its handler, with its type and its id": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q})
-			ship, count := bourse.Kind[parcel]{Name: "ship", Queue: c.q}, bourse.Kind[[]int]{Name: "count", Queue: c.q}
-			got := make(chan string, 3)
-			c.work(c.q, bourse.Mux(
-				ship.Handle(func(_ context.Context, v parcel, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
-				count.Handle(func(_ context.Context, v []int, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
-				bourse.KindHandler{Handler: func(_ context.Context, d *bourse.Delivery) error { got <- string(d.Body); return nil }},
-			), bourse.WorkOptions{})
-			require.Equal(c, enqueueKind(c, ship, parcel{"Oslo", 7})+"{Oslo 7}", receive(c, got))
-			require.Equal(c, enqueueKind(c, count, []int{1, 2})+"[1 2]", receive(c, got))
-			c.enqueue(c.q, bourse.Message{Body: []byte("of no kind")})
-			require.Equal(c, "of no kind", receive(c, got))
-		},
-		"an unknown kind reaches the Work that knows it": reachesItsKindHandler,
-		"a job without its queue is refused":             refusedWithoutItsQueue,
-		"unknown kinds let known ones pass, and never fail": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry})
-			old, newer := bourse.Kind[int]{Name: "old", Queue: c.q}, bourse.Kind[int]{Name: "new", Queue: c.q}
-			c.fill(c.q, 10) // without a kind
-			enqueueKind(c, newer, 1)
-			enqueueKind(c, old, 2)
-			got := make(chan int, 1)
-			var putBack atomic.Int64
-			swallow := func(next bourse.Handler) bourse.Handler {
-				return func(ctx context.Context, d *bourse.Delivery) error {
-					if next(ctx, d) != nil {
-						putBack.Add(1)
-					}
-					return nil
-				}
+// eachKindReachesItsHandler checks that each kind of a queue goes to its handler, with its type and its id.
+func eachKindReachesItsHandler(c *callers) {
+	c.declare(bourse.Queue{Name: c.q})
+	ship, count := bourse.Kind[parcel]{Name: "ship", Queue: c.q}, bourse.Kind[[]int]{Name: "count", Queue: c.q}
+	got := make(chan string, 3)
+	c.work(c.q, bourse.Mux(
+		ship.Handle(func(_ context.Context, v parcel, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
+		count.Handle(func(_ context.Context, v []int, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
+		bourse.KindHandler{Handler: func(_ context.Context, d *bourse.Delivery) error { got <- string(d.Body); return nil }},
+	), bourse.WorkOptions{})
+	require.Equal(c, enqueueKind(c, ship, parcel{"Oslo", 7})+"{Oslo 7}", receive(c, got))
+	require.Equal(c, enqueueKind(c, count, []int{1, 2})+"[1 2]", receive(c, got))
+	c.enqueue(c.q, bourse.Message{Body: []byte("of no kind")})
+	require.Equal(c, "of no kind", receive(c, got))
+}
+
+func unknownKindsLetKnownPass(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry})
+	old, newer := bourse.Kind[int]{Name: "old", Queue: c.q}, bourse.Kind[int]{Name: "new", Queue: c.q}
+	c.fill(c.q, 10) // without a kind
+	enqueueKind(c, newer, 1)
+	enqueueKind(c, old, 2)
+	got := make(chan int, 1)
+	var putBack atomic.Int64
+	swallow := func(next bourse.Handler) bourse.Handler {
+		return func(ctx context.Context, d *bourse.Delivery) error {
+			if next(ctx, d) != nil {
+				putBack.Add(1)
 			}
-			c.work(c.q, bourse.Mux(old.Handle(sendTo(got))), bourse.WorkOptions{Middleware: bourse.Chain(swallow)})
-			require.Equal(c, 2, receive(c, got))
-			s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked > 0 && putBack.Load() >= 22 })
-			require.EqualValues(c, 1, s.Acked)
-			require.Equal(c, 11, s.Ready+s.Delayed+s.Unacked)
-			require.Zero(c, s.Failed+s.Dead)
-		},
-		"a typed handler leaves a result": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, Status: bourse.StatusMemory{Window: bourse.MaxAckDeadline}})
-			weigh := bourse.Kind[string]{Name: "weigh", Queue: c.q}
-			c.work(c.q, bourse.Mux(weigh.Handle(bourse.WithResult(func(_ context.Context, to string, _ *bourse.Delivery) (parcel, error) {
-				return parcel{to, 7}, nil
-			}))), bourse.WorkOptions{})
-			small, large := enqueueKind(c, weigh, "Oslo"), enqueueKind(c, weigh, string(make([]byte, bourse.MaxResultBytes)))
-			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 1 })
-			s, err := c.next().Status(c.ctx, c.q, small)
-			require.NoError(c, err)
-			require.JSONEq(c, `{"To": "Oslo", "Grams": 7}`, string(s.Result))
-			s, err = c.next().Status(c.ctx, c.q, large)
-			require.NoError(c, err)
-			require.Contains(c, s.Note, "the limit is 4096")
-		},
+			return nil
+		}
 	}
+	c.work(c.q, bourse.Mux(old.Handle(sendTo(got))), bourse.WorkOptions{Middleware: bourse.Chain(swallow)})
+	require.Equal(c, 2, receive(c, got))
+	s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked > 0 && putBack.Load() >= 22 })
+	require.EqualValues(c, 1, s.Acked)
+	require.Equal(c, 11, s.Ready+s.Delayed+s.Unacked)
+	require.Zero(c, s.Failed+s.Dead)
+}
+
+func typedHandlerLeavesResult(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Status: bourse.StatusMemory{Window: bourse.MaxAckDeadline}})
+	weigh := bourse.Kind[string]{Name: "weigh", Queue: c.q}
+	c.work(c.q, bourse.Mux(weigh.Handle(bourse.WithResult(func(_ context.Context, to string, _ *bourse.Delivery) (parcel, error) {
+		return parcel{to, 7}, nil
+	}))), bourse.WorkOptions{})
+	small, large := enqueueKind(c, weigh, "Oslo"), enqueueKind(c, weigh, string(make([]byte, bourse.MaxResultBytes)))
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 1 })
+	s, err := c.next().Status(c.ctx, c.q, small)
+	require.NoError(c, err)
+	require.JSONEq(c, `{"To": "Oslo", "Grams": 7}`, string(s.Result))
+	s, err = c.next().Status(c.ctx, c.q, large)
+	require.NoError(c, err)
+	require.Contains(c, s.Note, "the limit is 4096")
 }

@@ -41,106 +41,108 @@ func (c *callers) release(n int) {
 	}
 }
 
-func init() {
-	features["parity"] = map[string]func(c *callers){
-		"orders are routed by topic and hashed by their ID": ordersByTopicAndID,
-		"only the queues behind a delayed exchange wait": func(c *callers) {
-			entry := c.x + ".entry"
-			c.declare(bourse.Exchange{Name: entry, Kind: bourse.Fanout}, bourse.Exchange{Name: c.x, Delayed: true}, bourse.Queue{Name: c.q},
-				bourse.Queue{Name: c.r}, bourse.Binding{Exchange: entry, Queue: c.r}, bourse.Binding{Exchange: entry, Destination: c.x})
-			m := delayedFor(entry, time.Hour, "late")
-			m.TTL = time.Minute
-			c.publish(m)
-			require.Equal(c, int64(3600000), c.get(c.r).Headers[bourse.DelayHeader])
-			_, err := c.next().Get(c.ctx, bourse.DelayQueueName(c.x))
-			require.ErrorIs(c, err, bourse.ErrInvalid)
-			err = c.next().Publish(c.ctx, bourse.Message{RoutingKey: bourse.DelayQueueName(c.x), Mandatory: true})
-			require.ErrorIs(c, err, bourse.ErrUnroutable)
+func delayedExchangeDelaysOnlyItsQueues(c *callers) {
+	entry := c.x + ".entry"
+	c.declare(bourse.Exchange{Name: entry, Kind: bourse.Fanout}, bourse.Exchange{Name: c.x, Delayed: true}, bourse.Queue{Name: c.q},
+		bourse.Queue{Name: c.r}, bourse.Binding{Exchange: entry, Queue: c.r}, bourse.Binding{Exchange: entry, Destination: c.x})
+	m := delayedFor(entry, time.Hour, "late")
+	m.TTL = time.Minute
+	c.publish(m)
+	require.Equal(c, int64(3600000), c.get(c.r).Headers[bourse.DelayHeader])
+	_, err := c.next().Get(c.ctx, bourse.DelayQueueName(c.x))
+	require.ErrorIs(c, err, bourse.ErrInvalid)
+	err = c.next().Publish(c.ctx, bourse.Message{RoutingKey: bourse.DelayQueueName(c.x), Mandatory: true})
+	require.ErrorIs(c, err, bourse.ErrUnroutable)
 
-			c.declare(bourse.Binding{Exchange: c.x, Queue: c.q})
-			c.release(1)
-			d := c.await(c.q)
-			require.Equal(c, []any{entry, int64(-3600000), time.Minute, 0}, []any{d.Exchange, d.Headers["x-delay"], d.TTL, len(d.Deaths)})
-			c.awaitStats(bourse.DelayQueueName(c.x), func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 0 })
-			require.NotContains(c, c.next().DeadLetterQueues(), c.q)
-		},
-		"a dead letter waits at a delayed exchange": func(c *callers) {
-			c.declare(bourse.Exchange{Name: c.x, Kind: bourse.HeadersMatch, Delayed: true}, bourse.Queue{Name: c.r},
-				bourse.Queue{Name: c.q, DeadLetter: bourse.DeadLetter{Exchange: c.x}}, bourse.Binding{Exchange: c.x, Queue: c.r,
-					Headers: map[string]any{"x-match": "all-with-x", "x-first-death-queue": c.q, "x-last-death-reason": "rejected"}})
-			c.enqueue(c.q, delayedFor("", time.Hour, "dead"))
-			require.NoError(c, c.get(c.q).Reject("no"))
-			c.release(1)
-			require.Len(c, c.await(c.r).Deaths, 1)
-		},
-		"a delayed message outlives its exchange": func(c *callers) {
-			x, bound := bourse.Exchange{Name: c.x, Delayed: true, AutoDelete: true}, bourse.Binding{Exchange: c.x, Queue: c.q}
-			c.declare(x, bourse.Queue{Name: c.q}, bound)
-			c.publish(delayedFor(c.x, time.Hour, "kept"))
-			require.NoError(c, c.next().DeleteIf(c.ctx, bourse.DeleteOnly{IfEmpty: true}, bourse.Queue{Name: c.q}))
-			c.awaitExchangeGone(c.x)
-			c.declare(x, bourse.Queue{Name: c.q}, bound)
-			c.release(1)
-			require.Equal(c, []string{"kept"}, c.bodies(c.q, 1))
-		},
-		"a due message meets the overflow policy of each queue": func(c *callers) {
-			refusing, dead := c.q+".refusing", c.q+".dead"
-			c.declare(bourse.Exchange{Name: c.x, Delayed: true}, bourse.Queue{Name: c.q, MaxMessages: 1, Overflow: bourse.Block},
-				bourse.Queue{Name: c.r, MaxMessages: 1, Overflow: bourse.DropHead}, bourse.Queue{Name: dead},
-				bourse.Queue{Name: refusing, MaxMessages: 1, StrictLimits: true, DeadLetterRefused: true,
-					DeadLetter: bourse.DeadLetter{RoutingKey: dead}},
-				bourse.Binding{Exchange: c.x, Queue: c.q}, bourse.Binding{Exchange: c.x, Queue: c.r},
-				bourse.Binding{Exchange: c.x, Queue: refusing})
-			c.publish(delayedFor(c.x, time.Hour, "late"))
-			c.publish(delayedFor(c.x, 0, "now"))
-			c.release(1)
-			c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Evicted == 1 })
-			c.ready(dead, 1)
-			require.Equal(c, []string{"now"}, c.bodies(c.q, 1))
-			require.Equal(c, []string{"late"}, c.bodies(c.q, 1))
-			c.awaitStats(bourse.DelayQueueName(c.x), func(s bourse.QueueStats) bool { return s.Acked == 1 })
-			require.Equal(c, [][]string{{"late"}, {"late"}}, [][]string{c.bodies(c.r, 1), c.bodies(dead, 1)})
-		},
-		"strict limits count bodies, and hold after a requeue": func(c *callers) {
-			c.withDeadLetters(bourse.Queue{MaxBytes: 4, Overflow: bourse.DropHead, StrictLimits: true})
-			for _, body := range []string{"aa", "bb"} {
-				c.enqueue(c.q, bourse.Message{Body: []byte(body)})
-			}
-			d := c.get(c.q)
-			c.enqueue(c.q, bourse.Message{Body: []byte("cc")})
-			c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Ready == 2 })
-			require.NoError(c, d.Release(0))
-			require.Equal(c, []string{"aa"}, c.bodies(c.r, 1))
-			require.Equal(c, []string{"bb", "cc"}, c.bodies(c.q, 2))
-		},
-		"a refused message is dead-lettered": func(c *callers) {
-			c.withDeadLetters(bourse.Queue{ZeroBytes: true, StrictLimits: true, DeadLetterRefused: true})
-			_, err := c.next().Enqueue(c.ctx, c.q, bourse.Message{Body: []byte("refused")})
-			require.ErrorIs(c, err, bourse.ErrQueueFull)
-			c.enqueue(c.q, bourse.Message{})
-			d := c.await(c.r)
-			require.Equal(c, []string{"refused", bourse.ReasonMaxLength}, []string{string(d.Body), d.Deaths[0].Reason})
-			c.ready(c.q, 1)
-		},
-		"the retry of a refused message is no duplicate": func(c *callers) {
-			dedup := bourse.Dedup{Window: time.Hour}
-			c.withDeadLetters(bourse.Queue{MaxMessages: 1, StrictLimits: true, DeadLetterRefused: true, Dedup: dedup})
-			c.enqueue(c.q, bourse.Message{Body: []byte("first")})
-			m := bourse.Message{ID: "retried", Body: []byte("retried")}
-			_, err := c.next().Enqueue(c.ctx, c.q, m)
-			require.ErrorIs(c, err, bourse.ErrQueueFull)
-			require.Equal(c, []string{"first"}, c.bodies(c.q, 1))
-			c.enqueue(c.q, m)
-			require.Equal(c, []string{"retried"}, c.bodies(c.q, 1))
-		},
-		"quorum priorities": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, QuorumPriorities: true})
-			for i, priority := range []uint8{0, 4, 0, 9, 5, 200, 5, 9, 1, 9, 9, 9, 9, 9, 2} {
-				c.enqueue(c.q, bourse.Message{Priority: priority, Body: []byte(strconv.Itoa(i))})
-			}
-			require.Equal(c, "[3 4 0 5 6 1 7 9 2 10 11 8 12 13 14]", fmt.Sprint(c.bodies(c.q, 15)))
-		},
+	c.declare(bourse.Binding{Exchange: c.x, Queue: c.q})
+	c.release(1)
+	d := c.await(c.q)
+	require.Equal(c, []any{entry, int64(-3600000), time.Minute, 0}, []any{d.Exchange, d.Headers["x-delay"], d.TTL, len(d.Deaths)})
+	c.awaitStats(bourse.DelayQueueName(c.x), func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 0 })
+	require.NotContains(c, c.next().DeadLetterQueues(), c.q)
+}
+
+func deadLetterWaitsAtDelayedExchange(c *callers) {
+	c.declare(bourse.Exchange{Name: c.x, Kind: bourse.HeadersMatch, Delayed: true}, bourse.Queue{Name: c.r},
+		bourse.Queue{Name: c.q, DeadLetter: bourse.DeadLetter{Exchange: c.x}}, bourse.Binding{Exchange: c.x, Queue: c.r,
+			Headers: map[string]any{"x-match": "all-with-x", "x-first-death-queue": c.q, "x-last-death-reason": "rejected"}})
+	c.enqueue(c.q, delayedFor("", time.Hour, "dead"))
+	require.NoError(c, c.get(c.q).Reject("no"))
+	c.release(1)
+	require.Len(c, c.await(c.r).Deaths, 1)
+}
+
+func delayedMessageOutlivesExchange(c *callers) {
+	x, bound := bourse.Exchange{Name: c.x, Delayed: true, AutoDelete: true}, bourse.Binding{Exchange: c.x, Queue: c.q}
+	c.declare(x, bourse.Queue{Name: c.q}, bound)
+	c.publish(delayedFor(c.x, time.Hour, "kept"))
+	require.NoError(c, c.next().DeleteIf(c.ctx, bourse.DeleteOnly{IfEmpty: true}, bourse.Queue{Name: c.q}))
+	c.awaitExchangeGone(c.x)
+	c.declare(x, bourse.Queue{Name: c.q}, bound)
+	c.release(1)
+	require.Equal(c, []string{"kept"}, c.bodies(c.q, 1))
+}
+
+func dueMessageMeetsOverflow(c *callers) {
+	refusing, dead := c.q+".refusing", c.q+".dead"
+	c.declare(bourse.Exchange{Name: c.x, Delayed: true}, bourse.Queue{Name: c.q, MaxMessages: 1, Overflow: bourse.Block},
+		bourse.Queue{Name: c.r, MaxMessages: 1, Overflow: bourse.DropHead}, bourse.Queue{Name: dead},
+		bourse.Queue{Name: refusing, MaxMessages: 1, StrictLimits: true, DeadLetterRefused: true,
+			DeadLetter: bourse.DeadLetter{RoutingKey: dead}},
+		bourse.Binding{Exchange: c.x, Queue: c.q}, bourse.Binding{Exchange: c.x, Queue: c.r},
+		bourse.Binding{Exchange: c.x, Queue: refusing})
+	c.publish(delayedFor(c.x, time.Hour, "late"))
+	c.publish(delayedFor(c.x, 0, "now"))
+	c.release(1)
+	c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Evicted == 1 })
+	c.ready(dead, 1)
+	require.Equal(c, []string{"now"}, c.bodies(c.q, 1))
+	require.Equal(c, []string{"late"}, c.bodies(c.q, 1))
+	c.awaitStats(bourse.DelayQueueName(c.x), func(s bourse.QueueStats) bool { return s.Acked == 1 })
+	require.Equal(c, [][]string{{"late"}, {"late"}}, [][]string{c.bodies(c.r, 1), c.bodies(dead, 1)})
+}
+
+func strictLimitsCountBodies(c *callers) {
+	c.withDeadLetters(bourse.Queue{MaxBytes: 4, Overflow: bourse.DropHead, StrictLimits: true})
+	for _, body := range []string{"aa", "bb"} {
+		c.enqueue(c.q, bourse.Message{Body: []byte(body)})
 	}
+	d := c.get(c.q)
+	c.enqueue(c.q, bourse.Message{Body: []byte("cc")})
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Ready == 2 })
+	require.NoError(c, d.Release(0))
+	require.Equal(c, []string{"aa"}, c.bodies(c.r, 1))
+	require.Equal(c, []string{"bb", "cc"}, c.bodies(c.q, 2))
+}
+
+func refusedMessageIsDeadLettered(c *callers) {
+	c.withDeadLetters(bourse.Queue{ZeroBytes: true, StrictLimits: true, DeadLetterRefused: true})
+	_, err := c.next().Enqueue(c.ctx, c.q, bourse.Message{Body: []byte("refused")})
+	require.ErrorIs(c, err, bourse.ErrQueueFull)
+	c.enqueue(c.q, bourse.Message{})
+	d := c.await(c.r)
+	require.Equal(c, []string{"refused", bourse.ReasonMaxLength}, []string{string(d.Body), d.Deaths[0].Reason})
+	c.ready(c.q, 1)
+}
+
+func retryOfRefusedIsNoDuplicate(c *callers) {
+	dedup := bourse.Dedup{Window: time.Hour}
+	c.withDeadLetters(bourse.Queue{MaxMessages: 1, StrictLimits: true, DeadLetterRefused: true, Dedup: dedup})
+	c.enqueue(c.q, bourse.Message{Body: []byte("first")})
+	m := bourse.Message{ID: "retried", Body: []byte("retried")}
+	_, err := c.next().Enqueue(c.ctx, c.q, m)
+	require.ErrorIs(c, err, bourse.ErrQueueFull)
+	require.Equal(c, []string{"first"}, c.bodies(c.q, 1))
+	c.enqueue(c.q, m)
+	require.Equal(c, []string{"retried"}, c.bodies(c.q, 1))
+}
+
+func quorumPriorities(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, QuorumPriorities: true})
+	for i, priority := range []uint8{0, 4, 0, 9, 5, 200, 5, 9, 1, 9, 9, 9, 9, 9, 2} {
+		c.enqueue(c.q, bourse.Message{Priority: priority, Body: []byte(strconv.Itoa(i))})
+	}
+	require.Equal(c, "[3 4 0 5 6 1 7 9 2 10 11 8 12 13 14]", fmt.Sprint(c.bodies(c.q, 15)))
 }
 
 // ordersByTopicAndID has billing take the paid orders, and splits analytics into four queues by the order's ID.

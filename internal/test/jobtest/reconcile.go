@@ -98,100 +98,101 @@ func (c *callers) startTogether(ds []bourse.Declaration, then func(*bourse.Broke
 	return lines
 }
 
-func init() {
-	features["reconcile"] = map[string]func(c *callers){
-		"creates, updates in place and removes": func(c *callers) {
-			older, newer := c.versions()
-			require.Len(c, c.reconcile(c.pruning(), older...), len(older))
-			require.Empty(c, c.reconcile(c.pruning(), older...))
-			id := c.enqueue(c.q, bourse.Message{})
-			require.Equal(c, toNewer, c.reconcile(c.pruning(), newer...))
-			_, err := c.next().Enqueue(c.ctx, c.q, bourse.Message{})
-			require.ErrorIs(c, err, bourse.ErrQueueFull)
-			old := bourse.Message{Exchange: c.x, RoutingKey: "old.a", Mandatory: true}
-			require.ErrorIs(c, c.next().Publish(c.ctx, old), bourse.ErrUnroutable)
-			require.NoError(c, c.next().Publish(c.ctx, bourse.Message{Exchange: c.x, RoutingKey: "new.a", ID: "new"}))
-			require.Equal(c, id, c.get(c.q).ID)
-			require.Equal(c, "new", c.get(c.r).ID)
-			c.matches(newer)
-		},
-		"a dry run only tells": func(c *callers) {
-			older, newer := c.versions()
-			c.declare(older...)
-			dry := c.pruning()
-			dry.DryRun = true
-			require.Equal(c, toNewer, c.reconcile(dry, newer...))
-			c.matches(older)
-		},
-		"removes only if asked": func(c *callers) {
-			older, newer := c.versions()
-			c.declare(older...)
-			require.Equal(c, toNewer[:5], c.reconcile(bourse.ReconcileOptions{}, newer...))
-			require.Equal(c, toNewer[5:], c.reconcile(c.pruning(), newer...))
-			require.Len(c, c.reconcile(c.pruning()), 2)
-			c.matches(newer[1:4]) // queues and exchanges stay
-		},
-		"one refusal changes nothing": func(c *callers) {
-			older, newer := c.versions()
-			fixed := bourse.Queue{Name: c.q + "2"}
-			older = append(older, fixed, bourse.Exchange{Name: c.x + "3"})
-			c.declare(older...)
-			fixed.SingleActiveConsumer = true
-			fixed.TTL = time.Hour
-			for _, wrong := range []struct {
-				bourse.Declaration
-				is   error
-				says string
-			}{
-				{fixed, bourse.ErrPrecondition, "SingleActiveConsumer"},
-				{bourse.Exchange{Name: c.x + "3", Kind: bourse.Fanout}, bourse.ErrPrecondition, "Kind"},
-				{bourse.Queue{Name: c.r, Priorities: 2}, bourse.ErrPrecondition, "Priorities"},
-				{bourse.Binding{Exchange: c.x, Queue: c.q + "4"}, bourse.ErrNotFound, ".q4"},
-				{bourse.Binding{Exchange: c.x, Queue: c.q, Weight: 2}, bourse.ErrInvalid, "Binding.Weight"},
-				{bourse.Schedule{Name: c.q + "5", Cron: "soon"}, bourse.ErrInvalid, "Schedule.Cron"},
-			} {
-				for _, opts := range []bourse.ReconcileOptions{c.pruning(), {DryRun: true}} {
-					changes, err := c.next().Reconcile(c.ctx, opts, append(newer, wrong.Declaration)...)
-					require.ErrorIs(c, err, wrong.is)
-					require.ErrorContains(c, err, wrong.says)
-					require.NotContains(c, err.Error(), "TTL")
-					require.Empty(c, changes)
-				}
-			}
-			c.matches(older)
-		},
-		"leaves the bindings of running programs": func(c *callers) {
-			queues := []bourse.Declaration{
-				bourse.Queue{Name: c.q + "1", Transient: true, Exclusive: true},
-				bourse.Queue{Name: c.q + "2", Transient: true, AutoDelete: true}, bourse.Queue{Name: c.q + "3", Expires: time.Hour},
-			}
-			all := append([]bourse.Declaration{bourse.Exchange{Name: c.x}}, queues...)
-			for _, n := range []string{"1", "2", "3"} {
-				all = append(all, bourse.Binding{Exchange: c.x, Queue: c.q + n})
-			}
-			owner := c.next()
-			require.NoError(c, owner.Declare(c.ctx, all...))
-			for range c.all {
-				require.Empty(c, c.reconcile(c.pruning()))
-			}
-			require.NoError(c, owner.Check(all...))
-			changes, err := owner.Reconcile(c.ctx, c.pruning(), queues...)
-			require.NoError(c, err)
-			require.Len(c, changes, 3)
-		},
-		"instances that start together agree": func(c *callers) {
-			older, newer := c.versions()
-			require.Len(c, c.startTogether(older, func(b *bourse.Broker) error {
-				return b.Publish(c.ctx, bourse.Message{Exchange: c.x, RoutingKey: "old.a", Mandatory: true})
-			}), len(older))
-			c.matches(older)
-			require.Equal(c, toNewer, c.startTogether(newer, func(b *bourse.Broker) error {
-				if _, err := b.Enqueue(c.ctx, c.q, bourse.Message{}); err == nil {
-					return fmt.Errorf("queue %q is not full", c.q)
-				}
-				return b.Check(newer...)
-			}))
-			c.matches(newer)
-		},
+func reconcileCreatesUpdatesRemoves(c *callers) {
+	older, newer := c.versions()
+	require.Len(c, c.reconcile(c.pruning(), older...), len(older))
+	require.Empty(c, c.reconcile(c.pruning(), older...))
+	id := c.enqueue(c.q, bourse.Message{})
+	require.Equal(c, toNewer, c.reconcile(c.pruning(), newer...))
+	_, err := c.next().Enqueue(c.ctx, c.q, bourse.Message{})
+	require.ErrorIs(c, err, bourse.ErrQueueFull)
+	old := bourse.Message{Exchange: c.x, RoutingKey: "old.a", Mandatory: true}
+	require.ErrorIs(c, c.next().Publish(c.ctx, old), bourse.ErrUnroutable)
+	require.NoError(c, c.next().Publish(c.ctx, bourse.Message{Exchange: c.x, RoutingKey: "new.a", ID: "new"}))
+	require.Equal(c, id, c.get(c.q).ID)
+	require.Equal(c, "new", c.get(c.r).ID)
+	c.matches(newer)
+}
+
+func reconcileDryRun(c *callers) {
+	older, newer := c.versions()
+	c.declare(older...)
+	dry := c.pruning()
+	dry.DryRun = true
+	require.Equal(c, toNewer, c.reconcile(dry, newer...))
+	c.matches(older)
+}
+
+func reconcilePrunesOnlyIfAsked(c *callers) {
+	older, newer := c.versions()
+	c.declare(older...)
+	require.Equal(c, toNewer[:5], c.reconcile(bourse.ReconcileOptions{}, newer...))
+	require.Equal(c, toNewer[5:], c.reconcile(c.pruning(), newer...))
+	require.Len(c, c.reconcile(c.pruning()), 2)
+	c.matches(newer[1:4]) // queues and exchanges stay
+}
+
+func refusedReconcileChangesNothing(c *callers) {
+	older, newer := c.versions()
+	fixed := bourse.Queue{Name: c.q + "2"}
+	older = append(older, fixed, bourse.Exchange{Name: c.x + "3"})
+	c.declare(older...)
+	fixed.SingleActiveConsumer = true
+	fixed.TTL = time.Hour
+	for _, wrong := range []struct {
+		bourse.Declaration
+		is   error
+		says string
+	}{
+		{fixed, bourse.ErrPrecondition, "SingleActiveConsumer"},
+		{bourse.Exchange{Name: c.x + "3", Kind: bourse.Fanout}, bourse.ErrPrecondition, "Kind"},
+		{bourse.Queue{Name: c.r, Priorities: 2}, bourse.ErrPrecondition, "Priorities"},
+		{bourse.Binding{Exchange: c.x, Queue: c.q + "4"}, bourse.ErrNotFound, ".q4"},
+		{bourse.Binding{Exchange: c.x, Queue: c.q, Weight: 2}, bourse.ErrInvalid, "Binding.Weight"},
+		{bourse.Schedule{Name: c.q + "5", Cron: "soon"}, bourse.ErrInvalid, "Schedule.Cron"},
+	} {
+		for _, opts := range []bourse.ReconcileOptions{c.pruning(), {DryRun: true}} {
+			changes, err := c.next().Reconcile(c.ctx, opts, append(newer, wrong.Declaration)...)
+			require.ErrorIs(c, err, wrong.is)
+			require.ErrorContains(c, err, wrong.says)
+			require.NotContains(c, err.Error(), "TTL")
+			require.Empty(c, changes)
+		}
 	}
+	c.matches(older)
+}
+
+func reconcileKeepsLiveBindings(c *callers) {
+	queues := []bourse.Declaration{
+		bourse.Queue{Name: c.q + "1", Transient: true, Exclusive: true},
+		bourse.Queue{Name: c.q + "2", Transient: true, AutoDelete: true}, bourse.Queue{Name: c.q + "3", Expires: time.Hour},
+	}
+	all := append([]bourse.Declaration{bourse.Exchange{Name: c.x}}, queues...)
+	for _, n := range []string{"1", "2", "3"} {
+		all = append(all, bourse.Binding{Exchange: c.x, Queue: c.q + n})
+	}
+	owner := c.next()
+	require.NoError(c, owner.Declare(c.ctx, all...))
+	for range c.all {
+		require.Empty(c, c.reconcile(c.pruning()))
+	}
+	require.NoError(c, owner.Check(all...))
+	changes, err := owner.Reconcile(c.ctx, c.pruning(), queues...)
+	require.NoError(c, err)
+	require.Len(c, changes, 3)
+}
+
+func concurrentReconcilesAgree(c *callers) {
+	older, newer := c.versions()
+	require.Len(c, c.startTogether(older, func(b *bourse.Broker) error {
+		return b.Publish(c.ctx, bourse.Message{Exchange: c.x, RoutingKey: "old.a", Mandatory: true})
+	}), len(older))
+	c.matches(older)
+	require.Equal(c, toNewer, c.startTogether(newer, func(b *bourse.Broker) error {
+		if _, err := b.Enqueue(c.ctx, c.q, bourse.Message{}); err == nil {
+			return fmt.Errorf("queue %q is not full", c.q)
+		}
+		return b.Check(newer...)
+	}))
+	c.matches(newer)
 }

@@ -248,14 +248,3 @@ func knowsIDsInShards(c *callers) {
 	_, err := c.next().Status(c.ctx, c.q, "unknown")
 	require.ErrorIs(c, err, bourse.ErrNotFound)
 }
-
-func init() {
-	features["shards"] = map[string]func(c *callers){
-		"order holds per key":                     keepsOrder,
-		"one name serves Stats and Browse":        browsesShards,
-		"one name serves Pause, Purge and Update": managesShards,
-		"their number is fixed":                   keepsItsShards,
-		"every way leads to the shard of a key":   reachesShards,
-		"Dedup, Status and Abort":                 knowsIDsInShards,
-	}
-}

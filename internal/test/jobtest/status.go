@@ -54,88 +54,89 @@ func (c *callers) awaitStatus(queue, id string, ok func(bourse.Status) bool) bou
 	return s
 }
 
-func init() {
-	features["status"] = map[string]func(c *callers){
-		"from waiting to done": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, Priorities: 2, Status: forAnHour})
-			late, urgent := c.enqueue(c.q, bourse.Message{Transient: true}), c.enqueue(c.q, bourse.Message{Priority: 1})
-			c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobWaiting, Place: 1})
-			c.statusIs(c.q, late, bourse.Status{State: bourse.JobWaiting, Place: 2})
+func statusFromWaitingToDone(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Priorities: 2, Status: forAnHour})
+	late, urgent := c.enqueue(c.q, bourse.Message{Transient: true}), c.enqueue(c.q, bourse.Message{Priority: 1})
+	c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobWaiting, Place: 1})
+	c.statusIs(c.q, late, bourse.Status{State: bourse.JobWaiting, Place: 2})
 
-			d := c.get(c.q)
-			c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobRunning, Attempt: 1})
-			result := []byte(strings.Repeat("r", bourse.MaxResultBytes))
-			require.ErrorIs(c, d.SetResult(append(result, 0)), bourse.ErrInvalid)
-			require.NoError(c, d.SetResult(result))
-			require.NoError(c, d.AckSync(c.ctx))
-			require.ErrorIs(c, d.SetResult(nil), bourse.ErrUnknownDelivery)
-			c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobDone, Attempt: 1, Result: result})
-			c.statusIs(c.q, late, bourse.Status{State: bourse.JobWaiting, Place: 1})
+	d := c.get(c.q)
+	c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobRunning, Attempt: 1})
+	result := []byte(strings.Repeat("r", bourse.MaxResultBytes))
+	require.ErrorIs(c, d.SetResult(append(result, 0)), bourse.ErrInvalid)
+	require.NoError(c, d.SetResult(result))
+	require.NoError(c, d.AckSync(c.ctx))
+	require.ErrorIs(c, d.SetResult(nil), bourse.ErrUnknownDelivery)
+	c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobDone, Attempt: 1, Result: result})
+	c.statusIs(c.q, late, bourse.Status{State: bourse.JobWaiting, Place: 1})
 
-			_, err := c.next().Status(c.ctx, c.q, "unheard of")
-			require.ErrorIs(c, err, bourse.ErrNotFound)
-		},
-		"delayed": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
-			at := time.Now().AddDate(1, 0, 0).UTC()
-			s, due := c.status(c.q, c.enqueue(c.q, bourse.Message{DeliverAt: at}))
-			require.Equal(c, bourse.Status{State: bourse.JobWaiting}, s)
-			require.Equal(c, at, due.UTC())
-		},
-		"the result of the attempt that succeeds": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
-			c.work(c.q, func(_ context.Context, d *bourse.Delivery) error {
-				if d.Failures == 0 {
-					return errors.Join(d.SetResult([]byte("first")), errors.New("again"))
-				}
-				return d.SetResult(d.Body)
-			}, bourse.WorkOptions{})
-			id := c.enqueue(c.q, bourse.Message{Body: []byte("second")})
-			s := c.awaitStatus(c.q, id, func(s bourse.Status) bool { return s.State == bourse.JobDone })
-			require.Equal(c, bourse.Status{State: bourse.JobDone, Attempt: 2, Result: []byte("second")}, s)
-		},
-		"a result with AckAndPublish and with an inbox": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q, Status: forAnHour, Inbox: bourse.InboxMemory{Window: time.Hour}})
-			first := c.enqueue(c.q, bourse.Message{})
-			d := c.get(c.q)
-			require.NoError(c, d.SetResult([]byte("1")))
-			require.NoError(c, d.AckAndPublish(c.ctx, bourse.Message{RoutingKey: c.q, ID: "second"}))
-			c.statusIs(c.q, first, bourse.Status{State: bourse.JobDone, Attempt: 1, Result: []byte("1")})
-			inbox, err := c.next().Inbox(c.q)
-			require.NoError(c, err)
-			d = c.get(c.q)
-			require.NoError(c, d.SetResult([]byte("2")))
-			require.NoError(c, inbox.Done(c.ctx, d))
-			c.statusIs(c.q, "second", bourse.Status{State: bourse.JobDone, Attempt: 1, Result: []byte("2")})
-		},
-		"dead, and replayed": func(c *callers) {
-			near := c.r + ".near" // in a cluster it shares the log of the source, and the other may not
-			c.declare(bourse.Queue{Name: c.q, Status: forAnHour, AtomicSet: c.x, DeadLetter: bourse.DeadLetter{Exchange: c.x}},
-				bourse.Queue{Name: c.r, Status: forAnHour}, bourse.Queue{Name: near, AtomicSet: c.x},
-				bourse.Exchange{Name: c.x, Kind: bourse.Fanout},
-				bourse.Binding{Exchange: c.x, Queue: c.r}, bourse.Binding{Exchange: c.x, Queue: near})
-			id := c.enqueue(c.q, bourse.Message{})
-			require.NoError(c, c.get(c.q).Reject("no such user"))
-			s := c.awaitStatus(c.q, id, func(s bourse.Status) bool { return len(s.Where) > 0 })
-			require.ElementsMatch(c, []string{c.r, near}, s.Where)
-			s.Where = nil
-			require.Equal(c, bourse.Status{State: bourse.JobDead, Attempt: 1, Reason: bourse.ReasonRejected, Note: "no such user"}, s)
-			c.statusIs(c.r, id, bourse.Status{State: bourse.JobWaiting, Place: 1})
-			_, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
-			require.NoError(c, err)
-			c.statusIs(c.q, id, bourse.Status{State: bourse.JobWaiting, Place: 1})
-		},
-		"a queue without it, until an update": func(c *callers) {
-			c.declare(bourse.Queue{Name: c.q})
-			early := c.enqueue(c.q, bourse.Message{})
-			_, err := c.next().Status(c.ctx, c.q, early)
-			require.ErrorContains(c, err, "Queue.Status")
-			require.ErrorContains(c, c.get(c.q).SetResult(nil), "Queue.Status")
-			require.NoError(c, c.next().Update(c.ctx, bourse.Queue{Name: c.q, Status: forAnHour}))
-			c.statusIs(c.q, c.enqueue(c.q, bourse.Message{}), bourse.Status{State: bourse.JobWaiting, Place: 1})
-			_, err = c.next().Status(c.ctx, c.q, early)
-			require.ErrorIs(c, err, bourse.ErrNotFound)
-			require.NoError(c, c.next().Abort(c.ctx, c.q, early))
-		},
-	}
+	_, err := c.next().Status(c.ctx, c.q, "unheard of")
+	require.ErrorIs(c, err, bourse.ErrNotFound)
+}
+
+func statusOfDelayedJob(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
+	at := time.Now().AddDate(1, 0, 0).UTC()
+	s, due := c.status(c.q, c.enqueue(c.q, bourse.Message{DeliverAt: at}))
+	require.Equal(c, bourse.Status{State: bourse.JobWaiting}, s)
+	require.Equal(c, at, due.UTC())
+}
+
+func resultOfSuccessfulAttempt(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
+	c.work(c.q, func(_ context.Context, d *bourse.Delivery) error {
+		if d.Failures == 0 {
+			return errors.Join(d.SetResult([]byte("first")), errors.New("again"))
+		}
+		return d.SetResult(d.Body)
+	}, bourse.WorkOptions{})
+	id := c.enqueue(c.q, bourse.Message{Body: []byte("second")})
+	s := c.awaitStatus(c.q, id, func(s bourse.Status) bool { return s.State == bourse.JobDone })
+	require.Equal(c, bourse.Status{State: bourse.JobDone, Attempt: 2, Result: []byte("second")}, s)
+}
+
+func resultWithPublishAndInbox(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Status: forAnHour, Inbox: bourse.InboxMemory{Window: time.Hour}})
+	first := c.enqueue(c.q, bourse.Message{})
+	d := c.get(c.q)
+	require.NoError(c, d.SetResult([]byte("1")))
+	require.NoError(c, d.AckAndPublish(c.ctx, bourse.Message{RoutingKey: c.q, ID: "second"}))
+	c.statusIs(c.q, first, bourse.Status{State: bourse.JobDone, Attempt: 1, Result: []byte("1")})
+	inbox, err := c.next().Inbox(c.q)
+	require.NoError(c, err)
+	d = c.get(c.q)
+	require.NoError(c, d.SetResult([]byte("2")))
+	require.NoError(c, inbox.Done(c.ctx, d))
+	c.statusIs(c.q, "second", bourse.Status{State: bourse.JobDone, Attempt: 1, Result: []byte("2")})
+}
+
+func statusOfDeadAndReplayed(c *callers) {
+	near := c.r + ".near" // in a cluster it shares the log of the source, and the other may not
+	c.declare(bourse.Queue{Name: c.q, Status: forAnHour, AtomicSet: c.x, DeadLetter: bourse.DeadLetter{Exchange: c.x}},
+		bourse.Queue{Name: c.r, Status: forAnHour}, bourse.Queue{Name: near, AtomicSet: c.x},
+		bourse.Exchange{Name: c.x, Kind: bourse.Fanout},
+		bourse.Binding{Exchange: c.x, Queue: c.r}, bourse.Binding{Exchange: c.x, Queue: near})
+	id := c.enqueue(c.q, bourse.Message{})
+	require.NoError(c, c.get(c.q).Reject("no such user"))
+	s := c.awaitStatus(c.q, id, func(s bourse.Status) bool { return len(s.Where) > 0 })
+	require.ElementsMatch(c, []string{c.r, near}, s.Where)
+	s.Where = nil
+	require.Equal(c, bourse.Status{State: bourse.JobDead, Attempt: 1, Reason: bourse.ReasonRejected, Note: "no such user"}, s)
+	c.statusIs(c.r, id, bourse.Status{State: bourse.JobWaiting, Place: 1})
+	_, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
+	require.NoError(c, err)
+	c.statusIs(c.q, id, bourse.Status{State: bourse.JobWaiting, Place: 1})
+}
+
+func statusAddedByUpdate(c *callers) {
+	c.declare(bourse.Queue{Name: c.q})
+	early := c.enqueue(c.q, bourse.Message{})
+	_, err := c.next().Status(c.ctx, c.q, early)
+	require.ErrorContains(c, err, "Queue.Status")
+	require.ErrorContains(c, c.get(c.q).SetResult(nil), "Queue.Status")
+	require.NoError(c, c.next().Update(c.ctx, bourse.Queue{Name: c.q, Status: forAnHour}))
+	c.statusIs(c.q, c.enqueue(c.q, bourse.Message{}), bourse.Status{State: bourse.JobWaiting, Place: 1})
+	_, err = c.next().Status(c.ctx, c.q, early)
+	require.ErrorIs(c, err, bourse.ErrNotFound)
+	require.NoError(c, c.next().Abort(c.ctx, c.q, early))
 }

@@ -8,10 +8,6 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-func init() {
-	features["waiting"] = map[string]func(*callers){"a queue comes and goes": queueComesAndGoes}
-}
-
 func queueComesAndGoes(c *callers) {
 	c.declare(bourse.Queue{Name: c.r})
 	started := make(chan context.Context, 1)

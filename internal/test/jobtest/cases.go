@@ -1,0 +1,270 @@
+package jobtest
+
+// cases lists all cases. Each runs under the name of its function. The linter reports one that is missing here as unused.
+var cases = []func(*callers){
+	// abort.go
+	abortRunningJob,
+	abortWithoutStatus,
+	abortTransientJob,
+	abortWaitingJob,
+	abortWithoutWork,
+
+	// autoprefetch.go
+	autoPrefetchKeepsOrder,
+	autoPrefetchExcludesPrefetch,
+
+	// consumers.go
+	cancelledConsumerKeepsDeliveries,
+	cancelActivatesNextConsumer,
+	lastCancelDeletesQueue,
+	closeIsNoCancel,
+	exclusiveConsumer,
+	prefetchChanges,
+	prefetchChangesForTransient,
+	getPassesActiveConsumer,
+	currentStatsIncludeUnawaited,
+	deleteIfOfTransientQueue,
+
+	// durable.go
+	stepsResetFailures,
+	suspendedJobsStay,
+	suspendedJobsHoldNothing,
+	duplicatesKeepJournals,
+	promoteEndsSleep,
+	swallowedSuspension,
+	earlySignals,
+	refusedSignals,
+	racingSignals,
+	replayResumes,
+	staleRun,
+	durableFlowStep,
+	transientDurable,
+
+	// flowactivity.go
+	activityOfRetryingStep,
+	activityOfDelayAndRate,
+	activityOfSleepingStep,
+	activityOfShardedBatch,
+
+	// flowattention.go
+	attentionForConsumerAndReplay,
+	attentionForDeadCompensation,
+	attentionForDeadCallback,
+
+	// floworphans.go
+	replaySkipsOrphans,
+
+	// flowrecovery.go
+	retryKeepsEditsAndProgress,
+	retryRaces,
+	retryIntoFullQueue,
+	retryOfMovedLetter,
+	retryOfOpenBatch,
+	skippedStep,
+	compensation,
+	stepNamedOnFailure,
+	optionalStep,
+	flowTimeout,
+	returningLetter,
+	reasonsWithoutDeath,
+	deadCallback,
+	retryUnderWaitForReplay,
+	retryUnderCancelRest,
+	retryUnderContinue,
+	deadLetterExpired,
+	deadLetterPurged,
+	deadLetterCancelled,
+	deadLetterConsumed,
+	deadLetterEvicted,
+	deadLetterDeleted,
+	transientDeadLetterExpired,
+	transientDeadLetterPurged,
+	transientDeadLetterCancelled,
+	transientDeadLetterConsumed,
+	transientDeadLetterEvicted,
+	transientDeadLetterDeleted,
+
+	// flowrepeats.go
+	differingBatchIsRefused,
+	nothingIsStoredAfterDifference,
+	differingStartIsRefused,
+	repeatedFlowNeedsNoRoom,
+	retriedAddKeepsStep,
+	reusedFlowIDIsAnotherFlow,
+
+	// flowroom.go
+	batchStreamsThroughFullQueue,
+	batchInterruptedAtFullQueue,
+	startWaitsOnlyOnRequest,
+
+	// flows.go
+	diamondOverTwoQueues,
+	oneFlowPerID,
+	onlyRunningStepAdds,
+	stepAndJobWithSameID,
+	stepAddsSteps,
+	deadStepAwaitsReplay,
+	deadStepCancelsRest,
+	flowContinuesAfterDeadStep,
+	cancelStopsRunningStep,
+	queueOfStepIsDeleted,
+	batchSubmittedTwice,
+	invalidFlowStoresNothing,
+
+	// flowwaiters.go
+	signalBeforeRelease,
+	signalRacesWithRelease,
+	retryKeepsJournals,
+	retryOfDeadDurableStep,
+	lateStepCommit,
+	durableOnFailure,
+	committedStepIsAnEffect,
+	sameValueIsNoConflict,
+	deadOnFailureIsNoOrphan,
+	signalToDeadLetter,
+	deleteIfSeesSteps,
+	deleteIfRacesWithStart,
+	lifetimesSeeSteps,
+	resultsOfAcks,
+	deadCallbackIsNoOrphan,
+
+	// groupcontrol.go
+	groupPauseWithPriorities,
+	groupPauseWithActiveConsumer,
+	groupPauseWithShards,
+	groupPauseInTransientQueue,
+	groupPauseLetsJobFinish,
+	getPassesPausedGroup,
+	groupHasOwnConcurrency,
+	groupHasOwnRate,
+	groupControlsEndWithQueue,
+	groupControlPagesAreMerged,
+	stepInPausedGroup,
+	invalidGroupControls,
+
+	// groupmaxlength.go
+	jobContinuesInFullGroup,
+	fullGroupRefusesNew,
+	fullGroupTakesAccepted,
+
+	// groupstats.go
+	largestGroupsOfAllShards,
+
+	// kinds.go
+	eachKindReachesItsHandler,
+	reachesItsKindHandler,
+	refusedWithoutItsQueue,
+	unknownKindsLetKnownPass,
+	typedHandlerLeavesResult,
+
+	// limits.go
+	concurrencyOfGet,
+	concurrencyOverWorkers,
+	ratePerGroup,
+	backoffFreesGroup,
+	invalidLimits,
+
+	// many.go
+	batchHandlerOutcomePerJob,
+	batchHandlerRunsFlowSteps,
+
+	// parity.go
+	ordersByTopicAndID,
+	delayedExchangeDelaysOnlyItsQueues,
+	deadLetterWaitsAtDelayedExchange,
+	delayedMessageOutlivesExchange,
+	dueMessageMeetsOverflow,
+	strictLimitsCountBodies,
+	refusedMessageIsDeadLettered,
+	retryOfRefusedIsNoDuplicate,
+	quorumPriorities,
+
+	// progress.go
+	nextAttemptResumesProgress,
+	statusAndBrowseShowProgress,
+	staleAttemptSavesNoProgress,
+	progressSurvivesReplay,
+	newArgumentsResetProgress,
+
+	// reconcile.go
+	reconcileCreatesUpdatesRemoves,
+	reconcileDryRun,
+	reconcilePrunesOnlyIfAsked,
+	refusedReconcileChangesNothing,
+	reconcileKeepsLiveBindings,
+	concurrentReconcilesAgree,
+
+	// retries.go
+	retriesOfJobQueue,
+	severalRetryLimitsInQueue,
+	missedDeadlineCountsAsFailure,
+	jobHasOwnBackoff,
+	retrySettingsSurviveReplay,
+	retriesOfSchedule,
+	invalidRetries,
+
+	// routing.go
+	propertiesSurviveReplay,
+	propertiesInEveryPublish,
+	oneCopyForAllKeys,
+	exchangesMatchAllKeys,
+	deadLetterKeepsAllKeys,
+	deadLetterGoesToNamedQueue,
+	internalExchangeRefusesPublish,
+	exchangeEndsWithLastBinding,
+	notesAreKeptNotCompared,
+
+	// shards.go
+	keepsOrder,
+	browsesShards,
+	managesShards,
+	keepsItsShards,
+	reachesShards,
+	knowsIDsInShards,
+
+	// status.go
+	statusFromWaitingToDone,
+	statusOfDelayedJob,
+	resultOfSuccessfulAttempt,
+	resultWithPublishAndInbox,
+	statusOfDeadAndReplayed,
+	statusAddedByUpdate,
+
+	// timeouts.go
+	timeoutSurvivesReplay,
+	longerJobTimeoutHolds,
+	scheduleKeepsKindAndTimeout,
+	middlewareOrder,
+
+	// unique.go
+	submitReportsDuplicate,
+	submitBatchReturnsIDs,
+	duplicateInAllQueues,
+	duplicateAfterBackpressure,
+	uniqueByArguments,
+	uniqueUntilStart,
+	requeuedJobHasNotStarted,
+	repeatOfStartedJobNeedsRoom,
+	debounce,
+
+	// wait.go
+	waitForEachEnd,
+	waitForJobThatCannotEnd,
+	waitForTypedResult,
+	finishedPagesAndFilters,
+	invalidFinishedQuery,
+
+	// waitforqueue.go
+	queueComesAndGoes,
+
+	// work.go
+	rejectedJobIsDeadLettered,
+
+	// workqueues.go
+	weightsGiveShares,
+	jobsStayQueuedWhileBusy,
+	burstUsesNoRate,
+	freeWorkTakesNextJob,
+	deletedQueueEndsWork,
+	workOneTakesOne,
+}
