@@ -3,17 +3,17 @@
 //
 // # Start here
 //
-// Most programs need only [NewBroker], [JobQueue], [Broker.Declare], [Broker.Enqueue], [Broker.Work] and [Broker.Shutdown]:
+// Most programs need only [NewBroker], [JobQueue], [Broker.Reconcile], [Broker.Enqueue], [Broker.Work] and [Broker.Shutdown]:
 //
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "data", Logger: slog.Default()})
 //	defer b.Shutdown(context.Background())
 //
-//	err = b.Declare(ctx, bourse.JobQueue("mail"))
+//	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"}, bourse.JobQueue("mail"))
 //	id, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body})
 //	err = b.Work(ctx, "mail", send, bourse.WorkOptions{Concurrency: 8})
 //
 // Here send is a [Handler]. If it returns nil, the job is done; if it returns an error, the job is retried. Add [Kind] and [Mux] for typed
-// jobs, and use [Broker.Reconcile] in place of Declare if your settings change between releases.
+// jobs.
 //
 // The manual is in the module's docs directory. Begin with docs/guide/tutorial.md, or with docs/rabbitmq/move.md if you know AMQP.
 //

@@ -204,7 +204,7 @@ func TestFlowRecipeCompensation(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if e := effects["charge"]; e == flow.EffectApplied || e == flow.EffectUnknown {
+		if _, ran := effects["charge"]; ran {
 			return refund(ctx, order)
 		}
 		return nil

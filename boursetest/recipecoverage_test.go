@@ -1,6 +1,7 @@
 package boursetest_test
 
-// Goal: no recipe in the manual is without a test. Method: each block of Go in a page is looked up in the source of the tests.
+// Goal: no recipe of these pages is without a test. Method: each block of Go in a page is looked up in the source of the tests. The
+// recipes of the guide are run by internal/test/manual.
 
 import (
 	"os"
@@ -39,8 +40,7 @@ func TestEachRecipeHasATest(t *testing.T) {
 	}
 	source := read("recipes_test.go") + read("recipes_durable_test.go") + read("recipes_many_test.go") + read("recipes_tenants_test.go")
 	pages := []string{
-		"../README.md", "../docs/reference/jobs.md", "../docs/reference/workers.md", "../docs/reference/schedules.md", "../docs/reference/declarations.md",
-		"../docs/reference/shards.md", "../docs/durable.md", "../docs/batch-handlers.md", "../docs/tenants.md",
+		"../docs/reference/workers.md", "../docs/reference/shards.md", "../docs/durable.md", "../docs/batch-handlers.md", "../docs/tenants.md",
 	}
 	for _, page := range pages {
 		recipes, missing := untested(read(page), source)

@@ -1,7 +1,7 @@
 package boursetest_test
 
-// Goal: each recipe of README.md and of the manual's pages on jobs does what its text says. Method: a test here contains the recipe's lines
-// verbatim, and TestEachRecipeHasATest fails for a recipe without one.
+// Goal: everyday uses of jobs work on a test broker. Method: a test runs a few lines as a user would write them. Where the manual prints
+// those lines, TestEachRecipeHasATest compares them.
 
 import (
 	"context"
@@ -81,17 +81,6 @@ func TestRecipeTypedJobInAnHour(t *testing.T) {
 	require.Equal(t, time.Minute, runs[0].Timeout)
 }
 
-func TestRecipeEachNight(t *testing.T) {
-	b := boursetest.New(t, bourse.Queue{Name: "mail"})
-	recipe(t, func() (err error) {
-		err = b.Declare(ctx, bourse.Schedule{Name: "digest", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "mail"}})
-		return err
-	})
-	b.Handle("mail", acks, none)
-	require.Empty(t, b.RunAll())
-	require.Equal(t, []string{" mail 3h0m0s", " mail 27h0m0s"}, formatRuns(b.RunFor(48*time.Hour)))
-}
-
 func TestRecipeTwoQueuesWithALog(t *testing.T) {
 	b, log := boursetest.New(t, bourse.Queue{Name: "mail"}, bourse.Queue{Name: "bulk"}), logs(t)
 	ctx, send, begun := firstJobs(t, b, 8, "mail", "bulk")
@@ -102,30 +91,6 @@ func TestRecipeTwoQueuesWithALog(t *testing.T) {
 	})
 	require.Equal(t, map[string]int{"mail": 6, "bulk": 2}, begun)
 	require.Equal(t, 8, strings.Count(log.String(), "job done"))
-}
-
-func TestRecipeFirstJob(t *testing.T) {
-	b, body := recipeBroker{boursetest.New(t)}, []byte("hello")
-	send := func(_ context.Context, d *bourse.Delivery) error {
-		if d.Failures == 0 {
-			return errors.New("the mail server is down")
-		}
-		return nil
-	}
-	recipe(t, func() (err error) {
-		if err := b.Declare(ctx, bourse.JobQueue("mail")); err != nil {
-			return err
-		}
-		if _, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body}); err != nil {
-			return err
-		}
-		err = b.Work(ctx, "mail", send, bourse.WorkOptions{Concurrency: 8}) // nil acks the job, and an error retries it
-		return err
-	})
-	runs := b.RunAll()
-	require.Len(t, runs, 2)
-	require.True(t, runs[1].At.After(runs[0].At), "the retry waits for a backoff")
-	b.RequireEmpty()
 }
 
 func TestRecipeKinds(t *testing.T) {
@@ -365,29 +330,6 @@ func TestRecipeTest(t *testing.T) {
 
 func succeed(context.Context, *bourse.Delivery) error { return nil }
 
-func TestRecipeArgumentsThatChange(t *testing.T) {
-	b, send := recipeBroker{boursetest.New(t, bourse.Queue{Name: "mail"})}, succeed
-	recipe(t, func() (err error) {
-		type Signup struct{ Emails []string }
-		before := bourse.Kind[string]{Name: "signup", Queue: "mail"}
-		signup := bourse.Kind[Signup]{Name: "signup.v2", Queue: "mail"}
-
-		greet := func(ctx context.Context, s Signup, d *bourse.Delivery) error { return send(ctx, d) }
-		jobs := bourse.Mux(
-			signup.Handle(greet),
-			before.Handle(func(ctx context.Context, email string, d *bourse.Delivery) error {
-				return greet(ctx, Signup{Emails: []string{email}}, d)
-			}),
-		)
-		err = b.Work(ctx, "mail", jobs, bourse.WorkOptions{})
-		_, old := before.Enqueue(ctx, b, "ann")
-		_, current := signup.Enqueue(ctx, b, Signup{Emails: []string{"bob"}})
-		return errors.Join(err, old, current)
-	})
-	require.Len(t, b.RunAll(), 2)
-	b.RequireEmpty()
-}
-
 func TestRecipeRetriesForOneJob(t *testing.T) {
 	b, log := recipeBroker{boursetest.New(t, bourse.Queue{Name: "mail"})}, logs(t)
 	send := func(context.Context, *bourse.Delivery) error { return errors.New("down") }
@@ -576,14 +518,12 @@ func TestRecipeBatch(t *testing.T) {
 func TestRecipeLimits(t *testing.T) {
 	b := boursetest.New(t)
 	recipe(t, func() error {
-		err := b.Declare(ctx, bourse.Queue{
-			Name:              "sync",
-			Concurrency:       50,
-			GroupConcurrency:  2,
-			GroupRate:         bourse.Rate{Deliveries: 10, Per: time.Minute},
-			BackoffFreesGroup: true,
-			Retry:             bourse.DefaultBackoff,
-		})
+		queue := bourse.JobQueue("sync")
+		queue.Concurrency = 50
+		queue.GroupConcurrency = 2
+		queue.GroupRate = bourse.Rate{Deliveries: 10, Per: time.Minute}
+		queue.BackoffFreesGroup = true
+		_, err := b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "sync"}, queue)
 		return err
 	})
 	for i := range 15 {

@@ -28,6 +28,6 @@ func TestServersHaveReadTimeouts(t *testing.T) {
 		}
 	}
 	if found < 3 {
-		t.Errorf("found %d servers, want at least those of service, shop and docs/reference/operations.md", found)
+		t.Errorf("found %d servers, want at least those of service, shop and the tutorial", found)
 	}
 }

@@ -1,6 +1,6 @@
 package examples_test
 
-// Goal: the service in shop/ stays as short as the README says, and stops cleanly. Method: its lines are counted, and it runs as a process
+// Goal: the service in shop/ stays as short as the manual says, and stops cleanly. Method: its lines are counted, and it runs as a process
 // on a free port of loopback. These tests are outside the folder, since they are not part of the example.
 
 import (

@@ -15,7 +15,12 @@ import (
 
 type User struct{ Email string }
 
-var welcome = bourse.Kind[User]{Name: "welcome", Queue: "mail"}
+func mailQueue() bourse.Queue { return bourse.JobQueue("mail") }
+
+var (
+	welcome = bourse.Kind[User]{Name: "welcome", Queue: "mail"}
+	jobs    = bourse.Mux(welcome.Handle(sendWelcome))
+)
 
 func sendWelcome(ctx context.Context, u User, _ *bourse.Delivery) error {
 	slog.InfoContext(ctx, "welcome", "to", u.Email)
@@ -37,7 +42,7 @@ func run() error {
 		return err
 	}
 	defer b.Close()
-	if err := b.Declare(ctx, bourse.JobQueue("mail")); err != nil {
+	if err := declare(ctx, b, mailQueue()); err != nil {
 		return err
 	}
 
@@ -46,6 +51,11 @@ func run() error {
 	}
 
 	// After a signal, Work lets the running jobs finish, and returns.
-	jobs := bourse.Mux(welcome.Handle(sendWelcome))
 	return b.Work(ctx, "mail", jobs, bourse.WorkOptions{Concurrency: 8, Timeout: time.Minute})
+}
+
+// declare creates or updates ds. It also removes the schedules and bindings under the prefix that are no longer among them.
+func declare(ctx context.Context, b *bourse.Broker, ds ...bourse.Declaration) error {
+	_, err := b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"}, ds...)
+	return err
 }

@@ -74,6 +74,9 @@ func makeFolder(t *testing.T) string {
 		switch {
 		case i%30 == 7:
 			text = "package p\n\nfunc {"
+			if i > 7 {
+				name = filepath.Join(folder, "testdata", filepath.Base(name))
+			}
 		case i%10 == 3:
 			name = filepath.Join(folder, "z", fmt.Sprintf("urgent_%d.go", i))
 		}
@@ -94,6 +97,7 @@ func TestKilledRunsGetTheSameTotals(t *testing.T) {
 	for _, part := range []string{
 		"total    87 files parsed, 3 failed; 87 functions, ",
 		"failed   3/f07.go: died of delivery_limit after 4 failures: 3:6: expected 'IDENT', found '{'",
+		"note     2 files in testdata are broken on purpose",
 		"queue    90 jobs, 99 deliveries: 9 redelivered",
 		"urgent   9 files match urgent_*.go; they were results 1 to ",
 		"dead     3 of delivery_limit, after 12 deliveries that failed\n",
@@ -101,6 +105,9 @@ func TestKilledRunsGetTheSameTotals(t *testing.T) {
 		if !strings.Contains(out, part) {
 			t.Errorf("%q is not in\n%s", part, out)
 		}
+	}
+	if !strings.HasSuffix(out, nextSteps) {
+		t.Errorf("the output does not end with what to try next:\n%s", out)
 	}
 	if strings.Contains(out, "WARN") {
 		t.Errorf("a run that went well has warned:\n%s", out)
@@ -173,7 +180,7 @@ func TestAllDeadLettersAreReported(t *testing.T) {
 	}
 	listDead(&first, failed, false)
 	listed := strings.Count(first.String(), "failed   ")
-	if listed != maxListed || !strings.HasSuffix(first.String(), " and 25 more, which -all lists\n") {
+	if listed != 3 || !strings.HasSuffix(first.String(), " and 42 more, which -all lists\n") {
 		t.Errorf("%d are listed:\n%s", listed, &first)
 	}
 	listDead(&all, failed, true)

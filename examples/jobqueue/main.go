@@ -6,8 +6,8 @@
 //
 // FOLDER defaults to the source of the standard library. Try running it a few times with -kill-after 2000.
 //
-// A file that does not parse is retried and then dead-lettered. The output ends with the number of dead letters for each reason, and
-// lists the first 20 with their errors (all of them with -all).
+// A file that does not parse is retried and then dead-lettered. The standard library has such files on purpose, to test Go's own tools.
+// The output counts the dead letters, and lists the first three with their errors (all of them with -all).
 //
 // It uses these queues, in plan.go, work.go and collect.go:
 //
@@ -67,7 +67,7 @@ func main() {
 	flag.IntVar(&opts.workers, "workers", runtime.NumCPU(), "number of concurrent jobs")
 	flag.StringVar(&opts.urgent, "urgent", "", "parse files first whose path or name matches this `glob`, such as 'net/http/*'")
 	flag.IntVar(&opts.killAfter, "kill-after", 0, "kill this process (SIGKILL) after `N` jobs")
-	flag.BoolVar(&opts.all, "all", false, "list every file that failed, not only the first 20")
+	flag.BoolVar(&opts.all, "all", false, "list every file that failed, not only the first three")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -161,7 +161,7 @@ func run(ctx context.Context, opts options, out io.Writer) (err error) {
 		return paused(ctx, c, p, err)
 	}
 	opts.urgent = p.mark.Urgent // may come from an earlier run
-	if err := report(out, b, c, opts, show, started); err != nil {
+	if err := report(context.WithoutCancel(ctx), out, b, c, opts, show, started); err != nil {
 		return err
 	}
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -70,7 +71,7 @@ func (p *progress) end() {
 }
 
 // report prints the combined results of all runs.
-func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *progress, started time.Time) error {
+func report(ctx context.Context, out io.Writer, b *bourse.Broker, c *collector, opts options, p *progress, started time.Time) error {
 	urgent := opts.urgent
 	var functions, lines, parsed, first, last, urgentFiles int
 	var failed []outcome
@@ -99,8 +100,13 @@ func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *prog
 		fmt.Fprintf(out, "urgent   %s files match %s; they were results %s to %s of %s\n",
 			number(urgentFiles), urgent, number(first), number(last), number(c.results))
 	}
+	explainDead(out, failed)
 	listDead(out, failed, opts.all)
-	jobs, _ := b.QueueStats("jobs")
+	groupDead(out, failed)
+	jobs, err := b.QueueStatsContext(ctx, "jobs")
+	if err != nil {
+		return err
+	}
 	fmt.Fprintf(out, "total    %s files parsed, %s failed; %s functions, %s lines\n",
 		number(parsed), number(len(failed)), number(functions), number(lines))
 	fmt.Fprintf(out, "sha256   %x of all paths and sums\n", sum.Sum(nil))
@@ -109,11 +115,33 @@ func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *prog
 		number(int(jobs.Enqueued)), number(int(jobs.Delivered)), number(int(jobs.Delivered-jobs.Enqueued)))
 	fmt.Fprintf(out, "time     %.1f s, %s jobs in this run, %.0f jobs/s\n", time.Since(started).Seconds(),
 		number(p.now()), float64(p.now())/max(p.took.Seconds(), 0.001))
-	groupDead(out, failed)
+	fmt.Fprint(out, nextSteps)
 	return nil
 }
 
-const maxListed = 20 // number of dead letters that are listed without -all
+const nextSteps = `
+Try next:
+  go run ./examples/jobqueue -kill-after 2000      kill it midway; a run without the flag resumes, with the same totals
+  go run ./examples/jobqueue -urgent 'net/http/*'  give some jobs a higher priority
+  go run ./examples/service                        see dead letters in the web UI, and replay them
+Then write your own: docs/guide/tutorial.md
+`
+
+// explainDead tells the reader which failures are expected. It says nothing of files outside testdata, which may really be broken.
+func explainDead(out io.Writer, failed []outcome) {
+	expected := 0
+	for _, o := range failed {
+		if strings.Contains("/"+o.Path, "/testdata/") {
+			expected++
+		}
+	}
+	if expected > 0 {
+		fmt.Fprintf(out, "note     %s files in testdata are broken on purpose. Their jobs were retried, and became dead letters:\n",
+			number(expected))
+	}
+}
+
+const maxListed = 3 // number of dead letters that are listed without -all
 
 // listDead prints each dead letter, or the first few.
 func listDead(out io.Writer, failed []outcome, all bool) {

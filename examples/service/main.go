@@ -78,9 +78,9 @@ func run(ctx context.Context, c config, out io.Writer) error {
 	}
 	defer b.Close()
 	digest := bourse.Message{RoutingKey: "mail", Body: []byte(`{"to":"team@example.com","subject":"Yesterday's sign-ups"}`)}
-	err = b.Declare(ctx,
-		bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff},
-		bourse.Schedule{Name: "daily-digest", Cron: "0 7 * * *", Message: digest})
+	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"},
+		bourse.JobQueue("mail"),
+		bourse.Schedule{Name: "mail.digest", Cron: "0 7 * * *", Message: digest})
 	if err != nil {
 		return err
 	}

@@ -1,5 +1,4 @@
-// Shop accepts orders over HTTP, responds with 202 Accepted, and does the work in the background. The Location header links to the
-// status.
+// Shop accepts orders over HTTP, and does the work in the background. Location links to the status, by an ID that nobody can guess.
 //
 //	curl -i localhost:8080/orders -d '{"Email": "ada@example.com", "Card": "4242", "Priority": 1}'
 package main
@@ -7,6 +6,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"log/slog"
@@ -75,7 +75,7 @@ func api(b *bourse.Broker) http.Handler {
 		var o Order
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&o); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
-		} else if id, err := charge.With(bourse.Message{Priority: o.Priority}).Enqueue(r.Context(), b, o); err != nil {
+		} else if id, err := charge.With(bourse.Message{ID: rand.Text(), Priority: o.Priority}).Enqueue(r.Context(), b, o); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		} else {
 			w.Header().Set("Location", "/orders/"+id)

@@ -8,7 +8,7 @@ import (
 
 // The web process and the workers share these declarations, so the compiler checks that they agree.
 var (
-	mailQueue = bourse.Queue{Name: "mail", Status: bourse.StatusMemory{Window: time.Hour}}
+	mailQueue = bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff, Status: bourse.StatusMemory{Window: time.Hour}}
 	welcome   = bourse.Kind[signup]{Name: "welcome", Queue: mailQueue.Name}
 	mailing   = bourse.Kind[newsletter]{Name: "newsletter", Queue: mailQueue.Name}
 )

@@ -20,9 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// finishedPrograms has the directory that holds the files which a page ends up with.
-var finishedPrograms = map[string]string{"README.md": "examples/hello", "docs/guide/tutorial.md": "examples/tutorial"}
-
 // program holds the texts of source files, by name.
 type program map[string]string
 
@@ -43,10 +40,12 @@ func TestPrograms(t *testing.T) {
 			}
 		}
 	}
-	for name, dir := range finishedPrograms {
-		require.NotEmpty(t, steps[name], "%s runs no program", name)
-		requireFiles(t, dir, name, steps[name][len(steps[name])-1].program)
-	}
+	readme := steps["README.md"]
+	require.NotEmpty(t, readme, "the README runs no program")
+	requireFiles(t, "examples/hello", "the quick start", readme[0].program)
+	tutorial := steps["docs/guide/tutorial.md"]
+	require.NotEmpty(t, tutorial, "the tutorial runs no program")
+	requireFiles(t, "examples/tutorial", "the tutorial", tutorial[len(tutorial)-1].program)
 
 	binary := linkTogether(t, programs)
 	for name, steps := range steps {
@@ -122,31 +121,36 @@ func requireFiles(t *testing.T, dir, page string, want program) {
 // CPU seconds each time. Each program becomes a package in an overlay, so nothing is written to the repository.
 func linkTogether(t *testing.T, programs []program) (binary string) {
 	const parent = "internal/test/manual/generated"
-	scratch := t.TempDir()
-	overlay := map[string]string{}
-	add := func(name, text string) {
-		overlay[filepath.FromSlash(path.Join(parent, name))] = writeFile(t, scratch, fmt.Sprint(len(overlay)), text)
-	}
-
+	generated := program{}
 	var imports, mains string
 	for i, files := range programs {
 		pkg := fmt.Sprint("program", i)
 		for name, text := range files {
-			add(path.Join(pkg, name), strings.Replace(text, "package main\n", "package "+pkg+"\n", 1))
+			generated[path.Join(pkg, name)] = strings.Replace(text, "package main\n", "package "+pkg+"\n", 1)
 		}
-		add(path.Join(pkg, "export.go"), "package "+pkg+"\nvar Main = main\n")
+		generated[path.Join(pkg, "export.go")] = "package " + pkg + "\nvar Main = main\n"
 		imports += fmt.Sprintf("import %q\n", path.Join(bourse, parent, pkg))
 		mains += fmt.Sprintf(`"%d": %s.Main, `, i, pkg)
 	}
-	add("main.go", fmt.Sprintf(`package main
+	generated["main.go"] = fmt.Sprintf(`package main
 import "os"
 %s
 func main() { map[string]func(){%s}[os.Getenv("MANUAL_PROGRAM")]() }
-`, imports, mains))
+`, imports, mains)
 
+	binary = filepath.Join(t.TempDir(), "programs")
+	run(t, root, "go", "build", "-overlay", writeOverlay(t, parent, generated), "-o", binary, "./"+parent)
+	return binary
+}
+
+// writeOverlay returns the value of the go command's flag -overlay that adds files to the directory dir.
+func writeOverlay(t *testing.T, dir string, files program) string {
+	scratch := t.TempDir()
+	overlay := map[string]string{}
+	for name, text := range files {
+		overlay[filepath.FromSlash(path.Join(dir, name))] = writeFile(t, scratch, fmt.Sprint(len(overlay)), text)
+	}
 	config, err := json.Marshal(map[string]any{"Replace": overlay})
 	require.NoError(t, err)
-	binary = filepath.Join(scratch, "programs")
-	run(t, root, "go", "build", "-overlay", writeFile(t, scratch, "overlay.json", string(config)), "-o", binary, "./"+parent)
-	return binary
+	return writeFile(t, scratch, "overlay.json", string(config))
 }

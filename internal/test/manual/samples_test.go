@@ -62,6 +62,7 @@ var pageDeclarations = map[string]map[string]string{
 	},
 	"docs/reference/moving-messages.md": {"far": "*bourse.Broker"},
 	"docs/reference/monitoring.md":      {"traced": "*otelbourse.Broker"},
+	"docs/remote.md":                    {"site": "*http.Server", "worker": "*bourse.Worker", "srv": "*remote.Server"},
 	"docs/outbox.md": {
 		"box": "*outbox.Box", "db": "*sql.DB", "tx": "*sql.Tx", "traced": "*otelbourse.Broker",
 		"o": "struct{ Customer string; Amount int }", "placed": "bourse.Kind[any]",
@@ -81,7 +82,7 @@ var modules = map[string]string{
 }
 
 // recipePages share variables between their blocks named go. Tests in package boursetest compile and run each of those blocks.
-var recipePages = []string{"docs/reference/jobs.md", "docs/tenants.md", "docs/batch-handlers.md", "docs/flows.md"}
+var recipePages = []string{"docs/tenants.md", "docs/batch-handlers.md", "docs/flows.md"}
 
 func TestSamples(t *testing.T) {
 	dir := t.TempDir()
@@ -94,8 +95,8 @@ func TestSamples(t *testing.T) {
 			formatted, err := format.Source([]byte(b.text))
 			require.NoError(t, err, b.String())
 			require.Equal(t, string(formatted), b.text, "%s is not formatted", b)
-			if b.language == "go" && (b.isSourceFile() || slices.Contains(recipePages, p.path)) {
-				continue // TestPrograms runs the former
+			if b.language == "go" && (b.isSourceFile() || isGuide(p.path) || slices.Contains(recipePages, p.path)) {
+				continue // TestPrograms and TestRecipes run the first two
 			}
 			source := sourceOf(t, b)
 			if moduleOf(t, source) != *module {
@@ -148,14 +149,19 @@ func sourceOf(t *testing.T, b block) string {
 	// The inner block lets a sample declare b or err anew.
 	function := fmt.Sprintf("func _(%s) (err error) {\n{\n%s%s}\nreturn err\n}\n", &parameters, text, &uses)
 
-	source := "package samples\n"
-	used := qualifiers(parseFile(t, source+function))
+	return withImports(t, "samples", function)
+}
+
+// withImports returns a file of the package pkg that has the declarations, and imports the packages that they use.
+func withImports(t *testing.T, pkg, declarations string) string {
+	source := "package " + pkg + "\n"
+	used := qualifiers(parseFile(t, source+declarations))
 	for _, p := range packages {
 		if used[path.Base(p)] {
 			source += fmt.Sprintf("import %q\n", p)
 		}
 	}
-	return source + function
+	return source + declarations
 }
 
 func moduleOf(t *testing.T, source string) string {

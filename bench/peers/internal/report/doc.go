@@ -6,7 +6,7 @@
 //   - markdown.go, wins.go: the tables; where a peer wins
 //   - method.go: the table that says how a run was made
 //   - waits.go: the table of the figures in units of one fsync
-//   - summary.go, headline.go: the shorter tables of the manual; the sentences of the README
+//   - summary.go, headline.go: the shorter tables of the manual; that of the README
 //   - outbox.go: the comparison of the outbox with River
 //   - format.go: numbers, tables and paragraphs
 //   - progress.go: the lines that a run prints

@@ -36,9 +36,6 @@ func Docs(root string, runs results.Runs) (map[string]string, error) {
 		performance = "\n" + summary(runs)
 		readme = "\n" + headline(runs)
 	}
-	if drawn[throughputChart] != "" {
-		readme += fmt.Sprintf("![%s](docs/%s/%s)\n\n", throughputAlt, chartDir, throughputChart)
-	}
 	files := map[string]string{}
 	for _, name := range []string{throughputChart, slowDiskChart, cpuChart, confirmChart, deliveryChart, memoryChart} {
 		files[path.Join("docs", chartDir, name)] = drawn[name]

@@ -1,86 +1,56 @@
 package report
 
-import (
-	"fmt"
-	"strings"
+import "github.com/boursemq/bourse/bench/peers/internal/results"
 
-	"github.com/boursemq/bourse/bench/peers/internal/results"
-)
+// headlineRows are the rows of the README's table. Each shows the best of its systems, so that no peer appears in a slow set-up.
+var headlineRows = []struct {
+	title   string
+	systems []string
+}{
+	{"**bourse**, `PublishAsync` and `Subscribe`", []string{"bourse"}},
+	{"**bourse**, `Enqueue` and `Work`, 64 goroutines each", []string{"bourse-jobs"}},
+	{"**bourse** as a server, over AMQP", []string{"bourse-amqp"}},
+	{"RabbitMQ", []string{"rabbitmq", "rabbitmq3"}},
+	{"NATS JetStream, without fsync", []string{"nats", "nats3"}},
+	{"NATS JetStream, with fsync", []string{"nats-fsync", "nats3-fsync"}},
+	{"River", []string{"river-sqlite", "river-sqlite-jobs", "river-postgres", "river-postgres-jobs"}},
+	{"asynq", []string{"asynq"}},
+}
 
-// headline returns the README's paragraph for each disk. A sentence is left out if the run lacks one of its figures.
+// headline returns the README's table of end-to-end throughput, with a column for each disk.
 func headline(runs results.Runs) string {
-	var p page
+	header := []string{"System"}
 	for _, r := range runs.Comparisons() {
-		h := &sentences{run: r}
-		h.add("A durable write takes %s ms.", h.ms("floor", results.W4))
-		h.add("One process enqueues and handles %s jobs a second, and a single `Enqueue` takes %s ms.",
-			h.rate("bourse-jobs", results.W2), h.ms("bourse-jobs", results.W4))
-		h.add("Used in the same way, the fastest of River and asynq handles %s.", h.rate(fastestJobQueue(r), results.W2))
-		h.add("A single handler of bourse beside the 64 callers handles %s jobs a second.", h.rate("bourse-jobs", results.Handlers1))
-		h.add("Three nodes handle %s jobs a second, and confirm in %s ms.",
-			h.rate("bourse3-jobs", results.W2), h.ms("bourse3-jobs", results.W4))
-		h.add("One handler there handles %s jobs a second, or %s with the automatic prefetch.",
-			h.rate("bourse3-jobs", results.Handlers1), h.rate("bourse3-prefetch", results.Handlers1))
-		if len(h.all) == 0 {
-			continue
-		}
-		disk := "**On a fast disk.**"
+		disk := "Fast disk"
 		if r.Delays.Fsync > 0 {
-			disk = fmt.Sprintf("**On a slow disk**, with %s added to each fsync, as on a cloud volume.", milliseconds(r.Delays.Fsync))
+			disk = milliseconds(r.Delays.Fsync) + " added to each fsync"
 		}
-		p.paragraph("%s %s", disk, strings.Join(h.all, " "))
+		header = append(header, disk)
 	}
+	var rows [][]string
+	for _, row := range headlineRows {
+		cells := []string{row.title}
+		for _, r := range runs.Comparisons() {
+			cells = append(cells, bestThroughput(r, row.systems))
+		}
+		rows = append(rows, cells)
+	}
+	var p page
+	p.table(rows, header...)
 	return p.String()
 }
 
-// fastestJobQueue returns the name of the peer with the highest throughput through its job API.
-func fastestJobQueue(r *results.Run) (fastest string) {
-	for _, name := range []string{"river-sqlite-jobs", "river-postgres-jobs", "asynq"} {
-		if r.System(name).Median(results.W2, results.Rate) > r.System(fastest).Median(results.W2, results.Rate) {
-			fastest = name
+// bestThroughput returns the cell for the fastest of the systems.
+func bestThroughput(r *results.Run, systems []string) string {
+	var best *results.System
+	for _, name := range systems {
+		if s := r.System(name); s.Median(results.W2, results.Rate) > best.Median(results.W2, results.Rate) {
+			best = s
 		}
 	}
-	return fastest
-}
-
-// sentences collects the sentences about one run.
-type sentences struct {
-	run *results.Run
-	all []string
-}
-
-// figure is a number in a sentence. The zero value was not measured.
-type figure struct {
-	value float64
-	rerun bool
-}
-
-func (h *sentences) rate(system, workload string) figure {
-	return h.figure(system, workload, results.Rate, 1)
-}
-func (h *sentences) ms(system, workload string) figure {
-	return h.figure(system, workload, results.P50, milli)
-}
-
-func (h *sentences) figure(system, workload string, m results.Metric, factor float64) figure {
-	s := h.run.System(system)
-	return figure{value: s.Median(workload, m) * factor, rerun: s != nil && s.Rerun != nil}
-}
-
-// add adds a sentence, whose format ends with a full stop.
-func (h *sentences) add(format string, figures ...figure) {
-	var numbers []any
-	rerun := false
-	for _, f := range figures {
-		if f.value == 0 {
-			return
-		}
-		numbers = append(numbers, number(f.value))
-		rerun = rerun || f.rerun
+	cell := number(best.Median(results.W2, results.Rate))
+	if best != nil && best.Rerun != nil {
+		cell += " (in a separate run)"
 	}
-	text := fmt.Sprintf(format, numbers...)
-	if rerun {
-		text = strings.TrimSuffix(text, ".") + " (measured in a separate run)."
-	}
-	h.all = append(h.all, text)
+	return cell
 }

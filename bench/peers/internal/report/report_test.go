@@ -105,11 +105,14 @@ func TestSlowDiskIsNamed(t *testing.T) {
 	require.Contains(t, text, "| Rounds | 3 of 3 s for the floor and bourse, and 1 for the other systems; results are medians |")
 	require.Equal(t, 1, strings.Count(text, "### Latency compared\n"))
 	require.Equal(t, 1, strings.Count(text, "### Latency compared, slow disk\n"))
-	require.Equal(t, "**On a fast disk.** One process enqueues and handles 100,000 jobs a second, and a single `Enqueue` takes 2.00 ms. "+
-		"Used in the same way, the fastest of River and asynq handles 1,000. "+
-		"**On a slow disk**, with 2 ms added to each fsync, as on a cloud volume. A durable write takes 2.50 ms. "+
-		"One process enqueues and handles 8,000 jobs a second, and a single `Enqueue` takes 3.00 ms. "+
-		"Used in the same way, the fastest of River and asynq handles 300.", strings.Join(strings.Fields(headline(runs)), " "))
+	require.Contains(t, headline(runs), "| System | Fast disk | 2 ms added to each fsync |")
+}
+
+func TestHeadlineHasTheBestOfEachPeer(t *testing.T) {
+	text := headline(results.Runs{madeUpRun(), madeUpSlowRun()})
+	require.Contains(t, text, "64 goroutines each | 100,000 | 8,000 |")
+	require.Contains(t, text, "| River | 2,000 |", "its batches are faster than its job API")
+	require.Contains(t, text, "| asynq | – |", "it was skipped")
 }
 
 func TestRerunIsMarked(t *testing.T) {
@@ -126,7 +129,7 @@ func TestRerunIsMarked(t *testing.T) {
 	require.Contains(t, text, "| <river-sqlite-jobs> | 100 |", "the slow run keeps its own")
 	require.Contains(t, text, "not measured: asynq † | 20.0 |")
 	require.Contains(t, charts(first)[throughputChart], "river-sqlite-jobs&gt; †")
-	require.Contains(t, strings.Join(strings.Fields(headline(runs)), " "), "5,000 (measured in a separate run).")
+	require.Contains(t, headline(runs), "| River | 5,000 (in a separate run) |")
 
 	again.Systems = []results.System{madeUp("rabbitmq", results.Peer, 0.002, 5000)}
 	delete(again.Systems[0].Samples, results.W4)
@@ -176,7 +179,7 @@ func TestWriteDocs(t *testing.T) {
 
 	require.NoError(t, os.WriteFile(filepath.Join(root, "README.md"), []byte(page), 0o600))
 	require.NoError(t, WriteDocs(root, runs))
-	require.Regexp(t, `^before\n<!--.*\n\n(?s:.*)!\[.*\]\(docs/peers/throughput.svg\)\n\n<!--.*\nafter\n$`, read("README.md"))
+	require.Regexp(t, `^before\n<!--.*\n\n(\|.*\n)+\n<!--.*\nafter\n$`, read("README.md"))
 	require.Contains(t, read("bench/README.md"), "(../docs/peers/memory.svg)")
 	require.Contains(t, read("docs/reference/performance.md"), "(../peers/throughput.svg)")
 	require.Contains(t, read("docs/reference/performance.md"), "| **<bourse-amqp>** | 60,000 | 25.0 | 2.00 | 10.0 | 2.00 | 10.0 |")
