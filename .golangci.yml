@@ -73,6 +73,9 @@ linters:
         text: time comes from
       - path: ^remote/(socket[a-z_]*|internal/client/connect)\.go$
         linters: [forbidigo]
+      # It reads the sources and writes the manual.
+      - path: ^admin/internal/refgen/
+        linters: [forbidigo]
       # It starts real database servers.
       - path: ^outbox/dbtest/internal/databases/
         linters: [forbidigo]

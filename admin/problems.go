@@ -50,29 +50,31 @@ func (s *snapshot) queues() []diagnosedQueue {
 	return s.diagnosed
 }
 
-// problemKind is a condition that an operator should look at. Lower values are more severe.
+// problemKind is a condition that an operator should look at. Lower values are more severe. The comments of the kinds appear in the manual.
 type problemKind uint8
 
 const (
-	problemDiskFull problemKind = iota
-	problemMemoryFull
-	problemNoLeader
-	problemDeadLetters
-	problemDying
-	problemQueueFull
-	problemScheduleWaiting
-	problemScheduleUnroutable
-	problemFlowCompensation
-	problemFlowWaiting
-	problemNoConsumers // this kind and the following ones are only warnings
-	problemQueueAwaited
-	problemFlowNoConsumer
-	problemFlowFailed
-	problemMemoryPinned
-	problemAtPrefetch
-	problemPaused
-	problemPausedGroups
-	problemUnroutable
+	problemDiskFull           problemKind = iota // publishes are rejected because the disk is full or below MinFreeDisk
+	problemMemoryFull                            // the memory limit is reached, so publishers get backpressure
+	problemNoLeader                              // this node knows no leader for the metadata group, or for a queue
+	problemDeadLetters                           // there are messages in bourse.parked, or in a dead-letter queue without consumers
+	problemDying                                 // dead letters have not been moved to their dead-letter queue yet, or are corrupt
+	problemQueueFull                             // a queue has reached its length limit
+	problemScheduleWaiting                       // a run of a schedule is due, but blocked
+	problemScheduleUnroutable                    // a schedule's message routes to no queue; reported even before the first run
+	problemFlowCompensation                      // the OnFailure of a flow is dead or was removed, so its work is not undone
+	problemFlowWaiting                           // a flow waits for the replay of a dead step
+
+	// The following kinds are only warnings.
+	problemNoConsumers    // a queue has ready messages outside paused groups, and no consumer
+	problemQueueAwaited   // a Work of this process or of a client waits for a queue that is not declared
+	problemFlowNoConsumer // flows have active steps in a queue without a consumer
+	problemFlowFailed     // a flow has failed, and can still be retried
+	problemMemoryPinned   // memory is taken that consumers cannot free
+	problemAtPrefetch     // a queue has ready messages outside paused groups, and all its consumers are at their prefetch
+	problemPaused         // a queue is paused
+	problemPausedGroups   // a queue has paused message groups
+	problemUnroutable     // unroutable messages have been dropped since the broker started
 )
 
 var problemKindsInJSON = []string{

@@ -54,6 +54,9 @@ const (
 	NoHeartbeat time.Duration = -1
 	// DefaultMaxConnections leaves room for 10,000 clients that reconnect before their old connections have timed out.
 	DefaultMaxConnections = 20_000
+
+	defaultMaxConsumers = 20_000
+	defaultHeartbeat    = time.Minute
 )
 
 // Limits that are not options.
@@ -113,10 +116,10 @@ func (o Options) withDefaults() (Options, error) {
 	o.Version = cmp.Or(o.Version, moduleVersion())
 	o.Product = cmp.Or(o.Product, "bourse")
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
-	o.Heartbeat = cmp.Or(o.Heartbeat, time.Minute)
+	o.Heartbeat = cmp.Or(o.Heartbeat, defaultHeartbeat)
 	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, bourse.DefaultBodyBytes)
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
-	o.MaxConsumers = cmp.Or(o.MaxConsumers, 20_000)
+	o.MaxConsumers = cmp.Or(o.MaxConsumers, defaultMaxConsumers)
 	return o, nil
 }
 

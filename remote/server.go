@@ -20,6 +20,8 @@ import (
 // DefaultLease is the default of ServerOptions.Lease, and the lease in a shared directory.
 const DefaultLease = 10 * time.Second
 
+const defaultMaxClients = 10_000
+
 // ServerOptions configure a Server. Without Secret and TLS it can serve only Unix sockets. It logs to the broker's Options.Logger.
 type ServerOptions struct {
 	// Secret is what the server's TLS key and the tokens of its clients are derived from. It has at least 32 random bytes, such as the
@@ -56,7 +58,7 @@ type ServerOptions struct {
 
 // config validates the options.
 func (o *ServerOptions) config() (cfg server.Config, err error) {
-	cfg = server.Config{Lease: cmp.Or(o.Lease, DefaultLease), MaxClients: cmp.Or(o.MaxClients, 10_000)}
+	cfg = server.Config{Lease: cmp.Or(o.Lease, DefaultLease), MaxClients: cmp.Or(o.MaxClients, defaultMaxClients)}
 	cfg.AMQPRules = o.AMQPRules
 	cfg.Backup = o.Backup
 	switch {

@@ -5,11 +5,14 @@ package pcre
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"regexp"
 	"regexp/syntax"
 	"slices"
 	"strings"
 )
+
+const maxPatternBytes = 4096
 
 // excludePattern is the usual way to say "does not contain" in a pattern.
 var excludePattern = regexp.MustCompile(`^\^\((?:\?:)?\(\?!((?:[^()\\]|\\.)*)\)\.\)\*\$$`)
@@ -22,8 +25,8 @@ type Options struct {
 
 // Compile adds the size of the pattern to size, and compiles nothing once that is above MaxSize.
 func (o Options) Compile(pattern string, size *int) (func(string) bool, error) {
-	if len(pattern) > 4096 {
-		return nil, errors.New("it has more than 4096 bytes")
+	if len(pattern) > maxPatternBytes {
+		return nil, fmt.Errorf("it has more than %d bytes", maxPatternBytes)
 	}
 	type test struct {
 		*regexp.Regexp

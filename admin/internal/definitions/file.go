@@ -38,8 +38,15 @@ var (
 	}
 	// jsonLimits are far above what RabbitMQ writes: its entries have about seven values, and its files five levels.
 	jsonLimits = jsonc.Limits{
-		Depth: 64, ListEntries: MaxEntries, ObjectKeys: 1000, ScalarBytes: 1 << 20, Values: 10 * MaxEntries,
+		Depth: maxDepth, ListEntries: MaxEntries, ObjectKeys: maxObjectKeys, ScalarBytes: maxScalarBytes, Values: maxValues,
 	}
+)
+
+const (
+	maxDepth       = 64
+	maxObjectKeys  = 1000
+	maxScalarBytes = 1 << 20
+	maxValues      = 10 * MaxEntries
 )
 
 func invalid(field, format string, args ...any) error {

@@ -224,6 +224,7 @@ var layout = map[string]struct {
 		".", "internal/route", "internal/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/amqpdefs", "internal/users",
 		"internal/pcre",
 	}},
+	"admin/internal/refgen": {tests: testModules, imports: []string{"admin/internal/prometheus", "internal/cli", "internal/model"}},
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
 		".", "amqp", "engine", "admin/internal/availability", "internal/backend",
 	}},

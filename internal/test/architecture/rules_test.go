@@ -285,7 +285,7 @@ var errno = regexp.MustCompile(`^E[A-Z0-9]+$|^Errno$`)
 // that its Raft library opens by itself, and a socket cannot be simulated.
 func checkFileCalls(s *source) (found []string) {
 	home := s.dir() == "storage" && strings.HasPrefix(path.Base(s.path), "fs")
-	program := s.under("cmd", "internal/cli", "examples", "bench")
+	program := s.under("cmd", "internal/cli", "examples", "bench", "admin/internal/refgen")
 	clock := s.path == "remote/internal/client/suspended_linux.go" // its system calls read clocks
 	if home || clock || s.isTestCode() || program || s.under("replicate") || strings.HasPrefix(s.path, "remote/socket") {
 		return nil

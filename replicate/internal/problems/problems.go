@@ -14,15 +14,15 @@ import (
 )
 
 // Kind names a state of the cluster that an operator should know of. The names are the labels of a metric, and
-// engine.ProblemKinds lists them.
+// engine.ProblemKinds lists them. Their comments appear in the manual.
 type Kind string
 
 const (
 	Unreachable   Kind = "unreachable"    // a member does not answer
 	Certificate   Kind = "certificate"    // a certificate or a secret cannot work
-	OtherCluster  Kind = "other_cluster"  // another Config.Cluster, or another cluster of the same name
-	OtherMembers  Kind = "other_members"  // another Config.Members
-	DuplicateNode Kind = "duplicate_node" // two processes have one NodeID
+	OtherCluster  Kind = "other_cluster"  // a node has another Config.Cluster, or belongs to another cluster of the same name
+	OtherMembers  Kind = "other_members"  // a node has another Config.Members
+	DuplicateNode Kind = "duplicate_node" // two processes have one node ID or name
 	Rejoining     Kind = "rejoining"      // a member has lost its data, and does not vote until it is admitted again
 	StaleData     Kind = "stale_data"     // a member has old or corrupt data, and cannot rejoin by itself
 	DiskFull      Kind = "disk_full"      // a member has no room for new messages
@@ -30,7 +30,7 @@ const (
 	Joining       Kind = "joining"        // this node has waited long to form a cluster or to join one
 	Removed       Kind = "removed"        // this node was removed from its cluster
 	AtRisk        Kind = "at_risk"        // one more failure stops the cluster
-	NoMajority    Kind = "no_majority"    // this node reaches no majority
+	NoMajority    Kind = "no_majority"    // this node reaches no majority, or some queues have lost theirs
 
 	OtherDefinitions Kind = "other_definitions" // the members have different definitions files
 )
