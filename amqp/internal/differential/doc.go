@@ -10,6 +10,6 @@
 //	client_test.go        the connections and channels that execute a sequence
 //	event_test.go         what the clients see, in a form that can be compared
 //	brokers_test.go       a run on bourse, and a run on RabbitMQ
-//	rules_test.go         the tolerated differences, each with its row in docs/rabbitmq/differences.md
+//	rules_test.go         the tolerated differences, each with its row in docs/reference/amqp.md
 //	differential_test.go  the tests, shrinking and the statistics
 package differential
