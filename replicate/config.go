@@ -136,7 +136,7 @@ type Config struct {
 	// releases without the field cannot read the data any more.
 	//
 	// Deprecated: Leave it unset, and upgrade all members. A cluster enables new features by itself as soon as all members support them.
-	// Upgraded matters only while members run an early release that does not announce its features; see docs/reference/upgrading.md.
+	// Upgraded matters only while members run an early release that does not announce its features; see docs/reference/early-releases.md.
 	Upgraded bool
 
 	// NoRejoin disables the automatic rejoin of a node whose directory is empty, corrupt or stale. You must then call Replace.

@@ -46,13 +46,16 @@ func TestLinksThatAreBroken(t *testing.T) {
 	}, brokenLinks(pages, fstest.MapFS{"README.md": {}, "docs/a.md": {}}))
 }
 
-// Whoever adds a page must also add it to the index.
+// Whoever adds a page must also add it to an index. The reference has its own.
 func TestIndexHasEveryPage(t *testing.T) {
-	index := readFile(t, "docs/README.md")
 	for _, p := range readPages(t, "docs/*.md") {
-		name := strings.TrimPrefix(p.path, "docs/")
-		if name != "README.md" && !strings.Contains(index, "]("+name+")") {
-			t.Errorf("docs/README.md has no link to %s", name)
+		dir := "docs/"
+		if path.Dir(p.path) == "docs/reference" && path.Base(p.path) != "README.md" {
+			dir = "docs/reference/"
+		}
+		name := strings.TrimPrefix(p.path, dir)
+		if name != "README.md" && !strings.Contains(readFile(t, dir+"README.md"), "]("+name+")") {
+			t.Errorf("%sREADME.md has no link to %s", dir, name)
 		}
 	}
 }
@@ -67,7 +70,7 @@ func brokenLinks(pages []page, files fs.FS) (problems []string) {
 			for _, match := range linkTarget.FindAllStringSubmatch(line, -1) {
 				link := match[1]
 				if strings.Contains(link, ":") {
-					continue // an absolute URL
+					continue // an absolute URL; TestMentions checks those into this repository
 				}
 				name, anchor, _ := strings.Cut(link, "#")
 				target := p.path
@@ -89,8 +92,7 @@ func brokenLinks(pages []page, files fs.FS) (problems []string) {
 func (p page) anchors() map[string]bool {
 	anchors := map[string]bool{}
 	for _, match := range heading.FindAllStringSubmatch(p.prose, -1) {
-		title := strings.ToLower(linkTarget.ReplaceAllString(match[1], ""))
-		first := strings.ReplaceAll(notInAnchor.ReplaceAllString(title, ""), " ", "-")
+		first := anchorOf(match[1])
 		anchor := first
 		for n := 1; anchors[anchor]; n++ {
 			anchor = fmt.Sprintf("%s-%d", first, n)
@@ -98,4 +100,9 @@ func (p page) anchors() map[string]bool {
 		anchors[anchor] = true
 	}
 	return anchors
+}
+
+func anchorOf(title string) string {
+	title = strings.ToLower(linkTarget.ReplaceAllString(title, ""))
+	return strings.ReplaceAll(notInAnchor.ReplaceAllString(title, ""), " ", "-")
 }
