@@ -14,24 +14,33 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-func twoNames(command string, args []string, errs io.Writer) bool {
-	if len(args) != 2 {
-		_, _ = fmt.Fprintf(errs, "bourse: %s: want two paths, got %d\n%s", command, len(args), usage())
-		return false
+// twoPaths checks the command line of backup and restore. It is not parsed, so a path may begin with a dash.
+func (c *call) twoPaths() error {
+	if len(c.args) != 2 {
+		return fmt.Errorf("want two paths, got %d; usage: %s", len(c.args), c.usage)
 	}
-	return true
+	return nil
 }
 
-// backup writes a backup of a directory.
-func backup(args []string, errs io.Writer) int {
-	if !twoNames("backup", args, errs) {
-		return exitError
+var backupCommand = Command{
+	Name: "backup",
+	Args: "DIR TO",
+	Does: "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory",
+	Flags: []Flag{
+		{Name: "keep", Arg: "N", Default: 0,
+			Usage: "with -at, for a schedule: write bourse-backup-TIME.tar into the directory TO, and then delete all but the newest N " +
+				"of those files"},
+	},
+	target: targetConnection,
+	run:    backupServed,
+	direct: backup,
+}
+
+func backup(c *call) int {
+	if err := c.twoPaths(); err != nil {
+		return c.exit(exitError, err)
 	}
-	status, err := backupDir(context.Background(), args[0], args[1])
-	if err != nil {
-		printFailure(errs, "backup", err)
-	}
-	return status
+	return c.exit(backupDir(c.ctx, c.args[0], c.args[1]))
 }
 
 // backupDir writes the backup of a directory with all its virtual hosts to a file.
@@ -90,21 +99,27 @@ func createNew(name string) (storage.File, error) {
 	return f, err
 }
 
-// restore creates a directory from a backup.
-func restore(args []string, errs io.Writer) int {
-	if !twoNames("restore", args, errs) {
-		return exitError
+var restoreCommand = Command{
+	Name:   "restore",
+	Args:   "FROM DIR",
+	Does:   "creates DIR, which must be empty or not exist, from a backup",
+	target: targetFiles,
+	direct: restore,
+}
+
+func restore(c *call) int {
+	if err := c.twoPaths(); err != nil {
+		return c.exit(exitError, err)
 	}
-	f, err := os.Open(args[0])
+	f, err := os.Open(c.args[0])
 	if err == nil {
-		err = deployment.Restore(args[1], f)
+		err = deployment.Restore(c.args[1], f)
 		_ = f.Close() // it was only read
 	}
 	if err == nil {
 		return exitOK
 	}
-	printFailure(errs, "restore", explainDirInUse(err))
-	return statusOf(err)
+	return c.exit(statusOf(err), explainDirInUse(err))
 }
 
 // syncDir fsyncs dir, which makes the names in it durable.

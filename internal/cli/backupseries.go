@@ -11,11 +11,6 @@ import (
 	"time"
 )
 
-// BackupHelp explains the options of backup with -at.
-const BackupHelp = `With -at HOST:PORT in place of DIR, for a schedule:
-  -keep N  write bourse-backup-TIME.tar into the directory TO, and then delete all but the newest N of those files
-`
-
 const (
 	maxKeptBackups = 10_000
 	seriesLayout   = "bourse-backup-20060102T150405Z.tar" // in UTC, so that the names sort by time

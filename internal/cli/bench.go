@@ -15,22 +15,6 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-const benchHelp = `  -publishers N    goroutines that publish; default 1, at most 10000
-  -consumers N     subscriptions that ack each message; default 1, at most 10000; 0: messages accumulate
-  -size BYTES      body size, such as 200, 4KiB or 1MB; default 1KiB, at most 16MiB; the bytes are random
-  -rate N          messages per second over all publishers; default: unlimited
-  -durability HOW  disk (default): fsync before each confirm; transient: a transient queue; memory: an in-memory broker
-  -inflight N      unconfirmed messages per publisher; default 256; 1: wait for each confirm
-  -duration TIME   how long to publish; default 10s, and no limit with -messages
-  -messages N      how many to publish
-  -dir DIR         where to create the temporary directory, which selects the disk to measure; default: the current directory
-  -json            the result as JSON
-
-The benchmark starts its own broker, and deletes its directory afterwards. Progress goes to stderr. With -rate, latency
-is measured from when a message should have been sent, which avoids coordinated omission. Publishers get backpressure at
-a backlog of 256 MiB; without consumers the run ends there.
-`
-
 const (
 	benchQueue   = "bench"
 	benchBacklog = 256 << 20
@@ -63,28 +47,51 @@ type benchResult struct {
 	ToDelivery     percentiles `json:"publish_to_delivery_ms,omitzero"`
 }
 
+var benchCommand = Command{
+	Name: "bench",
+	Args: "[options]",
+	Does: "measures throughput and latency on this machine",
+	Flags: []Flag{
+		{Name: "publishers", Arg: "N", Default: 1, Usage: "goroutines that publish; at most 10000"},
+		{Name: "consumers", Arg: "N", Default: 1, Usage: "subscriptions that ack each message; at most 10000; 0: messages accumulate"},
+		{Name: "size", Arg: "BYTES", Default: "1KiB", Usage: "body size, such as 200, 4KiB or 1MB; at most 16MiB; the bytes are random"},
+		{Name: "rate", Arg: "N", Default: int64(0), Usage: "messages per second over all publishers; default: unlimited"},
+		{Name: "durability", Arg: "HOW", Default: "disk",
+			Usage: "disk (default): fsync before each confirm; transient: a transient queue; memory: an in-memory broker"},
+		{Name: "inflight", Arg: "N", Default: 256, Usage: "unconfirmed messages per publisher; default 256; 1: wait for each confirm"},
+		{Name: "duration", Arg: "TIME", Default: time.Duration(0), Usage: "how long to publish; default 10s, and no limit with -messages"},
+		{Name: "messages", Arg: "N", Default: int64(0), Usage: "how many to publish"},
+		{Name: "dir", Arg: "DIR", Default: ".",
+			Usage: "where to create the temporary directory, which selects the disk to measure; default: the current directory"},
+		{Name: "json", Default: false, Usage: "the result as JSON"},
+	},
+	More: `The benchmark starts its own broker, and deletes its directory afterwards. Progress goes to stderr. With -rate, latency
+is measured from when a message should have been sent, which avoids coordinated omission. Publishers get backpressure at
+a backlog of 256 MiB; without consumers the run ends there.
+`,
+	target: targetImplied,
+	run:    bench,
+}
+
 func bench(c *call) error {
 	var l benchOptions
-	c.flags.IntVar(&l.Publishers, "publishers", 1, "")
-	c.flags.IntVar(&l.Consumers, "consumers", 1, "")
-	size := c.flags.String("size", "1KiB", "")
-	c.flags.Int64Var(&l.Rate, "rate", 0, "")
-	c.flags.StringVar(&l.Durability, "durability", "disk", "")
-	c.flags.IntVar(&l.Inflight, "inflight", 256, "")
-	c.flags.DurationVar(&l.duration, "duration", 0, "")
-	c.flags.Int64Var(&l.messages, "messages", 0, "")
-	c.flags.StringVar(&l.parent, "dir", ".", "")
-	err := c.parse()
-	if err != nil {
-		return err
-	}
+	l.Publishers = option[int](c, "publishers")
+	l.Consumers = option[int](c, "consumers")
+	size := option[string](c, "size")
+	l.Rate = option[int64](c, "rate")
+	l.Durability = option[string](c, "durability")
+	l.Inflight = option[int](c, "inflight")
+	l.duration = option[time.Duration](c, "duration")
+	l.messages = option[int64](c, "messages")
+	l.parent = option[string](c, "dir")
 	if c.given("at") {
 		return errors.New("bench starts its own broker, and cannot put load on a running program: leave out -at")
 	}
 	if c.given("timeout") {
 		return errors.New("-timeout has no effect here; -duration limits the run")
 	}
-	l.Size, err = bytesOf(*size)
+	var err error
+	l.Size, err = bytesOf(size)
 	err = firstError(c.operands(0, 0), err,
 		checkRange("publishers", l.Publishers, 1, 10_000), checkRange("consumers", l.Consumers, 0, 10_000),
 		checkRange("rate", l.Rate, 0, 1e9), checkRange("inflight", l.Inflight, 1, 10_000), checkRange("messages", l.messages, 0, 1e15),

@@ -19,8 +19,7 @@ func benched(t *testing.T, options string) (m benchResult) {
 	t.Helper()
 	dir := t.TempDir()
 	var out strings.Builder
-	require.Equal(t, exitOK, runCommand(console{ctx, nil, &out, io.Discard}, "bench", bench,
-		append(strings.Fields(options), "-json", "-dir", dir)))
+	require.Equal(t, exitOK, runOn(console{ctx, nil, &out, io.Discard}, append(strings.Fields("bench "+options), "-json", "-dir", dir)))
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &m))
 	require.Empty(t, files(t, dir))
 	return m

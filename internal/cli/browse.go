@@ -10,32 +10,41 @@ import (
 	"strings"
 )
 
-const browseHelp = `  -limit N  at most N messages; 0: all; default 50, and all with -json
-  -seq N    one message in full: headers, dead-letter history, the timeline of a durable job, and body
-  -raw      with -seq: only the unmodified body, for a file or a pipe
-
-With -json each message is one line, with its whole body.
-
-` + filterHelp
+var browseCommand = Command{
+	Name: "browse",
+	Args: "[options] DIR QUEUE",
+	Does: "lists messages without consuming them",
+	Flags: slices.Concat([]Flag{
+		{Name: "limit", Arg: "N", Default: 50, Usage: "at most N messages; 0: all; default 50, and all with -json"},
+		{Name: "seq", Arg: "N", Default: uint64(0),
+			Usage: "one message in full: headers, dead-letter history, the timeline of a durable job, and body"},
+		{Name: "raw", Default: false, Usage: "with -seq: only the unmodified body, for a file or a pipe"},
+	}, filterFlags),
+	More:   "With -json each message is one line, with its whole body.\n" + "\n" + filterNotes,
+	target: targetAPI,
+	run:    browse,
+}
 
 func browse(c *call) error {
-	filter, limit, seq, raw := c.filterFlags(), c.limitFlag(), c.flags.Uint64("seq", 0, ""), c.flags.Bool("raw", false, "")
+	filter := c.filter()
+	seq := option[uint64](c, "seq")
+	raw := option[bool](c, "raw")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
-	one, err := c.oneBySeq(*seq, filter)
-	n, errLimit := limit()
+	one, err := c.oneBySeq(seq, filter)
+	n, errLimit := c.limit()
 	switch {
 	case err != nil || errLimit != nil:
 		return firstError(err, errLimit)
-	case *raw && (one == "" || c.json):
+	case raw && (one == "" || c.json):
 		return errors.New("-raw needs -seq, and no -json")
-	case *raw && isTerminal(c.out):
+	case raw && isTerminal(c.out):
 		return errors.New("-raw does not write to a terminal, which would interpret escape sequences in the body: redirect the output")
 	}
 	return c.reading(func(api *apiClient) error {
 		if one != "" {
-			return c.showOne(api, one, *raw)
+			return c.showOne(api, one, raw)
 		}
 		l := &listing{call: c, limit: n}
 		err := l.end(l.scan(api, c.args[0], filter))

@@ -22,17 +22,21 @@ type console struct {
 	out, errs io.Writer
 }
 
-// call is one invocation of a command from apiCommands, standaloneCommands or remoteMaintenance, or of a Program.
+// call is one invocation of a command.
 type call struct {
 	console
-	program *Program // nil for the program bourse
+	program *Program
 	name    string
+	usage   string
 	flags   *flag.FlagSet
 	args    []string // after parse, only the positional arguments
 	status  int      // the exit status if the command returns no error
 
 	environment environment
 	credentials map[credentialSource]string // a cache, since a file may be a pipe that can be read only once
+
+	hasSharedFlags bool
+	servesNode     bool // set by Call.Serve: the broker is a node of a cluster
 
 	at      string
 	login   []string
@@ -42,14 +46,15 @@ type call struct {
 	dir     string // set by target if there is no -at
 }
 
-// sharedFlags lists the options that may also come before the command. The map's value is true if the option takes a value.
-var sharedFlags = map[string]bool{"at": true, "H": true, "token-file": true, "timeout": true, "json": false}
-
 // isSharedFlag reports whether arg is one of sharedFlags, and whether the next argument is its value.
 func isSharedFlag(arg string) (is, takes bool) {
 	name, _, has := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
-	takes, is = sharedFlags[name]
-	return is && arg[0] == '-', takes && !has
+	for _, f := range sharedFlags {
+		if f.Name == name {
+			return arg[0] == '-', f.Arg != "" && !has
+		}
+	}
+	return false, false
 }
 
 // commandFirst moves the command before the options that precede it. It returns nil if there is no command.
@@ -78,48 +83,44 @@ func isURL(arg string) bool {
 	return strings.HasPrefix(arg, "http://") || strings.HasPrefix(arg, "https://")
 }
 
-// runCommand runs a command until it ends or is interrupted, and returns the exit status.
-func runCommand(con console, name string, command func(*call) error, args []string) int {
-	return newBourseCall(con, name, args).run(command)
-}
-
-// newBourseCall returns a call of a command of bourse, with sharedFlags if the command has them.
-func newBourseCall(con console, name string, args []string) *call {
-	c := newCall(con, name, args)
-	if standaloneCommands[name] == nil {
-		c.flags.StringVar(&c.at, "at", "", "")
-		c.flags.String(tokenSource.option, "", "")
-		// The value is validated later, because an error from package flag would print it, credentials included.
-		c.flags.Func("H", "", func(s string) error { c.login = append(c.login, s); return nil })
-		c.flags.DurationVar(&c.timeout, "timeout", time.Minute, "")
-		c.flags.BoolVar(&c.json, "json", false, "")
+// newCall returns a call whose options are defined, but not yet parsed.
+func (p *Program) newCall(con console, command Command, args []string) *call {
+	c := &call{
+		console: con, program: p, name: command.Name, usage: p.line(command), args: args,
+		flags: flag.NewFlagSet(command.Name, flag.ContinueOnError), hasSharedFlags: command.target.hasSharedFlags(),
+	}
+	c.flags.SetOutput(io.Discard)
+	c.define(command.Flags)
+	if c.hasSharedFlags {
+		c.define(sharedFlags)
 	}
 	return c
 }
 
-func newCall(con console, name string, args []string) *call {
-	c := &call{console: con, name: name, args: args, flags: flag.NewFlagSet(name, flag.ContinueOnError)}
-	c.flags.SetOutput(io.Discard)
-	return c
+// exit prints err, if there is one, and returns status. It removes the prefix "bourse: ", since the line begins with the program's name.
+func (c *call) exit(status int, err error) int {
+	if err != nil {
+		_, _ = fmt.Fprintf(c.errs, "%s: %s: %s\n", c.program.Name, c.name, strings.TrimPrefix(err.Error(), "bourse: "))
+	}
+	return status
 }
 
-func (c *call) run(command func(*call) error) int {
+// run runs a handler until it ends or is interrupted, and returns the exit status.
+func (c *call) run(handler func() error) int {
 	ctx, stop := signal.NotifyContext(c.ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second interrupt ends the process
 	c.ctx = ctx
-	err := command(c)
+	err := handler()
 	switch {
-	case errors.Is(err, flag.ErrHelp) && c.program != nil:
-		return c.program.help([]string{c.name}, c.console)
 	case errors.Is(err, flag.ErrHelp):
-		return help([]string{c.name}, c.out, c.errs)
+		return c.printHelp(c.name)
 	case err == nil:
 		return c.status
 	}
 	text := strings.TrimPrefix(withoutLogins(err.Error()), "bourse: ")
-	text = strings.ReplaceAll(text, "see bourse help", "see "+c.programName()+" help")
-	c.note("%s: %s: %s", c.programName(), c.name, c.environment.explain(text))
+	text = strings.ReplaceAll(text, "see bourse help", "see "+c.program.Name+" help")
+	c.note("%s: %s: %s", c.program.Name, c.name, c.environment.explain(text))
 	if refusal, ok := errors.AsType[*apiError](err); c.status == exitCorrupt || ok && refusal.Type == "storage" {
 		return exitCorrupt
 	}
@@ -132,7 +133,7 @@ func (c *call) parse() error {
 	makeStrict(c.flags)
 	for args := c.args; len(args) > 0; {
 		if err := c.flags.Parse(args); err != nil {
-			return fmt.Errorf("%w; see %s help %s", err, c.programName(), c.name)
+			return fmt.Errorf("%w; see %s help %s", err, c.program.Name, c.name)
 		}
 		rest := c.flags.Args()
 		if read := len(args) - len(rest); len(rest) == 0 || read > 0 && args[read-1] == "--" {
@@ -146,6 +147,17 @@ func (c *call) parse() error {
 	if err := c.readEnvironment(); err != nil {
 		return err
 	}
+	if !c.hasSharedFlags {
+		return nil
+	}
+	return c.takeSharedFlags()
+}
+
+func (c *call) takeSharedFlags() error {
+	c.at = option[string](c, "at")
+	c.login = c.values("H")
+	c.timeout = option[time.Duration](c, "timeout")
+	c.json = option[bool](c, "json")
 	if c.given("H") && !c.given("at") {
 		return errors.New("-H passes credentials for -at, which is not given; for a message header use -header NAME=VALUE")
 	}
@@ -163,12 +175,9 @@ func (c *call) given(name string) (is bool) {
 	return is
 }
 
-// target parses the command line. Without -at it takes the first argument as the directory. It checks that the number of remaining
-// arguments is in the given range.
+// target takes the first argument as the directory, unless there is -at. It checks that the number of remaining arguments
+// is in the given range.
 func (c *call) target(least, most int) error {
-	if err := c.parse(); err != nil {
-		return err
-	}
 	if err := c.takeDir(0); err != nil {
 		return err
 	}
@@ -194,7 +203,7 @@ func (c *call) takeDir(i int) error {
 
 func (c *call) operands(least, most int) error {
 	if n := len(c.args); n < least || n > most {
-		return fmt.Errorf("too %s arguments; usage: %s", map[bool]string{true: "few", false: "many"}[n < least], c.usageLine())
+		return fmt.Errorf("too %s arguments; usage: %s", map[bool]string{true: "few", false: "many"}[n < least], c.usage)
 	}
 	return nil
 }

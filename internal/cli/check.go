@@ -43,8 +43,16 @@ func (n *warningLog) Handle(_ context.Context, r slog.Record) error {
 func (n *warningLog) WithAttrs([]slog.Attr) slog.Handler { return n }
 func (n *warningLog) WithGroup(string) slog.Handler      { return n }
 
+var checkCommand = Command{
+	Name:   "check",
+	Args:   "DIR",
+	Does:   "verifies every message, and reports corruption and any log tail truncated after a crash",
+	target: targetFiles,
+	direct: onEachVHost(check),
+}
+
 // check runs bourse check. It prints what was truncated from the log's tail, and then reads every message.
-func check(ctx context.Context, dir string, _ dumpOptions, out io.Writer) (int, error) {
+func check(ctx context.Context, dir string, out io.Writer) (int, error) {
 	var told warningLog
 	as := bourse.LocalOptions{ReadOnly: true, Logger: slog.New(&told)}
 	status, err := open(ctx, dir, as, func(ctx context.Context, b *bourse.Broker) (int, error) {

@@ -11,17 +11,6 @@ import (
 	"time"
 )
 
-const clientsHelp = `A client is a process that uses the broker through package remote. In a cluster these are the clients of one node. The
-name is from the client's token; program, host and pid are what the client says about itself, and are not verified.
-Unless it uses the HTTP API, this command is in the list too. With -json each client is one line.
-If a token expires or is from the previous secret, the columns secret and expires say so.
-AMQP connections are not listed here, but in the web UI.
-`
-
-const disconnectHelp = `ID is from bourse clients. The client's handlers are cancelled, and its unacked messages are requeued without
-counting a failure. The client then reconnects by itself, with a new ID.
-`
-
 type clientRow struct {
 	ID, Name, Address, Program, Host string
 	PID                              int
@@ -65,6 +54,20 @@ func (api *apiClient) clients() (all []withJSON[clientRow], now time.Time, err e
 			return all, page.Now, nil
 		}
 	}
+}
+
+var clientsCommand = Command{
+	Name: "clients",
+	Args: "DIR",
+	Does: "lists the processes that use the broker, with their consumers",
+	More: `A client is a process that uses the broker through package remote. In a cluster these are the clients of one node. The
+name is from the client's token; program, host and pid are what the client says about itself, and are not verified.
+Unless it uses the HTTP API, this command is in the list too. With -json each client is one line.
+If a token expires or is from the previous secret, the columns secret and expires say so.
+AMQP connections are not listed here, but in the web UI.
+`,
+	target: targetAPI,
+	run:    listClients,
 }
 
 func listClients(c *call) error {
@@ -134,6 +137,17 @@ func (c *call) printClients(all []withJSON[clientRow], now time.Time) error {
 
 // clientID matches valid IDs. It excludes characters that would change the path of a request.
 var clientID = regexp.MustCompile(`^[\w-]+$`)
+
+var disconnectCommand = Command{
+	Name: "disconnect",
+	Args: "DIR ID",
+	Does: "ends the session of a client, and requeues its unacked messages",
+	More: `ID is from bourse clients. The client's handlers are cancelled, and its unacked messages are requeued without
+counting a failure. The client then reconnects by itself, with a new ID.
+`,
+	target: targetAPI,
+	run:    disconnect,
+}
 
 func disconnect(c *call) error {
 	if err := c.target(1, 1); err != nil {

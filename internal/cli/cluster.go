@@ -13,32 +13,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-const clusterHelp = `  remove NODE  remove the member with this name, id or address, running or not, and show the progress until it is done
-  cancel-removal NODE
-               keep a member that waits to be removed
-  voters N     set how many members vote: 1, 3, 5 or 7; spares are promoted, or voters become spares
-  rebalance N  store each queue on N nodes by default: 1, 3 or 5. A cluster in which every member stores every queue
-               cannot return to that placement
-  moves        list the replicas that are being moved; moves pause lets no further move start, until moves resume
-  revive QUEUE continue a stopped queue from its surviving replica. It reports what may be lost, and asks unless -yes is given
-  reserve-stop wait until this node may stop, and keep other nodes that a majority needs from stopping too; for a
-               preStop hook. At a loopback address it logs in with BOURSE_LOGIN. The exit status is that of a probe
-  -for TIME    for reserve-stop: how long the reservation lasts; default 1m
-  -replicas N  for voters: also set the default number of replicas, as rebalance does
-  -probe NAME  run one health probe: live, ready or safe-to-stop. -at may then also be
-               a server that has admin.Health at ADDRESS/health/, which needs no credentials;
-               live and safe-to-stop need an HTTP address
-  -wait TIME   retry until the check succeeds, for at most this long; for a preStop hook or a rolling restart.
-               It limits the whole command, which otherwise ends within -timeout. Without it, remove waits for as long
-               as the cluster is available
-  -no-wait     for remove: return as soon as the request is durable
-  -yes         for remove and voters: on a terminal, do not pause after a warning that the cluster will survive no failure
-
-The exit status is 0 if all members are up and there is neither a problem nor a change of members, or if the probe passes.
-It is 1 if not, if a probe gets no response, and if remove ends before the member is removed. It is 2 for any
-other error, such as a change that is refused.
-`
-
 // clusterView is the answer of GET /cluster.
 type clusterView struct {
 	Clustered    bool
@@ -89,13 +63,52 @@ const (
 	maxWait      = 1000 * time.Hour
 )
 
+var clusterCommand = Command{
+	Name: "cluster",
+	Args: "[remove|cancel-removal NODE | voters N | rebalance N | moves [pause|resume] | reserve-stop | revive QUEUE] " +
+		"[options] -at ADDRESS",
+	Does: "shows or changes the members and replicas of a cluster, or runs a probe",
+	Flags: []Flag{
+		{Name: "for", Arg: "TIME", Default: time.Minute, Usage: "for reserve-stop: how long the reservation lasts"},
+		{Name: "replicas", Arg: "N", Default: 0, Usage: "for voters: also set the default number of replicas, as rebalance does"},
+		{Name: "probe", Arg: "NAME", Default: "",
+			Usage: "run one health probe: live, ready or safe-to-stop. -at may then also be a server that has admin.Health at " +
+				"ADDRESS/health/, which needs no credentials; live and safe-to-stop need an HTTP address"},
+		{Name: "wait", Arg: "TIME", Default: time.Duration(0),
+			Usage: "retry until the check succeeds, for at most this long; for a preStop hook or a rolling restart. It limits the whole" +
+				" command, which otherwise ends within -timeout. Without it, remove waits for as long as the cluster is available"},
+		{Name: "no-wait", Default: false, Usage: "for remove: return as soon as the request is durable"},
+		{Name: "yes", Default: false,
+			Usage: "for remove and voters: on a terminal, do not pause after a warning that the cluster will survive no failure"},
+	},
+	More: `  remove NODE  remove the member with this name, id or address, running or not, and show the progress until it is done
+  cancel-removal NODE
+               keep a member that waits to be removed
+  voters N     set how many members vote: 1, 3, 5 or 7; spares are promoted, or voters become spares
+  rebalance N  store each queue on N nodes by default: 1, 3 or 5. A cluster in which every member stores every queue
+               cannot return to that placement
+  moves        list the replicas that are being moved; moves pause lets no further move start, until moves resume
+  revive QUEUE continue a stopped queue from its surviving replica. It reports what may be lost, and asks unless -yes is given
+  reserve-stop wait until this node may stop, and keep other nodes that a majority needs from stopping too; for a
+               preStop hook. At a loopback address it logs in with BOURSE_LOGIN. The exit status is that of a probe
+
+The exit status is 0 if all members are up and there is neither a problem nor a change of members, or if the probe passes.
+It is 1 if not, if a probe gets no response, and if remove ends before the member is removed. It is 2 for any
+other error, such as a change that is refused.
+`,
+	target: targetAPI,
+	run:    cluster,
+}
+
 // cluster shows or changes the members and replicas of a cluster, or runs a probe.
 func cluster(c *call) error {
-	probe, wait := c.flags.String("probe", "", ""), c.flags.Duration("wait", 0, "")
-	noWait := c.flags.Bool("no-wait", false, "")
-	lasts, replicas := c.flags.Duration("for", time.Minute, ""), c.flags.Int("replicas", 0, "")
-	yes := c.flags.Bool("yes", false, "")
-	if err := firstError(c.parse(), checkRange("wait", *wait, 0, maxWait)); err != nil {
+	probe := option[string](c, "probe")
+	wait := option[time.Duration](c, "wait")
+	noWait := option[bool](c, "no-wait")
+	lasts := option[time.Duration](c, "for")
+	replicas := option[int](c, "replicas")
+	yes := option[bool](c, "yes")
+	if err := checkRange("wait", wait, 0, maxWait); err != nil {
 		return err
 	}
 	if !c.given("at") {
@@ -108,13 +121,13 @@ func cluster(c *call) error {
 		return errors.New("-no-wait is for bourse cluster remove")
 	}
 	if len(c.args) > 0 && c.args[0] == "revive" {
-		return c.revive(*yes)
+		return c.revive(yes)
 	}
 	if len(c.args) > 0 && slices.Contains([]string{"remove", "cancel-removal", "voters"}, c.args[0]) {
-		return c.changeMembers(memberFlags{replicas: *replicas, wait: *wait, noWait: *noWait, yes: *yes})
+		return c.changeMembers(memberFlags{replicas: replicas, wait: wait, noWait: noWait, yes: yes})
 	}
 	if len(c.args) > 0 && c.args[0] == "reserve-stop" {
-		return c.reserveStop(*wait, *lasts)
+		return c.reserveStop(wait, lasts)
 	}
 	if c.given("yes") {
 		return errors.New("-yes is for bourse cluster revive, remove and voters")
@@ -122,20 +135,20 @@ func cluster(c *call) error {
 	if len(c.args) > 0 && (c.args[0] == "rebalance" || c.args[0] == "moves") {
 		return c.placeReplicas()
 	}
-	if c.given("probe") && !slices.Contains([]string{"live", "ready", "safe-to-stop"}, *probe) {
-		return fmt.Errorf("-probe is %q, want live, ready or safe-to-stop", *probe)
+	if c.given("probe") && !slices.Contains([]string{"live", "ready", "safe-to-stop"}, probe) {
+		return fmt.Errorf("-probe is %q, want live, ready or safe-to-stop", probe)
 	}
-	if c.dials() && c.given("probe") && *probe != "ready" { // the answer would be about this process
-		return fmt.Errorf("-probe %s needs the HTTP address of the node, as in -at http://HOST:PORT", *probe)
+	if c.dials() && c.given("probe") && probe != "ready" { // the answer would be about this process
+		return fmt.Errorf("-probe %s needs the HTTP address of the node, as in -at http://HOST:PORT", probe)
 	}
 	if err := c.operands(0, 0); err != nil {
 		return err
 	}
-	return c.within(*wait, func(api *apiClient) error {
-		if *probe != "" {
-			return c.probe(api, *probe, *wait)
+	return c.within(wait, func(api *apiClient) error {
+		if probe != "" {
+			return c.probe(api, probe, wait)
 		}
-		return c.members(api, *wait)
+		return c.members(api, wait)
 	})
 }
 

@@ -124,8 +124,7 @@ func (c *call) useOwnLogin(api *apiClient) error {
 	if ip, _ := netip.ParseAddr(u.Hostname()); u.Hostname() != "localhost" && !ip.IsLoopback() {
 		return nil
 	}
-	c.flags.String(loginSource.option, "", "")
-	c.environment.options = []string{loginSource.option}
+	c.define([]Flag{{Name: loginSource.option, Default: "", fromEnvironment: true}})
 	if err := c.readEnvironment(); err != nil {
 		return err
 	}

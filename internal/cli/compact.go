@@ -11,8 +11,17 @@ import (
 	"github.com/boursemq/bourse"
 )
 
+var compactCommand = Command{
+	Name:   "compact",
+	Args:   "DIR",
+	Does:   "reclaims the disk space of removed messages",
+	target: targetConnection,
+	run:    compactServed,
+	direct: onEachVHost(compact),
+}
+
 // compact runs bourse compact, and prints the size of the directory before and after.
-func compact(ctx context.Context, dir string, _ dumpOptions, out io.Writer) (int, error) {
+func compact(ctx context.Context, dir string, out io.Writer) (int, error) {
 	before, err := sizeOf(dir)
 	if err != nil {
 		return exitError, err

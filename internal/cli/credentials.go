@@ -15,16 +15,6 @@ import (
 	"github.com/boursemq/bourse/remote"
 )
 
-const secretHelp = `The secret is 32 random bytes in hexadecimal. Give it to bourse serve or remote.ServerOptions, and never to a client.
-`
-
-const tokenHelp = `  -secret-file FILE  the server's secret; default: the environment variable BOURSE_SECRET_FILE or BOURSE_SECRET
-  -expires WHEN      a duration such as 720h, or a time such as 2030-01-31T00:00:00Z; default: never
-
-NAME identifies the client in bourse clients and in remote.ServerOptions.Authorize. The same secret, name and expiry always
-give the same token. It is valid until it expires, for as long as the server has that secret.
-`
-
 // credentialSource is where a credential comes from: the file that an option names, or else the environment. No option takes the credential
 // itself, since the command line shows in the process list.
 type credentialSource struct{ option, variable string }
@@ -35,6 +25,13 @@ var (
 	previousSource = credentialSource{"previous-secret-file", "BOURSE_PREVIOUS_SECRET"}
 	loginSource    = credentialSource{"login-file", "BOURSE_LOGIN"}
 )
+
+// SecretFlags are the options of Call.Secrets.
+var SecretFlags = WithVariables([]Flag{
+	{Name: "secret-file", Arg: "FILE", Default: "", Usage: "from bourse secret; default: the environment variable BOURSE_SECRET"},
+	{Name: "previous-secret-file", Arg: "FILE", Default: "",
+		Usage: "keeps old tokens valid during a rotation; default: BOURSE_PREVIOUS_SECRET"},
+})
 
 func (s credentialSource) String() string { return s.variable + " or -" + s.option }
 
@@ -60,7 +57,7 @@ func (c *call) credential(s credentialSource) (string, error) {
 	if text, ok := c.credentials[s]; ok {
 		return text, nil
 	}
-	content, err := c.input(c.flags.Lookup(s.option).Value.String(), maxCredentialBytes)
+	content, err := c.input(option[string](c, s.option), maxCredentialBytes)
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		err = path.Err
 	}
@@ -106,8 +103,16 @@ func (c *call) refuseMistake(secret, dir string) error {
 	return fmt.Errorf("the secret in %s %s", c.origin(secretSource), credential.Refusal(mistake))
 }
 
+var secretCommand = Command{
+	Name:   "secret",
+	Does:   "prints a new secret for a server",
+	More:   "The secret is 32 random bytes in hexadecimal. Give it to bourse serve or remote.ServerOptions, and never to a client.\n",
+	target: targetNone,
+	run:    printSecret,
+}
+
 func printSecret(c *call) error {
-	if err := firstError(c.parse(), c.operands(0, 0)); err != nil {
+	if err := c.operands(0, 0); err != nil {
 		return err
 	}
 	var secret [32]byte
@@ -115,11 +120,26 @@ func printSecret(c *call) error {
 	return c.printLine("%s", hex.EncodeToString(secret[:]))
 }
 
+var tokenCommand = Command{
+	Name: "token",
+	Args: "[-expires WHEN] [-secret-file FILE] NAME",
+	Does: "prints the token of a client",
+	Flags: []Flag{
+		{Name: "secret-file", Arg: "FILE", Default: "", fromEnvironment: true,
+			Usage: "the server's secret; default: the environment variable BOURSE_SECRET_FILE or BOURSE_SECRET"},
+		{Name: "expires", Arg: "WHEN", Default: "",
+			Usage: "a duration such as 720h, or a time such as 2030-01-31T00:00:00Z; default: never"},
+	},
+	More: `NAME identifies the client in bourse clients and in remote.ServerOptions.Authorize. The same secret, name and expiry always
+give the same token. It is valid until it expires, for as long as the server has that secret.
+`,
+	target: targetNone,
+	run:    printToken,
+}
+
 func printToken(c *call) error {
-	c.flags.String(secretSource.option, "", "")
-	c.environment.options = []string{secretSource.option}
-	expires := c.flags.String("expires", "", "")
-	if err := firstError(c.parse(), c.operands(1, 1)); err != nil {
+	expires := option[string](c, "expires")
+	if err := c.operands(1, 1); err != nil {
 		return err
 	}
 	secret, err := c.secret(secretSource)
@@ -129,7 +149,7 @@ func printToken(c *call) error {
 	if secret == "" {
 		return fmt.Errorf("pass the server's secret in %v; bourse secret makes a new one", secretSource)
 	}
-	token, err := c.makeToken(secret, *expires)
+	token, err := c.makeToken(secret, expires)
 	if err != nil {
 		return err
 	}
@@ -160,9 +180,7 @@ func (c *call) makeToken(secret, expires string) (string, error) {
 // tokenFromSecret returns a token for the secret that serve would take from this environment, or "" if there is none. A container without
 // a shell cannot pass the output of bourse token to another command.
 func (c *call) tokenFromSecret() (string, error) {
-	server := newCall(c.console, c.name, nil)
-	server.flags.String(secretSource.option, "", "")
-	server.environment.options = []string{secretSource.option}
+	server := c.program.newCall(c.console, Command{Name: c.name, Flags: SecretFlags}, nil)
 	if err := server.parse(); err != nil {
 		return "", err
 	}
@@ -182,7 +200,7 @@ func (c *call) tokenRereader() func(context.Context) (string, error) {
 	if !c.given(tokenSource.option) {
 		return nil
 	}
-	name := c.flags.Lookup(tokenSource.option).Value.String()
+	name := option[string](c, tokenSource.option)
 	if info, err := os.Stat(name); name == "-" || err != nil || !info.Mode().IsRegular() {
 		return nil
 	}

@@ -14,39 +14,49 @@ import (
 	"github.com/boursemq/bourse/admin"
 )
 
-const definitionsHelp = `  import FILE DIR    declares the exchanges, queues and bindings of the file atomically;
+var definitionsCommand = Command{
+	Name: "definitions",
+	Args: "[options] import FILE DIR | export DIR [FILE]",
+	Does: "imports or exports a RabbitMQ definitions file",
+	Flags: []Flag{
+		{Name: "vhost", Arg: "NAME", Default: "",
+			Usage: "import: the virtual host to read, if the file has several; export: the one to write, default /"},
+		{Name: "amqp", Default: false,
+			Usage: "import: keep what AMQP clients declare, such as internal, auto-delete and non-durable exchanges; a non-durable " +
+				"exchange is gone when the broker closes, so an import into a DIR that is not in use leaves none"},
+		{Name: "dry-run", Default: false, Usage: "import: only report; without DIR and -at, only validate the file"},
+		{Name: "create", Default: false, Usage: "import: create DIR if it does not exist or is empty"},
+		{Name: "strict", Default: false,
+			Usage: "fail, and change nothing, if an exchange, a queue or a binding would be left out, or an unknown list of entries"},
+	},
+	More: `  import FILE DIR    declares the exchanges, queues and bindings of the file atomically;
                      FILE - is the standard input; it may have comments and trailing commas
   export DIR [FILE]  writes a file that RabbitMQ imports; default: to the standard output; an existing FILE is not replaced
 
-  -vhost NAME  import: the virtual host to read, if the file has several; export: the one to write, default /
-  -amqp        import: keep what AMQP clients declare, such as internal, auto-delete and non-durable exchanges;
-               a non-durable exchange is gone when the broker closes, so an import into a DIR that is not in use leaves none
-  -dry-run     import: only report; without DIR and -at, only validate the file
-  -create      import: create DIR if it does not exist or is empty
-  -strict      fail, and change nothing, if an exchange, a queue or a binding would be left out, or an unknown list of entries
-
 Both print a note for everything that they leave out or change; export does so on the standard error.
-`
+`,
+	target: targetAPI,
+	run:    definitions,
+}
 
 func definitions(c *call) error {
-	vhost, strict := c.flags.String("vhost", "", ""), c.flags.Bool("strict", false, "")
-	dry, create := c.flags.Bool("dry-run", false, ""), c.flags.Bool("create", false, "")
-	forAMQP := c.flags.Bool("amqp", false, "")
-	if err := c.parse(); err != nil {
-		return err
-	}
+	vhost := option[string](c, "vhost")
+	strict := option[bool](c, "strict")
+	dry := option[bool](c, "dry-run")
+	create := option[bool](c, "create")
+	forAMQP := option[bool](c, "amqp")
 	query := url.Values{}
-	if *vhost != "" {
-		query.Set("vhost", *vhost)
+	if vhost != "" {
+		query.Set("vhost", vhost)
 	}
-	if *forAMQP {
+	if forAMQP {
 		query.Set("amqp", "true")
 	}
 	switch way := append(c.args, "")[0]; {
 	case way == "import" && len(c.args) > 1:
-		return c.importDefinitions(query, *strict, *dry, *create)
-	case way == "export" && !*dry && !*create && !*forAMQP:
-		return c.exportDefinitions(query, *strict)
+		return c.importDefinitions(query, strict, dry, create)
+	case way == "export" && !dry && !create && !forAMQP:
+		return c.exportDefinitions(query, strict)
 	}
 	return errors.New("want import FILE, or export without -amqp, -dry-run and -create; see bourse help definitions")
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"strconv"
@@ -16,9 +15,15 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// dumpHelp explains what is not obvious in the output of dump.
-const dumpHelp = `
-Text that is not UTF-8 is in Base64, in a field of its own: body_base64 for body, note_base64 for note,
+// DumpFlags are the options of Call.Dump.
+var DumpFlags = []Flag{
+	{Name: "queue", Arg: "NAME", Default: "", Usage: "only messages of this queue"},
+	{Name: "state", Arg: "STATE", Default: "", Usage: "only messages in this state: ready, delayed, unacked or dying"},
+	{Name: "limit", Arg: "N", Default: 0, Usage: "at most N messages of each queue; 0: all"},
+}
+
+// DumpNotes explains what is not obvious in the output of dump.
+const DumpNotes = `Text that is not UTF-8 is in Base64, in a field of its own: body_base64 for body, note_base64 for note,
 last_error_base64 for last_error, and NoteBase64 for Note in deaths. Control characters are written as \u and four
 digits, so that none reaches a terminal. properties_base64 is opaque metadata, such as the properties of AMQP.
 journal is the timeline of a durable job.
@@ -101,7 +106,7 @@ func text(b []byte) (string, []byte) {
 	return "", b
 }
 
-// headers converts headers to values that JSON can hold. types names the types that the JSON does not reveal; see dumpHelp.
+// headers converts headers to values that JSON can hold. types names the types that the JSON does not reveal; see DumpNotes.
 func headers(all map[string]any) (values map[string]any, types map[string]string) {
 	values = make(map[string]any, len(all))
 	types = make(map[string]string)
@@ -134,18 +139,41 @@ var states = map[string]bourse.State{
 	"ready": bourse.StateReady, "delayed": bourse.StateDelayed, "unacked": bourse.StateUnacked, "dying": bourse.StateDying,
 }
 
+var dumpCommand = Command{
+	Name:   "dump",
+	Args:   "[-queue NAME] [-state ready|delayed|unacked|dying] [-limit N] DIR",
+	Does:   "prints the messages as JSON, one per line",
+	Flags:  DumpFlags,
+	More:   DumpNotes,
+	target: targetConnection,
+	run:    dumpServed,
+	direct: dumpDir,
+}
+
+// dumpDir dumps only one virtual host, since the lines do not name theirs.
+func dumpDir(c *call) int {
+	dirs, err := c.vhostDirs()
+	if err != nil {
+		return c.exit(exitError, err)
+	}
+	noteOtherVHosts(c.errs, dirs[1:])
+	return c.exit(readOnly(c.dump)(c.ctx, dirs[0].Path, c.out))
+}
+
 // dump prints messages as lines of JSON.
-func dump(ctx context.Context, b *bourse.Broker, o dumpOptions, out io.Writer) (int, error) {
-	browse := bourse.BrowseOptions{Limit: o.limit}
-	if o.state != "" {
-		state, ok := states[o.state]
+func (c *call) dump(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) {
+	browse := bourse.BrowseOptions{Limit: option[int](c, "limit")}
+	onlyQueue := option[string](c, "queue")
+	onlyState := option[string](c, "state")
+	if onlyState != "" {
+		state, ok := states[onlyState]
 		if !ok {
-			return exitError, fmt.Errorf("-state is %q, want ready, delayed, unacked or dying", o.state)
+			return exitError, fmt.Errorf("-state is %q, want ready, delayed, unacked or dying", onlyState)
 		}
 		browse.States = []bourse.State{state}
 	}
-	names := []string{o.queue}
-	if o.queue == "" {
+	names := []string{onlyQueue}
+	if onlyQueue == "" {
 		all, err := statsOf(ctx, b)
 		if err != nil {
 			return exitError, err
@@ -189,16 +217,4 @@ func escapeJSON(line []byte) []byte {
 		out = fmt.Appendf(append(out, line[:i]...), `\u%04x`, r)
 		line = line[i+n:]
 	}
-}
-
-type dumpOptions struct {
-	queue string
-	state string
-	limit int
-}
-
-func (o *dumpOptions) register(flags *flag.FlagSet) {
-	flags.StringVar(&o.queue, "queue", "", "only messages of this queue")
-	flags.StringVar(&o.state, "state", "", "only messages in this state")
-	flags.IntVar(&o.limit, "limit", 0, "at most N messages of each queue; 0: all")
 }

@@ -44,7 +44,7 @@ func (c *call) readEnvironment() error {
 		for _, value := range values {
 			if err := c.flags.Set(option, value); err != nil {
 				return fmt.Errorf("invalid value %.64q in %s, for -%s: %w; see %s help %s", value, variableOf(option), option, err,
-					c.programName(), c.name)
+					c.program.Name, c.name)
 			}
 		}
 		c.environment.taken = append(c.environment.taken, option)
@@ -98,7 +98,7 @@ func (e environment) unknownVariables(environ []string) map[string]string {
 func (c *call) warnOfUnknownVariables() {
 	unknown := c.environment.unknownVariables(os.Environ())
 	for _, name := range slices.Sorted(maps.Keys(unknown)) {
-		c.note("warning: %s %s does not know the environment variable %s; the nearest name is %s", c.programName(), c.name, name,
+		c.note("warning: %s %s does not know the environment variable %s; the nearest name is %s", c.program.Name, c.name, name,
 			unknown[name])
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 func parsedServe(args ...string) *call {
 	c := newCall(console{ctx: ctx, errs: io.Discard}, "serve", args)
-	c.serveConfig() // most values are invalid, which is found after they are parsed
+	parseServe(c) // most values are invalid, which is found after they are parsed
 	return c
 }
 
@@ -34,7 +34,6 @@ func TestEveryOptionOfServeHasAVariable(t *testing.T) {
 			}
 		}
 		variable := "BOURSE_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
-		require.Contains(t, serveHelp, "-"+f.Name+" ")
 		require.NotRegexp(t, `_PORT$|_SERVICE_`, variable, "Kubernetes may set this variable")
 		require.NotRegexp(t, `^BOURSE_(SECRET|PREVIOUS_SECRET|LOGIN|AMQP_LOGINS|TOKEN|HEADER)$`, variable, "it holds a credential")
 

@@ -3,24 +3,32 @@ package cli
 import (
 	"errors"
 	"net/url"
+	"slices"
 )
 
-const findHelp = `  -queue NAME  search only this queue; default: all queues
-  -limit N     at most N messages; 0: all; default 50, and all with -json
-
-There is no index, so the command scans the messages. The exit status is 2 if none is found.
-
-` + filterHelp
+var findCommand = Command{
+	Name: "find",
+	Args: "[options] DIR [ID...]",
+	Does: "searches all queues for messages",
+	Flags: slices.Concat([]Flag{
+		{Name: "queue", Arg: "NAME", Default: "", Usage: "search only this queue; default: all queues"},
+		{Name: "limit", Arg: "N", Default: 50, Usage: "at most N messages; 0: all; default 50, and all with -json"},
+	}, filterFlags),
+	More:   "There is no index, so the command scans the messages. The exit status is 2 if none is found.\n" + "\n" + filterNotes,
+	target: targetAPI,
+	run:    find,
+}
 
 func find(c *call) error {
-	filter, limit, only := c.filterFlags(), c.limitFlag(), c.flags.String("queue", "", "")
+	filter := c.filter()
+	only := option[string](c, "queue")
 	if err := c.target(0, 1000); err != nil {
 		return err
 	}
 	for _, id := range c.args {
 		filter.Add("id", id)
 	}
-	n, err := limit()
+	n, err := c.limit()
 	if err != nil {
 		return err
 	}
@@ -30,7 +38,7 @@ func find(c *call) error {
 	return c.reading(func(api *apiClient) (err error) {
 		l := &listing{call: c, limit: n, withQueue: true}
 		if c.given("queue") {
-			err = l.scan(api, *only, filter)
+			err = l.scan(api, only, filter)
 		} else {
 			err = l.scanAll(api, filter)
 		}

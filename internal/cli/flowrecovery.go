@@ -6,13 +6,22 @@ import (
 	"net/url"
 )
 
-const recoveryHelp = `  -yes  do not ask on a terminal; what will happen is printed in any case
-
-A flow cannot go on once OnFailure has been released, after a cancel, or while the job of a step is gone. The error says which it is.
-`
+var retryFlowCommand = Command{
+	Name: "retry-flow",
+	Args: "[-yes] DIR ID",
+	Does: "continues a flow that has failed or waits for a replay, from its dead steps",
+	Flags: []Flag{
+		{Name: "yes", Default: false, Usage: "do not ask on a terminal; what will happen is printed in any case"},
+	},
+	More: `A flow cannot go on once OnFailure has been released, after a cancel, or while the job of a step is gone.
+The error says which it is.
+`,
+	target: targetAPI,
+	run:    retryFlow,
+}
 
 func retryFlow(c *call) error {
-	yes := c.flags.Bool("yes", false, "")
+	yes := option[bool](c, "yes")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
@@ -30,7 +39,7 @@ func retryFlow(c *call) error {
 		}
 		c.note("This runs the dead steps of %s again, and then those that wait for them or were cancelled. "+
 			"Done steps and optional dead ones do not run again.", quoteName(id))
-		return true, c.confirmWarning(*yes)
+		return true, c.confirmWarning(yes)
 	}
 	return c.changing(check, func(api *apiClient) error {
 		if err := api.call(http.MethodPost, "/flows/-/retry", query, nil, nil); err != nil {
@@ -40,8 +49,18 @@ func retryFlow(c *call) error {
 	})
 }
 
+var skipStepCommand = Command{
+	Name:   "skip-step",
+	Args:   "[-yes] DIR ID STEP",
+	Does:   "gives up a dead, cancelled or waiting step, so that its flow goes on without it",
+	Flags:  retryFlowCommand.Flags,
+	More:   retryFlowCommand.More,
+	target: targetAPI,
+	run:    skipStep,
+}
+
 func skipStep(c *call) error {
-	yes := c.flags.Bool("yes", false, "")
+	yes := option[bool](c, "yes")
 	if err := c.target(2, 2); err != nil {
 		return err
 	}
@@ -66,7 +85,7 @@ func skipStep(c *call) error {
 		}
 		c.note("This permanently deletes the job and the dead letters of step %s. The steps behind it run without its result, "+
 			"and the flow can end as done.", quoteName(name))
-		return true, c.confirmWarning(*yes)
+		return true, c.confirmWarning(yes)
 	}
 	return c.changing(check, func(api *apiClient) error {
 		if err := api.call(http.MethodPost, "/flows/-/skip", query, nil, nil); err != nil {

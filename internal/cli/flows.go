@@ -103,23 +103,32 @@ func quoteNames(names []string) string {
 	return strings.Join(all, ", ")
 }
 
-const flowsHelp = `  -state STATE  only running, done, failed or cancelled flows
-  -name NAME    only the flows with exactly this name
-  -attention    only the flows that wait for a replay, can be retried, are not undone, or have steps without a consumer
-  -limit N      at most N flows; 0: all; default 50, and all with -json
-`
+var flowsCommand = Command{
+	Name: "flows",
+	Args: "[options] DIR",
+	Does: "lists the flows that are running or retained, newest first",
+	Flags: []Flag{
+		{Name: "state", Arg: "STATE", Default: repeated{}, Usage: "only running, done, failed or cancelled flows"},
+		{Name: "name", Arg: "NAME", Default: repeated{}, Usage: "only the flows with exactly this name"},
+		{Name: "attention", Default: false,
+			Usage: "only the flows that wait for a replay, can be retried, are not undone, or have steps without a consumer"},
+		{Name: "limit", Arg: "N", Default: 50, Usage: "at most N flows; 0: all; default 50, and all with -json"},
+	},
+	target: targetAPI,
+	run:    listFlows,
+}
 
 func listFlows(c *call) error {
-	limit, query := c.limitFlag(), c.queryFlags("state", "name")
-	attention := c.flags.Bool("attention", false, "")
+	query := c.queryOf("state", "name")
+	attention := option[bool](c, "attention")
 	if err := c.target(0, 0); err != nil {
 		return err
 	}
-	if *attention {
+	if attention {
 		query.Set("attention", "true")
 	}
 	heads := []any{"started", "id", "name", "state", "steps", "waiting", "active", "done", "dead", "cancelled", "note"}
-	return listPages(c, limit, "/flows", query, "flows", heads, func(f flowRow) []any {
+	return listPages(c, "/flows", query, "flows", heads, func(f flowRow) []any {
 		n := f.Counts
 		notes := slices.DeleteFunc([]string{f.attentionLabel(), f.Reason.Text}, func(note string) bool { return note == "" })
 		return []any{
@@ -129,17 +138,26 @@ func listFlows(c *call) error {
 	})
 }
 
-const flowHelp = `  -wait TIME  wait up to this long for the flow to end; the exit status is then 0 only if the flow is done
-`
+var flowCommand = Command{
+	Name: "flow",
+	Args: "[options] DIR ID",
+	Does: "shows the status of a flow",
+	Flags: []Flag{
+		{Name: "wait", Arg: "TIME", Default: time.Duration(0),
+			Usage: "wait up to this long for the flow to end; the exit status is then 0 only if the flow is done"},
+	},
+	target: targetAPI,
+	run:    showFlow,
+}
 
 func showFlow(c *call) error {
-	wait := c.flags.Duration("wait", 0, "")
-	if err := firstError(c.target(1, 1), checkRange("wait", *wait, 0, 1000*time.Hour)); err != nil {
+	wait := option[time.Duration](c, "wait")
+	if err := firstError(c.target(1, 1), checkRange("wait", wait, 0, 1000*time.Hour)); err != nil {
 		return err
 	}
 	return c.reading(func(api *apiClient) error {
 		var answer withJSON[flowRow]
-		err := api.await(*wait, url.Values{"flow": c.args}, func(query url.Values) (bool, error) {
+		err := api.await(wait, url.Values{"flow": c.args}, func(query url.Values) (bool, error) {
 			answer = withJSON[flowRow]{}
 			err := api.getKnown("/flows/-", query, "counts", &answer)
 			return answer.v.State != "running", err
@@ -199,22 +217,30 @@ func (c *call) printFlow(answer withJSON[flowRow]) error {
 	return t.flush()
 }
 
-const stepsHelp = `  -state STATE  only waiting, active, done, dead, cancelled or skipped steps
-  -step NAME    only this step; may be repeated
-  -limit N      at most N steps; 0: all; default 50, and all with -json
-
-The jobs of a batch are listed in order, and named steps in no particular order. With -json each step is one line,
+var stepsCommand = Command{
+	Name: "steps",
+	Args: "[options] DIR ID",
+	Does: "lists the steps of a flow, with their results",
+	Flags: []Flag{
+		{Name: "state", Arg: "STATE", Default: repeated{}, Usage: "only waiting, active, done, dead, cancelled or skipped steps"},
+		{Name: "step", Arg: "NAME", Default: repeated{}, Usage: "only this step; may be repeated"},
+		{Name: "limit", Arg: "N", Default: 50, Usage: "at most N steps; 0: all; default 50, and all with -json"},
+	},
+	More: `The jobs of a batch are listed in order, and named steps in no particular order. With -json each step is one line,
 with its whole result. In place of a result, an active step has what it waits for, its attempts and its last error.
-`
+`,
+	target: targetAPI,
+	run:    listSteps,
+}
 
 func listSteps(c *call) error {
-	limit, query := c.limitFlag(), c.queryFlags("state", "step")
+	query := c.queryOf("state", "step")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
 	query["flow"] = c.args
 	heads := []any{"step", "state", "queue", "kind", "after", "result"}
-	return listPages(c, limit, "/flows/-/steps", query, "steps", heads, func(s stepRow) []any {
+	return listPages(c, "/flows/-/steps", query, "steps", heads, func(s stepRow) []any {
 		after, outcome := quoteNames(s.After), s.outcome()
 		if after == "" && s.AddedBy != "" {
 			after = "added by " + quoteName(s.AddedBy)
@@ -235,11 +261,19 @@ func listSteps(c *call) error {
 	})
 }
 
-const cancelFlowHelp = `  -yes  do not ask on a terminal before giving up a failed flow that could be retried
-`
+var cancelFlowCommand = Command{
+	Name: "cancel-flow",
+	Args: "[-yes] DIR ID",
+	Does: "removes the steps of a flow that have not ended, and stops their handlers",
+	Flags: []Flag{
+		{Name: "yes", Default: false, Usage: "do not ask on a terminal before giving up a failed flow that could be retried"},
+	},
+	target: targetAPI,
+	run:    cancelFlow,
+}
 
 func cancelFlow(c *call) error {
-	yes := c.flags.Bool("yes", false, "")
+	yes := option[bool](c, "yes")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
@@ -251,7 +285,7 @@ func cancelFlow(c *call) error {
 		if f.Attention == "retry" {
 			report = "%s stays failed, and can no longer be retried"
 			c.note("%s has failed. This gives it up, and permanently deletes the jobs that a retry needs.", quoteName(id))
-			return true, c.confirmWarning(*yes)
+			return true, c.confirmWarning(yes)
 		}
 		if err == nil && f.State != "running" {
 			return false, c.report(map[string]any{"flow": id, "cancelled": false}, "%s has already ended: %s", quoteName(id), f.State)

@@ -8,8 +8,10 @@ import (
 // maxNamedFlows limits the number of flows that a warning names.
 const maxNamedFlows = 10
 
-const yesHelp = `  -yes      do not ask on a terminal if this ends a flow; the warning is printed in any case
-`
+// flowWarningFlags are for the commands that call confirmFlows.
+var flowWarningFlags = []Flag{
+	{Name: "yes", Default: false, Usage: "do not ask on a terminal if this ends a flow; the warning is printed in any case"},
+}
 
 // warnOfFlows prints what removing the messages that query selects would do to flows. It reports whether it has printed a warning.
 func (c *call) warnOfFlows(api *apiClient, queue string, query url.Values) (warned bool, _ error) {

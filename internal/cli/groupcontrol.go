@@ -17,21 +17,6 @@ import (
 // One group has commands and routes of its own, and no option of bourse pause. So neither a missing argument nor a server that does not
 // know groups can turn the pause of a group into that of its queue.
 
-const pauseHelp = "For one message group of the queue, use bourse pause-group and bourse resume-group.\n"
-
-const pauseGroupHelp = `A paused group accepts messages, and its running jobs finish. Other groups are not affected.
-A group need not have messages to be paused. bourse groups -configured lists the paused groups.
-Put -- before a GROUP that begins with a dash.
-`
-
-const limitGroupHelp = `  -concurrency N  how many of its messages may be unacked at once; -1: no limit; 0: the queue's GroupConcurrency
-  -rate N/TIME    its deliveries per period, such as 10/s, 600/h or 5/90s; -1: no limit; 0: the queue's GroupRate
-  -burst N        with -rate, its deliveries at once after an idle time; default: those of one period
-  -reset          remove both limits, so that those of the queue apply
-
-A limit that is not named stays as it is. The limits survive restarts, and also the times when the group is empty.
-`
-
 // groupLimits are the limits of one group, as the API has them.
 type groupLimits struct {
 	Concurrency int       `json:"concurrency,omitempty"`
@@ -122,6 +107,27 @@ func (c *call) noteIfUnknown(g groupRow) {
 	}
 }
 
+var pauseGroupCommand = Command{
+	Name: "pause-group",
+	Args: "DIR QUEUE GROUP",
+	Does: "pauses the deliveries of one message group; this survives restarts",
+	More: `A paused group accepts messages, and its running jobs finish. Other groups are not affected.
+A group need not have messages to be paused. bourse groups -configured lists the paused groups.
+Put -- before a GROUP that begins with a dash.
+`,
+	target: targetAPI,
+	run:    pauseGroup,
+}
+
+var resumeGroupCommand = Command{
+	Name:   "resume-group",
+	Args:   "DIR QUEUE GROUP",
+	Does:   "resumes the deliveries of a paused message group",
+	More:   pauseGroupCommand.More,
+	target: targetAPI,
+	run:    pauseGroup,
+}
+
 // pauseGroup runs bourse pause-group and bourse resume-group.
 func pauseGroup(c *call) error {
 	if err := c.target(2, 2); err != nil {
@@ -143,32 +149,49 @@ func pauseGroup(c *call) error {
 	})
 }
 
+var limitGroupCommand = Command{
+	Name: "limit-group",
+	Args: "[options] DIR QUEUE GROUP",
+	Does: "gives one message group its own concurrency or rate",
+	Flags: []Flag{
+		{Name: "concurrency", Arg: "N", Default: 0,
+			Usage: "how many of its messages may be unacked at once; -1: no limit; 0: the queue's GroupConcurrency"},
+		{Name: "rate", Arg: "N/TIME", Default: "0",
+			Usage: "its deliveries per period, such as 10/s, 600/h or 5/90s; -1: no limit; 0: the queue's GroupRate"},
+		{Name: "burst", Arg: "N", Default: 0, Usage: "with -rate, its deliveries at once after an idle time; default: those of one period"},
+		{Name: "reset", Default: false, Usage: "remove both limits, so that those of the queue apply"},
+	},
+	More:   "A limit that is not named stays as it is. The limits survive restarts, and also the times when the group is empty.\n",
+	target: targetAPI,
+	run:    limitGroup,
+}
+
 // limitGroup runs bourse limit-group.
 func limitGroup(c *call) error {
-	concurrency := c.flags.Int("concurrency", 0, "")
-	rateText := c.flags.String("rate", "0", "")
-	burst := c.flags.Int("burst", 0, "")
-	reset := c.flags.Bool("reset", false, "")
+	concurrency := option[int](c, "concurrency")
+	rateText := option[string](c, "rate")
+	burst := option[int](c, "burst")
+	reset := option[bool](c, "reset")
 	if err := c.target(2, 2); err != nil {
 		return err
 	}
 	switch {
 	case c.given("burst") && !c.given("rate"):
 		return errors.New("-burst needs -rate")
-	case *reset == (c.given("concurrency") || c.given("rate")):
+	case reset == (c.given("concurrency") || c.given("rate")):
 		return errors.New("name the limits with -concurrency or -rate, or else remove them with -reset")
 	}
-	rate, err := parseRate(*rateText, *burst)
+	rate, err := parseRate(rateText, burst)
 	if err != nil {
 		return err
 	}
 	queue := c.args[0]
 	return c.changeGroup(func(api *apiClient, g groupRow) error {
 		limits := g.Limits
-		if *reset || c.given("concurrency") {
-			limits.Concurrency = *concurrency
+		if reset || c.given("concurrency") {
+			limits.Concurrency = concurrency
 		}
-		if *reset || c.given("rate") {
+		if reset || c.given("rate") {
 			limits.Rate = rate
 		}
 		body, err := json.Marshal(limits)

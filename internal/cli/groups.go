@@ -11,15 +11,6 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-const groupsHelp = `A message group is the messages with one GroupID, such as the jobs of a tenant. For Raft groups see bourse help cluster.
-Without GROUP it lists the groups with the largest backlog, that is, ready and delayed messages.
-
-  -configured  list the groups that are paused or have their own limits instead, by ID, even if they are empty
-  -limit N     at most N groups; default 10, up to 1000; with -configured the default is all
-
-With -json each group is one line. bourse browse -group GROUP lists the messages of a group.
-`
-
 type groupRow struct {
 	ID               string `json:"group_id"`
 	Backlog, Unacked int64
@@ -73,22 +64,40 @@ func (api *apiClient) configuredGroups(queue string, limit int) (all []withJSON[
 	}
 }
 
+var groupsCommand = Command{
+	Name: "groups",
+	Args: "[options] DIR QUEUE [GROUP]",
+	Does: "shows the largest message groups (tenants) of a queue, or one of them",
+	Flags: []Flag{
+		{Name: "configured", Default: false,
+			Usage: "list the groups that are paused or have their own limits instead, by ID, even if they are empty"},
+		{Name: "limit", Arg: "N", Default: 10, Usage: "at most N groups; default 10, up to 1000; with -configured the default is all"},
+	},
+	More: `A message group is the messages with one GroupID, such as the jobs of a tenant. For Raft groups see bourse help cluster.
+Without GROUP it lists the groups with the largest backlog, that is, ready and delayed messages.
+
+With -json each group is one line. bourse browse -group GROUP lists the messages of a group.
+`,
+	target: targetAPI,
+	run:    listGroups,
+}
+
 // listGroups runs bourse groups.
 func listGroups(c *call) error {
-	configured := c.flags.Bool("configured", false, "")
-	limit := c.flags.Int("limit", 10, "")
+	configured := option[bool](c, "configured")
+	limit := option[int](c, "limit")
 	if err := c.target(1, 2); err != nil {
 		return err
 	}
 	switch {
 	case len(c.args) == 2:
 		return c.showGroup()
-	case !*configured:
-		return c.listLargestGroups(*limit)
+	case !configured:
+		return c.listLargestGroups(limit)
 	case !c.given("limit"):
 		return c.listConfiguredGroups(1e9)
 	}
-	return c.listConfiguredGroups(*limit)
+	return c.listConfiguredGroups(limit)
 }
 
 func (c *call) showGroup() error {

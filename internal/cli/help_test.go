@@ -14,28 +14,25 @@ func TestHelp(t *testing.T) {
 		status, out, errs := bourseOn(args...)
 		require.Equal(t, exitOK, status, args)
 		require.Empty(t, errs, args)
-		for name := range dirCommands {
-			require.Contains(t, out, "bourse "+name+" ", args)
-		}
-		for name := range backupCommands {
-			require.Contains(t, out, "bourse "+name+" ", args)
+		for _, v := range Bourse().Reference() {
+			require.Contains(t, out, v.Usage, args)
 		}
 	}
-	for _, v := range helpTexts {
-		for _, args := range [][]string{{"help", v.name}, {"--help", v.name}} {
+	for _, v := range Bourse().Reference() {
+		for _, args := range [][]string{{"help", v.Name}, {"--help", v.Name}} {
 			status, out, errs := bourseOn(args...)
 			require.Equal(t, exitOK, status, args)
 			require.Empty(t, errs, args)
-			require.True(t, strings.HasPrefix(out, v.line()+"\n"), out)
-			require.Contains(t, out, v.does)
+			require.True(t, strings.HasPrefix(out, v.Usage+"\n"), out)
+			require.Contains(t, out, v.Does)
 		}
-		if v.name == "help" || v.name == "version" {
+		if v.Name == "help" || v.Name == "version" {
 			continue
 		}
-		status, out, errs := bourseOn(v.name, "-h")
-		require.Equal(t, exitOK, status, v.name)
-		require.Empty(t, errs, v.name)
-		require.Contains(t, out, v.does)
+		status, out, errs := bourseOn(v.Name, "-h")
+		require.Equal(t, exitOK, status, v.Name)
+		require.Empty(t, errs, v.Name)
+		require.Contains(t, out, v.Does)
 	}
 	_, out, _ := bourseOn("help", "dump")
 	for _, name := range []string{"-queue", "-state", "-limit"} {
@@ -63,8 +60,8 @@ func TestNoSuchCommand(t *testing.T) {
 		require.Equal(t, exitError, status, args)
 		require.Empty(t, out, args)
 		require.Contains(t, errs, "there is no command", args)
-		for _, v := range helpTexts {
-			require.Contains(t, errs, v.line(), args)
+		for _, v := range Bourse().Reference() {
+			require.Contains(t, errs, v.Usage, args)
 		}
 	}
 	status, _, errs := bourseOn("help", "check", "stats")

@@ -63,21 +63,30 @@ func (j job) outcome() string {
 // ofJob returns the query that names a job, for a request whose path has "-" in place of both the queue and the ID.
 func ofJob(queue, id string) url.Values { return ofQueue(queue, url.Values{"job": {id}}) }
 
-const statusHelp = `  -wait TIME  wait up to this long for the job to end; the exit status is then 0 only if the job is done
-
-The state is waiting, running, done, dead or cancelled. The result of a job that is done follows the table, as does
+var statusCommand = Command{
+	Name: "status",
+	Args: "[options] DIR QUEUE ID",
+	Does: "shows the state, the timeline or the result of a job",
+	Flags: []Flag{
+		{Name: "wait", Arg: "TIME", Default: time.Duration(0),
+			Usage: "wait up to this long for the job to end; the exit status is then 0 only if the job is done"},
+	},
+	More: `The state is waiting, running, done, dead or cancelled. The result of a job that is done follows the table, as does
 the timeline of a durable job. That of a dead job is read from its dead letter.
 The queue must have Queue.Status. The exit status is 2 if the id is unknown.
-`
+`,
+	target: targetAPI,
+	run:    jobStatus,
+}
 
 func jobStatus(c *call) error {
-	wait := c.flags.Duration("wait", 0, "")
-	if err := firstError(c.target(2, 2), checkRange("wait", *wait, 0, 1000*time.Hour)); err != nil {
+	wait := option[time.Duration](c, "wait")
+	if err := firstError(c.target(2, 2), checkRange("wait", wait, 0, 1000*time.Hour)); err != nil {
 		return err
 	}
 	return c.reading(func(api *apiClient) error {
 		var answer withJSON[job]
-		err := api.await(*wait, ofJob(c.args[0], c.args[1]), func(query url.Values) (bool, error) {
+		err := api.await(wait, ofJob(c.args[0], c.args[1]), func(query url.Values) (bool, error) {
 			answer = withJSON[job]{}
 			err := api.getKnown("/queues/-/jobs/-", query, "state", &answer)
 			return answer.v.State != "waiting" && answer.v.State != "running", err
@@ -136,22 +145,30 @@ func (c *call) printJob(answer withJSON[job]) error {
 	return firstError(t.flush(), c.printTimeline(j.Journal))
 }
 
-const finishedHelp = `  -state STATE  only done, dead or cancelled jobs
-  -kind KIND    only jobs of this kind
-  -limit N      at most N jobs; 0: all; default 50, and all with -json
-
-The newest job comes first. With -json each job is one line, with its whole result. The queue must have Queue.Status
+var finishedCommand = Command{
+	Name: "finished",
+	Args: "[options] DIR QUEUE",
+	Does: "lists the jobs that have finished, with their results",
+	Flags: []Flag{
+		{Name: "state", Arg: "STATE", Default: repeated{}, Usage: "only done, dead or cancelled jobs"},
+		{Name: "kind", Arg: "KIND", Default: repeated{}, Usage: "only jobs of this kind"},
+		{Name: "limit", Arg: "N", Default: 50, Usage: "at most N jobs; 0: all; default 50, and all with -json"},
+	},
+	More: `The newest job comes first. With -json each job is one line, with its whole result. The queue must have Queue.Status
 with List.
-`
+`,
+	target: targetAPI,
+	run:    finished,
+}
 
 func finished(c *call) error {
-	limit, query := c.limitFlag(), c.queryFlags("state", "kind")
+	query := c.queryOf("state", "kind")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
 	query.Set("name", c.args[0])
 	heads := []any{"finished", "id", "kind", "state", "attempts", "result"}
-	return listPages(c, limit, "/queues/-/jobs", query, "jobs", heads, func(j job) []any {
+	return listPages(c, "/queues/-/jobs", query, "jobs", heads, func(j job) []any {
 		return []any{localTime(j.Since), quoteName(j.ID), cmp.Or(quoteName(j.Kind), "-"), j.State, j.Attempt, j.outcome()}
 	})
 }

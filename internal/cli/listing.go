@@ -9,19 +9,21 @@ import (
 	"time"
 )
 
-// queryFlags defines options that become query parameters of the same name, which the API validates. Parsing them fills the returned query.
-func (c *call) queryFlags(names ...string) url.Values {
+// queryOf returns the values of options as query parameters of the same name, which the API validates.
+func (c *call) queryOf(names ...string) url.Values {
 	query := url.Values{}
 	for _, name := range names {
-		c.flags.Func(name, "", func(value string) error { query.Add(name, value); return nil })
+		for _, value := range c.values(name) {
+			query.Add(name, value)
+		}
 	}
 	return query
 }
 
 // listPages prints a list that the API returns in pages: the items in the field key, and a cursor in the field next.
-func listPages[T any](c *call, limit func() (int, error), path string, query url.Values, key string, heads []any,
+func listPages[T any](c *call, path string, query url.Values, key string, heads []any,
 	cells func(T) []any) error {
-	n, err := limit()
+	n, err := c.limit()
 	if err != nil {
 		return err
 	}
@@ -96,15 +98,13 @@ type listing struct {
 	table     table
 }
 
-// limitFlag defines -limit, and returns a function that reads its value. The default is 50 for a table, and no limit with -json.
-func (c *call) limitFlag() func() (int, error) {
-	limit := c.flags.Int("limit", 50, "")
-	return func() (int, error) {
-		if c.json && !c.given("limit") {
-			return 0, nil
-		}
-		return *limit, checkRange("limit", *limit, 0, 1e9)
+// limit returns the value of -limit. Its default does not apply to -json.
+func (c *call) limit() (int, error) {
+	if c.json && !c.given("limit") {
+		return 0, nil
 	}
+	limit := option[int](c, "limit")
+	return limit, checkRange("limit", limit, 0, 1e9)
 }
 
 // scan lists the messages of a queue that match.

@@ -30,26 +30,58 @@ type actionResult struct {
 	} `json:"failures,omitempty"`
 }
 
-const actionHelp = `  -all      all messages; required if there is no filter
-  -seq N    only the message with this sequence number
-  -limit N  at most N messages
-  -dry-run  count the messages that it would change, print a mark for -until, and change nothing
+// actionFlags are for the commands that call runAction.
+var actionFlags = slices.Concat([]Flag{
+	{Name: "all", Default: false, Usage: "all messages; required if there is no filter"},
+	{Name: "seq", Arg: "N", Default: uint64(0), Usage: "only the message with this sequence number"},
+	{Name: "limit", Arg: "N", Default: 0, Usage: "at most N messages"},
+	{Name: "dry-run", Default: false, Usage: "count the messages that it would change, print a mark for -until, and change nothing"},
+}, filterFlags)
 
-The command acts on every matching message. The exit status is 2 if it fails for a message or may have missed one, or
-if -id or -seq matches nothing.
+const actionNotes = `The command acts on every matching message. The exit status is 2 if it fails for a message or may have missed one, or
+if -id or -seq matches nothing. ` + filterNotes
 
-` + filterHelp
+var replayCommand = Command{
+	Name: "replay",
+	Args: "FILTER|-all [options] DIR [QUEUE]",
+	Does: "moves dead letters from QUEUE, default bourse.parked, back to their source queues",
+	Flags: slices.Concat([]Flag{
+		{Name: "rate", Arg: "N", Default: 0, Usage: "messages per second; default: unlimited"},
+		{Name: "skip-orphans", Default: false,
+			Usage: "leave out the dead letters that their flow no longer waits for, such as those of a cancelled flow"},
+		{Name: "yes", Default: false,
+			Usage: "do not ask on a terminal before replaying such dead letters; the warning is printed in any case"},
+	}, actionFlags),
+	More:   actionNotes,
+	target: targetAPI,
+	run:    replay,
+}
 
-const removalHelp = yesHelp + actionHelp
+func replay(c *call) error { return c.runAction("replayed", new(option[int](c, "rate"))) }
 
-func replay(c *call) error { return c.runAction("replayed", c.flags.Int("rate", 0, "")) }
+var cancelCommand = Command{
+	Name:   "cancel",
+	Args:   "FILTER|-all [options] DIR QUEUE",
+	Does:   "permanently deletes messages, in any state",
+	Flags:  slices.Concat(flowWarningFlags, actionFlags),
+	More:   actionNotes,
+	target: targetAPI,
+	run:    cancel,
+}
 
 func cancel(c *call) error { return c.runAction("cancelled", nil) }
 
-const abortHelp = `Like cancel, but a handler that is running the job is stopped. With ID the command removes one job, and finds it
+var abortCommand = Command{
+	Name:  "abort",
+	Args:  "[FILTER|-all] [options] DIR QUEUE [ID]",
+	Does:  "permanently deletes jobs, and stops their handlers",
+	Flags: slices.Concat(flowWarningFlags, actionFlags),
+	More: `Like cancel, but a handler that is running the job is stopped. With ID the command removes one job, and finds it
 without a scan if the queue has Queue.Status.
-
-` + removalHelp
+` + "\n" + actionNotes,
+	target: targetAPI,
+	run:    abort,
+}
 
 func abort(c *call) error { return c.runAction("aborted", nil) }
 
@@ -81,13 +113,16 @@ func (c *call) abortByID(queue, id string, yes bool) error {
 // runAction runs bourse replay, cancel or abort. done is the verb of the report, such as "replayed". rate is nil for cancel and abort,
 // which have neither -rate nor a default queue.
 func (c *call) runAction(done string, rate *int) error {
-	filter, all, seq := c.filterFlags(), c.flags.Bool("all", false, ""), c.flags.Uint64("seq", 0, "")
-	limit, dry := c.flags.Int("limit", 0, ""), c.flags.Bool("dry-run", false, "")
-	least, most, yes, skipOrphans := 1, 1, false, false
-	c.flags.BoolVar(&yes, "yes", false, "")
+	filter := c.filter()
+	all := option[bool](c, "all")
+	seq := option[uint64](c, "seq")
+	limit := option[int](c, "limit")
+	dry := option[bool](c, "dry-run")
+	yes := option[bool](c, "yes")
+	least, most, skipOrphans := 1, 1, false
 	if rate != nil {
 		least = 0
-		c.flags.BoolVar(&skipOrphans, "skip-orphans", false, "")
+		skipOrphans = option[bool](c, "skip-orphans")
 	} else if c.name == "abort" {
 		most = 2
 	}
@@ -101,15 +136,15 @@ func (c *call) runAction(done string, rate *int) error {
 		return c.abortByID(c.args[0], c.args[1], yes)
 	}
 	queue := append(c.args, bourse.ParkingQueue)[0]
-	one, err := c.oneBySeq(*seq, filter)
+	one, err := c.oneBySeq(seq, filter)
 	switch selected := one != "" || len(filter) > len(filter["until"]); { // -until alone is no filter, so it needs -all
 	case err != nil:
 		return err
 	case rate != nil && slices.ContainsFunc(filter["state"], func(s string) bool { return s == "unacked" || s == "dying" }):
 		return errors.New("-state: only ready and delayed messages can be replayed")
-	case !selected && !*all:
+	case !selected && !all:
 		return fmt.Errorf("pass a filter such as -id or -text, or -all; see bourse help %s", c.name)
-	case selected && *all:
+	case selected && all:
 		return errors.New("-all cannot be combined with a filter: without -all, the command acts on all matching messages")
 	}
 	query, queryOfOne := ofQueue(queue, filter), ofQueue(queue, nil)
@@ -118,22 +153,22 @@ func (c *call) runAction(done string, rate *int) error {
 		queryOfOne.Set("skip_orphans", "true")
 	}
 	if c.given("limit") { // reject 0: the API reads it as "all", which a script that computes a limit never means
-		err = checkRange("limit", *limit, 1, 1e9)
-		query.Set("limit", strconv.Itoa(*limit))
+		err = checkRange("limit", limit, 1, 1e9)
+		query.Set("limit", strconv.Itoa(limit))
 	}
 	if rate != nil && *rate != 0 {
 		err = firstError(err, checkRange("rate", *rate, 1, 1e9))
 		query.Set("rate", strconv.Itoa(*rate))
-	} else if rate == nil && *all {
+	} else if rate == nil && all {
 		query.Set("all", "true")
 	}
 	if err != nil {
 		return err
 	}
 	check := func(api *apiClient) (bool, error) {
-		found, err := api.matching(queue, one, filter, rate != nil, *dry)
+		found, err := api.matching(queue, one, filter, rate != nil, dry)
 		if found.messages == 0 && err == nil && !api.offline { // in a running program, a scan can miss a message that changes its state
-			found, err = api.matching(queue, one, filter, rate != nil, *dry)
+			found, err = api.matching(queue, one, filter, rate != nil, dry)
 		}
 		n := found.messages
 		if err == nil && n > 0 && rate == nil {
@@ -142,15 +177,15 @@ func (c *call) runAction(done string, rate *int) error {
 				removed, err = api.stepQuery(queue, one)
 			}
 			if err == nil {
-				err = c.confirmFlows(api, queue, removed, yes || *dry)
+				err = c.confirmFlows(api, queue, removed, yes || dry)
 			}
 		}
 		var leftOut orphanCount
 		switch {
 		case err != nil || n == 0 || rate == nil:
 		case !skipOrphans:
-			err = c.confirmOrphans(api, queue, one, filter, yes || *dry)
-		case *dry:
+			err = c.confirmOrphans(api, queue, one, filter, yes || dry)
+		case dry:
 			leftOut, err = api.countOrphans(queue, one, filter)
 		}
 		switch {
@@ -158,10 +193,10 @@ func (c *call) runAction(done string, rate *int) error {
 			return false, err
 		case n == 0 && filter.Has("id"):
 			return false, fmt.Errorf("no message of %s matches", quoteName(queue))
-		case *dry:
+		case dry:
 			found.messages = max(0, n-leftOut.Orphans)
-			if *limit > 0 && *limit < found.messages {
-				found.messages = *limit
+			if limit > 0 && limit < found.messages {
+				found.messages = limit
 				found.suspended = 0 // it is unknown how many of them come first
 			}
 			return false, c.reportDryRun(found, leftOut.Orphans, done)

@@ -14,12 +14,13 @@ import (
 	"github.com/boursemq/bourse/remote"
 )
 
-// readOnlyCommand returns a command that runs f through useReadOnly.
-func readOnlyCommand(f func(context.Context, *bourse.Broker, dumpOptions, io.Writer) (int, error)) func(context.Context, string,
-	dumpOptions,
-	io.Writer) (int, error) {
-	return func(ctx context.Context, dir string, o dumpOptions, out io.Writer) (int, error) {
-		return useReadOnly(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return f(ctx, b, o, out) })
+// dirFunc runs a command on the directory of one virtual host, and returns the exit status.
+type dirFunc func(ctx context.Context, dir string, out io.Writer) (int, error)
+
+// readOnly returns a dirFunc that runs f through useReadOnly.
+func readOnly(f func(context.Context, *bourse.Broker, io.Writer) (int, error)) dirFunc {
+	return func(ctx context.Context, dir string, out io.Writer) (int, error) {
+		return useReadOnly(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return f(ctx, b, out) })
 	}
 }
 

@@ -8,11 +8,6 @@ import (
 	"strings"
 )
 
-const replayHelp = `  -rate N   messages per second; default: unlimited
-  -skip-orphans  leave out the dead letters that their flow no longer waits for, such as those of a cancelled flow
-  -yes      do not ask on a terminal before replaying such dead letters; the warning is printed in any case
-` + actionHelp
-
 // orphanReasons puts the API's field orphan into words.
 var orphanReasons = map[string]string{
 	"cancelled": "flow cancelled", "failed": "flow failed", "done": "flow done", "forgotten": "flow forgotten",

@@ -2,6 +2,24 @@ package cli
 
 import "net/http"
 
+var pauseCommand = Command{
+	Name:   "pause",
+	Args:   "DIR QUEUE",
+	Does:   "pauses the deliveries of a queue; this survives restarts",
+	More:   "For one message group of the queue, use bourse pause-group.\n",
+	target: targetAPI,
+	run:    pauseQueue,
+}
+
+var resumeCommand = Command{
+	Name:   "resume",
+	Args:   "DIR QUEUE",
+	Does:   "resumes the deliveries of a paused queue",
+	More:   "For one message group of the queue, use bourse resume-group.\n",
+	target: targetAPI,
+	run:    pauseQueue,
+}
+
 // pauseQueue runs bourse pause and bourse resume.
 func pauseQueue(c *call) error {
 	if err := c.target(1, 1); err != nil {

@@ -8,19 +8,29 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 )
 
-const probeHelp = `  -wait TIME  retry until the probe passes, for at most this long
-
-The default probe is ready. Without -at, it asks the serve command that has the same environment: at BOURSE_PROBES, or
+var probeCommand = Command{
+	Name: "probe",
+	Args: "[live|ready|safe-to-stop] [-wait TIME] [-at ADDRESS]",
+	Does: "runs a health probe, as the health check of a container",
+	Flags: []Flag{
+		{Name: "wait", Arg: "TIME", Default: time.Duration(0), Usage: "retry until the probe passes, for at most this long"},
+		{Name: "at", Arg: "URL", Default: "", Usage: "the HTTP address of the probes, such as http://HOST:PORT"},
+	},
+	More: `The default probe is ready. Without -at, it asks the serve command that has the same environment: at BOURSE_PROBES, or
 else at BOURSE_HTTP, or else at ` + defaultHTTPAddress + `. It needs no credentials, no shell and no curl.
 The exit status is 0 if the probe passes, 1 if it fails or gets no response, and 2 for any other error.
-`
+`,
+	target: targetImplied,
+	run:    runProbe,
+}
 
 // runProbe is the health check of a container.
 func runProbe(c *call) (err error) {
-	wait := c.flags.Duration("wait", 0, "")
-	if err := firstError(c.parse(), c.operands(0, 1), checkRange("wait", *wait, 0, maxWait)); err != nil {
+	wait := option[time.Duration](c, "wait")
+	if err := firstError(c.operands(0, 1), checkRange("wait", wait, 0, maxWait)); err != nil {
 		return err
 	}
 	name := "ready"
@@ -42,7 +52,7 @@ func runProbe(c *call) (err error) {
 		if !c.given("timeout") {
 			api.timeout = statsTimeout // a probe never waits for the network, so a longer silence is a failure
 		}
-		return c.probe(api, name, *wait)
+		return c.probe(api, name, wait)
 	})
 }
 

@@ -40,7 +40,7 @@ func TestLiveWhileTheDirectoryOpens(t *testing.T) {
 		return []any{status, out}
 	}
 	c := newCall(console{ctx, nil, &screen{}, &screen{}}, "serve", []string{"-dir", t.TempDir(), "-http", "off"})
-	err := c.serve(func(bourse.Options) (Served, error) {
+	err := Call{c}.Serve(func(bourse.Options) (Served, error) {
 		require.Equal(t, []any{exitOK, "live\n"}, probe("live"))
 		require.Equal(t, []any{exitUnhealthy, "the broker is starting\n"}, probe("ready"))
 		require.Equal(t, []any{exitUnhealthy, "the broker is starting\n"}, probe("safe-to-stop"))

@@ -78,8 +78,7 @@ func (c Call) withOwnNode(at string, f func(*call, *apiClient, clusterView) erro
 	if !isURL(at) {
 		return errors.New("-at needs the HTTP API of the node, as in -at http://127.0.0.1:8080/admin")
 	}
-	client := newBourseCall(c.c.console, c.c.name, []string{"-at", at})
-	client.program = c.c.program
+	client := c.c.program.newCall(c.c.console, Command{Name: c.c.name, target: targetAPI}, []string{"-at", at})
 	if err := client.parse(); err != nil {
 		return err
 	}

@@ -4,10 +4,23 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 )
 
+var purgeCommand = Command{
+	Name: "purge",
+	Args: "-all [-yes] DIR QUEUE",
+	Does: "permanently deletes all ready and delayed messages",
+	Flags: slices.Concat([]Flag{
+		{Name: "all", Default: false, Usage: "required; without it the command only says how many messages it would delete"},
+	}, flowWarningFlags),
+	target: targetAPI,
+	run:    purge,
+}
+
 func purge(c *call) error {
-	all, yes := c.flags.Bool("all", false, ""), c.flags.Bool("yes", false, "")
+	all := option[bool](c, "all")
+	yes := option[bool](c, "yes")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
@@ -15,9 +28,9 @@ func purge(c *call) error {
 	check := func(api *apiClient) (bool, error) {
 		q, err := api.queue(queue)
 		if err == nil {
-			err = c.confirmFlows(api, queue, url.Values{"state": {"ready", "delayed"}}, *yes || !*all)
+			err = c.confirmFlows(api, queue, url.Values{"state": {"ready", "delayed"}}, yes || !all)
 		}
-		if err == nil && !*all {
+		if err == nil && !all {
 			err = fmt.Errorf("this would permanently delete %s of %s%s: pass -all, which also deletes later arrivals",
 				counted(q.Ready+q.Delayed, "message"), quoteName(queue), includingSuspended(q.Suspended))
 		}

@@ -276,8 +276,9 @@ func TestNoAnswerIsNoEmptyBroker(t *testing.T) {
 	}
 	api := &apiClient{ctx: ctx, base: "http://localhost", transport: conn}
 	require.ErrorIs(t, api.get("/overview", nil, &struct{}{}), errUnreachable)
-	for _, command := range []func(context.Context, *bourse.Broker, dumpOptions, io.Writer) (int, error){stats, dump} {
-		_, err = command(ctx, b, dumpOptions{}, io.Discard)
+	dump := newCall(console{}, "dump", nil).dump
+	for _, command := range []func(context.Context, *bourse.Broker, io.Writer) (int, error){stats, dump} {
+		_, err = command(ctx, b, io.Discard)
 		require.ErrorIs(t, err, errNoResponse)
 	}
 }

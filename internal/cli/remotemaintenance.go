@@ -12,17 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/deployment"
 )
 
-// remoteMaintenance lists the maintenance commands that also work with -at, because they need a broker but not its files.
-var remoteMaintenance = map[string]func(*call) error{"dump": dumpServed, "compact": compactServed, "backup": backupServed}
-
-// needsFiles tells the user why the other maintenance commands do not work with -at.
-const needsFiles = "this command needs the files to itself, so it works only on a closed directory"
-
-// maintain parses the command line, which has n arguments, and runs f on the broker at -at.
+// maintain checks that the command line has n arguments, and runs f on the broker at -at.
 func (c *call) maintain(n int, f func(context.Context, *bourse.Broker) (int, error)) error {
-	if err := c.parse(); err != nil {
-		return err
-	}
 	if !c.dials() || c.given("json") {
 		return errors.New("this command works on a shared or closed directory, or with -at HOST:PORT; " +
 			"it supports neither the HTTP API nor -json")
@@ -77,13 +68,11 @@ func (c *call) followReadiness(ctx context.Context, conn *connection) (stop func
 }
 
 func dumpServed(c *call) error {
-	var o dumpOptions
-	o.register(c.flags)
-	return c.maintain(0, func(ctx context.Context, b *bourse.Broker) (int, error) { return dump(ctx, b, o, c.out) })
+	return c.maintain(0, func(ctx context.Context, b *bourse.Broker) (int, error) { return c.dump(ctx, b, c.out) })
 }
 
 func backupServed(c *call) error {
-	keep := c.flags.Int("keep", 0, "")
+	keep := option[int](c, "keep")
 	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		write := func(to string) (int, error) {
 			if others, _ := deployment.Directories(c.sharedDir()); len(others) > 0 { // the socket is that of one broker
@@ -94,10 +83,10 @@ func backupServed(c *call) error {
 		if !c.given("keep") {
 			return write(c.args[0])
 		}
-		if err := checkRange("keep", *keep, 1, maxKeptBackups); err != nil {
+		if err := checkRange("keep", keep, 1, maxKeptBackups); err != nil {
 			return exitError, err
 		}
-		return c.addToSeries(c.args[0], *keep, time.Now(), write)
+		return c.addToSeries(c.args[0], keep, time.Now(), write)
 	})
 }
 

@@ -40,9 +40,8 @@ func TestMaintenanceAtANodeThatIsNotReady(t *testing.T) {
 			return exitError, ctx.Err() // as Backup does without a majority
 		})
 	}
-	remoteMaintenance["wait"] = command
-	defer delete(remoteMaintenance, "wait")
-	require.Equal(t, exitError, runOn(console{interrupted, nil, out, out}, []string{"wait", "-at", p.at}))
+	program := Program{Name: "bourse", Commands: []Command{{Name: "wait", target: targetConnection, run: command}}}
+	require.Equal(t, exitError, program.run(console{interrupted, nil, out, out}, []string{"wait", "-at", p.at}))
 	require.Contains(t, out.String(), p.at+" answers, but is not ready")
 	require.NotContains(t, out.String(), "no answer")
 }

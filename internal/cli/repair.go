@@ -8,8 +8,22 @@ import (
 	"github.com/boursemq/bourse"
 )
 
+var repairCommand = Command{
+	Name: "repair",
+	Args: "DIR",
+	Does: "recovers the intact data from a corrupt directory, and reports what was lost",
+	More: `The old files are first copied to a subdirectory named damaged-1, or the next free number. This doubles the disk
+usage; delete the copy when you no longer need it. A single flipped bit is corrected. Unreadable messages are
+removed. If acks were lost, it is not always known which messages they belonged to, so some messages are
+redelivered. A flow that has lost the message of a step ends as failed. A directory without corruption is not changed.
+The exit status is 0 if nothing is lost, 1 if something is, and 2 if the directory was not repaired.
+`,
+	target: targetFiles,
+	direct: onEachVHost(repair),
+}
+
 // repair runs bourse repair, and prints what was lost. If anything was, the exit status reports corruption.
-func repair(ctx context.Context, dir string, _ dumpOptions, out io.Writer) (int, error) {
+func repair(ctx context.Context, dir string, out io.Writer) (int, error) {
 	if err := refuseNodeDir(dir); err != nil {
 		return exitError, err
 	}

@@ -23,6 +23,16 @@ type Served struct {
 	SetDefinitions func(digest string)
 }
 
+var serveCommand = Command{
+	Name:   "serve",
+	Args:   "-dir DIR [options]",
+	Does:   "runs a broker for other processes, with the web UI, metrics and health probes",
+	Flags:  WithVariables(serveDirFlags, ServeFlags),
+	More:   ServeNotes,
+	target: targetNone,
+	run:    serve,
+}
+
 func serve(c *call) error {
 	return c.serve(func(opts bourse.Options) (s Served, err error) {
 		if err := refuseNodeDir(opts.Dir); err != nil {

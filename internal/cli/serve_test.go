@@ -9,7 +9,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"flag"
 	"io"
 	"net"
 	"net/http"
@@ -132,9 +131,9 @@ func TestServeHTTPS(t *testing.T) {
 
 func TestServeConfig(t *testing.T) {
 	read := func(options string, more ...string) (serveConfig, error) {
-		c := &call{console: console{ctx: ctx}, name: "serve", flags: flag.NewFlagSet("serve", flag.ContinueOnError)}
+		c := newCall(console{ctx: ctx}, "serve", nil)
 		c.args = append(strings.Fields("-dir data "+options), more...)
-		return c.serveConfig()
+		return parseServe(c)
 	}
 	accepted := func(options string, more ...string) serveConfig {
 		cfg, err := read(options, more...)

@@ -24,6 +24,28 @@ const amqpStopTimeout = 10 * time.Second
 
 var amqpLoginsSource = credentialSource{"amqp-logins-file", "BOURSE_AMQP_LOGINS"}
 
+var amqpFlags = []Flag{
+	{Name: "amqp", Arg: "HOST:PORT", Default: "off", Usage: "for RabbitMQ's clients (AMQP 0-9-1), usually on port 5672"},
+	{Name: "amqp-logins-file", Arg: "FILE", Default: "",
+		Usage: "their logins, one USER:PASSWORD per line; default: BOURSE_AMQP_LOGINS"},
+	{Name: "amqps", Arg: "HOST:PORT", Default: "off", Usage: "a port for AMQP over TLS, usually 5671; -amqp then stays plaintext"},
+	{Name: "amqp-cert", Arg: "FILE", Default: "", Usage: "the PEM certificate for -amqps, or without that for -amqp"},
+	{Name: "amqp-key", Arg: "FILE", Default: "", Usage: "the PEM key for -amqp-cert"},
+	{Name: "amqp-ca", Arg: "FILE", Default: "",
+		Usage: "verify the certificates of clients with these PEM CAs, and offer the login EXTERNAL"},
+	{Name: "amqp-client-cert", Arg: "WHEN", Default: "required", Usage: "required (default) or optional"},
+	{Name: "amqp-max-connections", Arg: "N", Default: amqp.DefaultMaxConnections,
+		Usage: "the most AMQP connections; fewer if the limit on open files demands it"},
+	{Name: "amqp-heartbeat", Arg: "TIME", Default: time.Minute, Usage: "the interval that the server proposes; default 60s; 0: none"},
+	{Name: "amqp-consumer-timeout", Arg: "TIME", Default: bourse.MaxAckDeadline,
+		Usage: "how long a client may leave a delivery unacked, without x-consumer-timeout"},
+	{Name: "amqp-product", Arg: "NAME", Default: "", Usage: "what the server calls itself; default bourse"},
+	{Name: "amqp-version", Arg: "VERSION", Default: "", Usage: "the version that the server reports; default: that of bourse"},
+	{Name: "amqp-discard", Default: false,
+		Usage: "drop what AMQP clients reject from queues without a dead-letter exchange, and do not park it"},
+	{Name: "insecure-amqp", Default: false, Usage: "allow AMQP without TLS on an address other than loopback"},
+}
+
 // amqpOptions lists the options that have no effect without a listener.
 var amqpOptions = []string{
 	"amqp-cert", "amqp-key", "amqp-ca", "amqp-client-cert", "insecure-amqp", amqpLoginsSource.option, "amqp-max-connections",
@@ -45,21 +67,20 @@ type amqpConfig struct {
 	log                   *slog.Logger // set by options
 }
 
-func (a *amqpConfig) define(c *call) {
-	c.flags.StringVar(&a.given, "amqp", "off", "")
-	c.flags.StringVar(&a.givenTLS, "amqps", "off", "")
-	c.flags.StringVar(&a.cert, "amqp-cert", "", "")
-	c.flags.StringVar(&a.key, "amqp-key", "", "")
-	c.flags.StringVar(&a.ca, "amqp-ca", "", "")
-	c.flags.StringVar(&a.clientCerts, "amqp-client-cert", "required", "")
-	c.flags.BoolVar(&a.insecure, "insecure-amqp", false, "")
-	c.flags.BoolVar(&a.opts.Discard, "amqp-discard", false, "")
-	c.flags.IntVar(&a.opts.MaxConnections, "amqp-max-connections", amqp.DefaultMaxConnections, "")
-	c.flags.DurationVar(&a.opts.Heartbeat, "amqp-heartbeat", time.Minute, "")
-	c.flags.DurationVar(&a.opts.ConsumerTimeout, "amqp-consumer-timeout", bourse.MaxAckDeadline, "")
-	c.flags.StringVar(&a.opts.Product, "amqp-product", "", "")
-	c.flags.StringVar(&a.opts.Version, "amqp-version", "", "")
-	c.flags.String(amqpLoginsSource.option, "", "")
+func (a *amqpConfig) takeOptions(c *call) {
+	a.given = option[string](c, "amqp")
+	a.givenTLS = option[string](c, "amqps")
+	a.cert = option[string](c, "amqp-cert")
+	a.key = option[string](c, "amqp-key")
+	a.ca = option[string](c, "amqp-ca")
+	a.clientCerts = option[string](c, "amqp-client-cert")
+	a.insecure = option[bool](c, "insecure-amqp")
+	a.opts.Discard = option[bool](c, "amqp-discard")
+	a.opts.MaxConnections = option[int](c, "amqp-max-connections")
+	a.opts.Heartbeat = option[time.Duration](c, "amqp-heartbeat")
+	a.opts.ConsumerTimeout = option[time.Duration](c, "amqp-consumer-timeout")
+	a.opts.Product = option[string](c, "amqp-product")
+	a.opts.Version = option[string](c, "amqp-version")
 }
 
 // read validates the parsed options, and reads the logins and the certificates.

@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"encoding/binary"
 	"encoding/json"
-	"flag"
 	"io"
 	"net"
 	"net/http"
@@ -132,9 +131,9 @@ func TestServeAMQPOverTLS(t *testing.T) {
 
 func TestServeAMQPConfig(t *testing.T) {
 	read := func(options string, more ...string) (serveConfig, error) {
-		c := &call{console: console{ctx: ctx}, name: "serve", flags: flag.NewFlagSet("serve", flag.ContinueOnError)}
+		c := newCall(console{ctx: ctx}, "serve", nil)
 		c.args = append(strings.Fields("-dir data "+options), more...)
-		return c.serveConfig()
+		return parseServe(c)
 	}
 	refused := func(why, options string, more ...string) {
 		_, err := read(options, more...)

@@ -12,45 +12,44 @@ import (
 	"github.com/boursemq/bourse/remote"
 )
 
-const serveHelp = `  -dir DIR                     the data directory; it is created if necessary, and shared with local processes;
-                               with -definitions the default is bourse-data
-` + ServeHelp
+var serveDirFlags = []Flag{
+	{Name: "dir", Arg: "DIR", Default: "",
+		Usage: "the data directory; it is created if necessary, and shared with local processes; with -definitions the default is " +
+			defaultDir},
+}
 
-// ServeHelp explains the options of Call.Serve, apart from -dir.
-const ServeHelp = `  -definitions FILE            RabbitMQ's export: users, permissions, virtual hosts, policies and topology
-  -vhost NAME                  the virtual host of the file for -listen and /admin/, default /; a cluster serves only this one
-  -listen HOST:PORT|off        for remote.Dial and bourse -at; always TLS; default 127.0.0.1:7001 if there is a secret
-  -secret-file FILE            from bourse secret; default: the environment variable BOURSE_SECRET
-  -previous-secret-file FILE   keeps old tokens valid during a rotation; default: BOURSE_PREVIOUS_SECRET
-  -http HOST:PORT|off          for the web UI at /admin/, and without a login /metrics and /health/; default 127.0.0.1:8080
-  -probes HOST:PORT            a listener with only /health/ and /metrics, which answers while the directory opens; default off
-  -login-file FILE             USER:PASSWORD for the web UI and its API; default: BOURSE_LOGIN
-  -no-ui                       serve only metrics and probes on -http
-  -http-cert FILE, -http-key FILE  serve HTTPS with this PEM certificate and key
-  -insecure-http               allow the login over plain HTTP on an address other than loopback, as behind a TLS proxy
-  -amqp HOST:PORT              for RabbitMQ's clients (AMQP 0-9-1), usually on port 5672; default off
-  -amqp-logins-file FILE       their logins, one USER:PASSWORD per line; default: BOURSE_AMQP_LOGINS
-  -amqps HOST:PORT             a port for AMQP over TLS, usually 5671; -amqp then stays plaintext; default off
-  -amqp-cert FILE, -amqp-key FILE  the PEM certificate and key for -amqps, or without that for -amqp
-  -amqp-ca FILE                verify the certificates of clients with these PEM CAs, and offer the login EXTERNAL
-  -amqp-client-cert WHEN       required (default) or optional
-  -amqp-max-connections N      default 20000, or fewer if the limit on open files demands it
-  -amqp-heartbeat TIME         the interval that the server proposes; default 60s; 0: none
-  -amqp-consumer-timeout TIME  how long a client may leave a delivery unacked, without x-consumer-timeout; default 168h
-  -amqp-product NAME, -amqp-version VERSION  what the server calls itself; default bourse and its version
-  -amqp-discard                drop what AMQP clients reject from queues without a dead-letter exchange, and do not park it
-  -insecure-amqp               allow AMQP without TLS on an address other than loopback
-  -management HOST:PORT        RabbitMQ's management API, read-only, usually on port 15672; default off
-  -management-cert FILE, -management-key FILE  serve it over HTTPS with this PEM certificate and key
-  -insecure-management         allow it without TLS on an address other than loopback
-  -memory-limit BYTES          for all virtual hosts together, such as 2GiB; default 512MiB, at least 8MiB
-  -max-body BYTES              the largest body of a message; default 16MiB, at most 128MiB
-  -lease TIME                  how long a TCP client may be silent before its messages are requeued; default 10s
-  -stop-delay TIME             after a signal, keep serving for this long while the readiness probe fails; default 0
-  -log-level LEVEL             debug, info (default), warn or error
+// ServeFlags are the options of Call.Serve, apart from -dir.
+var ServeFlags = WithVariables(SecretFlags, []Flag{
+	{Name: "definitions", Arg: "FILE", Default: "",
+		Usage: "RabbitMQ's export: users, permissions, virtual hosts, policies and topology"},
+	{Name: "vhost", Arg: "NAME", Default: "",
+		Usage: "the virtual host of the file for -listen and /admin/, default /; a cluster serves only this one"},
+	{Name: "listen", Arg: "HOST:PORT|off", Default: "127.0.0.1:7001",
+		Usage: "for remote.Dial and bourse -at; always TLS; default 127.0.0.1:7001 if there is a secret"},
+	{Name: "http", Arg: "HOST:PORT|off", Default: defaultHTTPAddress,
+		Usage: "for the web UI at /admin/, and without a login /metrics and /health/"},
+	{Name: "probes", Arg: "HOST:PORT", Default: "off",
+		Usage: "a listener with only /health/ and /metrics, which answers while the directory opens"},
+	{Name: "login-file", Arg: "FILE", Default: "", Usage: "USER:PASSWORD for the web UI and its API; default: BOURSE_LOGIN"},
+	{Name: "no-ui", Default: false, Usage: "serve only metrics and probes on -http"},
+	{Name: "http-cert", Arg: "FILE", Default: "", Usage: "serve HTTPS with this PEM certificate"},
+	{Name: "http-key", Arg: "FILE", Default: "", Usage: "the PEM key for -http-cert"},
+	{Name: "insecure-http", Default: false,
+		Usage: "allow the login over plain HTTP on an address other than loopback, as behind a TLS proxy"},
+	{Name: "memory-limit", Arg: "BYTES", Default: "",
+		Usage: "for all virtual hosts together, such as 2GiB; default 512MiB, at least 8MiB"},
+	{Name: "max-body", Arg: "BYTES", Default: "", Usage: "the largest body of a message; default 16MiB, at most 128MiB"},
+	{Name: "lease", Arg: "TIME", Default: remote.DefaultLease,
+		Usage: "how long a TCP client may be silent before its messages are requeued"},
+	{Name: "stop-delay", Arg: "TIME", Default: time.Duration(0),
+		Usage: "after a signal, keep serving for this long while the readiness probe fails; default 0"},
+	{Name: "log-level", Arg: "LEVEL", Default: "info", Usage: "debug, info (default), warn or error"},
+}, amqpFlags, managementFlags)
 
-There are no default credentials. Without a secret there is no TCP listener, and without a login no web UI; -listen, -http or
--amqp without its credential is an error. The users of -definitions serve as logins, and a token must have the name of one.
+// ServeNotes is the help of Call.Serve.
+const ServeNotes = `There are no default credentials. Without a secret there is no TCP listener, and without a login no web UI;
+-listen, -http or -amqp without its credential is an error.
+The users of -definitions serve as logins, and a token must have the name of one.
 Port 0 picks a free port. The addresses go to stdout, and the log to stderr.
 Every option can come from the environment: -foo-bar is BOURSE_FOO_BAR. The command line wins, and an empty variable is unset.
 Definitions, certificates and logins are reloaded on SIGHUP, and when their files change. A new secret needs a restart.
@@ -85,25 +84,22 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	cfg.definitions = &definitionsConfig{}
 	cfg.management = &managementConfig{}
 	cfg.reloads = &reloader{}
-	c.flags.StringVar(&cfg.broker.Dir, "dir", "", "")
-	listen, web := c.flags.String("listen", "127.0.0.1:7001", ""), c.flags.String("http", defaultHTTPAddress, "")
-	probes := c.flags.String("probes", "off", "")
-	for _, s := range []credentialSource{secretSource, previousSource, loginSource} {
-		c.flags.String(s.option, "", "")
-	}
-	cert, key := c.flags.String("http-cert", "", ""), c.flags.String("http-key", "", "")
-	noUI, insecure := c.flags.Bool("no-ui", false, ""), c.flags.Bool("insecure-http", false, "")
-	memory, level := c.flags.String("memory-limit", "", ""), c.flags.String("log-level", "info", "")
-	c.flags.DurationVar(&cfg.server.Lease, "lease", remote.DefaultLease, "")
-	c.flags.DurationVar(&cfg.stopDelay, "stop-delay", 0, "")
-	maxBody := c.flags.String("max-body", "", "")
-	cfg.amqp.define(c)
-	cfg.definitions.define(c)
-	cfg.management.define(c)
-	c.environment.options = c.optionNames()
-	if err := c.parse(); err != nil {
-		return cfg, err
-	}
+	cfg.broker.Dir = option[string](c, "dir")
+	listen := option[string](c, "listen")
+	web := option[string](c, "http")
+	probes := option[string](c, "probes")
+	cert := option[string](c, "http-cert")
+	key := option[string](c, "http-key")
+	noUI := option[bool](c, "no-ui")
+	insecure := option[bool](c, "insecure-http")
+	memory := option[string](c, "memory-limit")
+	level := option[string](c, "log-level")
+	cfg.server.Lease = option[time.Duration](c, "lease")
+	cfg.stopDelay = option[time.Duration](c, "stop-delay")
+	maxBody := option[string](c, "max-body")
+	cfg.amqp.takeOptions(c)
+	cfg.definitions.takeOptions(c)
+	cfg.management.takeOptions(c)
 	c.reportChangedSecret(cfg.reloads, secretSource)
 	c.reportChangedSecret(cfg.reloads, previousSource)
 	if cfg.broker.Dir == "" && c.given("definitions") && !c.given("dir") {
@@ -113,35 +109,35 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 		}
 	}
 	if cfg.broker.Dir == "" {
-		return cfg, fmt.Errorf("name the data directory with -dir or BOURSE_DIR; see %s help serve", c.programName())
+		return cfg, fmt.Errorf("name the data directory with -dir or BOURSE_DIR; see %s help serve", c.program.Name)
 	}
-	if cfg.logLevel.UnmarshalText([]byte(*level)) != nil {
-		return cfg, fmt.Errorf("-log-level is %q, want debug, info, warn or error", *level)
+	if cfg.logLevel.UnmarshalText([]byte(level)) != nil {
+		return cfg, fmt.Errorf("-log-level is %q, want debug, info, warn or error", level)
 	}
 	if c.given("memory-limit") {
 		var ok bool
-		cfg.broker.MemoryLimit, ok = parseBytes(*memory)
+		cfg.broker.MemoryLimit, ok = parseBytes(memory)
 		if !ok || cfg.broker.MemoryLimit < 8<<20 {
-			return cfg, fmt.Errorf("-memory-limit is %q, want at least 8MiB, such as 512MiB or 2GiB", *memory)
+			return cfg, fmt.Errorf("-memory-limit is %q, want at least 8MiB, such as 512MiB or 2GiB", memory)
 		}
 	}
 	if c.given("max-body") {
-		size, ok := parseBytes(*maxBody)
+		size, ok := parseBytes(maxBody)
 		if !ok || size < 1 || size > bourse.MaxBodyBytes {
-			return cfg, fmt.Errorf("-max-body is %q, want 1 byte to 128MiB, such as 64MiB", *maxBody)
+			return cfg, fmt.Errorf("-max-body is %q, want 1 byte to 128MiB, such as 64MiB", maxBody)
 		}
 		cfg.broker.MaxBodyBytes = int(size)
 	}
 	err = firstError(c.operands(0, 0), checkRange("lease", cfg.server.Lease, 100*time.Millisecond, time.Hour),
 		checkRange("stop-delay", cfg.stopDelay, 0, time.Hour))
 	if err == nil {
-		err = cfg.readListen(c, *listen)
+		err = cfg.readListen(c, listen)
 	}
 	if err == nil {
-		err = cfg.readHTTP(c, *web, *noUI)
+		err = cfg.readHTTP(c, web, noUI)
 	}
-	if err == nil && *probes != "off" {
-		cfg.probes, err = resolveAddress("probes", *probes)
+	if err == nil && probes != "off" {
+		cfg.probes, err = resolveAddress("probes", probes)
 	}
 	if err == nil {
 		err = cfg.amqp.read(c, cfg.reloads)
@@ -153,11 +149,11 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 		err = cfg.management.read(c, cfg.reloads, cfg.amqp.logins)
 	}
 	if err == nil && cfg.http != nil && (c.given("http-cert") || c.given("http-key")) {
-		cfg.tls, err = loadTLSConfig(cfg.reloads, "http", *cert, *key)
+		cfg.tls, err = loadTLSConfig(cfg.reloads, "http", cert, key)
 	}
-	if err == nil && cfg.hasUI && cfg.tls == nil && !cfg.http.IP.IsLoopback() && !*insecure {
+	if err == nil && cfg.hasUI && cfg.tls == nil && !cfg.http.IP.IsLoopback() && !insecure {
 		err = fmt.Errorf("-http %s is not a loopback address, so the login would cross the network in plaintext: "+
-			"pass -http-cert and -http-key, or -insecure-http behind a TLS proxy, or -no-ui", *web)
+			"pass -http-cert and -http-key, or -insecure-http behind a TLS proxy, or -no-ui", web)
 	}
 	return cfg, err
 }

@@ -4,7 +4,6 @@ package cli
 // secret keeps its tokens. Package credential tests the kinds of mistakes.
 
 import (
-	"flag"
 	"path/filepath"
 	"testing"
 
@@ -14,8 +13,8 @@ import (
 )
 
 func configOf(args ...string) (serveConfig, error) {
-	c := &call{console: console{ctx: ctx}, name: "serve", flags: flag.NewFlagSet("serve", flag.ContinueOnError), args: args}
-	return c.serveConfig()
+	c := newCall(console{ctx: ctx}, "serve", args)
+	return parseServe(c)
 }
 
 func TestServeRefusesAMistakenSecretForANewDirectory(t *testing.T) {

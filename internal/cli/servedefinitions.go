@@ -22,9 +22,9 @@ type definitionsConfig struct {
 	deployment *deployment.Deployment // nil until open
 }
 
-func (d *definitionsConfig) define(c *call) {
-	c.flags.StringVar(&d.file, "definitions", "", "")
-	c.flags.StringVar(&d.vhost, "vhost", "", "")
+func (d *definitionsConfig) takeOptions(c *call) {
+	d.file = option[string](c, "definitions")
+	d.vhost = option[string](c, "vhost")
 }
 
 // read validates the file, if there is one.
@@ -39,7 +39,7 @@ func (d *definitionsConfig) read(c *call, reloads *reloader) error {
 		apply: func(ctx context.Context, contents [][]byte) error { return d.deployment.Reload(ctx, contents[0]) }})
 	text, err := c.input(d.file, deployment.MaxFileBytes)
 	if err == nil {
-		d.config, err = deployment.Read(c.ctx, text, deployment.Scope{Cluster: c.program != nil, VHost: d.vhost})
+		d.config, err = deployment.Read(c.ctx, text, deployment.Scope{Cluster: c.servesNode, VHost: d.vhost})
 	}
 	if err != nil {
 		return fmt.Errorf("-definitions: %s", strings.TrimPrefix(err.Error(), "bourse: "))

@@ -10,7 +10,6 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"flag"
 	"log/slog"
 	"net"
 	"net/http"
@@ -33,9 +32,9 @@ const shopDefinitions = `{
 func TestServeDefinitionsConfig(t *testing.T) {
 	file := saved(t, shopDefinitions)
 	read := func(options string) (serveConfig, error) {
-		c := &call{console: console{ctx: ctx}, name: "serve", flags: flag.NewFlagSet("serve", flag.ContinueOnError)}
+		c := newCall(console{ctx: ctx}, "serve", nil)
 		c.args = append(strings.Fields(options), "-definitions", file)
-		return c.serveConfig()
+		return parseServe(c)
 	}
 	cfg, err := read("-amqp :5672")
 	require.NoError(t, err)

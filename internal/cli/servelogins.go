@@ -21,7 +21,7 @@ func (c *call) followCredential(reloads *reloader, s credentialSource, apply fun
 	if !c.given(s.option) {
 		return c.credential(s)
 	}
-	files := []string{c.flags.Lookup(s.option).Value.String()}
+	files := []string{option[string](c, s.option)}
 	var inUse string
 	inUseFrom := statFiles(files)[0]
 	reloads.add(reloadable{what: "-" + s.option, files: files, maxBytes: maxCredentialBytes,
@@ -52,7 +52,7 @@ func (c *call) reportChangedSecret(reloads *reloader, s credentialSource) {
 	if !c.given(s.option) {
 		return
 	}
-	files := []string{c.flags.Lookup(s.option).Value.String()}
+	files := []string{option[string](c, s.option)}
 	reloads.add(reloadable{what: "-" + s.option, files: files, maxBytes: maxCredentialBytes,
 		apply: func(_ context.Context, contents [][]byte) error {
 			inUse, used := c.credentials[s]

@@ -15,6 +15,13 @@ import (
 // maxManagementConnections leaves file descriptors to the logs. KEDA keeps a connection for each scaler.
 const maxManagementConnections = 2048
 
+var managementFlags = []Flag{
+	{Name: "management", Arg: "HOST:PORT", Default: "off", Usage: "RabbitMQ's management API, read-only, usually on port 15672"},
+	{Name: "management-cert", Arg: "FILE", Default: "", Usage: "serve the management API over HTTPS with this PEM certificate"},
+	{Name: "management-key", Arg: "FILE", Default: "", Usage: "the PEM key for -management-cert"},
+	{Name: "insecure-management", Default: false, Usage: "allow the management API without TLS on an address other than loopback"},
+}
+
 // managementConfig holds the options and the state of the management API of bourse serve.
 type managementConfig struct {
 	given, cert, key string
@@ -26,11 +33,11 @@ type managementConfig struct {
 	handler  *management.Handler // nil until serve
 }
 
-func (m *managementConfig) define(c *call) {
-	c.flags.StringVar(&m.given, "management", "off", "")
-	c.flags.StringVar(&m.cert, "management-cert", "", "")
-	c.flags.StringVar(&m.key, "management-key", "", "")
-	c.flags.BoolVar(&m.insecure, "insecure-management", false, "")
+func (m *managementConfig) takeOptions(c *call) {
+	m.given = option[string](c, "management")
+	m.cert = option[string](c, "management-cert")
+	m.key = option[string](c, "management-key")
+	m.insecure = option[bool](c, "insecure-management")
 }
 
 // read validates the parsed options, and reads the certificate. The logins are those of -amqp, and nil without them.

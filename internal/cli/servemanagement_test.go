@@ -4,7 +4,6 @@ package cli
 // as in serve_test.go. Package management tests the answers.
 
 import (
-	"flag"
 	"log/slog"
 	"net"
 	"net/http"
@@ -29,9 +28,9 @@ func TestServeManagementConfig(t *testing.T) {
 		"-management-cert x" + definitions:                      "need -management",
 		"-management :15672 -management-cert pem" + definitions: "need each other",
 	} {
-		c := &call{console: console{ctx: ctx}, name: "serve", flags: flag.NewFlagSet("serve", flag.ContinueOnError)}
+		c := newCall(console{ctx: ctx}, "serve", nil)
 		c.args = append(strings.Fields(options), "-dir", "unused")
-		if _, err := c.serveConfig(); want == "" {
+		if _, err := parseServe(c); want == "" {
 			require.NoError(t, err, options)
 		} else {
 			require.ErrorContains(t, err, want, options)

@@ -13,27 +13,35 @@ import (
 	"unicode/utf8"
 )
 
-const signalHelp = `  -file FILE  the value, as JSON; without it and VALUE, the standard input is read
-  -string     VALUE is a string, whatever it looks like; use this in scripts
+// maxSignalInputBytes is the limit of a request. The value itself has a lower limit, which does not count white space.
+const maxSignalInputBytes = 1 << 20
 
-VALUE is JSON, such as true, 42 or '{"approved": true}'. A bare word such as approved is a string. What may have been
+var signalCommand = Command{
+	Name: "signal",
+	Args: "[options] DIR QUEUE ID NAME [VALUE]",
+	Does: "sends a signal to a durable job",
+	Flags: []Flag{
+		{Name: "file", Arg: "FILE", Default: "", Usage: "the value, as JSON; without it and VALUE, the standard input is read"},
+		{Name: "string", Default: false, Usage: "VALUE is a string, whatever it looks like; use this in scripts"},
+	},
+	More: `VALUE is JSON, such as true, 42 or '{"approved": true}'. A bare word such as approved is a string. What may have been
 meant as something else is refused, for example True, yes, 007 or the name of a file. Put -- before a negative number.
 
 The queue must have Queue.Status. A signal that the job does not await yet is kept. The first value wins, and sending
 it again succeeds while the job is in its queue. The command returns when the signal is durable.
-`
-
-// maxSignalInputBytes is the limit of a request. The value itself has a lower limit, which does not count white space.
-const maxSignalInputBytes = 1 << 20
+`,
+	target: targetAPI,
+	run:    sendSignal,
+}
 
 func sendSignal(c *call) error {
-	file := c.flags.String("file", "", "")
-	asString := c.flags.Bool("string", false, "")
+	file := option[string](c, "file")
+	asString := option[bool](c, "string")
 	if err := c.target(3, 4); err != nil {
 		return err
 	}
 	queue, id, name := c.args[0], c.args[1], c.args[2]
-	value, err := c.signalValue(*file, *asString)
+	value, err := c.signalValue(file, asString)
 	if err != nil {
 		return err
 	}

@@ -11,8 +11,18 @@ import (
 	"github.com/boursemq/bourse"
 )
 
+var statsCommand = Command{
+	Name:   "stats",
+	Args:   "DIR",
+	Does:   "prints statistics for queues, schedules, disk and memory",
+	More:   "With -at it also shows consumers, the age of the oldest message, and problems.\n",
+	target: targetAPI,
+	run:    statsFromAPI,
+	direct: onEachVHost(readOnly(stats)),
+}
+
 // stats prints a table of the queues.
-func stats(ctx context.Context, b *bourse.Broker, _ dumpOptions, out io.Writer) (int, error) {
+func stats(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) {
 	all, err := statsOf(ctx, b)
 	if err != nil {
 		return exitError, err

@@ -6,25 +6,34 @@ import (
 	"time"
 )
 
-const tailHelp = `  -n N      start with the last N messages that are still available; default 10, at most 256
-  -count N  exit after N messages; default: run until interrupted
-
-tail never consumes messages or slows down consumers, so it can miss some. Five times per second it polls for the newest
+var tailCommand = Command{
+	Name: "tail",
+	Args: "[options] DIR QUEUE",
+	Does: "shows messages as they arrive, without consuming them",
+	Flags: []Flag{
+		{Name: "n", Arg: "N", Default: 10, Usage: "start with the last N messages that are still available; at most 256"},
+		{Name: "count", Arg: "N", Default: 0, Usage: "exit after N messages; default: run until interrupted"},
+	},
+	More: `tail never consumes messages or slows down consumers, so it can miss some. Five times per second it polls for the newest
 256, including those that a consumer has finished, unless they are transient or the broker is a cluster node. Missed
 messages are counted on stderr. With -json each message is one line. On a closed directory it prints the latest messages
 and exits.
-`
+`,
+	target: targetAPI,
+	run:    tail,
+}
 
 func tail(c *call) error {
-	n, count := c.flags.Int("n", 10, ""), c.flags.Int("count", 0, "")
+	n := option[int](c, "n")
+	count := option[int](c, "count")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
-	if err := firstError(checkRange("n", *n, 0, 256), checkRange("count", *count, 0, 1e9)); err != nil {
+	if err := firstError(checkRange("n", n, 0, 256), checkRange("count", count, 0, 1e9)); err != nil {
 		return err
 	}
 	queue, printed := c.args[0], 0
-	query := ofQueue(queue, url.Values{"limit": {strconv.Itoa(*n)}, "preview": {c.previewBytes()}})
+	query := ofQueue(queue, url.Values{"limit": {strconv.Itoa(n)}, "preview": {c.previewBytes()}})
 	return c.reading(func(api *apiClient) error {
 		return c.follow(200*time.Millisecond, func() (bool, error) {
 			var page struct {
@@ -45,7 +54,7 @@ func tail(c *call) error {
 					return false, err
 				}
 				printed++
-				if printed == *count {
+				if printed == count {
 					return false, nil
 				}
 			}

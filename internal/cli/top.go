@@ -9,39 +9,49 @@ import (
 	"time"
 )
 
-const topHelp = `  -every TIME  refresh interval; default 2s, at least 100ms
-  -n N         how many queues; default 15
-  -sort BY     messages (default), name, ready, unacked, delayed, suspended, bytes, consumers, oldest, problems, or a rate:
-               published, delivered, acked, failed, dead
-  -count N     exit after N refreshes; default: run until interrupted
-
-Rates cover the last five seconds. With -json each refresh is one line. On a closed directory it prints once and exits.
-`
-
 // redraws reports whether out is a terminal that understands the escape sequences that clear the screen.
 func redraws(out io.Writer) bool {
 	return isTerminal(out) && os.Getenv("TERM") != "dumb" && (runtime.GOOS != "windows" || os.Getenv("WT_SESSION") != "")
 }
 
+var topCommand = Command{
+	Name: "top",
+	Args: "[options] DIR",
+	Does: "shows the largest queues and their throughput, continuously",
+	Flags: []Flag{
+		{Name: "every", Arg: "TIME", Default: 2 * time.Second, Usage: "refresh interval; at least 100ms"},
+		{Name: "n", Arg: "N", Default: 15, Usage: "how many queues"},
+		{Name: "sort", Arg: "BY", Default: "messages",
+			Usage: "messages (default), name, ready, unacked, delayed, suspended, bytes, consumers, oldest, problems, or a rate: " +
+				"published, delivered, acked, failed, dead"},
+		{Name: "count", Arg: "N", Default: 0, Usage: "exit after N refreshes; default: run until interrupted"},
+	},
+	More:   "Rates cover the last five seconds. With -json each refresh is one line. On a closed directory it prints once and exits.\n",
+	target: targetAPI,
+	run:    top,
+}
+
 func top(c *call) error {
-	every, n := c.flags.Duration("every", 2*time.Second, ""), c.flags.Int("n", 15, "")
-	order, count := c.flags.String("sort", "messages", ""), c.flags.Int("count", 0, "")
+	every := option[time.Duration](c, "every")
+	n := option[int](c, "n")
+	order := option[string](c, "sort")
+	count := option[int](c, "count")
 	if err := c.target(0, 0); err != nil {
 		return err
 	}
-	if err := firstError(checkRange("every", *every, 100*time.Millisecond, 24*time.Hour), checkRange("n", *n, 1, allQueues),
-		checkRange("count", *count, 0, 1e9)); err != nil {
+	if err := firstError(checkRange("every", every, 100*time.Millisecond, 24*time.Hour), checkRange("n", n, 1, allQueues),
+		checkRange("count", count, 0, 1e9)); err != nil {
 		return err
 	}
 	return c.reading(func(api *apiClient) error {
 		shown := 0
-		return c.follow(*every, func() (bool, error) {
-			p, err := api.overview(*order, *n)
+		return c.follow(every, func() (bool, error) {
+			p, err := api.overview(order, n)
 			if err != nil {
 				return false, err
 			}
 			shown++
-			more := !api.offline && shown != *count // a closed directory does not change, and staying would lock its program out
+			more := !api.offline && shown != count // a closed directory does not change, and staying would lock its program out
 			if c.json {
 				return more, c.printJSON(p)
 			}

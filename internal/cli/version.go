@@ -1,24 +1,28 @@
 package cli
 
-import (
-	"io"
-	"runtime/debug"
-)
+import "runtime/debug"
 
 // The linker sets these for the archives of a release, which are built before its tags exist. See .ci/archives.
 var releaseVersion, releaseCommit string
 
+var versionCommand = Command{
+	Name:   "version",
+	Does:   "prints the version",
+	target: targetNone,
+	direct: version,
+}
+
 // version prints the version from the build information.
-func version(program string, out, errs io.Writer) int {
+func version(c *call) int {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return printText(program+", unknown version\n", out, errs)
+		return c.printText(c.program.Name + ", unknown version\n")
 	}
 	if releaseVersion != "" {
 		info.Main.Version = releaseVersion
 		info.Settings = []debug.BuildSetting{{Key: "vcs.revision", Value: releaseCommit}}
 	}
-	return printText(program+" "+versionOf(info)+"\n", out, errs)
+	return c.printText(c.program.Name + " " + versionOf(info) + "\n")
 }
 
 func versionOf(info *debug.BuildInfo) string {

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -13,30 +12,36 @@ import (
 	"github.com/boursemq/bourse/internal/deployment"
 )
 
-// forEachVHost runs a command of dirCommands on a directory and on each of its further virtual hosts, and returns the highest status.
-// A failure does not keep it from the other virtual hosts.
-func forEachVHost(name, dir string, o dumpOptions, out, errs io.Writer) int {
+// vhostDirs parses a command line that ends in a directory. It returns that directory, and then those of its further virtual hosts.
+func (c *call) vhostDirs() ([]deployment.Directory, error) {
+	if err := c.flags.Parse(c.args); err != nil {
+		return nil, fmt.Errorf("%w; usage: %s", err, c.usage)
+	}
+	if c.flags.NArg() != 1 {
+		return nil, fmt.Errorf("want one directory, got %d; usage: %s", c.flags.NArg(), c.usage)
+	}
+	dir := c.flags.Arg(0)
 	others, err := deployment.Directories(dir)
-	if err != nil {
-		printFailure(errs, name, err)
-		return exitError
-	}
-	if name == "dump" { // its lines do not name their virtual host
-		noteOtherVHosts(errs, others)
-		others = nil
-	}
-	worst := exitOK
-	for _, d := range slices.Concat([]deployment.Directory{{VHost: "/", Path: dir}}, others) {
-		if len(others) > 0 {
-			_, _ = fmt.Fprintf(out, "virtual host %s, in %s:\n", quoteName(d.VHost), escapeText(d.Path)) // the command writes there too
-		}
-		status, err := dirCommands[name](context.Background(), d.Path, o, out)
+	return slices.Concat([]deployment.Directory{{VHost: "/", Path: dir}}, others), err
+}
+
+// onEachVHost returns a handler that runs f on each virtual host of a directory, and exits with the highest status. A failure does not
+// keep it from the other virtual hosts.
+func onEachVHost(f dirFunc) func(*call) int {
+	return func(c *call) int {
+		dirs, err := c.vhostDirs()
 		if err != nil {
-			printFailure(errs, name, err)
+			return c.exit(exitError, err)
 		}
-		worst = max(worst, status)
+		worst := exitOK
+		for _, d := range dirs {
+			if len(dirs) > 1 {
+				_, _ = fmt.Fprintf(c.out, "virtual host %s, in %s:\n", quoteName(d.VHost), escapeText(d.Path)) // f writes there too
+			}
+			worst = max(worst, c.exit(f(c.ctx, d.Path, c.out)))
+		}
+		return worst
 	}
-	return worst
 }
 
 // noteOtherVHosts tells the user of a command for one broker that its directory has more.

@@ -5,27 +5,37 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/replicate"
 )
 
-const clusterHelp = `  -join ADDRESSES              HOST:PORT[,HOST:PORT] of the nodes; a DNS name may stand for several
-  -expect N                    how many nodes form the cluster, and vote; further nodes become spares
-  -raft-listen HOST:PORT       for the other nodes; always TLS; default :7000
-  -advertise HOST:PORT         where the other nodes reach this one, if it cannot find that out, as behind NAT
-  -name NAME                   unique; an empty node replaces the member of its name; default: the host name, which is only shown
-  -cluster NAME                nodes with different names refuse each other; default bourse
-  -replace-after TIME          how long a member may be down before a spare takes its place; see Config.ReplaceAfter
-  -replicas N                  how many nodes of a new cluster store each queue: 1, 3, 5, or -1 for all; see Config.Replicas
-  -zone NAME                   the failure domain of this node; the replicas of a queue go to different ones
-  -zone-file FILE              a file with that name, in place of -zone
-  -restore-id ID               new for each restore, and the same on all nodes; other data is set aside; see Config.RestoreID
-  -rtt TIME                    the heartbeat interval; default 50ms
-  -raft-ca FILE, -raft-cert FILE, -raft-key FILE  PEM files for the nodes; with a secret too, a node accepts either
-  -raft-cert-name NAME         the name that the certificates of all nodes have
-`
+// clusterFlags are the options of clusterConfig, apart from the secrets.
+var clusterFlags = []cli.Flag{
+	{Name: "join", Arg: "ADDRESSES", Default: "", Usage: "HOST:PORT[,HOST:PORT] of the nodes; a DNS name may stand for several"},
+	{Name: "expect", Arg: "N", Default: 0, Usage: "how many nodes form the cluster, and vote; further nodes become spares"},
+	{Name: "raft-listen", Arg: "HOST:PORT", Default: ":7000", Usage: "for the other nodes; always TLS"},
+	{Name: "advertise", Arg: "HOST:PORT", Default: "",
+		Usage: "where the other nodes reach this one, if it cannot find that out, as behind NAT"},
+	{Name: "name", Arg: "NAME", Default: "",
+		Usage: "unique; an empty node replaces the member of its name; default: the host name, which is only shown"},
+	{Name: "cluster", Arg: "NAME", Default: "", Usage: "nodes with different names refuse each other; default bourse"},
+	{Name: "replace-after", Arg: "TIME", Default: time.Duration(0),
+		Usage: "how long a member may be down before a spare takes its place; see Config.ReplaceAfter"},
+	{Name: "replicas", Arg: "N", Default: 0,
+		Usage: "how many nodes of a new cluster store each queue: 1, 3, 5, or -1 for all; see Config.Replicas"},
+	{Name: "zone", Arg: "NAME", Default: "", Usage: "the failure domain of this node; the replicas of a queue go to different ones"},
+	{Name: "zone-file", Arg: "FILE", Default: "", Usage: "a file with that name, in place of -zone"},
+	{Name: "restore-id", Arg: "ID", Default: "",
+		Usage: "new for each restore, and the same on all nodes; other data is set aside; see Config.RestoreID"},
+	{Name: "rtt", Arg: "TIME", Default: time.Duration(0), Usage: "the heartbeat interval; default 50ms"},
+	{Name: "raft-ca", Arg: "FILE", Default: "", Usage: "the PEM CAs of the nodes; with a secret too, a node accepts either"},
+	{Name: "raft-cert", Arg: "FILE", Default: "", Usage: "the PEM certificate of this node"},
+	{Name: "raft-key", Arg: "FILE", Default: "", Usage: "the PEM key for -raft-cert"},
+	{Name: "raft-cert-name", Arg: "NAME", Default: "", Usage: "the name that the certificates of all nodes have"},
+}
 
 // optionOf has the option for each field of replicate.Config.
 var optionOf = map[string]string{
@@ -35,45 +45,41 @@ var optionOf = map[string]string{
 	"Replicas": "-replicas", "Zone": "-zone", "Name": "-name", "RestoreID": "-restore-id",
 }
 
-// defineCluster defines the options of clusterHelp. Call the result once the command line is parsed.
-func defineCluster(c cli.Call) func(dir string) (replicate.Config, error) {
-	var cfg replicate.Config
-	f := c.Flags()
-	join := f.String("join", "", "")
-	f.IntVar(&cfg.Expect, "expect", 0, "")
-	f.StringVar(&cfg.Listen, "raft-listen", ":7000", "")
-	f.StringVar(&cfg.Advertise, "advertise", "", "")
-	f.StringVar(&cfg.Name, "name", "", "")
-	f.StringVar(&cfg.Cluster, "cluster", "", "")
-	f.DurationVar(&cfg.ReplaceAfter, "replace-after", 0, "")
-	f.IntVar(&cfg.Replicas, "replicas", 0, "")
-	f.StringVar(&cfg.Zone, "zone", "", "")
-	zoneFile := f.String("zone-file", "", "")
-	f.StringVar(&cfg.RestoreID, "restore-id", "", "")
-	f.DurationVar(&cfg.RTT, "rtt", 0, "")
-	f.StringVar(&cfg.CAFile, "raft-ca", "", "")
-	f.StringVar(&cfg.CertFile, "raft-cert", "", "")
-	f.StringVar(&cfg.KeyFile, "raft-key", "", "")
-	f.StringVar(&cfg.CertName, "raft-cert-name", "", "")
-	return func(dir string) (_ replicate.Config, err error) {
-		cfg.Dir = dir
-		cfg.Join = strings.Fields(strings.ReplaceAll(*join, ",", " "))
-		cfg.Secret, cfg.PreviousSecret, err = c.Secrets()
-		if err == nil && *zoneFile != "" {
-			cfg.Zone, err = readZone(*zoneFile)
-		}
-		switch {
-		case err != nil:
-		case dir == "":
-			err = errors.New("name the data directory of the node with -dir")
-		case len(cfg.Join) == 0:
-			err = errors.New("name the nodes with -join, as in -join a:7000,b:7000,c:7000 -expect 3")
-		case cfg.Secret == "" && cfg.CAFile == "" && cfg.CertFile == "" && cfg.KeyFile == "":
-			err = errors.New("the nodes need a secret in BOURSE_SECRET or -secret-file, which bourse secret makes; " +
-				"or -raft-ca, -raft-cert and -raft-key")
-		}
-		return cfg, err
+// clusterConfig reads clusterFlags and the secrets from a parsed command line.
+func clusterConfig(c cli.Call, dir string) (cfg replicate.Config, err error) {
+	join := cli.Option[string](c, "join")
+	cfg.Expect = cli.Option[int](c, "expect")
+	cfg.Listen = cli.Option[string](c, "raft-listen")
+	cfg.Advertise = cli.Option[string](c, "advertise")
+	cfg.Name = cli.Option[string](c, "name")
+	cfg.Cluster = cli.Option[string](c, "cluster")
+	cfg.ReplaceAfter = cli.Option[time.Duration](c, "replace-after")
+	cfg.Replicas = cli.Option[int](c, "replicas")
+	cfg.Zone = cli.Option[string](c, "zone")
+	zoneFile := cli.Option[string](c, "zone-file")
+	cfg.RestoreID = cli.Option[string](c, "restore-id")
+	cfg.RTT = cli.Option[time.Duration](c, "rtt")
+	cfg.CAFile = cli.Option[string](c, "raft-ca")
+	cfg.CertFile = cli.Option[string](c, "raft-cert")
+	cfg.KeyFile = cli.Option[string](c, "raft-key")
+	cfg.CertName = cli.Option[string](c, "raft-cert-name")
+	cfg.Dir = dir
+	cfg.Join = strings.Fields(strings.ReplaceAll(join, ",", " "))
+	cfg.Secret, cfg.PreviousSecret, err = c.Secrets()
+	if err == nil && zoneFile != "" {
+		cfg.Zone, err = readZone(zoneFile)
 	}
+	switch {
+	case err != nil:
+	case dir == "":
+		err = errors.New("name the data directory of the node with -dir")
+	case len(cfg.Join) == 0:
+		err = errors.New("name the nodes with -join, as in -join a:7000,b:7000,c:7000 -expect 3")
+	case cfg.Secret == "" && cfg.CAFile == "" && cfg.CertFile == "" && cfg.KeyFile == "":
+		err = errors.New("the nodes need a secret in BOURSE_SECRET or -secret-file, which bourse secret makes; " +
+			"or -raft-ca, -raft-cert and -raft-key")
+	}
+	return cfg, err
 }
 
 func readZone(file string) (string, error) {

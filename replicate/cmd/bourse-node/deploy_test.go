@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -21,17 +22,17 @@ func variableOf(option string) string {
 	return "BOURSE" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
 }
 
-// variablesIn returns the variables of the options that a help text lists.
-func variablesIn(help string) map[string]bool {
+// variablesIn returns the variables of options.
+func variablesIn(flags []cli.Flag) map[string]bool {
 	all := map[string]bool{}
-	for _, match := range regexp.MustCompile(`(?m)(?:^  |, )(-[a-z-]+)`).FindAllStringSubmatch(help, -1) {
-		all[variableOf(match[1])] = true
+	for _, f := range flags {
+		all[variableOf("-"+f.Name)] = true
 	}
 	return all
 }
 
 func TestDeployUsesKnownVariables(t *testing.T) {
-	known, deploy, seen := variablesIn(serveHelp), os.DirFS("../../../deploy"), 0
+	known, deploy, seen := variablesIn(serveCommand.Flags), os.DirFS("../../../deploy"), 0
 	must(t, fs.WalkDir(deploy, ".", func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || entry.Name() == "bourse-node" { // the operator's guide builds it there
 			return err
@@ -53,7 +54,7 @@ func TestDeployUsesKnownVariables(t *testing.T) {
 func TestConfigFromEnvHasEveryOption(t *testing.T) {
 	s := newSite(t, 0)
 	must(t, os.WriteFile(s.path("value"), []byte("text\n"), 0o600))
-	unset, want := variablesIn(clusterHelp), replicate.Config{Secret: "text", PreviousSecret: "old"}
+	unset, want := variablesIn(clusterFlags), replicate.Config{Secret: "text", PreviousSecret: "old"}
 	for field, option := range optionOf {
 		if !strings.HasPrefix(option, "-") {
 			continue

@@ -5,16 +5,20 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"slices"
 
 	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/replicate"
 )
 
-const newClusterHelp = `  -dir DIR                     the data directory of the first node; without -restore-id it must be empty
-  -only-on NAME                do nothing unless -name is NAME; for a command that runs on every node
-  -secret-file FILE            default: the environment variable BOURSE_SECRET
-` + clusterHelp + `
-Pass the options that bourse-node serve gets next, or the same environment: -foo-bar is BOURSE_FOO_BAR.
+// newClusterFlags has variables only for the options of serve, so that no variable can stand in for -only-on or -yes.
+var newClusterFlags = slices.Concat(cli.WithVariables([]cli.Flag{
+	{Name: "dir", Arg: "DIR", Default: "", Usage: "the data directory of the first node; without -restore-id it must be empty"},
+}, cli.SecretFlags, clusterFlags), []cli.Flag{
+	{Name: "only-on", Arg: "NAME", Default: "", Usage: "do nothing unless -name is NAME; for a command that runs on every node"},
+})
+
+const newClusterNotes = `Pass the options that bourse-node serve gets next, or the same environment: -foo-bar is BOURSE_FOO_BAR.
 The directory keeps -cluster, -replicas, -name, -zone and -restore-id. The other options are only checked.
 The command uses no network, and can be repeated after a crash.
 Then start this node, and the others with empty directories. They join it, and copy the queues.
@@ -23,36 +27,22 @@ With -restore-id the command can run before every start. It moves other data in 
 that restore already, or if the source does not exist. Give serve the same -restore-id on all nodes, whatever data they have.
 `
 
-const recoverHelp = `  -yes                         do not ask; without it and without a terminal, the command only prints what may be lost
-` + newClusterHelp + `
-Pass the directories of all nodes that have survived; they are only read. Confirmed messages may be missing from the new
-cluster, and acked ones may be delivered again. With -restore-id, DIR may be one of them.
-Never start a node of the old cluster again without -restore-id.
-`
-
 // errNotHere ends a command whose -only-on names another node. That is no failure.
 var errNotHere = errors.New("nothing was done")
 
 // parseNewCluster reads the command line of a command that fills the directory of a first node from 1 to most sources.
 func parseNewCluster(c cli.Call, most int) (cfg replicate.Config, from []string, err error) {
-	var config func(dir string) (replicate.Config, error)
-	var dir *string
-	c.FromEnvironment(func() { // only the options of serve, so that no variable can stand in for -yes
-		config = defineCluster(c)
-		dir = c.Flags().String("dir", "", "")
-		c.DefineSecrets()
-	})
-	onlyOn := c.Flags().String("only-on", "", "")
 	from, err = c.Parse(1, most)
+	onlyOn := cli.Option[string](c, "only-on")
 	if err == nil {
-		cfg, err = config(*dir)
+		cfg, err = clusterConfig(c, cli.Option[string](c, "dir"))
 	}
 	switch {
-	case err != nil || *onlyOn == "":
+	case err != nil || onlyOn == "":
 	case cfg.Name == "":
 		err = errors.New("-only-on needs -name")
-	case cfg.Name != *onlyOn:
-		err = fmt.Errorf("%w: this is node %s, and the command is only for node %s", errNotHere, cfg.Name, *onlyOn)
+	case cfg.Name != onlyOn:
+		err = fmt.Errorf("%w: this is node %s, and the command is only for node %s", errNotHere, cfg.Name, onlyOn)
 	}
 	return cfg, from, err
 }
@@ -72,6 +62,15 @@ func reportNewCluster(c cli.Call, cfg replicate.Config, err error) error {
 	return c.Print(cfg.Dir + " holds the first node of the new cluster; start it, and the others with empty directories")
 }
 
+var importCommand = cli.Command{
+	Name:  "import",
+	Args:  "-dir DIR [options] FROM",
+	Does:  "makes a new cluster from FROM, the directory of a stopped single process",
+	Flags: newClusterFlags,
+	More:  newClusterNotes,
+	Run:   importDir,
+}
+
 func importDir(c cli.Call) error {
 	cfg, from, err := parseNewCluster(c, 1)
 	if err != nil {
@@ -79,6 +78,15 @@ func importDir(c cli.Call) error {
 	}
 	c.NoteVHostsIn(from[0])
 	return reportNewCluster(c, cfg, replicate.Import(c.Context(), cfg, from[0]))
+}
+
+var restoreCommand = cli.Command{
+	Name:  "restore",
+	Args:  "-dir DIR [options] FILE",
+	Does:  "makes a new cluster from a backup; - is stdin, and a directory stands for the newest of backup -keep",
+	Flags: newClusterFlags,
+	More:  newClusterNotes,
+	Run:   restore,
 }
 
 func restore(c cli.Call) error {
@@ -101,8 +109,22 @@ func restore(c cli.Call) error {
 	return reportNewCluster(c, cfg, replicate.Restore(c.Context(), cfg, backup))
 }
 
+var recoverCommand = cli.Command{
+	Name: "recover",
+	Args: "-dir DIR [-yes] [options] FROM...",
+	Does: "makes a new cluster from the directories of stopped nodes, after the majority is lost for good",
+	Flags: slices.Concat([]cli.Flag{
+		{Name: "yes", Default: false, Usage: "do not ask; without it and without a terminal, the command only prints what may be lost"},
+	}, newClusterFlags),
+	More: newClusterNotes + `
+Pass the directories of all nodes that have survived; they are only read. Confirmed messages may be missing from the new
+cluster, and acked ones may be delivered again. With -restore-id, DIR may be one of them.
+Never start a node of the old cluster again without -restore-id.
+`,
+	Run: recoverDirs,
+}
+
 func recoverDirs(c cli.Call) error {
-	yes := c.Flags().Bool("yes", false, "")
 	cfg, from, err := parseNewCluster(c, math.MaxInt)
 	if err != nil {
 		return reportNewCluster(c, cfg, err)
@@ -110,7 +132,7 @@ func recoverDirs(c cli.Call) error {
 	var unprinted error
 	_, err = replicate.Recover(c.Context(), cfg, from, func(r replicate.Recovery) bool {
 		unprinted = c.Print(r.String())
-		return unprinted == nil && (*yes || c.Confirmed("recover"))
+		return unprinted == nil && (cli.Option[bool](c, "yes") || c.Confirmed("recover"))
 	})
 	switch {
 	case unprinted != nil:

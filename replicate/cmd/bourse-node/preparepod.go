@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -14,41 +13,48 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/kube"
 )
 
-const preparePodHelp = `  -zone NAME  write this to DIR/zone, for -zone-file; if NAME is empty, -node is needed
-  -node NAME  the pod's Node, whose zone is used if -zone is empty; a Node without a zone counts as a zone of its own
-  -copy       copy this program to DIR/bourse-node, for the preStop hook in the image of an application
-`
-
 // maxZoneBytes is the limit of Config.Zone.
 const maxZoneBytes = 64
 
+var preparePodCommand = cli.Command{
+	Name: "prepare-pod",
+	Args: "[options] DIR",
+	Does: "writes the zone of a pod into DIR, as the init container of the Helm chart",
+	Flags: []cli.Flag{
+		{Name: "zone", Arg: "NAME", Default: "", Usage: "write this to DIR/zone, for -zone-file; if NAME is empty, -node is needed"},
+		{Name: "node", Arg: "NAME", Default: "",
+			Usage: "the pod's Node, whose zone is used if -zone is empty; a Node without a zone counts as a zone of its own"},
+		{Name: "copy", Default: false, Usage: "copy this program to DIR/bourse-node, for the preStop hook in the image of an application"},
+	},
+	Run: preparePod,
+}
+
 func preparePod(c cli.Call) error {
-	zone, node := c.Flags().String("zone", "", ""), c.Flags().String("node", "", "")
-	withProgram := c.Flags().Bool("copy", false, "")
 	args, err := c.Parse(1, 1)
 	if err != nil {
 		return err
 	}
-	if *withProgram {
+	zone := cli.Option[string](c, "zone")
+	node := cli.Option[string](c, "node")
+	withProgram := cli.Option[bool](c, "copy")
+	if withProgram {
 		if err := copyProgram(filepath.Join(args[0], "bourse-node")); err != nil {
 			return err
 		}
 	}
-	wantsZone := false
-	c.Flags().Visit(func(f *flag.Flag) { wantsZone = wantsZone || f.Name == "zone" || f.Name == "node" })
-	if !wantsZone {
+	if !c.Given("zone") && !c.Given("node") {
 		return c.Print("this node has no zone")
 	}
-	if *zone == "" {
-		*zone, err = zoneOfNode(c, *node)
+	if zone == "" {
+		zone, err = zoneOfNode(c, node)
 		if err != nil {
 			return fmt.Errorf("the pod has no label %s: %w; see zones.source in the values of the chart", kube.ZoneLabel, err)
 		}
 	}
-	if err := replaceFile(filepath.Join(args[0], "zone"), strings.NewReader(*zone+"\n"), 0o644); err != nil {
+	if err := replaceFile(filepath.Join(args[0], "zone"), strings.NewReader(zone+"\n"), 0o644); err != nil {
 		return err
 	}
-	return c.Print("the zone of this node is " + *zone)
+	return c.Print("the zone of this node is " + zone)
 }
 
 // zoneOfNode falls back to the name of the machine, since pods that share a machine fail together.

@@ -9,30 +9,38 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/kube"
 )
 
-const prestopHelp = `  -at URL            the HTTP API of this machine's node; default http://127.0.0.1:8080/admin
-  -wait TIME         give up after this long; default 2m
-  -statefulset NAME  ask Kubernetes why the pod BOURSE_NAME of this StatefulSet is being stopped
-
-It waits until the other nodes can do without this one, as cluster reserve-stop does. It logs in with BOURSE_LOGIN or
+var prestopCommand = cli.Command{
+	Name: "prestop",
+	Args: "[options]",
+	Does: "waits until this machine's node may stop, or lets it leave if its pod is scaled away",
+	Flags: []cli.Flag{
+		{Name: "at", Arg: "URL", Default: "http://127.0.0.1:8080/admin", Usage: "the HTTP API of this machine's node"},
+		{Name: "wait", Arg: "TIME", Default: 2 * time.Minute, Usage: "give up after this long"},
+		{Name: "statefulset", Arg: "NAME", Default: "",
+			Usage: "ask Kubernetes why the pod BOURSE_NAME of this StatefulSet is being stopped"},
+	},
+	More: `It waits until the other nodes can do without this one, as cluster reserve-stop does. It logs in with BOURSE_LOGIN or
 BOURSE_LOGIN_FILE, and fails at once if the node does not answer. With -statefulset, the number of replicas decides:
 
   the pod is beyond it   the node lowers the number of voters as needed, but not below 3, and leaves the cluster
   0, or it is deleted    the node stops at once, and stays a member
   otherwise, or unknown  the node waits as above
-`
+`,
+	Run: prestop,
+}
 
 func prestop(c cli.Call) error {
-	at := c.Flags().String("at", "http://127.0.0.1:8080/admin", "")
-	wait := c.Flags().Duration("wait", 2*time.Minute, "")
-	statefulSet := c.Flags().String("statefulset", "", "")
 	if _, err := c.Parse(0, 0); err != nil {
 		return err
 	}
-	if *wait < 0 {
-		return fmt.Errorf("-wait is %v, want a time such as 2m", *wait)
+	at := cli.Option[string](c, "at")
+	wait := cli.Option[time.Duration](c, "wait")
+	statefulSet := cli.Option[string](c, "statefulset")
+	if wait < 0 {
+		return fmt.Errorf("-wait is %v, want a time such as 2m", wait)
 	}
-	deadline := time.Now().Add(*wait)
-	reason, replicas, err := whyStopping(c, *statefulSet)
+	deadline := time.Now().Add(wait)
+	reason, replicas, err := whyStopping(c, statefulSet)
 	if err != nil {
 		c.Note("warning: this stop is taken for a restart: %v", err)
 	}
@@ -40,10 +48,10 @@ func prestop(c cli.Call) error {
 	case kube.StopAll:
 		return c.Print("all pods are being stopped, so this one does not wait")
 	case kube.ScaleDown:
-		return c.LeaveCluster(*at, mostVoters(replicas), deadline)
+		return c.LeaveCluster(at, mostVoters(replicas), deadline)
 	case kube.Restart:
 	}
-	return c.ReserveStop(*at, deadline)
+	return c.ReserveStop(at, deadline)
 }
 
 func whyStopping(c cli.Call, statefulSet string) (_ kube.StopReason, replicas int, _ error) {

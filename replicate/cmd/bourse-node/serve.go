@@ -11,23 +11,32 @@ import (
 	"github.com/boursemq/bourse/replicate"
 )
 
-const serveHelp = `  -dir DIR                     the data directory of this node; it is created if necessary
-` + clusterHelp + `  -leave-on-stop TIME          after a signal, leave the cluster within this time, if enough other nodes keep running
-                               for its voters and replicas; default: stay
-` + cli.ServeHelp + `
+var serveCommand = cli.Command{
+	Name: "serve",
+	Args: "-dir DIR -join ADDRESSES -expect N [options]",
+	Does: "runs a node for other processes, with the web UI, metrics and health probes",
+	Flags: cli.WithVariables([]cli.Flag{
+		{Name: "dir", Arg: "DIR", Default: "", Usage: "the data directory of this node; it is created if necessary"},
+		{Name: "leave-on-stop", Arg: "TIME", Default: time.Duration(0),
+			Usage: "after a signal, leave the cluster within this time, if enough other nodes keep running for its voters and replicas;" +
+				" default: stay"},
+	}, clusterFlags, cli.ServeFlags),
+	More: cli.ServeNotes + `
 All nodes can have the same options. The secret authenticates the nodes to each other, and makes the tokens of clients.
 A node that is removed from its cluster says so and exits with status 0; one that the cluster has replaced fails.
 At its next start either moves its data aside, and joins as a new node.
-`
+`,
+	Run: serve,
+}
 
 func serve(c cli.Call) error {
-	config, leave := defineCluster(c), c.Flags().Duration("leave-on-stop", 0, "")
 	var node *replicate.Node
 	err := c.Serve(func(opts bourse.Options) (s cli.Served, err error) {
-		if *leave < 0 {
-			return s, fmt.Errorf("-leave-on-stop is %v, want a time such as 1m", *leave)
+		leave := cli.Option[time.Duration](c, "leave-on-stop")
+		if leave < 0 {
+			return s, fmt.Errorf("-leave-on-stop is %v, want a time such as 1m", leave)
 		}
-		cfg, err := config(opts.Dir)
+		cfg, err := clusterConfig(c, opts.Dir)
 		if err != nil {
 			return s, err
 		}
@@ -41,8 +50,8 @@ func serve(c cli.Call) error {
 		s.Facts = [][2]string{{"node", node.Name()}}
 		s.Ended = node.Removed()
 		s.SetDefinitions = node.SetDefinitions
-		if *leave > 0 {
-			s.BeforeStop = func() error { return leaveWithin(c, node, *leave) }
+		if leave > 0 {
+			s.BeforeStop = func() error { return leaveWithin(c, node, leave) }
 		}
 		s.Broker, err = bourse.NewBroker(c.Context(), opts)
 		return s, err

@@ -8,14 +8,17 @@ import (
 	"github.com/boursemq/bourse/replicate"
 )
 
-const stoppedHelp = `It only reads DIR, which no node may have open. The directory shows what this node knew when it stopped.
+const stoppedNotes = `It only reads DIR, which no node may have open. The directory shows what this node knew when it stopped.
 Other nodes may know more. For a running cluster, dump and backup take -at HOST:PORT in place of DIR.
 `
 
-const dumpHelp = cli.DumpHelp + "\n" + stoppedHelp + `
-The messages are first copied to a temporary directory, which the variable TMPDIR can move. Those that were unacked
-are shown as ready, with one more failure.
-`
+var checkCommand = cli.Command{
+	Name: "check",
+	Args: "DIR",
+	Does: "verifies the directory of a stopped node, and lists its queues",
+	More: stoppedNotes,
+	Run:  check,
+}
 
 func check(c cli.Call) error {
 	args, err := c.Parse(1, 1)
@@ -31,8 +34,28 @@ func check(c cli.Call) error {
 	return errors.Join(err, c.Print(r.Contents()))
 }
 
+var dumpCommand = cli.Command{
+	Name:  "dump",
+	Args:  "[options] DIR",
+	Does:  "prints the messages of a stopped node as JSON, one per line",
+	Flags: cli.DumpFlags,
+	More: cli.DumpNotes + "\n" + stoppedNotes + `
+The messages are first copied to a temporary directory, which the variable TMPDIR can move. Those that were unacked
+are shown as ready, with one more failure.
+`,
+	Run: dump,
+}
+
 func dump(c cli.Call) error {
 	return c.Dump(func(dir string, to io.Writer) error { return export(c, dir, to) })
+}
+
+var backupCommand = cli.Command{
+	Name: "backup",
+	Args: "DIR TO",
+	Does: "writes a backup of a stopped node to the file TO, or to bourse-backup.tar if TO is a directory",
+	More: stoppedNotes,
+	Run:  backup,
 }
 
 func backup(c cli.Call) error {
