@@ -40,7 +40,8 @@ func TestEachRecipeHasATest(t *testing.T) {
 	}
 	source := read("recipes_test.go") + read("recipes_durable_test.go") + read("recipes_many_test.go") + read("recipes_tenants_test.go")
 	pages := []string{
-		"../docs/reference/workers.md", "../docs/reference/shards.md", "../docs/durable.md", "../docs/batch-handlers.md", "../docs/tenants.md",
+		"../docs/reference/workers.md", "../docs/reference/shards.md", "../docs/durable.md", "../docs/batch-handlers.md",
+		"../docs/tenants.md",
 	}
 	for _, page := range pages {
 		recipes, missing := untested(read(page), source)
