@@ -135,7 +135,7 @@ func (b *Broker) CheckContext(ctx context.Context, declarations ...Declaration) 
 		err = backend.AskerOf(b.backend).AskCheck(ctx, ds)
 	}
 	if err != nil {
-		return errorf("check: %w", err)
+		return errorf("check: %w%s", err, conflictRemedy(err))
 	}
 	return nil
 }

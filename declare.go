@@ -2,6 +2,8 @@ package bourse
 
 import (
 	"context"
+	"errors"
+	"strings"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -38,9 +40,25 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 		err = b.backend.Declare(ctx, ds)
 	}
 	if err != nil {
-		return errorf("declare: %w", err)
+		return errorf("declare: %w%s", err, conflictRemedy(err))
 	}
 	return nil
+}
+
+// conflictRemedy returns what to append to the text of err if a declaration differs from the one that exists.
+func conflictRemedy(err error) string {
+	differs, ok := errors.AsType[*PreconditionError](err)
+	if !ok || differs.Twice {
+		return ""
+	}
+	kind, _, _ := strings.Cut(differs.Object, " ")
+	for _, f := range differs.Fields {
+		setting := model.SettingNamed(f.Field)
+		if kind == "queue" && setting != nil && setting.Fixed || kind == "exchange" && !route.CanUpdate(f.Field) {
+			return "; Reconcile cannot change " + f.Field + ", so delete the " + kind + " or use another name"
+		}
+	}
+	return "; use Reconcile"
 }
 
 // Check is a passive Declare: it changes nothing, and returns nil if all declarations exist as given. Otherwise it reports the first

@@ -111,7 +111,7 @@ func ExampleBroker_Update() {
 	check(err)
 	fmt.Println(string(d.Body))
 	// Output:
-	// bourse: declare: queue "mail" exists with other settings: Priorities is 1, declared 5, MaxRetries is 3, declared 10
+	// bourse: declare: queue "mail" exists with other settings: Priorities is 1, declared 5, MaxRetries is 3, declared 10; use Reconcile
 	// <nil>
 	// hello
 }

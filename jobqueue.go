@@ -25,9 +25,14 @@ import (
 //
 // Change any field of the result before you pass it to Declare or Reconcile. A job in backoff holds up the later jobs of its
 // Message.GroupID, so with message groups consider fewer retries or BackoffFreesGroup.
+//
+// A release may add settings to JobQueue, and existing queues stay as they are. For such a setting, zero and the value in JobQueue match
+// any value in Declare and Check, and change nothing in Reconcile. "Off" has a value of its own, and Update sets any value. If the server
+// or a member of the cluster is too old for the setting, the queue goes without it.
 func JobQueue(name string) Queue {
-	// Declare refuses a queue that exists with other settings, so a release that changed these values would stop programs from starting.
-	return Queue{Name: name, MaxRetries: DefaultRetries, Retry: Backoff{Min: time.Second, Max: 24 * time.Hour, Jitter: 0.2}}
+	// Declare compares these two values, so changing them would stop programs from starting. New ones go into model.QueueSettings.
+	q := Queue{Name: name, MaxRetries: DefaultRetries, Retry: Backoff{Min: time.Second, Max: 24 * time.Hour, Jitter: 0.2}}
+	return queueOf(q.settings().ForJobs())
 }
 
 // fewRetries is the most retries that make sense without a backoff. So few are a choice: they bridge a glitch or a crash, not an outage.

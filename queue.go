@@ -158,7 +158,8 @@ type Queue struct {
 	// normal. Every third delivery goes to a normal message if that has waited longer, and requeued messages come first unless
 	// Retry.AtTail is set. Redeliveries do not count. Priorities is then 2, and Fairness must not be set.
 	//
-	// A queue with a Note and StrictLimits or QuorumPriorities also matches a declaration without the two. Update switches them off.
+	// A queue with a Note and StrictLimits or QuorumPriorities also matches a declaration without the two, and Reconcile keeps them.
+	// Update switches them off.
 	QuorumPriorities bool
 	// Note is text of up to MaxNoteBytes that is stored when the queue is created, such as who declared it and how. It has no effect and is
 	// never compared, and Update and Reconcile keep it.

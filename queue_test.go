@@ -38,6 +38,15 @@ func TestSettingsAreWhole(t *testing.T) {
 	require.Equal(t, fmt.Sprintf("%+v", v), fmt.Sprintf("%+v", ds[0]))
 }
 
+// One setting at a time, since all flags would have the same value.
+func TestEachSettingComesBack(t *testing.T) {
+	for i := range reflect.TypeFor[Queue]().NumField() {
+		var q Queue
+		number(t, reflect.ValueOf(&q).Elem().Field(i), new(int))
+		require.Equal(t, q, queueOf(q.settings()))
+	}
+}
+
 // number gives each field in v a distinct value.
 func number(t *testing.T, v reflect.Value, next *int) {
 	*next++

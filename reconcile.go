@@ -3,6 +3,7 @@ package bourse
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -116,6 +117,12 @@ func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarati
 	if err != nil {
 		return nil, errorf("reconcile: %w", err)
 	}
+	passed := map[string]model.Declaration{} // The backend may add or omit settings.
+	for _, d := range slices.Backward(ds) {
+		if q, ok := d.(model.Settings); ok {
+			passed[q.Name] = d
+		}
+	}
 	done, err := b.backend.Reconcile(ctx, backend.ReconcileOptions(opts), ds)
 	if err != nil {
 		return nil, errorf("reconcile: %w", err)
@@ -125,6 +132,9 @@ func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarati
 	}
 	var changes []Change
 	for _, d := range done.Differences {
+		if q, ok := d.Declaration.(model.Settings); ok {
+			d.Declaration = passed[q.Name]
+		}
 		changes = append(changes, Change{Kind: ChangeKind(d.Kind), Declaration: declarationOf(d.Declaration), Fields: d.Fields})
 	}
 	return changes, nil

@@ -16,12 +16,12 @@ import (
 // The routes that declare and delete queues, exchanges and bindings, and that list exchanges and bindings.
 
 func (s *server) putQueue(r *request) (any, error) {
-	var j apijson.QueueSettings
-	if err := r.decode(maxRequestBytes, &j); err != nil {
+	q, err := apijson.ReadQueue(r.name, func(into any) error { return r.decode(maxRequestBytes, into) })
+	if err != nil {
 		return nil, err
 	}
-	j.Replicas = replicasToDeclare(r, j.Replicas)
-	return s.setQueue(r, &j, func(q bourse.Queue) error { return s.b.Declare(r.ctx, q) })
+	q.Replicas = replicasToDeclare(r, q.Replicas)
+	return respondWithQueue(r, q, s.b.Declare(r.ctx, q))
 }
 
 // patchQueue applies the request to the current settings as a JSON Merge Patch: null restores the default of a setting.
@@ -30,30 +30,24 @@ func (s *server) patchQueue(r *request) (any, error) {
 		return nil, err
 	}
 	have, _ := r.read.Queue(r.name)
-	j := apijson.EncodeQueue(have)
-	j.DeadLetterDefaultExchange = nil
-	j.DeadLetterEmptyKey = nil
-	nulls, err := r.decodeRequired(maxRequestBytes, &j, `{"max_length": 1000}`)
+	have.Name = r.name
+	q, err := apijson.PatchQueue(have, func(into any) ([]string, error) {
+		return r.decodeRequired(maxRequestBytes, into, `{"max_length": 1000}`)
+	})
 	if err != nil {
 		return nil, err
 	}
-	j.KeepDeadLetterFlags(have.DeadLetter, nulls)
-	return s.setQueue(r, &j, func(q bourse.Queue) error {
-		if q.Note != have.Note { // Update would ignore the new note.
-			differs := bourse.FieldDiff{Field: "Note", Have: have.Note, Want: q.Note}
-			return &bourse.PreconditionError{Object: fmt.Sprintf("queue %q", q.Name), Fields: []bourse.FieldDiff{differs}}
-		}
-		return s.b.Update(r.ctx, q)
-	})
+	if q.Note != have.Note { // Update would ignore the new note.
+		differs := bourse.FieldDiff{Field: "Note", Have: have.Note, Want: q.Note}
+		err = &bourse.PreconditionError{Object: fmt.Sprintf("queue %q", q.Name), Fields: []bourse.FieldDiff{differs}}
+	} else {
+		err = s.b.Update(r.ctx, q)
+	}
+	return respondWithQueue(r, q, err)
 }
 
-// setQueue declares or updates the queue of r, and responds with its resulting settings.
-func (s *server) setQueue(r *request, j *apijson.QueueSettings, set func(bourse.Queue) error) (any, error) {
-	q, err := j.Queue(r.name)
-	if err != nil {
-		return nil, err
-	}
-	err = set(q)
+// respondWithQueue returns the settings of a queue after the declaration or update q, or else the error of that call.
+func respondWithQueue(r *request, q bourse.Queue, err error) (any, error) {
 	have, ok := r.read.Queue(q.Name)
 	if !ok {
 		have = q

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
 // ClusterResponses returns the response of /cluster and the problems of /overview as if b had these Stats. This module has no cluster.
@@ -56,6 +57,7 @@ var SchemaTypes = map[string]reflect.Type{
 	"Message": reflect.TypeFor[messageJSON](), "Result": reflect.TypeFor[resultJSON](), "Schedule": reflect.TypeFor[scheduleJSON](),
 	"Job": reflect.TypeFor[jobJSON](), "Flow": reflect.TypeFor[flowJSON](), "Step": reflect.TypeFor[stepJSON](),
 	"AMQPConnection": reflect.TypeFor[amqpConnectionJSON](), "GroupList": reflect.TypeFor[groupListJSON](),
+	"Settings": reflect.TypeOf(apijson.EncodeQueue(bourse.Queue{})),
 }
 
 // Limits that tests reach.

@@ -152,13 +152,13 @@ func (s *server) listQueues(r *request) (any, error) {
 }
 
 type queueDetailJSON struct {
-	Now             apijson.Time          `json:"now"`
-	Queue           queueJSON             `json:"queue"`
-	Settings        apijson.QueueSettings `json:"settings"`
-	Consumers       []consumerJSON        `json:"consumers"`
-	Levels          []levelJSON           `json:"levels"`
-	DeadLettersFrom []string              `json:"dead_letters_from"`
-	History         historyJSON           `json:"history"`
+	Now             apijson.Time   `json:"now"`
+	Queue           queueJSON      `json:"queue"`
+	Settings        any            `json:"settings"` // from apijson.EncodeQueue
+	Consumers       []consumerJSON `json:"consumers"`
+	Levels          []levelJSON    `json:"levels"`
+	DeadLettersFrom []string       `json:"dead_letters_from"`
+	History         historyJSON    `json:"history"`
 
 	MessagesHidden bool `json:"messages_hidden,omitempty"`
 }

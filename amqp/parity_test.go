@@ -269,7 +269,7 @@ func (b earlierBackend) refuses(ds ...model.Declaration) error {
 		select {
 		case <-b.upgraded:
 		default:
-			if field := model.ParityField(d); field != "" {
+			if field := model.FieldNeeding(d, engine.FeatureAMQPParity); field != "" {
 				return &engine.FeatureError{Field: field, Feature: engine.FeatureAMQPParity}
 			}
 		}

@@ -12,7 +12,9 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -41,7 +43,8 @@ func TestArgumentsTellBindingsApart(t *testing.T) {
 				p.boundQueue("q", exchange, "k", args...)
 			}
 			whole, _ := backend.PartsOf(s.broker).Backend.Topology()
-			for want, encoded := range map[int][]byte{3: whole.AppendTo(nil), 1: whole.AppendEarlier(nil)} {
+			earlier := whole.AppendFor(nil, model.Known{Through: engine.FeatureAMQP})
+			for want, encoded := range map[int][]byte{3: whole.AppendTo(nil), 1: earlier} {
 				decoded, err := topology.Decode(encoded)
 				require.NoError(t, err)
 				_, bindings, _ := decoded.Size()

@@ -125,22 +125,19 @@ func (b *Broker) declareWith(
 }
 
 func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
-	q, isQueue := d.(model.Settings)
 	ds := []model.Declaration{d}
 	err := b.CheckOpen()
 	if err == nil {
 		keepCronSpelling(b.Routes.Load(), ds)
 		err = b.checkSchedules(ds)
 	}
-	// Only these settings need a check against the engine. The others that it may refuse cannot be updated.
-	s, _ := d.(model.Schedule)
-	newer := q.Replicas != 0 || q.WorkflowField() != "" || s.Message.OwnRetries() || model.AMQPField(d) != "" || q.HasParity()
-	if err == nil && (q.Status.Window != 0 || q.GroupMaxMessages != 0 || newer) {
-		err = b.checkPlacement(ctx, ds)
+	if err == nil {
+		err = b.needSettings(ctx, ds)
 	}
 	if err != nil {
 		return err
 	}
+	q, isQueue := ds[0].(model.Settings)
 	before := b.Routes.Load()
 	updated := before.QueuesOf(q.Name)
 	for i, def := range updated {

@@ -90,7 +90,20 @@ func (b *Broker) checkReconcile(ctx context.Context, opts backend.ReconcileOptio
 	if err := b.checkSchedules(ds); err != nil {
 		return nil, err
 	}
-	return t.Distinct(ds)
+	ds, err = t.Distinct(ds)
+	keepImplied(t, ds)
+	return ds, err
+}
+
+// keepImplied gives the queues in ds the settings that they match without having them. The update of another field would otherwise clear
+// those, and not report it.
+func keepImplied(t *topology.Topology, ds []model.Declaration) {
+	for i, d := range ds {
+		if q, ok := d.(model.Settings); ok {
+			have, _ := t.Named(q.Name)
+			ds[i] = q.KeepImplied(have.Settings)
+		}
+	}
 }
 
 // everUpdated returns the queues in ds that have ever been updated. A concurrent call may just have done that, and their replicas may not

@@ -1,8 +1,10 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
@@ -19,61 +21,73 @@ func (b *Broker) needFields(ctx context.Context, m *model.Message) error {
 		err := b.Mode.Need(ctx, engine.FeatureAMQP, field) // which implies the earlier features
 		b.hasAMQP.Store(err == nil)
 		return err
-	case m.OwnRetries():
-		return b.needRetries(ctx, m, "")
+	case m.MaxRetries != 0:
+		return b.Mode.Need(ctx, engine.FeatureWorkflows, "Message.MaxRetries")
+	case m.Retry != nil:
+		return b.Mode.Need(ctx, engine.FeatureWorkflows, "Message.Retry")
 	}
 	return nil
 }
 
-// needRetries returns nil once all replicas can read m, which has its own retry limit or backoff. The field's name begins with prefix.
-func (b *Broker) needRetries(ctx context.Context, m *model.Message, prefix string) error {
-	if m.MaxRetries != 0 {
-		return b.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.MaxRetries")
-	}
-	return b.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.Retry")
-}
-
-// needSettings returns nil once all replicas can read d.
-func (b *Broker) needSettings(ctx context.Context, d model.Declaration) error {
-	if q, _ := d.(model.Settings); q.GroupMaxMessages != 0 {
-		return b.Mode.Need(ctx, engine.FeatureTenants, "Queue.GroupMaxMessages")
-	}
-	if field := model.ParityField(d); field != "" {
-		return b.Mode.Need(ctx, engine.FeatureAMQPParity, field)
-	}
-	if field := model.AMQPField(d); field != "" {
-		return b.Mode.Need(ctx, engine.FeatureAMQP, field)
-	}
-	if q, _ := d.(model.Settings); q.WorkflowField() != "" {
-		return b.Mode.Need(ctx, engine.FeatureWorkflows, q.WorkflowField())
-	}
-	if s, _ := d.(model.Schedule); s.Message.OwnRetries() {
-		return b.needRetries(ctx, &s.Message, "Schedule.")
-	}
-	return nil
-}
-
-// checkPlacement refuses queues that the engine cannot hold. In a cluster it first waits until the cluster's features are known.
-func (b *Broker) checkPlacement(ctx context.Context, ds []model.Declaration) error {
+// needSettings returns nil once all replicas can read ds, and the cluster has the nodes that they ask for. It first waits until the
+// cluster's features are known. It may change ds, see omitOptional.
+func (b *Broker) needSettings(ctx context.Context, ds []model.Declaration) error {
 	if !b.Replicas.SeparateLogs {
 		return nil
 	}
 	if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
 		return err
 	}
+	if err := b.omitOptional(ctx, ds); err != nil {
+		return err
+	}
+	features := engine.Features()
 	for _, d := range ds {
-		q, _ := d.(model.Settings)
-		if field := anyNodeField(&q); field != "" {
-			if err := b.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
+		if q, ok := d.(model.Settings); ok {
+			if err := b.Replicas.CheckReplicas(ctx, &q); err != nil {
 				return err
 			}
 		}
-		if err := b.needSettings(ctx, d); err != nil {
-			return err
+		for _, f := range slices.Backward(features) { // The error names the newest feature, which implies the others.
+			if field := model.FieldNeeding(d, f); field != "" {
+				if err := b.Mode.Need(ctx, f, field); err != nil {
+					return err
+				}
+			}
 		}
-		if err := b.Replicas.CheckReplicas(ctx, &q); err != nil {
-			return err
+	}
+	return nil
+}
+
+// omitOptional clears in ds the settings of bourse.JobQueue that the cluster cannot have yet.
+func (b *Broker) omitOptional(ctx context.Context, ds []model.Declaration) (failure error) {
+	refused := map[engine.Feature]bool{}
+	lacks := func(s *model.Setting) bool {
+		if _, asked := refused[s.Since]; !asked {
+			err := b.Mode.Need(ctx, s.Since, "Queue."+s.Name)
+			refused[s.Since] = errors.Is(err, engine.ErrInvalid)
+			if !refused[s.Since] {
+				failure = cmp.Or(failure, err)
+			}
 		}
+		return refused[s.Since]
+	}
+	if omitted := model.OmitOptional(ds, lacks); omitted != nil {
+		b.Log.Info("JobQueue goes without settings that the cluster lacks; after its upgrade, Update adds them", "settings", omitted)
+	}
+	return failure
+}
+
+// checkPlacement is needSettings, and also refuses new queues that the engine cannot hold.
+func (b *Broker) checkPlacement(ctx context.Context, ds []model.Declaration) error {
+	if !b.Replicas.SeparateLogs {
+		return nil
+	}
+	if err := b.needSettings(ctx, ds); err != nil {
+		return err
+	}
+	for _, d := range ds {
+		q, _ := d.(model.Settings)
 		switch {
 		case q.Transient && !b.Mode.AnyNode():
 			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
@@ -84,21 +98,6 @@ func (b *Broker) checkPlacement(ctx context.Context, ds []model.Declaration) err
 		}
 	}
 	return nil
-}
-
-// anyNodeField returns the name of a setting of q for which a cluster needs engine.FeatureAnyNode, or "".
-func anyNodeField(q *model.Settings) string {
-	switch {
-	case q.Transient:
-		return "Queue.Transient"
-	case q.Shards != 0:
-		return "Queue.Shards"
-	case q.Status.Window != 0:
-		return "Queue.Status"
-	case q.AtomicSet != "":
-		return "Queue.AtomicSet"
-	}
-	return ""
 }
 
 // checkSchedules validates the run times of the schedules in ds, and checks their messages against this node's limits.

@@ -14,8 +14,8 @@
 // # Making changes
 //
 // enqueue.go, deliver.go, acknack.go and deadletter.go implement the life of a message in a queue. The behaviour of each feature has its
-// own file, such as messagettl.go or ratelimit.go. A new queue setting also needs lines in package model (queuesettings.go,
-// declarationencoding.go, redeclare.go, and queueupdate.go if it is mutable), and in the root package's Queue and its conversion.
+// own file, such as messagettl.go or ratelimit.go. A new queue setting needs a field and a tagged row in model/queuesettings.go, and a
+// field in the root package's Queue. Its encoding, comparison and updates follow from the row. CONTRIBUTING.md lists the steps.
 //
 // A new command gets a new number in model/command.go, and its encoding goes beside the code that applies it. Numbers are stored in logs
 // and never reused. An earlier release panics on an unknown command (NewerCommand), which the broker reports as a directory written by a

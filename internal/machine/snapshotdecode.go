@@ -62,6 +62,9 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 		m.placed, queues = decodeAllPlaced(&tr)
 		m.Topology = topology.Empty(topology.Limits{})
 	}
+	if tr.Newer() {
+		return errtext.Errorf("snapshot: %w", topology.ErrNewerSetting)
+	}
 	if tr.Done() != nil {
 		return errtext.Errorf("snapshot: queue: %w", wire.ErrMalformed)
 	}

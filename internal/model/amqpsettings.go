@@ -1,8 +1,6 @@
 package model
 
 import (
-	"strconv"
-
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -10,39 +8,9 @@ import (
 
 // This file has the validation and encoding of the queue settings that came with engine.FeatureAMQP.
 
-// AMQPField returns the name of a field of d that needs engine.FeatureAMQP, or "" if none is set.
-func AMQPField(d Declaration) string {
-	switch d := d.(type) {
-	case route.Exchange:
-		return d.AMQPField()
-	case Settings:
-		return d.amqpField()
-	case route.Binding:
-		if d.Note != "" {
-			return "Binding.Note"
-		}
-	case Schedule:
-		if field := d.Message.AMQPField(); field != "" {
-			return "Schedule." + field
-		}
-	}
-	return ""
-}
-
-func (d *Settings) amqpField() string {
-	switch {
-	case d.DeleteOnCancel:
-		return "Queue.DeleteOnCancel"
-	case d.AllowGet:
-		return "Queue.AllowGet"
-	case d.DeadLetter.EmptyKey:
-		return "Queue.DeadLetter.EmptyKey"
-	case d.DeadLetter.DefaultExchange:
-		return "Queue.DeadLetter.DefaultExchange"
-	case d.Note != "":
-		return "Queue.Note"
-	}
-	return ""
+// HasAMQP reports whether the encoding of d has the part that appendAMQP writes.
+func (d *Settings) HasAMQP() bool {
+	return d.DeleteOnCancel || d.AllowGet || d.DeadLetter.EmptyKey || d.DeadLetter.DefaultExchange || d.Note != ""
 }
 
 func (d *Settings) validateAMQP() *engine.InvalidError {
@@ -59,14 +27,6 @@ func (d *Settings) validateAMQP() *engine.InvalidError {
 		return engine.Invalid("Queue.DeadLetter.EmptyKey", "needs an Exchange or DefaultExchange, and no RoutingKey")
 	}
 	return route.ValidateNote("Queue.Note", d.Note)
-}
-
-func (d *Settings) compareAMQP(have *Settings, f *route.Differences) {
-	flag := func(field string, have, want bool) { f.Add(field, strconv.FormatBool(have), strconv.FormatBool(want)) }
-	flag("DeleteOnCancel", have.DeleteOnCancel, d.DeleteOnCancel)
-	flag("AllowGet", have.AllowGet, d.AllowGet)
-	flag("DeadLetter.EmptyKey", have.DeadLetter.EmptyKey, d.DeadLetter.EmptyKey)
-	flag("DeadLetter.DefaultExchange", have.DeadLetter.DefaultExchange, d.DeadLetter.DefaultExchange)
 }
 
 func (d *Settings) appendAMQP(dst []byte) []byte {

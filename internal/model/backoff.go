@@ -2,15 +2,11 @@ package model
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -95,16 +91,6 @@ func (b *Backoff) Clone() *Backoff {
 	return &c
 }
 
-// compare adds to f each field in which have differs from b. Both must have their defaults applied.
-func (b Backoff) compare(have Backoff, f *route.Differences) {
-	f.Add("Retry.Min", have.Min.String(), b.Min.String())
-	f.Add("Retry.Max", have.Max.String(), b.Max.String())
-	f.Add("Retry.Factor", shareText(have.Factor), shareText(b.Factor))
-	f.Add("Retry.Pauses", pausesText(have.Pauses), pausesText(b.Pauses))
-	f.Add("Retry.Jitter", shareText(have.Jitter), shareText(b.Jitter))
-	f.Add("Retry.AtTail", strconv.FormatBool(have.AtTail), strconv.FormatBool(b.AtTail))
-}
-
 func (b Backoff) appendTo(dst []byte) []byte {
 	dst = wire.AppendVarint(dst, int64(b.Min))
 	dst = wire.AppendVarint(dst, int64(b.Max))
@@ -142,10 +128,6 @@ func (b Backoff) WithJitter(d time.Duration, h uint64) time.Duration {
 
 // hundredths converts a factor or a fraction to the integer that is stored and computed with, so that all platforms agree.
 func hundredths(f float64) int64 { return int64(math.Round(f * 100)) }
-
-func shareText(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }
-
-func pausesText(ds []time.Duration) string { return strings.TrimSuffix(fmt.Sprintln(ds), "\n") }
 
 func decodeBackoff(r *wire.Reader) Backoff {
 	b := Backoff{Min: time.Duration(r.Varint()), Max: time.Duration(r.Varint())}

@@ -12,7 +12,8 @@ import (
 //
 //	version 1 | count | count times: kind, then the fields in the order of the struct
 //
-// Strings and header sets start with their length, and numbers are varints. A new field needs a new version or a flag.
+// Strings and header sets start with their length, and numbers are varints. These layouts are frozen. A new setting of a
+// queue gets a tag, see appendTagged, and another new field needs a new version or a flag.
 const declarationVersion = 1
 
 const (
@@ -158,8 +159,8 @@ func (d Settings) AppendTo(dst []byte) []byte {
 	if fields&withAMQP != 0 {
 		dst = d.appendAMQP(dst)
 	}
-	if fields&withParity != 0 {
-		dst = d.appendParityAndLater(dst)
+	if fields&withExtension != 0 {
+		dst = d.appendExtension(dst)
 	}
 	return dst
 }
@@ -172,14 +173,14 @@ const (
 	withJobLimits
 	withReplicas
 	withAMQP
-	withParity
+	withExtension
 )
 
 // optionalFields returns which of the optional fields are set.
 func (d *Settings) optionalFields() byte {
 	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{})) |
 		withShards*byte(bit(d.Shards != 0)) | withJobLimits*byte(bit(d.hasJobLimits())) | withReplicas*byte(bit(d.Replicas != 0)) |
-		withAMQP*byte(bit(d.amqpField() != "")) | withParity*byte(bit(d.HasParity() || d.GroupMaxMessages != 0))
+		withAMQP*byte(bit(d.HasAMQP())) | withExtension*byte(bit(d.extensionBits() != 0))
 }
 
 // Extended reports whether d has fields that older releases cannot read. A snapshot with such a queue says so in its version.
@@ -228,12 +229,62 @@ func DecodeSettings(r *wire.Reader) Settings {
 	if last&withAMQP != 0 {
 		d.decodeAMQP(r)
 	}
-	if last&withParity != 0 {
-		d.decodeParityAndLater(r)
+	if last&withExtension != 0 {
+		d.decodeExtension(r)
 	}
 	d.Exclusive = last&1 != 0
 	if last&^1 != d.optionalFields() {
 		r.Fail()
 	}
 	return d
+}
+
+// The extension begins with a byte that has flagBits and these bits. Each of these says that its part follows.
+const (
+	withTagged           byte = 1 << 6
+	withGroupMaxMessages byte = 1 << 7
+)
+
+// flags returns the fields that the extension holds as bits, lowest first.
+func (d *Settings) flags() [5]*bool {
+	return [...]*bool{&d.StrictLimits, &d.ZeroMessages, &d.ZeroBytes, &d.DeadLetterRefused, &d.QuorumPriorities}
+}
+
+func (d *Settings) flagBits() (bits byte) {
+	for i, set := range d.flags() {
+		bits |= byte(bit(*set)) << i
+	}
+	return bits
+}
+
+func (d *Settings) extensionBits() byte {
+	return d.flagBits() | withTagged*byte(bit(d.HasTagged())) | withGroupMaxMessages*byte(bit(d.GroupMaxMessages != 0))
+}
+
+func (d *Settings) appendExtension(dst []byte) []byte {
+	bits := d.extensionBits()
+	dst = append(dst, bits)
+	if bits&withGroupMaxMessages != 0 {
+		dst = wire.AppendVarint(dst, d.GroupMaxMessages)
+	}
+	if bits&withTagged != 0 {
+		dst = d.appendTagged(dst)
+	}
+	return dst
+}
+
+func (d *Settings) decodeExtension(r *wire.Reader) {
+	bits := r.Byte()
+	for i, set := range d.flags() {
+		*set = bits&(1<<i) != 0
+	}
+	if bits&withGroupMaxMessages != 0 {
+		d.GroupMaxMessages = r.Varint()
+	}
+	if bits&withTagged != 0 {
+		*d = d.decodeTagged(r)
+	}
+	if bits != d.extensionBits() {
+		r.Fail()
+	}
 }

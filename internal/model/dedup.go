@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -84,15 +83,6 @@ func (d Dedup) WithDefaults() Dedup {
 		d.MaxIDs = DefaultDedupIDs
 	}
 	return d
-}
-
-// compare adds to f each field in which have differs from d. Both must have their defaults applied.
-func (d Dedup) compare(have Dedup, f *route.Differences) {
-	f.Add("Dedup.Window", have.Window.String(), d.Window.String())
-	f.Add("Dedup.UntilDone", strconv.FormatBool(have.UntilDone), strconv.FormatBool(d.UntilDone))
-	f.Add("Dedup.UntilStarted", strconv.FormatBool(have.UntilStarted), strconv.FormatBool(d.UntilStarted))
-	f.Add("Dedup.OnDuplicate", have.OnDuplicate.String(), d.OnDuplicate.String())
-	f.Add("Dedup.MaxIDs", strconv.Itoa(have.MaxIDs), strconv.Itoa(d.MaxIDs))
 }
 
 // AppendTo appends d as a part of the settings of a queue.

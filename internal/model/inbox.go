@@ -1,11 +1,9 @@
 package model
 
 import (
-	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -35,12 +33,6 @@ func (d InboxMemory) WithDefaults() InboxMemory {
 		d.MaxIDs = DefaultDedupIDs
 	}
 	return d
-}
-
-// compare adds to f each field in which have differs from d. Both must have their defaults applied.
-func (d InboxMemory) compare(have InboxMemory, f *route.Differences) {
-	f.Add("Inbox.Window", have.Window.String(), d.Window.String())
-	f.Add("Inbox.MaxIDs", strconv.Itoa(have.MaxIDs), strconv.Itoa(d.MaxIDs))
 }
 
 // AppendTo appends Window and MaxIDs.

@@ -1,11 +1,9 @@
 package model
 
 import (
-	"strconv"
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -22,23 +20,10 @@ func (d *Settings) validateJobLimits() *engine.InvalidError {
 	return err
 }
 
-func (d *Settings) compareJobLimits(have *Settings, f *route.Differences) {
-	f.Add("Concurrency", strconv.Itoa(have.Concurrency), strconv.Itoa(d.Concurrency))
-	d.GroupRate.compare("GroupRate", have.GroupRate, f)
-	f.Add("BackoffFreesGroup", strconv.FormatBool(have.BackoffFreesGroup), strconv.FormatBool(d.BackoffFreesGroup))
-}
-
 // WorkflowField returns the name of a setting that needs RulesWorkflows, or "" if d has none.
 func (d *Settings) WorkflowField() string {
-	switch {
-	case d.Concurrency != 0:
-		return "Queue.Concurrency"
-	case d.GroupRate != Rate{}:
-		return "Queue.GroupRate"
-	case d.BackoffFreesGroup:
-		return "Queue.BackoffFreesGroup"
-	case d.Status.List:
-		return "Queue.Status.List"
+	if d.hasJobLimits() { // A snapshot asks for every queue, so most must not need the table.
+		return d.fieldNeeding(engine.FeatureWorkflows)
 	}
 	return d.Dedup.WorkflowField()
 }

@@ -4,7 +4,6 @@ import (
 	"strconv"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
 )
 
 // Overflow says what happens at Settings.MaxMessages or Settings.MaxBytes.
@@ -46,14 +45,6 @@ func (d Settings) validateLimits() *engine.InvalidError {
 		return engine.Invalid("Queue.Overflow", "is DeadLetterHead, but there is no DeadLetter.Exchange or DeadLetter.RoutingKey")
 	}
 	return nil
-}
-
-// compareLimits is Settings.Compare for these fields.
-func (d Settings) compareLimits(have Settings, f *route.Differences) {
-	f.Add("MaxMessages", strconv.FormatInt(have.MaxMessages, 10), strconv.FormatInt(d.MaxMessages, 10))
-	f.Add("MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))
-	f.Add("GroupMaxMessages", strconv.FormatInt(have.GroupMaxMessages, 10), strconv.FormatInt(d.GroupMaxMessages, 10))
-	f.Add("Overflow", have.Overflow.String(), d.Overflow.String())
 }
 
 // Limited reports whether the length of the queue is limited.

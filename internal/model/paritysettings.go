@@ -1,7 +1,6 @@
 package model
 
 import (
-	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -10,75 +9,7 @@ import (
 
 // This file has the queue settings that came with engine.FeatureAMQPParity, and the delay queues of exchanges.
 
-// ParityField returns the name of a field of d that needs engine.FeatureAMQPParity, or "" if none is set.
-func ParityField(d Declaration) string {
-	switch d := d.(type) {
-	case route.Exchange:
-		return d.ParityField()
-	case Settings:
-		for _, f := range d.parityFlags() {
-			if *f.set {
-				return "Queue." + f.name
-			}
-		}
-	case route.Binding:
-		if d.WeightFactor != 0 {
-			return "Binding.WeightFactor"
-		}
-		if route.IsVariant(d.Headers) {
-			return "Binding.Headers"
-		}
-	}
-	return ""
-}
-
-type parityFlag struct {
-	name string
-	set  *bool
-}
-
-// parityFlags returns the fields in the order of their bits, which is a format.
-func (d *Settings) parityFlags() [5]parityFlag {
-	return [...]parityFlag{
-		{"StrictLimits", &d.StrictLimits}, {"ZeroMessages", &d.ZeroMessages}, {"ZeroBytes", &d.ZeroBytes},
-		{"DeadLetterRefused", &d.DeadLetterRefused}, {"QuorumPriorities", &d.QuorumPriorities},
-	}
-}
-
-func (d *Settings) parityBits() (bits byte) {
-	for i, f := range d.parityFlags() {
-		bits |= byte(bit(*f.set)) << i
-	}
-	return bits
-}
-
-func (d *Settings) setParityBits(bits byte) {
-	for i, f := range d.parityFlags() {
-		*f.set = bits&(1<<i) != 0
-	}
-}
-
-func (d *Settings) compareParity(have *Settings, f *route.Differences) {
-	had := have.parityFlags()
-	for i, want := range d.parityFlags() {
-		f.Add(want.name, strconv.FormatBool(*had[i].set), strconv.FormatBool(*want.set))
-	}
-}
-
-// implyParity lets d match the queue of an AMQP client, which has a Note, without the settings that the listener adds by itself. Programs
-// declare such queues as earlier releases created them.
-func (d *Settings) implyParity(have *Settings) {
-	if have.Note == "" || d.HasParity() {
-		return
-	}
-	d.StrictLimits = have.StrictLimits
-	if have.QuorumPriorities && d.Priorities == 1 {
-		d.QuorumPriorities = true
-		d.Priorities = QuorumLevels
-	}
-}
-
-func (d *Settings) validateParity() *engine.InvalidError {
+func (d *Settings) validateRabbitMQLimits() *engine.InvalidError {
 	const needsStrict = "is set without StrictLimits"
 	switch {
 	case d.ZeroMessages && !d.StrictLimits:
@@ -102,17 +33,7 @@ func (d *Settings) validateParity() *engine.InvalidError {
 }
 
 // HasParity reports whether d has a field that needs engine.FeatureAMQPParity.
-func (d *Settings) HasParity() bool { return d.parityBits() != 0 }
-
-// WithoutParity returns valid settings that are like d, and that releases without engine.FeatureAMQPParity can read.
-func (d Settings) WithoutParity() Settings {
-	d = d.WithoutTenants()
-	d.setParityBits(0)
-	if !d.Limited() {
-		d.Overflow = RejectPublish
-	}
-	return d
-}
+func (d *Settings) HasParity() bool { return d.flagBits() != 0 }
 
 // The priorities of a queue with Settings.QuorumPriorities.
 const (

@@ -51,6 +51,104 @@ type Settings struct {
 	Note                 string        // never compared or changed
 }
 
+// QueueSettings has a row for each field of Settings except Name, in the order in which errors list them. Comparison, updates, the gates of
+// a cluster, the view of an older client, the HTTP API and the reference derive from it. A new row goes last, and has the next Tag.
+var QueueSettings = []Setting{
+	{Name: "Priorities", JSON: "max_priority", field: func(d *Settings) any { return &d.Priorities },
+		Default: 1, DefaultRule: "2 with QuorumPriorities", AMQP: ArgMaxPriority},
+	{Name: "Fairness.LowerOneIn", JSON: "fairness.lower_one_in", field: func(d *Settings) any { return &d.Fairness.LowerOneIn },
+		NoAMQP: noFairness},
+	{Name: "Fairness.Aging", JSON: "fairness.aging_ms", field: func(d *Settings) any { return &d.Fairness.Aging }, NoAMQP: noFairness},
+	{Name: "BumpOnRedelivery", JSON: "bump_on_redelivery", field: func(d *Settings) any { return &d.BumpOnRedelivery },
+		NoAMQP: "in RabbitMQ a message keeps its priority"},
+	{Name: "MaxMessages", JSON: "max_length", field: func(d *Settings) any { return &d.MaxMessages }, AMQP: ArgMaxLength},
+	{Name: "MaxBytes", JSON: "max_length_bytes", field: func(d *Settings) any { return &d.MaxBytes }, AMQP: ArgMaxLengthBytes},
+	{Name: "GroupMaxMessages", JSON: "group_max_length", field: func(d *Settings) any { return &d.GroupMaxMessages },
+		Since: engine.FeatureTenants, AMQP: ArgGroupMaxLength, NoAMQP: noGroups},
+	{Name: "Overflow", JSON: "overflow", field: func(d *Settings) any { return &d.Overflow }, AMQP: ArgOverflow},
+	{Name: "MaxRetries", JSON: "max_retries", field: func(d *Settings) any { return &d.MaxRetries },
+		Default: DefaultRetries, AMQP: ArgDeliveryLimit},
+	{Name: "Retry.Min", JSON: "retry.min_ms", field: func(d *Settings) any { return &d.Retry.Min }, NoAMQP: noBackoff},
+	{Name: "Retry.Max", JSON: "retry.max_ms", field: func(d *Settings) any { return &d.Retry.Max },
+		DefaultRule: "Retry.Min", NoAMQP: noBackoff},
+	{Name: "Retry.Factor", JSON: "retry.factor", field: func(d *Settings) any { return &d.Retry.Factor },
+		DefaultRule: "2 with Retry.Min", NoAMQP: noBackoff},
+	{Name: "Retry.Pauses", JSON: "retry.pauses_ms", field: func(d *Settings) any { return &d.Retry.Pauses }, NoAMQP: noBackoff},
+	{Name: "Retry.Jitter", JSON: "retry.jitter", field: func(d *Settings) any { return &d.Retry.Jitter }, NoAMQP: noBackoff},
+	{Name: "Retry.AtTail", JSON: "retry.at_tail", field: func(d *Settings) any { return &d.Retry.AtTail }, NoAMQP: noBackoff},
+	{Name: "TTL", JSON: "message_ttl_ms", field: func(d *Settings) any { return &d.TTL }, AMQP: ArgMessageTTL},
+	{Name: "GroupConcurrency", JSON: "group_concurrency", field: func(d *Settings) any { return &d.GroupConcurrency },
+		Default: 1, AMQP: ArgGroupConcurrency, NoAMQP: noGroups},
+	// This is fixed because several consumers might have unacked messages when it is switched on.
+	{Name: "SingleActiveConsumer", JSON: "single_active_consumer", field: func(d *Settings) any { return &d.SingleActiveConsumer },
+		Fixed: true, AMQP: ArgSingleActiveConsumer},
+	{Name: "Rate.Deliveries", JSON: "rate.deliveries", field: func(d *Settings) any { return &d.Rate.Deliveries }, NoAMQP: noRate},
+	{Name: "Rate.Per", JSON: "rate.per_ms", field: func(d *Settings) any { return &d.Rate.Per },
+		DefaultRule: "1s with Rate.Deliveries", NoAMQP: noRate},
+	{Name: "Rate.Burst", JSON: "rate.burst", field: func(d *Settings) any { return &d.Rate.Burst },
+		DefaultRule: "Rate.Deliveries", NoAMQP: noRate},
+	{Name: "Concurrency", JSON: "concurrency", field: func(d *Settings) any { return &d.Concurrency },
+		Since: engine.FeatureWorkflows, NoAMQP: "RabbitMQ limits unacked messages per consumer, not per queue"},
+	{Name: "GroupRate.Deliveries", JSON: "group_rate.deliveries", field: func(d *Settings) any { return &d.GroupRate.Deliveries },
+		Since: engine.FeatureWorkflows, AMQP: ArgGroupRate, NoAMQP: noGroups},
+	{Name: "GroupRate.Per", JSON: "group_rate.per_ms", field: func(d *Settings) any { return &d.GroupRate.Per },
+		DefaultRule: "1s with GroupRate.Deliveries", Since: engine.FeatureWorkflows, AMQP: ArgGroupRatePeriod, NoAMQP: noGroups},
+	{Name: "GroupRate.Burst", JSON: "group_rate.burst", field: func(d *Settings) any { return &d.GroupRate.Burst },
+		DefaultRule: "GroupRate.Deliveries", Since: engine.FeatureWorkflows, NoAMQP: noGroups},
+	{Name: "BackoffFreesGroup", JSON: "backoff_frees_group", field: func(d *Settings) any { return &d.BackoffFreesGroup },
+		Since: engine.FeatureWorkflows, NoAMQP: noGroups},
+	{Name: "AckDeadline", JSON: "ack_deadline_ms", field: func(d *Settings) any { return &d.AckDeadline },
+		Default: DefaultDeadline, AMQP: ArgConsumerTimeout},
+	{Name: "Transient", JSON: "durable", field: func(d *Settings) any { return &d.Transient }, Fixed: true, Since: engine.FeatureAnyNode},
+	{Name: "DeadLetter.Exchange", JSON: "dead_letter_exchange", field: func(d *Settings) any { return &d.DeadLetter.Exchange },
+		AMQP: ArgDeadLetterExchange},
+	{Name: "DeadLetter.RoutingKey", JSON: "dead_letter_routing_key", field: func(d *Settings) any { return &d.DeadLetter.RoutingKey },
+		AMQP: ArgDeadLetterRoutingKey},
+	{Name: "DeadLetter.Discard", JSON: "dead_letter_discard", field: func(d *Settings) any { return &d.DeadLetter.Discard }},
+	{Name: "Dedup.Window", JSON: "dedup.window_ms", field: func(d *Settings) any { return &d.Dedup.Window }, NoAMQP: noDedup},
+	{Name: "Dedup.UntilDone", JSON: "dedup.until_done", field: func(d *Settings) any { return &d.Dedup.UntilDone }, NoAMQP: noDedup},
+	{Name: "Dedup.UntilStarted", JSON: "dedup.until_started", field: func(d *Settings) any { return &d.Dedup.UntilStarted },
+		Since: engine.FeatureWorkflows, NoAMQP: noDedup},
+	{Name: "Dedup.OnDuplicate", JSON: "dedup.on_duplicate", field: func(d *Settings) any { return &d.Dedup.OnDuplicate }, NoAMQP: noDedup},
+	{Name: "Dedup.MaxIDs", JSON: "dedup.max_ids", field: func(d *Settings) any { return &d.Dedup.MaxIDs },
+		DefaultRule: "DefaultDedupIDs while Dedup is on", NoAMQP: noDedup},
+	{Name: "Inbox.Window", JSON: "inbox.window_ms", field: func(d *Settings) any { return &d.Inbox.Window }, NoAMQP: noInbox},
+	{Name: "Inbox.MaxIDs", JSON: "inbox.max_ids", field: func(d *Settings) any { return &d.Inbox.MaxIDs },
+		DefaultRule: "DefaultDedupIDs with Inbox.Window", NoAMQP: noInbox},
+	{Name: "Status.Window", JSON: "status.window_ms", field: func(d *Settings) any { return &d.Status.Window },
+		Since: engine.FeatureAnyNode, NoAMQP: noStatus},
+	{Name: "Status.MaxBytes", JSON: "status.max_bytes", field: func(d *Settings) any { return &d.Status.MaxBytes },
+		DefaultRule: "DefaultStatusBytes / Shards with Status.Window", Since: engine.FeatureAnyNode, NoAMQP: noStatus},
+	{Name: "Status.List", JSON: "status.list", field: func(d *Settings) any { return &d.Status.List },
+		Since: engine.FeatureWorkflows, NoAMQP: noStatus},
+	{Name: "Expires", JSON: "expires_ms", field: func(d *Settings) any { return &d.Expires }, AMQP: ArgExpires},
+	{Name: "Exclusive", JSON: "exclusive", field: func(d *Settings) any { return &d.Exclusive }, Fixed: true},
+	{Name: "AutoDelete", JSON: "auto_delete", field: func(d *Settings) any { return &d.AutoDelete }, Fixed: true},
+	{Name: "AtomicSet", JSON: "atomic_set", field: func(d *Settings) any { return &d.AtomicSet },
+		Fixed: true, Since: engine.FeatureAnyNode, NoAMQP: "RabbitMQ has no atomic commit across queues"},
+	{Name: "Shards", JSON: "shards", field: func(d *Settings) any { return &d.Shards },
+		Fixed: true, Since: engine.FeatureAnyNode, NoAMQP: "in RabbitMQ this takes a consistent-hash exchange, and a queue for each shard"},
+	{Name: "Replicas", JSON: "replicas", field: func(d *Settings) any { return &d.Replicas },
+		Since: engine.FeaturePlacement, AMQP: ArgInitialGroupSize},
+	{Name: "DeleteOnCancel", JSON: "delete_on_cancel", field: func(d *Settings) any { return &d.DeleteOnCancel },
+		Fixed: true, Since: engine.FeatureAMQP},
+	{Name: "AllowGet", JSON: "allow_get", field: func(d *Settings) any { return &d.AllowGet }, Fixed: true, Since: engine.FeatureAMQP},
+	{Name: "DeadLetter.EmptyKey", JSON: "dead_letter_empty_key", field: func(d *Settings) any { return &d.DeadLetter.EmptyKey },
+		Since: engine.FeatureAMQP, AMQP: ArgDeadLetterRoutingKey},
+	{Name: "DeadLetter.DefaultExchange", JSON: "dead_letter_default_exchange",
+		field: func(d *Settings) any { return &d.DeadLetter.DefaultExchange }, Since: engine.FeatureAMQP, AMQP: ArgDeadLetterExchange},
+	{Name: "StrictLimits", JSON: "strict_limits", field: func(d *Settings) any { return &d.StrictLimits }, Since: engine.FeatureAMQPParity},
+	{Name: "ZeroMessages", JSON: "zero_messages", field: func(d *Settings) any { return &d.ZeroMessages },
+		Since: engine.FeatureAMQPParity, AMQP: ArgMaxLength},
+	{Name: "ZeroBytes", JSON: "zero_bytes", field: func(d *Settings) any { return &d.ZeroBytes },
+		Since: engine.FeatureAMQPParity, AMQP: ArgMaxLengthBytes},
+	{Name: "DeadLetterRefused", JSON: "dead_letter_refused", field: func(d *Settings) any { return &d.DeadLetterRefused },
+		Since: engine.FeatureAMQPParity, AMQP: ArgOverflow},
+	{Name: "QuorumPriorities", JSON: "quorum_priorities", field: func(d *Settings) any { return &d.QuorumPriorities },
+		Since: engine.FeatureAMQPParity, AMQP: ArgQueueType},
+	{Name: "Note", JSON: "note", field: func(d *Settings) any { return &d.Note }, Fixed: true, Since: engine.FeatureAMQP},
+}
+
 // QueueDef is a queue as it was declared, with its defaults applied.
 type QueueDef struct {
 	ID QueueID
@@ -98,7 +196,7 @@ func (d Settings) ValidateFields() *engine.InvalidError {
 		d.Rate.Validate(),
 		d.validateJobLimits(),
 		d.validateAMQP(),
-		d.validateParity(),
+		d.validateRabbitMQLimits(),
 		d.Dedup.Validate(),
 		d.Inbox.Validate(),
 		d.Status.Validate(),
@@ -109,16 +207,20 @@ func (d Settings) ValidateFields() *engine.InvalidError {
 
 // WithDefaults returns d with the default in each field that is not set.
 func (d Settings) WithDefaults() Settings {
-	d.Priorities = cmp.Or(d.Priorities, QuorumLevels*int(bit(d.QuorumPriorities)), 1)
-	d.MaxRetries = cmp.Or(d.MaxRetries, DefaultRetries)
+	if d.QuorumPriorities {
+		d.Priorities = cmp.Or(d.Priorities, QuorumLevels)
+	}
+	for s := range allSettings {
+		if s.Default != nil && !s.isSet(&d) {
+			s.set(&d, s.Default)
+		}
+	}
 	d.Retry = d.Retry.WithDefaults()
 	d.Rate = d.Rate.withDefaults()
 	d.GroupRate = d.GroupRate.withDefaults()
 	d.Dedup = d.Dedup.WithDefaults()
 	d.Inbox = d.Inbox.WithDefaults()
 	d.Status = d.Status.WithDefaults(d.Shards)
-	d.AckDeadline = cmp.Or(d.AckDeadline, DefaultDeadline)
-	d.GroupConcurrency = cmp.Or(d.GroupConcurrency, 1)
 	return d
 }
 

@@ -3,11 +3,9 @@ package model
 import (
 	"cmp"
 	"math/bits"
-	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -52,13 +50,6 @@ func (r Rate) withDefaults() Rate {
 		r.Burst = cmp.Or(r.Burst, r.Deliveries)
 	}
 	return r
-}
-
-// compare adds to f each field in which have differs from r, under the given name of the setting. Both must have their defaults applied.
-func (r Rate) compare(name string, have Rate, f *route.Differences) {
-	f.Add(name+".Deliveries", strconv.Itoa(have.Deliveries), strconv.Itoa(r.Deliveries))
-	f.Add(name+".Per", have.Per.String(), r.Per.String())
-	f.Add(name+".Burst", strconv.Itoa(have.Burst), strconv.Itoa(r.Burst))
 }
 
 func (r Rate) appendTo(dst []byte) []byte {

@@ -2,53 +2,53 @@ package model
 
 import (
 	"fmt"
-	"strconv"
 
 	"github.com/boursemq/bourse/internal/route"
 )
 
+// This file has what a declaration means for a queue that exists.
+
 // Compare returns a *PreconditionError with each field in which the existing settings have differ from d, or nil if none does. Both must
 // have their defaults applied.
 func (d Settings) Compare(have Settings) error {
-	d.implyParity(&have)
+	d = d.Inherit(have).WithImplied(have)
+	d.Note = have.Note
 	var f route.Differences
-	f.Add("Priorities", strconv.Itoa(have.Priorities), strconv.Itoa(d.Priorities))
-	f.Add("Fairness.LowerOneIn", strconv.Itoa(have.Fairness.LowerOneIn), strconv.Itoa(d.Fairness.LowerOneIn))
-	f.Add("Fairness.Aging", have.Fairness.Aging.String(), d.Fairness.Aging.String())
-	f.Add("BumpOnRedelivery", strconv.FormatBool(have.BumpOnRedelivery), strconv.FormatBool(d.BumpOnRedelivery))
-	d.compareLimits(have, &f)
-	f.Add("MaxRetries", retriesText(have.MaxRetries), retriesText(d.MaxRetries))
-	d.Retry.compare(have.Retry, &f)
-	f.Add("TTL", have.TTL.String(), d.TTL.String())
-	f.Add("GroupConcurrency", retriesText(have.GroupConcurrency), retriesText(d.GroupConcurrency))
-	f.Add("SingleActiveConsumer", strconv.FormatBool(have.SingleActiveConsumer), strconv.FormatBool(d.SingleActiveConsumer))
-	d.Rate.compare("Rate", have.Rate, &f)
-	d.compareJobLimits(&have, &f)
-	f.Add("AckDeadline", have.AckDeadline.String(), d.AckDeadline.String())
-	f.Add("Transient", strconv.FormatBool(have.Transient), strconv.FormatBool(d.Transient))
-	f.Add("DeadLetter.Exchange", strconv.Quote(have.DeadLetter.Exchange), strconv.Quote(d.DeadLetter.Exchange))
-	f.Add("DeadLetter.RoutingKey", strconv.Quote(have.DeadLetter.RoutingKey), strconv.Quote(d.DeadLetter.RoutingKey))
-	f.Add("DeadLetter.Discard", strconv.FormatBool(have.DeadLetter.Discard), strconv.FormatBool(d.DeadLetter.Discard))
-	d.Dedup.compare(have.Dedup, &f)
-	d.Inbox.compare(have.Inbox, &f)
-	d.Status.compare(have.Status, &f)
-	f.Add("Expires", have.Expires.String(), d.Expires.String())
-	f.Add("Exclusive", strconv.FormatBool(have.Exclusive), strconv.FormatBool(d.Exclusive))
-	f.Add("AutoDelete", strconv.FormatBool(have.AutoDelete), strconv.FormatBool(d.AutoDelete))
-	f.Add("AtomicSet", strconv.Quote(have.AtomicSet), strconv.Quote(d.AtomicSet))
-	f.Add("Shards", strconv.Itoa(have.Shards), strconv.Itoa(d.Shards))
-	f.Add("Replicas", strconv.Itoa(have.Replicas), strconv.Itoa(d.Replicas))
-	d.compareAMQP(&have, &f)
-	d.compareParity(&have, &f)
+	for s := range allSettings {
+		same := s.in(&d).is(s.get(&have)) || s.Tag != 0 && s.isOff(&d) && s.isZero(&have)
+		if !same {
+			f.Add(s.Name, s.text(&have), s.text(&d))
+		}
+	}
 	return f.Precondition(fmt.Sprintf("queue %q", d.Name))
 }
 
-func retriesText(n int) string {
-	switch n {
-	case NoLimit:
-		return "NoLimit"
-	case NoRetry:
-		return "NoRetry"
+// WithImplied returns d with the settings that the AMQP listener has added by itself to the queue have, which then has a Note. Programs
+// declare such queues as earlier releases created them. The result may be invalid.
+func (d Settings) WithImplied(have Settings) Settings {
+	if have.Note == "" || d.HasParity() {
+		return d
 	}
-	return strconv.Itoa(n)
+	d.StrictLimits = have.StrictLimits
+	if have.QuorumPriorities && d.Priorities <= 1 {
+		d.QuorumPriorities = true
+		d.Priorities = QuorumLevels
+	}
+	return d
+}
+
+// KeepImplied is WithImplied for a declaration that may replace have. It stays valid, since it gets no setting that it rules out.
+func (d Settings) KeepImplied(have Settings) Settings {
+	have.StrictLimits = have.StrictLimits && d.Overflow != Block
+	return d.WithImplied(have)
+}
+
+// WithMutableOf returns d with the fields of to that are not Fixed.
+func (d Settings) WithMutableOf(to *Settings) Settings {
+	for s := range allSettings {
+		if !s.Fixed {
+			s.copy(&d, to)
+		}
+	}
+	return d
 }

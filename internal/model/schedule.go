@@ -139,7 +139,7 @@ func (d Schedule) Compare(have Schedule) error {
 	f.Add("Message.GroupID", strconv.Quote(h.GroupID), strconv.Quote(m.GroupID))
 	f.Add("Message.TTL", h.TTL.String(), m.TTL.String())
 	f.Add("Message.Timeout", h.Timeout.String(), m.Timeout.String())
-	f.Add("Message.MaxRetries", retriesText(h.MaxRetries), retriesText(m.MaxRetries))
+	f.Add("Message.MaxRetries", limitText(h.MaxRetries), limitText(m.MaxRetries))
 	f.Add("Message.Retry", backoffText(h.Retry), backoffText(m.Retry))
 	if a, b := route.AppendHeaders(nil, h.Headers), route.AppendHeaders(nil, m.Headers); !bytes.Equal(a, b) {
 		f.Add("Message.Headers", fmt.Sprintf("%x", a), fmt.Sprintf("%x", b))

@@ -3,11 +3,9 @@ package model
 import (
 	"cmp"
 	"math"
-	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -52,13 +50,6 @@ func (d StatusMemory) WithDefaults(shards int) StatusMemory {
 		d.MaxBytes = DefaultStatusBytes / int64(min(max(shards, 1), MaxShards))
 	}
 	return d
-}
-
-// compare adds to f each field in which have differs from d. Both must have their defaults applied.
-func (d StatusMemory) compare(have StatusMemory, f *route.Differences) {
-	f.Add("Status.Window", have.Window.String(), d.Window.String())
-	f.Add("Status.MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))
-	f.Add("Status.List", strconv.FormatBool(have.List), strconv.FormatBool(d.List))
 }
 
 // AppendTo appends Window and MaxBytes.

@@ -73,6 +73,9 @@ func (e *Editor) UpdateExchange(d Exchange) (before Exchange, err error) {
 	return before, nil
 }
 
+// CanUpdate reports whether UpdateExchange changes the field of that name.
+func CanUpdate(field string) bool { return field == "Alternate" || field == "Delayed" }
+
 // AddQueue adds a queue, or points an existing name to a new incarnation.
 func (e *Editor) AddQueue(name string, id QueueID) {
 	if e.Target(name) != id {

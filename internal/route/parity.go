@@ -68,30 +68,90 @@ func (t *Table) NeedsParity() bool {
 func (t *Table) AppendEarlierExchanges(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.exchanges)-1))
 	for d := range t.Exchanges {
-		d.HashHeader = ""
-		d.HashProperty = ""
-		d.Delayed = false
-		dst = d.AppendTo(dst)
+		dst = d.withParityOf(Exchange{}).AppendTo(dst)
 	}
 	return dst
+}
+
+func (d Exchange) withParityOf(other Exchange) Exchange {
+	d.HashHeader = other.HashHeader
+	d.HashProperty = other.HashProperty
+	d.Delayed = other.Delayed
+	return d
+}
+
+// CompleteExchange returns d with the fields that AppendEarlierExchanges leaves out of the exchange of that name and kind.
+func (t *Table) CompleteExchange(d Exchange) Exchange {
+	have, ok := t.Exchange(d.Name)
+	if !ok || have.Kind != d.Kind || d.ParityField() != "" {
+		return d
+	}
+	return d.withParityOf(have)
 }
 
 // AppendEarlierBindings is AppendBindings without WeightFactor and variants. Bindings that differ only in those become one.
 func (t *Table) AppendEarlierBindings(dst []byte) []byte {
 	var all []byte
-	var last binding
 	count := uint64(0)
-	for b := range t.eachBinding {
-		plain := *b
-		plain.WeightFactor = 0
-		if t.isVariant(b) {
-			plain.identity = ""
+	for b := range t.eachPlainBinding {
+		all = appendBinding(all, &b.Binding, b.identity)
+		count++
+	}
+	return append(wire.AppendUvarint(dst, count), all...)
+}
+
+// EarlierNeedsAMQP is NeedsAMQP for what AppendEarlierExchanges and AppendEarlierBindings write. Of bindings that become one, only the
+// first keeps its Note.
+func (t *Table) EarlierNeedsAMQP() bool {
+	for d := range t.Exchanges {
+		if d.AMQPField() != "" {
+			return true
 		}
-		if compareBinding(&last, &plain) != 0 {
-			all = appendBinding(all, &plain.Binding, plain.identity)
-			count++
+	}
+	for b := range t.eachPlainBinding {
+		if b.Note != "" {
+			return true
+		}
+	}
+	return false
+}
+
+func (t *Table) eachPlainBinding(yield func(binding) bool) {
+	var last binding
+	for b := range t.eachBinding {
+		plain := t.plain(b)
+		if compareBinding(&last, &plain) != 0 && !yield(plain) {
+			return
 		}
 		last = plain
 	}
-	return append(wire.AppendUvarint(dst, count), all...)
+}
+
+// plain returns b without WeightFactor, and not as a variant.
+func (t *Table) plain(b *binding) binding {
+	plain := *b
+	plain.WeightFactor = 0
+	if t.isVariant(b) {
+		plain.identity = ""
+	}
+	return plain
+}
+
+// BindingsSeenAs returns the bindings that AppendEarlierBindings writes as d. If d itself exists, it is the first.
+func (t *Table) BindingsSeenAs(d Binding) (found []Binding) {
+	ex, ok := t.exchange(d.Exchange)
+	if !ok {
+		return nil
+	}
+	seen := newBinding(d, ex.Kind, 0)
+	btree.AscendGreaterOrEqual(ex.bindings, seen, func(b *binding) bool {
+		if compareBinding(new(t.plain(b)), seen) != 0 {
+			return false
+		}
+		whole := b.Binding
+		whole.Headers = b.headers()
+		found = append(found, whole)
+		return true
+	})
+	return found
 }

@@ -32,7 +32,7 @@ func (t *Topology) admit(limits Limits, mostBytes int64, ds []model.Declaration)
 	exchanges := tally{haveExchanges, limits.Exchanges, "exchanges"}
 	queues := tally{btree.Len(t.queueNames) - 1, limits.Queues, "queues"}
 	schedules := tally{btree.Len(t.scheduleNames), limits.Schedules, "schedules"}
-	once, byTitle := make([]model.Declaration, 0, len(ds)), make(map[string]model.Declaration)
+	once, byTitle := make([]model.Declaration, 0, len(ds)), make(map[string]int)
 	for _, d := range ds {
 		var title string
 		var known bool
@@ -54,12 +54,13 @@ func (t *Topology) admit(limits Limits, mostBytes int64, ds []model.Declaration)
 			continue // a binding, whose exchange may come later in ds
 		}
 		if first, again := byTitle[title]; again {
-			if err := declaredTwice(first, d); err != nil {
+			once[first] = merged(once[first], d)
+			if err := declaredTwice(once[first], d); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		byTitle[title] = d
+		byTitle[title] = len(once)
 		once = append(once, d)
 		for ; !known && count > 0; count-- {
 			if err := n.add(title); err != nil {
@@ -70,9 +71,9 @@ func (t *Topology) admit(limits Limits, mostBytes int64, ds []model.Declaration)
 	return t.admitBindings(limits.Bindings, mostBytes, ds, byTitle, once)
 }
 
-// admitBindings appends the distinct bindings of ds to once. byTitle has the exchanges of ds.
+// admitBindings appends the distinct bindings of ds to once. byTitle has the index in once of each exchange of ds.
 func (t *Topology) admitBindings(
-	most int, mostBytes int64, ds []model.Declaration, byTitle map[string]model.Declaration, once []model.Declaration,
+	most int, mostBytes int64, ds []model.Declaration, byTitle map[string]int, once []model.Declaration,
 ) ([]model.Declaration, error) {
 	_, have, bytes := t.Size()
 	bindings, seen := tally{have, most, "bindings"}, make(map[[sha256.Size]byte]bool)
@@ -84,8 +85,10 @@ func (t *Topology) admitBindings(
 		}
 		kind, known := t.Kind(b.Exchange)
 		if !known {
-			ex, _ := byTitle[route.Exchange{Name: b.Exchange}.Title()].(route.Exchange)
-			kind = ex.Kind
+			if i, ok := byTitle[route.Exchange{Name: b.Exchange}.Title()]; ok {
+				ex, _ := once[i].(route.Exchange)
+				kind = ex.Kind
+			}
 		}
 		encoded = b.Identity(encoded[:0], kind)
 		key := sha256.Sum256(encoded)
@@ -137,6 +140,16 @@ func (c *tally) add(title string) error {
 	}
 	c.n++
 	return nil
+}
+
+// merged returns the first of two declarations of one name, with the settings that it leaves open and the second does not.
+func merged(first, second model.Declaration) model.Declaration {
+	a, isQueue := first.(model.Settings)
+	if !isQueue {
+		return first
+	}
+	b, _ := second.(model.Settings)
+	return a.Inherit(b.Inherit(a))
 }
 
 // declaredTwice returns a *PreconditionError if two declarations of one name differ, and else nil.

@@ -20,112 +20,106 @@ import (
 // so equal topologies have equal encodings, whatever their history.
 //
 // The version is 2 if a field that came with engine.FeatureAMQP is set, so that earlier releases report newer data, and not corruption.
-// It is 3 with a field of engine.FeatureAMQPParity, or a delay queue, and 4 with a field of engine.FeatureTenants.
+// It is 3 with a field of engine.FeatureAMQPParity, or a delay queue, and 4 with a field of engine.FeatureTenants. It is 5 with
+// any tagged setting, so a new one needs no new version.
 const (
 	topologyVersion        = 1
 	topologyVersionAMQP    = 2
 	topologyVersionParity  = 3
 	topologyVersionTenants = 4
+	topologyVersionTagged  = 5
 )
 
+// ErrNewerSetting is the error for a checkpoint in which a queue has a setting with an unknown tag.
+var ErrNewerSetting = errtext.Errorf("%w: a queue has a setting of a newer version", engine.ErrForeignDir)
+
 // AppendTo appends the topology for a checkpoint.
-func (t *Topology) AppendTo(dst []byte) []byte {
-	dst = append(dst, t.version())
-	dst = wire.AppendUvarint(dst, uint64(t.nextID))
-	dst = t.AppendExchanges(dst)
-	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.queueNames)))
-	for q := range t.Queues {
-		dst = wire.AppendUvarint(dst, uint64(q.ID))
-		dst = t.appendOwner(t.appendRevision(q.Settings.AppendTo(dst), q.ID), q)
+func (t *Topology) AppendTo(dst []byte) []byte { return t.appendView(dst, wholeView) }
+
+// AppendFor is AppendTo for a client. It leaves out what the client does not know.
+func (t *Topology) AppendFor(dst []byte, client model.Known) []byte {
+	if client.All() {
+		return t.AppendTo(dst)
 	}
-	return t.appendSchedules(t.AppendBindings(dst))
+	return t.appendView(dst, view{settings: client.View, parity: client.HasFeature(engine.FeatureAMQPParity)})
 }
 
-func (t *Topology) version() byte {
-	if t.NeedsTenants() {
-		return topologyVersionTenants
-	}
-	if t.needsParity() {
-		return topologyVersionParity
-	}
-	return topologyVersion + byte(bit(t.needsAMQP()))
+// view is the part of a topology that an encoding holds.
+type view struct {
+	settings func(model.Settings) model.Settings
+	parity   bool // it has delay queues, and the fields of exchanges and bindings that came with engine.FeatureAMQPParity
 }
 
-// NeedsTenants reports whether t has a field that needs engine.FeatureTenants.
-func (t *Topology) NeedsTenants() bool {
-	for def := range t.Queues {
-		if def.GroupMaxMessages != 0 || t.Declared(def).GroupMaxMessages != 0 {
-			return true
-		}
+var wholeView = view{settings: func(d model.Settings) model.Settings { return d }, parity: true}
+
+func (t *Topology) appendView(dst []byte, v view) []byte {
+	dst = wire.AppendUvarint(append(dst, t.version(v)), uint64(t.nextID))
+	if v.parity {
+		dst = t.AppendBindings(t.appendQueues(t.AppendExchanges(dst), v))
+	} else {
+		dst = t.AppendEarlierBindings(t.appendQueues(t.AppendEarlierExchanges(dst), v))
 	}
-	return false
+	return t.appendSchedules(dst)
 }
 
-func (t *Topology) needsParity() bool {
-	for def := range t.Queues {
-		if def.HasParity() || def.IsDelayQueue() || new(t.Declared(def)).HasParity() {
-			return true
-		}
-	}
-	return t.NeedsParity()
-}
-
-// AppendEarlier is AppendTo for a client that does not know engine.FeatureAMQPParity. It leaves out what came with that feature or
-// later, and appends nothing if there is none of it.
-func (t *Topology) AppendEarlier(dst []byte) []byte {
-	if !t.needsParity() && !t.NeedsTenants() {
-		return dst
-	}
-	var queues []byte
+func (t *Topology) appendQueues(dst []byte, v view) []byte {
 	count := uint64(0)
 	for q := range t.Queues {
-		if q.IsDelayQueue() {
-			continue
+		if v.parity || !q.IsDelayQueue() {
+			count++
 		}
-		count++
-		queues = t.appendReduced(queues, q, model.Settings.WithoutParity)
 	}
-	dst = wire.AppendUvarint(append(dst, topologyVersion+byte(bit(t.needsAMQP()))), uint64(t.nextID))
-	dst = append(wire.AppendUvarint(t.AppendEarlierExchanges(dst), count), queues...)
-	return t.appendSchedules(t.AppendEarlierBindings(dst))
-}
-
-// AppendWithoutTenants is AppendEarlier for a client that knows engine.FeatureAMQPParity, but not engine.FeatureTenants. It appends nothing
-// if AppendEarlier or AppendTo gives such a client all that it can read.
-func (t *Topology) AppendWithoutTenants(dst []byte) []byte {
-	if !t.NeedsTenants() || !t.needsParity() {
-		return dst
-	}
-	dst = t.AppendExchanges(wire.AppendUvarint(append(dst, topologyVersionParity), uint64(t.nextID)))
-	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.queueNames)))
+	dst = wire.AppendUvarint(dst, count)
 	for q := range t.Queues {
-		dst = t.appendReduced(dst, q, model.Settings.WithoutTenants)
+		if v.parity || !q.IsDelayQueue() {
+			dst = v.settings(q.Settings).AppendTo(wire.AppendUvarint(dst, uint64(q.ID)))
+			dst = t.appendOwner(t.appendRevision(dst, q.ID, v), q)
+		}
 	}
-	return t.appendSchedules(t.AppendBindings(dst))
+	return dst
 }
 
-// appendReduced appends a queue as AppendTo does, with the settings that reduce leaves.
-func (t *Topology) appendReduced(dst []byte, q model.QueueDef, reduce func(model.Settings) model.Settings) []byte {
-	dst = wire.AppendUvarint(reduce(q.Settings).AppendTo(wire.AppendUvarint(dst, uint64(q.ID))), t.Revision(q.ID))
-	if t.Revision(q.ID) > 0 {
-		dst = reduce(t.Declared(q)).AppendTo(dst)
-	}
-	return t.appendOwner(dst, q)
-}
-
-// needsAMQP reports whether t has a field that needs engine.FeatureAMQP. The settings with which a queue was first declared count too.
-func (t *Topology) needsAMQP() bool {
-	for def := range t.Queues {
-		if model.AMQPField(def.Settings) != "" || model.AMQPField(t.Declared(def)) != "" {
-			return true
+// version returns the lowest version that can hold v. The settings with which a queue was first declared count too.
+func (t *Topology) version(v view) byte {
+	version := byte(topologyVersion)
+	for q := range t.Queues {
+		if v.parity || !q.IsDelayQueue() {
+			version = max(version, versionFor(v.settings(q.Settings)), versionFor(v.settings(t.Declared(q))))
 		}
 	}
 	for def := range t.Schedules {
 		if def.Message.AMQPField() != "" {
-			return true
+			version = max(version, topologyVersionAMQP)
 		}
 	}
-	return t.NeedsAMQP()
+	switch {
+	case version < topologyVersionParity && v.parity && t.NeedsParity():
+		return topologyVersionParity
+	case version < topologyVersionAMQP && t.needsAMQP(v):
+		return topologyVersionAMQP
+	}
+	return version
+}
+
+func (t *Topology) needsAMQP(v view) bool {
+	if v.parity {
+		return t.NeedsAMQP()
+	}
+	return t.EarlierNeedsAMQP()
+}
+
+func versionFor(d model.Settings) byte {
+	switch {
+	case d.HasTagged():
+		return topologyVersionTagged
+	case d.GroupMaxMessages != 0:
+		return topologyVersionTenants
+	case d.HasParity() || d.IsDelayQueue():
+		return topologyVersionParity
+	case d.HasAMQP():
+		return topologyVersionAMQP
+	}
+	return topologyVersion
 }
 
 // Decode is the inverse of AppendTo, for readers of the declarations. The result has default limits. It lacks the Raft groups and the
@@ -144,6 +138,9 @@ func Decode(b []byte) (*Topology, error) {
 // stored.
 func Read(r *wire.Reader, limits Limits) (*Topology, error) {
 	t, err := decodeTopologyBody(r)
+	if r.Newer() {
+		err = ErrNewerSetting
+	}
 	if err != nil {
 		r.Fail()
 		return nil, errtext.Errorf("topology: %w", err)
@@ -156,8 +153,8 @@ func decodeTopologyBody(r *wire.Reader) (*Topology, error) {
 	version := r.Byte()
 	if r.Err() != nil {
 		return nil, wire.ErrMalformed
-	} else if version < topologyVersion || version > topologyVersionTenants {
-		return nil, errtext.Errorf("%w: version %d, this binary reads up to %d", engine.ErrForeignDir, version, topologyVersionTenants)
+	} else if version < topologyVersion || version > topologyVersionTagged {
+		return nil, errtext.Errorf("%w: version %d, this binary reads up to %d", engine.ErrForeignDir, version, topologyVersionTagged)
 	}
 	e := New(Limits{}).edit()
 	e.copied = true
@@ -171,7 +168,7 @@ func decodeTopologyBody(r *wire.Reader) (*Topology, error) {
 	if err := e.routes.DecodeBindings(r); err != nil {
 		return nil, err
 	}
-	if r.Err() != nil || e.decodeSchedules(r) != nil || e.done().version() != version {
+	if r.Err() != nil || e.decodeSchedules(r) != nil || e.done().version(wholeView) != version {
 		return nil, wire.ErrMalformed
 	}
 	return e.done(), nil

@@ -72,11 +72,11 @@ func (t *Topology) Declared(def model.QueueDef) model.Settings {
 }
 
 // appendRevision appends how often a queue was changed and, if it was, its first settings.
-func (t *Topology) appendRevision(dst []byte, id model.QueueID) []byte {
+func (t *Topology) appendRevision(dst []byte, id model.QueueID, v view) []byte {
 	change, ok := btree.Find(t.updated, updated{id: id})
 	dst = wire.AppendUvarint(dst, change.revision)
 	if ok {
-		dst = change.declared.AppendTo(dst)
+		dst = v.settings(change.declared).AppendTo(dst)
 	}
 	return dst
 }

@@ -95,7 +95,8 @@ func (c *Reconciliation) update(t *Topology, d model.Declaration) (*Topology, er
 		c.Replaced = append(c.Replaced, before)
 		return change.done(), err
 	case model.Settings:
-		next, _, err := t.Update(d)
+		have, _ := t.Named(d.Name)
+		next, _, err := t.Update(d.Inherit(have.Settings))
 		c.Updated = append(c.Updated, next.QueuesOf(d.Name)...)
 		return next, err
 	case model.Schedule:

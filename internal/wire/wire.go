@@ -66,6 +66,7 @@ func UvarintLen(v uint64) int {
 type Reader struct {
 	rest   []byte
 	failed bool
+	newer  bool    // see FailNewer
 	stream *stream // the input after rest; nil if there is none
 }
 
@@ -110,6 +111,15 @@ func (r *Reader) Fail() {
 		r.stream.left = 0
 	}
 }
+
+// FailNewer is Fail for a value that only a newer release writes.
+func (r *Reader) FailNewer() {
+	r.newer = true
+	r.Fail()
+}
+
+// Newer reports whether FailNewer was called, so that the input is not reported as corrupt.
+func (r *Reader) Newer() bool { return r.newer }
 
 // Byte reads one byte.
 func (r *Reader) Byte() byte {

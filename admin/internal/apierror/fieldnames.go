@@ -1,20 +1,16 @@
 package apierror
 
-import "strings"
+import (
+	"strings"
 
-// fieldsInJSON has the API's names for fields of package bourse, where the name is not simply the Go name in snake case.
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// fieldsInJSON has the API's names for fields of package bourse, where the name is not simply the Go name in snake case. Those of
+// a queue are in model.QueueSettings.
 var fieldsInJSON = map[string]string{
 	"Kind": "type", "Alternate": "alternate_exchange", "Key": "routing_key",
-	"Transient": "durable", "Priorities": "max_priority", "MaxMessages": "max_length", "MaxBytes": "max_length_bytes",
-	"GroupMaxMessages": "group_max_length",
-	"TTL":              "message_ttl_ms", "Expires": "expires_ms", "AckDeadline": "ack_deadline_ms",
-	"DeadLetter.Exchange": "dead_letter_exchange", "DeadLetter.RoutingKey": "dead_letter_routing_key",
-	"DeadLetter.Discard": "dead_letter_discard", "DeadLetter.EmptyKey": "dead_letter_empty_key",
-	"DeadLetter.DefaultExchange": "dead_letter_default_exchange", "Message.Properties": "message.properties_base64",
-	"Retry.Min": "retry.min_ms", "Retry.Max": "retry.max_ms", "Retry.Pauses": "retry.pauses_ms", "Rate.Per": "rate.per_ms",
-	"Dedup.Window": "dedup.window_ms", "Dedup.MaxIDs": "dedup.max_ids", "Inbox.Window": "inbox.window_ms", "Inbox.MaxIDs": "inbox.max_ids",
-	"Status.Window": "status.window_ms", "Status.MaxBytes": "status.max_bytes",
-	"Fairness.Aging": "fairness.aging_ms", "Every": "every_ms", "GroupRate.Per": "group_rate.per_ms",
+	"Transient": "durable", "Every": "every_ms", "Message.Properties": "message.properties_base64",
 	"Message.Retry.Min": "message.retry.min_ms", "Message.Retry.Max": "message.retry.max_ms",
 	"Message.Retry.Pauses": "message.retry.pauses_ms", "FinishedOptions.After": "after", "FinishedOptions.Kind": "kind",
 	"ListOptions.State": "state", "ListOptions.After": "after", "StepOptions.State": "state", "StepOptions.After": "after",
@@ -47,6 +43,9 @@ func fieldInJSON(field string) string {
 func MemberName(member string) string {
 	if name, ok := fieldsInJSON[member]; ok {
 		return name
+	}
+	if s := model.SettingNamed(member); s != nil {
+		return s.JSON
 	}
 	var name []byte
 	for i, c := range []byte(member) {

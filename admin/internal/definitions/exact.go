@@ -111,14 +111,14 @@ func decodeExactQueue(name string, v jsonc.Value) (bourse.Queue, error) {
 	if v.Kind() != jsonc.Object {
 		return bourse.Queue{}, errors.New("it is not an object with the settings of a queue")
 	}
-	var settings apijson.QueueSettings
-	if _, err := apijson.Decode(bytes.NewReader(v), &settings); err != nil {
-		return bourse.Queue{}, err
-	}
-	if settings.Exclusive {
+	q, err := apijson.ReadQueue(name, func(into any) error {
+		_, err := apijson.Decode(bytes.NewReader(v), into)
+		return err
+	})
+	if q.Exclusive {
 		return bourse.Queue{}, errors.New("exclusive cannot be set in a file")
 	}
-	return settings.Queue(name)
+	return q, err
 }
 
 // addExactBindings adds the exactField to the one entry that stands for all bindings of a target to a ConsistentHash exchange.

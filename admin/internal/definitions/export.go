@@ -14,7 +14,9 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/model"
 	routing "github.com/boursemq/bourse/internal/route"
 )
 
@@ -231,27 +233,20 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	case !to.Discard:
 		x.parking++
 	}
-	lacks := func(field string, set bool, reason string) {
-		if set {
-			x.omit("queue", q.Name, field, "left out: %s", reason)
-		}
-	}
-	lacks("Fairness", q.Fairness != bourse.Fairness{}, "RabbitMQ serves a lower priority only when the higher ones are empty")
-	lacks("BumpOnRedelivery", q.BumpOnRedelivery, "in RabbitMQ a message keeps its priority")
-	lacks("Retry", q.Retry.Min > 0 || q.Retry.Max > 0 || len(q.Retry.Pauses) > 0 || q.Retry.AtTail, "RabbitMQ has no such backoff")
-	lacks("GroupConcurrency", q.GroupConcurrency != 0 && q.GroupConcurrency != 1, "RabbitMQ has no message groups")
-	lacks("Rate", q.Rate.Deliveries > 0, "RabbitMQ has no rate limit per queue")
-	lacks("Concurrency", q.Concurrency > 0, "RabbitMQ limits unacked messages per consumer, not per queue")
-	lacks("GroupRate", q.GroupRate.Deliveries > 0, "RabbitMQ has no message groups")
-	lacks("GroupMaxMessages", q.GroupMaxMessages > 0, "RabbitMQ has no message groups")
-	lacks("BackoffFreesGroup", q.BackoffFreesGroup, "RabbitMQ has no message groups")
-	lacks("Dedup", q.Dedup.Window > 0 || q.Dedup.UntilDone || q.Dedup.UntilStarted, "RabbitMQ does not deduplicate by message id")
-	lacks("Status", q.Status.Window > 0, "RabbitMQ cannot look up messages by id")
-	lacks("Inbox", q.Inbox.Window > 0, "RabbitMQ does not remember which messages are done")
-	lacks("AtomicSet", q.AtomicSet != "", "RabbitMQ has no atomic commit across queues")
-	lacks("Shards", q.Shards > 0, "in RabbitMQ this takes a consistent-hash exchange, and a queue for each shard")
+	x.omitUnsupported(q)
 	x.note("queue", q.Name, q.Note)
 	return jsonObject{"name": q.Name, "durable": true, "auto_delete": q.AutoDelete || q.DeleteOnCancel, "arguments": a}
+}
+
+// omitUnsupported reports the settings of q that RabbitMQ lacks. A struct is reported once.
+func (x *exporter) omitUnsupported(q bourse.Queue) {
+	reported := map[string]bool{}
+	for _, s := range model.QueueSettings {
+		if s.NoAMQP != "" && !reported[s.Outer()] && apijson.HasSetting(q, s) {
+			reported[s.Outer()] = true
+			x.omit("queue", q.Name, s.Outer(), "left out: %s", s.NoAMQP)
+		}
+	}
 }
 
 func (x *exporter) lengths(q bourse.Queue, a jsonObject) {

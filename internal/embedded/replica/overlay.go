@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
@@ -53,7 +54,8 @@ func OverlaySettings(d model.QueueDef) model.QueueDef {
 	d.MaxMessages = 0
 	d.MaxBytes = 0
 	d.Overflow = 0
-	d.Settings = d.WithoutParity()
+	d.GroupMaxMessages = 0
+	d.Settings = d.Without(func(s *model.Setting) bool { return s.Since == engine.FeatureAMQPParity })
 	d.Expires = 0
 	d.Dedup = model.Dedup{}
 	d.Inbox = model.InboxMemory{}

@@ -12,7 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
@@ -105,7 +107,7 @@ func TestEarlierClientsReadTheTopology(t *testing.T) {
 	whole, _ := backend.PartsOf(b).Backend.Topology()
 	_, err := topology.Decode(whole.AppendTo(nil))
 	require.NoError(t, err)
-	encoded := whole.AppendEarlier(nil)
+	encoded := whole.AppendFor(nil, model.Known{Through: engine.FeatureAMQP})
 	require.Equal(t, byte(1), encoded[0])
 	earlier, err := topology.Decode(encoded)
 	require.NoError(t, err)

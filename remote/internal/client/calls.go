@@ -20,21 +20,23 @@ func (c *Client) Pause(ctx context.Context, queue string, paused bool) error {
 }
 
 func (c *Client) Declare(ctx context.Context, ds []model.Declaration) error {
-	return c.schedules.declared(errorOf(change(ctx, c, protocol.Declare, protocol.Declarations{All: ds})), ds...)
+	return c.schedules.declared(errorOf(declare(ctx, c, protocol.Declare, ds, declarations)), ds...)
 }
 
 func (c *Client) Check(ds []model.Declaration) error { return c.AskCheck(context.Background(), ds) }
 
 func (c *Client) AskCheck(ctx context.Context, ds []model.Declaration) error {
-	return errorOf(query(ctx, c, protocol.Check, protocol.Declarations{All: ds}))
+	return errorOf(declare(ctx, c, protocol.Check, ds, declarations))
 }
 
 func (c *Client) Update(ctx context.Context, d model.Declaration) error {
-	return c.schedules.declared(errorOf(change(ctx, c, protocol.Update, protocol.Declarations{All: []model.Declaration{d}})), d)
+	return c.schedules.declared(errorOf(declare(ctx, c, protocol.Update, []model.Declaration{d}, declarations)), d)
 }
 
 func (c *Client) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []model.Declaration) (model.Reconciled, error) {
-	done, err := change(ctx, c, protocol.Reconcile, protocol.Reconciling{All: ds, Options: opts})
+	done, err := declare(ctx, c, protocol.Reconcile, ds, func(all []model.Declaration) protocol.Reconciling {
+		return protocol.Reconciling{All: all, Options: opts}
+	})
 	return done, c.schedules.declared(err, ds...)
 }
 

@@ -28,6 +28,7 @@
 //   - calls.go, stats.go: declarations, queries and maintenance; statistics, with and without a context
 //   - groupstats.go, groupcontrol.go: the statistics of message groups; their pauses and limits
 //   - awaitqueue.go: waiting for a queue to be declared
+//   - declare.go: leaving out the settings of JobQueue that a server lacks
 //   - topology.go: the cached copy of the server's topology
 //   - jobs.go: waiting for a job, its progress, and finished jobs
 //   - journal.go: the journals and signals of durable jobs

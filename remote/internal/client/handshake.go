@@ -78,7 +78,8 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 	if len(os.Args) > 0 {
 		h.Program = filepath.Base(os.Args[0])
 	}
-	h.Features = append(h.Features, protocol.FeatureLeases, protocol.FeatureGroupMaxMessages)
+	h.Features = append(h.Features, protocol.FeatureLeases)
+	h.Features = append(h.Features, protocol.SettingFeatures()...)
 	carries := c.dropping.Load() > 0 || c.carrier.carries()
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -49,6 +49,8 @@ type request struct {
 	sender  *sender // nil unless this client has issued the stamp
 	stamps  int     // the number of stamps
 
+	declaring *declaring // nil unless the arguments depend on the server
+
 	unknownSince time.Time // when a session ended that may have carried it out; zero if none did
 	sent         bool      // in the current session
 	abandoned    bool      // its caller has stopped waiting, so it is not resent
@@ -204,7 +206,7 @@ func (s *session) sendLocked(r *request) {
 	class := s.classOfLocked(r)
 	if r.call != "" {
 		b := wire.AppendString(wire.AppendUvarint(s.link.BeginAs(class, protocol.FrameCall), r.id), r.call)
-		s.link.End(append(b, r.payload...))
+		s.link.End(append(b, s.argumentsOf(r)...))
 	} else {
 		s.link.End(protocol.AppendPublish(s.link.BeginAs(class, protocol.FramePublish), r.id, r.made, &r.message, r.payload))
 	}

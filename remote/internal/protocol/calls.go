@@ -153,8 +153,8 @@ type (
 	TopologyQuery  struct{ Have string } // a TopologyUpdate.Version
 	TopologyUpdate struct {
 		Version string
-		Encoded []byte // topology.Topology.AppendTo; nil if the client has this version
-		// Whole replaces Encoded if the topology has something of engine.FeatureAMQPParity. Encoded then lacks that, for earlier clients.
+		Encoded []byte // topology.Topology.AppendFor; nil if the client has this version
+		// Only older servers send the next two. Whole replaces Encoded if the topology has something of engine.FeatureAMQPParity.
 		Whole []byte
 		// Tenants likewise replaces both if the topology has something of engine.FeatureTenants.
 		Tenants []byte

@@ -2,10 +2,6 @@ package protocol
 
 import "github.com/boursemq/bourse/internal/model"
 
-// FeatureGroupMaxMessages is among Hello.Features if the client knows Queue.GroupMaxMessages. Without it, a zero in a declaration does not
-// mean that the limit is to be removed.
-const FeatureGroupMaxMessages = "groupMaxMessages"
-
 // The queries for the statistics of message groups.
 var (
 	LargestGroups = newCall[Largest, []model.GroupStats]("largestGroups")

@@ -56,6 +56,10 @@ func stepsIn(flow string, queues ...string) backend.FlowAddition {
 // withGuardedClient has the queues q, r and s, and the exchanges x and y. The flow "f" has a step in r and one in s, "open" has one in s,
 // and the only queue of "orphan" was deleted. The parking queue has a dead letter from q.
 func withGuardedClient(t *testing.T, f func(c *guardedClient)) {
+	withClientOfFeatures(t, []string{protocol.FeatureLeases}, f)
+}
+
+func withClientOfFeatures(t *testing.T, announced []string, f func(c *guardedClient)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &guardedClient{rawClient: &rawClient{T: t, end: make(chan protocol.End, 1)}}
 		var err error
@@ -79,7 +83,7 @@ func withGuardedClient(t *testing.T, f func(c *guardedClient)) {
 		c.allowAllBut()
 		c.srv, err = New(parts, Config{Lease: time.Minute, MaxClients: 2, Authorize: func(a Access) bool { return (*c.allow.Load())(a) }})
 		require.NoError(t, err)
-		require.NoError(t, c.greet(protocol.Hello{Version: protocol.Version, Features: []string{protocol.FeatureLeases}}).Refusal)
+		require.NoError(t, c.greet(protocol.Hello{Version: protocol.Version, Features: announced}).Refusal)
 		go c.readAnswers() // ends with the connection
 		f(c)
 	})

@@ -17,20 +17,18 @@ import (
 
 func init() {
 	handleAction(protocol.Declare, afterPublishes, func(c *session, ctx context.Context, a protocol.Declarations) error {
-		return c.declare(ctx, a.All, func(ctx context.Context) error { return c.backend.Declare(ctx, slices.Clone(a.All)) })
+		return c.declare(ctx, a.All, func(ctx context.Context) error {
+			ds, err := c.complete(ctx, topology.ToDeclare, a.All)
+			if err != nil {
+				return err
+			}
+			return c.backend.Declare(ctx, ds)
+		})
 	})
 	handleAction(protocol.Update, afterPublishes, (*session).update)
 	handle(protocol.Reconcile, afterPublishes, (*session).reconcile)
 	handleAction(protocol.Delete, afterPublishes, (*session).delete)
-	handleAction(protocol.Check, afterPublishes, func(c *session, _ context.Context, a protocol.Declarations) error {
-		if err := model.ValidateDeclarations(a.All); err != nil {
-			return err
-		}
-		if err := c.checkLocks(a.All); err != nil {
-			return err
-		}
-		return c.backend.Check(a.All)
-	})
+	handleAction(protocol.Check, afterPublishes, (*session).check)
 	handleAction(protocol.ReleaseSchedules, atOnce, func(c *session, _ context.Context, a protocol.Schedules) error {
 		if err := backend.CheckCount(len(a.Schedules)); err != nil {
 			return err
@@ -72,10 +70,11 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 			if err := c.mayRedirect(ctx, a.All); err != nil {
 				return err
 			}
-			if err := c.keepUnknownSettings(ctx, a.All); err != nil {
+			ds, err := c.complete(ctx, topology.ToUpdate, a.All)
+			if err != nil {
 				return err
 			}
-			return c.backend.Update(ctx, a.All[0])
+			return c.backend.Update(ctx, ds[0])
 		}
 	}
 	return engine.Invalid("Declaration", "is not one Queue or Schedule")
@@ -93,8 +92,8 @@ func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done m
 		if err := c.mayRedirect(ctx, a.All); err != nil {
 			return err
 		}
-		ds := slices.Clone(a.All)
-		if err := c.keepUnknownSettings(ctx, ds); err != nil {
+		ds, err := c.complete(ctx, topology.ToDeclare, a.All)
+		if err != nil {
 			return err
 		}
 		done, err = c.backend.Reconcile(ctx, a.Options, ds)
@@ -103,32 +102,39 @@ func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done m
 	return done, err
 }
 
-// keepUnknownSettings gives the queues in ds their present GroupMaxMessages if the client does not know that setting. Such a client can
-// neither read nor send it, so each of its updates would remove the limit.
-func (c *session) keepUnknownSettings(ctx context.Context, ds []model.Declaration) error {
-	if c.knowsGroupMax {
-		return nil
+// complete returns a copy of ds, with the fields of the existing declarations that the client does not know.
+func (c *session) complete(ctx context.Context, purpose topology.Purpose, ds []model.Declaration) ([]model.Declaration, error) {
+	if c.known.All() {
+		return slices.Clone(ds), nil
 	}
 	// A node of a cluster may not know the latest declarations yet. A dry run makes it catch up. A cluster that is too old for a dry run
-	// cannot have the setting.
+	// cannot have such fields, and a full disk must not prevent a deletion.
 	_, err := c.backend.Reconcile(ctx, backend.ReconcileOptions{DryRun: true}, nil)
-	if errors.Is(err, engine.ErrOldMember) {
-		return nil
+	harmless := errors.Is(err, engine.ErrOldMember) || purpose == topology.ToFind && errors.Is(err, engine.ErrDiskFull)
+	if err != nil && !harmless {
+		return nil, err
 	}
+	t, _ := c.backend.Topology()
+	return t.Complete(c.known, purpose, ds), nil
+}
+
+func (c *session) check(ctx context.Context, a protocol.Declarations) error {
+	if err := model.ValidateDeclarations(a.All); err != nil {
+		return err
+	}
+	if err := c.checkLocks(a.All); err != nil {
+		return err
+	}
+	err := c.backend.Check(a.All)
+	mismatch := errors.Is(err, engine.ErrPrecondition) || errors.Is(err, engine.ErrNotFound)
+	if !mismatch || c.known.All() { // A match needs no quorum, so it must not wait for complete.
+		return err
+	}
+	ds, err := c.complete(ctx, topology.ToFind, a.All)
 	if err != nil {
 		return err
 	}
-	t, _ := c.backend.Topology()
-	for i, d := range ds {
-		q, isQueue := d.(model.Settings)
-		if !isQueue || q.GroupMaxMessages != 0 {
-			continue
-		}
-		have, _ := t.Named(q.Name)
-		q.GroupMaxMessages = have.GroupMaxMessages
-		ds[i] = q
-	}
-	return nil
+	return c.backend.Check(ds)
 }
 
 func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
@@ -138,7 +144,11 @@ func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
 	if err := c.mayDeclareAll(a.All, true); err != nil {
 		return err
 	}
-	return c.backend.Delete(ctx, a.Only, a.All)
+	ds, err := c.complete(ctx, topology.ToFind, a.All)
+	if err != nil {
+		return err
+	}
+	return c.backend.Delete(ctx, a.Only, ds)
 }
 
 // topologyCache assigns a version to the current topology, so that a client fetches it only when it has changed.
@@ -159,15 +169,7 @@ func (c *session) currentTopology(_ context.Context, a protocol.TopologyQuery) (
 	u.Version = cache.version
 	cache.mu.Unlock()
 	if u.Version != a.Have {
-		u.Encoded = t.AppendTo(nil)
-		if earlier := t.AppendEarlier(nil); earlier != nil {
-			u.Whole = u.Encoded
-			u.Encoded = earlier
-		}
-		if t.NeedsTenants() {
-			u.Tenants = u.Whole
-			u.Whole = t.AppendWithoutTenants(nil)
-		}
+		u.Encoded = t.AppendFor(nil, c.known)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

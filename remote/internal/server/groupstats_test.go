@@ -36,16 +36,6 @@ func TestStatisticsHideGroupIDs(t *testing.T) {
 	})
 }
 
-// A client reads the newest encoding of the topology that it knows.
-func TestEachClientCanReadATopologyWithGroupMaxMessages(t *testing.T) {
-	withGuardedClient(t, func(c *guardedClient) {
-		require.NoError(t, c.b.Declare(c.Context(), bourse.Queue{Name: "a", GroupMaxMessages: 3, MaxMessages: 9, StrictLimits: true}))
-		u, err := ask(c, protocol.Topology, protocol.TopologyQuery{})
-		require.NoError(t, err)
-		require.Equal(t, []byte{1, 3, 4}, []byte{u.Encoded[0], u.Whole[0], u.Tenants[0]})
-	})
-}
-
 func TestOnlyAClientThatKnowsGroupMaxMessagesRemovesIt(t *testing.T) {
 	withGuardedClient(t, func(c *guardedClient) {
 		require.NoError(t, c.b.Declare(c.Context(), bourse.Queue{Name: "a", Shards: 2, GroupMaxMessages: 3}))

@@ -152,7 +152,12 @@ func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
 	return protocol.Welcome{Version: protocol.Version, Refusal: engine.ErrNotFound}
 }
 
-var features = append(slices.Sorted(maps.Keys(protocol.Signatures)), protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces)
+var features = allFeatures()
+
+func allFeatures() []string {
+	named := []string{protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces}
+	return slices.Concat(slices.Sorted(maps.Keys(protocol.Signatures)), named, protocol.SettingFeatures())
+}
 
 func readHello(from io.Reader) (hello protocol.Hello, err error) {
 	kind, body, err := link.ReadOne(from, protocol.MaxHelloBytes)
@@ -219,7 +224,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 		c.link.Pace(s.Lease, conn.roundTrip)
 	}
 	c.grantLeases(hello)
-	c.knowsGroupMax = slices.Contains(hello.Features, protocol.FeatureGroupMaxMessages)
+	c.known = protocol.KnownSettings(hello.Features)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {

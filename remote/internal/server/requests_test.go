@@ -167,7 +167,7 @@ func TestVersions(t *testing.T) {
 		w := c.greet(protocol.Hello{Version: 2, OldestVersion: 1, Features: []string{"later"}})
 		require.NoError(t, w.Refusal)
 		want := append(slices.Sorted(maps.Keys(handlers)), protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces)
-		require.Equal(t, want, w.Features)
+		require.Equal(t, append(want, protocol.SettingFeatures()...), w.Features)
 		require.NoError(t, c.conn.Close())
 	})
 }

@@ -45,7 +45,7 @@ type session struct {
 	token                sessionToken
 	awaited              backend.Awaited
 	leases               leases
-	knowsGroupMax        bool // the client has protocol.FeatureGroupMaxMessages
+	known                model.Known // the queue settings that the client knows
 
 	mu        sync.Mutex
 	conn      *connection // the latest

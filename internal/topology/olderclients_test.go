@@ -1,0 +1,59 @@
+package topology
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/test/tagged"
+)
+
+// Goal: a declaration changes nothing that its client cannot see, or that it leaves open.
+
+func TestAnOlderClientReconcilesWhatItSees(t *testing.T) {
+	plain := route.Binding{Exchange: "delayed", Queue: "q"}
+	variant := route.Binding{Exchange: "delayed", Queue: "q", Headers: route.Variant(map[string]any{"a": "b"}), Note: "n"}
+	whole := declared(t, plain, variant,
+		route.Exchange{Name: "delayed", Delayed: true}, route.Exchange{Name: "hash", Kind: route.ConsistentHash, HashHeader: "h"},
+		model.Settings{Name: "q", StrictLimits: true, ZeroBytes: true, Overflow: model.DropHead},
+		route.Binding{Exchange: "hash", Queue: "q", WeightFactor: 3}, route.Binding{Exchange: "hash", Queue: "q", Key: "other"})
+	client := model.Known{Through: engine.FeatureAMQP}
+	seen, err := Decode(whole.AppendFor(nil, client))
+	require.NoError(t, err, "the only Note is that of a hidden binding")
+	ds := []model.Declaration{seen.QueuesOf("q")[0].Settings}
+	for d := range seen.Exchanges {
+		ds = append(ds, d)
+	}
+	for d := range seen.Bindings {
+		ds = append(ds, d)
+	}
+	require.NoError(t, whole.Missing(whole.Complete(client, ToFind, ds)))
+	c := Reconciliation{Pruning: model.Pruning{On: true}}
+	_, _, err = c.Apply(whole, whole.Complete(client, ToDeclare, ds), func() {})
+	require.NoError(t, err)
+	require.Empty(t, c.Differences)
+	require.Equal(t, ds, New(Limits{}).Complete(client, ToDeclare, ds))
+
+	ds = []model.Declaration{plain}
+	whole, _, err = whole.Remove(ds)
+	require.NoError(t, err)
+	require.Equal(t, []model.Declaration{variant}, whole.Complete(client, ToFind, ds))
+	require.Equal(t, []model.Declaration{plain, variant}, whole.Complete(client, ToDeclare, ds))
+	_, err = Decode(whole.AppendFor(nil, client))
+	require.NoError(t, err)
+}
+
+func TestAnOpenSettingMatchesAnotherInTheSameCall(t *testing.T) {
+	tagged.Concurrency(t)
+	with := func(n int) model.Settings { return model.Settings{Name: "q", Concurrency: n} }
+	for _, c := range [][3]int{{tagged.JobQueue, 9, 9}, {9, tagged.JobQueue, 9}, {0, 9, 9}, {tagged.JobQueue, 0, tagged.JobQueue}} {
+		once, err := New(Limits{}).Distinct([]model.Declaration{with(c[0]), with(c[1])})
+		require.NoError(t, err)
+		require.Equal(t, []model.Declaration{with(c[2])}, once)
+	}
+	_, err := New(Limits{}).Distinct([]model.Declaration{with(0), with(8), with(9)})
+	require.ErrorIs(t, err, engine.ErrPrecondition)
+}
