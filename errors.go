@@ -24,7 +24,7 @@ var (
 	// ErrUnroutable means that no binding or alternate exchange routes a mandatory message to a queue.
 	ErrUnroutable = backend.ErrUnroutable
 	// ErrPrecondition means that a queue, exchange or schedule exists with other settings. The error is a *PreconditionError.
-	// Packages flow and durable, and Promote, also return it for a call that the state of a flow or job does not allow.
+	// Packages flow and durable, Promote and Replay also return it for a call that the state of a flow or job does not allow.
 	ErrPrecondition = engine.ErrPrecondition
 	// ErrInUse means that DeleteOnly.IfUnused found a queue with consumers, or an exchange that is the source of a binding. It also refuses
 	// a consumer because of SubscribeOptions.Exclusive.

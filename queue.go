@@ -145,6 +145,8 @@ type Queue struct {
 	//
 	//   - MaxBytes counts only bodies, and dying messages count against neither limit.
 	//   - DropHead and DeadLetterHead also evict after a requeue or an Update.
+	//   - Messages from before the queue had any strict limit have bodies of unknown size. They count as empty if the queue evicts, and
+	//     otherwise with their headers and names.
 	//   - A message that alone exceeds MaxBytes is treated like any other. So DropHead evicts the whole backlog and then that message,
 	//     unless a consumer takes it at once.
 	StrictLimits bool
@@ -232,7 +234,8 @@ const MaxRate = 1_000_000_000
 // deduplicates independently. An ID is recorded atomically with its message, so a refused publish records nothing, and the IDs survive
 // restarts and are replicated. IDs are compared by the first 128 bits of their SHA-256.
 //
-// Dead letters and replayed messages are neither checked nor recorded, so deduplication never loses one.
+// A dead letter is never a duplicate, so deduplication never loses one. With UntilDone and UntilStarted, a job that Broker.Replay moves
+// back holds its ID again, and stays a dead letter while another job holds it.
 //
 // Republishing a delivered message is a duplicate unless you clear its ID. The exception is the message that AckAndPublish acks: its
 // current queue and the queues where it died accept it and record its ID again. Any other queue that remembers the ID treats it as a

@@ -40,8 +40,8 @@ type Replayed struct {
 type ReplayFailure struct {
 	Locator
 	ID string // Message.ID
-	// Err is ErrQueueGone or ErrQueueFull for the queue where the message died, ErrStorage if the message is unreadable, ErrNotFound for an
-	// ID that matches no message, or the panic of ReplayOptions.Filter.
+	// Err is ErrQueueGone or ErrQueueFull for the queue where the message died, ErrPrecondition if another job there holds its unique ID,
+	// ErrStorage if the message is unreadable, ErrNotFound for an ID that matches no message, or the panic of ReplayOptions.Filter.
 	Err error
 }
 
@@ -55,6 +55,9 @@ const (
 //
 // Each message goes directly to the tail of its priority level, without routing. Deliveries and Failures restart at 0, and Exchange and
 // RoutingKey are restored from that Death. The message keeps its Deaths, and does not get its TTL back (see Death.TTL).
+//
+// In a queue with Dedup.UntilDone or UntilStarted, a replayed job holds its ID again. If another job holds that ID, the dead letter stays
+// where it is, and counts as Replayed.Failed.
 //
 // Each move is atomic, so after a crash the message is in exactly one of the two queues. If the engine has a separate log per queue it may
 // be in both; in a cluster the next Replay then removes it without making a second copy. A message that cannot be moved stays and counts as

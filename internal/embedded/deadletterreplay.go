@@ -187,6 +187,11 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	if m.stepQueue != nil {
 		transfer.Kind = model.TransferRetry
 	}
+	if m.broker.Mode.Alone() {
+		// Without a receipt, the next replay could not tell the copy from a twin. So only the end of the process interrupts the move, and
+		// that empties one of the two queues, which is in memory.
+		ctx = m.broker.Running
+	}
 	a, err := m.source.Transfers.Send(ctx, transfer, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
 	switch {
 	case errors.Is(err, replica.ErrNotPending):

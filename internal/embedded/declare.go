@@ -146,6 +146,9 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 		updated[i].Shards = def.Shards
 		updated[i].Note = def.Note
 	}
+	if err := b.checkByteLimits(ctx, updated); err != nil {
+		return err
+	}
 	end, inSteps, err := b.Replicas.PrepareUpdates(ctx, updated)
 	defer end()
 	send := func(how commandlog.Durability) error {

@@ -226,6 +226,10 @@ func (b *Broker) fullError(a engine.Answer) error {
 		if refusal.Why == machine.RefusedGroupFull {
 			why = backend.ErrGroupFull
 		}
+		if refusal.Why == machine.RefusedTwin {
+			why = errtext.Errorf("%w: another job holds this unique ID; replay it when that job is done, or cancel one of them",
+				engine.ErrPrecondition)
+		}
 		err = errors.Join(err, errtext.Errorf("queue %q: %w", b.QueueName(refusal.Queue), why))
 	}
 	return err

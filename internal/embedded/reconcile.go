@@ -29,6 +29,9 @@ func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 	// The dry run finds the long queues that need a preparation. The command compares the declarations again, and does itself whatever was
 	// not prepared.
 	planned, updated, err := b.Replicas.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
+	if err == nil {
+		err = b.checkByteLimits(ctx, updated)
+	}
 	if err != nil || opts.DryRun {
 		return planned, err
 	}

@@ -41,7 +41,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	var res Applied
 	switch kind {
 	case model.CmdEnqueue:
-		res, out = m.enqueue(ref, len(cmd), &r, arrivesNew, out)
+		res, out = m.enqueue(ref, len(cmd), &r, fromPublish, out)
 	case model.CmdSettle:
 		c := model.DecodeSettle(&r)
 		mustDecode(kind, r.Done())
@@ -130,7 +130,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case model.CmdRules:
 		rules := decodeRules(&r)
 		mustDecode(kind, r.Done())
-		if !m.Shared || rules > m.rules { // the command of a former leader may come late
+		if m.maySwitchTo(rules) {
 			m.SetRules(rules)
 		}
 	case model.CmdDeclare:

@@ -212,21 +212,18 @@ func (m *Machine) OnlyAdds(cmd []byte) bool {
 			return q != nil && (q.Def.Evicts() || q.Def.Dedup.OnDuplicate.Replaces())
 		})
 	}
-	//exhaustive:ignore
-	switch model.CommandKind(cmd[0]) {
-	case model.CmdBlockedEnqueue:
-		r.Uvarint()
-		r.Bool()
-		return harmless(r)
-	case model.CmdEnqueue:
-		return harmless(r)
-	case model.CmdFlowAdd:
+	kind := model.CommandKind(cmd[0])
+	switch {
+	case !kind.MayOnlyAdd():
+		return false
+	case kind == model.CmdFlowAdd:
 		return true
-	case model.CmdFlow:
+	case kind == model.CmdFlow:
 		return r.Byte() == model.FlowOpCancel
-	case model.CmdTransaction:
+	case kind == model.CmdTransaction:
 		x := model.DecodeTransaction(&r)
 		return !x.Acks && !slices.ContainsFunc(x.Parts, func(p model.TransactionPart) bool { return !harmless(p.Targets) })
 	}
-	return false
+	kind.SkipToTargets(&r)
+	return harmless(r)
 }

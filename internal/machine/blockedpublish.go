@@ -35,35 +35,34 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 		r.Fail()
 	}
 	id := model.QueueID(r.Uvarint())
-	var a model.Attributes
-	a.Decode(r)
-	mustDecode(model.CmdBlockedEnqueue, r.Err())
-	if a.ReadyAt != 0 {
-		m.onMachineTime(&a)
+	var in incoming
+	in.decode(ref, size, *r)
+	if in.ReadyAt != 0 {
+		m.onMachineTime(&in.Attributes)
 	}
 	q := m.queue(id)
 	if q == nil {
 		return Applied{Answer: engine.Answer{Code: AnswerGone}}, out
 	}
 	out = m.advance(q, out)
-	no := Refusal{Queue: id, Why: RefusedWaits, Size: a.UncompressedSize(size), Turn: turn}
+	no := Refusal{Queue: id, Why: RefusedWaits, Size: in.size, Turn: turn}
 	q.blocked.stalled = q.blocked.stalled && !first
 	switch {
-	case q.groupRefuses(&a, r):
-		no = q.groupRefusal(no.Size, &a)
+	case q.groupRefuses(&in):
+		no = q.groupRefusal(&in)
 		q.Count.Rejected++
 		if !q.blocked.stalled { // otherwise earlier turns still wait
 			q.blocked.end(turn)
 		}
 	case q.sealedForPublish():
 		q.blocked.stalled = q.blocked.given > 0
-	case q.isDuplicate(&a, r) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has changed the overflow policy
+	case q.isDuplicate(&in) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has changed the overflow policy
 		no.Why = 0
 	case q.tooLarge(no.Size):
 		no.Why = RefusedLarge
 		q.Count.Rejected++
 	case q.blocked.stalled:
-	case !q.fits(q.counted(no.Size, &a, r)):
+	case !q.fits(q.counted(&in)):
 		q.blocked.stalled = q.blocked.given > 0
 	default:
 		no.Why = 0
@@ -72,7 +71,7 @@ func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out [
 		q.blocked.end(turn)
 		var res Applied
 		before := q.Count.Duplicates
-		res.Kept, out = m.admit(q, ref, no.Size, &a, r, arrivesNew, out)
+		res.Kept, out = m.admit(q, &in, fromPublish, out)
 		if q.Count.Duplicates > before {
 			res.Answer.Data = duplicateData
 		}

@@ -174,7 +174,7 @@ func (m *Machine) applyLeased(kind model.CommandKind, r *wire.Reader, out []Effe
 			out = m.advance(q, q.leave(c.Consumer, c.Failed, out))
 		}
 	}
-	m.SawLookahead = true
+	m.NeedsCheckpoint = true
 	return answer, out
 }
 

@@ -51,6 +51,6 @@ func TestSnapshotLayoutFollowsTheMessages(t *testing.T) {
 		s := newSingle(t, model.Settings{})
 		s.send(m)
 		s.reload()
-		require.Equal(t, m.AMQPField() != "", s.m.hasRulesState() && s.m.appendRules(nil, false, false)[0] == amqpLayout)
+		require.Equal(t, m.AMQPField() != "", s.m.layout() == amqpLayout)
 	}
 }

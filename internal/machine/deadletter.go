@@ -117,7 +117,7 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 		return Applied{Answer: refusedAnswer(0, refused)}, out
 	}
 	where := *r
-	res, out := m.enqueue(ref, size, r, arrivesDecided, out)
+	res, out := m.enqueue(ref, size, r, fromChecked, out)
 	moved := res.Kept > 0 || source.delays && res.Answer.Code == AnswerOK // a due message may be a duplicate
 	if moved {
 		_, out = source.finishDeadLetter(seq, where, out)

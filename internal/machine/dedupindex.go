@@ -4,22 +4,20 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// keyOf returns the key under which q looks for a duplicate of the message with the attributes a. r is at the id, behind the attributes.
-// The zero key means that the message is never a duplicate: it has died before, or it has a generated id and the rules are older than
-// RulesJobs.
+// keyOf returns the key under which q looks for a duplicate of a message. The zero key means that the message is never a duplicate: it has
+// died before, or it has a generated id and the rules are older than RulesJobs.
 //
 // Generated ids are looked up as well as remembered, because the retry of a publish may reach the log before the publish itself.
-func (q *Queue) keyOf(a *model.Attributes, r wire.Reader) model.IDKey {
-	if a.Flags&model.FlagDeaths != 0 || a.Flags&model.FlagGivenID == 0 && q.rules < RulesJobs {
+func (q *Queue) keyOf(in *incoming) model.IDKey {
+	if in.Flags&model.FlagDeaths != 0 || in.Flags&model.FlagGivenID == 0 && q.rules < RulesJobs {
 		return model.IDKey{}
 	}
-	return idKey(a, r)
+	return in.idKey()
 }
 
 // idIndex is a set of message ids in the order of their arrival. Each id has a number that is higher than all earlier ones. The elements of
@@ -168,19 +166,51 @@ func (q *Queue) stillCounts(id idEntry) bool {
 	return waits && e.Failures == 0 && q.extraOf(&e).progress == "" && !q.started(&e)
 }
 
-// handleDuplicate reports whether the message at ref is a duplicate, and if so applies OnDuplicate. r is behind the attributes a. kept is
-// how many references to ref the queue has taken. Timers that are due fire first, so that a message that has died by now no longer holds
-// its id.
-func (q *Queue) handleDuplicate(
-	ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, out []Effect,
-) (again bool, kept int, _ []Effect) {
-	out = q.expire(out)
-	a.IDKey = q.keyOf(a, r)
-	if a.IDKey == (model.IDKey{}) || !q.Def.Dedup.Enabled() { // a disabled Dedup keeps recording ids, but finds no duplicates
-		return false, 0, out
+// findOriginal returns the remembered id that makes a message with that key a duplicate. A disabled Dedup keeps recording ids, but finds
+// no duplicates.
+func (q *Queue) findOriginal(key model.IDKey) (idEntry, bool) {
+	id, ok := q.ids.find(key)
+	return id, ok && q.Def.Dedup.Enabled() && q.stillCounts(id)
+}
+
+// isDuplicate reports whether a message is a duplicate, or a resent publish that q has stored.
+func (q *Queue) isDuplicate(in *incoming) bool {
+	if in.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, in.Stamp) {
+		return true
 	}
-	id, ok := q.ids.find(a.IDKey)
-	if !ok || !q.stillCounts(id) {
+	if !q.Def.Dedup.Enabled() {
+		return false
+	}
+	_, found := q.findOriginal(q.keyOf(in))
+	return found
+}
+
+// keepsUnique reports whether a dead letter from that origin holds its id again. Dedup.Window ignores it: that setting guards against
+// repeated publishes, and would take the message for a duplicate of itself.
+func (q *Queue) keepsUnique(from origin) bool {
+	return from.isReplay() && q.rules >= RulesTaggedState && q.dedup().EndsWithMessage()
+}
+
+// hasTwin reports whether a replayed message must stay where it is, because another message holds its id. Treating it as a duplicate would
+// lose it.
+func (q *Queue) hasTwin(in *incoming, from origin) bool {
+	if !q.keepsUnique(from) {
+		return false
+	}
+	id, found := q.findOriginal(in.idKey())
+	if !found || q.stepLetterOf(in).returns {
+		return false
+	}
+	_, _, found = q.Locate(model.Position{Seq: id.seq}) // a message that is replayed into its own queue has been taken out
+	return found
+}
+
+// handleDuplicate reports whether a message is a duplicate, and if so applies OnDuplicate. kept is how many references to its command the
+// queue has taken. Timers that are due fire first, so that a message that has died by now no longer holds its id.
+func (q *Queue) handleDuplicate(in *incoming, out []Effect) (again bool, kept int, _ []Effect) {
+	out = q.expire(out)
+	id, found := q.findOriginal(q.keyOf(in))
+	if !found {
 		return false, 0, out
 	}
 	q.Count.Duplicates++
@@ -192,18 +222,17 @@ func (q *Queue) handleDuplicate(
 	case !waits:
 	case q.Def.Dedup.OnDuplicate.Replaces() && q.started(&e): // its finished steps belong to its present content
 	case q.Def.Dedup.OnDuplicate.Replaces():
-		if x := q.extraOf(&e); x.label != "" {
-			x.label = labelOf(a, r)
-			q.setExtra(x)
-		}
-		q.takeExtra(&e, a)
-		out = q.edit(at, ref, a.Part, size, out)
+		x := q.extraOf(&e)
+		x.takeJob(&in.Attributes)
+		q.setExtra(x)
+		q.relabel(&e, in)
+		out = q.edit(at, in, out)
 		if q.Def.Dedup.OnDuplicate == model.DebounceWaiting {
-			q.debounce(at, a)
+			q.debounce(at, &in.Attributes)
 		}
 		return true, 1, out
 	default:
-		if level := q.level(a.Priority); level > e.Level {
+		if level := q.level(in.Priority); level > e.Level {
 			q.move(at, level)
 		}
 	}
@@ -230,14 +259,21 @@ func (q *Queue) waitingMessage(id idEntry) (at model.Position, e Entry, ok bool)
 	return model.Position{}, Entry{}, false
 }
 
-// remember records the id of a message that has just arrived.
-func (q *Queue) remember(e *Entry, a *model.Attributes) {
+// remember records the id of a message that has just arrived. It ignores steps, so that no duplicate replaces one.
+func (q *Queue) remember(e *Entry, in *incoming, from origin) {
 	d := q.dedup()
-	if a.IDKey == (model.IDKey{}) || !d.Enabled() || q.retained != nil && !q.retained.dedup.records(q.now) {
+	if !d.Enabled() || in.known != nil || q.retained != nil && !q.retained.dedup.records(q.now) {
 		return
 	}
-	q.ids.forget(a.IDKey) // the old entry has expired, its message has started, or Dedup is disabled
-	id := idEntry{key: a.IDKey, seq: e.Seq, generated: a.Flags&model.FlagGivenID == 0}
+	key := q.keyOf(in)
+	if q.keepsUnique(from) && !q.isStep(*e) {
+		key = in.idKey()
+	}
+	if key == (model.IDKey{}) {
+		return
+	}
+	q.ids.forget(key) // the old entry has expired, its message has started, or Dedup is disabled
+	id := idEntry{key: key, seq: e.Seq, generated: in.Flags&model.FlagGivenID == 0}
 	if d.Window != 0 {
 		id.until = q.now + model.Instant(d.Window)
 	}

@@ -8,33 +8,25 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
 // A Delayed exchange holds its messages in a queue of its own, see model.DelayQueue. One command stores a message there and in the queues
 // that get it at once, so the delay cannot be among its attributes. The delay queue therefore reads it from the headers.
 
-// delayedAttributes returns the attributes with which a delay queue stores a message. r is behind a.
-func (q *Queue) delayedAttributes(a *model.Attributes, r wire.Reader) *model.Attributes {
-	e := model.Envelope{Attributes: *a}
-	e.DecodeAfterAttributes(&r)
-	return q.delayedEnvelope(&e)
-}
-
-// delayedEnvelope is delayedAttributes for a decoded message. Its TTL and its message group apply only in the queues behind the exchange.
-func (q *Queue) delayedEnvelope(e *model.Envelope) *model.Attributes {
-	a := e.Attributes
-	a.TTL = 0
-	a.Group = nil
+// applyDelayHeader changes the optional attributes x of a message that enters a delay queue. Its TTL and its message group apply only in
+// the queues behind the exchange.
+func (q *Queue) applyDelayHeader(x *optional, in *incoming) {
+	x.ttl = 0
+	x.group = ""
+	e := in.envelope()
 	var m model.Message
 	headers, _ := route.DecodeHeaders(e.Headers) // after an error, there is no delay
 	_ = e.PropertiesAndKeys(&m)                  // only the keys can be malformed
 	delay := time.Duration(route.DelayMillis(headers, m.Properties)) * time.Millisecond
-	if due := q.now + model.Instant(delay); due > a.ReadyAt {
-		a.ReadyAt = due
-		a.Flags &^= model.FlagTimeOfDay
+	if due := q.now + model.Instant(delay); due > x.start {
+		x.start = due
+		x.timed = false
 	}
-	return &a
 }
 
 // followDelayQueues passes on to the delay queues in this machine that their exchanges have gone or come back.

@@ -17,9 +17,12 @@
 // own file, such as messagettl.go or ratelimit.go. A new queue setting needs a field and a tagged row in model/queuesettings.go, and a
 // field in the root package's Queue. Its encoding, comparison and updates follow from the row. CONTRIBUTING.md lists the steps.
 //
-// A new command gets a new number in model/command.go, and its encoding goes beside the code that applies it. Numbers are stored in logs
-// and never reused. An earlier release panics on an unknown command (NewerCommand), which the broker reports as a directory written by a
-// newer version. New state needs code in snapshot.go and a check in invariants.go.
+// A new command gets a new number in model/command.go and a row in model/commandtable.go, and its encoding goes beside the code that
+// applies it. Numbers are stored in logs and never reused. An earlier release panics on an unknown command (NewerCommand), which the broker
+// reports as a directory written by a newer version.
+//
+// New state needs a section in snapshotsections.go and a check in invariants.go. State of a message also joins sideState, and becomes a
+// feature in the crossing test of internal/test/crossing.
 //
 // # Messages in memory
 //
@@ -119,7 +122,7 @@
 // Snapshots:
 //
 //   - snapshot.go, snapshotdecode.go: the format, its encoding and its decoding
-//   - snapshotlayout.go: which version and layout a state needs
+//   - snapshotlayout.go, snapshotreleased.go: which version and layout a state needs; the frozen layouts of earlier releases
 //   - snapshotjobs.go, snapshotsections.go: the parts of a queue that a snapshot has only if they are used
 //   - snapshotcopy.go: copies of a machine, and its snapshot for another log, without a second backlog in memory
 //
@@ -133,6 +136,7 @@
 // Queues:
 //
 //   - queue.go: the state of a queue, and its invariants
+//   - insert.go, sidestate.go: the one way into a queue; what a queue stores about a message beside its entry
 //   - enqueue.go, transaction.go: accepting a message; several publishes and an ack in one command
 //   - optionalattributes.go, jobextras.go: attributes that only some messages have, and that only some jobs have
 //   - delay.go, messagettl.go: delayed messages; expiry
@@ -141,7 +145,7 @@
 //   - groupbacklog.go, groupstats.go: the message groups, sorted by their backlogs; their statistics
 //   - maxlength.go, evict.go: length limits; which messages are evicted
 //   - groupmaxlength.go: the length limit of each message group
-//   - strictlimits.go: length limits as RabbitMQ has them
+//   - strictlimits.go, bodysizes.go: length limits as RabbitMQ has them; the sizes that those count
 //   - blockedpublish.go, refusal.go: publishes that wait for room; the answer to a refused publish
 //   - ratelimit.go, grouprate.go: the rate limit of a queue, and of each message group
 //   - groupcontrol.go: the pause and the limits of one message group

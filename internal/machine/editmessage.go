@@ -11,7 +11,7 @@ import (
 // change carries out the CmdChange at ref. The queue's timers that are due fire first.
 func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c := model.DecodeChange(r)
-	plain := uint32(size)
+	var edited incoming
 	switch {
 	case !c.What.HasMessage():
 		mustDecode(model.CmdChange, r.Done())
@@ -19,10 +19,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		if r.Count(1) > 0 { // an edit has no targets
 			r.Fail()
 		}
-		var a model.Attributes
-		a.Decode(r)
-		m.sawAMQP.note(&a)
-		plain = a.UncompressedSize(size)
+		edited.decode(ref, size, *r)
 	}
 	mustDecode(model.CmdChange, r.Err())
 	q := m.queue(c.Queue)
@@ -51,11 +48,14 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		q.move(p, q.level(c.Priority))
 	case c.Ref != e.Ref:
 		res.Answer.Code = AnswerStale
-	case c.What == model.ChangeEdit && !q.fitsEdited(e, plain):
-		res.Answer = refusedAnswer(0, []Refusal{{Queue: c.Queue, Why: RefusedFull, Size: plain}})
+	case c.What == model.ChangeEdit && !q.fitsEdited(e, &edited):
+		res.Answer = refusedAnswer(0, []Refusal{{Queue: c.Queue, Why: RefusedFull, Size: edited.size}})
 	case c.What == model.ChangeEdit:
 		res.Kept = 1
-		out = q.edit(p, ref, 0, plain, out)
+		if q.rules >= RulesTaggedState {
+			q.relabel(&e, &edited)
+		}
+		out = q.edit(p, &edited, out)
 		q.letterEdited(&e)
 	case c.What == model.ChangeReplay && !q.carriesJournal(&e, *r):
 		res.Answer.Code = AnswerStale
@@ -69,19 +69,18 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	// The message leaves q first. If q is also the target, it must not be delivered from its old place.
 	e := q.takeOut(p)
-	var gone overhead // it would make the other messages of q look smaller
+	var overhead uint32 // it would make the other messages of q look smaller
 	if q.rules >= RulesTenants {
-		gone = overhead{q.number(e), q.overheadOf(&e)}
-		q.dropOverhead(&e)
+		overhead = q.dropOverhead(&e)
 	}
-	how, where := arrivesAgain, *r
+	from, where := fromReplay, *r
 	if q.isWanted(&e) {
-		how = arrivesAsStep
+		from = fromFlow
 	}
-	res, out := m.enqueue(ref, size, r, how, out)
+	res, out := m.enqueue(ref, size, r, from, out)
 	if res.Kept == 0 {
-		if gone.bytes != 0 {
-			q.addOverhead(gone)
+		if overhead != 0 {
+			q.setOverhead(&e, overhead)
 		}
 		q.putBack(p, e)
 		return res, out
@@ -183,18 +182,23 @@ func (q *Queue) move(p model.Position, level uint8) {
 	q.putBack(p, e)
 }
 
-// edit replaces the content of the message at p with a part of the command at ref.
-func (q *Queue) edit(p model.Position, ref engine.Ref, part uint8, size uint32, out []Effect) []Effect {
+// edit replaces the content of the message at p.
+func (q *Queue) edit(p model.Position, in *incoming, out []Effect) []Effect {
 	e := q.takeOut(p)
 	out = append(out, Effect{Kind: EffectFree, Ref: e.Ref})
+	q.sawAMQP.note(&in.Attributes)
 	q.bytesGone += uint64(e.Size)
-	q.bytesIn += uint64(size)
-	if q.overheadOf(&e) > size {
-		q.dropOverhead(&e)
+	q.bytesIn += uint64(in.size)
+	overhead := q.dropOverhead(&e)
+	if overhead != 0 && q.rules >= RulesTaggedState {
+		overhead = in.overhead()
 	}
-	e.Ref = ref
-	e.Size = size
-	e.Part = part
+	e.Ref = in.ref
+	e.Size = in.size
+	e.Part = in.Part
+	if overhead != 0 && overhead <= e.Size {
+		q.setOverhead(&e, overhead)
+	}
 	q.putBack(p, e)
 	return out
 }

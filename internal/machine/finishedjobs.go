@@ -43,13 +43,6 @@ func newLabel(id, kind string) string {
 	return string(append(wire.AppendString(nil, model.ClipNote(id)), model.ClipNote(kind)...))
 }
 
-// labelOf returns the label of a message. r is at the id, behind the attributes a.
-func labelOf(a *model.Attributes, r wire.Reader) string {
-	m := model.Envelope{Attributes: *a}
-	m.DecodeAfterAttributes(&r)
-	return envelopeLabel(&m)
-}
-
 func splitLabel(label string) (id, kind string, ok bool) {
 	r := wire.NewReader([]byte(label))
 	id, kind = r.String(), string(r.Rest())
@@ -61,11 +54,12 @@ func validLabel(label string) bool {
 	return ok
 }
 
-// setLabel labels the message that has just arrived.
-func (q *Queue) setLabel(label string) {
-	x := q.extraOf(&Entry{Seq: q.NextSeq - 1})
-	x.label = label
-	q.setExtra(x)
+// relabel updates the label of e, if it has one, for its new content.
+func (q *Queue) relabel(e *Entry, in *incoming) {
+	if x := q.extraOf(e); x.label != "" {
+		x.label = in.label()
+		q.setExtra(x)
+	}
 }
 
 func (s *statuses) list(l listed) {

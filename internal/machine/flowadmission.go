@@ -13,7 +13,8 @@ const noteOrphan = "it has returned to a flow that no longer waits for it"
 
 // returnOf says how a dead letter has come back to q. A Replay goes to the queue of the latest death, and restores the exchange and the
 // routing key. So the message shows it, whichever command has brought it.
-func (q *Queue) returnOf(e *model.Envelope, latest *model.Death, how arrival) flowgraph.Return {
+func (q *Queue) returnOf(in *incoming, latest *model.Death, from origin) flowgraph.Return {
+	e := in.envelope()
 	arrived := model.Message{Exchange: string(e.Exchange), RoutingKey: string(e.RoutingKey)}
 	dead := q.Def.AsDeadLetter(arrived)
 	ownDeadLetter := q.Def.DeadLetter.HasTarget() && dead.Exchange == arrived.Exchange && dead.RoutingKey == arrived.RoutingKey
@@ -21,16 +22,16 @@ func (q *Queue) returnOf(e *model.Envelope, latest *model.Death, how arrival) fl
 	case !q.tracksJobs():
 	case latest.Queue != q.Def.DeclaredName(), ownDeadLetter && latest.Reason == model.ReasonRejected:
 		return flowgraph.ReturnLooped
-	case how == arrivesCopied && latest.Reason != model.ReasonOrphan:
+	case from.isCopy() && latest.Reason != model.ReasonOrphan:
 		return flowgraph.ReturnCopied
 	}
 	return flowgraph.ReturnReplayed
 }
 
 // holdBack delays a message that is about to be enqueued. A time is needed, but only the answer of its flow ends the delay.
-func (q *Queue) holdBack(a *model.Attributes) {
-	a.ReadyAt = q.now + model.Instant(model.MaxDelay)
-	a.Flags &^= model.FlagTimeOfDay
+func (q *Queue) holdBack(x *optional) {
+	x.start = q.now + model.Instant(model.MaxDelay)
+	x.timed = false
 }
 
 func (q *Queue) mayBeHeldBack(p model.Position, e *Entry) bool {

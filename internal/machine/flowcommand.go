@@ -37,6 +37,9 @@ func (m *Machine) applyFlow(kind model.CommandKind, ref engine.Ref, r *wire.Read
 		for i := range messages {
 			head, _ := flowgraph.DecodeStepHead(new(wire.NewReader([]byte(messages[i].Head))))
 			m.sawAMQP.note(&head)
+			if m.rules < RulesTaggedState {
+				messages[i].Overhead = 0
+			}
 		}
 		return m.addSteps(&a, messages, out)
 	}

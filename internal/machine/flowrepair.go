@@ -36,12 +36,10 @@ func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out [
 			return res.Kept, out
 		}
 	}
-	parking := s.M.queue(model.ParkingID)
-	for _, m := range messages {
-		parking.enqueue(ref, m.Size, &model.Attributes{Part: m.Part})
-		s.Parked++
+	for i := range messages {
+		out = s.park(incomingStep(&messages[i], new(sideState)), out)
 	}
-	return len(messages), s.M.advance(parking, out)
+	return len(messages), out
 }
 
 // discardSteps is Discard for the steps that are not in their queues yet, or are kept for a retry. A discarded step fails when it

@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"cmp"
-
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -57,22 +55,39 @@ func (q *Queue) handlerReturned(id model.ConsumerID, tag uint64, outcome model.S
 // shelve keeps the job of e, which is about to be freed. The shelf takes over its reference to the log. A job that is done runs
 // anew, without its journal.
 func (q *Queue) shelve(e *Entry, done bool) {
-	optional, extra := q.optionalOf(*e), q.extraOf(e)
-	j := flowgraph.ShelvedJob{
-		Number: q.number(*e), Ref: e.Ref, Part: e.Part, Size: e.Size, Level: e.Level, TTL: optional.ttl, Group: optional.group,
-		Retry: extra.retry, Progress: extra.progress, Label: extra.label,
+	side := q.sideOf(e)
+	if done {
+		side.journal = journal{}
 	}
-	if e.Deliveries == 0 {
-		j.ReadyAt = optional.start
+	switch {
+	case side.journal.suspended:
+		side.optional.start = q.delayOf(e.Seq)
+	case e.Deliveries > 0:
+		side.optional.start = 0
 	}
-	var own journal
-	if !done {
-		own = q.journalOf(e)
+	if q.rules < RulesTaggedState {
+		side.overhead = 0
 	}
-	if own.suspended {
-		j.ReadyAt = q.delayOf(e.Seq)
+	q.flows.Shelve(side.shelved(q.number(*e), e), side.journal.Journal)
+}
+
+// shelved returns the message e with this side state in the form that the shelf and its snapshots have. unshelved is the inverse.
+func (side *sideState) shelved(number uint64, e *Entry) flowgraph.ShelvedJob {
+	return flowgraph.ShelvedJob{
+		Number: number, Ref: e.Ref, Part: e.Part, Size: e.Size, Level: e.Level,
+		TTL: side.optional.ttl, ReadyAt: side.optional.start, Group: side.optional.group,
+		Retry: side.extra.retry, Progress: side.extra.progress, Label: side.extra.label,
+		Overhead: side.overhead,
 	}
-	q.flows.Shelve(j, own.Journal)
+}
+
+func unshelved(j *flowgraph.ShelvedJob, own model.Journal) sideState {
+	return sideState{
+		optional: optional{ttl: j.TTL, start: j.ReadyAt, group: j.Group},
+		extra:    extra{retry: j.Retry, progress: j.Progress, label: j.Label},
+		journal:  journal{Journal: own},
+		overhead: j.Overhead,
+	}
 }
 
 // restoreStep applies an EventRestore. As in a replay, the job goes to the tail of its level, and its attempts count from the start.
@@ -85,24 +100,16 @@ func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effe
 		q.flows.Restored(n, model.LossUnreplayable)
 		return out
 	}
-	before, _ := q.Length()
-	number := q.NextSeq
-	a := model.Attributes{Priority: j.Level, TTL: j.TTL, ReadyAt: j.ReadyAt, Part: j.Part, Group: []byte(j.Group)}
-	q.stepArrived()
-	q.enqueueStep(&flowgraph.StepMessage{Ref: j.Ref, Size: j.Size}, &a, own)
-	q.setExtra(extra{number: number, retry: j.Retry, progress: j.Progress})
-	if q.status != nil {
-		q.track(model.KeyOf([]byte(n.Text)))
-		if label := cmp.Or(j.Label, newLabel(n.Text, "")); q.Def.Status.List && validLabel(label) {
-			q.setLabel(label)
-		}
+	known := unshelved(&j, own)
+	if !validLabel(j.Label) { // the queue did not list outcomes when the job was shelved
+		known.extra.label = newLabel(n.Text, "")
 	}
-	q.flows.Relink(number, n.Flow, n.Step, 0, true)
+	in := incoming{ref: j.Ref, size: j.Size, key: model.KeyOf([]byte(n.Text)), known: &known}
+	in.Part = j.Part
+	in.Priority = q.priorityFor(j.Level)
+	q.flows.Relink(q.NextSeq, n.Flow, n.Step, 0, true)
 	q.flows.Restored(n, model.LossNone)
-	if q.Def.Evicts() {
-		out = m.evict(q, before, number, m.advance(q, out))
-	}
-	return out
+	return m.admitStep(q, &in, out)
 }
 
 // dropShelf frees the shelved jobs of a queue that is being deleted.

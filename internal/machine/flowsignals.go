@@ -2,7 +2,6 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -111,35 +110,6 @@ func (q *Queue) recordShelved(c *Record) engine.Answer {
 	}
 	q.makeJournals().durable = true
 	return recordedAnswer(entry)
-}
-
-// enqueueStep is enqueue for a released or restored step with the journal j, which may be "". If j has a pending entry, the job is
-// suspended until a.ReadyAt.
-func (q *Queue) enqueueStep(message *flowgraph.StepMessage, a *model.Attributes, j model.Journal) {
-	if j == "" {
-		q.enqueue(message.Ref, message.Size, a)
-		return
-	}
-	seq, wake := q.NextSeq, a.ReadyAt
-	if j.Origin() == 0 {
-		j = j.WithOrigin(q.originOf(&Entry{Seq: seq, Arrived: q.now}))
-	}
-	_, suspended := j.Pending()
-	if suspended {
-		a.ReadyAt = 0
-	}
-	own := journal{number: seq, Journal: j, started: j.Started()}
-	q.setJournal(own)
-	q.journals.durable = q.journals.durable || own.started
-	q.enqueue(message.Ref, message.Size, a)
-	if suspended {
-		e, _ := q.takeReady(q.level(a.Priority), seq)
-		e.Deliveries = 1 // a suspended job has been delivered
-		own.suspended = true
-		q.setJournal(own)
-		q.uncount(&e)
-		q.delay(e, max(wake, q.now))
-	}
 }
 
 func (q *Queue) hasStepJournals() bool { return q.flows.HasJournals() }

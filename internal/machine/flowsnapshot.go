@@ -19,6 +19,12 @@ func (q *Queue) hasFlows() bool { return q.flows != nil && !q.flows.Extended() }
 
 func (q *Queue) hasExtendedFlows() bool { return q.flows.Extended() }
 
+// hasMeasuredSteps reports whether a step that is not in its queue has an overhead, which needs taggedLayout.
+func (q *Queue) hasMeasuredSteps() (found bool) {
+	q.flows.EachMessage(q.Def.ID, func(m *flowgraph.StepMessage) { found = found || m.Overhead != 0 })
+	return found
+}
+
 // stepRefs yields the refs of the messages of the steps that are not in their queues yet, or are kept for a retry.
 func (q *Queue) stepRefs(yield func(engine.Ref)) {
 	q.flows.EachMessage(q.Def.ID, func(m *flowgraph.StepMessage) {

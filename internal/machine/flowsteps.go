@@ -6,7 +6,6 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -65,74 +64,93 @@ func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, droppe
 
 func (q *Queue) isStep(e Entry) bool { return q.HasSteps() && q.flows.IsLinked(q.number(e)) }
 
-// takeStep enqueues the message of a released step. Length limits do not refuse it, because its flow was already confirmed. Dedup ignores
-// it, so it is never a duplicate, and no duplicate replaces it.
+// incomingStep returns the message of a step that is not in its queue yet. known is its side state.
+func incomingStep(step *flowgraph.StepMessage, known *sideState) incoming {
+	in := incoming{ref: step.Ref, size: step.Size, rest: wire.NewReader([]byte(step.Head)), known: known}
+	in.Attributes.Decode(&in.rest)
+	in.Part = step.Part
+	return in
+}
+
+// takeStep applies an EventRelease.
 func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect {
-	r := wire.NewReader([]byte(n.Message.Head))
-	var a model.Attributes
-	a.Decode(&r)
-	a.Part = n.Message.Part
+	known := sideState{journal: journal{Journal: model.Journal(n.Text)}}
+	if q.rules >= RulesTaggedState {
+		known.overhead = n.Message.Overhead
+	}
+	in := incomingStep(&n.Message, &known)
+	if q.Def.Status.List {
+		id := in.rest
+		known.extra.label = newLabel(id.String(), n.Message.Kind)
+	}
 	if n.Message.Delay > 0 {
-		a.ReadyAt = m.Now + model.Instant(n.Message.Delay)
-		a.Flags = a.Flags &^ model.FlagTimeOfDay
-	} else if a.ReadyAt != 0 {
-		m.onMachineTime(&a)
+		in.ReadyAt = m.Now + model.Instant(n.Message.Delay)
+		in.Flags &^= model.FlagTimeOfDay
+	} else if in.ReadyAt != 0 {
+		m.onMachineTime(&in.Attributes)
+	}
+	q.flowState().LinkReleased(q.NextSeq, n)
+	return m.admitStep(q, &in, out)
+}
+
+// admitStep inserts a released or restored step that is linked to its flow, and evicts other messages if the overflow policy says so.
+func (m *Machine) admitStep(q *Queue, in *incoming, out []Effect) []Effect {
+	if j := in.known.journal; j.Journal != "" && j.Started() {
+		q.makeJournals().durable = true
 	}
 	before, _ := q.Length()
-	first := q.NextSeq
 	q.stepArrived()
-	q.enqueueStep(&n.Message, &a, model.Journal(n.Text))
-	if q.status != nil {
-		q.track(idKey(&a, r))
-		if q.Def.Status.List {
-			q.setLabel(newLabel(r.String(), n.Message.Kind))
-		}
-	}
-	q.flowState().LinkReleased(q.NextSeq-1, n)
+	number := q.insert(in, fromFlow)
 	if q.Def.Evicts() {
-		out = m.evict(q, before, first, m.advance(q, out))
+		out = m.evict(q, before, number, m.advance(q, out))
 	}
 	return out
 }
 
-// enqueueLetter is enqueue for a message that has died before. It links the message if it is the replayed dead letter of a step of this
-// queue, and reports any other dead letter of a step. r is behind its attributes.
-func (q *Queue) enqueueLetter(ref engine.Ref, size uint32, a *model.Attributes, r wire.Reader, how arrival) {
-	if a.Flags&model.FlagGivenID == 0 || a.Flags&model.FlagHeaders == 0 {
-		q.enqueue(ref, size, a)
-		return
-	}
-	e := model.Envelope{Attributes: *a}
-	e.DecodeAfterAttributes(&r)
-	q.enqueueDecodedLetter(ref, size, &e, how)
+// stepLetter identifies the step of a dead letter. It is the zero value for any other message.
+type stepLetter struct {
+	run     model.IDKey
+	step    model.StepKey
+	deaths  []model.Death
+	returns bool // the step has died in the queue that its dead letter is entering
 }
 
-func (q *Queue) enqueueDecodedLetter(ref engine.Ref, size uint32, e *model.Envelope, how arrival) {
-	a, parked := e.Attributes, q.Def.ID == model.ParkingID
-	if q.flows == nil && (parked || !q.tracksJobs()) || !bytes.Contains(e.Headers, []byte(model.FlowHeader)) {
-		q.enqueue(ref, size, &a)
-		return
+// stepLetterOf examines a message that has died before.
+func (q *Queue) stepLetterOf(in *incoming) stepLetter {
+	parked := q.Def.ID == model.ParkingID
+	if in.Flags&model.FlagGivenID == 0 || in.Flags&model.FlagHeaders == 0 || q.flows == nil && (parked || !q.tracksJobs()) {
+		return stepLetter{}
+	}
+	e := in.envelope()
+	if !bytes.Contains(e.Headers, []byte(model.FlowHeader)) {
+		return stepLetter{}
 	}
 	headers, _ := route.DecodeHeaders(e.Headers) // on an error, the message is no step
-	deaths, _ := model.DecodeDeaths(e.Deaths)    // likewise
 	flow, name, isStep := model.StepOf(string(e.ID), headers)
+	if !isStep {
+		return stepLetter{}
+	}
+	deaths, _ := model.DecodeDeaths(e.Deaths) // on an error, it has not died here
 	diedHere := slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() })
-	run, step, rank := flowgraph.RunKey(flow, model.RunOf(headers)), model.StepKeyOf(name), flowgraph.RankOf(deaths)
-	switch {
-	case isStep && diedHere && q.flows != nil && !parked:
-		returned := q.returnOf(e, &deaths[0], how)
+	return stepLetter{
+		run: flowgraph.RunKey(flow, model.RunOf(headers)), step: model.StepKeyOf(name), deaths: deaths,
+		returns: diedHere && q.flows != nil && !parked,
+	}
+}
+
+// linkLetter links an arriving dead letter to its flow if it is a step of this queue, and reports any other dead letter of a step.
+func (q *Queue) linkLetter(side *sideState, number uint64, in *incoming, from origin) {
+	switch x := q.stepLetterOf(in); {
+	case x.returns:
+		returned := q.returnOf(in, &x.deaths[0], from)
 		if returned != flowgraph.ReturnReplayed {
-			q.holdBack(&a)
+			q.holdBack(&side.optional)
 		}
-		q.enqueue(ref, size, &a)
-		q.flows.RelinkReturned(q.NextSeq-1, run, step, rank, returned, q.tracksJobs())
+		q.flows.RelinkReturned(number, x.run, x.step, flowgraph.RankOf(x.deaths), returned, q.tracksJobs())
 		q.listFlows()
-	case isStep && q.tracksJobs():
-		q.enqueue(ref, size, &a)
-		q.flowState().AddLetter(q.NextSeq-1, run, step, rank)
+	case x.run != model.IDKey{} && q.tracksJobs():
+		q.flowState().AddLetter(number, x.run, x.step, flowgraph.RankOf(x.deaths))
 		q.listFlows()
-	default:
-		q.enqueue(ref, size, &a)
 	}
 }
 

@@ -164,7 +164,7 @@ func decodeControlGroup(r *wire.Reader) (c ControlGroup) {
 func (m *Machine) controlGroup(r *wire.Reader, out []Effect) (uint64, []Effect) {
 	change := decodeControlGroup(r)
 	mustDecode(model.CmdControlGroup, r.Done())
-	m.SawLookahead = true
+	m.NeedsCheckpoint = true
 	q := m.queue(change.Queue)
 	if q == nil {
 		return AnswerGone, out

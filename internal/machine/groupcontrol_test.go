@@ -168,12 +168,12 @@ func TestFormatOfGroupControls(t *testing.T) {
 	s := newSingle(t, model.Settings{})
 	plain := s.m.AppendTo(nil)
 	s.pauseGroup("g")
-	require.True(t, s.m.SawLookahead)
+	require.True(t, s.m.NeedsCheckpoint)
 	paused := s.m.AppendTo(nil)
 	layout := 2 + len(wire.AppendVarint(nil, int64(s.now))) + 1 // behind the version, the role, the time and the session
 	require.Equal(t, byte(controlsLayout), paused[layout], "an earlier release must refuse it, and not find it corrupt")
 	require.Equal(t, "0a"+"01"+"0167"+"01"+"00"+"000000"+"00", hex.EncodeToString(paused[len(paused)-10:]))
-	paused[layout] = durableLayout
+	paused[layout] = byte(durableLayout)
 	_, err := DecodeMachine(paused, func(engine.Ref) {})
 	require.Error(t, err)
 	s.resumeGroup("g")

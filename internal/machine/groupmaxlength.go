@@ -2,7 +2,6 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Settings.GroupMaxMessages refuses only messages that their sender still has: publishes, and the runs of schedules. It never blocks and
@@ -11,9 +10,9 @@ import (
 // A message that the broker has accepted is never refused: a dead letter, a replayed message, a due message of a delayed exchange, a
 // released step. Those wait in the order of their source, so a refusal would hold up the messages of other groups behind them.
 
-// limitsGroupOf reports whether GroupMaxMessages concerns the message with the attributes a.
-func (q *Queue) limitsGroupOf(a *model.Attributes) bool {
-	return q.Def.GroupMaxMessages != 0 && len(a.Group) > 0
+// limitsGroupOf reports whether GroupMaxMessages concerns a message.
+func (q *Queue) limitsGroupOf(in *incoming) bool {
+	return q.Def.GroupMaxMessages != 0 && len(in.Group) > 0
 }
 
 // GroupIsFull reports whether a message group has reached GroupMaxMessages.
@@ -24,20 +23,20 @@ func (q *Queue) groupFits(name string, n int64) bool {
 	return q.Def.GroupMaxMessages == 0 || int64(q.backlogOf(name).size())+n <= q.Def.GroupMaxMessages
 }
 
-// groupRefuses reports whether a new message finds its group full. A duplicate needs no room. r is behind the attributes a.
-func (q *Queue) groupRefuses(a *model.Attributes, r *wire.Reader) bool {
-	return q.limitsGroupOf(a) && q.GroupIsFull(string(a.Group)) && !q.isDuplicate(a, r)
+// groupRefuses reports whether a new message finds its group full. A duplicate needs no room.
+func (q *Queue) groupRefuses(in *incoming) bool {
+	return q.limitsGroupOf(in) && q.GroupIsFull(string(in.Group)) && !q.isDuplicate(in)
 }
 
 // groupRefusal returns the refusal of a message whose group is full.
-func (q *Queue) groupRefusal(size uint32, a *model.Attributes) Refusal {
-	return Refusal{Queue: q.Def.ID, Why: RefusedGroupFull, Size: size, Group: string(a.Group)}
+func (q *Queue) groupRefusal(in *incoming) Refusal {
+	return Refusal{Queue: q.Def.ID, Why: RefusedGroupFull, Size: in.size, Group: string(in.Group)}
 }
 
 // continuesGroup reports whether the part p of x goes to the queue and the message group of the delivery that x acks. Such a message is
 // never refused for its group: the refused job would keep the group's slot, so the group could not drain.
-func (q *Queue) continuesGroup(x *model.Transaction, p *model.TransactionPart) bool {
-	if !x.Acks || x.Ack.Queue != q.Def.ID || !q.limitsGroupOf(&p.Attributes) {
+func (q *Queue) continuesGroup(x *model.Transaction, p *incoming) bool {
+	if !x.Acks || x.Ack.Queue != q.Def.ID || !q.limitsGroupOf(p) {
 		return false
 	}
 	slot := q.ledger.find(x.Ack.Consumer, x.Ack.Tag, x.Ack.Slot)
@@ -51,8 +50,8 @@ type groupDemand map[string]int64
 //
 // A duplicate needs no room. If the transaction itself makes the queue forget that id, the group may end up above its limit, as it may
 // through a retry. That is better than refusing a repeated job because of its neighbours.
-func (d *groupDemand) add(q *Queue, p *model.TransactionPart, republished bool) (fits bool) {
-	if !q.limitsGroupOf(&p.Attributes) || !republished && q.isDuplicate(&p.Attributes, &p.Rest) {
+func (d *groupDemand) add(q *Queue, p *incoming, republished bool) (fits bool) {
+	if !q.limitsGroupOf(p) || !republished && q.isDuplicate(p) {
 		return true
 	}
 	if *d == nil {

@@ -111,7 +111,7 @@ func withGroups(t testing.TB, n int) *single {
 		if i >= n {
 			id = fmt.Sprint("large ", i%10)
 		}
-		s.q.enqueue(1, 1, &model.Attributes{Group: []byte(id)})
+		s.q.insert(&incoming{Attributes: model.Attributes{Group: []byte(id)}, ref: 1, size: 1}, fromPublish)
 	}
 	return s
 }

@@ -13,11 +13,11 @@ type extra struct {
 	number   uint64 // of the message
 	retry    string // its encoded model.RetryPolicy; "": that of the queue
 	progress string // see Progress.Encode; "": none was saved
-	label    string // its id and kind, see labelOf; "": its outcome will not be listed
+	label    string // its id and kind, see newLabel; "": its outcome will not be listed
 	freed    bool   // its latest backoff does not block its message group, see Settings.BackoffFreesGroup
 }
 
-func (x extra) isEmpty() bool { return x == extra{number: x.number} }
+func (x extra) isEmpty() bool { return x.retry == "" && x.progress == "" && x.label == "" && !x.freed }
 
 // extraOf returns the extra of e, which is empty if it has none.
 func (q *Queue) extraOf(e *Entry) extra {
@@ -42,13 +42,11 @@ func (q *Queue) setExtra(x extra) {
 	}
 }
 
-// takeExtra gives e the retry policy and the progress of the message with the attributes a, which has just become the content of e.
-func (q *Queue) takeExtra(e *Entry, a *model.Attributes) {
-	x := q.extraOf(e)
+// takeJob sets the retry policy and the progress to those of the message with the attributes a.
+func (x *extra) takeJob(a *model.Attributes) {
 	retry, progress, _ := model.DecodeJob(a.Job)
 	x.retry = string(retry)
 	x.progress = string(progress)
-	q.setExtra(x)
 }
 
 func (x extra) appendTo(dst []byte) []byte {

@@ -108,11 +108,17 @@ func idKey(a *model.Attributes, r wire.Reader) model.IDKey {
 	return model.KeyOf(id)
 }
 
-// track indexes the message that has just arrived, and forgets the outcome of an earlier message with its id.
-func (q *Queue) track(key model.IDKey) {
-	q.status.forget(key)
+// track adds what Settings.Status needs to the side state of an arriving message, and forgets the outcome of an earlier one with its id.
+func (q *Queue) track(side *sideState, in *incoming) {
+	if q.status == nil {
+		return
+	}
+	q.status.forget(in.idKey())
 	if q.retained == nil || q.retained.status.records(q.now) {
-		q.status.add(tracked{number: q.NextSeq - 1, key: key})
+		side.tracked.key = in.idKey()
+	}
+	if q.Def.Status.List {
+		side.extra.label = in.label()
 	}
 }
 

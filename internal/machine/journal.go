@@ -92,17 +92,24 @@ func (q *Queue) started(e *Entry) bool { return q.journals != nil && q.journalOf
 
 func (q *Queue) isSuspended(e *Entry) bool { return q.journals != nil && q.journalOf(e).suspended }
 
-// takeJournal gives e, which is arriving, the journal that its message carries. a has FlagJob.
-func (q *Queue) takeJournal(e *Entry, a *model.Attributes) {
-	j := journal{number: e.Seq, Journal: model.CarriedJournal(a.Job)}
-	if j.Journal == "" {
-		return
-	}
+// arrivingJournal returns the journal of e, which is arriving and brings j along.
+func (q *Queue) arrivingJournal(e *Entry, j model.Journal) journal {
 	if j.Origin() == 0 {
-		j.Journal = j.WithOrigin(q.originOf(e))
+		j = j.WithOrigin(q.originOf(e))
 	}
-	j.started = q.RunsDurableJobs() && j.Started()
+	_, suspended := j.Pending()
+	return journal{Journal: j, started: q.RunsDurableJobs() && j.Started(), suspended: suspended}
+}
+
+// suspendAgain suspends e, which has just become ready, because its journal has arrived with a pending entry.
+func (q *Queue) suspendAgain(e Entry, until model.Instant) {
+	e, _ = q.takeReady(e.Level, e.Seq)
+	e.Deliveries = 1 // a suspended job has been delivered
+	j := q.journalOf(&e)
+	j.suspended = true
 	q.setJournal(j)
+	q.uncount(&e)
+	q.delay(e, max(until, q.now))
 }
 
 // carriesJournal reports whether the message of a replay has the present journal of e. r is at the targets of that message.
@@ -121,6 +128,9 @@ func (q *Queue) countSuspended(e *Entry, n int) {
 	if q.isSuspended(e) {
 		q.journals.suspended += n
 		q.journals.suspendedBytes += int64(n) * int64(e.Size)
+		if q.overheads != nil {
+			q.overheads.suspended.add(int64(n), e, q.overheadOf(e))
+		}
 	}
 }
 

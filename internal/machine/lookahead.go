@@ -48,7 +48,7 @@ func decodePrefetch(r *wire.Reader) int32 {
 }
 
 func (m *Machine) setLookahead(l Lookahead, out []Effect) (uint64, []Effect) {
-	m.SawLookahead = true
+	m.NeedsCheckpoint = true
 	q := m.queue(l.Queue)
 	if q == nil {
 		return AnswerGone, out

@@ -52,15 +52,12 @@ type Machine struct {
 	Steps       Steps
 	uninspected int // commands since the last Check, see inspect
 
-	merged        bool // made by Merge: refs point into the logs of Raft groups, so no step may move; not part of the state
-	readsSections bool // set only while a snapshot with sectionsLayout is read
-	readsJobs     bool // the same for jobsLayout
-	readsDurable  bool // the same for durableLayout
-	readsControls bool // the same for controlsLayout
+	merged bool // made by Merge: refs point into the logs of Raft groups, so no step may move; not part of the state
 
-	// SawLookahead says that m has applied a CmdLookahead, a CmdControlGroup or a command of a client's lease, or comes from a snapshot
-	// with a window. Earlier releases cannot replay such a log. It is not part of the state.
-	SawLookahead bool
+	// NeedsCheckpoint says that a single process must leave a checkpoint when it closes, because earlier releases cannot replay its log: m
+	// has applied a CmdLookahead, a CmdControlGroup or a command of a client's lease, or comes from a snapshot with a window. It is not
+	// part of the state.
+	NeedsCheckpoint bool
 
 	Deleted model.Activity // the uncollected activity of deleted queues; not part of the state
 }

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
@@ -20,7 +19,10 @@ func (q *Queue) Length() (messages, bytes int64) {
 		messages += int64(btree.Len(q.dying))
 		bytes += q.dyingBytes
 	}
-	return messages, max(bytes-q.waitingOverhead(), 0)
+	if q.Def.CountsBodies() {
+		bytes = q.waitingBodies(bytes)
+	}
+	return messages, bytes
 }
 
 func (q *Queue) countsDying() bool { return !q.Def.Evicts() && !q.Def.StrictLimits }
@@ -50,43 +52,34 @@ func (q *Queue) tooLarge(size uint32) bool {
 	return !q.Def.StrictLimits && q.Def.Exceeds(1, int64(size))
 }
 
-// arrival says where a message comes from, which decides how limits apply.
-type arrival byte
-
-const (
-	arrivesNew     arrival = iota // it was published
-	arrivesAgain                  // it comes from another queue, as a dead letter or by a replay
-	arrivesCopied                 // likewise, but from another log and without a receipt
-	arrivesDecided                // all its queues have already been checked for room
-	arrivesAsStep                 // its flow is being retried, and no length limit refuses a step
-	arrivesAsRun                  // it is the run of a schedule, from another log
-)
-
-// acceptLimited is accept and advance for a queue with length limits. Timers that are due fire first, because they may free room or use it
+// acceptLimited is accept and advance for a queue that may refuse. Timers that are due fire first, because they may free room or use it
 // up. A duplicate needs no room. If the message is refused, no.Why is set. A message that comes from another queue is not a publish: it is
 // never blocked, and is not counted as rejected.
-func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect) (
-	kept int, no Refusal, _ []Effect) {
+func (m *Machine) acceptLimited(q *Queue, in *incoming, from origin, out []Effect) (kept int, no Refusal, _ []Effect) {
 	out = m.advance(q, out)
-	if (how == arrivesNew || how == arrivesAsRun) && q.groupRefuses(a, r) {
-		q.Count.Rejected += uint64(bit(how == arrivesNew))
-		return 0, q.groupRefusal(size, a), out
+	size := in.size
+	if q.hasTwin(in, from) {
+		return 0, Refusal{Queue: q.Def.ID, Why: RefusedTwin, Size: size}, out
 	}
-	counted := q.counted(size, a, r)
-	if q.deadLettersRefused() && how != arrivesAsStep && !q.fits(counted) && !q.isDuplicate(a, r) {
-		if how == arrivesNew {
+	if (from == fromPublish || from == fromSchedule) && q.groupRefuses(in) {
+		q.Count.Rejected += uint64(bit(from == fromPublish))
+		return 0, q.groupRefusal(in), out
+	}
+	counted := q.counted(in)
+	if q.deadLettersRefused() && from != fromFlow && !q.fits(counted) && !q.isDuplicate(in) {
+		if from == fromPublish {
 			no = Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: size, Turn: turnDeadLettered}
 			q.Count.Rejected++
 		}
-		return 1, no, m.deadLetterRefused(q, ref, size, *a, *r, how, out)
+		return 1, no, m.deadLetterRefused(q, in, from, out)
 	}
-	if (how == arrivesAsStep || q.isDuplicate(a, r)) && !q.sealedForPublish() || how == arrivesDecided {
-		kept, out = m.admit(q, ref, size, a, r, how, out)
+	if (from == fromFlow || q.isDuplicate(in)) && !q.sealedForPublish() || from == fromChecked {
+		kept, out = m.admit(q, in, from, out)
 		return kept, no, out
 	}
 	no = Refusal{Queue: q.Def.ID, Size: size}
 	switch {
-	case how == arrivesAgain, how == arrivesCopied, how == arrivesAsStep, how == arrivesAsRun:
+	case from != fromPublish:
 		if !q.acceptsDeadLetter(counted, 0, 0) {
 			no.Why = RefusedFull
 		}
@@ -102,22 +95,9 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *model.
 		q.blocked.given++
 	}
 	if no.Why == 0 {
-		kept, out = m.admit(q, ref, size, a, r, how, out)
+		kept, out = m.admit(q, in, from, out)
 	}
 	return kept, no, out
-}
-
-// isDuplicate reports whether the message with the attributes a is a duplicate. r is behind the attributes.
-func (q *Queue) isDuplicate(a *model.Attributes, r *wire.Reader) bool {
-	if a.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, a.Stamp) {
-		return true
-	}
-	if !q.Def.Dedup.Enabled() {
-		return false
-	}
-	key := q.keyOf(a, *r)
-	id, ok := q.ids.find(key)
-	return ok && key != (model.IDKey{}) && q.stillCounts(id)
 }
 
 // acceptsDeadLetter reports whether a dead letter of that size fits, if lessMessages and lessBytes leave the queue in the same step. An
@@ -137,10 +117,14 @@ func (q *Queue) acceptsDeadLetter(size uint32, lessMessages, lessBytes int64) bo
 	return !q.Def.Exceeds(messages+1, bytes+int64(size))
 }
 
-// fitsEdited reports whether e, which is ready or delayed, may be replaced by a message of that size.
-func (q *Queue) fitsEdited(e Entry, size uint32) bool {
+// fitsEdited reports whether e, which is ready or delayed, may be replaced by another message.
+func (q *Queue) fitsEdited(e Entry, in *incoming) bool {
+	growth := int64(in.size) - int64(e.Size)
+	if had := q.overheadOf(&e); had != 0 && q.Def.CountsBodies() && q.rules >= RulesTaggedState {
+		growth -= int64(in.overhead()) - int64(had)
+	}
 	messages, bytes := q.Length()
-	return size <= e.Size || !q.Def.Exceeds(min(messages, q.Def.MaxMessages), bytes-int64(e.Size)+int64(size))
+	return growth <= 0 || !q.Def.Exceeds(min(messages, q.Def.MaxMessages), bytes+growth)
 }
 
 // fullTargets returns the targets that have no room for the dying message d of source or, if source is nil, for the message of a schedule.
@@ -150,18 +134,17 @@ func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reade
 	for range message.Count(1) {
 		message.Uvarint()
 	}
-	var a model.Attributes
-	a.Decode(&message)
-	size := a.UncompressedSize(length)
+	var in incoming
+	in.decode(0, length, message)
 	var refused []Refusal
 	for range ids.Count(1) {
 		q := m.queue(model.QueueID(ids.Uvarint()))
-		if q == nil || !q.Def.Limited() && !q.sealedForPublish() && (source != nil || !q.limitsGroupOf(&a)) {
+		if q == nil || !q.Def.Limited() && !q.sealedForPublish() && (source != nil || !q.limitsGroupOf(&in)) {
 			continue
 		}
 		out = m.advance(q, out)
-		if source == nil && q.groupRefuses(&a, &message) {
-			refused = append(refused, q.groupRefusal(size, &a))
+		if source == nil && q.groupRefuses(&in) {
+			refused = append(refused, q.groupRefusal(&in))
 			continue
 		}
 		lessMessages, lessBytes := int64(0), int64(0)
@@ -169,20 +152,18 @@ func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reade
 			lessMessages = 1
 			lessBytes = int64(d.Size)
 		}
-		if !q.acceptsDeadLetter(q.counted(size, &a, &message), lessMessages, lessBytes) {
-			refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: size})
+		if !q.acceptsDeadLetter(q.counted(&in), lessMessages, lessBytes) {
+			refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: in.size})
 		}
 	}
 	return refused, out
 }
 
 // admit accepts a message, and evicts others if the queue's overflow policy says so.
-func (m *Machine) admit(
-	q *Queue, ref engine.Ref, size uint32, a *model.Attributes, r *wire.Reader, how arrival, out []Effect,
-) (kept int, _ []Effect) {
+func (m *Machine) admit(q *Queue, in *incoming, from origin, out []Effect) (kept int, _ []Effect) {
 	before, _ := q.Length()
 	first := q.NextSeq
-	kept, out = q.accept(ref, size, a, r, how, out)
+	kept, out = q.accept(in, from, out)
 	out = m.advance(q, out)
 	if q.Def.Evicts() && first < q.NextSeq {
 		out = m.evict(q, before, first, out)

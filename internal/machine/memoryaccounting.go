@@ -42,8 +42,7 @@ var generatedBytes = btree.ElementBytes[keyed]() + btree.ElementBytes[idEntry]()
 func (q *Queue) MemoryUsage() model.MemoryUsage {
 	w := model.MemoryUsage{
 		Messages: q.ready.Memory() + q.ledger.memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
-			btree.Bytes(q.optionals) + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.backoffs) + btree.Bytes(q.numbers) +
-			btree.Bytes(q.lastErrors) + q.holds.memory() + btree.Bytes(q.extras) + q.journals.memory() + q.overheads.memory() +
+			q.sideTables.memory() + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.backoffs) + q.holds.memory() +
 			q.backlogs.memory(),
 		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory() + q.controls.memory(), Outcomes: q.ids.generatedMemory(),
 	}

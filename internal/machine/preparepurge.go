@@ -17,9 +17,9 @@ func (q *Queue) preparePurge() *preparation {
 	q.prepared.purge = p
 	q.ledger.survivors = k
 	if q.status != nil {
-		k.present = newPresent()
+		k.kept.status = &statuses{present: newPresent()}
 	}
-	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.drop(d.Entry) })
+	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.kept.dropSide(&d.Entry) })
 	if q.dedup().EndsWithMessage() && q.ids.inOrder != nil {
 		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
 		p.walks = append(p.walks, btree.Watch(q.ids.inOrder, k.keepID, func(id idEntry) { k.kept.ids.remove(id.seq) }))
@@ -33,8 +33,7 @@ func (q *Queue) preparePurge() *preparation {
 type survivors struct {
 	q       *Queue
 	slot    model.SlotID // the walk has passed the slots below this one
-	kept    Queue        // optional attributes, last errors, extras, journals, and ids if they last until their messages are done
-	present present      // the index by id, if the queue has a StatusMemory
+	kept    Queue        // the side state, and ids if they last until their messages are done
 	groups  *groups
 	numbers map[uint64]bool // of the unacked messages, if ids are kept; for lookup only
 }
@@ -76,7 +75,7 @@ func (k *survivors) ended(s model.SlotID, e Entry) {
 		return
 	}
 	k.count(e, -1)
-	k.drop(e)
+	k.kept.dropSide(&e)
 	if k.kept.ids.inOrder != nil {
 		number := k.q.number(e)
 		delete(k.numbers, number)
@@ -84,45 +83,18 @@ func (k *survivors) ended(s model.SlotID, e Entry) {
 	}
 }
 
-// keep adds what the queue stores about e besides its entry. drop removes that again.
+// keep copies the side state of e.
 func (k *survivors) keep(e Entry) {
-	if e.HasOptional {
-		k.kept.setOptional(k.q.optionalOf(e))
-	}
-	if text := k.q.lastError(&e); text != "" {
-		k.kept.putError(lastError{k.q.number(e), text})
-	}
-	k.kept.setExtra(k.q.extraOf(&e))
-	k.keepJournal(&e)
-	if s := k.q.status; s != nil {
-		if t, ok := btree.Get(s.messages, tracked{number: k.q.number(e)}); ok {
-			k.present.add(t)
-		}
-	}
+	side := k.q.sideOf(&e)
+	k.kept.putSide(&e, &side)
 }
 
-func (k *survivors) keepJournal(e *Entry) {
-	if j := k.q.journalOf(e); j.Journal != "" {
-		k.kept.setJournal(j)
-	}
-}
-
-// refresh follows a change of the journal of e, which is kept.
+// refresh follows a change of the side state of e, which is kept.
 func (k *survivors) refresh(e *Entry) {
-	k.keepJournal(e)
+	k.keep(*e)
 	if e.Failures == 0 && k.kept.lastErrors != nil {
 		btree.Delete(k.kept.lastErrors, lastError{number: k.q.number(*e)})
 	}
-}
-
-func (k *survivors) drop(e Entry) {
-	if k.q.status != nil {
-		k.present.remove(k.q.number(e))
-	}
-	k.kept.setExtra(extra{number: k.q.number(e)})
-	k.kept.dropJournal(&e)
-	k.kept.forgetError(&e)
-	k.kept.dropOptional(e)
 }
 
 func (k *survivors) keepID(id idEntry) {
@@ -159,22 +131,17 @@ func (k *survivors) countIn(now *group, n int) {
 
 func (k *survivors) swap() {
 	q := k.q
-	q.optionals = k.kept.optionals
-	q.numbers = k.kept.numbers
-	q.renumbered = k.kept.renumbered
-	q.timed = k.kept.timed
-	q.lastErrors = k.kept.lastErrors
-	q.extras = k.kept.extras
 	if s := q.journals; s != nil {
-		*s = journals{all: k.kept.makeJournals().all, durable: s.durable, latest: s.latest}
+		k.kept.journals = &journals{all: k.kept.makeJournals().all, durable: s.durable, latest: s.latest}
 	}
+	q.sideTables = k.kept.sideTables
 	for h := range q.holds.all {
 		if h.group != "" {
 			k.countIn(q.groups.byName[h.group], 1)
 		}
 	}
 	if q.status != nil {
-		q.status.present = k.present
+		q.status.present = k.kept.status.present
 	}
 	if k.kept.ids.inOrder != nil {
 		q.ids = k.kept.ids

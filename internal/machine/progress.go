@@ -48,9 +48,7 @@ func (m *Machine) saveProgress(r *wire.Reader, out []Effect) (uint64, []Effect) 
 	x := q.extraOf(&q.ledger.slots[s].Entry)
 	x.progress = c.Progress
 	q.setExtra(x)
-	if k := q.ledger.survivors; k != nil && s < k.slot {
-		k.kept.setExtra(x)
-	}
+	q.ledger.changed(s)
 	return AnswerOK, m.advance(q, out)
 }
 

@@ -92,7 +92,6 @@ func (e *Effect) Cause() string {
 // unacked and dying messages.
 func (q *Queue) clear() {
 	q.swapIn(q.preparePurge())
-	q.purgeOverheads()
 	q.bytesGone += uint64(q.ready.Bytes() + q.delayedBytes)
 	q.ready = backlog.New(1)
 	q.delayed = nil

@@ -53,37 +53,31 @@ type Queue struct {
 	// Revision is the number of the last update that the metadata group has passed on to this queue.
 	Revision uint64
 
-	ready      backlog.Set
-	ledger     ledger
-	consumers  consumerSet
-	throttle   throttle
-	delayed    *btree.Tree[delayed]      // nil until a message waits for a time
-	dying      *btree.Tree[dying]        // nil until a message dies
-	optionals  *btree.Tree[optional]     // nil until a message has one
-	renumbered int                       // how many optionals have number set
-	backoffs   *btree.Tree[backoffEntry] // an index of the delayed messages that were delivered before; nil until there is one
-	numbers    *btree.Tree[renumbered]   // an index of the optionals that have number set; nil until there is one
-	timed      int                       // how many optionals have timed set
-	expiring   *btree.Tree[expiring]     // ready messages by time of expiry, see messagettl.go; nil until needed
-	groups     *groups                   // nil until a message has a GroupID
-	backlogs   *groupBacklogs            // an index of the messages with a GroupID; nil until there is one
-	holds      *holds                    // nil while there is none
-	noWaits    []expiring                // messages with the TTL NoWait that the present command has made ready
+	sideTables
+
+	ready     backlog.Set
+	ledger    ledger
+	consumers consumerSet
+	throttle  throttle
+	delayed   *btree.Tree[delayed]      // nil until a message waits for a time
+	dying     *btree.Tree[dying]        // nil until a message dies
+	backoffs  *btree.Tree[backoffEntry] // an index of the delayed messages that were delivered before; nil until there is one
+	expiring  *btree.Tree[expiring]     // ready messages by time of expiry, see messagettl.go; nil until needed
+	groups    *groups                   // nil until a message has a GroupID
+	backlogs  *groupBacklogs            // an index of the messages with a GroupID; nil until there is one
+	holds     *holds                    // nil while there is none
+	noWaits   []expiring                // messages with the TTL NoWait that the present command has made ready
 
 	delayedBytes, dyingBytes int64
-	ids                      idIndex                // remembered for Settings.Dedup
-	inbox                    idIndex                // the ids that consumers have ended with Inbox.Done
-	status                   *statuses              // nil without Settings.Status, unless a disabled one is retained
-	retained                 *retained              // see disabledsettings.go; nil: nothing is retained
-	lastErrors               *btree.Tree[lastError] // nil until a message has one
-	flows                    *flowgraph.State       // nil until the queue takes part in a flow
-	flowSeals                *btree.Tree[flowSeal]  // only in ParkingQueue of a cluster, see flowwaiters.go; nil until there is one
-	extras                   *btree.Tree[extra]     // nil until a message has one
-	journals                 *journals              // nil until the queue has a durable job
-	overheads                *overheads             // nil until a message has one, see strictlimits.go
-	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none
-	controls                 *groupControls         // the message groups that are paused or have limits; nil while there is none
-	timer                    model.Instant          // when a tick next visits this queue; 0: not set
+	ids                      idIndex               // remembered for Settings.Dedup
+	inbox                    idIndex               // the ids that consumers have ended with Inbox.Done
+	status                   *statuses             // nil without Settings.Status, unless a disabled one is retained
+	retained                 *retained             // see disabledsettings.go; nil: nothing is retained
+	flows                    *flowgraph.State      // nil until the queue takes part in a flow
+	flowSeals                *btree.Tree[flowSeal] // only in ParkingQueue of a cluster, see flowwaiters.go; nil until there is one
+	buckets                  *groupBuckets         // of Settings.GroupRate; nil while there is none
+	controls                 *groupControls        // the message groups that are paused or have limits; nil while there is none
+	timer                    model.Instant         // when a tick next visits this queue; 0: not set
 	blocked                  blockedPublishes
 	singleActive             singleActive
 	lifetime                 lifetime
@@ -117,16 +111,9 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 	q.forgetID(&e)
 	if q.status != nil {
 		q.noteEnd(&e)
-		q.status.remove(q.number(e))
 	}
-	if q.extras != nil {
-		btree.Delete(q.extras, extra{number: q.number(e)})
-	}
-	q.dropOverhead(&e)
 	shelved := q.flows != nil && q.leaveFlow(&e)
-	q.dropJournal(&e)
-	q.forgetError(&e)
-	q.dropOptional(e)
+	q.dropSide(&e)
 	if shelved {
 		return out
 	}

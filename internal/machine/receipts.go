@@ -81,34 +81,51 @@ func AppendTransfer(dst []byte, at model.Instant, c model.Receipt) []byte {
 }
 
 // AppendBareTransfer is AppendTransfer without a receipt, so a repeat stores a duplicate. Unlike a CmdEnqueue, it is not taken for a
-// publish. It needs RulesTenants.
-func AppendBareTransfer(dst []byte, at model.Instant, queue model.QueueID) []byte {
-	return AppendTransfer(dst, at, model.Receipt{Queue: queue})
+// publish. kind is TransferDeadLetter, which needs RulesTenants, or TransferReplay, which needs RulesTaggedState.
+func AppendBareTransfer(dst []byte, at model.Instant, kind model.TransferKind, queue model.QueueID) []byte {
+	return AppendTransfer(dst, at, bareReceipt(kind, queue))
+}
+
+func bareReceipt(kind model.TransferKind, queue model.QueueID) model.Receipt {
+	return model.Receipt{Transfer: model.TransferID{Kind: kind}, Queue: queue}
+}
+
+// transferOrigin returns the origin of the message that comes with a receipt.
+func transferOrigin(c model.Receipt) origin {
+	switch {
+	case c == bareReceipt(model.TransferDeadLetter, c.Queue):
+		return fromCopy
+	case c == bareReceipt(model.TransferReplay, c.Queue):
+		return fromReplayCopy
+	case c.Transfer.Kind == model.TransferReplay:
+		return fromReplay
+	case c.Transfer.Kind == model.TransferRun:
+		return fromSchedule
+	case c.Transfer.Kind == model.TransferRetry:
+		return fromFlow
+	}
+	return fromQueue
 }
 
 func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c, s := model.DecodeReceipt(r), &m.receipts
 	mustDecode(model.CmdTransfer, r.Err())
-	if c == (model.Receipt{Queue: c.Queue}) {
-		return m.enqueue(ref, size, r, arrivesCopied, out)
-	}
-	how := arrivesAgain
-	if c.Transfer.Kind == model.TransferRun {
-		how = arrivesAsRun
+	from := transferOrigin(c)
+	if from.isCopy() {
+		return m.enqueue(ref, size, r, from, out)
 	}
 	if c.Transfer.Kind == model.TransferRetry { // it shares its receipt with a Replay of the same dead letter, so only one of them counts
 		c.Transfer.Kind = model.TransferReplay
-		how = arrivesAsStep
 	}
 	s.open()
-	if btree.Has(s.kept, receipt(c)) {
+	if btree.Has(s.kept, receipt(c)) { // so the copy that an interrupted replay has left is never taken for a twin
 		return res, out
 	}
 	if floor, _ := btree.Get(s.floors, receipt{Source: c.Source}); c.Seen < floor.Seen {
 		res.Answer.Code = AnswerStale
 		return res, out
 	}
-	res, out = m.enqueue(ref, size, r, how, out)
+	res, out = m.enqueue(ref, size, r, from, out)
 	if res.Answer.Code == AnswerOK {
 		btree.ReplaceOrInsert(s.kept, receipt(c))
 	}

@@ -30,6 +30,7 @@ const (
 	RefusedLarge                              // the message would not fit even into the empty queue
 	RefusedWaits                              // there is no room, or others are waiting: retry when there is room
 	RefusedGroupFull                          // its message group has no room
+	RefusedTwin                               // it is replayed, and another message holds its unique id
 )
 
 // refusedAnswer is the answer to a publish that some queues refused: how many queues accepted it, and for each other queue its id, reason,
@@ -58,7 +59,7 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 		if no.Why == RefusedGroupFull {
 			no.Group = r.String()
 		}
-		if no.Why < RefusedFull || no.Why > RefusedGroupFull {
+		if no.Why < RefusedFull || no.Why > RefusedTwin {
 			r.Fail()
 		}
 		refused = append(refused, no)

@@ -89,7 +89,7 @@ func (s *Salvager) suspend() {
 // first command after the checkpoint.
 func (s *Salvager) UseCheckpoint(state []byte, since uint64) {
 	r := wire.NewReader(state)
-	if m, _, err := readHead(&r); err == nil && r.Err() == nil && m.Role == RoleAll {
+	if m, _, _, err := readHead(&r); err == nil && r.Err() == nil && m.Role == RoleAll {
 		s.later = m
 		s.since = since
 	}
@@ -138,69 +138,66 @@ const epochsLost = 1 << 20
 // Apply is Machine.Apply for the command with the sequence number seq. It returns how many references to the command the queues have taken.
 func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (int, []Effect) {
 	s.applied = seq
+	if !s.afterGap {
+		res, out := s.M.Apply(ref, cmd, out)
+		return res.Kept, out
+	}
 	r := wire.NewReader(cmd)
 	kind := model.CommandKind(r.Byte())
-	at := model.Instant(r.Uint64())
-	if s.afterGap {
-		s.M.Now = max(s.M.Now, at+s.M.Ahead)
-		if kind.HoldsMessage() {
-			return s.salvageMessages(kind, ref, cmd, r, out)
-		}
-		if kind == model.CmdRecall {
-			for _, c := range decodeRecalls(&r) {
-				if q := s.M.queue(c.Queue); q != nil {
-					out = q.recall(c, out) // else an ack of all deliveries up to a tag would include these
-					q.consumers.stop()
-					out = s.M.advance(q, out)
-				}
-			}
-			return 0, out
-		}
-		if kind == model.CmdRecord {
-			c := decodeRecord(&r)
-			mustDecode(kind, r.Done())
-			var salvaged bool
-			salvaged, out = s.salvageRecord(&c, out)
-			if salvaged {
-				return 0, out
-			}
-		}
-		if !s.applies(kind, r) || s.applied < s.since && kind.ChangesTopology() {
-			return 0, out
-		}
+	s.M.Now = max(s.M.Now, model.Instant(r.Uint64())+s.M.Ahead)
+	applies := true // also for an unknown kind, at which the machine panics
+	switch kind.Repair() {
+	case model.RepairApplies, model.RepairNever:
+	case model.RepairSkips:
+		applies = false
+	case model.RepairRenews:
+		s.renew()
+	case model.RepairChecksQueue:
+		applies = model.QueueID(r.Uvarint()) < s.known
+	case model.RepairEnqueues:
+		return s.salvageMessages(kind, ref, cmd, r, out)
+	case model.RepairInspects:
+		applies, out = s.inspect(kind, r, out)
+	}
+	if !applies || s.applied < s.since && kind.ChangesTopology() {
+		return 0, out
 	}
 	res, out := s.M.Apply(ref, cmd, out)
-	if s.afterGap && res.Answer.Code == AnswerStale && kind != model.CmdSignal {
+	if kind == model.CmdSettle && res.Answer.Code == AnswerStale {
 		s.Redelivered++
 	}
-	if s.afterGap && kind.ChangesTopology() {
+	if kind.ChangesTopology() {
 		s.suspend() // includes queues that were declared just now
 	}
 	return res.Kept, out
 }
 
-// applies reports whether a command without messages is applied unchanged after a gap.
-func (s *Salvager) applies(kind model.CommandKind, r wire.Reader) bool {
-	// The other kinds are applied. If the machine does not know them, it panics.
+// inspect handles a command with the policy model.RepairInspects, or reports that it can be applied as it is.
+func (s *Salvager) inspect(kind model.CommandKind, r wire.Reader, out []Effect) (applies bool, _ []Effect) {
 	//exhaustive:ignore
 	switch kind {
-	case model.CmdAttach, model.CmdTake, model.CmdRecall, model.CmdAckUpTo, model.CmdPurge, model.CmdForwarded, model.CmdQueueUpdate,
-		model.CmdRetire, model.CmdPace, model.CmdCancel, model.CmdLookahead, model.CmdAttachLeased, model.CmdClaim, model.CmdLeave:
-		return false
+	case model.CmdRecall:
+		for _, c := range decodeRecalls(&r) {
+			if q := s.M.queue(c.Queue); q != nil {
+				out = q.recall(c, out) // else an ack of all deliveries up to a tag would include these
+				q.consumers.stop()
+				out = s.M.advance(q, out)
+			}
+		}
+		return false, out
+	case model.CmdRecord:
+		c := decodeRecord(&r)
+		mustDecode(kind, r.Done())
+		salvaged, out := s.salvageRecord(&c, out)
+		return !salvaged, out
 	case model.CmdDetach: // there may have been other consumers, so a queue with AutoDelete must stay
 		q := s.M.Queues[decodeDetach(&r).Queue]
-		return q != nil && !q.Def.AutoDelete
-	case model.CmdRemove:
-		if r.Byte() != 0 { // the removal has a condition, and it is unknown whether that was met
-			return false
-		}
+		return q != nil && !q.Def.AutoDelete, out
+	case model.CmdRemove: // if the removal has a condition, it is unknown whether that was met
 		s.renew()
-	case model.CmdTick, model.CmdDeclare, model.CmdUpdate, model.CmdReconcile, model.CmdOpen:
-		s.renew()
-	case model.CmdPause, model.CmdControlGroup:
-		return model.QueueID(r.Uvarint()) < s.known
+		return r.Byte() == 0, out
 	}
-	return true
+	panic(NewerCommand(kind))
 }
 
 // renew keeps queues from expiring, since it is not known when they were used.
@@ -217,14 +214,13 @@ func (s *Salvager) renew() {
 // salvageMessages enqueues the messages of a command that follows a gap.
 func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
 	m := s.M
-	// The other kinds hold no message, or need no special treatment.
+	from := fromChecked
 	//exhaustive:ignore
 	switch kind {
 	case model.CmdFlowAdd:
 		return s.salvageSteps(ref, cmd, r, out)
-	case model.CmdBlockedEnqueue:
-		r.Uvarint()
-		r.Bool()
+	case model.CmdTransfer:
+		from = transferOrigin(model.DecodeReceipt(&r))
 	case model.CmdMove:
 		source, seq := model.QueueID(r.Uvarint()), r.Uvarint()
 		if seq >= s.certain[source] {
@@ -241,7 +237,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		if q.isStep(e) { // it runs again, since its flow would mistake its removal for a cancel
 			return 0, out
 		}
-		kept, out = s.enqueue(ref, 0, uint32(len(cmd)), r, out)
+		kept, out = s.enqueueCommand(ref, cmd, r, from, out)
 		p, _, waits = q.search(seq)
 		if !waits {
 			return kept, out
@@ -284,12 +280,13 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		}
 		for _, c := range x.Republished { // the acked message is republished, so its remembered id does not make it a duplicate
 			if q := m.queue(c.Queue); q != nil && c.Part > 0 && int(c.Part) <= len(x.Parts) {
-				q.ids.forget(q.keyOf(&x.Parts[c.Part-1].Attributes, x.Parts[c.Part-1].Rest))
+				part := incomingPart(ref, &x, int(c.Part)-1)
+				q.ids.forget(q.keyOf(&part))
 			}
 		}
 		for i := range x.Parts {
 			n := 0
-			n, out = s.enqueue(ref, uint8(i+1), x.Parts[i].Size, x.Parts[i].Targets, out)
+			n, out = s.enqueue(incomingPart(ref, &x, i), model.DecodeTargets(&x.Parts[i].Targets), from, out)
 			kept += n
 		}
 		return kept, out
@@ -315,10 +312,13 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 			}
 		}
 		if c.What == model.ChangeEdit { // the original was not found, but the command holds the whole edited message
-			return s.enqueue(ref, 0, uint32(len(cmd)), r, out, c.Queue)
+			return s.enqueueCommand(ref, cmd, r, from, out, c.Queue)
 		}
+		from = fromReplay
+	default:
+		kind.SkipToTargets(&r)
 	}
-	return s.enqueue(ref, 0, uint32(len(cmd)), r, out)
+	return s.enqueueCommand(ref, cmd, r, from, out)
 }
 
 // isUncertain reports whether any of the queue ids at the start of r may refer to another queue than it did originally.
@@ -326,69 +326,69 @@ func (s *Salvager) isUncertain(r wire.Reader) bool {
 	return slices.ContainsFunc(model.DecodeTargets(&r), func(id model.QueueID) bool { return id >= s.known })
 }
 
-// enqueue adds a message to its queues: those whose ids are at the start of r, and those in also. If it is uncertain which queue an id
-// means, the message is routed again, and parked if that fails. size is the size of the command or, for a part, the size that the queue is
-// to count.
-func (s *Salvager) enqueue(
-	ref engine.Ref, part uint8, size uint32, r wire.Reader, out []Effect, also ...model.QueueID,
+// enqueueCommand is enqueue for the single message of a command. Its queues are those whose ids are at the start of r, and those in also.
+func (s *Salvager) enqueueCommand(
+	ref engine.Ref, cmd []byte, r wire.Reader, from origin, out []Effect, also ...model.QueueID,
 ) (kept int, _ []Effect) {
 	named := slices.Concat(also, model.DecodeTargets(&r))
+	var in incoming
+	in.decode(ref, len(cmd), r)
+	return s.enqueue(in, named, from, out)
+}
+
+// enqueue adds a message to the named queues. If it is uncertain which queue an id means, the message is routed again, and parked if that
+// fails.
+func (s *Salvager) enqueue(in incoming, named []model.QueueID, from origin, out []Effect) (kept int, _ []Effect) {
+	if in.ReadyAt != 0 {
+		s.M.onMachineTime(&in.Attributes)
+	}
 	ids := slices.DeleteFunc(named, func(id model.QueueID) bool { return id >= s.known })
-	astray := len(ids) < len(named)
-	var e model.Envelope
-	e.Decode(&r)
-	mustDecode(model.CmdEnqueue, r.Err())
-	if e.ReadyAt != 0 {
-		s.M.onMachineTime(&e.Attributes)
-	}
-	if e.Flags&model.FlagDeaths == 0 && (e.Flags&model.FlagGivenID != 0 || s.M.rules >= RulesJobs) {
-		e.Attributes.IDKey = model.KeyOf([]byte(e.IDText()))
-	}
-	if astray {
-		found := []model.QueueID(nil)
-		if e.Flags&model.FlagDeaths == 0 {
-			headers, err := route.DecodeHeaders(e.Headers)
-			if err == nil {
-				found, _ = s.route(&e, headers) // after an error, the message is parked
-			}
-		}
-		found = slices.DeleteFunc(found, func(id model.QueueID) bool { return id < s.known })
+	if len(ids) < len(named) {
+		found := s.routeAgain(&in)
 		if len(found) == 0 {
-			found = []model.QueueID{model.ParkingID}
-			s.Parked++
+			out = s.park(in, out)
+			kept++
 		}
 		ids = append(ids, found...)
 	}
-	e.Part = part
-	if part == 0 {
-		size = e.UncompressedSize(int(size))
-	}
 	for _, id := range ids {
-		if q := s.M.queue(id); q != nil {
-			if s.isDuplicate(q, e.Attributes.IDKey) {
-				q.Count.Duplicates++
-				continue
-			}
-			q.sawAMQP.note(&e.Attributes)
-			switch {
-			case q.delays:
-				q.enqueue(ref, size, q.delayedEnvelope(&e))
-			case e.Flags&model.FlagDeaths != 0:
-				q.enqueueDecodedLetter(ref, size, &e, arrivesAgain)
-			default:
-				q.enqueue(ref, size, &e.Attributes)
-			}
-			if q.status != nil {
-				q.track(model.KeyOf([]byte(e.IDText())))
-				if q.Def.Status.List {
-					q.setLabel(envelopeLabel(&e))
-				}
-			}
-			out = s.M.advance(q, out)
-			kept++
+		q := s.M.queue(id)
+		if q == nil {
+			continue
 		}
+		if in.Flags&model.FlagStamp != 0 { // its client may resend it after the repair
+			q.senders.add(id, in.Stamp, q.now)
+		}
+		if s.isDuplicate(q, q.keyOf(&in)) {
+			q.Count.Duplicates++
+			continue
+		}
+		q.insert(&in, from)
+		out = s.M.advance(q, out)
+		kept++
 	}
 	return kept, out
+}
+
+// park keeps a message whose queue is unknown. Like a dead letter it loses its times, or it could expire before an operator has seen it.
+func (s *Salvager) park(in incoming, out []Effect) []Effect {
+	in.TTL = 0
+	in.ReadyAt = 0
+	parking := s.M.queue(model.ParkingID)
+	parking.insert(&in, fromChecked)
+	s.Parked++
+	return s.M.advance(parking, out)
+}
+
+// routeAgain returns the queues of a published message that were declared after the gap.
+func (s *Salvager) routeAgain(in *incoming) []model.QueueID {
+	e := in.envelope()
+	headers, err := route.DecodeHeaders(e.Headers)
+	if err != nil || e.Flags&model.FlagDeaths != 0 {
+		return nil
+	}
+	found, _ := s.route(&e, headers) // after an error, the message is parked
+	return slices.DeleteFunc(found, func(id model.QueueID) bool { return id < s.known })
 }
 
 // route returns the queues that a message would go to now.

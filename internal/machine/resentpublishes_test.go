@@ -114,8 +114,7 @@ func TestSendersAreForgotten(t *testing.T) {
 // An earlier release would take a stamped message for a corrupt one, so it must refuse the snapshot whatever the rules are.
 func TestAStampRaisesTheLayoutOfSnapshots(t *testing.T) {
 	s := newStampedQueues()
-	require.False(t, s.m.hasRulesState())
+	require.Equal(t, plainLayout, s.m.layout())
 	s.publish(model.Stamp{}, false, s.ids[0])
-	require.True(t, s.m.hasRulesState())
-	require.EqualValues(t, sendersLayout, s.m.appendRules(nil, false, false)[0])
+	require.EqualValues(t, sendersLayout, s.m.layout())
 }

@@ -53,7 +53,12 @@ const (
 	RulesNamedNodes
 	// RulesTenants says that all replicas know what engine.FeatureTenants lists. A replay into its own queue keeps strict limits.
 	RulesTenants
-	// RulesTaggedState says that all replicas know what engine.FeatureTaggedState lists.
+	// RulesTaggedState writes snapshots with taggedLayout, says that all replicas can read tagged settings, and adds:
+	//
+	//   - Steps, edited messages and suspended jobs count against a strict MaxBytes as other messages do, and a message whose body was not
+	//     measured causes no eviction (bodysizes.go).
+	//   - A replayed message holds its unique id again, and its twin refuses it (dedupindex.go).
+	//   - A step from the shelf keeps its level under QuorumPriorities, and an edited message is listed under its new kind.
 	RulesTaggedState
 
 	// RulesLatest is the highest version that this release knows.
@@ -102,6 +107,21 @@ func decodeRules(r *wire.Reader) Rules {
 
 // Rules returns the version that m follows.
 func (m *Machine) Rules() Rules { return m.rules }
+
+// maySwitchTo reports whether a CmdRules takes effect.
+func (m *Machine) maySwitchTo(r Rules) bool {
+	if m.Shared {
+		return r > m.rules // the command of a former leader may come late
+	}
+	return r >= RulesTaggedState || m.rules < RulesTaggedState || !m.hasTaggedState()
+}
+
+// hasTaggedState reports whether m has state that only taggedLayout can hold, or that earlier rules would harm.
+func (m *Machine) hasTaggedState() bool {
+	return slices.ContainsFunc(m.Order, func(q *Queue) bool {
+		return q.sparesUnmeasured() || q.hasMeasuredSteps() || q.hasSectionFrom(firstTaggedSection)
+	})
+}
 
 // SetRules does what a CmdRules does. Call it directly only for a machine whose commands are never replayed.
 func (m *Machine) SetRules(r Rules) {

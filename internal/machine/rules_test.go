@@ -157,7 +157,7 @@ func TestSnapshotOfLaterRules(t *testing.T) {
 	const layoutAt = 4 // behind version, role, now and session
 	for _, at := range []int{layoutAt, layoutAt + 1} {
 		b := m.AppendTo(nil)
-		b[at] += latestLayout
+		b[at] += byte(taggedLayout)
 		_, err := DecodeMachine(b, func(engine.Ref) {})
 		require.ErrorIs(t, err, engine.ErrForeignDir)
 	}

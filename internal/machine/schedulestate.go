@@ -128,7 +128,7 @@ func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Ef
 		if len(refused) > 0 {
 			return Applied{Answer: refusedAnswer(0, refused)}, out
 		}
-		res, out = m.enqueue(ref, size, r, arrivesDecided, out)
+		res, out = m.enqueue(ref, size, r, fromChecked, out)
 		if res.Answer.Code != AnswerOK {
 			return res, out
 		}

@@ -33,14 +33,11 @@ func bit(set bool) uint64 {
 // the machine copy-on-write. The time to take a view therefore grows with the number of queues, consumers, unacked messages and blocks, and
 // not with the number of messages in the backlog.
 type View struct {
-	timed     bool
-	ruled     bool
-	sectioned bool
-	jobs      bool
-	durable   bool
-	head      []byte
-	queues    []queueView
-	tail      []byte
+	timed  bool
+	layout layout
+	head   []byte
+	queues []queueView
+	tail   []byte
 }
 
 // queueView is the section of a view for one queue, in the order in which it is written.
@@ -64,13 +61,13 @@ type queueView struct {
 
 // View returns the state as it is now.
 func (m *Machine) View() *View {
-	v := &View{timed: m.timed(), ruled: m.hasRulesState(), sectioned: m.sectioned(), jobs: m.hasJobState(), durable: m.hasDurableState()}
+	v := &View{timed: m.timed(), layout: m.layout()}
 	v.queues = make([]queueView, 0, len(m.Order))
 	v.head = []byte{snapshotVersion, byte(m.Role)}
 	v.head = wire.AppendVarint(v.head, int64(m.Now))
 	v.head = wire.AppendUvarint(v.head, uint64(m.session))
-	if v.ruled {
-		v.head = m.appendRules(v.head, v.sectioned, v.jobs)
+	if v.layout >= ruledLayout {
+		v.head = m.appendRules(v.head, v.layout)
 	}
 	if v.timed {
 		v.head[0] = snapshotTimed
@@ -81,7 +78,7 @@ func (m *Machine) View() *View {
 		v.head = m.members.appendTo(v.head)
 	}
 	v.head = m.appendDeclared(v.head)
-	if v.ruled {
+	if v.layout >= ruledLayout {
 		v.head[0] |= snapshotRuled
 		v.head = m.Topology.AppendVersions(v.head)
 	}
@@ -90,7 +87,7 @@ func (m *Machine) View() *View {
 		v.head = m.receipts.appendTo(m.Topology.AppendGroups(m.appendReroutes(v.head)))
 	}
 	for _, q := range m.Order {
-		v.queues = append(v.queues, q.view(v.ruled))
+		v.queues = append(v.queues, q.view(v.layout >= ruledLayout))
 	}
 	if m.pace.step > 0 {
 		v.head[0] |= snapshotPaced
@@ -224,7 +221,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			buf = wire.AppendUvarint(buf, uint64(btree.Len(ids)))
 			if ids != nil {
 				btree.Ascend(ids, func(id idEntry) bool {
-					buf = id.appendTo(buf, v.ruled)
+					buf = id.appendTo(buf, v.layout >= ruledLayout)
 					return room()
 				})
 			}
@@ -232,7 +229,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		if q.status != nil {
 			q.status.write(&buf, room)
 		}
-		if v.ruled {
+		if v.layout >= ruledLayout {
 			buf = wire.AppendUvarint(buf, uint64(btree.Len(q.errors)))
 		}
 		if q.errors != nil {
@@ -241,10 +238,10 @@ func (v *View) Write(emit func(piece []byte) error) error {
 				return room()
 			})
 		}
-		if v.jobs {
+		if v.layout >= jobsLayout {
 			q.jobs.write(&buf, room)
 		}
-		if v.durable {
+		if v.layout >= durableLayout {
 			writeElements(q.journals, &buf, room)
 		}
 		buf = q.ready.Write(buf, q.moved, func(b []byte) ([]byte, bool) {
@@ -273,7 +270,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			})
 		}
 		buf = append(buf, q.tail...)
-		if v.sectioned {
+		if v.layout >= sectionsLayout {
 			(&sectionWriter{&buf, room, q.moved}).writeAll(q.sections)
 		}
 		if !room() {

@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file decodes a snapshot. snapshot.go describes the format.
+// This file decodes a snapshot. snapshotlayout.go describes the format.
 
 func decodeEntry(r *wire.Reader, levels int) Entry {
 	e := Entry{Seq: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Arrived: model.Instant(r.Varint()), Size: model.DecodeUint32(r)}
@@ -80,26 +80,27 @@ func DecodeMachine(b []byte, keep func(engine.Ref)) (*Machine, error) {
 	return ReadMachine(wire.NewReader(b), keep)
 }
 
-// readHead reads what comes before the queues. It returns the first byte too.
-func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
+// readHead reads what comes before the queues. It returns the first byte and the layout too.
+func readHead(r *wire.Reader) (m *Machine, first byte, l layout, err error) {
 	first = r.Byte()
 	version := first &^ snapshotAdded
 	switch {
 	case r.Err() != nil:
-		return nil, 0, errtext.Errorf("snapshot: %w", r.Err())
+		return nil, 0, 0, errtext.Errorf("snapshot: %w", r.Err())
 	case version != snapshotVersion && version != snapshotTimed && version != snapshotShared:
-		return nil, 0, errtext.Errorf("%w: snapshot of version %d, this binary reads %d, %d and %d",
+		return nil, 0, 0, errtext.Errorf("%w: snapshot of version %d, this binary reads %d, %d and %d",
 			engine.ErrForeignDir, first, snapshotVersion, snapshotTimed, snapshotShared)
 	}
 	m = &Machine{Role: Role(r.Byte()), Queues: make(map[model.QueueID]*Queue), timers: newTimers()}
 	if m.Role > RoleGroup {
-		return nil, 0, errtext.Errorf("snapshot: %w", wire.ErrMalformed)
+		return nil, 0, 0, errtext.Errorf("snapshot: %w", wire.ErrMalformed)
 	}
 	m.Now = model.Instant(r.Varint())
 	m.session = model.DecodeUint32(r)
 	if first&snapshotRuled != 0 {
-		if err := m.readRules(r); err != nil {
-			return nil, 0, err
+		l, err = m.readRules(r)
+		if err != nil {
+			return nil, 0, 0, err
 		}
 	}
 	if version != snapshotVersion {
@@ -110,7 +111,7 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 		m.members = decodeMembers(r)
 	}
 	if err := m.decodeDeclared(r, version != snapshotVersion); err != nil {
-		return nil, 0, err
+		return nil, 0, 0, err
 	}
 	if first&snapshotRuled != 0 {
 		m.Topology.DecodeVersions(r)
@@ -123,7 +124,7 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 			r.Fail() // a machine would have written another version
 		}
 	}
-	return m, first, nil
+	return m, first, l, nil
 }
 
 // ReadMachine is DecodeMachine for the rest of r.
@@ -133,18 +134,20 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 
 // readMachine is ReadMachine. source is the view that has written r, or nil.
 func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, error) {
-	m, first, err := readHead(&r)
+	m, first, l, err := readHead(&r)
 	if err != nil {
 		return nil, err
 	}
-	version, evicts, ruled := first&^snapshotAdded, first&snapshotEvicts != 0, first&snapshotRuled != 0
+	version, evicts := first&^snapshotAdded, first&snapshotEvicts != 0
 	for i, q := range m.Order {
-		groups := q.decode(&r, m, version != snapshotVersion, ruled, keep, source.readyOf(i))
+		groups := q.decode(&r, m, version != snapshotVersion, l, keep, source.readyOf(i))
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
-		if m.readsSections {
-			m.decodeSections(q, &r, keep)
+		if l >= sectionsLayout {
+			if err := m.decodeSections(q, &r, keep); err != nil {
+				return nil, err
+			}
 		}
 		if r.Err() == nil && !q.restorePositions(groups) { // only now, since a section says which groups are paused
 			r.Fail()
@@ -158,18 +161,11 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	if first&snapshotPaced != 0 {
 		m.decodePace(&r)
 	}
-	if m.readsDurable {
-		m.SawLookahead = m.hasLookahead()
-	}
+	m.NeedsCheckpoint = m.hasLookahead()
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
-		ruled != m.hasRulesState() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() ||
-		m.SawLookahead != m.hasLookahead() || m.readsDurable != m.hasDurableState() || m.readsControls != m.hasGroupControls() {
+		l != m.layout() {
 		r.Fail() // a machine would have written another version
 	}
-	m.readsSections = false
-	m.readsJobs = false
-	m.readsDurable = false
-	m.readsControls = false
 	if err := r.Done(); err != nil {
 		return nil, errtext.Errorf("snapshot: %w", err)
 	}
@@ -180,7 +176,8 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 const smallestEntry = 7
 
 // decode reads a queue up to its sections. It returns the message groups for restorePositions.
-func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(engine.Ref), source backlog.View) (restored []*group) {
+func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source backlog.View) (restored []*group) {
+	ruled := l >= ruledLayout
 	if ruled {
 		q.decodeRetained(r)
 	}
@@ -204,10 +201,10 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed, ruled bool, keep func(
 	if ruled {
 		q.decodeErrors(r)
 	}
-	if m.readsJobs {
+	if l >= jobsLayout {
 		q.decodeJobs(r)
 	}
-	if m.readsDurable {
+	if l >= durableLayout {
 		q.decodeJournals(r)
 	}
 	var withJournal journalTally

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -21,95 +20,48 @@ func (c *amqpFlag) note(a *model.Attributes) {
 	}
 }
 
-// hasRulesState reports whether the snapshot needs the sections that came with RulesJobs.
-func (m *Machine) hasRulesState() bool {
-	if m.rules != RulesFirst || m.Topology.HasVersions() || m.senders.used || m.sectioned() {
-		return true
+// layout says which of the optional parts a snapshot has. snapshotreleased.go has the layouts before taggedLayout.
+type layout byte
+
+// taggedLayout is the layout under RulesTaggedState. It has all parts of the earlier layouts. New state needs no further layout, but a
+// section with a new tag (snapshotsections.go).
+const taggedLayout layout = 10
+
+func (m *Machine) layout() layout {
+	if m.rules >= RulesTaggedState {
+		return taggedLayout
 	}
-	for _, q := range m.Order {
-		if q.retained != nil || btree.Len(q.ids.generated) > 0 || btree.Len(q.lastErrors) > 0 || q.holds != nil {
-			return true
-		}
-	}
-	return false
+	return m.lowestLayout()
 }
 
-// The layouts of the sections that came with RulesJobs and later. The first byte of a snapshot has no bit left, so each newer format adds a
-// layout.
-const (
-	ruledLayout     = 1
-	sendersLayout   = 2 // the senders follow the rules
-	sectionsLayout  = 3 // a byte says whether there are senders, and each queue ends with its sections
-	jobsLayout      = 4 // the same, and each queue has a jobsView
-	amqpLayout      = 5 // the same, and a message may have properties or further keys
-	checkedLayout   = 6 // like jobsLayout, with a byte for amqpLayout, and flows for which Graph.Checked is true
-	lookaheadLayout = 7 // like checkedLayout, and a consumer has a window
-	durableLayout   = 8 // like checkedLayout, with state that came with RulesDurable; a consumer may have a window
-	controlsLayout  = 9 // like durableLayout, and a message group is paused or has limits
-	latestLayout    = controlsLayout
-)
-
-// hasDurableState reports whether the snapshot needs durableLayout or a later one.
-func (m *Machine) hasDurableState() bool {
-	return slices.ContainsFunc(m.Order, func(q *Queue) bool {
-		return slices.ContainsFunc(sections, func(s section) bool { return s.tag >= firstDurableSection && s.has(q) })
-	})
+// appendRules appends the layout, the rules, and the sections of the machine.
+func (m *Machine) appendRules(dst []byte, l layout) []byte {
+	dst = append(dst, byte(l), byte(m.rules))
+	if l < taggedLayout {
+		return m.appendUntagged(dst, l)
+	}
+	return m.appendMachineSections(dst)
 }
 
-func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
-	switch {
-	case m.hasGroupControls():
-		dst = wire.AppendBool(wire.AppendBool(append(dst, controlsLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
-	case m.hasDurableState():
-		dst = wire.AppendBool(wire.AppendBool(append(dst, durableLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
-	case m.hasLookahead():
-		dst = wire.AppendBool(wire.AppendBool(append(dst, lookaheadLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
-	case m.hasCheckedFlows():
-		dst = wire.AppendBool(wire.AppendBool(append(dst, checkedLayout, byte(m.rules)), bool(m.sawAMQP)), m.senders.used)
-	case bool(m.sawAMQP):
-		dst = wire.AppendBool(append(dst, amqpLayout, byte(m.rules)), m.senders.used)
-	case jobs:
-		dst = wire.AppendBool(append(dst, jobsLayout, byte(m.rules)), m.senders.used)
-	case sectioned:
-		dst = wire.AppendBool(append(dst, sectionsLayout, byte(m.rules)), m.senders.used)
-	case m.senders.used:
-		dst = append(dst, sendersLayout, byte(m.rules))
-	default:
-		dst = append(dst, ruledLayout, byte(m.rules))
-	}
-	if m.senders.used {
-		dst = m.senders.appendTo(dst)
-	}
-	return dst
-}
-
-func (m *Machine) readRules(r *wire.Reader) error {
-	layout, rules := r.Byte(), Rules(r.Byte())
-	if r.Err() == nil && (layout < ruledLayout || layout > latestLayout || rules > RulesLatest) {
-		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
-			engine.ErrForeignDir, layout, rules, latestLayout, RulesLatest)
+func (m *Machine) readRules(r *wire.Reader) (layout, error) {
+	l, rules := layout(r.Byte()), Rules(r.Byte())
+	if r.Err() == nil && (l < ruledLayout || l > taggedLayout || rules > RulesLatest) {
+		return 0, errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
+			engine.ErrForeignDir, l, rules, taggedLayout, RulesLatest)
 	}
 	m.rules = rules
-	m.readsSections = layout >= sectionsLayout
-	m.readsJobs = layout >= jobsLayout
-	m.sawAMQP = layout == amqpLayout
-	m.SawLookahead = layout == lookaheadLayout
-	m.readsDurable = layout >= durableLayout
-	m.readsControls = layout == controlsLayout
-	if layout >= checkedLayout {
-		m.sawAMQP = amqpFlag(r.Bool())
+	if l < taggedLayout {
+		m.decodeUntagged(r, l)
+		return l, nil
 	}
-	if layout == sendersLayout || m.readsSections && r.Bool() {
-		m.senders.decode(r)
-	}
-	return nil
+	return l, m.decodeMachineSections(r)
 }
 
 // A snapshot of a machine:
 //
 //	version   1 byte: 1, without the sections in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
 //	          16 if there is something in the section for clusters, 32 while the machine is paced, 64 see Machine.extended, and
-//	          128 for the sections in braces, see Machine.hasRulesState
+//	          128 for the sections in braces, unless the layout is plainLayout
 //	role      1 byte
 //	now       varint
 //	session   uvarint
@@ -129,7 +81,7 @@ func (m *Machine) readRules(r *wire.Reader) error {
 //	          inbox     likewise
 //	          status    with Settings.Status: see statuses.write
 //	          {errors   count, then by number: number, text}
-//	          jobs      see jobsView.write; only with jobsLayout
+//	          jobs      see jobsView.write; from jobsLayout on
 //	          journals  count, then by number: number, journal, started; from durableLayout on
 //	          ready     count of levels, then by level: level, count, then by seq a chain, see appendDelta
 //	          delayed   count, then by time: at, entry
@@ -185,29 +137,4 @@ func (m *Machine) extended() bool {
 // evictsInSteps reports whether the snapshot must say how each queue evicts.
 func (m *Machine) evictsInSteps() bool {
 	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.eviction.inSteps })
-}
-
-// hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows. Earlier releases must refuse such a
-// snapshot for its layout, and not mistake it for a corrupt one.
-func (m *Machine) hasJobState() bool {
-	if bool(m.sawAMQP) || m.hasCheckedFlows() || m.hasLookahead() || m.hasDurableState() { // their layouts include jobsLayout
-		return true
-	}
-	for def := range m.Topology.Queues {
-		if declared := m.Topology.Declared(def); def.WorkflowField() != "" || declared.WorkflowField() != "" {
-			return true
-		}
-	}
-	return slices.ContainsFunc(m.schedules.all, func(s *model.ScheduleState) bool { return s.Message.OwnRetries() }) ||
-		slices.ContainsFunc(m.Order, func(q *Queue) bool {
-			return btree.Len(q.extras) > 0 || q.status != nil && btree.Len(q.status.listing) > 0 || q.Def.WorkflowField() != "" ||
-				q.dedup().WorkflowField() != ""
-		})
-}
-
-// sectioned reports whether the snapshot needs sectionsLayout or a later one.
-func (m *Machine) sectioned() bool {
-	return m.hasJobState() || slices.ContainsFunc(m.Order, func(q *Queue) bool {
-		return slices.ContainsFunc(sections, func(s section) bool { return s.has(q) })
-	})
 }

@@ -1,7 +1,10 @@
 package machine
 
 import (
+	"slices"
+
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -14,8 +17,11 @@ type section struct {
 	decode func(*Machine, *Queue, *wire.Reader, func(engine.Ref))
 }
 
-// firstDurableSection is the lowest tag that needs durableLayout.
-const firstDurableSection = 3
+// The lowest tags that need durableLayout and taggedLayout. Only a machine that follows RulesTaggedState may create the latter.
+const (
+	firstDurableSection = 3
+	firstTaggedSection  = 11
+)
 
 // sections is ordered by tag.
 var sections = []section{
@@ -28,6 +34,11 @@ var sections = []section{
 	{8, (*Queue).hasLeases, (*Queue).viewLeases, (*Machine).decodeLeases},
 	{9, (*Queue).hasOverheads, (*Queue).viewOverheads, (*Machine).decodeOverheads},
 	{10, (*Queue).hasControls, (*Queue).viewControls, (*Machine).decodeControls},
+}
+
+// hasSectionFrom reports whether q has a section with that tag or a higher one.
+func (q *Queue) hasSectionFrom(tag byte) bool {
+	return slices.ContainsFunc(sections, func(s section) bool { return s.tag >= tag && s.has(q) })
 }
 
 // sectionWriter is where the view of a section is written.
@@ -59,7 +70,7 @@ func (w *sectionWriter) writeAll(views []sectionView) {
 	*w.buf = append(*w.buf, 0)
 }
 
-func (m *Machine) decodeSections(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
+func (m *Machine) decodeSections(q *Queue, r *wire.Reader, keep func(engine.Ref)) error {
 	tag := r.Byte()
 	for _, s := range sections {
 		if s.tag != tag || r.Err() != nil {
@@ -71,7 +82,46 @@ func (m *Machine) decodeSections(q *Queue, r *wire.Reader, keep func(engine.Ref)
 		}
 		tag = r.Byte()
 	}
+	return endSections(r, tag, sections[len(sections)-1].tag)
+}
+
+// endSections checks the tag that follows the known sections, of which highest is the last. A section cannot be skipped, because its state
+// would be lost.
+func endSections(r *wire.Reader, tag, highest byte) error {
+	if tag > highest && r.Err() == nil {
+		return errtext.Errorf("%w: snapshot with section %d, this binary reads sections up to %d", engine.ErrForeignDir, tag, highest)
+	}
 	if tag != 0 {
 		r.Fail()
 	}
+	return nil
+}
+
+// The tags of the sections that belong to the whole machine. They follow the rules in taggedLayout, in the same form as those of a queue.
+const (
+	amqpSection    = 1 // it has no content, see amqpFlag
+	sendersSection = 2
+)
+
+func (m *Machine) appendMachineSections(dst []byte) []byte {
+	if m.sawAMQP {
+		dst = append(dst, amqpSection)
+	}
+	if m.senders.used {
+		dst = m.senders.appendTo(append(dst, sendersSection))
+	}
+	return append(dst, 0)
+}
+
+func (m *Machine) decodeMachineSections(r *wire.Reader) error {
+	tag := r.Byte()
+	if tag == amqpSection {
+		m.sawAMQP = true
+		tag = r.Byte()
+	}
+	if tag == sendersSection {
+		m.senders.decode(r)
+		tag = r.Byte()
+	}
+	return endSections(r, tag, sendersSection)
 }

@@ -63,18 +63,17 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 		touch(q)
 	}
 	for i := range x.Parts {
-		p := &x.Parts[i]
-		p.Part = uint8(i + 1)
+		p := incomingPart(ref, x, i)
 		if p.ReadyAt != 0 {
 			m.onMachineTime(&p.Attributes)
 		}
-		m.each(p, func(q *Queue) {
+		m.each(&x.Parts[i], func(q *Queue) {
 			touch(q)
 			if x.Republishes(p.Part, q.Def.ID) {
-				q.ids.forget(q.keyOf(&p.Attributes, p.Rest))
+				q.ids.forget(q.keyOf(&p))
 			}
 			var kept int
-			kept, out = q.accept(ref, p.Size, &p.Attributes, &p.Rest, arrivesDecided, out)
+			kept, out = q.accept(&p, fromChecked, out)
 			res.Kept += kept
 		})
 	}
@@ -98,12 +97,12 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 	var sums []sum
 	var refused []Refusal
 	for i := range x.Parts {
-		p := &x.Parts[i]
-		m.each(p, func(q *Queue) {
+		p := incomingPart(0, x, i)
+		m.each(&x.Parts[i], func(q *Queue) {
 			if q.sealedForPublish() && len(refused) == 0 {
-				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedWaits, Size: p.Size, Turn: uint64(i)})
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedWaits, Size: p.size, Turn: uint64(i)})
 			}
-			if !q.Def.Limited() && !q.limitsGroupOf(&p.Attributes) || len(refused) > 0 {
+			if !q.Def.Limited() && !q.limitsGroupOf(&p) || len(refused) > 0 {
 				return
 			}
 			at := slices.IndexFunc(sums, func(s sum) bool { return s.q == q })
@@ -117,21 +116,21 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 			s := &sums[at]
 			// A duplicate needs no room, unless this transaction may make the queue forget its id.
 			mayForget := x.Acks && x.Ack.Queue == q.Def.ID || s.messages > 0 || x.Republishes(uint8(i+1), q.Def.ID)
-			if p.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, p.Stamp) || !mayForget && q.isDuplicate(&p.Attributes, &p.Rest) {
+			if p.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, p.Stamp) || !mayForget && q.isDuplicate(&p) {
 				return
 			}
 			s.messages = s.messages + 1
-			s.bytes = s.bytes + int64(q.counted(p.Size, &p.Attributes, &p.Rest))
+			s.bytes = s.bytes + int64(q.counted(&p))
 			messages, bytes := q.Length()
 			switch {
-			case !q.continuesGroup(x, p) && !s.groups.add(q, p, x.Republishes(uint8(i+1), q.Def.ID)):
-				no := q.groupRefusal(p.Size, &p.Attributes)
+			case !q.continuesGroup(x, &p) && !s.groups.add(q, &p, x.Republishes(uint8(i+1), q.Def.ID)):
+				no := q.groupRefusal(&p)
 				no.Turn = uint64(i)
 				refused = append(refused, no)
-			case q.tooLarge(p.Size):
-				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedLarge, Size: p.Size, Turn: uint64(i)})
+			case q.tooLarge(p.size):
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedLarge, Size: p.size, Turn: uint64(i)})
 			case !q.Def.Evicts() && q.Def.Exceeds(messages+s.messages, bytes+s.bytes):
-				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: p.Size, Turn: uint64(i)})
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: p.size, Turn: uint64(i)})
 			}
 			if len(refused) > 0 {
 				q.Count.Rejected++

@@ -39,7 +39,7 @@ type ledger struct {
 	free     []model.SlotID // a stack
 	n        int
 	bytes    int64
-	overhead int64        // the sum over all deliveries
+	measured bodySums     // the sum over all deliveries
 	oldest   model.SlotID // ends of the list by deadline
 	newest   model.SlotID
 	extended *btree.Tree[extension] // nil until a delivery is extended
@@ -213,8 +213,7 @@ func (l *ledger) end(s model.SlotID) Entry {
 	c.bytes -= int64(dv.Size)
 	l.n--
 	l.bytes -= int64(dv.Size)
-	l.overhead -= int64(dv.overhead)
-	dv.overhead = 0
+	l.measured.add(-1, &dv.Entry, dv.overhead)
 	e := dv.Entry
 	if l.survivors != nil {
 		l.survivors.ended(s, e)

@@ -8,7 +8,8 @@ import "github.com/boursemq/bourse/internal/wire"
 //	at       8 bytes   the proposer's clock, nanoseconds
 //	...      by kind, see the append functions
 //
-// Kinds and layouts are part of the data format. New ones may be added, but none is ever changed or reused.
+// Kinds and layouts are part of the data format. New ones may be added, but none is ever changed or reused. Each kind has a
+// row in commandtable.go.
 type CommandKind byte
 
 const (
@@ -74,27 +75,6 @@ const (
 
 	CmdControlGroup CommandKind = 57 // pause or resume one message group, or set its limits
 )
-
-// HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
-func (k CommandKind) HoldsMessage() bool {
-	// The others hold none.
-	//exhaustive:ignore
-	switch k {
-	case CmdEnqueue, CmdMove, CmdBlockedEnqueue, CmdChange, CmdTransaction, CmdScheduleRun, CmdTransfer, CmdFlowAdd, CmdEventBatch:
-		return true
-	}
-	return false
-}
-
-// ChangesTopology reports whether a command changes the topology.
-func (k CommandKind) ChangesTopology() bool {
-	return k == CmdDeclare || k == CmdRemove || k == CmdUpdate || k == CmdReconcile
-}
-
-// HasParts reports whether a command holds several messages, which PartOf finds.
-func (k CommandKind) HasParts() bool {
-	return k == CmdTransaction || k == CmdFlowAdd || k == CmdEventBatch
-}
 
 // CommandHeader is the length of the kind and the time, with which every command begins.
 const CommandHeader = 1 + 8

@@ -71,29 +71,7 @@ func (m *Envelope) Find(cmd []byte) error {
 	r := wire.NewReader(cmd)
 	kind := CommandKind(r.Byte())
 	r.Uint64()
-	// The others hold no message.
-	//exhaustive:ignore
-	switch kind {
-	case CmdMove:
-		r.Uvarint()
-		r.Uvarint()
-	case CmdChange:
-		if c := DecodeChange(&r); !c.What.HasMessage() {
-			r.Fail()
-		}
-	case CmdScheduleRun:
-		if DecodeScheduleRun(&r).Outcome != OutcomeHere {
-			r.Fail()
-		}
-	case CmdBlockedEnqueue:
-		r.Uvarint()
-		r.Bool()
-	case CmdTransfer:
-		DecodeReceipt(&r)
-	case CmdEnqueue:
-	default:
-		r.Fail()
-	}
+	kind.SkipToTargets(&r)
 	return m.findBehindTargets(&r)
 }
 

@@ -51,7 +51,6 @@ type Attributes struct {
 	TTL      time.Duration
 	ReadyAt  Instant // 0: at once
 	Part     uint8   // its number in a transaction, and else 0; set by the caller
-	IDKey    IDKey   // set by the caller, and only for a queue that remembers ids
 	Group    []byte  // a slice of the command
 	Saved    int     // bytes that compression has saved; 0: the body is not compressed
 	Stamp    Stamp   // if FlagStamp
@@ -120,6 +119,13 @@ func (a *Attributes) UncompressedSize(size int) uint32 {
 		return uint32(size)
 	}
 	return uint32(size + a.Saved - a.compressedCost())
+}
+
+// Overhead returns the part of the uncompressed size of a message that is not its body. rest is behind its attributes.
+func (a *Attributes) Overhead(size uint32, rest wire.Reader) uint32 {
+	e := Envelope{Attributes: *a}
+	e.DecodeAfterAttributes(&rest)
+	return size - min(size, uint32(len(e.Body)+a.Saved))
 }
 
 // Compressed is a compressed body as a log keeps it.

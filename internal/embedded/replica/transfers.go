@@ -100,12 +100,12 @@ func (t *Transfers) Send(
 	if id.IsDeadLetter() { // otherwise rejected messages would keep the disk full
 		how = commandlog.DurablyEvenIfLow
 	}
-	if !t.env.Mode.AnyNode() && id.IsDeadLetter() && t.limitsGroups(queue) { // the due message of a delayed exchange looks like a publish
+	if !t.hasReceipts() && t.mustNameOrigin(id, queue) {
 		return to.Log.Call(ctx, how, func(dst []byte, at model.Instant) []byte {
-			return message(machine.AppendBareTransfer(dst, at, queue))
+			return message(machine.AppendBareTransfer(dst, at, id.Kind, queue))
 		})
 	}
-	if !t.env.Mode.AnyNode() || t.log.InMemory() { // an overlay may be left from before the cluster was upgraded
+	if !t.hasReceipts() {
 		return sendWithoutReceipt(ctx, how, to, queue, message)
 	}
 	if err := to.Transfers.PassOnRules(ctx, t.state.Rules()); err != nil {
@@ -134,10 +134,17 @@ func (t *Transfers) Send(
 	}
 }
 
-// limitsGroups reports whether a queue has GroupMaxMessages.
-func (t *Transfers) limitsGroups(queue model.QueueID) bool {
+// hasReceipts reports whether Send is idempotent. A cluster may have an overlay in memory that is left from before it was upgraded.
+func (t *Transfers) hasReceipts() bool { return t.env.Mode.AnyNode() && !t.log.InMemory() }
+
+// mustNameOrigin reports whether a queue would mistake a transfer that comes as an ordinary publish. The due message of a delayed exchange
+// looks like a new message, and a replayed message like a dead letter.
+func (t *Transfers) mustNameOrigin(id model.TransferID, queue model.QueueID) bool {
+	if id.Kind == model.TransferReplay {
+		return t.env.Mode.Alone()
+	}
 	def, _ := t.env.Routes.Load().QueueByID(queue)
-	return def.GroupMaxMessages != 0
+	return id.IsDeadLetter() && def.GroupMaxMessages != 0 && !t.env.Mode.AnyNode()
 }
 
 // sendWithoutReceipt stores a copy by an ordinary publish. Unless the message is a dead letter, a full queue takes it for one.

@@ -63,6 +63,7 @@ func (rs *Set) SendUpdate(ctx context.Context, name string) (code uint64, err er
 	if effect.Lacks {
 		how = commandlog.DurablyEvenIfFull // see queueUpdate.Frees
 	}
+	rs.sendRules(r, &def)
 	a, err := r.Log.Call(ctx, how, func(dst []byte, _ model.Instant) []byte { return u.AppendTo(dst) })
 	if how == commandlog.Durably && commandlog.RefusedForSpace(err) {
 		return machine.AnswerOK, nil // the queue has the definition already
@@ -79,10 +80,19 @@ func (rs *Set) sendUpdates(t *topology.Topology) {
 	for def, revision := range t.Changes {
 		if r := rs.Of(def.ID); r != nil && r.Queues.NeedsUpdate(def.ID, revision) {
 			u := &queueUpdate{set: rs, def: def, revision: revision, inSteps: r.Queues.EvictsMany(def)}
+			rs.sendRules(r, &def)
 			if err := r.Log.Engine().Propose(u); err != nil {
 				u.Done(engine.Answer{}, err)
 			}
 		}
+	}
+}
+
+// sendRules makes the log of a queue follow the rules of the metadata group before it gets a strict MaxBytes. Its leader does that too, but
+// may be late, and the earlier rules would evict messages whose bodies fit.
+func (rs *Set) sendRules(r *replica.Replica, def *model.QueueDef) {
+	if want := rs.First.State.Rules(); def.CountsBodies() && want >= machine.RulesTaggedState && want > r.State.Rules() {
+		r.Leader.SetRules(want)
 	}
 }
 

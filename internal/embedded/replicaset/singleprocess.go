@@ -33,12 +33,12 @@ func (*singleProcess) SetRules(r *replica.Replica) { r.Leader.SetRules(machine.R
 // checkpoint must cover those.
 func (m *singleProcess) Leave(r *replica.Replica) {
 	r.Leader.EndSession()
-	keepsDeadLetters, sawLookahead := false, false
+	keepsDeadLetters, needsCheckpoint := false, false
 	r.State.Look(func(state *machine.Machine) {
 		keepsDeadLetters = state.KeptForDeadLetters() || state.TracksJobs()
-		sawLookahead = state.SawLookahead
+		needsCheckpoint = state.NeedsCheckpoint
 	})
-	if r == m.set.First && (sawLookahead || m.env.Lookahead.Load()) { // the first such command may not be applied yet
+	if r == m.set.First && (needsCheckpoint || m.env.Lookahead.Load()) { // the first such command may not be applied yet
 		m.engine.CheckpointAtClose()
 	}
 	if !keepsDeadLetters {

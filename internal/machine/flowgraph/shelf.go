@@ -21,8 +21,8 @@ type ShelvedJob struct {
 
 	Group, Retry, Progress, Label string
 
-	Size        uint32
-	Part, Level uint8
+	Size, Overhead uint32 // as in a StepMessage
+	Part, Level    uint8
 }
 
 var newShelf = btree.Maker(func(a, b ShelvedJob) bool { return b.Number < a.Number },

@@ -21,7 +21,7 @@ import (
 //	in ParkingQueue only: last, then
 //	flows     number, id, name, policy, retention, digest, run, began, at, phase, stopping, cancelled, failed, unfinished, queues
 //	steps     flow, key, queue, state, open, adds, whether more follows: name, kind, parent, order, after
-//	held      flow, key, delay, kind, message: ref, part, size, head
+//	held      flow, key, delay, kind, message: ref, part, size (see appendSize), head
 //	texts     flow, key, text
 //	edges     flow, from, inner, order, to
 //	tasks    kind, flow, key, queue
@@ -160,13 +160,13 @@ func (w *writer) appendEvent(dst []byte, n Event) []byte {
 }
 
 func (w *writer) appendMessage(dst []byte, m *StepMessage) []byte {
-	return wire.AppendString(wire.AppendUvarint(append(wire.AppendUvarint(dst, w.ref(m.Ref)), m.Part), uint64(m.Size)), m.Head)
+	return wire.AppendString(appendSize(append(wire.AppendUvarint(dst, w.ref(m.Ref)), m.Part), m.Size, m.Overhead), m.Head)
 }
 
 func (m *StepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
 	m.Ref = engine.Ref(r.Uvarint())
 	m.Part = r.Byte()
-	m.Size = model.DecodeUint32(r)
+	m.Size, m.Overhead = decodeSize(r)
 	m.Head = r.String()
 	head := wire.NewReader([]byte(m.Head))
 	if _, ok := DecodeStepHead(&head); !ok || head.Done() != nil || m.Part == 0 {

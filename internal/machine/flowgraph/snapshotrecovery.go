@@ -35,7 +35,7 @@ func (s *State) viewQueueRecovery() func(*writer) {
 		*w.buf = appendNumbers(*w.buf, from, below)
 		writeTree(w, shelf, func(b []byte, j ShelvedJob) []byte {
 			b = append(appendNumbers(b, j.Number, w.ref(j.Ref)), j.Part)
-			b = append(appendNumbers(b, uint64(j.Size)), j.Level)
+			b = append(appendSize(b, j.Size, j.Overhead), j.Level)
 			b = wire.AppendVarint(wire.AppendVarint(b, int64(j.TTL)), int64(j.ReadyAt))
 			for _, text := range [...]string{j.Group, j.Retry, j.Progress, j.Label} {
 				b = wire.AppendString(b, text)
@@ -63,8 +63,10 @@ func (s *State) decodeQueueRecovery(r *wire.Reader, nextSeq uint64, keep func(en
 	l.below = r.Uvarint()
 	s.shelf = newShelf()
 	readTree(r, s.shelf, func(a, b ShelvedJob) bool { return a.Number < b.Number }, func() (ShelvedJob, bool) {
+		number, ref, part := r.Uvarint(), engine.Ref(r.Uvarint()), r.Byte()
+		size, overhead := decodeSize(r)
 		j := ShelvedJob{
-			Number: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Part: r.Byte(), Size: model.DecodeUint32(r), Level: r.Byte(),
+			Number: number, Ref: ref, Part: part, Size: size, Overhead: overhead, Level: r.Byte(),
 			TTL: time.Duration(r.Varint()), ReadyAt: model.Instant(r.Varint()),
 			Group: r.String(), Retry: r.String(), Progress: r.String(), Label: r.String(),
 		}

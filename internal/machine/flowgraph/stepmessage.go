@@ -11,13 +11,14 @@ import (
 
 // StepMessage is the message of a step that is not in its queue yet.
 type StepMessage struct {
-	Queue model.QueueID
-	Ref   engine.Ref // 0: Repair has found it corrupt
-	Head  string     // its encoded attributes and id, kept because the machine cannot read the log later
-	Kind  string     // for the listing of its outcome
-	Delay time.Duration
-	Size  uint32
-	Part  uint8
+	Queue    model.QueueID
+	Ref      engine.Ref // 0: Repair has found it corrupt
+	Head     string     // its encoded attributes and id, kept because the machine cannot read the log later
+	Kind     string     // for the listing of its outcome
+	Delay    time.Duration
+	Size     uint32
+	Overhead uint32 // the part of Size that is not the body; 0: unknown
+	Part     uint8
 }
 
 // exists reports whether m is not the zero value.
@@ -41,9 +42,34 @@ func decodeStepMessages(ref engine.Ref, r *wire.Reader) []StepMessage {
 			return nil
 		}
 		head := string(b[from : len(b)-part.Len()])
-		messages[i] = StepMessage{Queue: queue, Ref: ref, Head: head, Size: a.UncompressedSize(len(b)), Part: uint8(i + 1)}
+		size := a.UncompressedSize(len(b))
+		messages[i] = StepMessage{Queue: queue, Ref: ref, Head: head, Size: size, Overhead: overheadOf(b[from:], size), Part: uint8(i + 1)}
 	}
 	return messages
+}
+
+// overheadOf returns the overhead of an encoded message, whose size is given.
+func overheadOf(message []byte, size uint32) uint32 {
+	r := wire.NewReader(message)
+	var a model.Attributes
+	a.Decode(&r)
+	return a.Overhead(size, r)
+}
+
+// appendSize appends the size and the overhead of a message as one number. Before machine.RulesTaggedState the overhead is always 0, so
+// that number is the size.
+func appendSize(dst []byte, size, overhead uint32) []byte {
+	return wire.AppendUvarint(dst, uint64(overhead)<<32|uint64(size))
+}
+
+func decodeSize(r *wire.Reader) (size, overhead uint32) {
+	both := r.Uvarint()
+	size = uint32(both)
+	overhead = uint32(both >> 32)
+	if overhead > size {
+		r.Fail()
+	}
+	return size, overhead
 }
 
 // DecodeStepHead reads a StepMessage.Head, and reports whether it is valid for a step.
@@ -60,7 +86,7 @@ func (s *State) EachMessage(own model.QueueID, change func(*StepMessage)) {
 		return
 	}
 	for j := range btree.All(btree.Clone(s.shelf)) {
-		m := StepMessage{Queue: own, Ref: j.Ref, Size: j.Size, Part: j.Part}
+		m := StepMessage{Queue: own, Ref: j.Ref, Size: j.Size, Overhead: j.Overhead, Part: j.Part}
 		change(&m)
 		if m.Ref != j.Ref {
 			j.Ref = m.Ref

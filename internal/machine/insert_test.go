@@ -1,0 +1,154 @@
+package machine
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// Package crossing tests what users see of the ways into a queue. These tests are about rules, formats and Repair.
+
+var traced = model.Message{Body: make([]byte, 100), Headers: map[string]any{"trace": longText}}
+
+// Goal: a new byte limit spares a backlog of unknown bodies, also after a Close has tried to lower the rules. An old log still evicts.
+func TestUnmeasuredMessagesCauseNoEviction(t *testing.T) {
+	limited := func(rules Rules) *single {
+		s := newSingle(t, model.Settings{})
+		s.apply(rules.AppendTo(nil, s.now))
+		for range 100 {
+			s.send(traced)
+		}
+		d := model.Settings{Name: s.q.Def.Name, StrictLimits: true, MaxBytes: 12_000, Overflow: model.DropHead}
+		s.apply(AppendUpdate(nil, s.now, 0, d))
+		return s
+	}
+	require.Less(t, limited(RulesTenants).q.Size(), 50)
+
+	s := limited(RulesTaggedState)
+	s.apply(RulesFirst.AppendTo(nil, s.now))
+	s.send(traced)
+	require.Equal(t, 101, s.q.Size())
+	for range 120 {
+		s.send(traced)
+	}
+	require.Equal(t, 120, s.q.Size(), "the newer messages alone exceed the limit")
+	s.apply(RulesFirst.AppendTo(nil, s.now))
+	require.Less(t, s.m.layout(), taggedLayout, "an earlier release can take over again")
+}
+
+// Goal: only the later rules let a twin refuse a replay, and a message is not its own twin.
+func TestTwinRefusesAReplay(t *testing.T) {
+	for rules, want := range map[Rules]uint64{RulesTenants: AnswerOK, RulesTaggedState: AnswerFull} {
+		s := newSingle(t, model.Settings{Dedup: model.Dedup{UntilDone: true}})
+		s.m.SetRules(rules)
+		job, deaths := model.Message{ID: "job"}, []model.Death{{Queue: s.q.Def.Name}}
+		s.send(job)
+		own := model.Change{Queue: s.q.Def.ID, Position: model.Position{Seq: 1}, What: model.ChangeReplay, Ref: s.ref}
+		cmd := model.AppendTargets(own.AppendTo(nil, s.now), []model.QueueID{s.q.Def.ID})
+		require.Equal(t, AnswerOK, s.apply(model.AppendMessage(cmd, &job, model.MessageID{}, deaths)).Answer.Code)
+		cmd = AppendBareTransfer(nil, s.now, model.TransferReplay, s.q.Def.ID)
+		require.Equal(t, want, s.apply(model.AppendMessage(cmd, &job, model.MessageID{}, deaths)).Answer.Code, "rules %d", rules)
+	}
+}
+
+// Goal: each part of the side state is stored, survives a long purge and the shelf, and is dropped. A new part fails until it does.
+func TestSideStateIsMovedWhole(t *testing.T) {
+	side := sideState{
+		optional:  optional{ttl: time.Hour, start: 5, group: "g"},
+		extra:     extra{retry: "r", progress: "p", label: "l"},
+		journal:   journal{Journal: model.NewJournal(7)},
+		tracked:   tracked{key: model.KeyOf([]byte("id"))},
+		lastError: "failed",
+		overhead:  30,
+	}
+	for field, value := range reflect.ValueOf(side).Fields() {
+		require.False(t, value.IsZero(), "give %s a value here", field.Name)
+	}
+	e := Entry{Seq: 1, Size: 100, Failures: 1}
+
+	restarted := side
+	restarted.tracked = tracked{} // insert derives it from the id
+	restarted.lastError = ""      // the attempts count from the start
+	job := side.shelved(1, &e)
+	require.Equal(t, restarted, unshelved(&job, side.journal.Journal))
+
+	q := newSingle(t, model.Settings{Status: model.StatusMemory{Window: time.Hour}}).q
+	none := q.sideOf(&e)
+	q.putSide(&e, &side)
+	require.Equal(t, side, q.sideOf(&e))
+	q.preparePurge()
+	q.ledger.survivors.keep(e)
+	q.clear()
+	require.Equal(t, side, q.sideOf(&e))
+	q.dropSide(&e)
+	require.Equal(t, none, q.sideOf(&e))
+}
+
+// Goal: a section of a later release is told from corruption.
+func TestSnapshotWithALaterSection(t *testing.T) {
+	s := newSingle(t, model.Settings{})
+	s.m.SetRules(RulesTaggedState)
+	s.m.Now = 0
+	const machineSectionsAt = 6 // behind version, role, now, session, layout and rules
+	for _, at := range []int{machineSectionsAt, len(s.m.AppendTo(nil)) - 1} {
+		b := s.m.AppendTo(nil)
+		require.Zero(t, b[at], "the end of the sections")
+		b[at] = 200
+		_, err := DecodeMachine(b, func(engine.Ref) {})
+		require.ErrorIs(t, err, engine.ErrForeignDir)
+	}
+}
+
+func behindGap(t *testing.T) (*single, func(cmd []byte)) {
+	s := newSingle(t, model.Settings{})
+	salvager := &Salvager{M: s.m}
+	salvager.BeginGap()
+	return s, func(cmd []byte) {
+		s.ref++
+		salvager.Apply(uint64(s.ref), s.ref, cmd, nil)
+		s.m.Check()
+	}
+}
+
+func publishCommand(s *single, to model.QueueID, m model.Message, stamp *model.Stamp) []byte {
+	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{to})
+	return model.AppendMessage(cmd, &m, model.MessageID{Stamp: stamp}, nil)
+}
+
+func TestRepairKeepsTransfers(t *testing.T) {
+	s, salvage := behindGap(t)
+	salvage(model.AppendMessage(AppendBareTransfer(nil, s.now, model.TransferDeadLetter, s.q.Def.ID), &traced, model.MessageID{}, nil))
+	require.Equal(t, 1, s.q.Size())
+}
+
+func TestRepairRemembersStamps(t *testing.T) {
+	s, salvage := behindGap(t)
+	cmd := publishCommand(s, s.q.Def.ID, traced, &model.Stamp{Seq: 1})
+	salvage(cmd)
+	require.Zero(t, s.apply(cmd).Kept, "the client has resent it")
+}
+
+func TestRepairParksWithoutTTL(t *testing.T) {
+	s, salvage := behindGap(t)
+	salvage(publishCommand(s, s.q.Def.ID+1, model.Message{RoutingKey: "declared in the gap", TTL: time.Second}, nil))
+	m := restored(t, s.m)
+	m.Apply(0, AppendTick(nil, s.now+model.Instant(time.Hour)), nil)
+	require.Equal(t, 1, m.Queues[model.ParkingID].Size())
+}
+
+func TestRepairInspectsWhatTheTableSays(t *testing.T) {
+	for i := range 1 << 8 {
+		if kind := model.CommandKind(i); kind.Repair() == model.RepairInspects {
+			func() {
+				defer func() { require.NotEqual(t, NewerCommand(kind), recover(), "Salvager.inspect needs a case") }()
+				_, salvage := behindGap(t)
+				salvage(model.AppendHeader(nil, kind, 0))
+			}()
+		}
+	}
+}

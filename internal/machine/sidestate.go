@@ -1,0 +1,90 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// sideState is all that a queue stores about one message beside its Entry. The zero value of a field means that the message has no such
+// state. Whatever moves a message takes this value along, so new state of messages belongs here and in the three methods below.
+//
+// A remembered id is no part of it, because it may outlive its message.
+type sideState struct {
+	optional  optional
+	extra     extra
+	journal   journal
+	tracked   tracked // its element in the index of Settings.Status
+	lastError string
+	overhead  uint32 // see bodysizes.go
+}
+
+// sideTables stores the side state of the messages of a queue. Each part has a table of its own, which is nil until a message has that
+// part, so that other messages pay nothing for it. Only the index of Settings.Status is elsewhere, with the outcomes.
+type sideTables struct {
+	optionals  *btree.Tree[optional]
+	numbers    *btree.Tree[renumbered] // an index of the optionals that have number set
+	renumbered int                     // how many optionals have number set
+	timed      int                     // how many optionals have timed set
+	extras     *btree.Tree[extra]
+	journals   *journals
+	lastErrors *btree.Tree[lastError]
+	overheads  *overheads
+}
+
+func (t *sideTables) memory() int64 {
+	return btree.Bytes(t.optionals) + btree.Bytes(t.numbers) + btree.Bytes(t.extras) + t.journals.memory() + btree.Bytes(t.lastErrors) +
+		t.overheads.memory()
+}
+
+// sideOf returns the side state of e.
+func (q *Queue) sideOf(e *Entry) sideState {
+	side := sideState{
+		optional: q.optionalOf(*e), extra: q.extraOf(e), journal: q.journalOf(e), lastError: q.lastError(e), overhead: q.overheadOf(e),
+	}
+	if q.status != nil {
+		side.tracked, _ = btree.Get(q.status.messages, tracked{number: q.number(*e)})
+	}
+	return side
+}
+
+// putSide stores the side state of e, and sets e.HasOptional. It overwrites the keys in side with those of e.
+func (q *Queue) putSide(e *Entry, side *sideState) {
+	side.optional.seq = e.Seq
+	e.HasOptional = side.optional != optional{seq: e.Seq}
+	if e.HasOptional {
+		q.setOptional(side.optional)
+	}
+	number := q.number(*e)
+	if !side.extra.isEmpty() {
+		side.extra.number = number
+		q.setExtra(side.extra)
+	}
+	if side.journal.Journal != "" {
+		side.journal.number = number
+		q.setJournal(side.journal)
+	}
+	if side.tracked.key != (model.IDKey{}) {
+		side.tracked.number = number
+		q.status.add(side.tracked)
+	}
+	if side.lastError != "" {
+		q.putError(lastError{number, side.lastError})
+	}
+	if side.overhead != 0 {
+		q.setOverhead(e, side.overhead)
+	}
+}
+
+// dropSide removes the side state of e.
+func (q *Queue) dropSide(e *Entry) {
+	if q.extras != nil {
+		btree.Delete(q.extras, extra{number: q.number(*e)})
+	}
+	q.dropJournal(e)
+	if q.status != nil {
+		q.status.remove(q.number(*e))
+	}
+	q.forgetError(e)
+	q.dropOverhead(e)
+	q.dropOptional(*e) // it is the last, because it has the number by which the other parts are found
+}
