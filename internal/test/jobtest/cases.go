@@ -243,6 +243,8 @@ var cases = []func(*callers){
 	duplicateAfterBackpressure,
 	uniqueByArguments,
 	uniqueUntilStart,
+	replayKeepsJobsUnique,
+	replayIgnoresTheWindow,
 	requeuedJobHasNotStarted,
 	repeatOfStartedJobNeedsRoom,
 	debounce,

@@ -147,3 +147,41 @@ func debounce(c *callers) {
 	m := c.find(c.q, "job")
 	require.Equal(c, []any{bourse.StateDelayed, "last"}, []any{m.State, string(m.Body)}, "a backoff is not cut short")
 }
+
+// deadTwins lets n jobs with one ID die, one after the other.
+func (c *callers) deadTwins(d bourse.Dedup, n int) {
+	c.withDeadLetters(bourse.Queue{Dedup: d})
+	for i := range n {
+		require.False(c, c.submit(c.q, bourse.Message{ID: "job"}))
+		require.NoError(c, c.get(c.q).Reject("no"))
+		c.ready(c.r, i+1)
+	}
+}
+
+func replayKeepsJobsUnique(c *callers) {
+	c.deadTwins(untilDone, 4)
+	for left := 3; left >= 0; left-- {
+		done, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
+		require.NoError(c, err)
+		require.Equal(c, 1, done.Moved)
+		require.Len(c, done.Failures, left)
+		running := c.get(c.q)
+		require.True(c, c.submit(c.q, bourse.Message{ID: "job"}), "the replayed job holds its ID")
+
+		done, err = c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
+		require.NoError(c, err)
+		require.Equal(c, left, done.Failed)
+		for _, twin := range done.Failures {
+			require.ErrorIs(c, twin.Err, bourse.ErrPrecondition)
+			require.Equal(c, "job", twin.ID)
+		}
+		require.NoError(c, running.AckSync(c.ctx))
+	}
+}
+
+func replayIgnoresTheWindow(c *callers) {
+	c.deadTwins(bourse.Dedup{Window: time.Hour}, 1)
+	done, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
+	require.NoError(c, err)
+	require.Equal(c, bourse.Replayed{Moved: 1}, done)
+}

@@ -1,0 +1,55 @@
+package replicate
+
+import (
+	"bytes"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/crossing"
+)
+
+// Goal: messages are the same after an import into a cluster, after a detour through its Raft groups, and after an export to a single
+// process. Method: package crossing, with one half of each detour on either side.
+
+func lastingDetours() []crossing.Detour {
+	return slices.DeleteFunc(slices.Clone(crossing.Detours), func(d crossing.Detour) bool { return d.Transient })
+}
+
+// migration has the moves between a single process and a cluster.
+type migration struct {
+	t   *testing.T
+	dir string // of the single process
+}
+
+func (m *migration) toCluster(b *bourse.Broker) *bourse.Broker {
+	l, cfg := newCallers(m.t), loneConfig(m.t)
+	l.ok(b.Close())
+	l.ok(Import(l.ctx, cfg, m.dir))
+	return openImported(m.t, cfg)
+}
+
+func (m *migration) toSingle(b *bourse.Broker) *bourse.Broker {
+	l := newCallers(m.t)
+	var archive bytes.Buffer
+	l.ok(b.Backup(l.ctx, &archive))
+	l.ok(b.Close())
+	m.dir = filepath.Join(dataDir(m.t), "exported")
+	l.ok(bourse.Restore(m.dir, &archive))
+	return openSingle(m.t, m.dir, nil)
+}
+
+func TestCrossingImportAndExport(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		m := &migration{t: t, dir: filepath.Join(dataDir(t), "single")}
+		crossing.Run(t, openSingle(t, m.dir, nil), lastingDetours(), m.toCluster, m.toSingle)
+	})
+}
+
+func TestCrossingExportAndImport(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		m := &migration{t: t}
+		crossing.Run(t, openImported(t, loneConfig(t)), lastingDetours(), m.toSingle, m.toCluster)
+	})
+}
