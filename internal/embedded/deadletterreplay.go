@@ -176,8 +176,8 @@ func (m *replayMove) again(ctx context.Context) error {
 	return nil
 }
 
-// copyTo moves the message to a queue in another replica: it stores a copy there, and then removes the original. An interruption leaves the
-// message in both queues.
+// copyTo moves the message to a queue in another replica: it stores a copy there, and then removes the original. In a cluster, an
+// interruption leaves the message in both queues.
 func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target model.QueueID, body *model.Compressed) error {
 	// The target cannot check that the message is unchanged.
 	if now, err := m.source.Browser.Locate(ctx, m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref {
@@ -187,26 +187,49 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	if m.stepQueue != nil {
 		transfer.Kind = model.TransferRetry
 	}
-	if m.broker.Mode.Alone() {
-		// Without a receipt, the next replay could not tell the copy from a twin. So only the end of the process interrupts the move, and
-		// that empties one of the two queues, which is in memory.
-		ctx = m.broker.Running
-	}
-	a, err := m.source.Transfers.Send(ctx, transfer, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
+	message := m.appendMessage(nil, body)
+	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed, To: target}
+	var stored, removed engine.Answer
+	err := m.runToEnd(ctx, func(ctx context.Context) (err error) {
+		stored, err = m.source.Transfers.Send(ctx, transfer, there, target, func(dst []byte) []byte { return append(dst, message...) })
+		if err != nil || stored.Code != machine.AnswerOK {
+			return err
+		}
+		removed, err = m.source.Log.Call(ctx, commandlog.DurablyEvenIfFull, remove.AppendTo)
+		if err != nil {
+			return backend.UnknownOutcome(err)
+		}
+		return nil
+	})
 	switch {
 	case errors.Is(err, replica.ErrNotPending):
 		return m.again(ctx)
 	case err != nil:
 		return err
-	case a.Code != machine.AnswerOK:
-		return m.answered(ctx, a)
+	case stored.Code != machine.AnswerOK:
+		return m.answered(ctx, stored)
 	}
-	remove := model.Change{Queue: m.QueueID, Position: m.Position, What: model.ChangeReplayed, To: target}
-	a, err = m.source.Log.Call(ctx, commandlog.DurablyEvenIfFull, remove.AppendTo)
-	if err != nil {
-		return backend.UnknownOutcome(err)
-	}
-	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.broker.Mode.AnyNode() // another Replay has made the same copy, and counts it
+	// If the original is gone, another Replay has made the same copy, and counts it.
+	m.outcome.Skipped = removed.Code == machine.AnswerAbsent && m.broker.Mode.AnyNode()
 	m.outcome.Moved = !m.outcome.Skipped
 	return nil
+}
+
+// runToEnd calls move, which in a single process goes on after ctx has ended. There are no receipts there, so the next replay would take
+// the copy of an interrupted move for a twin. The end of the process leaves no such pair, because one of the two queues is in memory.
+func (m *replayMove) runToEnd(ctx context.Context, move func(context.Context) error) error {
+	if !m.broker.Mode.Alone() {
+		return move(ctx)
+	}
+	done := make(chan error, 1)
+	go func() { done <- move(m.broker.Running) }() // ends with the broker at the latest; nothing waits for it after ctx has ended
+	select {
+	case err := <-done:
+		if err != nil && m.broker.Running.Err() != nil {
+			return backend.UnknownOutcome(engine.ErrClosed)
+		}
+		return err
+	case <-ctx.Done():
+		return backend.UnknownOutcome(ctx.Err())
+	}
 }

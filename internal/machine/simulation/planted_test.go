@@ -173,8 +173,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{
 		"a message for several queues is in the first", "internal/machine/enqueue.go",
-		"Duplicates - before\n\t\tout = m.advance(q, out)\n",
-		"Duplicates - before\n\t\tout = m.advance(q, out)\n\t\tbreak\n",
+		"Duplicates - before\n",
+		"Duplicates - before\n\t\tbreak\n",
 	},
 	{
 		"a session does not end for its last consumer", "internal/machine/clientlease.go",

@@ -223,25 +223,29 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		require.ErrorIs(t, err, context.Canceled)
 		require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
 	})
-	t.Run("in both queues", func(t *testing.T) {
+	t.Run("between two logs", func(t *testing.T) {
 		inProcessOnly(t, "the cancel must come between two steps of the broker")
 		patient, giveUp := context.WithCancel(ctx)
 		var moving atomic.Bool
+		fs := newHeldFS()
 		clock := watchedClock{newClock(), func() {
 			if moving.Load() {
 				giveUp()
 			}
 		}}
-		b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Transient: true})
+		b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, bourse.Queue{Name: "q", Transient: true})
 		die(t, b, "q", "one")
+		fs.hold(true)
 		_, err := b.Replay(patient, bourse.ParkingQueue, bourse.ReplayOptions{Filter: func(*bourse.Browsed) bool {
 			moving.Store(true) // the next look at the clock is for the command that brings it to q
 			return true
 		}})
-		require.Equal(t, 1, stats(t, b, "q").Ready)
-		require.Equal(t, 1, stats(t, b, bourse.ParkingQueue).Ready)
+		fs.hold(false)
 		require.ErrorIs(t, err, context.Canceled)
 		require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
+		// The move is completed all the same, or the next replay of a unique job would find a twin.
+		testenv.Until(t, func() bool { return stats(t, b, bourse.ParkingQueue).Ready == 0 })
+		require.Equal(t, 1, stats(t, b, "q").Ready)
 	})
 }
 
