@@ -217,8 +217,8 @@ func (o Overflow) String() string { return model.Overflow(o).String() }
 // messages with a TTL of NoWait expire. It holds across restarts: if the wall clock is set back during downtime, the queue waits that much
 // longer.
 type Rate struct {
-	Deliveries int           // 1 to MaxRate; 0: no limit
-	Per        time.Duration // 1ns to MaxDelay; default one second
+	Deliveries int           // deliveries per period: 1 to MaxRate; 0: no limit
+	Per        time.Duration // the period: 1ns to MaxDelay; default one second
 	// Burst is the number of deliveries that an idle queue may make at once: 1 to MaxRate, and no more than the rate allows within
 	// MaxDelay. The default is Deliveries, and 1 spaces deliveries evenly.
 	Burst int

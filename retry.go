@@ -9,8 +9,8 @@ import "time"
 // or the n-th element of Pauses, whose last element repeats. It never exceeds MaxDelay. NackAfter and RetryAfter override it for one
 // failure, without jitter. A message in backoff counts against no prefetch or ack deadline.
 type Backoff struct {
-	Min time.Duration
-	Max time.Duration // default Min, which gives a constant delay
+	Min time.Duration // the delay after the first failure
+	Max time.Duration // the longest delay; default Min, which gives a constant delay
 	// Factor multiplies the delay with each failure: 1 to MaxBackoffFactor, in steps of 0.01. The default is 2.
 	Factor float64
 	// Pauses lists explicit delays, instead of Min, Max and Factor: at most MaxPauses, each from 0 to MaxDelay.

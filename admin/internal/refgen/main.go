@@ -15,6 +15,7 @@ import (
 	"text/template"
 
 	"github.com/boursemq/bourse/admin/internal/prometheus"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 const ownDir = "admin/internal/refgen"
@@ -45,6 +46,10 @@ func generate(root string) (map[string]string, error) {
 		"strings":   src.stringList,
 		"metrics":   prometheus.Catalog,
 		"families":  parseFamilies,
+		"commands":  src.commands,
+		"link":      commandLink,
+		"settings":  func() []model.Setting { return model.QueueSettings },
+		"comment":   src.fieldComment,
 		"cell":      cell,
 	}).Option("missingkey=error").ParseGlob(filepath.Join(root, ownDir, "pages", "*.tmpl"))
 	if err != nil {
