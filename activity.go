@@ -2,6 +2,7 @@ package bourse
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"sync"
 
@@ -45,9 +46,13 @@ type QueueActivity struct {
 type DeathCounts struct{ Rejected, DeliveryLimit, Expired, MaxLength uint64 }
 
 // Activity returns the counters and latencies of the broker and of the named queues. Like Stats, it briefly blocks each queue.
+//
+// If the server of a remote broker does not answer within 5 seconds, the result is empty. ActivityContext returns an error instead.
 func (b *Broker) Activity(queues ...string) Activity {
-	a := b.backend.Activity(queues)
-	t, _ := b.backend.Topology()
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	a, _ := b.backend.Activity(ctx, queues)
+	t := b.latestTopology()
 	return b.activityOf(&a, t, len(queues))
 }
 
@@ -81,7 +86,7 @@ func queueActivityOf(a *model.Activity, handled model.Histogram) QueueActivity {
 func (b *Broker) handlerTimes(id queueID) *meter.Stopwatch {
 	t := b.backend.Known()
 	if b.handlers.Grown() { // Stopwatch is about to drop deleted queues, which is worth a round trip for the current topology
-		t, _ = b.backend.Topology()
+		t = b.latestTopology()
 	}
 	return b.handlers.Stopwatch(t, id)
 }

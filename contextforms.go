@@ -14,27 +14,26 @@ import (
 // This file has the forms with a context of the methods that take none, but can wait for a server or for other nodes. Each has the name of
 // its method with the suffix Context, as in database/sql. The form of Broker.Close is Shutdown.
 
-// asker returns the queries of the backend. It fails if the broker is closed or ctx has ended.
-func (b *Broker) asker(ctx context.Context) (backend.Asker, error) {
-	return backend.AskerOf(b.backend), cmp.Or(b.open(), ctx.Err())
+// canQuery fails if the broker is closed or ctx has ended.
+func (b *Broker) canQuery(ctx context.Context) error { return cmp.Or(b.open(), ctx.Err()) }
+
+func (b *Broker) askTopology(ctx context.Context) (*topology.Topology, error) {
+	if err := b.canQuery(ctx); err != nil {
+		return nil, err
+	}
+	return b.backend.Topology(ctx)
 }
 
-// askTopology returns the declarations, and the session that owns this broker's exclusive queues.
-func (b *Broker) askTopology(ctx context.Context) (*topology.Topology, model.SessionID, error) {
-	a, err := b.asker(ctx)
-	if err != nil {
-		return nil, 0, err
-	}
-	return a.AskTopology(ctx)
-}
+// latestTopology is askTopology for the methods that return no error.
+func (b *Broker) latestTopology() *topology.Topology { return backend.LatestTopology(b.backend, b.log) }
 
 // StatsContext is Stats with a context. A client of package remote waits for its server until ctx ends, and then fails instead of returning
 // an empty result. Errors: ErrClosed, remote.ErrDenied, or one that matches ctx.Err().
 func (b *Broker) StatsContext(ctx context.Context) (Stats, error) {
 	var s backend.Stats
-	a, err := b.asker(ctx)
+	err := b.canQuery(ctx)
 	if err == nil {
-		s, err = a.AskStats(ctx)
+		s, err = b.backend.Stats(ctx)
 	}
 	if err != nil {
 		return Stats{}, errorf("statistics: %w", err)
@@ -45,9 +44,9 @@ func (b *Broker) StatsContext(ctx context.Context) (Stats, error) {
 // QueueStatsContext is QueueStats with a context. Errors: ErrNotFound, and those of StatsContext.
 func (b *Broker) QueueStatsContext(ctx context.Context, queue string) (QueueStats, error) {
 	var q backend.QueueStats
-	a, err := b.asker(ctx)
+	err := b.canQuery(ctx)
 	if err == nil {
-		q, err = a.AskQueueStats(ctx, queue)
+		q, err = b.backend.QueueStats(ctx, queue)
 	}
 	if err != nil {
 		return QueueStats{}, errorf("statistics of %.255q: %w", queue, err)
@@ -59,12 +58,12 @@ func (b *Broker) QueueStatsContext(ctx context.Context, queue string) (QueueStat
 func (b *Broker) ActivityContext(ctx context.Context, queues ...string) (Activity, error) {
 	var activity backend.Activity
 	var t *topology.Topology
-	a, err := b.asker(ctx)
+	err := b.canQuery(ctx)
 	if err == nil {
-		activity, err = a.AskActivity(ctx, queues)
+		activity, err = b.backend.Activity(ctx, queues)
 	}
 	if err == nil {
-		t, _, err = a.AskTopology(ctx)
+		t, err = b.backend.Topology(ctx)
 	}
 	if err != nil {
 		return Activity{}, errorf("activity: %w", err)
@@ -72,12 +71,12 @@ func (b *Broker) ActivityContext(ctx context.Context, queues ...string) (Activit
 	return b.activityOf(&activity, t, len(queues)), nil
 }
 
-// ConsumersContext is Consumers with a context. Errors are those of StatsContext.
+// ConsumersContext is Consumers with a context. Errors: ErrNoQuorum if no node that stores the queue answers, and those of StatsContext.
 func (b *Broker) ConsumersContext(ctx context.Context, queue string) ([]ConsumerStats, error) {
 	var all []model.ConsumerStats
-	a, err := b.asker(ctx)
+	err := b.canQuery(ctx)
 	if err == nil {
-		all, err = a.AskConsumers(ctx, queue)
+		all, err = b.backend.Consumers(ctx, queue)
 	}
 	if err != nil {
 		return nil, errorf("consumers of %.255q: %w", queue, err)
@@ -88,16 +87,16 @@ func (b *Broker) ConsumersContext(ctx context.Context, queue string) ([]Consumer
 // DeclarationsContext is Declarations with a context. It never returns outdated declarations for lack of a server. Errors are those of
 // StatsContext.
 func (b *Broker) DeclarationsContext(ctx context.Context) ([]Declaration, error) {
-	t, session, err := b.askTopology(ctx)
+	t, err := b.askTopology(ctx)
 	if err != nil {
 		return nil, errorf("declarations: %w", err)
 	}
-	return declarationsOf(t, session), nil
+	return declarationsOf(t, b.backend.Session()), nil
 }
 
 // QueueContext is Queue with a context. Errors: ErrNotFound, and those of StatsContext.
 func (b *Broker) QueueContext(ctx context.Context, name string) (Queue, error) {
-	t, _, err := b.askTopology(ctx)
+	t, err := b.askTopology(ctx)
 	if err == nil {
 		if q, ok := queueIn(t, name); ok {
 			return q, nil
@@ -109,7 +108,7 @@ func (b *Broker) QueueContext(ctx context.Context, name string) (Queue, error) {
 
 // ExchangeContext is Exchange with a context. Errors: ErrNoExchange, and those of StatsContext.
 func (b *Broker) ExchangeContext(ctx context.Context, name string) (Exchange, error) {
-	t, _, err := b.askTopology(ctx)
+	t, err := b.askTopology(ctx)
 	if err == nil {
 		if d, ok := t.Exchange(name); ok {
 			return exchangeOf(d), nil
@@ -121,7 +120,7 @@ func (b *Broker) ExchangeContext(ctx context.Context, name string) (Exchange, er
 
 // DeadLetterQueuesContext is DeadLetterQueues with a context. Errors are those of StatsContext.
 func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]string, error) {
-	t, _, err := b.askTopology(ctx)
+	t, err := b.askTopology(ctx)
 	if err != nil {
 		return nil, errorf("dead-letter queues: %w", err)
 	}
@@ -132,7 +131,7 @@ func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]stri
 func (b *Broker) CheckContext(ctx context.Context, declarations ...Declaration) error {
 	ds, err := converted(declarations, model.ValidateDeclarations)
 	if err == nil {
-		err = backend.AskerOf(b.backend).AskCheck(ctx, ds)
+		err = b.backend.Check(ctx, ds)
 	}
 	if err != nil {
 		return errorf("check: %w%s", err, conflictRemedy(err))
@@ -142,7 +141,7 @@ func (b *Broker) CheckContext(ctx context.Context, declarations ...Declaration) 
 
 // InboxContext is Inbox with a context. Errors: those of Inbox, or one that matches ctx.Err().
 func (b *Broker) InboxContext(ctx context.Context, queue string) (*Inbox, error) {
-	first, n, err := backend.AskerOf(b.backend).AskInbox(ctx, queue)
+	first, n, err := b.backend.FindInbox(ctx, queue)
 	if err != nil {
 		return nil, errorf("inbox of %.255q: %w", queue, err)
 	}

@@ -13,7 +13,7 @@ import (
 //
 // The result is cached until the declarations change, and must not be modified.
 func (b *Broker) DeadLetterQueues() map[string][]string {
-	t, _ := b.backend.Topology()
+	t := b.latestTopology()
 	return b.deadLetterQueuesIn(t)
 }
 

@@ -194,7 +194,7 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 // are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, delay queues, and the Exclusive queues of
 // other brokers with their bindings. A cluster node returns its local view. The call blocks no queue.
 func (b *Broker) Declarations() []Declaration {
-	return declarationsOf(b.backend.Topology())
+	return declarationsOf(b.latestTopology(), b.backend.Session())
 }
 
 func declarationsOf(t *topology.Topology, session model.SessionID) (all []Declaration) {
@@ -240,7 +240,7 @@ func declarationOf(d model.Declaration) Declaration {
 
 // Queue returns the declaration of a queue with its defaults filled in, or false if there is none. Use it as the basis for an Update.
 func (b *Broker) Queue(name string) (Queue, bool) {
-	t, _ := b.backend.Topology()
+	t := b.latestTopology()
 	return queueIn(t, name)
 }
 

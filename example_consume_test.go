@@ -43,7 +43,7 @@ func ExampleSubscription_AckUpTo() {
 	fmt.Println(len(batch))
 	check(s.AckUpTo(batch[1].Tag))
 	check(s.Close()) // gives the third back
-	jobs, _ := b.QueueStats("jobs")
+	jobs := must(b.QueueStatsContext(ctx, "jobs"))
 	fmt.Println(jobs.Acked, jobs.Ready)
 	// Output:
 	// 3
@@ -93,7 +93,7 @@ func ExampleDelivery_AckSync() {
 	d, err := b.Get(ctx, "jobs")
 	check(err)
 	check(d.AckSync(ctx))
-	jobs, _ := b.QueueStats("jobs")
+	jobs := must(b.QueueStatsContext(ctx, "jobs"))
 	fmt.Println(jobs.Acked, jobs.Unacked)
 	// Output: 1 0
 }
@@ -309,7 +309,7 @@ func ExampleWorkOptions_autoExtend() {
 		end()
 		return nil
 	}, bourse.WorkOptions{AutoExtend: true, Timeout: 6 * time.Hour}))
-	q, _ := b.QueueStats("films")
+	q := must(b.QueueStatsContext(ctx, "films"))
 	fmt.Println("missed deadlines:", q.TimedOut)
 	// Output:
 	// cut it: delivery 1, its time is over: false
@@ -407,7 +407,7 @@ func ExampleKind_HandleMany() {
 		return nil // acks the jobs that have not failed
 	})
 	check(b.Work(ctx, "mail", bourse.Mux(onMail), bourse.WorkOptions{Concurrency: 3})) // Concurrency counts jobs
-	s, _ := b.QueueStats("mail")
+	s := must(b.QueueStatsContext(ctx, "mail"))
 	fmt.Println(s.Acked, "acked")
 	// Output:
 	// one request for [ann@example.com bob@example.com]

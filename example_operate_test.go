@@ -17,13 +17,13 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Stats returns a snapshot of all queues.
-func ExampleBroker_Stats() {
+// StatsContext returns a snapshot of all queues.
+func ExampleBroker_StatsContext() {
 	b := memory(bourse.Queue{Name: "jobs"})
 	defer b.Close()
 	check(b.PublishBatch(ctx, make([]bourse.Message, 2))) // to no queue
 	check(b.Publish(ctx, bourse.Message{RoutingKey: "jobs"}))
-	st := b.Stats()
+	st := must(b.StatsContext(ctx))
 	fmt.Println(st.Published, "published,", st.Unroutable, "unroutable")
 	for _, q := range st.Queues {
 		fmt.Println(q.Name, q.Ready, "ready,", q.Consumers, "consumers")
@@ -323,7 +323,8 @@ func ExampleOptions_minFreeDisk() {
 	fmt.Println(b.Close())
 
 	b = open(1 << 60) // no disk has so much
-	fmt.Println(errors.Is(b.Publish(ctx, bourse.Message{RoutingKey: "jobs"}), bourse.ErrDiskFull), b.Stats().Storage.DiskLow)
+	fmt.Println(errors.Is(b.Publish(ctx, bourse.Message{RoutingKey: "jobs"}), bourse.ErrDiskFull),
+		must(b.StatsContext(ctx)).Storage.DiskLow)
 	d, err := b.Get(ctx, "jobs")
 	if err != nil {
 		log.Fatal(err)
@@ -359,7 +360,7 @@ func ExampleOptions_memoryLimit() {
 	impatient, giveUp := context.WithCancel(ctx)
 	published := make(chan error)
 	go func() { published <- b.Publish(impatient, frame) }()
-	for b.Stats().Memory.Waiters == 0 {
+	for must(b.StatsContext(ctx)).Memory.Waiters == 0 {
 		runtime.Gosched()
 	}
 	giveUp()

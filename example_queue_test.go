@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,7 +39,7 @@ func ExampleFairness() {
 		m.RoutingKey = "jobs"
 		check(b.Publish(ctx, m))
 	}
-	st, _ := b.QueueStats("jobs")
+	st := must(b.QueueStatsContext(ctx, "jobs"))
 	fmt.Println(st.Levels[0].Ready, "low,", st.Levels[1].Ready, "high")
 	show(b, "jobs")
 	// Output:
@@ -63,7 +64,7 @@ func ExampleRate() {
 		fmt.Println(string(d.Body))
 		check(d.Ack())
 	}
-	st, _ := b.QueueStats("calls")
+	st := must(b.QueueStatsContext(ctx, "calls"))
 	fmt.Println("next in", time.Until(st.HeldUntil).Round(time.Minute))
 	// Output:
 	// call 0
@@ -136,7 +137,7 @@ func ExampleOverflow_block() {
 
 // onceItWaits calls f when a publisher waits for room in the queue.
 func onceItWaits(b *bourse.Broker, queue string, f func()) {
-	for q, _ := b.QueueStats(queue); q.Waiting == 0; q, _ = b.QueueStats(queue) {
+	for must(b.QueueStatsContext(ctx, queue)).Waiting == 0 {
 		runtime.Gosched()
 	}
 	f()
@@ -175,7 +176,7 @@ func ExampleQueue_autoDelete() {
 	check(err)
 	fmt.Println(string(d.Body))
 	check(s.Close())
-	_, there := b.QueueStats("visitor.17")
+	there := slices.ContainsFunc(must(b.StatsContext(ctx)).Queues, func(q bourse.QueueStats) bool { return q.Name == "visitor.17" })
 	fmt.Println(there)
 	// Output:
 	// hello
@@ -301,7 +302,7 @@ func ExampleRetryAfter() {
 		stop()
 		return bourse.Reject(errors.New("never again"))
 	}, bourse.WorkOptions{}))
-	jobs, _ := b.QueueStats("jobs")
+	jobs := must(b.QueueStatsContext(ctx, "jobs"))
 	fmt.Println(jobs.Delayed, "delayed,", jobs.Dead, "dead")
 	// Output: 1 delayed, 1 dead
 }
@@ -468,7 +469,7 @@ func ExampleSchedule() {
 			fmt.Println(d.ID)
 			check(d.AckSync(ctx))
 		}
-		fmt.Println("passed over:", b.Stats().Schedules[0].Skipped)
+		fmt.Println("passed over:", must(b.StatsContext(ctx)).Schedules[0].Skipped)
 		check(b.Close())
 		clock.Advance(31 * 24 * time.Hour) // a month without a broker
 	}
@@ -503,7 +504,7 @@ func ExampleBroker_Update_schedule() {
 		fmt.Println(d.ID)
 		check(d.Ack())
 	}
-	fmt.Println(b.Stats().Schedules[0].Fired)
+	fmt.Println(must(b.StatsContext(ctx)).Schedules[0].Fired)
 	// Output:
 	// nightly@2030-01-01T03:00:00Z
 	// nightly@2030-01-02T04:00:00Z
@@ -522,7 +523,7 @@ func ExampleMessage_delay() {
 	d, err := s.Next(ctx)
 	check(err)
 	fmt.Printf("%s\n", d.Body)
-	q, _ := b.QueueStats("reminders")
+	q := must(b.QueueStatsContext(ctx, "reminders"))
 	fmt.Println("delayed:", q.Delayed)
 	// Output:
 	// call back
@@ -538,7 +539,7 @@ func ExampleTestClock() {
 	check(b.Declare(ctx, bourse.Queue{Name: "reminders"}))
 	check(b.Publish(ctx, bourse.Message{RoutingKey: "reminders", Delay: 24 * time.Hour}))
 	for range 3 {
-		reminders, _ := b.QueueStats("reminders")
+		reminders := must(b.QueueStatsContext(ctx, "reminders"))
 		fmt.Println(clock.Now().Format(time.DateTime), reminders.Ready)
 		clock.Advance(12 * time.Hour)
 	}

@@ -100,6 +100,12 @@ func check(err error) {
 	}
 }
 
+// must returns the result of a call, after checking its error.
+func must[T any](result T, err error) T {
+	check(err)
+	return result
+}
+
 // show prints and acks the ready messages of the queues.
 func show(b *bourse.Broker, queues ...string) {
 	for _, queue := range queues {
@@ -217,8 +223,8 @@ func ExampleConsistentHash() {
 			check(b.Publish(ctx, bourse.Message{Exchange: "users", RoutingKey: user}))
 		}
 	}
-	one, _ := b.QueueStats("shard-1")
-	two, _ := b.QueueStats("shard-2")
+	one := must(b.QueueStatsContext(ctx, "shard-1"))
+	two := must(b.QueueStatsContext(ctx, "shard-2"))
 	fmt.Println(one.Ready%3, two.Ready%3, one.Ready+two.Ready)
 	// Output: 0 0 12
 }
@@ -234,7 +240,7 @@ func ExampleExchange_alternate() {
 	err := b.Publish(ctx, bourse.Message{Exchange: "strict", RoutingKey: "typo", Mandatory: true})
 	fmt.Println(errors.Is(err, bourse.ErrUnroutable), err)
 	check(b.Publish(ctx, bourse.Message{Exchange: "strict", RoutingKey: "typo"}))
-	fmt.Println(b.Stats().Unroutable)
+	fmt.Println(must(b.StatsContext(ctx)).Unroutable)
 	// Output:
 	// unknown: caught
 	// true bourse: publish to "strict" with key "typo": unroutable
@@ -286,7 +292,7 @@ func ExampleBroker_PublishAsync() {
 	for _, c := range confirms {
 		check(c.Wait(ctx))
 	}
-	jobs, _ := b.QueueStats("jobs")
+	jobs := must(b.QueueStatsContext(ctx, "jobs"))
 	fmt.Println(jobs.Ready)
 	// Output: 100
 }
@@ -347,7 +353,7 @@ func ExampleBroker_PublishAtomic() {
 	fmt.Println(b.PublishAtomic(ctx, []bourse.Message{order, bill}))
 	bill.RoutingKey = "bills"
 	fmt.Println(b.PublishAtomic(ctx, []bourse.Message{order, bill}))
-	for _, q := range b.Stats().Queues {
+	for _, q := range must(b.StatsContext(ctx)).Queues {
 		fmt.Println(q.Name, q.Ready)
 	}
 	// Output:
@@ -413,11 +419,11 @@ func ExampleDedup() {
 	for range 3 {
 		check(b.Publish(ctx, m))
 	}
-	s, _ := b.QueueStats("payments")
+	s := must(b.QueueStatsContext(ctx, "payments"))
 	fmt.Println(s.Ready, "ready,", s.Duplicates, "duplicates")
 	clock.Advance(time.Hour)
 	check(b.Publish(ctx, m))
-	s, _ = b.QueueStats("payments")
+	s = must(b.QueueStatsContext(ctx, "payments"))
 	fmt.Println(s.Ready, "ready")
 	// Output:
 	// 1 ready, 2 duplicates
@@ -514,17 +520,17 @@ func ExampleMessage_transient() {
 	if err := b.Declare(ctx, bourse.Queue{Name: "van-7"}); err != nil {
 		log.Fatal(err)
 	}
-	written := b.Stats().Storage.Records
+	written := must(b.StatsContext(ctx)).Storage.Records
 	for _, body := range []string{"52.51 N", "52.52 N"} {
 		if err := b.Publish(ctx, bourse.Message{RoutingKey: "van-7", Body: []byte(body), Transient: true}); err != nil {
 			log.Fatal(err)
 		}
 	}
-	fmt.Println("records:", b.Stats().Storage.Records-written)
+	fmt.Println("records:", must(b.StatsContext(ctx)).Storage.Records-written)
 	if err := b.Publish(ctx, bourse.Message{RoutingKey: "van-7", Body: []byte("deliver order 1")}); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("records:", b.Stats().Storage.Records-written)
+	fmt.Println("records:", must(b.StatsContext(ctx)).Storage.Records-written)
 	s, err := b.Subscribe(ctx, "van-7", bourse.SubscribeOptions{Prefetch: 2})
 	if err != nil {
 		log.Fatal(err)
@@ -561,7 +567,7 @@ func ExampleCompression() {
 		d, err := b.Get(ctx, "reports")
 		check(err)
 		fmt.Println("the same body:", bytes.Equal(d.Body, body), "- a tenth of its size is enough:",
-			b.Stats().Storage.Written < uint64(len(body)/10))
+			must(b.StatsContext(ctx)).Storage.Written < uint64(len(body)/10))
 		check(b.Close())
 		check(os.RemoveAll(dir))
 	}

@@ -94,7 +94,7 @@ type Binding struct {
 
 // Exchange returns the declaration of an exchange, or false if there is none. A cluster node returns its local view.
 func (b *Broker) Exchange(name string) (Exchange, bool) {
-	t, _ := b.backend.Topology()
+	t := b.latestTopology()
 	d, ok := t.Exchange(name)
 	return exchangeOf(d), ok
 }

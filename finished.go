@@ -59,7 +59,7 @@ func (b *Broker) Finished(ctx context.Context, queue string, opts FinishedOption
 	all := FinishedJobs{Jobs: make([]FinishedJob, len(page.Jobs))}
 	for i, j := range page.Jobs {
 		if names == nil && len(j.Status.Where) > 0 {
-			names, _, err = backend.AskerOf(b.backend).AskTopology(ctx)
+			names, err = b.backend.Topology(ctx)
 			if err != nil {
 				return FinishedJobs{}, errorf("finished jobs of %.255q: %w", queue, err)
 			}

@@ -81,9 +81,13 @@ type LevelStats struct {
 }
 
 // QueueStats returns a snapshot of one queue, or false if it does not exist.
+//
+// If the server of a remote broker does not answer within 5 seconds, the result is false. QueueStatsContext returns an error instead.
 func (b *Broker) QueueStats(queue string) (QueueStats, bool) {
-	q, ok := b.backend.QueueStats(queue)
-	return queueStatsOf(&q), ok
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	q, err := b.backend.QueueStats(ctx, queue)
+	return queueStatsOf(&q), err == nil
 }
 
 // CurrentStats is QueueStats for a caller that must see its own effects. The snapshot includes every publish that was confirmed on any
@@ -205,8 +209,13 @@ type ConsumerStats struct {
 }
 
 // Consumers returns the subscriptions of a queue on all nodes, oldest first and shard by shard. An unknown queue has none.
+//
+// If the server of a remote broker does not answer within 5 seconds, the result is empty. ConsumersContext returns an error instead.
 func (b *Broker) Consumers(queue string) []ConsumerStats {
-	return convertEach(b.backend.Consumers(queue), consumerStatsOf)
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	all, _ := b.backend.Consumers(ctx, queue)
+	return convertEach(all, consumerStatsOf)
 }
 
 func consumerStatsOf(c *model.ConsumerStats) ConsumerStats {

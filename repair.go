@@ -107,7 +107,11 @@ func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, 
 		return 0, 0, err
 	}
 	defer func() { _ = b.Close() }() // it was only read
-	for _, q := range b.Stats().Queues {
+	stats, err := b.StatsContext(ctx)
+	if err != nil {
+		return 0, 0, err
+	}
+	for _, q := range stats.Queues {
 		for m, err := range b.Browse(ctx, q.Name, BrowseOptions{}) {
 			switch {
 			case err == nil:

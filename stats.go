@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -34,8 +35,12 @@ type Stats struct {
 }
 
 // Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
+//
+// If the server of a remote broker does not answer within 5 seconds, the result is empty. StatsContext returns an error instead.
 func (b *Broker) Stats() Stats {
-	s := b.backend.Stats()
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	s, _ := b.backend.Stats(ctx)
 	return b.statsOf(&s)
 }
 

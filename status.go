@@ -147,7 +147,7 @@ func (b *Broker) statusOf(ctx context.Context, t *backend.Tracked, err error) (S
 	}
 	var names *topology.Topology
 	if len(t.Where) > 0 { // over a connection this is another round trip
-		names, _, err = backend.AskerOf(b.backend).AskTopology(ctx)
+		names, err = b.backend.Topology(ctx)
 		if err != nil {
 			return Status{}, err
 		}

@@ -34,7 +34,7 @@ func (s *server) purgeQueue(r *request) (any, error) {
 	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
-	before, _ := s.b.QueueStats(r.name) // Purge returns only a total.
+	before, _ := r.read.QueueStats(r.name) // Purge returns only a total.
 	n, err := s.b.Purge(r.ctx, r.name)
 	return struct {
 		Purged    int `json:"purged"`

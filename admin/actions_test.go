@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func TestActionsOnAllThatMatch(t *testing.T) {
@@ -69,7 +70,7 @@ func TestInterruptedCancel(t *testing.T) {
 	f := newFixture(t, bourse.Queue{Name: "q"})
 	f.sendMany("q", 3000, bourse.Message{})
 	ctx, cancel := context.WithCancel(f.ctx)
-	f.ctx = endingContext{ctx, cancel, func() bool { s, _ := f.b.QueueStats("q"); return s.Cancelled >= 600 }}
+	f.ctx = endingContext{ctx, cancel, func() bool { s, _ := inspect.QueueStats(t, f.b, "q"); return s.Cancelled >= 600 }}
 	o := f.decoded(f.serve("POST /queues/q/cancel?all=true"))
 	f.clock.Advance(0)
 	assert.Contains(t, []any{"interrupted", "unknown_outcome"}, o.at("error.type"))

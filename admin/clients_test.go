@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
@@ -39,7 +40,7 @@ func newClientsFixture(t *testing.T) *fixture {
 		require.NoError(t, err)
 	}
 	testenv.Until(t, func() bool {
-		all := f.b.Stats().Clients
+		all := inspect.Stats(t, f.b).Clients
 		return all[0].Delivered == 2 && all[1].Published == 3 && all[1].Pending == 0
 	})
 	return f
@@ -87,7 +88,7 @@ func TestTokensAndAwaitedQueuesAreShown(t *testing.T) {
 	idle := func(context.Context, *bourse.Delivery) error { return nil }
 	_, err = c.StartWork(f.ctx, "mial", idle, bourse.WorkOptions{WaitForQueue: true})
 	require.NoError(t, err)
-	testenv.Until(t, func() bool { return len(f.b.Stats().Clients[0].AwaitedQueues) == 1 })
+	testenv.Until(t, func() bool { return len(inspect.Stats(t, f.b).Clients[0].AwaitedQueues) == 1 })
 
 	f.ok("GET /clients").has(t, `{"clients.0.previous_secret":true,"clients.0.token_expires":"2200-01-02T03:04:05Z",
 		"clients.0.awaited_queues":["mial"]}`)

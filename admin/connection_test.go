@@ -96,7 +96,6 @@ func TestDeniedThroughConnection(t *testing.T) {
 type spy struct {
 	backend.Backend
 	backend.Connection
-	backend.Asker
 	calls      atomic.Int64
 	purge      error
 	noActivity bool
@@ -104,43 +103,38 @@ type spy struct {
 
 func (f *fixture) spied() (*fixture, *spy) {
 	parts := backend.PartsOf(f.b)
-	s := &spy{Backend: parts.Backend, Connection: parts.Backend.(backend.Connection), Asker: backend.AskerOf(parts.Backend)}
+	s := &spy{Backend: parts.Backend, Connection: parts.Backend.(backend.Connection)}
 	return f.on(backend.NewBroker(s, parts.Clock, parts.Log).(*bourse.Broker)), s
 }
 
 func (s *spy) Purge(context.Context, string) (int, error) { return 0, s.purge }
 
-func (s *spy) AskStats(ctx context.Context) (backend.Stats, error) {
+func (s *spy) Stats(ctx context.Context) (backend.Stats, error) {
 	s.calls.Add(1)
-	return s.Asker.AskStats(ctx)
+	return s.Backend.Stats(ctx)
 }
 
-func (s *spy) AskQueueStats(ctx context.Context, queue string) (backend.QueueStats, error) {
+func (s *spy) QueueStats(ctx context.Context, queue string) (backend.QueueStats, error) {
 	s.calls.Add(1)
-	return s.Asker.AskQueueStats(ctx, queue)
+	return s.Backend.QueueStats(ctx, queue)
 }
 
-func (s *spy) AskConsumers(ctx context.Context, queue string) ([]model.ConsumerStats, error) {
+func (s *spy) Consumers(ctx context.Context, queue string) ([]model.ConsumerStats, error) {
 	s.calls.Add(1)
-	return s.Asker.AskConsumers(ctx, queue)
+	return s.Backend.Consumers(ctx, queue)
 }
 
-func (s *spy) AskTopology(ctx context.Context) (*topology.Topology, model.SessionID, error) {
+func (s *spy) Topology(ctx context.Context) (*topology.Topology, error) {
 	s.calls.Add(1)
-	return s.Asker.AskTopology(ctx)
+	return s.Backend.Topology(ctx)
 }
 
-func (s *spy) Topology() (*topology.Topology, model.SessionID) {
-	s.calls.Add(1)
-	return s.Backend.Topology()
-}
-
-func (s *spy) AskActivity(ctx context.Context, queues []string) (backend.Activity, error) {
+func (s *spy) Activity(ctx context.Context, queues []string) (backend.Activity, error) {
 	s.calls.Add(1)
 	if s.noActivity {
 		return backend.Activity{}, remote.ErrDisconnected
 	}
-	return s.Asker.AskActivity(ctx, queues)
+	return s.Backend.Activity(ctx, queues)
 }
 
 func TestRoundTripsAreBounded(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // These are the requests of a broker's API as it is commonly drawn, with RabbitMQ's words.
@@ -62,7 +63,7 @@ func TestDeclareAndPublish(t *testing.T) {
 	f.ok(`DELETE /bindings { "exchange": "events", "queue": "orders", "routing_key": "order.*.created" }`)
 	f.ok("DELETE /exchanges/events?if_unused=true")
 	f.ok("DELETE /queues/orders")
-	assert.Empty(t, f.b.Declarations())
+	assert.Empty(t, inspect.Declarations(t, f.b))
 }
 
 func TestSettingsReadBack(t *testing.T) {
@@ -107,7 +108,7 @@ func TestSettingsReadBack(t *testing.T) {
 		f.ok("PATCH /queues/q " + string(read.Settings))
 		f.ok("PATCH /queues/q {}")
 		require.NoError(t, f.b.Check(q), "%s", read.Settings)
-		stored, _ := f.b.Queue("q")
+		stored, _ := inspect.Queue(t, f.b, "q")
 		require.Equal(t, q.Note, stored.Note)
 		f.ok("DELETE /queues/q")
 	}
@@ -147,7 +148,7 @@ func TestPatchDeadLetterFlags(t *testing.T) {
 	} {
 		f := newFixture(t, bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}})
 		f.ok("PATCH /queues/q " + patch)
-		q, _ := f.b.Queue("q")
+		q, _ := inspect.Queue(t, f.b, "q")
 		require.Equal(t, want, q.DeadLetter, patch)
 	}
 }
@@ -168,7 +169,7 @@ func TestExchangesAndBindingsReadBack(t *testing.T) {
 		require.NoError(t, err)
 		to.ok("PUT /exchanges/h " + from.serve("GET /exchanges/h").Body.String())
 		to.ok("PUT /bindings " + string(binding))
-		require.Equal(t, from.b.Declarations(), to.b.Declarations())
+		require.Equal(t, inspect.Declarations(t, from.b), inspect.Declarations(t, to.b))
 	}
 	q := bourse.Queue{Name: "q"}
 	from, to := newFixture(t, ex, q, bourse.Binding{Exchange: "e", Queue: "q", Key: "k", Note: "m"}), newFixture(t, q)
@@ -176,7 +177,7 @@ func TestExchangesAndBindingsReadBack(t *testing.T) {
 	require.NoError(t, err)
 	to.ok("PUT /exchanges/e " + from.serve("GET /exchanges/e").Body.String())
 	to.ok("PUT /bindings " + string(binding))
-	require.Equal(t, from.b.Declarations(), to.b.Declarations())
+	require.Equal(t, inspect.Declarations(t, from.b), inspect.Declarations(t, to.b))
 
 	const put = `PUT /exchanges/e {"type":"topic","alternate_exchange":"a","auto_delete":true,"internal":true,"durable":false}`
 	to.ok(put).has(t, `{"note":"n"}`)
@@ -320,7 +321,7 @@ func TestRefusals(t *testing.T) {
 		assert.Contains(t, f.fails(c.kind, c.field, c.line).text("error.message"), c.field)
 	}
 	assert.Equal(t, 1, f.stats("q").Ready)
-	assert.Len(t, f.b.Declarations(), 2)
+	assert.Len(t, inspect.Declarations(t, f.b), 2)
 }
 
 func TestPublishToFullQueues(t *testing.T) {

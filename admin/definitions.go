@@ -2,11 +2,13 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/definitions"
 	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 func init() { amqpdefs.Parse = definitions.ReadForServer }
@@ -90,9 +92,19 @@ func (o DefinitionsOptions) Import(ctx context.Context, b *bourse.Broker, r io.R
 	return publicDefinitions(result), err
 }
 
-// ExportDefinitions calls WriteDefinitions with all declarations of b.
+// ExportDefinitions calls WriteDefinitions with all declarations of b. It fails, and writes nothing, if b is a client of package remote
+// whose server does not answer within 5 seconds.
 func ExportDefinitions(b *bourse.Broker, w io.Writer, vhost string) ([]Omission, error) {
-	return WriteDefinitions(w, vhost, b.Declarations()...)
+	source := backend.PartsOf(b).Backend
+	ctx, cancel := source.Briefly(context.Background())
+	defer cancel()
+	all, err := b.DeclarationsContext(ctx)
+	if _, remote := source.(backend.Remote); !remote && errors.Is(err, bourse.ErrClosed) {
+		all = b.Declarations() //nolint:forbidigo // a closed broker in this process still has its declarations
+	} else if err != nil {
+		return nil, err
+	}
+	return WriteDefinitions(w, vhost, all...)
 }
 
 // WriteDefinitions writes declarations as a file that RabbitMQ imports, for the virtual host vhost, default "/". It

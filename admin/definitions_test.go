@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/definitions"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
@@ -77,7 +78,7 @@ func TestDefinitionsDefaultIsThatOfEarlierReleases(t *testing.T) {
 		require.Equal(t, admintest.AsImported(flagsEarlier...), importInto(t, b, flagsFile).Declarations)
 	}
 	f.ok("POST /definitions " + flagsFile)
-	require.Equal(t, b.Declarations(), f.b.Declarations())
+	require.Equal(t, inspect.Declarations(t, b), inspect.Declarations(t, f.b))
 }
 
 func TestDefinitionsFlags(t *testing.T) {
@@ -123,7 +124,7 @@ func TestDefinitionsFlags(t *testing.T) {
 		require.Equal(t, []string{"exchange flags durable", "policy p pattern", "policy q pattern"}, notesOf(t, d))
 	}
 	f.ok("POST /definitions?amqp=true " + flagsFile)
-	require.Equal(t, b.Declarations(), f.b.Declarations())
+	require.Equal(t, inspect.Declarations(t, b), inspect.Declarations(t, f.b))
 	for _, flag := range []string{`,"internal":true`, `,"auto_delete":true}`} {
 		edited := strings.Replace(flagsFile, flag, strings.Replace(flag, "true", "false", 1), 1)
 		_, err := forAMQP.Import(t.Context(), b, strings.NewReader(edited))
@@ -133,12 +134,12 @@ func TestDefinitionsFlags(t *testing.T) {
 
 func TestDefinitionsFlagsKeepEarlierImports(t *testing.T) {
 	f := newFixture(t, flagsEarlier...)
-	before := f.b.Declarations()
+	before := inspect.Declarations(t, f.b)
 	aboutTimeout := func(note string) bool { return strings.HasSuffix(note, " consumer-timeout") }
 	require.Equal(t, flagsLeftOut, slices.DeleteFunc(notesOf(t, importForAMQP(t, f.b, flagsFile)), aboutTimeout))
 	f.ok("POST /definitions?dry_run=true&amqp=true " + flagsFile)
 	importForAMQP(t, f.b, `{"metadata":{"default_queue_type":"stream"},`+flagsFile[1:])
-	require.Equal(t, before, f.b.Declarations())
+	require.Equal(t, before, inspect.Declarations(t, f.b))
 
 	f.ok(`PATCH /queues/key {"dead_letter_empty_key":true}`) // the remedy that the note names
 	require.NotContains(t, notesOf(t, importForAMQP(t, f.b, flagsFile)), "queue key dead-letter-routing-key")
@@ -188,7 +189,7 @@ func TestDefinitionsRoundTripOnOneBroker(t *testing.T) {
 		bourse.Exchange{Name: "amq.topic", Kind: bourse.Topic, Alternate: "fan"}, bourse.Binding{Exchange: "amq.topic", Queue: "plain"},
 		bourse.Queue{Name: "dangling", DeadLetter: bourse.DeadLetter{Exchange: "amq.fanout"}},
 		bourse.Exchange{Name: "loose", Alternate: "amq.headers"})...)
-	before := f.b.Declarations()
+	before := inspect.Declarations(t, f.b)
 	for _, query := range []string{"", "?vhost=shop"} {
 		response := f.serve("GET /definitions" + query).Body.String()
 		var parts struct{ Definitions json.RawMessage }
@@ -196,7 +197,7 @@ func TestDefinitionsRoundTripOnOneBroker(t *testing.T) {
 		for _, body := range []string{response, string(parts.Definitions)} {
 			f.ok("POST /definitions?dry_run=true " + body)
 			f.ok("POST /definitions " + body)
-			require.Equal(t, before, f.b.Declarations())
+			require.Equal(t, before, inspect.Declarations(t, f.b))
 		}
 	}
 	empty := newFixture(t)
@@ -209,7 +210,7 @@ func TestDefinitionsRoundTripToAnotherBroker(t *testing.T) {
 	var report struct{ Omissions []admin.Omission }
 	require.NoError(t, json.Unmarshal(to.serve("POST /definitions "+response).Body.Bytes(), &report))
 	require.Equal(t, from.ok("GET /definitions").at("definitions"), to.ok("GET /definitions").at("definitions"))
-	require.Equal(t, slices.DeleteFunc(from.b.Declarations(), func(d bourse.Declaration) bool {
+	require.Equal(t, slices.DeleteFunc(inspect.Declarations(t, from.b), func(d bourse.Declaration) bool {
 		switch d := d.(type) {
 		case bourse.Exchange:
 			return d.Name == "amq.x"
@@ -219,7 +220,7 @@ func TestDefinitionsRoundTripToAnotherBroker(t *testing.T) {
 			return d.Queue == "mine" || d.Queue == "other" || d.Queue == "passing"
 		}
 		return true
-	}), to.b.Declarations())
+	}), inspect.Declarations(t, to.b))
 	require.Subset(t, omitted(t, report.Omissions), []string{
 		"export amq.x exchange", "export mine queue", "export amq.q queue", "export fan -> mine binding", "export match -> other binding",
 		"export match -> passing binding", "export hash -> other binding", "export nightly schedule",

@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
@@ -149,7 +150,7 @@ func TestProblemsNameFlowsOnlyForAdministrators(t *testing.T) {
 	far := newFixture(t, bourse.Queue{Name: "q"}, bourse.Queue{Name: "idle"})
 	far.startTroubledFlows()
 	near := far.dialled(remote.ServerOptions{Authorize: func(a remote.Access) bool { return a.Action == remote.Connect }})
-	attention := near.b.Stats().Flows.Attention
+	attention := inspect.Stats(t, near.b).Flows.Attention
 	require.Len(t, attention, 4)
 	for _, a := range attention {
 		assert.Empty(t, a.Flow, fmt.Sprint(a))

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -92,7 +93,7 @@ func TestAnyName(t *testing.T) {
 		answer, err := server.Client().Do(r)
 		require.NoError(t, err)
 		require.NoError(t, answer.Body.Close())
-		assert.Empty(t, f.b.Declarations(), name)
+		assert.Empty(t, inspect.Declarations(t, f.b), name)
 	}
 	f.ok("GET /exchanges/-?name=").has(t, `{"name":"","type":"direct"}`)
 	f.fails("invalid", "name", "PUT /exchanges/-?name=")
@@ -111,7 +112,7 @@ func TestGuards(t *testing.T) {
 			readOnly.ok(line)
 			continue
 		}
-		state := func() string { return fmt.Sprint(f.b.Stats().Queues, f.b.Declarations()) }
+		state := func() string { return fmt.Sprint(inspect.Stats(t, f.b).Queues, inspect.Declarations(t, f.b)) }
 		before := state()
 		readOnly.fails("read_only", "", line)
 		f.fails("cross_origin", "", line, "Sec-Fetch-Site", "cross-site")

@@ -20,6 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -45,7 +46,7 @@ func TestNullResetsASetting(t *testing.T) {
 func TestNothingIsIgnored(t *testing.T) {
 	f := newFixture(t, bourse.Queue{Name: "q"}, bourse.Exchange{Name: "e"})
 	f.send("q", bourse.Message{ID: "m", Body: []byte("stays"), Headers: map[string]any{"a": 1}})
-	state := func() string { return fmt.Sprint(f.ok("GET /queues/q/messages"), f.b.Declarations()) }
+	state := func() string { return fmt.Sprint(f.ok("GET /queues/q/messages"), inspect.Declarations(t, f.b)) }
 	before := state()
 	const send, edit = "POST /queues/q/messages", "PATCH /queues/q/messages/1"
 	for _, c := range []struct{ field, says, line string }{

@@ -18,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
@@ -223,7 +224,7 @@ func TestSettingsForJobs(t *testing.T) {
 		"dedup":{"until_started":true,"on_duplicate":"debounce","max_ids":100},"status":{"window_ms":1000,"max_bytes":65536,"list":true}}`
 	f, other := newFixture(t), newFixture(t)
 	f.ok("PUT /queues/q "+settings).has(t, settings)
-	q, _ := f.b.Queue("q")
+	q, _ := inspect.Queue(t, f.b, "q")
 	assert.Equal(t, []any{4, true, 5, true, bourse.DebounceWaiting, true},
 		[]any{q.Concurrency, q.BackoffFreesGroup, q.GroupRate.Deliveries, q.Dedup.UntilStarted, q.Dedup.OnDuplicate, q.Status.List})
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -75,7 +76,7 @@ func TestOverviewOfAFullDisk(t *testing.T) {
 func TestOverviewOfFullMemory(t *testing.T) {
 	f := newFixtureWith(t, bourse.Options{MemoryLimit: 8 << 20}, bourse.Queue{Name: "q", Transient: true})
 	f.send("q", bourse.Message{Body: make([]byte, 8<<20)})
-	answer := f.later("POST /queues/q/messages {}", func() bool { return f.b.Stats().Memory.Waiters == 1 })
+	answer := f.later("POST /queues/q/messages {}", func() bool { return inspect.Stats(t, f.b).Memory.Waiters == 1 })
 	f.ok("GET /overview").has(t, `{"problems.0.kind":"memory_full","memory.full":true}`)
 	f.clock.Advance(time.Minute)
 	answer().has(t, `{"error.type":"memory_full"}`)

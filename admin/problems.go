@@ -351,6 +351,7 @@ func findAtPrefetch(from *availability.Reader, queues []bourse.QueueStats) map[s
 
 	var lookups sync.WaitGroup
 	run := func(lookup func()) { lookup() }
+	suspects = slices.DeleteFunc(suspects, func(q *bourse.QueueStats) bool { return q.Stale }) // No node can list their consumers.
 	if from.IsRemote() {
 		slices.SortStableFunc(suspects, func(x, y *bourse.QueueStats) int { return cmp.Compare(y.Ready, x.Ready) })
 		suspects = suspects[:min(len(suspects), maxRemoteLookups)]

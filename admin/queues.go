@@ -207,7 +207,11 @@ func (s *server) getQueue(r *request) (any, error) {
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),
 		History: s.history.toJSON(r.name, span), MessagesHidden: !viewOf(r.Request).reads(r.name),
 	}
-	for _, c := range r.read.Consumers(r.name) {
+	var consumers []bourse.ConsumerStats
+	if !stats.Stale { // The page of a queue without a majority must open, and says that it is stale.
+		consumers = r.read.Consumers(r.name)
+	}
+	for _, c := range consumers {
 		j.Consumers = append(j.Consumers, consumerJSON{c.ID, c.Prefetch, c.Unacked, c.Priority, atPrefetch(c), c.Standby, holders[c.ID]})
 	}
 	for _, l := range stats.Levels {

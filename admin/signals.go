@@ -94,7 +94,7 @@ func (s *server) signalError(r *request, err error) error {
 }
 
 func (s *server) unknownJob(r *request) error {
-	if _, declared := s.b.Queue(r.name); !declared {
+	if _, declared := r.read.Queue(r.name); !declared {
 		return apierror.New("not_found", "there is no job %.255q, since there is no queue %.255q", r.job, r.name)
 	}
 	return apierror.New("not_found", "there is no job %.255q in the queue %.255q", r.job, r.name)

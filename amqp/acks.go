@@ -165,8 +165,8 @@ func (ch *channel) awaitSettlements() {
 	for queue := range ch.unsettled {
 		if before, err := c.broker.CurrentStats(ctx, queue); err == nil && before.Dying > 0 {
 			c.timers.poll(ctx, func() bool {
-				now, exists := c.broker.QueueStats(queue)
-				return !exists || now.Dying == 0 || now.Dead-uint64(now.Dying) >= before.Dead
+				now, err := c.broker.QueueStatsContext(ctx, queue)
+				return err != nil || now.Dying == 0 || now.Dead-uint64(now.Dying) >= before.Dead
 			})
 		}
 	}

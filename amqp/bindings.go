@@ -164,7 +164,11 @@ func (c *connection) validateBinding(b bourse.Binding, args frame.Table) error {
 // unbindEarlier deletes the binding that a broker without variants has made for b. Only its note shows the arguments.
 func (c *connection) unbindEarlier(ctx context.Context, b bourse.Binding) error {
 	b.Headers = nil
-	if t, _ := backend.PartsOf(c.broker).Backend.Topology(); t.BindingNote(route.Binding(b)) != b.Note {
+	t, err := backend.PartsOf(c.broker).Backend.Topology(ctx)
+	if err != nil {
+		return err
+	}
+	if t.BindingNote(route.Binding(b)) != b.Note {
 		return nil
 	}
 	return c.broker.Delete(ctx, b)

@@ -25,6 +25,7 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
@@ -108,7 +109,7 @@ func TestVHostsAndPermissions(t *testing.T) {
 	p.declare(method{Queue: "ann.q"})
 	p.call(method{ID: frame.ExchangeDeclare, Exchange: "ann.x", Type: "direct"}, frame.ExchangeDeclareOk)
 	require.NoError(t, shop.Check(bourse.Exchange{Name: "ann.x", Transient: true}))
-	require.Empty(t, root.Declarations())
+	require.Empty(t, inspect.Declarations(t, root))
 	for reason, ms := range map[string][]method{
 		"configure access to queue 'secret'": {
 			{ID: frame.QueueDeclare, Queue: "secret"}, {ID: frame.QueueDeclare, Queue: "secret", Passive: true},
@@ -443,7 +444,7 @@ func TestShutdownWaitsForAcks(t *testing.T) {
 	p.delivered("a")
 	done := make(chan error)
 	go func() { done <- s.server.Shutdown(ctx) }() // ends after the ack; awaited below
-	testenv.Until(t, func() bool { return s.broker.Consumers("jobs")[0].Prefetch == 0 })
+	testenv.Until(t, func() bool { return inspect.Consumers(t, s.broker, "jobs")[0].Prefetch == 0 })
 	p.quiet()
 	p.ack(1)
 	p.dropped(connectionForced, "shutdown")

@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -104,7 +105,7 @@ func TestPrefetchPerChannel(t *testing.T) {
 			p.qos(1, global)
 			p.send(method{ID: frame.BasicAck, Multiple: true})
 			p.gets(1)
-			require.Len(t, s.broker.Consumers("q"), 2)
+			require.Len(t, inspect.Consumers(t, s.broker, "q"), 2)
 			brokertest.Elapse(holdInterval)
 			require.Equal(t, 300-43, p.ready("q"), "no consumer has more than it has sent")
 		})

@@ -75,7 +75,7 @@ func (f definer) Remove(name string) {
 }
 
 func (f definer) Check(ctx context.Context, def *amqpdefs.VHost, b *bourse.Broker) error {
-	missing, _, err := newVHost(f.server, def.Name, b).undeclared(newDefinition(def))
+	missing, _, err := newVHost(f.server, def.Name, b).undeclared(ctx, newDefinition(def))
 	if err == nil {
 		_, err = b.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, missing...)
 	}
@@ -92,7 +92,7 @@ func (f definer) Declare(ctx context.Context, name string) (out amqpdefs.Outcome
 		return out, err
 	}
 	var missing []bourse.Declaration
-	missing, out.Warnings, err = v.undeclared(v.defined.Load())
+	missing, out.Warnings, err = v.undeclared(ctx, v.defined.Load())
 	if err != nil || len(missing) == 0 {
 		return out, err
 	}
@@ -110,7 +110,11 @@ func (f definer) Enforce(ctx context.Context, name string) (out amqpdefs.Outcome
 	if v == nil {
 		return out, bourse.ErrNotFound
 	}
-	for _, d := range v.broker.Declarations() {
+	all, err := v.broker.DeclarationsContext(ctx)
+	if err != nil {
+		return out, err
+	}
+	for _, d := range all {
 		switch d := d.(type) {
 		case bourse.Exchange:
 			err = v.enforceOnExchange(ctx, d.Name, &out)
@@ -133,7 +137,10 @@ func (v *vhost) declarer() *connection {
 
 // undeclared returns the exchanges and queues of d that the broker lacks, and all bindings. As in RabbitMQ, what exists keeps its
 // arguments, and each difference is a warning.
-func (v *vhost) undeclared(d *definition) (missing []bourse.Declaration, warnings []string, err error) {
+func (v *vhost) undeclared(ctx context.Context, d *definition) (missing []bourse.Declaration, warnings []string, err error) {
+	if err := v.learnNode(ctx); err != nil {
+		return nil, nil, err
+	}
 	c := v.declarer()
 	warn := func(difference error) {
 		if difference != nil {
@@ -148,7 +155,11 @@ func (v *vhost) undeclared(d *definition) (missing []bourse.Declaration, warning
 		if err != nil {
 			return nil, nil, errors.New(reasonOf(err))
 		}
-		if have, exists := v.broker.Exchange(e.Name); exists {
+		have, err := v.broker.ExchangeContext(ctx, e.Name)
+		if unlessGone(err) != nil {
+			return nil, nil, err
+		}
+		if err == nil {
 			warn(compareExchange(r, want, d.exchangeAsDeclared(have)))
 			warn(compareHashing(r, want, have))
 			otherKind[e.Name] = have.Kind != want.Kind
@@ -156,7 +167,11 @@ func (v *vhost) undeclared(d *definition) (missing []bourse.Declaration, warning
 			missing = append(missing, d.newExchange(want, m))
 		}
 	}
-	missing = append(missing, v.undeclaredBuiltIn(d)...)
+	used, err := v.undeclaredBuiltIn(ctx, d)
+	if err != nil {
+		return nil, nil, err
+	}
+	missing = append(missing, used...)
 	for _, q := range d.Queues {
 		r := v.queue(q.Name)
 		m := &frame.Method{Durable: q.Durable, AutoDelete: q.AutoDelete, Table: tableOf(q.Arguments)}
@@ -164,7 +179,11 @@ func (v *vhost) undeclared(d *definition) (missing []bourse.Declaration, warning
 		if err != nil {
 			return nil, nil, errors.New(reasonOf(err))
 		}
-		if have, exists := v.broker.Queue(q.Name); exists {
+		have, err := v.broker.QueueContext(ctx, q.Name)
+		if unlessGone(err) != nil {
+			return nil, nil, err
+		}
+		if err == nil {
 			warn(want.compare(r, v.queueAsDeclared(d, have)))
 			continue
 		}
@@ -194,9 +213,13 @@ func compareHashing(r resource, want, have bourse.Exchange) error {
 }
 
 // undeclaredBuiltIn returns the built-in exchanges that the broker lacks, and that have a binding or a policy.
-func (v *vhost) undeclaredBuiltIn(d *definition) (missing []bourse.Declaration) {
+func (v *vhost) undeclaredBuiltIn(ctx context.Context, d *definition) (missing []bourse.Declaration, _ error) {
 	for _, name := range slices.Sorted(maps.Keys(builtIn)) {
-		if _, exists := v.broker.Exchange(name); exists || d.exchanges[name] != nil {
+		_, err := v.broker.ExchangeContext(ctx, name)
+		if unlessGone(err) != nil {
+			return nil, err
+		}
+		if err == nil || d.exchanges[name] != nil {
 			continue
 		}
 		x := bourse.Exchange{Name: name, Kind: builtIn[name], Alternate: d.alternateOf(name, nil)}
@@ -205,7 +228,7 @@ func (v *vhost) undeclaredBuiltIn(d *definition) (missing []bourse.Declaration) 
 			missing = append(missing, x)
 		}
 	}
-	return missing
+	return missing, nil
 }
 
 // reasonOf returns the text of an error without an AMQP reply code.

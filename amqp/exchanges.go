@@ -152,10 +152,11 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	if err != nil && !errors.Is(err, bourse.ErrPrecondition) {
 		return err
 	}
-	if have, ok := v.broker.Exchange(r.name); ok { // a concurrent declaration may have won
-		return cmp.Or(compareExchange(r, x, defined.exchangeAsDeclared(have)), err)
+	have, lookupErr := v.broker.ExchangeContext(ctx, r.name) // a concurrent declaration may have won
+	if lookupErr != nil {
+		return cmp.Or(err, unlessGone(lookupErr))
 	}
-	return err
+	return cmp.Or(compareExchange(r, x, defined.exchangeAsDeclared(have)), err)
 }
 
 func compareExchange(r resource, x, have bourse.Exchange) error {

@@ -31,7 +31,11 @@ func (ch *channel) onGet(m *frame.Method) error {
 	}
 	out := prepare(d, ch.termsOfGet(&q), &account, nil)
 	account.Release()
-	stats, _ := c.broker.QueueStats(q.Name)
+	stats, err := c.broker.QueueStatsContext(ctx, q.Name)
+	if unlessGone(err) != nil {
+		out.requeue()
+		return err
+	}
 	c.mu.Lock()
 	ch.checkRedeliveryLocked(d)
 	open := ch.openLocked()

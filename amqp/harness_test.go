@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -74,13 +75,13 @@ func charged(s *Server) int64 {
 func (s *testServer) until(queue string, ready, unacked int) {
 	s.t.Helper()
 	testenv.Until(s.t, func() bool {
-		stats, _ := s.broker.QueueStats(queue)
+		stats, _ := inspect.QueueStats(s.t, s.broker, queue)
 		return stats.Ready == ready && stats.Unacked == unacked
 	}, "the counts of", queue)
 }
 
 func (s *testServer) has(queue string) bool {
-	_, ok := s.broker.Queue(queue)
+	_, ok := inspect.Queue(s.t, s.broker, queue)
 	return ok
 }
 

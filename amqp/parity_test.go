@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -125,7 +126,7 @@ func TestGroupHeader(t *testing.T) {
 	limited := method{Queue: "q", Table: table(amqpnote.GroupConcurrency, 2, amqpnote.GroupRate, 600, amqpnote.GroupRatePeriod, 60_000)}
 	p.declare(limited)
 	p.declare(method{Queue: "q"})
-	q, _ := s.broker.Queue("q")
+	q, _ := inspect.Queue(t, s.broker, "q")
 	require.Equal(t, bourse.Rate{Deliveries: 600, Per: time.Minute, Burst: 600}, q.GroupRate)
 	for i, tenant := range []any{7, "7", []byte("7"), "other"} {
 		require.True(t, p.confirmed(method{RoutingKey: "q"}, withHeaders(bourse.GroupHeader, tenant), strconv.Itoa(i)))
@@ -299,7 +300,7 @@ func TestEarlierDeclarationsAreUpgraded(t *testing.T) {
 	unlock := s.server.vhosts["/"].lockName("a") // holds up the upgrade, which takes the queues in order
 	require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "a"}))
 	declare()
-	changed, _ := b.Queue("changed")
+	changed, _ := inspect.Queue(t, b, "changed")
 	require.False(t, changed.StrictLimits || changed.QuorumPriorities)
 	changed.MaxRetries = 3
 	require.NoError(t, b.Update(t.Context(), changed))
@@ -308,8 +309,8 @@ func TestEarlierDeclarationsAreUpgraded(t *testing.T) {
 	unlock()
 
 	testenv.Until(t, func() bool {
-		q, _ := b.Queue("q")
-		x, _ := b.Exchange("x")
+		q, _ := inspect.Queue(t, b, "q")
+		x, _ := inspect.Exchange(t, b, "x")
 		return q.StrictLimits && q.QuorumPriorities && x.Delayed
 	}, "the upgrade")
 	declare()

@@ -143,9 +143,9 @@ func (v *vhost) createDeclared(c *connection, want declaredQueue, m *frame.Metho
 // enforceOnQueue brings a queue in line with the policies. The caller holds lockName.
 func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.Outcome) error {
 	d, r := v.defined.Load(), v.queue(name)
-	have, exists := v.broker.Queue(name)
-	if !exists {
-		return nil
+	have, err := v.broker.QueueContext(ctx, name)
+	if err != nil {
+		return unlessGone(err)
 	}
 	typ, declared, known := d.declaredArguments(have)
 	if !known {
@@ -213,7 +213,7 @@ func unmanaged(r resource) string {
 }
 
 func unlessGone(err error) error {
-	if isAny(err, bourse.ErrNotFound, bourse.ErrQueueGone) {
+	if isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange, bourse.ErrQueueGone) {
 		return nil
 	}
 	return err
@@ -307,9 +307,9 @@ func (d *definition) exchangeAsDeclared(x bourse.Exchange) bourse.Exchange {
 // enforceOnExchange brings an exchange in line with the policies.
 func (v *vhost) enforceOnExchange(ctx context.Context, name string, out *amqpdefs.Outcome) error {
 	d, r := v.defined.Load(), v.exchange(name)
-	have, exists := v.broker.Exchange(name)
-	if !exists {
-		return nil
+	have, err := v.broker.ExchangeContext(ctx, name)
+	if err != nil {
+		return unlessGone(err)
 	}
 	declared, known := d.exchangeArguments(have)
 	want := have

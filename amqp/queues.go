@@ -93,8 +93,14 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 	if shards := len(stats.Shards); shards > 0 { // a consumer subscribes to every shard
 		stats.Consumers = (stats.Consumers + shards - 1) / shards
 	}
-	if stats.Consumers > 1 && ch.hidesStandby(r.name) {
-		stats.Consumers = 1
+	if stats.Consumers > 1 {
+		q, err := c.vhost.readQueue(r.name)
+		if unlessGone(err) != nil {
+			return err
+		}
+		if hidesStandby(q) {
+			stats.Consumers = 1
+		}
 	}
 	ch.answer(m, &frame.Method{
 		ID: frame.QueueDeclareOk, Queue: unescape(r.name), Messages: count32(stats.Ready), Consumers: count32(stats.Consumers),
@@ -103,8 +109,7 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 }
 
 // hidesStandby reports whether a queue counts only its active consumer, as RabbitMQ's quorum queues do.
-func (ch *channel) hidesStandby(name string) bool {
-	q, _ := ch.conn.broker.Queue(name)
+func hidesStandby(q bourse.Queue) bool {
 	return q.SingleActiveConsumer && amqpnote.Parse(q.Note).Type == "quorum"
 }
 
@@ -121,9 +126,9 @@ func (c *connection) countQueue(name string) (bourse.QueueStats, error) {
 // renewQueue restarts the Expires timer of a queue, as a passive declare does in RabbitMQ.
 func (c *connection) renewQueue(name string) error {
 	defer c.vhost.lockName(name)()
-	q, ok := c.broker.Queue(name)
-	if !ok || q.Expires == 0 {
-		return nil
+	q, err := c.vhost.readQueue(name)
+	if err != nil || q.Expires == 0 {
+		return unlessGone(err)
 	}
 	ctx, cancel := c.call()
 	defer cancel()

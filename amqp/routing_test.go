@@ -42,7 +42,8 @@ func TestArgumentsTellBindingsApart(t *testing.T) {
 			for _, args := range variants {
 				p.boundQueue("q", exchange, "k", args...)
 			}
-			whole, _ := backend.PartsOf(s.broker).Backend.Topology()
+			whole, err := backend.PartsOf(s.broker).Backend.Topology(t.Context())
+			require.NoError(t, err)
 			earlier := whole.AppendFor(nil, model.Known{Through: engine.FeatureAMQP})
 			for want, encoded := range map[int][]byte{3: whole.AppendTo(nil), 1: earlier} {
 				decoded, err := topology.Decode(encoded)

@@ -14,8 +14,7 @@ func (v *vhost) currentSession() uint64 {
 	case v.remote != nil:
 		return v.remote.Sessions()
 	case v.clustered():
-		_, session := backend.PartsOf(v.broker).Backend.Topology()
-		return uint64(session)
+		return uint64(backend.PartsOf(v.broker).Backend.Session())
 	}
 	return 0
 }

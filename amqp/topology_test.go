@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -59,7 +60,7 @@ func TestQueueArguments(t *testing.T) {
 		{Exchange: "amq.direct", EmptyKey: true}: table("x-dead-letter-exchange", "amq.direct", "x-dead-letter-routing-key", ""),
 		{DefaultExchange: true}:                  table("x-dead-letter-exchange", ""),
 	} {
-		q, _ := s.broker.Queue(p.declare(method{Table: args}).Queue)
+		q, _ := inspect.Queue(t, s.broker, p.declare(method{Table: args}).Queue)
 		require.Equal(t, want, q.DeadLetter)
 		p.declare(method{Queue: q.Name, Table: args})
 		p.refused(method{ID: frame.QueueDeclare, Queue: q.Name}, preconditionFailed, "inequivalent arg 'x-dead-letter-exchange'")
@@ -100,7 +101,7 @@ func TestSettingsFromGoDoNotLockOutClients(t *testing.T) {
 	exchange.Table = nil
 	p.refused(queue, preconditionFailed, "inequivalent arg")
 	p.refused(exchange, preconditionFailed, "'alternate-exchange'")
-	q, _ = s.broker.Queue("own")
+	q, _ = inspect.Queue(t, s.broker, "own")
 	require.Equal(t, `{"type":"classic","durable":true,"digest":"20y9ggfgy0wv1"}`, q.Note, "this is a stored format")
 }
 
@@ -114,7 +115,7 @@ func TestArgumentsWithoutEffectAreLogged(t *testing.T) {
 	require.NoError(t, s.server.Shutdown(ctx))
 	require.Equal(t, 1, strings.Count(log.String(), "\n"), log.String())
 	require.Contains(t, log.String(), `has no effect" detail=x-queue-mode queue=a`)
-	q, _ := s.broker.Queue("b")
+	q, _ := inspect.Queue(t, s.broker, "b")
 	require.Contains(t, q.Note, `"arguments":{"x-queue-mode":"lazy"}`)
 }
 
@@ -163,7 +164,7 @@ func TestAutoDeleteQueue(t *testing.T) {
 	p := s.connect()
 	for _, durable := range []bool{false, true} {
 		p.declare(method{Queue: "q", Durable: durable, AutoDelete: true})
-		q, _ := s.broker.Queue("q")
+		q, _ := inspect.Queue(t, s.broker, "q")
 		require.Equal(t, !durable, q.Transient)
 		first, second := p.consume(method{Queue: "q"}), p.consume(method{Queue: "q"})
 		p.call(method{ID: frame.BasicCancel, ConsumerTag: first}, frame.BasicCancelOk)
@@ -269,7 +270,7 @@ func TestInternalExchange(t *testing.T) {
 func TestAutoDeleteExchange(t *testing.T) {
 	s := newTestServer(t, bourse.Exchange{Name: "of-go"})
 	p := s.connect()
-	exists := func(name string) bool { _, ok := s.broker.Exchange(name); return ok }
+	exists := func(name string) bool { _, ok := inspect.Exchange(t, s.broker, name); return ok }
 	for _, name := range []string{"outer", "inner"} {
 		p.call(method{ID: frame.ExchangeDeclare, Exchange: name, Type: "direct", AutoDelete: true}, frame.ExchangeDeclareOk)
 	}

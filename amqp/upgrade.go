@@ -110,8 +110,8 @@ func (v *vhost) upgradeExchange(ctx context.Context, x bourse.Exchange) (changed
 	if x.Delayed || typeOf(x) != amqpnote.Delayed {
 		return false, nil
 	}
-	if now, _ := v.broker.Exchange(x.Name); now != x { // Reconcile would bring a deleted exchange back.
-		return false, nil
+	if now, err := v.broker.ExchangeContext(ctx, x.Name); err != nil || now != x { // Reconcile would bring a deleted exchange back.
+		return false, unlessGone(err)
 	}
 	x.Delayed = true
 	_, err := v.broker.Reconcile(ctx, bourse.ReconcileOptions{}, x)
@@ -124,9 +124,13 @@ func (v *vhost) upgradeQueue(ctx context.Context, q bourse.Queue) (changed bool,
 	if !lacks {
 		return false, nil
 	}
-	t, session := backend.PartsOf(v.broker).Backend.Topology()
+	source := backend.PartsOf(v.broker).Backend
+	t, err := source.Topology(ctx)
+	if err != nil {
+		return false, err
+	}
 	def, exists := t.Queue(q.Name)
-	if !exists || def.Note != q.Note || !def.Equal(t.Declared(def)) || t.LockedFor(session, def) != nil {
+	if !exists || def.Note != q.Note || !def.Equal(t.Declared(def)) || t.LockedFor(source.Session(), def) != nil {
 		return false, nil
 	}
 	return true, unlessGone(v.broker.Update(ctx, want))

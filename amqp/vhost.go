@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // temporarySet is the Queue.AtomicSet of a cluster's transient, auto-delete and expiring queues. It puts them into one Raft group, so that
@@ -23,9 +24,9 @@ type vhost struct {
 	server *Server
 	name   string
 	broker *bourse.Broker
-	node   uint64        // 0 unless the broker is in a cluster
 	remote *remoteBroker // nil unless it is a client of package remote
 
+	node     atomic.Pointer[uint64]     // 0 unless the broker is in a cluster; nil until learnNode has succeeded
 	defined  atomic.Pointer[definition] // nil without a definitions file
 	upgrades upgradeState
 	starting atomic.Bool // the topology of that file may not exist yet
@@ -40,25 +41,87 @@ type vhost struct {
 }
 
 func newVHost(s *Server, name string, b *bourse.Broker) *vhost {
-	return &vhost{server: s, name: name, broker: b, node: b.Stats().Cluster.Node, remote: remoteOf(b), owners: map[string]*connection{}}
+	v := &vhost{server: s, name: name, broker: b, remote: remoteOf(b), owners: map[string]*connection{}}
+	ctx, cancel := v.briefly()
+	defer cancel()
+	_ = v.learnNode(ctx) // unavailable tries again, and admits no client until it succeeds
+	return v
 }
 
-func (v *vhost) clustered() bool { return v.node != 0 }
+// learnNode finds out whether the broker is in a cluster, which decides how queues are declared.
+func (v *vhost) learnNode(ctx context.Context) error {
+	if v.node.Load() != nil {
+		return nil
+	}
+	stats, err := v.broker.StatsContext(ctx)
+	if err == nil {
+		v.node.Store(new(stats.Cluster.Node))
+	}
+	return err
+}
+
+func (v *vhost) clustered() bool {
+	node := v.node.Load()
+	return node != nil && *node != 0
+}
+
+// briefly returns the context for a query that is repeated later if it fails.
+func (v *vhost) briefly() (context.Context, context.CancelFunc) {
+	return backend.PartsOf(v.broker).Backend.Briefly(context.Background())
+}
+
+// lookupContext returns the context for reading a declaration. Only a remote broker waits, so the others need no timer.
+func (v *vhost) lookupContext() (context.Context, context.CancelFunc) {
+	if v.remote == nil {
+		return context.Background(), func() {}
+	}
+	return v.server.timers.within(v.server.running, callTimeout)
+}
+
+func (v *vhost) readQueue(name string) (bourse.Queue, error) {
+	ctx, cancel := v.lookupContext()
+	defer cancel()
+	return v.broker.QueueContext(ctx, name)
+}
+
+// isGone reports whether the broker says that a queue does not exist. It is false if the broker does not answer.
+func (v *vhost) isGone(queue string) bool {
+	ctx, cancel := v.briefly()
+	defer cancel()
+	_, err := v.broker.QueueContext(ctx, queue)
+	return errors.Is(err, bourse.ErrNotFound)
+}
 
 // unavailable returns the reason why the clients of v should connect to another node, or nil. A node that has lost its lease has also lost
 // its consumers and exclusive queues. A node that only waits for a leader still has them, and keeps its clients.
 func (v *vhost) unavailable() error {
-	leased := func(n bourse.NodeStats) bool { return n.Node == v.node && n.Lease > 0 }
+	ctx, cancel := v.briefly()
+	defer cancel()
 	switch health := v.broker.Health(); {
 	case !health.Live:
 		return bourse.ErrClosed
 	case health.Ready:
+		return asUnavailable(v.learnNode(ctx))
 	case !v.clustered(): // the broker is shutting down, or is a client of package remote that has lost its server
-		return &exception{code: connectionForced, reason: unavailableReason, cause: errors.New(health.WhyNotReady)}
-	case !slices.ContainsFunc(v.broker.Stats().Cluster.Nodes, leased):
+		return asUnavailable(errors.New(health.WhyNotReady))
+	}
+	stats, err := v.broker.StatsContext(ctx)
+	if err != nil {
+		return asUnavailable(err)
+	}
+	leased := func(n bourse.NodeStats) bool { return n.Node == *v.node.Load() && n.Lease > 0 }
+	if !slices.ContainsFunc(stats.Cluster.Nodes, leased) {
 		return bourse.ErrNoQuorum
 	}
 	return nil
+}
+
+// asUnavailable returns the exception for a broker that does not answer, or nil if cause is nil.
+func asUnavailable(cause error) error {
+	if cause == nil || errors.Is(cause, bourse.ErrClosed) {
+		return cause
+	}
+	return &exception{code: connectionForced, reason: unavailableReason, cause: cause}
 }
 
 func (v *vhost) queue(name string) resource    { return resource{"queue", name, v.name} }
@@ -81,16 +144,16 @@ func (v *vhost) cleanUp(r resource, call func(context.Context) error) {
 
 // findQueue returns a queue that c may use. The errors match bourse.ErrNotFound and bourse.ErrLocked.
 func (v *vhost) findQueue(c *connection, name string) (bourse.Queue, error) {
-	q, ok := v.broker.Queue(name)
-	if !ok && v.clustered() { // Check asks the other nodes
+	q, err := v.readQueue(name)
+	if errors.Is(err, bourse.ErrNotFound) && v.clustered() { // Check asks the other nodes
 		if err := v.broker.Check(bourse.Queue{Name: name}); err != nil && !isAny(err, bourse.ErrPrecondition, bourse.ErrInvalid) {
 			return q, err
 		}
-		q, ok = v.broker.Queue(name)
+		q, err = v.readQueue(name)
 	}
 	switch {
-	case !ok:
-		return q, bourse.ErrNotFound
+	case err != nil:
+		return q, err
 	case q.Exclusive && v.ownerOf(name) != c:
 		return q, bourse.ErrLocked
 	}
@@ -148,8 +211,14 @@ func (v *vhost) deleteQueuesOf(c *connection) {
 			delete(v.owners, name)
 		}
 		v.mu.Unlock()
-		if q, _ := v.broker.Queue(name); owned && q.Exclusive {
-			v.cleanUp(v.queue(name), func(ctx context.Context) error { return v.broker.Delete(ctx, q) })
+		if owned {
+			v.cleanUp(v.queue(name), func(ctx context.Context) error {
+				q, err := v.broker.QueueContext(ctx, name)
+				if err != nil || !q.Exclusive {
+					return unlessGone(err)
+				}
+				return v.broker.Delete(ctx, q)
+			})
 		}
 		unlock()
 	}
@@ -161,7 +230,7 @@ func (v *vhost) forgetIfGone(queue string) {
 		return
 	}
 	defer v.lockName(queue)()
-	if _, exists := v.broker.Queue(queue); !exists {
+	if v.isGone(queue) {
 		v.checkSession()
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -175,7 +244,7 @@ func (v *vhost) sweep() {
 	names := slices.Collect(maps.Keys(v.owners))
 	v.mu.Unlock()
 	for _, name := range names {
-		if _, exists := v.broker.Queue(name); !exists {
+		if v.isGone(name) {
 			v.forgetIfGone(name)
 		}
 	}
@@ -183,15 +252,14 @@ func (v *vhost) sweep() {
 
 // findExchange returns the exchange with that name. If there is none, the error matches bourse.ErrNoExchange.
 func (v *vhost) findExchange(name string) (bourse.Exchange, error) {
-	x, ok := v.broker.Exchange(name)
-	if !ok && v.clustered() {
+	ctx, cancel := v.lookupContext()
+	defer cancel()
+	x, err := v.broker.ExchangeContext(ctx, name)
+	if errors.Is(err, bourse.ErrNoExchange) && v.clustered() {
 		if err := v.broker.Check(bourse.Exchange{Name: name}); err != nil && !isAny(err, bourse.ErrPrecondition, bourse.ErrInvalid) {
 			return x, err
 		}
-		x, ok = v.broker.Exchange(name)
+		return v.broker.ExchangeContext(ctx, name)
 	}
-	if !ok {
-		return x, bourse.ErrNoExchange
-	}
-	return x, nil
+	return x, err
 }

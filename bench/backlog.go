@@ -113,8 +113,11 @@ func (f *floor) scan(n int, to chan<- delivery) error {
 
 // brokerDrain consumes and acks the messages of the first queue one by one.
 func (b *Bench) brokerDrain(limit) (int, []time.Duration, error) {
-	stats, ok := b.broker.QueueStats(wideName(0))
-	if !ok || stats.Ready == 0 {
+	stats, err := b.broker.QueueStatsContext(b.ctx, wideName(0))
+	if err != nil {
+		return 0, nil, err
+	}
+	if stats.Ready == 0 {
 		return 0, nil, errors.New("the queue is empty")
 	}
 	s, err := b.takeAndAck(stats.Ready)

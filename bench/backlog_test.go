@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: a round with a deep queue does what its figures claim. Method: afterwards each message of the floor was stored and acked once, and
@@ -34,7 +36,7 @@ func TestBacklog(t *testing.T) {
 				t.Fatalf("message %d was stored %d times and acked %d times", seq, published[seq], n)
 			}
 		}
-		if s, _ := b.broker.QueueStats(wideName(0)); s.Ready+s.Unacked != 0 {
+		if s, _ := inspect.QueueStats(t, b.broker, wideName(0)); s.Ready+s.Unacked != 0 {
 			t.Errorf("%d messages are left", s.Ready+s.Unacked)
 		}
 		all = append(all, d)

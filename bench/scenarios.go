@@ -145,10 +145,16 @@ func Open(cfg Config) (*Bench, error) {
 		return nil, errors.Join(err, b.broker.Close())
 	}
 	// The broker preallocates its log in the background. The floor and the bare log have done so already.
-	for b.broker.Stats().Storage.Bytes < prepared {
+	for {
+		stats, err := b.broker.StatsContext(b.ctx)
+		if err != nil {
+			return b, err
+		}
+		if stats.Storage.Bytes >= prepared {
+			return b, b.warm()
+		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	return b, b.warm()
 }
 
 // Close closes the floor, the bare log and the broker. The caller removes the directory.
@@ -169,19 +175,31 @@ func wideName(i int) string { return "w" + strconv.Itoa(i) }
 // calibrate measures what the broker writes for a publish and for an ack.
 func (b *Bench) calibrate() (recordSizes, error) {
 	const n = 1000
-	start := b.broker.Stats().Storage.Written
+	start, err := b.written()
+	if err != nil {
+		return recordSizes{}, err
+	}
 	if _, _, err := b.publishBatch(limit{messages: n}); err != nil {
 		return recordSizes{}, err
 	}
-	published := b.broker.Stats().Storage.Written
+	published, err := b.written()
+	if err != nil {
+		return recordSizes{}, err
+	}
 	s, err := b.takeAndAck(n)
 	if err != nil {
 		return recordSizes{}, err
 	}
-	acked := b.broker.Stats().Storage.Written
+	acked, err := b.written()
 	return recordSizes{
 		publish: max(int(published-start)/n, logHeader+b.cfg.Payload), ack: max(int(acked-published)/n, logHeader),
-	}, s.Close()
+	}, errors.Join(err, s.Close())
+}
+
+// written returns the bytes that the broker has written to its log.
+func (b *Bench) written() (uint64, error) {
+	stats, err := b.broker.StatsContext(b.ctx)
+	return stats.Storage.Written, err
 }
 
 // warm runs full cycles until the broker's log reuses files that were written before.

@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/boursetest"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // recipeBroker is the b of the recipes. Its Work returns at once, and leaves the jobs to RunAll.
@@ -211,7 +212,7 @@ func TestRecipeMiddleware(t *testing.T) {
 	require.Equal(t, []string{"stray mail 0s failed 1", "slow mail 0s failed 1", "slow mail 1m0s"}, formatRuns(b.RunAll()))
 	b.RequirePublished(bourse.ParkingQueue, "stray")
 	require.Contains(t, log.String(), `took=1m0s err="context deadline exceeded"`)
-	k := b.Activity().Kinds[0]
+	k := inspect.Activity(t, b.Broker.Broker).Kinds[0]
 	require.Equal(t, []uint64{1, 1, 1}, []uint64{k.Done, k.Failed, k.Rejected})
 }
 
@@ -247,7 +248,7 @@ func TestRecipeShards(t *testing.T) {
 	})
 	put(t, b.Broker, "orders", "second", bourse.Message{GroupID: "customer-42"})
 	require.Equal(t, []string{"first orders 0s", "second orders 0s"}, formatRuns(b.RunAll()))
-	s, _ := b.QueueStats("orders")
+	s, _ := inspect.QueueStats(t, b.Broker.Broker, "orders")
 	require.True(t, slices.ContainsFunc(s.Shards, func(shard bourse.QueueStats) bool { return shard.Acked == 2 }))
 }
 
@@ -276,7 +277,7 @@ func TestRecipeRetryAnEnqueue(t *testing.T) {
 		}
 		return err
 	})
-	s, _ := b.QueueStats("mail")
+	s, _ := inspect.QueueStats(t, b.Broker.Broker, "mail")
 	require.Equal(t, []int{2, 1}, []int{b.calls, s.Ready})
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/boursetest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func TestEachRoutingRecipeHasATest(t *testing.T) {
@@ -94,7 +95,7 @@ func TestRoutingRecipeAlternateExchange(t *testing.T) {
 
 // broadcastQueues returns the queues of the instances.
 func broadcastQueues(b *boursetest.Broker) (names []string) {
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(inspect.OrPanic, b.Broker).Queues {
 		if strings.HasPrefix(q.Name, "broadcast.") {
 			names = append(names, q.Name)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/storage"
@@ -91,7 +92,7 @@ func TestJournalsAndSleepsSurvive(t *testing.T) {
 		},
 		"a checkpoint": func(b *bourse.Broker, fs *storage.MemFS) (*bourse.Broker, *bourse.TestClock) {
 			require.NoError(t, b.Compact(t.Context()))
-			require.NotZero(t, b.Stats().Storage.Checkpoints)
+			require.NotZero(t, inspect.Stats(t, b).Storage.Checkpoints)
 			return openAt(t, powerCut(fs), later)
 		},
 		"a backup and a repair": func(b *bourse.Broker, _ *storage.MemFS) (*bourse.Broker, *bourse.TestClock) {
@@ -178,11 +179,11 @@ func TestAStepCostsOneCommit(t *testing.T) {
 		defer disk.SetLatency(0)
 		begin, calls := time.Now(), 0
 		runOne(t, b, func(ctx context.Context, r *durable.Run) error {
-			before := b.Stats().Storage
+			before := inspect.Stats(t, b).Storage
 			for i := range steps {
 				require.NoError(t, step(ctx, r, fmt.Sprint(i), &calls, r.Key("k")+strings.Repeat("v", 1000)))
 			}
-			after := b.Stats().Storage
+			after := inspect.Stats(t, b).Storage
 			require.Equal(t, []uint64{steps, steps}, []uint64{after.Records - before.Records, after.Syncs - before.Syncs})
 			require.Less(t, after.Written-before.Written, uint64(steps*1200), "a commit has more than its own entry")
 			require.Equal(t, steps*fsync, time.Since(begin).Round(fsync))
@@ -298,7 +299,7 @@ func TestAResentSignalIsNeverNotFound(t *testing.T) {
 		if finishes {
 			runOne(t, b, func(ctx context.Context, r *durable.Run) error { return await(ctx, r, 0) })
 		}
-		require.NoError(t, b.Disconnect(t.Context(), b.Stats().Clients[0].ID))
+		require.NoError(t, b.Disconnect(t.Context(), inspect.Stats(t, b).Clients[0].ID))
 		err := <-result
 		require.EqualValues(t, 2, signals.Load())
 		require.Equal(t, []bool{!finishes, finishes, false},

@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: each mistake of a handler has a stated result, and none skips or repeats work silently. Method: boursetest, whose clock skips the
@@ -239,7 +240,7 @@ func TestASuspensionIsNoError(t *testing.T) {
 	require.Equal(t, []any{true, nil, false}, []any{runs[0].Suspended, runs[0].Err, runs[1].Suspended})
 	require.Contains(t, runs[0].String(), ": suspended")
 	require.Regexp(t, `^\S+ level=INFO msg="job suspended" .*took=0s\n\S+ level=INFO msg="job done" .*took=0s\n$`, log.String())
-	kind := b.Activity().Kinds[0]
+	kind := inspect.Activity(t, b.Broker).Kinds[0]
 	require.Equal(t, []uint64{1, 1, 0}, []uint64{kind.Done, kind.Released, kind.Failed})
 	result, err := total.Wait(t.Context(), b, id)
 	require.NoError(t, err)

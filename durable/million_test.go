@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -41,7 +42,7 @@ func TestAMillionSuspendedJobs(t *testing.T) {
 	suspended.Wait()
 	stop()
 	require.NoError(t, w.Wait(ctx))
-	counted := b.Stats().Memory.Waiting
+	counted := inspect.Stats(t, b).Memory.Waiting
 	require.NoError(t, b.Close())
 
 	begin := time.Now()
@@ -49,15 +50,15 @@ func TestAMillionSuspendedJobs(t *testing.T) {
 	b = brokertest.Open(t, bourse.Options{Dir: dir, Clock: clock})
 	t.Logf("%d jobs reopen in %v", n, time.Since(begin))
 	stats := brokertest.Stats(t, b, "orders")
-	require.Equal(t, []any{n, uint64(0), counted}, []any{stats.Suspended, stats.Failed, b.Stats().Memory.Waiting})
+	require.Equal(t, []any{n, uint64(0), counted}, []any{stats.Suspended, stats.Failed, inspect.Stats(t, b).Memory.Waiting})
 	require.Less(t, counted*int64(million/n), int64(defaultLimit*3/4), "publishers would not resume once they were blocked")
 
 	// A TestClock ticks by itself when it is advanced, so 60 hours are compared with no time at all. The first hour may have one tick
 	// for an ack deadline that has ended, since timers are not moved back.
 	recordsIn := func(d time.Duration) uint64 {
-		before := b.Stats().Storage.Records
+		before := inspect.Stats(t, b).Storage.Records
 		clock.Advance(d)
-		return b.Stats().Storage.Records - before
+		return inspect.Stats(t, b).Storage.Records - before
 	}
 	recordsIn(time.Hour)
 	require.Equal(t, recordsIn(0), recordsIn(60*time.Hour), "idle jobs write to the log")
@@ -74,7 +75,7 @@ func TestAMillionSuspendedJobs(t *testing.T) {
 	require.NoError(t, err)
 	testenv.Until(t, func() bool {
 		clock.Advance(0)
-		return b.Stats().Memory.Waiting == 0
+		return inspect.Stats(t, b).Memory.Waiting == 0
 	})
 	heap := -growth()
 	t.Logf("counted %d bytes a job, %d MiB in all; the heap had %d bytes a job", counted/int64(n), counted>>20, heap/int64(n))

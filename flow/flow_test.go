@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
@@ -291,7 +292,7 @@ func TestBatchMemory(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, batch.Close(ctx))
 	testenv.Until(t, func() bool { return brokertest.Stats(t, b, "q").Ready == n })
-	memory := b.Stats().Memory
+	memory := inspect.Stats(t, b).Memory
 	took, counted := liveHeap()-before, memory.Waiting+memory.IDs
 	t.Logf("%d jobs take %d MB, of which %d MB are caches; MemoryLimit counts %d MB", n, took/1e6, memory.Cached/1e6, counted/1e6)
 	require.Less(t, took, int64(100e6))

@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -71,7 +72,7 @@ func TestOnFailureWaitsForTheFsyncOfTheFailure(t *testing.T) {
 		require.NoError(t, err)
 		ready := func() int {
 			synctest.Wait()
-			s, _ := b.QueueStats("q")
+			s, _ := inspect.QueueStats(t, b, "q")
 			return s.Ready
 		}
 		disk.Hang()

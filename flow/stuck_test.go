@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -116,7 +117,7 @@ func TestABatchThatWaitsForRoomStaysOpen(t *testing.T) {
 		}
 		require.NoError(t, b.WorkOne(ctx, "q", func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{}))
 
-		for !b.Stats().Memory.Full {
+		for !inspect.Stats(t, b).Memory.Full {
 			short, cancel := context.WithTimeout(ctx, time.Second)
 			_ = b.Publish(short, bourse.Message{RoutingKey: "filler", Body: make([]byte, 1<<20)})
 			cancel()
@@ -148,13 +149,13 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 		require.NoError(t, err)
 		batch := newBatch(t, b, flow.Flow{ID: "f"}, jobs)
 		synctest.Wait()
-		require.Greater(t, b.Stats().Memory.DoneSteps, int64(8<<20))
+		require.Greater(t, inspect.Stats(t, b).Memory.DoneSteps, int64(8<<20))
 		require.NoError(t, batch.Add(ctx, flow.NewJob(number, jobs)))
 		require.NoError(t, batch.Close(ctx))
 		for range 5 { // most of the limit is still free
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "other", Body: make([]byte, 1<<20)}))
 		}
-		require.Empty(t, b.Stats().Pinned)
+		require.Empty(t, inspect.Stats(t, b).Pinned)
 
 		_, err = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{})
 		require.NoError(t, err)
@@ -183,7 +184,7 @@ func TestStuckFlowsKeepAwaitedResults(t *testing.T) {
 			require.NoError(t, newBatch(t, b, flow.Flow{ID: id, OnSuccess: inQueue("calls").Job}, jobs).Close(ctx))
 			brokertest.Elapse(24 * time.Hour)
 		}
-		require.Greater(t, b.Stats().Memory.IDs, int64(flow.MaxDoneBytes))
+		require.Greater(t, inspect.Stats(t, b).Memory.IDs, int64(flow.MaxDoneBytes))
 		for _, id := range []string{"first", "second"} {
 			_, err = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{IDs: []string{id + "/1"}})
 			require.NoError(t, err)

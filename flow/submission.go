@@ -183,7 +183,7 @@ func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps 
 
 // declaredName returns the name of the declared queue, given that name or the name of one of its shards.
 func (s *submission) declaredName(ctx context.Context, queue string) string {
-	t, _, err := backend.AskerOf(s.Backend).AskTopology(ctx)
+	t, err := s.Backend.Topology(ctx)
 	if err != nil { // the name has the answer too, unless it only looks like that of a shard
 		return model.DeclaredName(queue)
 	}
@@ -227,7 +227,7 @@ func (s *submission) checkQueues(ctx context.Context, steps []Step) error {
 		if _, err := s.Backend.Resolve(ctx, queue, true); err != nil {
 			return errtext.Errorf("step %q: queue %q: %w", steps[i].Name, queue, err)
 		}
-		t, _, err := backend.AskerOf(s.Backend).AskTopology(ctx)
+		t, err := s.Backend.Topology(ctx)
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/otelbourse"
 	"github.com/boursemq/bourse/remote"
 )
@@ -32,7 +33,7 @@ func TestTraceCrossesConnection(t *testing.T) {
 	require.NoError(t, server.Declare(t.Context(), bourse.Queue{Name: "q"}))
 	publisher, sent := client()
 	worker, handled := client()
-	require.Len(t, server.Stats().Clients, 2)
+	require.Len(t, inspect.Stats(t, server).Clients, 2)
 
 	_, err := publisher.Enqueue(t.Context(), "q", bourse.Message{})
 	require.NoError(t, err)

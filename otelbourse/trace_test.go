@@ -26,6 +26,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/otelbourse"
 )
 
@@ -96,7 +97,7 @@ func (t *traced) work(queue string, h bourse.Handler) {
 
 func (t *traced) stats() bourse.QueueStats {
 	synctest.Wait()
-	s, _ := t.b.QueueStats("q")
+	s, _ := inspect.QueueStats(t, t.b.Broker, "q")
 	return s
 }
 

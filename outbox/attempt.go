@@ -51,6 +51,7 @@ type refusal struct {
 type attempt struct {
 	relay    *relay
 	topology *topology.Topology
+	outdated error  // why topology is only the last known one; nil: it is recent
 	jobs     []*job // each belongs to the goroutine that sends it
 
 	mu     sync.Mutex         // guards the fields below; leaf lock
@@ -60,7 +61,7 @@ type attempt struct {
 }
 
 // newAttempt decodes and routes rows, in which each lane is in order.
-func (r *relay) newAttempt(rows []*row) *attempt {
+func (r *relay) newAttempt(ctx context.Context, rows []*row) *attempt {
 	a := &attempt{relay: r, lanes: map[int64]*refusal{}, routes: map[int64]*refusal{}}
 	ownIDs := false
 	for _, row := range rows {
@@ -78,7 +79,12 @@ func (r *relay) newAttempt(rows []*row) *attempt {
 		}
 		ownIDs = ownIDs || hasOwnID(&j.message)
 	}
-	a.topology = r.recentTopology(ownIDs)
+	recent, err := r.recentTopology(ctx, ownIDs)
+	a.topology = recent
+	if err != nil {
+		a.topology = r.parts.Backend.Known()
+		a.outdated = errtext.Errorf("the broker's declarations cannot be read: %w", err)
+	}
 	for _, j := range a.jobs {
 		if j.refusal == nil {
 			a.findRoute(j)
@@ -89,14 +95,15 @@ func (r *relay) newAttempt(rows []*row) *attempt {
 
 // recentTopology returns the topology. A client of package remote knows none until it asks its server, so it asks once a second, or
 // whenever the result must be fresh.
-func (r *relay) recentTopology(fresh bool) *topology.Topology {
+func (r *relay) recentTopology(ctx context.Context, fresh bool) (*topology.Topology, error) {
 	now := r.timers.Time()
 	if asked := r.topologyAsked.Load(); !fresh && asked != nil && now.Sub(*asked) < time.Second {
-		return r.parts.Backend.Known()
+		return r.parts.Backend.Known(), nil
 	}
 	r.topologyAsked.Store(&now)
-	t, _ := r.parts.Backend.Topology()
-	return t
+	ctx, cancel := r.parts.Backend.Briefly(ctx)
+	defer cancel()
+	return r.parts.Backend.Topology(ctx)
 }
 
 // findRoute sets the targets and the route of j. For a job with a generated ID they only decide which jobs are tried together, so a

@@ -173,7 +173,7 @@ func (t *term) retry(m *mover, h *hold, adds int) error {
 		t.holds.remove(h, adds)
 		return nil
 	}
-	a := t.newAttempt(rows)
+	a := t.newAttempt(t.grace, rows)
 	err = t.move(m, a)
 	pause := h.advance(a.jobs, more)
 	t.holds.schedule(h, t.timers.Time().Add(pause), a.routes[routeOf(h.id)])

@@ -109,7 +109,7 @@ func (t *term) moveNew(m *mover) (found, more bool, err error) {
 	if len(rows) == 0 {
 		return false, more, err
 	}
-	a := t.newAttempt(rows)
+	a := t.newAttempt(t.grace, rows)
 	t.holds.copyRefusals(a)
 	return true, more, t.move(m, a)
 }

@@ -91,6 +91,9 @@ func (t *term) noteUnique(a *attempt) error {
 		if j.refusal != nil || !hasOwnID(&j.message) {
 			continue
 		}
+		if a.outdated != nil { // Its queue may exist, or have become one that needs notes.
+			return a.outdated
+		}
 		a.refuseUnknown(j)
 		notes, replaces := a.notesOf(j)
 		all = append(all, notes...)

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
@@ -192,9 +193,9 @@ func TestAutoPrefetchSavesTheRoundTrip(t *testing.T) {
 				require.EqualValues(s, jobs, stats.Acked)
 				require.Less(s, stats.Released, uint64(20), "only the excess of the start is requeued")
 
-				written := s.b.Stats().Storage.Records
+				written := inspect.Stats(t, s.b).Storage.Records
 				brokertest.Elapse(time.Minute)
-				require.Equal(s, written, s.b.Stats().Storage.Records, "an idle Work writes nothing")
+				require.Equal(s, written, inspect.Stats(t, s.b).Storage.Records, "an idle Work writes nothing")
 			})
 		})
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -32,7 +33,7 @@ func TestABlockedPublisherHoldsUpNoAckAndNoLease(t *testing.T) {
 		}()
 		sub := brokertest.Consume(s, c, "q", 1)
 		<-time.After(time.Minute)
-		require.True(s, c.Stats().Memory.Full)
+		require.True(s, inspect.Stats(t, c).Memory.Full)
 		for range n {
 			require.NoError(s, brokertest.Next(s, sub).Ack())
 		}
@@ -84,7 +85,7 @@ func TestASlowConsumerGetsAWindowOfDeliveries(t *testing.T) {
 		require.NoError(s, s.b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q", Body: make([]byte, size)}}, n)))
 		sub := brokertest.Consume(s, s.client("c"), "q", n)
 		synctest.Wait()
-		require.EqualValues(s, protocol.ConsumerWindow/size, s.b.Stats().Clients[0].Delivered)
+		require.EqualValues(s, protocol.ConsumerWindow/size, inspect.Stats(t, s.b).Clients[0].Delivered)
 		for range n {
 			require.NoError(s, brokertest.Next(s, sub).Ack())
 		}
@@ -99,7 +100,7 @@ func TestAClientThatDoesNotAcknowledgeStopsItsSender(t *testing.T) {
 		const size = 64 << 10
 		require.NoError(s, s.b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q", Body: make([]byte, size)}}, 100)))
 		synctest.Wait()
-		require.LessOrEqual(s, int(s.b.Stats().Clients[0].Delivered)*size, 1<<20+size)
+		require.LessOrEqual(s, int(inspect.Stats(t, s.b).Clients[0].Delivered)*size, 1<<20+size)
 		s.cut(true)
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
@@ -24,21 +25,21 @@ func TestClientsAreVisible(t *testing.T) {
 		c := s.client("mailer")
 		brokertest.Send(s, c, "q", "a", "b", "c")
 		sub := brokertest.Consume(s, c, "q", 2)
-		all := s.b.Stats().Clients
+		all := inspect.Stats(t, s.b).Clients
 		require.Len(s, all, 1)
 		got := all[0]
 		require.Equal(s, []any{"mailer", os.Getpid(), filepath.Base(os.Args[0]), true},
 			[]any{got.Name, got.PID, got.Program, got.Connected})
 		require.Equal(s, []uint64{3, 2}, []uint64{got.Published, got.Delivered})
 		require.Equal(s, []bourse.ClientConsumer{{ID: sub.ID(), Queue: "q", Prefetch: 2, Unacked: 2}}, got.Consumers)
-		require.Equal(s, got.ID, c.Stats().Clients[0].ID)
+		require.Equal(s, got.ID, inspect.Stats(t, c).Clients[0].ID)
 
 		heal := s.cut(true)
 		synctest.Wait()
-		require.False(s, s.b.Stats().Clients[0].Connected)
+		require.False(s, inspect.Stats(t, s.b).Clients[0].Connected)
 		heal()
 		require.NoError(s, c.Close())
-		require.Empty(s, s.b.Stats().Clients)
+		require.Empty(s, inspect.Stats(t, s.b).Clients)
 	})
 }
 
@@ -51,8 +52,8 @@ func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
 		owner, other := s.client("owner"), s.client("other")
 		require.NoError(s, owner.Declare(ctx, replies))
 		require.NoError(s, owner.Declare(ctx, replies))
-		require.Len(s, owner.Declarations(), 1)
-		require.Empty(s, other.Declarations())
+		require.Len(s, inspect.Declarations(t, owner), 1)
+		require.Empty(s, inspect.Declarations(t, other))
 		for _, q := range []bourse.Queue{servers, replies} {
 			require.ErrorIs(s, other.Declare(ctx, q), bourse.ErrLocked)
 			require.ErrorIs(s, other.Delete(ctx, q), bourse.ErrLocked)
@@ -62,7 +63,7 @@ func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
 		brokertest.Send(s, other, "replies", "reply")
 		require.Equal(s, []string{"reply"}, brokertest.Drain(s, owner, "replies"))
 		require.NoError(s, owner.Close())
-		_, there := other.Queue("replies")
+		_, there := inspect.Queue(t, other, "replies")
 		require.False(s, there)
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/storage"
@@ -47,17 +48,17 @@ type placedNode struct {
 
 func (placedNode) Close() error { return nil }
 
-func (n placedNode) Stats() backend.Stats {
-	return backend.Stats{Cluster: backend.ClusterStats{Node: n.id}}
+func (n placedNode) Stats(context.Context) (backend.Stats, error) {
+	return backend.Stats{Cluster: backend.ClusterStats{Node: n.id}}, nil
 }
 
-func (n placedNode) QueueStats(queue string) (backend.QueueStats, bool) {
-	stats, ok := n.Backend.QueueStats(queue)
-	if leader := n.p.leader.Load(); ok && leader != 0 {
+func (n placedNode) QueueStats(ctx context.Context, queue string) (backend.QueueStats, error) {
+	stats, err := n.Backend.QueueStats(ctx, queue)
+	if leader := n.p.leader.Load(); err == nil && leader != 0 {
 		stats.Leader = leader
 		stats.Nodes = []uint64{4, 5}
 	}
-	return stats, ok
+	return stats, err
 }
 
 // Relay takes a moment, so that a move finds publishes in flight.
@@ -112,7 +113,7 @@ func (p *placed) clientAway() *bourse.Broker {
 	return p.client(p.everyone, "")
 }
 
-func nodeOf(c *bourse.Broker) uint64 { return c.Stats().Cluster.Node }
+func nodeOf(c *bourse.Broker) uint64 { return inspect.Stats(inspect.OrPanic, c).Cluster.Node }
 
 // publishFor publishes 20 numbered messages a second, in bursts and to the queues in turn. It returns their bodies.
 func (p *placed) publishFor(d time.Duration, c *bourse.Broker, queues ...string) (sent []string) {
@@ -142,7 +143,7 @@ func TestPublisherFollowsTheLeader(t *testing.T) {
 		}
 		require.Equal(t, sent, bodies(t, p.b, "q"))
 		require.EqualValues(t, len(sent), p.relayed.Load(), "a publish was resent")
-		require.Len(t, p.b.Stats().Clients, 1)
+		require.Len(t, inspect.Stats(t, p.b).Clients, 1)
 	})
 }
 

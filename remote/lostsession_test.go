@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // stubbornHandlers ignore their contexts. Each returns when it gets a value from finish.
@@ -36,7 +37,7 @@ func (h *stubbornHandlers) handle(context.Context, *bourse.Delivery) error {
 
 // endSessions disconnects the clients, and lets them connect again.
 func (s *testServer) endSessions() {
-	for _, c := range s.b.Stats().Clients {
+	for _, c := range inspect.Stats(s, s.b).Clients {
 		require.NoError(s, s.b.Disconnect(ctx, c.ID))
 	}
 	brokertest.Elapse(5 * time.Second)
@@ -58,7 +59,7 @@ func TestHandlersOfALostSessionCountAgainstConcurrency(t *testing.T) {
 						s.endSessions()
 						require.EqualValues(s, opts.Concurrency, h.running.Load())
 						require.Equal(s, jobs, brokertest.Stats(s, s.b, "q").Ready, "other consumers can have all jobs")
-						require.Len(s, s.b.Consumers("q"), 1, "the queue must not expire as unused")
+						require.Len(s, inspect.Consumers(t, s.b, "q"), 1, "the queue must not expire as unused")
 					}
 					for left := opts.Concurrency + jobs; left > 0; left-- {
 						require.EqualValues(s, min(left, opts.Concurrency), h.running.Load(), "each slot is used again")

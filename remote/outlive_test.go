@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/storage"
@@ -236,9 +237,9 @@ func TestAPowerCutUndoesDeliveriesButNoAcks(t *testing.T) {
 		s.start()
 		require.Equal(s, "ready 0, unacked 0, acked 3, failed 0", s.counts(), "a ping has made the acks durable")
 		brokertest.Elapse(lease)
-		written := s.b.Stats().Storage.Records
+		written := inspect.Stats(t, s.b).Storage.Records
 		brokertest.Elapse(3 * lease)
-		require.Equal(s, written, s.b.Stats().Storage.Records, "an idle client writes nothing")
+		require.Equal(s, written, inspect.Stats(t, s.b).Storage.Records, "an idle client writes nothing")
 	})
 }
 
@@ -424,7 +425,7 @@ func TestTheServerThatWasLeftCannotEndTheConsumer(t *testing.T) {
 		s.cut(false)
 		brokertest.Elapse(3 * lease)
 		require.NoError(s, j.ctx.Err())
-		require.Len(s, s.b.Consumers("q"), 1)
+		require.Len(s, inspect.Consumers(t, s.b, "q"), 1)
 		brokertest.Send(s, s.b, "q", "next")
 		(<-jobs).end <- nil
 		j.end <- nil

@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
@@ -49,7 +50,7 @@ func TestAClientMayStartBeforeItsServer(t *testing.T) {
 		require.ErrorIs(s, err, context.DeadlineExceeded)
 		require.NotErrorIs(s, err, bourse.ErrUnknownOutcome, "it was never sent")
 		require.ErrorContains(s, err, "connection refused")
-		require.Empty(s, c.Stats().Queues)
+		require.Empty(s, inspect.Stats(t, c).Queues)
 
 		confirm := c.PublishAsync(ctx, message("q", 0))
 		s.start(bourse.Queue{Name: "q"})
@@ -237,7 +238,7 @@ func TestALostClientsJobsFailOnce(t *testing.T) {
 			q := brokertest.Stats(s, s.b, queue)
 			require.Equal(s, []int{1, 0, 1}, []int{q.Ready, q.Unacked, int(q.Failed)}, queue)
 		}
-		require.Empty(s, s.b.Stats().Clients)
+		require.Empty(s, inspect.Stats(t, s.b).Clients)
 		late := brokertest.Stats(s, s.b, "late")
 		require.Equal(s, []int{1, 0}, []int{late.Ready, int(late.Failed)}, "it was never sent")
 		heal()
@@ -265,7 +266,7 @@ func TestWorkOutlivesItsSession(t *testing.T) {
 			s.serve()
 		}, 0},
 		"Disconnect": {func(s *testServer) {
-			require.NoError(s, s.b.Disconnect(ctx, s.b.Stats().Clients[0].ID))
+			require.NoError(s, s.b.Disconnect(ctx, inspect.Stats(t, s.b).Clients[0].ID))
 			require.ErrorIs(s, s.b.Disconnect(ctx, "nobody"), bourse.ErrNotFound)
 		}, 0},
 	} {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -30,7 +31,7 @@ func TestARefusedTokenStopsConsuming(t *testing.T) {
 		brokertest.Elapse(remote.DefaultLease)
 		require.Error(s, job.ctx.Err())
 		require.ErrorIs(s, <-acks, bourse.ErrStaleDelivery)
-		require.Empty(s, s.b.Stats().Clients)
+		require.Empty(s, inspect.Stats(t, s.b).Clients)
 		brokertest.Elapse(time.Minute)
 		require.Empty(s, started)
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
@@ -107,7 +108,7 @@ func TestOnlyTheWinnerGetsAHello(t *testing.T) {
 		const slow = 600 * time.Millisecond
 		c := routesTo(s, map[string]time.Duration{"a:1": slow, "b:1": slow, "c:1": slow}).client(s.T, "a:1,b:1,c:1", nil)
 		brokertest.Elapse(time.Second)
-		require.Equal(s, []int{3, 1, 1}, []int{s.dials(), int(hellos.Load()), len(s.b.Stats().Clients)})
+		require.Equal(s, []int{3, 1, 1}, []int{s.dials(), int(hellos.Load()), len(inspect.Stats(t, s.b).Clients)})
 		require.NoError(s, c.Close())
 
 		routesTo(s, nil).client(s.T, "a:1,b:1,c:1", nil)

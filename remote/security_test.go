@@ -24,6 +24,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
@@ -150,7 +151,7 @@ func TestOwnCertificates(t *testing.T) {
 	}
 	c, err := dial(client, servers)
 	require.NoError(t, err)
-	require.Equal(t, "billing", c.Stats().Clients[0].Name)
+	require.Equal(t, "billing", inspect.Stats(t, c).Clients[0].Name)
 	require.NoError(t, c.Close())
 	_, err = dial(client, strangers)
 	require.ErrorIs(t, err, remote.ErrDenied)
@@ -258,7 +259,7 @@ func TestPermissions(t *testing.T) {
 					granted.Store(a, true)
 				}
 				require.NotErrorIs(s, call.do(c, m.Locator), remote.ErrDenied)
-				require.Equal(s, call.needs[0] == administer, len(c.Stats().Clients) > 0)
+				require.Equal(s, call.needs[0] == administer, len(inspect.Stats(t, c).Clients) > 0)
 			})
 		})
 	}
@@ -277,7 +278,7 @@ func TestARefusedClientIsToldAndCanComeBack(t *testing.T) {
 		c := s.client("c")
 		require.ErrorIs(s, c.Publish(ctx, message("panic", 0)), remote.ErrDenied)
 		banned.Store(true)
-		require.NoError(s, s.b.Disconnect(ctx, s.b.Stats().Clients[0].ID))
+		require.NoError(s, s.b.Disconnect(ctx, inspect.Stats(t, s.b).Clients[0].ID))
 		<-time.After(time.Second)
 		require.ErrorContains(s, c.Declare(ctx), `client "c" may not connect`)
 		require.ErrorIs(s, s.tryDial(remote.Options{Token: remotetest.Token(s, "c")}), remote.ErrDenied)

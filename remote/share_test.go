@@ -21,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
@@ -36,7 +37,7 @@ func TestAnOwnerHandsOverWithoutAFailure(t *testing.T) {
 			brokertest.Send(t, second, "q", "job")
 			started, _, w := holdJobs(t, third, "q")
 			job := <-started
-			require.Len(t, first.Stats().Clients, 2)
+			require.Len(t, inspect.Stats(t, first).Clients, 2)
 			_, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 			require.ErrorIs(t, err, bourse.ErrDirInUse)
 
@@ -145,7 +146,7 @@ func TestADeletedSocketIsReplaced(t *testing.T) {
 	owner := share(t, dir)
 	require.NoError(t, os.Remove(filepath.Join(dir, "bourse.sock")))
 	share(t, dir)
-	require.Len(t, owner.Stats().Clients, 1)
+	require.Len(t, inspect.Stats(t, owner).Clients, 1)
 }
 
 func TestShareSaysWhyItCannot(t *testing.T) {

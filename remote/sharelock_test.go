@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -29,7 +30,7 @@ func TestADeletedLockMakesNoSecondOwner(t *testing.T) {
 		_, err = bourse.Repair(ctx, dir)
 		require.ErrorIs(t, err, bourse.ErrDirInUse)
 		second := share(t, dir)
-		require.Len(t, owner.Stats().Clients, 1)
+		require.Len(t, inspect.Stats(t, owner).Clients, 1)
 		if len(names) > 1 { // the owner has been idle
 			testenv.Until(t, func() bool {
 				_, err := os.Stat(filepath.Join(dir, "LOCK"))

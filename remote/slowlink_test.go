@@ -20,6 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
@@ -395,7 +396,7 @@ func TestTheEndOfASessionOvertakesALargeDelivery(t *testing.T) {
 		require.NoError(l, err)
 		l.store(1, bourse.Message{RoutingKey: "large", Body: sixMiB()[:2<<20]})
 		brokertest.Elapse(time.Second)
-		require.NoError(l, l.b.Disconnect(ctx, l.b.Stats().Clients[0].ID))
+		require.NoError(l, l.b.Disconnect(ctx, inspect.Stats(t, l.b).Clients[0].ID))
 		start := time.Now()
 		<-job.ctx.Done()
 		require.ErrorIs(l, context.Cause(job.ctx), remote.ErrDisconnected)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
@@ -72,13 +73,13 @@ func TestASessionEndsWithItsToken(t *testing.T) {
 		token := tokenFor(remotetest.Secret, 62*time.Second)
 		c := s.clientWith(remote.Options{Token: token})
 		job := s.runJob(c)
-		require.WithinDuration(s, time.Now().Add(62*time.Second), c.Stats().Clients[0].TokenExpires, 0)
+		require.WithinDuration(s, time.Now().Add(62*time.Second), inspect.Stats(t, c).Clients[0].TokenExpires, 0)
 		brokertest.Elapse(62*time.Second - time.Millisecond)
 		require.NoError(s, job.ctx.Err())
 		brokertest.Elapse(time.Second)
 		const why = `the token of client "c" expired at 2000-01-01T00:01:02Z`
 		require.ErrorContains(s, context.Cause(job.ctx), why)
-		require.Empty(s, s.b.Stats().Clients)
+		require.Empty(s, inspect.Stats(t, s.b).Clients)
 		require.Contains(s, c.Health().WhyNotReady, why)
 		for _, err := range []error{c.Publish(ctx, message("q", 0)), s.tryDial(remote.Options{Token: token})} {
 			require.ErrorIs(s, err, remote.ErrDenied)
@@ -190,12 +191,12 @@ func TestARotationFinishesByItself(t *testing.T) {
 		}})
 		job := s.runJob(c)
 		brokertest.Elapse(2 * time.Minute)
-		require.True(s, c.Stats().Clients[0].PreviousSecret)
+		require.True(s, inspect.Stats(t, c).Clients[0].PreviousSecret)
 		secret.Store(otherSecret)
 		brokertest.Elapse(time.Minute)
-		require.False(s, c.Stats().Clients[0].PreviousSecret)
+		require.False(s, inspect.Stats(t, c).Clients[0].PreviousSecret)
 		s.cut(false)
-		require.False(s, c.Stats().Clients[0].PreviousSecret, "the next connection uses the new token")
+		require.False(s, inspect.Stats(t, c).Clients[0].PreviousSecret, "the next connection uses the new token")
 		require.NoError(s, job.ctx.Err())
 	})
 }

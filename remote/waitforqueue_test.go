@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -57,28 +58,28 @@ func TestWorkWaitsForItsQueues(t *testing.T) {
 		require.NoError(s, err)
 		require.Equal(s, bourse.Health{Live: true, Ready: true, SafeToStop: true, WaitingFor: `queues "a", "b"`}, b.Health())
 		synctest.Wait()
-		written := s.b.Stats().Storage
+		written := inspect.Stats(t, s.b).Storage
 		brokertest.Elapse(time.Minute)
-		require.Equal(s, written, s.b.Stats().Storage)
+		require.Equal(s, written, inspect.Stats(t, s.b).Storage)
 		if b != s.b {
-			require.Equal(s, []string{"a", "b"}, s.b.Stats().Clients[0].AwaitedQueues)
+			require.Equal(s, []string{"a", "b"}, inspect.Stats(t, s.b).Clients[0].AwaitedQueues)
 		}
 
 		began := time.Now()
 		require.NoError(s, s.b.Declare(ctx, bourse.Queue{Name: "a", SingleActiveConsumer: true}))
 		brokertest.Send(s, s.b, "a", "long")
 		other := <-started
-		consumers := s.b.Consumers("a")
+		consumers := inspect.Consumers(t, s.b, "a")
 		for _, shards := range []int{0, 2, 4, 0} {
 			synctest.Wait()
-			require.Equal(s, []string{"b"}, b.Stats().AwaitedQueues)
+			require.Equal(s, []string{"b"}, inspect.Stats(t, b).AwaitedQueues)
 			require.NoError(s, s.b.Declare(ctx, bourse.Queue{Name: "b", Shards: shards}))
 			brokertest.Backlog(s.T, s.b, 20, bourse.Message{}, "b")
 			brokertest.Send(s, s.b, "b", "long")
 			job := <-started
 			synctest.Wait()
 			require.Empty(s, b.Health().WaitingFor)
-			require.Len(s, s.b.Consumers("b"), max(shards, 1))
+			require.Len(s, inspect.Consumers(t, s.b, "b"), max(shards, 1))
 			require.EqualValues(s, 20, s.stats("b").Acked)
 
 			require.NoError(s, s.b.Delete(ctx, bourse.Queue{Name: "b"}))
@@ -89,7 +90,7 @@ func TestWorkWaitsForItsQueues(t *testing.T) {
 		synctest.Wait()
 		require.Less(s, time.Since(began), 100*time.Millisecond, "nothing has polled or backed off")
 		require.NoError(s, other.ctx.Err())
-		require.Equal(s, consumers[0].ID, s.b.Consumers("a")[0].ID)
+		require.Equal(s, consumers[0].ID, inspect.Consumers(t, s.b, "a")[0].ID)
 		require.EqualValues(s, 4, s.stats("a").Acked)
 		stop()
 		require.NoError(s, w.Wait(ctx))
@@ -160,7 +161,7 @@ func TestATestClockWaitsForAWorkToJoinItsQueue(t *testing.T) {
 	for range 50 {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		clock.Advance(0)
-		require.Len(t, b.Consumers("q"), 1)
+		require.Len(t, inspect.Consumers(t, b, "q"), 1)
 		require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
 	}
 }

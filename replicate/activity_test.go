@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Every node counts what happens in a queue, and none counts the log that it replays after a start.
@@ -15,8 +16,8 @@ func testActivityOfNodes(t *testing.T) {
 	c.declare(bourse.Queue{Name: c.q})
 	check := func(broker *bourse.Broker, held int, want string) {
 		t.Helper()
-		until(t, "the node has the messages", func() bool { s, _ := broker.QueueStats(c.q); return s.Ready == held })
-		a := broker.Activity(c.q)
+		until(t, "the node has the messages", func() bool { s, _ := inspect.QueueStats(c, broker, c.q); return s.Ready == held })
+		a := inspect.Activity(c, broker, c.q)
 		c.equal(want, a.Queues[0].Enqueued, a.Total.Enqueued, a.Confirm.Count())
 	}
 	c.put(to(c.q), "a b c")

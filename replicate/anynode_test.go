@@ -13,6 +13,7 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: a program need not know who leads what. Method: three brokers; each call is made at every node; consumers work on while leaders
@@ -198,7 +199,7 @@ func testDeadNodeLosesItsMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	var stats bourse.QueueStats
-	until(t, "the lease is over", func() bool { stats, _ = b.at(0).QueueStats("q"); return stats.Failed > 0 })
+	until(t, "the lease is over", func() bool { stats, _ = inspect.QueueStats(t, b.at(0), "q"); return stats.Failed > 0 })
 	if stats.TimedOut > 0 {
 		t.Errorf("%d messages came back by their deadline only", stats.TimedOut)
 	}
@@ -457,7 +458,7 @@ func testWrongClocks(t *testing.T) {
 	for i := range 3 {
 		var stats bourse.QueueStats
 		until(t, "the node has all messages", func() bool {
-			stats, _ = b.at(i).QueueStats("q")
+			stats, _ = inspect.QueueStats(t, b.at(i), "q")
 			return stats.Enqueued == 18
 		})
 		if stats.Ready != 9 || stats.Delayed != 9 || stats.Expired != 0 {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // heapWatch passes a backup on, and notes the highest heap size meanwhile.
@@ -71,7 +72,7 @@ func TestBackupMemory(t *testing.T) {
 	}
 	single, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	c.ok(err)
-	s, _ := single.QueueStats("q")
+	s, _ := inspect.QueueStats(c, single, "q")
 	c.equal("true", s.Ready == messages)
 	c.ok(single.Close())
 }

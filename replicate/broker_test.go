@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
@@ -253,7 +254,7 @@ func testBrokerLeaderClosed(t *testing.T) {
 				}
 				defer func() { _ = s.Close() }()
 				for {
-					stats, _ := broker.QueueStats(queue)
+					stats, _ := inspect.QueueStats(t, broker, queue)
 					if stats.Ready+stats.Unacked == 0 {
 						drained = true
 						return nil
@@ -396,7 +397,7 @@ func testBrokerDeadLetterAcrossGroups(t *testing.T) {
 		t.Fatalf("came out as %q with %+v", dead.Body, dead.Deaths)
 	}
 	until(t, "the source is empty", func() bool {
-		stats, ok := broker.QueueStats("q")
+		stats, ok := inspect.QueueStats(c, broker, "q")
 		return ok && stats.Dying == 0 && stats.Ready == 0
 	})
 }

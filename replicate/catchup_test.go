@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/transfer"
 )
 
@@ -63,7 +64,7 @@ func bodyBytes(from, to int) (bytes int64) {
 // has waits until a node has applied what the first one has.
 func (l *backlog) has(node int) {
 	until(l, "the node has caught up", func() bool {
-		q, _ := l.b.at(node).QueueStats(l.q)
+		q, _ := inspect.QueueStats(l, l.b.at(node), l.q)
 		return int(q.Ready) == l.n
 	})
 	l.verifyAt(node)

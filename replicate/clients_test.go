@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/jobtest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	serving "github.com/boursemq/bourse/remote"
@@ -99,7 +100,7 @@ func testClientsWaitForTheLastMember(t *testing.T) {
 	defer cancel()
 	c.is(client.Publish(brief, bourse.Message{RoutingKey: c.q, ID: "refused"}), context.DeadlineExceeded)
 	waits := client.PublishAsync(c.ctx, bourse.Message{RoutingKey: c.q, ID: "waits"})
-	c.equal("false [] [any_node job_rules]", client.Health().Ready, b.at(0).Stats().Clients, b.nodes[0].Features())
+	c.equal("false [] [any_node job_rules]", client.Health().Ready, inspect.Stats(c, b.at(0)).Clients, b.nodes[0].Features())
 	c.drain(c.q, "")
 
 	b.nodes[2].pretend(engine.Features()...)

@@ -9,6 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -165,7 +166,7 @@ func firstStepsDown(n *Node) {
 }
 
 func sessionOf(b *bourse.Broker, node uint64) uint64 {
-	for _, n := range b.Stats().Cluster.Nodes {
+	for _, n := range inspect.Stats(inspect.OrPanic, b).Cluster.Nodes {
 		if n.Node == node {
 			return uint64(n.Session)
 		}

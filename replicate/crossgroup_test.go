@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -105,7 +106,7 @@ func (b *interceptedCluster) eachLeads(groups uint64, tried func(uint64) bool) {
 func (b *interceptedCluster) forgets(c *callers, queue string) {
 	for i, e := range b.engines {
 		until(c, "the receipts are gone", func() bool {
-			s, _ := b.at(i).QueueStats(queue)
+			s, _ := inspect.QueueStats(c, b.at(i), queue)
 			m, err := machine.DecodeMachine(e.snapshot(c.T, s.Shard), func(engine.Ref) {})
 			return err == nil && s.Enqueued > 0 && len(m.Receipts(model.Receipt{}, 1)) == 0
 		})
@@ -317,7 +318,7 @@ func testManyQueuesShareGroups(t *testing.T) {
 	c.drain("599", "a")
 	until(t, "7 is by far the busiest queue", func() bool {
 		c.put(to("7"), "a b c")
-		top := c.next().Stats().Cluster.Busiest
+		top := inspect.Stats(c, c.next()).Cluster.Busiest
 		return len(top) > 0 && top[0].Name == "7" && (len(top) == 1 || top[0].Load > 10*top[1].Load)
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: DeleteIf in a cluster is what it is in one process. Method: three brokers, with calls that race it and commands that are dropped.
@@ -71,7 +72,7 @@ func testDeleteIfAbandoned(t *testing.T) {
 	waiting.Go(func() { _, errs[1] = c.all[1].Subscribe(c.ctx, "q", bourse.SubscribeOptions{}) })
 	waiting.Go(func() { errs[2] = c.all[2].Publish(c.ctx, bourse.Message{RoutingKey: "q", ID: "plain"}) })
 	until(t, "the publish waits", func() bool {
-		s, ok := c.all[2].QueueStats("q")
+		s, ok := inspect.QueueStats(c, c.all[2], "q")
 		return ok && s.Waiting == 1 && s.Enqueued == 0 && s.Consumers == 0
 	})
 	c.equal("[]", c.restored(c.backup(c.next())).idsIn("q"))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -181,7 +182,7 @@ func testCancellingARemoval(t *testing.T) {
 	go func() { left <- leaver.node.Leave(ctx) }() // ends with ctx; the test receives its result
 	until(t, "the spare has taken its place", func() bool { return len(other.node.cluster.Voters()) == 4 })
 	until(t, "the obstacle names the queue", func() bool {
-		return slices.ContainsFunc(other.broker.Stats().Cluster.Members, func(m engine.MemberStats) bool {
+		return slices.ContainsFunc(inspect.Stats(t, other.broker).Cluster.Members, func(m engine.MemberStats) bool {
 			return m.Stage == engine.StageLeaving && strings.Contains(m.Change, `"jobs"`) && strings.Contains(m.Change, "Moves are paused")
 		})
 	})

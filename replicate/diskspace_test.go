@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -237,7 +238,7 @@ func testFullDisksAreDrained(t *testing.T) {
 	// Each dead letter is a copy in another group, and all of them together are more than the disks have left.
 	s.settle(2, "jobs", confirmed, func(d *bourse.Delivery) error { return d.Reject("bad") })
 	until(t, "all messages are dead letters", func() bool {
-		q, _ := s.at(0).QueueStats("dead")
+		q, _ := inspect.QueueStats(t, s.at(0), "dead")
 		return int(q.Ready) == confirmed
 	})
 	s.settle(0, "dead", confirmed, (*bourse.Delivery).Ack)
@@ -280,7 +281,7 @@ func testSmallDisksCarryMoreThanTheyHold(t *testing.T) {
 
 // snapshotOnLargeDisks makes the first two nodes take a snapshot of a queue, and cut their logs.
 func (s *smallDisks) snapshotOnLargeDisks(queue string) {
-	stats, _ := s.at(0).QueueStats(queue)
+	stats, _ := inspect.QueueStats(s, s.at(0), queue)
 	for _, n := range s.nodes[:2] {
 		l := n.groups.Hosted(uint64(stats.Shard))
 		s.ok(l.CatchUp(ctxOf(s.T)))
@@ -354,7 +355,7 @@ func testSmallDiskAfterBrokenTransfers(t *testing.T) {
 	}
 	const last = 50_000
 	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "jobs", Body: s.body[:last]}))
-	stats, _ := s.at(0).QueueStats("jobs")
+	stats, _ := inspect.QueueStats(t, s.at(0), "jobs")
 	groupID := uint64(stats.Shard)
 	lastReserve := small.space.State().SegmentBytes / 16
 	for small.space.Measure().Room > lastReserve/2+last*7/4 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func TestFlowsAreCountedOnce(t *testing.T) { eachPlacement(t, flowsAreCountedOnce) }
@@ -23,10 +24,10 @@ func flowsAreCountedOnce(t *testing.T, c *callers) {
 	var cancelled uint64
 	for _, b := range c.all {
 		until(t, "one flow runs", func() bool {
-			stats := b.Stats().Flows
+			stats := inspect.Stats(c, b).Flows
 			return stats != nil && stats.Running == 1
 		})
-		cancelled += b.Stats().Flows.Cancelled
+		cancelled += inspect.Stats(c, b).Flows.Cancelled
 	}
 	if cancelled > 1 { // it is 0 if the callers are all proxies of the flows
 		t.Errorf("the nodes have counted %d cancelled flows", cancelled)

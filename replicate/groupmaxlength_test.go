@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: Queue.GroupMaxMessages waits for the feature tenants, and holds for the run of a schedule, which comes from another Raft group.
@@ -30,7 +31,7 @@ func testGroupMaxMessagesWaitsForTheLastMember(t *testing.T) {
 	c.declare(bourse.Schedule{Name: "s", Every: time.Second, Message: bourse.Message{RoutingKey: c.q, GroupID: "a"}})
 	until(t, "the second run waits", func() bool {
 		return slices.ContainsFunc(b.all, func(node *bourse.Broker) bool {
-			all := node.Stats().Schedules
+			all := inspect.Stats(c, node).Schedules
 			return len(all) == 1 && strings.Contains(all[0].Waiting, "GroupMaxMessages")
 		})
 	})

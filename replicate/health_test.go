@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -22,7 +23,7 @@ func testHealthOfNodes(t *testing.T) {
 	b := startBrokers(t)
 	sees := func(i int, problems string) {
 		t.Helper()
-		until(t, problems, func() bool { return testkit.ProblemWords(b.at(i).Stats().Cluster.Problems) == problems })
+		until(t, problems, func() bool { return testkit.ProblemWords(inspect.Stats(t, b.at(i)).Cluster.Problems) == problems })
 	}
 	well := func() {
 		t.Helper()
@@ -38,8 +39,8 @@ func testHealthOfNodes(t *testing.T) {
 
 	b.close(t, 2)
 	sees(0, "at_risk:0 unreachable:3")
-	until(t, "its lease is over", func() bool { return len(b.at(0).Stats().Cluster.Nodes) == 2 })
-	if m := b.at(0).Stats().Cluster.Members; len(m) != 3 || m[2].State != engine.MemberDown || m[2].LastContact <= 0 ||
+	until(t, "its lease is over", func() bool { return len(inspect.Stats(t, b.at(0)).Cluster.Nodes) == 2 })
+	if m := inspect.Stats(t, b.at(0)).Cluster.Members; len(m) != 3 || m[2].State != engine.MemberDown || m[2].LastContact <= 0 ||
 		m[2].Address != b.cfgs[2].RaftAddress || len(m[0].Features) == 0 ||
 		strings.Contains(fmt.Sprint(m[0].Features), peers.RequiredMark) {
 		t.Errorf("the members are %+v", m)
@@ -54,7 +55,7 @@ func testHealthOfNodes(t *testing.T) {
 	if err := b.start(); err != nil {
 		t.Fatal(err)
 	}
-	missed, _ := b.at(0).QueueStats("missed")
+	missed, _ := inspect.QueueStats(t, b.at(0), "missed")
 	held := &heldOpens{realNode: b.nodes[2], groupID: missed.Shard, release: make(chan struct{})}
 	var opening sync.WaitGroup
 	opening.Go(func() { // NewBroker waits for the group if it hears of it early enough
@@ -104,7 +105,7 @@ func testStuckReplicaIsNotReady(t *testing.T) {
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
 		t.Fatal(err)
 	}
-	q, _ := b.at(0).QueueStats("q")
+	q, _ := inspect.QueueStats(t, b.at(0), "q")
 	b.moveLeadersTo(1, q.Shard)
 	until(t, "all have caught up", func() bool { return b.at(0).Health().SafeToStop && len(b.nodes[2].groups.AllHosted()) == int(q.Shard) })
 	until(t, "node 3 knows the leader", func() bool { return b.nodes[2].Leader(q.Shard) == 1 })
@@ -124,7 +125,7 @@ func testStuckReplicaIsNotReady(t *testing.T) {
 	}
 	until(t, "node 3 is not ready", func() bool { return strings.Contains(b.at(2).Health().WhyNotReady, "it is behind in") })
 	until(t, "node 1 knows", func() bool {
-		m := b.at(0).Stats().Cluster.Members[2]
+		m := inspect.Stats(t, b.at(0)).Cluster.Members[2]
 		return m.State == engine.MemberCatchingUp && m.Lag > group.MaxLag && !b.at(0).Health().SafeToStop
 	})
 	release()
@@ -136,7 +137,7 @@ func TestHealthOfOneMember(t *testing.T) { simulate(t, testHealthOfOneMember) }
 func testHealthOfOneMember(t *testing.T) {
 	b := newClusterOf(t, 1).startBrokers(t, func(*Node) {}).at(0)
 	until(t, "all is well", func() bool { return b.Health() == bourse.Health{Live: true, Ready: true, SafeToStop: true} })
-	if s := b.Stats().Cluster; len(s.Members) != 1 || s.Members[0].State != engine.MemberUp || len(s.Problems) > 0 {
+	if s := inspect.Stats(t, b).Cluster; len(s.Members) != 1 || s.Members[0].State != engine.MemberUp || len(s.Problems) > 0 {
 		t.Errorf("the cluster is %+v", s)
 	}
 }

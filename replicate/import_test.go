@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 	"github.com/boursemq/bourse/replicate/internal/offline"
@@ -137,7 +138,7 @@ func holdings(t *testing.T, b *bourse.Broker, times bool) string {
 	for range b.Browse(l.ctx, bourse.ParkingQueue, bourse.BrowseOptions{}) { // waits until a node has caught up
 	}
 	queues := []string{bourse.ParkingQueue}
-	for _, d := range b.Declarations() {
+	for _, d := range inspect.Declarations(t, b) {
 		fmt.Fprintf(&out, "%+v\n", d)
 		if q, ok := d.(bourse.Queue); ok {
 			queues = append(queues, q.Name)
@@ -152,7 +153,7 @@ func holdings(t *testing.T, b *bourse.Broker, times bool) string {
 				fmt.Fprintln(&out, m.EnqueuedAt.UTC(), m.ReadyAt.UTC(), m.ExpiresAt.UTC(), m.Deaths)
 			}
 		}
-		s, _ := b.QueueStats(queue)
+		s, _ := inspect.QueueStats(t, b, queue)
 		fmt.Fprintln(&out, queue, s.Paused, s.Bytes, s.Enqueued, s.Acked, s.IDs, s.InboxIDs)
 		configured, err := b.ConfiguredGroups(l.ctx, queue, "", 10)
 		l.ok(err)
@@ -160,7 +161,7 @@ func holdings(t *testing.T, b *bourse.Broker, times bool) string {
 			fmt.Fprintln(&out, g.ID, g.Paused, g.Limits)
 		}
 	}
-	for _, s := range b.Stats().Schedules {
+	for _, s := range inspect.Stats(t, b).Schedules {
 		if times {
 			fmt.Fprintln(&out, s.Name, s.Next.UTC(), s.Fired)
 		}
@@ -194,15 +195,15 @@ func TestImportBringsEverything(t *testing.T) {
 			l.equal("true", datadir.Exists(cfg.Dir, datadir.FeaturesFile))
 			b := openImported(t, cfg)
 			sameHoldings(t, want, holdings(t, b, true))
-			left, _ := b.QueueStats("left")
-			right, _ := b.QueueStats("right")
-			jobs, _ := b.QueueStats("jobs")
+			left, _ := inspect.QueueStats(t, b, "left")
+			right, _ := inspect.QueueStats(t, b, "right")
+			jobs, _ := inspect.QueueStats(t, b, "jobs")
 			l.equal("true false", left.Shard == right.Shard, left.Shard == jobs.Shard)
 			status, err := b.Status(l.ctx, "jobs", "done")
 			l.ok(err)
 			l.equal("done", status.State)
 			l.ok(b.Publish(l.ctx, bourse.Message{RoutingKey: "jobs", ID: "done"}))
-			jobs, _ = b.QueueStats("jobs")
+			jobs, _ = inspect.QueueStats(t, b, "jobs")
 			l.equal("1", jobs.Duplicates)
 
 			// New entries must not take the refs of imported messages.
@@ -419,7 +420,7 @@ func TestImportMemory(t *testing.T) {
 		t.Logf("%s of %d messages: %d MB, %v", call, messages, peakKiB<<10/1e6, time.Since(began))
 		node, waiting := openImported(t, cfg), 0
 		for i := range queues {
-			s, _ := node.QueueStats(fmt.Sprint("q", i))
+			s, _ := inspect.QueueStats(t, node, fmt.Sprint("q", i))
 			waiting += s.Ready
 		}
 		l.equal(fmt.Sprint(messages), waiting)

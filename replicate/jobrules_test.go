@@ -9,6 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: what engine.FeatureJobRules brings works on three nodes. Method: each call goes to the next node. Between the steps of a case all
@@ -145,7 +146,7 @@ func testDeadNodeFreesItsGroupHold(t *testing.T) {
 	c.refuses(c.q, bourse.ErrEmpty)
 	s := c.subscribe(c.q, 1)
 	began := time.Now()
-	until(t, "the lease is over", func() bool { stats, _ := b.at(0).QueueStats(c.q); return stats.Unacked == 1 })
+	until(t, "the lease is over", func() bool { stats, _ := inspect.QueueStats(c, b.at(0), c.q); return stats.Unacked == 1 })
 	if passed := time.Since(began); passed >= bourse.MaxAckDeadline/2 {
 		t.Errorf("the hold ended after %v, by its deadline", passed)
 	}
@@ -185,7 +186,7 @@ func testSnapshotEndsUnseenGroupHolds(t *testing.T) {
 	mend()
 
 	got := map[string]bool{}
-	until(t, "node 3 has the snapshot", func() bool { stats, _ := b.at(2).QueueStats(c.q); return stats.Cancelled == 3 })
+	until(t, "node 3 has the snapshot", func() bool { stats, _ := inspect.QueueStats(c, b.at(2), c.q); return stats.Cancelled == 3 })
 	for range 2 {
 		d, err := s.Next(c.ctx)
 		c.ok(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -34,7 +35,7 @@ func testLeadersSpread(t *testing.T) {
 	}
 	var stats bourse.ClusterStats
 	even := func() bool {
-		stats = b.at(0).Stats().Cluster
+		stats = inspect.Stats(t, b.at(0)).Cluster
 		return len(stats.Nodes) == 3 && stats.Leader != 0 && !slices.ContainsFunc(stats.Nodes, func(n bourse.NodeStats) bool {
 			if n.Node == stats.Leader {
 				n.Leads++
@@ -62,7 +63,7 @@ func testLeadersSpread(t *testing.T) {
 		if err := b.at(1).PublishBatch(ctx, batch); err != nil {
 			t.Fatal(err)
 		}
-		top := b.at(0).Stats().Cluster.Busiest
+		top := inspect.Stats(t, b.at(0)).Cluster.Busiest
 		return len(top) > 1 && top[0].Name == "c" && top[1].Name == "a" && top[0].Leader != 0
 	})
 }
@@ -129,8 +130,8 @@ func testShutdownHandsOverFirst(t *testing.T) {
 	if err := <-closed; err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the message is acked", func() bool { s, _ := b.at(1).QueueStats("q"); return s.Acked == 1 })
-	if c := b.at(0).Stats().Cluster; c.Node != 1 || c.Leader != 0 {
+	until(t, "the message is acked", func() bool { s, _ := inspect.QueueStats(t, b.at(1), "q"); return s.Acked == 1 })
+	if c := inspect.Stats(t, b.at(0)).Cluster; c.Node != 1 || c.Leader != 0 {
 		t.Errorf("after Shutdown: %+v", c)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: no single command iterates over all messages of a long queue on any replica. Method: an extra machine applies the log of the queue
@@ -95,7 +96,7 @@ func testLongQueueIsPreparedEverywhere(t *testing.T) {
 	expect("the update", func(m *machine.Machine) bool { return m.Order[0].Def.Priorities == 2 })
 
 	until(t, "all nodes have all messages", func() bool {
-		return !slices.ContainsFunc(b.all, func(b *bourse.Broker) bool { s, _ := b.QueueStats("q"); return s.Delayed < 3000 })
+		return !slices.ContainsFunc(b.all, func(b *bourse.Broker) bool { s, _ := inspect.QueueStats(t, b, "q"); return s.Delayed < 3000 })
 	})
 	for _, clock := range clocks {
 		clock.Set(start.Add(-time.Hour))

@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/management"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func TestManagementAPIOnACluster(t *testing.T) { simulate(t, testManagementAPIOnACluster) }
@@ -61,7 +62,7 @@ func testManagementAPIOnACluster(t *testing.T) {
 	ask("aliveness-test/%2F", http.StatusOK)
 
 	hosts[0].stop()
-	until(t, "the queue is stopped", func() bool { return slices.Contains(asked.broker.Stats().Cluster.Stopped, "q") })
+	until(t, "the queue is stopped", func() bool { return slices.Contains(inspect.Stats(t, asked.broker).Cluster.Stopped, "q") })
 	until(t, "the node is ready", func() bool { return asked.broker.Health().Ready })
 	require.Contains(t, ask(one, http.StatusServiceUnavailable), "queue 'q'")
 	require.Contains(t, ask(byRegex, http.StatusServiceUnavailable), "queue 'q'")

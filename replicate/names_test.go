@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
@@ -26,7 +27,7 @@ func testEmptyNodeReplacesTheMemberOfItsName(t *testing.T) {
 	p.base.ReplaceAfter = -1
 	all := p.install(5)
 	l.equal("web-0 web-1 web-2", namesOf(all[1]))
-	for _, n := range all[1].broker.Stats().Cluster.Nodes {
+	for _, n := range inspect.Stats(t, all[1].broker).Cluster.Nodes {
 		l.equal("true", strings.HasPrefix(n.Name, "web-"))
 	}
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/jobtest"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -142,7 +143,7 @@ func (c *cluster) nodesOf(in *instance, queue string) []uint64 {
 func (c *cluster) statsOf(in *instance, queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
 	c.tb.Helper()
 	until(c.tb, "the figures of "+queue, func() (known bool) {
-		s, known = in.broker.QueueStats(queue)
+		s, known = inspect.QueueStats(c.tb, in.broker, queue)
 		return known && ok(s)
 	})
 	return s
@@ -263,7 +264,7 @@ func testPlacedReplicasAreInDifferentZones(t *testing.T) {
 	queues := queueNames(6)
 	c.declareAll(all[0], 0, queues...)
 	zoneOf := map[uint64]string{}
-	for _, m := range all[0].broker.Stats().Cluster.Members {
+	for _, m := range inspect.Stats(t, all[0].broker).Cluster.Members {
 		zoneOf[m.Node] = m.Zone
 	}
 	zonesOf := func(nodes ...uint64) (zones []string) {
@@ -391,7 +392,7 @@ func testPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
 			return in.node.coordinator.Statuses()[away.node.Node()].DownFor < 2*c.base.ReplaceAfter
 		})
 	})
-	stats := all[0].broker.Stats().Cluster
+	stats := inspect.Stats(t, all[0].broker).Cluster
 	require.True(t, stats.MovesPaused)
 	require.Len(t, stats.Members, 4, "a node that stores queues is not removed")
 	require.Contains(t, c.nodesOf(all[0], "q"), away.node.Node(), "nothing moves during the pause")
@@ -417,9 +418,9 @@ func testPlacedLostMajorityStopsOnlyItsQueues(t *testing.T) {
 	stopped := slices.DeleteFunc(slices.Clone(queues), func(q string) bool { return c.nodesOf(rest[0], q)[0] != hosts[0].node.Node() })
 	hosts[0].stop()
 	for _, in := range rest {
-		until(t, "the queues are named", func() bool { return slices.Equal(in.broker.Stats().Cluster.Stopped, stopped) })
+		until(t, "the queues are named", func() bool { return slices.Equal(inspect.Stats(t, in.broker).Cluster.Stopped, stopped) })
 	}
-	require.Contains(t, rest[0].broker.Stats().Cluster.Problems[0].Text, `"q0"`)
+	require.Contains(t, inspect.Stats(t, rest[0].broker).Cluster.Problems[0].Text, `"q0"`)
 	c.statsOf(rest[1], "q0", func(s bourse.QueueStats) bool { return s.Stale })
 	c.relay(rest, slices.DeleteFunc(queues, func(q string) bool { return slices.Contains(stopped, q) })...)()
 	c.put(rest[0], "new", 3)
@@ -499,8 +500,8 @@ func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 	c.put(all[0], "q0", 10)
 	fourth := c.add(all...)
 	<-promoting
-	until(t, "the move is shown", func() bool { return len(all[0].broker.Stats().Cluster.Moves) > 0 })
-	move := all[0].broker.Stats().Cluster.Moves[0]
+	until(t, "the move is shown", func() bool { return len(inspect.Stats(t, all[0].broker).Cluster.Moves) > 0 })
+	move := inspect.Stats(t, all[0].broker).Cluster.Moves[0]
 	require.Equal(t, []any{fourth.node.Node(), "share"}, []any{move.To, move.Reason})
 	fourth.stop()
 	close(resume)
@@ -593,7 +594,7 @@ func testPlacedLeasesAreRenewedByOneCommand(t *testing.T) {
 	c.base.Replicas = 3
 	all := c.launch()
 	leases := func() (ends []time.Duration) {
-		for _, s := range all[0].broker.Stats().Cluster.Nodes {
+		for _, s := range inspect.Stats(t, all[0].broker).Cluster.Nodes {
 			ends = append(ends, s.Lease)
 		}
 		return ends

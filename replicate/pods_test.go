@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -165,7 +166,7 @@ func (p *pods) restartAfterExit(in *instance, because string) *instance {
 // namesOf returns the names of the members as a node shows them, sorted.
 func namesOf(in *instance) string {
 	var names []string
-	for _, m := range in.broker.Stats().Cluster.Members {
+	for _, m := range inspect.Stats(inspect.OrPanic, in.broker).Cluster.Members {
 		names = append(names, m.Name)
 	}
 	slices.Sort(names)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: a node's outdated view of the declarations does not decide what Reconcile does. Method: a node whose metadata group is blocked, and
@@ -20,7 +21,7 @@ func testReconcileAtANodeThatLags(t *testing.T) {
 	for range c.all {
 		c.declare(q) // all have joined
 	}
-	until(t, "the first node leads", func() bool { b.moveLeadersTo(1, 1); return b.at(2).Stats().Cluster.Leader == 1 })
+	until(t, "the first node leads", func() bool { b.moveLeadersTo(1, 1); return inspect.Stats(c, b.at(2)).Cluster.Leader == 1 })
 	goOn := b.blockApply(2, 1)
 	defer goOn()
 	c.ok(b.at(0).Update(c.ctx, bourse.Queue{Name: c.q, MaxRetries: 1}))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -86,7 +87,7 @@ func testOldVolumesYieldToARestoredNode(t *testing.T) {
 	others := p.up(p.volume("web-3"), p.volume("web-4"))
 	p.rest(restored, others[0], others[1])
 	m, _ := restored.node.cluster.Table().Member(restored.node.Node())
-	stats, _ := restored.broker.QueueStats("jobs")
+	stats, _ := inspect.QueueStats(t, restored.broker, "jobs")
 	newCallers(t).equal("web-0 a 3 3", m.NodeName, m.Zone, restored.node.Report().Replicas, len(stats.Nodes))
 
 	one := p.upAt(old[1].cfg, "")
@@ -200,7 +201,7 @@ func testRestoreID(t *testing.T) {
 			all[0] = p.restartAfterExit(all[0], "exists already")
 		}
 		p.rest(all...)
-		stats, _ := all[0].broker.QueueStats("jobs")
+		stats, _ := inspect.QueueStats(t, all[0].broker, "jobs")
 		l.equal("0", stats.Ready)
 	}
 

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -64,7 +65,7 @@ func (c *revivalCluster) lose(queue string, unseen func()) {
 	}
 	for _, in := range c.running() {
 		until(c.t, "the queue is stopped", func() bool {
-			return in.node.Report().NotReady == "" && slices.Contains(in.broker.Stats().Cluster.Stopped, queue)
+			return in.node.Report().NotReady == "" && slices.Contains(inspect.Stats(c.t, in.broker).Cluster.Stopped, queue)
 		})
 	}
 }
@@ -138,7 +139,7 @@ func testRevive(t *testing.T) {
 		c.ok(err)
 	})
 	c.ok(held.Ack()) // it waits for the group, and the survivor has never seen that delivery
-	require.Contains(t, b.Stats().Cluster.Problems[0].Text, "revive")
+	require.Contains(t, inspect.Stats(t, b).Cluster.Problems[0].Text, "revive")
 
 	plan, err := b.PlanRevival(ctx, "q")
 	c.ok(err)
@@ -271,7 +272,7 @@ func TestReviveRefusals(t *testing.T) {
 
 		hosts, rest := hostsAndProxies(nodes, c.nodesOf(nodes[0], "once"))
 		hosts[0].stop()
-		until(t, "the queue is stopped", func() bool { return slices.Contains(rest[0].broker.Stats().Cluster.Stopped, "once") })
+		until(t, "the queue is stopped", func() bool { return slices.Contains(inspect.Stats(t, rest[0].broker).Cluster.Stopped, "once") })
 		_, err = rest[0].broker.PlanRevival(c.ctx, "once")
 		requireInvalid(t, err, "has no surviving replica")
 		_, err = rest[0].broker.PlanRevival(c.ctx, "unknown")
@@ -303,7 +304,7 @@ func TestReviveEndsAFlowWhoseStepIsLost(t *testing.T) {
 // reviveAll revives each stopped queue.
 func (c *revivalCluster) reviveAll() {
 	b := c.proxies[0].broker
-	for stopped := b.Stats().Cluster.Stopped; len(stopped) > 0; stopped = b.Stats().Cluster.Stopped {
+	for stopped := inspect.Stats(c.t, b).Cluster.Stopped; len(stopped) > 0; stopped = inspect.Stats(c.t, b).Cluster.Stopped {
 		c.revive(stopped[0])
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: after a restart of all nodes no schedule runs by a stale definition, however long the nodes take to find a majority, and a schedule
@@ -54,7 +55,7 @@ func testSchedulesWaitAfterARestartOfAllNodes(t *testing.T) {
 	}
 	until(t, "the first node holds all runs", func() bool {
 		b.moveLeadersTo(1, 1)
-		all := b.at(0).Stats().Schedules
+		all := inspect.Stats(c, b.at(0)).Schedules
 		return len(all) == 3 && !slices.ContainsFunc(all, func(s bourse.ScheduleStats) bool { return !s.Held })
 	})
 
@@ -65,7 +66,7 @@ func testSchedulesWaitAfterARestartOfAllNodes(t *testing.T) {
 	c.ok(err)
 	until(t, "a leader that has declared the schedule runs it", func() bool {
 		b.moveLeadersTo(2, 1)
-		return b.at(1).Stats().Schedules[1].Fired == 1
+		return inspect.Stats(c, b.at(1)).Schedules[1].Fired == 1
 	})
 	ran("same")
 

@@ -22,12 +22,12 @@ func init() {
 	}
 	seam.Inspect = func(node any) seam.State {
 		n, _ := node.(*Node)
-		return inspect(n)
+		return inspectNode(n)
 	}
 }
 
-// inspect returns the state of a node that the fault harness looks at.
-func inspect(n *Node) seam.State {
+// inspectNode returns the state of a node that the fault harness looks at.
+func inspectNode(n *Node) seam.State {
 	s := seam.State{Table: n.cluster.Table()}
 	if !n.host.Running() {
 		return s

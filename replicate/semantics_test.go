@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: operations do on three nodes what they do in one process. Method: each case runs on one broker, on a cluster with one group, and on
@@ -114,7 +115,7 @@ func (c *callers) find(queue, id string) *bourse.Browsed {
 func (c *callers) awaitStats(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
 	c.Helper()
 	b := c.next()
-	until(c, "the state of "+queue, func() (known bool) { s, known = b.QueueStats(queue); return known && ok(s) })
+	until(c, "the state of "+queue, func() (known bool) { s, known = inspect.QueueStats(c, b, queue); return known && ok(s) })
 	return s
 }
 
@@ -223,7 +224,7 @@ var semantics = map[string]func(c *callers){
 		c.put(to(c.q), "a")
 		b := c.next()
 		waits := b.PublishAsync(c.ctx, bourse.Message{RoutingKey: c.q, ID: "b"})
-		until(c, "it waits", func() bool { s, _ := b.QueueStats(c.q); return s.Waiting == 1 })
+		until(c, "it waits", func() bool { s, _ := inspect.QueueStats(c, b, c.q); return s.Waiting == 1 })
 		c.get(c.q)
 		c.ok(waits.Wait(c.ctx))
 		c.drain(c.q, "b")

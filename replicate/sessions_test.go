@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	serving "github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -113,7 +114,7 @@ func TestAClientBehindABalancerLeavesANodeWithoutQuorum(t *testing.T) {
 		c.ok(client.Declare(c.ctx, bourse.Queue{Name: c.q}))
 		l.node.Store(1)
 		defer b.cutOff(1)()
-		until(t, "the client has moved", func() bool { return len(b.at(1).Stats().Clients) == 1 })
+		until(t, "the client has moved", func() bool { return len(inspect.Stats(c, b.at(1)).Clients) == 1 })
 		brokertest.Send(t, client, c.q, "stored")
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: the shards of a queue are in different Raft groups, which different nodes lead. Method: a table and random clusters for the
@@ -29,7 +30,7 @@ func testLeadersOfShardsSpread(t *testing.T) {
 		controlsOf(n).noBalancing.Store(false)
 	}
 	until(t, "each node leads one of the shards", func() bool {
-		s, _ := b.at(0).QueueStats(c.q)
+		s, _ := inspect.QueueStats(c, b.at(0), c.q)
 		groups := map[uint64]uint64{}
 		for _, shard := range s.Shards {
 			groups[shard.Leader] = shard.Shard

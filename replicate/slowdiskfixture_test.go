@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/test/simnet"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
@@ -91,7 +92,7 @@ func (s *slowCluster) addQueue(name string, leader int) {
 		require.NoError(s.t, b.Declare(s.t.Context(), bourse.Queue{Name: name}))
 	}
 	s.queues = append(s.queues, name)
-	stats, _ := s.all[0].QueueStats(name)
+	stats, _ := inspect.QueueStats(s.t, s.all[0], name)
 	until(s.t, "the queue has its leader", func() bool {
 		current := s.nodes[leader].Leader(stats.Shard)
 		if current != 0 && current != uint64(leader+1) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
@@ -24,7 +25,7 @@ func (in *instance) reserveNow(t *testing.T, d time.Duration) error {
 }
 
 func (in *instance) problem(kind string) string {
-	all := in.broker.Stats().Cluster.Problems
+	all := inspect.Stats(inspect.OrPanic, in.broker).Cluster.Problems
 	if i := slices.IndexFunc(all, func(p engine.Problem) bool { return p.Kind == kind }); i >= 0 {
 		return all[i].Text
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/watermillbourse"
 )
 
@@ -49,7 +50,7 @@ func (c bubble) publish(ids ...string) {
 
 func (c bubble) stats(queue string) bourse.QueueStats {
 	synctest.Wait()
-	s, ok := c.b.QueueStats(queue)
+	s, ok := inspect.QueueStats(c, c.b, queue)
 	require.True(c, ok)
 	return s
 }
@@ -157,7 +158,7 @@ func TestTopicWithoutGroup(t *testing.T) {
 	require.NoError(t, err)
 	defer b.Close()
 	require.NoError(t, watermillbourse.NewPublisher(b, watermillbourse.PublisherOptions{}).Publish("t", message.NewMessage("1", nil)))
-	require.EqualValues(t, 1, b.Stats().Unroutable)
+	require.EqualValues(t, 1, inspect.Stats(t, b).Unroutable)
 
 	refusal := errors.New("refused")
 	prepare := func(from *message.Message, to *bourse.Message) error {
@@ -246,7 +247,7 @@ func TestPrunePrefixSparesTheBindings(t *testing.T) {
 			require.NoError(c, err)
 			require.Len(c, removed, bindings)
 			c.publish("1")
-			require.EqualValues(c, bindings, c.b.Stats().Unroutable)
+			require.EqualValues(c, bindings, inspect.Stats(c, c.b).Unroutable)
 		})
 	}
 }

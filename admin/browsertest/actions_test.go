@@ -11,6 +11,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func TestFromAnEmptyBroker(t *testing.T) {
@@ -111,7 +112,7 @@ func TestActionsOnAQueue(t *testing.T) {
 	p.click("", "Delete")
 	p.click("dialog", "Delete queue")
 	p.see("h1", "Queues")
-	_, exists := s.b.QueueStats("q")
+	_, exists := inspect.QueueStats(t, s.b, "q")
 	equal(t, "exists", exists, false)
 	p.visit(queueAddress("q"))
 	p.see("h1", "Not found")

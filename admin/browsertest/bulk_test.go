@@ -13,6 +13,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -185,7 +186,7 @@ func TestDeleteAsksAgainAfterArrivals(t *testing.T) {
 	s.declare(bourse.Binding{Exchange: "x", Queue: "q"})
 	p.click("dialog", "Delete exchange")
 	p.see("dialog", "nothing was deleted", "1 binding")
-	equal(t, "declarations", len(s.b.Declarations()), 3)
+	equal(t, "declarations", len(inspect.Declarations(t, s.b)), 3)
 	p.click("dialog", "Delete exchange")
 	p.see("main", "There are no exchanges yet")
 
@@ -200,7 +201,7 @@ func TestDeleteAsksAgainAfterArrivals(t *testing.T) {
 	equal(t, "left", s.ids("q"), "new-0 old-1")
 	p.click("dialog", "Delete queue")
 	p.see("h1", "Queues")
-	equal(t, "declarations", len(s.b.Declarations()), 0)
+	equal(t, "declarations", len(inspect.Declarations(t, s.b)), 0)
 }
 
 func TestDeleteEmptyTransientQueue(t *testing.T) {
@@ -210,5 +211,5 @@ func TestDeleteEmptyTransientQueue(t *testing.T) {
 	p.click("", "Delete")
 	p.click("dialog", "Delete queue")
 	p.see("h1", "Queues")
-	equal(t, "declarations", len(s.b.Declarations()), 0)
+	equal(t, "declarations", len(inspect.Declarations(t, s.b)), 0)
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -167,7 +168,7 @@ func TestOverviewTellsOfFullMemory(t *testing.T) {
 			s.b.Enqueue(s.ctx, "q", bourse.Message{Body: make([]byte, 64<<10)})
 		}
 	}()
-	testenv.Until(t, func() bool { return s.b.Stats().Memory.Full })
+	testenv.Until(t, func() bool { return inspect.Stats(t, s.b).Memory.Full })
 	p := s.open("")
 	p.see(".problem", "The memory limit is reached")
 	p.see(".gauge.error", "of 8 MiB")

@@ -9,6 +9,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func TestFormsKeepWhatIsTyped(t *testing.T) {
@@ -21,7 +22,7 @@ func TestFormsKeepWhatIsTyped(t *testing.T) {
 	p.see("dialog [role=alert]", "9007199254740993 is not a whole number of at most")
 	p.fill("max_length", "5"+kb.Enter)
 	p.see("main", "The queue is empty")
-	q, _ := s.b.Queue("q")
+	q, _ := inspect.Queue(t, s.b, "q")
 	equal(t, "TTL", q.TTL, 1100*time.Millisecond)
 
 	p.click("", "Publish")

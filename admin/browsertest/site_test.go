@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -121,7 +122,7 @@ func (s *site) kill(queue, note string, ms ...bourse.Message) {
 }
 
 func (s *site) stats(queue string) bourse.QueueStats {
-	q, _ := s.b.QueueStats(queue)
+	q, _ := inspect.QueueStats(s.t, s.b, queue)
 	return q
 }
 

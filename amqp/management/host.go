@@ -87,7 +87,7 @@ func (v *host) readSnapshot(ctx context.Context) (*snapshot, int, error) {
 	if err := v.ready(); err != nil {
 		return nil, 0, err
 	}
-	t, _, err := v.asker().AskTopology(ctx)
+	t, err := v.backend().Topology(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -103,7 +103,7 @@ func (v *host) readSnapshot(ctx context.Context) (*snapshot, int, error) {
 	return s, len(s.Queues), v.ready()
 }
 
-func (v *host) asker() backend.Asker { return backend.AskerOf(backend.PartsOf(v.Broker()).Backend) }
+func (v *host) backend() backend.Backend { return backend.PartsOf(v.Broker()).Backend }
 
 // snapshot returns recent statistics of all queues.
 func (v *host) snapshot(ctx context.Context) (*snapshot, error) {
@@ -148,7 +148,7 @@ func (v *host) queue(ctx context.Context, name string) (queue, error) {
 	if err := v.ready(); err != nil {
 		return queue{}, err
 	}
-	t, _, err := v.asker().AskTopology(ctx)
+	t, err := v.backend().Topology(ctx)
 	if err != nil {
 		return queue{}, err
 	}

@@ -16,13 +16,14 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func TestRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q"})
-		s, before := newSite(t, b, nil), b.Declarations()
+		s, before := newSite(t, b, nil), inspect.Declarations(t, b)
 		for _, write := range []string{"PUT vhosts/new", "DELETE vhosts/%2F", "DELETE queues/%2F/q", "PUT policies/%2F/p"} {
 			method, path, _ := strings.Cut(write, " ")
 			s.refuses(method, path, http.StatusMethodNotAllowed, "-definitions")
@@ -44,8 +45,8 @@ func TestRefusals(t *testing.T) {
 		s.refuses("GET", fmt.Sprint("queues?page=", 1<<31-1), http.StatusBadRequest, "page_out_of_range")
 
 		require.Equal(t, object{"status": "ok"}, get[object](s, "aliveness-test/%2F"))
-		require.Equal(t, before, b.Declarations())
-		require.Zero(t, b.Stats().Published)
+		require.Equal(t, before, inspect.Declarations(t, b))
+		require.Zero(t, inspect.Stats(t, b).Published)
 	})
 }
 

@@ -36,8 +36,11 @@ func openCollector(ctx context.Context, b *bourse.Broker) (*collector, error) {
 	reading, stop := context.WithCancel(ctx)
 	c.stop = stop
 	for _, queue := range []string{"results", "failed"} {
-		waiting, _ := b.QueueStats(queue)
-		if err := c.read(reading, queue); err != nil {
+		waiting, err := b.QueueStatsContext(ctx, queue)
+		if err == nil {
+			err = c.read(reading, queue)
+		}
+		if err != nil {
 			c.close()
 			return nil, err
 		}
@@ -149,7 +152,10 @@ func (c *collector) until(ctx context.Context, total int, done func(int), worked
 			return fmt.Errorf("%d outcomes of %d jobs", len(c.files), total)
 		}
 		if err != nil && len(c.files) == total {
-			q, _ := c.b.QueueStats("jobs")
+			q, err := c.b.QueueStatsContext(ctx, "jobs")
+			if err != nil {
+				return err
+			}
 			if q.Ready+q.Unacked+q.Delayed+q.Dying == 0 {
 				return nil
 			}

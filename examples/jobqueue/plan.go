@@ -88,8 +88,12 @@ func openPlan(ctx context.Context, b *bourse.Broker, opts options) (*plan, error
 		}
 		return p, nil
 	}
+	jobs, err := b.QueueStatsContext(ctx, "jobs")
+	if err != nil {
+		return nil, err
+	}
 	// If there were jobs but there is no bookmark, the last run finished and was killed while it cleaned up.
-	if jobs, _ := b.QueueStats("jobs"); jobs.Enqueued > 0 {
+	if jobs.Enqueued > 0 {
 		if err := deleteQueues(ctx, b); err != nil {
 			return nil, err
 		}

@@ -107,7 +107,8 @@ func run(ctx context.Context, dir string, out io.Writer) {
 func idle(ctx context.Context, box *outbox.Box, b *bourse.Broker) bool {
 	table, err := box.Stats(ctx)
 	check(err)
-	q, _ := b.QueueStats("points")
+	q, err := b.QueueStatsContext(ctx, "points")
+	check(err)
 	return table.Rows+q.Ready+q.Delayed+q.Unacked == 0
 }
 

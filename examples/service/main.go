@@ -150,8 +150,10 @@ func routes(b *bourse.Broker, password string) http.Handler {
 	})
 
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		switch s := b.Stats(); {
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
+		switch s, err := b.StatsContext(r.Context()); {
+		case err != nil:
+			http.Error(w, "the broker does not answer", http.StatusServiceUnavailable)
 		case s.Storage.DiskFull || s.Storage.DiskLow:
 			http.Error(w, "the disk is full", http.StatusServiceUnavailable)
 		case s.Memory.Full:

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -150,7 +151,7 @@ func TestNotReadyWhileMemoryIsFull(t *testing.T) {
 			b.Enqueue(ctx, "q", bourse.Message{Body: make([]byte, 64<<10)})
 		}
 	}()
-	testenv.Until(t, func() bool { return b.Stats().Memory.Full })
+	testenv.Until(t, func() bool { return inspect.Stats(t, b).Memory.Full })
 	w := httptest.NewRecorder()
 	routes(b, "").ServeHTTP(w, httptest.NewRequest("GET", "/readyz", nil))
 	if w.Code != 503 || !strings.Contains(w.Body.String(), "memory") {
@@ -182,7 +183,7 @@ func TestStopLetsAJobFinish(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	if q, _ := b.QueueStats("mail"); q.Acked != q.Enqueued || q.Acked == 0 || q.Failed != 0 {
+	if q, _ := inspect.QueueStats(t, b, "mail"); q.Acked != q.Enqueued || q.Acked == 0 || q.Failed != 0 {
 		t.Errorf("after the stop: %+v", q)
 	}
 }

@@ -2,7 +2,10 @@ package backend
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -47,9 +50,30 @@ type Remote interface {
 
 // Follower returns the declared exchanges, queues, bindings and schedules.
 type Follower interface {
-	// Topology returns an immutable snapshot, and the session that owns this broker's exclusive queues. It may ask a server.
-	Topology() (*topology.Topology, model.SessionID)
+	// Topology returns an immutable snapshot. A client asks its server; any other backend neither waits nor fails.
+	Topology(ctx context.Context) (*topology.Topology, error)
+
+	// Session returns the owner of this broker's exclusive queues in that snapshot. It never waits.
+	Session() model.SessionID
 
 	// Known returns the topology as far as it is known without asking a server. It is cheap.
 	Known() *topology.Topology
+}
+
+// ErrUnreadableTopology is in the error of Topology if the server runs a later release, and uses what this one does not know.
+var ErrUnreadableTopology = errors.New("this client cannot read the server's declarations; upgrade it")
+
+// LatestTopology waits briefly for the current topology, and otherwise returns the last known one, which may be empty. It is for the
+// exported methods that have no error to return, and for refreshing a cache.
+func LatestTopology(b Backend, log *slog.Logger) *topology.Topology {
+	ctx, cancel := b.Briefly(context.Background())
+	defer cancel()
+	t, err := b.Topology(ctx)
+	if errors.Is(err, ErrUnreadableTopology) {
+		log.Error("the server's declarations cannot be read; upgrade this client", "err", errtext.Unnamed(err.Error()))
+	}
+	if err != nil {
+		return b.Known()
+	}
+	return t
 }

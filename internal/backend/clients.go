@@ -121,8 +121,6 @@ type Connection interface {
 	// Await returns nil when there is a connection, or with firstAttempt when an attempt has found no server. Otherwise it returns the
 	// refusal of a server, or ErrDisconnected when ctx ends. If ctx has already ended, it reports the current state.
 	Await(ctx context.Context, firstAttempt bool) error
-	// Briefly limits ctx to the few seconds for which a query without a context, such as Stats, waits for a server.
-	Briefly(ctx context.Context) (context.Context, context.CancelFunc)
 }
 
 // Parts is what a bourse.Broker is made of.

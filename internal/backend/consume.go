@@ -27,7 +27,7 @@ type Source interface {
 	AwaitQueue(ctx context.Context, queue string, other model.QueueID) (model.QueueID, error)
 
 	// FindInbox returns the ids of a queue that has an inbox: n consecutive ones if it has shards.
-	FindInbox(queue string) (first model.QueueID, n int, err error)
+	FindInbox(ctx context.Context, queue string) (first model.QueueID, n int, err error)
 
 	// AckAndPublish acks a delivery of c and publishes ms in one commit, and returns when that is durable.
 	AckAndPublish(ctx context.Context, c Consumer, ack AtomicAck, ms []model.Message) error

@@ -89,7 +89,7 @@ type Declarer interface {
 	Declare(ctx context.Context, ds []model.Declaration) error
 
 	// Check returns nil if Declare would succeed without creating anything.
-	Check(ds []model.Declaration) error
+	Check(ctx context.Context, ds []model.Declaration) error
 
 	// Update changes an existing queue or schedule.
 	Update(ctx context.Context, d model.Declaration) error

@@ -23,17 +23,21 @@ type Querier interface {
 	Track(ctx context.Context, queue, id string, durable bool) (Tracked, error)
 
 	// Stats returns the state of the broker and of all its queues.
-	Stats() Stats
-	// QueueStats returns the state of one queue, or false if it does not exist.
-	QueueStats(queue string) (QueueStats, bool)
+	Stats(ctx context.Context) (Stats, error)
+	// QueueStats returns the state of one queue, or ErrNotFound if it does not exist.
+	QueueStats(ctx context.Context, queue string) (QueueStats, error)
 	// CurrentStats is QueueStats after all that was confirmed, or proposed through this backend, before the call.
 	CurrentStats(ctx context.Context, queue string) (QueueStats, error)
 	// Activity returns the counters of the broker, and of those of the named queues that exist.
-	Activity(queues []string) Activity
-	// Consumers returns the consumers of a queue, shard after shard.
-	Consumers(queue string) []model.ConsumerStats
+	Activity(ctx context.Context, queues []string) (Activity, error)
+	// Consumers returns the consumers of a queue, shard after shard. With ErrNoQuorum, they are those of the shards that have answered.
+	Consumers(ctx context.Context, queue string) ([]model.ConsumerStats, error)
 	// Health never waits.
 	Health() Health
+
+	// Briefly limits ctx to the few seconds for which a caller without a deadline of its own waits for a server. A backend without a server
+	// returns ctx.
+	Briefly(ctx context.Context) (context.Context, context.CancelFunc)
 }
 
 // Locator names a message.

@@ -32,6 +32,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -184,7 +185,7 @@ func TestChanging(t *testing.T) {
 		for _, verb := range []string{"pause", "resume"} {
 			require.Equal(t, "jobs is "+verb+"d\n", p.ok(verb, "jobs"))
 			p.with(func(b *bourse.Broker) {
-				q, _ := b.QueueStats("jobs")
+				q, _ := inspect.QueueStats(t, b, "jobs")
 				require.Equal(t, verb == "pause", q.Paused)
 			})
 		}
@@ -294,7 +295,7 @@ func TestNoCommandsForTheTerminal(t *testing.T) {
 			d, err := b.Get(ctx, name)
 			require.NoError(t, err)
 			require.NoError(t, d.Reject(hostile+"\x9b"))
-			testenv.Until(t, func() bool { q, _ := b.QueueStats(bourse.ParkingQueue); return q.Ready == 2 })
+			testenv.Until(t, func() bool { q, _ := inspect.QueueStats(t, b, bourse.ParkingQueue); return q.Ready == 2 })
 		})
 		for _, args := range [][]string{
 			{"stats"}, {"top", "-count", "1"}, {"browse", name}, {"browse", name, "-seq", "2"}, {"browse", name, "-seq", "3"},
@@ -459,7 +460,7 @@ func TestTailAndTopFollow(t *testing.T) {
 	require.Contains(t, out.String(), "44 messages not shown")
 	require.Equal(t, []int{0, 1, 255}, []int{strings.Count(out.String(), "second"), strings.Count(out.String(), "urgent"),
 		strings.Count(out.String(), "B  many")})
-	q, _ := b.QueueStats("jobs")
+	q, _ := inspect.QueueStats(t, b, "jobs")
 	require.Equal(t, []any{303, uint64(0)}, []any{q.Ready, q.Delivered}, "tail takes nothing")
 
 	require.NoError(t, b.Close())
@@ -498,7 +499,7 @@ func TestDefinitions(t *testing.T) {
 	p.fails("MaxRetries", "definitions", "import", export)
 	require.NoError(t, p.b.Delete(ctx, bourse.Queue{Name: "once"}))
 	p.ok("definitions", "import", export, "-dry-run")
-	require.Empty(t, p.b.Declarations())
+	require.Empty(t, inspect.Declarations(t, p.b))
 	var wide []byte // as PowerShell redirects it
 	for _, unit := range utf16.Encode([]rune("\ufeff" + strings.ReplaceAll(string(text), "\n", "\r\n"))) {
 		wide = append(wide, byte(unit), byte(unit>>8))
@@ -517,7 +518,7 @@ func TestRetryingJobs(t *testing.T) {
 			fail := func(context.Context, *bourse.Delivery) error { return errors.New("smtp:\nrefused") }
 			_, err := b.StartWork(ctx, "q", fail, bourse.WorkOptions{})
 			require.NoError(t, err)
-			testenv.Until(t, func() bool { q, _ := b.QueueStats("q"); return q.Delayed == 2 })
+			testenv.Until(t, func() bool { q, _ := inspect.QueueStats(t, b, "q"); return q.Delayed == 2 })
 		})
 		require.Regexp(t, `failed +- +1 +smtp:\\nrefused`, p.ok("browse", "q"))
 		require.Regexp(t, `waiting +retrying\nlast error +smtp:\\nrefused\n`, p.ok("browse", "q", "-seq", "1"))

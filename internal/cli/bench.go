@@ -164,7 +164,10 @@ func (l benchOptions) measure(c *call) (m benchResult, err error) {
 			return m, err
 		}
 	}
-	syncs := r.b.Stats().Storage.Syncs
+	before, err := r.b.StatsContext(ctx)
+	if err != nil {
+		return m, err
+	}
 	r.start = time.Now()
 	publishing, stop := context.WithCancel(ctx)
 	defer stop()
@@ -197,7 +200,11 @@ func (l benchOptions) measure(c *call) (m benchResult, err error) {
 		m.Ended = "interrupt"
 	}
 	m.Consumed = r.consumed.Load()
-	m.Syncs = r.b.Stats().Storage.Syncs - syncs
+	after, statsErr := r.b.StatsContext(context.WithoutCancel(ctx))
+	if statsErr != nil {
+		return m, errors.Join(err, statsErr)
+	}
+	m.Syncs = after.Storage.Syncs - before.Storage.Syncs
 	m.ToConfirm = r.toConfirm.percentiles()
 	m.ToDelivery = r.toDelivery.percentiles()
 	m.Machine = fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), runtime.Version())

@@ -66,7 +66,11 @@ func check(ctx context.Context, dir string, out io.Writer) (int, error) {
 
 func readAll(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) {
 	messages, bad, size := 0, 0, int64(0)
-	queues := b.Stats().Queues
+	stats, err := b.StatsContext(ctx)
+	if err != nil {
+		return 0, err
+	}
+	queues := stats.Queues
 	for _, q := range queues {
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			switch {
@@ -83,7 +87,7 @@ func readAll(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) 
 			}
 		}
 	}
-	_, err := fmt.Fprintf(out, "%d queues, %d messages with %d bytes of bodies, %d damaged\n", len(queues), messages, size, bad)
+	_, err = fmt.Fprintf(out, "%d queues, %d messages with %d bytes of bodies, %d damaged\n", len(queues), messages, size, bad)
 	if err != nil {
 		return exitError, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -37,7 +38,7 @@ func TestClients(t *testing.T) {
 		require.Contains(t, column(t, p.ok("clients", "-json"), "id"), id)
 
 		require.Equal(t, "client "+id+" is disconnected\n", p.ok("disconnect", id))
-		testenv.Until(t, func() bool { q, _ := shared.b.QueueStats("jobs"); return q.Unacked == 0 })
+		testenv.Until(t, func() bool { q, _ := inspect.QueueStats(t, shared.b, "jobs"); return q.Unacked == 0 })
 		require.NotContains(t, p.ok("clients"), id)
 		for _, wrong := range []string{id, "", "../queues/jobs"} {
 			p.fails("there is no client", "disconnect", wrong)

@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/resizetest"
 )
 
@@ -51,7 +52,7 @@ func TestClusterRemove(t *testing.T) {
 func TestClusterVoters(t *testing.T) {
 	p, _ := resizable(t)
 	require.Equal(t, "3 voters and 1 spare; 5 wanted: start 1 more node\n", p.ok("cluster", "voters", "5"))
-	require.Equal(t, 5, p.b.Stats().Cluster.Voters)
+	require.Equal(t, 5, inspect.Stats(t, p.b).Cluster.Voters)
 	status, out, warning := p.run("", "cluster", "voters", "1")
 	require.Equal(t, exitOK, status)
 	require.Contains(t, out, "the surplus stays while node 3 cannot vote")
@@ -92,7 +93,7 @@ func TestClusterRefusals(t *testing.T) {
 	p.fails("exclude each other", "cluster", "remove", "3", "-wait", "1s", "-no-wait")
 	p.fails("does not wait", "cluster", "voters", "5", "-wait", "1s")
 	p.fails("-no-wait is for", "cluster", "-no-wait")
-	for _, m := range p.b.Stats().Cluster.Members {
+	for _, m := range inspect.Stats(t, p.b).Cluster.Members {
 		require.Empty(t, m.Change)
 	}
 

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -152,10 +153,10 @@ func TestImportedDefinitionsSuitAMQPClients(t *testing.T) {
 func TestImportOverWhatAMQPClientsDeclared(t *testing.T) {
 	p, address := servingAMQP(t)
 	declareOverAMQP(t, address, clientsFile)
-	before := p.b.Declarations()
+	before := inspect.Declarations(t, p.b)
 	p.ok("definitions", "import", saved(t, clientsFile))
 	p.ok("definitions", "import", "-amqp", saved(t, clientsFile))
-	require.Equal(t, before, p.b.Declarations())
+	require.Equal(t, before, inspect.Declarations(t, p.b))
 }
 
 func TestExportOfWhatAMQPClientsDeclared(t *testing.T) {

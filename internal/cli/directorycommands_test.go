@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 var ctx = context.Background()
@@ -40,7 +41,7 @@ func filled(t *testing.T) string {
 	require.NoError(t, err)
 	require.NoError(t, d.Reject("no"))
 	for parked := 0; parked == 0; runtime.Gosched() {
-		q, _ := b.QueueStats(bourse.ParkingQueue)
+		q, _ := inspect.QueueStats(t, b, bourse.ParkingQueue)
 		parked = q.Ready
 	}
 	require.NoError(t, b.Close())

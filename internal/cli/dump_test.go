@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: bourse dump shows every message, shows different values differently, and sends no escape sequence to a terminal. Method: values
@@ -127,7 +128,7 @@ func TestDumpTexts(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, d.Reject(text))
 		for parked := 0; parked <= i; runtime.Gosched() {
-			q, _ := b.QueueStats(bourse.ParkingQueue)
+			q, _ := inspect.QueueStats(t, b, bourse.ParkingQueue)
 			parked = q.Ready
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 const (
@@ -53,7 +54,7 @@ func TestFilesChild(t *testing.T) {
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: engine})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
-	if q, _ := b.QueueStats("q"); p.Args[0] == "drain" {
+	if q, _ := inspect.QueueStats(t, b, "q"); p.Args[0] == "drain" {
 		require.Equal(t, n, q.Ready)
 	}
 	for i := range n {

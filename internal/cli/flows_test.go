@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -28,7 +29,7 @@ func TestFlows(t *testing.T) {
 			testenv.Until(t, func() bool { s, err := flow.Get(ctx, b, "f"); return err == nil && s.Counts.Dead == 1 })
 			// A step counts as dead before its dead letter has joined the first one in the parking queue.
 			testenv.Until(t, func() bool {
-				parked, _ := b.QueueStats(bourse.ParkingQueue)
+				parked, _ := inspect.QueueStats(t, b, bourse.ParkingQueue)
 				return parked.Ready == 2
 			})
 		})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // fieldsOfLines returns the lines of a table, with single spaces.
@@ -29,7 +30,7 @@ func (p testBroker) configuredGroups(queue string) (all []bourse.GroupStats) {
 		var err error
 		all, err = b.ConfiguredGroups(ctx, queue, "", 100)
 		require.NoError(p.t, err)
-		q, _ := b.QueueStats(queue)
+		q, _ := inspect.QueueStats(p.t, b, queue)
 		require.False(p.t, q.Paused, "the whole queue is paused")
 	})
 	return all

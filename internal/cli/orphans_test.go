@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -36,8 +37,8 @@ func TestOrphansAndStalledSteps(t *testing.T) {
 				testenv.Until(t, func() bool { return b.WorkOne(ctx, "orders", fail, bourse.WorkOptions{}) == nil })
 			}
 			testenv.Until(t, func() bool {
-				dead, _ := b.QueueStats("dead")
-				source, _ := b.QueueStats("orders")
+				dead, _ := inspect.QueueStats(t, b, "dead")
+				source, _ := inspect.QueueStats(t, b, "orders")
 				return dead.Ready == 2 && source.Delayed == 1
 			})
 			require.NoError(t, flow.Cancel(ctx, b, "order\u202e"))

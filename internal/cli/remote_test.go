@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
@@ -123,7 +124,7 @@ func TestMaintenanceThroughAConnection(t *testing.T) {
 	connected(t, func(t *testing.T, p testBroker) {
 		require.Equal(t, []any{"bad", "first", "second", "third"}, column(t, p.ok("dump"), "id"))
 		require.Regexp(t, `^\d+ bytes on disk before, \d+ now\n$`, p.ok("compact"))
-		require.NotZero(t, p.b.Stats().Storage.Checkpoints, "the owner has compacted")
+		require.NotZero(t, inspect.Stats(t, p.b).Storage.Checkpoints, "the owner has compacted")
 		to, restored := t.TempDir(), filepath.Join(t.TempDir(), "restored")
 		p.ok("backup", to)
 		p.fails("already exists", "backup", to)
@@ -229,7 +230,7 @@ func (p testBroker) blockedPublish() (out *screen, result func() int) {
 	p.ok("publish", "full", "fits")
 	out, result = runInBackground(p.t, "publish", p.dir, "full", "-id", "waits", "x", "-timeout", "0")
 	testenv.Until(p.t, func() bool {
-		return slices.ContainsFunc(p.b.Stats().Clients, func(c bourse.ClientStats) bool { return c.Pending > 0 })
+		return slices.ContainsFunc(inspect.Stats(p.t, p.b).Clients, func(c bourse.ClientStats) bool { return c.Pending > 0 })
 	})
 	return out, result
 }

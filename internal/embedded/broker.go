@@ -116,8 +116,12 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	return b, nil
 }
 
-func (b *Broker) Topology() (*topology.Topology, model.SessionID) {
-	return b.Routes.Load(), b.Mode.Session()
+func (b *Broker) Topology(context.Context) (*topology.Topology, error) { return b.Routes.Load(), nil }
+
+func (b *Broker) Session() model.SessionID { return b.Mode.Session() }
+
+func (*Broker) Briefly(ctx context.Context) (context.Context, context.CancelFunc) {
+	return ctx, func() {}
 }
 
 func (b *Broker) Known() *topology.Topology { return b.Routes.Load() }

@@ -76,8 +76,11 @@ func (b *Broker) queuesOf(ctx context.Context, name string) (names []string) {
 	return names
 }
 
-func (b *Broker) FindInbox(queue string) (first model.QueueID, count int, err error) {
-	err = b.Mode.LookUpCurrent(func() error {
+func (b *Broker) FindInbox(ctx context.Context, queue string) (first model.QueueID, count int, err error) {
+	if err := ctx.Err(); err != nil {
+		return 0, 0, err
+	}
+	err = b.Mode.LookUpCurrent(ctx, func() error {
 		def, err := b.queue(queue)
 		count = 1
 		if w := shardedIn(err); w != nil {

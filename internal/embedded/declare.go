@@ -66,11 +66,11 @@ func (b *Broker) Declare(ctx context.Context, ds []model.Declaration) error {
 	return nil
 }
 
-func (b *Broker) Check(ds []model.Declaration) error {
-	if err := b.CheckOpen(); err != nil {
+func (b *Broker) Check(ctx context.Context, ds []model.Declaration) error {
+	if err := cmp.Or(ctx.Err(), b.CheckOpen()); err != nil {
 		return err
 	}
-	return b.Mode.LookUpCurrent(func() error {
+	return b.Mode.LookUpCurrent(ctx, func() error {
 		t := b.Routes.Load()
 		keepCronSpelling(t, ds)
 		if err := t.AnyLockedFor(b.Mode.Session(), ds); err != nil {

@@ -18,10 +18,17 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
+var errNoHost = errtext.Errorf("%w: no node that stores the queue answers", engine.ErrNoQuorum)
+
 // JoinMemoryPool makes the broker share its memory limit with others, until leave is called.
 func (b *Broker) JoinMemoryPool(p *admit.Pool) (leave func()) { return p.Join(&b.Gate) }
 
-func (b *Broker) Stats() backend.Stats {
+func (b *Broker) Stats(ctx context.Context) (backend.Stats, error) {
+	stats, _, err := backend.Within(ctx, b, func() (backend.Stats, error) { return b.readStats(), nil })
+	return stats, err
+}
+
+func (b *Broker) readStats() backend.Stats {
 	now := b.Now()
 	out := backend.Stats{
 		Published: b.published.Load(), Unroutable: b.unroutable.Load(), Parked: b.forwarder.parked.Load(),
@@ -46,7 +53,17 @@ func (b *Broker) Stats() backend.Stats {
 	return out
 }
 
-func (b *Broker) QueueStats(queue string) (backend.QueueStats, bool) {
+func (b *Broker) QueueStats(ctx context.Context, queue string) (backend.QueueStats, error) {
+	stats, _, err := backend.Within(ctx, b, func() (backend.QueueStats, error) {
+		if stats, ok := b.readQueueStats(queue); ok {
+			return stats, nil
+		}
+		return backend.QueueStats{}, engine.ErrNotFound
+	})
+	return stats, err
+}
+
+func (b *Broker) readQueueStats(queue string) (backend.QueueStats, bool) {
 	def, ok := b.Routes.Load().Named(queue)
 	if !ok {
 		return backend.QueueStats{}, false
@@ -70,12 +87,12 @@ func (b *Broker) CurrentStats(ctx context.Context, queue string) (stats backend.
 	if err != nil && !errors.Is(err, engine.ErrQueueGone) {
 		return stats, err
 	}
-	stats, ok := b.QueueStats(queue)
+	stats, ok := b.readQueueStats(queue)
 	if !ok || err != nil {
 		return stats, engine.ErrNotFound
 	}
 	if stats.Stale || slices.ContainsFunc(stats.Shards, func(s backend.QueueStats) bool { return s.Stale }) {
-		return stats, errtext.Errorf("%w: no node that stores the queue answers", engine.ErrNoQuorum)
+		return stats, errNoHost
 	}
 	return stats, nil
 }
@@ -125,7 +142,12 @@ func (b *Broker) queueStats(id model.QueueID, now model.Instant, groups int) (st
 	return stats, true
 }
 
-func (b *Broker) Consumers(queue string) (all []model.ConsumerStats) {
+func (b *Broker) Consumers(ctx context.Context, queue string) ([]model.ConsumerStats, error) {
+	all, _, err := backend.Within(ctx, b, func() ([]model.ConsumerStats, error) { return b.readConsumers(queue) })
+	return all, err
+}
+
+func (b *Broker) readConsumers(queue string) (all []model.ConsumerStats, err error) {
 	for _, def := range b.Routes.Load().QueuesOf(queue) {
 		var transient map[model.ConsumerID]int
 		if overlay := b.Replicas.Overlay(def.ID); overlay != nil {
@@ -135,12 +157,16 @@ func (b *Broker) Consumers(queue string) (all []model.ConsumerStats) {
 		if r == nil {
 			continue
 		}
-		for _, c := range r.Stats.Consumers(def.ID) {
+		consumers, answered := r.Stats.Consumers(def.ID)
+		if !answered && !b.Routes.Load().Deleted(def.ID) {
+			err = cmp.Or(b.CheckOpen(), errNoHost)
+		}
+		for _, c := range consumers {
 			c.Unacked += transient[c.ID]
 			all = append(all, c)
 		}
 	}
-	return all
+	return all, err
 }
 
 func (b *Broker) scheduleStats() (all []backend.ScheduleStats) {
@@ -167,7 +193,7 @@ func (b *Broker) scheduleStats() (all []backend.ScheduleStats) {
 
 func (b *Broker) Health() backend.Health { return b.Mode.Health() }
 
-func (b *Broker) Activity(queues []string) backend.Activity {
+func (b *Broker) Activity(_ context.Context, queues []string) (backend.Activity, error) {
 	for _, r := range b.Replicas.All() {
 		r.Stats.Collect()
 	}
@@ -180,7 +206,7 @@ func (b *Broker) Activity(queues []string) backend.Activity {
 		}
 	}
 	out.Total = m.Queues.Total(t)
-	return out
+	return out, nil
 }
 
 func (b *Broker) CutOff() bool { return b.Mode.Joining() }

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -150,9 +151,9 @@ func TestPoolRequeuesTheExcessOnce(t *testing.T) {
 		defer func() { require.NoError(t, b.Shutdown(ctx)) }()
 		silent := func() {
 			elapse(time.Second)
-			before := b.Stats().Storage.Records
+			before := inspect.Stats(t, b).Storage.Records
 			elapse(time.Hour)
-			require.Equal(t, before, b.Stats().Storage.Records)
+			require.Equal(t, before, inspect.Stats(t, b).Storage.Records)
 		}
 		goOn := make(chan struct{})
 		free := sync.OnceFunc(func() { close(goOn) })
@@ -179,13 +180,13 @@ func TestPoolTrimsSeldom(t *testing.T) {
 		b := open(t, bourse.Options{Engine: onFS(t, new(storage.MemFS))}, bourse.Queue{Name: "q", Shards: 64})
 		defer func() { require.NoError(t, b.Shutdown(ctx)) }()
 		startQueues(t, b, map[string]int{"q": 1}, acks, bourse.WorkOptions{})
-		before := b.Stats().Storage.Records
+		before := inspect.Stats(t, b).Storage.Records
 		for range 200 {
 			send(t, b, "q", "a")
 			elapse(time.Millisecond)
 		}
 		require.EqualValues(t, 200, stats(t, b, "q").Acked)
-		require.Less(t, b.Stats().Storage.Records-before, uint64(200*10))
+		require.Less(t, inspect.Stats(t, b).Storage.Records-before, uint64(200*10))
 	})
 }
 
@@ -286,7 +287,7 @@ func TestPoolsShareQueues(t *testing.T) {
 			backlog(t, b, 3, bourse.Message{GroupID: fmt.Sprint(i % 4)}, "b", "c")
 		}
 		synctest.Wait()
-		for _, s := range b.Stats().Queues {
+		for _, s := range inspect.Stats(t, b).Queues {
 			require.Equal(t, []uint64{s.Enqueued, 0}, []uint64{s.Acked, s.Failed}, s.Name)
 		}
 	})

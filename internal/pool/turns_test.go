@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -114,7 +115,7 @@ func hasOnePool(t *testing.T, prefetch int) {
 		require.Zero(t, stats(t, b, "a").Unacked+stats(t, b, "b").Unacked, "nothing waits during the grace")
 		require.NoError(t, w.Wait(ctx))
 		require.EqualValues(t, 4, stats(t, b, "c").Acked)
-		for _, q := range b.Stats().Queues {
+		for _, q := range inspect.Stats(t, b).Queues {
 			require.Zero(t, q.Failed+uint64(q.Consumers), q.Name)
 		}
 	})

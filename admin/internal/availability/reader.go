@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // Reader reads the statistics and declarations of a broker for one request. Like a bufio.Scanner it keeps its first error, and returns
@@ -44,12 +45,9 @@ func (r *Reader) IsRemote() bool { return connectionOf(r.b) != nil }
 
 // read calls f. ok is false after an error, and if what f looks for does not exist.
 func read[T any](r *Reader, f func(context.Context) (T, error)) (result T, ok bool) {
-	ctx := r.ctx
-	if c := connectionOf(r.b); c != nil { // The connection may seem intact, as when the server's process is suspended.
-		var cancel context.CancelFunc
-		ctx, cancel = c.Briefly(ctx)
-		defer cancel()
-	}
+	// The connection may seem intact, as when the server's process is suspended.
+	ctx, cancel := backend.PartsOf(r.b).Backend.Briefly(r.ctx)
+	defer cancel()
 	err := CheckConnection(r.b)
 	if err == nil {
 		result, err = f(ctx)

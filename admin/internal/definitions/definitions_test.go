@@ -29,6 +29,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/definitions"
 	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -62,12 +63,12 @@ func probed(t *testing.T, b *bourse.Broker) map[string][]int {
 		}
 	}
 	testenv.Until(t, func() bool {
-		return !slices.ContainsFunc(b.Stats().Queues, func(q bourse.QueueStats) bool {
+		return !slices.ContainsFunc(inspect.Stats(t, b).Queues, func(q bourse.QueueStats) bool {
 			return q.Dying > 0 || q.Name == "now-or-never" && q.Ready > 0
 		})
 	})
 	all := map[string][]int{}
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(t, b).Queues {
 		if q.Name == bourse.ParkingQueue {
 			require.Zero(t, q.Ready)
 			continue
@@ -150,11 +151,11 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 		bourse.Binding{Exchange: "inner", Queue: "trail"}))
 	other, d := imported(t, readFile(t, filepath.Join(dir, "management.json")), "shop")
 	require.Contains(t, omitted(t, d.Omissions), "exchange inner internal")
-	require.ElementsMatch(t, b.Declarations(), other.Declarations())
+	require.ElementsMatch(t, inspect.Declarations(t, b), inspect.Declarations(t, other))
 	other, _ = imported(t, readFile(t, filepath.Join(dir, "shop.json")), "")
-	require.ElementsMatch(t, b.Declarations(), other.Declarations())
+	require.ElementsMatch(t, inspect.Declarations(t, b), inspect.Declarations(t, other))
 	root, _ := imported(t, file, "/")
-	require.Len(t, root.Declarations(), 1)
+	require.Len(t, inspect.Declarations(t, root), 1)
 	require.NoError(t, root.Check(admintest.AsImported(bourse.Queue{Name: "hello", MaxMessages: 1, Overflow: bourse.DropHead})...))
 	_, err = readHost(bytes.NewReader(file), "")
 	require.ErrorContains(t, err, `choose one of ["/" "shop"]`)
@@ -222,7 +223,7 @@ func TestDefinitionsRefused(t *testing.T) {
 		require.True(t, ok, "%.80q: %v", c.file, err)
 		require.Equal(t, c.field, invalid.Field)
 		require.Contains(t, invalid.Reason, c.reason)
-		require.Empty(t, b.Declarations())
+		require.Empty(t, inspect.Declarations(t, b))
 	}
 	_, err := readHost(iotest.ErrReader(io.ErrClosedPipe), "")
 	require.ErrorIs(t, err, io.ErrClosedPipe)
@@ -230,7 +231,7 @@ func TestDefinitionsRefused(t *testing.T) {
 	b := declaredBroker(t, bourse.Queue{Name: "q"})
 	_, err = importHost(t.Context(), b, strings.NewReader(queue(`"x-message-ttl":6e4`)), "")
 	require.ErrorAs(t, err, new(*bourse.PreconditionError))
-	require.Len(t, b.Declarations(), 1, "all or nothing")
+	require.Len(t, inspect.Declarations(t, b), 1, "all or nothing")
 }
 
 func TestDefinitionsPatterns(t *testing.T) {
@@ -369,5 +370,5 @@ func importHost(ctx context.Context, b *bourse.Broker, r io.Reader, vhost string
 }
 
 func exportBroker(b *bourse.Broker, w io.Writer, vhost string) ([]definitions.Omission, error) {
-	return definitions.Write(w, vhost, b.Declarations()...)
+	return definitions.Write(w, vhost, inspect.Declarations(inspect.OrPanic, b)...)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/definitions"
 	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func importInto(t *testing.T, b *bourse.Broker, file string) definitions.Result {
@@ -87,9 +88,9 @@ func TestDefinitionsDefaultQueueType(t *testing.T) {
 func TestDefinitionsDefaultQueueTypeKeepsExistingQueues(t *testing.T) {
 	for _, typ := range []string{`"quorum"`, `"stream"`} {
 		b := declaredBroker(t, classicByPolicy("plain"), classicByPolicy("named"), classicByPolicy("auto"), classicByPolicy("transient"))
-		before := b.Declarations()
+		before := inspect.Declarations(t, b)
 		d := importInto(t, b, strings.Replace(defaultTypeFile, `"quorum"`, typ, 1))
-		require.Equal(t, before, b.Declarations())
+		require.Equal(t, before, inspect.Declarations(t, b))
 		require.ElementsMatch(t, []string{
 			"queue plain default_queue_type", "queue auto auto_delete", "queue transient durable", "policy c pattern", "policy q",
 		}, notesOf(t, d))

@@ -21,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/rabbittest"
 )
 
@@ -214,12 +215,12 @@ func TestRealRabbitMQ(t *testing.T) {
 		var have *bourse.Broker
 		for range 200 { // rabbitmqctl does not wait for the import
 			have, _ = imported(t, n.Call("GET", "definitions", ""), vhost)
-			if len(have.Declarations()) == len(want.Declarations()) {
+			if len(inspect.Declarations(t, have)) == len(inspect.Declarations(t, want)) {
 				break
 			}
 		}
-		require.ElementsMatch(t, want.Declarations(), have.Declarations())
-		return have.Declarations()
+		require.ElementsMatch(t, inspect.Declarations(t, want), inspect.Declarations(t, have))
+		return inspect.Declarations(t, have)
 	}
 	require.NotEmpty(t, back(b, "again", false))
 	n.Call("PUT", "permissions/again/guest", `{"configure":".*","write":".*","read":".*"}`)
@@ -232,7 +233,8 @@ func TestRealRabbitMQ(t *testing.T) {
 		n.Call("POST", "definitions", defaultTypeFile)
 		b, _ = imported(t, []byte(defaultTypeFile), "")
 		typed, _ := imported(t, n.Call("GET", "definitions/typed", ""), "")
-		require.ElementsMatch(t, typed.Declarations(), b.Declarations(), "the default queue type applies as in RabbitMQ")
+		require.ElementsMatch(t, inspect.Declarations(t, typed), inspect.Declarations(t, b),
+			"the default queue type applies as in RabbitMQ")
 		n = rabbittest.Start(t, false)
 		status, _ := n.Try("PUT", "queues/%2F/transient", `{"durable":false}`)
 		require.GreaterOrEqual(t, status, 400)

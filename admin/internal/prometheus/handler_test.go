@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/prometheus"
 	"github.com/boursemq/bourse/internal/test/admintest"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -190,7 +191,7 @@ func TestMetricsBesideTraffic(t *testing.T) {
 	}
 	traffic.Wait()
 	scrapers.Wait()
-	testenv.Until(t, func() bool { return b.Activity().Total.Enqueued >= queues*rounds*batch })
+	testenv.Until(t, func() bool { return inspect.Activity(t, b).Total.Enqueued >= queues*rounds*batch })
 	admintest.Scrape(t, h).Has(t, map[string]float64{"global_messages_routed_total": queues * rounds * batch})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -66,7 +67,7 @@ func TestPoliciesFollowTheFile(t *testing.T) {
 			s.answers("admin / queue "+name+" x-max-length=50; exchange "+name, "ok")
 			require.Equal(t, length, s.queue("/", name).MaxMessages, name)
 			require.Equal(t, target, s.queue("/", name).DeadLetter.Exchange, name)
-			x, _ := s.Main().Broker.Exchange(name)
+			x, _ := inspect.Exchange(t, s.Main().Broker, name)
 			require.Equal(t, target, x.Alternate, name)
 		}
 		require.EqualValues(t, 99, s.queue("/", "go").MaxMessages)

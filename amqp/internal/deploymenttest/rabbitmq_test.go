@@ -18,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/rabbittest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -110,7 +111,7 @@ func replayOnBourse(t *testing.T, export, table string) {
 	requireSameAnswers(t, table, replay(t, s.address, table, func(_ string, count func() string) string {
 		testenv.Until(t, func() bool {
 			dying := 0
-			for _, q := range s.VHost("shop").Broker.Stats().Queues {
+			for _, q := range inspect.Stats(t, s.VHost("shop").Broker).Queues {
 				dying += q.Dying
 			}
 			return dying == 0

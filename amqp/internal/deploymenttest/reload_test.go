@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -85,7 +86,7 @@ func TestBadReloadChangesNothing(t *testing.T) {
 	c := s.connect("ann", "/")
 	require.NoError(t, os.MkdirAll(deployment.DirOf(dir, "foreign"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(deployment.DirOf(dir, "foreign"), "letter.txt"), nil, 0o600))
-	digest, declared := s.Config().Digest, s.Main().Broker.Declarations()
+	digest, declared := s.Config().Digest, inspect.Declarations(t, s.Main().Broker)
 	// Each file also removes ann, and adds a queue and a policy.
 	bad := func(entries ...string) string {
 		return file(append(entries, `queues {"name":"new"}`, policy("", `{"max-length":1}`))...)
@@ -102,7 +103,7 @@ func TestBadReloadChangesNothing(t *testing.T) {
 	} {
 		require.ErrorContains(t, s.Reload(ctx, []byte(text)), want)
 		require.Equal(t, digest, s.Config().Digest)
-		require.Equal(t, declared, s.Main().Broker.Declarations())
+		require.Equal(t, declared, inspect.Declarations(t, s.Main().Broker))
 		require.Len(t, s.VHosts(), 1)
 		require.Equal(t, "empty", c.run("get q"))
 	}
@@ -131,7 +132,7 @@ func TestVHostsShareTheMemoryLimit(t *testing.T) {
 
 	waiting := make(chan error, 1)
 	go func() { waiting <- root.Publish(ctx, m) }() // ends when there is room; awaited below
-	testenv.Until(t, func() bool { return root.Stats().Memory.Waiters == 1 })
+	testenv.Until(t, func() bool { return inspect.Stats(t, root).Memory.Waiters == 1 })
 	_, err := shop.Purge(ctx, "q")
 	require.NoError(t, err)
 	testenv.Within("the publish", func() { require.NoError(t, <-waiting) })

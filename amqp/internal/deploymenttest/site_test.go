@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -96,7 +97,7 @@ func (s *site) reload(file string) {
 
 func (s *site) queue(vhost, name string) bourse.Queue {
 	s.t.Helper()
-	q, ok := s.VHost(vhost).Broker.Queue(name)
+	q, ok := inspect.Queue(s.t, s.VHost(vhost).Broker, name)
 	require.True(s.t, ok, name)
 	return q
 }

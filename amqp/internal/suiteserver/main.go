@@ -131,15 +131,19 @@ func setAlarm(ctx context.Context, b *bourse.Broker, on bool) error {
 	err := b.Declare(ctx, ballast)
 	filling, stop := context.WithCancel(ctx)
 	defer stop()
+	full := func() bool {
+		stats, err := b.StatsContext(ctx)
+		return err == nil && stats.Memory.Full // after an error the publish fails too
+	}
 	go func() { // ends with filling; needed because the last publish blocks and cannot check the memory
-		for filling.Err() == nil && !b.Stats().Memory.Full {
+		for filling.Err() == nil && !full() {
 		}
 		stop()
 	}()
 	for err == nil {
 		_, err = b.Enqueue(filling, ballast.Name, bourse.Message{Body: body})
 	}
-	if b.Stats().Memory.Full {
+	if full() {
 		return nil
 	}
 	return err

@@ -167,12 +167,21 @@ func measureFootprint(o options, t *objectKind, n int) (f figures, err error) {
 	if err != nil {
 		return f, err
 	}
-	heap, log := heapBytes(), s.Stats().Storage.Written
+	stats, err := s.StatsContext(ctx)
+	if err != nil {
+		return f, errors.Join(err, s.Close())
+	}
+	log := stats.Storage.Written
+	heap := heapBytes()
 	if err := t.fill(s, n); err != nil {
 		return f, errors.Join(err, s.Close())
 	}
 	f.memory = float64(heapBytes()-heap) / float64(n)
-	f.log = float64(s.Stats().Storage.Written-log) / float64(n)
+	stats, err = s.StatsContext(ctx)
+	if err != nil {
+		return f, errors.Join(err, s.Close())
+	}
+	f.log = float64(stats.Storage.Written-log) / float64(n)
 	if err := s.Close(); err != nil {
 		return f, err
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: each kind of object can be added, operated on and restored, so that its figures measure what they claim. Method: all kinds, at a
@@ -34,7 +35,7 @@ func TestObjectKinds(t *testing.T) {
 }
 
 func held(s *fixture) (n int) {
-	for _, q := range s.Stats().Queues {
+	for _, q := range inspect.Stats(inspect.OrPanic, s.Broker).Queues {
 		n += q.Ready + q.Delayed + q.Dying
 	}
 	return n

@@ -124,10 +124,9 @@ func (s *Stats) Messages(id model.QueueID) (n int) {
 	return n
 }
 
-// Consumers returns the consumers of a queue on all nodes. It returns nothing if no host replies soon.
-func (s *Stats) Consumers(id model.QueueID) []model.ConsumerStats {
-	all, _ := callConsumers.try(s, id)
-	return all
+// Consumers returns the consumers of a queue on all nodes, or false if no host replies soon.
+func (s *Stats) Consumers(id model.QueueID) ([]model.ConsumerStats, bool) {
+	return callConsumers.try(s, id)
 }
 
 // collectBatch is how many queues Collect visits each time it takes the lock.

@@ -77,14 +77,17 @@ func (rs *Set) requireNewest() {
 
 func (m *clusterNode) mayBeStale() bool { return m.Joining() || m.leaseExpired() }
 
-func (m *clusterNode) LookUpCurrent(look func() error) error {
+func (m *clusterNode) LookUpCurrent(ctx context.Context, look func() error) error {
 	if err := look(); err == nil {
 		return err
 	}
-	ctx, end := m.withTimeout(m.trustPeriod())
+	limited, end := m.withTimeout(m.trustPeriod())
 	defer end()
-	if m.set.AwaitCurrent(ctx) != nil {
-		return cmp.Or(m.env.CheckOpen(), engine.ErrNoQuorum)
+	limited, cancel := context.WithCancel(limited)
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	if m.set.AwaitCurrent(limited) != nil {
+		return cmp.Or(ctx.Err(), m.env.CheckOpen(), engine.ErrNoQuorum)
 	}
 	return look()
 }

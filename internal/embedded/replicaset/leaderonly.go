@@ -45,10 +45,10 @@ func (*leaderOnly) NodeSession() uint32                               { return 0
 func (*leaderOnly) SessionContext(model.ConsumerID) context.Context   { return context.Background() }
 func (*leaderOnly) OwnsDelivery(model.ConsumerID, model.Instant) bool { return true }
 
-func (*leaderOnly) Grouping() topology.Grouping               { return topology.Grouping{} }
-func (*leaderOnly) LookUpCurrent(look func() error) error     { return look() }
-func (*leaderOnly) confirmRoutes(uint64)                      {}
-func (*leaderOnly) AwaitRoutes(context.Context, uint64) error { return nil }
+func (*leaderOnly) Grouping() topology.Grouping                              { return topology.Grouping{} }
+func (*leaderOnly) LookUpCurrent(_ context.Context, look func() error) error { return look() }
+func (*leaderOnly) confirmRoutes(uint64)                                     {}
+func (*leaderOnly) AwaitRoutes(context.Context, uint64) error                { return nil }
 
 func (*leaderOnly) LowOnSpace() bool             { return false }
 func (*leaderOnly) DiskFullErr() error           { return nil }

@@ -41,9 +41,9 @@ type Mode interface {
 	// mayBeStale reports whether this node may be far behind, because it has not joined or its lease may have expired.
 	mayBeStale() bool
 
-	// LookUpCurrent runs a lookup for a call that has no context. It returns the lookup's error only if the topology is known to be
+	// LookUpCurrent runs a lookup, and waits a few seconds at most. It returns the lookup's error only if the topology is known to be
 	// current.
-	LookUpCurrent(look func() error) error
+	LookUpCurrent(ctx context.Context, look func() error) error
 
 	// confirmRoutes announces that this node routes by a topology whose Reroutes, the number of changes of bindings, has that value.
 	// AwaitRoutes waits until all nodes do.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -114,7 +115,7 @@ func TestAutoExtendKeepsTheHoldOfAGroup(t *testing.T) {
 			<-began
 			returned()
 			testenv.Until(t, func() bool {
-				kinds := b.Activity().Kinds
+				kinds := inspect.Activity(t, b).Kinds
 				return len(kinds) == 1 && kinds[0].Done == 1 && kinds[0].Aborted == 1
 			}, "one job counted as done, and one as aborted")
 		})

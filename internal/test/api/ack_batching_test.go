@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -69,14 +70,14 @@ func TestAcksGoTogether(t *testing.T) {
 	}
 
 	b.hold.Lock()
-	writes, records := b.writes.Load(), b.Stats().Storage.Records
+	writes, records := b.writes.Load(), inspect.Stats(t, b.Broker).Storage.Records
 	require.NoError(t, ds[0].Ack())
 	testenv.Until(t, func() bool { return b.writes.Load() > writes })
 	for i := range ds[1:n] {
 		require.NoError(t, ds[1:n][i^1].Ack()) // not in the order of their tags
 	}
 	require.ErrorIs(t, ds[1].Ack(), bourse.ErrUnknownDelivery)
-	require.LessOrEqual(t, b.Stats().Storage.Records-records, uint64(8))
+	require.LessOrEqual(t, inspect.Stats(t, b.Broker).Storage.Records-records, uint64(8))
 	require.Zero(t, mustStats(t, b.Broker, "q").Acked)
 	b.hold.Unlock()
 	acked(n)
@@ -135,7 +136,7 @@ func TestAcksComeBeforeWhatFollows(t *testing.T) {
 		})
 	}
 	all.Wait()
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(t, b.Broker).Queues {
 		require.Zero(t, q.Duplicates)
 	}
 	require.NoError(t, b.Close())

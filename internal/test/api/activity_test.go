@@ -15,13 +15,14 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
 func activityOf(t *testing.T, b *bourse.Broker, queue string) bourse.QueueActivity {
 	t.Helper()
-	all := b.Activity(queue).Queues
+	all := inspect.Activity(t, b, queue).Queues
 	require.Len(t, all, 1)
 	return all[0]
 }
@@ -62,7 +63,7 @@ func TestActivityTimeToConfirm(t *testing.T) {
 		defer b.Close()
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 		m := bourse.Message{RoutingKey: "q"}
-		before := b.Activity().Confirm
+		before := inspect.Activity(t, b).Confirm
 		for name, c := range map[string]struct {
 			publish func() error
 			times   int
@@ -75,7 +76,7 @@ func TestActivityTimeToConfirm(t *testing.T) {
 			fs.hold(true)
 			time.AfterFunc(2*time.Second, func() { fs.hold(false) })
 			require.NoError(t, c.publish(), name)
-			now := b.Activity().Confirm
+			now := inspect.Activity(t, b).Confirm
 			require.InDelta(t, 2*c.times, now.Since(before).Seconds(), 1e-9, name)
 			before = now
 		}
@@ -83,7 +84,7 @@ func TestActivityTimeToConfirm(t *testing.T) {
 		require.Error(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere", Mandatory: true}))
 		require.Error(t, b.Publish(ctx, bourse.Message{TTL: -5}))
 		require.Error(t, b.PublishAtomic(ctx, []bourse.Message{m, {TTL: -5}}))
-		a := b.Activity()
+		a := inspect.Activity(t, b)
 		require.Equal(t, []uint64{8, 4, 7}, []uint64{a.Confirmed, a.Failed, a.Confirm.Count()})
 	})
 }
@@ -144,7 +145,7 @@ func TestActivityBeginsWithTheOpen(t *testing.T) {
 	for _, fs := range []*storage.MemFS{replayed, fs} {
 		b = open(t, bourse.Options{Engine: onFS(t, fs)})
 		send(t, b, "q", "c")
-		a := b.Activity().Total
+		a := inspect.Activity(t, b).Total
 		require.Equal(t, []uint64{1, 0, 0}, []uint64{a.Enqueued, a.Acked, a.Waited.Count()})
 		require.EqualValues(t, 3, stats(t, b, "q").Enqueued)
 	}
@@ -171,8 +172,8 @@ func TestActivityKeepsWhatDeletedQueuesDid(t *testing.T) {
 				require.NoError(t, b.Delete(ctx, q))
 			}
 			require.Less(t, meteredQueues(b), rounds/2, "they are forgotten although nobody asks")
-			testenv.Until(t, func() bool { return b.Activity().Total.Acked >= rounds })
-			a := b.Activity("q")
+			testenv.Until(t, func() bool { return inspect.Activity(t, b).Total.Acked >= rounds })
+			a := inspect.Activity(t, b, "q")
 			require.Empty(t, a.Queues)
 			all := a.Total
 			for _, n := range []uint64{all.Enqueued, all.Delivered, all.Acked, all.Waited.Count(), all.Handled.Count()} {
@@ -191,9 +192,9 @@ func TestActivityOfManyQueues(t *testing.T) {
 	}
 	b := open(t, bourse.Options{}, ds...)
 	require.NoError(t, b.PublishBatch(ctx, ms))
-	a := b.Activity("199", "none", "0")
+	a := inspect.Activity(t, b, "199", "none", "0")
 	require.EqualValues(t, 200, a.Total.Enqueued)
 	require.Len(t, a.Queues, 2)
 	require.Equal(t, []any{"199", uint64(1), "0"}, []any{a.Queues[0].Name, a.Queues[0].Enqueued, a.Queues[1].Name})
-	require.Equal(t, a, b.Activity("199", "none", "0"), "reading changes nothing")
+	require.Equal(t, a, inspect.Activity(t, b, "199", "none", "0"), "reading changes nothing")
 }

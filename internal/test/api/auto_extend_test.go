@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -161,7 +162,7 @@ func TestAutoExtendIsCheap(t *testing.T) {
 		for range n {
 			send(t, b, "q", "a")
 		}
-		before := b.Stats().Storage.Records
+		before := inspect.Stats(t, b).Storage.Records
 		started, ended, worked := make(chan struct{}, n), make(chan struct{}), make(chan error, 1)
 		stop, end := context.WithCancel(ctx)
 		go func() {
@@ -178,7 +179,7 @@ func TestAutoExtendIsCheap(t *testing.T) {
 			brokertest.Rest(clock)
 		}
 		timers = brokertest.Pending(clock)
-		records = b.Stats().Storage.Records - before // the acks may share some
+		records = inspect.Stats(t, b).Storage.Records - before // the acks may share some
 		close(ended)
 		for stats(t, b, "q").Acked < n {
 			barrierless(t, b)

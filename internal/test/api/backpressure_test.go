@@ -19,6 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -128,13 +129,13 @@ func TestBlockGivesUp(t *testing.T) {
 		require.NoError(t, failed.Errs[0])
 		requireFull(t, failed.Errs[1], 0, "q")
 		require.Equal(t, 1, stats(t, b, "q").Waiting)
-		require.Equal(t, 1, b.Stats().Pending)
+		require.Equal(t, 1, inspect.Stats(t, b).Pending)
 		require.Empty(t, d)
 		require.Equal(t, "a", getAndAck(t, b, "q"))
 		require.NoError(t, requireDone(t, d), "the one behind is not forgotten")
 		require.Equal(t, []string{"b", "d"}, drain(t, b, "q"))
 		require.NoError(t, publish(b, "q", "e"))
-		require.EqualValues(t, 1, b.Stats().Storage.References-int64(stats(t, b, "other").Ready), "nothing else is kept")
+		require.EqualValues(t, 1, inspect.Stats(t, b).Storage.References-int64(stats(t, b, "other").Ready), "nothing else is kept")
 	})
 }
 
@@ -165,12 +166,12 @@ func TestBlockLargeFirst(t *testing.T) {
 		require.Len(t, getAndAck(t, b, "q"), 300)
 		synctest.Wait()
 		require.Empty(t, small, "it does not overtake")
-		records := b.Stats().Storage.Records
+		records := inspect.Stats(t, b).Storage.Records
 		for range 10 {
 			require.NoError(t, b.Declare(ctx)) // the queue is looked at, and nothing is tried in vain
 			synctest.Wait()
 		}
-		require.EqualValues(t, 10, b.Stats().Storage.Records-records)
+		require.EqualValues(t, 10, inspect.Stats(t, b).Storage.Records-records)
 		cancel()
 		requireFull(t, requireDone(t, large), 0, "q")
 		require.NoError(t, requireDone(t, small))
@@ -266,7 +267,7 @@ func TestBlockOneOfSeveral(t *testing.T) {
 		requireFull(t, requireDone(t, done), 3, "fourth")
 		require.Equal(t, []string{"b", "c"}, drain(t, b, "q"))
 		require.Equal(t, []string{"c"}, drain(t, b, "third"))
-		require.Zero(t, b.Stats().Pending)
+		require.Zero(t, inspect.Stats(t, b).Pending)
 	})
 }
 
@@ -378,9 +379,9 @@ done:
 			require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
 		}
 	}
-	require.Zero(t, b.Stats().Pending)
+	require.Zero(t, inspect.Stats(t, b).Pending)
 	require.Zero(t, stats(t, b, "q").Waiting)
-	require.Zero(t, b.Stats().Storage.References)
+	require.Zero(t, inspect.Stats(t, b).Storage.References)
 }
 
 // While the disk hangs, a blocked Publish that has just been admitted can still give up. The Confirm of a PublishAsync keeps waiting.

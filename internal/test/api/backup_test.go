@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -212,7 +213,7 @@ func TestBackupKeepsItsFiles(t *testing.T) {
 	out := &slowWriter{before: func() {
 		_, err := b.Purge(ctx, "q")
 		require.NoError(t, err)
-		for had := b.Stats().Storage.Checkpoints; b.Stats().Storage.Checkpoints < had+4; {
+		for had := inspect.Stats(t, b).Storage.Checkpoints; inspect.Stats(t, b).Storage.Checkpoints < had+4; {
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "churn", Body: body}))
 			d, err := b.Get(ctx, "churn")
 			require.NoError(t, err)

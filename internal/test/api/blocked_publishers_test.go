@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -36,7 +37,7 @@ func withBlockedPublishers(t *testing.T, opts bourse.Options, test func(t *testi
 			synctest.Wait()
 		}
 		require.Equal(t, 3, stats(t, b, "q").Waiting)
-		require.Equal(t, 3, b.Stats().Pending)
+		require.Equal(t, 3, inspect.Stats(t, b).Pending)
 		test(t, b, waiting)
 	})
 }
@@ -67,7 +68,7 @@ func TestBlockedPublishersHoldUpNoOther(t *testing.T) {
 				synctest.Wait()
 				require.Empty(t, fourth, "more wait than may")
 				require.Equal(t, 4, stats(t, b, "q").Waiting)
-				require.Equal(t, 3, b.Stats().Pending)
+				require.Equal(t, 3, inspect.Stats(t, b).Pending)
 				require.Equal(t, "a", getAndAck(t, b, "q"))
 				synctest.Wait()
 				require.NoError(t, waiting[0].Err())
@@ -78,8 +79,8 @@ func TestBlockedPublishersHoldUpNoOther(t *testing.T) {
 					synctest.Wait()
 				}
 				require.NoError(t, (<-fourth).Wait(ctx))
-				require.Zero(t, b.Stats().Pending)
-				require.Zero(t, b.Stats().Memory.Pending)
+				require.Zero(t, inspect.Stats(t, b).Pending)
+				require.Zero(t, inspect.Stats(t, b).Memory.Pending)
 			})
 		})
 	}
@@ -159,13 +160,13 @@ func TestBlockedPublishersEndElsewhere(t *testing.T) {
 		require.Equal(t, "x", getAndAck(t, b, "r"))
 		synctest.Wait()
 		require.Len(t, outside, 1, "as many wait as may, and no more")
-		require.Equal(t, 4, b.Stats().Pending)
+		require.Equal(t, 4, inspect.Stats(t, b).Pending)
 		for _, body := range []string{"a", "b", "0", "1", "2", "3", "4"} {
 			require.Equal(t, body, getAndAck(t, b, "q"))
 			synctest.Wait()
 		}
 		require.Len(t, outside, 2)
-		require.Zero(t, b.Stats().Pending)
+		require.Zero(t, inspect.Stats(t, b).Pending)
 	})
 }
 
@@ -188,7 +189,7 @@ func TestBlockedPublishersAtSeveralQueues(t *testing.T) {
 				go func() { done <- b.PublishAsync(bounded, bourse.Message{RoutingKey: "r"}).Err() }() // ends by cancel
 				synctest.Wait()
 				require.Empty(t, done, "more wait than may")
-				require.Equal(t, 3, b.Stats().Pending)
+				require.Equal(t, 3, inspect.Stats(t, b).Pending)
 				cancel()
 				require.ErrorIs(t, requireDone(t, done), bourse.ErrQueueFull)
 				require.Zero(t, stats(t, b, "r").Waiting)
@@ -287,7 +288,7 @@ func TestBlockedPublishersStorm(t *testing.T) {
 				})
 			}
 			all.Wait()
-			testenv.Until(t, func() bool { return b.Stats().Pending == 0 })
+			testenv.Until(t, func() bool { return inspect.Stats(t, b).Pending == 0 })
 			near, outside, lines := blockedPublishers(b)
 			require.Equal(t, [3]int64{}, [3]int64{near, int64(outside), int64(lines)}, "blocked, waiting for a slot, queues with a line")
 			cancel()

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -78,10 +79,10 @@ func TestFanoutIsStoredOnce(t *testing.T) {
 			bourse.Binding{Exchange: "all", Queue: name, Key: "a second binding is no second copy"})
 	}
 	b := open(t, bourse.Options{}, ds...)
-	before := b.Stats().Storage
+	before := inspect.Stats(t, b).Storage
 	body := make([]byte, 10_000)
 	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "all", ID: "m", Body: body}))
-	after := b.Stats().Storage
+	after := inspect.Stats(t, b).Storage
 	require.EqualValues(t, 1, after.Records-before.Records)
 	require.Less(t, after.Written-before.Written, uint64(2*len(body)))
 	require.EqualValues(t, n, after.References-before.References)
@@ -107,7 +108,7 @@ func TestFanoutIsStoredOnce(t *testing.T) {
 	barrier(t, b, nil)
 	require.Equal(t, []string{string(body)}, drain(t, b, bourse.ParkingQueue))
 	barrier(t, b, nil)
-	require.Equal(t, before.References, b.Stats().Storage.References)
+	require.Equal(t, before.References, inspect.Stats(t, b).Storage.References)
 }
 
 // deaths abbreviates a dead-letter history as queue/reason/count.
@@ -361,7 +362,7 @@ func TestConfirmIsDurable(t *testing.T) {
 		cancel()
 		require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Equal(t, 2, b.Stats().Pending)
+		require.Equal(t, 2, inspect.Stats(t, b).Pending)
 		require.Zero(t, lost(fs.MemFS))
 		fs.hold(false)
 		require.NoError(t, c.Wait(ctx))
@@ -395,11 +396,11 @@ func TestAckNeedsNoSync(t *testing.T) {
 		send(t, b, "q", fmt.Sprint(i))
 	}
 	s := consume(t, b, "q", 10)
-	syncs := b.Stats().Storage.Syncs
+	syncs := inspect.Stats(t, b).Storage.Syncs
 	for range 50 {
 		require.NoError(t, next(t, s).Ack())
 	}
-	require.Equal(t, syncs, b.Stats().Storage.Syncs)
+	require.Equal(t, syncs, inspect.Stats(t, b).Storage.Syncs)
 }
 
 func TestConfirmsInOrder(t *testing.T) {
@@ -459,7 +460,7 @@ func TestBatchInParts(t *testing.T) {
 		require.ErrorIs(t, err, is)
 	}
 	require.Equal(t, []string{"0", "2"}, drain(t, b, "q"))
-	require.Zero(t, b.Stats().Pending)
+	require.Zero(t, inspect.Stats(t, b).Pending)
 }
 
 func TestMaxPendingBlocks(t *testing.T) {
@@ -496,7 +497,7 @@ func TestMaxPendingBlocks(t *testing.T) {
 			require.Error(t, b.Publish(ctx, bourse.Message{Exchange: "e", Mandatory: true}))
 			require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
 		}
-		require.Zero(t, b.Stats().Pending)
+		require.Zero(t, inspect.Stats(t, b).Pending)
 		// Close wakes all blocked publishers.
 		fs.hold(true)
 		for range 3 {
@@ -595,10 +596,10 @@ func TestManyAtOnce(t *testing.T) {
 	require.EqualValues(t, publishers*each, q.Acked)
 	require.Zero(t, q.Ready+q.Unacked+q.Delayed+q.Dying)
 	require.Equal(t, publishers*each, stats(t, b, "copy").Ready)
-	require.EqualValues(t, publishers*each, b.Stats().Published)
+	require.EqualValues(t, publishers*each, inspect.Stats(t, b).Published)
 	_, err := b.Purge(ctx, "copy")
 	require.NoError(t, err)
-	require.Zero(t, b.Stats().Storage.References, "nothing refers to the log any more")
+	require.Zero(t, inspect.Stats(t, b).Storage.References, "nothing refers to the log any more")
 }
 
 // Close interrupts calls of every kind. Every call returns, and every confirmed message is there afterwards.
@@ -657,7 +658,7 @@ func TestCloseDuringEverything(t *testing.T) {
 		repeat(func() error { _, err := b.Get(ctx, "r"); return err })
 		repeat(func() error { return b.Declare(ctx, bourse.Queue{Name: "s"}) })
 		repeat(func() error { return b.Delete(ctx, bourse.Queue{Name: "s"}) })
-		repeat(func() error { b.Stats(); _, err := b.Purge(ctx, "r"); return err })
+		repeat(func() error { inspect.Stats(t, b); _, err := b.Purge(ctx, "r"); return err })
 		for range 20 * (round + 1) {
 			<-busy
 		}
@@ -758,7 +759,7 @@ func TestSmoke(t *testing.T) {
 	}
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	require.NoError(t, err)
-	st, ok := b.QueueStats("q")
+	st, ok := inspect.QueueStats(t, b, "q")
 	require.True(t, ok)
 	require.Equal(t, 5, st.Ready)
 	d, err := b.Get(ctx, "q")

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -45,7 +46,7 @@ func TestCloseLeavesCheckpoint(t *testing.T) {
 	flip(t, fs, "message 42.")
 
 	b = open(t, bourse.Options{Engine: onFS(t, fs)})
-	require.Zero(t, b.Stats().Storage.Checkpoints)
+	require.Zero(t, inspect.Stats(t, b).Storage.Checkpoints)
 	whole := 0
 	for m, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
 		if m.Seq == 43 {
@@ -155,19 +156,19 @@ func TestCheckpointsCostAShareOfTheLog(t *testing.T) {
 	}
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "deep"})
 	fill(b, 0, 40_000)
-	s := b.Stats().Storage
+	s := inspect.Stats(t, b).Storage
 	written, last := fs.written.Load(), fs.last.Load()
 	t.Logf("%d checkpoints of together %d bytes for %d bytes of log", s.Checkpoints, written, s.Written)
 	require.Greater(t, s.Checkpoints, uint64(2))
 	require.LessOrEqual(t, written-last, int64(s.Written)/8, "the last one is paid for by what comes behind it")
 
-	for b.Stats().Storage.Tail < 512<<10 { // twice what would be enough for a small state
+	for inspect.Stats(t, b).Storage.Tail < 512<<10 { // twice what would be enough for a small state
 		fill(b, 0, 100)
 	}
 	image := &checkpointFS{MemFS: crashed(fs.MemFS)}
 	b = open(t, bourse.Options{Engine: onFS(t, image)})
 	fill(b, 0, 2000)
-	s = b.Stats().Storage
+	s = inspect.Stats(t, b).Storage
 	require.Greater(t, s.Tail, int64(512<<10))
 	require.Zero(t, image.written.Load(), "the tail was not long enough for one when it was written")
 }

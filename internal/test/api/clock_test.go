@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -51,7 +52,7 @@ func (c *wallClock) settle(t require.TestingT, b *bourse.Broker) {
 		fired := brokertest.Rest(c.TestClock)
 		require.NoError(t, b.Declare(ctx))
 		busy := brokertest.Rest(c.TestClock) != fired || !atRest(b) || scheduleAtWork(b)
-		for _, q := range b.Stats().Queues {
+		for _, q := range inspect.Stats(t, b).Queues {
 			busy = busy || q.Dying > 0
 		}
 		if !busy {
@@ -201,7 +202,7 @@ func TestClockCorrected(t *testing.T) {
 				require.Equal(t, []int{0, 0, 0, 1, 0}, waits())
 				require.Equal(t, 2, stats(t, b, "dedup").Ready, "the window is over")
 				require.Equal(t, []string{"every@" + corrected.Add(150*time.Minute).UTC().Format(time.RFC3339)}, fires(t, b, "every"))
-				if _, there := b.QueueStats("leased"); end == "open" {
+				if _, there := inspect.QueueStats(t, b, "leased"); end == "open" {
 					require.False(t, there)
 				}
 				clock.pass(t, b, 15*time.Second)
@@ -360,11 +361,11 @@ func TestClockLooksWriteNothing(t *testing.T) {
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "0 0 1 6 *"})
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", DeliverAt: clock.Now().Add(30 * day)}))
 	clock.settle(t, b)
-	records := b.Stats().Storage.Records
+	records := inspect.Stats(t, b).Storage.Records
 	for limit := clock.TestClock.Now().Add(day); brokertest.Step(clock.TestClock, limit); {
 		brokertest.Rest(clock.TestClock)
 	}
-	require.Equal(t, records, b.Stats().Storage.Records)
+	require.Equal(t, records, inspect.Stats(t, b).Storage.Records)
 }
 
 // A schedule that is updated while the clock is set back before its last run continues from now.
@@ -578,7 +579,7 @@ func TestClockAdvanceChains(t *testing.T) {
 	require.Equal(t, []string{"h@2030-01-01T01:00:00Z", "h@2030-01-01T02:00:00Z", "h@2030-01-01T03:00:00Z", "h@2030-01-01T04:00:00Z"},
 		fires(t, b, "hours"))
 	require.Equal(t, 4*60/7, stats(t, b, "ticks").Ready)
-	for _, s := range b.Stats().Schedules {
+	for _, s := range inspect.Stats(t, b).Schedules {
 		require.Zero(t, s.Skipped, s.Name)
 	}
 }

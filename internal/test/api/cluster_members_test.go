@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/resizetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -20,7 +21,7 @@ func TestChangingMembers(t *testing.T) {
 	b := brokertest.Open(t, bourse.Options{Engine: cluster}, bourse.Queue{Name: "q"})
 	require.NoError(t, b.SetVoters(ctx, 5))
 	require.NoError(t, b.RemoveNode(ctx, 3))
-	c := b.Stats().Cluster
+	c := inspect.Stats(t, b).Cluster
 	require.Equal(t, []any{5, engine.RoleSpare}, []any{c.Voters, c.Members[3].Role})
 	require.Contains(t, c.Members[2].Change, "being removed")
 
@@ -28,12 +29,12 @@ func TestChangingMembers(t *testing.T) {
 	require.ErrorIs(t, b.RemoveNode(ctx, 9), bourse.ErrNotFound)
 	require.ErrorIs(t, b.CancelRemoval(ctx, 9), bourse.ErrNotFound)
 	require.NoError(t, b.CancelRemoval(ctx, 3))
-	require.Empty(t, b.Stats().Cluster.Members[2].Stage)
+	require.Empty(t, inspect.Stats(t, b).Cluster.Members[2].Stage)
 	require.ErrorIs(t, b.SetVoters(ctx, 4), bourse.ErrInvalid)
 
-	testenv.Until(t, func() bool { return len(b.Stats().Cluster.Nodes) == 1 })
+	testenv.Until(t, func() bool { return len(inspect.Stats(t, b).Cluster.Nodes) == 1 })
 	cluster.Drop(1)
-	require.Empty(t, b.Stats().Cluster.Nodes, "its session outlasts a removed member")
+	require.Empty(t, inspect.Stats(t, b).Cluster.Nodes, "its session outlasts a removed member")
 
 	require.NoError(t, b.Close())
 	require.ErrorIs(t, b.RemoveNode(ctx, 4), bourse.ErrClosed)

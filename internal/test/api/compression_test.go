@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/sample"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
@@ -120,7 +121,7 @@ func TestCompressEveryWay(t *testing.T) {
 		// The same after a restart of a broker with the other setting.
 		require.NoError(t, b.Close())
 		b = openCompressing(t, fs, 1-how)
-		for _, q := range b.Stats().Queues {
+		for _, q := range inspect.Stats(t, b).Queues {
 			seen[i] += fmt.Sprintln(q.Name, q.Ready, q.Bytes)
 			for _, m := range browseWhole(t, b, q.Name) {
 				seen[i] += fmt.Sprintf("%s %x %v\n", m.ID, m.Body, len(m.Deaths))
@@ -297,7 +298,9 @@ func newCompressionSide(b *testing.B, how bourse.Compression, rate int64) compre
 	return compressionSide{broker, s}
 }
 
-func (s compressionSide) written() uint64 { return s.broker.Stats().Storage.Written }
+func (s compressionSide) written() uint64 {
+	return inspect.Stats(inspect.OrPanic, s.broker).Storage.Written
+}
 
 // work publishes total bytes from four goroutines, in batches of 256 KiB or one message, and consumes them.
 func (s compressionSide) work(b *testing.B, body []byte, total int) time.Duration {

@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
@@ -43,7 +44,7 @@ func TestDelayedMessagesSurviveRestarts(t *testing.T) {
 
 		brokertest.Elapse(90 * time.Minute) // The exchange has not been declared again.
 		require.NoError(t, b.Declare(t.Context(), ds...))
-		require.Len(t, b.Declarations(), len(ds))
+		require.Len(t, inspect.Declarations(t, b), len(ds))
 		replayed, err := b.Replay(t.Context(), bourse.ParkingQueue, bourse.ReplayOptions{})
 		require.NoError(t, err)
 		require.Equal(t, 1, replayed.Moved)
@@ -56,7 +57,7 @@ func TestDelayedMessagesSurviveRestarts(t *testing.T) {
 		publishDelayed(t, b, x.Name, time.Minute)
 		brokertest.Elapse(time.Hour)
 		require.Equal(t, []string{"1m0s", "3h0m0s"}, brokertest.Drain(t, b, "q"))
-		_, exists := b.Queue(bourse.DelayQueueName(x.Name))
+		_, exists := inspect.Queue(t, b, bourse.DelayQueueName(x.Name))
 		require.False(t, exists)
 	})
 }
@@ -104,8 +105,9 @@ func TestEarlierClientsReadTheTopology(t *testing.T) {
 	}
 	b := brokertest.Open(t, bourse.Options{}, ds...)
 	require.NoError(t, b.Update(t.Context(), bourse.Queue{Name: "q"}))
-	whole, _ := backend.PartsOf(b).Backend.Topology()
-	_, err := topology.Decode(whole.AppendTo(nil))
+	whole, err := backend.PartsOf(b).Backend.Topology(t.Context())
+	require.NoError(t, err)
+	_, err = topology.Decode(whole.AppendTo(nil))
 	require.NoError(t, err)
 	encoded := whole.AppendFor(nil, model.Known{Through: engine.FeatureAMQP})
 	require.Equal(t, byte(1), encoded[0])

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -53,8 +54,8 @@ func TestProgramStartsOnFullDisk(t *testing.T) {
 		_, err = b.Reconcile(ctx, bourse.ReconcileOptions{Version: version})
 	}
 	require.ErrorIs(t, err, bourse.ErrDiskFull)
-	before := b.Stats().Storage.Records
+	before := inspect.Stats(t, b).Storage.Records
 	require.NoError(t, b.Declare(ctx, brokertest.Program()[:3]...))
 	require.Empty(t, reconcile(t, b, bourse.ReconcileOptions{}, brokertest.Program()[:3]...))
-	require.Equal(t, before, b.Stats().Storage.Records)
+	require.Equal(t, before, inspect.Stats(t, b).Storage.Records)
 }

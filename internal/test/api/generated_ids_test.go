@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -70,7 +71,7 @@ func TestRetryAfterATimeout(t *testing.T) {
 			results <- result{id, err}
 		}()
 	}
-	testenv.Until(t, func() bool { return b.Stats().Pending == jobs })
+	testenv.Until(t, func() bool { return inspect.Stats(t, b).Pending == jobs })
 	giveUp()
 	var again []result
 	for range jobs {

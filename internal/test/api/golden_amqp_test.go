@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: the same as in golden_test.go, for what came with engine.FeatureAMQP. Method: testdata/goldenamqp is what a killed process left,
@@ -60,10 +61,10 @@ func TestGoldenAMQP(t *testing.T) {
 	fresh, old := t.TempDir(), t.TempDir()
 	makeGoldenAMQP(t, fresh)
 	copyDir(t, goldenAMQPDir, old)
-	want := open(t, bourse.Options{}, append(goldenAMQP("early."), goldenAMQP("late.")...)...).Declarations()
+	want := inspect.Declarations(t, open(t, bourse.Options{}, append(goldenAMQP("early."), goldenAMQP("late.")...)...))
 	for _, dir := range []string{old, fresh} {
 		b, _ := goldenBroker(t, dir)
-		require.Equal(t, want, b.Declarations())
+		require.Equal(t, want, inspect.Declarations(t, b))
 		for _, p := range []string{"early.", "late."} {
 			require.Equal(t, p, string(mustGet(t, b, p+"r").Properties))
 			require.NoError(t, mustGet(t, b, p+"q").Reject(""))

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -56,7 +57,7 @@ func makeGoldenJobs(t *testing.T, to string) {
 	require.NoError(t, b.Close()) // it leaves a checkpoint
 	b, _ = goldenBroker(t, dir)
 	fill("late")
-	require.False(t, rewriting() && b.Stats().Storage.Checkpoints > 0, "the queue late is to be in the log only")
+	require.False(t, rewriting() && inspect.Stats(t, b).Storage.Checkpoints > 0, "the queue late is to be in the log only")
 	copyDir(t, dir, to)
 	require.NoError(t, b.Close())
 }

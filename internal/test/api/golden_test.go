@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -141,7 +142,7 @@ func makeGolden(t *testing.T, to string) {
 	require.NoError(t, next(t, s).Nack())
 	require.NoError(t, next(t, s).AckSync(ctx))
 	next(t, s)
-	require.Positive(t, b.Stats().Storage.Checkpoints)
+	require.Positive(t, inspect.Stats(t, b).Storage.Checkpoints)
 	copyDir(t, dir, filepath.Join(to, "killed"))
 	require.NoError(t, s.Close())
 	require.NoError(t, b.Close())
@@ -165,7 +166,7 @@ func wholeState(t *testing.T, b *bourse.Broker) string {
 		_, _ = fmt.Fprintf(&out, "topology %x\n", topology[:n])
 		topology = topology[n:]
 	}
-	all := b.Stats()
+	all := inspect.Stats(t, b)
 	for _, s := range all.Schedules {
 		_, _ = fmt.Fprintf(&out, "schedule %s next %v last %v fired %d\n", s.Name, s.Next.UTC(), s.Last.UTC(), s.Fired)
 	}
@@ -235,7 +236,7 @@ func drainGolden(t *testing.T, from string) string {
 	require.NoError(t, err)
 	require.True(t, seen)
 	advance(t, b, clock, 2*time.Minute)
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(t, b).Queues {
 		s, err := b.Subscribe(ctx, q.Name, bourse.SubscribeOptions{Prefetch: 1})
 		require.NoError(t, err)
 		for range q.Ready + q.Delayed { // what was delayed is ready by now, unless it has expired
@@ -249,7 +250,7 @@ func drainGolden(t *testing.T, from string) string {
 	}
 	require.NoError(t, b.Close())
 	b, _ = goldenBroker(t, dir)
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(t, b).Queues {
 		if q.Name != "inbox" { // its message is unacked above, and is requeued
 			require.Zero(t, q.Ready, q.Name)
 		}

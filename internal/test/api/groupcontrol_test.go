@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -149,13 +150,13 @@ func TestGroupsAreControlledAtTheMemoryLimit(t *testing.T) {
 	testenv.OnlyLong(t)
 	b := brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS)), MemoryLimit: 8 << 20}, bourse.Queue{Name: "q"})
 	brokertest.Send(t, b, "q", "waits") // a broker without messages always takes one
-	for i := 0; b.Stats().Memory.IDs < 9<<20; i++ {
+	for i := 0; inspect.Stats(t, b).Memory.IDs < 9<<20; i++ {
 		require.NoError(t, b.PauseGroup(ctx, "q", fmt.Sprintf("%0255d", i)))
 	}
 	published := make(chan error, 1)
 	go func() { published <- b.Publish(ctx, bourse.Message{RoutingKey: "q"}) }() // ends when there is room, or with the broker
-	testenv.Until(t, func() bool { return b.Stats().Memory.Full })
-	require.Equal(t, "group_limits", b.Stats().Pinned[0].Use)
+	testenv.Until(t, func() bool { return inspect.Stats(t, b).Memory.Full })
+	require.Equal(t, "group_limits", inspect.Stats(t, b).Pinned[0].Use)
 	for i := range brokertest.Stats(t, b, "q").PausedGroups {
 		require.NoError(t, b.ResumeGroup(ctx, "q", fmt.Sprintf("%0255d", i)))
 	}

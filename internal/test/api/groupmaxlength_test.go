@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: Queue.GroupMaxMessages holds where time or another log is involved. internal/test/jobtest has the cases for all backends. Method:
@@ -87,7 +88,7 @@ func TestFullGroupAndMessagesFromElsewhere(t *testing.T) {
 			require.NoError(t, b.Declare(ctx, bourse.Schedule{Name: "s", Every: time.Minute, Message: m}))
 			brokertest.Elapse(time.Minute + time.Second)
 			require.Equal(t, 3, backlogOfGroup(t, b, m.GroupID), "the replayed and the delayed message have arrived, but not the run")
-			waiting := b.Stats().Schedules[0].Waiting
+			waiting := inspect.Stats(t, b).Schedules[0].Waiting
 			require.Contains(t, waiting, "GroupMaxMessages")
 			require.NotContains(t, waiting, m.GroupID)
 

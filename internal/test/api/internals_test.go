@@ -25,6 +25,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/offline/repair"
 	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
@@ -94,7 +95,7 @@ func atRest(b *bourse.Broker) bool {
 
 func anySchedule(b *bourse.Broker, is func(*model.ScheduleState, bourse.ScheduleStats) bool) bool {
 	states, _ := nodeOf(b).Replicas.First.Metadata.Schedules()
-	return len(states) > 0 && slices.ContainsFunc(b.Stats().Schedules, func(s bourse.ScheduleStats) bool {
+	return len(states) > 0 && slices.ContainsFunc(inspect.Stats(inspect.OrPanic, b).Schedules, func(s bourse.ScheduleStats) bool {
 		return slices.ContainsFunc(states, func(a model.ScheduleState) bool { return a.Name == s.Name && is(&a, s) })
 	})
 }

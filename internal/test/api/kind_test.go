@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func ofKind(kind any) bourse.Message {
@@ -115,7 +116,7 @@ func TestJobForAQueueThatIsDeletedMeanwhile(t *testing.T) {
 		elapse(0)
 		require.NoError(t, b.Delete(ctx, full))
 		require.ErrorIs(t, blocked.Wait(ctx), bourse.ErrNotFound)
-		require.Zero(t, b.Stats().Unroutable)
+		require.Zero(t, inspect.Stats(t, b).Unroutable)
 	})
 }
 
@@ -136,7 +137,7 @@ func TestJobThatAnExchangeRoutesNowhere(t *testing.T) {
 	m, err := bourse.Kind[int]{Name: "n", Defaults: bourse.Message{Exchange: "events"}}.Message(1)
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, m), "an event may have no subscribers")
-	require.EqualValues(t, 1, b.Stats().Unroutable)
+	require.EqualValues(t, 1, inspect.Stats(t, b).Unroutable)
 }
 
 func TestWithResultWithoutStatus(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/engine/enginetest"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	suite "github.com/boursemq/bourse/internal/test/enginetest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -165,7 +166,7 @@ func TestDeclarationsOfOtherNodes(t *testing.T) {
 		return b.Declare(ctx, bourse.Queue{Name: dead})
 	}
 	require.NoError(t, mustGet(t, b, queue).Reject("no use"))
-	testenv.Until(t, func() bool { q, _ := b.QueueStats(dead); return q.Ready == 1 })
+	testenv.Until(t, func() bool { q, _ := inspect.QueueStats(t, b, dead); return q.Ready == 1 })
 }
 
 // An Update whose caller gives up while the disk hangs still finds what was prepared for it, and does not block the next one.
@@ -175,12 +176,12 @@ func TestUpdateGivenUpStaysPrepared(t *testing.T) {
 	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q", Priorities: 3})
 	require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q", Priority: 2}}, 1100)))
 	barrier(t, b, nil)
-	before := b.Stats().Storage.Records
+	before := inspect.Stats(t, b).Storage.Records
 	short, giveUp := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	fs.hold(true)
 	go func() { done <- b.Update(short, bourse.Queue{Name: "q", Priorities: 2}) }() // ends by giveUp
-	testenv.Until(t, func() bool { return b.Stats().Storage.Records > before })
+	testenv.Until(t, func() bool { return inspect.Stats(t, b).Storage.Records > before })
 	giveUp()
 	err := <-done
 	fs.hold(false)
@@ -207,7 +208,7 @@ func TestScheduleWaitsForItsQueue(t *testing.T) {
 		require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "q"},
 			bourse.Schedule{Name: "s", Every: 40 * time.Minute, Message: bourse.Message{RoutingKey: "q"}}))
 		synctest.Wait()
-		stats, _ := b.QueueStats("q")
+		stats, _ := inspect.QueueStats(t, b, "q")
 		require.Equal(t, 1, stats.Ready)
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 func TestLocatorTokens(t *testing.T) {
@@ -84,16 +85,16 @@ func TestDeclarationsAreAcceptedAgain(t *testing.T) {
 		bourse.Schedule{Name: "s", Cron: "@daily", Message: bourse.Message{Body: []byte{1}, Headers: map[string]any{"a": 1}}},
 	}
 	b := brokertest.Open(t, bourse.Options{}, ds...)
-	all := b.Declarations()
+	all := inspect.Declarations(t, b)
 	require.Len(t, all, len(ds))
 	require.NoError(t, brokertest.Open(t, bourse.Options{}, all...).Check(ds...))
 	all[2].(bourse.Queue).Retry.Pauses[0]++
 	all[3].(bourse.Binding).Headers["b"].([]byte)[0]++
 	all[5].(bourse.Schedule).Message.Body[0]++
-	require.NoError(t, b.Declare(ctx, b.Declarations()...))
+	require.NoError(t, b.Declare(ctx, inspect.Declarations(t, b)...))
 	require.NoError(t, b.Check(ds...), "the result is the caller's")
-	assert.Equal(t, []byte{1}, b.Declarations()[5].(bourse.Schedule).Message.Body)
-	_, ok := b.Queue("none")
+	assert.Equal(t, []byte{1}, inspect.Declarations(t, b)[5].(bourse.Schedule).Message.Body)
+	_, ok := inspect.Queue(t, b, "none")
 	assert.False(t, ok)
 }
 
@@ -106,11 +107,11 @@ func TestConsumersOfAQueue(t *testing.T) {
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Transient: true}))
 	brokertest.Next(t, s)
 	brokertest.Next(t, s)
-	assert.Equal(t, []bourse.ConsumerStats{{ID: s.ID(), Prefetch: 5, Unacked: 2}}, b.Consumers("q"))
+	assert.Equal(t, []bourse.ConsumerStats{{ID: s.ID(), Prefetch: 5, Unacked: 2}}, inspect.Consumers(t, b, "q"))
 	first, second := brokertest.Consume(t, b, "one", 1), brokertest.Consume(t, b, "one", 2)
 	assert.Equal(t, []bourse.ConsumerStats{{ID: first.ID(), Prefetch: 1}, {ID: second.ID(), Prefetch: 2, Standby: true}},
-		b.Consumers("one"))
-	assert.Empty(t, b.Consumers("none"))
+		inspect.Consumers(t, b, "one"))
+	assert.Empty(t, inspect.Consumers(t, b, "none"))
 }
 
 func TestDeadLetterQueues(t *testing.T) {
@@ -125,7 +126,7 @@ func TestDeadLetterQueues(t *testing.T) {
 		bourse.Binding{Exchange: "rest", Destination: "dlx"},
 		from("by key", "main", "dead.x"), from("own key", "dlx", ""), from("direct", "", "a"), from("astray", "none", "k"))
 	assert.Equal(t, map[string][]string{bourse.ParkingQueue: nil, "a": {"by key", "direct"}, "b": {"own key"}, "c": {"own key"}},
-		b.DeadLetterQueues())
+		inspect.DeadLetterQueues(t, b))
 	require.NoError(t, b.Update(ctx, from("direct", "", "d")))
-	assert.Equal(t, []string{"direct"}, b.DeadLetterQueues()["d"])
+	assert.Equal(t, []string{"direct"}, inspect.DeadLetterQueues(t, b)["d"])
 }

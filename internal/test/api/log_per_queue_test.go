@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
@@ -79,7 +80,7 @@ func TestShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Close())
 
 	b = open()
-	_, ok := b.QueueStats("b")
+	_, ok := inspect.QueueStats(t, b, "b")
 	require.False(t, ok)
 	s, err := b.Subscribe(ctx, "a", bourse.SubscribeOptions{})
 	require.NoError(t, err)
@@ -110,7 +111,8 @@ func TestShardPerQueueReplay(t *testing.T) {
 		require.NoError(t, d.Reject("no"))
 		_, err = parked.Next(ctx)
 		require.NoError(t, err)
-		testenv.Until(t, func() bool { s, _ := b.QueueStats(q); return s.Dying == 0 }, "the original is removed after its copy is parked")
+		testenv.Until(t, func() bool { s, _ := inspect.QueueStats(t, b, q); return s.Dying == 0 },
+			"the original is removed after its copy is parked")
 	}
 	require.NoError(t, parked.Close())
 	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "gone"}))
@@ -126,7 +128,7 @@ func TestShardPerQueueReplay(t *testing.T) {
 			n++
 		}
 		require.Equal(t, want, n, queue)
-		s, _ := b.QueueStats(queue)
+		s, _ := inspect.QueueStats(t, b, queue)
 		require.Equal(t, want, s.Ready)
 	}
 	require.NoError(t, b.Close())
@@ -166,7 +168,7 @@ func TestPublishToSomeOfItsQueues(t *testing.T) {
 	err = b.Publish(ctx, bourse.Message{RoutingKey: "b"})
 	require.ErrorIs(t, err, bourse.ErrNotLeader)
 	require.NotErrorIs(t, err, bourse.ErrUnknownOutcome)
-	q, _ := b.QueueStats("a")
+	q, _ := inspect.QueueStats(t, b, "a")
 	require.Equal(t, 1, q.Ready)
 	require.NoError(t, b.Close())
 }
@@ -188,7 +190,7 @@ func TestShardPerQueueLimits(t *testing.T) {
 		bourse.Binding{Exchange: "all", Queue: "wait"},
 		bourse.Binding{Exchange: "dead", Queue: "free"}, bourse.Binding{Exchange: "dead", Queue: "full"}))
 	ready := func(queue string) int {
-		s, ok := b.QueueStats(queue)
+		s, ok := inspect.QueueStats(t, b, queue)
 		require.True(t, ok)
 		return s.Ready
 	}
@@ -201,7 +203,7 @@ func TestShardPerQueueLimits(t *testing.T) {
 	// A publish is stored in the queues that have room, waits for one, and names the queue that refused it.
 	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "all"}))
 	confirm := b.PublishAsync(ctx, bourse.Message{Exchange: "all"})
-	for s, _ := b.QueueStats("wait"); s.Waiting == 0; s, _ = b.QueueStats("wait") {
+	for s, _ := inspect.QueueStats(t, b, "wait"); s.Waiting == 0; s, _ = inspect.QueueStats(t, b, "wait") {
 	}
 	require.NoError(t, take("wait").Ack())
 	err = confirm.Wait(ctx)
@@ -216,20 +218,20 @@ func TestShardPerQueueLimits(t *testing.T) {
 	for range 3 {
 		again := clock.wait()
 		require.Equal(t, 3, ready("free"))
-		s, _ := b.QueueStats("q")
+		s, _ := inspect.QueueStats(t, b, "q")
 		require.Equal(t, 1, s.Dying)
 		again()
 	}
 	again := clock.wait()
 	require.NoError(t, take("full").Ack())
 	again()
-	for s, _ := b.QueueStats("q"); s.Dying > 0; s, _ = b.QueueStats("q") {
+	for s, _ := inspect.QueueStats(t, b, "q"); s.Dying > 0; s, _ = inspect.QueueStats(t, b, "q") {
 	}
 	require.Equal(t, []int{3, 1}, []int{ready("free"), ready("full")})
 
 	// Close ends a wait.
 	confirm = b.PublishAsync(ctx, bourse.Message{RoutingKey: "wait"})
-	for s, _ := b.QueueStats("wait"); s.Waiting == 0; s, _ = b.QueueStats("wait") {
+	for s, _ := inspect.QueueStats(t, b, "wait"); s.Waiting == 0; s, _ = inspect.QueueStats(t, b, "wait") {
 	}
 	require.NoError(t, b.Close())
 	require.ErrorIs(t, confirm.Wait(ctx), bourse.ErrClosed)
@@ -375,7 +377,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 }
 
 func mustStats(t *testing.T, b *bourse.Broker, queue string) bourse.QueueStats {
-	s, ok := b.QueueStats(queue)
+	s, ok := inspect.QueueStats(t, b, queue)
 	require.True(t, ok)
 	return s
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -339,7 +340,7 @@ func TestLogRecordsDropped(t *testing.T) {
 	for i := range strays {
 		send(t, b, fmt.Sprint("stray", i), "x")
 	}
-	dropped := b.Stats().LogDropped
+	dropped := inspect.Stats(t, b).LogDropped
 	require.Greater(t, dropped, uint64(strays/2))
 	close(release)
 	lines := l.flushed(t, b)
@@ -347,7 +348,7 @@ func TestLogRecordsDropped(t *testing.T) {
 	require.Equal(t, fmt.Sprintf(
 		`level=WARN msg="log records are missing, since their handler is slower than they come" count=%d`, dropped),
 		lines[len(lines)-1])
-	require.Equal(t, dropped, b.Stats().LogDropped)
+	require.Equal(t, dropped, inspect.Stats(t, b).LogDropped)
 }
 
 // slowly is a log handler that blocks until it is released.
@@ -369,7 +370,7 @@ func TestLogHandlerPanics(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, cramped...))
 	cramp(t, b)
-	barrierless := func() bool { return b.Stats().LogDropped > 0 }
+	barrierless := func() bool { return inspect.Stats(t, b).LogDropped > 0 }
 	testenv.Until(t, barrierless)
 	send(t, b, "mial", "x")
 	require.NoError(t, b.Close())
@@ -448,8 +449,8 @@ func TestUnroutableDeadLettersAreLogged(t *testing.T) {
 		barrier(t, b, nil)
 	}
 	parkedSoFar := func(n uint64) { // the last may have left its queue and not be counted yet
-		testenv.Until(t, func() bool { return b.Stats().Parked >= n })
-		require.Equal(t, n, b.Stats().Parked)
+		testenv.Until(t, func() bool { return inspect.Stats(t, b).Parked >= n })
+		require.Equal(t, n, inspect.Stats(t, b).Parked)
 	}
 	reject := func(d *bourse.Delivery) error { return d.Reject("no") }
 	const parked = `level=WARN msg="dead letters are parked, since their dead-letter exchange does not route them to a queue" `
@@ -513,5 +514,5 @@ func TestUnroutableIsLogged(t *testing.T) {
 		require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "mlai", Mandatory: true}), bourse.ErrUnroutable)
 	}
 	require.Equal(t, []string{stray + "mial", stray + "mali"}, l.flushed(t, b))
-	require.EqualValues(t, 6, b.Stats().Unroutable)
+	require.EqualValues(t, 6, inspect.Stats(t, b).Unroutable)
 }

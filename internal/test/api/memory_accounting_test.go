@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -66,7 +67,7 @@ func TestBudgetFollowsQueues(t *testing.T) {
 	weighs(b, 300*machine.EntryBytes)
 	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "a"}))
 	weighs(b, 0)
-	require.Zero(t, b.Stats().Memory.Waiting)
+	require.Zero(t, inspect.Stats(t, b).Memory.Waiting)
 	require.NoError(t, b.Close())
 }
 

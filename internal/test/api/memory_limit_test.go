@@ -18,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -58,7 +59,7 @@ func stuff(t *testing.T, b *bourse.Broker, queue string) int {
 			require.ErrorIs(t, err, bourse.ErrMemoryFull)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.NotErrorIs(t, err, bourse.ErrUnknownOutcome)
-			m := b.Stats().Memory
+			m := inspect.Stats(t, b).Memory
 			require.True(t, m.Full)
 			require.Zero(t, m.Waiters)
 			return n
@@ -75,7 +76,7 @@ func lingers(t *testing.T, b *bourse.Broker, waiters int, call func() error) cha
 	go func() { done <- call() }() // ends with call
 	synctest.Wait()
 	require.Empty(t, done, "it does not wait")
-	require.Equal(t, waiters, b.Stats().Memory.Waiters)
+	require.Equal(t, waiters, inspect.Stats(t, b).Memory.Waiters)
 	return done
 }
 
@@ -86,7 +87,7 @@ func publishing(b *bourse.Broker, queue, body string) func() error {
 func TestMemoryLimitWaits(t *testing.T) {
 	narrow(t, func(t *testing.T, b *bourse.Broker) {
 		require.Equal(t, 6, stuff(t, b, "t"))
-		m := b.Stats().Memory
+		m := inspect.Stats(t, b).Memory
 		require.EqualValues(t, leastMemory, m.Limit)
 		require.GreaterOrEqual(t, m.Transient, int64(6*quarter))
 		require.Less(t, m.Transient, int64(6*quarter+10_000))
@@ -115,7 +116,7 @@ func TestMemoryLimitWaits(t *testing.T) {
 			getAndAck(t, b, "t")
 		}
 		require.False(t, stuffed(b))
-		m = b.Stats().Memory
+		m = inspect.Stats(t, b).Memory
 		require.Zero(t, m.Waiting)
 		require.Zero(t, m.Transient)
 	})
@@ -323,11 +324,11 @@ func testMemoryLimitDurable(t *testing.T) {
 	for range 100 { // far more than the limit
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "d", Body: make([]byte, 1<<20)}))
 	}
-	require.False(t, b.Stats().Memory.Full)
+	require.False(t, inspect.Stats(t, b).Memory.Full)
 	n, err := b.Purge(ctx, "d")
 	require.NoError(t, err)
 	require.Equal(t, 100, n)
-	require.Zero(t, b.Stats().Memory.Waiting)
+	require.Zero(t, inspect.Stats(t, b).Memory.Waiting)
 
 	// A message with a delay or a TTL takes more memory than a plain one.
 	full, cancel := context.WithCancel(ctx)
@@ -345,11 +346,11 @@ func testMemoryLimitDurable(t *testing.T) {
 		}
 	}()
 	synctest.Wait()
-	require.Equal(t, 1, b.Stats().Memory.Waiters)
+	require.Equal(t, 1, inspect.Stats(t, b).Memory.Waiters)
 	cancel()
 	require.ErrorIs(t, <-done, bourse.ErrMemoryFull)
 	stored := stats(t, b, "small").Delayed
-	m := b.Stats().Memory
+	m := inspect.Stats(t, b).Memory
 	require.Greater(t, m.Waiting, m.Limit*3/4)
 	require.LessOrEqual(t, m.Used-m.Cached, m.Limit) // the engine's cache evicts entries when it needs room
 	require.Greater(t, stored, 30_000)
@@ -358,10 +359,10 @@ func testMemoryLimitDurable(t *testing.T) {
 	// A broker whose recovered backlog exceeds its limit delivers, and admits no publish until there is room.
 	b, err = bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), MemoryLimit: leastMemory})
 	require.NoError(t, err)
-	require.Equal(t, m.Waiting, b.Stats().Memory.Waiting)
+	require.Equal(t, m.Waiting, inspect.Stats(t, b).Memory.Waiting)
 	go func() { done <- b.Publish(ctx, bourse.Message{RoutingKey: "d", Body: quarterBody}) }()
 	synctest.Wait()
-	require.Equal(t, 1, b.Stats().Memory.Waiters)
+	require.Equal(t, 1, inspect.Stats(t, b).Memory.Waiters)
 	n, err = b.Purge(ctx, "small")
 	require.NoError(t, err)
 	require.Equal(t, stored, n)
@@ -384,7 +385,7 @@ func TestMemoryLimitConcurrent(t *testing.T) {
 				return
 			default:
 			}
-			m := b.Stats().Memory
+			m := inspect.Stats(t, b).Memory
 			most = max(most, m.Waiting+m.Transient+m.IDs)
 		}
 	}()

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 var _ = bourse.WorkOptions{} == bourse.WorkOptions{} // programs may compare options
@@ -57,7 +58,7 @@ func TestLoggingAndMetrics(t *testing.T) {
 			`level=DEBUG msg="job put back" queue=q kind=new id=new attempt=1 took=0s`,
 		}, lines)
 		var counted []string
-		for _, k := range b.Activity().Kinds {
+		for _, k := range inspect.Activity(t, b).Kinds {
 			counted = append(counted, fmt.Sprintln(k.Queue, k.Kind, k.Done, k.Failed, k.Rejected, k.Unknown, k.Handled.Seconds()))
 		}
 		require.Equal(t, []string{"q bourse.other 0 0 0 1 0\n", "q k 1 2 1 0 2\n"}, counted)
@@ -73,7 +74,7 @@ func TestMetricsOfKindsAreBounded(t *testing.T) {
 	}
 	work(t, b, "q", bourse.WorkOptions{Middleware: bourse.Chain(bourse.Metrics())}, acks)
 	done := map[string]uint64{}
-	for _, k := range b.Activity().Kinds {
+	for _, k := range inspect.Activity(t, b).Kinds {
 		done[k.Kind] = k.Done
 	}
 	require.Len(t, done, bourse.MaxMeasuredKinds+1)
@@ -142,7 +143,7 @@ func TestLoggingAndMetricsFollowTheDelivery(t *testing.T) {
 					return c.h(call{ctx, d, b, stop})
 				}, bourse.WorkOptions{Middleware: chain}))
 				require.Contains(t, text.String(), `msg="job `+c.record+`"`)
-				k, s := b.Activity().Kinds[0], stats(t, b, "q")
+				k, s := inspect.Activity(t, b).Kinds[0], stats(t, b, "q")
 				require.EqualValues(t, 1, reflect.ValueOf(k).FieldByName(c.kind).Uint())
 				require.Equal(t, []uint64{s.Acked, s.Failed}, []uint64{k.Done, k.Failed + k.Rejected}, "as the queue has counted")
 			})

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -61,7 +62,7 @@ func TestMinFreeDisk(t *testing.T) {
 		confirmed := fillUp(t, b, total)
 		total += len(confirmed)
 		if round == 0 { // later, what the last drain has freed may come into use at any moment
-			st := b.Stats().Storage
+			st := inspect.Stats(t, b).Storage
 			require.True(t, st.DiskLow)
 			require.False(t, st.DiskFull)
 			require.Less(t, st.DiskFree, int64(capacity)/2+256<<10, "with a checkpoint")
@@ -147,7 +148,7 @@ func TestMinFreeDiskDefault(t *testing.T) {
 
 	b = openLow(t, &storage.MemFS{}, 1<<40) // it has no capacity to tell
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
-	require.EqualValues(t, -1, b.Stats().Storage.DiskFree)
+	require.EqualValues(t, -1, inspect.Stats(t, b).Storage.DiskFree)
 	require.NoError(t, b.Close())
 
 	b, err := bourse.NewBroker(ctx, bourse.Options{MinFreeDisk: math.MaxInt64}) // in memory
@@ -175,7 +176,7 @@ func TestMinFreeDiskOfTheSystem(t *testing.T) {
 	send(t, b, "q", "a", "b")
 	require.NoError(t, b.Close())
 	b = with(math.MaxInt64)
-	require.Positive(t, b.Stats().Storage.DiskFree)
+	require.Positive(t, inspect.Stats(t, b).Storage.DiskFree)
 	requireLow(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}), math.MaxInt64)
 	require.Equal(t, []string{"a", "b"}, drain(t, b, "q"))
 	require.NoError(t, b.Close())

@@ -26,6 +26,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -364,7 +365,7 @@ func (s *sequence) publish() {
 // arrived is how many messages have come to each queue.
 func (s *sequence) arrived() map[string]uint64 {
 	n := map[string]uint64{}
-	for _, q := range s.b.Stats().Queues {
+	for _, q := range inspect.Stats(s.t, s.b).Queues {
 		n[q.Name] = q.Enqueued
 	}
 	return n
@@ -613,7 +614,7 @@ func (s *sequence) compare() {
 	s.heard()
 	s.compareSchedules()
 	s.activity()
-	st := s.b.Stats()
+	st := inspect.Stats(s.t, s.b)
 	var have []bourse.QueueStats
 	references := 0
 	for _, q := range st.Queues {

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // The topology of the reference: what is declared, and which queues a message goes to. What queues do is in
@@ -677,7 +678,7 @@ func (s *sequence) compareSchedules() {
 	}
 	slices.SortFunc(want, strings.Compare)
 	have := []string{}
-	for _, x := range s.b.Stats().Schedules {
+	for _, x := range inspect.Stats(s.t, s.b).Schedules {
 		have = append(have, fmt.Sprint(x.Name, x.Next.UnixNano(), x.Last.UnixNano(), x.Fired, x.Skipped, x.Unroutable))
 	}
 	require.Equal(s.t, want, have)

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -37,7 +38,7 @@ func inBatches(t *testing.T, fs storage.FS, ds []bourse.Declaration, f func(t *t
 		require.NoError(t, b.Declare(ctx, ds...))
 		f(t, b)
 		synctest.Wait()
-		require.Zero(t, b.Stats().Pending)
+		require.Zero(t, inspect.Stats(t, b).Pending)
 	})
 }
 
@@ -93,7 +94,7 @@ func TestBatchingStoresEach(t *testing.T) {
 			calls = append(calls, calling(ctx, b, m))
 			elapse(time.Second)
 		}
-		require.Equal(t, []int{callers % 64, callers}, []int{slotsTaken(b), b.Stats().Pending})
+		require.Equal(t, []int{callers % 64, callers}, []int{slotsTaken(b), inspect.Stats(t, b).Pending})
 		fs.hold(true)
 		release()
 		departed := time.Now()
@@ -105,7 +106,7 @@ func TestBatchingStoresEach(t *testing.T) {
 		for _, c := range calls {
 			require.NoError(t, <-c)
 		}
-		activity := b.Activity()
+		activity := inspect.Activity(t, b)
 		require.Equal(t, []uint64{callers, callers}, []uint64{activity.Confirmed, activity.Confirm.Count()})
 		require.InDelta(t, 64*151+64*87+22*23, activity.Confirm.Seconds(), 0.001, "timed from the first publish of each batch")
 
@@ -287,7 +288,7 @@ func TestBatchingWithOtherOutcomes(t *testing.T) {
 		}
 		require.NoError(t, errors.Join(<-calls["blocks 2"], <-calls["blocks 4"]))
 		require.Equal(t, []string{"q 1", "q 2"}, drain(t, b, "q"))
-		require.Equal(t, []uint64{6, 3}, []uint64{b.Activity().Confirmed, b.Activity().Failed})
+		require.Equal(t, []uint64{6, 3}, []uint64{inspect.Activity(t, b).Confirmed, inspect.Activity(t, b).Failed})
 	})
 }
 
@@ -336,7 +337,7 @@ func TestBatchingGivenUp(t *testing.T) {
 				for _, body := range bodies {
 					body[0] = 'x' // it is the caller's again
 				}
-				require.Equal(t, 8, b.Stats().Pending, "what was given up counts until the disk answers")
+				require.Equal(t, 8, inspect.Stats(t, b).Pending, "what was given up counts until the disk answers")
 				for _, c := range kept {
 					require.True(t, c.waits())
 				}
@@ -569,5 +570,5 @@ func amongCallersWhoGiveUp(t *testing.T, prepare func(*bourse.Broker)) {
 		delete(there, strconv.Itoa(n))
 	}
 	require.Empty(t, there)
-	require.Zero(t, b.Stats().Pending)
+	require.Zero(t, inspect.Stats(t, b).Pending)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -185,15 +186,15 @@ func TestEnqueue(t *testing.T) {
 		}
 	}
 	require.Zero(t, stats(t, b, "other").Enqueued)
-	published := b.Stats().Published
+	published := inspect.Stats(t, b).Published
 	for _, name := range []string{"mial", "", "e", strings.Repeat("m", 300), "mail\n", "ma\xffil"} {
 		id, err := b.Enqueue(ctx, name, bourse.Message{Exchange: "e", Body: []byte("lost?")})
 		require.ErrorIs(t, err, bourse.ErrNotFound, "%q", name)
 		require.Empty(t, id)
 		require.ErrorContains(t, err, fmt.Sprintf("queue %.255q", name))
 	}
-	require.Equal(t, published, b.Stats().Published)
-	require.Zero(t, b.Stats().Unroutable, "the caller got an error")
+	require.Equal(t, published, inspect.Stats(t, b).Published)
+	require.Zero(t, inspect.Stats(t, b).Unroutable, "the caller got an error")
 
 	_, err := b.Enqueue(ctx, "mail", bourse.Message{Delay: -1})
 	var wrong *bourse.InvalidError

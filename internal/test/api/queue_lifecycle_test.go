@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )
@@ -120,7 +121,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	}
 	require.ErrorContains(t, b.Declare(ctx, theirs), `queue "theirs": locked`)
 	require.NoError(t, b.Check(mine, bourse.Queue{Name: "open", Transient: true}), "what was refused changed nothing")
-	s, _ := b.QueueStats("theirs")
+	s, _ := inspect.QueueStats(t, b, "theirs")
 	require.Equal(t, 2, s.Ready)
 
 	// The lock ends with the queue: a new queue of that name can have another owner.
@@ -246,7 +247,7 @@ func TestTransientLogIsGone(t *testing.T) {
 	def, _ := nodeOf(b).Routes.Load().Queue("q")
 	require.NoError(t, nodeOf(b).Replicas.Of(def.ID).Close(bourse.ErrQueueGone)) // the topology still has it, as it has for a moment
 	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
-	kept, _ := b.QueueStats("kept")
+	kept, _ := inspect.QueueStats(t, b, "kept")
 	require.Equal(t, 1, kept.Ready)
 	_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 	require.ErrorIs(t, err, bourse.ErrNotFound)
@@ -315,7 +316,7 @@ func TestLongQueueIsPrepared(t *testing.T) {
 			expect := func(b *bourse.Broker, ready, delayed int64) {
 				t.Helper()
 				clock.Advance(0)
-				is, _ := b.QueueStats("q")
+				is, _ := inspect.QueueStats(t, b, "q")
 				require.EqualValues(t, ready, is.Ready)
 				require.EqualValues(t, delayed, is.Delayed)
 			}

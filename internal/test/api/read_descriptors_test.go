@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -31,8 +32,8 @@ func TestReadsResumeWithDescriptors(t *testing.T) {
 		refuse.Store(false)
 		<-time.After(2 * time.Second)
 		synctest.Wait()
-		jobs, _ := b.QueueStats("jobs")
-		parked, _ := b.QueueStats(bourse.ParkingQueue)
+		jobs, _ := inspect.QueueStats(t, b, "jobs")
+		parked, _ := inspect.QueueStats(t, b, bourse.ParkingQueue)
 		require.Equal(t, []int{manySegments - 1, 1}, []int{jobs.Ready, parked.Ready})
 		require.NoError(t, b.Close())
 	})

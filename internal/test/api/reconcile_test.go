@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -79,7 +80,7 @@ func TestReconcileIsItsSteps(t *testing.T) {
 					b = open(t, bourse.Options{Engine: engine(onFS(t, fs))})
 				}
 				require.NoError(t, b.Check(ds...))
-				require.Equal(t, steps.Declarations(), b.Declarations())
+				require.Equal(t, inspect.Declarations(t, steps), inspect.Declarations(t, b))
 			}
 		})
 	}
@@ -88,11 +89,11 @@ func TestReconcileIsItsSteps(t *testing.T) {
 func TestReconcileIsOneCommand(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "x"}, bourse.Queue{Name: "q"}, bourse.Binding{Exchange: "x", Queue: "q"})
 	ds := []bourse.Declaration{bourse.Queue{Name: "q", Priorities: 2}, bourse.Queue{Name: "r"}}
-	before := b.Stats().Storage.Records
+	before := inspect.Stats(t, b).Storage.Records
 	require.Len(t, reconcile(t, b, bourse.ReconcileOptions{Prune: true, DryRun: true}, ds...), 3)
-	require.Equal(t, before, b.Stats().Storage.Records)
+	require.Equal(t, before, inspect.Stats(t, b).Storage.Records)
 	require.Len(t, reconcile(t, b, pruning, ds...), 3)
-	require.Equal(t, before+1, b.Stats().Storage.Records)
+	require.Equal(t, before+1, inspect.Stats(t, b).Storage.Records)
 }
 
 // No command processes thousands of messages or bindings itself.

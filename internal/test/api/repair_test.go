@@ -25,6 +25,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -71,7 +72,7 @@ func wholeIn(t *testing.T, fs storage.FS, what string) map[string][]string {
 	require.NoError(t, err, what)
 	defer func() { require.NoError(t, b.Close(), what) }()
 	all := map[string][]string{}
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(t, b).Queues {
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			require.NoError(t, err, what)
 			all[q.Name] = append(all[q.Name], string(m.Body))
@@ -377,7 +378,7 @@ func goldenMessages(t *testing.T, f files, what string) (all []goldenMessage) {
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, f.Disk(t)), Clock: newClock()})
 	require.NoError(t, err, what)
 	defer func() { require.NoError(t, b.Close(), what) }()
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(t, b).Queues {
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			require.NoError(t, err, what)
 			g := goldenMessage{queue: q.Name, text: fmt.Sprintf("%+v %+v", m.Message, m.Deaths)}

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -125,7 +126,7 @@ func (c circling) goRound(t *rapid.T) {
 // only returns the one message of the broker, wherever it is.
 func (c circling) only(t *rapid.T, b *bourse.Broker) *bourse.Browsed {
 	var all []*bourse.Browsed
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(t, b).Queues {
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			require.NoError(t, err)
 			all = append(all, m)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -293,7 +294,7 @@ func TestSemanticsActiveNotSet(t *testing.T) {
 		require.True(t, is)
 		send(t, b, "q", "a")
 		require.Zero(t, next(t, s).Epoch())
-		if c, _ := b.QueueStats("q"); c.Consumers == 2 {
+		if c, _ := inspect.QueueStats(t, b, "q"); c.Consumers == 2 {
 			require.NoError(t, s.Close())
 			_, is = s.Active()
 			require.False(t, is)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -41,8 +42,8 @@ func TestSemanticsAtomicPublish(t *testing.T) {
 		{RoutingKey: "a", Body: []byte("soon over"), TTL: time.Second},
 	}))
 	copy(body, "XXX") // it is the caller's again
-	require.EqualValues(t, 1, b.Stats().Unroutable)
-	require.EqualValues(t, 6, b.Stats().Published)
+	require.EqualValues(t, 1, inspect.Stats(t, b).Unroutable)
+	require.EqualValues(t, 6, inspect.Stats(t, b).Published)
 	advance(t, b, clock, time.Second)
 	require.EqualValues(t, 1, stats(t, b, "a").Expired)
 
@@ -109,7 +110,7 @@ func TestSemanticsAtomicRefusals(t *testing.T) {
 	b := open(t, bourse.Options{Clock: clock}, atomicTopology()...)
 	send(t, b, "a", "work")
 	d := next(t, consume(t, b, "a", 1))
-	before := b.Stats().Queues
+	before := inspect.Stats(t, b).Queues
 	for _, row := range refusedTransactions() {
 		for name, err := range map[string]error{
 			"publish": b.PublishAtomic(ctx, row.ms), "ack and publish": d.AckAndPublish(ctx, row.ms...),
@@ -121,16 +122,16 @@ func TestSemanticsAtomicRefusals(t *testing.T) {
 				require.Equal(t, row.at, at.Index, row.name)
 				require.ErrorContains(t, err, fmt.Sprint("message ", row.at))
 			}
-			require.Equal(t, before, b.Stats().Queues, row.name)
+			require.Equal(t, before, inspect.Stats(t, b).Queues, row.name)
 		}
 	}
-	require.Zero(t, b.Stats().Pending)
+	require.Zero(t, inspect.Stats(t, b).Pending)
 	require.NoError(t, d.Ack(), "the delivery is still unsettled")
 
 	// At the limits.
 	require.NoError(t, b.PublishAtomic(ctx, nil))
 	require.NoError(t, b.PublishAtomic(ctx, make([]bourse.Message, 255)))
-	require.EqualValues(t, 255, b.Stats().Unroutable)
+	require.EqualValues(t, 255, inspect.Stats(t, b).Unroutable)
 	require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "b", Body: make([]byte, 16<<20)}}))
 	d, err := b.Get(ctx, "b")
 	require.NoError(t, err)
@@ -215,7 +216,7 @@ func TestSemanticsAtomicRoutedAnew(t *testing.T) {
 	e.propose = hook
 	require.NoError(t, b.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "b"}, {RoutingKey: "a"}}))
 	require.Equal(t, 1, stats(t, b, "b").Ready)
-	require.EqualValues(t, 1, b.Stats().Unroutable)
+	require.EqualValues(t, 1, inspect.Stats(t, b).Unroutable)
 }
 
 // What came in a transaction can be looked at and edited like anything else.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: a DeadLetter with only a RoutingKey sends dead letters to the queue of that name, and an empty DeadLetter keeps its old meaning.
@@ -22,7 +23,7 @@ func TestDeadLetterToAQueue(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Dir: dir, Clock: clock})
 	where := func(id string) (queue string) {
-		for _, q := range b.Stats().Queues {
+		for _, q := range inspect.Stats(t, b).Queues {
 			if m, err := b.Find(ctx, q.Name, id); err == nil {
 				require.Empty(t, queue, "it is in two queues")
 				require.NotEmpty(t, m.Deaths, "%s in %s: %v", id, q.Name, m.State)

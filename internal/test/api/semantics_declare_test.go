@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -64,7 +65,7 @@ func TestSemanticsDeclareCountsFirst(t *testing.T) {
 		many[i] = bourse.Binding{Exchange: "h", Queue: "q", Key: strconv.Itoa(i)}
 	}
 	more := make([]bourse.Declaration, bourse.MaxDeclarations+1)
-	before := b.Stats().Storage
+	before := inspect.Stats(t, b).Storage
 	for says, call := range map[string]func() error{
 		"declare: 250001 declarations in one call, the limit is 250000": func() error { return b.Declare(ctx, more...) },
 		"delete: 250001 declarations in one call, the limit is 250000":  func() error { return b.Delete(ctx, more...) },
@@ -76,11 +77,11 @@ func TestSemanticsDeclareCountsFirst(t *testing.T) {
 		require.ErrorIs(t, err, bourse.ErrTooMany, says)
 		require.ErrorContains(t, err, says)
 	}
-	require.Equal(t, before.Records, b.Stats().Storage.Records)
+	require.Equal(t, before.Records, inspect.Stats(t, b).Storage.Records)
 
 	require.NoError(t, b.Declare(ctx, large[:100]...))
 	require.NoError(t, b.Declare(ctx, slices.Repeat(large[:100], 20)...))
-	require.Less(t, b.Stats().Storage.Written-before.Written, uint64(16<<20), "6 MB for each call")
+	require.Less(t, inspect.Stats(t, b).Storage.Written-before.Written, uint64(16<<20), "6 MB for each call")
 }
 
 // A call that exceeds a limit by this node's view may not exceed it at the leader.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -240,7 +241,7 @@ func TestSemanticsDedupOnDuplicate(t *testing.T) {
 			require.Equal(t, "lent1", string(delivered.Body))
 			require.NoError(t, delivered.Release(0))
 			require.Equal(t, []string{"lent1"}, drain(t, b, "q"))
-			require.EqualValues(t, 3, b.Stats().Storage.References)
+			require.EqualValues(t, 3, inspect.Stats(t, b).Storage.References)
 		})
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -49,8 +50,8 @@ func TestLengthRejects(t *testing.T) {
 	require.Equal(t, []int64{2, 2}, []int64{st.Length, st.MaxMessages})
 	require.EqualValues(t, 4, st.Rejected)
 	require.EqualValues(t, 2, st.Enqueued)
-	require.EqualValues(t, 2, b.Stats().Storage.References, "nothing of what was refused is kept")
-	require.EqualValues(t, 2, b.Stats().Published)
+	require.EqualValues(t, 2, inspect.Stats(t, b).Storage.References, "nothing of what was refused is kept")
+	require.EqualValues(t, 2, inspect.Stats(t, b).Published)
 
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
@@ -132,7 +133,7 @@ func TestLengthDropsHead(t *testing.T) {
 	require.Equal(t, []string{"e", "f", "g"}, drain(t, b, "q"))
 	st := stats(t, b, "q")
 	require.Equal(t, []uint64{7, 4, 4, 4, 0}, []uint64{st.Enqueued, st.Evicted, st.Dead, st.Discarded, st.Rejected}, "dropped and counted")
-	require.Zero(t, b.Stats().Storage.References)
+	require.Zero(t, inspect.Stats(t, b).Storage.References)
 	require.Zero(t, stats(t, b, bourse.ParkingQueue).Ready)
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -39,7 +40,7 @@ func (p home) options(t require.TestingT, clock *bourse.TestClock, fs *storage.M
 
 // exists reports whether b has the queue.
 func exists(b *bourse.Broker, queue string) bool {
-	_, ok := b.QueueStats(queue)
+	_, ok := inspect.QueueStats(inspect.OrPanic, b, queue)
 	return ok
 }
 
@@ -167,7 +168,7 @@ func TestSemanticsExpiresAsDelete(t *testing.T) {
 			require.True(t, exists(b, "q"))
 			advance(t, b, clock, 1)
 			ends(t, b, "q")
-			require.Zero(t, b.Stats().Storage.References)
+			require.Zero(t, inspect.Stats(t, b).Storage.References)
 		})
 	}
 }
@@ -214,7 +215,7 @@ func TestSemanticsExpiresOverRestarts(t *testing.T) {
 				awaitServed(ctx, b) // the end of the last session has its time from the clock
 				if c.left == 0 {
 					ends(t, b, "q")
-					require.Zero(t, b.Stats().Storage.References)
+					require.Zero(t, inspect.Stats(t, b).Storage.References)
 					require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: lease}))
 					require.Zero(t, stats(t, b, "q").Ready)
 					c.left = lease

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -67,10 +68,10 @@ func TestSemanticsReplay(t *testing.T) {
 	barrier(t, b, nil)
 	require.NoError(t, s.Close())
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 2, Body: []byte("there")}))
-	published := b.Stats().Published
+	published := inspect.Stats(t, b).Published
 	require.Equal(t, bourse.Replayed{Moved: 3}, replay(t, b, "dlq", bourse.ReplayOptions{}))
 	// The message goes directly to its queue, so no other bound queue gets a copy. The other dead-letter queue keeps its own.
-	require.Equal(t, published, b.Stats().Published)
+	require.Equal(t, published, inspect.Stats(t, b).Published)
 	require.Equal(t, []int{4, 3, 0, 3}, []int{stats(t, b, "q").Ready, stats(t, b, "sibling").Ready, stats(t, b, "dlq").Ready,
 		stats(t, b, "mirror").Ready})
 	require.EqualValues(t, 3, stats(t, b, "dlq").Replayed)
@@ -212,10 +213,10 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		patient, giveUp := context.WithCancel(ctx)
 		fs.hold(true)
 		defer fs.hold(false)
-		before := b.Stats().Storage.Records
+		before := inspect.Stats(t, b).Storage.Records
 		_, err := b.Replay(patient, bourse.ParkingQueue, bourse.ReplayOptions{Rate: 1, Filter: func(m *bourse.Browsed) bool {
 			if m.ID == "two" {
-				testenv.Until(t, func() bool { return b.Stats().Storage.Records > before })
+				testenv.Until(t, func() bool { return inspect.Stats(t, b).Storage.Records > before })
 				giveUp() // the first is in the log, and not synced
 			}
 			return true

@@ -21,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -51,7 +52,7 @@ func hours(ns ...int) (ids []string) {
 }
 
 func schedule(t require.TestingT, b *bourse.Broker, name string) bourse.ScheduleStats {
-	for _, s := range b.Stats().Schedules {
+	for _, s := range inspect.Stats(t, b).Schedules {
 		if s.Name == name {
 			return s
 		}
@@ -112,7 +113,7 @@ func TestSemanticsScheduleRuns(t *testing.T) {
 	require.ErrorIs(t, b.Check(s), bourse.ErrNotFound)
 	advance(t, b, clock, 24*time.Hour)
 	require.Empty(t, fires(t, b, "one"))
-	require.Empty(t, b.Stats().Schedules)
+	require.Empty(t, inspect.Stats(t, b).Schedules)
 	require.Zero(t, brokertest.Pending(clock))
 }
 
@@ -151,7 +152,7 @@ func TestSemanticsScheduleOverAYear(t *testing.T) {
 		want = append(want, "rate@"+at.Format(time.RFC3339))
 	}
 	require.Equal(t, want, fires(t, b, "rate"))
-	for _, s := range b.Stats().Schedules {
+	for _, s := range inspect.Stats(t, b).Schedules {
 		require.Zero(t, s.Skipped+s.Unroutable, "%+v", s)
 	}
 }
@@ -285,7 +286,7 @@ func TestSemanticsScheduleUnroutable(t *testing.T) {
 	advance(t, b, clock, time.Hour)
 	st = schedule(t, b, "s")
 	require.Equal(t, []uint64{1, 3}, []uint64{st.Fired, st.Unroutable})
-	require.Zero(t, b.Stats().Unroutable, "which is of publishes")
+	require.Zero(t, inspect.Stats(t, b).Unroutable, "which is of publishes")
 }
 
 // With a log for each queue, a run reaches all its queues under one ID.
@@ -316,7 +317,7 @@ func TestSemanticsScheduleToTransientQueues(t *testing.T) {
 	advance(t, b, clock, 2*time.Hour)
 	require.Equal(t, hours(1, 2), fires(t, b, "kept"))
 	require.Len(t, fires(t, b, "memory"), 4)
-	for _, s := range b.Stats().Schedules {
+	for _, s := range inspect.Stats(t, b).Schedules {
 		require.EqualValues(t, 2, s.Fired)
 	}
 }
@@ -404,10 +405,10 @@ func TestSemanticsScheduleBySystemClock(t *testing.T) {
 			return nil
 		}, bourse.WorkOptions{}))
 		require.Equal(t, "s@2000-01-01T00:00:50Z", got[4])
-		records := b.Stats().Storage.Records
+		records := inspect.Stats(t, b).Storage.Records
 		<-time.After(100 * time.Second)
 		synctest.Wait()
-		require.EqualValues(t, 20, b.Stats().Storage.Records-records, "a tick and a run each")
+		require.EqualValues(t, 20, inspect.Stats(t, b).Storage.Records-records, "a tick and a run each")
 		require.NoError(t, b.Close())
 	})
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -31,7 +32,7 @@ func TestTransientMessageWritesNothing(t *testing.T) {
 	b := open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "q", MaxRetries: 2})
 	s := consume(t, b, "q", 10)
 	barrier(t, b, nil)
-	before := b.Stats().Storage
+	before := inspect.Stats(t, b).Storage
 	for i := range 100 {
 		sendWith(t, b, "q", strconv.Itoa(i), inMemory)
 		d := next(t, s)
@@ -56,7 +57,7 @@ func TestTransientMessageWritesNothing(t *testing.T) {
 			require.NoError(t, next(t, s).Ack())
 		}
 	}
-	after := b.Stats().Storage
+	after := inspect.Stats(t, b).Storage
 	require.Equal(t, []uint64{before.Records, before.Syncs}, []uint64{after.Records, after.Syncs})
 	q := stats(t, b, "q")
 	require.Equal(t, []uint64{100, 150, 100, 25, 25}, []uint64{q.Enqueued, q.Delivered, q.Acked, q.Failed, q.Released})
@@ -347,9 +348,9 @@ func TestTransientMessageUpdate(t *testing.T) {
 	require.NoError(t, d.Nack())
 	barrier(t, b, clock)
 	require.Equal(t, []string{"m"}, drain(t, b, bourse.ParkingQueue))
-	before := b.Stats().Storage.Records
+	before := inspect.Stats(t, b).Storage.Records
 	sendWith(t, b, "q", "n", inMemory)
-	require.Less(t, before, b.Stats().Storage.Records, "there is a limit now: it is stored")
+	require.Less(t, before, inspect.Stats(t, b).Storage.Records, "there is a limit now: it is stored")
 	require.False(t, next(t, s).Transient)
 }
 

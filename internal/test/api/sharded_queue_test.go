@@ -18,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -54,13 +55,13 @@ func TestShardsSurvive(t *testing.T) {
 				q.MaxRetries = round
 				require.NoError(t, b.Update(ctx, q))
 				publishKeys(t, b, bourse.Message{Exchange: "x"}, 100)
-				declared := b.Declarations()
+				declared := inspect.Declarations(t, b)
 				if round%2 == 0 {
 					require.NoError(t, b.Close()) // it leaves a checkpoint
 				}
 				fs = fs.Crash(storage.CrashLost, func(int) int { return 0 })
 				b = open(t, bourse.Options{Engine: engine(onFS(t, fs))})
-				require.Equal(t, declared, b.Declarations())
+				require.Equal(t, declared, inspect.Declarations(t, b))
 				require.Len(t, declared, 3)
 				require.Equal(t, []int{20 * round, 24 * round, 31 * round, 25 * round}, readyInShards(t, b, "orders"))
 				require.True(t, stats(t, b, "orders").Paused)
@@ -93,7 +94,7 @@ func TestShardsLimitsAndNames(t *testing.T) {
 	_, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, more)
 	require.ErrorIs(t, err, bourse.ErrTooMany)
 	var names []string
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(t, b).Queues {
 		names = append(names, q.Name)
 	}
 	require.Equal(t, []string{bourse.ParkingQueue, "q", "q.0", "q.1", longest.Name}, names)
@@ -154,7 +155,7 @@ func TestShardsByOneName(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, seen)
 	}
-	a := b.Activity("q").Queues[0]
+	a := inspect.Activity(t, b, "q").Queues[0]
 	require.Equal(t, []any{"q", uint64(40), uint64(20)}, []any{a.Name, a.Enqueued, a.Acked})
 }
 
@@ -250,7 +251,7 @@ func BenchmarkPublishBesideShards(b *testing.B) {
 func TestReplayFromShardsLeavesWhatComesLater(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "dead", Shards: 4, Status: bourse.StatusMemory{Window: time.Hour}},
 		bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}})
-	q, _ := b.Queue("dead")
+	q, _ := inspect.Queue(t, b, "dead")
 	require.Equal(t, int64(bourse.DefaultStatusBytes/4), q.Status.MaxBytes)
 	died := uint64(0)
 	kill := func() {

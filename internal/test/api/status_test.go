@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -75,7 +76,7 @@ func TestStatusTimes(t *testing.T) {
 	_, err = b.Status(ctx, "q", "a")
 	require.ErrorIs(t, err, bourse.ErrNotFound)
 	clock.Advance(time.Hour)
-	require.Zero(t, b.Stats().Memory.IDs)
+	require.Zero(t, inspect.Stats(t, b).Memory.IDs)
 }
 
 func TestStatusAsJSON(t *testing.T) {
@@ -247,7 +248,7 @@ func TestOutcomesKeepNoPublisherOut(t *testing.T) {
 			d := enqueueAndGet(t, b, "")
 			require.NoError(t, errors.Join(d.SetResult(result), d.AckSync(ctx)))
 		}
-		require.Greater(t, b.Stats().Memory.IDs, int64(limit))
+		require.Greater(t, inspect.Stats(t, b).Memory.IDs, int64(limit))
 		require.Equal(t, 1, stats(t, b, "q").Delayed, "an hour has passed")
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -343,8 +344,8 @@ func TestDeletedUnderPublish(t *testing.T) {
 		require.NoError(t, publish(bourse.Message{Exchange: "e", Body: []byte("a")}, "q"))
 		require.Equal(t, []string{"a"}, drain(t, b, "last"), "over the alternate exchange")
 		require.NoError(t, publish(bourse.Message{Exchange: "e"}, "last"))
-		require.EqualValues(t, 1, b.Stats().Unroutable)
-		require.Zero(t, b.Stats().Pending)
+		require.EqualValues(t, 1, inspect.Stats(t, b).Unroutable)
+		require.Zero(t, inspect.Stats(t, b).Pending)
 		require.NoError(t, b.Close())
 	})
 }
@@ -647,9 +648,9 @@ func TestIdleBrokerWritesNothing(t *testing.T) {
 
 	// Measure the log's cost of one check, which is an empty Declare that is ordered after all earlier proposals.
 	look := func() (records int64) {
-		records = int64(b.Stats().Storage.Records)
+		records = int64(inspect.Stats(t, b).Storage.Records)
 		require.NoError(t, b.Declare(ctx))
-		return int64(b.Stats().Storage.Records) - records
+		return int64(inspect.Stats(t, b).Storage.Records) - records
 	}
 	look() // and all before it
 	records := look()
@@ -661,23 +662,23 @@ func TestIdleBrokerWritesNothing(t *testing.T) {
 	}
 	// The last file operations of a check may come late, and their number may vary by one. So they are counted between checks, and the
 	// quietest hour of the day counts. Periodic work of the broker would show in every hour.
-	wasRecords, least := int64(b.Stats().Storage.Records), int64(math.MaxInt64)
+	wasRecords, least := int64(inspect.Stats(t, b).Storage.Records), int64(math.MaxInt64)
 	for range 24 {
 		was := changes.Load()
 		pass(time.Hour)
 		least = min(least, changes.Load()-was)
 	}
 	look()
-	require.Equal(t, records, int64(b.Stats().Storage.Records)-wasRecords, "records in a day of rest, and of a look")
+	require.Equal(t, records, int64(inspect.Stats(t, b).Storage.Records)-wasRecords, "records in a day of rest, and of a look")
 	require.Zero(t, least, "calls that write, in an hour of rest")
 
 	// A timer that becomes due is written once.
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "soon", Delay: 30 * time.Minute}))
-	wasRecords = int64(b.Stats().Storage.Records)
+	wasRecords = int64(inspect.Stats(t, b).Storage.Records)
 	pass(time.Hour)
 	look()
 	require.Equal(t, 1, stats(t, b, "soon").Ready)
-	require.LessOrEqual(t, int64(b.Stats().Storage.Records)-wasRecords-records, int64(2))
+	require.LessOrEqual(t, int64(inspect.Stats(t, b).Storage.Records)-wasRecords-records, int64(2))
 	stop()
 	require.NoError(t, <-worked)
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -318,13 +319,13 @@ func TestTimeStandsStill(t *testing.T) {
 	require.Equal(t, 1, brokertest.Pending(clock), "one timer, however many deliveries")
 	require.NoError(t, next(t, s).AckSync(ctx))
 	require.NoError(t, next(t, s).AckSync(ctx))
-	records := b.Stats().Storage.Records
+	records := inspect.Stats(t, b).Storage.Records
 	for limit := clock.Now().Add(time.Hour); brokertest.Step(clock, limit); {
 		brokertest.Rest(clock)
 	}
 	barrier(t, b, clock)
 	require.Zero(t, brokertest.Pending(clock), "nothing is due any more")
-	require.LessOrEqual(t, b.Stats().Storage.Records-records, uint64(2), "one tick, and what the test asks itself")
+	require.LessOrEqual(t, inspect.Stats(t, b).Storage.Records-records, uint64(2), "one tick, and what the test asks itself")
 }
 
 // A clock that is set back makes nothing early, and does not stop the broker.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -27,7 +28,7 @@ import (
 func TestTransientWritesNothing(t *testing.T) {
 	b := open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "q", Transient: true, Priorities: 3})
 	barrier(t, b, nil)
-	before := b.Stats().Storage.Records
+	before := inspect.Stats(t, b).Storage.Records
 	s := consume(t, b, "q", 10)
 	for i := range 100 {
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: uint8(i % 3), Body: fmt.Append(nil, i)}))
@@ -46,7 +47,7 @@ func TestTransientWritesNothing(t *testing.T) {
 		}
 	}
 	require.NoError(t, s.Close())
-	require.Equal(t, before, b.Stats().Storage.Records)
+	require.Equal(t, before, inspect.Stats(t, b).Storage.Records)
 	q := stats(t, b, "q")
 	require.Equal(t, []uint64{100, 125, 100}, []uint64{q.Enqueued, q.Delivered, q.Acked})
 }
@@ -55,7 +56,7 @@ func TestTransientWritesNothing(t *testing.T) {
 func TestTransientQueueNeedsNoSync(t *testing.T) {
 	b := open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "durable"}, bourse.Exchange{Name: "topic", Kind: bourse.Topic})
 	barrier(t, b, nil)
-	before := b.Stats().Storage.Syncs
+	before := inspect.Stats(t, b).Storage.Syncs
 	for i := range 20 {
 		name := fmt.Sprint("reply", i)
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: name, Transient: true, Exclusive: true, AutoDelete: i%2 == 0},
@@ -68,19 +69,19 @@ func TestTransientQueueNeedsNoSync(t *testing.T) {
 		if i%2 == 1 {
 			require.NoError(t, b.Delete(ctx, bourse.Queue{Name: name}))
 		}
-		_, there := b.QueueStats(name)
+		_, there := inspect.QueueStats(t, b, name)
 		require.False(t, there)
 	}
-	require.Less(t, b.Stats().Storage.Syncs, before+20, "the log may sync for itself, but not for each queue")
-	before = b.Stats().Storage.Syncs
+	require.Less(t, inspect.Stats(t, b).Storage.Syncs, before+20, "the log may sync for itself, but not for each queue")
+	before = inspect.Stats(t, b).Storage.Syncs
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "t", Transient: true}, bourse.Queue{Name: "another"}))
-	require.Greater(t, b.Stats().Storage.Syncs, before, "a durable queue was declared without a sync")
-	before = b.Stats().Storage.Syncs
+	require.Greater(t, inspect.Stats(t, b).Storage.Syncs, before, "a durable queue was declared without a sync")
+	before = inspect.Stats(t, b).Storage.Syncs
 	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "t"}, bourse.Queue{Name: "another"}))
-	require.Greater(t, b.Stats().Storage.Syncs, before, "a durable queue was deleted without a sync")
-	before = b.Stats().Storage.Syncs
+	require.Greater(t, inspect.Stats(t, b).Storage.Syncs, before, "a durable queue was deleted without a sync")
+	before = inspect.Stats(t, b).Storage.Syncs
 	require.NoError(t, b.Declare(ctx, bourse.Binding{Exchange: "topic", Queue: "durable", Key: "k"}))
-	require.Greater(t, b.Stats().Storage.Syncs, before, "a durable queue was bound without a sync")
+	require.Greater(t, inspect.Stats(t, b).Storage.Syncs, before, "a durable queue was bound without a sync")
 }
 
 // A reply queue costs about the same beside thousands of others. The test measures the work in allocated bytes.
@@ -397,5 +398,5 @@ func TestTransientQueueTakesNoSlabWhileEmpty(t *testing.T) {
 		require.Equal(t, want, string(d.Body))
 		require.NoError(t, d.AckSync(ctx))
 	}
-	require.Zero(t, b.Stats().Memory.Transient)
+	require.Zero(t, inspect.Stats(t, b).Memory.Transient)
 }

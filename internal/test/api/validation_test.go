@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -522,7 +523,7 @@ func checkRefusals(t *testing.T, b *bourse.Broker, rows []refusal) {
 	t.Helper()
 	for _, r := range rows {
 		barrier(t, b, nil)
-		topology, before := encodedTopology(b), b.Stats()
+		topology, before := encodedTopology(b), inspect.Stats(t, b)
 		err := r.call()
 		require.ErrorIs(t, err, r.is, r.name)
 		require.True(t, strings.HasPrefix(err.Error(), "bourse: "), "%s: %v", r.name, err)
@@ -530,10 +531,10 @@ func checkRefusals(t *testing.T, b *bourse.Broker, rows []refusal) {
 		for _, says := range r.says {
 			require.Contains(t, err.Error(), says, r.name)
 		}
-		after := b.Stats()
+		after := inspect.Stats(t, b)
 		require.LessOrEqual(t, after.Storage.Records, before.Storage.Records+uint64(r.log), "%s: commands in the log", r.name)
 		barrier(t, b, nil)
-		after = b.Stats()
+		after = inspect.Stats(t, b)
 		before.Storage = bourse.StorageStats{}
 		after.Storage = bourse.StorageStats{}
 		require.Equal(t, before, after, r.name)
@@ -634,7 +635,7 @@ func TestSettlementEdges(t *testing.T) {
 	all := func(d *bourse.Delivery, is error) {
 		t.Helper()
 		barrier(t, b, clock)
-		before := b.Stats().Queues
+		before := inspect.Stats(t, b).Queues
 		for name, settle := range map[string]func() error{
 			"ack": d.Ack, "ack sync": func() error { return d.AckSync(ctx) }, "nack": d.Nack,
 			"nack after": func() error { return d.NackAfter(1) }, "reject": func() error { return d.Reject("no") },
@@ -643,7 +644,7 @@ func TestSettlementEdges(t *testing.T) {
 			require.ErrorIs(t, settle(), is, name)
 		}
 		barrier(t, b, clock)
-		require.Equal(t, before, b.Stats().Queues)
+		require.Equal(t, before, inspect.Stats(t, b).Queues)
 	}
 	all(&bourse.Delivery{}, bourse.ErrUnknownDelivery)
 
@@ -712,12 +713,12 @@ func TestSettlementEdges(t *testing.T) {
 // An unroutable message that is not mandatory is confirmed, counted and dropped.
 func TestUnroutableIsCounted(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "e"}, bourse.Queue{Name: "q"})
-	before := b.Stats()
+	before := inspect.Stats(t, b)
 	require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e"}))
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "nowhere"}))
 	require.NoError(t, b.PublishAsync(ctx, bourse.Message{Exchange: "e"}).Wait(ctx))
 	require.NoError(t, b.PublishBatch(ctx, make([]bourse.Message, 2)))
-	after := b.Stats()
+	after := inspect.Stats(t, b)
 	require.EqualValues(t, 5, after.Unroutable)
 	require.EqualValues(t, 5, after.Published)
 	require.Zero(t, after.Pending)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -37,10 +38,10 @@ func Barrier(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock) {
 			continue // timers fired meanwhile, and their commands are in the log after that Declare
 		}
 		dying := 0
-		for _, q := range b.Stats().Queues {
+		for _, q := range inspect.Stats(t, b).Queues {
 			dying += q.Dying
 		}
-		if dying == 0 && !firing(b, clock) && Resting(b) {
+		if dying == 0 && !firing(t, b, clock) && Resting(b) {
 			return
 		}
 		runtime.Gosched()
@@ -49,9 +50,9 @@ func Barrier(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock) {
 
 // firing reports whether a schedule is due and still publishing. Without a clock it returns false: a synctest bubble waits for schedules
 // itself. A run that is held back until the program declares its schedule does not count.
-func firing(b *bourse.Broker, clock *bourse.TestClock) bool {
+func firing(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock) bool {
 	due := func(s bourse.ScheduleStats) bool { return !s.Next.After(clock.Now()) && !s.Held }
-	return clock != nil && slices.ContainsFunc(b.Stats().Schedules, due)
+	return clock != nil && slices.ContainsFunc(inspect.Stats(t, b).Schedules, due)
 }
 
 // Open opens a broker and declares ds. The broker is closed at the end of the test.
@@ -157,7 +158,7 @@ func Drain(t require.TestingT, b *bourse.Broker, queue string) (bodies []string)
 
 // Stats returns the statistics of a queue. The test fails if the queue does not exist.
 func Stats(t require.TestingT, b *bourse.Broker, queue string) bourse.QueueStats {
-	q, ok := b.QueueStats(queue)
+	q, ok := inspect.QueueStats(t, b, queue)
 	require.True(t, ok, "queue %q", queue)
 	return q
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -77,7 +78,7 @@ func VisibleStateOf(t *testing.T, f Files, what string) (*VisibleState, error) {
 	defer func() { require.NoError(t, b.Close(), what) }()
 	m, err := w.State()
 	require.NoError(t, err, what)
-	all := b.Stats()
+	all := inspect.Stats(t, b)
 	p := &VisibleState{Rest: fmt.Sprintf("%x %+v %+v", m.Topology.AppendTo(nil), all.Queues, all.Schedules)}
 	for _, q := range all.Queues {
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // DowntimeLength is how long the brokers of a DowntimeCase are down.
@@ -129,7 +130,7 @@ func (c *DowntimeCase) Result(b *bourse.Broker) (have map[string][]string, gone 
 		}
 	}
 	for _, queue := range c.Gone {
-		if _, exists := b.QueueStats(queue); !exists {
+		if _, exists := inspect.QueueStats(inspect.OrPanic, b, queue); !exists {
 			gone = append(gone, queue)
 		}
 	}

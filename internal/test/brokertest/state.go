@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -32,7 +33,7 @@ func Browse(b *bourse.Broker, queue string) (held []*bourse.Browsed, err error) 
 // the end of each batch. A broker may still be moving messages by itself, so References retries for up to testenv.Limit.
 func References(b *bourse.Broker) error {
 	for until := time.Now().Add(testenv.Limit); ; runtime.Gosched() {
-		s, held := b.Stats(), 0
+		s, held := inspect.Stats(inspect.OrPanic, b), 0
 		for _, q := range s.Queues {
 			held += q.Ready + q.Unacked + q.Delayed + q.Dying - q.Transient
 		}

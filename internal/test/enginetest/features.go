@@ -206,8 +206,8 @@ func comes(ctx context.Context, b *bourse.Broker, queue string, ok func(bourse.Q
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		s, _ := b.QueueStats(queue)
-		if ok(s) {
+		s, err := b.QueueStatsContext(ctx, queue)
+		if err == nil && ok(s) {
 			return nil
 		}
 		select {

@@ -113,7 +113,7 @@ func (r *Run) Serve(ctx context.Context, b *bourse.Broker, part, parts int) (sto
 // replayAll also replays the dead letters that no flow waits for. They run as plain jobs, and must change nothing in their flows.
 func (r *Run) replayAll(ctx context.Context, b *bourse.Broker) {
 	r.repeat(ctx, func() bool {
-		if parked, _ := b.QueueStats(bourse.ParkingQueue); parked.Ready > 0 {
+		if parked, err := b.QueueStatsContext(ctx, bourse.ParkingQueue); err == nil && parked.Ready > 0 {
 			r.retryFirst(ctx, b)
 			unattended := func(m *bourse.Browsed) bool { return !r.attend(ctx, b, m) }
 			_, _ = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{Filter: unattended}) // the next round repeats it

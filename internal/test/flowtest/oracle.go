@@ -120,7 +120,10 @@ func awaitEmpty(ctx context.Context, b *bourse.Broker) (last map[string]counters
 				held++
 				return false
 			})
-			s, _ := b.QueueStats(name)
+			s, err := b.QueueStatsContext(ctx, name)
+			if err != nil && !errors.Is(err, bourse.ErrNotFound) {
+				return false
+			}
 			last[name] = counters{s.Ready + s.Unacked + s.Delayed + s.Dying, int(s.Enqueued), int(s.Acked), int(s.Dead), int(s.Cancelled)}
 			held += last[name].held
 		}

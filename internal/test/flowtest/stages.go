@@ -28,8 +28,8 @@ func Unblock(ctx context.Context, b *bourse.Broker) error { return b.Resume(ctx,
 func AwaitBlocked(ctx context.Context, b *bourse.Broker) error {
 	repeat(ctx, func() bool {
 		page, _ := flow.List(ctx, b, flow.ListOptions{State: flow.Running})
-		blocked, _ := b.QueueStats(blockedQueue)
-		return blocked.Ready >= 3 &&
+		blocked, err := b.QueueStatsContext(ctx, blockedQueue)
+		return err == nil && blocked.Ready >= 3 &&
 			slices.ContainsFunc(page.Flows, func(s flow.Status) bool { return s.Counts.Done > 0 && s.Counts.Waiting > 0 })
 	})
 	return ctx.Err()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -25,7 +26,7 @@ func (f *flows) awaitAttention(want flow.Attention) {
 			if want == "" {
 				return named.Flows[0].Attention == "" && len(inNeed.Flows) == 0
 			}
-			stats := b.Stats().Flows
+			stats := inspect.Stats(f, b).Flows
 			counted := stats != nil && slices.ContainsFunc(stats.Attention, func(a bourse.FlowAttention) bool {
 				return a.Reason == string(want) && (a.Flows > 0 || a.Flow == f.id)
 			})

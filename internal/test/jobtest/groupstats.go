@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // backlogsOf returns "ID=backlog" for each message group.
@@ -46,7 +47,7 @@ func largestGroupsOfAllShards(c *callers) {
 	require.NoError(c, err)
 	require.Equal(c, []int{12, 10}, []int{s.Groups, len(s.LargestGroups)})
 	require.Equal(c, backlogsOf(largest), backlogsOf(s.LargestGroups[:2]))
-	all := b.Stats().Queues
+	all := inspect.Stats(c, b).Queues
 	s = all[slices.IndexFunc(all, func(s bourse.QueueStats) bool { return s.Name == c.q })]
 	require.Equal(c, []string{"c=4"}, backlogsOf(s.LargestGroups))
 

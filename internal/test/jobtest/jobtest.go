@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -115,7 +116,7 @@ func (c *callers) work(queue string, h bourse.Handler, opts bourse.WorkOptions) 
 func (c *callers) awaitStats(queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
 	c.Helper()
 	b := c.next()
-	testenv.Until(c, func() (known bool) { s, known = b.QueueStats(queue); return known && ok(s) }, "the state of "+queue)
+	testenv.Until(c, func() (known bool) { s, known = inspect.QueueStats(c, b, queue); return known && ok(s) }, "the state of "+queue)
 	return s
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // This file has the settings that came with the feature amqp_parity. The expected results are those of RabbitMQ 4.2.5.
@@ -59,7 +60,7 @@ func delayedExchangeDelaysOnlyItsQueues(c *callers) {
 	d := c.await(c.q)
 	require.Equal(c, []any{entry, int64(-3600000), time.Minute, 0}, []any{d.Exchange, d.Headers["x-delay"], d.TTL, len(d.Deaths)})
 	c.awaitStats(bourse.DelayQueueName(c.x), func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 0 })
-	require.NotContains(c, c.next().DeadLetterQueues(), c.q)
+	require.NotContains(c, inspect.DeadLetterQueues(c, c.next()), c.q)
 }
 
 func deadLetterWaitsAtDelayedExchange(c *callers) {

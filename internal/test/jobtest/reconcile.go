@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // pruning returns options that prune only the declarations of this case.
@@ -43,7 +44,7 @@ func (c *callers) matches(ds []bourse.Declaration) {
 		require.Empty(c, changes)
 		require.NoError(c, b.Check(ds...))
 		n := 0
-		for _, d := range b.Declarations() {
+		for _, d := range inspect.Declarations(c, b) {
 			if strings.Contains(fmt.Sprint(d), c.name+".") {
 				n++
 			}

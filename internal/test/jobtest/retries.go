@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // withDeadLetters declares q, whose dead letters go to c.r.
@@ -36,7 +37,7 @@ var hourly = &bourse.Backoff{Min: time.Hour, Max: 2 * time.Hour, Factor: 1.5, Ji
 func retriesOfJobQueue(c *callers) {
 	c.declare(bourse.JobQueue(c.q))
 	c.declare(bourse.JobQueue(c.q)) // as the next process does when it starts
-	declared, _ := c.next().Queue(c.q)
+	declared, _ := inspect.Queue(c, c.next(), c.q)
 	require.Equal(c, bourse.Backoff{Min: time.Second, Max: 24 * time.Hour, Factor: 2, Jitter: 0.2}, declared.Retry)
 	c.enqueue(c.q, bourse.Message{})
 	require.NoError(c, c.get(c.q).Nack())

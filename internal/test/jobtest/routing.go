@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -27,7 +28,7 @@ func (c *callers) await(queue string) *bourse.Delivery {
 // awaitExchangeGone waits until no broker has the exchange.
 func (c *callers) awaitExchangeGone(name string) {
 	for _, b := range c.all {
-		testenv.Until(c, func() bool { _, ok := b.Exchange(name); return !ok }, "the end of "+name)
+		testenv.Until(c, func() bool { _, ok := inspect.Exchange(c, b, name); return !ok }, "the end of "+name)
 	}
 }
 
@@ -169,10 +170,10 @@ func notesAreKeptNotCompared(c *callers) {
 	changes, err := b.Reconcile(c.ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: c.q}, with("", 2)...)
 	require.NoError(c, err)
 	require.Len(c, changes, 1)
-	q, _ := b.Queue(c.q)
-	x, _ := b.Exchange(c.x)
+	q, _ := inspect.Queue(c, b, c.q)
+	x, _ := inspect.Exchange(c, b, c.x)
 	require.Equal(c, []any{"first", "first", int64(2)}, []any{q.Note, x.Note, q.MaxMessages})
-	require.Contains(c, b.Declarations(), with("first", 0)[2])
+	require.Contains(c, inspect.Declarations(c, b), with("first", 0)[2])
 	require.NoError(c, b.Delete(c.ctx, with("other", 0)[2]))
-	require.NotContains(c, b.Declarations(), with("first", 0)[2])
+	require.NotContains(c, inspect.Declarations(c, b), with("first", 0)[2])
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // spread publishes n messages with the ids 0 to n-1 to a queue, in one batch.
@@ -81,7 +82,7 @@ func keepsOrder(c *callers) {
 	}
 	s := c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == keys*each })
 	require.EqualValues(c, keys*each/3, s.Failed)
-	require.Len(c, c.next().Consumers(c.q), 6)
+	require.Len(c, inspect.Consumers(c, c.next(), c.q), 6)
 	mu.Lock()
 	defer mu.Unlock()
 	require.Equal(c, want, got)
@@ -159,7 +160,7 @@ func keepsItsShards(c *callers) {
 	all := []bourse.Declaration{q, bourse.Queue{Name: c.r}, bourse.Exchange{Name: c.x}, bourse.Binding{Exchange: c.x, Queue: c.q}}
 	require.Len(c, c.startTogether(all, func(b *bourse.Broker) error { return b.Declare(c.ctx, all...) }), 4)
 	c.matches(all)
-	back, _ := c.next().Queue(c.q)
+	back, _ := inspect.Queue(c, c.next(), c.q)
 	require.Equal(c, 2, back.Shards)
 	c.declare(back)
 	for _, other := range []bourse.Queue{{Name: c.q, Shards: 3, MaxRetries: 3}, {Name: c.q, MaxRetries: 3}, {Name: c.r, Shards: 2}} {
@@ -194,7 +195,7 @@ func reachesShards(c *callers) {
 	require.Equal(c, c.r, d.Queue)
 	require.NoError(c, d.Reject("no"))
 	c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
-	require.Equal(c, []string{c.r}, c.next().DeadLetterQueues()[c.q])
+	require.Equal(c, []string{c.r}, inspect.DeadLetterQueues(c, c.next())[c.q])
 	held := c.browsed(c.q, bourse.BrowseOptions{})
 	require.Len(c, held, 2)
 	require.Equal(c, c.r, held[1].Deaths[0].Queue)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -90,7 +91,7 @@ func middlewareOrder(c *callers) {
 	require.NoError(c, b.WorkOne(c.ctx, c.q, awaitContextEnd, bourse.WorkOptions{Middleware: chain}))
 	require.Equal(c, []string{"a", "b", "b: context deadline exceeded", "a: context deadline exceeded"}, order)
 	var counted []string
-	for _, k := range b.Activity().Kinds {
+	for _, k := range inspect.Activity(c, b).Kinds {
 		if k.Queue == c.q {
 			counted = append(counted, fmt.Sprint(k.Kind, k.Done, k.Failed, k.Handled.Count()))
 		}

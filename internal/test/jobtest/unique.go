@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -69,7 +70,7 @@ func duplicateAfterBackpressure(c *callers) {
 		all, _ := b.SubmitBatch(c.ctx, []bourse.Message{twice, twice})
 		result <- all
 	}()
-	testenv.Until(c, func() bool { s, _ := b.QueueStats(c.q); return s.Waiting >= 2 }, "both wait")
+	testenv.Until(c, func() bool { s, _ := inspect.QueueStats(c, b, c.q); return s.Waiting >= 2 }, "both wait")
 	c.get(c.q)
 	c.get(c.q)
 	require.Equal(c, []bourse.Submitted{{ID: "job"}, {ID: "job", Duplicate: true}}, receive(c, result))

@@ -18,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 // Goal: a large backlog in one queue takes little memory, opens quickly and is cheap to checkpoint, and each message is delivered once and
@@ -71,7 +72,7 @@ func TestBacklog(t *testing.T) {
 	runtime.GC()
 	var heap runtime.MemStats
 	runtime.ReadMemStats(&heap)
-	memory := b.Stats().Memory
+	memory := inspect.Stats(t, b).Memory
 	each := float64(int64(heap.HeapAlloc)-memory.Cached-memory.ReadAhead) / float64(n)
 	t.Logf("%.1f bytes of heap for each of them beside the caches; %.1f count for Options.MemoryLimit", each,
 		float64(memory.Waiting)/float64(n))
@@ -98,7 +99,7 @@ func TestBacklog(t *testing.T) {
 		}
 		require.LessOrEqual(t, took, max(time.Duration(n)*backlogEach, time.Second))
 	}
-	stats, ok := b.QueueStats("jobs")
+	stats, ok := inspect.QueueStats(t, b, "jobs")
 	require.True(t, ok)
 	require.Equal(t, n, stats.Ready)
 
@@ -158,7 +159,7 @@ func drainBacklog(t *testing.T, b *bourse.Broker, n int) {
 		require.NoError(t, d.Ack())
 	}
 	require.NoError(t, sub.Close())
-	stats, ok := b.QueueStats("jobs")
+	stats, ok := inspect.QueueStats(t, b, "jobs")
 	require.True(t, ok)
 	require.Zero(t, stats.Ready+stats.Unacked)
 }

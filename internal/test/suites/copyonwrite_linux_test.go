@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -63,7 +64,7 @@ func TestCopyOnWriteSnapshot(t *testing.T) {
 	remove := r.ballast(math.MaxInt)
 	acked := make(chan error, 1)
 	go func() { acked <- d.AckSync(bounded) }() // ends when there is space
-	testenv.Until(t, func() bool { return r.b.Stats().Storage.DiskFull }, "a full disk")
+	testenv.Until(t, func() bool { return inspect.Stats(t, r.b).Storage.DiskFull }, "a full disk")
 	refused := r.b.PublishAsync(bounded, bourse.Message{RoutingKey: "q"})
 	remove()
 	require.ErrorIs(t, refused.Wait(bounded), bourse.ErrDiskFull)

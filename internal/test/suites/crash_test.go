@@ -26,6 +26,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -222,7 +223,7 @@ func crashBroker(e bourse.Engine, clock bourse.Clock) (*bourse.Broker, error) {
 func waitForDead(b *bourse.Broker) error {
 	for until := time.Now().Add(testenv.Limit); ; runtime.Gosched() {
 		n := 0
-		for _, q := range b.Stats().Queues {
+		for _, q := range inspect.Stats(inspect.OrPanic, b).Queues {
 			n += q.Dying
 		}
 		if n == 0 {
@@ -240,7 +241,7 @@ func browseAll(b *bourse.Broker) (map[string][]*bourse.Browsed, error) {
 		return nil, err
 	}
 	held := map[string][]*bourse.Browsed{}
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(inspect.OrPanic, b).Queues {
 		list, err := brokertest.Browse(b, q.Name)
 		if err != nil {
 			return nil, err

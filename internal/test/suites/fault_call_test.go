@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -124,7 +125,7 @@ func (f *faultRun) run(t *testing.T) (reached bool) {
 func (f *faultRun) compare(t *testing.T, b *bourse.Broker, what string) {
 	t.Helper()
 	var found []string
-	if _, ok := b.QueueStats("q"); ok {
+	if _, ok := inspect.QueueStats(t, b, "q"); ok {
 		held, err := brokertest.Browse(b, "q")
 		require.NoError(t, err, what)
 		for _, h := range held {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -149,7 +150,7 @@ func (s *stallRun) compare(t *testing.T, image func() *storage.MemFS, when strin
 	b, err := openFault(fs, "data")
 	require.NoError(t, err, "%s, %s", s.what, when)
 	var found []string
-	if _, ok := b.QueueStats("q"); ok {
+	if _, ok := inspect.QueueStats(t, b, "q"); ok {
 		held, err := brokertest.Browse(b, "q")
 		require.NoError(t, err, "%s, %s", s.what, when)
 		for _, h := range held {

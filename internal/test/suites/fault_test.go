@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -34,7 +35,7 @@ func fillAndDrain(t *testing.T, fs storage.FS, dir string) {
 		total += len(confirmed)
 		require.Equal(t, len(confirmed), stats(t, b, "q").Ready)
 		if round == 0 { // later, what the last drain has freed may come into use at any moment
-			require.True(t, b.Stats().Storage.DiskFull)
+			require.True(t, inspect.Stats(t, b).Storage.DiskFull)
 			require.ErrorIs(t, b.Declare(ctx, bourse.Queue{Name: "other"}), bourse.ErrDiskFull)
 		}
 		if round == 2 { // a restart on the full disk
@@ -130,7 +131,7 @@ func TestDiskFullFrees(t *testing.T) {
 	b, err = openFault(lost, "data")
 	require.NoError(t, err)
 	require.Zero(t, stats(t, b, "q").Ready)
-	_, there := b.QueueStats("other")
+	_, there := inspect.QueueStats(t, b, "other")
 	require.False(t, there)
 	require.NoError(t, b.Close())
 }

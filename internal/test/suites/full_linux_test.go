@@ -24,6 +24,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -86,9 +87,9 @@ func (r *fullRun) fill() {
 
 // tooLarge publishes a message that the disk has no room for, which must not take the room from other messages.
 func (r *fullRun) tooLarge(disk int64) {
-	free := r.b.Stats().Storage.DiskFree
+	free := inspect.Stats(r.t, r.b).Storage.DiskFree
 	require.ErrorIs(r.t, r.b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: noise(1, int(disk))}), bourse.ErrDiskFull)
-	require.Greater(r.t, r.b.Stats().Storage.DiskFree, free*3/4, "there were %d bytes free", free)
+	require.Greater(r.t, inspect.Stats(r.t, r.b).Storage.DiskFree, free*3/4, "there were %d bytes free", free)
 }
 
 // scatter publishes until it is refused. One message in twenty goes to the other queue, and it returns their ids.

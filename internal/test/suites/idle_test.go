@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -235,7 +236,7 @@ func TestIdleCommands(t *testing.T) {
 					c.do(t, b, clock, i)
 				}
 				barrier(t, b, clock)
-				for _, q := range b.Stats().Queues {
+				for _, q := range inspect.Stats(t, b).Queues {
 					require.Zero(t, q.Ready+q.Delayed+q.Unacked+q.Dying, q.Name)
 				}
 				return awaitIdle(t, b, dir, int64(segment))

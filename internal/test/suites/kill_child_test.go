@@ -33,6 +33,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
 const killEnv = "BOURSE_KILL_CHILD" // mode, directory, generation
@@ -189,7 +190,7 @@ func TestKillChild(t *testing.T) {
 	go c.consume("dead1", 4)
 	go c.consumeBatches("dead2")
 	go c.work()
-	for _, q := range c.b.Stats().Queues {
+	for _, q := range inspect.Stats(t, c.b).Queues {
 		if strings.HasPrefix(q.Name, "temp") && q.Name != temp {
 			c.say("deleting %s", q.Name)
 			c.must("delete", c.b.Delete(t.Context(), bourse.Queue{Name: q.Name}))
@@ -241,8 +242,8 @@ func (c *killChild) publish(pub int) {
 		k := killName{c.gen, pub, n}
 		if n%16 == 0 {
 			for {
-				jobs, _ := c.b.QueueStats("jobs")
-				audit, _ := c.b.QueueStats("audit")
+				jobs, _ := inspect.QueueStats(inspect.OrPanic, c.b, "jobs")
+				audit, _ := inspect.QueueStats(inspect.OrPanic, c.b, "audit")
 				if jobs.Ready < 300 && audit.Ready < 300 {
 					break
 				}

@@ -29,6 +29,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -151,7 +152,7 @@ func (m *killModel) check(b *bourse.Broker) (wrong []string) {
 	fail := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	queues := killQueues()
 	for name, state := range m.temps {
-		_, there := b.QueueStats(name)
+		_, there := inspect.QueueStats(inspect.OrPanic, b, name)
 		if state == "declared" && !there || state == "deleted" && there {
 			fail("queue %s was %s, and there: %t", name, state, there)
 		}
@@ -160,7 +161,7 @@ func (m *killModel) check(b *bourse.Broker) (wrong []string) {
 		}
 	}
 	// The child may have died before it could report that it had declared a queue.
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(inspect.OrPanic, b).Queues {
 		if strings.HasPrefix(q.Name, "temp") && m.temps[q.Name] == "" {
 			m.temps[q.Name] = "declared"
 			queues = append(queues, q.Name)
@@ -416,7 +417,7 @@ func (r *killRun) check(gen int) {
 	b, err := killOpen(r.mode, r.dir, gen+1)
 	require.NoError(t, err, r.replay)
 	testenv.Until(t, func() bool { // dead letters are still being moved
-		q, _ := b.QueueStats("jobs")
+		q, _ := inspect.QueueStats(t, b, "jobs")
 		return q.Dying == 0
 	}, r.replay)
 	require.Empty(t, r.model.check(b), r.replay)
@@ -424,7 +425,7 @@ func (r *killRun) check(gen int) {
 	if _, err := b.Purge(t.Context(), bulkQueue); err != nil {
 		require.ErrorIs(t, err, bourse.ErrNotFound, r.replay) // killed before it was first declared
 	}
-	if q, _ := b.QueueStats("cold"); q.Ready > 2000 {
+	if q, _ := inspect.QueueStats(t, b, "cold"); q.Ready > 2000 {
 		n, err := b.Purge(t.Context(), "cold")
 		require.NoError(t, err)
 		require.Equal(t, q.Ready, n)
@@ -514,7 +515,7 @@ func TestKillPoison(t *testing.T) {
 	b, err = killOpen("run", dir, 0)
 	require.NoError(t, err)
 	testenv.Until(t, func() bool {
-		q, _ := b.QueueStats("jobs")
+		q, _ := inspect.QueueStats(t, b, "jobs")
 		return q.Dying == 0
 	})
 	for _, queue := range []string{"dead1", "dead2"} {

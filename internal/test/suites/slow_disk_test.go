@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -478,14 +479,15 @@ func TestAnFsyncWaitsOnlyForCallersThatReturn(t *testing.T) {
 	for _, interval := range []time.Duration{170 * time.Microsecond, 970 * time.Microsecond} {
 		onSlowDisk(t, func(r *slowRig) {
 			r.disk.SetLatency(slowFsync)
-			before, began := r.Stats().Storage.Syncs, time.Now()
+			before, began := inspect.Stats(t, r.Broker).Storage.Syncs, time.Now()
 			var last *bourse.Confirm
 			for range 200 {
 				last = r.PublishAsync(r.ctx, bourse.Message{RoutingKey: "jobs"})
 				time.Sleep(interval)
 			}
 			<-last.Done()
-			require.Equal(r.t, time.Duration(r.Stats().Storage.Syncs-before)*slowFsync, time.Since(began), "every %v", interval)
+			require.Equal(r.t, time.Duration(inspect.Stats(t, r.Broker).Storage.Syncs-before)*slowFsync, time.Since(began),
+				"every %v", interval)
 		})
 	}
 }

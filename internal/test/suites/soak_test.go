@@ -19,6 +19,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
@@ -154,13 +155,13 @@ func soakRound(t *testing.T, b *bourse.Broker, rng *rand.Rand, n int, published 
 	require.NoError(t, s.Close())
 	for deadline := time.Now().Add(soakTimeout); ; runtime.Gosched() {
 		left := 0
-		for _, q := range b.Stats().Queues {
+		for _, q := range inspect.Stats(t, b).Queues {
 			left += q.Ready + q.Unacked + q.Delayed + q.Dying
 		}
 		if left == 0 {
 			break
 		}
-		require.True(t, time.Now().Before(deadline), "%d messages are left: %+v", left, b.Stats().Queues)
+		require.True(t, time.Now().Before(deadline), "%d messages are left: %+v", left, inspect.Stats(t, b).Queues)
 	}
 	halt()
 	workers.Wait()
@@ -170,7 +171,7 @@ func soakRound(t *testing.T, b *bourse.Broker, rng *rand.Rand, n int, published 
 func awaitIdle(t *testing.T, b *bourse.Broker, dir string, segment int64) (v resourceUsage) {
 	t.Helper()
 	for deadline := time.Now().Add(soakTimeout); size(t, dir) > 4*segment+4*storage.DefaultSegmentBytes/16; runtime.Gosched() {
-		require.True(t, time.Now().Before(deadline), "%d bytes: %+v", size(t, dir), b.Stats().Storage)
+		require.True(t, time.Now().Before(deadline), "%d bytes: %+v", size(t, dir), inspect.Stats(t, b).Storage)
 	}
 	for deadline := time.Now().Add(testenv.Limit); ; runtime.Gosched() { // what is past its last statement
 		var ms runtime.MemStats

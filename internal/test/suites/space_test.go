@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -96,17 +97,18 @@ func TestSpace(t *testing.T) {
 			require.NoError(t, err)
 			b := open(t, bourse.Options{Engine: e}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "other", MaxRetries: bourse.NoLimit})
 			fill(b)
-			live := int64(b.Stats().Storage.References) * 200
+			live := int64(inspect.Stats(t, b).Storage.References) * 200
 			used := size(t, dir)
 			for deadline := time.Now().Add(testenv.Limit); used > 2*live+constant; used = size(t, dir) {
-				require.True(t, time.Now().Before(deadline), "%d bytes, of which at most %d live: %+v", used, live, b.Stats().Storage)
+				require.True(t, time.Now().Before(deadline), "%d bytes, of which at most %d live: %+v",
+					used, live, inspect.Stats(t, b).Storage)
 				runtime.Gosched()
 			}
 			fmt.Printf("space: %s: %d KiB for %d KiB\n", name, used>>10, live>>10)
 			require.NoError(t, b.Close())
 
 			b = open(t, bourse.Options{Dir: dir})
-			for _, q := range b.Stats().Queues {
+			for _, q := range inspect.Stats(t, b).Queues {
 				if q.Ready > 0 {
 					got, err := b.Get(ctx, q.Name)
 					require.NoError(t, err)

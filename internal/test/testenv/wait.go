@@ -85,3 +85,11 @@ func stacks() []byte {
 	b := make([]byte, 1<<20)
 	return b[:runtime.Stack(b, true)]
 }
+
+// ScopeOf returns the context that ends the waits of t early. Only a T with a method Scope has one that ends.
+func ScopeOf(t T) context.Context {
+	if scoped, ok := t.(interface{ Scope() context.Context }); ok {
+		return scoped.Scope()
+	}
+	return context.Background()
+}

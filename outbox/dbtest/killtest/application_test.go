@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/outbox"
 	"github.com/boursemq/bourse/remote"
 )
@@ -169,7 +170,7 @@ func (a *application) tell(e event) {
 
 func (a *application) drain() {
 	empty := func(queue string) bool {
-		s, ok := a.broker.QueueStats(queue)
+		s, ok := inspect.QueueStats(inspect.OrPanic, a.broker, queue)
 		return ok && a.broker.Health().Ready && s.Ready+s.Unacked+s.Delayed == 0
 	}
 	for _, q := range queues {

@@ -33,7 +33,7 @@ func (c *Client) AwaitQueue(ctx context.Context, queue string, other model.Queue
 
 // pollQueue looks for the queue once. If it is missing, pollQueue returns 0 after queuePollInterval.
 func (c *Client) pollQueue(ctx context.Context, queue string, other model.QueueID) (model.QueueID, error) {
-	t, _, err := c.AskTopology(ctx)
+	t, err := c.Topology(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -23,9 +23,7 @@ func (c *Client) Declare(ctx context.Context, ds []model.Declaration) error {
 	return c.schedules.declared(errorOf(declare(ctx, c, protocol.Declare, ds, declarations)), ds...)
 }
 
-func (c *Client) Check(ds []model.Declaration) error { return c.AskCheck(context.Background(), ds) }
-
-func (c *Client) AskCheck(ctx context.Context, ds []model.Declaration) error {
+func (c *Client) Check(ctx context.Context, ds []model.Declaration) error {
 	return errorOf(declare(ctx, c, protocol.Check, ds, declarations))
 }
 
@@ -159,11 +157,7 @@ func (c *Client) resolve(ctx context.Context, args protocol.Resolving) ([]string
 	return exchange[[]string](ctx, c, r, nil)
 }
 
-func (c *Client) FindInbox(queue string) (model.QueueID, int, error) {
-	return c.AskInbox(context.Background(), queue)
-}
-
-func (c *Client) AskInbox(ctx context.Context, queue string) (model.QueueID, int, error) {
+func (c *Client) FindInbox(ctx context.Context, queue string) (model.QueueID, int, error) {
 	in, err := query(ctx, c, protocol.FindInbox, protocol.Queue{Queue: queue})
 	return in.First, in.Count, err
 }

@@ -10,12 +10,10 @@ import (
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
-var _ backend.Asker = (*Client)(nil)
-
 // briefQueryTimeout is how long a method that has neither a context nor an error result, such as Stats, waits for a server.
 const briefQueryTimeout = 5 * time.Second
 
-// Briefly implements backend.Connection. The timeout counts from the loss of the connection, so that a web page that makes several such
+// Briefly implements backend.Querier. The timeout counts from the loss of the connection, so that a web page that makes several such
 // calls waits only once.
 func (c *Client) Briefly(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline := time.Now()
@@ -27,27 +25,13 @@ func (c *Client) Briefly(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithDeadline(ctx, deadline.Add(briefQueryTimeout))
 }
 
-func (c *Client) Stats() backend.Stats {
-	ctx, cancel := c.Briefly(context.Background())
-	defer cancel()
-	stats, _ := c.AskStats(ctx)
-	return stats
-}
-
-func (c *Client) AskStats(ctx context.Context) (backend.Stats, error) {
+func (c *Client) Stats(ctx context.Context) (backend.Stats, error) {
 	stats, err := query(ctx, c, protocol.Stats, protocol.None{})
 	stats.Clients = append(stats.Clients, c.servers.Clients()...)
 	return stats, err
 }
 
-func (c *Client) QueueStats(queue string) (backend.QueueStats, bool) {
-	ctx, cancel := c.Briefly(context.Background())
-	defer cancel()
-	stats, err := c.AskQueueStats(ctx, queue)
-	return stats, err == nil
-}
-
-func (c *Client) AskQueueStats(ctx context.Context, queue string) (backend.QueueStats, error) {
+func (c *Client) QueueStats(ctx context.Context, queue string) (backend.QueueStats, error) {
 	stats, err := query(ctx, c, protocol.QueueStats, protocol.Queue{Queue: queue})
 	if err != nil {
 		return backend.QueueStats{}, err
@@ -61,24 +45,10 @@ func (c *Client) CurrentStats(ctx context.Context, queue string) (backend.QueueS
 	return query(ctx, c, protocol.CurrentStats, protocol.Queue{Queue: queue})
 }
 
-func (c *Client) Activity(queues []string) backend.Activity {
-	ctx, cancel := c.Briefly(context.Background())
-	defer cancel()
-	a, _ := c.AskActivity(ctx, queues)
-	return a
-}
-
-func (c *Client) AskActivity(ctx context.Context, queues []string) (backend.Activity, error) {
+func (c *Client) Activity(ctx context.Context, queues []string) (backend.Activity, error) {
 	return query(ctx, c, protocol.Activity, protocol.Queues{Queues: queues})
 }
 
-func (c *Client) Consumers(queue string) []model.ConsumerStats {
-	ctx, cancel := c.Briefly(context.Background())
-	defer cancel()
-	all, _ := c.AskConsumers(ctx, queue)
-	return all
-}
-
-func (c *Client) AskConsumers(ctx context.Context, queue string) ([]model.ConsumerStats, error) {
+func (c *Client) Consumers(ctx context.Context, queue string) ([]model.ConsumerStats, error) {
 	return query(ctx, c, protocol.Consumers, protocol.Queue{Queue: queue})
 }

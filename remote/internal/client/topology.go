@@ -2,9 +2,9 @@ package client
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -26,27 +26,15 @@ type knownTopology struct {
 // ownSession is the owner of this client's exclusive queues in its copy of the topology.
 const ownSession = ^model.SessionID(0)
 
-// Topology returns the last known topology if it gets no current one.
-func (c *Client) Topology() (*topology.Topology, model.SessionID) {
-	ctx, cancel := c.Briefly(context.Background())
-	defer cancel()
-	t, _, err := c.AskTopology(ctx)
-	if errors.Is(err, errUnreadableTopology) {
-		c.Log.Error("the server's declarations cannot be read; upgrade this client", "err", errtext.Unnamed(err.Error()))
-	}
-	if err != nil {
-		return c.known().Topology, ownSession
-	}
-	return t, ownSession
-}
+func (*Client) Session() model.SessionID { return ownSession }
 
-var errUnreadableTopology = errtext.Errorf("%w: this client cannot read the server's declarations; upgrade it", protocol.ErrUnsupported)
+var errUnreadableTopology = errtext.Errorf("%w: %w", protocol.ErrUnsupported, backend.ErrUnreadableTopology)
 
-func (c *Client) AskTopology(ctx context.Context) (*topology.Topology, model.SessionID, error) {
+func (c *Client) Topology(ctx context.Context) (*topology.Topology, error) {
 	known := c.known()
 	u, err := query(ctx, c, protocol.Topology, protocol.TopologyQuery{Have: known.version})
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	if u.Whole != nil {
 		u.Encoded = u.Whole
@@ -57,15 +45,15 @@ func (c *Client) AskTopology(ctx context.Context) (*topology.Topology, model.Ses
 	if u.Encoded != nil {
 		t, err := topology.Decode(u.Encoded)
 		if err != nil {
-			return nil, 0, errtext.Errorf("%w: %w", errUnreadableTopology, err)
+			return nil, errtext.Errorf("%w: %w", errUnreadableTopology, err)
 		}
 		known = &knownTopology{t, u.Version}
 		c.topology.last.Store(known)
 	}
 	if len(u.Own) > 0 {
-		return known.OwnedBy(ownSession, u.Own), ownSession, nil
+		return known.OwnedBy(ownSession, u.Own), nil
 	}
-	return known.Topology, ownSession, nil
+	return known.Topology, nil
 }
 
 func (c *Client) known() *knownTopology {
@@ -77,7 +65,7 @@ func (c *Client) known() *knownTopology {
 
 func (c *Client) Known() *topology.Topology {
 	if c.topology.stale.Load() && c.topology.stale.Swap(false) {
-		go c.Topology() // ends within briefQueryTimeout
+		go backend.LatestTopology(c, c.Log) // ends within briefQueryTimeout
 	}
 	return c.known().Topology
 }

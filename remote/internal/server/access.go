@@ -62,11 +62,11 @@ func (c *session) may(a Access) error {
 }
 
 // mayUse checks the permission for an action on a queue, and that the queue is not exclusive to another client.
-func (c *session) mayUse(action Action, queue string) error {
+func (c *session) mayUse(ctx context.Context, action Action, queue string) error {
 	if err := c.may(Access{Action: action, Queue: queue}); err != nil {
 		return err
 	}
-	return c.checkLock(queue)
+	return c.checkLock(ctx, queue)
 }
 
 func (c *session) mayPublishOrConsume(queue string) error {
@@ -170,7 +170,11 @@ func (c *session) mayRedirect(ctx context.Context, ds []model.Declaration) error
 			if _, err := c.backend.Reconcile(ctx, backend.ReconcileOptions{DryRun: true}, nil); err != nil {
 				return err
 			}
-			t, _ = c.backend.Topology()
+			var err error
+			t, err = c.backend.Topology(ctx)
+			if err != nil {
+				return err
+			}
 		}
 		if field := redirectedField(t, d); field != "" {
 			return errtext.Errorf("change %s: %w", field, denied)

@@ -70,7 +70,7 @@ func (d *consumer) chooseLease(secret string, relayed model.ClientLease) (model.
 }
 
 func (c *session) claim(ctx context.Context, a protocol.Claiming) (got protocol.Claimed, err error) {
-	if err := c.mayUse(Consume, a.Claim.Queue); err != nil {
+	if err := c.mayUse(ctx, Consume, a.Claim.Queue); err != nil {
 		return got, err
 	}
 	if len(a.Gets) > 0 {

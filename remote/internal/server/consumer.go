@@ -154,7 +154,7 @@ func (c *session) attachWith(ctx context.Context, a *protocol.Attaching, autoExt
 	if err := checkOptions(a.Options); err != nil {
 		return info, err
 	}
-	if err := c.mayUse(Consume, a.Queue); err != nil {
+	if err := c.mayUse(ctx, Consume, a.Queue); err != nil {
 		return info, err
 	}
 	d, err := c.register(a.Consumer, a.Options.Credit)
@@ -196,7 +196,7 @@ func (d *consumer) start() {
 }
 
 func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got, err error) {
-	if err := c.mayUse(Consume, a.Queue); err != nil {
+	if err := c.mayUse(ctx, Consume, a.Queue); err != nil {
 		return got, err
 	}
 	d, err := c.register(a.Consumer, 0)

@@ -42,10 +42,10 @@ func init() {
 	handle(protocol.Resolve, afterPublishes, func(c *session, ctx context.Context, a protocol.Resolving) ([]string, error) {
 		return c.backend.Resolve(ctx, a.Queue, a.Check)
 	})
-	handle(protocol.FindInbox, afterPublishes, func(c *session, _ context.Context, a protocol.Queue) (in protocol.Inbox, err error) {
-		err = c.checkLock(a.Queue)
+	handle(protocol.FindInbox, afterPublishes, func(c *session, ctx context.Context, a protocol.Queue) (in protocol.Inbox, err error) {
+		err = c.checkLock(ctx, a.Queue)
 		if err == nil {
-			in.First, in.Count, err = c.backend.FindInbox(a.Queue)
+			in.First, in.Count, err = c.backend.FindInbox(ctx, a.Queue)
 		}
 		return in, err
 	})

@@ -41,7 +41,7 @@ func init() {
 	handle(protocol.Topology, largeResult, (*session).currentTopology)
 }
 
-func (c *session) mayDeclareAll(ds []model.Declaration, removes bool) error {
+func (c *session) mayDeclareAll(ctx context.Context, ds []model.Declaration, removes bool) error {
 	validate := model.ValidateDeclarations
 	if removes {
 		validate = model.ValidateRemovals
@@ -57,14 +57,14 @@ func (c *session) mayDeclareAll(ds []model.Declaration, removes bool) error {
 			return err
 		}
 	}
-	return c.checkLocks(ds)
+	return c.checkLocks(ctx, ds)
 }
 
 func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 	if len(a.All) == 1 {
 		switch a.All[0].(type) {
 		case model.Settings, model.Schedule:
-			if err := c.mayDeclareAll(a.All, false); err != nil {
+			if err := c.mayDeclareAll(ctx, a.All, false); err != nil {
 				return err
 			}
 			if err := c.mayRedirect(ctx, a.All); err != nil {
@@ -114,7 +114,10 @@ func (c *session) complete(ctx context.Context, purpose topology.Purpose, ds []m
 	if err != nil && !harmless {
 		return nil, err
 	}
-	t, _ := c.backend.Topology()
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return nil, err
+	}
 	return t.Complete(c.known, purpose, ds), nil
 }
 
@@ -122,10 +125,10 @@ func (c *session) check(ctx context.Context, a protocol.Declarations) error {
 	if err := model.ValidateDeclarations(a.All); err != nil {
 		return err
 	}
-	if err := c.checkLocks(a.All); err != nil {
+	if err := c.checkLocks(ctx, a.All); err != nil {
 		return err
 	}
-	err := c.backend.Check(a.All)
+	err := c.backend.Check(ctx, a.All)
 	mismatch := errors.Is(err, engine.ErrPrecondition) || errors.Is(err, engine.ErrNotFound)
 	if !mismatch || c.known.All() { // A match needs no quorum, so it must not wait for complete.
 		return err
@@ -134,14 +137,14 @@ func (c *session) check(ctx context.Context, a protocol.Declarations) error {
 	if err != nil {
 		return err
 	}
-	return c.backend.Check(ds)
+	return c.backend.Check(ctx, ds)
 }
 
 func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
 	if a.Only&^(model.OnlyUnused|model.OnlyEmpty) != 0 {
 		return engine.Invalid("DeleteOnly", "has an unknown condition")
 	}
-	if err := c.mayDeclareAll(a.All, true); err != nil {
+	if err := c.mayDeclareAll(ctx, a.All, true); err != nil {
 		return err
 	}
 	ds, err := c.complete(ctx, topology.ToFind, a.All)
@@ -158,8 +161,11 @@ type topologyCache struct {
 	version string
 }
 
-func (c *session) currentTopology(_ context.Context, a protocol.TopologyQuery) (u protocol.TopologyUpdate, _ error) {
-	t, _ := c.backend.Topology()
+func (c *session) currentTopology(ctx context.Context, a protocol.TopologyQuery) (u protocol.TopologyUpdate, _ error) {
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return u, err
+	}
 	cache := &c.Server.topology
 	cache.mu.Lock()
 	if cache.of != t {

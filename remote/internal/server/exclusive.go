@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"time"
@@ -38,18 +39,23 @@ func (c *session) declare(ctx context.Context, ds []model.Declaration, change fu
 		ctx, cancel = context.WithTimeout(context.Background(), exclusiveTimeout)
 		defer cancel()
 	}
-	if err := c.mayDeclareAll(ds, false); err != nil {
+	if err := c.mayDeclareAll(ctx, ds, false); err != nil {
 		return err
 	}
 	err := change(ctx)
 	if len(exclusive) > 0 {
-		c.own(exclusive, brokerSession)
+		err = cmp.Or(err, c.own(exclusive, brokerSession))
 	}
 	return err
 }
 
-func (c *session) own(names []string, brokerSession uint64) {
-	t, _ := c.backend.Topology()
+func (c *session) own(names []string, brokerSession uint64) error {
+	ctx, cancel := context.WithTimeout(context.Background(), exclusiveTimeout)
+	defer cancel()
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return backend.UnknownOutcome(err)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.owned == nil {
@@ -64,6 +70,7 @@ func (c *session) own(names []string, brokerSession uint64) {
 			c.owned[def.ID] = name
 		}
 	}
+	return nil
 }
 
 // brokerSession returns a number that changes when the server's own broker loses its exclusive queues.
@@ -71,8 +78,7 @@ func (c *session) brokerSession() uint64 {
 	if relayed, ok := c.backend.(backend.Remote); ok {
 		return relayed.Sessions()
 	}
-	_, session := c.backend.Topology()
-	return uint64(session)
+	return uint64(c.backend.Session())
 }
 
 // lostOwned reports whether the client's exclusive queues have ended with a session of the server's broker. Only the end of its own session
@@ -95,23 +101,33 @@ func (c *session) deleteOwned() {
 	}
 	c.exclusive <- struct{}{}
 	defer func() { <-c.exclusive }()
-	t, _ := c.backend.Topology()
+	if err := c.deleteQueues(owned); err != nil && c.ctx.Err() == nil {
+		c.log.Warn("the exclusive queues of a client were not deleted, and stay until the broker closes", "client", c.who.ID, "err", err)
+	}
+}
+
+func (c *session) deleteQueues(owned map[model.QueueID]string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), exclusiveTimeout)
+	defer cancel()
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return err
+	}
 	var ds []model.Declaration
 	for id, name := range owned {
 		if !t.Deleted(id) {
 			ds = append(ds, model.Settings{Name: name})
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), exclusiveTimeout)
-	defer cancel()
-	if err := c.backend.Delete(ctx, 0, ds); err != nil && c.ctx.Err() == nil {
-		c.log.Warn("the exclusive queues of a client were not deleted, and stay until the broker closes", "client", c.who.ID, "err", err)
-	}
+	return c.backend.Delete(ctx, 0, ds)
 }
 
 // checkLock returns ErrLocked if a queue is exclusive to another client, or to the server's own broker.
-func (c *session) checkLock(queue string) error {
-	t, _ := c.backend.Topology()
+func (c *session) checkLock(ctx context.Context, queue string) error {
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return err
+	}
 	return c.checkLockIn(t, queue)
 }
 
@@ -128,8 +144,11 @@ func (c *session) checkLockIn(t *topology.Topology, queue string) error {
 	return nil
 }
 
-func (c *session) checkLocks(ds []model.Declaration) error {
-	t, _ := c.backend.Topology()
+func (c *session) checkLocks(ctx context.Context, ds []model.Declaration) error {
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return err
+	}
 	for _, d := range ds {
 		var name string
 		switch d := d.(type) {

@@ -41,7 +41,7 @@ func init() {
 	handle(protocol.WaitFlow, asWatch, (*session).waitFlow)
 	handle(protocol.ListFlows, largeResult, func(c *session, ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {
 		page, err := c.backend.ListFlows(ctx, q)
-		access := c.flowAccess()
+		access := c.flowAccess(ctx)
 		page.Flows = slices.DeleteFunc(page.Flows, func(f backend.FlowReport) bool { return access.check(f.Names, false) != nil })
 		return page, err
 	})
@@ -58,7 +58,7 @@ func (c *session) waitFlow(ctx context.Context, q backend.FlowQuery) (backend.Fl
 		if report.Flow.Number == before.Flow.Number { // it may have ended because its queues were deleted
 			names = slices.Concat(before.Names, names)
 		}
-		err = c.flowAccess().check(names, false)
+		err = c.flowAccess(ctx).check(names, false)
 	}
 	if err != nil {
 		return backend.FlowReport{}, err
@@ -101,7 +101,7 @@ func (c *session) awaitStepRoom(ctx context.Context, w backend.StepWait) error {
 func (c *session) mayUseFlow(ctx context.Context, q backend.FlowQuery, all bool) (backend.FlowReport, error) {
 	report, err := c.backend.Flow(ctx, q)
 	if err == nil {
-		err = c.flowAccess().check(report.Names, all)
+		err = c.flowAccess(ctx).check(report.Names, all)
 	}
 	if err != nil {
 		return backend.FlowReport{}, err
@@ -126,15 +126,15 @@ func (c *session) mayAddSteps(ctx context.Context, a *backend.FlowAddition) erro
 	case err != nil && (a.Parent != "" || !errors.Is(err, engine.ErrNotFound)):
 		return errtext.Errorf("flow %q: %w", a.Flow, err)
 	case a.Parent != "":
-		return c.mayRunStep(&have, a.Parent)
+		return c.mayRunStep(ctx, &have, a.Parent)
 	case len(have.Names) == 0 && len(a.Messages) > 0:
 		return nil
 	}
-	return c.newFlowAccess(func(queue string) error { return c.may(Access{Action: Publish, Queue: queue}) }).check(have.Names, false)
+	return c.newFlowAccess(ctx, func(queue string) error { return c.may(Access{Action: Publish, Queue: queue}) }).check(have.Names, false)
 }
 
 // mayRunStep checks that the client may consume from the queue of the only step in r.
-func (c *session) mayRunStep(r *backend.FlowReport, name string) error {
+func (c *session) mayRunStep(ctx context.Context, r *backend.FlowReport, name string) error {
 	var queue string
 	if len(r.Page.Steps) > 0 {
 		if at := slices.Index(r.Flow.Queues, r.Page.Steps[0].Queue); at >= 0 {
@@ -144,7 +144,7 @@ func (c *session) mayRunStep(r *backend.FlowReport, name string) error {
 	if queue != "" {
 		return c.may(Access{Action: Consume, Queue: queue})
 	}
-	if err := c.flowAccess().check(r.Names, false); err != nil {
+	if err := c.flowAccess(ctx).check(r.Names, false); err != nil {
 		return err
 	}
 	return errtext.Errorf("%w: step %q has ended, or its queue was deleted", engine.ErrPrecondition, name)
@@ -158,12 +158,14 @@ type flowAccess struct {
 }
 
 // flowAccess admits those who may publish to a queue, or consume from it.
-func (c *session) flowAccess() flowAccess { return c.newFlowAccess(c.mayPublishOrConsume) }
+func (c *session) flowAccess(ctx context.Context) flowAccess {
+	return c.newFlowAccess(ctx, c.mayPublishOrConsume)
+}
 
-func (c *session) newFlowAccess(mayUse func(queue string) error) flowAccess {
+func (c *session) newFlowAccess(ctx context.Context, mayUse func(queue string) error) flowAccess {
 	return flowAccess{
 		queue:    memoize(mayUse),
-		anyQueue: sync.OnceValue(func() error { return c.mayUseAnyQueue(mayUse) }),
+		anyQueue: sync.OnceValue(func() error { return c.mayUseAnyQueue(ctx, mayUse) }),
 		orphaned: sync.OnceValue(func() error { return c.may(Access{Action: Administer}) }),
 	}
 }
@@ -194,11 +196,14 @@ func (f flowAccess) check(names []string, all bool) (denied error) {
 	return nil
 }
 
-func (c *session) mayUseAnyQueue(mayUse func(queue string) error) error {
+func (c *session) mayUseAnyQueue(ctx context.Context, mayUse func(queue string) error) error {
 	if c.Authorize == nil {
 		return nil
 	}
-	t, _ := c.backend.Topology()
+	t, err := c.backend.Topology(ctx)
+	if err != nil {
+		return err
+	}
 	for def := range t.AllNamed {
 		if mayUse(def.Name) == nil {
 			return nil

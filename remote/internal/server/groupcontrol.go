@@ -9,13 +9,13 @@ import (
 
 func init() {
 	handleAction(protocol.ControlGroup, afterPublishes, func(c *session, ctx context.Context, a protocol.Controlling) error {
-		if err := c.mayUse(Configure, a.Queue); err != nil {
+		if err := c.mayUse(ctx, Configure, a.Queue); err != nil {
 			return err
 		}
 		return c.backend.ControlGroup(ctx, a.Queue, a.Change)
 	})
 	handle(protocol.ConfiguredGroups, largeResult, func(c *session, ctx context.Context, a protocol.GroupPage) ([]model.GroupStats, error) {
-		if err := c.mayUse(Consume, a.Queue); err != nil { // it shows GroupIDs, see groupstats.go
+		if err := c.mayUse(ctx, Consume, a.Queue); err != nil { // it shows GroupIDs, see groupstats.go
 			return nil, err
 		}
 		return c.backend.ConfiguredGroups(ctx, a.Queue, a.After, a.N)

@@ -13,13 +13,13 @@ import (
 
 func init() {
 	handle(protocol.LargestGroups, largeResult, func(c *session, ctx context.Context, a protocol.Largest) ([]model.GroupStats, error) {
-		if err := c.mayUse(Consume, a.Queue); err != nil {
+		if err := c.mayUse(ctx, Consume, a.Queue); err != nil {
 			return nil, err
 		}
 		return c.backend.LargestGroups(ctx, a.Queue, a.N)
 	})
 	handle(protocol.GroupStats, afterPublishes, func(c *session, ctx context.Context, a protocol.Group) (model.GroupStats, error) {
-		if err := c.mayTrack(a.Queue); err != nil { // a publisher may want to know how full its group is
+		if err := c.mayTrack(ctx, a.Queue); err != nil { // a publisher may want to know how full its group is
 			return model.GroupStats{}, err
 		}
 		return c.backend.GroupStats(ctx, a.Queue, a.Group)
@@ -27,8 +27,8 @@ func init() {
 }
 
 // hideGroupIDs empties the IDs in the statistics of a queue, unless the client may consume from it. Any client may read the figures.
-func (c *session) hideGroupIDs(stats *backend.QueueStats) {
-	if listsGroups(stats) && c.mayUse(Consume, stats.Name) != nil {
+func (c *session) hideGroupIDs(ctx context.Context, stats *backend.QueueStats) {
+	if listsGroups(stats) && c.mayUse(ctx, Consume, stats.Name) != nil {
 		eraseGroupIDs(stats)
 	}
 }

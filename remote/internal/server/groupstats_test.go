@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -42,14 +43,14 @@ func TestOnlyAClientThatKnowsGroupMaxMessagesRemovesIt(t *testing.T) {
 		all := []model.Declaration{model.Settings{Name: "a", Shards: 2, MaxRetries: 4}}
 		_, err := ask(c, protocol.Update, protocol.Declarations{All: all})
 		require.NoError(t, err)
-		q, _ := c.b.Queue("a")
+		q, _ := inspect.Queue(c, c.b, "a")
 		require.Equal(t, 4, q.MaxRetries)
 		require.EqualValues(t, 3, q.GroupMaxMessages)
 
 		all = []model.Declaration{model.Settings{Name: "a", Shards: 2, MaxRetries: 5}, model.Settings{Name: "new"}}
 		_, err = ask(c, protocol.Reconcile, protocol.Reconciling{All: all})
 		require.NoError(t, err)
-		q, _ = c.b.Queue("a")
+		q, _ = inspect.Queue(c, c.b, "a")
 		require.Equal(t, 5, q.MaxRetries)
 		require.EqualValues(t, 3, q.GroupMaxMessages)
 
@@ -57,7 +58,7 @@ func TestOnlyAClientThatKnowsGroupMaxMessagesRemovesIt(t *testing.T) {
 		defer func() { require.NoError(t, current.Close()) }()
 		q.GroupMaxMessages = 0
 		require.NoError(t, current.Update(c.Context(), q))
-		q, _ = c.b.Queue("a")
+		q, _ = inspect.Queue(c, c.b, "a")
 		require.Zero(t, q.GroupMaxMessages)
 	})
 }
@@ -75,7 +76,7 @@ func TestGroupStatsOfAnOldServer(t *testing.T) {
 		require.ErrorIs(t, err, protocol.ErrUnsupported)
 		_, err = c.GroupStats(t.Context(), "q", "g")
 		require.ErrorIs(t, err, protocol.ErrUnsupported)
-		q, _ := c.Queue("q")
+		q, _ := inspect.Queue(t, c, "q")
 		require.EqualValues(t, 3, q.GroupMaxMessages)
 	})
 }

@@ -213,8 +213,8 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	if err := s.canServe(hello.NeedsReady); err != nil {
 		return nil, err
 	}
-	if !s.isNear(hello) {
-		return nil, errElsewhere
+	if err := s.checkNear(hello); err != nil {
+		return nil, err
 	}
 	c := newSession(s, conn, local, backend.ClientStats{
 		ID: strings.ToLower(rand.Text()[:12]), Name: hello.Name, Address: addressOf(conn.raw),

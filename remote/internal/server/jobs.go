@@ -36,7 +36,7 @@ func (c *session) watch(ctx context.Context, r *request, encoded []byte) {
 		return
 	}
 	if err == nil {
-		err = c.mayTrack(a.Queue)
+		err = c.mayTrack(ctx, a.Queue)
 	}
 	if err != nil {
 		answer(backend.Tracked{}, err)
@@ -76,7 +76,7 @@ func (c *session) dropWatches() {
 func (c *session) finished(ctx context.Context, r backend.FinishedRequest) (page backend.FinishedPage, err error) {
 	err = r.Check()
 	if err == nil {
-		err = c.mayUse(Consume, r.Queue)
+		err = c.mayUse(ctx, Consume, r.Queue)
 	}
 	if err != nil {
 		return page, err

@@ -13,7 +13,7 @@ func init() {
 	handleConsumer(protocol.OpenJournal, true, recording, (*consumer).openJournal)
 	handleConsumer(protocol.Record, true, recording, (*consumer).record)
 	handleAction(protocol.Signal, afterPublishes, func(c *session, ctx context.Context, s backend.JobSignal) error {
-		if err := c.mayUse(Publish, s.Queue); err != nil { // a signal is input for a job, as its body is
+		if err := c.mayUse(ctx, Publish, s.Queue); err != nil { // a signal is input for a job, as its body is
 			return err
 		}
 		return c.backend.Signal(ctx, s)

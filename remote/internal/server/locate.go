@@ -2,38 +2,59 @@ package server
 
 import (
 	"context"
+	"errors"
 	"slices"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
 // placement returns this node, the leader of a queue, and the nodes that store it. All are zero if no node is nearer to the queue than
 // another: every member stores it, it has shards, or it does not exist.
-func (s *Server) placement(queue string) (node, leader uint64, nodes []uint64) {
+func (s *Server) placement(ctx context.Context, queue string) (node, leader uint64, nodes []uint64, _ error) {
 	if queue == "" {
-		return 0, 0, nil
+		return 0, 0, nil, nil
 	}
-	stats, _ := s.backend.QueueStats(queue)
+	stats, err := s.backend.QueueStats(ctx, queue)
+	if err != nil && !errors.Is(err, engine.ErrNotFound) {
+		return 0, 0, nil, err
+	}
 	if len(stats.Nodes) == 0 {
-		return 0, 0, nil
+		return 0, 0, nil, nil
 	}
 	if s.node.Load() == 0 { // only once, since Stats reads all queues
-		s.node.Store(s.backend.Stats().Cluster.Node)
+		all, err := s.backend.Stats(ctx)
+		if err != nil {
+			return 0, 0, nil, err
+		}
+		s.node.Store(all.Cluster.Node)
 	}
-	return s.node.Load(), stats.Leader, stats.Nodes
+	return s.node.Load(), stats.Leader, stats.Nodes, nil
 }
 
-// isNear reports whether this node satisfies Near and NeedsLeader of the hello.
-func (s *Server) isNear(hello *protocol.Hello) bool {
-	node, leader, nodes := s.placement(hello.Near)
+// checkNear returns errElsewhere unless this node satisfies Near and NeedsLeader of the hello.
+func (s *Server) checkNear(hello *protocol.Hello) error {
+	ctx, cancel := s.backend.Briefly(s.ctx)
+	defer cancel()
+	node, leader, nodes, err := s.placement(ctx, hello.Near)
+	if err != nil {
+		return err
+	}
+	near := node == 0 || slices.Contains(nodes, node)
 	if hello.NeedsLeader {
-		return node != 0 && node == leader
+		near = node != 0 && node == leader
 	}
-	return node == 0 || slices.Contains(nodes, node)
+	if !near {
+		return errElsewhere
+	}
+	return nil
 }
 
-func (c *session) locate(_ context.Context, a protocol.Queue) (protocol.Located, error) {
-	node, leader, _ := c.placement(a.Queue)
+func (c *session) locate(ctx context.Context, a protocol.Queue) (protocol.Located, error) {
+	node, leader, _, err := c.placement(ctx, a.Queue)
+	if err != nil {
+		return protocol.Located{}, err
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	calls := 0 // counts this call too; any other may be about to pin the session

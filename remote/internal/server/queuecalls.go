@@ -18,13 +18,13 @@ import (
 func init() {
 	handleAction(protocol.PublishAtomic, asPublish, (*session).publishAtomic)
 	handle(protocol.Purge, afterPublishes, func(c *session, ctx context.Context, a protocol.Queue) (int, error) {
-		if err := c.mayUse(Consume, a.Queue); err != nil {
+		if err := c.mayUse(ctx, Consume, a.Queue); err != nil {
 			return 0, err
 		}
 		return c.backend.Purge(ctx, a.Queue)
 	})
 	handleAction(protocol.Pause, afterPublishes, func(c *session, ctx context.Context, a protocol.Pausing) error {
-		if err := c.mayUse(Configure, a.Queue); err != nil {
+		if err := c.mayUse(ctx, Configure, a.Queue); err != nil {
 			return err
 		}
 		return c.backend.Pause(ctx, a.Queue, a.Paused)
@@ -70,15 +70,18 @@ func init() {
 	handle(protocol.Locate, atOnce, (*session).locate)
 	handle(protocol.Track, afterPublishes, (*session).track)
 	handle(protocol.Mark, afterPublishes, func(c *session, ctx context.Context, a protocol.Queue) (backend.Mark, error) {
-		if err := c.mayUse(Consume, a.Queue); err != nil {
+		if err := c.mayUse(ctx, Consume, a.Queue); err != nil {
 			return backend.Mark{}, err
 		}
 		return c.backend.Mark(ctx, a.Queue)
 	})
-	handle(protocol.Stats, largeResult, func(c *session, _ context.Context, _ protocol.None) (backend.Stats, error) {
-		stats := c.backend.Stats()
+	handle(protocol.Stats, largeResult, func(c *session, ctx context.Context, _ protocol.None) (backend.Stats, error) {
+		stats, err := c.backend.Stats(ctx)
+		if err != nil {
+			return backend.Stats{}, err
+		}
 		for i := range stats.Queues {
-			c.hideGroupIDs(&stats.Queues[i])
+			c.hideGroupIDs(ctx, &stats.Queues[i])
 		}
 		if c.may(Access{Action: Administer}) != nil {
 			stats.Clients = nil
@@ -91,32 +94,36 @@ func init() {
 		}
 		return stats, nil
 	})
-	handle(protocol.QueueStats, largeResult, func(c *session, _ context.Context, a protocol.Queue) (*backend.QueueStats, error) {
-		if stats, ok := c.backend.QueueStats(a.Queue); ok {
-			c.hideGroupIDs(&stats)
-			return &stats, nil
+	handle(protocol.QueueStats, largeResult, func(c *session, ctx context.Context, a protocol.Queue) (*backend.QueueStats, error) {
+		stats, err := c.backend.QueueStats(ctx, a.Queue)
+		if errors.Is(err, engine.ErrNotFound) {
+			return nil, nil
 		}
-		return nil, nil
+		if err != nil {
+			return nil, err
+		}
+		c.hideGroupIDs(ctx, &stats)
+		return &stats, nil
 	})
 	handle(protocol.CurrentStats, afterPublishes, func(c *session, ctx context.Context, a protocol.Queue) (backend.QueueStats, error) {
-		if err := c.checkLock(a.Queue); err != nil {
+		if err := c.checkLock(ctx, a.Queue); err != nil {
 			return backend.QueueStats{}, err
 		}
 		stats, err := c.backend.CurrentStats(ctx, a.Queue)
-		c.hideGroupIDs(&stats)
+		c.hideGroupIDs(ctx, &stats)
 		return stats, err
 	})
 	handleAction(protocol.AwaitRoom, asWatch, func(c *session, ctx context.Context, _ protocol.None) error {
 		return c.backend.AwaitRoom(ctx)
 	})
-	handle(protocol.Activity, largeResult, func(c *session, _ context.Context, a protocol.Queues) (backend.Activity, error) {
+	handle(protocol.Activity, largeResult, func(c *session, ctx context.Context, a protocol.Queues) (backend.Activity, error) {
 		if len(a.Queues) > model.MaxQueues { // bound the result, which is far larger than the names, by removing repeats
 			a.Queues = slices.Compact(slices.Sorted(slices.Values(a.Queues)))
 		}
-		return c.backend.Activity(a.Queues), nil
+		return c.backend.Activity(ctx, a.Queues)
 	})
-	handle(protocol.Consumers, largeResult, func(c *session, _ context.Context, a protocol.Queue) ([]model.ConsumerStats, error) {
-		return c.backend.Consumers(a.Queue), nil
+	handle(protocol.Consumers, largeResult, func(c *session, ctx context.Context, a protocol.Queue) ([]model.ConsumerStats, error) {
+		return c.backend.Consumers(ctx, a.Queue)
 	})
 }
 
@@ -150,11 +157,11 @@ func (c *session) mayPublishAll(ms []model.Message) error {
 }
 
 // mayLocate checks the permission on the queue of a locator, and that the locator's position can be stored in a command.
-func (c *session) mayLocate(l backend.Locator) error {
+func (c *session) mayLocate(ctx context.Context, l backend.Locator) error {
 	if !l.Position.Storable() {
 		return engine.Invalid("Locator", "is not one that Browse returned")
 	}
-	return c.mayUse(Consume, l.Queue)
+	return c.mayUse(ctx, Consume, l.Queue)
 }
 
 func (c *session) change(ctx context.Context, a protocol.Changing) error {
@@ -170,14 +177,14 @@ func (c *session) change(ctx context.Context, a protocol.Changing) error {
 	if a.Change != valid {
 		return engine.Invalid("Change", "is not a cancel, a promotion or a new priority")
 	}
-	if err := c.mayLocate(a.Locator); err != nil {
+	if err := c.mayLocate(ctx, a.Locator); err != nil {
 		return err
 	}
 	return c.backend.Change(ctx, a.Locator, a.Change)
 }
 
 func (c *session) peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
-	if err := c.mayLocate(l); err != nil {
+	if err := c.mayLocate(ctx, l); err != nil {
 		return backend.Browsed{}, err
 	}
 	return c.backend.Peek(ctx, l)
@@ -247,7 +254,7 @@ func (c *session) browse(ctx context.Context, r backend.BrowseRequest) (page pro
 	if r.Limit < 0 || r.Cursor.After.Seq > math.MaxInt64 {
 		return page, engine.Invalid("BrowseOptions", "has a negative limit, or a position that Browse did not return")
 	}
-	err = c.mayUse(Consume, r.Queue)
+	err = c.mayUse(ctx, Consume, r.Queue)
 	if err == nil {
 		page.Messages, page.Next, err = c.backend.Browse(ctx, r, nil)
 	}
@@ -258,7 +265,7 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 	if a.Limit < 0 || a.Limit > backend.MaxArrivals {
 		return found, engine.Invalid("limit", "is %d, want 0 to %d", a.Limit, backend.MaxArrivals)
 	}
-	err = c.mayUse(Consume, a.Queue)
+	err = c.mayUse(ctx, Consume, a.Queue)
 	if err != nil {
 		return found, err
 	}
@@ -272,15 +279,15 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 }
 
 // mayTrack checks the permission to look up a job. Publishers have it too, since they want to know what became of their jobs.
-func (c *session) mayTrack(queue string) error {
-	if c.mayUse(Publish, queue) == nil {
+func (c *session) mayTrack(ctx context.Context, queue string) error {
+	if c.mayUse(ctx, Publish, queue) == nil {
 		return nil
 	}
-	return c.mayUse(Consume, queue)
+	return c.mayUse(ctx, Consume, queue)
 }
 
 func (c *session) track(ctx context.Context, a protocol.Tracking) (backend.Tracked, error) {
-	if err := c.mayTrack(a.Queue); err != nil {
+	if err := c.mayTrack(ctx, a.Queue); err != nil {
 		return backend.Tracked{}, err
 	}
 	return c.backend.Track(ctx, a.Queue, a.ID, a.Durable)

@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -240,7 +241,7 @@ func FuzzRequests(f *testing.F) {
 			c.send(protocol.FrameCommand, command)
 			replayed, err := bourse.NewBroker(t.Context(), bourse.Options{Engine: smallEngine(t, brokertest.Crashed(c.disk))})
 			require.NoError(t, err)
-			for _, q := range replayed.Stats().Queues {
+			for _, q := range inspect.Stats(c, replayed).Queues {
 				for _, err := range replayed.Browse(context.Background(), q.Name, bourse.BrowseOptions{}) {
 					require.NoError(t, err)
 				}
@@ -271,7 +272,7 @@ func TestAWithdrawalBeforeTheConsumerIsAttached(t *testing.T) {
 			d.Notify(backend.Withdrew, backend.Ticket{})
 		}
 		synctest.Wait()
-		require.Len(c, c.b.Stats().Clients, 1)
+		require.Len(c, inspect.Stats(c, c.b).Clients, 1)
 		require.Empty(c, c.end)
 	})
 }

@@ -42,7 +42,11 @@ func instance(ctx context.Context, volume, listen string, join []string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Println("node", b.Stats().Cluster.Node)
+	stats, err := b.StatsContext(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Println("node", stats.Cluster.Node)
 	if err := b.Declare(ctx, bourse.Queue{Name: "jobs"}); err != nil {
 		return err
 	}
@@ -78,7 +82,11 @@ func publish(ctx context.Context, b *bourse.Broker) {
 // report says how many members there are, and how many of them are voters that are up.
 func report(b *bourse.Broker) {
 	for range time.Tick(100 * time.Millisecond) {
-		members, voters := b.Stats().Cluster.Members, 0
+		stats, err := b.StatsContext(context.Background())
+		if err != nil {
+			return // the broker is closed
+		}
+		members, voters := stats.Cluster.Members, 0
 		for _, m := range members {
 			if m.Role == engine.RoleVoter && m.State == engine.MemberUp && m.Change == "" {
 				voters++

@@ -23,7 +23,11 @@ func startPreallocated(ctx context.Context, r *Running) (client, error) {
 		return nil, err
 	}
 	err = r.group.Await(ctx, "the log", func(context.Context) error {
-		if b.Stats().Storage.Bytes < r.env.logBytes() {
+		stats, err := b.StatsContext(ctx)
+		if err != nil {
+			return err
+		}
+		if stats.Storage.Bytes < r.env.logBytes() {
 			return errors.New("it is not preallocated yet")
 		}
 		return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/bench/peers/internal/workload"
@@ -36,8 +37,11 @@ func (c *bourseClient) Declare(ctx context.Context, n int) error {
 		if len(c.brokers) == 1 {
 			return nil
 		}
-		return c.running.group.Await(ctx, "a leader", func(context.Context) error {
-			stats, _ := c.brokers[0].QueueStats(queueNames[queue])
+		return c.running.group.Await(ctx, "a leader", func(ctx context.Context) error {
+			stats, err := c.brokers[0].QueueStatsContext(ctx, queueNames[queue])
+			if err != nil {
+				return err
+			}
 			if stats.Leader == 0 {
 				return fmt.Errorf("%s has none", queueNames[queue])
 			}
@@ -62,7 +66,13 @@ func (c *bourseClient) CheckLeader() error {
 		return nil
 	}
 	want := c.leaders[0] + 1
-	if stats, _ := c.brokers[c.leaders[0]].QueueStats(queueNames[0]); int(stats.Leader) != want {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	stats, err := c.brokers[c.leaders[0]].QueueStatsContext(ctx, queueNames[0])
+	if err != nil {
+		return err
+	}
+	if int(stats.Leader) != want {
 		return fmt.Errorf("the leader has changed from node %d to node %d during the round", want, stats.Leader)
 	}
 	return nil

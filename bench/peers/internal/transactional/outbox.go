@@ -100,6 +100,9 @@ func (q *outboxQueue) commit(ctx context.Context, o order, committing func()) er
 
 func (q *outboxQueue) unfinished(ctx context.Context) (rows int, _ error) {
 	err := q.pool.QueryRow(ctx, "SELECT count(*) FROM "+outbox.DefaultTable).Scan(&rows)
-	stats, _ := q.broker.QueueStats(orderKind.Queue) // start has declared it
+	if err != nil {
+		return 0, err
+	}
+	stats, err := q.broker.QueueStatsContext(ctx, orderKind.Queue)
 	return rows + stats.Ready + stats.Unacked + stats.Delayed, err
 }

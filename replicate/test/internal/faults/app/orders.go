@@ -151,7 +151,11 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 	switch order.Verb {
 	case Survey:
 		reply.Status = a.status()
-		reply.Status.Stats = new(b.Stats())
+		stats, err := b.StatsContext(ctx)
+		if err != nil {
+			return err
+		}
+		reply.Status.Stats = &stats
 	case Declare:
 		err = retry(ctx, func() error { return a.declare(ctx) })
 	case Publish:

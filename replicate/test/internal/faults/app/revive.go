@@ -11,7 +11,11 @@ import (
 // revive revives all stopped queues that have a survivor, and returns their number.
 func (a *app) revive(ctx context.Context) (int, error) {
 	var queues, plans []string
-	for _, queue := range a.broker.Stats().Cluster.Stopped {
+	stats, err := a.broker.StatsContext(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, queue := range stats.Cluster.Stopped {
 		plan, err := a.broker.PlanRevival(ctx, queue)
 		if errors.Is(err, bourse.ErrInvalid) {
 			continue

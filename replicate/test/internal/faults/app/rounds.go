@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,7 +108,12 @@ func (r *round) session() int {
 	if r.app.Role == Single {
 		return 1
 	}
-	cluster := r.app.broker.Stats().Cluster
+	stats, err := r.app.broker.StatsContext(r.ctx)
+	if err != nil {
+		r.err = cmp.Or(r.err, err)
+		return 0
+	}
+	cluster := stats.Cluster
 	for _, n := range cluster.Nodes {
 		if n.Node == cluster.Node {
 			return int(n.Session)
