@@ -48,7 +48,9 @@ func largestGroupsOfAllShards(c *callers) {
 	require.Equal(c, []int{12, 10}, []int{s.Groups, len(s.LargestGroups)})
 	require.Equal(c, backlogsOf(largest), backlogsOf(s.LargestGroups[:2]))
 	all := inspect.Stats(c, b).Queues
-	s = all[slices.IndexFunc(all, func(s bourse.QueueStats) bool { return s.Name == c.q })]
+	at := slices.IndexFunc(all, func(s bourse.QueueStats) bool { return s.Name == c.q })
+	require.NotEqual(c, -1, at, "the statistics lack the queue")
+	s = all[at]
 	require.Equal(c, []string{"c=4"}, backlogsOf(s.LargestGroups))
 
 	for _, n := range []int{0, bourse.MaxListedGroups + 1} {

@@ -4,10 +4,6 @@ package jobtest
 
 import (
 	"context"
-	"reflect"
-	"runtime"
-	"strings"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,56 +12,6 @@ import (
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
-
-// nameOf returns the name of a case's function.
-func nameOf(run func(*callers)) string {
-	name := runtime.FuncForPC(reflect.ValueOf(run).Pointer()).Name()
-	return name[strings.LastIndex(name, ".")+1:]
-}
-
-// Run runs all cases at the same time on brokers, which are one broker or the nodes of one cluster. Their clock must be the real one.
-func Run(t *testing.T, brokers ...*bourse.Broker) {
-	var running sync.WaitGroup
-	for _, run := range cases {
-		running.Go(func() {
-			t.Run(nameOf(run), func(t *testing.T) { runCase(t, t.Name(), run, brokers) })
-		})
-	}
-	running.Wait()
-}
-
-// Share selects every Of-th case, beginning with the one at First. The zero value selects all.
-type Share struct{ First, Of int }
-
-func (s Share) has(index int) bool { return s.Of == 0 || index%s.Of == s.First }
-
-// RunInBubble is Run for a share of the cases, and without subtests, which a testing/synctest bubble does not allow.
-func RunInBubble(t *testing.T, share Share, brokers ...*bourse.Broker) {
-	var running sync.WaitGroup
-	for index, run := range cases {
-		if !share.has(index) {
-			continue
-		}
-		running.Go(func() {
-			name := nameOf(run)
-			returned := false
-			defer func() {
-				if !returned {
-					t.Errorf("the case %s has failed", name)
-				}
-			}()
-			runCase(t, name, run, brokers)
-			returned = true
-		})
-	}
-	running.Wait()
-}
-
-func runCase(t *testing.T, name string, run func(*callers), brokers []*bourse.Broker) {
-	ctx, cancel := testenv.Context(t.Context())
-	defer cancel()
-	run(&callers{T: t, name: name, ctx: ctx, all: brokers, q: name + ".q", r: name + ".r", x: name + ".x"})
-}
 
 // callers holds the brokers of a case. Other cases use them at the same time.
 type callers struct {
@@ -77,6 +23,9 @@ type callers struct {
 	// Names that no other case has, for queues and exchanges.
 	q, r, x string
 }
+
+// Scope makes the waits of package testenv end with the case.
+func (c *callers) Scope() context.Context { return c.ctx }
 
 // next returns the brokers round-robin, so that each call goes to a different node than the one before.
 func (c *callers) next() *bourse.Broker {

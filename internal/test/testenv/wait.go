@@ -1,15 +1,15 @@
 // Package testenv holds what all tests of a run share: their sizes, their seed, and the timeout of their waits.
 //
 // Tests wait for a condition, never for a fixed time, since how long something takes depends on the computer and its load. The one timeout
-// is long enough that only a hang reaches it. A test that reaches the timeout prints the stacks of all goroutines.
+// is long enough that only a hang reaches it. The first test that reaches the timeout prints a summary of all goroutines.
 package testenv
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -26,7 +26,7 @@ type T interface {
 	FailNow()
 }
 
-// Until calls done repeatedly until it returns true. The test fails after Limit.
+// Until calls done repeatedly until it returns true. The test fails after Limit, or when ScopeOf(t) ends.
 func Until(t T, done func() bool, what ...string) {
 	if h, ok := t.(testing.TB); ok {
 		h.Helper()
@@ -34,8 +34,13 @@ func Until(t T, done func() bool, what ...string) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(Limit); !done(); <-tick.C {
+		if cause := context.Cause(ScopeOf(t)); cause != nil {
+			t.Errorf("%v: %s", cause, strings.Join(what, " "))
+			t.FailNow()
+		}
 		if time.Now().After(end) {
-			t.Errorf("not within %v: %s\n\n%s", Limit, strings.Join(what, " "), stacks())
+			show("a wait")
+			t.Errorf("not within %v: %s", Limit, strings.Join(what, " "))
 			t.FailNow()
 		}
 	}
@@ -66,25 +71,23 @@ func NoLeaks(t testing.TB) {
 	t.Helper()
 	already := goleak.IgnoreCurrent()
 	t.Cleanup(func() {
+		if t.Failed() || panicking() { // Such a test leaves goroutines behind, and waiting for them only delays its report.
+			return
+		}
 		left := goleak.Find(already) // Find itself waits for less than a second
 		for end := time.Now().Add(Limit); left != nil && time.Now().Before(end); {
 			left = goleak.Find(already)
 		}
 		if left != nil {
-			t.Error(left)
+			t.Error(shorten(left.Error()))
 		}
 	})
 }
 
-func show(what string) {
-	fmt.Fprintf(os.Stderr, "%s hangs for %v\n\n%s\n", what, Limit, stacks())
-}
+func show(what string) { ShowStacks(fmt.Sprintf("%s hangs for %v", what, Limit)) }
 
-// stacks returns the stacks of all goroutines.
-func stacks() []byte {
-	b := make([]byte, 1<<20)
-	return b[:runtime.Stack(b, true)]
-}
+// panicking reports whether a panic runs the caller. A test counts as failed only after its own cleanups.
+func panicking() bool { return bytes.Contains(debug.Stack(), []byte("\npanic(")) }
 
 // ScopeOf returns the context that ends the waits of t early. Only a T with a method Scope has one that ends.
 func ScopeOf(t T) context.Context {

@@ -3,12 +3,12 @@ package bubble
 
 import (
 	"fmt"
-	"os"
-	"runtime/pprof"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // standstill is how long, in real time, the clock of a bubble may stand still. It only ends a hang.
@@ -16,7 +16,7 @@ const standstill = 3 * time.Minute
 
 // Run calls f in a bubble. The cleanups that f registers run in the bubble too, and all goroutines must have ended after them.
 //
-// A goroutine that waits for a sync.Mutex or for real I/O stops virtual time. If that lasts, Run prints all stacks and ends the process.
+// A goroutine that waits for a sync.Mutex or for real I/O stops virtual time. If that lasts, Run shows the stacks and ends the process.
 func Run(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	RunAt(t, time.Time{}, f)
@@ -64,7 +64,7 @@ func watch(name string, ticks *atomic.Int64, done <-chan struct{}) {
 		case <-time.After(standstill):
 		}
 		if ticks.Load() == before {
-			_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 2)
+			testenv.ShowStacks(name + " hangs")
 			panic(fmt.Sprintf("%s: virtual time has stood still for %v; look for a goroutine that waits for a mutex", name, standstill))
 		}
 	}
