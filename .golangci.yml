@@ -56,6 +56,8 @@ linters:
         - pattern: . # any name of it
           pkg: ^math/rand(/v2)?$
           msg: randomness is a seed that a test prints, or a hash of the message id
+        - pattern: ^(bourse|boursetest|otelbourse)\.Broker\.(Stats|QueueStats|Activity|Consumers|Declarations|Queue|Exchange|DeadLetterQueues)$
+          msg: a slow server makes the result empty or outdated; call the form with the suffix Context, or in a test internal/test/inspect
   exclusions:
     rules:
       - path: ^(internal/(clock|cli)|bench|examples|cmd|replicate)/.*$
@@ -67,6 +69,10 @@ linters:
       - path: ^((bench|replicate/test/internal/faults|internal/test/(sim|sample|enginetest|brokertest|flowtest))/.*|(.*/)?[^/]*_test\.go)$
         linters: [forbidigo]
         text: randomness is
+      # The first two ask only a broker in this process, which answers even when it is closed. The last one tests these methods.
+      - path: ^(boursetest/(broker|published|run)|internal/test/inspect/inspect|remote/contextforms_test)\.go$
+        linters: [forbidigo]
+        text: a slow server
       # Sockets go by the real clock and the real file system, and clients spread their reconnects at random.
       - path: ^remote/
         linters: [forbidigo]

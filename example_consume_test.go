@@ -309,7 +309,7 @@ func ExampleWorkOptions_autoExtend() {
 		end()
 		return nil
 	}, bourse.WorkOptions{AutoExtend: true, Timeout: 6 * time.Hour}))
-	q := must(b.QueueStatsContext(ctx, "films"))
+	q := must(b.QueueStatsContext(context.Background(), "films"))
 	fmt.Println("missed deadlines:", q.TimedOut)
 	// Output:
 	// cut it: delivery 1, its time is over: false
@@ -407,7 +407,7 @@ func ExampleKind_HandleMany() {
 		return nil // acks the jobs that have not failed
 	})
 	check(b.Work(ctx, "mail", bourse.Mux(onMail), bourse.WorkOptions{Concurrency: 3})) // Concurrency counts jobs
-	s := must(b.QueueStatsContext(ctx, "mail"))
+	s := must(b.QueueStatsContext(context.Background(), "mail"))
 	fmt.Println(s.Acked, "acked")
 	// Output:
 	// one request for [ann@example.com bob@example.com]

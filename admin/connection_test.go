@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/admintest"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -263,4 +264,22 @@ func TestUnreachableServer(t *testing.T) {
 		near.ok("GET /overview").has(t, `{"history.ready":[3],"history.published":[0]}`) // no dip, and no spike after it
 		require.NoError(t, srv.Shutdown(t.Context()))
 	})
+}
+
+func TestUnansweredQueriesAreNoEmptyBroker(t *testing.T) {
+	far := newFixture(t, bourse.Queue{Name: "q"})
+	far.sendMany("q", 3, bourse.Message{})
+	b, outage := brokertest.WithOutage(far.b)
+	outage.Stats.Store(true)
+	outage.Topology.Store(true)
+	near := far.on(b)
+	for _, line := range []string{"GET /overview", "GET /queues", "GET /queues/q", "GET /exchanges", "POST /queues/q/purge"} {
+		assert.GreaterOrEqual(t, near.serve(line).Code, http.StatusInternalServerError, line)
+	}
+	assert.Equal(t, 3, brokertest.Stats(t, far.b, "q").Ready)
+	assert.Equal(t, http.StatusServiceUnavailable, get(admin.Metrics(b), "/").Code)
+	var file strings.Builder
+	_, err := admin.ExportDefinitions(b, &file, "/")
+	assert.ErrorIs(t, err, brokertest.ErrUnanswered)
+	assert.Empty(t, file.String())
 }

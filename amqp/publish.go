@@ -3,6 +3,7 @@ package amqp
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"strings"
 
 	"github.com/boursemq/bourse"
@@ -145,7 +146,11 @@ func (ch *channel) readRouting(m *bourse.Message, p *frame.Properties) (changed 
 			err = addKeys(m, string(name), v)
 			hidden = hidden || string(name) == "BCC"
 		case "x-delay":
-			if x, _ := c.vhost.findExchange(m.Exchange); !x.Delayed && typeOf(x) == amqpnote.Delayed { // see upgrade.go
+			x, lookupErr := c.vhost.findExchange(m.Exchange)
+			if !errors.Is(lookupErr, bourse.ErrNoQuorum) { // That one is for an exchange that this node lacks, which the publish reports.
+				err = unlessGone(lookupErr)
+			}
+			if !x.Delayed && typeOf(x) == amqpnote.Delayed { // see upgrade.go
 				c.vhost.upgrades.done.Store(false)
 				err = setDelay(m, v)
 			}

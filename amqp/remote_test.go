@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -85,4 +86,35 @@ func TestLossOfAnExclusiveQueueIsNeverMissed(t *testing.T) {
 		brokertest.Elapse(5 * time.Second)
 		other.quiet()
 	})
+}
+
+func TestUnansweredQueriesAreNoEmptyBroker(t *testing.T) {
+	far := brokertest.Open(t, bourse.Options{}, jobs, bourse.Exchange{Name: "x"})
+	brokertest.Send(t, far, "jobs", "a", "b")
+	b, outage := brokertest.WithOutage(far)
+	outage.Stats.Store(true)
+	s := serveBroker(t, b, Options{})
+	require.EqualValues(t, connectionForced, s.dial().logIn(hello{}).Code, "the broker may be in a cluster")
+	outage.Stats.Store(false)
+	s.connect().declare(method{Queue: "own", Exclusive: true})
+	fails := func(m method) {
+		p := s.connect()
+		p.send(m)
+		p.dropped(internalError, "see its log")
+	}
+
+	outage.Stats.Store(true)
+	fails(method{ID: frame.BasicGet, Queue: "jobs", NoAck: true})
+	testenv.Until(t, func() bool { return brokertest.Stats(t, far, "jobs").Ready == 2 }, "the requeue")
+
+	outage.Topology.Store(true)
+	fails(method{ID: frame.QueueDeclare, Queue: "jobs", Passive: true})
+	fails(method{ID: frame.QueuePurge, Queue: "jobs"})
+	fails(method{ID: frame.ExchangeDeclare, Exchange: "x", Passive: true})
+	_, err := definer{s.server}.Enforce(t.Context(), "/")
+	require.ErrorIs(t, err, brokertest.ErrUnanswered)
+	v := s.server.vhostNamed("/")
+	v.sweep()
+	require.NotNil(t, v.ownerOf("own"))
+	outage.Topology.Store(false)
 }

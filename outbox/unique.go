@@ -92,6 +92,7 @@ func (t *term) noteUnique(a *attempt) error {
 			continue
 		}
 		if a.outdated != nil { // Its queue may exist, or have become one that needs notes.
+			t.health.published(false, a.outdated, t.timers.Time())
 			return a.outdated
 		}
 		a.refuseUnknown(j)

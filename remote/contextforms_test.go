@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -182,4 +183,39 @@ func TestFormsWithAContextDoWhatTheirMethodsDo(t *testing.T) {
 		brokertest.Elapse(2 * time.Second)
 		require.EqualValues(s, 5, s.stats("q").Acked, "the ack has stayed under way")
 	})
+}
+
+func TestFormsWithoutAnErrorGiveUpOnASilentServer(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		s.opts.Lease = time.Hour
+		s.start(bourse.Queue{Name: "q"})
+		c := s.failingClient("c")
+		declared := c.Declarations()
+		require.Len(s, declared, 1)
+		s.dropReplies.Store(true)
+		require.Equal(s, 5*time.Second, takes(func() { require.Empty(s, c.Stats().Queues) }))
+		_, exists := c.QueueStats("q")
+		require.False(s, exists)
+		require.Empty(s, c.Activity("q").Queues)
+		require.Empty(s, c.Consumers("q"))
+		require.Equal(s, declared, c.Declarations())
+		s.dropReplies.Store(false)
+		s.cut(false)
+	})
+}
+
+// The broker of a server may itself be a client.
+func TestAServerPassesOnThatItsBrokerDoesNotAnswer(t *testing.T) {
+	b, outage := brokertest.WithOutage(brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q"}))
+	c := remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))
+	outage.Stats.Store(true)
+	outage.Topology.Store(true)
+	fails := func(_ any, err error) { assert.ErrorContains(t, err, brokertest.ErrUnanswered.Error()) }
+	fails(c.StatsContext(ctx))
+	fails(c.QueueStatsContext(ctx, "q"))
+	fails(c.ActivityContext(ctx, "q"))
+	fails(c.ConsumersContext(ctx, "q"))
+	fails(c.DeclarationsContext(ctx))
+	fails(c.Purge(ctx, "q")) // it may be exclusive to another client
+	fails(nil, c.Delete(ctx, bourse.Queue{Name: "q"}))
 }

@@ -50,7 +50,7 @@ func TestAClientMayStartBeforeItsServer(t *testing.T) {
 		require.ErrorIs(s, err, context.DeadlineExceeded)
 		require.NotErrorIs(s, err, bourse.ErrUnknownOutcome, "it was never sent")
 		require.ErrorContains(s, err, "connection refused")
-		require.Empty(s, inspect.Stats(t, c).Queues)
+		require.Empty(s, c.Stats().Queues) //nolint:forbidigo // the empty result is what is tested
 
 		confirm := c.PublishAsync(ctx, message("q", 0))
 		s.start(bourse.Queue{Name: "q"})

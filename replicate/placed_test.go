@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/jobtest"
@@ -657,5 +659,24 @@ func testPlacedStoppedQueueRefusesPublishes(t *testing.T) {
 	until(t, "publishes are confirmed again", func() bool {
 		_, err := b.Enqueue(ctx, "q", bourse.Message{})
 		return err == nil
+	})
+}
+
+func TestAProxyWithoutHostsCannotListConsumers(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, all := placedCluster(t, 3, 3, 1)
+		c.ok(all[0].broker.PauseMoves(ctxOf(t), true))
+		c.declareAll(all[0], 1, "q")
+		hosts, proxies := hostsAndProxies(all, c.nodesOf(all[0], "q"))
+		b := proxies[0].broker
+		c.statsOf(proxies[0], "q", func(s bourse.QueueStats) bool { return !s.Stale })
+		require.Empty(t, inspect.Consumers(t, b, "q"))
+		hosts[0].stop()
+		_, err := b.ConsumersContext(ctxOf(t), "q")
+		require.ErrorIs(t, err, bourse.ErrNoQuorum)
+
+		page := httptest.NewRecorder()
+		admin.Handler(b, admin.Options{}).ServeHTTP(page, httptest.NewRequest("GET", "http://localhost/queues/q", nil))
+		require.Contains(t, page.Body.String(), `"stale"`)
 	})
 }

@@ -1,6 +1,11 @@
 package management
 
-import "github.com/boursemq/bourse/amqp/internal/view"
+import (
+	"errors"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/amqp/internal/view"
+)
 
 // consumer is an AMQP consumer with its channel.
 type consumer struct {
@@ -25,7 +30,11 @@ func (r *request) consumers(wanted func(consumer) bool) (items []item, _ error) 
 			of := queueName{ch.conn.VHost, k.Queue}
 			standby, known := standbys[of]
 			if !known {
-				standby = r.standbys(of.vhost, of.queue)
+				var err error
+				standby, err = r.standbys(of.vhost, of.queue)
+				if err != nil {
+					return nil, err
+				}
 				standbys[of] = standby
 			}
 			items = append(items, item{build: func() object { return r.consumerObject(k, standby) }})
@@ -35,20 +44,27 @@ func (r *request) consumers(wanted func(consumer) bool) (items []item, _ error) 
 }
 
 // standbys says for the ID of each subscription whether it waits. It returns nil unless the queue has a single active consumer.
-func (r *request) standbys(vhost, queue string) map[string]bool {
+func (r *request) standbys(vhost, queue string) (map[string]bool, error) {
 	v := r.handler.server.VHost(vhost)
 	if v == nil {
-		return nil
+		return nil, nil
 	}
-	if q, err := v.Broker().QueueContext(r.ctx, queue); err != nil || !q.SingleActiveConsumer {
-		return nil
+	q, err := v.Broker().QueueContext(r.ctx, queue)
+	if errors.Is(err, bourse.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil || !q.SingleActiveConsumer {
+		return nil, err
 	}
 	standby := map[string]bool{}
-	all, _ := v.Broker().ConsumersContext(r.ctx, queue) // after an error, none is known to be the active one
+	all, err := v.Broker().ConsumersContext(r.ctx, queue)
+	if err != nil && !errors.Is(err, bourse.ErrNoQuorum) { // A queue that is down has no active consumer.
+		return nil, err
+	}
 	for _, c := range all {
 		standby[c.ID] = c.Standby
 	}
-	return standby
+	return standby, nil
 }
 
 func (r *request) consumerObject(k consumer, standby map[string]bool) object {

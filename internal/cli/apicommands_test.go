@@ -32,6 +32,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -526,4 +527,17 @@ func TestRetryingJobs(t *testing.T) {
 		require.Equal(t, "1 message cancelled\n", p.ok("cancel", "q", "-waiting", "scheduled"))
 		require.Equal(t, []string{"failed"}, p.ids("q"))
 	})
+}
+
+func TestUnansweredQueriesAreNoEmptyBroker(t *testing.T) {
+	b, outage := brokertest.WithOutage(brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "jobs"}))
+	p := testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{}))}
+	p.ok("stats")
+	outage.Stats.Store(true)
+	status, out, errs := p.run("", "stats")
+	require.NotEqual(t, exitOK, status)
+	require.Empty(t, out)
+	require.NotEmpty(t, errs)
+	_, err := readAll(t.Context(), b, io.Discard)
+	require.ErrorIs(t, err, brokertest.ErrUnanswered)
 }

@@ -339,3 +339,18 @@ func TestUnsafeSettingsOfMySQL(t *testing.T) {
 		}
 	})
 }
+
+func TestUnansweredQueriesAreNoEmptyBroker(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, in *instance) {
+		b, outage := brokertest.WithOutage(clientOf(t, in.b))
+		outage.Topology.Store(true)
+		cut := in.with(b, outbox.Options{})
+		cut.commit(bourse.Message{RoutingKey: "q", ID: "own", Body: []byte("a")})
+		cut.run()
+		time.Sleep(2 * time.Minute)
+		require.Zero(t, cut.stats().Held, "the queue exists")
+		require.Contains(t, cut.log.String(), brokertest.ErrUnanswered.Error())
+		outage.Topology.Store(false)
+		require.Equal(t, []string{"a"}, in.take("q", 1))
+	})
+}
