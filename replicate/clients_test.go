@@ -64,7 +64,7 @@ func clientsOf(t *testing.T, nodes *brokers) (clients []*bourse.Broker) {
 func TestJobsThroughClients(t *testing.T) { simulate(t, testJobsThroughClients) }
 
 func testJobsThroughClients(t *testing.T) {
-	jobtest.RunInBubble(t, third(2), clientsOf(t, startGroups(t, 4))...)
+	jobtest.RunInBubble(t, clientsOf(t, startGroups(t, 4))...)
 }
 
 func TestSemanticsThroughClients(t *testing.T) { simulate(t, testSemanticsThroughClients) }

@@ -253,7 +253,7 @@ func eachPlacement(t *testing.T, test func(*testing.T, *callers)) {
 func TestJobsThroughProxies(t *testing.T) { simulate(t, testJobsThroughProxies) }
 
 func testJobsThroughProxies(t *testing.T) {
-	jobtest.RunInBubble(t, third(1), startProxies(t)...)
+	jobtest.RunInBubble(t, startProxies(t)...)
 }
 
 func TestPlacedReplicasAreInDifferentZones(t *testing.T) {

@@ -27,19 +27,14 @@ const (
 
 // Run runs all cases at the same time on brokers, which are one broker or the nodes of one cluster. Their clock must be the real one.
 func Run(t *testing.T, brokers ...*bourse.Broker) {
-	runAll(t, Share{}, func(ctx context.Context, run func(*callers)) {
+	runAll(t, func(ctx context.Context, run func(*callers)) {
 		t.Run(nameOf(run), func(t *testing.T) { runCase(ctx, t, t.Name(), run, brokers) })
 	})
 }
 
-// Share selects every Of-th case, beginning with the one at First. The zero value selects all.
-type Share struct{ First, Of int }
-
-func (s Share) has(index int) bool { return s.Of == 0 || index%s.Of == s.First }
-
-// RunInBubble is Run for a share of the cases, and without subtests, which a testing/synctest bubble does not allow.
-func RunInBubble(t *testing.T, share Share, brokers ...*bourse.Broker) {
-	runAll(t, share, func(ctx context.Context, run func(*callers)) { runCase(ctx, t, nameOf(run), run, brokers) })
+// RunInBubble is Run without subtests, which a testing/synctest bubble does not allow.
+func RunInBubble(t *testing.T, brokers ...*bourse.Broker) {
+	runAll(t, func(ctx context.Context, run func(*callers)) { runCase(ctx, t, nameOf(run), run, brokers) })
 }
 
 // nameOf returns the name of a case's function.
@@ -48,20 +43,18 @@ func nameOf(run func(*callers)) string {
 	return name[strings.LastIndex(name, ".")+1:]
 }
 
-// runAll calls start for each case of the share, concurrently. It names the cases that hang, and ends their context.
-func runAll(t *testing.T, share Share, start func(context.Context, func(*callers))) {
+// runAll calls start for each case, concurrently. It names the cases that hang, and ends their context.
+func runAll(t *testing.T, start func(context.Context, func(*callers))) {
 	ctx, stop := context.WithCancelCause(t.Context())
 	defer stop(nil)
 	running := map[string]bool{}
 	ended := make(chan string, len(cases))
-	for index, run := range cases {
-		if share.has(index) {
+	for _, run := range cases {
 			running[nameOf(run)] = true
 			go func() { // awaited below
 				defer func() { ended <- nameOf(run) }()
 				start(ctx, run)
 			}()
-		}
 	}
 	hanging := awaitCases(running, ended, stallTimeout)
 	if len(hanging) == 0 {

@@ -29,7 +29,7 @@ func amongMany(run func(*callers)) func(*testing.T) {
 			for range 1000 {
 				go func() { <-t.Context().Done() }()
 			}
-			RunInBubble(t, Share{}, brokertest.Open(t, bourse.Options{}))
+			RunInBubble(t, brokertest.Open(t, bourse.Options{}))
 		})
 	}
 }
