@@ -10,7 +10,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/otelbourse"
 	"github.com/boursemq/bourse/remote"
 )
@@ -33,9 +32,11 @@ func TestTraceCrossesConnection(t *testing.T) {
 	require.NoError(t, server.Declare(t.Context(), bourse.Queue{Name: "q"}))
 	publisher, sent := client()
 	worker, handled := client()
-	require.Len(t, inspect.Stats(t, server).Clients, 2)
+	stats, err := server.StatsContext(t.Context())
+	require.NoError(t, err)
+	require.Len(t, stats.Clients, 2)
 
-	_, err := publisher.Enqueue(t.Context(), "q", bourse.Message{})
+	_, err = publisher.Enqueue(t.Context(), "q", bourse.Message{})
 	require.NoError(t, err)
 	var inside trace.SpanContext
 	ctx, stop := context.WithCancel(t.Context())

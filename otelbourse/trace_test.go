@@ -26,7 +26,6 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/otelbourse"
 )
 
@@ -97,7 +96,8 @@ func (t *traced) work(queue string, h bourse.Handler) {
 
 func (t *traced) stats() bourse.QueueStats {
 	synctest.Wait()
-	s, _ := inspect.QueueStats(t, t.b.Broker, "q")
+	s, err := t.b.QueueStatsContext(t.Context(), "q")
+	require.NoError(t, err)
 	return s
 }
 

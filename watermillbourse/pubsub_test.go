@@ -16,7 +16,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/watermillbourse"
 )
 
@@ -50,8 +49,8 @@ func (c bubble) publish(ids ...string) {
 
 func (c bubble) stats(queue string) bourse.QueueStats {
 	synctest.Wait()
-	s, ok := inspect.QueueStats(c, c.b, queue)
-	require.True(c, ok)
+	s, err := c.b.QueueStatsContext(c.Context(), queue)
+	require.NoError(c, err)
 	return s
 }
 
@@ -158,7 +157,9 @@ func TestTopicWithoutGroup(t *testing.T) {
 	require.NoError(t, err)
 	defer b.Close()
 	require.NoError(t, watermillbourse.NewPublisher(b, watermillbourse.PublisherOptions{}).Publish("t", message.NewMessage("1", nil)))
-	require.EqualValues(t, 1, inspect.Stats(t, b).Unroutable)
+	stats, err := b.StatsContext(t.Context())
+	require.NoError(t, err)
+	require.EqualValues(t, 1, stats.Unroutable)
 
 	refusal := errors.New("refused")
 	prepare := func(from *message.Message, to *bourse.Message) error {
@@ -247,7 +248,9 @@ func TestPrunePrefixSparesTheBindings(t *testing.T) {
 			require.NoError(c, err)
 			require.Len(c, removed, bindings)
 			c.publish("1")
-			require.EqualValues(c, bindings, inspect.Stats(c, c.b).Unroutable)
+			stats, err := c.b.StatsContext(c.Context())
+			require.NoError(c, err)
+			require.EqualValues(c, bindings, stats.Unroutable)
 		})
 	}
 }

@@ -50,11 +50,11 @@ func runAll(t *testing.T, start func(context.Context, func(*callers))) {
 	running := map[string]bool{}
 	ended := make(chan string, len(cases))
 	for _, run := range cases {
-			running[nameOf(run)] = true
-			go func() { // awaited below
-				defer func() { ended <- nameOf(run) }()
-				start(ctx, run)
-			}()
+		running[nameOf(run)] = true
+		go func() { // awaited below
+			defer func() { ended <- nameOf(run) }()
+			start(ctx, run)
+		}()
 	}
 	hanging := awaitCases(running, ended, stallTimeout)
 	if len(hanging) == 0 {
