@@ -1,26 +1,13 @@
 package simulation
 
 import (
-	"encoding/json"
-	"flag"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
-	"strconv"
-	"strings"
-	"sync/atomic"
 	"testing"
+
+	"github.com/boursemq/bourse/internal/test/planted"
 )
 
 // Goal: the simulator finds the mistakes that it is there for. Method: each entry of the table is one mistake of its kind, as a
-// change to one place of the source. The package is built with that change (go test -overlay; no file here is touched), and
-// TestSim must fail in it within plantedSeeds. A place that does not exist any more is an error: the mistake must follow the code.
-
-var simPlanted = flag.Bool("sim.planted", false, "build with each planted mistake, and have TestSim find it")
-
-// plantedSeeds is within how many runs of 500 commands each mistake must be found; plantedFirst is the first of them.
-const plantedSeeds, plantedFirst = 200, 1
+// change to one place of the source. TestSim must find it within 200 runs of 500 commands each.
 
 // mistakes are the planted ones: what in file is replaced by what.
 var mistakes = []struct{ name, file, right, wrong string }{
@@ -277,9 +264,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{
 		"jitter is drawn, not computed", "internal/machine/retry.go",
-		"\treturn route.Mix64(route.Mix64(route.Mix64(uint64(id))^seq) ^ uint64(failures))\n}",
-		"\tscattered++\n\treturn route.Mix64(route.Mix64(route.Mix64(uint64(id))^seq) ^ uint64(failures) ^ scattered)\n}\n\n" +
-			"var scattered uint64",
+		"\treturn route.Mix64(route.Mix64(route.Mix64(",
+		"for drawn := range map[uint64]int{1: 0, 2: 0, 3: 0, 4: 0} { seq = seq*5 + drawn }\nreturn route.Mix64(route.Mix64(route.Mix64(",
 	},
 	{
 		"the order comes out of a map", "internal/machine/leadership.go",
@@ -288,80 +274,12 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 }
 
-// mistaken is the text of file with the mistake in it.
-func mistaken(t *testing.T, file, right, wrong string) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", "..", file))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if n := strings.Count(string(text), right); n != 1 {
-		t.Fatalf("%s holds this %d times, and not once:\n%s", file, n, right)
-	}
-	return strings.Replace(string(text), right, wrong, 1)
-}
-
-// Each mistake has its place in the code as it is now, or the suite that plants them, which takes minutes, would not run when it is asked.
-func TestMistakesCanBePlanted(t *testing.T) {
+func TestPlanted(t *testing.T) {
+	find := planted.Fails(`seed \d+: \w+: .*`, []string{"-test.run=^TestSim$", "-sim.seeds=200", "-seed=1"})
+	var all []planted.Bug
 	for _, m := range mistakes {
-		t.Run(m.name, func(t *testing.T) { mistaken(t, m.file, m.right, m.wrong) })
+		edit := planted.Edit{File: m.file, Right: m.right, Wrong: m.wrong}
+		all = append(all, planted.Bug{Name: m.name, Edits: []planted.Edit{edit}, Find: find})
 	}
-}
-
-// plant writes the changed file into a folder of its own and returns the overlay for it.
-func plant(t *testing.T, file, right, wrong string) string {
-	t.Helper()
-	text := mistaken(t, file, right, wrong)
-	root, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	planted := filepath.Join(dir, filepath.Base(file))
-	replace := map[string]string{filepath.Join(root, "..", "..", "..", filepath.FromSlash(file)): planted}
-	if err := os.WriteFile(planted, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	b, err := json.Marshal(map[string]any{"Replace": replace})
-	if err != nil {
-		t.Fatal(err)
-	}
-	overlay := filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(overlay, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return overlay
-}
-
-var simFound = regexp.MustCompile(`seed (\d+): (\w+): (.*)`)
-
-func TestSimPlanted(t *testing.T) {
-	if !*simPlanted {
-		t.Skip("a build for each mistake takes minutes: make planted")
-	}
-	var caught atomic.Int32
-	t.Cleanup(func() { // runs when all are through
-		t.Logf("%d mistakes planted, %d found", len(mistakes), caught.Load())
-	})
-	for _, m := range mistakes {
-		t.Run(m.name, func(t *testing.T) {
-			t.Parallel()
-			overlay := plant(t, m.file, m.right, m.wrong)
-			// Compiling takes longer than finding the mistake, so the optimizer is off.
-			out, err := exec.Command("go", "test", "-vet=off", "-count=1", "-gcflags=github.com/boursemq/bourse/...=-N -l -dwarf=false",
-				"-overlay", overlay, "-run", "^TestSim$",
-				"-sim.seeds", strconv.Itoa(plantedSeeds), "-seed", strconv.Itoa(plantedFirst), ".").CombinedOutput()
-			found := simFound.FindSubmatch(out)
-			switch {
-			case err == nil:
-				t.Errorf("not found in %d runs", plantedSeeds)
-			case found == nil:
-				t.Errorf("it does not run:\n%s", out)
-			default:
-				caught.Add(1)
-				seed, _ := strconv.Atoi(string(found[1]))
-				t.Logf("found in run %d by %s: %s", seed-plantedFirst+1, found[2], found[3])
-			}
-		})
-	}
+	planted.Run(t, all)
 }

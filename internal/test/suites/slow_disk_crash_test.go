@@ -8,15 +8,10 @@ package suites_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"maps"
 	"math/rand"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -27,6 +22,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/planted"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -141,8 +137,6 @@ func idsIn(b *bourse.Broker, queue string) (map[string]bool, error) {
 	return ids, err
 }
 
-var plantEarlyConfirms = flag.Bool("planted", false, "build TestCrashDuringFsync with planted bugs, which it must find")
-
 const anyLoss = "was (confirmed|delivered|settled by AckSync), and is"
 
 var earlyConfirms = []struct{ name, file, right, wrong, found string }{
@@ -160,27 +154,12 @@ var earlyConfirms = []struct{ name, file, right, wrong, found string }{
 	},
 }
 
-// Without -planted, this only checks that the bugs can still be planted.
-func TestPlantedEarlyConfirms(t *testing.T) {
-	for _, bug := range earlyConfirms {
-		t.Run(bug.name, func(t *testing.T) {
-			file, err := filepath.Abs(filepath.Join("..", "..", "..", bug.file))
-			require.NoError(t, err)
-			text, err := os.ReadFile(file)
-			require.NoError(t, err)
-			require.Equal(t, 1, strings.Count(string(text), bug.right))
-			if !*plantEarlyConfirms {
-				return
-			}
-			dir := t.TempDir()
-			changed, overlay := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json")
-			require.NoError(t, os.WriteFile(changed, []byte(strings.Replace(string(text), bug.right, bug.wrong, 1)), 0o600))
-			replace, err := json.Marshal(map[string]any{"Replace": map[string]string{file: changed}})
-			require.NoError(t, err)
-			require.NoError(t, os.WriteFile(overlay, replace, 0o600))
-			out, err := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestCrashDuringFsync$", ".").CombinedOutput()
-			require.Error(t, err, "the bug was not found")
-			require.Regexp(t, bug.found, string(out))
-		})
+func TestPlanted(t *testing.T) {
+	args := []string{"-test.run=^TestCrashDuringFsync$"}
+	var all []planted.Bug
+	for _, m := range earlyConfirms {
+		edit := planted.Edit{File: m.file, Right: m.right, Wrong: m.wrong}
+		all = append(all, planted.Bug{Name: m.name, Edits: []planted.Edit{edit}, Find: planted.Fails(m.found, args)})
 	}
+	planted.Run(t, all)
 }

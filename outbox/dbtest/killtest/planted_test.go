@@ -1,18 +1,11 @@
 package killtest
 
 import (
-	"encoding/json"
 	"flag"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/require"
+	"github.com/boursemq/bourse/internal/test/planted"
 )
-
-var planted = flag.Bool("planted", false, "build package outbox with each planted bug, and run the kill test on PostgreSQL")
 
 var bugs = []struct {
 	name, file   string
@@ -67,29 +60,15 @@ var bugs = []struct {
 	},
 }
 
-// Without -planted, this only checks that the bugs still fit the source.
 func TestPlanted(t *testing.T) {
-	for _, bug := range bugs {
-		t.Run(bug.name, func(t *testing.T) {
-			file, err := filepath.Abs(filepath.Join("..", "..", bug.file))
-			require.NoError(t, err)
-			text, err := os.ReadFile(file)
-			require.NoError(t, err)
-			require.Equal(t, 1, strings.Count(string(text), bug.right))
-			if !*planted {
-				return
-			}
-			dir := t.TempDir()
-			changed, overlay := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json")
-			require.NoError(t, os.WriteFile(changed, []byte(strings.Replace(string(text), bug.right, bug.wrong, 1)+bug.extra), 0o600))
-			replace, err := json.Marshal(map[string]any{"Replace": map[string]string{file: changed}})
-			require.NoError(t, err)
-			require.NoError(t, os.WriteFile(overlay, replace, 0o600))
-			out, err := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestOutboxUnderKills$/^server$", ".",
-				"-databases", "postgres", "-servers", flag.Lookup("servers").Value.String(),
-				"-rounds", "1", "-hang", "15s").CombinedOutput()
-			require.Error(t, err, "the bug was not found")
-			require.Regexp(t, bug.found, string(out))
-		})
+	args := []string{
+		"-test.run=^TestOutboxUnderKills$/^server$", "-databases=postgres", "-rounds=1", "-hang=15s",
+		"-servers=" + flag.Lookup("servers").Value.String(),
 	}
+	var all []planted.Bug
+	for _, m := range bugs {
+		edit := planted.Edit{File: "outbox/" + m.file, Right: m.right, Wrong: m.wrong, Declarations: m.extra}
+		all = append(all, planted.Bug{Name: m.name, Edits: []planted.Edit{edit}, Find: planted.Fails(m.found, args)})
+	}
+	planted.Run(t, all)
 }

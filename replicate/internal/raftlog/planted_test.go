@@ -1,20 +1,12 @@
 package raftlog
 
 import (
-	"encoding/json"
-	"flag"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
-	"strings"
 	"testing"
+
+	"github.com/boursemq/bourse/internal/test/planted"
 )
 
-// Goal: the tests of this package find the mistakes that lose data. Method: each is planted in a build of its own, whose tests must fail.
-// Without -planted it is only checked that each has its place in the code.
-
-var planted = flag.Bool("planted", false, "build and test the store with each mistake")
+// Goal: the tests of this package find the mistakes that lose data. Method: each is planted, and a test must fail.
 
 var mistakes = []struct{ name, file, right, wrong string }{
 	{"a step is not synced", "logdb.go", "return s.write(true, records...)", "return s.write(false, records...)"},
@@ -41,27 +33,12 @@ var mistakes = []struct{ name, file, right, wrong string }{
 }
 
 func TestPlanted(t *testing.T) {
-	found := regexp.MustCompile(`(?m)^(--- FAIL: \w+|panic: .*)`)
+	// The full sizes run only if the small ones miss the mistake.
+	find := planted.Fails(`(?m)^(--- FAIL: \w+|panic: .*)`, nil, []string{"-long"})
+	var all []planted.Bug
 	for _, m := range mistakes {
-		t.Run(m.name, func(t *testing.T) {
-			text, err := os.ReadFile(m.file)
-			must(t, err)
-			if strings.Count(string(text), m.right) != 1 {
-				t.Fatalf("%s does not hold this once: %s", m.file, m.right)
-			}
-			if !*planted {
-				return
-			}
-			wrong, overlay := filepath.Join(t.TempDir(), m.file), filepath.Join(t.TempDir(), "overlay.json")
-			must(t, os.WriteFile(wrong, []byte(strings.Replace(string(text), m.right, m.wrong, 1)), 0o600))
-			replace, err := json.Marshal(map[string]any{"Replace": map[string]string{m.file: wrong}})
-			must(t, err)
-			must(t, os.WriteFile(overlay, replace, 0o600))
-			out, err := exec.Command("go", "test", "-vet=off", "-count=1", "-failfast", "-overlay", overlay, ".", "-long").CombinedOutput()
-			if err == nil || !found.Match(out) {
-				t.Fatalf("not found:\n%s", out)
-			}
-			t.Logf("%s", found.Find(out))
-		})
+		edit := planted.Edit{File: "replicate/internal/raftlog/" + m.file, Right: m.right, Wrong: m.wrong}
+		all = append(all, planted.Bug{Name: m.name, Edits: []planted.Edit{edit}, Find: find})
 	}
+	planted.Run(t, all)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/test/planted"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
@@ -63,76 +64,74 @@ func allKindsBut(name string) (kinds []string) {
 	return kinds
 }
 
-// durableBugs are planted in one build, since each build takes a minute.
 var durableBugs = []plantedBug{
 	{
 		// The handler looks for the signal in the journal that it has read, see lookApart, and the command suspends the job without a look.
 		"the look for a signal is apart from the suspension", "internal/machine/journalcommands.go",
-		"case signalled:", "case signalled && !(ON && w.Wait > 0):",
+		"case signalled:", "case signalled && w.Wait <= 0:",
 		"single", "compact", `I31 .* has seen "time is up", but .* was accepted`,
 	},
 	{
 		"a signal is accepted after the timeout", "internal/machine/journalcommands.go",
-		"case had.Kind == model.EntryTimedOut:", "case had.Kind == model.EntryTimedOut && ON:\ncase had.Kind == model.EntryTimedOut:",
+		"case had.Kind == model.EntryTimedOut:", "case had.Kind == model.EntryTimedOut:\ncase had.Kind == model.EntryTimedOut:",
 		"single", "compact", `I31 .* has seen "time is up", but .* was accepted`,
 	},
 	{
 		"a sleep ends early", "internal/machine/journalcommands.go",
-		"q.uncount(&e)", "q.uncount(&e)\nif ON { wait -= wait / 4 }",
+		"q.uncount(&e)", "q.uncount(&e)\nwait -= wait / 4",
 		"single", "compact", `I32 .* too early`,
 	},
 	{
 		"a sleep never ends", "internal/machine/journalcommands.go",
-		"q.uncount(&e)", "q.uncount(&e)\nif ON && e.Seq == 7 { wait = time.Hour }",
+		"q.uncount(&e)", "q.uncount(&e)\nif e.Seq == 7 { wait = time.Hour }",
 		"single", "compact", `I33 .* has not ended`,
 	},
 	{
 		"a dead letter loses its entries", "internal/machine/progress.go",
-		"return model.Carried{Progress:", "if ON { j.Journal = model.NewJournal(j.Origin()) }\nreturn model.Carried{Progress:",
+		"return model.Carried{Progress:", "j.Journal = model.NewJournal(j.Origin())\nreturn model.Carried{Progress:",
 		"fixed", "kill a leader", `I30 .* again, which was committed`,
 	},
 	{
 		"a snapshot leaves the journals out", "internal/machine/journalsnapshot.go",
-		"return btree.Clone(s.all)", "if ON && s.durable { return newJournals() }\nreturn btree.Clone(s.all)",
+		"return btree.Clone(s.all)", "if s.durable { return newJournals() }\nreturn btree.Clone(s.all)",
 		"single", "stop", `I30 .* again, which was committed`,
 	},
 	{
 		"a journal is read before its fsync", "internal/embedded/replica/journals.go",
-		"if f.log.Local() == nil ||", "if ON || f.log.Local() == nil ||",
+		"if f.log.Local() == nil ||", "if true ||",
 		"single", "power cut on slow disks", `I28 .* gets .* from go, and has got .* before`,
 	},
 	{
 		"a step is confirmed without an fsync", "internal/embedded/consumer/journal.go",
-		"commandlog.DurablyEarlyEvenIfLow,", "map[bool]commandlog.Durability{false: commandlog.DurablyEarlyEvenIfLow}[ON],",
+		"commandlog.DurablyEarlyEvenIfLow,", "commandlog.Lazily,",
 		"single", "power cut on slow disks", `I30 .* again, which was committed`,
 	},
 	{
 		"a signal is confirmed without an fsync", "internal/embedded/signal.go",
-		"c := machine.Signal{", "if ON { how = commandlog.Lazily }\nc := machine.Signal{",
+		"c := machine.Signal{", "how = commandlog.Lazily\nc := machine.Signal{",
 		"single", "power cut on slow disks", `I31 .* was accepted`,
 	},
 }
 
-func TestPlantedInDurableJobs(t *testing.T) {
+func plantedInDurableJobs() []planted.Bug {
 	// lookApart changes no result by itself: a wait whose signal is known to be there needs no timeout.
-	lookApart := edit{
-		file: "durable/steps.go", right: "\tmaySuspend :=",
-		wrong: "if signalled && c.write.Kind == model.EntryAwaiting { c.write.Wait = 0 }\nmaySuspend :=",
+	lookApart := planted.Edit{
+		File: "durable/steps.go", Right: "\tmaySuspend :=",
+		Wrong: "if signalled && c.write.Kind == model.EntryAwaiting { c.write.Wait = 0 }\nmaySuspend :=",
 	}
-	program := plantSwitchable(t, durableBugs, lookApart)
-	t.Run("no bug", func(t *testing.T) {
+	all := []planted.Bug{{Name: "no bug", Edits: []planted.Edit{lookApart}, Find: func(t *testing.T, program string) {
 		_, err := launch(program, spec{SetUp: "single", Seed: 1, Faults: 4, NoFlows: true, Submitters: 8})
 		require.NoError(t, err)
-	})
-	for _, bug := range durableBugs {
-		t.Run(bug.name, func(t *testing.T) {
-			t.Setenv(plantedVariable, bug.name)
-			s := spec{SetUp: bug.setUp, Faults: 4, Kinds: []string{bug.fault}, NoFlows: true, Submitters: 8}
-			if strings.Contains(bug.name, "fsync") { // the power must fail within milliseconds
-				s.Faults = 12
-				s.Submitters = 32
-			}
-			finds(t, program, s, 60, bug.finding)
-		})
+	}}}
+	for _, b := range durableBugs {
+		s := spec{SetUp: b.setUp, Faults: 4, Kinds: []string{b.fault}, NoFlows: true, Submitters: 8}
+		if strings.Contains(b.name, "fsync") { // the power must fail within milliseconds
+			s.Faults = 12
+			s.Submitters = 32
+		}
+		bug := b.foundBy(s, 60)
+		bug.Edits = append(bug.Edits, lookApart)
+		all = append(all, bug)
 	}
+	return all
 }

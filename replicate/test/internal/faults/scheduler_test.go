@@ -6,6 +6,7 @@ import (
 	"flag"
 	"testing"
 
+	"github.com/boursemq/bourse/internal/test/planted"
 	"github.com/boursemq/bourse/replicate"
 )
 
@@ -49,27 +50,24 @@ func TestScheduler(t *testing.T) {
 	perform(t, specs...)
 }
 
-// probeBugs are planted in one build, like durableBugs.
 var probeBugs = []plantedBug{
 	{
 		name: "a newcomer is ready once it has caught up", file: "replicate/internal/disruption/report.go",
-		right: "case self.Newcomer:", wrong: "case self.Newcomer && !ON:",
+		right: "case self.Newcomer:", wrong: "case self.Newcomer && false:",
 	},
 	{
 		name: "every stop is granted", file: "replicate/internal/disruption/reserve.go",
-		right: "\tif !g.env.Joins {", wrong: "if ON { return engine.StopReservation{For: opts.For}, nil }\nif !g.env.Joins {",
+		right: "\tif !g.env.Joins {", wrong: "if true { return engine.StopReservation{For: opts.For}, nil }\nif !g.env.Joins {",
 	},
 }
 
-func TestPlantedInProbes(t *testing.T) {
-	program := plantSwitchable(t, probeBugs)
+func plantedInProbes() (all []planted.Bug) {
 	for _, bug := range probeBugs {
-		t.Run(bug.name, func(t *testing.T) {
-			t.Setenv(plantedVariable, bug.name)
-			// A pod with a name takes over so soon after its admission that an early readiness seldom shows.
-			finds(t, program, scheduled(schedulerRuns[1], 0, 8), 4, `a majority is lost: .*`)
-		})
+		bug.finding = `a majority is lost: .*`
+		// A pod with a name takes over so soon after its admission that an early readiness seldom shows.
+		all = append(all, bug.foundBy(scheduled(schedulerRuns[1], 0, 8), 4))
 	}
+	return all
 }
 
 func TestAllNodesStopInSeconds(t *testing.T) {

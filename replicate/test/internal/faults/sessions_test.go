@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/planted"
 )
 
 // Goal: running jobs outlive a deploy of their server, and nobody holds a job beyond its lease. Method: scripted runs, and planted leases
@@ -29,41 +31,37 @@ func TestAnotherBrokerIsNoticed(t *testing.T) {
 	mustPass(t, spec{SetUp: "server", Seed: 1, Scenario: "other broker"})
 }
 
-// leaseBugs are planted in one build, like durableBugs.
 var leaseBugs = []plantedBug{
 	{
 		"a client trusts its lease for too long", "remote/internal/client/lease.go",
-		"{ return s.lease * 3 / 4 }", "{ if ON { return s.lease * 3 / 2 }; return s.lease * 3 / 4 }",
+		"{ return s.lease * 3 / 4 }", "{ return s.lease * 3 / 2 }",
 		"server", "cut a client", `I34 .* with a live context`,
 	},
 	{
 		"a client behind a balancer trusts its lease a little too long", "remote/internal/client/lease.go",
-		"int64(sent+s.trustPeriod())", "int64(sent+s.trustPeriod()+map[bool]time.Duration{true: s.lease / 5}[ON])",
+		"int64(sent+s.trustPeriod())", "int64(sent+s.trustPeriod()+s.lease/5)",
 		"balanced", "lost client", `I34 .* after it was cut off`,
 	},
 	{
 		"a server waits too long for a silent client", "remote/internal/server/lease.go",
-		"left := c.Lease - c.link.Silence()", "left := c.Lease - c.link.Silence()\nif ON { left += c.Lease / 2 }",
+		"left := c.Lease - c.link.Silence()", "left := c.Lease - c.link.Silence()\nleft += c.Lease / 2",
 		"server", "lost client", `I35 .* has not come back`,
 	},
 	{
 		"a server that starts waits too long", "internal/machine/clientlease.go",
-		"\tl.keptTag = c.lastTag", "if ON { l.until += model.Instant(l.Length) }\nl.keptTag = c.lastTag",
+		"\tl.keptTag = c.lastTag", "l.until += model.Instant(l.Length)\nl.keptTag = c.lastTag",
 		"server", "lost client", `I35 .* has not come back`,
 	},
 	{
 		"a claim forgets the last delivery", "remote/internal/client/claim.go",
-		"\ta := protocol.Claiming{", "if ON && len(x.Tags) > 1 { x.Tags = x.Tags[:len(x.Tags)-1] }\na := protocol.Claiming{",
+		"\ta := protocol.Claiming{", "if len(x.Tags) > 1 { x.Tags = x.Tags[:len(x.Tags)-1] }\na := protocol.Claiming{",
 		"server", "deploy", `I36 .* has run twice`,
 	},
 }
 
-func TestPlantedInLeases(t *testing.T) {
-	program := plantSwitchable(t, leaseBugs)
+func plantedInLeases() (all []planted.Bug) {
 	for _, bug := range leaseBugs {
-		t.Run(bug.name, func(t *testing.T) {
-			t.Setenv(plantedVariable, bug.name)
-			finds(t, program, spec{SetUp: bug.setUp, Faults: 8, Kinds: []string{bug.fault}, NoFlows: true}, 10, bug.finding)
-		})
+		all = append(all, bug.foundBy(spec{SetUp: bug.setUp, Faults: 8, Kinds: []string{bug.fault}, NoFlows: true}, 10))
 	}
+	return all
 }
