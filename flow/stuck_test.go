@@ -168,7 +168,6 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 
 // Three stuck batches exceed MaxDoneBytes. Their callbacks still get all results.
 func TestStuckFlowsKeepAwaitedResults(t *testing.T) {
-	testenv.OnlyLong(t)
 	const jobs = flow.MaxDoneBytes * 2 / 5 / bourse.MaxResultBytes
 	opts, queues := bourse.Options{MemoryLimit: 64 << 20}, []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "calls"}}
 	brokertest.Bubble(t, opts, queues, func(t *testing.T, b *bourse.Broker) {

@@ -9,7 +9,6 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/jobtest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
-	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -25,7 +24,6 @@ func TestJobs(t *testing.T) {
 		jobtest.Run(t, share(t, dir), share(t, dir))
 	})
 	t.Run("served by a process that does not own the directory", func(t *testing.T) {
-		testenv.OnlyLong(t)
 		dir := t.TempDir()
 		share(t, dir)
 		jobtest.Run(t, remotetest.Dial(t, remotetest.Serve(t, share(t, dir), remote.ServerOptions{})))

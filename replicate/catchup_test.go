@@ -74,9 +74,6 @@ func TestCatchUpSendsWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	for name, off := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
 		simulateCase(t, name, func(t *testing.T) {
-			if name == "from earlier" {
-				onlyLong(t)
-			}
 			l, m := meteredBacklog(t, off...)
 			l.add(0, 3000)
 			l.has(2)

@@ -132,9 +132,8 @@ func TestTimeAfterAnOutage(t *testing.T) {
 func TestTimeAfterAReelection(t *testing.T) { simulate(t, testTimeAfterAReelection) }
 
 func testTimeAfterAReelection(t *testing.T) {
-	const outage, calm = 5 * time.Second, 21 * time.Second
-	outages := repeats(2, 6)
-	delay := time.Duration(outages)*(calm+time.Second+outage) + calm
+	const outages, outage, calm = 6, 5 * time.Second, 21 * time.Second
+	const delay = outages*(calm+time.Second+outage) + calm
 	b, ctx := startBrokersWith(t, firstStepsDown), ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
 		t.Fatal(err)

@@ -79,7 +79,6 @@ func testDemotedVotersKeepServing(t *testing.T) {
 }
 
 func TestVotesReturnToAZone(t *testing.T) {
-	onlyLong(t)
 	simulate(t, testVotesReturnToAZone)
 }
 
@@ -105,7 +104,6 @@ func testVotesReturnToAZone(t *testing.T) {
 
 // All nodes stop when the coordinator is about to commit a step of a demotion, or some time after it has.
 func TestDemotionSurvivesRestarts(t *testing.T) {
-	onlyLong(t)
 	for _, replicas := range []int{EveryNode, 3} {
 		for step := range 4 {
 			for _, delay := range []time.Duration{0, 2 * time.Millisecond, 60 * time.Millisecond} {
@@ -152,7 +150,6 @@ func testDemotionSurvivesRestart(t *testing.T, replicas, step int, delay time.Du
 }
 
 func TestAnAbsentVoterIsDemotedFirst(t *testing.T) {
-	onlyLong(t)
 	simulate(t, func(t *testing.T) {
 		c := newJoinCluster(t, 3, 3)
 		all := c.form()
@@ -234,7 +231,6 @@ func testStoppingAllNodesKeepsTheCluster(t *testing.T) {
 
 // This is what the preStop hooks of a StatefulSet do when it shrinks from five pods to three.
 func TestTwoNodesLeaveAtOnce(t *testing.T) {
-	onlyLong(t)
 	for _, replicas := range []int{EveryNode, 3, 5} {
 		for _, onStop := range []bool{false, true} {
 			simulateCase(t, fmt.Sprint(replicas, onStop), func(t *testing.T) { testTwoNodesLeaveAtOnce(t, replicas, onStop) })

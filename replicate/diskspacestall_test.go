@@ -17,7 +17,6 @@ import (
 func TestCallsAtADegradedNodeEnd(t *testing.T) { simulate(t, testCallsAtADegradedNodeEnd) }
 
 func testCallsAtADegradedNodeEnd(t *testing.T) {
-	onlyLong(t)
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	b := s.at(2)
 	s.ok(b.Declare(s.ctx, bourse.Queue{Name: "jobs"}, bourse.Queue{Name: "work"}, bourse.Queue{Name: "idle"}))

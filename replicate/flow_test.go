@@ -37,7 +37,7 @@ func flowsInBackup(t *testing.T, c *callers) {
 	defer stop()
 	c.ok(flowtest.AwaitBlocked(c.ctx, c.next()))
 	backups := map[*flowtest.Run]*bytes.Buffer{}
-	for i := range sized(repeats(2, 3), 30) { // the first surely has waiting steps, and the others are taken while events are in flight
+	for i := range sized(3, 30) { // the first surely has waiting steps, and the others are taken while events are in flight
 		var backup *bytes.Buffer
 		fork := run.Fork(dataDir(t), func() { backup = c.backup(c.next()) })
 		backups[fork] = backup

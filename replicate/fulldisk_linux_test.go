@@ -248,7 +248,6 @@ func TestFullVolumes(t *testing.T) {
 	if text := os.Getenv(volumeEnv); text != "" {
 		volumeChild(text)
 	}
-	onlyLong(t) // TestFullDisksAreDrained has the scenario on simulated disks
 	const volume = 200_000_000
 	t.Parallel()
 	t.Run("Backlog", func(t *testing.T) {

@@ -26,9 +26,6 @@ func TestLaggingReplica(t *testing.T) {
 	for name, earlier := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
 		for _, how := range []string{"plain", "TLS"} {
 			testkit.RunCase(t, name+" "+how, earlier != nil, func(t *testing.T) {
-				if how == "plain" && earlier != nil {
-					onlyLong(t)
-				}
 				c := newCluster(t)
 				c.earlier = earlier
 				c.pebble = earlier

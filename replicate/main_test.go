@@ -10,8 +10,6 @@ import (
 	"testing"
 
 	"github.com/lni/dragonboat/v4/logger"
-
-	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 var long = flag.Bool("long", false, "run all tests in their full size, with the data of the nodes on disk")
@@ -23,17 +21,6 @@ func sized(usual, full int) int {
 	}
 	return usual
 }
-
-// onlyLong skips a variant of a scenario, unless the tests have the flag -long or the build tag long. make check-all sets the tag.
-func onlyLong(t *testing.T) {
-	t.Helper()
-	if !*long {
-		testenv.OnlyLong(t)
-	}
-}
-
-// repeats returns how often a test repeats a step: usual, or full where onlyLong does not skip.
-func repeats(usual, full int) int { return sized(testenv.Size(usual, full), full) }
 
 // inMemory is a directory in memory that has room for all nodes; empty: there is none, or it is not to be used. A node that crashes within
 // this process loses nothing either way, and dozens of nodes on one disk mostly wait for each other's syncs.

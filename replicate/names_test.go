@@ -54,7 +54,6 @@ func testEmptyNodeReplacesTheMemberOfItsName(t *testing.T) {
 }
 
 func TestAddressOfANamedMemberMeansNothing(t *testing.T) {
-	onlyLong(t)
 	simulate(t, testAddressOfANamedMemberMeansNothing)
 }
 
@@ -83,7 +82,6 @@ func testAddressOfANamedMemberMeansNothing(t *testing.T) {
 }
 
 func TestSuccessorLosesItsVolumeAgainAndAgain(t *testing.T) {
-	onlyLong(t)
 	for name, replicas := range map[string]int{"placed": 3, "unplaced": EveryNode} {
 		simulateCase(t, name, func(t *testing.T) {
 			p := newPods(t)
@@ -105,7 +103,6 @@ func TestSuccessorLosesItsVolumeAgainAndAgain(t *testing.T) {
 }
 
 func TestReplacedMemberReturnsBeforeItsRemoval(t *testing.T) {
-	onlyLong(t)
 	simulate(t, testReplacedMemberReturnsBeforeItsRemoval)
 }
 
@@ -127,7 +124,6 @@ func testReplacedMemberReturnsBeforeItsRemoval(t *testing.T) {
 }
 
 func TestTwoEmptyNodesWithOneNameForm(t *testing.T) {
-	onlyLong(t)
 	simulate(t, testTwoEmptyNodesWithOneNameForm)
 }
 
@@ -144,7 +140,6 @@ func testTwoEmptyNodesWithOneNameForm(t *testing.T) {
 }
 
 func TestNamesOfMembersChange(t *testing.T) {
-	onlyLong(t)
 	simulate(t, testNamesOfMembersChange)
 }
 
@@ -182,7 +177,6 @@ func (p *pods) problemsOf(in *instance) string {
 }
 
 func TestNamesWaitForTheirFeature(t *testing.T) {
-	onlyLong(t)
 	simulate(t, testNamesWaitForTheirFeature)
 }
 

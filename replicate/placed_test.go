@@ -240,13 +240,10 @@ func startProxies(t *testing.T) []*bourse.Broker {
 	return brokersOf(all)
 }
 
-// eachPlacement runs a test on the nodes of startProxies, and in long runs also on three nodes that store every queue.
+// eachPlacement runs a test on three nodes that store every queue, and on those of startProxies.
 func eachPlacement(t *testing.T, test func(*testing.T, *callers)) {
 	t.Parallel()
-	simulateCase(t, "hosts", func(t *testing.T) {
-		onlyLong(t)
-		test(t, newCallers(t, slices.Clone(startGroups(t, 3).all)...))
-	})
+	simulateCase(t, "hosts", func(t *testing.T) { test(t, newCallers(t, slices.Clone(startGroups(t, 3).all)...)) })
 	simulateCase(t, "proxies", func(t *testing.T) { test(t, newCallers(t, startProxies(t)...)) })
 }
 
@@ -261,7 +258,6 @@ func TestPlacedReplicasAreInDifferentZones(t *testing.T) {
 }
 
 func testPlacedReplicasAreInDifferentZones(t *testing.T) {
-	onlyLong(t)
 	c, all := placedCluster(t, 6, 3, 6, "a", "b", "c")
 	queues := queueNames(6)
 	c.declareAll(all[0], 0, queues...)
@@ -298,9 +294,6 @@ func TestPlacedReplicasMoveToNewNodesAndOffLeavingOnes(t *testing.T) {
 	t.Parallel()
 	for _, replicas := range []int{1, 3} {
 		simulateCase(t, fmt.Sprint(replicas), func(t *testing.T) {
-			if replicas == 3 {
-				onlyLong(t)
-			}
 			c, all := placedCluster(t, 3, replicas, 8)
 			queues := queueNames(8)
 			c.declareAll(all[0], 0, queues...)

@@ -107,7 +107,6 @@ func testOldVolumesYieldToARestoredNode(t *testing.T) {
 }
 
 func TestOneOfTwoServingClustersStops(t *testing.T) {
-	onlyLong(t)
 	simulateCase(t, "old volumes that came back unseen", func(t *testing.T) {
 		p, old, archive := backedUp(t)
 		p.down(old...)
@@ -216,7 +215,6 @@ func testRestoreID(t *testing.T) {
 }
 
 func TestRestoreIDInARollingUpdate(t *testing.T) {
-	onlyLong(t)
 	simulate(t, testRestoreIDInARollingUpdate)
 }
 
@@ -248,7 +246,6 @@ func testRestoreIDInARollingUpdate(t *testing.T) {
 }
 
 func TestRecoverAndImportWithARestoreID(t *testing.T) {
-	onlyLong(t)
 	simulate(t, testRecoverAndImportWithARestoreID)
 }
 

@@ -73,7 +73,6 @@ func checkRounds(t *testing.T, s *slowCluster) {
 
 // With several busy groups all step workers are always in an fsync. Only the wait for the follower's own step worker is saved.
 func TestSlowDisksWithSeveralLeaders(t *testing.T) {
-	onlyLong(t)
 	onSlowDisks(t, slowSetUp{hop: nearHop, leaders: []int{0, 1, 2}}, func(t *testing.T, s *slowCluster) {
 		defer s.work(0)()
 		p := s.openLoop(100*slowFsync, 0, 1, 2)
@@ -85,7 +84,6 @@ func TestSlowDisksWithSeveralLeaders(t *testing.T) {
 // A follower with a slower disk does not slow down the callers of other nodes, although it proposes too. After a stall of any disk no
 // message is missing or stored twice, and the rounds begin again.
 func TestSlowDisksThatDiffer(t *testing.T) {
-	onlyLong(t)
 	onSlowDisks(t, slowSetUp{hop: nearHop, leaders: []int{atLeader}}, func(t *testing.T, s *slowCluster) {
 		s.extra[atOtherFollower].Store(int64(9 * slowFsync))
 		p := s.closedLoop(2, 100*slowFsync, atLeader, atOtherFollower)

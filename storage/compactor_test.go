@@ -288,9 +288,6 @@ func TestCompactionKeepsSpaceSmall(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name == "one of a hundred stays" || name == "one old record under many newer ones that are gone" {
-				testenv.OnlyLong(t)
-			}
 			fs := &MemFS{Volatile: true}
 			k := newTestOwner()
 			k.open(t, fs, segment)

@@ -134,7 +134,7 @@ func failAt(t *testing.T, seed int64, c callFault, n int, counts *faultCounts) (
 func TestEveryCallFails(t *testing.T) {
 	defer invariant.WatchLocks()()
 	counts := faultCounts{ops: map[string]int{}}
-	step := testenv.Size(7, 1) // one call of so many fails
+	step := testenv.Size(3, 1) // one call of so many fails
 	if *faultPoints >= 1000 {
 		step = 1
 	}

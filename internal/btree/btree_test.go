@@ -183,9 +183,6 @@ func testBytes[T any](t *testing.T, name string, of func(uint64) T, after func(a
 		{"in order", inOrder, 0}, {"in any order", mixed, 0}, {"in order, for long", inOrder, 2}, {"in any order, for long", mixed, 2},
 	} {
 		t.Run(name+" "+c.name, func(t *testing.T) {
-			if name != "medium" && c.pass > 0 {
-				testenv.OnlyLong(t)
-			}
 			before := heap()
 			tree := New(after)
 			for round := range c.pass + 1 {

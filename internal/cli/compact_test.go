@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: bourse compact shrinks a directory, keeps all its messages, and reports what it could not do. Method: a directory with as much
@@ -20,8 +19,7 @@ func TestCompact(t *testing.T) {
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
-	const size = 4 << 10
-	messages := testenv.Size(9000, 20_000) // more than two segments
+	const messages, size = 20_000, 4 << 10
 	body := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(body) // it cannot fail
 	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: messages})

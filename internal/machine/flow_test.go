@@ -17,7 +17,6 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -232,7 +231,6 @@ func TestAnEvictedStepEndsItsFlow(t *testing.T) {
 
 // Results beyond the limit of a flow are dropped, and ended flows beyond the limit of all are forgotten.
 func TestFlowMemoryIsBounded(t *testing.T) {
-	testenv.OnlyLong(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of steps, walked after each of as many commands")
 	}

@@ -37,7 +37,7 @@ func prepareFor(m *Machine, cmd []byte, now model.Instant) {
 
 func TestMachinePreparedLikeAtOnce(t *testing.T) {
 	var missed [2]int
-	for seed := range uint64(max(*commandsFlag/3000, 2)) {
+	for seed := range uint64(max(*commandsFlag/3000, 4)) {
 		w := newWalker(t, seed)
 		w.open(false)
 		w.declare()

@@ -135,7 +135,7 @@ func TestRateIsReached(t *testing.T) {
 		{Deliveries: 1, Per: 1, Burst: 1}, {Deliveries: model.MaxRate - 1, Per: model.MaxDelay - 1, Burst: 9},
 		{Deliveries: 1, Per: model.MaxDelay, Burst: 1},
 	}
-	for range testenv.Size(20, 90) {
+	for range 90 {
 		rates = append(rates, anyRate(rng))
 	}
 	for _, r := range rates {

@@ -277,9 +277,6 @@ func TestClockSetBackOverRuns(t *testing.T) {
 		{-2*day - time.Hour, []int{3 - 48, 3 - 24}, []int{3 - 48, 4 - 48, 5 - 48}},
 	} {
 		t.Run(row.by.String(), func(t *testing.T) {
-			if row.by == -2*time.Second || row.by == -2*time.Hour {
-				testenv.OnlyLong(t)
-			}
 			clock := newWallClock()
 			start := clock.Now()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "daily"}, bourse.Queue{Name: "hourly"},

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // deploy is a directory whose program is replaced.
@@ -119,8 +118,8 @@ func TestScheduleWaitOption(t *testing.T) {
 
 // With and without a wait, a program gets the same runs, whether it declares its schedule late or never.
 func TestScheduleWaitSkipsNoRun(t *testing.T) {
-	for i, policy := range []bourse.CatchUp{bourse.CatchUpSkip, bourse.CatchUpOne, bourse.CatchUpAll} {
-		for j, row := range []struct{ every, downtime, wait, declares time.Duration }{
+	for _, policy := range []bourse.CatchUp{bourse.CatchUpSkip, bourse.CatchUpOne, bourse.CatchUpAll} {
+		for _, row := range []struct{ every, downtime, wait, declares time.Duration }{
 			{time.Hour, time.Hour + 55*time.Second, 0, 0}, // more than a minute late only because of the wait
 			{time.Hour, time.Hour + 55*time.Second, 0, 8 * time.Second},
 			{time.Hour, time.Hour + 61*time.Second, 0, 0},
@@ -128,9 +127,6 @@ func TestScheduleWaitSkipsNoRun(t *testing.T) {
 			{time.Minute, 30 * time.Second, 5 * time.Minute, 4 * time.Minute},
 		} {
 			t.Run(fmt.Sprint(policy, row), func(t *testing.T) {
-				if (i+j)%2 == 1 {
-					testenv.OnlyLong(t)
-				}
 				s := bourse.Schedule{Name: "s", Every: row.every, CatchUp: policy, Message: bourse.Message{RoutingKey: "q"}}
 				runs := func(wait time.Duration) []any {
 					d := newDeploy(t, bourse.Options{ScheduleWait: wait}, row.downtime, s)

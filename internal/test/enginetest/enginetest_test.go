@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 // Goal: the suite accepts a correct engine, and rejects every faulty one that we could think of. Method: the reference engine must pass.
@@ -38,7 +37,6 @@ func TestMemoryAlone(t *testing.T) {
 }
 
 func TestFaultsAreCaught(t *testing.T) {
-	testenv.OnlyLong(t)
 	for f := none + 1; f < faults; f++ {
 		t.Run(f.String(), func(t *testing.T) {
 			t.Parallel()

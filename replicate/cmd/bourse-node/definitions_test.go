@@ -17,7 +17,6 @@ import (
 )
 
 func TestDefinitionsInACluster(t *testing.T) {
-	testenv.OnlyLong(t)
 	s := newSite(t, 3)
 	write := func(node, length int) string {
 		name := s.path(fmt.Sprint(node, ".json"))

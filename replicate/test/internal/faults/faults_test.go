@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/world"
 )
 
@@ -137,29 +136,25 @@ func freshSeed() uint64 {
 }
 
 func TestFixedSeeds(t *testing.T) {
-	perform(t, slices.Concat(fixedRuns, longRuns[:testenv.Size(0, len(longRuns))])...)
+	perform(t, fixedRuns...)
 }
 
-// fixedRuns has each kind of set-up of a bubble, and the cases that have once failed. The set-up "three" is in TestShortRun.
+// fixedRuns has each set-up of a bubble, and the cases that have once failed.
 var fixedRuns = []spec{
 	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
 	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1, Tenants: true},
 	{SetUp: "server", Seed: 2, Faults: 5, Full: true, Kinds: sessionFaults},
-	{SetUp: "fixed", Seed: 1, Faults: 6, Full: true},
-	{SetUp: "balanced", Seed: 1, Faults: 1, NoFlows: true, Kinds: []string{"deploy"}},
-	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1, Kinds: []string{"kill a zone", "leave"}, Duration: 2 * time.Second},
-}
-
-// longRuns are the fixed runs that need the build tag long.
-var longRuns = []spec{
-	{SetUp: "everywhere", Seed: 1, Faults: 3, Submitters: 1},
+	{SetUp: "fixed", Seed: 1, Faults: 8, Full: true},
+	{SetUp: "everywhere", Seed: 1, Faults: 4, Submitters: 1},
 	{SetUp: "three", Seed: 1, Faults: 6, Full: true},
+	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
+	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1},
 	{SetUp: "seven", Seed: 1, Faults: 3, Submitters: 1},
 }
 
 var sessionFaults = []string{"deploy", "lost client", "slow link", "expired tokens", "awaited queue"}
 
-// TestShortRun also runs under the race detector.
+// TestShortRun is for the race detector.
 func TestShortRun(t *testing.T) {
 	mustPass(t, spec{SetUp: "three", Seed: 2, Faults: 3, Full: true, Kinds: []string{"kill a leader", "cut", "stop"},
 		Duration: 2 * time.Second})
