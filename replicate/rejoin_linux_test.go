@@ -5,12 +5,12 @@ import (
 	"testing"
 )
 
-// A volume is lost in the middle of an upgrade, so the only members that can admit the node send no hello.
+// A volume is lost in the middle of an upgrade, so the only members that can admit the node run the earlier release.
 func TestClusterUpgradeWithLostVolume(t *testing.T) {
 	if *upgradeFrom == "" {
 		t.Skip("needs -upgrade COMMIT, as in make upgrade")
 	}
-	before, now := buildReleases(t)
+	before, now, _ := buildReleases(t)
 	u := &upgrading{T: t, cfgs: newCluster(t).cfgs, confirmed: map[string]bool{}, done: map[string]bool{}}
 	for node := 1; node <= 3; node++ {
 		u.start(node, before)
@@ -26,7 +26,7 @@ func TestClusterUpgradeWithLostVolume(t *testing.T) {
 		u.start(node, now)
 		u.serve(1, 2, 3)
 	}
-	u.answers(1, "version", "<nil>")
+	u.upgraded(1)
 	for node := 1; node <= 3; node++ {
 		u.answers(node, "drain", "<nil>")
 	}

@@ -13,7 +13,7 @@ func TestRollingUpgradeWithJoin(t *testing.T) {
 	if *upgradeFrom == "" {
 		t.Skip("needs -upgrade COMMIT, as in make compatible-cluster")
 	}
-	before, now := buildReleases(t)
+	before, now, _ := buildReleases(t)
 	u := &upgrading{T: t, confirmed: map[string]bool{}, done: map[string]bool{}}
 	all := []int{1, 2, 3, 4}
 	var addresses []string
@@ -45,7 +45,7 @@ func TestRollingUpgradeWithJoin(t *testing.T) {
 	}
 
 	for _, node := range all {
-		u.answers(node, "twice", "1 <nil>")
+		u.upgraded(node)
 		u.answers(node, "drain", "<nil>")
 	}
 	u.until("all confirmed messages are handled", func() bool {

@@ -3,6 +3,7 @@ package replicate
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -10,11 +11,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
@@ -56,8 +59,9 @@ func runTool(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// buildReleases returns the two binaries. Both get this module's dependencies, which the build cache has already.
-func buildReleases(t *testing.T) (before, now string) {
+// buildReleases returns the two binaries, and the features that the upgrade starts. Both binaries get this module's dependencies, which the
+// build cache has already.
+func buildReleases(t *testing.T) (before, now string, added []engine.Feature) {
 	dir, tree := t.TempDir(), *upgradeFrom
 	if !filepath.IsAbs(tree) {
 		if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", tree+"^{commit}").Run(); err != nil {
@@ -75,7 +79,20 @@ func buildReleases(t *testing.T) (before, now string) {
 		runTool(t, from, "go", "build", "-modfile", filepath.Join(modules, "go.mod"), "-ldflags=-s -w", "-o", binary,
 			filepath.Join(modules, "main.go"))
 	}
-	return before, now
+	return before, now, featuresAfter(t, tree)
+}
+
+// featuresAfter returns the features that the release in tree does not know, oldest first. Right after a release there are none.
+func featuresAfter(t *testing.T, tree string) []engine.Feature {
+	source, err := os.ReadFile(filepath.Join(tree, "engine", "features.go"))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		t.Fatal(err)
+	}
+	added := slices.DeleteFunc(engine.Features(), func(f engine.Feature) bool {
+		return f == engine.FeatureAnyNode || strings.Contains(string(source), strconv.Quote(string(f))) // any_node is older than the file
+	})
+	t.Logf("the upgrade starts the features %v", added)
+	return added
 }
 
 func (u *upgrading) ok(err error) {
@@ -221,18 +238,38 @@ func (u *upgrading) answers(node int, request, want string) {
 	}
 }
 
-// heldBack checks at a node that the members keep the cluster at the earlier rules.
-func (u *upgrading) heldBack(node int, members string) {
+// heldBack checks at a node that the members keep the cluster from starting the added features.
+func (u *upgrading) heldBack(node int, added []engine.Feature, members ...int) {
 	u.Helper()
-	u.answers(node, "version", "not upgraded or not running: "+members)
+	all := engine.Features()
+	for _, feature := range added {
+		u.answers(node, "lacking "+string(feature), fmt.Sprint(members))
+	}
+	u.answers(node, "features", fmt.Sprint(all[:len(all)-len(added)]))
+	if !slices.Contains(added, engine.FeatureJobRules) {
+		return
+	}
+	var names []string
+	for _, member := range members {
+		names = append(names, fmt.Sprint("node ", member))
+	}
+	u.answers(node, "version", "not upgraded or not running: "+strings.Join(names, ", "))
 	u.answers(node, "twice", "2 <nil>")
+}
+
+// upgraded checks at a node that the cluster has started all features.
+func (u *upgrading) upgraded(node int) {
+	u.Helper()
+	u.answers(node, "features", fmt.Sprint(engine.Features()))
+	u.answers(node, "version", "<nil>")
+	u.answers(node, "twice", "1 <nil>")
 }
 
 func TestClusterUpgrade(t *testing.T) {
 	if *upgradeFrom == "" {
 		t.Skip("needs -upgrade COMMIT, as in make upgrade")
 	}
-	before, now := buildReleases(t)
+	before, now, added := buildReleases(t)
 	u := &upgrading{T: t, cfgs: newCluster(t).cfgs, confirmed: map[string]bool{}, done: map[string]bool{}}
 	authority := testkit.NewCA(t)
 	for i := range u.cfgs {
@@ -253,14 +290,16 @@ func TestClusterUpgrade(t *testing.T) {
 		t.Logf("node %d runs the release %q", node, filepath.Base(binary))
 	}
 	swap(1, u.kill, now)
-	u.heldBack(1, "node 2, node 3")
+	u.heldBack(1, added, 2, 3)
 	swap(2, u.stop, now)
-	u.heldBack(2, "node 3")
-	u.until("node 2 reports node 3", func() bool { return u.nodes[1].said("node 3 runs an earlier release") })
+	u.heldBack(2, added, 3)
+	if len(added) > 0 {
+		u.until("node 2 reports node 3", func() bool { return u.nodes[1].said("node 3 runs an earlier release") })
+	}
 
 	swap(1, u.stop, before) // a rollback in time
 	swap(3, u.stop, now)
-	u.heldBack(3, "node 1")
+	u.heldBack(3, added, 1)
 	swap(2, u.kill, before) // also after a crash
 	swap(2, u.kill, now)
 
@@ -270,16 +309,37 @@ func TestClusterUpgrade(t *testing.T) {
 	u.start(1, now)
 	u.serve(1, 2, 3)
 	for node := 1; node <= 3; node++ {
-		u.answers(node, "version", "<nil>")
-		u.answers(node, "twice", "1 <nil>")
+		u.upgraded(node)
 	}
 
-	// A rollback that comes too late. The earlier release cannot read the directory, and does it no harm.
+	if len(added) > 0 {
+		u.rollBackTooLate(before, now)
+	}
+
+	for node := 1; node <= 3; node++ {
+		u.answers(node, "drain", "<nil>")
+	}
+	u.until("all confirmed messages are handled", func() bool {
+		for id := range u.confirmed {
+			if !u.done[id] {
+				return false
+			}
+		}
+		t.Logf("%d messages were confirmed, and none is lost", len(u.confirmed))
+		return true
+	})
+}
+
+// rollBackTooLate starts node 1 with the earlier release after the new features have started. It needs the copy of the node's directory.
+func (u *upgrading) rollBackTooLate(before, now string) {
+	dir := u.cfgs[0].Dir
+
+	// The earlier release cannot read the directory, and does it no harm.
 	u.stop(1)
 	old := u.start(1, before)
 	old.leaves = true
 	u.until("the earlier release gives up", old.hasEnded)
-	t.Logf("the earlier release ends with: %q", slices.DeleteFunc(slices.Clone(old.lines), func(line string) bool {
+	u.Logf("the earlier release ends with: %q", slices.DeleteFunc(slices.Clone(old.lines), func(line string) bool {
 		return !strings.HasPrefix(line, "panic") && !strings.HasPrefix(line, "fatal")
 	}))
 
@@ -296,23 +356,10 @@ func TestClusterUpgrade(t *testing.T) {
 	u.answers(2, "twice", "1 <nil>")
 	u.kill(1)
 	if old.confirmed+old.done > 0 {
-		t.Errorf("the refused node has confirmed %d messages, and handled %d", old.confirmed, old.done)
+		u.Errorf("the refused node has confirmed %d messages, and handled %d", old.confirmed, old.done)
 	}
 	u.ok(os.RemoveAll(dir))
 	u.ok(os.Rename(dir+".now", dir))
 	u.start(1, now)
 	u.serve(1, 2, 3)
-
-	for node := 1; node <= 3; node++ {
-		u.answers(node, "drain", "<nil>")
-	}
-	u.until("all confirmed messages are handled", func() bool {
-		for id := range u.confirmed {
-			if !u.done[id] {
-				return false
-			}
-		}
-		t.Logf("%d messages were confirmed, and none is lost", len(u.confirmed))
-		return true
-	})
 }

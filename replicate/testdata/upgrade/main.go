@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"os"
 	"reflect"
+	"strings"
 	"sync"
 	"time"
 
@@ -59,7 +60,14 @@ func main() {
 		}
 	})
 	for requests := bufio.NewScanner(os.Stdin); requests.Scan(); {
-		switch requests.Text() {
+		request, argument, _ := strings.Cut(requests.Text(), " ")
+		switch request {
+		case "features": // This and the next two use reflection, because the oldest release lacks the names.
+			fmt.Println("answer", reflect.ValueOf(node).MethodByName("Features").Call(nil)[0])
+		case "lacking":
+			lacking := reflect.ValueOf(node).MethodByName("Lacking")
+			feature := reflect.ValueOf(argument).Convert(lacking.Type().In(0))
+			fmt.Println("answer", lacking.Call([]reflect.Value{feature})[0])
 		case "version":
 			var opts bourse.ReconcileOptions
 			reflect.ValueOf(&opts).Elem().FieldByName("Version").SetUint(1)
