@@ -35,3 +35,9 @@ jobs:
       - name: Let git read a checkout that another user owns
         run: git config --global --add safe.directory '*'
       - run: .ci/run
+      - name: Keep the whole output of failed steps
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs
+          path: /tmp/bourse-ci-*.log

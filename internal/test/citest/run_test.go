@@ -106,7 +106,7 @@ func (r repository) run(special answers, command string) (output string, err err
 	cmd := exec.Command("bash", "-c", command)
 	cmd.Dir = r.dir
 	cmd.Env = append(os.Environ(), "GOPROXY="+proxy.URL, "GONOPROXY=none", "GOSUMDB=off", "GOWORK=off", "GOTOOLCHAIN=local",
-		"GOMODCACHE="+r.TempDir(), "GOFLAGS=-modcacherw", "GIT_CONFIG_GLOBAL="+os.DevNull, "KEEP_GOING=")
+		"GOMODCACHE="+r.TempDir(), "GOFLAGS=-modcacherw", "GIT_CONFIG_GLOBAL="+os.DevNull, "KEEP_GOING=", "TMPDIR="+r.TempDir())
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -189,15 +189,21 @@ func (r repository) check(before string, cases []scriptCase) {
 
 func TestScheduler(t *testing.T) {
 	newRepository(t).check(prelude, []scriptCase{
-		{"the steps of a lane run at once", `mkfifo pipe; step a cpu - - "" cat pipe; step b cpu - - "" cp go.mod pipe; run_steps`, false,
+		{"the steps of a lane run at once", `mkfifo pipe; step a cpu - "" cat pipe; step b cpu - "" cp go.mod pipe; run_steps`, false,
 			"2 steps passed"},
-		{"a step waits for the one that it follows", `step a cpu - - "" true; step b wait - - a true; run_steps`, false,
+		{"a step waits for the one that it follows", `step a cpu - "" true; step b wait - a true; run_steps`, false,
 			`a: passed.*\n=== b: started`},
-		{"a step ends at its first failing command", `f() { false; true; }; step a cpu - - "" f; step b cpu - - a true; run_steps`, true,
+		{"a step ends at its first failing command", `f() { false; true; }; step a cpu - "" f; step b cpu - a true; run_steps`, true,
 			"not started: b\n=== FAILED: a"},
-		{"only a download can be refused", `step a cpu - - "" exit 75; run_steps`, true, "FAILED: a"},
-		{"a step needs each of its modules", `step get wait - m "" exit 75; download_of[m]=get; step a cpu - "l m" "" false; run_steps a`,
+		{"only a download can be refused", `step a cpu - "" exit 75; run_steps`, true, "FAILED: a"},
+		{"a step needs each of its modules", `step get wait m "" exit 75; download_of[m]=get; step a cpu "l m" "" false; run_steps a`,
 			false, "NOT RUN.*: get a\n$"},
-		{"an unknown step is an error", `step a cpu - - "" true; run_steps a b`, true, "there is no step b"},
+		{"the times are listed", `step a cpu - "" true; run_steps`, false, `CPU s  step\n( +\d+){3}  a\n( +\d+){2}  total\n`},
+		{"a long output is cut to its first failure",
+			`f() { seq 1000; echo "panic: first"; seq 200000; echo "panic: second"; false; }; step a cpu - "" f; run_steps`, true,
+			`\[975 lines left out\]\n(\d+\n){25}panic: first\n(\d+\n){74}\[199907 lines left out\]\n(\d+\n){19}panic: second\n`},
+		{"all of it is kept", `f() { seq 5000; false; }; step a/b cpu - "" f; (run_steps) || cat $TMPDIR/bourse-ci-*.log | wc -l`, false,
+			`\n75\n\[4905 lines left out\]\n(?s:.*)FAILED: a/b\n5000\n$`},
+		{"an unknown step is an error", `step a cpu - "" true; run_steps a b`, true, "there is no step b"},
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -21,6 +22,19 @@ func TestAreas(t *testing.T) {
 		{"all areas", ".ci/check-all", false, "^admin/browser .* cluster/race .* storage/power\n$"},
 		{"an unknown area", ".ci/check-all fuzz clusters", true, "^check-all: .* clusters; the areas are admin amqp cluster .*\n$"},
 	})
+}
+
+func TestTheScheduledWorkflowHasAllAreas(t *testing.T) {
+	workflow, err := os.ReadFile("../../../.github/workflows/check-all.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	areas := regexp.MustCompile(`area: \[(.*)\]`).FindSubmatch(workflow)
+	if areas == nil {
+		t.Fatal("the workflow lists no areas")
+	}
+	want := "the areas are " + strings.ReplaceAll(string(areas[1]), ",", "") + "\n$"
+	newRepository(t).check("", []scriptCase{{"the areas of the workflow", ".ci/check-all unknown", true, want}})
 }
 
 // The larger tiers run rarely, so a target that is missing would be noticed late.

@@ -6,7 +6,6 @@
 //	make kill KILLS=20000
 //
 //	make kill     a process is killed at any moment: nothing confirmed is lost, nothing settled comes back
-//	make flows    the same for random flows: no step starts early, is released twice or is left waiting
 //	make power    the same when the power of a real disk is cut; needs root
 //	make full     a disk fills up: publishes are refused with a typed error, and resume once there is space; needs root
 //	make crash    the same as kill, for power cuts at each write and fsync, in memory
