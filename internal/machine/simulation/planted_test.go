@@ -193,7 +193,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{
 		"a replayed message is in both queues", "internal/machine/editmessage.go",
 		"\treturn res, q.replayed(e, where, out)",
-		"\tq.putBack(p, e)\n\treturn res, out",
+		"\t_ = where\n\tq.putBack(p, e)\n\treturn res, out",
 	},
 	{
 		"an id is remembered for too long", "internal/machine/dedupindex.go",
@@ -203,7 +203,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{
 		"a duplicate is taken", "internal/machine/dedupindex.go",
 		"\tq.Count.Duplicates++\n",
-		"\tq.Count.Duplicates++\n\tif a.Priority == 0 {\n\t\treturn false, 0, out\n\t}\n",
+		"\tq.Count.Duplicates++\n\tif in.Priority == 0 {\n\t\treturn false, 0, out\n\t}\n",
 	},
 	{"a snapshot forgets ids", "internal/machine/dedupindex.go", "\t\tx.add(id, limit)\n\t\tlast = id\n", "\t\tlast = id\n"},
 	{
