@@ -12,7 +12,7 @@ func TestByteLimitWaitsForTheLastMember(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		_, c, upgrade := startWithout(t, engine.FeatureTaggedState)
 		c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r})
-		c.put(to(c.q), "a", "b", "c")
+		c.put(to(c.q), "a b c")
 		limited := bourse.Queue{Name: c.r, StrictLimits: true, MaxBytes: 10, Overflow: bourse.DropHead}
 		c.ok(c.next().Update(c.ctx, limited))
 		limited.Name = c.q
