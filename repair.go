@@ -67,7 +67,7 @@ func (l RepairLoss) String() string {
 // Single-bit errors are corrected. Unreadable messages are removed and listed in Losses. Beyond that, Repair prefers duplicates to loss:
 //
 //   - Acks that follow the corruption cannot be attributed, so their messages are redelivered (Repeats). Messages that were purged or
-//     cancelled there, or refused at a limit or as duplicates, may reappear too.
+//     cancelled there, or refused at a limit or as duplicates, may reappear too. They cause no eviction.
 //   - Steps of flows that were running at the corruption run again, because the steps that they added may be lost.
 //   - If the latest checkpoint is lost, together with the contents of reused segments, all messages still in the log are redelivered.
 //   - Messages whose queue is unknown, or whose queue's declaration is lost, go to ParkingQueue.

@@ -114,7 +114,7 @@
 //   - downtime.go: the order of timers that are late, and which queues a late message may reach
 //   - pacing.go: bounds on the work of one command, and which queue a tick serves next
 //   - memoryaccounting.go, pinnedmemory.go: what counts against Options.MemoryLimit; the part of it that consumers cannot free
-//   - repair.go: applying a log with missing commands, for Repair
+//   - repair.go, repairlimits.go: applying a log with missing commands, for Repair; keeping its result from being evicted
 //   - trees.go, invariants.go: the constructors of the B-trees; consistency checks for tests
 //   - compat.go: names that released versions of other modules use
 //   - doc.go: this overview

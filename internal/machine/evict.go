@@ -133,7 +133,7 @@ func (q *Queue) endEviction() {
 // mustEvict reports whether q is above its limits. The last message is never evicted, even if it alone exceeds them. Strict limits
 // are left to evictExcess.
 func (q *Queue) mustEvict() bool {
-	messages, bytes := q.Length()
+	messages, bytes := q.lengthForEviction()
 	return !q.salvaging && !q.Def.StrictLimits && messages > 1 && q.Def.Exceeds(messages, bytes)
 }
 

@@ -92,6 +92,7 @@ type Queue struct {
 	sawUnsent                bool   // a delivery was undone, which is an exception to invariant 12; not part of the state
 	memory                   trackedMemory
 	eviction                 eviction
+	repaired                 repairedBacklog
 	share, work              int             // the present command's budget and its use, see pace.share; not part of the state
 	prepared                 preparations    // not part of the state
 	activity                 pendingActivity // not part of the state

@@ -34,6 +34,7 @@ var sections = []section{
 	{8, (*Queue).hasLeases, (*Queue).viewLeases, (*Machine).decodeLeases},
 	{9, (*Queue).hasOverheads, (*Queue).viewOverheads, (*Machine).decodeOverheads},
 	{10, (*Queue).hasControls, (*Queue).viewControls, (*Machine).decodeControls},
+	{11, (*Queue).hasRepaired, (*Queue).viewRepaired, (*Machine).decodeRepaired},
 }
 
 // hasSectionFrom reports whether q has a section with that tag or a higher one.

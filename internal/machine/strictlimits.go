@@ -9,7 +9,7 @@ import (
 // excess returns the message to evict if q has strict limits and is above them. Messages that a paced machine has yet to deliver need no
 // room.
 func (q *Queue) excess() (model.Position, bool) {
-	if !q.Def.StrictLimits || !q.Def.Evicts() || q.salvaging || !q.Def.Exceeds(q.Length()) || q.share > 0 && q.canDeliver() {
+	if !q.Def.StrictLimits || !q.Def.Evicts() || q.salvaging || !q.Def.Exceeds(q.lengthForEviction()) || q.share > 0 && q.canDeliver() {
 		return model.Position{}, false
 	}
 	return q.victim()

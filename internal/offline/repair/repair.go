@@ -158,6 +158,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 	if err := r.discard(ctx, s, log); err != nil {
 		return err
 	}
+	s.Finish()
 	log.Poke()
 	select {
 	case mark := <-marks:

@@ -744,3 +744,32 @@ func TestRepairWithoutDescriptors(t *testing.T) {
 		require.ElementsMatch(t, want, wholeIn(t, disk, "repaired")["jobs"], "open %d", n)
 	}
 }
+
+// The acked messages that Repair brings back evict no message that was never delivered. Later the limit holds again.
+func TestRepairEvictsNothingForItsRepeats(t *testing.T) {
+	for _, strict := range []bool{false, true} {
+		fs := new(storage.MemFS)
+		q := bourse.Queue{Name: "q", Priorities: 2, MaxMessages: 3, Overflow: bourse.DropHead, StrictLimits: strict}
+		b := open(t, bourse.Options{Engine: onFS(t, fs)}, q, bourse.Queue{Name: "other", Priorities: 2})
+		send(t, b, "other", "first half, second half")
+		send(t, b, "q", "waits")
+		for range 5 {
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 1, Body: []byte("acked")}))
+			d, err := b.Get(ctx, "q")
+			require.NoError(t, err)
+			require.NoError(t, d.AckSync(ctx))
+		}
+		fs = crashed(fs)
+		flip(t, fs, "first half")
+		flip(t, fs, "second half")
+		_, err := repaired(fs)
+		require.NoError(t, err)
+		require.Len(t, wholeIn(t, fs, "the first start")["q"], 6)
+
+		b = open(t, bourse.Options{Engine: onFS(t, fs)})
+		send(t, b, "q", "new")
+		require.Equal(t, []string{"acked", "acked", "acked", "acked", "acked", "waits", "new"}, brokertest.Drain(t, b, "q"))
+		send(t, b, "q", "1", "2", "3", "4")
+		require.Equal(t, []string{"2", "3", "4"}, brokertest.Drain(t, b, "q"))
+	}
+}
