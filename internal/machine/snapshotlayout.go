@@ -31,6 +31,10 @@ func (m *Machine) layout() layout {
 	if m.rules >= RulesTaggedState {
 		return taggedLayout
 	}
+	// A Raft group may get a tagged setting before it gets the rules, and has no topology whose version would announce that.
+	if !m.Role.Declares() && slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.Def.HasTagged() }) {
+		return taggedLayout
+	}
 	return m.lowestLayout()
 }
 
