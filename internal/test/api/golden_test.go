@@ -352,7 +352,7 @@ func TestNewerVersionRefused(t *testing.T) {
 					at += n
 				}
 				require.Equal(t, byte(1), b[at])
-				b[at] = 5 // 2 to 4 are those of the features amqp, amqp_parity and tenants
+				b[at] = 6 // 2 to 5 are those of the features amqp, amqp_parity, tenants and tagged_state
 			})
 		}},
 	}
