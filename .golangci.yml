@@ -43,6 +43,7 @@ linters:
       default-signifies-exhaustive: false # default is for values that cannot be; it hides forgotten ones
     forbidigo:
       analyze-types: true
+      exclude-godoc-examples: false # users copy them
       forbid:
         - pattern: ^time\.(Now|Sleep|After|NewTimer|AfterFunc|Tick|NewTicker|Since|Until)$
           pkg: ^time$
