@@ -22,7 +22,7 @@ func (p *planner) balance() {
 }
 
 // movable reports whether a group may move for balance alone.
-func (g *group) movable() bool { return !g.busy && !g.Kept && !g.coolingDown && g.up() == len(g.on) }
+func (g *group) movable() bool { return !g.busy && !g.coolingDown && g.up() == len(g.on) }
 
 // mayTake reports whether n may take the replica of a group from another node, if the only reason is balance.
 func (n *node) mayTake(g *group, from *node) bool {

@@ -1,9 +1,11 @@
-// Package placement decides which nodes hold the replicas of each Raft group, and which group holds a new queue. It has no I/O, clock,
-// goroutine or state: each answer follows from a [View], so any node can continue after a crash. It computes with floats, whose rounding
-// may differ between CPUs. So one node asks it and logs the answer; a state machine must not call it.
+// Package placement decides which nodes hold the replicas of each Raft group. It has no I/O, clock, goroutine or state: each answer
+// follows from a [View], so any node can continue after a crash. It computes with floats, whose rounding may differ between CPUs. So one
+// node asks it and logs the answer; a state machine must not call it.
 //
-// [View.Assign] places new queues and groups, [View.Plan] returns the next moves, and [View.Voters] chooses the voters of the metadata
-// group.
+// [View.Founders] chooses the nodes of new groups, and [View.Plan] returns the next moves. Package layout calls both.
+//
+// Two related choices are made elsewhere. The metadata group assigns a new queue to a group when it applies the declaration, with
+// Topology.AssignGroups of package topology, which knows nothing of nodes. Package membership chooses the voters of the metadata group.
 //
 // # Rules
 //
@@ -35,6 +37,4 @@
 //   - balance.go: the moves that even out the nodes
 //   - shards.go: the moves that spread the shards of a queue
 //   - founders.go: the nodes of new groups
-//   - assign.go: the groups of new queues
-//   - voters.go: the voters of the metadata group
 package placement

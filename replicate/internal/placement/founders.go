@@ -29,3 +29,15 @@ func (v View) Founders(groups ...Group) ([][]uint64, error) {
 	}
 	return all, nil
 }
+
+// typicalSize returns what a new group is expected to put on a node: the mean of the other groups. A new group is still empty, but with a
+// size of zero it would simply go to the nodes with the fewest replicas.
+func (w *workingCopy) typicalSize() amounts {
+	size := amounts{count: 1}
+	for _, g := range w.groups {
+		for _, r := range measured {
+			size[r] += g.size[r] / float64(len(w.groups))
+		}
+	}
+	return size
+}

@@ -54,11 +54,8 @@ func (w *workingCopy) fairShares() (fair [MaxNodes]amounts) {
 	totals := make([]amounts, len(w.nodes)+1) // of one replica of each group, by the number of replicas
 	for _, g := range w.groups {
 		replicas := g.Want
-		switch {
-		case !g.majority:
+		if !g.majority {
 			replicas = g.count(func(n *node) bool { return !n.departs })
-		case g.Kept:
-			replicas = max(replicas, len(g.on))
 		}
 		for r, size := range g.size {
 			totals[min(replicas, len(w.nodes))][r] += size

@@ -32,7 +32,6 @@ func cluster(zones string, groups ...Group) View {
 
 func on(want int, nodes ...uint64) Group { return Group{Want: want, Replicas: nodes} }
 
-func (g Group) kept() Group                  { g.Kept = true; return g }
 func (g Group) loaded(load float64) Group    { g.Load = load; return g }
 func (g Group) storing(bytes int64) Group    { g.Bytes = bytes; return g }
 func (g Group) moving(m Move) Group          { g.Move = m; return g }
@@ -74,7 +73,7 @@ func TestPlan(t *testing.T) {
 	three, rebuild, reduce := on(3, 1, 2, 3), Move{1, 1, 4, Rebuild}, Move{1, 4, 0, Reduce}
 	// Node 1 has 1.6 times the mean, and each node has its share of replicas.
 	uneven := func(first, second Group) View {
-		return cluster("--", first, second, on(1, 1).loaded(1000).kept(), on(1, 2).loaded(500), on(1, 2), on(1, 2))
+		return cluster("--", first, second, on(1, 1).loaded(1000).movedAt(now), on(1, 2).loaded(500), on(1, 2), on(1, 2))
 	}
 	hot, warm := on(1, 1).loaded(700), on(1, 1).loaded(300)
 	for name, c := range map[string]struct {
@@ -114,11 +113,6 @@ func TestPlan(t *testing.T) {
 		"a copy in flight takes room": {
 			cluster("----", three.storing(gib).moving(rebuild), three.storing(gib)).lost(1).free(2*gib, 4), Plan{NoNode: []uint64{2}},
 		},
-
-		"kept: not balanced":      {cluster("aaabc", on(1, 1, 2, 3).loaded(1000).kept().times(20)...), Plan{}},
-		"kept: keeps its size":    {cluster("----", on(1, 1, 2, 3).kept()).lost(1), starts(rebuild)},
-		"kept: lets a node leave": {cluster("----", on(3, 1, 2, 3, 4).kept()).leaving(1), starts(Move{1, 1, 0, Drain})},
-		"kept: raised":            {cluster("----", on(5, 1, 2, 3).kept()), starts(Move{1, 0, 4, Raise})},
 
 		"in flight":                {cluster("-----", three.moving(rebuild)).lost(1), Plan{}},
 		"its target went away":     {cluster("-----", three.moving(rebuild)).lost(1).restarting(4), Plan{Cancel: []Move{rebuild}}},
@@ -201,10 +195,11 @@ func TestBalancingLeavesSlotsForRepairs(t *testing.T) {
 	}
 }
 
-// The load swings between two nodes, far enough to take either over the limit if the one group in between were on it. No group rests, so
-// only the hysteresis keeps that group from following.
+// The load swings between two nodes, far enough to take either over the limit if the one group in between were on it. That group has no
+// cooldown, so only the hysteresis keeps it from following.
 func TestSwingingLoadMovesNothingBack(t *testing.T) {
-	v := cluster("---", on(1, 1).loaded(200), on(1, 1).kept(), on(1, 2).kept(), on(1, 3).loaded(350).kept()).free(0, 3)
+	pinned := func(node uint64) Group { return on(1, node).movedAt(now) }
+	v := cluster("---", on(1, 1).loaded(200), pinned(1), pinned(2), pinned(3).loaded(350)).free(0, 3)
 	moves := 0
 	for i := range 10 {
 		v.Groups[1+i%2].Load = 1300
@@ -219,9 +214,8 @@ func TestSwingingLoadMovesNothingBack(t *testing.T) {
 func TestAnswersDependOnlyOnTheView(t *testing.T) {
 	answers := func(v View) []any {
 		plan, _ := v.Plan()
-		homes, _ := v.Assign(Queue{3, 7, 1000}, Queue{5, 1, 2000})
-		voters, _ := v.Voters([]uint64{1, 2, 3}, 5)
-		return []any{plan, homes, voters}
+		founders, _ := v.Founders(append(on(3).shardOf(1000).times(7), on(5))...)
+		return []any{plan, founders}
 	}
 	for _, loaded := range []float64{0, 1} { // without load nearly every choice is a tie
 		w := newWorld(t, 1, 12, 3)

@@ -22,13 +22,9 @@ func (w *workingCopy) needOf(g *group) (need, bool) {
 		if from.Leaving {
 			reason = Drain
 		}
-		// A kept group keeps its number of replicas, unless that would stop a node from leaving.
-		drops := g.survivesRemoval(from) && (!g.Kept || from.Leaving && w.destination(g, from) == nil)
-		return need{g, reason, from, !drops}, true
+		return need{g, reason, from, !g.survivesRemoval(from)}, true
 	case len(g.on) < g.Want:
 		return need{g, Raise, nil, true}, true
-	case g.Kept:
-		return need{}, false
 	case len(g.on) > g.Want:
 		return need{g, Reduce, w.dispensable(g), false}, true
 	}

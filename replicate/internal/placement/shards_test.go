@@ -16,7 +16,7 @@ func TestShardsStaySpread(t *testing.T) {
 			t.Run(fmt.Sprintf("%d older groups, %d nodes", before, nodes), func(t *testing.T) {
 				w := newWorld(t, 1, 3, 3)
 				for i := range shards + others {
-					g := &simGroup{Group: Group{ID: uint64(i + 2), Want: 3, Replicas: []uint64{1, 2, 3}, Queues: 1}}
+					g := &simGroup{Group: Group{ID: uint64(i + 2), Want: 3, Replicas: []uint64{1, 2, 3}}}
 					if i >= before && i < before+shards {
 						g.ShardsOf = []uint64{1}
 					}

@@ -9,25 +9,18 @@ import (
 	"time"
 )
 
-const (
-	// MaxNodes limits View.Nodes.
-	MaxNodes = 64
-	// MaxGroups is the number of groups beyond which Assign creates none.
-	MaxGroups = 1024
-)
+// MaxNodes limits View.Nodes.
+const MaxNodes = 64
 
-// Errors of the methods of View.
-var (
-	ErrInvalid     = errors.New("invalid input")
-	ErrTooFewNodes = errors.New("too few nodes")
-)
+// ErrInvalid is the error of the methods of View.
+var ErrInvalid = errors.New("invalid input")
 
 // View is the cluster at one moment. Its methods neither modify nor keep it, and may be called concurrently. The order of its slices does
 // not affect any result. Each method returns ErrInvalid for a view that breaks a rule stated at a field.
 type View struct {
 	Now    time.Time
 	Nodes  []Node
-	Groups []Group // without the metadata group; see Voters
+	Groups []Group // without the metadata group
 	Paused bool    // no move starts, not even a rebuild; moves in flight go on
 	Policy Policy
 }
@@ -49,16 +42,14 @@ type Group struct {
 	ID       uint64   // unique, not 0
 	Want     int      // the highest Replicas of its queues; at least 1
 	Replicas []uint64 // the nodes that vote, each once; a node that is not in the view counts as lost
-	Kept     bool     // it predates placement: it is repaired and raised to Want, but not reduced, separated or balanced
 
 	Move    Move      // in flight, from its start until its last step is done; the zero value: none
 	MovedAt time.Time // when its last move ended
 
 	ShardsOf []uint64 // the ids of the sharded queues that have a shard here, once for each shard
 
-	Queues int     // for Assign
-	Bytes  int64   // of one replica; not negative
-	Load   float64 // commands a second, averaged over a minute or more; finite and not negative
+	Bytes int64   // of one replica; not negative
+	Load  float64 // commands a second, averaged over a minute or more; finite and not negative
 }
 
 // Policy holds the settings. A field that is zero has its default, and only RebuildAfter may be negative.
@@ -67,20 +58,18 @@ type Policy struct {
 	Cooldown     time.Duration // how long balancing skips a group that has moved, and a node to which moves fail; default 10 minutes
 	NodeMoves    int           // moves in flight from and to one node; default 2
 	ClusterMoves int           // moves in flight in all; default 8
-	Groups       int           // once there are this many groups, new queues share them; default DefaultGroups
 }
 
 // DefaultGroups returns the number of groups for a cluster of so many nodes. With three replicas a node has 24 groups: enough to balance
 // in steps of 4%, and fewer than the 32 of a small cluster, so that an idle node costs no more in a large one.
 func DefaultGroups(nodes int) int { return max(32, 8*min(nodes, MaxNodes)) }
 
-func (p Policy) withDefaults(nodes int) Policy {
+func (p Policy) withDefaults() Policy {
 	return Policy{
 		RebuildAfter: cmp.Or(p.RebuildAfter, 10*time.Minute),
 		Cooldown:     cmp.Or(p.Cooldown, 10*time.Minute),
 		NodeMoves:    cmp.Or(p.NodeMoves, 2),
 		ClusterMoves: cmp.Or(p.ClusterMoves, 8),
-		Groups:       cmp.Or(p.Groups, DefaultGroups(nodes)),
 	}
 }
 
@@ -89,7 +78,7 @@ func invalid(format string, args ...any) error {
 }
 
 func (v View) validate() error {
-	if p := v.Policy; p.Cooldown < 0 || p.NodeMoves < 0 || p.ClusterMoves < 0 || p.Groups < 0 {
+	if p := v.Policy; p.Cooldown < 0 || p.NodeMoves < 0 || p.ClusterMoves < 0 {
 		return invalid("a negative setting in %+v", p)
 	}
 	if len(v.Nodes) > MaxNodes {
@@ -116,8 +105,8 @@ func (v View) validate() error {
 			return invalid("group %d wants %d replicas", g.ID, g.Want)
 		case !distinct(ids):
 			return invalid("group %d has the replicas %v", g.ID, g.Replicas)
-		case g.Queues < 0 || g.Bytes < 0 || g.Load < 0 || math.IsNaN(g.Load) || math.IsInf(g.Load, 0):
-			return invalid("group %d has %d queues, %d bytes and load %v", g.ID, g.Queues, g.Bytes, g.Load)
+		case g.Bytes < 0 || g.Load < 0 || math.IsNaN(g.Load) || math.IsInf(g.Load, 0):
+			return invalid("group %d has %d bytes and load %v", g.ID, g.Bytes, g.Load)
 		case g.Move != Move{} && (g.Move.Group != g.ID || g.Move.From == g.Move.To):
 			return invalid("group %d has the move %#v", g.ID, g.Move)
 		}

@@ -65,7 +65,7 @@ func (v View) workingCopy() (*workingCopy, error) {
 	if err := v.validate(); err != nil {
 		return nil, err
 	}
-	w := &workingCopy{Policy: v.Policy.withDefaults(len(v.Nodes)), byID: make(map[uint64]*node, len(v.Nodes)), shards: map[uint64]int{}}
+	w := &workingCopy{Policy: v.Policy.withDefaults(), byID: make(map[uint64]*node, len(v.Nodes)), shards: map[uint64]int{}}
 	nodes := slices.SortedFunc(slices.Values(v.Nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	for i, in := range nodes {
 		n := &node{Node: in, zone: i, up: in.AwaySince.IsZero(), free: float64(max(in.FreeBytes, 0))}

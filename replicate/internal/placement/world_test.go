@@ -7,18 +7,22 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Goal: a cluster for the planner to steer. Method: in each round the world shows the planner a view with noisy load, and carries out its
 // plan step by step. Copies take time and may fail. The safety rules and the throttle are checked at every step. The world, the guarantees
-// and the lower bound use only what the package exports.
+// and the lower bound use only what the package exports. Queues get their groups from a real topology.
 
 const (
-	round        = 30 * time.Second
-	rebuildAfter = 5 * time.Minute
-	rest         = 10 * time.Minute
-	nodeMoves    = 2
-	clusterMoves = 16
+	round           = 30 * time.Second
+	rebuildAfter    = 5 * time.Minute
+	rest            = 10 * time.Minute
+	nodeMoves       = 2
+	clusterMoves    = 16
+	defaultReplicas = 3
 
 	noise       = 0.1  // each reading of a group's load is off by up to this part
 	failureRate = 0.1  // of copies
@@ -51,14 +55,16 @@ type world struct {
 	groups []*simGroup
 	queues []simQueue
 
-	lastNode, lastGroup uint64
-	copies              []Move // that have succeeded
-	failures            int
-	plan                Plan // the last
+	topology *topology.Topology
+	lastNode uint64
+	copies   []Move // that have succeeded
+	failures int
+	plan     Plan // the last
 }
 
 func newWorld(t *testing.T, seed uint64, nodes, zones int) *world {
-	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 34)), zones: zones, now: time.Unix(1e9, 0), index: []int{0}, lastGroup: 1}
+	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 34)), zones: zones, now: time.Unix(1e9, 0), index: []int{0}}
+	w.topology = topology.New(topology.Limits{})
 	for i := range nodes {
 		w.join(w.zone(i))
 	}
@@ -160,52 +166,83 @@ func (w *world) zipf(queues int, skew float64) []float64 {
 	return loads
 }
 
-// declare creates queues in batches, and a few of them with shards. The planner learns the load of a queue only after it has placed it.
+// declare creates queues in batches, and a few of them with shards. Each load is that of a queue or a shard, and becomes known only after
+// it is placed.
 func (w *world) declare(loads []float64, replicas func() int) {
+	const shards = 16
 	for batch := range slices.Chunk(loads, 200) {
-		queues := make([]Queue, len(batch))
-		for i := range queues {
-			queues[i] = Queue{Replicas: replicas(), Shards: 1, NewGroup: w.lastGroup + 1}
-			if w.rnd.IntN(500) == 0 {
-				queues[i].Shards = 16
+		var queues []model.Declaration
+		for left := len(batch); left > 0; {
+			q := model.Settings{Name: fmt.Sprint("q", len(w.queues)+left), Replicas: replicas()}
+			if left >= shards && w.rnd.IntN(500) == 0 {
+				q.Shards = shards
 			}
-			w.lastGroup += uint64(queues[i].Shards)
+			queues = append(queues, q)
+			left -= max(q.Shards, 1)
 		}
-		homes, err := w.view().Assign(queues...)
-		if err != nil {
-			w.fail("%v", err)
-		}
-		for i, q := range queues {
-			for _, h := range homes[i] {
-				if h.Founders != nil {
-					w.groups = append(w.groups, &simGroup{Group: Group{ID: h.Group, Replicas: h.Founders}})
-				}
-				g := w.group(h.Group)
-				if q.Shards > 1 {
-					g.ShardsOf = append(g.ShardsOf, q.NewGroup)
-				}
-				g.Want = h.Want
-				if len(g.Replicas) < q.Replicas || g.Want < q.Replicas {
-					w.fail("too few replicas: a queue that asks for %d is put into %+v", q.Replicas, g.Group)
-				}
-				// The backlog is a minute of 1 KB messages, plus a part that does not depend on the load.
-				load := batch[i] / float64(q.Shards)
-				w.queues = append(w.queues, simQueue{g, load, int64(60e3*load + 20e6*math.Exp(w.rnd.NormFloat64()))})
-			}
+		for i, g := range w.place(queues...) {
+			// The backlog is a minute of 1 KB messages, plus a part that does not depend on the load.
+			w.queues = append(w.queues, simQueue{g, batch[i], int64(60e3*batch[i] + 20e6*math.Exp(w.rnd.NormFloat64()))})
 		}
 		w.sumQueues()
 	}
 }
 
+// place declares queues as the metadata group does, and returns the group of each queue or shard.
+func (w *world) place(queues ...model.Declaration) (homes []*simGroup) {
+	grouping := topology.Grouping{MaxGroups: DefaultGroups(len(w.nodes)), Replicas: defaultReplicas}
+	for _, g := range w.view().Groups {
+		grouping.Loads = append(grouping.Loads, topology.Load{Group: g.ID, Commands: uint32(g.Load)})
+	}
+	next, created, err := w.topology.Declare(queues)
+	if err != nil {
+		w.fail("%v", err)
+	}
+	next.AssignGroups(created, grouping)
+	w.topology = next
+	w.foundGroups()
+	for _, q := range created {
+		g := w.group(next.Group(q.ID))
+		if len(g.Replicas) != q.Replicas {
+			w.fail("wrong number of replicas: a queue that asks for %d is put into %+v", q.Replicas, g.Group)
+		}
+		homes = append(homes, g)
+	}
+	return homes
+}
+
+// foundGroups brings the groups up to date with the topology, and gives the new ones their nodes.
+func (w *world) foundGroups() {
+	var fresh []Group
+	for i, need := range w.topology.Needs() {
+		want := need.Replicas
+		if need.Default {
+			want = max(want, defaultReplicas)
+		}
+		if i < len(w.groups) {
+			w.groups[i].Want = want
+			w.groups[i].ShardsOf = need.ShardsOf
+		} else {
+			fresh = append(fresh, Group{ID: need.Group, Want: want, ShardsOf: need.ShardsOf})
+		}
+	}
+	founders, err := w.view().Founders(fresh...)
+	if err != nil {
+		w.fail("%v", err)
+	}
+	for i, g := range fresh {
+		g.Replicas = founders[i]
+		w.groups = append(w.groups, &simGroup{Group: g})
+	}
+}
+
 func (w *world) sumQueues() {
 	for _, g := range w.groups {
-		g.Queues = 0
 		g.Load = 0
 		g.Bytes = 0
 	}
 	for _, q := range w.queues {
 		g := q.group
-		g.Queues = g.Queues + 1
 		g.Load = g.Load + q.load
 		g.Bytes = g.Bytes + q.bytes
 	}
