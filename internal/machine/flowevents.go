@@ -150,9 +150,13 @@ func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (
 		res.Answer.Code = AnswerFull
 	default:
 		btree.ReplaceOrInsert(s.kept, receipt(c))
+		from := model.QueueID(c.Transfer.From)
 		for i := range events {
+			if m.rules >= RulesTaggedState {
+				q.graph().RestateLoss(from, &events[i])
+			}
 			s.passFence(c, &events[i])
-			out = m.handleEvent(model.QueueID(c.Transfer.From), q, &events[i], out)
+			out = m.handleEvent(from, q, &events[i], out)
 		}
 		out = m.advance(q, out)
 		res.Kept = steps

@@ -69,6 +69,13 @@ func TestFlowRecoverySimulation(t *testing.T) {
 	}
 }
 
+// With this seed a dead letter returns to a dead-letter queue in which it has died, and is purged there during a Replay.
+func TestTheLossOfAReturnedLetterIsFenced(t *testing.T) {
+	seen := map[string]int{}
+	simulateRecovery(t, 774, seen)
+	require.Positive(t, seen["fenced"])
+}
+
 func simulateRecovery(t *testing.T, seed uint64, seen map[string]int) {
 	to := func(queue string) model.DeadLetter { return model.DeadLetter{RoutingKey: queue} }
 	s := &recoverySim{seen: seen, flowSim: &flowSim{rnd: rand.New(rand.NewPCG(seed, 1)), steps: map[string]*modelStep{}}}

@@ -63,17 +63,32 @@ func (g *Graph) trackLetter(f *flow, s *step, c jobCopy, n *Event) {
 		for _, id := range decodeQueues(n.Text) {
 			g.expect(f, s, id, Event{})
 		}
-	case EventDone:
-		lost.Loss = model.LossConsumed
-	case EventDropped:
-		lost.Loss = model.LossDiscarded
-	case EventCancelled:
-		lost.Loss = model.LossRemoved
+	case EventDone, EventDropped, EventCancelled:
+		lost.Loss = lossByEnd[n.Kind]
 	}
 	if lost.Loss != model.LossNone {
 		s.marks.setLoss(lost.Loss)
 		btree.ReplaceOrInsert(g.steps, *s)
 		g.expect(f, s, s.queue, lost)
+	}
+}
+
+// lossByEnd says what the end of a step means if the message was really a dead letter.
+var lossByEnd = map[EventKind]model.LetterLoss{
+	EventDone: model.LossConsumed, EventDropped: model.LossDiscarded, EventCancelled: model.LossRemoved,
+}
+
+// RestateLoss turns n into an EventLeft if a dead-letter queue reports the loss of a letter as the end of a replayed step. Only an
+// EventLeft can carry a Fence. g may be nil.
+func (g *Graph) RestateLoss(from model.QueueID, n *Event) {
+	if g == nil || !n.Replayed || !n.tracked() || lossByEnd[n.Kind] == model.LossNone {
+		return
+	}
+	f, _ := g.find(n.Flow)
+	if s, ok := g.step(&f, n.Step); ok && f.recoverable && s.queue != from {
+		n.Loss = lossByEnd[n.Kind]
+		n.Kind = EventLeft
+		n.Text = ""
 	}
 }
 
