@@ -125,8 +125,9 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdRevive:
 		res, out = m.applyShared(ref, cmd, &r, out)
 	case model.CmdPace:
-		m.pace.step = decodeStep(&r)
+		step := decodeStep(&r)
 		mustDecode(kind, r.Done())
+		m.setPace(step)
 	case model.CmdRules:
 		rules := decodeRules(&r)
 		mustDecode(kind, r.Done())

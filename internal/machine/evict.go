@@ -86,7 +86,10 @@ func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Ef
 		out = q.evicted(e, out)
 	}
 	q.endEviction()
-	m.armOutcomes(q)
+	// The outcome of a victim may have to expire. If a victim held up the windows of consumers, the next message is due now.
+	if q.status != nil || m.rules >= RulesTaggedState {
+		m.arm(q)
+	}
 	return out
 }
 

@@ -238,13 +238,6 @@ func (q *Queue) outcomesDue() model.Instant {
 	return o.at + model.Instant(window+max(window/16, time.Second))
 }
 
-// armOutcomes sets the timer for the outcomes of q. It is for commands that remove a message from q and do not call advance afterwards.
-func (m *Machine) armOutcomes(q *Queue) {
-	if q.status != nil {
-		m.arm(q)
-	}
-}
-
 // updateStatus creates or drops the index after a change of the settings. Outcomes that exceed the new limits are removed later, in steps.
 func (q *Queue) updateStatus() {
 	if d := q.statusMemory(); q.status == nil || d.Window == 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -68,6 +69,29 @@ func TestAgingOpensNoWindow(t *testing.T) {
 	require.Equal(t, before, s.m.queue(s.q.Def.ID).due())
 }
 
+func TestAnEvictionOpensAWindow(t *testing.T) {
+	for _, pacedBefore := range []bool{true, false} {
+		for rules, deliveries := range map[Rules]int{RulesTenants: 0, RulesTaggedState: 1} {
+			s := newSingle(t, model.Settings{MaxMessages: 1, Overflow: model.DropHead})
+			if invariant.Costly && deliveries == 0 { // the earlier rules break the invariant of timers
+				continue
+			}
+			s.apply(rules.AppendTo(nil, 0))
+			s.attach(1, 1)
+			s.enqueue(0)
+			s.lookahead(1, 1, 5)
+			require.Empty(t, s.enqueueMessage(model.Message{MaxRetries: model.NoRetry}))
+			if pacedBefore {
+				s.apply(paceBy(paceStep))
+			}
+			require.Empty(t, s.enqueueMessage(model.Message{}))
+			s.apply(paceBy(paceStep))
+			s.apply(AppendTick(nil, s.now))
+			require.Len(t, s.effects(EffectDeliver), deliveries, "rules %d, paced before: %v", rules, pacedBefore)
+		}
+	}
+}
+
 func TestWindowsEndAndTheirLayoutWithThem(t *testing.T) {
 	for name, end := range map[string]func(s *single) []byte{
 		"attach": func(s *single) []byte { return Attach{Queue: s.q.Def.ID, Consumer: s.consumer(1)}.AppendTo(nil, s.now) },
@@ -94,7 +118,11 @@ func TestWindowsEndAndTheirLayoutWithThem(t *testing.T) {
 // that is restored before each command, and so has no early timers.
 func TestReplicasWithWindowsAgree(t *testing.T) {
 	waited := 0
-	for seed := range uint64(testenv.Size(2, 40)) {
+	for seed := range uint64(40) {
+		const evictsHead = 19 // this seed evicts a message that holds up a window
+		if seed >= uint64(testenv.Size(2, 40)) && seed != evictsHead {
+			continue
+		}
 		w := newWalker(t, seed)
 		w.open(false)
 		w.declare()
@@ -104,6 +132,7 @@ func TestReplicasWithWindowsAgree(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		k := bookkeeper{t: t, m: NewMachine(RoleAll, topology.New(topology.Limits{})), held: map[engine.Ref]int{}}
 		for i, l := range w.log {
+			k.apply(0, RulesLatest.AppendTo(nil, 0))
 			k.apply(0, paceBy(1+seed%2))
 			for _, q := range k.m.Order {
 				for _, c := range slices.Clone(q.consumers.all) { // a command may finish a detach

@@ -43,6 +43,20 @@ func decodeStep(r *wire.Reader) int {
 	return int(step)
 }
 
+// setPace applies a CmdPace. Only in a paced machine does a tick fill the windows that an eviction has opened.
+func (m *Machine) setPace(step int) {
+	begins := m.pace.step == 0
+	m.pace.step = step
+	if !begins || m.rules < RulesTaggedState {
+		return
+	}
+	for _, q := range m.Order {
+		if q.hasWindows() {
+			m.arm(m.queue(q.Def.ID))
+		}
+	}
+}
+
 // NeedsPace reports whether m is not paced yet and should be: a command at the given time could take long, or the consumers have that much
 // prefetch in total.
 func (m *Machine) NeedsPace(at model.Instant, prefetch int) bool {
