@@ -156,6 +156,34 @@ func testTimeAfterAReelection(t *testing.T) {
 	}
 }
 
+// Goal: ticks that arrive late set no node's time back. Method: the network is slow until a follower has forgotten all ticks that were on
+// time. That node then enqueues a delayed message, whose delay the leader ends.
+func TestTimeOnASlowNetwork(t *testing.T) { simulate(t, testTimeOnASlowNetwork) }
+
+func testTimeOnASlowNetwork(t *testing.T) {
+	const delay, slack = 5 * time.Second, 50 * time.Millisecond
+	b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
+	if err := b.at(1).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
+		t.Fatal(err)
+	}
+	passes(2 * time.Second)
+	testkit.NetworkOf(t).Delay(testkit.Localhost, testkit.Localhost, 150*time.Millisecond)
+	passes(25 * time.Second)
+	due := time.Now().Add(delay)
+	if _, err := b.at(1).Enqueue(ctx, "q", bourse.Message{Delay: delay}); err != nil {
+		t.Fatal(err)
+	}
+	testkit.NetworkOf(t).Heal()
+	passes(time.Until(due) - slack)
+	if _, err := b.at(0).Get(ctx, "q"); !errors.Is(err, bourse.ErrEmpty) {
+		t.Fatalf("Get before the delay has ended: %v, want ErrEmpty", err)
+	}
+	passes(2 * slack)
+	if _, err := b.at(0).Get(ctx, "q"); err != nil {
+		t.Errorf("Get of a message that is due: %v", err)
+	}
+}
+
 // firstStepsDown is like firstLeads, but the leader steps down while it has no quorum.
 func firstStepsDown(n *Node) {
 	firstLeads(n)

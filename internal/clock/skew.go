@@ -12,27 +12,41 @@ type skewSamples struct {
 	since  model.Instant // when recent begins
 	recent model.Instant // the highest difference since then
 	before model.Instant // the highest in the window before
+
+	roundTrips [2]model.Instant // the last two of NoteRoundTrip
 }
 
 // skewWindow is the length of a sampling window.
 const skewWindow = model.Instant(10 * time.Second)
 
-// Follow records the cluster time from a command that has just arrived. The command's latency can only lower a sample, so the highest
-// recent sample is the best estimate. If adopt is set, that estimate becomes the skew.
+// Follow records the cluster time from a command that has just arrived. The command's latency can only lower a sample, so the true skew
+// lies between the highest recent sample and that sample plus a round trip. If adopt is set, the skew moves into that range.
+//
+// Following the samples alone would set the time back whenever the network or a disk stays slow. A delay that began at this node would
+// then end early by the time of the others.
 func (k *Keeper) Follow(at model.Instant, adopt bool) {
 	now, h := k.Own(), &k.samples
 	by := at - now
 	switch {
 	case h.since == 0 || now-h.since > 2*skewWindow:
-		*h = skewSamples{now, by, by}
+		*h = skewSamples{now, by, by, h.roundTrips}
 	case now-h.since > skewWindow:
-		*h = skewSamples{now, by, h.recent}
+		*h = skewSamples{now, by, h.recent, h.roundTrips}
 	default:
 		h.recent = max(h.recent, by)
 	}
-	if best := max(h.recent, h.before); adopt && !model.Near(best, k.Skew(), skewSlack) {
+	least := max(h.recent, h.before)
+	most := least + max(h.roundTrips[0], h.roundTrips[1])
+	best := min(max(k.Skew(), least), most)
+	if adopt && !model.Near(best, k.Skew(), skewSlack) {
 		k.SetSkew(best)
 	}
+}
+
+// NoteRoundTrip records how long a command of this node took from its proposal until it was applied here. It needs the same lock as
+// Follow. The previous round trip still counts, because the first quick one may come before the first sample that is on time again.
+func (k *Keeper) NoteRoundTrip(took model.Instant) {
+	k.samples.roundTrips = [2]model.Instant{max(took, 0), k.samples.roundTrips[0]}
 }
 
 // Adopt discards the samples and adopts the time of another server.

@@ -23,8 +23,8 @@ type LeaseRenewer struct {
 	collecting *renewal // the command for which requests are being collected, or nil; guarded by the replica lock
 }
 
-// renewalWindow is how long the leader collects requests. All nodes send theirs at the same moment.
-const renewalWindow = 100 * time.Millisecond
+// RenewalWindow is how long the leader collects requests. All nodes send theirs at the same moment.
+const RenewalWindow = 100 * time.Millisecond
 
 // renewal is one command that renews leases.
 type renewal struct {
@@ -76,7 +76,7 @@ func (lr *LeaseRenewer) request(ctx context.Context, q renewalRequest) (index ui
 	if next == nil {
 		next = &renewal{done: make(chan struct{})}
 		lr.collecting = next
-		lr.env.Clock.AfterFunc(renewalWindow, func() { lr.propose(next, q.Lease) })
+		lr.env.Clock.AfterFunc(RenewalWindow, func() { lr.propose(next, q.Lease) })
 	}
 	next.sessions = append(next.sessions, q.Session)
 	lr.state.Unlock()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -23,6 +24,25 @@ func (m *clusterNode) takeTime() {
 		}
 		m.knowsTime.Store(true)
 	})
+}
+
+// noteRoundTrip tells the clock how late ticks may be. proposed is the own time at which a command began that has just been answered. A
+// node that does not know the cluster time yet has only its wall clock to keep, so it follows the ticks however late they are.
+func (m *clusterNode) noteRoundTrip(proposed model.Instant) {
+	if m.knowsTime.Load() {
+		took := m.env.Clock.Own() - proposed
+		m.set.First.State.Look(func(*machine.Machine) { m.env.Clock.NoteRoundTrip(took) })
+	}
+}
+
+// callTimed proposes a command without a time to the metadata group, and notes its round trip.
+func (m *clusterNode) callTimed(ctx context.Context, appendTo func(dst []byte) []byte) (engine.Answer, error) {
+	proposed := m.env.Clock.Own()
+	a, err := m.set.First.Log.Call(ctx, commandlog.Lazily, func(dst []byte, _ model.Instant) []byte { return appendTo(dst) })
+	if err == nil {
+		m.noteRoundTrip(proposed)
+	}
+	return a, err
 }
 
 // reportAfter is how far the time in the log must lag a node's time to show that ticks are missing.

@@ -9,7 +9,6 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
-	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -82,12 +81,12 @@ func (m *clusterNode) awaitAnyNode() bool {
 // join gets a session from the metadata group. asked is when it was requested, on the scale of leaseNow. lost is the previous
 // session, or 0.
 func (m *clusterNode) join(lost uint32) (session uint32, asked model.Instant, ok bool) {
-	start, first := brokerenv.RandomID(), m.set.First
+	start := brokerenv.RandomID()
 	reported, ticks := false, uint64(0)
 	for m.env.Running.Err() == nil {
 		asked = m.leaseNow()
 		ctx, end := m.withTimeout(m.trustPeriod() / 2) // so that at least half of the lease is left
-		a, err := first.Log.Call(ctx, commandlog.Lazily, func(dst []byte, _ model.Instant) []byte {
+		a, err := m.callTimed(ctx, func(dst []byte) []byte {
 			if m.isLive() {
 				return machine.AppendRejoin(dst, m.node.Node(), start, m.node.Lease())
 			}
@@ -180,13 +179,13 @@ func (m *clusterNode) renew(ctx context.Context, session uint32, lease time.Dura
 	if m.renewTogether() {
 		brief, end := m.withTimeout(model.Instant(tickInterval / 2)) // so that a silent leader costs little of the lease
 		defer end()
+		proposed := m.env.Clock.Own() + model.Instant(replica.RenewalWindow)
 		if m.set.First.Leases.RenewAtLeader(brief, session, lease) && ctx.Err() == nil {
+			m.noteRoundTrip(proposed)
 			return engine.Answer{Code: machine.AnswerOK}, nil
 		}
 	}
-	return m.set.First.Log.Call(ctx, commandlog.Lazily, func(dst []byte, _ model.Instant) []byte {
-		return machine.AppendRenewLease(dst, session, lease)
-	})
+	return m.callTimed(ctx, func(dst []byte) []byte { return machine.AppendRenewLease(dst, session, lease) })
 }
 
 // maxNodesRenewingAlone is the largest cluster in which each node renews its lease with a command of its own. Up to that size, asking the
