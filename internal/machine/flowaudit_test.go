@@ -136,3 +136,36 @@ func TestARevivalIssuesNoBatchNumberAgain(t *testing.T) {
 		run("after")
 	}
 }
+
+func TestAnAuditAsksForTheHandlerOfACancelledStep(t *testing.T) {
+	for _, returned := range []bool{false, true} {
+		w, q := newAuditWorld(t)
+		w.attach(q, 9)
+		w.begin(model.FlowSettings{Policy: model.FlowCancels, OnFailure: true}, []model.QueueID{q}, model.StepOnFailure, "slow", "bad")
+		slow := w.held[0]
+		w.settle(w.held[1], model.SettleReject, "")
+		w.rest()
+		w.lose(model.ParkingID, func() {
+			if returned {
+				w.settle(slow, model.SettleNack, "")
+				w.ship(&w.shipments()[0], false)
+			}
+		})
+		if !returned {
+			require.Empty(t, w.ackAll(""), "OnFailure waits for the handler")
+			w.settle(slow, model.SettleNack, "")
+		}
+		require.Equal(t, []string{model.StepID("f", model.StepOnFailure)}, w.ackAll(""), "returned: %v", returned)
+	}
+}
+
+func TestAnAuditKeepsALetterThatARetryHasAskedFor(t *testing.T) {
+	w, q := newAuditWorld(t)
+	w.attach(q, 1)
+	w.begin(model.FlowSettings{}, []model.QueueID{q}, "a")
+	w.rejectAll()
+	require.NoError(t, w.retry("f"))
+	w.lose(model.ParkingID, func() {})
+	require.Equal(t, []string{"f/a"}, w.ackAll(""))
+	require.Equal(t, model.FlowDone, w.flow("f").State)
+}

@@ -287,3 +287,20 @@ func TestAwaitedResultsBeyondTheirLimitCountAsMemory(t *testing.T) {
 	usage := w.queue(model.ParkingID).MemoryUsage()
 	require.InDelta(t, 105<<10, usage.IDs-usage.Done, 5<<10)
 }
+
+func TestAKeptQueueGetsAWholeNewLifetime(t *testing.T) {
+	w, q := newStepWorld(t, model.Settings{Expires: time.Minute})
+	w.split(2)
+	w.queue(q[0]).beginLifetime()
+	w.groupOf(q[0]).m.arm(w.queue(q[0]))
+	after := func(d time.Duration) DeleteReason {
+		w.now += model.Instant(d)
+		w.tick()
+		return w.queue(q[0]).DeleteReason()
+	}
+	require.Equal(t, DeleteExpired, after(time.Hour))
+	w.at(q[0], AppendKeepQueue(nil, w.now, q[0]))
+	require.Equal(t, DeleteNone, after(time.Minute-1))
+	w.at(q[0], AppendKeepQueue(nil, w.now, q[0])) // a repeat is no use of the queue
+	require.Equal(t, DeleteExpired, after(1))
+}

@@ -72,10 +72,10 @@ func TestAgingOpensNoWindow(t *testing.T) {
 func TestAnEvictionOpensAWindow(t *testing.T) {
 	for _, pacedBefore := range []bool{true, false} {
 		for rules, deliveries := range map[Rules]int{RulesTenants: 0, RulesTaggedState: 1} {
-			s := newSingle(t, model.Settings{MaxMessages: 1, Overflow: model.DropHead})
 			if invariant.Costly && deliveries == 0 { // the earlier rules break the invariant of timers
 				continue
 			}
+			s := newSingle(t, model.Settings{MaxMessages: 1, Overflow: model.DropHead})
 			s.apply(rules.AppendTo(nil, 0))
 			s.attach(1, 1)
 			s.enqueue(0)
