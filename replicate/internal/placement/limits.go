@@ -11,7 +11,7 @@ const (
 	highMark   = 1.45 // a little below the promised 1.5, since a measurement may be too low
 	fillMark   = 1.2
 	zoneMark   = 1.25 // replaces highMark, as a multiple of the fair share, in a zone so small that its nodes must have more than the mean
-	largeGroup = 0.25 // a group above this may fit on no node, unless that node sheds others
+	largeGroup = 0.2  // a group above this takes a node from the mean beyond fillMark, so it may fit only where others are shed
 	besideHot  = 0.05 // what a node keeps beside a group that is above highMark alone
 )
 
