@@ -150,6 +150,7 @@ var fixedRuns = []spec{
 	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
 	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1},
 	{SetUp: "seven", Seed: 1, Faults: 3, Submitters: 1},
+	{SetUp: "three", Seed: 838577962, Faults: 13, Tenants: true}, // the last fault slows the network of the metadata group's leader
 }
 
 var sessionFaults = []string{"deploy", "lost client", "slow link", "expired tokens", "awaited queue"}
