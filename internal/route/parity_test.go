@@ -59,3 +59,26 @@ func TestVariantsAreRemovedOneByOne(t *testing.T) {
 	require.Equal(t, []string{"q"}, routed(t, top, "x", "", nil))
 	require.Empty(t, routed(t, top.remove(second), "x", "", nil))
 }
+
+func TestWhatAnEarlierReleaseSendsIsCompleted(t *testing.T) {
+	whole, seen := Exchange{Name: "x", Kind: Direct, Delayed: true}, Exchange{Name: "x", Kind: Direct}
+	plain, other := Binding{Exchange: "x", Queue: "q"}, Binding{Exchange: "x", Queue: "q", Key: "other"}
+	top := declared(t, queue{"q"}, whole, plain, variantOf(1, "note"), other)
+	require.Equal(t, whole, top.CompleteExchange(seen))
+	seen.Kind = Topic
+	require.Equal(t, seen, top.CompleteExchange(seen))
+
+	found := top.BindingsSeenAs(plain)
+	require.Len(t, found, 2)
+	require.Empty(t, found[0].Headers)
+	require.Equal(t, variantOf(1, "").Headers, found[1].Headers)
+	require.Empty(t, top.BindingsSeenAs(Binding{Exchange: "missing", Queue: "q"}))
+}
+
+func TestOnlyAVisibleNoteNeedsAMQPInEarlierReleases(t *testing.T) {
+	plain := Binding{Exchange: "x", Queue: "q"}
+	top := declared(t, queue{"q"}, Exchange{Name: "x", Kind: Direct}, plain, variantOf(1, "note"))
+	require.False(t, top.EarlierNeedsAMQP())
+	require.True(t, top.remove(plain).EarlierNeedsAMQP())
+	require.True(t, declared(t, Exchange{Name: "x", Note: "note"}).EarlierNeedsAMQP())
+}
