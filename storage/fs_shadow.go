@@ -317,3 +317,23 @@ func (f *shadowFile) Close() error {
 	f.disk = nil
 	return disk.Close()
 }
+
+// correctStats replaces the files in st by those that dir has on disk. A log on a shadow extends and preallocates segments like any other,
+// but only in memory.
+func (s *shadowFS) correctStats(st *Stats, dir string) {
+	names, _ := s.disk.ReadDir(dir) // Open has read the directory, so an error means that it is gone.
+	files := 0
+	st.Bytes = 0
+	for _, name := range names {
+		if _, isSegment := parseNumberedName(name, segmentSuffix); !isSegment {
+			continue
+		}
+		if info, err := s.disk.lstat(filepath.Join(dir, name)); err == nil {
+			files++
+			st.Bytes += info.Size()
+		}
+	}
+	st.Segments = min(st.Segments, files)
+	st.Dead = min(st.Dead, files)
+	st.Spares = files - st.Segments
+}

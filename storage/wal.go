@@ -368,6 +368,9 @@ func (l *Log) Stats() Stats {
 	st.Live = l.refs.count()
 	st.Moved = l.compactor.movedRecords()
 	st.Syncs = l.syncer.syncCount()
+	if shadow, ok := l.opts.FS.(*shadowFS); ok {
+		shadow.correctStats(&st, l.dir.name())
+	}
 	return st
 }
 

@@ -22,7 +22,7 @@ var compactCommand = Command{
 
 // compact runs bourse compact, and prints the size of the directory before and after.
 func compact(ctx context.Context, dir string, out io.Writer) (int, error) {
-	before, err := sizeOf(dir)
+	before, _, err := diskUsage(dir)
 	if err != nil {
 		return exitError, err
 	}
@@ -36,7 +36,7 @@ func compact(ctx context.Context, dir string, out io.Writer) (int, error) {
 	if err != nil {
 		return status, err
 	}
-	after, err := sizeOf(dir)
+	after, _, err := diskUsage(dir)
 	if err != nil {
 		return exitError, err
 	}
@@ -50,20 +50,23 @@ func printSizes(out io.Writer, before, after int64) (int, error) {
 	return exitOK, nil
 }
 
-// sizeOf returns the sum of the file sizes in dir.
-func sizeOf(dir string) (sum int64, err error) {
-	files, err := os.ReadDir(dir)
+// diskUsage returns the size and the number of the files in dir, without its subdirectories.
+func diskUsage(dir string) (size int64, files int, _ error) {
+	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	for _, f := range files {
-		info, err := f.Info()
+	for _, entry := range entries {
+		info, err := entry.Info()
 		if errors.Is(err, fs.ErrNotExist) { // the owner of a shared directory has just removed it
 			continue
 		} else if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
-		sum += info.Size()
+		if info.Mode().IsRegular() {
+			size += info.Size()
+			files++
+		}
 	}
-	return sum, nil
+	return size, files, nil
 }

@@ -63,7 +63,7 @@ func TestCompact(t *testing.T) {
 
 func mustSize(t *testing.T, dir string) int64 {
 	t.Helper()
-	n, err := sizeOf(dir)
+	n, _, err := diskUsage(dir)
 	require.NoError(t, err)
 	return n
 }

@@ -277,8 +277,11 @@ func TestNoAnswerIsNoEmptyBroker(t *testing.T) {
 	}
 	api := &apiClient{ctx: ctx, base: "http://localhost", transport: conn}
 	require.ErrorIs(t, api.get("/overview", nil, &struct{}{}), errUnreachable)
+	statsHere := func(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) {
+		return stats(ctx, b, ".", out)
+	}
 	dump := newCall(console{}, "dump", nil).dump
-	for _, command := range []func(context.Context, *bourse.Broker, io.Writer) (int, error){stats, dump} {
+	for _, command := range []func(context.Context, *bourse.Broker, io.Writer) (int, error){statsHere, dump} {
 		_, err = command(ctx, b, io.Discard)
 		require.ErrorIs(t, err, errNoResponse)
 	}

@@ -18,11 +18,15 @@ var statsCommand = Command{
 	More:   "With -at it also shows consumers, the age of the oldest message, and problems.\n",
 	target: targetAPI,
 	run:    statsFromAPI,
-	direct: onEachVHost(readOnly(stats)),
+	direct: onEachVHost(statsOfDir),
 }
 
-// stats prints a table of the queues.
-func stats(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) {
+func statsOfDir(ctx context.Context, dir string, out io.Writer) (int, error) {
+	return useReadOnly(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return stats(ctx, b, dir, out) })
+}
+
+// stats prints a table of the queues, and the size of the broker's directory.
+func stats(ctx context.Context, b *bourse.Broker, dir string, out io.Writer) (int, error) {
 	all, err := statsOf(ctx, b)
 	if err != nil {
 		return exitError, err
@@ -45,9 +49,12 @@ func stats(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) {
 	if err := w.Flush(); err != nil {
 		return exitError, err
 	}
-	disk, memory := all.Storage, all.Memory
+	size, files, err := diskUsage(dir)
+	if err != nil {
+		return exitError, err
+	}
 	_, err = fmt.Fprintf(out, "%d bytes on disk in %d files, %d bytes of memory for messages and ids\n",
-		disk.Bytes, disk.Segments+disk.Spares, memory.Waiting+memory.IDs)
+		size, files, all.Memory.Waiting+all.Memory.IDs)
 	if err != nil {
 		return exitError, err
 	}
