@@ -58,7 +58,8 @@ func ReadDefinitions(r io.Reader, vhost string) (Definitions, error) {
 // destination exists in b but not in the file. An object that already has what DefinitionsOptions.AMQP would import keeps that.
 //
 // A new queue without a consumer timeout gets bourse.MaxAckDeadline, like one that an AMQP client declares. ReadDefinitions leaves the
-// default, since its result may be declared over existing queues.
+// default, since its result may be declared over existing queues. Likewise, only an import makes a new quorum queue without a delivery
+// limit requeue at the tail.
 //
 // It returns the errors of ReadDefinitions and Broker.Declare.
 func ImportDefinitions(ctx context.Context, b *bourse.Broker, r io.Reader, vhost string) (Definitions, error) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/amqpnote"
@@ -38,14 +37,6 @@ func (a *arguments) text(name string) (string, bool) {
 	return v.Text(), ok
 }
 
-func (a *arguments) flag(name string) bool {
-	v, ok := a.get(name)
-	if ok && v.Type != 't' {
-		a.refuse(name, "not a boolean")
-	}
-	return v.True()
-}
-
 func (a *arguments) number(name string, lowest, highest int64) (int64, bool) {
 	v, ok := a.get(name)
 	n, isInt := v.Int()
@@ -56,18 +47,26 @@ func (a *arguments) number(name string, lowest, highest int64) (int64, bool) {
 	return n, ok
 }
 
-func (a *arguments) millis(name string, lowest int64, highest time.Duration) (time.Duration, bool) {
-	n, ok := a.number(name, lowest, highest.Milliseconds())
-	return time.Duration(n) * time.Millisecond, ok
-}
-
 // finish returns the first error. RabbitMQ accepts unknown arguments, so these are only logged and recorded in the note.
 func (a *arguments) finish(s *Server) error {
 	for name, v := range a.table.All() {
 		if a.err == nil && !slices.Contains(a.read, string(name)) {
-			noteArgument(&a.note, string(name), v)
+			a.note.AddArgument(string(name), scalarOf(v))
 			s.warnOnce("an AMQP argument has no effect", string(name), a.of)
 		}
 	}
 	return a.err
+}
+
+// scalarOf returns v as an int64, a bool or a string. A value of another type stays as it is.
+func scalarOf(v frame.Value) any {
+	switch n, isInt := v.Int(); {
+	case isInt:
+		return n
+	case v.Type == 't':
+		return v.True()
+	case v.Type == 'S':
+		return v.Text()
+	}
+	return v
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
@@ -181,7 +182,7 @@ func TestConsumerTimeoutOfAnySize(t *testing.T) {
 }
 
 func TestDigestOfAnEarlierReleaseStillMatches(t *testing.T) {
-	note := amqpnote.Note{Type: "classic", Digest: digestOf([]setting{{"x-consumer-timeout", 5000}})}
+	note := amqpnote.Note{Type: "classic", Digest: amqpargs.Digest([]amqpargs.Value{{Name: "x-consumer-timeout", Value: 5000}})}
 	p := newTestServer(t, bourse.Queue{Name: "q", MaxMessages: 9, Note: note.String()}).connect()
 	p.declare(method{Queue: "q", Durable: true, Table: table("x-consumer-timeout", 5000)})
 }

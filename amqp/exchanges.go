@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/amqpnote"
 )
@@ -101,7 +102,7 @@ func (c *connection) exchangeOf(r resource, m *frame.Method) (x bourse.Exchange,
 		x.HashProperty, _ = args.text("hash-property")
 	}
 	if hasAlternate {
-		args.note.Digest = digestOf(exchangeSettings(&x))
+		args.note.Digest = amqpargs.Digest(amqpargs.ExchangeValues(x))
 	}
 	err = args.finish(c.server)
 	x.Note = args.note.String()
@@ -172,11 +173,7 @@ func compareExchange(r resource, x, have bourse.Exchange) error {
 	case x.Internal != have.Internal:
 		return r.inequivalent("internal", x.Internal, have.Internal)
 	}
-	return compareSettings(r, amqpnote.Parse(have.Note), exchangeSettings(&x), exchangeSettings(&have))
-}
-
-func exchangeSettings(x *bourse.Exchange) []setting {
-	return []setting{{"alternate-exchange", shown(x.Alternate)}}
+	return compareSettings(r, amqpnote.Parse(have.Note), amqpargs.ExchangeValues(x), amqpargs.ExchangeValues(have))
 }
 
 func typeName(kind bourse.ExchangeKind) string {

@@ -123,7 +123,7 @@ func TestGroupHeader(t *testing.T) {
 	s := newTestServer(t)
 	p := s.connect()
 	p.confirms()
-	limited := method{Queue: "q", Table: table(amqpnote.GroupConcurrency, 2, amqpnote.GroupRate, 600, amqpnote.GroupRatePeriod, 60_000)}
+	limited := method{Queue: "q", Table: table(model.ArgGroupConcurrency, 2, model.ArgGroupRate, 600, model.ArgGroupRatePeriod, 60_000)}
 	p.declare(limited)
 	p.declare(method{Queue: "q"})
 	q, _ := inspect.Queue(t, s.broker, "q")
@@ -139,7 +139,7 @@ func TestGroupHeader(t *testing.T) {
 	_, err := s.broker.Enqueue(t.Context(), "q", bourse.Message{GroupID: "from Go"})
 	require.NoError(t, err)
 	require.Equal(t, "from Go", p.get("q").header(bourse.GroupHeader).Text())
-	p.refused(method{ID: frame.QueueDeclare, Queue: "q", Table: table(amqpnote.GroupConcurrency, 3)}, preconditionFailed, "inequivalent")
+	p.refused(method{ID: frame.QueueDeclare, Queue: "q", Table: table(model.ArgGroupConcurrency, 3)}, preconditionFailed, "inequivalent")
 	p.publish(method{RoutingKey: "q"}, withHeaders(bourse.GroupHeader, true), "")
 	p.closed(preconditionFailed, bourse.GroupHeader)
 }
@@ -147,13 +147,13 @@ func TestGroupHeader(t *testing.T) {
 func TestGroupMaxLength(t *testing.T) {
 	p := newTestServer(t).connect()
 	p.confirms()
-	p.declare(method{Queue: "q", Table: table(amqpnote.GroupMaxLength, 1)})
+	p.declare(method{Queue: "q", Table: table(model.ArgGroupMaxLength, 1)})
 	p.declare(method{Queue: "q"})
 	require.True(t, p.confirmed(method{RoutingKey: "q"}, withHeaders(bourse.GroupHeader, "a"), ""))
 	require.False(t, p.confirmed(method{RoutingKey: "q"}, withHeaders(bourse.GroupHeader, "a"), ""))
 	require.True(t, p.confirmed(method{RoutingKey: "q"}, withHeaders(bourse.GroupHeader, "b"), ""))
-	p.refused(method{ID: frame.QueueDeclare, Queue: "q", Table: table(amqpnote.GroupMaxLength, 2)}, preconditionFailed, "inequivalent")
-	p.refused(method{ID: frame.QueueDeclare, Queue: "r", Table: table(amqpnote.GroupMaxLength, 0)}, preconditionFailed, "max-length")
+	p.refused(method{ID: frame.QueueDeclare, Queue: "q", Table: table(model.ArgGroupMaxLength, 2)}, preconditionFailed, "inequivalent")
+	p.refused(method{ID: frame.QueueDeclare, Queue: "r", Table: table(model.ArgGroupMaxLength, 0)}, preconditionFailed, "max-length")
 }
 
 func TestLengthLimits(t *testing.T) {

@@ -13,8 +13,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // A policy is applied to arguments, and the result is converted like any declaration. The Note of a queue or an exchange keeps the
@@ -61,7 +63,7 @@ func (v *vhost) newQueue(d *definition, want declaredQueue, m *frame.Method) (bo
 	}
 	var declared amqpdefs.Arguments
 	q.Note, declared = noteDeclared(q.Note, m.Table, amqpdefs.QueuePolicyArguments)
-	return v.withArguments(q, want.typ, d.Policies.Apply(want.typ, q.Name, declared))
+	return v.withArguments(q, want.sent.Type(), d.Policies.Apply(want.sent.Type(), q.Name, declared))
 }
 
 // withArguments returns q with the settings that a policy can set taken from arguments.
@@ -71,22 +73,8 @@ func (v *vhost) withArguments(q bourse.Queue, typ string, arguments amqpdefs.Arg
 	if err != nil {
 		return q, err
 	}
-	q.TTL = from.TTL
-	q.Expires = from.Expires
-	q.MaxMessages = from.MaxMessages
-	q.MaxBytes = from.MaxBytes
-	q.Overflow = from.Overflow
-	q.StrictLimits = from.StrictLimits
-	q.ZeroMessages = from.ZeroMessages
-	q.ZeroBytes = from.ZeroBytes
-	q.DeadLetterRefused = from.DeadLetterRefused
-	q.DeadLetter = from.DeadLetter
-	q.MaxRetries = from.MaxRetries
-	q.AckDeadline = from.AckDeadline
-	if q.Retry.Min <= requeueAtTail.Min && len(q.Retry.Pauses) == 0 { // an operator's backoff stays
-		q.Retry = from.Retry
-	}
-	if note, timeout := amqpnote.Parse(q.Note), amqpnote.Parse(from.Note).ConsumerTimeout; note.ConsumerTimeout != timeout {
+	q = amqpargs.WithPolicySettings(q, from.Queue)
+	if note, timeout := amqpnote.Parse(q.Note), from.sent.NotedTimeout(); note.ConsumerTimeout != timeout {
 		note.ConsumerTimeout = timeout
 		q.Note = note.String()
 	}
@@ -149,7 +137,7 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 	}
 	typ, declared, known := d.declaredArguments(have)
 	if !known {
-		typ = cmp.Or(amqpnote.Parse(have.Note).Type, "classic")
+		typ = cmp.Or(queueType(have), "classic")
 		if !have.Exclusive && len(d.Policies.Apply(typ, name, nil)) > 0 {
 			out.Warnings = append(out.Warnings, unmanaged(r))
 		}
@@ -176,7 +164,7 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 		}
 	}
 	if typ == "quorum" && amqpnote.Parse(have.Note).Type == "" && have.Priorities == 1 { // as an earlier release has imported it
-		want.Priorities = 0
+		want.Priorities = model.QuorumLevels
 		want.QuorumPriorities = true
 	}
 	if want.TTL != 0 && (have.TTL == 0 || want.TTL < have.TTL) {
@@ -197,7 +185,7 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the consumer timeout of %v cannot be changed to or from more than 7 days while "+
 			"the queue exists; use -amqp-consumer-timeout", r))
 	}
-	differences := settingsChanged(have, want)
+	differences := amqpargs.Changes(have, want)
 	if differences == "" {
 		return nil
 	}
@@ -230,33 +218,6 @@ func oldestOf(stats bourse.QueueStats) (age time.Duration, waits bool) {
 		age = max(age, level.Oldest)
 	}
 	return age, stats.Ready > 0
-}
-
-// settingsChanged describes the differences in the settings of withArguments. It is empty if there are none.
-func settingsChanged(have, want bourse.Queue) (text string) {
-	add := func(field string, from, to any) {
-		if from == to {
-			return
-		}
-		if text != "" {
-			text += ", "
-		}
-		text += fmt.Sprintf("%s from %+v to %+v", field, from, to)
-	}
-	add("TTL", have.TTL, want.TTL)
-	add("Expires", have.Expires, want.Expires)
-	add("MaxMessages", have.MaxMessages, want.MaxMessages)
-	add("MaxBytes", have.MaxBytes, want.MaxBytes)
-	add("Overflow", have.Overflow, want.Overflow)
-	add("StrictLimits", have.StrictLimits, want.StrictLimits)
-	add("ZeroMessages", have.ZeroMessages, want.ZeroMessages)
-	add("ZeroBytes", have.ZeroBytes, want.ZeroBytes)
-	add("DeadLetterRefused", have.DeadLetterRefused, want.DeadLetterRefused)
-	add("QuorumPriorities", have.QuorumPriorities, want.QuorumPriorities)
-	add("DeadLetter", have.DeadLetter, want.DeadLetter)
-	add("MaxRetries", have.MaxRetries, want.MaxRetries)
-	add("AckDeadline", have.AckDeadline, want.AckDeadline)
-	return text
 }
 
 // newExchange is like newQueue.

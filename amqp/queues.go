@@ -110,7 +110,7 @@ func (ch *channel) onQueueDeclare(m *frame.Method) (err error) {
 
 // hidesStandby reports whether a queue counts only its active consumer, as RabbitMQ's quorum queues do.
 func hidesStandby(q bourse.Queue) bool {
-	return q.SingleActiveConsumer && amqpnote.Parse(q.Note).Type == "quorum"
+	return q.SingleActiveConsumer && queueType(q) == "quorum"
 }
 
 // countQueue returns the current statistics of a queue that c may use.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpnote"
 )
 
@@ -32,8 +33,9 @@ func (ch *channel) termsOfGet(q *bourse.Queue) terms {
 }
 
 func (s *Server) termsOf(q *bourse.Queue, note *amqpnote.Note) terms {
-	t := terms{showsCount: note.Type != "classic", limited: note.Type != "" && q.MaxRetries != bourse.NoLimit}
-	t.quorum = note.Type == "quorum"
+	typ := amqpargs.TypeOf(q, note)
+	t := terms{showsCount: typ != "classic", limited: typ != "" && q.MaxRetries != bourse.NoLimit}
+	t.quorum = typ == "quorum"
 	t.topLevel = uint8(max(q.Priorities-1, 0))
 	if timeout := s.consumerTimeout(note, q.AckDeadline); timeout != q.AckDeadline {
 		t.timeout = timeout

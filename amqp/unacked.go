@@ -38,7 +38,7 @@ func sortForSettling(all []unacked, v settlement) {
 	})
 }
 
-// retriesAtTail reports whether a nack moves the message to the tail of its queue, see requeueAtTail.
+// retriesAtTail reports whether a nack moves the message to the tail of its queue, see amqpargs.RequeueAtTail.
 func (u *unacked) retriesAtTail() bool { return u.quorum && !u.limited }
 
 // unackedList holds the unacked deliveries of a channel, sorted by tag. Settled entries stay as holes until they make up half of the list.

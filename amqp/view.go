@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/view"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpnote"
 )
 
@@ -117,7 +118,8 @@ func (vhostView) BuiltIn() (all []bourse.Exchange) {
 
 func (vv vhostView) Queue(q bourse.Queue) view.Declared {
 	note := amqpnote.Parse(q.Note)
-	d := view.Declared{Type: cmp.Or(note.Type, "classic"), Durable: !q.Transient, AutoDelete: q.AutoDelete || q.DeleteOnCancel}
+	typ := cmp.Or(amqpargs.TypeOf(&q, &note), "classic")
+	d := view.Declared{Type: typ, Durable: !q.Transient, AutoDelete: q.AutoDelete || q.DeleteOnCancel}
 	if note.Durable != nil && !q.Exclusive {
 		d.Durable = *note.Durable
 	}
@@ -130,16 +132,7 @@ func (vv vhostView) Queue(q bourse.Queue) view.Declared {
 
 // queueArguments returns the arguments that give a queue of that type the settings of q.
 func queueArguments(q bourse.Queue, typ string) map[string]any {
-	defaultLimit := bourse.NoLimit
-	if typ == "quorum" {
-		defaultLimit = bourse.DefaultRetries
-	}
-	declared := declaredQueue{Queue: q, hasLimit: q.MaxRetries != defaultLimit}
-	declared.StrictLimits = q.StrictLimits || q.MaxMessages > 0 || q.MaxBytes > 0 // so that a queue from Go shows its overflow too
-	if q.GroupConcurrency == 1 {                                                  // the default
-		declared.GroupConcurrency = 0
-	}
-	all := argumentsOf(declared.settings(&q))
+	all := argumentsOf(amqpargs.QueueValues(q, typ))
 	if all["x-overflow"] == "drop-head" {
 		delete(all, "x-overflow")
 	}
@@ -149,20 +142,25 @@ func queueArguments(q bourse.Queue, typ string) map[string]any {
 func (vv vhostView) Exchange(x bourse.Exchange) view.Declared {
 	declared := vv.vhost.defined.Load().exchangeAsDeclared(x)
 	d := view.Declared{Type: typeOf(x), Durable: !x.Transient, AutoDelete: x.AutoDelete}
-	d.Arguments = argumentsOf(exchangeSettings(&declared))
+	d.Arguments = argumentsOf(amqpargs.ExchangeValues(declared))
 	maps.Copy(d.Arguments, amqpnote.Parse(x.Note).Arguments)
 	if d.Type == amqpnote.Delayed {
 		d.Arguments["x-delayed-type"] = typeName(x.Kind)
 	}
-	maps.Copy(d.Arguments, argumentsOf([]setting{{"hash-header", shown(x.HashHeader)}, {"hash-property", shown(x.HashProperty)}}))
+	if x.HashHeader != "" {
+		d.Arguments["hash-header"] = x.HashHeader
+	}
+	if x.HashProperty != "" {
+		d.Arguments["hash-property"] = x.HashProperty
+	}
 	return d
 }
 
-func argumentsOf(settings []setting) map[string]any {
+func argumentsOf(settings []amqpargs.Value) map[string]any {
 	all := map[string]any{}
 	for _, s := range settings {
-		if s.value != (absent{}) {
-			all[s.arg] = s.value
+		if s.Value != (amqpargs.Absent{}) {
+			all[s.Name] = s.Value
 		}
 	}
 	return all

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/users"
 )
 
@@ -58,10 +59,7 @@ const ExchangeType = "exchange"
 
 // The arguments that a policy can set. In a policy their keys lack the prefix "x-".
 var (
-	QueuePolicyArguments = []string{
-		"x-message-ttl", "x-expires", "x-max-length", "x-max-length-bytes", "x-overflow", "x-dead-letter-exchange",
-		"x-dead-letter-routing-key", "x-delivery-limit", "x-consumer-timeout",
-	}
+	QueuePolicyArguments    = amqpargs.PolicyArguments()
 	ExchangePolicyArguments = []string{"alternate-exchange"}
 )
 

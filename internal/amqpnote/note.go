@@ -4,6 +4,7 @@ package amqpnote
 
 import (
 	"encoding/json"
+	"strings"
 	"time"
 )
 
@@ -20,6 +21,10 @@ type Note struct {
 	Policy []string `json:"policy,omitempty"`
 	// Imported says that an import of definitions for AMQP clients has created the queue.
 	Imported bool `json:"imported,omitempty"`
+	// ImportedType and ImportedDigest are Type and Digest for such an import. They bind a client less: it may rely on the default type of
+	// its virtual host, and leave out arguments.
+	ImportedType   string `json:"importedType,omitempty"`
+	ImportedDigest string `json:"importedDigest,omitempty"`
 	// Declared holds the declared arguments that a policy can set. It is nil unless the server had a definitions file.
 	Declared map[string]json.RawMessage `json:"declared,omitzero"`
 	// ConsumerTimeout is a queue's consumer timeout in milliseconds, if it is not below the limit of Queue.AckDeadline. It applies only
@@ -51,4 +56,29 @@ func Parse(stored string) (n Note) {
 		return Note{}
 	}
 	return n
+}
+
+// The limits of Note.Arguments, which keep a note within bourse.MaxNoteBytes even if JSON escapes every byte.
+const (
+	maxNotedArguments = 5
+	maxNotedBytes     = 64 // of a name, and of a string
+)
+
+// AddArgument records an argument that has no effect. A value other than an int64, a bool or a string is recorded as null.
+func (n *Note) AddArgument(name string, value any) {
+	if len(n.Arguments) == maxNotedArguments {
+		return
+	}
+	clip := func(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxNotedBytes)], "") }
+	switch v := value.(type) {
+	case int64, bool:
+	case string:
+		value = clip(v)
+	default:
+		value = nil
+	}
+	if n.Arguments == nil {
+		n.Arguments = map[string]any{}
+	}
+	n.Arguments[clip(name)] = value
 }

@@ -33,6 +33,5 @@ func TestStatsOfARestoredDirectory(t *testing.T) {
 	}
 	require.Regexp(t, fmt.Sprintf(`"disk":\{[^}]*"bytes":%d\b`, log), succeeds("stats", "-json", dir))
 	out := succeeds("stats", dir)
-	t.Log(out)
 	require.Contains(t, out, fmt.Sprintf("\n%d bytes on disk in %d files,", total, len(entries)))
 }

@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"cmp"
 	"encoding/json"
 	"math"
 	"strconv"
@@ -122,7 +123,11 @@ func (c *importer) addBinding(t table, b bourse.Binding, kind bourse.ExchangeKin
 		}
 		c.hashBound[bindingEnds(b)] = true
 	}
-	c.bindings = append(c.bindings, c.exactBindings(t, b)...)
+	parts := c.exactBindings(t, b)
+	if c.forClients() && kind != bourse.HeadersMatch && !t.has(exactField) {
+		parts[0].Note = storedNote((&settingSources{arguments: arguments}).noteOfUnused())
+	}
+	c.bindings = append(c.bindings, parts...)
 }
 
 // variant returns the Headers that a binding with these arguments gets from an AMQP client, so that the client can remove it.
@@ -166,6 +171,25 @@ func decodeHeader(v jsonc.Value) (any, bool) {
 	return nil, false
 }
 
+// factorWeights gives the weights above MaxWeight the form that they have in the bindings of AMQP clients. An existing exchange may have
+// scaled weights from an earlier import, so it needs to have one of these bindings in that form already.
+func (c *importer) factorWeights() {
+	factored, tooHigh := map[string]bool{}, map[string]bool{}
+	for _, b := range c.bindings {
+		if b.Weight > bourse.MaxWeight {
+			_, exists := c.target.exchanges[b.Exchange]
+			factored[b.Exchange] = factored[b.Exchange] || c.forClients() && !exists || c.target.factored[bindingEnds(b)]
+			tooHigh[b.Exchange] = tooHigh[b.Exchange] || b.Weight > bourse.MaxWeightFactor
+		}
+	}
+	for i, b := range c.bindings {
+		if b.Weight > bourse.MaxWeight && (c.forServer || factored[b.Exchange] && !tooHigh[b.Exchange]) {
+			c.bindings[i].Weight = 1
+			c.bindings[i].WeightFactor = b.Weight
+		}
+	}
+}
+
 // scaleWeights brings the weights of each ConsistentHash exchange under MaxWeight, and keeps their proportions.
 func (c *importer) scaleWeights() {
 	highest, noted := map[string]int{}, map[string]bool{}
@@ -184,3 +208,5 @@ func (c *importer) scaleWeights() {
 		}
 	}
 }
+
+func weightOf(b bourse.Binding) int { return cmp.Or(b.Weight, 1) * cmp.Or(b.WeightFactor, 1) }

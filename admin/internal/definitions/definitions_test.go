@@ -133,7 +133,8 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 		listed = append(listed, "policy quorum-only pattern", "queues priorities")
 		require.NoError(t, b.Check(admintest.AsImported(
 			bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry, MaxMessages: 8, Overflow: bourse.DropHead},
-			bourse.Queue{Name: "slow", MaxRetries: bourse.NoLimit, AckDeadline: 2 * time.Hour})...))
+			bourse.Queue{Name: "slow", Retry: bourse.Backoff{Min: time.Nanosecond, AtTail: true},
+				MaxRetries: bourse.NoLimit, AckDeadline: 2 * time.Hour})...))
 	}
 	require.ElementsMatch(t, listed, slices.DeleteFunc(omitted(t, d.Omissions), func(s string) bool {
 		return strings.HasPrefix(s, "global parameter ")

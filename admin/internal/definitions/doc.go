@@ -12,7 +12,9 @@
 //   - vhost.go: selecting the virtual host, and its default queue type
 //   - import.go: the order of an import, the broker that it is for, and dangling references
 //   - exchange.go, queue.go, binding.go: importing each kind of declaration
-//   - parity.go: the settings that came with the feature amqp_parity
+//   - arguments.go: the arguments and policies of a queue, as the input of package amqpargs
+//   - reduce.go: what a queue does without if it exists already, or is not for AMQP clients
+//   - opaque.go: lists and tables in the arguments of bindings
 //   - policy.go, pattern.go: applying policies; matching their PCRE patterns
 //   - omissions.go: the list of omissions, and its size limit
 //   - server.go, serverusers.go, serverpolicies.go: the whole file as the configuration of a server, with its users and policies

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/admin/internal/jsonc"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpnote"
 	routing "github.com/boursemq/bourse/internal/route"
 )
@@ -45,6 +46,12 @@ func (c *importer) exactNote(t table, kind, name string) string {
 // from the other fields of t.
 func (c *importer) exchangeNote(t table, s *settingSources, delayed bool) string {
 	var amqpNote amqpnote.Note
+	if c.forClients() {
+		amqpNote = s.noteOfUnused()
+		if alternate, ok := s.withoutPolicies().first("alternate-exchange"); ok {
+			amqpNote.ImportedDigest = amqpargs.Digest(amqpargs.ExchangeValues(bourse.Exchange{Alternate: alternate}))
+		}
+	}
 	if c.amqp {
 		amqpNote.Policy = s.byPolicy
 	}
@@ -57,7 +64,16 @@ func (c *importer) exchangeNote(t table, s *settingSources, delayed bool) string
 		note = ""
 		c.omit("exchange", name, exactField, "left out: the exchange's type contradicts its note; make the same change in both places")
 	}
-	return cmp.Or(note, amqpNote.String())
+	return cmp.Or(note, storedNote(amqpNote))
+}
+
+// statedQueue returns the settings that RabbitMQ's fields of an entry state, without those that they imply.
+func (c *importer) statedQueue(t table, s *settingSources, typ string) bourse.Queue {
+	d := c.declaration(t, s, typ)
+	q := c.withoutClientDefaults(c.convert(d, s), d)
+	q.AllowGet = false
+	q.Retry = bourse.Backoff{}
+	return q
 }
 
 // readBack returns the queue that RabbitMQ's fields of an exported entry describe.
@@ -67,7 +83,7 @@ func readBack(entry jsonObject) bourse.Queue {
 	t := c.table("", text)
 	arguments := t.table("arguments")
 	typ := arguments.text("x-queue-type")
-	return c.queueSettings(t, c.settings(typ, t.text("name"), arguments), typ)
+	return c.statedQueue(t, c.settings(typ, t.text("name"), arguments), typ)
 }
 
 // addExactQueue adds the exactField to the entry of q, if the entry alone would import as another queue.
@@ -93,7 +109,7 @@ func (c *importer) exactQueue(t table, s *settingSources, typ string) (bourse.Qu
 		return q, false
 	}
 	trial := c.trialCopy()
-	written, exported := trial.queueSettings(t, s, typ), readBack(new(exporter).queueEntry(q))
+	written, exported := trial.statedQueue(t, s, typ), readBack(new(exporter).queueEntry(q))
 	if c.target.hasQueue(name) || !c.keepsFlags() { // An edit of a flag that the import omits is no contradiction.
 		trial.adaptQueue(&written)
 		trial.adaptQueue(&exported)

@@ -68,6 +68,8 @@ func (c *importer) exchange(t table) {
 	}
 	e, s := bourse.Exchange{Name: name, Kind: bourse.ExchangeKind(kind)}, c.settings("exchange", name, arguments)
 	s.used["x-delayed-type"] = delayed
+	s.used["hash-header"] = e.Kind == bourse.ConsistentHash
+	s.used["hash-property"] = e.Kind == bourse.ConsistentHash
 	e.Alternate, _ = s.first("alternate-exchange")
 	if err := routing.ValidateKey("it", e.Alternate); err != nil {
 		e.Alternate = ""
@@ -78,7 +80,7 @@ func (c *importer) exchange(t table) {
 	e.Internal = t.flag("internal", false)
 	e.Note = c.exchangeNote(t, s, delayed)
 	c.adaptExchange(&e, delayed)
-	c.exchangeParity(&e, s)
+	c.delayAndHashing(&e, s)
 	if e.Transient && !c.target.cluster {
 		c.omit("exchange", name, "durable", "imported as Transient: it is gone with its bindings when the broker closes, "+
 			"so declare them at each start")
@@ -120,4 +122,31 @@ func (c *importer) adaptExchange(e *bourse.Exchange, delayed bool) {
 	leaveOut(&e.Transient, have.Transient, "durable", "imported as durable")
 	leaveOut(&e.AutoDelete, have.AutoDelete, "auto_delete", "left out, so the exchange stays until it is deleted")
 	leaveOut(&e.Internal, have.Internal, "internal", "left out, so the exchange accepts publishes")
+}
+
+// delayAndHashing sets Delayed, and what a ConsistentHash exchange hashes.
+func (c *importer) delayAndHashing(e *bourse.Exchange, s *settingSources) {
+	have, exists := c.target.exchanges[e.Name]
+	e.Delayed = have.Delayed || !exists && isDelayed(*e) && (c.target.b != nil || c.exported)
+	if e.Kind != bourse.ConsistentHash {
+		return
+	}
+	hashing := routing.Exchange{
+		Name: e.Name, Kind: routing.ConsistentHash,
+		HashHeader: s.arguments.text("hash-header"), HashProperty: s.arguments.text("hash-property"),
+	}
+	setting := "hash-header"
+	if hashing.HashHeader == "" {
+		setting = "hash-property"
+	}
+	switch err := hashing.Validate(); {
+	case hashing.ParityField() == "":
+	case err != nil:
+		c.omit("exchange", e.Name, setting, "left out, so the routing key is hashed: it %s", err.Reason)
+	case have.HashHeader != "" || have.HashProperty != "" || !exists && c.keepsFlags():
+		e.HashHeader = hashing.HashHeader
+		e.HashProperty = hashing.HashProperty
+	default:
+		c.omit("exchange", e.Name, setting, "left out, so the routing key is hashed: %s", c.whyNoFlag("exchange", exists))
+	}
 }

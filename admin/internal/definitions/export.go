@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apijson"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/model"
 	routing "github.com/boursemq/bourse/internal/route"
@@ -166,10 +167,11 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	amqpNote := amqpnote.Parse(q.Note)
 	// RabbitMQ rejects a client whose arguments differ from the file's. So a queue that an AMQP client declared gets no argument that
 	// merely repeats a default.
-	fromAMQP := amqpNote.Type == "classic" || amqpNote.Type == "quorum"
+	typ := cmp.Or(amqpNote.Type, amqpNote.ImportedType)
+	fromAMQP := typ == "classic" || typ == "quorum"
 	a := jsonObject{"x-queue-type": "quorum"}
 	switch retries, unlimited := cmp.Or(q.MaxRetries, bourse.DefaultRetries), q.MaxRetries == bourse.NoLimit; {
-	case q.Transient, q.Priorities > 1 && !q.QuorumPriorities, q.DeleteOnCancel, q.AllowGet, amqpNote.Type == "classic",
+	case q.Transient, q.Priorities > 1 && !q.QuorumPriorities, q.DeleteOnCancel, q.AllowGet, typ == "classic",
 		unlimited && !fromAMQP:
 		a["x-queue-type"] = "classic"
 		if !unlimited {
@@ -190,7 +192,7 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 		a["x-max-priority"] = q.Priorities - 1
 	}
 	if q.Replicas > 0 && a["x-queue-type"] == "quorum" {
-		a[rabbitGroupSize] = q.Replicas
+		a[model.ArgInitialGroupSize] = q.Replicas
 	} else if q.Replicas > 0 {
 		x.omit("queue", q.Name, "Replicas", "left out: this is a classic queue, which RabbitMQ does not replicate")
 	}
@@ -218,6 +220,7 @@ func (x *exporter) queueEntry(q bourse.Queue) jsonObject {
 	duration("Expires", "x-expires", q.Expires)
 	duration("AckDeadline", "x-consumer-timeout", q.AckDeadline)
 	x.lengths(q, a)
+	addPlainSettings(&q, a)
 	if a["x-overflow"] == "reject-publish" && a["x-queue-type"] == "quorum" {
 		x.omit("queue", q.Name, "MaxMessages, MaxBytes", "exported, but a quorum queue rejects publishes only above its limit")
 	}
@@ -245,6 +248,18 @@ func (x *exporter) omitUnsupported(q bourse.Queue) {
 		if s.NoAMQP != "" && !reported[s.Outer()] && apijson.HasSetting(q, s) {
 			reported[s.Outer()] = true
 			x.omit("queue", q.Name, s.Outer(), "left out: %s", s.NoAMQP)
+		}
+	}
+}
+
+// addPlainSettings adds the arguments that hold just the value of a setting, if RabbitMQ has them.
+func addPlainSettings(q *bourse.Queue, arguments jsonObject) {
+	for _, a := range amqpargs.Known {
+		if a.Setting == nil || a.Setting.NoAMQP != "" {
+			continue
+		}
+		if value, ok := a.Of(q); ok {
+			arguments[a.Name] = value
 		}
 	}
 }

@@ -41,7 +41,8 @@ type targetBroker struct {
 	cluster   bool
 	exchanges map[string]bourse.Exchange
 	queues    map[string]bourse.Queue
-	members   int // of the cluster; 0 for a single process
+	factored  map[[3]string]bool // the ends of the bindings with a WeightFactor
+	members   int                // of the cluster; 0 for a single process
 }
 
 func newTargetBroker(ctx context.Context, b *bourse.Broker) (targetBroker, error) {
@@ -56,7 +57,8 @@ func newTargetBroker(ctx context.Context, b *bourse.Broker) (targetBroker, error
 	c := stats.Cluster
 	target := targetBroker{
 		b: b, cluster: c.Node != 0, exchanges: map[string]bourse.Exchange{}, queues: map[string]bourse.Queue{},
-		members: len(c.Members), check: func(d bourse.Declaration) error { return b.CheckContext(ctx, d) },
+		factored: map[[3]string]bool{},
+		members:  len(c.Members), check: func(d bourse.Declaration) error { return b.CheckContext(ctx, d) },
 	}
 	for _, d := range declarations {
 		switch d := d.(type) {
@@ -64,6 +66,10 @@ func newTargetBroker(ctx context.Context, b *bourse.Broker) (targetBroker, error
 			target.exchanges[d.Name] = d
 		case bourse.Queue:
 			target.queues[d.Name] = d
+		case bourse.Binding:
+			if d.WeightFactor != 0 {
+				target.factored[bindingEnds(d)] = true
+			}
 		}
 	}
 	return target, nil
@@ -104,6 +110,7 @@ func (f *File) Convert(ctx context.Context, o Options, b *bourse.Broker) (Result
 	for t := range c.inHost("bindings") {
 		c.binding(t)
 	}
+	c.factorWeights()
 	c.scaleWeights()
 	c.followReferences()
 	c.reportQueues()

@@ -101,7 +101,7 @@ type settingSources struct {
 	policy, operator *policy         // each may be nil
 	trial            bool            // the policies do not count as used
 	byPolicy         []string        // see amqpnote.Note.Policy
-	parity           bool            // see givesParity
+	likeClient       bool            // see isLikeClient
 }
 
 func (c *importer) settings(typ, name string, arguments table) *settingSources {

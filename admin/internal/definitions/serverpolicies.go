@@ -8,20 +8,16 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/jsonc"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpdefs"
 	routing "github.com/boursemq/bourse/internal/route"
 )
 
-// policyLimits has the range of each numeric key. A higher value counts as the maximum.
-var policyLimits = map[string]struct{ minimum, maximum int64 }{
-	"message-ttl":      {0, bourse.MaxDelay.Milliseconds()},
-	"expires":          {1, bourse.MaxDelay.Milliseconds()},
-	"max-length":       {0, math.MaxInt64},
-	"max-length-bytes": {0, math.MaxInt64},
-	"delivery-limit":   {math.MinInt64, math.MaxInt32},
-	"consumer-timeout": {1, math.MaxInt64},
+// policyLimit returns the range of a numeric key. A higher value counts as the maximum.
+func policyLimit(key string) (_ amqpargs.Argument, numeric bool) {
+	a := amqpargs.Named("x-" + key)
+	return a, a.Policy && a.IsNumeric()
 }
 
 var applyToValues = []string{"all", "exchanges", "queues", "classic_queues", "quorum_queues", "streams"}
@@ -48,16 +44,16 @@ func (c *importer) serverPolicies() *policySet {
 
 func (c *importer) checkPolicyKey(p *policy, key string) {
 	t := p.definition
-	limit, numeric := policyLimits[key]
+	limit, numeric := policyLimit(key)
 	switch {
 	case !t.has(key):
 		c.omit(p.kind, p.name, settingName(key), reasonNull)
 	case numeric:
-		if t.number(key, limit.minimum) > limit.maximum {
-			c.omit(p.kind, p.name, key, "counts as %d, which is the limit", limit.maximum)
+		if t.number(key, limit.Min) > limit.Max {
+			c.omit(p.kind, p.name, key, "counts as %d, which is the limit", limit.Max)
 		}
 	case key == "overflow":
-		if !slices.Contains([]string{"drop-head", "reject-publish", "reject-publish-dlx"}, t.text(key)) {
+		if !amqpargs.IsOverflow(t.text(key)) {
 			t.fail(key, "drop-head, reject-publish or reject-publish-dlx")
 		}
 	case key == "dead-letter-exchange", key == "dead-letter-routing-key", key == "alternate-exchange":
@@ -92,12 +88,12 @@ func (set *policySet) Apply(typ, name string, declared amqpdefs.Arguments) amqpd
 	for _, argument := range names {
 		key := strings.TrimPrefix(argument, s.prefix)
 		sources := c.rankedSources(s, typ, key)
-		limit, numeric := policyLimits[key]
+		limit, numeric := policyLimit(key)
 		switch {
 		case len(sources) == 0:
 		case numeric:
 			n, _ := lowestLimit(sources, math.MinInt64)
-			effective[argument] = strconv.AppendInt(nil, min(n, limit.maximum), 10)
+			effective[argument] = strconv.AppendInt(nil, min(n, limit.Max), 10)
 		default:
 			effective[argument], _ = json.Marshal(sources[0].text(sources[0].key)) // Marshal cannot fail for a string.
 		}

@@ -222,7 +222,7 @@ var layout = map[string]struct {
 	}, tests: testModules},
 	"admin/internal/availability": {imports: []string{".", "internal/backend", "admin/internal/apierror"}},
 	"admin/internal/definitions": {tests: testModules, imports: []string{
-		"internal/amqpprop",
+		"internal/amqpargs", "internal/amqpprop",
 		".", "internal/route", "internal/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/amqpdefs", "internal/users",
 		"internal/model",
 		"internal/pcre",
@@ -239,11 +239,11 @@ var layout = map[string]struct {
 	}},
 	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
-		"internal/amqpdefs",
+		"internal/amqpdefs", "internal/amqpargs",
 		"engine", "internal/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 		"internal/route", // for the variants of a binding
-	}, tests: append([]string{"storage", "remote", "internal/amqpuser", "internal/topology"}, testModules...)},
+	}, tests: append([]string{"admin", "storage", "remote", "internal/amqpuser", "internal/topology"}, testModules...)},
 	"amqp/management": {tests: testModules, imports: []string{
 		".", "amqp", "engine", "internal/accept", "internal/amqpnote", "internal/backend", "internal/clock",
 		"internal/model", "internal/pcre", "internal/users",
@@ -268,11 +268,12 @@ var layout = map[string]struct {
 	"internal/accept":   {imports: []string{"internal/clock"}},
 	"internal/advice":   {tests: testModules, imports: []string{"engine"}},
 	"internal/amqpnote": {},
+	"internal/amqpargs": {tests: testModules, imports: []string{".", "internal/amqpnote", "internal/model"}},
 	"internal/pcre":     {},
 	"internal/amqpuser": {imports: []string{"internal/amqpprop"}},
 	"internal/amqpprop": {},
 	"internal/users":    {tests: testModules},
-	"internal/amqpdefs": {imports: []string{".", "internal/users"}},
+	"internal/amqpdefs": {imports: []string{".", "internal/users", "internal/amqpargs"}},
 	"internal/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
 	}},
