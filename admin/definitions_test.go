@@ -103,18 +103,22 @@ func TestDefinitionsFlags(t *testing.T) {
 
 	// An import gives what it creates the listener's defaults too.
 	want[1] = bourse.Exchange{Name: "later", Kind: bourse.Topic, Note: admintest.DelayedNote, Delayed: true}
+	// The digests cover the arguments of a queue, but neither its type nor its policies.
+	digests := []string{"33niihzj4ux45", "3fpvu86lsmi3y", "1g8ep9xj608p1", "33t59rodps991", "1g8ep9xj608p1", "33niihzj4ux45"}
 	for i, d := range want[3:] {
 		q := d.(bourse.Queue)
 		q.MaxRetries = bourse.NoLimit
-		q.Note = `{"imported":true}`
+		q.Priorities = 1
+		q.Note = `{"imported":true,"importedType":"classic","importedDigest":"` + digests[i] + `"}`
 		switch q.Name {
 		case "quorum":
-			q.MaxRetries = 0
+			q.Note = strings.Replace(q.Note, "classic", "quorum", 1)
+			q.MaxRetries = bourse.DefaultRetries
 			q.Priorities = 2
 			q.QuorumPriorities = true
 		case "ruled":
 			q.StrictLimits = true
-			q.Note = `{"policy":["x-max-length","x-overflow"],"imported":true}`
+			q.Note = `{"policy":["x-max-length","x-overflow"],` + q.Note[1:]
 		}
 		want[3+i] = q
 	}
@@ -180,7 +184,8 @@ func TestDefinitionsTransientInACluster(t *testing.T) {
 	f, _ := newPlacedFixture(t)
 	d := importForAMQP(t, f.b, `{"exchanges":[{"name":"e","type":"direct","durable":false}],"queues":[{"name":"q","durable":false}]}`)
 	require.Equal(t, admintest.AsImported(bourse.Exchange{Name: "e", Transient: true},
-		bourse.Queue{Name: "q", MaxRetries: bourse.NoLimit, Note: `{"durable":false,"imported":true}`}), d.Declarations)
+		bourse.Queue{Name: "q", Priorities: 1, MaxRetries: bourse.NoLimit,
+			Note: `{"durable":false,"imported":true,"importedType":"classic","importedDigest":"33niihzj4ux45"}`}), d.Declarations)
 	require.Equal(t, []string{"queue q durable"}, notesOf(t, d))
 }
 
