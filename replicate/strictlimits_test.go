@@ -17,6 +17,10 @@ func TestByteLimitWaitsForTheLastMember(t *testing.T) {
 		c.ok(c.next().Update(c.ctx, limited))
 		limited.Name = c.q
 		c.equal("[3]", c.heldBackBy(c.next().Update(c.ctx, limited)))
+		roomy := limited
+		roomy.MaxBytes = 1000
+		c.ok(c.next().Update(c.ctx, roomy))
+		c.equal("[3]", c.heldBackBy(c.next().Update(c.ctx, limited)))
 		_, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{}, limited)
 		c.equal("[3]", c.heldBackBy(err))
 

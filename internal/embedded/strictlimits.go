@@ -16,7 +16,8 @@ func (b *Broker) checkByteLimits(ctx context.Context, updated []model.QueueDef) 
 		if !want.CountsBodies() || !want.Evicts() || b.Replicas.First.State.Rules() >= machine.RulesTaggedState {
 			continue
 		}
-		if have, _ := b.Routes.Load().QueueByID(want.ID); have.CountsBodies() {
+		have, _ := b.Routes.Load().QueueByID(want.ID)
+		if have.CountsBodies() && have.Evicts() && have.MaxBytes <= want.MaxBytes {
 			continue
 		}
 		stats, err := b.CurrentStats(ctx, want.Name)

@@ -152,3 +152,34 @@ func TestRepairInspectsWhatTheTableSays(t *testing.T) {
 		}
 	}
 }
+
+func TestRepairLeavesADeadLetterWithATwin(t *testing.T) {
+	s := newSingle(t, model.Settings{Dedup: model.Dedup{UntilDone: true}})
+	s.m.SetRules(RulesLatest)
+	job := model.Message{ID: "job"}
+	s.send(job)
+	s.apply(publishCommand(s, model.ParkingID, job, nil))
+	salvager := &Salvager{M: s.m}
+	salvager.BeginGap()
+	c := model.Change{Queue: model.ParkingID, Position: model.Position{Seq: 1}, What: model.ChangeReplay, Ref: s.ref}
+	cmd := model.AppendTargets(c.AppendTo(nil, s.now), []model.QueueID{s.q.Def.ID})
+	salvager.Apply(1, s.ref+1, model.AppendMessage(cmd, &job, model.MessageID{}, []model.Death{{Queue: s.q.Def.Name}}), nil)
+	require.Equal(t, []int{1, 1}, []int{s.q.Size(), s.m.Queues[model.ParkingID].Size()})
+}
+
+// Goal: beside a repaired backlog, the limit applies to the newer messages as if they were alone.
+func TestRepairedBacklogTakesNoRoom(t *testing.T) {
+	s := newSingle(t, model.Settings{Priorities: 2, StrictLimits: true, MaxMessages: 10, Overflow: model.DropHead})
+	salvager := &Salvager{M: s.m}
+	salvager.BeginGap()
+	for range 50 {
+		s.send(model.Message{Priority: 1})
+	}
+	salvager.Finish()
+	s.m = restored(t, s.m)
+	s.q = s.m.Queues[s.q.Def.ID]
+	for range 11 {
+		s.send(model.Message{})
+	}
+	require.Equal(t, 60, s.q.Size())
+}

@@ -41,6 +41,7 @@ func (m *Machine) atOnce() int {
 // purge removes the ready and delayed messages of q, and returns how many there were.
 func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 	q.restartRound()
+	q.repaired = repairedBacklog{}
 	n := q.ready.Len() + btree.Len(q.delayed)
 	if n <= m.atOnce() {
 		return q.purge(out)

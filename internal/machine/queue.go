@@ -113,6 +113,9 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 	if q.status != nil {
 		q.noteEnd(&e)
 	}
+	if q.hasRepaired() {
+		q.repaired.remove(q.number(e), e.Size)
+	}
 	shelved := q.flows != nil && q.leaveFlow(&e)
 	q.dropSide(&e)
 	if shelved {

@@ -69,3 +69,9 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 	}
 	return kept, refused, nil
 }
+
+// refusedByTwin reports whether the answer to a replay is RefusedTwin.
+func refusedByTwin(a engine.Answer) bool {
+	_, refused, _ := DecodeRefused(a.Data) // other answers have no refusals
+	return a.Code == AnswerFull && len(refused) == 1 && refused[0].Why == RefusedTwin
+}

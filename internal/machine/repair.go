@@ -28,7 +28,6 @@ import (
 type Salvager struct {
 	M        *Machine // the machine with the commands applied so far
 	afterGap bool
-	skipped  bool                     // a command after the gap was not applied, so messages may have come back
 	known    model.QueueID            // queues with this id or a higher one were declared after the gap, so their ids are uncertain
 	certain  map[model.QueueID]uint64 // for each queue that existed at the gap, the first seq that is uncertain
 
@@ -151,7 +150,6 @@ func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (
 	case model.RepairApplies, model.RepairNever:
 	case model.RepairSkips:
 		applies = false
-		s.skipped = true
 	case model.RepairRenews:
 		s.renew()
 	case model.RepairChecksQueue:
@@ -297,7 +295,6 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		exact := c.Position.Number() < s.certain[c.Queue]
 		if !c.What.HasMessage() {
 			if !exact {
-				s.skipped = true
 				return 0, out // the message stays where it was
 			}
 			_, out = m.Apply(ref, cmd, out)
@@ -310,7 +307,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		if exact && !s.isUncertain(r) {
 			var res Applied
 			res, out = m.Apply(ref, cmd, out)
-			if res.Kept > 0 {
+			if res.Kept > 0 || refusedByTwin(res.Answer) { // a refused dead letter is still in its queue
 				return res.Kept, out
 			}
 		}
