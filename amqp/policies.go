@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/amqpnote"
@@ -148,21 +149,6 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 	if err != nil {
 		return errors.New(reasonOf(err))
 	}
-	// A queue without a limit in bytes does not record the sizes of bodies, so its backlog would count with headers and names.
-	if want.MaxBytes > 0 && have.MaxBytes == 0 && !have.ZeroBytes && want.Overflow != bourse.RejectPublish {
-		stats, err := v.broker.CurrentStats(ctx, name)
-		if err != nil {
-			return unlessGone(err)
-		}
-		if stats.Bytes > want.MaxBytes {
-			arguments = maps.Clone(arguments)
-			delete(arguments, "x-max-length-bytes")
-			want, _ = v.withArguments(have, typ, arguments) // they were valid with that argument
-			out.Deferred = true
-			out.Warnings = append(out.Warnings, fmt.Sprintf("the new max-length-bytes of %v waits until its backlog, with headers, is "+
-				"within that limit, since it could drop messages whose bodies fit; consume or purge them", r))
-		}
-	}
 	if typ == "quorum" && amqpnote.Parse(have.Note).Type == "" && have.Priorities == 1 { // as an earlier release has imported it
 		want.Priorities = model.QuorumLevels
 		want.QuorumPriorities = true
@@ -189,7 +175,13 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 	if differences == "" {
 		return nil
 	}
-	if err := v.broker.Update(ctx, want); err != nil {
+	err = v.broker.Update(ctx, want)
+	if refusal, ok := errors.AsType[*engine.FeatureError](err); ok && refusal.Feature == engine.FeatureTaggedState {
+		out.Deferred = true
+		out.Warnings = append(out.Warnings, fmt.Sprintf("the policy of %v waits for the upgrade of the cluster: %v", r, err))
+		return nil
+	}
+	if err != nil {
 		return unlessGone(err)
 	}
 	out.Changes = append(out.Changes, fmt.Sprintf("%v: %s", r, differences))

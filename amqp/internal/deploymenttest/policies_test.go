@@ -95,20 +95,12 @@ func TestPoliciesFollowTheFile(t *testing.T) {
 }
 
 func TestNewByteLimitSparesTheBacklog(t *testing.T) {
-	clock := bourse.NewTestClock(time.Now())
 	const q = `queues {"name":"q"}`
-	s := serve(t, file(q), bourse.Options{Clock: clock}, amqp.Options{})
+	s := serve(t, file(q), bourse.Options{}, amqp.Options{})
 	s.answers("admin / publish - q times=5", "5 confirmed")
 	s.reload(file(q, policy("q", `{"max-length-bytes":10,"max-length":9}`)))
+	require.EqualValues(t, 10, s.queue("/", "q").MaxBytes)
 	s.answers("admin / publish - q; count q", "6 messages") // their bodies are empty
-	require.Contains(t, s.logged(), "the new max-length-bytes of queue 'q'")
-	require.EqualValues(t, 9, s.queue("/", "q").MaxMessages)
-	_, err := s.Main().Broker.Purge(ctx, "q")
-	require.NoError(t, err)
-	testenv.Until(t, func() bool {
-		clock.Advance(10 * time.Second)
-		return s.queue("/", "q").MaxBytes == 10
-	})
 }
 
 func TestPolicyDeadLettersEveryPublish(t *testing.T) {
