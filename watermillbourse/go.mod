@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/boursemq/bourse v0.0.0-20261225225750-64cf053de01e
+	github.com/boursemq/bourse v0.0.0-20261230122109-af3a57eb9f7d
 	github.com/stretchr/testify v1.12.1
 )
 
