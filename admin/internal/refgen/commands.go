@@ -66,7 +66,7 @@ func paragraph(text string) string {
 	if strings.Contains("\n"+text, "\n ") {
 		return "```text\n" + text + "\n```"
 	}
-	return markdownEscaper.Replace(text)
+	return markdown(text)
 }
 
 // commandLink returns a link to the section of a command.

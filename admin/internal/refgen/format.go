@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -42,9 +43,17 @@ func formatTime(nanoseconds int64) string {
 	return d.String()
 }
 
-var markdownEscaper = strings.NewReplacer("|", `\|`, "*", `\*`, "<", `\<`)
+var (
+	markdownEscaper = strings.NewReplacer("|", `\|`, "*", `\*`, "<", `\<`)
+	sampleURL       = regexp.MustCompile(`https?://\S*[\w/]`)
+)
+
+// markdown escapes plain text. URLs are only samples there, and must not become links.
+func markdown(text string) string {
+	return sampleURL.ReplaceAllString(markdownEscaper.Replace(text), "`$0`")
+}
 
 // cell turns plain text into one line of Markdown.
 func cell(text string) string {
-	return markdownEscaper.Replace(strings.Join(strings.Fields(text), " "))
+	return markdown(strings.Join(strings.Fields(text), " "))
 }
