@@ -27,8 +27,8 @@ const upgradesPerTick = 50
 // lacksFeature reports whether err means that the broker is too old for a setting.
 func lacksFeature(err error) bool { return isAny(err, bourse.ErrOldMember, backend.ErrUnsupported) }
 
-// lacksOnlyParity reports whether err refuses one of the newer settings. The cluster can serve the client's other requests.
-func lacksOnlyParity(err error) bool {
+// refusesOnlyASetting reports whether err refuses one of the newer settings. The cluster can serve the client's other requests.
+func refusesOnlyASetting(err error) bool {
 	refusal, ok := errors.AsType[*engine.FeatureError](err)
 	return ok && (refusal.Feature == engine.FeatureAMQPParity || refusal.Feature == engine.FeatureTenants)
 }

@@ -26,7 +26,7 @@ func (d Settings) Compare(have Settings) error {
 // WithImplied returns d with the settings that the AMQP listener has added by itself to the queue have, which then has a Note. Programs
 // declare such queues as earlier releases created them. The result may be invalid.
 func (d Settings) WithImplied(have Settings) Settings {
-	if have.Note == "" || d.HasParity() {
+	if have.Note == "" || d.HasRabbitMQFlags() {
 		return d
 	}
 	d.StrictLimits = have.StrictLimits

@@ -113,7 +113,7 @@ func TestEveryRowWorksOnItsField(t *testing.T) {
 		}
 		require.Equal(t, s.Since == engine.FeatureWorkflows, d.WorkflowField() != "", s.Name)
 		require.Equal(t, s.Since == engine.FeatureAMQP, d.HasAMQP(), s.Name)
-		require.Equal(t, s.Since == engine.FeatureAMQPParity, d.HasParity(), s.Name)
+		require.Equal(t, s.Since == engine.FeatureAMQPParity, d.HasRabbitMQFlags(), s.Name)
 	}
 	require.ElementsMatch(t, strings.Fields("Transient AutoDelete Exclusive AtomicSet Shards SingleActiveConsumer DeleteOnCancel "+
 		"AllowGet Note"), fixed, "old logs must replay as they did")

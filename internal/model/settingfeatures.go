@@ -19,7 +19,7 @@ func FieldNeeding(d Declaration, f engine.Feature) string {
 			return d.AMQPField()
 		}
 		if f == engine.FeatureAMQPParity {
-			return d.ParityField()
+			return d.HashOrDelayField()
 		}
 	case route.Binding:
 		switch {

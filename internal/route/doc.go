@@ -38,7 +38,7 @@
 //   - delayed.go: Delayed exchanges
 //   - variant.go: bindings that differ only in AMQP arguments without effect
 //   - content.go: what exchanges read of a message besides its keys and Message.Headers
-//   - parity.go: the fields that came with the feature amqp_parity
+//   - extendedrouting.go: hashing a header or property, delays, weight factors and variants of bindings
 //   - reach.go: all queues to which an exchange may route
 //   - headers.go, headerlimits.go: header types, encoding and comparison; header validation
 //   - names.go: validation of names and keys; routing limits

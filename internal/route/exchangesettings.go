@@ -66,7 +66,7 @@ func (d Exchange) Validate() *engine.InvalidError {
 	if d.Kind > ConsistentHash {
 		return engine.Invalid("Exchange.Kind", "is %d, which is not a valid exchange kind", d.Kind)
 	}
-	return cmp.Or(ValidateKey("Exchange.Alternate", d.Alternate), ValidateNote("Exchange.Note", d.Note), d.validateParity())
+	return cmp.Or(ValidateKey("Exchange.Alternate", d.Alternate), ValidateNote("Exchange.Note", d.Note), d.validateHash())
 }
 
 // Validate checks everything that does not depend on what else is declared. What depends on the kind of the exchange is checked when the
@@ -147,7 +147,7 @@ func (d Exchange) Compare(have Exchange) error {
 	f.Add("AutoDelete", strconv.FormatBool(have.AutoDelete), strconv.FormatBool(d.AutoDelete))
 	f.Add("Internal", strconv.FormatBool(have.Internal), strconv.FormatBool(d.Internal))
 	f.Add("Transient", strconv.FormatBool(have.Transient), strconv.FormatBool(d.Transient))
-	d.compareParity(have, &f)
+	d.compareHashAndDelay(have, &f)
 	return f.Precondition(d.Title())
 }
 
@@ -181,13 +181,13 @@ func (d Binding) Title() string {
 }
 
 // AppendTo appends name, kind and alternate. If any other field is set, those fields come first, after an empty string. That is
-// unambiguous, because no encoded exchange has an empty name. The fields of parity.go follow them, after another empty string.
+// unambiguous, because no encoded exchange has an empty name. The fields of extendedrouting.go follow them, after another empty string.
 func (d Exchange) AppendTo(dst []byte) []byte {
-	if d.AMQPField() != "" || d.ParityField() != "" {
+	if d.AMQPField() != "" || d.HashOrDelayField() != "" {
 		dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(wire.AppendString(dst, ""), d.AutoDelete), d.Internal), d.Transient)
 		dst = wire.AppendString(dst, d.Note)
 	}
-	if d.ParityField() != "" {
+	if d.HashOrDelayField() != "" {
 		dst = wire.AppendString(wire.AppendString(wire.AppendString(dst, ""), d.HashHeader), d.HashProperty)
 		dst = wire.AppendBool(dst, d.Delayed)
 	}
@@ -214,7 +214,7 @@ func DecodeExchange(r *wire.Reader) (d Exchange) {
 		d.HashProperty = r.String()
 		d.Delayed = r.Bool()
 		d.Name = r.String()
-		if d.ParityField() == "" {
+		if d.HashOrDelayField() == "" {
 			r.Fail()
 		}
 	}

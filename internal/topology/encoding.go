@@ -23,11 +23,11 @@ import (
 // It is 3 with a field of engine.FeatureAMQPParity, or a delay queue, and 4 with a field of engine.FeatureTenants. It is 5 with
 // any tagged setting, so a new one needs no new version.
 const (
-	topologyVersion        = 1
-	topologyVersionAMQP    = 2
-	topologyVersionParity  = 3
-	topologyVersionTenants = 4
-	topologyVersionTagged  = 5
+	topologyVersion         = 1
+	topologyVersionAMQP     = 2
+	topologyVersionRabbitMQ = 3
+	topologyVersionTenants  = 4
+	topologyVersionTagged   = 5
 )
 
 // ErrNewerSetting is the error for a checkpoint in which a queue has a setting with an unknown tag.
@@ -41,20 +41,20 @@ func (t *Topology) AppendFor(dst []byte, client model.Known) []byte {
 	if client.All() {
 		return t.AppendTo(dst)
 	}
-	return t.appendView(dst, view{settings: client.View, parity: client.HasFeature(engine.FeatureAMQPParity)})
+	return t.appendView(dst, view{settings: client.View, extended: client.HasFeature(engine.FeatureAMQPParity)})
 }
 
 // view is the part of a topology that an encoding holds.
 type view struct {
 	settings func(model.Settings) model.Settings
-	parity   bool // it has delay queues, and the fields of exchanges and bindings that came with engine.FeatureAMQPParity
+	extended bool // it has delay queues, and the fields of exchanges and bindings that came with engine.FeatureAMQPParity
 }
 
-var wholeView = view{settings: func(d model.Settings) model.Settings { return d }, parity: true}
+var wholeView = view{settings: func(d model.Settings) model.Settings { return d }, extended: true}
 
 func (t *Topology) appendView(dst []byte, v view) []byte {
 	dst = wire.AppendUvarint(append(dst, t.version(v)), uint64(t.nextID))
-	if v.parity {
+	if v.extended {
 		dst = t.AppendBindings(t.appendQueues(t.AppendExchanges(dst), v))
 	} else {
 		dst = t.AppendEarlierBindings(t.appendQueues(t.AppendEarlierExchanges(dst), v))
@@ -65,13 +65,13 @@ func (t *Topology) appendView(dst []byte, v view) []byte {
 func (t *Topology) appendQueues(dst []byte, v view) []byte {
 	count := uint64(0)
 	for q := range t.Queues {
-		if v.parity || !q.IsDelayQueue() {
+		if v.extended || !q.IsDelayQueue() {
 			count++
 		}
 	}
 	dst = wire.AppendUvarint(dst, count)
 	for q := range t.Queues {
-		if v.parity || !q.IsDelayQueue() {
+		if v.extended || !q.IsDelayQueue() {
 			dst = v.settings(q.Settings).AppendTo(wire.AppendUvarint(dst, uint64(q.ID)))
 			dst = t.appendOwner(t.appendRevision(dst, q.ID, v), q)
 		}
@@ -83,7 +83,7 @@ func (t *Topology) appendQueues(dst []byte, v view) []byte {
 func (t *Topology) version(v view) byte {
 	version := byte(topologyVersion)
 	for q := range t.Queues {
-		if v.parity || !q.IsDelayQueue() {
+		if v.extended || !q.IsDelayQueue() {
 			version = max(version, versionFor(v.settings(q.Settings)), versionFor(v.settings(t.Declared(q))))
 		}
 	}
@@ -93,8 +93,8 @@ func (t *Topology) version(v view) byte {
 		}
 	}
 	switch {
-	case version < topologyVersionParity && v.parity && t.NeedsParity():
-		return topologyVersionParity
+	case version < topologyVersionRabbitMQ && v.extended && t.HasExtendedRouting():
+		return topologyVersionRabbitMQ
 	case version < topologyVersionAMQP && t.needsAMQP(v):
 		return topologyVersionAMQP
 	}
@@ -102,7 +102,7 @@ func (t *Topology) version(v view) byte {
 }
 
 func (t *Topology) needsAMQP(v view) bool {
-	if v.parity {
+	if v.extended {
 		return t.NeedsAMQP()
 	}
 	return t.EarlierNeedsAMQP()
@@ -114,8 +114,8 @@ func versionFor(d model.Settings) byte {
 		return topologyVersionTagged
 	case d.GroupMaxMessages != 0:
 		return topologyVersionTenants
-	case d.HasParity() || d.IsDelayQueue():
-		return topologyVersionParity
+	case d.HasRabbitMQFlags() || d.IsDelayQueue():
+		return topologyVersionRabbitMQ
 	case d.HasAMQP():
 		return topologyVersionAMQP
 	}

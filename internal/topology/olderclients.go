@@ -20,22 +20,22 @@ const (
 
 // Complete returns the declarations of a client, with what the client cannot see of those that exist. It leaves ds unchanged.
 func (t *Topology) Complete(client model.Known, purpose Purpose, ds []model.Declaration) []model.Declaration {
-	parity := client.HasFeature(engine.FeatureAMQPParity)
+	extended := client.HasFeature(engine.FeatureAMQPParity)
 	all := make([]model.Declaration, 0, len(ds))
 	for _, d := range ds {
 		switch sent := d.(type) {
 		case model.Settings:
 			have, _ := t.Named(sent.Name)
-			if !parity && purpose != ToUpdate {
+			if !extended && purpose != ToUpdate {
 				sent = sent.KeepImplied(have.Settings)
 			}
 			d = client.Complete(sent, have.Settings)
 		case route.Exchange:
-			if !parity {
+			if !extended {
 				d = t.CompleteExchange(sent)
 			}
 		case route.Binding:
-			if !parity {
+			if !extended {
 				all = t.appendBindingsSeenAs(all, sent, purpose)
 				continue
 			}

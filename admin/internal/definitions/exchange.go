@@ -140,7 +140,7 @@ func (c *importer) delayAndHashing(e *bourse.Exchange, s *settingSources) {
 		setting = "hash-property"
 	}
 	switch err := hashing.Validate(); {
-	case hashing.ParityField() == "":
+	case hashing.HashOrDelayField() == "":
 	case err != nil:
 		c.omit("exchange", e.Name, setting, "left out, so the routing key is hashed: it %s", err.Reason)
 	case have.HashHeader != "" || have.HashProperty != "" || !exists && c.keepsFlags():

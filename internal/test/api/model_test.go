@@ -733,7 +733,7 @@ var undrawn = map[string]string{
 	"Broker.TryPublish":          "likewise",
 	"Broker.AwaitRoom":           "likewise",
 
-	"Exchange.HashHeader":     "internal/test/jobtest/parity.go, and the tests of package amqp",
+	"Exchange.HashHeader":     "internal/test/jobtest/rabbitmqsettings.go, and the tests of package amqp",
 	"Exchange.HashProperty":   "likewise",
 	"Exchange.Delayed":        "likewise",
 	"Binding.WeightFactor":    "likewise",

@@ -168,7 +168,7 @@ var cases = []func(*callers){
 	batchHandlerOutcomePerJob,
 	batchHandlerRunsFlowSteps,
 
-	// parity.go
+	// rabbitmqsettings.go
 	ordersByTopicAndID,
 	delayedExchangeDelaysOnlyItsQueues,
 	deadLetterWaitsAtDelayedExchange,

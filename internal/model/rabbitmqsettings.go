@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// This file has the queue settings that came with engine.FeatureAMQPParity, and the delay queues of exchanges.
+// This file has the settings for RabbitMQ's length limits and priorities, and the delay queues of exchanges.
 
 func (d *Settings) validateRabbitMQLimits() *engine.InvalidError {
 	const needsStrict = "is set without StrictLimits"
@@ -32,8 +32,8 @@ func (d *Settings) validateRabbitMQLimits() *engine.InvalidError {
 	return nil
 }
 
-// HasParity reports whether d has a field that needs engine.FeatureAMQPParity.
-func (d *Settings) HasParity() bool { return d.flagBits() != 0 }
+// HasRabbitMQFlags reports whether d has a field that needs engine.FeatureAMQPParity.
+func (d *Settings) HasRabbitMQFlags() bool { return d.flagBits() != 0 }
 
 // The priorities of a queue with Settings.QuorumPriorities.
 const (

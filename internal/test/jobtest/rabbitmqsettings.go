@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/inspect"
 )
 
-// This file has the settings that came with the feature amqp_parity. The expected results are those of RabbitMQ 4.2.5.
+// This file has the settings that imitate RabbitMQ. The expected results are those of RabbitMQ 4.2.5.
 
 // bodies acks n messages of a queue, and returns their bodies.
 func (c *callers) bodies(queue string, n int) []string {

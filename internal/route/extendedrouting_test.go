@@ -25,7 +25,7 @@ func variantOf(argument int, note string) Binding {
 	return Binding{Exchange: "x", Queue: "q", Headers: Variant(map[string]any{"a": argument}), Note: note}
 }
 
-func TestEarlierReleasesSeeNoParityFields(t *testing.T) {
+func TestEarlierReleasesSeeNoExtendedRouting(t *testing.T) {
 	plain := Binding{Exchange: "x", Queue: "q"}
 	for name, c := range map[string]struct {
 		exchange Exchange
@@ -40,8 +40,8 @@ func TestEarlierReleasesSeeNoParityFields(t *testing.T) {
 		c.exchange.Name = "x"
 		top := declared(t, append(c.bindings, queue{"q"}, c.exchange)...)
 		earlier := declared(t, queue{"q"}, Exchange{Name: "x", Kind: c.exchange.Kind}, plain)
-		require.True(t, top.NeedsParity(), name)
-		require.False(t, earlier.NeedsParity(), name)
+		require.True(t, top.HasExtendedRouting(), name)
+		require.False(t, earlier.HasExtendedRouting(), name)
 		require.Equal(t, earlier.encoded(), top.AppendEarlierBindings(top.AppendEarlierExchanges(nil)), name)
 	}
 }

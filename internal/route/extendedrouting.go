@@ -8,10 +8,11 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file has the fields of exchanges and bindings that came with engine.FeatureAMQPParity.
+// Extended routing is hashing a header or a property, delayed exchanges, weight factors, and variants of bindings. A cluster or a client
+// without engine.FeatureAMQPParity does not know it.
 
-// ParityField returns the name of a field of d that needs engine.FeatureAMQPParity, or "" if none is set.
-func (d Exchange) ParityField() string {
+// HashOrDelayField returns the name of a field of d that needs engine.FeatureAMQPParity, or "" if none is set.
+func (d Exchange) HashOrDelayField() string {
 	switch {
 	case d.HashHeader != "":
 		return "Exchange.HashHeader"
@@ -23,12 +24,12 @@ func (d Exchange) ParityField() string {
 	return ""
 }
 
-func (d Exchange) validateParity() *engine.InvalidError {
+func (d Exchange) validateHash() *engine.InvalidError {
 	switch p := d.HashProperty; {
 	case d.HashHeader == "" && p == "":
 		return nil
 	case d.Kind != ConsistentHash:
-		return engine.Invalid(d.ParityField(), "is set, but the exchange is of kind %v", d.Kind)
+		return engine.Invalid(d.HashOrDelayField(), "is set, but the exchange is of kind %v", d.Kind)
 	case d.HashHeader != "" && p != "":
 		return engine.Invalid("Exchange.HashProperty", "is set together with HashHeader")
 	case p != "" && p != HashMessageID && p != HashCorrelationID && p != HashTimestamp:
@@ -37,7 +38,7 @@ func (d Exchange) validateParity() *engine.InvalidError {
 	return ValidateKey("Exchange.HashHeader", d.HashHeader)
 }
 
-func (d Exchange) compareParity(have Exchange, f *Differences) {
+func (d Exchange) compareHashAndDelay(have Exchange, f *Differences) {
 	f.Add("HashHeader", strconv.Quote(have.HashHeader), strconv.Quote(d.HashHeader))
 	f.Add("HashProperty", strconv.Quote(have.HashProperty), strconv.Quote(d.HashProperty))
 	f.Add("Delayed", strconv.FormatBool(have.Delayed), strconv.FormatBool(d.delayedOver(have)))
@@ -49,10 +50,10 @@ func (d Exchange) delayedOver(have Exchange) bool {
 	return d.Delayed || have.Delayed && have.Note != ""
 }
 
-// NeedsParity reports whether an exchange or a binding has a field that came with engine.FeatureAMQPParity.
-func (t *Table) NeedsParity() bool {
+// HasExtendedRouting reports whether an exchange or a binding has a field that came with engine.FeatureAMQPParity.
+func (t *Table) HasExtendedRouting() bool {
 	for d := range t.Exchanges {
-		if d.ParityField() != "" {
+		if d.HashOrDelayField() != "" {
 			return true
 		}
 	}
@@ -68,12 +69,12 @@ func (t *Table) NeedsParity() bool {
 func (t *Table) AppendEarlierExchanges(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.exchanges)-1))
 	for d := range t.Exchanges {
-		dst = d.withParityOf(Exchange{}).AppendTo(dst)
+		dst = d.withHashAndDelayOf(Exchange{}).AppendTo(dst)
 	}
 	return dst
 }
 
-func (d Exchange) withParityOf(other Exchange) Exchange {
+func (d Exchange) withHashAndDelayOf(other Exchange) Exchange {
 	d.HashHeader = other.HashHeader
 	d.HashProperty = other.HashProperty
 	d.Delayed = other.Delayed
@@ -83,10 +84,10 @@ func (d Exchange) withParityOf(other Exchange) Exchange {
 // CompleteExchange returns d with the fields that AppendEarlierExchanges leaves out of the exchange of that name and kind.
 func (t *Table) CompleteExchange(d Exchange) Exchange {
 	have, ok := t.Exchange(d.Name)
-	if !ok || have.Kind != d.Kind || d.ParityField() != "" {
+	if !ok || have.Kind != d.Kind || d.HashOrDelayField() != "" {
 		return d
 	}
-	return d.withParityOf(have)
+	return d.withHashAndDelayOf(have)
 }
 
 // AppendEarlierBindings is AppendBindings without WeightFactor and variants. Bindings that differ only in those become one.
