@@ -147,6 +147,7 @@ type Queue struct {
 	//   - DropHead and DeadLetterHead also evict after a requeue or an Update.
 	//   - Messages from before the queue had any strict limit have bodies of unknown size. They count as empty if the queue evicts, and
 	//     otherwise with their headers and names.
+	//   - An update that gives the queue of an AMQP client a MaxBytes with DropHead or DeadLetterHead implies this setting.
 	//   - A message that alone exceeds MaxBytes is treated like any other. So DropHead evicts the whole backlog and then that message,
 	//     unless a consumer takes it at once.
 	StrictLimits bool

@@ -137,6 +137,7 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 	if err != nil {
 		return err
 	}
+	b.keepCountingBodies(ds)
 	q, isQueue := ds[0].(model.Settings)
 	before := b.Routes.Load()
 	updated := before.QueuesOf(q.Name)

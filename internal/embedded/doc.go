@@ -54,7 +54,7 @@
 //   - stepsignal.go: a signal for a step that is not in its queue
 //   - flowrelay.go: sending the events of flows between Raft groups
 //   - groupstats.go: the statistics of message groups, across shards
-//   - strictlimits.go: refusing a byte limit that a member of an earlier release would misapply
+//   - strictlimits.go: keeping a new byte limit from evicting messages whose bodies fit
 //   - groupmaxlength.go: refusing the steps of a flow whose message group is full
 //   - flowstats.go: Stats.Flows, and the queues whose steps have no consumer
 //

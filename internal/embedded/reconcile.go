@@ -95,6 +95,7 @@ func (b *Broker) checkReconcile(ctx context.Context, opts backend.ReconcileOptio
 	}
 	ds, err = t.Distinct(ds)
 	keepImplied(t, ds)
+	b.keepCountingBodies(ds)
 	return ds, err
 }
 

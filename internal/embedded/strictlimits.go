@@ -2,11 +2,34 @@ package embedded
 
 import (
 	"context"
+	"encoding/json"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
+
+// keepCountingBodies sets StrictLimits where ds gives the queue of an AMQP client a MaxBytes that evicts. The listener sets that flag by
+// itself, so the caller may not know of it, and without it the queue would evict messages whose bodies fit.
+func (b *Broker) keepCountingBodies(ds []model.Declaration) {
+	for i, d := range ds {
+		q, _ := d.(model.Settings)
+		if q.MaxBytes == 0 || !q.Evicts() || b.Replicas.First.State.Rules() < machine.RulesAMQPParity {
+			continue
+		}
+		have, _ := b.Routes.Load().Named(q.Name)
+		if (have.StrictLimits || have.MaxBytes == 0) && hasQueueType(have.Note) {
+			q.StrictLimits = true
+			ds[i] = q
+		}
+	}
+}
+
+// hasQueueType reports whether a note is that of an AMQP queue. Package amqpnote defines it, but is above this one.
+func hasQueueType(note string) bool {
+	var n struct{ Type, ImportedType string }
+	return json.Unmarshal([]byte(note), &n) == nil && n.Type+n.ImportedType != ""
+}
 
 // checkByteLimits refuses an update under which a cluster with a member of an earlier release would evict messages whose bodies fit. All
 // replicas must then behave like that member, which counts the headers of the messages from before a strict MaxBytes.

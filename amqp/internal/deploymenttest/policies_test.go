@@ -176,3 +176,23 @@ func TestFileTakesOverAnEarlierImport(t *testing.T) {
 	s.reload(file(`queues {"name":"q"}`))
 	require.Zero(t, s.queue("/", "q").MaxMessages)
 }
+
+// The program that adds the limit knows nothing of StrictLimits, and repeats its call.
+func TestByteLimitFromGoSparesTheBacklog(t *testing.T) {
+	s := serve(t, file(`queues {"name":"q"}`, `queues {"name":"r"}`), bourse.Options{}, amqp.Options{})
+	for _, name := range []string{"q", "r"} {
+		s.answers("admin / publish - "+name+" times=5", "5 confirmed")
+	}
+	q, r := s.queue("/", "q"), s.queue("/", "r")
+	for _, limited := range []*bourse.Queue{&q, &r} {
+		limited.MaxBytes = 100
+		limited.Overflow = bourse.DropHead
+	}
+	for range 2 {
+		require.NoError(t, s.Main().Broker.Update(ctx, q))
+		_, err := s.Main().Broker.Reconcile(ctx, bourse.ReconcileOptions{}, r)
+		require.NoError(t, err)
+	}
+	s.answers("admin / publish - q; count q", "6 messages")
+	s.answers("admin / publish - r; count r", "6 messages")
+}
