@@ -2,9 +2,9 @@ package embedded
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -18,17 +18,12 @@ func (b *Broker) keepCountingBodies(ds []model.Declaration) {
 			continue
 		}
 		have, _ := b.Routes.Load().Named(q.Name)
-		if (have.StrictLimits || have.MaxBytes == 0) && hasQueueType(have.Note) {
+		note := amqpnote.Parse(have.Note)
+		if (have.StrictLimits || have.MaxBytes == 0) && (note.Type != "" || note.Imported) {
 			q.StrictLimits = true
 			ds[i] = q
 		}
 	}
-}
-
-// hasQueueType reports whether a note is that of an AMQP queue. Package amqpnote defines it, but is above this one.
-func hasQueueType(note string) bool {
-	var n struct{ Type, ImportedType string }
-	return json.Unmarshal([]byte(note), &n) == nil && n.Type+n.ImportedType != ""
 }
 
 // checkByteLimits refuses an update under which a cluster with a member of an earlier release would evict messages whose bodies fit. All

@@ -94,6 +94,7 @@ var layout = map[string]struct {
 		imports: []string{"internal/model", "internal/clock", "internal/guard", "internal/invariant", "internal/logging"},
 	},
 	"internal/embedded": {tests: append([]string{"internal/route", "internal/wire"}, testModules...), imports: []string{
+		"internal/amqpnote",
 		"engine", "storage", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/cron", "internal/errtext",
 		"internal/guard", "internal/invariant", "internal/localengine", "internal/logging", "internal/machine", "internal/model",
 		"internal/payload", "internal/topology", "internal/embedded/brokerenv", "internal/embedded/commandlog",
