@@ -63,11 +63,11 @@ func TestAConflictNamesItsRemedy(t *testing.T) {
 	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Exchange{Name: "x"}, hourly}
 	brokertest.Bubble(t, bourse.Options{}, ds, func(t *testing.T, b *bourse.Broker) {
 		for want, d := range map[string]bourse.Declaration{
-			"MaxRetries is 20, declared 1; use Reconcile":   bourse.Queue{Name: "q", MaxRetries: 1},
+			"MaxRetries is 20, declared 1; use Reconcile":          bourse.Queue{Name: "q", MaxRetries: 1},
 			"Reconcile cannot change Shards, so delete the queue":  bourse.Queue{Name: "q", MaxRetries: 1, Shards: 2},
-			`Alternate is "", declared "y"; use Reconcile`:  bourse.Exchange{Name: "x", Alternate: "y"},
+			`Alternate is "", declared "y"; use Reconcile`:         bourse.Exchange{Name: "x", Alternate: "y"},
 			"Reconcile cannot change Kind, so delete the exchange": bourse.Exchange{Name: "x", Kind: bourse.Topic},
-			"Every is 1h0m0s, declared 1m0s; use Reconcile": bourse.Schedule{Name: "s", Every: time.Minute, Message: hourly.Message},
+			"Every is 1h0m0s, declared 1m0s; use Reconcile":        bourse.Schedule{Name: "s", Every: time.Minute, Message: hourly.Message},
 		} {
 			require.ErrorContains(t, b.Declare(t.Context(), d), want)
 		}
