@@ -28,7 +28,7 @@ var messages = [...]bourse.Message{
 	{ID: "ttl", TTL: 3 * day},
 	{ID: "retries", MaxRetries: 2, Retry: &bourse.Backoff{Min: day}},
 	{ID: "delay", Delay: 2 * day, TTL: 4 * day},
-	{ID: "time", DeliverAt: time.Date(2000, 1, 6, 0, 0, 0, 0, time.UTC)}, // a bubble begins on 1 January
+	{ID: "time", DeliverAt: time.Time{}.Add(5 * day)}, // jobs counts it from the start of the test
 }
 
 // queues has the features of a queue. The Name is that of the feature.
@@ -60,6 +60,9 @@ func (x *trip) jobs() (all []job) {
 		j := job{name: m.ID, body: m.Body}
 		if j.body == nil {
 			j.body = make([]byte, bodyBytes)
+		}
+		if !m.DeliverAt.IsZero() {
+			m.DeliverAt = x.start.Add(m.DeliverAt.Sub(time.Time{}))
 		}
 		m.ID = ""
 		m.Body = nil
