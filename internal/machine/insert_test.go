@@ -183,3 +183,20 @@ func TestRepairedBacklogTakesNoRoom(t *testing.T) {
 	}
 	require.Equal(t, 60, s.q.Size())
 }
+
+// Goal: a held step has an overhead only under the rules whose layout can store that, and those rules stay until it is released.
+func TestHeldStepsKeepTheirLayout(t *testing.T) {
+	for rules, measured := range map[Rules]bool{RulesTenants: false, RulesTaggedState: true} {
+		w, q := newStepWorld(t, model.Settings{})
+		g := w.groups[0]
+		w.apply(g, rules.AppendTo(nil, 0))
+		w.attach(q[0], 9)
+		w.begin(model.FlowSettings{}, q, "a", "b:a")
+		require.Equal(t, measured, w.queue(model.ParkingID).hasMeasuredSteps())
+		w.apply(g, RulesTenants.AppendTo(nil, 0))
+		require.Equal(t, measured, g.m.layout() == taggedLayout)
+		require.Equal(t, []string{"f/a", "f/b"}, w.ackAll(""))
+		w.apply(g, RulesTenants.AppendTo(nil, 0))
+		require.Less(t, g.m.layout(), taggedLayout)
+	}
+}
