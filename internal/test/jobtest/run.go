@@ -25,9 +25,16 @@ const (
 	stopTimeout = 10 * time.Second
 )
 
-// Run runs all cases at the same time on brokers, which are one broker or the nodes of one cluster. Their clock must be the real one.
+// concurrentCases is how many cases run at once in real time. With all of them, a call on a slow machine waits behind so many others that
+// it exceeds the broker's own timeouts.
+const concurrentCases = 16
+
+// Run runs all cases concurrently on brokers, which are one broker or the nodes of one cluster. Their clock must be the real one.
 func Run(t *testing.T, brokers ...*bourse.Broker) {
+	slots := make(chan struct{}, concurrentCases)
 	runAll(t, func(ctx context.Context, run func(*callers)) {
+		slots <- struct{}{}
+		defer func() { <-slots }()
 		t.Run(nameOf(run), func(t *testing.T) { runCase(ctx, t, t.Name(), run, brokers) })
 	})
 }
