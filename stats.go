@@ -31,6 +31,9 @@ type Stats struct {
 
 	AwaitedQueues []string // that calls of Work on this Broker wait for, sorted; see WorkOptions.WaitForQueue
 
+	// JobProblems lists the current faults of jobs and workers.
+	JobProblems []JobProblem
+
 	Flows *FlowStats // nil if no flow was ever started, or if the server runs an earlier release
 }
 
@@ -53,7 +56,7 @@ func (b *Broker) statsOf(s *backend.Stats) Stats {
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
 		Pinned:  convertEach(s.Pinned, func(p *backend.PinnedMemory) PinnedMemory { return PinnedMemory(*p) }),
 		Clients: convertEach(s.Clients, clientStatsOf), AwaitedQueues: b.workers.AwaitedQueues(),
-		Flows: flowStatsOf(s.Flows),
+		Flows: flowStatsOf(s.Flows), JobProblems: convertEach(s.JobProblems, jobProblemOf),
 	}
 }
 

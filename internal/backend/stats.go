@@ -20,6 +20,7 @@ type Stats struct {
 	Cluster                       ClusterStats
 	Clients                       []ClientStats
 	Flows                         *FlowStats
+	JobProblems                   []model.JobProblem
 }
 
 // FlowStats is bourse.FlowStats.
