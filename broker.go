@@ -184,7 +184,7 @@ func (b *Broker) drain() {
 
 // Close closes the broker immediately. It cancels the contexts of running handlers, but does not wait for them. Accepted publishes
 // complete, and those that are waiting for room fail with ErrClosed. Subscriptions end with ErrClosed, and their unacked messages are
-// requeued without counting a failure. Later calls return the result of the first.
+// requeued without counting a failure, except during a panic; see Subscription.Close. Later calls return the result of the first.
 //
 // A client of package remote waits up to 5 seconds for its server, unless it has no publish, delivery or ack to lose. If it drops publishes
 // that are still unconfirmed, it returns an error with their number, which matches ErrUnknownOutcome if some of them may be stored. Their

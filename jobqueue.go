@@ -2,11 +2,8 @@ package bourse
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 	"time"
-
-	"github.com/boursemq/bourse/internal/model"
 )
 
 // JobQueue returns the declaration of a queue for background jobs. A plain Queue retries a failed message at once, as RabbitMQ does, so a
@@ -15,6 +12,7 @@ import (
 //   - Retry is an exponential backoff with 20% jitter. It starts at 1 second, doubles with each failure, and stops growing at 24 hours.
 //     The first ten retries take about 17 minutes.
 //   - MaxRetries is DefaultRetries, 20. The last retry comes after about 4.5 days, and never sooner than 3.5.
+//   - MaxCrashes is 6, so a job that keeps ending its process is dead-lettered after about nine hours.
 //
 // All other fields have the defaults of Queue:
 //
@@ -46,15 +44,10 @@ func (d *Delivery) warnIfRetriesBurned() {
 	}
 	queue := d.unacked.Consumer.Settings()
 	backoff := cmp.Or(d.plain().Retry, &queue.Retry)
-	if delays(backoff) || !d.b.noBackoff.First(queue.DeclaredName()) {
+	if backoff.Delays() || !d.b.noBackoff.First(queue.DeclaredName()) {
 		return
 	}
 	d.b.log.Warn("a job used up its retries without delay, since its queue has no retry backoff",
 		"queue", queue.DeclaredName(), "id", strings.Clone(d.ID), "attempt", d.Failures+1,
 		"cure", "bourse.JobQueue, or Queue.Retry; Reconcile changes a queue that exists")
-}
-
-// delays reports whether b delays any retry.
-func delays(b *model.Backoff) bool {
-	return b.Min > 0 || slices.ContainsFunc(b.Pauses, func(p time.Duration) bool { return p > 0 })
 }

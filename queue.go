@@ -31,6 +31,14 @@ type Queue struct {
 	// MaxRetries is the retry limit: failure number MaxRetries+1 dead-letters the message. The default is DefaultRetries. See also NoRetry
 	// and NoLimit.
 	MaxRetries int
+	// MaxCrashes dead-letters a message that keeps ending its process, as by log.Fatal or by running out of memory. A crash is a delivery
+	// that ends with the loss of its Go consumer. After two in a row the message is a suspect: a process starts one suspect at a time,
+	// and with a Retry backoff each waits about 30 seconds, 5 minutes, an hour and then 8 hours, at most half of its remaining TTL.
+	//
+	// The message dies at crash number MaxCrashes, or at the first later one in which it was the only suspect of its process. It is
+	// parked even with DeadLetter.Discard, and never dies of crashes if its MaxRetries is NoLimit. The value is 3 to 255, and 6 in a
+	// JobQueue. With the default, or with NoLimit, only MaxRetries ends such a message.
+	MaxCrashes int
 	// Retry is the backoff before each retry. The default is none, so even a short outage of a handler's dependency uses up MaxRetries.
 	// Options.Logger then gets one warning for the queue. DefaultBackoff outlasts an outage of half an hour, and the backoff of JobQueue
 	// an outage of three days.
@@ -179,7 +187,8 @@ func (q Queue) settings() model.Settings {
 			Window: q.Dedup.Window, UntilDone: q.Dedup.UntilDone, OnDuplicate: model.DuplicateAction(q.Dedup.OnDuplicate),
 			MaxIDs: q.Dedup.MaxIDs, UntilStarted: q.Dedup.UntilStarted,
 		},
-		Transient: q.Transient, Inbox: model.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
+		MaxCrashes: q.MaxCrashes,
+		Transient:  q.Transient, Inbox: model.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
 		AtomicSet: q.AtomicSet, Status: model.StatusMemory(q.Status), Shards: q.Shards,
 		Concurrency: q.Concurrency, GroupRate: model.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
 		DeleteOnCancel: q.DeleteOnCancel, AllowGet: q.AllowGet, Note: q.Note, StrictLimits: q.StrictLimits, ZeroMessages: q.ZeroMessages,
@@ -338,7 +347,8 @@ func queueOf(s model.Settings) Queue {
 			Window: s.Dedup.Window, UntilDone: s.Dedup.UntilDone, OnDuplicate: DuplicateAction(s.Dedup.OnDuplicate),
 			MaxIDs: s.Dedup.MaxIDs, UntilStarted: s.Dedup.UntilStarted,
 		},
-		Transient: s.Transient, Inbox: InboxMemory(s.Inbox), Expires: s.Expires, AutoDelete: s.AutoDelete, Exclusive: s.Exclusive,
+		MaxCrashes: s.MaxCrashes,
+		Transient:  s.Transient, Inbox: InboxMemory(s.Inbox), Expires: s.Expires, AutoDelete: s.AutoDelete, Exclusive: s.Exclusive,
 		AtomicSet: s.AtomicSet, Status: StatusMemory(s.Status), Shards: s.Shards,
 		Concurrency: s.Concurrency, GroupRate: Rate(s.GroupRate), BackoffFreesGroup: s.BackoffFreesGroup, Replicas: s.Replicas,
 		DeleteOnCancel: s.DeleteOnCancel, AllowGet: s.AllowGet, Note: s.Note, StrictLimits: s.StrictLimits, ZeroMessages: s.ZeroMessages,

@@ -44,6 +44,7 @@ type Subscription struct {
 	returned atomic.Uint64 // highest tag that Next has returned
 
 	cancelled atomic.Bool
+	panics    panicWatch
 }
 
 func init() {
@@ -68,10 +69,16 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 	s := &Subscription{b: b, from: pool.Receiver{Signal: make(backend.Signal, 1)}, auto: opts.AutoAck}
 	attach := backend.AttachOptions{
 		Prefetch: int32(cmp.Or(opts.Prefetch, defaultPrefetch)), Priority: int32(opts.Priority), Exclusive: opts.Exclusive,
+		AMQP: backend.IsForAMQP(b.guard.Shield(ctx)),
 	}
-	if err := s.from.Attach(ctx, b.backend, queue, attach, s.from.Signal); err != nil {
+	attached := make(chan struct{})
+	s.panics.Signal = s.from.Signal
+	s.watchPanics(attached)
+	if err := s.from.Attach(ctx, b.backend, queue, attach, &s.panics); err != nil {
+		s.panics.remove()
 		return nil, err
 	}
+	close(attached)
 	return s, nil
 }
 
@@ -191,8 +198,15 @@ func (s *Subscription) markReturned(tag uint64) {
 // All iterates over the deliveries until the subscription is closed. Any other error of Next is yielded with nil, and ends the iteration.
 func (s *Subscription) All(ctx context.Context) iter.Seq2[*Delivery, error] {
 	return func(yield func(*Delivery, error) bool) {
+		var d *Delivery
+		defer func() {
+			if d != nil && s.panics.panicking() { // the program may recover before it calls Close
+				s.panics.panicked.Store(d)
+			}
+		}()
 		for {
-			d, err := s.Next(ctx)
+			var err error
+			d, err = s.Next(ctx)
 			if errors.Is(err, ErrClosed) {
 				return
 			}
@@ -252,8 +266,11 @@ func (s *Subscription) Cancel(ctx context.Context) error {
 // goroutine that settles them.
 //
 // If ctx ends first, the error matches ctx.Err() and the remaining deliveries stay unacked: call Drain again, or Close to requeue them. If
-// the subscription ends for another reason, the error is that of Err.
+// the subscription ends for another reason, the error is that of Err. During a panic, Drain is Close.
 func (s *Subscription) Drain(ctx context.Context) error {
+	if s.panics.crashed() { // nothing would settle the delivery that caused the panic
+		return s.Close()
+	}
 	if err := s.from.Consumer.Drain(ctx); err != nil {
 		return s.from.Describe("drain", err)
 	}
@@ -262,7 +279,17 @@ func (s *Subscription) Drain(ctx context.Context) error {
 
 // Close ends the subscription, and requeues all its unacked messages at their original positions without counting a failure. Afterwards
 // nothing is delivered, and settling a delivery returns ErrUnknownDelivery. Later calls return the result of the first.
-func (s *Subscription) Close() error { return s.from.Consumer.Close() }
+//
+// During a panic, as in a deferred call, each unsettled delivery that Next has returned counts a failure and a crash; see Queue.MaxCrashes.
+// The same holds after a recovered panic in a loop over All, and for Broker.Close.
+func (s *Subscription) Close() error {
+	s.panics.remove()
+	if !s.panics.crashed() {
+		return s.from.Consumer.Close()
+	}
+	<-s.from.Consumer.Stop() // the program has not seen the prefetched messages
+	return s.from.Consumer.CloseAsFailed()
+}
 
 // Get polls a queue for one message, without a subscription. Settle the delivery as usual; otherwise the message is requeued at its ack
 // deadline or when the broker closes. Get is meant for tests and tools, because each call costs a round trip through the log.

@@ -53,7 +53,7 @@ func (k *consumer) subscribe() (err error) {
 	opts := bourse.SubscribeOptions{Prefetch: window, Priority: k.priority, Exclusive: k.exclusive}
 	for _, target := range k.targets {
 		s := &source{consumer: k, wake: make(chan struct{}, 1), done: make(chan struct{})}
-		s.subscription, err = c.broker.Subscribe(ctx, target, opts)
+		s.subscription, err = c.broker.Subscribe(backend.ForAMQP(ctx), target, opts)
 		if err != nil {
 			break
 		}

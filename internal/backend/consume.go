@@ -49,7 +49,17 @@ type AttachOptions struct {
 	Credit int32
 	// Exclusive makes Attach fail with ErrInUse if the queue has a consumer. Other calls of Attach then fail while this one is attached.
 	Exclusive bool
+	// AMQP says that the consumer serves an AMQP client. As in RabbitMQ it is served in turn, and its messages count no crashes.
+	AMQP bool
 }
+
+type amqpKey struct{}
+
+// ForAMQP returns a context with which Broker.Subscribe sets AttachOptions.AMQP.
+func ForAMQP(ctx context.Context) context.Context { return context.WithValue(ctx, amqpKey{}, true) }
+
+// IsForAMQP reports whether ctx comes from ForAMQP.
+func IsForAMQP(ctx context.Context) bool { return ctx.Value(amqpKey{}) != nil }
 
 // Consumer is attached to one queue or shard. A durable queue keeps its transient messages in an overlay, which has its own tags and its
 // own prefetch. One Consumer covers both.
@@ -205,7 +215,8 @@ type Delivery struct {
 	Failures   uint32
 	Part       uint8
 	Level      uint8
-	CanWait    bool // the consumer has a window, and the message is not on its last attempt
+	CanWait    bool  // the consumer has a window, and the message is not on its last attempt
+	Crashes    uint8 // of a suspect that waits in the buffer for its start; 0 once it can be taken
 }
 
 // Before reports whether a single queue would deliver d before other.

@@ -15,6 +15,7 @@ func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result s
 	}
 	holder := q.ledger.slots[s].holder
 	e := q.ledger.end(s)
+	q.noteSuccess(holder)
 	q.consumers.fix(holder)
 	q.Count.Acked++
 	q.recordDone(&e, result)
@@ -31,6 +32,7 @@ func (q *Queue) ackUpTo(id model.ConsumerID, tag uint64, out []Effect) (uint64, 
 	n := uint64(0)
 	for c.oldest != model.NoSlot && q.ledger.slots[c.oldest].tag <= tag {
 		e := q.ledger.end(c.oldest)
+		q.noteSuccess(c)
 		q.recordDone(&e, "")
 		out = q.free(e, out)
 		n++
@@ -62,11 +64,16 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		q.ledger.extend(s, q.now+model.Instant(by))
 		return AnswerOK, out
 	}
+	if c.Kind == model.SettleRelease {
+		q.release(s, &c)
+		return AnswerOK, out
+	}
 	holder := q.ledger.slots[s].holder
 	e := q.ledger.end(s)
-	q.consumers.fix(holder)
+	q.forgetCrashes(&e)
 	switch c.Kind {
 	case model.SettleDone:
+		q.noteSuccess(holder)
 		q.Count.Acked++
 		q.addToInbox(c.Key)
 		q.recordDone(&e, c.Result)
@@ -76,27 +83,42 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		if pause < 0 {
 			pause = q.retryBackoff(&e)
 		}
+		q.noteFailure(holder)
+		if pause == 0 {
+			q.restIfBroken(holder, &e)
+		}
 		q.noteError(&e, c.Note)
 		out = q.fail(e, pause, c.Note, out)
 	case model.SettleReject:
+		q.noteFailure(holder)
 		q.noteError(&e, c.Note)
 		e.Failures++
 		q.Count.Failed++
 		out = q.deadLetter(e, model.DeadRejected, c.Note, out)
-	case model.SettleRelease:
-		q.Count.Released++
-		if c.Pause == model.NotStarted && q.rules >= RulesJobs {
-			q.refundToken()
-			q.refundGroup(e)
-		}
-		if c.Pause == model.NotStarted && c.Note == model.Unsent && q.rules >= RulesAMQPParity {
-			e.Deliveries--
-			q.sawUnsent = true
-		}
-		q.requeueAfter(e, c.Pause)
-	case model.SettleAck, model.SettleExtend: // returned above
+	case model.SettleAck, model.SettleExtend, model.SettleRelease: // returned above
 	}
+	q.consumers.fix(holder)
 	return AnswerOK, out
+}
+
+// release requeues the delivery in slot s without a failure.
+func (q *Queue) release(s model.SlotID, c *model.Settle) {
+	holder := q.ledger.slots[s].holder
+	heldBack := q.heldBackCrashes(q.ledger.slots[s]) > 0
+	e := q.endUnsettled(s)
+	q.consumers.fix(holder)
+	if c.Pause != model.NotStarted && !heldBack {
+		q.forgetCrashes(&e)
+	}
+	if c.Pause == model.NotStarted && q.rules >= RulesJobs {
+		q.refundToken()
+		q.refundGroup(e)
+	}
+	if c.Pause == model.NotStarted && c.Note == model.Unsent && q.rules >= RulesAMQPParity && !heldBack {
+		e.Deliveries--
+		q.sawUnsent = true
+	}
+	q.requeueAfter(e, c.Pause)
 }
 
 // AckUpTo acks all deliveries of a consumer up to a tag.

@@ -157,6 +157,8 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res, out = m.change(ref, len(cmd), &r, out)
 	case model.CmdProgress:
 		res.Answer.Code, out = m.saveProgress(&r, out)
+	case model.CmdSuspect:
+		res.Answer.Code, out = m.applySuspect(&r, out)
 	case model.CmdRecord, model.CmdSignal, model.CmdDurableQueue:
 		res.Answer, out = m.applyJournal(kind, ref, &r, out)
 	case model.CmdPause:

@@ -99,6 +99,7 @@ func (m *Machine) claim(x *Claim, out []Effect) (engine.Answer, []Effect) {
 		c.setPrefetch(x.Prefetch)
 	}
 	q.consumers.fix(c)
+	q.orderConsumers()
 	out = m.advance(q, out)
 	return engine.Answer{Code: AnswerOK, Data: append(wire.AppendUvarint(nil, q.EpochOf(c.id)), states...)}, out
 }
@@ -125,9 +126,11 @@ func (q *Queue) keepOnly(c *consumer, tags []uint64) []byte {
 		next := q.ledger.slots[s].nextOfHolder
 		if i, named := slices.BinarySearch(tags, q.ledger.slots[s].tag); named {
 			states[i] = byte(model.TagHeld)
+			if dv := q.ledger.slots[s]; dv.start == startedAlone {
+				dv.start = startedShared // the new server does not know of it, and may start another suspect
+			}
 		} else {
-			q.Count.Released++
-			q.insertReady(q.ledger.end(s))
+			q.insertReady(q.endUnsettled(s))
 		}
 		s = next
 	}
@@ -151,5 +154,6 @@ func (q *Queue) rename(c *consumer, id model.ConsumerID, tags []uint64) {
 		delete(byID, c.id)
 		byID[id] = c
 	}
+	q.consumers.amqp += int(bit(id.OfAMQP())) - int(bit(c.id.OfAMQP()))
 	c.id = id
 }

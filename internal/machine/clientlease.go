@@ -194,6 +194,7 @@ func (q *Queue) leave(id model.ConsumerID, lost bool, out []Effect) []Effect {
 	l.until = q.now + model.Instant(l.Length)
 	l.keptTag = c.lastTag
 	c.setPrefetch(0)
+	q.consumers.forgetFailures(c) // or they would keep an earlier release from opening the directory
 	q.consumers.fix(c)
 	q.consumers.firstExpiry = earlier(q.consumers.firstExpiry, l.until)
 	return out

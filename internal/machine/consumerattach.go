@@ -72,9 +72,12 @@ func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
 		}
 		return
 	}
-	q.consumers.attach(&consumer{
-		id: id, prefetch: prefetch, priority: priority, pull: prefetch == 0, standby: q.Def.SingleActiveConsumer,
-	})
+	c := &consumer{id: id, prefetch: prefetch, priority: priority, pull: prefetch == 0, standby: q.Def.SingleActiveConsumer}
+	if id.OfAMQP() && q.rules >= RulesTaggedState {
+		c.lastServed = q.consumers.deliveries // its turn comes last
+	}
+	q.consumers.attach(c)
+	q.orderConsumers()
 }
 
 // consumerCount returns the number of subscribed consumers. Consumers for Get and cancelled consumers do not count.

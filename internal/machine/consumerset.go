@@ -25,6 +25,8 @@ type consumer struct {
 	index       int   // in consumer set.eligible; -1: it is not there
 	requeue     requeueState
 	lease       *clientLease // nil unless it outlives its server
+	failures    consumerFailures
+	ackedAt     model.Instant // of its latest success; not part of the state
 }
 
 // receives reports whether c is a subscription as users see it: it is neither for Get nor cancelled.
@@ -63,26 +65,45 @@ func (c *consumer) limit() int32 { return max(c.prefetch, c.window) }
 func (c *consumer) busy() bool { return c.outstanding >= c.prefetch }
 
 func (c *consumer) hasRoom() bool {
-	return c.outstanding < c.limit() && !c.standby && c.requeue.why == requeueNone
+	return c.outstanding < c.limit() && !c.standby && c.requeue.why == requeueNone && c.failures.restUntil == 0
 }
 
 // consumerSet holds the consumers of a queue, and chooses the next one to serve among those with room: one that is not busy first, then the
-// highest priority, then the fewest unacked messages, and then the one that was served longest ago.
+// highest priority, then the fewest unacked messages, and then the one that was served longest ago. With an AMQP consumer among them,
+// the unacked messages do not count, so that all are served in turn. failingconsumer.go has the exceptions.
 //
 // Invariants, tested by check:
 //  1. outstanding <= limit, except after the limit was lowered and for consumers without a prefetch.
-//  2. A consumer is in eligible if and only if outstanding < limit, it is not on standby, and none of its messages is being requeued.
+//  2. A consumer is in eligible if and only if outstanding < limit, it is neither on standby nor resting, and none of its messages is
+//     being requeued.
 //  3. eligible is a heap: no element comes before its parent.
 //  4. byID, if it exists, has exactly the consumers of all.
 //  5. Only a subscribed consumer that is not being detached has a window.
+//  6. Only a failing consumer rests, and firstRestEnd is the earliest end of all rests.
 type consumerSet struct {
 	all        []*consumer                    // in order of attachment
 	byID       map[model.ConsumerID]*consumer // an index of all; nil until there were more than maxLinearSearch
 	eligible   []*consumer
 	deliveries uint64
-	requeueing int // consumers whose messages are being requeued
+	requeueing int  // consumers whose messages are being requeued
+	amqp       int  // consumers that serve AMQP clients
+	inTurn     bool // eligible is ordered without regard to unacked messages
 
-	firstExpiry model.Instant // when the lease of an orphan next ends; 0: there is no orphan
+	firstExpiry  model.Instant // when the lease of an orphan next ends; 0: there is no orphan
+	firstRestEnd model.Instant // when the rest of a failing consumer next ends; 0: none rests
+}
+
+// orderConsumers must follow each change of the rules or of the number of AMQP consumers.
+func (q *Queue) orderConsumers() {
+	r := &q.consumers
+	inTurn := r.amqp > 0 && q.rules >= RulesTaggedState
+	if inTurn == r.inTurn {
+		return
+	}
+	r.inTurn = inTurn
+	for i := range r.eligible {
+		r.up(i)
+	}
 }
 
 // maxLinearSearch is the number of consumers up to which find scans the list and needs no map.
@@ -111,6 +132,7 @@ func (r *consumerSet) add(c *consumer) {
 	c.oldest = model.NoSlot
 	c.newest = model.NoSlot
 	r.all = append(r.all, c)
+	r.amqp += int(bit(c.id.OfAMQP()))
 	switch {
 	case r.byID != nil:
 		r.byID[c.id] = c
@@ -124,7 +146,9 @@ func (r *consumerSet) add(c *consumer) {
 
 func (r *consumerSet) detach(c *consumer) {
 	c.setPrefetch(0)
+	r.forgetFailures(c)
 	r.fix(c)
+	r.amqp -= int(bit(c.id.OfAMQP()))
 	delete(r.byID, c.id)
 	if i := slices.Index(r.all, c); i >= 0 {
 		r.all = slices.Delete(r.all, i, i+1)
@@ -147,7 +171,7 @@ func (r *consumerSet) before(i, j int) bool {
 	if a.priority != b.priority {
 		return a.priority > b.priority
 	}
-	if a.outstanding != b.outstanding {
+	if a.outstanding != b.outstanding && !r.inTurn {
 		return a.outstanding < b.outstanding
 	}
 	if a.lastServed != b.lastServed {

@@ -19,6 +19,12 @@ func bySeqDying(a, b dying) bool { return a.Seq < b.Seq }
 
 // deadLetter marks e as dead. Unless the queue drops it, e stays in the state dying until it has reached its dead-letter queues.
 func (q *Queue) deadLetter(e Entry, reason model.DeathReason, note string, out []Effect) []Effect {
+	dropped := q.Def.DeadLetter.Discard || reason.DropsByDefault() && !q.Def.DeadLetter.HasTarget()
+	return q.deadLetterOrDrop(e, reason, note, dropped, out)
+}
+
+// deadLetterOrDrop is deadLetter for a caller that decides whether e is dropped.
+func (q *Queue) deadLetterOrDrop(e Entry, reason model.DeathReason, note string, dropped bool, out []Effect) []Effect {
 	q.uncount(&e)
 	q.Count.Dead++
 	if !q.delays {
@@ -26,8 +32,8 @@ func (q *Queue) deadLetter(e Entry, reason model.DeathReason, note string, out [
 	}
 	q.dropOverhead(&e)
 	q.forgetID(&e)
+	q.forgetCrashes(&e)
 	q.noteEnd(&e)
-	dropped := q.Def.DeadLetter.Discard || reason.DropsByDefault() && !q.Def.DeadLetter.HasTarget()
 	if q.flows != nil {
 		q.stepDied(&e, reason, note, dropped)
 	}

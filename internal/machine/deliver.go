@@ -60,6 +60,9 @@ func (q *Queue) appendDelivery(s model.SlotID, out []Effect) []Effect {
 	e.Part = dv.Part
 	e.Level = dv.Level
 	e.CanWait = dv.holder.window > 0 && q.canWait(&dv.Entry)
+	if q.crashes != nil {
+		e.Crashes = q.heldBackCrashes(dv)
+	}
 	e.Size = dv.Size
 	e.Deliveries = dv.Deliveries
 	e.Failures = dv.Failures

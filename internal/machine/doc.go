@@ -162,6 +162,7 @@
 // Consumers and failures:
 //
 //   - consumerattach.go, consumerset.go: adding a consumer; choosing the next one by priority and prefetch
+//   - failingconsumer.go: keeping messages from a consumer that fails all of them
 //   - lookahead.go: the window in which a consumer takes messages beyond its prefetch
 //   - consumercancel.go: a consumer that only keeps its unacked messages; DeleteOnCancel
 //   - clientlease.go, clientclaim.go: consumers that outlive their server; moving them to another one
@@ -171,6 +172,7 @@
 //   - acknack.go, ackbatch.go: ack, nack, reject and release; a list of acks in one command
 //   - requeue.go: requeueing when a consumer leaves or does not read its deliveries
 //   - retry.go, retryattail.go: the retry limit, backoff and jitter; Backoff.AtTail
+//   - crashes.go, suspectstart.go: messages that may end their process; the command with which a consumer starts one
 //   - lasterror.go, progress.go: the error of a message's latest failed delivery; the progress that a handler saves
 //   - delayqueue.go: the queue in which a delayed exchange holds its messages
 //   - deadletter.go, deadletterroute.go: dead letters until they are forwarded; the queues that get them

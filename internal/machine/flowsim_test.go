@@ -327,7 +327,7 @@ func (s *flowSim) handle(calm bool) {
 // finish lets all handlers succeed, and replays all dead letters.
 func (s *flowSim) finish() {
 	for quiet := 0; quiet < 3; quiet++ {
-		s.now += model.Instant(2 * time.Second)
+		s.now += model.Instant(20 * time.Second) // three rounds outlast the wait of a suspect
 		for s.rest(); len(s.held) > 0 || s.replay(s.replaying); s.rest() {
 			s.handle(true)
 			quiet = 0

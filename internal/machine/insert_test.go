@@ -65,6 +65,7 @@ func TestSideStateIsMovedWhole(t *testing.T) {
 		tracked:   tracked{key: model.KeyOf([]byte("id"))},
 		lastError: "failed",
 		overhead:  30,
+		crashes:   2,
 	}
 	for field, value := range reflect.ValueOf(side).Fields() {
 		require.False(t, value.IsZero(), "give %s a value here", field.Name)
@@ -74,6 +75,7 @@ func TestSideStateIsMovedWhole(t *testing.T) {
 	restarted := side
 	restarted.tracked = tracked{} // insert derives it from the id
 	restarted.lastError = ""      // the attempts count from the start
+	restarted.crashes = 0
 	job := side.shelved(1, &e)
 	require.Equal(t, restarted, unshelved(&job, side.journal.Journal))
 

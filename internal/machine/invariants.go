@@ -302,6 +302,7 @@ func (q *Queue) check(updated bool) {
 	q.checkExpiry(seen, optionals)
 	q.checkIDs(alive)
 	q.checkErrors(errors)
+	q.checkCrashes()
 	q.checkExtras(extras)
 	q.checkOverheads(alive)
 	q.checkJournals(withJournal)
@@ -377,6 +378,7 @@ func (r *consumerSet) check() {
 	for i := 1; i < len(r.eligible); i++ {
 		invariant.Check(!r.before(i, (i-1)/2), "consumers 3: element %d is before its parent", i)
 	}
+	r.checkRests()
 }
 
 // checkIDs tests the invariants of the ids that q remembers. alive has an entry for the number of each message, which is false if the

@@ -126,10 +126,14 @@ func (q *Queue) recordUnacked(c *Record) engine.Answer {
 	if err != nil {
 		return errorAnswer(err)
 	}
+	if !q.isSuspect(&dv.Entry) {
+		dv.start = notStarted
+	}
 	q.ledger.changed(s)
 	if entry.Kind.Pending() {
 		holder := dv.holder
 		e := q.ledger.end(s)
+		q.noteSuccess(holder)
 		q.consumers.fix(holder)
 		q.Count.Released++
 		q.suspend(e, c.Wait)
@@ -173,6 +177,7 @@ func (q *Queue) record(e *Entry, w *model.JournalWrite) (model.JournalEntry, *en
 	q.setJournal(j)
 	q.journals.durable = true
 	q.forgetError(e)
+	q.forgetCrashes(e)
 	e.Failures = 0
 	return entry, nil
 }

@@ -66,8 +66,11 @@ func (m *Machine) setLookahead(l Lookahead, out []Effect) (uint64, []Effect) {
 // nextConsumer returns the consumer that would get the next message, or nil if none may have it.
 func (q *Queue) nextConsumer() *consumer {
 	c := q.consumers.next()
-	if c != nil && c.busy() && !q.fitsWindow(c) {
+	switch {
+	case c == nil || c.busy() && !q.fitsWindow(c):
 		return nil
+	case c.failures.streak > 0 && !c.busy():
+		return q.inPlaceOf(c)
 	}
 	return c
 }
@@ -92,8 +95,11 @@ func (q *Queue) fitsWindow(c *consumer) bool {
 	return true
 }
 
-// canWait reports whether e may wait for a handler, because one more failure would not dead-letter it.
-func (q *Queue) canWait(e *Entry) bool { return !model.OverLimit(e.Failures+1, q.maxRetries(e)) }
+// canWait reports whether e may wait for a handler, because one more failure would not dead-letter it. A suspect must run when it is
+// started, or it would be blamed for the crashes of others.
+func (q *Queue) canWait(e *Entry) bool {
+	return !model.OverLimit(e.Failures+1, q.maxRetries(e)) && !q.isSuspect(e)
+}
 
 // hasLookahead reports whether the snapshot needs lookaheadLayout.
 func (m *Machine) hasLookahead() bool { return slices.ContainsFunc(m.Order, (*Queue).hasWindows) }

@@ -97,7 +97,7 @@ func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 	out = q.elect(q.expire(out))
 	if !q.deliveryMustWait() {
 		for n := q.share; (n > 0 || len(q.noWaits) > 0) && q.canDeliver(); n-- {
-			out = q.deliverNext(q.consumers.next(), out)
+			out = q.deliverNext(q.nextConsumer(), out)
 			q.work++
 		}
 	}

@@ -95,6 +95,9 @@ func (k *survivors) refresh(e *Entry) {
 	if e.Failures == 0 && k.kept.lastErrors != nil {
 		btree.Delete(k.kept.lastErrors, lastError{number: k.q.number(*e)})
 	}
+	if e.Failures == 0 && k.kept.crashes != nil {
+		k.kept.dropCrashes(k.q.number(*e))
+	}
 }
 
 func (k *survivors) keepID(id idEntry) {

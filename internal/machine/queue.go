@@ -40,6 +40,7 @@ import (
 //  21. Each hold belongs to an attached consumer, and counts against its message group if it has one.
 //  22. Each extra belongs to a message that is in the queue.
 //  23. Each overhead belongs to a message that is ready, delayed or unacked, and their sums are right.
+//  24. Each count of crashes belongs to a message that has failed and is not dying. Only the delivery of a suspect is started.
 type Queue struct {
 	Def      model.QueueDef
 	now      model.Instant

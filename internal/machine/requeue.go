@@ -23,7 +23,7 @@ const (
 	requeueNone     requeueReason = iota
 	requeueRecalled               // the consumer stays attached
 	requeueClosed
-	requeueLost // each message counts a failure
+	requeueLost // each message counts a failure, except a suspect that was not started
 )
 
 func (b requeueState) detaches() bool { return b.why >= requeueClosed }
@@ -92,13 +92,10 @@ func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect 
 	}
 	for ; s != model.NoSlot && most > 0; most-- {
 		next := q.ledger.slots[s].nextOfHolder
-		if e := q.ledger.end(s); c.requeue.why == requeueLost {
-			lastError, note := q.lossOf(c)
-			q.noteError(&e, lastError)
-			out = q.fail(e, 0, note, out)
+		if c.requeue.why == requeueLost && q.heldBackCrashes(q.ledger.slots[s]) == 0 {
+			out = q.lose(s, out)
 		} else {
-			q.Count.Released++
-			q.insertReady(e)
+			q.insertReady(q.endUnsettled(s))
 		}
 		s = next
 		c.requeue.done++
@@ -124,6 +121,7 @@ func (q *Queue) finishRequeue(c *consumer, out []Effect) []Effect {
 		return append(out, Effect{Kind: EffectRecall, Queue: q.Def.ID, Consumer: c.id, Tag: back.from, Seq: uint64(less)})
 	}
 	q.consumers.detach(c)
+	q.orderConsumers()
 	q.deactivate(c)
 	if c.receives() {
 		out = q.consumerLeft(out)

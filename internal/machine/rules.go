@@ -59,6 +59,8 @@ const (
 	//     measured causes no eviction (bodysizes.go).
 	//   - A replayed message holds its unique id again, and its twin refuses it (dedupindex.go).
 	//   - A step from the shelf keeps its level under QuorumPriorities, and an edited message is listed under its new kind.
+	//   - Messages count their crashes, and suspects are separated (crashes.go).
+	//   - A failing consumer ranks behind the others (failingconsumer.go), and AMQP consumers are served in turn (consumerset.go).
 	RulesTaggedState
 
 	// RulesLatest is the highest version that this release knows.
@@ -128,6 +130,7 @@ func (m *Machine) SetRules(r Rules) {
 	m.rules = r
 	for _, q := range m.Order {
 		q.rules = r
+		q.orderConsumers()
 		abandon(&q.prepared.update) // what an update keeps depends on the rules
 		if q.lifetime.begun {
 			m.arm(q) // and so does what is due

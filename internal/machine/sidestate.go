@@ -16,6 +16,7 @@ type sideState struct {
 	tracked   tracked // its element in the index of Settings.Status
 	lastError string
 	overhead  uint32 // see bodysizes.go
+	crashes   uint8
 }
 
 // sideTables stores the side state of the messages of a queue. Each part has a table of its own, which is nil until a message has that
@@ -29,17 +30,19 @@ type sideTables struct {
 	journals   *journals
 	lastErrors *btree.Tree[lastError]
 	overheads  *overheads
+	crashes    *crashTable
 }
 
 func (t *sideTables) memory() int64 {
 	return btree.Bytes(t.optionals) + btree.Bytes(t.numbers) + btree.Bytes(t.extras) + t.journals.memory() + btree.Bytes(t.lastErrors) +
-		t.overheads.memory()
+		t.overheads.memory() + t.crashes.memory()
 }
 
 // sideOf returns the side state of e.
 func (q *Queue) sideOf(e *Entry) sideState {
 	side := sideState{
 		optional: q.optionalOf(*e), extra: q.extraOf(e), journal: q.journalOf(e), lastError: q.lastError(e), overhead: q.overheadOf(e),
+		crashes: q.crashesOf(e),
 	}
 	if q.status != nil {
 		side.tracked, _ = btree.Get(q.status.messages, tracked{number: q.number(*e)})
@@ -73,6 +76,9 @@ func (q *Queue) putSide(e *Entry, side *sideState) {
 	if side.overhead != 0 {
 		q.setOverhead(e, side.overhead)
 	}
+	if side.crashes != 0 {
+		q.putCrashes(crashCount{number: number, crashes: side.crashes})
+	}
 }
 
 // dropSide removes the side state of e.
@@ -85,6 +91,7 @@ func (q *Queue) dropSide(e *Entry) {
 		q.status.remove(q.number(*e))
 	}
 	q.forgetError(e)
+	q.forgetCrashes(e)
 	q.dropOverhead(e)
 	q.dropOptional(*e) // it is the last, because it has the number by which the other parts are found
 }

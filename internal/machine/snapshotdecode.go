@@ -281,6 +281,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		}
 		q.consumers.add(c)
 	}
+	q.orderConsumers()
 	q.decodeSingleActive(r)
 	q.decodeUnacked(r, take)
 	if ruled {

@@ -35,6 +35,8 @@ var sections = []section{
 	{9, (*Queue).hasOverheads, (*Queue).viewOverheads, (*Machine).decodeOverheads},
 	{10, (*Queue).hasControls, (*Queue).viewControls, (*Machine).decodeControls},
 	{11, (*Queue).hasRepaired, (*Queue).viewRepaired, (*Machine).decodeRepaired},
+	{12, (*Queue).hasCrashes, (*Queue).viewCrashes, (*Machine).decodeCrashes},
+	{13, (*Queue).hasFailingConsumers, (*Queue).viewFailingConsumers, (*Machine).decodeFailingConsumers},
 }
 
 // hasSectionFrom reports whether q has a section with that tag or a higher one.

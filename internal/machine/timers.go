@@ -97,6 +97,9 @@ func (q *Queue) expire(out []Effect) []Effect {
 	if at := q.consumers.firstExpiry; at != 0 && at <= q.now {
 		out = q.expireOrphans(out)
 	}
+	if at := q.consumers.firstRestEnd; at != 0 && at <= q.now {
+		q.consumers.endRests(q.now)
+	}
 	if s := q.ledger.nextDeadline(); s != model.NoSlot && q.ledger.slots[s].deadline <= q.now {
 		out = q.missDeadlines(out)
 	}
@@ -124,7 +127,7 @@ func (q *Queue) due() model.Instant {
 	if q.eviction.levels > 0 || q.unfinished() || q.Def.StrictLimits && q.hasExcess() {
 		return q.now
 	}
-	at := earlier(q.messagesDue(), q.consumers.firstExpiry)
+	at := earlier(q.messagesDue(), earlier(q.consumers.firstExpiry, q.consumers.firstRestEnd))
 	if q.holds != nil {
 		h, _ := btree.Min(q.holds.byEnd)
 		at = earlier(at, h.deadline)

@@ -20,6 +20,7 @@ var (
 	newIDs             = btree.Maker(func(a, b idEntry) bool { return b.seq < a.seq }, nil)
 	newGenerated       = btree.Maker(func(a, b uint64) bool { return b < a }, nil)
 	newLastErrors      = btree.Maker(func(a, b lastError) bool { return b.number < a.number }, lastErrorBytes)
+	newCrashCounts     = btree.Maker(func(a, b crashCount) bool { return b.number < a.number }, nil)
 	newHoldsByDelivery = btree.Maker(func(a, b hold) bool { return byDelivery(b, a) }, nil)
 	newHoldsByEnd      = btree.Maker(func(a, b hold) bool { return byEnd(b, a) }, nil)
 	newTrackedKeys     = btree.Maker(func(a, b keyed) bool { return byKey(b, a) || b.key == a.key && b.seq < a.seq }, nil)

@@ -11,7 +11,8 @@ type delivery struct {
 	holder   *consumer
 	tag      uint64 // identifies the delivery to its holder
 	deadline model.Instant
-	extended bool   // it is in ledger.extended, and not in the list by deadline
+	extended bool // it is in ledger.extended, and not in the list by deadline
+	start    startState
 	overhead uint32 // of its message, see overheads
 
 	prevOfHolder, nextOfHolder int32 // neighbours in the holder's list by tag, or NoSlot
@@ -273,6 +274,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		missed.Failures = e.Failures + 1
 		out = append(out, missed)
 		q.consumers.fix(holder)
+		q.noteFailure(holder)
 		q.Count.TimedOut++
 		q.noteError(&e, model.ErrorDeadline)
 		out = q.missDeadline(e, deadline, out)

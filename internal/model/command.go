@@ -74,6 +74,8 @@ const (
 	CmdRevive CommandKind = 56 // begin a log that continues from one replica, and may have lost its end
 
 	CmdControlGroup CommandKind = 57 // pause or resume one message group, or set its limits
+
+	CmdSuspect CommandKind = 58 // start or postpone the delivery of a message that is suspected of crashes
 )
 
 // CommandHeader is the length of the kind and the time, with which every command begins.

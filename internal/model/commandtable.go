@@ -92,6 +92,7 @@ var commands = [1 << 8]commandTraits{
 	CmdLeave:          {repair: RepairSkips},
 	CmdRevive:         {repair: RepairNever},
 	CmdControlGroup:   {repair: RepairChecksQueue},
+	CmdSuspect:        {repair: RepairApplies},
 }
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

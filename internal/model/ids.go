@@ -45,8 +45,15 @@ type ScheduleID uint64
 type SessionID uint64
 
 // ConsumerID identifies a consumer. The upper 32 bits are the session that attached it, and the lower 32 bits are its number in that
-// session. The broker chooses the ids.
+// session, with AMQPConsumerBit. The broker chooses the ids.
 type ConsumerID uint64
+
+// AMQPConsumerBit is set in the id of a consumer that serves an AMQP client. It is no field of the command that attaches the consumer,
+// because the consumers of a cluster attach during its upgrade, before all nodes could read a new field.
+const AMQPConsumerBit ConsumerID = 1 << 31
+
+// OfAMQP reports whether the consumer serves an AMQP client.
+func (c ConsumerID) OfAMQP() bool { return c&AMQPConsumerBit != 0 }
 
 // NodeSessionBit is set in the sessions of nodes, and not in the sessions that a CmdOpen starts.
 const NodeSessionBit = 1 << 31
@@ -56,7 +63,7 @@ func (c ConsumerID) Session() uint32 { return uint32(c >> 32) }
 
 // String returns session and number, with a dot between them.
 func (c ConsumerID) String() string {
-	return strconv.FormatUint(uint64(c.Session()), 10) + "." + strconv.FormatUint(uint64(uint32(c)), 10)
+	return strconv.FormatUint(uint64(c.Session()), 10) + "." + strconv.FormatUint(uint64(uint32(c&^AMQPConsumerBit)), 10)
 }
 
 // OfNode reports whether the consumer belongs to the session of a node.

@@ -20,6 +20,7 @@ type Settings struct {
 	MaxBytes             int64         // the limit of the backlog in uncompressed bytes; 0: none
 	Overflow             Overflow      // what happens to a publish at one of these limits
 	MaxRetries           int           // failures that a message survives; or NoRetry, NoLimit
+	MaxCrashes           int           // crashes in a row that dead-letter a suspect; 0 or NoLimit: none do
 	Retry                Backoff       // the backoff after a failure
 	AckDeadline          time.Duration // a delivery that is not settled by then has failed
 	TTL                  time.Duration // how long a message may wait; 0: forever; or NoWait
@@ -147,6 +148,8 @@ var QueueSettings = []Setting{
 	{Name: "QuorumPriorities", JSON: "quorum_priorities", field: func(d *Settings) any { return &d.QuorumPriorities },
 		Since: engine.FeatureAMQPParity, AMQP: ArgQueueType},
 	{Name: "Note", JSON: "note", field: func(d *Settings) any { return &d.Note }, Fixed: true, Since: engine.FeatureAMQP},
+	{Name: "MaxCrashes", JSON: "max_crashes", field: func(d *Settings) any { return &d.MaxCrashes },
+		Since: engine.FeatureTaggedState, Tag: 1, JobQueue: JobQueueCrashes, Off: NoLimit, NoAMQP: "RabbitMQ does not count crashes"},
 }
 
 // QueueDef is a queue as it was declared, with its defaults applied.
@@ -192,6 +195,7 @@ func (d Settings) ValidateFields() *engine.InvalidError {
 		route.ValidateKey("Queue.AtomicSet", d.AtomicSet),
 		d.validateShards(),
 		d.validateFairness(),
+		d.validateMaxCrashes(),
 		d.Retry.Validate(),
 		d.Rate.Validate(),
 		d.validateJobLimits(),

@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/suspect"
 	"github.com/boursemq/bourse/internal/topology"
 )
 
@@ -30,6 +31,8 @@ type Env struct {
 
 	Routes  atomic.Pointer[topology.Topology] // the topology that the broker routes by
 	Closing atomic.Bool                       // Close has begun
+
+	Suspects suspect.Gate // of the consumers of this process; not fixed
 
 	Lookahead atomic.Bool // the broker is known to have engine.FeatureLookahead, which never ends
 }

@@ -15,7 +15,7 @@ import (
 func (c *Consumer) deliveryOf(e *machine.Effect, ahead model.Instant) backend.Delivery {
 	return backend.Delivery{
 		Ticket: c.ticket(e.Tag, e.Slot), Ref: e.Ref, Deadline: e.At - ahead, Arrived: e.Arrived - ahead, Size: e.Size,
-		Deliveries: e.Deliveries, Failures: e.Failures, Part: e.Part, Level: e.Level, CanWait: e.CanWait,
+		Deliveries: e.Deliveries, Failures: e.Failures, Part: e.Part, Level: e.Level, CanWait: e.CanWait, Crashes: e.Crashes,
 	}
 }
 
@@ -74,11 +74,13 @@ func (c *Consumer) Take(dst []backend.Delivery, limit int) ([]backend.Delivery, 
 func (c *Consumer) popCredited(m *merge, dst []backend.Delivery, limit int) []backend.Delivery {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	defer c.askForSuspectLocked() // the pool has granted credit for it, so a handler is free
 	if m == nil || !m.attached.Load() {
 		return c.popLocked(dst, limit)
 	}
 	m.overlay.mu.Lock()
 	defer m.overlay.mu.Unlock()
+	defer m.overlay.askForSuspectLocked()
 	for from := m.nextLocked(c); from != nil && limit > 0; from, limit = m.nextLocked(c), limit-1 {
 		dst = from.popLocked(dst, 1)
 	}
@@ -96,14 +98,14 @@ func (c *Consumer) pop(dst []backend.Delivery, limit int) ([]backend.Delivery, e
 	case c.stopped != nil:
 		c.wake()
 		return dst, engine.ErrClosed
-	case limit == 0:
-		return dst, nil
 	}
+	c.askForSuspectLocked()
 	if m := c.merged.Load(); m != nil {
 		return c.popMerged(m, dst, limit), nil
 	}
+	before := len(dst)
 	dst = c.popLocked(dst, limit)
-	if c.canTakeLocked() {
+	if len(dst) > before && (c.canTakeLocked() || c.suspectIsNextLocked()) {
 		c.wake() // there is more, for another goroutine
 	}
 	return dst, nil

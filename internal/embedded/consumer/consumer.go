@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/suspect"
 )
 
 // Consumer is a consumer of one queue. It implements backend.Consumer, which documents its exported methods.
@@ -31,6 +32,7 @@ type Consumer struct {
 	credit    int32
 	exclusive bool
 	lease     leaseState
+	gate      *suspect.Gate // of the process that gets its deliveries
 
 	prefetch atomic.Int32 // 0 for the consumer of Get; changed under the replica lock
 
@@ -67,6 +69,7 @@ type Consumer struct {
 	done       chan struct{}                 // closed when ended is set
 	stopped    chan struct{}                 // closed when the queue delivers nothing more; nil if Stop was not called
 	readAhead  readAhead                     // used only at a proxy
+	suspect    suspectStart
 
 	_     [64]byte // keeps the fields that Take writes and those that the log's goroutine writes on different cache lines
 	inSet replicaSide
@@ -93,10 +96,13 @@ var (
 func (s *Set) newConsumer(def model.QueueDef, opts backend.AttachOptions, listener backend.Listener) *Consumer {
 	c := &Consumer{
 		env: s.env, cluster: s.cluster, log: s.log, state: s.state, set: s,
-		queue: def, id: s.replica.NewConsumerID(), listener: listener,
+		queue: def, id: s.replica.NewConsumerID(), listener: listener, gate: s.gateOf(listener),
 		priority: opts.Priority, credit: opts.Credit, exclusive: opts.Exclusive,
 		done: make(chan struct{}), inSet: replicaSide{recallCheck: model.Never},
 		settlements: pendingSettlements{none: make(chan struct{}, 1)},
+	}
+	if opts.AMQP && c.id != 0 {
+		c.id |= model.AMQPConsumerBit
 	}
 	c.prefetch.Store(opts.Prefetch)
 	return c

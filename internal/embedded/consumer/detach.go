@@ -62,6 +62,7 @@ func (c *Consumer) endLocked(why error) {
 	c.mustCheck.Store(true)
 	c.buffer = nil
 	c.first = 0
+	c.suspect.cancelRetry()
 	c.readAhead.clear(&c.env.Bodies)
 }
 

@@ -54,21 +54,33 @@ const minEffectBytes = 27
 // canWaitBit in the kind of an effect stands for Effect.CanWait. Only a consumer with a window gets it, so the proxy knows it.
 const canWaitBit = 0x80
 
+// crashesBit in the kind of an effect says that Effect.Crashes follows it. Suspects exist only once all nodes know this.
+const crashesBit = 0x40
+
 func appendEffect(dst []byte, e *machine.Effect) []byte {
 	kind := byte(e.Kind)
 	if e.CanWait {
 		kind |= canWaitBit
 	}
-	dst = append(dst, kind, e.Part, e.Level)
+	if e.Crashes == 0 {
+		dst = append(dst, kind)
+	} else {
+		dst = append(dst, kind|crashesBit, e.Crashes)
+	}
+	dst = append(dst, e.Part, e.Level)
 	dst = appendNumbers(dst, uint64(e.Consumer), e.Tag, uint64(e.Slot), e.Seq, uint64(e.Ref))
 	dst = appendNumbers(dst, e.Size, e.Deliveries, e.Failures)
 	return wire.AppendUint64(wire.AppendUint64(dst, uint64(e.At)), uint64(e.Arrived))
 }
 
 func decodeEffect(r *wire.Reader) machine.Effect {
-	kind := r.Byte()
+	kind, crashes := r.Byte(), byte(0)
+	if kind&crashesBit != 0 {
+		crashes = r.Byte()
+	}
 	return machine.Effect{
-		Kind: machine.EffectKind(kind &^ canWaitBit), CanWait: kind&canWaitBit != 0, Part: r.Byte(), Level: r.Byte(),
+		Kind: machine.EffectKind(kind &^ (canWaitBit | crashesBit)), CanWait: kind&canWaitBit != 0, Crashes: crashes,
+		Part: r.Byte(), Level: r.Byte(),
 		Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(), Slot: model.SlotID(r.Uvarint()), Seq: r.Uvarint(),
 		Ref: engine.Ref(r.Uvarint()), Size: uint32(r.Uvarint()), Deliveries: uint32(r.Uvarint()), Failures: uint32(r.Uvarint()),
 		At: model.Instant(r.Uint64()), Arrived: model.Instant(r.Uint64()),

@@ -54,7 +54,7 @@ func (c *Consumer) MergeWith(transient *Set) {
 	if c.merged.Load() != nil || transient.replica.AwaitServing(context.Background()) != nil {
 		return
 	}
-	opts := backend.AttachOptions{Prefetch: c.prefetch.Load(), Priority: c.priority, Credit: c.credit}
+	opts := backend.AttachOptions{Prefetch: c.prefetch.Load(), Priority: c.priority, Credit: c.credit, AMQP: c.id.OfAMQP()}
 	overlay := transient.newConsumer(c.queue, opts, c.listener)
 	overlay.outer = c
 	overlay.lease.lastTag = c.lease.lastTag
@@ -109,6 +109,10 @@ func (c *Consumer) connect(m *merge) bool {
 func (c *Consumer) popMerged(m *merge, dst []backend.Delivery, limit int) []backend.Delivery {
 	m.overlay.mu.Lock()
 	defer m.overlay.mu.Unlock()
+	m.overlay.askForSuspectLocked()
+	if limit == 0 {
+		return dst
+	}
 	for range limit {
 		from := m.nextLocked(c)
 		if from == nil || len(m.taken) >= int(c.prefetch.Load()) {
@@ -176,6 +180,7 @@ func (c *Consumer) putBackMerged(m *merge, rest []backend.Delivery) (own []backe
 
 // deliveryEnded records that a delivery is over: it was settled or withdrawn.
 func (c *Consumer) deliveryEnded(tag uint64) {
+	c.leaveGate(tag, tag)
 	o, transient := c.owner()
 	m := o.merged.Load()
 	if m == nil {
@@ -189,6 +194,7 @@ func (c *Consumer) deliveryEnded(tag uint64) {
 
 // deliveriesEndedUpTo is deliveryEnded for all deliveries with a tag up to this one.
 func (c *Consumer) deliveriesEndedUpTo(tag uint64) {
+	c.leaveGate(0, tag)
 	o, transient := c.owner()
 	m := o.merged.Load()
 	if m == nil {

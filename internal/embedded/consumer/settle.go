@@ -229,7 +229,9 @@ type requeueProposal struct {
 }
 
 func (p *requeueProposal) Done(_ engine.Answer, err error) {
-	if c := p.consumer; err != nil {
+	c := p.consumer
+	c.leaveGate(p.command.Tag, p.command.Tag)
+	if err != nil {
 		c.listener.Notify(backend.NotSettled, c.ticket(p.command.Tag, p.command.Slot))
 	}
 	close(p.done)

@@ -42,7 +42,7 @@ func (s *Set) ReleaseDurable() {
 	s.unsynced.release(s.log.Unsynced())
 }
 
-// takeableLocked returns how many deliveries at the head of the buffer can be taken now, up to limit.
+// takeableLocked returns how many deliveries at the head of the buffer can be taken now, up to limit. See also suspects.go.
 func (c *Consumer) takeableLocked(limit int) int {
 	next := c.buffer[c.first:]
 	next = next[:min(limit, len(next))]
@@ -50,7 +50,7 @@ func (c *Consumer) takeableLocked(limit int) int {
 		return 0
 	}
 	unsynced := c.log.Unsynced()
-	if i := slices.IndexFunc(next, func(d backend.Delivery) bool { return d.Ref >= unsynced }); i >= 0 {
+	if i := slices.IndexFunc(next, func(d backend.Delivery) bool { return d.Ref >= unsynced || d.Crashes != 0 }); i >= 0 {
 		return i
 	}
 	return len(next)

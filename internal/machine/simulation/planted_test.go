@@ -77,8 +77,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{
 		"a consumer that settles gets nothing more", "internal/machine/acknack.go",
-		"\te := q.ledger.end(s)\n\tq.consumers.fix(holder)\n\tswitch",
-		"\te := q.ledger.end(s)\n\t_ = holder\n\tswitch",
+		"\tq.consumers.fix(holder)\n\treturn AnswerOK, out",
+		"\treturn AnswerOK, out",
 	},
 	{"a tag is used again", "internal/machine/unacked.go", "\tc.lastTag++\n", "\tc.lastTag = uint64(c.outstanding) + 1\n"},
 	{

@@ -114,8 +114,9 @@ var layout = map[string]struct {
 	"internal/embedded/consumer": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
 		"engine", "storage", "internal/backend", "internal/btree", "internal/chans", "internal/errtext", "internal/invariant",
 		"internal/localengine", "internal/machine", "internal/model", "internal/outbound", "internal/payload", "internal/wire",
-		"internal/embedded/brokerenv", "internal/embedded/commandlog", "internal/embedded/replicastate",
+		"internal/embedded/brokerenv", "internal/embedded/commandlog", "internal/embedded/replicastate", "internal/suspect",
 	}},
+	"internal/suspect": {tests: testModules, imports: []string{"internal/model"}},
 	"internal/embedded/commandlog": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
 		"engine", "internal/chans", "internal/errtext", "internal/localengine", "internal/machine", "internal/model", "internal/payload",
 		"internal/embedded/brokerenv",
@@ -125,6 +126,7 @@ var layout = map[string]struct {
 	}},
 	"internal/embedded/brokerenv": {tests: testModules, imports: []string{
 		"engine", "internal/clock", "internal/guard", "internal/model", "internal/outbound", "internal/payload", "internal/topology",
+		"internal/suspect",
 	}},
 	"internal/offline/export": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/model", "internal/topology", "internal/machine", "internal/errtext", "internal/localengine",
@@ -236,7 +238,7 @@ var layout = map[string]struct {
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
 		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
-		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser",
+		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser", "internal/suspect",
 	}},
 	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",

@@ -40,7 +40,7 @@ var queues = []bourse.Queue{
 	{Name: "evicting", StrictLimits: true, MaxBytes: maxBytes, Overflow: bourse.DropHead},
 	{Name: "refusing", StrictLimits: true, MaxBytes: maxBytes, DeadLetterRefused: true},
 	{Name: "ttl", TTL: 5 * day, Expires: 30 * day},
-	{Name: "retries", MaxRetries: 5, Retry: bourse.Backoff{Min: time.Hour, AtTail: true}},
+	{Name: "retries", MaxRetries: 5, MaxCrashes: 3, Retry: bourse.Backoff{Min: time.Hour, AtTail: true}},
 	{Name: "groups", GroupConcurrency: 2, GroupMaxMessages: 2, BackoffFreesGroup: true},
 	{Name: "window", Dedup: bourse.Dedup{Window: day}},
 	{Name: "until-done", Dedup: bourse.Dedup{UntilDone: true}},

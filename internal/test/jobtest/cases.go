@@ -25,6 +25,10 @@ var cases = []func(*callers){
 	currentStatsIncludeUnawaited,
 	deleteIfOfTransientQueue,
 
+	// crashes.go
+	panicsCountCrashes,
+	brokenWorkerKillsNothing,
+
 	// durable.go
 	stepsResetFailures,
 	suspendedJobsStay,

@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/suspect"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -267,6 +268,9 @@ func (d *consumer) Wake() {
 	d.s.mu.Unlock()
 	d.s.notify()
 }
+
+// SuspectGate implements suspect.Process.
+func (d *consumer) SuspectGate() *suspect.Gate { return &d.s.suspects }
 
 // Ended implements backend.Listener.
 func (d *consumer) Ended(error) { d.Wake() }

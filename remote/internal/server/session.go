@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
+	"github.com/boursemq/bourse/internal/suspect"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
@@ -45,6 +46,7 @@ type session struct {
 	token                sessionToken
 	awaited              backend.Awaited
 	leases               leases
+	suspects             suspect.Gate
 	known                model.Known // the queue settings that the client knows
 
 	mu        sync.Mutex

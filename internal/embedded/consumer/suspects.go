@@ -1,0 +1,165 @@
+package consumer
+
+import (
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/suspect"
+)
+
+// A delivery with Crashes is a suspect. It stays in the buffer, and so do those behind it, until the program asks for it, the gate of the
+// process has admitted it, and the queue has recorded its start. A crash therefore counts only for the suspects that the program has seen.
+
+// suspectRetry is the longest time between two attempts to start a suspect. One that would have to wait longer is postponed if it may be.
+const suspectRetry = time.Second
+
+// suspectStart is the state of a consumer's attempts to start the suspect at the head of its buffer. Consumer.mu guards it.
+type suspectStart struct {
+	underWay  bool
+	keptTag   uint64      // the delivery that the queue has refused to postpone
+	stopTimer func() bool // stops the timer of the next attempt; may be nil
+}
+
+// suspectDelivery implements suspect.Delivery.
+type suspectDelivery struct {
+	consumer *Consumer
+	ticket   backend.Ticket
+}
+
+func (d suspectDelivery) Over() bool {
+	return d.consumer.Err() != nil || len(d.consumer.Ended([]backend.Ticket{d.ticket})) > 0
+}
+
+func (d suspectDelivery) Share() {
+	// An error means that the log is closed, and the delivery has ended.
+	_ = d.consumer.log.PostAs(commandlog.LikeAnAck, d.command(machine.StartShared))
+}
+
+func (d suspectDelivery) Wake() { d.consumer.wake() }
+
+func (d suspectDelivery) command(action machine.SuspectAction) commandlog.Encoder {
+	c := d.consumer
+	return machine.Suspect{Queue: c.queue.ID, Consumer: c.id, Tag: d.ticket.Tag, Slot: d.ticket.Slot, Action: action}.AppendTo
+}
+
+// gateOf returns the gate of the process that a listener belongs to.
+func (s *Set) gateOf(listener backend.Listener) *suspect.Gate {
+	if other, ok := listener.(suspect.Process); ok {
+		return other.SuspectGate()
+	}
+	return &s.env.Suspects
+}
+
+func (c *Consumer) suspectIsNextLocked() bool {
+	return c.first < len(c.buffer) && c.buffer[c.first].Crashes != 0
+}
+
+// askForSuspectLocked is called when the program wants the next delivery. If that is a suspect, it begins an attempt to start it. It uses a
+// timer and not a goroutine, because a TestClock waits for its timers.
+func (c *Consumer) askForSuspectLocked() {
+	if !c.suspectIsNextLocked() || c.suspect.underWay || c.stopping.Load() {
+		return
+	}
+	c.suspect.underWay = true
+	c.suspect.cancelRetry()
+	d, crashes := suspectDelivery{c, c.buffer[c.first].Ticket}, c.buffer[c.first].Crashes
+	mayPostpone := c.suspect.keptTag != d.ticket.Tag
+	c.env.Clock.AfterFunc(0, func() { c.endAttempt(c.startSuspect(d, crashes, mayPostpone)) })
+}
+
+func (s *suspectStart) cancelRetry() {
+	if s.stopTimer != nil {
+		s.stopTimer()
+		s.stopTimer = nil
+	}
+}
+
+// endAttempt wakes the program, which then asks again: at once, or after retry if that is positive and the gate is still in use.
+func (c *Consumer) endAttempt(retry time.Duration, refused bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.suspect.underWay = false
+	switch {
+	case c.ended != nil:
+	case retry == 0 || refused && !c.gate.InUse(): // the gate's wake-up may have come during the attempt
+		c.wake()
+	default:
+		c.suspect.stopTimer = c.env.Clock.AfterFunc(retry, c.wake)
+	}
+}
+
+// startSuspect makes one attempt. It returns when the next one is due, and whether the gate has refused d.
+func (c *Consumer) startSuspect(d suspectDelivery, crashes uint8, mayPostpone bool) (retry time.Duration, refused bool) {
+	alone, wait := c.gate.Enter(d, crashes, c.env.Clock.Own())
+	switch {
+	case wait > suspectRetry && mayPostpone:
+		return c.postpone(d), false
+	case wait > 0:
+		return min(wait, suspectRetry), true
+	}
+	action := machine.StartShared
+	if alone {
+		action = machine.StartAlone
+	}
+	answer, err := c.log.Call(c.session(), commandlog.LikeAnAck, d.command(action))
+	if err == nil && answer.Code == machine.AnswerOK && c.markStarted(d.ticket.Tag) {
+		return 0, false
+	}
+	c.gate.Leave(func(running suspect.Delivery) bool { return running == d })
+	if err != nil {
+		return suspectRetry, false
+	}
+	c.dropSuspect(d.ticket.Tag)
+	return 0, false
+}
+
+// postpone asks the queue to requeue d, and returns when the next attempt is due.
+func (c *Consumer) postpone(d suspectDelivery) time.Duration {
+	answer, err := c.log.Call(c.session(), commandlog.LikeAnAck, d.command(machine.Postpone))
+	switch {
+	case err != nil:
+		return suspectRetry
+	case answer.Code == machine.AnswerHeld:
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.suspect.keptTag = d.ticket.Tag
+	default:
+		c.dropSuspect(d.ticket.Tag)
+	}
+	return 0
+}
+
+// markStarted lets Take return a suspect. It returns false if the delivery has left the buffer meanwhile.
+func (c *Consumer) markStarted(tag uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i, found := c.findLocked(tag)
+	if found {
+		c.buffer[i].Crashes = 0
+	}
+	return found
+}
+
+// dropSuspect removes a delivery that has ended from the buffer.
+func (c *Consumer) dropSuspect(tag uint64) {
+	c.mu.Lock()
+	if i, found := c.findLocked(tag); found {
+		c.buffer = slices.Delete(c.buffer, i, i+1)
+	}
+	c.mu.Unlock()
+	c.notify(backend.Answered) // a pool may have a handler that waits for it
+}
+
+// leaveGate lets the next suspect start if one of the deliveries with the tags from first to last, which have ended, was a suspect.
+func (c *Consumer) leaveGate(first, last uint64) {
+	if !c.gate.InUse() {
+		return
+	}
+	c.gate.Leave(func(running suspect.Delivery) bool {
+		d, _ := running.(suspectDelivery)
+		return d.consumer == c && first <= d.ticket.Tag && d.ticket.Tag <= last
+	})
+}

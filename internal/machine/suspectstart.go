@@ -1,0 +1,151 @@
+package machine
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// startState says whether the program may have seen an unacked suspect. The values are part of the data format.
+type startState byte
+
+const (
+	notStarted    startState = iota // also for a message that is no suspect
+	startedAlone                    // its process runs no other suspect
+	startedShared                   // its process has run another suspect at the same time
+)
+
+// SuspectAction is what a consumer does with the delivery of a suspect. The values are part of the data format.
+type SuspectAction byte
+
+const (
+	// StartAlone starts the only suspect of a process.
+	StartAlone SuspectAction = iota + 1
+	// StartShared starts a suspect beside another one. For a suspect that has been started, it says that another one joins it.
+	StartShared
+	// Postpone requeues a suspect that has to wait for another one, so that the messages behind it need not. The answer is AnswerHeld if
+	// the message has no backoff: it then keeps its place, and its delivery goes on.
+	Postpone
+)
+
+// postponement is the mean wait of a postponed suspect. Logs depend on this value.
+const postponement = 10 * time.Second
+
+// Suspect is the command with which a consumer starts or postpones a delivery that has Effect.Crashes.
+type Suspect struct {
+	Queue    model.QueueID
+	Consumer model.ConsumerID
+	Tag      uint64
+	Slot     model.SlotID
+	Action   SuspectAction
+}
+
+// AppendTo appends the command.
+func (c Suspect) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdSuspect, at), uint64(c.Queue))
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(c.Consumer)), c.Tag)
+	return append(wire.AppendUvarint(dst, uint64(uint32(c.Slot))), byte(c.Action))
+}
+
+func decodeSuspect(r *wire.Reader) Suspect {
+	c := Suspect{
+		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(),
+		Slot: model.SlotID(model.DecodeUint32(r)), Action: SuspectAction(r.Byte()),
+	}
+	if c.Action < StartAlone || c.Action > Postpone {
+		r.Fail()
+	}
+	return c
+}
+
+// applySuspect carries out a CmdSuspect. r is behind the header.
+func (m *Machine) applySuspect(r *wire.Reader, out []Effect) (uint64, []Effect) {
+	c := decodeSuspect(r)
+	mustDecode(model.CmdSuspect, r.Done())
+	m.NeedsCheckpoint = true
+	q := m.queue(c.Queue)
+	if q == nil {
+		return AnswerGone, out
+	}
+	answer := q.actOnSuspect(&c)
+	return answer, m.advance(q, out)
+}
+
+func (q *Queue) actOnSuspect(c *Suspect) uint64 {
+	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	if s == model.NoSlot {
+		return AnswerStale
+	}
+	dv := q.ledger.slots[s]
+	switch {
+	case c.Action == Postpone && (q.heldBackCrashes(dv) == 0 || !q.hasBackoff(&dv.Entry)):
+		return AnswerHeld
+	case c.Action == Postpone:
+		holder := dv.holder
+		e := q.endUnsettled(s)
+		q.consumers.fix(holder)
+		q.refundToken()
+		q.refundGroup(e)
+		q.requeueAfter(e, q.spread(&e, postponement))
+	case !q.isSuspect(&dv.Entry): // it has committed a step since it was started
+	case c.Action == StartAlone && dv.start == notStarted:
+		dv.start = startedAlone
+	case c.Action == StartShared:
+		dv.start = startedShared
+	}
+	return AnswerOK
+}
+
+func (q *Queue) isSuspect(e *Entry) bool { return q.crashesOf(e) >= model.SuspectCrashes }
+
+// heldBackCrashes returns the crashes of a suspect that its consumer has yet to start, and 0 for any other delivery.
+func (q *Queue) heldBackCrashes(dv *delivery) uint8 {
+	if q.crashes == nil || dv.start != notStarted || !q.countsCrashes(dv.holder) || !q.isSuspect(&dv.Entry) {
+		return 0
+	}
+	return q.crashesOf(&dv.Entry)
+}
+
+// endUnsettled ends the delivery in slot s without a failure, and returns its message. The delivery of a suspect that was never started
+// does not count, because no program has seen it.
+func (q *Queue) endUnsettled(s model.SlotID) Entry {
+	unseen := q.heldBackCrashes(q.ledger.slots[s]) > 0
+	e := q.ledger.end(s)
+	if unseen {
+		e.Deliveries--
+	}
+	q.Count.Released++
+	return e
+}
+
+// appendStarted appends the number of started suspects, and for each by ascending slot the slot and its startState.
+func (q *Queue) appendStarted(dst []byte) []byte {
+	var list []byte
+	n := uint64(0)
+	for s, dv := range q.ledger.slots {
+		if dv != nil && dv.start != notStarted {
+			list = append(wire.AppendUvarint(list, uint64(s)), byte(dv.start))
+			n++
+		}
+	}
+	return append(wire.AppendUvarint(dst, n), list...)
+}
+
+func (q *Queue) decodeStarted(r *wire.Reader) {
+	next := uint64(0)
+	for range r.Count(2) {
+		s, start := r.Uvarint(), startState(r.Byte())
+		if s < next || s >= uint64(len(q.ledger.slots)) || start == notStarted || start > startedShared {
+			r.Fail()
+			return
+		}
+		dv := q.ledger.slots[s]
+		if dv == nil || !q.isSuspect(&dv.Entry) {
+			r.Fail()
+			return
+		}
+		dv.start = start
+		next = s + 1
+	}
+}
