@@ -18,6 +18,7 @@ type QueueStats struct {
 	Unacked   int   // messages delivered and not yet settled
 	Delayed   int   // messages waiting for their delivery time, or for the end of a backoff
 	Suspended int   // those of Delayed that are durable jobs in a Sleep or an Await; they do not count in Length
+	Retrying  int   // those of Delayed that have failed and wait for a retry; the rest are scheduled, snoozed or suspended
 	Dying     int   // dead letters that are not yet in a dead-letter queue, or are stuck because they are unreadable
 	Bytes     int64 // size of all these messages, including headers and names
 	Transient int   // how many of them are in memory only; the counters include such messages until the broker closes
@@ -34,6 +35,11 @@ type QueueStats struct {
 	MaxMessages int64 // the limits of the queue; 0: none
 	MaxBytes    int64
 
+	// Lag is how long the next ready message has been due, at the priority level where that is longest. Unlike Oldest it leaves out delays,
+	// backoffs and suspensions, so it says whether consumers keep up. It may be too low for retries that were ready at a restart. From a
+	// server of an earlier release it equals Oldest.
+	Lag time.Duration
+
 	Oldest    time.Duration // age of the next ready message outside paused groups; 0 if there is none
 	Paused    bool          // by Broker.Pause
 	HeldUntil time.Time     // when Queue.Rate allows the next delivery, even if the queue is empty, or else a group's rate; zero: now
@@ -49,7 +55,7 @@ type QueueStats struct {
 	PausedReady   int // those of Ready that belong to these groups
 
 	// Shards holds the statistics of each shard of a sharded queue. The other numbers, including limits and Consumers, are then sums.
-	// Oldest is the maximum, RateLimitedUntil the earliest, and Paused means that all shards are paused. Leader, Shard and Epoch are 0.
+	// Oldest and Lag are the maximum, HeldUntil the earliest, and Paused means that all shards are paused. Leader, Shard and Epoch are 0.
 	Shards []QueueStats
 
 	Enqueued  uint64 // messages that arrived
@@ -119,7 +125,7 @@ func statsWithGroups(q *backend.QueueStats, groups int) QueueStats {
 		Consumers: q.Consumers, Leader: q.Leader, Shard: q.Group, Waiting: q.Waiting, Nodes: q.Nodes, Stale: q.Stale,
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes,
 		Oldest: q.Oldest, Paused: q.Paused, HeldUntil: q.HeldUntil, Epoch: q.Epoch,
-		PausedGroups: q.PausedGroups, PausedReady: q.PausedReady,
+		PausedGroups: q.PausedGroups, PausedReady: q.PausedReady, Retrying: q.Retrying, Lag: q.Oldest - q.NotDue,
 		Groups: q.Groups, LargestGroups: convertEach(q.LargestGroups, groupStatsOf),
 		Levels:   convertEach(q.Levels, func(l *model.LevelStats) LevelStats { return LevelStats(*l) }),
 		Enqueued: q.Count.Enqueued, Delivered: q.Count.Delivered, Acked: q.Count.Acked, Failed: q.Count.Failed,
@@ -141,9 +147,11 @@ func (s *QueueStats) addOverlay(a QueueStats) {
 	s.Unacked += a.Unacked
 	s.Delayed += a.Delayed
 	s.Suspended += a.Suspended
+	s.Retrying += a.Retrying
 	s.Dying += a.Dying
 	s.Bytes += a.Bytes
 	s.Oldest = max(s.Oldest, a.Oldest)
+	s.Lag = max(s.Lag, a.Lag)
 	for i := range min(len(a.Levels), len(s.Levels)) { // they may differ while an Update is under way
 		s.Levels[i].Ready += a.Levels[i].Ready
 		s.Levels[i].Oldest = max(s.Levels[i].Oldest, a.Levels[i].Oldest)
@@ -166,7 +174,7 @@ func sumOf(name string, shards []QueueStats) QueueStats {
 	whole := QueueStats{Name: name, Shards: shards, Paused: true, HeldUntil: shards[0].HeldUntil}
 	sum := reflect.ValueOf(&whole).Elem()
 	for i := range shards {
-		s, oldest := &shards[i], whole.Oldest
+		s, oldest, lag := &shards[i], whole.Oldest, whole.Lag
 		for f, one := 0, reflect.ValueOf(s).Elem(); f < sum.NumField(); f++ {
 			if total := sum.Field(f); total.CanInt() {
 				total.SetInt(addCapped(total.Int(), one.Field(f).Int()))
@@ -175,6 +183,7 @@ func sumOf(name string, shards []QueueStats) QueueStats {
 			}
 		}
 		whole.Oldest = max(oldest, s.Oldest)
+		whole.Lag = max(lag, s.Lag)
 		whole.Paused = whole.Paused && s.Paused
 		whole.Nodes = slices.Concat(whole.Nodes, s.Nodes)
 		whole.Stale = whole.Stale || s.Stale

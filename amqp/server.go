@@ -32,7 +32,7 @@ type Server struct {
 
 	goroutines sync.WaitGroup // all connections, and the monitor; added to only under mu, before Shutdown
 
-	mu          sync.Mutex // guards the fields below; leaf lock
+	mu          sync.Mutex // guards the fields below; only the lock of backend.ConsumerOwners is taken under it
 	vhosts      map[string]*vhost
 	listeners   map[*net.Listener]bool
 	connections map[*connection]bool // true once the handshake is done
@@ -149,6 +149,7 @@ func (s *Server) open(c *connection) error {
 	}
 	s.connections[c] = true
 	c.opened = true
+	c.owners().Add(c)
 	s.opened++
 	return nil
 }
@@ -158,6 +159,7 @@ func (s *Server) remove(c *connection) {
 	defer s.mu.Unlock()
 	if s.connections[c] {
 		s.opened--
+		c.owners().Remove(c)
 	}
 	delete(s.connections, c)
 }

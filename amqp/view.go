@@ -2,6 +2,7 @@ package amqp
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net"
 	"slices"
@@ -11,6 +12,8 @@ import (
 	"github.com/boursemq/bourse/amqp/internal/view"
 	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 func init() {
@@ -80,6 +83,27 @@ func (c *connection) view() view.Connection {
 		shown.Channels = append(shown.Channels, ch.viewLocked())
 	}
 	return shown
+}
+
+// owners returns where the broker of c looks for the name of a failing consumer.
+func (c *connection) owners() *backend.ConsumerOwners {
+	return &backend.PartsOf(c.broker).Backend.Servers().Owners
+}
+
+// DescribeConsumer implements backend.ConsumerOwner.
+func (c *connection) DescribeConsumer(queue string, id model.ConsumerID) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ch := range c.channels {
+		for _, k := range ch.consumers {
+			for _, s := range k.sources {
+				if info := backend.ConsumerOf(s.subscription).Info(); info.ID == id && info.Queue.Name == queue {
+					return fmt.Sprintf("AMQP connection %s, consumer tag %s", c.name, k.tag)
+				}
+			}
+		}
+	}
+	return ""
 }
 
 func (ch *channel) viewLocked() view.Channel {

@@ -3,6 +3,7 @@ package backend
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -82,6 +83,8 @@ type Server interface {
 type Servers struct {
 	mu  sync.Mutex // guards all, whose array is never modified; leaf lock
 	all []Server
+
+	Owners ConsumerOwners // the connections of AMQP servers
 }
 
 // Add lists a server until remove is called.
@@ -114,6 +117,48 @@ func (s *Servers) Clients() (all []ClientStats) {
 // Disconnect is Server.Disconnect on all servers.
 func (s *Servers) Disconnect(id string) bool {
 	return slices.ContainsFunc(s.list(), func(server Server) bool { return server.Disconnect(id) })
+}
+
+// ConsumerOwner is a connection with consumers, other than a client of package remote.
+type ConsumerOwner interface {
+	// DescribeConsumer returns a name by which a person can find a consumer of a queue or shard, or "" if it belongs to someone else.
+	DescribeConsumer(queue string, id model.ConsumerID) string
+}
+
+// ConsumerOwners is a set of ConsumerOwner. The zero value is ready for use.
+type ConsumerOwners struct {
+	mu  sync.Mutex // guards all; leaf lock
+	all map[ConsumerOwner]bool
+}
+
+// Add lists an owner until Remove.
+func (o *ConsumerOwners) Add(owner ConsumerOwner) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.all == nil {
+		o.all = map[ConsumerOwner]bool{}
+	}
+	o.all[owner] = true
+}
+
+// Remove undoes Add.
+func (o *ConsumerOwners) Remove(owner ConsumerOwner) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	delete(o.all, owner)
+}
+
+// DescribeConsumer is ConsumerOwner.DescribeConsumer on all owners.
+func (o *ConsumerOwners) DescribeConsumer(queue string, id model.ConsumerID) string {
+	o.mu.Lock()
+	all := slices.Collect(maps.Keys(o.all))
+	o.mu.Unlock()
+	for _, owner := range all {
+		if name := owner.DescribeConsumer(queue, id); name != "" {
+			return name
+		}
+	}
+	return ""
 }
 
 // Connection is implemented by a Backend whose queues are in another process.

@@ -69,6 +69,17 @@ type QueueStats struct {
 
 	// Flows takes the summary of the parking queue to a proxy, without a call of its own. The broker passes it on as Stats.Flows.
 	Flows *model.FlowSummary
+	// Problems likewise takes the problems of a queue to a proxy. The broker passes them on as Stats.JobProblems.
+	Problems []QueueProblem
+
+	// NotDue is Oldest minus the lag. An earlier release does not send it, and its lag is then Oldest instead of 0.
+	NotDue time.Duration
+}
+
+// QueueProblem is a problem that one queue or shard shows, without the names of the queue and the worker.
+type QueueProblem struct {
+	model.JobProblem
+	Consumer model.ConsumerID // 0: it is not about one consumer
 }
 
 // ScheduleStats is bourse.ScheduleStats.

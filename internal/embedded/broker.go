@@ -95,6 +95,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 		b.deadLetters.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
 	b.On.FlushDeadLetters = b.forwarder.flush
+	b.On.NameWorker = func(queue string, id model.ConsumerID) string { return b.workerNames().of(queue, id).String() }
 	b.On.ScheduleDue = b.scheduler.Add
 	b.flowRelay = newFlowRelay(b)
 	b.On.FlowEvents = b.flowRelay.add

@@ -61,6 +61,7 @@
 // Operating:
 //
 //   - stats.go, pinnedmemory.go: statistics, metrics and health; the memory that consumers cannot free
+//   - queueproblems.go: the entries of Stats.JobProblems that queues show, and the names of their workers
 //   - backup.go: Backup and Compact
 //   - clustermembers.go: RemoveNode, CancelRemoval, SetVoters, Rebalance and PauseMoves
 //   - revival.go, revivalreport.go: PlanRevival and Revive; the text of a plan

@@ -44,8 +44,10 @@ func (b *Broker) readStats() backend.Stats {
 		b.refreshStats(t.Queues)
 	}
 	out.Queues = make([]backend.QueueStats, 0, t.QueueCount())
+	workers := b.workerNames()
 	for def := range t.AllNamed {
 		if q, ok := b.namedStats(&def, now, backend.GroupsOfEach); ok {
+			out.JobProblems = append(out.JobProblems, takeProblems(&q, workers)...)
 			out.Queues = append(out.Queues, q)
 		}
 	}
@@ -71,7 +73,9 @@ func (b *Broker) readQueueStats(queue string) (backend.QueueStats, bool) {
 	if b.Replicas.SeparateLogs {
 		b.refreshStats(slices.Values(b.Routes.Load().QueuesOf(queue)))
 	}
-	return b.namedStats(&def, b.Now(), backend.GroupsOfQueue)
+	stats, ok := b.namedStats(&def, b.Now(), backend.GroupsOfQueue)
+	dropProblems(&stats)
+	return stats, ok
 }
 
 func (b *Broker) CurrentStats(ctx context.Context, queue string) (stats backend.QueueStats, _ error) {

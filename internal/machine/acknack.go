@@ -87,10 +87,12 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		if pause == 0 {
 			q.restIfBroken(holder, &e)
 		}
+		q.trackFailure(&e, c.Note)
 		q.noteError(&e, c.Note)
 		out = q.fail(e, pause, c.Note, out)
 	case model.SettleReject:
 		q.noteFailure(holder)
+		q.trackFailure(&e, c.Note)
 		q.noteError(&e, c.Note)
 		e.Failures++
 		q.Count.Failed++
@@ -109,6 +111,7 @@ func (q *Queue) release(s model.SlotID, c *model.Settle) {
 	q.consumers.fix(holder)
 	if c.Pause != model.NotStarted && !heldBack {
 		q.forgetCrashes(&e)
+		q.trackReturn(&e)
 	}
 	if c.Pause == model.NotStarted && q.rules >= RulesJobs {
 		q.refundToken()

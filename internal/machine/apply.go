@@ -315,5 +315,6 @@ func (m *Machine) advance(q *Queue, out []Effect) []Effect {
 		q.endEviction()
 	}
 	m.arm(q)
+	m.listIfTroubled(q)
 	return out
 }

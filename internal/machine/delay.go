@@ -29,6 +29,8 @@ func (q *Queue) delay(e Entry, at model.Instant) {
 	q.addDelayedToGroup(&e)
 	q.noteDelay(&e, at)
 	if e.Deliveries > 0 {
+		q.countRetrying(&e, 1)
+		q.forgetDue(&e)
 		makeTree(&q.backoffs, newBackoffs)
 		btree.ReplaceOrInsert(q.backoffs, backoffEntry{e.Seq, at})
 	}
@@ -40,6 +42,8 @@ func (q *Queue) removedFromDelayed(d *delayed) {
 	q.countSuspended(&d.Entry, -1)
 	q.removeDelayedFromGroup(&d.Entry)
 	if d.Deliveries > 0 {
+		q.countRetrying(&d.Entry, -1)
+		q.noteDue(d)
 		btree.Delete(q.backoffs, backoffEntry{seq: d.Seq})
 	}
 }

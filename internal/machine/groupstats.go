@@ -53,24 +53,26 @@ func (q *Queue) GroupStats(name string, now model.Instant) model.GroupStats {
 		e, _ := q.ready.Find(first.level, first.seq)
 		s.Oldest = max(0, time.Duration(now-e.Arrived))
 	}
-	if s.Delayed > 0 {
-		s.Oldest = max(s.Oldest, q.oldestRetry(name, now))
+	if s.Delayed == 0 {
+		return s
+	}
+	if d, ok := q.oldestBackoff(name); ok {
+		s.Oldest = max(s.Oldest, time.Duration(now-d.Arrived))
 	}
 	return s
 }
 
-// oldestRetry returns the age of the oldest message of a group that is in a backoff, or 0. A message with a group never gets a new seq, so
-// the lowest seq has arrived first.
-func (q *Queue) oldestRetry(name string, now model.Instant) (age time.Duration) {
+// oldestBackoff returns the oldest message of a group that is in a backoff. A message with a group never gets a new seq, so the lowest seq
+// has arrived first.
+func (q *Queue) oldestBackoff(name string) (d delayed, found bool) {
 	if q.backlogs.retries == nil {
-		return 0
+		return d, false
 	}
 	btree.AscendGreaterOrEqual(q.backlogs.retries, groupRetry{group: name}, func(first groupRetry) bool {
 		if first.group == name {
-			d, _ := btree.Get(q.delayed, delayed{q.delayOf(first.seq), Entry{Seq: first.seq}})
-			age = max(0, time.Duration(now-d.Arrived))
+			d, found = btree.Get(q.delayed, delayed{q.delayOf(first.seq), Entry{Seq: first.seq}})
 		}
 		return false
 	})
-	return age
+	return d, found
 }

@@ -284,14 +284,16 @@ func (q *Queue) check(updated bool) {
 	q.ready.Check(once)
 	q.ledger.check(&q.consumers, once)
 	q.consumers.check()
-	bytes, pausing := int64(0), 0
+	bytes, pausing, retrying := int64(0), 0, 0
 	for d := range btree.All(q.delayed) {
 		once(d.Entry, false)
 		bytes += int64(d.Size)
 		pausing += int(bit(d.Deliveries > 0))
+		retrying += int(bit(q.isRetrying(&d.Entry)))
 		invariant.Check(d.Deliveries == 0 || q.delayOf(d.Seq) == d.at, "queue 19: message %d is not found in its pause", d.Seq)
 	}
 	invariant.Check(pausing == btree.Len(q.backoffs), "queue 19: %d messages pause, %d are listed", pausing, btree.Len(q.backoffs))
+	invariant.Check(retrying == q.retrying, "queue 1: %d messages are retrying, %d are counted", retrying, q.retrying)
 	invariant.Check(bytes == q.delayedBytes, "queue 1: delayed bytes")
 	bytes = 0
 	for d := range btree.All(q.dying) {

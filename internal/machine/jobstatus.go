@@ -157,6 +157,7 @@ func (q *Queue) untrack(p model.Position) {
 
 // recordDone is conclude for an ack.
 func (q *Queue) recordDone(e *Entry, result string) {
+	q.trackSuccess(e, true)
 	if q.status != nil {
 		q.recordOutcome(*e, outcome{fate: model.FateDone, attempts: e.Failures + 1, text: result})
 	}

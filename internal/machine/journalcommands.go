@@ -184,6 +184,7 @@ func (q *Queue) record(e *Entry, w *model.JournalWrite) (model.JournalEntry, *en
 
 // suspend delays e, whose journal has just got a pending entry.
 func (q *Queue) suspend(e Entry, wait time.Duration) {
+	q.trackSuccess(&e, false)
 	q.uncount(&e)
 	q.delay(e, q.now+model.Instant(wait))
 }

@@ -59,7 +59,8 @@ type Machine struct {
 	// part of the state.
 	NeedsCheckpoint bool
 
-	Deleted model.Activity // the uncollected activity of deleted queues; not part of the state
+	Deleted  model.Activity  // the uncollected activity of deleted queues; not part of the state
+	troubled []model.QueueID // see TakeTroubled; not part of the state
 }
 
 // Role says what a machine holds.

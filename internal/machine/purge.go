@@ -97,6 +97,8 @@ func (q *Queue) clear() {
 	q.ready = backlog.New(1)
 	q.delayed = nil
 	q.backoffs = nil
+	q.retrying = 0
+	q.dueTimes = dueTimes{unknownUntil: q.now}
 	q.backlogs.clear()
 	q.delayedBytes = 0
 	q.expiring = nil

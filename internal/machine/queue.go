@@ -70,6 +70,7 @@ type Queue struct {
 	noWaits   []expiring                // messages with the TTL NoWait that the present command has made ready
 
 	delayedBytes, dyingBytes int64
+	retrying                 int                   // the delayed messages that have failed, see countRetrying
 	ids                      idIndex               // remembered for Settings.Dedup
 	inbox                    idIndex               // the ids that consumers have ended with Inbox.Done
 	status                   *statuses             // nil without Settings.Status, unless a disabled one is retained
@@ -97,6 +98,8 @@ type Queue struct {
 	share, work              int             // the present command's budget and its use, see pace.share; not part of the state
 	prepared                 preparations    // not part of the state
 	activity                 pendingActivity // not part of the state
+	tracker                  troubleTracker  // not part of the state
+	dueTimes                 dueTimes        // not part of the state
 	watch                    *watch          // not part of the state; nil: nobody waits for a job
 }
 
@@ -118,6 +121,7 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 		q.repaired.remove(q.number(e), e.Size)
 	}
 	shelved := q.flows != nil && q.leaveFlow(&e)
+	q.forgetDue(&e)
 	q.dropSide(&e)
 	if shelved {
 		return out

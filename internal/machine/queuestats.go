@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// This file has the statistics that the broker reads from a queue between two commands. Nothing here changes the queue.
+// This file has the statistics that the broker reads from a queue between two commands. Nothing here changes the state of the queue.
 
 // Stats returns what q holds now. The totals are in Count.
 func (q *Queue) Stats() model.Stats {
@@ -16,7 +16,18 @@ func (q *Queue) Stats() model.Stats {
 		Ready: q.ready.Len(), Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Suspended: suspended, Dying: btree.Len(q.dying),
 		Bytes:     q.ready.Bytes() + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
 		Consumers: q.consumerCount(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
-		PausedGroups: q.pausedGroups(), PausedReady: q.pausedReady(),
+		PausedGroups: q.pausedGroups(), PausedReady: q.pausedReady(), Retrying: q.retrying,
+	}
+}
+
+// isRetrying reports whether the delayed message e counts in Stats.Retrying. It goes by the state alone, so that a restart does not change
+// the count. A message that has failed therefore counts even if its latest delivery was released.
+func (q *Queue) isRetrying(e *Entry) bool { return e.Failures > 0 && !q.isSuspended(e) }
+
+// countRetrying adds e, which enters or leaves the delayed messages, n times to Stats.Retrying if it belongs there.
+func (q *Queue) countRetrying(e *Entry, n int) {
+	if q.isRetrying(e) {
+		q.retrying += n
 	}
 }
 
@@ -53,12 +64,18 @@ func (q *Queue) Levels(now model.Instant) []model.LevelStats {
 
 // Oldest returns how long the next message to be served has waited, or 0 if no message is ready. It leaves out paused groups.
 func (q *Queue) Oldest(now model.Instant) time.Duration {
-	next, ok := q.Head(now)
-	if ok && q.inPausedGroup(next) { // then all groups are blocked
-		next, ok = q.firstAtLimit()
-	}
+	next, ok := q.nextUnpaused(now)
 	if !ok {
 		return 0
 	}
 	return max(0, time.Duration(now-next.Arrived))
+}
+
+// nextUnpaused is Head without the messages of paused groups.
+func (q *Queue) nextUnpaused(now model.Instant) (Entry, bool) {
+	next, ok := q.Head(now)
+	if ok && q.inPausedGroup(next) { // then all groups are blocked
+		return q.firstAtLimit()
+	}
+	return next, ok
 }

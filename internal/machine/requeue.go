@@ -95,7 +95,11 @@ func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect 
 		if c.requeue.why == requeueLost && q.heldBackCrashes(q.ledger.slots[s]) == 0 {
 			out = q.lose(s, out)
 		} else {
-			q.insertReady(q.endUnsettled(s))
+			e := q.endUnsettled(s)
+			if c.requeue.why == requeueClosed && c.requeue.done == 0 { // the later ones may only have been prefetched
+				q.trackReturn(&e)
+			}
+			q.insertReady(e)
 		}
 		s = next
 		c.requeue.done++

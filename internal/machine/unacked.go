@@ -276,6 +276,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		q.consumers.fix(holder)
 		q.noteFailure(holder)
 		q.Count.TimedOut++
+		q.trackFailure(&e, model.ErrorDeadline)
 		q.noteError(&e, model.ErrorDeadline)
 		out = q.missDeadline(e, deadline, out)
 	}

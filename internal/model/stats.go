@@ -8,6 +8,7 @@ type Stats struct {
 	Unacked   int   // messages that were delivered and are not settled
 	Delayed   int   // messages that wait for a time
 	Suspended int   // those of Delayed that are suspended durable jobs
+	Retrying  int   // those of Delayed that have failed
 	Dying     int   // dead messages that are not in their dead-letter queues yet
 	Bytes     int64 // size of all these messages
 	Consumers int   // subscribed consumers; those for Get do not count

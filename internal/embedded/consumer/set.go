@@ -156,6 +156,14 @@ func (s *Set) Subscriptions(id model.QueueID) (all []*Consumer) {
 	return all
 }
 
+// OwnerLocked returns the ID by which users know a consumer. For one in an overlay, that is the ID of its consumer of the durable queue.
+func (s *Set) OwnerLocked(id model.ConsumerID) model.ConsumerID {
+	if c := s.byID[id]; c != nil && c.outer != nil {
+		return c.outer.id
+	}
+	return id
+}
+
 // UnackedByOwner is for the Set of an overlay. It returns, for each consumer of the durable queue, how many unacked deliveries it has from
 // the overlay.
 func (s *Set) UnackedByOwner(id model.QueueID) map[model.ConsumerID]int {

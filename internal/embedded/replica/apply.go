@@ -47,6 +47,7 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	r.Backpressure.admitAllLocked()
 	r.Flows.appliedLocked()
 	r.Jobs.appliedLocked()
+	r.problems.appliedLocked()
 	r.Consumers.NotifyDrainedLocked()
 	r.State.CheckConditionsLocked()
 	r.feeds.AppliedLocked()

@@ -60,5 +60,6 @@
 //   - backup.go, backupremote.go: the state at one moment for a backup, on this node or at a host
 //   - stats.go, memoryusage.go: statistics; reporting to the memory limit
 //   - groupstats.go, configuredgroups.go: the statistics of message groups; those that are paused or have limits
+//   - problemwatch.go: the problems that queues show, and their warnings in the log
 //   - deletionlog.go: logging queues that are deleted with messages in them
 package replica

@@ -33,6 +33,8 @@ type Hooks struct {
 
 	// Deposed is called, without the lock, when another node has become the leader.
 	Deposed func(*Replica)
+	// NameWorker returns JobProblem.Worker for a consumer of a queue or shard. It is called without the lock.
+	NameWorker func(queue string, consumer model.ConsumerID) string
 	// DeleteEnding deletes a queue if it is ending, and waits for that.
 	DeleteEnding func(context.Context, model.QueueID) error
 	// FlushDeadLetters returns when each dead letter so far has been proposed to its targets, or is waiting for a retry.

@@ -47,10 +47,11 @@ type Replica struct {
 	Stats        Stats
 
 	// The parts that only the replica uses.
-	feeds  *consumer.Feeds
-	bodies bodyReader
-	timer  timer
-	memory memoryAccount
+	feeds    *consumer.Feeds
+	bodies   bodyReader
+	timer    timer
+	memory   memoryAccount
+	problems problemWatch
 
 	effects []machine.Effect // reused by Apply; guarded by the replica lock
 }
@@ -129,7 +130,8 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 	r.Jobs = Jobs{core: c, fsync: &r.Fsync}
 	r.Flows = Flows{core: c, leader: &r.Leader}
 	r.Backups = Backups{core: c}
-	r.Stats = Stats{core: c, backpressure: &r.Backpressure}
+	r.problems = problemWatch{core: c, consumers: r.Consumers}
+	r.Stats = Stats{core: c, backpressure: &r.Backpressure, problems: &r.problems}
 	r.memory = memoryAccount{env: env, inMemory: log.InMemory()}
 	return r
 }
@@ -171,6 +173,7 @@ func (r *Replica) Close(why error) error {
 	r.timer.setTickLocked(0)
 	r.State.BeginCloseLocked(why)
 	r.LongCommands.stopTimerLocked()
+	r.problems.stopTimerLocked()
 	r.Drafts.dropLocked()
 	r.State.CheckConditionsLocked()
 	watches := r.Jobs.takeWatchesLocked()

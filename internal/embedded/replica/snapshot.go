@@ -46,6 +46,8 @@ func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
 		r.Backpressure.admitAllLocked()
 	}
 	r.Jobs.checkWatchesLocked(true)
+	m.InferMonitoring()
+	r.problems.appliedLocked()
 	r.State.CheckConditionsLocked()
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 type Stats struct {
 	core
 	backpressure *Backpressure
+	problems     *problemWatch
 
 	// The replica lock guards the fields below.
 	counting bool                                 // the replay is over, so what the machine counts is new activity
@@ -101,7 +102,8 @@ func (s *Stats) Queue(id model.QueueID, now model.Instant, groups int, stats *ba
 }
 
 func (s *Stats) readLocal(id model.QueueID, now model.Instant, groups int, stats *backend.QueueStats) bool {
-	return s.state.InQueue(id, func(q *machine.Queue) {
+	var problems []machine.Problem
+	found := s.state.InQueue(id, func(q *machine.Queue) {
 		m := s.state.MachineLocked()
 		now += m.Ahead
 		*stats = backend.QueueStats{
@@ -112,7 +114,11 @@ func (s *Stats) readLocal(id model.QueueID, now model.Instant, groups int, stats
 		}
 		stats.Length, stats.LengthBytes = q.Length()
 		stats.Flows = q.FlowSummary(now)
+		stats.NotDue = stats.Oldest - q.Lag(now)
+		problems = s.problems.findLocked(q, now)
 	})
+	stats.Problems = s.problems.withJobIDs(id, problems)
+	return found
 }
 
 // Messages returns how many messages a queue holds, in any state. It asks no host.

@@ -33,6 +33,25 @@ func (c *session) hideGroupIDs(ctx context.Context, stats *backend.QueueStats) {
 	}
 }
 
+// hideProblemDetails empties what comes from messages, unless the client may consume from their queue. The name of a worker describes a
+// client, so it needs the same permission as the list of clients.
+func (c *session) hideProblemDetails(ctx context.Context, problems []model.JobProblem) {
+	for i := range problems {
+		p := &problems[i]
+		if p.Worker != "" && c.may(Access{Action: Administer}) != nil {
+			p.Worker = ""
+		}
+		if c.mayUse(ctx, Consume, p.Queue) == nil {
+			continue
+		}
+		p.Job = ""
+		p.Group = ""
+		if p.Reason != model.ProblemOptionIgnored { // that detail only names an option and a setting
+			p.Detail = ""
+		}
+	}
+}
+
 func listsGroups(stats *backend.QueueStats) bool {
 	for i := range stats.Shards {
 		if listsGroups(&stats.Shards[i]) {

@@ -1,9 +1,12 @@
 package server
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -32,6 +35,30 @@ func TestStatisticsHideGroupIDs(t *testing.T) {
 			all, err := ask(c, protocol.Stats, protocol.None{})
 			require.NoError(t, err)
 			require.Equal(t, want, all.Queues[0].Shards[0].LargestGroups[0].ID)
+			c.allowAllBut(Access{Action: Consume, Queue: "a"})
+		}
+	})
+}
+
+func TestStatisticsHideTheDetailsOfProblems(t *testing.T) {
+	withGuardedClient(t, func(c *guardedClient) {
+		require.NoError(t, c.b.Declare(c.Context(), bourse.JobQueue("a")))
+		_, err := c.b.StartWork(c.Context(), "a", func(context.Context, *bourse.Delivery) error { return errors.New("secret") },
+			bourse.WorkOptions{})
+		require.NoError(t, err)
+		for range 2 {
+			require.NoError(t, c.b.Publish(c.Context(), bourse.Message{RoutingKey: "a", ID: "job", GroupID: "tenant"}))
+		}
+		brokertest.Elapse(2 * time.Minute)
+		for _, want := range []string{"job tenant secret", "  "} {
+			all, err := ask(c, protocol.Stats, protocol.None{})
+			require.NoError(t, err)
+			i := slices.IndexFunc(all.JobProblems, func(p model.JobProblem) bool { return p.Reason == model.ProblemGroupBlocked })
+			require.Equal(t, want, all.JobProblems[i].Job+" "+all.JobProblems[i].Group+" "+all.JobProblems[i].Detail)
+			require.Empty(t, all.Queues[0].Problems)
+			one, err := ask(c, protocol.QueueStats, protocol.Queue{Queue: "a"})
+			require.NoError(t, err)
+			require.Empty(t, one.Problems)
 			c.allowAllBut(Access{Action: Consume, Queue: "a"})
 		}
 	})

@@ -1,0 +1,99 @@
+package machine
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// failureRate decides whether most jobs of a queue fail. It counts outcomes in rounds. A round begins with a failure, and ends when it has
+// lasted for roundLength and its outcomes allow a judgement. So a busy queue is judged by its last minute, and a quiet one by its last few
+// jobs. The judgement stands while nothing happens, as in a long backoff.
+type failureRate struct {
+	since    model.Instant // the start of the first of the rounds that were judged as failing; 0: the queue is not failing
+	failedAt model.Instant // of the latest failure
+	round    outcomes
+	streak   outcomes // the failures of the round since the last success
+	// succeeded says that the latest outcome was a success.
+	succeeded bool
+}
+
+// outcomes counts how deliveries have ended.
+type outcomes struct {
+	start             model.Instant // of the first failure; 0: there was none
+	failures          int
+	successes         int
+	firstFailures     int  // jobs that failed for the first time, so that the retries of a few jobs do not count as most jobs
+	firstTrySuccesses int  // jobs that were acked without any failure
+	unproven          bool // nothing has succeeded in the hour before start
+}
+
+const (
+	roundLength = model.Instant(time.Minute)
+	// manyJobs must fail before a queue is failing. Where nothing else has run lately, as with a nightly job, manyFailures of one job do.
+	manyJobs     = 3
+	manyFailures = 5
+)
+
+func (o *outcomes) addFailure(now model.Instant, first bool, succeededAt model.Instant) {
+	if o.start == 0 {
+		o.start = now
+		o.unproven = succeededAt == 0 || now-succeededAt > model.Instant(time.Hour)
+	}
+	o.failures++
+	o.firstFailures += int(bit(first))
+}
+
+// mostlyFailures has a margin, or a queue in which every job needs exactly one retry would be judged by chance.
+func (o *outcomes) mostlyFailures() bool {
+	return o.failures > o.successes+o.successes/4 && (o.firstFailures > o.firstTrySuccesses || o.firstTrySuccesses == 0)
+}
+
+func (o *outcomes) isEnough() bool {
+	return o.firstFailures >= manyJobs || o.unproven && o.successes == 0 && o.failures >= manyFailures
+}
+
+// judge ends the round if it is over at the time now.
+func (f *failureRate) judge(now model.Instant) {
+	switch {
+	case f.succeeded && now-f.failedAt >= roundLength:
+		*f = failureRate{}
+	case f.round.start == 0 || now-f.round.start < roundLength:
+	case !f.round.mostlyFailures():
+		f.since = 0
+		f.round = f.streak // a fault may have begun at the end of the round
+		f.judge(now)
+	case f.since != 0 || f.round.isEnough():
+		f.since = cmp.Or(f.since, f.round.start)
+		f.round = outcomes{}
+		f.streak = outcomes{}
+	}
+}
+
+func (f *failureRate) addFailure(now model.Instant, first bool, succeededAt model.Instant) {
+	f.judge(now)
+	f.round.addFailure(now, first, succeededAt)
+	f.streak.addFailure(now, first, succeededAt)
+	f.failedAt = now
+	f.succeeded = false
+}
+
+// addSuccess counts a success. Between two rounds of a failing queue it counts for the next one.
+func (f *failureRate) addSuccess(now model.Instant, firstTry bool) {
+	if f.failedAt == 0 {
+		return
+	}
+	f.judge(now)
+	f.round.successes++
+	f.round.firstTrySuccesses += int(bit(firstTry))
+	f.streak = outcomes{}
+	f.succeeded = true
+}
+
+// failingSince returns since when most jobs have failed, or 0 if they do not at the time now. It judges a copy, so that a query changes
+// nothing.
+func (f failureRate) failingSince(now model.Instant) model.Instant {
+	f.judge(now)
+	return f.since
+}

@@ -1,0 +1,172 @@
+package machine
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// This file finds the problems that a queue shows, between two commands. Nothing here changes the queue, and each scan is bounded.
+
+// Problem is a model.JobProblem without the names that the machine does not know.
+type Problem struct {
+	model.JobProblem
+	Consumer model.ConsumerID // in place of Worker; 0: none
+	Entry    Entry            // in place of Job; the zero value: none
+}
+
+const (
+	problemScanLimit  = 256 // the most elements that one search for a problem looks at
+	maxFailingWorkers = 8   // that are listed for one queue
+)
+
+// Problems returns what is wrong with the jobs and consumers of q at the time now. For a healthy queue it costs one comparison.
+func (q *Queue) Problems(now model.Instant) (all []Problem) {
+	t := q.currentTroubles(now)
+	if t == nil {
+		return nil
+	}
+	if since := t.failures.failingSince(now); since != 0 && now-since >= lasting {
+		all = append(all, Problem{JobProblem: model.JobProblem{
+			Reason: model.ProblemJobsFailing, Detail: t.lastError, Count: max(q.retrying, btree.Len(q.lastErrors)),
+			Age: time.Duration(now - since),
+		}})
+	}
+	all = q.appendFailingWorkers(all, t, now)
+	all = t.appendReturning(all, now)
+	if e, ok := q.firstSuspect(); ok {
+		all = append(all, Problem{
+			JobProblem: model.JobProblem{Reason: model.ProblemCrashSuspect, Detail: q.lastError(&e), Count: q.suspects()}, Entry: e,
+		})
+	}
+	return q.appendBlockedGroups(all, now)
+}
+
+// appendFailingWorkers appends the consumers that fail every delivery, while another consumer has succeeded more recently than they have.
+func (q *Queue) appendFailingWorkers(all []Problem, t *troubles, now model.Instant) []Problem {
+	if now-t.since < roundLength { // an outage reaches one consumer before the next
+		return all
+	}
+	var soundAt model.Instant
+	for _, c := range q.consumers.all {
+		if c.failures.streak <= 1 {
+			soundAt = max(soundAt, c.ackedAt)
+		}
+	}
+	limit := len(all) + maxFailingWorkers
+	for _, c := range q.consumers.all {
+		f := c.failures
+		fails := f.streak >= manyFailures && now-f.at < recent && now-c.ackedAt >= roundLength
+		if fails && c.receives() && soundAt > c.ackedAt && f.at-soundAt < recent && len(all) < limit {
+			all = append(all, Problem{
+				JobProblem: model.JobProblem{Reason: model.ProblemWorkerFailing, Detail: t.lastError, Count: int(f.streak)}, Consumer: c.id,
+			})
+		}
+	}
+	return all
+}
+
+func (t *troubles) appendReturning(all []Problem, now model.Instant) []Problem {
+	p := Problem{JobProblem: model.JobProblem{Reason: model.ProblemJobReturning}}
+	for i := range t.returning {
+		r := &t.returning[i]
+		if r.isOver(now) || r.returns < manyReturns || r.last-r.first < lasting {
+			continue
+		}
+		if p.Count == 0 { // the list is in the order of first
+			p.Entry = r.entry
+			p.Age = time.Duration(now - r.first)
+		}
+		p.Count++
+	}
+	if p.Count == 0 {
+		return all
+	}
+	return append(all, p)
+}
+
+// appendBlockedGroups appends one problem for all message groups that wait behind a failing job. It names the one that has waited longest.
+func (q *Queue) appendBlockedGroups(all []Problem, now model.Instant) []Problem {
+	if q.groups.isEmpty() || q.throttle.paused {
+		return all
+	}
+	p := Problem{JobProblem: model.JobProblem{Reason: model.ProblemGroupBlocked}}
+	count := func(g *group, blocker Entry) {
+		first := q.groups.first(g)
+		e, _ := q.ready.Find(first.level, first.seq)
+		waited := now - q.dueAt(&e)
+		if waited < lasting {
+			return
+		}
+		p.Count++
+		if age := time.Duration(waited); age > p.Age {
+			p.Age = age
+			p.Group = g.name
+			p.Entry = blocker
+		}
+	}
+	q.groupsBehindBackoffs(now, count)
+	q.groupsBehindRetries(count)
+	if p.Count == 0 {
+		return all
+	}
+	p.Detail = q.lastError(&p.Entry)
+	return append(all, p)
+}
+
+// waits reports whether g, which may be nil, has ready messages that it cannot deliver, although it is not paused.
+func (g *group) waits() bool { return g != nil && g.ready > 0 && g.level == noLevel }
+
+// groupsBehindBackoffs calls found for the groups that wait only for jobs in a backoff, if the oldest of those has failed often or has to
+// wait long. One quick retry does not count, even if the group has a backlog.
+func (q *Queue) groupsBehindBackoffs(now model.Instant, found func(*group, Entry)) {
+	for name := range q.groupsWithBackoffs {
+		g := q.groups.byName[name]
+		if !g.waits() || int(g.backlog.blocking) != g.counted {
+			continue
+		}
+		d, ok := q.oldestBackoff(name)
+		if !ok || d.Failures == 0 || !d.Counted {
+			continue
+		}
+		backoff := max(d.at-now, model.Instant(q.Def.Retry.Delay(d.Failures)))
+		if d.Failures >= manyFailures || backoff >= roundLength {
+			found(g, d.Entry)
+		}
+	}
+}
+
+// groupsWithBackoffs yields the message groups that have a message in a backoff. If they are too many, it yields those among the largest
+// groups, since most of the others have no message that could wait.
+func (q *Queue) groupsWithBackoffs(yield func(name string) bool) {
+	if btree.Len(q.backlogs.retries) <= problemScanLimit {
+		last := ""
+		for r := range btree.All(q.backlogs.retries) {
+			if r.group != last && !yield(r.group) {
+				return
+			}
+			last = r.group
+		}
+		return
+	}
+	left := problemScanLimit
+	for b := range q.backlogs.all {
+		left--
+		if left < 0 || b.blocking > 0 && !yield(b.name) {
+			return
+		}
+	}
+}
+
+// groupsBehindRetries calls found for the groups that wait only for the running retry of a job that has failed often.
+func (q *Queue) groupsBehindRetries(found func(*group, Entry)) {
+	for _, dv := range q.ledger.slots[:min(len(q.ledger.slots), problemScanLimit)] {
+		if dv == nil || dv.Failures < manyFailures {
+			continue
+		}
+		if g := q.groupOf(dv.Entry); g.waits() && int(g.backlog.blocking)+1 == g.counted {
+			found(g, dv.Entry)
+		}
+	}
+}
