@@ -237,11 +237,7 @@ func (s *server) listMessages(r *request) (any, error) {
 }
 
 func (s *server) getSummary(r *request) (any, error) {
-	type countJSON struct {
-		causeJSON
-		Count int `json:"count"`
-	}
-	matched, counts := 0, map[causeJSON]int{}
+	matched, counts := 0, causeCounts{}
 	selects, selected := r.flag("select"), newSelection()
 	var suspended suspendedCounts
 	var account outbound.Account
@@ -253,15 +249,15 @@ func (s *server) getSummary(r *request) (any, error) {
 			selected.add(m)
 		}
 		if c := causeOfDeath(m); c.Reason != "" {
-			counts[c]++
+			counts.add(c)
 		}
 		return true
 	})
-	deaths, others := make([]countJSON, 0, len(counts)), 0
-	for c, n := range counts {
-		deaths = append(deaths, countJSON{c, n})
+	deaths, others := make([]causeCountJSON, 0, len(counts)), 0
+	for _, c := range counts {
+		deaths = append(deaths, *c)
 	}
-	slices.SortFunc(deaths, func(a, b countJSON) int {
+	slices.SortFunc(deaths, func(a, b causeCountJSON) int {
 		return cmp.Or(b.Count-a.Count, cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Note, b.Note))
 	})
 	var encoded string
@@ -275,10 +271,10 @@ func (s *server) getSummary(r *request) (any, error) {
 	return struct {
 		scanJSON
 		suspendedCounts
-		Matched     int         `json:"matched"`
-		Deaths      []countJSON `json:"deaths"`
-		OtherDeaths int         `json:"other_deaths"`
-		Selection   string      `json:"selection,omitempty"`
+		Matched     int              `json:"matched"`
+		Deaths      []causeCountJSON `json:"deaths"`
+		OtherDeaths int              `json:"other_deaths"`
+		Selection   string           `json:"selection,omitempty"`
 	}{scanned, suspended, matched, deaths[:shown], others, encoded}, err
 }
 

@@ -11,8 +11,13 @@ import (
 
 // ClusterResponses returns the response of /cluster and the problems of /overview as if b had these Stats. This module has no cluster.
 func ClusterResponses(b *bourse.Broker, stats bourse.Stats) (cluster, overview any) {
-	problems, counts := (&snapshot{b: b, stats: stats}).problems()
-	return clusterToJSON(stats.Cluster, b.Health()), map[string]any{"problems": problems, "problem_counts": counts}
+	return clusterToJSON(stats.Cluster, b.Health()), ProblemsResponse(b, stats, View{})
+}
+
+// ProblemsResponse returns the problems of /overview within a view, as if b had these Stats.
+func ProblemsResponse(b *bourse.Broker, stats bourse.Stats, view View) any {
+	problems, counts := (&snapshot{b: b, stats: stats}).problems(view)
+	return map[string]any{"problems": problems, "problem_counts": counts}
 }
 
 // QueueResponses returns an entry of /queues after each of these samples of a queue.

@@ -165,7 +165,7 @@ func (f *filter) add(param string, values []string) (err error) {
 	case "died_in":
 		testMetadata(func(m *bourse.Browsed) bool { return causeOfDeath(m).Queue == value })
 	case "note":
-		testMetadata(func(m *bourse.Browsed) bool { c := causeOfDeath(m); return c.Reason != "" && c.Note == value })
+		testMetadata(func(m *bourse.Browsed) bool { c := causeOfDeath(m); return c.Reason != "" && c.matchesNote(value) })
 	case "since":
 		if value != "now" {
 			f.since, err = parseMark(param, value)

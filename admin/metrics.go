@@ -22,7 +22,7 @@ const DefaultMetricsQueues = 100
 // A queue keeps its series until it is deleted. A free slot goes to the queue that has received the most messages. All other queues are
 // aggregated under OtherQueues.
 type MetricsOptions struct {
-	// MaxQueues is the maximum number of queues with their own series, 83 per queue. The default is DefaultMetricsQueues. The upper limit
+	// MaxQueues is the maximum number of queues with their own series, 85 per queue. The default is DefaultMetricsQueues. The upper limit
 	// is bourse.MaxQueues, which bourse.NoLimit also selects.
 	MaxQueues int
 	// Prefixes, if not empty, gives their own series only to queues whose names start with one of these prefixes.

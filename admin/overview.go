@@ -17,11 +17,13 @@ type overviewJSON struct {
 		Unacked   int   `json:"unacked"`
 		Delayed   int   `json:"delayed"`
 		Suspended int   `json:"suspended"`
+		Retrying  int   `json:"retrying"`
 		Dying     int   `json:"dying"`
 		Bytes     int64 `json:"bytes"`
 	} `json:"messages"`
 	DeadLetters   int            `json:"dead_letters"`
 	Oldest        oldestJSON     `json:"oldest,omitzero"`
+	Lag           oldestJSON     `json:"lag,omitzero"`
 	Published     uint64         `json:"published"`
 	Unroutable    uint64         `json:"unroutable"`
 	Pending       int            `json:"pending"`
@@ -39,7 +41,7 @@ type overviewJSON struct {
 	Restricted bool        `json:"restricted,omitempty"`
 }
 
-// oldestJSON is the message that has waited longest for a consumer. Dead letters do not count.
+// oldestJSON is the queue whose next message is the oldest, or has been due longest. Dead letters do not count.
 type oldestJSON struct {
 	Queue string         `json:"queue"`
 	Age   apijson.Millis `json:"age_ms"`
@@ -89,13 +91,14 @@ func (s *server) getOverview(r *request) (any, error) {
 	view := viewOf(r.Request)
 	j.VHosts = view.VHosts
 	j.Restricted = view.Reads != nil
-	j.Problems, j.ProblemCounts = snap.problems()
+	j.Problems, j.ProblemCounts = snap.problems(view)
 	for _, q := range snap.queues() {
 		m := &j.Messages
 		m.Ready += q.Ready
 		m.Unacked += q.Unacked
 		m.Delayed += q.Delayed
 		m.Suspended += q.Suspended
+		m.Retrying += q.Retrying
 		m.Dying += q.Dying
 		m.Bytes += q.Bytes
 		j.Consumers += q.Consumers
@@ -103,6 +106,9 @@ func (s *server) getOverview(r *request) (any, error) {
 		waits := q.Ready > q.PausedReady && q.deadLetters == 0
 		if age := apijson.Age(q.Oldest); waits && (j.Oldest.Queue == "" || age > j.Oldest.Age) {
 			j.Oldest = oldestJSON{q.Name, age}
+		}
+		if lag := apijson.Age(q.Lag); waits && (j.Lag.Queue == "" || lag > j.Lag.Age) {
+			j.Lag = oldestJSON{q.Name, lag}
 		}
 	}
 	return j, nil

@@ -42,9 +42,11 @@ func (s *snapshot) queues() []diagnosedQueue {
 		sources, saturated := from.DeadLetterQueues(), findAtPrefetch(from, s.stats.Queues)
 		s.diagnosed = make([]diagnosedQueue, len(s.stats.Queues))
 		nodeNames := engine.NamesOf(s.stats.Cluster.Members)
+		ofJobs := jobProblemsByQueue(s.stats.JobProblems)
 		for i := range s.diagnosed {
 			s.diagnosed[i] = diagnoseQueue(&s.stats.Queues[i], sources, saturated)
 			s.diagnosed[i].nodeNames = nodeNames
+			s.diagnosed[i].addJobProblems(ofJobs[s.diagnosed[i].Name])
 		}
 	})
 	return s.diagnosed
@@ -57,6 +59,12 @@ const (
 	problemDiskFull           problemKind = iota // publishes are rejected because the disk is full or below MinFreeDisk
 	problemMemoryFull                            // the memory limit is reached, so publishers get backpressure
 	problemNoLeader                              // this node knows no leader for the metadata group, or for a queue
+	problemJobsFailing                           // most jobs of a queue, or of one kind, fail
+	problemUnknownKind                           // no worker has a handler for a kind of job
+	problemHandlerStuck                          // a handler still runs although its context has ended
+	problemCrashSuspect                          // a message was unacked in several crashes in a row
+	problemWorkerFailing                         // a worker fails jobs that other workers complete
+	problemGroupBlocked                          // a message group waits behind a failing job
 	problemDeadLetters                           // there are messages in bourse.parked, or in a dead-letter queue without consumers
 	problemDying                                 // dead letters have not been moved to their dead-letter queue yet, or are corrupt
 	problemQueueFull                             // a queue has reached its length limit
@@ -68,6 +76,8 @@ const (
 	// The following kinds are only warnings.
 	problemNoConsumers    // a queue has ready messages outside paused groups, and no consumer
 	problemQueueAwaited   // a Work of this process or of a client waits for a queue that is not declared
+	problemJobReturning   // a message is delivered again and again without a failure
+	problemOptionIgnored  // jobs are enqueued with an option for which their queue lacks a setting
 	problemFlowNoConsumer // flows have active steps in a queue without a consumer
 	problemFlowFailed     // a flow has failed, and can still be retried
 	problemMemoryPinned   // memory is taken that consumers cannot free
@@ -78,13 +88,21 @@ const (
 )
 
 var problemKindsInJSON = []string{
-	"disk_full", "memory_full", "no_leader", "dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable",
-	"flow_compensation", "flow_waiting",
-	"no_consumers", "queue_awaited", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch", "paused", "paused_groups",
-	"unroutable",
+	"disk_full", "memory_full", "no_leader",
+	"jobs_failing", "unknown_kind", "handler_stuck", "crash_suspect", "worker_failing", "group_blocked",
+	"dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable", "flow_compensation", "flow_waiting",
+	"no_consumers", "queue_awaited", "job_returning", "option_ignored", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch",
+	"paused", "paused_groups", "unroutable",
 }
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
+
+func (k problemKind) severity() string {
+	if k >= problemNoConsumers {
+		return "warning"
+	}
+	return "error"
+}
 
 // diagnoseQueue finds the problems of q. sources is the result of Broker.DeadLetterQueues, and saturated that of findAtPrefetch.
 func diagnoseQueue(q *bourse.QueueStats, sources map[string][]string, saturated map[string]bool) diagnosedQueue {
@@ -133,6 +151,11 @@ type problemJSON struct {
 	Node     uint64         `json:"node,string,omitempty"`
 	Reporter uint64         `json:"reporter,string,omitempty"` // only problems of the cluster have one
 
+	JobKind string `json:"job_kind,omitempty"`
+	Worker  string `json:"worker,omitempty"`
+	Job     string `json:"job,omitempty"`
+	Group   string `json:"group_id,omitempty"`
+
 	NodeName     string `json:"node_name,omitempty"`
 	ReporterName string `json:"reporter_name,omitempty"`
 }
@@ -144,7 +167,7 @@ func bySeverity(a, b problemJSON) int { return cmp.Compare(a.Severity, b.Severit
 const maxProblemsOfKind = 10
 
 // problems returns the largest problems of each kind, the most severe first, and the number of problems of each kind.
-func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
+func (s *snapshot) problems(view View) (list []problemJSON, counts map[string]int) {
 	var largest [problemUnroutable + 1][]problemJSON
 	counts = map[string]int{}
 	var numbers [len(largest)]int
@@ -157,9 +180,15 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 		}
 	}
 	s.brokerProblems(add)
+	ofJobs := jobProblemsByQueue(s.stats.JobProblems)
 	for _, q := range s.queues() {
 		for _, kind := range q.problems {
-			add(problemJSON{kind: kind, Queue: q.Name, Count: q.countOf(kind), Age: apijson.Age(q.Oldest)})
+			if !kind.isOfJobs() {
+				add(problemJSON{kind: kind, Queue: q.Name, Count: q.countOf(kind), Age: apijson.Age(q.Lag)})
+			}
+		}
+		for _, p := range ofJobs[q.Name] {
+			add(jobProblemToJSON(p, view))
 		}
 	}
 	list = []problemJSON{}
@@ -173,10 +202,7 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 		for _, p := range top {
 			p.Kind = problemKindsInJSON[kind]
 			counts[p.Kind]++
-			p.Severity = "error"
-			if p.kind >= problemNoConsumers {
-				p.Severity = "warning"
-			}
+			p.Severity = p.kind.severity()
 			if p.Text == "" {
 				p.Text = fmt.Sprintf(problemTexts[p.kind], p.Queue, p.countInWords())
 			}

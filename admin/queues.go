@@ -16,11 +16,13 @@ type queueJSON struct {
 	Unacked        int            `json:"unacked"`
 	Delayed        int            `json:"delayed"`
 	Suspended      int            `json:"suspended"`
+	Retrying       int            `json:"retrying"`
 	Dying          int            `json:"dying"`
 	Messages       int            `json:"messages"`
 	Bytes          int64          `json:"bytes"`
 	Consumers      int            `json:"consumers"`
 	Oldest         apijson.Millis `json:"oldest_ms"`
+	Lag            apijson.Millis `json:"lag_ms"`
 	Paused         bool           `json:"paused"`
 	Groups         int            `json:"groups,omitempty"`
 	PausedGroups   int            `json:"paused_groups,omitempty"`
@@ -74,7 +76,7 @@ func (s *server) queueToJSON(q *diagnosedQueue) queueJSON {
 		Problems: append([]problemKind{}, q.problems...), Rates: s.history.rates(q.Name), Leader: q.Leader, Shard: q.Shard,
 		HeldUntil: apijson.Time(q.HeldUntil), Shards: shards, Nodes: nodesToJSON(q.Nodes), Stale: q.Stale, Suspended: q.Suspended,
 		LeaderName: q.nodeNames[q.Leader], NodeNames: namesToJSON(q.nodeNames, q.Nodes),
-		Groups: q.Groups, PausedGroups: q.PausedGroups, PausedReady: q.PausedReady,
+		Groups: q.Groups, PausedGroups: q.PausedGroups, PausedReady: q.PausedReady, Retrying: q.Retrying, Lag: apijson.Age(q.Lag),
 		Totals: totalsJSON{
 			Published: q.Enqueued, Delivered: q.Delivered, Acked: q.Acked, Failed: q.Failed, Released: q.Released, TimedOut: q.TimedOut,
 			Dead: q.Dead, Expired: q.Expired, Evicted: q.Evicted, Discarded: q.Discarded, Purged: q.Purged, Cancelled: q.Cancelled,
@@ -91,11 +93,13 @@ var queueOrders = map[string]func(*diagnosedQueue, *history) float64{
 	"unacked":      func(q *diagnosedQueue, _ *history) float64 { return float64(q.Unacked) },
 	"delayed":      func(q *diagnosedQueue, _ *history) float64 { return float64(q.Delayed) },
 	"suspended":    func(q *diagnosedQueue, _ *history) float64 { return float64(q.Suspended) },
+	"retrying":     func(q *diagnosedQueue, _ *history) float64 { return float64(q.Retrying) },
 	"dying":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Dying) },
 	"messages":     func(q *diagnosedQueue, _ *history) float64 { return float64(q.messages()) },
 	"bytes":        func(q *diagnosedQueue, _ *history) float64 { return float64(q.Bytes) },
 	"consumers":    func(q *diagnosedQueue, _ *history) float64 { return float64(q.Consumers) },
 	"oldest":       func(q *diagnosedQueue, _ *history) float64 { return float64(q.Oldest) },
+	"lag":          func(q *diagnosedQueue, _ *history) float64 { return float64(q.Lag) },
 	"dead_letters": func(q *diagnosedQueue, _ *history) float64 { return float64(q.deadLetters) },
 	"published":    func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Published },
 	"delivered":    func(q *diagnosedQueue, h *history) float64 { return h.rates(q.Name).Delivered },
@@ -160,7 +164,8 @@ type queueDetailJSON struct {
 	DeadLettersFrom []string       `json:"dead_letters_from"`
 	History         historyJSON    `json:"history"`
 
-	MessagesHidden bool `json:"messages_hidden,omitempty"`
+	JobProblems    []problemJSON `json:"job_problems,omitempty"`
+	MessagesHidden bool          `json:"messages_hidden,omitempty"`
 }
 
 type consumerJSON struct {
@@ -187,18 +192,21 @@ func (s *server) getQueue(r *request) (any, error) {
 	stats, ok := r.read.QueueStats(r.name)
 	settings, declared := r.read.Queue(r.name)
 	var holders map[string]*clientNameJSON
-	if stats.Consumers > 0 {
+	var ofJobs []bourse.JobProblem
+	if stats.Consumers > 0 || stats.Enqueued > 0 {
 		snap, err := s.history.current(r.read)
 		if err != nil {
 			return nil, err
 		}
 		holders = snap.clientsByConsumer()
+		ofJobs = jobProblemsByQueue(snap.stats.JobProblems)[r.name]
 	}
 	if !ok || !declared {
 		return nil, apierror.New("not_found", "there is no queue %.255q", r.name)
 	}
 	sources := r.read.DeadLetterQueues()
 	diagnosed := diagnoseQueue(&stats, sources, findAtPrefetch(r.read, []bourse.QueueStats{stats}))
+	diagnosed.addJobProblems(ofJobs)
 	if stats.Leader != 0 || len(stats.Nodes) > 0 {
 		diagnosed.nodeNames = s.nodeNames(r)
 	}
@@ -206,6 +214,7 @@ func (s *server) getQueue(r *request) (any, error) {
 		Now: apijson.Time(s.clock.Now()), Queue: s.queueToJSON(&diagnosed), Settings: apijson.EncodeQueue(settings),
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),
 		History: s.history.toJSON(r.name, span), MessagesHidden: !viewOf(r.Request).reads(r.name),
+		JobProblems: jobProblemsToJSON(ofJobs, viewOf(r.Request)),
 	}
 	var consumers []bourse.ConsumerStats
 	if !stats.Stale { // The page of a queue without a majority must open, and says that it is stale.

@@ -153,7 +153,7 @@ func TestOverviewTellsWhatIsWrong(t *testing.T) {
 	p.see(".problem", "The disk is full", "MinFreeDisk")
 	p.see(".problems", "reports has no consumer 4 messages ready, the oldest for 1 h 35 min.",
 		"images are at their prefetch limit 3 messages")
-	p.see(".tiles", "Oldest waiting 1 h 35 min in reports")
+	p.see(".tiles", "Longest lag 1 h 35 min in reports")
 	p.want(`document.title.startsWith("(3)")`)
 	p.click(".problem:last-child", "Inspect")
 	p.see("main table", "at prefetch 2 2")

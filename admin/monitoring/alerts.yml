@@ -67,7 +67,7 @@ groups:
           summary: "There are ready messages in {{ $labels.queue }}, which has no consumer."
           description: "Start a worker for this queue."
       - alert: BourseQueueIsBehind
-        expr: bourse_queue_oldest_message_age_seconds > 900 and bourse_queue_consumers > 0 unless bourse_queue_paused > 0
+        expr: bourse_queue_lag_seconds > 900 and bourse_queue_consumers > 0 unless bourse_queue_paused > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -104,7 +104,63 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "More than 10 % of the deliveries of {{ $labels.queue }} fail."
-          description: "Each failure is logged to Options.Logger at level Debug."
+          description: "The web UI lists the retrying jobs with their errors."
+      - alert: BourseJobsAreFailing
+        expr: bourse_job_problems{reason="jobs_failing"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Most jobs of {{ $labels.queue }}, or of one of its kinds, fail."
+          description: "bourse stats has the error, and the web UI links to the jobs."
+      - alert: BourseKindIsUnknown
+        expr: bourse_job_problems{reason="unknown_kind"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No worker has a handler for some jobs in {{ $labels.queue }}."
+          description: "bourse stats names the kind. Deploy its handler, or cancel the jobs."
+      - alert: BourseHandlerIsStuck
+        expr: bourse_job_problems{reason="handler_stuck"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A handler of {{ $labels.queue }} still runs although its context has ended."
+          description: "bourse stats names the worker, whose log has the stack. Restart it."
+      - alert: BourseJobIsSuspectedOfCrashes
+        expr: bourse_job_problems{reason="crash_suspect"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job in {{ $labels.queue }} was unacked in several crashes in a row."
+          description: "bourse stats names the job. Fix its handler, or cancel it."
+      - alert: BourseWorkerIsFailing
+        expr: bourse_job_problems{reason="worker_failing"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A worker of {{ $labels.queue }} fails jobs that other workers complete."
+          description: "bourse stats names the worker. Repair or stop it."
+      - alert: BourseGroupIsBlocked
+        expr: bourse_job_problems{reason="group_blocked"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A message group in {{ $labels.queue }} waits behind a failing job."
+          description: "bourse stats names the group and the job. Fix the cause and promote the job, or cancel it."
+      - alert: BourseJobKeepsReturning
+        expr: bourse_job_problems{reason="job_returning"} > 0 unless ignoring (reason) bourse_job_problems{reason="unknown_kind"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job in {{ $labels.queue }} keeps coming back without a failure."
+          description: "bourse stats names the job. Find the consumer that releases it, or cancel it."
+      - alert: BourseOptionIsIgnored
+        expr: bourse_job_problems{reason="option_ignored"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs are enqueued to {{ $labels.queue }} with an option that has no effect there."
+          description: "bourse stats names the option, and the setting that the queue lacks."
       - alert: BourseScheduleIsBlocked
         expr: bourse_schedule_blocked == 1
         for: 5m

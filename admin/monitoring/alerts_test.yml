@@ -124,13 +124,14 @@ tests:
               description: "Start a worker for this queue."
   - interval: 1m
     input_series:
-      - {series: 'bourse_queue_oldest_message_age_seconds{instance="bad",queue="q"}', values: 0+60x120}
-      - {series: 'bourse_queue_oldest_message_age_seconds{instance="good",queue="q"}', values: 800x120}
+      - {series: 'bourse_queue_lag_seconds{instance="bad",queue="q"}', values: 0+60x120}
+      - {series: 'bourse_queue_lag_seconds{instance="good",queue="q"}', values: 800x120}
+      - {series: 'bourse_queue_oldest_message_age_seconds{instance="good",queue="q"}', values: 259200x120}
       - {series: 'bourse_queue_consumers{instance="bad",queue="q"}', values: 1x120}
       - {series: 'bourse_queue_consumers{instance="good",queue="q"}', values: 1x120}
       - {series: 'bourse_queue_paused{instance="bad",queue="q"}', values: 0x120}
       - {series: 'bourse_queue_paused{instance="good",queue="q"}', values: 0x120}
-      - {series: 'bourse_queue_oldest_message_age_seconds{instance="paused",queue="q"}', values: 0+60x120}
+      - {series: 'bourse_queue_lag_seconds{instance="paused",queue="q"}', values: 0+60x120}
       - {series: 'bourse_queue_consumers{instance="paused",queue="q"}', values: 1x120}
       - {series: 'bourse_queue_paused{instance="paused",queue="q"}', values: 1x120}
     alert_rule_test:
@@ -217,7 +218,7 @@ tests:
           - exp_labels: {instance: bad, queue: q, severity: warning}
             exp_annotations:
               summary: "More than 10 % of the deliveries of q fail."
-              description: "Each failure is logged to Options.Logger at level Debug."
+              description: "The web UI lists the retrying jobs with their errors."
   - interval: 1m
     input_series:
       - {series: 'bourse_schedule_blocked{instance="bad",schedule="s"}', values: 1x120}
@@ -562,3 +563,101 @@ tests:
             exp_annotations:
               summary: "Node web-2 does not respond."
               description: "Check its process, its name in DNS and the network."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_job_problems{instance="bad",queue="q",reason="jobs_failing"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="good",queue="q",reason="jobs_failing"}', values: 1x8 stale}
+    alert_rule_test:
+      - alertname: BourseJobsAreFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, reason: jobs_failing, severity: critical}
+            exp_annotations:
+              summary: "Most jobs of q, or of one of its kinds, fail."
+              description: "bourse stats has the error, and the web UI links to the jobs."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_job_problems{instance="bad",queue="q",reason="unknown_kind"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="good",queue="q",reason="unknown_kind"}', values: 1x8 stale}
+    alert_rule_test:
+      - alertname: BourseKindIsUnknown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, reason: unknown_kind, severity: warning}
+            exp_annotations:
+              summary: "No worker has a handler for some jobs in q."
+              description: "bourse stats names the kind. Deploy its handler, or cancel the jobs."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_job_problems{instance="bad",queue="q",reason="handler_stuck"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="good",queue="q",reason="handler_stuck"}', values: 1x8 stale}
+    alert_rule_test:
+      - alertname: BourseHandlerIsStuck
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, reason: handler_stuck, severity: warning}
+            exp_annotations:
+              summary: "A handler of q still runs although its context has ended."
+              description: "bourse stats names the worker, whose log has the stack. Restart it."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_job_problems{instance="bad",queue="q",reason="crash_suspect"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="good",queue="q",reason="crash_suspect"}', values: 1x8 stale}
+    alert_rule_test:
+      - alertname: BourseJobIsSuspectedOfCrashes
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, reason: crash_suspect, severity: warning}
+            exp_annotations:
+              summary: "A job in q was unacked in several crashes in a row."
+              description: "bourse stats names the job. Fix its handler, or cancel it."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_job_problems{instance="bad",queue="q",reason="worker_failing"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="good",queue="q",reason="worker_failing"}', values: 1x8 stale}
+    alert_rule_test:
+      - alertname: BourseWorkerIsFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, reason: worker_failing, severity: warning}
+            exp_annotations:
+              summary: "A worker of q fails jobs that other workers complete."
+              description: "bourse stats names the worker. Repair or stop it."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_job_problems{instance="bad",queue="q",reason="group_blocked"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="good",queue="q",reason="group_blocked"}', values: 1x8 stale}
+    alert_rule_test:
+      - alertname: BourseGroupIsBlocked
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, reason: group_blocked, severity: warning}
+            exp_annotations:
+              summary: "A message group in q waits behind a failing job."
+              description: "bourse stats names the group and the job. Fix the cause and promote the job, or cancel it."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_job_problems{instance="bad",queue="q",reason="job_returning"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="good",queue="q",reason="job_returning"}', values: 1x8 stale}
+      - {series: 'bourse_job_problems{instance="explained",queue="q",reason="job_returning"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="explained",queue="q",reason="unknown_kind"}', values: 1x10}
+    alert_rule_test:
+      - alertname: BourseJobKeepsReturning
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, reason: job_returning, severity: warning}
+            exp_annotations:
+              summary: "A job in q keeps coming back without a failure."
+              description: "bourse stats names the job. Find the consumer that releases it, or cancel it."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_job_problems{instance="bad",queue="q",reason="option_ignored"}', values: 1x10}
+      - {series: 'bourse_job_problems{instance="good",queue="q",reason="option_ignored"}', values: 1x8 stale}
+    alert_rule_test:
+      - alertname: BourseOptionIsIgnored
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: bad, queue: q, reason: option_ignored, severity: warning}
+            exp_annotations:
+              summary: "Jobs are enqueued to q with an option that has no effect there."
+              description: "bourse stats names the option, and the setting that the queue lacks."

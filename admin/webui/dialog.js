@@ -106,9 +106,17 @@ export function parseHeaders(typed) {
   return headers;
 }
 
+const kindHeader = "bourse.kind";
+
 // withHeaders returns the JSON of request with the headers as they were typed. JSON.parse would round integers beyond 2^53.
-export function withHeaders(request, typed) {
-  parseHeaders(typed);
+// A kind, if given, joins them.
+export function withHeaders(request, typed, kind) {
+  const parsed = parseHeaders(typed);
+  let headers = typed.trim() || "{}";
+  if (kind) {
+    if (Object.hasOwn(parsed, kindHeader)) throw invalid("kind", `The headers have ${kindHeader} too. Give the kind only once.`);
+    headers = `{"${kindHeader}":${JSON.stringify(kind)}${Object.keys(parsed).length > 0 ? "," : ""}${headers.slice(1)}`;
+  }
   const rest = JSON.stringify(request).slice(1);
-  return `{"headers":${typed.trim() || "{}"}${rest === "}" ? "" : ","}${rest}`;
+  return `{"headers":${headers}${rest === "}" ? "" : ","}${rest}`;
 }

@@ -24,6 +24,7 @@ export function askToPublish({ queue, exchange }) {
     confirm: "Publish",
     fields: [
       ...(queue ? [] : [{ name: "routing_key", label: "Routing key" }]),
+      { name: "kind", label: "Kind", placeholder: "None", hint: "Kind.Name, by which a Mux finds the handler. The body is then JSON." },
       { name: "body", label: "Body", lines: 6, hint: "Sent as UTF-8, with LF as the line break." },
       headersField,
       { name: "message_id", label: "Message ID", placeholder: "Generated", half: true },
@@ -31,14 +32,14 @@ export function askToPublish({ queue, exchange }) {
       durationField("delay_ms", "Delay", "None"),
       numberField("priority", "Priority", "0"),
     ],
-    async run({ routing_key, body, headers, message_id, max_retries, delay_ms, priority }) {
+    async run({ routing_key, kind, body, headers, message_id, max_retries, delay_ms, priority }) {
       const message = {
         body, message_id, max_retries: wholeNumber("max_retries", max_retries), delay_ms: durationOf(delay_ms),
         priority: wholeNumber("priority", priority),
       };
       const answer = queue
-        ? await send("POST", "queues/-/messages", { name: queue }, withHeaders(message, headers))
-        : await send("POST", "publish", {}, withHeaders({ ...message, exchange, routing_key, mandatory: true }, headers));
+        ? await send("POST", "queues/-/messages", { name: queue }, withHeaders(message, headers, kind))
+        : await send("POST", "publish", {}, withHeaders({ ...message, exchange, routing_key, mandatory: true }, headers, kind));
       const id = text(answer.message_id);
       return answer.duplicate ? [id, " is a duplicate, so no message was added."] : ["Published ", id, "."];
     },

@@ -18,7 +18,7 @@ type rates struct{ Published, Delivered, Acked, Failed, Dead float64 }
 type queueRow struct {
 	Name                                                string
 	Ready, Unacked, Delayed, Dying, Messages, Consumers int64
-	Suspended, Bytes                                    int64
+	Suspended, Retrying, Bytes                          int64
 	Oldest                                              float64 `json:"oldest_ms"`
 	Paused, Stale                                       bool
 	Groups                                              int
@@ -35,7 +35,7 @@ type brokerOverview struct {
 	Overview withJSON[struct {
 		Now               time.Time
 		Queues, Consumers int
-		Messages          struct{ Ready, Unacked, Delayed, Suspended int64 }
+		Messages          struct{ Ready, Unacked, Delayed, Retrying, Suspended int64 }
 		DeadLetters       int64 `json:"dead_letters"`
 		Problems          []struct{ Kind, Severity, Text, Reporter string }
 		Memory            struct{ Used, Limit int64 }
@@ -82,12 +82,19 @@ func (api *apiClient) overview(order string, limit int) (p brokerOverview, err e
 
 func (p brokerOverview) head(out io.Writer, mostProblems int) error {
 	o, lines := p.Overview.v, printer{out: out}
-	var suspended string
+	var parts []string
+	if o.Messages.Retrying > 0 {
+		parts = append(parts, fmt.Sprintf("%d retrying", o.Messages.Retrying))
+	}
 	if o.Messages.Suspended > 0 {
-		suspended = fmt.Sprintf(" (%d suspended)", o.Messages.Suspended)
+		parts = append(parts, fmt.Sprintf("%d suspended", o.Messages.Suspended))
+	}
+	var ofDelayed string
+	if len(parts) > 0 {
+		ofDelayed = " (" + strings.Join(parts, ", ") + ")"
 	}
 	lines.line("%s, %s; %d ready, %d unacked, %d delayed%s, %s; memory %s of %s, disk %s", counted(o.Queues, "queue"),
-		counted(o.Consumers, "consumer"), o.Messages.Ready, o.Messages.Unacked, o.Messages.Delayed, suspended,
+		counted(o.Consumers, "consumer"), o.Messages.Ready, o.Messages.Unacked, o.Messages.Delayed, ofDelayed,
 		counted(o.DeadLetters, "dead letter"), formatBytes(o.Memory.Used), formatBytes(o.Memory.Limit), formatBytes(o.Disk.Bytes))
 	for _, problem := range o.Problems[:min(len(o.Problems), mostProblems)] {
 		if problem.Reporter != "" { // the text of a cluster problem does not include its kind
@@ -119,7 +126,8 @@ func (q queueRow) problems() string {
 }
 
 // queueTable starts a table of the queues, and returns a function that adds a row. If queues are stored on only some of the nodes, a column
-// lists those nodes, and if jobs are suspended, another counts them. These come last, because scripts rely on the positions of the others.
+// lists those nodes, and others count suspended and retrying jobs if there are any. These come last, because scripts rely on the positions
+// of the others.
 func (p brokerOverview) queueTable(out io.Writer, heads ...any) (table, func(q queueRow, cells ...any)) {
 	placed := slices.ContainsFunc(p.Queues, func(q withJSON[queueRow]) bool { return len(q.v.Nodes) > 0 })
 	if placed {
@@ -129,6 +137,10 @@ func (p brokerOverview) queueTable(out io.Writer, heads ...any) (table, func(q q
 	if suspended {
 		heads = append(heads, "suspended")
 	}
+	retrying := slices.ContainsFunc(p.Queues, func(q withJSON[queueRow]) bool { return q.v.Retrying > 0 })
+	if retrying {
+		heads = append(heads, "retrying")
+	}
 	t := newTable(out, heads...)
 	return t, func(q queueRow, cells ...any) {
 		if placed {
@@ -136,6 +148,9 @@ func (p brokerOverview) queueTable(out io.Writer, heads ...any) (table, func(q q
 		}
 		if suspended {
 			cells = append(cells, q.Suspended)
+		}
+		if retrying {
+			cells = append(cells, q.Retrying)
 		}
 		t.row(cells...)
 	}

@@ -37,12 +37,19 @@ func stats(ctx context.Context, b *bourse.Broker, dir string, out io.Writer) (in
 	if suspended {
 		heads += "suspended\t"
 	}
+	retrying := slices.ContainsFunc(all.Queues, func(q bourse.QueueStats) bool { return q.Retrying > 0 })
+	if retrying {
+		heads += "retrying\t"
+	}
 	_, _ = fmt.Fprintln(w, heads) // Flush returns the error
 	for _, q := range all.Queues {
 		_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t",
 			quoteName(q.Name), q.Ready, q.Delayed, q.Dying, q.Bytes, q.Enqueued, q.Acked, q.Dead)
 		if suspended {
 			_, _ = fmt.Fprintf(w, "%d\t", q.Suspended)
+		}
+		if retrying {
+			_, _ = fmt.Fprintf(w, "%d\t", q.Retrying)
 		}
 		_, _ = fmt.Fprintln(w)
 	}

@@ -2,12 +2,17 @@ package cli
 
 import (
 	"fmt"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
 )
 
 // A read-only broker preallocates its log in memory, which is no use of the disk.
@@ -34,4 +39,28 @@ func TestStatsOfARestoredDirectory(t *testing.T) {
 	require.Regexp(t, fmt.Sprintf(`"disk":\{[^}]*"bytes":%d\b`, log), succeeds("stats", "-json", dir))
 	out := succeeds("stats", dir)
 	require.Contains(t, out, fmt.Sprintf("\n%d bytes on disk in %d files,", total, len(entries)))
+}
+
+func TestStatsTellRetryingFromScheduled(t *testing.T) {
+	dir := t.TempDir()
+	b, err := bourse.NewBroker(t.Context(), bourse.Options{Dir: dir})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(t.Context(), bourse.JobQueue("mail")))
+	for _, delay := range []time.Duration{0, 24 * time.Hour} {
+		require.NoError(t, b.Publish(t.Context(), bourse.Message{RoutingKey: "mail", Delay: delay}))
+	}
+	d, err := b.Get(t.Context(), "mail")
+	require.NoError(t, err)
+	require.NoError(t, d.NackAfter(24*time.Hour))
+	server := httptest.NewServer(admin.Handler(b, admin.Options{}))
+	_, err = b.CurrentStats(t.Context(), "mail")
+	require.NoError(t, err)
+	_, fromAPI, _ := bourseOn("stats", "-at", server.URL)
+	server.Close()
+	require.NoError(t, b.Close())
+	require.Contains(t, fromAPI, "2 delayed (1 retrying)")
+	_, fromDir, _ := bourseOn("stats", dir)
+	for _, out := range []string{fromAPI, fromDir} {
+		require.Regexp(t, `(?s) retrying *\n.*mail [^\n]* 1 *\n`, out)
+	}
 }

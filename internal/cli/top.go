@@ -22,8 +22,8 @@ var topCommand = Command{
 		{Name: "every", Arg: "TIME", Default: 2 * time.Second, Usage: "refresh interval; at least 100ms"},
 		{Name: "n", Arg: "N", Default: 15, Usage: "how many queues"},
 		{Name: "sort", Arg: "BY", Default: "messages",
-			Usage: "messages (default), name, ready, unacked, delayed, suspended, bytes, consumers, oldest, problems, or a rate: " +
-				"published, delivered, acked, failed, dead"},
+			Usage: "messages (default), name, ready, unacked, delayed, retrying, suspended, bytes, consumers, oldest, lag, problems, " +
+				"or a rate: published, delivered, acked, failed, dead"},
 		{Name: "count", Arg: "N", Default: 0, Usage: "exit after N refreshes; default: run until interrupted"},
 	},
 	More:   "Rates cover the last five seconds. With -json each refresh is one line. On a closed directory it prints once and exits.\n",

@@ -21,6 +21,8 @@ func Catalog() map[string]string {
 	end("queues")
 	t.groups(queues)
 	end("groups")
+	t.jobProblems([]bourse.JobProblem{{}}, map[string]*queueSeries{"": queues[0]})
+	end("problems")
 	t.broker(&bourse.Stats{Storage: bourse.StorageStats{Segments: 1}}, &bourse.Activity{}, counterRow{}, 0, 0)
 	end("broker")
 	t.kinds([]bourse.KindActivity{{}})

@@ -8,7 +8,7 @@
 //   - handler.go: the handler, and which queues get their own series
 //   - metrics.go: names and help texts of the metrics of the broker, its queues, jobs and schedules
 //   - cluster.go, clients.go, amqp.go: the same for a cluster, the clients of package remote, and AMQP connections
-//   - flows.go, groups.go: the same for flows and for message groups
+//   - flows.go, groups.go, jobproblems.go: the same for flows, message groups, and the problems of jobs
 //   - outbox.go: the same for outboxes, and querying their databases
 //   - catalog.go: all metrics at once, for the manual
 //   - textformat.go: the text format

@@ -22,3 +22,10 @@ func FlowMetrics(s bourse.Stats) string {
 	t.flows(&s)
 	return string(t.buf)
 }
+
+// ProblemMetrics is what these problems add to a scrape in which only the queue "mail" has its own series.
+func ProblemMetrics(all ...bourse.JobProblem) string {
+	var t textWriter
+	t.jobProblems(all, map[string]*queueSeries{"mail": {}})
+	return string(t.buf)
+}

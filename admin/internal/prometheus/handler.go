@@ -67,7 +67,8 @@ type queueSeries struct {
 type queueState struct {
 	ready, unacked, delayed, suspended, dying, bytes, consumers, oldest, waiting, paused, deadLetters, full float64
 
-	groups groupState
+	retrying, lag float64
+	groups        groupState
 }
 
 func (s *queueState) add(q *bourse.QueueStats, dead bool) {
@@ -75,6 +76,7 @@ func (s *queueState) add(q *bourse.QueueStats, dead bool) {
 	s.unacked += float64(q.Unacked)
 	s.delayed += float64(q.Delayed)
 	s.suspended += float64(q.Suspended)
+	s.retrying += float64(q.Retrying)
 	s.dying += float64(q.Dying)
 	s.bytes += float64(q.Bytes)
 	s.consumers += float64(q.Consumers)
@@ -84,6 +86,7 @@ func (s *queueState) add(q *bourse.QueueStats, dead bool) {
 	if dead {
 		s.deadLetters += float64(q.Ready + q.Delayed)
 	}
+	s.lag = max(s.lag, q.Lag.Seconds())
 	s.oldest = max(s.oldest, q.Oldest.Seconds())
 	for _, level := range q.Levels { // The next message need not be the oldest.
 		s.oldest = max(s.oldest, level.Oldest.Seconds())
@@ -148,6 +151,7 @@ func (h *handler) scrape(from *availability.Reader, outboxes []backend.OutboxSta
 	t.broker(&stats, &activity, total, h.received, len(h.aggregated))
 	t.queues(queues)
 	t.groups(queues)
+	t.jobProblems(stats.JobProblems, h.own)
 	t.kinds(activity.Kinds)
 	t.schedules(stats.Schedules)
 	t.flows(&stats)

@@ -50,7 +50,9 @@ func metricsOfAll(t *testing.T) admintest.Metrics {
 	require.NoError(t, b.PauseGroup(t.Context(), "jobs", "acme"))
 	remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))
 	h := prometheus.NewHandler(b, prometheus.Options{MaxQueues: maxQueues, AMQP: idleAMQPServer{}})
-	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster+prometheus.FlowMetrics(bourse.Stats{Flows: &bourse.FlowStats{}}))
+	flows := prometheus.FlowMetrics(bourse.Stats{Flows: &bourse.FlowStats{}})
+	problems := prometheus.ProblemMetrics(bourse.JobProblem{Queue: "mail", Reason: "jobs_failing"})
+	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster+flows+problems)
 }
 
 type idleAMQPServer struct{}

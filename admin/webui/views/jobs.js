@@ -29,7 +29,7 @@ export function jobList({ name, state, kind, after }, signal) {
 
   function draw({ settings: { status }, now }) {
     const declare = (title, advice) => empty(title, advice,
-      ["bourse.Queue{Name: ", goString(name), ", Status: bourse.StatusMemory{Window: time.Hour, List: true}}"]);
+      ["q := bourse.JobQueue(", goString(name), ")\nq.Status = bourse.StatusMemory{Window: time.Hour, List: true}"]);
     if (!status) {
       return panel(null, declare("The queue keeps no status of jobs", "To look jobs up and see their results, declare it with:"),
         { key: "untracked" });

@@ -62,21 +62,21 @@ export function messageList(params, signal) {
 
   function draw({ queue, now }) {
     const deaths = queue.dead_letters > 0 && !(filter.died_in && filter.reason) && deathsTable(name, summary, 10, filter);
-    // "Suspended" looks like a state, but is a reason for waiting. The links to the states leave that reason behind.
-    const suspended = filter.waiting === "suspended";
-    const kept = { name, ...narrowing, waiting: suspended ? null : filter.waiting };
-    const link = (label, to, count) => ({ label, count, link: href("queue", { ...kept, state: to }), current: state === to && !suspended });
-    const suspendedLink = {
-      label: "Suspended", count: queue.suspended, link: href("queue", { ...kept, state: "delayed", waiting: "suspended" }),
-      current: suspended,
-    };
+    // "Retrying" and "Suspended" look like states, but are reasons for waiting. The links to the states leave such a reason behind.
+    const why = filter.waiting === "suspended" || (filter.waiting === "retrying" && state === "delayed") ? filter.waiting : null;
+    const kept = { name, ...narrowing, waiting: why ? null : filter.waiting };
+    const link = (label, to, count) => ({ label, count, link: href("queue", { ...kept, state: to }), current: state === to && !why });
+    const waitLinks = [["Retrying", "retrying"], ["Suspended", "suspended"]]
+      .filter(([, waiting]) => why === waiting || queue[waiting] > 0)
+      .map(([label, waiting]) => (
+        { label, count: queue[waiting], link: href("queue", { ...kept, state: "delayed", waiting }), current: why === waiting }));
     return [
       deaths && panel("Dead letters by cause", deaths),
       panel(null, [
         tabs("States", [
           link("All", undefined, queue.messages),
           ...Object.entries(states).map(([to, { label }]) => link(label, to, queue[to])),
-          ...(suspended || queue.suspended > 0 ? [suspendedLink] : []),
+          ...waitLinks,
         ], "pills"),
         (narrowed || queue.messages > 0) && filterForm(),
         results(queue, now),

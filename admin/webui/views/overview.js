@@ -67,21 +67,21 @@ function problems({ problems, problem_counts, cluster }, causes) {
 function allWell() {
   return panel(null, h("ul.problems", null, h("li.problem.good", null, h("span.mark", { "aria-hidden": "true" }, "✓"), h("div", null,
     h("h3", null, "Nothing needs attention"),
-    h("p", null, "There are no dead letters, consumers keep up, and disk and memory have room.")))), { key: "well" });
+    h("p", null, "There are no dead letters or failing queues, consumers keep up, and disk and memory have room.")))), { key: "well" });
 }
 
-function figures({ messages, dead_letters, oldest, consumers }) {
+function figures({ messages, dead_letters, lag, consumers }) {
   const by = (sort) => href("queues", { sort });
   return tiles([
     { label: "Dead letters", value: number(dead_letters), link: by("dead_letters"), tone: dead_letters > 0 && "error" },
-    oldest
-      ? { label: "Oldest waiting", value: duration(oldest.age_ms), note: h("span.clip", null, "in ", text(oldest.queue)),
-        link: href("queue", { name: oldest.queue, state: "ready" }) }
-      : { label: "Oldest waiting", value: "none", link: by("oldest") },
+    lag
+      ? { label: "Longest lag", value: duration(lag.age_ms), note: h("span.clip", null, "in ", text(lag.queue)),
+        link: href("queue", { name: lag.queue, state: "ready" }) }
+      : { label: "Longest lag", value: "none", link: by("lag") },
     { label: "Ready", value: number(messages.ready), link: by("ready"), note: dead_letters > 0 && "dead letters included" },
     { label: "Unacked", value: number(messages.unacked), link: by("unacked") },
     { label: "Delayed", value: number(messages.delayed), link: by("delayed"),
-      note: messages.suspended > 0 && `${number(messages.suspended)} suspended` },
+      note: ["retrying", "suspended"].filter((why) => messages[why] > 0).map((why) => `${number(messages[why])} ${why}`).join(", ") },
     { label: "Consumers", value: number(consumers), link: by("consumers") },
   ]);
 }

@@ -9,9 +9,12 @@ import { badge, change, outdated, queueLink, quiet, table } from "../parts.js";
 const waiting = (p) => `${plural(p.count, "message")} ready${p.age_ms ? `, the oldest for ${duration(p.age_ms)}` : ""}.`;
 const nodeOf = (p) => p.node_name ?? p.node;
 const about = (p) => (p.node ? ` (node ${nodeOf(p)})` : "");
+const ofKind = (p) => p.job_kind && [" of the kind ", text(p.job_kind)];
+const theJob = (p) => ({ id: p.job, kind: p.job_kind });
 
 // A kind has a label for badges and filters, and a title that takes the problem and the link to its queue. Its advice replaces the text
-// of the API, which names the queue again. With tab it is explained on that tab of the queue.
+// of the API, which names the queue again. With tab it is explained on that tab of the queue. With jobs, that filter of the
+// queue's messages shows the jobs concerned.
 export const kinds = {
   no_majority: {
     label: "no majority", title: (p) => (p.node ? `Node ${nodeOf(p)} has no quorum` : "Some queues have lost their majority"),
@@ -42,6 +45,32 @@ export const kinds = {
   no_leader: {
     label: "no leader", tone: "error", title: (p, queue) => (queue ? [queue, " has no leader"] : "The cluster has no leader"),
     advice: () => "Electing a leader needs a majority of the nodes. Until then, the data shown here may be stale.",
+  },
+  jobs_failing: {
+    label: "jobs failing", tone: "error", title: (p, queue) => ["Most jobs", ofKind(p), " fail in ", queue],
+    jobs: (p) => ({ waiting: "retrying", kind: p.job_kind }),
+  },
+  unknown_kind: {
+    label: "unknown kind", tone: "error", title: (p, queue) => ["Nobody handles jobs", ofKind(p), " in ", queue],
+    jobs: (p) => ({ kind: p.job_kind }),
+  },
+  handler_stuck: {
+    label: "handler stuck", tone: "error", title: (p, queue) => [plural(p.count, "stuck handler"), " in ", queue], jobs: theJob,
+  },
+  crash_suspect: {
+    label: "crash suspect", tone: "error", title: (p, queue) => [plural(p.count, "job"), " suspected of crashes in ", queue], jobs: theJob,
+  },
+  worker_failing: { label: "worker failing", tone: "error", title: (p, queue) => ["A worker of ", queue, " fails"], tab: "consumers" },
+  group_blocked: {
+    label: "group blocked", tone: "error", title: (p, queue) => [plural(p.count, "blocked group"), " in ", queue],
+    jobs: (p) => ({ group_id: p.group_id }),
+  },
+  job_returning: {
+    label: "job returning", title: (p, queue) => [plural(p.count, "job"), " coming back again and again in ", queue], jobs: theJob,
+  },
+  option_ignored: {
+    label: "option ignored", title: (p, queue) => ["An option of jobs", ofKind(p), " has no effect in ", queue],
+    jobs: (p) => ({ kind: p.job_kind }),
   },
   dead_letters: {
     label: "dead letters", tone: "error", title: (p, queue) => [plural(p.count, "dead letter"), " in ", queue],
@@ -80,7 +109,9 @@ export const problemBadges = (queue) => [
   queue.stale && badge("stale figures", "warning"),
 ];
 
-function placeOf({ kind, queue, flow, reporter, count }) {
+function placeOf(problem) {
+  const { kind, queue, flow, reporter, count } = problem;
+  if (kinds[kind]?.jobs) return href("queue", { name: queue, ...kinds[kind].jobs(problem) });
   if (reporter) return href("cluster");
   if (kind === "queue_awaited") return href("clients");
   if (kind.startsWith("flow_") && (count > 1 || !flow)) return href("flows", { attention: "true" });
@@ -92,9 +123,11 @@ function placeOf({ kind, queue, flow, reporter, count }) {
 
 // problemRow shows one problem, and details below it. In the view that explains it, it has no link.
 export function problemRow(problem, details, { linked = true } = {}) {
-  const { kind, severity, queue, schedule, node, use } = problem;
+  const { kind, severity, queue, schedule, node, use, job_kind, worker } = problem;
   const title = kinds[kind]?.title(problem, queue && queueLink(queue)) ?? kind;
-  return h("li.problem", { key: JSON.stringify([kind, queue, schedule, node, use, kind === "other" && problem.text]), class: severity },
+  const differsInText = ["other", "option_ignored"].includes(kind);
+  const key = JSON.stringify([kind, queue, schedule, node, use, job_kind, worker, differsInText && problem.text]);
+  return h("li.problem", { key, class: severity },
     h("span.mark", { role: "img", "aria-label": severity }, "!"),
     h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text))),
     linked && h("a.button", { href: placeOf(problem) }, "Inspect"),

@@ -17,7 +17,7 @@ import { bindingTable } from "./exchanges.js";
 import { groupList } from "./groups.js";
 import { jobList } from "./jobs.js";
 import { messageList } from "./messages.js";
-import { problemBadges } from "./problems.js";
+import { problemBadges, problemRow } from "./problems.js";
 
 export function queueView(params, signal) {
   const { name = "", offset } = params;
@@ -50,6 +50,7 @@ export function queueView(params, signal) {
         }),
         queue.stale && h("p.banner", { key: "stale", role: "status" },
           "No node that stores this queue has answered. Its figures are the last known ones, or zero."),
+        detail.job_problems && panel(null, h("ul.problems", null, detail.job_problems.map((p) => problemRow(p))), { key: "problems" }),
         charts(history, queue.rates, queue.ready),
         tabs("Queue sections", [
           link("Messages", null, queue.messages),
@@ -130,6 +131,7 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Durable", s.durable ? "yes" : "no, transient"],
     ["Retries", limit(s.max_retries)],
     ["Retry backoff", retryPause(s.retry)],
+    ["Max crashes", optional(s.max_crashes, limit)],
     ["Ack deadline", duration(s.ack_deadline_ms)],
     ["Dead letters", queue.name !== "bourse.parked" && deadLetterTarget(s)],
     ["Dead letters come from", dead_letters_from.length > 0 && dead_letters_from.map((from, i) => [i > 0 && ", ", queueLink(from)])],

@@ -8,15 +8,16 @@ import { askForQueue } from "../forms.js";
 import { change, count, empty, heading, options, pager, pageSize, panel, queueLink, quiet, searchForm, table } from "../parts.js";
 import { kinds, problemBadges } from "./problems.js";
 
-const oldest = (q) => (q.ready > (q.paused_ready ?? 0) ? duration(q.oldest_ms) : h("span.quiet.zero", null, "–"));
+const lag = (q) => (q.ready > (q.paused_ready ?? 0) ? duration(q.lag_ms) : h("span.quiet.zero", null, "–"));
 
 const columns = [
   { sort: "name", label: "Queue", style: "main", brief: true, cell: (q) => h("span.named", null, queueLink(q.name), problemBadges(q)) },
   { sort: "ready", label: "Ready", brief: true, cell: (q) => count(q.ready) },
   { sort: "unacked", label: "Unacked", brief: true, cell: (q) => count(q.unacked) },
   { sort: "delayed", label: "Delayed", brief: true, cell: (q) => count(q.delayed) },
+  { sort: "retrying", label: "Retrying", optional: true, brief: true, cell: (q) => count(q.retrying) },
   { sort: "suspended", label: "Suspended", optional: true, cell: (q) => count(q.suspended) },
-  { sort: "oldest", label: "Oldest", brief: true, cell: oldest },
+  { sort: "lag", label: "Lag", brief: true, cell: lag },
   { sort: "consumers", label: "Consumers", cell: (q) => count(q.consumers) },
   { sort: "published", label: "In/s", cell: (q) => count(q.rates.published, rate) },
   { sort: "acked", label: "Acked/s", cell: (q) => count(q.rates.acked, rate) },
@@ -26,8 +27,10 @@ const nodesColumn = { label: "Nodes", style: "lines", cell: (q) => (q.node_names
 
 const problemChoices = [
   ["", "All queues"],
-  ...["dead_letters", "no_consumers", "at_prefetch", "paused", "paused_groups", "queue_full", "dying", "no_leader"]
-    .map((kind) => [kind, `Only: ${kinds[kind].label}`]),
+  ...[
+    "dead_letters", "no_consumers", "at_prefetch", "paused", "paused_groups", "queue_full", "dying", "no_leader", "jobs_failing",
+    "unknown_kind", "handler_stuck", "crash_suspect", "worker_failing", "group_blocked", "job_returning", "option_ignored",
+  ].map((kind) => [kind, `Only: ${kinds[kind].label}`]),
 ];
 const sortChoices = [
   ["", "By name"], ["problems", "By problems"], ["dead_letters", "By dead letters"], ["bytes", "By size"],
@@ -82,7 +85,7 @@ export function queueTable(queues, { brief, params }) {
 export function firstQueue() {
   return empty("Declare your first queue",
     ["A queue holds messages until a consumer acks them. ", quiet("The broker's own queue, bourse.parked, keeps dead letters.")],
-    'b.Declare(ctx, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff})\n' +
+    'b.Declare(ctx, bourse.JobQueue("mail"))\n' +
     'b.Enqueue(ctx, "mail", bourse.Message{Body: []byte("hello")})\n' +
     'b.Work(ctx, "mail", send, bourse.WorkOptions{})',
     change("Declare a queue here", askForQueue));
