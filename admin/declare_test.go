@@ -82,7 +82,7 @@ func TestSettingsReadBack(t *testing.T) {
 		},
 		{Shards: 2, Replicas: 5, Status: bourse.StatusMemory{Window: time.Hour, MaxBytes: 1 << 20}},
 		{
-			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true, GroupMaxMessages: 4,
+			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true, GroupMaxMessages: 4, MaxCrashes: 3,
 			Dedup:  bourse.Dedup{UntilStarted: true, OnDuplicate: bourse.DebounceWaiting},
 			Status: bourse.StatusMemory{Window: time.Hour, List: true},
 		},

@@ -32,6 +32,6 @@ func TestFailingConsumerIsNamed(t *testing.T) {
 		problems := inspect.Stats(t, b).JobProblems
 		require.Len(t, problems, 1)
 		require.Equal(t, "worker_failing", problems[0].Reason)
-		require.Contains(t, problems[0].Worker, " of AMQP connection "+s.Connections()[0].Name+", consumer tag broken")
+		require.Contains(t, problems[0].Worker, " of AMQP connection "+s.server.Connections()[0].Name+", consumer tag broken")
 	})
 }

@@ -111,11 +111,14 @@ func TestFormsForJobs(t *testing.T) {
 	p.see("main", "until started (debounce)", "Rate limit per group 5 in 1 min", "Backoff frees the group yes")
 	for _, told := range []string{"Published j.", "j is a duplicate"} {
 		p.click("", "Publish")
+		p.fill("kind", `wel"come`)
+		p.fill("headers", `{"tenant": "acme"}`)
 		p.fill("message_id", "j")
 		p.fill("max_retries", "0"+kb.Enter)
 		p.see("#notices", told)
 	}
 	equal(t, "retries", s.find("unique", "j").MaxRetries, bourse.NoRetry)
+	equal(t, "kind", s.find("unique", "j").Kind(), `wel"come`)
 	p.visit("#/queues")
 	p.click("", "New queue")
 	p.fill("name", "q")

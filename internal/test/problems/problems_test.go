@@ -302,6 +302,8 @@ func TestFailingWorker(t *testing.T) {
 					defer b.Close()
 					owner = "client test ("
 				}
+				_, stop := f.consume((*bourse.Delivery).Ack) // so that the overlay numbers the next consumers differently
+				stop()
 				var repaired atomic.Bool
 				f.consume((*bourse.Delivery).Ack)
 				id, _ := consume(f, b, "q", nackIf(func(*bourse.Delivery) bool { return !repaired.Load() }))

@@ -49,11 +49,16 @@ func TestStatisticsHideTheDetailsOfProblems(t *testing.T) {
 		for range 2 {
 			require.NoError(t, c.b.Publish(c.Context(), bourse.Message{RoutingKey: "a", ID: "job", GroupID: "tenant"}))
 		}
-		brokertest.Elapse(2 * time.Minute)
+		for range 24 { // the calls keep the session alive
+			brokertest.Elapse(5 * time.Second)
+			_, err := ask(c, protocol.QueueStats, protocol.Queue{Queue: "a"})
+			require.NoError(t, err)
+		}
 		for _, want := range []string{"job tenant secret", "  "} {
 			all, err := ask(c, protocol.Stats, protocol.None{})
 			require.NoError(t, err)
 			i := slices.IndexFunc(all.JobProblems, func(p model.JobProblem) bool { return p.Reason == model.ProblemGroupBlocked })
+			require.GreaterOrEqual(t, i, 0)
 			require.Equal(t, want, all.JobProblems[i].Job+" "+all.JobProblems[i].Group+" "+all.JobProblems[i].Detail)
 			require.Empty(t, all.Queues[0].Problems)
 			one, err := ask(c, protocol.QueueStats, protocol.Queue{Queue: "a"})
