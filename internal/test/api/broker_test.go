@@ -266,6 +266,8 @@ func TestRestartKeepsWhatIsConfirmed(t *testing.T) {
 	after := stats(t, b, "q")
 	before.Oldest = 0
 	after.Oldest = 0
+	before.Lag = 0
+	after.Lag = 0
 	before.Levels[0].Oldest = 0
 	after.Levels[0].Oldest = 0
 	require.Equal(t, before, after)

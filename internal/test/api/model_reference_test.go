@@ -714,6 +714,11 @@ func (q *refQueue) stats(now time.Time) bourse.QueueStats {
 	s.Ready = len(q.ready)
 	s.Unacked = len(q.deliveries)
 	s.Delayed = len(q.delayed)
+	for _, e := range q.delayed {
+		if e.failures > 0 {
+			s.Retrying++
+		}
+	}
 	s.HeldUntil = q.heldUntil(now)
 	s.Paused = q.paused
 	if s.HeldUntil.IsZero() && len(q.throttled) > 0 && len(q.ready) > q.pausedReady() && len(q.heads()) == 0 {

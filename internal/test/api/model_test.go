@@ -622,6 +622,7 @@ func (s *sequence) compare() {
 		q.Bytes = 0
 		q.LengthBytes = 0
 		q.Oldest = 0
+		q.Lag = 0
 		q.IDs = 0
 		q.InboxIDs = 0
 		s.compareGroups(&q)

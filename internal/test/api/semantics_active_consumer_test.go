@@ -263,6 +263,8 @@ func TestSemanticsActiveGet(t *testing.T) {
 	after := stats(t, b, "q")
 	before.Oldest = 0
 	after.Oldest = 0
+	before.Lag = 0
+	after.Lag = 0
 	require.Equal(t, before, after)
 }
 
