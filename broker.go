@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded"
 	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/meter"
@@ -28,6 +29,7 @@ type Broker struct {
 	log      *slog.Logger
 	guard    guard.Guard
 	workers  *pool.Workers
+	health   *jobhealth.Monitor
 	draining chan struct{} // closed when Work must stop
 	newDir   bool          // NewBroker has created the data in Options.Dir; see backend.Parts
 
@@ -35,12 +37,11 @@ type Broker struct {
 	deadLetterSources atomic.Pointer[deadLetterSources]
 	handlers          meter.Handlers
 
-	kinds         kindMeters
-	noStatus      logging.Once[string]    // queues without Status for which WithResult has warned
-	uniqueChecked logging.Once[[2]string] // queues and unique kinds whose Dedup has been checked
-	noBackoff     *logging.Once[string]   // queues whose missing retry backoff has been warned about
-	unknownKinds  unknownKinds
-	outboxes      backend.Outboxes
+	kinds        kindMeters
+	noStatus     logging.Once[string]  // queues without Status for which WithResult has warned
+	noBackoff    *logging.Once[string] // queues whose missing retry backoff has been warned about
+	unknownKinds unknownKinds
+	outboxes     backend.Outboxes
 
 	mu     sync.Mutex       // guards the fields below; leaf lock
 	closed chan struct{}    // closed when Close has finished; nil before the first Close
@@ -83,6 +84,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	b := brokerOn(n, keeper, opts.Logger)
 	b.newDir = newDir
 	b.noBackoff = n.NoBackoffWarnings()
+	jobhealth.JoinCluster(e, b.health)
 	if member, ok := e.(engine.Resizer); ok {
 		member.OnRemoval(b.Shutdown)
 	}
@@ -93,9 +95,10 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broker {
 	b := &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
 	b.noBackoff = new(logging.Once[string])
+	b.health = newJobHealth(on, keeper, log)
 	b.workers = &pool.Workers{
 		Source: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining, Closed: make(chan struct{}),
-		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob, Nacked: jobNacked,
+		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob, Nacked: jobNacked, Health: b.health,
 	}
 	return b
 }
@@ -110,6 +113,7 @@ func init() {
 		b, _ := broker.(*Broker)
 		return backend.Parts{
 			Backend: b.backend, Clock: b.clock, Log: b.log, NewDir: b.newDir, BeforeClose: b.beforeClose, Outboxes: &b.outboxes,
+			JobHealth: b.health,
 		}
 	}
 }
@@ -205,6 +209,7 @@ func (b *Broker) Close() error {
 	b.mu.Unlock()
 
 	b.drain() // only now, because Work distinguishes Close from Shutdown by b.closing
+	b.health.Close()
 	for f := range before {
 		(*f)()
 	}

@@ -37,7 +37,7 @@ type Browsed struct {
 	Deliveries int       // number of deliveries
 	Failures   int       // number of failed deliveries
 	Deaths     []Death   // dead-letter history, newest first
-	// LastError is the cause of the latest failure: the first 255 bytes of the handler's error, a missed ack deadline or a lost consumer.
+	// LastError is the cause of the latest failure: up to 255 bytes of the handler's error, a missed ack deadline or a lost consumer.
 	// It is empty after Nack, which takes no reason.
 	LastError string
 	Progress  Progress // see Delivery.SaveProgress

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -378,7 +379,8 @@ func ExampleHandler_panic() {
 	check(err)
 	d, err := parked.Next(ctx)
 	check(err)
-	fmt.Printf("%s is dead: %s\n", d.Body, d.Deaths[0].Note)
+	what, _, _ := strings.Cut(d.Deaths[0].Note, " (") // the function, file and line follow
+	fmt.Printf("%s is dead: %s\n", d.Body, what)
 	// Output:
 	// good is done
 	// bad is dead: panic: nobody thought of this

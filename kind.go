@@ -11,7 +11,7 @@ import (
 	"reflect"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -34,8 +34,8 @@ type Kind[T any] struct {
 	// KindHeader are overwritten. Without an Exchange, its RoutingKey must be empty or equal to Queue.
 	Defaults Message
 	// Unique derives each job's Message.ID from Name and the encoded arguments, so that jobs with equal arguments are duplicates. The
-	// queue's Dedup determines for how long, and what a duplicate does. Without Dedup no job is a duplicate, and Handle logs a warning.
-	// The Codec must encode equal values alike, as JSON does. An ID in Defaults takes precedence.
+	// queue's Dedup determines for how long, and what a duplicate does. Without Dedup no job is a duplicate, which is logged and listed
+	// in Stats.JobProblems. The Codec must encode equal values alike, as JSON does. An ID in Defaults takes precedence.
 	Unique bool
 	// UniqueKey, if not nil, is Unique by a part of the arguments: jobs are duplicates if it returns the same key for them.
 	UniqueKey func(v T) string
@@ -134,12 +134,18 @@ func (k Kind[T]) Message(v T) (Message, error) {
 	return m, nil
 }
 
+// The ID of a unique job is uniquePrefix and 32 hexadecimal digits.
+const (
+	uniquePrefix  = "unique-"
+	uniqueIDBytes = len(uniquePrefix) + 32
+)
+
 // uniqueID returns the ID of a unique job. Queues remember these IDs and all releases must agree on them, so the formula never changes.
 func uniqueID(kind string, key []byte) string {
 	h := sha256.New()
 	_, _ = fmt.Fprintf(h, "%d:%s", len(kind), kind) // a hash returns no error
 	_, _ = h.Write(key)
-	return "unique-" + hex.EncodeToString(h.Sum(nil)[:16])
+	return uniquePrefix + hex.EncodeToString(h.Sum(nil)[:16])
 }
 
 // Decode returns the arguments of a job, such as one from Browse. Errors: that of the Codec, or an *InvalidError if m is of another kind.
@@ -168,10 +174,8 @@ func (k Kind[T]) Handle(h func(ctx context.Context, v T, d *Delivery) error) Kin
 		return KindHandler{k.Name, handle}
 	}
 	return KindHandler{k.Name, func(ctx context.Context, d *Delivery) error {
-		b := d.b
-		if b != nil && b.uniqueChecked.First([2]string{d.Queue, k.Name}) && d.unacked.Consumer.Settings().Dedup == (model.Dedup{}) {
-			b.log.Warn("jobs of a unique kind are not unique, since their queue has no Dedup", "queue", d.Queue, "kind", k.Name,
-				"cure", "Queue.Dedup")
+		if d.b != nil && len(d.Deaths) == 0 { // a dead-letter queue need not deduplicate
+			d.b.health.Received(d.Queue, k.Name, jobhealth.Unique)
 		}
 		return handle(ctx, d)
 	}}

@@ -66,6 +66,7 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	if d.b == nil {
 		return d.describe("ack and publish", ErrUnknownDelivery)
 	}
+	d.b.noteOptionsOfAll(ms)
 	var diedIn []string
 	for _, death := range d.Deaths {
 		diedIn = append(diedIn, death.Queue)
@@ -125,7 +126,8 @@ func (d *Delivery) NackAfter(pause time.Duration) error {
 	return d.settle("nack", model.SettleNack, pause, "")
 }
 
-// Reject dead-letters the message without further retries; see Queue.DeadLetter. Death.Note keeps the first 255 bytes of reason.
+// Reject dead-letters the message without further retries; see Queue.DeadLetter. Death.Note keeps the start and the end of reason,
+// 255 bytes in all.
 func (d *Delivery) Reject(reason string) error {
 	return d.settle("reject", model.SettleReject, 0, reason)
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/pool"
 )
 
@@ -60,8 +62,8 @@ func (d *Delivery) clock() *clock.Keeper {
 	return d.b.clock
 }
 
-// errNoReturn stands for the result of a handler that did not return. Work logs the panic and its stack.
-var errNoReturn = errors.New("the handler panicked, or ended its goroutine")
+// errNoReturn stands for the result of a handler that neither returned nor panicked.
+var errNoReturn = errors.New("the handler called runtime.Goexit")
 
 // observed returns a Middleware that reports the outcome of each call. It reads the delivery first, since the handler may modify it.
 func observed(report func(ctx context.Context, j observation)) Middleware {
@@ -71,8 +73,15 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 			j := observation{b: d.b, queue: d.Queue, id: d.ID, attempt: d.Failures + 1, kind: d.Kind(), err: errNoReturn}
 			begin := clock.Time()
 			defer func() {
+				if p := recover(); p != nil {
+					j.err = errors.New(guard.Panicked(guard.Printed(p)))
+					defer panic(p) // the stack still has the frames of the original panic, for Work to log
+				}
 				j.took = clock.Time().Sub(begin)
 				j.end, j.err = d.unacked.Outcome(j.err)
+				if j.err != nil {
+					j.exceeded = d.unacked.ExceededLimit()
+				}
 				report(ctx, j)
 			}()
 			j.err = next(ctx, d)
@@ -88,6 +97,7 @@ type observation struct {
 	attempt         int
 	took            time.Duration
 	err             error
+	exceeded        string // the timeout or deadline that has passed, if any
 	end             pool.JobEnd
 }
 
@@ -100,8 +110,8 @@ type observation struct {
 //   - "job aborted" at Info: removed by Broker.Abort or Cancel.
 //   - "job put back" at Debug: requeued because Mux has no handler for its kind.
 //
-// The attributes are queue, kind, id, attempt, took and, after an error, err. A nil logger means slog.Default. The logger is called on the
-// handler's goroutine with the handler's context, after the handler returns.
+// The attributes are queue, kind, id, attempt, took and, after an error or a panic, err. After a timeout, exceeded names the limit. A nil
+// logger means slog.Default. The logger is called on the handler's goroutine with the handler's context, after the handler returns.
 func Logging(logger *slog.Logger) Middleware {
 	return observed(func(ctx context.Context, j observation) {
 		level, text := slog.LevelInfo, "job done"
@@ -127,8 +137,32 @@ func Logging(logger *slog.Logger) Middleware {
 		if j.err != nil && j.end != pool.EndUnknownKind {
 			attrs = append(attrs, slog.Any("err", j.err))
 		}
+		if j.exceeded != "" {
+			attrs = append(attrs, slog.String("exceeded", j.exceeded))
+		}
 		cmp.Or(logger, slog.Default()).LogAttrs(ctx, level, text, attrs...)
 	})
+}
+
+// Recover returns a Middleware that turns a panic into an error, so that the middleware before it in a Chain sees the panic as it sees any
+// failure. The error has the value, file and line of the panic, and Options.Logger gets the stack. Work itself needs no Recover.
+//
+//	opts := bourse.WorkOptions{Middleware: bourse.Chain(reportErrors, bourse.Recover())}
+func Recover() Middleware {
+	return func(next Handler) Handler {
+		return func(ctx context.Context, d *Delivery) (err error) {
+			j := jobhealth.Job{Queue: d.Queue, ID: d.ID, Attempt: d.Failures + 1}
+			defer func() {
+				if p := recover(); p != nil {
+					err = errors.New(guard.Panicked(guard.Printed(p)))
+					if d.b != nil {
+						pool.LogPanic(d.b.log, j, err.Error())
+					}
+				}
+			}()
+			return next(ctx, d)
+		}
+	}
 }
 
 // Timeout returns a Middleware that ends the handler's context with context.DeadlineExceeded after limit, by the broker's clock. Unlike

@@ -24,7 +24,8 @@ type KindHandler struct {
 //
 // The message goes to another consumer if one has room, regardless of consumer priorities. Otherwise it backs off for 100 ms or less at
 // first, doubling up to 30 s, or longer if there are many such messages. Meanwhile other messages pass it, but its TTL runs and it blocks
-// its group. See "Unknown kinds" in docs/reference/workers.md for the details.
+// its group. If no worker takes it for some minutes, Stats.JobProblems lists the kind. See "Unknown kinds" in docs/reference/workers.md for
+// the details.
 func Mux(handlers ...KindHandler) Handler {
 	byKind := make(map[string]Handler, len(handlers))
 	for _, h := range handlers {
@@ -43,7 +44,9 @@ func Mux(handlers ...KindHandler) Handler {
 		}
 		if d.b != nil { // otherwise a test constructed d
 			d.b.unknownKinds.warnOnce(d.b.log, d.Queue, kind, d.ID)
-			d.unacked.ReleaseUnknownKind(ctx, d.b.clock, max(d.Deliveries-d.Failures, 1))
+			j := d.job()
+			d.b.health.Unknown(j, d.b.clock.Shown().Sub(d.EnqueuedAt))
+			d.unacked.PutBack(ctx, d.b.clock, j.Round)
 		}
 		return fmt.Errorf("%w %.255q", ErrUnknownKind, kind)
 	}

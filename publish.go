@@ -21,6 +21,7 @@ import (
 //   - Any other error: m is not stored. These are ErrUnroutable, ErrNotFound, ErrNoExchange, ErrTooMany (see MaxExchangeHops), an
 //     *InvalidError, ErrDiskFull, ErrMemoryFull, ErrClosed, ErrStorage, ErrNoQuorum, ErrNotLeader, ErrQueueGone and ctx.Err().
 func (b *Broker) Publish(ctx context.Context, m Message) error {
+	b.noteOptions(&m)
 	_, err := b.backend.Publish(ctx, *m.plain())
 	return publishError(err)
 }
@@ -34,6 +35,7 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // A publish to a full queue with Block stays pending until it is stored, even if ctx ends. Once Options.MaxPending of those are waiting,
 // further publishes to full queues block, and other publishes do not.
 func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
+	b.noteOptions(&m)
 	return (*Confirm)(b.backend.PublishAsync(ctx, *m.plain()))
 }
 
@@ -43,6 +45,7 @@ func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
 //
 // A client of package remote gets ErrWouldBlock when the server has left too many of its publishes unconfirmed.
 func (b *Broker) TryPublish(ctx context.Context, m Message) (*Confirm, error) {
+	b.noteOptions(&m)
 	c := b.backend.TryPublish(ctx, *m.plain())
 	if _, err := c.Outcome(); err != nil && errors.Is(err, ErrWouldBlock) {
 		return nil, err
@@ -68,6 +71,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 	if len(ms) == 0 {
 		return nil
 	}
+	b.noteOptionsOfAll(ms)
 	if errs := b.backend.PublishBatch(ctx, plainMessages(ms)); errs != nil {
 		for i, err := range errs {
 			errs[i] = publishError(err)
@@ -87,6 +91,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 // To address a queue with PublishAsync, PublishBatch, PublishAtomic or AckAndPublish, set RoutingKey to its name and Mandatory to true. A
 // wrong name then fails with ErrUnroutable. The result of Kind.Message needs neither.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
+	b.noteOptionsOfJob(queue, &m)
 	m.Exchange = ""
 	m.RoutingKey = queue
 	m.MoreKeys = nil
@@ -153,6 +158,7 @@ const (
 // ErrNotFound, ErrNoExchange or ErrQueueFull. Other errors concern the whole call: an *InvalidError above MaxAtomicMessages or
 // MaxAtomicBytes, ErrNotAtomic, and the errors of Publish. After ErrUnknownOutcome all or none are stored: retry with the same IDs.
 func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
+	b.noteOptionsOfAll(ms)
 	if err := b.backend.PublishAtomic(ctx, plainMessages(ms)); err != nil {
 		return errorf("publish %d messages atomically: %w", len(ms), publishError(err))
 	}

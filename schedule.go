@@ -44,6 +44,7 @@ type Schedule struct {
 	// CatchUp is the policy for runs that were missed during downtime, or because the clock jumped forward.
 	CatchUp CatchUp
 	// Message is the message to publish, without ID, Timestamp, Delay, DeliverAt or Mandatory. Its exchange or queue need not exist yet.
+	// For a job, use the result of Kind.Message: Mux finds no handler for a message without a kind.
 	Message Message
 }
 

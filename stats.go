@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/logging"
 )
 
@@ -56,7 +57,7 @@ func (b *Broker) statsOf(s *backend.Stats) Stats {
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
 		Pinned:  convertEach(s.Pinned, func(p *backend.PinnedMemory) PinnedMemory { return PinnedMemory(*p) }),
 		Clients: convertEach(s.Clients, clientStatsOf), AwaitedQueues: b.workers.AwaitedQueues(),
-		Flows: flowStatsOf(s.Flows), JobProblems: convertEach(s.JobProblems, jobProblemOf),
+		Flows: flowStatsOf(s.Flows), JobProblems: convertEach(jobhealth.Visible(b.health.AddTo(s.JobProblems)), jobProblemOf),
 	}
 }
 

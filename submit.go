@@ -30,6 +30,7 @@ type Submitter interface {
 // Submit is Enqueue, and also reports whether m was a duplicate. Errors are those of Enqueue, and the ID is returned with
 // ErrUnknownOutcome too. Many concurrent calls of Enqueue are somewhat cheaper, because the broker batches those with bodies below 16 KiB.
 func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted, error) {
+	b.noteOptionsOfJob(queue, &m)
 	m.Exchange = ""
 	m.RoutingKey = queue
 	m.MoreKeys = nil
@@ -47,6 +48,7 @@ func (b *Broker) SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, er
 	if len(ms) == 0 {
 		return nil, nil
 	}
+	b.noteOptionsOfAll(ms)
 	all, errs := make([]Submitted, len(ms)), make([]error, len(ms))
 	for i, got := range b.backend.Submit(ctx, plainMessages(ms)) {
 		all[i] = submittedOf(&ms[i], &got)

@@ -26,6 +26,9 @@ import (
 //     has the reason, and the handler's error then does not count as a failure.
 //   - With context.Canceled and the cause ErrAborted after Broker.Abort.
 //
+// A handler that still runs about ten seconds after ctx has ended is logged with its stack, and listed in Stats.JobProblems. Its Work does
+// not start the job again until it returns.
+//
 // ctx.Deadline returns the current deadline, or with AutoExtend the end of Timeout. Call Extend before you derive a context with a later
 // deadline: context.WithTimeout sets no timer beyond its parent's deadline, so that context would end only with ctx.
 type Handler func(ctx context.Context, d *Delivery) error
@@ -137,11 +140,14 @@ func RetryAfter(err error, pause time.Duration) error {
 //  3. It waits one more second, and requeues whatever is still unsettled.
 //
 // These requeues are not failures. A handler may also stop as soon as the ctx of Work ends: from then on, an error that matches
-// context.Canceled or the error of that ctx is not a failure either, unless it is wrapped in Reject or RetryAfter.
+// context.Canceled or the error of that ctx is not a failure either, and after Grace no error is. Reject and RetryAfter hold in both
+// cases, so a job that must not run again returns Reject when it is interrupted. NoRetry alone does not prevent that run.
 //
 // If the subscription ends with its broker, queue or log, Work cancels the running handlers immediately and waits at most one second for
 // them. A cluster node that was cut off, or a client whose session has ended, loses its deliveries, and Work resubscribes automatically.
 // Handlers that still run then count against opts.Concurrency until they return, and get opts.Grace when the Work stops.
+//
+// Options.Logger gets the first failure of each kind of job, then summaries, and then the recovery.
 //
 // Work returns nil once all handlers have returned, or if ctx had already ended. Errors: ErrNotFound, ErrTooMany, an *InvalidError,
 // ErrClosed if the broker is closed before or during the call, ErrQueueGone, ErrStorage or ErrNotLeader. It also returns an error if
@@ -258,9 +264,8 @@ func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job)
 	if err == nil {
 		j.Unacked = &d.unacked
 		j.Delivery = d
-		j.Queue = d.Queue
-		j.ID = d.ID
-		j.Attempt = d.Failures + 1
+		j.Job = d.job()
+		j.Again = d.Deliveries > 1 || len(d.Deaths) > 0
 		j.Tag = d.Tag
 		j.Timeout = d.Timeout
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -168,6 +169,12 @@ type Connection interface {
 	Await(ctx context.Context, firstAttempt bool) error
 }
 
+// ProblemReporter is implemented by a Backend whose queues are in another process, which should know the job problems of this one.
+type ProblemReporter interface {
+	// ReportProblems keeps the server informed of the result of list, until that is empty. It does not block.
+	ReportProblems(list func() []model.JobProblem)
+}
+
 // Parts is what a bourse.Broker is made of.
 type Parts struct {
 	Backend Backend
@@ -178,6 +185,7 @@ type Parts struct {
 	// BeforeClose registers a function that Close calls before it closes the backend. ok is false if Close has already begun.
 	BeforeClose func(f func()) (remove func(), ok bool)
 	Outboxes    *Outboxes
+	JobHealth   *jobhealth.Monitor
 }
 
 // Package bourse sets these functions when it is initialized. They let packages remote and flow get at the parts of a *bourse.Broker, and

@@ -44,6 +44,10 @@ func (c *Collector) run(to *call) {
 	if len(jobs) == 0 {
 		return
 	}
+	goroutine := guard.Goroutine()
+	for _, j := range jobs {
+		j.Delivery.RunsOn(goroutine)
+	}
 	if to.starved {
 		c.explain(to.handler, jobs)
 	}
@@ -51,7 +55,7 @@ func (c *Collector) run(to *call) {
 	defer func() {
 		attrs := []any{"queue", to.queue, "kind", to.handler.Kind, "id", jobs[0].ID, "jobs", len(jobs), "attempt", to.failures + 1}
 		if p := recover(); p != nil {
-			err = errors.New("panic: " + guard.Printed(p))
+			err = errors.New(guard.Panicked(guard.Printed(p)))
 			c.host.Log.Error("a handler panicked", append(attrs, "err", err.Error(), "stack", string(debug.Stack()))...)
 		} else if !returned {
 			c.host.Log.Error("a handler ended its goroutine", append(attrs, "stack", string(debug.Stack()))...)

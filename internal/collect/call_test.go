@@ -91,7 +91,7 @@ func TestUndecodableJobIsRejectedAlone(t *testing.T) {
 
 func TestPanicAndGoexit(t *testing.T) {
 	for note, end := range map[string]func(){
-		"panic: boom":                       func() { panic("boom") },
+		"panic: boom (here)":                func() { panic("boom") },
 		"the handler called runtime.Goexit": runtime.Goexit,
 	} {
 		run(t, noRetry, func(r *rig) {

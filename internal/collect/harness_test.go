@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -167,6 +168,8 @@ func (r *rig) callsSoFar() []call {
 	return slices.Clone(r.calls)
 }
 
+var placeOfPanic = regexp.MustCompile(`collect_test\S+ at \w+_test.go:\d+`)
+
 // requireStates compares the states and notes of the jobs from 1 on.
 func (r *rig) requireStates(want ...string) {
 	r.Helper()
@@ -175,7 +178,8 @@ func (r *rig) requireStates(want ...string) {
 	for i := range want {
 		s, err := r.b.Status(ctx, "q", fmt.Sprint(i+1))
 		require.NoError(r, err)
-		got = append(got, strings.TrimSpace(fmt.Sprint(s.State, " ", cmp.Or(s.Note, s.LastError))))
+		note := placeOfPanic.ReplaceAllString(cmp.Or(s.Note, s.LastError), "here")
+		got = append(got, strings.TrimSpace(fmt.Sprint(s.State, " ", note)))
 	}
 	require.Equal(r, want, got)
 }

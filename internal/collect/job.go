@@ -53,6 +53,8 @@ type Delivery interface {
 	Settings() model.QueueDef
 	// GroupsBlocked reports whether the queue has messages that wait only for their message groups.
 	GroupsBlocked() bool
+	// RunsOn says which goroutine runs the call of the job, so that its stack can be logged if it is stuck.
+	RunsOn(goroutine uint64)
 }
 
 // Job is one job on its way through a Collector. The exported fields are set before Join, and do not change.

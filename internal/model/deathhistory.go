@@ -117,7 +117,24 @@ func Cycles(history []Death, target string) bool {
 	return false
 }
 
-// ClipNote shortens a consumer's explanation to MaxNoteBytes.
+// ClipError shortens an error text to MaxNoteBytes by cutting out its middle, since Go puts the operation first and the cause last.
+func ClipError(s string) string {
+	if len(s) <= MaxNoteBytes {
+		return s
+	}
+	const gap = " ... "
+	head := MaxNoteBytes / 3
+	for head > 0 && !utf8.RuneStart(s[head]) {
+		head--
+	}
+	tail := len(s) - (MaxNoteBytes - head - len(gap))
+	for tail < len(s) && !utf8.RuneStart(s[tail]) {
+		tail++
+	}
+	return s[:head] + gap + s[tail:]
+}
+
+// ClipNote shortens a consumer's explanation to its first MaxNoteBytes. Logs replay through it, so it must not change; see ClipError.
 func ClipNote(s string) string {
 	if len(s) <= MaxNoteBytes {
 		return s

@@ -173,6 +173,16 @@ func TestCyclesTable(t *testing.T) {
 	}
 }
 
+func TestClipErrorKeepsBothEnds(t *testing.T) {
+	fits := strings.Repeat("x", MaxNoteBytes)
+	require.Equal(t, fits, ClipError(fits))
+	for _, filler := range []string{"x", "é", "語", "😀"} {
+		got := ClipError("send: " + strings.Repeat(filler, 300) + ": wrong password")
+		require.Regexp(t, "^send: ("+filler+`)+ \.\.\. (`+filler+")+: wrong password$", got)
+		require.Equal(t, got, ClipNote(got), "a server accepts it")
+	}
+}
+
 func TestClipNote(t *testing.T) {
 	require.Equal(t, "short", ClipNote("short"))
 	long := strings.Repeat("x", MaxNoteBytes)

@@ -14,8 +14,9 @@ import (
 // slots. A leftover is a handler that keeps running although its session has ended. It holds its slot, and so counts against Concurrency,
 // until it returns.
 type slots struct {
-	taken chan struct{} // a semaphore with capacity Concurrency; fixed, like total
-	total *atomic.Int64 // the slots that are taken in the whole broker
+	taken    chan struct{} // a semaphore with capacity Concurrency; fixed, like total and watchdog
+	total    *atomic.Int64 // the slots that are taken in the whole broker
+	watchdog *watchdog
 
 	// Owned by the goroutine that runs the Works, and afterwards by that of Work.finish.
 	cause     error // why the latest leftovers were canceled
@@ -110,6 +111,7 @@ func (w *Work) finish(err error) error {
 		w.awaitLeftovers()
 	}
 	if w.slots.inUse() == 0 {
+		w.slots.watchdog.close()
 		w.remove()
 		return err
 	}
@@ -120,6 +122,7 @@ func (w *Work) finish(err error) error {
 	// handlers of a Work that has lost its queue.
 	go func() {
 		defer w.remove()
+		defer w.slots.watchdog.close()
 		if !w.slots.awaitIdle(w.Draining, nil) {
 			w.awaitLeftovers()
 		}

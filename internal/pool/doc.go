@@ -15,7 +15,7 @@
 // goroutines, and the Listener methods of a subscription on the backend's.
 //
 // The lock order is pool.stepping, credit.sending, pool.mu or turns.mu, the backend's locks, Work.mu, the collector's lock,
-// handlerContext.mu. No handler runs under a lock.
+// handlerContext.mu, runner.mu or watchdog.mu. No handler runs under a lock.
 //
 // # Files
 //
@@ -26,11 +26,13 @@
 //   - subscription.go, receiver.go: one consumer and its events; blocking receives
 //   - handler.go, outcome.go: calling a handler and settling its delivery; what its error means
 //   - handlercontext.go: a handler's context and timeout
+//   - runner.go, watchdog.go: the job of each handler goroutine; reporting handlers that outlive their contexts
+//   - runningcopy.go: not starting a job that is still running
 //   - unacked.go: ack, nack, reject and extend for one delivery
 //   - autoextend.go, committing.go: extending ack deadlines while handlers run; while they wait for AckAndPublish
 //   - many.go: what package collect needs for the calls of Kind.HandleMany
 //   - suspend.go: ending a delivery by suspending its durable job
-//   - unknownkind.go: backoff and hand-over for jobs that this process has no handler for
+//   - unknownkind.go: backoff and hand-over for jobs that this process cannot run
 //   - weights.go: the weighted fair order of queues
 //   - pool.go, credit.go, creditplan.go: the default prefetch: dispatching deliveries; the prefetch of one queue; dividing it among queues
 //   - lookahead.go, lookaheadsize.go, roundtrip.go: the automatic prefetch of a pool; how far it looks ahead; measuring a commit

@@ -2,26 +2,27 @@ package pool
 
 import (
 	"cmp"
-	"context"
 	"errors"
+	"log/slog"
 	"runtime/debug"
 	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/model"
 )
 
 // Job is a delivery whose message has been read. The fields after Delivery are copies, because the handler may modify the delivery.
 type Job struct {
-	Unacked   *Unacked
-	Delivery  any // a *bourse.Delivery
-	Queue, ID string
-	Attempt   int // failures before this attempt, plus one
-	Tag       uint64
-	Timeout   time.Duration // Message.Timeout
+	Unacked  *Unacked
+	Delivery any // a *bourse.Delivery
+	jobhealth.Job
+	Again   bool // it has been delivered before, or has been a dead letter
+	Tag     uint64
+	Timeout time.Duration // Message.Timeout
 
 	taken    [1]backend.Delivery // the delivery to read
 	assigned model.Instant       // when a pool with a lookahead gave the job to a handler
@@ -29,15 +30,24 @@ type Job struct {
 }
 
 // handle runs the handler for one job and settles the delivery, even if the handler panics or calls runtime.Goexit.
-func (w *Work) handle(sub *subscription, j *Job) {
+func (w *Work) handle(on *runner, sub *subscription, j *Job) {
+	if j.Again && !w.mayStart(j) {
+		w.free(j)
+		j.Unacked.abandonRemoved()
+		return
+	}
 	u, timeout := j.Unacked, cmp.Or(j.Timeout, w.Timeout)
 	ctx := newHandlerContext(w.values, w.Clock, timeout, w.AutoExtend)
 	ctx.unacked = u
+	ctx.runner = on
+	on.begin(ctx, j)
 	if !w.begin(ctx) {
+		on.end()
 		u.abandonRemoved()
 		return // closing the consumer requeues it
 	}
 	if u.removed() || sub.isGone() { // either may have happened before begin, when the event found no handler
+		on.end()
 		w.end(ctx)
 		w.free(j)
 		u.abandonRemoved()
@@ -54,11 +64,13 @@ func (w *Work) handle(sub *subscription, j *Job) {
 	extended := sub.extender.begin(ctx, u)
 	r := result{kind: model.SettleNack, backoff: -1, note: "the handler called runtime.Goexit"}
 	defer func() {
+		on.end()
 		sub.extender.end(extended)
 		ctx.end(nil)
 		canceled := w.end(ctx) || sub.isGone()
 		w.free(j)
 		w.settle(sub, j, &r, canceled)
+		w.observe(j, &r)
 	}()
 	w.timedCall(sub.times, ctx, j, &r)
 }
@@ -71,10 +83,11 @@ func (w *Work) free(j *Job) {
 }
 
 // settle acks, nacks or rejects a delivery as r says. If the handler stopped because its Work did, its error is not a failure of the
-// message. The message is then released once the queue can no longer redeliver it to this Work, or requeued when the consumer closes.
+// message, unless the handler has said so. The message is then released once the queue can no longer redeliver it to this Work, or requeued
+// when the consumer closes.
 func (w *Work) settle(sub *subscription, j *Job, r *result, canceled bool) {
 	u := j.Unacked
-	if r.kind != model.SettleAck && (canceled || r.stopped) {
+	if r.isPlainError() && (canceled || r.stopped) {
 		w.Log.Debug("a handler stopped", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)
 		if canceled || !w.awaitStopped(sub) {
 			u.abandonRemoved()
@@ -101,6 +114,21 @@ func (w *Work) settle(sub *subscription, j *Job, r *result, canceled bool) {
 			return
 		}
 		w.Log.Debug("a handler returned after its delivery had ended", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", err)
+	}
+}
+
+// observe tells the broker's monitor what has become of a job that was settled as r says, or by its handler.
+func (w *Work) observe(j *Job, r *result) {
+	u := j.Unacked
+	switch {
+	case u.notAcked.Load():
+		if u.kind != model.SettleRelease {
+			w.Health.Failed(j.Job, cmp.Or(u.note, r.note, "the handler called Nack"))
+		}
+	case u.state.Load() == stateSettled:
+		w.Health.Succeeded(j.Job)
+	case u.Consumer.Withdrawn(u.Ticket) == backend.ByDeadline:
+		w.Health.Failed(j.Job, cmp.Or(r.note, errTooLate.Error()))
 	}
 }
 
@@ -136,19 +164,19 @@ func (w *Work) timedCall(times *meter.Stopwatch, ctx *handlerContext, j *Job, r 
 
 // call runs the handler and turns its error into r. A panic is a failure, including one in a method of that error. If the handler calls
 // runtime.Goexit, call does not return and r is unchanged.
-func (w *Work) call(ctx context.Context, j *Job, r *result) {
+func (w *Work) call(ctx *handlerContext, j *Job, r *result) {
 	var err error
 	returned := false
 	defer func() {
 		p := recover()
 		switch {
 		case p != nil:
-			r.note = "panic: " + guard.Printed(p)
+			what := guard.Printed(p)
 			if err != nil {
-				r.note += ", in the error that the handler returned: " + guard.Typed(err)
+				what += ", in the error that the handler returned: " + guard.Typed(err)
 			}
-			w.Log.Error("a handler panicked",
-				"queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note, "stack", string(debug.Stack()))
+			r.note = guard.Panicked(what)
+			LogPanic(w.Log, j.Job, r.note)
 		case !returned:
 			w.Log.Error("a handler ended its goroutine", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt)
 		}
@@ -166,6 +194,14 @@ func (w *Work) call(ctx context.Context, j *Job, r *result) {
 			})
 		}
 		r.stopped = w.stopped(r, err)
+		if limit := j.Unacked.ExceededLimit(); limit != "" {
+			r.note += " (exceeded " + limit + ")"
+		}
 	}
 	returned = true
+}
+
+// LogPanic logs the panic of a handler with its stack. It must be called by the deferred function that has recovered the panic.
+func LogPanic(log *slog.Logger, j jobhealth.Job, text string) {
+	log.Error("a handler panicked", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", text, "stack", string(debug.Stack()))
 }

@@ -21,6 +21,7 @@ type handlerContext struct {
 	timeoutAt  time.Time // zero: no timeout
 	autoExtend bool      // the ack deadline is extended until timeoutAt
 	unacked    *Unacked  // set before h is in Work.running
+	runner     *runner   // likewise; nil unless h is the outermost context of a job
 	index      int       // in Work.running; guarded by Work.mu
 
 	once sync.Once
@@ -192,6 +193,7 @@ func (h *handlerContext) setDeadline(deadline time.Time) {
 	if !h.timeoutAt.IsZero() && h.timeoutAt.Before(deadline) {
 		deadline = h.timeoutAt
 	}
+	h.runner.moveEnd(h, deadline)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.deadline = deadline
@@ -226,6 +228,7 @@ func (h *handlerContext) expire(generation int) {
 	h.endLocked()
 	started := h.cancel != nil
 	h.mu.Unlock()
+	h.runner.endNow(h)
 	if started { // otherwise the first call of h.context notifies
 		h.notifyExpired()
 	}
@@ -240,6 +243,9 @@ func (h *handlerContext) end(cause error) {
 	h.endLocked()
 	cancel := h.cancel
 	h.mu.Unlock()
+	if cause != nil { // without a cause the handler has returned
+		h.runner.endNow(h)
+	}
 	if cancel != nil {
 		cancel(cause)
 		h.endInner()
@@ -263,6 +269,16 @@ func (u *Unacked) Within(ctx context.Context, clock *clock.Keeper, timeout time.
 	defer h.end(nil)
 	if u.ctx != nil && u.ctx.timeoutAt.IsZero() { // otherwise the Work extends the delivery for its own timeout
 		u.sub.extender.coverTimeout(u, h)
+	}
+	if job := u.ctx; job != nil {
+		outer := job.runner.enterTimeout(job, h.timeoutAt)
+		defer func() {
+			var exceeded time.Duration
+			if !h.timeoutAt.After(clock.Time()) {
+				exceeded = timeout
+			}
+			job.runner.leaveTimeout(job, outer, exceeded)
+		}()
 	}
 	defer watch(ctx, h.endLike)()
 	return run(timeoutContext{h, ctx})

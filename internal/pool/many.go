@@ -58,3 +58,8 @@ func (c collected) GroupsBlocked() bool {
 	b, ok := c.u.Consumer.Backlog(c.u.Ticket.Overlay)
 	return ok && b.Grouped
 }
+
+func (c collected) RunsOn(goroutine uint64) {
+	h := c.u.ctx
+	h.runner.with(h, func() { h.runner.goroutine = goroutine })
+}

@@ -33,9 +33,12 @@ func (r *result) classify(err error) {
 	}
 }
 
+// isPlainError reports whether r is a failure for which the handler has chosen neither Reject nor RetryAfter.
+func (r *result) isPlainError() bool { return r.kind == model.SettleNack && r.backoff < 0 }
+
 // stopped reports whether the handler returned err because its Work is stopping. r must be classified by err.
 func (w *Work) stopped(r *result, err error) bool {
-	if r.kind != model.SettleNack || r.backoff >= 0 {
+	if !r.isPlainError() {
 		return false
 	}
 	select {
@@ -81,6 +84,38 @@ const (
 // errTooLate is reported for a handler that returned nil after its message was requeued.
 var errTooLate = errors.New("the handler returned after the deadline of the delivery")
 
+// isInterrupted reports whether the error of a handler in a Work does not count. r must be classified by err.
+func (u *Unacked) isInterrupted(r *result, err error) bool {
+	w := u.sub.w
+	if u.sub.isGone() || u.Consumer.Err() != nil {
+		return true
+	}
+	return r.isPlainError() && isClosed(w.canceled) || w.stopped(r, err)
+}
+
+// ExceededLimit names the timeout or the deadline that the running handler of u has exceeded, or returns "".
+func (u *Unacked) ExceededLimit() string {
+	h := u.ctx
+	var inner, own time.Duration
+	if h == nil || !h.runner.with(h, func() {
+		inner = h.runner.exceeded
+		own = h.runner.timeout
+	}) {
+		return ""
+	}
+	switch {
+	case inner > 0:
+		return "the Timeout middleware of " + inner.String()
+	case !h.expired():
+		return ""
+	case h.timeoutAt.IsZero() || h.timeoutAt.After(h.clock.Time()):
+		return "the ack deadline; Queue.AckDeadline is " + u.Consumer.AckDeadline().String()
+	case own > 0:
+		return "Message.Timeout of " + own.String()
+	}
+	return "WorkOptions.Timeout of " + u.sub.w.Timeout.String()
+}
+
 // Outcome returns the outcome of a handler that returned err, and the error to report. As in Work.settle, err decides only if nothing has
 // ended the delivery before.
 func (u *Unacked) Outcome(err error) (JobEnd, error) {
@@ -107,7 +142,7 @@ func (u *Unacked) Outcome(err error) (JobEnd, error) {
 	case err != nil && u.state.Load() != stateSettled:
 		r = result{kind: model.SettleNack, backoff: -1}
 		r.classify(err)
-		if u.sub != nil && (isClosed(u.sub.w.canceled) || u.sub.isGone() || u.sub.w.stopped(&r, err)) {
+		if u.sub != nil && u.isInterrupted(&r, err) {
 			r.kind = model.SettleRelease
 		}
 	}

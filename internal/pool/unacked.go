@@ -101,7 +101,7 @@ func (u *Unacked) Send(ctx context.Context, s *backend.Settlement) error {
 		return err
 	}
 	s.Ticket = u.Ticket
-	s.Note = model.ClipNote(s.Note)
+	s.Note = model.ClipError(s.Note)
 	s.Result = u.Result.Load()
 	accepted, err := u.Consumer.Settle(ctx, *s)
 	if !accepted {

@@ -22,9 +22,9 @@ const (
 	maxUnknownSpacing = time.Second
 )
 
-// ReleaseUnknownKind releases a delivery for which this process has no handler. round counts its deliveries that did not fail, from 1.
-// Errors are ignored: either the delivery has ended, or the Work releases it when the handler returns ErrUnknownKind.
-func (u *Unacked) ReleaseUnknownKind(ctx context.Context, clock *clock.Keeper, round int) {
+// PutBack releases a delivery that this process cannot run: it has no handler for the kind, or still runs the job. round counts the
+// deliveries that did not fail, from 1. Errors are ignored: the delivery has ended, or ends at its ack deadline at the latest.
+func (u *Unacked) PutBack(ctx context.Context, clock *clock.Keeper, round int) {
 	if u.sub != nil && u.sub.handOver(ctx, u) {
 		return
 	}
@@ -81,7 +81,7 @@ func (sub *subscription) handOver(ctx context.Context, u *Unacked) bool {
 	released := make(chan struct{})
 	if sub.suspend(func() {
 		sub.handedOverIn.Store(period)
-		_ = u.Settle(model.SettleRelease, 0, "") // as in ReleaseUnknownKind
+		_ = u.Settle(model.SettleRelease, 0, "") // as in PutBack
 		close(released)
 		sub.w.sleep(handOverTime)
 	}) == nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/internal/collect"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/model"
@@ -29,6 +30,7 @@ type Workers struct {
 	Clock    *clock.Keeper
 	Log      *slog.Logger
 	Guard    guard.Guard
+	Health   *jobhealth.Monitor
 	Draining chan struct{} // closed by Drain, under mu
 	Closed   chan struct{} // closed by the broker when Close begins
 
@@ -155,7 +157,8 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 	if !ws.add() {
 		return nil, a.Describe(engine.ErrClosed)
 	}
-	w, err := ws.newWork(ctx, safe, a, &slots{taken: make(chan struct{}, a.Concurrency), total: &ws.handlers})
+	shared := &slots{taken: make(chan struct{}, a.Concurrency), total: &ws.handlers, watchdog: newWatchdog(ws)}
+	w, err := ws.newWork(ctx, safe, a, shared)
 	if w == nil {
 		ws.remove()
 	}

@@ -43,7 +43,7 @@ func TestLastError(t *testing.T) {
 	require.NoError(t, d.Release(0))
 	shows("the server is down")
 	fail(strings.Repeat("ü", 1000))
-	shows(strings.Repeat("ü", 127))
+	shows(strings.Repeat("ü", 42) + " ... " + strings.Repeat("ü", 83))
 
 	require.NoError(t, b.Close())
 	b = open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock})

@@ -181,14 +181,22 @@ func TestRepeatedFailuresAreLogged(t *testing.T) {
 			return nobody
 		})
 		const hollow = `level=WARN msg="a handler returned a nil pointer as its error, which counts as a failure: return nil itself" `
-		require.Equal(t, []string{hollow + `queue=nil id=m attempt=1 err="a nil *api_test.quietFailure"`}, l.flushed(t, b))
+		const first = `level=WARN msg="a job failed; further failures of its kind are summarized" `
+		require.Equal(t, []string{
+			hollow + `queue=nil id=m attempt=1 err="a nil *api_test.quietFailure"`, first + `queue=nil kind="" id=m attempt=1 err=quiet`,
+		}, l.flushed(t, b))
 		work("slow", func(int) error {
 			<-time.After(time.Minute + time.Second/2)
 			return nil
 		})
 		const late = `level=WARN msg="a handler finished after the ack deadline, and its message was requeued" queue=slow id=m attempt=`
 		const cure = ` cure="WorkOptions.AutoExtend, or a longer Queue.AckDeadline"`
-		require.Equal(t, []string{late + "1" + cure, late + "2" + cure}, l.flushed(t, b))
+		lines := l.flushed(t, b)
+		require.Subset(t, lines, []string{
+			late + "1" + cure, late + "2" + cure,
+			first + `queue=slow kind="" id=m attempt=1 err="the handler returned after the deadline of the delivery"`,
+		})
+		require.Equal(t, 2, strings.Count(strings.Join(lines, "\n"), late))
 	})
 }
 

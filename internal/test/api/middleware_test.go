@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -48,13 +49,14 @@ func TestLoggingAndMetrics(t *testing.T) {
 		}
 		var lines []string
 		for line := range strings.Lines(text.String()) {
+			line = regexp.MustCompile(`api_test\S+ at middleware_test.go:\d+`).ReplaceAllString(line, "here")
 			lines = append(lines, strings.TrimSpace(line[strings.Index(line, "level="):]))
 		}
 		require.Equal(t, []string{
 			`level=INFO msg="job done" queue=q kind=k id=done attempt=1 took=2s`,
 			`level=WARN msg="job failed" queue=q kind=k id=fails attempt=1 took=0s err="no luck"`,
 			`level=WARN msg="job failed" queue=q kind=k id=rejects attempt=1 took=0s err=rejected`,
-			`level=WARN msg="job failed" queue=q kind=k id=panics attempt=1 took=0s err="the handler panicked, or ended its goroutine"`,
+			`level=WARN msg="job failed" queue=q kind=k id=panics attempt=1 took=0s err="panic: boom (here)"`,
 			`level=DEBUG msg="job put back" queue=q kind=new id=new attempt=1 took=0s`,
 		}, lines)
 		var counted []string

@@ -62,7 +62,7 @@ func TestHandlerResults(t *testing.T) {
 		"Reject without an error": {h: func(context.Context, *bourse.Delivery) error { return bourse.Reject(nil) },
 			want: bourse.QueueStats{Failed: 1, Dead: 1}, note: "rejected"},
 		"Reject with a long reason": {h: func(context.Context, *bourse.Delivery) error { return bourse.Reject(errors.New(long(1000))) },
-			want: bourse.QueueStats{Failed: 1, Dead: 1}, note: long(255)},
+			want: bourse.QueueStats{Failed: 1, Dead: 1}, note: long(85) + " ... " + long(165)},
 		"RetryAfter": {h: func(context.Context, *bourse.Delivery) error { return bourse.RetryAfter(failure, time.Hour) },
 			want: bourse.QueueStats{Failed: 1, Delayed: 1}},
 		"RetryAfter at once": {h: func(context.Context, *bourse.Delivery) error { return bourse.RetryAfter(nil, -time.Hour) },
@@ -87,7 +87,8 @@ func TestHandlerResults(t *testing.T) {
 			if c.note != "" {
 				d, err := b.Get(ctx, bourse.ParkingQueue)
 				require.NoError(t, err)
-				require.Equal(t, c.note, d.Deaths[0].Note)
+				note, _, _ := strings.Cut(d.Deaths[0].Note, " (api_test.") // the place of a panic
+				require.Equal(t, c.note, note)
 			}
 		})
 	}

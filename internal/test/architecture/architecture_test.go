@@ -81,14 +81,15 @@ var layout = map[string]struct {
 			"engine", "storage", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/logging",
 			"internal/backend",
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
-			"internal/outbound", "internal/orphan", "internal/collect",
+			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair",
 		}},
 	"internal/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
-		"internal/guard", "internal/meter", "internal/collect", "internal/logging",
+		"internal/guard", "internal/meter", "internal/collect", "internal/logging", "internal/jobhealth",
 	}},
+	"internal/jobhealth": {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
 	"internal/collect": {
 		tests:   append([]string{".", "storage"}, testModules...),
 		imports: []string{"internal/model", "internal/clock", "internal/guard", "internal/invariant", "internal/logging"},
@@ -142,7 +143,7 @@ var layout = map[string]struct {
 	}},
 	"internal/backend": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/topology", "internal/errtext", "internal/chans", "internal/payload", "internal/clock",
-		"internal/route",
+		"internal/route", "internal/jobhealth",
 		"internal/outbound",
 	}},
 	// These two forward to the packages that the released versions of replicate know under their former paths.
@@ -238,7 +239,7 @@ var layout = map[string]struct {
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
 		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
-		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser", "internal/suspect",
+		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser", "internal/suspect", "internal/jobhealth",
 	}},
 	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
@@ -312,7 +313,7 @@ var layout = map[string]struct {
 	}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
-		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "*",
+		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth", "*",
 	}},
 }
 

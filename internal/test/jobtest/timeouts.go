@@ -32,7 +32,7 @@ func timeoutSurvivesReplay(c *callers) {
 		}
 		return dead != nil
 	})
-	require.Equal(c, context.DeadlineExceeded.Error(), dead.Deaths[0].Note)
+	require.Equal(c, "context deadline exceeded (exceeded Message.Timeout of 1ms)", dead.Deaths[0].Note)
 	require.Nil(c, dead.Headers)
 	edit := func(m *bourse.Message) error { m.Headers = map[string]any{"a": "b"}; return nil }
 	require.NoError(c, b.Edit(c.ctx, dead.Locator, edit))

@@ -43,7 +43,7 @@ func TestRetriesOfAQueue(t *testing.T) {
 
 func TestRetriesOfAJob(t *testing.T) {
 	withService(t, func(ctx context.Context, t *testing.T, s *service) {
-		s.serve(reportLastError(jobsThen(0, io.EOF)))
+		s.serve(reporting.Wrap(jobsThen(0, io.EOF)))
 		id := must(quickWelcome.Enqueue(ctx, s.b, ann))
 		require.Equal(t, "0s welcome to=ann; 5s welcome to=ann; 10s welcome to=ann; 10s giving up kind=welcome id="+id+" err=EOF",
 			s.logAfter(day))

@@ -1,0 +1,58 @@
+package bourse
+
+import (
+	"log/slog"
+	"strings"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+// newJobHealth returns the monitor for the problems that the handlers and publishers of a broker meet.
+func newJobHealth(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) (m *jobhealth.Monitor) {
+	env := jobhealth.Env{Clock: keeper, Log: log}
+	env.Settings = func() func(string) (model.QueueDef, bool) { return backend.LatestTopology(on, log).Named }
+	if client, ok := on.(backend.ProblemReporter); ok {
+		env.Report = func() { client.ReportProblems(m.Shared) }
+	}
+	m = jobhealth.New(env)
+	return m
+}
+
+// job describes d for the monitor.
+func (d *Delivery) job() jobhealth.Job {
+	return jobhealth.Job{Queue: d.Queue, Kind: d.plain().Kind(), ID: d.ID, Attempt: d.Failures + 1, Round: max(d.Deliveries-d.Failures, 1)}
+}
+
+// mayHaveOptions is the test that every publish pays for. It is false for nearly all messages without an option that needs a setting.
+func (m *Message) mayHaveOptions() bool { return m.Priority != 0 || len(m.ID) == uniqueIDBytes }
+
+// noteOptions tells the monitor about the options of a message that is published, if that is a job for one queue.
+func (b *Broker) noteOptions(m *Message) {
+	if m.mayHaveOptions() && m.Headers[KindHeader] != nil {
+		b.noteOptionsOfJob(m.RoutingKey, m)
+	}
+}
+
+func (b *Broker) noteOptionsOfAll(ms []Message) {
+	for i := range ms {
+		b.noteOptions(&ms[i])
+	}
+}
+
+// noteOptionsOfJob is noteOptions for a message that is enqueued, and so needs no kind to be a job. A message with another address is being
+// forwarded, so its options were meant for another queue. One with Properties is from AMQP, where an ignored priority is common.
+func (b *Broker) noteOptionsOfJob(queue string, m *Message) {
+	if !m.mayHaveOptions() || m.Exchange != "" || m.RoutingKey != "" && m.RoutingKey != queue || len(m.Properties) > 0 {
+		return
+	}
+	kind, _ := m.Headers[KindHeader].(string)
+	if m.Priority != 0 {
+		b.health.Published(queue, kind, jobhealth.Priority)
+	}
+	if kind != "" && len(m.ID) == uniqueIDBytes && strings.HasPrefix(m.ID, uniquePrefix) {
+		b.health.Published(queue, kind, jobhealth.Unique)
+	}
+}
