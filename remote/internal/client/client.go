@@ -64,6 +64,7 @@ type Client struct {
 	topology     topologyCache
 	schedules    scheduleNames
 	shares       callShares
+	problems     problemReports
 	leaseClock   leaseClock
 	carrier      carrier
 	busy         atomic.Int64  // busy consumers, including the unsettled deliveries of Get; see idle.go

@@ -27,6 +27,7 @@
 //   - publish.go: publishes and their stamps
 //   - calls.go, stats.go: declarations, queries and maintenance; statistics, with and without a context
 //   - groupstats.go, groupcontrol.go: the statistics of message groups; their pauses and limits
+//   - jobproblems.go: telling the server about the job problems of this process
 //   - awaitqueue.go: waiting for a queue to be declared
 //   - declare.go: leaving out the settings of JobQueue that a server lacks
 //   - topology.go: the cached copy of the server's topology

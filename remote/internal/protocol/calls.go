@@ -44,6 +44,9 @@ var (
 
 	ReleaseSchedules = newCall[Schedules, None]("releaseSchedules")
 
+	// ReportProblems replaces the job problems that the server lists for this session.
+	ReportProblems = newCall[Problems, None]("reportProblems")
+
 	// RenewToken replaces the token of the session by another with the same name. A server with this call knows tokens that expire, and
 	// names the call in Welcome.Features even when it refuses a client.
 	RenewToken = newCall[Renewing, TokenState]("renewToken")
@@ -247,6 +250,9 @@ type (
 		Leave    bool // see backend.Leased.Leave; only for a consumer with Attaching.Lease
 	}
 )
+
+// Problems is the argument of ReportProblems.
+type Problems struct{ Problems []model.JobProblem }
 
 // Awaiting is the argument of AwaitQueue.
 type Awaiting struct {

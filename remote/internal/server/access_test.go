@@ -299,6 +299,8 @@ func permissionCases() []permissionCase {
 		needs(protocol.Consumers, q),
 		needs(protocol.Locate, q),
 		needs(protocol.AwaitRoom, none),
+		needs(protocol.ReportProblems, protocol.Problems{Problems: []model.JobProblem{{Reason: model.ProblemJobsFailing, Queue: "q"}}},
+			Access{Action: Consume, Queue: "q"}),
 		needs(protocol.AwaitQueue, protocol.Awaiting{Queue: "q"}, Access{Action: Consume, Queue: "q"}),
 
 		ofConsumer(protocol.Seen, protocol.Seeing{Consumer: 1}),

@@ -24,6 +24,7 @@
 //   - queuecalls.go: calls on queues and messages, and administration
 //   - groupstats.go: the statistics of message groups, and who sees their IDs
 //   - groupcontrol.go: the pauses and limits of message groups
+//   - jobproblems.go: the job problems that clients report
 //   - awaitqueue.go: waiting for a queue to be declared
 //   - largeresults.go: limiting the calls with large results
 //   - jobs.go: waiting for a job, its progress, and finished jobs

@@ -83,6 +83,7 @@ func init() {
 		for i := range stats.Queues {
 			c.hideGroupIDs(ctx, &stats.Queues[i])
 		}
+		stats.JobProblems = c.jobHealth.AddTo(stats.JobProblems)
 		c.hideProblemDetails(ctx, stats.JobProblems)
 		if c.may(Access{Action: Administer}) != nil {
 			stats.Clients = nil

@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/remote/internal/auth"
 )
 
@@ -37,14 +38,15 @@ type Config struct {
 type Server struct {
 	// The fields before mu do not change after New.
 	Config
-	backend backend.Backend
-	clock   *clock.Keeper
-	log     *slog.Logger
-	guard   guard.Guard
-	ctx     context.Context // ends when Shutdown begins
-	cancel  context.CancelFunc
-	undo    []func()
-	done    chan struct{} // closed when all goroutines have ended
+	backend   backend.Backend
+	jobHealth *jobhealth.Monitor
+	clock     *clock.Keeper
+	log       *slog.Logger
+	guard     guard.Guard
+	ctx       context.Context // ends when Shutdown begins
+	cancel    context.CancelFunc
+	undo      []func()
+	done      chan struct{} // closed when all goroutines have ended
 
 	goroutines   sync.WaitGroup // added to under mu before Shutdown, or by a goroutine that it counts
 	handshakes   *accept.Handshakes
@@ -61,7 +63,7 @@ type Server struct {
 // New returns a server for a broker. The broker shuts it down before it closes.
 func New(of backend.Parts, cfg Config) (*Server, error) {
 	s := &Server{
-		Config: cfg, backend: of.Backend, clock: of.Clock, log: of.Log, guard: guard.Guard{Log: of.Log},
+		Config: cfg, backend: of.Backend, clock: of.Clock, log: of.Log, guard: guard.Guard{Log: of.Log}, jobHealth: of.JobHealth,
 		done: make(chan struct{}), exclusive: make(chan struct{}, 1), sessions: map[string]*session{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -79,7 +81,7 @@ func New(of backend.Parts, cfg Config) (*Server, error) {
 		s.cancel()
 		return nil, engine.ErrClosed
 	}
-	s.undo = []func(){remove, of.Backend.Servers().Add(s)}
+	s.undo = []func(){remove, of.Backend.Servers().Add(s), of.JobHealth.AddSource(jobhealth.Source{List: s.reportedProblems})}
 	return s, nil
 }
 

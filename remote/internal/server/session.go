@@ -45,6 +45,7 @@ type session struct {
 	publisher            publisher
 	token                sessionToken
 	awaited              backend.Awaited
+	problems             atomic.Pointer[problemReport]
 	leases               leases
 	suspects             suspect.Gate
 	known                model.Known // the queue settings that the client knows
