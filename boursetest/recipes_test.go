@@ -237,7 +237,9 @@ func TestRecipeReconcile(t *testing.T) {
 func TestRecipeShards(t *testing.T) {
 	b, body, send := recipeBroker{boursetest.New(t)}, []byte("first"), acks
 	recipe(t, func() (err error) {
-		if err := b.Declare(ctx, bourse.Queue{Name: "orders", Shards: 8}); err != nil {
+		orders := bourse.JobQueue("orders")
+		orders.Shards = 8
+		if err := b.Declare(ctx, orders); err != nil {
 			return err
 		}
 		if _, err := b.Enqueue(ctx, "orders", bourse.Message{GroupID: "customer-42", Body: body}); err != nil {
