@@ -5,6 +5,7 @@ import (
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
@@ -177,6 +178,8 @@ func (n *Node) wireHealth() {
 		Transfer: n.transfers.Report,
 		Changes:  func() map[uint64]string { return n.coordinator.InProgress() },
 		Announce: n.announce,
+
+		SharesJobProblems: func() bool { return len(n.features.Lacking(engine.FeatureTaggedState)) == 0 },
 	})
 }
 

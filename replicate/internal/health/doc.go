@@ -11,5 +11,6 @@
 //   - memberstates.go: the state of each member at one moment
 //   - problems.go: raising and clearing unreachable, no_majority and at_risk, and the problems that others report
 //   - definitions.go: comparing the definitions files of the members
+//   - jobproblems.go: exchanging the job problems of the brokers
 //   - readiness.go: the report for Stats and Health
 package health

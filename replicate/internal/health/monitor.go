@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -21,7 +22,8 @@ type Monitor struct {
 	env      Env
 	progress progress
 
-	definitions atomic.Pointer[string] // see SetDefinitions
+	definitions atomic.Pointer[string]            // see SetDefinitions
+	jobs        atomic.Pointer[jobhealth.Monitor] // see ShareJobProblems
 }
 
 // Env is what a Monitor needs from its node.
@@ -53,6 +55,9 @@ type Env struct {
 	Space    func() peers.SpaceReport    // likewise
 	Transfer func() peers.TransferReport // likewise; may be nil
 	Changes  func() map[uint64]string    // see peers.ProgressReport.Changes
+
+	// SharesJobProblems reports whether all members know peers.ProgressReport.Jobs.
+	SharesJobProblems func() bool
 
 	// Announce sends a hello to all members now.
 	Announce func()
@@ -91,6 +96,7 @@ func (h *Monitor) ProgressReport() peers.ProgressReport {
 	r := h.ownProgress(time.Now())
 	r.Definitions = h.ownDefinitions()
 	r.Problems = toReport(h.env.Problems.All())
+	r.Jobs = h.ownJobProblems(r.Problems)
 	return r
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/problems"
@@ -101,6 +102,8 @@ type ProgressReport struct {
 	Problems []ReportedProblem `json:",omitempty"`
 
 	Definitions string `json:",omitempty"` // see Node.SetDefinitions
+
+	Jobs []model.JobProblem `json:",omitempty"` // of its broker and the clients of that; from engine.FeatureTaggedState on
 }
 
 // ReportedProblem is a problem in a hello.
