@@ -47,7 +47,7 @@ func TestLastError(t *testing.T) {
 
 	require.NoError(t, b.Close())
 	b = open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock})
-	shows(strings.Repeat("ü", 127))
+	shows(strings.Repeat("ü", 42) + " ... " + strings.Repeat("ü", 83))
 	take()
 	advance(t, b, clock, time.Minute)
 	shows("the ack deadline passed")
