@@ -51,10 +51,10 @@ func (l *logbook) with(text string) (found []string) {
 	return found
 }
 
-// problems returns the job problems with a reason.
+// problems returns the problems of the kind mail that have a reason. Those of a whole queue come from its statistics.
 func problems(t *testing.T, b *bourse.Broker, reason string) (found []bourse.JobProblem) {
 	for _, p := range inspect.Stats(t, b).JobProblems {
-		if p.Reason == reason {
+		if p.Reason == reason && p.Kind == mail.Name {
 			found = append(found, p)
 		}
 	}
@@ -183,6 +183,7 @@ func TestHandlerIsStuckHoweverItsContextEnds(t *testing.T) {
 	} {
 		bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
 			released := make(chan struct{})
+			defer synctest.Wait() // so that Shutdown finds no handler
 			defer close(released)
 			working, stop := context.WithCancel(ctx)
 			defer stop()
@@ -403,7 +404,7 @@ func TestIgnoredOptionsAreLoggedAndListed(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, b.Publish(ctx, fromAMQP))
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 1}))
-		require.Empty(t, problems(t, b, "option_ignored"), "those are no jobs from Go")
+		require.Empty(t, inspect.Stats(t, b).JobProblems, "those are no jobs from Go")
 
 		_, err = urgent.Enqueue(ctx, b, "a")
 		require.NoError(t, err)
