@@ -18,7 +18,7 @@ var jobProblemTexts = map[string]struct {
 }{
 	model.ProblemJobsFailing: {
 		problemJobsFailing, "Most jobs fail in queue %q",
-		"Fix the cause of the error. Then promote the retrying jobs, unless their backoff may run its course",
+		"Fix the cause of the error. Then promote the retrying jobs, or wait for their backoff",
 	},
 	model.ProblemUnknownKind: {
 		problemUnknownKind, "No worker has a handler for some jobs in queue %q", "Deploy a handler for their kind, or cancel them",

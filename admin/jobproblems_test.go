@@ -3,6 +3,7 @@ package admin_test
 import (
 	"encoding/json"
 	"net/url"
+	"strings"
 	"testing"
 	"time"
 
@@ -93,4 +94,14 @@ func TestErrorsThatDifferInNumbersAreOneCause(t *testing.T) {
 		"deaths.1.note": "no user id=*", "deaths.1.count": 2, "deaths.2.note": "no invoice 7", "deaths.3": null}`)
 	f.ok("GET /queues/bourse.parked/summary?note="+url.QueryEscape(notes[0])).has(t, `{"matched": 1}`)
 	f.ok("POST /queues/bourse.parked/replay?note="+url.QueryEscape(cause)).has(t, `{"done": 3}`)
+}
+
+func TestErrorsThatWereCutAreOneCause(t *testing.T) {
+	f := newFixture(t, bourse.Queue{Name: "q"})
+	f.sendMany("q", 2, bourse.Message{})
+	for _, id := range []string{"7", "123456"} {
+		long := "send mail " + id + ": " + strings.Repeat("try the next relay: ", 30) + "user " + id + ": the mailbox is full"
+		f.kill("q", 1, long[:120]+"..."+long[len(long)-132:])
+	}
+	f.ok("GET /queues/bourse.parked/summary").has(t, `{"deaths.0.count": 2}`)
 }

@@ -20,7 +20,7 @@ func TestFromAnEmptyBroker(t *testing.T) {
 	p.see(".empty", "Declare your first queue", "b.Declare(")
 	p.picture("empty")
 	for section, teaches := range map[string]string{
-		"Queues": "bourse.Queue{", "Exchanges": "bourse.Exchange{", "Schedules": "bourse.Schedule{", "Cluster": "replicate.Start(",
+		"Queues": "bourse.JobQueue(", "Exchanges": "bourse.Exchange{", "Schedules": "bourse.Schedule{", "Cluster": "replicate.Start(",
 	} {
 		p.click("#sections", section)
 		p.see(".empty", teaches)
