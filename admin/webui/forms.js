@@ -24,9 +24,9 @@ export function askToPublish({ queue, exchange }) {
     confirm: "Publish",
     fields: [
       ...(queue ? [] : [{ name: "routing_key", label: "Routing key" }]),
-      { name: "kind", label: "Kind", placeholder: "None", hint: "Kind.Name, by which a Mux finds the handler. The body is then JSON." },
       { name: "body", label: "Body", lines: 6, hint: "Sent as UTF-8, with LF as the line break." },
       headersField,
+      { name: "kind", label: "Kind", placeholder: "None", hint: "A Mux finds the handler by this name. The body has the arguments." },
       { name: "message_id", label: "Message ID", placeholder: "Generated", half: true },
       numberField("max_retries", "Retries", "As in the queue"),
       durationField("delay_ms", "Delay", "None"),
