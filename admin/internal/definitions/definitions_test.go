@@ -322,7 +322,7 @@ func TestDefinitionsExported(t *testing.T) {
 		"queue same MaxMessages, MaxBytes", "binding match -> passing", "queue wide Status", "queue wide Shards",
 		"queue other Concurrency", "queue other GroupRate", "queue other BackoffFreesGroup", "queue other Replicas",
 		"queue passing Transient", "queue passing AckDeadline", "queue cancelled Note", "exchange flagged Note",
-		"binding flagged -> same Note", "queue strict DeadLetterRefused", "queue other GroupMaxMessages",
+		"binding flagged -> same Note", "queue strict DeadLetterRefused", "queue other GroupMaxMessages", "queue other MaxCrashes",
 	}, omitted(t, omissions))
 	b := declaredBroker(t)
 	d, err := definitions.Import(t.Context(), b, bytes.NewReader(asRabbitReads(t, file.Bytes())), definitions.Options{AMQP: true})

@@ -20,7 +20,7 @@ func EveryFeature() []bourse.Declaration {
 			DeadLetter: bourse.DeadLetter{RoutingKey: "same"}},
 		bourse.Queue{Name: "other", Priorities: 4, Fairness: bourse.Fairness{LowerOneIn: 5}, BumpOnRedelivery: true, MaxMessages: 5,
 			Overflow: bourse.Block, Retry: bourse.DefaultBackoff, TTL: time.Microsecond, GroupConcurrency: 2, AtomicSet: "set",
-			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true, Replicas: 5, GroupMaxMessages: 4,
+			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true, Replicas: 5, GroupMaxMessages: 4, MaxCrashes: 3,
 			Rate: bourse.Rate{Deliveries: 1}, Dedup: bourse.Dedup{UntilDone: true}, Inbox: bourse.InboxMemory{Window: time.Hour}},
 		bourse.Queue{Name: "passing", Transient: true, AutoDelete: true, MaxRetries: bourse.NoLimit, AckDeadline: time.Minute,
 			DeadLetter: bourse.DeadLetter{Discard: true}},
