@@ -13,7 +13,8 @@ import (
 
 // A long suspect must not keep the others waiting for ever, and a thousand sound jobs that two crashes have hit must not run one by one.
 // So a suspect has its process to itself for a limited time, which grows tenfold with each crash. After a few crashes that time outlasts
-// the job, whether it ends well or ends the process.
+// the job, whether it ends well or ends the process. Of two suspects the one with fewer crashes decides, or an endless job that many
+// deploys have killed would stop other queues for a day.
 const (
 	firstHold = 100 * time.Millisecond
 	maxHold   = 24 * time.Hour
@@ -51,35 +52,70 @@ type Gate struct {
 
 type run struct {
 	delivery Delivery
-	until    model.Instant // no other suspect starts before then
+	crashes  uint8
+	since    model.Instant
+	shared   bool // its queue knows that it is not alone
 }
 
-// Enter admits d, which has had that many crashes, and reports whether it is the only suspect that runs. If wait is positive, d was
-// refused: the caller tries again after that time at the latest, or at its Wake.
-func (g *Gate) Enter(d Delivery, crashes uint8, now model.Instant) (alone bool, wait time.Duration) {
+// Admission is the answer of a Gate.
+type Admission struct {
+	// Wait is positive if the delivery was refused. The caller tries again after that time at the latest, or at its Wake.
+	Wait time.Duration
+	// Alone says that a crash is the fault of this suspect. If AloneFor is positive, the caller must call Share after that time.
+	Alone    bool
+	AloneFor time.Duration
+}
+
+// An endless job is a suspect after any two crashes, and would keep every other suspect from ever being alone. So a suspect that joins
+// only such veterans is alone for a short time, in which they are unlikely to cause a crash. It must come long after their hold, since
+// the end of a hold is no random moment.
+const (
+	veteranHolds = 10  // how many holds a veteran has outlasted
+	veteranShare = 100 // the time of the youngest veteran, divided by the time for which the newcomer is alone
+)
+
+// Enter admits or refuses d, which has had that many crashes.
+func (g *Gate) Enter(d Delivery, crashes uint8, now model.Instant) Admission {
 	g.dropEnded()
-	var joined Delivery
+	a, joined := g.enter(d, crashes, now)
+	for _, other := range joined {
+		other.Share()
+	}
+	return a
+}
+
+func (g *Gate) enter(d Delivery, crashes uint8, now model.Instant) (_ Admission, joined []Delivery) {
 	g.mu.Lock()
-	for _, r := range g.running {
-		wait = max(wait, time.Duration(r.until-now))
-	}
+	defer g.mu.Unlock()
 	g.waiting = slices.DeleteFunc(g.waiting, func(other Delivery) bool { return other == d })
-	if wait > 0 {
+	a := g.admissionLocked(crashes, now)
+	if a.Wait > 0 {
 		g.waiting = append(g.waiting, d)
-		g.mu.Unlock()
-		return false, wait
+		return a, nil
 	}
-	if len(g.running) == 1 { // of several, none is alone
-		joined = g.running[0].delivery
+	for i := range g.running {
+		if r := &g.running[i]; !r.shared {
+			r.shared = true
+			joined = append(joined, r.delivery)
+		}
 	}
-	alone = len(g.running) == 0
-	g.running = append(g.running, run{delivery: d, until: now + model.Instant(holdFor(crashes))})
+	g.running = append(g.running, run{delivery: d, crashes: crashes, since: now, shared: !a.Alone})
 	g.inUse.Store(true)
-	g.mu.Unlock()
-	if joined != nil {
-		joined.Share()
+	return a, joined
+}
+
+func (g *Gate) admissionLocked(crashes uint8, now model.Instant) Admission {
+	a := Admission{Alone: true}
+	for _, r := range g.running { // from the oldest
+		hold, ran := holdFor(min(crashes, r.crashes)), time.Duration(now-r.since)
+		a.Wait = max(a.Wait, hold-ran)
+		a.Alone = a.Alone && ran >= veteranHolds*hold
+		a.AloneFor = ran / veteranShare
 	}
-	return alone, 0
+	if !a.Alone {
+		return Admission{Wait: a.Wait}
+	}
+	return a
 }
 
 // dropEnded forgets the deliveries that have ended without a call of Leave, as with their consumer.

@@ -20,33 +20,36 @@ func (d *delivery) Wake()      { d.woken = true }
 func TestASuspectWaitsForTheOneThatRuns(t *testing.T) {
 	var g Gate
 	first, second := new(delivery), new(delivery)
-	alone, wait := g.Enter(first, 4, 0)
-	require.True(t, alone)
-	require.Zero(t, wait)
-	_, wait = g.Enter(second, 2, model.Instant(time.Second))
-	require.Equal(t, 9*time.Second, wait)
+	require.Equal(t, Admission{Alone: true}, g.Enter(first, 4, 0))
+	require.Equal(t, Admission{Wait: 9 * time.Second}, g.Enter(second, 5, model.Instant(time.Second)))
 
 	g.Leave(func(d Delivery) bool { return d == first })
 	require.True(t, second.woken)
 	require.False(t, g.InUse())
-	alone, _ = g.Enter(second, 2, model.Instant(time.Second))
-	require.True(t, alone)
+	require.Equal(t, Admission{Alone: true}, g.Enter(second, 5, model.Instant(time.Second)))
 	require.False(t, first.shared)
 }
 
 func TestALongSuspectIsJoined(t *testing.T) {
 	var g Gate
-	long, other := new(delivery), new(delivery)
+	long := new(delivery)
 	g.Enter(long, model.MaxMaxCrashes, 0)
-	alone, wait := g.Enter(other, 2, model.Instant(24*time.Hour))
-	require.False(t, alone)
-	require.Zero(t, wait)
+	require.Equal(t, Admission{Wait: 24 * time.Hour}, g.Enter(new(delivery), model.MaxMaxCrashes, 0))
+	require.False(t, long.shared)
+	require.Equal(t, Admission{}, g.Enter(new(delivery), 2, model.Instant(100*time.Millisecond)))
 	require.True(t, long.shared)
+}
+
+func TestASuspectIsAloneBesideAVeteranForAWhile(t *testing.T) {
+	var g Gate
+	veteran := new(delivery)
+	g.Enter(veteran, 5, 0)
+	require.Equal(t, Admission{Alone: true, AloneFor: 3 * time.Minute}, g.Enter(new(delivery), 5, model.Instant(5*time.Hour)))
+	require.True(t, veteran.shared)
 }
 
 func TestADeliveryThatHasEndedHoldsUpNobody(t *testing.T) {
 	var g Gate
 	g.Enter(&delivery{over: true}, 9, 0)
-	alone, _ := g.Enter(new(delivery), 2, 0)
-	require.True(t, alone)
+	require.Equal(t, Admission{Alone: true}, g.Enter(new(delivery), 9, 0))
 }

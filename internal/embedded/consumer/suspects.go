@@ -34,8 +34,9 @@ func (d suspectDelivery) Over() bool {
 }
 
 func (d suspectDelivery) Share() {
-	// An error means that the log is closed, and the delivery has ended.
-	_ = d.consumer.log.PostAs(commandlog.LikeAnAck, d.command(machine.StartShared))
+	if !d.Over() {
+		_ = d.consumer.log.PostAs(commandlog.LikeAnAck, d.command(machine.StartShared)) // after an error the delivery ends with its log
+	}
 }
 
 func (d suspectDelivery) Wake() { d.consumer.wake() }
@@ -93,15 +94,17 @@ func (c *Consumer) endAttempt(retry time.Duration, refused bool) {
 
 // startSuspect makes one attempt. It returns when the next one is due, and whether the gate has refused d.
 func (c *Consumer) startSuspect(d suspectDelivery, crashes uint8, mayPostpone bool) (retry time.Duration, refused bool) {
-	alone, wait := c.gate.Enter(d, crashes, c.env.Clock.Own())
+	admitted := c.gate.Enter(d, crashes, c.env.Clock.Own())
 	switch {
-	case wait > suspectRetry && mayPostpone:
+	case admitted.Wait > suspectRetry && mayPostpone:
 		return c.postpone(d), false
-	case wait > 0:
-		return min(wait, suspectRetry), true
+	case admitted.Wait > 0:
+		return min(admitted.Wait, suspectRetry), true
+	case admitted.AloneFor > 0:
+		c.env.Clock.AfterFunc(admitted.AloneFor, d.Share)
 	}
 	action := machine.StartShared
-	if alone {
+	if admitted.Alone {
 		action = machine.StartAlone
 	}
 	answer, err := c.log.Call(c.session(), commandlog.LikeAnAck, d.command(action))

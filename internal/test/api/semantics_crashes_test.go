@@ -170,6 +170,19 @@ func TestLongJobsOfAnotherQueueOutliveTheOneThatEndsTheProcess(t *testing.T) {
 	}
 }
 
+func TestAJobOfADayOutlivesTheOneThatEndsTheProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := supervise(t, func(b *bourse.Broker) {
+			require.NoError(t, b.Declare(ctx, bourse.JobQueue("a"), bourse.Queue{Name: "b"}))
+			enqueueJobs(t, b, "a", "5s", "", 0)
+			enqueueJobs(t, b, "b", "", "20h", 1)
+		})
+		p.run(21*time.Hour, p.work(bourse.WorkOptions{Timeout: 21 * time.Hour}, "a", "b"))
+		require.Len(t, p.crashes, 6)
+		p.requireOnlyDead("5s")
+	})
+}
+
 func TestKillsThatAreNobodysFaultParkNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := supervise(t, func(b *bourse.Broker) {
