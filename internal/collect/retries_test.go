@@ -181,8 +181,8 @@ func TestPoisonThatKillsTheProcess(t *testing.T) {
 				require.NoError(t, b.Close())
 				<-w.Done()
 				elapse(time.Second)
-			case <-time.After(time.Minute):
-				require.Equal(t, bourse.DefaultRetries+1, crashes)
+			case <-time.After(13 * time.Hour): // longer than the wait of a suspect
+				require.Equal(t, bourse.JobQueue("q").MaxCrashes, crashes)
 				requireOnlyPoisonIsDead(t, b)
 				require.NoError(t, b.Shutdown(ctx))
 				return

@@ -83,15 +83,15 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		if pause < 0 {
 			pause = q.retryBackoff(&e)
 		}
-		q.noteFailure(holder)
+		q.noteFailure(holder, &e)
 		if pause == 0 {
-			q.restIfBroken(holder, &e)
+			pause = q.waitForPeer(holder, &e)
 		}
 		q.trackFailure(&e, c.Note)
 		q.noteError(&e, c.Note)
 		out = q.fail(e, pause, c.Note, out)
 	case model.SettleReject:
-		q.noteFailure(holder)
+		q.noteFailure(holder, &e)
 		q.trackFailure(&e, c.Note)
 		q.noteError(&e, c.Note)
 		e.Failures++
@@ -109,7 +109,7 @@ func (q *Queue) release(s model.SlotID, c *model.Settle) {
 	heldBack := q.heldBackCrashes(q.ledger.slots[s]) > 0
 	e := q.endUnsettled(s)
 	q.consumers.fix(holder)
-	if c.Pause != model.NotStarted && !heldBack {
+	if c.Pause != model.NotStarted && c.Note != model.Unsent && !heldBack { // a handler has had it
 		q.forgetCrashes(&e)
 		q.trackReturn(&e)
 	}

@@ -41,6 +41,9 @@ func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
 	}
 	c.lastServed = q.consumers.deliveries
 	q.consumers.fix(c)
+	if c.failures.rests > 0 {
+		q.rest(c)
+	}
 	return q.appendDelivery(s, out)
 }
 

@@ -12,25 +12,36 @@ import (
 )
 
 // A consumer that fails every delivery at once always has the fewest unacked messages. Left alone, it would get each retry too, and use up
-// the retries of sound messages within a moment. So a failing consumer ranks behind the others, and rests if they have no room. AMQP
-// consumers are served in turn instead, as in RabbitMQ. With a single consumer nothing changes.
+// the retries of sound messages within a moment. So a failing consumer ranks behind the others. If they have no room, the queue cannot tell
+// at first whether the consumer or the message is at fault. It lets the message wait, and the consumer only once that has failed many
+// different ones. AMQP consumers are served in turn instead, as in RabbitMQ. With a single consumer nothing changes.
 
 // Logs depend on these values.
 const (
-	// brokenStreak is the number of failures in a row from which a consumer loses its priority, and may have to rest.
+	// brokenStreak is the number of failures in a row from which a consumer loses its priority, and its retries wait for other consumers.
 	brokenStreak = 3
-	// firstPenalty is how long a consumer ranks behind others after one failure, and the length of its first rest. Both double with each
-	// further failure.
+	// brokenJobs is the number of different messages that a consumer must fail in a row before it rests after each delivery.
+	brokenJobs = 10
+	// firstPenalty is the first value of each wait in this file. They all double from there.
 	firstPenalty = 100 * time.Millisecond
-	maxPenalty   = 10 * time.Second
-	// maxRest lets the default retries of a message last for over a minute. A longer rest would let a poison message idle a sound consumer.
+	// maxPenalty limits the time after a failure in which new messages prefer other consumers.
+	maxPenalty = 10 * time.Second
+	// maxRest limits the rest of a consumer, and the wait of a retry. The default retries then last for over a minute.
 	maxRest = 5 * time.Second
+	// comparisonLasts ends the rests if no consumer succeeds, so that one long job elsewhere does not slow a run of bad messages for ever.
+	comparisonLasts = model.Instant(2 * time.Minute)
 )
 
 // consumerFailures describes the deliveries of a consumer that have failed since its last success. It is the zero value if there are none.
 type consumerFailures struct {
-	streak    uint32
-	at        model.Instant // of the latest
+	streak uint32
+	jobs   uint32        // those that were the first failure of their message, up to brokenJobs
+	at     model.Instant // of the latest
+
+	acked      uint64        // Counters.Acked at that time
+	comparedAt model.Instant // of the first failure, or of the latest one before which another consumer had succeeded
+
+	rests     uint32        // how often it has rested; 0: it is not regarded as broken
 	restUntil model.Instant // the consumer gets no message before then; 0: it does not rest
 }
 
@@ -55,25 +66,54 @@ func (r *consumerSet) forgetFailures(c *consumer) {
 	}
 }
 
-// noteFailure counts a failed delivery of c.
-func (q *Queue) noteFailure(c *consumer) {
+// noteFailure counts the failed delivery of e to c, before e.Failures does.
+func (q *Queue) noteFailure(c *consumer, e *Entry) {
 	if q.rules < RulesTaggedState || c.pull || c.orphaned() {
 		return
 	}
-	c.failures.streak = min(c.failures.streak, math.MaxUint32-1) + 1
-	c.failures.at = q.now
+	f := &c.failures
+	if f.streak == 0 || f.acked != q.Count.Acked {
+		f.acked = q.Count.Acked
+		f.comparedAt = q.now
+	}
+	f.streak = min(f.streak, math.MaxUint32-1) + 1
+	f.at = q.now
+	if e.Failures == 0 {
+		f.jobs = min(f.jobs+1, brokenJobs)
+	}
+	switch {
+	case f.jobs < brokenJobs || q.now-f.comparedAt >= comparisonLasts || !q.hasSoundPeer(c):
+		f.rests = 0
+	case f.rests == 0:
+		q.rest(c)
+	}
 }
 
-// restIfBroken lets c rest after it has nacked e without a backoff, if it keeps failing e while a sound consumer is at work. That consumer
-// would have got the retry if it had had room, so e waits for it.
-func (q *Queue) restIfBroken(c *consumer, e *Entry) {
-	times := min(c.failures.streak, e.Failures+1)
-	if times < brokenStreak || c.id.OfAMQP() || !slices.ContainsFunc(q.consumers.all, (*consumer).worksSoundly) {
-		return
-	}
-	c.failures.restUntil = q.now + doubled(times-brokenStreak, maxRest)
+// rest keeps messages from c for a while.
+func (q *Queue) rest(c *consumer) {
+	f := &c.failures
+	f.restUntil = q.now + doubled(f.rests, maxRest)
+	f.rests = min(f.rests, math.MaxUint32-1) + 1
 	q.consumers.fix(c)
 	q.consumers.findFirstRestEnd()
+}
+
+// waitForPeer returns how long e waits, which c has just nacked without a backoff. A sound consumer would have got the retry if it had had
+// room.
+func (q *Queue) waitForPeer(c *consumer, e *Entry) time.Duration {
+	times := min(c.failures.streak, e.Failures+1)
+	if times < brokenStreak || !q.hasSoundPeer(c) {
+		return 0
+	}
+	if slices.ContainsFunc(q.consumers.eligible, func(other *consumer) bool { return other.failures.streak == 0 && !other.busy() }) {
+		return 0
+	}
+	return time.Duration(doubled(times-brokenStreak, maxRest))
+}
+
+// hasSoundPeer reports whether another consumer could do what c fails to.
+func (q *Queue) hasSoundPeer(c *consumer) bool {
+	return !c.id.OfAMQP() && slices.ContainsFunc(q.consumers.all, (*consumer).worksSoundly)
 }
 
 func (c *consumer) worksSoundly() bool {
@@ -127,13 +167,16 @@ func (q *Queue) hasFailingConsumers() bool {
 }
 
 // viewFailingConsumers returns the section of a snapshot that has the streak of each consumer, in the order of attachment. A streak that
-// is not 0 is followed by its two times.
+// is not 0 is followed by the other fields.
 func (q *Queue) viewFailingConsumers() func(*sectionWriter) {
 	var b []byte
 	for _, c := range q.consumers.all {
-		b = wire.AppendUvarint(b, uint64(c.failures.streak))
-		if c.failures.streak > 0 {
-			b = wire.AppendVarint(wire.AppendVarint(b, int64(c.failures.at)), int64(c.failures.restUntil))
+		f := &c.failures
+		b = wire.AppendUvarint(b, uint64(f.streak))
+		if f.streak > 0 {
+			b = wire.AppendVarint(wire.AppendUvarint(b, uint64(f.jobs)), int64(f.at))
+			b = wire.AppendVarint(wire.AppendUvarint(b, f.acked), int64(f.comparedAt))
+			b = wire.AppendVarint(wire.AppendUvarint(b, uint64(f.rests)), int64(f.restUntil))
 		}
 	}
 	return func(w *sectionWriter) { *w.buf = append(*w.buf, b...) }
@@ -141,10 +184,12 @@ func (q *Queue) viewFailingConsumers() func(*sectionWriter) {
 
 func (*Machine) decodeFailingConsumers(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
 	for _, c := range q.consumers.all {
-		c.failures.streak = model.DecodeUint32(r)
-		if c.failures.streak > 0 {
-			c.failures.at = model.Instant(r.Varint())
-			c.failures.restUntil = model.Instant(r.Varint())
+		if streak := model.DecodeUint32(r); streak > 0 {
+			c.failures = consumerFailures{
+				streak: streak, jobs: model.DecodeUint32(r), at: model.Instant(r.Varint()),
+				acked: r.Uvarint(), comparedAt: model.Instant(r.Varint()),
+				rests: model.DecodeUint32(r), restUntil: model.Instant(r.Varint()),
+			}
 			q.consumers.fix(c)
 		}
 	}

@@ -54,6 +54,46 @@ func TestABrokenWorkerKillsNoMessage(t *testing.T) {
 	require.Positive(t, withBrokenWorker(newSingle(t, model.Settings{}), 0, 50, tenASecond), "old logs replay by the old rules")
 }
 
+func TestABrokenWorkerLeavesALongBacklogAlone(t *testing.T) {
+	s := newContaining(t, model.Settings{MaxRetries: model.NoRetry})
+	s.attach(1, 1)
+	working := s.enqueueMessage(model.Message{})[0]
+	for range 500 {
+		s.enqueue(0)
+	}
+	fail := func(got []Effect) {
+		for len(got) > 0 {
+			got = append(got[1:], s.end(got[0], model.SettleNack, 0)...)
+		}
+	}
+	fail(s.attachID(s.consumer(2), 1))
+	require.EqualValues(t, brokenJobs, s.q.Count.Dead)
+	for range 60 {
+		fail(s.after(maxRest))
+		working = s.end(working, model.SettleAck, 0)[0]
+		s.reload()
+	}
+	require.EqualValues(t, brokenJobs+60, s.q.Count.Dead, "one message in each rest shows whether it has recovered")
+	for range time.Duration(comparisonLasts)/maxRest + 2 {
+		fail(s.after(maxRest))
+	}
+	require.Zero(t, s.q.Stats().Ready, "nobody succeeds any more, so the messages may be at fault")
+}
+
+func TestAPoisonMessageMakesNoConsumerRest(t *testing.T) {
+	s := newContaining(t, model.Settings{})
+	s.attach(1, 1)
+	for range 3 {
+		s.enqueue(0)
+	}
+	got := s.attachID(s.consumer(2), 1)[0]
+	for range brokenStreak {
+		require.EqualValues(t, 2, got.Seq)
+		got = s.end(got, model.SettleNack, 0)[0]
+	}
+	require.EqualValues(t, 3, got.Seq)
+}
+
 func TestARetryAvoidsTheConsumerThatFailedIt(t *testing.T) {
 	s := newContaining(t, model.Settings{})
 	s.attach(1, 10)

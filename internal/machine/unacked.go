@@ -274,7 +274,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		missed.Failures = e.Failures + 1
 		out = append(out, missed)
 		q.consumers.fix(holder)
-		q.noteFailure(holder)
+		q.noteFailure(holder, &e)
 		q.Count.TimedOut++
 		q.trackFailure(&e, model.ErrorDeadline)
 		q.noteError(&e, model.ErrorDeadline)

@@ -47,7 +47,7 @@ func (c collected) Check() error { return c.u.Check() }
 func (c collected) Settled() bool { return c.u.state.Load() != stateOpen }
 
 func (c collected) Release(after time.Duration) error {
-	return c.u.Settle(model.SettleRelease, after, "")
+	return c.u.Settle(model.SettleRelease, after, model.Unsent)
 }
 
 func (c collected) Deadline() (time.Time, bool) { return c.u.ctx.Deadline() }

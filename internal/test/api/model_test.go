@@ -743,6 +743,7 @@ var undrawn = map[string]string{
 	"Queue.ZeroBytes":         "likewise",
 	"Queue.DeadLetterRefused": "likewise",
 	"Queue.QuorumPriorities":  "likewise",
+	"Queue.MaxCrashes":        "semantics_crashes_test.go, and TestContainmentIsDeterministic of internal/machine",
 }
 
 func TestModelDrawsAll(t *testing.T) {
