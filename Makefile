@@ -176,6 +176,9 @@ replicate:        # the tests of the cluster in full size and on disk
 cluster:          ## CLUSTERS runs of the fault harness with fresh seeds, in virtual time; SETUP=name restricts them to one set-up
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestFreshSeeds$$' -timeout 0 -runs $(CLUSTERS) $(if $(SETUP),-setup $(SETUP)) -v
 
+cluster-users:    # the faults of users' own code, each in every set-up of virtual time
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestUsersFaultsInEverySetUp$$' -timeout 0 -runs 1 -v
+
 cluster-durable:  # over DURABLE durable jobs whose signals race their timeouts, under faults, in each of three set-ups
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDurableJobs$$' -timeout 0 -durable $(DURABLE) -v
 

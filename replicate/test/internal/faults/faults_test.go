@@ -103,6 +103,8 @@ func replayFlags(t *testing.T, s spec) string {
 		return fmt.Sprintf("-run '%s' -durable %d -seed %d", t.Name(), *durableJobs, *firstSeed)
 	case "TestScheduler":
 		return fmt.Sprintf("-run '%s' -replacements %d -seed %d", t.Name(), *replacements, *firstSeed)
+	case "TestUsersFaultsInEverySetUp":
+		return fmt.Sprintf("-run %s -runs 1 -processes=%v -setup %s -seed %d", test, s.Real, s.SetUp, s.Seed)
 	case "TestEveryFault":
 		return fmt.Sprintf("-run %s -processes -rounds %d -setup %s -seed %d", test, *rounds, s.SetUp, *firstSeed)
 	}
@@ -170,6 +172,7 @@ func TestFreshSeeds(t *testing.T) {
 	for i := range *runs {
 		s := spec{SetUp: chosen[i%len(chosen)].name, Seed: seed + uint64(i), Faults: *faultCount, Kinds: chosenKinds(t)}
 		s.Tenants = s.Seed%3 != 0
+		s.Users = s.Seed%4 == 0
 		specs = append(specs, s)
 	}
 	perform(t, specs...)

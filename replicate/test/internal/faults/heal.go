@@ -85,7 +85,7 @@ func (r *run) heal() {
 	r.untilEach(r.members, "it is ready", serveLimit, func(s *app.Status) bool { return s.Ready })
 	r.awaitService(r.members, since)
 	r.outcome.SlowestHeal = max(r.outcome.SlowestHeal, time.Since(since))
-	if !r.within(r.limit(serveLimit), func() bool { return r.observer.firstOpen(since) == "" }) {
+	if !r.withinAfterSuspects(r.limit(serveLimit), func() bool { return r.observer.firstOpen(since) == "" }) {
 		r.failf("I1 or I21: %s was confirmed, and has reached no consumer", r.observer.firstOpen(since))
 	}
 	for _, m := range r.members {

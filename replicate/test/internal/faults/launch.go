@@ -30,6 +30,7 @@ type spec struct {
 	Full    bool     // all workloads run, and otherwise they are drawn
 	NoFlows bool     // flows are never drawn
 	Tenants bool     // message groups are paused and get limits
+	Users   bool     // the faults of users' own code may be drawn
 
 	Submitters int // of durable jobs, in each slot; default: one or none is drawn
 

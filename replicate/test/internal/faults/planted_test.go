@@ -91,5 +91,5 @@ func plantedInEngines() []planted.Bug {
 }
 
 func TestPlanted(t *testing.T) {
-	planted.Run(t, slices.Concat(plantedInDurableJobs(), plantedInLeases(), plantedInProbes(), plantedInEngines()))
+	planted.Run(t, slices.Concat(plantedInDurableJobs(), plantedInLeases(), plantedInProbes(), plantedInEngines(), plantedInContainment()))
 }

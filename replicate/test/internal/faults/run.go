@@ -200,7 +200,7 @@ func samples(wrong []string) (some []string) {
 
 // awaitDurableJobs waits until those have ended. The check of the history names any that have not.
 func (r *run) awaitDurableJobs() {
-	r.within(r.limit(settleLimit), func() bool {
+	r.withinAfterSuspects(r.limit(settleLimit), func() bool {
 		if history.Unfinished(r.observer.events()) == 0 {
 			return true
 		}
@@ -223,13 +223,6 @@ func (r *run) awaitEmpty(judge *member) {
 	for _, queue := range append(queues, app.DeadLetters, bourse.ParkingQueue) {
 		r.awaitCount(judge, queue, 0)
 	}
-}
-
-func (r *run) awaitCount(m *member, queue string, want int) {
-	r.until(fmt.Sprintf("the queue %s has %d messages", queue, want), settleLimit, func() bool {
-		reply := r.call(m, app.Order{Verb: app.CountLeft, Queue: queue})
-		return reply.Err == "" && reply.Count == want
-	})
 }
 
 // stopAll stops the clients first, so that they find their servers.

@@ -36,6 +36,7 @@ const (
 	sessions                     // it has clients, or a shared directory
 	balanced                     // its clients go through a TCP balancer
 	expiring                     // their tokens expire
+	users                        // it has the queues for the faults of users' own code
 )
 
 func (t traits) has(needs traits) bool { return t&needs == needs }
@@ -149,6 +150,10 @@ func (r *run) drawPlan() {
 	p.Stubborn = often()
 	p.Durable = r.drawDurableJobs()
 	p.Tenants = r.Tenants
+	p.Users = r.Users
+	if p.Users {
+		r.traits |= users
+	}
 	p.Timed = r.has(sessions)
 	p.Balanced = r.has(balanced)
 	if often() && r.has(clients) {

@@ -45,6 +45,13 @@ var faults = []fault{
 	{name: "stuck batch", needs: lowMemory | flows, run: (*run).stickBatch},
 	{name: "wide fan-out", run: (*run).fanOutWidely, alone: true},
 
+	{name: "killing job", needs: users, run: (*run).killingJob, alone: true},
+	{name: "hanging job", needs: users, run: (*run).hangingJob, alone: true},
+	{name: "failing jobs", needs: users, run: (*run).failingJobs, alone: true},
+	{name: "unknown kind", needs: users, run: (*run).unknownKind, alone: true},
+	{name: "broken worker", needs: users, run: (*run).brokenWorker, alone: true},
+	{name: "healthy jobs", needs: users, run: (*run).healthyJobs, alone: true},
+
 	{name: "deploy", needs: sessions, run: (*run).deploy, alone: true},
 	{name: "lost client", needs: clients, run: (*run).loseClient, alone: true},
 	{name: "slow link", needs: clients, run: (*run).slowLink, alone: true},

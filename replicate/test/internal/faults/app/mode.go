@@ -22,6 +22,9 @@ type Mode struct {
 
 	NoTokens  bool // clients get no new tokens
 	OtherData bool // the broker may be replaced by another one
+
+	Faulty       bool // the code of some jobs in UserJobs goes wrong
+	BrokenWorker int  // the member with a Work that fails every job of UserPlain; 0: none
 }
 
 // NoSlot is a value of Mode.Slot.
@@ -136,6 +139,9 @@ func (a *app) startWorkloads(ctx context.Context) {
 		}
 		if a.Plan.Tenants && slot < tenantSlots {
 			a.startTenants(ctx)
+		}
+		if a.Plan.Users {
+			a.startUserJobs(ctx)
 		}
 		if a.Plan.DelayTTL > 0 {
 			a.startDelays(ctx)

@@ -67,6 +67,8 @@ const (
 	BlockStarts Verb = "block starts" // of flows, while the memory is full
 	FanOut      Verb = "fan out"      // one large message
 
+	EnqueueUserJobs Verb = "enqueue user jobs" // to Queue: one of the kind Step, if that is set, and Count sound ones
+
 	ReserveStop Verb = "reserve stop" // as a preStop hook does
 
 	SetFleeting   Verb = "set fleeting"   // declare that queue if Count is 1, and otherwise delete it
@@ -207,6 +209,8 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		err = a.blockStarts(ctx)
 	case FanOut:
 		err = a.fanOut(ctx, order)
+	case EnqueueUserJobs:
+		err = a.enqueueUserJobs(ctx, order)
 	case SetFleeting:
 		err = a.setFleeting(ctx, order.Count == 1)
 	case ReceiveSlowly:

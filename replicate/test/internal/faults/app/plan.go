@@ -34,6 +34,7 @@ type Plan struct {
 
 	Durable DurableJobs
 	Tenants bool // message groups that are paused and have limits
+	Users   bool // the queues for the faults of users' own code
 
 	Timed     bool          // timed jobs
 	Balanced  bool          // clients reach the servers through a balancer
@@ -117,6 +118,9 @@ func (p *Plan) declarations() []bourse.Declaration {
 		tenants := lasting(tenantQueue, "")
 		tenants.Shards = 2
 		all = append(all, tenants)
+	}
+	if p.Users {
+		all = append(all, userQueues()...)
 	}
 	if p.Timed {
 		all = append(all, lasting(TimedQueue, ""))

@@ -1,0 +1,135 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// Each slot works on two queues as a program from the manual would. The director enqueues sound jobs, and jobs whose code goes wrong.
+
+// The queues of Plan.Users.
+const (
+	UserJobs  = "user-jobs"  // has a backoff
+	UserPlain = "user-plain" // has none
+	UserDead  = "user-dead"
+
+	// UserCrashes is MaxCrashes of UserJobs.
+	UserCrashes = 3
+)
+
+// The kinds of jobs in those queues. Mode.Faulty makes all but SoundJob and KillingJob go wrong.
+const (
+	SoundJob   = "sound"
+	KillingJob = "killing"
+	HangingJob = "hanging"
+	FailingJob = "failing"
+	RenamedJob = "renamed" // no process has a handler for it
+	FlakyJob   = "flaky"   // it fails once
+)
+
+const (
+	soundJobTakes = 700 * time.Millisecond
+	userHandlers  = 4
+)
+
+func userQueues() []bourse.Declaration {
+	jobs := bourse.JobQueue(UserJobs)
+	jobs.MaxCrashes = UserCrashes
+	jobs.Retry.Max = 30 * time.Second // so that jobs come back soon after their fault
+	jobs.AckDeadline = 30 * time.Second
+	jobs.DeadLetter.RoutingKey = UserDead
+	return []bourse.Declaration{jobs, bourse.Queue{Name: UserPlain, DeadLetter: jobs.DeadLetter}, lasting(UserDead, "")}
+}
+
+func userKind(name string) bourse.Kind[int] { return bourse.Kind[int]{Name: name, Queue: UserJobs} }
+
+// enqueueUserJobs enqueues one job of the kind order.Step, unless that is empty, and order.Count sound jobs behind it.
+func (a *app) enqueueUserJobs(ctx context.Context, order Order) error {
+	var batch []bourse.Message
+	for i := range order.Count + 1 {
+		kind := SoundJob
+		if i == 0 {
+			kind = order.Step
+		}
+		if kind == "" {
+			continue
+		}
+		m, err := userKind(kind).Message(i)
+		if err != nil {
+			return err
+		}
+		m.RoutingKey = order.Queue
+		if kind == FailingJob || kind == HangingJob { // they must last as long as their fault
+			m.MaxRetries = bourse.NoLimit
+		}
+		batch = append(batch, m)
+	}
+	return a.broker.PublishBatch(ctx, batch)
+}
+
+func (a *app) startUserJobs(ctx context.Context) {
+	for _, queue := range []string{UserJobs, UserPlain} {
+		a.running.Go(func() {
+			a.keepCalling(ctx, "Work on "+queue, func() error {
+				return a.broker.Work(ctx, queue, a.newUserHandler(ctx), bourse.WorkOptions{Concurrency: userHandlers, Grace: grace})
+			})
+		})
+	}
+	a.running.Go(func() { a.runBrokenWorker(ctx) })
+}
+
+var errUserCode = errors.New("dial mail.bourse.test:587: wrong password")
+
+func (a *app) newUserHandler(process context.Context) bourse.Handler {
+	var hanging sync.Map // the IDs of the jobs that hang in this Work
+	mux := bourse.Mux(
+		userKind(SoundJob).Handle(func(ctx context.Context, _ int, _ *bourse.Delivery) error {
+			sleep(ctx, soundJobTakes)
+			return ctx.Err()
+		}),
+		userKind(KillingJob).Handle(func(ctx context.Context, _ int, d *bourse.Delivery) error {
+			sleep(ctx, soundJobTakes/10)
+			return a.die(ctx, d)
+		}),
+		userKind(HangingJob).Handle(func(_ context.Context, _ int, d *bourse.Delivery) error {
+			if _, twice := hanging.LoadOrStore(d.ID, true); twice {
+				a.wrongf("I38 a job is started while it still runs in the same Work")
+			}
+			defer hanging.Delete(d.ID)
+			a.modes.await(process, func(m Mode) bool { return !m.Faulty })
+			return nil
+		}),
+		userKind(FailingJob).Handle(func(context.Context, int, *bourse.Delivery) error { return errUserCode }),
+		userKind(FlakyJob).Handle(func(_ context.Context, _ int, d *bourse.Delivery) error {
+			if d.Failures == 0 {
+				return errUserCode
+			}
+			return nil
+		}),
+	)
+	return func(ctx context.Context, d *bourse.Delivery) error {
+		if mended := !a.modes.get().Faulty; mended && (d.Kind() == FailingJob || d.Kind() == RenamedJob) {
+			return nil
+		}
+		return mux(ctx, d)
+	}
+}
+
+// runBrokenWorker runs one more Work on UserPlain, which fails every job at once, for as long as Mode.BrokenWorker names this member.
+func (a *app) runBrokenWorker(ctx context.Context) {
+	for a.modes.await(ctx, func(m Mode) bool { return m.BrokenWorker == a.Member }) {
+		broken, stop := context.WithCancel(ctx)
+		a.running.Go(func() {
+			defer stop()
+			a.modes.await(broken, func(m Mode) bool { return m.BrokenWorker != a.Member })
+		})
+		fail := func(context.Context, *bourse.Delivery) error { return errUserCode }
+		a.expect("the broken Work", a.broker.Work(broken, UserPlain, fail, bourse.WorkOptions{Concurrency: userHandlers}))
+		stop()
+		sleep(ctx, retryPause)
+	}
+}

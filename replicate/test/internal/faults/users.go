@@ -1,0 +1,207 @@
+//go:build linux
+
+package faults
+
+// The faults of users' own code. No sound job may die or starve of them, and the problem list and the log must name each while it lasts.
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
+	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
+)
+
+const (
+	// problemLimit is how soon a problem must appear after the effect of a fault, and go after its end.
+	problemLimit = 5 * time.Minute
+	// soundJobs is how many sound jobs are enqueued at a time. They outnumber the handlers of a process.
+	soundJobs = 10
+)
+
+// userFault carries out a fault that leaves that many dead letters. The other workloads are calm meanwhile, since minutes pass.
+func (r *run) userFault(dead int, f func()) {
+	judge := r.brokers()[0]
+	before := r.succeed(judge, app.Order{Verb: app.CountLeft, Queue: app.UserDead}).Count
+	r.requireNoUserProblem()
+	r.setMode(func(m *app.Mode) {
+		m.Calm = true
+		m.Faulty = true
+	})
+	f()
+	r.setMode(func(m *app.Mode) {
+		m.Faulty = false
+		m.BrokenWorker = 0
+	})
+	r.awaitCount(judge, app.UserJobs, 0)
+	r.awaitCount(judge, app.UserPlain, 0)
+	if died := r.succeed(judge, app.Order{Verb: app.CountLeft, Queue: app.UserDead}).Count - before; died != dead {
+		r.failf("I39: %d jobs have died, want %d", died, dead)
+	}
+	if !r.everySeconds(func() bool { return len(r.userProblems()) == 0 }) {
+		r.failf("I40: the problems %+v outlast their cause by %v", r.userProblems(), problemLimit)
+	}
+	r.setMode(func(m *app.Mode) { m.Calm = false })
+}
+
+// everySeconds is within for problemLimit, and looks less often.
+func (r *run) everySeconds(ok func() bool) bool {
+	return r.within(r.limit(problemLimit), func() bool {
+		if ok() {
+			return true
+		}
+		r.wait(3 * time.Second)
+		return false
+	})
+}
+
+// userProblems returns what the brokers list for the queues of these faults.
+func (r *run) userProblems() (all []bourse.JobProblem) {
+	for _, m := range r.brokers() {
+		for _, p := range r.survey(m).JobProblems {
+			if p.Queue == app.UserJobs || p.Queue == app.UserPlain {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
+}
+
+func (r *run) requireNoUserProblem() {
+	if all := r.userProblems(); len(all) > 0 {
+		r.failf("I40: there are problems without a fault: %+v", all)
+	}
+}
+
+// awaitUserProblem calls meanwhile until a broker lists a problem, and some process has logged a warning about its queue.
+func (r *run) awaitUserProblem(reason, queue string, meanwhile func()) {
+	listed := func(p bourse.JobProblem) bool { return p.Reason == reason && p.Queue == queue }
+	logged := func(e history.Event) bool {
+		return e.Kind == history.Log && !strings.Contains(e.Text, "level=INFO") && strings.Contains(e.Text, "queue="+queue)
+	}
+	wasListed := false
+	if !r.everySeconds(func() bool {
+		wasListed = wasListed || slices.ContainsFunc(r.userProblems(), listed)
+		meanwhile()
+		return wasListed && slices.ContainsFunc(r.observer.events()[r.current.events:], logged)
+	}) {
+		r.failf("I40: the problem %s is not listed and logged within %v; listed: %v", reason, problemLimit, wasListed)
+	}
+}
+
+func (r *run) enqueueUserJobs(queue, first string, sound int) {
+	r.succeed(r.brokers()[0], app.Order{Verb: app.EnqueueUserJobs, Queue: queue, Step: first, Count: sound})
+}
+
+// runSoundJobs checks that sound jobs get done, while that many faulty ones stay in the queue.
+func (r *run) runSoundJobs(faulty int) {
+	r.enqueueUserJobs(app.UserJobs, "", soundJobs)
+	left := 0
+	if !r.within(r.limit(serveLimit), func() bool {
+		left = r.succeed(r.brokers()[0], app.Order{Verb: app.CountLeft, Queue: app.UserJobs}).Count
+		return left <= faulty
+	}) {
+		r.failf("I39: %d sound jobs starve", left-faulty)
+	}
+}
+
+func (r *run) killingJob() {
+	r.userFault(1, func() {
+		// The job may kill the process before it has its confirm.
+		r.call(r.brokers()[0], app.Order{Verb: app.EnqueueUserJobs, Queue: app.UserJobs, Step: app.KillingJob, Count: soundJobs})
+		r.awaitUserProblem("crash_suspect", app.UserJobs, func() {
+			// A crash does not end the job if a sound suspect runs beside it, so there may be one more.
+			if deaths := r.current.poisonings; deaths > app.UserCrashes+1 {
+				r.failf("I39: the job has killed %d processes", deaths)
+			}
+		})
+	})
+}
+
+func (r *run) hangingJob() {
+	r.userFault(0, func() {
+		r.enqueueUserJobs(app.UserJobs, app.HangingJob, 0)
+		r.awaitUserProblem("handler_stuck", app.UserJobs, func() {})
+		r.wait(40 * time.Second * time.Duration(min(r.plan.Slots, 2))) // further ack deadlines pass
+		r.runSoundJobs(1)
+	})
+}
+
+func (r *run) failingJobs() {
+	r.userFault(0, func() {
+		for range soundJobs {
+			r.enqueueUserJobs(app.UserJobs, app.FailingJob, 0)
+		}
+		r.awaitUserProblem("jobs_failing", app.UserJobs, func() {})
+		r.runSoundJobs(soundJobs)
+	})
+}
+
+func (r *run) unknownKind() {
+	r.userFault(0, func() {
+		r.enqueueUserJobs(app.UserJobs, app.RenamedJob, 0)
+		r.awaitUserProblem("unknown_kind", app.UserJobs, func() {})
+		r.runSoundJobs(1)
+	})
+}
+
+func (r *run) brokenWorker() {
+	r.userFault(0, func() {
+		broken := r.anyWorker()
+		r.setMode(func(m *app.Mode) { m.BrokenWorker = broken.args.Member })
+		r.awaitUserProblem("worker_failing", app.UserPlain, func() { r.enqueueUserJobs(app.UserPlain, "", soundJobs) })
+	})
+}
+
+// healthyJobs is no fault: sound jobs, and a retry among them, must cause no problem.
+func (r *run) healthyJobs() {
+	r.allFare(survives)
+	r.userFault(0, func() {
+		for end := time.Now().Add(3 * time.Minute); time.Now().Before(end); r.wait(20 * time.Second) {
+			r.enqueueUserJobs(app.UserJobs, app.FlakyJob, soundJobs)
+			r.requireNoUserProblem()
+		}
+	})
+}
+
+// suspectsLimit covers the waits of a message that four crashes in a row have hit.
+const suspectsLimit = 2 * time.Hour
+
+// withinAfterSuspects is within, but its time begins again for as long as messages wait because they are suspected of crashes. Any message
+// of a queue with a backoff becomes a suspect if faults end its consumer twice.
+func (r *run) withinAfterSuspects(limit time.Duration, ok func() bool) bool {
+	began := time.Now()
+	end, looked := began.Add(limit), began
+	return r.within(suspectsLimit, func() bool {
+		if time.Since(looked) >= limit/6 {
+			looked = time.Now()
+			if r.hasWaitingSuspects() {
+				end = looked.Add(limit + limit/6)
+			}
+		}
+		return ok() || time.Now().After(end)
+	}) && ok()
+}
+
+func (r *run) hasWaitingSuspects() bool {
+	brokers := filter(r.brokers(), func(m *member) bool { return !m.down })
+	if len(brokers) == 0 {
+		return false
+	}
+	stats := r.survey(brokers[0])
+	return slices.ContainsFunc(stats.JobProblems, func(p bourse.JobProblem) bool {
+		waits := func(q bourse.QueueStats) bool { return q.Name == p.Queue && q.Delayed > 0 }
+		return p.Reason == "crash_suspect" && slices.ContainsFunc(stats.Queues, waits)
+	})
+}
+
+func (r *run) awaitCount(m *member, queue string, want int) {
+	if !r.withinAfterSuspects(r.limit(settleLimit), func() bool {
+		reply := r.call(m, app.Order{Verb: app.CountLeft, Queue: queue})
+		return reply.Err == "" && reply.Count == want
+	}) {
+		r.failf("not within %v: the queue %s has %d messages", r.limit(settleLimit), queue, want)
+	}
+}

@@ -1,0 +1,51 @@
+//go:build linux
+
+package faults
+
+import (
+	"testing"
+
+	"github.com/boursemq/bourse/internal/test/planted"
+)
+
+// Goal: one bad job or worker harms nobody else, and is seen. Method: the faults of users.go.
+
+var userFaults = []string{"killing job", "hanging job", "failing jobs", "unknown kind", "broken worker", "healthy jobs"}
+
+func usersIn(setUp string, seed uint64, kinds ...string) spec {
+	return spec{SetUp: setUp, Seed: seed, Faults: len(kinds), Kinds: kinds, Users: true, NoFlows: true}
+}
+
+func TestUsersFaults(t *testing.T) {
+	perform(t, usersIn("single", 1, userFaults...), usersIn("server", 1, userFaults...), usersIn("three", 1, "killing job"))
+}
+
+func TestUsersFaultsInEverySetUp(t *testing.T) {
+	if *runs == 0 {
+		t.Skip("needs -runs; make check-all runs it")
+	}
+	var specs []spec
+	for _, s := range chosenSetUps(t, *processes) {
+		run := usersIn(s.name, freshSeed(), userFaults...)
+		run.Real = *processes
+		specs = append(specs, run)
+	}
+	perform(t, specs...)
+}
+
+func plantedInContainment() []planted.Bug {
+	return []planted.Bug{
+		plantedBug{
+			name: "crashes are not counted", file: "internal/machine/crashes.go",
+			right: "return q.rules >= RulesTaggedState && !c.pull", wrong: "return false && !c.pull", finding: `I39: .*`,
+		}.foundBy(usersIn("single", 0, "killing job"), 2),
+		plantedBug{
+			name: "a job that still runs is started again", file: "internal/pool/runningcopy.go",
+			right: "if !found {", wrong: "if !found || true {", finding: `I38 .*`,
+		}.foundBy(usersIn("single", 0, "hanging job"), 2),
+		plantedBug{
+			name: "a failing consumer gets the retries", file: "internal/machine/failingconsumer.go",
+			right: "if q.rules < RulesTaggedState || c.pull", wrong: "if true || c.pull", finding: `I39: .*`,
+		}.foundBy(usersIn("single", 0, "broken worker"), 2),
+	}
+}
