@@ -101,7 +101,7 @@ func (rec *ackRecord) Seal(data []byte) {
 }
 
 func (rec *ackRecord) Done(engine.Answer, error) {
-	if o, _ := rec.consumer.owner(); o.merged.Load() != nil {
+	if o, _ := rec.consumer.owner(); o.merged.Load() != nil || o.gate.InUse() {
 		for tag := range (machine.AckList{List: rec.list}).All {
 			rec.consumer.deliveryEnded(tag)
 		}

@@ -221,6 +221,27 @@ func TestALoopThatAcksInBatchesGetsAllSuspects(t *testing.T) {
 	})
 }
 
+func TestTheNextSuspectStartsWhenTheLastIsSettled(t *testing.T) {
+	for _, settle := range []func(*bourse.Delivery) error{
+		(*bourse.Delivery).Ack,
+		func(d *bourse.Delivery) error { return d.AckSync(ctx) },
+		func(d *bourse.Delivery) error { return d.Reject("") },
+		func(d *bourse.Delivery) error { return d.AckAndPublish(ctx, bourse.Message{RoutingKey: "q"}) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := suspects(t, bourse.Queue{Name: "q"}, 3, 2, "10m").open()
+			defer b.Close()
+			sub, begin := brokertest.Consume(t, b, "q", 0), time.Now()
+			for range 3 {
+				d := brokertest.Next(t, sub)
+				time.AfterFunc(time.Millisecond, func() { require.NoError(t, settle(d)) }) // while Next waits
+			}
+			require.Equal(t, 2*time.Millisecond, time.Since(begin))
+			brokertest.Elapse(time.Second)
+		})
+	}
+}
+
 func TestASuspectThatWaitsHoldsUpNoOtherJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := suspects(t, bourse.Queue{Name: "q"}, 2, 5, "10m")
