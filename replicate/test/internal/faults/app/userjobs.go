@@ -28,7 +28,7 @@ const (
 	HangingJob = "hanging"
 	FailingJob = "failing"
 	RenamedJob = "renamed" // no process has a handler for it
-	FlakyJob   = "flaky"   // it fails once
+	FlakyJob   = "flaky"   // stands for a SoundJob that fails once
 )
 
 const (
@@ -45,7 +45,7 @@ func userQueues() []bourse.Declaration {
 	return []bourse.Declaration{jobs, bourse.Queue{Name: UserPlain, DeadLetter: jobs.DeadLetter}, lasting(UserDead, "")}
 }
 
-func userKind(name string) bourse.Kind[int] { return bourse.Kind[int]{Name: name, Queue: UserJobs} }
+func userKind(name string) bourse.Kind[bool] { return bourse.Kind[bool]{Name: name, Queue: UserJobs} }
 
 // enqueueUserJobs enqueues one job of the kind order.Step, unless that is empty, and order.Count sound jobs behind it.
 func (a *app) enqueueUserJobs(ctx context.Context, order Order) error {
@@ -58,7 +58,11 @@ func (a *app) enqueueUserJobs(ctx context.Context, order Order) error {
 		if kind == "" {
 			continue
 		}
-		m, err := userKind(kind).Message(i)
+		failsOnce := kind == FlakyJob
+		if failsOnce {
+			kind = SoundJob
+		}
+		m, err := userKind(kind).Message(failsOnce)
 		if err != nil {
 			return err
 		}
@@ -87,15 +91,18 @@ var errUserCode = errors.New("dial mail.bourse.test:587: wrong password")
 func (a *app) newUserHandler(process context.Context) bourse.Handler {
 	var hanging sync.Map // the IDs of the jobs that hang in this Work
 	mux := bourse.Mux(
-		userKind(SoundJob).Handle(func(ctx context.Context, _ int, _ *bourse.Delivery) error {
+		userKind(SoundJob).Handle(func(ctx context.Context, failsOnce bool, d *bourse.Delivery) error {
+			if failsOnce && d.Failures == 0 {
+				return errUserCode
+			}
 			sleep(ctx, soundJobTakes)
 			return ctx.Err()
 		}),
-		userKind(KillingJob).Handle(func(ctx context.Context, _ int, d *bourse.Delivery) error {
+		userKind(KillingJob).Handle(func(ctx context.Context, _ bool, d *bourse.Delivery) error {
 			sleep(ctx, soundJobTakes/10)
 			return a.die(ctx, d)
 		}),
-		userKind(HangingJob).Handle(func(_ context.Context, _ int, d *bourse.Delivery) error {
+		userKind(HangingJob).Handle(func(_ context.Context, _ bool, d *bourse.Delivery) error {
 			if _, twice := hanging.LoadOrStore(d.ID, true); twice {
 				a.wrongf("I38 a job is started while it still runs in the same Work")
 			}
@@ -103,13 +110,7 @@ func (a *app) newUserHandler(process context.Context) bourse.Handler {
 			a.modes.await(process, func(m Mode) bool { return !m.Faulty })
 			return nil
 		}),
-		userKind(FailingJob).Handle(func(context.Context, int, *bourse.Delivery) error { return errUserCode }),
-		userKind(FlakyJob).Handle(func(_ context.Context, _ int, d *bourse.Delivery) error {
-			if d.Failures == 0 {
-				return errUserCode
-			}
-			return nil
-		}),
+		userKind(FailingJob).Handle(func(context.Context, bool, *bourse.Delivery) error { return errUserCode }),
 	)
 	return func(ctx context.Context, d *bourse.Delivery) error {
 		if mended := !a.modes.get().Faulty; mended && (d.Kind() == FailingJob || d.Kind() == RenamedJob) {
