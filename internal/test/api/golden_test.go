@@ -175,7 +175,8 @@ func wholeState(t *testing.T, b *bourse.Broker) string {
 		q.Groups = 0
 		q.LargestGroups = nil
 		younger := strings.NewReplacer(" Leader:0 Shard:0", "", " Shards:[]", "", " Nodes:[] Stale:false", "", " Suspended:0", "",
-			" Groups:0 LargestGroups:[]", "", " PausedGroups:0 PausedReady:0", "")
+			" Groups:0 LargestGroups:[]", "", " PausedGroups:0 PausedReady:0", "",
+			fmt.Sprint(" Retrying:", q.Retrying), "", fmt.Sprint(" Lag:", q.Lag), "")
 		out.WriteString(younger.Replace(fmt.Sprintf("queue %+v\n", q)))
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			require.NoError(t, err)

@@ -96,7 +96,9 @@ func TestManyDeathsAreCounted(t *testing.T) {
 	require.Equal(t, []string{more + "7"}, l.flushed(t, b))
 	advance(t, b, clock, time.Minute+1)
 	die(alone + 3)
-	require.Len(t, l.flushed(t, b), alone, "another wave")
+	lines = l.flushed(t, b)
+	require.Contains(t, lines[0], "problem=jobs_failing")
+	require.Len(t, lines[1:], alone, "another wave")
 	require.NoError(t, b.Close())
 	require.Equal(t, []string{more + "3"}, l.since())
 }
