@@ -74,6 +74,9 @@ const (
 	veteranShare = 100 // the time of the youngest veteran, divided by the time for which the newcomer is alone
 )
 
+// maxRunning bounds the work of a Gate. While that many suspects run without a crash, it admits all others and does not follow them.
+const maxRunning = 64
+
 // Enter admits or refuses d, which has had that many crashes.
 func (g *Gate) Enter(d Delivery, crashes uint8, now model.Instant) Admission {
 	g.dropEnded()
@@ -88,6 +91,9 @@ func (g *Gate) enter(d Delivery, crashes uint8, now model.Instant) (_ Admission,
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.waiting = slices.DeleteFunc(g.waiting, func(other Delivery) bool { return other == d })
+	if len(g.running) == maxRunning {
+		return Admission{}, nil
+	}
 	a := g.admissionLocked(crashes, now)
 	if a.Wait > 0 {
 		g.waiting = append(g.waiting, d)
@@ -104,16 +110,24 @@ func (g *Gate) enter(d Delivery, crashes uint8, now model.Instant) (_ Admission,
 	return a, joined
 }
 
+// admissionLocked lets the suspects double with each hold that passes without a crash. A loop that acks thousands of messages at once would
+// otherwise wait for thousands of holds.
 func (g *Gate) admissionLocked(crashes uint8, now model.Instant) Admission {
-	a := Admission{Alone: true}
+	a, holding, wait := Admission{Alone: true}, 0, maxHold
 	for _, r := range g.running { // from the oldest
 		hold, ran := holdFor(min(crashes, r.crashes)), time.Duration(now-r.since)
-		a.Wait = max(a.Wait, hold-ran)
+		if ran < hold {
+			holding++
+			wait = min(wait, hold-ran)
+		}
 		a.Alone = a.Alone && ran >= veteranHolds*hold
 		a.AloneFor = ran / veteranShare
 	}
-	if !a.Alone {
-		return Admission{Wait: a.Wait}
+	switch {
+	case holding > 0 && 2*holding >= len(g.running):
+		return Admission{Wait: wait}
+	case !a.Alone:
+		return Admission{}
 	}
 	return a
 }

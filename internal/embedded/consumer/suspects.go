@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/suspect"
 )
 
@@ -67,6 +68,9 @@ func (c *Consumer) askForSuspectLocked() {
 	c.suspect.underWay = true
 	c.suspect.cancelRetry()
 	d, crashes := suspectDelivery{c, c.buffer[c.first].Ticket}, c.buffer[c.first].Crashes
+	if c.credit == 0 && c.queue.MaxRetries == model.NoLimit { // none of them can die, and the program may hold them all until it ends
+		crashes = model.SuspectCrashes
+	}
 	mayPostpone := c.suspect.keptTag != d.ticket.Tag
 	c.env.Clock.AfterFunc(0, func() { c.endAttempt(c.startSuspect(d, crashes, mayPostpone)) })
 }

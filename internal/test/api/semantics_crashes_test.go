@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -91,7 +92,7 @@ func (p *supervised) runOnce(life time.Duration, program func(context.Context, *
 func (p *supervised) requireOnlyDead(bodies ...string) {
 	b := p.open()
 	defer b.Close()
-	for _, q := range b.Stats().Queues {
+	for _, q := range inspect.Stats(p.t, b).Queues {
 		require.True(p.t, q.Name == bourse.ParkingQueue || q.Ready+q.Delayed == 0, "%+v", q)
 	}
 	require.ElementsMatch(p.t, bodies, drain(p.t, b, bourse.ParkingQueue))
@@ -210,15 +211,25 @@ func suspects(t *testing.T, q bourse.Queue, n, crashes int, takes string) *super
 }
 
 func TestALoopThatAcksInBatchesGetsAllSuspects(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := suspects(t, bourse.Queue{Name: "q"}, 20, 2, "10m").open()
-		defer b.Close()
-		sub, begin := brokertest.Consume(t, b, "q", 0), time.Now()
-		for range 20 {
-			require.Equal(t, 2, brokertest.Next(t, sub).Failures)
-		}
-		require.Equal(t, 19*100*time.Millisecond, time.Since(begin))
-	})
+	for retries, crashes := range map[int]int{bourse.DefaultRetries: 2, bourse.NoLimit: 6} {
+		synctest.Test(t, func(t *testing.T) {
+			const batch = 200
+			p := supervise(t, func(b *bourse.Broker) {
+				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", MaxRetries: retries}))
+				enqueueJobs(t, b, "q", "", "", batch)
+			})
+			for range crashes + 1 {
+				b := p.open()
+				sub, begin := brokertest.Consume(t, b, "q", 0), time.Now()
+				for range batch {
+					brokertest.Next(t, sub)
+				}
+				require.LessOrEqual(t, time.Since(begin), 600*time.Millisecond, "they double with each hold, up to 64")
+				p.fs = brokertest.Crashed(p.fs)
+				require.NoError(t, b.Close())
+			}
+		})
+	}
 }
 
 func TestTheNextSuspectStartsWhenTheLastIsSettled(t *testing.T) {
