@@ -3,23 +3,29 @@ package main
 import (
 	"context"
 	"log/slog"
+	"slices"
 )
 
-// withoutDeadLetters is a slog.Handler that drops the broker's warnings about dead letters, and passes on all other records. This program
-// expects dead letters, since some files do not parse, and lists them in its own report. A service should usually keep these warnings.
-type withoutDeadLetters struct{ slog.Handler }
+// withoutFailures is a slog.Handler that drops the broker's records about failed jobs, and passes on all others. This program
+// expects failures, since some files do not parse, and lists them in its own report. A service should usually keep these warnings.
+type withoutFailures struct{ slog.Handler }
 
-func (h withoutDeadLetters) Handle(ctx context.Context, r slog.Record) error {
-	if r.Message == "a message is dead-lettered" || r.Message == "more messages died" {
+var aboutFailures = []string{
+	"a job failed; further failures of its kind are summarized", "more jobs of this kind have failed", "jobs of this kind succeed again",
+	"a message is dead-lettered", "more messages died",
+}
+
+func (h withoutFailures) Handle(ctx context.Context, r slog.Record) error {
+	if slices.Contains(aboutFailures, r.Message) {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)
 }
 
-func (h withoutDeadLetters) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return withoutDeadLetters{h.Handler.WithAttrs(attrs)}
+func (h withoutFailures) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return withoutFailures{h.Handler.WithAttrs(attrs)}
 }
 
-func (h withoutDeadLetters) WithGroup(name string) slog.Handler {
-	return withoutDeadLetters{h.Handler.WithGroup(name)}
+func (h withoutFailures) WithGroup(name string) slog.Handler {
+	return withoutFailures{h.Handler.WithGroup(name)}
 }

@@ -37,10 +37,8 @@ import (
 // topology lists all declarations. Declaring them again at every start costs nothing.
 var topology = []bourse.Declaration{
 	bourse.Queue{Name: "bookmark", MaxRetries: bourse.NoLimit},
-	bourse.Queue{
-		Name: "jobs", Priorities: 2, MaxRetries: 3, Retry: bourse.Backoff{Min: 50 * time.Millisecond, Max: 400 * time.Millisecond},
-		DeadLetter: bourse.DeadLetter{Exchange: "dead"},
-	},
+	// The handler chooses the delay of a retry. With a Retry backoff, a job that two kills in a row have hit would wait half a minute.
+	bourse.Queue{Name: "jobs", Priorities: 2, MaxRetries: 3, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
 	// Results are not acked until the end. They are redelivered however often the program is
 	// killed before that.
 	bourse.Queue{Name: "results", MaxRetries: bourse.NoLimit, AckDeadline: bourse.MaxAckDeadline},
@@ -109,7 +107,7 @@ func isFolder(name string) error {
 // run does the remaining work, and prints the totals when all of it is done.
 func run(ctx context.Context, opts options, out io.Writer) (err error) {
 	started := time.Now()
-	logger := slog.New(withoutDeadLetters{slog.Default().Handler()})
+	logger := slog.New(withoutFailures{slog.Default().Handler()})
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: opts.dir, Logger: logger})
 	if err != nil {
 		return err

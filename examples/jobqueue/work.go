@@ -10,6 +10,7 @@ import (
 	"go/parser"
 	"go/token"
 	"os"
+	"time"
 
 	"github.com/boursemq/bourse"
 )
@@ -33,7 +34,7 @@ func parseFile(b *bourse.Broker, root *os.Root) bourse.Handler {
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), j.Path, source, parser.SkipObjectResolution)
 		if err != nil {
-			return err // retried, and dead-lettered after Queue.MaxRetries
+			return bourse.RetryAfter(err, 50*time.Millisecond<<d.Failures) // retried, and dead-lettered after Queue.MaxRetries
 		}
 		sum := sha256.Sum256(source)
 		r := result{Path: j.Path, Lines: bytes.Count(source, []byte("\n")), Sum: hex.EncodeToString(sum[:])}
