@@ -18,7 +18,7 @@ func panicsCountCrashes(c *callers) {
 		defer func() { _ = recover() }()
 		sub, err := c.next().Subscribe(c.ctx, c.q, bourse.SubscribeOptions{})
 		require.NoError(c, err)
-		defer sub.Close()
+		defer func() { require.NoError(c, sub.Close()) }()
 		d, err = sub.Next(c.ctx)
 		require.NoError(c, err)
 		if d.ID == "poison" {
@@ -45,7 +45,7 @@ func brokenWorkerKillsNothing(c *callers) {
 	c.declare(bourse.Queue{Name: c.q})
 	sound, err := c.next().Subscribe(c.ctx, c.q, bourse.SubscribeOptions{})
 	require.NoError(c, err)
-	defer sound.Close()
+	defer func() { require.NoError(c, sound.Close()) }()
 	c.work(c.q, func(context.Context, *bourse.Delivery) error { return errors.New("broken") }, bourse.WorkOptions{Concurrency: jobs})
 	for range jobs {
 		c.enqueue(c.q, bourse.Message{})
