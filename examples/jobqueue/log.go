@@ -12,7 +12,7 @@ type withoutFailures struct{ slog.Handler }
 
 var aboutFailures = []string{
 	"a job failed; further failures of its kind are summarized", "more jobs of this kind have failed", "jobs of this kind succeed again",
-	"a message is dead-lettered", "more messages died",
+	"a message is dead-lettered", "more messages died", "a queue loses messages within a second, since it has no retry backoff",
 }
 
 func (h withoutFailures) Handle(ctx context.Context, r slog.Record) error {
