@@ -115,6 +115,7 @@ func TestQueuesOfAChannelTakeTurns(t *testing.T) {
 		require.InDelta(t, 3, served["b"], 1)
 		synctest.Wait()
 		brokertest.Send(t, s.broker, "c", numbers(20)...) // its source has no credit, and the other two are always in line
+		clear(served)                                     // the first round has its own tolerance
 		work(12)
 		require.InDelta(t, 4, served["c"], 1)
 		require.InDelta(t, served["a"], served["b"], 2)
