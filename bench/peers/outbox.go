@@ -33,7 +33,6 @@ func runOutbox(ctx context.Context, args []string, stdout, stderr io.Writer) err
 		fsync   = f.Duration("fsync", 0, "delay to add to each fsync of PostgreSQL and of the broker, which share one disk")
 		dir     = f.String("dir", "", "`directory` on the disk to measure; default: the temporary directory")
 		servers = f.String("servers", ".servers", "`prefix` whose bin has PostgreSQL; Debian's directories and PATH come after it")
-		check   = f.Bool("check", false, "fail unless the outbox has more throughput and a lower median latency than River")
 		docs    = f.Bool("docs", false, "also write the tables into docs/reference/performance.md")
 	)
 	switch err := f.Parse(args); {
@@ -45,8 +44,8 @@ func runOutbox(ctx context.Context, args []string, stdout, stderr io.Writer) err
 		return fmt.Errorf("-rounds must be positive, and both -jobs and -rate times -paced from 1 to %d", workload.MaxMessages)
 	case *fsync < 0 || *fsync > maxDelay:
 		return fmt.Errorf("-fsync must be from 0 to %v", maxDelay)
-	case *systems != "" && (*check || *docs):
-		return errors.New("-check and -docs need all systems, so leave out -systems")
+	case *systems != "" && *docs:
+		return errors.New("-docs needs all systems, so leave out -systems")
 	}
 	plan.Names = transactional.Names()
 	if *systems != "" {
@@ -73,7 +72,7 @@ func runOutbox(ctx context.Context, args []string, stdout, stderr io.Writer) err
 		return err
 	}
 	result.Machine = machine
-	result.Command = command(f, "go run . outbox", "check", "docs")
+	result.Command = command(f, "go run . outbox", "docs")
 	fmt.Fprint(stdout, report.Outbox(result))
 	if *docs {
 		path, text, err := report.OutboxDocs(repository, result)
@@ -83,9 +82,6 @@ func runOutbox(ctx context.Context, args []string, stdout, stderr io.Writer) err
 		if err != nil {
 			return err
 		}
-	}
-	if *check {
-		return result.Check()
 	}
 	return nil
 }

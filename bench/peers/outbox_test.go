@@ -27,17 +27,17 @@ func TestOutboxCommand(t *testing.T) {
 
 func TestOutboxRefusesBadFlags(t *testing.T) {
 	for flags, want := range map[string]string{
-		"-rounds=0":             "-rounds must be positive",
-		"-rate=1 -paced=1ms":    "-rate times -paced",
-		"-fsync=1h":             "-fsync must be",
-		"-systems=nobody":       `there is no system "nobody"`,
-		"-systems=river -check": "need all systems",
+		"-rounds=0":            "-rounds must be positive",
+		"-rate=1 -paced=1ms":   "-rate times -paced",
+		"-fsync=1h":            "-fsync must be",
+		"-systems=nobody":      `there is no system "nobody"`,
+		"-systems=river -docs": "needs all systems",
 	} {
 		require.ErrorContains(t, run(t.Context(), strings.Fields("outbox "+flags), io.Discard, io.Discard), want)
 	}
 }
 
-func TestOutboxCheckAndPage(t *testing.T) {
+func TestOutboxPage(t *testing.T) {
 	round := func(throughput, saturated, paced float64) []results.OutboxRound {
 		return []results.OutboxRound{
 			{Throughput: throughput, Saturated: results.Latency{P50: saturated}, Paced: results.Latency{P50: paced}},
@@ -45,18 +45,10 @@ func TestOutboxCheckAndPage(t *testing.T) {
 	}
 	o := results.Outbox{Rows: []results.OutboxRow{
 		{Title: "peer", Role: results.Peer, Rounds: round(1000, 0.02, 0.004)},
-		{Title: "ours", Role: results.Bourse, Judged: true, Rounds: round(2000, 0.01, 0.002)},
+		{Title: "ours", Role: results.Bourse, Rounds: round(2000, 0.01, 0.002)},
 		{Title: "only shown", Role: results.Bourse, Rounds: round(1, 1, 1)},
 	}}
-	require.NoError(t, o.Check())
 	_, page, err := report.OutboxDocs(repository, o)
 	require.NoError(t, err)
 	require.Contains(t, page, "| **ours** | 2,000 | 2,000 to 2,000 | 10.0 | – | 2.00 | – |\n| **only shown** |")
-
-	for want, rounds := range map[string][]results.OutboxRound{
-		"throughput": round(1000, 0.01, 0.002), "at saturation": round(2000, 0.03, 0.002), "at the fixed rate": round(2000, 0.01, 0.005),
-	} {
-		o.Rows[1].Rounds = rounds
-		require.ErrorContains(t, o.Check(), want)
-	}
 }

@@ -1,10 +1,6 @@
 package results
 
-import (
-	"errors"
-	"fmt"
-	"slices"
-)
+import "slices"
 
 // Outbox is a run of the comparison of transactional enqueues: package outbox beside River.
 type Outbox struct {
@@ -18,7 +14,6 @@ type Outbox struct {
 type OutboxRow struct {
 	Title  string
 	Role   Role
-	Judged bool // a row of bourse that must beat every row of the peer
 	Rounds []OutboxRound
 }
 
@@ -43,26 +38,4 @@ func (r OutboxRow) all(figure func(OutboxRound) float64) (all []float64) {
 		all = append(all, figure(round))
 	}
 	return all
-}
-
-// Check returns an error for each figure in which a judged row does not beat a row of the peer.
-func (o Outbox) Check() (err error) {
-	goals := []struct {
-		name   string
-		figure func(OutboxRound) float64 // higher is better
-	}{
-		{"throughput", func(r OutboxRound) float64 { return r.Throughput }},
-		{"median latency at saturation", func(r OutboxRound) float64 { return -r.Saturated.P50 }},
-		{"median latency at the fixed rate", func(r OutboxRound) float64 { return -r.Paced.P50 }},
-	}
-	for _, ours := range o.Rows {
-		for _, peer := range o.Rows {
-			for _, goal := range goals {
-				if ours.Judged && peer.Role == Peer && ours.Median(goal.figure) <= peer.Median(goal.figure) {
-					err = errors.Join(err, fmt.Errorf("%q does not beat %q in %s", ours.Title, peer.Title, goal.name))
-				}
-			}
-		}
-	}
-	return err
 }

@@ -21,7 +21,6 @@ const (
 type contestant struct {
 	name, title string
 	role        results.Role
-	judged      bool
 	start       func(context.Context, *site) (queue, error)
 }
 
@@ -29,9 +28,9 @@ type contestant struct {
 // documentation names both ways out: more workers, and a shorter cooldown.
 var contestants = []contestant{
 	{name: "river", title: "River, defaults", role: results.Peer, start: riverSettings{workers: workers}.start},
-	{name: "outbox", title: "outbox, pgx", role: results.Bourse, judged: true, start: outboxSettings{}.start},
+	{name: "outbox", title: "outbox, pgx", role: results.Bourse, start: outboxSettings{}.start},
 	{name: "river-workers", title: "River, 5,000 workers", role: results.Peer, start: riverSettings{workers: 5000}.start},
-	{name: "outbox-sql", title: "outbox, `Transact`", role: results.Bourse, judged: true, start: outboxSettings{transact: true}.start},
+	{name: "outbox-sql", title: "outbox, `Transact`", role: results.Bourse, start: outboxSettings{transact: true}.start},
 	{name: "river-10ms", title: "River, cooldown 10 ms", role: results.Peer,
 		start: riverSettings{workers: workers, cooldown: 10 * time.Millisecond, poll: shortPoll}.start},
 	{name: "outbox-apart", title: "outbox, pgx, relay in another instance", role: results.Bourse, start: outboxSettings{apart: true}.start},

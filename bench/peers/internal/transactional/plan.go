@@ -53,7 +53,7 @@ func (p Plan) Run(ctx context.Context, env system.Env) (result results.Outbox, e
 	result.Rate = p.Rate
 	chosen := slices.DeleteFunc(slices.Clone(contestants), func(c contestant) bool { return !slices.Contains(p.Names, c.name) })
 	for _, c := range chosen {
-		result.Rows = append(result.Rows, results.OutboxRow{Title: c.title, Role: c.role, Judged: c.judged})
+		result.Rows = append(result.Rows, results.OutboxRow{Title: c.title, Role: c.role})
 	}
 	for round := range p.Rounds {
 		for turn := range chosen {
