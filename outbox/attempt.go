@@ -29,8 +29,11 @@ type job struct {
 	message bourse.Message
 	targets []model.QueueID // its queues, as far as this process knows the topology
 	route   int64           // a hash of its destination and its queues
+	noteKey []byte          // for a unique job with one queue, the key of its note; see unique.go
+	submit  bool            // the relay must learn whether its queue drops it as a duplicate
 
-	stored  bool
+	stored  bool // the broker has confirmed it, perhaps as a duplicate
+	added   bool // it is known to be no duplicate
 	refusal *refusal
 }
 
@@ -178,7 +181,13 @@ func (a *attempt) send(ctx context.Context, jobs []*job, byLane bool) bool {
 		if a.relay.leaseExpired() {
 			return false
 		}
-		chunk := firstChunk(jobs)
+		chunk, submitted := splitSubmitted(firstChunk(jobs))
+		if len(chunk) == 0 {
+			if !a.sendSeparately(ctx, submitted) {
+				return false
+			}
+			continue
+		}
 		err := publish(ctx, chunk, a.relay.broker.PublishAtomic)
 		if errors.Is(err, bourse.ErrGroupFull) {
 			fullGroups++

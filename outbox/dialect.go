@@ -92,15 +92,21 @@ func (d Dialect) byIndex(table, index string) string {
 	return table
 }
 
-// A condition is a part of a WHERE clause, with its arguments.
-type condition struct {
-	text string
-	args []any
+// derivedKey returns an expression for another key, which is as unique as the one in a column.
+func (d Dialect) derivedKey(column string) string {
+	switch d {
+	case Postgres:
+		return column + " || " + column
+	case MySQL:
+		return "REVERSE(" + column + ")" // its keys have a fixed size
+	case SQLite:
+	}
+	return "CAST(hex(" + column + ") AS BLOB)"
 }
 
 // numberIn returns the condition that a column has one of the values. PostgreSQL gets an array, so that drivers can cache the statement.
 // The others get literals, which save MySQL two round trips.
-func (d Dialect) numberIn(column string, values []int64) condition {
+func (d Dialect) numberIn(column string, values []int64) clause {
 	texts := make([]string, len(values))
 	for i, v := range values {
 		texts[i] = strconv.FormatInt(v, 10)
@@ -109,7 +115,7 @@ func (d Dialect) numberIn(column string, values []int64) condition {
 }
 
 // bytesIn is numberIn for a binary column.
-func (d Dialect) bytesIn(column string, values [][]byte) condition {
+func (d Dialect) bytesIn(column string, values [][]byte) clause {
 	before, after := "x'", "'"
 	if d == Postgres {
 		before = `\\x`
@@ -122,12 +128,12 @@ func (d Dialect) bytesIn(column string, values [][]byte) condition {
 	return d.in(column, "bytea", texts)
 }
 
-func (d Dialect) in(column, postgresType string, texts []string) condition {
+func (d Dialect) in(column, postgresType string, texts []string) clause {
 	list := strings.Join(texts, ",")
 	if d == Postgres {
-		return condition{text: column + " = ANY(?::" + postgresType + "[])", args: []any{"{" + list + "}"}}
+		return clause{text: column + " = ANY(?::" + postgresType + "[])", args: []any{"{" + list + "}"}}
 	}
-	return condition{text: column + " IN (" + list + ")"}
+	return clause{text: column + " IN (" + list + ")"}
 }
 
 // columnsOf returns the FROM and WHERE clauses of a query for the columns of a table, and the expression for a column's name. A table that

@@ -15,12 +15,14 @@
 //   - box.go: Options and New
 //   - tx.go: inserting jobs, and the adapter for pgx
 //   - once.go: idempotent handlers
-//   - unique.go: making sure that a run follows each row of a unique job
+//   - unique.go: the history of a unique job, and the relay's notes in it
+//   - standin.go: applying a job in place of a row that its queue has dropped
 //   - step.go: Once in the steps of a durable job
 //   - wait.go: waiting for the result of a job
 //   - stats.go: statistics
 //   - errors.go: errors
 //   - dialect.go: what differs between the databases
+//   - clause.go: composing the statements of Once
 //   - schema.go: the tables
 //   - row.go: a row and its encoding
 //   - rows.go: the relay's statements on rows

@@ -12,9 +12,9 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// sendSeparately publishes jobs whose queues share no log, as in a cluster. Each call of the broker gets at most one job of a lane, which
-// keeps the order. A fan-out can now reach some of its queues and not others, and each retry would give those another copy. So a job is
-// only published if its queues seem to have room. It returns false as send does.
+// sendSeparately publishes jobs whose queues share no log, as in a cluster, and those for which PublishAtomic would not report a duplicate.
+// Each call of the broker gets at most one job of a lane, which keeps the order. A fan-out can now reach some of its queues and not others,
+// and each retry would give those another copy. So a job is only published if its queues seem to have room. It returns false as send does.
 func (a *attempt) sendSeparately(ctx context.Context, jobs []*job) bool {
 	for jobs = a.open(jobs); len(jobs) > 0; jobs = a.open(jobs) {
 		var wave []*job
@@ -44,13 +44,18 @@ func (a *attempt) sendWave(ctx context.Context, wave []*job) (settled bool) {
 	if a.relay.leaseExpired() {
 		return false
 	}
-	err := publish(ctx, wave, a.relay.broker.PublishBatch)
+	var results []bourse.Submitted
+	err := publish(ctx, wave, func(ctx context.Context, ms []bourse.Message) (err error) {
+		results, err = a.relay.broker.SubmitBatch(ctx, ms)
+		return err
+	})
 	outcomes := slices.Repeat([]error{err}, len(wave))
 	if each, ok := errors.AsType[*bourse.BatchError](err); ok {
 		outcomes = each.Errs
 	}
 	settled = true
 	for i, j := range wave {
+		j.added = outcomes[i] == nil && !results[i].Duplicate
 		a.relay.partial.note(j, outcomes[i], a.relay.timers.Time())
 		settled = a.settle(ctx, j, outcomes[i]) && settled
 	}

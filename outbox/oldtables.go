@@ -154,7 +154,7 @@ func decodeOld(encoded []byte) (m bourse.Message, err error) {
 // firstInOldTable records a job in the table done if that exists, and reports whether it is new there. Old handlers then skip it too.
 func (t *Tx) firstInOldTable(ctx context.Context, d *bourse.Delivery) (bool, error) {
 	b := t.box
-	exists, err := b.old.done.get(b, func() (bool, error) { return t.hasOldDone(ctx) })
+	exists, err := t.usesOldDone(ctx, d)
 	if !exists || err != nil {
 		return err == nil, err
 	}
@@ -166,6 +166,14 @@ func (t *Tx) firstInOldTable(ctx context.Context, d *bourse.Delivery) (bool, err
 			"queue", d.Queue, "id", d.ID)
 	}
 	return n > 0, err
+}
+
+// usesOldDone reports whether the table done exists, and a handler of the old example may have seen d. Such a handler goes by the ID.
+func (t *Tx) usesOldDone(ctx context.Context, d *bourse.Delivery) (bool, error) {
+	if hasOwnID(&d.Message) {
+		return false, nil
+	}
+	return t.box.old.done.get(t.box, func() (bool, error) { return t.hasOldDone(ctx) })
 }
 
 // hasOldDone asks within the transaction, because the pool may have no other connection. An Execer returns no rows, so the answer is

@@ -24,8 +24,8 @@ import (
 // each queue of a fan-out. A retry, or a dead letter that is replayed, is the same job. A handler that publishes its own message as a new
 // job must clear the ID, or enqueue it through the outbox. Jobs are remembered for Options.Remember.
 //
-// A queue with Dedup.UntilDone or UntilStarted may have dropped a later row as a duplicate of a job that is recorded. So if a row with the
-// same ID was relayed after the last run began, Once applies the job in place of that row. There are never more runs than rows.
+// A queue with Dedup.UntilDone or UntilStarted may have dropped a later row as a duplicate of a job that is recorded. Once then applies
+// the job again, in place of that row.
 //
 // A job that did not come through an outbox is identified by its queue and its ID. If its Kind is unique, its time of arrival counts too.
 // A replay changes that time, so for a replayed unique job Once returns bourse.ErrPrecondition if any run of it is recorded.
@@ -77,28 +77,31 @@ func (t *Tx) firstInJobOrStep(ctx context.Context, d *bourse.Delivery) (bool, er
 }
 
 func (t *Tx) first(ctx context.Context, d *bourse.Delivery) (bool, error) {
-	row := headerText(d.Headers, Header)
-	if row == "" || row == d.ID { // a handler of the old example may have seen the job, and that goes by the ID
-		if first, err := t.firstInOldTable(ctx, d); err != nil || !first {
-			return false, err
-		}
+	if first, err := t.firstInOldTable(ctx, d); err != nil || !first {
+		return false, err
 	}
-	if hasOwnID(&d.Message) {
-		return t.firstOrStandIn(ctx, d, keyOf(d.Queue, &d.Message))
+	first, err := t.record(ctx, jobKey(d))
+	if err != nil || !sharesID(d) {
+		return first, err
 	}
-	if !isUniqueID(d.ID) {
-		return t.record(ctx, keyOf(d.Queue, &d.Message))
+	if !first {
+		first, err = t.standIn(ctx, d, always)
 	}
-	first, err := t.firstOrStandIn(ctx, d, digest(d.Queue, d.ID, strconv.FormatInt(d.EnqueuedAt.UnixNano(), 10)))
 	if err != nil || !first {
 		return false, err
 	}
-	firstRun, err := t.record(ctx, digest(d.Queue, d.ID))
-	if err == nil && !firstRun && len(d.Deaths) > 0 {
-		err = errorf("a run of this unique job is recorded, and may be this dead letter; to apply it anyway, enqueue it again: %w",
-			bourse.ErrPrecondition)
+	return true, t.beginRun(ctx, d)
+}
+
+// sharesID reports whether other jobs may have the ID of d.
+func sharesID(d *bourse.Delivery) bool { return hasOwnID(&d.Message) || isUniqueID(d.ID) }
+
+// jobKey returns the key by which Once records d.
+func jobKey(d *bourse.Delivery) []byte {
+	if isUniqueID(d.ID) && !hasOwnID(&d.Message) {
+		return digest(d.Queue, d.ID, strconv.FormatInt(d.EnqueuedAt.UnixNano(), 10))
 	}
-	return err == nil, err
+	return keyOf(d.Queue, &d.Message)
 }
 
 // isUniqueID reports whether a Kind has derived an ID from the arguments, so that several runs share it.
@@ -106,7 +109,7 @@ func isUniqueID(id string) bool {
 	return strings.HasPrefix(id, "unique-") && len(id) == len("unique-")+32
 }
 
-// keyOf returns the key by which Once records a job.
+// keyOf is jobKey for a message that has come through an outbox, or whose ID is not derived from its arguments.
 func keyOf(queue string, m *bourse.Message) []byte {
 	return digest(queue, m.ID, headerText(m.Headers, Header), headerText(m.Headers, model.FlowRunHeader))
 }
@@ -138,6 +141,9 @@ const (
 	prunePause = time.Minute
 )
 
+// forgottenBefore returns the time of the oldest record that must be kept. Options.Remember is not bourse.NoLimit.
+func (b *Box) forgottenBefore() int64 { return b.nowMicros() - b.opts.Remember.Microseconds() }
+
 // pruneOnce deletes what Once no longer has to remember, until the term ends. It uses at most half of the time of one connection.
 func (t *term) pruneOnce() {
 	var f failures
@@ -159,7 +165,7 @@ func (t *term) pruneOnce() {
 // pruneSome reads keys and then deletes them. A DELETE by time would lock gaps on MySQL, and wait for the transactions of handlers.
 func (t *term) pruneSome(table string) (more bool, err error) {
 	d := t.opts.Dialect
-	before := t.nowMicros() - t.opts.Remember.Microseconds()
+	before := t.forgottenBefore()
 	keys, err := read(t.grace, t.Box, scanValue[[]byte],
 		"SELECT id FROM "+table+" WHERE created < ? ORDER BY created LIMIT "+strconv.Itoa(pruneRows), before)
 	if len(keys) == 0 || err != nil {

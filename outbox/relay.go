@@ -118,7 +118,7 @@ func (t *term) moveNew(m *mover) (found, more bool, err error) {
 type mover struct {
 	// stored names the rows that the broker has confirmed, until they are deleted. While the DELETE fails, as it does while another
 	// connection writes to SQLite, reading on would publish them again and again.
-	stored   *condition
+	stored   *clause
 	failures failures
 }
 
@@ -151,6 +151,9 @@ func (t *term) move(m *mover, a *attempt) error {
 	t.health.published(len(stored) > 0, a.fault, t.timers.Time())
 	if len(stored) > 0 {
 		m.stored = new(t.these(stored))
+	}
+	if err := t.noteStored(a); err != nil {
+		return err
 	}
 	if err := m.deleteStored(t.grace, t.Box); err != nil {
 		return err

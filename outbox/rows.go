@@ -108,17 +108,17 @@ func (b *Box) readLarge(ctx context.Context, rows []*row, smallBytes, bytes int6
 func timeForBytes(n int64) time.Duration { return time.Duration(n>>20) * time.Second }
 
 // these returns the condition for exactly these rows.
-func (b *Box) these(rows []*row) condition {
+func (b *Box) these(rows []*row) clause {
 	seqs, ids := make([]int64, len(rows)), make([][]byte, len(rows))
 	for i, r := range rows {
 		seqs[i] = r.seq
 		ids[i] = r.id
 	}
 	bySeq, byID := b.opts.Dialect.numberIn("seq", seqs), b.opts.Dialect.bytesIn("id", ids)
-	return condition{text: bySeq.text + " AND " + byID.text, args: append(bySeq.args, byID.args...)}
+	return clause{text: bySeq.text + " AND " + byID.text, args: append(bySeq.args, byID.args...)}
 }
 
-func (b *Box) deleteRows(ctx context.Context, these condition) error {
+func (b *Box) deleteRows(ctx context.Context, these clause) error {
 	_, err := b.write(ctx, b.opts.Dialect.deleteByKey(b.tables.rows)+" WHERE "+these.text, these.args...)
 	return err
 }

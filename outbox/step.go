@@ -2,31 +2,115 @@ package outbox
 
 import (
 	"context"
+	"math"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/stepcontext"
 )
 
-// firstInStep is first for a step of a durable job, which may call Once in several steps. The first of them decides for the whole job, so
-// that a second copy of the message skips all steps. If the job applies, each step has a record of its own.
+// A durable job may call Once in several steps, and each step has a record of its own. If its message is in the queue twice, one of the two
+// jobs must skip all steps. So the first Once of a job claims the message, by one entry in the table of runs:
+//
+//	id   a hash of the message's key; or the same as job, if the job needs no message of its own
+//	job  a hash of the job that has made the claim
+//
+// A job can outlive that entry. It then claims the message anew, since only the presence of a record ever skips a step. The key of the
+// message is not recorded beside the claim: if pruning came between the two, the job would take itself for a copy.
+//
+// No queue has an empty name, so the hashes that begin with one are not those of a job or of a history.
+
+// firstInStep is first for a step of a durable job.
 func (t *Tx) firstInStep(ctx context.Context, d *bourse.Delivery, step stepcontext.Step) (bool, error) {
+	applies, err := t.renewClaim(ctx, step.Job)
+	if err == nil && !applies {
+		applies, err = t.decide(ctx, d, step.Job)
+	}
+	if err != nil || !applies {
+		return false, err
+	}
+	return t.record(ctx, digest("", "step", step.Job, step.Name))
+}
+
+func ownerOf(job string) []byte { return digest("", "owner", job) }
+
+// renewClaim reports whether the job has a claim, which then lasts as long as the record of this step.
+func (t *Tx) renewClaim(ctx context.Context, job string) (bool, error) {
 	b := t.box
-	applies := digest("", "applies", step.Job) // no queue has an empty name, so these keys are not those of a job
-	undecided, err := t.record(ctx, digest("", "decided", step.Job))
+	dialect := b.opts.Dialect
+	claim := clause{
+		text: "SELECT id AS v FROM " + dialect.byIndex(b.tables.runs, b.tables.runsByJob) + " WHERE job = ? LIMIT 1",
+		args: []any{ownerOf(job)},
+	}
+	// The time changes in any case, since MySQL does not count a row that stays as it is.
+	const renew = " SET created = CASE WHEN created < ? THEN ? ELSE created + 1 END WHERE id = " + foundValue
+	now := b.nowMicros()
+	return t.writeIfFound(ctx, claim, "UPDATE "+dialect.byKey(b.tables.runs)+renew, now, now)
+}
+
+// decide reports whether a job without a claim applies, and makes the claim if it does.
+func (t *Tx) decide(ctx context.Context, d *bourse.Delivery, job string) (bool, error) {
+	owner := ownerOf(job)
+	claimed, err := t.claim(ctx, owner, owner, t.box.recorded(digest("", "applies", job))) // the decision of an earlier release
+	if err != nil || claimed {
+		return claimed, err
+	}
+	applied, err := t.appliedWithoutClaim(ctx, d)
 	if err != nil {
 		return false, err
 	}
-	if undecided {
-		first, err := t.first(ctx, d)
-		if err != nil || !first {
-			return false, err
-		}
-		if _, err := t.record(ctx, applies); err != nil {
-			return false, err
-		}
+	claimed, err = t.claim(ctx, digest("", "claim", string(jobKey(d))), owner, not(applied))
+	if err != nil || !sharesID(d) {
+		return claimed, err
 	}
-	dialect := b.opts.Dialect
-	statement := dialect.insertUnlessExists(b.tables.once + " (id, created) SELECT ?, ? FROM " + b.tables.once + " o WHERE o.id = ?")
-	n, err := exec(ctx, t.tx, dialect.bind(statement), digest("", "step", step.Job, step.Name), b.nowMicros(), applies)
-	return n > 0, err
+	if !claimed {
+		claimed, err = t.standInForAllSteps(ctx, d, job)
+	}
+	if err != nil || !claimed {
+		return false, err
+	}
+	return true, t.beginRun(ctx, d)
+}
+
+// claim inserts a claim if a condition holds, and reports whether it is new.
+func (t *Tx) claim(ctx context.Context, id, owner []byte, when clause) (bool, error) {
+	b := t.box
+	when.text = "SELECT 1 AS v FROM (SELECT 1 AS one) o WHERE " + when.text
+	insert := b.opts.Dialect.insertUnlessExists(b.tables.runs + " (id, job, is_row, created) SELECT ?, ?, 0, ? " + fromFound)
+	return t.writeIfFound(ctx, when, insert, id, owner, b.nowMicros())
+}
+
+// appliedWithoutClaim returns the condition that an earlier release has applied the message, or a Once outside of a step. A record that is
+// due for pruning does not count: it may be this job's own, whose decision has been pruned just before.
+func (t *Tx) appliedWithoutClaim(ctx context.Context, d *bourse.Delivery) (clause, error) {
+	b := t.box
+	since := int64(math.MinInt64)
+	if b.opts.Remember != bourse.NoLimit {
+		since = b.forgottenBefore()
+	}
+	applied := clause{text: "EXISTS (SELECT 1 FROM " + b.tables.once + " WHERE id = ? AND created >= ?)", args: []any{jobKey(d), since}}
+	old, err := t.usesOldDone(ctx, d)
+	if old {
+		applied.text += " OR EXISTS (SELECT 1 FROM done WHERE queue = ? AND id = ? AND created >= ?)"
+		applied.args = append(applied.args, d.Queue, d.ID, since)
+	}
+	return applied, err
+}
+
+// standInForAllSteps is standIn for a job that has skipped no step yet.
+func (t *Tx) standInForAllSteps(ctx context.Context, d *bourse.Delivery, job string) (bool, error) {
+	skipped := digest("", "decided", job) // earlier releases know this key, and then skip too
+	standsIn, err := t.standIn(ctx, d, not(t.box.recorded(skipped)))
+	if err != nil {
+		return false, err
+	}
+	if standsIn {
+		return t.claim(ctx, ownerOf(job), ownerOf(job), always)
+	}
+	_, err = t.record(ctx, skipped)
+	return false, err
+}
+
+// recorded returns the condition that Once has a record.
+func (b *Box) recorded(key []byte) clause {
+	return clause{text: "EXISTS (SELECT 1 FROM " + b.tables.once + " WHERE id = ?)", args: []any{key}}
 }

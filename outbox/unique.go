@@ -20,16 +20,25 @@ import (
 //
 // The table of runs prevents step 4. For each queue and ID it has a history, in the order of one counter of the database:
 //
-//	id       for a row, the key by which Once records it; random for a run
+//	id       for a row, the key by which Once records it; for a run, see beginRun
 //	seq      the counter
 //	job      a hash of the queue and the ID
 //	is_row   1: a relay is about to publish this row for the first time. 0: Once begins a run
-//	body     for a row, a hash of the only body that may stand in for it; NULL: any
+//	body     for a row, a hash of its body, or storedBody once its queue has stored it. NULL in the notes of earlier releases
 //	created  for pruning
 //
-// If a history ends with a row, no run has begun since the commit of that row. A job that Once would skip then stands in: Once records the
-// row, and applies the job. Each run still records a row of its own, so there are never more runs than rows. The table is only appended to,
-// so a relay that is late changes nothing, and an ordinary run locks nothing that the relay needs.
+// If a history ends with a row that is not known to be stored, a job that Once would skip stands in for that row; see standin.go. The relay
+// notes that a row was stored, and not that it was dropped: that note could come too late for the job that must stand in.
+
+// storedBody is the hash of no body.
+var storedBody = make([]byte, 16)
+
+func historyOf(queue, id string) []byte { return digest(queue, id) }
+
+// neverDrops reports whether every duplicate becomes the content of a job that has not started.
+func neverDrops(q *model.QueueDef) bool {
+	return q.Dedup.UntilStarted && q.Dedup.OnDuplicate.Replaces()
+}
 
 // notesPerInsert keeps a statement below every database's limit on parameters.
 const notesPerInsert = 200
@@ -55,11 +64,8 @@ func (a *attempt) notesOf(j *job) (notes []note, replaces bool) {
 		if !def.Dedup.EndsWithMessage() {
 			continue
 		}
-		n := note{key: keyOf(def.DeclaredName(), m), job: digest(def.DeclaredName(), m.ID)}
-		if def.Dedup.UntilStarted && def.Dedup.OnDuplicate.Replaces() { // such a queue drops no row, and the latest content must run
-			n.body = digest(string(m.Body))
-		}
-		notes = append(notes, n)
+		name := def.DeclaredName()
+		notes = append(notes, note{key: keyOf(name, m), job: historyOf(name, m.ID), body: digest(string(m.Body))})
 	}
 	return notes, replaces
 }
@@ -87,6 +93,7 @@ func (a *attempt) refuseUnknown(j *job) {
 func (t *term) noteUnique(a *attempt) error {
 	var all []note
 	replacing := map[*job][]note{}
+	lastOf := map[string]*job{} // by history
 	for _, j := range a.jobs {
 		if j.refusal != nil || !hasOwnID(&j.message) {
 			continue
@@ -101,6 +108,10 @@ func (t *term) noteUnique(a *attempt) error {
 		if replaces {
 			replacing[j] = notes
 		}
+		if len(notes) == 1 && len(j.targets) == 1 { // for several queues the broker does not say which has dropped it
+			j.noteKey = notes[0].key
+			lastOf[string(notes[0].job)] = j
+		}
 	}
 	added := int64(0)
 	for notes := range slices.Chunk(all, notesPerInsert) {
@@ -110,8 +121,8 @@ func (t *term) noteUnique(a *attempt) error {
 		}
 		added += n
 	}
-	if added == int64(len(all)) || len(replacing) == 0 {
-		return nil
+	if err := t.chooseSubmitted(lastOf); err != nil || added == int64(len(all)) || len(replacing) == 0 {
+		return err
 	}
 	return t.skipReplaced(replacing)
 }
@@ -119,11 +130,7 @@ func (t *term) noteUnique(a *attempt) error {
 func (b *Box) insertNotes(ctx context.Context, notes []note) (added int64, err error) {
 	var args []any
 	for _, n := range notes {
-		var body any // some drivers store a nil slice as an empty value
-		if n.body != nil {
-			body = n.body
-		}
-		args = append(args, n.key, n.job, body, b.nowMicros())
+		args = append(args, n.key, n.job, n.body, b.nowMicros())
 	}
 	values := strings.Repeat(", (?, ?, 1, ?, ?)", len(notes))[2:]
 	return b.write(ctx, b.opts.Dialect.insertUnlessExists(b.tables.runs+" (id, job, is_row, body, created) VALUES "+values), args...)
@@ -138,15 +145,9 @@ func (t *term) skipReplaced(replacing map[*job][]note) error {
 			keys = append(keys, n.key)
 		}
 	}
-	these := t.opts.Dialect.bytesIn("r.id", keys)
-	found, err := read(t.grace, t.Box, scanValue[[]byte], "SELECT r.id FROM "+t.tables.runs+" r WHERE "+these.text+
-		" AND EXISTS (SELECT 1 FROM "+t.tables.runs+" l WHERE l.job = r.job AND l.seq > r.seq AND l.is_row = 1)", these.args...)
+	replaced, err := t.notesBeside(t.grace, keys, "l.seq > r.seq AND l.is_row = 1")
 	if err != nil {
 		return err
-	}
-	replaced := map[string]bool{}
-	for _, key := range found {
-		replaced[string(key)] = true
 	}
 	for j, notes := range replacing {
 		j.stored = !slices.ContainsFunc(notes, func(n note) bool { return !replaced[string(n.key)] })
@@ -154,25 +155,65 @@ func (t *term) skipReplaced(replacing map[*job][]note) error {
 	return nil
 }
 
-// firstOrStandIn is record for a job whose ID other rows may have. If the job is recorded, it tries the row that ends its history.
-func (t *Tx) firstOrStandIn(ctx context.Context, d *bourse.Delivery, key []byte) (bool, error) {
-	b := t.box
-	dialect := b.opts.Dialect
-	job := digest(d.Queue, d.ID)
-	first, err := t.record(ctx, key)
-	if err == nil && !first {
-		last := "SELECT id, is_row, body FROM " + dialect.byIndex(b.tables.runs, b.tables.runsByJob) +
-			" WHERE job = ? ORDER BY seq DESC LIMIT 1"
-		statement := dialect.insertUnlessExists(b.tables.once + " (id, created) SELECT id, ? FROM (" + last + ") l " +
-			"WHERE is_row = 1 AND (body IS NULL OR body = ?)")
-		var n int64
-		n, err = exec(ctx, t.tx, dialect.bind(statement), b.nowMicros(), job, digest(string(d.Body)))
-		first = n > 0
+// notesBeside returns those of the notes r whose history has an entry l that meets a condition.
+func (b *Box) notesBeside(ctx context.Context, keys [][]byte, condition string) (map[string]bool, error) {
+	if len(keys) == 0 {
+		return nil, nil
 	}
-	if err != nil || !first {
-		return false, err
+	these := b.opts.Dialect.bytesIn("r.id", keys)
+	found, err := read(ctx, b, scanValue[[]byte], "SELECT r.id FROM "+b.tables.runs+" r WHERE "+these.text+" AND (SELECT 1 FROM "+
+		b.opts.Dialect.byIndex(b.tables.runs+" l", b.tables.runsByJob)+" WHERE l.job = r.job AND "+condition+" LIMIT 1) = 1", these.args...)
+	set := map[string]bool{}
+	for _, key := range found {
+		set[string(key)] = true
 	}
-	statement := "INSERT INTO " + b.tables.runs + " (id, job, is_row, created) VALUES (?, ?, 0, ?)"
-	_, err = t.tx.ExecContext(ctx, dialect.bind(statement), newRowID(), job, b.nowMicros())
-	return err == nil, err
+	return set, err
+}
+
+// chooseSubmitted decides for which jobs the relay must learn whether they are dropped, which is slower. Those are the ones that end a
+// history which has an earlier entry, since only then can another job stand in.
+func (t *term) chooseSubmitted(lastOf map[string]*job) error {
+	var keys [][]byte
+	for _, j := range lastOf {
+		keys = append(keys, j.noteKey)
+	}
+	repeated, err := t.notesBeside(t.grace, keys, "l.seq < r.seq")
+	for _, j := range lastOf {
+		j.submit = repeated[string(j.noteKey)]
+	}
+	return err
+}
+
+// splitSubmitted returns the jobs of a chunk that can be published at once in one transaction, and those that can be submitted at once.
+// The rest must follow a submitted job of their lane.
+func splitSubmitted(chunk []*job) (atomic, submitted []*job) {
+	waits := map[int64]bool{}
+	for _, j := range chunk {
+		switch {
+		case waits[j.lane]:
+		case j.submit:
+			submitted = append(submitted, j)
+			waits[j.lane] = j.lane != 0
+		default:
+			atomic = append(atomic, j)
+		}
+	}
+	return atomic, submitted
+}
+
+// noteStored notes the submitted jobs that were no duplicates, so that no job stands in for them.
+func (t *term) noteStored(a *attempt) error {
+	var keys [][]byte
+	for _, j := range a.jobs {
+		if j.submit && j.added {
+			keys = append(keys, j.noteKey)
+		}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	these := t.opts.Dialect.bytesIn("id", keys)
+	_, err := t.write(t.grace, "UPDATE "+t.opts.Dialect.byKey(t.tables.runs)+" SET body = ? WHERE "+these.text,
+		append([]any{storedBody}, these.args...)...)
+	return err
 }

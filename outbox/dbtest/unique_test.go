@@ -1,10 +1,12 @@
 package dbtest_test
 
-// Goal: a run follows the commit of each row of a unique job, and there are never more runs than rows. Method: each test brings a job
-// that Once will skip into the queue, in one of the ways in which a crash does, and commits the next row before or after that.
+// Goal: a run follows the commit of each row of a unique job, and a job stands in only for a row that was dropped. Method: each test brings
+// a job that Once will skip into the queue, in one of the ways in which a crash does, and commits the next row before or after that.
 
 import (
+	"context"
 	"database/sql"
+	"fmt"
 	"testing"
 	"time"
 
@@ -142,16 +144,16 @@ func TestARequeuedUniqueJobCostsNoRun(t *testing.T) {
 	})
 }
 
-func TestAJobStandsInOnlyWhereItMay(t *testing.T) {
+func TestAJobDoesNotStandInForARowThatWasStored(t *testing.T) {
 	for name, c := range map[string]struct {
-		dedup    bourse.Dedup
-		standsIn bool
-		want     []string
+		dedup bourse.Dedup
+		want  []string
 	}{
-		"a row that was stored is not applied too": {dedup: untilStarted, standsIn: true},
-		"the latest content runs":                  {dedup: replacing, want: []string{"2"}},
-		"Window":                                   {dedup: bourse.Dedup{Window: time.Hour}},
-		"no Dedup":                                 {want: []string{"2"}},
+		"UntilDone":    {dedup: untilDone, want: []string{"2"}},
+		"UntilStarted": {dedup: untilStarted, want: []string{"2"}},
+		"replacing":    {dedup: replacing, want: []string{"2"}},
+		"Window":       {dedup: bourse.Dedup{Window: time.Hour}},
+		"no Dedup":     {want: []string{"2"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onEach(t, func(t *testing.T, in *instance) {
@@ -161,11 +163,61 @@ func TestAJobStandsInOnlyWhereItMay(t *testing.T) {
 				first := in.next("unique")
 				in.requireAppliesOnce(first)
 				in.relayed(runOf("2"))
-				require.Equal(t, c.standsIn, in.applies(first))
+				require.False(t, in.applies(first))
 				require.Equal(t, c.want, in.runs())
 			})
 		})
 	}
+}
+
+// Job 1 passes Once and is still running when job 2 arrives. It then returns to the queue, and is delivered before job 2 has run.
+func TestAJobThatReturnsLeavesTheNextOneItsRun(t *testing.T) {
+	fail := func(d *bourse.Delivery) error { return d.Nack() }
+	release := func(d *bourse.Delivery) error { return d.Release(0) }
+	for name, c := range map[string]struct {
+		settle   func(*bourse.Delivery) error
+		unnoted  bool // the relay cannot note that job 2 was stored, as if it had died just before
+		standsIn bool
+	}{
+		"failed":            {settle: fail},
+		"released":          {settle: release},
+		"failed, unnoted":   {settle: fail, unnoted: true},
+		"released, unnoted": {settle: release, unnoted: true, standsIn: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEach(t, func(t *testing.T, in *instance) {
+				in.declare(bourse.Queue{Name: "unique", Dedup: untilStarted, MaxRetries: 5})
+				if c.unnoted {
+					in.tap.on("SET body", func() error { return errPlanned })
+				}
+				in.run()
+				sub := brokertest.Consume(t, in.b, "unique", 2)
+				in.relayed(runOf("1"))
+				one := brokertest.Next(t, sub)
+				in.requireAppliesOnce(one)
+				in.relayed(runOf("2"))
+				two := brokertest.Next(t, sub)
+				require.NoError(t, c.settle(one))
+				require.Equal(t, c.standsIn, in.applies(brokertest.Next(t, sub)))
+				in.requireAppliesOnce(two)
+			})
+		})
+	}
+}
+
+// The rows with the ID ann are submitted one by one, and the others of their group must not overtake them.
+func TestRepeatedUniqueJobsKeepTheOrderOfTheirGroup(t *testing.T) {
+	onEach(t, func(t *testing.T, in *instance) {
+		in.declare(bourse.Queue{Name: "unique", Dedup: untilDone})
+		in.run()
+		ms, want := numbered(5, "unique", "g")
+		ms[1].ID = "ann"
+		ms[3].ID = "bob"
+		for range 2 {
+			in.relayed(ms...)
+			require.Equal(t, want, in.take("unique", 5))
+		}
+	})
 }
 
 // The transaction of the later row has the lower number, so the copy would be published last.
@@ -197,5 +249,37 @@ func TestAUniqueJobWaitsForItsQueueAndItsHistoryIsPruned(t *testing.T) {
 		require.NoError(t, stop())
 		in.with(in.b, outbox.Options{Remember: time.Millisecond}).run()
 		in.until("it is pruned", func() bool { return len(in.column("SELECT seq FROM bourse_outbox_runs")) == 0 })
+	})
+}
+
+// On MySQL, a query within a write would lock the end of the history, and with it the relay's next note.
+func TestAnOpenFirstStallsNoRelay(t *testing.T) {
+	onServers(t, func(t *testing.T, in *instance) {
+		in.declare(bourse.Queue{Name: "unique", Dedup: untilStarted})
+		in.run()
+		in.relayed(runOf("1"))
+		d := in.next("unique")
+		in.requireAppliesOnce(d)
+		fresh := delivery("unique", "other")
+		fresh.Headers = d.Headers
+		open, err := in.db.Begin()
+		require.NoError(t, err)
+		defer open.Rollback()
+		for _, ctx := range []context.Context{t.Context(), inStep(t, "job", "a"), inStep(t, "job", "b"), inStep(t, "copy", "a")} {
+			for _, d := range []*bourse.Delivery{d, fresh} {
+				_, err := in.box.Tx(open).First(ctx, d)
+				require.NoError(t, err)
+			}
+		}
+		began := time.Now()
+		ms, _ := numbered(20, "unique", "")
+		for i := range ms {
+			ms[i].ID = fmt.Sprint(i)
+		}
+		in.commit(append(ms, runOf("2"), job("q", "", "elsewhere"))...)
+		in.next("q")
+		t.Logf("the job for another queue has taken %v", time.Since(began))
+		in.settled(0)
+		require.Zero(t, in.log.count("WARN"), in.log)
 	})
 }

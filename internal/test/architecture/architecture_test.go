@@ -263,7 +263,7 @@ var layout = map[string]struct {
 
 	// A module of its own: it needs database drivers and servers.
 	"outbox/dbtest": {below: true, imports: []string{"outbox", "*"}, tests: []string{
-		".", "storage", "remote", "boursetest", "durable", "internal/backend",
+		".", "storage", "remote", "boursetest", "durable", "internal/backend", "internal/stepcontext",
 	}},
 
 	// A module of its own: it needs RabbitMQ's Go client.
