@@ -18,6 +18,7 @@ type JobProblem struct {
 	//   - "crash_suspect": a message was unacked in several crashes in a row, see Queue.MaxCrashes
 	//   - "group_blocked": a message Group waits behind a failing job
 	//   - "option_ignored": jobs are enqueued with an option for which their queue lacks a setting
+	//   - "outbox_stalled": the first row of an outbox is not relayed. Queue is its destination: a queue, or "exchange " and a name
 	Reason string
 	Queue  string
 	Kind   string        // of the jobs; empty if the problem is not about one kind

@@ -126,3 +126,18 @@ func jobProblemsToJSON(problems []bourse.JobProblem, view View) (all []problemJS
 	slices.SortStableFunc(all, func(a, b problemJSON) int { return cmp.Compare(a.kind, b.kind) })
 	return all
 }
+
+// outboxProblems reports the outboxes whose rows are not relayed. They belong to no queue, since a missing queue may be the cause.
+func outboxProblems(all []bourse.JobProblem, view View, add func(problemJSON)) {
+	for _, p := range all {
+		if p.Reason != model.ProblemOutboxStalled {
+			continue
+		}
+		text := fmt.Sprintf("Committed jobs wait in an outbox, the first of them for %q", p.Queue)
+		if view.reads(p.Queue) {
+			text += fmt.Sprintf(": %q", p.Detail)
+		}
+		text += ". Run the relay in an instance that may publish there, or fix what holds the row."
+		add(problemJSON{kind: problemOutboxStalled, Text: text, Count: int64(p.Count), Age: apijson.Age(p.Age)})
+	}
+}

@@ -105,3 +105,12 @@ func TestErrorsThatWereCutAreOneCause(t *testing.T) {
 	}
 	f.ok("GET /queues/bourse.parked/summary").has(t, `{"deaths.0.count": 2}`)
 }
+
+func TestAStalledOutboxNeedsNoQueue(t *testing.T) {
+	p := bourse.JobProblem{Reason: "outbox_stalled", Queue: "missing", Detail: "table t: why", Count: 3}
+	open := problemsIn(t, admin.View{}, p)
+	open.has(t, `{"problems.0.kind": "outbox_stalled", "problems.0.severity": "error", "problems.0.count": 3}`)
+	require.Contains(t, open.text("problems.0.text"), `for "missing": "table t: why". Run`)
+	hidden := problemsIn(t, admin.View{User: "ann", Reads: func(string) bool { return false }}, p)
+	require.NotContains(t, hidden.text("problems.0.text"), "why")
+}

@@ -59,6 +59,7 @@ const (
 	problemDiskFull           problemKind = iota // publishes are rejected because the disk is full or below MinFreeDisk
 	problemMemoryFull                            // the memory limit is reached, so publishers get backpressure
 	problemNoLeader                              // this node knows no leader for the metadata group, or for a queue
+	problemOutboxStalled                         // the first row of an outbox has not been relayed for half a minute
 	problemJobsFailing                           // most jobs of a queue, or of one kind, fail
 	problemUnknownKind                           // no worker has a handler for a kind of job
 	problemHandlerStuck                          // a handler still runs although its context has ended
@@ -88,7 +89,7 @@ const (
 )
 
 var problemKindsInJSON = []string{
-	"disk_full", "memory_full", "no_leader",
+	"disk_full", "memory_full", "no_leader", "outbox_stalled",
 	"jobs_failing", "unknown_kind", "handler_stuck", "crash_suspect", "worker_failing", "group_blocked",
 	"dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable", "flow_compensation", "flow_waiting",
 	"no_consumers", "queue_awaited", "job_returning", "option_ignored", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch",
@@ -180,6 +181,7 @@ func (s *snapshot) problems(view View) (list []problemJSON, counts map[string]in
 		}
 	}
 	s.brokerProblems(add)
+	outboxProblems(s.stats.JobProblems, view, add)
 	ofJobs := jobProblemsByQueue(s.stats.JobProblems)
 	for _, q := range s.queues() {
 		for _, kind := range q.problems {

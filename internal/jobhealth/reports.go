@@ -22,10 +22,11 @@ const (
 
 // reasons are those that a process can report, the most urgent first.
 var reasons = []string{
-	model.ProblemHandlerStuck, model.ProblemJobsFailing, model.ProblemUnknownKind, model.ProblemOptionIgnored, reasonHandled,
+	model.ProblemOutboxStalled, model.ProblemHandlerStuck, model.ProblemJobsFailing, model.ProblemUnknownKind, model.ProblemOptionIgnored,
+	reasonHandled,
 }
 
-// Source has the problems that other processes have reported.
+// Source has the problems that other processes have reported, or that of an outbox.
 type Source struct {
 	// List returns entries that have passed Checked, and must not block.
 	List func() []model.JobProblem
@@ -131,7 +132,7 @@ func (m *Monitor) gather(chosen func(*Source) bool) (merged []model.JobProblem) 
 
 // merge adds p to an older entry for the same problem.
 func merge(to, p *model.JobProblem) {
-	if p.Reason == model.ProblemUnknownKind { // all workers see the same jobs
+	if p.Reason == model.ProblemUnknownKind || p.Reason == model.ProblemOutboxStalled { // all processes see the same jobs
 		to.Count = max(to.Count, p.Count)
 	} else {
 		to.Count = min(to.Count+p.Count, maxCount)

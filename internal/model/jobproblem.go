@@ -25,4 +25,5 @@ const (
 	ProblemCrashSuspect  = "crash_suspect"
 	ProblemGroupBlocked  = "group_blocked"
 	ProblemOptionIgnored = "option_ignored"
+	ProblemOutboxStalled = "outbox_stalled"
 )

@@ -46,6 +46,7 @@ export const kinds = {
     label: "no leader", tone: "error", title: (p, queue) => (queue ? [queue, " has no leader"] : "The cluster has no leader"),
     advice: () => "Electing a leader needs a majority of the nodes. Until then, the data shown here may be stale.",
   },
+  outbox_stalled: { label: "outbox stalled", title: (p) => `${plural(p.count, "job")} waiting in an outbox` },
   jobs_failing: {
     label: "jobs failing", tone: "error", title: (p, queue) => ["Most jobs", ofKind(p), " fail in ", queue],
     jobs: (p) => ({ waiting: "retrying", kind: p.job_kind }),
@@ -125,12 +126,12 @@ function placeOf(problem) {
 export function problemRow(problem, details, { linked = true } = {}) {
   const { kind, severity, queue, schedule, node, use, job_kind, worker } = problem;
   const title = kinds[kind]?.title(problem, queue && queueLink(queue)) ?? kind;
-  const differsInText = ["other", "option_ignored"].includes(kind);
+  const differsInText = ["other", "option_ignored", "outbox_stalled"].includes(kind);
   const key = JSON.stringify([kind, queue, schedule, node, use, job_kind, worker, differsInText && problem.text]);
   return h("li.problem", { key, class: severity },
     h("span.mark", { role: "img", "aria-label": severity }, "!"),
     h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text))),
-    linked && h("a.button", { href: placeOf(problem) }, "Inspect"),
+    linked && kind !== "outbox_stalled" && h("a.button", { href: placeOf(problem) }, "Inspect"),
     details && h("div.details", null, details));
 }
 

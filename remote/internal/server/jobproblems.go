@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/internal/jobhealth"
@@ -28,7 +29,12 @@ func (c *session) reportProblems(_ context.Context, a protocol.Problems) (refusa
 	}
 	problems := slices.DeleteFunc(jobhealth.Checked(a.Problems, c.processName()), func(p model.JobProblem) bool {
 		err := c.may(Access{Action: Consume, Queue: p.Queue})
-		if err != nil && p.Reason == model.ProblemOptionIgnored {
+		exchange, isExchange := strings.CutPrefix(p.Queue, "exchange ")
+		switch {
+		case err == nil:
+		case p.Reason == model.ProblemOutboxStalled && isExchange:
+			err = c.may(Access{Action: Publish, Exchange: exchange})
+		case p.Reason == model.ProblemOutboxStalled, p.Reason == model.ProblemOptionIgnored:
 			err = c.may(Access{Action: Publish, Queue: p.Queue})
 		}
 		refusal = cmp.Or(refusal, err)
