@@ -291,6 +291,9 @@ outbox-databases: # the outbox on DATABASES, which it installs and starts: its s
 
 # --- In no tier, since they need other servers or runtimes, or take long
 
+outbox-pgpool:    # the outbox behind Pgpool-II, which sends reads to a lagging replica; needs micromamba and Debian's package pgpool2
+	servers=$$(.ci/databases) && cd outbox/dbtest && go test -count=1 -v -run Pgpool . -databases postgres,pq -pgpool -servers "$$servers"
+
 amqp-clients:     # eight client libraries on bourse and RabbitMQ, all of which it installs
 	.ci/amqp-clients
 

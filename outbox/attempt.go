@@ -30,6 +30,7 @@ type job struct {
 	targets []model.QueueID // its queues, as far as this process knows the topology
 	route   int64           // a hash of its destination and its queues
 	noteKey []byte          // for a unique job with one queue, the key of its note; see unique.go
+	foreign bool            // a Box with another broker has inserted it
 	submit  bool            // the relay must learn whether its queue drops it as a duplicate
 
 	stored  bool // the broker has confirmed it, perhaps as a duplicate
@@ -47,6 +48,8 @@ type refusal struct {
 	route    int64 // if not 0, other jobs of this route would be refused too,
 	minBytes int64 // unless they are smaller than this
 	noRoom   bool  // the refusal concerns its route or its group, and not the one message
+
+	local bool // the relay of another instance might not be refused
 }
 
 // An attempt publishes one batch. It keeps the order of each lane: a job is published only in one transaction with the earlier jobs of its
@@ -67,6 +70,7 @@ type attempt struct {
 func (r *relay) newAttempt(ctx context.Context, rows []*row) *attempt {
 	a := &attempt{relay: r, lanes: map[int64]*refusal{}, routes: map[int64]*refusal{}}
 	ownIDs := false
+	origin := r.origin()
 	for _, row := range rows {
 		j := &job{row: row, route: hashOf(row.destination)}
 		a.jobs = append(a.jobs, j)
@@ -77,9 +81,12 @@ func (r *relay) newAttempt(ctx context.Context, rows []*row) *attempt {
 		var err error
 		j.message, err = decode(row.encoded)
 		if err != nil {
-			a.record(j, newRefusal(j, err, "undecodable"))
+			refused := newRefusal(j, err, "undecodable")
+			refused.local = errors.Is(err, errLaterRelease)
+			a.record(j, refused)
 			continue
 		}
+		a.protectForeign(j, origin)
 		ownIDs = ownIDs || hasOwnID(&j.message)
 	}
 	recent, err := r.recentTopology(ctx, ownIDs)
@@ -306,7 +313,7 @@ func isFault(err error) bool {
 
 // failsAll reports whether a fault concerns all queues. In a cluster, the Raft group of one queue can be without a quorum.
 func (r *relay) failsAll(fault error) bool {
-	if _, isClient := r.parts.Backend.(backend.Remote); isClient && !r.broker.Health().Ready {
+	if r.isClient() && !r.broker.Health().Ready {
 		return true
 	}
 	return matchesAny(fault, bourse.ErrClosed, bourse.ErrStorage, bourse.ErrDiskFull, bourse.ErrMemoryFull)
@@ -318,7 +325,12 @@ func matchesAny(err error, targets ...error) bool {
 
 // refusalFor returns the refusal for the error of publishing j.
 func refusalFor(j *job, err error) *refusal {
+	elsewhere := j.foreign && matchesAny(err, bourse.ErrNoExchange, bourse.ErrUnroutable, bourse.ErrNotFound)
+	if elsewhere {
+		err = errtext.Errorf("the row is from another broker, and waits for a relay of that one: %w", err)
+	}
 	r := newRefusal(j, err, "")
+	r.local = elsewhere || errors.Is(err, backend.ErrDenied)
 	direct := j.message.Exchange == "" && len(j.message.MoreKeys) == 0
 	routeKnown := direct || len(j.targets) > 0
 	switch {

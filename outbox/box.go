@@ -37,6 +37,9 @@ type Options struct {
 	// Remember is how long Once remembers a job, by default DefaultRemember. Choose more than the longest time after which a job may be
 	// retried or replayed. bourse.NoLimit means forever. The setting of the active relay applies.
 	Remember time.Duration
+	// WaitForTables makes Run wait for missing tables and log a warning, instead of returning ErrNoTables. Set it if a migration creates
+	// them, which may run after the program has started.
+	WaitForTables bool
 	// IgnoreOldTables leaves the tables "outbox" and "done" alone. By default, if they have exactly the columns that the earlier outbox
 	// example gave them, Run relays the rows of the first, and Once honours the second.
 	IgnoreOldTables bool
@@ -56,12 +59,16 @@ type Box struct {
 
 	pace    pace
 	old     oldTables
+	stall   stallWatch
 	running atomic.Bool // Run has begun and not returned
 	active  atomic.Bool // this instance relays
+
+	knownOrigin atomic.Pointer[[]byte] // see origin
+	lockWaiters atomic.Int32           // the statements that have waited long for SQLite's write lock
 }
 
-// New returns the outbox in db, whose jobs go to b. It does no I/O. From now on, package admin serves its metrics with those of b. The
-// error is a *bourse.InvalidError.
+// New returns the outbox in db, whose jobs go to b. The call does not use db. From now on, package admin serves the metrics of the outbox
+// with those of b, and b lists rows that are not relayed as a problem. The error is a *bourse.InvalidError.
 func New(db *sql.DB, b *bourse.Broker, opts Options) (*Box, error) {
 	opts.Table = cmp.Or(opts.Table, DefaultTable)
 	opts.Poll = cmp.Or(opts.Poll, DefaultPoll)
@@ -83,7 +90,9 @@ func New(db *sql.DB, b *bourse.Broker, opts Options) (*Box, error) {
 		log: logging.Detach(cmp.Or(opts.Logger, parts.Log)), timers: clock.New(nil, nil),
 	}
 	box.pace.signal = make(chan struct{}, 1)
+	box.origin() // The first call may wait for the broker's disk, which no transaction should.
 	box.addMetrics()
+	box.watchForStall()
 	return box, nil
 }
 

@@ -43,6 +43,7 @@ func (t *Tx) writeIfFound(ctx context.Context, query clause, statement string, a
 		statement = strings.Replace(statement, foundValue, "("+query.text+")", 1)
 		args = slices.Concat(args, query.args)
 	}
-	n, err := exec(ctx, t.tx, dialect.bind(statement), args...)
+	statement, args = dialect.planned(statement, args)
+	n, err := exec(ctx, t.tx, statement, args...)
 	return n > 0, err
 }

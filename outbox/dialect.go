@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"encoding/hex"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -38,12 +39,15 @@ func (d Dialect) quote(name string) string {
 	return mark + strings.ReplaceAll(name, ".", mark+"."+mark) + mark
 }
 
-// bind converts the placeholders of a statement from "?" to those of d.
+// bind converts the placeholders of a statement from "?" to those of d. It also keeps Pgpool-II from sending a query to a replica.
 func (d Dialect) bind(statement string) string {
 	if d != Postgres {
 		return statement
 	}
 	var text strings.Builder
+	if strings.HasPrefix(statement, "SELECT ") {
+		text.WriteString("/*NO LOAD BALANCE*/ ")
+	}
 	for i, part := range strings.Split(statement, "?") {
 		if i > 0 {
 			text.WriteString("$" + strconv.Itoa(i))
@@ -51,6 +55,21 @@ func (d Dialect) bind(statement string) string {
 		text.WriteString(part)
 	}
 	return text.String()
+}
+
+// planned is bind for a statement that searches a table. It makes PostgreSQL plan the statement for the table's present size. A plan that
+// it has cached while the table was nearly empty would scan all rows, again and again, once there is a backlog.
+//
+// PostgreSQL caches a plan only if that is no dearer than those for known arguments. So the first WHERE gets a condition that seems dear,
+// and that vanishes once its argument is known. A setting would need a session, or a transaction with three more round trips.
+func (d Dialect) planned(statement string, args []any) (string, []any) {
+	statement = d.bind(statement)
+	before, after, searches := strings.Cut(statement, " WHERE ")
+	if d != Postgres || !searches {
+		return statement, args
+	}
+	dear := "($" + strconv.Itoa(len(args)+1) + "::boolean OR (SELECT COUNT(*) FROM generate_series(1, 4000000)) > 0)"
+	return before + " WHERE " + dear + " AND " + after, append(slices.Clip(args), true)
 }
 
 // insertUnlessExists returns an INSERT that affects no row if the primary key exists. INSERT IGNORE also turns other errors into warnings,

@@ -19,18 +19,25 @@
 //   - standin.go: applying a job in place of a row that its queue has dropped
 //   - step.go: Once in the steps of a durable job
 //   - wait.go: waiting for the result of a job
+//   - flush.go: waiting for the relay
 //   - stats.go: statistics
+//   - stall.go: the problem of rows that are not relayed
 //   - errors.go: errors
 //   - dialect.go: what differs between the databases
 //   - clause.go: composing the statements of Once
 //   - schema.go: the tables
 //   - row.go: a row and its encoding
+//   - origin.go: the broker that a row comes from
 //   - rows.go: the relay's statements on rows
 //   - statement.go: running a statement with a time limit
+//   - sqlitelock.go: waiting for SQLite's write lock
+//   - stale.go: rows that a replica still has
 //   - spare.go: the connection that the relay keeps
 //   - run.go: Run, and the goroutines of the active relay
 //   - lease.go: which instance relays
+//   - giveway.go: leaving the lease to an instance that may do better
 //   - relay.go: relaying new rows, and when to look for them
+//   - undeleted.go: deleting the rows that are relayed
 //   - held.go: retrying the rows that were refused
 //   - attempt.go: publishing one batch in order
 //   - fanout.go: publishing to queues that share no log

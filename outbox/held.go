@@ -161,7 +161,7 @@ func (t *term) findHolds() error {
 
 // retry publishes the next rows of h, and schedules its next retry.
 func (t *term) retry(m *mover, h *hold, adds int) error {
-	if err := m.deleteStored(t.grace, t.Box); err != nil {
+	if err := m.stored.deleteAll(t.grace, t.Box); err != nil {
 		return err
 	}
 	rows, more, err := t.readHeld(t.grace, h.id, h.after, h.limit)

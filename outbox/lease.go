@@ -10,7 +10,7 @@ import (
 
 // A lease decides which instance relays. Its table has one row:
 //
-//	holder  the random name of the active relay; empty after a release
+//	holder  the name of the active relay, which has holderPrefix and is otherwise random; empty after a release
 //	beat    a number that the holder increments five times in each Options.Lease
 //	millis  the holder's Options.Lease. It is negative while the holder is unhealthy, and offers the lease to any healthy instance
 //
@@ -24,6 +24,8 @@ type lease struct {
 	claimed bool // it may be the holder
 	seen    leaseRow
 	seenAt  time.Time // since when the row has been seen
+
+	renewedByOther bool // the holder in seen is alive
 }
 
 type leaseRow struct {
@@ -31,10 +33,10 @@ type leaseRow struct {
 	beat, millis int64
 }
 
-func newLease(b *Box) *lease { return &lease{box: b, name: rand.Text()} }
+func newLease(b *Box) *lease { return &lease{box: b, name: holderPrefix(b.origin()) + rand.Text()} }
 
-// tend renews the lease or tries to get it, and sets held.
-func (l *lease) tend(ctx context.Context, state fitness) error {
+// tend renews the lease or tries to get it, and sets held. It takes the lease only after the others have had deference to do so.
+func (l *lease) tend(ctx context.Context, state fitness, deference time.Duration) error {
 	b := l.box
 	ctx, cancel := context.WithTimeout(ctx, max(b.opts.Lease/2, time.Second)) // leaves time for a try on another connection
 	defer cancel()
@@ -59,12 +61,14 @@ func (l *lease) tend(ctx context.Context, state fitness) error {
 	}
 	row := rows[0]
 	if row != l.seen {
+		l.renewedByOther = row.holder == l.seen.holder && row.holder != l.name
 		l.seen = row
 		l.seenAt = b.timers.Time()
 	}
-	expired := b.since(l.seenAt) >= (time.Duration(row.millis) * time.Millisecond).Abs()
-	offered := row.millis < 0 && state == fit
-	if row.holder != "" && row.holder != l.name && !expired && !offered {
+	waited := b.since(l.seenAt) - deference
+	expired := waited >= (time.Duration(row.millis) * time.Millisecond).Abs()
+	free := waited >= 0 && (row.holder == "" || row.millis < 0 && state == fit)
+	if row.holder != l.name && !expired && !free {
 		return nil
 	}
 	return l.update(ctx, claim+" AND beat = ?", l.name, millis, row.holder, row.beat)
@@ -86,6 +90,7 @@ func (l *lease) release(ctx context.Context) {
 	if l.claimed {
 		_, _ = l.box.write(ctx, "UPDATE "+l.box.tables.lease+" SET holder = '', beat = beat + 1 WHERE id = 1 AND holder = ?", l.name)
 	}
+	l.held = false
 }
 
 // health says whether another instance might relay better than this one.

@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"context"
 	"sync/atomic"
 	"time"
 
@@ -41,6 +40,9 @@ func (t *term) relayNew() {
 		looked := t.timers.Time()
 		t.pace.commit.Store(false)
 		found, more, err := t.moveNew(m)
+		if err != nil && !isFault(err) && !isBusy(err) && m.failures.pause > 0 && t.since(m.failures.since) >= t.opts.Lease {
+			t.askToGiveWay(err.Error()) // its database user may lack a privilege
+		}
 		if !t.pauseAfter(&m.failures, err) || more {
 			continue
 		}
@@ -100,11 +102,11 @@ func earlier(a, b time.Time) time.Time {
 
 // moveNew relays one batch.
 func (t *term) moveNew(m *mover) (found, more bool, err error) {
-	if err := m.deleteStored(t.grace, t.Box); err != nil {
+	if err := m.stored.deleteSoon(t.grace, t.Box); err != nil {
 		return false, false, err
 	}
 	began := t.timers.Time()
-	rows, more, err := t.readNew(t.grace, rowsAfter(t.readTook))
+	rows, more, err := t.readNew(t.grace, rowsAfter(t.readTook), m.stored.rows)
 	t.readTook = t.since(began)
 	if len(rows) == 0 {
 		return false, more, err
@@ -116,52 +118,64 @@ func (t *term) moveNew(m *mover) (found, more bool, err error) {
 
 // A mover is what one of the two goroutines that publish rows keeps from one term to the next.
 type mover struct {
-	// stored names the rows that the broker has confirmed, until they are deleted. While the DELETE fails, as it does while another
-	// connection writes to SQLite, reading on would publish them again and again.
-	stored   *clause
+	stored   undeleted
+	relayed  relayedRows
 	failures failures
-}
-
-func (m *mover) deleteStored(ctx context.Context, b *Box) error {
-	if m.stored == nil {
-		return nil
-	}
-	if err := b.deleteRows(ctx, *m.stored); err != nil {
-		return err
-	}
-	m.stored = nil
-	return nil
 }
 
 // move runs an attempt, and writes its outcome to the table. A crash before that repeats the batch from its beginning, so the first copy of
 // each job still arrives in order.
 func (t *term) move(m *mover, a *attempt) error {
+	if m.relayed.skip(a.jobs) {
+		defer t.awaitReplica()
+	}
 	if err := t.noteUnique(a); err != nil {
 		return err
 	}
 	a.run(t.grace)
 	var stored []*row
+	var local *refusal
 	unsettled := false
 	for _, j := range a.jobs {
-		if j.stored {
+		switch {
+		case j.stored:
 			stored = append(stored, j.row)
+		case j.refusal == nil:
+			unsettled = true
+		case j.refusal.local:
+			local = j.refusal
 		}
-		unsettled = unsettled || !j.stored && j.refusal == nil
 	}
 	t.health.published(len(stored) > 0, a.fault, t.timers.Time())
-	if len(stored) > 0 {
-		m.stored = new(t.these(stored))
+	if err := t.removeStored(m, a, stored); err != nil {
+		return err
+	}
+	err := t.holdRefused(a)
+	if local != nil {
+		t.askToGiveWay(local.reason)
+	}
+	if err != nil || !unsettled {
+		return err
+	}
+	return a.fault
+}
+
+func (t *term) removeStored(m *mover, a *attempt, stored []*row) error {
+	if len(stored) == 0 {
+		return nil
+	}
+	m.stored.add(stored)
+	if t.opts.Dialect != SQLite { // it has no replicas
+		m.relayed.add(stored)
 	}
 	if err := t.noteStored(a); err != nil {
 		return err
 	}
-	if err := m.deleteStored(t.grace, t.Box); err != nil {
+	if err := m.stored.deleteSoon(t.grace, t.Box); err != nil {
 		return err
 	}
-	if err := t.holdRefused(a); err != nil || !unsettled {
-		return err
-	}
-	return a.fault
+	t.givingWay.relayed.Store(true)
+	return nil
 }
 
 // holdRefused holds the refused rows that are new, and updates the reason of the others if it has changed. One statement has all rows of a

@@ -18,7 +18,7 @@ import (
 // The columns of a row:
 //
 //	seq          the order of the inserts. A number can be used again: by SQLite, or after a restore or a failover
-//	id           16 random bytes, so that a relay that has read an earlier row of that number does not delete this one
+//	id           16 bytes, so that a relay that has read an earlier row of that number does not delete this one; see origin.go
 //	hold         0, or for a held row the set of rows with which it is retried; see held.go
 //	place        0, or for a held row its place in that set: its lane, or its seq if it has no lane
 //	lane         0, or a hash of destination and group_id. The rows of a lane are published in the order of seq

@@ -12,8 +12,9 @@ import (
 
 // Limits of a batch. A batch has at least one row, whatever its size.
 const (
-	batchRows  = bourse.MaxAtomicMessages
-	batchBytes = 4 << 20
+	batchRows    = bourse.MaxAtomicMessages
+	maxBatchRows = 32 * batchRows // see rowsAfter
+	batchBytes   = 4 << 20
 )
 
 // slowRead is the time of a query for new rows above which the batch grows.
@@ -24,25 +25,31 @@ const slowRead = 20 * time.Millisecond
 // throughput. A cursor would avoid the cost, but could publish a row before an earlier one of its lane that committed late.
 func rowsAfter(took time.Duration) int {
 	rows := batchRows
-	for limit := slowRead; took > limit && rows < 32*batchRows; limit *= 2 {
+	for limit := slowRead; took > limit && rows < maxBatchRows; limit *= 2 {
 		rows *= 2
 	}
 	return rows
 }
 
-// readNew returns the oldest rows that are not held. It keeps no cursor, because transactions commit in any order: a row can appear that
-// is older than those already relayed. more reports whether the batch is full.
+// readNew returns the oldest rows that are neither held nor in except. It keeps no cursor, because transactions commit in any order: a row
+// can appear that is older than those already relayed. more reports whether the batch is full.
 //
 // The conditions are ranges and not equations, so that ORDER BY names columns that only the right index has. PostgreSQL could otherwise
 // walk the primary key past all held rows, or scan the table for a lane.
-func (b *Box) readNew(ctx context.Context, limit int) (rows []*row, more bool, err error) {
+func (b *Box) readNew(ctx context.Context, limit int, except []*row) (rows []*row, more bool, err error) {
 	d, t := b.opts.Dialect, &b.tables
 	sameLane := "h.lane = o.lane AND h.hold > 0"
 	if d == Postgres {
 		sameLane = "h.lane >= o.lane AND h.lane <= o.lane AND h.hold > 0 ORDER BY h.lane"
 	}
 	laneHold := "(SELECT h.hold FROM " + d.byIndex(t.rows+" h", t.byLane) + " WHERE " + sameLane + " LIMIT 1)"
-	return b.readRows(ctx, "CASE WHEN o.lane <> 0 THEN "+laneHold+" END", "o.hold <= 0 ORDER BY o.hold, o.place, o.seq", limit)
+	var others clause
+	if len(except) > 0 {
+		others = not(b.these(except))
+		others.text = " AND " + others.text
+	}
+	where := "o.hold <= 0" + others.text + " ORDER BY o.hold, o.place, o.seq"
+	return b.readRows(ctx, "CASE WHEN o.lane <> 0 THEN "+laneHold+" END", where, limit, others.args...)
 }
 
 // readHeld returns up to limit rows of a hold, from the first place behind after.
@@ -84,12 +91,13 @@ func (b *Box) readLarge(ctx context.Context, rows []*row, smallBytes, bytes int6
 		return rows, nil
 	}
 	these := b.these(large)
-	statement := b.opts.Dialect.bind("SELECT id, message FROM " + b.opts.Dialect.byKey(b.tables.rows) + " WHERE " + these.text)
+	d := b.opts.Dialect
+	statement, args := d.planned("SELECT id, message FROM "+d.byKey(b.tables.rows)+" WHERE "+these.text, these.args)
 	found, err := onConn(ctx, b, statementTimeout+timeForBytes(bytes), func(ctx context.Context, conn *sql.Conn) ([]row, error) {
 		return query(ctx, conn, func(rows *sql.Rows) (r row, err error) {
 			err = rows.Scan(&r.id, &r.encoded)
 			return r, err
-		}, statement, these.args...)
+		}, statement, args...)
 	})
 	if err != nil {
 		return nil, err

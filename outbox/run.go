@@ -20,9 +20,9 @@ const stopGrace = time.Second
 // others stand by. It outlasts outages of the database and of the broker. Wait for it to return before you close either, so that it can
 // release its lease. If the pool of the sql.DB has more than one connection, Run keeps one of them.
 //
-// Errors: ErrNoTables if they are missing at the start, bourse.ErrClosed or bourse.ErrStorage if the broker is closed or has failed, that
-// of a closed sql.DB, a *bourse.InvalidError for unsafe settings of MySQL, and bourse.ErrInUse while another Run of b is running. Run also
-// logs each of them except ErrClosed, since a go statement discards its result.
+// Errors: ErrNoTables if they are missing at the start and Options.WaitForTables is not set, bourse.ErrClosed or bourse.ErrStorage if the
+// broker is closed or has failed, that of a closed sql.DB, a *bourse.InvalidError for unsafe settings of MySQL, and bourse.ErrInUse while
+// another Run of b is running. Run also logs each of them except ErrClosed, since a go statement discards its result.
 func (b *Box) Run(ctx context.Context) error {
 	defer logging.Flush(b.log)
 	err := b.run(ctx)
@@ -41,6 +41,7 @@ func (b *Box) run(outer context.Context) error {
 		return errorf("this Box is running already: %w", bourse.ErrInUse)
 	}
 	defer b.running.Store(false)
+	b.watchForStall()
 	ctx, cancel := context.WithCancel(outer)
 	defer cancel()
 	remove, open := b.parts.BeforeClose(cancel)
@@ -54,6 +55,7 @@ func (b *Box) run(outer context.Context) error {
 	defer keeper.Wait()
 	defer stopKeeping()
 	r := &relay{Box: b, lease: newLease(b)}
+	r.givingWay.wake = make(chan struct{}, 1)
 	defer r.stop(ctx)
 	err := r.standBy(ctx)
 	switch {
@@ -76,6 +78,8 @@ type relay struct {
 	health            health
 	partial           partialStores
 	reports           reports
+	givingWay         givingWay
+	warnedOfBrokers   atomic.Bool
 	renewed           atomic.Pointer[time.Time] // when the last successful renewal of the lease began
 	topologyAsked     atomic.Pointer[time.Time]
 }
@@ -96,7 +100,7 @@ func (r *relay) standBy(ctx context.Context) error {
 			})
 		}
 		switch {
-		case isUnusable(err):
+		case r.isUnusable(err):
 			return err
 		case err != nil:
 			r.sleep(ctx, min(r.failed(ctx, &r.failures, err), r.opts.Lease/5), nil)
@@ -104,7 +108,8 @@ func (r *relay) standBy(ctx context.Context) error {
 			checked = true
 		case r.lease.held:
 			r.succeeded(&r.failures)
-			r.sleep(ctx, r.opts.Lease/5, nil)
+			r.sleep(ctx, r.opts.Lease/5, r.givingWay.wake)
+			r.giveWayIfAsked(ctx)
 		default:
 			r.succeeded(&r.failures)
 			r.sleep(ctx, r.opts.Lease/20, nil)
@@ -123,8 +128,11 @@ func brokerError(h bourse.Health) error {
 
 func (r *relay) tendLease(ctx context.Context, state fitness) error {
 	began := r.timers.Time()
-	if err := r.lease.tend(ctx, state); err != nil {
+	if err := r.lease.tend(ctx, state, r.deference()); err != nil {
 		return err
+	}
+	if r.lease.renewedByOther && isForeignHolder(r.lease.seen.holder, r.origin()) {
+		r.reportOtherBroker()
 	}
 	if r.term != nil && (!r.lease.held || !r.term.stopExpiry()) {
 		r.endTerm()
@@ -169,6 +177,7 @@ func (r *relay) beginTerm(ctx context.Context) {
 	grace, endGrace := context.WithCancel(context.WithoutCancel(ctx))
 	t.grace = grace
 	r.term = t
+	r.givingWay.why.Store(nil)
 	r.active.Store(true)
 	r.reportActive()
 	// The goroutines end with t.ctx, and endTerm waits for them.
@@ -194,6 +203,7 @@ func (r *relay) endTerm() {
 	r.term = nil
 }
 
+// stop ends the term, if there is one, and releases the lease.
 func (r *relay) stop(ctx context.Context) {
 	if r.term != nil {
 		r.endTerm()
@@ -201,8 +211,8 @@ func (r *relay) stop(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
 	defer cancel()
 	// If these fail, the next relay publishes the rows again.
-	_ = r.newRows.deleteStored(ctx, r.Box)
-	_ = r.heldRows.deleteStored(ctx, r.Box)
+	_ = r.newRows.stored.deleteAll(ctx, r.Box)
+	_ = r.heldRows.stored.deleteAll(ctx, r.Box)
 	r.lease.release(ctx)
 }
 

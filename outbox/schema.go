@@ -185,7 +185,7 @@ func (b *Box) createTables(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing after the commit
-	if _, err := tx.ExecContext(ctx, "SELECT pg_advisory_xact_lock($1)", hashOf("bourse outbox", b.opts.Table)); err != nil {
+	if _, err := tx.ExecContext(ctx, Postgres.bind("SELECT pg_advisory_xact_lock(?)"), hashOf("bourse outbox", b.opts.Table)); err != nil {
 		return err
 	}
 	missing, err = b.missingTable(ctx, tx)
@@ -232,7 +232,7 @@ func (b *Box) missingTable(ctx context.Context, on querier) (string, error) {
 // columns returns the sorted names of the columns of a table, or none if it does not exist.
 func (b *Box) columns(ctx context.Context, on querier, table string) ([]string, error) {
 	column, from := b.opts.Dialect.columnsOf(table)
-	names, err := query(ctx, on, scanValue[string], "SELECT "+column+" FROM "+from)
+	names, err := query(ctx, on, scanValue[string], b.opts.Dialect.bind("SELECT "+column+" FROM "+from))
 	slices.Sort(names)
 	return names, err
 }
@@ -244,7 +244,8 @@ func (b *Box) checkDatabase(ctx context.Context, conn *sql.Conn) error {
 	case err != nil:
 		return err
 	case missing != "":
-		return errorf("%w: there is no table %q; call Box.CreateTables, or add Box.Schema to your migrations", ErrNoTables, missing)
+		return errorf("%w: there is no table %q; call Box.CreateTables, or add Box.Schema to your migrations and set "+
+			"Options.WaitForTables", ErrNoTables, missing)
 	case b.opts.Dialect != MySQL:
 		return nil
 	}
@@ -260,6 +261,6 @@ func (b *Box) checkDatabase(ctx context.Context, conn *sql.Conn) error {
 	return err
 }
 
-func isUnusable(err error) bool {
-	return errors.Is(err, ErrNoTables) || errors.Is(err, engine.ErrInvalid) || isDatabaseClosed(err)
+func (b *Box) isUnusable(err error) bool {
+	return errors.Is(err, ErrNoTables) && !b.opts.WaitForTables || errors.Is(err, engine.ErrInvalid) || isDatabaseClosed(err)
 }

@@ -111,16 +111,21 @@ func (b *Box) noConnection() error {
 
 // read runs a query of the relay.
 func read[T any](ctx context.Context, b *Box, scan func(*sql.Rows) (T, error), statement string, args ...any) ([]T, error) {
+	statement, args = b.opts.Dialect.planned(statement, args)
 	return onConn(ctx, b, statementTimeout, func(ctx context.Context, conn *sql.Conn) ([]T, error) {
-		return query(ctx, conn, scan, b.opts.Dialect.bind(statement), args...)
+		return query(ctx, conn, scan, statement, args...)
 	})
 }
 
 // write runs a statement of the relay in a transaction of its own, and returns the number of affected rows.
 func (b *Box) write(ctx context.Context, statement string, args ...any) (int64, error) {
+	statement, args = b.opts.Dialect.planned(statement, args)
 	return onConn(ctx, b, statementTimeout, func(ctx context.Context, conn *sql.Conn) (int64, error) {
-		n, err := exec(ctx, conn, b.opts.Dialect.bind(statement), args...)
-		if err != nil && b.opts.Dialect != SQLite {
+		if b.opts.Dialect == SQLite {
+			return b.execOnSQLite(ctx, conn, statement, args)
+		}
+		n, err := exec(ctx, conn, statement, args...)
+		if err != nil {
 			// A failover can turn a server into a read-only replica without closing its connections, and the pool would keep them.
 			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 		}

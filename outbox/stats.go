@@ -49,10 +49,10 @@ func (b *Box) queryStats(ctx context.Context, conn *sql.Conn) (s Stats, err erro
 	}
 	var created [2]sql.NullInt64
 	var reason sql.NullString
-	err = conn.QueryRowContext(ctx, "SELECT "+count("hold <= 0")+" + "+oldRows+", "+count("hold > 0")+", "+
+	statement, args := b.opts.Dialect.planned("SELECT "+count("hold <= 0")+" + "+oldRows+", "+count("hold > 0")+", "+
 		"(SELECT created FROM "+b.tables.rows+" ORDER BY seq LIMIT 1), "+oldCreated+", "+
-		"(SELECT reason FROM "+byHold+" WHERE hold > 0 ORDER BY hold, place, seq LIMIT 1)",
-	).Scan(&s.Rows, &s.Held, &created[0], &created[1], &reason)
+		"(SELECT reason FROM "+byHold+" WHERE hold > 0 ORDER BY hold, place, seq LIMIT 1)", nil)
+	err = conn.QueryRowContext(ctx, statement, args...).Scan(&s.Rows, &s.Held, &created[0], &created[1], &reason)
 	b.old.outbox.forgetAfter(err)
 	s.Rows += s.Held
 	s.Reason = reason.String

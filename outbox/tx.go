@@ -115,10 +115,11 @@ func (t *Tx) add(ctx context.Context, m *bourse.Message) (id string, err error) 
 	if err := cmp.Or(checkTransaction(t.tx), b.prepare(m, hex.EncodeToString(rowID))); err != nil {
 		return "", err
 	}
-	if err := b.insert(ctx, t.tx, rowID, m, encode(m), b.nowMicros()); err != nil {
+	if err := b.insert(ctx, t.tx, b.withOrigin(rowID, m), m, encode(m), b.nowMicros()); err != nil {
 		return "", err
 	}
 	b.pace.inserted()
+	b.watchForStall()
 	return m.ID, nil
 }
 
@@ -155,6 +156,7 @@ func (b *Box) prepare(m *bourse.Message, rowID string) error {
 //
 // If the commit itself fails, the database may still have committed. The jobs are then enqueued too.
 func (b *Box) Transact(ctx context.Context, f func(tx *sql.Tx) error) error {
+	b.letRelayWrite(ctx)
 	return b.transact(ctx, b.db, f)
 }
 

@@ -90,7 +90,8 @@ func run(ctx context.Context, dir string, out io.Writer) {
 			slog.Warn("order rolled back, no job enqueued", "customer", o.Customer, "err", err)
 		}
 	}
-	for !idle(ctx, box, b) { // a real service would keep running
+	check(box.Flush(ctx))
+	for !idle(ctx, b) { // a real service would keep running
 		time.Sleep(10 * time.Millisecond)
 	}
 	stop()
@@ -103,13 +104,11 @@ func run(ctx context.Context, dir string, out io.Writer) {
 	check(errors.Join(b.Close(), db.Close()))
 }
 
-// idle reports whether no job is left in the outbox or in the queue.
-func idle(ctx context.Context, box *outbox.Box, b *bourse.Broker) bool {
-	table, err := box.Stats(ctx)
-	check(err)
+// idle reports whether no job is left in the queue.
+func idle(ctx context.Context, b *bourse.Broker) bool {
 	q, err := b.QueueStatsContext(ctx, "points")
 	check(err)
-	return table.Rows+q.Ready+q.Delayed+q.Unacked == 0
+	return q.Ready+q.Delayed+q.Unacked == 0
 }
 
 func check(err error) {

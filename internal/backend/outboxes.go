@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -9,8 +10,9 @@ import (
 
 // Outboxes are the outboxes of a broker. Package outbox adds them, and package admin reads their metrics; neither imports the other.
 type Outboxes struct {
-	mu  sync.Mutex // guards all; leaf lock
-	all []Outbox
+	mu       sync.Mutex // guards the fields below; leaf lock
+	all      []Outbox
+	brokerID uint64
 }
 
 // Outbox is one outbox.Box.
@@ -41,4 +43,14 @@ func (o *Outboxes) All() []Outbox {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.all)
+}
+
+// BrokerID stands in for Identity.ID if the broker has no data to identify. It is random, and not 0.
+func (o *Outboxes) BrokerID() uint64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for o.brokerID == 0 {
+		o.brokerID = rand.Uint64()
+	}
+	return o.brokerID
 }

@@ -62,6 +62,16 @@ func inVirtualTime(t *testing.T, f func(t *testing.T, in *instance)) {
 	})
 }
 
+// onSQLiteInRealTime is onEach for a test of SQLite's own locks.
+func onSQLiteInRealTime(t *testing.T, f func(t *testing.T, in *instance)) {
+	databases.Each(t, func(t *testing.T, d *databases.Database) {
+		if d.HasServer() {
+			t.Skip("it is about SQLite")
+		}
+		f(t, newInstance(t, d))
+	})
+}
+
 // onServers is onEach for a test that needs concurrent transactions.
 func onServers(t *testing.T, f func(t *testing.T, in *instance)) {
 	databases.Each(t, func(t *testing.T, d *databases.Database) {
@@ -100,8 +110,10 @@ func openBroker(t *testing.T, opts bourse.Options, ds ...bourse.Declaration) *bo
 }
 
 // clientOf returns a client of package remote, connected in memory.
-func clientOf(t *testing.T, b *bourse.Broker) *bourse.Broker {
-	server, err := remote.NewServer(b, remote.ServerOptions{Secret: remotetest.Secret})
+func clientOf(t *testing.T, b *bourse.Broker) *bourse.Broker { return clientWith(t, b, nil) }
+
+func clientWith(t *testing.T, b *bourse.Broker, permissions func(remote.Access) bool) *bourse.Broker {
+	server, err := remote.NewServer(b, remote.ServerOptions{Secret: remotetest.Secret, Authorize: permissions})
 	require.NoError(t, err)
 	pipes := remotetest.NewPipes()
 	go func() { _ = server.Serve(pipes) }() // ends when b closes
@@ -358,7 +370,7 @@ func (c tappedConn) QueryContext(ctx context.Context, statement string, args []d
 // Parts of the relay's statements.
 const (
 	readsNew  = "WHERE o.hold <= 0"
-	readsHeld = "WHERE o.hold = "
+	readsHeld = " o.hold = "
 	deletes   = "DELETE "
 	anything  = ""
 )

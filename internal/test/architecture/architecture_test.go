@@ -214,6 +214,7 @@ var layout = map[string]struct {
 	"outbox": {tests: append(testModules, "storage"), imports: []string{
 		".", "engine", "internal/backend", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/clock",
 		"internal/chans", "internal/codec", "internal/guard", "internal/logging", "internal/wire", "internal/stepcontext",
+		"internal/jobhealth",
 	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",

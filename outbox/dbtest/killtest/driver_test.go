@@ -9,7 +9,7 @@ import (
 
 // The statements of the relay. If they no longer match, the test never sees a relay, and fails.
 var (
-	relayRead   = regexp.MustCompile(`^SELECT .*\bmessage\b.* FROM .bourse_outbox\b`)
+	relayRead   = regexp.MustCompile(`^(/\*.*\*/ )?SELECT .*\bmessage\b.* FROM .bourse_outbox\b`)
 	relayDelete = regexp.MustCompile(`^DELETE .*FROM .bourse_outbox\b`)
 )
 

@@ -21,8 +21,9 @@ var bugs = []struct {
 	},
 	{
 		name: "a cursor after the last ID", file: "rows.go",
-		right: `return b.readRows(ctx, "CASE WHEN o.lane <> 0 THEN "+laneHold+" END", "o.hold <= 0 ORDER BY o.hold, o.place, o.seq", limit)`,
-		wrong: `rows, more, err = b.readRows(ctx, laneHold, "o.seq > ? ORDER BY o.seq", limit, cursor)
+		right: `return b.readRows(ctx, "CASE WHEN o.lane <> 0 THEN "+laneHold+" END", where, limit, others.args...)`,
+		wrong: `_ = where
+			rows, more, err = b.readRows(ctx, laneHold, "o.seq > ? ORDER BY o.seq", limit, cursor)
 			for _, r := range rows { cursor = r.seq }
 			return rows, more, err`,
 		extra: "var cursor int64",
@@ -30,8 +31,8 @@ var bugs = []struct {
 	},
 	{
 		name: "the newest rows first", file: "rows.go",
-		right: `"o.hold <= 0 ORDER BY o.hold, o.place, o.seq"`,
-		wrong: `"o.hold <= 0 ORDER BY o.seq DESC"`,
+		right: `" ORDER BY o.hold, o.place, o.seq"`,
+		wrong: `" ORDER BY o.seq DESC"`,
 		found: "is out of order",
 	},
 	{

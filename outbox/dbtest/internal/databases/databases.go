@@ -9,6 +9,7 @@
 //   - databases.go: what tests call
 //   - products.go: how each server is installed, initialized and configured
 //   - server.go: starting and stopping a server
+//   - pgpool.go: a replica, and Pgpool-II in front of it
 //   - descendants.go: killing a server with all its processes
 package databases
 
@@ -46,7 +47,8 @@ type Database struct {
 	Driver  string // for sql.Open
 	DSN     string // for sql.Open, also in another process; that of PostgreSQL suits pgx and lib/pq
 
-	server *server // nil for SQLite
+	server   *server // nil for SQLite
+	database string  // its name on the server
 }
 
 // kind is what a name in the flag -databases stands for.
@@ -131,9 +133,9 @@ func (d *Database) createOn(ctx context.Context, p *product) error {
 	}
 	d.server = servers[p]
 	databases++
-	name := fmt.Sprint("test", databases)
-	d.DSN = p.dsn(d.server.dir, name)
-	return d.server.exec(ctx, "CREATE DATABASE "+name)
+	d.database = fmt.Sprint("test", databases)
+	d.DSN = p.dsn(d.server.dir, d.database)
+	return d.server.exec(ctx, "CREATE DATABASE "+d.database)
 }
 
 // Open returns a pool of connections, which is closed at the end of t.

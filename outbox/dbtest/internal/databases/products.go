@@ -16,6 +16,7 @@ type product struct {
 	title      string
 	install    string // how to get it
 	initialize []string
+	settings   string // for a product without initialize, the content of $DIR/settings
 	run        []string
 	quit       syscall.Signal // ends it at once, and leaves nothing outside its directory
 	driver     string

@@ -42,7 +42,7 @@ func newServer(ctx context.Context, p *product, prefixes []string) (*server, err
 		err = os.Chown(dir, nobody, nobody)
 	}
 	if err == nil {
-		err = s.runToEnd(s.initialize)
+		err = s.prepare()
 	}
 	if err == nil {
 		err = s.start(ctx)
@@ -51,6 +51,13 @@ func newServer(ctx context.Context, p *product, prefixes []string) (*server, err
 		return nil, errors.Join(err, s.remove())
 	}
 	return s, nil
+}
+
+func (s *server) prepare() error {
+	if s.initialize != nil {
+		return s.runToEnd(s.initialize)
+	}
+	return os.WriteFile(filepath.Join(s.dir, "settings"), []byte(strings.ReplaceAll(s.settings, "$DIR", s.dir)), 0o644)
 }
 
 // launch starts a program of the product, with its output in the log. It closes exited when cmd.ProcessState is set.

@@ -1,0 +1,82 @@
+package outbox
+
+import (
+	"context"
+	"slices"
+)
+
+// maxUndeleted limits the rows that the relay publishes ahead of its deletes. A crash repeats them.
+const maxUndeleted = 8 * batchRows
+
+// undeleted has the rows that the broker has confirmed, until they are deleted. The relay must not read them again meanwhile, or a DELETE
+// that fails would have them published again and again.
+type undeleted struct {
+	rows []*row // only with seq and id
+
+	deleting int           // how many of the rows, from the first, the DELETE in progress has; 0 if there is none
+	done     chan struct{} // closed when that DELETE has set err
+	err      error
+}
+
+func (u *undeleted) add(rows []*row) {
+	for _, r := range rows {
+		u.rows = append(u.rows, &row{seq: r.seq, id: r.id})
+	}
+}
+
+// deleteAll returns when all rows are deleted, or after an error.
+func (u *undeleted) deleteAll(ctx context.Context, b *Box) error {
+	if u.deleting > 0 {
+		_ = u.finish() // after an error the next statement has those rows too
+	}
+	if len(u.rows) == 0 {
+		return nil
+	}
+	if err := b.deleteRows(ctx, b.these(u.rows)); err != nil {
+		return err
+	}
+	u.rows = nil
+	return nil
+}
+
+// deleteSoon is deleteAll, but leaves a slow DELETE running. On SQLite that may wait long for a busy writer, which reads do not.
+func (u *undeleted) deleteSoon(ctx context.Context, b *Box) error {
+	if b.opts.Dialect != SQLite || len(u.rows) >= maxUndeleted {
+		return u.deleteAll(ctx, b)
+	}
+	for len(u.rows) > 0 {
+		if u.deleting == 0 {
+			u.begin(ctx, b)
+			b.sleep(ctx, 2*lockPatience, u.done)
+		}
+		select {
+		case <-u.done:
+		default:
+			return nil
+		}
+		if err := u.finish(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (u *undeleted) begin(ctx context.Context, b *Box) {
+	these := b.these(u.rows)
+	u.deleting = len(u.rows)
+	u.done = make(chan struct{})
+	// The goroutine ends with ctx at the latest, and finish waits for it.
+	go func() {
+		defer close(u.done)
+		u.err = b.deleteRows(ctx, these)
+	}()
+}
+
+func (u *undeleted) finish() error {
+	<-u.done
+	if u.err == nil {
+		u.rows = slices.Delete(u.rows, 0, u.deleting)
+	}
+	u.deleting = 0
+	return u.err
+}
