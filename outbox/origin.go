@@ -2,8 +2,8 @@ package outbox
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/hex"
+	"strconv"
 	"strings"
 
 	"github.com/boursemq/bourse"
@@ -28,14 +28,16 @@ func (b *Box) origin() []byte {
 	if known := b.knownOrigin.Load(); known != nil {
 		return *known
 	}
-	id := b.parts.Backend.Identity().ID
-	if id == 0 && !b.isClient() && b.broker.Health().Ready { // it keeps its messages in memory
-		id = b.parts.Outboxes.BrokerID()
-	}
-	if id == 0 {
+	var name string
+	switch id := b.parts.Backend.Identity().ID; {
+	case id != 0:
+		name = strconv.FormatUint(id, 10)
+	case !b.isClient() && b.broker.Health().Ready: // it keeps its messages in memory
+		name = b.parts.Outboxes.BrokerID()
+	default:
 		return nil
 	}
-	origin := digest(string(binary.BigEndian.AppendUint64(nil, id)))[:originBytes]
+	origin := digest(name)[:originBytes]
 	if !b.isClient() { // a client may get another server
 		b.knownOrigin.Store(&origin)
 	}

@@ -2,7 +2,7 @@ package backend
 
 import (
 	"context"
-	"math/rand/v2"
+	"crypto/rand"
 	"slices"
 	"sync"
 	"time"
@@ -12,7 +12,7 @@ import (
 type Outboxes struct {
 	mu       sync.Mutex // guards the fields below; leaf lock
 	all      []Outbox
-	brokerID uint64
+	brokerID string
 }
 
 // Outbox is one outbox.Box.
@@ -45,12 +45,12 @@ func (o *Outboxes) All() []Outbox {
 	return slices.Clone(o.all)
 }
 
-// BrokerID stands in for Identity.ID if the broker has no data to identify. It is random, and not 0.
-func (o *Outboxes) BrokerID() uint64 {
+// BrokerID returns a random name, which stands in for Identity.ID if the broker has no data to identify.
+func (o *Outboxes) BrokerID() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for o.brokerID == 0 {
-		o.brokerID = rand.Uint64()
+	if o.brokerID == "" {
+		o.brokerID = rand.Text()
 	}
 	return o.brokerID
 }
