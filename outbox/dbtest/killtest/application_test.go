@@ -25,10 +25,10 @@ import (
 const lease = 300 * time.Millisecond
 
 var (
-	retry  = bourse.Backoff{Min: 5 * time.Millisecond, Max: 200 * time.Millisecond}
+	// The queues have no backoff, with which a job that was in two kills in a row would wait for half a minute, and then for minutes.
 	queues = []bourse.Queue{
-		{Name: "jobs", MaxRetries: bourse.NoLimit, Retry: retry}, // without Dedup, so that only Once stops a duplicate
-		{Name: "unique", MaxRetries: bourse.NoLimit, Retry: retry, Dedup: bourse.Dedup{Window: 24 * time.Hour}},
+		{Name: "jobs", MaxRetries: bourse.NoLimit}, // without Dedup, so that only Once stops a duplicate
+		{Name: "unique", MaxRetries: bourse.NoLimit, Dedup: bourse.Dedup{Window: 24 * time.Hour}},
 	}
 
 	plainKind   = bourse.Kind[job]{Name: "plain", Queue: "jobs"}
@@ -298,7 +298,7 @@ func (a *application) handle(ctx context.Context, j job, d *bourse.Delivery) err
 	})
 	switch {
 	case err != nil:
-		return err
+		return bourse.RetryAfter(err, min(5*time.Millisecond<<min(d.Failures, 6), 200*time.Millisecond))
 	case applied:
 		a.pass(beforeAck)
 	default:
