@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/pool"
@@ -39,9 +40,12 @@ func init() {
 		d, _ := delivery.(*Delivery)
 		return backend.Unacked{Consumer: d.unacked.Consumer, Ticket: d.unacked.Ticket, Deadline: d.unacked.Deadline()}
 	}
-	pool.UnackedOf = func(delivery any) (*pool.Unacked, *clock.Keeper) {
+	pool.UnackedOf = func(delivery any) (*pool.Unacked, *clock.Keeper, *jobhealth.Monitor) {
 		d, _ := delivery.(*Delivery)
-		return &d.unacked, d.clock()
+		if d.b == nil {
+			return &d.unacked, d.clock(), nil
+		}
+		return &d.unacked, d.clock(), d.b.health
 	}
 }
 
@@ -63,7 +67,7 @@ func (d *Delivery) LastAttempt() bool {
 	if d.b != nil && (limit == 0 || d.Queue == ParkingQueue) {
 		limit = d.unacked.Consumer.Settings().MaxRetries
 	}
-	return model.OverLimit(uint32(d.Failures)+1, cmp.Or(limit, DefaultRetries))
+	return d.unacked.PastLastAttempt || model.OverLimit(uint32(d.Failures)+1, cmp.Or(limit, DefaultRetries))
 }
 
 // Epoch returns a fencing token for the consumer's side effects. It is 0 unless Queue.SingleActiveConsumer is set.

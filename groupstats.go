@@ -11,14 +11,16 @@ import (
 // MaxListedGroups is the number of message groups that one call returns at most.
 const MaxListedGroups = 1000
 
-// GroupStats is a snapshot of one message group of a queue: the messages with one Message.GroupID. A durable job in a Sleep or an Await,
-// and a dead letter that is leaving the queue, count in none of its figures.
+// GroupStats is a snapshot of one message group of a queue: the messages with one Message.GroupID. A dead letter that is leaving the
+// queue counts in none of its figures.
 type GroupStats struct {
 	ID      string // Message.GroupID
 	Backlog int    // Ready + Delayed, which counts against Queue.GroupMaxMessages
 	Ready   int    // messages waiting for a consumer, or for their turn within the group
 	Delayed int    // messages waiting for their delivery time, or for the end of a backoff
 	Unacked int    // messages delivered and not yet settled, including cancelled ones whose handlers have not returned
+	// Suspended counts the durable jobs in a Sleep or an Await. They count in no other figure, and against no limit of the group.
+	Suspended int
 	// Oldest is the time since the arrival of the group's oldest message that is ready or in a backoff, or 0 if there is none. A message
 	// with Delay or DeliverAt is left out until it is due, so a job for next week does not hide how far the group is behind.
 	Oldest time.Duration
@@ -61,8 +63,8 @@ func (b *Broker) GroupStats(ctx context.Context, queue, group string) (GroupStat
 
 func groupStatsOf(g *model.GroupStats) GroupStats {
 	return GroupStats{
-		ID: g.ID, Backlog: g.Backlog, Ready: g.Ready, Delayed: g.Delayed, Unacked: g.Unacked, Oldest: g.Oldest, Paused: g.Paused,
-		Limits: GroupLimits{Concurrency: g.Limits.Concurrency, Rate: Rate(g.Limits.Rate)},
+		ID: g.ID, Backlog: g.Backlog, Ready: g.Ready, Delayed: g.Delayed, Unacked: g.Unacked, Suspended: g.Suspended, Oldest: g.Oldest,
+		Paused: g.Paused, Limits: GroupLimits{Concurrency: g.Limits.Concurrency, Rate: Rate(g.Limits.Rate)},
 	}
 }
 

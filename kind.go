@@ -253,6 +253,7 @@ func Handle[T any](codec Codec[T], h func(ctx context.Context, v T, d *Delivery)
 		if err != nil {
 			return Reject(fmt.Errorf("decode the body: %w", err))
 		}
+		d.unacked.Codec = codec
 		return h(ctx, v, d)
 	}
 }

@@ -54,7 +54,8 @@ func (d *Delivery) settleSync(ctx context.Context, op string, v model.SettleKind
 }
 
 // AckAndPublish acks the message and publishes ms in one transaction, and returns when that is durable. ms may include the acked message,
-// modified or not, to process it again later or to return it to the queue where it died; see Message and Dedup.
+// modified or not, to process it again later or to return it to the queue where it died; see Message and Dedup. The dead letter of a
+// durable job keeps its journal if it returns to the queue where it last died, with its ID, its kind and its body.
 //
 // Errors:
 //

@@ -12,16 +12,17 @@ import (
 const defaultLargestGroups = 10
 
 type groupJSON struct {
-	ID      string               `json:"group_id"`
-	Backlog int                  `json:"backlog"`
-	Share   float64              `json:"share"`
-	Ready   int                  `json:"ready"`
-	Delayed int                  `json:"delayed"`
-	Unacked int                  `json:"unacked"`
-	Oldest  apijson.Millis       `json:"oldest_ms"`
-	Paused  bool                 `json:"paused"`
-	Full    bool                 `json:"full"`
-	Limits  *apijson.GroupLimits `json:"limits,omitempty"`
+	ID        string               `json:"group_id"`
+	Backlog   int                  `json:"backlog"`
+	Share     float64              `json:"share"`
+	Ready     int                  `json:"ready"`
+	Delayed   int                  `json:"delayed"`
+	Unacked   int                  `json:"unacked"`
+	Suspended int                  `json:"suspended,omitempty"`
+	Oldest    apijson.Millis       `json:"oldest_ms"`
+	Paused    bool                 `json:"paused"`
+	Full      bool                 `json:"full"`
+	Limits    *apijson.GroupLimits `json:"limits,omitempty"`
 }
 
 type groupListJSON struct {
@@ -42,8 +43,9 @@ func groupsToJSON(r *request, groups []bourse.GroupStats) []groupJSON {
 		whole := max(stats.Ready+stats.Delayed-stats.Suspended, g.Backlog, 1)
 		list[i] = groupJSON{
 			ID: g.ID, Backlog: g.Backlog, Share: float64(g.Backlog) / float64(whole), Ready: g.Ready, Delayed: g.Delayed,
-			Unacked: g.Unacked, Oldest: apijson.Age(g.Oldest), Paused: g.Paused, Limits: apijson.EncodeGroupLimits(g.Limits),
-			Full: settings.GroupMaxMessages > 0 && int64(g.Backlog) >= settings.GroupMaxMessages,
+			Unacked: g.Unacked, Suspended: g.Suspended, Oldest: apijson.Age(g.Oldest), Paused: g.Paused,
+			Limits: apijson.EncodeGroupLimits(g.Limits),
+			Full:   settings.GroupMaxMessages > 0 && int64(g.Backlog) >= settings.GroupMaxMessages,
 		}
 	}
 	return list

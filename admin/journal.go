@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
-// How responses show the journal of a durable job. A journal can have 100 KB, so a list of messages has only the last entry of each.
+// How responses show the journal of a durable job. A journal can have over 100 KB, so a list of messages has only the last entry of each.
 
 // entryJSON is a bourse.JournalEntry. The value is a string that holds JSON, because a client that parsed it would round its numbers.
 type entryJSON struct {
@@ -16,10 +16,12 @@ type entryJSON struct {
 	At    apijson.Time     `json:"at"`
 	Until apijson.Time     `json:"until,omitzero"`
 	Value string           `json:"value,omitempty"`
+
+	Signals []string `json:"signals,omitempty"`
 }
 
 func entryWithoutValue(e *bourse.JournalEntry) entryJSON {
-	return entryJSON{Kind: e.Kind, Name: e.Name, At: apijson.Time(e.At), Until: apijson.Time(e.Until)}
+	return entryJSON{Kind: e.Kind, Name: e.Name, At: apijson.Time(e.At), Until: apijson.Time(e.Until), Signals: e.Signals}
 }
 
 func journalToJSON(journal bourse.Journal) []entryJSON {
@@ -35,7 +37,7 @@ func journalToJSON(journal bourse.Journal) []entryJSON {
 // lastEntryToJSON returns the latest step, sleep or wait, or nil. For a suspended job that is what it waits for.
 func lastEntryToJSON(journal bourse.Journal) *entryJSON {
 	for _, e := range slices.Backward(journal) {
-		if e.Kind != bourse.EntrySignal {
+		if e.Kind != bourse.EntrySignal && e.Kind != bourse.EntryVersion {
 			return new(entryWithoutValue(&e))
 		}
 	}

@@ -2,12 +2,14 @@ package boursetest
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/boursemq/bourse"
 )
 
 // RunUntilAwait is like RunAll, but stops as soon as the durable job with an ID waits for the signal with that name. The test can then send
-// the signal with durable.Signal, and go on with RunAll. If it goes on without the signal, the wait times out.
+// the signal with durable.Signal, and go on with RunAll. If it goes on without the signal, the wait times out. For
+// durable.AwaitAny, the name is that of any of its signals, or that of the wait.
 //
 // Sleeps, retries and other waits on the way take no time. The test fails if the job ends without waiting for the signal.
 func (b *Broker) RunUntilAwait(queue, id, signal string) []Run {
@@ -18,7 +20,7 @@ func (b *Broker) RunUntilAwait(queue, id, signal string) []Run {
 		last, err = b.Status(b.ctx, queue, id)
 		b.check(err)
 		wait, _ := last.Journal.Suspension()
-		return wait.Kind == bourse.EntryAwaiting && wait.Name == signal
+		return wait.Kind == bourse.EntryAwaiting && (wait.Name == signal || slices.Contains(wait.Signals, signal))
 	})
 	if !reached {
 		state := string(last.State)

@@ -209,15 +209,17 @@ func TestFlowRecipeCompensation(t *testing.T) {
 		}
 		return nil
 	})
-	onCharge := fetch.Handle(func(context.Context, string, *bourse.Delivery) error { return nil })
-	onShip := resize.Handle(func(context.Context, int, *bourse.Delivery) error { return bourse.Reject(errors.New("sold out")) })
+	charge, ship := bourse.Kind[string]{Name: "charge", Queue: "images"}, bourse.Kind[string]{Name: "ship", Queue: "images"}
+	onCharge := charge.Handle(func(context.Context, string, *bourse.Delivery) error { return nil })
+	onShip := ship.Handle(func(context.Context, string, *bourse.Delivery) error { return errors.New("sold out") })
 	broker.Handle("images", bourse.Mux(onUndo, onCharge, onShip), bourse.WorkOptions{})
-	status := broker.RunFlow(flow.Flow{
-		OnDead: flow.CancelRest, OnFailure: flow.NewJob(undo, "17"),
-		Steps: flow.Chain(flow.NewStep("charge", fetch, ""), flow.NewStep("ship", resize, 0)),
-	})
-	require.Equal(t, `step "ship" is dead: sold out`, status.Reason.Text)
-	require.Equal(t, []string{"17"}, refunded)
+	checkout := flow.Flow{
+		Steps:     flow.Chain(flow.NewStep("charge", charge, "order-17"), flow.NewStep("ship", ship, "order-17")),
+		OnDead:    flow.CancelRest, // a step that has used up its retries fails the flow
+		OnFailure: flow.NewJob(undo, "order-17"),
+	}
+	require.Equal(t, `step "ship" is dead: sold out`, broker.RunFlow(checkout).Reason.Text)
+	require.Equal(t, []string{"order-17"}, refunded)
 }
 
 func TestRequireFlowListsTheSteps(t *testing.T) {

@@ -82,3 +82,85 @@ func TestRecipeDurableOrder(t *testing.T) {
 		require.Equal(t, 1, n)
 	}
 }
+
+// Goal: the subscription runs for 30 years, pays each month once, and a deploy leaves the month alone that it finds paid.
+func TestRecipeSubscription(t *testing.T) {
+	queue := bourse.JobQueue("orders")
+	queue.Status = bourse.StatusMemory{Window: time.Hour}
+	broker := boursetest.New(t, queue)
+	const month = 30 * 24 * time.Hour
+	ctx, start, errDeclined := t.Context(), broker.Clock.Now(), errors.New("declined")
+	now := func() int { return int(broker.Clock.Now().Sub(start) / month) }
+	done, keys := map[string][]int{}, map[string]bool{}
+	send := func(_ context.Context, name, key string) error {
+		done[name] = append(done[name], now())
+		keys[key] = true
+		return nil
+	}
+	declined := map[int]bool{}
+	pay := func(ctx context.Context, card, key string) error {
+		if card == "first card" && now()%7 == 0 && !declined[now()] { // it would be accepted at a second try
+			declined[now()] = true
+			return bourse.Reject(errDeclined)
+		}
+		return send(ctx, "paid", key)
+	}
+	subscription := bourse.Kind[int]{Name: "subscription", Queue: "orders"}
+	onMonth := subscription.Handle(durable.Handler(func(ctx context.Context, r *durable.Run, month int) error {
+		step := func(name string, f func(ctx context.Context, name, key string) error) error {
+			_, err := durable.Step(ctx, r, name, func(ctx context.Context) (bool, error) { return true, f(ctx, name, r.Key(name)) })
+			return err
+		}
+		err := step("first card", pay)
+		if errors.Is(err, errDeclined) {
+			err = step("second card", pay)
+		}
+		if err != nil {
+			return err
+		}
+		version, err := durable.Version(ctx, r, "invoice", 1) // a later deploy has added the invoice
+		if version >= 1 {
+			err = step("invoice", send)
+		}
+		if err != nil {
+			return err
+		}
+		_, _, err = durable.AwaitAny[string](ctx, r, "month", 30*24*time.Hour, "cancel")
+		if errors.Is(err, durable.ErrTimeout) {
+			return durable.Continue(ctx, r, month+1)
+		}
+		return err // nil after the signal
+	}))
+	deployed := subscription.Handle(durable.Handler(func(ctx context.Context, r *durable.Run, n int) error {
+		charge := func(card string) error {
+			_, err := durable.Step(ctx, r, card, func(ctx context.Context) (bool, error) { return true, pay(ctx, card, r.Key(card)) })
+			return err
+		}
+		if errors.Is(charge("first card"), errDeclined) {
+			require.NoError(t, charge("second card"))
+		}
+		if _, _, err := durable.AwaitAny[string](ctx, r, "month", month, "cancel"); !errors.Is(err, durable.ErrTimeout) {
+			return err
+		}
+		return durable.Continue(ctx, r, n+1)
+	}))
+	broker.Handle("orders", func(ctx context.Context, d *bourse.Delivery) error { return bourse.Mux(deployed)(ctx, d) }, bourse.WorkOptions{})
+	_, err := subscription.With(bourse.Message{ID: "ann"}).Enqueue(ctx, broker, 0)
+	require.NoError(t, err)
+	broker.RunFor(35*month + time.Hour)
+	deployed = onMonth
+	broker.RunFor(330 * month)
+	job, err := broker.Find(ctx, "orders", "ann")
+	require.NoError(t, err)
+	require.Equal(t, "365", string(job.Body))
+	require.NoError(t, durable.Signal(ctx, broker.Broker, "orders", "ann", "cancel", "too dear"))
+	broker.RunAll()
+	broker.RequireEmpty()
+
+	months := make([]int, 366)
+	for i := range months {
+		months[i] = i
+	}
+	require.Equal(t, map[string][]int{"paid": months, "invoice": months[36:]}, done)
+	require.Len(t, keys, 366+330)
+}

@@ -209,7 +209,7 @@ type attempt struct {
 func (b *Broker) runOne(h *handler, step *collect.Step, a *attempt) {
 	r := &a.run
 	a.err = b.WorkOne(b.ctx, h.queue, func(ctx context.Context, d *bourse.Delivery) error {
-		unacked, _ := pool.UnackedOf(d)
+		unacked, _, _ := pool.UnackedOf(d)
 		unacked.CollectIn(step)
 		*r = Run{Message: clone(d.Message), Queue: d.Queue, Attempt: d.Failures + 1, At: b.Clock.Now(), Err: errNoReturn}
 		r.Err = h.h(ctx, d)

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/pool"
 )
@@ -16,6 +17,7 @@ import (
 type queue struct {
 	unacked *pool.Unacked
 	clock   *clock.Keeper
+	health  *jobhealth.Monitor
 	job     model.JobRef // set by open
 }
 
@@ -41,6 +43,10 @@ func (q *queue) open(ctx context.Context) (model.Journal, error) {
 // not stop it. It gives up only with the delivery.
 func (q *queue) commit(ctx context.Context, w model.JournalWrite, maySuspend bool) (entry model.JournalEntry, err error) {
 	w.Job = q.job
+	w.Extended = w.Kind.Extended()
+	if err := backend.CheckJournalWrite(&w); err != nil {
+		return entry, err
+	}
 	ctx = context.WithoutCancel(ctx)
 	if !maySuspend {
 		ended := q.unacked.Check()
@@ -59,7 +65,7 @@ func (q *queue) commit(ctx context.Context, w model.JournalWrite, maySuspend boo
 	defer cancel()
 	if over := q.unacked.Suspend(bounded, func() bool {
 		entry, err = q.retry(ctx, &w)
-		return err == nil && entry.Kind.Pending()
+		return err == nil && entry.Kind.EndsDelivery()
 	}); over != nil {
 		return entry, over
 	}
@@ -72,7 +78,7 @@ func (q *queue) retry(ctx context.Context, w *model.JournalWrite) (model.Journal
 	inDoubt := false
 	for backoff := minCommitBackoff; ; backoff = min(2*backoff, maxCommitBackoff) {
 		entry, err := q.attempt(ctx, w)
-		if inDoubt && w.Wait > 0 && errors.Is(err, bourse.ErrStaleDelivery) && c.Check(t) == nil {
+		if inDoubt && w.MayEndDelivery() && errors.Is(err, bourse.ErrStaleDelivery) && c.Check(t) == nil {
 			return model.JournalEntry{Kind: w.Kind, Name: w.Name}, nil // nothing but the earlier attempt has ended the delivery
 		}
 		inDoubt = inDoubt || errors.Is(err, bourse.ErrUnknownOutcome)
@@ -92,6 +98,14 @@ func (q *queue) attempt(ctx context.Context, w *model.JournalWrite) (model.Journ
 	ctx, cancel := q.untilDeadline(ctx)
 	defer cancel()
 	return q.unacked.Consumer.Record(ctx, q.unacked.Ticket, *w)
+}
+
+// refused reports whether err says that a call breaks a rule or a limit. ErrOldMember matches ErrInvalid too, but an upgrade cures it.
+func refused(err error) bool { return errors.Is(err, bourse.ErrInvalid) && !needsUpgrade(err) }
+
+// needsUpgrade reports whether a server or a member of the cluster is of a release that does not know a write.
+func needsUpgrade(err error) bool {
+	return errors.Is(err, bourse.ErrOldMember) || errors.Is(err, backend.ErrUnsupported)
 }
 
 // temporary reports whether another attempt may succeed. context.Canceled comes from untilDeadline, and the deadline may have moved.

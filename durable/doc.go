@@ -20,8 +20,9 @@
 //	err = durable.Signal(ctx, b, "orders", id, "approval", true)
 //
 // The job stays an ordinary job, with a journal that its queue keeps. Its handler runs from the top after each failure and each wake-up,
-// and finished steps return their stored values. Steps are found by name, not by position, so the code may change between two runs. A
-// suspended job holds no goroutine and no slot. bourse.Status and bourse.Browsed show the journal.
+// and finished steps return their stored values. Steps are found by name, not by position, so the code may change between two runs; see
+// [Version]. A job that loops calls [Continue]. A suspended job holds no goroutine and no slot. bourse.Status and bourse.Browsed show the
+// journal.
 //
 // docs/durable.md says how durable jobs work with the settings of a queue. For steps that run in parallel, use package flow.
 package durable

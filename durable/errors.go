@@ -10,7 +10,7 @@ import (
 // most bourse.MaxNameBytes, and a sleep or a timeout is at most bourse.MaxDelay.
 const (
 	MaxValueBytes = 4 << 10 // of the JSON of a step's value or of a signal
-	MaxEntries    = 256     // steps, sleeps and waits
+	MaxEntries    = 256     // steps, sleeps and waits, until Continue
 	// MaxJournalBytes limits the names and values of those entries together. The signal that ends a wait is never refused for it.
 	MaxJournalBytes = 64 << 10
 	// MaxEarlySignals and MaxEarlySignalBytes limit the signals that the job has not awaited yet. They do not count against the other
@@ -21,14 +21,15 @@ const (
 
 // The errors of a handler's calls.
 var (
-	// ErrSuspended means that Sleep or Await has suspended the job. Return it: the handler runs again when the job wakes up. If the handler
-	// goes on instead, each further call fails with ErrSuspended, and its result is ignored.
+	// ErrSuspended means that Sleep, a wait or Continue has ended this run. Return it: the handler runs again when the job wakes up. If
+	// the handler goes on instead, each further call fails with ErrSuspended, and its result is ignored.
 	ErrSuspended = errors.New("bourse: the job is suspended")
 	// ErrTimeout means that the signal of an Await has not come in time. Every later run gets it too, so a handler that returns it
 	// dead-letters the job without a retry.
 	ErrTimeout = errors.New("bourse: the signal has not come in time")
-	// ErrChanged means that the journal does not fit the code: a name was used for another kind of call, or a stored value does not decode
-	// into the type that is asked for. It counts as an ordinary failure, so that a rollback or a fix lets the job go on.
+	// ErrChanged means that the journal does not fit the code: a name was used for another kind of call, a stored value does not decode
+	// into the type that is asked for, or the handler takes another branch after a failed step than it did before. It counts as an ordinary
+	// failure, so that a rollback or a fix lets the job go on.
 	ErrChanged = errors.New("bourse: the journal does not fit the handler")
 )
 

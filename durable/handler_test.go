@@ -163,7 +163,7 @@ func TestUnwantedSignalsFailNoStep(t *testing.T) {
 	require.Equal(t, durable.MaxEntries-1, calls)
 }
 
-func TestFailedStepsAreNotStored(t *testing.T) {
+func TestAStepThatIsRepeatedAtOnceStoresNothing(t *testing.T) {
 	calls := 0
 	b := start(t, func(ctx context.Context, r *durable.Run) error {
 		pay := func(context.Context) (int, error) {

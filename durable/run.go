@@ -15,15 +15,19 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Run is one call of a durable handler. Pass it to Step, Sleep and Await, one call at a time, until the handler returns.
+// Run is one call of a durable handler. Pass it to Step and the other functions, one call at a time, until the handler returns.
 type Run struct {
-	delivery *bourse.Delivery // fixed, like the next two
+	delivery *bourse.Delivery // fixed, like the next three
+	ctx      context.Context  // of the handler
 	queue    queue
 	identity string // of the job, for Key
 
 	// These belong to the call in progress.
-	journal model.Journal
-	used    map[string]bool // the names of the calls that have had a result in this run
+	journal   model.Journal
+	used      map[callKey]bool // the calls that have had a result in this run
+	past      past
+	failures  failures
+	undecoded model.JournalEntry // the wait whose value a signal may replace; zero: there is none
 
 	mu      sync.Mutex // guards the fields below; leaf lock
 	current string     // the name of the call in progress; "": there is none
@@ -31,10 +35,12 @@ type Run struct {
 }
 
 // Handler adapts a durable handler to bourse.Kind.Handle or bourse.Handle. It reads the job's journal, and then calls h. The error of h
-// settles the delivery as that of any handler does, with two exceptions:
+// settles the delivery as that of any handler does, with these exceptions:
 //
 //   - If the job was suspended, the result is nil whatever h returns, and Delivery.Suspended is true.
 //   - If a commit has failed, the result is that error, so that a handler which ignores it cannot ack an unfinished job.
+//   - If h has got the stored error of a Step, and does not go on as it did the first time, the result is ErrChanged.
+//   - If h returns the stored error of a Step that has failed for good, the job is dead-lettered at once.
 //
 // In a cluster with a member of an earlier release the job fails with ErrOldMember before h is called, and through the server of an earlier
 // release with remote.ErrUnsupported. Handler panics if h is nil.
@@ -65,22 +71,53 @@ func ResultHandler[T, R any](h func(ctx context.Context, r *Run, v T) (R, error)
 var errNilHandler = engine.Invalid("Handler", "is nil")
 
 func run(ctx context.Context, d *bourse.Delivery, h func(*Run) error) (err error) {
-	r := &Run{delivery: d, used: map[string]bool{}}
-	r.queue.unacked, r.queue.clock = pool.UnackedOf(d)
+	r := &Run{delivery: d, ctx: ctx, used: map[callKey]bool{}}
+	r.queue.unacked, r.queue.clock, r.queue.health = pool.UnackedOf(d)
 	r.journal, err = r.queue.open(ctx)
 	if err != nil {
 		return errtext.Errorf("read the journal of job %.255q: %w", d.ID, err)
 	}
 	r.identity = identityOf(d, r.journal)
-	defer r.end(errReturned)
+	r.past = pastOf(r.journal)
+	r.undecoded = undecodedWait(r.journal)
+	defer func() { _, _ = r.close() }() // for a panic
 	err = h(r)
-	switch ended := r.endedBy(); {
+	idle, ended := r.close()
+	switch {
 	case d.Suspended():
 		return nil
 	case ended != nil:
 		return ended
+	case !idle || r.queue.unacked.Check() != nil:
+		return err
+	}
+	err = r.conclude(err)
+	if err != nil {
+		r.awaitReplacement()
 	}
 	return err
+}
+
+// close ends the run, and returns why it had ended before, if it had. Unless a goroutine of the handler is still in a call, the run is
+// idle, and its state belongs to the caller.
+func (r *Run) close() (idle bool, ended error) {
+	r.mu.Lock()
+	ended = r.ended
+	idle = r.current == ""
+	if ended == nil {
+		r.ended = errReturned
+	}
+	r.mu.Unlock()
+	if idle {
+		r.showPresentAttempt()
+	}
+	return idle, ended
+}
+
+// warn logs a mistake of the handler, once for its kind.
+func (r *Run) warn(text string, attrs ...any) {
+	d := r.delivery
+	r.queue.health.WarnOnce(d.Queue, d.Kind(), text, append([]any{"id", d.ID}, attrs...)...)
 }
 
 var errReturned = errtext.Errorf("the handler has returned: %w", bourse.ErrUnknownDelivery)
@@ -88,26 +125,38 @@ var errReturned = errtext.Errorf("the handler has returned: %w", bourse.ErrUnkno
 // identityOf returns what tells a job from all others. The ack that releases a step of a flow has no fsync, so after a power cut the step
 // may arrive again, with another origin. The run of its flow is durable.
 func identityOf(d *bourse.Delivery, j model.Journal) string {
-	if _, _, isStep := model.StepOf(d.ID, d.Headers); isStep && model.RunOf(d.Headers) != 0 {
-		return fmt.Sprintf("step %x %d:%s", model.RunOf(d.Headers), len(d.ID), d.ID)
+	_, _, isStep := model.StepOf(d.ID, d.Headers)
+	switch run := model.RunOf(d.Headers); {
+	case !isStep || run == 0:
+		return fmt.Sprintf("job %x %d:%s", j.Origin(), len(d.ID), d.ID)
+	case j.Generation() > 0:
+		return fmt.Sprintf("step %x.%d %d:%s", run, j.Generation(), len(d.ID), d.ID)
+	default:
+		return fmt.Sprintf("step %x %d:%s", run, len(d.ID), d.ID)
 	}
-	return fmt.Sprintf("job %x %d:%s", j.Origin(), len(d.ID), d.ID)
 }
 
 // Key returns an idempotency key of 32 hexadecimal digits, for a service that a step calls. It is the same for this job and this name in
-// every run: after retries, crashes, failovers, Replay, a restore and an import. It differs for another name, and for another job, even
-// one with the same ID. Key does not block, and may be called concurrently.
+// every run: after retries, crashes, failovers, Replay, a restore and an import. It differs for another name, after Continue, and for
+// another job, even one with the same ID. Key does not block, and may be called concurrently.
 func (r *Run) Key(name string) string {
 	sum := sha256.Sum256([]byte(r.identity + name)) // jobs outlive releases, so the formula never changes
 	return hex.EncodeToString(sum[:16])
 }
 
 // Delivery returns the delivery of this run. A commit that resets the failures of the job also sets its Failures to 0, so that LastAttempt
-// stays right.
+// stays right. After a Step has returned a stored error, both are as they were when that step failed, until the handler has gone on.
 func (r *Run) Delivery() *bourse.Delivery { return r.delivery }
 
+// callKey identifies a call within a run. Versions have names of their own.
+type callKey struct {
+	name    string
+	version bool
+}
+
 // begin starts a call. Unless it fails, the caller must call finish.
-func (r *Run) begin(name string) error {
+func (r *Run) begin(key callKey) error {
+	name := key.name
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -115,7 +164,7 @@ func (r *Run) begin(name string) error {
 		return r.ended
 	case r.current != "":
 		return engine.Invalid("Run", "is in the call %.64q; steps can neither nest nor run concurrently, see package flow", r.current)
-	case r.used[name]:
+	case r.used[key]:
 		return engine.Invalid("name", "was already used in this run; in a loop, add the index to it")
 	}
 	if err := route.ValidateName("name", name); err != nil {
@@ -138,10 +187,4 @@ func (r *Run) end(why error) {
 	if r.ended == nil {
 		r.ended = why
 	}
-}
-
-func (r *Run) endedBy() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.ended
 }

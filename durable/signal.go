@@ -9,13 +9,14 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// Signal gives value, as JSON, to the Await with that name in the job with that ID, and returns when that is durable. It wakes the job if
+// Signal gives value, as JSON, to the wait for that name in the job with that ID, and returns when that is durable. It wakes the job if
 // that waits for the signal. Otherwise the signal is kept, whether the job is running or has not begun. If several messages have the ID,
 // the newest gets the signal, as Status reports the newest. For a step that its flow has not released yet, or keeps for a retry, the
 // signal is kept with the step.
 //
 // If Signal returns nil, the Await returns this value. The first value wins, and sending it again returns nil while the job is in its
-// queue. White space, escapes and the order of keys do not make it another value.
+// queue. White space, escapes and the order of keys do not make it another value. Another value is accepted once AwaitAny has consumed
+// the first, after Continue, or in place of one that the handler has failed to decode.
 //
 // Errors:
 //
@@ -31,7 +32,12 @@ func Signal(ctx context.Context, b *bourse.Broker, queue, id, name string, value
 	if err != nil {
 		err = engine.Invalid("value", "cannot be encoded: %v", err)
 	} else {
-		err = backend.PartsOf(b).Backend.Signal(ctx, backend.JobSignal{Queue: queue, ID: id, Name: name, Value: encoded})
+		parts := backend.PartsOf(b)
+		if field := lostField(value); field != "" {
+			parts.JobHealth.WarnOnce(queue, "", "a signal's value has a field that JSON leaves out, so the job gets it as zero",
+				"id", id, "signal", name, "field", field, "cure", cureLostField)
+		}
+		err = parts.Backend.Signal(ctx, backend.JobSignal{Queue: queue, ID: id, Name: name, Value: encoded})
 	}
 	if err != nil {
 		return errtext.Errorf("signal %.64q to %.255q in %.255q: %w", name, id, queue, err)

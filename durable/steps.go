@@ -3,7 +3,7 @@ package durable
 import (
 	"context"
 	"encoding/json"
-	"errors"
+	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -20,8 +20,10 @@ import (
 // If f succeeds, its value is committed even if ctx has ended meanwhile. A commit that fails for a temporary reason is repeated until the
 // ack deadline. Steps do not extend that deadline, so long ones need WorkOptions.AutoExtend.
 //
-// An error or a panic of f is not stored. The error is returned as it is, so Reject and RetryAfter work, and the step may be called again.
-// Other errors:
+// An error of f is returned as it is, so Reject and RetryAfter work, and the step may be called again. If the handler goes on to another
+// call instead, the error is stored first, and later runs get it without a call of f. Test it with errors.Is and errors.As, since == and
+// type switches do not recognize a stored error. A handler that returns the error after all gets the step retried, unless the failure was
+// final: a Reject, or the job's last attempt. A panic is not stored. Other errors:
 //
 //   - An *InvalidError for a limit, a value that cannot be encoded, a name that has already had a result in this run, or a call within or
 //     beside another. A retry would fail again and might repeat the effect, so a handler that returns it dead-letters the job at once. f is
@@ -29,19 +31,39 @@ import (
 //   - ErrSuspended, ErrChanged or ctx.Err(), without a call of f.
 //   - ErrStaleDelivery or another error of the commit. All later calls of this run fail with it.
 func Step[T any](ctx context.Context, r *Run, name string, f func(ctx context.Context) (T, error)) (T, error) {
-	c := call{r: r, what: "step", write: model.JournalWrite{Kind: model.EntryStep, Name: name}}
-	return valueOf[T](&c, c.do(ctx, func() error {
-		v, err := f(stepcontext.With(ctx, stepcontext.Step{Job: r.identity, Name: name}))
+	var v T
+	c := call{r: r, what: "step", write: model.JournalWrite{Kind: model.EntryStep, Name: name}, decode: decoderOf(&v)}
+	c.effect = func() error {
+		result, err := f(stepcontext.With(ctx, stepcontext.Step{Job: r.identity, Name: name}))
 		if err != nil {
 			return err
 		}
-		encoded, err := backend.EncodeValue(v)
+		encoded, err := backend.EncodeValue(result)
 		if err != nil {
 			return c.describe(engine.Invalid("value", "cannot be encoded: %v", err))
 		}
+		if field := lostField(result); field != "" {
+			r.warn("a step's value has a field that JSON leaves out, so the handler gets it as zero", "step", name, "field", field,
+				"cure", cureLostField)
+		}
 		c.write.Value = string(encoded)
 		return nil
-	}))
+	}
+	err := c.do(ctx)
+	return v, err
+}
+
+// decoderOf returns a function that sets *v to a JSON value, or to the zero value if that does not decode.
+func decoderOf[T any](v *T) func(value string) error {
+	return func(value string) error {
+		var decoded, zero T
+		err := json.Unmarshal([]byte(value), &decoded)
+		*v = decoded
+		if err != nil {
+			*v = zero
+		}
+		return err
+	}
 }
 
 // Sleep suspends the job for d, and returns ErrSuspended. In the runs after that it returns nil. It does not suspend if d is 0 or less.
@@ -49,126 +71,75 @@ func Step[T any](ctx context.Context, r *Run, name string, f func(ctx context.Co
 // those of Step.
 func Sleep(ctx context.Context, r *Run, name string, d time.Duration) error {
 	c := call{r: r, what: "sleep", write: model.JournalWrite{Kind: model.EntrySleeping, Name: name, Wait: max(d, 0)}}
-	return c.do(ctx, nil)
+	return c.do(ctx)
 }
 
-// Await returns the value of the signal with this name. If that has not come yet, it suspends the job and returns ErrSuspended. The job
-// wakes up with the signal, or after timeout. Await then returns the value or ErrTimeout, and the same in all later runs. With a timeout of
-// 0 or less it takes a signal that is there, and otherwise times out at once.
+// Continue starts the job anew with the arguments args, and returns ErrSuspended. A job that loops calls it to stay within the limits of a
+// journal. The job keeps its ID and the signals that it has not awaited. It gets an empty journal, new results of Run.Key and all its
+// retries, and loses its progress. That is one commit, so no signal falls between the two journals.
 //
-// The queue needs Queue.Status, or no signal could find the job; the error is then an *InvalidError. Other errors are those of Step.
-func Await[T any](ctx context.Context, r *Run, name string, timeout time.Duration) (T, error) {
-	c := call{r: r, what: "await", write: model.JournalWrite{Kind: model.EntryAwaiting, Name: name, Wait: max(timeout, 0)}}
-	err := c.do(ctx, nil)
-	if err == nil && c.entry.Kind == model.EntryTimedOut {
-		err = bourse.Reject(c.describe(ErrTimeout))
+// args becomes the body of the message, by the Codec of the handler. Other errors are those of Step.
+func Continue[T any](ctx context.Context, r *Run, args T) error {
+	c := call{r: r, what: "call", write: model.JournalWrite{Kind: model.EntryContinued, Name: model.ContinuedName}}
+	c.effect = func() error {
+		codec, ok := r.queue.unacked.Codec.(bourse.Codec[T])
+		switch {
+		case r.queue.unacked.Codec == nil:
+			codec = bourse.JSON[T]()
+		case !ok:
+			return c.describe(engine.Invalid("arguments", "have the type %T, which is not that of the handler", args))
+		}
+		body, err := codec.Encode(args)
+		if err != nil {
+			return c.describe(engine.Invalid("arguments", "cannot be encoded: %v", err))
+		}
+		if field := lostField(args); field != "" && isJSON(codec) {
+			r.warn("the arguments of Continue have a field that JSON leaves out, so the job gets it as zero", "field", field,
+				"cure", cureLostField)
+		}
+		c.write.Value = string(body)
+		return nil
 	}
-	return valueOf[T](&c, err)
+	return c.do(ctx)
 }
 
-// call is one call of Step, Sleep or Await.
-type call struct {
-	r     *Run
-	what  string
-	write model.JournalWrite
-	entry model.JournalEntry // the result of do
-}
+func isJSON[T any](codec bourse.Codec[T]) bool { return sameType(codec, bourse.JSON[T]()) }
 
-// do finds or makes the entry of c. effect, unless it is nil, runs before the commit.
-func (c *call) do(ctx context.Context, effect func() error) error {
-	r := c.r
-	if err := r.begin(c.write.Name); err != nil {
-		return c.describe(err)
+// Version lets new code leave the past of a job alone. It returns 0 while the run is still passing through calls that an earlier run has
+// made without it. Otherwise it stores latest, which is at least 1, and returns that in all later runs.
+//
+//	v, err := durable.Version(ctx, r, fmt.Sprint("tax-", month), 1)
+//	if v >= 1 { // the step that the deploy has added
+//
+// A name may be used once in a run, so in a loop it has the index. It may be that of a step. The error is ErrChanged if the job has a
+// version above latest, as after a rollback. Other errors are those of Step.
+func Version(ctx context.Context, r *Run, name string, latest int) (int, error) {
+	c := call{r: r, what: "version", write: model.JournalWrite{Kind: model.EntryVersion, Name: name, Value: strconv.Itoa(latest)}}
+	key := callKey{name: name, version: true}
+	if err := r.begin(key); err != nil {
+		return 0, c.describe(err)
 	}
 	defer r.finish()
-	var found bool
-	c.entry, found = r.journal.Find(c.write.Name)
+	if latest < 1 {
+		return 0, c.describe(engine.Invalid("latest", "is %d, must be at least 1", latest))
+	}
+	r.used[key] = true
+	entry, found := r.journal.FindKind(model.EntryVersion, name)
+	if !found && (r.past.passing() || r.failures.unreached() != nil) {
+		return 0, nil
+	}
 	if !found {
-		if err := c.record(ctx, effect); err != nil {
-			return err
+		if err := ctx.Err(); err != nil {
+			return 0, c.describe(err)
 		}
-	}
-	if had := c.entry.Kind.Request(); had != c.write.Kind {
-		return c.describe(errtext.Errorf("%w: an earlier run has used the name for %s", ErrChanged, callNames[had]))
-	}
-	r.used[c.write.Name] = true
-	return nil
-}
-
-var callNames = map[model.EntryKind]string{model.EntryStep: "Step", model.EntrySleeping: "Sleep", model.EntryAwaiting: "Await"}
-
-// record runs the effect and commits a new entry.
-func (c *call) record(ctx context.Context, effect func() error) error {
-	r := c.r
-	if err := c.checkBefore(ctx); err != nil {
-		return c.describe(err)
-	}
-	if effect != nil {
-		if err := effect(); err != nil {
-			return err
+		if err := c.commit(ctx); err != nil {
+			return 0, err
 		}
+		entry = c.entry
 	}
-	if err := backend.CheckJournalWrite(&c.write); err != nil {
-		return c.describe(err)
+	version, err := strconv.Atoi(entry.Value)
+	if err != nil || version > latest {
+		return 0, c.describe(errtext.Errorf("%w: the job has the version %s, and this code knows only %d", ErrChanged, entry.Value, latest))
 	}
-	var err error
-	_, signalled := r.journal.EarlySignal(c.write.Name)
-	maySuspend := c.write.Wait > 0 && (c.write.Kind == model.EntrySleeping || !signalled)
-	c.entry, err = r.queue.commit(ctx, c.write, maySuspend)
-	switch {
-	case refused(err):
-		return c.describe(err)
-	case err != nil:
-		err = c.describe(err)
-		r.end(err)
-		return err
-	case c.entry.Kind.Pending():
-		r.end(ErrSuspended)
-		return c.describe(ErrSuspended)
-	}
-	r.journal = r.journal.With(c.entry)
-	r.delivery.Failures = 0
-	return nil
-}
-
-// checkBefore returns why the commit of c would certainly fail, or its effect should not begin.
-func (c *call) checkBefore(ctx context.Context) error {
-	least := len(c.write.Name)
-	if c.write.Kind == model.EntryStep {
-		least++ // no JSON is shorter
-	}
-	if err := c.r.journal.CheckRoom(least); err != nil {
-		return err
-	}
-	if err := c.r.queue.unacked.Check(); err != nil {
-		c.r.end(c.describe(err))
-		return err
-	}
-	return ctx.Err()
-}
-
-// refused reports whether err says that a call breaks a rule or a limit. ErrOldMember matches ErrInvalid too, but an upgrade cures it.
-func refused(err error) bool {
-	return errors.Is(err, bourse.ErrInvalid) && !errors.Is(err, bourse.ErrOldMember)
-}
-
-// describe adds the call to err. An error that no retry can cure becomes a rejection.
-func (c *call) describe(err error) error {
-	described := errtext.Errorf("%s %.64q: %w", c.what, c.write.Name, err)
-	if refused(err) {
-		return bourse.Reject(described)
-	}
-	return described
-}
-
-// valueOf decodes the value of a call whose error is err.
-func valueOf[T any](c *call, err error) (T, error) {
-	var v, none T
-	if err != nil {
-		return none, err
-	}
-	if err := json.Unmarshal([]byte(c.entry.Value), &v); err != nil {
-		return none, errtext.Errorf("%s %.64q: %w: decode the stored value: %w", c.what, c.write.Name, ErrChanged, err)
-	}
-	return v, nil
+	return version, nil
 }

@@ -26,14 +26,15 @@ func Retry(ctx context.Context, b *bourse.Broker, id string) error {
 	return nil
 }
 
-// Skip gives up a step that is dead, cancelled or still waiting, and removes its job and its dead letters. The steps that depend on it run,
-// and find no result for it. The flow can still end as Done, and then runs OnSuccess.
+// Skip gives up a step that is being retried, is dead, was cancelled or still waits, and removes its job and its dead letters. The steps
+// that depend on it run, and find no result for it. The flow can still end as Done, and then runs OnSuccess. If a retry is running, its
+// context is cancelled, and nothing waits for it.
 //
 // A failed flow continues as after Retry, once no dead step is left. To skip some steps and to retry the others, call Skip first. Skip is
 // safe to repeat.
 //
 // Errors are those of Retry, except that a step whose own job is gone can always be skipped. The error is also bourse.ErrPrecondition for a
-// step that is active or done, and ErrNotFound if the flow has no such step.
+// step that is done, or is active and has not failed, and ErrNotFound if the flow has no such step.
 func Skip(ctx context.Context, b *bourse.Broker, id, step string) error {
 	if err := backend.PartsOf(b).Backend.SkipStep(ctx, backend.FlowStep{Flow: id, Step: step}); err != nil {
 		return errtext.Errorf("skip step %.255q of flow %.255q: %w", step, id, err)
@@ -83,8 +84,8 @@ type Effect string
 // The effects of a step.
 const (
 	EffectNone    Effect = ""        // no handler has had the step, or it is in its first run
-	EffectFailed  Effect = "failed"  // its last attempt has returned an error, and it has committed no durable.Step
-	EffectUnknown Effect = "unknown" // it may have done work: a cancel, a deadline or a crash has cut it short, or it has a durable.Step
+	EffectFailed  Effect = "failed"  // each attempt has returned an error that is no timeout, and it has committed no durable.Step
+	EffectUnknown Effect = "unknown" // it may have done work: some attempt was cut short, as by a timeout, or it has a durable.Step
 	EffectApplied Effect = "applied" // a handler has succeeded, possibly after the step was cancelled
 )
 

@@ -34,8 +34,11 @@ export function giveUpButton({ id, attention }) {
   }), "danger");
 }
 
-export const isSkippable = (flow, { state, callback }) => Boolean(flow.recoverable) && flow.state !== "done" &&
-  (state === "dead" || state === "cancelled" || (state === "waiting" && !callback));
+// The attempts include one that is running.
+const isRetried = (activity) => activity?.attempts > (activity?.state === "running" ? 1 : 0);
+
+export const isSkippable = (flow, { state, callback, activity }) => Boolean(flow.recoverable) && flow.state !== "done" &&
+  (state === "dead" || state === "cancelled" || (state === "waiting" && !callback) || isRetried(activity));
 
 export function skipButton(flow, step) {
   return isSkippable(flow, step) && change("Skip", () => ask({

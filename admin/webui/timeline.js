@@ -11,6 +11,8 @@ import { session } from "./session.js";
 
 const kinds = new Map([
   ["step", { label: "step", tone: "good" }],
+  ["failed", { label: "step failed", tone: "warning", note: "The handler has gone on from this error." }],
+  ["version", { label: "version", tone: "good" }],
   ["sleeping", { label: "sleeping", tone: "active", until: "Wakes up " }],
   ["slept", { label: "slept", tone: "good" }],
   ["awaiting", { label: "awaiting signal", tone: "active", until: "Times out " }],
@@ -23,12 +25,16 @@ export const awaitsSignal = (job) => job.last_entry?.kind === "awaiting";
 export const sleeps = (job) => job.last_entry?.kind === "sleeping";
 export const isSuspended = (job) => awaitsSignal(job) || sleeps(job);
 
+// namesOf returns the signals that an entry is about, or else its own name.
+const namesOf = ({ name, signals }) => signals ?? [name];
+
 export const suspendedBadge = () => badge("suspended", "active");
 
 // suspensionBanner says what a suspended job waits for, and until when.
 export function suspensionBanner(job) {
   if (!isSuspended(job)) return null;
-  const { name, until } = job.last_entry;
+  const { until } = job.last_entry;
+  const name = namesOf(job.last_entry).join(" or ");
   const [doing, end] = sleeps(job) ? ["This job sleeps in ", ". It wakes up "] : ["This job awaits the signal ", ". The wait times out "];
   return h("p.banner", { key: "suspended" },
     h("span", null, doing, h("strong", null, text(name)), end, relative(until, session.overview.now), "."));
@@ -40,17 +46,19 @@ export function lastEntryInBrief(job, now) {
   if (!entry) return null;
   if (!isSuspended(job)) return h("small.clip", null, "after ", text(entry.name));
   const [doing, end] = sleeps(job) ? ["sleeps in ", "wakes up "] : ["awaits ", "times out "];
-  return [h("small.clip", null, doing, text(entry.name)), h("small.clip", null, end, relative(entry.until, now))];
+  const name = namesOf(entry).join(" or ");
+  return [h("small.clip", null, doing, text(name)), h("small.clip", null, end, relative(entry.until, now))];
 }
 
 // timelinePanel shows the journal of a job. With dead it ends with the place where the job has stopped.
 export function timelinePanel({ journal } = {}, { dead } = {}) {
   if (!journal) return null;
   const { now } = session.overview;
-  const row = ({ kind, name, at, until, value }) => {
+  const row = ({ kind, name, at, until, value, signals }, index) => {
     const looks = kinds.get(kind) ?? { label: text(kind) };
-    return h("li", { key: `${kind} ${name}`, class: looks.tone ?? "stored" },
+    return h("li", { key: `${kind} ${name} ${kind === "failed" ? index : ""}`, class: looks.tone ?? "stored" },
       h("div.event", null, h("span.named", null, h("strong", null, text(name)), badge(looks.label, looks.tone)), quiet(moment(at, now))),
+      signals && h("p", null, signals.length > 1 ? "Signals: " : "Signal: ", text(signals.join(", "))),
       until && h("p", null, looks.until, moment(until, now)),
       looks.note && h("p", null, quiet(looks.note)),
       value && h("pre", null, text(value)));
@@ -75,10 +83,10 @@ export function wakeButtons(queue, job, promote) {
 }
 
 function askToSignal(queue, job) {
-  const awaited = awaitsSignal(job) ? job.last_entry.name : "";
+  const awaited = awaitsSignal(job) ? namesOf(job.last_entry)[0] : "";
   ask({
     title: ["Send a signal to ", text(job.message_id)],
-    content: h("p", null, "The first value wins, and cannot be changed. A signal that the job does not await yet is kept. ",
+    content: h("p", null, "The first value wins, unless the job cannot decode it. A signal that the job does not await yet is kept. ",
       "If several jobs have this ID, the newest gets the signal."),
     confirm: "Send",
     fields: [

@@ -147,8 +147,8 @@ type Settler interface {
 	// OpenJournal returns the journal of a delivery's message, all of which is durable. It precedes the first Record for the delivery. The
 	// error is ErrStaleDelivery if the delivery is over.
 	OpenJournal(ctx context.Context, t Ticket) (model.OpenedJournal, error)
-	// Record writes to that journal, and returns the entry with the name of w, without its time, when that is durable. If the entry is
-	// pending, the delivery has ended. w has passed CheckJournalWrite, and may be repeated. A limit is reported as an *InvalidError.
+	// Record writes to that journal, and returns the entry with the name of w, without its time, when that is durable. See also
+	// EntryKind.EndsDelivery. w has passed CheckJournalWrite, and may be repeated. A limit is reported as an *InvalidError.
 	Record(ctx context.Context, t Ticket, w model.JournalWrite) (model.JournalEntry, error)
 
 	// Seen reports whether the inbox of the queue has a message ID.

@@ -64,12 +64,12 @@ func SameValue(a, b string) bool {
 	return reflect.DeepEqual(values[0], values[1])
 }
 
-// CheckJournalWrite returns an *InvalidError if w breaks a rule. All values are JSON, so that they can be shown as they are.
+// CheckJournalWrite returns an *InvalidError if w breaks a rule. The values of steps are JSON, so that they can be shown as they are.
 func CheckJournalWrite(w *model.JournalWrite) error {
 	if err := w.Validate(); err != nil {
 		return err
 	}
-	if w.Value != "" && (!json.Valid([]byte(w.Value)) || !utf8.ValidString(w.Value)) {
+	if w.Kind == model.EntryStep && (!json.Valid([]byte(w.Value)) || !utf8.ValidString(w.Value)) {
 		return engine.Invalid("value", "is not JSON")
 	}
 	return nil

@@ -52,7 +52,7 @@ func retryFlow(c *call) error {
 var skipStepCommand = Command{
 	Name:   "skip-step",
 	Args:   "[-yes] DIR ID STEP",
-	Does:   "gives up a dead, cancelled or waiting step, so that its flow goes on without it",
+	Does:   "gives up a retrying, dead, cancelled or waiting step, so that its flow goes on without it",
 	Flags:  retryFlowCommand.Flags,
 	More:   retryFlowCommand.More,
 	target: targetAPI,
@@ -79,7 +79,8 @@ func skipStep(c *call) error {
 			return false, fmt.Errorf("flow %s has no step %s, or has forgotten it since it is done", quoteName(id), quoteName(name))
 		}
 		step := page.Steps[0]
-		skippable := step.State == "dead" || step.State == "cancelled" || step.State == "waiting" && !step.Callback
+		skippable := step.State == "dead" || step.State == "cancelled" || step.State == "waiting" && !step.Callback ||
+			step.Activity != nil && (step.Activity.Attempts > 1 || step.Activity.Attempts == 1 && step.Activity.State != "running")
 		if !f.Recoverable || !skippable { // the broker refuses and says why, unless the step is skipped already
 			return true, nil
 		}

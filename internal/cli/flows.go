@@ -197,6 +197,9 @@ func (c *call) printFlow(answer withJSON[flowRow]) error {
 	if f.OnFailure {
 		onFailure = "OnFailure undoes its work"
 	}
+	if f.OnFailure && f.Attention == "replay" {
+		onFailure += ", but only after cancel-flow or a timeout, since the flow waits for a replay"
+	}
 	if f.TimeoutMillis > 0 {
 		timeout = time.Duration(f.TimeoutMillis * float64(time.Millisecond)).String()
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 type groupRow struct {
 	ID               string `json:"group_id"`
 	Backlog, Unacked int64
+	Suspended        int64
 	Share            float64
 	Oldest           float64 `json:"oldest_ms"`
 	Paused, Full     bool
@@ -183,14 +185,22 @@ func (c *call) printGroups(groups []withJSON[groupRow]) (err error) {
 		}
 		return err
 	}
-	t := newTable(c.out, "group", "backlog", "share", "unacked", "oldest", "state", "concurrency", "rate")
+	columns := []any{"group", "backlog", "share", "unacked", "oldest", "state", "concurrency", "rate"}
+	if slices.ContainsFunc(groups, func(row withJSON[groupRow]) bool { return row.v.Suspended > 0 }) {
+		columns = append(columns, "suspended")
+	}
+	t := newTable(c.out, columns...)
 	for _, row := range groups {
 		g := row.v
 		oldest := "-"
 		if g.Oldest > 0 {
 			oldest = formatAge(g.Oldest)
 		}
-		t.row(quoteName(g.ID), g.Backlog, formatShare(g.Share), g.Unacked, oldest, g.state(), g.Limits.concurrency("-"), g.Limits.rate("-"))
+		cells := []any{
+			quoteName(g.ID), g.Backlog, formatShare(g.Share), g.Unacked, oldest, g.state(), g.Limits.concurrency("-"), g.Limits.rate("-"),
+			g.Suspended,
+		}
+		t.row(cells[:len(columns)]...)
 	}
 	return t.flush()
 }

@@ -27,8 +27,9 @@ var signalCommand = Command{
 	More: `VALUE is JSON, such as true, 42 or '{"approved": true}'. A bare word such as approved is a string. What may have been
 meant as something else is refused, for example True, yes, 007 or the name of a file. Put -- before a negative number.
 
-The queue must have Queue.Status. A signal that the job does not await yet is kept. The first value wins, and sending
-it again succeeds while the job is in its queue. The command returns when the signal is durable.
+The queue must have Queue.Status. A signal that the job does not await yet is kept. The first value wins, unless the
+job cannot decode it. Sending it again succeeds while the job is in its queue. The command returns when the signal is
+durable.
 `,
 	target: targetAPI,
 	run:    sendSignal,

@@ -11,7 +11,8 @@ import (
 // journalEntry is a step, a sleep, a wait or a signal in a response of the API.
 type journalEntry struct {
 	Kind, Name, At, Until string
-	Value                 string // JSON
+	Value                 string   // JSON
+	Signals               []string // of a wait that has a name of its own
 }
 
 // suspension says what a job with this last entry waits for, and until when. It is "" unless the job is suspended. e may be nil.
@@ -21,6 +22,8 @@ func (e *journalEntry) suspension() string {
 		return ""
 	case e.Kind == "sleeping":
 		return fmt.Sprintf("sleeps in %q until %s", e.Name, localTime(e.Until))
+	case e.Kind == "awaiting" && len(e.Signals) > 0:
+		return fmt.Sprintf("awaits one of the signals %q until %s", e.Signals, localTime(e.Until))
 	case e.Kind == "awaiting":
 		return fmt.Sprintf("awaits the signal %q until %s", e.Name, localTime(e.Until))
 	}
@@ -40,6 +43,7 @@ func (e *journalEntry) mark() string {
 // entryWords puts the kinds of entries into words.
 var entryWords = map[string]string{
 	"received": "received signal", "awaiting": "awaiting signal", "timed_out": "timed out", "signal": "stored signal",
+	"failed": "failed step",
 }
 
 // printTimeline prints the journal of a job as a table, below an empty line. Other messages have none.
@@ -56,7 +60,11 @@ func (c *call) printTimeline(journal []journalEntry) error {
 		if e.Until != "" {
 			value = "until " + localTime(e.Until)
 		}
-		t.row(localTime(e.At), cmp.Or(entryWords[e.Kind], e.Kind), quoteName(e.Name), value)
+		name := quoteName(e.Name)
+		if len(e.Signals) > 0 {
+			name += " (" + quoteNames(e.Signals) + ")"
+		}
+		t.row(localTime(e.At), cmp.Or(entryWords[e.Kind], e.Kind), name, value)
 	}
 	return t.flush()
 }

@@ -20,6 +20,7 @@ type call struct {
 	startAt time.Time
 	stop    func() bool // stops the timer for startAt; may be nil
 	starved bool        // it has started because no more jobs came
+	crowded bool        // it is one of many small calls of its group, see crowding
 
 	jobs []*Job
 	end  EndFunc // ends its context; nil until it is running
@@ -50,6 +51,9 @@ func (c *Collector) run(to *call) {
 	}
 	if to.starved {
 		c.explain(to.handler, jobs)
+	}
+	if to.crowded {
+		c.explainCrowding(to.handler, jobs)
 	}
 	err, returned := errGoexit, false
 	defer func() {

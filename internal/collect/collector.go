@@ -21,6 +21,7 @@ type Collector struct {
 	open     map[key]*call
 	opened   uint64 // counts calls
 	retries  retries
+	crowding crowding
 	stopped  bool
 }
 
@@ -143,6 +144,7 @@ func (c *Collector) setTimerLocked(to *call, at time.Time) {
 		defer c.mu.Unlock()
 		if c.open[to.key] == to {
 			to.starved = true
+			c.crowding.forget()
 			c.startLocked(to)
 		}
 	})
@@ -156,6 +158,7 @@ func (c *Collector) startAllLocked() {
 	}
 	slices.SortFunc(all, olderFirst)
 	for _, to := range all {
+		to.crowded = len(all) > 1 && !c.stopped && c.crowding.note(to)
 		c.startLocked(to)
 	}
 }

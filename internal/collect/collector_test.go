@@ -104,6 +104,24 @@ func TestByGroup(t *testing.T) {
 	})
 }
 
+func TestByGroupWithMoreGroupsThanHandlers(t *testing.T) {
+	for _, c := range []struct{ groupConcurrency, jobsEach, ofWork, ofGroup int }{
+		{bourse.NoLimit, 8, 1, 0}, {0, 8, 1, 1}, {0, 1, 0, 0},
+	} {
+		run(t, bourse.Queue{GroupConcurrency: c.groupConcurrency}, func(r *rig) {
+			for group := range 30 {
+				r.put(group*10, group*10+c.jobsEach-1, bourse.Message{GroupID: fmt.Sprint("tenant ", group)})
+			}
+			r.work(bourse.Many{Size: 8, Wait: time.Second, ByGroup: true}, handlers(16), func(ctx context.Context, _ []job) error {
+				return takes(ctx, time.Millisecond)
+			})
+			elapse(time.Hour)
+			require.Len(t, r.callsSoFar()[0].args, 1)
+			require.Equal(t, []int{c.ofWork, c.ofGroup}, []int{r.logged("WorkOptions.Concurrency"), r.logged("Queue.GroupConcurrency")})
+		})
+	}
+}
+
 // A group stays taken until the call returns, even if its job has an outcome before.
 func TestGroupConcurrencyAdmitsOneJobOfAGroup(t *testing.T) {
 	run(t, bourse.Queue{}, func(r *rig) {

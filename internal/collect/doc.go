@@ -13,5 +13,6 @@
 //   - call.go: running a call; its context and its outcomes
 //   - retries.go: keeping a poison job from using up the retries of other jobs
 //   - limits.go: the settings that keep a call from filling
+//   - crowding.go: groups whose calls stay small because there are too many of them
 //   - stepper.go: the same calls one step at a time, for package boursetest
 package collect

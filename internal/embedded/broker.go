@@ -80,6 +80,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.Guard = guard.Guard{Log: opts.Log}
 	b.Log = opts.Log
 	b.Compresses = opts.Compress
+	b.MaxBodyBytes = opts.MaxBodyBytes
 	b.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
 	b.Bodies.Init(opts.MemoryLimit)
 	b.routeCache.seed = maphash.MakeSeed()

@@ -101,9 +101,13 @@ func (b *Broker) AckAndPublish(ctx context.Context, c backend.Consumer, ack back
 	if !ok {
 		return backend.ErrUnknownDelivery
 	}
+	returned, err := findReturnedJob(ctx, own, &ack, ms)
+	if err != nil {
+		return err
+	}
 	return own.AckAtomically(&ack, func(from *consumer.Consumer, settle model.Settle) error {
 		acked := atomicAck{replica: replica.Of(from), settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn}
-		return (&transaction{broker: b, messages: ms, ack: acked}).run(ctx)
+		return (&transaction{broker: b, messages: ms, ack: acked, returned: returned}).run(ctx)
 	})
 }
 

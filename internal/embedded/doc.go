@@ -23,6 +23,7 @@
 // Publishing:
 //
 //   - publish.go, publishbatch.go, transaction.go: Publish, PublishAsync, TryPublish and AwaitRoom; PublishBatch; PublishAtomic
+//   - returnedjob.go: the journal of a dead letter that AckAndPublish returns
 //   - clientpublish.go, clientlease.go: publishes of clients in other processes; their claims, and the identity of the broker
 //   - publication.go: one message on its way through backpressure and routing into the log
 //   - autobatch.go: batching of many concurrent calls of Publish

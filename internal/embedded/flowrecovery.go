@@ -22,9 +22,34 @@ func (b *Broker) SkipStep(ctx context.Context, s backend.FlowStep) error {
 	if err := (&model.NewStep{Name: s.Step}).Check(); err != nil {
 		return err
 	}
+	in, err := b.retryingJob(ctx, s)
+	if err != nil {
+		return err
+	}
 	return b.resumeFlow(ctx, s.Flow, "flow.Skip", func(dst []byte, at model.Instant) []byte {
+		if in.Number != 0 {
+			return machine.AppendFlowSkipRetrying(dst, at, s.Flow, s.Step, in)
+		}
 		return machine.AppendFlowSkip(dst, at, s.Flow, s.Step)
 	})
+}
+
+// retryingJob returns the message of a step if that has failed and is still in its queue, and otherwise the zero value.
+func (b *Broker) retryingJob(ctx context.Context, s backend.FlowStep) (none model.QueuedJob, _ error) {
+	r, err := b.Flow(ctx, backend.FlowQuery{ID: s.Flow, Steps: &model.StepQuery{Names: []string{s.Step}}})
+	if err != nil || len(r.Page.Steps) == 0 {
+		return none, err
+	}
+	if holder := b.Replicas.Of(r.Page.Steps[0].Queue); holder != nil { // the caller may have seen the failure on another node
+		if err := holder.Log.AwaitCurrent(ctx); err != nil {
+			return none, err
+		}
+	}
+	found, err := b.stepActivities(ctx, &r)
+	if err != nil || len(found) == 0 || found[0].Failures == 0 {
+		return none, err
+	}
+	return model.QueuedJob{Run: r.Flow.Run, Number: found[0].Number}, b.Mode.Need(ctx, engine.FeatureTaggedState, "flow.Skip")
 }
 
 // resumeFlow proposes a retry or a skip, once the flow knows of all that the caller can have seen in its queues.

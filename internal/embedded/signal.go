@@ -56,7 +56,10 @@ func (b *Broker) signalInQueue(ctx context.Context, s *backend.JobSignal, value 
 	}
 	// A signal that wakes its job lets the job finish and free its space. One that is repeated or refused takes none.
 	how := commandlog.DurablyEarlyEvenIfLow
-	if _, expected := t.Journal.ForSignal(s.Name); !expected && !t.Final() {
+	if last := t.Journal.LastTaken(s.Name); last != "" && backend.SameValue(last, value) { // the machine compares only texts
+		value = last
+	}
+	if fate, _ := t.Journal.FateOf(s.Name, value); fate == model.SignalKept && !t.Final() {
 		how = commandlog.DurablyEarly
 		if b.Gate.MemoryFull() {
 			return false, errNoRoomForSignal

@@ -30,6 +30,7 @@ type transaction struct {
 	ack      atomicAck
 	messages []model.Message // owned by the caller; never modified
 	first    model.MessageID // the generated ID and the stamp of the first message; the others count on from there
+	returned *returnedJob    // may be nil
 
 	// Each call of try resets the fields below.
 	parts       [][]byte            // the encoded messages, without the unroutable ones
@@ -116,18 +117,15 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	tx.republished = tx.republished[:0]
 	tx.replica = tx.ack.replica
 	tx.queue = tx.ack.settle.Queue
-	total := int64(0)
 	for i, m := range tx.messages {
 		tx.broker.startDelay(&m)
-		part, err := tx.encode(ctx, &m, tx.id(i))
-		if err != nil {
+		if err := tx.add(ctx, i, &m); err != nil {
 			return false, backend.RefusedBy(tx.messages, i, err)
 		}
-		if part != nil {
-			tx.parts = append(tx.parts, part)
-			tx.indexes = append(tx.indexes, i)
-			total += int64(len(part))
-		}
+	}
+	total := int64(0)
+	for _, part := range tx.parts {
+		total += int64(len(part))
 	}
 	if err := backend.FitsAtomic(tx.messages, total); err != nil || tx.replica == nil {
 		return false, err
@@ -206,8 +204,40 @@ func (tx *transaction) refused(answer engine.Answer) error {
 	return backend.RefusedBy(tx.messages, tx.indexes[refused[0].Turn], rejected)
 }
 
-// encode routes a message and encodes it with its targets. It returns nil for an unroutable message that may be dropped.
-func (tx *transaction) encode(ctx context.Context, m *model.Message, generatedID model.MessageID) ([]byte, error) {
+// add routes the message with the index i, and appends its part. An unroutable message that may be dropped has none. A returned job has a
+// second part if it also goes to queues that do not get its journal.
+func (tx *transaction) add(ctx context.Context, i int, m *model.Message) error {
+	targets, err := tx.route(ctx, m, tx.id(i))
+	if err != nil || len(targets) == 0 {
+		return err
+	}
+	if m.Timed() {
+		tx.replica.WallClock.Sync()
+	}
+	home, others := tx.broker.splitTargets(tx.returned, i, targets)
+	if len(home) > 0 {
+		tx.encode(i, m, home, model.Carried{Journal: tx.returned.journal})
+	}
+	if len(others) > 0 {
+		tx.encode(i, m, others, model.Carried{})
+	}
+	if len(tx.parts) > model.MaxParts {
+		return engine.Invalid("Messages", "are more than %d, since a returned durable job that goes to several queues counts twice",
+			model.MaxParts)
+	}
+	return nil
+}
+
+func (tx *transaction) encode(i int, m *model.Message, targets []model.QueueID, job model.Carried) {
+	tx.exemptRepublished(m, targets)
+	c := tx.replica.Log.Compress(m.Body)
+	defer payload.Release(c)
+	tx.parts = append(tx.parts, model.AppendResumed(model.AppendTargets(nil, targets), m, c, tx.id(i), nil, job))
+	tx.indexes = append(tx.indexes, i)
+}
+
+// route returns the queues of a message, and checks that they share the log of the transaction.
+func (tx *transaction) route(ctx context.Context, m *model.Message, generatedID model.MessageID) ([]model.QueueID, error) {
 	behind := tx.broker.Replicas.Behind() // before route, since it says nothing about an earlier topology
 	targets, err := tx.broker.route(m, generatedID, tx.few[:0])
 	if (len(targets) == 0 || m.NamesQueues()) && tx.broker.Replicas.MayLag() || behind {
@@ -231,13 +261,7 @@ func (tx *transaction) encode(ctx context.Context, m *model.Message, generatedID
 			return nil, backend.ErrNotAtomic
 		}
 	}
-	if m.Timed() {
-		tx.replica.WallClock.Sync()
-	}
-	tx.exemptRepublished(m, targets)
-	c := tx.replica.Log.Compress(m.Body)
-	defer payload.Release(c)
-	return model.AppendCompressed(model.AppendTargets(nil, targets), m, c, generatedID, nil), nil
+	return targets, nil
 }
 
 // countAtomic updates the metrics for a transaction that has ended with err.

@@ -10,6 +10,7 @@
 //   - failures.go: the log of failed jobs, and jobs_failing
 //   - unknownkind.go: unknown_kind
 //   - options.go: option_ignored
+//   - warnonce.go: warnings that are no problem of their own
 //   - stuck.go: handler_stuck
 //   - reports.go: the problems of other processes, and merging them with those of this one
 package jobhealth

@@ -41,12 +41,6 @@ type optionUse struct {
 	since model.Instant
 }
 
-// warning identifies the one record that the log gets for an ignored option.
-type warning struct {
-	key
-	option Option
-}
-
 // Published notes a job with an option that this process publishes.
 func (m *Monitor) Published(queue, kind string, o Option) {
 	if u := m.use(queue, kind, o); u != nil && u.ignored.Load() {
@@ -114,7 +108,7 @@ func (m *Monitor) checkOptions() {
 			u.jobs.Store(0)
 		}
 		u.ignored.Store(ignored)
-		if ignored && m.warned.First(warning{use.k.key, use.o}) {
+		if ignored && m.warned.First(warning{use.k.key, option.warning}) {
 			use.k.log.Warn(option.warning, "cure", option.setting)
 		}
 	}

@@ -161,6 +161,8 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer.Code, out = m.applySuspect(&r, out)
 	case model.CmdRecord, model.CmdSignal, model.CmdDurableQueue:
 		res.Answer, out = m.applyJournal(kind, ref, &r, out)
+	case model.CmdContinue:
+		res, out = m.applyContinue(ref, len(cmd), &r, out)
 	case model.CmdPause:
 		res.Answer, out = m.pause(&r, out)
 	case model.CmdControlGroup:

@@ -84,7 +84,7 @@ func (q *Queue) endDelays() {
 		q.work++
 		q.removedFromDelayed(&d)
 		if q.isSuspended(&d.Entry) {
-			q.resume(d.Entry, "")
+			q.resume(d.Entry)
 		} else {
 			q.endDelay(q.toTail(d.Entry))
 		}

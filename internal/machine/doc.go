@@ -183,6 +183,8 @@
 //
 //   - journal.go: the journals of a queue; what differs for a job that has started or is suspended
 //   - journalcommands.go: recording a step, suspending, and signals
+//   - journalcontinue.go: beginning a job anew
+//   - suspendedgroups.go: the suspended jobs of each message group
 //   - journalsnapshot.go, journalrepair.go: journals in a snapshot, and their invariants; steps in a log with gaps
 //
 // Flows, whose state is in package flowgraph:

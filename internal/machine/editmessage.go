@@ -185,11 +185,18 @@ func (q *Queue) move(p model.Position, level uint8) {
 // edit replaces the content of the message at p.
 func (q *Queue) edit(p model.Position, in *incoming, out []Effect) []Effect {
 	e := q.takeOut(p)
+	out = q.replaceContent(&e, in, out)
+	q.putBack(p, e)
+	return out
+}
+
+// replaceContent points e, which is neither ready, delayed nor unacked, to the record of in, and frees its old record.
+func (q *Queue) replaceContent(e *Entry, in *incoming, out []Effect) []Effect {
 	out = append(out, Effect{Kind: EffectFree, Ref: e.Ref})
 	q.sawAMQP.note(&in.Attributes)
 	q.bytesGone += uint64(e.Size)
 	q.bytesIn += uint64(in.size)
-	overhead := q.dropOverhead(&e)
+	overhead := q.dropOverhead(e)
 	if overhead != 0 && q.rules >= RulesTaggedState {
 		overhead = in.overhead()
 	}
@@ -197,8 +204,7 @@ func (q *Queue) edit(p model.Position, in *incoming, out []Effect) []Effect {
 	e.Size = in.size
 	e.Part = in.Part
 	if overhead != 0 && overhead <= e.Size {
-		q.setOverhead(&e, overhead)
+		q.setOverhead(e, overhead)
 	}
-	q.putBack(p, e)
 	return out
 }

@@ -22,6 +22,7 @@ func (q *Queue) StepActivities(flow string, run int64, steps []string, now model
 	describe := func(a *model.StepActivity, state model.State, e *Entry) {
 		a.State = state
 		a.Failures = int(e.Failures)
+		a.Number = q.number(*e)
 		a.LastError = q.lastError(e)
 		a.GroupPaused = q.inPausedGroup(*e)
 		newest = max(newest, e.Ref)

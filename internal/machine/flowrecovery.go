@@ -6,7 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// These commands need RulesDurable. The first four are for the replica of ParkingQueue.
+// These commands need RulesDurable. The first five are for the replica of ParkingQueue.
 
 func appendRecovery(dst []byte, at model.Instant, op byte) []byte {
 	return append(model.AppendHeader(dst, model.CmdFlowRecovery, at), op)
@@ -26,6 +26,12 @@ func AppendFlowRetry(dst []byte, at model.Instant, id string) []byte {
 // AppendFlowSkip appends a command that gives up a step. The answer is that of AppendFlowRetry.
 func AppendFlowSkip(dst []byte, at model.Instant, id, step string) []byte {
 	return wire.AppendString(model.KeyOf([]byte(id)).AppendTo(appendRecovery(dst, at, model.RecoveryOpSkip)), step)
+}
+
+// AppendFlowSkipRetrying is AppendFlowSkip for a step that may be in its queue.
+func AppendFlowSkipRetrying(dst []byte, at model.Instant, id, step string, in model.QueuedJob) []byte {
+	dst = wire.AppendString(model.KeyOf([]byte(id)).AppendTo(appendRecovery(dst, at, model.RecoveryOpSkipRetrying)), step)
+	return wire.AppendUvarint(wire.AppendVarint(dst, in.Run), in.Number)
 }
 
 // AppendFlowsFsynced appends the command that Queue.AwaitsFsync asks for. It must be durable before it is applied.
@@ -50,7 +56,7 @@ func (m *Machine) TracksJobs() bool {
 // recoverFlow is Apply for a CmdFlowRecovery. r is behind the header.
 func (m *Machine) recoverFlow(r *wire.Reader) engine.Answer {
 	switch op := r.Byte(); op {
-	case model.RecoveryOpSync, model.RecoveryOpRetry, model.RecoveryOpSkip:
+	case model.RecoveryOpSync, model.RecoveryOpRetry, model.RecoveryOpSkip, model.RecoveryOpSkipRetrying:
 		return m.resumeFlow(op, r)
 	case model.RecoveryOpFsynced:
 		mustDecode(model.CmdFlowRecovery, r.Done())
@@ -86,8 +92,13 @@ func (m *Machine) recoverFlow(r *wire.Reader) engine.Answer {
 
 func (m *Machine) resumeFlow(op byte, r *wire.Reader) engine.Answer {
 	key, step := model.DecodeIDKey(r), ""
-	if op == model.RecoveryOpSkip {
+	skips := op == model.RecoveryOpSkip || op == model.RecoveryOpSkipRetrying
+	if skips {
 		step = r.String()
+	}
+	var in model.QueuedJob
+	if op == model.RecoveryOpSkipRetrying {
+		in = model.QueuedJob{Run: r.Varint(), Number: r.Uvarint()}
 	}
 	mustDecode(model.CmdFlowRecovery, r.Done())
 	var err error
@@ -96,8 +107,8 @@ func (m *Machine) resumeFlow(op byte, r *wire.Reader) engine.Answer {
 		return engine.Answer{Code: AnswerAbsent}
 	case op == model.RecoveryOpRetry:
 		err = g.Retry(m.Now, key)
-	case op == model.RecoveryOpSkip:
-		err = g.Skip(m.Now, key, step)
+	case skips:
+		err = g.Skip(m.Now, key, step, in)
 	}
 	if err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}

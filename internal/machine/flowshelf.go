@@ -9,8 +9,8 @@ import (
 
 // outcomeOf returns what is known of the effect of a step that is not unacked, and has not succeeded.
 func (q *Queue) outcomeOf(e *Entry) model.StepOutcome {
-	switch last := q.lastError(e); {
-	case q.journalOf(e).Has(model.EntryStep): // a part of its work is done, however its last attempt has ended
+	switch last, j := q.lastError(e), q.journalOf(e); {
+	case j.Has(model.EntryStep) || j.Has(model.EntryContinued): // a part of its work is done, however its last attempt has ended
 		return model.StepRunUnknown
 	case e.Deliveries == 0:
 		return model.StepNotRun
@@ -18,6 +18,15 @@ func (q *Queue) outcomeOf(e *Entry) model.StepOutcome {
 		return model.StepRunUnknown
 	}
 	return model.StepRunFailed
+}
+
+// noteCutShort tells the flow of e, if it has one, of an attempt whose error is text, if that may have left its work half done. The flow
+// remembers it, since a later attempt replaces the error.
+func (q *Queue) noteCutShort(e *Entry, text string) {
+	if q.rules >= RulesTaggedState && q.isStep(*e) && model.CutShort(text) {
+		q.flows.ReportCutShort(q.number(*e))
+		q.listFlows()
+	}
 }
 
 // cancelStep tells the flow of the message at p, if it has one, that cancelAt is about to remove it. With keep, the job is shelved.

@@ -66,27 +66,27 @@ func (m *Machine) signalStep(c *StepSignal) engine.Answer {
 
 // withSignal applies the rules of Queue.signal to a journal that may be "". timeout is when its pending wait ends.
 func (m *Machine) withSignal(j model.Journal, timeout model.Instant, c *StepSignal) (model.Journal, engine.Answer) {
-	entry := model.JournalEntry{Kind: model.EntrySignal, Name: c.Name, Value: c.Value, At: m.Now + m.Offset}
-	switch had, known := j.ForSignal(c.Name); {
-	case !known && c.NoRoom:
+	at := m.Now + m.Offset
+	fate, had := j.FateOf(c.Name, c.Value)
+	switch {
+	case fate == model.SignalKept && c.NoRoom:
 		return j, engine.Answer{Code: AnswerFull}
-	case !known:
+	case fate == model.SignalKept:
 		if err := j.CheckSignalRoom(len(c.Name) + len(c.Value)); err != nil {
 			return j, errorAnswer(err)
 		}
 		if j == "" {
 			j = model.NewJournal(0)
 		}
-		j = j.With(entry)
-	case had.Kind == model.EntryAwaiting && timeout > m.Now:
-		entry.Kind = model.EntryReceived
-		j = j.Without(had.Kind, had.Name).With(entry)
-	case had.Kind == model.EntryAwaiting, had.Kind == model.EntryTimedOut:
-		return j, engine.Answer{Code: AnswerStale}
-	case had.Value != c.Value:
-		return j, engine.Answer{Code: AnswerConflict, Data: []byte(had.Value)}
+		j = j.With(model.JournalEntry{Kind: model.EntrySignal, Name: c.Name, Value: c.Value, At: at})
+	case fate == model.SignalWakes && timeout <= m.Now && had.Kind == model.EntryAwaiting:
+		fate = model.SignalTooLate
+	case fate == model.SignalWakes && timeout <= m.Now:
+		return m.withSignal(j.Elapsed(at), 0, c)
+	case fate == model.SignalWakes, fate == model.SignalReplaces:
+		j = j.WithSignalTaken(had, c.Name, c.Value, at)
 	}
-	return j, engine.Answer{Code: AnswerOK}
+	return j, signalAnswer(fate, had)
 }
 
 // recordShelved carries out a CmdRecord whose delivery has ended. If its flow has just shelved the job, a finished step is still recorded.
@@ -100,14 +100,11 @@ func (q *Queue) recordShelved(c *Record) engine.Answer {
 	if j == "" {
 		j = model.NewJournal(c.Job.Origin)
 	}
-	entry, found := j.Find(c.Name)
-	if !found {
-		if err := j.CheckRoom(len(c.Name) + len(c.Value)); err != nil {
-			return errorAnswer(err)
-		}
-		entry = model.JournalEntry{Kind: c.Kind, Name: c.Name, Value: c.Value, At: q.wallTime()}
-		q.flows.SetShelvedJournal(number, j.With(entry))
+	j, entry, err := j.Write(&c.JournalWrite, q.wallTime())
+	if err != nil {
+		return errorAnswer(err)
 	}
+	q.flows.SetShelvedJournal(number, j)
 	q.makeJournals().durable = true
 	return recordedAnswer(entry)
 }

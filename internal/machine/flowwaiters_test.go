@@ -85,7 +85,7 @@ func (s *recoverySim) checkJournal(e *Effect, step *modelStep) {
 	if step.doomed || !s.isUnacked(*e) {
 		return
 	}
-	signal, _ := s.journalOf(e).EarlySignal("go")
+	signal, _ := s.journalOf(e).FindKind(model.EntrySignal, "go")
 	_, paid := s.journalOf(e).Find("pay")
 	want := step.signal
 	if want == "" && signal.Value == step.sending { // the command of the signal has delivered the step
@@ -132,7 +132,7 @@ func TestSignalsOfAHeldStepAreLimitedAndCounted(t *testing.T) {
 	w.ship(&w.shipments()[0], false)
 	w.check() // the signals are in an outbox
 	w.rest()
-	_, arrived := w.journalOf(&w.held[1]).EarlySignal("63")
+	_, arrived := w.journalOf(&w.held[1]).FindKind(model.EntrySignal, "63")
 	require.True(t, arrived)
 }
 

@@ -35,6 +35,9 @@ func (q *Queue) LargestGroups(n int, now model.Instant) []model.GroupStats {
 func (q *Queue) GroupStats(name string, now model.Instant) model.GroupStats {
 	control := q.controls.of(name)
 	s := model.GroupStats{ID: name, Paused: control.paused, Limits: control.limits}
+	if q.journals != nil {
+		s.Suspended = q.journals.suspendedIn.of(name)
+	}
 	var g *group
 	if q.groups != nil {
 		g = q.groups.byName[name]

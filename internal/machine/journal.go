@@ -21,15 +21,19 @@ import (
 //  1. Each journal is valid, and belongs to a message that is in the queue.
 //  2. A journal is suspended exactly if it has a pending entry. Its message is then delayed.
 //  3. A journal is started only in a durable queue, and only if a handler has written to it.
-//  4. suspended and suspendedBytes are the sums over the suspended messages.
+//  4. suspended, suspendedBytes and suspendedIn are the sums over the suspended messages.
 type journals struct {
 	all *btree.Tree[journal]
 	// durable says that a durable handler has run in this queue. It is set before the first step runs, and is never cleared. From then on
 	// each dead letter gets a journal, which preserves the origin of a job that has died before its first commit.
 	durable bool
+	// extended says that the queue has had a journal which earlier releases cannot read. It is never cleared, since the record of a message
+	// in the log may hold such a journal for longer than the queue does.
+	extended bool
 
 	suspended      int
 	suspendedBytes int64
+	suspendedIn    suspendedGroups
 
 	latest JournalChanges // not part of the state
 }
@@ -80,7 +84,13 @@ func (q *Queue) originOf(e *Entry) uint64 {
 	return max(route.Mix64(route.Mix64(route.Mix64(uint64(q.Def.ID))^q.number(*e))^uint64(e.Arrived)), 1)
 }
 
-func (q *Queue) setJournal(j journal) { btree.ReplaceOrInsert(q.makeJournals().all, j) }
+func (q *Queue) setJournal(j journal) {
+	s := q.makeJournals()
+	btree.ReplaceOrInsert(s.all, j)
+	if !s.extended && q.rules >= RulesTaggedState {
+		s.extended = j.Extended()
+	}
+}
 
 func (q *Queue) dropJournal(e *Entry) {
 	if q.journals != nil {
@@ -128,6 +138,7 @@ func (q *Queue) countSuspended(e *Entry, n int) {
 	if q.isSuspended(e) {
 		q.journals.suspended += n
 		q.journals.suspendedBytes += int64(n) * int64(e.Size)
+		q.journals.suspendedIn.add(q.optionalOf(*e).group, n)
 		if q.overheads != nil {
 			q.overheads.suspended.add(int64(n), e, q.overheadOf(e))
 		}
@@ -142,23 +153,18 @@ func (q *Queue) suspendedTotals() (messages int, bytes int64) {
 	return q.journals.suspended, q.journals.suspendedBytes
 }
 
-// resume ends the suspension of e, which was just taken out of the delayed messages, and makes it ready. signal is the value that ends its
-// wait, or "" if its time is over.
-func (q *Queue) resume(e Entry, signal string) {
+// resume ends the suspension of e, whose time is over, and makes it ready. e was just taken out of the delayed messages.
+func (q *Queue) resume(e Entry) {
 	j := q.journalOf(&e)
-	pending, _ := j.Pending()
-	ended := model.JournalEntry{Kind: model.EntrySlept, Name: pending.Name, Value: signal, At: q.wallTime()}
-	if signal != "" {
-		ended.Kind = model.EntryReceived
-	} else if pending.Kind == model.EntryAwaiting {
-		ended.Kind = model.EntryTimedOut
-	}
-	j.Journal = j.Without(pending.Kind, pending.Name).With(ended)
+	j.Journal = j.Elapsed(q.wallTime())
+	q.journals.latest.Timer = q.now
+	q.wake(e, j)
+}
+
+// wake makes the suspended message e ready, with a journal whose pending entry has ended.
+func (q *Queue) wake(e Entry, j journal) {
 	j.suspended = false
 	q.setJournal(j)
-	if signal == "" {
-		q.journals.latest.Timer = q.now
-	}
 	q.insertReady(e)
 }
 
@@ -176,7 +182,7 @@ func (s *journals) memory() int64 {
 	if s == nil {
 		return 0
 	}
-	return btree.Bytes(s.all)
+	return btree.Bytes(s.all) + s.suspendedIn.memory()
 }
 
 // UnackedJournal returns the journal of an unacked message. It returns false if the delivery has ended.
@@ -188,6 +194,20 @@ func (q *Queue) UnackedJournal(id model.ConsumerID, tag uint64, slot model.SlotI
 	e := &q.ledger.slots[s].Entry
 	j := q.journalOrNew(e)
 	return model.OpenedJournal{Journal: j.Journal, Job: model.JobRef{Ref: e.Ref, Part: e.Part, Origin: j.Origin()}}, true
+}
+
+// UnackedPosition returns the position of an unacked message, or the zero value if the delivery has ended.
+func (q *Queue) UnackedPosition(id model.ConsumerID, tag uint64, slot model.SlotID) model.Position {
+	s := q.ledger.find(id, tag, slot)
+	if s == model.NoSlot {
+		return model.Position{}
+	}
+	e := q.ledger.slots[s].Entry
+	p := model.Position{State: model.StateUnacked, Seq: e.Seq, Slot: s}
+	if number := q.number(e); number != e.Seq {
+		p.OriginalSeq = number
+	}
+	return p
 }
 
 // RunsDurableJobs reports whether the command of AppendDurableQueue has been applied to q.

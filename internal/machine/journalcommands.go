@@ -34,7 +34,11 @@ func (c Record) AppendTo(dst []byte, at model.Instant) []byte {
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(c.Consumer)), c.Tag)
 	dst = append(wire.AppendUvarint(dst, uint64(uint32(c.Slot))), byte(c.Kind))
 	dst = wire.AppendVarint(wire.AppendString(wire.AppendString(dst, c.Name), c.Value), int64(c.Wait))
-	return wire.AppendUint64(append(wire.AppendUvarint(dst, uint64(c.Job.Ref)), c.Job.Part), c.Job.Origin)
+	dst = c.Job.AppendTo(dst)
+	if c.Kind.Extended() {
+		dst = wire.AppendBool(wire.AppendBool(wire.AppendUvarint(dst, uint64(c.Occurrence)), c.Resets), c.Withdraw)
+	}
+	return dst
 }
 
 func decodeRecord(r *wire.Reader) Record {
@@ -42,8 +46,14 @@ func decodeRecord(r *wire.Reader) Record {
 		Slot: model.SlotID(model.DecodeUint32(r))}
 	c.JournalWrite = model.JournalWrite{Kind: model.EntryKind(r.Byte()), Name: r.String(), Value: r.String()}
 	c.Wait = time.Duration(r.Varint())
-	c.Job = model.JobRef{Ref: engine.Ref(r.Uvarint()), Part: r.Byte(), Origin: r.Uint64()}
-	if c.Slot < 0 || c.Validate() != nil {
+	c.Job = model.DecodeJobRef(r)
+	if c.Kind.Extended() {
+		c.Extended = true
+		c.Occurrence = int(model.DecodeUint32(r))
+		c.Resets = r.Bool()
+		c.Withdraw = r.Bool()
+	}
+	if c.Slot < 0 || c.Kind == model.EntryContinued || c.Validate() != nil {
 		r.Fail()
 	}
 	return c
@@ -131,12 +141,7 @@ func (q *Queue) recordUnacked(c *Record) engine.Answer {
 	}
 	q.ledger.changed(s)
 	if entry.Kind.Pending() {
-		holder := dv.holder
-		e := q.ledger.end(s)
-		q.noteSuccess(holder)
-		q.consumers.fix(holder)
-		q.Count.Released++
-		q.suspend(e, c.Wait)
+		q.suspend(q.endForProgress(s), c.Wait)
 	}
 	return recordedAnswer(entry)
 }
@@ -151,35 +156,38 @@ var errNoSignals = engine.Invalid("Queue.Status", "is not set, or was not when t
 // record writes to the journal of e, which is neither ready nor delayed. If the resulting entry is pending, the caller must suspend e.
 func (q *Queue) record(e *Entry, w *model.JournalWrite) (model.JournalEntry, *engine.InvalidError) {
 	j := q.journalOrNew(e)
-	if entry, ok := j.Find(w.Name); ok {
-		return entry, nil
+	written, entry, err := j.Write(w, q.wallTime())
+	if err != nil || written == j.Journal {
+		return entry, err
 	}
-	if err := j.CheckRoom(len(w.Name) + len(w.Value)); err != nil {
-		return model.JournalEntry{}, err
-	}
-	entry := model.JournalEntry{Kind: w.Kind, Name: w.Name, Value: w.Value, At: q.wallTime()}
-	switch signal, signalled := j.EarlySignal(w.Name); {
-	case w.Kind == model.EntrySleeping && w.Wait == 0:
-		entry.Kind = model.EntrySlept
-	case w.Kind != model.EntryAwaiting:
-	case signalled:
-		j.Journal = j.Without(model.EntrySignal, w.Name)
-		entry.Kind = model.EntryReceived
-		entry.Value = signal.Value
-	case q.status == nil || !btree.Has(q.status.messages, tracked{number: j.number}):
+	if _, _, received := entry.Taken(); w.Kind.Awaits() && !received && !q.findsBySignal(j) {
 		return model.JournalEntry{}, errNoSignals
-	case w.Wait == 0:
-		entry.Kind = model.EntryTimedOut
 	}
-	j.Journal = j.With(entry)
-	j.started = true
+	j.Journal = written
 	j.suspended = entry.Kind.Pending()
+	q.storeWritten(j)
+	if w.Kind.IsCall() || w.Resets {
+		q.resetFailures(e)
+	}
+	return entry, nil
+}
+
+func (q *Queue) findsBySignal(j journal) bool {
+	return q.status != nil && btree.Has(q.status.messages, tracked{number: j.number})
+}
+
+// storeWritten stores a journal that a handler has written to.
+func (q *Queue) storeWritten(j journal) {
+	j.started = true
 	q.setJournal(j)
 	q.journals.durable = true
+}
+
+// resetFailures gives e all its retries again, since it has made progress.
+func (q *Queue) resetFailures(e *Entry) {
 	q.forgetError(e)
 	q.forgetCrashes(e)
 	e.Failures = 0
-	return entry, nil
 }
 
 // suspend delays e, whose journal has just got a pending entry.
@@ -206,18 +214,33 @@ func (q *Queue) signal(c *Signal) engine.Answer {
 	if p.State == model.StateDying || j.Started() && !j.started { // the second is a dead letter in its dead-letter queue
 		return engine.Answer{Code: AnswerNotWaiting}
 	}
-	switch had, known := j.ForSignal(c.Name); {
-	case !known:
+	fate, had := j.FateOf(c.Name, c.Value)
+	if fate == model.SignalWakes && p.At <= q.now { // the timeout is over, although its tick is late
+		q.resume(q.takeOut(p))
+		return q.signal(c)
+	}
+	switch fate {
+	case model.SignalKept:
 		return q.keepSignal(p, j, c)
-	case had.Kind == model.EntryAwaiting && p.At > q.now:
-		q.resume(q.takeOut(p), c.Value)
-	case had.Kind == model.EntryAwaiting: // the timeout is over, although its tick is late
-		q.resume(q.takeOut(p), "")
-		return engine.Answer{Code: AnswerStale}
-	case had.Kind == model.EntryTimedOut:
-		return engine.Answer{Code: AnswerStale}
-	case had.Value != c.Value:
+	case model.SignalWakes:
+		j.Journal = j.WithSignalTaken(had, c.Name, c.Value, q.wallTime())
+		q.wake(q.takeOut(p), j)
+	case model.SignalReplaces:
+		j.Journal = j.WithSignalTaken(had, c.Name, c.Value, q.wallTime())
+		q.setJournalAt(p, j)
+		q.promote(p) // its backoff was for the old value
+	case model.SignalRepeated, model.SignalConflicts, model.SignalTooLate:
+	}
+	return signalAnswer(fate, had)
+}
+
+// signalAnswer returns the answer to a signal with the results of Journal.FateOf.
+func signalAnswer(fate model.SignalFate, had model.JournalEntry) engine.Answer {
+	switch {
+	case fate == model.SignalConflicts:
 		return engine.Answer{Code: AnswerConflict, Data: []byte(had.Value)}
+	case fate == model.SignalTooLate:
+		return engine.Answer{Code: AnswerStale}
 	}
 	return engine.Answer{Code: AnswerOK}
 }
@@ -228,20 +251,25 @@ func (q *Queue) keepSignal(p model.Position, j journal, c *Signal) engine.Answer
 		return errorAnswer(err)
 	}
 	j.Journal = j.With(model.JournalEntry{Kind: model.EntrySignal, Name: c.Name, Value: c.Value, At: q.wallTime()})
+	q.setJournalAt(p, j)
+	return engine.Answer{Code: AnswerOK}
+}
+
+// setJournalAt is setJournal for the message at p, which may be unacked.
+func (q *Queue) setJournalAt(p model.Position, j journal) {
 	q.setJournal(j)
 	if p.State == model.StateUnacked {
 		q.ledger.changed(p.Slot)
 	}
-	return engine.Answer{Code: AnswerOK}
 }
 
 // promoteSuspended ends the sleep of the suspended message e at p. A wait for a signal is refused: its handler would take the timeout for
 // the real one, and might undo an order that is about to be approved.
 func (q *Queue) promoteSuspended(p model.Position, e *Entry) engine.Answer {
-	if pending, _ := q.journalOf(e).Pending(); pending.Kind == model.EntryAwaiting {
+	if pending, _ := q.journalOf(e).Pending(); pending.Kind.Awaits() {
 		return errorAnswer(errtext.Errorf("%w: the job waits for the signal %q; send that, or cancel the job",
-			engine.ErrPrecondition, pending.Name))
+			engine.ErrPrecondition, pending.Signals()[0]))
 	}
-	q.resume(q.takeOut(p), "")
+	q.resume(q.takeOut(p))
 	return engine.Answer{Code: AnswerOK}
 }

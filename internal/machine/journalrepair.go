@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Behind a gap in the log nothing is delivered, so the delivery that a CmdRecord names does not exist. The job is then found by the place
@@ -63,16 +64,31 @@ func (s *Salvager) salvageRecord(c *Record, out []Effect) (bool, []Effect) {
 
 // recordAt writes to the journal of the message e at p, whose delivery is not known.
 func (q *Queue) recordAt(p model.Position, e Entry, w *model.JournalWrite) {
-	j := q.journalOrNew(&e)
-	j.Journal = j.WithOrigin(w.Job.Origin) // the message may have another number now
-	q.setJournal(j)
+	q.restoreOrigin(&e, w.Job.Origin)
 	if p.State == model.StateUnacked { // its delivery has ended in the gap
 		dv := q.ledger.slots[p.Slot]
 		q.recordUnacked(&Record{Consumer: dv.holder.id, Tag: dv.tag, Slot: p.Slot, JournalWrite: *w})
 		return
 	}
-	e = q.takeOut(p)
-	if j.suspended { // what has ended the wait is in the gap, so the handler will wait again
+	e = q.takeOutAsDelivered(p)
+	if entry, err := q.record(&e, w); err == nil && entry.Kind.Pending() {
+		q.suspend(e, w.Wait)
+	} else {
+		q.insertReady(e)
+	}
+}
+
+// restoreOrigin gives e the origin that its handler has seen. The message may have another number now.
+func (q *Queue) restoreOrigin(e *Entry, origin uint64) {
+	j := q.journalOrNew(e)
+	j.Journal = j.WithOrigin(origin)
+	q.setJournal(j)
+}
+
+// takeOutAsDelivered is takeOut for a message that was delivered in the gap, or behind it.
+func (q *Queue) takeOutAsDelivered(p model.Position) Entry {
+	e := q.takeOut(p)
+	if j := q.journalOf(&e); j.suspended { // what has ended the wait is in the gap, so the handler will wait again
 		pending, _ := j.Pending()
 		j.Journal = j.Without(pending.Kind, pending.Name)
 		j.suspended = false
@@ -85,9 +101,29 @@ func (q *Queue) recordAt(p model.Position, e Entry, w *model.JournalWrite) {
 		q.setOptional(x)
 	}
 	e.Deliveries = max(e.Deliveries, 1)
-	if entry, err := q.record(&e, w); err == nil && entry.Kind.Pending() {
-		q.suspend(e, w.Wait)
-	} else {
-		q.insertReady(e)
+	return e
+}
+
+// salvageContinue applies a CmdContinue that follows a gap. If the job's earlier message was in the gap, the command brings the job back.
+func (s *Salvager) salvageContinue(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (kept int, _ []Effect) {
+	c, content := decodeContinue(ref, len(cmd), r)
+	q := s.M.queue(c.Queue)
+	if q == nil || c.Queue >= s.known {
+		return s.enqueue(content, []model.QueueID{c.Queue}, fromChecked, out)
 	}
+	out = q.expire(out)
+	p, e, ok := s.jobs.find(q, c.Job)
+	if !ok || p.State == model.StateDying {
+		return s.enqueue(content, []model.QueueID{c.Queue}, fromChecked, out)
+	}
+	if c.Job.Origin != 0 {
+		q.restoreOrigin(&e, c.Job.Origin)
+	}
+	if p.State == model.StateUnacked {
+		e = q.endForProgress(p.Slot)
+	} else {
+		e = q.takeOutAsDelivered(p)
+	}
+	s.jobs.numbers[storedAt{queue: c.Queue, ref: ref}] = q.number(e)
+	return 1, s.M.advance(q, q.beginAnew(e, &content, out))
 }

@@ -70,3 +70,51 @@ func TestRepairKeepsStepsBehindAGap(t *testing.T) {
 		})
 	}
 }
+
+// Goal: a job that has begun anew behind a gap has its new body and none of its old steps, and later steps still find it. Method: as above.
+func TestRepairKeepsAContinueBehindAGap(t *testing.T) {
+	for _, before := range []string{"ready", "unacked", "suspended", "absent"} {
+		t.Run(before, func(t *testing.T) {
+			s := newSingle(t, model.Settings{})
+			id, salvager := s.q.Def.ID, &Salvager{M: s.m}
+			s.m.SetRules(RulesLatest)
+			apply := func(cmd []byte) engine.Ref {
+				s.ref++
+				salvager.Apply(uint64(s.ref), s.ref, cmd, nil)
+				return s.ref
+			}
+			withMessage := func(head []byte, targets ...model.QueueID) engine.Ref {
+				return apply(model.AppendMessage(model.AppendTargets(head, targets), &model.Message{ID: "job"}, model.MessageID{}, nil))
+			}
+			job := engine.Ref(1000)
+			if before != "absent" {
+				job = withMessage(model.AppendHeader(nil, model.CmdEnqueue, s.now), id)
+			}
+			if before == "unacked" || before == "suspended" {
+				s.attach(1, 1)
+				e := s.effects(EffectDeliver)[0]
+				old := model.JournalWrite{Kind: model.EntrySleeping, Name: "old"}
+				if before == "suspended" {
+					old.Wait = time.Hour
+				}
+				apply(Record{id, e.Consumer, e.Tag, e.Slot, old}.AppendTo(nil, s.now))
+			}
+			salvager.BeginGap()
+			job = withMessage(model.Continue{Queue: id, Consumer: s.consumer(2), Tag: 9, Job: model.JobRef{Ref: job, Origin: 7}}.AppendTo(nil, s.now))
+			w := model.JournalWrite{Kind: model.EntryStep, Name: "new", Value: "1", Job: model.JobRef{Ref: job, Origin: 8}}
+			apply(Record{Queue: id, Consumer: s.consumer(2), Tag: 10, JournalWrite: w}.AppendTo(nil, s.now))
+
+			s.m = restored(t, s.m)
+			s.apply(AppendOpen(nil, s.now, false))
+			s.attach(1, 2)
+			s.m.Check()
+			require.Len(t, s.effects(EffectDeliver), 1)
+			e := s.effects(EffectDeliver)[0]
+			opened, _ := s.m.Queues[id].UnackedJournal(e.Consumer, e.Tag, e.Slot)
+			_, old := opened.Journal.Find("old")
+			_, found := opened.Journal.Find("new")
+			require.Equal(t, []any{model.JobRef{Ref: job, Origin: 8}, false, true}, []any{opened.Job, old, found})
+			require.Equal(t, before == "absent", s.m.maySwitchTo(RulesTenants), "an earlier release cannot read the journal")
+		})
+	}
+}

@@ -72,6 +72,15 @@ func (*Machine) decodeDurable(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
 	q.makeJournals().durable = r.Bool()
 }
 
+func (q *Queue) hasExtendedJournals() bool { return q.journals != nil && q.journals.extended }
+
+// viewExtendedJournals returns the section for journals.extended, which has no content.
+func (*Queue) viewExtendedJournals() func(*sectionWriter) { return func(*sectionWriter) {} }
+
+func (*Machine) decodeExtendedJournals(q *Queue, _ *wire.Reader, _ func(engine.Ref)) {
+	q.makeJournals().extended = true
+}
+
 // checkJournals tests the invariants of journals. found has counted all messages of q.
 func (q *Queue) checkJournals(found journalTally) {
 	s := q.journals
@@ -83,11 +92,17 @@ func (q *Queue) checkJournals(found journalTally) {
 		invariant.Check(j.valid() && (s.durable || !j.started), "journals 3: %+v", j)
 	}
 	suspended, bytes := 0, int64(0)
+	var groups suspendedGroups
 	for d := range btree.All(q.delayed) {
 		if q.isSuspended(&d.Entry) {
 			suspended++
 			bytes += int64(d.Size)
+			groups.add(q.optionalOf(d.Entry).group, 1)
 		}
+	}
+	invariant.Check(btree.Len(groups.all) == btree.Len(s.suspendedIn.all), "journals 4: the groups with suspended jobs differ")
+	for g := range btree.All(groups.all) {
+		invariant.Check(g.jobs == s.suspendedIn.of(g.name), "journals 4: %+v, counted %d", g, s.suspendedIn.of(g.name))
 	}
 	invariant.Check(suspended == s.suspended && bytes == s.suspendedBytes,
 		"journals 4: %d suspended messages of %d bytes, counted %d and %d", suspended, bytes, s.suspended, s.suspendedBytes)

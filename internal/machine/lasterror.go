@@ -17,6 +17,7 @@ type lastError struct {
 // noteError records why the delivery of e has just failed. A failure without a text removes the previous error, which would otherwise be
 // mistaken for its reason.
 func (q *Queue) noteError(e *Entry, text string) {
+	q.noteCutShort(e, text)
 	if text == "" || q.rules < RulesJobs {
 		q.forgetError(e)
 		return

@@ -135,7 +135,7 @@ func (k *survivors) countIn(now *group, n int) {
 func (k *survivors) swap() {
 	q := k.q
 	if s := q.journals; s != nil {
-		k.kept.journals = &journals{all: k.kept.makeJournals().all, durable: s.durable, latest: s.latest}
+		k.kept.journals = &journals{all: k.kept.makeJournals().all, durable: s.durable, extended: s.extended, latest: s.latest}
 	}
 	q.sideTables = k.kept.sideTables
 	for h := range q.holds.all {

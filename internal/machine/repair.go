@@ -219,6 +219,8 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 	switch kind {
 	case model.CmdFlowAdd:
 		return s.salvageSteps(ref, cmd, r, out)
+	case model.CmdContinue:
+		return s.salvageContinue(ref, cmd, r, out)
 	case model.CmdTransfer:
 		from = transferOrigin(model.DecodeReceipt(&r))
 	case model.CmdMove:

@@ -61,6 +61,7 @@ const (
 	//   - A step from the shelf keeps its level under QuorumPriorities, and an edited message is listed under its new kind.
 	//   - Messages count their crashes, and suspects are separated (crashes.go).
 	//   - A failing consumer ranks behind the others (failingconsumer.go), and AMQP consumers are served in turn (consumerset.go).
+	//   - A flow hears of each attempt of a step that was cut short (flowshelf.go).
 	RulesTaggedState
 
 	// RulesLatest is the highest version that this release knows.

@@ -37,6 +37,7 @@ var sections = []section{
 	{11, (*Queue).hasRepaired, (*Queue).viewRepaired, (*Machine).decodeRepaired},
 	{12, (*Queue).hasCrashes, (*Queue).viewCrashes, (*Machine).decodeCrashes},
 	{13, (*Queue).hasFailingConsumers, (*Queue).viewFailingConsumers, (*Machine).decodeFailingConsumers},
+	{14, (*Queue).hasExtendedJournals, (*Queue).viewExtendedJournals, (*Machine).decodeExtendedJournals},
 }
 
 // hasSectionFrom reports whether q has a section with that tag or a higher one.

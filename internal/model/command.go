@@ -76,6 +76,8 @@ const (
 	CmdControlGroup CommandKind = 57 // pause or resume one message group, or set its limits
 
 	CmdSuspect CommandKind = 58 // start or postpone the delivery of a message that is suspected of crashes
+
+	CmdContinue CommandKind = 59 // give the job of a delivery a new body and a new journal, and make it ready
 )
 
 // CommandHeader is the length of the kind and the time, with which every command begins.

@@ -93,6 +93,7 @@ var commands = [1 << 8]commandTraits{
 	CmdRevive:         {repair: RepairNever},
 	CmdControlGroup:   {repair: RepairChecksQueue},
 	CmdSuspect:        {repair: RepairApplies},
+	CmdContinue:       {repair: RepairEnqueues, messages: oneMessage},
 }
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -132,6 +133,8 @@ func (k CommandKind) SkipToTargets(r *wire.Reader) {
 		r.Bool()
 	case CmdTransfer:
 		DecodeReceipt(r)
+	case CmdContinue:
+		DecodeContinue(r)
 	default:
 		r.Fail()
 	}

@@ -22,7 +22,14 @@ const (
 	RecoveryOpSeal
 	RecoveryOpUnseal
 	RecoveryOpKeepQueue
+	RecoveryOpSkipRetrying // needs engine.FeatureTaggedState
 )
+
+// QueuedJob is the message of a step that has failed in its queue, and is being retried. Only that queue knows it.
+type QueuedJob struct {
+	Run    int64  // of its flow
+	Number uint64 // 0: there is no such message
+}
 
 // StepPolicy is the FlowPolicy of a single step. The zero value stands for that of its flow.
 type StepPolicy uint8

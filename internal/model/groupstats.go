@@ -10,6 +10,7 @@ import (
 type GroupStats struct {
 	ID                               string
 	Backlog, Ready, Delayed, Unacked int
+	Suspended                        int
 	Oldest                           time.Duration
 	Paused                           bool
 	Limits                           GroupLimits
@@ -44,6 +45,7 @@ func MergeGroups(n int, lists [][]GroupStats) []GroupStats {
 		sum.Backlog += g.Backlog
 		sum.Ready += g.Ready
 		sum.Delayed += g.Delayed
+		sum.Suspended += g.Suspended
 		sum.Unacked += g.Unacked
 		sum.Oldest = max(sum.Oldest, g.Oldest)
 	}

@@ -4,18 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
-)
-
-// The limits of a journal, which package durable documents. Logs depend on these values.
-const (
-	MaxValueBytes     = 4 << 10
-	MaxJournalBytes   = 64 << 10
-	MaxJournalEntries = 256
-	// Signals that no Await has taken have limits of their own, so that they cannot make a step fail.
-	MaxEarlySignals     = 64
-	MaxEarlySignalBytes = 32 << 10
 )
 
 // EntryKind says what a JournalEntry records. The values are part of the data format.
@@ -29,24 +18,49 @@ const (
 	EntryReceived                      // that wait has ended with the signal, whose value it has
 	EntryTimedOut                      // that wait has ended without the signal
 	EntrySignal                        // a signal that no wait has taken yet
+
+	// The following kinds need engine.FeatureTaggedState.
+
+	EntryAwaitingAny // like EntryAwaiting, for the signals that the value lists, see JoinNames
+	EntryReceivedAny // that wait has ended; the value is the name of the signal, as from JoinNames, and then its value
+	EntryTimedOutAny // that wait has ended without a signal; the value still lists the signals
+	EntryFailed      // a step has failed, and the handler has gone on; see FailureValue. A name may have several.
+	EntryVersion     // the version of the code from here on, as a decimal number
+	EntryUndecoded   // the handler cannot decode the value of the wait with this name, so a signal may replace it
+	EntryContinued   // how often the job has begun anew, as a decimal number
+	EntryConsumed    // the last value that a wait has taken of this signal before the job began anew
+
+	lastEntryKind = EntryConsumed
 )
 
 // Pending reports whether a job with such an entry is suspended.
-func (k EntryKind) Pending() bool { return k == EntrySleeping || k == EntryAwaiting }
+func (k EntryKind) Pending() bool { return k == EntrySleeping || k.Awaits() }
+
+// Awaits reports whether a job with such an entry is suspended until a signal comes.
+func (k EntryKind) Awaits() bool { return k == EntryAwaiting || k == EntryAwaitingAny }
+
+// EndsDelivery reports whether a delivery has ended if its JournalWrite is answered with such an entry.
+func (k EntryKind) EndsDelivery() bool { return k.Pending() || k == EntryContinued }
+
+// Extended reports whether the kind needs engine.FeatureTaggedState.
+func (k EntryKind) Extended() bool { return k > EntrySignal }
+
+// IsCall reports whether such an entry is a step, a sleep or a wait. These share their names, and the other kinds each have their own.
+func (k EntryKind) IsCall() bool { return k != EntrySignal && k <= EntryTimedOutAny }
 
 // Request returns the kind of the JournalWrite that leads to such an entry.
 func (k EntryKind) Request() EntryKind {
+	//exhaustive:ignore
 	switch k {
 	case EntrySlept:
 		return EntrySleeping
 	case EntryReceived, EntryTimedOut:
 		return EntryAwaiting
-	case EntryStep, EntrySleeping, EntryAwaiting, EntrySignal:
+	case EntryReceivedAny, EntryTimedOutAny:
+		return EntryAwaitingAny
 	}
 	return k
 }
-
-func (k EntryKind) hasValue() bool { return k == EntryStep || k == EntryReceived || k == EntrySignal }
 
 // JournalEntry is one entry of a Journal.
 type JournalEntry struct {
@@ -64,7 +78,7 @@ type JournalEntry struct {
 //	origin   8 bytes, see Origin
 //	entries  for each: kind, 1 byte; length of the name, 1 byte; length of the value, 2 bytes; milliseconds of At, 6 bytes; name; value
 //
-// Numbers are little endian. Entries of the kind EntrySignal have names of their own, so that a signal cannot collide with a step.
+// Numbers are little endian.
 type Journal string
 
 const (
@@ -82,7 +96,7 @@ func littleEndian(s Journal) (n uint64) {
 	return n
 }
 
-// Origin returns the number that tells the job from others with the same ID. It never changes.
+// Origin returns the number that tells the job from others with the same ID. Only Continued changes it.
 func (j Journal) Origin() uint64 { return littleEndian(j[:min(len(j), originBytes)]) }
 
 // IsEmpty reports whether j has no entries.
@@ -125,19 +139,12 @@ func (j Journal) first(match func(JournalEntry) bool) (JournalEntry, bool) {
 
 // Find returns the step, sleep or wait with a name.
 func (j Journal) Find(name string) (JournalEntry, bool) {
-	return j.first(func(e JournalEntry) bool { return e.Name == name && e.Kind != EntrySignal })
+	return j.first(func(e JournalEntry) bool { return e.Name == name && e.Kind.IsCall() })
 }
 
-// EarlySignal returns the signal with a name, if no wait has taken it yet.
-func (j Journal) EarlySignal(name string) (JournalEntry, bool) {
-	return j.first(func(e JournalEntry) bool { return e.Name == name && e.Kind == EntrySignal })
-}
-
-// ForSignal returns the entry that decides what becomes of a signal with a name: an earlier signal, or a wait for it.
-func (j Journal) ForSignal(name string) (JournalEntry, bool) {
-	return j.first(func(e JournalEntry) bool {
-		return e.Name == name && (e.Kind == EntrySignal || e.Kind.Request() == EntryAwaiting)
-	})
+// FindKind returns the first entry of a kind and a name.
+func (j Journal) FindKind(kind EntryKind, name string) (JournalEntry, bool) {
+	return j.first(func(e JournalEntry) bool { return e.Name == name && e.Kind == kind })
 }
 
 // Pending returns the entry for which the job is suspended.
@@ -157,80 +164,46 @@ func (j Journal) Has(kind EntryKind) bool {
 	return ok
 }
 
-// With returns j with e, whose name and value are within their limits, as its last entry. j is not "".
-func (j Journal) With(e JournalEntry) Journal {
+// Extended reports whether j has an entry that needs engine.FeatureTaggedState.
+func (j Journal) Extended() bool {
+	_, ok := j.first(func(e JournalEntry) bool { return e.Kind.Extended() })
+	return ok
+}
+
+func (e JournalEntry) encode() Journal {
 	milliseconds := uint64(max(e.At, 0)) / uint64(time.Millisecond)
 	header := make([]byte, 0, entryHeaderBytes)
 	header = append(header, byte(e.Kind), byte(len(e.Name)))
 	header = wire.AppendUint64(header, uint64(len(e.Value))|milliseconds<<16)
-	return Journal(string(j) + string(header) + e.Name + e.Value)
+	return Journal(string(header) + e.Name + e.Value)
 }
+
+// With returns j with e, whose name and value are within their limits, as its last entry. j is not "".
+func (j Journal) With(e JournalEntry) Journal { return j + e.encode() }
 
 // Without returns j without the entry of a kind and a name, if it has one.
 func (j Journal) Without(kind EntryKind, name string) Journal {
-	for offset := originBytes; ; {
-		e, end := j.entryAt(offset)
+	if _, start, end := j.locate(kind, name, 0); end != 0 {
+		return j[:start] + j[end:]
+	}
+	return j
+}
+
+// locate returns the entry of a kind and a name that follows skip others of them, and its offsets. end is 0 if there is none.
+func (j Journal) locate(kind EntryKind, name string, skip int) (e JournalEntry, start, end int) {
+	for start = originBytes; ; start = end {
+		e, end = j.entryAt(start)
 		if end == 0 {
-			return j
+			return JournalEntry{}, 0, 0
 		}
-		if e.Kind == kind && e.Name == name {
-			return j[:offset] + j[end:]
+		if e.Kind != kind || e.Name != name {
+			continue
 		}
-		offset = end
-	}
-}
-
-// usage returns the number of the early signals or of all other entries, and the bytes of their names and values.
-func (j Journal) usage(early bool) (entries, bytes int) {
-	for e := range j.All {
-		if (e.Kind == EntrySignal) == early {
-			entries++
-			bytes += len(e.Name) + len(e.Value)
+		if skip == 0 {
+			return e, start, end
 		}
+		skip--
 	}
-	return entries, bytes
-}
-
-// CheckRoom returns an error that names the limit unless j has room for a step, sleep or wait whose name and value have that many bytes.
-// The signal that ends a wait needs no room, so a journal can exceed MaxJournalBytes by one value.
-func (j Journal) CheckRoom(more int) *engine.InvalidError {
-	switch entries, bytes := j.usage(false); {
-	case entries >= MaxJournalEntries:
-		return engine.Invalid("journal", "has %d entries, which is the limit durable.MaxEntries", entries)
-	case bytes+more > MaxJournalBytes:
-		return engine.Invalid("journal", "would have %d bytes, the limit durable.MaxJournalBytes is %d", bytes+more, MaxJournalBytes)
-	}
-	return nil
-}
-
-// CheckSignalRoom is CheckRoom for a signal that the job does not wait for.
-func (j Journal) CheckSignalRoom(more int) *engine.InvalidError {
-	switch entries, bytes := j.usage(true); {
-	case entries >= MaxEarlySignals:
-		return engine.Invalid("signal", "the job has %d signals that it has not awaited, which is the limit durable.MaxEarlySignals",
-			entries)
-	case bytes+more > MaxEarlySignalBytes:
-		return engine.Invalid("signal", "the signals that the job has not awaited would have %d bytes, "+
-			"the limit durable.MaxEarlySignalBytes is %d", bytes+more, MaxEarlySignalBytes)
-	}
-	return nil
-}
-
-// Valid reports whether j is a whole journal within the limits, with at most one pending entry.
-func (j Journal) Valid() bool {
-	length, pending := originBytes, 0
-	for e := range j.All {
-		if e.Kind < EntryStep || e.Kind > EntrySignal || e.Name == "" || len(e.Value) > MaxValueBytes ||
-			e.Kind.hasValue() != (e.Value != "") {
-			return false
-		}
-		length += entryHeaderBytes + len(e.Name) + len(e.Value)
-		pending += int(bit(e.Kind.Pending()))
-	}
-	entries, bytes := j.usage(false)
-	signals, signalBytes := j.usage(true)
-	return length == len(j) && pending <= 1 && entries <= MaxJournalEntries && bytes <= MaxJournalBytes+MaxValueBytes &&
-		signals <= MaxEarlySignals && signalBytes <= MaxEarlySignalBytes
 }
 
 // JobRef identifies a job without its delivery, which Repair cannot rely on behind a gap in the log.
@@ -244,37 +217,4 @@ type JobRef struct {
 type OpenedJournal struct {
 	Journal Journal
 	Job     JobRef
-}
-
-// JournalWrite is what a handler asks its queue to record. Clients send it to servers, so the names of its fields must not change.
-type JournalWrite struct {
-	Kind  EntryKind // EntryStep, EntrySleeping or EntryAwaiting
-	Name  string
-	Value string        // of a step
-	Wait  time.Duration // for how long the job is suspended at most; 0: not at all
-	Job   JobRef
-}
-
-// Validate checks the fields.
-func (w *JournalWrite) Validate() *engine.InvalidError {
-	switch {
-	case w.Kind != EntryStep && !w.Kind.Pending(), w.Kind.Pending() && w.Value != "", w.Kind == EntryStep && w.Wait != 0, w.Wait < 0:
-		return engine.Invalid("entry", "is neither a step, a sleep nor a wait")
-	case w.Wait > MaxDelay:
-		return engine.Invalid("duration", "is %v, the limit bourse.MaxDelay is %v", w.Wait, time.Duration(MaxDelay))
-	case w.Kind == EntryStep:
-		return ValidateValue(w.Name, w.Value)
-	}
-	return route.ValidateName("name", w.Name)
-}
-
-// ValidateValue checks the name and the value of a step or a signal.
-func ValidateValue(name, value string) *engine.InvalidError {
-	switch {
-	case value == "":
-		return engine.Invalid("value", "is empty")
-	case len(value) > MaxValueBytes:
-		return engine.Invalid("value", "has %d bytes, the limit durable.MaxValueBytes is %d", len(value), MaxValueBytes)
-	}
-	return route.ValidateName("name", name)
 }

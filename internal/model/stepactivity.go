@@ -6,6 +6,7 @@ type StepActivity struct {
 	Limited   bool    // StateReady: a rate, Concurrency or message groups hold back all ready messages
 	Suspended bool    // StateDelayed: it is a durable job that sleeps or awaits a signal
 	Failures  int     // its failed deliveries
+	Number    uint64  // of its message
 	LastError string  // of the latest failed delivery
 	Due       Instant // the end of its delay, or of the rate limit if Limited; 0: none
 

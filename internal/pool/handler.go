@@ -62,7 +62,7 @@ func (w *Work) handle(on *runner, sub *subscription, j *Job) {
 		sub.extender.coverTimeout(u, ctx)
 	}
 	extended := sub.extender.begin(ctx, u)
-	r := result{kind: model.SettleNack, backoff: -1, note: "the handler called runtime.Goexit"}
+	r := result{kind: model.SettleNack, backoff: -1, note: model.NoteGoexit}
 	defer func() {
 		on.end()
 		sub.extender.end(extended)
@@ -194,9 +194,7 @@ func (w *Work) call(ctx *handlerContext, j *Job, r *result) {
 			})
 		}
 		r.stopped = w.stopped(r, err)
-		if limit := j.Unacked.ExceededLimit(); limit != "" {
-			r.note += " (exceeded " + limit + ")"
-		}
+		r.note = j.Unacked.withExceededLimit(r.note)
 	}
 	returned = true
 }

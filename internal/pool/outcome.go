@@ -3,6 +3,7 @@ package pool
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
@@ -114,6 +115,14 @@ func (u *Unacked) ExceededLimit() string {
 		return "Message.Timeout of " + own.String()
 	}
 	return "WorkOptions.Timeout of " + u.sub.w.Timeout.String()
+}
+
+// withExceededLimit adds the result of ExceededLimit to the text of an error. A flow then knows that the attempt was cut short.
+func (u *Unacked) withExceededLimit(note string) string {
+	if limit := u.ExceededLimit(); limit != "" {
+		return strings.TrimSpace(note + model.NoteExceeded + limit + ")")
+	}
+	return note
 }
 
 // Outcome returns the outcome of a handler that returned err, and the error to report. As in Work.settle, err decides only if nothing has

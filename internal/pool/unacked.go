@@ -35,7 +35,11 @@ type Unacked struct {
 
 	notAcked atomic.Bool // a nack, reject or release was accepted; kind and note may be read from then on
 	kind     model.SettleKind
-	note     string
+	// PastLastAttempt is set while a durable handler repeats what it did on the last attempt of a step. Like Codec, it belongs to the handler.
+	PastLastAttempt bool
+	note            string
+
+	Codec any // the bourse.Codec that has decoded the body; may be nil
 }
 
 // Open initializes u for a delivery whose message has the given id.
@@ -101,6 +105,9 @@ func (u *Unacked) Send(ctx context.Context, s *backend.Settlement) error {
 		return err
 	}
 	s.Ticket = u.Ticket
+	if s.Verdict == model.SettleNack || s.Verdict == model.SettleReject { // the handler may settle the delivery itself
+		s.Note = u.withExceededLimit(s.Note)
+	}
 	s.Note = model.ClipError(s.Note)
 	s.Result = u.Result.Load()
 	accepted, err := u.Consumer.Settle(ctx, *s)

@@ -124,12 +124,14 @@ function reasonBanner(flow) {
     h("span", null, cancelled ? "Cancelled: " : "Failed: ", text(flow.reason.text), ".", why && ` ${why}`));
 }
 
-function whyHeld({ attention, counts }, callbacks) {
+function whyHeld({ attention, counts, on_failure, deadline }, callbacks) {
   if (attention === "compensation") {
     return "OnFailure has not succeeded, so the work of the flow is not undone. Replay its dead letter, or undo the work by hand.";
   }
   if (callbacks.some((step) => step.state === "dead")) return "The flow waits for the replay of a dead callback.";
-  return `The flow has ${plural(counts.dead, "dead step")}, and waits for the replay. Independent steps continue.`;
+  const waits = `The flow has ${plural(counts.dead, "dead step")}, and waits for the replay. Independent steps continue.`;
+  if (!on_failure) return waits;
+  return `${waits} OnFailure runs only if you cancel the flow${deadline ? ", or when it times out" : ""}.`;
 }
 
 function heldBanner(flow, callbacks) {

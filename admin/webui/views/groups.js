@@ -67,7 +67,7 @@ export function groupList(params, signal) {
           }),
           h("button", null, "Look up")),
         group && listed(found, [found.result]),
-        found.result?.backlog === 0 && found.result.unacked === 0 &&
+        found.result?.backlog === 0 && found.result.unacked === 0 && !found.result.suspended &&
           h("footer", null, quiet("This group has no messages now. The ID must match exactly, including case.")),
       ], { key: "lookup" }),
       panel("Largest groups", [
@@ -121,6 +121,7 @@ function groupTable(name, groups, settings) {
     { label: "Backlog", style: "number", cell: (g) => count(g.backlog) },
     { label: "Share", style: "number", cell: (g) => share(g.share) },
     { label: "Unacked", style: "number", cell: (g) => count(g.unacked) },
+    groups.some((g) => g.suspended) && { label: "Suspended", style: "number", cell: (g) => count(g.suspended ?? 0) },
     { label: "Oldest", style: "number", cell: (g) => (g.oldest_ms ? duration(g.oldest_ms) : h("span.quiet.zero", null, "–")) },
     session.writable && { label: "Actions", head: h("span.unseen", null, "Actions"), style: "action", cell: actions },
   ]));

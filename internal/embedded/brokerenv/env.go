@@ -24,6 +24,8 @@ type Env struct {
 	Bodies     Bodies
 	Compresses bool // bodies are compressed before they go to a log on disk
 
+	MaxBodyBytes int
+
 	// LostLog is the error for calls and consumers whose log has failed, or is now led by another node.
 	LostLog error
 	// Running is cancelled when the broker stops its background work.

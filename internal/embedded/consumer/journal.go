@@ -1,20 +1,24 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // UnackedJournal is what a replica knows about the journal of a delivery. It is sent to other nodes, so the names of its fields must not
 // change.
 type UnackedJournal struct {
 	Opened       model.OpenedJournal
-	DurableQueue bool // see machine.Queue.RunsDurableJobs
+	DurableQueue bool           // see machine.Queue.RunsDurableJobs
+	Position     model.Position // of the message; zero from a node of an earlier release
 }
 
 func (c *Consumer) OpenJournal(ctx context.Context, t backend.Ticket) (model.OpenedJournal, error) {
@@ -33,12 +37,23 @@ func (c *Consumer) OpenJournal(ctx context.Context, t backend.Ticket) (model.Ope
 
 // Record is accepted while the disk is low, because a refusal would repeat the step's effect, and only a job that goes on frees its space.
 func (c *Consumer) Record(ctx context.Context, t backend.Ticket, w model.JournalWrite) (model.JournalEntry, error) {
-	if err := c.cluster.Need(ctx, engine.FeatureDurable, "durable.Handler"); err != nil {
+	feature, field := engine.FeatureDurable, "durable.Handler"
+	if w.Extended {
+		feature = engine.FeatureTaggedState
+		field = "this call of package durable"
+	}
+	if err := c.cluster.Need(ctx, feature, field); err != nil {
 		return model.JournalEntry{}, err
 	}
 	from := c.side(t.Overlay)
-	record := machine.Record{Queue: c.queue.ID, Consumer: from.id, Tag: t.Tag, Slot: t.Slot, JournalWrite: w}
-	a, err := from.log.Call(ctx, commandlog.DurablyEarlyEvenIfLow, record.AppendTo)
+	var a engine.Answer
+	var err error
+	if w.Kind == model.EntryContinued {
+		a, err = c.beginAnew(ctx, t, &w)
+	} else {
+		record := machine.Record{Queue: c.queue.ID, Consumer: from.id, Tag: t.Tag, Slot: t.Slot, JournalWrite: w}
+		a, err = from.log.Call(ctx, commandlog.DurablyEarlyEvenIfLow, record.AppendTo)
+	}
 	if err != nil {
 		return model.JournalEntry{}, err
 	}
@@ -53,9 +68,47 @@ func (c *Consumer) Record(ctx context.Context, t backend.Ticket, w model.Journal
 	default:
 		entry = machine.DecodeRecorded(w.Name, a.Data)
 	}
-	if entry.Kind.Pending() || a.Code == machine.AnswerStale { // the second may follow a suspension whose answer was lost
+	if entry.Kind.EndsDelivery() || a.Code == machine.AnswerStale { // the second may follow a suspension whose answer was lost
 		from.deliveryEnded(t.Tag)
 		from.notify(backend.Answered)
 	}
 	return entry, err
+}
+
+// beginAnew proposes the message of a delivery with the body of w. The handler may have modified its own copy, so the log provides it.
+func (c *Consumer) beginAnew(ctx context.Context, t backend.Ticket, w *model.JournalWrite) (engine.Answer, error) {
+	from := c.side(t.Overlay)
+	if limit := from.set.env.MaxBodyBytes; len(w.Value) > limit {
+		return engine.Answer{}, engine.Invalid("arguments", "have %d bytes, the limit Options.MaxBodyBytes is %d", len(w.Value), limit)
+	}
+	m, found, err := c.StoredMessage(ctx, t)
+	if errors.Is(err, backend.ErrStaleDelivery) || err == nil && !found {
+		return engine.Answer{Code: machine.AnswerStale}, nil
+	}
+	if err != nil {
+		return engine.Answer{}, err
+	}
+	m.Message.Body = []byte(w.Value)
+	body := from.log.Compress(m.Message.Body)
+	defer payload.Release(body)
+	head := model.Continue{Queue: c.queue.ID, Consumer: from.id, Tag: t.Tag, Slot: t.Slot, Job: w.Job}
+	return from.log.Call(ctx, commandlog.DurablyEarlyEvenIfLow, func(dst []byte, at model.Instant) []byte {
+		return model.AppendCompressed(model.AppendTargets(head.AppendTo(dst, at), nil), &m.Message, body, model.MessageID{}, m.Deaths)
+	})
+}
+
+// StoredMessage returns the message of a delivery as its queue has it. found is false if it has just left the queue, or if only a node of
+// an earlier release could tell.
+func (c *Consumer) StoredMessage(ctx context.Context, t backend.Ticket) (m backend.Browsed, found bool, err error) {
+	from := c.side(t.Overlay)
+	j, err := from.set.replica.Journal(ctx, c.queue.ID, from.id, t)
+	if err != nil || j.Position.State == 0 {
+		return m, false, err
+	}
+	m, err = from.set.replica.Peek(ctx, c.queue.ID, j.Position)
+	if errors.Is(err, engine.ErrNotFound) {
+		return m, false, nil
+	}
+	err = cmp.Or(err, m.Err)
+	return m, err == nil, err
 }

@@ -33,6 +33,8 @@ type Replica interface {
 	Progress(ctx context.Context, queue model.QueueID, c model.ConsumerID, t backend.Ticket) (string, error)
 	// Journal returns the journal of an unacked delivery, once that is durable.
 	Journal(ctx context.Context, queue model.QueueID, c model.ConsumerID, t backend.Ticket) (UnackedJournal, error)
+	// Peek returns the message at a position, with its content.
+	Peek(ctx context.Context, queue model.QueueID, p model.Position) (backend.Browsed, error)
 
 	// Fetch gets messages from a host, as its log stores them. bytes is about their size together. Fetch fails only if the first message
 	// cannot be read, and leaves any later one empty that cannot.

@@ -49,6 +49,10 @@ func (f forConsumers) Journal(
 	return callJournal.do(ctx, &f.r.Jobs, unackedDelivery{queue, c, t})
 }
 
+func (f forConsumers) Peek(ctx context.Context, queue model.QueueID, p model.Position) (backend.Browsed, error) {
+	return f.r.Browser.Peek(ctx, queue, p)
+}
+
 func (f forConsumers) Fetch(ctx context.Context, places []consumer.Place, bytes int64) ([][]byte, error) {
 	return f.r.bodies.fetch(ctx, places, bytes)
 }

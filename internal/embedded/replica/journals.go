@@ -29,6 +29,7 @@ func (j *Jobs) unackedJournal(d unackedDelivery) (found consumer.UnackedJournal,
 		err = backend.ErrStaleDelivery
 		if opened, ok := q.UnackedJournal(d.Consumer, d.Ticket.Tag, d.Ticket.Slot); ok {
 			found = consumer.UnackedJournal{Opened: opened, DurableQueue: q.RunsDurableJobs()}
+			found.Position = q.UnackedPosition(d.Consumer, d.Ticket.Tag, d.Ticket.Slot)
 			err = nil
 		}
 	})
@@ -43,7 +44,7 @@ func (f *Fsync) AwaitJournal(ctx context.Context, queue model.QueueID, j model.J
 	}
 	var latest machine.JournalChanges
 	f.state.InQueue(queue, func(q *machine.Queue) { latest = q.JournalChanges() })
-	if latest.Timer != 0 && (j.Has(model.EntryTimedOut) || j.Has(model.EntrySlept)) {
+	if latest.Timer != 0 && (j.Has(model.EntryTimedOut) || j.Has(model.EntryTimedOutAny) || j.Has(model.EntrySlept)) {
 		if err := f.Await(ctx, latest.Timer); err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ const (
 	EventLetter     // a dead letter of the step has arrived, or was edited
 	EventLetterDies // it is being dead-lettered again
 	EventLeft       // it has left, or a shelved job has: for the queues in Text, or by Loss, and then Text may have a Fence
-	EventReturned   // the handler of a cancelled delivery has returned, or has lost that delivery
+	EventReturned   // the handler of a cancelled delivery has returned, or has lost that delivery; see also ReportCutShort
 	EventEcho       // the answer to EventStop or EventProbe
 
 	// These are to a queue:

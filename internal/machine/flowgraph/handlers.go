@@ -53,3 +53,11 @@ func (s *State) HandlerReturned(consumer model.ConsumerID, tag uint64, outcome m
 func (s *State) Handlers(yield func(consumer model.ConsumerID, tag uint64) bool) {
 	btree.Ascend(s.handlers, func(h handler) bool { return yield(h.consumer, h.tag) })
 }
+
+// ReportCutShort tells the flow of the linked message with a number that a handler has returned with an unknown effect. The event has no
+// number, since the step stays in its queue.
+func (s *State) ReportCutShort(number uint64) {
+	x, _ := s.links.find(number)
+	step := x.step + model.StepKey(number-x.first)
+	s.send(model.ParkingID, Event{Kind: EventReturned, Flow: x.flow, Step: step, Outcome: model.StepRunUnknown})
+}

@@ -103,7 +103,7 @@ func (g *Graph) Retry(now model.Instant, key model.IDKey) error {
 }
 
 // Skip gives up a step of the flow with the key of an id. If it returns an error, it has changed nothing.
-func (g *Graph) Skip(now model.Instant, key model.IDKey, name string) error {
+func (g *Graph) Skip(now model.Instant, key model.IDKey, name string, in model.QueuedJob) error {
 	g.now = now
 	f, ok := g.find(key)
 	if !ok || f.over(now) {
@@ -116,8 +116,11 @@ func (g *Graph) Skip(now model.Instant, key model.IDKey, name string) error {
 	case s.marks.has(skipped):
 		return nil
 	}
-	if err := g.maySkip(&f, &s); err != nil {
+	if err := g.maySkip(&f, &s, in.Number != 0 && in.Run == f.run); err != nil {
 		return err
+	}
+	if s.state == model.StepReleased { // the graph has no record of a first run, and needs one to withdraw it
+		g.putCopy(&f, jobCopy{stepID: s.stepID, queue: s.queue, number: in.Number, kind: copyRunning})
 	}
 	g.skip(&f, s)
 	switch b, blocked := g.firstBlocker(&f); {
@@ -132,15 +135,16 @@ func (g *Graph) Skip(now model.Instant, key model.IDKey, name string) error {
 	return nil
 }
 
-func (g *Graph) maySkip(f *flow, s *step) error {
+func (g *Graph) maySkip(f *flow, s *step, retrying bool) error {
 	if err := f.refusal(); err != nil {
 		return err
 	}
 	switch {
 	case s.state == model.StepDone:
 		return errtext.Errorf("%w: step %q is done", engine.ErrPrecondition, s.name())
-	case s.state == model.StepReleased || s.state == model.StepReplayed:
-		return errtext.Errorf("%w: step %q is in its queue; it can be skipped once it is dead or aborted", engine.ErrPrecondition, s.name())
+	case s.active() && !retrying:
+		return errtext.Errorf("%w: step %q is in its queue, and has not failed; it can be skipped once it has", engine.ErrPrecondition,
+			s.name())
 	case f.IsCallback(s.key) && (s.state == model.StepWaiting || s.state == model.StepSkipped):
 		return errtext.Errorf("%w: step %q is a callback that has not run", engine.ErrPrecondition, s.name())
 	case f.halted() && btree.Has(g.blockers, blocker{stepID: s.stepID}):
@@ -150,13 +154,16 @@ func (g *Graph) maySkip(f *flow, s *step) error {
 	return nil
 }
 
+// active reports whether s is in its queue, or on its way there.
+func (s *step) active() bool { return s.state == model.StepReleased || s.state == model.StepReplayed }
+
 func (g *Graph) skip(f *flow, s step) {
 	s.marks |= skipped
-	if s.state == model.StepDead || s.state == model.StepFailed {
+	if s.state == model.StepDead || s.state == model.StepFailed || s.active() {
 		s.marks |= excused
 	}
 	switch {
-	case s.state == model.StepDead:
+	case s.state == model.StepDead, s.active():
 		g.end(f, s, model.StepSkipped, "")
 		return
 	case s.state == model.StepWaiting: // it keeps its place, since the steps behind it must still wait for the steps before it

@@ -33,6 +33,9 @@ func (g *Graph) track(f *flow, from model.QueueID, n *Event) {
 		g.trackRun(f, s, c, n)
 	case s.queue == from && n.Kind == EventReturned && n.Outcome == model.StepRunFinished:
 		g.succeedLate(f, s, n.Text)
+	case s.queue == from && n.Kind == EventReturned && n.Number == 0:
+		s.marks.raiseOutcome(n.Outcome)
+		btree.ReplaceOrInsert(g.steps, s)
 	default:
 		g.trackLetter(f, &s, c, n)
 		g.review(f, s)

@@ -45,9 +45,9 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{"a dead letter loses its journal", "internal/machine/progress.go", ", Journal: j.Journal}", ", Journal: j.Journal[:0]}"},
 	{"a step keeps the failures", "internal/machine/journalcommands.go", "\te.Failures = 0\n", ""},
-	{"a wait misses a signal that came first", "internal/machine/journalcommands.go", "case signalled:", "case signalled && w.Wait == 0:"},
-	{"a signal beats a timeout that is over", "internal/machine/journalcommands.go", " && p.At > q.now:", " && p.At > 0:"},
-	{"a second value is accepted", "internal/machine/journalcommands.go", "case had.Value != c.Value:", "case had.Value > c.Value:"},
+	{"a wait misses a signal that came first", "internal/model/journalwrite.go", "(entry); ok {", "(entry); ok && w.Wait == 0 {"},
+	{"a signal beats a timeout that is over", "internal/machine/journalcommands.go", " && p.At <= q.now {", " && p.At <= 0 {"},
+	{"a second value is accepted", "internal/model/journalsignals.go", "case early.Value == value:", "case early.Value >= value:"},
 	{"a woken job expires", "internal/machine/messagettl.go", "case ttl == 0 || q.started(&e):", "case ttl == 0:"},
 	{
 		"the concurrency is one too high", "internal/machine/concurrency.go",

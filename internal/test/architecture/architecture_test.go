@@ -207,7 +207,7 @@ var layout = map[string]struct {
 	// No package of the library imports durable, so only programs that use it link it.
 	"durable": {tests: append(testModules, "boursetest", "flow", "remote", "storage"), imports: []string{
 		".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock", "internal/pool", "internal/route",
-		"internal/stepcontext",
+		"internal/stepcontext", "internal/guard", "internal/jobhealth",
 	}},
 	"internal/stepcontext": {},
 	// Nor does any import outbox, which would link database/sql.

@@ -44,6 +44,15 @@ var cases = []func(*callers){
 	durableFlowStep,
 	transientDurable,
 
+	// durablebranches.go
+	handledFailureIsStored,
+	awaitAnyInALoop,
+	continueKeepsSignals,
+	continuedStepOfAFlow,
+	returnedDeadLetterKeepsJournal,
+	cutShortAttemptIsUnknown,
+	skippedRetryingStep,
+
 	// flowactivity.go
 	activityOfRetryingStep,
 	activityOfDelayAndRate,

@@ -56,6 +56,7 @@ var pageDeclarations = map[string]map[string]string{
 	"docs/durable.md": {
 		"broker": "*boursetest.Broker", "order": "bourse.Kind[int]",
 		"charge": "func(context.Context, int, string) (string, error)", "refund": "func(context.Context, string, string) error",
+		"pay": "func(context.Context, string, string) error", "send": "func(context.Context, string, string) error", "errDeclined": "error",
 	},
 	"docs/reference/management-api.md": {
 		"server": "*amqp.Server", "login": "func(context.Context, amqp.Credentials) (amqp.Access, error)",

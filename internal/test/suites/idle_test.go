@@ -263,7 +263,7 @@ func TestIdleCommands(t *testing.T) {
 		case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer,
 			model.CmdForget, model.CmdPace, model.CmdRules, model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal,
 			model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch, model.CmdProgress,
-			model.CmdRecord, model.CmdSignal, model.CmdDurableQueue, model.CmdFlowRecovery, model.CmdLocalEvents,
+			model.CmdRecord, model.CmdContinue, model.CmdSignal, model.CmdDurableQueue, model.CmdFlowRecovery, model.CmdLocalEvents,
 			model.CmdAttachLeased, model.CmdClaim, model.CmdLeave, model.CmdRevive, model.CmdControlGroup, model.CmdSuspect,
 			model.CmdCancel, model.CmdLookahead: // this engine cannot start their feature
 			continue

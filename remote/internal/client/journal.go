@@ -16,19 +16,20 @@ func (d *consumer) OpenJournal(ctx context.Context, t backend.Ticket) (model.Ope
 }
 
 func (d *consumer) Record(ctx context.Context, t backend.Ticket, w model.JournalWrite) (model.JournalEntry, error) {
-	entry, suspended, err := deliveryCall(ctx, d, t, w.Wait > 0, protocol.Record, protocol.Recording{Consumer: d.id, Ticket: t, Write: w})
+	args := protocol.Recording{Consumer: d.id, Ticket: t, Write: w}
+	entry, suspended, err := deliveryCall(ctx, d, t, w.MayEndDelivery(), protocol.Record, args)
 	if suspended {
 		entry = model.JournalEntry{Kind: w.Kind, Name: w.Name, Value: w.Value}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if entry.Kind.Pending() {
+	if entry.Kind.EndsDelivery() {
 		delete(d.publicTags, keyOf(t))
 		d.lease.forget(t)
 		return entry, err
 	}
 	d.reopenLocked(t)
-	if errors.Is(err, backend.ErrStaleDelivery) || w.Wait > 0 && errors.Is(err, engine.ErrUnknownOutcome) {
+	if errors.Is(err, backend.ErrStaleDelivery) || w.MayEndDelivery() && errors.Is(err, engine.ErrUnknownOutcome) {
 		d.markLocked(t, d.over[keyOf(t)])
 	}
 	return entry, err

@@ -32,7 +32,7 @@ func (d *consumer) record(ctx context.Context, a protocol.Recording) (model.Jour
 		return model.JournalEntry{}, errOutOfRange
 	}
 	entry, err := d.Record(ctx, a.Ticket, a.Write)
-	if entry.Kind.Pending() && d.pulled != nil {
+	if entry.Kind.EndsDelivery() && d.pulled != nil {
 		d.s.unregister(d)
 	}
 	return entry, err

@@ -67,13 +67,13 @@ func allKindsBut(name string) (kinds []string) {
 var durableBugs = []plantedBug{
 	{
 		// The handler looks for the signal in the journal that it has read, see lookApart, and the command suspends the job without a look.
-		"the look for a signal is apart from the suspension", "internal/machine/journalcommands.go",
-		"case signalled:", "case signalled && w.Wait <= 0:",
+		"the look for a signal is apart from the suspension", "internal/model/journalwrite.go",
+		"(entry); ok {", "(entry); ok && w.Wait <= 0 {",
 		"single", "compact", `I31 .* has seen "time is up", but .* was accepted`,
 	},
 	{
-		"a signal is accepted after the timeout", "internal/machine/journalcommands.go",
-		"case had.Kind == model.EntryTimedOut:", "case had.Kind == model.EntryTimedOut:\ncase had.Kind == model.EntryTimedOut:",
+		"a signal is accepted after the timeout", "internal/model/journalsignals.go",
+		"return SignalTooLate, wait", "return SignalRepeated, wait",
 		"single", "compact", `I31 .* has seen "time is up", but .* was accepted`,
 	},
 	{
@@ -103,8 +103,18 @@ var durableBugs = []plantedBug{
 	},
 	{
 		"a step is confirmed without an fsync", "internal/embedded/consumer/journal.go",
-		"commandlog.DurablyEarlyEvenIfLow,", "commandlog.Lazily,",
+		"commandlog.DurablyEarlyEvenIfLow, record", "commandlog.Lazily, record",
 		"single", "power cut on slow disks", `I30 .* again, which was committed`,
+	},
+	{
+		"a handled failure is not stored", "durable/failures.go",
+		`case f.Next != "" ||`, `case f.Next == "" ||`,
+		"single", "compact", `I30 .* runs the step card again`,
+	},
+	{
+		"Continue drops the signals", "internal/model/journalwrite.go",
+		"if e.Kind == EntrySignal {", "if e.Kind == EntrySignal && at == 0 {",
+		"single", "compact", `I31 .* has seen "time is up", but .* was accepted`,
 	},
 	{
 		"a signal is confirmed without an fsync", "internal/embedded/signal.go",
@@ -116,8 +126,8 @@ var durableBugs = []plantedBug{
 func plantedInDurableJobs() []planted.Bug {
 	// lookApart changes no result by itself: a wait whose signal is known to be there needs no timeout.
 	lookApart := planted.Edit{
-		File: "durable/steps.go", Right: "\tmaySuspend :=",
-		Wrong: "if signalled && c.write.Kind == model.EntryAwaiting { c.write.Wait = 0 }\nmaySuspend :=",
+		File: "durable/call.go", Right: "c.entry, err = r.queue.commit(",
+		Wrong: "if signalled { c.write.Wait = 0 }\nc.entry, err = r.queue.commit(",
 	}
 	all := []planted.Bug{{Name: "no bug", Edits: []planted.Edit{lookApart}, Find: func(t *testing.T, program string) {
 		_, err := launch(program, spec{SetUp: "single", Seed: 1, Faults: 4, NoFlows: true, Submitters: 8})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -14,7 +15,8 @@ import (
 )
 
 // A durable job takes a step, waits for a signal, takes another step and sleeps. Its signals come before the wait, during it, at the moment
-// of its timeout, or after that. Some jobs fail on the way, and some die and are replayed.
+// of its timeout, or after that. Some jobs fail on the way, and some die and are replayed. Some begin with a step that fails, go on
+// without it, and then continue as such a job.
 
 const (
 	// DurableQueue is the queue of those jobs, and the name of their stream.
@@ -38,6 +40,7 @@ type script struct {
 	stepTakes, timeout, sleep time.Duration
 
 	fails, dies string // the steps that fail once, and that reject the job until it has been replayed; "": none
+	continues   bool   // it has a round before the others
 
 	signalAfter time.Duration // when the submitter sends a signal, from the confirm on; negative: never
 	races       bool          // the process that suspends the job sends a signal at the timeout,
@@ -52,6 +55,7 @@ func scriptOf(job string) script {
 		stepTakes: below(20 * time.Millisecond), timeout: 300*time.Millisecond + below(time.Second),
 		sleep: 500*time.Millisecond + below(time.Second), fails: anyStep(8), dies: anyStep(8), signalAfter: -1,
 	}
+	s.continues = random.IntN(4) == 0
 	spread := time.Microsecond << random.IntN(17)
 	s.raceOffset = below(2*spread) - spread
 	switch random.IntN(8) {
@@ -212,6 +216,9 @@ func (j *jobRun) report(kind history.Kind, call, value string, wait time.Duratio
 }
 
 func (j *jobRun) run(ctx context.Context, r *durable.Run, _ struct{}) error {
+	if j.continues && len(r.Delivery().Body) == 0 {
+		return j.firstRound(ctx, r)
+	}
 	j.report(history.Returns, history.KeyCall, r.Key("first"), 0)
 	if err := j.step(ctx, r, "first"); err != nil {
 		return err
@@ -231,6 +238,29 @@ func (j *jobRun) run(ctx context.Context, r *durable.Run, _ struct{}) error {
 	j.report(history.Finishes, "", "", 0)
 	return nil
 }
+
+// firstRound takes the error of a step for its value, which all runs must agree on once the handler has gone on from it.
+func (j *jobRun) firstRound(ctx context.Context, r *durable.Run) error {
+	_, declined := durable.Step(ctx, r, "card", func(context.Context) (bool, error) {
+		value := j.load.unique("value")
+		j.report(history.Executes, "card", value, 0)
+		return false, fmt.Errorf("%s%w", value, errDeclined)
+	})
+	value, ok := strings.CutSuffix(declined.Error(), errDeclined.Error())
+	if !ok || !errors.Is(declined, errDeclined) {
+		return declined
+	}
+	if err := j.step(ctx, r, "other card"); err != nil {
+		return err
+	}
+	j.report(history.Returns, "card", value, 0)
+	if err := durable.Sleep(ctx, r, "round", j.stepTakes); err != nil {
+		return err
+	}
+	return durable.Continue(ctx, r, struct{}{})
+}
+
+var errDeclined = errors.New(" is declined")
 
 // step has another value each time that its function runs.
 func (j *jobRun) step(ctx context.Context, r *durable.Run, name string) error {
