@@ -34,7 +34,7 @@ func Step[T any](ctx context.Context, r *Run, name string, f func(ctx context.Co
 	var v T
 	c := call{r: r, what: "step", write: model.JournalWrite{Kind: model.EntryStep, Name: name}, decode: decoderOf(&v)}
 	c.effect = func() error {
-		result, err := f(stepcontext.With(ctx, stepcontext.Step{Job: r.identity, Name: name}))
+		result, err := f(stepcontext.With(ctx, stepcontext.Step{Job: r.identity, Generation: r.journal.Generation(), Name: name}))
 		if err != nil {
 			return err
 		}

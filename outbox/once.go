@@ -18,7 +18,8 @@ import (
 // Once makes the database changes of a handler happen once. It runs f in a transaction as Transact does, and records the job in the same
 // transaction. If the job is recorded already, it returns nil without calling f. A concurrent duplicate waits for the outcome of the first.
 // Effects outside the transaction, such as an email, can still happen twice. A second call for the same job is skipped too. The
-// exception is a durable job: with the context that durable.Step passes to its function, Once applies once in each step.
+// exception is a durable job: with the context that durable.Step passes to its function, Once applies once in each step. Such a job must
+// not also call Once outside of its steps.
 //
 // A job is identified by its queue, its Message.ID and its row in the outbox. So each run of a unique job applies, and so does the copy in
 // each queue of a fan-out. A retry, or a dead letter that is replayed, is the same job. A handler that publishes its own message as a new

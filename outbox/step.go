@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"math"
+	"strconv"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/stepcontext"
@@ -23,7 +24,7 @@ import (
 func (t *Tx) firstInStep(ctx context.Context, d *bourse.Delivery, step stepcontext.Step) (bool, error) {
 	applies, err := t.renewClaim(ctx, step.Job)
 	if err == nil && !applies {
-		applies, err = t.decide(ctx, d, step.Job)
+		applies, err = t.decide(ctx, d, step)
 	}
 	if err != nil || !applies {
 		return false, err
@@ -48,7 +49,11 @@ func (t *Tx) renewClaim(ctx context.Context, job string) (bool, error) {
 }
 
 // decide reports whether a job without a claim applies, and makes the claim if it does.
-func (t *Tx) decide(ctx context.Context, d *bourse.Delivery, job string) (bool, error) {
+func (t *Tx) decide(ctx context.Context, d *bourse.Delivery, step stepcontext.Step) (bool, error) {
+	if step.Generation > 0 {
+		return t.decideAfterContinue(ctx, d, step)
+	}
+	job := step.Job
 	owner := ownerOf(job)
 	claimed, err := t.claim(ctx, owner, owner, t.box.recorded(digest("", "applies", job))) // the decision of an earlier release
 	if err != nil || claimed {
@@ -70,6 +75,19 @@ func (t *Tx) decide(ctx context.Context, d *bourse.Delivery, job string) (bool, 
 	}
 	return true, t.beginRun(ctx, d)
 }
+
+// decideAfterContinue is decide for a job that has begun anew, and so has another identity. Each generation of a message is claimed by
+// itself. A job that stands in runs them all again.
+func (t *Tx) decideAfterContinue(ctx context.Context, d *bourse.Delivery, step stepcontext.Step) (bool, error) {
+	owner := ownerOf(step.Job)
+	claimed, err := t.claim(ctx, digest("", "claim", string(jobKey(d)), strconv.FormatInt(step.Generation, 10)), owner, always)
+	if err != nil || claimed {
+		return claimed, err
+	}
+	return t.claim(ctx, owner, owner, t.box.recorded(standsInKey(d)))
+}
+
+func standsInKey(d *bourse.Delivery) []byte { return digest("", "stands in", string(runOf(d))) }
 
 // claim inserts a claim if a condition holds, and reports whether it is new.
 func (t *Tx) claim(ctx context.Context, id, owner []byte, when clause) (bool, error) {
@@ -103,11 +121,14 @@ func (t *Tx) standInForAllSteps(ctx context.Context, d *bourse.Delivery, job str
 	if err != nil {
 		return false, err
 	}
-	if standsIn {
-		return t.claim(ctx, ownerOf(job), ownerOf(job), always)
+	if !standsIn {
+		_, err := t.record(ctx, skipped)
+		return false, err
 	}
-	_, err = t.record(ctx, skipped)
-	return false, err
+	if _, err := t.record(ctx, standsInKey(d)); err != nil {
+		return false, err
+	}
+	return t.claim(ctx, ownerOf(job), ownerOf(job), always)
 }
 
 // recorded returns the condition that Once has a record.

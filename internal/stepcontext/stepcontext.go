@@ -5,8 +5,9 @@ import "context"
 
 // Step is a step of a durable job.
 type Step struct {
-	Job  string // the same in every run of the job, and different for every other message
-	Name string
+	Job        string // the same in every run of the job until it continues, and different for every other message
+	Generation int64  // how often the job has called durable.Continue
+	Name       string
 }
 
 type key struct{}

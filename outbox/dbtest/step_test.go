@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"database/sql"
+	"fmt"
 	"testing"
 	"time"
 
@@ -159,5 +160,31 @@ func TestTheDecisionOfAnEarlierReleaseCounts(t *testing.T) {
 		in.onEachPruning(func() { recordAt(time.Now().Add(-outbox.DefaultRemember - time.Second)) }, func() {
 			require.True(t, in.appliesInStep(d, "job", "b"))
 		})
+	})
+}
+
+func TestEachGenerationOfAJobAppliesOnce(t *testing.T) {
+	onEach(t, func(t *testing.T, in *instance) {
+		applied := func(d *bourse.Delivery, job string) (generations []int64) {
+			for generation := range int64(3) {
+				step := stepcontext.Step{Job: fmt.Sprint(job, generation), Generation: generation, Name: "a"}
+				require.NoError(t, in.box.Once(stepcontext.With(t.Context(), step), d, func(*sql.Tx) error {
+					generations = append(generations, generation)
+					return nil
+				}))
+			}
+			return generations
+		}
+		in.declare(bourse.Queue{Name: "unique", Dedup: untilDone})
+		in.run()
+		in.relayed(runOf("1"))
+		d := in.next("unique")
+		require.Equal(t, []int64{0, 1, 2}, applied(d, "job"))
+		require.Empty(t, applied(d, "job"))
+		require.Empty(t, applied(d, "copy"))
+
+		require.NoError(t, in.b.Publish(t.Context(), d.Message))
+		in.relayed(runOf("2"))
+		require.Equal(t, []int64{0, 1, 2}, applied(in.next("unique"), "stand-in"))
 	})
 }
