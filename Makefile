@@ -259,6 +259,9 @@ planted-cluster:  # those for the fault harness
 planted-outbox:   # those in package outbox, for its kill test on PostgreSQL; needs micromamba
 	servers=$$(.ci/databases) && cd outbox/dbtest && ../../.ci/smoke ./killtest $(PLANTED) -servers "$$servers"
 
+planted-programs: # those in package durable and in Once, for the drawn durable programs
+	cd outbox/dbtest && ../../.ci/smoke . $(PLANTED)
+
 # --- Clients, the web UI and integrations
 
 amqp091:          # the integration suite of RabbitMQ's Go client against package amqp; most of its time is waiting
@@ -286,6 +289,7 @@ watermill:        # watermill's own suite in three modes, in memory and on disk;
 outbox-databases: # the outbox on DATABASES, which it installs and starts: its semantics, then kill -9 with a fresh seed; needs micromamba
 	servers=$$(.ci/databases) && cd outbox/dbtest && go test -count=1 -timeout 30m . ./internal/... \
 		-databases $(DATABASES) -servers "$$servers"
+	cd outbox/dbtest && BOURSE_TEST_SEED=$${BOURSE_TEST_SEED:-fresh} go test -count=1 -timeout 30m -run DrawnPrograms . -programs 200
 	servers=$$(.ci/databases) && cd outbox/dbtest && BOURSE_TEST_SEED=$${BOURSE_TEST_SEED:-fresh} go test -count=1 -timeout 0 -v \
 		-run '^TestOutboxUnderKills$$' ./killtest -rounds $(STRIKES) -databases $(DATABASES) -servers "$$servers"
 
