@@ -24,7 +24,7 @@ const (
 // userFault carries out a fault that leaves that many dead letters. The other workloads are calm meanwhile, since minutes pass.
 func (r *run) userFault(dead int, f func()) {
 	judge := r.brokers()[0]
-	before := r.succeed(judge, app.Order{Verb: app.CountLeft, Queue: app.UserDead}).Count
+	before := r.deadUserJobs()
 	r.requireNoUserProblem()
 	r.setMode(func(m *app.Mode) {
 		m.Calm = true
@@ -37,13 +37,17 @@ func (r *run) userFault(dead int, f func()) {
 	})
 	r.awaitCount(judge, app.UserJobs, 0)
 	r.awaitCount(judge, app.UserPlain, 0)
-	if died := r.succeed(judge, app.Order{Verb: app.CountLeft, Queue: app.UserDead}).Count - before; died != dead {
+	if died := r.deadUserJobs() - before; died != dead {
 		r.failf("I39: %d jobs have died, want %d", died, dead)
 	}
 	if !r.everySeconds(func() bool { return len(r.userProblems()) == 0 }) {
 		r.failf("I40: the problems %+v outlast their cause by %v", r.userProblems(), problemLimit)
 	}
 	r.setMode(func(m *app.Mode) { m.Calm = false })
+}
+
+func (r *run) deadUserJobs() int {
+	return r.succeed(r.brokers()[0], app.Order{Verb: app.CountLeft, Queue: app.UserDead}).Count
 }
 
 // everySeconds is within for problemLimit, and looks less often.
@@ -149,9 +153,14 @@ func (r *run) unknownKind() {
 
 func (r *run) brokenWorker() {
 	r.userFault(0, func() {
-		broken := r.anyWorker()
+		broken, before := r.anyWorker(), r.deadUserJobs()
 		r.setMode(func(m *app.Mode) { m.BrokenWorker = broken.args.Member })
-		r.awaitUserProblem("worker_failing", app.UserPlain, func() { r.enqueueUserJobs(app.UserPlain, "", soundJobs) })
+		r.awaitUserProblem("worker_failing", app.UserPlain, func() {
+			if died := r.deadUserJobs() - before; died > 0 {
+				r.failf("I39: the broken worker has killed %d sound jobs", died)
+			}
+			r.enqueueUserJobs(app.UserPlain, "", soundJobs)
+		})
 	})
 }
 
