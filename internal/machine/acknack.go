@@ -61,6 +61,7 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	}
 	if c.Kind == model.SettleExtend {
 		by := min(c.Pause, model.MaxAckDeadline)
+		q.ledger.slots[s].doubt.overdue = false
 		q.ledger.extend(s, q.now+model.Instant(by))
 		return AnswerOK, out
 	}

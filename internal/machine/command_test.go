@@ -278,21 +278,21 @@ func TestAnswerErrorRoundTrip(t *testing.T) {
 
 func TestEffectNames(t *testing.T) {
 	var names []string
-	for kind := EffectDeliver; kind <= EffectFlowSync+1; kind++ {
+	for kind := EffectDeliver; kind <= EffectOverdue+1; kind++ {
 		names = append(names, kind.String())
 	}
 	require.Equal(t, "[deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold event batch "+
-		"flow ended deleted flow warning flow synced unknown]", fmt.Sprint(names))
+		"flow ended deleted flow warning flow synced overdue unknown]", fmt.Sprint(names))
 }
 
 func TestEffectsForConsumers(t *testing.T) {
 	var kinds []string
-	for kind := EffectDeliver; kind <= EffectFlowWarning; kind++ {
+	for kind := EffectDeliver; kind <= EffectOverdue; kind++ {
 		if kind.ForConsumer() {
 			kinds = append(kinds, kind.String())
 		}
 	}
-	require.Equal(t, []string{"deliver", "withdraw", "gone", "active", "recall", "abort", "hold"}, kinds)
+	require.Equal(t, []string{"deliver", "withdraw", "gone", "active", "recall", "abort", "hold", "overdue"}, kinds)
 }
 
 func TestMalformedAckListsDoNotDecode(t *testing.T) {

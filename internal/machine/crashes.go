@@ -97,14 +97,15 @@ func (q *Queue) countsCrashes(c *consumer) bool {
 // lose ends the delivery in slot s, whose consumer was lost.
 func (q *Queue) lose(s model.SlotID, out []Effect) []Effect {
 	dv := q.ledger.slots[s]
-	holder, start := dv.holder, dv.start
+	holder, start, doubt := dv.holder, dv.start, dv.doubt
 	e := q.ledger.end(s)
 	lastError, note := q.lossOf(holder)
 	if !q.countsCrashes(holder) {
 		q.noteError(&e, lastError)
 		return q.fail(e, 0, note, out)
 	}
-	crashes := min(int(q.crashesOf(&e))+1, model.MaxMaxCrashes)
+	before := max(int(q.crashesOf(&e)), int(bit(doubt.afterMiss)))
+	crashes := min(before+1, model.MaxMaxCrashes)
 	q.putCrashes(crashCount{number: q.number(e), crashes: uint8(crashes)})
 	if start == startedAlone {
 		note = fmt.Sprintf("it probably ends its process: %d deliveries in a row were lost with their consumer, "+

@@ -34,6 +34,13 @@ func (s *single) attachID(id model.ConsumerID, prefetch int32) []Effect {
 	return s.effects(EffectDeliver)
 }
 
+func (s *single) leasedAttach(id model.ConsumerID, prefetch int32) []byte {
+	lease := model.ClientLease{Key: model.ClientKey{byte(id)}, Length: nodeLease}
+	return AttachLeased{Attach: Attach{Queue: s.q.Def.ID, Consumer: id, Prefetch: prefetch}, ClientLease: lease}.AppendTo(nil, s.now)
+}
+
+func (s *single) attachLeased(n int) { s.apply(s.leasedAttach(s.consumer(n), 1)) }
+
 func (s *single) lose(id model.ConsumerID) {
 	s.apply(Detach{Queue: s.q.Def.ID, Consumer: id, Failed: true}.AppendTo(nil, s.now))
 	s.m.Check()
@@ -180,6 +187,55 @@ func TestWhatClearsASuspect(t *testing.T) {
 	}
 }
 
+func TestARepeatedMissedDeadlineMayBeACrash(t *testing.T) {
+	const deadline = 2 * time.Second
+	lose := func(s *single, e Effect) { s.lose(e.Consumer) }
+	extend := func(s *single, e Effect) {
+		s.end(e, model.SettleExtend, time.Hour)
+		s.act(e, ConfirmMiss)
+	}
+	for name, c := range map[string]struct {
+		alone    bool
+		do       func(*single, Effect)
+		timedOut uint64
+		suspects int
+	}{
+		"the client answers":       {do: func(s *single, e Effect) { s.act(e, ConfirmMiss) }, timedOut: 2},
+		"the client is silent":     {do: func(s *single, _ Effect) { s.after(2 * nodeLease) }, timedOut: 2},
+		"the client is lost":       {do: lose, timedOut: 1, suspects: 1},
+		"it has missed both":       {alone: true, do: lose, timedOut: 1},
+		"an extension comes first": {do: extend, timedOut: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newContaining(t, model.Settings{AckDeadline: deadline})
+			s.enqueue(0)
+			s.attachLeased(1)
+			if !c.alone {
+				s.attachLeased(2)
+			}
+			again := s.after(deadline)
+			require.Len(t, again, 1, "the first deadline passes as any other")
+			require.Empty(t, s.after(deadline))
+			require.Len(t, s.effects(EffectOverdue), 1)
+			s.reload()
+			c.do(s, again[0])
+			require.Equal(t, c.timedOut, s.q.Count.TimedOut)
+			require.Equal(t, c.suspects, s.q.suspects())
+		})
+	}
+}
+
+func TestASuspectThatWaitsInADeadProcessMissesNoDeadline(t *testing.T) {
+	s := newContaining(t, model.Settings{AckDeadline: time.Second})
+	s.enqueue(0)
+	s.crash(StartAlone)
+	s.crash(StartAlone)
+	s.attachLeased(1)
+	s.after(nodeLease)
+	s.lose(s.consumer(1))
+	require.EqualValues(t, 2, s.q.Count.Failed)
+}
+
 func TestOnlyASuspectWithABackoffIsPostponed(t *testing.T) {
 	for backoff, want := range map[time.Duration]uint64{0: AnswerHeld, time.Second: AnswerOK} {
 		s := newContaining(t, model.Settings{Retry: model.Backoff{Min: backoff}})
@@ -211,7 +267,7 @@ func TestCrashesAreCountedOnlyForGoConsumersUnderTheNewRules(t *testing.T) {
 func TestContainmentIsDeterministic(t *testing.T) {
 	for seed := range uint64(testenv.Size(12, 500)) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
-		def := model.Settings{MaxCrashes: 4, MaxRetries: 8, AckDeadline: time.Minute, Priorities: 2}
+		def := model.Settings{MaxCrashes: 4, MaxRetries: 8, AckDeadline: 15 * time.Second, Priorities: 2}
 		if seed%2 == 0 {
 			def.Retry = model.Backoff{Min: time.Second, AtTail: seed%4 == 0}
 		}
@@ -249,12 +305,14 @@ func drawContainment(rnd *rand.Rand, s *single, held *[]Effect) []byte {
 		m := model.Message{Priority: uint8(n % 2), GroupID: []string{"", "", "a", "b"}[n]}
 		cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
 		return model.AppendMessage(cmd, &m, model.MessageID{}, nil)
+	case n < 8:
+		return s.leasedAttach(id, 2)
 	case n < 12:
 		return Attach{Queue: s.q.Def.ID, Consumer: id, Prefetch: 2}.AppendTo(nil, s.now)
 	case n < 18:
 		return Detach{Queue: s.q.Def.ID, Consumer: id, Failed: n > 12}.AppendTo(nil, s.now)
 	case n < 26:
-		return Suspect{Queue: s.q.Def.ID, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Action: SuspectAction(1 + n%3)}.AppendTo(nil, s.now)
+		return Suspect{Queue: s.q.Def.ID, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Action: SuspectAction(1 + n%4)}.AppendTo(nil, s.now)
 	case n < 35:
 		kind := []model.SettleKind{model.SettleAck, model.SettleRelease, model.SettleNack}[min(n-26, 2)]
 		return model.Settle{Queue: s.q.Def.ID, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: kind}.AppendTo(nil, s.now)

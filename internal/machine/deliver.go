@@ -32,6 +32,9 @@ func (q *Queue) deliverNext(c *consumer, out []Effect) []Effect {
 		ackDeadline = max(ackDeadline, c.lease.MinAckDeadline())
 	}
 	q.ledger.grant(s, c, q.now+model.Instant(ackDeadline))
+	if dv.Failures > 0 {
+		q.noteRedelivery(dv)
+	}
 	q.Count.Delivered++
 	q.takeToken()
 	q.consumers.deliveries++

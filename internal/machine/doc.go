@@ -175,6 +175,7 @@
 //   - requeue.go: requeueing when a consumer leaves or does not read its deliveries
 //   - retry.go, retryattail.go: the retry limit, backoff and jitter; Backoff.AtTail
 //   - crashes.go, suspectstart.go: messages that may end their process; the command with which a consumer starts one
+//   - overdue.go: telling a crash from a missed deadline
 //   - lasterror.go, progress.go: the error of a message's latest failed delivery; the progress that a handler saves
 //   - delayqueue.go: the queue in which a delayed exchange holds its messages
 //   - deadletter.go, deadletterroute.go: dead letters until they are forwarded; the queues that get them

@@ -31,12 +31,13 @@ const (
 
 	EffectFlowWarning // log the FlowWarning in Tag, about the flow with the id Note
 	EffectFlowSync    // the flow with the number Seq is no longer FlowStatus.Syncing
+	EffectOverdue     // answer with ConfirmMiss if the process that has the delivery is alive
 )
 
 // ForConsumer reports whether an effect is meant for the broker that has the consumer.
 func (k EffectKind) ForConsumer() bool {
 	switch k {
-	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold:
+	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold, EffectOverdue:
 		return true
 	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectScheduleDue, EffectRetire, EffectMembers, EffectPlaced,
 		EffectEventBatch, EffectFlowEnd, EffectDeleted, EffectFlowWarning, EffectFlowSync:
@@ -46,7 +47,7 @@ func (k EffectKind) ForConsumer() bool {
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members", "placed", "abort", "hold", "event batch", "flow ended", "deleted", "flow warning", "flow synced"}
+		"members", "placed", "abort", "hold", "event batch", "flow ended", "deleted", "flow warning", "flow synced", "overdue"}
 	if int(k) < len(names) {
 		return names[k]
 	}

@@ -59,7 +59,7 @@ const (
 	//     measured causes no eviction (bodysizes.go).
 	//   - A replayed message holds its unique id again, and its twin refuses it (dedupindex.go).
 	//   - A step from the shelf keeps its level under QuorumPriorities, and an edited message is listed under its new kind.
-	//   - Messages count their crashes, and suspects are separated (crashes.go).
+	//   - Messages count their crashes, and suspects are separated (crashes.go). A repeated missed deadline may be a crash (overdue.go).
 	//   - A failing consumer ranks behind the others (failingconsumer.go), and AMQP consumers are served in turn (consumerset.go).
 	//   - A flow hears of each attempt of a step that was cut short (flowshelf.go).
 	RulesTaggedState

@@ -38,6 +38,7 @@ var sections = []section{
 	{12, (*Queue).hasCrashes, (*Queue).viewCrashes, (*Machine).decodeCrashes},
 	{13, (*Queue).hasFailingConsumers, (*Queue).viewFailingConsumers, (*Machine).decodeFailingConsumers},
 	{14, (*Queue).hasExtendedJournals, (*Queue).viewExtendedJournals, (*Machine).decodeExtendedJournals},
+	{15, (*Queue).hasDoubts, (*Queue).viewDoubts, (*Machine).decodeDoubts},
 }
 
 // hasSectionFrom reports whether q has a section with that tag or a higher one.

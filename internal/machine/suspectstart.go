@@ -27,12 +27,14 @@ const (
 	// Postpone requeues a suspect that has to wait for another one, so that the messages behind it need not. The answer is AnswerHeld if
 	// the message has no backoff: it then keeps its place, and its delivery goes on.
 	Postpone
+	// ConfirmMiss answers an EffectOverdue, and lets the delivery miss its deadline. The message need not be a suspect.
+	ConfirmMiss
 )
 
 // postponement is the mean wait of a postponed suspect. Logs depend on this value.
 const postponement = 10 * time.Second
 
-// Suspect is the command with which a consumer starts or postpones a delivery that has Effect.Crashes.
+// Suspect is the command with which a consumer starts or postpones a delivery that has Effect.Crashes, or answers for an overdue one.
 type Suspect struct {
 	Queue    model.QueueID
 	Consumer model.ConsumerID
@@ -53,7 +55,7 @@ func decodeSuspect(r *wire.Reader) Suspect {
 		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(),
 		Slot: model.SlotID(model.DecodeUint32(r)), Action: SuspectAction(r.Byte()),
 	}
-	if c.Action < StartAlone || c.Action > Postpone {
+	if c.Action < StartAlone || c.Action > ConfirmMiss {
 		r.Fail()
 	}
 	return c
@@ -79,6 +81,8 @@ func (q *Queue) actOnSuspect(c *Suspect) uint64 {
 	}
 	dv := q.ledger.slots[s]
 	switch {
+	case c.Action == ConfirmMiss && dv.doubt.overdue:
+		q.ledger.extend(s, q.now)
 	case c.Action == Postpone && (q.heldBackCrashes(dv) == 0 || !q.hasBackoff(&dv.Entry)):
 		return AnswerHeld
 	case c.Action == Postpone:

@@ -13,6 +13,7 @@ type delivery struct {
 	deadline model.Instant
 	extended bool // it is in ledger.extended, and not in the list by deadline
 	start    startState
+	doubt    crashDoubt
 	overhead uint32 // of its message, see overheads
 
 	prevOfHolder, nextOfHolder int32 // neighbours in the holder's list by tag, or NoSlot
@@ -261,6 +262,10 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		q.work++
 		if holder.lease.postpones(dv.tag, dv.deadline) {
 			q.ledger.extend(s, holder.lease.until)
+			continue
+		}
+		if q.mustAsk(dv) {
+			out = q.askConsumer(s, out)
 			continue
 		}
 		holder.lease.noteWithdrawal(dv.tag, model.TagTimedOut)

@@ -39,7 +39,11 @@ type Delivery interface {
 }
 
 // Process is implemented by the backend.Listener of a consumer that serves another process, which has a Gate of its own.
-type Process interface{ SuspectGate() *Gate }
+type Process interface {
+	SuspectGate() *Gate
+	// Connected returns false while the process may have ended.
+	Connected() bool
+}
 
 // Gate admits the suspects of one process. The zero value is ready for concurrent use.
 type Gate struct {

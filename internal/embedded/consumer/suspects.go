@@ -112,8 +112,11 @@ func (c *Consumer) startSuspect(d suspectDelivery, crashes uint8, mayPostpone bo
 		action = machine.StartAlone
 	}
 	answer, err := c.log.Call(c.session(), commandlog.LikeAnAck, d.command(action))
-	if err == nil && answer.Code == machine.AnswerOK && c.markStarted(d.ticket.Tag) {
-		return 0, false
+	if err == nil && answer.Code == machine.AnswerOK {
+		c.renewWaiting()
+		if c.markStarted(d.ticket.Tag) {
+			return 0, false
+		}
 	}
 	c.gate.Leave(func(running suspect.Delivery) bool { return running == d })
 	if err != nil {
@@ -121,6 +124,13 @@ func (c *Consumer) startSuspect(d suspectDelivery, crashes uint8, mayPostpone bo
 	}
 	c.dropSuspect(d.ticket.Tag)
 	return 0, false
+}
+
+// renewWaiting restarts the ack deadline of each buffered delivery that has used a tenth of it. Its job might otherwise fail because of
+// the time that it has waited for the gate.
+func (c *Consumer) renewWaiting() {
+	whole := max(c.AckDeadline(), c.lease.MinAckDeadline())
+	c.ExtendWaiting(whole, c.env.Now()+model.Instant(whole-whole/10))
 }
 
 // postpone asks the queue to requeue d, and returns when the next attempt is due.

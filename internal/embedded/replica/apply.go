@@ -106,7 +106,7 @@ func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effec
 		case machine.EffectEventBatch:
 			r.env.On.FlowEvents(e.Queue, model.QueueID(e.Seq))
 		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,
-			machine.EffectRecall, machine.EffectGone:
+			machine.EffectRecall, machine.EffectGone, machine.EffectOverdue:
 			if !r.Consumers.DispatchLocked(e) {
 				r.feeds.AddLocked(e)
 			}

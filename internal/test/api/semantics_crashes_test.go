@@ -268,6 +268,39 @@ func TestASuspectThatWaitsHoldsUpNoOtherJob(t *testing.T) {
 	})
 }
 
+func TestAJobThatWaitsForASuspectLosesNothingOfItsDeadline(t *testing.T) {
+	for _, deadline := range []time.Duration{12 * time.Second, 18 * time.Second} { // the second suspect is recalled, or not
+		synctest.Test(t, func(t *testing.T) {
+			b := suspects(t, bourse.Queue{Name: "q"}, 2, 4, "10m").open()
+			defer b.Close()
+			require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q", AckDeadline: deadline}))
+			brokertest.Send(t, b, "q", "behind")
+			brokertest.StartQueues(t, b, map[string]int{"q": 1}, func(ctx context.Context, _ *bourse.Delivery) error {
+				return brokertest.Takes(ctx, 11*time.Second)
+			}, bourse.WorkOptions{Concurrency: 3})
+			brokertest.Elapse(time.Minute)
+			q := brokertest.Stats(t, b, "q")
+			require.Equal(t, []uint64{3, 0}, []uint64{q.Acked, q.TimedOut})
+		})
+	}
+}
+
+func TestACrashCountsAfterADownTimeBeyondTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := bourse.JobQueue("q")
+		q.AckDeadline = 2 * time.Second
+		p := supervise(t, func(b *bourse.Broker) {
+			require.NoError(t, b.Declare(ctx, q))
+			enqueueJobs(t, b, "q", "300ms", "700ms", 10)
+		})
+		for p.runOnce(13*time.Hour, p.work(bourse.WorkOptions{Concurrency: 8}, "q")) {
+			brokertest.Elapse(5 * time.Second)
+		}
+		require.Len(t, p.crashes, 6)
+		p.requireOnlyDead("300ms")
+	})
+}
+
 func TestAPanicCountsHoweverTheSubscriptionEnds(t *testing.T) {
 	loop := func(sub *bourse.Subscription) {
 		for range sub.All(ctx) {

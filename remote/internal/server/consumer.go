@@ -272,5 +272,12 @@ func (d *consumer) Wake() {
 // SuspectGate implements suspect.Process.
 func (d *consumer) SuspectGate() *suspect.Gate { return &d.s.suspects }
 
+// Connected implements suspect.Process.
+func (d *consumer) Connected() bool {
+	d.s.mu.Lock()
+	defer d.s.mu.Unlock()
+	return d.s.connected
+}
+
 // Ended implements backend.Listener.
 func (d *consumer) Ended(error) { d.Wake() }

@@ -112,16 +112,18 @@ func (r *run) runSoundJobs(faulty int) {
 }
 
 func (r *run) killingJob() {
+	requireFewDeaths := func() {
+		// A crash does not end the job if a sound suspect runs beside it, so there may be one more.
+		if deaths := r.current.poisonings; deaths > app.UserCrashes+1 {
+			r.failf("I39: the job has killed %d processes", deaths)
+		}
+	}
 	r.userFault(1, func() {
 		// The job may kill the process before it has its confirm.
 		r.call(r.brokers()[0], app.Order{Verb: app.EnqueueUserJobs, Queue: app.UserJobs, Step: app.KillingJob, Count: soundJobs})
-		r.awaitUserProblem("crash_suspect", app.UserJobs, func() {
-			// A crash does not end the job if a sound suspect runs beside it, so there may be one more.
-			if deaths := r.current.poisonings; deaths > app.UserCrashes+1 {
-				r.failf("I39: the job has killed %d processes", deaths)
-			}
-		})
+		r.awaitUserProblem("crash_suspect", app.UserJobs, requireFewDeaths)
 	})
+	requireFewDeaths()
 }
 
 func (r *run) hangingJob() {

@@ -120,7 +120,7 @@ func (p *Plan) declarations() []bourse.Declaration {
 		all = append(all, tenants)
 	}
 	if p.Users {
-		all = append(all, userQueues()...)
+		all = append(all, p.userQueues()...)
 	}
 	if p.Timed {
 		all = append(all, lasting(TimedQueue, ""))

@@ -36,11 +36,14 @@ const (
 	userHandlers  = 4
 )
 
-func userQueues() []bourse.Declaration {
+func (p *Plan) userQueues() []bourse.Declaration {
 	jobs := bourse.JobQueue(UserJobs)
 	jobs.MaxCrashes = UserCrashes
 	jobs.Retry.Max = 30 * time.Second // so that jobs come back soon after their fault
 	jobs.AckDeadline = 30 * time.Second
+	if p.Seed%2 == 1 { // it passes before a crash is noticed
+		jobs.AckDeadline = 2 * time.Second
+	}
 	jobs.DeadLetter.RoutingKey = UserDead
 	return []bourse.Declaration{jobs, bourse.Queue{Name: UserPlain, DeadLetter: jobs.DeadLetter}, lasting(UserDead, "")}
 }
