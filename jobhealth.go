@@ -21,9 +21,15 @@ func newJobHealth(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) (m
 	return m
 }
 
-// job describes d for the monitor.
-func (d *Delivery) job() jobhealth.Job {
-	return jobhealth.Job{Queue: d.Queue, Kind: d.plain().Kind(), ID: d.ID, Attempt: d.Failures + 1, Round: max(d.Deliveries-d.Failures, 1)}
+// describeJob fills in j for the monitor. Returning a Job would cost each delivery of a Work two copies.
+func (d *Delivery) describeJob(j *jobhealth.Job) {
+	j.Queue = d.Queue
+	j.ID = d.ID
+	j.Attempt = d.Failures + 1
+	j.Round = max(d.Deliveries-d.Failures, 1)
+	if d.Headers != nil {
+		j.Kind = d.plain().Kind()
+	}
 }
 
 // mayHaveOptions is the test that every publish pays for. It is false for nearly all messages without an option that needs a setting.

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/jobhealth"
 )
 
 // KindHandler is the Mux entry for one kind. Kind.Handle creates a typed one.
@@ -44,7 +45,8 @@ func Mux(handlers ...KindHandler) Handler {
 		}
 		if d.b != nil { // otherwise a test constructed d
 			d.b.unknownKinds.warnOnce(d.b.log, d.Queue, kind, d.ID)
-			j := d.job()
+			var j jobhealth.Job
+			d.describeJob(&j)
 			d.b.health.Unknown(j, d.b.clock.Shown().Sub(d.EnqueuedAt))
 			d.unacked.PutBack(ctx, d.b.clock, j.Round)
 		}

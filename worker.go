@@ -264,7 +264,7 @@ func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job)
 	if err == nil {
 		j.Unacked = &d.unacked
 		j.Delivery = d
-		j.Job = d.job()
+		d.describeJob(&j.Job)
 		j.Again = d.Deliveries > 1 || len(d.Deaths) > 0
 		j.Tag = d.Tag
 		j.Timeout = d.Timeout

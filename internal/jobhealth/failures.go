@@ -82,6 +82,9 @@ func (m *Monitor) Failed(j Job, err string) {
 	m.noteHandled(j)
 }
 
+// Follows reports whether Succeeded must be called for j. It is all that a healthy job pays, and short enough to be inlined.
+func (m *Monitor) Follows(j *Job) bool { return j.Round >= minRound || len(*m.kinds.Load()) > 0 }
+
 // Succeeded notes a job that was acked.
 func (m *Monitor) Succeeded(j Job) {
 	m.noteHandled(j)

@@ -15,7 +15,7 @@
 // goroutines, and the Listener methods of a subscription on the backend's.
 //
 // The lock order is pool.stepping, credit.sending, pool.mu or turns.mu, the backend's locks, Work.mu, the collector's lock,
-// handlerContext.mu, runner.mu or watchdog.mu. No handler runs under a lock.
+// handlerContext.mu or watchdog.mu. No handler runs under a lock.
 //
 // # Files
 //

@@ -29,8 +29,9 @@ type Job struct {
 	late     bool                // see assigned.late
 }
 
-// handle runs the handler for one job and settles the delivery, even if the handler panics or calls runtime.Goexit.
-func (w *Work) handle(on *runner, sub *subscription, j *Job) {
+// handle runs the handler for the job of on, and settles the delivery, even if the handler panics or calls runtime.Goexit.
+func (w *Work) handle(on *runner, sub *subscription) {
+	j := &on.job
 	if j.Again && !w.mayStart(j) {
 		w.free(j)
 		j.Unacked.abandonRemoved()
@@ -40,21 +41,23 @@ func (w *Work) handle(on *runner, sub *subscription, j *Job) {
 	ctx := newHandlerContext(w.values, w.Clock, timeout, w.AutoExtend)
 	ctx.unacked = u
 	ctx.runner = on
-	on.begin(ctx, j)
+	deadline := ctx.withinTimeout(u.ownDeadline(w.Clock)) // it counts from the delivery, which may have waited for this handler
+	ctx.deadline = deadline
+	on.current.Store(ctx)
+	on.expectEnd(deadline)
 	if !w.begin(ctx) {
-		on.end()
+		ctx.end(nil)
 		u.abandonRemoved()
 		return // closing the consumer requeues it
 	}
 	if u.removed() || sub.isGone() { // either may have happened before begin, when the event found no handler
-		on.end()
+		ctx.end(nil)
 		w.end(ctx)
 		w.free(j)
 		u.abandonRemoved()
 		return
 	}
 	u.ctx = ctx
-	u.syncContext() // the deadline counts from the delivery, which may have waited for this handler
 	if w.turns != nil || j.late {
 		sub.renew(u)
 	}
@@ -64,13 +67,16 @@ func (w *Work) handle(on *runner, sub *subscription, j *Job) {
 	extended := sub.extender.begin(ctx, u)
 	r := result{kind: model.SettleNack, backoff: -1, note: model.NoteGoexit}
 	defer func() {
-		on.end()
 		sub.extender.end(extended)
 		ctx.end(nil)
 		canceled := w.end(ctx) || sub.isGone()
 		w.free(j)
 		w.settle(sub, j, &r, canceled)
-		w.observe(j, &r)
+		if u.notAcked.Load() || u.state.Load() != stateSettled {
+			w.observeNoAck(j, &r)
+		} else if w.Health.Follows(&j.Job) {
+			w.Health.Succeeded(j.Job)
+		}
 	}()
 	w.timedCall(sub.times, ctx, j, &r)
 }
@@ -117,16 +123,14 @@ func (w *Work) settle(sub *subscription, j *Job, r *result, canceled bool) {
 	}
 }
 
-// observe tells the broker's monitor what has become of a job that was settled as r says, or by its handler.
-func (w *Work) observe(j *Job, r *result) {
+// observeNoAck tells the broker's monitor if a job has failed. It was settled as r says, or by its handler.
+func (w *Work) observeNoAck(j *Job, r *result) {
 	u := j.Unacked
 	switch {
 	case u.notAcked.Load():
 		if u.kind != model.SettleRelease {
 			w.Health.Failed(j.Job, cmp.Or(u.note, r.note, "the handler called Nack"))
 		}
-	case u.state.Load() == stateSettled:
-		w.Health.Succeeded(j.Job)
 	case u.Consumer.Withdrawn(u.Ticket) == backend.ByDeadline:
 		w.Health.Failed(j.Job, cmp.Or(r.note, errTooLate.Error()))
 	}

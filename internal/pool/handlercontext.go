@@ -42,7 +42,7 @@ type handlerContext struct {
 	inner      map[*func()]struct{}    // the functions of watch, which are called when this context has ended
 }
 
-// newHandlerContext returns a context without a deadline. The caller must call setDeadline before it is used.
+// newHandlerContext returns a context without a deadline. The caller must set one before it is used.
 func newHandlerContext(values context.Context, clock *clock.Keeper, timeout time.Duration, autoExtend bool) *handlerContext {
 	h := &handlerContext{values: values, clock: clock, autoExtend: autoExtend}
 	if timeout > 0 {
@@ -188,18 +188,24 @@ func (h *handlerContext) notifyExpired() {
 	h.endInner()
 }
 
+// withinTimeout returns deadline, or the end of the timeout if that is earlier.
+func (h *handlerContext) withinTimeout(deadline time.Time) time.Time {
+	if !h.timeoutAt.IsZero() && h.timeoutAt.Before(deadline) {
+		return h.timeoutAt
+	}
+	return deadline
+}
+
 // setDeadline moves the deadline, but not beyond the timeout.
 func (h *handlerContext) setDeadline(deadline time.Time) {
-	if !h.timeoutAt.IsZero() && h.timeoutAt.Before(deadline) {
-		deadline = h.timeoutAt
-	}
-	h.runner.moveEnd(h, deadline)
+	deadline = h.withinTimeout(deadline)
 	h.mu.Lock()
-	defer h.mu.Unlock()
 	h.deadline = deadline
 	if h.cancel != nil && !h.ended {
 		h.setTimerLocked()
 	}
+	h.mu.Unlock()
+	h.runner.expectEnd(deadline)
 }
 
 func (h *handlerContext) setTimerLocked() {
@@ -234,7 +240,7 @@ func (h *handlerContext) expire(generation int) {
 	}
 }
 
-// end cancels h.
+// end cancels h. A nil cause says that the handler has returned.
 func (h *handlerContext) end(cause error) {
 	h.mu.Lock()
 	if !h.ended {
@@ -242,9 +248,16 @@ func (h *handlerContext) end(cause error) {
 	}
 	h.endLocked()
 	cancel := h.cancel
+	var returned []func()
+	if cause == nil {
+		returned = h.runner.leaveLocked(h)
+	}
 	h.mu.Unlock()
-	if cause != nil { // without a cause the handler has returned
+	if cause != nil {
 		h.runner.endNow(h)
+	}
+	for _, f := range returned {
+		f()
 	}
 	if cancel != nil {
 		cancel(cause)

@@ -61,5 +61,5 @@ func (c collected) GroupsBlocked() bool {
 
 func (c collected) RunsOn(goroutine uint64) {
 	h := c.u.ctx
-	h.runner.with(h, func() { h.runner.goroutine = goroutine })
+	h.runner.with(h, func(n *runNotes) { n.goroutine = goroutine })
 }

@@ -98,9 +98,9 @@ func (u *Unacked) isInterrupted(r *result, err error) bool {
 func (u *Unacked) ExceededLimit() string {
 	h := u.ctx
 	var inner, own time.Duration
-	if h == nil || !h.runner.with(h, func() {
-		inner = h.runner.exceeded
-		own = h.runner.timeout
+	if h == nil || !h.runner.with(h, func(n *runNotes) {
+		inner = n.exceeded
+		own = h.runner.job.Timeout
 	}) {
 		return ""
 	}

@@ -1,8 +1,7 @@
 package pool
 
 import (
-	"hash/maphash"
-	"sync"
+	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -10,25 +9,23 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// runner is a handler goroutine, as its watchdog sees it. Others take its lock only if something may be wrong, so that is not contended.
+// runner is a handler goroutine, as its watchdog sees it. It has no lock and copies nothing, so that a healthy job only stores current.
+// Other goroutines use job and notes under the lock of the current context; see with.
 type runner struct {
-	watchdog *watchdog     // fixed
-	self     uint64        // the ID of the goroutine; owned by that goroutine
-	hash     atomic.Uint64 // of the ID of its job; 0 without one
+	watchdog *watchdog // fixed
+	self     uint64    // the ID of the goroutine
+	job      Job       // the goroutine writes it only while current is nil
 
-	mu sync.Mutex // guards runningJob; leaf lock
-	runningJob
+	current atomic.Pointer[handlerContext] // from before the handler starts until it has returned; cleared under the lock of that context
+	noted   bool                           // notes may differ from the zero value
+	notes   runNotes
 }
 
-// runningJob is the job of a runner, from before its handler starts until it has returned. Times are those of clock.Keeper.Own.
-type runningJob struct {
-	ctx       *handlerContext // nil: there is no job
-	job       jobhealth.Job
-	goroutine uint64        // the one that runs the user's code
-	timeout   time.Duration // Message.Timeout
+// runNotes is what has become known about a running job. Times are those of clock.Keeper.Own, and 0 stands for none.
+type runNotes struct {
+	goroutine uint64 // the one that runs the user's code, if that is not the runner
 
-	endsAt     model.Instant // when ctx ends, or has ended
-	ended      bool          // ctx has ended early, so that endsAt no longer moves
+	endedAt    model.Instant // when the context has ended early
 	innerEndAt model.Instant // when the context of a Timeout middleware ends
 	exceeded   time.Duration // the limit of a Timeout middleware that has passed
 
@@ -40,109 +37,110 @@ type runningJob struct {
 	awaitCopies model.Instant // until when those wait for this handler
 }
 
-func (wd *watchdog) hashOf(id string) uint64 { return maphash.String(wd.seed, id) | 1 }
-
-func (r *runner) begin(ctx *handlerContext, j *Job) {
-	r.mu.Lock()
-	r.runningJob = runningJob{ctx: ctx, job: j.Job, goroutine: r.self, timeout: j.Timeout, endsAt: model.Never, innerEndAt: model.Never}
-	r.mu.Unlock()
-	r.hash.Store(r.watchdog.hashOf(j.ID))
-}
-
-func (r *runner) end() {
-	r.hash.Store(0)
-	r.mu.Lock()
-	returned := r.returned
-	r.runningJob = runningJob{}
-	r.mu.Unlock()
-	for _, f := range returned {
-		f()
+// leaveLocked ends the job with ctx, and returns the functions that wait for that. r may be nil.
+func (r *runner) leaveLocked(ctx *handlerContext) (returned []func()) {
+	if r == nil || r.current.Load() != ctx {
+		return nil
 	}
+	r.current.Store(nil)
+	if r.noted {
+		returned = r.notes.returned
+		r.notes = runNotes{}
+		r.noted = false
+	}
+	return returned
 }
 
-// with calls f under mu if the handler with ctx is still running, and reports whether it is. r may be nil.
-func (r *runner) with(ctx *handlerContext, f func()) bool {
+// with calls f under the lock of ctx if its handler is still running, and reports whether it is. r may be nil.
+func (r *runner) with(ctx *handlerContext, f func(*runNotes)) bool {
 	if r == nil {
 		return false
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.ctx != ctx {
+	ctx.mu.Lock()
+	defer ctx.mu.Unlock()
+	if r.current.Load() != ctx {
 		return false
 	}
-	f()
+	r.noted = true
+	f(&r.notes)
 	return true
+}
+
+// endLocked returns when ctx ends, or has ended.
+func (n *runNotes) endLocked(ctx *handlerContext) model.Instant {
+	return cmp.Or(n.endedAt, model.Instant(ctx.deadline.UnixNano()))
 }
 
 // whenReturned has f called when the handler with ctx returns. It returns false instead if that has happened.
 func (r *runner) whenReturned(ctx *handlerContext, f func()) bool {
-	return r.with(ctx, func() { r.returned = append(r.returned, f) })
+	return r.with(ctx, func(n *runNotes) { n.returned = append(n.returned, f) })
 }
 
-// moveEnd notes the deadline of ctx.
-func (r *runner) moveEnd(ctx *handlerContext, deadline time.Time) {
-	at := model.Instant(deadline.UnixNano())
-	if r.with(ctx, func() {
-		if !r.ended {
-			r.endsAt = at
-		}
-	}) {
-		r.watchdog.scanBy(at + model.Instant(stuckStep))
+// expectEnd is called when the handler's context has got a deadline. r may be nil.
+func (r *runner) expectEnd(deadline time.Time) {
+	if r != nil {
+		r.watchdog.scanBy(model.Instant(deadline.UnixNano()) + model.Instant(stuckStep))
 	}
 }
 
-// endNow notes that ctx has ended.
+// endNow notes that ctx has ended. r may be nil.
 func (r *runner) endNow(ctx *handlerContext) {
 	if r == nil {
 		return
 	}
 	now := ctx.clock.Own()
-	if r.with(ctx, func() {
-		r.ended = true
-		r.endsAt = min(r.endsAt, now)
-	}) {
+	if r.with(ctx, func(n *runNotes) { n.endedAt = min(n.endLocked(ctx), now) }) {
 		r.watchdog.scanBy(now + model.Instant(stuckStep))
 	}
 }
 
 // enterTimeout notes that the handler with ctx runs behind a Timeout middleware, and returns the argument for leaveTimeout.
 func (r *runner) enterTimeout(ctx *handlerContext, deadline time.Time) (outer model.Instant) {
-	at := model.Instant(deadline.UnixNano())
-	if r.with(ctx, func() {
-		outer = r.innerEndAt
-		r.innerEndAt = min(outer, at)
+	if r.with(ctx, func(n *runNotes) {
+		outer = n.innerEndAt
+		n.innerEndAt = min(cmp.Or(outer, model.Never), model.Instant(deadline.UnixNano()))
 	}) {
-		r.watchdog.scanBy(at + model.Instant(stuckStep))
+		r.expectEnd(deadline)
 	}
 	return outer
 }
 
 // leaveTimeout undoes enterTimeout. exceeded is the limit of the middleware if that has passed, and otherwise 0.
 func (r *runner) leaveTimeout(ctx *handlerContext, outer model.Instant, exceeded time.Duration) {
-	r.with(ctx, func() {
-		r.innerEndAt = outer
-		if r.exceeded == 0 {
-			r.exceeded = exceeded
-		}
+	r.with(ctx, func(n *runNotes) {
+		n.innerEndAt = outer
+		n.exceeded = cmp.Or(n.exceeded, exceeded)
 	})
+}
+
+// stuckHandler is a handler that has outlived its context.
+type stuckHandler struct {
+	ctx       *handlerContext
+	job       jobhealth.Job
+	goroutine uint64
 }
 
 // check returns the handler if it has just become stuck, and when it must be checked again.
 func (r *runner) check(now model.Instant) (stuck stuckHandler, again model.Instant) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.ctx == nil || r.reported {
-		return stuck, model.Never
+	again = model.Never
+	ctx := r.current.Load()
+	if ctx == nil {
+		return stuck, again
 	}
-	due := min(r.endsAt, r.innerEndAt, model.Never-model.Instant(stuckStep)) + model.Instant(stuckStep)
-	switch {
-	case now < due:
-		r.overdue = false
-		return stuck, due
-	case !r.overdue:
-		r.overdue = true
-		return stuck, now
-	}
-	r.reported = true
-	return stuckHandler{r, r.runningJob}, model.Never
+	r.with(ctx, func(n *runNotes) {
+		due := min(n.endLocked(ctx), cmp.Or(n.innerEndAt, model.Never), model.Never-model.Instant(stuckStep)) + model.Instant(stuckStep)
+		switch {
+		case n.reported:
+		case now < due:
+			n.overdue = false
+			again = due
+		case !n.overdue:
+			n.overdue = true
+			again = now
+		default:
+			n.reported = true
+			stuck = stuckHandler{ctx: ctx, job: r.job.Job, goroutine: cmp.Or(n.goroutine, r.self)}
+		}
+	})
+	return stuck, again
 }

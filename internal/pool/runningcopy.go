@@ -8,7 +8,6 @@ import (
 
 // original is a handler that still runs a job which has been delivered again.
 type original struct {
-	runner *runner
 	ctx    *handlerContext
 	until  model.Instant // how long the copy may wait for it
 	copies int           // how often the job has come back, including this time
@@ -17,28 +16,24 @@ type original struct {
 // originalOf returns the handler that still runs j, if there is one. Two messages may have the same ID, but a message is with one consumer
 // at a time. So a handler whose delivery and context are intact has another message.
 func (wd *watchdog) originalOf(j *Job) (o original, found bool) {
-	hash := wd.hashOf(j.ID)
 	for _, r := range wd.all() {
-		if r.hash.Load() != hash {
+		ctx := r.current.Load()
+		if ctx == nil || ctx.unacked.id != j.ID {
 			continue
 		}
-		r.mu.Lock()
-		running := r.runningJob
-		r.mu.Unlock()
-		if running.ctx == nil || running.job.ID != j.ID || running.job.Queue != j.Queue {
-			continue
-		}
-		now := wd.workers.Clock.Own()
-		if running.ctx.unacked.Check() == nil && now < running.endsAt {
-			continue
-		}
-		if r.with(running.ctx, func() {
-			if r.copies == 0 {
-				r.awaitCopies = min(r.endsAt, now) + model.Instant(returnTimeout)
+		now, intact := wd.workers.Clock.Own(), ctx.unacked.Check() == nil
+		r.with(ctx, func(n *runNotes) {
+			end := n.endLocked(ctx)
+			if r.job.Queue != j.Queue || intact && now < end {
+				return
 			}
-			r.copies++
-			o = original{runner: r, ctx: r.ctx, until: r.awaitCopies, copies: r.copies}
-		}) {
+			if n.copies == 0 {
+				n.awaitCopies = min(end, now) + model.Instant(returnTimeout)
+			}
+			n.copies++
+			o = original{ctx: ctx, until: n.awaitCopies, copies: n.copies}
+		})
+		if o.ctx != nil {
 			return o, true
 		}
 	}
@@ -75,7 +70,7 @@ func (w *Work) awaitReturn(o original) bool {
 		return false
 	}
 	returned, late := make(chan struct{}), make(chan struct{})
-	if !o.runner.whenReturned(o.ctx, func() { close(returned) }) {
+	if !o.ctx.runner.whenReturned(o.ctx, func() { close(returned) }) {
 		return true
 	}
 	defer w.Clock.At(instantTime(o.until), func() { close(late) })()

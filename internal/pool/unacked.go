@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -183,10 +184,15 @@ func (u *Unacked) extendUnchecked(by time.Duration) error {
 	return err
 }
 
-// syncContext sets the deadline of the handler's context to the ack deadline, converted from the cluster's time to this process's.
+// ownDeadline returns the ack deadline, converted from the cluster's time to this process's.
+func (u *Unacked) ownDeadline(clock *clock.Keeper) time.Time {
+	return instantTime(u.Deadline() - clock.Skew())
+}
+
+// syncContext sets the deadline of the handler's context to the ack deadline.
 func (u *Unacked) syncContext() {
 	if u.ctx != nil {
-		u.ctx.setDeadline(time.Unix(0, int64(u.Deadline()-u.ctx.clock.Skew())))
+		u.ctx.setDeadline(u.ownDeadline(u.ctx.clock))
 	}
 }
 

@@ -1,7 +1,6 @@
 package pool
 
 import (
-	"hash/maphash"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,8 +16,7 @@ const stuckStep = 5 * time.Second
 // watchdog knows the handlers of one call of Broker.Work, over all its sessions, and reports those that outlive their contexts. It has one
 // timer, for the earliest end of a context. The next job normally ends later than that, so it only reads due.
 type watchdog struct {
-	workers *Workers     // fixed, like seed
-	seed    maphash.Seed // for runner.hash
+	workers *Workers     // fixed
 	due     atomic.Int64 // of the timer, a model.Instant; model.Never if there is none; stored under mu
 
 	mu      sync.Mutex  // guards below; only the clock's locks are taken under it
@@ -29,7 +27,7 @@ type watchdog struct {
 }
 
 func newWatchdog(ws *Workers) *watchdog {
-	wd := &watchdog{workers: ws, seed: maphash.MakeSeed()}
+	wd := &watchdog{workers: ws}
 	wd.due.Store(int64(model.Never))
 	return wd
 }
@@ -51,6 +49,7 @@ func (wd *watchdog) enter() (r *runner) {
 }
 
 func (wd *watchdog) leave(r *runner) {
+	r.job = Job{} // the runner outlives its goroutine, and must not keep a message in memory
 	wd.mu.Lock()
 	defer wd.mu.Unlock()
 	wd.unused = append(wd.unused, r)
@@ -74,9 +73,12 @@ func (wd *watchdog) close() {
 
 // scanBy makes sure that a scan takes place no later than due.
 func (wd *watchdog) scanBy(due model.Instant) {
-	if int64(due) >= wd.due.Load() {
-		return
+	if int64(due) < wd.due.Load() {
+		wd.setTimer(due)
 	}
+}
+
+func (wd *watchdog) setTimer(due model.Instant) {
 	wd.mu.Lock()
 	defer wd.mu.Unlock()
 	if int64(due) >= wd.due.Load() || wd.closed {
@@ -99,7 +101,7 @@ func (wd *watchdog) scan() {
 	for _, r := range wd.all() {
 		h, again := r.check(now)
 		next = min(next, again)
-		if h.runner != nil {
+		if h.ctx != nil {
 			stuck = append(stuck, h)
 		}
 	}
@@ -107,12 +109,6 @@ func (wd *watchdog) scan() {
 	if len(stuck) > 0 {
 		wd.report(stuck)
 	}
-}
-
-// stuckHandler is a copy of the state of a runner whose handler is stuck.
-type stuckHandler struct {
-	runner *runner
-	runningJob
 }
 
 // report logs each goroutine once, since the jobs of a call of Kind.HandleMany share one.
@@ -137,7 +133,7 @@ func (wd *watchdog) report(stuck []stuckHandler) {
 			log.Warn("a handler is stuck: it still runs although its context has ended", append(attrs, "attempt", h.job.Attempt,
 				"cure", "pass the context to every call that blocks", "stack", stack)...)
 		}
-		if !h.runner.whenReturned(h.ctx, onReturn) {
+		if !h.ctx.runner.whenReturned(h.ctx, onReturn) {
 			onReturn()
 		}
 	}

@@ -201,10 +201,10 @@ func (w *Work) end(h *handlerContext) (canceled bool) {
 // loop handles one delivery after another, until intake or a consumer ends.
 func (w *Work) loop() {
 	var sub *subscription
-	j := new(Job) // filled in place, because it is too large to be passed in registers
 	ended := w.ctx.Done()
 	on := w.slots.watchdog.enter()
 	defer w.slots.watchdog.leave(on)
+	j := &on.job // filled in place, because it is too large to be passed in registers
 	for {
 		*j = Job{} // an idle handler must not keep its last message in memory
 		if isClosed(ended) {
@@ -227,7 +227,7 @@ func (w *Work) loop() {
 		case err == nil && j.Unacked == nil:
 			return // WorkOne has found nothing, or the pool is closed
 		case err == nil:
-			w.handle(on, sub, j)
+			w.handle(on, sub)
 		case w.intake.Err() != nil:
 			return
 		case errors.Is(err, backend.ErrUnreadable):

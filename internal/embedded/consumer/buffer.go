@@ -99,7 +99,9 @@ func (c *Consumer) pop(dst []backend.Delivery, limit int) ([]backend.Delivery, e
 		c.wake()
 		return dst, engine.ErrClosed
 	}
-	c.askForSuspectLocked()
+	if c.suspectIsNextLocked() { // this check is inlined, and the call is not
+		c.askForSuspectLocked()
+	}
 	if m := c.merged.Load(); m != nil {
 		return c.popMerged(m, dst, limit), nil
 	}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backend"
 )
 
 // In a single process the machine may deliver a message whose publish is written but not yet fsynced. Such a delivery enters the buffer
@@ -50,8 +49,10 @@ func (c *Consumer) takeableLocked(limit int) int {
 		return 0
 	}
 	unsynced := c.log.Unsynced()
-	if i := slices.IndexFunc(next, func(d backend.Delivery) bool { return d.Ref >= unsynced || d.Crashes != 0 }); i >= 0 {
-		return i
+	for i := range next { // slices.IndexFunc would copy each delivery
+		if next[i].Ref >= unsynced || next[i].Crashes != 0 {
+			return i
+		}
 	}
 	return len(next)
 }
