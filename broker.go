@@ -98,7 +98,7 @@ func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broke
 	b.health = newJobHealth(on, keeper, log)
 	b.workers = &pool.Workers{
 		Source: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining, Closed: make(chan struct{}),
-		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob, Nacked: jobNacked, Health: b.health,
+		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob, Nacked: jobNacked, Backoff: jobBackoff, Health: b.health,
 	}
 	return b
 }

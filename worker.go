@@ -265,6 +265,9 @@ func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job)
 		j.Unacked = &d.unacked
 		j.Delivery = d
 		d.describeJob(&j.Job)
+		if d.Priority != 0 && got.Level == 0 {
+			b.noteLowestLevel(d, j.Kind)
+		}
 		j.Again = d.Deliveries > 1 || len(d.Deaths) > 0
 		j.Tag = d.Tag
 		j.Timeout = d.Timeout

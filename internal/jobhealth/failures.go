@@ -1,6 +1,7 @@
 package jobhealth
 
 import (
+	"math"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -12,12 +13,17 @@ const (
 	// A kind is failing once more of its jobs have failed than succeeded for failingFor, with at least minFailures failed attempts.
 	failingFor  = time.Minute
 	minFailures = 3
+	// A first attempt that fails proves little, since its retry may succeed in another process. Without other evidence it takes manyInARow.
+	manyInARow = 20
 	// minWeight is the number of jobs below which old outcomes no longer fade, so that one job does not decide for a rare kind.
 	minWeight = 4
 	// The time between two summaries begins at firstSummary, and grows fourfold up to maxSummary.
 	firstSummary = time.Minute
 	maxSummary   = time.Hour
 )
+
+// NoRetry is the backoff of a job that is dead-lettered.
+const NoRetry = time.Duration(math.MaxInt64)
 
 // failures tracks a kind from its first failure until it has had none for an hour.
 type failures struct {
@@ -34,19 +40,20 @@ type failureRun struct {
 
 	// The two weights count jobs and not attempts, or one poison job would outweigh many healthy ones. They fade with each review.
 	failedWeight, succeededWeight float64
-	attempts                      int // the failed ones, since the jobs began to fail more often than not
+	attempts                      int  // the failed ones, since the jobs began to fail more often than not
+	conclusive                    bool // one of those was a retry, or will not be retried soon
 	mostlySince                   model.Instant
 	raised                        bool
 
 	failed, succeeded int64 // attempts since the last record in the log
 	warned            bool  // the last record was a warning
-	hasSucceeded      bool  // a job has succeeded since the latest failure
+	inARow            int   // failures since the latest success
 	interval          time.Duration
 	summaryAt         model.Instant
 }
 
-// Failed notes an attempt that was nacked or rejected, or has missed its ack deadline.
-func (m *Monitor) Failed(j Job, err string) {
+// Failed notes an attempt that was nacked or rejected, or has missed its ack deadline. retryIn is the backoff, or NoRetry.
+func (m *Monitor) Failed(j Job, err string, retryIn time.Duration) {
 	m.update(j.Queue, j.Kind, func(k *kindState, now model.Instant) {
 		f := &k.failures
 		f.job = strings.Clone(j.ID)
@@ -61,15 +68,16 @@ func (m *Monitor) Failed(j Job, err string) {
 			f.begin(now)
 			k.log.Warn("a job failed; further failures of its kind are summarized", "id", f.job, "attempt", j.Attempt, "err", f.err)
 		}
-		if f.hasSucceeded { // a gap with successes does not say how rarely the jobs run
+		if f.inARow == 0 { // a gap with successes does not say how rarely the jobs run
 			f.recurrence = recurrence{}
 		}
 		f.note(now)
-		f.hasSucceeded = false
+		f.inARow++
 		if f.attempts == 0 {
 			f.mostlySince = now
 		}
 		f.attempts++
+		f.conclusive = f.conclusive || j.Attempt > 1 || retryIn >= failingFor
 		_, known := f.retrying[j.ID]
 		full := len(f.retrying) >= maxJobs
 		if j.Attempt == 1 || !known && !full {
@@ -99,10 +107,9 @@ func (m *Monitor) Succeeded(j Job) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if _, known := f.retrying[j.ID]; known {
-		delete(f.retrying, j.ID)
-		f.failedWeight = max(f.failedWeight-1, 0)
-	}
+	// A job that has failed in another process makes up for one that has failed here, and has succeeded there.
+	delete(f.retrying, j.ID)
+	f.failedWeight = max(f.failedWeight-1, 0)
 }
 
 func (f *failures) begin(now model.Instant) {
@@ -117,7 +124,9 @@ func (f *failures) collectSuccesses() {
 	n := f.successes.Swap(0)
 	f.succeeded += n
 	f.succeededWeight += float64(n)
-	f.hasSucceeded = f.hasSucceeded || n > 0
+	if n > 0 {
+		f.inARow = 0
+	}
 }
 
 // review returns the time of the next review, or model.Never.
@@ -130,9 +139,11 @@ func (f *failures) review(log kindLog, now model.Instant) model.Instant {
 	mostly := lasts && f.failedWeight > f.succeededWeight
 	if !mostly {
 		f.attempts = 0
+		f.conclusive = false
 	}
 	wasRaised := f.raised
-	f.raised = f.attempts >= minFailures && between(f.mostlySince, now) >= failingFor
+	proven := wasRaised || f.conclusive || f.inARow >= manyInARow
+	f.raised = proven && f.attempts >= minFailures && between(f.mostlySince, now) >= failingFor
 	switch {
 	case f.raised && !wasRaised:
 		f.warn(log, "most jobs of this kind fail", now)
@@ -141,7 +152,7 @@ func (f *failures) review(log kindLog, now model.Instant) model.Instant {
 		f.longestGap = 0
 	case f.failed > 0 && now >= f.summaryAt:
 		f.warn(log, "more jobs of this kind have failed", now)
-	case f.warned && !lasts && f.hasSucceeded:
+	case f.warned && !lasts && f.inARow == 0:
 		f.inform(log, "jobs of this kind succeed again")
 	}
 	f.fade(0.5)

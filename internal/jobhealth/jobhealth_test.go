@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -29,7 +30,7 @@ func newMonitor(t *testing.T) (*Monitor, *clock.Manual) {
 
 func TestHealthyJobsAllocateNothing(t *testing.T) {
 	m, _ := newMonitor(t)
-	m.Failed(Job{Queue: "q", Kind: "k", ID: "bad", Attempt: 1, Round: 1}, "no luck")
+	m.Failed(Job{Queue: "q", Kind: "k", ID: "bad", Attempt: 1, Round: 1}, "no luck", time.Second)
 	require.Zero(t, testing.AllocsPerRun(100, func() {
 		m.Succeeded(Job{Queue: "q", Kind: "k", ID: "good", Attempt: 1, Round: 1})
 		m.Succeeded(Job{Queue: "q", Kind: "other", ID: "good", Attempt: 1, Round: 1})
@@ -40,7 +41,7 @@ func TestHealthyJobsAllocateNothing(t *testing.T) {
 func TestTableIsBoundedAndEmpties(t *testing.T) {
 	m, manual := newMonitor(t)
 	for i := range maxKinds + 10 {
-		m.Failed(Job{Queue: "q", Kind: fmt.Sprint(i), Attempt: 1}, "no luck")
+		m.Failed(Job{Queue: "q", Kind: fmt.Sprint(i), Attempt: 1}, "no luck", time.Second)
 	}
 	require.Len(t, *m.kinds.Load(), maxKinds)
 	manual.Advance(memory)
@@ -50,7 +51,7 @@ func TestTableIsBoundedAndEmpties(t *testing.T) {
 
 func TestOutageShowsAfterALongHistoryOfSuccesses(t *testing.T) {
 	m, manual := newMonitor(t)
-	m.Failed(Job{Queue: "q", Kind: "k", ID: "once", Attempt: 1}, "no luck")
+	m.Failed(Job{Queue: "q", Kind: "k", ID: "once", Attempt: 1}, "no luck", time.Second)
 	for range 20 {
 		for range 1000 {
 			m.Succeeded(Job{Queue: "q", Kind: "k", Attempt: 1})
@@ -59,11 +60,47 @@ func TestOutageShowsAfterALongHistoryOfSuccesses(t *testing.T) {
 	}
 	for i := range 4 {
 		for n := range 1000 {
-			m.Failed(Job{Queue: "q", Kind: "k", ID: fmt.Sprint(i, n), Attempt: 1}, "no luck")
+			m.Failed(Job{Queue: "q", Kind: "k", ID: fmt.Sprint(i, n), Attempt: 1}, "no luck", time.Second)
 		}
 		manual.Advance(30 * time.Second)
 	}
 	require.Len(t, m.Shared(), 1)
+}
+
+func TestJobsThatSucceedInAnotherProcessAreNoProblem(t *testing.T) {
+	for _, burst := range []int{1, 100} {
+		m, manual := newMonitor(t)
+		rnd := rand.New(rand.NewPCG(1, 1))
+		for round := range 300 {
+			var retries []Job
+			for n := range burst {
+				j := Job{Queue: "q", Kind: "k", ID: fmt.Sprint(round, "/", n), Attempt: 1}
+				switch rnd.IntN(4) { // this is one of four processes
+				case 0:
+					m.Failed(j, "no luck", time.Second)
+				case 1:
+					j.Attempt = 2
+					retries = append(retries, j)
+				}
+			}
+			for _, j := range retries {
+				m.Succeeded(j)
+			}
+			manual.Advance(20 * time.Second)
+			require.Empty(t, m.Shared(), "round %d with %d jobs", round, burst)
+		}
+	}
+}
+
+func TestFirstFailuresAreAProblemIfNoRetryCanRefuteThem(t *testing.T) {
+	for retryIn, jobs := range map[time.Duration]int{time.Second: manyInARow, time.Hour: minFailures, NoRetry: minFailures} {
+		m, manual := newMonitor(t)
+		for n := range jobs {
+			m.Failed(Job{Queue: "q", Kind: "k", ID: fmt.Sprint(n), Attempt: 1}, "no luck", retryIn)
+		}
+		manual.Advance(failingFor)
+		require.Len(t, m.Shared(), 1)
+	}
 }
 
 func TestReportsAreChecked(t *testing.T) {

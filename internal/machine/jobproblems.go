@@ -28,9 +28,9 @@ func (q *Queue) Problems(now model.Instant) (all []Problem) {
 		return nil
 	}
 	if since := t.failures.failingSince(now); since != 0 && now-since >= lasting {
+		count := max(q.retrying, btree.Len(q.lastErrors), 1) // the jobs may all be dead letters by now
 		all = append(all, Problem{JobProblem: model.JobProblem{
-			Reason: model.ProblemJobsFailing, Detail: t.lastError, Count: max(q.retrying, btree.Len(q.lastErrors)),
-			Age: time.Duration(now - since),
+			Reason: model.ProblemJobsFailing, Detail: t.lastError, Count: count, Age: time.Duration(now - since),
 		}})
 	}
 	all = q.appendFailingWorkers(all, t, now)

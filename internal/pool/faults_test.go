@@ -427,3 +427,21 @@ func TestIgnoredOptionsAreLoggedAndListed(t *testing.T) {
 		require.Len(t, log.with("cure=Queue.Priorities"), 1)
 	})
 }
+
+func TestWorkerFindsAPriorityThatItsPublisherCouldNotCheck(t *testing.T) {
+	for priorities, want := range map[int]int{0: 1, 2: 0} {
+		declared := []bourse.Declaration{
+			bourse.Queue{Name: "q", Priorities: priorities},
+			bourse.Exchange{Name: "events", Kind: bourse.Fanout},
+			bourse.Binding{Exchange: "events", Queue: "q"},
+		}
+		bubble(t, bourse.Options{}, declared, func(t *testing.T, b *bourse.Broker) {
+			m, err := mail.With(bourse.Message{Priority: 1}).Message("")
+			require.NoError(t, err)
+			m.Exchange = "events"
+			require.NoError(t, b.Publish(ctx, m))
+			require.NoError(t, b.WorkOne(ctx, "q", mailHandler(func(context.Context, string) error { return nil }), bourse.WorkOptions{}))
+			require.Len(t, problems(t, b, "option_ignored"), want)
+		})
+	}
+}

@@ -129,11 +129,19 @@ func (w *Work) observeNoAck(j *Job, r *result) {
 	switch {
 	case u.notAcked.Load():
 		if u.kind != model.SettleRelease {
-			w.Health.Failed(j.Job, cmp.Or(u.note, r.note, "the handler called Nack"))
+			w.Health.Failed(j.Job, cmp.Or(u.note, r.note, "the handler called Nack"), w.retryIn(j, r))
 		}
 	case u.Consumer.Withdrawn(u.Ticket) == backend.ByDeadline:
-		w.Health.Failed(j.Job, cmp.Or(r.note, errTooLate.Error()))
+		w.Health.Failed(j.Job, cmp.Or(r.note, errTooLate.Error()), w.Backoff(j))
 	}
+}
+
+// retryIn returns about how long j waits after its nack or reject.
+func (w *Work) retryIn(j *Job, r *result) time.Duration {
+	if j.Unacked.kind == model.SettleReject {
+		return jobhealth.NoRetry
+	}
+	return max(w.Backoff(j), r.backoff)
 }
 
 // CancelledStep reports whether the message was canceled or aborted, and has an id like that of a step of a flow. The flow waits for the

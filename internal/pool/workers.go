@@ -40,6 +40,8 @@ type Workers struct {
 	Read func(c backend.Consumer, d *backend.Delivery, j *Job) error
 	// Nacked is called after a job has failed, unless its handler has settled it or chosen its backoff.
 	Nacked func(j *Job)
+	// Backoff returns the delay that the settings of a job give it after this attempt, or jobhealth.NoRetry.
+	Backoff func(j *Job) time.Duration
 
 	awaited  backend.Awaited // the queues of the followers that wait
 	handlers atomic.Int64    // the handler goroutines of all Works, see slots.total

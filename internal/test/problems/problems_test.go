@@ -70,6 +70,17 @@ func TestFailingQueue(t *testing.T) {
 	}
 }
 
+func TestQueueThatRejectsEverything(t *testing.T) {
+	run(t, jobs, func(f *fixture) {
+		reject := func(context.Context, *bourse.Delivery) error { return bourse.Reject(errors.New("no such user")) }
+		_, err := f.b.StartWork(f.Context(), "q", reject, bourse.WorkOptions{})
+		require.NoError(f, err)
+		f.send(5, bourse.Message{})
+		elapse(3*time.Minute + time.Second)
+		require.Contains(f, f.logged("WARN", "jobs_failing")[0], "count=1", "a lower bound")
+	})
+}
+
 func TestFailingQueueAfterRestart(t *testing.T) {
 	run(t, hourly(), func(f *fixture) {
 		_, stop := f.consume(nackIf(isBad))
