@@ -1,6 +1,6 @@
 package remote_test
 
-// Goal: a job that ends a client's process is contained, although its ack deadline passes before the lease of that client.
+// Goal: a job that ends a client's process is contained, although the server learns of that only when the lease has ended.
 
 import (
 	"context"
@@ -20,7 +20,7 @@ import (
 )
 
 // workUntilCrash runs a client until it has started the job "poison", or for life. It reports whether the job has ended the client.
-func (s *testServer) workUntilCrash(life time.Duration) bool {
+func (s *testServer) workUntilCrash(life time.Duration, queues ...string) bool {
 	var dead atomic.Bool
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		if dead.Load() {
@@ -32,13 +32,19 @@ func (s *testServer) workUntilCrash(life time.Duration) bool {
 	require.NoError(s, err)
 	crash := make(chan struct{})
 	closeCrash := sync.OnceFunc(func() { close(crash) })
-	_, err = c.StartWork(ctx, "q", func(ctx context.Context, d *bourse.Delivery) error {
-		if string(d.Body) == "poison" {
+	handle := func(ctx context.Context, d *bourse.Delivery) error {
+		switch string(d.Body) {
+		case "poison":
 			time.AfterFunc(300*time.Millisecond, closeCrash)
+		case "long":
+			return brokertest.Takes(ctx, life-time.Second)
 		}
 		return brokertest.Takes(ctx, 700*time.Millisecond)
-	}, bourse.WorkOptions{Concurrency: 8})
-	require.NoError(s, err)
+	}
+	for _, queue := range queues {
+		_, err = c.StartWork(ctx, queue, handle, bourse.WorkOptions{Concurrency: 8})
+		require.NoError(s, err)
+	}
 	select {
 	case <-crash:
 		dead.Store(true)
@@ -62,7 +68,7 @@ func TestACrashCountsAlthoughTheDeadlinePassesFirst(t *testing.T) {
 				brokertest.Send(s, s.b, "q", "poison")
 				brokertest.Backlog(s.T, s.b, 10, bourse.Message{Body: []byte("sound")}, "q")
 				var crashes []time.Duration
-				for begin := time.Now(); len(crashes) < 30 && s.workUntilCrash(8*time.Minute); {
+				for begin := time.Now(); len(crashes) < 30 && s.workUntilCrash(8*time.Minute, "q"); {
 					crashes = append(crashes, time.Since(begin))
 				}
 				if q.MaxCrashes > 0 {
@@ -73,6 +79,26 @@ func TestACrashCountsAlthoughTheDeadlinePassesFirst(t *testing.T) {
 				require.Equal(s, []string{"poison"}, bodies(s, s.b, bourse.ParkingQueue))
 				require.EqualValues(s, 10, brokertest.Stats(s, s.b, "q").Acked)
 			})
+		})
+	}
+}
+
+func TestNothingJoinsASuspectAfterItsCrash(t *testing.T) {
+	jobs := bourse.JobQueue("q")
+	jobs.MaxCrashes = 4
+	for _, q := range []bourse.Queue{jobs, {Name: "q", MaxCrashes: 4}} {
+		inBubble(t, func(s *testServer) {
+			s.start(q, bourse.Queue{Name: "other"})
+			brokertest.Send(s, s.b, "q", "poison", "sound")
+			if q.Retry.Min > 0 { // without a backoff the two would run in turn
+				brokertest.Send(s, s.b, "other", "long")
+			}
+			crashes := 0
+			for crashes < 30 && s.workUntilCrash(8*time.Minute, "other", "q") {
+				crashes++
+			}
+			require.Equal(s, q.MaxCrashes, crashes)
+			require.Equal(s, []string{"poison"}, bodies(s, s.b, bourse.ParkingQueue))
 		})
 	}
 }

@@ -48,7 +48,7 @@ func (s *Set) notifyLocked(c *Consumer, e *machine.Effect) {
 			c.endHoldLater(e.Tag)
 		}
 	case machine.EffectOverdue:
-		c.confirmMissAfter(0, c.ticket(e.Tag, e.Slot))
+		c.confirmMiss(c.ticket(e.Tag, e.Slot))
 	case machine.EffectRecall:
 		c.bufferStaged() // the staged deliveries were requeued too, and must be dropped before recallFrom is reset
 		c.recalled(e.Tag, e.Seq > 0)

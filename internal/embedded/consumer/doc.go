@@ -27,7 +27,7 @@
 //   - buffer.go, get.go, read.go: prefetched deliveries; single deliveries for Get; reading their messages
 //   - unsynced.go: deliveries whose publishes still wait for their fsync
 //   - suspects.go: starting the messages that are suspected of crashes, one at a time
-//   - overdue.go: telling the queue that a missed deadline was no crash
+//   - liveness.go: telling the queue that the process of a delivery is alive
 //   - settle.go, ackbatch.go, ackupto.go: ack, nack, reject and release; many acks in one log record; AckUpTo
 //   - extend.go, progress.go: extending ack deadlines; the progress of a job
 //   - journal.go: reading and writing the journal of a durable job

@@ -98,6 +98,9 @@ func (c *Consumer) endAttempt(retry time.Duration, refused bool) {
 
 // startSuspect makes one attempt. It returns when the next one is due, and whether the gate has refused d.
 func (c *Consumer) startSuspect(d suspectDelivery, crashes uint8, mayPostpone bool) (retry time.Duration, refused bool) {
+	if c.mayHaveCrashed() { // d would join the suspect that has caused the crash
+		return suspectRetry, false
+	}
 	admitted := c.gate.Enter(d, crashes, c.env.Clock.Own())
 	switch {
 	case admitted.Wait > suspectRetry && mayPostpone:
@@ -105,7 +108,7 @@ func (c *Consumer) startSuspect(d suspectDelivery, crashes uint8, mayPostpone bo
 	case admitted.Wait > 0:
 		return min(admitted.Wait, suspectRetry), true
 	case admitted.AloneFor > 0:
-		c.env.Clock.AfterFunc(admitted.AloneFor, d.Share)
+		d.ifAliveAfter(admitted.AloneFor, d.Share)
 	}
 	action := machine.StartShared
 	if admitted.Alone {

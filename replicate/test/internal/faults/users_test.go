@@ -40,6 +40,10 @@ func plantedInContainment() []planted.Bug {
 			right: "return q.rules >= RulesTaggedState && !c.pull", wrong: "return false && !c.pull", finding: `I39: .*`,
 		}.foundBy(usersIn("single", 0, "killing job"), 2),
 		plantedBug{
+			name: "a crash passes for a missed deadline", file: "internal/machine/overdue.go",
+			right: "return !dv.doubt.overdue &&", wrong: "return false &&", finding: `I39: .*`,
+		}.foundBy(usersIn("server", 0, "killing job"), 1),
+		plantedBug{
 			name: "a job that still runs is started again", file: "internal/pool/runningcopy.go",
 			right: "if !found {", wrong: "if !found || true {", finding: `I38 .*`,
 		}.foundBy(usersIn("single", 0, "hanging job"), 2),
