@@ -243,6 +243,8 @@ func (b *Box) checkDatabase(ctx context.Context, conn *sql.Conn) error {
 	switch {
 	case err != nil:
 		return err
+	case missing != "" && b.opts.WaitForTables:
+		return errorf("%w: there is no table %q; run the migration with Box.Schema, or call Box.CreateTables", ErrNoTables, missing)
 	case missing != "":
 		return errorf("%w: there is no table %q; call Box.CreateTables, or add Box.Schema to your migrations and set "+
 			"Options.WaitForTables", ErrNoTables, missing)
