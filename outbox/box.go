@@ -63,8 +63,9 @@ type Box struct {
 	running atomic.Bool // Run has begun and not returned
 	active  atomic.Bool // this instance relays
 
-	knownOrigin atomic.Pointer[[]byte] // see origin
-	lockWaiters atomic.Int32           // the statements that have waited long for SQLite's write lock
+	knownOrigin  atomic.Pointer[[]byte]    // see origin
+	pragmaFailed atomic.Pointer[time.Time] // see pragmaPause
+	lockWaiters  atomic.Int32              // the statements that have waited long for SQLite's write lock
 }
 
 // New returns the outbox in db, whose jobs go to b. The call does not use db. From now on, package admin serves the metrics of the outbox

@@ -19,24 +19,30 @@ const (
 	overtakenPause = 50 * time.Millisecond
 	// maxQuickTries limits such a series, to about a second.
 	maxQuickTries = 30_000
+	// pragmaPause is how long the relay does without pragmas after one has failed. A server that speaks SQLite may refuse them.
+	pragmaPause = time.Minute
 )
 
 // execOnSQLite is exec that waits for the write lock as long as the connection's busy_timeout, but is not starved.
 func (b *Box) execOnSQLite(ctx context.Context, conn *sql.Conn, statement string, args []any) (int64, error) {
-	var millis int64
-	if err := conn.QueryRowContext(ctx, "PRAGMA busy_timeout").Scan(&millis); err != nil {
-		return 0, err
-	}
 	try := func() (int64, error) { return exec(ctx, conn, statement, args...) }
-	if millis == 0 {
-		return try()
-	}
 	setTimeout := func(millis int64) error {
 		_, err := conn.ExecContext(context.WithoutCancel(ctx), "PRAGMA busy_timeout = "+strconv.FormatInt(millis, 10))
 		return err
 	}
-	if err := setTimeout(0); err != nil {
-		return 0, err
+	if failed := b.pragmaFailed.Load(); failed != nil && b.since(*failed) < pragmaPause {
+		return try()
+	}
+	var millis int64
+	err := conn.QueryRowContext(ctx, "PRAGMA busy_timeout").Scan(&millis)
+	if err == nil && millis > 0 {
+		err = setTimeout(0)
+	}
+	if err != nil && ctx.Err() == nil {
+		b.pragmaFailed.Store(new(b.timers.Time()))
+	}
+	if err != nil || millis == 0 {
+		return try()
 	}
 	defer func() {
 		if setTimeout(millis) != nil { // the application must not get the connection like this

@@ -170,6 +170,14 @@ func TestARelayThatIsOvertakenOnSQLiteTriesWithoutAPause(t *testing.T) {
 	})
 }
 
+func TestTheRelayNeedsNoPragma(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, in *instance) {
+		in.tap.on("PRAGMA", func() error { return errPlanned })
+		in.run()
+		in.relayed(job("q", "", ""))
+	})
+}
+
 // It only logs the figures, since they depend on the machine.
 func TestFiguresOfABusySQLiteWriter(t *testing.T) {
 	testenv.OnlyLong(t)

@@ -153,8 +153,9 @@ func (r *programRun) deliver() (done bool) {
 
 func (r *programRun) callHandler(d *bourse.Delivery) (err error) {
 	defer func() {
-		if p := recover(); p == errRestart {
-			err = errRestart
+		p := recover()
+		if cause, _ := p.(error); errors.Is(cause, errRestart) {
+			err = cause
 		} else if p != nil {
 			panic(p)
 		}
