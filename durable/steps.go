@@ -78,6 +78,8 @@ func Sleep(ctx context.Context, r *Run, name string, d time.Duration) error {
 // journal. The job keeps its ID and the signals that it has not awaited. It gets an empty journal, new results of Run.Key and all its
 // retries, and loses its progress. That is one commit, so no signal falls between the two journals.
 //
+// A repeat of the value that a wait has last consumed still counts as a resend, as with AwaitAny.
+//
 // args becomes the body of the message, by the Codec of the handler. Other errors are those of Step.
 func Continue[T any](ctx context.Context, r *Run, args T) error {
 	c := call{r: r, what: "call", write: model.JournalWrite{Kind: model.EntryContinued, Name: model.ContinuedName}}

@@ -3,14 +3,18 @@ package cli
 // Goal: the CLI shows durable jobs as text, and sends them the value that the user means, wherever the broker is.
 
 import (
+	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/internal/test/ordertest"
 )
 
@@ -50,6 +54,23 @@ func TestDurableJobs(t *testing.T) {
 		p.fails("keeps no status", "signal", "jobs", "first", "go", "1")
 		require.Equal(t, "3 messages purged, including 1 suspended job\n", p.ok("purge", "orders", "-all"))
 	})
+}
+
+func TestFailedStepsAndWaitsForSeveralSignals(t *testing.T) {
+	p := running(t, t.TempDir())
+	ctx := t.Context()
+	require.NoError(t, p.b.Declare(ctx, bourse.Queue{Name: "orders", Status: bourse.StatusMemory{Window: time.Hour}}))
+	require.NoError(t, p.b.Publish(ctx, bourse.Message{RoutingKey: "orders", ID: "17", GroupID: "acme"}))
+	d, err := p.b.Get(ctx, "orders")
+	require.NoError(t, err)
+	require.NoError(t, durable.Handler(func(ctx context.Context, r *durable.Run, _ int) error {
+		_, _ = durable.Step(ctx, r, "card", func(context.Context) (int, error) { return 0, errors.New("declined") })
+		_, _, err := durable.AwaitAny[bool](ctx, r, "answer", time.Hour, "approve", "cancel")
+		return err
+	})(ctx, 0, d))
+	require.Regexp(t, `(?s)awaits one of the signals \["approve" "cancel"\].*failed step +card +"declined".*answer \(approve, cancel\)`,
+		p.ok("status", "orders", "17"))
+	require.Regexp(t, `suspended\nacme +0 .* 1\n`, p.ok("groups", "orders", "acme"))
 }
 
 func TestSignalInput(t *testing.T) {

@@ -59,7 +59,12 @@ func (b *Broker) signalInQueue(ctx context.Context, s *backend.JobSignal, value 
 	if last := t.Journal.LastTaken(s.Name); last != "" && backend.SameValue(last, value) { // the machine compares only texts
 		value = last
 	}
-	if fate, _ := t.Journal.FateOf(s.Name, value); fate == model.SignalKept && !t.Final() {
+	fate, wait := t.Journal.FateOf(s.Name, value)
+	if fate == model.SignalRepeated && wait.Kind.Awaits() && b.resentSignals.First(s.Queue) {
+		b.Log.Warn("a job waits for a signal again, but this one repeats its last value, and is dropped as a resend",
+			"queue", s.Queue, "id", s.ID, "signal", s.Name, "cure", "if it is a new event, give its value an ID")
+	}
+	if fate == model.SignalKept && !t.Final() {
 		how = commandlog.DurablyEarly
 		if b.Gate.MemoryFull() {
 			return false, errNoRoomForSignal

@@ -283,7 +283,7 @@ var layout = map[string]struct {
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
 	}},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
-	"internal/cli": {tests: testModules, imports: []string{
+	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
 		"internal/advice",
 	}},

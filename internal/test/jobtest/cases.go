@@ -49,6 +49,7 @@ var cases = []func(*callers){
 	awaitAnyInALoop,
 	continueKeepsSignals,
 	continuedStepOfAFlow,
+	awaitAnyOfAFailedFlow,
 	returnedDeadLetterKeepsJournal,
 	cutShortAttemptIsUnknown,
 	skippedRetryingStep,

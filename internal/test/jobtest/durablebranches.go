@@ -123,6 +123,31 @@ func continuedStepOfAFlow(c *callers) {
 	require.Len(c, map[string]bool{receive(c, keys): true, receive(c, keys): true, receive(c, keys): true}, 3)
 }
 
+// awaitAnyOfAFailedFlow signals a step while its failed flow keeps it.
+func awaitAnyOfAFailedFlow(c *callers) {
+	f := c.flows(bourse.Queue{Status: forAnHour}, nil)
+	f.startWith(flow.Flow{OnDead: flow.CancelRest}, flow.NewStep("1", f.inQ, 0), flow.NewStep("bad", f.inR, 0))
+	var got []string
+	twice := func(ctx context.Context, r *durable.Run) error {
+		got = nil
+		for _, wait := range []string{"first", "second"} {
+			_, value, err := durable.AwaitAny[string](ctx, r, wait, time.Hour, "stop", "go")
+			if err != nil {
+				return err
+			}
+			got = append(got, value)
+		}
+		return nil
+	}
+	f.runStep("1", twice)
+	f.failWith()
+	require.NoError(c, errors.Join(f.signalStep("1", "a"), f.signalStep("1", "a"), f.signalStep("1", "b")))
+	require.Equal(c, flow.Failed, f.wait().State)
+	require.NoError(c, f.retry())
+	require.False(c, f.runStep("1", twice).Suspended())
+	require.Equal(c, []string{"a", "b"}, got)
+}
+
 func returnedDeadLetterKeepsJournal(c *callers) {
 	c.declare(
 		bourse.Queue{Name: c.q, AtomicSet: c.q, DeadLetter: bourse.DeadLetter{RoutingKey: c.r}},
