@@ -92,10 +92,12 @@ func TestBranchesAfterAFailedStep(t *testing.T) {
 			return errors.Join(step("a"), step("b"), step("c"), step("d"))
 		}, map[string][]error{"a": {errDown}, "c": {errDown}}, "a b c d a c", ""},
 		"a repeat at once": {func(ctx context.Context, r *durable.Run, step func(string) error) error {
-			if step("pay") != nil && step("pay") != nil {
-				return errors.Join(step("remind"), nap(ctx, r))
+			for range 2 {
+				if step("pay") == nil {
+					return nil
+				}
 			}
-			return nil
+			return errors.Join(step("remind"), nap(ctx, r))
 		}, map[string][]error{"pay": {errDown, errDown}}, "pay pay remind", ""},
 		"a repeat after a sleep": {func(ctx context.Context, r *durable.Run, step func(string) error) error {
 			for i := 0; step("pay") != nil; i++ {
