@@ -14,8 +14,12 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// stallPause is the time between two looks at the first row. A row that both of them find is a problem.
-const stallPause = 30 * time.Second
+const (
+	// stallPause is the time between two looks at the first row. A row that both of them find is a problem.
+	stallPause = 30 * time.Second
+	// failedLookPause follows a look that has failed, so that an outage of the database costs few queries.
+	failedLookPause = 2 * time.Minute
+)
 
 // waitingRow is what Flush and the problem outbox_stalled say about a row.
 type waitingRow struct {
@@ -49,8 +53,10 @@ type stallWatch struct {
 	unlist func() // nil unless the problem is listed
 }
 
-// watchForStall schedules a look at the table, unless one is due. The timer does not keep b alive.
-func (b *Box) watchForStall() {
+func (b *Box) watchForStall() { b.lookForStallAfter(stallPause) }
+
+// lookForStallAfter schedules a look at the table, unless one is due. The timer does not keep b alive.
+func (b *Box) lookForStallAfter(pause time.Duration) {
 	w := &b.stall
 	if !w.again.Load() { // a store for each insert would be contended
 		w.again.Store(true)
@@ -59,7 +65,7 @@ func (b *Box) watchForStall() {
 		return
 	}
 	box := weak.Make(b)
-	b.timers.AfterFunc(stallPause, func() {
+	b.timers.AfterFunc(pause, func() {
 		if b := box.Value(); b != nil {
 			b.lookForStall()
 		}
@@ -74,8 +80,10 @@ func (b *Box) lookForStall() {
 	}
 	ctx := context.Background()
 	found, err := read(ctx, b, scanWaitingRow, b.selectWaitingRow("seq > 0 ORDER BY seq"))
+	pause := stallPause
 	switch {
 	case err != nil && !isDatabaseClosed(err): // nothing new is known
+		pause = failedLookPause
 	case len(found) == 0:
 		w.first = nil
 		b.listStall(nil)
@@ -88,7 +96,7 @@ func (b *Box) lookForStall() {
 	hasRows := w.first != nil
 	w.due.Store(false)
 	if hasRows || w.again.Load() || b.running.Load() {
-		b.watchForStall()
+		b.lookForStallAfter(pause)
 	}
 }
 
