@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
@@ -111,6 +112,35 @@ func requireInvalid(t *testing.T, err error, text string) {
 	t.Helper()
 	require.ErrorIs(t, err, bourse.ErrInvalid)
 	require.ErrorContains(t, err, text)
+}
+
+// A replica that starts after its log has closed never finishes with its snapshot, and Close used to wait for that start.
+func TestCloseWhileTheSurvivorStartsItsReplica(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, nodes := newRevivalCluster(t, 1, bourse.Queue{Name: "q"})
+		c.cast(nodes, "q")
+		c.send("q", "a")
+		c.ok(snapshotGroup(c.survivor.node, c.statsOf(c.survivor, "q", func(s bourse.QueueStats) bool { return s.Ready == 1 }).Shard))
+		continued, closed := make(chan struct{}), make(chan struct{})
+		c.survivor.cfg.seams.Reviving = func(step string) {
+			if step == "continued" {
+				close(continued)
+				<-time.After(10 * time.Second) // the log closes meanwhile
+			}
+		}
+		c.lose("q", func() {})
+		plan, err := c.proxies[0].broker.PlanRevival(c.ctx, "q")
+		c.ok(err)
+		ctx, cancel := context.WithCancel(c.ctx)
+		go func() { // ends with Close
+			defer close(closed)
+			<-continued
+			cancel()
+			c.survivor.stop()
+		}()
+		_ = c.proxies[0].broker.Revive(ctx, "q", plan.ID) // the revival does not complete
+		until(t, "the survivor has closed", func() bool { return chansync.IsClosed(closed) })
+	})
 }
 
 func TestRevive(t *testing.T) { simulate(t, testRevive) }

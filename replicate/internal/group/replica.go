@@ -257,6 +257,8 @@ func (r *Registry) startReplica(ctx context.Context, l *Log) error {
 			return r.abandon(l, result, ctx.Err())
 		case <-r.env.Stopper.Done():
 			return r.abandon(l, result, bourse.ErrClosed)
+		case <-l.ended: // the machine is detached, so a snapshot would never be restored, and Close waits for this call
+			return r.abandon(l, result, bourse.ErrClosed)
 		}
 		if err == nil {
 			return nil
