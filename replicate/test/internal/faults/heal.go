@@ -5,6 +5,7 @@ package faults
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -90,14 +91,31 @@ func (r *run) heal() {
 	}
 	for _, m := range r.members {
 		if m.slot != app.NoSlot {
-			r.until(fmt.Sprint(m, " runs its long job"), serveLimit, func() bool {
-				job := r.observer.job(m.process)
-				return job.runs() && (r.current.fates[m] != oneFailure || job != r.current.jobs[m])
-			})
+			r.awaitLongJob(m)
 		}
 		m.mayEnd = false
 	}
 	r.awaitSettled()
+}
+
+// awaitLongJob waits until a member runs its long job. That job never ends, so all crashes count for it. As a suspect it starts only when
+// no suspect of another queue has the process to itself.
+func (r *run) awaitLongJob(m *member) {
+	runs := func() bool {
+		job := r.observer.job(m.process)
+		return job.runs() && (r.current.fates[m] != oneFailure || job != r.current.jobs[m])
+	}
+	behindOthers := func(stats *bourse.Stats) bool {
+		suspected := func(held bool) bool {
+			return slices.ContainsFunc(stats.JobProblems, func(p bourse.JobProblem) bool {
+				return p.Reason == "crash_suspect" && strings.HasPrefix(p.Queue, "held") == held
+			})
+		}
+		return suspected(true) && suspected(false)
+	}
+	if !r.withinWhile(r.limit(serveLimit), behindOthers, runs) {
+		r.failf("not within %v: %v runs its long job", r.limit(serveLimit), m)
+	}
 }
 
 // awaitService waits until each stream of each of the members has made a successful call that began after a moment.

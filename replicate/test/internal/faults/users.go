@@ -183,12 +183,17 @@ const suspectsLimit = 2 * time.Hour
 // withinAfterSuspects is within, but its time begins again for as long as messages wait because they are suspected of crashes. Any message
 // of a queue with a backoff becomes a suspect if faults end its consumer twice.
 func (r *run) withinAfterSuspects(limit time.Duration, ok func() bool) bool {
+	return r.withinWhile(limit, hasWaitingSuspects, ok)
+}
+
+// withinWhile is within, but its time begins again for as long as the statistics give an excuse, up to suspectsLimit.
+func (r *run) withinWhile(limit time.Duration, excuse func(*bourse.Stats) bool, ok func() bool) bool {
 	began := time.Now()
 	end, looked := began.Add(limit), began
 	return r.within(suspectsLimit, func() bool {
 		if time.Since(looked) >= limit/6 {
 			looked = time.Now()
-			if r.hasWaitingSuspects() {
+			if up := filter(r.brokers(), func(m *member) bool { return !m.down }); len(up) > 0 && excuse(r.survey(up[0])) {
 				end = looked.Add(limit + limit/6)
 			}
 		}
@@ -196,12 +201,7 @@ func (r *run) withinAfterSuspects(limit time.Duration, ok func() bool) bool {
 	}) && ok()
 }
 
-func (r *run) hasWaitingSuspects() bool {
-	brokers := filter(r.brokers(), func(m *member) bool { return !m.down })
-	if len(brokers) == 0 {
-		return false
-	}
-	stats := r.survey(brokers[0])
+func hasWaitingSuspects(stats *bourse.Stats) bool {
 	return slices.ContainsFunc(stats.JobProblems, func(p bourse.JobProblem) bool {
 		waits := func(q bourse.QueueStats) bool { return q.Name == p.Queue && q.Delayed > 0 }
 		return p.Reason == "crash_suspect" && slices.ContainsFunc(stats.Queues, waits)
