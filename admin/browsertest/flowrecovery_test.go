@@ -100,3 +100,20 @@ func TestEmptyPageOfFlowsIsNotTheEnd(t *testing.T) {
 	p := s.open("#/flows?attention=true")
 	p.see("main", "No match so far", "Next")
 }
+
+func TestSkippingAStepThatKeepsFailing(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(tracked)
+	undo := flow.NewJob(bourse.Kind[int]{Name: "undo", Queue: "q"}, 0)
+	s.startFlow(flow.Flow{ID: "order-17", OnFailure: undo, Steps: []flow.Step{step("mail", "mail"), step("ship", "ship", "mail")}})
+	s.check(s.takeStep().NackAfter(time.Hour))
+	p := s.open("#/flow?flow=order-17")
+	p.click("main", "Skip")
+	p.see("dialog", "Skip the step mail?")
+	p.click("dialog", "Skip step")
+	p.see("#notices", "Skipped the step")
+	s.check(s.takeStep().Reject("no stock"))
+	p.refresh()
+	p.see("main", "OnFailure runs only if you cancel the flow.")
+	p.inspect("flow-waits-before-undo", "desk")
+}

@@ -5,6 +5,7 @@ package browsertest
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"testing"
 	"time"
@@ -140,4 +141,25 @@ func TestAStepLeadsToItsTimeline(t *testing.T) {
 	p.fill("value", "true")
 	p.click("dialog", "Send")
 	p.see(".timeline", "approval signal received")
+}
+
+func TestFailedStepAndSeveralSignals(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(tracked)
+	s.check(s.b.Publish(s.ctx, bourse.Message{RoutingKey: "q", ID: "order-17", GroupID: "acme"}))
+	s.check(durable.Handler(func(ctx context.Context, r *durable.Run, _ int) error {
+		_, _ = durable.Step(ctx, r, "first card", func(context.Context) (int, error) { return 0, errors.New("declined") })
+		_, _ = durable.Version(ctx, r, "tax", 1)
+		_, _, err := durable.AwaitAny[bool](ctx, r, "answer", time.Hour, "approve", "cancel")
+		return err
+	})(s.ctx, 0, s.takeStep()))
+	p := s.open("#/queue?name=q&tab=groups&group=acme")
+	p.see(".groups", "Suspended")
+	p.visit("#/job?name=q&job=order-17")
+	p.see("main", "awaits the signal approve or cancel", "first card step failed", `"declined"`, "tax version")
+	p.inspect("durable-failed-step", "desk")
+	p.click("main", "Send signal")
+	p.fill("value", "true")
+	p.click("dialog", "Send")
+	p.see(".timeline", "answer signal received", "Signal: approve")
 }
