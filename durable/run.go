@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/stepcontext"
 )
 
 // Run is one call of a durable handler. Pass it to Step and the other functions, one call at a time, until the handler returns.
@@ -49,7 +50,7 @@ func Handler[T any](h func(ctx context.Context, r *Run, v T) error) func(context
 		panic(errNilHandler)
 	}
 	return func(ctx context.Context, v T, d *bourse.Delivery) error {
-		return run(ctx, d, func(r *Run) error { return h(ctx, r, v) })
+		return run(ctx, d, func(ctx context.Context, r *Run) error { return h(ctx, r, v) })
 	}
 }
 
@@ -60,7 +61,7 @@ func ResultHandler[T, R any](h func(ctx context.Context, r *Run, v T) (R, error)
 		panic(errNilHandler)
 	}
 	return func(ctx context.Context, v T, d *bourse.Delivery) (result R, err error) {
-		err = run(ctx, d, func(r *Run) (err error) {
+		err = run(ctx, d, func(ctx context.Context, r *Run) (err error) {
 			result, err = h(ctx, r, v)
 			return err
 		})
@@ -70,7 +71,7 @@ func ResultHandler[T, R any](h func(ctx context.Context, r *Run, v T) (R, error)
 
 var errNilHandler = engine.Invalid("Handler", "is nil")
 
-func run(ctx context.Context, d *bourse.Delivery, h func(*Run) error) (err error) {
+func run(ctx context.Context, d *bourse.Delivery, h func(context.Context, *Run) error) (err error) {
 	r := &Run{delivery: d, ctx: ctx, used: map[callKey]bool{}}
 	r.queue.unacked, r.queue.clock, r.queue.health = pool.UnackedOf(d)
 	r.journal, err = r.queue.open(ctx)
@@ -81,7 +82,7 @@ func run(ctx context.Context, d *bourse.Delivery, h func(*Run) error) (err error
 	r.past = pastOf(r.journal)
 	r.undecoded = undecodedWait(r.journal)
 	defer func() { _, _ = r.close() }() // for a panic
-	err = h(r)
+	err = h(stepcontext.With(ctx, stepcontext.Step{Job: r.identity, Generation: r.journal.Generation(), Delivery: d}), r)
 	idle, ended := r.close()
 	switch {
 	case d.Suspended():

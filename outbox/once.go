@@ -18,8 +18,8 @@ import (
 // Once makes the database changes of a handler happen once. It runs f in a transaction as Transact does, and records the job in the same
 // transaction. If the job is recorded already, it returns nil without calling f. A concurrent duplicate waits for the outcome of the first.
 // Effects outside the transaction, such as an email, can still happen twice. A second call for the same job is skipped too. The
-// exception is a durable job: with the context that durable.Step passes to its function, Once applies once in each step. Such a job must
-// not also call Once outside of its steps.
+// exception is a durable job: with the context that durable.Step passes to its function, Once applies once in each step, and with that of
+// the handler once outside the steps.
 //
 // A job is identified by its queue, its Message.ID and its row in the outbox. So each run of a unique job applies, and so does the copy in
 // each queue of a fan-out. A retry, or a dead letter that is replayed, is the same job. A handler that publishes its own message as a new
@@ -39,7 +39,7 @@ func (b *Box) Once(ctx context.Context, d *bourse.Delivery, f func(tx *sql.Tx) e
 		if first {
 			return f(tx)
 		}
-		if _, inStep := stepcontext.From(ctx); inStep {
+		if _, inStep := stepcontext.From(ctx, d); inStep {
 			return nil // the commit keeps the decision for the later steps
 		}
 		return errRecorded
@@ -55,7 +55,7 @@ var errRecorded = errors.New("the job is recorded")
 
 // First is Box.Once for a transaction that you have begun yourself, for example with pgx or an ORM. It records the job in the transaction,
 // and reports whether the job is new. If it is, make your changes and commit. Otherwise make none, and return nil from the handler. You may
-// then roll back, except in a step of a durable job. One transaction may record several jobs.
+// then roll back, except in a durable job. One transaction may record several jobs.
 func (t *Tx) First(ctx context.Context, d *bourse.Delivery) (bool, error) {
 	if d == nil || d.ID == "" {
 		return false, errorf("%w", engine.Invalid("Delivery.ID", "is empty, so the job cannot be told from others"))
@@ -71,7 +71,7 @@ func (t *Tx) firstInJobOrStep(ctx context.Context, d *bourse.Delivery) (bool, er
 	if err := checkTransaction(t.tx); err != nil {
 		return false, err
 	}
-	if step, ok := stepcontext.From(ctx); ok {
+	if step, ok := stepcontext.From(ctx, d); ok {
 		return t.firstInStep(ctx, d, step)
 	}
 	return t.first(ctx, d)

@@ -20,7 +20,7 @@ import (
 //
 // No queue has an empty name, so the hashes that begin with one are not those of a job or of a history.
 
-// firstInStep is first for a step of a durable job.
+// firstInStep is first for a step of a durable job. The code outside its steps counts as one more.
 func (t *Tx) firstInStep(ctx context.Context, d *bourse.Delivery, step stepcontext.Step) (bool, error) {
 	applies, err := t.renewClaim(ctx, step.Job)
 	if err == nil && !applies {
@@ -28,6 +28,11 @@ func (t *Tx) firstInStep(ctx context.Context, d *bourse.Delivery, step stepconte
 	}
 	if err != nil || !applies {
 		return false, err
+	}
+	if step.Name == "" { // an instance of an earlier release looks for this record when it gets the job
+		if _, err := t.record(ctx, jobKey(d)); err != nil {
+			return false, err
+		}
 	}
 	return t.record(ctx, digest("", "step", step.Job, step.Name))
 }
@@ -97,8 +102,8 @@ func (t *Tx) claim(ctx context.Context, id, owner []byte, when clause) (bool, er
 	return t.writeIfFound(ctx, when, insert, id, owner, b.nowMicros())
 }
 
-// appliedWithoutClaim returns the condition that an earlier release has applied the message, or a Once outside of a step. A record that is
-// due for pruning does not count: it may be this job's own, whose decision has been pruned just before.
+// appliedWithoutClaim returns the condition that an earlier release has applied the message, or a Once without the context of its
+// handler. A record that is due for pruning does not count: it may be this job's own, whose decision has been pruned just before.
 func (t *Tx) appliedWithoutClaim(ctx context.Context, d *bourse.Delivery) (clause, error) {
 	b := t.box
 	since := int64(math.MinInt64)

@@ -3,11 +3,12 @@ package stepcontext
 
 import "context"
 
-// Step is a step of a durable job.
+// Step is a step of a durable job, or the code of its handler outside the steps.
 type Step struct {
 	Job        string // the same in every run of the job until it continues, and different for every other message
 	Generation int64  // how often the job has called durable.Continue
-	Name       string
+	Name       string // "": outside the steps
+	Delivery   any    // the *bourse.Delivery of the job; set only outside the steps
 }
 
 type key struct{}
@@ -15,8 +16,8 @@ type key struct{}
 // With returns the context for the function of s.
 func With(ctx context.Context, s Step) context.Context { return context.WithValue(ctx, key{}, s) }
 
-// From returns the step whose function has got ctx.
-func From(ctx context.Context) (Step, bool) {
+// From returns the step whose function has got ctx. Outside its steps, a handler may also work on other deliveries than its own.
+func From(ctx context.Context, delivery any) (Step, bool) {
 	s, ok := ctx.Value(key{}).(Step)
-	return s, ok
+	return s, ok && (s.Name != "" || s.Delivery == delivery)
 }

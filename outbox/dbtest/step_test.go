@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"database/sql"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -64,6 +65,45 @@ func TestOnceAppliesOnceInEachStepOfADurableJob(t *testing.T) {
 		require.NoError(t, in.b.Publish(t.Context(), last))
 		attempts(3)
 		require.Equal(t, []string{"a", "b", "a", "b"}, applied, "a copy that stands in applies all steps")
+	})
+}
+
+func TestOnceOutsideTheStepsSkipsNoStep(t *testing.T) {
+	onEach(t, func(t *testing.T, in *instance) {
+		in.declare(bourse.Queue{Name: "unique", Dedup: untilDone})
+		var applied []string
+		once := func(ctx context.Context, d *bourse.Delivery, name string) error {
+			return in.box.Once(ctx, d, func(*sql.Tx) error {
+				applied = append(applied, name)
+				return nil
+			})
+		}
+		other := &bourse.Delivery{Queue: "other", Message: bourse.Message{ID: "other"}}
+		var last bourse.Message
+		handler := unique.Handle(durable.Handler(func(ctx context.Context, r *durable.Run, _ string) error {
+			d := r.Delivery()
+			last = d.Message
+			require.NoError(t, errors.Join(once(ctx, d, "outside"), once(ctx, other, "other")))
+			_, err := durable.Step(ctx, r, "a", func(ctx context.Context) (int, error) { return 0, once(ctx, d, "step") })
+			if err == nil && !d.Redelivered() {
+				err = errPlanned
+			}
+			return err
+		}))
+		runTwice := func() {
+			for range 2 {
+				in.until("it is ready", func() bool { return brokertest.Stats(t, in.b, "unique").Ready == 1 })
+				_ = in.b.WorkOne(t.Context(), "unique", bourse.Mux(handler), bourse.WorkOptions{})
+			}
+		}
+		m, err := unique.Message("ann")
+		require.NoError(t, err)
+		in.run()
+		in.relayed(m)
+		runTwice()
+		require.NoError(t, in.b.Publish(t.Context(), last)) // a copy
+		runTwice()
+		require.Equal(t, []string{"outside", "other", "step"}, applied)
 	})
 }
 
