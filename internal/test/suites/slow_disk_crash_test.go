@@ -146,7 +146,7 @@ var earlyConfirms = []struct{ name, file, right, wrong, found string }{
 	},
 	{
 		"a delivery before the fsync", "internal/embedded/consumer/unsynced.go",
-		"return d.Ref >= unsynced", "return d.Ref >= unsynced && false", "was delivered, and is lost",
+		"Ref >= unsynced ||", "Ref >= unsynced && false ||", "was delivered, and is lost",
 	},
 	{
 		"an fsync that claims the writes during it", "storage/syncer.go",
