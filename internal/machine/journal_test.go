@@ -222,3 +222,20 @@ func TestSalvageKeepsJournals(t *testing.T) {
 	got, _ := v.M.Order[1].Status("job", s.now)
 	require.Equal(t, []any{want.Journal, want.At}, []any{got.Journal, got.At})
 }
+
+func TestOnlyThePresentDeliveryContinues(t *testing.T) {
+	s := tracking(t, model.Settings{})
+	c := s.deliver("job")
+	begin := func(queue model.QueueID) Applied {
+		head := model.Continue{Queue: queue, Consumer: c.Consumer, Tag: c.Tag, Slot: c.Slot}.AppendTo(nil, s.now)
+		return s.apply(model.AppendMessage(model.AppendTargets(head, nil), &model.Message{ID: "job"}, model.MessageID{}, nil))
+	}
+	progress := model.Progress{Done: 3}
+	s.apply(SaveProgress{c.Queue, c.Consumer, c.Tag, c.Slot, progress.Encode()}.AppendTo(nil, s.now))
+	require.NotEmpty(t, s.status("job").Progress)
+	require.Equal(t, Applied{Answer: engine.Answer{Code: AnswerGone}}, begin(c.Queue+1))
+	require.Equal(t, 1, begin(c.Queue).Kept)
+	require.Empty(t, s.status("job").Progress)
+	require.Equal(t, Applied{Answer: engine.Answer{Code: AnswerStale}}, begin(c.Queue), "a repeat")
+	require.EqualValues(t, 1, s.status("job").Journal.Generation())
+}
