@@ -248,12 +248,13 @@ func (jsonCodec[T]) Decode(body []byte) (T, error) {
 
 // Handle returns a Handler that decodes the body and calls h. It rejects a message that cannot be decoded, since retries would fail too.
 func Handle[T any](codec Codec[T], h func(ctx context.Context, v T, d *Delivery) error) Handler {
+	used := new(any(codec))
 	return func(ctx context.Context, d *Delivery) error {
 		v, err := codec.Decode(d.Body)
 		if err != nil {
 			return Reject(fmt.Errorf("decode the body: %w", err))
 		}
-		d.unacked.Codec = codec
+		d.unacked.Codec = used
 		return h(ctx, v, d)
 	}
 }

@@ -84,11 +84,11 @@ func Sleep(ctx context.Context, r *Run, name string, d time.Duration) error {
 func Continue[T any](ctx context.Context, r *Run, args T) error {
 	c := call{r: r, what: "call", write: model.JournalWrite{Kind: model.EntryContinued, Name: model.ContinuedName}}
 	c.effect = func() error {
-		codec, ok := r.queue.unacked.Codec.(bourse.Codec[T])
-		switch {
-		case r.queue.unacked.Codec == nil:
-			codec = bourse.JSON[T]()
-		case !ok:
+		codec, ok := bourse.JSON[T](), true
+		if used := r.queue.unacked.Codec; used != nil {
+			codec, ok = (*used).(bourse.Codec[T])
+		}
+		if !ok {
 			return c.describe(engine.Invalid("arguments", "have the type %T, which is not that of the handler", args))
 		}
 		body, err := codec.Encode(args)

@@ -129,7 +129,7 @@ func (w *Work) observeNoAck(j *Job, r *result) {
 	switch {
 	case u.notAcked.Load():
 		if u.kind != model.SettleRelease {
-			w.Health.Failed(j.Job, cmp.Or(u.note, r.note, "the handler called Nack"), w.retryIn(j, r))
+			w.Health.Failed(j.Job, cmp.Or(*u.note, r.note, "the handler called Nack"), w.retryIn(j, r))
 		}
 	case u.Consumer.Withdrawn(u.Ticket) == backend.ByDeadline:
 		w.Health.Failed(j.Job, cmp.Or(r.note, errTooLate.Error()), w.Backoff(j))

@@ -145,8 +145,8 @@ func (u *Unacked) Outcome(err error) (JobEnd, error) {
 		return EndSuspended, nil
 	case u.notAcked.Load():
 		r.kind = u.kind
-		if err == nil && u.note != "" {
-			err = errors.New(u.note)
+		if err == nil && *u.note != "" {
+			err = errors.New(*u.note)
 		}
 	case err != nil && u.state.Load() != stateSettled:
 		r = result{kind: model.SettleNack, backoff: -1}

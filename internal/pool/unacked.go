@@ -36,11 +36,12 @@ type Unacked struct {
 
 	notAcked atomic.Bool // a nack, reject or release was accepted; kind and note may be read from then on
 	kind     model.SettleKind
-	// PastLastAttempt is set while a durable handler repeats what it did on the last attempt of a step. Like Codec, it belongs to the handler.
+	// PastLastAttempt is set while a durable handler repeats what it did on the last attempt of a step. It belongs to the handler.
 	PastLastAttempt bool
-	note            string
 
-	Codec any // the bourse.Codec that has decoded the body; may be nil
+	// These two are pointers, because each delivery would otherwise be larger.
+	note  *string
+	Codec *any // the bourse.Codec that has decoded the body; may be nil
 }
 
 // Open initializes u for a delivery whose message has the given id.
@@ -116,7 +117,7 @@ func (u *Unacked) Send(ctx context.Context, s *backend.Settlement) error {
 		u.reopen()
 	} else if s.Verdict != model.SettleAck && s.Verdict != model.SettleDone {
 		u.kind = s.Verdict
-		u.note = s.Note
+		u.note = new(s.Note)
 		u.notAcked.Store(true)
 	}
 	return err
