@@ -14,6 +14,9 @@ func (w *Runner) change() {
 		}
 	}
 	c.Queue = w.orAnyQueue(c.Queue)
+	if c.Queue != v.id { // the other queue may have a copy of the message, with a journal that is not the one read above
+		c.Ref = 0
+	}
 	switch c.Change {
 	case Cancel, Promote:
 	case Reprioritize:

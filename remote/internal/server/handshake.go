@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -51,10 +52,14 @@ func (s *Server) accept(raw net.Conn, local bool) {
 	}
 	// This goroutine ends with the handshake. The reader gets a new one, because the TLS handshake has grown this one's stack.
 	s.goroutines.Go(func() {
-		defer slot.End()
-		defer context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now()) })()
+		stop := context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now()) })
+		end := sync.OnceFunc(func() {
+			stop()
+			slot.End()
+		})
+		defer end()
 		conn := &connection{ReadWriter: raw, raw: raw, done: make(chan struct{})}
-		if err := s.handshake(conn, local); err != nil {
+		if err := s.handshake(conn, local, end); err != nil {
 			_ = raw.Close()
 			s.warnOfRefusal(raw, err)
 		}
@@ -77,8 +82,9 @@ func addressOf(conn net.Conn) string {
 	return ""
 }
 
-// handshake does the handshake, and hands the connection to its session.
-func (s *Server) handshake(conn *connection, local bool) error {
+// handshake does the handshake, and hands the connection to its session. It calls end first, or a Shutdown could still cut the connection
+// as one in its handshake, and the client would take the orderly stop for a crash.
+func (s *Server) handshake(conn *connection, local bool, end func()) error {
 	began := time.Now()
 	_ = conn.raw.SetDeadline(began.Add(handshakeTimeout))
 	var secured *link.Secured
@@ -124,6 +130,7 @@ func (s *Server) handshake(conn *connection, local bool) error {
 	} else if err != nil {
 		return err
 	}
+	end()
 	_ = conn.raw.SetDeadline(time.Time{})
 	if hello.Resume != c.secret {
 		hello.Received = 0
