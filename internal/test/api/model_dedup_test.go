@@ -78,9 +78,21 @@ func (q *refQueue) knows(m *refMessage, now time.Time) int {
 		return -1
 	}
 	return slices.IndexFunc(q.known, func(k refID) bool {
-		started := q.Dedup.UntilStarted && (q.isDelivered(k.e) || k.e.failures > 0 || k.e.m.progress != 0)
-		return k.is(m.ID) && q.remembers(k, now) && !started
+		return k.is(m.ID) && q.stillCounts(k, now)
 	})
+}
+
+func (q *refQueue) stillCounts(k refID, now time.Time) bool {
+	started := q.Dedup.UntilStarted && (q.isDelivered(k.e) || k.e.failures > 0 || k.e.m.progress != 0)
+	return q.remembers(k, now) && !started
+}
+
+func (k refID) isOf(m *refMessage) bool { return k.is(m.ID) || k.made != nil && k.made == m.made }
+
+// hasTwin reports whether a dead letter cannot be replayed to q, because another message holds its ID there.
+func (q *refQueue) hasTwin(m *refMessage, now time.Time) bool {
+	return (q.Dedup.UntilDone || q.Dedup.UntilStarted) &&
+		slices.ContainsFunc(q.known, func(k refID) bool { return k.isOf(m) && q.stillCounts(k, now) })
 }
 
 func (q *refQueue) remembers(k refID, now time.Time) bool {
@@ -97,11 +109,16 @@ func (q *refQueue) isDelivered(e *refEntry) bool {
 // remember keeps the id of the message of e, which has just come.
 func (q *refQueue) remember(e *refEntry, now time.Time) {
 	m := e.m
-	if len(m.deaths) > 0 || !q.dedup.records(now) {
+	replayed := q.replaying == m && (q.dedup.last.UntilDone || q.dedup.last.UntilStarted)
+	if len(m.deaths) > 0 && !replayed || !q.dedup.records(now) {
 		return
 	}
-	q.known = slices.DeleteFunc(q.known, func(k refID) bool { return !q.remembers(k, now) || k.is(m.ID) })
-	q.known = append(q.known, refID{m.ID, e, now.Add(q.dedup.last.Window), m.made})
+	id := m.ID
+	if replayed && id == "" { // it no longer counts as generated
+		id = "replayed"
+	}
+	q.known = slices.DeleteFunc(q.known, func(k refID) bool { return !q.remembers(k, now) || k.isOf(m) })
+	q.known = append(q.known, refID{id, e, now.Add(q.dedup.last.Window), m.made})
 	q.limitKnown()
 }
 

@@ -603,5 +603,5 @@ func (c *refConsumer) refuses(tag uint64) error {
 func (c *refConsumer) ack(tag uint64) {
 	c.settled[tag] = true
 	c.q.back(c.q.deliveries[slices.IndexFunc(c.q.deliveries, func(l *refDelivery) bool { return l.consumer == c && l.tag == tag })])
-	c.q.count.Acked++
+	c.acked()
 }

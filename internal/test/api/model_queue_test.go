@@ -307,6 +307,13 @@ func (s *sequence) epochOf(st *bourse.QueueStats) {
 // Goal and method as in model_reference_test.go, for the choice of the next message.
 
 func (q *refQueue) pop(now time.Time) *refEntry {
+	e := q.head(now)
+	q.served(e)
+	q.ready = slices.DeleteFunc(q.ready, func(o *refEntry) bool { return o == e })
+	return e
+}
+
+func (q *refQueue) head(now time.Time) *refEntry {
 	heads := q.heads() // the next of each level, the next to serve first
 	slices.SortStableFunc(heads, func(a, b *refEntry) int { return cmp.Compare(q.risen(b, now), q.risen(a, now)) })
 	e := heads[0]
@@ -318,8 +325,6 @@ func (q *refQueue) pop(now time.Time) *refEntry {
 			}
 		}
 	}
-	q.served(e)
-	q.ready = slices.DeleteFunc(q.ready, func(o *refEntry) bool { return o == e })
 	return e
 }
 

@@ -42,6 +42,7 @@ type refQueue struct {
 	turns      map[string]uint64 // by group: when it was served last, or came
 	looseTurns map[int]uint64    // by level: when a message without a group was
 	inHand     *refEntry         // on the way to another queue
+	replaying  *refMessage       // the dead letter that a Replay is bringing
 
 	active *refConsumer // it may be gone
 
@@ -118,6 +119,7 @@ type refConsumer struct {
 	ended               error
 	epoch               uint64 // as the broker said it first
 	outstandingDelivery int
+	failing             refFailures
 }
 
 type refDeath struct {
@@ -217,6 +219,7 @@ func (r *reference) deliverAll(q *refQueue) {
 		if to == nil {
 			return
 		}
+		to = q.inPlaceOf(to, r.clock.Now())
 		to.buffer = append(to.buffer, r.deliver(q, to))
 	}
 }
@@ -224,11 +227,10 @@ func (r *reference) deliverAll(q *refQueue) {
 // eligible returns the consumer to serve next, if any has room.
 func (q *refQueue) eligible() (to *refConsumer) {
 	for _, c := range q.attached {
-		if c.outstandingDelivery >= c.prefetch || !q.serves(c) {
+		if !q.hasRoom(c) {
 			continue
 		}
-		if to == nil || c.priority > to.priority || c.priority == to.priority &&
-			(c.outstandingDelivery < to.outstandingDelivery || c.outstandingDelivery == to.outstandingDelivery && c.turn < to.turn) {
+		if to == nil || c.before(to) {
 			to = c
 		}
 	}
@@ -434,7 +436,7 @@ func (r *reference) next(n int) (*refDelivery, error) {
 	c.handed = l.tag
 	if c.auto {
 		c.q.back(l)
-		c.q.count.Acked++
+		c.acked()
 		r.dispatch(c.q)
 	}
 	return l, nil
@@ -487,12 +489,13 @@ func (r *reference) settle(c *refConsumer, tag uint64, how string, pause time.Du
 	q.back(l)
 	switch how {
 	case "ack", "done":
-		q.count.Acked++
+		c.acked()
 	case "nack":
-		r.fail(q, l.refEntry, q.backoff(l.refEntry))
+		r.nack(l, q.backoff(l.refEntry))
 	case "after":
-		r.fail(q, l.refEntry, pause)
+		r.nack(l, pause)
 	case "reject":
+		c.failed(r.clock.Now())
 		l.refEntry.failures++
 		q.count.Failed++
 		r.kill(q, l.refEntry, bourse.ReasonRejected)
@@ -522,7 +525,7 @@ func (r *reference) ackUpTo(n int, tag uint64) error {
 	for _, l := range slices.Clone(c.q.deliveries) {
 		if l.consumer == c && l.tag <= tag {
 			c.q.back(l)
-			c.q.count.Acked++
+			c.acked()
 		}
 	}
 	r.dispatch(c.q)
@@ -631,6 +634,7 @@ func (r *reference) expire(q *refQueue, now time.Time) {
 			c.stale[l.tag] = true
 		}
 		q.count.TimedOut++
+		c.failed(r.clock.Now())
 		r.fail(q, l.refEntry, q.backoff(l.refEntry))
 	}
 	for _, e := range slices.SortedStableFunc(slices.Values(q.delayed), func(a, b *refEntry) int {

@@ -385,7 +385,7 @@ func (r *reference) replay(q *refQueue, limit int, ids []string) (done bourse.Re
 		}
 		ready, delayed := slices.Clone(q.ready), slices.Clone(q.delayed)
 		q.takeOut(s.refEntry)
-		if !target.takesAgain(s.m) {
+		if target.hasTwin(s.m, r.clock.Now()) || !target.takesAgain(s.m) {
 			q.ready = ready
 			q.delayed = delayed
 			done.Failed++
@@ -397,7 +397,9 @@ func (r *reference) replay(q *refQueue, limit int, ids []string) (done bourse.Re
 		m.RoutingKey = m.deaths[0].RoutingKey
 		m.DeliverAt = time.Time{}
 		q.inHand = s.refEntry
+		target.replaying = &m
 		r.enqueue(&m, []*refQueue{target})
+		target.replaying = nil
 		q.inHand = nil
 		done.Moved++
 	}
