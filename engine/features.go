@@ -75,7 +75,7 @@ type Upgrader interface {
 	// Found is called when a cluster is founded, before its first command. It blocks until Agree includes every feature that no member is
 	// known to lack, or until it gives up. Members that have not started yet are assumed to support all features.
 	Found(ctx context.Context)
-	// Lacking returns, in ascending order, the members that block a feature: they do not support it, or are down.
+	// Lacking returns, in ascending order, the members that block a feature: they do not support it, hold it back, or are down.
 	Lacking(Feature) []uint64
 }
 
@@ -112,6 +112,7 @@ func (e *FeatureError) Unwrap() error {
 		}
 	}
 	return &InvalidError{Field: e.Field, Reason: fmt.Sprintf(
-		"needs the feature %s, which starts once all members run a release that has it; not upgraded or not running: %s",
+		"needs the feature %s, which starts once all members run a release that has it, without Config.HoldFeatures (-hold-features); "+
+			"holding features, not upgraded or not running: %s",
 		e.Feature, strings.Join(names, ", "))}
 }

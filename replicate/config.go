@@ -132,6 +132,11 @@ type Config struct {
 	// them. A node that shuts down still transfers its leaderships.
 	KeepLeaders bool
 
+	// HoldFeatures keeps the cluster from starting the features of a newer release, so that all nodes can still go back to the earlier
+	// one. One member with it is enough. The features start when all members run without it. Until then they are listed in the problem
+	// old_release, and calls that need one return ErrOldMember. It stops no feature that has started, and a new cluster starts with all.
+	HoldFeatures bool
+
 	// Upgraded asserts that every member runs a release that has this field. From then on every node takes calls for every queue, and
 	// releases without the field cannot read the data any more.
 	//

@@ -86,6 +86,7 @@ func (n *Node) wireFeatures() {
 	n.features = features.New(features.Env{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper,
+		Hold:      cfg.HoldFeatures,
 		Announce:  n.announce,
 		Shared:    func() bool { return n.groups.IsShared() },
 		Supported: cfg.seams.Features,

@@ -20,6 +20,8 @@ var serveCommand = cli.Command{
 		{Name: "leave-on-stop", Arg: "TIME", Default: time.Duration(0),
 			Usage: "after a signal, leave the cluster within this time, if enough other nodes keep running for its voters and replicas;" +
 				" default: stay"},
+		{Name: "hold-features", Default: false,
+			Usage: "start no new features after an upgrade, so that all nodes can roll back; see Config.HoldFeatures"},
 	}, clusterFlags, cli.ServeFlags),
 	More: cli.ServeNotes + `
 All nodes can have the same options. The secret authenticates the nodes to each other, and makes the tokens of clients.
@@ -40,6 +42,7 @@ func serve(c cli.Call) error {
 		if err != nil {
 			return s, err
 		}
+		cfg.HoldFeatures = cli.Option[bool](c, "hold-features")
 		cfg.Logger = opts.Logger
 		node, err = replicate.Start(cfg)
 		if err != nil {

@@ -10,5 +10,8 @@
 // So a node refuses a rolled-back member before its own log holds such a command, whether it has applied the command or not, and also after
 // a restart. A member that was down learns of the requirement from its first hello, before any Raft message.
 //
+// A member with Config.HoldFeatures says so in its hellos, and the leader then does not take step 1. The member still takes step 2, so a
+// hold that comes too late changes nothing, and an empty node with a hold can join a cluster that has all features.
+//
 // Negotiator.Run is the only goroutine. The lock of a Negotiator is a leaf.
 package features

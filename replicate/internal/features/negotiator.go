@@ -50,6 +50,9 @@ type Env struct {
 	Problems *problems.List
 	Stopper  *stopper.Stopper
 
+	// Hold is Config.HoldFeatures.
+	Hold bool
+
 	// Announce sends a hello to all members now.
 	Announce func()
 
@@ -140,6 +143,9 @@ func (n *Negotiator) Announced() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	all := slices.Clone(n.own())
+	if n.env.Hold {
+		all = append(all, peers.HoldMark)
+	}
 	for _, name := range n.stored {
 		all = append(all, peers.RequiredMark+name)
 	}
@@ -201,6 +207,23 @@ type memberFeatures struct {
 // down reports whether attempts to reach the member fail.
 func (s memberFeatures) down() bool { return s.contact != peers.Untried && s.contact != peers.Up }
 
+// holds reports whether the member was started with Config.HoldFeatures.
+func (s memberFeatures) holds() bool { return slices.Contains(s.has, peers.HoldMark) }
+
+// holders returns the members that keep new features from starting, in ascending order. This node may be one of them.
+func (n *Negotiator) holders(others []memberFeatures) (nodes []uint64) {
+	if n.env.Hold {
+		nodes = append(nodes, n.env.NodeID)
+	}
+	for _, s := range others {
+		if s.holds() {
+			nodes = append(nodes, s.node)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
 // withMembers calls do with the other members, under the lock. So no member is accepted after do has checked the members and before it
 // requires a feature.
 func (n *Negotiator) withMembers(do func(others []memberFeatures)) {
@@ -223,9 +246,9 @@ func (n *Negotiator) withMembers(do func(others []memberFeatures)) {
 // Agree does what engine.Upgrader describes: it takes the steps that are possible now, and returns the features that may be started.
 func (n *Negotiator) Agree() (agreed []engine.Feature) {
 	n.withMembers(func(others []memberFeatures) {
+		held := n.holders(others) != nil
 		for _, name := range n.own() {
-			// A member that is down may be in the middle of a rollback, whatever it has announced.
-			if !slices.ContainsFunc(others, func(s memberFeatures) bool { return s.contact != peers.Up || !slices.Contains(s.has, name) }) {
+			if !held && allSupport(others, name) {
 				n.requireLocked(name)
 			}
 		}
@@ -240,6 +263,12 @@ func (n *Negotiator) Agree() (agreed []engine.Feature) {
 	})
 	n.noteNamedNodes()
 	return agreed
+}
+
+// allSupport reports whether all members are up and have a feature. A member that is down may be in the middle of a rollback, whatever it
+// has announced.
+func allSupport(others []memberFeatures, name string) bool {
+	return !slices.ContainsFunc(others, func(s memberFeatures) bool { return s.contact != peers.Up || !slices.Contains(s.has, name) })
 }
 
 // allRequire reports whether all members that are up and have a feature have stored that the cluster requires it.
@@ -263,7 +292,8 @@ func (n *Negotiator) noteNamedNodes() {
 	})
 }
 
-// Found does what engine.Upgrader describes: it requires the features of a new cluster, without the members that have not started.
+// Found does what engine.Upgrader describes: it requires the features of a new cluster, without the members that have not started. It
+// ignores a hold: a new cluster has no release to go back to, and without any feature it could not even serve a client.
 func (n *Negotiator) Found(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, foundTimeout)
 	defer cancel()
@@ -302,11 +332,11 @@ func (n *Negotiator) Lacking(feature engine.Feature) (members []uint64) {
 		if slices.Contains(n.required, name) {
 			return
 		}
-		if !slices.Contains(n.own(), name) {
+		if n.env.Hold || !slices.Contains(n.own(), name) {
 			members = append(members, n.env.NodeID)
 		}
 		for _, s := range others {
-			if s.down() || s.heard && !slices.Contains(s.has, name) {
+			if s.down() || s.holds() || s.heard && !slices.Contains(s.has, name) {
 				members = append(members, s.node)
 			}
 		}
@@ -348,19 +378,24 @@ func (n *Negotiator) Run() {
 	}
 }
 
-// oldMembers returns the text of problems.OldRelease for each other member. The text is empty if the member has no such problem.
+// oldMembers returns the text of problems.OldRelease for each other member, and under 0 the text about a hold. A text is empty if there
+// is no such problem.
 func (n *Negotiator) oldMembers() map[uint64]string {
 	texts := map[uint64]string{}
 	n.withMembers(func(others []memberFeatures) {
 		waiting := missing(n.own(), n.required)
+		holders := n.holders(others)
+		texts[0] = n.holdText(holders, waiting)
 		for _, s := range others {
-			refused, held := missing(n.required, s.has), missing(waiting, s.has)
+			refused, lacked := missing(n.required, s.has), missing(waiting, s.has)
 			switch {
 			case s.heard && refused != nil:
 				texts[s.node] = n.tooOld(s.node, refused)
-			case s.heard && held != nil:
+			case holders != nil: // the cluster may be rolling back, so the advice to upgrade would be wrong
+				texts[s.node] = ""
+			case s.heard && lacked != nil:
 				texts[s.node] = fmt.Sprintf("node %s runs an earlier release, so the cluster cannot start new features (%s). Upgrade it",
-					n.env.Cluster.Name(s.node), strings.Join(held, ", "))
+					n.env.Cluster.Name(s.node), strings.Join(lacked, ", "))
 			case s.down() && waiting != nil && n.env.Shared(): // before Share the cluster may be new, and then does not wait for it
 				texts[s.node] = fmt.Sprintf("node %s is down, so the cluster cannot start new features (%s). Start it with this release",
 					n.env.Cluster.Name(s.node), strings.Join(waiting, ", "))
@@ -370,4 +405,17 @@ func (n *Negotiator) oldMembers() map[uint64]string {
 		}
 	})
 	return texts
+}
+
+// holdText describes a hold that keeps features from starting. It is empty if there is none.
+func (n *Negotiator) holdText(holders []uint64, waiting []string) string {
+	if holders == nil || waiting == nil || !n.env.Shared() { // before Share the cluster may be new, and then ignores the hold
+		return ""
+	}
+	names := make([]string, len(holders))
+	for i, node := range holders {
+		names[i] = "node " + n.env.Cluster.Name(node)
+	}
+	return fmt.Sprintf("new features are held (%.150s), so that the cluster can roll back. To start them, upgrade all members and "+
+		"restart these without Config.HoldFeatures (-hold-features): %s", strings.Join(waiting, ", "), strings.Join(names, ", "))
 }

@@ -29,12 +29,15 @@ type fixture struct {
 }
 
 // start runs a negotiator that supports the features "a" and "b".
-func start(t *testing.T, dir string) fixture {
+func start(t *testing.T, dir string) fixture { return startHolding(t, dir, false) }
+
+func startHolding(t *testing.T, dir string, hold bool) fixture {
 	views, log := new(peers.Table), slog.New(slog.DiscardHandler)
 	n := New(Env{
 		NodeID: 1, Dir: dir, Timing: timing.Timeouts{RTT: 50 * time.Millisecond}, Logger: log,
 		Cluster: clustermap.New(1, "a:1", map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}, views),
 		Peers:   views, Problems: problems.NewList(log), Stopper: stopper.New(),
+		Hold:      hold,
 		Announce:  func() {},
 		Shared:    func() bool { return true },
 		Supported: func() []engine.Feature { return []engine.Feature{"a", "b"} },
@@ -119,4 +122,57 @@ func TestLoadRefusesTheDirectoryOfANewerRelease(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, datadir.WriteFeatures(dir, []string{"of_the_future"}))
 	require.ErrorIs(t, New(Env{Dir: dir}).Load(), bourse.ErrForeignDir)
+}
+
+func TestHoldOfAnotherMemberBlocksOnlyNewFeatures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, t.TempDir())
+		f.hear(2, "a", "b", "!a")
+		f.hear(3, "a", "b", "hold", "!a")
+		require.Equal(t, []engine.Feature{"a"}, f.Agree())
+		synctest.Wait()
+		require.Equal(t, []string{"a", "b", "!a"}, f.Announced())
+		require.Empty(t, f.Lacking("a"))
+		require.Equal(t, []uint64{3}, f.Lacking("b"))
+		require.Equal(t, []problems.Problem{{Kind: problems.OldRelease, Text: "new features are held (b), so that the cluster can roll " +
+			"back. To start them, upgrade all members and restart these without Config.HoldFeatures (-hold-features): node 3"}},
+			f.env.Problems.All())
+
+		require.Nil(t, f.hear(2, "a", "!a"), "node 2 has rolled back")
+		require.Len(t, f.env.Problems.All(), 1, "nobody is told to upgrade it")
+
+		f.hear(2, "a", "b", "!a")
+		f.hear(3, "a", "b", "!a")
+		f.Agree()
+		synctest.Wait()
+		require.Equal(t, []string{"a", "b", "!a", "!b"}, f.Announced())
+		require.Empty(t, f.env.Problems.All())
+	})
+}
+
+func TestOwnHoldBlocksFeaturesUntilAnotherMemberRequiresThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startHolding(t, t.TempDir(), true)
+		f.hear(2, "a", "b")
+		f.hear(3, "a", "b")
+		require.Empty(t, f.Agree())
+		synctest.Wait()
+		require.Equal(t, []string{"a", "b", "hold"}, f.Announced())
+		require.Equal(t, []uint64{1}, f.Lacking("a"))
+
+		require.Nil(t, f.hear(2, "a", "b", "!a", "!b"), "the hold has come too late")
+		f.hear(3, "a", "b", "!a", "!b")
+		require.Equal(t, []engine.Feature{"a", "b"}, f.Agree())
+		require.Empty(t, f.env.Problems.All())
+	})
+}
+
+func TestNewClusterIgnoresAHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := startHolding(t, t.TempDir(), true)
+		f.hear(2, "a", "b", "hold")
+		f.hear(3, "a", "b", "hold")
+		f.Found(t.Context())
+		require.Equal(t, []string{"a", "b", "hold", "!a", "!b"}, f.Announced())
+	})
 }

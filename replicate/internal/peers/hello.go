@@ -146,6 +146,9 @@ const (
 
 	// RequiredMark precedes the name of a feature in Hello.Features if the sender requires that feature of all members.
 	RequiredMark = "!"
+
+	// HoldMark is among Hello.Features if the sender has Config.HoldFeatures. Earlier releases take it for a feature that they lack.
+	HoldMark = "hold"
 )
 
 // ValidZone reports whether a text can be the zone of a node.
