@@ -24,6 +24,11 @@ type backoffEntry struct {
 func (q *Queue) delay(e Entry, at model.Instant) {
 	makeTree(&q.delayed, newDelayed)
 	btree.ReplaceOrInsert(q.delayed, delayed{at, e})
+	q.addedToDelayed(e, at)
+}
+
+// addedToDelayed updates the totals and the index after e was added to the delayed messages.
+func (q *Queue) addedToDelayed(e Entry, at model.Instant) {
 	q.delayedBytes += int64(e.Size)
 	q.countSuspended(&e, 1)
 	q.addDelayedToGroup(&e)

@@ -50,7 +50,7 @@ func (x lastError) appendTo(dst []byte) []byte {
 	return wire.AppendString(wire.AppendUvarint(dst, x.number), x.text)
 }
 
-func (q *Queue) decodeErrors(r *wire.Reader) {
+func (q *Queue) decodeErrors(r *wire.Reader, source *btree.Tree[lastError]) {
 	last := uint64(0)
 	for range r.Count(3) {
 		x := lastError{r.Uvarint(), r.String()}
@@ -58,7 +58,7 @@ func (q *Queue) decodeErrors(r *wire.Reader) {
 			r.Fail()
 			return
 		}
-		q.putError(x)
+		restoreItem(&q.lastErrors, newLastErrors, source, x)
 		last = x.number
 	}
 }

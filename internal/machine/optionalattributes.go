@@ -31,6 +31,11 @@ func (q *Queue) optionalOf(e Entry) optional {
 func (q *Queue) setOptional(x optional) {
 	makeTree(&q.optionals, newOptionals)
 	had, _ := btree.ReplaceOrInsert(q.optionals, x)
+	q.changedOptional(&x, &had)
+}
+
+// changedOptional updates the totals and the index after x has replaced had, which is zero if the message had no attributes.
+func (q *Queue) changedOptional(x, had *optional) {
 	if x.group != "" && q.backlogs == nil {
 		q.backlogs = new(groupBacklogs)
 	}

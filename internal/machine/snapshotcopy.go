@@ -2,7 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -10,17 +10,31 @@ import (
 // A backup copies the machines of a running node, and writes their state for another log. Neither step may hold a long backlog in memory a
 // second time.
 
-// ReadCopy is ReadMachine for what v has written. The result shares the packed blocks of v.
+// ReadCopy is ReadMachine for what v has written. The result shares the packed blocks of v, and its trees of delayed messages,
+// optional attributes and last errors.
 func (v *View) ReadCopy(r wire.Reader) (*Machine, error) {
 	return readMachine(r, func(engine.Ref) {}, v)
 }
 
-// readyOf returns the ready messages of the queue with an index. v may be nil.
-func (v *View) readyOf(queue int) backlog.View {
+// queueAt returns the section of the queue with an index. If v is nil, the section is empty.
+func (v *View) queueAt(queue int) *queueView {
 	if v == nil {
-		return backlog.View{}
+		return &queueView{}
 	}
-	return v.queues[queue].ready
+	return &v.queues[queue]
+}
+
+// restoreItem adds a decoded item to a tree. source is the tree from which the item was encoded, or nil. The first item makes the tree a
+// clone of source, whose nodes stay shared as long as the decoded items equal theirs.
+func restoreItem[T comparable](tree **btree.Tree[T], empty func() *btree.Tree[T], source *btree.Tree[T], item T) {
+	if *tree == nil {
+		*tree = btree.Clone(source)
+	}
+	if had, ok := btree.Get(source, item); ok && had == item {
+		return
+	}
+	makeTree(tree, empty)
+	btree.ReplaceOrInsert(*tree, item)
 }
 
 // relocation translates a ref to the place of the same command in another log. nil leaves refs unchanged.

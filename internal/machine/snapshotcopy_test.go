@@ -1,11 +1,13 @@
 package machine
 
 import (
+	"runtime"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -35,4 +37,36 @@ func TestACopySharesTheBacklog(t *testing.T) {
 		require.Equal(t, all, shared)
 	}
 	require.Equal(t, state, source.AppendTo(nil))
+}
+
+func TestACopySharesTheDelayedMessages(t *testing.T) {
+	const messages = 3000
+	w, q := newStepWorld(t, model.Settings{})
+	source := w.groups[0].m
+	queue := source.Queues[q[0]]
+	due := source.Now + model.Instant(time.Hour)
+	for range messages { // the world would check the whole machine after each command
+		e := Entry{Seq: queue.NextSeq, Ref: engine.Ref(queue.NextSeq), Failures: 1, HasOptional: true}
+		queue.NextSeq++
+		queue.setOptional(optional{seq: e.Seq, start: due})
+		queue.putError(lastError{e.Seq, "x"})
+		queue.delay(e, due)
+	}
+	state := source.AppendTo(nil)
+	allocated := func(read func(wire.Reader) (*Machine, error)) (*Machine, uint64) {
+		var before, after runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&before)
+		m, err := read(wire.NewReader(state))
+		runtime.ReadMemStats(&after)
+		require.NoError(t, err)
+		return m, after.TotalAlloc - before.TotalAlloc
+	}
+	_, whole := allocated(func(r wire.Reader) (*Machine, error) { return ReadMachine(r, func(engine.Ref) {}) })
+	copied, shared := allocated(source.View().ReadCopy)
+	require.Less(t, shared, whole/10)
+	require.Equal(t, state, copied.AppendTo(nil))
+
+	copied.shift(model.Instant(time.Minute))
+	require.Equal(t, state, source.AppendTo(nil), "a change of the copy leaves the source alone")
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -140,7 +139,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	}
 	version, evicts := first&^snapshotAdded, first&snapshotEvicts != 0
 	for i, q := range m.Order {
-		groups := q.decode(&r, m, version != snapshotVersion, l, keep, source.readyOf(i))
+		groups := q.decode(&r, m, version != snapshotVersion, l, keep, source.queueAt(i))
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
@@ -176,7 +175,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 const smallestEntry = 7
 
 // decode reads a queue up to its sections. It returns the message groups for restorePositions.
-func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source backlog.View) (restored []*group) {
+func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source *queueView) (restored []*group) {
 	ruled := l >= ruledLayout
 	if ruled {
 		q.decodeRetained(r)
@@ -189,7 +188,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	q.decodeThrottle(r)
 	q.blocked = decodeBlockedPublishes(r)
 	q.decodeLifetime(r, !m.Role.Declares())
-	q.decodeOptionals(r, timed)
+	q.decodeOptionals(r, timed, source.optionals)
 	restored = q.decodeGroups(r)
 	q.decodeIDs(r, ruled)
 	q.noteSeqs()
@@ -199,7 +198,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		untaken = btree.Len(q.status.messages)
 	}
 	if ruled {
-		q.decodeErrors(r)
+		q.decodeErrors(r, source.errors)
 	}
 	if l >= jobsLayout {
 		q.decodeJobs(r)
@@ -231,7 +230,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		return e
 	}
 	take := func() Entry { return taken(decodeEntry(r, q.Def.Priorities)) }
-	q.ready.Decode(r, q.Def.Priorities, source, taken, func(e Entry) { q.pushReady(&e) })
+	q.ready.Decode(r, q.Def.Priorities, source.ready, taken, func(e Entry) { q.pushReady(&e) })
 	if r.Err() != nil {
 		return nil
 	}
@@ -243,7 +242,8 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 				r.Fail()
 				return nil
 			}
-			q.delay(d.Entry, d.at)
+			restoreItem(&q.delayed, newDelayed, source.delayed, d)
+			q.addedToDelayed(d.Entry, d.at)
 			last = d
 		}
 	}
@@ -297,7 +297,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	return restored
 }
 
-func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
+func (q *Queue) decodeOptionals(r *wire.Reader, timed bool, source *btree.Tree[optional]) {
 	last := uint64(0)
 	names := map[string]string{} // so that the messages with one GroupID share the string
 	for range r.Count(5) {
@@ -315,7 +315,8 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
 			r.Fail()
 			return
 		}
-		q.setOptional(x)
+		restoreItem(&q.optionals, newOptionals, source, x)
+		q.changedOptional(&x, &optional{})
 		last = x.seq
 	}
 }
