@@ -10,7 +10,12 @@ require (
 
 require github.com/robfig/cron/v3 v3.0.1
 
-require github.com/klauspost/compress v1.18.6
+require (
+	github.com/KimMachineGun/automemlimit v1.0.2
+	github.com/klauspost/compress v1.18.6
+)
+
+require github.com/pbnjay/memory v0.0.0-20210728143218-7b4eea64cf58 // indirect
 
 require (
 	go.uber.org/goleak v1.3.0

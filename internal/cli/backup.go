@@ -25,7 +25,7 @@ func (c *call) twoPaths() error {
 var backupCommand = Command{
 	Name: "backup",
 	Args: "DIR TO",
-	Does: "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory",
+	Does: "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory; - is stdout",
 	Flags: []Flag{
 		{Name: "keep", Arg: "N", Default: 0,
 			Usage: "with -at, for a schedule: write bourse-backup-TIME.tar into the directory TO, and then delete all but the newest N " +
@@ -40,17 +40,52 @@ func backup(c *call) int {
 	if err := c.twoPaths(); err != nil {
 		return c.exit(exitError, err)
 	}
-	return c.exit(backupDir(c.ctx, c.args[0], c.args[1]))
+	return c.exit(c.backupDir(c.ctx, c.args[0], c.args[1]))
 }
 
-// backupDir writes the backup of a directory with all its virtual hosts to a file.
-func backupDir(ctx context.Context, dir, to string) (int, error) {
-	return writeBackup(to, func(w io.Writer) error {
+// backupDir writes the backup of a directory with all its virtual hosts to a file or to stdout.
+func (c *call) backupDir(ctx context.Context, dir, to string) (int, error) {
+	return c.storeBackup(to, func(w io.Writer) error {
 		return deployment.Backup(dir, w, func(dir string, w io.Writer) error {
 			_, err := useReadOnly(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return exitOK, b.Backup(ctx, w) })
 			return err
 		})
 	})
+}
+
+// standardStream is the file name that stands for stdout or stdin.
+const standardStream = "-"
+
+// storeBackup is writeBackup, except that it knows stdout. It cannot take back what it has written there, but a restore refuses an archive
+// that is incomplete.
+func (c *call) storeBackup(to string, write func(io.Writer) error) (int, error) {
+	if to != standardStream {
+		return writeBackup(to, write)
+	}
+	if isTerminal(c.out) {
+		return exitError, errors.New("stdout is a terminal, which would garble the backup: redirect it to a file, " +
+			"and call kubectl exec or docker exec without -t")
+	}
+	if err := write(c.out); err != nil {
+		return statusOf(err), fmt.Errorf("%w; discard the output, which is incomplete", err)
+	}
+	if err := syncIfFile(c.out); err != nil {
+		return exitError, err
+	}
+	return exitOK, nil
+}
+
+// syncIfFile fsyncs a stream that is redirected to a regular file. Pipes and devices cannot be fsynced.
+func syncIfFile(stream io.Writer) error {
+	f, ok := stream.(*os.File)
+	if !ok {
+		return nil
+	}
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		return err
+	}
+	return f.Sync()
 }
 
 // writeBackup writes to a temporary file, and renames it only when it is complete and fsynced. It does not replace an existing file.
@@ -102,7 +137,7 @@ func createNew(name string) (storage.File, error) {
 var restoreCommand = Command{
 	Name:   "restore",
 	Args:   "FROM DIR",
-	Does:   "creates DIR, which must be empty or not exist, from a backup",
+	Does:   "creates DIR, which must be empty or not exist, from a backup; - is stdin",
 	target: targetFiles,
 	direct: restore,
 }
@@ -111,7 +146,7 @@ func restore(c *call) int {
 	if err := c.twoPaths(); err != nil {
 		return c.exit(exitError, err)
 	}
-	f, err := os.Open(c.args[0])
+	f, err := Call{c}.Open(c.args[0])
 	if err == nil {
 		err = deployment.Restore(c.args[1], f)
 		_ = f.Close() // it was only read

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,4 +45,35 @@ func TestBackupAndRestore(t *testing.T) {
 		require.Equal(t, exitError, status, wrong)
 		require.NotEmpty(t, errs)
 	}
+}
+
+func TestBackupThroughAPipe(t *testing.T) {
+	t.Chdir(t.TempDir()) // where a file named - would be
+	dir := filled(t)
+	_, want, _ := bourseOn("dump", dir)
+	restore := func(archive string) (status int, dump string) {
+		to := filepath.Join(t.TempDir(), "restored")
+		status = Bourse().run(console{ctx, strings.NewReader(archive), io.Discard, io.Discard}, []string{"restore", "-", to})
+		_, dump, _ = bourseOn("dump", to)
+		return status, dump
+	}
+	status, archive, errs := bourseOn("backup", dir, "-")
+	require.Equal(t, exitOK, status, errs)
+	status, got := restore(archive)
+	require.Equal(t, exitOK, status)
+	require.Equal(t, want, got)
+	status, _ = restore(archive[:len(archive)/2])
+	require.Equal(t, exitCorrupt, status, "a pipe that broke")
+
+	p := testBroker{t: t, b: opened(t, dir)}.listening(loopback(t), nil)
+	status, archive, errs = bourseOn("backup", "-at", p.at, "-")
+	require.Equal(t, exitOK, status, errs)
+	status, got = restore(archive)
+	require.Equal(t, exitOK, status)
+	require.Equal(t, want, got)
+
+	status, _, errs = bourseOn("backup", "-at", p.at, "-keep", "2", "-")
+	require.Equal(t, exitError, status)
+	require.Contains(t, errs, "leave out -keep")
+	require.NoFileExists(t, "-")
 }

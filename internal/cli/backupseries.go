@@ -70,7 +70,7 @@ func removeFrom(dir string, names []string) error {
 
 // OpenBackup is Open for a backup. A directory stands for the newest backup that backup -keep has written into it.
 func (c Call) OpenBackup(name string) (io.ReadCloser, error) {
-	if info, err := os.Stat(name); name == "-" || err != nil || !info.IsDir() {
+	if info, err := os.Stat(name); name == standardStream || err != nil || !info.IsDir() {
 		return c.Open(name)
 	}
 	all, _, err := listSeries(name)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
 // Program is a table of commands. Programs share the conventions of bourse: options, credentials, signals, help and exit statuses. Each
@@ -16,7 +18,8 @@ type Program struct {
 	Does     string // a one-line summary, which follows the name
 	Commands []Command
 
-	inherited []Command // from bourse; set by run
+	inherited []Command      // from bourse; set by run
+	memory    containerLimit // set by Main
 }
 
 // Command is all that is known about a command. The parser, the help and the reference derive from it.
@@ -37,6 +40,7 @@ type Command struct {
 
 // Main runs the command line of this process, and exits.
 func (p *Program) Main() {
+	p.memory = applyContainerLimit(memlimit.FromCgroup)
 	os.Exit(p.run(console{context.Background(), os.Stdin, os.Stdout, os.Stderr}, os.Args[1:]))
 }
 

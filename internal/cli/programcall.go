@@ -55,7 +55,7 @@ func (c Call) FoundCorruption() { c.c.status = exitCorrupt }
 
 // Open opens a file for reading. "-" is stdin.
 func (c Call) Open(name string) (io.ReadCloser, error) {
-	if name == "-" {
+	if name == standardStream {
 		return io.NopCloser(c.c.in), nil
 	}
 	return os.Open(name)
@@ -103,7 +103,7 @@ func (c Call) Serve(open func(bourse.Options) (Served, error)) error {
 
 // WriteBackup stores the archive that write produces, as bourse backup does.
 func (c Call) WriteBackup(to string, write func(io.Writer) error) error {
-	_, err := writeBackup(to, write)
+	_, err := c.c.storeBackup(to, write)
 	return err
 }
 

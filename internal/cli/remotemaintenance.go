@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -73,12 +74,15 @@ func dumpServed(c *call) error {
 
 func backupServed(c *call) error {
 	keep := option[int](c, "keep")
+	if c.given("keep") && slices.Contains(c.args, standardStream) {
+		return errors.New("-keep needs a directory for the backups, and - is stdout; leave out -keep, or name a directory")
+	}
 	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		write := func(to string) (int, error) {
 			if others, _ := deployment.Directories(c.sharedDir()); len(others) > 0 { // the socket is that of one broker
-				return backupDir(ctx, c.sharedDir(), to)
+				return c.backupDir(ctx, c.sharedDir(), to)
 			}
-			return writeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
+			return c.storeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
 		}
 		if !c.given("keep") {
 			return write(c.args[0])

@@ -63,6 +63,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	if ports.probes != nil {
 		ls.startHTTP(&probes, ports.probes)
 	}
+	c.program.memory.report(log)
 	log.Info("opening the directory", "dir", cfg.broker.Dir)
 	cfg.broker.Logger = log
 	cfg.broker.ScheduleWait = bourse.NoWait // restarting this process is not a deploy of the schedules' program

@@ -67,6 +67,9 @@ var (
 	testModules   = []string{"github.com/stretchr/testify", "pgregory.net/rapid", "github.com/anishathalye/porcupine", "go.uber.org/goleak"}
 )
 
+// cliModule is linked only by the programs bourse and bourse-node.
+const cliModule = "github.com/KimMachineGun/automemlimit"
+
 // layout says what the packages in each folder may import beyond the standard library. The longest matching folder counts, and a folder
 // that is not listed may hold no Go file. Packages of this repository are written without the module path: "." is the root package, and
 // "./..." is any of them. "*" is any other module.
@@ -285,7 +288,7 @@ var layout = map[string]struct {
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
-		"internal/advice",
+		"internal/advice", cliModule,
 	}},
 	"boursetest":        {imports: []string{".", "flow", "internal/collect", "internal/pool"}, tests: append(testModules, "durable")},
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser

@@ -331,6 +331,7 @@ func checkGoMod(s *source) (found []string) {
 	if want := path.Join(modulePath, s.dir()); !regexp.MustCompile(`(?m)^module ` + want + `$`).MatchString(s.text) {
 		found = append(found, s.line(1, "the module is not named %s", want))
 	}
+	known := slices.Concat(linkedModules, testModules, []string{cliModule})
 	n := 0
 	for l := range strings.Lines(s.text) {
 		n++
@@ -339,7 +340,7 @@ func checkGoMod(s *source) (found []string) {
 			found = append(found, s.line(n, "dragonboat outside replicate/go.mod"))
 		}
 		m := requirement.FindStringSubmatch(l)
-		if s.dir() == "." && m != nil && m[2] == "" && !slices.Contains(linkedModules, m[1]) && !slices.Contains(testModules, m[1]) {
+		if s.dir() == "." && m != nil && m[2] == "" && !slices.Contains(known, m[1]) {
 			found = append(found, s.line(n, "the root module requires %s", m[1]))
 		}
 	}

@@ -53,7 +53,7 @@ func dump(c cli.Call) error {
 var backupCommand = cli.Command{
 	Name: "backup",
 	Args: "DIR TO",
-	Does: "writes a backup of a stopped node to the file TO, or to bourse-backup.tar if TO is a directory",
+	Does: "writes a backup of a stopped node to the file TO, or to bourse-backup.tar if TO is a directory; - is stdout",
 	More: stoppedNotes,
 	Run:  backup,
 }
