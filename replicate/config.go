@@ -83,9 +83,10 @@ type Config struct {
 
 	// RestoreID makes a restore safe whatever the other nodes have on their volumes, and in any order of starts. It is a label like Name,
 	// or a number, and is new for each restore. Give it to Restore, Recover or Import, and to Start on all nodes. A node whose data is not
-	// of the cluster with this id moves that data into a folder of Dir, where it stays. Such a node forms no cluster, and joins only that
-	// one. The restored node serves only when all Join addresses answer and Expect nodes have met; if it finds that the cluster exists
-	// already, it joins instead. So the id may stay set, and may be unset later. It needs Join.
+	// of the cluster with this id does not serve that data, forms no cluster, and joins only that one. When that cluster has answered, the
+	// node moves the data into a folder of Dir, where it stays. The restored node serves only when all Join addresses answer and Expect
+	// nodes have met; if it finds that the cluster exists already, it joins instead. So the id may stay set, and may be unset later. It
+	// needs Join.
 	RestoreID string
 
 	// NodeID is the key of this node in Members. It cannot change for a Dir.

@@ -24,7 +24,8 @@ var ErrNothingToImport = offline.ErrNothingToImport
 // cfg.Dir needs room for the backlog, with a copy of a message for each Raft group that holds it.
 //
 // The directory keeps cfg.Replicas, cfg.Name and cfg.Zone, which apply whenever the Config of Start leaves them unset. With cfg.RestoreID,
-// other data of a node in cfg.Dir is moved into a folder there, and the call does nothing if cfg.Dir is of the cluster with that id.
+// other data of a node in cfg.Dir is moved into a folder there, and the call does nothing if cfg.Dir is of the cluster with that id;
+// it then logs a warning if that cluster was not filled from this source.
 //
 // Import retires dir, so that its jobs cannot run twice: NewBroker refuses it from then on. The data stays as it is. To roll back, stop the
 // cluster and rename the file FORMAT.imported in dir to FORMAT. Otherwise delete dir when it is no longer needed.
@@ -49,7 +50,8 @@ func Import(ctx context.Context, cfg Config, dir string) error {
 // Restore reads from to its end. It unpacks the archive inside cfg.Dir, so until it returns it needs room for the archive too.
 //
 // After an error or a crash, call Restore again; Start refuses a half-filled cfg.Dir. After a success a call with the same archive returns
-// nil and changes nothing, and one with another archive returns ErrForeignDir.
+// nil and changes nothing, and one with another archive returns ErrForeignDir, or with cfg.RestoreID logs a warning. If the archive is
+// refused, data that was moved aside for cfg.RestoreID is moved back.
 //
 // The errors are those of Import and of bourse.Restore.
 func Restore(ctx context.Context, cfg Config, from io.Reader) error {

@@ -68,7 +68,8 @@ func Export(ctx context.Context, to io.Writer, dirs ...string) (Recovery, error)
 // them comes back where it cannot see the new cluster, jobs run twice. So never call Recover automatically.
 //
 // With cfg.RestoreID, cfg.Dir may be one of dirs; its data is then moved into a folder there. If cfg.Dir is of the cluster with that id
-// already, Recover returns an empty report. If none of dirs has data, the error is ErrNothingToImport.
+// already, Recover returns an empty report, and logs a warning if it is known that dirs were not its source. If none of dirs has data,
+// the error is ErrNothingToImport.
 //
 // After an error or a crash, call Recover again; Start refuses a half-filled cfg.Dir. After a success a call with the same directories
 // returns nil and changes nothing.

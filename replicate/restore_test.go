@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/offline"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -168,12 +169,17 @@ func testRestoreID(t *testing.T) {
 	p.down(all...)
 	p.hidden = true
 	cfg := p.restored(withRestoreID(all[0].cfg, "r1"), archive)
+	p.restored(cfg, archive)
+	l.equal("0", strings.Count(p.log.text(), "was used before"))
 	l.ok(Restore(l.ctx, cfg, iotest.ErrReader(os.ErrNotExist)))
+	p.restored(cfg, append(bytes.Clone(archive), 0))
+	l.equal("2", strings.Count(p.log.text(), "was used before"))
 	all[1] = p.upAt(withRestoreID(all[1].cfg, "r1"), all[1].cfg.Listen)
 	all[2] = p.upAt(withRestoreID(all[2].cfg, "r1"), all[2].cfg.Listen)
 	all[0] = p.upAt(cfg, "")
 	awaitProblem(t, all[0].node, problems.Joining, "every address in Config.Join")
 	p.idle(all...)
+	l.equal("false", datadir.Exists(all[1].cfg.Dir, datadir.BeforeFolder+"r1")) // the restored cluster has not begun
 	p.reveal(all...)
 	p.rest(all...)
 	l.equal("3", all[1].node.Report().Replicas)
@@ -212,6 +218,69 @@ func testRestoreID(t *testing.T) {
 	_, err := Start(withRestoreID(cfg, "r1"))
 	l.equal("true", strings.Contains(fmt.Sprint(err), "that of an earlier restore"))
 	l.is(Restore(l.ctx, withRestoreID(cfg, "r1"), bytes.NewReader(archive)), bourse.ErrForeignDir)
+}
+
+func TestAFailedRestoreLeavesTheData(t *testing.T) { simulate(t, testAFailedRestoreLeavesTheData) }
+
+// Pod 0 gets half an archive, and all pods start with the id of that restore. Then the settings are rolled back.
+func testAFailedRestoreLeavesTheData(t *testing.T) {
+	p, old, archive := backedUp(t)
+	l := newCallers(t)
+	p.down(old...)
+	l.is(Restore(l.ctx, withRestoreID(old[0].cfg, "r1"), bytes.NewReader(archive[:len(archive)/2])), bourse.ErrStorage)
+	all := p.up(withRestoreID(old[0].cfg, "r1"), withRestoreID(old[1].cfg, "r1"), withRestoreID(old[2].cfg, "r1"))
+	for _, in := range all {
+		awaitProblem(t, in.node, problems.Joining, "Its own data is untouched")
+	}
+	p.idle(all...)
+	p.down(all...)
+	all = p.up(old[0].cfg, old[1].cfg, old[2].cfg)
+	for _, in := range all {
+		l.equal("false", datadir.Exists(in.cfg.Dir, datadir.BeforeFolder+"r1"))
+	}
+	p.rest(all...)
+	p.take(all[0], "jobs", restoredJobs)
+}
+
+func TestUndoRestore(t *testing.T) { simulate(t, testUndoRestore) }
+
+// Pod 2 has a new volume at the restore. Pod 1 is undone and started too early, and yields to the restored cluster.
+func testUndoRestore(t *testing.T) {
+	p, old, archive := backedUp(t)
+	l := newCallers(t)
+	p.put(old[0], "later", 2)
+	p.down(old...)
+	cfgs := []Config{old[0].cfg, old[1].cfg, p.volume("web-2")}
+	all := p.up(p.restored(withRestoreID(cfgs[0], "r1"), archive), withRestoreID(cfgs[1], "r1"), withRestoreID(cfgs[2], "r1"))
+	p.rest(all...)
+	p.put(all[0], "jobs", 1)
+	_, err := offline.Undo(l.ctx, cfgs[1].Dir, "r1")
+	l.is(err, bourse.ErrDirInUse)
+
+	p.down(all[1])
+	undone, err := offline.Undo(l.ctx, cfgs[1].Dir, "r1")
+	l.ok(err)
+	all[1] = p.upAt(cfgs[1], "")
+	awaitProblem(t, all[1].node, problems.OtherCluster, "The other cluster goes on")
+	p.down(all...)
+	_, err = offline.Undo(l.ctx, cfgs[1].Dir, "r1")
+	l.is(err, offline.ErrNothingToUndo)
+	_, err = offline.Undo(l.ctx, cfgs[0].Dir, "r2")
+	l.is(err, offline.ErrNothingToUndo)
+	for _, i := range []int{0, 2} {
+		undone, err = offline.Undo(l.ctx, cfgs[i].Dir, "r1")
+		l.ok(err)
+		l.equal(fmt.Sprint(i == 0), undone.Returned)
+	}
+	report, err := Check(l.ctx, undone.Kept)
+	l.ok(err)
+	l.equal(fmt.Sprint("jobs:", restoredJobs+1), backlogOf(report))
+	l.is(Restore(l.ctx, withRestoreID(cfgs[0], "r1"), bytes.NewReader(archive)), bourse.ErrForeignDir)
+
+	all = p.up(cfgs...)
+	p.rest(all...)
+	p.take(all[2], "later", 2)
+	p.take(all[2], "jobs", restoredJobs)
 }
 
 func TestRestoreIDInARollingUpdate(t *testing.T) {

@@ -51,7 +51,7 @@ func newNode(cfg Config, at bootstrap.Location) *Node {
 	n.wireMembers()
 	n.wirePlacement()
 	n.wireGuard()
-	n.wireStarter(at.File.Promise)
+	n.wireStarter(at)
 	return n
 }
 
@@ -292,8 +292,8 @@ func (n *Node) wireGuard() {
 	})
 }
 
-// wireStarter creates the part that gets the node into its cluster. promise is from the directory, and may be nil.
-func (n *Node) wireStarter(promise *membership.Proposal) {
+// wireStarter creates the part that gets the node into its cluster. at is what the directory says.
+func (n *Node) wireStarter(at bootstrap.Location) {
 	cfg := &n.cfg
 	hc := cfg.nodeHost()
 	hc.Expert.TransportFactory = n.transport
@@ -308,7 +308,8 @@ func (n *Node) wireStarter(promise *membership.Proposal) {
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Followers: n.followers, Transport: n.transport,
 		Identity: n.identity, Features: n.features, Host: n.host, Groups: n.groups, Health: n.health, Finder: n.finder,
 		Arbiter:    n.arbiter,
-		Promise:    promise,
+		Promise:    at.File.Promise,
+		OtherData:  at.OtherData,
 		HostConfig: hc,
 		Log:        n.space.LimitLog(n.logWithSeams()),
 		Admits:     n.admitter.Admits,

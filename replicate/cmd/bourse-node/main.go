@@ -4,6 +4,7 @@
 //	bourse-node import -dir DIR [options] FROM             makes a new cluster from the directory of a single process
 //	bourse-node restore -dir DIR [options] FILE            makes a new cluster from a backup
 //	bourse-node recover -dir DIR [options] FROM...         makes a new cluster from the directories that have survived
+//	bourse-node undo-restore -dir DIR ID                   brings back the data from before one of those three
 //	bourse-node check DIR                                  verifies a stopped node's directory
 //	bourse-node dump [options] DIR                         prints its messages as JSON, one per line
 //	bourse-node backup DIR TO                              writes a backup of it
@@ -19,7 +20,7 @@ var program = cli.Program{
 	Name: "bourse-node",
 	Does: "runs a node of a cluster, manages a running one, and works on the directory of a stopped one",
 	Commands: []cli.Command{
-		serveCommand, importCommand, restoreCommand, recoverCommand,
+		serveCommand, importCommand, restoreCommand, recoverCommand, undoRestoreCommand,
 		checkCommand, dumpCommand, backupCommand,
 		prestopCommand, preparePodCommand,
 	},

@@ -9,6 +9,8 @@ import (
 
 	"github.com/boursemq/bourse/internal/cli"
 	"github.com/boursemq/bourse/replicate"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/offline"
 )
 
 // newClusterFlags has variables only for the options of serve, so that no variable can stand in for -only-on or -yes.
@@ -24,7 +26,8 @@ The command uses no network, and can be repeated after a crash.
 Then start this node, and the others with empty directories. They join it, and copy the queues.
 
 With -restore-id the command can run before every start. It moves other data in DIR aside, and does nothing if DIR is of
-that restore already, or if the source does not exist. Give serve the same -restore-id on all nodes, whatever data they have.
+that restore already, or if the source does not exist. It then exits with status 0, and prints a warning unless DIR was
+filled from this very source. Give serve the same -restore-id on all nodes, whatever data they have.
 `
 
 // errNotHere ends a command whose -only-on names another node. That is no failure.
@@ -47,13 +50,31 @@ func parseNewCluster(c cli.Call, most int) (cfg replicate.Config, from []string,
 	return cfg, from, err
 }
 
+// fillUnlessUsed calls fill, and ends the command. If -restore-id was used before, fill does nothing, and compare tells whether the
+// operator gets the data that the command line names.
+func fillUnlessUsed(c cli.Call, cfg replicate.Config, compare func(*offline.UsedID) (warning string), fill func() error) error {
+	used, _ := offline.FindUsedID(cfg.Dir, cfg.RestoreID) // fill reports the error
+	if err := fill(); err != nil || used == nil {
+		return reportNewCluster(c, cfg, err)
+	}
+	if warning := compare(used); warning != "" {
+		return c.Print("warning: " + warning)
+	}
+	if used.InUse {
+		return c.Print(fmt.Sprintf("warning: nothing was done, because the restore ID %s was used before, and its cluster has been "+
+			"running since. %s keeps its present data. To replace that data, use a new ID", cfg.RestoreID, cfg.Dir))
+	}
+	return reportNewCluster(c, cfg, nil)
+}
+
 // reportNewCluster ends such a command.
 func reportNewCluster(c cli.Call, cfg replicate.Config, err error) error {
 	switch {
 	case errors.Is(err, errNotHere):
 		return c.Print(err.Error())
 	case cfg.RestoreID != "" && errors.Is(err, replicate.ErrNothingToImport): // the source is usually deleted after the restore
-		return c.Print(fmt.Sprintf("%v; so this node joins the cluster with -restore-id %s, or waits for it", err, cfg.RestoreID))
+		return c.Print(fmt.Sprintf("warning: nothing was done: %v. If the path is wrong, correct it. Otherwise this node joins the cluster "+
+			"with -restore-id %s, or waits for it and keeps its data", err, cfg.RestoreID))
 	case err != nil:
 		return withOption(err)
 	case cfg.RestoreID != "":
@@ -77,7 +98,14 @@ func importDir(c cli.Call) error {
 		return reportNewCluster(c, cfg, err)
 	}
 	c.NoteVHostsIn(from[0])
-	return reportNewCluster(c, cfg, replicate.Import(c.Context(), cfg, from[0]))
+	compare := func(used *offline.UsedID) string {
+		if datadir.BrokerFile(from[0]) == "" { // a program that imports at each start needs no warning of that, but an operator does
+			return fmt.Sprintf("nothing was done: %s has no data of a single process. If the path is wrong, correct it and use a new ID, "+
+				"since %s was used before", from[0], cfg.RestoreID)
+		}
+		return used.CompareDir(from[0])
+	}
+	return fillUnlessUsed(c, cfg, compare, func() error { return replicate.Import(c.Context(), cfg, from[0]) })
 }
 
 var restoreCommand = cli.Command{
@@ -106,7 +134,9 @@ func restore(c cli.Call) error {
 	if err != nil {
 		return err
 	}
-	return reportNewCluster(c, cfg, replicate.Restore(c.Context(), cfg, backup))
+	// Without a Logger, Restore does not read the archive for an ID that was used before.
+	compare := func(used *offline.UsedID) string { return used.CompareArchive(c.Context(), backup) }
+	return fillUnlessUsed(c, cfg, compare, func() error { return replicate.Restore(c.Context(), cfg, backup) })
 }
 
 var recoverCommand = cli.Command{
@@ -129,8 +159,13 @@ func recoverDirs(c cli.Call) error {
 	if err != nil {
 		return reportNewCluster(c, cfg, err)
 	}
+	compare := func(used *offline.UsedID) string { return used.CompareSurvivors(c.Context(), from) }
+	return fillUnlessUsed(c, cfg, compare, func() error { return recoverIfConfirmed(c, cfg, from) })
+}
+
+func recoverIfConfirmed(c cli.Call, cfg replicate.Config, from []string) error {
 	var unprinted error
-	_, err = replicate.Recover(c.Context(), cfg, from, func(r replicate.Recovery) bool {
+	_, err := replicate.Recover(c.Context(), cfg, from, func(r replicate.Recovery) bool {
 		unprinted = c.Print(r.String())
 		return unprinted == nil && (cli.Option[bool](c, "yes") || c.Confirmed("recover"))
 	})
@@ -140,5 +175,5 @@ func recoverDirs(c cli.Call) error {
 	case errors.Is(err, replicate.ErrNotConfirmed):
 		return errors.New("not confirmed, so nothing was written; to accept what may be lost, repeat the command with -yes")
 	}
-	return reportNewCluster(c, cfg, err)
+	return err
 }

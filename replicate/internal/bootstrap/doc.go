@@ -11,7 +11,7 @@
 //
 //   - start.go: opening the directory, and starting Dragonboat
 //   - nodeid.go: finding or drawing the id of a node that uses Config.Join
-//   - olddata.go: moving data aside before the node joins as a new one
+//   - olddata.go: moving data aside before the node joins as a new one, or when the restored cluster has answered
 //   - identify.go: reading or creating the node's identity, and asking the members about it
 //   - raftaddresses.go: choosing the addresses by which Dragonboat knows the members
 //   - run.go: the goroutine that stores the identity and acts on it

@@ -13,6 +13,12 @@ import (
 // findCluster forms a cluster or joins one. It returns when the node is a member, or when ctx has ended.
 func (w *watcher) findCluster(ctx context.Context) {
 	defer w.env.Problems.Clear(problems.Joining, w.env.NodeID)
+	if w.env.OtherData && w.awaitRestoredCluster(ctx) {
+		if err := w.starter.setOtherDataAside(); err != nil {
+			w.exit(fmt.Errorf("replicate: start node %s in %s: %w", w.env.Cluster.Name(w.env.NodeID), w.env.Dir, err))
+			return
+		}
+	}
 	for said := ""; ctx.Err() == nil; {
 		waits, err := "", w.checkFiles()
 		if err != nil {
@@ -35,15 +41,22 @@ func (w *watcher) findCluster(ctx context.Context) {
 			w.env.Stopper.Sleep(w.env.Timing.RTT)
 			continue
 		}
-		text := fmt.Sprintf("node %s at %s is in no cluster yet: %s", w.env.Cluster.Name(w.env.NodeID), w.env.Address, waits)
-		if time.Since(w.began) >= w.env.Timing.Forming() {
-			w.env.Problems.Raise(problems.Joining, w.env.NodeID, text)
-		} else if said == "" {
+		if !w.raiseJoining(waits) && said == "" {
 			said = waits
 			w.env.Logger.Info("this node has no data, and looks for its cluster", "waits", waits)
 		}
 		w.env.Stopper.Sleep(w.env.Transport.PingInterval())
 	}
+}
+
+// raiseJoining makes a problem of what the node waits for, and returns true, unless the wait is still of a normal length.
+func (w *watcher) raiseJoining(waits string) bool {
+	if time.Since(w.began) < w.env.Timing.Forming() {
+		return false
+	}
+	text := fmt.Sprintf("node %s at %s is in no cluster yet: %s", w.env.Cluster.Name(w.env.NodeID), w.env.Address, waits)
+	w.env.Problems.Raise(problems.Joining, w.env.NodeID, text)
+	return true
 }
 
 // becomeMember gives an empty directory the log and the identity of the member that the table lists.

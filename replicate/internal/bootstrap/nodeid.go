@@ -29,11 +29,26 @@ type Location struct {
 	Members map[uint64]string // this node, and the others if the directory was last used with Config.Members
 	File    datadir.Members
 	Origin  *datadir.Origin // nil unless the directory was filled
+
+	// OtherData says that the directory has data that is not of the cluster with Config.RestoreID. The other fields are then those of an
+	// empty directory.
+	OtherData bool
 }
 
 // Locate finds the id of a node that uses Config.Join, or draws one for an empty directory. It also refuses a directory that does not fit
 // the way in which the node is to find its cluster. The caller has claimed the directory.
 func Locate(env LocateEnv) (at Location, _ error) {
+	if err := datadir.FinishSetAside(env.Dir); err != nil {
+		return at, err
+	}
+	other, err := holdsOtherCluster(env)
+	if err != nil {
+		return at, err
+	}
+	if other {
+		id := NewNodeID()
+		return Location{NodeID: id, Members: map[uint64]string{id: env.Address}, OtherData: true}, nil
+	}
 	if env.Joins {
 		if err := moveOldDataAside(env); err != nil {
 			return at, err

@@ -66,6 +66,9 @@ type Env struct {
 	// Promise is the proposal of a new cluster to which an earlier process has bound this node, or nil.
 	Promise *membership.Proposal
 
+	// OtherData is Location.OtherData.
+	OtherData bool
+
 	// HostConfig is for Dragonboat. Without a TransportFactory the node stands in for an earlier release, which only tests do.
 	HostConfig config.NodeHostConfig
 
@@ -111,6 +114,9 @@ func New(env Env) *Starter {
 // Start opens the directory and the transport, and starts Dragonboat if the data may vote. The caller must have claimed the directory,
 // and must call Release, also after an error.
 func (s *Starter) Start() error {
+	if s.env.OtherData {
+		return s.enterBesideOtherData()
+	}
 	if err := s.checkRemoved(); err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@
 //   - foreign.go: refusing a directory that holds other data
 //   - hostname.go: migration after a change of the host name or the mount path, and Dragonboat's own small files
 //   - moveaside.go: moving the data aside when a node rejoins or was replaced
-//   - setaside.go: setting the data of another cluster aside for a restore
+//   - setaside.go: setting the data of another cluster aside for a restore, and bringing it back
 //   - watch.go: detecting that files were deleted or replaced while the node runs
 //   - ballast.go: space that is reserved for a full disk
 //   - permissions.go, permissions_unix.go, permissions_windows.go: the owner and permissions of new files, and Dragonboat's lock

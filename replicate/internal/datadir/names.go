@@ -14,6 +14,7 @@ const (
 	ReplacedFolder = "replaced+"                // followed by a number: the data that a call of Replace has found
 	RejoinFolder   = ReplacedFolder + "rejoin"  // the data from before the node last rejoined by itself
 	BeforeFolder   = ReplacedFolder + "before-" // followed by a Config.RestoreID: the data that was here before that restore
+	UndoneFolder   = ReplacedFolder + "undone-" // followed by a Config.RestoreID: the data that was here when that restore was undone
 
 	IdentityFile  = "IDENTITY"          // see IdentityStore
 	MembersFile   = "MEMBERS"           // see Members; only nodes with Config.Join have it

@@ -8,9 +8,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"time"
 )
 
-// This file is about Config.RestoreID: which cluster a directory is of, and setting the data of any other aside.
+// This file is about Config.RestoreID: which cluster a directory is of, setting the data of any other aside, and bringing it back.
 
 // HoldsCluster reports whether a directory has the data of a cluster, and not only the files of a node that is looking for one.
 func HoldsCluster(dir string) bool {
@@ -46,48 +48,109 @@ func HasLeft(dir string) (left bool, restoreID string) {
 		restoreID, _ = RestoreIDOf(aside) // without it the node still forms no cluster
 		return true, restoreID
 	}
-	return len(setAside(dir)) > 0, ""
+	return len(folders(dir, BeforeFolder))+len(folders(dir, UndoneFolder)) > 0, ""
 }
 
-// setAside returns the folders that SetAside has made in a directory.
-func setAside(dir string) []string {
-	names, _ := fs.Glob(os.DirFS(dir), BeforeFolder+"*") // the pattern is valid
+// folders returns the names in a directory that begin with a prefix, in which no character is special to fs.Glob.
+func folders(dir, prefix string) []string {
+	names, _ := fs.Glob(os.DirFS(dir), prefix+"*") // the pattern is valid
 	return names
 }
 
-// CheckNotUndone refuses a Config.RestoreID whose cluster this directory has already given up for a later restore. Going back to earlier
-// settings would otherwise replace a live cluster with the content of an old archive.
-func CheckNotUndone(dir, restoreID string) error {
-	for _, name := range setAside(dir) {
+// folderOf returns the name of a folder with a prefix that has data of the cluster with a Config.RestoreID, or "".
+func folderOf(dir, prefix, restoreID string) string {
+	for _, name := range folders(dir, prefix) {
 		if was, _ := RestoreIDOf(filepath.Join(dir, name)); was == restoreID {
-			return SettingError(fmt.Sprintf("Config.RestoreID %q is that of an earlier restore, whose data is in the folder %s. Nothing "+
-				"was changed. Set the id of the latest restore or none; to restore again, use a new id", restoreID, name))
+			return name
 		}
+	}
+	return ""
+}
+
+// ReplacedBy returns the Config.RestoreID of the later restore for which a directory has set the data of a restore aside, or "".
+func ReplacedBy(dir, restoreID string) string {
+	later, _, _ := strings.Cut(strings.TrimPrefix(folderOf(dir, BeforeFolder, restoreID), BeforeFolder), "+")
+	return later
+}
+
+// CheckNotUndone refuses a Config.RestoreID whose cluster this directory has already given up, for a later restore or because the restore
+// was undone. Going back to earlier settings would otherwise replace a live cluster with the content of an old archive.
+func CheckNotUndone(dir, restoreID string) error {
+	if name := folderOf(dir, BeforeFolder, restoreID); name != "" {
+		return SettingError(fmt.Sprintf("Config.RestoreID %q is that of an earlier restore, whose data is in the folder %s. Nothing "+
+			"was changed. Set the id of the latest restore or none; to restore again, use a new id; to go back to that data, run "+
+			"bourse-node undo-restore %s on all nodes", restoreID, name, ReplacedBy(dir, restoreID)))
+	}
+	if name := folderOf(dir, UndoneFolder, restoreID); name != "" {
+		return SettingError(fmt.Sprintf("Config.RestoreID %q is that of a restore that was undone, whose data is in the folder %s. "+
+			"Nothing was changed. Unset the id; to restore again, use a new id", restoreID, name))
 	}
 	return nil
 }
 
 // SetAside moves all that a node keeps in a directory into a new folder, and returns the path of that folder. Nothing ever deletes it.
 // After a crash, FinishSetAside does the rest.
-func SetAside(dir, restoreID string) (string, error) {
-	name := BeforeFolder + restoreID
+func SetAside(dir, restoreID string) (string, error) { return setAsideAs(dir, BeforeFolder+restoreID) }
+
+// SetUndoneAside is SetAside for the data of a restore that is being undone.
+func SetUndoneAside(dir, restoreID string) (string, error) {
+	return setAsideAs(dir, UndoneFolder+restoreID)
+}
+
+func setAsideAs(dir, first string) (string, error) {
+	name := first
 	for n := 2; Exists(dir, name); n++ {
-		name = fmt.Sprint(BeforeFolder, restoreID, "+", n)
+		name = fmt.Sprint(first, "+", n)
 	}
 	return filepath.Join(dir, name), moveInto(dir, name)
 }
 
-// FinishSetAside completes a call of SetAside that was interrupted. It does nothing if there was none.
-func FinishSetAside(dir string) error {
-	names, _ := fs.Glob(os.DirFS(dir), movingPrefix+BeforeFolder+"*") // the pattern is valid
-	if len(names) == 0 {
-		return nil
+// DataBefore returns the path of the newest folder into which SetAside has moved the data of a cluster for a restore, or "". Other folders
+// of that restore have only the files of a node that was looking for its cluster.
+func DataBefore(dir, restoreID string) (path string) {
+	for _, name := range slices.Concat([]string{BeforeFolder + restoreID}, folders(dir, BeforeFolder+restoreID+"+")) {
+		if HoldsCluster(filepath.Join(dir, name)) {
+			path = filepath.Join(dir, name)
+		}
 	}
-	return moveInto(dir, names[0][len(movingPrefix):])
+	return path
 }
 
-// movingPrefix precedes the name of a folder until SetAside has filled it.
-const movingPrefix = "moving+"
+// BringBack reverses the call of SetAside that has returned aside, and ends an import that has not finished. The directory must have no
+// other data of a node. After a crash, FinishSetAside does the rest.
+func BringBack(dir, aside string) error {
+	if err := cmp.Or(os.Rename(aside, filepath.Join(dir, returningFolder)), SyncDir(dir)); err != nil {
+		return StoreError(err)
+	}
+	return moveBack(dir)
+}
+
+// FinishSetAside completes a call of SetAside, SetUndoneAside or BringBack that was interrupted. It does nothing if there was none.
+func FinishSetAside(dir string) error {
+	if names := folders(dir, movingPrefix+ReplacedFolder); len(names) > 0 {
+		return moveInto(dir, names[0][len(movingPrefix):])
+	}
+	if len(folders(dir, returningFolder)) > 0 {
+		return moveBack(dir)
+	}
+	return nil
+}
+
+const (
+	movingPrefix    = "moving+"     // precedes the name of a folder until SetAside has filled it
+	returningFolder = "moving+back" // the name of a folder while BringBack empties it
+)
+
+// movedFiles are the entries that move together with NodeData.
+var movedFiles = []string{
+	IdentityFile, AddressesFile, FeaturesFile, DamagedFile, RestoredFile, ImportedFile, OriginFile, YieldedFile, MembersFile, RejoinFolder,
+}
+
+// HasNodeFiles reports whether SetAside would move anything.
+func HasNodeFiles(dir string) bool {
+	data, _ := NodeData(dir) // the caller's next step fails too
+	return len(data) > 0 || slices.ContainsFunc(movedFiles, func(name string) bool { return Exists(dir, name) })
+}
 
 func moveInto(dir, folder string) error {
 	lock, err := LockUnused(dir)
@@ -100,10 +163,7 @@ func moveInto(dir, folder string) error {
 	if err := cmp.Or(err, MkdirAll(moving), SyncDir(dir)); err != nil {
 		return StoreError(err)
 	}
-	small := []string{
-		IdentityFile, AddressesFile, FeaturesFile, DamagedFile, RestoredFile, ImportedFile, OriginFile, YieldedFile, MembersFile,
-	}
-	for _, name := range slices.Concat(data, small, []string{RejoinFolder}) {
+	for _, name := range slices.Concat(data, movedFiles) {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(moving, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return StoreError(err)
 		}
@@ -112,4 +172,47 @@ func moveInto(dir, folder string) error {
 		return StoreError(err)
 	}
 	return StoreError(cmp.Or(os.Rename(moving, filepath.Join(dir, folder)), SyncDir(dir)))
+}
+
+func moveBack(dir string) error {
+	lock, err := LockUnused(dir)
+	if err != nil {
+		return StartError(err)
+	}
+	defer func() { _ = lock.Close() }()
+	returning := filepath.Join(dir, returningFolder)
+	data, err := NodeData(returning)
+	if err != nil {
+		return StoreError(err)
+	}
+	for _, name := range slices.Concat(data, movedFiles) {
+		if err := os.Rename(filepath.Join(returning, name), filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return StoreError(err)
+		}
+	}
+	if err := cmp.Or(os.RemoveAll(filepath.Join(dir, ImportingFile)), SyncDir(returning), SyncDir(dir)); err != nil {
+		return StoreError(err)
+	}
+	// The folder may still have the lock file and the ballast of a node that an operator has run in it, or files of the operator's own.
+	rest, err := os.ReadDir(returning)
+	if err == nil && len(rest) > 0 {
+		err = os.Rename(returning, filepath.Join(dir, fmt.Sprint(ReplacedFolder, "rest-", time.Now().UnixNano())))
+	} else if err == nil {
+		err = os.Remove(returning)
+	}
+	return StoreError(cmp.Or(err, SyncDir(dir)))
+}
+
+// ForgetYield deletes YieldedFile if the data of a directory has yielded to the cluster of a restore that was undone there.
+func ForgetYield(dir, restoreID string) error {
+	undone := folderOf(dir, UndoneFolder, restoreID)
+	yielded, err := ReadYielded(dir)
+	if undone == "" || yielded == nil {
+		return err
+	}
+	file, err := ReadMembers(filepath.Join(dir, undone))
+	if file.Table == nil || file.Table.Cluster != yielded.To {
+		return err
+	}
+	return StoreError(RemoveYielded(dir))
 }

@@ -34,7 +34,7 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 		case r.Standing != nil && r.Standing.YieldedTo != 0:
 			waits = fmt.Sprintf("the node at %q has yielded to another cluster, which does not answer. Start that cluster", r.Address)
 		case r.Table == nil && r.Standing != nil && r.Standing.Restored.At != 0:
-			filled = fmt.Sprintf("the node at %q has restored data, and has not begun to serve. Its log says what it waits for", r.Address)
+			filled = notBegun(r)
 		case seeker.RestoreID != "" && (r.Table == nil || r.Table.Restored.ID != seeker.RestoreID):
 		case r.Table != nil && len(members) > 0 && members[0].Table.Cluster != r.Table.Cluster:
 			return transport.TwoClusters(members[0].Address, r.Address), nil
@@ -76,6 +76,27 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 		return "", nil
 	}
 	return f.formingObstacle(*seeker, others, s.missing), nil
+}
+
+// SeekRestored calls the other nodes for a node with a Config.RestoreID, and changes nothing. It returns "" if a member of the cluster with
+// that id has answered, and otherwise what the node is waiting for.
+func (f *Finder) SeekRestored(ctx context.Context) (waits string) {
+	seeker := f.env.Cluster.Seeker()
+	waits = whyNotForming(seeker)
+	for _, r := range f.survey(ctx).replies {
+		switch {
+		case r.Standing == nil, r.Standing.YieldedTo != 0, r.Standing.Restored.ID != seeker.RestoreID:
+		case r.Table != nil:
+			return ""
+		default:
+			waits = notBegun(r)
+		}
+	}
+	return waits
+}
+
+func notBegun(filled transport.Reply) string {
+	return fmt.Sprintf("the node at %q has restored data, and has not begun to serve. Its log says what it waits for", filled.Address)
 }
 
 // whyNotForming explains why a node only joins an existing cluster. It returns "" for a node that may form one.

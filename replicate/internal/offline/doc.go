@@ -11,6 +11,8 @@
 //
 //   - import.go: the steps of an import or a restore
 //   - restoreid.go: what Config.RestoreID changes about filling a directory
+//   - usedid.go: telling whether an id that was used before stands for the same source
+//   - undo.go: undoing a restore
 //   - importsource.go: locking and retiring the directory of a single process
 //   - importgroups.go: writing the first snapshot of each group
 //   - recover.go: planning, exporting and recovering

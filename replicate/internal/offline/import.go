@@ -60,6 +60,8 @@ type importer struct {
 	ctx  context.Context
 	to   Target
 	host string // the name of this machine
+
+	abandoned bool // an attempt has failed, and has deleted what it wrote
 }
 
 func newImporter(ctx context.Context, to Target) (*importer, error) {
@@ -79,7 +81,7 @@ func Import(ctx context.Context, to Target, dir string) error {
 	if err != nil {
 		return err
 	}
-	if done, err := im.hasRestoreID(); done || err != nil {
+	if done, err := im.hasRestoreID(func(u *UsedID) string { return u.CompareDir(dir) }); done || err != nil {
 		return err
 	}
 	return im.importDir(dir)
@@ -91,7 +93,7 @@ func Restore(ctx context.Context, to Target, from io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if done, err := im.hasRestoreID(); done || err != nil {
+	if done, err := im.hasRestoreID(func(u *UsedID) string { return u.CompareArchive(ctx, from) }); done || err != nil {
 		return err
 	}
 	return im.restore(from)
@@ -172,7 +174,8 @@ func (im *importer) locked(fill func() error) error {
 	if err := im.ctx.Err(); err != nil {
 		return err
 	}
-	if _, err := im.setOtherDataAside(); err != nil {
+	aside, err := im.setOtherDataAside()
+	if err != nil {
 		return err
 	}
 	if err := im.refuseOtherData(); err != nil { // before anything is created
@@ -186,7 +189,7 @@ func (im *importer) locked(fill func() error) error {
 		return importError(err)
 	}
 	_ = datadir.SyncDir(filepath.Dir(dir)) // as in datadir.OpenLog
-	lock, err := datadir.InDir(im.path(importLock), func(root storage.Root) (io.Closer, error) { return root.Lock(im.path(importLock)) })
+	lock, err := im.lock()
 	if err != nil {
 		return importError(err)
 	}
@@ -195,10 +198,15 @@ func (im *importer) locked(fill func() error) error {
 		return err
 	}
 	if err := fill(); err != nil {
-		return err
+		return im.bringBack(aside, err)
 	}
 	im.to.Reached("committing")
 	return importError(cmp.Or(os.Rename(im.path(datadir.ImportingFile), im.path(importedFile)), datadir.SyncDir(dir)))
+}
+
+// lock keeps other calls of this package out of Config.Dir.
+func (im *importer) lock() (io.Closer, error) {
+	return datadir.InDir(im.path(importLock), func(root storage.Root) (io.Closer, error) { return root.Lock(im.path(importLock)) })
 }
 
 func (im *importer) refuseOtherData() error {
@@ -223,7 +231,7 @@ func (im *importer) attempt(id string, fill func() error) error {
 	}
 	err := fill()
 	if err != nil {
-		_ = im.clear() // the next call reports it
+		im.abandoned = im.clear() == nil // the next call reports an error
 	}
 	return err
 }

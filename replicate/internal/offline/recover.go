@@ -40,7 +40,7 @@ func Recover(ctx context.Context, to Target, dirs []string, confirm func(Report)
 	if err != nil {
 		return Report{}, err
 	}
-	if done, err := im.hasRestoreID(); done || err != nil {
+	if done, err := im.hasRestoreID(func(u *UsedID) string { return u.CompareSurvivors(ctx, dirs) }); done || err != nil {
 		return Report{}, err
 	}
 	dirs, err = im.survivors(dirs)

@@ -3,6 +3,7 @@ package offline
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"slices"
 
@@ -21,8 +22,9 @@ func (im *importer) restoreID() string {
 	return im.to.Origin.RestoreID
 }
 
-// hasRestoreID reports whether the directory is of the cluster with the Config.RestoreID of the call, or has left that cluster.
-func (im *importer) hasRestoreID() (bool, error) {
+// hasRestoreID reports whether the directory is of the cluster with the Config.RestoreID of the call, or has left that cluster. If so, it
+// logs the warning that compare returns.
+func (im *importer) hasRestoreID(compare func(*UsedID) (warning string)) (bool, error) {
 	dir, id := im.to.Dir, im.restoreID()
 	if id == "" {
 		return false, nil
@@ -30,14 +32,32 @@ func (im *importer) hasRestoreID() (bool, error) {
 	if err := datadir.FinishSetAside(dir); err != nil || datadir.Exists(dir, datadir.ImportingFile) {
 		return false, err
 	}
-	has, err := datadir.RestoreIDOf(dir)
-	if !datadir.HoldsCluster(dir) {
-		_, has = datadir.HasLeft(dir)
+	used, err := FindUsedID(dir, id)
+	if err != nil {
+		return false, err
 	}
-	if err != nil || has == id {
-		return err == nil, err
+	if used == nil {
+		return false, datadir.CheckNotUndone(dir, id)
 	}
-	return false, datadir.CheckNotUndone(dir, id)
+	if im.to.Logger.Enabled(im.ctx, slog.LevelWarn) { // the comparison reads the whole source
+		if warning := compare(used); warning != "" {
+			im.to.Logger.Warn(warning)
+		}
+	}
+	return true, nil
+}
+
+// bringBack returns the data that a call has set aside if its source turns out to be unusable, so that the node can run as before. aside
+// is "" if there was none. The result is the error of the call.
+func (im *importer) bringBack(aside string, failure error) error {
+	if aside == "" || !im.abandoned {
+		return failure
+	}
+	if err := datadir.BringBack(im.to.Dir, aside); err != nil {
+		return fmt.Errorf("%w; the former data was set aside, and bourse-node undo-restore %s brings it back, which has just failed: %w",
+			failure, im.restoreID(), err)
+	}
+	return fmt.Errorf("%w; the directory has its former data again", failure)
 }
 
 // setOtherDataAside empties the directory for a call with a Config.RestoreID. It returns the folder with the data, or "" if there was none.

@@ -50,6 +50,13 @@ func (t *Transport) SavedAddresses() datadir.Addresses {
 	return t.book.saved
 }
 
+// ForgetAddresses drops what was read from the file of addresses, because that file is of another cluster. It leaves the file alone.
+func (t *Transport) ForgetAddresses() {
+	t.book.mu.Lock()
+	defer t.book.mu.Unlock()
+	t.book.saved = datadir.Addresses{}
+}
+
 // SaveAddresses applies change to the saved addresses, adds the current addresses of the members that have moved, and writes the file. It
 // skips the write if the file would stay the same.
 func (t *Transport) SaveAddresses(change func(*datadir.Addresses)) error {
