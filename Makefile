@@ -190,7 +190,7 @@ cluster-deploys:  # five deploys each of a server, a shared directory and three 
 
 cluster-chart:    # the Helm chart, Compose files and systemd units as real processes; SCENARIO=scaling runs one; needs root
 	helm=$$(.ci/tool helm) && compose=$$(.ci/tool docker-compose) && cd replicate && ../.ci/suite ./test/internal/deploy '^Test' \
-		$(if $(SCENARIO),-run '^TestScenarios/^$(SCENARIO)$$') -parallel 4 -v -helm "$$helm" -compose "$$compose"
+		$(if $(SCENARIO),-run '^TestScenarios/^$(SCENARIO)$$') -parallel 4 -v -helm "$$helm" -compose "$$compose" -previous $(PREVIOUS)
 
 cluster-real:     # every fault kind with real processes, networks and disks; further PASSES have each in every set-up; needs root
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestEveryFault$$' -timeout 0 -processes -rounds $(PASSES) -v

@@ -1,5 +1,7 @@
 # docs/cluster/kubernetes.md explains the procedures. All objects are named after the release, or after nameOverride.
 nameOverride: ""
+# For a chart that depends on this one. With false there are no objects, so an upgrade removes the pods, and keeps their volumes.
+enabled: true
 
 # No image is published. Build one in the root of the repository, and push it to your registry:
 #   docker build -f deploy/Containerfile -t REGISTRY/bourse:TAG . && docker push REGISTRY/bourse:TAG
@@ -13,17 +15,20 @@ imagePullSecrets: []
 replicas: 3
 # How many of them vote: 3, 5 or 7, or 1 for a single pod. Changing it restarts the pods, one at a time.
 voters: 3
+# Keeps the new features of a release off, so that all pods can be rolled back. Set it with the upgrade, and lift it when you are sure.
+holdFeatures: false
 
 secret:
   # A Secret with the keys `secret`, `login` (USER:PASSWORD), and during a rotation `previous-secret`. If this is empty, the chart
   # generates one. Set it for `helm template` and Argo CD, which cannot read what they generated before.
   existing: ""
 
-# The volume of each pod. Kubernetes does not let these change after the installation.
+# The volume of each pod. Kubernetes refuses a change of these; docs/cluster/kubernetes.md has the steps to enlarge the volumes.
 storage:
   size: 20Gi
   className: "" # default: that of the Kubernetes cluster
 
+# With limits.memory, bourse-node tells Go that limit.
 resources:
   requests: {cpu: 250m, memory: 1Gi}
 
@@ -40,6 +45,10 @@ onePodPerHost: true
 
 # A stopping pod waits for its turn, or moves its replicas away, for this long minus 60 seconds.
 terminationGracePeriodSeconds: 600
+# A rolling update goes on when the new pod has been ready for this long, so that a release which soon crashes stops it.
+minReadySeconds: 10
+# That of the StatefulSet, such as {type: OnDelete} or {rollingUpdate: {partition: 2}}.
+updateStrategy: {}
 
 ports: {raft: 7000, clients: 7001, ui: 8080, probes: 8081}
 service:
@@ -63,6 +72,8 @@ backup:
   schedule: "0 3 * * *"
   keep: 7
   timeoutSeconds: 21600
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
   existingClaim: "" # default: a new claim, which `helm uninstall` keeps
   size: 100Gi
   className: ""
@@ -85,6 +96,7 @@ restore:
   path: "." # the source on that volume; for restore, a directory stands for its newest backup
   survivors: [] # for recover: the ordinals of the other pods whose volumes have survived
   confirm: false # for recover: accepts what the report says may be lost
+  undo: "" # the id of a restore, import or recovery that all pods undo at their start; it may stay afterwards
 
 # An application that embeds a node, such as replicate/examples/kubernetes. It runs in place of `bourse-node serve`, and `image` still
 # provides the preStop hook, backups and restores.
@@ -95,15 +107,28 @@ app:
   ports: [] # for the Service too, such as {name: web, containerPort: 9000}
 
 # More variables. Every flag of `bourse-node help serve` has one, such as {name: BOURSE_MEMORY_LIMIT, value: 2GiB}.
+# One in env replaces the chart's variable of its name; one in envFrom does not.
 env: []
 envFrom: []
 volumes: []
 volumeMounts: []
+# More containers, as Kubernetes defines them. The init containers run before those of the chart. Sidecars get SIGTERM while the node still
+# waits for its turn to stop, so make a network proxy an init container with `restartPolicy: Always`.
+initContainers: []
+sidecars: []
+# Their fields replace those of the chart's probes, as in {failureThreshold: 10} or {httpGet: {path: /ready, port: web}}.
+startupProbe: {}
+livenessProbe: {}
+readinessProbe: {}
 
 podAnnotations: {}
 podLabels: {}
+serviceAccount:
+  create: true # with false, the chart binds its roles to an existing account
+  name: "" # default: that of the release; if it is set, backups use it too
 serviceAccountAnnotations: {}
 nodeSelector: {}
+affinity: {} # onePodPerHost adds its term to this; backups get only the nodeAffinity
 tolerations: []
 priorityClassName: ""
 podSecurityContext:

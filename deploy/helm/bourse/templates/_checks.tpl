@@ -28,7 +28,33 @@
 {{- if and (not .Values.app.image) (or .Values.app.command .Values.app.args .Values.app.ports) }}
 {{- fail "app.command, app.args and app.ports need app.image; for bourse-node, set variables in env" }}
 {{- end }}
+{{- with .Values.serviceAccount }}
+{{- if and (not (dig "create" true .)) (not .name) }}
+{{- fail "serviceAccount.create=false needs serviceAccount.name, the account that the pods are to use" }}
+{{- end }}
+{{- if and (not (dig "create" true .)) $.Values.serviceAccountAnnotations }}
+{{- fail "serviceAccountAnnotations needs serviceAccount.create; annotate an existing account yourself" }}
+{{- end }}
+{{- end }}
+{{- with .Values.updateStrategy }}
+{{- if and (eq (toString .type) "OnDelete") (.rollingUpdate | default dict).partition }}
+{{- fail "updateStrategy.type=OnDelete has no partition; set updateStrategy.rollingUpdate.partition=0" }}
+{{- end }}
+{{- if ne (dig "maxUnavailable" 1 (.rollingUpdate | default dict) | toString) "1" }}
+{{- fail "updateStrategy.rollingUpdate.maxUnavailable must be 1, since a queue with three replicas cannot spare two pods" }}
+{{- end }}
+{{- end }}
+{{- $names := list "prepare" "undo" "restore" "node" }}
+{{- range concat (.Values.initContainers | default list) (.Values.sidecars | default list) }}
+{{- if has .name $names }}
+{{- fail (printf "the pod already has a container named %s; rename it in initContainers or sidecars" .name) }}
+{{- end }}
+{{- $names = append $names .name }}
+{{- end }}
 {{- with .Values.restore }}
+{{- if and .undo (eq (toString .undo) .id) }}
+{{- fail "restore.undo and restore.id name the same restore; clear restore.id and restore.action to undo it" }}
+{{- end }}
 {{- if and .action (not .id) }}
 {{- fail "restore.action needs a restore.id that was not used before, such as r1" }}
 {{- end }}

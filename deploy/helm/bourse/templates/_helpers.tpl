@@ -1,9 +1,22 @@
+{{/*
+`helm upgrade --reuse-values` does not read the values.yaml of the new chart. So every value that an earlier chart lacked may be missing,
+and the templates repeat its default.
+*/}}
+
+{{- define "bourse.enabled" -}}
+{{ if ne (toString .Values.enabled) "false" }}true{{ end }}
+{{- end }}
+
 {{- define "bourse.name" -}}
 {{ .Values.nameOverride | default .Release.Name }}
 {{- end }}
 
 {{- define "bourse.secretName" -}}
 {{ .Values.secret.existing | default (include "bourse.name" .) }}
+{{- end }}
+
+{{- define "bourse.serviceAccount" -}}
+{{ (.Values.serviceAccount | default dict).name | default (include "bourse.name" .) }}
 {{- end }}
 
 {{- define "bourse.backupClaim" -}}

@@ -1,12 +1,47 @@
 {{/* The environment and the volumes of a node. A restore gets the same, since it prepares that node's directory. */}}
 {{- define "bourse.node" -}}
-{{- $secret := include "bourse.secretName" . | quote -}}
+{{- $own := list }}
+{{- range .Values.env }}
+{{- $own = append $own .name }}
+{{- end -}}
+env:
+  {{- /* Server-side apply refuses a name that is listed twice. */}}
+  {{- range (include "bourse.variables" (list . $own) | fromYaml).env }}
+  {{- if not (has .name $own) }}
+  - {{ toJson . }}
+  {{- end }}
+  {{- end }}
+  {{- with .Values.env }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- with .Values.envFrom }}
+envFrom: {{- toYaml . | nindent 2 }}
+{{- end }}
+resources: {{- toYaml .Values.resources | nindent 2 }}
+volumeMounts:
+  - {name: data, mountPath: /data}
+  - {name: bourse, mountPath: /bourse, readOnly: true}
+  - {name: tmp, mountPath: /tmp}
+  {{- range $volume, $_ := include "bourse.secretVolumes" . | fromYaml }}
+  - {name: {{ $volume }}, mountPath: /secrets/{{ $volume }}, readOnly: true}
+  {{- end }}
+  {{- with .Values.volumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end }}
+
+{{/* The variables that the chart sets. The argument is a list of the root context and the names in the value env. */}}
+{{- define "bourse.variables" -}}
+{{- /* An application may define POD_IP as it likes, without changing the address of the node. */}}
+{{- $ip := has "POD_IP" (last .) | ternary "NODE_POD_IP" "POD_IP" }}
+{{- with first . }}
+{{- $secret := include "bourse.secretName" . | quote }}
 env:
   - {name: BOURSE_DIR, value: /data/bourse}
   - {name: BOURSE_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-  - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+  - {name: {{ $ip }}, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
   {{- /* IPv6 needs the brackets, and IPv4 allows them. */}}
-  - {name: BOURSE_ADVERTISE, value: "[$(POD_IP)]:{{ .Values.ports.raft }}"}
+  - {name: BOURSE_ADVERTISE, value: "[$({{ $ip }})]:{{ .Values.ports.raft }}"}
   - {name: BOURSE_RAFT_LISTEN, value: ":{{ .Values.ports.raft }}"}
   - {name: BOURSE_JOIN, value: "{{ include "bourse.name" . }}-nodes.{{ .Release.Namespace }}.svc:{{ .Values.ports.raft }}"}
   - {name: BOURSE_EXPECT, value: "{{ .Values.voters }}"}
@@ -23,6 +58,9 @@ env:
   - {name: BOURSE_LOGIN, valueFrom: {secretKeyRef: {name: {{ $secret }}, key: login}}}
   {{- if ne .Values.zones.source "none" }}
   - {name: BOURSE_ZONE_FILE, value: /bourse/zone}
+  {{- end }}
+  {{- if .Values.holdFeatures }}
+  - {name: BOURSE_HOLD_FEATURES, value: "true"}
   {{- end }}
   {{- with .Values.restore.id }}
   - {name: BOURSE_RESTORE_ID, value: {{ quote . }}}
@@ -51,23 +89,52 @@ env:
   {{- if .Values.definitionsSecret }}
   - {name: BOURSE_DEFINITIONS, value: /secrets/definitions/definitions.json}
   {{- end }}
-  {{- with .Values.env }}
-  {{- toYaml . | nindent 2 }}
-  {{- end }}
-{{- with .Values.envFrom }}
-envFrom: {{- toYaml . | nindent 2 }}
 {{- end }}
-resources: {{- toYaml .Values.resources | nindent 2 }}
-volumeMounts:
-  - {name: data, mountPath: /data}
-  - {name: bourse, mountPath: /bourse, readOnly: true}
-  - {name: tmp, mountPath: /tmp}
-  {{- range $volume, $_ := include "bourse.secretVolumes" . | fromYaml }}
-  - {name: {{ $volume }}, mountPath: /secrets/{{ $volume }}, readOnly: true}
-  {{- end }}
-  {{- with .Values.volumeMounts }}
-  {{- toYaml . | nindent 2 }}
-  {{- end }}
+{{- end }}
+
+{{/* The probes of a node, with the fields of the values in place of the chart's. */}}
+{{- define "bourse.probes" -}}
+{{- range $name, $probe := include "bourse.defaultProbes" . | fromYaml }}
+{{- $own := get $.Values $name | default dict }}
+{{- if or $own.exec $own.tcpSocket $own.grpc }}
+{{- $probe = omit $probe "httpGet" }}
+{{- end }}
+{{ $name }}: {{ mergeOverwrite $probe $own | toJson }}
+{{- end }}
+{{- end }}
+
+{{- define "bourse.defaultProbes" -}}
+# An application may answer only when it has opened its directory.
+startupProbe:
+  httpGet: {path: /health/live, port: probes}
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 900
+livenessProbe:
+  httpGet: {path: /health/live, port: probes}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+  terminationGracePeriodSeconds: 60
+readinessProbe:
+  httpGet: {path: /health/ready, port: probes}
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 2
+{{- end }}
+
+{{/* The value affinity, and the term of onePodPerHost. */}}
+{{- define "bourse.affinity" -}}
+{{- $affinity := .Values.affinity | default dict | deepCopy }}
+{{- if .Values.onePodPerHost }}
+{{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $apart := $affinity.podAntiAffinity | default dict }}
+{{- $nodes := dict "matchLabels" (include "bourse.selector" . | fromYaml) }}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes }}
+{{- $_ := set $apart $key (append (get $apart $key | default list) $term) }}
+{{- $_ := set $affinity "podAntiAffinity" $apart }}
+{{- end }}
+{{- toYaml $affinity }}
 {{- end }}
 
 {{/* The Secrets that are mounted, by the name of their volume. A node reloads these files when they change. */}}

@@ -1,4 +1,4 @@
-{{- if .Values.backup.enabled }}
+{{- if and (include "bourse.enabled" .) .Values.backup.enabled }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -20,7 +20,14 @@ spec:
         spec:
           {{- include "bourse.pod" . | nindent 10 }}
           restartPolicy: Never
+          {{- with (.Values.serviceAccount | default dict).name }}
+          serviceAccountName: {{ quote . }}
+          {{- end }}
           automountServiceAccountToken: false
+          {{- with (.Values.affinity | default dict).nodeAffinity }}
+          affinity:
+            nodeAffinity: {{- toYaml . | nindent 14 }}
+          {{- end }}
           containers:
             - name: backup
               image: {{ include "bourse.image" . | quote }}
@@ -32,9 +39,13 @@ spec:
                 - -keep={{ .Values.backup.keep }}
                 - /backups
               env:
-                - {name: BOURSE_SECRET, valueFrom: {secretKeyRef: {name: {{ include "bourse.secretName" . | quote }}, key: secret}}}
-              resources:
-                requests: {cpu: 100m, memory: 128Mi}
+                {{- range (include "bourse.node" . | fromYaml).env }}
+                {{- if eq .name "BOURSE_SECRET" }}
+                - {{ toJson . }}
+                {{- end }}
+                {{- end }}
+              {{- $requests := dict "cpu" "100m" "memory" "128Mi" }}
+              resources: {{- .Values.backup.resources | default (dict "requests" $requests) | toYaml | nindent 16 }}
               volumeMounts:
                 - {name: backups, mountPath: /backups}
           volumes:

@@ -1,3 +1,4 @@
+{{- if include "bourse.enabled" . }}
 # Five voters could spare two pods, but a queue with three replicas cannot.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -7,3 +8,4 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "bourse.selector" . | nindent 6 }}
+{{- end }}

@@ -1,3 +1,4 @@
+{{- if include "bourse.enabled" . }}
 {{- if .Values.metrics.serviceMonitor }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -26,4 +27,5 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec: {{- fromYaml . | toYaml | nindent 2 }}
+{{- end }}
 {{- end }}

@@ -1,11 +1,17 @@
+{{- if include "bourse.enabled" . }}
 {{- $name := include "bourse.name" . | quote }}
+{{- $account := include "bourse.serviceAccount" . | quote }}
+{{- if dig "create" true (.Values.serviceAccount | default dict) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "bourse.metadata" (list . "") | nindent 2 }}
+  name: {{ $account }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "bourse.labels" . | nindent 4 }}
   {{- with .Values.serviceAccountAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
+{{- end }}
 ---
 # The preStop hook reads the number of replicas, to tell a scale-down from a restart.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -21,7 +27,7 @@ metadata:
   {{- include "bourse.metadata" (list . "") | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $account }}, namespace: {{ quote .Release.Namespace }}}
 {{- if eq .Values.zones.source "auto" }}
 {{- $global := printf "bourse:%s:%s" .Release.Namespace (include "bourse.name" .) | quote }}
 ---
@@ -41,5 +47,6 @@ metadata:
   labels: {{- include "bourse.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $global }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $account }}, namespace: {{ quote .Release.Namespace }}}
+{{- end }}
 {{- end }}

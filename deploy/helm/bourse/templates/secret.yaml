@@ -1,4 +1,4 @@
-{{- if not .Values.secret.existing }}
+{{- if and (include "bourse.enabled" .) (not .Values.secret.existing) }}
 {{- $former := lookup "v1" "Secret" .Release.Namespace (include "bourse.name" .) }}
 {{- if and .Release.IsUpgrade (not $former) }}
 {{- fail "the generated Secret is not found, and a new one would split the cluster: set secret.existing, or use --dry-run=server" }}

@@ -1,3 +1,4 @@
+{{- if include "bourse.enabled" . }}
 # The nodes find each other through this name, and Prometheus finds them too.
 apiVersion: v1
 kind: Service
@@ -38,3 +39,4 @@ spec:
     {{- range .Values.app.ports }}
     - {name: {{ .name }}, port: {{ .containerPort }}, targetPort: {{ .name }}, protocol: {{ .protocol | default "TCP" }}}
     {{- end }}
+{{- end }}

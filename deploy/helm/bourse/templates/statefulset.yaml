@@ -1,13 +1,21 @@
+{{- if include "bourse.enabled" . }}
 {{- include "bourse.checks" . }}
 {{- $name := include "bourse.name" . }}
 {{- $restore := .Values.restore }}
-{{- $sources := include "bourse.sourceVolumes" . | fromYaml }}
+{{- $template := include "bourse.podTemplate" . }}
+{{- include "bourse.checkRollout" (list . (sha256sum $template)) }}
+{{- include "bourse.checkUndo" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "bourse.metadata" (list . "") | nindent 2 }}
-  {{- if $restore.action }}
   annotations:
+    # It tells the next upgrade whether that restarts the pods.
+    bourse/pod-template: {{ sha256sum $template | quote }}
+  {{- if and $restore.undo .Values.replicas }}
+    bourse/undone: {{ quote $restore.undo }}
+  {{- end }}
+  {{- if $restore.action }}
     # It tells the preStop hook that the missing pods are not scaled away.
     bourse/restoring: {{ quote $restore.id }}
   {{- end }}
@@ -24,9 +32,32 @@ spec:
   serviceName: {{ $name }}-nodes
   # No pod becomes ready alone.
   podManagementPolicy: Parallel
+  minReadySeconds: {{ hasKey .Values "minReadySeconds" | ternary .Values.minReadySeconds 10 | int }}
+  {{- $strategy := .Values.updateStrategy | default dict }}
+  {{- if eq (toString $strategy.type) "OnDelete" }}
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- else }}
+  # Kubernetes refuses OnDelete while rollingUpdate exists, and server-side apply removes only what it has set. So the default is stated.
+  updateStrategy: {{ mergeOverwrite (dict "rollingUpdate" (dict "partition" 0)) (deepCopy $strategy) | toJson }}
+  {{- end }}
   selector:
     matchLabels: {{- include "bourse.selector" . | nindent 6 }}
   template:
+    {{- $template }}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ .Values.storage.size }}}}
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+{{- end }}
+
+{{- define "bourse.podTemplate" }}
+{{- $name := include "bourse.name" . }}
+{{- $restore := .Values.restore }}
+{{- $sources := include "bourse.sourceVolumes" . | fromYaml }}
     metadata:
       labels: {{- merge (include "bourse.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations:
@@ -40,15 +71,10 @@ spec:
         {{- end }}
     spec:
       {{- include "bourse.pod" . | nindent 6 }}
-      serviceAccountName: {{ quote $name }}
+      serviceAccountName: {{ include "bourse.serviceAccount" . | quote }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      {{- if .Values.onePodPerHost }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "bourse.selector" . | nindent 18 }}
+      {{- with include "bourse.affinity" . | fromYaml }}
+      affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -57,6 +83,9 @@ spec:
           labelSelector:
             matchLabels: {{- include "bourse.selector" . | nindent 14 }}
       initContainers:
+        {{- with .Values.initContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: prepare
           image: {{ include "bourse.image" . | quote }}
           {{- include "bourse.container" . | nindent 10 }}
@@ -79,6 +108,13 @@ spec:
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: bourse, mountPath: /bourse}
+        {{- if $restore.undo }}
+        - name: undo
+          image: {{ include "bourse.image" . | quote }}
+          {{- include "bourse.container" . | nindent 10 }}
+          command: [bourse-node, undo-restore, --, {{ quote $restore.undo }}]
+          {{- include "bourse.node" . | nindent 10 }}
+        {{- end }}
         {{- if $restore.action }}
         - name: restore
           image: {{ include "bourse.image" . | quote }}
@@ -135,23 +171,7 @@ spec:
             {{- with .Values.app.ports }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          # An application may answer only when it has opened its directory.
-          startupProbe:
-            httpGet: {path: /health/live, port: probes}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 900
-          livenessProbe:
-            httpGet: {path: /health/live, port: probes}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-            terminationGracePeriodSeconds: 60
-          readinessProbe:
-            httpGet: {path: /health/ready, port: probes}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 2
+          {{- include "bourse.probes" . | nindent 10 }}
           lifecycle:
             preStop:
               exec:
@@ -161,6 +181,9 @@ spec:
                   - -statefulset={{ $name }}
                   - -at=http://127.0.0.1:{{ .Values.ports.ui }}/admin
                   - -wait={{ sub .Values.terminationGracePeriodSeconds 60 }}s
+        {{- with .Values.sidecars }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - {name: bourse, emptyDir: {}}
         - {name: tmp, emptyDir: {}}
@@ -173,11 +196,4 @@ spec:
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-  volumeClaimTemplates:
-    - metadata: {name: data}
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: {{ .Values.storage.size }}}}
-        {{- with .Values.storage.className }}
-        storageClassName: {{ quote . }}
-        {{- end }}
+{{- end }}

@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -109,8 +110,14 @@ func (k *kubernetes) answerLocked(account, method, path string) (status int, _ t
 	case path == "/apis/apps/v1/namespaces/"+namespace+"/statefulsets/"+name && set != nil:
 		return http.StatusOK, tree{
 			"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": tree{"name": name, "annotations": set.Metadata.Annotations},
-			"spec": tree{"replicas": k.set.Replicas, "ordinals": tree{"start": k.set.Ordinals.Start}},
+			"spec": tree{"replicas": k.set.Replicas, "ordinals": tree{"start": k.set.Ordinals.Start}, "updateStrategy": tree{
+				"type":          cmp.Or(k.set.UpdateStrategy.Type, "RollingUpdate"),
+				"rollingUpdate": tree{"partition": k.set.UpdateStrategy.RollingUpdate.Partition},
+			}},
+			"status": tree{"updateRevision": k.set.Template.revision()},
 		}
+	case path == "/api/v1/namespaces/"+namespace+"/pods/"+name && k.pods[name] != nil:
+		return http.StatusOK, k.pods[name].documentLocked()
 	}
 	for _, m := range k.machines {
 		if path == "/api/v1/nodes/"+m.labels[hostLabel] {
@@ -118,6 +125,21 @@ func (k *kubernetes) answerLocked(account, method, path string) (status int, _ t
 		}
 	}
 	return http.StatusNotFound, nil
+}
+
+// documentLocked returns what the API says about a pod. A pod that is being deleted stays ready, and one without a machine has no such
+// condition.
+func (p *pod) documentLocked() tree {
+	metadata := tree{"name": p.name, "labels": tree{"controller-revision-hash": p.revision}}
+	if isClosed(p.deleted) {
+		metadata["deletionTimestamp"] = time.Now().UTC().Format(time.RFC3339)
+	}
+	status := map[bool]string{true: "True", false: "False"}
+	conditions := []tree{{"type": "PodScheduled", "status": status[p.machine != nil]}}
+	if p.machine != nil {
+		conditions = append(conditions, tree{"type": "Ready", "status": status[p.ready]})
+	}
+	return tree{"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": tree{"conditions": conditions}}
 }
 
 // mayGetLocked applies the roles of the release.
@@ -144,7 +166,7 @@ func (k *kubernetes) mayGetLocked(account, group, resource, name string, namespa
 
 // discovery returns the documents from which Helm learns the kinds, by their paths.
 func discovery() map[string]tree {
-	resources := map[string][]tree{}
+	resources := map[string][]tree{"v1": {{"name": "pods", "kind": "Pod", "namespaced": true, "verbs": []string{"get"}}}}
 	for kind, version := range kinds {
 		resources[version] = append(resources[version], tree{
 			"name": strings.ToLower(kind) + "s", "kind": kind, "namespaced": !strings.HasPrefix(kind, "Cluster"), "verbs": []string{"get"},

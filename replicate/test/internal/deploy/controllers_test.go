@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"os"
@@ -24,13 +25,16 @@ type kubernetes struct {
 	api apiServer // fixed after construction
 
 	// The scenario's goroutine owns these.
-	values []string // the flags of Helm so far
-	load   *load    // nil while no client runs
+	values  []string    // the flags of Helm so far
+	history []installed // of the release, oldest first
+	load    *load       // nil while no client runs
 
 	mu         sync.Mutex // guards below, and the fields of pods, machines and claims that say so
 	objects    map[string]*object
 	released   []string         // the keys of the objects that Helm manages
 	set        *statefulSetSpec // nil if there is no StatefulSet
+	current    podTemplate      // that all pods had last
+	orphaned   bool             // the StatefulSet was deleted without its pods
 	pods       map[string]*pod
 	machines   []*machine
 	claims     map[string]*claim
@@ -124,9 +128,20 @@ func (k *kubernetes) selectLocked(selector labels) (all []*pod) {
 	return all
 }
 
-// syncStatefulSetLocked plays the policy Parallel. It creates and deletes all pods at once, whatever the disruption budget says. A rolling
-// update goes down the ordinals, and does not wait for the pods of a scale-down.
+// revision identifies a pod template, as the label controller-revision-hash does.
+func (t podTemplate) revision() string { return fmt.Sprintf("%x", sha256.Sum256(encode(t))) }
+
+// syncStatefulSetLocked plays the policy Parallel. It has the behaviour of pkg/controller/statefulset/stateful_set_control.go in
+// Kubernetes, with the feature gate MaxUnavailableStatefulSet off:
+//
+//   - Missing pods are created and surplus pods are deleted all at once, whatever the state of the others and the disruption budget.
+//   - A rolling update goes down the ordinals to the partition. It deletes the first outdated pod, unless an updated one above it is not
+//     available. It looks at no pod below, and does not wait for the pods of a scale-down.
+//   - A pod below the partition is created from the template that all pods had last.
 func (k *kubernetes) syncStatefulSetLocked() {
+	if k.orphaned {
+		return
+	}
 	wanted := k.wantedLocked()
 	for _, p := range k.pods {
 		if p.revision != "" && !slices.Contains(wanted, p.name) {
@@ -136,29 +151,55 @@ func (k *kubernetes) syncStatefulSetLocked() {
 	if k.set == nil {
 		return
 	}
-	revision := string(encode(k.set.Template))
-	for _, name := range wanted {
-		if k.pods[name] != nil {
-			continue
+	revision, partition := k.set.Template.revision(), k.set.UpdateStrategy.RollingUpdate.Partition
+	for i, name := range wanted {
+		if k.pods[name] == nil && i < partition {
+			k.createMemberLocked(name, k.current)
+		} else if k.pods[name] == nil {
+			k.createMemberLocked(name, k.set.Template)
 		}
-		template := k.set.Template
-		template.Spec.Volumes = slices.Clone(template.Spec.Volumes)
-		for _, t := range k.set.VolumeClaimTemplates {
-			claim := &struct{ ClaimName string }{t.Metadata.Name + "-" + name}
-			k.claimLocked(claim.ClaimName, t.Spec)
-			template.Spec.Volumes = append(template.Spec.Volumes, volumeSpec{Name: t.Metadata.Name, PersistentVolumeClaim: claim})
-		}
-		k.createPodLocked(name, revision, template)
 	}
-	for _, name := range slices.Backward(wanted) {
+	if k.set.UpdateStrategy.Type == "OnDelete" {
+		return
+	}
+	for _, name := range slices.Backward(wanted[min(partition, len(wanted)):]) {
 		p := k.pods[name]
 		if p.revision != revision {
 			k.deleteLocked(p)
 		}
-		if !p.availableLocked() {
+		if !p.availableLocked() || time.Since(p.readySince) < time.Duration(k.set.MinReadySeconds)*time.Second {
 			return
 		}
 	}
+	if partition == 0 {
+		k.current = k.set.Template
+	}
+}
+
+// createMemberLocked creates a pod of the StatefulSet, and its claims.
+func (k *kubernetes) createMemberLocked(name string, template podTemplate) {
+	revision := template.revision()
+	template.Spec.Volumes = slices.Clone(template.Spec.Volumes)
+	for _, t := range k.set.VolumeClaimTemplates {
+		claim := &struct{ ClaimName string }{t.Metadata.Name + "-" + name}
+		k.claimLocked(claim.ClaimName, t.Spec)
+		template.Spec.Volumes = append(template.Spec.Volumes, volumeSpec{Name: t.Metadata.Name, PersistentVolumeClaim: claim})
+	}
+	k.createPodLocked(name, revision, template)
+}
+
+// allows reports whether the node affinity of a pod lets it run on a machine.
+func (m *machine) allows(spec podSpec) bool {
+	terms := spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
+	for _, term := range terms {
+		if !slices.ContainsFunc(term.MatchExpressions, func(e expression) bool {
+			expect(e.Operator == "In", "the test knows only the operator In")
+			return !slices.Contains(e.Values, m.labels[e.Key])
+		}) {
+			return true
+		}
+	}
+	return len(terms) == 0
 }
 
 // scheduleLocked returns the machine for a pod, or nil.
@@ -173,7 +214,7 @@ func (k *kubernetes) scheduleLocked(p *pod) (best *machine) {
 	}
 	fewest := 0
 	for _, m := range k.machines {
-		fits, crowd := !m.cordoned && !m.lost, 0
+		fits, crowd := !m.cordoned && !m.lost && m.allows(p.spec), 0
 		for _, term := range p.spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution {
 			fits = fits && neighbours(m, term) == 0
 		}

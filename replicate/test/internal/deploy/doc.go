@@ -14,7 +14,9 @@
 //   - doc.go: this overview
 //   - main_test.go: the flags, the process of a scenario, and the planted bugs
 //   - scenarios_test.go: the scenarios of the chart
-//   - values_test.go: the values that the chart refuses
+//   - slips_test.go: those in which an operator makes a mistake
+//   - options_test.go: those of the values that adapt the chart to a site
+//   - values_test.go: the values that the chart refuses or passes on, and the upgrade from the released chart
 //   - operator_test.go: what a person does with kubectl, and the checks after each phase
 //   - load_test.go: the publishers and the consumer
 //   - hosts_test.go: the scenarios of Compose and systemd

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -28,12 +29,18 @@ type pod struct {
 	containers map[string]*container
 	runs       map[string]*process // the last of each container
 	ready      bool
+	readySince time.Time
+	probes     int  // how often the result of the readiness probe was applied
+	backsOff   bool // an image cannot be pulled
 	serving    bool // the process has been ready, and has not been told to stop
 	crashed    bool // its machine has lost power
 	localDisk  bool // its claims end with it
 }
 
 const restartDelay = 2 * time.Second
+
+// missingTag is the tag that no image has.
+const missingTag = "mistyped"
 
 func (p *pod) availableLocked() bool { return p.ready && !isClosed(p.deleted) }
 
@@ -58,7 +65,6 @@ func (p *pod) address(name string) netip.AddrPort {
 }
 
 func (k *kubernetes) createPodLocked(name, revision string, template podTemplate) *pod {
-	expect(len(template.Spec.Containers) == 1, "the test plays only pods with one container")
 	p := &pod{
 		name: name, revision: revision, spec: template.Spec, labels: maps.Clone(template.Metadata.Labels),
 		deleted: make(chan struct{}), gone: make(chan struct{}), containers: map[string]*container{}, runs: map[string]*process{},
@@ -86,7 +92,12 @@ func (k *kubernetes) runPod(p *pod) {
 			return
 		}
 	}
+	var sidecars sync.WaitGroup
+	for _, spec := range p.spec.Containers[1:] {
+		sidecars.Go(func() { k.keepRunning(p, spec, volumes, false) }) // ends when the pod is deleted
+	}
 	k.keepRunning(p, p.spec.Containers[0], volumes, p.spec.RestartPolicy == "Never")
+	sidecars.Wait()
 }
 
 // bind gives a pod its machine and its address. It returns false if the pod is deleted first.
@@ -143,6 +154,11 @@ func (k *kubernetes) removePod(p *pod) {
 
 // keepRunning restarts a container until the pod is deleted. With once, it returns true as soon as the container has succeeded.
 func (k *kubernetes) keepRunning(p *pod, spec containerSpec, volumes map[string]string, once bool) bool {
+	if strings.HasSuffix(spec.Image, ":"+missingTag) {
+		k.locked(func() { p.backsOff = true })
+		<-p.deleted
+		return false
+	}
 	c, command := k.createContainer(p, spec, volumes)
 	for !isClosed(p.deleted) {
 		main := c.start(false, command...)
@@ -197,7 +213,9 @@ func (k *kubernetes) stop(p *pod, spec containerSpec, c *container, main *proces
 			}
 		}
 	}
-	k.locked(func() { k.checkMajorityLocked(p) })
+	if spec.Name == "node" {
+		k.locked(func() { k.checkMajorityLocked(p) })
+	}
 	main.cmd.Process.Signal(syscall.SIGTERM)
 	if main.wait() != 0 {
 		k.tolerate(main, "%s has stopped with the status %d", c.name, main.wait())
@@ -253,8 +271,10 @@ func (k *kubernetes) probe(p *pod, spec containerSpec, main *process) {
 		ready := failure == nil && !isClosed(main.ended)
 		if ready != p.ready {
 			k.logf("%s is ready: %v %v", p.name, ready, failure)
+			p.readySince = time.Now()
 		}
 		p.ready = ready
+		p.probes++
 		p.serving = p.serving || p.availableLocked()
 		return true
 	})

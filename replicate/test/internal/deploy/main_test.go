@@ -28,6 +28,7 @@ var (
 	composeProgram = flag.String("compose", "", "the path of docker-compose")
 	workDir        = flag.String("images", "", "a directory for the images, which are built if it lacks them; default: a temporary one")
 	chartDir       = flag.String("chart", repository+"/deploy/helm/bourse", "the chart")
+	previous       = flag.String("previous", "", "the commit of the last release")
 	patience       = flag.Duration("patience", 4*time.Minute, "after how long a wait counts as a hang")
 )
 
@@ -108,6 +109,7 @@ func TestPlanted(t *testing.T) {
 		{"no-reservation", "statefulset.yaml", "- prestop", "- version", "upgrade", "is being stopped while only 1 other"},
 		{"role", "rbac.yaml", "verbs: [get]", "verbs: [list]", "scaling", "taken for a restart"},
 		{"new-secret", "secret.yaml", "{{- if $former }}", "{{- if false }}", "upgrade", "Secret/bourse is immutable"},
+		{"no-rollout-check", "_rollout.tpl", "if and $down $replaced", "if false", "rollout", "helm does not refuse"},
 		{"unknown-field", "statefulset.yaml", "serviceAccountName:", "serviceAcountName:", "upgrade", "unknown field"},
 	} {
 		t.Run(bug.name, func(t *testing.T) {

@@ -58,7 +58,8 @@ var kinds = map[string]string{
 const rbac = "rbac.authorization.k8s.io/v1"
 
 type statefulSetSpec struct {
-	Replicas                         int
+	Replicas, MinReadySeconds        int
+	UpdateStrategy                   updateStrategy
 	Ordinals                         struct{ Start int }
 	ServiceName, PodManagementPolicy string
 	Selector                         selector
@@ -67,6 +68,11 @@ type statefulSetSpec struct {
 		Metadata metadata
 		Spec     claimSpec
 	}
+}
+
+type updateStrategy struct {
+	Type          string
+	RollingUpdate struct{ Partition int }
 }
 
 type claimSpec struct {
@@ -121,6 +127,11 @@ type podSpec struct {
 		SeccompProfile                 noEffect
 	}
 	Affinity struct {
+		NodeAffinity struct {
+			RequiredDuringSchedulingIgnoredDuringExecution struct {
+				NodeSelectorTerms []struct{ MatchExpressions []expression }
+			}
+		}
 		PodAntiAffinity struct{ RequiredDuringSchedulingIgnoredDuringExecution []topologyTerm }
 	}
 	TopologySpreadConstraints []struct {
@@ -129,6 +140,11 @@ type podSpec struct {
 	}
 	InitContainers, Containers []containerSpec
 	Volumes                    []volumeSpec
+}
+
+type expression struct {
+	Key, Operator string
+	Values        []string
 }
 
 type topologyTerm struct {

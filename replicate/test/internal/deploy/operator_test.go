@@ -55,7 +55,7 @@ func (k *kubernetes) awaitRollout() {
 	k.awaitState("all pods to be ready", func() string {
 		wanted := k.wantedLocked()
 		for _, name := range wanted {
-			if p := k.pods[name]; p == nil || !p.availableLocked() || p.revision != string(encode(k.set.Template)) {
+			if p := k.pods[name]; p == nil || !p.availableLocked() || p.revision != k.set.Template.revision() {
 				return name + " is not"
 			}
 		}
@@ -145,6 +145,44 @@ func (k *kubernetes) deletePods(ordinals ...int) {
 		}
 	})
 	awaitGone(pods...)
+}
+
+// cordonZone keeps new pods off the machines of a zone, or lets them on again. A pod whose volume is in that zone stays Pending.
+func (k *kubernetes) cordonZone(zone string, cordoned bool) {
+	k.say("the machines in %s are cordoned: %v", zone, cordoned)
+	k.locked(func() {
+		for _, m := range k.machines {
+			if m.labels[zoneLabel] == zone {
+				m.cordoned = cordoned
+			}
+		}
+	})
+}
+
+// orphanPods is kubectl delete statefulset --cascade=orphan.
+func (k *kubernetes) orphanPods() {
+	k.say("kubectl delete statefulset --cascade=orphan")
+	k.locked(func() {
+		delete(k.objects, "StatefulSet/"+release)
+		k.orphaned = true
+	})
+}
+
+// awaitPod waits until the pod with an ordinal is in some state, and returns it. is runs under the lock.
+func (k *kubernetes) awaitPod(ordinal int, state string, is func(*pod) bool) (p *pod) {
+	k.awaitState(podName(ordinal)+" to be "+state, func() string {
+		p = k.pods[podName(ordinal)]
+		return unless(p != nil && is(p), "it is not")
+	})
+	return p
+}
+
+// expectUntouched lets the controller take a step, and requires that it has deleted none of the pods.
+func (k *kubernetes) expectUntouched(pods ...*pod) {
+	k.locked(k.syncStatefulSetLocked)
+	for _, p := range pods {
+		expect(!isClosed(p.deleted), "%s was deleted", p.name)
+	}
 }
 
 func (k *kubernetes) scale(replicas int) {

@@ -100,7 +100,10 @@ func (k *kubernetes) environmentLocked(p *pod, spec containerSpec) []string {
 		"metadata.name": p.name, "status.podIP": p.network.ip.String(), "spec.nodeName": p.machine.labels[hostLabel],
 		"metadata.labels['" + zoneLabel + "']": p.labels[zoneLabel],
 	}
+	named := map[string]bool{}
 	for _, v := range spec.Env {
+		expect(!named[v.Name], "%s has the variable %s twice, which server-side apply refuses", p.name, v.Name)
+		named[v.Name] = true
 		value, found := expand(v.Value, env), true
 		if ref := v.ValueFrom.FieldRef; ref != nil {
 			value, found = fields[ref.FieldPath]

@@ -28,6 +28,7 @@ import (
 var scenarios = map[string]func(*site){
 	"upgrade": upgrade, "replacement": replacement, "scaling": scaling, "single-pod": singlePod, "zone": zone, "restore": restore,
 	"recovery": recovery, "import": importProcess, "embedded": embedded, "amqp": amqpAndRotation,
+	"rollout": rollout, "slips": slips, "options": options, "web": webWithoutQuorum,
 	"compose-one": composeOne, "compose-three": composeThree, "systemd": systemd,
 }
 
@@ -221,8 +222,8 @@ func importProcess(s *site) {
 	k := newKubernetes(s)
 	var old *claim
 	k.locked(func() { old = k.claimLocked("old", claimSpec{AccessModes: []string{"ReadWriteOnce"}}) })
-	ctx, options := context.Background(), bourse.Options{Dir: filepath.Join(old.dir, "data")}
-	b, err := bourse.NewBroker(ctx, options)
+	ctx, single := context.Background(), bourse.Options{Dir: filepath.Join(old.dir, "data")}
+	b, err := bourse.NewBroker(ctx, single)
 	must(err)
 	kept := []string{rand.Text(), rand.Text()}
 	must(b.Declare(ctx, bourse.JobQueue(keptQueue)))
@@ -233,7 +234,7 @@ func importProcess(s *site) {
 
 	k.helm("restore.id=r1", "restore.action=import", "restore.claim=old", "restore.path=data")
 	k.finishRestore(0, kept)
-	_, err = bourse.NewBroker(ctx, options)
+	_, err = bourse.NewBroker(ctx, single)
 	expect(err != nil, "the single process can still run its jobs")
 }
 
