@@ -76,6 +76,7 @@ func dialResolving(ctx context.Context, address string, opts Options, lookup loo
 	d := &dialer{custom: opts.Dialer, guard: guard.Guard{Log: log}, book: newAddressBook(lookup)}
 	cfg := client.Config{Targets: d.targets, MaxBackoff: time.Second, Clock: clock.New(opts.Clock, log), Log: log, Near: opts.Near}
 	cfg.Suspended = client.Suspended
+	cfg.Operator = backend.IsForOperator(ctx)
 	err := d.parse(address)
 	if len(opts.Near) > route.MaxNameBytes {
 		err = engine.Invalid("Options.Near", "has %d bytes, and the name of a queue at most %d", len(opts.Near), route.MaxNameBytes)

@@ -77,7 +77,9 @@ func not(condition func(member) bool) func(member) bool {
 }
 
 func (c Cluster) changing() []uint64 { return c.nodes(func(m member) bool { return m.Stage != "" }) }
-func (c Cluster) hasMajority() bool  { return 2*len(c.nodes(isVoter, runs)) > len(c.nodes(isVoter)) }
+
+// HasMajority reports whether a majority of the voters runs.
+func (c Cluster) HasMajority() bool { return 2*len(c.nodes(isVoter, runs)) > len(c.nodes(isVoter)) }
 
 // canSpare reports whether enough nodes stay for the voters and the replicas if so many more are removed.
 func (c Cluster) canSpare(count int) bool {
@@ -113,7 +115,7 @@ func (c Cluster) Summary() string {
 func (c Cluster) VotersStep() (_ Step, ok bool) {
 	staying, voters := len(c.nodes(stays)), len(c.nodes(willVote))
 	switch {
-	case c.Voters == 0 || !c.hasMajority():
+	case c.Voters == 0 || !c.HasMajority():
 		return Step{}, false
 	case staying < c.Voters:
 		return Step{Action: Add, Count: c.Voters - staying, Text: "start " + counted(c.Voters-staying, "more node")}, true
@@ -151,12 +153,17 @@ func (c Cluster) surplusStep(surplus int) Step {
 	return Step{Action: Remove, Nodes: c.nodes(willVote), Count: surplus, Text: text}
 }
 
+const needsMajority = "The members cannot change until a majority of the voters is up"
+
 // Advice returns what to do about members that are down and about paused moves, most urgent first. VotersStep is not among the steps.
 func (c Cluster) Advice() (steps []Step) {
-	if !c.hasMajority() {
+	if !c.HasMajority() {
 		// A refused node runs already, and its problem has the remedy. It may be a restored cluster that old data must not replace.
 		if absent := c.nodes(isVoter, isDown); len(absent) > 0 {
-			text := "start " + c.named(absent) + " with the old data. The members cannot change until a majority of the voters is up"
+			text := "start " + c.named(absent) + " with the old data. " + needsMajority
+			if c.Voters != 0 { // fixed members have another way, which their problems name
+				text += ". If the data of a majority is lost for good, use bourse-node recover"
+			}
 			steps = append(steps, Step{Action: Start, Nodes: absent, Text: text})
 		}
 		return steps

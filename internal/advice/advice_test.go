@@ -17,3 +17,11 @@ func TestARefusedNodeIsNotToBeStarted(t *testing.T) {
 	c.Members[0].State = engine.MemberDown
 	require.Len(t, c.Advice(), 1)
 }
+
+func TestRemovalWithoutAMajorityIsNotCalledPossible(t *testing.T) {
+	c := Cluster{Voters: 3}
+	for i, state := range []engine.MemberState{engine.MemberCatchingUp, engine.MemberDown, engine.MemberDown} {
+		c.Members = append(c.Members, engine.MemberStats{Node: uint64(i + 1), State: state, Role: engine.RoleVoter})
+	}
+	require.Contains(t, c.RemovalWarning(2), "a removal cannot bring a majority back")
+}

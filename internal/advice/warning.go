@@ -5,11 +5,14 @@ import (
 	"slices"
 )
 
-// RemovalWarning returns a warning if the cluster would not survive the failure of one more node after a member is removed. Otherwise it
-// returns "", as it does for a member that is leaving already and for fixed members.
+// RemovalWarning returns a warning if the cluster would not survive the failure of one more node after a member is removed, or has no
+// majority. Otherwise it returns "", as it does for a member that is leaving already and for fixed members.
 func (c Cluster) RemovalWarning(node uint64) string {
 	if c.Voters == 0 || !slices.Contains(c.nodes(stays), node) {
 		return ""
+	}
+	if !c.HasMajority() {
+		return "a removal cannot bring a majority back. " + needsMajority
 	}
 	other := func(m member) bool { return m.Node != node }
 	voters, running := len(c.nodes(other, willVote)), len(c.nodes(other, willVote, runs))

@@ -196,3 +196,14 @@ var (
 	// MessageOf returns the same memory as a *bourse.Message, for package flow.
 	MessageOf func(message any) *model.Message
 )
+
+type operatorKey struct{}
+
+// ForOperator returns a context with which remote.Dial makes a client that only shows and changes the members of a cluster. A node
+// accepts such a client although it cannot serve others yet.
+func ForOperator(ctx context.Context) context.Context {
+	return context.WithValue(ctx, operatorKey{}, true)
+}
+
+// IsForOperator reports whether ctx comes from ForOperator.
+func IsForOperator(ctx context.Context) bool { return ctx.Value(operatorKey{}) != nil }

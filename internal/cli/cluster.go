@@ -303,6 +303,9 @@ func (c *call) printCluster(v clusterView) (err error) {
 	for _, step := range v.state().Advice() {
 		say("advice: %s", step.Text)
 	}
+	if v.lacksMajority() && len(v.Problems) == 0 && len(v.state().Advice()) == 0 { // a problem is raised only when it has lasted
+		say("advice: start all nodes of the cluster. If they run, ask again in a few seconds to see what this node waits for")
+	}
 	if !v.Clustered {
 		return err
 	}

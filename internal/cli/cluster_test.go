@@ -49,6 +49,13 @@ node  address   state  last contact  leads  lag  disk free  disk size  features
 	answering(t, `{"status":"ok"}`).fails("check the prefix", "cluster", "-probe", "ready")
 }
 
+func TestANodeThatHasJustStartedGetsAdviceToo(t *testing.T) {
+	status, out, _ := answering(t, `{"clustered":true,"node":"1","voters":0,"members":[{"node":"1","state":"joining"}],`+
+		`"health":{"why_not_ready":"node 1 is in no cluster yet"}}`).run("", "cluster")
+	require.Equal(t, exitUnhealthy, status)
+	require.Contains(t, out, "advice: start all nodes of the cluster")
+}
+
 func TestClusterProbe(t *testing.T) {
 	p := running(t, t.TempDir())
 	require.Contains(t, p.ok("cluster"), "single process")

@@ -44,6 +44,11 @@ func (c *call) changeMembers(flags memberFlags) error {
 			return errors.New("this broker is a single process, not a member of a cluster")
 		case v.Voters == nil:
 			return errors.New("this node runs an earlier release, whose members cannot change; upgrade the cluster")
+		}
+		v, err := c.awaitMajority(api, v)
+		switch {
+		case err != nil:
+			return err
 		case verb == "remove":
 			return c.remove(api, v, flags)
 		case verb == "voters":
@@ -51,6 +56,40 @@ func (c *call) changeMembers(flags memberFlags) error {
 		}
 		return c.cancelRemoval(api, v)
 	})
+}
+
+// lacksMajority reports whether the node can change nothing, because too few voters run.
+func (v clusterView) lacksMajority() bool {
+	return v.Leader == "" && v.Health != nil && !v.Health.Ready && len(v.Members) > 0 && !v.state().HasMajority()
+}
+
+// awaitMajority returns a view in which a majority runs, starting from v. A request without one would only time out, and might take effect
+// much later. It waits for -wait, or else for as long as a node that has just started needs to reach the others.
+func (c *call) awaitMajority(api *apiClient, v clusterView) (clusterView, error) {
+	if !v.lacksMajority() {
+		return v, nil
+	}
+	wait := shortestWait
+	if c.given("wait") {
+		wait = option[time.Duration](c, "wait")
+		c.note("waiting for a majority: %s", v.Health.WhyNotReady)
+	}
+	found, err := c.until(wait, func() (bool, error) {
+		var now clusterView
+		if err := api.getKnown("/cluster", nil, "clustered", &now); err != nil {
+			return false, err
+		}
+		v = now
+		return !v.lacksMajority(), nil
+	})
+	if found || err != nil && c.ctx.Err() == nil {
+		return v, err
+	}
+	remedy := "bourse cluster shows what it waits for"
+	if steps := v.state().Advice(); len(steps) > 0 {
+		remedy = "advice: " + steps[0].Text
+	}
+	return v, fmt.Errorf("nothing was changed, because that needs a majority of the voters: %s; %s", v.Health.WhyNotReady, remedy)
 }
 
 // explain adds to the error of a request that got no answer why the node was not ready, which names the nodes that it lacks.

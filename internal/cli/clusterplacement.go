@@ -42,12 +42,17 @@ func (c *call) placeReplicas() error {
 			return errors.New("this broker is a single process, not a member of a cluster")
 		case v.Replicas == nil:
 			return errors.New("this node runs an earlier release, which stores every queue on every member; upgrade the cluster")
+		case len(c.args) == 1:
+			return c.printMoves(v)
+		}
+		v, err := c.awaitMajority(api, v)
+		switch {
+		case err != nil:
+			return err
 		case rebalances:
 			return c.rebalance(api, v)
-		case len(c.args) == 2:
-			return v.explain(c.pauseMoves(api, c.args[1]))
 		}
-		return c.printMoves(v)
+		return v.explain(c.pauseMoves(api, c.args[1]))
 	})
 }
 

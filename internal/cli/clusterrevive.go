@@ -72,6 +72,9 @@ func checkVoters(api *apiClient) error {
 			down++
 		}
 	}
+	if down == 0 && v.lacksMajority() {
+		return fmt.Errorf("a revival needs a majority of the voters: %s; bourse cluster shows what it waits for", v.Health.WhyNotReady)
+	}
 	if down == 0 || 2*down < voters || v.Health == nil || v.Health.Ready {
 		return nil
 	}

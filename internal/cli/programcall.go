@@ -30,6 +30,16 @@ func (c Call) Context() context.Context { return c.c.ctx }
 // Option returns the value of an option, once the command line is parsed. T is the type of its Flag.Default.
 func Option[T any](c Call, name string) T { return option[T](c.c, name) }
 
+// Bytes returns the value of a string option such as 64MiB, or 0 if it is not given.
+func (c Call) Bytes(name string) (int64, error) {
+	text := Option[string](c, name)
+	n, ok := parseBytes(text)
+	if !ok && text != "" {
+		return 0, fmt.Errorf("-%s is %q, want a size such as 64MiB or 2GiB", name, text)
+	}
+	return n, nil
+}
+
 // Given reports whether the command line or the environment has set an option.
 func (c Call) Given(name string) bool { return c.c.given(name) }
 

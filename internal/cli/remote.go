@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -83,6 +84,9 @@ func (c *call) dial() (*connection, error) {
 	}
 	ctx, cancel := withTimeout(c.ctx, c.timeout)
 	defer cancel()
+	if c.name == "cluster" { // it has to work without a majority
+		ctx = backend.ForOperator(ctx)
+	}
 	b, err := remote.Dial(ctx, c.at, remote.Options{Token: c.token, NewToken: c.tokenRereader()})
 	if invalid, ok := errors.AsType[*bourse.InvalidError](err); ok && invalid.Field == "Options.Token" {
 		return nil, fmt.Errorf("the token in %s %s", c.origin(tokenSource), invalid.Reason)
@@ -156,7 +160,7 @@ func (conn *connection) answers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
 	_, err := conn.b.QueueStatsContext(ctx, bourse.ParkingQueue)
-	return err == nil
+	return err == nil || errors.Is(err, bourse.ErrNotFound) // a node that is in no cluster yet has no queue
 }
 
 // run calls f with the broker, and cancels f if the connection is lost.

@@ -288,7 +288,7 @@ var layout = map[string]struct {
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
-		"internal/advice", cliModule,
+		"internal/advice", "internal/backend", cliModule,
 	}},
 	"boursetest":        {imports: []string{".", "flow", "internal/collect", "internal/pool"}, tests: append(testModules, "durable")},
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser

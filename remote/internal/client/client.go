@@ -33,6 +33,8 @@ type Config struct {
 	Clock      *clock.Keeper
 	Log        *slog.Logger
 
+	// Operator makes the client announce protocol.FeatureOperator.
+	Operator bool
 	// SameHost means that no network lies between the client and its server. The server then lets a lease expire only if the client's
 	// process is not running, so the client can wait for a suspended server without cancelling its handlers.
 	SameHost bool

@@ -80,6 +80,9 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 	}
 	h.Features = append(h.Features, protocol.FeatureLeases)
 	h.Features = append(h.Features, protocol.SettingFeatures()...)
+	if c.Operator {
+		h.Features = append(h.Features, protocol.FeatureOperator)
+	}
 	carries := c.dropping.Load() > 0 || c.carrier.carries()
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,6 +14,10 @@ const Version = 1
 // duplicates.
 const FeatureJobs = "jobs"
 
+// FeatureOperator is among Hello.Features if the client only reads statistics and changes the members of a cluster. A node that has had no
+// majority since its start accepts only such clients. An earlier release refuses them like all others.
+const FeatureOperator = "operator"
+
 // FeatureAMQP is among Welcome.Features if the server understands the flag hasProperties in a publish.
 const FeatureAMQP = "amqp"
 

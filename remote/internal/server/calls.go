@@ -81,6 +81,9 @@ func (c *session) startCall(id uint64, name string, args []byte) error {
 	if !ok {
 		return link.Violation("unknown call %.64q", name)
 	}
+	if err := c.checkLimits(name); err != nil {
+		return err
+	}
 	class := calling
 	switch h.order { //nolint:exhaustive // the others are calls
 	case asPublish:

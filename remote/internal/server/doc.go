@@ -38,6 +38,7 @@
 //   - intake.go: no deliveries to a client that has no connection
 //   - largebodies.go: deliveries that wait for room in the broker's budget for large bodies
 //   - locate.go: telling a client whether this node is near its queue
+//   - operator.go: the limited session of the CLI at a node that has had no majority yet
 //   - backup.go: sending a backup in pieces
 //   - access.go, revoke.go: permissions; ending what has lost its permission
 //   - userid.go: the AMQP user-id of a message

@@ -217,8 +217,11 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 		replaced.end(ending{reason: "the client has given up its session", lost: true})
 		await(replaced.gone, replaceTimeout) // so that the client can declare its exclusive queues again
 	}
-	if err := s.canServe(hello.NeedsReady); err != nil {
-		return nil, err
+	limited := s.servesOnlyOperator(hello)
+	if !limited {
+		if err := s.canServe(hello.NeedsReady); err != nil {
+			return nil, err
+		}
 	}
 	if err := s.checkNear(hello); err != nil {
 		return nil, err
@@ -230,6 +233,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	if slices.Contains(hello.Features, protocol.FeaturePieces) && slices.Contains(features, protocol.FeaturePieces) {
 		c.link.Pace(s.Lease, conn.roundTrip)
 	}
+	c.limited = limited
 	c.grantLeases(hello)
 	c.known = protocol.KnownSettings(hello.Features)
 	s.mu.Lock()
@@ -260,6 +264,8 @@ func (s *Server) canServe(needsReady bool) error {
 	limit, err := s.backend.CanRelay(ctx)
 	if err == nil {
 		s.maxBodyBytes.Store(int64(limit))
+	} else if h := s.backend.Health(); !h.Ready && errors.Is(err, engine.ErrNoQuorum) {
+		return errtext.Errorf("%w: %s; bourse cluster shows what to do", engine.ErrNoQuorum, h.WhyNotReady)
 	}
 	return err
 }

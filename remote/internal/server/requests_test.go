@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/model"
@@ -275,4 +276,41 @@ func TestAWithdrawalBeforeTheConsumerIsAttached(t *testing.T) {
 		require.Len(c, inspect.Stats(c, c.b).Clients, 1)
 		require.Empty(c, c.end)
 	})
+}
+
+// unreadyBackend is a node that has had no majority since its start.
+type unreadyBackend struct{ backend.Backend }
+
+func (unreadyBackend) Health() backend.Health {
+	return backend.Health{Live: true, WhyNotReady: "node 2 is down"}
+}
+
+func (unreadyBackend) CanRelay(context.Context) (int, error) { return 0, engine.ErrNoQuorum }
+
+func TestOnlyAnOperatorGetsASessionWithoutAMajority(t *testing.T) {
+	for kind, forbidden := range map[byte][]byte{
+		protocol.FramePublish: publishOf(2, model.Message{RoutingKey: "q"}),
+		protocol.FrameCall:    callOf(2, protocol.Get, protocol.Getting{Consumer: 1, Queue: "q"}),
+	} {
+		withRawClient(t, func(first *rawClient) {
+			c := &rawClient{T: t, end: make(chan protocol.End, 1)}
+			parts := backend.PartsOf(first.b)
+			parts.Backend = unreadyBackend{parts.Backend}
+			var err error
+			c.srv, err = New(parts, Config{Lease: time.Minute, MaxClients: 2})
+			require.NoError(t, err)
+			refusal := c.greet(protocol.Hello{Version: protocol.Version}).Refusal
+			require.ErrorIs(t, refusal, engine.ErrNoQuorum)
+			require.ErrorContains(t, refusal, "node 2 is down")
+
+			require.NoError(t, c.greet(protocol.Hello{Version: protocol.Version, Features: []string{protocol.FeatureOperator}}).Refusal)
+			go c.read() // ends with the connection
+			c.send(protocol.FrameCall, callOf(1, protocol.Stats, protocol.None{}))
+			require.Empty(t, c.end)
+			c.send(kind, forbidden)
+			require.Len(t, c.end, 1)
+			require.Contains(t, (<-c.end).Reason, "an operator's session has no request")
+			require.NoError(t, c.conn.Close())
+		})
+	}
 }

@@ -49,6 +49,7 @@ type session struct {
 	leases               leases
 	suspects             suspect.Gate
 	known                model.Known // the queue settings that the client knows
+	limited              bool        // see servesOnlyOperator
 
 	mu        sync.Mutex
 	conn      *connection // the latest
@@ -163,6 +164,9 @@ func (c *session) handle(kind byte, body []byte) error {
 	case protocol.FrameCommand:
 		return c.command(body)
 	case protocol.FramePublish:
+		if err := c.checkLimits("publish"); err != nil {
+			return err
+		}
 		if id := r.Uvarint(); r.Err() == nil {
 			return c.queuePublish(id, r.Rest())
 		}

@@ -30,6 +30,11 @@ var clusterFlags = []cli.Flag{
 	{Name: "zone-file", Arg: "FILE", Default: "", Usage: "a file with that name, in place of -zone"},
 	{Name: "restore-id", Arg: "ID", Default: "",
 		Usage: "new for each restore, and the same on all nodes; other data is set aside; see Config.RestoreID"},
+	{Name: "groups", Arg: "N", Default: 0, Usage: "how many Raft groups the queues are spread over; see Config.Groups"},
+	{Name: "min-free-disk", Arg: "BYTES", Default: "", Usage: "the disk space below which publishes fail; default 64MiB, at least 16MiB"},
+	{Name: "no-rejoin", Default: false, Usage: "keep a removed node out, and never discard old or corrupt data; see Config.NoRejoin"},
+	{Name: "keep-damaged", Default: false,
+		Usage: "run with corrupt message bodies, if too few nodes are intact for a rejoin; see Config.KeepDamaged"},
 	{Name: "rtt", Arg: "TIME", Default: time.Duration(0), Usage: "the heartbeat interval; default 50ms"},
 	{Name: "raft-ca", Arg: "FILE", Default: "", Usage: "the PEM CAs of the nodes; with a secret too, a node accepts either"},
 	{Name: "raft-cert", Arg: "FILE", Default: "", Usage: "the PEM certificate of this node"},
@@ -43,6 +48,8 @@ var optionOf = map[string]string{
 	"ReplaceAfter": "-replace-after", "RTT": "-rtt", "CAFile": "-raft-ca", "CertFile": "-raft-cert", "KeyFile": "-raft-key",
 	"CertName": "-raft-cert-name", "Secret": "the secret", "PreviousSecret": "the previous secret",
 	"Replicas": "-replicas", "Zone": "-zone", "Name": "-name", "RestoreID": "-restore-id",
+	"Groups": "-groups", "MinFreeDisk": "-min-free-disk", "NoRejoin": "-no-rejoin", "KeepDamaged": "-keep-damaged",
+	"HoldFeatures": "-hold-features",
 }
 
 // clusterConfig reads clusterFlags and the secrets from a parsed command line.
@@ -58,6 +65,9 @@ func clusterConfig(c cli.Call, dir string) (cfg replicate.Config, err error) {
 	cfg.Zone = cli.Option[string](c, "zone")
 	zoneFile := cli.Option[string](c, "zone-file")
 	cfg.RestoreID = cli.Option[string](c, "restore-id")
+	cfg.Groups = cli.Option[int](c, "groups")
+	cfg.NoRejoin = cli.Option[bool](c, "no-rejoin")
+	cfg.KeepDamaged = cli.Option[bool](c, "keep-damaged")
 	cfg.RTT = cli.Option[time.Duration](c, "rtt")
 	cfg.CAFile = cli.Option[string](c, "raft-ca")
 	cfg.CertFile = cli.Option[string](c, "raft-cert")
@@ -66,6 +76,9 @@ func clusterConfig(c cli.Call, dir string) (cfg replicate.Config, err error) {
 	cfg.Dir = dir
 	cfg.Join = strings.Fields(strings.ReplaceAll(join, ",", " "))
 	cfg.Secret, cfg.PreviousSecret, err = c.Secrets()
+	if err == nil {
+		cfg.MinFreeDisk, err = c.Bytes("min-free-disk")
+	}
 	if err == nil && zoneFile != "" {
 		cfg.Zone, err = readZone(zoneFile)
 	}

@@ -117,7 +117,7 @@ func (a *applicant) obstacle(r identity.Record, s identity.Status) string {
 	voters := len(a.env.Cluster.Voters())
 	majority, recoverText := voters/2+1, recoverText
 	if a.env.Joins {
-		recoverText = "If the data of a majority is permanently lost, see replicate.Recover"
+		recoverText = "If the data of a majority is permanently lost, see replicate.Recover or bourse-node recover"
 		s.Unrecoverable = false
 	}
 	var refused string

@@ -47,7 +47,7 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 		raise(problems.Rejoining, self, fmt.Sprintf("node %s has no data and does not vote: %s", w.env.Cluster.Name(self), obstacle))
 	case s.State == identity.Excluded && s.Unrecoverable:
 		raise(problems.StaleData, self, fmt.Sprintf("node %s does not vote: while it was away, other members went on with a restored "+
-			"copy. It may hold the only copy of confirmed messages, and keeps them. To give them up, stop it and call replicate.Replace. "+
+			"copy. It may hold the only copy of confirmed messages, and keeps them. To give them up, "+fencing.DiscardRemedy+". "+
 			"Do not empty the other members: there is no way yet to go on from this node's data. %s",
 			w.env.Cluster.Name(self), noRecoveryText))
 	case s.State == identity.Excluded:

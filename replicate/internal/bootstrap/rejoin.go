@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/fencing"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
@@ -24,7 +25,7 @@ import (
 func (w *watcher) rejoinObstacle(r identity.Record) string {
 	dir := w.env.Dir
 	if w.env.NoRejoin {
-		return "Config.NoRejoin keeps it from rejoining. Stop it, call replicate.Replace, and start it again"
+		return "Config.NoRejoin (-no-rejoin) keeps it from rejoining. To let it rejoin, " + fencing.DiscardRemedy
 	}
 	if err := CheckReplace(w.env.NodeID, w.env.Members); err != nil && w.env.Cluster.Table() == nil {
 		return fmt.Sprintf("It cannot rejoin: %v", err)

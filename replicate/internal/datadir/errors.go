@@ -62,7 +62,7 @@ func WithRemedy(err error, joins bool) error {
 		return err
 	case joins:
 		return fmt.Errorf("%w. Empty the directory, so that the node joins again; if too few other nodes have their data, see "+
-			"replicate.Recover", err)
+			"replicate.Recover or bourse-node recover", err)
 	}
 	return fmt.Errorf("%w; see replicate.Replace", err)
 }

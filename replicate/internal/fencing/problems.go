@@ -9,8 +9,11 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
+// DiscardRemedy says how to give up the data of a node. Replace refuses a Config with Join, and bourse-node has no command for it.
+const DiscardRemedy = "stop it and empty its directory, or with Config.Members call replicate.Replace"
+
 // ConflictRemedy has both remedies for a node whose data cannot be merged with that of the others.
-const ConflictRemedy = "To give up that node's messages, stop it and call replicate.Replace. To keep them and give up the other members' " +
+const ConflictRemedy = "To give up that node's messages, " + DiscardRemedy + ". To keep them and give up the other members' " +
 	"instead, stop all nodes, move the others' data out of their directories, create the file " + datadir.RestoredFile + " in the " +
 	"directory of each node, and start them all; that works only if the others have never rejoined or been replaced"
 
