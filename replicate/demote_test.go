@@ -229,6 +229,51 @@ func testStoppingAllNodesKeepsTheCluster(t *testing.T) {
 	c.take(all[0], "jobs", 5)
 }
 
+// Three old instances leave beside three new ones, and are killed before their replicas have moved.
+func TestLeaversHandOverTheirVotesFirst(t *testing.T) {
+	simulate(t, testLeaversHandOverTheirVotesFirst)
+}
+
+func testLeaversHandOverTheirVotesFirst(t *testing.T) {
+	c, all := placedCluster(t, 6, 3, 2)
+	ctx := ctxOf(t)
+	isVoter := func(in *instance) bool { return in.node.cluster.IsVoter(in.node.Node()) }
+	fresh := slices.DeleteFunc(slices.Clone(all), isVoter)
+	old := slices.DeleteFunc(slices.Clone(all), func(in *instance) bool { return !isVoter(in) })
+	c.ok(fresh[0].broker.PauseMoves(ctx, true))
+	for _, in := range old {
+		c.ok(fresh[0].broker.RemoveNode(ctx, in.node.Node()))
+	}
+	until(t, "the new instances vote", func() bool {
+		require.LessOrEqual(t, len(fresh[0].node.cluster.Voters()), 4)
+		return !slices.ContainsFunc(fresh, func(in *instance) bool { return !isVoter(in) })
+	})
+	together(len(old), func(i int) { _ = old[i].node.Close() })
+	c.ok(fresh[0].broker.PauseMoves(ctx, false)) // it needs a majority of the metadata group
+}
+
+func TestAllVotersLeaveAtOnceUnderLoad(t *testing.T) {
+	for _, replicas := range []int{EveryNode, 3} {
+		simulateCase(t, fmt.Sprint(replicas), func(t *testing.T) {
+			c, ctx := newJoinCluster(t, 3, 3), ctxOf(t)
+			c.base.Replicas = replicas
+			old := c.form()
+			c.put(old[0], "jobs", 5)
+			queues := queueNames(2)
+			c.declareAll(old[0], 0, queues...)
+			fresh := []*instance{c.run(c.config("")), c.run(c.config("")), c.run(c.config(""))}
+			c.awaitVoters(3, slices.Concat(old, fresh)...)
+			stop := c.relay(fresh, queues...)
+			errs := make([]error, len(old))
+			together(len(old), func(i int) { errs[i] = old[i].stopAsOnSignal(ctx) })
+			c.ok(errors.Join(errs...))
+			c.awaitVoters(3, fresh...)
+			stop()
+			c.take(fresh[0], "jobs", 5)
+		})
+	}
+}
+
 // This is what the preStop hooks of a StatefulSet do when it shrinks from five pods to three.
 func TestTwoNodesLeaveAtOnce(t *testing.T) {
 	for _, replicas := range []int{EveryNode, 3, 5} {

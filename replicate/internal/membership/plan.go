@@ -121,18 +121,11 @@ func (t *Table) unsafe(m Member, seen Statuses) string {
 	return cmp.Or(seen.noMajority(t.Names(seen), m.Node, others), t.reservedVotes(m.Node, others, seen))
 }
 
-// begin starts the most urgent change: it first removes dead members, then promotes spares, then removes running members that are
-// leaving, and then demotes voters.
+// begin starts the most urgent change: it first removes dead members, then gives the votes of leaving members to spares, then removes
+// running members that are leaving, and then demotes voters.
 func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
 	if next := t.resumeDemotion(seen); next != t {
 		return next
-	}
-	remove := func(m Member) *Table {
-		m.Role = Removing
-		m.Paused = false
-		m.Replaced = m.Replaced || !m.Leaving
-		m.Leaving = true
-		return t.with(m)
 	}
 	staying := len(t.nodes(Member.stays))
 	ready := t.nodes(func(m Member) bool {
@@ -145,18 +138,56 @@ func (t *Table) begin(seen Statuses, timeouts Timeouts) *Table {
 		}
 		needed := m.Role == Voter && staying-1+len(ready) < t.Voters
 		if s := seen[m.Node]; !s.Up && s.Holds == 0 && (m.Leaving || t.timedOut(m, needed, seen, timeouts)) && t.unsafe(m, seen) == "" {
-			return remove(m)
+			return t.beginRemoval(m)
 		}
 	}
 	if staying < t.Voters && len(ready) > 0 {
+		if next := t.completeSwap(seen); next != t {
+			return next
+		}
 		return t.promote(ready, seen)
 	}
 	for _, m := range t.Members {
 		if m.Leaving && !m.Tentative && !m.Demoting && t.Obstacle(m, seen) == "" {
-			return remove(m)
+			return t.beginRemoval(m)
 		}
 	}
 	return t.adjustVoters(ready, seen, timeouts)
+}
+
+func (t *Table) beginRemoval(m Member) *Table {
+	m.Role = Removing
+	m.Paused = false
+	m.Replaced = m.Replaced || !m.Leaving
+	m.Leaving = true
+	return t.with(m)
+}
+
+// completeSwap takes the vote from a leaving member whose successor votes already, before the next spare is promoted. Otherwise three old
+// and three new nodes would all vote, and the old ones, which are about to be killed, would take the majority with them.
+//
+// A demotion is preferred, since a removal waits for the member's replicas to move and for its handlers to end. completeSwap returns t if
+// no vote is surplus or none can be taken now; a further promotion is then the only progress.
+func (t *Table) completeSwap(seen Statuses) *Table {
+	voters := t.nodes(func(m Member) bool { return m.Role == Voter })
+	if len(voters) <= t.Voters || slices.ContainsFunc(t.Members, func(m Member) bool { return m.Paused }) {
+		return t
+	}
+	leavers := t.nodes(func(m Member) bool { return m.Role == Voter && m.Leaving && t.unsafe(m, seen) == "" })
+	// Taking the vote of a running member beside one that is down would lower the number of failures that the cluster survives.
+	if down := slices.DeleteFunc(slices.Clone(leavers), func(node uint64) bool { return seen[node].Up }); len(down) > 0 {
+		leavers = down
+	}
+	for _, node := range leavers {
+		m, _ := t.Member(node)
+		if seen[node].Demotable {
+			return t.demote(m)
+		}
+		if !m.Tentative && seen[node].Holds == 0 {
+			return t.beginRemoval(m)
+		}
+	}
+	return t
 }
 
 // timedOut reports whether the cluster stops waiting for a member. needed says that no spare can take its place.

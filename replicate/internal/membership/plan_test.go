@@ -346,3 +346,69 @@ func TestPausedRemovalOfADeadNodeGoesFirst(t *testing.T) {
 	s.lose(s.machines[two.Node], true)
 	s.settle()
 }
+
+// replaceAllVoters lets three spares join three voters, which then all begin to leave.
+func replaceAllVoters(t *testing.T, demotable, tentative bool) *simCluster {
+	s := newSimCluster(t, 3, 0)
+	for range 3 {
+		s.join()
+	}
+	s.settle()
+	for node := uint64(1); node <= 3; node++ {
+		s.machines[node].fixed = !demotable
+		next, err := s.table.Remove(node, s.statuses())
+		if tentative {
+			next, err = s.table.RemoveTentatively(node, s.statuses(), 0)
+		}
+		if err != nil || !s.commit(next) {
+			s.fail("node %d cannot leave: %v", node, err)
+		}
+	}
+	return s
+}
+
+// swap runs the coordinator until it rests, and fails if more than one vote is ever surplus. drains says whether brokers shut down.
+func (s *simCluster) swap(drains bool) {
+	for range 100 {
+		for _, m := range s.table.Members {
+			s.advance(m)
+			s.machines[m.Node].Drained = s.machines[m.Node].Drained && drains
+		}
+		for _, g := range s.groups {
+			s.align(g)
+			if len(g.Voters) > s.table.Voters+1 {
+				s.fail("a group has %d voters", len(g.Voters))
+			}
+		}
+		s.plan()
+		s.commit(s.proposed)
+	}
+}
+
+// The old nodes are killed at the end of their grace period, while their handlers still run or their replicas still move.
+func TestLeavingVotersDoNotTakeTheMajority(t *testing.T) {
+	for _, tentative := range []bool{false, true} {
+		for _, holds := range []int{0, 5} {
+			s := replaceAllVoters(t, true, tentative)
+			for node := uint64(1); node <= 3; node++ {
+				s.machines[node].Holds = holds
+			}
+			s.swap(false)
+			for node := uint64(1); node <= 3; node++ {
+				*s.machines[node] = machine{dead: true}
+			}
+			if slices.ContainsFunc(s.groups, func(g Group) bool { return !s.works(g) }) {
+				s.fail("the majority is lost; tentative: %v, replicas to move: %d", tentative, holds)
+			}
+			s.settle()
+		}
+	}
+}
+
+func TestVotersThatCannotBeDemotedAreSwappedOneAtATime(t *testing.T) {
+	s := replaceAllVoters(t, false, false)
+	s.swap(true)
+	if len(s.table.Members) != 3 || !s.settled() {
+		s.fail("the old nodes have not left")
+	}
+}
