@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/offline"
@@ -82,6 +83,10 @@ func withTarget(cfg Config, fill func(offline.Target) error) error {
 		return err
 	}
 	defer logging.Flush(cfg.Logger)
+	// With a RestoreID this may run before every start of a cluster that exists already.
+	if weakness := credential.ClusterWeakness(cfg.Secret); weakness != nil && cfg.RestoreID == "" {
+		return invalid("Secret", "%v", weakness)
+	}
 	dir, err := datadir.RealPath(cfg.Dir)
 	if err != nil {
 		return datadir.StoreError(err)

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
@@ -194,7 +195,26 @@ func (c Config) checkMistakes() error {
 	if mistake != nil && !datadir.IsNodeDir(c.Dir) && !datadir.Exists(c.Dir, datadir.RejoinFolder) {
 		return invalid("Secret", "%s", credential.Refusal(mistake))
 	}
-	credential.Warn(c.Logger, "Config.Secret", mistake)
-	credential.Warn(c.Logger, "Config.PreviousSecret", credential.ClusterMistake(c.PreviousSecret))
+	weakness := credential.ClusterWeakness(c.Secret)
+	if weakness != nil && !datadir.IsNodeDir(c.Dir) && c.isAlone() {
+		return invalid("Secret", "%v", weakness)
+	}
+	credential.Warn(c.Logger, "Config.Secret", cmp.Or(mistake, weakness))
+	previous := cmp.Or(credential.ClusterMistake(c.PreviousSecret), credential.ClusterWeakness(c.PreviousSecret))
+	credential.Warn(c.Logger, "Config.PreviousSecret", previous)
 	return nil
+}
+
+// isAlone reports whether the Config names no other node, so that an empty directory can only become a new cluster.
+func (c Config) isAlone() bool {
+	other := func(address string) bool { return address != c.Listen && address != c.Advertise }
+	return len(c.Members) <= 1 && !slices.ContainsFunc(c.Join, other)
+}
+
+// whyNotForm returns why the node may join a cluster but not form one, or "".
+func (c Config) whyNotForm() string {
+	if weakness := credential.ClusterWeakness(c.Secret); weakness != nil {
+		return fmt.Sprintf("it forms no new cluster, because Config.Secret %v. It still joins a cluster that has this secret", weakness)
+	}
+	return ""
 }

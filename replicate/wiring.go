@@ -214,7 +214,7 @@ func (n *Node) wireMembers() {
 	n.finder = discovery.New(discovery.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Advertise: cfg.Advertise, Join: cfg.Join, Dir: cfg.Dir, Timing: cfg.timing(),
 		Logger: cfg.Logger, Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Transport: n.transport, Tables: n.tables,
-		Arbiter: n.arbiter, Exit: n.exit,
+		Arbiter: n.arbiter, Exit: n.exit, WhyNotForm: cfg.whyNotForm(),
 	})
 	n.admitter = members.NewAdmitter(members.AdmitterEnv{
 		Timing: cfg.timing(), Logger: cfg.Logger, Cluster: n.cluster, Stopper: n.stopper, Transport: n.transport, Identity: n.identity,
@@ -310,6 +310,7 @@ func (n *Node) wireStarter(at bootstrap.Location) {
 		Arbiter:    n.arbiter,
 		Promise:    at.File.Promise,
 		OtherData:  at.OtherData,
+		WhyNotForm: cfg.whyNotForm(),
 		HostConfig: hc,
 		Log:        n.space.LimitLog(n.logWithSeams()),
 		Admits:     n.admitter.Admits,

@@ -162,3 +162,17 @@ func TestLogins(t *testing.T) {
 		require.NotContains(t, err.Error(), "s3cret")
 	}
 }
+
+func TestWhiteSpaceDoesNotMakeASecretLong(t *testing.T) {
+	for _, gap := range []string{" ", "\t", "\r\n"} {
+		for _, first := range []string{"a", "\xff"} {
+			weak := first + strings.Repeat(gap, 30) + "b"
+			require.NoError(t, CheckClusterSecret(weak), "existing clusters have such secrets")
+			require.ErrorContains(t, ClusterWeakness(weak), "has 2 bytes without its white space")
+		}
+	}
+	require.Error(t, ClusterWeakness(hexSecret[:16]+" "+hexSecret[:15]))
+	for _, good := range []string{"", hexSecret[:16] + "\n" + hexSecret[:16], "\xff\t \n" + hexSecret[:28]} {
+		require.NoError(t, ClusterWeakness(good))
+	}
+}

@@ -129,6 +129,19 @@ func ClusterMistake(secret string) error {
 	return nil
 }
 
+// ClusterWeakness returns an error if a secret has its length only because of white space inside it, which is no part of the keys. Earlier
+// releases accept such a secret. So the caller forms no new cluster with it, but lets nodes join an existing one.
+func ClusterWeakness(secret string) error {
+	size, least := len(ClusterMaterial(secret)), minSecretBytes
+	if !utf8.ValidString(secret) {
+		least = minSecretBytes / 2 // some raw random bytes are white space, but never half of them
+	}
+	if secret == "" || size >= least {
+		return nil
+	}
+	return fmt.Errorf("has %d bytes without its white space, and needs at least %d random ones; %s", size, minSecretBytes, makeSecret)
+}
+
 func isSeparator(r rune) bool {
 	return r <= ' ' || r > '~' || strings.ContainsRune("=:,;#\"'`<>[]{}()\\", r)
 }

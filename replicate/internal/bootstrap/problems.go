@@ -43,6 +43,8 @@ func (w *watcher) report(r identity.Record, s identity.Status, blocked string) {
 	}
 	lasts := !r.Blank() || time.Since(w.since) >= 2*tickInterval // a founding member that starts late passes through these states
 	switch obstacle := w.applicant.obstacle(r, s); {
+	case w.env.WhyNotForm != "" && r.Phase == identity.Empty && s.State == identity.Forming:
+		raise(problems.Joining, self, fmt.Sprintf("node %s is in no cluster yet: %s", w.env.Cluster.Name(self), w.env.WhyNotForm))
 	case s.State == identity.Gathering && time.Since(w.since) >= w.env.Timing.Forming():
 		raise(problems.Rejoining, self, fmt.Sprintf("node %s has no data and does not vote: %s", w.env.Cluster.Name(self), obstacle))
 	case s.State == identity.Excluded && s.Unrecoverable:

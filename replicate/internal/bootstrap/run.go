@@ -137,6 +137,7 @@ func (w *watcher) store(tick bool) {
 		more, err = w.env.Identity.StoreRecord(func(rules *identity.Node) (identity.Record, bool) {
 			r, f := rules.Record(), &rules.Facts
 			f.Serving = serving
+			f.JoinsOnly = w.env.WhyNotForm != ""
 			f.Admits = w.env.Admits()
 			f.Probed = f.Probed || now.Sub(w.began) >= timing.ProbeTimeout
 			f.Waited = w.state == identity.Forming && w.phase == r.Phase && now.Sub(w.since) >= w.env.Timing.Forming()

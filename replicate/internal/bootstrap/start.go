@@ -63,6 +63,9 @@ type Env struct {
 	Timing      timing.Timeouts
 	Logger      *slog.Logger
 
+	// WhyNotForm says why the node may join a cluster but not form one. It is usually empty.
+	WhyNotForm string
+
 	// Promise is the proposal of a new cluster to which an earlier process has bound this node, or nil.
 	Promise *membership.Proposal
 

@@ -28,6 +28,9 @@ type Env struct {
 	Timing    timing.Timeouts
 	Logger    *slog.Logger
 
+	// WhyNotForm says why the node may join a cluster but not form one. It is usually empty.
+	WhyNotForm string
+
 	Cluster   *clustermap.Map
 	Peers     *peers.Table
 	Stopper   *stopper.Stopper

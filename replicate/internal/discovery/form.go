@@ -48,7 +48,7 @@ func (f *Finder) FormOrJoin(ctx context.Context, began time.Time) (waits string,
 	if len(members) > 0 && s.duplicateID == "" {
 		return f.requestAdmission(ctx, members)
 	}
-	waits = cmp.Or(s.duplicateID, filled, waits, whyNotForming(seeker))
+	waits = cmp.Or(s.duplicateID, filled, waits, whyNotForming(seeker), f.env.WhyNotForm)
 	if waits != "" || ctx.Err() != nil {
 		return waits, nil
 	}

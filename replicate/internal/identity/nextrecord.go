@@ -225,6 +225,9 @@ func (n *Node) nextAsBlank() (Record, bool) {
 		r.Proposal = 0
 		return r, true
 	}
+	if n.Facts.JoinsOnly {
+		return r, false
+	}
 	return n.promise()
 }
 

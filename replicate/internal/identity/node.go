@@ -37,6 +37,8 @@ type Facts struct {
 	Serving bool // it knows a leader
 	Admits  bool // it can change the members of the Raft groups
 	Frozen  bool // the last attempt to store the record failed
+
+	JoinsOnly bool // it must not take part in forming a cluster
 }
 
 // Node is the state of one process. Its methods must not be called concurrently.
