@@ -71,6 +71,7 @@ func buildReleases(t *testing.T) (before, now string, added []engine.Feature) {
 		runTool(t, dir, "tar", "xf", "tree.tar")
 		tree = dir
 	}
+	t.Setenv("GOWORK", "off") // a tagged release has a go.work, with which go refuses -modfile
 	modules := t.TempDir()
 	runTool(t, ".", "cp", "go.mod", "go.sum", "testdata/upgrade/main.go", modules)
 	before = filepath.Join(modules, "before")

@@ -21,8 +21,11 @@ func newUnreleased(t *testing.T) repository {
 	r.write(".gitignore", "/dist/\n")
 	r.write("go.mod", "module "+root+"\n")
 	r.write("go.sum", "")
-	r.write("replicate/go.mod", "module "+root+"/replicate\nrequire "+root+" v0.0.0-20260101000000-000000000000\nreplace "+root+" => ../\n")
-	r.write("bench/go.mod", "module "+root+"/bench\nrequire "+root+" v0.0.0\nrequire "+root+"/replicate v0.0.0\n"+
+	r.write("bourse.go", "package bourse\n")
+	r.write("replicate/go.mod", "module "+root+"/replicate\ngo 1.26.0\nrequire "+root+" v0.0.0-20260101000000-000000000000\n"+
+		"replace "+root+" => ../\n")
+	r.write("replicate/node.go", "package replicate\nimport _ \""+root+"\"\n")
+	r.write("bench/go.mod", "module "+root+"/bench\ngo 1.26.0\nrequire "+root+" v0.0.0\nrequire "+root+"/replicate v0.0.0\n"+
 		"replace "+root+" => ../\nreplace "+root+"/replicate => ../replicate\n")
 	r.write("CHANGELOG.md", "## Unreleased\n\n### Added\n\n## abc\n\n### Fixed\n")
 	r.write("docs/reference/upgrading.md", "| `timers` | unreleased | text |\n")
@@ -39,6 +42,9 @@ func TestRelease(t *testing.T) {
 		{"its tags and archives", "git tag --points-at HEAD^; cat dist/v0.1.0/built; git status --porcelain", false,
 			"^replicate/v0.1.0\nv0.1.0\nrelease: v0.1.0\n$"},
 		{"the tagged module", "git show v0.1.0:replicate/go.mod", false, `bourse v0.1.0\n$`},
+		{"a checkout of the tag builds", `git checkout -q v0.1.0 && GOWORK= GOPROXY=off go list -C replicate -deps . &&
+			git status --porcelain && git checkout -q -`, false, "^github.com/boursemq/bourse\ngithub.com/boursemq/bourse/replicate\n$"},
+		{"only the tag has a workspace", "git ls-files '*go.work'", false, "^$"},
 		{"the tagged changelog", "git show v0.1.0:CHANGELOG.md v0.1.0:docs/reference/upgrading.md", false,
 			`^## 0.1.0 \(\d+ \w+ \d{4}\)\n\n### Added in 0.1.0\n\n## abc\n\n### Fixed\n\| .timers. \| 0.1.0 \|`},
 		{"the tagged chart", "git show v0.1.0:deploy/helm/bourse/Chart.yaml", false,
