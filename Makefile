@@ -233,6 +233,9 @@ compatible-modules: # its replicate, otelbourse and watermillbourse compile with
 compatible-cluster: # four of its nodes are upgraded one by one under load
 	cd replicate && ../.ci/smoke . '^TestRollingUpgradeWithJoin$$' -upgrade $(PREVIOUS)
 
+compatible-rollback: # all four are upgraded with their features held, and go back to it
+	cd replicate && ../.ci/smoke . '^TestRollbackWithHeldFeatures$$' -upgrade $(PREVIOUS)
+
 compatible-clients: # its clients work with these servers, and the reverse
 	.ci/compatible clients $(PREVIOUS)
 

@@ -80,8 +80,8 @@ var (
 	// accept calls, such as a cluster during an upgrade.
 	ErrNotLeader = engine.ErrNotLeader
 	// ErrOldMember means that the cluster has not enabled a feature that the call needs, because a member runs an earlier release or was
-	// down during the upgrade. Retry when all members are upgraded. The error is an *engine.FeatureError that names the members, and also
-	// matches ErrInvalid.
+	// down during the upgrade, or has replicate.Config.HoldFeatures. Retry when all members are upgraded, and none holds features.
+	// The error is an *engine.FeatureError that names the members, and also matches ErrInvalid.
 	ErrOldMember = engine.ErrOldMember
 	// ErrUnsafeChange means that a change of a cluster's members was refused, because too few voters would be running afterwards to form a
 	// majority. The error names the members that are down. Nothing was changed.

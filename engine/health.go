@@ -54,7 +54,7 @@ type MemberStats struct {
 	Lag       int64
 	DiskFree  int64    // bytes free in the file system of its directory; -1 if unknown
 	DiskTotal int64    // size of that file system; -1 if unknown
-	Features  []string // what its release supports, for rolling upgrades
+	Features  []string // what its release supports, for rolling upgrades; and "hold" if it keeps new features from starting
 	Zone      string   // its failure domain; "": none
 	Replicas  int      // the number of Raft groups with queues that it stores; 0 also if every member stores all
 }

@@ -2,9 +2,12 @@ package replicate
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/boursemq/bourse/engine"
 )
 
 // Four nodes keep three replicas of each group, so each queue has a node that reaches it through a proxy. While the releases are mixed,
@@ -14,6 +17,66 @@ func TestRollingUpgradeWithJoin(t *testing.T) {
 		t.Skip("needs -upgrade COMMIT, as in make compatible-cluster")
 	}
 	before, now, _ := buildReleases(t)
+	u, all := startJoining(t, before)
+	for _, node := range all {
+		u.swap(node, now)
+	}
+	u.finish(all)
+}
+
+// With Config.HoldFeatures, a deploy that has reached every node can be rolled back. Meanwhile the new release has written logs and
+// snapshots on all nodes, and a whole directory on one.
+func TestRollbackWithHeldFeatures(t *testing.T) {
+	if *upgradeFrom == "" {
+		t.Skip("needs -upgrade COMMIT, as in make compatible-rollback")
+	}
+	before, now, added := buildReleases(t)
+	u, all := startJoining(t, before)
+	for _, node := range all {
+		u.cfgs[node-1].HoldFeatures = true // a release without the field ignores it
+		u.swap(node, now)
+	}
+	u.stop(4)
+	u.ok(os.RemoveAll(u.cfgs[3].Dir))
+	u.start(4, now)
+	u.serve(all...)
+	for _, node := range all { // the empty node has replaced the member that it was
+		u.answers(node, "members", "[up voter up voter up voter up voter]")
+	}
+	snapshots := func(node int) []string {
+		found, err := filepath.Glob(filepath.Join(u.cfgs[node-1].Dir, "*", "*", "snapshot-part-*", "*", "snapshot-*"))
+		u.ok(err)
+		return found
+	}
+	for _, node := range all {
+		old := snapshots(node)
+		written := func() bool {
+			return slices.ContainsFunc(snapshots(node), func(s string) bool { return !slices.Contains(old, s) })
+		}
+		u.until(fmt.Sprintf("node %d has written a snapshot", node), written)
+	}
+	known := engine.Features()[:len(engine.Features())-len(added)]
+	for _, node := range all {
+		u.answers(node, "features", fmt.Sprint(known))
+		if len(added) > 0 {
+			u.until("the hold is reported", func() bool { return u.nodes[node-1].said("new features are held") })
+		}
+	}
+
+	for _, node := range all {
+		u.swap(node, before)
+	}
+	t.Log("all nodes run the earlier release again")
+
+	for _, node := range all {
+		u.cfgs[node-1].HoldFeatures = false
+		u.swap(node, now)
+	}
+	u.finish(all)
+}
+
+// startJoining starts four nodes with Config.Join, and returns their numbers.
+func startJoining(t *testing.T, binary string) (*upgrading, []int) {
 	u := &upgrading{T: t, confirmed: map[string]bool{}, done: map[string]bool{}}
 	all := []int{1, 2, 3, 4}
 	var addresses []string
@@ -28,22 +91,29 @@ func TestRollingUpgradeWithJoin(t *testing.T) {
 		})
 	}
 	for _, node := range all {
-		u.start(node, before)
+		u.start(node, binary)
 	}
 	u.serve(all...)
+	return u, all
+}
 
-	for _, node := range all {
-		if node%2 == 0 {
-			u.kill(node)
-		} else {
-			u.stop(node)
-		}
-		others := slices.Delete(slices.Clone(all), node-1, node)
-		u.serve(others...)
-		u.start(node, now)
-		u.serve(all...)
+// swap kills or stops one of those nodes, and starts it from another binary.
+func (u *upgrading) swap(node int, binary string) {
+	u.Helper()
+	all := []int{1, 2, 3, 4}
+	if node%2 == 0 {
+		u.kill(node)
+	} else {
+		u.stop(node)
 	}
+	u.serve(slices.Delete(slices.Clone(all), node-1, node)...)
+	u.start(node, binary)
+	u.serve(all...)
+}
 
+// finish checks that all features have started, and that no confirmed message is lost.
+func (u *upgrading) finish(all []int) {
+	u.Helper()
 	for _, node := range all {
 		u.upgraded(node)
 		u.answers(node, "drain", "<nil>")
@@ -54,7 +124,7 @@ func TestRollingUpgradeWithJoin(t *testing.T) {
 				return false
 			}
 		}
-		t.Logf("%d messages were confirmed, and none is lost", len(u.confirmed))
+		u.Logf("%d messages were confirmed, and none is lost", len(u.confirmed))
 		return true
 	})
 }

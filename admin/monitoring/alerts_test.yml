@@ -290,6 +290,8 @@ tests:
       - {series: 'bourse_cluster_problem{instance="good",kind="rejoining",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="old_release",node="3"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="old_release",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="old_release",node="0"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="old_release",node="0"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="other_definitions",node="0"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="other_definitions",node="0"}', values: _x120 1}
     alert_rule_test:
@@ -384,6 +386,13 @@ tests:
             exp_annotations:
               summary: "Node 3 lacks features that the other members have."
               description: "Finish the upgrade."
+      - alertname: BourseFeaturesAreHeld
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: old_release, node: "0", severity: warning}
+            exp_annotations:
+              summary: "The cluster holds the features of its new release back."
+              description: "Restart the nodes without HoldFeatures once you no longer need to roll back."
       - alertname: BourseDefinitionsDiffer
         eval_time: 2h
         exp_alerts:

@@ -26,7 +26,7 @@ const (
 	Rejoining     Kind = "rejoining"      // a member has lost its data, and does not vote until it is admitted again
 	StaleData     Kind = "stale_data"     // a member has old or corrupt data, and cannot rejoin by itself
 	DiskFull      Kind = "disk_full"      // a member has no room for new messages
-	OldRelease    Kind = "old_release"    // a member lacks features that the others have
+	OldRelease    Kind = "old_release"    // a member lacks features that the others have, or holds new ones back
 	Joining       Kind = "joining"        // this node has waited long to form a cluster or to join one
 	Removed       Kind = "removed"        // this node was removed from its cluster
 	AtRisk        Kind = "at_risk"        // one more failure stops the cluster

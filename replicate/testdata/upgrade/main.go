@@ -62,12 +62,19 @@ func main() {
 	for requests := bufio.NewScanner(os.Stdin); requests.Scan(); {
 		request, argument, _ := strings.Cut(requests.Text(), " ")
 		switch request {
-		case "features": // This and the next two use reflection, because the oldest release lacks the names.
+		case "features": // This and the next three use reflection, because the oldest release lacks the names.
 			fmt.Println("answer", reflect.ValueOf(node).MethodByName("Features").Call(nil)[0])
 		case "lacking":
 			lacking := reflect.ValueOf(node).MethodByName("Lacking")
 			feature := reflect.ValueOf(argument).Convert(lacking.Type().In(0))
 			fmt.Println("answer", lacking.Call([]reflect.Value{feature})[0])
+		case "members":
+			members := reflect.ValueOf(node).MethodByName("Report").Call(nil)[0].FieldByName("Members")
+			var states []string
+			for _, m := range members.Seq2() {
+				states = append(states, m.FieldByName("State").String()+" "+m.FieldByName("Role").String()+m.FieldByName("Change").String())
+			}
+			fmt.Println("answer", states)
 		case "version":
 			var opts bourse.ReconcileOptions
 			reflect.ValueOf(&opts).Elem().FieldByName("Version").SetUint(1)
