@@ -44,7 +44,7 @@ func TestRelease(t *testing.T) {
 		{"the tagged module", "git show v0.1.0:replicate/go.mod", false, `bourse v0.1.0\n$`},
 		{"a checkout of the tag builds", `git checkout -q v0.1.0 && GOWORK= GOPROXY=off go list -C replicate -deps . &&
 			git status --porcelain && git checkout -q -`, false, "^github.com/boursemq/bourse\ngithub.com/boursemq/bourse/replicate\n$"},
-		{"only the tag has a workspace", "git ls-files '*go.work'", false, "^$"},
+		{"only the tag has a workspace", "git ls-files '*go.work*'", false, "^$"},
 		{"the tagged changelog", "git show v0.1.0:CHANGELOG.md v0.1.0:docs/reference/upgrading.md", false,
 			`^## 0.1.0 \(\d+ \w+ \d{4}\)\n\n### Added in 0.1.0\n\n## abc\n\n### Fixed\n\| .timers. \| 0.1.0 \|`},
 		{"the tagged chart", "git show v0.1.0:deploy/helm/bourse/Chart.yaml", false,
