@@ -323,19 +323,12 @@ groups:
           summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has lost its data, and has not rejoined yet."
           description: "It needs a majority of the other members. bourse cluster says what it waits for."
       - alert: BourseMemberRunsOldRelease
-        expr: bourse_cluster_problem{kind="old_release",node!="0"} == 1
+        expr: bourse_cluster_problem{kind="old_release"} == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} lacks features that the other members have."
-          description: "Finish the upgrade."
-      - alert: BourseFeaturesAreHeld
-        expr: bourse_cluster_problem{kind="old_release",node="0"} == 1
-        for: 1h
-        labels: {severity: warning}
-        annotations:
-          summary: "The cluster holds the features of its new release back."
-          description: "Restart the nodes without HoldFeatures once you no longer need to roll back."
+          summary: "{{ if eq $labels.node `0` }}The cluster holds the features of its new release back.{{ else }}Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} lacks features that the other members have.{{ end }}"
+          description: "Finish the upgrade, and restart the nodes without HoldFeatures."
       - alert: BourseDefinitionsDiffer
         expr: bourse_cluster_problem{kind="other_definitions"} == 1
         for: 15m

@@ -385,14 +385,11 @@ tests:
           - exp_labels: {instance: bad, kind: old_release, node: "3", severity: warning}
             exp_annotations:
               summary: "Node 3 lacks features that the other members have."
-              description: "Finish the upgrade."
-      - alertname: BourseFeaturesAreHeld
-        eval_time: 2h
-        exp_alerts:
+              description: "Finish the upgrade, and restart the nodes without HoldFeatures."
           - exp_labels: {instance: bad, kind: old_release, node: "0", severity: warning}
             exp_annotations:
               summary: "The cluster holds the features of its new release back."
-              description: "Restart the nodes without HoldFeatures once you no longer need to roll back."
+              description: "Finish the upgrade, and restart the nodes without HoldFeatures."
       - alertname: BourseDefinitionsDiffer
         eval_time: 2h
         exp_alerts:
