@@ -86,8 +86,8 @@ linters:
       # It starts real database servers.
       - path: ^outbox/dbtest/internal/databases/
         linters: [forbidigo]
-      # It times the real disk, which a test replaces as a whole.
-      - path: ^storage/fs_datasync_linux\.go$
+      # They time the disk, which no test clock moves.
+      - path: ^(storage/fs_datasync_linux\.go$|internal/diskhealth/)
         linters: [forbidigo]
         text: time comes from
       # What waits for a log handler is no business of the broker's clock.

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/jobhealth"
@@ -97,10 +98,19 @@ func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broke
 	b.noBackoff = new(logging.Once[string])
 	b.health = newJobHealth(on, keeper, log)
 	b.workers = &pool.Workers{
-		Source: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining, Closed: make(chan struct{}),
-		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob, Nacked: jobNacked, Backoff: jobBackoff, Health: b.health,
+		Source: on, Clock: keeper, Disk: diskOf(on), Log: log, Guard: b.guard, Draining: b.draining,
+		Closed: make(chan struct{}), Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob, Nacked: jobNacked,
+		Backoff: jobBackoff, Health: b.health,
 	}
 	return b
+}
+
+// diskOf returns the meter of a backend's disk. It is nil for a client, and for an engine without one.
+func diskOf(on backend.Backend) *diskhealth.Meter {
+	if local, ok := on.(interface{ DiskMeter() *diskhealth.Meter }); ok {
+		return local.DiskMeter()
+	}
+	return nil
 }
 
 func init() {
@@ -162,6 +172,7 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 		if n := b.workers.Leftovers(); n > 0 {
 			late = errorf("shutdown: handlers still run: %d ignore their cancelled contexts", n)
 		}
+	case <-b.workers.Disk.Hangs(): // no ack can be stored, and Close says so
 	case <-ctx.Done():
 		late = errorf("shutdown: handlers still run: %w", ctx.Err())
 		if b.workers.Leftovers() == 0 { // no handler runs, so a Work is waiting for a server or for a quorum
@@ -190,6 +201,8 @@ func (b *Broker) drain() {
 // complete, and those that are waiting for room fail with ErrClosed. Subscriptions end with ErrClosed, and their unacked messages are
 // requeued without counting a failure, except during a panic; see Subscription.Close. Later calls return the result of the first.
 //
+// If the disk hangs, Close and Shutdown give up with ErrStorage, and the directory stays locked. End the process then.
+//
 // A client of package remote waits up to 5 seconds for its server, unless it has no publish, delivery or ack to lose. If it drops publishes
 // that are still unconfirmed, it returns an error with their number, which matches ErrUnknownOutcome if some of them may be stored. Their
 // Confirms tell which they are. Shutdown is the form of Close with a context.
@@ -213,7 +226,7 @@ func (b *Broker) Close() error {
 	for f := range before {
 		(*f)()
 	}
-	if err := b.backend.Close(); err != nil {
+	if err := b.workers.Disk.UnlessHung(b.backend.Close); err != nil {
 		b.err = errorf("close: %w", err)
 	}
 	close(b.closed)

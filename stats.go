@@ -24,6 +24,7 @@ type Stats struct {
 	// LogDropped counts the log records that were lost because the handler of Options.Logger was too slow or panicked.
 	LogDropped uint64
 	Storage    StorageStats // of the local log; zero with another Engine
+	Disk       DiskStats    // of a single process or of this node; zero in memory
 	Memory     MemoryStats
 	// Pinned lists the uses of memory that consumers cannot free and that take at least 1/16 of Options.MemoryLimit, largest first.
 	Pinned  []PinnedMemory
@@ -55,6 +56,7 @@ func (b *Broker) statsOf(s *backend.Stats) Stats {
 		Published: s.Published, Unroutable: s.Unroutable, Pending: s.Pending, Parked: s.Parked,
 		LogDropped: s.LogDropped + logging.Dropped(b.log),
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
+		Disk:    DiskStats{State: s.Disk.State, Problem: s.Disk.Problem, Fsyncs: Histogram{s.Disk.Fsyncs}},
 		Pinned:  convertEach(s.Pinned, func(p *backend.PinnedMemory) PinnedMemory { return PinnedMemory(*p) }),
 		Clients: convertEach(s.Clients, clientStatsOf), AwaitedQueues: b.workers.AwaitedQueues(),
 		Flows: flowStatsOf(s.Flows), JobProblems: convertEach(jobhealth.Visible(b.health.AddTo(s.JobProblems)), jobProblemOf),
@@ -133,6 +135,19 @@ type StorageStats struct {
 	DiskFree    int64  // free bytes in the directory's file system; -1: unknown
 }
 
+// DiskStats describes how well the disk under the log works. Its free space is in StorageStats and engine.MemberStats.
+type DiskStats struct {
+	// State is "ok", or one of these:
+	//
+	//	slow         in a cluster, its fsyncs take much longer than those of the other nodes
+	//	read_errors  some data was unreadable or corrupt in the last minute
+	//	failing      nothing can be read, so the broker is not ready
+	//	hung         a read, write or fsync has not returned for 20 seconds, so the broker is not live
+	State   string
+	Problem string    // the cause and the remedy; empty for "ok"
+	Fsyncs  Histogram // the times of the log's fsyncs since it was opened
+}
+
 // MemoryStats breaks down the use of Options.MemoryLimit, in bytes. It excludes code, the topology and memory that callers hold. The
 // garbage collector needs about as much again.
 type MemoryStats struct {
@@ -169,6 +184,7 @@ type ClusterStats struct {
 	Leader     uint64      // leader of the metadata group, which also runs the schedules; 0: unknown
 	Lag        uint64      // log entries (batches of commands) that this node has received but not applied, over all queues
 	Leaderless int         // queues without a known leader
+	Elections  uint64      // new leaders that this node has seen in its Raft groups since it started, transfers included
 	Nodes      []NodeStats // nodes that have a session or lead a queue, sorted by Node
 	Busiest    []QueueLoad // the ten queues with the highest Load, highest first; omits those with neither Load nor Lag
 
@@ -214,8 +230,8 @@ func clusterStatsOf(c *backend.ClusterStats) ClusterStats {
 	return ClusterStats{
 		Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Members: c.Members, Problems: c.Problems, Voters: c.Voters,
 		Replicas: c.Replicas, Moves: c.Moves, MovesPaused: c.MovesPaused, Stopped: c.Stopped, NeededBy: c.NeededBy,
-		MostReplicas: c.MostReplicas,
-		Nodes:        convertEach(c.Nodes, func(n *backend.NodeStats) NodeStats { return NodeStats(*n) }),
-		Busiest:      convertEach(c.Busiest, func(q *backend.QueueLoad) QueueLoad { return QueueLoad(*q) }),
+		MostReplicas: c.MostReplicas, Elections: c.Elections,
+		Nodes:   convertEach(c.Nodes, func(n *backend.NodeStats) NodeStats { return NodeStats(*n) }),
+		Busiest: convertEach(c.Busiest, func(q *backend.QueueLoad) QueueLoad { return QueueLoad(*q) }),
 	}
 }

@@ -130,7 +130,9 @@ func unlessNegative(n int64) *int64 {
 }
 
 // clusterWarnings are the kinds of problem that need no immediate action. If they endanger the cluster, at_risk is reported too.
-var clusterWarnings = []string{"unreachable", "rejoining", "newcomer_waits", "too_few_nodes", "old_release", "other_definitions"}
+var clusterWarnings = []string{
+	"unreachable", "rejoining", "newcomer_waits", "too_few_nodes", "disk_slow", "clock_skew", "old_release", "other_definitions",
+}
 
 // clusterProblems returns the problems worst first. A kind of a later release becomes "other", since the API lists its kinds.
 // A problem between two nodes is reported for each of them with the same text, and is listed once.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/admin/internal/availability"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 )
 
 // snapshot holds the statistics of a broker at one moment. Requests share it, and do not change it.
@@ -56,7 +58,9 @@ func (s *snapshot) queues() []diagnosedQueue {
 type problemKind uint8
 
 const (
-	problemDiskFull           problemKind = iota // publishes are rejected because the disk is full or below MinFreeDisk
+	problemDiskHung           problemKind = iota // a read, write or fsync has not returned for 20 seconds
+	problemDiskErrors                            // the broker cannot read its data, or some of it
+	problemDiskFull                              // publishes are rejected because the disk is full or below MinFreeDisk
 	problemMemoryFull                            // the memory limit is reached, so publishers get backpressure
 	problemNoLeader                              // this node knows no leader for the metadata group, or for a queue
 	problemOutboxStalled                         // the first row of an outbox has not been relayed for half a minute
@@ -89,7 +93,7 @@ const (
 )
 
 var problemKindsInJSON = []string{
-	"disk_full", "memory_full", "no_leader", "outbox_stalled",
+	"disk_hung", "disk_errors", "disk_full", "memory_full", "no_leader", "outbox_stalled",
 	"jobs_failing", "unknown_kind", "handler_stuck", "crash_suspect", "worker_failing", "group_blocked",
 	"dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable", "flow_compensation", "flow_waiting",
 	"no_consumers", "queue_awaited", "job_returning", "option_ignored", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch",
@@ -267,6 +271,13 @@ func (q diagnosedQueue) countOf(kind problemKind) int64 {
 // brokerProblems finds the problems that belong to no queue.
 func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	st := &s.stats
+	if st.Disk.Problem != "" && st.Cluster.Node == 0 { // a node has it among the problems of the cluster
+		kind := problemDiskErrors
+		if st.Disk.State == string(diskhealth.Hung) {
+			kind = problemDiskHung
+		}
+		add(problemJSON{kind: kind, Text: "T" + strings.TrimPrefix(st.Disk.Problem, "t") + "."})
+	}
 	if st.Storage.DiskFull {
 		add(problemJSON{kind: problemDiskFull, Text: "The disk is full, so publishes are refused."})
 	} else if st.Storage.DiskLow {

@@ -28,6 +28,8 @@ type Report struct {
 	NotSafeToStop string
 	// NeededBy lists the Raft groups with queues that would lose their majority if this node stopped.
 	NeededBy []uint64
+	// Elections counts the new leaders that this node has seen in its Raft groups since it started.
+	Elections uint64
 }
 
 // MemberStats is the state of one member of a cluster. For a member that is down, the figures are the last that it reported.
@@ -54,6 +56,7 @@ type MemberStats struct {
 	Lag       int64
 	DiskFree  int64    // bytes free in the file system of its directory; -1 if unknown
 	DiskTotal int64    // size of that file system; -1 if unknown
+	Disk      string   // the state of its disk, as in bourse.DiskStats; empty if unknown
 	Features  []string // what its release supports, for rolling upgrades; and "hold" if it keeps new features from starting
 	Zone      string   // its failure domain; "": none
 	Replicas  int      // the number of Raft groups with queues that it stores; 0 also if every member stores all
@@ -67,7 +70,7 @@ const (
 	MemberUp         MemberState = "up"          // has caught up; for a release that reports no state: is reachable
 	MemberCatchingUp MemberState = "catching_up" // responds, but lags in some Raft group or cannot reach a quorum
 	MemberJoining    MemberState = "joining"     // responds, but does not vote: waiting to form the cluster or to rejoin
-	MemberDegraded   MemberState = "degraded"    // responds, but its disk is too full to store entries
+	MemberDegraded   MemberState = "degraded"    // responds, but its disk is too full to store entries, hangs or cannot be read
 	MemberLeaving    MemberState = "leaving"     // is shutting down
 	MemberRefused    MemberState = "refused"     // something responds at its address, but TLS, settings or data do not match
 	MemberDown       MemberState = "down"        // does not respond
@@ -85,7 +88,7 @@ type Problem struct {
 func ProblemKinds() []string {
 	return []string{
 		"no_majority", "at_risk", "single_copy", "under_replicated", "unreachable", "certificate", "other_cluster", "other_members",
-		"duplicate_node", "stale_data", "disk_full", "removed", "joining", "rejoining", "newcomer_waits", "too_few_nodes", "old_release",
-		"other_definitions",
+		"duplicate_node", "stale_data", "disk_hung", "disk_errors", "disk_full", "removed", "joining", "rejoining", "newcomer_waits",
+		"too_few_nodes", "disk_slow", "clock_skew", "old_release", "other_definitions",
 	}
 }

@@ -2,6 +2,8 @@ package replicate
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -212,4 +214,85 @@ func firstLeads(n *Node) {
 			}
 		}
 	})
+}
+
+// Goal: times of day follow the majority of the clocks, and just advance while there is none. Method: node 1 leads all groups. A job and a
+// daily schedule are due in 7 hours, while one clock after the other is set ahead by 8.
+func TestTimeOfDayFollowsTheMajority(t *testing.T) { simulate(t, testTimeOfDayFollowsTheMajority) }
+
+func testTimeOfDayFollowsTheMajority(t *testing.T) {
+	b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
+	due := time.Now().UTC().Add(7 * time.Hour)
+	daily := bourse.Schedule{Name: "daily", Cron: fmt.Sprintf("0 %d * * *", due.Hour()), CatchUp: bourse.CatchUpOne}
+	daily.Message.RoutingKey = "q"
+	b.ok(b.at(1).Declare(ctx, bourse.Queue{Name: "q"}, daily))
+	_, err := b.at(1).Enqueue(ctx, "q", bourse.Message{DeliverAt: due})
+	b.ok(err)
+	expect := func(when string, ready int, skewed ...uint64) {
+		t.Helper()
+		passes(20 * time.Second)
+		if s, _ := inspect.QueueStats(t, b.at(1), "q"); s.Ready != ready {
+			t.Errorf("%s: %d jobs are due, want %d", when, s.Ready, ready)
+		}
+		var named []uint64
+		for _, p := range b.nodes[1].Report().Problems {
+			if p.Kind == "clock_skew" {
+				named = append(named, p.Node)
+			}
+		}
+		if !slices.Equal(named, skewed) {
+			t.Errorf("%s: the clocks of the nodes %v are a problem, want %v", when, named, skewed)
+		}
+	}
+	b.clocks[0].by.Store(int64(8 * time.Hour))
+	expect("the leader is ahead", 0, 1)
+	b.close(t, 2)
+	expect("two clocks disagree", 0, 1)
+	b.clocks[1].by.Store(int64(8 * time.Hour))
+	expect("two clocks agree", 2)
+}
+
+// Goal: after a restart of all nodes, no wrong clock says how long they were down. Method: node 1 is elected after a downtime of 10
+// minutes, while messages with TTLs of 5 and 60 minutes wait.
+func TestDowntimeWithAWrongClock(t *testing.T) {
+	t.Parallel()
+	const downtime, right, ahead, behind = 10 * time.Minute, 0, 8 * time.Hour, -8 * time.Hour
+	for name, c := range map[string]struct {
+		wrongBy []time.Duration // for each node that comes back
+		counts  bool            // the downtime
+	}{
+		"the leader is ahead":     {[]time.Duration{ahead, right, right}, true},
+		"the leader is behind":    {[]time.Duration{behind, right, right}, true},
+		"one of two is ahead":     {[]time.Duration{ahead, right}, true},
+		"one of two is behind":    {[]time.Duration{right, behind}, false},
+		"all three are different": {[]time.Duration{ahead, right, behind}, true},
+	} {
+		simulateCase(t, name, func(t *testing.T) {
+			b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
+			for queue, ttl := range map[string]time.Duration{"short": downtime / 2, "long": time.Hour} {
+				b.ok(b.at(0).Declare(ctx, bourse.Queue{Name: queue, TTL: ttl}))
+				_, err := b.at(0).Enqueue(ctx, queue, bourse.Message{})
+				b.ok(err)
+			}
+			b.closeAll(t)
+			clear(b.nodes)
+			for i := range c.wrongBy {
+				b.ok(b.startNode(i))
+			}
+			for i, by := range c.wrongBy {
+				firstLeads(b.nodes[i])
+				b.clocks[i] = &steppedClock{start: time.Now()}
+				b.clocks[i].by.Store(int64(downtime + by))
+				var err error
+				b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: b.nodes[i], Clock: b.clocks[i]})
+				b.ok(err)
+			}
+			if _, err := b.at(1).Get(ctx, "long"); err != nil {
+				t.Errorf("Get of a message whose TTL outlasts the downtime: %v", err)
+			}
+			if _, err := b.at(1).Get(ctx, "short"); errors.Is(err, bourse.ErrEmpty) != c.counts {
+				t.Errorf("Get of a message with a short TTL: %v; the downtime should count: %v", err, c.counts)
+			}
+		})
+	}
 }

@@ -19,6 +19,8 @@ func (p peerHandler) Describe(h *peers.Hello, to uint64) {
 	n := p.n
 	h.Features = n.features.Announced()
 	h.Space = n.space.Report()
+	h.Disk = n.health.DiskReport()
+	h.Clock = n.clocks.Report()
 	h.Loss = n.failover.LossReport()
 	h.Progress = n.health.ProgressReport()
 	h.Transfer = n.transfers.Report()

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
 
@@ -37,16 +36,6 @@ func (n *Node) Name() string { return n.cluster.Name(n.cfg.NodeID) }
 // SetDefinitions tells the other members a short text that identifies the users and policies which this node has from a file, such as a
 // digest. While members that have set one disagree, the cluster has the problem other_definitions.
 func (n *Node) SetDefinitions(digest string) { n.health.SetDefinitions(digest) }
-
-func init() {
-	jobhealth.JoinCluster = func(e any, jobs *jobhealth.Monitor) {
-		if n, ok := e.(interface{ shareJobProblems(*jobhealth.Monitor) }); ok { // also a type that embeds a Node
-			n.shareJobProblems(jobs)
-		}
-	}
-}
-
-func (n *Node) shareJobProblems(jobs *jobhealth.Monitor) { n.health.ShareJobProblems(jobs) }
 
 // ClusterID returns the random number that the cluster chose when it formed, or 0 while this node does not know it. Clients of package
 // remote tell clusters apart by it.

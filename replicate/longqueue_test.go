@@ -103,7 +103,8 @@ func testLongQueueIsPreparedEverywhere(t *testing.T) {
 	}
 	expect("the correction", func(m *machine.Machine) bool { return time.Duration(m.Offset) < -30*time.Minute })
 
+	clocks[0].Set(start.Add(-2 * time.Hour))
 	clocks[1].Set(start.Add(-2 * time.Hour))
 	leader = 2
-	expect("the clock of the next leader", func(m *machine.Machine) bool { return time.Duration(m.Offset) < -90*time.Minute })
+	expect("the correction under the next leader", func(m *machine.Machine) bool { return time.Duration(m.Offset) < -90*time.Minute })
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -46,6 +47,8 @@ type Node struct {
 	problems    *problems.List
 	peers       *peers.Table
 	cluster     *clustermap.Map
+	disk        *diskhealth.Meter
+	clocks      *health.Clocks
 	followers   *flowcontrol.Throttle
 	host        *rafthost.Host
 	features    *features.Negotiator
@@ -153,9 +156,9 @@ func (n *Node) run() {
 }
 
 // Close implements bourse.Engine. It closes the logs, hands over the groups that this node leads, and releases
-// RaftAddress.
+// RaftAddress. If the disk hangs, it gives up with ErrStorage.
 func (n *Node) Close() error {
-	n.closeOnce.Do(func() { n.closeErr = n.close() })
+	n.closeOnce.Do(func() { n.closeErr = n.disk.UnlessHung(n.close) })
 	return n.closeErr
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -60,6 +61,7 @@ func runningReplicas(n *Node) (all []seam.Replica) {
 // logWithSeams returns the options of the node's log.
 func (n *Node) logWithSeams() raftlog.Options {
 	log := n.cfg.seams.Log
+	diskhealth.Attach(&log.Storage, n.disk)
 	log.Steps = n.pacer
 	if n.cfg.seams.Steps != nil {
 		log.Steps = n.cfg.seams.Steps(n.pacer)

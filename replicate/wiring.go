@@ -6,6 +6,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/compaction"
@@ -63,6 +64,8 @@ func (n *Node) wireView(table *membership.Table) {
 	n.followers = flowcontrol.New(cfg.RTT)
 	n.cluster = clustermap.New(cfg.NodeID, cfg.RaftAddress, cfg.Members, n.peers)
 	n.cluster.SetOwnNaming(cfg.naming())
+	n.disk = diskhealth.New(nil) // package health logs its changes as problems
+	n.clocks = health.NewClocks(cfg.NodeID, n.cluster, n.peers)
 	n.problems.SetNames(n.cluster.Name)
 	if table != nil {
 		n.cluster.SetTable(table)
@@ -105,6 +108,7 @@ func (n *Node) wireTransport(gate fencing.FeatureGate, h transport.Handler) {
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Listen: cfg.Listen, ClusterName: cfg.Cluster, Joins: cfg.joins(),
 		Expect: cfg.Expect, Zone: cfg.Zone, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger, TLS: cfg.tls(),
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Followers: n.followers, Gate: n.identity, Handler: h,
+		Asking:       n.clocks.Asking,
 		Standing:     func() *membership.Standing { return n.arbiter.Standing() },
 		Inspect:      func(groupID uint64) ([]byte, error) { return n.reviver.Inspect(groupID) },
 		DeploymentID: rafthost.DeploymentID(cfg.Cluster),
@@ -168,7 +172,7 @@ func (n *Node) wireHealth() {
 	cfg := &n.cfg
 	n.health = health.New(health.Env{
 		NodeID: cfg.NodeID, Address: cfg.RaftAddress, Zone: cfg.Zone, Joins: cfg.joins(), Expect: cfg.Expect, Timing: cfg.timing(),
-		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Identity: n.identity,
+		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Identity: n.identity, Disk: n.disk, Clocks: n.clocks,
 		Groups:   replicasAs[health.Group](n),
 		IsOpen:   func(groupID uint64) bool { return n.groups.Find(groupID) != nil },
 		Running:  n.host.Running,
@@ -180,6 +184,7 @@ func (n *Node) wireHealth() {
 		Changes:  func() map[uint64]string { return n.coordinator.InProgress() },
 		Announce: n.announce,
 
+		Elections:         n.groups.Elections,
 		SharesJobProblems: func() bool { return len(n.features.Lacking(engine.FeatureTaggedState)) == 0 },
 	})
 }
@@ -188,7 +193,7 @@ func (n *Node) wireLeaders() {
 	cfg := &n.cfg
 	n.failover = leaders.NewFailover(leaders.FailoverEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Logger: cfg.Logger,
-		Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Host: n.host,
+		Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Host: n.host, Disk: n.disk,
 		Groups:   replicasAs[leaders.FailoverGroup](n),
 		Group:    replicaAs[leaders.FailoverGroup](n),
 		Space:    n.space.Report,
@@ -198,7 +203,7 @@ func (n *Node) wireLeaders() {
 		Disabled: cfg.seams.NoFailover,
 	})
 	n.balancer = leaders.NewBalancer(leaders.BalancerEnv{
-		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Groups: n.groups, Stopper: n.stopper,
+		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Groups: n.groups, Stopper: n.stopper, Peers: n.peers, Disk: n.disk,
 		KeepLeaders: func() bool { return cfg.KeepLeaders || cfg.seams.NoBalancing != nil && cfg.seams.NoBalancing() },
 	})
 }
@@ -285,7 +290,7 @@ func (n *Node) wireGuard() {
 	cfg := &n.cfg
 	n.guard = disruption.New(disruption.Env{
 		NodeID: cfg.NodeID, Joins: cfg.joins(), ReplaceAfter: cfg.ReplaceAfter, Timing: cfg.timing(),
-		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Health: n.health, Tables: n.tables,
+		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Health: n.health, Tables: n.tables, Disk: n.disk,
 		Needs:   n.groups.Needs,
 		Leads:   func() bool { return n.groups.Leader(1) == cfg.NodeID },
 		Lacking: n.features.Lacking,

@@ -199,6 +199,7 @@ func (c *compactor) evacuate(s *segment, adds bool) error {
 					return asFull(err) // The record is intact, and the next run retries.
 				}
 				s.unreadable.Store(&err)
+				c.dir.files.meter.ReadFailed(err)
 				c.logger.Error("cannot compact a segment: a record is unreadable", "err", err)
 				return nil
 			}

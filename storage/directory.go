@@ -78,6 +78,7 @@ func (d *directory) init(path string, opts Options) {
 	d.logger = opts.Logger
 	d.lock = unrooted{}
 	d.files.init(max(opts.OpenSegments, minOpenSegments))
+	d.files.meter = opts.meter
 }
 
 // name returns the path that was passed to Open.
@@ -93,7 +94,10 @@ func (d *directory) list() ([]string, error)   { return d.ReadDir(d.path) }
 func (d *directory) freeBytes() (int64, error) { return d.Free(d.path) }
 
 // sync makes the names in the directory durable.
-func (d *directory) sync() error { return d.SyncDir(d.path) }
+func (d *directory) sync() error {
+	defer d.files.meter.Begin().End(0)
+	return d.SyncDir(d.path)
+}
 
 // corrupt returns a *CorruptError for the segment with the given number.
 func (d *directory) corrupt(number uint32, offset int64, wanted, found string) error {

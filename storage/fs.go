@@ -60,6 +60,12 @@ type readAheadFile interface {
 	ReadAhead(off, n int64)
 }
 
+// cachedFile is an optional extension of File whose reads may come from the page cache.
+type cachedFile interface {
+	// Evict drops the file from the page cache, as far as the system allows.
+	Evict()
+}
+
 // writeBackFile is an optional extension of File that starts writeback ahead of an fsync.
 type writeBackFile interface {
 	// WriteBack starts to write n bytes from off on to the disk. It waits at most for room in the disk's queue, and makes
@@ -269,6 +275,9 @@ func (f osFile) Size() (int64, error) {
 }
 
 func (f osFile) Sync() error { return datasync(f.File) }
+
+// Evict implements cachedFile.
+func (f osFile) Evict() { evict(f.File) }
 
 // ReadAhead implements readAheadFile. An error does no harm, because the data is then read on demand.
 func (f osFile) ReadAhead(off, n int64) { _ = readAhead(f.File, off, n) }

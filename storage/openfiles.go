@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
@@ -41,7 +42,8 @@ func openSegmentsFor(limit uint64) int {
 
 // openFiles holds the open segment files of a log.
 type openFiles struct {
-	limit int // fixed after Open
+	limit int               // fixed after Open, like meter
+	meter *diskhealth.Meter // may be nil
 
 	opens   atomic.Int64 // number of files opened so far; the clock of segmentFile.read
 	waiting atomic.Int32 // goroutines that are about to wait for changed
@@ -335,6 +337,7 @@ func (f *segmentFile) ReadAt(b []byte, offset int64) (int, error) {
 	if now := f.all.opens.Load(); f.read.Load() != now {
 		f.read.Store(now)
 	}
+	defer f.all.meter.Begin().End(0)
 	return f.file.ReadAt(b, offset)
 }
 
@@ -345,6 +348,7 @@ func (f *segmentFile) WriteAt(b []byte, offset int64) (int, error) {
 	}
 	defer f.done()
 	defer f.dirty.Store(true) // It is set after the write, which a Sync that is already running may not cover.
+	defer f.all.meter.Begin().End(len(b))
 	return f.file.WriteAt(b, offset)
 }
 
@@ -352,7 +356,7 @@ func (f *segmentFile) WriteAt(b []byte, offset int64) (int, error) {
 func (f *segmentFile) Sync() error {
 	return f.call(func(file File) error {
 		f.dirty.Store(false)
-		return file.Sync()
+		return f.all.meter.Fsync(file.Sync)
 	})
 }
 
@@ -400,5 +404,6 @@ func (f *segmentFile) call(do func(File) error) error {
 		return err
 	}
 	defer f.done()
+	defer f.all.meter.Begin().End(0)
 	return do(f.file)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"log/slog"
 
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/logging"
 )
 
@@ -59,6 +60,9 @@ type Options struct {
 
 	// clock is nil without WaitForCallers. A test may set it.
 	clock fsyncClock
+	// meter gets the calls on segments, and their errors. It may be nil; see meter.go.
+	meter *diskhealth.Meter
+
 	// salvage is set by Salvage. Without it, corruption is an error.
 	salvage *Salvaging
 }

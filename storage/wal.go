@@ -169,6 +169,7 @@ func Open(dir string, opts Options) (*Log, error) {
 		logging.Flush(l.opts.Logger)
 		return nil, fmt.Errorf("open log in %s: %w", dir, asFull(err))
 	}
+	l.opts.meter.SetProbe(l.dir.probe)
 	return l, nil
 }
 
@@ -260,7 +261,11 @@ func (l *Log) Poke() { l.appender.poke() }
 // Only a committed record with references can be read. Read returns ErrGone if the record has no references left, ErrNoDescriptor if its
 // file cannot be opened now, or a *CorruptError. Any goroutine may call Read until Close.
 func (l *Log) Read(pos Position, size int, dst []byte) ([]byte, error) {
-	return l.reader.read(pos, size, dst)
+	out, err := l.reader.read(pos, size, dst)
+	if isDiskFault(err) {
+		l.opts.meter.ReadFailed(err)
+	}
+	return out, err
 }
 
 // Take is a zero-copy Read for small records that are cached or were read ahead. The caller becomes the sole owner of the payload. The
@@ -393,6 +398,7 @@ func (l *Log) Close() error {
 		if l.state.wasShrunk() && l.state.failure() == nil {
 			l.preallocator.releaseAll()
 		}
+		l.opts.meter.SetProbe(nil)
 		l.dir.close()
 		close(l.closed)
 	})

@@ -11,6 +11,13 @@ groups:
         annotations:
           summary: "Publishes are rejected because the disk is full."
           description: "Free disk space, or drain or purge the backlog."
+      - alert: BourseDiskIsSick
+        expr: bourse_disk_state{state!="ok"} unless ignoring (state) bourse_cluster_has_leader
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of a single process has the state {{ $labels.state }}."
+          description: "Check the volume and the kernel's log."
       - alert: BourseDiskFillsUp
         expr: predict_linear(bourse_disk_space_available_bytes[1h], 4 * 3600) < 0
         for: 30m
@@ -301,6 +308,34 @@ groups:
         annotations:
           summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has no disk space for new messages."
           description: "Enlarge its volume, or consume or purge the backlog."
+      - alert: BourseMemberDiskHangs
+        expr: bourse_cluster_problem{kind="disk_hung"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has a disk that hangs."
+          description: "Check its volume, and restart it. bourse cluster shows the cause."
+      - alert: BourseMemberCannotReadItsDisk
+        expr: bourse_cluster_problem{kind="disk_errors"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} cannot read its data, or some of it."
+          description: "Check its volume. bourse cluster shows the error."
+      - alert: BourseMemberDiskIsSlow
+        expr: bourse_cluster_problem{kind="disk_slow"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has a disk that is much slower than those of the others."
+          description: "Check its volume, and what else uses it."
+      - alert: BourseMemberClockIsWrong
+        expr: bourse_cluster_problem{kind="clock_skew"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} has a clock that differs from the time of the cluster."
+          description: "Synchronize the clock."
       - alert: BourseNodeWasRemoved
         expr: bourse_cluster_problem{kind="removed"} == 1
         for: 1m

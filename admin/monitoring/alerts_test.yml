@@ -15,6 +15,20 @@ tests:
               description: "Free disk space, or drain or purge the backlog."
   - interval: 1m
     input_series:
+      - {series: 'bourse_disk_state{instance="bad",state="hung"}', values: 1x120}
+      - {series: 'bourse_disk_state{instance="good",state="ok"}', values: 1x120}
+      - {series: 'bourse_disk_state{instance="node",state="hung"}', values: 1x120}
+      - {series: 'bourse_cluster_has_leader{instance="node"}', values: 1x120}
+    alert_rule_test:
+      - alertname: BourseDiskIsSick
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, state: hung, severity: critical}
+            exp_annotations:
+              summary: "The disk of a single process has the state hung."
+              description: "Check the volume and the kernel's log."
+  - interval: 1m
+    input_series:
       - {series: 'bourse_disk_space_available_bytes{instance="bad"}', values: 3000-10x120}
       - {series: 'bourse_disk_space_available_bytes{instance="good"}', values: 30000-10x120}
     alert_rule_test:
@@ -282,6 +296,14 @@ tests:
       - {series: 'bourse_cluster_problem{instance="good",kind="stale_data",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="disk_full",node="3"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="disk_full",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="disk_hung",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="disk_hung",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="disk_errors",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="disk_errors",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="disk_slow",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="disk_slow",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="clock_skew",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="clock_skew",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="removed",node="3"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="removed",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="joining",node="3"}', values: 1x120}
@@ -379,6 +401,34 @@ tests:
             exp_annotations:
               summary: "Node 3 has lost its data, and has not rejoined yet."
               description: "It needs a majority of the other members. bourse cluster says what it waits for."
+      - alertname: BourseMemberDiskHangs
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: disk_hung, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 has a disk that hangs."
+              description: "Check its volume, and restart it. bourse cluster shows the cause."
+      - alertname: BourseMemberCannotReadItsDisk
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: disk_errors, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 cannot read its data, or some of it."
+              description: "Check its volume. bourse cluster shows the error."
+      - alertname: BourseMemberDiskIsSlow
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: disk_slow, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 has a disk that is much slower than those of the others."
+              description: "Check its volume, and what else uses it."
+      - alertname: BourseMemberClockIsWrong
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: clock_skew, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 has a clock that differs from the time of the cluster."
+              description: "Synchronize the clock."
       - alertname: BourseMemberRunsOldRelease
         eval_time: 2h
         exp_alerts:

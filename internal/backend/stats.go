@@ -15,12 +15,19 @@ type Stats struct {
 	Pending                       int
 	LogDropped                    uint64 // log lines dropped by the engine's own logger
 	Storage                       StorageStats
+	Disk                          DiskStats
 	Memory                        MemoryStats
 	Pinned                        []PinnedMemory
 	Cluster                       ClusterStats
 	Clients                       []ClientStats
 	Flows                         *FlowStats
 	JobProblems                   []model.JobProblem
+}
+
+// DiskStats is bourse.DiskStats.
+type DiskStats struct {
+	State, Problem string
+	Fsyncs         model.Histogram
 }
 
 // FlowStats is bourse.FlowStats.
@@ -104,6 +111,7 @@ type ClusterStats struct {
 	MovesPaused       bool
 	Stopped, NeededBy []string
 	MostReplicas      int
+	Elections         uint64
 }
 
 // NodeStats is bourse.NodeStats.

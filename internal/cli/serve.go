@@ -67,7 +67,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	log.Info("opening the directory", "dir", cfg.broker.Dir)
 	cfg.broker.Logger = log
 	cfg.broker.ScheduleWait = bourse.NoWait // restarting this process is not a deploy of the schedules' program
-	served, err := open(cfg.broker)
+	served, err := openUnlessStopped(c.ctx, func() (Served, error) { return open(cfg.broker) })
 	if err != nil && c.ctx.Err() != nil {
 		log.Info("stopped before the directory was open")
 		return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -353,7 +354,8 @@ func (f *forwarder) forward(task *forwardTask) {
 		if !m.source.Transfers.IsDying(task.Queue, task.Seq) {
 			return // it was cancelled meanwhile
 		}
-		if errors.Is(err, storage.ErrNoDescriptor) {
+		// Unlike corruption, an error of the system may pass.
+		if _, system := errors.AsType[syscall.Errno](err); system || errors.Is(err, storage.ErrNoDescriptor) {
 			f.retryLater(&m.task, err)
 			return
 		}

@@ -28,6 +28,16 @@ func (b *Broker) Stats(ctx context.Context) (backend.Stats, error) {
 	return stats, err
 }
 
+func (b *Broker) diskStats() backend.DiskStats {
+	status := b.Disk.Status()
+	out := backend.DiskStats{State: string(status.State)}
+	out.Fsyncs, _ = b.Disk.Fsyncs()
+	if status.State.Sick() {
+		out.Problem = "the disk " + status.Problem()
+	}
+	return out
+}
+
 func (b *Broker) readStats() backend.Stats {
 	now := b.Now()
 	out := backend.Stats{
@@ -35,6 +45,7 @@ func (b *Broker) readStats() backend.Stats {
 		Pending: int(b.Gate.Pending().Count()), Memory: b.Gate.Usage(), Schedules: b.scheduleStats(),
 	}
 	b.Mode.AddStats(&out, now)
+	out.Disk = b.diskStats()
 	out.Clients = b.servers.Clients()
 	m := &out.Memory
 	m.Used = m.Waiting + m.Transient + m.IDs + m.Pending + m.Cached + m.ReadAhead

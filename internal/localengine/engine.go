@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -21,7 +22,8 @@ type Engine struct {
 	checkpointBytes int64                // minimum bytes of log between checkpoints
 	low             storage.LowDiskError // the template for that error, with the directory and the minimum
 
-	inMemory bool // it has no directory
+	inMemory bool              // it has no directory
+	disk     *diskhealth.Meter // nil in memory
 
 	mu       sync.Mutex            // guards below, but not the atomics
 	replicas map[uint64]*Log       // the open replicas; changed when a log is opened or closed, read for each batch
@@ -79,3 +81,6 @@ func (e *Engine) Store() *storage.Log { return e.store }
 
 // Logger returns the logger that the engine was opened with.
 func (e *Engine) Logger() *slog.Logger { return e.log }
+
+// Disk returns the meter of the disk, which is nil for a log in memory.
+func (e *Engine) Disk() *diskhealth.Meter { return e.disk }

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/storage"
@@ -154,12 +155,17 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 		yielder: clock.NewYielder(), inMemory: inMemory,
 	}
 	writer := clock.NewYielder()
-	log, err := openLog(ctx, dir, opts, storage.Options{
+	settings := storage.Options{
 		FS: opts.FS, SegmentBytes: opts.SegmentBytes, Spare: spare, CacheBytes: cache, AheadBytes: ahead, MinFree: opts.MinFreeDisk,
 		Logger: opts.Logger, Commit: e.commit, Fsynced: e.fsynced, Yield: writer.Once, Gather: writer.Gather,
 		WaitForCallers: true,
 		Soon:           func(again func()) { clock.New(opts.Clock, nil).AfterFunc(time.Second, again) },
-	})
+	}
+	if !inMemory {
+		e.disk = diskhealth.New(opts.Logger.With("dir", dir))
+		diskhealth.Attach(&settings, e.disk)
+	}
+	log, err := openLog(ctx, dir, opts, settings)
 	if err != nil {
 		return nil, openError(err)
 	}

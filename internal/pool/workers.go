@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/collect"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/jobhealth"
@@ -28,6 +29,7 @@ import (
 type Workers struct {
 	Source   backend.Source
 	Clock    *clock.Keeper
+	Disk     *diskhealth.Meter // nil unless the broker is in this process, and on a disk
 	Log      *slog.Logger
 	Guard    guard.Guard
 	Health   *jobhealth.Monitor

@@ -23,7 +23,8 @@ func Catalog() map[string]string {
 	end("groups")
 	t.jobProblems([]bourse.JobProblem{{}}, map[string]*queueSeries{"": queues[0]})
 	end("problems")
-	t.broker(&bourse.Stats{Storage: bourse.StorageStats{Segments: 1}}, &bourse.Activity{}, counterRow{}, 0, 0)
+	onDisk := bourse.Stats{Storage: bourse.StorageStats{Segments: 1}, Disk: bourse.DiskStats{State: "ok"}}
+	t.broker(&onDisk, &bourse.Activity{}, counterRow{}, 0, 0)
 	end("broker")
 	t.kinds([]bourse.KindActivity{{}})
 	end("kinds")

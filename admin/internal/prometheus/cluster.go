@@ -16,6 +16,7 @@ func (t *textWriter) cluster(c *bourse.ClusterStats) {
 	t.gauge("cluster_has_leader", "1 if this node knows the leader of the metadata group.", boolValue(c.Leader != 0))
 	t.gauge("cluster_leaderless_queues", "Queues for which this node knows no leader.", float64(c.Leaderless))
 	t.gauge("cluster_lag_entries", "Log entries that this node has received and not applied.", float64(c.Lag))
+	t.counter("cluster_elections_total", "New leaders that this node has seen in its Raft groups, transfers included.", c.Elections)
 	t.family("cluster_queues_led", "gauge", "Queues that a node leads, as this node sees it.")
 	for _, n := range c.Nodes {
 		t.sample("", float64(n.Leads), nodeLabel(n.Node))

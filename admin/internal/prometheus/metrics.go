@@ -128,6 +128,18 @@ func (t *textWriter) broker(s *bourse.Stats, a *bourse.Activity, total counterRo
 	if s.Storage != (bourse.StorageStats{}) {
 		t.storage(&s.Storage)
 	}
+	if s.Disk.State != "" {
+		t.disk(&s.Disk)
+	}
+}
+
+func (t *textWriter) disk(d *bourse.DiskStats) {
+	t.family("disk_state", "gauge", "Always 1. The label is ok, slow, read_errors, failing or hung.")
+	t.sample("", 1, formatLabel("state", d.State))
+	var fsyncs [histogramSize]float64
+	fillHistogram(fsyncs[:], &d.Fsyncs)
+	t.family("log_fsync_duration_seconds", "histogram", "Time of an fsync of the log.")
+	t.histogram(fsyncs[:], "")
 }
 
 func (t *textWriter) memory(m *bourse.MemoryStats) {

@@ -40,6 +40,10 @@ export const kinds = {
   other_definitions: { label: "other definitions", title: () => "The nodes have different definitions files" },
   other: { label: "other", title: (p) => `Node ${p.reporter_name ?? p.reporter} reports a problem` },
   disk_full: { label: "disk full", title: (p) => (p.node ? `The disk of node ${nodeOf(p)} is full` : "The disk is full") },
+  disk_hung: { label: "disk hangs", title: (p) => (p.node ? `The disk of node ${nodeOf(p)} hangs` : "The disk hangs") },
+  disk_errors: { label: "read errors", title: (p) => (p.node ? `Node ${nodeOf(p)} cannot read its disk` : "The disk has read errors") },
+  disk_slow: { label: "slow disk", title: (p) => `The disk of node ${nodeOf(p)} is slow` },
+  clock_skew: { label: "wrong clock", title: (p) => `The clock of node ${nodeOf(p)} is wrong` },
   memory_full: { label: "memory full", title: () => "The memory limit is reached" },
   memory_pinned: { label: "memory pinned", title: () => "Memory is taken that consumers cannot free" },
   no_leader: {

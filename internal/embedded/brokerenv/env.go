@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
@@ -22,7 +23,8 @@ type Env struct {
 	Log        *slog.Logger
 	Guard      guard.Guard
 	Bodies     Bodies
-	Compresses bool // bodies are compressed before they go to a log on disk
+	Disk       *diskhealth.Meter // nil if the engine has none
+	Compresses bool              // bodies are compressed before they go to a log on disk
 
 	MaxBodyBytes int
 
@@ -41,6 +43,9 @@ type Env struct {
 
 // Now returns the time on the broker's clock.
 func (e *Env) Now() model.Instant { return e.Clock.Now() }
+
+// DiskMeter returns Disk, for the API.
+func (e *Env) DiskMeter() *diskhealth.Meter { return e.Disk }
 
 // CheckOpen returns ErrClosed once Close has begun.
 func (e *Env) CheckOpen() error {

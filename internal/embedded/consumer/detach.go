@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
@@ -233,9 +234,23 @@ func (c *Consumer) CloseAsFailed() error { return c.closeOnce(true) }
 
 func (c *Consumer) closeOnce(failed bool) error {
 	c.closing.Do(func() {
-		c.closeErr = c.close(failed, machine.Detach{Queue: c.queue.ID, Consumer: c.id, Failed: failed}.AppendTo)
+		detach := machine.Detach{Queue: c.queue.ID, Consumer: c.id, Failed: failed}
+		c.closeErr = c.closeUnlessHung(failed, detach.AppendTo)
 	})
 	return c.closeErr
+}
+
+// closeUnlessHung is close, but does not wait for a disk that hangs, or its program could not end. The detach follows if the disk returns.
+func (c *Consumer) closeUnlessHung(failed bool, detach commandlog.Encoder) error {
+	if c.log.InMemory() {
+		return c.close(failed, detach)
+	}
+	err := c.env.Disk.UnlessHung(func() error { return c.close(failed, detach) })
+	if errors.Is(err, diskhealth.ErrHung) {
+		<-c.done // close ends the consumer before it waits for anything
+		return nil
+	}
+	return err
 }
 
 func (c *Consumer) close(failed bool, detach commandlog.Encoder) error {

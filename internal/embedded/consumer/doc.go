@@ -25,6 +25,7 @@
 //   - revival.go: ending the consumers of a Raft group that is revived
 //   - dispatch.go, resync.go: carrying out effects; catching up after a snapshot has skipped some
 //   - buffer.go, get.go, read.go: prefetched deliveries; single deliveries for Get; reading their messages
+//   - unreadable.go: settling the deliveries whose messages cannot be read
 //   - unsynced.go: deliveries whose publishes still wait for their fsync
 //   - suspects.go: starting the messages that are suspected of crashes, one at a time
 //   - liveness.go: telling the queue that the process of a delivery is alive

@@ -1,17 +1,13 @@
 package consumer
 
 import (
-	"errors"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/payload"
-	"github.com/boursemq/bourse/storage"
 )
 
 func (c *Consumer) Read(d *backend.Delivery, in *payload.Slab, m *model.Message) (backend.Details, error) {
@@ -41,8 +37,12 @@ func (c *Consumer) Read(d *backend.Delivery, in *payload.Slab, m *model.Message)
 // read reads the message of a delivery from the log, or gets it from a host.
 func (c *Consumer) read(in *payload.Slab, d *backend.Delivery, m *model.Message) ([]model.Death, error) {
 	if role := c.state.Role(); !role.IsProxy() {
-		if deaths, err := c.log.ReadMessage(in, d.Ref, d.Part, d.Size, m); err == nil || c.state.Role() == role {
-			return deaths, err
+		deaths, err := c.log.ReadMessage(in, d.Ref, d.Part, d.Size, m)
+		if err == nil {
+			return deaths, nil
+		}
+		if c.state.Role() == role {
+			return c.readAtLeader(in, d, m, err)
 		}
 	}
 	stored, err := c.messageAtProxy(d)
@@ -52,23 +52,15 @@ func (c *Consumer) read(in *payload.Slab, d *backend.Delivery, m *model.Message)
 	return payload.ReadStored(in, stored, d.Part, d.Size, m)
 }
 
-// readFailed returns the error of a Read that has failed. If the delivery has ended, its message may have been freed, and that is not
-// corruption.
-func (c *Consumer) readFailed(d *backend.Delivery, cause error) error {
-	c.mu.Lock()
-	over, ended := c.endedLocked(d.Tag), c.ended
-	c.mu.Unlock()
-	switch {
-	case ended != nil:
-		return ended
-	case over:
-		c.endHold(d.Tag)
-		return backend.ErrStaleDelivery
+// readAtLeader gets a message from the leader after this node has failed to read its own copy. A node whose reads fail gives up its
+// leaderships, so the leader is the node to ask. If that does not help, the error is ownErr.
+func (c *Consumer) readAtLeader(in *payload.Slab, d *backend.Delivery, m *model.Message, ownErr error) ([]model.Death, error) {
+	limit := time.Duration(d.Deadline-c.env.Now()) / 2 // the delivery must be settled before its deadline counts a failure
+	stored, ok := c.set.replica.FetchFromLeader(Place{d.Ref, d.Part}, d.Size, limit)
+	if !ok {
+		return nil, ownErr
 	}
-	var seq uint64 // stays 0 if the delivery is over
-	c.state.InQueue(c.queue.ID, func(q *machine.Queue) { seq = q.UnackedSeq(c.id, d.Tag, d.Slot) })
-	c.settleUnreadable(d, cause)
-	return errtext.Errorf("message %d: %w: %w", seq, backend.ErrUnreadable, cause)
+	return payload.ReadStored(in, stored, d.Part, d.Size, m)
 }
 
 // isSequential reports whether the message at ref is close to the one that was read before.
@@ -80,41 +72,6 @@ func (c *Consumer) isSequential(ref engine.Ref) bool {
 		c.lastBlock.Store(here)
 	}
 	return here-before <= 1
-}
-
-// settleUnreadable settles a delivery whose message cannot be read. Otherwise it would count against the prefetch until its deadline, and a
-// few of them would stall the queue.
-//
-// A corrupt message is rejected. The forwarder cannot read it either, so it stays in its queue, waiting to be dead-lettered. Any other
-// error may be temporary, and a queue that discards dead letters would drop a message that no consumer has seen. In these cases the message
-// is requeued without a failure, to be redelivered at its deadline. A log that is closed or has failed accepts nothing, and the delivery
-// ends with the session.
-//
-// In a cluster this does nothing, and the message stays unacked until its deadline. A node reads only its own copy, and cannot tell whether
-// the other copies are intact.
-func (c *Consumer) settleUnreadable(d *backend.Delivery, cause error) {
-	if c.log.Local() == nil && !c.log.InMemory() {
-		return
-	}
-	def, ok := c.env.Routes.Load().QueueByID(c.queue.ID)
-	if !ok {
-		return
-	}
-	left := time.Duration(d.Deadline - c.env.Now())
-	v, pause := model.SettleRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
-	if errors.Is(cause, storage.ErrNoDescriptor) {
-		pause = min(pause, time.Second) // a shortage of file descriptors ends soon, and until then affects every message
-	}
-	var corrupt *storage.CorruptError
-	if !def.DeadLetter.Discard && errors.As(cause, &corrupt) {
-		v = model.SettleReject
-		pause = 0
-	}
-	note := model.ClipNote("it cannot be read: " + cause.Error())
-	c.listener.Notify(backend.Discarding, d.Ticket)
-	if c.send(&backend.Settlement{Ticket: d.Ticket, Verdict: v, Pause: pause, Note: note}) != nil { // the log is closed or has failed
-		c.listener.Notify(backend.NotSettled, d.Ticket)
-	}
 }
 
 // Budget implements backend.BodySource.

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -39,6 +40,8 @@ type Replica interface {
 	// Fetch gets messages from a host, as its log stores them. bytes is about their size together. Fetch fails only if the first message
 	// cannot be read, and leaves any later one empty that cannot.
 	Fetch(ctx context.Context, places []Place, bytes int64) ([][]byte, error)
+	// FetchFromLeader is Fetch for a host that cannot read its own copy. It gives up after limit, and at once if no other node leads.
+	FetchFromLeader(p Place, size uint32, limit time.Duration) (stored []byte, ok bool)
 	// Reloader returns a function that reads a body again, from the log or from a host.
 	Reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload
 

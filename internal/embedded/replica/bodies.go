@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -48,22 +49,58 @@ func (b *bodyReader) fetch(ctx context.Context, places []consumer.Place, bytes i
 	return callMessages.do(ctx, b, places)
 }
 
+// fetchFromLeader calls readStored at the leader, if that is another node.
+func (b *bodyReader) fetchFromLeader(p consumer.Place, size uint32, limit time.Duration) (stored []byte, ok bool) {
+	var leader engine.Host
+	if hosts := b.hosts(); hosts != nil {
+		leader = hosts.Leader()
+	}
+	if leader == nil || limit <= 0 {
+		return nil, false
+	}
+	ctx, cancel := context.WithCancel(b.env.Running)
+	defer cancel()
+	defer b.env.Clock.AfterFunc(min(limit, fetchTimeout), cancel)()
+	if size >= outbound.Large {
+		room, err := b.env.Bodies.Fetching.Reserve(ctx, int64(size))
+		if err != nil {
+			return nil, false
+		}
+		defer room.Release()
+	}
+	all, err := callMessages.send(ctx, b.env, leader, []consumer.Place{p})
+	if err != nil || len(all) == 0 {
+		return nil, false
+	}
+	return all[0], true
+}
+
 // reloader returns a function that reads a body again, from the log or from a host.
 func (b *bodyReader) reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload {
+	place := consumer.Place{Ref: ref, Part: part}
 	return func() ([]byte, error) {
 		var m model.Message
+		decode := func(stored []byte) ([]byte, error) {
+			_, err := payload.ReadStored(nil, stored, part, size, &m)
+			return m.Body, err
+		}
 		if role := b.state.Role(); !role.IsProxy() {
 			_, err := b.log.ReadMessage(nil, ref, part, size, &m)
-			if err == nil || b.state.Role() == role {
-				return m.Body, err
+			if err == nil {
+				return m.Body, nil
+			}
+			if b.state.Role() == role {
+				if stored, ok := b.fetchFromLeader(place, size, fetchTimeout); ok {
+					return decode(stored)
+				}
+				return nil, err
 			}
 		}
-		all, err := b.fetch(b.env.Running, []consumer.Place{{Ref: ref, Part: part}}, int64(size))
+		all, err := b.fetch(b.env.Running, []consumer.Place{place}, int64(size))
 		if err != nil {
 			return nil, err
 		}
-		_, err = payload.ReadStored(nil, all[0], part, size, &m)
-		return m.Body, err
+		return decode(all[0])
 	}
 }
 

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -55,6 +56,10 @@ func (f forConsumers) Peek(ctx context.Context, queue model.QueueID, p model.Pos
 
 func (f forConsumers) Fetch(ctx context.Context, places []consumer.Place, bytes int64) ([][]byte, error) {
 	return f.r.bodies.fetch(ctx, places, bytes)
+}
+
+func (f forConsumers) FetchFromLeader(p consumer.Place, size uint32, limit time.Duration) ([]byte, bool) {
+	return f.r.bodies.fetchFromLeader(p, size, limit)
 }
 
 func (f forConsumers) Reloader(ref engine.Ref, part uint8, size uint32) outbound.Reload {

@@ -149,7 +149,7 @@ func (l *Leadership) proposeSession(term uint64) (engine.Answer, error) {
 	if !l.log.InMemory() {
 		l.replica.chooseRules()
 	}
-	correction := l.env.Clock.Correction()
+	correction := l.env.Mode.WallCorrection()
 	l.state.Lock()
 	m := l.state.MachineLocked()
 	lease := l.env.Mode.Lease(l.log.Number(), m)
@@ -293,7 +293,7 @@ func (l *Leadership) NextConsumerID() model.ConsumerID {
 
 // EndSession removes all consumers with one command, by opening another session.
 func (l *Leadership) EndSession() {
-	correction := l.env.Clock.Correction()
+	correction := l.env.Mode.WallCorrection()
 	l.state.Lock()
 	before := l.state.MachineLocked().Clock
 	l.state.Unlock()

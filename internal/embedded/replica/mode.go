@@ -31,6 +31,9 @@ type Mode interface {
 	// may. That function returns false if the broker closes first.
 	BeforeLead(number uint64, m *machine.Machine) (wait func() bool)
 
+	// WallCorrection is the correction of the wall clock that the machines follow; see clock.Keeper.Correction. It takes no lock.
+	WallCorrection() model.Instant
+
 	// SetRules may propose newer rules. It is called before the command with which this broker begins to lead r.
 	SetRules(r *Replica)
 

@@ -75,7 +75,7 @@ func (t *timer) resetLocked() {
 
 // expire does what is due. at is the time to which the timer was set.
 func (t *timer) expire(at model.Instant) {
-	correction := t.env.Clock.Correction()
+	correction := t.env.Mode.WallCorrection()
 	t.state.Lock()
 	if t.at == at {
 		t.at = 0

@@ -32,11 +32,11 @@ const adjustTimePerMessage = 10 * time.Microsecond
 // Sync makes sure that the machine knows the wall-clock time before it gets the next proposal. A long queue in a cluster learns it later,
 // see adjustInSteps.
 func (w *WallClock) Sync() {
-	correction := w.env.Clock.Correction()
-	known := machine.Clock{Ahead: w.state.Ahead(), Offset: w.state.Offset()}
 	if !w.leader.Elected() {
 		return
 	}
+	correction := w.env.Mode.WallCorrection()
+	known := machine.Clock{Ahead: w.state.Ahead(), Offset: w.state.Offset()}
 	if _, changed := known.OffsetFor(correction); changed && !w.env.Mode.Joining() { // a node that has not joined may not know the time
 		w.adjust(0)
 	}
@@ -60,7 +60,7 @@ func (w *WallClock) adjust(at model.Instant) {
 	// The steps propose nothing, so they cannot fail.
 	_ = w.runSteps(context.Background(), commandlog.LazilyEvenIfFull, func() (_ commandlog.Encoder, done bool) {
 		w.state.Unlock() // the clock may be user code
-		correction, now := w.env.Clock.Correction(), w.env.Now()
+		correction, now := w.env.Mode.WallCorrection(), w.env.Now()
 		w.state.Lock()
 		m := w.state.MachineLocked()
 		stale = w.leader.resumingLocked() && !m.Shared
@@ -85,7 +85,7 @@ func (w *WallClock) adjust(at model.Instant) {
 // adjustInSteps is adjust for a long queue in a cluster whose nodes all take calls. It does the work in the background. For any other
 // replica it does nothing and returns false.
 func (w *WallClock) adjustInSteps() bool {
-	correction := w.env.Clock.Correction()
+	correction := w.env.Mode.WallCorrection()
 	w.state.Lock()
 	defer w.state.Unlock()
 	m := w.state.MachineLocked()

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
@@ -19,15 +20,18 @@ import (
 )
 
 // clusterNode is the mode of a node in a cluster. It falls back on leaderOnly until the cluster has started engine.FeatureAnyNode.
-// session.go describes the node's session, and clustertime.go the cluster time.
+// session.go describes the node's session, clustertime.go the cluster time, and timeofday.go the wall clocks.
 type clusterNode struct {
 	leaderOnly
 	node     engine.Member   // fixed, as are all fields above listening
 	upgrader engine.Upgrader // node, if it implements that interface; nil otherwise
-	started  model.Instant   // on the scale of Clock.Own
-	done     chan struct{}   // closed when run has returned; nil: it was not started
-	wakeup   chan struct{}   // capacity 1; sent by wake, received by run
-	live     chan struct{}   // closed, under the first replica's lock, when its log has the time of a running cluster
+	clocks   *clock.Majority
+	started  model.Instant // on the scale of Clock.Own
+	done     chan struct{} // closed when run has returned; nil: it was not started
+	wakeup   chan struct{} // capacity 1; sent by wake, received by run
+	live     chan struct{} // closed, under the first replica's lock, when its log has the time of a running cluster
+
+	clocksChanged chan struct{} // capacity 1; received by findTime
 
 	listening      atomic.Bool   // the first replica has caught up, so further commands are recent
 	running        atomic.Bool   // a recent command came from a node that knows the time
@@ -60,8 +64,14 @@ func newClusterNode(base leaderOnly, node engine.Member) *clusterNode {
 	m := &clusterNode{
 		leaderOnly: base, node: node, started: base.env.Clock.Own(), receiptCursor: map[uint64]model.Receipt{},
 		wakeup: make(chan struct{}, 1), changed: make(chan struct{}), live: make(chan struct{}),
+		clocksChanged: make(chan struct{}, 1),
 	}
 	m.upgrader, _ = node.(engine.Upgrader)
+	m.clocks = clock.NewMajority(base.env.Clock, func() {
+		chans.Notify(m.clocksChanged)
+		m.wake() // a test's clock may stand still, and then there are no ticks
+	})
+	clock.JoinCluster(node, m.clocks)
 	return m
 }
 

@@ -130,14 +130,16 @@ func (m *clusterNode) BeforeLead(number uint64, state *machine.Machine) (wait fu
 // closes.
 //
 // If another node is running, the time comes from the ticks that this node has seen, or from that node's report. Earlier releases send no
-// report, and then the time in the log has to suffice. If all nodes were down, the time comes from the wall clock. findTime assumes that
-// case once the given sessions have ended or have been silent for too long, and at once if the wall clock is close to the time in the log.
+// report, and then the time in the log has to suffice. If all nodes were down, the time comes from the wall clocks. findTime assumes that
+// case once the given sessions have ended or have been silent for too long, and at once if the wall clocks are close to the time in the
+// log. While no majority of the clocks agrees, it waits for further nodes, and in the end takes a time that a majority has reached.
 func (m *clusterNode) findTime(sessions []uint32) bool {
 	r, k := m.set.First, m.env.Clock
 	ctx, end := m.withTimeout(m.trustPeriod())
 	defer end()
 	for m.env.Running.Err() == nil {
-		set, found := k.Correction(), true
+		lead, agreed := m.clocks.Lead()
+		set, found := corrected(k.Correction(), lead), true
 		changed := r.State.Look(func(state *machine.Machine) {
 			now := k.Now()
 			ahead := state.Resume(now, set, k.Corrects()).Ahead
@@ -147,7 +149,7 @@ func (m *clusterNode) findTime(sessions []uint32) bool {
 			case m.isLive(), m.running.Load() && ctx.Err() != nil:
 				k.Follow(state.Now-state.Ahead, true)
 				m.knowsTime.Store(true)
-			case now+ahead-state.Now <= m.trustPeriod()/2 || len(sessions) == 0 && !m.running.Load() || ctx.Err() != nil:
+			case agreed && (now+ahead-state.Now <= m.trustPeriod()/2 || len(sessions) == 0 && !m.running.Load()), ctx.Err() != nil:
 				k.SetSkew(ahead - state.Ahead + k.Skew())
 				m.knowsTime.Store(true)
 			default:
@@ -157,7 +159,11 @@ func (m *clusterNode) findTime(sessions []uint32) bool {
 		if found {
 			return true
 		}
-		chans.Await(ctx, changed)
+		select {
+		case <-changed:
+		case <-m.clocksChanged:
+		case <-ctx.Done():
+		}
 	}
 	return false
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -58,13 +59,20 @@ func (*leaderOnly) AddStats(*backend.Stats, model.Instant)              {}
 func (*leaderOnly) AddQueueStats(*replica.Replica, *backend.QueueStats) {}
 func (*leaderOnly) Traits() backend.Traits                              { return backend.Traits{} }
 
+func (m *leaderOnly) WallCorrection() model.Instant { return m.env.Clock.Correction() }
+
 func (m *leaderOnly) Health() backend.Health {
 	var r engine.Report
 	if monitor, ok := m.set.engine.(engine.Monitor); ok {
 		r = monitor.Report()
 	}
+	disk := m.env.Disk.Status().State
+	if disk.Unusable() && r.Members == nil { // the report of a node names the node
+		r.NotReady = "the disk " + disk.Summary()
+	}
 	return backend.Health{
-		Live: true, Ready: r.NotReady == "", SafeToStop: r.NotSafeToStop == "", WhyNotReady: r.NotReady, WhyNotSafe: r.NotSafeToStop,
+		Live: disk != diskhealth.Hung, Ready: r.NotReady == "", SafeToStop: r.NotSafeToStop == "",
+		WhyNotReady: r.NotReady, WhyNotSafe: r.NotSafeToStop,
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/localengine"
@@ -73,8 +74,10 @@ func modeOf(rs *Set) Mode {
 	switch e := rs.engine.(type) {
 	case *localengine.Engine:
 		rs.env.LostLog = engine.ErrStorage
+		rs.env.Disk = e.Disk()
 		return &singleProcess{base, e}
 	case engine.Member:
+		rs.env.Disk = diskhealth.OfNode(e)
 		m := newClusterNode(base, e)
 		rs.env.On.SessionsChanged = m.wake
 		return m

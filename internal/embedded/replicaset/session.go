@@ -141,8 +141,10 @@ func (m *clusterNode) keepAlive(session uint32, asked model.Instant) {
 			if r.Leader.Elected() {
 				m.raiseRules(r)
 				m.removeEndedSessions(r)
+				r.WallClock.Sync() // so that the metadata group has the time of day when the majority of the clocks ends
 			}
 		}
+		m.clocks.NoteHeld(m.WallCorrection() - m.env.Clock.Correction())
 		m.checkReceipts()
 		m.traffic.measure(m.set)
 		now := m.leaseNow()

@@ -23,6 +23,7 @@ func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 		c.Members = report.Members
 		c.Problems = report.Problems
 		c.Voters = report.Voters
+		c.Elections = report.Elections
 		c.Replicas = report.Replicas
 		c.Moves = report.Moves
 		c.MovesPaused = report.MovesPaused

@@ -16,8 +16,9 @@ func TroubledCluster() bourse.ClusterStats {
 			{Node: 2, Address: "b:1", State: engine.MemberCatchingUp, LastContact: 1500 * time.Millisecond, Lag: 70, DiskTotal: 9},
 			{Node: 3, Address: "c:1", State: engine.MemberDown, LastContact: -1, Lag: -1, DiskFree: -1, DiskTotal: -1},
 		},
-		Problems: []engine.Problem{{Kind: "newer", Reporter: 2, Text: "why"}},
-		Replicas: 3, MovesPaused: true, Stopped: []string{"a", "b"}, Moves: []engine.Move{{Group: 2, Reason: "share"}},
+		Problems:  []engine.Problem{{Kind: "newer", Reporter: 2, Text: "why"}},
+		Elections: 7,
+		Replicas:  3, MovesPaused: true, Stopped: []string{"a", "b"}, Moves: []engine.Move{{Group: 2, Reason: "share"}},
 	}
 	for _, kind := range engine.ProblemKinds() {
 		c.Problems = append(c.Problems, engine.Problem{Kind: kind, Node: 3, Reporter: 1, Text: "why"})

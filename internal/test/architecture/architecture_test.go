@@ -84,15 +84,16 @@ var layout = map[string]struct {
 			"engine", "storage", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/logging",
 			"internal/backend",
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
-			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth",
+			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth", "internal/diskhealth",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair",
 		}},
 	"internal/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
-		"internal/guard", "internal/meter", "internal/collect", "internal/logging", "internal/jobhealth",
+		"internal/guard", "internal/meter", "internal/collect", "internal/logging", "internal/jobhealth", "internal/diskhealth",
 	}},
-	"internal/jobhealth": {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
+	"internal/diskhealth": {tests: testModules, imports: []string{"engine", "internal/errtext", "internal/model"}},
+	"internal/jobhealth":  {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
 	"internal/collect": {
 		tests:   append([]string{".", "storage"}, testModules...),
 		imports: []string{"internal/model", "internal/clock", "internal/guard", "internal/invariant", "internal/logging"},
@@ -108,6 +109,7 @@ var layout = map[string]struct {
 		"engine", "internal/backend", "internal/chans", "internal/errtext", "internal/invariant", "internal/localengine",
 		"internal/logging", "internal/machine", "internal/model", "internal/topology", "internal/embedded/brokerenv",
 		"internal/embedded/commandlog", "internal/embedded/replica", "internal/embedded/replicastate", "internal/offline/export",
+		"internal/clock", "internal/diskhealth",
 	}},
 	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/codec", "internal/errtext",
@@ -116,6 +118,7 @@ var layout = map[string]struct {
 		"internal/embedded/consumer", "internal/embedded/replicastate",
 	}},
 	"internal/embedded/consumer": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
+		"internal/diskhealth",
 		"engine", "storage", "internal/backend", "internal/btree", "internal/chans", "internal/errtext", "internal/invariant",
 		"internal/localengine", "internal/machine", "internal/model", "internal/outbound", "internal/payload", "internal/wire",
 		"internal/embedded/brokerenv", "internal/embedded/commandlog", "internal/embedded/replicastate", "internal/suspect",
@@ -130,6 +133,7 @@ var layout = map[string]struct {
 	}},
 	"internal/embedded/brokerenv": {tests: testModules, imports: []string{
 		"engine", "internal/clock", "internal/guard", "internal/model", "internal/outbound", "internal/payload", "internal/topology",
+		"internal/diskhealth",
 		"internal/suspect",
 	}},
 	"internal/offline/export": {tests: testModules, imports: []string{
@@ -163,7 +167,7 @@ var layout = map[string]struct {
 	"internal/localengine": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/model", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant",
 		"internal/logging",
-		"internal/backend", "internal/chans", "internal/clock", "internal/admit",
+		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth",
 	}},
 	"internal/outbound": {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},
 	"internal/admit": {tests: append([]string{"internal/machine"}, testModules...), imports: []string{
@@ -175,7 +179,7 @@ var layout = map[string]struct {
 	"internal/guard": {tests: testModules, imports: []string{"internal/errtext"}},
 	"internal/chans": {tests: testModules},
 	"storage": {tests: testModules, imports: []string{
-		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "github.com/klauspost/compress",
+		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "internal/diskhealth", "github.com/klauspost/compress",
 	}},
 	"engine": {imports: []string{"internal/errtext"}},
 	// Only the in-process backend and the offline tools import the state machine. Other packages need no more than model and topology.
@@ -220,6 +224,7 @@ var layout = map[string]struct {
 		"internal/jobhealth",
 	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
+		"internal/diskhealth",
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
 		"internal/model", "internal/amqpdefs", "internal/advice",
 	}},
@@ -287,6 +292,7 @@ var layout = map[string]struct {
 	}},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
+		"internal/diskhealth",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
 		"internal/advice", "internal/backend", cliModule,
 	}},
@@ -317,7 +323,8 @@ var layout = map[string]struct {
 	}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
-		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth", "*",
+		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
+		"internal/diskhealth", "*",
 	}},
 }
 

@@ -262,7 +262,7 @@ func checkClock(s *source) (found []string) {
 	if s.isTestCode() || s.under("internal/clock", "bench", "examples", "cmd", "internal/cli", "replicate", "internal/logging", "remote") {
 		return nil
 	}
-	if s.path == "storage/fs_datasync_linux.go" { // it times the real disk, which a test replaces as a whole
+	if s.path == "storage/fs_datasync_linux.go" || s.under("internal/diskhealth") { // they time the disk, which no test clock moves
 		return nil
 	}
 	if s.under("outbox") || s.path == "admin/internal/prometheus/outbox.go" { // a database does not stand still with a test clock

@@ -58,7 +58,7 @@ func (m *Map) MayBeUp(node uint64) bool {
 		return true
 	}
 	v := m.peers.View(node)
-	return v.Exchanges() || v.Contact == peers.Untried
+	return v.Serves() || v.Contact == peers.Untried
 }
 
 // Stalled reports whether too few hosts of a group are up for a majority.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/health"
 	"github.com/boursemq/bourse/replicate/internal/members"
@@ -40,6 +41,7 @@ type Env struct {
 	Peers    *peers.Table
 	Problems *problems.List
 	Stopper  *stopper.Stopper
+	Disk     *diskhealth.Meter
 	Health   *health.Monitor
 	Tables   *members.Tables
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/safety"
 )
@@ -27,7 +28,7 @@ func (g *Guard) Report() engine.Report {
 		return r
 	}
 	s := g.safetyOf(r, table)
-	if r.NotSafeToStop == "" && len(table.Members) > 1 {
+	if r.NotSafeToStop == "" && len(table.Members) > 1 && g.env.Disk.Status().State != diskhealth.Hung {
 		r.NotSafeToStop = s.WhyNotStop(self.Node)
 	}
 	switch name := s.Names.Of(self.Node); {
@@ -49,6 +50,9 @@ func (g *Guard) safetyOf(r engine.Report, table *membership.Table) safety.Cluste
 	s := safety.Cluster{Table: table, Layout: g.env.Cluster.Layout(), Nodes: map[uint64]safety.Node{}, Names: g.env.Cluster.Names()}
 	for _, m := range r.Members {
 		node := safety.Node{State: m.State, MayBeUp: g.env.Cluster.MayBeUp(m.Node), LastContact: m.LastContact}
+		if m.State == engine.MemberDegraded && m.Disk == string(diskhealth.Failing) {
+			node.State = engine.MemberCatchingUp // it votes, so a majority may depend on it
+		}
 		if hello := g.env.Peers.View(m.Node).Hello; hello != nil && hello.Table != nil {
 			node.TableVersion = hello.Table.Version
 		}

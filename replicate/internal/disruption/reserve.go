@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
@@ -48,7 +49,15 @@ func (g *Guard) Reserve(ctx context.Context, opts engine.StopOptions) (engine.St
 
 // attempt gets the reservation if that is possible now, and otherwise makes sure that the node has its place among those that wait.
 func (g *Guard) attempt(ctx context.Context, d time.Duration) (none engine.StopReservation, _ error) {
+	hung := engine.StopReservation{
+		Needless: fmt.Sprintf("the disk of node %s hangs, so the others count it as down already", g.env.Cluster.Name(g.env.NodeID)),
+	}
+	if g.env.Disk.Status().State == diskhealth.Hung { // whoever has the turn may be waiting for that disk
+		return hung, nil
+	}
 	select {
+	case <-g.env.Disk.Hangs():
+		return hung, nil
 	case g.turn <- struct{}{}:
 		defer func() { <-g.turn }()
 	case <-ctx.Done():

@@ -98,6 +98,7 @@ type Log struct {
 	mu            sync.Mutex // guards the fields below; taken after the replica's lock
 	room          sync.Cond  // uses mu; signals that waiting has shrunk or that proposals are refused now
 	hint          hint
+	electedIn     uint64 // the last term whose leader was reported
 	termScope     termScope
 	gauge         gauge
 	notes         []raftentry.Note // applied, but not passed to the handover yet

@@ -162,10 +162,11 @@ func (r *Registry) ProxyClient(groupID uint64) *proxy.Client {
 	return nil
 }
 
-// ProxyServer returns the proxy server of a group if this node can serve proxies there now, and otherwise nil.
+// ProxyServer returns the proxy server of a group if this node can answer queries there now, and otherwise nil. Even in a cluster
+// without proxies, a node that cannot read a message asks the leader for it.
 func (r *Registry) ProxyServer(groupID uint64) *proxy.Server {
 	l := r.Hosted(groupID)
-	if l == nil || l.Proxied() || l.Sharer() == nil || !r.env.Cluster.Placed() || !l.started() || l.isFenced() {
+	if l == nil || l.Proxied() || l.Sharer() == nil || !l.started() || l.isFenced() {
 		return nil
 	}
 	return l.server

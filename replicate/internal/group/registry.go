@@ -38,9 +38,10 @@ type Registry struct {
 	env   Env
 	cache bodystore.Cache
 
-	shared  atomic.Bool  // set by Share
-	leaving atomic.Bool  // set by Leave
-	pins    atomic.Int64 // results of Log.Pin that are not released
+	shared    atomic.Bool   // set by Share
+	leaving   atomic.Bool   // set by Leave
+	elections atomic.Uint64 // see Elections
+	pins      atomic.Int64  // results of Log.Pin that are not released
 
 	mu      sync.Mutex      // guards the maps; leaf
 	hosted  map[uint64]*Log // logs that have a replica on this node
@@ -291,12 +292,19 @@ func (r *Registry) LeaderUpdated(info raftio.LeaderInfo) {
 	leader := r.env.Cluster.NodeOf(info.LeaderID)
 	l.leaderChanges.Add(1)
 	l.mu.Lock()
+	if leader != 0 && info.Term > l.electedIn {
+		l.electedIn = info.Term
+		r.elections.Add(1)
+	}
 	l.hint = hint{term: info.Term, leader: leader}
 	l.termScope.end()
 	l.mu.Unlock()
 	l.Poke()
 	r.env.Events.LeaderUpdated(info.ShardID, info.Term, leader, info.LeaderID != 0)
 }
+
+// Elections returns how many new leaders the replicas of this node have seen.
+func (r *Registry) Elections() uint64 { return r.elections.Load() }
 
 // layoutApplied is called with each new layout of the metadata group.
 func (r *Registry) layoutApplied(l *layout.Layout) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/diskspace"
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -59,7 +60,7 @@ func (h *Monitor) Census(now time.Time) census {
 		if id == c.self {
 			v.Hello = &peers.Hello{
 				Address: v.Address, Expect: h.env.Expect, Features: h.env.Features(), Space: h.env.Space(), Progress: h.ownProgress(now),
-				Zone: h.env.Zone, Naming: h.env.Cluster.OwnNaming(), Table: table,
+				Zone: h.env.Zone, Naming: h.env.Cluster.OwnNaming(), Table: table, Disk: h.DiskReport(),
 			}
 			if h.env.Transfer != nil {
 				v.Hello.Transfer = h.env.Transfer()
@@ -123,6 +124,7 @@ func memberOf(v peers.View, now time.Time) Member {
 		s.reaches = h.Progress.Reaches
 	}
 	s.Zone = h.Zone
+	s.Disk = problems.Printable(string(h.Disk.State), maxFeatureShown)
 	s.Headroom = diskspace.Unlimited
 	if h.Space.Total > 0 {
 		s.DiskFree = max(0, h.Space.Free)
@@ -144,8 +146,11 @@ func memberOf(v peers.View, now time.Time) Member {
 		s.State = engine.MemberJoining
 	case !v.Exchanges():
 		s.State = engine.MemberRefused
-	case h.Space.Degraded:
+	case h.Space.Degraded, h.Disk.State == diskhealth.Hung:
 		s.State = engine.MemberDegraded
+	case h.Disk.State == diskhealth.Failing: // it still stores entries
+		s.State = engine.MemberDegraded
+		s.Votes = true
 	case h.Progress.Leaving:
 		s.State = engine.MemberLeaving
 		s.Votes = true
@@ -174,6 +179,20 @@ func (c census) majority() int { return c.voterCount()/2 + 1 }
 
 // HasMajority reports whether the node reaches a majority of the voters.
 func (c census) HasMajority() bool { return c.votingCount() >= c.majority() }
+
+// IsLost reports whether a member counts as down for its replacement. A member that cannot read its disk still votes, so it counts only
+// while a majority of the voters is up without it.
+func (c census) IsLost(m Member) bool {
+	switch diskhealth.State(m.Disk) {
+	case diskhealth.Hung:
+		return true
+	case diskhealth.Failing:
+		return !m.Votes || c.up() >= c.majority()
+	default:
+		// Whatever answers at the address of a refused member is not the member.
+		return m.State == engine.MemberDown || m.State == engine.MemberRefused
+	}
+}
 
 // IsReached reports whether a member that this node hears from says that it exchanges Raft messages with a node.
 func (c census) IsReached(node uint64) bool {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/identity"
@@ -41,6 +42,8 @@ type Env struct {
 	Problems *problems.List
 	Stopper  *stopper.Stopper
 	Identity Identity
+	Disk     *diskhealth.Meter
+	Clocks   *Clocks
 
 	// Groups returns the groups of which the node has a replica, in ascending order.
 	Groups func() []Group
@@ -55,6 +58,9 @@ type Env struct {
 	Space    func() peers.SpaceReport    // likewise
 	Transfer func() peers.TransferReport // likewise; may be nil
 	Changes  func() map[uint64]string    // see peers.ProgressReport.Changes
+
+	// Elections is engine.Report.Elections.
+	Elections func() uint64
 
 	// SharesJobProblems reports whether all members know peers.ProgressReport.Jobs.
 	SharesJobProblems func() bool
@@ -133,11 +139,16 @@ func (h *Monitor) ownProgress(now time.Time) peers.ProgressReport {
 func (h *Monitor) Run() {
 	h.env.Stopper.Go(func() { h.watchProgress(h.env.Stopper.Context()) }) // until Close, which waits for it
 	w := problemWatch{problems: h.env.Problems, grace: max(problemGrace, 3*h.env.Timing.Election())}
+	disk := diskWatch{env: &h.env, state: diskhealth.OK}
 	for h.env.Stopper.Sleep(4 * h.env.Timing.RTT) {
 		now := time.Now()
 		var views []peers.View
 		for _, id := range h.env.Cluster.Others() {
 			views = append(views, h.env.Peers.View(id))
+		}
+		diskChanged := disk.check(&w, views, now)
+		if askClocks := h.env.Clocks.check(&w, now); askClocks || diskChanged {
+			h.env.Announce()
 		}
 		if !slices.ContainsFunc(views, func(v peers.View) bool { return v.Contact != peers.Untried }) {
 			continue // it has no peers, or has not tried them yet

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 )
@@ -34,6 +35,14 @@ func (h *Monitor) Report() engine.Report {
 		r.Members = append(r.Members, m.MemberStats)
 	}
 	h.reportLayout(&r, c)
+	r.Elections = h.env.Elections()
+	if disk := h.env.Disk.Status().State; disk.Unusable() {
+		r.NotReady = fmt.Sprintf("the disk of node %s %s", c.names.Of(c.self), disk.Summary())
+		if disk == diskhealth.Hung { // the others get nothing from this node anyway
+			r.NotSafeToStop = ""
+			r.NeededBy = nil
+		}
+	}
 	return r
 }
 

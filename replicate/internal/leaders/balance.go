@@ -6,8 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/group"
+	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
 	"github.com/boursemq/bourse/replicate/internal/timing"
 )
@@ -25,6 +27,8 @@ type Balancer struct {
 	pause     atomic.Int64 // rounds until the node takes groups again
 	leaveOnce sync.Once
 
+	retreat retreat // owned by Run
+
 	// owned by the caller of Relieve
 	moved map[uint64]time.Time // when this node last tried to move the leader of each group
 	turn  int                  // counts offers of a group, so that the members get them in turn
@@ -37,6 +41,8 @@ type BalancerEnv struct {
 	Cluster *clustermap.Map
 	Groups  *group.Registry
 	Stopper *stopper.Stopper
+	Peers   *peers.Table
+	Disk    *diskhealth.Meter
 
 	// KeepLeaders reports whether the node must take no group for the sake of balance.
 	KeepLeaders func() bool
@@ -76,7 +82,7 @@ func (b *Balancer) measure(round time.Duration) {
 	}
 }
 
-// Run measures the load and takes over groups once per round, until the node stops.
+// Run measures the load, and takes over groups or gives them away, once per round, until the node stops.
 func (b *Balancer) Run() {
 	pause := 0 // in rounds
 	for last := time.Now(); b.env.Stopper.Sleep(roundElections * b.env.Timing.Election()); {
@@ -84,6 +90,8 @@ func (b *Balancer) Run() {
 		b.measure(now.Sub(last))
 		last = now
 		switch {
+		case b.env.Disk.Status().State.Sick():
+			b.giveGroupsAway()
 		case b.env.KeepLeaders(), b.pause.Load() > 0:
 		case b.takeOverGroups():
 			pause /= 2

@@ -11,6 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/peers"
@@ -38,6 +39,7 @@ type FailoverEnv struct {
 	Peers   *peers.Table
 	Stopper *stopper.Stopper
 	Host    FailoverHost
+	Disk    *diskhealth.Meter
 
 	// Groups returns the groups of which the node has a replica, and Group one of them, or nil.
 	Groups func() []FailoverGroup
@@ -172,7 +174,7 @@ func (f *Failover) lost(v peers.View) (start uint64, lost bool) {
 // adoptOrphans adds the groups that a lost process has led to the orphans.
 func (f *Failover) adoptOrphans(node, start uint64) {
 	disk := f.env.Space()
-	unfit := f.env.Leaving() || disk.Full || disk.Degraded
+	unfit := f.env.Leaving() || disk.Full || disk.Degraded || f.env.Disk.Status().State.Sick()
 	for _, l := range f.env.Groups() {
 		leader, term := l.LedBy()
 		if leader != node || f.orphans[l.ID()] != nil || !f.env.Cluster.VotesIn(l.ID(), f.env.NodeID) {

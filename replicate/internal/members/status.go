@@ -22,8 +22,9 @@ func (c *Coordinator) Statuses() membership.Statuses {
 		clear(c.downSince)
 	}
 	for _, m := range all.All() {
+		lost := all.IsLost(m)
 		s := membership.Status{
-			Up: m.Votes, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect,
+			Up: m.Votes && !lost, CaughtUp: m.State == engine.MemberUp, Drained: m.Drained, Address: m.AnnouncedAddress, Expect: m.Expect,
 			Zone: m.Zone, Naming: m.Naming, Reached: all.IsReached(m.Node),
 			Stopping: m.State == engine.MemberLeaving, Demotable: m.Demotable, Version: m.TableVersion,
 		}
@@ -34,8 +35,7 @@ func (c *Coordinator) Statuses() membership.Statuses {
 		} else {
 			c.upSince[m.Node] = now
 		}
-		// A refused member counts as down: whatever answers at its address is not the member.
-		if m.State != engine.MemberDown && m.State != engine.MemberRefused {
+		if !lost {
 			delete(c.downSince, m.Node)
 		} else if since, down := c.downSince[m.Node]; down {
 			s.DownFor = now.Sub(since)

@@ -4,7 +4,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/membership"
@@ -32,6 +34,8 @@ type Hello struct {
 	Claim    identity.Claim
 	Features []string `json:",omitempty"`
 	Space    SpaceReport
+	Disk     DiskReport   `json:",omitzero"`
+	Clock    *ClockReport `json:",omitempty"` // nil from an earlier release
 	Loss     LossReport
 	Progress ProgressReport
 	Transfer TransferReport `json:",omitzero"`
@@ -63,7 +67,7 @@ func (h *Hello) Encode() []byte {
 	return b
 }
 
-// SpaceReport is the section of a hello that describes the disk.
+// SpaceReport is the section of a hello that describes the free space.
 type SpaceReport struct {
 	Free, Total int64 // bytes of the file system; 0, 0: unknown
 	Full        bool  // it has no room for new messages
@@ -72,6 +76,17 @@ type SpaceReport struct {
 	Room     int64    // bytes that the log can still take
 	Headroom int64    // bytes until it is full; may be negative
 	Lacking  []uint64 `json:",omitempty"` // the groups whose snapshots it had no space for
+}
+
+// DiskReport is the section of a hello that says how well the disk works.
+type DiskReport struct {
+	State diskhealth.State
+	Fsync time.Duration `json:",omitempty"` // the usual time of a recent one
+}
+
+// ClockReport is the section of a hello with the wall clock of the node's broker.
+type ClockReport struct {
+	Wall model.Instant `json:",omitempty"` // 0: no broker is open yet
 }
 
 // LossReport is the section of a hello that lists the groups whose leader a node has lost.
@@ -86,7 +101,7 @@ type LostGroup struct {
 	Term      uint64 `json:"t"` // of the lost leader
 	LastTerm  uint64 `json:"e"` // of the last entry in the log
 	LastIndex uint64 `json:"i"`
-	Passes    bool   `json:"p,omitempty"` // the node lags, has a full disk or is shutting down, so another should lead
+	Passes    bool   `json:"p,omitempty"` // the node lags, has a full or sick disk or is shutting down, so another should lead
 }
 
 // ProgressReport is the section of a hello that says how far a node has caught up, and what problems it has found.

@@ -3,6 +3,8 @@ package peers
 import (
 	"sync"
 	"time"
+
+	"github.com/boursemq/bourse/internal/diskhealth"
 )
 
 // Contact is the result of the latest attempts to reach a member.
@@ -102,6 +104,11 @@ func (t *Table) notifyLocked() {
 
 // Exchanges reports whether Raft messages flow between this node and the member.
 func (v View) Exchanges() bool { return v.Contact == Up && v.Refusal == nil }
+
+// Serves reports whether the member exchanges Raft messages, and its disk lets it act on them.
+func (v View) Serves() bool {
+	return v.Exchanges() && (v.EarlierRelease || v.Hello == nil || v.Hello.Disk.State != diskhealth.Hung)
+}
 
 // IsHeld reports whether Raft messages wait until one of the two nodes may vote.
 func (v View) IsHeld() bool { return v.Refusal != nil && v.Refusal.Kind == Held }

@@ -26,6 +26,10 @@ const (
 	Rejoining     Kind = "rejoining"      // a member has lost its data, and does not vote until it is admitted again
 	StaleData     Kind = "stale_data"     // a member has old or corrupt data, and cannot rejoin by itself
 	DiskFull      Kind = "disk_full"      // a member has no room for new messages
+	DiskHung      Kind = "disk_hung"      // a read, write or fsync of a member has not returned for 20 seconds
+	DiskErrors    Kind = "disk_errors"    // a member cannot read its data, or some of it
+	DiskSlow      Kind = "disk_slow"      // the fsyncs of a member take much longer than those of the others
+	ClockSkew     Kind = "clock_skew"     // the clock of a member is more than 2 seconds from the cluster's time
 	OldRelease    Kind = "old_release"    // a member lacks features that the others have, or holds new ones back
 	Joining       Kind = "joining"        // this node has waited long to form a cluster or to join one
 	Removed       Kind = "removed"        // this node was removed from its cluster

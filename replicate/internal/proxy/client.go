@@ -214,7 +214,7 @@ func (c *Client) Step(stream uint64, waiting, now time.Time) (leader, term uint6
 // penalty returns for how long the host of a session should be avoided. It returns 0 for a host that works.
 func (c *Client) penalty(s *clientSession, state hostState, waiting, now time.Time) time.Duration {
 	switch {
-	case s.ctx.Err() != nil:
+	case s.ctx.Err() != nil, !c.env.Peers.View(s.conn.node).Serves():
 		return 2 * c.env.Timing.RTT
 	case state.heard.IsZero() && now.Sub(s.began) > c.env.Timing.Election()<<min(c.failed, 4), // the host lags, or is silent
 		!state.leaderless.IsZero() && now.Sub(state.leaderless) > c.env.Timing.Request(), // the host may be cut off from the other hosts
@@ -244,7 +244,7 @@ func (c *Client) chooseHost(s *clientSession, state hostState, now time.Time) ui
 	var hosts []uint64
 	if placed := c.env.Cluster.GroupLayout(c.groupID); placed != nil {
 		for _, slot := range placed.Occupied() {
-			if slot.Node != c.env.NodeID && c.env.Peers.View(slot.Node).Exchanges() {
+			if slot.Node != c.env.NodeID && c.env.Peers.View(slot.Node).Serves() {
 				hosts = append(hosts, slot.Node)
 			}
 		}

@@ -86,7 +86,7 @@ func (c *Client) Host(ctx context.Context) (engine.Host, error) {
 
 // HostAt returns a node as an engine.Host, or nil if this node exchanges no messages with it.
 func (c *Client) HostAt(node uint64) engine.Host {
-	if c.env.Peers.View(node).Exchanges() {
+	if c.env.Peers.View(node).Serves() {
 		if conn := c.pool.connTo(node); conn != nil {
 			return fixedHost{c.groupID, conn}
 		}

@@ -87,7 +87,7 @@ func (c *serverConn) openSession(m message, in *wire.Reader) {
 	if in.Len() > 0 { // earlier releases send none
 		incarnation = in.Uvarint()
 	}
-	if s.server == nil || m.groupID == 1 || incarnation != c.env.Cluster.GroupLayout(m.groupID).Incarnation() {
+	if s.server == nil || m.groupID == 1 || !c.env.Cluster.Placed() || incarnation != c.env.Cluster.GroupLayout(m.groupID).Incarnation() {
 		c.out.send(verbEnded, m.groupID, m.number, nil, nil)
 		return
 	}

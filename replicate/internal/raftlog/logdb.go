@@ -154,6 +154,10 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, groupID, replica, low, high
 		e := pb.Entry{Index: i, Term: at.term}
 		if limit > 0 {
 			b, err := s.Read(Block{Pos: at.pos, Size: at.size}, nil)
+			// Dragonboat ends the process after an error. A follower can wait instead, since this node is about to give up leading.
+			if err != nil && s.opts.Applied != nil && low <= s.opts.Applied(groupID) {
+				return dst, limit + 1, nil
+			}
 			if err != nil {
 				return dst, size, fmt.Errorf("entry %d of shard %d: %w", i, groupID, err)
 			}

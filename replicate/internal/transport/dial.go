@@ -163,7 +163,7 @@ func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*out
 	if err != nil {
 		return nil, err
 	}
-	opening := t.opening(&l.out, t.helloFor(r.node))
+	opening, answered := t.opening(&l.out, t.helloFor(r.node)), t.timeAnswer()
 	err = l.withSilenceTimeout(func() (err error) {
 		err = write(l.conn, opening)
 		if err == nil {
@@ -178,6 +178,7 @@ func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*out
 	}
 	switch {
 	case err == nil:
+		answered(l.answer)
 		return l, nil
 	case errors.Is(err, errCloseFrame): // only an earlier release replies so; a node that stops just closes the connection
 		l.drop()

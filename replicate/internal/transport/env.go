@@ -45,6 +45,9 @@ type Env struct {
 
 	Gate Gate
 
+	// Asking is called before a hello is sent, and its result with the accepted answer. It may be nil.
+	Asking func() (answered func(*peers.Hello))
+
 	// Standing returns Reply.Standing. It may be nil.
 	Standing func() *membership.Standing
 

@@ -123,12 +123,23 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 }
 
 func (t *Transport) ping(r *remote, l *outbound) error {
-	h := t.helloFor(r.node)
+	h, answered := t.helloFor(r.node), t.timeAnswer()
 	answer, err := l.exchange(frameHello, h.Encode())
 	if err == nil {
 		_, err = t.acceptAnswer(r, l, answer)
 	}
+	if err == nil {
+		answered(answer)
+	}
 	return err
+}
+
+// timeAnswer calls Env.Asking, if there is one.
+func (t *Transport) timeAnswer() (answered func(*peers.Hello)) {
+	if t.env.Asking == nil {
+		return func(*peers.Hello) {}
+	}
+	return t.env.Asking()
 }
 
 // exchange sends a frameHello or a framePing, and returns the answer.

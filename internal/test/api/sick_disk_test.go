@@ -1,0 +1,110 @@
+package api_test
+
+// Goal: a single process says when its disk hangs or cannot be read, and can then be ended. Method: a file system in virtual time, whose
+// calls fail or block.
+
+import (
+	"context"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/storage"
+)
+
+// sickFS fails its reads or blocks its fsyncs on request.
+type sickFS struct {
+	storage.FaultFS
+	unreadable, hangs atomic.Bool
+	cured             chan struct{}
+}
+
+func newSickFS() *sickFS {
+	f := &sickFS{cured: make(chan struct{})}
+	f.FS = new(storage.MemFS)
+	f.Rule = func(op, _ string, _ int) error {
+		if op == "sync" && f.hangs.Load() {
+			<-f.cured
+		}
+		if op == "read" && f.unreadable.Load() {
+			return syscall.EIO
+		}
+		return nil
+	}
+	return f
+}
+
+func (f *sickFS) open(t *testing.T, ds ...bourse.Declaration) *bourse.Broker {
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, &f.FaultFS)})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, ds...))
+	return b
+}
+
+// This is what the README's program does when it gets SIGTERM.
+func TestAProgramEndsAlthoughItsDiskHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := newSickFS()
+		b := disk.open(t, bourse.JobQueue("q"))
+		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
+		require.NoError(t, err)
+		running, terminate := context.WithCancel(ctx)
+		worked := make(chan error, 1)
+		untilCancelled := func(ctx context.Context, _ *bourse.Delivery) error { <-ctx.Done(); return nil }
+		go func() { worked <- b.Work(running, "q", untilCancelled, bourse.WorkOptions{}) }()
+		for range 3 {
+			_, err := b.Enqueue(ctx, "q", bourse.Message{})
+			require.NoError(t, err)
+		}
+		before := inspect.Stats(t, b).Disk
+		require.Equal(t, "ok", before.State)
+		require.NotZero(t, before.Fsyncs.Count())
+
+		disk.hangs.Store(true)
+		go func() { _ = b.Pause(ctx, "q") }() // later commands wait behind it
+		time.Sleep(22 * time.Second)
+		require.Equal(t, bourse.Health{SafeToStop: true, WhyNotReady: "the disk hangs"}, b.Health())
+		require.Contains(t, inspect.Stats(t, b).Disk.Problem, "the disk hangs: a read, write or fsync has not returned")
+
+		terminate()
+		<-worked
+		_ = s.Close() // it only has to return
+		require.ErrorIs(t, b.Shutdown(ctx), bourse.ErrStorage)
+		close(disk.cured)
+		time.Sleep(time.Minute) // for the rest of the shutdown
+	})
+}
+
+func TestADiskThatCannotBeReadForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := newSickFS()
+		queues := []bourse.Declaration{
+			bourse.Queue{Name: "q", TTL: time.Minute, DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}}, bourse.Queue{Name: "dead"},
+		}
+		b := disk.open(t, queues...)
+		_, err := b.Enqueue(ctx, "q", bourse.Message{Body: []byte("job")})
+		require.NoError(t, err)
+		require.NoError(t, b.Close())
+		b = disk.open(t, queues...)
+
+		disk.unreadable.Store(true)
+		time.Sleep(5 * time.Minute)
+		require.Equal(t, bourse.Health{Live: true, SafeToStop: true, WhyNotReady: "the disk cannot be read"}, b.Health())
+		require.Equal(t, "failing", inspect.Stats(t, b).Disk.State)
+
+		disk.unreadable.Store(false)
+		time.Sleep(5 * time.Minute)
+		require.True(t, b.Health().Ready)
+		require.Equal(t, "ok", inspect.Stats(t, b).Disk.State)
+		d, err := b.Get(ctx, "dead")
+		require.NoError(t, err, "the dead letter has moved by itself")
+		require.Equal(t, "job", string(d.Body))
+		require.NoError(t, b.Close())
+	})
+}
