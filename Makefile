@@ -179,6 +179,9 @@ cluster:          ## CLUSTERS runs of the fault harness with fresh seeds, in vir
 cluster-users:    # the faults of users' own code, each in every set-up of virtual time
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestUsersFaultsInEverySetUp$$' -timeout 0 -runs 1 -v
 
+cluster-sick:     # wrong clocks and sick disks, each beyond ReplaceAfter, in every cluster of virtual time
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestSickNodesInEverySetUp$$' -timeout 0 -runs 1 -v
+
 cluster-durable:  # over DURABLE durable jobs whose signals race their timeouts, under faults, in each of three set-ups
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDurableJobs$$' -timeout 0 -durable $(DURABLE) -v
 

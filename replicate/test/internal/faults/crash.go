@@ -219,13 +219,16 @@ func (r *run) stepClock() {
 	step := r.skippable(pick(r, 7*time.Second, time.Hour, -time.Hour, 24*time.Hour)) // at the next start it may count as downtime
 	m := r.anyBroker()
 	r.sayf("step the clock of %v by %v", m, step)
-	if r.firstClockStep.IsZero() {
+	if r.firstClockStep.IsZero() && !r.has(cluster) { // a cluster must not notice
 		r.firstClockStep = time.Now()
 	}
 	r.allFare(survives)
 	r.current.victims = []*member{m}
 	m.process.Send(app.Order{Verb: app.StepClock, Duration: step})
 	r.last(r.draw(3 * time.Second))
+	if r.has(cluster) { // or its problem would last
+		m.process.Send(app.Order{Verb: app.StepClock, Duration: -step})
+	}
 }
 
 // poison publishes a job that kills each process that works on it. It must be dead-lettered after its last retry, wherever it ran.

@@ -11,7 +11,7 @@
 //	observer.go  the transcript, the history, and what follows from the events so far
 //	heal.go      what must hold after each fault
 //	table.go     all faults, and what each needs
-//	crash.go, network.go, disk.go, operator.go, resize.go, revive.go, workload.go, sessions.go, users.go   the faults
+//	crash.go, network.go, disk.go, operator.go, resize.go, revive.go, workload.go, sessions.go, users.go, sickness.go   the faults
 //	scheduler.go, majorities.go   a scheduler that acts on the probes, and the check that it costs no majority
 //	certificate.go  certificates for nodes
 //	failover.go, memory.go, cost.go   measurements, which use the same processes

@@ -32,6 +32,9 @@ type spec struct {
 	Tenants bool     // message groups are paused and get limits
 	Users   bool     // the faults of users' own code may be drawn
 
+	OnlyCopy     bool          // a queue has one replica, and its node is the one that falls sick
+	ReplaceAfter time.Duration // default: the shipped one
+
 	Submitters int // of durable jobs, in each slot; default: one or none is drawn
 
 	Scenario string        // a key of scenarios, in place of the faults

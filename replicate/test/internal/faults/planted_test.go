@@ -91,5 +91,6 @@ func plantedInEngines() []planted.Bug {
 }
 
 func TestPlanted(t *testing.T) {
-	planted.Run(t, slices.Concat(plantedInDurableJobs(), plantedInLeases(), plantedInProbes(), plantedInEngines(), plantedInContainment()))
+	planted.Run(t, slices.Concat(
+		plantedInDurableJobs(), plantedInLeases(), plantedInProbes(), plantedInEngines(), plantedInContainment(), plantedInSickNodes()))
 }

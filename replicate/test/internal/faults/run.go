@@ -39,7 +39,7 @@ type run struct {
 	mode      app.Mode // of all members, apart from Slot and Bursts
 	current   episode
 
-	thaw           func()        // nil unless a volume is frozen
+	thaw           func()        // nil unless a volume is frozen or sick
 	firstClockStep time.Time     // zero: there was none
 	skipped        time.Duration // by downtime and clock steps; see skippable
 	outcome        outcome

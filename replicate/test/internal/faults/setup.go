@@ -238,7 +238,7 @@ func (r *run) drawQueue(number int) app.Queue {
 	}
 	if r.has(placed) {
 		q.Replicas = pick(r, 0, 1, 3, 5)
-		if q.Replicas > r.setUp.brokers || number == 0 && r.Full {
+		if q.Replicas > r.setUp.brokers || number == 0 && (r.Full || r.OnlyCopy) {
 			q.Replicas = 1
 		}
 	}
@@ -281,6 +281,7 @@ func (r *run) configureJoin(m *member, number int) {
 	c := nodeConfig()
 	c.Join = []string{raftAddress(joinName)}
 	c.Expect = r.voters
+	c.ReplaceAfter = r.ReplaceAfter
 	c.Listen = raftAddress(m.args.IP.String())
 	c.Replicas = replicate.EveryNode
 	if r.has(placed) {

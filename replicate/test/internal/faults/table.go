@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -72,6 +73,11 @@ var faults = []fault{
 	{name: "silent connection", needs: clients, run: (*run).silenceConnection},
 
 	{name: "slow disk", needs: real, run: (*run).slowDisk, alone: true},
+	{name: "wrong clocks", needs: cluster, run: (*run).wrongClocks, alone: true},
+	{name: "read errors", needs: cluster, run: (*run).readErrors, alone: true},
+	{name: "flipped bit", needs: cluster, run: (*run).flipBit, alone: true},
+	{name: "slow fsyncs", needs: cluster, run: (*run).slowFsyncs, alone: true},
+	{name: "hung disk", needs: cluster, run: (*run).hungDisk, alone: true},
 	{name: "full disk", needs: cluster, run: (*run).fillOneDisk, refuses: true},
 	{name: "all disks full", run: (*run).fillAllDisks, refuses: true},
 	{name: "backlog", run: (*run).fillDisksWithBacklog, refuses: true},
@@ -151,6 +157,9 @@ func (r *run) drawDuration() time.Duration {
 	return r.draw(pick(r, time.Second, 3*time.Second, lease, 3*lease))
 }
 
+// replaceAfter returns Config.ReplaceAfter.
+func (r *run) replaceAfter() time.Duration { return cmp.Or(r.ReplaceAfter, replaceAfter) }
+
 // outlastsOneIn makes one fault in 200 outlast Config.ReplaceAfter, since only a fifth of them draw an outage.
 const outlastsOneIn = 40
 
@@ -167,7 +176,7 @@ func (r *run) drawOutage() time.Duration {
 // recovery is still far away.
 func (r *run) last(d time.Duration) {
 	r.sayf("it lasts %v", d)
-	if d >= replaceAfter && r.has(joined) && len(r.running()) > 0 {
+	if d >= r.replaceAfter() && r.has(joined) && len(r.running()) > 0 {
 		r.current.outlasted = true
 		r.outcome.Outlasting++
 		clear(r.current.fates)

@@ -45,9 +45,11 @@ type Args struct {
 	Plan            Plan
 	Mode            Mode
 
-	Replace  bool          // a node calls replicate.Replace first
-	Late     time.Duration // how long after its start a node opens its broker
-	Stranger bool          // a misconfigured node, which only tries a publish that must not be confirmed
+	Replace     bool          // a node calls replicate.Replace first
+	Late        time.Duration // how long after its start a node opens its broker
+	ClockError  time.Duration // of its wall clock
+	NoReadAhead bool          // a node reads each record from its disk
+	Stranger    bool          // a misconfigured node, which only tries a publish that must not be confirmed
 }
 
 // Env is the world as a process sees it. Only Emit and Exit are required; the default of the others is the operating system.
@@ -121,6 +123,7 @@ type app struct {
 func Run(ctx context.Context, args Args, env Env, orders <-chan Order) Exit {
 	a := &app{Args: args, env: env, clock: &steppedClock{start: time.Now()}, opened: make(chan struct{})}
 	a.log = slog.New(slog.NewTextHandler(logWriter{a}, &slog.HandlerOptions{ReplaceAttr: withoutTime}))
+	a.clock.step.Store(int64(args.ClockError))
 	a.modes.set(args.Mode)
 	ctx, cancel := context.WithCancel(ctx)
 	defer a.running.Wait()
@@ -215,6 +218,7 @@ func (a *app) expect(call string, err error) {
 	case is(remote.ErrDenied) && a.denied.Load():
 	case a.stopping.Load() && strings.Contains(err.Error(), "handlers still run"):
 		// The handlers ignore their own context, so one that waits for a majority outlasts the grace period of a shutdown.
+	case is(bourse.ErrStorage) && (a.modes.get().Unreadable || a.stopping.Load() && strings.Contains(err.Error(), "the disk hangs")):
 	case slices.ContainsFunc(otherDataErrors, is) && a.modes.get().OtherData:
 	default:
 		a.wrongf("%s has failed: %v", call, err)

@@ -23,6 +23,8 @@ type Mode struct {
 	NoTokens  bool // clients get no new tokens
 	OtherData bool // the broker may be replaced by another one
 
+	Unreadable bool // a node cannot read all its messages
+
 	Faulty       bool // the code of some jobs in UserJobs goes wrong
 	BrokenWorker int  // the member with a Work that fails every job of UserPlain; 0: none
 }

@@ -184,6 +184,9 @@ func (a *app) startNode(ctx context.Context) (bourse.Engine, error) {
 		cfg.MinFreeDisk = ReservedSegments * int64(segment)
 		seams.Log = raftlog.Options{Storage: storage.Options{FS: a.env.FS, SegmentBytes: segment}, CheckpointBytes: 2 * int64(segment)}
 	}
+	if a.NoReadAhead {
+		seams.Log.Storage.AheadBytes = -1
+	}
 	seam.Install(&cfg, seams)
 	if a.Replace {
 		if err := replicate.Replace(ctx, cfg); err != nil {

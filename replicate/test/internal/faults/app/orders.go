@@ -71,6 +71,11 @@ const (
 
 	ReserveStop Verb = "reserve stop" // as a preStop hook does
 
+	SetFragile   Verb = "set fragile"   // declare that queue and its companions if Count is 1, and otherwise delete them
+	FillFragile  Verb = "fill fragile"  // with jobs that are due after Duration
+	WorkFragile  Verb = "work fragile"  // until all its jobs are done; Reply.Count is their number
+	TimeConfirms Verb = "time confirms" // Reply.Count is the usual time of one
+
 	SetFleeting   Verb = "set fleeting"   // declare that queue if Count is 1, and otherwise delete it
 	ReceiveSlowly Verb = "receive slowly" // one large job
 )
@@ -211,6 +216,16 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		err = a.fanOut(ctx, order)
 	case EnqueueUserJobs:
 		err = a.enqueueUserJobs(ctx, order)
+	case SetFragile:
+		err = a.setFragile(ctx, order.Count == 1)
+	case FillFragile:
+		err = a.fillFragile(ctx, order.Duration)
+	case WorkFragile:
+		reply.Count, err = a.workFragile(ctx)
+	case TimeConfirms:
+		var took time.Duration
+		took, err = a.timeConfirms(ctx)
+		reply.Count = int(took)
 	case SetFleeting:
 		err = a.setFleeting(ctx, order.Count == 1)
 	case ReceiveSlowly:

@@ -87,6 +87,18 @@ func (w *Bubble) DelayFsync(process Process, d time.Duration) {
 	}
 }
 
+// Sicken implements World. The limits of DelayFsync apply.
+func (w *Bubble) Sicken(process Process, s Sickness) (cure func()) {
+	p, _ := process.(*bubbleProcess)
+	p.disk.unreadable.Store(s.ReadErrors)
+	if s.Fsync == Never {
+		p.disk.hang.Store(new(make(chan struct{})))
+	} else {
+		w.DelayFsync(p, s.Fsync)
+	}
+	return p.disk.cure
+}
+
 // bubbleProcess cannot be stopped at an instant as a real one can. Instead a kill takes its network, its output and its data directory
 // away: the volume goes on with a copy. Its goroutines then close down where nobody sees them.
 type bubbleProcess struct {
@@ -142,8 +154,8 @@ func (p *bubbleProcess) end(exit app.Exit, abruptly bool) bool {
 	p.host.Kill()
 	p.dead.Store(true)
 	if p.disk != nil {
-		p.disk.fsyncTime.Store(0)
-		p.disk.detach(abruptly)
+		p.disk.detach(abruptly || p.disk.hang.Load() != nil) // goroutines that hang outlive even a shutdown
+		p.disk.cure()
 	}
 	p.exit = exit
 	p.cancel()

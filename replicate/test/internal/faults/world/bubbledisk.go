@@ -168,8 +168,10 @@ type disk struct {
 	ignoreSync bool
 	earlySync  bool
 
-	fsyncTime atomic.Int64   // a time.Duration
-	syncing   chansync.Mutex // held during an fsync that takes time, so that they queue
+	fsyncTime  atomic.Int64                  // a time.Duration
+	syncing    chansync.Mutex                // held during an fsync that takes time, so that they queue
+	hang       atomic.Pointer[chan struct{}] // fsyncs wait until it is closed
+	unreadable atomic.Bool
 
 	changing   sync.RWMutex           // read-locked by each change of a file, and locked while the process is killed
 	beforeSync atomic.Pointer[func()] // is called at the beginning of each fsync
@@ -190,6 +192,15 @@ func (d *disk) detach(killed bool) {
 		copyDir(v.dir, d.dir)
 		must(os.MkdirAll(d.dir, 0o700)) // which marks the path as taken
 		d.abandoned = true
+	}
+}
+
+// cure ends all sickness.
+func (d *disk) cure() {
+	d.fsyncTime.Store(0)
+	d.unreadable.Store(false)
+	if hang := d.hang.Swap(nil); hang != nil {
+		close(*hang)
 	}
 }
 
@@ -290,13 +301,20 @@ func (f *diskFile) Truncate(size int64) error {
 	return f.File.Truncate(size)
 }
 
+func (f *diskFile) ReadAt(b []byte, offset int64) (int, error) {
+	if f.disk.unreadable.Load() {
+		return 0, &fs.PathError{Op: "read", Path: f.name, Err: syscall.EIO}
+	}
+	return f.File.ReadAt(b, offset)
+}
+
 func (f *diskFile) WriteAt(b []byte, offset int64) (int, error) {
 	defer f.disk.change()()
 	if err := f.makeRoom(offset + int64(len(b))); err != nil || len(b) == 0 {
 		return 0, err
 	}
 	before := make([]byte, len(b))
-	if _, err := f.ReadAt(before, offset); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := f.File.ReadAt(before, offset); err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}
 	n, err := f.File.WriteAt(b, offset)
@@ -311,6 +329,9 @@ func (f *diskFile) Sync() error {
 	d := f.disk
 	if hook := d.beforeSync.Load(); hook != nil {
 		(*hook)()
+	}
+	if hang := d.hang.Load(); hang != nil {
+		<-*hang
 	}
 	takes := time.Duration(d.fsyncTime.Load())
 	switch {

@@ -24,6 +24,9 @@ type World interface {
 	// Restore undoes Cut or Refuse.
 	Restore(from, to netip.Addr)
 
+	// Sicken gives the disk of a process a sickness, until cure is called or the process ends.
+	Sicken(p Process, s Sickness) (cure func())
+
 	NewVolume() Volume
 	// SegmentBytes is the size of a file of the log. A volume has room for some dozens.
 	SegmentBytes() int

@@ -1,0 +1,88 @@
+//go:build linux
+
+package faults
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/planted"
+)
+
+// Goal: a node that is sick but alive does not hurt the healthy majority. Method: the faults of sickness.go, each for longer than
+// Config.ReplaceAfter.
+
+var sicknesses = []string{"wrong clocks", "read errors", "flipped bit", "slow fsyncs", "hung disk"}
+
+// shortReplaceAfter stands in for the shipped ten minutes where those would cost too much CPU time.
+const shortReplaceAfter = 20 * time.Second
+
+func sickIn(setUp string, seed uint64, kinds ...string) spec {
+	return spec{
+		SetUp: setUp, Seed: seed, Faults: len(kinds), Kinds: kinds, NoFlows: true,
+		ReplaceAfter: shortReplaceAfter, Duration: shortReplaceAfter + lease,
+	}
+}
+
+func TestSickNodes(t *testing.T) {
+	perform(t, sickIn("three", 1, "wrong clocks", "flipped bit", "slow fsyncs"))
+}
+
+func TestSickNodesAreReplaced(t *testing.T) {
+	t.Parallel()
+	require.EqualValues(t, 2, mustPass(t, sickIn("everywhere", 1, "read errors", "hung disk")).Figures["sick nodes replaced"])
+}
+
+func TestSickNodeWithAnOnlyCopyStays(t *testing.T) {
+	t.Parallel()
+	s := sickIn("five", 1, "hung disk")
+	s.OnlyCopy = true
+	require.EqualValues(t, 1, mustPass(t, s).Figures["sick nodes kept for an only copy"])
+}
+
+// In virtual time, one run of each sickness also outlasts the shipped ReplaceAfter.
+func TestSickNodesInEverySetUp(t *testing.T) {
+	if *runs == 0 {
+		t.Skip("needs -runs; make check-all runs it")
+	}
+	var specs []spec
+	for _, s := range chosenSetUps(t, *processes) {
+		if !s.traits.has(cluster) {
+			continue
+		}
+		run := sickIn(s.name, freshSeed(), sicknesses...)
+		run.Real = *processes
+		if s.name == "everywhere" && !run.Real {
+			run.ReplaceAfter = 0
+			run.Duration = replaceAfter + lease
+		}
+		specs = append(specs, run)
+	}
+	perform(t, specs...)
+}
+
+func plantedInSickNodes() []planted.Bug {
+	return []planted.Bug{
+		plantedBug{
+			name: "a leader goes by its own clock", file: "internal/embedded/replicaset/timeofday.go",
+			right: "if !m.anyNode.Load() {", wrong: "if lead = 0; true {", finding: `I12: .*`,
+		}.foundBy(sickIn("three", 0, "wrong clocks"), 2),
+		plantedBug{
+			name: "the first leader alone measures the downtime", file: "internal/embedded/replicaset/clustertime.go",
+			right: "corrected(k.Correction(), lead)", wrong: "corrected(k.Correction(), 0*lead)", finding: `I12: .*`,
+		}.foundBy(sickIn("three", 0, "wrong clocks"), 12),
+		plantedBug{
+			name: "an unreadable delivery waits for its deadline", file: "internal/embedded/consumer/read.go",
+			right: "deaths, err := from.read(in, d, m)",
+			wrong: "deaths, err := from.log.ReadMessage(in, d.Ref, d.Part, d.Size, m); if err != nil { return backend.Details{}, " +
+				"backend.ErrUnreadable }",
+			finding: `I41: .* has done 0 of 16 jobs`,
+		}.foundBy(sickIn("everywhere", 0, "read errors"), 1),
+		plantedBug{
+			name: "a slow disk keeps leading", file: "replicate/internal/leaders/balance.go",
+			right: "b.giveGroupsAway()", wrong: "_ = b.giveGroupsAway", finding: `I41: a confirm .*`,
+		}.foundBy(sickIn("fixed", 0, "slow fsyncs"), 1),
+	}
+}

@@ -1,0 +1,36 @@
+package world
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Sicken implements World. strace attaches to the process, and tampers with its system calls.
+func (w *Namespaces) Sicken(process Process, s Sickness) (cure func()) {
+	p, _ := process.(*RealProcess)
+	calls, tampering := "pread64", "error=EIO"
+	if !s.ReadErrors {
+		calls = "fsync,fdatasync"
+		tampering = fmt.Sprintf("delay_enter=%dms", min(s.Fsync, time.Hour).Milliseconds())
+	}
+	cmd := exec.Command("strace", "-f", "-o", "/dev/null", "-p", strconv.Itoa(p.cmd.Process.Pid),
+		"-e", "trace="+calls, "-e", "inject="+calls+":"+tampering)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	stderr, err := cmd.StderrPipe()
+	must(err, cmd.Start())
+	first, _ := bufio.NewReader(stderr).ReadString('\n')
+	if !strings.Contains(first, "attached") {
+		must(fmt.Errorf("strace has not attached: %s", first))
+	}
+	go func() { _, _ = io.Copy(io.Discard, stderr) }() // ends with strace
+	return func() {
+		_ = cmd.Process.Kill() // it may have ended with the process
+		_ = cmd.Wait()
+	}
+}
