@@ -15,7 +15,7 @@ import (
 // ConfigFromEnv returns the Config that the environment describes, with the variables of bourse-node serve, which the Helm chart sets:
 //
 //	BOURSE_DIR, BOURSE_JOIN (with commas), BOURSE_EXPECT, BOURSE_NAME, BOURSE_CLUSTER, BOURSE_REPLICAS, BOURSE_RESTORE_ID
-//	BOURSE_RAFT_LISTEN (default ":7000"), BOURSE_ADVERTISE, BOURSE_RTT, BOURSE_REPLACE_AFTER
+//	BOURSE_RAFT_LISTEN (default ":7000"), BOURSE_ADVERTISE, BOURSE_RTT, BOURSE_REPLACE_AFTER, BOURSE_HOLD_FEATURES
 //	BOURSE_RAFT_CA, BOURSE_RAFT_CERT, BOURSE_RAFT_KEY, BOURSE_RAFT_CERT_NAME
 //	BOURSE_ZONE, BOURSE_SECRET, BOURSE_PREVIOUS_SECRET; each of these also with _FILE, which names a file with the value, and wins
 //
@@ -35,6 +35,7 @@ func ConfigFromEnv() (Config, error) {
 		Advertise:      e.text("ADVERTISE"),
 		RTT:            parseVariable(&e, "RTT", "a time such as 50ms", time.ParseDuration),
 		ReplaceAfter:   parseVariable(&e, "REPLACE_AFTER", "a time such as 10m", time.ParseDuration),
+		HoldFeatures:   parseVariable(&e, "HOLD_FEATURES", "true or false", strconv.ParseBool),
 		CAFile:         e.text("RAFT_CA"),
 		CertFile:       e.text("RAFT_CERT"),
 		KeyFile:        e.text("RAFT_KEY"),

@@ -81,6 +81,8 @@ func TestConfigFromEnvHasEveryOption(t *testing.T) {
 	t.Setenv("BOURSE_ZONE_FILE", s.path("value"))
 	delete(unset, "BOURSE_ZONE_FILE")
 	want.Zone = "text"
+	t.Setenv("BOURSE_HOLD_FEATURES", "true") // the chart sets it for an application too
+	want.HoldFeatures = true
 	got, err := replicate.ConfigFromEnv()
 	must(t, err)
 	if !reflect.DeepEqual(got, want) || len(unset) > 0 {
