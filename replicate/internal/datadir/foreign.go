@@ -57,8 +57,9 @@ func CheckForeign(configured string, log *slog.Logger) error {
 }
 
 // ErrHalfFilled is part of the error of CheckForeign for a directory in which an import or a restore has not finished.
-var ErrHalfFilled = errors.New("is incomplete, since replicate.Import or replicate.Restore has not finished there; call it again, or " +
-	"empty the directory to start without that data")
+var ErrHalfFilled = errors.New("is incomplete, since replicate.Import or replicate.Restore has not finished there; call it again. " +
+	"If it has set data aside for a restore ID, bourse-node undo-restore ID brings that back. Otherwise you can empty the directory to " +
+	"start without that data")
 
 // IsNodeDir reports whether a node has run in a directory.
 func IsNodeDir(dir string) bool {
