@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"strconv"
 	"strings"
@@ -15,7 +16,8 @@ import (
 // ConfigFromEnv returns the Config that the environment describes, with the variables of bourse-node serve, which the Helm chart sets:
 //
 //	BOURSE_DIR, BOURSE_JOIN (with commas), BOURSE_EXPECT, BOURSE_NAME, BOURSE_CLUSTER, BOURSE_REPLICAS, BOURSE_RESTORE_ID
-//	BOURSE_RAFT_LISTEN (default ":7000"), BOURSE_ADVERTISE, BOURSE_RTT, BOURSE_REPLACE_AFTER, BOURSE_HOLD_FEATURES
+//	BOURSE_RAFT_LISTEN (default ":7000"), BOURSE_ADVERTISE, BOURSE_RTT, BOURSE_REPLACE_AFTER
+//	BOURSE_GROUPS, BOURSE_MIN_FREE_DISK, BOURSE_NO_REJOIN, BOURSE_KEEP_DAMAGED, BOURSE_HOLD_FEATURES
 //	BOURSE_RAFT_CA, BOURSE_RAFT_CERT, BOURSE_RAFT_KEY, BOURSE_RAFT_CERT_NAME
 //	BOURSE_ZONE, BOURSE_SECRET, BOURSE_PREVIOUS_SECRET; each of these also with _FILE, which names a file with the value, and wins
 //
@@ -35,6 +37,10 @@ func ConfigFromEnv() (Config, error) {
 		Advertise:      e.text("ADVERTISE"),
 		RTT:            parseVariable(&e, "RTT", "a time such as 50ms", time.ParseDuration),
 		ReplaceAfter:   parseVariable(&e, "REPLACE_AFTER", "a time such as 10m", time.ParseDuration),
+		Groups:         parseVariable(&e, "GROUPS", "a number", strconv.Atoi),
+		MinFreeDisk:    parseVariable(&e, "MIN_FREE_DISK", "a size such as 64MiB", parseSize),
+		NoRejoin:       parseVariable(&e, "NO_REJOIN", "true or false", strconv.ParseBool),
+		KeepDamaged:    parseVariable(&e, "KEEP_DAMAGED", "true or false", strconv.ParseBool),
 		HoldFeatures:   parseVariable(&e, "HOLD_FEATURES", "true or false", strconv.ParseBool),
 		CAFile:         e.text("RAFT_CA"),
 		CertFile:       e.text("RAFT_CERT"),
@@ -83,4 +89,22 @@ func parseVariable[T any](e *environment, name, want string, parse func(string) 
 		e.errs = append(e.errs, fmt.Errorf("BOURSE_%s is %.64q, want %s", name, text, want))
 	}
 	return value
+}
+
+// sizeUnits are those of the options of bourse-node.
+var sizeUnits = map[string]float64{
+	"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9,
+	"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30,
+}
+
+// parseSize reads a number of bytes such as 64MiB or 1.5GB.
+func parseSize(text string) (int64, error) {
+	digits := strings.TrimRight(text, "kKmMgGiIbB ")
+	unit := sizeUnits[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
+	n, err := strconv.ParseFloat(digits, 64)
+	n *= unit
+	if err == nil && unit > 0 && n >= 0 && n <= 1<<53 && n == math.Trunc(n) {
+		return int64(n), nil
+	}
+	return 0, strconv.ErrSyntax
 }

@@ -64,6 +64,12 @@ func TestConfigFromEnvHasEveryOption(t *testing.T) {
 		case int:
 			text = "5"
 			value = 5
+		case bool:
+			text = "true"
+			value = true
+		case int64:
+			text = "1.5GiB"
+			value = int64(3 << 29)
 		case time.Duration:
 			text = "2s"
 			value = 2 * time.Second
@@ -81,8 +87,6 @@ func TestConfigFromEnvHasEveryOption(t *testing.T) {
 	t.Setenv("BOURSE_ZONE_FILE", s.path("value"))
 	delete(unset, "BOURSE_ZONE_FILE")
 	want.Zone = "text"
-	t.Setenv("BOURSE_HOLD_FEATURES", "true") // the chart sets it for an application too
-	want.HoldFeatures = true
 	got, err := replicate.ConfigFromEnv()
 	must(t, err)
 	if !reflect.DeepEqual(got, want) || len(unset) > 0 {

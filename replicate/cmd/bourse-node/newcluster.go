@@ -73,8 +73,8 @@ func reportNewCluster(c cli.Call, cfg replicate.Config, err error) error {
 	case errors.Is(err, errNotHere):
 		return c.Print(err.Error())
 	case cfg.RestoreID != "" && errors.Is(err, replicate.ErrNothingToImport): // the source is usually deleted after the restore
-		return c.Print(fmt.Sprintf("warning: nothing was done: %v. If the path is wrong, correct it. Otherwise this node joins the cluster "+
-			"with -restore-id %s, or waits for it and keeps its data", err, cfg.RestoreID))
+		return c.Print(fmt.Sprintf("warning: nothing was done: %v. If the path is wrong, correct it. Otherwise this node joins the "+
+			"cluster with -restore-id %s, or waits for it and keeps its data", err, cfg.RestoreID))
 	case err != nil:
 		return withOption(err)
 	case cfg.RestoreID != "":
