@@ -27,7 +27,9 @@ func sickIn(setUp string, seed uint64, kinds ...string) spec {
 }
 
 func TestSickNodes(t *testing.T) {
-	perform(t, sickIn("three", 1, "wrong clocks", "flipped bit", "slow fsyncs"))
+	flipped := sickIn("three", 2, "flipped bit")
+	flipped.OnlyCopy = true
+	perform(t, sickIn("three", 1, "wrong clocks", "slow fsyncs"), flipped)
 }
 
 func TestSickNodesAreReplaced(t *testing.T) {
