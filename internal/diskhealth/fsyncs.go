@@ -8,7 +8,11 @@ import (
 )
 
 const (
-	recentFsyncs = 9
+	// The usual time of an fsync is the mean of the recent ones without the longest stalls. A median would miss a disk that stalls at
+	// every third fsync, although most confirms then wait for a stall.
+	recentFsyncs  = 32
+	ignoredStalls = 2
+	enoughFsyncs  = 8
 
 	// timePerByte is the share of an fsync that its data explains, at 50 MB/s. Without that allowance a node under load would look slower
 	// than an idle one with the same disk.
@@ -29,9 +33,18 @@ func (f *fsyncTimes) add(took time.Duration, bytes int64) {
 	f.count++
 }
 
-// usual returns the median of the recent fsyncs. Those that have not happened yet count as fast.
+// usual returns the usual time of an fsync, which is positive, or 0 if there were too few.
 func (f *fsyncTimes) usual() time.Duration {
-	sorted := f.recent
-	slices.Sort(sorted[:])
-	return sorted[recentFsyncs/2]
+	if f.count < enoughFsyncs {
+		return 0
+	}
+	recent := f.recent
+	known := recent[:min(f.count, recentFsyncs)]
+	slices.Sort(known)
+	known = known[:len(known)-ignoredStalls]
+	var sum time.Duration
+	for _, took := range known {
+		sum += took
+	}
+	return max(sum/time.Duration(len(known)), time.Nanosecond)
 }

@@ -229,7 +229,7 @@ func (m *Meter) Status() Status {
 	return m.status
 }
 
-// Fsyncs returns the times of all fsyncs, and the usual time of a recent one with little data.
+// Fsyncs returns the times of all fsyncs, and the usual time of a recent one with little data. That is 0 while it is unknown.
 func (m *Meter) Fsyncs() (all model.Histogram, usual time.Duration) {
 	if m == nil {
 		return all, 0

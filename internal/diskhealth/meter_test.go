@@ -91,8 +91,9 @@ func TestLoadIsNoSlowness(t *testing.T) {
 			_, usual := m.Fsyncs()
 			return usual
 		}
-		require.Zero(t, fsyncs(recentFsyncs, 4<<20, 50*time.Millisecond))
-		require.Zero(t, fsyncs(recentFsyncs/2, 0, time.Second), "a few stalls")
-		require.Equal(t, time.Second, fsyncs(1, 0, time.Second))
+		require.Zero(t, fsyncs(enoughFsyncs-1, 0, time.Second), "too few are known")
+		require.Equal(t, time.Nanosecond, fsyncs(recentFsyncs, 4<<20, 50*time.Millisecond), "large batches")
+		require.Equal(t, time.Nanosecond, fsyncs(ignoredStalls, 0, time.Second), "a few stalls")
+		require.Equal(t, 100*time.Millisecond, fsyncs(3, 0, time.Second), "frequent stalls")
 	})
 }

@@ -52,7 +52,7 @@ func (d *diskWatch) check(w *problemWatch, views []peers.View, now time.Time) (c
 	d.slow = w.hasLasted(problems.Key{Kind: problems.DiskSlow, Node: self}, slower, now)
 	cause := ""
 	if d.slow {
-		cause = fmt.Sprintf("an fsync takes %v, and %v on other nodes", own.Round(time.Millisecond), others.Round(100*time.Microsecond))
+		cause = fmt.Sprintf("an fsync takes %v on average, and %v on other nodes", own.Round(time.Millisecond), others.Round(100*time.Microsecond))
 	}
 	d.env.Disk.SetSlow(cause)
 
@@ -73,8 +73,8 @@ func (d *diskWatch) check(w *problemWatch, views []peers.View, now time.Time) (c
 func usualFsync(views []peers.View) (usual time.Duration, known bool) {
 	var all []time.Duration
 	for _, v := range views {
-		if h := v.AcceptedHello(); h != nil && h.Disk.State != "" && h.Progress.CaughtUp && !h.Disk.State.Unusable() {
-			all = append(all, min(max(h.Disk.Fsync, 0), time.Hour))
+		if h := v.AcceptedHello(); h != nil && h.Disk.Fsync > 0 && h.Progress.CaughtUp && !h.Disk.State.Unusable() {
+			all = append(all, min(h.Disk.Fsync, time.Hour))
 		}
 	}
 	if len(all) == 0 {

@@ -81,7 +81,7 @@ type SpaceReport struct {
 // DiskReport is the section of a hello that says how well the disk works.
 type DiskReport struct {
 	State diskhealth.State
-	Fsync time.Duration `json:",omitempty"` // the usual time of a recent one
+	Fsync time.Duration `json:",omitempty"` // the usual time of a recent one; 0: unknown
 }
 
 // ClockReport is the section of a hello with the wall clock of the node's broker.

@@ -46,7 +46,8 @@ func (r *run) withSickNode(prefer func(hosts []*member) []*member, f func(*ward)
 		if r.OnlyCopy {
 			prefer = func([]*member) []*member { return r.withOnlyCopies(r.brokers()) }
 		}
-		if preferred := prefer(hosts); len(preferred) > 0 {
+		preferred := filter(prefer(hosts), func(m *member) bool { return r.OnlyCopy || slices.Contains(hosts, m) })
+		if len(preferred) > 0 {
 			victim = pick(r, preferred...)
 		}
 		r.current.victims = []*member{victim}
@@ -55,12 +56,14 @@ func (r *run) withSickNode(prefer func(hosts []*member) []*member, f func(*ward)
 	})
 }
 
-// mostlyTheLeader prefers the leader of app.Fragile, and always does in the first fault of a run.
+// mostlyTheLeader prefers the leader of app.Fragile, and always does in the first fault of a run. The leader of the metadata group comes
+// next, since all leases depend on it.
 func (r *run) mostlyTheLeader([]*member) []*member {
-	if len(r.outcome.Faults) > 0 && r.oneIn(4) {
-		return nil
+	leader := r.queueStats(app.Fragile).Leader
+	if len(r.outcome.Faults) > 0 {
+		leader = pick(r, leader, leader, r.current.stats.Cluster.Leader, 0)
 	}
-	return r.nodes(r.queueStats(app.Fragile).Leader)
+	return r.nodes(leader)
 }
 
 // withOnlyCopies returns those of the nodes that alone store some queue.
@@ -150,13 +153,16 @@ func (w *ward) sicken(s world.Sickness) (cure func()) {
 
 func (r *run) slowFsyncs() {
 	r.withSickNode(r.mostlyTheLeader, func(w *ward) {
-		takes := pick(r, 150*time.Millisecond, 150*time.Millisecond, 40*time.Millisecond, 400*time.Millisecond)
-		if r.has(real) {
-			takes = 150 * time.Millisecond // on a busy computer an ordinary fsync takes milliseconds too
+		sickness := pick(r,
+			world.Sickness{Fsync: 40 * time.Millisecond},
+			world.Sickness{Fsync: 400 * time.Millisecond},
+			world.Sickness{Fsync: 400 * time.Millisecond, Stutters: true})
+		if r.has(real) || len(r.outcome.Faults) == 0 { // on a busy computer an ordinary fsync takes milliseconds too
+			sickness = world.Sickness{Fsync: 150 * time.Millisecond}
 		}
 		r.strikes(w.victim, "")
-		w.fallSick(fmt.Sprint("fsyncs that take ", takes))
-		cure := w.sicken(world.Sickness{Fsync: takes})
+		w.fallSick(fmt.Sprintf("slow fsyncs: %+v", sickness))
+		cure := w.sicken(sickness)
 		w.awaitRecovery("disk_slow")
 		w.lastAndStay()
 		if s := r.status(w.victim); !s.Live || r.has(virtual) && !s.Ready {

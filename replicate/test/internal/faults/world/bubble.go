@@ -91,6 +91,7 @@ func (w *Bubble) DelayFsync(process Process, d time.Duration) {
 func (w *Bubble) Sicken(process Process, s Sickness) (cure func()) {
 	p, _ := process.(*bubbleProcess)
 	p.disk.unreadable.Store(s.ReadErrors)
+	p.disk.stutters.Store(s.Stutters)
 	if s.Fsync == Never {
 		p.disk.hang.Store(new(make(chan struct{})))
 	} else {

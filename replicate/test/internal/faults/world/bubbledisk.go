@@ -172,6 +172,8 @@ type disk struct {
 	syncing    chansync.Mutex                // held during an fsync that takes time, so that they queue
 	hang       atomic.Pointer[chan struct{}] // fsyncs wait until it is closed
 	unreadable atomic.Bool
+	stutters   atomic.Bool // see Sickness
+	fsyncs     atomic.Int64
 
 	changing   sync.RWMutex           // read-locked by each change of a file, and locked while the process is killed
 	beforeSync atomic.Pointer[func()] // is called at the beginning of each fsync
@@ -199,6 +201,7 @@ func (d *disk) detach(killed bool) {
 func (d *disk) cure() {
 	d.fsyncTime.Store(0)
 	d.unreadable.Store(false)
+	d.stutters.Store(false)
 	if hang := d.hang.Swap(nil); hang != nil {
 		close(*hang)
 	}
@@ -334,6 +337,9 @@ func (f *diskFile) Sync() error {
 		<-*hang
 	}
 	takes := time.Duration(d.fsyncTime.Load())
+	if d.stutters.Load() && d.fsyncs.Add(1)%4 != 0 {
+		takes = 0
+	}
 	switch {
 	case d.ignoreSync:
 	case takes == 0:

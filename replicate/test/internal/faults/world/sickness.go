@@ -11,6 +11,7 @@ import (
 // Sickness is what is wrong with a disk.
 type Sickness struct {
 	Fsync      time.Duration // each takes that much longer
+	Stutters   bool          // only every fourth does; real processes ignore this
 	ReadErrors bool          // each read fails with EIO
 }
 
