@@ -287,8 +287,18 @@ func TestDowntimeWithAWrongClock(t *testing.T) {
 				b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: b.nodes[i], Clock: b.clocks[i]})
 				b.ok(err)
 			}
+			// This is the first call, so its node does not know the cluster time yet.
+			_, err := b.at(0).Enqueue(ctx, "long", bourse.Message{Delay: 10 * time.Second})
+			b.ok(err)
 			if _, err := b.at(1).Get(ctx, "long"); err != nil {
 				t.Errorf("Get of a message whose TTL outlasts the downtime: %v", err)
+			}
+			if _, err := b.at(1).Get(ctx, "long"); !errors.Is(err, bourse.ErrEmpty) {
+				t.Errorf("Get of a delayed message: %v, want ErrEmpty", err)
+			}
+			passes(11 * time.Second)
+			if _, err := b.at(1).Get(ctx, "long"); err != nil {
+				t.Errorf("Get of a message whose delay has ended: %v", err)
 			}
 			if _, err := b.at(1).Get(ctx, "short"); errors.Is(err, bourse.ErrEmpty) != c.counts {
 				t.Errorf("Get of a message with a short TTL: %v; the downtime should count: %v", err, c.counts)

@@ -14,8 +14,14 @@ func (b *Broker) checkMessage(m *model.Message) error { return m.Check(b.opts.Ma
 
 func (b *Broker) BodyLimit() int { return b.opts.MaxBodyBytes }
 
-// needFields returns nil once the cluster has the features that the fields of m need, so that all replicas can read m.
+// needFields returns nil once the cluster has the features that the fields of m need, so that all replicas can read m. For a
+// Delay it also waits until this node knows the cluster time, from which the delay counts.
 func (b *Broker) needFields(ctx context.Context, m *model.Message) error {
+	if m.Delay > 0 && b.Mode.Joining() {
+		if err := b.Mode.AwaitReadyUnlessFull(b.Guard.Shield(ctx)); err != nil {
+			return err
+		}
+	}
 	switch field := m.AMQPField(); {
 	case field != "" && !b.hasAMQP.Load():
 		err := b.Mode.Need(ctx, engine.FeatureAMQP, field) // which implies the earlier features

@@ -236,8 +236,8 @@ func (r *run) readErrors() {
 		w.fallSick("read errors")
 		cure := w.sicken(world.Sickness{ReadErrors: true})
 		w.workAtVictim()
-		w.awaitRecovery("disk_errors")
 		r.until("I41: the node is live, and not ready", serveLimit, func() bool { s := r.status(w.victim); return s.Live && !s.Ready })
+		w.awaitRecovery("disk_errors")
 		w.lastAndGo()
 		cure()
 		w.endUnreadable()
@@ -268,8 +268,10 @@ func (r *run) flipBit() {
 func (r *run) wrongClocks() {
 	r.withSickNode(r.mostlyTheLeader, func(w *ward) {
 		by := pick(r, 8*time.Hour, 8*time.Hour, -8*time.Hour, 400*24*time.Hour, 7*time.Second)
+		restarts := pick(r, 0, 1, 2)
 		if len(r.outcome.Faults) == 0 {
 			by = 8 * time.Hour
+			restarts = 3 // so that the victim is likely to be the first leader once
 		}
 		wrong := append(r.some(r.random.IntN((len(r.brokers())-1)/2), w.healthy), w.victim)
 		w.healthy = without(w.healthy, wrong...)
@@ -284,7 +286,7 @@ func (r *run) wrongClocks() {
 			w.awaitNamed("clock_skew", r.current.statuses[m].Node)
 		}
 		w.lastAndStay()
-		for range pick(r, 0, 1, 2) {
+		for range restarts {
 			clear(r.current.fates)
 			r.kill(r.brokers()...)
 			r.wait(r.draw(2 * lease))

@@ -56,7 +56,10 @@ func TestSickNodesInEverySetUp(t *testing.T) {
 		}
 		run := sickIn(s.name, freshSeed(), sicknesses...)
 		run.Real = *processes
-		if s.name == "everywhere" && !run.Real {
+		if run.Real { // the checks before the replacement take their time on a busy computer
+			run.ReplaceAfter = time.Minute
+			run.Duration = time.Minute + lease
+		} else if s.name == "everywhere" {
 			run.ReplaceAfter = 0
 			run.Duration = replaceAfter + lease
 		}
@@ -66,25 +69,28 @@ func TestSickNodesInEverySetUp(t *testing.T) {
 }
 
 func plantedInSickNodes() []planted.Bug {
+	briefly := func(setUp, kind string) spec {
+		return spec{SetUp: setUp, Faults: 1, Kinds: []string{kind}, NoFlows: true, Duration: time.Second}
+	}
 	return []planted.Bug{
 		plantedBug{
 			name: "a leader goes by its own clock", file: "internal/embedded/replicaset/timeofday.go",
 			right: "if !m.anyNode.Load() {", wrong: "if lead = 0; true {", finding: `I12: .*`,
-		}.foundBy(sickIn("three", 0, "wrong clocks"), 2),
+		}.foundBy(briefly("three", "wrong clocks"), 2),
 		plantedBug{
 			name: "the first leader alone measures the downtime", file: "internal/embedded/replicaset/clustertime.go",
 			right: "corrected(k.Correction(), lead)", wrong: "corrected(k.Correction(), 0*lead)", finding: `I12: .*`,
-		}.foundBy(sickIn("three", 0, "wrong clocks"), 12),
+		}.foundBy(briefly("three", "wrong clocks"), 6),
 		plantedBug{
 			name: "an unreadable delivery waits for its deadline", file: "internal/embedded/consumer/read.go",
 			right: "deaths, err := from.read(in, d, m)",
 			wrong: "deaths, err := from.log.ReadMessage(in, d.Ref, d.Part, d.Size, m); if err != nil { return backend.Details{}, " +
 				"backend.ErrUnreadable }",
 			finding: `I41: .* has done 0 of 16 jobs`,
-		}.foundBy(sickIn("everywhere", 0, "read errors"), 1),
+		}.foundBy(briefly("everywhere", "read errors"), 1),
 		plantedBug{
 			name: "a slow disk keeps leading", file: "replicate/internal/leaders/balance.go",
 			right: "b.giveGroupsAway()", wrong: "_ = b.giveGroupsAway", finding: `I41: a confirm .*`,
-		}.foundBy(sickIn("fixed", 0, "slow fsyncs"), 1),
+		}.foundBy(briefly("fixed", "slow fsyncs"), 1),
 	}
 }
