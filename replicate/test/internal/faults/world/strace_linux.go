@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -29,8 +30,27 @@ func (w *Namespaces) Sicken(process Process, s Sickness) (cure func()) {
 		must(fmt.Errorf("strace has not attached: %s", first))
 	}
 	go func() { _, _ = io.Copy(io.Discard, stderr) }() // ends with strace
+	go func() {                                        // ends with the process
+		awaitExit(p)
+		_ = cmd.Process.Kill() // it may have been cured
+	}()
 	return func() {
 		_ = cmd.Process.Kill() // it may have ended with the process
 		_ = cmd.Wait()
+	}
+}
+
+// awaitExit returns when a process has called exit. It cannot be reaped while strace holds one of its threads, so it may not have ended.
+func awaitExit(p *RealProcess) {
+	for {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.cmd.Process.Pid))
+		if err != nil || strings.Contains(string(stat), ") Z ") {
+			return
+		}
+		select {
+		case <-p.ended:
+			return
+		case <-time.After(100 * time.Millisecond):
+		}
 	}
 }
