@@ -42,15 +42,16 @@ type Status struct {
 
 // Problem completes the sentence "the disk ..." with the cause and the remedy. It is empty for a disk that works.
 func (s Status) Problem() string {
+	if !s.State.Sick() {
+		return ""
+	}
 	remedy := "Check the volume and the kernel's log"
 	switch s.State {
 	case Slow:
 		remedy = "Other nodes lead its queues meanwhile. Check the volume and what else uses it"
 	case Hung:
 		remedy += ", and restart the process"
-	case ReadErrors, Failing:
-	default:
-		return ""
+	case OK, ReadErrors, Failing:
 	}
 	return s.State.Summary() + ": " + s.Cause + ". " + remedy
 }
