@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -75,6 +76,9 @@ func TestTheLossOfAReturnedLetterIsFenced(t *testing.T) {
 	simulateRecovery(t, 774, seen)
 	require.Positive(t, seen["fenced"])
 }
+
+// With this seed a step waits behind a suspect of its message group, whose delay outlasts all other timers.
+func TestAFlowEndsBehindASuspect(t *testing.T) { simulateRecovery(t, 1517, map[string]int{}) }
 
 func simulateRecovery(t *testing.T, seed uint64, seen map[string]int) {
 	to := func(queue string) model.DeadLetter { return model.DeadLetter{RoutingKey: queue} }
@@ -463,7 +467,15 @@ func (s *recoverySim) settleDown() {
 			s.handle(true)
 			quiet = 0
 		}
+		if slices.ContainsFunc(s.queues, s.hasDelayed) {
+			quiet = 0
+		}
 	}
+}
+
+func (s *recoverySim) hasDelayed(queue model.Settings) bool {
+	id := s.names[queue.Name]
+	return s.groupOf(id) != nil && btree.Len(s.queue(id).delayed) > 0
 }
 
 // letters returns the ids of all dead letters.
