@@ -9,6 +9,9 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 )
 
 const usedID = `^warning: nothing was done, because the restore ID r\d was used before.*use a new ID\n$`
@@ -22,6 +25,8 @@ func TestSlipsInARestore(t *testing.T) {
 	serve := func() {
 		node := s.serve(options)
 		node.shows("1 voter")
+		// A filled directory counts as used once it has its first member table, which follows the start by a moment.
+		testenv.Until(t, func() bool { return datadir.Exists(dir, datadir.MembersFile) })
 		node.signal(syscall.SIGINT).ends(0, "msg=stopped")
 	}
 	start(t, "bourse-node restore %s %s", options, s.path("second.tar")).ends(0, "holds the first node")
