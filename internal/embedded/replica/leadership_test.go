@@ -33,7 +33,8 @@ func (l askedLog) Propose(p engine.Proposal) error {
 // followerMode is as much of a Mode as these tests need: an engine on which leaders come and go.
 type followerMode struct{ Mode }
 
-func (followerMode) Alone() bool { return false }
+func (followerMode) WallCorrection() model.Instant { return 0 }
+func (followerMode) Alone() bool                   { return false }
 
 func (followerMode) AnyNode() bool { return false }
 

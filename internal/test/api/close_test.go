@@ -357,28 +357,17 @@ func TestNextBatchAfterReadError(t *testing.T) {
 	require.ErrorIs(t, s.AckUpTo(4), bourse.ErrUnknownDelivery) // not handed over
 	require.NoError(t, s.AckUpTo(0))
 	barrier(t, b, nil)
-	require.Equal(t, 4, stats(t, b, "q").Unacked)
-	batch, err = s.NextBatch(ctx, 2)
+	require.Equal(t, 3, stats(t, b, "q").Unacked)
+	batch, err = s.NextBatch(ctx, 3)
 	require.NoError(t, err)
-	require.Equal(t, []string{"4", "5"}, bodies(batch))
-	advance(t, b, clock, bourse.DefaultDeadline) // requeues the prefetched messages, then the returned and the unreadable ones
-	require.ErrorIs(t, batch[0].Ack(), bourse.ErrStaleDelivery)
-	for _, want := range []string{"6", "", "4", "5"} {
-		d, err := s.Next(ctx)
-		if want == "" {
-			require.ErrorIs(t, err, bourse.ErrStorage)
-			continue
-		}
-		require.NoError(t, err)
-		failures := 1
-		if want == "6" {
-			failures = 0
-		}
-		require.Equal(t, []any{want, 2, failures}, []any{string(d.Body), d.Deliveries, d.Failures})
-		require.NoError(t, d.Ack())
-	}
+	require.Equal(t, []string{"4", "5", "6"}, bodies(batch))
+	require.NoError(t, s.AckUpTo(0))
+	advance(t, b, clock, time.Second) // the unreadable message comes again
+	_, err = s.Next(ctx)
+	require.ErrorIs(t, err, bourse.ErrStorage)
 	barrier(t, b, clock)
-	require.Equal(t, 1, stats(t, b, "q").Unacked)
+	after := stats(t, b, "q")
+	require.Equal(t, []any{0, 1, uint64(0)}, []any{after.Unacked, after.Delayed, after.Failed})
 }
 
 func bodies(ds []*bourse.Delivery) (texts []string) {

@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
 	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
@@ -238,7 +239,7 @@ func newFakeHost(t *testing.T, node uint64) *fakeHost {
 	h := &fakeHost{node: node}
 	h.ctx, h.cancel = context.WithCancel(t.Context())
 	h.pool = NewPool(Env{
-		NodeID: node, Timing: testTiming, Stopper: stopper.New(), Cluster: clustermap.New(node, "", nil, new(peers.Table)),
+		NodeID: node, Timing: testTiming, Stopper: stopper.New(), Cluster: placedCluster(node),
 		Server: func(uint64) *Server { return h.server },
 		Client: func(uint64) *Client { return nil },
 	})
@@ -287,4 +288,11 @@ func (f hostFeed) Take(always bool) func([]byte) []byte {
 		return nil
 	}
 	return func(dst []byte) []byte { return fmt.Appendf(dst, "events of node %d", f.host.node) }
+}
+
+// placedCluster returns what a host knows of its cluster.
+func placedCluster(node uint64) *clustermap.Map {
+	cluster := clustermap.New(node, "", nil, new(peers.Table))
+	cluster.SetTable(&membership.Table{Version: 1, Replicas: 3, Members: []membership.Member{{Node: node}}})
+	return cluster
 }
