@@ -89,7 +89,7 @@ func TestConfigFromEnvHasEveryOption(t *testing.T) {
 	want.Zone = "text"
 	got, err := replicate.ConfigFromEnv()
 	must(t, err)
-	if !reflect.DeepEqual(got, want) || len(unset) > 0 {
+	if !reflect.DeepEqual(got, want) || len(unset) > 0 { //nolint:govet // the errors that a Config can reach are in its nil seams
 		t.Errorf("got %#v, want %#v; not tried: %v", got, want, unset)
 	}
 

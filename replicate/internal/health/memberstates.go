@@ -183,14 +183,13 @@ func (c census) HasMajority() bool { return c.votingCount() >= c.majority() }
 // IsLost reports whether a member counts as down for its replacement. A member that cannot read its disk still votes, so it counts only
 // while a majority of the voters is up without it.
 func (c census) IsLost(m Member) bool {
-	switch diskhealth.State(m.Disk) {
-	case diskhealth.Hung:
+	switch disk := diskhealth.State(m.Disk); {
+	case m.State == engine.MemberDown, m.State == engine.MemberRefused: // what answers for a refused member is not the member
 		return true
-	case diskhealth.Failing:
+	case disk == diskhealth.Failing:
 		return !m.Votes || c.up() >= c.majority()
 	default:
-		// Whatever answers at the address of a refused member is not the member.
-		return m.State == engine.MemberDown || m.State == engine.MemberRefused
+		return disk == diskhealth.Hung
 	}
 }
 
