@@ -12,6 +12,7 @@ require github.com/robfig/cron/v3 v3.0.1
 
 require (
 	github.com/KimMachineGun/automemlimit v1.0.2
+	github.com/dlclark/regexp2/v2 v2.18.0
 	github.com/klauspost/compress v1.18.6
 )
 

@@ -163,9 +163,13 @@ func (v *vhost) undeclared(ctx context.Context, d *definition) (missing []bourse
 			warn(compareExchange(r, want, d.exchangeAsDeclared(have)))
 			warn(compareHashing(r, want, have))
 			otherKind[e.Name] = have.Kind != want.Kind
-		} else {
-			missing = append(missing, d.newExchange(want, m))
+			continue
 		}
+		created, err := d.newExchange(want, m)
+		if err != nil {
+			return nil, nil, err
+		}
+		missing = append(missing, created)
 	}
 	used, err := v.undeclaredBuiltIn(ctx, d)
 	if err != nil {
@@ -222,7 +226,11 @@ func (v *vhost) undeclaredBuiltIn(ctx context.Context, d *definition) (missing [
 		if err == nil || d.exchanges[name] != nil {
 			continue
 		}
-		x := bourse.Exchange{Name: name, Kind: builtIn[name], Alternate: d.alternateOf(name, nil)}
+		x := bourse.Exchange{Name: name, Kind: builtIn[name]}
+		x.Alternate, err = d.alternateOf(name, nil)
+		if err != nil {
+			return nil, err
+		}
 		bound := slices.ContainsFunc(d.Bindings, func(b bourse.Binding) bool { return b.Exchange == name || b.Destination == name })
 		if bound || x.Alternate != "" {
 			missing = append(missing, x)

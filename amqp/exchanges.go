@@ -145,7 +145,10 @@ func (c *connection) declareExchange(r resource, m *frame.Method) error {
 	}
 	ctx, cancel := c.call()
 	defer cancel()
-	created := defined.newExchange(x, m)
+	created, err := defined.newExchange(x, m)
+	if err != nil {
+		return err
+	}
 	err = v.declareOrEarlier(ctx, created, earlierExchange(created))
 	if err == nil && v.defined.Load() != defined { // Enforce may have missed it
 		err = v.enforceOnExchange(ctx, r.name, new(amqpdefs.Outcome))

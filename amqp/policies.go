@@ -64,7 +64,11 @@ func (v *vhost) newQueue(d *definition, want declaredQueue, m *frame.Method) (bo
 	}
 	var declared amqpdefs.Arguments
 	q.Note, declared = noteDeclared(q.Note, m.Table, amqpdefs.QueuePolicyArguments)
-	return v.withArguments(q, want.sent.Type(), d.Policies.Apply(want.sent.Type(), q.Name, declared))
+	arguments, err := d.Policies.Apply(want.sent.Type(), q.Name, declared)
+	if err != nil {
+		return q, err
+	}
+	return v.withArguments(q, want.sent.Type(), arguments)
 }
 
 // withArguments returns q with the settings that a policy can set taken from arguments.
@@ -139,12 +143,18 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 	typ, declared, known := d.declaredArguments(have)
 	if !known {
 		typ = cmp.Or(queueType(have), "classic")
-		if !have.Exclusive && len(d.Policies.Apply(typ, name, nil)) > 0 {
+	}
+	arguments, err := d.Policies.Apply(typ, name, declared)
+	if err != nil {
+		out.Warnings = append(out.Warnings, unmatched(r, err))
+		return nil
+	}
+	if !known {
+		if !have.Exclusive && len(arguments) > 0 {
 			out.Warnings = append(out.Warnings, unmanaged(r))
 		}
 		return nil
 	}
-	arguments := d.Policies.Apply(typ, name, declared)
 	want, err := v.withArguments(have, typ, arguments)
 	if err != nil {
 		return errors.New(reasonOf(err))
@@ -192,6 +202,10 @@ func unmanaged(r resource) string {
 	return fmt.Sprintf("no policy is applied to %v, since it was declared in Go or without the definitions file; add it to the file", r)
 }
 
+func unmatched(r resource, cause error) string {
+	return fmt.Sprintf("%v keeps its settings: %v", r, cause)
+}
+
 func unlessGone(err error) error {
 	if isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange, bourse.ErrQueueGone) {
 		return nil
@@ -213,20 +227,21 @@ func oldestOf(stats bourse.QueueStats) (age time.Duration, waits bool) {
 }
 
 // newExchange is like newQueue.
-func (d *definition) newExchange(x bourse.Exchange, m *frame.Method) bourse.Exchange {
+func (d *definition) newExchange(x bourse.Exchange, m *frame.Method) (_ bourse.Exchange, err error) {
 	if d == nil {
-		return x
+		return x, nil
 	}
 	var declared amqpdefs.Arguments
 	x.Note, declared = noteDeclared(x.Note, m.Table, amqpdefs.ExchangePolicyArguments)
 	if x.Alternate == "" {
-		x.Alternate = d.alternateOf(x.Name, declared)
+		x.Alternate, err = d.alternateOf(x.Name, declared)
 	}
-	return x
+	return x, err
 }
 
-func (d *definition) alternateOf(exchange string, declared amqpdefs.Arguments) string {
-	return alternateIn(d.Policies.Apply(amqpdefs.ExchangeType, exchange, declared))
+func (d *definition) alternateOf(exchange string, declared amqpdefs.Arguments) (string, error) {
+	arguments, err := d.Policies.Apply(amqpdefs.ExchangeType, exchange, declared)
+	return alternateIn(arguments), err
 }
 
 func alternateIn(arguments amqpdefs.Arguments) (name string) {
@@ -266,7 +281,11 @@ func (v *vhost) enforceOnExchange(ctx context.Context, name string, out *amqpdef
 	}
 	declared, known := d.exchangeArguments(have)
 	want := have
-	want.Alternate = d.alternateOf(name, declared)
+	want.Alternate, err = d.alternateOf(name, declared)
+	if err != nil {
+		out.Warnings = append(out.Warnings, unmatched(r, err))
+		return nil
+	}
 	if !known && have.Alternate == "" && want.Alternate != "" {
 		out.Warnings = append(out.Warnings, unmanaged(r))
 	}

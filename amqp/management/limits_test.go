@@ -38,7 +38,7 @@ func TestRefusals(t *testing.T) {
 		s.refuses("GET", "users/guest", http.StatusNotImplemented, "-definitions")
 		s.refuses("GET", "a/b/c/d/e/f/g/h", http.StatusNotFound, "/admin/")
 		s.refuses("GET", byRegex(strings.Repeat("a{1000}", 300)), http.StatusBadRequest, "too large")
-		s.refuses("GET", byRegex("a(?!b)"), http.StatusBadRequest, "lookahead")
+		s.refuses("GET", byRegex("a(?!b"), http.StatusBadRequest, "cannot be used")
 		s.refuses("GET", "queues?page=1&name=%zz", http.StatusBadRequest, "URL-encoded")
 		s.refuses("GET", "queues?sort=a,b,c,d,e,f,g,h,i", http.StatusBadRequest, "sort")
 		s.refuses("GET", "queues?columns="+strings.Repeat("a.", maxQueryBytes), http.StatusBadRequest, "bytes")

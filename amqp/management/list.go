@@ -30,8 +30,8 @@ type item struct {
 
 // selection is what the parameters of a list ask for. As in RabbitMQ, only page turns on the filter and the pagination.
 type selection struct {
-	page, size int               // 0 without pagination
-	matches    func(string) bool // nil: every name does
+	page, size int          // 0 without pagination
+	matches    pcre.Matcher // nil: every name does
 }
 
 func (r *request) selection() (s selection, err error) {
@@ -57,29 +57,45 @@ func (r *request) selection() (s selection, err error) {
 }
 
 // nameFilter returns nil if the request has none. Both kinds ignore case, and may match anywhere in a name.
-func (r *request) nameFilter() (func(string) bool, error) {
+func (r *request) nameFilter() (pcre.Matcher, error) {
 	text := r.query.Get("name")
 	switch {
 	case text == "":
 		return nil, nil
 	case r.query.Get("use_regex") != "true":
 		text = strings.ToLower(text)
-		return func(name string) bool { return strings.Contains(strings.ToLower(name), text) }, nil
+		return func(name string) (bool, error) { return strings.Contains(strings.ToLower(name), text), nil }, nil
 	}
 	matches, err := pcre.Options{MaxSize: maxPatternSize, IgnoreCase: true}.Compile(text, new(int))
 	if err != nil {
-		return nil, badRequest(fmt.Sprintf("the regular expression in name cannot be used: %.300s; write it in the syntax of Go, "+
-			"with a lookahead only at its start", err))
+		return nil, badPattern(err)
 	}
 	return matches, nil
 }
 
+func badPattern(cause error) error {
+	return badRequest(fmt.Sprintf("the regular expression in name cannot be used: %.300s", cause))
+}
+
 // filtered returns the items whose names match, in the memory of all.
 func filtered[T any](r *request, s selection, all []T, nameOf func(T) string) ([]T, error) {
-	if s.matches != nil {
-		all = slices.DeleteFunc(all, func(x T) bool { return r.ctx.Err() != nil || !s.matches(nameOf(x)) })
+	if s.matches == nil {
+		return all, r.ctx.Err()
 	}
-	return all, r.ctx.Err()
+	kept := all[:0]
+	for _, x := range all {
+		if err := r.ctx.Err(); err != nil {
+			return nil, err
+		}
+		matches, err := s.matches(nameOf(x))
+		if err != nil {
+			return nil, badPattern(err)
+		}
+		if matches {
+			kept = append(kept, x)
+		}
+	}
+	return kept, nil
 }
 
 // limited returns a route that waits for its turn. A list is in memory until its client has read it, and must not keep others from asking

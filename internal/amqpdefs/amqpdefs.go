@@ -66,8 +66,8 @@ var (
 // Policies are the policies and the operator policies of a virtual host. They are safe for concurrent use.
 type Policies interface {
 	// Apply combines the arguments that a policy can set with the policies that match a queue of that type, or an exchange. It returns
-	// the arguments that are in effect, and does not change declared.
-	Apply(typ, name string, declared Arguments) Arguments
+	// the arguments that are in effect, and does not change declared. It fails if a pattern takes too long for the name.
+	Apply(typ, name string, declared Arguments) (Arguments, error)
 }
 
 // Listener is the part of an amqp.Server that serves the virtual hosts of a File. It is safe for concurrent use.

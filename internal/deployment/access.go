@@ -57,9 +57,22 @@ func (d *Deployment) access(user, vhost string) (amqp.Access, error) {
 		return amqp.Access{}, errors.New("the definitions give the user no permissions in this virtual host")
 	}
 	return amqp.Access{
-		User: user, Configure: p.Configure.Allows, Write: p.Write.Allows, Read: p.Read.Allows, Inspect: true,
-		Impersonate: u.Has(users.Impersonator),
+		User: user, Configure: d.predicate(user, p.Configure), Write: d.predicate(user, p.Write), Read: d.predicate(user, p.Read),
+		Inspect: true, Impersonate: u.Has(users.Impersonator),
 	}, nil
+}
+
+// allows reports whether a pattern of a user matches name. One that takes too long denies.
+func (d *Deployment) allows(user string, p users.Pattern, name string) bool {
+	allowed, err := p.Allows(name)
+	if err != nil {
+		d.refusals.Warn("a permission is denied, since its pattern has no answer", "user", user, "name", name, "err", err)
+	}
+	return allowed
+}
+
+func (d *Deployment) predicate(user string, p users.Pattern) func(name string) bool {
+	return func(name string) bool { return d.allows(user, p, name) }
 }
 
 // ManagementLogin is a management.Options.Login.
@@ -92,13 +105,13 @@ func (d *Deployment) authorize(a remote.Access) bool {
 	case remote.Connect:
 		return connects
 	case remote.Publish:
-		return p.Write.Allows(cmp.Or(a.Exchange, "amq.default"))
+		return d.allows(a.Client, p.Write, cmp.Or(a.Exchange, "amq.default"))
 	case remote.Bind:
-		return p.Write.Allows(name)
+		return d.allows(a.Client, p.Write, name)
 	case remote.Consume:
-		return p.Read.Allows(name)
+		return d.allows(a.Client, p.Read, name)
 	case remote.Configure:
-		return p.Configure.Allows(name)
+		return d.allows(a.Client, p.Configure, name)
 	case remote.Impersonate:
 		return connects && u.Has(users.Impersonator)
 	case remote.Administer: // a backup has the messages of every virtual host

@@ -58,7 +58,7 @@ func TestRefusedFiles(t *testing.T) {
 		"has both":                  `"users": [{"name": "ann", "password": "53535353", "password_hash": "53535353"}]`,
 		"users[0].tags":             `"users": [{"name": "ann", "tags": [1]}]`,
 		"permissions[0].read":       ann + `"permissions": [{"user": "ann", "configure": "", "write": ""}]`,
-		"no lookahead":              ann + `"permissions": [{"user": "ann", "configure": "^(?!amq\\.).*", "write": "", "read": ""}]`,
+		`\\K is not supported`:      ann + `"permissions": [{"user": "ann", "configure": "^amq\\K.*", "write": "", "read": ""}]`,
 		"vhosts[0].name":            `"vhosts": [{"name": ""}]`,
 		"policies[0].apply-to":      `"policies": [{"name": "p", "pattern": "", "apply-to": "queue", "definition": {}}]`,
 		"definition.overflow":       `"policies": [{"name": "p", "pattern": "", "definition": {"overflow": "block"}}]`,

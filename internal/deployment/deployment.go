@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/users"
@@ -33,6 +34,7 @@ type Deployment struct {
 	// These fields do not change after Open.
 	opts     Options
 	log      *slog.Logger
+	refusals *accept.Refusals
 	root     *bourse.Broker
 	server   *amqp.Server
 	listener amqpdefs.Listener
@@ -55,6 +57,7 @@ type state struct {
 // single process the topology exists when Open returns. In a cluster it follows when there is a quorum.
 func Open(ctx context.Context, c *Config, root *bourse.Broker, opts Options) (*Deployment, error) {
 	d := &Deployment{opts: opts, log: cmp.Or(opts.Broker.Logger, slog.New(slog.DiscardHandler)), root: root}
+	d.refusals = accept.NewRefusals(d.log)
 	d.memory = admit.NewPool(d.memoryLimit())
 	opts.AMQP.Authenticate = d.authenticate
 	opts.AMQP.Login = d.login

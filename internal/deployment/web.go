@@ -84,7 +84,7 @@ func (ui webUI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case host != nil:
 		var view admin.View
 		if !operator {
-			view = viewOf(user, host.Name)
+			view = d.viewOf(user, host.Name)
 		}
 		view.VHosts = links
 		host.webUI().ServeHTTP(w, admin.WithView(r, view))
@@ -98,10 +98,10 @@ func (ui webUI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // viewOf returns what a user may do in the web UI of a virtual host. Its actions do not map to RabbitMQ's permissions one by one, so only
 // an administrator without restrictions may change anything.
-func viewOf(u *users.User, vhost string) admin.View {
+func (d *Deployment) viewOf(u *users.User, vhost string) admin.View {
 	view := admin.View{ReadOnly: !u.Administers(vhost)}
 	if p, _ := u.In(vhost); !p.Read.All {
-		view.Reads = p.Read.Allows
+		view.Reads = d.predicate(u.Name, p.Read)
 	}
 	if !u.MayMonitor() {
 		view.User = u.Name

@@ -1,5 +1,8 @@
-// Package pcre matches names against the patterns that people write for RabbitMQ, which uses PCRE and matches bytes. The only feature that
-// such patterns use and package regexp lacks is a leading lookahead, as in ^(?!amq\.), so this package implements that itself.
+// Package pcre matches names against the patterns that people write for RabbitMQ, which uses PCRE and matches bytes.
+//
+// Package regexp gets all that it can express, since it takes linear time and so always has an answer. That includes the most common
+// lookahead, as in ^(?!amq\.), which becomes several patterns. The rest goes to a backtracking matcher with a time limit, whose clock is a
+// goroutine that ends about a second after the last match.
 package pcre
 
 import (
@@ -17,17 +20,41 @@ const maxPatternBytes = 4096
 // excludePattern is the usual way to say "does not contain" in a pattern.
 var excludePattern = regexp.MustCompile(`^\^\((?:\?:)?\(\?!((?:[^()\\]|\\.)*)\)\.\)\*\$$`)
 
+// flagsPattern finds a change of flags, such as (?i).
+var flagsPattern = regexp.MustCompile(`\(\?[a-zA-Z-]+\)`)
+
 // Options say how patterns are compiled.
 type Options struct {
 	MaxSize    int // in instructions of a compiled pattern
 	IgnoreCase bool
+	// Verbatim forbids taking a lookahead apart, which does not parse the pattern in full. It is for patterns that grant access.
+	Verbatim bool
 }
 
+// Matcher reports whether a pattern matches somewhere in name. The only error is ErrTooSlow. It is safe for concurrent use.
+type Matcher func(name string) (bool, error)
+
+var errTooLarge = errors.New("it is too large")
+
 // Compile adds the size of the pattern to size, and compiles nothing once that is above MaxSize.
-func (o Options) Compile(pattern string, size *int) (func(string) bool, error) {
+func (o Options) Compile(pattern string, size *int) (Matcher, error) {
 	if len(pattern) > maxPatternBytes {
 		return nil, fmt.Errorf("it has more than %d bytes", maxPatternBytes)
 	}
+	before := *size
+	matches, err := o.compileLinear(pattern, size)
+	if err == nil {
+		return func(name string) (bool, error) { return matches(name), nil }, nil
+	}
+	if *size > o.MaxSize {
+		return nil, errTooLarge
+	}
+	*size = before
+	return o.compileBacktracking(pattern, size)
+}
+
+// compileLinear compiles a pattern for package regexp.
+func (o Options) compileLinear(pattern string, size *int) (func(string) bool, error) {
 	type test struct {
 		*regexp.Regexp
 		want bool
@@ -49,7 +76,7 @@ func (o Options) Compile(pattern string, size *int) (func(string) bool, error) {
 			}
 		}
 		if *size > o.MaxSize {
-			failed = errors.New("it is too large")
+			failed = errTooLarge
 			return test{}
 		}
 		re, err := regexp.Compile(expr)
@@ -59,7 +86,7 @@ func (o Options) Compile(pattern string, size *int) (func(string) bool, error) {
 	if whole := compile(pattern, true); failed == nil {
 		return func(name string) bool { return whole.MatchString(Bytewise(name)) }, nil
 	}
-	if strings.HasPrefix(pattern, "(?") && !strings.HasPrefix(pattern, "(?:") { // Flags would apply to all alternatives.
+	if o.Verbatim || flagsPattern.MatchString(pattern) { // Flags would apply to the later alternatives too.
 		return nil, failed
 	}
 	failed = nil

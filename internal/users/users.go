@@ -67,11 +67,16 @@ type Permissions struct{ Configure, Write, Read Pattern }
 // Pattern is a set of names of queues and exchanges. The zero value is empty.
 type Pattern struct {
 	All   bool // it is known to match every name
-	Match func(name string) bool
+	Match func(name string) (bool, error)
 }
 
-// Allows reports whether the pattern matches name.
-func (p Pattern) Allows(name string) bool { return p.All || p.Match != nil && p.Match(name) }
+// Allows reports whether the pattern matches name. The error says that matching has taken too long, and the result is then false.
+func (p Pattern) Allows(name string) (bool, error) {
+	if p.All || p.Match == nil {
+		return p.All, nil
+	}
+	return p.Match(name)
+}
 
 // List maps names to users.
 type List map[string]*User

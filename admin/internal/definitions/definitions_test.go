@@ -210,9 +210,9 @@ func TestDefinitionsRefused(t *testing.T) {
 		{queue(`"x-max-length":-1`), "queues[1].arguments.x-max-length", "at least 0"},
 		{queue(`"x-overflow":"drop-tail"`), "queues[1].arguments.x-overflow", "want drop-head"},
 		{`{"bindings":[{"source":"a","destination":"b","destination_type":"q"}]}`, "bindings[0].destination_type", "queue or exchange"},
-		{`{"policies":[{"name":"p","pattern":"(a)\\1"}]}`, "policies[0].pattern", `policy "p" cannot be matched`},
-		{`{"policies":[{"name":"p","pattern":"^(?!a)*b"}]}`, "policies[0].pattern", "cannot be matched"},
-		{`{"policies":[{"name":"p","pattern":"a(?!b)"}]}`, "policies[0].pattern", "cannot be matched"},
+		{`{"policies":[{"name":"p","pattern":"(a)\\2"}]}`, "policies[0].pattern", `policy "p" cannot be matched`},
+		{`{"policies":[{"name":"p","pattern":"(?=a)(a+)+\\1$"}],"queues":[{"name":"` + strings.Repeat("a", 200) + `!"}]}`,
+			"policies[0].pattern", "takes too long"},
 		{many("queues", `{"name":"q"}`, bourse.MaxQueues+1), "queues", "the limit is 10000"},
 		{many("policies", `{}`, definitions.MaxPolicies+1), "policies", "the limit is 10000"},
 		{many("users", `{}`, definitions.MaxEntries+1), "definitions", "500000 entries"},
@@ -240,7 +240,7 @@ func TestDefinitionsPatterns(t *testing.T) {
 	for pattern, want := range map[string]string{
 		``: "amq.x jobs jobs.dead mail.dead é", `dead`: "jobs.dead mail.dead", `^(?!amq\.).*`: "jobs jobs.dead mail.dead é",
 		`^(?!.*\.dead$)(?=j|a).+`: "amq.x jobs", `^(?!jobs|[(|]|amq).*dead|x$`: "amq.x mail.dead", `^((?!dead).)*$`: "amq.x jobs é",
-		`^..$`: "é", `(?i)^JOBS$`: "jobs",
+		`^..$`: "é", `(?i)^JOBS$`: "jobs", `^jobs(?!\.dead).*`: "jobs", `(?<!jobs)\.dead`: "mail.dead",
 	} {
 		file := fmt.Sprintf(`{"policies":[{"name":"p","pattern":%q,"definition":{"message-ttl":5}}],"queues":[{"name":"%s"}]}`,
 			pattern, strings.Join(names, `"},{"name":"`))

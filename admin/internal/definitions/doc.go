@@ -15,7 +15,7 @@
 //   - arguments.go: the arguments and policies of a queue, as the input of package amqpargs
 //   - reduce.go: what a queue does without if it exists already, or is not for AMQP clients
 //   - opaque.go: lists and tables in the arguments of bindings
-//   - policy.go, pattern.go: applying policies; matching their PCRE patterns
+//   - policy.go: applying policies
 //   - omissions.go: the list of omissions, and its size limit
 //   - server.go, serverusers.go, serverpolicies.go: the whole file as the configuration of a server, with its users and policies
 //   - export.go: Write

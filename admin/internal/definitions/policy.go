@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"github.com/boursemq/bourse/internal/pcre"
 )
 
 // policy is a policy or an operator policy.
@@ -11,7 +13,8 @@ type policy struct {
 	kind, name string
 	priority   int64
 	applyTo    string
-	matches    func(name string) bool
+	pattern    pcre.Matcher
+	path       string // of the pattern in the file
 	definition table
 	applied    int             // the number of queues and exchanges that it applies to
 	used       map[string]bool // the keys of definition that were converted for at least one of them
@@ -64,26 +67,38 @@ func (c *importer) appendPolicy(all []*policy, kind string, t table) []*policy {
 	p.definition = t.table("definition")
 	c.policySize += 2 * len(p.definition.values)
 	var err error
-	p.matches, err = compilePattern(t.required("pattern"), &c.policySize)
+	p.path = t.path + ".pattern"
+	p.pattern, err = pcre.Options{MaxSize: maxPolicySize}.Compile(t.required("pattern"), &c.policySize)
 	switch {
 	case c.policySize > maxPolicySize:
 		c.err = cmp.Or(c.err, invalid(t.path, "makes the policies too large: they have too many keys, or patterns with large "+
 			"repeat counts such as x{1000}"))
 	case err != nil: // Skipping it might let another policy give a queue a TTL or a limit that it never had.
-		c.err = cmp.Or(c.err, invalid(t.path+".pattern", "of policy %.255q cannot be matched, so rewrite it in the syntax of "+
-			"Go: %.300q", p.name, err.Error()))
+		c.err = cmp.Or(c.err, invalid(p.path, "of policy %.255q cannot be matched, so rewrite it: %.300q", p.name, err.Error()))
 	default:
 		return append(all, p)
 	}
 	return nil
 }
 
+// matches reports whether the pattern of p matches name. If that is unknown, c fails, since either guess could cost messages.
+func (p *policy) matches(c *importer, name string) bool {
+	if c.err != nil { // Each further name could take as long.
+		return false
+	}
+	matches, err := p.pattern(name)
+	if err != nil {
+		c.err = invalid(p.path, "of policy %.255q cannot be matched against %.255q: %v", p.name, name, err)
+	}
+	return matches
+}
+
 // appliesTo reports whether p applies to an exchange, if typ is "exchange", or else to a queue of that type.
 func (p *policy) appliesTo(c *importer, typ, name string) bool {
 	switch {
 	case typ == "exchange":
-		return (p.applyTo == "all" || p.applyTo == "exchanges") && p.matches(name)
-	case p.applyTo != "all" && p.applyTo != "queues" && p.applyTo != typ+"_queues", !p.matches(name):
+		return (p.applyTo == "all" || p.applyTo == "exchanges") && p.matches(c, name)
+	case p.applyTo != "all" && p.applyTo != "queues" && p.applyTo != typ+"_queues", !p.matches(c, name):
 		return false
 	case typ == "classic" && p.definition.has("queue-leader-locator") && c.before(4, 0):
 		return false

@@ -70,7 +70,7 @@ func (c *importer) checkPolicyKey(p *policy, key string) {
 }
 
 // Apply uses the rules of an import, on an importer of its own that counts nothing.
-func (set *policySet) Apply(typ, name string, declared amqpdefs.Arguments) amqpdefs.Arguments {
+func (set *policySet) Apply(typ, name string, declared amqpdefs.Arguments) (amqpdefs.Arguments, error) {
 	c := &importer{
 		File: &File{version: set.version}, omissionList: &omissionList{}, trial: true, policies: set.policies, operators: set.operators,
 	}
@@ -79,6 +79,9 @@ func (set *policySet) Apply(typ, name string, declared amqpdefs.Arguments) amqpd
 		arguments.values[key] = jsonc.Value(value)
 	}
 	s := c.settings(typ, name, arguments)
+	if c.err != nil {
+		return nil, c.err
+	}
 	names := amqpdefs.QueuePolicyArguments
 	if typ == amqpdefs.ExchangeType {
 		names = amqpdefs.ExchangePolicyArguments
@@ -105,7 +108,7 @@ func (set *policySet) Apply(typ, name string, declared amqpdefs.Arguments) amqpd
 	if string(effective["alternate-exchange"]) == `""` && declared["alternate-exchange"] == nil {
 		delete(effective, "alternate-exchange")
 	}
-	return effective
+	return effective, nil
 }
 
 // rankedSources returns the sources of a setting that count, the one with precedence first.

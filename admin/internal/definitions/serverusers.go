@@ -3,7 +3,6 @@ package definitions
 import (
 	"cmp"
 	"errors"
-	"regexp/syntax"
 	"slices"
 	"strings"
 
@@ -119,13 +118,9 @@ func (c *importer) permission(t table, key string, compiled map[string]users.Pat
 	}
 	p := users.Pattern{All: slices.Contains(matchAll, text)}
 	var err error
-	p.Match, err = compilePattern(text, &c.policySize)
-	if err == nil { // compilePattern also imitates some lookaheads, where a mistake would grant access
-		_, err = syntax.Parse(pcre.Bytewise(text), syntax.Perl)
-	}
+	p.Match, err = pcre.Options{MaxSize: maxPolicySize, Verbatim: true}.Compile(text, &c.policySize)
 	if err != nil {
-		c.err = invalid(t.path+"."+key, "of user %.255q cannot be matched; rewrite it in Go's syntax, which has no lookahead: %.300q",
-			t.text("user"), err.Error())
+		c.err = invalid(t.path+"."+key, "of user %.255q cannot be matched, so rewrite it: %.300q", t.text("user"), err.Error())
 	}
 	compiled[text] = p
 	return p

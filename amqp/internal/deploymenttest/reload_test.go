@@ -93,7 +93,7 @@ func TestBadReloadChangesNothing(t *testing.T) {
 	}
 	for want, text := range map[string]string{
 		"not JSON":               bad()[:100],
-		"lookahead":              bad(allowed("admin", "z", "^(?!secret)", "", "")),
+		"cannot be matched":      bad(allowed("admin", "z", "^(?!secret", "", "")),
 		"restricts the routing":  bad(`topic_permissions {"user":"admin","exchange":"x","write":"^a","read":".*"}`),
 		"definition.message-ttl": bad(policy("unused", `{"message-ttl":-1}`)),
 		`host "z": invalid arg`:  bad(`queues {"name":"q","vhost":"z","durable":false,"arguments":{"x-queue-type":"quorum"}}`),

@@ -70,6 +70,9 @@ var (
 // cliModule is linked only by the programs bourse and bourse-node.
 const cliModule = "github.com/KimMachineGun/automemlimit"
 
+// matcherModule is linked only by the packages that read RabbitMQ's patterns, and so not by a program with just a broker.
+const matcherModule = "github.com/dlclark/regexp2/v2"
+
 // layout says what the packages in each folder may import beyond the standard library. The longest matching folder counts, and a folder
 // that is not listed may hold no Go file. Packages of this repository are written without the module path: "." is the root package, and
 // "./..." is any of them. "*" is any other module.
@@ -282,13 +285,14 @@ var layout = map[string]struct {
 	"internal/advice":   {tests: testModules, imports: []string{"engine"}},
 	"internal/amqpnote": {},
 	"internal/amqpargs": {tests: testModules, imports: []string{".", "internal/amqpnote", "internal/model"}},
-	"internal/pcre":     {},
+	"internal/pcre":     {imports: []string{matcherModule}, tests: testModules},
 	"internal/amqpuser": {imports: []string{"internal/amqpprop"}},
 	"internal/amqpprop": {},
 	"internal/users":    {tests: testModules},
 	"internal/amqpdefs": {imports: []string{".", "internal/users", "internal/amqpargs"}},
 	"internal/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
+		"internal/accept",
 	}},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{

@@ -331,7 +331,7 @@ func checkGoMod(s *source) (found []string) {
 	if want := path.Join(modulePath, s.dir()); !regexp.MustCompile(`(?m)^module ` + want + `$`).MatchString(s.text) {
 		found = append(found, s.line(1, "the module is not named %s", want))
 	}
-	known := slices.Concat(linkedModules, testModules, []string{cliModule})
+	known := slices.Concat(linkedModules, testModules, []string{cliModule, matcherModule})
 	n := 0
 	for l := range strings.Lines(s.text) {
 		n++
