@@ -19,7 +19,8 @@ import (
 // A publish always fits if there is no backlog and no other publish is in flight. Otherwise a message larger than the limit, or a broker
 // full of ids, would make it wait forever.
 type memoryLimit struct {
-	limit, high, low int64 // fixed
+	limit, high, low int64         // fixed
+	alarms           chan struct{} // fixed; see Gate.Alarms
 
 	// In bytes, updated once for several commands.
 	messages atomic.Int64 // entries of messages in the machines; see model.MemoryUsage
@@ -51,6 +52,7 @@ func CacheOf(limit int64) int { return int(min(limit/CacheShare, 1<<30)) }
 
 func (m *memoryLimit) open(limit int64) {
 	m.limit = limit
+	m.alarms = make(chan struct{}, 1)
 	m.high = limit - int64(CacheOf(limit)) - limit/AheadShare - limit/slackShare
 	m.low = m.high - limit/hysteresisShare
 }
@@ -84,7 +86,9 @@ func (m *memoryLimit) admits(count, bytes, n int64) bool {
 		m.full.Store(false)
 	}
 	if total > high {
-		m.full.Store(true)
+		if !m.full.Swap(true) {
+			m.raiseAlarm()
+		}
 		return false
 	}
 	return true

@@ -45,6 +45,7 @@ type Broker struct {
 	scheduler   *scheduler
 	flowRelay   *flowRelay
 	deadLetters deadLetterLog
+	memoryAlarm *memoryAlarm
 	instance    uint64 // random; the Instance of the message IDs that this broker generates
 	unregister  func() // stops following the clock
 
@@ -112,6 +113,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	}
 	b.batcher.start(b)
 	b.flowRelay.start()
+	b.memoryAlarm = startMemoryAlarm(b)
 	b.scheduler.wait.start(b.scheduler)
 	go b.forwarder.Run(b.forwarder.order.take) // Close stops it and waits
 	go b.scheduler.Run(b.scheduler.runDue)     // likewise
@@ -135,6 +137,7 @@ func (b *Broker) Close() error {
 	b.Closing.Store(true)
 	b.unregister()
 	b.Gate.Close()
+	b.memoryAlarm.stop()
 	b.Replicas.Stop()
 	b.forwarder.Stop()
 	b.scheduler.Stop()

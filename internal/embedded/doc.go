@@ -8,9 +8,9 @@
 //
 // # Goroutines and locks
 //
-// Calls run on the caller's goroutine. The forwarder of dead letters and the scheduler each have one goroutine, and the flowRelay has a
-// worker for each outbox that it serves. Close stops them all. The Done method of a proposal runs on a goroutine of the log and must not
-// block, so a publication that has to be routed again continues on a goroutine of its own.
+// Calls run on the caller's goroutine. The forwarder of dead letters, the scheduler and the memoryAlarm each have one goroutine, and the
+// flowRelay has a worker for each outbox that it serves. Close stops them all. The Done method of a proposal runs on a goroutine of the log
+// and must not block, so a publication that has to be routed again continues on a goroutine of its own.
 //
 // autoBatch.mu and publication.mu are taken before the locks of a log. All other locks of this package are leaves.
 //
@@ -62,6 +62,7 @@
 // Operating:
 //
 //   - stats.go, pinnedmemory.go: statistics, metrics and health; the memory that consumers cannot free
+//   - memoryalarm.go: logging that the memory limit is reached
 //   - queueproblems.go: the entries of Stats.JobProblems that queues show, and the names of their workers
 //   - backup.go: Backup and Compact
 //   - clustermembers.go: RemoveNode, CancelRemoval, SetVoters, Rebalance and PauseMoves

@@ -514,6 +514,48 @@ func TestUnroutableDeadLettersAreLogged(t *testing.T) {
 }
 
 // As in AMQP, a message for a queue that does not exist is confirmed unless it is mandatory. It is logged, since the name may be a typo.
+func TestMemoryAlarmIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log logged
+		b := brokertest.Open(t, bourse.Options{MemoryLimit: leastMemory, Logger: slog.New(slog.NewTextHandler(&log, nil))},
+			bourse.Queue{Name: "small", Transient: true}, bourse.Queue{Name: "first", Transient: true},
+			bourse.Queue{Name: "second"})
+		fill := func(queue string) {
+			for {
+				confirm, err := b.TryPublish(ctx, bourse.Message{RoutingKey: queue, Body: quarterBody, Transient: true})
+				if err != nil {
+					require.ErrorIs(t, err, bourse.ErrMemoryFull)
+					return
+				}
+				require.NoError(t, confirm.Wait(ctx))
+			}
+		}
+		purge := func(queue string) {
+			_, err := b.Purge(ctx, queue)
+			require.NoError(t, err)
+		}
+		after := func(d time.Duration) string {
+			time.Sleep(d)
+			synctest.Wait()
+			return strings.Join(log.since(), "\n")
+		}
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "small", Body: quarterBody}))
+		require.Empty(t, after(time.Second))
+		fill("first")
+		require.Regexp(t, `^.*publishers are blocked" queue=first queue_bytes=\d{7} .*$`, after(time.Second))
+
+		purge("first")
+		fill("second")
+		require.Empty(t, after(time.Second), "one record a minute")
+		require.Regexp(t, `^.*publishers are blocked" queue=second .*$`, after(time.Minute))
+
+		purge("second")
+		fill("first")
+		purge("first")
+		require.Empty(t, after(time.Hour), "an alarm that has ended meanwhile")
+	})
+}
+
 func TestUnroutableIsLogged(t *testing.T) {
 	l := new(logged)
 	b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}, bourse.Exchange{Name: "e"})
