@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpdefs"
 )
 
@@ -29,6 +30,9 @@ type definition struct {
 }
 
 func newDefinition(v *amqpdefs.VHost) *definition {
+	if v == nil {
+		return nil
+	}
 	d := &definition{VHost: v, queues: map[string]*amqpdefs.Queue{}, exchanges: map[string]*amqpdefs.Exchange{}}
 	for i := range v.Queues {
 		d.queues[v.Queues[i].Name] = &v.Queues[i]
@@ -74,15 +78,15 @@ func (f definer) Remove(name string) {
 	}
 }
 
-func (f definer) Check(ctx context.Context, def *amqpdefs.VHost, b *bourse.Broker) error {
-	missing, _, err := newVHost(f.server, def.Name, b).undeclared(ctx, newDefinition(def))
+func (f definer) Check(ctx context.Context, def, since *amqpdefs.VHost, b *bourse.Broker) error {
+	missing, _, err := newVHost(f.server, def.Name, b).undeclared(ctx, newDefinition(def), newDefinition(since))
 	if err == nil {
 		_, err = b.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, missing...)
 	}
 	return err
 }
 
-func (f definer) Declare(ctx context.Context, name string) (out amqpdefs.Outcome, err error) {
+func (f definer) Declare(ctx context.Context, name string, since *amqpdefs.VHost) (out amqpdefs.Outcome, err error) {
 	v := f.server.vhostNamed(name)
 	if v == nil {
 		return out, bourse.ErrNotFound
@@ -92,7 +96,7 @@ func (f definer) Declare(ctx context.Context, name string) (out amqpdefs.Outcome
 		return out, err
 	}
 	var missing []bourse.Declaration
-	missing, out.Warnings, err = v.undeclared(ctx, v.defined.Load())
+	missing, out.Warnings, err = v.undeclared(ctx, v.defined.Load(), newDefinition(since))
 	if err != nil || len(missing) == 0 {
 		return out, err
 	}
@@ -105,7 +109,7 @@ func (f definer) Declare(ctx context.Context, name string) (out amqpdefs.Outcome
 	return out, v.broker.Declare(ctx, missing...)
 }
 
-func (f definer) Enforce(ctx context.Context, name string) (out amqpdefs.Outcome, err error) {
+func (f definer) Enforce(ctx context.Context, name string, since *amqpdefs.VHost) (out amqpdefs.Outcome, err error) {
 	v := f.server.vhostNamed(name)
 	if v == nil {
 		return out, bourse.ErrNotFound
@@ -114,7 +118,11 @@ func (f definer) Enforce(ctx context.Context, name string) (out amqpdefs.Outcome
 	if err != nil {
 		return out, err
 	}
+	now, before := v.defined.Load(), newDefinition(since)
 	for _, d := range all {
+		if now.rulesAlike(before, d) {
+			continue
+		}
 		switch d := d.(type) {
 		case bourse.Exchange:
 			err = v.enforceOnExchange(ctx, d.Name, &out)
@@ -135,9 +143,9 @@ func (v *vhost) declarer() *connection {
 	return &connection{server: v.server, vhost: v, broker: v.broker}
 }
 
-// undeclared returns the exchanges and queues of d that the broker lacks, and all bindings. As in RabbitMQ, what exists keeps its
-// arguments, and each difference is a warning.
-func (v *vhost) undeclared(ctx context.Context, d *definition) (missing []bourse.Declaration, warnings []string, err error) {
+// undeclared returns the exchanges and queues of d that the broker lacks, and all bindings, or only the change if since is not nil. As in
+// RabbitMQ, what exists keeps its arguments, and each difference is a warning.
+func (v *vhost) undeclared(ctx context.Context, d, since *definition) (missing []bourse.Declaration, warnings []string, err error) {
 	if err := v.learnNode(ctx); err != nil {
 		return nil, nil, err
 	}
@@ -171,13 +179,11 @@ func (v *vhost) undeclared(ctx context.Context, d *definition) (missing []bourse
 		}
 		missing = append(missing, created)
 	}
-	used, err := v.undeclaredBuiltIn(ctx, d)
-	if err != nil {
-		return nil, nil, err
-	}
-	missing = append(missing, used...)
 	for _, q := range d.Queues {
 		r := v.queue(q.Name)
+		if last := d.queues[q.Name]; last.Durable != q.Durable { // both are on disk, so the broker would see no conflict
+			return nil, nil, fmt.Errorf("%v is listed twice, once as durable; remove one entry", r)
+		}
 		m := &frame.Method{Durable: q.Durable, AutoDelete: q.AutoDelete, Table: tableOf(q.Arguments)}
 		want, err := c.queueOf(r, m)
 		if err != nil {
@@ -195,6 +201,10 @@ func (v *vhost) undeclared(ctx context.Context, d *definition) (missing []bourse
 		if err != nil {
 			return nil, nil, errors.New(reasonOf(err))
 		}
+		// The file may be the export of a live broker, whose subscribers never return. In memory their backlog would block all publishers.
+		if !v.clustered() {
+			created = amqpargs.OnDisk(created)
+		}
 		missing = append(missing, v.placed(created))
 	}
 	for _, b := range d.Bindings {
@@ -202,7 +212,11 @@ func (v *vhost) undeclared(ctx context.Context, d *definition) (missing []bourse
 			missing = append(missing, b)
 		}
 	}
-	return missing, warnings, nil
+	used, err := v.undeclaredBuiltIn(ctx, d)
+	if err != nil {
+		return nil, nil, err
+	}
+	return append(used, d.changedSince(since, missing)...), warnings, nil
 }
 
 // compareHashing reports the difference that a redeclaration does not compare.

@@ -108,6 +108,14 @@ func Convert(d Declaration) bourse.Queue {
 	return q
 }
 
+// OnDisk returns q as a durable queue that ends with its last consumer if q does.
+func OnDisk(q bourse.Queue) bourse.Queue {
+	q.DeleteOnCancel = q.DeleteOnCancel || q.AutoDelete
+	q.AutoDelete = false
+	q.Transient = false
+	return q
+}
+
 func (d Declaration) maxRetries() int {
 	limit, given := d.Arguments[model.ArgDeliveryLimit].(int64)
 	switch {

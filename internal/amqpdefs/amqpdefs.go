@@ -73,14 +73,16 @@ type Policies interface {
 // Listener is the part of an amqp.Server that serves the virtual hosts of a File. It is safe for concurrent use.
 type Listener interface {
 	// Check returns the error that Declare would return for v on b, and changes nothing.
-	Check(ctx context.Context, v *VHost, b *bourse.Broker) error
+	Check(ctx context.Context, v, since *VHost, b *bourse.Broker) error
 	// Define adds a virtual host, or replaces its definition. From then on, its policies apply to what clients declare. A virtual host
 	// keeps its broker, and refuses clients until Admit.
 	Define(v *VHost, b *bourse.Broker)
-	// Declare creates the exchanges, queues and bindings of a defined virtual host that its broker lacks, atomically.
-	Declare(ctx context.Context, vhost string) (Outcome, error)
-	// Enforce applies the policies of a defined virtual host to the queues and exchanges that exist.
-	Enforce(ctx context.Context, vhost string) (Outcome, error)
+	// Declare creates the exchanges, queues and bindings of a defined virtual host that its broker lacks, atomically. With an earlier
+	// definition in since, it creates only what has been added or changed from then on, so that what clients have deleted stays deleted.
+	Declare(ctx context.Context, vhost string, since *VHost) (Outcome, error)
+	// Enforce applies the policies of a defined virtual host to the queues and exchanges that exist. With an earlier definition in
+	// since, it leaves those alone for which the two have the same result.
+	Enforce(ctx context.Context, vhost string, since *VHost) (Outcome, error)
 	// Admit lets clients connect to a defined virtual host.
 	Admit(vhost string)
 	// Remove closes the connections to a virtual host, and forgets it.

@@ -35,8 +35,11 @@ func (d *definitionsConfig) read(c *call, reloads *reloader) error {
 		}
 		return nil
 	}
-	reloads.add(reloadable{what: "-definitions", files: []string{d.file}, maxBytes: deployment.MaxFileBytes,
-		apply: func(ctx context.Context, contents [][]byte) error { return d.deployment.Reload(ctx, contents[0]) }})
+	reloads.add(reloadable{
+		what: "-definitions", files: []string{d.file}, maxBytes: deployment.MaxFileBytes,
+		apply:         func(ctx context.Context, contents [][]byte) error { return d.deployment.Reload(ctx, contents[0]) },
+		applyOnHangup: func(ctx context.Context, contents [][]byte) error { return d.deployment.ReloadAll(ctx, contents[0]) },
+	})
 	text, err := c.input(d.file, deployment.MaxFileBytes)
 	if err == nil {
 		d.config, err = deployment.Read(c.ctx, text, deployment.Scope{Cluster: c.servesNode, VHost: d.vhost})

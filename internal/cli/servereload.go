@@ -30,6 +30,8 @@ type reloadable struct {
 	// apply gets the content of each file, which may be the same as before. If it returns an error, what it had must stay in use. It is
 	// called from one goroutine, and only while the broker is open. ctx ends when serve shuts down.
 	apply func(ctx context.Context, contents [][]byte) error
+	// applyOnHangup, if not nil, replaces apply after SIGHUP.
+	applyOnHangup func(ctx context.Context, contents [][]byte) error
 }
 
 // reloader watches the files of reloadables. It is not safe for concurrent use: all calls of add come before start.
@@ -41,6 +43,7 @@ type watchedFiles struct {
 
 	failure  string // the error of the last reload, or ""
 	failedAt time.Time
+	hangup   bool // the last reload was asked for by SIGHUP, and so are its retries
 }
 
 // add registers item. Call it before the files are first read, so that a change right after that read is noticed. It does not call apply.
@@ -89,6 +92,7 @@ func (r *reloader) reloadAll(ctx context.Context, log *slog.Logger) {
 	log.Info("SIGHUP: reloading files; options and environment variables change only with a restart")
 	for _, w := range r.all {
 		w.failure = "" // whoever has sent the signal expects an answer in the log
+		w.hangup = true
 		w.reload(ctx, log)
 	}
 }
@@ -103,6 +107,7 @@ func (w *watchedFiles) poll(ctx context.Context, log *slog.Logger) {
 	case !settled:
 	case !sameFiles(now, w.tried):
 		w.failure = ""
+		w.hangup = false
 		w.reload(ctx, log)
 	case w.failure != "" && time.Since(w.failedAt) >= reloadRetry:
 		w.reload(ctx, log)
@@ -112,9 +117,13 @@ func (w *watchedFiles) poll(ctx context.Context, log *slog.Logger) {
 // reload logs its outcome, unless it fails as it did before.
 func (w *watchedFiles) reload(ctx context.Context, log *slog.Logger) {
 	w.tried = statFiles(w.files)
+	apply := w.apply
+	if w.hangup && w.applyOnHangup != nil {
+		apply = w.applyOnHangup
+	}
 	contents, err := w.read()
 	if err == nil {
-		err = w.apply(ctx, contents)
+		err = apply(ctx, contents)
 	}
 	if err == nil {
 		w.failure = ""

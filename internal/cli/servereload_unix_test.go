@@ -6,6 +6,7 @@ package cli
 
 import (
 	"crypto/tls"
+	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
@@ -58,6 +59,27 @@ func TestHangupReloads(t *testing.T) {
 	require.Equal(t, "\x00\x0a\x00\x32\x01\x40", exchangeFrames(t, bob, "")[:6], "connection.close with the code 320")
 	channelOpen := sized("\x01\x00\x01", "\x00\x14\x00\x0a\x00", "\xce")
 	require.Equal(t, "\x00\x14\x00\x0b", exchangeFrames(t, ann, channelOpen)[:4], "channel.open-ok")
+}
+
+func TestOnlyHangupRestoresWhatWasDeleted(t *testing.T) {
+	const text = `{"queues": [{"name": "q"}], "users": [{"name": "%s"}]}`
+	file := saved(t, fmt.Sprintf(text, "ann"))
+	s := spawned(t, t.TempDir(), "-definitions", file, "-login-file", saved(t, "ops:password"))
+	queue := s.at["web UI"] + "queues/q"
+	deletion, err := http.NewRequest(http.MethodDelete, queue, nil)
+	require.NoError(t, err)
+	deletion.SetBasicAuth("ops", "password")
+	response, err := http.DefaultClient.Do(deletion)
+	require.NoError(t, err)
+	require.NoError(t, response.Body.Close())
+	afterReloads := func(n int) int {
+		testenv.Until(t, func() bool { return strings.Count(s.log.String(), "msg=reloaded what=-definitions") == n })
+		return statusAt(t, queue, "ops:password")
+	}
+	replaceFile(t, file, fmt.Sprintf(text, "bob"))
+	require.Equal(t, http.StatusNotFound, afterReloads(1))
+	require.NoError(t, s.cmd.Process.Signal(syscall.SIGHUP))
+	require.Equal(t, http.StatusOK, afterReloads(2))
 }
 
 func TestHangupNeverKills(t *testing.T) {

@@ -27,6 +27,8 @@ type applier struct {
 // task is what remains to be done for one virtual host.
 type task struct {
 	host               *VHost
+	definition         *amqpdefs.VHost
+	since              *amqpdefs.VHost // the definition whose policies were in force before; nil if that is unknown
 	declared, enforced bool
 	logged             map[string]bool // warnings and errors, which a retry would repeat
 }
@@ -36,7 +38,9 @@ func (d *Deployment) startApplier(s *state) *applier {
 	a := &applier{cancel: cancel, firstPass: make(chan struct{}), done: make(chan struct{})}
 	var tasks []*task
 	for _, name := range s.names() {
-		tasks = append(tasks, &task{host: s.hosts[name], logged: map[string]bool{}})
+		host := s.hosts[name]
+		tasks = append(tasks, &task{host: host, definition: s.vhosts[name], since: host.enforced, logged: map[string]bool{}})
+		host.enforced = nil // Until the task has ended, queues may follow either definition.
 	}
 	go func() { // ends with ctx at the latest; stop waits for it
 		defer close(a.done)
@@ -104,15 +108,19 @@ func (d *Deployment) pass(ctx context.Context, tasks []*task) (left []*task) {
 // work declares before it enforces, because a policy may send messages to an exchange of the same file.
 func (d *Deployment) work(ctx context.Context, t *task) error {
 	if !t.declared {
-		out, err := d.listener.Declare(ctx, t.host.Name)
+		out, err := d.listener.Declare(ctx, t.host.Name, t.host.declared.Load())
 		if err != nil {
 			return err
 		}
 		t.declared = true
+		t.host.declared.Store(t.definition)
 		d.logOutcome(t, out)
 	}
-	out, err := d.listener.Enforce(ctx, t.host.Name)
+	out, err := d.listener.Enforce(ctx, t.host.Name, t.since)
 	t.enforced = err == nil && !out.Deferred
+	if t.enforced {
+		t.host.enforced = t.definition
+	}
 	d.logOutcome(t, out)
 	return err
 }

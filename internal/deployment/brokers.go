@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/remote"
 )
@@ -24,6 +25,10 @@ type VHost struct {
 	webUI     func() http.Handler // made on first use, since it samples the broker's statistics from then on
 	metrics   http.Handler
 	admitted  atomic.Bool // its topology has been declared, so clients may connect
+
+	// These are the last definitions that were applied in full, from which a reload counts its change. With nil it applies everything.
+	declared atomic.Pointer[amqpdefs.VHost]
+	enforced *amqpdefs.VHost // owned by the applier, and by a reload while none runs
 }
 
 func (d *Deployment) newVHost(name string, b *bourse.Broker) *VHost {

@@ -61,6 +61,19 @@ func (c *Config) VHostCount() int { return len(c.vhosts) }
 
 func (c *Config) names() []string { return slices.Sorted(maps.Keys(c.vhosts)) }
 
+// temporaryQueues names the queues that end with their consumer or with a restart of RabbitMQ. An export has them only because their
+// subscribers were connected at that moment.
+func (c *Config) temporaryQueues() (all []string) {
+	for _, name := range c.names() {
+		for _, q := range c.vhosts[name].Queues {
+			if q.AutoDelete || !q.Durable {
+				all = append(all, fmt.Sprintf("vhost %q, queue %q", name, q.Name))
+			}
+		}
+	}
+	return all
+}
+
 // chooseVHost fills in the main virtual host, and in a cluster removes the others.
 func (c *Config) chooseVHost() error {
 	inUse := slices.DeleteFunc(c.names(), func(name string) bool { return !c.inUse(name) })
@@ -117,7 +130,7 @@ func (c *Config) check(ctx context.Context) (err error) {
 		return err
 	}
 	for _, name := range c.names() {
-		if err := amqpdefs.ListenerOf(server).Check(ctx, c.vhosts[name], empty); err != nil {
+		if err := amqpdefs.ListenerOf(server).Check(ctx, c.vhosts[name], nil, empty); err != nil {
 			return inVHost(name, err)
 		}
 	}

@@ -28,7 +28,7 @@ type Options struct {
 	Loaded func(*Config)
 }
 
-// Deployment serves a definitions file. Its methods are safe for concurrent use, except that Reload and Close must not overlap with each
+// Deployment serves a definitions file. Its methods are safe for concurrent use, except that reloads and Close must not overlap with each
 // other or themselves.
 type Deployment struct {
 	// These fields do not change after Open.
@@ -73,15 +73,32 @@ func Open(ctx context.Context, c *Config, root *bourse.Broker, opts Options) (*D
 		name = c.scope.VHost
 	}
 	d.state.Store(&state{Config: &Config{scope: c.scope}, hosts: map[string]*VHost{name: d.newVHost(name, root)}})
-	if err := d.switchTo(ctx, c); err != nil {
+	if err := d.switchTo(ctx, c, everything); err != nil {
 		return nil, err
 	}
 	return d, nil
 }
 
-// Reload replaces the file. After an error nothing has changed. It deletes no data: queues, bindings and virtual hosts that the new file
-// lacks stay on the disk.
+// extent says how much of a file is applied.
+type extent int
+
+const (
+	onlyChanges extent = iota
+	everything
+)
+
+// Reload replaces the file, and applies what has changed in it. After an error nothing has changed. It deletes no data: queues, bindings
+// and virtual hosts that the new file lacks stay on the disk.
 func (d *Deployment) Reload(ctx context.Context, text []byte) error {
+	return d.reload(ctx, text, onlyChanges)
+}
+
+// ReloadAll is like Reload, but applies the whole file as Open does, and so creates what clients have deleted.
+func (d *Deployment) ReloadAll(ctx context.Context, text []byte) error {
+	return d.reload(ctx, text, everything)
+}
+
+func (d *Deployment) reload(ctx context.Context, text []byte, apply extent) error {
 	before := d.state.Load()
 	c, err := Read(ctx, text, before.scope)
 	if err != nil {
@@ -90,15 +107,19 @@ func (d *Deployment) Reload(ctx context.Context, text []byte) error {
 	// What is declared already may leave no room for the file's queues. A cluster could tell only with a quorum.
 	for _, name := range c.names() {
 		if v := before.hosts[name]; v != nil && !c.scope.Cluster {
-			if err := d.listener.Check(ctx, c.vhosts[name], v.Broker); errors.Is(err, bourse.ErrTooMany) {
+			var since *amqpdefs.VHost
+			if apply == onlyChanges {
+				since = v.declared.Load()
+			}
+			if err := d.listener.Check(ctx, c.vhosts[name], since, v.Broker); errors.Is(err, bourse.ErrTooMany) {
 				return inVHost(name, err)
 			}
 		}
 	}
-	return d.switchTo(ctx, c)
+	return d.switchTo(ctx, c, apply)
 }
 
-func (d *Deployment) switchTo(ctx context.Context, c *Config) error {
+func (d *Deployment) switchTo(ctx context.Context, c *Config, apply extent) error {
 	before := d.state.Load()
 	next, err := d.openVHosts(ctx, c, before)
 	if err != nil {
@@ -107,6 +128,10 @@ func (d *Deployment) switchTo(ctx context.Context, c *Config) error {
 	d.applier.stop()
 	for name, v := range next.hosts {
 		d.listener.Define(c.vhosts[name], v.Broker)
+		if apply == everything {
+			v.declared.Store(nil)
+			v.enforced = nil
+		}
 	}
 	d.state.Store(next)
 	d.server.Reauthorize(d.access)
@@ -156,6 +181,8 @@ func (d *Deployment) openVHosts(ctx context.Context, c *Config, before *state) (
 func (d *Deployment) report(s *state) {
 	d.log.Info("using the definitions", "digest", s.Digest, "vhosts", len(s.hosts), "users", len(s.users))
 	logAll(d.log, slog.LevelWarn, "a part of the definitions is not honoured", s.notes)
+	logAll(d.log, slog.LevelWarn, "a temporary queue of the definitions keeps its backlog on disk, also if no consumer comes; "+
+		"if none will, remove it from the file and delete it", s.temporaryQueues())
 	if s.scope.Cluster {
 		return
 	}

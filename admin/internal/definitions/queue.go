@@ -188,6 +188,13 @@ func (c *importer) reportQueues() {
 	}
 }
 
+// isOnDisk reports whether serve -definitions has created a queue that is not durable.
+func (c *importer) isOnDisk(name string) bool {
+	have, exists := c.target.queues[name]
+	durable := amqpnote.Parse(have.Note).Durable
+	return exists && !have.Transient && durable != nil && !*durable
+}
+
 // lifetime adapts Transient and AutoDelete to the combinations that a broker accepts.
 func (c *importer) lifetime(q *bourse.Queue) {
 	switch {
@@ -197,7 +204,10 @@ func (c *importer) lifetime(q *bourse.Queue) {
 	case q.Transient && !q.AutoDelete && c.target.cluster:
 		q.Transient = false
 		c.omit("queue", q.Name, "durable", "imported as durable: in a cluster a transient queue needs AutoDelete")
+	case q.Transient && c.isOnDisk(q.Name):
+		*q = amqpargs.OnDisk(*q)
 	case q.Transient:
-		c.omit("queue", q.Name, "durable", "imported as Transient: it is gone when the broker closes, so declare it at each start")
+		c.omit("queue", q.Name, "durable", "imported as Transient: it is gone when the broker closes, so declare it at each start; "+
+			"without a consumer its backlog can fill the memory")
 	}
 }

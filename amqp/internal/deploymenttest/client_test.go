@@ -163,7 +163,8 @@ func (c *client) execute(words []string) (string, error) {
 	operands = append(operands, "", "", "")
 	m.Passive = has("passive")
 	m.Exclusive = has("exclusive")
-	m.Durable = !m.Exclusive
+	m.Durable = !m.Exclusive && !has("transient")
+	m.AutoDelete = has("auto-delete")
 	m.NoAck = has("no-ack")
 	m.Queue = operands[0]
 	m.Exchange = operands[0]

@@ -4,8 +4,11 @@ package deploymenttest
 // deployment while its file is replaced.
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,6 +52,62 @@ func TestReloadReachesOpenConnections(t *testing.T) {
 	testenv.Until(t, func() bool { return clients["admin"].run("count q") == "1 messages" }, "the requeue")
 	s.answers("gone / login", "403")
 	s.answers("moved / login", "530")
+}
+
+func binding(exchange, queue string) string {
+	return fmt.Sprintf(`bindings {"source":%q,"destination":%q,"destination_type":"queue","routing_key":""}`, exchange, queue)
+}
+
+// routes lists the queues and their bindings, as "queue" and "exchange>queue".
+func (s *site) routes() string {
+	var all []string
+	for _, d := range inspect.Declarations(s.t, s.Main().Broker) {
+		if q, ok := d.(bourse.Queue); ok && q.Name != bourse.ParkingQueue {
+			all = append(all, q.Name)
+		} else if b, ok := d.(bourse.Binding); ok {
+			all = append(all, b.Exchange+">"+b.Queue)
+		}
+	}
+	slices.Sort(all)
+	return strings.Join(all, " ")
+}
+
+func TestReloadAppliesOnlyTheChange(t *testing.T) {
+	entries := []string{
+		`queues {"name":"a"}`, `queues {"name":"b"}`, `queues {"name":"c"}`, `queues {"name":"d"}`, policy("^a", `{"max-length":5}`),
+		`exchanges {"name":"x","type":"fanout"}`, `exchanges {"name":"y","type":"fanout"}`,
+		binding("x", "a"), binding("x", "b"), binding("x", "c"), binding("y", "b"), binding("x", "d"),
+	}
+	dir := t.TempDir()
+	s := serve(t, file(entries...), bourse.Options{Dir: dir}, amqp.Options{})
+	add := func(more ...string) {
+		entries = append(entries, more...)
+		s.reload(file(entries...))
+	}
+	s.answers("admin / unbind a x; delete-queue b; delete-queue c; delete-queue d; delete-exchange y", "ok")
+	raised := s.queue("/", "a")
+	raised.MaxMessages = 50
+	require.NoError(t, s.Main().Broker.Update(ctx, raised))
+
+	add(user("ann", ""), allowed("ann", "/", "", "", ""))
+	s.answers("ann / login", "ok")
+	require.Equal(t, "a", s.routes())
+	add(`queues {"name":"new"}`, binding("x", "new"), policy("^new", `{"max-length":1}`))
+	require.Equal(t, "a new x>new", s.routes())
+	add(binding("amq.fanout", "b"))
+	require.Equal(t, "a amq.fanout>b b new x>b x>new", s.routes(), "a new binding brings back its queue, but not the exchange y")
+	entries[2] = `queues {"name":"c","arguments":{"x-max-priority":3}}`
+	add()
+	require.Equal(t, "a amq.fanout>b b c new x>b x>c x>new", s.routes(), "a changed entry is created")
+	require.EqualValues(t, 50, s.queue("/", "a").MaxMessages, "its policy has not changed")
+
+	const whole = "a amq.fanout>b b c d new x>a x>b x>c x>d x>new y>b"
+	require.NoError(t, s.ReloadAll(ctx, []byte(file(entries...))))
+	require.Equal(t, whole, s.routes())
+	require.EqualValues(t, 5, s.queue("/", "a").MaxMessages)
+	s.answers("admin / unbind a x; delete-queue b", "ok")
+	s.stop()
+	require.Equal(t, whole, serve(t, file(entries...), bourse.Options{Dir: dir}, amqp.Options{}).routes())
 }
 
 func TestVHostsComeAndGo(t *testing.T) {
@@ -97,7 +156,8 @@ func TestBadReloadChangesNothing(t *testing.T) {
 		"restricts the routing":  bad(`topic_permissions {"user":"admin","exchange":"x","write":"^a","read":".*"}`),
 		"definition.message-ttl": bad(policy("unused", `{"message-ttl":-1}`)),
 		`host "z": invalid arg`:  bad(`queues {"name":"q","vhost":"z","durable":false,"arguments":{"x-queue-type":"quorum"}}`),
-		`host "z": reconcile`:    bad(`queues {"name":"q","vhost":"z"}`, `queues {"name":"q","vhost":"z","durable":false}`),
+		`host "z": reconcile`:    bad(`queues {"name":"q","vhost":"z"}`, `queues {"name":"q","vhost":"z","auto_delete":true}`),
+		"listed twice":           bad(`queues {"name":"q","vhost":"z"}`, `queues {"name":"q","vhost":"z","durable":false}`),
 		`host "foreign"`:         bad(`queues {"name":"q","vhost":"foreign"}`),
 		"the limit is 4 queues":  bad(`queues {"name":"a"}`, `queues {"name":"b"}`, `queues {"name":"c"}`),
 	} {
@@ -111,8 +171,10 @@ func TestBadReloadChangesNothing(t *testing.T) {
 
 func TestVHostsShareTheMemoryLimit(t *testing.T) {
 	const limit = 16 << 20
-	s := serve(t, file(`queues {"name":"q","durable":false}`, `queues {"name":"q","vhost":"shop","durable":false}`),
-		bourse.Options{MemoryLimit: limit}, amqp.Options{})
+	s := serve(t, file(allowed("admin", "shop", ".*", ".*", ".*")), bourse.Options{MemoryLimit: limit}, amqp.Options{})
+	for _, v := range s.VHosts() {
+		require.NoError(t, v.Broker.Declare(ctx, bourse.Queue{Name: "q", Transient: true}))
+	}
 	m := bourse.Message{RoutingKey: "q", Body: make([]byte, 512<<10)}
 	fill := func(b *bourse.Broker) (n int) {
 		for ; n < 64; n++ {
@@ -129,6 +191,8 @@ func TestVHostsShareTheMemoryLimit(t *testing.T) {
 	first := fill(shop)
 	require.Greater(t, first*len(m.Body), limit*2/3, "one virtual host may use what the others leave")
 	require.LessOrEqual(t, (first+fill(root))*len(m.Body), limit)
+	alarm := regexp.MustCompile(`memory limit is reached.* vhost=shop queue=q queue_bytes=\d{8} `)
+	testenv.Until(t, func() bool { return alarm.MatchString(s.logged()) })
 
 	waiting := make(chan error, 1)
 	go func() { waiting <- root.Publish(ctx, m) }() // ends when there is room; awaited below
