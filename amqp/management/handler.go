@@ -38,6 +38,7 @@ type Handler struct {
 	server   view.Server
 	opts     Options
 	clock    *clock.Keeper // the system's, since autoscalers do not follow Broker.Clock
+	started  time.Duration // by that clock
 	refusals *accept.Refusals
 	logins   semaphore
 	lists    semaphore
@@ -65,6 +66,7 @@ func NewHandler(server *amqp.Server, opts Options) (*Handler, error) {
 		refusals: accept.NewRefusals(cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))),
 		logins:   make(semaphore, maxLogins), lists: make(semaphore, maxLists),
 	}
+	h.started = monotonic(h.clock)
 	h.clients = newCache(h.clock, h.readClients)
 	h.node.Store(new(nodeName("localhost")))
 	var running context.Context

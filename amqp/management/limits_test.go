@@ -61,6 +61,7 @@ func TestMemoryAlarm(t *testing.T) {
 		}()
 		synctest.Wait()
 		s.refuses("GET", "health/checks/alarms", http.StatusServiceUnavailable, `"resource":"memory"`)
+		require.Subset(t, get[[]object](s, "nodes")[0], object{"mem_alarm": true, "mem_limit": float64(8 << 20)})
 		require.Equal(t, object{"status": "ok"}, get[object](s, "health/checks/virtual-hosts"))
 	})
 }

@@ -37,10 +37,12 @@ func (f *figures) lengths() object {
 	}
 }
 
+// messageStats counts every delivery under deliver too, since rabbitmq_exporter reads only the parts of deliver_get.
 func (f *figures) messageStats() object {
 	return object{
 		"publish": f.enqueued, "publish_details": details(f.rates.enqueued),
 		"deliver_get": f.delivered, "deliver_get_details": details(f.rates.delivered),
+		"deliver": f.delivered, "deliver_details": details(f.rates.delivered),
 		"ack": f.acked, "ack_details": details(f.rates.acked),
 	}
 }

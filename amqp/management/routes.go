@@ -43,6 +43,8 @@ var routes = []struct {
 	{"vhosts/{vhost}", (*request).showVHost},
 	{"vhosts/{vhost}/connections", limited((*request).listConnections)},
 	{"vhosts/{vhost}/channels", limited((*request).listChannels)},
+	{"nodes", (*request).listNodes},
+	{"nodes/{node}", (*request).showNode},
 	{"overview", (*request).showOverview},
 	{"cluster-name", (*request).showClusterName},
 	{"whoami", (*request).whoami},
@@ -69,7 +71,7 @@ const (
 var unsupported = map[string]string{
 	"users": inDefinitions, "user-limits": inDefinitions, "permissions": inDefinitions, "topic-permissions": inDefinitions,
 	"policies": inDefinitions, "operator-policies": inDefinitions, "vhost-limits": inDefinitions, "definitions": inDefinitions,
-	"nodes": inAdminAPI, "feature-flags": noSuchFeature, "deprecated-features": noSuchFeature, "stream": noSuchFeature,
+	"feature-flags": noSuchFeature, "deprecated-features": noSuchFeature, "stream": noSuchFeature,
 	"shovels": noSuchFeature, "federation-links": noSuchFeature, "parameters": noSuchFeature, "global-parameters": noSuchFeature,
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/openfiles"
 )
 
 // amqpStopTimeout is how long AMQP consumers may take to settle their deliveries after a signal.
@@ -234,7 +235,8 @@ func (a *amqpConfig) options(broker bourse.Options, vhosts int) amqp.Options {
 		a.log.Warn("AMQP passwords and messages cross the network in plaintext", "address", a.given,
 			"cure", "-amqp-cert and -amqp-key without -amqps; -insecure-amqp silences this warning")
 	}
-	if files := openFileLimit(); len(a.facts()) > 0 && connectionsWithin(files, vhosts) < opts.MaxConnections {
+	files, limited := openfiles.Limit()
+	if limited && len(a.facts()) > 0 && connectionsWithin(files, vhosts) < opts.MaxConnections {
 		opts.MaxConnections = connectionsWithin(files, vhosts)
 		a.log.Warn("the limit on open files lowers the limit on AMQP connections", "files", files, "connections", opts.MaxConnections,
 			"cure", "raise it, as with ulimit -Hn or LimitNOFILE, or lower -amqp-max-connections")

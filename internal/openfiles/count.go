@@ -1,0 +1,15 @@
+// Package openfiles tells how many file descriptors this process has, and may have.
+package openfiles
+
+import "os"
+
+// Count returns how many files this process has open, including sockets. Only Linux tells that.
+func Count() (files int, known bool) {
+	dir, err := os.Open("/proc/self/fd")
+	if err != nil {
+		return 0, false
+	}
+	defer dir.Close()
+	names, err := dir.Readdirnames(0)
+	return len(names) - 1, err == nil // without dir itself
+}
