@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/availability"
+	"github.com/boursemq/bourse/internal/httplimit"
 )
 
 // Options configures a Handler. With the zero value, anyone who can reach the handler has full access.
@@ -116,6 +117,11 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	if err := availability.Check(s.b); err != nil {
 		return nil, err
 	}
+	if found.method == http.MethodGet && !req.query.Has("wait_ms") {
+		if err := httplimit.Reserve(r.Context(), 1); err != nil {
+			return nil, errBusy()
+		}
+	}
 	read, ctx := availability.NewReader(r.Context(), s.b)
 	req.read = read
 	req.ctx = ctx
@@ -130,6 +136,9 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	}
 	return response, err
 }
+
+// errBusy is the error of a request for which the server has no room.
+func errBusy() error { return apierror.New("memory_full", "%v", httplimit.ErrBusy) }
 
 // tryServeWebUI serves r if it asks for the web UI or one of its files, and reports whether it did.
 func (s *server) tryServeWebUI(w http.ResponseWriter, r *http.Request, path []string, exact bool) bool {

@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/admin/internal/availability"
+	"github.com/boursemq/bourse/internal/httplimit"
 )
 
 // Limits of a request.
@@ -192,8 +193,12 @@ func (r *request) decodeBody(maximum int64, v any) (apijson.Decoded, error) {
 	}
 	body := http.MaxBytesReader(nil, r.Body, maximum) // It repeats its first error, which the decoder relies on.
 	got, err := apijson.Decode(body, v)
-	if err != nil {
-		_, _ = io.Copy(io.Discard, body) // Otherwise a client that is still sending would get a connection reset instead of the error.
+	if err == nil {
+		return got, nil
+	}
+	// Otherwise a client that is still sending would get a connection reset instead of the error.
+	if _, unread := io.Copy(io.Discard, body); errors.Is(unread, httplimit.ErrBusy) {
+		err = errBusy()
 	}
 	return got, err
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/boursemq/bourse/internal/httplimit"
 	"github.com/boursemq/bourse/internal/pcre"
 )
 
@@ -102,6 +103,9 @@ func filtered[T any](r *request, s selection, all []T, nameOf func(T) string) ([
 // for one queue, or for a health check.
 func limited(list func(*request) error) func(*request) error {
 	return func(r *request) error {
+		if err := httplimit.Reserve(r.ctx, 1); err != nil { // the lists of all virtual hosts share their statistics
+			return err
+		}
 		if err := r.handler.lists.acquire(r.ctx); err != nil {
 			return err
 		}

@@ -142,10 +142,10 @@ type servePorts struct{ clients, web, probes net.Listener }
 func (cfg *serveConfig) bind(ls *listeners) (ports servePorts, err error) {
 	ports.clients, err = ls.listen("listen", cfg.listen, nil) // package remote has its own TLS
 	if err == nil {
-		ports.web, err = ls.listen("http", cfg.http, cfg.tls)
+		ports.web, err = ls.listenHTTP("http", cfg.http, cfg.tls)
 	}
 	if err == nil {
-		ports.probes, err = ls.listen("probes", cfg.probes, nil)
+		ports.probes, err = ls.listenHTTP("probes", cfg.probes, nil)
 	}
 	if err == nil {
 		err = cfg.amqp.listen(ls)

@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/boursemq/bourse/internal/httplimit"
 )
 
 // httpStopTimeout is how long HTTP requests may take to finish once the broker is closed.
@@ -15,14 +17,15 @@ const httpStopTimeout = 5 * time.Second
 
 // listeners holds the ports of serve, and runs their servers. It is not safe for concurrent use.
 type listeners struct {
-	log   *slog.Logger
-	ended chan error // the result of the first server that ends; received by await, never closed
-	bound []net.Listener
-	sites []*http.Server
+	log     *slog.Logger
+	ended   chan error         // the result of the first server that ends; received by await, never closed
+	limiter *httplimit.Limiter // of all HTTP ports
+	bound   []net.Listener
+	sites   []*http.Server
 }
 
 func newListeners(log *slog.Logger) *listeners {
-	return &listeners{log: log, ended: make(chan error, 1)}
+	return &listeners{log: log, ended: make(chan error, 1), limiter: httplimit.New(log)}
 }
 
 // listen binds the address of an option. The listener is nil if address is, and has TLS unless config is nil.
@@ -35,10 +38,23 @@ func (ls *listeners) listen(option string, address *net.TCPAddr, config *tls.Con
 		return nil, fmt.Errorf("%w; choose another address with -%s", err, option)
 	}
 	ls.bound = append(ls.bound, l)
-	if config != nil {
-		return tls.NewListener(l, config), nil
+	return withTLS(l, config), nil
+}
+
+// listenHTTP is listen for startHTTP and startSite.
+func (ls *listeners) listenHTTP(option string, address *net.TCPAddr, config *tls.Config) (net.Listener, error) {
+	l, err := ls.listen(option, address, nil)
+	if l == nil {
+		return nil, err
 	}
-	return l, nil
+	return withTLS(ls.limiter.Listen(l), config), nil
+}
+
+func withTLS(l net.Listener, config *tls.Config) net.Listener {
+	if config == nil {
+		return l
+	}
+	return tls.NewListener(l, config)
 }
 
 // start runs a server on l. When it returns, the broker shuts down.
@@ -61,6 +77,7 @@ func (ls *listeners) startHTTP(handler http.Handler, l net.Listener) {
 
 // startSite runs an HTTP server on l, until close.
 func (ls *listeners) startSite(site *http.Server, l net.Listener) {
+	httplimit.Apply(site)
 	ls.sites = append(ls.sites, site)
 	ls.start(site.Serve, l)
 }

@@ -12,9 +12,6 @@ import (
 	"github.com/boursemq/bourse/internal/deployment"
 )
 
-// maxManagementConnections leaves file descriptors to the logs. KEDA keeps a connection for each scaler.
-const maxManagementConnections = 2048
-
 var managementFlags = []Flag{
 	{Name: "management", Arg: "HOST:PORT", Default: "off", Usage: "RabbitMQ's management API, read-only, usually on port 15672"},
 	{Name: "management-cert", Arg: "FILE", Default: "", Usage: "serve the management API over HTTPS with this PEM certificate"},
@@ -69,7 +66,7 @@ func (m *managementConfig) exposed() bool {
 }
 
 func (m *managementConfig) listen(ls *listeners) (err error) {
-	m.listener, err = ls.listen("management", m.address, m.tls)
+	m.listener, err = ls.listenHTTP("management", m.address, m.tls)
 	return err
 }
 
@@ -94,7 +91,6 @@ func (m *managementConfig) serve(a *amqpConfig, d *deployment.Deployment, ls *li
 	site := newHTTPServer(ls.log)
 	site.Handler = m.handler
 	site.MaxHeaderBytes = 32 << 10
-	site.ConnState = newConnectionLimit(maxManagementConnections).track
 	ls.startSite(site, m.listener)
 	return nil
 }

@@ -79,31 +79,3 @@ func TestManagementFollowsTheDefinitions(t *testing.T) {
 	require.JSONEq(t, `[{"name": "payroll", "messages": 0, "arguments": {"x-message-ttl": 1000, "x-queue-type": "classic"},
 		"effective_policy_definition": {"max-length": 5}}]`, queues)
 }
-
-// closable is a connection that can only be closed.
-type closable struct {
-	net.Conn
-	closed bool
-}
-
-func (c *closable) Close() error {
-	c.closed = true
-	return nil
-}
-
-func TestConnectionLimit(t *testing.T) {
-	limit := newConnectionLimit(2)
-	var busy, silent, newer, last, afterClose closable
-	limit.track(&busy, http.StateNew)
-	limit.track(&busy, http.StateActive)
-	limit.track(&silent, http.StateNew)
-	limit.track(&newer, http.StateNew)
-	require.Equal(t, []bool{false, true, false}, []bool{busy.closed, silent.closed, newer.closed})
-	limit.track(&silent, http.StateActive) // its request was already read
-	limit.track(&newer, http.StateActive)
-	limit.track(&last, http.StateNew)
-	require.True(t, last.closed)
-	limit.track(&busy, http.StateClosed)
-	limit.track(&afterClose, http.StateNew)
-	require.False(t, afterClose.closed || newer.closed)
-}

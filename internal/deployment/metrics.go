@@ -5,11 +5,17 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+
+	"github.com/boursemq/bourse/internal/httplimit"
 )
 
 // Metrics returns the handler of the metrics of all virtual hosts. In a single process each series has the label "vhost".
 func (d *Deployment) Metrics() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := httplimit.Reserve(r.Context(), len(d.VHosts())); err != nil {
+			http.Error(w, "bourse: "+err.Error(), http.StatusServiceUnavailable)
+			return
+		}
 		config := d.Config()
 		get := r.Clone(r.Context())
 		get.Method = http.MethodGet
@@ -32,11 +38,9 @@ func (d *Deployment) Metrics() http.Handler {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		for _, name := range all.order {
-			_, _ = all.samples[name].WriteTo(w) // an error means that the client is gone
-		}
-		fmt.Fprintf(w, "# HELP bourse_definitions_info The digest of the definitions file that is in use.\n"+
+		definitions := fmt.Sprintf("# HELP bourse_definitions_info The digest of the definitions file that is in use.\n"+
 			"# TYPE bourse_definitions_info gauge\nbourse_definitions_info{digest=%q} 1\n", config.Digest)
+		_, _ = w.Write(all.join(definitions)) // an error means that the client is gone
 	})
 }
 
@@ -73,6 +77,15 @@ func (m *metricFamilies) add(text, label string) {
 			family.WriteString(line[:end] + "{" + label + "}" + line[end:])
 		}
 	}
+}
+
+// join returns all families, followed by last. A client that stalls then keeps only this copy in memory.
+func (m *metricFamilies) join(last string) []byte {
+	var parts [][]byte
+	for _, name := range m.order {
+		parts = append(parts, m.samples[name].Bytes())
+	}
+	return bytes.Join(append(parts, []byte(last)), nil)
 }
 
 // bufferedResponse is an http.ResponseWriter that keeps what it gets.

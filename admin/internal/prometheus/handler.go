@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/availability"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/httplimit"
 )
 
 // OtherQueues is the value of the label "queue" for all queues without their own series.
@@ -107,6 +108,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if availability.IsClosed(h.b) {
 		http.Error(w, bourse.ErrClosed.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	if err := httplimit.Reserve(r.Context(), 1); err != nil {
+		http.Error(w, "bourse: "+err.Error(), http.StatusServiceUnavailable)
 		return
 	}
 	outboxes := h.outboxes.read(h.b) // before scrape takes its lock, since it waits for databases

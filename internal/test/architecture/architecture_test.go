@@ -229,7 +229,7 @@ var layout = map[string]struct {
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		"internal/diskhealth",
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
-		"internal/model", "internal/amqpdefs", "internal/advice",
+		"internal/model", "internal/amqpdefs", "internal/advice", "internal/httplimit",
 	}},
 	"admin/internal/jsonc":    {tests: testModules},
 	"admin/internal/apierror": {imports: []string{".", "internal/backend", "internal/model"}, tests: testModules},
@@ -245,7 +245,7 @@ var layout = map[string]struct {
 	}},
 	"admin/internal/refgen": {tests: testModules, imports: []string{"admin/internal/prometheus", "internal/cli", "internal/model"}},
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
-		".", "amqp", "engine", "admin/internal/availability", "internal/backend",
+		".", "amqp", "engine", "admin/internal/availability", "internal/backend", "internal/httplimit",
 	}},
 	"remote": {below: true, tests: append([]string{"admin", "amqp", "durable", "flow", "remote", "storage"}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
@@ -262,7 +262,7 @@ var layout = map[string]struct {
 	}, tests: append([]string{"admin", "storage", "remote", "internal/amqpuser", "internal/topology"}, testModules...)},
 	"amqp/management": {tests: testModules, imports: []string{
 		".", "amqp", "engine", "internal/accept", "internal/amqpnote", "internal/backend", "internal/clock",
-		"internal/model", "internal/pcre", "internal/users",
+		"internal/model", "internal/pcre", "internal/users", "internal/httplimit", "internal/openfiles",
 	}},
 
 	// What serves only tests may import any package of the repository; see forTestsOnly for who may import it.
@@ -292,13 +292,15 @@ var layout = map[string]struct {
 	"internal/amqpdefs": {imports: []string{".", "internal/users", "internal/amqpargs"}},
 	"internal/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
-		"internal/accept",
+		"internal/accept", "internal/httplimit",
 	}},
+	"internal/httplimit":  {tests: testModules, imports: []string{"internal/accept", "internal/clock"}},
+	"internal/openfiles":  {},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
 		"internal/diskhealth",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
-		"internal/advice", "internal/backend", cliModule,
+		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", cliModule,
 	}},
 	"boursetest":        {imports: []string{".", "flow", "internal/collect", "internal/pool"}, tests: append(testModules, "durable")},
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser

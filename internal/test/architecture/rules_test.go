@@ -287,7 +287,8 @@ func checkFileCalls(s *source) (found []string) {
 	home := s.dir() == "storage" && strings.HasPrefix(path.Base(s.path), "fs")
 	program := s.under("cmd", "internal/cli", "examples", "bench", "admin/internal/refgen")
 	clock := s.path == "remote/internal/client/suspended_linux.go" // its system calls read clocks
-	if home || clock || s.isTestCode() || program || s.under("replicate") || strings.HasPrefix(s.path, "remote/socket") {
+	sockets := strings.HasPrefix(s.path, "remote/socket") || s.under("internal/httplimit", "internal/openfiles")
+	if home || clock || sockets || s.isTestCode() || program || s.under("replicate") {
 		return nil
 	}
 	for _, spec := range s.file.Imports {

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package httplimit
+
+import "net"
+
+func limitUnsent(net.Conn) {}
