@@ -119,6 +119,16 @@ func init() {
 		m, _ := message.(*Message)
 		return m.plain()
 	}
+	backend.SubmitBatch = func(ctx context.Context, broker, messages any) []backend.Submitted {
+		b, _ := broker.(*Broker)
+		ms, _ := messages.([]Message)
+		b.noteOptionsOfAll(ms)
+		all := b.backend.Submit(ctx, plainMessages(ms))
+		for i := range all {
+			all[i].Err = publishError(all[i].Err)
+		}
+		return all
+	}
 	backend.PartsOf = func(broker any) backend.Parts {
 		b, _ := broker.(*Broker)
 		return backend.Parts{

@@ -29,12 +29,12 @@ type job struct {
 	message bourse.Message
 	targets []model.QueueID // its queues, as far as this process knows the topology
 	route   int64           // a hash of its destination and its queues
-	noteKey []byte          // for a unique job with one queue, the key of its note; see unique.go
+	notes   []note          // one for each of its queues for unique jobs; see unique.go
 	foreign bool            // a Box with another broker has inserted it
-	submit  bool            // the relay must learn whether its queue drops it as a duplicate
+	submit  bool            // the relay must learn whether its queues drop it as a duplicate
 
-	stored  bool // the broker has confirmed it, perhaps as a duplicate
-	added   bool // it is known to be no duplicate
+	stored  bool            // the broker has confirmed it, perhaps as a duplicate
+	addedTo []model.QueueID // the queues in which it is known to be no duplicate
 	refusal *refusal
 }
 

@@ -3,12 +3,12 @@ package outbox
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -44,20 +44,16 @@ func (a *attempt) sendWave(ctx context.Context, wave []*job) (settled bool) {
 	if a.relay.leaseExpired() {
 		return false
 	}
-	var results []bourse.Submitted
-	err := publish(ctx, wave, func(ctx context.Context, ms []bourse.Message) (err error) {
-		results, err = a.relay.broker.SubmitBatch(ctx, ms)
-		return err
+	var results []backend.Submitted
+	_ = publish(ctx, wave, func(ctx context.Context, ms []bourse.Message) error {
+		results = backend.SubmitBatch(ctx, a.relay.broker, ms)
+		return nil // each result has its own error
 	})
-	outcomes := slices.Repeat([]error{err}, len(wave))
-	if each, ok := errors.AsType[*bourse.BatchError](err); ok {
-		outcomes = each.Errs
-	}
 	settled = true
 	for i, j := range wave {
-		j.added = outcomes[i] == nil && !results[i].Duplicate
-		a.relay.partial.note(j, outcomes[i], a.relay.timers.Time())
-		settled = a.settle(ctx, j, outcomes[i]) && settled
+		j.addedTo = results[i].AddedTo
+		a.relay.partial.note(j, results[i].Err, a.relay.timers.Time())
+		settled = a.settle(ctx, j, results[i].Err) && settled
 	}
 	return settled
 }

@@ -45,6 +45,7 @@ const notesPerInsert = 200
 
 // A note is the entry of a row in the history of one of its queues.
 type note struct {
+	queue          model.QueueID
 	key, job, body []byte
 }
 
@@ -65,7 +66,7 @@ func (a *attempt) notesOf(j *job) (notes []note, replaces bool) {
 			continue
 		}
 		name := def.DeclaredName()
-		notes = append(notes, note{key: keyOf(name, m), job: historyOf(name, m.ID), body: digest(string(m.Body))})
+		notes = append(notes, note{queue: id, key: keyOf(name, m), job: historyOf(name, m.ID), body: digest(string(m.Body))})
 	}
 	return notes, replaces
 }
@@ -92,7 +93,7 @@ func (a *attempt) refuseUnknown(j *job) {
 // noteUnique adds the rows of an attempt to their histories. Rows with a generated ID, or for other queues, cost no statement.
 func (t *term) noteUnique(a *attempt) error {
 	var all []note
-	replacing := map[*job][]note{}
+	var replacing []*job
 	lastOf := map[string]*job{} // by history
 	for _, j := range a.jobs {
 		if j.refusal != nil || !hasOwnID(&j.message) {
@@ -106,11 +107,11 @@ func (t *term) noteUnique(a *attempt) error {
 		notes, replaces := a.notesOf(j)
 		all = append(all, notes...)
 		if replaces {
-			replacing[j] = notes
+			replacing = append(replacing, j)
 		}
-		if len(notes) == 1 && len(j.targets) == 1 { // for several queues the broker does not say which has dropped it
-			j.noteKey = notes[0].key
-			lastOf[string(notes[0].job)] = j
+		j.notes = notes
+		for _, n := range notes {
+			lastOf[string(n.job)] = j
 		}
 	}
 	added := int64(0)
@@ -138,10 +139,10 @@ func (b *Box) insertNotes(ctx context.Context, notes []note) (added int64, err e
 
 // skipReplaced counts a job as stored if its histories have later rows, which are published or still in the table. A second try of the job
 // could replace such a row in its queue, and then be skipped by Once.
-func (t *term) skipReplaced(replacing map[*job][]note) error {
+func (t *term) skipReplaced(replacing []*job) error {
 	var keys [][]byte
-	for _, notes := range replacing {
-		for _, n := range notes {
+	for _, j := range replacing {
+		for _, n := range j.notes {
 			keys = append(keys, n.key)
 		}
 	}
@@ -149,8 +150,8 @@ func (t *term) skipReplaced(replacing map[*job][]note) error {
 	if err != nil {
 		return err
 	}
-	for j, notes := range replacing {
-		j.stored = !slices.ContainsFunc(notes, func(n note) bool { return !replaced[string(n.key)] })
+	for _, j := range replacing {
+		j.stored = !slices.ContainsFunc(j.notes, func(n note) bool { return !replaced[string(n.key)] })
 	}
 	return nil
 }
@@ -174,12 +175,13 @@ func (b *Box) notesBeside(ctx context.Context, keys [][]byte, condition string) 
 // history which has an earlier entry, since only then can another job stand in.
 func (t *term) chooseSubmitted(lastOf map[string]*job) error {
 	var keys [][]byte
-	for _, j := range lastOf {
-		keys = append(keys, j.noteKey)
+	for history, j := range lastOf {
+		at := slices.IndexFunc(j.notes, func(n note) bool { return string(n.job) == history })
+		keys = append(keys, j.notes[at].key)
 	}
 	repeated, err := t.notesBeside(t.grace, keys, "l.seq < r.seq")
 	for _, j := range lastOf {
-		j.submit = repeated[string(j.noteKey)]
+		j.submit = slices.ContainsFunc(j.notes, func(n note) bool { return repeated[string(n.key)] })
 	}
 	return err
 }
@@ -201,12 +203,14 @@ func splitSubmitted(chunk []*job) (atomic, submitted []*job) {
 	return atomic, submitted
 }
 
-// noteStored notes the submitted jobs that were no duplicates, so that no job stands in for them.
+// noteStored notes which queues have added the submitted jobs, so that no job there stands in for them.
 func (t *term) noteStored(a *attempt) error {
 	var keys [][]byte
 	for _, j := range a.jobs {
-		if j.submit && j.added {
-			keys = append(keys, j.noteKey)
+		for _, n := range j.notes {
+			if j.submit && slices.Contains(j.addedTo, n.queue) {
+				keys = append(keys, n.key)
+			}
 		}
 	}
 	if len(keys) == 0 {

@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/remotetest"
@@ -57,6 +59,29 @@ func TestAClientMayStartBeforeItsServer(t *testing.T) {
 		require.NoError(s, confirm.Wait(ctx))
 		require.Equal(s, numbers(1), bodies(s, c, "q"))
 		require.True(s, c.Health().Ready)
+	})
+}
+
+// The relay of an outbox lets no job stand in for a row that a queue has added. A queue that gets a resend cannot tell whether it has.
+func TestOnlyTheFirstAnswerSaysThatAQueueHasAddedAMessage(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		s.start(bourse.Queue{Name: "q", Dedup: bourse.Dedup{UntilDone: true}})
+		c := s.client("c")
+		submit := func() backend.Submitted {
+			return backend.SubmitBatch(ctx, c, []bourse.Message{{RoutingKey: "q", ID: "ann"}})[0]
+		}
+		require.Len(s, submit().AddedTo, 1)
+		require.Equal(s, model.Acceptance{Duplicate: true}, submit().Acceptance)
+
+		s.dropReplies.Store(true)
+		resent := make(chan backend.Submitted)
+		go func() { resent <- submit() }()
+		synctest.Wait()
+		s.crash()
+		s.start()
+		got := <-resent
+		require.NoError(s, got.Err)
+		require.Empty(s, got.AddedTo)
 	})
 }
 

@@ -41,8 +41,8 @@ type Relayer interface {
 
 // Outcome receives the outcome of a relayed publish.
 type Outcome interface {
-	// Published is called once. duplicate is Submitted.Duplicate.
-	Published(duplicate bool, err error)
+	// Published is called once.
+	Published(accepted model.Acceptance, err error)
 }
 
 // Abandoner is a publish in flight, or a watch.
@@ -195,6 +195,8 @@ var (
 	NewBroker func(on Backend, keeper *clock.Keeper, log *slog.Logger) (broker any)
 	// MessageOf returns the same memory as a *bourse.Message, for package flow.
 	MessageOf func(message any) *model.Message
+	// SubmitBatch is that method of a *bourse.Broker with its []bourse.Message, and keeps what a bourse.Submitted leaves out.
+	SubmitBatch func(ctx context.Context, broker, messages any) []Submitted
 )
 
 type operatorKey struct{}

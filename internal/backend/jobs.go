@@ -26,9 +26,9 @@ type Jobs interface {
 
 // Submitted is the outcome of one message of Submit.
 type Submitted struct {
-	Made      model.MessageID // the id that was generated if the message has none
-	Duplicate bool            // all its queues knew its id
-	Err       error
+	model.Acceptance
+	Made model.MessageID // the id that was generated if the message has none
+	Err  error
 }
 
 // Completed is the Abandoner of a call that already has its outcome.

@@ -28,7 +28,7 @@ type relayedPublish struct {
 	mayBlock bool
 }
 
-func (r *relayedPublish) published(p *publication, err error) { r.done.Published(p.duplicate, err) }
+func (r *relayedPublish) published(p *publication, err error) { r.done.Published(p.accepted, err) }
 
 func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
 
@@ -43,7 +43,7 @@ func (b *Broker) Relay(ctx context.Context, m model.Message, id model.MessageID,
 	if err := p.start(ctx, nil); errors.Is(err, backend.ErrWouldBlock) {
 		return nil
 	} else if err != nil {
-		done.Published(false, err)
+		done.Published(model.Acceptance{}, err)
 	} else {
 		p.submit()
 	}

@@ -26,6 +26,7 @@ type tally struct {
 	left        int        // branches and waits without an outcome
 	storedIn    int        // queues that stored it
 	duplicateIn int        // those of them in which it was a duplicate
+	addedTo     []model.QueueID
 	failed      error
 	refused     []backend.Refusal
 	waiters     []*replica.Waiter // including finished ones
@@ -48,14 +49,15 @@ func (t *tally) WaitEnded(queue model.QueueID, stored, duplicate bool, refusal m
 		case refusal.Why != 0:
 			t.refused = append(t.refused, t.p.broker.refusal(refusal))
 		case stored:
-			t.storedLocked(1, duplicate)
+			t.storedLocked(1, model.Acceptance{Duplicate: duplicate})
 		}
 	})
 }
 
-func (t *tally) storedLocked(queues int, duplicate bool) {
+func (t *tally) storedLocked(queues int, a model.Acceptance) {
 	t.storedIn += queues
-	if duplicate {
+	t.addedTo = append(t.addedTo, a.AddedTo...)
+	if a.Duplicate {
 		t.duplicateIn += queues
 	}
 }
@@ -129,7 +131,7 @@ func (t *tally) record(note func()) {
 		slices.SortFunc(t.refused, func(a, b backend.Refusal) int { return strings.Compare(a.Queue, b.Queue) })
 		p.finish(&backend.RejectedError{Refusals: t.refused, Stored: t.storedIn})
 	case t.storedIn > 0:
-		p.duplicate = t.duplicateIn == t.storedIn
+		p.accepted = model.Acceptance{Duplicate: t.duplicateIn == t.storedIn, AddedTo: t.addedTo}
 		p.finish(nil)
 	default:
 		go p.retry() // all targets are gone; see publication.Done
@@ -212,7 +214,7 @@ func (br *branch) Done(a engine.Answer, err error) {
 	case a.Code == machine.AnswerFull:
 		t.refusedBy(a)
 	case a.Code == machine.AnswerOK:
-		t.record(func() { t.storedLocked(len(br.targets), machine.IsDuplicate(a)) })
+		t.record(func() { t.storedLocked(len(br.targets), model.DecodeAcceptance(a.Data)) })
 	default: // the queue is gone
 		t.record(func() {})
 	}

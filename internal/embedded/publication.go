@@ -38,9 +38,9 @@ type publication struct {
 	ctx      context.Context   // the caller's; nil: the caller is no longer waiting for p to be proposed
 
 	tally        atomic.Pointer[tally] // nil if one command decides the outcome
+	accepted     model.Acceptance      // set before finish
 	index        int32                 // its position in a batch
 	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
-	duplicate    bool                  // all its queues knew its id; set before finish
 	failFast     bool                  // it is a TryPublish
 	reserved     bool                  // it holds a reservation for a full queue; owned by the goroutine that has p
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
@@ -77,9 +77,11 @@ func (p *publication) Patience() context.Context { return p.broker.Guard.Shield(
 
 func (p *publication) Done(a engine.Answer, err error) {
 	switch {
-	case err != nil || a.Code == machine.AnswerOK:
-		p.duplicate = err == nil && machine.IsDuplicate(a)
+	case err != nil:
 		p.finish(err)
+	case a.Code == machine.AnswerOK:
+		p.accepted = model.DecodeAcceptance(a.Data)
+		p.finish(nil)
 	case a.Code == machine.AnswerFull:
 		t := &tally{p: p, left: 1}
 		p.tally.Store(t)

@@ -11,27 +11,24 @@ import (
 
 // Answer codes. A command that answers with a number adds it to AnswerNumber.
 const (
-	AnswerOK         uint64 = iota
-	AnswerGone              // the queue does not exist any more
-	AnswerStale             // the delivery has ended, or the command came too late and did nothing
-	AnswerEmpty             // no message is ready
-	AnswerError             // Data is an error, see DecodeError
-	AnswerTooMany           // a limit on consumers or on configured message groups is reached
-	AnswerAbsent            // the queue does not hold the message
-	AnswerNotWaiting        // the message is unacked or dying
-	AnswerTargetGone        // all queues of some message in a transaction were deleted
-	AnswerHeld              // the queue cannot deliver now: it or a group is paused, it is at a limit, or has an exclusive consumer
-	AnswerFull              // some queues refused the message; Data says which, see DecodeRefused
-	AnswerLater             // the queue has work left before it can deliver, or is sealed: try again
-	AnswerConflict          // the job has that signal with another value
+	AnswerOK         uint64 = iota // for a publish, Data is a model.Acceptance
+	AnswerGone                     // the queue does not exist any more
+	AnswerStale                    // the delivery has ended, or the command came too late and did nothing
+	AnswerEmpty                    // no message is ready
+	AnswerError                    // Data is an error, see DecodeError
+	AnswerTooMany                  // a limit on consumers or on configured message groups is reached
+	AnswerAbsent                   // the queue does not hold the message
+	AnswerNotWaiting               // the message is unacked or dying
+	AnswerTargetGone               // all queues of some message in a transaction were deleted
+	AnswerHeld                     // the queue cannot deliver now: it or a group is paused, it is at a limit, or has an exclusive consumer
+	AnswerFull                     // some queues refused the message; Data says which, see DecodeRefused
+	AnswerLater                    // the queue has work left before it can deliver, or is sealed: try again
+	AnswerConflict                 // the job has that signal with another value
 	AnswerNumber     uint64 = 1 << 32
 )
 
 // duplicateData is the Data of an AnswerOK to a publish that was a duplicate in all its queues. It must not be modified.
-var duplicateData = []byte{1}
-
-// IsDuplicate reports whether the answer to a publish says that the message was a duplicate in all its queues.
-func IsDuplicate(a engine.Answer) bool { return a.Code == AnswerOK && len(a.Data) > 0 }
+var duplicateData = model.Acceptance{Duplicate: true}.AppendTo(nil)
 
 // wireSentinels are the errors that a decoded error answer can match. The encoding stores an index into this list, so entries may only be
 // appended.

@@ -32,6 +32,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, from origin,
 	taken := 0 // queues that have stored the message, now or before
 	duplicates := uint64(0)
 	var refused []Refusal
+	var accepted model.Acceptance
 	for range n {
 		if n > 1 {
 			id = ids.Uvarint()
@@ -56,12 +57,16 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, from origin,
 		}
 		taken++
 		duplicates += q.Count.Duplicates - before
+		if q.Def.Dedup.EndsWithMessage() && q.rules >= RulesTaggedState && kept > 0 && q.Count.Duplicates == before {
+			accepted.AddedTo = append(accepted.AddedTo, q.Def.ID)
+		}
 	}
 	switch {
 	case len(refused) > 0:
 		res.Answer = refusedAnswer(taken, refused)
 	case taken > 0:
 		res.Answer.Code = AnswerOK
+		res.Answer.Data = accepted.AppendTo(nil)
 		if duplicates == uint64(taken) {
 			res.Answer.Data = duplicateData
 		}

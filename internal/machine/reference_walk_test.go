@@ -161,7 +161,8 @@ func (w *walker) enqueue() {
 	code, kept := w.p.enqueue(w.ref, size, msg, died, targets, &w.want)
 	duplicates := int(w.p.duplicates() - before)
 	w.count.duplicates += duplicates
-	w.same("a duplicate in all queues", IsDuplicate(res.Answer), code == AnswerOK && duplicates == w.want.stored)
+	isDuplicate := res.Answer.Code == AnswerOK && model.DecodeAcceptance(res.Answer.Data).Duplicate
+	w.same("a duplicate in all queues", isDuplicate, code == AnswerOK && duplicates == w.want.stored)
 	w.same("kept", res.Kept, kept)
 	w.agree(res.Answer.Code, code)
 }

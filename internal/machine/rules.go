@@ -61,6 +61,7 @@ const (
 	//   - A step from the shelf keeps its level under QuorumPriorities, and an edited message is listed under its new kind.
 	//   - Messages count their crashes, and suspects are separated (crashes.go). A repeated missed deadline may be a crash (overdue.go).
 	//   - A failing consumer ranks behind the others (failingconsumer.go), and AMQP consumers are served in turn (consumerset.go).
+	//   - The answer to a publish names the queues for unique messages that have added it (enqueue.go).
 	//   - A flow hears of each attempt of a step that was cut short (flowshelf.go).
 	RulesTaggedState
 

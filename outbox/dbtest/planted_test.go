@@ -27,7 +27,7 @@ func TestPlanted(t *testing.T) {
 				}`,
 		}}},
 		{Name: "a job stands in for a row that was stored", Edits: []planted.Edit{{
-			File: "outbox/unique.go", Right: "j.submit && j.added", Wrong: "false",
+			File: "outbox/unique.go", Right: "j.submit && slices.Contains(j.addedTo, n.queue)", Wrong: "false",
 		}}},
 		{Name: "a job that has continued is taken for a copy", Edits: []planted.Edit{{
 			File: "durable/steps.go", Right: "Generation: r.journal.Generation(), ", Wrong: "",

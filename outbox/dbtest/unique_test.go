@@ -170,6 +170,39 @@ func TestAJobDoesNotStandInForARowThatWasStored(t *testing.T) {
 	}
 }
 
+// Job 1 has passed Once in both queues. It waits again in one, which drops row 2, and still runs in the other, which adds that row.
+func TestAfterAFanOutOnlyTheQueueThatDroppedARowStandsIn(t *testing.T) {
+	for _, relay := range []string{"embedded", "remote"} {
+		t.Run(relay, func(t *testing.T) {
+			onEach(t, func(t *testing.T, in *instance) {
+				in.declare(bourse.Queue{Name: "drops", Dedup: untilStarted}, bourse.Queue{Name: "adds", Dedup: untilStarted},
+					bourse.Exchange{Name: "both", Kind: bourse.Fanout},
+					bourse.Binding{Exchange: "both", Queue: "drops"}, bourse.Binding{Exchange: "both", Queue: "adds"})
+				if relay == "remote" {
+					in.with(clientOf(t, in.b), outbox.Options{}).run()
+				} else {
+					in.run()
+				}
+				in.relayed(bourse.Message{Exchange: "both", ID: "ann", Body: []byte("1")})
+				waits, err := in.b.Get(t.Context(), "drops")
+				require.NoError(t, err)
+				runs, err := in.b.Get(t.Context(), "adds")
+				require.NoError(t, err)
+				in.requireAppliesOnce(waits)
+				in.requireAppliesOnce(runs)
+				require.NoError(t, waits.Release(0))
+				in.until("it is requeued", func() bool { return brokertest.Stats(t, in.b, "drops").Ready == 1 })
+
+				in.relayed(bourse.Message{Exchange: "both", ID: "ann", Body: []byte("2")})
+				require.False(t, in.applies(runs))
+				in.requireAppliesOnce(in.next("adds"))
+				require.Equal(t, 1, brokertest.Stats(t, in.b, "drops").Ready)
+				in.requireAppliesOnce(in.next("drops"))
+			})
+		})
+	}
+}
+
 // Job 1 passes Once and is still running when job 2 arrives. It then returns to the queue, and is delivered before job 2 has run.
 func TestAJobThatReturnsLeavesTheNextOneItsRun(t *testing.T) {
 	fail := func(d *bourse.Delivery) error { return d.Nack() }

@@ -129,7 +129,8 @@ func (w *Waiter) Done(a engine.Answer, err error) {
 	b.admitLocked(full)
 	b.state.Unlock()
 	if !stays {
-		w.publish.WaitEnded(w.queue, err == nil && a.Code == machine.AnswerOK, machine.IsDuplicate(a), refusal, err)
+		stored := err == nil && a.Code == machine.AnswerOK
+		w.publish.WaitEnded(w.queue, stored, stored && model.DecodeAcceptance(a.Data).Duplicate, refusal, err)
 	}
 }
 

@@ -166,14 +166,14 @@ func (c *Client) publishAsync(ctx context.Context, m *model.Message, nonBlocking
 // batchItem is one message of a PublishBatch.
 type batchItem struct {
 	request
-	duplicate bool // written before outcome
-	outcome   atomic.Pointer[error]
-	left      *atomic.Int64
-	all       chan struct{} // closed when left is 0
+	accepted model.Acceptance // written before outcome
+	outcome  atomic.Pointer[error]
+	left     *atomic.Int64
+	all      chan struct{} // closed when left is 0
 }
 
 func (p *batchItem) answered(_ *request, result []byte, err error) {
-	p.duplicate = err == nil && len(result) > 0
+	p.accepted = model.DecodeAcceptance(result)
 	p.outcome.Store(&err)
 	if p.left.Add(-1) == 0 {
 		close(p.all)
@@ -193,7 +193,9 @@ func (c *Client) Submit(ctx context.Context, ms []model.Message) []backend.Submi
 	for i := range all {
 		p := &items[i]
 		all[i] = backend.Submitted{Made: model.MessageID{Instance: p.made.Instance, Number: p.made.Number}, Err: errs[i]}
-		all[i].Duplicate = errs[i] == nil && p.duplicate // only an item that has its outcome may be read
+		if errs[i] == nil { // only an item that has its outcome may be read
+			all[i].Acceptance = p.accepted
+		}
 	}
 	return all
 }
@@ -269,7 +271,7 @@ type relayedPublish struct {
 }
 
 func (p *relayedPublish) answered(_ *request, result []byte, err error) {
-	p.to.Published(err == nil && len(result) > 0, err)
+	p.to.Published(model.DecodeAcceptance(result), err)
 }
 
 func (p *relayedPublish) Abandon(why error) { p.c.abandon(&p.request, why) }
@@ -281,7 +283,7 @@ func (c *Client) Relay(ctx context.Context, m model.Message, id model.MessageID,
 	p.stamp = *id.Stamp
 	p.made = model.MessageID{Instance: id.Instance, Number: id.Number, Stamp: &p.stamp}
 	if err := c.start(ctx, &p.request); err != nil {
-		done.Published(false, err)
+		done.Published(model.Acceptance{}, err)
 	}
 	return p
 }

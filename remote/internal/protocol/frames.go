@@ -14,6 +14,9 @@ const Version = 1
 // duplicates.
 const FeatureJobs = "jobs"
 
+// FeatureAddedTo is among Hello.Features if the client reads a model.Acceptance in full. Others would take its queues for a duplicate.
+const FeatureAddedTo = "added_to"
+
 // FeatureOperator is among Hello.Features if the client only reads statistics and changes the members of a cluster. A node that has had no
 // majority since its start accepts only such clients. An earlier release refuses them like all others.
 const FeatureOperator = "operator"
@@ -37,7 +40,7 @@ const (
 	FrameWelcome  = 65 // Welcome
 	FramePong     = 66 // Pong
 	FrameConfirms = 67 // the request ids of stored publishes
-	FrameAnswer   = 68 // request id, error, and for a call the result; for a publish that was a duplicate, one byte
+	FrameAnswer   = 68 // request id, error, and for a call the result; for a publish, a model.Acceptance
 	FrameDelivery = 69 // see AppendDelivery
 	FrameEvent    = 70 // see Event
 	FrameState    = 71 // see State

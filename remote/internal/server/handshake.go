@@ -235,6 +235,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	}
 	c.limited = limited
 	c.grantLeases(hello)
+	c.readsAddedTo = slices.Contains(hello.Features, protocol.FeatureAddedTo)
 	c.known = protocol.KnownSettings(hello.Features)
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -122,7 +122,7 @@ func (c *session) publish(with *submitter, q queuedPublish) error {
 		return link.Violation("malformed publish")
 	}
 	if err := c.mayPublish(&d.m); err != nil {
-		d.Published(false, backend.PublishError(&d.m, err))
+		d.Published(model.Acceptance{}, backend.PublishError(&d.m, err))
 	} else if !c.queueBlocked(&d, false) && !c.submit(with, &d, false) {
 		c.queueBlocked(&d, true)
 	}
@@ -143,7 +143,7 @@ func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool
 	d.cancel = with.cancel
 	c.mu.Unlock()
 	if why != nil {
-		d.Published(false, backend.PublishError(&d.m, why))
+		d.Published(model.Acceptance{}, backend.PublishError(&d.m, why))
 		return true
 	}
 	with.stamp = d.stamp
@@ -225,7 +225,7 @@ func (c *session) started() {
 }
 
 // Published implements backend.Outcome.
-func (r *request) Published(duplicate bool, err error) {
+func (r *request) Published(accepted model.Acceptance, err error) {
 	if err != nil {
 		r.s.mu.Lock()
 		why := r.cancelled
@@ -237,8 +237,8 @@ func (r *request) Published(duplicate bool, err error) {
 		return
 	}
 	r.s.published.Add(1)
-	if duplicate {
-		r.finish(append(codec.Append[error](nil, nil), 1)) // to an older client this is a confirm like any other
+	if accepted.Duplicate || len(accepted.AddedTo) > 0 && r.s.readsAddedTo {
+		r.finish(accepted.AppendTo(codec.Append[error](nil, nil))) // to an older client this is a confirm like any other
 		return
 	}
 	r.finish(nil)

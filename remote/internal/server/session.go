@@ -49,6 +49,7 @@ type session struct {
 	leases               leases
 	suspects             suspect.Gate
 	known                model.Known // the queue settings that the client knows
+	readsAddedTo         bool        // the client has protocol.FeatureAddedTo
 	limited              bool        // see servesOnlyOperator
 
 	mu        sync.Mutex
