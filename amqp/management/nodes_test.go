@@ -5,6 +5,7 @@ package management
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"runtime"
 	"testing"
@@ -54,6 +55,10 @@ func TestRequestsOfMonitoringTools(t *testing.T) {
 			require.Greater(t, nodes[0]["fd_total"], nodes[0]["fd_used"])
 		}
 		require.Equal(t, object{"running": true}, get[object](s, "nodes/bourse@localhost?columns=running"))
+		doubled, w := newRequest("mon", "GET", "nodes", ""), httptest.NewRecorder()
+		doubled.URL.Path = "//api/nodes"
+		s.handler.ServeHTTP(w, doubled)
+		require.Equal(t, http.StatusOK, w.Code)
 		s.refuses("GET", "nodes/rabbit@other", http.StatusNotFound, "Not Found")
 		require.Equal(t, http.StatusOK, s.ask("mon", "GET", "nodes", "").Code)
 		require.Equal(t, http.StatusUnauthorized, s.ask("mgmt", "GET", "nodes", "").Code)

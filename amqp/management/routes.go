@@ -76,7 +76,8 @@ var unsupported = map[string]string{
 }
 
 func (r *request) route() error {
-	path, isAPI := strings.CutPrefix(r.URL.EscapedPath(), "/api/")
+	// rabbitmq_exporter asks for //api/ if its URL ends with a slash, and RabbitMQ answers that.
+	path, isAPI := strings.CutPrefix(strings.TrimLeft(r.URL.EscapedPath(), "/"), "api/")
 	const tooManySegments = 7
 	segments := strings.SplitN(strings.TrimSuffix(path, "/"), "/", tooManySegments)
 	switch {
