@@ -30,7 +30,8 @@ import (
 // not start the job again until it returns.
 //
 // ctx.Deadline returns the current deadline, or with AutoExtend the end of Timeout. Call Extend before you derive a context with a later
-// deadline: context.WithTimeout sets no timer beyond its parent's deadline, so that context would end only with ctx.
+// deadline: context.WithTimeout sets no timer beyond its parent's deadline, so that context would end only with ctx. If Options.Clock is
+// in the past, ctx.Deadline is moved to the present, so that network calls work. Delivery.Deadline is always by that clock.
 type Handler func(ctx context.Context, d *Delivery) error
 
 // WorkOptions configure the worker pool of Work.

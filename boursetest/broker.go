@@ -22,29 +22,39 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/clock"
 )
 
 // Broker is a bourse.Broker for one test.
 type Broker struct {
 	*bourse.Broker
-	// Clock is the broker's fake clock. It starts at midnight UTC on Tuesday, 1 January 2030.
+	// Clock is the broker's fake clock. After New, it starts at midnight UTC on Tuesday, 1 January 2030.
 	Clock *bourse.TestClock
 
 	t        testing.TB
 	ctx      context.Context
+	start    time.Time
 	handlers []*handler          // in the order of Handle
 	history  map[string]*history // by queue
 	ended    endedFlows
+	warned   bool // of a DeliverAt by the system clock
 }
 
 // New opens a broker and declares ds. The broker logs warnings and errors to t, and is closed when the test ends.
 func New(t testing.TB, ds ...bourse.Declaration) *Broker {
 	t.Helper()
-	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
+	return NewAt(t, time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), ds...)
+}
+
+// NewAt is New with a Clock that starts at start, which must be in the years 1970 to 2099. Pass time.Now() to test code that computes a
+// Message.DeliverAt from the system clock.
+func NewAt(t testing.TB, start time.Time, ds ...bourse.Declaration) *Broker {
+	t.Helper()
+	fake := bourse.NewTestClock(start.Round(0))
 	logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-	b := &Broker{Clock: clock, t: t, ctx: context.WithoutCancel(t.Context()), history: map[string]*history{}}
+	b := &Broker{Clock: fake, t: t, start: start, ctx: context.WithoutCancel(t.Context()), history: map[string]*history{}}
 	var err error
-	b.Broker, err = bourse.NewBroker(b.ctx, bourse.Options{Clock: clock, Logger: logger})
+	b.Broker, err = bourse.NewBroker(b.ctx, bourse.Options{Clock: fake, Logger: logger})
 	b.check(err)
 	t.Cleanup(func() {
 		if err := b.Close(); err != nil {
@@ -60,6 +70,21 @@ func (b *Broker) check(err error) {
 	if err != nil {
 		b.t.Fatalf("boursetest: %v", err)
 	}
+}
+
+// warnOfSystemTime tells the test, once, of a message whose DeliverAt seems to come from time.Now although the Clock is far from that.
+func (b *Broker) warnOfSystemTime(queue string, m *bourse.Message) {
+	b.t.Helper()
+	system, fake := clock.New(nil, nil).Shown(), b.Clock.Now()
+	apart := fake.Sub(system).Abs() > time.Hour && b.start.Sub(system).Abs() > time.Hour
+	fitsSystem := m.DeliverAt.After(system.Add(-time.Hour)) && m.DeliverAt.Sub(system).Abs() < m.DeliverAt.Sub(fake).Abs()
+	if b.warned || !apart || !fitsSystem {
+		return
+	}
+	b.warned = true
+	b.t.Logf("boursetest: a message in %q has the DeliverAt %s, which seems to come from time.Now, but the fake clock shows %s. "+
+		"Use a Delay or the broker's Clock().Now(), or open the broker with boursetest.NewAt(t, time.Now())",
+		queue, timeText(m.DeliverAt), timeText(fake))
 }
 
 // settle waits until the broker has finished its background work, such as moving dead letters.

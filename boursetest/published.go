@@ -59,6 +59,7 @@ func (b *Broker) updateQueueHistory(s *bourse.QueueStats, again bool) *history {
 		} else {
 			h.indexes[identity] = len(h.all)
 			h.all = append(h.all, m)
+			b.warnOfSystemTime(s.Name, &m.Message)
 		}
 	}
 	h.enqueued = s.Enqueued

@@ -130,6 +130,14 @@ func (k *Keeper) Shown() time.Time {
 	return k.clock.Now()
 }
 
+// Behind returns by how much Time is earlier than the system clock, as a test's clock may be. It is 0 if Time is not earlier.
+func (k *Keeper) Behind() time.Duration {
+	if k.source == fromSystem {
+		return 0
+	}
+	return max(0, time.Since(k.Time().Round(0)))
+}
+
 // AfterFunc calls f after d on its own goroutine. A call that is already due gets no system timer. In a synctest bubble such a timer runs
 // on the thread that sets it, and the race detector of Go 1.26 crashes if another timer runs at the same moment.
 func (k *Keeper) AfterFunc(d time.Duration, f func()) (stop func() bool) {
@@ -195,7 +203,8 @@ func (k *Keeper) Correction() model.Instant {
 		}
 	}
 	if k.set.CompareAndSwap(was, by) && time.Duration(by-was).Abs() > time.Second {
-		k.log.Warn("the clock was set: times of day follow it, durations do not", "by", time.Duration(by-was))
+		k.log.Warn("the clock was set: durations do not follow it, and times of day do unless other nodes outvote it",
+			"by", time.Duration(by-was))
 	}
 	return model.Instant(by)
 }

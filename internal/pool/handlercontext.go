@@ -18,11 +18,12 @@ import (
 type handlerContext struct {
 	values     context.Context // never ends; fixed, like the next three
 	clock      *clock.Keeper
-	timeoutAt  time.Time // zero: no timeout
-	autoExtend bool      // the ack deadline is extended until timeoutAt
-	unacked    *Unacked  // set before h is in Work.running
-	runner     *runner   // likewise; nil unless h is the outermost context of a job
-	index      int       // in Work.running; guarded by Work.mu
+	timeoutAt  time.Time     // zero: no timeout
+	behind     time.Duration // Keeper.Behind when it was made
+	autoExtend bool          // the ack deadline is extended until timeoutAt
+	unacked    *Unacked      // set before h is in Work.running
+	runner     *runner       // likewise; nil unless h is the outermost context of a job
+	index      int           // in Work.running; guarded by Work.mu
 
 	once sync.Once
 	ctx  context.Context // the real context; written by once
@@ -44,22 +45,26 @@ type handlerContext struct {
 
 // newHandlerContext returns a context without a deadline. The caller must set one before it is used.
 func newHandlerContext(values context.Context, clock *clock.Keeper, timeout time.Duration, autoExtend bool) *handlerContext {
-	h := &handlerContext{values: values, clock: clock, autoExtend: autoExtend}
+	h := &handlerContext{values: values, clock: clock, behind: clock.Behind(), autoExtend: autoExtend}
 	if timeout > 0 {
 		h.timeoutAt = clock.Time().Add(timeout)
 	}
 	return h
 }
 
-// Deadline returns the current deadline. With AutoExtend that is the timeout, because the ack deadline is extended before it is reached.
-func (h *handlerContext) Deadline() (time.Time, bool) {
+// Deadline is compared with the system clock, as by package net. So under a clock in the past it leaves the same time in the present.
+func (h *handlerContext) Deadline() (time.Time, bool) { return h.ownDeadline().Add(h.behind), true }
+
+// ownDeadline returns the current deadline by the broker's clock. With AutoExtend that is the timeout, because the ack deadline is extended
+// before it is reached.
+func (h *handlerContext) ownDeadline() time.Time {
 	if h.autoExtend {
-		return h.timeoutAt, true
+		return h.timeoutAt
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := h.clock.Time()
-	return now.Add(h.deadline.Sub(now)), true // keeps a monotonic reading, with which callers measure the remaining time
+	return now.Add(h.deadline.Sub(now)) // keeps a monotonic reading, with which callers measure the remaining time
 }
 
 func (h *handlerContext) Done() <-chan struct{} { return h.context().Done() }
@@ -304,8 +309,9 @@ type timeoutContext struct {
 }
 
 func (c timeoutContext) Deadline() (time.Time, bool) {
-	if outer, ok := c.outer.Deadline(); ok && outer.Before(c.timeoutAt) {
+	own := c.timeoutAt.Add(c.behind)
+	if outer, ok := c.outer.Deadline(); ok && outer.Before(own) {
 		return outer, true
 	}
-	return c.timeoutAt, true
+	return own, true
 }

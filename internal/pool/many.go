@@ -50,7 +50,7 @@ func (c collected) Release(after time.Duration) error {
 	return c.u.Settle(model.SettleRelease, after, model.Unsent)
 }
 
-func (c collected) Deadline() (time.Time, bool) { return c.u.ctx.Deadline() }
+func (c collected) Deadline() (time.Time, bool) { return c.u.ctx.ownDeadline(), true }
 
 func (c collected) Settings() model.QueueDef { return c.u.Consumer.Settings() }
 

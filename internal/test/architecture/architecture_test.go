@@ -302,7 +302,9 @@ var layout = map[string]struct {
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
 		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", cliModule,
 	}},
-	"boursetest":        {imports: []string{".", "flow", "internal/collect", "internal/pool"}, tests: append(testModules, "durable")},
+	"boursetest": {tests: append(testModules, "durable"), imports: []string{
+		".", "flow", "internal/clock", "internal/collect", "internal/pool",
+	}},
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "*"}}, // a module of its own, with a browser
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
 		tests: append(testModules, "boursetest")},
