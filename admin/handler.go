@@ -30,6 +30,9 @@ type Options struct {
 	// Impersonate allows a publish or a schedule to have the AMQP property user-id, with any name. By default such a request gets status
 	// 403, because AMQP consumers trust that property to name the publisher.
 	Impersonate bool
+	// Backup adds the route /backup, from which bourse backup downloads the result of Broker.Backup. It is open to every user who may read
+	// all queues, also with ReadOnly.
+	Backup bool
 }
 
 // Handler returns the web UI and the JSON API for b. It has no authentication, so wrap it in your own:

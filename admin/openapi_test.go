@@ -256,6 +256,9 @@ func TestOpenAPITour(t *testing.T) {
 	}
 	delete(left, "GET /queues/{name}/revival") // see TestRevival
 	delete(left, "POST /queues/{name}/revival")
+	f.h = admin.Handler(f.b, admin.Options{Backup: true})
+	f.ok("GET /backup")
+	delete(left, "GET /backup")
 	assert.Empty(t, left, "not called")
 	assert.Equal(t, openAPI(), f.ok("GET /openapi.json"))
 	for _, param := range []string{"sort", "problem"} {

@@ -32,6 +32,8 @@ var routes = []route{
 	{"GET", "health/safe-to-stop", "", probes["safe-to-stop"].serve},
 	{"GET", "openapi.json", "", (*server).getOpenAPI},
 
+	{"GET", "backup", "", (*server).getBackup},
+
 	{"GET", "clients", "search offset limit", (*server).listClients},
 	{"DELETE", "clients/{id}", "", (*server).disconnectClient},
 	{"GET", "amqp-connections", "search offset limit", (*server).listAMQPConnections},

@@ -2,7 +2,6 @@ package main
 
 import (
 	"crypto/subtle"
-	"log/slog"
 	"net/http"
 
 	"github.com/boursemq/bourse"
@@ -10,9 +9,8 @@ import (
 )
 
 func addAdmin(mux *http.ServeMux, b *bourse.Broker, password string) {
-	mux.Handle("/admin/", requirePassword(password, admin.Handler(b, admin.Options{})))
+	mux.Handle("/admin/", requirePassword(password, admin.Handler(b, admin.Options{Backup: true})))
 	mux.Handle("GET /metrics", requirePassword(password, admin.Metrics(b)))
-	mux.Handle("GET /backup", requirePassword(password, backup(b)))
 	mux.Handle("/health/", admin.Health(b)) // probes have no credentials
 }
 
@@ -26,14 +24,5 @@ func requirePassword(password string, next http.Handler) http.Handler {
 			return
 		}
 		next.ServeHTTP(w, r)
-	})
-}
-
-func backup(b *bourse.Broker) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := b.Backup(r.Context(), w); err != nil {
-			slog.Error("backup failed", "err", err)
-			panic(http.ErrAbortHandler) // breaks the connection, so that the client notices
-		}
 	})
 }

@@ -188,16 +188,12 @@ func (api *apiClient) get(path string, query url.Values, answer any) error {
 	return api.call(http.MethodGet, path, query, nil, answer)
 }
 
-// call makes a request. If answer is nil, no response body is expected. A *[]byte receives the raw body, and any other value the decoded
-// JSON.
-func (api *apiClient) call(method, path string, query url.Values, body []byte, answer any) error {
-	ctx, cancel := withTimeout(api.ctx, api.timeout)
-	defer cancel()
+// newRequest returns a request with the credentials.
+func (api *apiClient) newRequest(ctx context.Context, method, path string, body []byte) (*http.Request, error) {
 	request, err := http.NewRequestWithContext(ctx, method, api.base+path, bytes.NewReader(body))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	request.URL.RawQuery = query.Encode()
 	maps.Copy(request.Header, api.login)
 	if host := api.login.Get("Host"); host != "" {
 		request.Host = host
@@ -205,6 +201,19 @@ func (api *apiClient) call(method, path string, query url.Values, body []byte, a
 	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
+	return request, nil
+}
+
+// call makes a request. If answer is nil, no response body is expected. A *[]byte receives the raw body, and any other value the decoded
+// JSON.
+func (api *apiClient) call(method, path string, query url.Values, body []byte, answer any) error {
+	ctx, cancel := withTimeout(api.ctx, api.timeout)
+	defer cancel()
+	request, err := api.newRequest(ctx, method, path, body)
+	if err != nil {
+		return err
+	}
+	request.URL.RawQuery = query.Encode()
 	response, err := api.transport.RoundTrip(request)
 	var text []byte
 	if err == nil {

@@ -22,10 +22,13 @@ func (c *call) twoPaths() error {
 	return nil
 }
 
+const backupName = "backup"
+
 var backupCommand = Command{
-	Name: "backup",
+	Name: backupName,
 	Args: "DIR TO",
 	Does: "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory; - is stdout",
+	More: "-at also takes the address of an admin.Handler with Options.Backup, such as http://USER:PASSWORD@HOST/PREFIX.\n",
 	Flags: []Flag{
 		{Name: "keep", Arg: "N", Default: 0,
 			Usage: "with -at, for a schedule: write bourse-backup-TIME.tar into the directory TO, and then delete all but the newest N " +

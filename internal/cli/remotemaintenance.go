@@ -16,8 +16,11 @@ import (
 // maintain checks that the command line has n arguments, and runs f on the broker at -at.
 func (c *call) maintain(n int, f func(context.Context, *bourse.Broker) (int, error)) error {
 	if !c.dials() || c.given("json") {
-		return errors.New("this command works on a shared or closed directory, or with -at HOST:PORT; " +
-			"it supports neither the HTTP API nor -json")
+		lacks := "it supports neither the HTTP API nor -json"
+		if c.name == backupName {
+			lacks = "it does not support -json"
+		}
+		return errors.New("this command works on a shared or closed directory, or with -at HOST:PORT; " + lacks)
 	}
 	if err := c.operands(n, n); err != nil {
 		return err
@@ -77,13 +80,7 @@ func backupServed(c *call) error {
 	if c.given("keep") && slices.Contains(c.args, standardStream) {
 		return errors.New("-keep needs a directory for the backups, and - is stdout; leave out -keep, or name a directory")
 	}
-	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
-		write := func(to string) (int, error) {
-			if others, _ := deployment.Directories(c.sharedDir()); len(others) > 0 { // the socket is that of one broker
-				return c.backupDir(ctx, c.sharedDir(), to)
-			}
-			return c.storeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
-		}
+	store := func(write func(to string) (int, error)) (int, error) {
 		if !c.given("keep") {
 			return write(c.args[0])
 		}
@@ -91,6 +88,17 @@ func backupServed(c *call) error {
 			return exitError, err
 		}
 		return c.addToSeries(c.args[0], keep, time.Now(), write)
+	}
+	if !c.dials() && c.dir == "" && !c.given("json") {
+		return c.backupOverHTTP(store)
+	}
+	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
+		return store(func(to string) (int, error) {
+			if others, _ := deployment.Directories(c.sharedDir()); len(others) > 0 { // the socket is that of one broker
+				return c.backupDir(ctx, c.sharedDir(), to)
+			}
+			return c.storeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
+		})
 	})
 }
 

@@ -229,7 +229,7 @@ var layout = map[string]struct {
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		"internal/diskhealth",
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
-		"internal/model", "internal/amqpdefs", "internal/advice", "internal/httplimit",
+		"internal/model", "internal/amqpdefs", "internal/advice", "internal/httplimit", "internal/clock",
 	}},
 	"admin/internal/jsonc":    {tests: testModules},
 	"admin/internal/apierror": {imports: []string{".", "internal/backend", "internal/model"}, tests: testModules},
