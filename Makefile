@@ -312,7 +312,7 @@ amqp-suites:      # the suites of the Java, PHP and watermill clients; needs Deb
 
 RABBITMQ ?= /usr/lib/rabbitmq/bin
 rabbitmq:         # definitions, permissions and a shovel, with a real RabbitMQ; needs Debian's package rabbitmq-server
-	go test -count=1 -run '^TestRealRabbitMQ$$' -v ./admin/internal/definitions ./amqp/internal/deploymenttest \
+	go test -count=1 -run '^TestRealRabbitMQ(Certificates)?$$' -v ./admin/internal/definitions ./amqp/internal/deploymenttest \
 		-rabbitmq $(RABBITMQ) $(RABBITMQ_FLAGS)
 	cd amqp/clienttest && go test -count=1 -run '^TestShovel$$' -v . -shovel $(RABBITMQ)
 

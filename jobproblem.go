@@ -19,6 +19,7 @@ type JobProblem struct {
 	//   - "group_blocked": a message Group waits behind a failing job
 	//   - "option_ignored": jobs are enqueued with an option for which their queue lacks a setting
 	//   - "outbox_stalled": the first row of an outbox is not relayed. Queue is its destination: a queue, or "exchange " and a name
+	//   - "no_login": nobody can log in to a server with a definitions file. Queue is empty
 	Reason string
 	Queue  string
 	Kind   string        // of the jobs; empty if the problem is not about one kind

@@ -14,7 +14,9 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/admin/internal/availability"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // snapshot holds the statistics of a broker at one moment. Requests share it, and do not change it.
@@ -63,6 +65,7 @@ const (
 	problemDiskFull                              // publishes are rejected because the disk is full or below MinFreeDisk
 	problemMemoryFull                            // the memory limit is reached, so publishers get backpressure
 	problemNoLeader                              // this node knows no leader for the metadata group, or for a queue
+	problemNoLogin                               // no user of serve -definitions can log in
 	problemOutboxStalled                         // the first row of an outbox has not been relayed for half a minute
 	problemJobsFailing                           // most jobs of a queue, or of one kind, fail
 	problemUnknownKind                           // no worker has a handler for a kind of job
@@ -93,7 +96,7 @@ const (
 )
 
 var problemKindsInJSON = []string{
-	"disk_hung", "disk_errors", "disk_full", "memory_full", "no_leader", "outbox_stalled",
+	"disk_hung", "disk_errors", "disk_full", "memory_full", "no_leader", "no_login", "outbox_stalled",
 	"jobs_failing", "unknown_kind", "handler_stuck", "crash_suspect", "worker_failing", "group_blocked",
 	"dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable", "flow_compensation", "flow_waiting",
 	"no_consumers", "queue_awaited", "job_returning", "option_ignored", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch",
@@ -285,6 +288,9 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	}
 	if st.Memory.Full {
 		add(problemJSON{kind: problemMemoryFull, Text: "Options.MemoryLimit is reached, so publishers are blocked."})
+	}
+	if slices.ContainsFunc(st.JobProblems, func(p bourse.JobProblem) bool { return p.Reason == model.ProblemNoLogin }) {
+		add(problemJSON{kind: problemNoLogin, Text: "Nobody can log in: " + amqpdefs.NoLoginCure + "."})
 	}
 	pinnedProblems(st, add)
 	awaitedProblems(st, add)

@@ -59,6 +59,8 @@ func (f definer) Define(def *amqpdefs.VHost, b *bourse.Broker) {
 	s.vhosts[def.Name] = v
 }
 
+func (f definer) AcceptSubjects() { f.server.acceptsSubjects.Store(true) }
+
 func (f definer) Admit(name string) {
 	if v := f.server.vhostNamed(name); v != nil {
 		v.starting.Store(false)

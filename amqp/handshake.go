@@ -207,8 +207,11 @@ func (c *connection) start(login *Credentials) error {
 		login.User = field(m.Secret, "LOGIN").Text()
 		login.Password = field(m.Secret, "PASSWORD").Text()
 	case m.Mechanism == "EXTERNAL" && certified:
-		name, err := credential.ClientName(login.TLS.VerifiedChains[0][0])
-		if err != nil {
+		cert := login.TLS.VerifiedChains[0][0]
+		name, err := credential.ClientName(cert)
+		if err != nil && c.server.acceptsSubjects.Load() {
+			name = cert.Subject.String()
+		} else if err != nil {
 			return c.refuseLogin(m.Mechanism, err)
 		}
 		login.User = name

@@ -28,7 +28,8 @@ type Server struct {
 	running    context.Context // ends when Shutdown begins
 	stop       context.CancelFunc
 
-	authorizer atomic.Pointer[authorizer] // nil before the first Reauthorize
+	authorizer      atomic.Pointer[authorizer] // nil before the first Reauthorize
+	acceptsSubjects atomic.Bool                // see amqpdefs.Listener
 
 	goroutines sync.WaitGroup // all connections, and the monitor; added to only under mu, before Shutdown
 

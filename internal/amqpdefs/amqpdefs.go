@@ -20,11 +20,15 @@ const DefaultVHost = "/"
 // MaxVHosts limits the virtual hosts of a file, since each is a broker with its own log.
 const MaxVHosts = 1000
 
+// NoLoginCure is what to do about a server at which nobody can log in.
+const NoLoginCure = "enable the guest of the definitions with -amqp-guest local or any, or add users with -amqp-logins-file"
+
 // File is a valid definitions file. It is immutable.
 type File struct {
-	Users  users.List
-	VHosts map[string]*VHost
-	Notes  []string // what the file has and the server does not honour; they contain no password
+	Users     users.List
+	UserNames map[string]bool // also those that Users lacks: a guest who is left out, and names that only have permissions
+	VHosts    map[string]*VHost
+	Notes     []string // what the file has and the server does not honour; they contain no password
 }
 
 // VHost is a virtual host with its topology.
@@ -83,6 +87,8 @@ type Listener interface {
 	// Enforce applies the policies of a defined virtual host to the queues and exchanges that exist. With an earlier definition in
 	// since, it leaves those alone for which the two have the same result.
 	Enforce(ctx context.Context, vhost string, since *VHost) (Outcome, error)
+	// AcceptSubjects passes a certificate that has only a subject, and no name, to Options.Login. Credentials.User is then the subject.
+	AcceptSubjects()
 	// Admit lets clients connect to a defined virtual host.
 	Admit(vhost string)
 	// Remove closes the connections to a virtual host, and forgets it.
@@ -100,7 +106,7 @@ type Outcome struct {
 // Packages admin and amqp set these functions when they are initialized. They give the programs what the two packages can do for a server,
 // without an exported name that users could come to depend on.
 var (
-	// Parse reads a file. The error is a *bourse.InvalidError that names the place.
-	Parse      func(text []byte) (*File, error)
+	// Parse reads a file. The error is a *bourse.InvalidError that names the place. Without guest it leaves that user out.
+	Parse      func(text []byte, guest bool) (*File, error)
 	ListenerOf func(server any) Listener
 )

@@ -36,6 +36,7 @@ type call struct {
 	credentials map[credentialSource]string // a cache, since a file may be a pipe that can be read only once
 
 	hasSharedFlags bool
+	hasOwnToken    bool // set by tokenFromSecret
 	servesNode     bool // set by Call.Serve: the broker is a node of a cluster
 
 	at      string
@@ -120,7 +121,7 @@ func (c *call) run(handler func() error) int {
 	}
 	text := strings.TrimPrefix(withoutLogins(err.Error()), "bourse: ")
 	text = strings.ReplaceAll(text, "see bourse help", "see "+c.program.Name+" help")
-	c.note("%s: %s: %s", c.program.Name, c.name, c.environment.explain(text))
+	c.note("%s: %s: %s", c.program.Name, c.name, c.environment.explain(text)+c.ownTokenCure(err))
 	if refusal, ok := errors.AsType[*apiError](err); c.status == exitCorrupt || ok && refusal.Type == "storage" {
 		return exitCorrupt
 	}

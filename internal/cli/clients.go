@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/boursemq/bourse/remote"
 )
 
 type clientRow struct {
@@ -70,6 +72,9 @@ AMQP connections are not listed here, but in the web UI.
 	run:    listClients,
 }
 
+var errMayNotListClients = fmt.Errorf("%w: the token may not list the clients; it needs the permission remote.Administer",
+	remote.ErrDenied)
+
 func listClients(c *call) error {
 	if err := c.target(0, 0); err != nil {
 		return err
@@ -80,7 +85,7 @@ func listClients(c *call) error {
 		case err != nil:
 			return err
 		case len(all) == 0 && c.dials(): // this command is a client itself
-			return errors.New("the token may not list the clients; it needs the permission remote.Administer")
+			return errMayNotListClients
 		case c.json:
 			for _, one := range all {
 				err = firstError(err, c.printJSON(one))

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/internal/credential"
@@ -45,6 +46,8 @@ func (c *call) origin(s credentialSource) string {
 
 const maxCredentialBytes = 64 << 10
 
+var errEmptyCredential = errors.New("is empty")
+
 // credential returns the unmodified content of a source, or "" if there is none. Its errors do not quote the file name, since a user may
 // have passed the credential itself by mistake.
 func (c *call) credential(s credentialSource) (string, error) {
@@ -66,7 +69,7 @@ func (c *call) credential(s credentialSource) (string, error) {
 	}
 	text := string(content)
 	if credential.IsBlank(text) {
-		return "", fmt.Errorf("the file of -%s is empty", s.option)
+		return "", fmt.Errorf("the file of -%s %w", s.option, errEmptyCredential)
 	}
 	if c.credentials == nil {
 		c.credentials = map[credentialSource]string{}
@@ -191,7 +194,22 @@ func (c *call) tokenFromSecret() (string, error) {
 	if secret == "" {
 		return "", nil
 	}
+	c.hasOwnToken = true
 	return remote.NewToken(secret, "cli")
+}
+
+// ownTokenCure returns what to add to an error if the server has refused the token of tokenFromSecret, or else "". The user has never seen
+// that token, nor its name.
+func (c *call) ownTokenCure(err error) string {
+	refusal, fromAPI := errors.AsType[*apiError](err)
+	switch {
+	case !c.hasOwnToken, !errors.Is(err, remote.ErrDenied) && !(fromAPI && refusal.Type == "denied"):
+		return ""
+	case !strings.Contains(err.Error(), `"cli"`) && !errors.Is(err, errMayNotListClients):
+		return ". The CLI has made its token from BOURSE_SECRET_FILE or BOURSE_SECRET: set that to the server's secret"
+	}
+	return `. The CLI has made itself a token with the name "cli". If the server has -definitions, add an administrator "cli" with the ` +
+		`permissions ".*" to that file, or set BOURSE_TOKEN to the output of bourse token USER, for a user of the file`
 }
 
 // tokenRereader returns a remote.Options.NewToken that reads the file of -token-file again, so that a long command outlasts its first

@@ -9,13 +9,11 @@ import (
 	"log/slog"
 	"math"
 	"net"
-	"os"
 	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/internal/deployment"
 	"github.com/boursemq/bourse/internal/openfiles"
 )
@@ -28,13 +26,19 @@ var amqpLoginsSource = credentialSource{"amqp-logins-file", "BOURSE_AMQP_LOGINS"
 var amqpFlags = []Flag{
 	{Name: "amqp", Arg: "HOST:PORT", Default: "off", Usage: "for RabbitMQ's clients (AMQP 0-9-1), usually on port 5672"},
 	{Name: "amqp-logins-file", Arg: "FILE", Default: "",
-		Usage: "their logins, one USER:PASSWORD per line; default: BOURSE_AMQP_LOGINS"},
+		Usage: "their logins, one USER:PASSWORD per line; beside -definitions they reach only -vhost; default: BOURSE_AMQP_LOGINS"},
+	{Name: "amqp-guest", Arg: "FROM", Default: string(deployment.GuestOff),
+		Usage: "let the guest of -definitions log in: off (default), local (from loopback) or any; " +
+			"beware that a sidecar or a proxy on this host makes every client local"},
 	{Name: "amqps", Arg: "HOST:PORT", Default: "off", Usage: "a port for AMQP over TLS, usually 5671; -amqp then stays plaintext"},
 	{Name: "amqp-cert", Arg: "FILE", Default: "", Usage: "the PEM certificate for -amqps, or without that for -amqp"},
 	{Name: "amqp-key", Arg: "FILE", Default: "", Usage: "the PEM key for -amqp-cert"},
 	{Name: "amqp-ca", Arg: "FILE", Default: "",
 		Usage: "verify the certificates of clients with these PEM CAs, and offer the login EXTERNAL"},
 	{Name: "amqp-client-cert", Arg: "WHEN", Default: "required", Usage: "required (default) or optional"},
+	{Name: "amqp-cert-login", Arg: "NAME", Default: string(deployment.CertLoginPasswordless),
+		Usage: "subject or common-name: a certificate logs in as that user of -definitions, even one with a password; " +
+			"passwordless (default): by either name, but only as a user without a password"},
 	{Name: "amqp-max-connections", Arg: "N", Default: amqp.DefaultMaxConnections,
 		Usage: "the most AMQP connections; fewer if the limit on open files demands it"},
 	{Name: "amqp-heartbeat", Arg: "TIME", Default: time.Minute, Usage: "the interval that the server proposes; default 60s; 0: none"},
@@ -50,7 +54,7 @@ var amqpFlags = []Flag{
 // amqpOptions lists the options that have no effect without a listener.
 var amqpOptions = []string{
 	"amqp-cert", "amqp-key", "amqp-ca", "amqp-client-cert", "insecure-amqp", amqpLoginsSource.option, "amqp-max-connections",
-	"amqp-heartbeat", "amqp-consumer-timeout", "amqp-product", "amqp-version",
+	"amqp-heartbeat", "amqp-consumer-timeout", "amqp-product", "amqp-version", "amqp-cert-login",
 }
 
 // amqpConfig holds the options and the state of the AMQP listeners of bourse serve.
@@ -149,15 +153,14 @@ func (a *amqpConfig) readAddresses(c *call) (err error) {
 	return err
 }
 
+// listens reports whether there is a port for AMQP.
+func (a *amqpConfig) listens() bool { return a.address != nil || a.tlsAddress != nil }
+
 // exposed reports whether passwords can cross the network in plaintext.
 func (a *amqpConfig) exposed() bool { return a.address != nil && !a.address.IP.IsLoopback() }
 
 func (a *amqpConfig) readLogins(c *call, reloads *reloader) error {
-	if c.given("definitions") {
-		if c.given(amqpLoginsSource.option) || !credential.IsBlank(os.Getenv(amqpLoginsSource.variable)) {
-			return fmt.Errorf(`%s cannot be combined with -definitions, which has the only list of users; add the user there, with `+
-				`"password" or "password_hash"`, c.origin(amqpLoginsSource))
-		}
+	if c.given("definitions") { // definitionsConfig reads them
 		return nil
 	}
 	a.logins = &amqpLogins{origin: c.origin(amqpLoginsSource)}

@@ -143,7 +143,7 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 		err = cfg.amqp.read(c, cfg.reloads)
 	}
 	if err == nil {
-		err = cfg.definitions.read(c, cfg.reloads)
+		err = cfg.definitions.read(c, &cfg)
 	}
 	if err == nil {
 		err = cfg.management.read(c, cfg.reloads, cfg.amqp.logins)

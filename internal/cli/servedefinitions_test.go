@@ -50,11 +50,14 @@ func TestServeDefinitionsConfig(t *testing.T) {
 		"-amqps :5671":                           "-amqps needs -amqp-cert",
 		"-amqp :5672 -amqp-ca x":                 "-amqp-ca needs -amqp-cert",
 		"-amqp :5672 -amqp-client-cert optional": "needs -amqp-ca",
-		"-amqp :5672 -amqp-logins-file x":        "cannot be combined with -definitions",
-		"-amqp :5672 -amqp-heartbeat 1500ms":     "whole seconds",
-		"-amqp :5672 -amqp-max-connections 0":    "-amqp-max-connections is 0",
-		"-amqp-product x":                        "needs -amqp",
-		"-max-body 1GiB":                         "-max-body",
+		"-amqp :5672 -amqp-logins-file " + saved(t, "ann:secret"): `"ann" is in both`,
+		"-amqp-guest remote":                   "want off, local or any",
+		"-amqp :5672 -amqp-cert-login subject": "needs -amqp-ca",
+		"-amqp :5672 -amqp-cert-login dn":      "want subject, common-name",
+		"-amqp :5672 -amqp-heartbeat 1500ms":   "whole seconds",
+		"-amqp :5672 -amqp-max-connections 0":  "-amqp-max-connections is 0",
+		"-amqp-product x":                      "needs -amqp",
+		"-max-body 1GiB":                       "-max-body",
 	} {
 		_, err := read(options)
 		require.ErrorContains(t, err, want, options)
@@ -140,6 +143,36 @@ func TestServeDefinitions(t *testing.T) {
 	_, shown, _ := bourseOn("stats", "-at", strings.Replace(at["web UI"], "//", "//ann:password@", 1))
 	require.Contains(t, shown, "not included: the virtual host shop")
 	testMaintenanceOfVHosts(t, dir)
+}
+
+func TestServeWithoutUsableUsers(t *testing.T) {
+	const text = `{"users": [{"name": "guest", "password": "guest", "tags": "management"}],
+		"permissions": [{"user": "guest", "configure": ".*", "write": ".*", "read": ".*"}]}`
+	t.Setenv("BOURSE_SECRET", testSecret)
+	cert, key, trusted := certificate(t)
+	ann, annCA := clientCertificate(t, pkix.Name{CommonName: "ann"})
+	at := serving(t, "-dir", t.TempDir(), "-http", "off", "-listen", anyPort, "-management", anyPort, "-definitions", saved(t, text),
+		"-amqp-guest", "local", "-amqp-logins-file", saved(t, "ann:password"), "-amqp", anyPort, "-amqp-cert", cert, "-amqp-key", key,
+		"-amqp-ca", saved(t, annCA), "-amqp-cert-login", "common-name")
+	dial := func() net.Conn {
+		config := &tls.Config{RootCAs: trusted, Certificates: []tls.Certificate{ann}}
+		socket, err := tls.Dial("tcp", strings.TrimPrefix(at["AMQP"], "amqps://"), config)
+		require.NoError(t, err)
+		return socket
+	}
+	require.True(t, admitted(t, dial(), "guest", "guest"))
+	require.True(t, admitted(t, dial(), "ann", "password"))
+	require.True(t, external(dial()))
+	require.Equal(t, http.StatusOK, statusAt(t, at["management API"]+"overview", "guest:guest"))
+
+	_, _, errs := bourseOn("stats", "-at", at["clients"])
+	require.Regexp(t, `add an administrator "cli".*BOURSE_TOKEN.*bourse token USER`, errs)
+	t.Setenv("BOURSE_SECRET", testSecret+"2")
+	_, _, errs = bourseOn("stats", "-at", at["clients"])
+	require.Contains(t, errs, "set that to the server's secret")
+	t.Setenv("BOURSE_TOKEN", tokenOf(t, testSecret, "ann"))
+	status, _, errs := bourseOn("stats", "-at", at["clients"])
+	require.Equal(t, exitOK, status, errs)
 }
 
 func testMaintenanceOfVHosts(t *testing.T, dir string) {

@@ -98,14 +98,23 @@ type amqpUsers struct {
 	login     func(context.Context, amqp.Credentials) (amqp.Access, error)
 }
 
-func (l *amqpLogins) set(text string) error {
+// passwordsIn parses the logins of AMQP clients. origin is for errors.
+func passwordsIn(text, origin string) (map[string]string, error) {
 	logins, err := credential.Logins(text)
 	if bad, ok := errors.AsType[*credential.LoginError](err); ok {
-		return fmt.Errorf("login %d in %s %s", bad.Number, l.origin, bad.Reason)
+		return nil, fmt.Errorf("login %d in %s %s", bad.Number, origin, bad.Reason)
 	}
 	passwords := map[string]string{}
 	for _, login := range logins {
 		passwords[login.User] = login.Password
+	}
+	return passwords, nil
+}
+
+func (l *amqpLogins) set(text string) error {
+	passwords, err := passwordsIn(text, l.origin)
+	if err != nil {
+		return err
 	}
 	if len(passwords) == 0 {
 		return fmt.Errorf("-amqp needs lines of USER:PASSWORD in %v", amqpLoginsSource)

@@ -89,7 +89,7 @@ func (m *managementConfig) serve(a *amqpConfig, d *deployment.Deployment, ls *li
 		return err
 	}
 	site := newHTTPServer(ls.log)
-	site.Handler = m.handler
+	site.Handler = deployment.WithPeer(m.handler)
 	site.MaxHeaderBytes = 32 << 10
 	ls.startSite(site, m.listener)
 	return nil

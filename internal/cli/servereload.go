@@ -41,9 +41,9 @@ type watchedFiles struct {
 	reloadable
 	polled, tried []fs.FileInfo // the files at the last poll and at the last reload; nil for one that was missing
 
-	failure  string // the error of the last reload, or ""
-	failedAt time.Time
-	hangup   bool // the last reload was asked for by SIGHUP, and so are its retries
+	failure               string // the error of the last reload, or ""
+	failedAt, succeededAt time.Time
+	hangup                bool // the last reload was asked for by SIGHUP, and so are its retries
 }
 
 // add registers item. Call it before the files are first read, so that a change right after that read is noticed. It does not call apply.
@@ -77,7 +77,7 @@ func (r *reloader) start(hangups <-chan os.Signal, log *slog.Logger) (stop func(
 				r.reloadAll(ctx, log)
 			case <-polls:
 				for _, w := range r.all {
-					w.poll(ctx, log)
+					w.poll(ctx, log, r.lastSuccess())
 				}
 			}
 		}
@@ -97,9 +97,20 @@ func (r *reloader) reloadAll(ctx context.Context, log *slog.Logger) {
 	}
 }
 
+// lastSuccess returns when a reload has last succeeded.
+func (r *reloader) lastSuccess() (last time.Time) {
+	for _, w := range r.all {
+		if w.succeededAt.After(last) {
+			last = w.succeededAt
+		}
+	}
+	return last
+}
+
 // poll reloads files that have changed, once they have stayed the same for a whole interval. So it does not read a file that is being
-// written, or a certificate whose key is about to follow.
-func (w *watchedFiles) poll(ctx context.Context, log *slog.Logger) {
+// written, or a certificate whose key is about to follow. A failure is retried early after the success of another file, which may have
+// been its cause, as when a user moves from one file to the other.
+func (w *watchedFiles) poll(ctx context.Context, log *slog.Logger, lastSuccess time.Time) {
 	now := statFiles(w.files)
 	settled := sameFiles(now, w.polled)
 	w.polled = now
@@ -109,7 +120,7 @@ func (w *watchedFiles) poll(ctx context.Context, log *slog.Logger) {
 		w.failure = ""
 		w.hangup = false
 		w.reload(ctx, log)
-	case w.failure != "" && time.Since(w.failedAt) >= reloadRetry:
+	case w.failure != "" && (time.Since(w.failedAt) >= reloadRetry || lastSuccess.After(w.failedAt)):
 		w.reload(ctx, log)
 	}
 }
@@ -127,6 +138,7 @@ func (w *watchedFiles) reload(ctx context.Context, log *slog.Logger) {
 	}
 	if err == nil {
 		w.failure = ""
+		w.succeededAt = time.Now()
 		log.Info("reloaded", "what", w.what)
 		return
 	}

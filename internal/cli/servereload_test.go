@@ -4,10 +4,12 @@ package cli
 // reloader of a parsed command line polls real files in virtual time. servereload_unix_test.go has the signal and the connections.
 
 import (
+	"context"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"log/slog"
 	"os"
 	"strings"
@@ -45,6 +47,31 @@ func contentOf(t *testing.T, name string) string {
 	content, err := os.ReadFile(name)
 	require.NoError(t, err)
 	return string(content)
+}
+
+func TestFailedReloadFollowsAnotherFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reloads reloader
+		var moved bool
+		to, from := saved(t, ""), saved(t, "ann")
+		reloads.add(reloadable{what: "to", files: []string{to}, maxBytes: 9, apply: func(context.Context, [][]byte) error {
+			if !moved {
+				return errors.New("in both")
+			}
+			return nil
+		}})
+		reloads.add(reloadable{what: "from", files: []string{from}, maxBytes: 9, apply: func(context.Context, [][]byte) error {
+			moved = true
+			return nil
+		}})
+		var log screen
+		defer reloads.start(nil, slog.New(slog.NewTextHandler(&log, nil)))()
+		overwrite(t, to, "ann")
+		time.Sleep(3 * reloadPoll)
+		overwrite(t, from, "")
+		time.Sleep(5 * reloadPoll)
+		require.Regexp(t, `(?s)in both.*reloaded what=from.*reloaded what=to`, log.String())
+	})
 }
 
 func TestReloadLogin(t *testing.T) {

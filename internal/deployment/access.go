@@ -3,8 +3,6 @@ package deployment
 import (
 	"cmp"
 	"context"
-	"crypto/x509/pkix"
-	"encoding/asn1"
 	"errors"
 
 	"github.com/boursemq/bourse/amqp"
@@ -13,32 +11,25 @@ import (
 	"github.com/boursemq/bourse/remote"
 )
 
-// identify returns the user of an AMQP client. A certificate stands for the user with its subject as RabbitMQ writes it by default, such
-// as "CN=worker,O=shop", or else for the user with its common name.
-func identify(all users.List, c amqp.Credentials) (*users.User, error) {
+// identify returns the user of an AMQP client.
+func (d *Deployment) identify(c amqp.Credentials) (*users.User, error) {
 	if c.Mechanism != "EXTERNAL" {
-		if u := all.Login(c.User, c.Password); u != nil {
-			return u, nil
-		}
-		return nil, errors.New("unknown user or wrong password")
+		return checkPassword(d.Users(), c.User, c.Password, c.Peer.String())
 	}
-	var subject pkix.RDNSequence
-	if _, err := asn1.Unmarshal(c.TLS.VerifiedChains[0][0].RawSubject, &subject); err == nil && all[subject.String()] != nil {
-		return all[subject.String()], nil
+	u, err := d.opts.CertLogin.userOf(d.Users(), c.TLS.VerifiedChains[0][0])
+	if err != nil {
+		return nil, err
 	}
-	if u := all[c.User]; u != nil {
-		return u, nil
-	}
-	return nil, errors.New("no user has the subject or the name of the certificate")
+	return u, checkPeer(u, c.Peer.String())
 }
 
 func (d *Deployment) authenticate(_ context.Context, c amqp.Credentials) error {
-	_, err := identify(d.Users(), c)
+	_, err := d.identify(c)
 	return err
 }
 
 func (d *Deployment) login(_ context.Context, c amqp.Credentials) (amqp.Access, error) {
-	u, err := identify(d.Users(), c) // the file may have changed since authenticate
+	u, err := d.identify(c) // the file may have changed since authenticate
 	if err != nil {
 		return amqp.Access{}, err
 	}
@@ -75,9 +66,10 @@ func (d *Deployment) predicate(user string, p users.Pattern) func(name string) b
 	return func(name string) bool { return d.allows(user, p, name) }
 }
 
-// ManagementLogin is a management.Options.Login.
-func (d *Deployment) ManagementLogin(_ context.Context, name, password string) (management.User, error) {
-	u, err := identify(d.Users(), amqp.Credentials{User: name, Password: password})
+// ManagementLogin is a management.Options.Login, for a handler behind WithPeer.
+func (d *Deployment) ManagementLogin(ctx context.Context, name, password string) (management.User, error) {
+	peer, _ := ctx.Value(peerKey{}).(string)
+	u, err := checkPassword(d.Users(), name, password, peer)
 	if err != nil {
 		return management.User{}, err
 	}

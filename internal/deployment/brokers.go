@@ -52,6 +52,7 @@ func (d *Deployment) openVHost(ctx context.Context, name string, count int) (*VH
 	if err != nil {
 		return nil, inVHost(name, err)
 	}
+	d.listNoLogin(b) // It ends with the broker.
 	v := d.newVHost(name, b)
 	d.shareMemory(v)
 	return v, nil

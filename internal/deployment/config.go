@@ -21,32 +21,53 @@ import (
 // MaxFileBytes limits a definitions file.
 const MaxFileBytes = admin.MaxDefinitionsBytes
 
-// Scope says which virtual hosts of a file a program serves.
+// Guest says from where the user guest of a file may log in. The empty value is GuestOff.
+type Guest string
+
+// The values of -amqp-guest.
+const (
+	GuestOff   Guest = "off"
+	GuestLocal Guest = "local"
+	GuestAny   Guest = "any"
+)
+
+// Scope says which virtual hosts and users of a file a program serves.
 type Scope struct {
 	// Cluster serves only the main virtual host.
 	Cluster bool
 	// VHost is the main virtual host, which the clients of package remote get. The default is "/", and in a cluster the only one in use.
 	VHost string
+	Guest Guest
 }
 
 // Config is a definitions file that is known to be valid. It is immutable.
 type Config struct {
 	Digest string // the start of the SHA-256 of the file, in hex
 
-	scope  Scope // with its VHost filled in
-	users  users.List
+	scope  Scope                      // with its VHost filled in
 	vhosts map[string]*amqpdefs.VHost // those that are served
 	notes  []string
+
+	users     users.List // fileUsers and logins
+	fileUsers users.List
+	userNames map[string]bool   // see amqpdefs.File
+	logins    map[string]string // the passwords of WithLogins
 }
 
 // Read parses and validates a file. It touches no data.
 func Read(ctx context.Context, text []byte, scope Scope) (*Config, error) {
-	file, err := amqpdefs.Parse(text)
+	file, err := amqpdefs.Parse(text, scope.Guest == GuestLocal || scope.Guest == GuestAny)
 	if err != nil {
 		return nil, err
 	}
 	sum := sha256.Sum256(text)
-	c := &Config{Digest: fmt.Sprintf("%x", sum[:6]), scope: scope, users: file.Users, vhosts: file.VHosts, notes: file.Notes}
+	if guest := file.Users[users.Guest]; guest != nil {
+		guest.LocalOnly = scope.Guest != GuestAny
+	}
+	c := &Config{
+		Digest: fmt.Sprintf("%x", sum[:6]), scope: scope, vhosts: file.VHosts, notes: file.Notes,
+		users: file.Users, fileUsers: file.Users, userNames: file.UserNames,
+	}
 	if err := c.chooseVHost(); err != nil {
 		return nil, err
 	}

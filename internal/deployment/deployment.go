@@ -24,6 +24,12 @@ type Options struct {
 	Broker bourse.Options
 	// AMQP configures the server, apart from its logins and virtual hosts.
 	AMQP amqp.Options
+	// CertLogin applies to the mechanism EXTERNAL.
+	CertLogin CertLogin
+	// Passwordless says that a user can log in without a password, by a certificate or a token.
+	Passwordless bool
+	// LoginOptional says that the server is of use without a user, so that having none is no problem.
+	LoginOptional bool
 	// Loaded, if not nil, gets each file that has been put in use.
 	Loaded func(*Config)
 }
@@ -39,6 +45,7 @@ type Deployment struct {
 	server   *amqp.Server
 	listener amqpdefs.Listener
 	memory   *admit.Pool
+	unlist   func() // see listNoLogin
 
 	state atomic.Pointer[state]
 
@@ -67,6 +74,7 @@ func Open(ctx context.Context, c *Config, root *bourse.Broker, opts Options) (*D
 		return nil, err
 	}
 	d.listener = amqpdefs.ListenerOf(d.server)
+	d.listener.AcceptSubjects()
 	d.listener.Remove(amqpdefs.DefaultVHost)
 	name := amqpdefs.DefaultVHost
 	if c.scope.Cluster {
@@ -76,6 +84,7 @@ func Open(ctx context.Context, c *Config, root *bourse.Broker, opts Options) (*D
 	if err := d.switchTo(ctx, c, everything); err != nil {
 		return nil, err
 	}
+	d.unlist = d.listNoLogin(root)
 	return d, nil
 }
 
@@ -101,6 +110,10 @@ func (d *Deployment) ReloadAll(ctx context.Context, text []byte) error {
 func (d *Deployment) reload(ctx context.Context, text []byte, apply extent) error {
 	before := d.state.Load()
 	c, err := Read(ctx, text, before.scope)
+	if err != nil {
+		return err
+	}
+	c, err = c.WithLogins(before.logins)
 	if err != nil {
 		return err
 	}
@@ -183,6 +196,7 @@ func (d *Deployment) report(s *state) {
 	logAll(d.log, slog.LevelWarn, "a part of the definitions is not honoured", s.notes)
 	logAll(d.log, slog.LevelWarn, "a temporary queue of the definitions keeps its backlog on disk, also if no consumer comes; "+
 		"if none will, remove it from the file and delete it", s.temporaryQueues())
+	d.warnIfNoLogin()
 	if s.scope.Cluster {
 		return
 	}
@@ -204,6 +218,7 @@ func (d *Deployment) report(s *state) {
 // Close closes the brokers that the deployment has opened. Shut its AMQP server down first.
 func (d *Deployment) Close() error {
 	d.applier.stop()
+	d.unlist()
 	return closeAll(slices.DeleteFunc(d.VHosts(), func(v *VHost) bool { return v.Broker == d.root }))
 }
 
@@ -223,7 +238,7 @@ func (d *Deployment) AMQP() *amqp.Server { return d.server }
 // Config returns the file that is in use.
 func (d *Deployment) Config() *Config { return d.state.Load().Config }
 
-// Users returns the users of the file that is in use.
+// Users returns the users of the file that is in use, and the logins beside it.
 func (d *Deployment) Users() users.List { return d.state.Load().users }
 
 // VHost returns a virtual host, or nil if it is not served.

@@ -55,7 +55,8 @@ type webUI struct {
 func (ui webUI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	d := ui.deployment
 	name, password, _ := r.BasicAuth()
-	operator, user := ui.isOperator(name, password), d.Users().Login(name, password)
+	operator := ui.isOperator(name, password)
+	user, _ := checkPassword(d.Users(), name, password, r.RemoteAddr) // nil after an error, which grants nothing
 	if !operator && !user.MayManage() {
 		w.Header().Set("WWW-Authenticate", `Basic realm="bourse", charset="UTF-8"`)
 		http.Error(w, "a login is required, with the tag management, policymaker, monitoring or administrator", http.StatusUnauthorized)

@@ -26,4 +26,5 @@ const (
 	ProblemGroupBlocked  = "group_blocked"
 	ProblemOptionIgnored = "option_ignored"
 	ProblemOutboxStalled = "outbox_stalled"
+	ProblemNoLogin       = "no_login"
 )

@@ -1,6 +1,7 @@
 package users
 
 import (
+	"bytes"
 	"crypto/md5"
 	"crypto/rand"
 	"crypto/sha256"
@@ -50,7 +51,11 @@ func ParseHash(encoded string, algorithm Algorithm) (Password, error) {
 	}
 	for candidate, newHash := range hashes {
 		if (algorithm == "" || algorithm == candidate) && len(raw) == saltBytes+newHash().Size() {
-			return Password{Algorithm: candidate, salt: raw[:saltBytes], sum: raw[saltBytes:]}, nil
+			p := Password{Algorithm: candidate, salt: raw[:saltBytes], sum: raw[saltBytes:]}
+			if bytes.Equal(p.hashOf(""), p.sum) { // Tools give the empty password to a user who is to have none.
+				return Password{}, nil
+			}
+			return p, nil
 		}
 	}
 	return Password{}, fmt.Errorf("has %d bytes, which does not fit hashing_algorithm; rabbitmqctl hash_password makes a hash", len(raw))

@@ -19,10 +19,15 @@ const (
 	Impersonator  Tag = "impersonator"
 )
 
+// Guest is the user that every RabbitMQ starts with. Its password is known, and only a setting outside the file confines it to loopback.
+const Guest = "guest"
+
 // User is a user with the permissions of all virtual hosts. The methods of a nil User grant nothing.
 type User struct {
 	Name        string
 	Password    Password
+	HasPassword bool // also if its hash is of an algorithm that Password lacks
+	LocalOnly   bool // the user may log in only from a loopback address
 	Tags        []Tag
 	Permissions map[string]Permissions // by virtual host; the user may connect to no other
 }

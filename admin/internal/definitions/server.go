@@ -19,7 +19,7 @@ var hostLists = []string{"exchanges", "queues", "bindings", "policies", "paramet
 
 // ReadForServer implements amqpdefs.Parse. Unlike an import, it reads all virtual hosts and the users, and leaves the conversion of
 // arguments to the AMQP listener.
-func ReadForServer(text []byte) (*amqpdefs.File, error) {
+func ReadForServer(text []byte, guest bool) (*amqpdefs.File, error) {
 	f, err := Parse(bytes.NewReader(text))
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func ReadForServer(text []byte) (*amqpdefs.File, error) {
 		policySize = c.policySize
 	}
 	f.only = nil
-	file.Users = f.readUsers(file.VHosts)
+	f.readUsers(file, guest)
 	f.reportServerWide()
 	if f.err != nil {
 		return nil, f.err

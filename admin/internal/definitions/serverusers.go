@@ -12,42 +12,47 @@ import (
 	"github.com/boursemq/bourse/internal/users"
 )
 
-// guest is the user that every RabbitMQ starts with. Its password is known, and only a setting outside the file confines it to loopback.
-const guest = "guest"
-
 // matchAll lists the usual patterns that match every name.
 var matchAll = []string{".*", "^.*", ".*$", "^.*$", ".+", "^.+", "^.+$", "^", "."}
 
-// readUsers reads the users with their permissions in the given virtual hosts.
-func (f *File) readUsers(hosts map[string]*amqpdefs.VHost) users.List {
+// readUsers adds the users to a file, with their permissions in its virtual hosts. Without guest it leaves that user out.
+func (f *File) readUsers(file *amqpdefs.File, guest bool) {
 	c := f.newImporter("", true, targetBroker{})
 	all := users.List{}
+	file.UserNames = map[string]bool{}
 	for t := range f.entries("users") {
 		name := t.required("name")
+		file.UserNames[name] = true
 		switch {
 		case name == "":
 			t.fail("name", "a name")
 		case all[name] != nil:
 			t.fail("name", "a name that no earlier user has")
-		case name == guest:
-			c.omit("user", name, "", "left out with its permissions: anybody knows its password; give its clients another user")
+		case name == users.Guest && !guest:
+			c.omit("user", name, "", "left out with its permissions: anybody knows its password; give its clients another user, or "+
+				"pass -amqp-guest")
 		default:
 			c.unknownFields("user", name, t, "name", "password", "password_hash", "hashing_algorithm", "tags", "limits")
-			all[name] = &users.User{Name: name, Password: c.password(t), Tags: tagsOf(t), Permissions: map[string]users.Permissions{}}
+			password, hasPassword := c.password(t)
+			all[name] = &users.User{
+				Name: name, Password: password, HasPassword: hasPassword, Tags: tagsOf(t), Permissions: map[string]users.Permissions{},
+			}
 			if !t.values["limits"].Empty() {
 				c.omit("user", name, "limits", "left out: only the server has a limit on connections")
 			}
 		}
 	}
-	if len(all) == 0 {
-		c.omit("users", "", "", "the file has none that can log in")
+	listsGuest := file.UserNames[users.Guest]
+	if guest && !listsGuest {
+		c.omit("user", users.Guest, "", "is not in the file, so -amqp-guest has no effect")
 	}
 	patterns := map[string]users.Pattern{}
 	for t := range f.entries("permissions") {
 		name, host := t.required("user"), f.hostOf(t)
+		file.UserNames[name] = true
 		_, repeated := all[name].In(host)
 		switch {
-		case name == guest, hosts[host] == nil: // both are reported
+		case name == users.Guest && listsGuest && !guest, file.VHosts[host] == nil: // both are reported
 		case all[name] == nil:
 			c.omit("permission", name, "", "left out in vhost %.255q: the file has no such user", host)
 		case repeated:
@@ -61,10 +66,11 @@ func (f *File) readUsers(hosts map[string]*amqpdefs.VHost) users.List {
 		}
 	}
 	f.refuseTopicPermissions(all)
-	return all
+	file.Users = all
 }
 
-func (c *importer) password(t table) users.Password {
+// password also reports whether the user has one, which may be of an unknown algorithm.
+func (c *importer) password(t table) (_ users.Password, has bool) {
 	name := t.text("name")
 	for _, key := range []string{"password", "password_hash"} {
 		if t.has(key) && t.values[key].Kind() != jsonc.String { // table.fail would quote the value
@@ -77,18 +83,19 @@ func (c *importer) password(t table) users.Password {
 			c.err = cmp.Or(c.err, invalid(t.path, "has both password and password_hash; remove one"))
 		}
 		c.omit("user", name, "password", "accepted, but whoever reads the file can log in; prefer password_hash")
-		return users.NewPassword(plain)
+		return users.NewPassword(plain), true
 	}
 	p, err := users.ParseHash(hash, users.Algorithm(t.text("hashing_algorithm")))
 	switch {
 	case errors.Is(err, users.ErrUnknownAlgorithm):
 		c.omit("user", name, "password_hash", "left out, so no password is accepted: the algorithm is not SHA-256, SHA-512 or MD5")
+		return p, true
 	case err != nil:
 		c.err = cmp.Or(c.err, invalid(t.path+".password_hash", "%v", err))
 	case p.Algorithm == users.MD5:
 		c.omit("user", name, "password_hash", "accepted, but MD5 is easy to crack; set a new password")
 	}
-	return p
+	return p, p.Algorithm != ""
 }
 
 // tagsOf reads a list of tags, or the string with commas that RabbitMQ wrote before 3.9.

@@ -50,6 +50,7 @@ export const kinds = {
     label: "no leader", tone: "error", title: (p, queue) => (queue ? [queue, " has no leader"] : "The cluster has no leader"),
     advice: () => "Electing a leader needs a majority of the nodes. Until then, the data shown here may be stale.",
   },
+  no_login: { label: "no login", title: () => "No client can log in" },
   outbox_stalled: { label: "outbox stalled", title: (p) => `${plural(p.count, "job")} waiting in an outbox` },
   jobs_failing: {
     label: "jobs failing", tone: "error", title: (p, queue) => ["Most jobs", ofKind(p), " fail in ", queue],
@@ -135,7 +136,7 @@ export function problemRow(problem, details, { linked = true } = {}) {
   return h("li.problem", { key, class: severity },
     h("span.mark", { role: "img", "aria-label": severity }, "!"),
     h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text))),
-    linked && kind !== "outbox_stalled" && h("a.button", { href: placeOf(problem) }, "Inspect"),
+    linked && !["outbox_stalled", "no_login"].includes(kind) && h("a.button", { href: placeOf(problem) }, "Inspect"),
     details && h("div.details", null, details));
 }
 

@@ -37,18 +37,22 @@ func (c closed) Error() string { return fmt.Sprintf("%d %s", c.Code, c.Text) }
 func dial(t *testing.T, address, login, vhost string) (*client, error) {
 	socket, err := net.Dial("tcp", address)
 	require.NoError(t, err)
-	t.Cleanup(func() { socket.Close() })
-	socket.SetDeadline(time.Now().Add(testenv.Limit))
-	c := &client{t: t, socket: socket, in: bufio.NewReader(socket)}
 	user, password, given := strings.Cut(login, ":")
 	if !given {
 		password = user + "-password"
 	}
+	return logIn(t, socket, "PLAIN", "\x00"+user+"\x00"+password, vhost)
+}
+
+func logIn(t *testing.T, socket net.Conn, mechanism, secret, vhost string) (*client, error) {
+	t.Cleanup(func() { socket.Close() })
+	socket.SetDeadline(time.Now().Add(testenv.Limit))
+	c := &client{t: t, socket: socket, in: bufio.NewReader(socket)}
 	c.write([]byte(frame.Protocol))
 	c.next()
 	can := frame.Table{}.With("authentication_failure_close", frame.Bool(true))
-	_, err = c.call(frame.Method{
-		ID: frame.ConnectionStartOk, Mechanism: "PLAIN", Locale: "en_US", Secret: []byte("\x00" + user + "\x00" + password),
+	_, err := c.call(frame.Method{
+		ID: frame.ConnectionStartOk, Mechanism: mechanism, Locale: "en_US", Secret: []byte(secret),
 		Table: frame.Table{}.With("capabilities", frame.Nested(can)),
 	})
 	if err == nil {

@@ -14,13 +14,14 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/management"
+	"github.com/boursemq/bourse/internal/deployment"
 )
 
 func (s *site) managementAPI() http.Handler {
 	api, err := management.NewHandler(s.AMQP(), management.Options{Login: s.ManagementLogin})
 	require.NoError(s.t, err)
 	s.t.Cleanup(api.Close)
-	return api
+	return deployment.WithPeer(api)
 }
 
 func byRegex(pattern string) string {

@@ -45,19 +45,29 @@ func (s *site) logged() string {
 	return s.log.String()
 }
 
+func read(t *testing.T, file string, scope deployment.Scope) *deployment.Config {
+	t.Helper()
+	config, err := deployment.Read(ctx, []byte(file), scope)
+	require.NoError(t, err)
+	return config
+}
+
 func serve(t *testing.T, file string, broker bourse.Options, server amqp.Options) *site {
 	t.Helper()
+	return serveWith(t, read(t, file, deployment.Scope{}), deployment.Options{Broker: broker, AMQP: server})
+}
+
+func serveWith(t *testing.T, config *deployment.Config, opts deployment.Options) *site {
+	t.Helper()
 	s := &site{t: t}
-	config, err := deployment.Read(ctx, []byte(file), deployment.Scope{})
-	require.NoError(t, err)
-	if broker.Dir == "" {
-		broker.Dir = t.TempDir()
+	if opts.Broker.Dir == "" {
+		opts.Broker.Dir = t.TempDir()
 	}
-	broker.Logger = slog.New(slog.NewTextHandler(s, nil))
-	server.Logger = broker.Logger
-	root, err := remote.Share(ctx, broker)
+	opts.Broker.Logger = slog.New(slog.NewTextHandler(s, nil))
+	opts.AMQP.Logger = opts.Broker.Logger
+	root, err := remote.Share(ctx, opts.Broker)
 	require.NoError(t, err)
-	s.Deployment, err = deployment.Open(ctx, config, root, deployment.Options{Broker: broker, AMQP: server})
+	s.Deployment, err = deployment.Open(ctx, config, root, opts)
 	require.NoError(t, err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -104,8 +114,13 @@ func (s *site) queue(vhost, name string) bourse.Queue {
 
 // file returns a definitions file with the user "admin", who may do everything in "/". Each entry is "LIST JSON".
 func file(entries ...string) string {
-	lists := map[string][]json.RawMessage{}
-	for _, entry := range slices.Concat([]string{user("admin", "administrator"), allowed("admin", "/", ".*", ".*", ".*")}, entries) {
+	return fileOf(slices.Concat([]string{user("admin", "administrator"), allowed("admin", "/", ".*", ".*", ".*")}, entries)...)
+}
+
+// fileOf returns a definitions file with only these entries.
+func fileOf(entries ...string) string {
+	lists := map[string][]json.RawMessage{"users": {}}
+	for _, entry := range entries {
 		list, text, _ := strings.Cut(entry, " ")
 		lists[list] = append(lists[list], json.RawMessage(text))
 	}

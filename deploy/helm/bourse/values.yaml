@@ -80,7 +80,7 @@ backup:
 
 amqp:
   enabled: false
-  loginsSecret: "" # a Secret with the key `logins`, one USER:PASSWORD per line; not with definitionsSecret
+  loginsSecret: "" # a Secret with the key `logins`, one USER:PASSWORD per line; also beside definitionsSecret
   tlsSecret: "" # a Secret of the type kubernetes.io/tls; the port is then 5671
   plaintext: false # allows port 5672, without TLS
   management: false # adds RabbitMQ's management API, read-only, on port 15672, or with tlsSecret on 15671

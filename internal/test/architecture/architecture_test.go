@@ -292,7 +292,7 @@ var layout = map[string]struct {
 	"internal/amqpdefs": {imports: []string{".", "internal/users", "internal/amqpargs"}},
 	"internal/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
-		"internal/accept", "internal/httplimit",
+		"internal/accept", "internal/httplimit", "internal/credential", "internal/jobhealth", "internal/model",
 	}},
 	"internal/httplimit":  {tests: testModules, imports: []string{"internal/accept", "internal/clock"}},
 	"internal/openfiles":  {},

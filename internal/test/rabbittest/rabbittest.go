@@ -39,8 +39,8 @@ type Node struct {
 
 // Start starts a node that ends with the test, or skips the test without the flag -rabbitmq.
 // Without transientQueues it refuses transient queues that are not exclusive, as RabbitMQ 4.3 does by
-// default; versions before 3.13 ignore the setting.
-func Start(t *testing.T, transientQueues bool) *Node {
+// default; versions before 3.13 ignore the setting. settings are further lines of rabbitmq.conf.
+func Start(t *testing.T, transientQueues bool, settings ...string) *Node {
 	if *scripts == "" {
 		t.Skip("needs RabbitMQ: make rabbitmq")
 	}
@@ -70,9 +70,11 @@ func Start(t *testing.T, transientQueues bool) *Node {
 		"RABBITMQ_ADVANCED_CONFIG_FILE=" + file("advanced.config",
 			fmt.Sprintf("[{rabbit, [{permit_deprecated_features, #{transient_nonexcl_queues => %v}}]}].", transientQueues)),
 		"RABBITMQ_ENABLED_PLUGINS_FILE=" + file("plugins",
-			"[rabbitmq_management,rabbitmq_consistent_hash_exchange,rabbitmq_random_exchange,rabbitmq_federation]."),
+			"[rabbitmq_management,rabbitmq_consistent_hash_exchange,rabbitmq_random_exchange,rabbitmq_federation,"+
+				"rabbitmq_auth_mechanism_ssl]."),
 		"RABBITMQ_CONFIG_FILE=" + file("rabbitmq.conf", fmt.Sprintf("cluster_name = example\nlisteners.tcp.1 = %s\n"+
-			"distribution.listener.interface = 127.0.0.1\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = %d\n", n.AMQP, ports[0])),
+			"distribution.listener.interface = 127.0.0.1\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = %d\n%s\n", n.AMQP, ports[0],
+			strings.Join(settings, "\n"))),
 	}
 	epmd := n.command("epmd")
 	require.NoError(t, epmd.Start(), "install Debian's package rabbitmq-server")

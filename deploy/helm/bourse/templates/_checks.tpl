@@ -21,8 +21,8 @@
 {{- if and .enabled (not .tlsSecret) (not .plaintext) }}
 {{- fail "amqp.enabled needs amqp.tlsSecret, or amqp.plaintext=true to let passwords cross the network in plaintext" }}
 {{- end }}
-{{- if and .enabled (not $.Values.app.image) (eq (empty .loginsSecret) (empty $.Values.definitionsSecret)) }}
-{{- fail "amqp.enabled needs either amqp.loginsSecret or definitionsSecret for its users" }}
+{{- if and .enabled (not $.Values.app.image) (not .loginsSecret) (not $.Values.definitionsSecret) }}
+{{- fail "amqp.enabled needs amqp.loginsSecret or definitionsSecret for its users" }}
 {{- end }}
 {{- end }}
 {{- if and (not .Values.app.image) (or .Values.app.command .Values.app.args .Values.app.ports) }}
