@@ -177,5 +177,7 @@ func TestLinking(t *testing.T) {
 		assert.NotContains(t, pkg, "bourse/remote", "admin links it")
 	}
 	const module = "{{with .Module}}{{.Path}}{{end}}"
-	assert.Subset(t, deps(module, ".."), deps(module, "."), "admin links a module of its own")
+	const matcher = "github.com/dlclark/regexp2/v2" // for the patterns of the policies in an import
+	assert.NotContains(t, deps(module, ".."), matcher)
+	assert.Subset(t, append(deps(module, ".."), matcher), deps(module, "."), "admin links a module of its own")
 }

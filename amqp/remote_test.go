@@ -111,7 +111,7 @@ func TestUnansweredQueriesAreNoEmptyBroker(t *testing.T) {
 	fails(method{ID: frame.QueueDeclare, Queue: "jobs", Passive: true})
 	fails(method{ID: frame.QueuePurge, Queue: "jobs"})
 	fails(method{ID: frame.ExchangeDeclare, Exchange: "x", Passive: true})
-	_, err := definer{s.server}.Enforce(t.Context(), "/")
+	_, err := definer{s.server}.Enforce(t.Context(), "/", nil)
 	require.ErrorIs(t, err, brokertest.ErrUnanswered)
 	v := s.server.vhostNamed("/")
 	v.sweep()
