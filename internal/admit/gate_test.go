@@ -144,3 +144,21 @@ func TestGateWithinBudget(t *testing.T) {
 	require.True(t, g.TryAcquire(1, false))
 	require.Positive(t, gaveUp.Load())
 }
+
+func TestAlarmGoesToTheBrokerThatUsesTheMost(t *testing.T) {
+	var large, blocked Gate
+	pool := NewPool(MinMemory)
+	for _, g := range []*Gate{&large, &blocked} {
+		g.Init(10, MinMemory, MinMemory)
+		pool.Join(g)
+	}
+	large.AddTransient(MinMemory)
+	blocked.AddTransient(1)
+	require.False(t, large.AlarmLasts())
+	require.False(t, blocked.TryAcquire(1, false))
+	require.Len(t, large.Alarms(), 1)
+	require.Empty(t, blocked.Alarms())
+	require.True(t, large.AlarmLasts())
+	large.AddTransient(-MinMemory)
+	require.False(t, large.AlarmLasts())
+}
