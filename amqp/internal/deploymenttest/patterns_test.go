@@ -45,7 +45,8 @@ func TestPatternWithoutAnAnswer(t *testing.T) {
 	t.Parallel()
 	const slow = `^(?!(a+)+\1$)` // it would match the name in the end
 	name := strings.Repeat("a", 200) + "!"
-	s := serve(t, file(user("ann", ""), allowed("ann", "/", "", "", slow), policy("a", `{"max-length":7}`)), bourse.Options{}, amqp.Options{})
+	text := file(user("ann", ""), allowed("ann", "/", "", "", slow), policy("a", `{"max-length":7}`))
+	s := serve(t, text, bourse.Options{}, amqp.Options{})
 	s.answers("admin / queue "+name, "ok")
 	s.answers("ann / get "+name, "403")
 	require.Regexp(t, `a permission is denied.* user=ann .*takes too long`, s.logged())

@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -108,6 +109,24 @@ func TestReloadAppliesOnlyTheChange(t *testing.T) {
 	s.answers("admin / unbind a x; delete-queue b", "ok")
 	s.stop()
 	require.Equal(t, whole, serve(t, file(entries...), bourse.Options{Dir: dir}, amqp.Options{}).routes())
+}
+
+func TestChangeThatHasWaitedIsNotLost(t *testing.T) {
+	b := brokertest.Open(t, bourse.Options{})
+	root, outage := brokertest.WithOutage(b)
+	d, err := deployment.Open(ctx, read(t, file(), deployment.Scope{}), root, deployment.Options{})
+	require.NoError(t, err)
+	defer d.Close()
+	outage.Topology.Store(true)
+	require.NoError(t, d.Reload(ctx, []byte(file(`queues {"name":"q"}`))))
+	require.NoError(t, d.Reload(ctx, []byte(file(`queues {"name":"q"}`, user("ann", "")))))
+	exists := func() bool {
+		_, ok := inspect.Queue(t, b, "q")
+		return ok
+	}
+	require.False(t, exists())
+	outage.Topology.Store(false)
+	testenv.Until(t, exists)
 }
 
 func TestVHostsComeAndGo(t *testing.T) {
