@@ -22,10 +22,8 @@ func (c *call) twoPaths() error {
 	return nil
 }
 
-const backupName = "backup"
-
 var backupCommand = Command{
-	Name: backupName,
+	Name: "backup",
 	Args: "DIR TO",
 	Does: "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory; - is stdout",
 	More: "-at also takes the address of an admin.Handler with Options.Backup, such as http://USER:PASSWORD@HOST/PREFIX.\n",

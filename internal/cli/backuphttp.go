@@ -40,7 +40,7 @@ func (api *apiClient) downloadBackup(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("%w from %s: %w", errUnreachable, api.where, firstError(context.Cause(ctx), err))
 	}
-	defer response.Body.Close()
+	defer func() { _ = response.Body.Close() }() // it is only read
 	if response.StatusCode != http.StatusOK || response.Header.Get("Content-Type") != "application/x-tar" {
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBytes)) // after an error, the status must do
 		if response.StatusCode == http.StatusOK {

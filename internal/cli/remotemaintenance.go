@@ -17,7 +17,7 @@ import (
 func (c *call) maintain(n int, f func(context.Context, *bourse.Broker) (int, error)) error {
 	if !c.dials() || c.given("json") {
 		lacks := "it supports neither the HTTP API nor -json"
-		if c.name == backupName {
+		if c.name == "backup" {
 			lacks = "it does not support -json"
 		}
 		return errors.New("this command works on a shared or closed directory, or with -at HOST:PORT; " + lacks)

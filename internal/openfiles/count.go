@@ -9,7 +9,7 @@ func Count() (files int, known bool) {
 	if err != nil {
 		return 0, false
 	}
-	defer dir.Close()
+	defer func() { _ = dir.Close() }() // it is only read
 	names, err := dir.Readdirnames(0)
 	return len(names) - 1, err == nil // without dir itself
 }
