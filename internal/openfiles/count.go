@@ -5,7 +5,7 @@ import "os"
 
 // Count returns how many files this process has open, including sockets. Only Linux tells that.
 func Count() (files int, known bool) {
-	dir, err := os.Open("/proc/self/fd")
+	dir, err := os.Open("/proc/self/fd") //nolint:forbidigo // this is no file of a broker
 	if err != nil {
 		return 0, false
 	}
