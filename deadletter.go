@@ -10,7 +10,8 @@ import (
 // and evicted messages go there too. DeadLetter{RoutingKey: "mail.dead"} names a dead-letter queue directly.
 type DeadLetter struct {
 	// Exchange is the dead-letter exchange; with only a RoutingKey it is the default exchange. It is looked up when a message dies. If it
-	// is missing or routes to no queue, the message goes to ParkingQueue and a warning is logged.
+	// is missing or routes to no queue, the message goes to ParkingQueue and a warning is logged. A full queue holds up no other target:
+	// its copy waits as a dying message in the queue where the message died.
 	Exchange string
 	// RoutingKey is the routing key for dead letters. By default each keeps its own.
 	RoutingKey string
@@ -20,10 +21,16 @@ type DeadLetter struct {
 	EmptyKey bool
 	// DefaultExchange sends dead letters to the default exchange without a RoutingKey, so each goes to the queue that its own key names.
 	DefaultExchange bool
+	// DiscardUnroutable drops and counts the dead letters that the target routes to no queue, or only into a cycle, instead of parking
+	// them. It has no effect without a target. A declaration without it matches a queue that has it, so only Update switches it off.
+	DiscardUnroutable bool
 }
 
 // ParkingQueue is the built-in dead-letter queue, for messages that were rejected or exceeded the retry limit and reached no other queue.
 // It always exists, is durable, and can be consumed like any queue. It cannot be declared, bound or deleted.
+//
+// It has no limit and no TTL, unless Broker.Update gives it MaxMessages, MaxBytes, Overflow or TTL. What it evicts or expires is dropped
+// and counted. With the default Overflow, dead letters wait in their own queues while it is full.
 const ParkingQueue = "bourse.parked"
 
 // Death is one entry in the dead-letter history of a message, like an entry of RabbitMQ's x-death header. It covers all deaths in one queue

@@ -147,7 +147,7 @@ func converted(ds []Declaration, validate func([]model.Declaration) error) ([]mo
 //
 // A queue keeps its messages, consumers and unacked deliveries. New settings take effect as follows:
 //
-//   - TTL: immediately, counted from the arrival of each waiting message.
+//   - TTL: immediately, counted from the arrival of each waiting message. See also Queue.TTLGeneration.
 //   - Priorities: immediately. Messages of removed levels move to the new highest level in order of arrival; added levels move nothing.
 //   - MaxRetries and Retry: at the next failure.
 //   - AckDeadline: at the next delivery.
@@ -172,15 +172,15 @@ func converted(ds []Declaration, validate func([]model.Declaration) error) ([]mo
 // If the engine has a separate log per queue, Check and Declare see the change first, and the queue follows when its leader learns of it.
 // Update waits for that only if this node is the leader.
 //
-// Errors: an *InvalidError, also for ParkingQueue, an Exchange or a Binding; ErrNotFound; a *PreconditionError that lists the differing
-// fields which cannot be changed.
+// Errors: an *InvalidError, also for an Exchange, a Binding, or a setting that ParkingQueue cannot have; ErrNotFound; a *PreconditionError
+// that lists the differing fields which cannot be changed.
 func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	switch d.(type) {
 	case Queue, Schedule:
 	default:
 		return errorf("update: %w", engine.Invalid("Declaration", "is of type %T, want a Queue or Schedule value", d))
 	}
-	ds, err := converted([]Declaration{d}, model.ValidateDeclarations)
+	ds, err := converted([]Declaration{d}, model.ValidateUpdate)
 	if err == nil {
 		err = b.backend.Update(ctx, ds[0])
 	}

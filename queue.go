@@ -55,7 +55,8 @@ type Queue struct {
 	GroupConcurrency int
 	// SingleActiveConsumer delivers to one subscription at a time and keeps the others on standby. The first subscription stays active
 	// until it ends, even if one with a higher priority joins. Its successor is the one with the highest SubscribeOptions.Priority, then
-	// the oldest, and receives nothing until all unacked messages of the first are requeued.
+	// the oldest, and receives nothing until all unacked messages of the first are requeued. Only in the quorum queue of an AMQP client
+	// does an AMQP consumer give way to another of a higher priority, as in RabbitMQ.
 	//
 	// Each active consumer has a new Delivery.Epoch. Get is refused, unless AllowGet is set. This setting cannot be updated.
 	SingleActiveConsumer bool
@@ -172,9 +173,12 @@ type Queue struct {
 	// A queue with a Note and StrictLimits or QuorumPriorities also matches a declaration without the two, and Reconcile keeps them.
 	// Update switches them off.
 	QuorumPriorities bool
-	// Note is text of up to MaxNoteBytes that is stored when the queue is created, such as who declared it and how. It has no effect and is
-	// never compared, and Update and Reconcile keep it.
+	// Note is text of up to MaxNoteBytes that is stored when the queue is created, such as who declared it and how. It is never compared,
+	// and Update and Reconcile keep it. It has no effect, except for the JSON with which package amqp marks the queues of its clients.
 	Note string
+	// TTLGeneration lets an Update apply a changed TTL only to the messages that arrive afterwards, while the others keep the TTL that they
+	// had. For that, give it a new value from 1 to 2,147,483,647. A policy of a definitions file changes a TTL in this way, as in RabbitMQ.
+	TTLGeneration int
 }
 
 func (q Queue) settings() model.Settings {
@@ -193,7 +197,7 @@ func (q Queue) settings() model.Settings {
 		Concurrency: q.Concurrency, GroupRate: model.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
 		DeleteOnCancel: q.DeleteOnCancel, AllowGet: q.AllowGet, Note: q.Note, StrictLimits: q.StrictLimits, ZeroMessages: q.ZeroMessages,
 		ZeroBytes: q.ZeroBytes, DeadLetterRefused: q.DeadLetterRefused, QuorumPriorities: q.QuorumPriorities,
-		GroupMaxMessages: q.GroupMaxMessages,
+		GroupMaxMessages: q.GroupMaxMessages, TTLGeneration: q.TTLGeneration,
 	}
 }
 
@@ -353,6 +357,6 @@ func queueOf(s model.Settings) Queue {
 		Concurrency: s.Concurrency, GroupRate: Rate(s.GroupRate), BackoffFreesGroup: s.BackoffFreesGroup, Replicas: s.Replicas,
 		DeleteOnCancel: s.DeleteOnCancel, AllowGet: s.AllowGet, Note: s.Note, StrictLimits: s.StrictLimits, ZeroMessages: s.ZeroMessages,
 		ZeroBytes: s.ZeroBytes, DeadLetterRefused: s.DeadLetterRefused, QuorumPriorities: s.QuorumPriorities,
-		GroupMaxMessages: s.GroupMaxMessages,
+		GroupMaxMessages: s.GroupMaxMessages, TTLGeneration: s.TTLGeneration,
 	}
 }

@@ -67,7 +67,7 @@ type QueueStats struct {
 	Dead      uint64 // messages that died
 	Expired   uint64 // dead messages that exceeded their TTL
 	Evicted   uint64 // dead messages that were evicted from the full queue
-	Discarded uint64 // dead messages dropped by DeadLetter.Discard or Cancel, or expired or evicted without a DeadLetter
+	Discarded uint64 // dead messages that were dropped: see DeadLetter, Queue.TTL, DropHead and Broker.Cancel
 	Purged    uint64 // messages that Purge removed
 	Cancelled uint64 // messages that Cancel removed, except dying ones
 	Replayed  uint64 // messages that Replay returned to the queue where they had died

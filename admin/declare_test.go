@@ -88,7 +88,7 @@ func TestSettingsReadBack(t *testing.T) {
 		},
 		{
 			DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true, Note: "by <é>\n",
-			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true},
+			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true, DiscardUnroutable: true}, TTLGeneration: 2,
 		},
 		{StrictLimits: true, ZeroMessages: true, ZeroBytes: true, DeadLetterRefused: true, QuorumPriorities: true},
 		{},

@@ -2,6 +2,7 @@ package amqp
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"time"
 
@@ -150,8 +151,12 @@ func (ch *channel) apply(u unacked, v settlement) (err error) {
 	return err
 }
 
-// deadLetterTimeout limits the wait for dead letters to leave their queue. They can be stuck, for example when the target queue is full.
-const deadLetterTimeout = 2 * time.Second
+// deadLetterTimeout limits the wait for dead letters to leave their queue. They can be stuck, for example when a target is full. While they
+// are, the shorter stuckTimeout applies, or each reject would stall the channel although the other targets have the message.
+const (
+	deadLetterTimeout = 2 * time.Second
+	stuckTimeout      = 10 * time.Millisecond
+)
 
 // awaitSettlements waits until the messages that the channel has requeued are back in their queues, and those that it has rejected are
 // dead-lettered. It ignores errors: there is nothing to wait for then, and the next call of the broker reports the cause.
@@ -163,12 +168,34 @@ func (ch *channel) awaitSettlements() {
 	ctx, cancel := c.timers.within(c.ctx, deadLetterTimeout)
 	defer cancel()
 	for queue := range ch.unsettled {
-		if before, err := c.broker.CurrentStats(ctx, queue); err == nil && before.Dying > 0 {
-			c.timers.poll(ctx, func() bool {
-				now, err := c.broker.QueueStatsContext(ctx, queue)
-				return err != nil || now.Dying == 0 || now.Dead-uint64(now.Dying) >= before.Dead
-			})
+		if ch.awaitDeadLetters(ctx, queue) {
+			delete(ch.stuck, queue)
+			continue
 		}
+		if len(ch.stuck) == 0 || len(ch.stuck) >= 1024 { // bounded, since its queues may have been deleted
+			ch.stuck = map[string]bool{}
+		}
+		ch.stuck[queue] = true
 	}
 	ch.unsettled = nil
+}
+
+// awaitDeadLetters waits until the dead letters that a queue has now have left it, and reports whether they have.
+func (ch *channel) awaitDeadLetters(ctx context.Context, queue string) (left bool) {
+	c := ch.conn
+	before, err := c.broker.CurrentStats(ctx, queue)
+	if err != nil || before.Dying == 0 {
+		return true
+	}
+	if ch.stuck[queue] {
+		var cancel func()
+		ctx, cancel = c.timers.within(ctx, stuckTimeout)
+		defer cancel()
+	}
+	c.timers.poll(ctx, func() bool {
+		now, err := c.broker.QueueStatsContext(ctx, queue)
+		left = err == nil && (now.Dying == 0 || now.Dead-uint64(now.Dying) >= before.Dead)
+		return left || err != nil
+	})
+	return left
 }

@@ -26,6 +26,7 @@ type channel struct {
 	published  uint64          // publishes since confirm.select
 	tx         *transaction    // nil unless tx.select was called
 	unsettled  map[string]bool // queues that may not have applied a nack or a reject yet
+	stuck      map[string]bool // queues whose dead letters did not leave in time when the channel last waited for them
 	note       *parsedNote     // nil until the first basic.get
 	crossed    bool            // the client's channel.close has crossed the server's, and was answered
 	confirmer  bool            // the confirmer goroutine has been started

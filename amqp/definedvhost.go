@@ -81,9 +81,10 @@ func (f definer) Remove(name string) {
 }
 
 func (f definer) Check(ctx context.Context, def, since *amqpdefs.VHost, b *bourse.Broker) error {
-	missing, _, err := newVHost(f.server, def.Name, b).undeclared(ctx, newDefinition(def), newDefinition(since))
+	v := newVHost(f.server, def.Name, b)
+	missing, _, err := v.undeclared(ctx, newDefinition(def), newDefinition(since))
 	if err == nil {
-		_, err = b.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, missing...)
+		_, err = v.dryRun(ctx, missing)
 	}
 	return err
 }
@@ -103,7 +104,7 @@ func (f definer) Declare(ctx context.Context, name string, since *amqpdefs.VHost
 		return out, err
 	}
 	// Only Declare leaves a queue alone that somebody else has just created. It does not say what it has done, so the dry run counts.
-	changes, err := v.broker.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, missing...)
+	changes, err := v.dryRun(ctx, missing)
 	if err != nil || len(changes) == 0 {
 		return out, err
 	}

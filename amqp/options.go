@@ -28,8 +28,9 @@ type Options struct {
 	// VHosts maps further virtual hosts to their brokers. The broker of NewServer is "/".
 	VHosts map[string]*bourse.Broker
 
-	// Discard sets DeadLetter.Discard on the queues that clients create without a dead-letter exchange, so that rejected messages are
-	// dropped as in RabbitMQ. By default they go to bourse.ParkingQueue.
+	// Discard sets DeadLetter.Discard on the queues that clients create without a dead-letter exchange, and
+	// DeadLetter.DiscardUnroutable on all their queues with one. Rejected messages and dead letters without a route are then dropped as
+	// in RabbitMQ. By default they go to bourse.ParkingQueue.
 	Discard bool
 	// Product and Version are what the server tells clients about itself. The defaults are "bourse" and its version.
 	Product, Version string

@@ -6,14 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/amqpargs"
 	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/amqpnote"
@@ -163,38 +164,41 @@ func (v *vhost) enforceOnQueue(ctx context.Context, name string, out *amqpdefs.O
 		want.Priorities = model.QuorumLevels
 		want.QuorumPriorities = true
 	}
-	if want.TTL != 0 && (have.TTL == 0 || want.TTL < have.TTL) {
-		stats, err := v.broker.CurrentStats(ctx, name)
-		if err != nil {
-			return unlessGone(err)
-		}
-		// The broker applies a TTL to the backlog too, and RabbitMQ only to later messages.
-		if age, waits := oldestOf(stats); waits && age >= want.TTL {
-			want.TTL = have.TTL
-			out.Deferred = true
-			out.Warnings = append(out.Warnings, fmt.Sprintf("the new message TTL of %v waits until its older messages are consumed or "+
-				"purged, since it would expire them at once", r))
-		}
-	}
 	// Update keeps the note, which holds a consumer timeout that is too long for AckDeadline.
 	if want.Note != have.Note && want.AckDeadline == bourse.MaxAckDeadline {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the consumer timeout of %v cannot be changed to or from more than 7 days while "+
 			"the queue exists; use -amqp-consumer-timeout", r))
 	}
-	differences := amqpargs.Changes(have, want)
-	if differences == "" {
+	return unlessGone(v.applyPolicy(ctx, have, want, out))
+}
+
+// applyPolicy updates a queue. A cluster that is being upgraded gets what it can have now, and the rest later.
+func (v *vhost) applyPolicy(ctx context.Context, have, want bourse.Queue, out *amqpdefs.Outcome) error {
+	update := func(want bourse.Queue) error {
+		differences := amqpargs.Changes(have, want)
+		if differences == "" {
+			return nil
+		}
+		if want.TTL != have.TTL { // As in RabbitMQ, a message keeps the TTL with which it has arrived.
+			want.TTLGeneration = nextGeneration(have.TTLGeneration, want.TTL)
+		}
+		if err := v.broker.Update(ctx, want); err != nil {
+			return err
+		}
+		out.Changes = append(out.Changes, fmt.Sprintf("%v: %s", v.queue(have.Name), differences))
 		return nil
 	}
-	err = v.broker.Update(ctx, want)
-	if refusal, ok := errors.AsType[*engine.FeatureError](err); ok && refusal.Feature == engine.FeatureTaggedState {
-		out.Deferred = true
-		out.Warnings = append(out.Warnings, fmt.Sprintf("the policy of %v waits for the upgrade of the cluster: %v", r, err))
-		return nil
+	err := update(want)
+	if !lacksTaggedState(err) {
+		return err
 	}
-	if err != nil {
-		return unlessGone(err)
+	out.Deferred = true
+	out.Warnings = append(out.Warnings, fmt.Sprintf("the policy of %v waits for the upgrade of the cluster: %v", v.queue(have.Name), err))
+	want.TTL = have.TTL
+	want.DeadLetter.DiscardUnroutable = false
+	if err := update(want); !lacksTaggedState(err) {
+		return err
 	}
-	out.Changes = append(out.Changes, fmt.Sprintf("%v: %s", r, differences))
 	return nil
 }
 
@@ -213,17 +217,11 @@ func unlessGone(err error) error {
 	return err
 }
 
-// oldestOf returns the age of the oldest ready message, if there is one. The statistics do not have the age of paused message groups, so
-// their messages count as older than any TTL.
-func oldestOf(stats bourse.QueueStats) (age time.Duration, waits bool) {
-	if stats.PausedReady > 0 {
-		return bourse.MaxDelay, true
-	}
-	age = stats.Oldest
-	for _, level := range stats.Levels {
-		age = max(age, level.Oldest)
-	}
-	return age, stats.Ready > 0
+// nextGeneration returns the TTLGeneration for a new TTL. It depends on that TTL, since another node with another file may be about to
+// update the same queue, and must not choose the same number.
+func nextGeneration(generation int, ttl time.Duration) int {
+	step := 1 + uint64(crc32.ChecksumIEEE([]byte(ttl.String())))%(math.MaxInt32-1)
+	return int((uint64(generation)+step-1)%math.MaxInt32) + 1
 }
 
 // newExchange is like newQueue.

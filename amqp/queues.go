@@ -38,13 +38,18 @@ func (ch *channel) useQueue(name string, p permission) (q bourse.Queue, r resour
 // discardIfImported applies Options.Discard to a queue that was imported for AMQP clients, before one of them can reject a message. The
 // import could not know the option.
 func (c *connection) discardIfImported(q bourse.Queue) {
-	if !c.server.opts.Discard || q.DeadLetter != (bourse.DeadLetter{}) || !amqpnote.Parse(q.Note).Imported {
+	if !c.server.opts.Discard {
 		return
 	}
-	q.DeadLetter.Discard = true
+	had := q.DeadLetter
+	q.DeadLetter.Discard = had.Discard || had == bourse.DeadLetter{}
+	q.DeadLetter.DiscardUnroutable = !q.DeadLetter.Discard
+	if q.DeadLetter == had || !amqpnote.Parse(q.Note).Imported {
+		return
+	}
 	ctx, cancel := c.call()
 	defer cancel()
-	if err := c.broker.Update(ctx, q); err != nil { // consumers must work on a full disk too; the next one tries again
+	if err := c.broker.Update(ctx, q); err != nil && !lacksFeature(err) { // consumers must work on a full disk; the next one tries again
 		c.log().Warn("cannot make an imported queue discard rejected messages", "queue", q.Name, "err", err)
 	}
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
 )
 
-// The queues and exchanges of clients get StrictLimits, QuorumPriorities and Delayed without asking for them. Earlier releases did not have
-// those settings, and a cluster lacks them until all its members are upgraded. So the listener does without them when it must, and adds
-// them to what clients have declared as soon as it can.
+// The queues and exchanges of clients get StrictLimits, QuorumPriorities, DiscardUnroutable and Delayed without asking for them. Earlier
+// releases did not have those settings, and a cluster lacks them until all its members are upgraded. So the listener does without them when
+// it must, and adds them to what clients have declared as soon as it can.
 
 // upgradeState says whether a virtual host may have declarations that lack those settings.
 type upgradeState struct {
@@ -33,9 +34,15 @@ func refusesOnlyASetting(err error) bool {
 	return ok && (refusal.Feature == engine.FeatureAMQPParity || refusal.Feature == engine.FeatureTenants)
 }
 
+// lacksTaggedState reports whether err says that a member of the cluster lacks engine.FeatureTaggedState.
+func lacksTaggedState(err error) bool {
+	refusal, ok := errors.AsType[*engine.FeatureError](err)
+	return ok && refusal.Feature == engine.FeatureTaggedState
+}
+
 // declareOrEarlier declares d. If the broker is too old for d, it declares earlier.
 func (v *vhost) declareOrEarlier(ctx context.Context, d, earlier bourse.Declaration) error {
-	err := v.broker.Declare(ctx, d)
+	err := v.orWithoutDiscard([]bourse.Declaration{d}, func(ds []bourse.Declaration) error { return v.broker.Declare(ctx, ds...) })
 	if lacksFeature(err) {
 		err = v.broker.Declare(ctx, earlier)
 		v.upgrades.done.Store(false)
@@ -43,8 +50,34 @@ func (v *vhost) declareOrEarlier(ctx context.Context, d, earlier bourse.Declarat
 	return err
 }
 
+// orWithoutDiscard calls declare with ds. If the broker is too old for them, it clears DiscardUnroutable in ds, and calls it again.
+func (v *vhost) orWithoutDiscard(ds []bourse.Declaration, declare func([]bourse.Declaration) error) error {
+	err := declare(ds)
+	if !lacksFeature(err) || !v.server.opts.Discard {
+		return err
+	}
+	for i, d := range ds {
+		if q, ok := d.(bourse.Queue); ok {
+			q.DeadLetter.DiscardUnroutable = false
+			ds[i] = q
+		}
+	}
+	defer v.upgrades.done.Store(false)
+	return declare(ds)
+}
+
+// dryRun returns what declaring ds would change. It may change ds, as orWithoutDiscard does.
+func (v *vhost) dryRun(ctx context.Context, ds []bourse.Declaration) (changes []bourse.Change, err error) {
+	err = v.orWithoutDiscard(ds, func(ds []bourse.Declaration) error {
+		changes, err = v.broker.Reconcile(ctx, bourse.ReconcileOptions{DryRun: true}, ds...)
+		return err
+	})
+	return changes, err
+}
+
 // earlierQueue returns q without the settings that its client has not asked for.
 func earlierQueue(q bourse.Queue) bourse.Queue {
+	q.DeadLetter.DiscardUnroutable = false
 	q.StrictLimits = q.ZeroMessages || q.ZeroBytes || q.DeadLetterRefused
 	if q.QuorumPriorities {
 		q.QuorumPriorities = false
@@ -91,6 +124,10 @@ func (v *vhost) upgradeSome(slowTick bool) {
 		case bourse.Queue:
 			unlock := v.lockName(d.Name)
 			changed, err = v.upgradeQueue(ctx, d)
+			if err == nil && !v.followsDiscard(d) {
+				changed = true
+				err = v.followDiscard(ctx, d.Name)
+			}
 			unlock()
 		}
 		if changed {
@@ -134,4 +171,23 @@ func (v *vhost) upgradeQueue(ctx context.Context, q bourse.Queue) (changed bool,
 		return false, nil
 	}
 	return true, unlessGone(v.broker.Update(ctx, want))
+}
+
+// followsDiscard reports whether q treats its unroutable dead letters as Options.Discard says, or is not a queue of AMQP clients.
+func (v *vhost) followsDiscard(q bourse.Queue) bool {
+	to := model.DeadLetter(q.DeadLetter)
+	if !to.HasTarget() || to.DiscardUnroutable == v.server.opts.Discard || q.Exclusive {
+		return true
+	}
+	return !(&model.Settings{Note: q.Note}).OfAMQP()
+}
+
+// followDiscard applies Options.Discard to a queue that was created or imported without knowing it. The caller holds lockName.
+func (v *vhost) followDiscard(ctx context.Context, name string) error {
+	q, err := v.broker.QueueContext(ctx, name)
+	if err != nil || v.followsDiscard(q) {
+		return unlessGone(err)
+	}
+	q.DeadLetter.DiscardUnroutable = v.server.opts.Discard
+	return unlessGone(v.broker.Update(ctx, q))
 }

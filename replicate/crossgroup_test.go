@@ -137,6 +137,51 @@ func testDeadLetterAndReplayArriveOnce(t *testing.T) {
 	b.forgets(c, c.q)
 }
 
+func TestFullTargetInAnotherGroup(t *testing.T) { simulate(t, testFullTargetInAnotherGroup) }
+
+// The source has a target in its own group and two in others, one of which is full. Each node leads in turn, and sends the copies again.
+func testFullTargetInAnotherGroup(t *testing.T) {
+	b, c := startMeddled(t)
+	c.declare(bourse.Exchange{Name: "x", Kind: bourse.Fanout}, bourse.Queue{Name: "full", MaxMessages: 1},
+		bourse.Queue{Name: "source", AtomicSet: "s", TTL: bourse.NoWait, DeadLetter: bourse.DeadLetter{Exchange: "x"}},
+		bourse.Queue{Name: "near", AtomicSet: "s"}, bourse.Queue{Name: "far"}, bourse.Binding{Exchange: "x", Queue: "full"},
+		bourse.Binding{Exchange: "x", Queue: "near"}, bourse.Binding{Exchange: "x", Queue: "far"})
+	c.put(to("source"), "a b c")
+	groups := map[uint64]bool{}
+	for queue, n := range map[string]int{"full": 1, "near": 3, "far": 3} {
+		groups[c.awaitStats(queue, ready(n)).Shard] = true
+	}
+	c.equal("3", len(groups))
+	b.eachLeads(5, b.interrupt(model.CmdTransfer))
+	for _, at := range []*callers{c.restored(c.backup(c.next())), c} {
+		at.awaitStats("source", func(s bourse.QueueStats) bool { return s.Dying == 2 })
+		at.ok(at.next().Update(at.ctx, bourse.Queue{Name: "full"}))
+		at.awaitStats("source", func(s bourse.QueueStats) bool { return s.Dying == 0 })
+		at.drain("near", "a b c")
+		at.drain("far", "a b c")
+		at.equal("3", len(at.idsIn("full")))
+	}
+	b.forgets(c, "far")
+}
+
+func TestParkingQueueHasALimit(t *testing.T) { simulate(t, testParkingQueueHasALimit) }
+
+func testParkingQueueHasALimit(t *testing.T) {
+	b, c := startMeddled(t)
+	c.declare(bourse.Queue{Name: c.q, TTL: bourse.NoWait, DeadLetter: bourse.DeadLetter{Exchange: "missing"}})
+	c.ok(c.next().Update(c.ctx, bourse.Queue{Name: bourse.ParkingQueue, MaxMessages: 2, Overflow: bourse.DropHead, TTL: time.Hour}))
+	c.put(to(c.q), "a b c")
+	s := c.awaitStats(bourse.ParkingQueue, func(s bourse.QueueStats) bool { return s.Discarded == 1 })
+	for _, group := range []uint64{1, s.Shard} {
+		_, err := machine.DecodeMachine(b.engines[0].snapshot(t, group), func(engine.Ref) {})
+		c.ok(err)
+	}
+	r := c.restored(c.backup(c.next()))
+	r.put(to(c.q), "d")
+	r.awaitStats(bourse.ParkingQueue, func(s bourse.QueueStats) bool { return s.Discarded == 2 })
+	r.drain(bourse.ParkingQueue, "c d")
+}
+
 func TestScheduleRunArrivesOnce(t *testing.T) { simulate(t, testScheduleRunArrivesOnce) }
 
 func testScheduleRunArrivesOnce(t *testing.T) {

@@ -71,7 +71,7 @@ func (v *host) ready() error {
 	return nil
 }
 
-// isInternal reports whether a queue is the broker's own. Lists leave these out, or a pattern such as .* would count dead letters as work.
+// isInternal reports whether a queue is the broker's own.
 func isInternal(queue string) bool {
 	return strings.HasPrefix(queue, "bourse.") || strings.HasPrefix(queue, "amq.rabbitmq.reply-to.")
 }
@@ -128,7 +128,7 @@ func isDown(q *bourse.QueueStats, stopped []string) bool {
 	return q.Stale || isStopped
 }
 
-// queues returns the queues of users, sorted by name and without their rates.
+// queues returns the queues of users, and the parking queue unless that is empty. They are sorted by name, and lack their rates.
 func (v *host) queues(ctx context.Context) ([]queue, error) {
 	s, err := v.snapshot(ctx)
 	if err != nil {
@@ -136,7 +136,7 @@ func (v *host) queues(ctx context.Context) ([]queue, error) {
 	}
 	all := make([]queue, 0, len(s.Queues))
 	for i := range s.Queues {
-		if q := &s.Queues[i]; !isInternal(q.Name) {
+		if q := &s.Queues[i]; !isInternal(q.Name) || q.Name == bourse.ParkingQueue && q.Ready+q.Unacked > 0 {
 			all = append(all, queue{QueueStats: q, host: v, id: s.ids[q.Name], at: s.at, down: isDown(q, s.Cluster.Stopped)})
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/boursemq/bourse"
 )
@@ -12,12 +13,14 @@ import (
 // figures are those of one queue, or the sum of several.
 type figures struct {
 	counts
+	dying int // dead letters that wait for their targets
 	rates rates
 }
 
 func (f *figures) add(q *queue) {
 	f.ready += q.Ready
 	f.unacked += q.Unacked
+	f.dying += q.Dying
 	f.enqueued += q.Enqueued
 	f.delivered += q.Delivered
 	f.acked += q.Acked
@@ -28,13 +31,18 @@ func (f *figures) add(q *queue) {
 	f.rates.acked += q.rates.acked
 }
 
-// lengths leaves out delayed messages, since more workers would not get them sooner.
+// lengths leaves out delayed messages, since more workers would not get them sooner. Dead letters that wait for a full queue count as they
+// do in a quorum queue of RabbitMQ with at-least-once dead-lettering.
 func (f *figures) lengths() object {
-	return object{
-		"messages": f.ready + f.unacked, "messages_details": details(f.rates.ready + f.rates.unacked),
+	o := object{
+		"messages": f.ready + f.unacked + f.dying, "messages_details": details(f.rates.ready + f.rates.unacked),
 		"messages_ready": f.ready, "messages_ready_details": details(f.rates.ready),
 		"messages_unacknowledged": f.unacked, "messages_unacknowledged_details": details(f.rates.unacked),
 	}
+	if f.dying > 0 {
+		o["messages_dlx"] = f.dying
+	}
+	return o
 }
 
 // messageStats counts every delivery under deliver too, since rabbitmq_exporter reads only the parts of deliver_get.
@@ -147,6 +155,9 @@ func (r *request) listQueues() error {
 			return nil, err
 		}
 		total = len(all)
+		if s.matches != nil { // An autoscaler with a pattern such as .* would count dead letters as work.
+			all = slices.DeleteFunc(all, func(q queue) bool { return q.Name == bourse.ParkingQueue })
+		}
 		return filtered(r, s, all, func(q queue) string { return q.Name })
 	})
 	if err != nil {

@@ -156,3 +156,22 @@ func TestSingleActiveConsumer(t *testing.T) {
 			get[[]object](s, "consumers/%2F?columns=active,activity_status"))
 	})
 }
+
+func TestWaitingAndParkedDeadLetters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dying := func(name, target string) bourse.Queue {
+			return bourse.Queue{Name: name, TTL: bourse.NoWait, DeadLetter: bourse.DeadLetter{RoutingKey: target}}
+		}
+		b := brokertest.Open(t, bourse.Options{}, dying("lost", "missing"), dying("retry", "full"), bourse.Queue{Name: "full", MaxMessages: 1})
+		brokertest.Send(t, b, "lost", "")
+		brokertest.Send(t, b, "retry", "", "", "")
+		synctest.Wait()
+		s := newSite(t, b, nil)
+		require.Equal(t, []scaled{
+			{Name: bourse.ParkingQueue, Messages: 1, Ready: 1}, {Name: "full", Messages: 1, Ready: 1}, {Name: "lost"},
+			{Name: "retry", Messages: 2},
+		}, get[[]scaled](s, "queues"))
+		require.EqualValues(t, 2, get[map[string]any](s, "queues/%2F/retry")["messages_dlx"])
+		require.Len(t, get[scaledPage](s, byRegex(".*")).Items, 3)
+	})
+}

@@ -131,7 +131,7 @@ func (d Declaration) deadLetter() bourse.DeadLetter {
 	exchange, hasExchange := d.Arguments[model.ArgDeadLetterExchange].(string)
 	key, hasKey := d.Arguments[model.ArgDeadLetterRoutingKey].(string)
 	return bourse.DeadLetter{
-		Exchange: exchange, RoutingKey: key, Discard: d.Discard && !hasExchange,
+		Exchange: exchange, RoutingKey: key, Discard: d.Discard && !hasExchange, DiscardUnroutable: d.Discard && hasExchange,
 		EmptyKey: hasKey && key == "", DefaultExchange: hasExchange && exchange == "" && key == "",
 	}
 }

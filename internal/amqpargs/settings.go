@@ -77,6 +77,7 @@ func (a Argument) Of(q *bourse.Queue) (value any, ok bool) {
 
 // WithPolicySettings returns q with those settings of from that a policy can set.
 func WithPolicySettings(q, from bourse.Queue) bourse.Queue {
+	from.TTLGeneration = q.TTLGeneration // no argument holds it
 	for i := range model.QueueSettings {
 		if s := &model.QueueSettings[i]; Named(s.AMQP).Policy {
 			field(&q, s).Set(field(&from, s))

@@ -47,7 +47,7 @@ var amqpFlags = []Flag{
 	{Name: "amqp-product", Arg: "NAME", Default: "", Usage: "what the server calls itself; default bourse"},
 	{Name: "amqp-version", Arg: "VERSION", Default: "", Usage: "the version that the server reports; default: that of bourse"},
 	{Name: "amqp-discard", Default: false,
-		Usage: "drop what AMQP clients reject from queues without a dead-letter exchange, and do not park it"},
+		Usage: "drop the rejected messages and dead letters of AMQP queues that reach no other queue, and do not park them"},
 	{Name: "insecure-amqp", Default: false, Usage: "allow AMQP without TLS on an address other than loopback"},
 }
 

@@ -45,8 +45,9 @@
 //   - browse.go, arrivals.go: Browse and Peek; the newest messages of a queue
 //   - signal.go: signals for durable jobs
 //   - jobstatus.go, jobsfinished.go: the status of a message ID; the finished jobs of a queue
-//   - deadletterforwarder.go, deadletterreplay.go: moving dead letters to their targets; moving them back
-//   - fulltargets.go: the due messages of delayed exchanges that wait for a full queue
+//   - deadletterforwarder.go, deadlettermove.go: moving dead letters to their targets; one attempt at that
+//   - deadletterreplay.go: moving them back
+//   - fulltargets.go: the dead letters, and the due messages of delayed exchanges, that wait for a full queue
 //   - deadletterorder.go, deadletterlog.go: their order after downtime; logging them
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - flows.go, flowaddsteps.go: the calls of package flow; one call that adds steps

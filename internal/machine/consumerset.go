@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/boursemq/bourse/internal/model"
@@ -89,6 +90,8 @@ type consumerSet struct {
 	amqp       int  // consumers that serve AMQP clients
 	inTurn     bool // eligible is ordered without regard to unacked messages
 
+	topPriority int32 // no consumer has a higher priority; it spares most queues the search for a challenger
+
 	firstExpiry  model.Instant // when the lease of an orphan next ends; 0: there is no orphan
 	firstRestEnd model.Instant // when the rest of a failing consumer next ends; 0: none rests
 }
@@ -131,6 +134,9 @@ func (r *consumerSet) add(c *consumer) {
 	c.index = -1
 	c.oldest = model.NoSlot
 	c.newest = model.NoSlot
+	if len(r.all) == 0 || c.priority > r.topPriority {
+		r.topPriority = c.priority
+	}
 	r.all = append(r.all, c)
 	r.amqp += int(bit(c.id.OfAMQP()))
 	switch {
@@ -152,6 +158,9 @@ func (r *consumerSet) detach(c *consumer) {
 	delete(r.byID, c.id)
 	if i := slices.Index(r.all, c); i >= 0 {
 		r.all = slices.Delete(r.all, i, i+1)
+	}
+	if c.priority == r.topPriority && len(r.all) > 0 && r.all[0].priority != c.priority {
+		r.topPriority = slices.MaxFunc(r.all, func(a, b *consumer) int { return cmp.Compare(a.priority, b.priority) }).priority
 	}
 }
 

@@ -76,6 +76,7 @@ func (q *Queue) finishDeadLetter(seq uint64, where wire.Reader, out []Effect) (b
 		return false, out
 	}
 	q.dyingBytes -= int64(d.Size)
+	q.forgetCopies(seq)
 	q.Count.Moved++
 	if q.delays {
 		q.markUsed()
@@ -101,6 +102,15 @@ func (q *Queue) IsDying(seq uint64) bool {
 	return dies
 }
 
+// DyingPosition returns the position by which a Change finds the dying message with a seq.
+func (q *Queue) DyingPosition(seq uint64) model.Position {
+	p := model.Position{State: model.StateDying, Seq: seq}
+	if d, dies := q.dyingMessage(seq); dies && q.number(d.Entry) != seq {
+		p.OriginalSeq = q.number(d.Entry)
+	}
+	return p
+}
+
 func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 	if q == nil {
 		return dying{}, false
@@ -109,7 +119,8 @@ func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 }
 
 // move carries out a CmdMove, which enqueues a dead letter and removes it from its source in one step. It does nothing if the message is no
-// longer dying, because an earlier command has moved it. If a target has no room, the message stays in its source.
+// longer dying, because an earlier command has moved it. If a target has no room, the message stays in its source; see
+// partialmove.go.
 func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	source, seq := m.queue(model.QueueID(r.Uvarint())), r.Uvarint()
 	mustDecode(model.CmdMove, r.Err())
@@ -119,8 +130,11 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	}
 	var refused []Refusal
 	refused, out = m.fullTargets(source, d, size, *r, out)
-	if len(refused) > 0 {
+	if len(refused) > 0 && m.rules < RulesTaggedState {
 		return Applied{Answer: refusedAnswer(0, refused)}, out
+	}
+	if len(refused) > 0 || source.CopiesOf(seq) != nil {
+		return m.moveToSome(source, seq, refused, ref, size, r, out)
 	}
 	where := *r
 	res, out := m.enqueue(ref, size, r, fromChecked, out)

@@ -11,8 +11,8 @@ import (
 // RouteDead finds the queues for the dead letter of an EffectForward, turns m into that dead letter, and adds the death to its history had.
 // offset is the Clock.Offset of the source's machine. The queues in expired count as deleted.
 //
-// The message is parked if the dead-letter exchange does not exist, matches no queue, or leads into a cycle. parkReason is then
-// ReasonUnroutable, ReasonCycle or ReasonOrphan.
+// If the dead-letter exchange does not exist, matches no queue, or leads into a cycle, parkReason is ReasonUnroutable or ReasonCycle, and
+// for a step it may be ReasonOrphan. The message is then parked, unless its queue drops such messages: targets is empty in that case.
 func RouteDead(
 	t *topology.Topology, def model.QueueDef, e *Effect, offset model.Instant, m *model.Message, had []model.Death,
 	expired ...model.QueueID,
@@ -48,9 +48,13 @@ func RouteDead(
 		parkReason = model.ReasonUnroutable
 		found = nil
 	}
+	parks := parkReason != ""
 	for _, id := range found {
-		if death.Reason != model.ReasonRejected && model.Cycles(deaths, t.NameOf(id)) {
+		target := t.NameOf(id)
+		if death.Reason != model.ReasonRejected && model.Cycles(deaths, target) {
 			parkReason = model.ReasonCycle
+			// With one policy for all queues, the dead-letter queue has itself as its target. Parking would void its limit and its TTL.
+			parks = parks || !def.OfAMQP() || model.CyclesByFailures(deaths, target)
 			continue
 		}
 		targets = append(targets, id)
@@ -58,10 +62,13 @@ func RouteDead(
 	if len(targets) > 0 { // a message that is only parked keeps its exchange and key
 		*m = dead
 	}
-	if parkReason != "" {
+	switch {
+	case parks && !def.DeadLetter.DiscardUnroutable:
 		death.Reason = parkReason
 		deaths = model.AddDeath(deaths, death)
 		targets = append(targets, model.ParkingID)
+	case len(targets) > 0:
+		parkReason = ""
 	}
 	return targets, deaths, parkReason
 }

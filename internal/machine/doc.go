@@ -140,6 +140,7 @@
 //   - enqueue.go, transaction.go: accepting a message; several publishes and an ack in one command
 //   - optionalattributes.go, jobextras.go: attributes that only some messages have, and that only some jobs have
 //   - delay.go, messagettl.go: delayed messages; expiry
+//   - earlierttls.go: the TTLs that messages keep when an update applies only to later ones
 //   - priorityaging.go, priorityfairness.go: raising a priority by age or failure; which level is served next
 //   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery that blocks its group
 //   - groupbacklog.go, groupstats.go: the message groups, sorted by their backlogs; their statistics
@@ -179,6 +180,7 @@
 //   - lasterror.go, progress.go: the error of a message's latest failed delivery; the progress that a handler saves
 //   - delayqueue.go: the queue in which a delayed exchange holds its messages
 //   - deadletter.go, deadletterroute.go: dead letters until they are forwarded; the queues that get them
+//   - partialmove.go: a dead letter that some of its targets have, while others are full
 //
 // Durable jobs:
 //

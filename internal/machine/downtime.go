@@ -47,7 +47,7 @@ func (q *Queue) messagesDue() model.Instant {
 		d, _ := btree.Min(q.delayed)
 		at = earlier(at, d.at)
 	}
-	if x, _, ok := q.nextExpiry(); ok {
+	if x, ok := q.nextExpiry(); ok {
 		at = earlier(at, x.at)
 	}
 	if end := q.timerCutoff(); end != 0 && at > end {

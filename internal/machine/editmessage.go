@@ -152,6 +152,7 @@ func (q *Queue) cancel(p model.Position, out []Effect) []Effect {
 	if p.State == model.StateDying {
 		d, _ := btree.Delete(q.dying, dying{Entry: Entry{Seq: p.Seq}})
 		q.dyingBytes -= int64(d.Size)
+		q.forgetCopies(d.Seq)
 		q.Count.Discarded++
 		q.recordDead(d, wire.Reader{})
 		return q.free(d.Entry, out)

@@ -156,7 +156,7 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	q.ready.Requeued(list)
 	q.ready.Grouped(list)
 	invariant.Check(listed == btree.Len(q.expiring), "queue 7: %d listed, %d expire", btree.Len(q.expiring), listed)
-	if next, _, ok := q.nextExpiry(); ok && next.at <= q.horizon() {
+	if next, ok := q.nextExpiry(); ok && next.at <= q.horizon() {
 		invariant.Check(q.timer != 0 && q.timer <= q.now, "queue 8: message %d expired at %d, now is %d", next.seq, next.at, q.now)
 	}
 }
@@ -253,8 +253,10 @@ func (q *Queue) check(updated bool) {
 	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead letters do not add up")
 	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // a tick is due, and will deliver
 	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.next() == nil || q.consumers.next().busy() ||
-		waits, "queue 3: %d ready while a consumer has room",
+		waits || q.challenger() != nil, "queue 3: %d ready while a consumer has room",
 		q.ready.Len())
+	q.checkEarlierTTLs()
+	q.checkCopies()
 
 	seen := make(map[uint64]bool, q.Size())
 	optionals, errors, extras := 0, 0, 0

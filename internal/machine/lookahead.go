@@ -67,7 +67,7 @@ func (m *Machine) setLookahead(l Lookahead, out []Effect) (uint64, []Effect) {
 func (q *Queue) nextConsumer() *consumer {
 	c := q.consumers.next()
 	switch {
-	case c == nil || c.busy() && !q.fitsWindow(c):
+	case c == nil || c.busy() && !q.fitsWindow(c) || q.singleActive.active != nil && q.challenger() != nil:
 		return nil
 	case c.failures.streak > 0 && !c.busy():
 		return q.inPlaceOf(c)

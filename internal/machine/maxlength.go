@@ -128,7 +128,7 @@ func (q *Queue) fitsEdited(e Entry, in *incoming) bool {
 }
 
 // fullTargets returns the targets that have no room for the dying message d of source or, if source is nil, for the message of a schedule.
-// Such a message must not go to any of its queues until all have room.
+// The message of a schedule must not go to any of its queues until all have room.
 func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reader, out []Effect) ([]Refusal, []Effect) {
 	message := ids
 	for range message.Count(1) {
@@ -138,7 +138,11 @@ func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reade
 	in.decode(0, length, message)
 	var refused []Refusal
 	for range ids.Count(1) {
-		q := m.queue(model.QueueID(ids.Uvarint()))
+		id := model.QueueID(ids.Uvarint())
+		if id == MoreTargets && source != nil {
+			refused = append(refused, Refusal{Queue: id, Why: RefusedFull})
+		}
+		q := m.queue(id)
 		if q == nil || !q.Def.Limited() && !q.sealedForPublish() && (source != nil || !q.limitsGroupOf(&in)) {
 			continue
 		}

@@ -43,7 +43,7 @@ func (q *Queue) MemoryUsage() model.MemoryUsage {
 	w := model.MemoryUsage{
 		Messages: q.ready.Memory() + q.ledger.memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
 			q.sideTables.memory() + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.backoffs) + q.holds.memory() +
-			q.backlogs.memory(),
+			q.backlogs.memory() + btree.Bytes(q.copies),
 		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory() + q.controls.memory(), Outcomes: q.ids.generatedMemory(),
 	}
 	if !q.Def.Transient {

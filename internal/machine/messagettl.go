@@ -18,15 +18,16 @@ func byExpiry(a, b expiring) bool { return a.at < b.at || a.at == b.at && a.seq 
 
 // Only ready messages expire. Messages that have their own TTL or were requeued are listed in Queue.expiring, by time of expiry. All others
 // have the TTL of the queue, so within each level they expire in order of arrival, and it is enough to look at the first of each level. A
-// durable job that has started never expires, so it is kept with the requeued messages, and out of that order.
+// durable job that has started never expires, so it is kept with the requeued messages, and out of that order. After an update that keeps
+// earlier TTLs, the order holds within each of their ranges (earlierttls.go).
 
 // noWait reports whether e has the TTL NoWait, of its own or from its queue.
 func (q *Queue) noWait(e Entry) bool {
-	return q.Def.TTL == model.NoWait || q.optionalOf(e).ttl == model.NoWait
+	return q.queueTTL(&e) == model.NoWait || q.optionalOf(e).ttl == model.NoWait
 }
 
 // expiry returns when e expires if it stays ready, or 0 for never.
-func (q *Queue) expiry(e Entry) model.Instant { return q.expiryUnder(q.Def.TTL, e) }
+func (q *Queue) expiry(e Entry) model.Instant { return q.expiryUnder(q.queueTTL(&e), e) }
 
 // expiryUnder is expiry for a queue with the given TTL.
 func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
@@ -128,37 +129,42 @@ func (q *Queue) untrackExpiry(e *Entry) {
 	}
 }
 
-// nextExpiry returns the message that expires first, and when. listed reports whether it is in expiring. ok is false if no message expires.
-func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
+// nextExpiry returns the message that expires first, and when. ok is false if no message expires.
+func (q *Queue) nextExpiry() (next expiring, ok bool) {
 	if q.expiring != nil {
-		next, listed = btree.Min(q.expiring)
+		next, ok = btree.Min(q.expiring)
 	}
-	ok = listed
-	if q.Def.TTL == 0 {
-		return next, listed, ok
+	if !q.hasTTL() {
+		return next, ok
 	}
-	for level := q.ready.UngroupedFrom(q.ready.Levels() - 1); level >= 0; level = q.ready.UngroupedFrom(level - 1) {
-		e := q.ready.FirstInBlocks(level)
-		if e == nil {
-			continue
-		}
-		if x := (expiring{q.expiry(*e), e.Seq, e.Level}); !ok || byExpiry(x, next) {
+	consider := func(x expiring) {
+		if x.at != 0 && (!ok || byExpiry(x, next)) {
 			next = x
-			listed = false
 			ok = true
 		}
 	}
-	return next, listed, ok
+	for level := q.ready.UngroupedFrom(q.ready.Levels() - 1); level >= 0; level = q.ready.UngroupedFrom(level - 1) {
+		if e := q.ready.FirstInBlocks(level); e != nil {
+			consider(expiring{q.expiry(*e), e.Seq, e.Level})
+		}
+	}
+	if q.hasEarlierTTLs() {
+		consider(q.expiryAfterRanges())
+	}
+	return next, ok
 }
+
+// hasTTL reports whether a message without a TTL of its own may expire.
+func (q *Queue) hasTTL() bool { return q.Def.TTL != 0 || q.hasEarlierTTLs() }
 
 // expireReady dead-letters the ready messages whose TTL is over, in the order in which they expired.
 func (q *Queue) expireReady(out []Effect) []Effect {
-	if q.salvaging || q.Def.TTL == 0 && btree.Len(q.expiring) == 0 {
+	if q.salvaging || !q.hasTTL() && btree.Len(q.expiring) == 0 {
 		return out
 	}
 	until := q.horizon()
 	for range q.stepSize() {
-		next, _, ok := q.nextExpiry()
+		next, ok := q.nextExpiry()
 		if !ok || next.at > until {
 			break
 		}

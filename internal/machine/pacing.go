@@ -114,7 +114,7 @@ func (q *Queue) canDeliver() bool {
 // being requeued. A queue with length limits does not wait for the latter, or it would refuse or evict messages although consumers have
 // room.
 func (q *Queue) deliveryMustWait() bool {
-	next, _, ok := q.nextExpiry()
+	next, ok := q.nextExpiry()
 	return ok && next.at <= q.now || q.consumers.requeueing > 0 && len(q.noWaits) == 0 && !q.Def.Limited()
 }
 

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"math"
+	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
@@ -20,7 +21,7 @@ func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation 
 	p, had := &preparation{settings: &d, now: now}, &q.Def.Settings
 	q.prepared.update = p
 	fewer := d.Priorities < had.Priorities
-	if fewer || d.TTL != had.TTL {
+	if fewer || q.retimes(&d) {
 		q.prepareReady(p)
 	}
 	if fewer {
@@ -66,7 +67,7 @@ func (q *Queue) prepareReady(p *preparation) {
 	d, levels := p.settings, q.ready.Levels()
 	n := &nextReady{q: q, p: p, from: levels, ready: backlog.New(min(levels, d.Priorities)), expiring: newExpiring()}
 	switch {
-	case d.TTL == model.NoWait && q.Def.TTL != model.NoWait:
+	case d.TTL == model.NoWait && q.retimes(d):
 		n.from = 0
 	case d.Priorities < levels:
 		n.from = d.Priorities - 1
@@ -85,7 +86,15 @@ func (q *Queue) prepareReady(p *preparation) {
 }
 
 func (n *nextReady) expiry(e Entry) expiring {
-	return expiring{n.q.expiryUnder(n.p.settings.TTL, e), e.Seq, clamp(n.p.settings, e).Level}
+	return expiring{n.q.expiryUnder(n.ttl(&e), e), e.Seq, clamp(n.p.settings, e).Level}
+}
+
+// ttl returns the TTL that the queue will have for e.
+func (n *nextReady) ttl(e *Entry) time.Duration {
+	if n.q.retimes(n.p.settings) {
+		return n.p.settings.TTL
+	}
+	return n.q.queueTTL(e)
 }
 
 func (n *nextReady) list(e Entry) {
@@ -103,7 +112,7 @@ func (n *nextReady) insert(e Entry) {
 
 // push adds a message that was in a block. Blocks must be in order of expiry, and must hold no message that the command expires for NoWait.
 func (n *nextReady) push(e Entry) {
-	if n.p.settings.TTL == model.NoWait && (e.Deliveries > 0 || e.Arrived >= n.p.now) {
+	if n.ttl(&e) == model.NoWait && (e.Deliveries > 0 || e.Arrived >= n.p.now) {
 		n.insert(e)
 		return
 	}

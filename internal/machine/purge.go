@@ -102,6 +102,7 @@ func (q *Queue) clear() {
 	q.backlogs.clear()
 	q.delayedBytes = 0
 	q.expiring = nil
+	q.earlierTTLs = q.countedTTLs()
 }
 
 // freePending frees up to limit of the messages that were set aside.

@@ -14,7 +14,8 @@ import (
 //  1. Each accepted message is in exactly one state: ready, unacked, delayed, dying or gone. The totals add up, in messages and in bytes.
 //  2. A consumer has no more unacked messages than its prefetch or its window.
 //  3. After a command, no message is ready while a consumer is below its prefetch. The exceptions are a blocked message group, a queue
-//     that is paused or at a limit, a rate limit whose wait has ended since the command, and steps that are left (see pacing.go).
+//     that is paused or at a limit, a rate limit whose wait has ended since the command, steps that are left (see pacing.go), and an
+//     active consumer that is about to be replaced.
 //  4. now never decreases, and is not ahead of the machine.
 //  5. A message has no more failures than deliveries. It has no more than its retry limit either, unless it is dying or the queue was
 //     updated.
@@ -41,6 +42,8 @@ import (
 //  22. Each extra belongs to a message that is in the queue.
 //  23. Each overhead belongs to a message that is ready, delayed or unacked, and their sums are right.
 //  24. Each count of crashes belongs to a message that has failed and is not dying. Only the delivery of a suspect is started.
+//  25. Each range of earlierTTLs has messages, and its count of them is right.
+//  26. Each element of copies belongs to a dying message.
 type Queue struct {
 	Def      model.QueueDef
 	now      model.Instant
@@ -62,6 +65,7 @@ type Queue struct {
 	throttle  throttle
 	delayed   *btree.Tree[delayed]      // nil until a message waits for a time
 	dying     *btree.Tree[dying]        // nil until a message dies
+	copies    *btree.Tree[letterCopy]   // the targets that have stored a dying message; nil until there is one
 	backoffs  *btree.Tree[backoffEntry] // an index of the delayed messages that were delivered before; nil until there is one
 	expiring  *btree.Tree[expiring]     // ready messages by time of expiry, see messagettl.go; nil until needed
 	groups    *groups                   // nil until a message has a GroupID
@@ -95,6 +99,7 @@ type Queue struct {
 	memory                   trackedMemory
 	eviction                 eviction
 	repaired                 repairedBacklog
+	earlierTTLs              ttlRanges
 	share, work              int             // the present command's budget and its use, see pace.share; not part of the state
 	prepared                 preparations    // not part of the state
 	activity                 pendingActivity // not part of the state
@@ -119,6 +124,9 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 	}
 	if q.hasRepaired() {
 		q.repaired.remove(q.number(e), e.Size)
+	}
+	if q.hasEarlierTTLs() {
+		q.earlierTTLs = q.earlierTTLs.without(q.number(e))
 	}
 	shelved := q.flows != nil && q.leaveFlow(&e)
 	q.forgetDue(&e)

@@ -69,6 +69,9 @@ func (m *Machine) update(session model.SessionID, d model.Settings, inSteps bool
 	if err := m.Topology.AnyLockedFor(session, []model.Declaration{d}); err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
+	if err := d.Validate(); err != nil && m.rules < RulesTaggedState { // which also refuses ParkingQueue
+		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+	}
 	next, _, err := m.Topology.Update(d)
 	if err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
@@ -125,6 +128,7 @@ func (m *Machine) updatedHere(q *Queue) bool {
 // update gives q the settings d, which have their defaults applied. Every message keeps its state:
 //
 //   - A new TTL counts from the arrival of each message, as if it had always been set. expire then finds those that have waited too long.
+//     With a new TTLGeneration it applies only to later messages, see earlierttls.go.
 //   - With fewer priorities, messages above the new highest level join that level, in order of arrival. With more, messages keep their
 //     level.
 //   - A message group with more messages in flight than a lower GroupConcurrency allows is blocked until it has fewer.
@@ -144,6 +148,7 @@ func (q *Queue) update(d model.Settings, evictInSteps bool) {
 	had := q.Def.Settings
 	q.swapIn(q.prepareUpdate(d, q.now))
 	q.retain(q.retainedAfter(&d))
+	q.updateEarlierTTLs(&d)
 	q.Def.Settings = d
 	q.renew()
 	q.updateStatus()

@@ -351,6 +351,13 @@ func (p *plainMachine) update(def model.Settings, r *report) error {
 	q.redefineInbox(was.Inbox)
 	for _, m := range q.messages {
 		m.level = min(m.level, def.Priorities-1)
+		switch {
+		case def.TTL == was.TTL:
+		case def.TTLGeneration == 0, def.TTLGeneration == was.TTLGeneration:
+			m.keptTTL = nil
+		case m.keptTTL == nil:
+			m.keptTTL = &was.TTL
+		}
 	}
 	q.mergeTurns()
 	q.settled(r)

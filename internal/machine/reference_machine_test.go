@@ -77,8 +77,9 @@ type plainMessage struct {
 	deliveries uint32
 	failures   uint32
 	state      plainState
-	ttl        time.Duration // its own; 0: none
-	since      model.Instant // the TTL counts from here
+	ttl        time.Duration  // its own; 0: none
+	keptTTL    *time.Duration // the TTL that its queue had when an update spared it
+	since      model.Instant  // the TTL counts from here
 	group      string
 	engaged    bool // in hand: it counts against its group
 	timed      bool // it waits for a time of day
@@ -331,15 +332,19 @@ func (q *plainQueue) settled(r *report) {
 
 // life is how long m may wait: the shorter of both TTLs; NoWait is shorter than any, 0 is none.
 func (q *plainQueue) life(m *plainMessage) (time.Duration, bool) {
+	ofQueue := q.def.TTL
+	if m.keptTTL != nil {
+		ofQueue = *m.keptTTL
+	}
 	switch {
-	case m.ttl == model.NoWait || q.def.TTL == model.NoWait:
+	case m.ttl == model.NoWait || ofQueue == model.NoWait:
 		return 0, true
 	case m.ttl == 0:
-		return q.def.TTL, q.def.TTL != 0
-	case q.def.TTL == 0:
+		return ofQueue, ofQueue != 0
+	case ofQueue == 0:
 		return m.ttl, true
 	}
-	return min(m.ttl, q.def.TTL), true
+	return min(m.ttl, ofQueue), true
 }
 
 // expire ends the ready messages that have waited too long. One that may not wait at all and has just come is spared

@@ -705,6 +705,7 @@ func (w *walker) update() {
 		case 0:
 			w.settings(&other)
 			def.TTL = other.TTL
+			def.TTLGeneration += int(bit(!w.one(3)))
 		case 1:
 			w.settings(&other)
 			def.Priorities = other.Priorities
@@ -720,6 +721,7 @@ func (w *walker) update() {
 		}
 	} else {
 		w.settings(&def)
+		def.TTLGeneration = w.rng.IntN(3)
 		if q := w.p.named(def.Name); q != nil && !w.one(8) {
 			def.SingleActiveConsumer = q.def.SingleActiveConsumer // it is fixed
 		}

@@ -225,7 +225,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		from = transferOrigin(model.DecodeReceipt(&r))
 	case model.CmdMove:
 		source, seq := model.QueueID(r.Uvarint()), r.Uvarint()
-		if seq >= s.certain[source] {
+		if targets := r; seq >= s.certain[source] || slices.Contains(model.DecodeTargets(&targets), MoreTargets) {
 			break
 		}
 		q := m.queue(source)

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -11,7 +12,7 @@ import (
 
 // singleActive says which consumer of a queue with SingleActiveConsumer is served, and with which epoch. A consumer stays active until it
 // is cancelled or detached. A detach requeues its messages, and elect chooses the next consumer before anything is delivered. All other
-// consumers are on standby, and not eligible.
+// consumers are on standby, and not eligible. Only an AMQP consumer of a quorum queue can lose its role in another way, see challenger.
 //
 // The epoch rises with each change of the active consumer, across restarts and redeclarations of a queue with that name. Its upper half is
 // the id of the queue, which rises with each declaration and is never reused. Its lower half counts the changes. When that count is
@@ -40,20 +41,56 @@ func (q *Queue) EpochOf(id model.ConsumerID) uint64 {
 	return q.Epoch()
 }
 
-// elect makes a consumer the active one if the queue needs one and has none.
+// elect makes a consumer the active one if the queue needs one and has none, or if the active one has to give way.
 func (q *Queue) elect(out []Effect) []Effect {
-	if !q.Def.SingleActiveConsumer || q.singleActive.active != nil {
+	if !q.Def.SingleActiveConsumer {
 		return out
 	}
-	c := q.candidate()
+	c := q.successor()
 	if c == nil {
 		return out
+	}
+	if former := q.singleActive.active; former != nil {
+		q.deactivate(former)
+		former.standby = true
+		q.consumers.fix(former)
 	}
 	q.singleActive.count++
 	q.singleActive.active = c
 	c.standby = false
 	q.consumers.fix(c)
 	return append(out, Effect{Kind: EffectActive, Queue: q.Def.ID, Consumer: c.id, Seq: q.Epoch()})
+}
+
+// successor returns the consumer that becomes the active one now, or nil.
+func (q *Queue) successor() *consumer {
+	switch active := q.singleActive.active; {
+	case active == nil:
+		return q.candidate()
+	case active.outstanding == 0 && active.requeue.why == requeueNone:
+		return q.challenger()
+	}
+	return nil
+}
+
+// challenger returns the consumer that replaces the active one when that has settled its messages, or nil. The active one gets no more
+// messages meanwhile. RabbitMQ's quorum queues do this for a consumer of a higher priority.
+//
+// Both must be AMQP consumers. A subscription in Go keeps its epoch until it ends, and must get it by a command that is fsynced.
+func (q *Queue) challenger() (best *consumer) {
+	active := q.singleActive.active
+	if active == nil || active.priority >= q.consumers.topPriority || !active.id.OfAMQP() {
+		return nil
+	}
+	if q.rules < RulesTaggedState || !q.Def.IsQuorum() || q.singleActive.count >= math.MaxUint32-epochsLost {
+		return nil
+	}
+	for _, c := range q.consumers.all {
+		if c.id.OfAMQP() && !c.pull && c.prefetch > 0 && c.priority > cmp.Or(best, active).priority {
+			best = c
+		}
+	}
+	return best
 }
 
 // candidate returns the consumer that would become the active one, or nil: the subscribed consumer with the highest priority, and among
@@ -70,7 +107,7 @@ func (q *Queue) candidate() (best *consumer) {
 	return best
 }
 
-// deactivate ends the active role of c, which was cancelled, or was detached and has no unacked messages left.
+// deactivate ends the active role of c, which was cancelled, or was detached or replaced and has no unacked messages left.
 func (q *Queue) deactivate(c *consumer) {
 	if q.singleActive.active == c {
 		q.singleActive.active = nil

@@ -72,3 +72,48 @@ func TestActivationsAreUsedUp(t *testing.T) {
 	require.NoError(t, err)
 	m.Check()
 }
+
+func TestHigherPriorityTakesOver(t *testing.T) {
+	const quorum = `{"type":"quorum"}`
+	for _, c := range []struct {
+		name          string
+		note          string
+		rules         Rules
+		first, second model.ConsumerID
+		takesOver     bool
+	}{
+		{"quorum", quorum, RulesTaggedState, model.AMQPConsumerBit, model.AMQPConsumerBit, true},
+		{"classic", `{"type":"classic"}`, RulesTaggedState, model.AMQPConsumerBit, model.AMQPConsumerBit, false},
+		{"declared in Go", "", RulesTaggedState, model.AMQPConsumerBit, model.AMQPConsumerBit, false},
+		{"earlier rules", quorum, RulesTenants, model.AMQPConsumerBit, model.AMQPConsumerBit, false},
+		{"active in Go", quorum, RulesTaggedState, 0, model.AMQPConsumerBit, false},
+		{"challenger in Go", quorum, RulesTaggedState, model.AMQPConsumerBit, 0, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := newSingle(t, model.Settings{SingleActiveConsumer: true, QuorumPriorities: true, Note: c.note})
+			s.apply(c.rules.AppendTo(nil, 0))
+			first, second := s.consumer(1)|c.first, s.consumer(2)|c.second
+			receivers := func(cmd []byte) (all []model.ConsumerID) {
+				s.throughSnapshot()
+				s.apply(cmd)
+				for _, e := range s.effects(EffectDeliver) {
+					all = append(all, e.Consumer)
+				}
+				return all
+			}
+			publish := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
+			publish = model.AppendMessage(publish, &model.Message{}, model.MessageID{}, nil)
+			s.apply(Attach{Queue: s.q.Def.ID, Consumer: first, Prefetch: 9}.AppendTo(nil, s.now))
+			require.Equal(t, []model.ConsumerID{first}, receivers(publish))
+			s.apply(Attach{Queue: s.q.Def.ID, Consumer: second, Prefetch: 9, Priority: 5}.AppendTo(nil, s.now))
+			if !c.takesOver {
+				require.Equal(t, []model.ConsumerID{first}, receivers(publish))
+				return
+			}
+			require.Empty(t, receivers(publish), "the first consumer has an unacked message")
+			ack := model.Settle{Queue: s.q.Def.ID, Consumer: first, Tag: 1, Kind: model.SettleAck}
+			require.Equal(t, []model.ConsumerID{second}, receivers(ack.AppendTo(nil, s.now)))
+			require.Equal(t, []model.ConsumerID{first}, receivers(Detach{Queue: s.q.Def.ID, Consumer: second}.AppendTo(nil, s.now)))
+		})
+	}
+}

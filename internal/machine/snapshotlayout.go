@@ -35,6 +35,9 @@ func (m *Machine) layout() layout {
 	if !m.Role.Declares() && slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.Def.HasTagged() }) {
 		return taggedLayout
 	}
+	if slices.ContainsFunc(m.Order, (*Queue).hasEarlierTTLs) { // they outlast the setting that has caused them
+		return taggedLayout
+	}
 	return m.lowestLayout()
 }
 

@@ -39,6 +39,8 @@ var sections = []section{
 	{13, (*Queue).hasFailingConsumers, (*Queue).viewFailingConsumers, (*Machine).decodeFailingConsumers},
 	{14, (*Queue).hasExtendedJournals, (*Queue).viewExtendedJournals, (*Machine).decodeExtendedJournals},
 	{15, (*Queue).hasDoubts, (*Queue).viewDoubts, (*Machine).decodeDoubts},
+	{16, (*Queue).hasEarlierTTLs, (*Queue).viewEarlierTTLs, (*Machine).decodeEarlierTTLs},
+	{17, (*Queue).hasCopies, (*Queue).viewCopies, (*Machine).decodeCopies},
 }
 
 // hasSectionFrom reports whether q has a section with that tag or a higher one.

@@ -12,6 +12,7 @@ var (
 	newBackoffs        = btree.Maker(func(a, b backoffEntry) bool { return b.seq < a.seq }, nil)
 	newNumbers         = btree.Maker(func(a, b renumbered) bool { return b.number < a.number }, nil)
 	newDying           = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
+	newCopies          = btree.Maker(func(a, b letterCopy) bool { return byCopy(b, a) }, nil)
 	newOptionals       = btree.Maker(func(a, b optional) bool { return b.seq < a.seq }, optionalBytes)
 	newExpiring        = btree.Maker(func(a, b expiring) bool { return byExpiry(b, a) }, nil)
 	newPositions       = btree.Maker(func(a, b groupPosition) bool { return byPosition(b, a) }, positionBytes)

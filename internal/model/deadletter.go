@@ -8,6 +8,8 @@ type DeadLetter struct {
 
 	EmptyKey        bool // their routing key is ""
 	DefaultExchange bool // they go to the default exchange without a RoutingKey
+
+	DiscardUnroutable bool // drop those that reach no queue, instead of parking them
 }
 
 // HasTarget reports whether dead letters are published: to an exchange, or by the routing key alone to a queue.

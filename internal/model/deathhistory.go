@@ -117,6 +117,20 @@ func Cycles(history []Death, target string) bool {
 	return false
 }
 
+// CyclesByFailures reports whether the message has exceeded a retry limit in the cycle that Cycles has found. If not, it has only expired
+// or been evicted.
+func CyclesByFailures(history []Death, target string) bool {
+	for _, h := range history {
+		if h.Reason == ReasonDeliveryLimit {
+			return true
+		}
+		if h.Queue == target && h.Reason != ReasonCycle && h.Reason != ReasonUnroutable {
+			break
+		}
+	}
+	return false
+}
+
 // ClipError shortens an error text to MaxNoteBytes by cutting out its middle, since Go puts the operation first and the cause last.
 func ClipError(s string) string {
 	if len(s) <= MaxNoteBytes {

@@ -16,7 +16,7 @@ type QueueID = route.QueueID
 const ParkingID QueueID = 1
 
 // ParkingQueue is the queue for dead letters that no other queue has taken: messages that were rejected or failed too often. It always
-// exists, is durable, and can be consumed like any other. It cannot be declared, bound or deleted.
+// exists, is durable, and can be consumed like any other. It cannot be declared, bound or deleted; see Settings.ValidateUpdate.
 const ParkingQueue = "bourse.parked"
 
 // AppendTargets appends the queues of a message: their count, then their ids. In a CmdEnqueue they come between the header and the message.

@@ -50,6 +50,7 @@ type Settings struct {
 	DeadLetterRefused    bool          // a message that is refused at a limit is dead-lettered too
 	QuorumPriorities     bool          // two levels, served 2:1
 	Note                 string        // never compared or changed
+	TTLGeneration        int           // an update that changes it, not to 0, applies its TTL only to later messages
 }
 
 // QueueSettings has a row for each field of Settings except Name, in the order in which errors list them. Comparison, updates, the gates of
@@ -150,6 +151,11 @@ var QueueSettings = []Setting{
 	{Name: "Note", JSON: "note", field: func(d *Settings) any { return &d.Note }, Fixed: true, Since: engine.FeatureAMQP},
 	{Name: "MaxCrashes", JSON: "max_crashes", field: func(d *Settings) any { return &d.MaxCrashes },
 		Since: engine.FeatureTaggedState, Tag: 1, JobQueue: JobQueueCrashes, Off: NoLimit, NoAMQP: "RabbitMQ does not count crashes"},
+	{Name: "TTLGeneration", JSON: "ttl_generation", field: func(d *Settings) any { return &d.TTLGeneration },
+		Since: engine.FeatureTaggedState, Tag: 2, AMQP: ArgMessageTTL},
+	{Name: "DeadLetter.DiscardUnroutable", JSON: "dead_letter_discard_unroutable",
+		field: func(d *Settings) any { return &d.DeadLetter.DiscardUnroutable },
+		Since: engine.FeatureTaggedState, Tag: 3, AMQP: ArgDeadLetterExchange},
 }
 
 // QueueDef is a queue as it was declared, with its defaults applied.
@@ -174,6 +180,8 @@ func (d Settings) ValidateFields() *engine.InvalidError {
 		return engine.Invalid("Queue.AckDeadline", "is %v, want 0 to %v", d.AckDeadline, MaxAckDeadline)
 	case d.TTL < NoWait || d.TTL > MaxDelay:
 		return engine.Invalid("Queue.TTL", "is %v, want 0 to %v, or NoWait", d.TTL, time.Duration(MaxDelay))
+	case d.TTLGeneration < 0 || d.TTLGeneration > math.MaxInt32:
+		return engine.Invalid("Queue.TTLGeneration", "is %d, want 0 to %d", d.TTLGeneration, math.MaxInt32)
 	case d.GroupConcurrency < NoLimit || d.GroupConcurrency > MaxGroupConcurrency:
 		return engine.Invalid("Queue.GroupConcurrency", "is %d, want 0 to %d, or NoLimit", d.GroupConcurrency, MaxGroupConcurrency)
 	case d.Expires < 0 || d.Expires > MaxDelay:
@@ -213,6 +221,9 @@ func (d Settings) ValidateFields() *engine.InvalidError {
 func (d Settings) WithDefaults() Settings {
 	if d.QuorumPriorities {
 		d.Priorities = cmp.Or(d.Priorities, QuorumLevels)
+	}
+	if d.Name == ParkingQueue { // A message in it has died already, and must not die of failures again.
+		d.MaxRetries = cmp.Or(d.MaxRetries, NoLimit)
 	}
 	for s := range allSettings {
 		if s.Default != nil && !s.isSet(&d) {

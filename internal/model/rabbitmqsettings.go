@@ -1,6 +1,7 @@
 package model
 
 import (
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -34,6 +35,24 @@ func (d *Settings) validateRabbitMQLimits() *engine.InvalidError {
 
 // HasRabbitMQFlags reports whether d has a field that needs engine.FeatureAMQPParity.
 func (d *Settings) HasRabbitMQFlags() bool { return d.flagBits() != 0 }
+
+// The marks by which the Note of a queue says that it was declared or imported for AMQP clients. Package amqpnote writes them, and a
+// machine cannot parse JSON.
+const (
+	classicMark  = `{"type":"classic"`
+	quorumMark   = `{"type":"quorum"`
+	importedMark = `"imported":true`
+)
+
+// OfAMQP reports whether the queue was declared by an AMQP client or a definitions file, or was imported for AMQP clients.
+func (d *Settings) OfAMQP() bool {
+	return strings.HasPrefix(d.Note, classicMark) || strings.HasPrefix(d.Note, quorumMark) || strings.Contains(d.Note, importedMark)
+}
+
+// IsQuorum reports whether OfAMQP is true, and the queue stands for a quorum queue.
+func (d *Settings) IsQuorum() bool {
+	return strings.HasPrefix(d.Note, quorumMark) || d.QuorumPriorities && strings.Contains(d.Note, importedMark)
+}
 
 // The priorities of a queue with Settings.QuorumPriorities.
 const (

@@ -44,6 +44,9 @@ func FieldNeeding(d Declaration, f engine.Feature) string {
 }
 
 func (d Settings) fieldNeeding(f engine.Feature) string {
+	if d.Name == ParkingQueue && f == engine.FeatureTaggedState { // Earlier releases cannot update it.
+		return "Queue.Name"
+	}
 	for s := range allSettings {
 		if s.Since != f || !s.isSet(&d) {
 			continue

@@ -61,7 +61,7 @@ func (d Settings) ValidateStored() *engine.InvalidError {
 		return route.ValidateExchangeName("Exchange.Name", d.DeadLetter.Exchange)
 	}
 	d.Name = d.DeclaredName()
-	return d.Validate()
+	return d.ValidateUpdate()
 }
 
 // validateShards refuses settings that would let one shard be deleted without the others, or would put all shards into one log.

@@ -29,7 +29,7 @@ type Counters struct {
 	TimedOut  uint64 // those of Failed whose deadline passed
 	Dead      uint64 // messages that died
 	Expired   uint64 // those of Dead whose TTL was over
-	Discarded uint64 // those of Dead that were dropped: by DeadLetter.Discard or Cancel, or expired or evicted without a DeadLetter
+	Discarded uint64 // those of Dead that were dropped: by their DeadLetter or by Cancel, or expired or evicted without a way out
 	Moved     uint64 // those of Dead that are in their dead-letter queues
 	Purged    uint64 // messages removed by Purge
 	Cancelled uint64 // messages removed by Cancel, without those that were dying

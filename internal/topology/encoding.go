@@ -21,7 +21,7 @@ import (
 //
 // The version is 2 if a field that came with engine.FeatureAMQP is set, so that earlier releases report newer data, and not corruption.
 // It is 3 with a field of engine.FeatureAMQPParity, or a delay queue, and 4 with a field of engine.FeatureTenants. It is 5 with
-// any tagged setting, so a new one needs no new version.
+// any tagged setting, so a new one needs no new version, and after an update of ParkingQueue.
 const (
 	topologyVersion         = 1
 	topologyVersionAMQP     = 2
@@ -40,6 +40,9 @@ func (t *Topology) AppendTo(dst []byte) []byte { return t.appendView(dst, wholeV
 func (t *Topology) AppendFor(dst []byte, client model.Known) []byte {
 	if client.All() {
 		return t.AppendTo(dst)
+	}
+	if !client.HasFeature(engine.FeatureTaggedState) {
+		t = t.withOriginalParking()
 	}
 	return t.appendView(dst, view{settings: client.View, extended: client.HasFeature(engine.FeatureAMQPParity)})
 }
@@ -81,6 +84,9 @@ func (t *Topology) appendQueues(dst []byte, v view) []byte {
 
 // version returns the lowest version that can hold v. The settings with which a queue was first declared count too.
 func (t *Topology) version(v view) byte {
+	if t.Revision(model.ParkingID) > 0 {
+		return topologyVersionTagged
+	}
 	version := byte(topologyVersion)
 	for q := range t.Queues {
 		if v.extended || !q.IsDelayQueue() {
@@ -182,12 +188,13 @@ func (e *editor) decodeQueues(r *wire.Reader) error {
 			return wire.ErrMalformed
 		}
 		last = q.Name
-		changed := e.decodeRevision(r, q)
+		e.decodeRevision(r, q)
 		e.decodeOwner(r, q)
 		if q.Name == model.ParkingQueue {
-			if have, _ := e.Queue(model.ParkingQueue); q.ID != have.ID || !q.Settings.Equal(have.Settings) || changed {
+			if q.ID != model.ParkingID || !e.Declared(*q).Equal(model.ParkingSettings()) || q.ValidateStored() != nil {
 				return wire.ErrMalformed
 			}
+			e.put(q)
 			parked = true
 			continue
 		}

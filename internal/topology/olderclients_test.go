@@ -57,3 +57,16 @@ func TestAnOpenSettingMatchesAnotherInTheSameCall(t *testing.T) {
 	_, err := New(Limits{}).Distinct([]model.Declaration{with(0), with(8), with(9)})
 	require.ErrorIs(t, err, engine.ErrPrecondition)
 }
+
+func TestAnOlderClientSeesTheOriginalParkingQueue(t *testing.T) {
+	before := declared(t, model.Settings{Name: "q"})
+	after, _, err := before.Update(model.Settings{Name: model.ParkingQueue, MaxMessages: 5})
+	require.NoError(t, err)
+	client := model.Known{Through: engine.FeatureTenants}
+	require.Equal(t, before.AppendFor(nil, client), after.AppendFor(nil, client))
+	encoded := after.AppendTo(nil)
+	require.EqualValues(t, topologyVersionTagged, encoded[0], "an earlier release would report corruption")
+	decoded, err := Decode(encoded)
+	require.NoError(t, err)
+	require.EqualValues(t, 5, decoded.QueuesOf(model.ParkingQueue)[0].MaxMessages)
+}

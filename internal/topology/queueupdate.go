@@ -18,7 +18,7 @@ type updated struct {
 // Update gives the queue with the name of d, or all its shards, the settings d. Fields that are not mutable must be unchanged. It returns t
 // itself if nothing changes. The error is an *InvalidError, ErrNotFound, or a *PreconditionError with every field that cannot be changed.
 func (t *Topology) Update(d model.Settings) (*Topology, model.QueueDef, error) {
-	if err := d.Validate(); err != nil {
+	if err := d.ValidateUpdate(); err != nil {
 		return t, model.QueueDef{}, err
 	}
 	have, ok := t.Named(d.Name)
@@ -81,20 +81,30 @@ func (t *Topology) appendRevision(dst []byte, id model.QueueID, v view) []byte {
 	return dst
 }
 
-// decodeRevision reads what appendRevision wrote for def, and stores it. It returns false if the queue was never changed.
-func (t *Topology) decodeRevision(r *wire.Reader, def *model.QueueDef) bool {
+// decodeRevision reads what appendRevision wrote for def, and stores it.
+func (t *Topology) decodeRevision(r *wire.Reader, def *model.QueueDef) {
 	change := updated{id: def.ID, revision: r.Uvarint()}
 	if change.revision == 0 {
-		return false
+		return
 	}
 	change.declared = model.DecodeSettings(r)
 	q := change.declared
 	if r.Err() != nil || q.Name != def.Name || !q.Equal(q.WithDefaults()) || q.ValidateStored() != nil {
 		r.Fail()
-		return false
+		return
 	}
 	btree.ReplaceOrInsert(t.updated, change)
-	return true
+}
+
+// withOriginalParking returns t as if ParkingQueue had never been updated, for a client that would take an update for corruption.
+func (t *Topology) withOriginalParking() *Topology {
+	if t.Revision(model.ParkingID) == 0 {
+		return t
+	}
+	next := t.Clone()
+	next.put(&model.QueueDef{ID: model.ParkingID, Settings: model.ParkingSettings()})
+	btree.Delete(next.updated, updated{id: model.ParkingID})
+	return next
 }
 
 // Seal names a queue at the revision at which a conditional deletion seals it, see machine.AppendSeal.

@@ -84,9 +84,7 @@ var (
 // New returns a topology with the default exchange and ParkingQueue.
 func New(limits Limits) *Topology {
 	t := Empty(limits)
-	// A message in ParkingQueue has died already, and must not die there again.
-	t.addOwn(&model.QueueDef{ID: model.ParkingID,
-		Settings: model.Settings{Name: model.ParkingQueue, MaxRetries: model.NoLimit}.WithDefaults()})
+	t.addOwn(&model.QueueDef{ID: model.ParkingID, Settings: model.ParkingSettings()})
 	t.nextID = model.ParkingID + 1
 	return t
 }

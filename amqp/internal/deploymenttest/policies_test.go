@@ -4,6 +4,7 @@ package deploymenttest
 // changed. Method: the broker's settings are compared after reloads and restarts.
 
 import (
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -133,33 +135,79 @@ func TestClientRemovesABindingOfTheFile(t *testing.T) {
 	s.answers("admin / unbind q amq.fanout a=b; publish amq.fanout k; count q", "1 messages")
 }
 
-func TestNewTTLSparesTheBacklog(t *testing.T) {
-	clock := bourse.NewTestClock(time.Now())
+func TestPolicyTTLAppliesToLaterMessages(t *testing.T) {
+	clock, dir := bourse.NewTestClock(time.Now()), t.TempDir()
 	const q = `queues {"name":"q"}`
-	s := serve(t, file(q), bourse.Options{Clock: clock}, amqp.Options{})
-	s.answers("admin / publish - q", "1 confirmed")
-	clock.Advance(time.Hour)
-	s.reload(file(q, policy("q", `{"message-ttl":60000,"max-length":9}`)))
-	clock.Advance(time.Second)
-	require.Contains(t, s.logged(), "the new message TTL of queue 'q'")
-	require.EqualValues(t, 9, s.queue("/", "q").MaxMessages)
-	s.answers("admin / get q no-ack", "ok")
-	testenv.Until(t, func() bool {
-		clock.Advance(10 * time.Second)
-		return s.queue("/", "q").TTL == time.Minute
-	})
-}
-
-func TestNewTTLSparesAPausedGroup(t *testing.T) {
-	clock := bourse.NewTestClock(time.Now())
-	const q = `queues {"name":"q"}`
-	s := serve(t, file(q), bourse.Options{Clock: clock}, amqp.Options{})
-	b := s.VHost("/").Broker
-	require.NoError(t, b.PauseGroup(t.Context(), "q", "tenant"))
-	require.NoError(t, b.Publish(t.Context(), bourse.Message{RoutingKey: "q", GroupID: "tenant"}))
+	s := serve(t, file(q), bourse.Options{Dir: dir, Clock: clock}, amqp.Options{})
+	after := func(d time.Duration, want string) {
+		t.Helper()
+		clock.Advance(d)
+		brokertest.Barrier(t, s.Main().Broker, clock)
+		s.answers("admin / count q", want+" messages")
+	}
+	s.answers("admin / publish - q times=2", "2 confirmed")
+	holder := s.connect("admin", "/")
+	require.Equal(t, "ok", holder.run("get q"))
 	clock.Advance(time.Hour)
 	s.reload(file(q, policy("q", `{"message-ttl":60000}`)))
-	require.Zero(t, s.queue("/", "q").TTL)
+	holder.close()
+	s.answers("admin / publish - q; count q", "3 messages")
+	after(time.Minute, "2")
+	s.answers("admin / publish - q; count q", "3 messages")
+	s.stop()
+
+	s = serve(t, file(q), bourse.Options{Dir: dir, Clock: clock}, amqp.Options{})
+	s.answers("admin / publish - q; count q", "4 messages")
+	after(time.Minute, "3") // as in RabbitMQ, a TTL outlasts its policy
+
+	byOperator := s.queue("/", "q")
+	byOperator.TTL = time.Hour
+	require.NoError(t, s.Main().Broker.Update(ctx, byOperator))
+	after(0, "1")
+}
+
+func TestCatchAllPolicyBoundsEveryQueue(t *testing.T) {
+	text := file(`exchanges {"name":"dlx","type":"fanout"}`, `queues {"name":"q"}`, `queues {"name":"dead"}`,
+		policy(".*", `{"max-length":2,"dead-letter-exchange":"dlx"}`))
+	for _, discard := range []bool{false, true} {
+		s := serve(t, text, bourse.Options{}, amqp.Options{Discard: discard})
+		settled := func(queue string, dead uint64) (stats bourse.QueueStats) {
+			testenv.Until(t, func() bool {
+				stats = brokertest.Stats(t, s.Main().Broker, queue)
+				return stats.Dead == dead && stats.Dying == 0
+			})
+			return stats
+		}
+		s.answers("admin / publish - q times=5", "5 confirmed") // the exchange has no binding yet
+		parked := 3 - settled("q", 3).Discarded
+		require.Equal(t, discard, parked == 0)
+		s.answers("admin / bind dead dlx; publish - q times=9", "9 confirmed")
+		require.EqualValues(t, 7, settled("dead", 7).Discarded)
+		require.EqualValues(t, parked, brokertest.Stats(t, s.Main().Broker, bourse.ParkingQueue).Ready)
+	}
+}
+
+// Without a definitions file, nothing but the listener's monitor updates the queue.
+func TestDiscardReachesExistingQueues(t *testing.T) {
+	b := brokertest.Open(t, bourse.Options{},
+		bourse.Queue{Name: "client", DeadLetter: bourse.DeadLetter{Exchange: "x"}, Note: amqpnote.Note{Type: "classic"}.String()},
+		bourse.Queue{Name: "imported", DeadLetter: bourse.DeadLetter{Exchange: "x"}, Note: amqpnote.Note{Imported: true}.String()},
+		bourse.Queue{Name: "by Go", DeadLetter: bourse.DeadLetter{Exchange: "x"}})
+	discards := func(name string) bool {
+		q, _ := inspect.Queue(t, b, name)
+		return q.DeadLetter.DiscardUnroutable
+	}
+	for _, discard := range []bool{true, false} {
+		server, err := amqp.NewServer(b, amqp.Options{Discard: discard, Login: amqp.Users(map[string]string{"u": "p"})})
+		require.NoError(t, err)
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		require.NoError(t, err)
+		go server.Serve(l) // ends with Shutdown
+		require.Equal(t, "ok", ask(t, l.Addr().String(), "u:p / login"), "the first client starts the monitor")
+		testenv.Until(t, func() bool { return discards("client") == discard && discards("imported") == discard })
+		require.False(t, discards("by Go"))
+		server.Shutdown(ctx)
+	}
 }
 
 func TestFileTakesOverAnEarlierImport(t *testing.T) {

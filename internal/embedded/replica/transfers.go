@@ -65,10 +65,19 @@ func (t *Transfers) IsDying(queue model.QueueID, seq uint64) bool {
 	return t.state.MachineLocked().TransferPending(model.DeadLetterTransfer(queue, seq))
 }
 
-// Carried returns the progress and the journal of a message that waits to be dead-lettered. Its dead letter keeps them.
-func (t *Transfers) Carried(queue model.QueueID, seq uint64) (job model.Carried) {
-	t.state.InQueue(queue, func(q *machine.Queue) { job = q.Carried(seq) })
-	return job
+// Dying is what a queue knows about a message that waits to be dead-lettered.
+type Dying struct {
+	Position model.Position
+	Carried  model.Carried   // its progress and its journal, which its dead letter keeps
+	Copies   []model.QueueID // the targets in the same log that have stored it
+}
+
+// Dying looks up such a message. It is for the leader, and asks no host.
+func (t *Transfers) Dying(queue model.QueueID, seq uint64) (d Dying) {
+	t.state.InQueue(queue, func(q *machine.Queue) {
+		d = Dying{Position: q.DyingPosition(seq), Carried: q.Carried(seq), Copies: q.CopiesOf(seq)}
+	})
+	return d
 }
 
 // PassOnRules makes the Raft group of t follow machine.RulesDurable, if the sender of a step already follows those rules. The leader of

@@ -229,8 +229,8 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{
 		"each command activates a consumer", "internal/machine/singleactive.go",
-		"\tif !q.Def.SingleActiveConsumer || q.singleActive.active != nil {\n",
-		"\tif !q.Def.SingleActiveConsumer {\n",
+		"\tcase active == nil:\n\t\treturn q.candidate()\n",
+		"\tcase active == nil || q.candidate() != active:\n\t\treturn q.candidate()\n",
 	},
 	{
 		"one who stands by is served", "internal/machine/consumerset.go",

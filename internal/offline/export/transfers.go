@@ -11,7 +11,7 @@ import (
 )
 
 // completeTransfers completes each transfer that some of its targets have received, by giving the message to the others. If one of those is
-// full the transfer stays pending, and the restored broker sends the message to all targets again.
+// full the transfer stays pending. The restored broker then sends a run of a schedule to all targets again, and a dead letter to the rest.
 func (b *bodies) completeTransfers() error {
 	for _, x := range b.Transits {
 		if c, ok := b.Replaying(x.Transfer); ok {

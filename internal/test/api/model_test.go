@@ -734,16 +734,18 @@ var undrawn = map[string]string{
 	"Broker.TryPublish":          "likewise",
 	"Broker.AwaitRoom":           "likewise",
 
-	"Exchange.HashHeader":     "internal/test/jobtest/rabbitmqsettings.go, and the tests of package amqp",
-	"Exchange.HashProperty":   "likewise",
-	"Exchange.Delayed":        "likewise",
-	"Binding.WeightFactor":    "likewise",
-	"Queue.StrictLimits":      "the reference model of internal/machine draws it",
-	"Queue.ZeroMessages":      "likewise",
-	"Queue.ZeroBytes":         "likewise",
-	"Queue.DeadLetterRefused": "likewise",
-	"Queue.QuorumPriorities":  "likewise",
-	"Queue.MaxCrashes":        "semantics_crashes_test.go, and TestContainmentIsDeterministic of internal/machine",
+	"Exchange.HashHeader":          "internal/test/jobtest/rabbitmqsettings.go, and the tests of package amqp",
+	"Exchange.HashProperty":        "likewise",
+	"Exchange.Delayed":             "likewise",
+	"Binding.WeightFactor":         "likewise",
+	"Queue.StrictLimits":           "the reference model of internal/machine draws it",
+	"Queue.ZeroMessages":           "likewise",
+	"Queue.ZeroBytes":              "likewise",
+	"Queue.DeadLetterRefused":      "likewise",
+	"Queue.QuorumPriorities":       "likewise",
+	"Queue.MaxCrashes":             "semantics_crashes_test.go, and TestContainmentIsDeterministic of internal/machine",
+	"Queue.TTLGeneration":          "jobtest/rabbitmqsettings.go, and the reference model of internal/machine",
+	"DeadLetter.DiscardUnroutable": "jobtest/deadletters.go",
 }
 
 func TestModelDrawsAll(t *testing.T) {

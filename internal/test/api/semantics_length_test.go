@@ -193,8 +193,8 @@ func TestLengthDeadLetters(t *testing.T) {
 	}
 }
 
-// A dead letter whose target is full stays in its old queue and counts there. Its move is retried with backoff, and other dead letters pass
-// it.
+// A dead letter whose target is full stays in its old queue and counts there. Its other targets get it at once, and other dead
+// letters pass it.
 func TestLengthOfDeadLetterQueue(t *testing.T) {
 	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Exchange{Name: "dlx"}, bourse.Queue{Name: "narrow", MaxMessages: 1},
@@ -219,28 +219,25 @@ func TestLengthOfDeadLetterQueue(t *testing.T) {
 			rest()
 		}
 	}
-	retrySet := func(after time.Duration) func() bool {
-		return func() bool { return brokertest.DueWithin(clock, after) }
-	}
+	retrySet := func() bool { return brokertest.DueWithin(clock, 4*time.Second) }
 	send(t, b, "narrow", "x")
 	reject("narrow")
 	reject("wide")
-	waitFor(func() bool { return stats(t, b, "wide").Ready == 1 && retrySet(time.Second)() })
-	require.Equal(t, 1, stats(t, b, "q").Dying, "in none of its targets before all have room")
+	waitFor(func() bool { return stats(t, b, "wide").Ready == 2 && retrySet() })
+	require.Equal(t, 1, stats(t, b, "q").Dying)
 	require.Zero(t, stats(t, b, "narrow").Rejected)
 	require.EqualValues(t, 1, stats(t, b, "q").Length)
 	send(t, b, "q", "y")
 	requireFull(t, publish(b, "q", "z"), 0, "q")
 
 	brokertest.Step(clock, clock.Now().Add(time.Second))
-	waitFor(retrySet(2 * time.Second))
+	waitFor(retrySet)
 	require.Equal(t, 1, stats(t, b, "q").Dying)
 	require.Equal(t, []string{"x"}, drain(t, b, "narrow"))
-	brokertest.Step(clock, clock.Now().Add(2*time.Second-1))
-	rest()
-	require.Equal(t, 1, stats(t, b, "q").Dying)
-	brokertest.Step(clock, clock.Now().Add(1))
-	waitFor(func() bool { return stats(t, b, "q").Dying == 0 })
+	waitFor(func() bool {
+		brokertest.Step(clock, clock.Now().Add(time.Second))
+		return stats(t, b, "q").Dying == 0
+	})
 	require.Equal(t, 1, stats(t, b, "narrow").Ready)
 	require.Equal(t, 2, stats(t, b, "wide").Ready)
 }

@@ -150,7 +150,7 @@ func TestRefusals(t *testing.T) {
 	declare("a queue without a name", invalid, bourse.Queue{}, "Queue.Name", "is empty")
 	declare("a reserved exchange", invalid, bourse.Exchange{Name: "bourse.x"}, "Exchange.Name", "reserved")
 	declare("a reserved queue", invalid, bourse.Queue{Name: "bourse.x"}, "Queue.Name", "reserved")
-	declare("the parking queue", invalid, bourse.Queue{Name: bourse.ParkingQueue}, "Queue.Name", "reserved")
+	declare("the parking queue", invalid, bourse.Queue{Name: bourse.ParkingQueue, Priorities: 2}, "Queue.", bourse.ParkingQueue)
 	declare("nil", invalid, nil, "Declaration", "<nil>")
 	declare("a pointer", invalid, &bourse.Queue{Name: "n"}, "Declaration", "*bourse.Queue")
 	row("delete the default exchange", invalid, func() error { return b.Delete(ctx, bourse.Exchange{}) }, "Exchange.Name")
@@ -399,7 +399,7 @@ func TestRefusals(t *testing.T) {
 	}
 	row("update the parking queue", invalid, func() error {
 		return b.Update(ctx, bourse.Queue{Name: bourse.ParkingQueue, MaxRetries: 1})
-	}, "Queue.Name", "reserved")
+	}, "Queue.MaxRetries", bourse.ParkingQueue)
 
 	// Limits.
 	row("declare queues above the limit", bourse.ErrTooMany, func() error {

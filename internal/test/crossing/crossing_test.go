@@ -125,6 +125,7 @@ func TestEveryFieldIsCrossed(t *testing.T) {
 		"they say where the queue is":           {"AtomicSet", "Shards", "Replicas"},
 		"they say when the queue ends":          {"Transient", "AutoDelete", "Exclusive", "DeleteOnCancel"},
 		"such a queue holds no waiting message": {"ZeroMessages", "ZeroBytes"},
+		"only an update reads it":               {"TTLGeneration"},
 		"the queue does not read it":            {"Note"},
 	})
 }

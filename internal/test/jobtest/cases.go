@@ -29,6 +29,11 @@ var cases = []func(*callers){
 	panicsCountCrashes,
 	brokenWorkerKillsNothing,
 
+	// deadletters.go
+	fullTargetHoldsUpNoOther,
+	cycleOfEvictionsIsDropped,
+	unroutableIsDroppedOnRequest,
+
 	// durable.go
 	stepsResetFailures,
 	suspendedJobsStay,
@@ -192,6 +197,7 @@ var cases = []func(*callers){
 	refusedMessageIsDeadLettered,
 	retryOfRefusedIsNoDuplicate,
 	quorumPriorities,
+	newTTLGenerationSparesBacklog,
 
 	// progress.go
 	nextAttemptResumesProgress,

@@ -185,3 +185,22 @@ func ordersByTopicAndID(c *callers) {
 	require.Equal(c, orders, whole)
 	require.Greater(c, used, 1)
 }
+
+func newTTLGenerationSparesBacklog(c *callers) {
+	q := bourse.Queue{Name: c.q}
+	c.declare(q)
+	c.enqueue(c.q, bourse.Message{Body: []byte("unacked")})
+	c.enqueue(c.q, bourse.Message{Body: []byte("ready")})
+	unacked := c.get(c.q)
+	q.TTL = time.Millisecond
+	q.TTLGeneration++
+	require.NoError(c, c.next().Update(c.ctx, q))
+	c.enqueue(c.q, bourse.Message{Body: []byte("later")})
+	require.NoError(c, unacked.Release(0))
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Expired == 1 && s.Ready == 2 })
+	require.Equal(c, "unacked", string(c.get(c.q).Body))
+
+	q.TTL = 2 * time.Millisecond
+	require.NoError(c, c.next().Update(c.ctx, q))
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Expired == 2 && s.Ready == 0 })
+}

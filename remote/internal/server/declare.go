@@ -42,10 +42,13 @@ func init() {
 }
 
 func (c *session) mayDeclareAll(ctx context.Context, ds []model.Declaration, removes bool) error {
-	validate := model.ValidateDeclarations
 	if removes {
-		validate = model.ValidateRemovals
+		return c.mayChangeAll(ctx, ds, true, model.ValidateRemovals)
 	}
+	return c.mayChangeAll(ctx, ds, false, model.ValidateDeclarations)
+}
+
+func (c *session) mayChangeAll(ctx context.Context, ds []model.Declaration, removes bool, validate func([]model.Declaration) error) error {
 	if err := backend.CheckCount(len(ds)); err != nil {
 		return err
 	}
@@ -64,7 +67,7 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 	if len(a.All) == 1 {
 		switch a.All[0].(type) {
 		case model.Settings, model.Schedule:
-			if err := c.mayDeclareAll(ctx, a.All, false); err != nil {
+			if err := c.mayChangeAll(ctx, a.All, false, model.ValidateUpdate); err != nil {
 				return err
 			}
 			if err := c.mayRedirect(ctx, a.All); err != nil {

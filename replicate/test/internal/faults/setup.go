@@ -222,6 +222,8 @@ func (r *run) drawQueue(number int) app.Queue {
 			q.GroupMaxMessages = 20
 		}
 	}
+	// The target exists, so a node whose topology lags must not take a dead letter for unroutable.
+	q.DeadLetter.DiscardUnroutable = number%2 == 1
 	if q.Priorities > 1 && number%2 == 1 {
 		q.Priorities = 2
 		q.QuorumPriorities = true

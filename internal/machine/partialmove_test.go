@@ -1,0 +1,78 @@
+package machine
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
+)
+
+// Goal: each target of a dead letter gets it once, when it has room. Method: a source whose messages die at once, a target with room and
+// one without. The machine goes through a snapshot after each move.
+
+const roomyTarget, fullTarget model.QueueID = 3, 4
+
+func withFullTarget(t *testing.T, rules Rules) *single {
+	s := newSingle(t, model.Settings{TTL: model.NoWait, DeadLetter: model.DeadLetter{Exchange: "x"}})
+	s.apply(rules.AppendTo(nil, 0))
+	s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{model.Settings{Name: "a"}}))
+	s.apply(AppendDeclare(nil, s.now, 0, topology.Limits{}, []model.Declaration{model.Settings{Name: "b", MaxMessages: 1}}))
+	s.enqueue(0)
+	s.enqueue(0)
+	require.Equal(t, AnswerOK, s.moveTo(1, fullTarget))
+	return s
+}
+
+// throughSnapshot replaces the machine by one that was decoded from it.
+func (s *single) throughSnapshot() {
+	s.m.Check()
+	var err error
+	s.m, err = DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+	require.NoError(s.t, err)
+	s.q = s.m.Queues[s.q.Def.ID]
+}
+
+func (s *single) moveTo(seq uint64, targets ...model.QueueID) uint64 {
+	cmd := model.AppendTargets(model.AppendMove(nil, s.now, s.q.Def.ID, seq), targets)
+	res := s.apply(model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, []model.Death{{Queue: "q"}}))
+	s.throughSnapshot()
+	return res.Answer.Code
+}
+
+func (s *single) sizes() []int {
+	return []int{s.q.Size(), s.m.Queues[roomyTarget].Size(), s.m.Queues[fullTarget].Size()}
+}
+
+func TestMoveServesTheTargetsWithRoom(t *testing.T) {
+	s := withFullTarget(t, RulesTaggedState)
+	for range 2 {
+		require.Equal(t, AnswerFull, s.moveTo(2, roomyTarget, fullTarget))
+		require.Equal(t, []int{1, 1, 1}, s.sizes())
+	}
+	s.apply(RulesFirst.AppendTo(nil, 0))
+	require.Equal(t, RulesTaggedState, s.m.Rules(), "earlier rules would repeat the copy")
+	s.apply(AppendPurge(nil, s.now, fullTarget))
+	require.Equal(t, AnswerOK, s.moveTo(2, roomyTarget, fullTarget))
+	require.Equal(t, []int{0, 1, 1}, s.sizes())
+	require.False(t, s.q.hasCopies())
+}
+
+func TestMoveWithMoreTargetsKeepsTheMessage(t *testing.T) {
+	s := withFullTarget(t, RulesTaggedState)
+	require.Equal(t, AnswerFull, s.moveTo(2, roomyTarget, MoreTargets))
+	require.Equal(t, []int{1, 1, 1}, s.sizes())
+	s.apply(model.Change{Queue: s.q.Def.ID, Position: s.q.DyingPosition(2), What: model.ChangeCancel}.AppendTo(nil, s.now))
+	s.throughSnapshot()
+	require.Equal(t, []int{0, 1, 1}, s.sizes())
+}
+
+func TestEarlierRulesMoveToAllOrNone(t *testing.T) {
+	s := withFullTarget(t, RulesTenants)
+	for _, other := range []model.QueueID{fullTarget, MoreTargets} {
+		require.Equal(t, AnswerFull, s.moveTo(2, roomyTarget, other))
+		require.Equal(t, []int{1, 0, 1}, s.sizes())
+	}
+}

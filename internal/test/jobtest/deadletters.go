@@ -1,0 +1,66 @@
+package jobtest
+
+import (
+	"strconv"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+// This file has the dead letters whose targets are full, or missing.
+
+// amqpNote is the Note with which the listener marks the queue of a client.
+const amqpNote = `{"type":"classic"}`
+
+func fullTargetHoldsUpNoOther(c *callers) {
+	const n = 8
+	audit, archive := c.r+".audit", c.r+".archive"
+	c.declare(bourse.Exchange{Name: c.x, Kind: bourse.Fanout},
+		bourse.Queue{Name: c.q, TTL: bourse.NoWait, DeadLetter: bourse.DeadLetter{Exchange: c.x}}, bourse.Queue{Name: c.r},
+		bourse.Queue{Name: audit, MaxMessages: 2}, bourse.Queue{Name: archive, MaxMessages: 1, Transient: true, AutoDelete: true},
+		bourse.Binding{Exchange: c.x, Queue: c.r}, bourse.Binding{Exchange: c.x, Queue: audit},
+		bourse.Binding{Exchange: c.x, Queue: archive})
+	var want []string
+	for i := range n {
+		want = append(want, strconv.Itoa(i))
+		c.enqueue(c.q, bourse.Message{Body: []byte(want[i])})
+	}
+	require.Equal(c, want, c.bodies(c.r, n))
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Dying == n-1 })
+	for _, full := range []string{audit, archive} { // the first gets all its copies while the second stays full
+		var got []string
+		for range n {
+			d := c.await(full)
+			got = append(got, string(d.Body))
+			require.NoError(c, d.AckSync(c.ctx))
+		}
+		require.ElementsMatch(c, want, got, full)
+	}
+	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Dying == 0 && s.Dead == n })
+	for _, target := range []string{c.r, audit, archive} {
+		require.EqualValues(c, n, c.awaitStats(target, func(s bourse.QueueStats) bool { return s.Acked == n }).Enqueued, target)
+	}
+}
+
+func cycleOfEvictionsIsDropped(c *callers) {
+	bounded := func(name string) bourse.Queue {
+		to := bourse.DeadLetter{RoutingKey: c.r}
+		return bourse.Queue{Name: name, MaxMessages: 2, Overflow: bourse.DropHead, StrictLimits: true, DeadLetter: to, Note: amqpNote}
+	}
+	c.declare(bounded(c.q), bounded(c.r))
+	for range 7 {
+		c.enqueue(c.q, bourse.Message{})
+	}
+	s := c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Dead == 3 && s.Dying == 0 })
+	require.EqualValues(c, 3, s.Discarded)
+}
+
+func unroutableIsDroppedOnRequest(c *callers) {
+	to := bourse.DeadLetter{Exchange: c.x, DiscardUnroutable: true}
+	c.declare(bourse.Queue{Name: c.q, DeadLetter: to, Retry: bourse.Backoff{Min: 1, AtTail: true}})
+	c.enqueue(c.q, bourse.Message{})
+	require.NoError(c, c.get(c.q).Release(1)) // which gives it another place in the queue
+	require.NoError(c, c.await(c.q).Reject("bad"))
+	require.EqualValues(c, 1, c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 }).Discarded)
+}
