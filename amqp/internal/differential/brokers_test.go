@@ -1,21 +1,12 @@
 package differential
 
 import (
-	"context"
 	"iter"
-	"log/slog"
 	"net"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/stretchr/testify/require"
-
-	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/amqp"
 )
 
 // sequence produces the operations for a client.
@@ -34,61 +25,35 @@ func replay(steps []*step) sequence {
 	}
 }
 
-// pipes is a listener without sockets, since a bubble cannot tell when those are idle.
-type pipes struct {
-	accepted chan net.Conn // sent by dial, received by Accept, closed by Close
-	once     sync.Once
+// broker is what a client needs of either broker.
+type broker interface {
+	dial() (net.Conn, error)
+	// setPolicy creates or replaces the policy of a client. An empty text removes it.
+	setPolicy(name, text string)
+	// restart returns when the broker has started again on its data. The client has no connection.
+	restart(kill bool)
 }
 
-func (p *pipes) dial() (net.Conn, error) {
-	ours, theirs := net.Pipe()
-	p.accepted <- theirs
-	return ours, nil
-}
-
-func (p *pipes) Accept() (net.Conn, error) {
-	if conn, ok := <-p.accepted; ok {
-		return conn, nil
-	}
-	return nil, net.ErrClosed
-}
-
-func (p *pipes) Close() error {
-	p.once.Do(func() { close(p.accepted) })
-	return nil
-}
-
-func (*pipes) Addr() net.Addr { return &net.UnixAddr{Net: "pipe"} }
-
-// tickingClock never shows the same time twice, like a real clock. In a bubble, all events of one step would have the same time.
-type tickingClock struct{ readings atomic.Int64 }
-
-func (c *tickingClock) Now() time.Time { return time.Now().Add(time.Duration(c.readings.Add(1))) }
-
-func (*tickingClock) AfterFunc(d time.Duration, f func()) func() bool {
-	return time.AfterFunc(d, f).Stop
-}
-
-// onBourse runs a sequence on a new broker, with the default options.
+// onBourse runs a sequence on a new broker, with the default options. It then drains the broker. The test fails if a message is lost in
+// any step, so the steps behind a tolerated difference are checked too.
 func onBourse(t *testing.T, operations sequence) (steps []*step) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet := slog.New(slog.DiscardHandler)
-		b, err := bourse.NewBroker(context.Background(), bourse.Options{Logger: quiet, Clock: new(tickingClock)})
-		require.NoError(t, err)
-		defer b.Close()
-		login := amqp.Users(map[string]string{"guest": "guest"})
-		server, err := amqp.NewServer(b, amqp.Options{Login: login, AllowPlaintext: true, Logger: quiet})
-		require.NoError(t, err)
-		listener := &pipes{accepted: make(chan net.Conn)}
-		go server.Serve(listener) // ends with Shutdown; the bubble waits
-		defer server.Shutdown(context.Background())
-		c := newClient(t, listener.dial)
+		b := startBourse(t)
+		defer b.stop()
+		c := newClient(t, b)
 		defer c.close()
-		for o := range operations(c) {
+		books := &ledger{t: t, broker: b, prefix: string(c.prefix)}
+		run := func(o operation) *step {
 			c.begin(o)
 			time.Sleep(time.Second) // of virtual time, which passes only when the broker is idle
-			steps = append(steps, c.end(c.observe()))
+			s := c.end(c.observe())
+			books.account(s)
+			return s
 		}
+		for o := range operations(c) {
+			steps = append(steps, run(o))
+		}
+		books.drain(c, run)
 	})
 	return steps
 }
@@ -120,8 +85,8 @@ type comparison struct {
 }
 
 // onRabbitMQ repeats steps on RabbitMQ up to the first difference. A thorough run looks twice even if a step shows what it should.
-func onRabbitMQ(t *testing.T, address string, steps []*step, thorough bool) (result comparison) {
-	c := newClient(t, func() (net.Conn, error) { return net.Dial("tcp", address) })
+func onRabbitMQ(t *testing.T, r *rabbit, steps []*step, thorough bool) (result comparison) {
+	c := newClient(t, r)
 	defer c.close()
 	defer c.deleteAll()
 	attempts, matches := quickAttempts, 1
@@ -131,6 +96,9 @@ func onRabbitMQ(t *testing.T, address string, steps []*step, thorough bool) (res
 	}
 	for i, want := range steps {
 		c.begin(want.operation)
+		if slices.ContainsFunc(c.queues, func(q *queue) bool { return q.has("x-message-ttl") }) {
+			time.Sleep(2 * policyTTL) // on bourse too, each step outlasts the TTL
+		}
 		if i == len(steps)-1 {
 			matches = 3 // no later step would notice a late event
 		}

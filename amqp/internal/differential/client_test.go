@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -24,7 +25,7 @@ import (
 // error has closed them. Only one goroutine uses it.
 type client struct {
 	t      *testing.T
-	dial   func() (net.Conn, error)
+	broker broker
 	prefix []byte
 	frames chan *incoming // sent by the readers of all connections, received by the client, never closed
 
@@ -32,6 +33,7 @@ type client struct {
 	queues      []*queue             // those that exist, the oldest first
 	exchanges   map[string]operation // the first declaration of each that may exist
 	bindings    []operation          // all that were made
+	policy      operation            // the last setPolicy
 
 	steps int
 	now   *step
@@ -75,13 +77,16 @@ type consumer struct {
 type transaction struct {
 	firstPublish            int // the number of that step; 0: none
 	held, requeued, refused []delivery
+	acked                   []delivery
+	publishes               []operation
 }
 
 // queue is a queue from its declaration to its deletion.
 type queue struct {
 	name        string
 	declaration operation
-	counts      counts // after the last step
+	counts      counts      // after the last step
+	policy      frame.Table // the definition of the policy that applies to it, or once did
 }
 
 type counts struct{ ready, consumers int }
@@ -92,6 +97,7 @@ type delivery struct {
 	stream      string
 	consumerTag string
 	queue       *queue
+	body        string
 }
 
 // step is an executed operation, with the facts that rules need.
@@ -106,6 +112,10 @@ type step struct {
 	requeued, rejected []delivery
 	shared             bool // the channel had a prefetch with global=true
 	firstPublish       int  // of the transaction that the step commits
+
+	consumed  []delivery  // acked, or received without acks
+	offered   []operation // publishes outside a transaction, or at its commit
+	abandoned []*queue    // those whose consumer without acks has ended with its channel
 }
 
 // incoming is a method from the server, with its message if it has one. An ID of dropSocket is the end of the connection.
@@ -117,9 +127,9 @@ type incoming struct {
 	body       string
 }
 
-func newClient(t *testing.T, dial func() (net.Conn, error)) *client {
+func newClient(t *testing.T, b broker) *client {
 	prefix := []byte(rand.Text()[:len(scope)])
-	return &client{t: t, dial: dial, prefix: prefix, frames: make(chan *incoming, 1024), exchanges: map[string]operation{}, now: new(step)}
+	return &client{t: t, broker: b, prefix: prefix, frames: make(chan *incoming, 1024), exchanges: map[string]operation{}, now: new(step)}
 }
 
 // read passes on what the server sends, until the socket is closed.
@@ -205,7 +215,7 @@ func (c *client) connect(i int) *connection {
 	if conn := c.connections[i]; conn != nil && len(conn.channels) > 0 {
 		return conn
 	}
-	socket, err := c.dial()
+	socket, err := c.broker.dial()
 	require.NoError(c.t, err)
 	conn := &connection{socket: socket, name: channelName(i)[:1]}
 	control := &channel{conn: conn, name: conn.name}
@@ -270,6 +280,10 @@ func (c *client) begin(o operation) {
 		c.now.skipped = true
 		return
 	}
+	if o.ID == setPolicy || o.ID == restart {
+		c.administer(o)
+		return
+	}
 	ch := c.open(c.connect(o.channel%connections), uint16(1+o.channel/connections))
 	c.now.target = c.queueNamed(cmp.Or(o.Queue, ch.lastQueue))
 	c.now.shared = ch.shared
@@ -307,6 +321,36 @@ func (c *client) begin(o operation) {
 	}
 }
 
+// administer executes an operation of an operator.
+func (c *client) administer(o operation) {
+	if o.ID == restart {
+		for _, conn := range c.connections {
+			if conn != nil {
+				c.endConnection(conn, nil)
+			}
+		}
+		c.broker.restart(o.NoWait)
+		return
+	}
+	c.policy = o
+	name, policy := string(c.prefix), ""
+	if len(o.Table) > 0 {
+		policy = strings.ReplaceAll(o.policyJSON(name), scope, name)
+	}
+	c.broker.setPolicy(name, policy)
+	for _, q := range c.queues {
+		c.notePolicy(q)
+	}
+}
+
+// notePolicy records in q that the policy applies to it, if it does.
+func (c *client) notePolicy(q *queue) {
+	_, onlyQuorum := c.policy.Table.Get("delivery-limit")
+	if len(c.policy.Table) > 0 && (q.quorum() || !onlyQuorum) && regexp.MustCompile(c.policy.Queue).MatchString(q.name) {
+		q.policy = c.policy.Table
+	}
+}
+
 // barrier is a request without an effect.
 var barrier = frame.Method{ID: frame.ChannelFlow, Active: true}
 
@@ -334,16 +378,19 @@ func (c *client) settle(ch *channel, o *operation) (tag uint64) {
 		}
 	}
 	ch.unacked = rest
-	requeued, rejected := &c.now.requeued, &c.now.rejected
+	requeued, rejected, acked := &c.now.requeued, &c.now.rejected, &c.now.consumed
 	if tx := ch.tx; tx != nil {
 		tx.held = append(tx.held, settled...)
 		requeued = &tx.requeued
 		rejected = &tx.refused
+		acked = &tx.acked
 	}
 	if o.Requeue {
 		*requeued = append(*requeued, settled...)
 	} else if o.ID != frame.BasicAck {
 		*rejected = append(*rejected, settled...)
+	} else {
+		*acked = append(*acked, settled...)
 	}
 	return tag
 }
@@ -355,6 +402,7 @@ func (c *client) succeeded(ch *channel, o *operation, reply *incoming) {
 		ch.lastQueue = cmp.Or(reply.Queue, o.Queue)
 		if c.queueNamed(ch.lastQueue) == nil {
 			c.queues = append(c.queues, &queue{name: ch.lastQueue, declaration: *o})
+			c.notePolicy(c.queues[len(c.queues)-1])
 		}
 	case frame.ExchangeDeclare:
 		if !o.Passive && !strings.HasPrefix(o.Exchange, "amq.") {
@@ -375,6 +423,9 @@ func (c *client) succeeded(ch *channel, o *operation, reply *incoming) {
 	case frame.BasicPublish:
 		if ch.tx != nil {
 			ch.tx.firstPublish = cmp.Or(ch.tx.firstPublish, c.steps)
+			ch.tx.publishes = append(ch.tx.publishes, *o)
+		} else {
+			c.now.offered = []operation{*o}
 		}
 	case frame.ConfirmSelect:
 		ch.confirms = true
@@ -383,6 +434,8 @@ func (c *client) succeeded(ch *channel, o *operation, reply *incoming) {
 	case frame.TxCommit:
 		c.now.requeued = ch.tx.requeued
 		c.now.rejected = ch.tx.refused
+		c.now.consumed = append(c.now.consumed, ch.tx.acked...)
+		c.now.offered = ch.tx.publishes
 		ch.tx = new(transaction)
 	case frame.TxRollback:
 		ch.unacked = append(ch.unacked, ch.tx.held...)
@@ -451,8 +504,10 @@ func (c *client) deliver(ch *channel, stream string, in *incoming, to consumer) 
 	e.queue = from.name
 	e.priority = to.priority
 	c.note(stream, e)
-	if !to.noAck {
-		d := delivery{tag: in.DeliveryTag, step: c.steps, stream: stream, consumerTag: in.ConsumerTag, queue: from}
+	d := delivery{tag: in.DeliveryTag, step: c.steps, stream: stream, consumerTag: in.ConsumerTag, queue: from, body: in.body}
+	if to.noAck {
+		c.now.consumed = append(c.now.consumed, d)
+	} else {
 		ch.unacked = append(ch.unacked, d)
 	}
 }
@@ -479,6 +534,11 @@ func (c *client) endChannel(ch *channel, cause *incoming) {
 	delete(ch.conn.channels, ch.id)
 	c.now.seen = c.now.seen.filter(func(e event) bool { return !strings.HasPrefix(e.stream, ch.name+" ") })
 	c.now.requeued = append(c.now.requeued, ch.holds()...)
+	for _, k := range ch.consumers {
+		if k.noAck && k.queue != nil {
+			c.now.abandoned = append(c.now.abandoned, k.queue)
+		}
+	}
 }
 
 // holds returns the deliveries that the broker regards as unacked.
@@ -548,6 +608,9 @@ func (c *client) end(seen observation) *step {
 
 // deleteAll removes what the sequence has left in the broker.
 func (c *client) deleteAll() {
+	if len(c.policy.Table) > 0 {
+		c.broker.setPolicy(string(c.prefix), "")
+	}
 	for _, name := range slices.Sorted(maps.Keys(c.exchanges)) {
 		c.call(c.open(c.connect(0), countChannel), frame.Method{ID: frame.ExchangeDelete, Exchange: name})
 	}

@@ -21,7 +21,6 @@ import (
 var (
 	sequences = flag.Int("sequences", 200, "the number of sequences; their seeds count up from BOURSE_TEST_SEED")
 	shrinks   = flag.Int("shrink", 2, "the number of failing sequences to shrink")
-	running   = flag.String("rabbitmq.address", "", "HOST:PORT of a RabbitMQ for tests that is already running, with the user guest")
 )
 
 // workers is the number of sequences that run at a time. Most of them wait for RabbitMQ.
@@ -31,13 +30,18 @@ const workers = 8
 const (
 	maxUnstable = 5  // of the sequences
 	minCompared = 65 // of the steps
+	minComplete = 75 // of the sequences; the goal is 80, and 200 sequences scatter by 3
 	boundedFrom = 100
 )
 
 func TestSameAsRabbitMQ(t *testing.T) {
-	address := *running
-	if address == "" {
-		address = rabbittest.Start(t, true).AMQP
+	r := &rabbit{node: rabbittest.Start(t, true), workers: workers, restarted: make(chan struct{})}
+	for _, s := range scripts() {
+		t.Run(s.name, func(t *testing.T) {
+			if d := onRabbitMQ(t, r, onBourse(t, s.sequence), true).difference; d != nil {
+				t.Error(d)
+			}
+		})
 	}
 	first := testenv.Seed()
 	var next, failures atomic.Int64
@@ -45,14 +49,15 @@ func TestSameAsRabbitMQ(t *testing.T) {
 	var all sync.WaitGroup
 	for range workers {
 		all.Go(func() { // ends when no sequence is left
+			defer r.leave()
 			for i := next.Add(1) - 1; i < int64(*sequences); i = next.Add(1) - 1 {
 				t.Run(fmt.Sprint("seed=", first+i), func(t *testing.T) {
-					d := stats.judge(t, address, onBourse(t, drawn(first+i)))
+					d := stats.judge(t, r, onBourse(t, drawn(first+i)))
 					if d == nil {
 						return
 					}
 					if failures.Add(1) <= int64(*shrinks) {
-						d = shrink(t, address, d)
+						d = shrink(t, r, d)
 					}
 					t.Errorf("replay: BOURSE_TEST_SEED=%d make amqp-differential AMQP_SEQUENCES=1\n%v", first+i, d)
 				})
@@ -61,7 +66,9 @@ func TestSameAsRabbitMQ(t *testing.T) {
 	}
 	all.Wait()
 	fmt.Printf("seeds %d to %d\n%v", first, first+int64(*sequences)-1, &stats)
+	fmt.Printf("%d%% of the sequences were compared to their end\n", 100*stats.counts[complete]/max(*sequences, 1))
 	if *sequences >= boundedFrom {
+		require.GreaterOrEqual(t, 100*stats.counts[complete], minComplete**sequences, "rules end too many sequences early")
 		require.LessOrEqual(t, 100*stats.counts[unstable], maxUnstable**sequences, "too many sequences prove nothing")
 		require.GreaterOrEqual(t, 100*stats.counts[comparedSteps], minCompared*stats.counts[allSteps], "rules end too many sequences early")
 	}
@@ -70,18 +77,19 @@ func TestSameAsRabbitMQ(t *testing.T) {
 // The names of the statistics that have bounds.
 const (
 	unstable      = "sequences: a broker disagrees with itself"
+	complete      = "sequences: the same to the end"
 	allSteps      = "steps: drawn"
 	comparedSteps = "steps: the same on both"
 )
 
 // judge runs steps on RabbitMQ, and returns a difference that no rule tolerates and that is not a matter of timing.
-func (s *statistics) judge(t *testing.T, address string, steps []*step) *difference {
+func (s *statistics) judge(t *testing.T, r *rabbit, steps []*step) *difference {
 	s.add(allSteps, len(steps))
-	result := onRabbitMQ(t, address, steps, false)
+	result := onRabbitMQ(t, r, steps, false)
 	d := result.difference
 	if d != nil && d.rule == nil {
-		d = onRabbitMQ(t, address, steps, true).difference
-		if d == nil || d.rule != nil || !repeats(t, address, d) {
+		d = onRabbitMQ(t, r, steps, true).difference
+		if d == nil || d.rule != nil || !repeats(t, r, d) {
 			s.add(unstable, 1)
 			t.Logf("proves nothing, since step %d is not repeatable: %v", len(result.steps), &result.last().operation)
 			return nil
@@ -90,7 +98,7 @@ func (s *statistics) judge(t *testing.T, address string, steps []*step) *differe
 		return d
 	}
 	if d == nil {
-		s.add("sequences: the same to the end", 1)
+		s.add(complete, 1)
 	} else {
 		s.add("sequences: the same up to a tolerated difference", 1)
 		s.add("rule ends a sequence: "+d.rule.name, 1)
@@ -105,25 +113,25 @@ func (s *statistics) judge(t *testing.T, address string, steps []*step) *differe
 }
 
 // repeats reports whether both brokers do the same again. Concurrent events may have another order in each run of either.
-func repeats(t *testing.T, address string, d *difference) bool {
+func repeats(t *testing.T, r *rabbit, d *difference) bool {
 	again := onBourse(t, replay(d.steps))
 	same := slices.EqualFunc(again, d.steps, func(a, b *step) bool { return slices.Equal(a.seen, b.seen) })
 	if !same { // that excuses bourse only if its other result is right
-		other := onRabbitMQ(t, address, again, true).difference
+		other := onRabbitMQ(t, r, again, true).difference
 		if other == nil || other.rule != nil {
 			return false
 		}
 	}
-	return d.equal(onRabbitMQ(t, address, d.steps, true).difference)
+	return d.equal(onRabbitMQ(t, r, d.steps, true).difference)
 }
 
 // shrink removes steps for as long as a difference remains.
-func shrink(t *testing.T, address string, d *difference) *difference {
+func shrink(t *testing.T, r *rabbit, d *difference) *difference {
 	for n := len(d.steps) / 4; n > 0; n /= 2 {
 		for end := len(d.steps) - 1; end >= n; end = min(end-n, len(d.steps)-1) {
 			steps := onBourse(t, replay(slices.Delete(slices.Clone(d.steps), end-n, end)))
-			shorter := onRabbitMQ(t, address, steps, false).difference
-			if shorter != nil && shorter.rule == nil && shorter.equal(onRabbitMQ(t, address, steps, false).difference) {
+			shorter := onRabbitMQ(t, r, steps, false).difference
+			if shorter != nil && shorter.rule == nil && shorter.equal(onRabbitMQ(t, r, steps, false).difference) {
 				d = shorter
 			}
 		}
@@ -198,6 +206,7 @@ func TestDrawReachesEveryOperation(t *testing.T) {
 	}
 	for _, name := range []string{
 		delivered, returned, confirmed, nacked, "redelivery", "cancel notification", "dead letter, rejected", "dead letter, maxlen",
+		"dead letter, expired",
 		"channel.close 403", "channel.close 404", "channel.close 405", "channel.close 406",
 	} {
 		missing = append(missing, "outcome: "+name)

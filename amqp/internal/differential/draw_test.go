@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
 )
@@ -26,6 +27,10 @@ type generator struct {
 	*rand.Rand
 	client *client
 	serial int // of messages and consumers
+
+	careful  bool      // see avoid_test.go
+	restarts bool      // the sequence has a restart
+	policy   operation // the one that the sequence sets and removes, if any
 }
 
 // drawn returns the sequence of a seed. The caller executes each operation before it asks for the next one.
@@ -34,7 +39,7 @@ func drawn(seed int64) func(*client) iter.Seq[operation] {
 		g := &generator{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), client: c}
 		return func(yield func(operation) bool) {
 			for _, draw := range g.plan() {
-				if !yield(draw()) {
+				if !yield(g.next(draw)) {
 					return
 				}
 			}
@@ -45,6 +50,16 @@ func drawn(seed int64) func(*client) iter.Seq[operation] {
 
 // plan chooses the kind of each step. Each sequence leaves out some kinds, so that the others meet more often.
 func (g *generator) plan() (steps []func() operation) {
+	g.careful = g.chance(carefulPercent)
+	g.restarts = g.chance(25)
+	hasPolicy := g.chance(40)
+	if hasPolicy {
+		g.policy = g.drawPolicy()
+	}
+	_, expires := g.policy.Table.Get("message-ttl")
+	if hasPolicy && (g.chance(40) || expires && g.careful) {
+		steps = append(steps, g.togglePolicy)
+	}
 	for range 1 + g.IntN(2) {
 		steps = append(steps, g.declareExchange)
 	}
@@ -70,10 +85,56 @@ func (g *generator) plan() (steps []func() operation) {
 	add(60, 2, g.close, g.recover)
 	add(30, 10, g.transact)
 	add(40, 2, g.confirmSelect)
-	for range drawnSteps {
+	if hasPolicy {
+		add(100, 4, g.togglePolicy)
+	}
+	restartAt := drawnSteps/3 + g.IntN(drawnSteps/2)
+	for i := range drawnSteps {
+		if g.restarts && i == restartAt {
+			steps = append(steps, g.leave(0), g.leave(1), g.restart)
+		}
 		steps = append(steps, oneOf(g, urn...))
 	}
 	return steps
+}
+
+// policyTTL is shorter than a step, so a message expires unless a consumer has room for it.
+const policyTTL = 50 * time.Millisecond
+
+func (g *generator) drawPolicy() operation {
+	var t frame.Table
+	switch g.IntN(10) {
+	case 0, 1, 2:
+		t = t.With("message-ttl", frame.Int(policyTTL.Milliseconds()))
+	case 3:
+		t = t.With("delivery-limit", frame.Int(oneOf[int64](g, 1, 2)))
+	case 4, 5:
+		t = t.With("max-length", frame.Int(oneOf[int64](g, 1, 2, 3))).With("overflow", frame.Text("reject-publish"))
+	case 6, 7, 8:
+		t = t.With("max-length", frame.Int(oneOf[int64](g, 1, 2, 3)))
+	}
+	if len(t) == 0 || g.chance(50) {
+		t = t.With("dead-letter-exchange", frame.Text(oneOf(g, exchangeNames...)))
+	}
+	return operation{Method: frame.Method{ID: setPolicy, Queue: "^" + scope + oneOf(g, "q", "q", "q0", "q[12]"), Table: t}}
+}
+
+// togglePolicy sets the policy of the sequence, or removes it if it is set.
+func (g *generator) togglePolicy() operation {
+	if len(g.client.policy.Table) > 0 {
+		return operation{Method: frame.Method{ID: setPolicy}}
+	}
+	return g.policy
+}
+
+func (g *generator) leave(connection int) func() operation {
+	return func() operation {
+		return operation{channel: connection, Method: frame.Method{ID: frame.ConnectionClose}}
+	}
+}
+
+func (g *generator) restart() operation {
+	return operation{Method: frame.Method{ID: restart, NoWait: g.chance(50)}}
 }
 
 // readAll closes the channels, and then consumes what is left in each queue.

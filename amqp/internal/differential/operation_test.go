@@ -18,8 +18,12 @@ const (
 	channels    = 4
 )
 
-// dropSocket stands for the operation that closes a socket without connection.close.
-const dropSocket frame.ID = 1
+// The operations that are no methods of AMQP.
+const (
+	dropSocket frame.ID = iota + 1 // closes a socket without connection.close
+	setPolicy                      // Queue is the pattern, and Table the definition; without one, the policy is removed
+	restart                        // closes all sockets, and restarts the broker; with NoWait, bourse is killed
+)
 
 // operation is one step of a sequence. It stays valid if other steps are removed.
 type operation struct {
@@ -39,7 +43,7 @@ var methodNames = map[frame.ID]string{
 	frame.BasicConsume: "basic.consume", frame.BasicCancel: "basic.cancel", frame.BasicPublish: "basic.publish",
 	frame.BasicGet: "basic.get", frame.BasicAck: "basic.ack", frame.BasicNack: "basic.nack", frame.BasicReject: "basic.reject",
 	frame.BasicRecover: "basic.recover", frame.ConfirmSelect: "confirm.select", frame.TxSelect: "tx.select", frame.TxCommit: "tx.commit",
-	frame.TxRollback: "tx.rollback",
+	frame.TxRollback: "tx.rollback", setPolicy: "set the policy", restart: "restart",
 }
 
 func (o *operation) settles() bool {
@@ -74,4 +78,13 @@ func showFields(m frame.Method) string {
 		}
 	}
 	return strings.Join(words, " ")
+}
+
+// policyJSON returns the policy of a setPolicy, as the management API and definitions files have it.
+func (o *operation) policyJSON(name string) string {
+	var keys []string
+	for key, v := range o.Table.All() {
+		keys = append(keys, fmt.Sprintf("%q:%s", key, strings.ReplaceAll(showValue(v), "'", `"`)))
+	}
+	return fmt.Sprintf(`{"vhost":"/","name":%q,"pattern":%q,"apply-to":"queues","definition":{%s}}`, name, o.Queue, strings.Join(keys, ","))
 }

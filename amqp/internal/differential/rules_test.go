@@ -131,9 +131,34 @@ var rules = []*rule{
 			return s.firstPublish > 0 && sorts && d.showsOtherMessages(q)
 		})
 	}},
-	{name: "priority of a standby consumer", topic: "Single active consumer with priorities", explains: func(d *difference) bool {
-		return (d.bourse.has(delivered) || d.rabbit.has(delivered)) && d.after(func(s *step, q *queue) bool {
-			return s.ID == frame.BasicConsume && s.target == q && q.quorum() && q.singleActive() && len(s.Table) > 0
+	{name: "prefetch of a standby consumer", topic: "Single active consumer", explains: func(d *difference) bool {
+		limited := slices.ContainsFunc(d.steps, func(s *step) bool { return s.ID == frame.BasicQos && s.PrefetchCount > 0 })
+		consumers := map[*queue]int{}
+		return limited && d.bourse.has(delivered) && d.rabbit.has(delivered) && d.after(func(s *step, q *queue) bool {
+			if s.ID == frame.BasicConsume && s.target == q {
+				consumers[q]++
+			}
+			return q.quorum() && q.singleActive() && consumers[q] > 2
+		})
+	}},
+	{name: "expiry behind the head", topic: "Expiry behind the head", explains: func(d *difference) bool {
+		return d.after(func(s *step, q *queue) bool {
+			arrives := s.ID == frame.BasicPublish || s.firstPublish > 0 || s.mayDeadLetter() || count(s.requeued, q) > 0
+			return q.has("x-message-ttl") && arrives && s.after[q].ready > 0
+		})
+	}},
+	{name: "non-persistent message at a restart", topic: "Non-persistent message in a durable classic queue",
+		explains: func(d *difference) bool {
+			transient := func(s *step) bool { return s.ID == frame.BasicPublish && s.properties.Number(frame.DeliveryMode) != 2 }
+			return d.last().ID == restart && slices.ContainsFunc(d.steps, transient) &&
+				d.after(func(s *step, q *queue) bool { return s == d.last() && !q.quorum() && s.after[q].ready > 0 })
+		}},
+	{name: "non-durable exchange at a restart", topic: "Non-durable exchange", explains: func(d *difference) bool {
+		at := slices.IndexFunc(d.steps, func(s *step) bool { return s.ID == restart })
+		return at >= 0 && slices.ContainsFunc(d.steps[:at], func(s *step) bool {
+			named := s.Exchange == d.last().Exchange || s.Exchange == d.last().Destination
+			routed := d.bourse.has(counted) || d.rabbit.has(delivered) || d.bourse.has(returned)
+			return s.ID == frame.ExchangeDeclare && !s.Durable && !s.Passive && (named || routed)
 		})
 	}},
 	{name: "alternate behind a bound exchange", topic: "Alternate exchange", explains: func(d *difference) bool {
@@ -306,7 +331,7 @@ func (s *step) deadLetterSources() map[*queue]bool {
 	all := map[*queue]bool{}
 	for q := range s.before {
 		overLimit := q.has("x-delivery-limit") && count(s.requeued, q) > 0 || q.overflow() != "" && q.mayBeFull(s)
-		if q.has("x-dead-letter-exchange") && (count(s.rejected, q) > 0 || overLimit) {
+		if q.has("x-dead-letter-exchange") && (count(s.rejected, q) > 0 || overLimit || q.has("x-message-ttl")) {
 			all[q] = true
 		}
 	}
@@ -351,12 +376,19 @@ func count(deliveries []delivery, from *queue) (n int) {
 	return n
 }
 
+// argument returns what q was declared with, or else what a policy has given it at any time. Of two length limits it returns the lower.
 func (q *queue) argument(name string) frame.Value {
 	if q == nil {
 		return frame.Value{}
 	}
-	v, _ := q.declaration.Table.Get(name)
-	return v
+	declared, isDeclared := q.declaration.Table.Get(name)
+	ruled, isRuled := q.policy.Get(strings.TrimPrefix(name, "x-"))
+	a, _ := declared.Int()
+	b, _ := ruled.Int()
+	if !isDeclared || isRuled && (b < a && name == "x-max-length" || q.quorum() && name == "x-overflow") {
+		return ruled
+	}
+	return declared
 }
 
 func (q *queue) has(name string) bool { return q.argument(name).Type != 0 }
@@ -366,7 +398,11 @@ func (q *queue) quorum() bool { return q.argument("x-queue-type").Text() == "quo
 func (q *queue) singleActive() bool { return q.argument("x-single-active-consumer").True() }
 
 func (q *queue) hasForeignArgument() bool {
-	return q.quorum() && q.has("x-max-priority") || !q.quorum() && q.has("x-delivery-limit")
+	if q == nil {
+		return false
+	}
+	_, limited := q.declaration.Table.Get("x-delivery-limit")
+	return q.quorum() && q.has("x-max-priority") || !q.quorum() && limited
 }
 
 // effect returns the arguments without those that repeat a default or that have nothing to act on.

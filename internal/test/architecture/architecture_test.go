@@ -271,7 +271,10 @@ var layout = map[string]struct {
 	"internal/test/crossvet": {imports: []string{"golang.org/x/tools"}}, // a module of its own
 	"engine/enginetest":      {imports: []string{"engine"}, tests: []string{"."}},
 
-	"amqp/internal/deploymenttest": {tests: append([]string{".", "admin", "amqp", "remote", "internal/deployment"}, testModules...)},
+	"amqp/internal/differential": {tests: append([]string{".", "admin", "amqp", "internal/amqpdefs"}, testModules...)},
+	"amqp/internal/deploymenttest": {tests: append([]string{
+		".", "admin", "amqp", "remote", "internal/amqpnote", "internal/deployment",
+	}, testModules...)},
 
 	// A module of its own: it needs database drivers and servers.
 	"outbox/dbtest": {below: true, imports: []string{"outbox", "*"}, tests: []string{
