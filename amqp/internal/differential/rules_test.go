@@ -92,6 +92,11 @@ var rules = []*rule{
 		s := d.last()
 		return s.ID == frame.QueueDelete && s.IfEmpty && count(s.unacked, s.target) > 0 && d.bourse.has("channel.close 406")
 	}},
+	{name: "policy with reject-publish", topic: "Policy with `reject-publish` for a longer backlog", explains: func(d *difference) bool {
+		return d.after(func(s *step, q *queue) bool {
+			return s == d.last() && s.ID == setPolicy && !q.quorum() && q.overflow() == "reject-publish" && q.mayBeFull(s)
+		})
+	}},
 	{name: "choice among consumers", topic: "Choice among consumers", explains: func(d *difference) bool {
 		// Only the receivers may differ, and not their priorities or the order of a consumer's messages.
 		withoutReceivers := func(o observation) map[event]int {
