@@ -421,7 +421,7 @@ func testWrongClocks(t *testing.T) {
 		left := make(chan time.Duration, 1)
 		worker, err := b.at(i).StartWork(ctx, "work", func(ctx context.Context, _ *bourse.Delivery) error {
 			deadline, _ := ctx.Deadline()
-			left <- deadline.Sub(b.clocks[i].Now())
+			left <- min(deadline.Sub(b.clocks[i].Now()), time.Until(deadline)) // it is moved to the present if the clock is behind
 			return ctx.Err()
 		}, bourse.WorkOptions{})
 		if err != nil {

@@ -152,7 +152,7 @@ func testFullTargetInAnotherGroup(t *testing.T) {
 		groups[c.awaitStats(queue, ready(n)).Shard] = true
 	}
 	c.equal("3", len(groups))
-	b.eachLeads(5, b.interrupt(model.CmdTransfer))
+	b.eachLeads(4, b.interrupt(model.CmdTransfer))
 	for _, at := range []*callers{c.restored(c.backup(c.next())), c} {
 		at.awaitStats("source", func(s bourse.QueueStats) bool { return s.Dying == 2 })
 		at.ok(at.next().Update(at.ctx, bourse.Queue{Name: "full"}))
