@@ -38,9 +38,10 @@ type publication struct {
 	ctx      context.Context   // the caller's; nil: the caller is no longer waiting for p to be proposed
 
 	tally        atomic.Pointer[tally] // nil if one command decides the outcome
-	accepted     model.Acceptance      // set before finish
+	addedTo      *[]model.QueueID      // see accept; a pointer, since few publishes have it
 	index        int32                 // its position in a batch
 	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
+	duplicate    bool                  // see accept
 	failFast     bool                  // it is a TryPublish
 	reserved     bool                  // it holds a reservation for a full queue; owned by the goroutine that has p
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
@@ -53,6 +54,24 @@ func (p *publication) id() model.MessageID {
 		return r.id
 	}
 	return p.broker.messageID(p.idNumber)
+}
+
+// accept finishes p without an error.
+func (p *publication) accept(a model.Acceptance) {
+	p.duplicate = a.Duplicate
+	if len(a.AddedTo) > 0 {
+		p.addedTo = new(a.AddedTo)
+	}
+	p.finish(nil)
+}
+
+// accepted may be called once p has its outcome.
+func (p *publication) accepted() model.Acceptance {
+	a := model.Acceptance{Duplicate: p.duplicate}
+	if p.addedTo != nil {
+		a.AddedTo = *p.addedTo
+	}
+	return a
 }
 
 func (p *publication) AppendTo(dst []byte) []byte {
@@ -80,8 +99,7 @@ func (p *publication) Done(a engine.Answer, err error) {
 	case err != nil:
 		p.finish(err)
 	case a.Code == machine.AnswerOK:
-		p.accepted = model.DecodeAcceptance(a.Data)
-		p.finish(nil)
+		p.accept(model.DecodeAcceptance(a.Data))
 	case a.Code == machine.AnswerFull:
 		t := &tally{p: p, left: 1}
 		p.tally.Store(t)
