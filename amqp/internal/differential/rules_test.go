@@ -94,7 +94,8 @@ var rules = []*rule{
 	}},
 	{name: "policy with reject-publish", topic: "Policy with `reject-publish` for a longer backlog", explains: func(d *difference) bool {
 		return d.after(func(s *step, q *queue) bool {
-			return s == d.last() && s.ID == setPolicy && !q.quorum() && q.overflow() == "reject-publish" && q.mayBeFull(s)
+			applies := s.ID == setPolicy || s.ID == restart && len(q.policy) > 0
+			return s == d.last() && applies && !q.quorum() && q.overflow() == "reject-publish" && q.mayBeFull(s)
 		})
 	}},
 	{name: "choice among consumers", topic: "Choice among consumers", explains: func(d *difference) bool {
