@@ -41,6 +41,7 @@ type run struct {
 
 	thaw           func()        // nil unless a volume is frozen or sick
 	firstClockStep time.Time     // zero: there was none
+	kindHandled    time.Time     // when the last job of an unknown kind got its handler
 	skipped        time.Duration // by downtime and clock steps; see skippable
 	outcome        outcome
 }

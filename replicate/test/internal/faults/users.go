@@ -74,7 +74,11 @@ func (r *run) userProblems() (all []bourse.JobProblem) {
 }
 
 func (r *run) requireNoUserProblem() {
-	if all := r.userProblems(); len(all) > 0 {
+	all := r.userProblems()
+	if time.Since(r.kindHandled) < problemLimit { // The other workers' reports show again if a fault ends the process that has refuted them.
+		all = slices.DeleteFunc(all, func(p bourse.JobProblem) bool { return p.Reason == "unknown_kind" })
+	}
+	if len(all) > 0 {
 		r.failf("I40: there are problems without a fault: %+v", all)
 	}
 }
@@ -151,6 +155,7 @@ func (r *run) unknownKind() {
 		r.awaitUserProblem("unknown_kind", app.UserJobs, func() {})
 		r.runSoundJobs(1)
 	})
+	r.kindHandled = time.Now()
 }
 
 func (r *run) brokenWorker() {
