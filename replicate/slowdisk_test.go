@@ -104,6 +104,20 @@ func TestSlowDisksThatDiffer(t *testing.T) {
 	})
 }
 
+// A read at such a node takes longer than a request may.
+func TestAVerySlowDiskLeavesItsNodeReady(t *testing.T) {
+	onSlowDisks(t, slowSetUp{hop: nearHop, leaders: []int{atLeader}}, func(t *testing.T, s *slowCluster) {
+		s.extra[atOtherFollower].Store(int64(1500 * time.Millisecond))
+		defer s.extra[atOtherFollower].Store(0)
+		for second := range 45 {
+			s.closedLoop(1, 50*time.Millisecond, atLeader)
+			<-time.After(time.Second)
+			h := s.all[atOtherFollower].Health()
+			require.True(t, h.Ready || second < 25, "after %d seconds: %s", second, h.WhyNotReady) // the slowness must be noticed first
+		}
+	})
+}
+
 // A node that does not pace is like one of an earlier release: it sets no marks, and passes those of others to Dragonboat.
 func TestSlowDisksWithEarlierReleases(t *testing.T) {
 	cases := map[string][]int{"leader": {atLeader}}

@@ -126,17 +126,17 @@ func (l *Log) EndTerm() {
 	l.termScope.end()
 }
 
-// VerifyCaughtUp reports whether the replica applies all entries that are committed now within a request timeout.
-func (l *Log) VerifyCaughtUp(ctx context.Context) bool {
+// VerifyCaughtUp reports whether the replica applies all entries that are committed now within timeout.
+func (l *Log) VerifyCaughtUp(ctx context.Context, timeout time.Duration) bool {
 	if leader, _, known, _ := l.env.Host.LeaderOf(l.groupID); !known || leader == 0 || l.replica.IsRestoring() {
 		return false
 	}
-	limit := l.env.Timing.Request()
+	limit := timeout
 	// A new replica loses a read request that starts while it replays the membership changes of its group. So the first attempts are short.
 	if l.Proxied() {
 		limit /= 8
 	}
-	for ; limit <= l.env.Timing.Request() && ctx.Err() == nil; limit *= 2 {
+	for ; limit <= timeout && ctx.Err() == nil; limit *= 2 {
 		try, cancel := context.WithTimeout(ctx, limit)
 		err := l.env.Host.ReadIndex(try, l.groupID)
 		cancel()

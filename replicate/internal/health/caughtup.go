@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/group"
 )
 
@@ -62,7 +63,18 @@ func (p *progress) endRound(now time.Time, why string) {
 }
 
 // caughtUpFor is how long a complete round counts. It is longer than an election and a read that times out in it.
-func (h *Monitor) caughtUpFor() time.Duration { return 3 * h.env.Timing.Request() }
+func (h *Monitor) caughtUpFor() time.Duration { return 3 * h.readTimeout() }
+
+// slowDiskPatience is how many times longer a read may take on a slow disk. A read waits for several fsyncs, also those of other groups.
+const slowDiskPatience = 8
+
+// readTimeout is how long a round waits for a read. A slow disk is only to move leaderships, and must not cost its node the readiness.
+func (h *Monitor) readTimeout() time.Duration {
+	if h.env.Disk.Status().State == diskhealth.Slow {
+		return slowDiskPatience * h.env.Timing.Request()
+	}
+	return h.env.Timing.Request()
+}
 
 // readsAtOnce limits the groups that a round asks at the same time.
 const readsAtOnce = 16
@@ -182,7 +194,7 @@ func (c *catchUpCheck) verify(ctx context.Context, logs []Group) (left int) {
 		var reads sync.WaitGroup
 		for i, l := range some {
 			changes[i] = l.LeaderChanges()
-			reads.Go(func() { read[i] = l.VerifyCaughtUp(ctx) }) // ends by its timeout; waited for below
+			reads.Go(func() { read[i] = l.VerifyCaughtUp(ctx, c.h.readTimeout()) }) // ends by its timeout; waited for below
 		}
 		reads.Wait()
 		for i, l := range some {

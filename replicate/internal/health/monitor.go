@@ -85,7 +85,7 @@ type Group interface {
 	AppliedIndex() uint64
 	IsRestoring() bool
 	LeaderChanges() uint64
-	VerifyCaughtUp(ctx context.Context) bool
+	VerifyCaughtUp(ctx context.Context, timeout time.Duration) bool
 }
 
 // New returns a monitor whose node has not caught up yet.

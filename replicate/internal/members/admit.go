@@ -58,7 +58,7 @@ func (a *Admitter) ServeCall(ctx context.Context, c transport.Call) error {
 		return a.admitNew(ctx, c)
 	case c.CatchUp != 0:
 		l := a.env.Groups.Hosted(c.CatchUp)
-		if l == nil || !a.env.Host.Running() || !l.VerifyCaughtUp(ctx) {
+		if l == nil || !a.env.Host.Running() || !l.VerifyCaughtUp(ctx, a.env.Timing.Request()) {
 			return errors.New("it has not caught up")
 		}
 		// Once the replica votes it may have to lead at once, so the node must stop using a proxy first.

@@ -139,7 +139,7 @@ func (r *Reconciler) reconcile(ctx context.Context, l *group.Log) {
 	case has != wanted:
 		err = l.CreateReplica(ctx, wanted)
 	case has != 0 && l.Proxied():
-		if !l.TakeoverRequested() && l.VerifyCaughtUp(ctx) {
+		if !l.TakeoverRequested() && l.VerifyCaughtUp(ctx, r.env.Timing.Request()) {
 			l.RequestTakeover()
 		}
 	case has != 0:
