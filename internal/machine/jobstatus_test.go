@@ -51,6 +51,9 @@ func withStatuses(cmd []byte) []byte {
 	return append(model.AppendDeclarations(head, ds), r.Rest()...)
 }
 
+// refusedID marks the dead letter of a refused publish. It has no status, even after an update has cleared DeadLetterRefused.
+const refusedID = "refused"
+
 // seenByID returns the newest message with each id, and its place if it is ready. ids keeps the id with which each has come, by queue and
 // number: a walk edits that too, which no broker does.
 func seenByID(
@@ -69,10 +72,13 @@ func seenByID(
 			require.NoError(t, e.FindIn(part))
 		}
 		place++
-		if q.Def.DeadLetterRefused && m.Position.State == model.StateDying && m.Reason == model.DeadLength { // its publish was refused
+		name := [2]uint64{uint64(q.Def.ID), m.Position.Number()}
+		if q.Def.DeadLetterRefused && m.Position.State == model.StateDying && m.Reason == model.DeadLength {
+			ids[name] = refusedID
+		}
+		if ids[name] == refusedID {
 			continue
 		}
-		name := [2]uint64{uint64(q.Def.ID), m.Position.Number()}
 		ids[name] = cmp.Or(ids[name], e.IDText())
 		if id := ids[name]; m.Position.Number() > items[id].Position.Number() {
 			places[id] = place * int(bit(m.Position.State == model.StateReady))
