@@ -12,7 +12,7 @@ import (
 // place of an operation that probably leads to one. The others draw everything, and so show that the rules still fit.
 
 // carefulPercent is the share of careful sequences.
-const carefulPercent = 85
+const carefulPercent = 90
 
 // next returns the operation of a step.
 func (g *generator) next(draw func() operation) operation {
@@ -44,6 +44,10 @@ func (g *generator) isRisky(o *operation) bool {
 		return !o.Passive && g.isRiskyQueue(&queue{name: o.Queue, declaration: *o, policy: g.policy.Table}, target)
 	case frame.QueueDelete:
 		return (o.IfEmpty || o.IfUnused) && target.quorum() || o.IfEmpty && count(g.unacked(), target) > 0
+	case setPolicy:
+		return slices.ContainsFunc(g.client.queues, func(q *queue) bool { return exceedsPolicy(q, o.Table) })
+	case frame.TxSelect:
+		return slices.ContainsFunc(g.client.queues, func(q *queue) bool { return strings.HasPrefix(q.overflow(), "reject-publish") })
 	case frame.BasicQos:
 		return o.Global
 	case frame.BasicConsume, frame.BasicGet:
@@ -74,6 +78,13 @@ func (g *generator) isRiskyPublish(o *operation) bool {
 	sortsAndDrops := func(q *queue) bool { return (q.quorum() || q.has("x-max-priority")) && g.drops(q) }
 	return g.restarts && o.properties.Number(frame.DeliveryMode) != 2 ||
 		o.properties.Number(frame.Priority) > 0 && slices.ContainsFunc(g.client.queues, sortsAndDrops)
+}
+
+// exceedsPolicy reports whether a policy with reject-publish would find more messages in q than it allows.
+func exceedsPolicy(q *queue, policy frame.Table) bool {
+	ruled := &queue{declaration: q.declaration, policy: policy}
+	limit, limited := ruled.argument("x-max-length").Int()
+	return limited && ruled.overflow() == "reject-publish" && int64(q.counts.ready) > limit
 }
 
 // drops reports whether q drops its head, or may come to by the policy.

@@ -53,6 +53,15 @@ var rules = []*rule{
 			e.detail = consumerCount.ReplaceAllString(e.detail, "")
 		}
 	}},
+	{name: "redelivered after a purge and a restart", topic: "`redelivered` after a restart", adjust: func(steps []*step, e *event) {
+		at := slices.IndexFunc(steps, func(s *step) bool { return s.ID == restart })
+		purges := func(s *step) bool {
+			return s.ID == frame.QueuePurge && s.target != nil && !s.target.quorum() && e.isAbout(s.target)
+		}
+		if at >= 0 && slices.ContainsFunc(steps[:at], purges) {
+			e.redelivered = false
+		}
+	}},
 
 	// These differences show in the step that causes them.
 	{name: "argument of the other queue type", topic: "`x-queue-type`", explains: func(d *difference) bool {
@@ -135,6 +144,12 @@ var rules = []*rule{
 		return d.after(func(s *step, q *queue) bool {
 			sorts := (q.quorum() || q.has("x-max-priority")) && s.before[q].consumers > 0
 			return s.firstPublish > 0 && sorts && d.showsOtherMessages(q)
+		})
+	}},
+	{name: "requeue to a closing channel", topic: "End of a connection with several channels", explains: func(d *difference) bool {
+		return d.after(func(s *step, q *queue) bool {
+			ends := s.ID == frame.ConnectionClose || s.ID == dropSocket
+			return ends && count(s.requeued, q) > 0 && slices.Contains(s.abandoned, q)
 		})
 	}},
 	{name: "prefetch of a standby consumer", topic: "Single active consumer", explains: func(d *difference) bool {

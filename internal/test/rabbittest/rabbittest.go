@@ -114,6 +114,7 @@ func (n *Node) Try(method, path, body string) (int, []byte) {
 	request, err := http.NewRequest(method, n.api+path, strings.NewReader(body))
 	require.NoError(n.t, err)
 	request.Header.Set("Content-Type", "application/json")
+	request.Close = true // RabbitMQ may close an idle connection just as it is reused, and a PUT is not retried.
 	r, err := http.DefaultClient.Do(request)
 	require.NoError(n.t, err)
 	defer func() { _ = r.Body.Close() }() // it is only read
