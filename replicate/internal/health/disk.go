@@ -52,7 +52,8 @@ func (d *diskWatch) check(w *problemWatch, views []peers.View, now time.Time) (c
 	d.slow = w.hasLasted(problems.Key{Kind: problems.DiskSlow, Node: self}, slower, now)
 	cause := ""
 	if d.slow {
-		cause = fmt.Sprintf("an fsync takes %v on average, and %v on other nodes", own.Round(time.Millisecond), others.Round(100*time.Microsecond))
+		cause = fmt.Sprintf("an fsync takes %v on average, and %v on other nodes",
+			own.Round(time.Millisecond), others.Round(100*time.Microsecond))
 	}
 	d.env.Disk.SetSlow(cause)
 

@@ -103,7 +103,7 @@ func replayFlags(t *testing.T, s spec) string {
 		return fmt.Sprintf("-run '%s' -durable %d -seed %d", t.Name(), *durableJobs, *firstSeed)
 	case "TestScheduler":
 		return fmt.Sprintf("-run '%s' -replacements %d -seed %d", t.Name(), *replacements, *firstSeed)
-	case "TestUsersFaultsInEverySetUp":
+	case "TestUsersFaultsInEverySetUp", "TestSickNodesInEverySetUp":
 		return fmt.Sprintf("-run %s -runs 1 -processes=%v -setup %s -seed %d", test, s.Real, s.SetUp, s.Seed)
 	case "TestEveryFault":
 		return fmt.Sprintf("-run %s -processes -rounds %d -setup %s -seed %d", test, *rounds, s.SetUp, *firstSeed)
