@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/boursemq/bourse/internal/bytesize"
 	"github.com/boursemq/bourse/internal/credential"
 )
 
@@ -91,20 +91,10 @@ func parseVariable[T any](e *environment, name, want string, parse func(string) 
 	return value
 }
 
-// sizeUnits are those of the options of bourse-node.
-var sizeUnits = map[string]float64{
-	"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9,
-	"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30,
-}
-
-// parseSize reads a number of bytes such as 64MiB or 1.5GB.
 func parseSize(text string) (int64, error) {
-	digits := strings.TrimRight(text, "kKmMgGiIbB ")
-	unit := sizeUnits[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
-	n, err := strconv.ParseFloat(digits, 64)
-	n *= unit
-	if err == nil && unit > 0 && n >= 0 && n <= 1<<53 && n == math.Trunc(n) {
-		return int64(n), nil
+	n, ok := bytesize.Parse(text)
+	if !ok {
+		return 0, strconv.ErrSyntax
 	}
-	return 0, strconv.ErrSyntax
+	return n, nil
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/bytesize"
 )
 
 const (
@@ -117,7 +118,7 @@ func bench(c *call) error {
 
 // bytesOf parses the value of -size.
 func bytesOf(text string) (int, error) {
-	if n, ok := parseBytes(text); ok && n <= bourse.DefaultBodyBytes {
+	if n, ok := bytesize.Parse(text); ok && n <= bourse.DefaultBodyBytes {
 		return int(n), nil
 	}
 	return 0, fmt.Errorf("-size is %q, want 0 to 16MiB, such as 200, 4KiB or 1MB", text)

@@ -4,10 +4,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -144,23 +142,6 @@ func makeStrict(flags *flag.FlagSet) {
 			f.Value = &strictValue{Getter: getter}
 		}
 	})
-}
-
-var byteUnits = map[string]float64{
-	"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9,
-	"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30,
-}
-
-// parseBytes reads a size such as 200, 4KiB or 1.5GB.
-func parseBytes(text string) (int64, bool) {
-	digits := strings.TrimRight(text, "kKmMgGiIbB ")
-	unit := byteUnits[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
-	n, err := strconv.ParseFloat(digits, 64)
-	n *= unit
-	if err == nil && unit > 0 && n >= 0 && n <= 1<<53 && n == math.Trunc(n) {
-		return int64(n), true
-	}
-	return 0, false
 }
 
 // milliseconds formats a non-negative duration for the API. It avoids float64, which would round long durations.

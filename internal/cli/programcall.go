@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/bytesize"
 )
 
 // Call is one invocation of a Command. It is not safe for concurrent use.
@@ -33,7 +34,7 @@ func Option[T any](c Call, name string) T { return option[T](c.c, name) }
 // Bytes returns the value of a string option such as 64MiB, or 0 if it is not given.
 func (c Call) Bytes(name string) (int64, error) {
 	text := Option[string](c, name)
-	n, ok := parseBytes(text)
+	n, ok := bytesize.Parse(text)
 	if !ok && text != "" {
 		return 0, fmt.Errorf("-%s is %q, want a size such as 64MiB or 2GiB", name, text)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/bytesize"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -116,13 +117,13 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	}
 	if c.given("memory-limit") {
 		var ok bool
-		cfg.broker.MemoryLimit, ok = parseBytes(memory)
+		cfg.broker.MemoryLimit, ok = bytesize.Parse(memory)
 		if !ok || cfg.broker.MemoryLimit < 8<<20 {
 			return cfg, fmt.Errorf("-memory-limit is %q, want at least 8MiB, such as 512MiB or 2GiB", memory)
 		}
 	}
 	if c.given("max-body") {
-		size, ok := parseBytes(maxBody)
+		size, ok := bytesize.Parse(maxBody)
 		if !ok || size < 1 || size > bourse.MaxBodyBytes {
 			return cfg, fmt.Errorf("-max-body is %q, want 1 byte to 128MiB, such as 64MiB", maxBody)
 		}

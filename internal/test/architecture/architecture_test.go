@@ -299,11 +299,12 @@ var layout = map[string]struct {
 	}},
 	"internal/httplimit":  {tests: testModules, imports: []string{"internal/accept", "internal/clock"}},
 	"internal/openfiles":  {},
+	"internal/bytesize":   {},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
 		"internal/diskhealth",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
-		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", cliModule,
+		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", "internal/bytesize", cliModule,
 	}},
 	"boursetest": {tests: append(testModules, "durable"), imports: []string{
 		".", "flow", "internal/clock", "internal/collect", "internal/pool",
@@ -335,7 +336,7 @@ var layout = map[string]struct {
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
-		"internal/diskhealth", "*",
+		"internal/diskhealth", "internal/bytesize", "*",
 	}},
 }
 
