@@ -306,8 +306,8 @@ func unpackGolden(t *testing.T, name, dir string) {
 	}
 }
 
+// This test is not parallel. Its clusters on Pebble hold their elections in real time, and tests in virtual time would take the CPUs.
 func TestGoldenCluster(t *testing.T) {
-	t.Parallel()
 	if *goldenMake != "" {
 		makeGolden(t, *goldenMake)
 	}

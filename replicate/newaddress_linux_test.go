@@ -71,8 +71,8 @@ func testMembersMove(t *testing.T) {
 	l.ok(l.b.at(1).Publish(ctxOf(t), to("later")))
 }
 
+// Like TestGoldenCluster, this test is not parallel.
 func TestGoldenClusterMoves(t *testing.T) {
-	t.Parallel()
 	for _, name := range []string{"killed", "log"} { // with Pebble, and with this package's log store
 		testkit.RunCase(t, name, name == "killed", func(t *testing.T) {
 			dir, l := dataDir(t), newCallers(t)
