@@ -32,6 +32,7 @@ type Engine struct {
 	closed   bool
 	saving   sync.WaitGroup // checkpoints that are being written
 	busy     atomic.Bool    // a checkpoint is being written
+	failed   atomic.Bool    // see Failed
 	saved    atomic.Uint64  // checkpoints written
 	size     atomic.Int64   // bytes of the last checkpoint; the larger it is, the later the next is due
 	pins     pins           // backups and compactions that wait for the next batch
@@ -81,6 +82,10 @@ func (e *Engine) Store() *storage.Log { return e.store }
 
 // Logger returns the logger that the engine was opened with.
 func (e *Engine) Logger() *slog.Logger { return e.log }
+
+// Failed reports whether the log has refused a proposal because it has failed. The machines hear of a failure only if it hits a proposal
+// that the log has taken, and not if it hits a checkpoint or a new segment.
+func (e *Engine) Failed() bool { return e.failed.Load() }
 
 // Disk returns the meter of the disk, which is nil for a log in memory.
 func (e *Engine) Disk() *diskhealth.Meter { return e.disk }

@@ -53,12 +53,17 @@ func (l *Log) Propose(p engine.Proposal) error {
 }
 
 // append appends n records of p, and returns how many the log has taken.
-func (l *Log) append(p engine.Proposal, n int) (int, error) {
+func (l *Log) append(p engine.Proposal, n int) (taken int, err error) {
 	durable := p.Durable()
 	if durable && l.release.Load() != nil && isEarly(p) {
-		return l.e.store.AppendEarly(l.replica, p, n)
+		taken, err = l.e.store.AppendEarly(l.replica, p, n)
+	} else {
+		taken, err = l.e.store.AppendMany(l.replica, durable, p, n)
 	}
-	return l.e.store.AppendMany(l.replica, durable, p, n)
+	if errors.Is(err, storage.ErrFailed) {
+		l.e.failed.Store(true)
+	}
+	return taken, err
 }
 
 // ApplyEarly lets the log apply an Early proposal before it is durable. The caller takes on the duty to keep the messages from Unsynced on

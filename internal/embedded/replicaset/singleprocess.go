@@ -72,7 +72,7 @@ func (m *singleProcess) AddStats(stats *backend.Stats, _ model.Instant) {
 }
 
 func (m *singleProcess) Health() backend.Health {
-	if !m.set.First.Leader.Elected() {
+	if !m.set.First.Leader.Elected() || m.engine.Failed() {
 		return backend.Health{SafeToStop: true, WhyNotReady: "the log has failed: check the disk, then restart the process"}
 	}
 	return m.leaderOnly.Health()
