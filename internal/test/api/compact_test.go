@@ -31,7 +31,7 @@ func TestCompact(t *testing.T) {
 	var all sync.WaitGroup
 	all.Go(func() { // ends by stop
 		defer began()
-		for i := 0; ; i++ {
+		for i := range 200 { // A long backlog would be freed in steps after Purge, and Compact does not wait for those.
 			select {
 			case <-stop:
 				return
