@@ -10,6 +10,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -31,7 +33,7 @@ func TestCompact(t *testing.T) {
 	var all sync.WaitGroup
 	all.Go(func() { // ends by stop
 		defer began()
-		for i := range 200 { // A long backlog would be freed in steps after Purge, and Compact does not wait for those.
+		for i := 0; ; i++ {
 			select {
 			case <-stop:
 				return
@@ -61,6 +63,8 @@ func TestCompact(t *testing.T) {
 	all.Wait()
 	_, err = b.Purge(ctx, "beside")
 	require.NoError(t, err)
+	// A long backlog is freed in steps after Purge has returned, and Compact does not wait for those.
+	testenv.Until(t, func() bool { return inspect.Stats(t, b).Storage.References == int64(len(stay)) })
 	require.NoError(t, b.Compact(ctx))
 	require.Equal(t, stay, brokertest.IDs(t, b, "q"))
 	require.NoError(t, b.Close())
