@@ -47,7 +47,7 @@ func TestSlowDisksCommitInRounds(t *testing.T) {
 }
 
 func checkRounds(t *testing.T, s *slowCluster) {
-	const short, long = 20 * slowFsync, 100 * slowFsync
+	const short, long = 20 * slowFsync, 600 * slowFsync
 	hop := float64(s.hop) / float64(slowFsync)
 	round := 1 + 4*hop // to the leader, to the followers, back, and the commit
 
@@ -66,7 +66,8 @@ func checkRounds(t *testing.T, s *slowCluster) {
 	p = s.closedLoop(64, short, atLeader, atFollower, atOtherFollower)
 	exactly(t, "64 callers on all nodes", p, round, p.confirm)
 
-	// Such a message waits for the next round, which is half a round on average.
+	// Such a message waits for the next round, which is half a round on average. A node that waits for its callers in vain then skips
+	// that wait for up to 64 rounds, so the mean is only steady over several hundred.
 	atMost(t, "1,000 a second at a follower", s.openLoop(long, atFollower), 1.6*round)
 	atMost(t, "1,000 a second on all nodes", s.openLoop(long, atLeader, atFollower, atOtherFollower), 1.6*round)
 }
