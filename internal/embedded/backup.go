@@ -11,7 +11,12 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 }
 
 func (b *Broker) Compact(ctx context.Context) error {
-	return b.maintain(func() error { return b.Mode.Compact(ctx) })
+	return b.maintain(func() error {
+		for _, r := range b.Replicas.All() {
+			r.LongCommands.FinishFrees(ctx)
+		}
+		return b.Mode.Compact(ctx)
+	})
 }
 
 // maintain runs a job on the files of the engine.

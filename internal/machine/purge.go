@@ -150,6 +150,12 @@ func (m *Machine) PendingFrees() (n int) {
 	return n
 }
 
+// TicksToFree returns how many ticks free those messages at most.
+func (m *Machine) TicksToFree() int {
+	perTick := min(m.atOnce(), paceStep)
+	return (m.PendingFrees() + len(m.pendingFrees) + perTick - 1) / perTick
+}
+
 func (r *pendingFree) size() int {
 	return r.ready.Len() + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying) + len(r.shelved)
 }

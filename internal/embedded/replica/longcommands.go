@@ -262,3 +262,17 @@ func (lc *LongCommands) finish(ctx context.Context, id model.QueueID) (none, err
 		return machine.AppendTick, !more
 	})
 }
+
+// FinishFrees waits until the log knows of all messages that earlier purges and deletions have removed. It does not wait for a stalled
+// group, and later purges do not prolong it.
+func (lc *LongCommands) FinishFrees(ctx context.Context) {
+	ticksLeft := func() (n int) {
+		lc.state.Look(func(m *machine.Machine) { n = m.TicksToFree() })
+		return n
+	}
+	for n := ticksLeft(); n > 0; n = min(n-1, ticksLeft()) {
+		if _, _, err := lc.log.CallUnlessStalled(ctx, commandlog.LazilyEvenIfFull, machine.AppendTick); err != nil {
+			return
+		}
+	}
+}

@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 
@@ -10,8 +11,6 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
-	"github.com/boursemq/bourse/internal/test/inspect"
-	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -63,8 +62,6 @@ func TestCompact(t *testing.T) {
 	all.Wait()
 	_, err = b.Purge(ctx, "beside")
 	require.NoError(t, err)
-	// A long backlog is freed in steps after Purge has returned, and Compact does not wait for those.
-	testenv.Until(t, func() bool { return inspect.Stats(t, b).Storage.References == int64(len(stay)) })
 	require.NoError(t, b.Compact(ctx))
 	require.Equal(t, stay, brokertest.IDs(t, b, "q"))
 	require.NoError(t, b.Close())
@@ -79,6 +76,31 @@ func TestCompact(t *testing.T) {
 	require.Len(t, d.Body, 1000)
 	require.NotEmpty(t, published)
 	require.NoError(t, b.Close())
+}
+
+// A long backlog is freed in steps, after the call that has removed it.
+func TestCompactRightAfterALongBacklogIsRemoved(t *testing.T) {
+	for name, remove := range map[string]func(*bourse.Broker) error{
+		"delete": func(b *bourse.Broker) error { return b.Delete(ctx, bourse.Queue{Name: "q"}) },
+		"purge": func(b *bourse.Broker) error {
+			_, err := b.Purge(ctx, "q")
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := new(storage.MemFS)
+			b, err := openFault(fs, "data")
+			require.NoError(t, err)
+			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+			for range 40 {
+				require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q"}}, 1000)))
+			}
+			require.NoError(t, remove(b))
+			require.NoError(t, b.Compact(ctx))
+			require.NoError(t, b.Close())
+			require.Less(t, fs.Used(), int64(128<<10)) // two segments
+		})
+	}
 }
 
 func TestCompactRefused(t *testing.T) {
