@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -63,7 +64,10 @@ func TestAnOlderClientSeesTheOriginalParkingQueue(t *testing.T) {
 	after, _, err := before.Update(model.Settings{Name: model.ParkingQueue, MaxMessages: 5})
 	require.NoError(t, err)
 	client := model.Known{Through: engine.FeatureTenants}
+	var other sync.WaitGroup // shows a write to the shared topology to the race detector
+	other.Go(func() { after.AppendFor(nil, client) })
 	require.Equal(t, before.AppendFor(nil, client), after.AppendFor(nil, client))
+	other.Wait()
 	encoded := after.AppendTo(nil)
 	require.EqualValues(t, topologyVersionTagged, encoded[0], "an earlier release would report corruption")
 	decoded, err := Decode(encoded)

@@ -101,10 +101,22 @@ func (t *Topology) withOriginalParking() *Topology {
 	if t.Revision(model.ParkingID) == 0 {
 		return t
 	}
-	next := t.Clone()
+	// The goroutines of all clients share t, and cloning a tree writes to it. So the trees that the encoding reads are built anew.
+	next := *t
+	next.queueNames = newQueueNames()
+	next.queueIDs = newQueueIDs()
+	next.transients = newQueueIDs()
+	next.updated = newUpdated()
+	for q := range btree.All(t.queueNames) {
+		next.put(q.value)
+	}
 	next.put(&model.QueueDef{ID: model.ParkingID, Settings: model.ParkingSettings()})
-	btree.Delete(next.updated, updated{id: model.ParkingID})
-	return next
+	for u := range btree.All(t.updated) {
+		if u.id != model.ParkingID {
+			btree.ReplaceOrInsert(next.updated, u)
+		}
+	}
+	return &next
 }
 
 // Seal names a queue at the revision at which a conditional deletion seals it, see machine.AppendSeal.
