@@ -119,6 +119,10 @@ func init() {
 		m, _ := message.(*Message)
 		return m.plain()
 	}
+	backend.LocatorOf = func(locator any) backend.Locator {
+		l, _ := locator.(Locator)
+		return l.plain()
+	}
 	backend.SubmitBatch = func(ctx context.Context, broker, messages any) []backend.Submitted {
 		b, _ := broker.(*Broker)
 		ms, _ := messages.([]Message)

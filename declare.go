@@ -233,7 +233,10 @@ func declarationOf(d model.Declaration) Declaration {
 	case model.Schedule:
 		backend.CloneContent(&d.Message)
 		m := *messageOf(&d.Message)
-		return Schedule{Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m}
+		return Schedule{
+			Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m,
+			SkipIfUnfinished: d.SkipIfUnfinished,
+		}
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -27,6 +28,28 @@ func (b *Broker) Cancel(ctx context.Context, l Locator) error {
 // Errors: ErrNotWaiting; ErrPrecondition, with the name of the signal, if the job is in an Await; and those of Cancel.
 func (b *Broker) Promote(ctx context.Context, l Locator) error {
 	return l.describe("promote", b.backend.Change(ctx, l.plain(), backend.Change{What: model.ChangePromote}))
+}
+
+// Reschedule makes the waiting job with the given Message.ID due at another time, and returns when that is durable. The job may be ready,
+// delayed or in a retry backoff. A time in the past means now. It keeps its ID, content and failures, and Dedup.Window still counts from
+// its publish. Its TTL starts at the new time. Until then, later jobs of its message group pass it.
+//
+// Status and Browse show the new time, while Message.DeliverAt stays as it was published. Like a backoff, the wait of a job that was
+// delivered before does not follow later corrections of the wall clock.
+//
+// Reschedule finds the job as Abort does, so without Queue.Status it scans the queue, delayed messages first.
+//
+// Errors: ErrNotWaiting if a consumer has the job; ErrPrecondition for a durable job in a Sleep or an Await; an *InvalidError for the zero
+// time, or one that is more than MaxDelay ahead; ErrDiskFull; ErrOldMember; and those of Abort.
+func (b *Broker) Reschedule(ctx context.Context, queue, id string, at time.Time) error {
+	l, err := b.locate(ctx, queue, id, StateDelayed)
+	if err == nil {
+		err = b.backend.Change(ctx, l.plain(), backend.Change{What: model.ChangeReschedule, Due: at})
+	}
+	if err != nil {
+		return errorf("reschedule %.255q in %.255q: %w", id, queue, err)
+	}
+	return nil
 }
 
 // SetPriority moves a ready or delayed message to another priority level of its queue, at its position by arrival, and returns when that is
@@ -112,7 +135,7 @@ func checkEdit(before, after *Message) error {
 // that changes state meanwhile. If several messages have the ID, each call removes one. Errors are those of Cancel; ErrNotFound can also
 // mean that the job has already finished.
 func (b *Broker) Abort(ctx context.Context, queue, id string) error {
-	l, err := b.locate(ctx, queue, id)
+	l, err := b.locate(ctx, queue, id, StateUnacked)
 	if err != nil {
 		return errorf("abort %.255q in %.255q: %w", id, queue, err)
 	}
@@ -124,8 +147,9 @@ func (b *Broker) AbortMessage(ctx context.Context, l Locator) error {
 	return l.describe("abort", b.backend.Change(ctx, l.plain(), backend.Change{What: model.ChangeCancel, Abort: true}))
 }
 
-// locate finds a message by ID. It scans the queue only if the status index does not cover all messages.
-func (b *Broker) locate(ctx context.Context, queue, id string) (Locator, error) {
+// locate finds a message by ID. It scans the queue only if the status index does not cover all messages, and then begins with
+// the messages in the state first.
+func (b *Broker) locate(ctx context.Context, queue, id string, first State) (Locator, error) {
 	t, err := b.backend.Track(ctx, queue, id, false)
 	switch {
 	case err != nil:
@@ -135,7 +159,7 @@ func (b *Broker) locate(ctx context.Context, queue, id string) (Locator, error) 
 	case t.KnowsAll:
 		return Locator{}, ErrNotFound
 	}
-	m, err := b.search(ctx, queue, id, BrowseOptions{States: []State{StateUnacked}})
+	m, err := b.search(ctx, queue, id, BrowseOptions{States: []State{first}})
 	if errors.Is(err, ErrNotFound) || errors.Is(err, backend.ErrUnreadable) {
 		m, err = b.search(ctx, queue, id, BrowseOptions{})
 	}

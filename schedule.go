@@ -1,6 +1,8 @@
 package bourse
 
 import (
+	"context"
+	"crypto/rand"
 	"strings"
 	"time"
 
@@ -46,20 +48,83 @@ type Schedule struct {
 	// Message is the message to publish, without ID, Timestamp, Delay, DeliverAt or Mandatory. Its exchange or queue need not exist yet.
 	// For a job, use the result of Kind.Message: Mux finds no handler for a message without a kind.
 	Message Message
+	// SkipIfUnfinished skips a run while the schedule's last job is waiting, running or in a retry backoff. A dead job has finished. It
+	// excludes CatchUpAll. The queues of the job need Queue.Status: a schedule that names a queue without it is refused, and for a queue
+	// behind an exchange, or one that is declared later, a warning is logged.
+	SkipIfUnfinished bool
 }
 
 func (d Schedule) settings() model.Schedule {
 	return model.Schedule{
 		Name: d.Name, Cron: strings.Join(strings.Fields(d.Cron), " "), Every: d.Every, TimeZone: d.TimeZone,
-		CatchUp: model.CatchUp(d.CatchUp), Message: *d.Message.plain(),
+		CatchUp: model.CatchUp(d.CatchUp), Message: *d.Message.plain(), SkipIfUnfinished: d.SkipIfUnfinished,
 	}
+}
+
+// PauseSchedule stops the runs of a schedule until ResumeSchedule, and returns when that is durable. It is idempotent. The pause survives
+// restarts, Update and Reconcile. Jobs that the schedule has published stay, and a run that is just being published completes.
+//
+// Errors: ErrNotFound, ErrOldMember, ErrClosed, ErrStorage, ErrNotLeader, or ErrUnknownOutcome if ctx ends first.
+func (b *Broker) PauseSchedule(ctx context.Context, name string) error {
+	return scheduleError("pause", name, b.backend.ControlSchedule(ctx, model.ScheduleChange{Name: name, Action: model.SchedulePause}))
+}
+
+// ResumeSchedule ends a pause, if there is one. The schedule continues at its next time: whatever its CatchUp is, it does not make up for
+// the runs that were due until now. Errors: ErrDiskFull and those of PauseSchedule.
+func (b *Broker) ResumeSchedule(ctx context.Context, name string) error {
+	return scheduleError("resume", name, b.backend.ControlSchedule(ctx, model.ScheduleChange{Name: name, Action: model.ScheduleResume}))
+}
+
+// RunSchedule publishes the message of a schedule now, and returns its ID when it is durable. It does so even if the schedule is paused or
+// its last job is unfinished. The message's Timestamp is the present, and its ID is the schedule's name, "@manual-" and a random text.
+//
+// The times and counters of the schedule stay as they are. ScheduleStats.Missed is cleared, and SkipIfUnfinished waits for this job too.
+//
+// Errors are those of PauseSchedule, and of Publish for a Mandatory message. With ErrUnknownOutcome the job may exist under the returned
+// ID, and another call adds a second job.
+func (b *Broker) RunSchedule(ctx context.Context, name string) (id string, err error) {
+	id = name + "@manual-" + rand.Text()
+	return id, scheduleError("run", name, b.runSchedule(ctx, name, id))
+}
+
+func (b *Broker) runSchedule(ctx context.Context, name, id string) error {
+	if err := b.backend.ControlSchedule(ctx, model.ScheduleChange{Name: name, Action: model.ScheduleBeginRun, Job: id}); err != nil {
+		return err
+	}
+	t, err := b.askTopology(ctx)
+	if err != nil {
+		return err
+	}
+	def, exists := t.Schedule(name)
+	if !exists {
+		return ErrNotFound
+	}
+	m := def.Message
+	m.ID = id
+	m.Timestamp = b.Clock().Now()
+	m.Mandatory = true
+	if _, err := b.backend.Publish(ctx, m); err != nil {
+		return publishError(err)
+	}
+	// The job exists, so an error from here on must not make the caller try again.
+	if err := b.backend.ControlSchedule(ctx, model.ScheduleChange{Name: name, Action: model.ScheduleEndRun}); err != nil {
+		b.log.Warn("a schedule was run, but may still report a missed run", "schedule", name, "err", err)
+	}
+	return nil
+}
+
+func scheduleError(verb, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return errorf("%s schedule %.255q: %w", verb, name, err)
 }
 
 // CatchUp is the policy for the missed runs of a Schedule.
 type CatchUp uint8
 
 const (
-	// CatchUpSkip, the default, skips missed runs, except the latest if it is at most a minute late.
+	// CatchUpSkip, the default, skips missed runs, except the latest if it is at most a minute late. See ScheduleStats.Missed.
 	CatchUpSkip CatchUp = iota
 	// CatchUpOne publishes the latest missed run, however late, and skips the others.
 	CatchUpOne

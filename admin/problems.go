@@ -86,6 +86,7 @@ const (
 	problemQueueAwaited   // a Work of this process or of a client waits for a queue that is not declared
 	problemJobReturning   // a message is delivered again and again without a failure
 	problemOptionIgnored  // jobs are enqueued with an option for which their queue lacks a setting
+	problemScheduleMissed // a schedule has skipped a run because of downtime; reported for a day, or until the schedule is run by hand
 	problemFlowNoConsumer // flows have active steps in a queue without a consumer
 	problemFlowFailed     // a flow has failed, and can still be retried
 	problemMemoryPinned   // memory is taken that consumers cannot free
@@ -99,8 +100,8 @@ var problemKindsInJSON = []string{
 	"disk_hung", "disk_errors", "disk_full", "memory_full", "no_leader", "no_login", "outbox_stalled",
 	"jobs_failing", "unknown_kind", "handler_stuck", "crash_suspect", "worker_failing", "group_blocked",
 	"dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable", "flow_compensation", "flow_waiting",
-	"no_consumers", "queue_awaited", "job_returning", "option_ignored", "flow_no_consumer", "flow_failed", "memory_pinned", "at_prefetch",
-	"paused", "paused_groups", "unroutable",
+	"no_consumers", "queue_awaited", "job_returning", "option_ignored", "schedule_missed", "flow_no_consumer", "flow_failed",
+	"memory_pinned", "at_prefetch", "paused", "paused_groups", "unroutable",
 }
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
@@ -302,6 +303,11 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 		if f.Waiting != "" {
 			text := fmt.Sprintf("Schedule %q cannot run: %s.", f.Name, f.Waiting)
 			add(problemJSON{kind: problemScheduleWaiting, Schedule: f.Name, Text: text})
+		}
+		if !f.Missed.IsZero() {
+			text := fmt.Sprintf("Schedule %q has missed its run of %s. Run it now, and set CatchUp if it should make up for downtime.",
+				f.Name, f.Missed.UTC().Format(time.RFC3339))
+			add(problemJSON{kind: problemScheduleMissed, Schedule: f.Name, Text: text})
 		}
 		if f.NoRoute != "" {
 			text := fmt.Sprintf("Schedule %q reaches no queue, so its runs are dropped: %s.", f.Name, f.NoRoute)

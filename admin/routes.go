@@ -55,6 +55,9 @@ var routes = []route{
 	{"GET", "schedules/{name}", "", (*server).getSchedule},
 	{"PUT", "schedules/{name}", "", (*server).putSchedule},
 	{"DELETE", "schedules/{name}", "", (*server).deleteSchedule},
+	{"POST", "schedules/{name}/pause", "", (*server).pauseSchedule},
+	{"POST", "schedules/{name}/resume", "", (*server).resumeSchedule},
+	{"POST", "schedules/{name}/run", "", (*server).runSchedule},
 
 	{"GET", "queues", "search problem sort order offset limit", (*server).listQueues},
 	{"GET", "queues/{name}", "range", (*server).getQueue},
@@ -92,12 +95,14 @@ var routes = []route{
 	{"DELETE", "queues/{name}/messages/{ref}", "", (*server).cancelMessage},
 	{"POST", "queues/{name}/messages/{ref}/abort", "", (*server).abortMessage},
 	{"POST", "queues/{name}/messages/{ref}/promote", "", (*server).promoteMessage},
+	{"POST", "queues/{name}/messages/{ref}/reschedule", "", (*server).rescheduleMessage},
 	{"POST", "queues/{name}/messages/{ref}/replay", "skip_orphans", (*server).replayMessage},
 
 	{"GET", "queues/{name}/jobs", "state kind after limit", (*server).listFinished},
 	{"GET", "queues/{name}/jobs/{job}", "wait_ms", (*server).getJob},
 	{"POST", "queues/{name}/jobs/{job}/abort", "", (*server).abortJob},
 	{"POST", "queues/{name}/jobs/{job}/promote", "", (*server).promoteJob},
+	{"POST", "queues/{name}/jobs/{job}/reschedule", "", (*server).rescheduleJob},
 	{"POST", "queues/{name}/jobs/{job}/signals/{signal}", "", (*server).signalJob},
 
 	{"GET", "flows", "state name attention after", (*server).listFlows},

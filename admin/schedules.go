@@ -20,6 +20,8 @@ type scheduleJSON struct {
 	Waiting    string               `json:"waiting,omitempty"`
 	NoRoute    string               `json:"no_route,omitempty"`
 	Held       bool                 `json:"held,omitempty"`
+	Paused     bool                 `json:"paused,omitempty"`
+	Missed     apijson.Time         `json:"missed,omitzero"`
 }
 
 type scheduleSettingsJSON struct {
@@ -28,12 +30,16 @@ type scheduleSettingsJSON struct {
 	TimeZone string         `json:"time_zone,omitempty"`
 	CatchUp  string         `json:"catch_up"`
 	Message  publishJSON    `json:"message"`
+
+	SkipIfUnfinished bool `json:"skip_if_unfinished,omitempty"`
 }
 
 var catchUpsInJSON = []string{"skip", "one", "all"}
 
 func scheduleSettingsToJSON(d bourse.Schedule) scheduleSettingsJSON {
-	return scheduleSettingsJSON{d.Cron, apijson.Millis(d.Every), d.TimeZone, catchUpsInJSON[d.CatchUp], publishToJSON(&d.Message)}
+	return scheduleSettingsJSON{
+		d.Cron, apijson.Millis(d.Every), d.TimeZone, catchUpsInJSON[d.CatchUp], publishToJSON(&d.Message), d.SkipIfUnfinished,
+	}
 }
 
 // schedulesToJSON returns the schedules that keep accepts, with their figures.
@@ -51,7 +57,7 @@ func (s *server) schedulesToJSON(r *request, keep func(bourse.Schedule) bool) ([
 		f := figures[d.Name]
 		list = append(list, scheduleJSON{
 			d.Name, scheduleSettingsToJSON(d), apijson.Time(f.Next), apijson.Time(f.Last), f.Fired, f.Skipped, f.Unroutable, f.Waiting,
-			f.NoRoute, f.Held,
+			f.NoRoute, f.Held, f.Paused, apijson.Time(f.Missed),
 		})
 	}
 	return list, nil
@@ -109,6 +115,7 @@ func (s *server) putSchedule(r *request) (any, error) {
 	}
 	d := bourse.Schedule{
 		Name: r.name, Cron: j.Cron, Every: time.Duration(j.Every), TimeZone: j.TimeZone, CatchUp: bourse.CatchUp(catchUp), Message: m,
+		SkipIfUnfinished: j.SkipIfUnfinished,
 	}
 	err = s.b.Declare(r.ctx, d)
 	s.history.invalidate()
@@ -124,4 +131,28 @@ func (s *server) deleteSchedule(r *request) (any, error) {
 		return nil, err
 	}
 	return nil, s.b.Delete(r.ctx, bourse.Schedule{Name: r.name})
+}
+
+func (s *server) pauseSchedule(r *request) (any, error) {
+	if err := r.checkNoBody(); err != nil {
+		return nil, err
+	}
+	return nil, s.b.PauseSchedule(r.ctx, r.name)
+}
+
+func (s *server) resumeSchedule(r *request) (any, error) {
+	if err := r.checkNoBody(); err != nil {
+		return nil, err
+	}
+	return nil, s.b.ResumeSchedule(r.ctx, r.name)
+}
+
+func (s *server) runSchedule(r *request) (any, error) {
+	if err := r.checkNoBody(); err != nil {
+		return nil, err
+	}
+	id, err := s.b.RunSchedule(r.ctx, r.name)
+	return struct {
+		MessageID string `json:"message_id"`
+	}{id}, err
 }

@@ -51,8 +51,8 @@ const (
 	// FeatureTenants adds Broker.PauseGroup, Broker.SetGroupLimits and Queue.GroupMaxMessages.
 	FeatureTenants Feature = "tenants"
 	// FeatureTaggedState adds tagged queue settings and snapshot sections. With it, a message has the same size and holds its unique ID
-	// however it has entered its queue, also as the step of a flow or by Broker.Replay. It also adds Queue.MaxCrashes, and contains
-	// jobs that crash and workers that fail.
+	// however it has entered its queue, also as the step of a flow or by Broker.Replay. It also adds Queue.MaxCrashes,
+	// Broker.Reschedule and the controls of schedules, and contains jobs that crash and workers that fail.
 	FeatureTaggedState Feature = "tagged_state"
 )
 

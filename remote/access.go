@@ -15,7 +15,8 @@ const (
 	// binding. Together with Configure it is needed to change the DeadLetter of a queue or the Alternate of an exchange that exists. It
 	// allows Status.
 	Consume Action = "consume"
-	// Configure is needed on a queue, exchange or schedule to declare, update or delete it, and on a queue to pause it.
+	// Configure is needed on a queue, exchange or schedule to declare, update or delete it, on a queue or schedule to pause it, and on a
+	// schedule to run it.
 	Configure Action = "configure"
 	// Administer is needed for Backup, Compact, Disconnect, RemoveNode, CancelRemoval, SetVoters, Rebalance, PauseMoves, PlanRevival,
 	// Revive, Stats.Clients, and Reconcile with Prune or Version; also for a flow whose queues were all deleted.

@@ -16,19 +16,25 @@ func TestGroupControlsWaitForTheLastMember(t *testing.T) {
 	simulate(t, testGroupControlsWaitForTheLastMember)
 }
 
-func testGroupControlsWaitForTheLastMember(t *testing.T) {
+// startWithOneLacking starts three brokers, of which the third has only the features before f. The callers use the other two.
+func startWithOneLacking(t *testing.T, f engine.Feature) (*brokers, *callers) {
 	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
-	b.nodes[2].pretend(engine.Features()[:slices.Index(engine.Features(), engine.FeatureTenants)]...)
+	b.nodes[2].pretend(engine.Features()[:slices.Index(engine.Features(), f)]...)
 	for _, n := range b.nodes[:2] {
-		until(t, "the others know", func() bool { return slices.Equal(n.Lacking(engine.FeatureTenants), []uint64{3}) })
+		until(t, "the others know", func() bool { return slices.Equal(n.Lacking(f), []uint64{3}) })
 	}
 	for i := range b.nodes {
 		b.openAt(c, i)
 	}
 	c.all = slices.Clone(b.all[:2])
+	return b, c
+}
+
+func testGroupControlsWaitForTheLastMember(t *testing.T) {
+	b, c := startWithOneLacking(t, engine.FeatureTenants)
 	c.declare(bourse.Queue{Name: c.q})
 	c.equal("[3]", c.heldBackBy(b.at(0).PauseGroup(c.ctx, c.q, "g")))
 	c.equal("[3]", c.heldBackBy(b.at(1).ResumeGroup(c.ctx, c.q, "g")))

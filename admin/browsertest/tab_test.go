@@ -126,7 +126,8 @@ func (p *tab) note(event any) {
 	case *network.EventRequestWillBeSent:
 		rest, own := strings.CutPrefix(e.Request.URL, p.base)
 		p.requests = append(p.requests, rest)
-		if !own && rest+"/" != p.base && !strings.HasPrefix(rest, "blob:") {
+		local := strings.HasPrefix(rest, "blob:") || strings.HasPrefix(rest, "data:image/svg+xml") // Chromium's own icon of a date field
+		if !own && rest+"/" != p.base && !local {
 			p.wrong = append(p.wrong, "the page asked for "+rest)
 		}
 	case *emulation.EventVirtualTimeBudgetExpired:

@@ -1,10 +1,10 @@
-// The dialogs that publish, declare, bind and delete.
+// The dialogs that publish, reschedule, declare, bind and delete.
 
 import { go } from "./address.js";
 import { get, send } from "./api.js";
 import { ask, durationOf, invalid, wholeNumber, withHeaders } from "./dialog.js";
 import { h } from "./dom.js";
-import { plural, text } from "./format.js";
+import { moment, plural, text } from "./format.js";
 import { findImpact, impactWarning } from "./impact.js";
 import { notifyFailure } from "./notices.js";
 import { session } from "./session.js";
@@ -119,6 +119,25 @@ export async function askToAbort(name, id, abort) {
     await abort();
     return "Aborted 1 job.";
   }, warning);
+}
+
+// path and params name a job or a message.
+export function askToReschedule(id, path, params) {
+  ask({
+    title: ["Move ", text(id), " to another time"],
+    fields: [
+      durationField("delay_ms", "From now", "2h"),
+      { name: "deliver_at", label: "Or at", type: "datetime-local", max: "2261-12-31T23:59", hint: "In your time zone.", half: true },
+    ],
+    confirm: "Reschedule",
+    async run(typed) {
+      const delay_ms = durationOf(typed.delay_ms);
+      if (!delay_ms === !typed.deliver_at) throw invalid("delay_ms", "Fill in one of the two fields.");
+      const request = delay_ms ? { delay_ms } : { deliver_at: new Date(typed.deliver_at).toISOString() };
+      const { due } = await send("POST", `${path}/reschedule`, params, request);
+      return [text(id), " is due ", moment(due, session.overview.now)];
+    },
+  });
 }
 
 export function askToUnbind(binding) {

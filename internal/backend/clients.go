@@ -195,6 +195,8 @@ var (
 	NewBroker func(on Backend, keeper *clock.Keeper, log *slog.Logger) (broker any)
 	// MessageOf returns the same memory as a *bourse.Message, for package flow.
 	MessageOf func(message any) *model.Message
+	// LocatorOf converts a bourse.Locator, for package admin.
+	LocatorOf func(locator any) Locator
 	// SubmitBatch is that method of a *bourse.Broker with its []bourse.Message, and keeps what a bourse.Submitted leaves out.
 	SubmitBatch func(ctx context.Context, broker, messages any) []Submitted
 )

@@ -3,6 +3,7 @@ package backend
 import (
 	"context"
 	"io"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/model"
@@ -11,12 +12,15 @@ import (
 // Maintainer has an operator's calls, on single messages, on the broker's files and on the members of its cluster. A change is durable
 // when its call returns.
 type Maintainer interface {
-	// Change cancels, aborts, promotes or reprioritizes a message.
+	// Change cancels, aborts, promotes, reschedules or reprioritizes a message.
 	Change(ctx context.Context, l Locator, c Change) error
 	// Replace stores new content for a ready or delayed message. It returns false if the message has changed since it was read.
 	Replace(ctx context.Context, r Revision) (replaced bool, err error)
 	// Replay moves dead letters, in order, back to the queues that last dead-lettered them. It returns an outcome for each, even on error.
 	Replay(ctx context.Context, moves []Revision) ([]ReplayOutcome, error)
+
+	// ControlSchedule pauses or resumes a schedule, or records a run that the caller publishes.
+	ControlSchedule(ctx context.Context, c model.ScheduleChange) error
 
 	// Disconnect ends the session of a client.
 	Disconnect(ctx context.Context, client string) error
@@ -39,11 +43,12 @@ type Maintainer interface {
 	Compact(ctx context.Context) error
 }
 
-// Change is a model.Change that carries no content: ChangeCancel, ChangePromote or ChangePriority.
+// Change is a model.Change that carries no content: ChangeCancel, ChangePromote, ChangePriority or ChangeReschedule.
 type Change struct {
 	What     model.ChangeKind
 	Priority uint8
 	Abort    bool
+	Due      time.Time
 }
 
 // Revision is the content to store for a message that Browse or Peek has returned.

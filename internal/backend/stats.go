@@ -95,7 +95,8 @@ type ScheduleStats struct {
 	Next, Last                 time.Time
 	Fired, Skipped, Unroutable uint64
 	Waiting, NoRoute           string
-	Held                       bool
+	Held, Paused               bool
+	Missed                     time.Time
 }
 
 // ClusterStats is bourse.ClusterStats.

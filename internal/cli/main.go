@@ -16,10 +16,11 @@ func Bourse() *Program {
 		Commands: []Command{
 			checkCommand, statsCommand, dumpCommand, compactCommand, repairCommand, backupCommand, restoreCommand,
 			topCommand, browseCommand, findCommand, tailCommand,
-			statusCommand, signalCommand, finishedCommand,
+			statusCommand, signalCommand, rescheduleCommand, finishedCommand,
 			replayCommand, cancelCommand, abortCommand, purgeCommand,
 			pauseCommand, resumeCommand,
 			groupsCommand, pauseGroupCommand, resumeGroupCommand, limitGroupCommand,
+			pauseScheduleCommand, resumeScheduleCommand, runScheduleCommand,
 			publishCommand,
 			flowsCommand, flowCommand, stepsCommand, cancelFlowCommand, retryFlowCommand, skipStepCommand,
 			definitionsCommand, clientsCommand, disconnectCommand,

@@ -48,6 +48,7 @@ type brokerOverview struct {
 		Name, Next                 string
 		Fired, Skipped, Unroutable uint64
 		NoRoute                    string `json:"no_route"`
+		Paused                     bool
 	}] `json:"schedules,omitzero"`
 }
 

@@ -45,3 +45,29 @@ func TestSchedulesOfAClosedDirectory(t *testing.T) {
 	out = testBroker{t: t, at: served(t, admin.Handler(b, admin.Options{}))}.ok("stats")
 	require.Regexp(t, `schedule old: next .*, dropped 2; reaches no queue: queue "mial": not found\n`, out)
 }
+
+func TestScheduleControlsAndReschedule(t *testing.T) {
+	everywhere(t, func(t *testing.T, p testBroker) {
+		p.with(func(b *bourse.Broker) {
+			nightly := bourse.Schedule{Name: "a/b", Every: 24 * time.Hour, Message: bourse.Message{RoutingKey: "reports"}}
+			require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "reports"}, nightly))
+		})
+		p.fails(`no schedule "a"`, "pause-schedule", "a")
+		p.ok("pause-schedule", "a/b")
+		require.Contains(t, p.ok("stats"), "schedule a/b: paused,")
+		p.ok("resume-schedule", "a/b")
+		require.Contains(t, p.ok("stats"), "schedule a/b: next 2")
+		out := p.ok("run-schedule", "a/b")
+		id := p.ids("reports")[0]
+		require.Contains(t, out, id)
+
+		p.fails("either -delay or -to", "reschedule", "reports", id)
+		p.fails("with a time and a zone", "reschedule", "reports", id, "-to", "2030-01-31 09:00")
+		p.fails("not found", "reschedule", "reports", "unknown", "-delay", "1h")
+		due := time.Now().Add(48 * time.Hour).Truncate(time.Second)
+		p.ok("reschedule", "reports", id, "-to", due.In(time.FixedZone("", 3600)).Format(time.RFC3339))
+		require.WithinDuration(t, due, p.messages("reports")[0].ReadyAt, 0)
+		p.ok("reschedule", "reports", id, "-delay", "7d")
+		require.True(t, p.messages("reports")[0].ReadyAt.After(due))
+	})
+}

@@ -79,7 +79,11 @@ func stats(ctx context.Context, b *bourse.Broker, dir string, out io.Writer) (in
 
 // scheduleLine describes a schedule whose next run is at next.
 func scheduleLine(next string, s bourse.ScheduleStats) string {
-	line := fmt.Sprintf("schedule %s: next %s, fired %d, skipped %d", quoteName(s.Name), next, s.Fired, s.Skipped)
+	state := "next " + next
+	if s.Paused {
+		state = "paused"
+	}
+	line := fmt.Sprintf("schedule %s: %s, fired %d, skipped %d", quoteName(s.Name), state, s.Fired, s.Skipped)
 	if s.Unroutable > 0 {
 		line += fmt.Sprintf(", dropped %d", s.Unroutable)
 	}
@@ -117,6 +121,7 @@ func statsFromAPI(c *call) error {
 		for _, s := range p.Schedules {
 			err = firstError(err, c.printLine("%s", scheduleLine(cmp.Or(s.v.Next, "never"), bourse.ScheduleStats{
 				Name: s.v.Name, Fired: s.v.Fired, Skipped: s.v.Skipped, Unroutable: s.v.Unroutable, NoRoute: s.v.NoRoute,
+				Paused: s.v.Paused,
 			})))
 		}
 		return err

@@ -6,9 +6,6 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// MissedAfter is how late a run may be before CatchUpSkip skips it.
-const MissedAfter = time.Minute
-
 // maxCounted limits the counting of missed runs.
 const maxCounted = 10_000
 
@@ -20,6 +17,10 @@ func Decide(a *model.ScheduleState, tt *Times, now model.Instant) model.Schedule
 		if c.Next <= a.Last && time.Duration(a.Last-a.Since) <= tt.repeats() {
 			c.Next = tt.After(a.Last)
 		}
+		return c
+	}
+	if a.Due <= a.Resumed {
+		c.Next = tt.After(max(a.Due, min(a.Resumed, now))) // the wall clock may have been set back since
 		return c
 	}
 	runAt := func(tick model.Instant) model.ScheduleRun {
@@ -46,7 +47,7 @@ func Decide(a *model.ScheduleState, tt *Times, now model.Instant) model.Schedule
 	if last > a.Due {
 		c.Skipped = uint64(tt.count(a.Due, last-1, maxCounted))
 	}
-	if a.CatchUp == model.CatchUpSkip && time.Duration(now-last) > MissedAfter {
+	if a.CatchUp == model.CatchUpSkip && time.Duration(now-last) > model.MissedAfter {
 		c.Skipped++
 		c.Next = tt.After(last)
 		return c

@@ -50,6 +50,7 @@
 //   - fulltargets.go: the dead letters, and the due messages of delayed exchanges, that wait for a full queue
 //   - deadletterorder.go, deadletterlog.go: their order after downtime; logging them
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
+//   - schedulecontrol.go, scheduleoverlap.go: pausing a schedule; skipping its runs while its last job is unfinished
 //   - flows.go, flowaddsteps.go: the calls of package flow; one call that adds steps
 //   - flowroom.go, flowactivity.go: steps for queues with Block; asking queues about their steps
 //   - flowrecovery.go: Retry and Skip; replaying the dead letters of a retry, and confirming a failure before OnFailure

@@ -27,6 +27,8 @@ type scheduler struct {
 	copied       map[string]runCopies // by schedule name, because Update changes the id; owned by runDue
 	unroutable   logging.Once[string] // schedules that were logged as unroutable
 	unknownZones logging.Once[string] // time zones that were logged as missing from this system
+	untracked    logging.Once[string] // queues that were logged as lacking what SkipIfUnfinished needs
+	unfinished   logging.Once[string] // jobs that were logged as the cause of skipped runs
 	wait         scheduleWait
 
 	blockedMu invariant.Mutex       // guards blocked; leaf lock
@@ -50,6 +52,9 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 	if !ok || !a.Asked || first.Leader.Elsewhere() {
 		return // deleted, or a duplicate task after a leader change
 	}
+	if a.Paused && a.Due != 0 {
+		return // the machine asks again when the schedule is resumed
+	}
 	if early := s.broker.Clock.Early(a.Due); a.Cron != "" && early > 0 {
 		again := *id
 		s.broker.Clock.AfterFunc(early, func() { s.Add(again) })
@@ -71,6 +76,12 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 	r.command = cron.Decide(&a, &tt, asOf)
 	if r.command.Next == model.Never {
 		s.broker.Log.Warn("a schedule has no more runs", "schedule", a.Name)
+	}
+	if r.command.Outcome == model.OutcomeHere && a.SkipIfUnfinished {
+		if err := r.skipIfUnfinished(&a); err != nil {
+			s.retryLater(r, runBackoff, errtext.Errorf("the state of its last job is unknown: %w", err))
+			return
+		}
 	}
 	if r.command.Outcome == model.OutcomeHere {
 		r.body = s.broker.Compress(a.Message.Body)
@@ -137,7 +148,7 @@ func (r *scheduleRun) Durable() bool { return true }
 // idempotent.
 func (r *scheduleRun) Done(a engine.Answer, err error) {
 	switch {
-	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0:
+	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0 && r.command.Outcome != model.OutcomeOverlap:
 		r.scheduler.broker.Log.Warn("a schedule was late, and skips its missed runs",
 			"schedule", r.name, "count", r.command.Skipped, "cure", "Schedule.CatchUp")
 	case err != nil:

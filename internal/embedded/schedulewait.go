@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -75,7 +74,7 @@ func (w *scheduleWait) stop() {
 func (w *scheduleWait) admit(a *model.ScheduleState, ahead model.Instant) (asOf model.Instant, ok bool) {
 	clock := w.scheduler.broker.Clock
 	now, shift := clock.Own(), clock.Skew()+ahead
-	if w.limit == model.NoWait || a.Due == 0 { // a Due of 0 only asks for the time of the first run, and publishes nothing
+	if w.limit == model.NoWait || a.Due == 0 || a.DueInPause() { // the last two only ask for the time of the next run
 		return now + shift, true
 	}
 	w.mu.Lock()
@@ -95,9 +94,9 @@ func (w *scheduleWait) admit(a *model.ScheduleState, ahead model.Instant) (asOf 
 		return 0, false
 	}
 	defer w.mu.Unlock()
-	// A run that was held counts as punctual only for cron.MissedAfter. If it is still due then, it is late for another reason, such as a
+	// A run that was held counts as punctual only for model.MissedAfter. If it is still due then, it is late for another reason, such as a
 	// full queue.
-	if s != nil && s.id != 0 && a.Due <= s.until+shift && time.Duration(now-s.until) <= cron.MissedAfter {
+	if s != nil && s.id != 0 && a.Due <= s.until+shift && time.Duration(now-s.until) <= model.MissedAfter {
 		return min(max(a.Due, s.since+shift), now+shift), true
 	}
 	return now + shift, true

@@ -189,15 +189,19 @@ func (b *Broker) scheduleStats() (all []backend.ScheduleStats) {
 	for i := range states {
 		a := &states[i]
 		s := backend.ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable}
-		s.Waiting = b.scheduler.blockedBy(a)
 		s.NoRoute = b.noRoute(&a.Schedule)
-		s.Held = b.scheduler.wait.holds(a)
-		if a.Due == 0 { // the scheduler has not computed it yet; this may read a time zone file
+		s.Paused = a.Paused
+		s.Missed = clock.WallTime(a.Missed.At, 0)
+		if !a.DueInPause() {
+			s.Waiting = b.scheduler.blockedBy(a)
+			s.Held = b.scheduler.wait.holds(a)
+		}
+		if a.Due <= a.Resumed { // the scheduler has not computed it yet; this may read a time zone file
 			if tt, bad := cron.New(a.Schedule, a.Since); bad == nil {
-				a.Due = cron.Decide(a, &tt, a.Since).Next
+				a.Due = cron.Decide(a, &tt, a.Resumed).Next
 			}
 		}
-		if a.Due != 0 && a.Due != model.Never {
+		if a.Due != 0 && a.Due != model.Never && !a.Paused {
 			s.Next = clock.WallTime(a.Due, offset-a.Wall(offset))
 		}
 		s.Last = clock.WallTime(a.Last, offset-a.Wall(offset))

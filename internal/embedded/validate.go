@@ -113,6 +113,9 @@ func (b *Broker) checkSchedules(ds []model.Declaration) error {
 		if !ok {
 			continue
 		}
+		if err := b.checkOverlapQueue(&s, ds); err != nil {
+			return err
+		}
 		if s.Cron != "" {
 			b.Replicas.First.WallClock.Sync()
 		}

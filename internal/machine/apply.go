@@ -197,6 +197,8 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer, out = m.updateQueue(id, revision, d, inSteps, out)
 	case model.CmdRetire:
 		res.Answer, out = m.retireNamed(&r, out)
+	case model.CmdControlSchedule:
+		res.Answer.Code, out = m.controlSchedule(&r, out)
 	case model.CmdScheduleRun:
 		res, out = m.runSchedule(ref, len(cmd), &r, out)
 	case model.CmdFlowAdd, model.CmdFlow, model.CmdEventBatch, model.CmdFlowRecovery, model.CmdLocalEvents:

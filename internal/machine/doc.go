@@ -130,7 +130,7 @@
 //
 //   - declare.go: declaring and removing
 //   - queueupdate.go, reconcile.go: updating a queue or schedule in use; Reconcile as one command
-//   - schedulestate.go: the due and completed runs of schedules
+//   - schedulestate.go, schedulecontrol.go: the due and completed runs of schedules; their pauses, missed runs and last jobs
 //   - queueexpiry.go, exclusivequeue.go: Expires and AutoDelete; deleting exclusive queues with their sessions
 //
 // Queues:
@@ -152,7 +152,8 @@
 //   - groupcontrol.go: the pause and the limits of one message group
 //   - groupcontrolquery.go, groupcontrolsnapshot.go: those in the statistics; in a snapshot, with their invariants
 //   - pause.go, concurrency.go: paused queues; Concurrency and BackoffFreesGroup
-//   - dedupindex.go, debounce.go, inbox.go: remembered ids; duplicates that move a due time; completed ids
+//   - dedupindex.go, inbox.go: remembered ids; completed ids
+//   - reschedule.go: a new due time for a message, from a caller or a duplicate
 //   - resentpublishes.go: storing a publish once, however often its client resends it
 //   - jobstatus.go, finishedjobs.go, jobwatch.go: job status by id; listing outcomes; noticing that a job has ended
 //   - disabledsettings.go: what Dedup, Inbox and Status keep after they are disabled

@@ -107,7 +107,7 @@ func (m *Machine) Overdue(before model.Instant) (all []model.Overdue) {
 	}
 	for _, a := range m.schedules.all {
 		due := a.Due - a.Wall(m.Offset)
-		if a.Due == 0 || a.Due == model.Never || due >= before {
+		if a.Due == 0 || a.Due == model.Never || due >= before || a.DueInPause() {
 			continue
 		}
 		targets, _ := m.Topology.RouteMessage(&a.Message) // an unroutable run reaches no queue

@@ -22,6 +22,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		edited.decode(ref, size, *r)
 	}
 	mustDecode(model.CmdChange, r.Err())
+	m.NeedsCheckpoint = m.NeedsCheckpoint || c.What == model.ChangeReschedule
 	q := m.queue(c.Queue)
 	if q == nil {
 		res.Answer.Code = AnswerGone
@@ -44,6 +45,10 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		res.Answer = q.promoteSuspended(p, &e)
 	case c.What == model.ChangePromote:
 		q.promote(p)
+	case c.What == model.ChangeReschedule && q.isSuspended(&e):
+		res.Answer = errorAnswer(errSuspended)
+	case c.What == model.ChangeReschedule:
+		q.reschedule(p, c.Due-m.Offset, true)
 	case c.What == model.ChangePriority:
 		q.move(p, q.level(c.Priority))
 	case c.Ref != e.Ref:

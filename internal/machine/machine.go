@@ -55,8 +55,7 @@ type Machine struct {
 	merged bool // made by Merge: refs point into the logs of Raft groups, so no step may move; not part of the state
 
 	// NeedsCheckpoint says that a single process must leave a checkpoint when it closes, because earlier releases cannot replay its log: m
-	// has applied a CmdLookahead, a CmdControlGroup or a command of a client's lease, or comes from a snapshot with a window. It is not
-	// part of the state.
+	// has applied a command that they lack, such as CmdLookahead, or comes from a snapshot with a window. It is not part of the state.
 	NeedsCheckpoint bool
 
 	Deleted  model.Activity  // the uncollected activity of deleted queues; not part of the state

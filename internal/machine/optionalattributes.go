@@ -13,7 +13,7 @@ import (
 type optional struct {
 	seq    uint64
 	ttl    time.Duration // Message.TTL: 0 for none, or NoWait
-	start  model.Instant // the end of its first delay, where the TTL starts; 0: it had none
+	start  model.Instant // the end of its first or rescheduled delay, where the TTL starts; 0: it had none
 	group  string        // Message.GroupID
 	number uint64        // its number, if Backoff.AtTail has given it a new seq; else 0
 	timed  bool          // it waits for a time of day, which start holds under the present Clock.Offset

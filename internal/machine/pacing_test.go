@@ -161,7 +161,8 @@ func TestMachinePacedReturnDoesNotFail(t *testing.T) {
 
 func TestMachinePacedReplicasAgree(t *testing.T) {
 	unfinished := 0
-	for seed := range uint64(max(*commandsFlag/10_000, testenv.Size(2, 5))) {
+	least := uint64(max(*commandsFlag/10_000, testenv.Size(2, 5)))
+	for seed := uint64(0); seed < least || unfinished == 0 && seed < 20; seed++ { // not every walk leaves work for later steps
 		w := newWalker(t, seed)
 		w.open(false)
 		w.declare()

@@ -273,6 +273,9 @@ func (q *plainQueue) amend(
 	switch c.What {
 	case model.ChangePromote:
 		q.promote(m)
+	case model.ChangeReschedule:
+		m.freed = true
+		q.debounce(m, msg)
 	case model.ChangePriority:
 		m.level = q.levelOf(c.Priority)
 	case model.ChangeEdit:

@@ -56,7 +56,8 @@ func TestMachineModel(t *testing.T) {
 			"bundles": total.transactions, "acks in bundles": total.transactionAcks, "bundles refused": total.transactionsRefused,
 			"acked and published again": total.renewed,
 			"messages cancelled":        total.amended[model.ChangeCancel], "messages promoted": total.amended[model.ChangePromote],
-			"priorities changed": total.amended[model.ChangePriority], "messages edited": total.amended[model.ChangeEdit],
+			"messages rescheduled": total.amended[model.ChangeReschedule],
+			"priorities changed":   total.amended[model.ChangePriority], "messages edited": total.amended[model.ChangeEdit],
 			"messages replayed": total.amended[model.ChangeReplay], "messages replayed elsewhere": total.amended[model.ChangeReplayed],
 			"duplicates": total.duplicates, "held back": total.throttled, "at the tail": total.tailed,
 			"full groups": total.refusals[RefusedGroupFull], "full": total.refusals[RefusedFull], "too large": total.refusals[RefusedLarge],
@@ -77,7 +78,7 @@ type walkCount struct {
 	sessions, delays, expired, duplicates, updates, held        int
 	transactions, transactionAcks, transactionsRefused, renewed int
 	evicted, entered, saved, pausedGroups                       int
-	amended                                                     [model.ChangeReplay + 1]int
+	amended                                                     [model.ChangeReschedule + 1]int
 	runs, throttled, ended, tailed                              int
 	activations, successions                                    int
 	refusals                                                    [RefusedGroupFull + 1]int

@@ -451,7 +451,7 @@ func (w *walker) purge() {
 // amend changes a message in any state, with its present position, an old one or none. Now and then the message does not exist.
 func (w *walker) amend() {
 	q := w.queue()
-	c := model.Change{Queue: q.id, What: model.ChangeKind(1 + w.rng.IntN(int(model.ChangeReplay))), Priority: w.priority()}
+	c := model.Change{Queue: q.id, What: model.ChangeKind(1 + w.rng.IntN(int(model.ChangeReschedule))), Priority: w.priority()}
 	m := &plainMessage{number: uint64(w.rng.IntN(int(q.nextSeq) + 1))}
 	m.seq = m.number
 	if n := len(q.messages); n > 0 && !w.one(10) {
@@ -477,6 +477,12 @@ func (w *walker) amend() {
 		c.Position.OriginalSeq = uint64(w.rng.IntN(int(q.nextSeq) + 1))
 	}
 	at, targets, msg := w.at(), []model.QueueID(nil), model.Message{}
+	if c.What == model.ChangeReschedule {
+		due := at + model.Instant(w.rng.IntN(10)-2)*model.Instant(700*time.Millisecond)
+		c.Ref = 0
+		c.Due = max(0, due+w.wall.Offset)
+		msg.DeliverAt = time.Unix(0, int64(c.Due-w.wall.Offset))
+	}
 	cmd, size := c.AppendTo(nil, at), uint32(0)
 	if c.What.HasMessage() {
 		var deaths []model.Death

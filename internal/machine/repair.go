@@ -258,6 +258,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 			if c.Due != a.Due && c.Next <= max(a.Due, a.Last) {
 				return 0, out // this run has happened
 			}
+			m.noteRun(a, &c)
 			a.Due = c.Next
 			a.Asked = false
 			if c.RunAt != 0 {

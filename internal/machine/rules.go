@@ -65,6 +65,7 @@ const (
 	//   - A flow hears of each attempt of a step that was cut short (flowshelf.go).
 	//   - A full target of a dead letter holds up no other (partialmove.go), and ParkingQueue can be updated.
 	//   - In a quorum queue, an active AMQP consumer gives way to one of a higher priority (singleactive.go).
+	//   - A schedule remembers a run that it has missed (schedulecontrol.go).
 	RulesTaggedState
 
 	// RulesLatest is the highest version that this release knows.
@@ -132,6 +133,9 @@ func (m *Machine) hasTaggedState() bool {
 // SetRules does what a CmdRules does. Call it directly only for a machine whose commands are never replayed.
 func (m *Machine) SetRules(r Rules) {
 	m.rules = r
+	if r < RulesTaggedState {
+		m.dropMissedRuns()
+	}
 	for _, q := range m.Order {
 		q.rules = r
 		q.orderConsumers()

@@ -133,9 +133,10 @@ func (m *Machine) runSchedule(ref engine.Ref, size int, r *wire.Reader, out []Ef
 			return res, out
 		}
 	}
+	m.noteRun(a, &c)
 	a.Skipped += c.Skipped
 	switch c.Outcome {
-	case model.OutcomeNone:
+	case model.OutcomeNone, model.OutcomeOverlap:
 	case model.OutcomeHere, model.OutcomeElsewhere:
 		a.Fired++
 	case model.OutcomeUnroutable:
@@ -169,9 +170,18 @@ func (g *schedules) appendTo(dst []byte) []byte {
 	return dst
 }
 
-func decodeScheduleStates(r *wire.Reader, t *topology.Topology, offset model.Instant, timed bool) (g schedules) {
-	g.offset = offset
+// decode reads what appendTo wrote, and keeps what decodeControls has read.
+func (g *schedules) decode(r *wire.Reader, t *topology.Topology, offset model.Instant, timed bool) {
+	controlled := g.all
+	*g = schedules{offset: offset}
 	g.follow(t, 0, nil)
+	if controlled != nil && len(controlled) != len(g.all) {
+		r.Fail()
+		return
+	}
+	for i, a := range controlled {
+		g.all[i].ScheduleControl = a.ScheduleControl
+	}
 	for _, a := range g.all {
 		a.Since = model.Instant(r.Varint())
 		a.Due = model.Instant(r.Varint())
@@ -187,5 +197,4 @@ func decodeScheduleStates(r *wire.Reader, t *topology.Topology, offset model.Ins
 		}
 	}
 	g.refresh()
-	return g
 }

@@ -51,7 +51,7 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 		if err != nil {
 			return errtext.Errorf("snapshot: topology: %w", err)
 		}
-		m.schedules = decodeScheduleStates(r, m.Topology, m.Offset, timed)
+		m.schedules.decode(r, m.Topology, m.Offset, timed)
 		m.populate()
 		return nil
 	case RoleQueue:

@@ -28,7 +28,7 @@ type layout byte
 const taggedLayout layout = 10
 
 func (m *Machine) layout() layout {
-	if m.rules >= RulesTaggedState {
+	if m.rules >= RulesTaggedState || m.schedules.hasControls() {
 		return taggedLayout
 	}
 	// A Raft group may get a tagged setting before it gets the rules, and has no topology whose version would announce that.

@@ -106,8 +106,9 @@ func endSections(r *wire.Reader, tag, highest byte) error {
 
 // The tags of the sections that belong to the whole machine. They follow the rules in taggedLayout, in the same form as those of a queue.
 const (
-	amqpSection    = 1 // it has no content, see amqpFlag
-	sendersSection = 2
+	amqpSection             = 1 // it has no content, see amqpFlag
+	sendersSection          = 2
+	scheduleControlsSection = 3
 )
 
 func (m *Machine) appendMachineSections(dst []byte) []byte {
@@ -116,6 +117,9 @@ func (m *Machine) appendMachineSections(dst []byte) []byte {
 	}
 	if m.senders.used {
 		dst = m.senders.appendTo(append(dst, sendersSection))
+	}
+	if m.schedules.hasControls() {
+		dst = m.schedules.appendControls(append(dst, scheduleControlsSection))
 	}
 	return append(dst, 0)
 }
@@ -130,5 +134,9 @@ func (m *Machine) decodeMachineSections(r *wire.Reader) error {
 		m.senders.decode(r)
 		tag = r.Byte()
 	}
-	return endSections(r, tag, sendersSection)
+	if tag == scheduleControlsSection && m.Role.Declares() {
+		m.schedules.decodeControls(r)
+		tag = r.Byte()
+	}
+	return endSections(r, tag, scheduleControlsSection)
 }

@@ -26,7 +26,7 @@ const (
 	CmdMove           CommandKind = 11 // move a dying message to its dead-letter queues
 	CmdForwarded      CommandKind = 12 // drop a dying message that its dead-letter queues in other logs have stored
 	CmdPurge          CommandKind = 13 // remove the ready and delayed messages of a queue
-	CmdChange         CommandKind = 14 // cancel, promote, edit or replay one message, or change its priority
+	CmdChange         CommandKind = 14 // cancel, promote, reschedule, edit or replay one message, or change its priority
 	CmdUpdate         CommandKind = 15 // update a queue or a schedule
 	CmdQueueUpdate    CommandKind = 16 // apply an update in the queue's own log
 	CmdTransaction    CommandKind = 17 // publish several messages, and optionally ack a delivery
@@ -78,6 +78,8 @@ const (
 	CmdSuspect CommandKind = 58 // start or postpone the delivery of a message that is suspected of crashes
 
 	CmdContinue CommandKind = 59 // give the job of a delivery a new body and a new journal, and make it ready
+
+	CmdControlSchedule CommandKind = 60 // pause or resume a schedule, or record a run that a caller has started
 )
 
 // CommandHeader is the length of the kind and the time, with which every command begins.

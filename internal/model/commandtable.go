@@ -94,6 +94,8 @@ var commands = [1 << 8]commandTraits{
 	CmdControlGroup:   {repair: RepairChecksQueue},
 	CmdSuspect:        {repair: RepairApplies},
 	CmdContinue:       {repair: RepairEnqueues, messages: oneMessage},
+
+	CmdControlSchedule: {repair: RepairApplies},
 }
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

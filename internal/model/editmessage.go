@@ -9,12 +9,13 @@ import (
 type ChangeKind byte
 
 const (
-	ChangeCancel   ChangeKind = iota + 1 // remove it, whatever its state
-	ChangePromote                        // make a delayed message ready now
-	ChangePriority                       // move it to another level
-	ChangeReplayed                       // remove it, because a command in another log has replayed it
-	ChangeEdit                           // replace it with the message that follows
-	ChangeReplay                         // remove it, and add the message that follows to the targets that follow
+	ChangeCancel     ChangeKind = iota + 1 // remove it, whatever its state
+	ChangePromote                          // make a delayed message ready now
+	ChangePriority                         // move it to another level
+	ChangeReplayed                         // remove it, because a command in another log has replayed it
+	ChangeEdit                             // replace it with the message that follows
+	ChangeReplay                           // remove it, and add the message that follows to the targets that follow
+	ChangeReschedule                       // give it another due time; needs engine.FeatureTaggedState
 )
 
 // Change is the command that changes one message. The machine looks for the message at Position first.
@@ -26,6 +27,7 @@ type Change struct {
 	Abort    bool       // for ChangeCancel: also stop the handler that has the message
 	Ref      engine.Ref // for ChangeEdit and ChangeReplay: the content that was read; the command is stale if it has changed
 	To       QueueID    // for ChangeReplayed: the queue that has the message now; 0: unknown. It is encoded in place of Ref.
+	Due      Instant    // for ChangeReschedule: the new time, on the wall clock; not negative. It is encoded in place of Ref.
 }
 
 // Targets returns To as a reader of what AppendTargets writes, or an empty reader.
@@ -48,8 +50,8 @@ func (c Change) AppendTo(dst []byte, at Instant) []byte {
 	dst = append(dst, byte(c.Position.State), c.Position.Level)
 	dst = wire.AppendVarint(dst, int64(c.Position.At))
 	dst = wire.AppendUvarint(dst, uint64(uint32(c.Position.Slot)))
-	dst = append(dst, c.Priority|byte(bit(c.Abort)))           // releases that do not know Abort reach the same state
-	return wire.AppendUvarint(dst, uint64(c.Ref)|uint64(c.To)) // releases that do not know To ignore it
+	dst = append(dst, c.Priority|byte(bit(c.Abort)))                         // releases that do not know Abort reach the same state
+	return wire.AppendUvarint(dst, uint64(c.Ref)|uint64(c.To)|uint64(c.Due)) // releases that do not know To ignore it
 }
 
 // DecodeChange reads what Change.AppendTo wrote. r is behind the header.
@@ -68,12 +70,15 @@ func DecodeChange(r *wire.Reader) (c Change) {
 		c.Priority = 0
 		c.Abort = true
 	}
-	if c.What == ChangeReplayed {
+	switch c.What { //nolint:exhaustive // all others have a Ref
+	case ChangeReplayed:
 		c.To = QueueID(r.Uvarint())
-	} else {
+	case ChangeReschedule:
+		c.Due = Instant(r.Uvarint())
+	default:
 		c.Ref = engine.Ref(r.Uvarint())
 	}
-	if c.What < ChangeCancel || c.What > ChangeReplay || c.Position.State > StateDying || slot > 1<<31-1 {
+	if c.What < ChangeCancel || c.What > ChangeReschedule || c.Due < 0 || c.Position.State > StateDying || slot > 1<<31-1 {
 		r.Fail()
 		return Change{}
 	}

@@ -31,6 +31,8 @@ type Schedule struct {
 	TimeZone string        // of Cron, by its IANA name; default UTC
 	CatchUp  CatchUp       // what happens to runs that were missed
 	Message  Message       // what is published, without ID, Timestamp, Delay, DeliverAt and Mandatory
+
+	SkipIfUnfinished bool // a run is skipped while the last job is in its queue
 }
 
 // CatchUp says what happens to missed runs of a Schedule: CatchUpSkip, which is the default, CatchUpOne or CatchUpAll.
@@ -81,6 +83,8 @@ func (d Schedule) Validate() *engine.InvalidError {
 		return engine.Invalid("Schedule.TimeZone", "has %d bytes, the limit is %d", len(d.TimeZone), maxTimeZoneBytes)
 	case d.CatchUp > CatchUpAll:
 		return engine.Invalid("Schedule.CatchUp", "is %d, which is not a valid catch-up policy", d.CatchUp)
+	case d.SkipIfUnfinished && d.CatchUp == CatchUpAll:
+		return engine.Invalid("Schedule.SkipIfUnfinished", "would skip the runs that CatchUpAll makes up for; use CatchUpOne")
 	}
 	return cmp.Or(route.ValidateKey("Schedule.Cron", d.Cron), route.ValidateKey("Schedule.TimeZone", d.TimeZone), d.validateMessage())
 }
@@ -132,6 +136,7 @@ func (d Schedule) Compare(have Schedule) error {
 	f.Add("Every", have.Every.String(), d.Every.String())
 	f.Add("TimeZone", strconv.Quote(have.TimeZone), strconv.Quote(d.TimeZone))
 	f.Add("CatchUp", have.CatchUp.String(), d.CatchUp.String())
+	f.Add("SkipIfUnfinished", strconv.FormatBool(have.SkipIfUnfinished), strconv.FormatBool(d.SkipIfUnfinished))
 	h, m := &have.Message, &d.Message
 	f.Add("Message.Exchange", strconv.Quote(h.Exchange), strconv.Quote(m.Exchange))
 	f.Add("Message.RoutingKey", strconv.Quote(h.RoutingKey), strconv.Quote(m.RoutingKey))
@@ -156,13 +161,16 @@ func (d Schedule) Compare(have Schedule) error {
 	return f.Precondition(fmt.Sprintf("schedule %q", d.Name))
 }
 
+// withSkipIfUnfinished shares a byte with Schedule.CatchUp.
+const withSkipIfUnfinished byte = 1 << 7
+
 // AppendTo appends the schedule as commands and snapshots hold it.
 func (d Schedule) AppendTo(dst []byte) []byte {
 	dst = wire.AppendString(dst, d.Name)
 	dst = wire.AppendString(dst, d.Cron)
 	dst = wire.AppendVarint(dst, int64(d.Every))
 	dst = wire.AppendString(dst, d.TimeZone)
-	dst = append(dst, byte(d.CatchUp))
+	dst = append(dst, byte(d.CatchUp)|withSkipIfUnfinished*byte(bit(d.SkipIfUnfinished)))
 	return wire.AppendBytes(dst, AppendMessage(nil, &d.Message, MessageID{}, nil))
 }
 
@@ -176,9 +184,10 @@ func (d *Schedule) RunMessage(runAt, shown Instant) Message {
 
 // DecodeSchedule reads what Schedule.AppendTo wrote. The result shares no memory with r.
 func DecodeSchedule(r *wire.Reader) Schedule {
-	d := Schedule{
-		Name: r.String(), Cron: r.String(), Every: time.Duration(r.Varint()), TimeZone: r.String(), CatchUp: CatchUp(r.Byte()),
-	}
+	d := Schedule{Name: r.String(), Cron: r.String(), Every: time.Duration(r.Varint()), TimeZone: r.String()}
+	policy := r.Byte()
+	d.CatchUp = CatchUp(policy &^ withSkipIfUnfinished)
+	d.SkipIfUnfinished = policy&withSkipIfUnfinished != 0
 	b := bytes.Clone(r.Bytes()) // the declaration outlives the command
 	if r.Err() != nil {
 		return d

@@ -12,6 +12,8 @@ type ScheduleState struct {
 	Last  Instant // time of the last run; 0: none
 
 	Fired, Skipped, Unroutable uint64
+
+	ScheduleControl
 }
 
 // Wall returns by how much the times of a are ahead of machine time: the wall clock's offset for a schedule with Cron, and else 0.
@@ -29,12 +31,17 @@ func (a *ScheduleState) Wall(offset Instant) Instant {
 // a has a new id, because an answer in flight was computed from the old times, and must not decide the next run.
 func (a *ScheduleState) Continue(had *ScheduleState, now, offset Instant) {
 	before := *had
-	for _, at := range []*Instant{&before.Since, &before.Due, &before.Last} {
+	for _, at := range []*Instant{&before.Since, &before.Due, &before.Last, &before.Resumed} {
 		if *at != 0 && *at != Never {
 			*at += a.Wall(offset) - had.Wall(offset)
 		}
 	}
 	had = &before
+	a.ScheduleControl = had.ScheduleControl
+	if !a.SkipIfUnfinished {
+		a.LastJob = ""
+		a.ManualJob = ""
+	}
 	a.Last = had.Last
 	a.Fired = had.Fired
 	a.Skipped = had.Skipped
@@ -69,6 +76,7 @@ const (
 	OutcomeHere                         // the command holds the message, with its queues
 	OutcomeElsewhere                    // the message's queues are in other logs, and have stored it
 	OutcomeUnroutable                   // the message was routed to no queue
+	OutcomeOverlap                      // no run, because of Schedule.SkipIfUnfinished
 )
 
 // ScheduleRun is the command with which the broker answers an EffectScheduleDue:
@@ -78,7 +86,7 @@ type ScheduleRun struct {
 	Schedule ScheduleID
 	Due      Instant // the run that this is about, as in the effect
 	Outcome  RunOutcome
-	RunAt    Instant // the time for which the schedule runs: Due, or later if runs were skipped; 0 with OutcomeNone
+	RunAt    Instant // the time for which the schedule runs: Due, or later if runs were skipped; 0 without a run
 	Next     Instant // time of the next run, or Never
 	Skipped  uint64  // how many runs were skipped
 }
@@ -100,8 +108,8 @@ func DecodeScheduleRun(r *wire.Reader) ScheduleRun {
 		Schedule: ScheduleID(r.Uvarint()), Due: Instant(r.Varint()), Outcome: RunOutcome(r.Byte()),
 		RunAt: Instant(r.Varint()), Next: Instant(r.Varint()), Skipped: r.Uvarint(),
 	}
-	happens := c.Outcome != OutcomeNone
-	if c.Outcome > OutcomeUnroutable || c.Next <= c.Due || happens != (c.RunAt != 0) || happens && c.Due == 0 ||
+	happens := c.Outcome != OutcomeNone && c.Outcome != OutcomeOverlap
+	if c.Outcome > OutcomeOverlap || c.Next <= c.Due || happens != (c.RunAt != 0) || happens && c.Due == 0 ||
 		happens && (c.RunAt < c.Due || c.RunAt >= c.Next) {
 		r.Fail()
 	}

@@ -32,6 +32,8 @@ func FieldNeeding(d Declaration, f engine.Feature) string {
 		}
 	case Schedule:
 		switch {
+		case f == engine.FeatureTaggedState && d.SkipIfUnfinished:
+			return "Schedule.SkipIfUnfinished"
 		case f == engine.FeatureAMQP && d.Message.AMQPField() != "":
 			return "Schedule." + d.Message.AMQPField()
 		case f == engine.FeatureWorkflows && d.Message.MaxRetries != 0:

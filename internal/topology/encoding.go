@@ -21,7 +21,7 @@ import (
 //
 // The version is 2 if a field that came with engine.FeatureAMQP is set, so that earlier releases report newer data, and not corruption.
 // It is 3 with a field of engine.FeatureAMQPParity, or a delay queue, and 4 with a field of engine.FeatureTenants. It is 5 with
-// any tagged setting, so a new one needs no new version, and after an update of ParkingQueue.
+// any tagged setting, so a new one needs no new version, with Schedule.SkipIfUnfinished, and after an update of ParkingQueue.
 const (
 	topologyVersion         = 1
 	topologyVersionAMQP     = 2
@@ -42,7 +42,7 @@ func (t *Topology) AppendFor(dst []byte, client model.Known) []byte {
 		return t.AppendTo(dst)
 	}
 	if !client.HasFeature(engine.FeatureTaggedState) {
-		t = t.withOriginalParking()
+		t = t.withOriginalParking().withOverlappingSchedules()
 	}
 	return t.appendView(dst, view{settings: client.View, extended: client.HasFeature(engine.FeatureAMQPParity)})
 }
@@ -82,6 +82,9 @@ func (t *Topology) appendQueues(dst []byte, v view) []byte {
 	return dst
 }
 
+// NeedsTaggedState reports whether only releases with engine.FeatureTaggedState can read t.
+func (t *Topology) NeedsTaggedState() bool { return t.version(wholeView) >= topologyVersionTagged }
+
 // version returns the lowest version that can hold v. The settings with which a queue was first declared count too.
 func (t *Topology) version(v view) byte {
 	if t.Revision(model.ParkingID) > 0 {
@@ -94,6 +97,9 @@ func (t *Topology) version(v view) byte {
 		}
 	}
 	for def := range t.Schedules {
+		if def.SkipIfUnfinished {
+			return topologyVersionTagged
+		}
 		if def.Message.AMQPField() != "" {
 			version = max(version, topologyVersionAMQP)
 		}

@@ -74,3 +74,17 @@ func TestAnOlderClientSeesTheOriginalParkingQueue(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 5, decoded.QueuesOf(model.ParkingQueue)[0].MaxMessages)
 }
+
+func TestAnOlderClientSeesSchedulesWithoutSkipping(t *testing.T) {
+	s := model.Schedule{Name: "s", Cron: "@daily", CatchUp: model.CatchUpOne}
+	plain := declared(t, s)
+	s.SkipIfUnfinished = true
+	skipping := declared(t, s)
+	require.Equal(t, plain.AppendTo(nil), skipping.AppendFor(nil, model.Known{Through: engine.FeatureTenants}))
+	encoded := skipping.AppendTo(nil)
+	require.EqualValues(t, topologyVersionTagged, encoded[0], "an earlier release would report corruption")
+	decoded, err := Decode(encoded)
+	require.NoError(t, err)
+	def, _ := decoded.Schedule("s")
+	require.Equal(t, s.WithDefaults(), def.Schedule)
+}

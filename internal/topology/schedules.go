@@ -80,6 +80,18 @@ func (t *Topology) Schedules(yield func(*model.ScheduleDef) bool) {
 	btree.Ascend(t.scheduleNames, func(s named[*model.ScheduleDef]) bool { return yield(s.value) })
 }
 
+// withOverlappingSchedules returns t for a client that does not know Schedule.SkipIfUnfinished. The result must not be changed.
+func (t *Topology) withOverlappingSchedules() *Topology {
+	plain := *t
+	plain.scheduleNames = newScheduleNames()
+	for s := range t.Schedules {
+		def := *s
+		def.SkipIfUnfinished = false
+		btree.ReplaceOrInsert(plain.scheduleNames, named[*model.ScheduleDef]{def.Name, &def})
+	}
+	return &plain
+}
+
 func (t *Topology) appendSchedules(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.scheduleNames)))
 	for s := range t.Schedules {

@@ -6,7 +6,7 @@ import { get, messagePath, send } from "../api.js";
 import { Body, preview } from "../body.js";
 import { h } from "../dom.js";
 import { decoded, lastError, moment, number, reason, text, visibleLines } from "../format.js";
-import { askToAbort } from "../forms.js";
+import { askToAbort, askToReschedule } from "../forms.js";
 import { change, empty, facts, heading, panel, progress, queueLink, quiet, shardLink } from "../parts.js";
 import { Search } from "../search.js";
 import { skipButton } from "../recovery.js";
@@ -58,6 +58,7 @@ export function jobView({ name = "", job: id = "", flow, step: stepName }, signa
 
   const abort = () => askToAbort(name, id, () => send("POST", "queues/-/jobs/-/abort", { name, job: id }));
   const promote = () => send("POST", "queues/-/jobs/-/promote", { name, job: id });
+  const reschedule = () => askToReschedule(id, "queues/-/jobs/-", { name, job: id });
   const messageIn = (queue, label) => h("a.button", { key: label, href: href("queue", { name: queue, id }) }, label);
 
   function unknown() {
@@ -80,6 +81,7 @@ export function jobView({ name = "", job: id = "", flow, step: stepName }, signa
         ],
         badges: known && [job && isSuspended(job) ? suspendedBadge() : stateBadge(known.state), step && activityBadges(step)],
         actions: [
+          job?.state === "waiting" && !isSuspended(job) && change("Reschedule", reschedule),
           queued && [job && wakeButtons(name, job, promote), messageIn(name, "Show the message"), change("Abort", abort, "danger")],
           where && messageIn(where, "Show the dead letter"),
           step && skipButton(ofFlow, step),

@@ -6,7 +6,7 @@ import { Body } from "../body.js";
 import { ask, parseHeaders, withHeaders } from "../dialog.js";
 import { h } from "../dom.js";
 import { bytes, duration, lastError, limit, moment, number, plural, reason, retryPause, text, visibleLines } from "../format.js";
-import { askToAbort } from "../forms.js";
+import { askToAbort, askToReschedule } from "../forms.js";
 import { findImpactOn, impactWarning } from "../impact.js";
 import { perform } from "../notices.js";
 import { orphansAmong, orphanWarning } from "../orphans.js";
@@ -100,6 +100,7 @@ export function messageView({ name = "", ref = "" }, signal) {
           replayable(name, message) && change("Replay", replay, "primary"),
           !dead && wakeButtons(name, message, sendPromote),
           message.state === "delayed" && !isSuspended(message) && change("Promote", promote),
+          waiting && !dead && !isSuspended(message) && change("Reschedule", () => askToReschedule(message.message_id, path, { name })),
           waiting && !message.error && change("Edit", () => askToEdit(path, name, message, body)),
           message.state === "unacked" && change("Abort", abort, "danger"),
           change("Cancel message", cancel, "danger"),

@@ -5,6 +5,7 @@ import { askForAll } from "../bulk.js";
 import { h } from "../dom.js";
 import { duration, number, plural, reason, text } from "../format.js";
 import { badge, change, outdated, queueLink, quiet, table } from "../parts.js";
+import { runButton } from "./schedules.js";
 
 const waiting = (p) => `${plural(p.count, "message")} ready${p.age_ms ? `, the oldest for ${duration(p.age_ms)}` : ""}.`;
 const nodeOf = (p) => p.node_name ?? p.node;
@@ -92,6 +93,7 @@ export const kinds = {
   },
   schedule_waiting: { label: "schedule blocked", title: (p) => ["The schedule ", text(p.schedule), " cannot run"] },
   schedule_unroutable: { label: "schedule unroutable", title: (p) => ["The schedule ", text(p.schedule), " reaches no queue"] },
+  schedule_missed: { label: "run missed", title: (p) => ["The schedule ", text(p.schedule), " has missed a run"] },
   flow_compensation: { label: "flow not undone", title: (p) => `${plural(p.count, "flow")} not undone` },
   flow_waiting: { label: "flow waits", title: (p) => `${plural(p.count, "flow")} waiting for a replay` },
   flow_failed: { label: "flow failed", title: (p) => plural(p.count, "failed flow") },
@@ -123,7 +125,8 @@ function placeOf(problem) {
   if (kind.startsWith("flow_") && (count > 1 || !flow)) return href("flows", { attention: "true" });
   if (flow) return href("flow", { flow });
   if (queue) return href("queue", { name: queue, tab: kinds[kind]?.tab, state: kind === "dying" ? "dying" : null });
-  const view = { no_leader: "cluster", schedule_waiting: "schedules", schedule_unroutable: "schedules", unroutable: "exchanges" }[kind];
+  if (kind.startsWith("schedule_")) return href("schedules");
+  const view = { no_leader: "cluster", unroutable: "exchanges" }[kind];
   return view ? href(view) : href("queues", { sort: "bytes" });
 }
 
@@ -133,10 +136,11 @@ export function problemRow(problem, details, { linked = true } = {}) {
   const title = kinds[kind]?.title(problem, queue && queueLink(queue)) ?? kind;
   const differsInText = ["other", "option_ignored", "outbox_stalled"].includes(kind);
   const key = JSON.stringify([kind, queue, schedule, node, use, job_kind, worker, differsInText && problem.text]);
+  const inspect = linked && !["outbox_stalled", "no_login"].includes(kind) && h("a.button", { href: placeOf(problem) }, "Inspect");
   return h("li.problem", { key, class: severity },
     h("span.mark", { role: "img", "aria-label": severity }, "!"),
     h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text))),
-    linked && !["outbox_stalled", "no_login"].includes(kind) && h("a.button", { href: placeOf(problem) }, "Inspect"),
+    (kind === "schedule_missed" && runButton(schedule)) || inspect,
     details && h("div.details", null, details));
 }
 

@@ -1,9 +1,12 @@
-// The schedules, with their next and last times.
+// The schedules, with their next and last times, and their controls.
 
-import { get } from "../api.js";
+import { get, send } from "../api.js";
+import { ask } from "../dialog.js";
 import { h } from "../dom.js";
 import { duration, moment, text } from "../format.js";
-import { badge, count, empty, exchangeLink, heading, pager, pageSize, panel, queueLink, quiet, table } from "../parts.js";
+import { perform } from "../notices.js";
+import { badge, change, count, empty, exchangeLink, heading, pager, pageSize, panel, queueLink, quiet, table } from "../parts.js";
+import { session } from "../session.js";
 
 export function schedulesView(params, signal) {
   const offset = Math.max(0, Number(params.offset) || 0);
@@ -21,6 +24,26 @@ export function schedulesView(params, signal) {
   };
 }
 
+// The button asks first, since a run cannot be taken back.
+export function runButton(name) {
+  return change("Run now", () => ask({
+    title: ["Run ", text(name), " now?"],
+    content: h("p", null, "Its message is published once more. The next scheduled run keeps its time."),
+    confirm: "Run now",
+    async run() {
+      const { message_id } = await send("POST", "schedules/-/run", { name });
+      return ["Published ", text(message_id), "."];
+    },
+  }));
+}
+
+function pauseButton({ name, paused }) {
+  return change(paused ? "Resume" : "Pause", () => perform(async () => {
+    await send("POST", `schedules/-/${paused ? "resume" : "pause"}`, { name });
+    return [paused ? "Resumed " : "Paused ", text(name), "."];
+  }));
+}
+
 function scheduleTable(schedules, now) {
   const when = ({ cron, every_ms, time_zone }) =>
     (cron ? [h("code", null, text(cron)), " ", h("small", null, text(time_zone || "UTC"))] : `every ${duration(every_ms)}`);
@@ -29,16 +52,20 @@ function scheduleTable(schedules, now) {
   return table(schedules, (s) => s.name, [
     { label: "Schedule", style: "main", cell: (s) => [
       h("span.named", null, text(s.name), s.waiting && badge("cannot run", "error"), s.no_route && badge("reaches no queue", "error"),
-        s.held && badge("waits to be declared", "warning")),
+        s.held && badge("waits to be declared", "warning"), s.paused && badge("paused", "warning"),
+        s.missed && badge("missed a run", "warning")),
       (s.waiting || s.no_route) && h("small", null, text(s.waiting || s.no_route)),
     ] },
-    { label: "When", style: "lines", cell: (s) => when(s.settings) },
+    { label: "When", style: "lines", cell: (s) =>
+      [when(s.settings), s.settings.skip_if_unfinished && h("small", null, "unless its last job is unfinished")] },
     { label: "To", style: "lines", cell: (s) => target(s.settings.message) },
     { label: "Next", style: "lines", cell: (s) => (s.next ? moment(s.next, now) : quiet("none")) },
     { label: "Last", style: "lines", cell: (s) => (s.last ? moment(s.last, now) : quiet("not yet")) },
     { label: "Runs", style: "number", cell: (s) => count(s.fired) },
     { label: "Skipped", style: "number", cell: (s) => count(s.skipped) },
     { label: "Unroutable", style: "number", cell: (s) => count(s.unroutable) },
+    session.writable && { label: "Actions", head: h("span.unseen", null, "Actions"), style: "action", cell: (s) =>
+      h("div.buttons", null, runButton(s.name), pauseButton(s)) },
   ]);
 }
 

@@ -37,7 +37,11 @@ func (md *Metadata) Schedules() (all []model.ScheduleState, offset model.Instant
 	defer md.state.Unlock()
 	m := md.state.MachineLocked()
 	for def := range m.Topology.Schedules {
-		all = append(all, *m.Schedule(def.ID))
+		a := *m.Schedule(def.ID)
+		if a.Missed.Until <= md.state.NowLocked() { // the machine forgets it only with the next run
+			a.Missed = model.MissedRun{}
+		}
+		all = append(all, a)
 	}
 	return all, m.Offset
 }

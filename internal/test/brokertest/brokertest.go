@@ -51,7 +51,7 @@ func Barrier(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock) {
 // firing reports whether a schedule is due and still publishing. Without a clock it returns false: a synctest bubble waits for schedules
 // itself. A run that is held back until the program declares its schedule does not count.
 func firing(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock) bool {
-	due := func(s bourse.ScheduleStats) bool { return !s.Next.After(clock.Now()) && !s.Held }
+	due := func(s bourse.ScheduleStats) bool { return !s.Next.After(clock.Now()) && !s.Held && !s.Paused }
 	return clock != nil && slices.ContainsFunc(inspect.Stats(t, b).Schedules, due)
 }
 

@@ -28,6 +28,7 @@ var Detours = []Detour{
 	{Name: "none", arrive: publishAll},
 	{Name: "transaction", arrive: func(x *trip) { x.ok(x.b.PublishAtomic(x.ctx, x.messages())) }},
 	{Name: "release", leave: deliverAll(release), arrive: promoteAll},
+	{Name: "reschedule", leave: rescheduleAll, arrive: promoteAll},
 	// A failure raises the level with BumpOnRedelivery, and starts a job.
 	{Name: "retry", leave: deliverAll(fail), arrive: promoteAll, changes: []aspect{levels, order, unstarted}},
 	// A durable job that has started does not expire, and is not evicted.
@@ -83,6 +84,15 @@ func suspendNeighbour(x *trip) {
 	m := bourse.Message{RoutingKey: x.queue.Name, Properties: make([]byte, 2*bodyBytes), Body: make([]byte, bodyBytes)}
 	x.ok(x.b.Publish(x.ctx, m))
 	x.ok(suspend(x.ctx, x.get(x.queue.Name)))
+}
+
+func rescheduleAll(x *trip) {
+	publishAll(x)
+	for _, m := range x.messages() {
+		if !isDelayed(m) {
+			x.ok(x.b.Reschedule(x.ctx, x.queue.Name, m.ID, x.b.Clock().Now().Add(day)))
+		}
+	}
 }
 
 func promoteAll(x *trip) {

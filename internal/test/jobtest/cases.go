@@ -214,6 +214,10 @@ var cases = []func(*callers){
 	reconcileKeepsLiveBindings,
 	concurrentReconcilesAgree,
 
+	// reschedule.go
+	rescheduleBothWays,
+	rescheduleRefusals,
+
 	// retries.go
 	retriesOfJobQueue,
 	severalRetryLimitsInQueue,
@@ -233,6 +237,10 @@ var cases = []func(*callers){
 	internalExchangeRefusesPublish,
 	exchangeEndsWithLastBinding,
 	notesAreKeptNotCompared,
+
+	// schedules.go
+	pausedScheduleRunsByHand,
+	scheduleWaitsForItsJob,
 
 	// shards.go
 	keepsOrder,

@@ -19,6 +19,13 @@ func (c *Client) Pause(ctx context.Context, queue string, paused bool) error {
 	return errorOf(change(ctx, c, protocol.Pause, protocol.Pausing{Queue: queue, Paused: paused}))
 }
 
+func (c *Client) ControlSchedule(ctx context.Context, to model.ScheduleChange) error {
+	if bad := to.Validate(); bad != nil {
+		return bad
+	}
+	return errorOf(change(ctx, c, protocol.ControlSchedule, to))
+}
+
 func (c *Client) Declare(ctx context.Context, ds []model.Declaration) error {
 	return c.schedules.declared(errorOf(declare(ctx, c, protocol.Declare, ds, declarations)), ds...)
 }
@@ -47,7 +54,11 @@ func (c *Client) Delete(ctx context.Context, only model.RemoveOnly, ds []model.D
 
 func (c *Client) Change(ctx context.Context, l backend.Locator, what backend.Change) error {
 	origin := takeOrigin(&l.Origin)
-	r := newCall(protocol.Change, protocol.Changing{Locator: l, Change: what})
+	call := protocol.Change
+	if what.What == model.ChangeReschedule {
+		call = protocol.Reschedule
+	}
+	r := newCall(call, protocol.Changing{Locator: l, Change: what})
 	r.origin = origin
 	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }

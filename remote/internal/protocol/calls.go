@@ -42,6 +42,10 @@ var (
 	PlanRevival   = newCall[Reviving, engine.RevivalPlan]("planRevival")
 	Revive        = newCall[Reviving, None]("revive")
 
+	// Reschedule is Change for model.ChangeReschedule. It has a name of its own, so that a client learns if its server lacks it.
+	Reschedule = newCall[Changing, None]("reschedule")
+
+	ControlSchedule  = newCall[model.ScheduleChange, None]("controlSchedule")
 	ReleaseSchedules = newCall[Schedules, None]("releaseSchedules")
 
 	// ReportProblems replaces the job problems that the server lists for this session.

@@ -220,6 +220,9 @@ func permissionCases() []permissionCase {
 		needs(protocol.Arrivals, protocol.Following{Queue: "q"}, consume),
 		needs(protocol.Finished, backend.FinishedRequest{Queue: "q", Before: model.ListEnd, Limit: 1}, consume),
 		needs(protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: model.ChangeCancel}}, consume),
+		needs(protocol.Reschedule, protocol.Changing{
+			Locator: at, Change: backend.Change{What: model.ChangeReschedule, Due: time.Unix(1, 0)},
+		}, consume),
 		needs(protocol.Replace, protocol.Replacing{Locator: at}, consume, publish),
 		hides(protocol.Replay, protocol.Replaying{Moves: []backend.Locator{dead}}, func(_ *guardedClient, r []backend.ReplayOutcome) bool {
 			return !r[0].Moved
@@ -268,6 +271,8 @@ func permissionCases() []permissionCase {
 			exchange(Configure, "y"), exchange(Consume, "y"), exchange(Publish, "new")),
 		needs(protocol.Reconcile, protocol.Reconciling{Options: backend.ReconcileOptions{Prune: true}}, administer),
 		needs(protocol.Reconcile, protocol.Reconciling{Options: backend.ReconcileOptions{Version: 1}}, administer),
+		needs(protocol.ControlSchedule, model.ScheduleChange{Name: "tick", Action: model.ScheduleResume},
+			Access{Action: Configure, Schedule: "tick"}),
 		hides(protocol.ReleaseSchedules, protocol.Schedules{Schedules: []string{"tick"}}, func(c *guardedClient, _ protocol.None) bool {
 			return c.released.Swap(0) == 0
 		}, schedule),

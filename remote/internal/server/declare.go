@@ -38,6 +38,12 @@ func init() {
 		}))
 		return nil
 	})
+	handleAction(protocol.ControlSchedule, afterPublishes, func(c *session, ctx context.Context, a model.ScheduleChange) error {
+		if err := c.may(Access{Action: Configure, Schedule: a.Name}); err != nil {
+			return err
+		}
+		return c.backend.ControlSchedule(ctx, a)
+	})
 	handle(protocol.Topology, largeResult, (*session).currentTopology)
 }
 

@@ -30,6 +30,7 @@ func init() {
 		return c.backend.Pause(ctx, a.Queue, a.Paused)
 	})
 	handleAction(protocol.Change, afterPublishes, (*session).change)
+	handleAction(protocol.Reschedule, afterPublishes, (*session).change)
 	handle(protocol.Replace, afterPublishes, (*session).replace)
 	handle(protocol.Replay, largeResult, (*session).replay)
 	handleAdministration(protocol.Compact, afterPublishes, func(c *session, ctx context.Context, _ protocol.None) error {
@@ -173,11 +174,13 @@ func (c *session) change(ctx context.Context, a protocol.Changing) error {
 		valid.Abort = a.Change.Abort
 	case model.ChangePriority:
 		valid.Priority = a.Change.Priority
+	case model.ChangeReschedule:
+		valid.Due = a.Change.Due
 	default:
 		valid.What = model.ChangePromote
 	}
 	if a.Change != valid {
-		return engine.Invalid("Change", "is not a cancel, a promotion or a new priority")
+		return engine.Invalid("Change", "is not a cancel, a promotion, a new priority or a new due time")
 	}
 	if err := c.mayLocate(ctx, a.Locator); err != nil {
 		return err

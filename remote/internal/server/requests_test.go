@@ -202,6 +202,10 @@ func addSeeds(f *testing.F) {
 		callOf(id, protocol.Arrivals, protocol.Following{Queue: "q", After: "1.1", Limit: 5}),
 		callOf(id, protocol.LargestGroups, protocol.Largest{Queue: "q", N: 5}),
 		callOf(id, protocol.ConfiguredGroups, protocol.GroupPage{Queue: "q", After: "a", N: 5}),
+		callOf(id, protocol.Reschedule, protocol.Changing{
+			Locator: at, Change: backend.Change{What: model.ChangeReschedule, Due: time.Unix(1e9, 0)},
+		}),
+		callOf(id, protocol.ControlSchedule, model.ScheduleChange{Name: "s", Action: model.ScheduleBeginRun, Job: "j"}),
 		callOf(id, protocol.ControlGroup, protocol.Controlling{Queue: "q", Change: model.GroupChange{
 			Group: "g", Action: model.GroupSetLimits, Limits: model.GroupLimits{Concurrency: 2, Rate: model.Rate{Deliveries: 3}},
 		}}),

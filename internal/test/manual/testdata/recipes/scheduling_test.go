@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"log/slog"
+	"regexp"
 	"testing"
 	"time"
 
@@ -18,10 +19,9 @@ func TestDelays(t *testing.T) {
 		s.serve(jobs)
 		must(welcomeInAnHour(ctx, s.b, ann))
 		id := must(welcomeAt(ctx, s.b, bob, s.start.Add(2*time.Hour)))
-		id = must(moveWelcome(ctx, s.b, id, bob, s.start.Add(3*time.Hour)))
+		require.NoError(t, moveWelcome(ctx, s.b, id, s.start.Add(3*time.Hour)))
 		require.Equal(t, "1h0m0s welcome to=ann; 3h0m0s welcome to=bob", s.logAfter(day))
-		_, err := moveWelcome(ctx, s.b, id, bob, s.start)
-		require.ErrorIs(t, err, bourse.ErrNotFound)
+		require.ErrorIs(t, moveWelcome(ctx, s.b, id, s.start), bourse.ErrNotFound)
 	})
 }
 
@@ -37,14 +37,14 @@ func TestNightlyJobAndSecondRelease(t *testing.T) {
 
 func TestRunsDoNotPileUp(t *testing.T) {
 	withService(t, func(ctx context.Context, t *testing.T, s *service) {
-		m := must(digest.With(bourse.Message{RoutingKey: "mail.sync"}).Message(ann))
-		s.declare(mailQueue(), syncQueue(), bourse.Schedule{Name: "mail.sync", Every: time.Minute, Message: m})
-		must(s.b.StartWork(ctx, "mail.sync", func(ctx context.Context, d *bourse.Delivery) error {
+		require.NoError(t, declareSync(ctx, s.b, must(digest.Message(ann))))
+		must(s.b.StartWork(ctx, "mail", func(ctx context.Context, d *bourse.Delivery) error {
 			slog.Info("run", "of", d.Timestamp.Sub(s.start))
 			<-ctx.Done()
 			return nil
 		}, bourse.WorkOptions{Concurrency: 8, Timeout: 210 * time.Second}))
-		require.Equal(t, "1m0s run of=1m0s; 4m30s run of=4m0s", s.logAfter(5*time.Minute))
+		runs := regexp.MustCompile(`run of=\w+`).FindAllString(s.logAfter(6*time.Minute), -1)
+		require.Equal(t, []string{"run of=1m0s", "run of=5m0s"}, runs)
 	})
 }
 

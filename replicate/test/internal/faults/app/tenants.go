@@ -27,6 +27,8 @@ type tenant struct {
 	app     *app
 	group   string // "": there is none
 	resumed bool
+	begun   int           // how many groups
+	held    *heldSchedule // nil: this group has none
 }
 
 func (a *app) startTenants(ctx context.Context) {
@@ -58,6 +60,14 @@ func (t *tenant) begin(ctx context.Context, group string) error {
 	if err := b.PublishBatch(ctx, []bourse.Message{m, m}); err != nil {
 		return err
 	}
+	t.held = nil
+	t.begun++
+	if t.begun%heldScheduleEvery == 1 {
+		t.held = &heldSchedule{app: t.app, group: group}
+		if err := t.held.begin(ctx); err != nil {
+			return err
+		}
+	}
 	t.group = group
 	t.resumed = false
 	return nil
@@ -75,7 +85,11 @@ func (t *tenant) advance(ctx context.Context) error {
 	}
 	t.group = ""
 	if t.resumed {
-		return b.SetGroupLimits(ctx, tenantQueue, group, bourse.GroupLimits{})
+		err := b.SetGroupLimits(ctx, tenantQueue, group, bourse.GroupLimits{})
+		if err == nil && t.held != nil {
+			err = t.held.end(ctx, &s)
+		}
+		return err
 	}
 	if err := b.ResumeGroup(ctx, tenantQueue, group); err != nil {
 		return err

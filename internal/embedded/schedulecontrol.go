@@ -1,0 +1,38 @@
+package embedded
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
+)
+
+var scheduleCalls = [...]string{
+	model.SchedulePause: "Broker.PauseSchedule", model.ScheduleResume: "Broker.ResumeSchedule",
+	model.ScheduleBeginRun: "Broker.RunSchedule", model.ScheduleEndRun: "Broker.RunSchedule",
+}
+
+func (b *Broker) ControlSchedule(ctx context.Context, c model.ScheduleChange) error {
+	if bad := c.Validate(); bad != nil {
+		return bad
+	}
+	if err := b.CheckOpen(); err != nil {
+		return err
+	}
+	if err := b.Mode.Need(ctx, engine.FeatureTaggedState, scheduleCalls[c.Action]); err != nil {
+		return err
+	}
+	how := commandlog.Durably
+	if c.Action == model.SchedulePause {
+		how = commandlog.DurablyEvenIfFull // the schedule may be what fills the disk
+	}
+	first := b.Replicas.First
+	first.WallClock.Sync() // the machine does not follow the wall clock for a paused schedule
+	a, err := first.Log.Call(ctx, how, c.AppendTo)
+	if err == nil && a.Code == machine.AnswerGone {
+		return engine.ErrNotFound
+	}
+	return err
+}
