@@ -49,8 +49,7 @@ func TestSemanticsSchedulePauseLetsItsQueueExpire(t *testing.T) {
 	overRestarts(t, func(t *testing.T, b *restartable) {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: 3 * time.Hour}))
 		require.NoError(t, b.PauseSchedule(ctx, "s"))
-		b.restartAfter(2 * time.Hour)
-		b.pass(6 * time.Hour)
+		b.restartAfter(4 * time.Hour) // a run that was due in this time would keep the queue
 		_, err := b.QueueContext(ctx, "q")
 		require.ErrorIs(t, err, bourse.ErrNotFound)
 	}, hourlySchedule(bourse.CatchUpOne))
