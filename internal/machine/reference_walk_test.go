@@ -589,6 +589,11 @@ func (w *walker) move() {
 	if w.one(2) {
 		targets = []model.QueueID{model.ParkingID}
 	}
+	for i, id := range targets {
+		if id == MoreTargets { // it was drawn as a queue that does not exist; partialmove_test.go has its meaning in a move
+			targets[i] = w.p.nextID + 100
+		}
+	}
 	cmd, size := w.append(model.AppendTargets(model.AppendMove(nil, at, source, seq), targets), msg, w.deaths())
 	res := w.propose(at, cmd)
 	code, kept := w.p.move(w.ref, size, msg, source, seq, targets, &w.want)
