@@ -98,10 +98,11 @@ const (
 )
 
 // The simulated network has no limit on its throughput, so a server may have megabytes in flight, which no lease survives on the slow link.
-// The link therefore has the speed of a real one first, for more than the half lease in which a server forgets its last measurement.
+// The link therefore has the speed of a real one first, until the server has forgotten its earlier window. That can take a whole lease:
+// a lower measurement within the first half keeps the window, which then expires after another half.
 const (
 	ordinaryBytesPerSecond = 4 << 20
-	ordinaryFor            = 7 * time.Second
+	ordinaryFor            = 11 * time.Second
 )
 
 // receiveSlowly publishes a large job, and consumes it over a slow link. Its first delivery must arrive.
