@@ -5,7 +5,6 @@ package faults
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -105,15 +104,7 @@ func (r *run) awaitLongJob(m *member) {
 		job := r.observer.job(m.process)
 		return job.runs() && (r.current.fates[m] != oneFailure || job != r.current.jobs[m])
 	}
-	behindOthers := func(stats *bourse.Stats) bool {
-		suspected := func(held bool) bool {
-			return slices.ContainsFunc(stats.JobProblems, func(p bourse.JobProblem) bool {
-				return p.Reason == "crash_suspect" && strings.HasPrefix(p.Queue, "held") == held
-			})
-		}
-		return suspected(true) && suspected(false)
-	}
-	if !r.withinWhile(r.limit(serveLimit), behindOthers, runs) {
+	if !r.withinWhile(r.limit(serveLimit), suspectsMeetLongJobs, runs) {
 		r.failf("not within %v: %v runs its long job", r.limit(serveLimit), m)
 	}
 }
