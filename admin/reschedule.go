@@ -9,7 +9,6 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -27,10 +26,10 @@ func (s *server) rescheduleMessage(r *request) (any, error) {
 	l := backend.LocatorOf(r.locator("ref", r.ref))
 	return s.reschedule(r, func(at time.Time) error {
 		err := backend.PartsOf(s.b).Backend.Change(r.ctx, l, backend.Change{What: model.ChangeReschedule, Due: at})
-		if err != nil {
-			return errtext.Errorf("reschedule message %d in %.255q: %w", l.Position.Number(), r.name, err)
+		if errors.Is(err, bourse.ErrNotFound) {
+			return apierror.New("not_found", "there is no message %d in the queue %.255q", l.Position.Number(), r.name)
 		}
-		return nil
+		return err
 	})
 }
 
