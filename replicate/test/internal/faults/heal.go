@@ -5,6 +5,7 @@ package faults
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -104,7 +105,15 @@ func (r *run) awaitLongJob(m *member) {
 		job := r.observer.job(m.process)
 		return job.runs() && (r.current.fates[m] != oneFailure || job != r.current.jobs[m])
 	}
-	if !r.withinWhile(r.limit(serveLimit), suspectsMeetLongJobs, runs) {
+	behindOthers := func(stats *bourse.Stats) bool {
+		suspected := func(held bool) bool {
+			return slices.ContainsFunc(stats.JobProblems, func(p bourse.JobProblem) bool {
+				return p.Reason == "crash_suspect" && strings.HasPrefix(p.Queue, "held") == held
+			})
+		}
+		return suspected(true) && suspected(false)
+	}
+	if !r.withinWhile(r.limit(serveLimit), behindOthers, runs) {
 		r.failf("not within %v: %v runs its long job", r.limit(serveLimit), m)
 	}
 }

@@ -182,13 +182,13 @@ func (r *run) healthyJobs() {
 	})
 }
 
-// suspectsLimit covers the backoffs of a message that four crashes in a row have hit, and its wait behind another suspect after seven.
-const suspectsLimit = 3 * time.Hour
+// suspectsLimit covers the waits of a message that four crashes in a row have hit.
+const suspectsLimit = 2 * time.Hour
 
 // withinAfterSuspects is within, but its time begins again for as long as messages wait because they are suspected of crashes. Any message
-// becomes a suspect if faults end its consumer twice.
+// of a queue with a backoff becomes a suspect if faults end its consumer twice.
 func (r *run) withinAfterSuspects(limit time.Duration, ok func() bool) bool {
-	return r.withinWhile(limit, func(s *bourse.Stats) bool { return hasWaitingSuspects(s) || suspectsMeetLongJobs(s) }, ok)
+	return r.withinWhile(limit, hasWaitingSuspects, ok)
 }
 
 // withinWhile is within, but its time begins again for as long as the statistics give an excuse, up to suspectsLimit.
@@ -211,17 +211,6 @@ func hasWaitingSuspects(stats *bourse.Stats) bool {
 		waits := func(q bourse.QueueStats) bool { return q.Name == p.Queue && q.Delayed > 0 }
 		return p.Reason == "crash_suspect" && slices.ContainsFunc(stats.Queues, waits)
 	})
-}
-
-// suspectsMeetLongJobs reports whether both a long job and another message are suspects. Whichever its process starts first holds the other
-// back, and a long job does so for the whole time that package suspect allows, since it never ends.
-func suspectsMeetLongJobs(stats *bourse.Stats) bool {
-	suspected := func(long bool) bool {
-		return slices.ContainsFunc(stats.JobProblems, func(p bourse.JobProblem) bool {
-			return p.Reason == "crash_suspect" && strings.HasPrefix(p.Queue, "held") == long
-		})
-	}
-	return suspected(true) && suspected(false)
 }
 
 func (r *run) awaitCount(m *member, queue string, want int) {
