@@ -37,7 +37,12 @@ func requireEqual(t require.TestingT, want []pair, tree *Tree[pair], key int) {
 	for _, p := range want {
 		outside += int64(len(p.value))
 	}
-	require.Equal(t, outside+int64(len(want))*ElementBytes[pair](), Bytes(tree))
+	table := bodyOf(tree).table
+	if table == nil {
+		require.Equal(t, outside+int64(len(want))*ElementBytes[pair](), Bytes(tree))
+	} else {
+		requireSound(t, table)
+	}
 
 	i, found := slices.BinarySearchFunc(want, key, pair.compare)
 	got = []pair{}
@@ -54,9 +59,11 @@ func requireEqual(t require.TestingT, want []pair, tree *Tree[pair], key int) {
 
 	at, has := Get(tree, pair{key: key})
 	require.Equal(t, found, has)
-	same, has := Find(tree, pair{key: key})
-	require.Equal(t, at, same)
-	require.Equal(t, found, has)
+	if table == nil {
+		same, has := Find(tree, pair{key: key})
+		require.Equal(t, at, same)
+		require.Equal(t, found, has)
+	}
 	require.Equal(t, found, Has(tree, pair{key: key}))
 	first, ok := Min(tree)
 	last, _ := Max(tree)
@@ -73,12 +80,16 @@ func requireEqual(t require.TestingT, want []pair, tree *Tree[pair], key int) {
 }
 
 func TestTreeModel(t *testing.T) {
+	testModel(t, Maker(afterKey, func(p pair) int { return len(p.value) }))
+}
+
+func testModel(t *testing.T, empty func() *Tree[pair]) {
 	type copied struct {
 		want []pair
 		tree *Tree[pair]
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		tree := NewSized(afterKey, func(p pair) int { return len(p.value) })
+		tree := empty()
 		want := []pair{}
 		var copies []copied
 		key := rapid.IntRange(0, 100)
