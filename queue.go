@@ -266,7 +266,7 @@ type Dedup struct {
 	// OnDuplicate determines what a duplicate does to the original while that is ready or delayed. An unacked message never changes,
 	// because its consumer may already have read it.
 	OnDuplicate DuplicateAction
-	// MaxIDs limits the number of remembered IDs, at about 110 bytes of memory each: DefaultDedupIDs by default, at most MaxDedupIDs.
+	// MaxIDs limits the number of remembered IDs, at about 50 bytes of memory each: DefaultDedupIDs by default, at most MaxDedupIDs.
 	// Beyond the limit the oldest ID is evicted, generated IDs first, and counted in QueueStats.Forgotten. Refusing new messages instead
 	// would stall a busy queue for a whole Window.
 	MaxIDs int

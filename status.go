@@ -14,7 +14,7 @@ import (
 )
 
 // StatusMemory configures how long a queue retains the outcomes of its messages for Broker.Status. The zero value disables that, and costs
-// nothing. Otherwise the index by ID takes about 90 bytes of Options.MemoryLimit per queued message.
+// nothing. Otherwise the index by ID takes about 45 bytes of Options.MemoryLimit per queued message.
 type StatusMemory struct {
 	// Window is how long an outcome is retained after its message has left the queue, at most MaxStatusWindow.
 	Window time.Duration

@@ -32,7 +32,6 @@ func TestBudgetShares(t *testing.T) {
 	b.open(DefaultMemory)
 	require.Greater(t, b.high, int64(9_000_000*(machine.EntryBytes+machine.RecordBytes)),
 		"the default holds nine million messages even if no block of the backlog is packed")
-	require.Greater(t, b.high, 7_000_000*(machine.RequeuedBytes+machine.RecordBytes), "and for seven million that have come back")
 }
 
 // A broker that is full of IDs, which no consumer frees, admits one message at a time.

@@ -49,10 +49,6 @@ type idEntry struct {
 	generated bool // the broker generated the id; such ids are forgotten first
 }
 
-func byKey(a, b keyed) bool {
-	return a.key.High < b.key.High || a.key.High == b.key.High && a.key.Low < b.key.Low
-}
-
 func (x *idIndex) len() int { return btree.Len(x.inOrder) }
 
 // find returns the id with a key, even if it has expired.
@@ -85,6 +81,11 @@ func (x *idIndex) add(id idEntry, limit int) (forgotten uint64) {
 // put inserts an id into the trees. byKey and inOrder must exist.
 func (x *idIndex) put(id idEntry) {
 	btree.ReplaceOrInsert(x.byKey, keyed{id.key, id.seq})
+	x.putInOrder(id)
+}
+
+// putInOrder is put without byKey.
+func (x *idIndex) putInOrder(id idEntry) {
 	btree.ReplaceOrInsert(x.inOrder, id)
 	if id.generated {
 		makeTree(&x.generated, newGenerated)
@@ -105,8 +106,10 @@ func (x *idIndex) evictionCandidate() idEntry {
 
 // remove removes the id with a number, if there is one.
 func (x *idIndex) remove(seq uint64) {
-	if id, ok := x.at(seq); ok {
-		btree.Delete(x.inOrder, id)
+	if x.inOrder == nil {
+		return
+	}
+	if id, ok := btree.Delete(x.inOrder, idEntry{seq: seq}); ok {
 		btree.Delete(x.byKey, keyed{key: id.key})
 		if id.generated {
 			btree.Delete(x.generated, seq)
@@ -375,17 +378,25 @@ func (x *idIndex) decode(r *wire.Reader, next uint64, limit int, expires, ruled 
 	if n > limit {
 		r.Fail()
 	}
+	if n == 0 || r.Err() != nil {
+		return
+	}
+	x.byKey = newIDKeys()
+	x.inOrder = newIDs()
+	keys := make([]keyed, 0, n)
 	for range n {
 		id := idEntry{key: model.DecodeIDKey(r), seq: r.Uvarint(), until: model.Instant(r.Varint()), generated: ruled && r.Bool()}
-		_, twice := x.find(id.key)
-		if twice || id.seq <= last.seq || id.seq >= next || id.key == (model.IDKey{}) || id.until < last.until ||
-			(id.until > 0) != expires {
+		if id.seq <= last.seq || id.seq >= next || id.key == (model.IDKey{}) || id.until < last.until || (id.until > 0) != expires {
 			r.Fail()
 		}
 		if r.Err() != nil {
 			return
 		}
-		x.add(id, limit)
+		x.putInOrder(id)
+		keys = append(keys, keyed{id.key, id.seq})
 		last = id
+	}
+	if !restoreKeys(x.byKey, keys) {
+		r.Fail()
 	}
 }

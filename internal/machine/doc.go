@@ -115,13 +115,13 @@
 //   - pacing.go: bounds on the work of one command, and which queue a tick serves next
 //   - memoryaccounting.go, pinnedmemory.go: what counts against Options.MemoryLimit; the part of it that consumers cannot free
 //   - repair.go, repairlimits.go: applying a log with missing commands, for Repair; keeping its result from being evicted
-//   - trees.go, invariants.go: the constructors of the B-trees; consistency checks for tests
+//   - trees.go, packedtrees.go, invariants.go: the constructors of the B-trees; consistency checks for tests
 //   - compat.go: names that released versions of other modules use
 //   - doc.go: this overview
 //
 // Snapshots:
 //
-//   - snapshot.go, snapshotdecode.go: the format, its encoding and its decoding
+//   - snapshot.go, snapshotdecode.go, snapshotorder.go: the format, its encoding and its decoding
 //   - snapshotlayout.go, snapshotreleased.go: which version and layout a state needs; the frozen layouts of earlier releases
 //   - snapshotjobs.go, snapshotsections.go: the parts of a queue that a snapshot has only if they are used
 //   - snapshotcopy.go: copies of a machine, and its snapshot for another log, without a second backlog in memory

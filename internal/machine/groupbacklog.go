@@ -26,6 +26,7 @@ type groupBacklogs struct {
 
 	withDelayed map[string]*groupBacklog // for lookup only, never walked
 	capacity    int                      // the most groups that withDelayed has held
+	nameBytes   int                      // of the groups in withDelayed
 	retries     *btree.Tree[groupRetry]  // nil until there is one
 
 	// The last of each that was removed is used again, so that a message that passes through an empty group allocates nothing here.
@@ -124,6 +125,7 @@ func (q *Queue) addDelayedToGroup(e *Entry) {
 			s.withDelayed = make(map[string]*groupBacklog)
 		}
 		s.withDelayed[b.name] = b
+		s.nameBytes += len(name)
 		s.capacity = max(s.capacity, len(s.withDelayed))
 	}
 	b.delayed++
@@ -150,6 +152,7 @@ func (q *Queue) removeDelayedFromGroup(e *Entry) {
 	}
 	if b.delayed == 0 {
 		delete(s.withDelayed, name)
+		s.nameBytes -= len(name)
 	}
 	if len(s.withDelayed) == 0 && s.capacity > 1000 { // a map never shrinks
 		s.withDelayed = nil
@@ -299,13 +302,14 @@ func (s *groupBacklogs) clear() {
 	}
 }
 
-// memory returns the memory that s takes. The names belong to the groups and their messages.
+// memory returns the memory that s takes. It counts the names that delayed messages share.
 func (s *groupBacklogs) memory() int64 {
 	const backlogBytes, rankBytes, mapEntryBytes = 48, 32, 40
 	if s == nil {
 		return 0
 	}
-	return backlogBytes*int64(s.groups) + rankBytes*int64(s.ranks) + mapEntryBytes*int64(len(s.withDelayed)) + btree.Bytes(s.retries)
+	return backlogBytes*int64(s.groups) + rankBytes*int64(s.ranks) + mapEntryBytes*int64(len(s.withDelayed)) + int64(s.nameBytes) +
+		btree.Bytes(s.retries)
 }
 
 // checkBacklogs counts the backlog of each message group, and compares that with q.backlogs.

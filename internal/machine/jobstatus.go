@@ -361,16 +361,19 @@ func (s *statuses) write(buf *[]byte, flush func() bool) {
 // decode reads what write wrote. No outcome is later than now.
 func (s *statuses) decode(r *wire.Reader, now model.Instant) {
 	last := uint64(0)
-	for range r.Count(smallestID) {
+	keys := make([]keyed, r.Count(smallestID))
+	for i := range keys {
 		t := tracked{number: r.Uvarint(), key: model.DecodeIDKey(r), deliveredAt: model.Instant(r.Varint()),
 			slot: model.SlotID(model.DecodeUint32(r))}
 		if r.Err() != nil || t.number <= last || t.slot < 0 {
 			r.Fail()
 			return
 		}
-		s.add(t)
+		btree.ReplaceOrInsert(s.messages, t)
+		keys[i] = keyed{t.key, t.number}
 		last = t.number
 	}
+	restoreKeys(s.keys, keys)
 	before := model.Instant(0)
 	for range r.Count(smallestID) {
 		o := outcome{key: model.DecodeIDKey(r), at: model.Instant(r.Varint()), attempts: model.DecodeUint32(r)}

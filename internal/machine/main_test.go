@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 )
 
@@ -13,6 +14,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	if f := flag.Lookup("test.bench"); f == nil || f.Value.String() == "" {
 		backlog.ShrinkBlocks()
+		btree.ShrinkBlocks()
 	}
 	os.Exit(m.Run())
 }

@@ -34,9 +34,13 @@ func (x *idIndex) memory() int64 {
 }
 
 // generatedMemory returns the part of memory that is for generated ids.
-func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(btree.Len(x.generated)) }
-
-var generatedBytes = btree.ElementBytes[keyed]() + btree.ElementBytes[idEntry]() + btree.ElementBytes[uint64]()
+func (x *idIndex) generatedMemory() int64 {
+	generated := int64(btree.Len(x.generated))
+	if generated == 0 {
+		return 0
+	}
+	return btree.Bytes(x.generated) + (btree.Bytes(x.byKey)+btree.Bytes(x.inOrder))*generated/int64(x.len())
+}
 
 // MemoryUsage returns the memory that q takes now.
 func (q *Queue) MemoryUsage() model.MemoryUsage {
@@ -111,9 +115,6 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 
 // EntryBytes is the memory that a ready message takes in a full block.
 const EntryBytes = backlog.EntryBytes
-
-// RequeuedBytes is the memory that a ready message takes after it was requeued.
-var RequeuedBytes = backlog.RequeuedBytes
 
 // ShrinkBlocks is backlog.ShrinkBlocks, for the tests of other packages.
 func ShrinkBlocks() { backlog.ShrinkBlocks() }

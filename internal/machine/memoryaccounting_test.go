@@ -191,6 +191,7 @@ func TestMemoryUsageMatchesTheHeap(t *testing.T) {
 	if invariant.Costly {
 		t.Skip("tens of thousands of messages, walked after each command")
 	}
+	defer btree.UseFullBlocks()()
 	for _, f := range memoryFeatures {
 		t.Run(f.name, func(t *testing.T) {
 			s := newSingle(t, f.def)

@@ -81,8 +81,7 @@ func newGroups(levels int) *groups {
 // isEmpty reports whether there is no group, so that priority and arrival alone decide what is next.
 func (s *groups) isEmpty() bool { return s == nil || btree.Len(s.positions) == 0 }
 
-// groupName returns b as a string. If a group of that name exists, it returns the group's own string, so that its messages share the
-// memory.
+// groupName returns b as a string. If that group has messages, it returns their string, so that all share the memory.
 func (q *Queue) groupName(b []byte) string {
 	if len(b) == 0 {
 		return ""
@@ -90,6 +89,11 @@ func (q *Queue) groupName(b []byte) string {
 	if q.groups != nil {
 		if g := q.groups.byName[string(b)]; g != nil {
 			return g.name
+		}
+	}
+	if q.backlogs != nil {
+		if waiting := q.backlogs.withDelayed[string(b)]; waiting != nil {
+			return waiting.name
 		}
 	}
 	return string(b)

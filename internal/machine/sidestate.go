@@ -73,7 +73,7 @@ func (q *Queue) putSide(e *Entry, side *sideState) {
 		q.status.add(side.tracked)
 	}
 	if side.lastError != "" {
-		q.putError(lastError{number, side.lastError})
+		q.putError(number, side.lastError)
 	}
 	if side.overhead != 0 {
 		q.setOverhead(e, side.overhead)

@@ -210,7 +210,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	taken := func(e Entry) Entry {
 		withJournal.add(q, &e)
 		extras += int(bit(!q.extraOf(&e).isEmpty()))
-		errors += int(bit(q.lastError(&e) != ""))
+		errors += int(bit(e.Failures > 0 && btree.Has(q.lastErrors, lastError{number: q.number(e)})))
 		if q.status != nil && btree.Has(q.status.messages, tracked{number: q.number(e)}) {
 			untaken--
 		}
@@ -234,18 +234,9 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	if r.Err() != nil {
 		return nil
 	}
-	if n := r.Count(smallestEntry); n > 0 {
-		last := delayed{}
-		for i := range n {
-			d := delayed{at: model.Instant(r.Varint()), Entry: take()}
-			if i > 0 && !byTime(last, d) || q.backoffHoldsGroup(&d.Entry) && !q.restoreCount(&d.Entry) {
-				r.Fail()
-				return nil
-			}
-			restoreItem(&q.delayed, newDelayed, source.delayed, d)
-			q.addedToDelayed(d.Entry, d.at)
-			last = d
-		}
+	q.decodeDelayed(r, source.delayed, taken)
+	if r.Err() != nil {
+		return nil
 	}
 	if n := r.Count(smallestEntry); n > 0 {
 		q.dying = newDying()
@@ -303,10 +294,11 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool, source *btree.Tree[o
 	for range r.Count(5) {
 		x := optional{seq: r.Uvarint(), ttl: time.Duration(r.Varint()), start: model.Instant(r.Varint())}
 		if name := r.Bytes(); len(name) > 0 {
-			if _, ok := names[string(name)]; !ok {
-				names[string(name)] = string(name)
-			}
 			x.group = names[string(name)]
+			if x.group == "" {
+				x.group = string(name)
+				names[x.group] = x.group
+			}
 		}
 		x.number = r.Uvarint()
 		x.timed = timed && r.Bool()

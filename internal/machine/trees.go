@@ -5,27 +5,16 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The constructors of a machine's trees. Package btree wants each order reversed.
+// The constructors of a machine's trees, but for those in packedtrees.go. Package btree wants each order reversed.
 
 var (
-	newDelayed         = btree.Maker(func(a, b delayed) bool { return byTime(b, a) }, nil)
-	newBackoffs        = btree.Maker(func(a, b backoffEntry) bool { return b.seq < a.seq }, nil)
-	newNumbers         = btree.Maker(func(a, b renumbered) bool { return b.number < a.number }, nil)
 	newDying           = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
 	newCopies          = btree.Maker(func(a, b letterCopy) bool { return byCopy(b, a) }, nil)
-	newOptionals       = btree.Maker(func(a, b optional) bool { return b.seq < a.seq }, optionalBytes)
-	newExpiring        = btree.Maker(func(a, b expiring) bool { return byExpiry(b, a) }, nil)
 	newPositions       = btree.Maker(func(a, b groupPosition) bool { return byPosition(b, a) }, positionBytes)
-	newMembers         = btree.Maker(func(a, b member) bool { return b.group < a.group || b.group == a.group && b.seq < a.seq }, nil)
-	newIDKeys          = btree.Maker(func(a, b keyed) bool { return byKey(b, a) }, nil)
-	newIDs             = btree.Maker(func(a, b idEntry) bool { return b.seq < a.seq }, nil)
 	newGenerated       = btree.Maker(func(a, b uint64) bool { return b < a }, nil)
-	newLastErrors      = btree.Maker(func(a, b lastError) bool { return b.number < a.number }, lastErrorBytes)
 	newCrashCounts     = btree.Maker(func(a, b crashCount) bool { return b.number < a.number }, nil)
 	newHoldsByDelivery = btree.Maker(func(a, b hold) bool { return byDelivery(b, a) }, nil)
 	newHoldsByEnd      = btree.Maker(func(a, b hold) bool { return byEnd(b, a) }, nil)
-	newTrackedKeys     = btree.Maker(func(a, b keyed) bool { return byKey(b, a) || b.key == a.key && b.seq < a.seq }, nil)
-	newTracked         = btree.Maker(func(a, b tracked) bool { return b.number < a.number }, nil)
 	newOutcomes        = btree.Maker(func(a, b outcome) bool { return b.number < a.number }, outcomeTextBytes)
 	newListing         = btree.Maker(func(a, b listed) bool { return b.Compare(a.ListPosition) < 0 }, labelBytes)
 	newExtras          = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
@@ -40,22 +29,11 @@ var (
 	newReceipts        = btree.Maker(func(a, b receipt) bool { return byReceipt(model.Receipt(b), model.Receipt(a)) }, nil)
 )
 
-// optionalBytes counts the name of a message group for each message that arrived with a delay. Such a message usually arrives before its
-// group exists, and so cannot share the group's string.
-func optionalBytes(x optional) int {
-	if x.start == 0 {
-		return 0
-	}
-	return len(x.group)
-}
-
 // positionBytes counts the memory of a message group with its position. groupBytes covers the group and its entry in groups.byName.
 func positionBytes(s groupPosition) int {
 	const groupBytes = 104
 	return groupBytes + len(s.group.name)
 }
-
-func lastErrorBytes(x lastError) int { return len(x.text) }
 
 func outcomeTextBytes(o outcome) int { return len(o.text) + len(o.where) }
 

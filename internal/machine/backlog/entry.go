@@ -2,6 +2,7 @@ package backlog
 
 import (
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -29,3 +30,24 @@ func (e Entry) Public() model.Entry {
 }
 
 func byLevel(a, b Entry) bool { return a.Level < b.Level || a.Level == b.Level && a.Seq < b.Seq }
+
+// Pack returns e as a row of a packed tree that is ordered by rank, and then by Seq.
+func (e *Entry) Pack(rank uint64) btree.Columns {
+	small := uint64(e.Part)<<10 | uint64(e.Level)<<2
+	if e.HasOptional {
+		small |= 1
+	}
+	if e.Counted {
+		small |= 2
+	}
+	return btree.Columns{rank, e.Seq, uint64(e.Ref), uint64(e.Arrived), uint64(e.Size), uint64(e.Deliveries), uint64(e.Failures), small}
+}
+
+// Unpack undoes Pack.
+func Unpack(c *btree.Columns) Entry {
+	small := c[7]
+	return Entry{
+		Seq: c[1], Ref: engine.Ref(c[2]), Arrived: model.Instant(c[3]), Size: uint32(c[4]), Deliveries: uint32(c[5]), Failures: uint32(c[6]),
+		Part: uint8(small >> 10), Level: uint8(small >> 2), HasOptional: small&1 != 0, Counted: small&2 != 0,
+	}
+}

@@ -2,9 +2,6 @@ package backlog
 
 import "github.com/boursemq/bourse/internal/btree"
 
-// RequeuedBytes is the memory that a requeued message takes.
-var RequeuedBytes = btree.ElementBytes[Entry]()
-
 // Memory returns the memory that the messages in r take. Blocks that only views still hold do not count.
 func (r *Set) Memory() int64 { return r.levelBytes + btree.Bytes(r.grouped) }
 
@@ -12,7 +9,7 @@ func (r *Set) Memory() int64 { return r.levelBytes + btree.Bytes(r.grouped) }
 func memoryOf(lines []fifo) (weight int64) {
 	for i := range lines {
 		l := &lines[i]
-		weight += blockBytes*int64(len(l.blocks)-l.head) + RequeuedBytes*int64(btree.Len(l.requeued))
+		weight += blockBytes*int64(len(l.blocks)-l.head) + btree.Bytes(l.requeued)
 		if c := l.packed; c != nil {
 			weight += blockBytes
 			for _, p := range c.blocks[c.head:] {

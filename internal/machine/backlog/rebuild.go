@@ -108,7 +108,9 @@ func (r *Set) Rewrite(change func(*Entry)) {
 		for _, b := range l.blocks[l.head:] {
 			all(b.entries[b.first:b.last])
 		}
+		before := btree.Bytes(l.requeued)
 		l.requeued = rewritten(l.requeued, newRequeued, change)
+		r.levelBytes += btree.Bytes(l.requeued) - before
 	}
 	r.grouped = rewritten(r.grouped, newGrouped, change)
 }

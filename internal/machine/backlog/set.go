@@ -69,8 +69,9 @@ func (r *Set) Insert(e Entry) {
 	if l.requeued == nil {
 		l.requeued = newRequeued()
 	}
+	before := btree.Bytes(l.requeued)
 	btree.ReplaceOrInsert(l.requeued, e)
-	r.levelBytes += RequeuedBytes
+	r.levelBytes += btree.Bytes(l.requeued) - before
 	r.added(&e)
 }
 
@@ -164,8 +165,9 @@ func (r *Set) PopOf(level int, e *Entry) {
 	next := l.next()
 	if btree.Len(l.requeued) > 0 {
 		if first, _ := btree.Min(l.requeued); next == nil || first.Seq < next.Seq {
+			before := btree.Bytes(l.requeued)
 			*e, _ = btree.DeleteMin(l.requeued)
-			r.levelBytes -= RequeuedBytes
+			r.levelBytes += btree.Bytes(l.requeued) - before
 			r.removed(e)
 			return
 		}
@@ -284,8 +286,9 @@ func (r *Set) Remove(level uint8, seq uint64) (Entry, bool) {
 			}
 		}
 		if l.requeued != nil {
+			before := btree.Bytes(l.requeued)
 			if e, ok := btree.Delete(l.requeued, Entry{Seq: seq}); ok {
-				r.levelBytes -= RequeuedBytes
+				r.levelBytes += btree.Bytes(l.requeued) - before
 				r.removed(&e)
 				return e, true
 			}
@@ -340,11 +343,14 @@ func (r *Set) CountBefore(level uint8, seq uint64) int {
 	return n
 }
 
-// The constructors of the trees. Package btree wants the order reversed.
+// The constructors of the trees.
 var (
-	newRequeued = btree.Maker(func(a, b Entry) bool { return b.Seq < a.Seq }, nil)
-	newGrouped  = btree.Maker(func(a, b Entry) bool { return byLevel(b, a) }, nil)
+	newRequeued = btree.PackedMaker(entryLayout, func(e Entry) (btree.Columns, string) { return e.Pack(0), "" }, unpackEntry)
+	newGrouped  = btree.PackedMaker(entryLayout, func(e Entry) (btree.Columns, string) { return e.Pack(uint64(e.Level)), "" }, unpackEntry)
+	entryLayout = btree.Layout{Keys: 2, Columns: 8}
 )
+
+func unpackEntry(c btree.Columns, _ string) Entry { return Unpack(&c) }
 
 // Len returns the number of messages.
 func (r *Set) Len() int { return r.n }

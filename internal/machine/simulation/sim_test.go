@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -467,5 +468,6 @@ func TestSimRepeats(t *testing.T) {
 // TestMain makes blocks small, so that short runs fill many.
 func TestMain(m *testing.M) {
 	machine.ShrinkBlocks()
+	btree.ShrinkBlocks()
 	os.Exit(m.Run())
 }

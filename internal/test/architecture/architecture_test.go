@@ -206,7 +206,9 @@ var layout = map[string]struct {
 	"internal/machine/flowgraph": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
-	"internal/machine/simulation": {tests: []string{"engine", "internal/machine", "internal/model", "internal/topology", "internal/route"}},
+	"internal/machine/simulation": {tests: []string{
+		"engine", "internal/btree", "internal/machine", "internal/model", "internal/topology", "internal/route",
+	}},
 	"internal/topology": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/route", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
