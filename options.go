@@ -25,12 +25,14 @@ type Options struct {
 	// background and reused once drained. Writing to them costs about half as much as growing a file, which speeds up confirms during
 	// bursts. While the broker is in use, preallocation takes about a sixteenth of the disk's time, and under a heavy load it omits the
 	// zero-filling. A higher value makes checkpoints rarer, and recovery may replay a quarter of it. It applies only with Dir.
+	//
+	// By default a new log preallocates only 4 MiB, until it has written 2 MiB and the disk has room for the rest.
 	Preallocate int64
 
 	// MinFreeDisk is the number of bytes to keep free, in addition to the size of the last checkpoint. If less is free, even because
 	// of another program, publishes and declarations fail with ErrDiskFull, as a *storage.LowDiskError. So does NewBroker if Dir has no
 	// data yet. Deliveries, acks, deletions and declarations that change nothing still work, so the backlog can always be drained. Free
-	// space is checked once per 16 MiB segment and at each refusal, so publishing resumes as soon as there is space.
+	// space is checked once per segment and at each refusal, so publishing resumes as soon as there is space.
 	//
 	// The default is 64 MiB, the most that acks alone write between two checkpoints of a small state. A negative value reserves nothing:
 	// publishes fail when the disk is full, and draining may then require freeing other space. MinFreeDisk has no effect in memory, with an

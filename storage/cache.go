@@ -47,10 +47,10 @@ type chunkCache struct {
 	unused []*chunk    // evicted chunks, kept for reuse
 
 	// Fixed after Open.
-	maxBytes     int // Options.CacheBytes
-	segmentBytes int64
-	chunkSize    int // chunkBytes, or less if segments are small
-	_            [64]byte
+	maxBytes  int // Options.CacheBytes
+	size      *segmentSize
+	chunkSize int // chunkBytes, or less if segments are small
+	_         [64]byte
 }
 
 // addChunk returns a new chunk that begins at offset in s and has room for a record of size bytes. It first evicts the oldest chunks while
@@ -111,7 +111,7 @@ func (cc *chunkCache) adaptCapacityLocked() int {
 
 // reachFrom estimates the position that is maxBytes before offset in s.
 func (cc *chunkCache) reachFrom(s *segment, offset int) Position {
-	size := cc.segmentBytes
+	size := cc.size.bytes()
 	from := max(int64(s.number)*size+min(int64(offset), size)-int64(max(cc.maxBytes, 0)), 0)
 	return at(uint32(from/size), uint32(from%size))
 }

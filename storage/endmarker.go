@@ -41,7 +41,7 @@ func (w *writer) ensureSpare() error {
 	if !needed {
 		return nil
 	}
-	spare, err := w.dir.createSegment(w.spares.newNumber(), w.segmentBytes)
+	spare, err := w.dir.createSegment(w.spares.newNumber(), w.size.bytes())
 	if err != nil {
 		return err
 	}

@@ -58,6 +58,7 @@ func failAt(t *testing.T, seed int64, c callFault, n int, counts *faultCounts) (
 	options := func(fs FS) Options {
 		o := crashOptions(fs)
 		o.MinFree = int64(seed % 2)
+		o.firstSegmentBytes = int(o.MinFree) * testSegment / 2
 		return o
 	}
 	if seed%3 > 0 { // a directory that is there

@@ -12,7 +12,8 @@ import (
 type Options struct {
 	// FS is the file system that holds the directory. Default: OS.
 	FS FS
-	// SegmentBytes is the size of a segment file, at least 512. Default 16 MiB. It may change from one Open to the next.
+	// SegmentBytes is the size of a segment file, at least 512. Default 16 MiB. It may change from one Open to the next. If
+	// MinFree is set, and neither this nor Spare is, segments have 2 MiB until the log has filled one and the disk has room for larger ones.
 	SegmentBytes int
 	// CacheBytes is the size of the cache of recently written records. Default: 32 MiB; negative: as small as possible. The cache
 	// shrinks to about 3 MiB while nothing reads the last CacheBytes of the log, and grows again with the next such read.
@@ -58,6 +59,8 @@ type Options struct {
 	// millisecond or more, and callers append again as soon as their records are durable. A record then takes one fsync instead of two.
 	WaitForCallers bool
 
+	// firstSegmentBytes is the size of segments until the log grows; 0: SegmentBytes. A test may set it.
+	firstSegmentBytes int
 	// clock is nil without WaitForCallers. A test may set it.
 	clock fsyncClock
 	// meter gets the calls on segments, and their errors. It may be nil; see meter.go.
@@ -74,6 +77,9 @@ const DefaultSegmentBytes = 16 << 20
 func (o Options) withDefaults() Options {
 	if o.FS == nil {
 		o.FS = OS
+	}
+	if o.SegmentBytes == 0 && o.Spare == 0 && o.MinFree > 0 {
+		o.firstSegmentBytes = smallSegmentBytes
 	}
 	o.SegmentBytes = min(max(cmp.Or(o.SegmentBytes, DefaultSegmentBytes), 512), maxPayload) &^ (chunkAlign - 1)
 	o.CacheBytes = cmp.Or(o.CacheBytes, 32<<20)

@@ -20,7 +20,7 @@ import (
 // log does not need soon are paced; see mayPause.
 type preallocator struct {
 	// Fixed after Open.
-	segmentBytes int64
+	size         *segmentSize
 	wantedSpares int // Options.Spare
 	logger       *slog.Logger
 	dir          *directory
@@ -254,6 +254,10 @@ func (p *preallocator) takeSurplusLocked(keepFree int) []*segment {
 // addSpare adds a spare with the given number to the pool, reusing the file of old if that is not nil. It reports whether step should be
 // called again.
 func (p *preallocator) addSpare(number uint32, old *segment) bool {
+	if p.size.bytes() < p.size.full {
+		u, _ := p.reclaimer.measure()
+		p.size.growFor(max(u.live, p.filler.writer.bytesWritten()), p.watermark.headroom())
+	}
 	s, err := p.allocate(number, old)
 	fill := old == nil && err == nil && p.filler.begin()
 	p.state.Lock()
@@ -316,7 +320,7 @@ func (p *preallocator) allocate(number uint32, old *segment) (s *segment, err er
 	case old != nil:
 		s, err = p.reuse(number, old)
 	default:
-		s, err = p.dir.createSegment(number, p.segmentBytes)
+		s, err = p.dir.createSegment(number, p.size.bytes())
 	}
 	if err == nil && s != nil && wasFull && !hasSpare && !p.reserve.exists() && !p.reserve.restoreLocked() {
 		p.createSmallReserve(p.halve(s))
@@ -362,13 +366,17 @@ func (p *preallocator) createSmallReserve(bytes int64) {
 //
 // With an error for which isFull is true it also returns the segment, whose file can be reused later.
 func (p *preallocator) reuse(number uint32, old *segment) (*segment, error) {
-	if !p.restoreSize(old) {
+	size := p.size.bytes()
+	if old.size == p.size.first && size > p.size.first && p.watermark.headroom() < size {
+		size = p.size.first // The disk has filled up just as the log grew. Its small files would never add up to a full one.
+	}
+	if !restoreSize(old, size) {
 		p.dir.removeSegments(old)
 		return nil, nil
 	}
 	// A late reader may still use old. It gets an error from the closed file, and looks the record up again.
 	old.file.Close()
-	s := &segment{number: old.number, file: p.dir.segmentFile(old.number), size: p.segmentBytes}
+	s := &segment{number: old.number, file: p.dir.segmentFile(old.number), size: size}
 	err := p.dir.Rename(p.dir.segmentPath(s.number), p.dir.segmentPath(number))
 	if err != nil && !isFull(err) {
 		p.dir.removeSegments(s)
@@ -388,9 +396,9 @@ func (p *preallocator) reuse(number uint32, old *segment) (*segment, error) {
 	return s, err
 }
 
-// restoreSize durably grows the file of the free segment s to the segment size. It reports whether the file has exactly that size now.
-func (p *preallocator) restoreSize(s *segment) bool {
-	have, want := s.length(), p.segmentBytes
+// restoreSize durably grows the file of the free segment s to a size. It reports whether the file has exactly that size now.
+func restoreSize(s *segment, want int64) bool {
+	have := s.length()
 	if have > want || have == want && !s.grown {
 		return have == want
 	}

@@ -12,7 +12,7 @@ const checksPerSegment = 4
 // garbage is in segments that soon empty by themselves. The compactor detects when the log has become idle.
 type reclaimer struct {
 	// Fixed after Open.
-	segmentBytes   int64
+	size           *segmentSize
 	wantedSpares   int // Options.Spare
 	dir            *directory
 	state          *logState
@@ -57,7 +57,7 @@ func (r *reclaimer) noteAppend() { r.appended.Store(true) }
 // afterBatch checks whether a checkpoint or compaction is due. The committer calls it after each batch. bytes is the size of the batch,
 // segmentsChanged means that the log has reached a new segment or has moved records, and idle means that no other record is pending.
 func (r *reclaimer) afterBatch(bytes int, segmentsChanged, idle bool) {
-	threshold := r.segmentBytes / checksPerSegment
+	threshold := r.size.bytes() / checksPerSegment
 	churn, due := r.refs.addChurn(int64(bytes), threshold, segmentsChanged)
 	if churn >= threshold {
 		r.probes.Store(0)
@@ -94,17 +94,17 @@ func (r *reclaimer) hasIdleWork(u usage) bool {
 // toleratedGarbage returns how many bytes of garbage are left uncompacted.
 func (r *reclaimer) toleratedGarbage(u usage, busy bool) int64 {
 	if busy {
-		return u.live/2 + 4*r.segmentBytes
+		return u.live/2 + 4*r.size.bytes()
 	}
-	return u.live/2 + r.segmentBytes/2
+	return u.live/2 + r.size.bytes()/2
 }
 
 // worthFreeing returns how many segments a checkpoint would free, or 0 if they do not justify one.
 func (r *reclaimer) worthFreeing(u usage, busy bool) int64 {
 	// The estimate of the checkpoint's size assumes as many bytes per reference as the last checkpoint had.
-	limit := int64(float64(r.checkpointSize.last())*min(r.refs.growthSinceCheckpoint(), 1)) + r.segmentBytes/2
+	limit := int64(float64(r.checkpointSize.last())*min(r.refs.growthSinceCheckpoint(), 1)) + r.size.bytes()/2
 	if busy {
-		limit = max(limit, r.segmentBytes*int64(max(4, r.wantedSpares/4)))
+		limit = max(limit, r.size.bytes()*int64(max(4, r.wantedSpares/4)))
 	}
 	if u.dead < limit {
 		return 0
@@ -121,7 +121,7 @@ func (r *reclaimer) requestCheckpointIfDue(u usage) {
 
 // awaitsCheckpoint reports whether so many dead segments are waiting for a checkpoint that compaction should pause.
 func (r *reclaimer) awaitsCheckpoint(u usage) bool {
-	return u.dead > 4*r.segmentBytes+r.checkpointSize.last()
+	return u.dead > 4*r.size.bytes()+r.checkpointSize.last()
 }
 
 // victim returns the segment to compact next. It returns nil if there is too little garbage, or if compaction should wait for a checkpoint.
@@ -133,7 +133,7 @@ func (r *reclaimer) victim() (s *segment, full bool) {
 	switch {
 	case u.emptiest == nil:
 		return nil, full
-	case full && (u.deadSegments > 0 || u.emptiest.bytes.Load() > r.segmentBytes/8):
+	case full && (u.deadSegments > 0 || u.emptiest.bytes.Load() > r.size.bytes()/8):
 		return nil, full
 	case full:
 		return u.emptiest, full
@@ -223,7 +223,7 @@ func (r *reclaimer) reclaimNow() {
 		r.compact.send()
 	}
 	// An attempt to allocate a segment that cannot fit would briefly take the last free blocks from other writers.
-	if free, err := r.dir.freeBytes(); !full || err != nil || free >= r.segmentBytes {
+	if free, err := r.dir.freeBytes(); !full || err != nil || free >= r.size.bytes() {
 		r.preallocate.send()
 	}
 }

@@ -24,7 +24,7 @@ import (
 //
 // Recovery runs on the owner's goroutine, before the log's own goroutines start.
 type recovery struct {
-	segmentBytes int64
+	size         *segmentSize
 	wantedSpares int // Options.Spare
 	logger       *slog.Logger
 	dir          *directory
@@ -49,7 +49,7 @@ type chain map[uint32]*segment
 
 // open does steps 1 to 5. salvaging is nil unless the caller is Salvage.
 func (r *recovery) open(salvaging *Salvaging) error {
-	names, badFormat, err := r.dir.open(r.segmentBytes, salvaging != nil)
+	names, badFormat, err := r.dir.open(r.size.bytes(), salvaging != nil)
 	if err != nil {
 		return err
 	}
@@ -83,6 +83,7 @@ func (r *recovery) classifySegments(names []string, live []uint32) error {
 			return err
 		}
 		r.spares.noteNumber(number)
+		r.size.noteFile(s.size)
 		needed := slices.Contains(live, number)
 		switch {
 		case number < r.start.segment && !needed:
@@ -165,7 +166,7 @@ func (r *recovery) resume(t tail) error {
 	}
 	// Without a spare, find out before the first Append whether the disk is full. Otherwise each start would use up a little more of it.
 	if r.spares.count() == 0 {
-		spare, err := r.dir.createSegment(r.spares.newNumber(), r.segmentBytes)
+		spare, err := r.dir.createSegment(r.spares.newNumber(), r.size.bytes())
 		switch {
 		case err == nil:
 			r.spares.add(spare)
@@ -176,7 +177,7 @@ func (r *recovery) resume(t tail) error {
 		}
 	}
 	r.writer.resume(s, first-1)
-	r.appender.resume(s, first, hasHeader, r.segmentBytes)
+	r.appender.resume(s, first, hasHeader, r.size.bytes())
 	r.refs.setCommitted(commitPoint{next: first, end: at(s.number, headerBytes)})
 	r.segments.setCommitted(s.number)
 	return nil
@@ -195,7 +196,7 @@ func (r *recovery) collectSpares(last *segment) {
 	}
 	slices.SortFunc(later, func(a, b *segment) int { return cmp.Compare(a.number, b.number) })
 	for _, s := range later {
-		if s.size == r.segmentBytes && r.spares.count() < r.wantedSpares {
+		if r.size.isRegular(s.size) && r.spares.count() < r.wantedSpares {
 			r.spares.add(s)
 		} else {
 			r.dir.removeSegments(s)

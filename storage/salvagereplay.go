@@ -50,7 +50,7 @@ func (r *recovery) salvage(fn func([]Committed) error) (tail, error) {
 	if t.segment != nil {
 		return t, nil
 	}
-	s, err := r.dir.createSegment(r.spares.newNumber(), r.segmentBytes)
+	s, err := r.dir.createSegment(r.spares.newNumber(), r.size.bytes())
 	if err != nil {
 		return t, err
 	}

@@ -83,7 +83,7 @@ func endedSize(t tail) int64 { return int64(t.offset) + headerBytes + endBytes }
 // durable, because a short file without one counts as corrupt.
 func (r *recovery) endSegment(t tail) (*segment, error) {
 	s := t.segment
-	size := max(s.size, r.segmentBytes)
+	size := max(s.size, r.size.full)
 	if r.spares.count() == 0 {
 		next, err := r.createSuccessor(t)
 		if err != nil {
@@ -107,12 +107,12 @@ const minLastResortBytes = 64 << 10
 // reserve, and finally settles for a smaller segment.
 func (r *recovery) createSuccessor(t tail) (*segment, error) {
 	number := r.spares.newNumber()
-	next, err := r.dir.createSegment(number, r.segmentBytes)
+	next, err := r.dir.createSegment(number, r.size.bytes())
 	if isFull(err) && t.segment.size > endedSize(t) {
 		if err := r.writeEndRecord(t, 0, 0); err != nil {
 			return nil, err
 		}
-		next, err = r.dir.createSegment(number, r.segmentBytes)
+		next, err = r.dir.createSegment(number, r.size.bytes())
 	}
 	if !isFull(err) {
 		return next, err

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"sync"
@@ -89,7 +90,7 @@ type Log struct {
 // newLog connects the parts of a log, and does no I/O. opts has its defaults filled in.
 func newLog(dir string, opts Options) *Log {
 	l := &Log{opts: opts, closed: make(chan struct{})}
-	segmentBytes := int64(opts.SegmentBytes)
+	size := &segmentSize{first: int64(cmp.Or(opts.firstSegmentBytes, opts.SegmentBytes)), full: int64(opts.SegmentBytes)}
 	preallocate, compact := newSignal(), newSignal()
 	toCommit := make(chan *batch, pipelineDepth)
 
@@ -101,23 +102,23 @@ func newLog(dir string, opts Options) *Log {
 	l.segments = segmentTable{all: map[uint32]*segment{}}
 	l.refs = refCounts{dir: &l.dir, segments: &l.segments, tables: map[uint32]*refTable{}}
 	l.cache = chunkCache{
-		maxBytes: opts.CacheBytes, segmentBytes: segmentBytes, chunkSize: min(chunkBytes, opts.SegmentBytes+headerBytes+endBytes),
+		maxBytes: opts.CacheBytes, size: size, chunkSize: min(chunkBytes, opts.SegmentBytes+headerBytes+endBytes),
 	}
 	l.appender = appender{
 		state: &l.state, disk: &l.disk, spares: &l.spares, segments: &l.segments, cache: &l.cache, preallocate: preallocate, open: &batch{},
 	}
-	l.reserve = diskReserve{size: min(segmentBytes, reserveBytes), logger: opts.Logger, dir: &l.dir, disk: &l.disk}
+	l.reserve = diskReserve{size: min(size.full, reserveBytes), logger: opts.Logger, dir: &l.dir, disk: &l.disk}
 	l.overwriter = overwriter{
 		soon: opts.Soon, dir: &l.dir, state: &l.state, disk: &l.disk, appender: &l.appender, reserve: &l.reserve, preallocate: preallocate,
 	}
 	l.syncer = syncer{dir: &l.dir, state: &l.state, ended: newSignal(), requests: groupCommit{clock: opts.clock, wakeup: newSignal()}}
 	l.writer = writer{
-		segmentBytes: segmentBytes, yield: opts.Yield, gather: opts.Gather, logger: opts.Logger, dir: &l.dir, state: &l.state,
+		size: size, yield: opts.Yield, gather: opts.Gather, logger: opts.Logger, dir: &l.dir, state: &l.state,
 		disk: &l.disk, spares: &l.spares, segments: &l.segments, appender: &l.appender, overwriter: &l.overwriter, syncer: &l.syncer,
 		background: &l.background, out: toCommit,
 	}
 	l.reclaimer = reclaimer{
-		segmentBytes: segmentBytes, wantedSpares: opts.Spare, dir: &l.dir, state: &l.state, disk: &l.disk, spares: &l.spares,
+		size: size, wantedSpares: opts.Spare, dir: &l.dir, state: &l.state, disk: &l.disk, spares: &l.spares,
 		segments: &l.segments, refs: &l.refs, appender: &l.appender, checkpointSize: &l.checkpointSize,
 		preallocate: preallocate, compact: compact,
 	}
@@ -130,12 +131,12 @@ func newLog(dir string, opts Options) *Log {
 		checkpointSize: &l.checkpointSize,
 	}
 	l.preallocator = preallocator{
-		segmentBytes: segmentBytes, wantedSpares: opts.Spare, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
+		size: size, wantedSpares: opts.Spare, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
 		spares: &l.spares, reserve: &l.reserve, reclaimer: &l.reclaimer, gauge: &l.gauge,
 		background: &l.background, wakeup: preallocate, appender: &l.appender, pacer: newPacer(&l.background),
 		filler: zeroFiller{reserve: &l.reserve, syncer: &l.syncer, writer: &l.writer},
 		watermark: watermark{
-			minFree: opts.MinFree, segmentBytes: segmentBytes, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
+			minFree: opts.MinFree, size: size, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
 			checkpointSize: &l.checkpointSize,
 		},
 	}
@@ -153,7 +154,7 @@ func newLog(dir string, opts Options) *Log {
 		ahead: readAheadCache{budget: max(opts.AheadBytes, 0), initialWindow: initialAheadWindow},
 	}
 	l.recovery = recovery{
-		segmentBytes: segmentBytes, wantedSpares: opts.Spare, logger: opts.Logger, dir: &l.dir, disk: &l.disk, spares: &l.spares,
+		size: size, wantedSpares: opts.Spare, logger: opts.Logger, dir: &l.dir, disk: &l.disk, spares: &l.spares,
 		segments: &l.segments, refs: &l.refs, appender: &l.appender, reserve: &l.reserve, overwriter: &l.overwriter, writer: &l.writer,
 		checkpointer: &l.checkpointer, chain: chain{},
 	}

@@ -38,7 +38,7 @@ func (e *LowDiskError) Unwrap() error { return ErrDiskFull }
 type watermark struct {
 	// Fixed after Open.
 	minFree        int64
-	segmentBytes   int64
+	size           *segmentSize
 	logger         *slog.Logger
 	dir            *directory
 	state          *logState
@@ -78,7 +78,7 @@ func (w *watermark) check() {
 		low = &LowDiskError{dir, free, w.minFree, checkpoint}
 	}
 	wasLow := w.disk.lowLocked() != nil
-	w.disk.setWatermarkLocked(low, free-checkpoint-w.segmentBytes < w.minFree)
+	w.disk.setWatermarkLocked(low, free-checkpoint-w.size.bytes() < w.minFree)
 	switch {
 	case low != nil && !wasLow:
 		w.logger.Warn("disk below the watermark: new data is rejected", "dir", dir, "free", free, "minimum", w.minFree)

@@ -16,7 +16,7 @@ const (
 // segment files, asks the syncer for the fsyncs that they need, and passes them to the committer.
 type writer struct {
 	// Fixed after Open.
-	segmentBytes  int64
+	size          *segmentSize
 	yield, gather func() // see Options
 	logger        *slog.Logger
 	dir           *directory
@@ -156,7 +156,7 @@ const unusedEndShare = 8
 func (w *writer) truncateUnusedEnd() {
 	s := w.segment
 	unused := s.size - w.end
-	if unused <= w.segmentBytes/unusedEndShare {
+	if unused <= w.size.bytes()/unusedEndShare {
 		return
 	}
 	if err := s.file.Truncate(w.end); err != nil {

@@ -1,0 +1,75 @@
+package storage
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/test/testenv"
+)
+
+func TestAnIdleLogIsSmall(t *testing.T) {
+	fs, ops := &MemFS{}, []op(nil)
+	for range 3 {
+		a := newApp()
+		require.NoError(t, a.open("d", Options{FS: fs, MinFree: 1}, ops))
+		require.NoError(t, a.append(op{size: 300, sync: true}))
+		require.NoError(t, a.wait())
+		testenv.Until(t, func() bool { return prepared(a) }, "the spares")
+		require.Less(t, fs.Used(), int64(11<<20))
+		require.NoError(t, a.log.Close())
+		ops, _, _ = a.view()
+	}
+}
+
+// growingLog opens a log whose segments grow from testSegment to eight times that, on a disk with room for so many small ones.
+func growingLog(t *testing.T, room int64) (*app, *MemFS) {
+	fs, a := &MemFS{}, newApp()
+	fs.SetCapacity(room * testSegment)
+	o := Options{FS: fs, SegmentBytes: 8 * testSegment, firstSegmentBytes: testSegment, MinFree: 8 * testSegment}
+	require.NoError(t, a.open("d", o, nil))
+	t.Cleanup(func() { require.NoError(t, a.log.Close()) })
+	return a, fs
+}
+
+// Full spares must not take a small disk below the watermark, where it would stay when the log is drained.
+func TestSegmentsGrowOnlyIfThereIsRoom(t *testing.T) {
+	for room, grows := range map[int64]bool{30: false, 80: true} {
+		a, _ := growingLog(t, room)
+		for range 2 {
+			fillToMark(t, a)
+			drain(t, a, "draining")
+			addsAgain(t, a)
+		}
+		require.Equal(t, grows, a.log.preallocator.size.grown.Load())
+		require.NoError(t, a.check())
+	}
+}
+
+// Another program takes the last byte, before the log grows or just as it does. Records that add no data must go on for ever.
+func TestASmallLogWorksOnAFullDisk(t *testing.T) {
+	for _, grown := range []bool{false, true} {
+		t.Run(fmt.Sprint("grown=", grown), func(t *testing.T) {
+			a, fs := growingLog(t, 80)
+			require.NoError(t, a.append(op{size: 300, sync: true}))
+			require.NoError(t, a.wait())
+			testenv.Until(t, func() bool { return prepared(a) }, "the spares")
+			fs.SetCapacity(fs.Used())
+			a.log.preallocator.size.grown.Store(grown)
+			for range 30 * testSegment / 300 {
+				testenv.Until(t, func() bool {
+					if a.log.Reclaimable() > 0 {
+						require.NoError(t, a.writeCheckpoint(0))
+					}
+					return a.append(op{size: 300}) == nil
+				}, "room for an ack")
+				require.NoError(t, a.wait())
+				drain(t, a, "draining")
+			}
+			fs.SetCapacity(80 * testSegment)
+			addsAgain(t, a)
+			require.NoError(t, a.check())
+		})
+	}
+}
