@@ -99,6 +99,7 @@ func (r *run) cutPowerOfAll() { r.cutPower(r.brokers()...) }
 func (r *run) cutPowerOnSlowDisks() {
 	w, _ := r.world.(*world.Bubble)
 	r.withoutChurn(func() {
+		resume := r.holdReplicas()
 		usual := pick(r, 2*time.Millisecond, 5*time.Millisecond)
 		for _, m := range r.brokers() {
 			takes := pick(r, usual, usual, usual, usual, 4*usual)
@@ -114,6 +115,7 @@ func (r *run) cutPowerOnSlowDisks() {
 		for _, m := range r.brokers() {
 			w.DelayFsync(m.process.Process, 0)
 		}
+		resume()
 	})
 }
 
@@ -166,6 +168,17 @@ func (r *run) withoutChurn(f func()) {
 	r.awaitNoMoves()
 	f()
 	r.setMode(func(m *app.Mode) { m.Churn = r.churns })
+}
+
+// holdReplicas keeps replicas from being started or deleted until resume is called, which Bubble.DelayFsync needs.
+func (r *run) holdReplicas() (resume func()) {
+	if !r.has(virtual) || !r.has(placed) {
+		return func() {}
+	}
+	r.pauseMoves(1)
+	r.awaitNoMoves()
+	r.wait(time.Second) // a node deletes its replica after the move has ended
+	return func() { r.pauseMoves(0) }
 }
 
 func (r *run) awaitNoMoves() {

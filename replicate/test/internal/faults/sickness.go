@@ -160,6 +160,7 @@ func (r *run) slowFsyncs() {
 		if r.has(real) || len(r.outcome.Faults) == 0 { // on a busy computer an ordinary fsync takes milliseconds too
 			sickness = world.Sickness{Fsync: 150 * time.Millisecond}
 		}
+		resume := r.holdReplicas()
 		r.strikes(w.victim, "")
 		w.fallSick(fmt.Sprintf("slow fsyncs: %+v", sickness))
 		cure := w.sicken(sickness)
@@ -169,6 +170,7 @@ func (r *run) slowFsyncs() {
 			r.failf("I41: %v fails a probe for a slow disk: %s", w.victim, s.WhyNotReady)
 		}
 		cure()
+		resume()
 	})
 }
 
