@@ -40,6 +40,7 @@ func (p peerHandler) Filter(all []pb.Message) []pb.Message {
 	all = n.groups.DropWhileRestoring(all)
 	all = n.identity.Filter(all, n.groups.CheckCommit)
 	all = n.space.DropUnstorable(all)
+	n.groups.KeepEarly(all)
 	return n.pacer.Received(all)
 }
 

@@ -153,6 +153,7 @@ func (n *Node) wireGroups() {
 		Host: n.hostWithSeams(), Cluster: n.cluster, Space: n.space, Proxies: n.proxies, Compaction: n.compaction, Stopper: n.stopper,
 		Pacer:         n.pacer,
 		Events:        groupListener{n},
+		Inject:        func(all []pb.Message) { n.transport.Inject(n.space.DropUnstorable(all)) },
 		AdoptTable:    func(table *membership.Table) { n.tables.Adopt(table) },
 		Draining:      func() bool { return n.departure.IsDraining() },
 		OtherMembers:  func() error { return n.starter.OtherMembers() },

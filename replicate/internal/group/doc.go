@@ -29,6 +29,7 @@
 //   - resend.go: when batches that may be lost or only slow are sent again
 //   - stall.go: failing proposals that full disks or lost replicas have blocked for a whole lease
 //   - leadership.go: following the leader, and opening an epoch
+//   - firstelection.go: electing the first leader of a new group at once
 //   - stream.go: beginning the stream with which any node proposes
 //   - read.go: reading bodies, and linearizable reads
 //   - replica.go: starting, adding and deleting the replica of a log

@@ -91,6 +91,7 @@ type Log struct {
 	replicaMu chansync.Mutex
 
 	reader        atomic.Pointer[logReader] // nil until the replica has started
+	campaign      atomic.Pointer[campaign]  // nil unless this node tries to become the first leader
 	machineLeads  bool                      // the machine was told Lead(true); guarded by the replica's lock
 	leaderChanges atomic.Uint64             // counts the changes of the leader that Dragonboat's listener has reported
 	caughtUpAt    atomic.Uint64             // leaderChanges+1 at the start of the last successful CatchUp, or 0
@@ -262,5 +263,5 @@ func (l *Log) step(now time.Time) (again time.Duration, more bool) {
 	if soon > 0 {
 		again = min(again, soon)
 	}
-	return again, true
+	return min(again, l.stepCampaign(now)), true
 }

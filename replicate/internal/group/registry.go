@@ -16,6 +16,7 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
@@ -37,6 +38,7 @@ import (
 type Registry struct {
 	env   Env
 	cache bodystore.Cache
+	early earlyMessages
 
 	shared    atomic.Bool   // set by Share
 	leaving   atomic.Bool   // set by Leave
@@ -66,6 +68,9 @@ type Env struct {
 
 	// AdoptTable makes a member table the node's current one, if it is newer. The table may be nil.
 	AdoptTable func(*membership.Table)
+
+	// Inject passes messages to the node's replicas as if another node had sent them.
+	Inject func([]pb.Message)
 
 	// Draining reports whether the node is being removed. A replica then keeps voting after its log is closed.
 	Draining func() bool

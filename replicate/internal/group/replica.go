@@ -212,6 +212,11 @@ func (r *Registry) attach(ctx context.Context, l *Log) error {
 		reader := logReader(found)
 		l.reader.Store(&reader)
 	}
+	if early := r.early.take(l.groupID, l.ReplicaID()); len(early) > 0 {
+		r.env.Inject(early)
+	}
+	founders, _, _ := r.founding(l.groupID)
+	l.planCampaign(founders)
 	return nil
 }
 
