@@ -48,6 +48,9 @@ func BenchmarkW4(b *testing.B)       { benchmark(b, results.W4, latencies...) }
 func BenchmarkW4Leader(b *testing.B) { benchmark(b, results.W4Leader, latencies...) }
 func BenchmarkW5(b *testing.B)       { benchmark(b, results.W5, latencies...) }
 
+func BenchmarkQueues1(b *testing.B)  { benchmark(b, results.Queues1, throughputs...) }
+func BenchmarkQueues30(b *testing.B) { benchmark(b, results.Queues30, throughputs...) }
+
 func BenchmarkHandlers1(b *testing.B)  { benchmark(b, results.Handlers1, jobFigures...) }
 func BenchmarkHandlers8(b *testing.B)  { benchmark(b, results.Handlers8, jobFigures...) }
 func BenchmarkHandlers64(b *testing.B) { benchmark(b, results.Handlers64, jobFigures...) }

@@ -81,7 +81,7 @@ func TestWorkloads(t *testing.T) {
 
 // isRepeat reports whether a workload differs from handlers1 only in its numbers, and has run on bourse-jobs. Only -peers runs those.
 func isRepeat(system, workload string) bool {
-	varied := strings.HasPrefix(workload, "handlers") || strings.HasPrefix(workload, "callers")
+	varied := strings.HasPrefix(workload, "handlers") || strings.HasPrefix(workload, "callers") || strings.HasPrefix(workload, "queues")
 	return varied && workload != "handlers1" && system != "bourse-jobs" && !*withPeers
 }
 

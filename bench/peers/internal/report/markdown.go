@@ -35,7 +35,7 @@ func markdown(runs results.Runs, chartPath string) string {
 		w.begin(r)
 		w.heading("The run")
 		w.method(forContributors)
-		for _, section := range []func(){w.throughput, w.latency, w.jobs, w.backlog, w.failover, w.idle, w.ratios, w.wins} {
+		for _, section := range []func(){w.throughput, w.latency, w.jobs, w.queues, w.backlog, w.failover, w.idle, w.ratios, w.wins} {
 			section()
 		}
 		w.settings(described)
@@ -150,6 +150,15 @@ func (w *writer) latencyAtLeader() {
 	w.table(w.rows(func(s *results.System) []string {
 		return []string{number(s.Median(results.W4Leader, results.P50) * milli), number(s.Median(results.W4Leader, results.P99) * milli)}
 	}, results.W4Leader), "System", "W4-leader p50, ms", "W4-leader p99, ms")
+}
+
+func (w *writer) queues() {
+	rows := w.rows(func(s *results.System) []string {
+		return []string{number(s.Median(results.Queues1, results.Rate)), number(s.Median(results.Queues30, results.Rate))}
+	}, results.Queues1, results.Queues30)
+	if w.section(rows, "Many queues compared") {
+		w.figures(rows, "System", "queues1, jobs/s", "queues30, jobs/s")
+	}
 }
 
 var jobWorkloads = []string{results.Handlers1, results.Handlers8, results.Handlers64, results.Callers8, results.Callers64}

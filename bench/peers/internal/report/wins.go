@@ -23,6 +23,7 @@ var contests = []contest{
 	{"W1", results.W1, results.Rate, 1, "messages/s", true},
 	{"W2", results.W2, results.Rate, 1, "messages/s", true},
 	{"W3", results.W3, results.Rate, 1, "messages/s", true},
+	{"queues30", results.Queues30, results.Rate, 1, "jobs/s", true},
 	{"handlers1", results.Handlers1, results.Rate, 1, "jobs/s", true},
 	{"handlers8", results.Handlers8, results.Rate, 1, "jobs/s", true},
 	{"handlers64", results.Handlers64, results.Rate, 1, "jobs/s", true},

@@ -19,6 +19,8 @@ const (
 	Handlers64 = "handlers64"
 	Callers8   = "callers8"
 	Callers64  = "callers64"
+	Queues1    = "queues1"
+	Queues30   = "queues30"
 	Backlog    = "backlog"
 	Failover   = "failover"
 	Idle       = "idle"

@@ -34,7 +34,7 @@ func startAsynq(ctx context.Context, r *Running) (client, error) {
 	}
 	// With a connection for each goroutine, Redis can cover all their commands with one fsync.
 	redis := asynq.RedisClientOpt{
-		Addr: process.Address(ports[0]), Password: rand.Text(), PoolSize: workload.MaxQueues * workload.Workers, ReadTimeout: time.Minute,
+		Addr: process.Address(ports[0]), Password: rand.Text(), PoolSize: workload.W3Queues * workload.Workers, ReadTimeout: time.Minute,
 	}
 	path := filepath.Join(r.group.Dir, "redis.conf")
 	config := fmt.Sprintf("bind 127.0.0.1\nport %d\nrequirepass %s\nappendonly yes\nappendfsync always\nsave \"\"\n",

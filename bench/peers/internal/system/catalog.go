@@ -43,10 +43,14 @@ var (
 	latencies   = []string{results.W4, results.W5}
 	fewHandlers = []string{results.Handlers1, results.Handlers8, results.Handlers64}
 	callers     = []string{results.Callers8, results.Callers64}
+	spreads     = []string{results.Queues1, results.Queues30}
 )
 
-// row returns a row in the style Async that runs W1 to W5, and more.
+// row returns a row in the style Async that runs W1 to W5, and more. All but the floor also spread a load over queues.
 func row(role results.Role, nodes int, name, title, confirm, settings string, more ...string) Row {
+	if role != results.Floor {
+		more = slices.Concat(spreads, more)
+	}
 	return Row{
 		About:     results.About{Name: name, Title: title, Role: role, Nodes: nodes, Confirm: confirm, Settings: settings},
 		Workloads: slices.Concat(throughputs, latencies, more),
@@ -77,7 +81,7 @@ func (r Row) jobTwin(settings string) Row {
 	r.Name = r.Name + "-jobs"
 	r.Title = r.Title + ", job API"
 	r.Settings = settings
-	r.Workloads = slices.Concat(throughputs, latencies)
+	r.Workloads = slices.Concat(throughputs, latencies, spreads)
 	if r.Beside != nil {
 		r.Beside = []string{r.Beside[0] + "-jobs"}
 	}
@@ -90,7 +94,7 @@ func jobRows(r Row) []Row {
 	prefetch.Name = r.Name + "-prefetch"
 	prefetch.Title += ", auto prefetch"
 	prefetch.AutoPrefetch = true
-	prefetch.Workloads = slices.Concat([]string{results.W2}, fewHandlers)
+	prefetch.Workloads = slices.Concat([]string{results.W2}, fewHandlers, spreads)
 	return []Row{r.jobTwin(r.Settings + "; " + jobCalls), prefetch}
 }
 

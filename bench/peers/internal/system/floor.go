@@ -20,8 +20,8 @@ func (e Env) logBytes() int64 {
 
 type floorClient struct {
 	*bench.FloorLog
-	queues [workload.MaxQueues]*bench.FloorQueue
-	stored [workload.MaxQueues]atomic.Int64 // confirmed since the last Purge; the floor itself keeps no backlog
+	queues [workload.W3Queues]*bench.FloorQueue
+	stored [workload.W3Queues]atomic.Int64 // confirmed since the last Purge; the floor itself keeps no backlog
 }
 
 func startFloor(_ context.Context, r *Running) (client, error) {

@@ -18,7 +18,8 @@ const (
 	BodyBytes = 1024
 	InFlight  = 1000 // unconfirmed publishes of a publisher, or the size of its batches; also the prefetch
 	Workers   = 64   // in the style Jobs: publishing goroutines, and handlers, for each queue
-	MaxQueues = 8    // of W3
+	W3Queues  = 8
+	MaxQueues = 30   // of queues30
 	Pace      = 1000 // messages per second in W5
 )
 
@@ -130,7 +131,9 @@ var All = []Workload{
 	{Name: results.Handlers64, queues: 1, run: unthrottledJobs(512, 64)}, // 64 callers would not be faster than 64 handlers
 	{Name: results.W2, queues: 1, run: endToEnd(1)},
 	{Name: results.W1, queues: 1, run: publishOnly},
-	{Name: results.W3, queues: MaxQueues, run: endToEnd(MaxQueues)},
+	{Name: results.W3, queues: W3Queues, run: endToEnd(W3Queues)},
+	{Name: results.Queues1, queues: 1, run: spreadJobs(1)},
+	{Name: results.Queues30, queues: MaxQueues, run: spreadJobs(MaxQueues)},
 	{Name: results.Failover, queues: 1, run: failover},
 }
 

@@ -196,8 +196,8 @@ func TestSlowConsumerHoldsPublishersBack(t *testing.T) {
 	for style, most := range map[Style]int{Batch: 2 * InFlight, Jobs: 6 * Workers} {
 		s, err := runOn(t, &memory{handleTime: time.Millisecond}, results.W3, style, 0, 0)
 		require.NoError(t, err)
-		require.InEpsilon(t, MaxQueues*1000, results.Rate(s), 0.02)
-		require.LessOrEqual(t, s.Messages, MaxQueues*most)
+		require.InEpsilon(t, W3Queues*1000, results.Rate(s), 0.02)
+		require.LessOrEqual(t, s.Messages, W3Queues*most)
 	}
 }
 
