@@ -321,6 +321,9 @@ func (p *preallocator) allocate(number uint32, old *segment) (s *segment, err er
 		s, err = p.reuse(number, old)
 	default:
 		s, err = p.dir.createSegment(number, p.size.bytes())
+		if isFull(err) && !hasSpare && p.size.bytes() > p.size.first {
+			s, err = p.dir.createSegment(number, p.size.first) // A log that has just grown frees only small files, and acks need a spare.
+		}
 	}
 	if err == nil && s != nil && wasFull && !hasSpare && !p.reserve.exists() && !p.reserve.restoreLocked() {
 		p.createSmallReserve(p.halve(s))
@@ -368,7 +371,7 @@ func (p *preallocator) createSmallReserve(bytes int64) {
 func (p *preallocator) reuse(number uint32, old *segment) (*segment, error) {
 	size := p.size.bytes()
 	if old.size == p.size.first && size > p.size.first && p.watermark.headroom() < size {
-		size = p.size.first // The disk has filled up just as the log grew. Its small files would never add up to a full one.
+		size = p.size.first // The file has no room to grow, and another program could take its space if it were removed.
 	}
 	if !restoreSize(old, size) {
 		p.dir.removeSegments(old)

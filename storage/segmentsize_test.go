@@ -27,7 +27,7 @@ func TestAnIdleLogIsSmall(t *testing.T) {
 func growingLog(t *testing.T, room int64) (*app, *MemFS) {
 	fs, a := &MemFS{}, newApp()
 	fs.SetCapacity(room * testSegment)
-	o := Options{FS: fs, SegmentBytes: 8 * testSegment, firstSegmentBytes: testSegment, MinFree: 8 * testSegment}
+	o := Options{FS: fs, SegmentBytes: 8 * testSegment, firstSegmentBytes: testSegment, MinFree: 32 * testSegment}
 	require.NoError(t, a.open("d", o, nil))
 	t.Cleanup(func() { require.NoError(t, a.log.Close()) })
 	return a, fs
@@ -35,7 +35,7 @@ func growingLog(t *testing.T, room int64) (*app, *MemFS) {
 
 // Full spares must not take a small disk below the watermark, where it would stay when the log is drained.
 func TestSegmentsGrowOnlyIfThereIsRoom(t *testing.T) {
-	for room, grows := range map[int64]bool{30: false, 80: true} {
+	for room, grows := range map[int64]bool{54: false, 104: true} {
 		a, _ := growingLog(t, room)
 		for range 2 {
 			fillToMark(t, a)
@@ -51,7 +51,7 @@ func TestSegmentsGrowOnlyIfThereIsRoom(t *testing.T) {
 func TestASmallLogWorksOnAFullDisk(t *testing.T) {
 	for _, grown := range []bool{false, true} {
 		t.Run(fmt.Sprint("grown=", grown), func(t *testing.T) {
-			a, fs := growingLog(t, 80)
+			a, fs := growingLog(t, 104)
 			require.NoError(t, a.append(op{size: 300, sync: true}))
 			require.NoError(t, a.wait())
 			testenv.Until(t, func() bool { return prepared(a) }, "the spares")
@@ -67,7 +67,7 @@ func TestASmallLogWorksOnAFullDisk(t *testing.T) {
 				require.NoError(t, a.wait())
 				drain(t, a, "draining")
 			}
-			fs.SetCapacity(80 * testSegment)
+			fs.SetCapacity(104 * testSegment)
 			addsAgain(t, a)
 			require.NoError(t, a.check())
 		})
