@@ -83,7 +83,7 @@ func TestPinnedMemoryIsAProblem(t *testing.T) {
 	f.sendMany("later", 1, bourse.Message{Delay: time.Hour, Body: make([]byte, 1<<20)})
 	require.Empty(t, pinned(), "most of the limit is free")
 
-	ids := make([]bourse.Message, 6000)
+	ids := make([]bourse.Message, 15_000)
 	for i := range ids {
 		ids[i] = bourse.Message{RoutingKey: "unique", ID: fmt.Sprint(i)}
 	}

@@ -50,7 +50,8 @@ func TestAMillionSuspendedJobs(t *testing.T) {
 	b = brokertest.Open(t, bourse.Options{Dir: dir, Clock: clock})
 	t.Logf("%d jobs reopen in %v", n, time.Since(begin))
 	stats := brokertest.Stats(t, b, "orders")
-	require.Equal(t, []any{n, uint64(0), counted}, []any{stats.Suspended, stats.Failed, inspect.Stats(t, b).Memory.Waiting})
+	require.Equal(t, []any{n, uint64(0)}, []any{stats.Suspended, stats.Failed})
+	require.InEpsilon(t, counted, inspect.Stats(t, b).Memory.Waiting, 0.1, "a restart only fills the blocks of the trees better")
 	require.Less(t, counted*int64(million/n), int64(defaultLimit*3/4), "publishers would not resume once they were blocked")
 
 	// A TestClock ticks by itself when it is advanced, so 60 hours are compared with no time at all. The first hour may have one tick

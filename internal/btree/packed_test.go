@@ -13,7 +13,7 @@ import (
 // requireSound checks the invariants of a table.
 func requireSound(t require.TestingT, table *table) {
 	next, bytes, hasRecent := key{}, 0, false
-	table.index.Ascend(func(e indexEntry) bool {
+	indexOf(table).Ascend(func(e indexEntry) bool {
 		b := e.block
 		require.True(t, e.from == next && b.from == next && (b.len() > 0 || b.isLast()))
 		next = b.to

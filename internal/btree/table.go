@@ -26,7 +26,7 @@ func UseFullBlocks() (restore func()) {
 // copies a block of another owner before it changes it.
 type table struct {
 	Layout
-	index *btree.BTreeG[indexEntry]
+	index any // see indexOf
 	owner *owner
 	bytes int
 	// recent is a block of the index, and saves the search for a key near the last one. It is atomic because readers set it too.
@@ -41,6 +41,12 @@ type indexEntry struct {
 	block *block
 }
 
+// indexOf returns the blocks of t. With that type in a field, each importer would compile the methods of the index again.
+func indexOf(t *table) *btree.BTreeG[indexEntry] {
+	index, _ := t.index.(*btree.BTreeG[indexEntry])
+	return index
+}
+
 func newTable(layout Layout) *table {
 	byKey := func(a, b indexEntry) bool { return a.from.less(b.from) }
 	t := &table{Layout: layout, owner: new(owner), index: btree.NewWithFreeListG(degree, byKey, btree.NewFreeListG[indexEntry](0))}
@@ -50,7 +56,7 @@ func newTable(layout Layout) *table {
 
 func (t *table) clone() *table {
 	t.owner = new(owner)
-	c := &table{Layout: t.Layout, owner: new(owner), index: t.index.Clone(), bytes: t.bytes}
+	c := &table{Layout: t.Layout, owner: new(owner), index: indexOf(t).Clone(), bytes: t.bytes}
 	c.recent.Store(t.recent.Load())
 	return c
 }
@@ -68,7 +74,7 @@ func (t *table) blockFor(k key) *block {
 	if !k.less(b.from) && k.less(b.to) {
 		return b
 	}
-	t.index.DescendLessOrEqual(indexEntry{from: k}, func(e indexEntry) bool {
+	indexOf(t).DescendLessOrEqual(indexEntry{from: k}, func(e indexEntry) bool {
 		b = e.block
 		return false
 	})
@@ -78,7 +84,7 @@ func (t *table) blockFor(k key) *block {
 
 // before returns the block that precedes b, or nil.
 func (t *table) before(b *block) (previous *block) {
-	t.index.DescendLessOrEqual(indexEntry{from: b.from}, func(e indexEntry) bool {
+	indexOf(t).DescendLessOrEqual(indexEntry{from: b.from}, func(e indexEntry) bool {
 		if e.from != b.from {
 			previous = e.block
 		}
@@ -96,7 +102,7 @@ func (t *table) find(row *Columns) (b *block, i int, found bool) {
 
 // first returns the place of the first row. Like last, it needs a table that is not empty.
 func (t *table) first() (*block, int) {
-	e, _ := t.index.Min()
+	e, _ := indexOf(t).Min()
 	return e.block, 0
 }
 
@@ -145,7 +151,7 @@ func (t *table) descend(row *Columns, yield func(*block, int) bool) {
 
 // link puts b into the index, in place of a block that begins at the same key.
 func (t *table) link(b *block) {
-	if had, ok := t.index.ReplaceOrInsert(indexEntry{b.from, b}); ok {
+	if had, ok := indexOf(t).ReplaceOrInsert(indexEntry{b.from, b}); ok {
 		t.bytes -= t.memoryOf(had.block)
 	}
 	t.bytes += t.memoryOf(b)
@@ -154,7 +160,7 @@ func (t *table) link(b *block) {
 
 // unlink removes b from the index. The caller must then link a block that covers its range.
 func (t *table) unlink(b *block) {
-	t.index.Delete(indexEntry{from: b.from})
+	indexOf(t).Delete(indexEntry{from: b.from})
 	t.bytes -= t.memoryOf(b)
 }
 
@@ -279,7 +285,7 @@ func (t *table) remove(b *block, i int) {
 	case b.rows <= b.peak/2 && b.from != key{}: // the first block is usually about to be emptied
 		t.shrink(b)
 	}
-	if only := t.recent.Load(); t.index.Len() == 1 && only.len() == 0 && cap(only.data) > idleBytes {
+	if only := t.recent.Load(); indexOf(t).Len() == 1 && only.len() == 0 && cap(only.data) > idleBytes {
 		t.store(&block{to: maxKey}, nil, nil)
 	}
 }

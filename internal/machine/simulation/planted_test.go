@@ -205,7 +205,10 @@ var mistakes = []struct{ name, file, right, wrong string }{
 		"\tq.Count.Duplicates++\n",
 		"\tq.Count.Duplicates++\n\tif in.Priority == 0 {\n\t\treturn false, 0, out\n\t}\n",
 	},
-	{"a snapshot forgets ids", "internal/machine/dedupindex.go", "\t\tx.add(id, limit)\n\t\tlast = id\n", "\t\tlast = id\n"},
+	{
+		"a snapshot forgets ids", "internal/machine/dedupindex.go",
+		"\t\tx.putInOrder(id)\n\t\tkeys = append(keys, keyed{id.key, id.seq})\n\t\tlast = id\n", "\t\tlast = id\n",
+	},
 	{
 		"a snapshot omits failures", "internal/machine/snapshot.go",
 		"dst = wire.AppendUvarint(dst, uint64(e.Failures))",
@@ -213,9 +216,9 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	},
 	{"a snapshot forgets a counter", "internal/machine/snapshot.go", "&c.Released, &c.TimedOut, ", "&c.Released, "},
 	{
-		"a snapshot ends delays", "internal/machine/snapshotdecode.go",
-		"d := delayed{at: model.Instant(r.Varint()), Entry: take()}",
-		"d := delayed{at: model.Instant(r.Varint() &^ (1<<62 - 1)), Entry: take()}",
+		"a snapshot ends delays", "internal/machine/snapshotorder.go",
+		"d := delayed{at: model.Instant(r.Varint()), Entry: decodeEntry(r, q.Def.Priorities)}",
+		"d := delayed{at: model.Instant(r.Varint() &^ (1<<62 - 1)), Entry: decodeEntry(r, q.Def.Priorities)}",
 	},
 	{
 		"a snapshot ends deadlines", "internal/machine/snapshotdecode.go",
