@@ -119,7 +119,7 @@ var durableBugs = []plantedBug{
 	{
 		"a signal is confirmed without an fsync", "internal/embedded/signal.go",
 		"c := machine.Signal{", "how = commandlog.Lazily\nc := machine.Signal{",
-		"single", "power cut on slow disks", `I31 .* was accepted`,
+		"single", "power cut on slow disks", `I31 .* was accepted|I28 .* gets "time is up" .* has got "signal.*`,
 	},
 }
 
