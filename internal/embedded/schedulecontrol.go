@@ -34,5 +34,8 @@ func (b *Broker) ControlSchedule(ctx context.Context, c model.ScheduleChange) er
 	if err == nil && a.Code == machine.AnswerGone {
 		return engine.ErrNotFound
 	}
+	if err == nil && c.Action == model.ScheduleBeginRun {
+		return b.Replicas.AwaitRouting(ctx) // the caller reads the message from the topology, which may lack an update by another node
+	}
 	return err
 }
