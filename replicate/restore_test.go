@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -28,6 +29,9 @@ const restoredJobs = 3
 func backedUp(t *testing.T) (p *pods, all []*instance, archive []byte) {
 	p = newPods(t)
 	all = p.install(restoredJobs)
+	until(t, "the nodes have noted that the cluster serves", func() bool {
+		return !slices.ContainsFunc(all, func(in *instance) bool { return in.node.arbiter.Standing().Since == 0 })
+	})
 	var backup bytes.Buffer
 	p.ok(all[0].broker.Backup(ctxOf(t), &backup))
 	return p, all, backup.Bytes()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // A node of a placed cluster starts and deletes its replicas as the layout says. A log stays open through that, and is in one of three
@@ -215,8 +217,10 @@ func (r *Registry) attach(ctx context.Context, l *Log) error {
 	if early := r.early.take(l.groupID, l.ReplicaID()); len(early) > 0 {
 		r.env.Inject(early)
 	}
-	founders, _, _ := r.founding(l.groupID)
-	l.planCampaign(founders)
+	if r.replicaConfig(l.groupID).ElectionRTT == timing.ElectionRTT { // a test that changes the timers chooses the leaders itself
+		founders, _, _ := r.founding(l.groupID)
+		l.planCampaign(founders)
+	}
 	return nil
 }
 
@@ -239,16 +243,21 @@ func (l *Log) wakeUp() {
 	l.dormant = nil
 }
 
-// startReplica starts the Raft replica and waits until its snapshot is restored.
-func (r *Registry) startReplica(ctx context.Context, l *Log) error {
-	factory := func(uint64, uint64) sm.IConcurrentStateMachine { return l.replica }
-	result, settings := make(chan error, 1), rafthost.ReplicaConfig(l.groupID, r.env.Cluster.ReplicaID(l.groupID))
+func (r *Registry) replicaConfig(groupID uint64) config.Config {
+	settings := rafthost.ReplicaConfig(groupID, r.env.Cluster.ReplicaID(groupID))
 	if r.env.ReplicaConfig != nil {
 		r.env.ReplicaConfig(&settings)
 	}
 	if r.env.Cluster.Placed() {
 		settings.HeartbeatRTT = rafthost.SparseHeartbeatRTT
 	}
+	return settings
+}
+
+// startReplica starts the Raft replica and waits until its snapshot is restored.
+func (r *Registry) startReplica(ctx context.Context, l *Log) error {
+	factory := func(uint64, uint64) sm.IConcurrentStateMachine { return l.replica }
+	result, settings := make(chan error, 1), r.replicaConfig(l.groupID)
 	members, join, nonVoting := r.founding(l.groupID)
 	settings.IsNonVoting = nonVoting
 	for {
