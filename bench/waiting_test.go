@@ -48,7 +48,11 @@ func (k waitingKind) run(b *testing.B) {
 	}
 	empty := liveHeap()
 	broker := open()
-	perJob := func() float64 { return float64(liveHeap()-empty-broker.Stats().Memory.Cached) / float64(*waitingJobs) }
+	perJob := func() float64 {
+		stats, err := broker.StatsContext(b.Context())
+		check(b, err)
+		return float64(liveHeap()-empty-stats.Memory.Cached) / float64(*waitingJobs)
+	}
 	k.fill(b, broker)
 	filled := perJob()
 	for b.Loop() {
