@@ -77,16 +77,17 @@ func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (en
 
 // replay applies the log to the machine of a replica. It fails for a new directory on a disk that is already low on space.
 func (e *Engine) replay(ctx context.Context, replica uint64, m engine.Machine) error {
+	var entries []engine.Entry // in a field, they would keep the buffer of a whole segment alive
 	err := e.store.Replay(func(batch []storage.Committed) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		e.entries = e.entries[:0]
+		entries = entries[:0]
 		for i := range batch {
 			c := &batch[i]
 			entry := engine.Entry{Index: c.Sequence, Ref: engine.Ref(c.Pos), Cmd: c.Data}
 			if c.Stream == replica {
-				e.entries = append(e.entries, entry)
+				entries = append(entries, entry)
 				continue
 			}
 			entry.Cmd = bytes.Clone(c.Data)
@@ -97,8 +98,8 @@ func (e *Engine) replay(ctx context.Context, replica uint64, m engine.Machine) e
 			}
 			other.entries = append(other.entries, entry)
 		}
-		if len(e.entries) > 0 {
-			return applyReplayed(m, &e.bodies, e.entries)
+		if len(entries) > 0 {
+			return applyReplayed(m, &e.bodies, entries)
 		}
 		return nil
 	})
