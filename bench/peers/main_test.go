@@ -99,7 +99,8 @@ func checkSample(t *testing.T, row system.Row, name string, s results.Sample) {
 		require.Positive(t, s.Messages, what)
 		require.Positive(t, s.ClientCPU, what)
 		require.Equal(t, row.Embedded, s.ServerCPU == 0, what)
-		require.Equal(t, name == results.W1 || name == results.W2 || name == results.W3, s.Latency == nil, what)
+		onlyThroughput := []string{results.W1, results.W2, results.W3, results.Queues1, results.Queues30}
+		require.Equal(t, slices.Contains(onlyThroughput, name), s.Latency == nil, what)
 	}
 }
 
