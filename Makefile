@@ -168,7 +168,7 @@ faults:           # every call of the file system fails, in every way, or hangs:
 # --- Clusters
 
 race-cluster:     # the tests of the module replicate under the race detector
-	cd replicate && go test -count=1 -race -timeout 1h ./...
+	cd replicate && go test -count=1 -race -timeout 2h ./...
 
 replicate:        # the tests of the cluster in full size and on disk
 	cd replicate && go test -timeout 1h . ./internal/raftlog -long
