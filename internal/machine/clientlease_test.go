@@ -63,6 +63,31 @@ func TestAClaimDoesNotMistakeAForgottenTimeoutForAnAck(t *testing.T) {
 	require.Equal(t, []model.TagState{model.TagUnknown, model.TagTimedOut}, states)
 }
 
+func TestOnFailureWaitsForAHandlerAcrossAClaim(t *testing.T) {
+	w, q := newStepWorld(t, model.Settings{})
+	attach := Attach{Queue: q[0], Consumer: model.ConsumerID(w.groups[0].m.session)<<32 | 1, Prefetch: 9}
+	w.at(q[0], AttachLeased{Attach: attach, ClientLease: testLease}.AppendTo(nil, w.now))
+	w.begin(model.FlowSettings{OnFailure: true}, q, model.StepOnFailure, "a")
+	running := w.held[0]
+	w.held = nil
+	w.at(model.ParkingID, AppendFlowCancel(nil, w.now, "f"))
+
+	claim := Claim{
+		Queue: q[0], Consumer: attach.Consumer + 1, ClientLease: testLease, Generation: 1, Prefetch: 9,
+		LastTag: running.Tag, Tags: []uint64{running.Tag},
+	}
+	require.Equal(t, AnswerOK, w.at(q[0], claim.AppendTo(nil, w.now)).Code)
+	w.check()
+	require.Empty(t, w.ackAll(""), "the handler is still running")
+
+	running.Consumer = claim.Consumer
+	w.settle(running, model.SettleAck, "charged")
+	require.Equal(t, []string{"f/OnFailure"}, w.ackAll(""))
+	step := w.steps("f", model.StepQuery{})["a"]
+	require.Equal(t, model.StepDone, step.State)
+	require.Equal(t, "charged", step.Text)
+}
+
 func TestAutoExtendGetsADeadlineThatCoversItsLease(t *testing.T) {
 	s := newSingle(t, model.Settings{AckDeadline: time.Second})
 	lease := testLease

@@ -63,6 +63,7 @@ const (
 	//   - A failing consumer ranks behind the others (failingconsumer.go), and AMQP consumers are served in turn (consumerset.go).
 	//   - The answer to a publish names the queues for unique messages that have added it (enqueue.go).
 	//   - A flow hears of each attempt of a step that was cut short (flowshelf.go).
+	//   - A flow keeps waiting for the handler of a cancelled step when its consumer is claimed (clientclaim.go).
 	//   - A full target of a dead letter holds up no other (partialmove.go), and ParkingQueue can be updated.
 	//   - In a quorum queue, an active AMQP consumer gives way to one of a higher priority (singleactive.go).
 	//   - A schedule remembers a run that it has missed (schedulecontrol.go).

@@ -49,6 +49,13 @@ func (s *State) HandlerReturned(consumer model.ConsumerID, tag uint64, outcome m
 	s.send(model.ParkingID, Event{Kind: EventReturned, Flow: h.flow, Step: h.step, Number: h.number, Outcome: outcome, Text: result})
 }
 
+// MoveHandler follows such a delivery to the new id of its consumer. HasHandler must be true for it.
+func (s *State) MoveHandler(consumer model.ConsumerID, tag uint64, to model.ConsumerID) {
+	h, _ := btree.Delete(s.handlers, handler{consumer: consumer, tag: tag})
+	h.consumer = to
+	btree.ReplaceOrInsert(s.handlers, h)
+}
+
 // Handlers yields the deliveries for which HasHandler is true.
 func (s *State) Handlers(yield func(consumer model.ConsumerID, tag uint64) bool) {
 	btree.Ascend(s.handlers, func(h handler) bool { return yield(h.consumer, h.tag) })
