@@ -60,6 +60,11 @@ func (b Block) changed(ref engine.Ref, change func(uint64, *Job)) Block {
 	return next
 }
 
+// full counts the workers too, because their names outlast trimmed jobs. The only block of a short history would collect them for ever.
+func (b *Block) full() bool {
+	return b.count >= BlockJobs || len(b.workers) >= BlockJobs || len(b.data) >= blockBytes
+}
+
 func (b *Block) memory() int64 {
 	const workerBytes = 64
 	return int64(unsafe.Sizeof(*b)) + int64(len(b.data)+workerBytes*len(b.workers))
@@ -94,7 +99,7 @@ func (l *List) tally(b *Block, n int) {
 // Add appends a job, which is not older than the others.
 func (l *List) Add(j *Job) {
 	n := len(l.blocks)
-	if n == 0 || l.blocks[n-1].count >= BlockJobs || len(l.blocks[n-1].data) >= blockBytes {
+	if n == 0 || l.blocks[n-1].full() {
 		l.beginBlock(j)
 	}
 	b := &l.blocks[len(l.blocks)-1]
