@@ -102,8 +102,9 @@ func (l *fifoView) walk(c fifoCursor) bool {
 		c.packed.front = l.front.entries()
 	}
 	if btree.Len(l.requeued) > 0 {
-		c.requeued = make([]Entry, 0, btree.Len(l.requeued))
-		btree.Ascend(l.requeued, func(e Entry) bool { c.requeued = append(c.requeued, e); return true })
+		c.tree = l.requeued
+		c.buffer = make([]Entry, min(btree.Len(l.requeued), blockEntries))
+		c.unpackRequeued(0)
 	}
 	on := true
 	btree.AscendGreaterOrEqual(l.grouped, Entry{Level: l.level}, func(e Entry) bool {
@@ -121,10 +122,24 @@ type fifoCursor struct {
 	yield func(Entry) bool
 	whole func(*packedBlock) bool // if not nil, gets in place of yield each packed block that no other message interrupts
 
-	packed   packedCursor
-	open     []Entry     // the rest of the present block
-	blocks   []blockView // the blocks after it
-	requeued []Entry     // the rest of the requeued messages
+	packed packedCursor
+	open   []Entry     // the rest of the present block
+	blocks []blockView // the blocks after it
+
+	tree     *btree.Tree[Entry] // all requeued messages
+	buffer   []Entry
+	requeued []Entry // the next of them, in buffer; empty only at their end
+}
+
+// unpackRequeued fills the buffer with the requeued messages from seq on. All at once would take several times the memory of their tree.
+func (c *fifoCursor) unpackRequeued(seq uint64) {
+	n := 0
+	btree.AscendGreaterOrEqual(c.tree, Entry{Seq: seq}, func(e Entry) bool {
+		c.buffer[n] = e
+		n++
+		return n < len(c.buffer)
+	})
+	c.requeued = c.buffer[:n]
 }
 
 // before yields the messages with seqs below seq. It returns false if yield did.
@@ -142,6 +157,9 @@ func (c *fifoCursor) before(seq uint64) bool {
 		}
 		e := c.requeued[0]
 		c.requeued = c.requeued[1:]
+		if len(c.requeued) == 0 {
+			c.unpackRequeued(e.Seq + 1)
+		}
 		if !c.yield(e) {
 			return false
 		}
