@@ -84,7 +84,7 @@ func (rs *Set) sendRevisions(ctx context.Context, seals []topology.Seal) error {
 // watchSeal limits how long a queue stays sealed. When it first sees a seal, it sets a timer for sealTimeout. overdue is the revision of
 // the seal for which that timer has expired, or nil. If the queue still has that seal, watchSeal unseals it.
 func (e *expirer) watchSeal(id model.QueueID, overdue any) error {
-	life, err := lifetimeIn(e.Ctx, e.set.Of(id), id)
+	life, err := e.set.lifetimeIn(e.Ctx, e.set.Of(id), id)
 	switch revision := life.Revision; {
 	case !life.Sealed:
 		return err

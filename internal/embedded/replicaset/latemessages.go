@@ -5,8 +5,10 @@ import (
 	"errors"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
@@ -88,7 +90,7 @@ func (l *LateMessages) Expect(ctx context.Context, t *topology.Topology, targets
 // deletion if that is under way.
 func (l *LateMessages) Expired(ctx context.Context, id model.QueueID) (bool, error) {
 	over := func(life replica.Lifetime) bool { return life.Until != 0 && life.Until <= l.set.env.Now() }
-	life, err := lifetimeIn(ctx, l.set.Of(id), id)
+	life, err := l.set.lifetimeIn(ctx, l.set.Of(id), id)
 	if err == nil && over(life) && l.set.SeparateLogs {
 		life, err = l.currentLifetime(ctx, id)
 	}
@@ -109,13 +111,25 @@ func (l *LateMessages) currentLifetime(ctx context.Context, id model.QueueID) (r
 			return replica.Lifetime{}, err
 		}
 	}
-	return lifetimeIn(ctx, r, id)
+	return l.set.lifetimeIn(ctx, r, id)
 }
 
+// lifetimeTimeout limits the wait for a host in lifetimeIn, whose callers serve all queues on one goroutine.
+const lifetimeTimeout = 5 * time.Second
+
 // lifetimeIn returns the Lifetime of a queue in r. If r is nil, because the queue is not known here, the result is zero.
-func lifetimeIn(ctx context.Context, r *replica.Replica, id model.QueueID) (replica.Lifetime, error) {
+func (rs *Set) lifetimeIn(ctx context.Context, r *replica.Replica, id model.QueueID) (replica.Lifetime, error) {
 	if r == nil {
 		return replica.Lifetime{}, nil
+	}
+	if hosts, ok := r.Log.Engine().(engine.Asker); ok && r.State.IsProxy() {
+		if r.Log.Stalled() && !hosts.Reachable() {
+			return replica.Lifetime{}, commandlog.ErrStalled
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		defer rs.env.Clock.AfterFunc(lifetimeTimeout, cancel)()
 	}
 	return r.Queues.Lifetime(ctx, id)
 }
