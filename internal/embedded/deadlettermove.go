@@ -253,7 +253,7 @@ func (m *move) copyTo(targets []model.QueueID) (complete bool, failure error) {
 
 // finish removes the message from its source, since all its targets have it.
 func (m *move) finish() {
-	a, err := m.source.Log.Call(m.forwarder.Ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
+	a, _, err := m.source.Log.CallUnlessStalled(m.forwarder.Ctx, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 		dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq)
 		if m.isTracked() {
 			dst = model.AppendTargets(dst, m.holders())
