@@ -113,7 +113,11 @@ func (x *addition) encodeSteps(ctx context.Context) ([][]byte, error) {
 			checked[targets[0]] = true
 		}
 		if m.Timed() {
-			b.Replicas.Of(targets[0]).WallClock.Sync()
+			holder := b.Replicas.Of(targets[0])
+			if holder == nil { // the queue was deleted after checkQueue
+				return nil, errtext.Errorf("step %q: %w", a.Steps[i].Name, backend.NoQueue(m.RoutingKey))
+			}
+			holder.WallClock.Sync()
 		}
 		from, c := len(all), parking.Log.Compress(m.Body)
 		all = model.AppendStep(model.AppendTargets(all, targets), &m, c, headers)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/localengine"
@@ -20,10 +21,14 @@ import (
 
 // openTestBroker returns a broker in memory, which is closed when the test ends.
 func openTestBroker(t *testing.T) *Broker {
+	return openWrappedBroker(t, func(e engine.Engine) engine.Engine { return e })
+}
+
+func openWrappedBroker(t *testing.T, wrap func(engine.Engine) engine.Engine) *Broker {
 	log := slog.New(slog.DiscardHandler)
 	e, err := localengine.Open(t.Context(), "", localengine.Options{Logger: log})
 	require.NoError(t, err)
-	b, err := Open(t.Context(), e, Options{
+	b, err := Open(t.Context(), wrap(e), Options{
 		Clock: clock.New(nil, log), Log: log,
 		MaxPending: 100, MaxPendingBytes: 1 << 20, MaxBodyBytes: 1 << 20, MemoryLimit: admit.MinMemory,
 		Limits: topology.Limits{Queues: 1000, Bindings: 1000, Schedules: 1000},
