@@ -97,6 +97,6 @@ func (c *Consumer) Attached() bool {
 func (c *Consumer) Leave(lost bool) {
 	// After an error the consumer becomes an orphan with the session of this broker.
 	c.closing.Do(func() {
-		c.closeErr = c.close(lost, machine.Leave{Queue: c.queue.ID, Consumer: c.id, Failed: lost}.AppendTo)
+		c.closeErr = c.closeUnlessHung(lost, machine.Leave{Queue: c.queue.ID, Consumer: c.id, Failed: lost}.AppendTo)
 	})
 }
