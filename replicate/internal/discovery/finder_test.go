@@ -171,3 +171,25 @@ func TestMemberNoticesASecondCluster(t *testing.T) {
 		require.EqualValues(t, 1, f.refusals.Load())
 	})
 }
+
+// A cluster that counted its long pauses as breaks would yield to a careless restore.
+func TestPauseBetweenSurveysIsNoBreakInService(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, f *fixture) {
+		members := map[uint64]string{}
+		for i := range uint64(membership.MaxNodes) {
+			members[i+1] = membership.NameOf(i + 1)
+		}
+		table := membership.First(9, members, members, 3)
+		table.Replicas = 3
+		f.env.Cluster.SetSeeker(nil)
+		f.env.Cluster.SetTable(table)
+		f.env.Stopper.Go(func() { f.Watch(f.env.Stopper.Context()) })
+		testkit.Passes(time.Minute)
+		since := f.env.Arbiter.Standing().Since
+		testkit.Passes(5 * time.Minute)
+		f.env.Stopper.Stop()
+		f.env.Stopper.Wait()
+		require.NotZero(t, since)
+		require.Equal(t, since, f.env.Arbiter.Standing().Since)
+	})
+}

@@ -21,7 +21,7 @@ const idleSurveys = 20
 
 // Watch surveys the Join addresses until the node stops. It looks for members that have moved, for a newer table, and for a second cluster.
 func (f *Finder) Watch(ctx context.Context) {
-	for round, version := 0, uint64(0); f.env.Stopper.Sleep(f.surveyPause()); round++ {
+	for round, version := 0, uint64(0); f.awaitRound(); round++ {
 		if table := f.env.Cluster.Table(); table != nil && table.Version != version { // a member at a Join address may have left
 			round = 0
 			version = table.Version
@@ -71,6 +71,19 @@ func (f *Finder) exit(why error) {
 	f.env.Logger.Error("the process ends", "err", why)
 	logging.Flush(f.env.Logger)
 	f.env.Exit(why)
+}
+
+// awaitRound waits for the next round, and returns false if the node stops first. The pause of a large cluster can exceed a lease, which
+// the arbiter would take for a break in service, so the service is noted meanwhile.
+func (f *Finder) awaitRound() bool {
+	left, step := f.surveyPause(), f.env.Timing.Lease()/4
+	for ; left > step; left -= step {
+		if !f.env.Stopper.Sleep(step) {
+			return false
+		}
+		f.env.Arbiter.noteService(nil)
+	}
+	return f.env.Stopper.Sleep(left)
 }
 
 // surveyPause returns the time between two rounds. It grows with the size of a placed cluster, so that each Join address is called about as
