@@ -44,7 +44,7 @@ func folderName(groupID, replica uint64) string {
 // linkFolder links the files of a folder into a new one. It copies them on a file system without hard links.
 func linkFolder(from, to string) error {
 	entries, err := os.ReadDir(from)
-	if err := cmp.Or(err, os.MkdirAll(to, 0o750)); err != nil {
+	if err := cmp.Or(err, datadir.DragonboatFS.MkdirAll(to, 0o750)); err != nil {
 		return err
 	}
 	for _, e := range entries {
@@ -65,7 +65,7 @@ func copyFile(source, target string) error {
 		return err
 	}
 	defer func() { _ = in.Close() }() // it was only read
-	out, err := os.OpenFile(target, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	out, err := datadir.DragonboatFS.Create(target)
 	if err != nil {
 		return err
 	}
