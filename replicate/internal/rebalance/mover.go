@@ -20,6 +20,7 @@ type mover struct {
 
 	doneAt    atomic.Pointer[versions] // the last versions at which no step was left
 	maxCommit atomic.Uint64            // the highest commit index that HideOwnRemoval lets through; 0 means no limit
+	limited   atomic.Uint64            // the replica to which maxCommit applies, since the log may get another one later
 
 	// guarded by the lock of group.Log.TryLockReplica
 	yields  int       // attempts to transfer the leadership so far
@@ -136,11 +137,12 @@ func (m *mover) hideRemoval(message *pb.Message) {
 		changes := e.Type == pb.ConfigChangeEntry && change.Unmarshal(e.Cmd) == nil
 		if changes && change.Type == pb.RemoveNode && change.ReplicaID == message.To {
 			m.maxCommit.Store(e.Index - 1)
+			m.limited.Store(message.To)
 		} else if e.Index == m.maxCommit.Load()+1 { // another leader has overwritten the removal
 			m.maxCommit.Store(0)
 		}
 	}
-	if maxCommit := m.maxCommit.Load(); maxCommit != 0 {
+	if maxCommit := m.maxCommit.Load(); maxCommit != 0 && m.limited.Load() == message.To {
 		message.Commit = min(message.Commit, maxCommit)
 	}
 }

@@ -179,6 +179,18 @@ func TestAReplicaDoesNotLearnThatItsRemovalIsCommitted(t *testing.T) {
 	c.Equal("9", commitOf(9, pb.Entry{Index: 7})) // a new leader has overwritten the removal
 }
 
+// A log keeps its mover while its replica moves away and back.
+func TestTheRemovalOfAnEarlierReplicaHidesNoCommit(t *testing.T) {
+	const earlier, later = 11, 12
+	change := pb.ConfigChange{Type: pb.RemoveNode, ReplicaID: earlier}
+	removal := pb.Entry{Index: 7, Type: pb.ConfigChangeEntry, Cmd: pb.MustMarshal(&change)}
+	var m mover
+	m.hideRemoval(&pb.Message{To: earlier, Commit: 7, Entries: []pb.Entry{removal}})
+	heartbeat := pb.Message{To: later, Commit: 100}
+	m.hideRemoval(&heartbeat)
+	testkit.Check(t).Equal("100", heartbeat.Commit)
+}
+
 // reporter returns a reporter whose node has the given headroom, and the number of hellos that the reporter has asked for.
 func (f *fixture) reporter(progress *peers.ProgressReport, headroom *int64) (_ *Reporter, hellos *int) {
 	hellos = new(int)
