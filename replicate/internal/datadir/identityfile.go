@@ -64,24 +64,9 @@ func (f *IdentityStore) Read() (r identity.Record, found bool, _ error) {
 	if errors.Is(err, io.EOF) {
 		err = nil // if the file is too short, the checksums fail
 	}
-	var newest []byte
-	for _, slot := range [][]byte{b[:slotBytes], b[slotBytes:]} {
-		head := slot[len(recordMagic):]
-		length, seq := binary.LittleEndian.Uint32(head[4:]), binary.LittleEndian.Uint64(head[8:])
-		switch {
-		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
-		case crc32.Checksum(head[4:16+length], castagnoli) != binary.LittleEndian.Uint32(head):
-		case bytes.HasPrefix(slot, []byte(deflatedMagic)):
-			if seq > f.seq {
-				f.seq = seq
-				newest = inflate(head[16 : 16+length])
-			}
-		case !bytes.HasPrefix(slot, []byte(recordMagic)):
-			err = fmt.Errorf("%w: %s was written by a newer release", storage.ErrForeign, path)
-		case seq > f.seq:
-			f.seq = seq
-			newest = head[16 : 16+length]
-		}
+	newest, seq, known := newestSlot(b)
+	if !known {
+		err = fmt.Errorf("%w: %s was written by a newer release", storage.ErrForeign, path)
 	}
 	if err == nil && json.Unmarshal(newest, &r) != nil {
 		err = &storage.CorruptError{File: path, Wanted: "the identity of the node", Found: "no valid record"}
@@ -94,7 +79,32 @@ func (f *IdentityStore) Read() (r identity.Record, found bool, _ error) {
 	// directory would look restored. An error must not keep the node from starting; the next write reports it.
 	_ = file.Sync()
 	f.file = file
+	f.seq = seq
 	return r, true, nil
+}
+
+// newestSlot returns the record and the sequence of the newest intact slot in b, which has at least the length of two slots. known is
+// false if a slot has the version of a newer release.
+func newestSlot(b []byte) (newest []byte, last uint64, known bool) {
+	for slot := range slices.Chunk(b[:2*slotBytes], slotBytes) {
+		head := slot[len(recordMagic):]
+		length, seq := binary.LittleEndian.Uint32(head[4:]), binary.LittleEndian.Uint64(head[8:])
+		switch {
+		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
+		case crc32.Checksum(head[4:16+length], castagnoli) != binary.LittleEndian.Uint32(head):
+		case bytes.HasPrefix(slot, []byte(deflatedMagic)):
+			if seq > last {
+				last = seq
+				newest = inflate(head[16 : 16+length])
+			}
+		case !bytes.HasPrefix(slot, []byte(recordMagic)):
+			return nil, 0, false
+		case seq > last:
+			last = seq
+			newest = head[16 : 16+length]
+		}
+	}
+	return newest, last, true
 }
 
 // Write stores a record durably. After an error, the previous record is still valid.
@@ -196,25 +206,9 @@ func ReadIdentity(dir string) (r identity.Record, found bool, _ error) {
 		return r, false, err
 	}
 	b = append(b, make([]byte, 2*slotBytes)...) // if the file is too short, the checksums fail
-	var newest []byte
-	var last uint64
-	for slot := range slices.Chunk(b[:2*slotBytes], slotBytes) {
-		head := slot[len(recordMagic):]
-		length, seq := binary.LittleEndian.Uint32(head[4:]), binary.LittleEndian.Uint64(head[8:])
-		switch {
-		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
-		case crc32.Checksum(head[4:16+length], castagnoli) != binary.LittleEndian.Uint32(head):
-		case bytes.HasPrefix(slot, []byte(deflatedMagic)):
-			if seq > last {
-				last = seq
-				newest = inflate(head[16 : 16+length])
-			}
-		case !bytes.HasPrefix(slot, []byte(recordMagic)):
-			return r, true, ErrNewerRelease
-		case seq > last:
-			last = seq
-			newest = head[16 : 16+length]
-		}
+	newest, _, known := newestSlot(b)
+	if !known {
+		return r, true, ErrNewerRelease
 	}
 	if json.Unmarshal(newest, &r) != nil {
 		err = &storage.CorruptError{File: path, Wanted: "the identity of the node", Found: "no valid record"}
