@@ -12,14 +12,7 @@ import (
 )
 
 // SyncDir makes the entries of a directory durable, on the systems that can do that.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	_ = d.Sync() // not every system can
-	return d.Close()
-}
+func SyncDir(dir string) error { return storage.OS.SyncDir(dir) }
 
 // withChecksum puts a line with the CRC-32 of body before it.
 func withChecksum(body []byte) []byte {
