@@ -291,10 +291,10 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 
 // mayTrack checks the permission to look up a job. Publishers have it too, since they want to know what became of their jobs.
 func (c *session) mayTrack(ctx context.Context, queue string) error {
-	if c.mayUse(ctx, Publish, queue) == nil {
-		return nil
+	if err := c.mayPublishOrConsume(queue); err != nil {
+		return err
 	}
-	return c.mayUse(ctx, Consume, queue)
+	return c.checkLock(ctx, queue)
 }
 
 func (c *session) track(ctx context.Context, a protocol.Tracking) (backend.Tracked, error) {
