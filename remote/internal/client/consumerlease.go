@@ -148,7 +148,10 @@ func (l *lease) note(cmd *protocol.Command, now func() model.Instant) (send bool
 		return l.phase == attached && !(cmd.Overlay && l.overlayUnknown)
 	case protocol.OpAckUpTo, protocol.OpExtendWaiting, protocol.OpGiveBack, protocol.OpTaken:
 	}
-	return l.phase == attached && !(cmd.Overlay && cmd.Tag <= l.claimedTag)
+	if cmd.Overlay { // Nothing would repeat it after a claim, and a new delivery shows that the server has the consumer already.
+		return l.phase != carried && cmd.Tag > l.claimedTag
+	}
+	return l.phase == attached
 }
 
 // awaitSession returns the session in which d is attached. If that is lost, which the caller may have seen first, it waits for the claim.
