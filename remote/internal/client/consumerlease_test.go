@@ -20,3 +20,17 @@ func TestATransientMessageIsAckedDuringAClaim(t *testing.T) {
 	require.True(t, sendsAck(backend.Ticket{Tag: 8, Overlay: true}))
 	require.False(t, sendsAck(backend.Ticket{Tag: 9}), "the ledger sends this ack after the claim")
 }
+
+// A buffered delivery can be requeued before Attach returns, and a ping then starts a Sync. Meanwhile Attach may fail, and drop the lease.
+func TestASyncOutlastsTheLease(t *testing.T) {
+	s := &session{c: new(Client)}
+	d := &consumer{s: s, lease: new(lease)}
+	ticket := backend.Ticket{Tag: 1}
+	d.lease.arrived(ticket, ticket.Tag)
+	d.lease.settle(new(releaseOf(ticket)))
+	require.True(t, d.wantsSyncLocked())
+
+	d.dropLease(s)
+
+	require.NotPanics(t, func() { s.sync([]*consumer{d}) })
+}

@@ -49,7 +49,9 @@ func (s *session) sync(group []*consumer) {
 	rounds := make([]uint32, len(group))
 	for i, d := range group {
 		d.mu.Lock()
-		rounds[i] = d.lease.ledgers[0].beginSync()
+		if d.lease != nil { // An Attach that is still running may drop the lease at any time.
+			rounds[i] = d.lease.ledgers[0].beginSync()
+		}
 		d.mu.Unlock()
 	}
 	a := protocol.Syncing{Consumer: group[0].id}
@@ -59,9 +61,11 @@ func (s *session) sync(group []*consumer) {
 	_, err := sessionCall(context.Background(), s, protocol.Sync, a) // after an error the next ping tries again
 	for i, d := range group {
 		d.mu.Lock()
-		d.lease.syncing = false
-		if err == nil {
-			d.lease.ledgers[0].confirm(rounds[i])
+		if l := d.lease; l != nil {
+			l.syncing = false
+			if err == nil {
+				l.ledgers[0].confirm(rounds[i])
+			}
 		}
 		if d.pulled && d.s == s && d.isOverLocked() {
 			s.unregister(d)
