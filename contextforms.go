@@ -161,7 +161,7 @@ func changeWithin(ctx context.Context, b *Broker, change func() error) error {
 }
 
 func (d *Delivery) settleWithin(ctx context.Context, op string, v model.SettleKind, pause time.Duration, note string) error {
-	return d.describe(op, changeWithin(ctx, d.b, func() error { return d.unacked.Settle(v, pause, note) }))
+	return d.describe(op, changeWithin(ctx, d.b, func() error { return d.sendSettlement(v, pause, note) }))
 }
 
 // AckContext is Ack with a context. Ack waits for the network for a delivery of Get through package remote, and in a cluster while the log
@@ -208,7 +208,7 @@ func (d *Delivery) ExtendContext(ctx context.Context, by time.Duration) error {
 	if err := checkExtension(by); err != nil {
 		return d.describe("extend", err)
 	}
-	return d.describe("extend", changeWithin(ctx, d.b, func() error { return d.unacked.Extend(by) }))
+	return d.describe("extend", changeWithin(ctx, d.b, func() error { return d.sendExtension(by) }))
 }
 
 // AckUpToContext is AckUpTo with a context, which works as for Delivery.AckContext.

@@ -15,10 +15,14 @@ import (
 // This file has the operations on unacked deliveries: ack, nack, reject, release, and the ack deadline.
 
 func (d *Delivery) settle(op string, v model.SettleKind, pause time.Duration, note string) error {
+	return d.describe(op, d.sendSettlement(v, pause, note))
+}
+
+func (d *Delivery) sendSettlement(v model.SettleKind, pause time.Duration, note string) error {
 	if v == model.SettleAck {
 		d.unacked.AckCancelledStep()
 	}
-	return d.describe(op, d.unacked.Settle(v, pause, note))
+	return d.unacked.Settle(v, pause, note)
 }
 
 // Deadline returns the ack deadline by the broker's clock. The delivery fails at that time unless it is settled or extended.
@@ -161,8 +165,12 @@ func (d *Delivery) Extend(by time.Duration) error {
 	if err := checkExtension(by); err != nil {
 		return d.describe("extend", err)
 	}
+	return d.describe("extend", d.sendExtension(by))
+}
+
+func (d *Delivery) sendExtension(by time.Duration) error {
 	d.unacked.ExtendCancelledStep(by)
-	return d.describe("extend", d.unacked.Extend(by))
+	return d.unacked.Extend(by)
 }
 
 func checkExtension(by time.Duration) error {
