@@ -114,6 +114,10 @@ func (i *Inbox) Handle(h Handler) Handler {
 		if err := h(ctx, d); err != nil || d.Suspended() {
 			return err
 		}
-		return i.Done(ctx, d)
+		err = i.Done(ctx, d)
+		if err != nil {
+			d.unacked.AckCancelledStep() // The cancellation of a step ends ctx, but its flow must still learn of the success.
+		}
+		return err
 	}
 }

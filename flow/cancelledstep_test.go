@@ -48,3 +48,16 @@ func TestACancelledStepExtendsAndAcksWithAContext(t *testing.T) {
 		require.Equal(t, flow.Counts{Total: 1, Done: 1}, counts)
 	})
 }
+
+func TestACancelledStepSucceedsBehindAnInbox(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}})
+		inbox, err := b.Inbox("q")
+		require.NoError(t, err)
+		counts := runCancelledStep(t, b, inbox.Handle(func(context.Context, *bourse.Delivery) error {
+			time.Sleep(30 * time.Second)
+			return nil
+		}))
+		require.Equal(t, flow.Counts{Total: 1, Done: 1}, counts)
+	})
+}
