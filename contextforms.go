@@ -223,8 +223,9 @@ func (s *Subscription) CloseContext(ctx context.Context) error {
 	if !s.b.backend.Traits().Waits {
 		return s.Close()
 	}
+	crashed := s.panics.crashed() // Only this goroutine can see its panic.
 	closed := make(chan error, 1)
-	go func() { closed <- s.Close() }() // ends with the session or the broker at the latest; nothing waits for it beyond ctx
+	go func() { closed <- s.end(crashed) }() // ends with the session or the broker at the latest; nothing waits for it beyond ctx
 	err, known := chans.Await(ctx, closed)
 	if !known {
 		return s.from.Describe("close", ctx.Err())

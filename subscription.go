@@ -282,9 +282,11 @@ func (s *Subscription) Drain(ctx context.Context) error {
 //
 // During a panic, as in a deferred call, each unsettled delivery that Next has returned counts a failure and a crash; see Queue.MaxCrashes.
 // The same holds after a recovered panic in a loop over All, and for Broker.Close.
-func (s *Subscription) Close() error {
+func (s *Subscription) Close() error { return s.end(s.panics.crashed()) }
+
+func (s *Subscription) end(crashed bool) error {
 	s.panics.remove()
-	if !s.panics.crashed() {
+	if !crashed {
 		return s.from.Consumer.Close()
 	}
 	<-s.from.Consumer.Stop() // the program has not seen the prefetched messages
