@@ -24,9 +24,10 @@ func (z *segmentSize) bytes() int64 {
 // isRegular reports whether a file has a size that this log gives to segments.
 func (z *segmentSize) isRegular(bytes int64) bool { return bytes == z.first || bytes == z.full }
 
-// noteFile tells z the size of a segment that Open has found. A log that has grown stays so, and keeps the spares that it has.
+// noteFile tells z the size of a segment that Open has found. A log that has grown stays so, and keeps the spares that it has. A larger
+// file proves nothing, since a single record may have needed it.
 func (z *segmentSize) noteFile(bytes int64) {
-	if bytes >= z.full {
+	if bytes == z.full {
 		z.grown.Store(true)
 	}
 }

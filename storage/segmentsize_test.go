@@ -73,3 +73,16 @@ func TestASmallLogWorksOnAFullDisk(t *testing.T) {
 		})
 	}
 }
+
+// A record that is larger than a full segment gets a larger file, whether or not the disk has room for full spares.
+func TestALargeRecordDoesNotGrowTheSegments(t *testing.T) {
+	a, fs := growingLog(t, 54)
+	require.NoError(t, a.append(op{size: 8 * testSegment, sync: true}))
+	require.NoError(t, a.wait())
+	require.NoError(t, a.log.Close())
+
+	l, err := Open("d", Options{FS: fs, SegmentBytes: 8 * testSegment, firstSegmentBytes: testSegment, MinFree: 32 * testSegment})
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+	require.False(t, l.preallocator.size.grown.Load())
+}
