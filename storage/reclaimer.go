@@ -133,7 +133,7 @@ func (r *reclaimer) victim() (s *segment, full bool) {
 	switch {
 	case u.emptiest == nil:
 		return nil, full
-	case full && (u.deadSegments > 0 || u.emptiest.bytes.Load() > r.size.bytes()/8):
+	case full && (u.deadSegments > 0 || u.emptiest.bytes.Load() > r.size.of(u.emptiest)/8):
 		return nil, full
 	case full:
 		return u.emptiest, full

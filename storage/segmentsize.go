@@ -21,6 +21,14 @@ func (z *segmentSize) bytes() int64 {
 	return z.first
 }
 
+// of is like bytes, but returns the small size for a segment from before the log has grown.
+func (z *segmentSize) of(s *segment) int64 {
+	if s.size == z.first {
+		return z.first
+	}
+	return z.bytes()
+}
+
 // isRegular reports whether a file has a size that this log gives to segments.
 func (z *segmentSize) isRegular(bytes int64) bool { return bytes == z.first || bytes == z.full }
 

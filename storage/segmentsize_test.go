@@ -86,3 +86,19 @@ func TestALargeRecordDoesNotGrowTheSegments(t *testing.T) {
 	require.NoError(t, l.Close())
 	require.False(t, l.preallocator.size.grown.Load())
 }
+
+// On a full disk, copies take the space of acks. That pays only for a segment that is nearly empty, whatever its size.
+func TestAFullDiskCompactsOnlyNearlyEmptySmallSegments(t *testing.T) {
+	l := newLog("d", Options{FS: &MemFS{}, SegmentBytes: 8 * testSegment, firstSegmentBytes: testSegment}.withDefaults())
+	l.reclaimer.size.grown.Store(true)
+	l.disk.full = ErrDiskFull
+	small := &segment{number: 1, size: testSegment}
+	small.live.Store(1)
+	l.segments.add(small)
+	l.segments.setCommitted(2)
+	for live, compacted := range map[int64]bool{testSegment / 8: true, testSegment - headerBytes - endBytes: false} {
+		small.bytes.Store(live)
+		victim, _ := l.reclaimer.victim()
+		require.Equal(t, compacted, victim != nil, "%d live bytes", live)
+	}
+}
