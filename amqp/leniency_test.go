@@ -134,3 +134,13 @@ func TestSmallDifferencesAreClosed(t *testing.T) {
 	p.consume(method{Queue: "jobs"})
 	p.delivered("a", "b")
 }
+
+func TestAnEmptyFrameBeforeTheWholeBody(t *testing.T) {
+	p := newTestServer(t, jobs).connect()
+	body := strings.Repeat("x", minPieceBytes+1)
+	p.send(method{ID: frame.BasicPublish, RoutingKey: "jobs"})
+	p.write(frame.AppendHeader(nil, p.channel, uint64(len(body)), persistent.Append(nil)))
+	p.write(frame.Append(nil, frame.TypeBody, p.channel, nil))
+	p.write(frame.Append(nil, frame.TypeBody, p.channel, []byte(body)))
+	require.Equal(t, body, p.get("jobs").body)
+}

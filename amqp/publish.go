@@ -186,6 +186,9 @@ func (ch *channel) onBody(payload []byte) error {
 	if len(payload) > missing {
 		return refuse(frameError, "the body is longer than the %d bytes that its header announced", in.size)
 	}
+	if len(payload) == 0 { // An empty piece would replace a body that then arrives in one frame.
+		return nil
+	}
 	in.received += len(payload)
 	if last := len(in.pieces) - 1; last >= 0 && len(payload) <= cap(in.pieces[last])-len(in.pieces[last]) {
 		in.pieces[last] = append(in.pieces[last], payload...)
