@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 func selfSigned(trusted *x509.CertPool, template x509.Certificate) []tls.Certificate {
@@ -101,4 +102,24 @@ func TestNoWayAroundThePermissionToRead(t *testing.T) {
 		require.EqualValues(t, accessRefused, got.Code, "%v of %s", m.ID, m.Queue)
 		require.Contains(t, got.Text, "read access")
 	}
+}
+
+func TestReauthorizeReachesAConsumerThatIsStarting(t *testing.T) {
+	checked := make(chan struct{})
+	revoked, endRevocation := context.WithCancel(t.Context())
+	defer endRevocation()
+	read := func(string) bool {
+		close(checked)
+		<-revoked.Done()
+		return true
+	}
+	login := func(context.Context, Credentials) (Access, error) { return Access{Read: read}, nil }
+	s := serveBroker(t, brokertest.Open(t, bourse.Options{}, jobs), Options{Login: login})
+	p := s.connect()
+	// A connection that stays open answers the second method.
+	p.send(method{ID: frame.BasicConsume, Queue: "jobs", NoWait: true}, method{ID: frame.ChannelFlow, Active: true})
+	testenv.Within("the check of the permission", func() { <-checked })
+	s.server.Reauthorize(func(string, string) (Access, error) { return Access{}, nil })
+	endRevocation()
+	p.dropped(connectionForced, "read access to queue 'jobs'")
 }

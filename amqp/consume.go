@@ -44,6 +44,7 @@ type consumer struct {
 
 func (ch *channel) onConsume(m *frame.Method) error {
 	c := ch.conn
+	access := c.access.Load()
 	k := &consumer{channel: ch, tag: m.ConsumerTag, noAck: m.NoAck, exclusive: m.Exclusive, direct: m.Queue == replyQueue}
 	if k.tag == "" {
 		k.tag = "amq.ctag-" + randomName()
@@ -78,6 +79,18 @@ func (ch *channel) onConsume(m *frame.Method) error {
 	if err := k.subscribe(); err != nil {
 		return err
 	}
+	ch.addConsumer(k, m)
+	if c.access.Load() != access { // Reauthorize may have missed this consumer.
+		if refusal := c.checkConsumers(); refusal != nil {
+			return refusal
+		}
+	}
+	return nil
+}
+
+// addConsumer answers the basic.consume m, and starts the deliveries to k.
+func (ch *channel) addConsumer(k *consumer, m *frame.Method) {
+	c := ch.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ch.consumers[k.tag] = k
@@ -89,7 +102,6 @@ func (ch *channel) onConsume(m *frame.Method) error {
 		ch.sendLocked(&frame.Method{ID: frame.BasicConsumeOk, ConsumerTag: k.tag})
 	}
 	k.startLocked()
-	return nil
 }
 
 // locate looks up the queue of a basic.consume, and sets the fields of k that depend on the queue and on the method's arguments.

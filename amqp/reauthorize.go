@@ -40,6 +40,11 @@ func (c *connection) reauthorize() *exception {
 		}
 		c.access.Store(&access)
 	}
+	return c.checkConsumers()
+}
+
+// checkConsumers returns the reason to close c if it consumes a queue that it may not read, and otherwise nil.
+func (c *connection) checkConsumers() *exception {
 	for _, queue := range c.consumedQueues() {
 		if err := c.permit(mayRead, c.vhost.queue(queue)); err != nil {
 			return &exception{code: connectionForced, reason: reasonOf(err), cause: err}
