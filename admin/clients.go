@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 )
 
@@ -72,14 +73,23 @@ func (s *server) disconnectClient(r *request) (any, error) {
 	if err := r.checkNoBody(); err != nil {
 		return nil, err
 	}
+	view := viewOf(r.Request)
+	visible := func(c bourse.ClientStats) bool { return c.ID == r.ref && view.sees(c.Name) }
+	if view.User != "" && !slices.ContainsFunc(r.read.Stats().Clients, visible) {
+		return nil, apierror.New("not_found", "there is no client %.255q", r.ref)
+	}
 	return nil, s.b.Disconnect(r.ctx, r.ref)
 }
 
-// clientsByConsumer returns the client that holds each consumer, by the consumer's ID. The broker's own consumers are not in it.
-func (s *snapshot) clientsByConsumer() map[string]*clientNameJSON {
+// clientsByConsumer returns the client that holds each consumer, by the consumer's ID. The broker's own consumers are not in it, nor are
+// those of the clients that the view hides.
+func (s *snapshot) clientsByConsumer(view View) map[string]*clientNameJSON {
 	holders := map[string]*clientNameJSON{}
 	for i := range s.stats.Clients {
 		c := &s.stats.Clients[i]
+		if !view.sees(c.Name) {
+			continue
+		}
 		name := new(clientNameToJSON(c))
 		for _, consumer := range c.Consumers {
 			holders[consumer.ID] = name

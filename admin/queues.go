@@ -198,7 +198,7 @@ func (s *server) getQueue(r *request) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		holders = snap.clientsByConsumer()
+		holders = snap.clientsByConsumer(viewOf(r.Request))
 		ofJobs = jobProblemsByQueue(snap.stats.JobProblems)[r.name]
 	}
 	if !ok || !declared {
