@@ -65,7 +65,7 @@ func (v View) check(to *route, r *request) error {
 	switch {
 	case v.Reads == nil, slices.Contains(routesWithoutMessages, to.path):
 	case to.path == jobSearchPath, to.path == "job-records/{job}": // They check each queue that they read; see searchContext.
-	case !strings.HasPrefix(to.path, "queues/{name}/"):
+	case !strings.HasPrefix(to.path, "queues/{name}/"), to.path == "queues/{name}/flows":
 		return apierror.New("denied", "this needs the permission to read all queues")
 	case !v.reads(r.name):
 		return apierror.New("denied", "this needs the permission to read queue %.255q", r.name)

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 )
 
@@ -27,4 +28,14 @@ func TestAViewHidesTheClientsOfOtherUsers(t *testing.T) {
 	own := f.withView(admin.View{User: "worker"})
 	own.ok("GET /queues/mail").has(t, `{"consumers.0.client.name":"worker"}`)
 	own.ok(disconnect)
+}
+
+func TestAViewHidesTheFlowsOfAReadableQueue(t *testing.T) {
+	f := newFixture(t, bourse.Queue{Name: "q"})
+	limited := f.withView(admin.View{Reads: func(queue string) bool { return queue == "q" }})
+	limited.ok("GET /queues/q/messages")
+	for _, query := range []string{"", "?scope=queue", "?step=other/a"} {
+		f.ok("GET /queues/q/flows" + query)
+		limited.fails("denied", "", "GET /queues/q/flows"+query)
+	}
 }
