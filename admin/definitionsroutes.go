@@ -37,7 +37,7 @@ func (s *server) postDefinitions(r *request) (any, error) {
 		return nil, apierror.TooLarge(limited.Limit)
 	}
 	if err != nil && !errors.Is(err, bourse.ErrInvalid) {
-		return nil, apierror.Invalid("request", "cannot be read: %v", err)
+		return nil, unreadableBody(err)
 	}
 	var d definitions.Result
 	if err == nil {

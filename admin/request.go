@@ -207,3 +207,11 @@ func (r *request) decodeBody(maximum int64, v any) (apijson.Decoded, error) {
 	}
 	return got, err
 }
+
+// unreadableBody converts the error from reading a body. A lack of room is not the fault of the client, which should try again.
+func unreadableBody(err error) error {
+	if errors.Is(err, httplimit.ErrBusy) {
+		return errBusy()
+	}
+	return apierror.Invalid("request", "cannot be read: %v", err)
+}

@@ -45,7 +45,7 @@ func (r *request) signalValue() ([]byte, error) {
 		return nil, apierror.TooLarge(maxSignalBytes)
 	}
 	if err != nil {
-		return nil, apierror.Invalid("request", "cannot be read: %v", err)
+		return nil, unreadableBody(err)
 	}
 	return compactValue(bytes.TrimPrefix(body, []byte("\uFEFF")))
 }
