@@ -94,7 +94,11 @@ func backupServed(c *call) error {
 	}
 	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		return store(func(to string) (int, error) {
-			if others, _ := deployment.Directories(c.sharedDir()); len(others) > 0 { // the socket is that of one broker
+			others, err := deployment.Directories(c.sharedDir())
+			if err != nil {
+				return exitError, err
+			}
+			if len(others) > 0 { // the socket is that of one broker
 				return c.backupDir(ctx, c.sharedDir(), to)
 			}
 			return c.storeBackup(to, func(w io.Writer) error { return b.Backup(ctx, w) })
