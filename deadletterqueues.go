@@ -80,8 +80,7 @@ type exchangeTargets struct {
 // targetsOf returns the queues that a dead letter may reach, each once.
 func targetsOf(t *topology.Topology, bound map[string]*exchangeTargets, to model.DeadLetter) (names []string) {
 	if f := bound[to.Exchange]; (to.RoutingKey != "" || to.EmptyKey) && (f == nil || f.byKey) {
-		ids, _ := t.Route(to.Exchange, to.RoutingKey, nil, nil) // after a routing error a dead letter goes to ParkingQueue
-		for _, id := range ids {
+		for _, id := range t.ReachWithKey(to.Exchange, to.RoutingKey) {
 			names = append(names, t.NameOf(id))
 		}
 		return names
