@@ -30,6 +30,13 @@ func (t *Topology) Complete(client model.Known, purpose Purpose, ds []model.Decl
 				sent = sent.KeepImplied(have.Settings)
 			}
 			d = client.Complete(sent, have.Settings)
+		case model.Schedule:
+			have, _ := t.Schedule(sent.Name)
+			hidden := have.SkipIfUnfinished && !client.HasFeature(engine.FeatureTaggedState)
+			if hidden && sent.CatchUp != model.CatchUpAll { // That policy rules the setting out.
+				sent.SkipIfUnfinished = true
+				d = sent
+			}
 		case route.Exchange:
 			if !extended {
 				d = t.CompleteExchange(sent)

@@ -88,3 +88,16 @@ func TestAnOlderClientSeesSchedulesWithoutSkipping(t *testing.T) {
 	def, _ := decoded.Schedule("s")
 	require.Equal(t, s.WithDefaults(), def.Schedule)
 }
+
+func TestAnOlderClientKeepsTheSkippingOfASchedule(t *testing.T) {
+	whole := declared(t, model.Schedule{Name: "s", Cron: "@daily", SkipIfUnfinished: true})
+	client := model.Known{Through: engine.FeatureTenants}
+	ds := []model.Declaration{model.Schedule{Name: "s", Cron: "@daily"}}
+	for _, purpose := range []Purpose{ToDeclare, ToFind, ToUpdate} {
+		require.NoError(t, whole.Missing(whole.Complete(client, purpose, ds)))
+	}
+	require.Equal(t, ds, whole.Complete(model.Known{Through: engine.FeatureTaggedState}, ToUpdate, ds))
+
+	ds = []model.Declaration{model.Schedule{Name: "s", Cron: "@daily", CatchUp: model.CatchUpAll}}
+	require.Equal(t, ds, whole.Complete(client, ToUpdate, ds), "the client could not set this policy otherwise")
+}
