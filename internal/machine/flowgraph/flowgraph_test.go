@@ -75,7 +75,7 @@ func (p *pair) drain(s *State, deliver func(*Event)) {
 
 // ack ends the step that was released with a number, and returns how many steps have been released afterwards.
 func (p *pair) ack(number uint64) int {
-	require.True(p.t, p.queue.Unlink(number, EventDone, ""))
+	require.True(p.t, p.queue.End(number, &Event{Kind: EventDone}, false))
 	p.run()
 	return len(p.released)
 }

@@ -97,11 +97,6 @@ func (l *links) remove(number uint64) (link, bool) {
 	return x, true
 }
 
-// Unlink is End for a queue that does not track jobs.
-func (s *State) Unlink(number uint64, kind EventKind, text string) bool {
-	return s.End(number, &Event{Kind: kind, Text: text}, false)
-}
-
 // End ends the link of the message with a number, completes n, and sends it to the flow. It returns false if the message is no step.
 //
 // Unless the queue tracks jobs, only the kind and the text of n count. If n has Keep afterwards, the caller must call Shelve, and if it has

@@ -42,7 +42,7 @@ func TestNumberOf(t *testing.T) {
 				s.Link(last, flow, step.step, false)
 				numbers[step] = last
 				if random.IntN(3) == 0 {
-					s.Unlink(last, EventDone, "")
+					s.End(last, &Event{Kind: EventDone}, false)
 					numbers[step] = 0
 				}
 			}
