@@ -78,7 +78,8 @@ func (b *Broker) ResumeSchedule(ctx context.Context, name string) error {
 // RunSchedule publishes the message of a schedule now, and returns its ID when it is durable. It does so even if the schedule is paused or
 // its last job is unfinished. The message's Timestamp is the present, and its ID is the schedule's name, "@manual-" and a random text.
 //
-// The times and counters of the schedule stay as they are. ScheduleStats.Missed is cleared, and SkipIfUnfinished waits for this job too.
+// The times and counters of the schedule stay as they are. ScheduleStats.Missed is cleared, and SkipIfUnfinished waits for this job too,
+// as long as it is among the last 32 from RunSchedule.
 //
 // Errors are those of PauseSchedule, and of Publish for a Mandatory message. With ErrUnknownOutcome the job may exist under the returned
 // ID, and another call adds a second job.
@@ -107,7 +108,7 @@ func (b *Broker) runSchedule(ctx context.Context, name, id string) error {
 		return publishError(err)
 	}
 	// The job exists, so an error from here on must not make the caller try again.
-	if err := b.backend.ControlSchedule(ctx, model.ScheduleChange{Name: name, Action: model.ScheduleEndRun}); err != nil {
+	if err := b.backend.ControlSchedule(ctx, model.ScheduleChange{Name: name, Action: model.ScheduleEndRun, Job: id}); err != nil {
 		b.log.Warn("a schedule was run, but may still report a missed run", "schedule", name, "err", err)
 	}
 	return nil

@@ -41,7 +41,7 @@ func (r *scheduleRun) skipIfUnfinished(a *model.ScheduleState) error {
 	if a.LastJob == "" && a.Last != 0 { // the setting is newer than that run
 		a.LastJob = a.RunMessage(a.Last, r.shown).ID
 	}
-	jobs := slices.DeleteFunc([]string{a.LastJob, a.ManualJob}, func(id string) bool { return id == "" })
+	jobs := a.AwaitedJobs()
 	if err := b.Replicas.AwaitRouting(r.scheduler.Ctx); err != nil {
 		return err
 	}

@@ -31,6 +31,9 @@ func (m *Machine) controlSchedule(r *wire.Reader, out []Effect) (uint64, []Effec
 			a.ManualJob = c.Job
 		}
 	case model.ScheduleEndRun:
+		if a.SkipIfUnfinished {
+			a.ConfirmJob(c.Job)
+		}
 		a.Missed = model.MissedRun{}
 	}
 	return AnswerOK, out
@@ -59,6 +62,7 @@ func (m *Machine) noteRun(a *model.ScheduleState, c *model.ScheduleRun) {
 	}
 	if a.SkipIfUnfinished && c.RunAt != 0 {
 		a.LastJob = a.RunMessage(c.RunAt, shown).ID
+		a.ConfirmedJobs = nil // The broker has found them finished. ManualJob stays, since it may be newer than that lookup.
 	}
 	if a.Missed.Until <= m.Now {
 		a.Missed = model.MissedRun{}
@@ -83,7 +87,7 @@ func (m *Machine) dropMissedRuns() {
 
 // hasControls reports whether a snapshot needs scheduleControlsSection.
 func (g *schedules) hasControls() bool {
-	return slices.ContainsFunc(g.all, func(a *model.ScheduleState) bool { return a.ScheduleControl != model.ScheduleControl{} })
+	return slices.ContainsFunc(g.all, func(a *model.ScheduleState) bool { return !a.IsZero() })
 }
 
 // appendControls appends the content of that section: the number of schedules, and the ScheduleControl of each by ascending id.

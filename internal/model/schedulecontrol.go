@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -14,6 +15,8 @@ const (
 	MissedAfter = time.Minute
 	// MissedFor is how long a missed run is reported.
 	MissedFor = 24 * time.Hour
+	// maxConfirmedJobs bounds ScheduleControl.ConfirmedJobs, each of which costs a lookup when a run is due. Logs depend on this value.
+	maxConfirmedJobs = 32
 )
 
 // ScheduleControl is the part of a ScheduleState that needs engine.FeatureTaggedState. It is zero for most schedules.
@@ -25,6 +28,29 @@ type ScheduleControl struct {
 
 	// With SkipIfUnfinished, these are the ids of the last scheduled job, and of the last that a caller has started.
 	LastJob, ManualJob string
+	// ConfirmedJobs has the manual jobs that were stored since the last scheduled job, oldest first. ManualJob is not enough, because the
+	// publish of that job may be refused, or the job may finish before an earlier one. Copies share the slice, so it is only replaced.
+	ConfirmedJobs []string
+}
+
+// IsZero reports whether no field is set.
+func (c *ScheduleControl) IsZero() bool {
+	return !c.Paused && c.Resumed == 0 && c.Missed == MissedRun{} && c.LastJob == "" && c.ManualJob == "" && len(c.ConfirmedJobs) == 0
+}
+
+// ConfirmJob adds a job to ConfirmedJobs, and drops the oldest if there are too many.
+func (c *ScheduleControl) ConfirmJob(id string) {
+	if id == "" || slices.Contains(c.ConfirmedJobs, id) {
+		return
+	}
+	all := slices.Concat(c.ConfirmedJobs, []string{id})
+	c.ConfirmedJobs = all[max(len(all)-maxConfirmedJobs, 0):]
+}
+
+// AwaitedJobs returns the ids of the jobs that SkipIfUnfinished waits for.
+func (c *ScheduleControl) AwaitedJobs() []string {
+	all := slices.Concat([]string{c.LastJob}, c.ConfirmedJobs, []string{c.ManualJob})
+	return slices.DeleteFunc(slices.Compact(all), func(id string) bool { return id == "" })
 }
 
 // MissedRun is the first run that CatchUpSkip has skipped after the latest downtime. The zero value stands for none.
@@ -36,22 +62,50 @@ type MissedRun struct {
 // DueInPause reports whether the run at Due belongs to a pause, which may have ended by now. Such a run never happens.
 func (a *ScheduleState) DueInPause() bool { return a.Due != 0 && (a.Paused || a.Due <= a.Resumed) }
 
+// The bits of the first byte of an encoded ScheduleControl.
+const (
+	withPaused byte = 1 << iota
+	withConfirmedJobs
+)
+
+func (c *ScheduleControl) flags() byte {
+	return withPaused*byte(bit(c.Paused)) | withConfirmedJobs*byte(bit(len(c.ConfirmedJobs) > 0))
+}
+
 // AppendTo appends c as a snapshot holds it.
 func (c *ScheduleControl) AppendTo(dst []byte) []byte {
-	dst = wire.AppendBool(dst, c.Paused)
+	dst = append(dst, c.flags())
 	dst = wire.AppendVarint(dst, int64(c.Resumed))
 	dst = wire.AppendVarint(dst, int64(c.Missed.At))
 	dst = wire.AppendVarint(dst, int64(c.Missed.Until))
 	dst = wire.AppendString(dst, c.LastJob)
-	return wire.AppendString(dst, c.ManualJob)
+	dst = wire.AppendString(dst, c.ManualJob)
+	if len(c.ConfirmedJobs) == 0 {
+		return dst
+	}
+	dst = wire.AppendUvarint(dst, uint64(len(c.ConfirmedJobs)))
+	for _, id := range c.ConfirmedJobs {
+		dst = wire.AppendString(dst, id)
+	}
+	return dst
 }
 
 // DecodeScheduleControl reads what ScheduleControl.AppendTo wrote.
 func DecodeScheduleControl(r *wire.Reader) ScheduleControl {
-	return ScheduleControl{
-		Paused: r.Bool(), Resumed: Instant(r.Varint()), Missed: MissedRun{At: Instant(r.Varint()), Until: Instant(r.Varint())},
+	flags := r.Byte()
+	c := ScheduleControl{
+		Paused: flags&withPaused != 0, Resumed: Instant(r.Varint()), Missed: MissedRun{At: Instant(r.Varint()), Until: Instant(r.Varint())},
 		LastJob: r.String(), ManualJob: r.String(),
 	}
+	if flags&withConfirmedJobs != 0 {
+		for range r.Count(1) {
+			c.ConfirmedJobs = append(c.ConfirmedJobs, r.String())
+		}
+	}
+	if flags != c.flags() || len(c.ConfirmedJobs) > maxConfirmedJobs {
+		r.Fail()
+	}
+	return c
 }
 
 // ScheduleAction is what a ScheduleChange does.
@@ -61,7 +115,7 @@ const (
 	SchedulePause ScheduleAction = iota + 1
 	ScheduleResume
 	// A caller runs a schedule with an ordinary publish, between these two. The first announces the job, so that no scheduled run overlaps
-	// it. The second ends the report of a missed run.
+	// it. The second confirms the job, and ends the report of a missed run.
 	ScheduleBeginRun
 	ScheduleEndRun
 )
@@ -70,7 +124,7 @@ const (
 type ScheduleChange struct {
 	Name   string
 	Action ScheduleAction
-	Job    string // for ScheduleBeginRun
+	Job    string // for ScheduleBeginRun and ScheduleEndRun
 }
 
 // Validate checks what a caller has passed.

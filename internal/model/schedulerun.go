@@ -41,6 +41,7 @@ func (a *ScheduleState) Continue(had *ScheduleState, now, offset Instant) {
 	if !a.SkipIfUnfinished {
 		a.LastJob = ""
 		a.ManualJob = ""
+		a.ConfirmedJobs = nil
 	}
 	a.Last = had.Last
 	a.Fired = had.Fired
