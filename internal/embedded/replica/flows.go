@@ -97,7 +97,7 @@ func (f *Flows) await(ctx context.Context, check func(parking *machine.Queue) (k
 	for {
 		f.state.Lock()
 		key, waits := check(f.state.QueueLocked(model.ParkingID))
-		closing, failed, changed := f.state.ClosingLocked(), f.alone() && !f.leader.Elected(), f.state.ChangedLocked()
+		closing, failed, changed := f.state.ClosingLocked(), f.leader.logFailed(), f.state.ChangedLocked()
 		if !waits || closing || failed {
 			f.state.Unlock()
 			switch {

@@ -20,8 +20,14 @@ type Fsync struct {
 
 // Await returns when the commands that the machine applied up to the instant done are durable.
 func (f *Fsync) Await(ctx context.Context, done model.Instant) error {
-	if f.log.InMemory() || f.env.Mode.SyncsFirst() || !f.leader.Elected() || int64(done) < f.durableBefore.Load() {
+	if f.log.InMemory() || f.env.Mode.SyncsFirst() || int64(done) < f.durableBefore.Load() {
 		return nil
+	}
+	if !f.leader.Elected() {
+		if f.leader.logFailed() {
+			return f.env.LostLog
+		}
+		return nil // A follower applies only what is committed.
 	}
 	at := f.env.Now()
 	tick := func(dst []byte, _ model.Instant) []byte { return machine.AppendTick(dst, at) }

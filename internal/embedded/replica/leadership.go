@@ -46,6 +46,9 @@ var errNoSession = errors.New("no session yet")
 // Elected reports whether the engine has made this replica the leader.
 func (l *Leadership) Elected() bool { return l.elected.Load() }
 
+// logFailed reports whether the log of a single process has failed. Nothing else ends the leadership there.
+func (l *Leadership) logFailed() bool { return l.alone() && !l.Elected() }
+
 // LeadingLocked reports whether this replica acts as the leader. That begins some time after Elected, when the node knows the time.
 func (l *Leadership) LeadingLocked() bool { return l.leading }
 

@@ -1,0 +1,51 @@
+package api_test
+
+// Goal: after its log has failed, a broker neither promises the outcome of a job nor waits for one. Method: a disk whose fsyncs fail.
+
+import (
+	"context"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+)
+
+// openWithFailingLog returns a broker with the message "job" in the queue "q", and a function that makes its log fail.
+func openWithFailingLog(t *testing.T) (_ *bourse.Broker, failLog func()) {
+	disk := brokertest.NewSlowDisk()
+	b, err := bourse.NewBroker(t.Context(), bourse.Options{Engine: brokertest.OnFS(t, disk)})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = b.Close() }) // It reports the failure of the log again.
+	require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour, List: true}}))
+	require.NoError(t, b.Publish(t.Context(), bourse.Message{RoutingKey: "q", ID: "job"}))
+	return b, func() {
+		synctest.Wait()
+		disk.Hang()
+		disk.Resume(syscall.EIO)
+		require.ErrorIs(t, b.Publish(t.Context(), bourse.Message{RoutingKey: "q"}), bourse.ErrStorage)
+	}
+}
+
+func TestAFailedLogReportsNoOutcomeWithoutAnFsync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, failLog := openWithFailingLog(t)
+		limited, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		d, err := b.Get(limited, "q")
+		require.NoError(t, err)
+		require.NoError(t, d.Ack())
+		failLog()
+
+		_, err = b.Status(limited, "q", "job")
+		require.ErrorIs(t, err, bourse.ErrStorage)
+		_, err = b.Wait(limited, "q", "job")
+		require.ErrorIs(t, err, bourse.ErrStorage)
+		_, err = b.Finished(limited, "q", bourse.FinishedOptions{})
+		require.ErrorIs(t, err, bourse.ErrStorage)
+	})
+}
