@@ -141,6 +141,9 @@ func (r *Replica) Lead(leading bool) {
 	if !r.env.Mode.AnyNode() {
 		r.Backpressure.endWaits(r.env.LostLog)
 	}
+	if r.Leader.logFailed() {
+		r.Jobs.endWatches(r.env.LostLog)
+	}
 	r.env.On.Deposed(r)
 }
 

@@ -22,7 +22,8 @@ import (
 // have ended.
 type Jobs struct {
 	core
-	fsync *Fsync
+	leader *Leadership
+	fsync  *Fsync
 
 	watches map[model.QueueID]queueWatches // no inner map is empty; guarded by the replica lock
 }
@@ -226,6 +227,12 @@ func (j *Jobs) Watch(queue model.QueueID, id string, done func(backend.Tracked, 
 		j.reportLocked([]*watch{w})
 		return w
 	}
+	if j.leader.logFailed() {
+		w.result = backend.Tracked{}
+		w.err = j.env.LostLog
+		j.reportLocked([]*watch{w})
+		return w
+	}
 	if j.watches == nil {
 		j.watches = map[model.QueueID]queueWatches{}
 	}
@@ -384,6 +391,14 @@ func (all watchList) fail(why error) {
 	for _, w := range all {
 		w.done(backend.Tracked{}, why)
 	}
+}
+
+// endWatches ends all watches with an error.
+func (j *Jobs) endWatches(why error) {
+	j.state.Lock()
+	watches := j.takeWatchesLocked()
+	j.state.Unlock()
+	watches.fail(why)
 }
 
 // takeWatchesLocked removes all watches, and returns them.

@@ -127,7 +127,7 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 	r.bodies = bodyReader{core: c}
 	r.Browser = Browser{core: c, bodies: &r.bodies, fsync: &r.Fsync}
 	r.Arrivals = Arrivals{core: c, bodies: &r.bodies, browser: &r.Browser}
-	r.Jobs = Jobs{core: c, fsync: &r.Fsync}
+	r.Jobs = Jobs{core: c, leader: &r.Leader, fsync: &r.Fsync}
 	r.Flows = Flows{core: c, leader: &r.Leader}
 	r.Backups = Backups{core: c}
 	r.problems = problemWatch{core: c, consumers: r.Consumers}

@@ -49,3 +49,21 @@ func TestAFailedLogReportsNoOutcomeWithoutAnFsync(t *testing.T) {
 		require.ErrorIs(t, err, bourse.ErrStorage)
 	})
 }
+
+func TestAFailedLogEndsTheWaitsForJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, failLog := openWithFailingLog(t)
+		limited, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		waitForJob := func() error {
+			_, err := b.Wait(limited, "q", "job")
+			return err
+		}
+		earlier := make(chan error, 1)
+		go func() { earlier <- waitForJob() }() // ends with limited at the latest
+		failLog()
+
+		require.ErrorIs(t, <-earlier, bourse.ErrStorage)
+		require.ErrorIs(t, waitForJob(), bourse.ErrStorage)
+	})
+}
