@@ -403,6 +403,7 @@ func (d *consumer) claimed(s *session, info *backend.ConsumerInfo, tags []uint64
 	d.settings.Store(&info.Queue)
 	d.claimedID.Store(uint64(info.ID))
 	d.resendLocked()
+	d.reportFreedLocked() // Deliveries can precede the answer, and may have used up the window.
 	l.announce()
 	givenUp, tell := l.givenUp != nil, d.ended == nil && d.attached
 	closing := protocol.Closing{Consumer: d.id, Lost: !l.orderly && d.attached && !errors.Is(d.why, engine.ErrClosed)}

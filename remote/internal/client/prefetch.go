@@ -68,10 +68,15 @@ func (d *consumer) arrive(r *wire.Reader, bytes int) {
 	}
 }
 
-// freeLocked records that a delivery has left the buffer. After a quarter of the window it tells the server, which may then send more.
+// freeLocked records that a delivery has left the buffer.
 func (d *consumer) freeLocked(got *backend.Delivery) {
 	d.freed = d.freed + int64(got.Ref)
 	got.Ref = 0
+	d.reportFreedLocked()
+}
+
+// reportFreedLocked tells the server once a quarter of the window has left the buffer. The server may then send more.
+func (d *consumer) reportFreedLocked() {
 	if d.freed >= protocol.ConsumerWindow/4 && d.liveLocked() {
 		d.commandLocked(protocol.Command{Op: protocol.OpTaken, Number: d.freed})
 		d.freed = 0
