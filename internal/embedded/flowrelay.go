@@ -26,17 +26,22 @@ type flowRelay struct {
 	workers sync.WaitGroup
 	mu      invariant.Mutex // guards the fields below; taken under a replica lock
 	started bool
-	single  bool // the durable queues share one log, whose machine knows which of them exist
-	running int
-	resting int             // the workers that wait for their next attempt
+	single  bool            // the durable queues share one log, whose machine knows which of them exist
+	running int             // the attempts under way
 	served  uint64          // the attempts so far
-	waiting []outbox        // the outboxes that wait for a worker
-	known   map[outbox]bool // all that wait or are being served; true if add was called since the worker began
+	waiting []relayTask     // the outboxes that wait for a worker
+	known   map[outbox]bool // all that wait, back off or are being served; true if add was called since the worker began
 }
 
 // outbox names the events that one queue has for another. Without a destination it stands for Broker.runFlowTasks, and the zero value for a
 // check which destinations still exist.
 type outbox struct{ from, to model.QueueID }
+
+// relayTask is the next attempt to serve an outbox.
+type relayTask struct {
+	box      outbox
+	failures int // in a row
+}
 
 const (
 	maxRelayWorkers = 64
@@ -55,7 +60,7 @@ func (r *flowRelay) start() {
 	r.started = true
 	r.single = !r.broker.Replicas.SeparateLogs
 	if r.single {
-		r.waiting = slices.DeleteFunc(r.waiting, func(box outbox) bool { return box == outbox{} })
+		r.waiting = slices.DeleteFunc(r.waiting, func(task relayTask) bool { return task.box == outbox{} })
 	}
 	r.startWorkersLocked()
 }
@@ -79,7 +84,7 @@ func (r *flowRelay) add(from, to model.QueueID) {
 		return
 	}
 	if _, listed := r.known[box]; !listed {
-		r.waiting = append(r.waiting, box)
+		r.waiting = append(r.waiting, relayTask{box: box})
 	}
 	r.known[box] = true
 	r.startWorkersLocked()
@@ -87,22 +92,11 @@ func (r *flowRelay) add(from, to model.QueueID) {
 
 func (r *flowRelay) startWorkersLocked() {
 	for r.started && len(r.waiting) > 0 && r.running < maxRelayWorkers {
-		box := r.waiting[0]
+		task := r.waiting[0]
 		r.waiting = r.waiting[1:]
-		r.known[box] = false
+		r.known[task.box] = false
 		r.running++
-		r.workers.Go(func() { // ends with one batch or with r.ctx; stop waits for it
-			r.serve(box)
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			r.running--
-			if r.known[box] {
-				r.waiting = append(r.waiting, box)
-			} else {
-				delete(r.known, box)
-			}
-			r.startWorkersLocked()
-		})
+		r.workers.Go(func() { r.serve(task) }) // ends after one attempt and its backoff, or with r.ctx; stop waits for it
 	}
 }
 
@@ -113,44 +107,63 @@ func (r *flowRelay) progress() (attempts uint64, idle bool) {
 	if !r.single {
 		return 0, true // a Raft group may have no leader
 	}
-	return r.served, r.running == r.resting
+	return r.served, r.running == 0
 }
 
-// count adds to served and to resting.
-func (r *flowRelay) count(served uint64, resting int) {
+// serve sends the next batch of an outbox. The task is retried until the batch has arrived or another node has to send it.
+func (r *flowRelay) serve(task relayTask) {
+	box := task.box
+	err := r.try(box)
+	if err == nil || r.ctx.Err() != nil {
+		r.finish(box)
+		return
+	}
+	if task.failures == 5 && box.to == 0 {
+		r.broker.Log.Warn("the retry of a flow, or its OnFailure, is held up", "queue", r.broker.QueueName(box.from), "err", err)
+	} else if task.failures == 5 {
+		r.broker.Log.Warn("the steps of flows are held up between two Raft groups", "from", r.broker.QueueName(box.from),
+			"to", r.broker.QueueName(box.to), "err", err)
+	}
+	r.backOff(task)
+}
+
+// finish ends an attempt that needs no retry.
+func (r *flowRelay) finish(box outbox) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.served += served
-	r.resting += resting
+	if r.known[box] {
+		r.waiting = append(r.waiting, relayTask{box: box})
+	} else {
+		delete(r.known, box)
+	}
+	r.endAttemptLocked()
 }
 
-// serve sends the next batch of an outbox, and retries until it has arrived or another node has to send it.
-func (r *flowRelay) serve(box outbox) {
-	for tries := 0; ; tries++ {
-		err := r.try(box)
-		r.count(1, 0)
-		if err == nil || r.ctx.Err() != nil {
-			return
-		}
-		if tries == 5 && box.to == 0 {
-			r.broker.Log.Warn("the retry of a flow, or its OnFailure, is held up", "queue", r.broker.QueueName(box.from), "err", err)
-		} else if tries == 5 {
-			r.broker.Log.Warn("the steps of flows are held up between two Raft groups", "from", r.broker.QueueName(box.from),
-				"to", r.broker.QueueName(box.to), "err", err)
-		}
-		due := make(chan struct{})
-		stop := r.broker.Clock.AfterFunc(min(minRelayBackoff<<min(tries, 10), maxMoveBackoff), func() {
-			r.count(0, -1)
-			close(due)
-		})
-		r.count(0, 1)
-		select {
-		case <-due:
-		case <-r.ctx.Done():
-			stop()
-			return
-		}
+// backOff ends a failed attempt, and queues the task again after its backoff. Meanwhile it does not count against maxRelayWorkers, since
+// the outboxes to stalled groups could otherwise hold up all others.
+func (r *flowRelay) backOff(task relayTask) {
+	due := make(chan struct{})
+	stop := r.broker.Clock.AfterFunc(min(minRelayBackoff<<min(task.failures, 10), maxMoveBackoff), func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.waiting = append(r.waiting, relayTask{box: task.box, failures: task.failures + 1})
+		r.startWorkersLocked()
+		close(due)
+	})
+	r.mu.Lock()
+	r.endAttemptLocked() // The timer is set first, because a test clock may advance from now on.
+	r.mu.Unlock()
+	select {
+	case <-due:
+	case <-r.ctx.Done():
+		stop()
 	}
+}
+
+func (r *flowRelay) endAttemptLocked() {
+	r.served++
+	r.running--
+	r.startWorkersLocked()
 }
 
 func (r *flowRelay) try(box outbox) error {
