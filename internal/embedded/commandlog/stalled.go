@@ -30,6 +30,18 @@ func (l *Log) stalled() (is, can bool) {
 	return l.cluster.Stalled(l.number)
 }
 
+// CancelWhenStalled calls cancel with ErrStalled if the Raft group of the log is stalled, now or before ctx ends. It does not block.
+func (l *Log) CancelWhenStalled(ctx context.Context, cancel context.CancelCauseFunc) {
+	if ctx.Err() != nil {
+		return
+	}
+	if is, can := l.stalled(); is {
+		cancel(ErrStalled)
+	} else if can {
+		l.env.Clock.AfterFunc(stallCheckInterval, func() { l.CancelWhenStalled(ctx, cancel) })
+	}
+}
+
 // CallUnlessStalled is Call, but returns ErrStalled instead of waiting for a stalled group. The command may then still be applied, and
 // pending gets its answer. With any other result pending is nil.
 func (l *Log) CallUnlessStalled(ctx context.Context, how Durability, encode Encoder) (_ engine.Answer, pending *PendingCall, _ error) {

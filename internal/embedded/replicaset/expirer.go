@@ -39,11 +39,13 @@ func (e *expirer) expire(id *model.QueueID) {
 	if e.env.Mode.AwaitReady(e.Ctx) != nil { // the command must carry the cluster time
 		return
 	}
-	err := errors.Join(e.deleteEnding(e.Ctx, *id), e.watchSeal(*id, overdue))
+	err := errors.Join(e.deleteUnlessStalled(e.Ctx, *id), e.watchSeal(*id, overdue))
 	if err == nil || e.Ctx.Err() != nil {
 		return
 	}
-	e.env.Log.Warn("a queue cannot be deleted now", "queue", e.env.QueueName(*id), "err", err)
+	if !errors.Is(err, commandlog.ErrStalled) { // A stall would cause a warning each second for each ending queue.
+		e.env.Log.Warn("a queue cannot be deleted now", "queue", e.env.QueueName(*id), "err", err)
+	}
 	again := *id
 	e.env.Clock.AfterFunc(deleteBackoff, func() { e.Add(again) })
 }
@@ -59,6 +61,31 @@ func (e *expirer) deleteEnding(ctx context.Context, id model.QueueID) error {
 	if err != nil || life.Ending == machine.DeleteNone {
 		return err
 	}
+	return e.retire(ctx, r, id, life)
+}
+
+// deleteUnlessStalled is deleteEnding for callers that can leave a retry to the expirer. It does not wait for a stalled Raft group.
+func (e *expirer) deleteUnlessStalled(ctx context.Context, id model.QueueID) error {
+	ctx = e.env.Guard.Shield(ctx) // A derived context may use its parent on another goroutine.
+	r := e.set.Of(id)
+	life, err := e.set.lifetimeIn(ctx, r, id)
+	if err != nil || life.Ending == machine.DeleteNone {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	r.Log.CancelWhenStalled(ctx, cancel)
+	if parking := e.set.Of(model.ParkingID); parking != nil && e.set.mayHaveSteps(id) {
+		parking.Log.CancelWhenStalled(ctx, cancel)
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return e.retire(ctx, r, id, life)
+}
+
+// retire deletes a queue of r that is ending, unless late messages or the steps of flows still need it.
+func (e *expirer) retire(ctx context.Context, r *replica.Replica, id model.QueueID, life replica.Lifetime) error {
 	if life.Ending == machine.DeleteExpired {
 		if life.Owes { // under earlier rules, a queue ends before its dead letters are forwarded
 			e.env.Clock.AfterFunc(deleteBackoff, func() { e.Add(id) })

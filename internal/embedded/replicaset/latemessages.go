@@ -98,7 +98,7 @@ func (l *LateMessages) Expired(ctx context.Context, id model.QueueID) (bool, err
 		return false, err
 	}
 	if !life.Owes {
-		_ = l.set.Expirer.deleteEnding(ctx, id) // after an error the expirer tries again
+		_ = l.set.Expirer.deleteUnlessStalled(ctx, id) // after an error the expirer tries again
 	}
 	return true, nil
 }

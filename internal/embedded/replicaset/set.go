@@ -71,7 +71,7 @@ func New(env *replica.Env, e engine.Engine, rerouted func()) *Set {
 	env.On.TopologyChanged = rs.changed
 	env.On.QueueEnding = rs.Expirer.Add
 	env.On.Leading = rs.wake
-	env.On.DeleteEnding = rs.Expirer.deleteEnding
+	env.On.DeleteEnding = rs.Expirer.deleteUnlessStalled
 	env.On.Deposed = func(base *replica.Replica) {
 		rs.closeOverlays(env.LostLog, func(_ model.QueueID, r *replica.Replica) bool { return r.Base == base })
 	}
