@@ -113,18 +113,17 @@ func (ws *Workers) KeepRunning(ctx context.Context, w *Work) error {
 	return nil
 }
 
-// resubscribe returns the Work of the next session. It retries if that session is lost too while it subscribes.
+// resubscribe returns the Work of the next session. It retries after a temporary error, as when that session is lost too.
 func (ws *Workers) resubscribe(ctx context.Context, before *Work) (*Work, error) {
 	for before.ctx.Err() == nil {
 		w, err := ws.newWork(ctx, before.ctx, before.Assignment, before.slots)
 		if err != nil && isClosed(ws.Draining) {
 			return nil, ws.Open() // nil during Shutdown, which ends this way on a node without a quorum
 		}
-		degraded := errors.Is(err, engine.ErrDiskFull) // the node recovers once it has disk space
-		if !errors.Is(err, backend.ErrSessionLost) && !errors.Is(err, engine.ErrUnknownOutcome) && !degraded || before.ctx.Err() != nil {
+		if !ws.isTransient(err) || before.ctx.Err() != nil {
 			return w, err
 		}
-		if degraded {
+		if errors.Is(err, engine.ErrDiskFull) || errors.Is(err, engine.ErrNotLeader) { // The next attempt would fail at once too.
 			backoff, end := ws.untilDraining(before.ctx)
 			stop := ws.Clock.AfterFunc(time.Second, end)
 			<-backoff.Done()

@@ -1,0 +1,43 @@
+package pool
+
+// Goal: a Work outlasts a temporary error while it subscribes again. Method: a source that fails as the test says.
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+)
+
+// refusingSource returns its errors one after the other.
+type refusingSource struct {
+	backend.Source
+	errs []error
+}
+
+func (*refusingSource) Traits() backend.Traits { return backend.Traits{Waits: true, Resumes: true} }
+
+func (s *refusingSource) Resolve(context.Context, string, bool) ([]string, error) {
+	err := s.errs[0]
+	s.errs = s.errs[1:]
+	return nil, err
+}
+
+func TestResubscribeBacksOffAfterErrNotLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ws := &Workers{Source: &refusingSource{errs: []error{engine.ErrNotLeader, engine.ErrNotFound}}, Clock: clock.New(nil, nil)}
+		before := &Work{ctx: t.Context(), Assignment: Assignment{Queues: []Weighted{{Name: "q", Weight: 1}}, Concurrency: 1}}
+		began := time.Now()
+
+		_, err := ws.resubscribe(t.Context(), before)
+
+		require.ErrorIs(t, err, engine.ErrNotFound)
+		require.Equal(t, time.Second, time.Since(began))
+	})
+}
