@@ -116,11 +116,13 @@ func (s *Settlement) Succeeds() bool {
 
 // Settler settles (acks, nacks, rejects or releases) and extends the deliveries of a consumer.
 type Settler interface {
-	// Check returns why a delivery can no longer be settled, as far as that is known without asking the queue. An error is permanent.
+	// Check returns why a delivery can no longer be settled, as far as that is known without asking the queue. An error is permanent,
+	// but see Abandon.
 	Check(t Ticket) error
 	// Withdrawn returns why the queue has ended a delivery, if it has.
 	Withdrawn(t Ticket) Withdrawal
 	// Abandon says that the consumer is done with a withdrawn delivery, so that the next message of its message group need not wait.
+	// Check and Withdrawn may later forget the delivery (see Abandoned), so a caller that keeps it must keep its error too.
 	Abandon(t Ticket)
 	// AckRemoved is Abandon for a handler that has succeeded. The flow of a cancelled step records that, with the result unless it is nil.
 	AckRemoved(t Ticket, result *string)

@@ -19,6 +19,7 @@
 //   - backend.go: Backend and Follower
 //   - propose.go, confirm.go: publishes and declarations; the outcome of an asynchronous publish
 //   - consume.go: consumers, deliveries, acks and events
+//   - abandoned.go: forgetting the withdrawn deliveries that a consumer is done with
 //   - largebodies.go: reading a large delivery for a server, within the budget of package outbound
 //   - unacked.go: the ack deadline of a delivery, for the AMQP listener
 //   - awaited.go: counting the waits for queues that are not declared

@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -18,7 +19,31 @@ const (
 	stateSettled
 	stateAutoAcked // acked by SubscribeOptions.AutoAck
 	stateSuspended // see Suspend
+	stateStale     // open, but withdrawn by the queue; see noteWithdrawal
+	stateAborted   // like stateStale, after an abort
 )
+
+// settleState holds one of those values. A withdrawal has no field of its own, because each delivery would then be larger.
+type settleState struct{ atomic.Uint32 }
+
+// Load returns stateOpen for a withdrawn delivery, since nothing has settled it.
+func (s *settleState) Load() uint32 {
+	if state := s.Uint32.Load(); state < stateStale {
+		return state
+	}
+	return stateOpen
+}
+
+// staleErr returns the error of a withdrawn delivery, and otherwise nil.
+func (s *settleState) staleErr() error {
+	switch s.Uint32.Load() {
+	case stateStale:
+		return backend.ErrStaleDelivery
+	case stateAborted:
+		return errtext.Errorf("%w: %w", backend.ErrStaleDelivery, backend.ErrAborted)
+	}
+	return nil
+}
 
 // Unacked is the consumer's side of an unacked delivery. It ensures that the delivery is settled once, and keeps the pool's credit and the
 // handler's context in step with it. The zero value belongs to a delivery that a test has built, and cannot be settled.
@@ -30,7 +55,7 @@ type Unacked struct {
 	ctx      *handlerContext
 
 	deadline atomic.Int64 // a model.Instant
-	state    atomic.Uint32
+	state    settleState
 	left     atomic.Bool            // the credit no longer counts it, see leaveCredit
 	Result   atomic.Pointer[string] // from Delivery.SetResult; may be nil
 
@@ -63,7 +88,22 @@ func (u *Unacked) Check() error {
 	case state == stateAutoAcked:
 		return backend.ErrAutoAck
 	}
-	return u.Consumer.Check(u.Ticket)
+	if err := u.Consumer.Check(u.Ticket); err != nil {
+		u.noteWithdrawal()
+		return err
+	}
+	return u.state.staleErr()
+}
+
+// noteWithdrawal makes the error of a withdrawn delivery permanent. The consumer forgets such a delivery some time after it was abandoned.
+func (u *Unacked) noteWithdrawal() {
+	why := u.Consumer.Withdrawn(u.Ticket)
+	if why != backend.NotWithdrawn {
+		u.state.CompareAndSwap(stateOpen, stateStale)
+	}
+	if why == backend.ByAbort {
+		u.state.CompareAndSwap(stateStale, stateAborted)
+	}
 }
 
 // begin reserves the delivery for one settlement. If that is not accepted, the caller must call reopen.
@@ -75,7 +115,7 @@ func (u *Unacked) begin(ctx context.Context) error {
 		return err
 	}
 	if !u.state.CompareAndSwap(stateOpen, stateSettled) {
-		return backend.ErrUnknownDelivery
+		return u.begin(ctx) // Check now says whether it was settled or withdrawn meanwhile.
 	}
 	u.leaveCredit(ctx)
 	return nil
@@ -84,6 +124,7 @@ func (u *Unacked) begin(ctx context.Context) error {
 func (u *Unacked) reopen() {
 	u.rejoinCredit()
 	u.state.Store(stateOpen)
+	u.noteWithdrawal() // The consumer abandons a delivery that was withdrawn after begin.
 }
 
 // Settle acks, nacks, rejects or releases the delivery without waiting for the commit.
@@ -163,6 +204,7 @@ func (u *Unacked) removed() bool { return u.Consumer.Withdrawn(u.Ticket).Removed
 // abandonRemoved gives up a delivery whose message was removed, so that its message group need not wait for the ack deadline.
 func (u *Unacked) abandonRemoved() {
 	if u.removed() {
+		u.noteWithdrawal()
 		u.Consumer.Abandon(u.Ticket)
 	}
 }

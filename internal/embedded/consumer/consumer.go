@@ -62,6 +62,7 @@ type Consumer struct {
 	first      int
 	ackedTo    uint64                        // the highest tag that AckUpTo has settled
 	withdrawn  map[uint64]backend.Withdrawal // the tags that were withdrawn after they had left the buffer; may be nil
+	abandoned  backend.Abandoned[uint64]     // limits withdrawn
 	recallFrom uint64                        // deliveries from this tag on are being recalled, and are not buffered; 0: none are
 	attached   bool                          // Attach has succeeded, so the listener is told when the consumer ends
 	ended      error                         // why deliveries have ended; after Close it is ErrClosed

@@ -58,7 +58,13 @@ func (c *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 	return from.withdrawn[t.Tag]
 }
 
-func (c *Consumer) Abandon(t backend.Ticket) { c.side(t.Overlay).endHold(t.Tag) }
+func (c *Consumer) Abandon(t backend.Ticket) {
+	from := c.side(t.Overlay)
+	from.mu.Lock()
+	from.abandoned.Add(from.withdrawn, t.Tag)
+	from.mu.Unlock()
+	from.endHold(t.Tag)
+}
 
 func (c *Consumer) AckRemoved(t backend.Ticket, result *string) {
 	ack := model.Settle{Tag: t.Tag, Kind: model.SettleAck}

@@ -270,6 +270,9 @@ func (d *consumer) end(why error) {
 
 // commandLocked sends a command, unless the consumer has ended.
 func (d *consumer) commandLocked(cmd protocol.Command) {
+	if cmd.Op == protocol.OpAbandon {
+		d.abandoned.Add(d.over, keyOf(cmd.Ticket))
+	}
 	if d.ended != nil || d.lease != nil && !d.lease.note(&cmd, d.c.Clock.Now) {
 		return
 	}

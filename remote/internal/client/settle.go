@@ -20,6 +20,8 @@ type deliveryStates struct {
 	lastRead uint64                             // the highest tag read from the queue itself, not from its overlay
 	requeues map[deliveryKey]chan struct{}
 
+	abandoned backend.Abandoned[deliveryKey] // limits over
+
 	// With an overlay, the tags that users see differ from those of the tickets.
 	publicTags map[deliveryKey]uint64 // only for unsettled deliveries whose tags differ
 }
