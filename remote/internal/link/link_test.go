@@ -14,6 +14,15 @@ import (
 
 func frame(kind byte, body []byte) []byte { return Finish(append(AppendHeader(nil, kind), body...), 0) }
 
+// Next returns the next frame.
+func (r *Reader) Next() (kind byte, body []byte, err error) {
+	kind, n, err := r.header()
+	if err == nil {
+		body, err = r.body(n)
+	}
+	return kind, body, err
+}
+
 func FuzzFrames(f *testing.F) {
 	f.Add(append(frame(1, []byte("one")), frame(2, make([]byte, 3000))...))
 	f.Add(frame(kindAck, []byte{5}))

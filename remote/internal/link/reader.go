@@ -20,15 +20,6 @@ type Reader struct {
 	size  int    // of the last block
 }
 
-// Next returns the next frame.
-func (r *Reader) Next() (kind byte, body []byte, err error) {
-	kind, n, err := r.header()
-	if err == nil {
-		body, err = r.body(n)
-	}
-	return kind, body, err
-}
-
 // header returns the kind of the next frame and the size of its body. The frame stays unread until body or bodyInto is called.
 func (r *Reader) header() (kind byte, n int, err error) {
 	if err := r.fill(HeaderBytes); err != nil {

@@ -98,8 +98,11 @@ func (c *guardedClient) allowOnly(granted ...Access) {
 }
 
 func (c *guardedClient) readAnswers() {
-	in := link.Reader{From: c.conn, MaxFrame: protocol.MaxAnswerBytes}
-	for kind, body, err := in.Next(); err == nil; kind, body, err = in.Next() {
+	for {
+		kind, body, err := link.ReadOne(c.conn, protocol.MaxAnswerBytes)
+		if err != nil {
+			return
+		}
 		if kind == protocol.FrameAnswer {
 			r := wire.NewReader(slices.Clone(body))
 			c.answers.Store(r.Uvarint(), r.Rest())

@@ -85,8 +85,11 @@ func (c *rawClient) greet(hello protocol.Hello) protocol.Welcome {
 }
 
 func (c *rawClient) read() {
-	in := link.Reader{From: c.conn, MaxFrame: protocol.MaxAnswerBytes}
-	for kind, body, err := in.Next(); err == nil; kind, body, err = in.Next() {
+	for {
+		kind, body, err := link.ReadOne(c.conn, protocol.MaxAnswerBytes)
+		if err != nil {
+			return
+		}
 		if r := wire.NewReader(body); kind == protocol.FrameEnd {
 			end, _ := codec.Read[protocol.End](&r)
 			c.end <- end
