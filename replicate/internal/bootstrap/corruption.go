@@ -22,15 +22,34 @@ func (s *Starter) scrub() {
 	for now := s.unverified; now || s.env.Stopper.Sleep(scrubEvery); now = false {
 		_, err := datadir.Verify(s.env.Host.LogStore().Verify(), scrubBytes, func() bool { return s.env.Stopper.Sleep(scrubPause) })
 		if errors.Is(datadir.StoreError(err), datadir.ErrCorrupt) {
-			s.HandleCorruption(err)
+			s.handleWithLayout(err)
 		} else if err != nil {
 			s.env.Logger.Error("the log of this node cannot be read", "err", err)
 		}
 	}
 }
 
+// handleWithLayout calls HandleCorruption as soon as the layout is known, unless the node stops first.
+func (s *Starter) handleWithLayout(err error) {
+	if !s.knowsLayout() {
+		s.env.Logger.Warn("the log of this node is corrupt; the node decides whether to rejoin when it has caught up", "err", err)
+	}
+	for !s.knowsLayout() {
+		if !s.env.Stopper.Sleep(s.env.Timing.RTT) {
+			return
+		}
+	}
+	s.HandleCorruption(err)
+}
+
+// knowsLayout reports whether the node knows where the groups are stored. After a start the layout of a placed cluster is at first missing,
+// and then outdated.
+func (s *Starter) knowsLayout() bool {
+	return !s.env.Cluster.Placed() || s.env.Health.CaughtUp(time.Now())
+}
+
 // toleratesCorruption reports whether the node keeps running with corrupt message bodies. It does with Config.KeepDamaged, and where the
-// other voters are no majority, because they could not admit it again.
+// other voters of the cluster or of one of its groups are no majority, because they could not admit it again.
 func (s *Starter) toleratesCorruption() bool {
 	for _, g := range s.env.Cluster.Layout().All() {
 		if len(g.Slots) < 3 && s.env.Cluster.VotesIn(g.ID, s.env.NodeID) {

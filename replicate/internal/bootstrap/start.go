@@ -164,6 +164,8 @@ func (s *Starter) openContents() (datadir.Contents, error) {
 	log.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
 	return datadir.Open(s.env.Dir, datadir.OpenOptions{
 		NodeID: s.env.NodeID, Log: log, KeepDamaged: s.env.KeepDamaged, Verify: !s.toleratesCorruption(),
+		// A rejoin could give up the only copy of a queue. Only the layout tells, so the decision is left to scrub.
+		DeferCorruption: s.env.Cluster.Placed() && s.rejoinsIfCorrupt(),
 	})
 }
 

@@ -55,6 +55,10 @@ type OpenOptions struct {
 
 	// Verify makes Open read the first 256 MiB of the log to find corruption.
 	Verify bool
+
+	// DeferCorruption makes Open succeed if the replicas can start despite the corruption that Verify finds. The log then counts as
+	// Unverified, so that the caller finds the corruption again.
+	DeferCorruption bool
 }
 
 // Open opens the log of a node, unless the directory has Dragonboat's Pebble store. The caller closes the result, also after an
@@ -103,6 +107,9 @@ func Open(dir string, o OpenOptions) (c Contents, _ error) {
 	err = c.Store.VerifySnapshots()
 	if err == nil && o.Verify {
 		c.Unverified, err = Verify(c.Store.Verify(), verifyAtStart, func() bool { return false })
+		if o.DeferCorruption && errors.Is(StoreError(err), ErrCorrupt) {
+			err = c.Store.VerifyReplayed()
+		}
 	}
 	return c, StoreError(err)
 }

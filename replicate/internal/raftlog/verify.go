@@ -105,3 +105,22 @@ func (s *Store) Verify() iter.Seq2[int, error] {
 		}
 	}
 }
+
+// VerifyReplayed reads the entries after the newest snapshot of each replica, without which it cannot start. It returns the first error.
+// Options.Corrupt is not called. No replica may be running.
+func (s *Store) VerifyReplayed() (err error) {
+	s.mu.Lock()
+	v := s.viewLocked()
+	s.mu.Unlock()
+	var record []byte
+	for _, g := range v.groups {
+		for index := max(g.first, g.snapshot.index+1); index < g.end(); index++ {
+			at := g.entries[index-g.first]
+			record, err = s.log.Read(at.pos, int(at.size), record[:0])
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
