@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
 // Goal: a node does not give up the only copy of a queue without need. Method: a host of a queue in a placed cluster of three restarts
@@ -68,4 +69,19 @@ func TestOneOfThreeCopiesIsGivenUpForACorruptBody(t *testing.T) {
 			return datadir.Exists(host.cfg.Dir, datadir.DamagedFile) || datadir.Exists(host.cfg.Dir, datadir.RejoinFolder)
 		})
 	})
+}
+
+func TestFullDiskKeepsOldDataThatIsTheOnlyCopy(t *testing.T) {
+	for name, replicas := range map[string]int{"one replica": 1, "three replicas": 3} {
+		simulateCase(t, name, func(t *testing.T) {
+			c, host := hostOfTwoMessages(t, replicas)
+			host.stop()
+			c.ok(datadir.MarkDamaged(host.cfg.Dir, "a test"))
+			host = c.run(host.cfg)
+			until(t, "the node has rejoined", func() bool { return host.node.health.CaughtUp(time.Now()) })
+			host.node.problems.Raise(problems.DiskFull, host.node.Node(), "full")
+			passes(2 * time.Second)
+			require.Equal(t, replicas == 1, datadir.Exists(host.cfg.Dir, datadir.RejoinFolder))
+		})
+	}
 }

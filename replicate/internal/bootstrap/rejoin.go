@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/fencing"
 	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
@@ -44,15 +45,25 @@ func (w *watcher) rejoinObstacle(r identity.Record) string {
 	return ""
 }
 
-// makeRoom deletes the data from before the last rejoin if the disk is full. That is safe, because the members that admitted the node had
-// every confirmed message.
+// makeRoom deletes the data from before the last rejoin if the disk is full, and the cluster can do without that data.
 func (w *watcher) makeRoom() {
 	full := slices.ContainsFunc(w.env.Problems.All(), func(p problems.Problem) bool {
 		return p.Kind == problems.DiskFull && p.Node == w.env.NodeID
 	})
-	if path := filepath.Join(w.env.Dir, datadir.RejoinFolder); full && datadir.Exists(path) && os.RemoveAll(path) == nil {
+	path := filepath.Join(w.env.Dir, datadir.RejoinFolder)
+	if !full || !datadir.Exists(path) || w.mayNeedOldData() {
+		return
+	}
+	if err := os.RemoveAll(path); err == nil {
 		w.env.Logger.Warn("the disk is full, so the data from before this node rejoined was deleted", "dir", path)
 	}
+}
+
+// mayNeedOldData reports whether the data from before the last rejoin may be the last copy of confirmed messages. The members that admitted
+// the node had them all, unless the cluster is placed. There, only a majority of each group is sure to have them.
+func (w *watcher) mayNeedOldData() bool {
+	stalled := func(g layout.Group) bool { return w.env.Cluster.Stalled(g.ID) }
+	return !w.starter.knowsLayout() || slices.ContainsFunc(w.env.Cluster.Layout().All(), stalled)
 }
 
 // rejoin asks for admission if that is possible now. Once admitted, the node gets an empty log and a new identity.
