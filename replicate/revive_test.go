@@ -194,6 +194,7 @@ func testRevive(t *testing.T) {
 	require.Greater(t, again.Epoch(), held.Epoch())
 	c.ok(s.Close())
 
+	c.ok(os.Chmod(c.lost[0].cfg.Dir, 0o770))
 	all := c.bringBack()
 	kept := []string{"a", "b", "c", "new"}
 	for _, in := range all {
@@ -205,6 +206,9 @@ func testRevive(t *testing.T) {
 	saved, err := os.Open(files[0])
 	c.ok(err)
 	defer func() { _ = saved.Close() }()
+	info, err := saved.Stat()
+	c.ok(err)
+	require.Equal(t, os.FileMode(0o660), info.Mode()&0o770, "the backup has the group access of its directory")
 	single := newCallers(t)
 	require.Contains(t, bodiesIn(t, single.restored(saved).all[0], "q"), "lost")
 	require.Equal(t, kept, bodiesIn(t, single.restored(single.backup(b)).all[0], "q"))

@@ -33,7 +33,7 @@ func ResizeBallast(dir string, change func(size int64) int64) bool {
 	}
 	f, err := openFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		f, err = createOwned(name)
+		f, err = CreateOwned(name)
 	}
 	if err != nil {
 		return false

@@ -22,8 +22,8 @@ func InDir[T any](name string, f func(storage.Root) (T, error)) (result T, _ err
 	return f(root)
 }
 
-// createOwned creates an empty file, in place of an existing one.
-func createOwned(name string) (storage.File, error) {
+// CreateOwned creates an empty file, in place of an existing one.
+func CreateOwned(name string) (storage.File, error) {
 	return InDir(name, func(root storage.Root) (storage.File, error) { return root.Create(name) })
 }
 

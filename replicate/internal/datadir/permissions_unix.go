@@ -40,7 +40,7 @@ func asOSFile(f storage.File, err error) (osFile, error) {
 }
 
 // Create implements vfs.FS.
-func (ownedFS) Create(name string) (vfs.File, error) { return asOSFile(createOwned(name)) }
+func (ownedFS) Create(name string) (vfs.File, error) { return asOSFile(CreateOwned(name)) }
 
 // MkdirAll implements vfs.FS.
 func (ownedFS) MkdirAll(dir string, _ os.FileMode) error { return MkdirAll(dir) }

@@ -25,10 +25,10 @@ func withoutChecksum(file []byte) (body []byte, ok bool) {
 	return body, bytes.Equal(file, withChecksum(body))
 }
 
-// createFile is createOwned for the node's own small files, which must be written on a full disk too.
+// createFile is CreateOwned for the node's own small files, which must be written on a full disk too.
 func createFile(name string) (storage.File, error) {
 	f := smallFile{name: name}
-	if err := withBallast(name, 0, func() (err error) { f.File, err = createOwned(name); return err }); err != nil {
+	if err := withBallast(name, 0, func() (err error) { f.File, err = CreateOwned(name); return err }); err != nil {
 		return nil, err
 	}
 	return f, nil

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -123,14 +124,15 @@ func (r *Reviver) save(ctx context.Context, id raftio.NodeInfo, path string, byt
 	if err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path+".tmp", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	temporary := path + ".tmp"
+	f, err := datadir.CreateOwned(temporary)
 	if err != nil {
 		return err
 	}
-	out := bufio.NewWriter(f)
+	out := bufio.NewWriter(io.NewOffsetWriter(f, 0))
 	if err := cmp.Or(offline.ExportReplica(ctx, out, store, id, metadata), out.Flush(), f.Sync(), f.Close()); err != nil {
-		_ = os.Remove(f.Name()) // the next attempt would replace it
+		_ = os.Remove(temporary) // the next attempt would replace it
 		return err
 	}
-	return cmp.Or(os.Rename(f.Name(), path), datadir.SyncDir(r.env.Dir))
+	return cmp.Or(os.Rename(temporary, path), datadir.SyncDir(r.env.Dir))
 }
