@@ -79,8 +79,9 @@ type Monitor struct {
 	arrived                 atomic.Int64 // bytes of entries from other nodes since the last measurement
 	publishLimit, moveLimit atomic.Int64 // the values of spent up to which publishes and moves are accepted
 
-	measuring sync.Mutex // held during a measurement, and guards heard; taken before the locks of the groups
+	measuring sync.Mutex // held during a measurement, and guards below; taken before the locks of the groups
 	heard     map[uint64]heardReport
+	heardAt   int64 // what the local log had written when heard was last updated
 
 	mu       sync.Mutex    // guards below; leaf
 	measured chan struct{} // closed after the next measurement; nil while nobody waits for that
@@ -299,7 +300,7 @@ func (s *Monitor) addPeerReports(next, before *State, written int64) {
 		r := peers.SpaceReport{Room: Unlimited, Headroom: Unlimited}
 		if v.Hello != nil && !v.EarlierRelease && v.Hello.Space.Total > 0 {
 			if s.heard[node].hello != v.Hello {
-				s.heard[node] = heardReport{v.Hello, s.heard[0].written}
+				s.heard[node] = heardReport{v.Hello, s.heardAt}
 			}
 			r = v.Hello.Space
 			if since := written - s.heard[node].written; !r.Degraded {
@@ -315,7 +316,9 @@ func (s *Monitor) addPeerReports(next, before *State, written int64) {
 			next.DegradedPeers[node] = r
 		}
 	}
-	s.heard[0] = heardReport{written: written}
+	s.heardAt = written
+	members := s.env.Cluster.Members()
+	maps.DeleteFunc(s.heard, func(node uint64, _ heardReport) bool { return members[node] == "" })
 	dispensable := func(groupID uint64) bool {
 		voters, reserves := s.env.Cluster.VotersIn(groupID), 0
 		for node := range voters {

@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -157,4 +158,12 @@ func TestRunReportsAFullDiskUntilItHasHadSpaceForAWhile(t *testing.T) {
 		runFor(clearRTT * rtt)
 		c.Equal("0 2", len(n.env.Problems.All()), n.announced)
 	})
+}
+
+func TestReportOfAFormerMemberIsForgotten(t *testing.T) {
+	n := newFakeNode(t, 2*minFree)
+	left := map[uint64]string{1: "a:1", 2: "b:1"}
+	n.env.Cluster.SetTable(membership.First(9, left, left, 2))
+	n.Measure()
+	testkit.Check(t).Equal("true false", n.heard[2].hello != nil, n.heard[3].hello != nil)
 }

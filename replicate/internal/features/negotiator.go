@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -169,6 +170,10 @@ func (n *Negotiator) JudgeFeatures(node uint64, h *peers.Hello) *peers.Refusal {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if _, known := n.heard[node]; !known {
+		members := n.env.Cluster.Members()
+		maps.DeleteFunc(n.heard, func(id uint64, _ []string) bool { return members[id] == "" })
+	}
 	n.heard[node] = has
 	if lacks := missing(requires, n.own()); lacks != nil {
 		return &peers.Refusal{Kind: problems.OldRelease, Text: n.tooOld(n.env.NodeID, lacks), Node: n.env.NodeID}
@@ -347,7 +352,7 @@ func (n *Negotiator) Lacking(feature engine.Feature) (members []uint64) {
 
 // Run stores the required features and reports the members that lack some, until Close.
 func (n *Negotiator) Run() {
-	raised, failed := map[uint64]bool{}, false
+	raised, failed := map[uint64]string{}, false
 	for {
 		changed := n.env.Peers.Changed()
 		err := n.store()
@@ -356,14 +361,15 @@ func (n *Negotiator) Run() {
 		}
 		failed = err != nil
 		n.noteNamedNodes()
-		for node, text := range n.oldMembers() {
+		texts := n.oldMembers()
+		for node, text := range texts {
 			if text != "" {
 				n.env.Problems.Raise(problems.OldRelease, node, text)
-			} else if raised[node] { // only what Run has raised: the transport raises this kind if this node is refused
+			} else if raised[node] != "" { // only what Run has raised: the transport raises this kind if this node is refused
 				n.env.Problems.Clear(problems.OldRelease, node)
 			}
-			raised[node] = text != ""
 		}
+		raised = texts
 		var again <-chan time.Time
 		if failed {
 			again = time.After(time.Second)

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
@@ -174,5 +175,17 @@ func TestNewClusterIgnoresAHold(t *testing.T) {
 		f.hear(3, "a", "b", "hold")
 		f.Found(t.Context())
 		require.Equal(t, []string{"a", "b", "hold", "!a", "!b"}, f.Announced())
+	})
+}
+
+func TestFeaturesOfAFormerMemberAreForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := start(t, t.TempDir())
+		f.hear(2, "a")
+		f.hear(3, "a")
+		members := map[uint64]string{1: "a:1", 2: "b:1", 4: "d:1"}
+		f.env.Cluster.SetTable(membership.First(9, members, members, 3))
+		f.hear(4, "b")
+		require.Equal(t, map[uint64][]string{2: {"a"}, 4: {"b"}}, f.heard)
 	})
 }
