@@ -61,7 +61,8 @@ func (t *Transport) reviewCredentials() {
 	}
 	r.own = own
 	for node := range r.faults {
-		if contact := t.env.Peers.View(node).Contact; contact == peers.Gone || contact == peers.Silent {
+		_, member := t.env.Cluster.Members()[node]
+		if contact := t.env.Peers.View(node).Contact; !member || contact == peers.Gone || contact == peers.Silent {
 			delete(r.faults, node)
 		}
 	}
