@@ -3,7 +3,6 @@ package membership
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -94,10 +93,4 @@ func (m Member) IsSuccessor(older Member) bool {
 		return m.Naming == older.Naming
 	}
 	return m.Succeeds && m.Address == older.Address
-}
-
-// Predecessors returns the members whose place a member is due to take, by ascending id. They are in the table until they are removed.
-func (t *Table) Predecessors(node uint64) []Member {
-	m, _ := t.Member(node)
-	return slices.DeleteFunc(slices.Clone(t.Members), func(older Member) bool { return !m.IsSuccessor(older) })
 }

@@ -45,7 +45,10 @@ func TestNamePassesOnlyFromAnUnreachableMember(t *testing.T) {
 	seen[3] = Status{DownFor: testLease}
 	table, err := table.AdmitNamed(next, seen, testLease)
 	require.NoError(t, err)
-	require.Equal(t, table.Members[2:3], table.Predecessors(100))
+	admitted, _ := table.Member(100)
+	for _, m := range table.Members {
+		require.Equal(t, m.Node == 3, admitted.IsSuccessor(m), "node %d", m.Node)
+	}
 	again, err := table.AdmitNamed(next, seen, testLease)
 	require.NoError(t, err)
 	require.Same(t, table, again)
