@@ -167,7 +167,9 @@ func (t *term) skipReplaced(replacing []*job) error {
 		return err
 	}
 	for _, j := range replacing {
-		j.stored = !slices.ContainsFunc(j.notes, func(n note) bool { return !replaced[string(n.key)] })
+		if !slices.ContainsFunc(j.notes, func(n note) bool { return !replaced[string(n.key)] }) {
+			j.stored = true
+		}
 	}
 	return nil
 }
