@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/storage"
@@ -66,13 +67,17 @@ func holdsNoData(dir string) bool {
 	return err == nil && !slices.ContainsFunc(files, func(name string) bool { return name != "LOCK" && !strings.HasSuffix(name, ".tmp") })
 }
 
-// Directories returns the virtual hosts other than "/" that have data in dir, whether or not a file still names them.
+// Directories returns the virtual hosts other than "/" that have data in dir, whether or not a file still names them. A path that is
+// missing or is no directory has none, and whoever opens it reports that.
 func Directories(dir string) (all []Directory, _ error) {
-	top, _ := storage.OS.ReadDir(dir) // whoever opens dir reports an error
-	if !slices.Contains(top, vhostsDir) {
+	top, topErr := storage.OS.ReadDir(dir)
+	if errors.Is(topErr, fs.ErrNotExist) || topErr == nil && !slices.Contains(top, vhostsDir) {
 		return nil, nil
 	}
 	names, err := storage.OS.ReadDir(filepath.Join(dir, vhostsDir))
+	if topErr != nil && errors.Is(err, syscall.ENOTDIR) { // dir is a file or a socket, for which topErr differs between systems.
+		return nil, nil
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the virtual hosts: %w", err)
 	}
