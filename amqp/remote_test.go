@@ -118,3 +118,23 @@ func TestUnansweredQueriesAreNoEmptyBroker(t *testing.T) {
 	require.NotNil(t, v.ownerOf("own"))
 	outage.Topology.Store(false)
 }
+
+func TestFailedDeletionOfAnExclusiveQueueIsRepeated(t *testing.T) {
+	far := brokertest.Open(t, bourse.Options{})
+	b, outage := brokertest.WithOutage(far)
+	s := serveBroker(t, b, Options{})
+	p := s.connect()
+	p.declare(method{Queue: "left", Exclusive: true})
+	p.declare(method{Queue: "reused", Exclusive: true})
+	outage.Topology.Store(true)
+	p.closeConnection()
+	v := s.server.vhostNamed("/")
+	v.sweep()
+	require.NoError(t, far.Delete(ctx, bourse.Queue{Name: "reused"}))
+	outage.Topology.Store(false)
+
+	s.connect().declare(method{Queue: "reused", Exclusive: true})
+	v.sweep()
+	require.False(t, s.has("left"))
+	require.True(t, s.has("reused"), "it belongs to another connection now")
+}

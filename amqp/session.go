@@ -28,6 +28,7 @@ func (v *vhost) checkSession() uint64 {
 		v.session = current
 		lost = v.owners
 		v.owners = map[string]*connection{}
+		clear(v.abandoned)
 	}
 	v.mu.Unlock()
 	for _, c := range lost {

@@ -37,11 +37,13 @@ type vhost struct {
 
 	mu      sync.Mutex // guards the fields below; only checkSession takes another lock under it, inside the broker
 	owners  map[string]*connection
-	session uint64 // the currentSession to which owners belongs
+	session uint64 // the currentSession to which owners and abandoned belong
+	// abandoned has the exclusive queues whose connections have ended, until they are deleted.
+	abandoned map[string]bool
 }
 
 func newVHost(s *Server, name string, b *bourse.Broker) *vhost {
-	v := &vhost{server: s, name: name, broker: b, remote: remoteOf(b), owners: map[string]*connection{}}
+	v := &vhost{server: s, name: name, broker: b, remote: remoteOf(b), owners: map[string]*connection{}, abandoned: map[string]bool{}}
 	ctx, cancel := v.briefly()
 	defer cancel()
 	_ = v.learnNode(ctx) // unavailable tries again, and admits no client until it succeeds
@@ -133,13 +135,16 @@ func (v *vhost) lockName(name string) (unlock func()) {
 	return mu.Unlock
 }
 
-// cleanUp makes a call that no client waits for, and that must outlive the connection which caused it.
-func (v *vhost) cleanUp(r resource, call func(context.Context) error) {
+// cleanUp makes a call that no client waits for, and that must outlive the connection which caused it. It returns false if the
+// call has failed and left something behind.
+func (v *vhost) cleanUp(r resource, call func(context.Context) error) bool {
 	ctx, cancel := v.server.timers.within(context.Background(), closeTimeout)
 	defer cancel()
 	if err := call(ctx); err != nil && !isAny(err, bourse.ErrQueueGone, bourse.ErrClosed) {
 		v.server.opts.Logger.Warn("cannot delete what an AMQP client has left", r.kind, r.name, "vhost", v.name, "err", err)
+		return false
 	}
+	return true
 }
 
 // findQueue returns a queue that c may use. The errors match bourse.ErrNotFound and bourse.ErrLocked.
@@ -185,6 +190,7 @@ func (v *vhost) createQueue(c *connection, q bourse.Queue) error {
 	if q.Exclusive && !isAny(err, bourse.ErrInvalid, bourse.ErrPrecondition, bourse.ErrLocked, bourse.ErrTooMany) {
 		v.mu.Lock()
 		v.owners[q.Name] = c
+		delete(v.abandoned, q.Name)
 		v.mu.Unlock()
 		if v.checkSession() != session {
 			c.closeForLostQueues()
@@ -200,28 +206,41 @@ func (v *vhost) deleteQueuesOf(c *connection) {
 	for name, owner := range v.owners {
 		if owner == c {
 			names = append(names, name)
+			delete(v.owners, name)
+			v.abandoned[name] = true
 		}
 	}
 	v.mu.Unlock()
 	for _, name := range names {
-		unlock := v.lockName(name)
-		v.mu.Lock()
-		owned := v.owners[name] == c
-		if owned {
-			delete(v.owners, name)
-		}
-		v.mu.Unlock()
-		if owned {
-			v.cleanUp(v.queue(name), func(ctx context.Context) error {
-				q, err := v.broker.QueueContext(ctx, name)
-				if err != nil || !q.Exclusive {
-					return unlessGone(err)
-				}
-				return v.broker.Delete(ctx, q)
-			})
-		}
-		unlock()
+		v.deleteAbandoned(name)
 	}
+}
+
+// deleteAbandoned deletes a queue if it is still abandoned. After a failure it returns false, and sweep tries again.
+func (v *vhost) deleteAbandoned(name string) bool {
+	defer v.lockName(name)()
+	v.mu.Lock()
+	abandoned := v.abandoned[name]
+	v.mu.Unlock()
+	if !abandoned {
+		return true
+	}
+	done := v.cleanUp(v.queue(name), func(ctx context.Context) error {
+		q, err := v.broker.QueueContext(ctx, name)
+		if err == nil && q.Exclusive {
+			err = v.broker.Delete(ctx, q)
+		}
+		if errors.Is(err, bourse.ErrLocked) { // Another session has declared a queue of that name.
+			return nil
+		}
+		return unlessGone(err)
+	})
+	if done {
+		v.mu.Lock()
+		delete(v.abandoned, name)
+		v.mu.Unlock()
+	}
+	return done
 }
 
 // forgetIfGone drops the owner of a queue that does not exist any more.
@@ -238,14 +257,21 @@ func (v *vhost) forgetIfGone(queue string) {
 	}
 }
 
-// sweep forgets the owners of exclusive queues that were deleted without the server's knowledge, for example by Queue.Expires.
+// sweep forgets the owners of exclusive queues that were deleted without the server's knowledge, for example by Queue.Expires. It also
+// deletes the abandoned queues.
 func (v *vhost) sweep() {
 	v.mu.Lock()
 	names := slices.Collect(maps.Keys(v.owners))
+	abandoned := slices.Collect(maps.Keys(v.abandoned))
 	v.mu.Unlock()
 	for _, name := range names {
 		if v.isGone(name) {
 			v.forgetIfGone(name)
+		}
+	}
+	for _, name := range abandoned {
+		if !v.deleteAbandoned(name) {
+			return // Each failure may hold up the monitor for closeTimeout.
 		}
 	}
 }
