@@ -132,6 +132,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *handler) scrape(from *availability.Reader, outboxes []backend.OutboxStats) ([]byte, error) {
+	var connections []amqp.Connection
+	if h.amqp != nil {
+		connections = h.amqp.Connections() // It may be user code, which must not run under the lock.
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	stats, sources := from.Stats(), from.DeadLetterQueues()
@@ -163,7 +167,7 @@ func (h *handler) scrape(from *availability.Reader, outboxes []backend.OutboxSta
 	t.outboxes(outboxes)
 	t.clients(stats.Clients)
 	if h.amqp != nil {
-		t.amqp(h.amqp.Connections())
+		t.amqp(connections)
 	}
 	t.cluster(&stats.Cluster)
 	h.size = len(t.buf)
