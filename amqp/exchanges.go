@@ -95,7 +95,7 @@ func (c *connection) exchangeOf(r resource, m *frame.Method) (x bourse.Exchange,
 	kind, known := exchangeTypes[typ]
 	x = bourse.Exchange{Name: r.name, Kind: kind, AutoDelete: m.AutoDelete, Internal: m.Internal, Transient: !m.Durable}
 	alternate, hasAlternate := args.text("alternate-exchange")
-	x.Alternate = alternate
+	x.Alternate = escape(alternate)
 	x.Delayed = m.Type == amqpnote.Delayed
 	if kind == bourse.ConsistentHash { // As in RabbitMQ, a redeclaration does not compare these.
 		x.HashHeader, _ = args.text("hash-header")

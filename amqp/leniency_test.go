@@ -144,3 +144,17 @@ func TestAnEmptyFrameBeforeTheWholeBody(t *testing.T) {
 	p.write(frame.Append(nil, frame.TypeBody, p.channel, []byte(body)))
 	require.Equal(t, body, p.get("jobs").body)
 }
+
+func TestOddCharactersInAnAlternateExchange(t *testing.T) {
+	const name = "tab\tbed"
+	p := newTestServer(t).connect()
+	p.call(method{ID: frame.ExchangeDeclare, Exchange: name, Type: "fanout"}, frame.ExchangeDeclareOk)
+	p.declare(method{Queue: "unrouted"})
+	p.call(method{ID: frame.QueueBind, Queue: "unrouted", Exchange: name}, frame.QueueBindOk)
+	declare := method{ID: frame.ExchangeDeclare, Exchange: "x", Type: "direct", Table: table("alternate-exchange", name)}
+	for range 2 {
+		p.call(declare, frame.ExchangeDeclareOk)
+	}
+	p.publish(method{Exchange: "x"}, persistent, "a")
+	require.Equal(t, "a", p.get("unrouted").body)
+}
