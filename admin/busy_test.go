@@ -3,14 +3,19 @@ package admin_test
 // Goal: a request whose body finds no room gets a status at which clients retry. Method: a body that fails as that of a busy server does.
 
 import (
+	"context"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/httplimit"
+	"github.com/boursemq/bourse/internal/test/remotetest"
 )
 
 func TestABodyWithoutRoomIsNotInvalid(t *testing.T) {
@@ -20,4 +25,27 @@ func TestABodyWithoutRoomIsNotInvalid(t *testing.T) {
 		f.h.ServeHTTP(w, httptest.NewRequestWithContext(f.ctx, http.MethodPost, path, iotest.ErrReader(httplimit.ErrBusy)))
 		assert.Equal(t, http.StatusServiceUnavailable, w.Code, "%s: %s", path, w.Body)
 	}
+}
+
+func TestAPollWithoutAWaitNeedsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		pipes := remotetest.NewPipes()
+		listener := httplimit.New(slog.New(slog.DiscardHandler)).Listen(pipes)
+		server := &http.Server{Handler: f.h}
+		httplimit.Apply(server)
+		connect := func() context.Context {
+			go pipes.Dial(f.ctx, "", "") // ends with Accept; the bubble waits
+			socket, err := listener.Accept()
+			require.NoError(t, err)
+			return server.ConnContext(f.ctx, socket)
+		}
+		require.NoError(t, httplimit.Reserve(connect(), 1000))
+
+		impatient, cancel := context.WithCancel(connect())
+		cancel()
+		w := httptest.NewRecorder()
+		f.h.ServeHTTP(w, httptest.NewRequestWithContext(impatient, http.MethodGet, "/flows/f?wait_ms=0", nil))
+		assert.Contains(t, w.Body.String(), httplimit.ErrBusy.Error())
+	})
 }

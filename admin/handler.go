@@ -120,7 +120,7 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	if err := availability.Check(s.b); err != nil {
 		return nil, err
 	}
-	if found.method == http.MethodGet && !req.query.Has("wait_ms") {
+	if found.method == http.MethodGet && req.waitParam() == 0 { // A long poll would hold its room while it waits.
 		if err := httplimit.Reserve(r.Context(), 1); err != nil {
 			return nil, errBusy()
 		}
