@@ -3,6 +3,7 @@ package bourse
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"time"
 
@@ -104,7 +105,7 @@ func (i *Inbox) check(ctx context.Context, d *Delivery) error {
 }
 
 // Handle returns a Handler that acks messages which were seen before, and passes the others to h. If h returns nil, it calls Done,
-// unless h has suspended a durable job.
+// even if ctx has ended, unless h has suspended a durable job.
 func (i *Inbox) Handle(h Handler) Handler {
 	return func(ctx context.Context, d *Delivery) error {
 		seen, err := i.Seen(ctx, d)
@@ -115,9 +116,24 @@ func (i *Inbox) Handle(h Handler) Handler {
 			return err
 		}
 		err = i.Done(ctx, d)
+		if err != nil && errors.Is(err, ctx.Err()) && !errors.Is(err, ErrUnknownOutcome) {
+			err = i.doneLate(d)
+		}
 		if err != nil {
-			d.unacked.AckCancelledStep() // The cancellation of a step ends ctx, but its flow must still learn of the success.
+			d.unacked.AckCancelledStep() // Done may have refused a cancelled step, whose flow must still learn of the success.
 		}
 		return err
 	}
+}
+
+// lateDoneTimeout keeps a stalled log or a lost server from holding a handler whose context has ended.
+const lateDoneTimeout = 5 * time.Second
+
+// doneLate is Done for a handler that has succeeded although its context has ended.
+func (i *Inbox) doneLate(d *Delivery) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	stop := i.b.clock.AfterFunc(lateDoneTimeout, cancel)
+	defer stop()
+	return i.Done(ctx, d)
 }
