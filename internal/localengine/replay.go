@@ -63,6 +63,9 @@ func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (en
 	}
 	if !e.running {
 		if err := e.replay(ctx, replica, m); err != nil {
+			if errors.Is(err, ctx.Err()) {
+				return nil, err
+			}
 			return nil, openError(err)
 		}
 		e.running = true
