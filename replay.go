@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"slices"
 	"sync"
 	"time"
 
@@ -66,7 +65,10 @@ const (
 // An error means that Replay stopped early, and Replayed reports its progress. Errors: ErrNotFound, ErrQueueGone, ErrClosed, an
 // *InvalidError, ErrDiskFull, ErrStorage, ErrNotLeader or ctx.Err(). The error also matches ErrUnknownOutcome if a move is in doubt.
 func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (Replayed, error) {
-	r := &replay{b: b, opts: opts, notFound: slices.Clone(opts.IDs)}
+	r := &replay{b: b, opts: opts, found: make(map[string]bool, len(opts.IDs))}
+	for _, id := range opts.IDs {
+		r.found[id] = false
+	}
 	err := r.run(ctx, from)
 	if err != nil {
 		err = errorf("replay from %.255q: %w", from, err)
@@ -83,13 +85,13 @@ type instant = model.Instant
 
 // replay is the state of a Replay.
 type replay struct {
-	b        *Broker
-	opts     ReplayOptions
-	notFound []string // IDs not found yet
-	start    instant
-	tried    int // moves proposed so far
-	bytes    int // total size of the bodies in flight
-	done     Replayed
+	b     *Broker
+	opts  ReplayOptions
+	found map[string]bool // for each of opts.IDs, whether a message has had it
+	start instant
+	tried int // moves proposed so far
+	bytes int // total size of the bodies in flight
+	done  Replayed
 
 	inFlight []*Browsed            // moves in flight, oldest first; at most replayWindow
 	moves    chan backend.Revision // sent by moveAll, received by send; closed by run
@@ -127,8 +129,10 @@ func (r *replay) run(ctx context.Context, from string) error {
 		}
 	}
 	if err == nil && !r.limitReached() {
-		for _, id := range r.notFound {
-			r.failed(&Browsed{Message: Message{ID: id}, Locator: Locator{Queue: from}}, ErrNotFound)
+		for _, id := range r.opts.IDs {
+			if !r.found[id] {
+				r.failed(&Browsed{Message: Message{ID: id}, Locator: Locator{Queue: from}}, ErrNotFound)
+			}
 		}
 	}
 	return err
@@ -221,10 +225,10 @@ func (r *replay) limitReached() bool { return r.opts.Limit > 0 && r.done.Moved >
 // wanted reports whether m is to be moved. The error is a panic of the filter.
 func (r *replay) wanted(m *Browsed) (yes bool, err error) {
 	if len(r.opts.IDs) > 0 {
-		if !slices.Contains(r.opts.IDs, m.ID) {
+		if _, listed := r.found[m.ID]; !listed {
 			return false, nil
 		}
-		r.notFound = slices.DeleteFunc(r.notFound, func(id string) bool { return id == m.ID })
+		r.found[m.ID] = true
 	}
 	if r.opts.Filter == nil {
 		return true, nil
