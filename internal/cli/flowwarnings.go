@@ -24,7 +24,7 @@ func (c *call) warnOfFlows(api *apiClient, queue string, query url.Values) (warn
 			Next, Mark string
 		}
 		err := api.getKnown("/queues/-/flows", query, "flows", &page)
-		if _, refused := errors.AsType[*apiError](err); refused { // an older release, or the flows have no leader
+		if _, refused := errors.AsType[*apiError](err); refused || errors.Is(err, errNoRoute) { // no leader, or an older release
 			c.note("warning: it is unknown whether this ends a flow: %v", err)
 			return true, nil
 		}

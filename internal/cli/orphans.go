@@ -72,7 +72,7 @@ func (api *apiClient) countOrphans(queue, one string, filter url.Values) (all or
 // confirmOrphans warns before a replay of orphans. On a terminal the user has to confirm the warning; a script continues.
 func (c *call) confirmOrphans(api *apiClient, queue, one string, filter url.Values, yes bool) error {
 	found, err := api.countOrphans(queue, one, filter)
-	if _, refused := errors.AsType[*apiError](err); refused { // an older release
+	if _, refused := errors.AsType[*apiError](err); refused || errors.Is(err, errNoRoute) { // such as an older release
 		c.note("warning: it is unknown whether this replays dead letters of flows that have ended: %v", err)
 		return c.confirmWarning(yes)
 	}
