@@ -12,7 +12,7 @@ import (
 )
 
 // standstill is how long, in real time, the clock of a bubble may stand still. It only ends a hang.
-const standstill = 3 * time.Minute
+const standstill = slowdown * 3 * time.Minute
 
 // Run calls f in a bubble. The cleanups that f registers run in the bubble too, and all goroutines must have ended after them.
 //
@@ -40,14 +40,15 @@ func RunAt(t *testing.T, start time.Time, f func(t *testing.T)) {
 	})
 }
 
-// count counts the ticks of the bubble's clock.
+// count counts the ticks of the bubble's clock. They get rarer while watch has plenty, since a virtual year would have 300 million.
 func count(ticks *atomic.Int64, ended <-chan struct{}) {
-	ticker := time.NewTicker(100 * time.Millisecond)
+	const interval, plenty = 100 * time.Millisecond, 10_000
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ticker.C:
-			ticks.Add(1)
+			ticker.Reset(interval * time.Duration(min(1+ticks.Add(1)/plenty, 50)))
 		case <-ended:
 			return
 		}
@@ -57,13 +58,12 @@ func count(ticks *atomic.Int64, ended <-chan struct{}) {
 // watch runs outside the bubble.
 func watch(name string, ticks *atomic.Int64, done <-chan struct{}) {
 	for {
-		before := ticks.Load()
 		select {
 		case <-done:
 			return
 		case <-time.After(standstill):
 		}
-		if ticks.Load() == before {
+		if ticks.Swap(0) == 0 {
 			testenv.ShowStacks(name + " hangs")
 			panic(fmt.Sprintf("%s: virtual time has stood still for %v; look for a goroutine that waits for a mutex", name, standstill))
 		}
