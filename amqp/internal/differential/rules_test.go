@@ -246,7 +246,9 @@ var rules = []*rule{
 	{name: "drop-head with priorities", topic: "`drop-head` with priorities", explains: func(d *difference) bool {
 		urgent := slices.ContainsFunc(d.steps, func(s *step) bool { return s.properties.Number(frame.Priority) > 0 })
 		return urgent && d.after(func(s *step, q *queue) bool {
-			return (q.quorum() || q.has("x-max-priority")) && q.overflow() == "drop-head" && q.mayBeFull(s) && d.showsOtherMessages(q)
+			declared := &queue{declaration: q.declaration} // q keeps a policy that has been cleared
+			drops := q.overflow() == "drop-head" || declared.overflow() == "drop-head" && !d.hasPolicyAt(s)
+			return (q.quorum() || q.has("x-max-priority")) && drops && q.mayBeFull(s) && d.showsOtherMessages(q)
 		})
 	}},
 	{name: "order of requeues", topic: "Several requeues in a quorum queue", explains: func(d *difference) bool {
@@ -453,4 +455,14 @@ func (q *queue) overflow() string {
 func (q *queue) mayBeFull(s *step) bool {
 	limit, ok := q.argument("x-max-length").Int()
 	return !ok || s.ID == frame.TxCommit || int64(max(s.before[q].ready+count(s.requeued, q), s.after[q].ready)) >= limit
+}
+
+// hasPolicyAt reports whether a policy is set at the step s.
+func (d *difference) hasPolicyAt(s *step) (has bool) {
+	for _, earlier := range d.steps[:slices.Index(d.steps, s)+1] {
+		if earlier.ID == setPolicy {
+			has = len(earlier.Table) > 0
+		}
+	}
+	return has
 }
