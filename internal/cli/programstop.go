@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -48,13 +49,21 @@ func (c Call) LeaveCluster(at string, mostVoters int, deadline time.Time) error 
 			if i >= 0 {
 				progress = now.Members[i].Change
 			}
-			return isUnavailable(err) || err == nil && i < 0, nil
+			return hasShutDown(err) || err == nil && i < 0, nil
 		})
 		if !left {
 			return errors.Join(err, fmt.Errorf("this node has not left in time (%s); keep its volume until the removal is done", progress))
 		}
 		return c.Print("this node leaves the cluster, and has shut its broker down")
 	})
+}
+
+// hasShutDown reports whether err proves that. A node that is only slow to answer may still be moving its replicas.
+func hasShutDown(err error) bool {
+	if failed, ok := errors.AsType[*net.OpError](err); ok {
+		return failed.Op == "dial" && !failed.Timeout()
+	}
+	return isUnavailable(err) && !errors.Is(err, errUnreachable)
 }
 
 // requestRemoval may be repeated. It succeeds if the node is on its way out already.
