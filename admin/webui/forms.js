@@ -56,7 +56,7 @@ export function askForQueue() {
       numberField("max_length", "Max messages", "No limit"),
       durationField("message_ttl_ms", "Message TTL", "No limit"),
       { name: "dead_letter_routing_key", label: "Dead-letter queue", placeholder: "bourse.parked", half: true },
-      durationField("status", "Keep finished jobs for", "Not kept"),
+      durationField("status", "Keep job statuses for", "Not kept"),
       numberField("concurrency", "Concurrency limit", "No limit"),
       session.overview?.cluster?.replicas > 0 && { name: "replicas", label: "Replicas", choices: [["", "Default"], ...replicaChoices] },
     ].filter(Boolean),

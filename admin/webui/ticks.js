@@ -4,7 +4,7 @@ import { messagePath, send } from "./api.js";
 import { inWords, verbs } from "./bulk.js";
 import { ask } from "./dialog.js";
 import { h } from "./dom.js";
-import { number, plural, text } from "./format.js";
+import { number, plural, text, visible } from "./format.js";
 import { findImpactOn, impactWarning } from "./impact.js";
 import { notify } from "./notices.js";
 import { confirmLabel, orphanFields, orphansAmong, orphanWarning, skipsOrphans } from "./orphans.js";
@@ -55,7 +55,7 @@ export class Ticks {
   }
 
   box(m) {
-    return this.#box(`Tick ${nameOf(m)}`, [m], this.#ticked.has(identity(m)));
+    return this.#box(`Tick ${visible(nameOf(m))}`, [m], this.#ticked.has(identity(m)));
   }
 
   boxForAll() {

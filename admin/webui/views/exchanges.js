@@ -12,7 +12,7 @@ import {
 const badges = (e) => [
   e.type, !e.durable && "transient", e.auto_delete && "auto-delete", e.internal && "internal", e.delayed && "delayed",
   e.hash_header && `hashes header ${e.hash_header}`, e.hash_property && `hashes ${e.hash_property}`,
-].filter(Boolean).map((label) => badge(label));
+].filter(Boolean).map((label) => badge(text(label)));
 
 export function exchangesView(params, signal) {
   const { search, offset } = params;

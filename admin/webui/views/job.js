@@ -94,7 +94,7 @@ function outcome(job, result, isStep) {
     case "done": return result?.draw() ?? note("The job is done. Its handler stored no result.");
     case "dead": return error("Dead-lettered", job.reason && h("p", null, reason(job.reason)), pre(decoded(job, "note") ?? failure));
     case "cancelled": return note("The job was cancelled or aborted", job.note ? [": ", text(job.note)] : ".");
-    case "skipped": return note("The callback did not run, since not all steps have succeeded.");
+    case "skipped": return note("The step was skipped: by an operator, or as a callback that the outcome of its flow did not need.");
     default: return [
       progressPanel(job), failure && error("Last error", pre(failure)), !job.journal && note("The job has not finished yet."),
     ];

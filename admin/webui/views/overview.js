@@ -48,17 +48,20 @@ export function overviewView(params, signal) {
   };
 }
 
+const viewsOfProblems = { queue_awaited: "clients", flow_no_consumer: "flows" };
+
 function problems({ problems, problem_counts, cluster }, causes) {
   const details = ({ kind, queue }) => kind === "dead_letters" && causes.has(queue) && deathsTable(queue, causes.get(queue), mostCauses);
   const rows = [...new Set(problems.map((p) => p.kind))].map((kind) => {
     // Without a leader of the cluster, the queues that have none are only its consequence.
     const shown = kind === "no_leader" && !cluster.leader ? [{ kind, severity: "error" }] : ofKind(problems, kind);
     const more = problem_counts[kind] - shown.length;
-    const view = shown[0].reporter ? "cluster" : kind === "queue_awaited" ? "clients" : kind.startsWith("schedule_") && "schedules";
+    const view = shown[0].reporter ? "cluster" : viewsOfProblems[kind] ?? (kind.startsWith("schedule_") && "schedules");
     const link = view ? href(view) : href("queues", { problem: kind });
+    const label = `${number(more)} more: ${kinds[kind]?.label ?? kind}`;
     return [
       shown.map((problem) => problemRow(problem, details(problem))),
-      more > 0 && h("li.more", { key: kind }, h("a", { href: link }, `${number(more)} more: ${kinds[kind]?.label ?? kind}`)),
+      more > 0 && h("li.more", { key: kind }, kind === "outbox_stalled" ? label : h("a", { href: link }, label)),
     ];
   });
   return panel("Needs attention", h("ul.problems", null, rows));

@@ -71,6 +71,7 @@ function scheduleTable(schedules, now) {
 
 function firstSchedule() {
   return empty("There are no schedules yet", "A schedule publishes a message at the times of a cron expression, or at a fixed rate:",
-    'b.Declare(ctx, bourse.Schedule{\n  Name:    "nightly",\n  Cron:    "0 3 * * *",\n' +
-    '  Message: bourse.Message{RoutingKey: "reports"},\n})');
+    'm, err := report.Message(args) // report is a bourse.Kind\n' +
+    'err = b.Declare(ctx, bourse.Schedule{\n  Name:    "nightly",\n  Cron:    "0 3 * * *",\n' +
+    '  Message: m,\n})');
 }
