@@ -203,7 +203,9 @@ func (r *run) corrupt() {
 		must(readErr, err, f.Sync(), f.Close())
 		m.mayEnd = true
 		r.start(m)
-		// A node reads all of its log in the background after a start. The next fault must not come before it has found the corruption.
+		// A node reads all of its log in the background after a start, and a placed one acts on corruption once it has caught up. The next
+		// fault must not come before that.
+		r.within(serveLimit, func() bool { return !r.has(placed) || r.status(m).Ready })
 		r.wait(2 * time.Second)
 	})
 }

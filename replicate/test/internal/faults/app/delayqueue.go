@@ -35,7 +35,11 @@ func (a *app) startDelays(ctx context.Context) {
 		}
 		p := a.compose(s, call)
 		a.emitFor(p, history.Tried, "")
+		expiry := time.AfterFunc(max(a.Plan.delayQueue().Expires-time.Since(began), time.Nanosecond), func() {
+			a.emit(history.Event{Kind: history.Outlives, Queue: DeadLetters, Name: p.name})
+		})
 		err := a.broker.Publish(ctx, p.Message)
+		expiry.Stop()
 		if !errors.Is(err, bourse.ErrUnroutable) { // the queue has expired during an outage between the two calls
 			a.expect("a publish to "+DelayQueue, err)
 		}

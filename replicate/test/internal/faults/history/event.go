@@ -33,6 +33,7 @@ const (
 	Tried     Kind = "tried"     // a publish begins; Text names the other message of its transaction, as "queue/name"
 	Confirmed Kind = "confirmed" // it was confirmed, perhaps after several attempts, or it is due for another reason
 	Refused   Kind = "refused"   // all attempts have failed with errors that rule out that it is stored
+	Outlives  Kind = "outlives"  // the publish may outlive its queue, so that a resend is stored again in a new queue of that name
 	Got       Kind = "got"       // a consumer has the message
 	Fails     Kind = "fails"     // the consumer is about to nack or reject it
 	Acks      Kind = "acks"      // the consumer is about to ack it

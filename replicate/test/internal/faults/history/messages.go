@@ -57,7 +57,9 @@ func checkMessages(r *Result, events []Event, rules Rules) {
 	}
 	for key, m := range c.messages {
 		c.checkOutcome(key, m, sources[key])
-		c.checkDeliveries(key, m)
+		if !m.has(Outlives) {
+			c.checkDeliveries(key, m)
+		}
 	}
 	c.checkOrder(events)
 }
@@ -85,7 +87,7 @@ func (c *messageCheck) add(e Event) {
 				c.orphans[e.Member] = append(c.orphans[e.Member], s)
 			}
 		}
-	case Tried, Confirmed, Refused, Got, Fails, Acks, Done, Found:
+	case Tried, Confirmed, Refused, Outlives, Got, Fails, Acks, Done, Found:
 		key := messageKey{e.Queue, e.Name}
 		if c.messages[key] == nil {
 			c.messages[key] = message{}
