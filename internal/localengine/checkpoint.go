@@ -18,6 +18,7 @@ func (e *Engine) Compact(ctx context.Context) error {
 		saving = e.save(ctx)
 		return saving
 	})
+	e.noteFailure(err)
 	return cmp.Or(saving, StorageError(err))
 }
 
@@ -166,6 +167,7 @@ func (e *Engine) checkpoint() {
 		}
 		e.busy.Store(false)
 		if err != nil {
+			e.noteFailure(err)
 			e.log.Warn("no checkpoint was written", "err", err)
 		} else if e.store.Reclaimable() > 0 {
 			e.store.Poke() // a checkpoint may have been skipped while busy was set

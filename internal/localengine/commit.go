@@ -1,6 +1,8 @@
 package localengine
 
 import (
+	"errors"
+	"maps"
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
@@ -12,6 +14,7 @@ import (
 // commit applies a batch to the machines, in runs of one replica, and calls Done of the proposals. It runs on the log's commit goroutine.
 func (e *Engine) commit(batch []storage.Committed, err error) {
 	if err != nil {
+		e.deposeAll()
 		e.fail(batch, err)
 		e.endPins(StorageError(err))
 		e.final.end()
@@ -146,4 +149,21 @@ func (l *Log) fail(p engine.Proposal, cause error) {
 	l.m.Lead(false)
 	p.Done(engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, StorageError(cause)))
 	l.finish(1)
+}
+
+// noteFailure makes sure that commit learns of a failure of the log, which may come while no command is under way.
+func (e *Engine) noteFailure(err error) {
+	if errors.Is(err, storage.ErrFailed) && !e.failed.Swap(true) {
+		e.store.Poke()
+	}
+}
+
+// deposeAll tells the machines that the log has failed, which ends their consumers and their waits.
+func (e *Engine) deposeAll() {
+	e.mu.Lock()
+	logs := slices.Collect(maps.Values(e.replicas))
+	e.mu.Unlock()
+	for _, l := range logs {
+		l.m.Lead(false)
+	}
 }

@@ -83,8 +83,7 @@ func (e *Engine) Store() *storage.Log { return e.store }
 // Logger returns the logger that the engine was opened with.
 func (e *Engine) Logger() *slog.Logger { return e.log }
 
-// Failed reports whether the log has refused a proposal because it has failed. The machines hear of a failure only if it hits a proposal
-// that the log has taken, and not if it hits a checkpoint or a new segment.
+// Failed reports whether the log has refused a proposal or a checkpoint because it has failed. The machines hear of that a moment later.
 func (e *Engine) Failed() bool { return e.failed.Load() }
 
 // Disk returns the meter of the disk, which is nil for a log in memory.

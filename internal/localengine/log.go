@@ -60,9 +60,7 @@ func (l *Log) append(p engine.Proposal, n int) (taken int, err error) {
 	} else {
 		taken, err = l.e.store.AppendMany(l.replica, durable, p, n)
 	}
-	if errors.Is(err, storage.ErrFailed) {
-		l.e.failed.Store(true)
-	}
+	l.e.noteFailure(err)
 	return taken, err
 }
 

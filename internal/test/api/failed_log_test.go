@@ -4,6 +4,7 @@ package api_test
 
 import (
 	"context"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/storage"
 )
 
 // openWithFailingLog returns a broker with the message "job" in the queue "q", and a function that makes its log fail.
@@ -65,5 +67,36 @@ func TestAFailedLogEndsTheWaitsForJobs(t *testing.T) {
 
 		require.ErrorIs(t, <-earlier, bourse.ErrStorage)
 		require.ErrorIs(t, waitForJob(), bourse.ErrStorage)
+	})
+}
+
+// failingDirectory is a disk on which the fsync of a directory can be made to fail.
+type failingDirectory struct {
+	storage.FS
+	fails atomic.Bool
+}
+
+func (d *failingDirectory) SyncDir(dir string) error {
+	if d.fails.Load() {
+		return syscall.EIO
+	}
+	return d.FS.SyncDir(dir)
+}
+
+func TestALogThatFailsWithoutACommandEndsItsWorkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limited, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		disk := &failingDirectory{FS: new(storage.MemFS)}
+		b, err := bourse.NewBroker(limited, bourse.Options{Engine: brokertest.OnFS(t, disk)})
+		require.NoError(t, err)
+		defer func() { _ = b.Close() }() // It reports the failure of the log again.
+		require.NoError(t, b.Declare(limited, bourse.Queue{Name: "q"}))
+		worker, err := b.StartWork(t.Context(), "q", func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
+		require.NoError(t, err)
+		synctest.Wait()
+		disk.fails.Store(true)
+		require.ErrorIs(t, b.Compact(limited), bourse.ErrStorage)
+		require.ErrorIs(t, worker.Wait(limited), bourse.ErrStorage)
 	})
 }
