@@ -46,6 +46,7 @@ func BenchmarkW2(b *testing.B)       { benchmark(b, results.W2, throughputs...) 
 func BenchmarkW3(b *testing.B)       { benchmark(b, results.W3, throughputs...) }
 func BenchmarkW4(b *testing.B)       { benchmark(b, results.W4, latencies...) }
 func BenchmarkW4Leader(b *testing.B) { benchmark(b, results.W4Leader, latencies...) }
+func BenchmarkW4Paced(b *testing.B)  { benchmark(b, results.W4Paced, latencies...) }
 func BenchmarkW5(b *testing.B)       { benchmark(b, results.W5, latencies...) }
 
 func BenchmarkQueues1(b *testing.B)  { benchmark(b, results.Queues1, throughputs...) }
@@ -60,6 +61,10 @@ func BenchmarkCallers64(b *testing.B)  { benchmark(b, results.Callers64, jobFigu
 func BenchmarkBacklog(b *testing.B) {
 	benchmark(b, results.Backlog,
 		unit{"fill-msgs/s", results.Rate}, unit{"drain-msgs/s", results.DrainRate}, unit{"B/msg", results.BytesEach})
+}
+
+func BenchmarkDeclare(b *testing.B) {
+	benchmark(b, results.Declare, nanoseconds("declare-ns", results.Seconds))
 }
 
 func BenchmarkFailover(b *testing.B) {

@@ -93,7 +93,7 @@ func checkSample(t *testing.T, row system.Row, name string, s results.Sample) {
 	case results.Backlog:
 		require.Equal(t, []int{1500, 1500, 1500}, []int{s.Messages, s.Memory[10].Count, s.Drain.Messages}, what)
 		require.Positive(t, s.Memory[10].Bytes, what)
-	case results.Failover:
+	case results.Failover, results.Declare:
 		require.Positive(t, s.Seconds, what)
 	default:
 		require.Positive(t, s.Messages, what)

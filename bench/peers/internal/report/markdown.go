@@ -133,7 +133,7 @@ func (w *writer) latency() {
 			}
 		}
 		return append(cells, number(s.Median(results.W5, results.Rate)), number(s.Median(results.W5, results.CPU)*micro))
-	}, results.W4, results.W4Leader, results.W5)
+	}, results.W4, results.W4Leader, results.W4Paced, results.W5)
 	if !w.section(rows, "Latency compared") {
 		return
 	}
@@ -143,6 +143,9 @@ func (w *writer) latency() {
 		"1,000 messages/s in W5 could not keep the pace. The 99.9th percentile rests on a few messages of each round.")
 	w.figures(rows, "System", "W4 p50", "W4 p99", "W4 p99.9", "W5 p50", "W5 p99", "W5 p99.9", "W5 messages/s", "W5 CPU µs per message")
 	w.latencyAtLeader()
+	w.table(w.rows(func(s *results.System) []string {
+		return []string{number(s.Median(results.W4Paced, results.P50) * milli), number(s.Median(results.W4Paced, results.P999) * milli)}
+	}, results.W4Paced), "System", "W4-paced p50, ms", "W4-paced p99.9, ms")
 }
 
 // latencyAtLeader adds W4-leader to the section on latency.
@@ -154,10 +157,13 @@ func (w *writer) latencyAtLeader() {
 
 func (w *writer) queues() {
 	rows := w.rows(func(s *results.System) []string {
-		return []string{number(s.Median(results.Queues1, results.Rate)), number(s.Median(results.Queues30, results.Rate))}
-	}, results.Queues1, results.Queues30)
+		return []string{
+			number(s.Median(results.Queues1, results.Rate)), number(s.Median(results.Queues30, results.Rate)),
+			number(s.Median(results.Declare, results.Seconds)),
+		}
+	}, results.Queues1, results.Queues30, results.Declare)
 	if w.section(rows, "Many queues compared") {
-		w.figures(rows, "System", "queues1, jobs/s", "queues30, jobs/s")
+		w.figures(rows, "System", "queues1, jobs/s", "queues30, jobs/s", "declare, s")
 	}
 }
 

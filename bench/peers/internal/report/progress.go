@@ -17,6 +17,8 @@ func Summarize(workload string, s results.Sample) string {
 	switch workload {
 	case results.Failover:
 		return fmt.Sprintf("%s ms to the next confirm; all %s confirmed messages were consumed", number(s.Seconds*milli), count(s.Messages))
+	case results.Declare:
+		return number(s.Seconds) + " s"
 	case results.Idle:
 		return number(results.BytesEach(s)/1000) + " KB per connection"
 	case results.Backlog:

@@ -34,6 +34,7 @@ var contests = []contest{
 	{"W4 p50", results.W4, results.P50, milli, "ms", false},
 	{"W4 p99", results.W4, results.P99, milli, "ms", false},
 	{"W4 p99.9", results.W4, results.P999, milli, "ms", false},
+	{"W4-paced p99.9", results.W4Paced, results.P999, milli, "ms", false},
 	{"W5 p50", results.W5, results.P50, milli, "ms", false},
 	{"W5 p99", results.W5, results.P99, milli, "ms", false},
 	{"W5 p99.9", results.W5, results.P999, milli, "ms", false},
@@ -42,6 +43,7 @@ var contests = []contest{
 	{"draining the backlog", results.Backlog, results.DrainRate, 1, "messages/s", true},
 	{"memory per message of the backlog", results.Backlog, results.BytesEach, 1, "bytes", false},
 	{"memory without a backlog", results.Backlog, results.BaseMemory, mib, "MiB", false},
+	{"declare", results.Declare, results.Seconds, 1, "s", false},
 	{"failover", results.Failover, results.Seconds, milli, "ms", false},
 	{"memory per idle connection", results.Idle, results.BytesEach, 1e-3, "KB", false},
 }

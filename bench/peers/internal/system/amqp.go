@@ -58,8 +58,7 @@ func (c *amqpClient) open(prepare func(*amqp091.Channel) error) (ch amqpChannel,
 func (c *amqpClient) Declare(_ context.Context, n int) error {
 	for queue := len(c.publishers); queue < n; queue++ {
 		ch, err := c.open(func(ch *amqp091.Channel) error {
-			_, err := ch.QueueDeclare(queueNames[queue], true, false, false, false, amqp091.Table{"x-queue-type": "quorum"})
-			return errors.Join(err, ch.Confirm(false))
+			return errors.Join(declareQuorumQueue(ch, queue), ch.Confirm(false))
 		})
 		if err != nil {
 			return err
@@ -67,6 +66,19 @@ func (c *amqpClient) Declare(_ context.Context, n int) error {
 		c.publishers = append(c.publishers, ch)
 	}
 	return nil
+}
+
+// DeclareOne uses the channel of the first publisher for all queues.
+func (c *amqpClient) DeclareOne(ctx context.Context, queue int) error {
+	if queue == 0 {
+		return c.Declare(ctx, 1)
+	}
+	return declareQuorumQueue(c.publishers[0].Channel, queue)
+}
+
+func declareQuorumQueue(ch *amqp091.Channel, queue int) error {
+	_, err := ch.QueueDeclare(queueNames[queue], true, false, false, false, amqp091.Table{"x-queue-type": "quorum"})
+	return err
 }
 
 func (c *amqpClient) send(ctx context.Context, queue int, body []byte) (*amqp091.DeferredConfirmation, error) {

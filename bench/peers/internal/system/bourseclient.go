@@ -51,6 +51,10 @@ func (c *bourseClient) Declare(ctx context.Context, n int) error {
 	})
 }
 
+func (c *bourseClient) DeclareOne(ctx context.Context, queue int) error {
+	return c.brokers[0].Declare(ctx, bourse.Queue{Name: queueNames[queue]})
+}
+
 func (c *bourseClient) Publish(ctx context.Context, queue int, body []byte) error {
 	_, err := c.publisher(queue).Enqueue(ctx, queueNames[queue], bourse.Message{Body: body})
 	return err

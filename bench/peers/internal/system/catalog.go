@@ -120,7 +120,8 @@ func riverRows(r Row) []Row {
 var Catalog = []*Setup{
 	{start: startFloor, Rows: []Row{
 		row(results.Floor, 1, "floor", "floor", fsynced,
-			"no broker: one preallocated file with group commit, a channel for each confirm, and one to the consumer").embedded()}},
+			"no broker: one preallocated file with group commit, a channel for each confirm, and one to the consumer",
+			results.W4Paced).embedded()}},
 	{start: startPreallocated, Rows: []Row{
 		row(results.Bourse, 1, "bourse", "bourse in process", fsynced,
 			"in the clients' process; `Preallocate` as large as the floor's file; "+asyncCalls, results.Backlog).embedded()}},
@@ -143,10 +144,10 @@ var Catalog = []*Setup{
 		row(results.Peer, 1, "nats-fsync", "NATS R1, fsync", fsynced, natsFsync+natsCalls).beside("bourse-remote")}},
 	{start: startListener, Rows: []Row{
 		row(results.Bourse, 1, "bourse-amqp", "bourse over AMQP", fsynced,
-			"a server with default options, and the same client code as RabbitMQ", results.Idle)}},
+			"a server with default options, and the same client code as RabbitMQ", results.W4Paced, results.Idle)}},
 	{start: startRabbitMQ(1), server: rabbitServer, Rows: []Row{
 		row(results.Peer, 1, "rabbitmq", "RabbitMQ", fsynced,
-			"no plugins; "+amqpCalls, results.Backlog, results.Idle).beside("bourse-amqp", "bourse-remote")}},
+			"no plugins; "+amqpCalls, results.W4Paced, results.Backlog, results.Idle).beside("bourse-amqp", "bourse-remote")}},
 
 	{start: startNATS(3, true), server: natsServer, Rows: []Row{
 		row(results.Peer, 3, "nats3-fsync", "NATS R3, fsync", fsyncedMajority,
@@ -159,8 +160,9 @@ var Catalog = []*Setup{
 			"all nodes in the clients' process, no TLS; "+followers, results.W4Leader).embedded())},
 	{start: startRabbitMQ(3), server: rabbitServer, Rows: []Row{
 		row(results.Peer, 3, "rabbitmq3", "RabbitMQ, 3 nodes", fsyncedMajority,
-			"clients at the leader; no plugins; "+amqpCalls, results.Backlog, results.Failover).beside("bourse3-tls")}},
+			"clients at the leader; no plugins; "+amqpCalls, results.Declare, results.Backlog, results.Failover).beside("bourse3-tls")}},
 	{start: startServers(3), Rows: bourseRows(
 		row(results.Bourse, 3, "bourse3-tls", "bourse, 3 processes, TLS", fsyncedMajority,
-			"clients of package `remote`, TLS on all connections; "+followers, results.W4Leader, results.Backlog, results.Failover))},
+			"clients of package `remote`, TLS on all connections; "+followers,
+			results.W4Leader, results.Declare, results.Backlog, results.Failover))},
 }

@@ -12,7 +12,12 @@ import (
 
 // loneConfirms is W4.
 func loneConfirms(ctx context.Context, t Target, o Options) (results.Sample, error) {
-	return t.timeConfirms(ctx, o, t.Client.Publish)
+	return t.timeConfirms(ctx, o, 0, t.Client.Publish)
+}
+
+// pacedConfirms is W4-paced. In W4 a faster system makes more fsyncs, and may reach a rate limit of the disk that a slower one does not.
+func pacedConfirms(ctx context.Context, t Target, o Options) (results.Sample, error) {
+	return t.timeConfirms(ctx, o, time.Second/Pace, t.Client.Publish)
 }
 
 // loneConfirmsAtLeader is W4-leader.
@@ -21,10 +26,13 @@ func loneConfirmsAtLeader(ctx context.Context, t Target, o Options) (results.Sam
 	if !ok {
 		return results.Sample{}, errors.ErrUnsupported
 	}
-	return t.timeConfirms(ctx, o, placer.PublishAtLeader)
+	return t.timeConfirms(ctx, o, 0, placer.PublishAtLeader)
 }
 
-func (t Target) timeConfirms(ctx context.Context, o Options, publish func(context.Context, int, []byte) error) (results.Sample, error) {
+type publishFunc func(ctx context.Context, queue int, body []byte) error
+
+// timeConfirms publishes one message at a time, and at most one in each interval.
+func (t Target) timeConfirms(ctx context.Context, o Options, interval time.Duration, publish publishFunc) (results.Sample, error) {
 	var s results.Sample
 	q := newTracker(1, 0).queues[0]
 	var took []time.Duration
@@ -37,6 +45,7 @@ func (t Target) timeConfirms(ctx context.Context, o Options, publish func(contex
 				return err
 			}
 			took = append(took, time.Since(start))
+			time.Sleep(interval - time.Since(start))
 		}
 		return nil
 	})

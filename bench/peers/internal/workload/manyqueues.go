@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -59,4 +60,21 @@ func (t Target) publishAtRandom(ctx context.Context, l *tracker, d time.Duration
 		})
 	}
 	return group.Wait()
+}
+
+// declareInTurn is the workload declare.
+func declareInTurn(ctx context.Context, t Target, _ Options) (s results.Sample, err error) {
+	declarer, ok := t.Client.(Declarer)
+	if !ok {
+		return s, errors.ErrUnsupported
+	}
+	err = t.measure(&s, func() error {
+		for queue := range MaxQueues {
+			if err := declarer.DeclareOne(ctx, queue); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return s, err
 }

@@ -20,7 +20,7 @@ const (
 	Workers   = 64   // in the style Jobs: publishing goroutines, and handlers, for each queue
 	W3Queues  = 8
 	MaxQueues = 30   // of queues30
-	Pace      = 1000 // messages per second in W5
+	Pace      = 1000 // messages per second in W4-paced and W5
 )
 
 // lossTimeout limits the wait for messages that a system may have lost.
@@ -76,6 +76,11 @@ type Placer interface {
 	CheckLeader() error
 }
 
+// Declarer is a Client that can declare a queue without preparing its publishers.
+type Declarer interface {
+	DeclareOne(ctx context.Context, queue int) error
+}
+
 // Server is a Client whose system takes further connections.
 type Server interface {
 	// Connect opens a connection that does nothing.
@@ -111,7 +116,7 @@ type Options struct {
 // Workload is a named measurement.
 type Workload struct {
 	Name   string
-	Alone  bool // it measures memory, so it needs a system on which nothing has run before; it is not repeated in each round
+	Alone  bool // it needs a system on which nothing has run before; it is not repeated in each round
 	queues int
 	run    func(context.Context, Target, Options) (results.Sample, error)
 }
@@ -121,6 +126,8 @@ type Workload struct {
 var All = []Workload{
 	{Name: results.Idle, Alone: true, run: idle},
 	{Name: results.Backlog, Alone: true, queues: 1, run: backlog},
+	{Name: results.Declare, Alone: true, run: declareInTurn},
+	{Name: results.W4Paced, queues: 1, run: pacedConfirms},
 	{Name: results.W4, queues: 1, run: loneConfirms},
 	{Name: results.W4Leader, queues: 1, run: loneConfirmsAtLeader},
 	{Name: results.W5, queues: 1, run: pacedDeliveries},

@@ -133,7 +133,7 @@ func runOn(t *testing.T, m *memory, name string, style Style, backlog int, limit
 func TestLossIsNoticed(t *testing.T) {
 	for _, w := range All {
 		name := w.Name
-		if name == results.Idle {
+		if name == results.Idle || name == results.Declare {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -147,7 +147,7 @@ func TestLossIsNoticed(t *testing.T) {
 }
 
 func TestLatencies(t *testing.T) {
-	for _, name := range []string{results.W4, results.W5} {
+	for _, name := range []string{results.W4, results.W4Paced, results.W5} {
 		s, err := runOn(t, &memory{}, name, Jobs, 0, 0)
 		require.NoError(t, err)
 		require.Equal(t, results.Latency{P50: 0.002, P99: 0.002, P999: 0.002, Mean: 0.002}, *s.Latency)
