@@ -27,6 +27,8 @@ GRAPHS    ?= 120     # random flows under kill -9
 CLUSTERS  ?= 24      # runs of the fault harness in virtual time; that of a cluster can take some CPU minutes
 DURABLE   ?= 10000   # durable jobs under faults in one process, again with clients, and again on three nodes, at least
 PODS      ?= 200     # pods that the scheduler of the fault harness replaces
+DAYS      ?= 365     # virtual days for which a service ages
+AGE       ?= 1h      # real time for which a cluster ages
 STRIKES   ?= 2       # each fault strikes the outbox so often, in each of three set-ups on each database
 DATABASES ?= sqlite,postgres,mysql # for the outbox; also pq, which is PostgreSQL through lib/pq, and mariadb
 PASSES    ?= 1       # rounds of the fault harness through every real fault kind; needs root
@@ -103,7 +105,7 @@ long: REPLACE_GOALS =
 long: BACKLOG_GOALS =
 long: invariants model sim remote fuzz soak idle space backlog kill power full crash damage faults
 long: replicate cluster cluster-real cluster-damage cluster-backlog leaders members-replace placement backup-memory import-memory raftlog
-long: cluster-durable cluster-deploys cluster-scheduler outbox-databases
+long: cluster-durable cluster-deploys cluster-scheduler age-cluster outbox-databases
 
 speed:            ## all speed goals, also after a missed one; needs root and an idle machine
 	$(MAKE) -k floor rates depth growth backlog unused poison workqueues batch watch remote-figures leaders members-replace
@@ -187,6 +189,12 @@ cluster-durable:  # over DURABLE durable jobs whose signals race their timeouts,
 
 cluster-scheduler: # a scheduler that acts on the probes alone replaces PODS pods, and never costs a majority
 	cd replicate && ../.ci/suite ./test/internal/faults '^Test(Scheduler|AllNodesStopInSeconds)$$' -timeout 0 -replacements $(PODS) -v
+
+age-service:      # the tutorial's service runs for DAYS virtual days, with a deploy on each: nothing keeps growing
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestAgeingService$$' -timeout 0 -days $(DAYS) -v
+
+age-cluster:      # the same for three real nodes during AGE, which begin on the release PREVIOUS; needs root
+	cd replicate && ../.ci/suite ./test/internal/faults '^TestAgeingCluster$$' -timeout 0 -age $(AGE) -previous $(PREVIOUS) -v
 
 cluster-deploys:  # five deploys each of a server, a shared directory and three nodes, as real processes: no job is disturbed; needs root
 	cd replicate && ../.ci/suite ./test/internal/faults '^TestDeploys$$' -processes -v

@@ -42,6 +42,7 @@ type spec struct {
 	Duration time.Duration // likewise
 
 	Deployment deployment // of the scenario "scheduler"
+	Previous   string     // of the scenario "age a cluster": this test binary, as the previous release builds it
 
 	IgnoreSync, EarlySync bool // each plants a bug; see world.Bubble
 
@@ -54,6 +55,7 @@ var scenarios = map[string]func(*run){
 	"failovers": (*run).failovers, "replace all": (*run).replaceAll, "rollback": (*run).rollBackAll,
 	"deploys": (*run).deploys, "other broker": (*run).replaceBroker,
 	"scheduler": (*run).schedule, "stop all nodes": (*run).stopAllNodes,
+	"age a service": (*run).ageService, "age a cluster": (*run).ageCluster,
 	"idle": (*run).measureIdle, "scale": (*run).measureScale,
 	"backlog": (*run).measureBacklog, "catch up": (*run).measureCatchUp, "join": (*run).measureJoin,
 }

@@ -171,6 +171,15 @@ func (o *observer) events() []history.Event {
 	return slices.Clip(o.history)
 }
 
+// takeEvents is events, but also empties the history.
+func (o *observer) takeEvents() []history.Event {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	taken := o.history
+	o.history = nil
+	return taken
+}
+
 // unserved returns a stream that has had no successful call which began after a moment, or "".
 func (o *observer) unserved(p *process, streams []string, since time.Time) string {
 	o.mu.Lock()

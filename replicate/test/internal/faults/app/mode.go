@@ -122,6 +122,10 @@ func (a *app) startWorkloads(ctx context.Context) {
 		if slot == NoSlot {
 			return
 		}
+		if a.Plan.Service {
+			a.expect("the start of the service", service{a}.start(ctx))
+			return
+		}
 		a.running.Go(func() { a.expect("Declare", a.broker.Declare(ctx, a.Plan.declarations()...)) }) // as programs do at each start
 		a.startPublishers(ctx)
 		a.startConsumers(ctx, slot)

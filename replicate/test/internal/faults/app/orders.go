@@ -57,6 +57,7 @@ const (
 	Revive        Verb = "revive"         // all stopped queues that have a survivor; Reply.Count is their number
 	CancelRemoval Verb = "cancel removal" // of Node
 	CountLeft     Verb = "count left"     // Reply.Count is the number of messages in Queue
+	CountOwn      Verb = "count own"      // Reply.Resources
 	ReadKept      Verb = "read kept"      // report the messages of the queues that nobody consumes
 	CheckFlows    Verb = "check flows"    // Reply.Count is the number of their steps
 
@@ -87,6 +88,8 @@ type Reply struct {
 	DiskFull bool    `json:",omitzero"` // the error matches ErrDiskFull
 	Count    int     `json:",omitzero"`
 	Status   *Status `json:",omitzero"`
+
+	Resources Resources `json:",omitzero"`
 }
 
 // Status is what a process knows about itself.
@@ -198,6 +201,8 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		if order.Queue == DelayQueue && errors.Is(err, bourse.ErrNotFound) {
 			err = nil
 		}
+	case CountOwn:
+		reply.Resources, err = countResources()
 	case ReadKept:
 		err = errors.Join(a.readKept(ctx), a.readScheduleRuns(ctx))
 	case CheckFlows:

@@ -41,6 +41,7 @@ type Plan struct {
 	TokenLife time.Duration // of the tokens of clients; 0: they do not expire
 
 	Measures bool // nothing runs but the orders of measure.go
+	Service  bool // nothing runs but the workload of service.go
 }
 
 // Queue is a queue with drawn settings, and how it is used.

@@ -19,6 +19,8 @@ import (
 type Namespaces struct {
 	// PlainVolumes makes volumes directories on the disk of the root, for measurements. They cannot be filled, frozen or cut off.
 	PlainVolumes bool
+	// Program is the binary of the processes that start from now on. The default is that of this process.
+	Program string
 
 	root      string
 	machines  map[netip.Addr]string // their namespaces

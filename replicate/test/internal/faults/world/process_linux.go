@@ -3,6 +3,7 @@ package world
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -79,7 +80,7 @@ func (w *Namespaces) Start(args app.Args, v Volume, emit func(app.Output)) Proce
 	}
 	program, err := os.Executable()
 	must(err)
-	cmd := exec.Command("nsenter", "--net=/run/netns/"+w.machines[args.IP], program)
+	cmd := exec.Command("nsenter", "--net=/run/netns/"+w.machines[args.IP], cmp.Or(w.Program, program))
 	cmd.Env = append(os.Environ(), processEnv+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUTS, Pdeathsig: syscall.SIGKILL}
 	var stderr bytes.Buffer
