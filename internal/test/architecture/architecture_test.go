@@ -111,7 +111,7 @@ var layout = map[string]struct {
 		"internal/payload", "internal/topology", "internal/embedded/brokerenv", "internal/embedded/commandlog",
 		"internal/embedded/consumer", "internal/embedded/replica", "internal/embedded/replicaset",
 	}},
-	"internal/embedded/replicaset": {tests: testModules, imports: []string{
+	"internal/embedded/replicaset": {tests: append([]string{"internal/codec"}, testModules...), imports: []string{
 		"engine", "internal/backend", "internal/chans", "internal/errtext", "internal/invariant", "internal/localengine",
 		"internal/logging", "internal/machine", "internal/model", "internal/topology", "internal/embedded/brokerenv",
 		"internal/embedded/commandlog", "internal/embedded/replica", "internal/embedded/replicastate", "internal/offline/export",

@@ -14,7 +14,7 @@ import (
 )
 
 // The service of the tutorial, with its settings and its real delays of days. A sign-up also starts a durable job or a flow, tenants come
-// and go, and a schedule runs each hour. Each piece of work is Submitted under a name, and Finishes in its last handler or as a dead letter.
+// and go, and a schedule runs each hour. Each task is Submitted under a name, and Finishes in its last handler or as a dead letter.
 
 const serviceQueue = "mail"
 
