@@ -183,6 +183,7 @@ func (r *run) drawSteadyPlan() {
 	for i := range r.plan.Queues {
 		q := &r.plan.Queues[i]
 		q.Dedup.Window = min(q.Dedup.Window, window)
+		q.DeadLetter.DiscardUnroutable = false
 	}
 }
 
