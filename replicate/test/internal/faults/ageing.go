@@ -159,9 +159,10 @@ func (r *run) ageCluster() {
 	r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
 	r.wait(r.Duration / 10)
 	w.Program = ""
-	for _, m := range r.members {
-		r.restart(m)
-	}
+	r.redeploy()
+	// Durable jobs come with a second deploy, since the two programs need not agree on the steps of a job.
+	r.plan.Durable.Submitters = 1
+	r.redeploy()
 	all := levels{}
 	for range samples {
 		r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
@@ -178,6 +179,7 @@ func (r *run) drawSteadyPlan() {
 	r.drawPlan()
 	r.plan.Pace = 500 * time.Millisecond
 	r.plan.Streams = false
+	r.plan.Durable.Submitters = 0
 	r.plan.Durable.Queue.History = bourse.History{}
 	r.plan.Durable.Queue.Status.Window = window
 	for i := range r.plan.Queues {
@@ -185,6 +187,16 @@ func (r *run) drawSteadyPlan() {
 		q.Dedup.Window = min(q.Dedup.Window, window)
 		q.DeadLetter.DiscardUnroutable = false
 	}
+}
+
+// redeploy restarts all members in turn. Only then must all heal, since a cluster of two releases lists a problem.
+func (r *run) redeploy() {
+	for _, m := range r.members {
+		r.untilEach(r.brokers(), "it is safe to stop", settleLimit, func(s *app.Status) bool { return s.Ready && s.SafeToStop })
+		r.stop(m)
+		r.startUntilReady(m)
+	}
+	r.heal()
 }
 
 // restart returns how long the member took to be ready, and how much it has read until then.

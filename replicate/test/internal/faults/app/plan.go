@@ -137,7 +137,7 @@ func (p *Plan) declarations() []bourse.Declaration {
 	if p.Graphs > 0 {
 		all = append(all, stepQueues()...)
 	}
-	if p.Durable.Submitters > 0 {
+	if p.Durable.Queue.Name != "" {
 		all = append(all, p.Durable.Queue, lasting(DurableDead, ""))
 	}
 	return all
