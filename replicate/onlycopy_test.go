@@ -85,3 +85,19 @@ func TestFullDiskKeepsOldDataThatIsTheOnlyCopy(t *testing.T) {
 		})
 	}
 }
+
+func TestSecondRejoinKeepsOldDataThatIsTheOnlyCopy(t *testing.T) {
+	for name, replicas := range map[string]int{"one replica": 1, "three replicas": 3} {
+		simulateCase(t, name, func(t *testing.T) {
+			c, host := hostOfTwoMessages(t, replicas)
+			for range 2 {
+				host.stop()
+				c.ok(datadir.MarkDamaged(host.cfg.Dir, "a test"))
+				host = c.run(host.cfg)
+				until(t, "the node has rejoined", func() bool { return host.node.health.CaughtUp(time.Now()) })
+				passes(2 * time.Second)
+			}
+			require.Equal(t, replicas == 1, datadir.Exists(host.cfg.Dir, "replaced+earlier", "1", datadir.LogFolder))
+		})
+	}
+}

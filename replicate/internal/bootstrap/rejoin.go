@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -38,15 +37,23 @@ func (w *watcher) rejoinObstacle(r identity.Record) string {
 	names, err := datadir.NodeData(dir)
 	free, unknown := w.env.FreeSpace(dir)
 	need := datadir.SizeOf(dir, names...)
-	if err == nil && unknown == nil && !datadir.RenewInterrupted(dir) && free+datadir.SizeOf(dir, datadir.RejoinFolder) < need {
+	var freed int64 // by datadir.VacateRejoinFolder
+	if !w.env.Cluster.Placed() {
+		freed = datadir.SizeOf(dir, datadir.RejoinFolder)
+	}
+	if err == nil && unknown == nil && !datadir.RenewInterrupted(dir) && free+freed < need {
 		return fmt.Sprintf("To rejoin it needs room for its old data and a new copy: %d MiB more, and %d MiB are free. Make room, or "+
 			"stop the node and empty %s", need>>20+1, free>>20, dir)
 	}
 	return ""
 }
 
-// makeRoom deletes the data from before the last rejoin if the disk is full, and the cluster can do without that data.
+// makeRoom deletes old data that the cluster can do without. The data from before the last rejoin stays until the disk is full.
 func (w *watcher) makeRoom() {
+	earlier := filepath.Join(w.env.Dir, datadir.EarlierFolder)
+	if datadir.Exists(earlier) && !w.mayNeedOldData() {
+		_ = os.RemoveAll(earlier) // The next tick tries again.
+	}
 	full := slices.ContainsFunc(w.env.Problems.All(), func(p problems.Problem) bool {
 		return p.Kind == problems.DiskFull && p.Node == w.env.NodeID
 	})
@@ -59,7 +66,7 @@ func (w *watcher) makeRoom() {
 	}
 }
 
-// mayNeedOldData reports whether the data from before the last rejoin may be the last copy of confirmed messages. The members that admitted
+// mayNeedOldData reports whether the data from before a rejoin may be the last copy of confirmed messages. The members that admitted
 // the node had them all, unless the cluster is placed. There, only a majority of each group is sure to have them.
 func (w *watcher) mayNeedOldData() bool {
 	stalled := func(g layout.Group) bool { return w.env.Cluster.Stalled(g.ID) }
@@ -94,8 +101,8 @@ func (w *watcher) renew(self datadir.Owner, blank bool, commit func() error) err
 		return commit()
 	}
 	dir := w.env.Dir
-	if !datadir.RenewInterrupted(dir) { // only the data from before the last rejoin is kept
-		if err := cmp.Or(os.RemoveAll(filepath.Join(dir, datadir.RejoinFolder)), datadir.SyncDir(dir)); err != nil {
+	if !datadir.RenewInterrupted(dir) {
+		if err := datadir.VacateRejoinFolder(dir); err != nil {
 			return err
 		}
 	}

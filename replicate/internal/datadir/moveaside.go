@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -74,6 +75,32 @@ func Renew(dir, aside string, self Owner, opts raftlog.Options, commit func() er
 	return cmp.Or(os.Remove(filepath.Join(dir, DamagedFile)), SyncDir(dir))
 }
 
+// VacateRejoinFolder frees the name RejoinFolder for newer data. In a placed cluster that folder may have the last copy of a queue, which a
+// node cannot tell before it has rejoined. There it moves into EarlierFolder, and otherwise it is deleted.
+func VacateRejoinFolder(dir string) error {
+	aside := filepath.Join(dir, RejoinFolder)
+	if !Exists(aside) {
+		return nil
+	}
+	file, err := ReadMembers(dir)
+	if err != nil {
+		return err
+	}
+	if file.Table == nil || file.Table.Replicas == 0 {
+		return cmp.Or(os.RemoveAll(aside), SyncDir(dir))
+	}
+	earlier := filepath.Join(dir, EarlierFolder)
+	if err := cmp.Or(MkdirAll(earlier), SyncDir(dir)); err != nil {
+		return err
+	}
+	taken := folders(earlier, "")
+	number := 1
+	for slices.Contains(taken, strconv.Itoa(number)) {
+		number++
+	}
+	return cmp.Or(os.Rename(aside, filepath.Join(earlier, strconv.Itoa(number))), SyncDir(earlier), SyncDir(dir))
+}
+
 // Discard moves the data of a node aside that is to join as a new one. MEMBERS or YIELDED, which has the reason, is moved last, so that the
 // next start completes an interrupted call.
 func Discard(dir string) error {
@@ -84,7 +111,7 @@ func Discard(dir string) error {
 	defer func() { _ = lock.Close() }()
 	aside := filepath.Join(dir, RejoinFolder)
 	if Exists(dir, IdentityFile) {
-		if err := os.RemoveAll(aside); err != nil {
+		if err := VacateRejoinFolder(dir); err != nil {
 			return StoreError(err)
 		}
 	}

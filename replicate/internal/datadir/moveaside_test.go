@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
@@ -28,4 +29,22 @@ func TestInterruptedRenewIsCompleted(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	require.Equal(t, owner, c.Owner)
+}
+
+func TestDiscardKeepsEarlierDataOfAPlacedCluster(t *testing.T) {
+	for _, replicas := range []int{0, 3} {
+		dir := t.TempDir()
+		members := map[uint64]string{1: membership.NameOf(1), 2: membership.NameOf(2), 3: membership.NameOf(3)}
+		table := membership.First(9, members, members, 3)
+		table.Replicas = replicas
+		for range 3 {
+			require.NoError(t, BeginLog(dir, Owner{Node: 4}, raftlog.Options{}))
+			require.NoError(t, os.WriteFile(filepath.Join(dir, IdentityFile), nil, 0o600))
+			require.NoError(t, Members{Node: 4, Table: table}.Write(dir))
+			require.NoError(t, Discard(dir))
+		}
+		for _, number := range []string{"1", "2"} {
+			require.Equal(t, replicas != 0, Exists(dir, "replaced+earlier", number, LogFolder))
+		}
+	}
 }

@@ -13,6 +13,7 @@ const (
 	LogFolder      = "raft+log"                 // the write-ahead log of all groups
 	ReplacedFolder = "replaced+"                // followed by a number: the data that a call of Replace has found
 	RejoinFolder   = ReplacedFolder + "rejoin"  // the data from before the node last rejoined by itself
+	EarlierFolder  = ReplacedFolder + "earlier" // has a numbered folder for each former RejoinFolder that may still be needed
 	BeforeFolder   = ReplacedFolder + "before-" // followed by a Config.RestoreID: the data that was here before that restore
 	UndoneFolder   = ReplacedFolder + "undone-" // followed by a Config.RestoreID: the data that was here when that restore was undone
 

@@ -144,6 +144,7 @@ const (
 // movedFiles are the entries that move together with NodeData.
 var movedFiles = []string{
 	IdentityFile, AddressesFile, FeaturesFile, DamagedFile, RestoredFile, ImportedFile, OriginFile, YieldedFile, MembersFile, RejoinFolder,
+	EarlierFolder,
 }
 
 // HasNodeFiles reports whether SetAside would move anything.
