@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/lni/dragonboat/v4/raftio"
@@ -15,6 +16,9 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
+
+// ErrIncomplete means that ExportReplica has written a valid backup, which lacks a corrupt entry and all entries after it.
+var ErrIncomplete = errors.New("the log of the replica is corrupt")
 
 // ExportReplica writes a stopped replica in the log of a running node as a backup, in which the queues of all other groups are empty.
 // metadata is a snapshot of the machine of the metadata group.
@@ -42,5 +46,8 @@ func ExportReplica(ctx context.Context, to io.Writer, store *raftlog.Store, id r
 		{Number: metadataGroup, Machine: declared},
 		{Number: id.ShardID, Machine: c.state.m, Read: c.replica.Bodies().Read},
 	})
+	if err == nil && !c.complete {
+		return fmt.Errorf("%w, so the backup ends at entry %d: %w", ErrIncomplete, c.index, errors.Join(d.Corruption...))
+	}
 	return err
 }

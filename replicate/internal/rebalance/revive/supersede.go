@@ -46,6 +46,9 @@ func (r *Reviver) Supersede(ctx context.Context, l *group.Log, g *layout.Group, 
 	switch err := r.save(ctx, old, path, bytes); {
 	case ctx.Err() != nil, errors.Is(err, bourse.ErrClosed):
 		return bourse.ErrClosed // the next start saves it
+	case errors.Is(err, offline.ErrIncomplete):
+		r.env.Logger.Error("a Raft group was revived without the replica on this node, which may hold lost messages. Only a part of it "+
+			"is saved as a backup; restore or delete that file", "shard", g.ID, "file", path, "err", err)
 	case err != nil:
 		r.env.Logger.Error("a Raft group was revived without the replica on this node, which is deleted and cannot be saved",
 			"shard", g.ID, "err", err)
@@ -107,7 +110,7 @@ func (r *Reviver) continueLog(l *group.Log, g *layout.Group, old raftio.NodeInfo
 	return store.Continue(old, c)
 }
 
-// save writes a stopped replica of about so many bytes as a backup.
+// save writes a stopped replica of about so many bytes as a backup. After offline.ErrIncomplete the file exists too.
 func (r *Reviver) save(ctx context.Context, id raftio.NodeInfo, path string, bytes int64) error {
 	store, first := r.env.Host.LogStore(), r.env.Groups.Hosted(1)
 	switch {
@@ -130,9 +133,15 @@ func (r *Reviver) save(ctx context.Context, id raftio.NodeInfo, path string, byt
 		return err
 	}
 	out := bufio.NewWriter(io.NewOffsetWriter(f, 0))
-	if err := cmp.Or(offline.ExportReplica(ctx, out, store, id, metadata), out.Flush(), f.Sync(), f.Close()); err != nil {
+	var incomplete error
+	err = offline.ExportReplica(ctx, out, store, id, metadata)
+	if errors.Is(err, offline.ErrIncomplete) {
+		incomplete = err
+		err = nil
+	}
+	if err := cmp.Or(err, out.Flush(), f.Sync(), f.Close()); err != nil {
 		_ = os.Remove(temporary) // the next attempt would replace it
 		return err
 	}
-	return cmp.Or(os.Rename(temporary, path), datadir.SyncDir(r.env.Dir))
+	return cmp.Or(os.Rename(temporary, path), datadir.SyncDir(r.env.Dir), incomplete)
 }
