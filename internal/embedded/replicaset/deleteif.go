@@ -1,6 +1,7 @@
 package replicaset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -84,12 +85,18 @@ func (rs *Set) sendRevisions(ctx context.Context, seals []topology.Seal) error {
 // watchSeal limits how long a queue stays sealed. When it first sees a seal, it sets a timer for sealTimeout. overdue is the revision of
 // the seal for which that timer has expired, or nil. If the queue still has that seal, watchSeal unseals it.
 func (e *expirer) watchSeal(id model.QueueID, overdue any) error {
-	life, err := e.set.lifetimeIn(e.Ctx, e.set.Of(id), id)
+	r := e.set.Of(id)
+	life, err := e.set.lifetimeIn(e.Ctx, r, id)
 	switch revision := life.Revision; {
 	case !life.Sealed:
 		return err
 	case overdue == any(revision):
-		return e.set.Unseal(e.Ctx, []topology.Seal{{Queue: id, Revision: revision}})
+		ctx, cancel := context.WithCancelCause(e.Ctx)
+		defer cancel(nil)
+		r.Log.CancelWhenStalled(ctx, cancel) // The expirer serves all queues, so it retries instead of waiting.
+		if err := e.set.Unseal(ctx, []topology.Seal{{Queue: id, Revision: revision}}); err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
 	default:
 		e.env.Clock.AfterFunc(sealTimeout, func() {
 			e.overdue.Store(id, revision)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/embedded/replica"
@@ -39,6 +40,7 @@ func (m parkingStalls) Stalled(group uint64) (is, can bool) {
 type endingHosts struct {
 	lostHosts
 	replies int
+	sealed  bool
 }
 
 func (h *endingHosts) Ask(ctx context.Context, request []byte) ([]byte, error) {
@@ -51,6 +53,7 @@ func (h *endingHosts) Ask(ctx context.Context, request []byte) ([]byte, error) {
 		Err    error
 	}
 	reply.Result.Ending = machine.DeleteNoConsumers
+	reply.Result.Sealed = h.sealed
 	return codec.Append(nil, reply), nil
 }
 
@@ -83,4 +86,35 @@ func TestTheExpirerDoesNotWaitForOneGroup(t *testing.T) {
 			require.False(t, idle, "%s: the deletion must be retried", name)
 		})
 	}
+}
+
+// acceptingLog answers each proposal at once.
+type acceptingLog struct{ engine.Log }
+
+func (acceptingLog) Propose(p engine.Proposal) error {
+	p.Done(engine.Answer{}, nil)
+	return nil
+}
+
+func TestTheExpirerDoesNotWaitToUnsealAStalledQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		def := model.QueueDef{ID: 7, Settings: model.Settings{Name: "q"}.WithDefaults()}
+		env := &replica.Env{Mode: parkingStalls{at: time.Now().Add(time.Second)}}
+		env.Clock = clock.New(nil, nil)
+		env.Routes.Store(topology.OfQueue(def))
+		first := replica.New(env, replica.MetadataNumber, machine.NewGroupMachine)
+		first.Log.Open(acceptingLog{})
+		proxy := replica.New(env, parkingGroup, machine.NewGroupMachine)
+		proxy.State.Lock()
+		proxy.Log.Open(&endingHosts{replies: 1, sealed: true})
+		proxy.State.SwitchRoleLocked()
+		proxy.State.Unlock()
+		e := newExpirer(&Set{env: env, First: first, SeparateLogs: true, queues: map[model.QueueID]*replica.Replica{def.ID: proxy}})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		e.Ctx = ctx
+
+		require.ErrorIs(t, e.watchSeal(def.ID, uint64(0)), engine.ErrNoQuorum)
+		require.NoError(t, ctx.Err())
+	})
 }
