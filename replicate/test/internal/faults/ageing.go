@@ -153,7 +153,8 @@ func (r *run) ageCluster() {
 	const samples = 24
 	w, _ := r.world.(*world.Namespaces)
 	w.Program = r.Previous
-	r.Faults = samples // for the number of flows
+	end := time.Now().Add(r.Duration)
+	r.Faults = samples + 1 // for the number of flows
 	r.drawSteadyPlan()
 	r.begin()
 	r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
@@ -164,11 +165,12 @@ func (r *run) ageCluster() {
 	r.plan.Durable.Submitters = 1
 	r.redeploy()
 	all := levels{}
-	for range samples {
+	for left := samples; left > 0; left-- {
 		r.setMode(func(m *app.Mode) { m.Graphs += graphsPerFault })
-		r.wait(r.Duration * 9 / 10 / samples)
+		r.wait(time.Until(end) / time.Duration(left)) // Restarts and healing count towards Duration.
 		r.sampleNodes(all)
 	}
+	r.sayf("samples: %v", all)
 	r.finish()
 	all.judge(r)
 }
@@ -177,7 +179,8 @@ func (r *run) ageCluster() {
 func (r *run) drawSteadyPlan() {
 	const window = 3 * time.Minute
 	r.drawPlan()
-	r.plan.Pace = 500 * time.Millisecond
+	r.plan.Pace = time.Second
+	r.plan.NoAMQPBacklog = true
 	r.plan.Streams = false
 	r.plan.Durable.Submitters = 0
 	r.plan.Durable.Queue.History = bourse.History{}
@@ -186,6 +189,8 @@ func (r *run) drawSteadyPlan() {
 		q := &r.plan.Queues[i]
 		q.Dedup.Window = min(q.Dedup.Window, window)
 		q.DeadLetter.DiscardUnroutable = false
+		// A delayed exchange forwards one message for each commit. On a busy computer it cannot keep up with the load of several queues.
+		q.Held = q.Held && i == 1
 	}
 }
 

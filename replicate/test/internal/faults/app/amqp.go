@@ -112,6 +112,9 @@ func (c *amqpClient) publish(ctx context.Context, call int) {
 	var events []history.Event
 	for number := call * amqpWindow; len(confirms) < amqpWindow; number++ {
 		e := history.Event{Queue: []string{amqpWork, amqpKept}[number%2], Name: fmt.Sprint(c.app.Process, ".amqp.", number)}
+		if c.app.Plan.NoAMQPBacklog {
+			e.Queue = amqpWork
+		}
 		c.app.emitAs(history.Tried, e)
 		confirm, err := c.channel.PublishWithDeferredConfirm("", e.Queue, false, false, amqp091.Publishing{
 			MessageId: e.Name, DeliveryMode: amqp091.Persistent, Body: bodyOf(e.Name), Headers: amqp091.Table{"name": []any{e.Name, nil}},

@@ -32,6 +32,8 @@ type Plan struct {
 	DelayTTL time.Duration // of the queue DelayQueue; 0: there is none
 	Stubborn bool          // the handler of the long job goes on for a while after its context has ended
 
+	NoAMQPBacklog bool // AMQP clients publish only to the queue that they consume
+
 	Durable DurableJobs
 	Tenants bool // message groups that are paused and have limits, and the records of jobs
 	Users   bool // the queues for the faults of users' own code
