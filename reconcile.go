@@ -14,8 +14,11 @@ import (
 
 // ReconcileOptions configure Reconcile. With the zero value it creates and updates, but removes nothing.
 type ReconcileOptions struct {
-	// Prune removes the schedules and bindings that the call does not declare. It never removes queues or exchanges. A queue with Transient
-	// or Expires belongs to the running program that declared it, so its bindings stay unless the call declares the queue.
+	// Prune removes the schedules and bindings that the call does not declare. A queue with Transient or Expires belongs to the running
+	// program that declared it, so its bindings stay unless the call declares the queue.
+	//
+	// Prune removes no queue. It removes an exchange only if that has AutoDelete and loses its last binding, and the call declares neither
+	// the exchange nor a binding from it.
 	Prune bool
 	// PrunePrefix limits Prune to the schedules whose name, and the bindings whose Queue or Destination, has this prefix. Use it if several
 	// programs or modules share a broker.

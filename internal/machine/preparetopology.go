@@ -23,6 +23,7 @@ type Draft struct {
 	reconciling *reconciling // nil for the other kinds
 
 	base      *topology.Topology // the topology that the draft is based on; nil: the fields below are not set yet
+	rules     Rules              // those under which it was built
 	had, next *topology.Topology // had is base with the limits of the command
 	queues    []model.QueueDef   // the queues that the command creates or removes
 	err       error
@@ -75,7 +76,7 @@ func (m *Machine) Prepare(d *Draft, pause func()) bool {
 	if d == nil {
 		return true
 	}
-	d.makeFrom(m.Topology, every(draftStep, pause))
+	d.makeFrom(m.Topology, m.rules, every(draftStep, pause))
 	m.draft = d
 	return d.base == m.Topology
 }
@@ -104,16 +105,17 @@ func (m *Machine) draftOf(cmd []byte) *Draft {
 	return d
 }
 
-// complete rebuilds d unless it is based on the present topology.
+// complete rebuilds d unless it is based on the present topology and rules.
 func (m *Machine) complete(d *Draft) {
-	if d.base != m.Topology {
-		d.makeFrom(m.Topology, func() { m.undrafted++ })
+	if d.base != m.Topology || d.rules != m.rules {
+		d.makeFrom(m.Topology, m.rules, func() { m.undrafted++ })
 	}
 }
 
 // makeFrom builds the next topology from base. It calls each for every unit of work.
-func (d *Draft) makeFrom(base *topology.Topology, each func()) {
+func (d *Draft) makeFrom(base *topology.Topology, rules Rules, each func()) {
 	d.base = base
+	d.rules = rules
 	d.had = base
 	d.next = nil
 	d.err = model.CheckEach(d.ds, each, func(one []model.Declaration) error { return base.AnyLockedFor(d.session, one) })
@@ -126,6 +128,7 @@ func (d *Draft) makeFrom(base *topology.Topology, each func()) {
 	}
 	d.had = base.WithLimits(d.limits)
 	if d.reconciling != nil {
+		d.reconciling.KeepUsed = rules >= RulesTaggedState
 		d.next, d.queues, d.err = d.reconciling.Apply(d.had, d.ds, each)
 		return
 	}

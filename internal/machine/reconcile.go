@@ -59,7 +59,7 @@ type reconciling struct {
 // d must not be used afterwards.
 func (m *Machine) DryRun(d *Draft, pause func()) (model.Reconciled, []model.QueueDef, error) {
 	d.reconciling.DryRun = true
-	d.makeFrom(m.Topology, every(draftStep, pause))
+	d.makeFrom(m.Topology, m.rules, every(draftStep, pause))
 	if d.err != nil {
 		return model.Reconciled{}, nil, d.err
 	}

@@ -67,6 +67,7 @@ const (
 	//   - A full target of a dead letter holds up no other (partialmove.go), and ParkingQueue can be updated.
 	//   - In a quorum queue, an active AMQP consumer gives way to one of a higher priority (singleactive.go).
 	//   - A schedule remembers a run that it has missed (schedulecontrol.go).
+	//   - The pruning of a CmdReconcile keeps the AutoDelete exchanges that the command uses (preparetopology.go).
 	RulesTaggedState
 
 	// RulesLatest is the highest version that this release knows.

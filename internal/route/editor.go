@@ -11,6 +11,8 @@ import (
 type Editor struct {
 	*Table
 	Each func() // is called for each binding that is removed with its queue or exchange
+	// Kept has the AutoDelete exchanges that stay although they lose their last binding. It may be nil.
+	Kept map[string]bool
 	// Undelayed lists the exchanges that were Delayed, and have been removed or updated since. The caller empties it.
 	Undelayed []string
 	copied    bool
@@ -145,7 +147,7 @@ func (e *Editor) unbind(ex *exchange, b *binding) {
 	e.write().dropInbound(b)
 	ex = e.writeExchange(ex)
 	ex.remove(b)
-	if ex.AutoDelete && btree.Len(ex.bindings) == 0 {
+	if ex.AutoDelete && btree.Len(ex.bindings) == 0 && !e.Kept[ex.Name] {
 		e.unbound = append(e.unbound, ex.Name)
 	}
 }

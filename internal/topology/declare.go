@@ -59,11 +59,17 @@ func (t *Topology) Remove(ds []model.Declaration) (next *Topology, removed []mod
 
 // RemoveCounted is Remove, and calls each for every unit of its work.
 func (t *Topology) RemoveCounted(ds []model.Declaration, each func()) (next *Topology, removed []model.QueueDef, err error) {
+	return t.removeKeeping(ds, nil, each)
+}
+
+// removeKeeping is RemoveCounted, but the AutoDelete exchanges in kept outlast their last binding.
+func (t *Topology) removeKeeping(ds []model.Declaration, kept map[string]bool, each func()) (*Topology, []model.QueueDef, error) {
 	if err := model.CheckEach(ds, each, model.ValidateRemovals); err != nil {
 		return t, nil, err
 	}
 	change := t.edit()
 	change.routes.Each = each
+	change.routes.Kept = kept
 	for _, d := range ds {
 		model.CountEffort(d, each)
 		switch d := d.(type) {

@@ -10,11 +10,13 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Reconciliation makes a topology match a list of declarations. The caller sets the first three fields, and Apply sets the others.
+// Reconciliation makes a topology match a list of declarations. The caller sets the first four fields, and Apply sets the others.
 type Reconciliation struct {
 	Pruning model.Pruning
 	Version model.Version
 	DryRun  bool // no Answer is needed
+	// KeepUsed keeps the pruning from deleting an AutoDelete exchange that is declared, or is the source of a declared binding.
+	KeepUsed bool
 
 	model.Reconciled
 	Answer   []byte              // Reconciled, encoded
@@ -38,7 +40,11 @@ func (c *Reconciliation) Apply(had *Topology, ds []model.Declaration, each func(
 		return had, nil, nil
 	}
 	gone := had.undeclared(c.Pruning, ds, each)
-	next, _, err = had.RemoveCounted(gone, each)
+	var kept map[string]bool
+	if c.KeepUsed && len(gone) > 0 {
+		kept = usedExchanges(ds, each)
+	}
+	next, _, err = had.removeKeeping(gone, kept, each)
 	if err != nil {
 		return had, nil, err
 	}
@@ -84,6 +90,21 @@ func (c *Reconciliation) Apply(had *Topology, ds []model.Declaration, each func(
 		c.Answer = model.AppendDifferences(make([]byte, 0, int(before+bytes-2*pruned)+64*len(c.Differences)), c.Differences, each)
 	}
 	return next, created, nil
+}
+
+// usedExchanges returns the names of the exchanges in ds, and of the sources of its bindings.
+func usedExchanges(ds []model.Declaration, each func()) map[string]bool {
+	used := map[string]bool{}
+	for _, d := range ds {
+		each()
+		switch d := d.(type) {
+		case route.Exchange:
+			used[d.Name] = true
+		case route.Binding:
+			used[d.Exchange] = true
+		}
+	}
+	return used
 }
 
 // update returns t with d in place of the declaration of that name.
