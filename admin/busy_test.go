@@ -10,10 +10,12 @@ import (
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/httplimit"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 )
@@ -27,25 +29,45 @@ func TestABodyWithoutRoomIsNotInvalid(t *testing.T) {
 	}
 }
 
+// connectionWithoutRoom returns the context of a connection, while another one holds all the room for responses.
+func connectionWithoutRoom(f *fixture) context.Context {
+	pipes := remotetest.NewPipes()
+	listener := httplimit.New(slog.New(slog.DiscardHandler)).Listen(pipes)
+	server := &http.Server{Handler: f.h}
+	httplimit.Apply(server)
+	connect := func() context.Context {
+		go pipes.Dial(f.ctx, "", "") // ends with Accept; the bubble waits
+		socket, err := listener.Accept()
+		require.NoError(f.t, err)
+		return server.ConnContext(f.ctx, socket)
+	}
+	require.NoError(f.t, httplimit.Reserve(connect(), 1000))
+	return connect()
+}
+
 func TestAPollWithoutAWaitNeedsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		pipes := remotetest.NewPipes()
-		listener := httplimit.New(slog.New(slog.DiscardHandler)).Listen(pipes)
-		server := &http.Server{Handler: f.h}
-		httplimit.Apply(server)
-		connect := func() context.Context {
-			go pipes.Dial(f.ctx, "", "") // ends with Accept; the bubble waits
-			socket, err := listener.Accept()
-			require.NoError(t, err)
-			return server.ConnContext(f.ctx, socket)
-		}
-		require.NoError(t, httplimit.Reserve(connect(), 1000))
-
-		impatient, cancel := context.WithCancel(connect())
+		impatient, cancel := context.WithCancel(connectionWithoutRoom(f))
 		cancel()
 		w := httptest.NewRecorder()
 		f.h.ServeHTTP(w, httptest.NewRequestWithContext(impatient, http.MethodGet, "/flows/f?wait_ms=0", nil))
+		assert.Contains(t, w.Body.String(), httplimit.ErrBusy.Error())
+	})
+}
+
+func TestALongPollNeedsRoomAfterItsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour}})
+		require.NoError(t, f.b.Publish(f.ctx, bourse.Message{RoutingKey: "q", ID: "a"}))
+		d, err := f.b.Get(f.ctx, "q")
+		require.NoError(t, err)
+		require.NoError(t, d.AckSync(f.ctx))
+
+		impatient, cancel := context.WithTimeout(connectionWithoutRoom(f), 100*time.Millisecond)
+		defer cancel()
+		w := httptest.NewRecorder()
+		f.h.ServeHTTP(w, httptest.NewRequestWithContext(impatient, http.MethodGet, "/queues/q/jobs/a?wait_ms=30s", nil))
 		assert.Contains(t, w.Body.String(), httplimit.ErrBusy.Error())
 	})
 }

@@ -134,6 +134,9 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	if found.method == http.MethodGet {
 		// If the connection was lost meanwhile, the response may consist of empty results.
 		err = cmp.Or(availability.CheckConnection(s.b), req.read.Err(), err)
+		if err == nil && httplimit.Reserve(r.Context(), 1) != nil { // Only a long poll has no room yet.
+			return nil, errBusy()
+		}
 	} else if err != nil && !errors.Is(err, bourse.ErrUnknownOutcome) {
 		err = cmp.Or(req.read.Err(), err) // A failed read has cancelled the change, and says why.
 	}

@@ -144,8 +144,8 @@ func Apply(server *http.Server) {
 }
 
 // Reserve waits for room to build a response whose size depends on the state of that many brokers. ctx is that of the request. The room
-// is held until the handler returns, so a long poll must not call Reserve. It does nothing when it is called again, or for a server without
-// Apply. The error is ErrBusy, or that of ctx.
+// is held until the handler returns, so a long poll calls Reserve after its wait. It does nothing when it is called again, or for a server
+// without Apply. The error is ErrBusy, or that of ctx.
 func Reserve(ctx context.Context, brokers int) error {
 	c, _ := ctx.Value(connKey{}).(*conn)
 	if c == nil || c.limiter.responses.heldBy(c) > 0 {
