@@ -169,13 +169,20 @@ func (s *Search) isNamed(queue string) bool {
 	return len(s.Queues) == 0 || slices.Contains(s.Queues, queue)
 }
 
+// deadLettersAnywhere reports whether each dead letter of a queue goes to the queue that its own key names. DeadLetterQueues lacks those.
+func (s *Search) deadLettersAnywhere(queue string) bool {
+	def, _ := s.Topology.Named(queue)
+	return def.DeadLetter.DefaultExchange && !def.DeadLetter.EmptyKey
+}
+
 // sources returns the queues in which a wanted job can be, by name.
 func (s *Search) sources() (names []string) {
+	anywhere := slices.ContainsFunc(s.Queues, s.deadLettersAnywhere)
 	for def := range s.Topology.AllNamed {
 		from, takesDead := s.DeadLetterQueues[def.Name]
 		const listed = 100 // a list of that length may be incomplete
 		takesDead = takesDead && (def.Name == model.ParkingQueue || len(from) >= listed || slices.ContainsFunc(from, s.isNamed))
-		if s.isNamed(def.Name) || takesDead && s.Filter.Wants(backend.JobDead) {
+		if s.isNamed(def.Name) || (takesDead || anywhere) && s.Filter.Wants(backend.JobDead) {
 			names = append(names, def.Name)
 		}
 	}
@@ -234,7 +241,8 @@ func (s *Search) readMessages(ctx context.Context, c cursor) (cursor, error) {
 				return c, nil
 			}
 			req := backend.JobSearch{Queue: name, Cursor: c.Live, Limit: s.limit - len(s.page.Jobs), Scan: min(s.budget, backend.MaxJobScan)}
-			_, req.DeadLetters = s.DeadLetterQueues[name]
+			_, takesDead := s.DeadLetterQueues[name]
+			req.DeadLetters = takesDead || !s.isNamed(name)
 			found, err := s.ask(ctx, req)
 			if err != nil {
 				return c, err

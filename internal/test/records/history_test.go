@@ -371,3 +371,29 @@ func TestCorruptHistoryCostsNoLiveJob(t *testing.T) {
 		}, bourse.JobQueue("q"))
 	}
 }
+
+func TestADeadLetterIsFoundInTheQueueThatItsKeyNames(t *testing.T) {
+	source := bourse.JobQueue("source")
+	source.DeadLetter = bourse.DeadLetter{DefaultExchange: true}
+	run(t, bourse.Options{}, func(h *host) {
+		h.ok(h.Publish(h.ctx, bourse.Message{Exchange: "x", RoutingKey: "target", ID: "dead"}))
+		h.ok(h.Publish(h.ctx, bourse.Message{RoutingKey: "target", ID: "other"}))
+		d, err := h.Get(h.ctx, "source")
+		h.ok(err)
+		h.ok(d.Reject("no"))
+		sub, err := h.Subscribe(h.ctx, "target", bourse.SubscribeOptions{})
+		h.ok(err)
+		for range 2 {
+			_, err := sub.Next(h.ctx)
+			h.ok(err)
+		}
+		h.ok(sub.Close())
+
+		page, err := h.Jobs(h.ctx, bourse.JobQuery{Queues: []string{"source"}})
+		h.ok(err)
+		require.Len(h.T, page.Jobs, 1)
+		require.Equal(h.T, bourse.JobDead, page.Jobs[0].State)
+		h.ok(h.EraseJob(h.ctx, "source", "dead"))
+	}, source, bourse.Queue{Name: "target"}, bourse.Exchange{Name: "x"},
+		bourse.Binding{Exchange: "x", Queue: "source", Key: "target"})
+}
