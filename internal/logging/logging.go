@@ -4,7 +4,6 @@ package logging
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"runtime/debug"
 	"slices"
@@ -12,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/boursemq/bourse/internal/guard"
 )
 
 const (
@@ -208,7 +209,7 @@ func (q *queue) callHandler(r record) (problem []slog.Attr) {
 	returned := false
 	defer func() {
 		if p := recover(); p != nil {
-			problem = []slog.Attr{slog.String("err", fmt.Sprint(p)), slog.String("stack", string(debug.Stack()))}
+			problem = []slog.Attr{slog.String("err", guard.Printed(p)), slog.String("stack", string(debug.Stack()))}
 		}
 		q.mu.Lock()
 		defer q.mu.Unlock()

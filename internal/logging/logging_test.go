@@ -180,6 +180,20 @@ func TestHandlersThatFail(t *testing.T) {
 	})
 }
 
+// unprintable makes package fmt panic, which recovers only once.
+type unprintable struct{}
+
+func (u unprintable) String() string { panic(u) }
+
+func TestAPanicThatCannotBePrinted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := Detach(slog.New(newLines(nil, func(slog.Record) { panic(unprintable{}) })))
+		l.Info("a")
+		Flush(l)
+		require.EqualValues(t, 2, Dropped(l), "the record, and the report of the panic")
+	})
+}
+
 // Flush waits for a slow handler. For a stuck handler it waits briefly, and only once.
 func TestFlushEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -222,7 +222,7 @@ var layout = map[string]struct {
 	"internal/errtext":   {tests: testModules},
 	"internal/wire":      {tests: testModules},
 	"internal/invariant": {tests: testModules},
-	"internal/logging":   {tests: testModules},
+	"internal/logging":   {tests: testModules, imports: []string{"internal/guard"}},
 	"internal/zones":     {tests: testModules},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},
