@@ -15,10 +15,10 @@
 //
 // # When a connection or a server is lost
 //
-// Calls wait for a server until their context ends, and are sent again if necessary. A resent publish is stored once. A short interruption
-// affects nothing else, even if the server restarts or the client moves to another node. If it lasts for more than about half of
-// ServerOptions.Lease, the contexts of the running handlers are cancelled, their acks are refused, and their jobs are requeued. Work then
-// subscribes again, while a Subscription ends with ErrDisconnected.
+// Calls wait for a server until their context ends, and are sent again if necessary. A resent publish is stored once, unless its queue was
+// deleted and declared again meanwhile. A short interruption affects nothing else, even if the server restarts or the client moves to
+// another node. If it lasts for more than about half of ServerOptions.Lease, the contexts of the running handlers are cancelled, their acks
+// are refused, and their jobs are requeued. Work then subscribes again, while a Subscription ends with ErrDisconnected.
 //
 // docs/remote.md describes deployment, permissions, limits, and the few differences from a broker in the same process.
 package remote
