@@ -259,15 +259,14 @@ func ExampleRepair() {
 	defer os.RemoveAll(dir)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	if errors.Is(err, bourse.ErrStorage) { // no backup is newer than what is left here
-		report, err := bourse.Repair(ctx, dir)
-		check(err)
+		report := must(bourse.Repair(ctx, dir))
 		for _, loss := range report.Losses {
 			fmt.Printf("lost: %s of %s\n", loss.ID, loss.Queue)
 		}
 		fmt.Printf("%d messages are whole, the old files are in %s\n", report.Messages, filepath.Base(report.Kept))
 		b, err = bourse.NewBroker(ctx, bourse.Options{Dir: dir})
-		check(err)
 	}
+	check(err)
 	check(b.Close())
 	// Output:
 	// lost: mail 2 of jobs

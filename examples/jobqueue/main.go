@@ -36,7 +36,7 @@ import (
 
 // topology lists all declarations. Declaring them again at every start costs nothing.
 var topology = []bourse.Declaration{
-	bourse.Queue{Name: "bookmark", MaxRetries: bourse.NoLimit},
+	bourse.Queue{Name: "bookmark", MaxRetries: bourse.NoLimit, AckDeadline: bourse.MaxAckDeadline},
 	// The handler chooses the delay of a retry. With a Retry backoff, a job that two kills in a row have hit would wait half a minute.
 	bourse.Queue{Name: "jobs", Priorities: 2, MaxRetries: 3, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
 	// Results are not acked until the end. They are redelivered however often the program is

@@ -62,6 +62,7 @@ func work(ctx context.Context, b *bourse.Broker) error {
 	}
 	web := http.NewServeMux()
 	web.HandleFunc("POST /signup", func(w http.ResponseWriter, r *http.Request) {
+		r.Body = http.MaxBytesReader(w, r.Body, 4096)
 		if _, err := welcome.Enqueue(r.Context(), b, r.FormValue("email")); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
