@@ -113,7 +113,7 @@ func run(ctx context.Context, opts options, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, b.Close()) }()
-	if err := b.Declare(ctx, topology...); err != nil {
+	if _, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, topology...); err != nil {
 		return err
 	}
 	p, err := openPlan(ctx, b, opts)
