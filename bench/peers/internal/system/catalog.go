@@ -35,7 +35,8 @@ const (
 var (
 	asynqSettings = fmt.Sprintf("`appendfsync always`, no RDB snapshots; a connection for each goroutine, a server with 64 workers for "+
 		"each queue, `TaskCheckInterval` %v", asynqPoll)
-	postgresUse = fmt.Sprintf("`%s`; pgx with %d connections, no TLS", strings.Join(postgresSettings, "`, `"), postgresConnections)
+	postgresUse  = fmt.Sprintf("`%s`; pgx with %d connections, no TLS", strings.Join(postgresSettings, "`, `"), postgresConnections)
+	riverPolling = fmt.Sprintf("; `FetchCooldown` %v and `FetchPollInterval` %v, as in River's own benchmark; ", riverCooldown, riverPoll)
 )
 
 var (
@@ -105,15 +106,25 @@ func bourseRows(r Row) []Row {
 	return append([]Row{r}, jobs...)
 }
 
-// riverRows returns the rows for batches and for single inserts. A batch has no latency of a single message.
-func riverRows(r Row) []Row {
-	r.Settings += fmt.Sprintf("; `FetchCooldown` %v and `FetchPollInterval` %v, as in River's own benchmark; ", riverCooldown, riverPoll)
-	jobs := r.jobTwin(r.Settings + "`Insert`, 64 workers")
+// riverBatches returns the row for batches. A batch has no latency of a single message.
+func riverBatches(r Row) Row {
 	r.Title = r.Title + ", batches"
-	r.Settings = r.Settings + "`InsertManyFast` of 1,000 jobs, 1,000 workers"
+	r.Settings += riverPolling + "`InsertManyFast` of 1,000 jobs, 1,000 workers"
 	r.Style = workload.Batch
 	r.Workloads = slices.Concat(throughputs, []string{results.Backlog})
-	return []Row{r, jobs}
+	return r
+}
+
+// riverJobs returns the row for single inserts.
+func riverJobs(r Row) Row { return r.jobTwin(r.Settings + riverPolling + "`Insert`, 64 workers") }
+
+func riverOnSQLite() Row {
+	return row(results.Peer, 1, "river-sqlite", "River on SQLite", committed,
+		"in the clients' process; WAL mode, `synchronous=FULL`, one connection").embedded().beside("bourse")
+}
+
+func riverOnPostgres(settings string) Row {
+	return row(results.Peer, 1, "river-postgres", "River on PostgreSQL", committed, settings).beside("bourse-remote")
 }
 
 // Catalog lists the set-ups in the order in which a round runs them. Those that a ratio compares are close together.
@@ -127,14 +138,13 @@ var Catalog = []*Setup{
 			"in the clients' process; `Preallocate` as large as the floor's file; "+asyncCalls, results.Backlog).embedded()}},
 	{start: startEmbedded, Rows: jobRows(
 		row(results.Bourse, 1, "bourse", "bourse in process", fsynced, "in the clients' process, with default options").embedded())},
-	{start: startRiverSQLite, Rows: riverRows(
-		row(results.Peer, 1, "river-sqlite", "River on SQLite", committed,
-			"in the clients' process; WAL mode, `synchronous=FULL`, one connection").embedded().beside("bourse"))},
+	{start: startRiverSQLite, Rows: []Row{riverBatches(riverOnSQLite()), riverJobs(riverOnSQLite())}},
 	{start: startAsynq, server: redisServer, Rows: []Row{
 		row(results.Peer, 1, "asynq", "asynq on Redis, job API", fsynced,
 			asynqSettings, results.Backlog).asJobs().beside("bourse-remote-jobs", "bourse-remote")}},
-	{start: startRiverPostgres, server: postgresServer, Rows: riverRows(
-		row(results.Peer, 1, "river-postgres", "River on PostgreSQL", committed, postgresUse).beside("bourse-remote"))},
+	{start: startRiverPostgres(freshPlans), server: postgresServer, Rows: []Row{
+		riverBatches(riverOnPostgres("`" + freshPlans + "`, " + postgresUse))}},
+	{start: startRiverPostgres(), server: postgresServer, Rows: []Row{riverJobs(riverOnPostgres(postgresUse))}},
 	{start: startServers(1), Rows: bourseRows(
 		row(results.Bourse, 1, "bourse-remote", "bourse through remote", fsynced,
 			"a server with default options, and one connection with TLS", results.Backlog))},

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -63,7 +64,7 @@ func (p *Postgres) Close() error {
 }
 
 // startPostgres creates a database and starts its server.
-func startPostgres(ctx context.Context, r *Running) (*pgxpool.Pool, error) {
+func startPostgres(ctx context.Context, r *Running, moreSettings ...string) (*pgxpool.Pool, error) {
 	program, err := filepath.EvalSymlinks(r.server.path)
 	if err != nil {
 		return nil, err
@@ -92,7 +93,7 @@ func startPostgres(ctx context.Context, r *Running) (*pgxpool.Pool, error) {
 		return nil, err
 	}
 	cmd := exec.Command(program, "-D", data, "-h", "127.0.0.1", "-p", strconv.Itoa(ports[0]), "-k", "")
-	for _, setting := range postgresSettings {
+	for _, setting := range slices.Concat(postgresSettings, moreSettings) {
 		cmd.Args = append(cmd.Args, "-c", setting)
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: owner}

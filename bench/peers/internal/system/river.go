@@ -37,12 +37,18 @@ type riverClient[Tx any] struct {
 	close    func() error
 }
 
-func startRiverPostgres(ctx context.Context, r *Running) (client, error) {
-	pool, err := startPostgres(ctx, r)
-	if err != nil {
-		return nil, err
+// freshPlans is for River's batches. PostgreSQL would otherwise often keep the query plans for the empty table with which a round begins,
+// and need up to ten times the CPU. Single inserts would pay for the planning with each job.
+const freshPlans = "plan_cache_mode=force_custom_plan"
+
+func startRiverPostgres(settings ...string) func(context.Context, *Running) (client, error) {
+	return func(ctx context.Context, r *Running) (client, error) {
+		pool, err := startPostgres(ctx, r, settings...)
+		if err != nil {
+			return nil, err
+		}
+		return newRiverClient(ctx, r, riverpgxv5.New(pool), "VACUUM FULL river_job", func() error { pool.Close(); return nil })
 	}
-	return newRiverClient(ctx, r, riverpgxv5.New(pool), "VACUUM FULL river_job", func() error { pool.Close(); return nil })
 }
 
 func startRiverSQLite(ctx context.Context, r *Running) (client, error) {
