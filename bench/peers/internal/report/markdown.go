@@ -18,6 +18,7 @@ type writer struct {
 	run       *results.Run
 	charts    map[string]string // by file name; those that the report can show
 	chartPath string            // the folder of the charts, relative to the page; "": it shows none
+	targets   bool              // the command prints them, and the pages have only results
 }
 
 // begin makes r the run of the next sections.
@@ -29,7 +30,7 @@ func (w *writer) begin(r *results.Run) {
 }
 
 func markdown(runs results.Runs, chartPath string) string {
-	w := &writer{chartPath: chartPath}
+	w := &writer{chartPath: chartPath, targets: chartPath == ""}
 	described := map[string]bool{}
 	for _, r := range runs.Comparisons() {
 		w.begin(r)
@@ -241,6 +242,10 @@ func (w *writer) idle() {
 }
 
 func (w *writer) ratios() {
+	header := []string{"Ratio", "Median", "All rounds"}
+	if w.targets {
+		header = append(header, "Target")
+	}
 	var rows [][]string
 	for _, ratio := range results.Ratios {
 		o, ok := ratio.In(w.run)
@@ -260,13 +265,14 @@ func (w *writer) ratios() {
 		if ratio.Target != 0 && w.run.Delays == (results.Delays{}) {
 			target = either(ratio.AtMost, "at most ", "at least ") + exact(ratio.Target) + either(ratio.Met(o), ": met", ": missed")
 		}
-		rows = append(rows, []string{title, number(o.Median), number(o.Least) + " to " + number(o.Most), target})
+		row := []string{title, number(o.Median), number(o.Least) + " to " + number(o.Most), target}
+		rows = append(rows, row[:len(header)])
 	}
 	if w.section(rows, "Ratios") {
 		w.paragraph("Each ratio is computed within a round. Unless the row says otherwise, bourse's nodes are in the process of its " +
 			"clients, without TLS. The peers' servers are always processes of their own, so the rows with `remote` or TLS compare like " +
 			"with like.")
-		w.table(rows, "Ratio", "Median", "All rounds", "Target")
+		w.table(rows, header...)
 	}
 }
 

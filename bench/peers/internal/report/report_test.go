@@ -185,7 +185,11 @@ func TestWriteDocs(t *testing.T) {
 	require.Contains(t, read("docs/reference/performance.md"), "| **<bourse-amqp>** | 60,000 | 25.0 | 2.00 | 10.0 | 2.00 | 10.0 |")
 	require.Contains(t, read("docs/reference/performance.md"), "(../peers/throughput-slow-disk.svg)")
 	require.Contains(t, read("docs/reference/performance.md"), "| 12.0 jobs per F (4,000/s) | – |\n")
-	for _, internal := range []string{"missed", "0123abcd", "W2", "Target"} {
+	for _, target := range []string{"missed", "Target"} {
+		require.Contains(t, Markdown(runs), target)
+		require.NotContains(t, read("bench/README.md")+read("docs/reference/performance.md"), target)
+	}
+	for _, internal := range []string{"0123abcd", "W2"} {
 		require.Contains(t, read("bench/README.md"), internal)
 		require.NotContains(t, read("docs/reference/performance.md"), internal)
 	}

@@ -25,14 +25,17 @@ func (w *writer) waits(runs results.Runs, a audience) {
 		"unless the row says otherwise.", milliseconds(results.TargetFsync))
 
 	header := []string{"", "Fsyncs queue", "Fsyncs overlap"}
+	if w.targets {
+		header = append(header, "Target, if they queue")
+	}
 	if a == forContributors {
-		header = append(header, "Target, if they queue", "System and workload")
+		header = append(header, "System and workload")
 	}
 	unit := results.Unit
 	unit.Hop = runs[0].Delays.Hop // each run has its own F, and the table shows the first
 	var rows [][]string
 	for _, wait := range append([]results.Wait{unit}, results.Waits...) {
-		if row := waitRow(runs, wait, a); row != nil {
+		if row := w.waitRow(runs, wait, a); row != nil {
 			rows = append(rows, row)
 		}
 	}
@@ -41,7 +44,7 @@ func (w *writer) waits(runs results.Runs, a audience) {
 }
 
 // waitRow returns nil if no run has the figure.
-func waitRow(runs results.Runs, wait results.Wait, a audience) []string {
+func (w *writer) waitRow(runs results.Runs, wait results.Wait, a audience) []string {
 	title := wait.Title
 	if wait.Hop > 0 && wait.System != results.Unit.System {
 		title += ", " + milliseconds(wait.Hop) + " for each hop"
@@ -65,8 +68,11 @@ func waitRow(runs results.Runs, wait results.Wait, a audience) []string {
 	if !measured {
 		return nil
 	}
+	if w.targets {
+		row = append(row, target)
+	}
 	if a == forContributors {
-		row = append(row, target, fmt.Sprintf("`%s`, %s", wait.System, wait.Workload))
+		row = append(row, fmt.Sprintf("`%s`, %s", wait.System, wait.Workload))
 	}
 	return row
 }
