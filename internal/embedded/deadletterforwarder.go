@@ -109,6 +109,12 @@ func (f *forwarder) retryLater(task *forwardTask, err error) {
 	})
 }
 
+// isTemporaryReadError reports whether a read has failed with an error of the system. Unlike corruption, such an error may pass.
+func isTemporaryReadError(err error) bool {
+	_, system := errors.AsType[syscall.Errno](err)
+	return system || errors.Is(err, storage.ErrNoDescriptor)
+}
+
 // forward runs one task, on the forwarder's goroutine.
 func (f *forwarder) forward(task *forwardTask) {
 	if t := f.broker.Routes.Load(); f.broker.Replicas.MayLag() && !t.Deleted(task.Queue) {
@@ -137,8 +143,7 @@ func (f *forwarder) forward(task *forwardTask) {
 		if !m.source.Transfers.IsDying(task.Queue, task.Seq) {
 			return // it was cancelled meanwhile
 		}
-		// Unlike corruption, an error of the system may pass.
-		if _, system := errors.AsType[syscall.Errno](err); system || errors.Is(err, storage.ErrNoDescriptor) {
+		if isTemporaryReadError(err) {
 			f.retryLater(&m.task, err)
 			return
 		}

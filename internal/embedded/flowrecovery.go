@@ -11,7 +11,6 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/storage"
 )
 
 func (b *Broker) RetryFlow(ctx context.Context, id string) error {
@@ -131,7 +130,7 @@ func (b *Broker) replayWanted(
 		diedThere := slices.ContainsFunc(letter.Deaths, func(d model.Death) bool { return d.Queue == target.DeclaredName() })
 		switch {
 		case errors.Is(err, engine.ErrNotFound), errors.Is(err, engine.ErrQueueGone): // its flow learns of that by itself
-		case err != nil, errors.Is(letter.Err, storage.ErrNoDescriptor):
+		case err != nil, isTemporaryReadError(letter.Err):
 			failed = errors.Join(err, letter.Err)
 		case letter.Err != nil || !exists || !diedThere: // the last is a message that only has the ID and the headers of a step
 			if _, err := source.Log.Call(ctx, commandlog.LazilyEvenIfFull, func(dst []byte, at model.Instant) []byte {

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
 )
@@ -106,5 +107,36 @@ func TestADiskThatCannotBeReadForAWhile(t *testing.T) {
 		require.NoError(t, err, "the dead letter has moved by itself")
 		require.Equal(t, "job", string(d.Body))
 		require.NoError(t, b.Close())
+	})
+}
+
+func TestTheRetryOfAFlowOutlastsReadErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := newSickFS()
+		b := disk.open(t, bourse.JobQueue("q"))
+		kind := bourse.Kind[int]{Name: "order", Queue: "q"}
+		_, err := flow.Start(ctx, b, flow.Flow{ID: "f", OnFailure: flow.NewJob(kind, 0), Steps: []flow.Step{flow.NewStep("ship", kind, 1)}})
+		require.NoError(t, err)
+		d, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.NoError(t, d.Reject("no courier"))
+		time.Sleep(time.Minute)
+		require.NoError(t, b.Close())
+		b = disk.open(t, bourse.JobQueue("q")) // with an empty cache
+		defer func() { require.NoError(t, b.Close()) }()
+
+		disk.unreadable.Store(true)
+		require.NoError(t, flow.Retry(ctx, b, "f"))
+		time.Sleep(time.Minute)
+		disk.unreadable.Store(false)
+		time.Sleep(time.Minute)
+
+		d, err = b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.Equal(t, "f/ship", d.ID)
+		require.NoError(t, d.Ack())
+		status, err := flow.Wait(ctx, b, "f")
+		require.NoError(t, err)
+		require.Equal(t, flow.Done, status.State)
 	})
 }
