@@ -47,6 +47,12 @@ func (d *diskState) mustReleaseLocked() bool { return d.low != nil || d.noBlocks
 // scarceLocked reports whether there is a shortage of any kind.
 func (d *diskState) scarceLocked() bool { return d.low != nil || d.exhaustedLocked() }
 
+// lacksBytesLocked is scarceLocked without a shortage of file descriptors, which deleting data does not cure.
+func (d *diskState) lacksBytesLocked() bool {
+	lacksBytes := func(cause error) bool { return cause != nil && !isOutOfDescriptors(cause) }
+	return d.low != nil || lacksBytes(d.full) || lacksBytes(d.noBlocks)
+}
+
 // setWatermarkLocked stores the result of a watermark check.
 func (d *diskState) setWatermarkLocked(low error, nearlyLow bool) {
 	d.low = low

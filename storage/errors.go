@@ -25,7 +25,7 @@ var (
 	// ErrGone: the record had no references, and its segment was freed.
 	ErrGone = errors.New("record is gone")
 	// ErrNoDescriptor: a read failed because the process or the system is out of file descriptors. The record is intact, and the read can
-	// be retried.
+	// be retried. An ErrDiskFull with that cause matches it too.
 	ErrNoDescriptor = errors.New("out of file descriptors")
 )
 
@@ -38,9 +38,12 @@ var ErrFailed = errors.New("log failed")
 // begin their own text with "disk full".
 type fullError struct{ cause error }
 
-func (e fullError) Error() string        { return e.cause.Error() }
-func (e fullError) Unwrap() error        { return e.cause }
-func (e fullError) Is(target error) bool { return target == ErrDiskFull }
+func (e fullError) Error() string { return e.cause.Error() }
+func (e fullError) Unwrap() error { return e.cause }
+
+func (e fullError) Is(target error) bool {
+	return target == ErrDiskFull || target == ErrNoDescriptor && isOutOfDescriptors(e.cause)
+}
 
 // asFull makes err match ErrDiskFull if isFull is true for it.
 func asFull(err error) error {

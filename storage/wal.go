@@ -344,9 +344,13 @@ func (l *Log) Shrink(checkpoint func() error) error {
 	return l.segments.firstReadError()
 }
 
-// Headroom measures how many bytes are free above the watermark. It is at most 0 while Scarce, and math.MaxInt64 if that is unknown.
+// Headroom measures how many bytes are free above the watermark. It is math.MaxInt64 if that is unknown, and at most 0 while Scarce,
+// unless only file descriptors are short.
 func (l *Log) Headroom() int64 {
-	if l.Scarce() {
+	l.state.Lock()
+	lacksBytes := l.disk.lacksBytesLocked()
+	l.state.Unlock()
+	if lacksBytes {
 		return 0
 	}
 	return l.preallocator.watermark.headroom()

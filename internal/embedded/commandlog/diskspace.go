@@ -9,11 +9,17 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/storage"
 )
 
 // RefusedForSpace reports whether err says that a call has changed nothing because the disk is full.
 func RefusedForSpace(err error) bool {
 	return errors.Is(err, engine.ErrDiskFull) && !errors.Is(err, engine.ErrUnknownOutcome) && !errors.Is(err, engine.ErrNoQuorum)
+}
+
+// refusedForBytes is RefusedForSpace without a shortage of file descriptors, which erasing the history does not cure.
+func refusedForBytes(err error) bool {
+	return RefusedForSpace(err) && !errors.Is(err, storage.ErrNoDescriptor)
 }
 
 // LowOnSpace reports whether a publish would get ErrDiskFull now.

@@ -128,7 +128,7 @@ func (l *Log) PostAs(how Durability, encode Encoder) error {
 // Propose passes p to the engine's log, and its error through OrGone.
 func (l *Log) Propose(p engine.Proposal) error {
 	err := l.engine.Propose(p)
-	if err != nil && RefusedForSpace(err) && l.awaitHistory(p) {
+	if err != nil && refusedForBytes(err) && l.awaitHistory(p) {
 		err = l.engine.Propose(p)
 	}
 	return l.OrGone(err)

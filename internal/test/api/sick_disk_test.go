@@ -5,6 +5,7 @@ package api_test
 
 import (
 	"context"
+	"crypto/rand"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -19,10 +20,11 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// sickFS fails its reads or blocks its fsyncs on request.
+// sickFS fails its reads, blocks its fsyncs or runs out of file descriptors on request.
 type sickFS struct {
 	storage.FaultFS
 	unreadable, hangs atomic.Bool
+	noDescriptors     atomic.Bool
 	cured             chan struct{}
 }
 
@@ -35,6 +37,9 @@ func newSickFS() *sickFS {
 		}
 		if op == "read" && f.unreadable.Load() {
 			return syscall.EIO
+		}
+		if (op == "create" || op == "open") && f.noDescriptors.Load() {
+			return syscall.EMFILE
 		}
 		return nil
 	}
@@ -138,5 +143,35 @@ func TestTheRetryOfAFlowOutlastsReadErrors(t *testing.T) {
 		status, err := flow.Wait(ctx, b, "f")
 		require.NoError(t, err)
 		require.Equal(t, flow.Done, status.State)
+	})
+}
+
+func TestHistoryOutlastsAShortageOfDescriptors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := newSickFS()
+		b := disk.open(t, bourse.JobQueue("q"))
+		defer func() { require.NoError(t, b.Close()) }()
+		id, err := b.Enqueue(ctx, "q", bourse.Message{})
+		require.NoError(t, err)
+		d, err := b.Get(ctx, "q")
+		require.NoError(t, err)
+		require.NoError(t, d.AckSync(ctx))
+
+		disk.noDescriptors.Store(true)
+		body := make([]byte, 32<<10)
+		_, _ = rand.Read(body) // it never fails
+		for i := 0; i < 4000 && err == nil; i++ {
+			_, err = b.Enqueue(ctx, "q", bourse.Message{Body: body})
+		}
+		require.ErrorIs(t, err, bourse.ErrDiskFull)
+		waiting, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_ = b.AwaitRoom(waiting) // a publisher that waits for space prompts a check of the history too
+		disk.noDescriptors.Store(false)
+		time.Sleep(time.Minute)
+
+		job, err := b.Job(ctx, "q", id)
+		require.NoError(t, err)
+		require.Equal(t, bourse.JobDone, job.State)
 	})
 }
