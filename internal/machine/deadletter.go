@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"slices"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
@@ -95,6 +97,11 @@ func (m *Machine) armAfterMove(q *Queue) {
 	if q.status != nil || q.lifetime.begun {
 		m.arm(q)
 	}
+}
+
+// occursIn reports whether a message with this history has died in q.
+func (q *Queue) occursIn(deaths []model.Death) bool {
+	return slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() })
 }
 
 // HasDying reports whether dead letters have yet to leave q.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"math/bits"
-	"slices"
 
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/model"
@@ -134,10 +133,9 @@ func (q *Queue) stepLetterOf(in *incoming) stepLetter {
 		return stepLetter{}
 	}
 	deaths, _ := model.DecodeDeaths(e.Deaths) // on an error, it has not died here
-	diedHere := slices.ContainsFunc(deaths, func(d model.Death) bool { return d.Queue == q.Def.DeclaredName() })
 	return stepLetter{
 		run: flowgraph.RunKey(flow, model.RunOf(headers)), step: model.StepKeyOf(name), deaths: deaths,
-		returns: diedHere && q.flows != nil && !parked,
+		returns: q.occursIn(deaths) && q.flows != nil && !parked,
 	}
 }
 

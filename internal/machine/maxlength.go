@@ -80,7 +80,7 @@ func (m *Machine) acceptLimited(q *Queue, in *incoming, from origin, out []Effec
 	no = Refusal{Queue: q.Def.ID, Size: size}
 	switch {
 	case from != fromPublish:
-		if !q.acceptsDeadLetter(counted, 0, 0) {
+		if !q.acceptsDeadLetter(in, 0, 0) {
 			no.Why = RefusedFull
 		}
 	case q.tooLarge(size):
@@ -100,9 +100,14 @@ func (m *Machine) acceptLimited(q *Queue, in *incoming, from origin, out []Effec
 	return kept, no, out
 }
 
-// acceptsDeadLetter reports whether a dead letter of that size fits, if lessMessages and lessBytes leave the queue in the same step. An
+// acceptsDeadLetter reports whether the dead letter in fits, if lessMessages and lessBytes leave the queue in the same step. An
 // empty queue accepts a dead letter of any size, because the message has to be stored somewhere.
-func (q *Queue) acceptsDeadLetter(size uint32, lessMessages, lessBytes int64) bool {
+func (q *Queue) acceptsDeadLetter(in *incoming, lessMessages, lessBytes int64) bool {
+	if q.ignoresDyingFor(in) {
+		lessMessages = int64(btree.Len(q.dying))
+		lessBytes = q.dyingBytes
+	}
+	size := q.counted(in)
 	messages, bytes := q.Length()
 	messages = messages - lessMessages
 	bytes = bytes - lessBytes
@@ -115,6 +120,16 @@ func (q *Queue) acceptsDeadLetter(size uint32, lessMessages, lessBytes int64) bo
 		return !q.tooLarge(size)
 	}
 	return !q.Def.Exceeds(messages+1, bytes+int64(size))
+}
+
+// ignoresDyingFor reports whether the dying messages of q leave their room to in, because it has died in q and now returns. They may be
+// waiting for its place in a full dead-letter queue, so counting them would deadlock both queues.
+func (q *Queue) ignoresDyingFor(in *incoming) bool {
+	if q.rules < RulesTaggedState || !q.countsDying() || !q.HasDying() || in.Flags&model.FlagDeaths == 0 {
+		return false
+	}
+	deaths, _ := model.DecodeDeaths(in.envelope().Deaths) // on an error, it has not died here
+	return q.occursIn(deaths)
 }
 
 // fitsEdited reports whether e, which is ready or delayed, may be replaced by another message.
@@ -156,7 +171,7 @@ func (m *Machine) fullTargets(source *Queue, d dying, length int, ids wire.Reade
 			lessMessages = 1
 			lessBytes = int64(d.Size)
 		}
-		if !q.acceptsDeadLetter(q.counted(&in), lessMessages, lessBytes) {
+		if !q.acceptsDeadLetter(&in, lessMessages, lessBytes) {
 			refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedFull, Size: in.size})
 		}
 	}

@@ -427,3 +427,41 @@ func TestLengthIsExact(t *testing.T) {
 		})
 	}
 }
+
+// Dying messages fill "q", and wait for room in "dead". That room comes only when the messages of "dead" return to "q".
+func TestDeadLettersReturnToAQueueFullOfDyingMessages(t *testing.T) {
+	q := bourse.Queue{Name: "q", MaxMessages: 1, DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}}
+	dead := bourse.Queue{Name: "dead", MaxMessages: 1, TTL: time.Minute, DeadLetter: bourse.DeadLetter{RoutingKey: "q"}}
+	upstream := bourse.Queue{Name: "upstream", TTL: bourse.NoWait, DeadLetter: bourse.DeadLetter{RoutingKey: "q"}}
+	whenFull := func(name string, test func(*testing.T, *bourse.Broker)) {
+		t.Run(name, func(t *testing.T) {
+			brokertest.Bubble(t, bourse.Options{}, []bourse.Declaration{q, dead, upstream}, func(t *testing.T, b *bourse.Broker) {
+				for _, body := range []string{"a", "b"} {
+					send(t, b, "q", body)
+					d, err := b.Get(ctx, "q")
+					require.NoError(t, err)
+					require.NoError(t, d.Reject(""))
+					brokertest.Elapse(time.Second)
+				}
+				require.ErrorIs(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}), bourse.ErrQueueFull)
+				test(t, b)
+			})
+		})
+	}
+	whenFull("by a TTL", func(t *testing.T, b *bourse.Broker) {
+		for _, body := range []string{"a", "b"} {
+			brokertest.Elapse(3 * time.Minute)
+			require.Equal(t, []string{body}, drain(t, b, "q"))
+		}
+	})
+	whenFull("by a replay", func(t *testing.T, b *bourse.Broker) {
+		_, err := b.Replay(ctx, "dead", bourse.ReplayOptions{})
+		require.NoError(t, err)
+		require.Equal(t, []string{"a"}, drain(t, b, "q"))
+	})
+	whenFull("those of other queues wait", func(t *testing.T, b *bourse.Broker) {
+		send(t, b, "upstream", "c")
+		brokertest.Elapse(10 * time.Second)
+		require.Equal(t, 1, stats(t, b, "upstream").Dying)
+	})
+}
