@@ -158,7 +158,11 @@ func (cfg *serveConfig) bind(ls *listeners) (ports servePorts, err error) {
 
 // await blocks until the broker has to shut down: after a signal, a server's failure or the broker's own end.
 func (cfg *serveConfig) await(running context.Context, s Served, failure <-chan error) error {
+	watching, stopWatching := context.WithCancel(running)
+	defer stopWatching()
 	select {
+	case err := <-cfg.watchLiveness(watching, s):
+		return err
 	case err := <-failure:
 		if s.Ended == nil || s.Broker.Health().Live {
 			return err

@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// maxLivenessFailures is the number of failed checks in a row, a second apart, that end serve. One is not enough, since a reload may
+// just have closed a virtual host.
+const maxLivenessFailures = 10
+
+// watchLiveness reports a broker that needs a restart, until ctx ends. Docker and systemd restart only a process that exits.
+func (cfg *serveConfig) watchLiveness(ctx context.Context, s Served) <-chan error {
+	if s.Ended != nil { // a cluster node ends its process by itself
+		return nil
+	}
+	dead := make(chan error, 1)
+	go func() {
+		failures := 0
+		for pause(ctx, time.Second) {
+			err := cfg.checkLiveness(s.Broker)
+			if err == nil {
+				failures = 0
+				continue
+			}
+			failures++
+			if failures == maxLivenessFailures {
+				dead <- err
+				return
+			}
+		}
+	}()
+	return dead
+}
+
+// checkLiveness returns an error if root or the broker of any virtual host is not live.
+func (cfg *serveConfig) checkLiveness(root *bourse.Broker) error {
+	brokers := []*bourse.Broker{root}
+	if d := cfg.definitions.deployment; d != nil {
+		for _, v := range d.VHosts() {
+			brokers = append(brokers, v.Broker)
+		}
+	}
+	for _, b := range brokers {
+		if h := b.Health(); !h.Live {
+			return fmt.Errorf("not live: %s", h.WhyNotReady)
+		}
+	}
+	return nil
+}
