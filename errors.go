@@ -103,9 +103,10 @@ var (
 	// the message with that error as the reason. The message stays in its queue as StateDying, visible to Browse and counted against
 	// limits, until you Cancel it or a later start can read and dead-letter it.
 	//
-	// After any other read error, or with DeadLetter.Discard, the message is redelivered at its ack deadline without counting a failure. If
-	// the broker ran out of file descriptors (storage.ErrNoDescriptor), it redelivers the message after one second. A node of a cluster
-	// first asks the leader for the message. If that fails too, the message is redelivered within 32 seconds, without a failure.
+	// After any other read error, or with DeadLetter.Discard, the message is redelivered without counting a failure: at its ack deadline,
+	// and at the latest after DefaultDeadline. If the broker ran out of file descriptors (storage.ErrNoDescriptor), it redelivers the
+	// message after one second. A node of a cluster first asks the leader for the message. If that fails too, the message is redelivered
+	// within 32 seconds, without a failure.
 	ErrStorage = engine.ErrStorage
 	// ErrDiskFull means that there is no space for new messages. Deliveries and acks continue, and publishing resumes once there is space.
 	ErrDiskFull = engine.ErrDiskFull

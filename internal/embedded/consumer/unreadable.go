@@ -41,8 +41,8 @@ const (
 //
 // In a single process a corrupt message is rejected. The forwarder cannot read it either, so it stays in its queue, waiting to be
 // dead-lettered. Any other error may be temporary, and a queue that discards dead letters would drop the message. In these cases it is
-// requeued without a failure, to be redelivered at its deadline. A log that is closed or has failed accepts nothing, and the delivery ends
-// with the session.
+// requeued without a failure, to be redelivered at its deadline. The default deadline caps that wait, since the queues of AMQP clients have
+// one of a week. A log that is closed or has failed accepts nothing, and the delivery ends with the session.
 //
 // In a cluster the message is always requeued, and soon: another node may have an intact copy, and is about to take over as the leader.
 func (c *Consumer) settleUnreadable(d *backend.Delivery, cause error) {
@@ -51,7 +51,7 @@ func (c *Consumer) settleUnreadable(d *backend.Delivery, cause error) {
 		return
 	}
 	left := time.Duration(d.Deadline - c.env.Now())
-	v, pause := model.SettleRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
+	v, pause := model.SettleRelease, min(max(left, 0), def.AckDeadline, model.DefaultDeadline) // the clock may have been set back
 	_, corrupt := errors.AsType[*storage.CorruptError](cause)
 	switch {
 	case c.log.Local() == nil && !c.log.InMemory():
