@@ -18,6 +18,7 @@ func minFreeOf(configured, segmentBytes int64) int64 {
 // LimitLog returns the options of the node's log with its limits for disk space.
 func (s *Monitor) LimitLog(log raftlog.Options) raftlog.Options {
 	log.Storage.MinFree = s.minFree
+	log.Storage.SegmentBytes = int(s.segment) // By default a log begins with small segments, whose spares are less than the reserve.
 	log.MakeRoom = func() bool { return datadir.ReleaseBallast(s.env.Dir, 0) }
 	return log
 }

@@ -167,3 +167,11 @@ func TestReportOfAFormerMemberIsForgotten(t *testing.T) {
 	n.Measure()
 	testkit.Check(t).Equal("true false", n.heard[2].hello != nil, n.heard[3].hello != nil)
 }
+
+// The monitor counts on two full spares. With the small segments of a new log, a full disk would degrade the node at once.
+func TestTheLogHasTheSegmentsThatTheMonitorCountsOn(t *testing.T) {
+	s := New(Env{})
+	if got := s.LimitLog(raftlog.Options{}).Storage.SegmentBytes; int64(got) != s.segment {
+		t.Fatalf("SegmentBytes is %d, want %d", got, s.segment)
+	}
+}
