@@ -117,6 +117,7 @@ func (p *preallocator) step() bool {
 	p.gauge.beginChange()
 	defer p.gauge.endChange()
 	p.watermark.check()
+	p.shrinkIfDrained()
 	p.state.Lock()
 	if p.state.failureLocked() != nil {
 		p.state.Unlock()
@@ -137,6 +138,10 @@ func (p *preallocator) step() bool {
 		p.disk.retryWrite()
 		return false
 	}
+	if p.shrinkSparesLocked() {
+		p.state.Unlock()
+		return true
+	}
 	if p.spares.countLocked() >= p.targetLocked() {
 		p.state.Unlock()
 		again := p.removeSurplus()
@@ -149,6 +154,35 @@ func (p *preallocator) step() bool {
 	old := p.spares.takeFreeLocked()
 	p.state.Unlock()
 	return p.addSpare(number, old)
+}
+
+// shrinkIfDrained returns to small segments if the disk is below the watermark although the log is nearly empty. Logs that share a disk may
+// all have counted on the same room when they grew, and their spares would then block them for good.
+func (p *preallocator) shrinkIfDrained() {
+	if p.size.bytes() == p.size.first {
+		return
+	}
+	p.state.Lock()
+	defer p.state.Unlock()
+	if p.disk.lowLocked() == nil || p.spares.freeCountLocked() > 0 {
+		return
+	}
+	u := p.reclaimer.segments.usage()
+	if u.deadSegments == 0 { // Releasing those and the free files may be enough.
+		p.size.shrinkFor(u.live + p.watermark.checkpointSize.next())
+	}
+}
+
+// shrinkSparesLocked truncates the spares from before the log returned to small segments, and reports whether that has freed any space.
+func (p *preallocator) shrinkSparesLocked() (freed bool) {
+	size := p.size.bytes()
+	for _, s := range p.spares.largerLocked(size) {
+		if s.file.Truncate(size) == nil {
+			s.size = size
+			freed = true
+		}
+	}
+	return freed
 }
 
 // mayFillLocked reports whether there is time to zero-fill the next spare. While few spares are left, the steps would not be paced, so they
@@ -372,6 +406,9 @@ func (p *preallocator) reuse(number uint32, old *segment) (*segment, error) {
 	size := p.size.bytes()
 	if old.size == p.size.first && size > p.size.first && p.watermark.headroom() < size {
 		size = p.size.first // The file has no room to grow, and another program could take its space if it were removed.
+	}
+	if old.length() == p.size.full {
+		size = p.size.full // If the log has shrunk, the next step truncates the file, which is safer than to replace it on a full disk.
 	}
 	if !restoreSize(old, size) {
 		p.dir.removeSegments(old)

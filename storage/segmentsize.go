@@ -8,7 +8,7 @@ const smallSegmentBytes = 2 << 20
 // segmentSize is the size of new segments. With the default options and a watermark, a log begins with small segments, so that an idle one
 // takes little disk space. Without a watermark the spares are all the room that acks have on a full disk, so they have their full size.
 //
-// The size never falls while the log is open. All limits that depend on it follow, as if the log had been reopened with another size.
+// When the size changes, all limits that depend on it follow, as if the log had been reopened with another size.
 type segmentSize struct {
 	first, full int64 // fixed after Open
 	grown       atomic.Bool
@@ -45,5 +45,12 @@ func (z *segmentSize) noteFile(bytes int64) {
 func (z *segmentSize) growFor(used, headroom int64) {
 	if used >= z.first/2 && headroom >= (minSpares+2)*z.full {
 		z.grown.Store(true)
+	}
+}
+
+// shrinkFor switches to small segments if one of them could hold the bytes that the log still needs.
+func (z *segmentSize) shrinkFor(needed int64) {
+	if needed < z.first {
+		z.grown.Store(false)
 	}
 }

@@ -102,3 +102,26 @@ func TestAFullDiskCompactsOnlyNearlyEmptySmallSegments(t *testing.T) {
 		require.Equal(t, compacted, victim != nil, "%d live bytes", live)
 	}
 }
+
+// Logs that share a disk, as virtual hosts do, may all count on the same room when they grow. Draining them must still end the shortage.
+func TestADrainedLogShrinksBelowTheWatermark(t *testing.T) {
+	a, fs := growingLog(t, 104)
+	for range 2 {
+		fs.SetCapacity(104 * testSegment)
+		addsAgain(t, a)
+		fillToMark(t, a)
+		require.True(t, a.log.preallocator.size.grown.Load())
+
+		drain(t, a, "draining")
+		fs.SetCapacity(58 * testSegment)
+		testenv.Until(t, func() bool {
+			if a.log.Reclaimable() > 0 {
+				_ = a.writeCheckpoint(0) // It may not fit until the free files are gone.
+			}
+			a.log.preallocator.wake()
+			return a.log.preallocator.watermark.headroom() > 0
+		}, "room above the watermark")
+		addsAgain(t, a)
+		require.NoError(t, a.check())
+	}
+}

@@ -40,6 +40,16 @@ func (p *sparePool) firstLocked() *segment { return p.spares[0] }
 // lastLocked returns the spare that will be used last. There must be one.
 func (p *sparePool) lastLocked() *segment { return p.spares[len(p.spares)-1] }
 
+// largerLocked returns the spares that exceed a size.
+func (p *sparePool) largerLocked(bytes int64) (larger []*segment) {
+	for _, s := range p.spares {
+		if s.size > bytes {
+			larger = append(larger, s)
+		}
+	}
+	return larger
+}
+
 // takeFirstLocked removes and returns the spare that is to be used next, or nil if there is none.
 func (p *sparePool) takeFirstLocked() *segment {
 	if len(p.spares) == 0 {
