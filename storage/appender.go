@@ -147,7 +147,13 @@ func (a *appender) makeRoomLocked(size int, adds bool, p Payload) (*chunk, error
 			return a.newChunkLocked(size), nil
 		}
 		if n := a.spares.countLocked(); n > 1 || n == 1 && !adds { // The last spare is kept for records that add no data, such as acks.
-			if err := a.rotateLocked(size); err != nil {
+			var err error
+			if a.spares.firstCanHoldLocked(int64(headerBytes + size + endBytes)) {
+				err = a.rotateLocked(size)
+			} else {
+				err = a.waitLocked(p, adds)
+			}
+			if err != nil {
 				return nil, err
 			}
 			continue

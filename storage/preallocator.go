@@ -118,6 +118,9 @@ func (p *preallocator) step() bool {
 	defer p.gauge.endChange()
 	p.watermark.check()
 	p.shrinkIfDrained()
+	if p.shrinkSpare() {
+		return true
+	}
 	p.state.Lock()
 	if p.state.failureLocked() != nil {
 		p.state.Unlock()
@@ -137,10 +140,6 @@ func (p *preallocator) step() bool {
 		p.dir.removeSegments(surplus...)
 		p.disk.retryWrite()
 		return false
-	}
-	if p.shrinkSparesLocked() {
-		p.state.Unlock()
-		return true
 	}
 	if p.spares.countLocked() >= p.targetLocked() {
 		p.state.Unlock()
@@ -173,15 +172,23 @@ func (p *preallocator) shrinkIfDrained() {
 	}
 }
 
-// shrinkSparesLocked truncates the spares from before the log returned to small segments, and reports whether that has freed any space.
-func (p *preallocator) shrinkSparesLocked() (freed bool) {
+// shrinkSpare truncates a spare from before the log returned to small segments, and reports whether that has freed any space.
+//
+// The spare stays in the pool, since acks may have no other. Its size is lowered first, so they use only the part that remains. No fsync is
+// needed, because recovery accepts a file that is longer than its header states.
+func (p *preallocator) shrinkSpare() (freed bool) {
 	size := p.size.bytes()
-	for _, s := range p.spares.largerLocked(size) {
-		if s.file.Truncate(size) == nil {
-			s.size = size
-			freed = true
+	s, former := p.spares.beginShrink(size)
+	if s == nil {
+		return false
+	}
+	freed = s.file.Truncate(size) == nil
+	if !freed {
+		if length, err := s.file.Size(); err == nil && length == former { // A truncation that fails may still have taken effect.
+			size = former
 		}
 	}
+	p.spares.endShrink(size)
 	return freed
 }
 

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -124,4 +125,46 @@ func TestADrainedLogShrinksBelowTheWatermark(t *testing.T) {
 		addsAgain(t, a)
 		require.NoError(t, a.check())
 	}
+}
+
+// While the truncation of a spare hangs, acks go on into that spare, and the truncation then cuts none of them off.
+func TestASpareIsUsableWhileItShrinks(t *testing.T) {
+	var armed atomic.Bool
+	fs, a, stall := &MemFS{}, newApp(), NewStall(1)
+	faulty := &FaultFS{FS: fs, Rule: func(call, name string, _ int) error {
+		if call == "truncate" && armed.CompareAndSwap(true, false) {
+			return stall.Rule(call, name, 1)
+		}
+		return nil
+	}}
+	fs.SetCapacity(104 * testSegment)
+	o := Options{FS: faulty, SegmentBytes: 8 * testSegment, MinFree: 32 * testSegment}
+	require.NoError(t, a.open("d", o, nil))
+	testenv.Until(t, func() bool { return prepared(a) }, "full spares")
+	require.NoError(t, a.log.Close())
+	o.firstSegmentBytes = testSegment
+	a = newApp()
+	require.NoError(t, a.open("d", o, nil))
+	testenv.Until(t, func() bool { return prepared(a) }, "the spares")
+
+	armed.Store(true)
+	fs.SetCapacity(fs.Used())
+	a.log.preallocator.wake()
+	testenv.Within("acks during the truncation", func() {
+		<-stall.Begun()
+		defer stall.Release()
+		require.Equal(t, minSpares, a.log.Stats().Spares)
+		for a.log.Stats().Spares == minSpares {
+			require.NoError(t, a.append(op{size: 300}))
+			require.NoError(t, a.wait())
+		}
+	})
+	require.NoError(t, a.log.Close())
+
+	ops, _, _ := a.view()
+	fs.SetCapacity(104 * testSegment)
+	a = newApp()
+	require.NoError(t, a.open("d", o, ops))
+	require.Len(t, ops, int(a.last))
+	require.NoError(t, a.log.Close())
 }

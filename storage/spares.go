@@ -11,6 +11,7 @@ type sparePool struct {
 
 	spares     []*segment // preallocated and ready for records, in ascending order of number
 	filling    *segment   // the next spare while it is being zero-filled, or nil; no record may be written to it
+	shrinking  *segment   // the segment whose file is being truncated to its size, or nil; records may be written to it
 	free       []*segment // no longer needed; the preallocator reuses or removes their files
 	lastNumber uint32     // the highest segment number so far; a number is never used twice
 }
@@ -40,14 +41,11 @@ func (p *sparePool) firstLocked() *segment { return p.spares[0] }
 // lastLocked returns the spare that will be used last. There must be one.
 func (p *sparePool) lastLocked() *segment { return p.spares[len(p.spares)-1] }
 
-// largerLocked returns the spares that exceed a size.
-func (p *sparePool) largerLocked(bytes int64) (larger []*segment) {
-	for _, s := range p.spares {
-		if s.size > bytes {
-			larger = append(larger, s)
-		}
-	}
-	return larger
+// firstCanHoldLocked reports whether the first spare, which must exist, has that size or may grow to it. A truncation that is under way
+// would cut off what is added.
+func (p *sparePool) firstCanHoldLocked(bytes int64) bool {
+	s := p.firstLocked()
+	return bytes <= s.size || s != p.shrinking
 }
 
 // takeFirstLocked removes and returns the spare that is to be used next, or nil if there is none.
@@ -152,6 +150,33 @@ func (p *sparePool) addFree(s *segment) {
 	p.state.Lock()
 	defer p.state.Unlock()
 	p.addFreeLocked(s)
+}
+
+// beginShrink lowers the size of the first spare that exceeds bytes, and returns that spare and its former size. It returns nil if there is
+// none, or if the log has failed. Otherwise the caller must truncate the file and call endShrink.
+func (p *sparePool) beginShrink(bytes int64) (s *segment, former int64) {
+	p.state.Lock()
+	defer p.state.Unlock()
+	i := slices.IndexFunc(p.spares, func(spare *segment) bool { return spare.size > bytes })
+	if i < 0 || p.state.failureLocked() != nil {
+		return nil, 0
+	}
+	s = p.spares[i]
+	former = s.size
+	s.size = bytes
+	p.shrinking = s
+	return s, former
+}
+
+// endShrink records the size that the file has now. A segment that has come into use meanwhile keeps the size in its header.
+func (p *sparePool) endShrink(bytes int64) {
+	p.state.Lock()
+	defer p.state.Unlock()
+	if slices.Contains(p.spares, p.shrinking) {
+		p.shrinking.size = bytes
+	}
+	p.shrinking = nil
+	p.state.wakeAppendersLocked()
 }
 
 // dropOldestFree removes the result of oldestFreeLocked from the pool.
