@@ -136,6 +136,7 @@ func (a *appender) admitLocked(adds bool) error {
 // makeRoomLocked returns a chunk with room for a record of size bytes: the current chunk, a new one, or the first chunk of the next
 // segment. It releases the lock if it has to wait for that segment.
 func (a *appender) makeRoomLocked(size int, adds bool, p Payload) (*chunk, error) {
+	failures := a.disk.failuresLocked()
 	for {
 		if a.chunk.limit-a.chunk.used >= size {
 			return a.chunk, nil
@@ -159,7 +160,8 @@ func (a *appender) makeRoomLocked(size int, adds bool, p Payload) (*chunk, error
 			continue
 		}
 		a.preallocate.send()
-		if err := a.disk.fullLocked(); err != nil {
+		// A rejection stops a consumer, and space may have been freed long ago. So its records wait for one more attempt to allocate.
+		if err := a.disk.fullLocked(); err != nil && (adds || a.disk.failuresLocked() > failures) {
 			return nil, err
 		}
 		if err := a.waitLocked(p, adds); err != nil {

@@ -16,6 +16,7 @@ type diskState struct {
 	low          error // a *LowDiskError while the disk is below the watermark, otherwise nil
 	nearlyLow    bool  // one more segment would take the disk below the watermark
 	full         error // why the last preallocation failed; it matches ErrDiskFull, and is nil once a segment may fit again
+	failures     int64 // counts the preallocations that have failed
 	noBlocks     error // why a write failed; it matches ErrDiskFull, and is nil once the reserve has its full size again
 	writerWaits  bool  // the writer is waiting for space
 	writerWakeup bool  // the waiting writer should retry its write
@@ -36,6 +37,7 @@ func (d *diskState) rejectionLocked(adds bool, spares int) error {
 func (d *diskState) lowLocked() error      { return d.low }
 func (d *diskState) nearlyLowLocked() bool { return d.nearlyLow }
 func (d *diskState) fullLocked() error     { return d.full }
+func (d *diskState) failuresLocked() int64 { return d.failures }
 func (d *diskState) noBlocksLocked() bool  { return d.noBlocks != nil }
 
 // exhaustedLocked reports whether the disk has no space for another segment. The watermark does not count.
@@ -65,6 +67,7 @@ func (d *diskState) setFullLocked(cause error) {
 		d.logger.Warn("disk full: cannot allocate a segment", "dir", d.dir, "err", cause)
 	}
 	d.full = asFull(cause)
+	d.failures++
 }
 
 // setFull is like setFullLocked, but takes the lock.

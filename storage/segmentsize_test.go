@@ -168,3 +168,21 @@ func TestASpareIsUsableWhileItShrinks(t *testing.T) {
 	require.Len(t, ops, int(a.last))
 	require.NoError(t, a.log.Close())
 }
+
+// Nothing tells the log that another program has freed space, so it must try again before it rejects an ack.
+func TestTheFirstAckFindsFreedSpace(t *testing.T) {
+	a, fs := growingLog(t, 54)
+	testenv.Until(t, func() bool { return prepared(a) }, "the spares")
+	fs.SetCapacity(fs.Used())
+	var err error
+	for err == nil {
+		err = a.append(op{size: 300})
+	}
+	require.ErrorIs(t, err, ErrDiskFull)
+	require.NoError(t, a.wait())
+
+	a.log.gauge.beginChange() // No attempt to allocate is under way when the space is freed.
+	fs.SetCapacity(54 * testSegment)
+	a.log.gauge.endChange()
+	require.NoError(t, a.append(op{size: 300}))
+}
