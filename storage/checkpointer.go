@@ -221,12 +221,30 @@ func (c *checkpointer) useReserveLocked() bool {
 // restoreReserveLocked is called at the end of write. By then, removing the previous checkpoint or the unfinished one has freed space.
 func (c *checkpointer) restoreReserveLocked() {
 	if c.usesReserve {
-		c.reserve.restoreLocked()
+		if !c.reserve.restoreLocked() {
+			c.reserveRestLocked()
+		}
 		c.usesReserve = false
 		c.reserve.Unlock()
 	}
 	if !c.reserve.exists() {
 		c.preallocate.send()
+	}
+}
+
+// reserveRestLocked makes a shorter reserve of what a checkpoint has left, if a small segment could otherwise take that space from the next
+// checkpoint. On a full copy-on-write file system the writer needs the space more.
+func (c *checkpointer) reserveRestLocked() {
+	c.state.Lock()
+	noBlocks := c.reserve.disk.noBlocksLocked()
+	c.state.Unlock()
+	segmentBytes := c.reclaimer.size.bytes()
+	if noBlocks || segmentBytes >= c.reserve.fullSize() {
+		return
+	}
+	if free, err := c.dir.freeBytes(); err == nil && free >= segmentBytes {
+		forMetadata := segmentBytes / 8
+		_ = c.reserve.createLocked(min(free-forMetadata, c.reserve.fullSize())) // After an error, the preallocator splits a spare.
 	}
 }
 

@@ -186,3 +186,14 @@ func TestTheFirstAckFindsFreedSpace(t *testing.T) {
 	a.log.gauge.endChange()
 	require.NoError(t, a.append(op{size: 300}))
 }
+
+// What a checkpoint leaves of the reserve is the room for the next one. If a small segment took it, nothing could be freed again.
+func TestTheRestOfTheReserveStaysReserved(t *testing.T) {
+	a, fs := growingLog(t, 54)
+	testenv.Until(t, func() bool { return prepared(a) }, "the spares")
+	capacity := fs.Used()
+	fs.SetCapacity(capacity)
+	require.NoError(t, a.writeCheckpoint(0))
+	require.Less(t, capacity-fs.Used(), int64(testSegment))
+	require.NoError(t, a.writeCheckpoint(0))
+}
