@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -28,6 +29,19 @@ func (l *Log) LowOnSpace() bool {
 		return l.local.Store().Scarce()
 	}
 	return !l.InMemory() && l.cluster.LowOnSpace()
+}
+
+// maxErrorTextBytes is how much error text a local log takes while it is low on space. That is enough to show why jobs fail.
+const maxErrorTextBytes = 64 << 10
+
+// AdmitErrorText reports whether the error of a failed job may be stored, and counts it. Each checkpoint holds these texts, and one that
+// does not fit on the disk frees no segment for acks.
+func (l *Log) AdmitErrorText(text string) bool {
+	if l.local == nil || !l.LowOnSpace() {
+		l.errorTextBytes.Store(0)
+		return true
+	}
+	return l.errorTextBytes.Add(int64(min(len(text), model.MaxNoteBytes))) <= maxErrorTextBytes
 }
 
 // spaceCheckInterval is how often AwaitSpace checks the disk. It has to poll, because nothing reports that another program has freed space.

@@ -27,6 +27,8 @@ type Log struct {
 	reader payload.Reader
 
 	queueGone atomic.Bool // the log was closed because its queue was deleted
+
+	errorTextBytes atomic.Int64 // the error texts since the disk last had space; see AdmitErrorText
 }
 
 // Kind says where a log keeps its commands, and what for.

@@ -78,6 +78,9 @@ func (c *Consumer) accept(s *backend.Settlement, awaited *syncSettleProposal) er
 	if s.Result != nil && from.dropsResult() {
 		s.Result = nil
 	}
+	if s.Note != "" && from.dropsErrorText(s) {
+		s.Note = ""
+	}
 	if (s.Ran != 0 || s.Failure != "") && !from.recordsAttempts() {
 		s.Ran = 0
 		s.Failure = ""
@@ -130,18 +133,25 @@ func (c *Consumer) recordsAttempts() bool {
 // dropsResult reports whether the result of a job must be dropped because the disk is full. A result can be larger than the message that
 // its ack frees. The steps of a flow keep their results, since later steps need them.
 func (c *Consumer) dropsResult() bool {
-	if !c.log.LowOnSpace() || c.state.IsProxy() {
-		return false
-	}
-	hasSteps := false
-	c.state.InQueue(c.queue.ID, func(q *machine.Queue) { hasSteps = q.HasSteps() })
-	if hasSteps {
+	if !c.log.LowOnSpace() || c.state.IsProxy() || c.queueHasSteps() {
 		return false
 	}
 	if minute := 1 + int64(c.env.Now()/model.Instant(time.Minute)); c.set.resultsDropped.Swap(minute) != minute {
 		c.env.Log.Warn("jobs are acked without their results, since the disk is full", "queue", c.queue.DeclaredName())
 	}
 	return true
+}
+
+// dropsErrorText reports whether a failure must be stored without its text because the disk is full. The steps of a flow keep theirs, since
+// the text tells the flow whether the attempt was interrupted.
+func (c *Consumer) dropsErrorText(s *backend.Settlement) bool {
+	failed := s.Verdict == model.SettleNack || s.Verdict == model.SettleReject
+	return failed && !c.log.AdmitErrorText(s.Note) && !c.queueHasSteps()
+}
+
+func (c *Consumer) queueHasSteps() (has bool) {
+	c.state.InQueue(c.queue.ID, func(q *machine.Queue) { has = q.HasSteps() })
+	return has
 }
 
 // send proposes a settlement whose caller does not wait.
