@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/offline/repair"
@@ -102,11 +103,14 @@ func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, 
 	if err != nil {
 		return 0, 0, err
 	}
-	b, err := NewBroker(ctx, Options{Engine: e, ScheduleWait: MaxDelay}) // so that no schedule runs before the program starts
+	// Browse misses messages that change state. So the clock stands still, and all that is overdue happens first.
+	stopped := NewTestClock(clock.New(nil, nil).Shown())
+	b, err := NewBroker(ctx, Options{Engine: e, Clock: stopped, ScheduleWait: MaxDelay}) // No schedule may run before the program starts.
 	if err != nil {
 		return 0, 0, err
 	}
 	defer func() { _ = b.Close() }() // it was only read
+	stopped.Advance(0)
 	stats, err := b.StatsContext(ctx)
 	if err != nil {
 		return 0, 0, err

@@ -38,7 +38,12 @@ const maxResponseBytes = 2 * bourse.MaxBodyBytes
 
 // reading runs f on the running program, or on the directory opened read-only, so that the directory does not change.
 func (c *call) reading(f func(*apiClient) error) error {
-	return c.withAPI(bourse.LocalOptions{ReadOnly: true}, f)
+	return c.withAPI(open, bourse.LocalOptions{ReadOnly: true}, f)
+}
+
+// scanning is like reading, but opens a directory with openAtRest.
+func (c *call) scanning(f func(*apiClient) error) error {
+	return c.withAPI(openAtRest, bourse.LocalOptions{ReadOnly: true}, f)
 }
 
 // changing runs check, and then f unless check returns false or an error. For check a directory is opened read-only, so it is opened for
@@ -52,10 +57,10 @@ func (c *call) changing(check func(*apiClient) (bool, error), f func(*apiClient)
 	if err != nil || !needed {
 		return err
 	}
-	return c.withAPI(bourse.LocalOptions{}, f)
+	return c.withAPI(open, bourse.LocalOptions{}, f)
 }
 
-func (c *call) withAPI(as bourse.LocalOptions, f func(*apiClient) error) error {
+func (c *call) withAPI(openDir opener, as bourse.LocalOptions, f func(*apiClient) error) error {
 	api := &apiClient{ctx: c.ctx, base: "http://localhost", where: c.dir, timeout: c.timeout}
 	switch {
 	case c.dials():
@@ -77,7 +82,7 @@ func (c *call) withAPI(as bourse.LocalOptions, f func(*apiClient) error) error {
 		return f(api)
 	}
 	status, err := openOrJoin(c.ctx, c.dir, func() (int, error) {
-		return open(c.ctx, c.dir, as, func(_ context.Context, b *bourse.Broker) (int, error) {
+		return openDir(c.ctx, c.dir, as, func(_ context.Context, b *bourse.Broker) (int, error) {
 			api.transport = inProcess{admin.Handler(b, admin.Options{})}
 			api.offline = true
 			return exitOK, f(api)

@@ -42,7 +42,7 @@ func browse(c *call) error {
 	case raw && isTerminal(c.out):
 		return errors.New("-raw does not write to a terminal, which would interpret escape sequences in the body: redirect the output")
 	}
-	return c.reading(func(api *apiClient) error {
+	return c.scanning(func(api *apiClient) error {
 		if one != "" {
 			return c.showOne(api, one, raw)
 		}

@@ -55,7 +55,7 @@ var checkCommand = Command{
 func check(ctx context.Context, dir string, out io.Writer) (int, error) {
 	var told warningLog
 	as := bourse.LocalOptions{ReadOnly: true, Logger: slog.New(&told)}
-	status, err := open(ctx, dir, as, func(ctx context.Context, b *bourse.Broker) (int, error) {
+	status, err := openAtRest(ctx, dir, as, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		if _, err := io.WriteString(out, told.text()); err != nil {
 			return exitError, err
 		}

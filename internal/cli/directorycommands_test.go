@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -61,6 +62,26 @@ func TestCheck(t *testing.T) {
 	require.Equal(t, exitOK, status, errs)
 	require.Equal(t, "3 queues, 4 messages with 6 bytes of bodies, 0 damaged\n", out)
 	require.Equal(t, before, files(t, dir), "it only reads")
+}
+
+// Overdue messages become ready in steps after the open, and Browse misses a message that changes state.
+func TestScansSeeOverdueMessages(t *testing.T) {
+	dir := t.TempDir()
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: bourse.NewTestClock(time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC))})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+	for range 20 {
+		require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q", Delay: time.Hour}}, 1000)))
+	}
+	require.NoError(t, b.Close())
+
+	_, out, errs := bourseOn("check", dir)
+	require.Contains(t, out, " 20000 messages ", errs)
+	_, out, errs = bourseOn("dump", "-state", "delayed", "-limit", "1", dir)
+	require.Empty(t, out+errs)
+	report, err := bourse.Repair(ctx, dir)
+	require.NoError(t, err)
+	require.Equal(t, 20000, report.Messages)
 }
 
 func TestStats(t *testing.T) {

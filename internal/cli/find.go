@@ -35,7 +35,7 @@ func find(c *call) error {
 	if len(filter) == 0 {
 		return errors.New("pass an id, or a filter such as -text; see bourse help find")
 	}
-	return c.reading(func(api *apiClient) (err error) {
+	return c.scanning(func(api *apiClient) (err error) {
 		l := &listing{call: c, limit: n, withQueue: true}
 		if c.given("queue") {
 			err = l.scan(api, only, filter)

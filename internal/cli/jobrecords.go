@@ -71,7 +71,7 @@ func searchJobs(c *call) error {
 		if len(query) == 0 || len(query) == 1 && len(query["queue"]) == 1 {
 			query.Set("job", c.args[0])
 			query.Set("preview", whole)
-			return withRecordsAdvice(c.reading(func(api *apiClient) error { return c.showRecord(api, query) }))
+			return withRecordsAdvice(c.scanning(func(api *apiClient) error { return c.showRecord(api, query) }))
 		}
 		query.Set("id", c.args[0])
 	}

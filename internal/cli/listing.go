@@ -27,7 +27,7 @@ func listPages[T any](c *call, path string, query url.Values, key string, heads 
 	if err != nil {
 		return err
 	}
-	return c.reading(func(api *apiClient) error {
+	return c.scanning(func(api *apiClient) error {
 		return readPages(&listing{call: c, limit: n}, api, path, query, key, heads, cells)
 	})
 }

@@ -17,10 +17,18 @@ import (
 // dirFunc runs a command on the directory of one virtual host, and returns the exit status.
 type dirFunc func(ctx context.Context, dir string, out io.Writer) (int, error)
 
-// readOnly returns a dirFunc that runs f through useReadOnly.
+// brokerFunc runs a command on a broker, and returns the exit status.
+type brokerFunc = func(context.Context, *bourse.Broker) (int, error)
+
+// opener is open or openAtRest.
+type opener func(ctx context.Context, dir string, as bourse.LocalOptions, f brokerFunc) (int, error)
+
+// readOnly returns a dirFunc that runs f like useReadOnly, but opens the directory with openAtRest.
 func readOnly(f func(context.Context, *bourse.Broker, io.Writer) (int, error)) dirFunc {
 	return func(ctx context.Context, dir string, out io.Writer) (int, error) {
-		return useReadOnly(ctx, dir, func(ctx context.Context, b *bourse.Broker) (int, error) { return f(ctx, b, out) })
+		scan := func(ctx context.Context, b *bourse.Broker) (int, error) { return f(ctx, b, out) }
+		return openOrJoin(ctx, dir, func() (int, error) { return openAtRest(ctx, dir, bourse.LocalOptions{ReadOnly: true}, scan) },
+			func(conn *connection) (int, error) { return conn.run(ctx, scan) })
 	}
 }
 
@@ -58,8 +66,30 @@ func refuseNodeDir(dir string) error {
 }
 
 // open opens the directory, which must exist, and runs f. Without an error it returns the status of f.
-func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(context.Context, *bourse.Broker) (int, error)) (
-	status int, err error) {
+func open(ctx context.Context, dir string, as bourse.LocalOptions, f brokerFunc) (int, error) {
+	return openWithClock(ctx, dir, as, nil, f)
+}
+
+// openAtRest is open for a command that scans messages, since Browse misses those that change state. The broker's clock stands still, and f
+// runs once all that is overdue has happened. f must not wait for a timer of the broker.
+func openAtRest(ctx context.Context, dir string, as bourse.LocalOptions, f brokerFunc) (int, error) {
+	stopped := bourse.NewTestClock(time.Now())
+	return openWithClock(ctx, dir, as, stopped, func(ctx context.Context, b *bourse.Broker) (int, error) {
+		atRest := make(chan struct{})
+		go func() { // It ends at the latest when the broker is closed.
+			defer close(atRest)
+			stopped.Advance(0)
+		}()
+		select {
+		case <-atRest:
+			return f(ctx, b)
+		case <-ctx.Done():
+			return exitError, ctx.Err()
+		}
+	})
+}
+
+func openWithClock(ctx context.Context, dir string, as bourse.LocalOptions, clock bourse.Clock, f brokerFunc) (status int, err error) {
 	if err := refuseNodeDir(dir); err != nil {
 		return exitError, err
 	}
@@ -72,7 +102,7 @@ func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(contex
 	var b *bourse.Broker
 	if err == nil {
 		// Only the program knows whether its schedules are still wanted, so the CLI does not run them.
-		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, ScheduleWait: bourse.MaxDelay})
+		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, Clock: clock, ScheduleWait: bourse.MaxDelay})
 	}
 	if err != nil {
 		return statusOf(err), err
