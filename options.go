@@ -52,6 +52,9 @@ type Options struct {
 	// The broker applies backpressure when messages use about 6/7 of the limit. Blocked publishers resume, in order, once consumers have
 	// freed 1/8 of the limit. If the context of a publish ends first, the error is ErrMemoryFull.
 	//
+	// Jobs grow when they fail, which can take a backlog beyond the limit. Queues with fewer than 1,000 messages then keep accepting
+	// publishes, within a further 1/8 of the limit. See "Memory in an outage" in docs/reference/operations.md.
+	//
 	// Acks, deliveries, dead-lettering and other operations that free memory never block. Neither do AckAndPublish, schedules and Replay,
 	// which may exceed the limit. A handler that publishes does block, while it holds its delivery: ack first, or use AckAndPublish.
 	//

@@ -3,6 +3,7 @@
 //
 //   - gate.go: the limit on unconfirmed publishes, and the queue of waiting publishers
 //   - memory.go: the memory limit
+//   - outage.go: the allowance for short queues while failed jobs fill the memory
 //   - alarm.go: telling a broker that the memory limit is reached
 //   - pool.go: one memory limit for several brokers
 //   - fullqueues.go: the limit on publishes that wait at full queues

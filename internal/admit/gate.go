@@ -12,11 +12,12 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Gate limits the unconfirmed publishes, in messages and in bytes, and keeps the broker within its memory limit. A publish that does not
 // fit waits, and later ones queue up behind it. Operations that free memory never block on the memory limit, so they are admitted ahead of
-// the publishes that might.
+// the publishes that might. In an outage, so are publishes to short queues (see allowance).
 //
 // A publish that is in the log and finds its queue full leaves the in-flight limit, and waits at that queue (see package replica). What
 // stays in flight needs no consumer to finish, so a queue without consumers does not block publishes to other queues.
@@ -44,6 +45,7 @@ type Gate struct {
 	waiters  []*waiter
 	failFast bool // a waiter with failFast may be waiting
 	closed   bool
+	long     longQueues
 
 	deferredMu sync.Mutex // guards deferred and Deferred.element; a leaf lock that may be taken under a replica lock
 	deferred   list.List  // of *Deferred, in order of arrival
@@ -54,6 +56,11 @@ type waiter struct {
 	frees    bool
 	failFast bool       // it fails, and does not wait, when memory is full
 	admitted chan error // capacity 1
+
+	targets             []model.QueueID // see Request
+	noAllowance, yields bool            // likewise
+	long                bool            // it has a long target, as of version
+	version             uint64          // of Gate.long
 }
 
 // Load packs a number of publishes, in the bits above bytesBits, and their bytes, in the bits below, so that one atomic add changes both.
@@ -113,15 +120,26 @@ func (g *Gate) Acquire(ctx context.Context, n int64, frees bool) error {
 	if g.TryAcquire(n, frees) {
 		return nil
 	}
-	return g.wait(ctx, &waiter{bytes: n, frees: frees, admitted: make(chan error, 1)})
+	return g.wait(ctx, &waiter{bytes: n, frees: frees, noAllowance: true, admitted: make(chan error, 1)})
 }
 
 var errWouldBlock = errtext.Errorf("%w: %w", backend.ErrWouldBlock, backend.ErrMemoryFull)
 
-// AcquireUnlessFull is Acquire, but waits only for the publishes in flight. If memory is full, the error matches ErrWouldBlock and
-// ErrMemoryFull.
-func (g *Gate) AcquireUnlessFull(ctx context.Context, n int64) error {
-	return g.wait(ctx, &waiter{bytes: n, failFast: true, admitted: make(chan error, 1)})
+// Request is a publish that TryAcquire has refused.
+type Request struct {
+	Bytes       int64
+	Targets     []model.QueueID
+	NoAllowance bool // it waits in an outage even if its targets are short
+	FailFast    bool // it waits only for the publishes in flight, and not for memory
+	Yields      bool // it does not wait for the end of an outage, because its caller has publishes to other queues
+}
+
+// Await is Acquire for a publish whose queues are known. Where r does not wait, the error matches ErrWouldBlock and ErrMemoryFull.
+func (g *Gate) Await(ctx context.Context, r Request) error {
+	return g.wait(ctx, &waiter{
+		bytes: r.Bytes, targets: r.Targets, noAllowance: r.NoAllowance, failFast: r.FailFast, yields: r.Yields,
+		admitted: make(chan error, 1),
+	})
 }
 
 func (g *Gate) wait(ctx context.Context, w *waiter) error {
@@ -185,6 +203,9 @@ func (g *Gate) admitLocked() {
 		w := g.waiters[0]
 		if !g.tryAdd(w.bytes, w.frees) {
 			g.undo(w.bytes)
+			if !w.frees && g.InOutage() && g.admitShortLocked() {
+				continue
+			}
 			if !g.failFast || !g.memory.full.Load() {
 				return
 			}

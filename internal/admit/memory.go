@@ -31,6 +31,8 @@ type memoryLimit struct {
 	bodies   atomic.Int64 // held by memory logs
 	full     atomic.Bool  // usage has reached high, and is not below low yet
 
+	allowance allowance
+
 	pool   atomic.Pointer[Pool] // nil unless the limit is shared with other brokers
 	pooled atomic.Int64         // what pool counts for this broker
 }
@@ -86,6 +88,9 @@ func (m *memoryLimit) admits(count, bytes, n int64) bool {
 		m.full.Store(false)
 	}
 	if total > high {
+		if !m.full.Load() {
+			m.beginAllowance(count-1, bytes-n)
+		}
 		if !m.full.Swap(true) {
 			m.raiseAlarm()
 		}
@@ -105,6 +110,9 @@ func (g *Gate) AddUsage(change model.MemoryUsage) {
 	if change.Messages != 0 {
 		g.memory.messages.Add(change.Messages)
 	}
+	if change.Count != 0 {
+		g.memory.countMessages(change.Count)
+	}
 	// done rises before ids and falls after it, so that no publisher sees done steps count toward the limit.
 	if change.Done > 0 {
 		g.memory.done.Add(change.Done)
@@ -119,7 +127,7 @@ func (g *Gate) AddUsage(change model.MemoryUsage) {
 		g.memory.outcomes.Add(change.Outcomes)
 	}
 	g.reportToPool()
-	if change.Messages < 0 || change.IDs < 0 || change.Done > change.IDs {
+	if change.Messages < 0 || change.Count < 0 || change.IDs < 0 || change.Done > change.IDs {
 		g.admitWaiters()
 	}
 }

@@ -23,7 +23,8 @@ type Relayer interface {
 
 	// Relay is PublishAsync for a message whose ID and stamp come from a client. done gets the outcome once, and must not block. Unlike
 	// with PublishAsync, the publish can be abandoned while it waits at a full queue. If too many publishes already wait at full queues, a
-	// further publish to such a queue blocks. If mayBlock is false, Relay then does nothing and returns nil.
+	// further publish to such a queue blocks. So does one to a long queue while failed jobs fill the memory. If mayBlock is false,
+	// Relay then does nothing and returns nil.
 	Relay(ctx context.Context, m model.Message, id model.MessageID, mayBlock bool, done Outcome) Abandoner
 
 	// RelayAtomic is PublishAtomic. The messages have consecutive ids and stamps, beginning with first.

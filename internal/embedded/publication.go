@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/replica"
@@ -331,10 +332,19 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 }
 
 func (p *publication) acquire(ctx context.Context) error {
-	if p.failFast {
-		return p.broker.Gate.AcquireUnlessFull(ctx, p.cost())
-	}
-	return p.broker.Gate.Acquire(ctx, p.cost(), false)
+	targets, _ := p.broker.route(&p.message, p.id(), p.few[:0]) // findReplica reports the error
+	r, relayed := p.owner.(*relayedPublish)
+	return p.broker.awaitGate(ctx, admit.Request{Bytes: p.cost(), Targets: targets, FailFast: p.failFast, Yields: relayed && !r.mayBlock})
+}
+
+// awaitGate waits until the gate admits a publish. The gate knows only the queues that this node stores, so in an outage the hosts of the
+// others are asked. Otherwise full nodes would go on filling each other's shards of a failing queue.
+func (b *Broker) awaitGate(ctx context.Context, request admit.Request) error {
+	request.NoAllowance = b.Gate.InOutage() && slices.ContainsFunc(request.Targets, func(id model.QueueID) bool {
+		r := b.Replicas.Of(id)
+		return r != nil && r.State.IsProxy() && r.Stats.FailsAtHost(id)
+	})
+	return b.Gate.Await(ctx, request)
 }
 
 // reserve applies backpressure: it waits if p goes to a full queue while too many publishes already wait at full queues.

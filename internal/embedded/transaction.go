@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
@@ -78,7 +79,7 @@ func (tx *transaction) commit(ctx context.Context) error {
 		err = b.needFields(ctx, &tx.messages[i])
 	}
 	if err == nil {
-		err = b.Gate.Acquire(b.Guard.Shield(ctx), bytes, tx.ack.replica != nil) // a panic in ctx would leave the waiter queued
+		err = tx.acquire(b.Guard.Shield(ctx), bytes) // a panic in ctx would leave the waiter queued
 	}
 	if err != nil {
 		return err
@@ -107,6 +108,23 @@ func (tx *transaction) commit(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+func (tx *transaction) acquire(ctx context.Context, bytes int64) error {
+	b := tx.broker
+	if tx.ack.replica != nil {
+		return b.Gate.Acquire(ctx, bytes, true)
+	}
+	if b.Gate.TryAcquire(bytes, false) {
+		return nil
+	}
+	var all []model.QueueID
+	for i := range tx.messages {
+		targets, _ := b.route(&tx.messages[i], tx.id(i), tx.few[:0]) // try reports the error
+		all = append(all, targets...)
+	}
+	slices.Sort(all)
+	return b.awaitGate(ctx, admit.Request{Bytes: bytes, Targets: slices.Compact(all)})
 }
 
 // try routes the messages and proposes the transaction. again means that a queue was deleted in between, so the messages must be routed

@@ -49,9 +49,10 @@ func (q *Queue) MemoryUsage() model.MemoryUsage {
 			q.sideTables.memory() + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.backoffs) + q.holds.memory() +
 			q.backlogs.memory() + btree.Bytes(q.copies),
 		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory() + q.controls.memory(), Outcomes: q.ids.generatedMemory(),
+		Count: int64(q.Size()),
 	}
 	if !q.Def.Transient {
-		w.Messages += RecordBytes * int64(q.Size())
+		w.Messages += RecordBytes * w.Count
 	}
 	if q.hasRecords() {
 		w = w.Plus(q.recordsMemory())
@@ -65,12 +66,15 @@ type memoryTracker struct {
 	stale   []*Queue          // the queues that may have changed since they were measured
 	dropped model.MemoryUsage // minus the memory of the queues deleted since the last MemoryChange
 	pending int64             // the memory of the pending frees at that time
+
+	reclassified map[model.QueueID]model.BacklogClass // the classes that have changed since the last BacklogChanges
 }
 
 // trackedMemory is what the memoryTracker knows about one queue.
 type trackedMemory struct {
-	usage model.MemoryUsage // at the last measurement
-	stale bool              // the queue is listed in memoryTracker.stale
+	usage model.MemoryUsage  // at the last measurement
+	class model.BacklogClass // likewise
+	stale bool               // the queue is listed in memoryTracker.stale
 }
 
 // markMemoryStale lists a queue whose memory usage may change.
@@ -85,6 +89,7 @@ func (m *Machine) markMemoryStale(q *Queue) {
 func (m *Machine) untrackMemory(q *Queue) {
 	m.memory.dropped = m.memory.dropped.Minus(q.memory.usage)
 	q.memory.usage = model.MemoryUsage{}
+	m.memory.classify(q, model.BacklogShort)
 	if q.memory.stale {
 		m.memory.stale = slices.DeleteFunc(m.memory.stale, func(o *Queue) bool { return o == q })
 	}
@@ -99,7 +104,9 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 		q.ledger.trim()
 		now := q.MemoryUsage()
 		change = change.Plus(now.Minus(q.memory.usage))
-		q.memory = trackedMemory{usage: now}
+		q.memory.usage = now
+		q.memory.stale = false
+		m.memory.classify(q, q.backlogClass())
 		m.memory.stale[i] = nil
 	}
 	m.memory.stale = m.memory.stale[:0]
@@ -111,6 +118,39 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 	change.Messages += rest - m.memory.pending
 	m.memory.pending = rest
 	return change
+}
+
+func (q *Queue) backlogClass() model.BacklogClass {
+	large := q.Def.Transient && q.ready.Bytes()+q.ledger.bytes+q.delayedBytes+q.dyingBytes >= model.LongBacklogBytes
+	switch {
+	case q.Size() < model.LongBacklogMessages && !large:
+		return model.BacklogShort
+	case q.holdsFailedJobs():
+		return model.BacklogFailing
+	}
+	return model.BacklogLong
+}
+
+func (t *memoryTracker) classify(q *Queue, class model.BacklogClass) {
+	if class == q.memory.class {
+		return
+	}
+	q.memory.class = class
+	if t.reclassified == nil {
+		t.reclassified = map[model.QueueID]model.BacklogClass{}
+	}
+	t.reclassified[q.Def.ID] = class
+}
+
+// BacklogChanges reports each queue that MemoryChange has put into another class since the last call. A deleted queue is short.
+func (m *Machine) BacklogChanges(report func(model.QueueID, model.BacklogClass)) {
+	if len(m.memory.reclassified) == 0 {
+		return
+	}
+	for id, class := range m.memory.reclassified {
+		report(id, class)
+	}
+	clear(m.memory.reclassified)
 }
 
 // EntryBytes is the memory that a ready message takes in a full block.

@@ -56,6 +56,21 @@ type ConsumerStats struct {
 	Standby                     bool
 }
 
+// BacklogClass is what the memory limit knows about the backlog of one queue.
+type BacklogClass uint8
+
+const (
+	BacklogShort   BacklogClass = iota
+	BacklogLong                 // it has reached LongBacklogMessages, or in a transient queue LongBacklogBytes
+	BacklogFailing              // it is long, and has failed jobs
+)
+
+// The sizes from which a backlog is long.
+const (
+	LongBacklogMessages = 1000
+	LongBacklogBytes    = 256 << 10
+)
+
 // MemoryUsage is an estimate of the memory that something takes, in bytes.
 type MemoryUsage struct {
 	Messages int64 // memory of messages, which is freed when they leave
@@ -65,13 +80,15 @@ type MemoryUsage struct {
 
 	History      int64 // memory of attempts and finished jobs, which give way to publishers
 	HistoryBytes int64 // what the finished jobs take in the log
+
+	Count int64 // the number of messages, which unlike their memory does not grow when they fail
 }
 
 // Plus returns the sum of w and o.
 func (w MemoryUsage) Plus(o MemoryUsage) MemoryUsage {
 	return MemoryUsage{
 		Messages: w.Messages + o.Messages, IDs: w.IDs + o.IDs, Outcomes: w.Outcomes + o.Outcomes, Done: w.Done + o.Done,
-		History: w.History + o.History, HistoryBytes: w.HistoryBytes + o.HistoryBytes,
+		History: w.History + o.History, HistoryBytes: w.HistoryBytes + o.HistoryBytes, Count: w.Count + o.Count,
 	}
 }
 
@@ -79,6 +96,6 @@ func (w MemoryUsage) Plus(o MemoryUsage) MemoryUsage {
 func (w MemoryUsage) Minus(o MemoryUsage) MemoryUsage {
 	return MemoryUsage{
 		Messages: w.Messages - o.Messages, IDs: w.IDs - o.IDs, Outcomes: w.Outcomes - o.Outcomes, Done: w.Done - o.Done,
-		History: w.History - o.History, HistoryBytes: w.HistoryBytes - o.HistoryBytes,
+		History: w.History - o.History, HistoryBytes: w.HistoryBytes - o.HistoryBytes, Count: w.Count - o.Count,
 	}
 }

@@ -40,7 +40,7 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	r.timer.appliedLocked()
 	r.Consumers.FlushLocked()
 	r.State.CopyClockLocked()
-	r.memory.addLocked(m.MemoryChange())
+	r.memory.measureLocked(m)
 	r.memory.countBodiesLocked(bodies)
 	if r.env.History.Exists() {
 		r.memory.countCommands(entries)

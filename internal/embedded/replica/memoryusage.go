@@ -2,6 +2,7 @@ package replica
 
 import (
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -12,6 +13,26 @@ type memoryAccount struct {
 
 	reported model.MemoryUsage // the sum of all changes so far
 	bodies   int64             // the part of reported that the engine needs for its references to bodies
+
+	classes map[model.QueueID]model.BacklogClass // as reported, without the short backlogs
+}
+
+// measureLocked reports what has changed in m.
+func (a *memoryAccount) measureLocked(m *machine.Machine) {
+	a.addLocked(m.MemoryChange())
+	m.BacklogChanges(a.classifyLocked)
+}
+
+func (a *memoryAccount) classifyLocked(id model.QueueID, class model.BacklogClass) {
+	a.env.Gate.Reclassify(id, a.classes[id], class)
+	if class == model.BacklogShort {
+		delete(a.classes, id)
+		return
+	}
+	if a.classes == nil {
+		a.classes = map[model.QueueID]model.BacklogClass{}
+	}
+	a.classes[id] = class
 }
 
 // addLocked reports a change.
@@ -46,6 +67,9 @@ func (a *memoryAccount) countBodiesLocked(bodies engine.Bodies) {
 func (a *memoryAccount) releaseLocked() {
 	a.bodies = 0
 	a.addLocked(model.MemoryUsage{}.Minus(a.reported))
+	for id := range a.classes {
+		a.classifyLocked(id, model.BacklogShort)
+	}
 }
 
 // countCommands tells the keeper of the histories that the log has grown.

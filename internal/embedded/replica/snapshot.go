@@ -35,7 +35,7 @@ func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
 	r.replaceMachineLocked(m)
 	r.State.CopyClockLocked()
 	r.memory.releaseLocked()
-	r.memory.addLocked(m.MemoryChange())
+	r.memory.measureLocked(m)
 	r.Queues.reportEndingLocked()
 	if m.Role.Declares() {
 		r.env.On.TopologyChanged(m.Topology)

@@ -78,6 +78,16 @@ func (s *Stats) Refresh(ids []model.QueueID) {
 	}
 }
 
+// FailsAtHost asks a host whether a queue has a long backlog with jobs in backoff. It returns false if no host replies soon.
+func (s *Stats) FailsAtHost(id model.QueueID) bool {
+	all, ok := callStats.try(s, []model.QueueID{id})
+	if !ok || len(all) == 0 {
+		return false
+	}
+	q := &all[0]
+	return q.Retrying > 0 && q.Ready+q.Unacked+q.Delayed+q.Dying >= model.LongBacklogMessages
+}
+
 // forgetRemoteLocked is called when the replica has become a host.
 func (s *Stats) forgetRemoteLocked() { s.remote = nil }
 

@@ -260,7 +260,9 @@ var layout = map[string]struct {
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
 		".", "amqp", "engine", "admin/internal/availability", "internal/backend", "internal/httplimit",
 	}},
-	"remote": {below: true, tests: append([]string{"admin", "amqp", "durable", "flow", "remote", "storage"}, testModules...), imports: []string{
+	"remote": {below: true, tests: append([]string{
+		"admin", "amqp", "durable", "flow", "remote", "storage", "internal/invariant",
+	}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
 		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
