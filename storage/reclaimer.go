@@ -1,6 +1,9 @@
 package storage
 
-import "sync/atomic"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // checksPerSegment sets how often the reclaimer measures the log: after each quarter of a segment that was written or became garbage.
 const checksPerSegment = 4
@@ -26,6 +29,10 @@ type reclaimer struct {
 	compact        signal
 
 	lastUsage usage // the last measurement of afterBatch; owned by the committer's goroutine
+
+	// dueMu guards the writes of due. Otherwise a result for a busy log could replace a later one for the idle log, and nothing would ask
+	// for that checkpoint again. It is taken before refCounts.mu.
+	dueMu sync.Mutex
 
 	due          atomic.Int64 // the segments that a checkpoint would free, or 0 if they do not justify one
 	busy         atomic.Bool  // much was written or became garbage since the log was last found idle
@@ -114,9 +121,18 @@ func (r *reclaimer) worthFreeing(u usage, busy bool) int64 {
 
 // requestCheckpointIfDue updates the result of Log.Reclaimable, and pokes the owner if a checkpoint has just become due.
 func (r *reclaimer) requestCheckpointIfDue(u usage) {
-	if n := r.worthFreeing(u, r.busy.Load()); r.due.Swap(n) == 0 && n > 0 {
+	if r.updateDue(u) {
 		r.appender.poke()
 	}
+}
+
+// updateDue reports whether a checkpoint has just become due.
+func (r *reclaimer) updateDue(u usage) bool {
+	r.dueMu.Lock()
+	defer r.dueMu.Unlock()
+	n := r.worthFreeing(u, r.busy.Load())
+	before := r.due.Swap(n)
+	return before == 0 && n > 0
 }
 
 // awaitsCheckpoint reports whether so many dead segments are waiting for a checkpoint that compaction should pause.
@@ -188,7 +204,7 @@ func (r *reclaimer) afterCheckpoint(m Mark) {
 
 	// More segments may have lost their references while the checkpoint was written.
 	u, _ := r.measure()
-	r.due.Store(r.worthFreeing(u, r.busy.Load()))
+	r.updateDue(u)
 }
 
 // reclaimable implements Log.Reclaimable.
@@ -216,7 +232,9 @@ func (r *reclaimer) reclaimNow() {
 	r.busy.Store(false)
 	u, full := r.measure()
 	if u.deadSegments > 0 {
+		r.dueMu.Lock()
 		r.due.Store(int64(u.deadSegments))
+		r.dueMu.Unlock()
 		r.appender.poke()
 	}
 	if u.garbage > r.toleratedGarbage(u, false) || full {
