@@ -67,7 +67,12 @@ type memoryTracker struct {
 	dropped model.MemoryUsage // minus the memory of the queues deleted since the last MemoryChange
 	pending int64             // the memory of the pending frees at that time
 
-	reclassified map[model.QueueID]model.BacklogClass // the classes that have changed since the last BacklogChanges
+	reclassified []backlogChange // since the last BacklogChanges
+}
+
+type backlogChange struct {
+	queue model.QueueID
+	class model.BacklogClass
 }
 
 // trackedMemory is what the memoryTracker knows about one queue.
@@ -136,21 +141,15 @@ func (t *memoryTracker) classify(q *Queue, class model.BacklogClass) {
 		return
 	}
 	q.memory.class = class
-	if t.reclassified == nil {
-		t.reclassified = map[model.QueueID]model.BacklogClass{}
-	}
-	t.reclassified[q.Def.ID] = class
+	t.reclassified = append(t.reclassified, backlogChange{queue: q.Def.ID, class: class})
 }
 
 // BacklogChanges reports each queue that MemoryChange has put into another class since the last call. A deleted queue is short.
 func (m *Machine) BacklogChanges(report func(model.QueueID, model.BacklogClass)) {
-	if len(m.memory.reclassified) == 0 {
-		return
+	for _, change := range m.memory.reclassified {
+		report(change.queue, change.class)
 	}
-	for id, class := range m.memory.reclassified {
-		report(id, class)
-	}
-	clear(m.memory.reclassified)
+	m.memory.reclassified = nil
 }
 
 // EntryBytes is the memory that a ready message takes in a full block.

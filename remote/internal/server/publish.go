@@ -129,7 +129,7 @@ func (c *session) publish(with *submitter, q queuedPublish) error {
 	return nil
 }
 
-// submit hands d to the backend. Unless patient is set, it returns false instead of blocking at a full queue.
+// submit hands d to the backend. Unless mayBlock is set, it returns false instead of blocking at a full queue or in an outage.
 func (c *session) submit(with *submitter, d *decodedPublish, mayBlock bool) bool {
 	if with.ctx == nil || with.ctx.Err() != nil {
 		with.ctx, with.cancel = newRequestContext(c.calling)
