@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Guard calls user code, and logs its panics.
@@ -36,15 +37,15 @@ func (g Guard) Shield(ctx context.Context) context.Context {
 	return shielded{ctx, g}
 }
 
-// Printed returns the value of a panic as text. Package fmt survives a panic in a method of the value, but not a second one while it prints
-// the first.
+// Printed returns the value of a panic as text, clipped so that a huge value cannot flood the log. Package fmt survives a panic in a
+// method of the value, but not a second one while it prints the first.
 func Printed(p any) (text string) {
 	defer func() {
 		if recover() != nil {
 			text = Typed(p)
 		}
 	}()
-	return fmt.Sprint(p)
+	return model.ClipLongError(fmt.Sprint(p))
 }
 
 // Typed names the type of v, and says whether v is a nil pointer. A nil pointer in an error interface is not nil, which is easy to

@@ -44,9 +44,12 @@ type Attempt struct {
 	Stored  Span
 }
 
+// ClipLongError is like ClipError, but keeps MaxErrorBytes, as the history of a job does.
+func ClipLongError(s string) string { return clipMiddle(s, MaxErrorBytes) }
+
 // JoinFailure returns the text of an error and the stack of a panic as one string, each within its limit.
 func JoinFailure(text, stack string) string {
-	text = clipMiddle(strings.ReplaceAll(text, stackMark, "\uFFFD"), MaxErrorBytes)
+	text = ClipLongError(strings.ReplaceAll(text, stackMark, "\uFFFD"))
 	if stack == "" {
 		return text
 	}

@@ -187,7 +187,7 @@ var layout = map[string]struct {
 	"internal/cron":  {tests: testModules, imports: []string{"engine", "internal/model", "internal/zones", "github.com/robfig/cron/v3"}},
 	"internal/clock": {tests: append([]string{"."}, testModules...), imports: []string{"internal/model"}},
 	"internal/meter": {tests: testModules, imports: []string{"internal/model", "internal/topology"}},
-	"internal/guard": {tests: testModules, imports: []string{"internal/errtext"}},
+	"internal/guard": {tests: testModules, imports: []string{"internal/errtext", "internal/model"}},
 	"internal/chans": {tests: testModules},
 	"storage": {tests: testModules, imports: []string{
 		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "internal/diskhealth", "github.com/klauspost/compress",
