@@ -43,6 +43,31 @@ func TestTheAllowanceIsBounded(t *testing.T) {
 	require.Empty(t, g.long.backlogs)
 }
 
+func TestShortQueuesShareTheAllowanceWithTheirBodies(t *testing.T) {
+	const mail, fitting = 1, 4
+	const bodyBytes = MinMemory/allowanceShare/fitting - allowanceMessageBytes
+	g := new(Gate)
+	g.Init(10, MinMemory, MinMemory)
+	g.AddTransient(MinMemory)
+	g.Reclassify(mail, model.BacklogShort, model.BacklogFailing)
+	for i := range model.QueueID(fitting) {
+		require.NoError(t, g.Await(t.Context(), Request{Bytes: bodyBytes, Targets: []model.QueueID{mail + 1 + i}, FailFast: true}))
+	}
+	const other = mail + 1 + fitting
+	require.ErrorIs(t, publishTo(t, g, 0, other), backend.ErrMemoryFull, "unconfirmed publishes count")
+	for range fitting {
+		g.AddUsage(model.MemoryUsage{Count: 1})
+		g.AddTransient(bodyBytes)
+		g.Release(bodyBytes)
+	}
+	require.ErrorIs(t, publishTo(t, g, 0, other), backend.ErrMemoryFull, "bodies in memory count")
+	g.AddUsage(model.MemoryUsage{Count: -1})
+	g.AddTransient(-bodyBytes)
+	require.ErrorIs(t, publishTo(t, g, bodyBytes+1, other), backend.ErrMemoryFull)
+	require.NoError(t, publishTo(t, g, bodyBytes, other))
+	require.Zero(t, g.InFlight())
+}
+
 func TestAnOutageBlocksNoOtherBrokerOfAPool(t *testing.T) {
 	var failing, other Gate
 	pool := NewPool(MinMemory)

@@ -342,7 +342,10 @@ func (p *publication) acquire(ctx context.Context) error {
 func (b *Broker) awaitGate(ctx context.Context, request admit.Request) error {
 	request.NoAllowance = b.Gate.InOutage() && slices.ContainsFunc(request.Targets, func(id model.QueueID) bool {
 		r := b.Replicas.Of(id)
-		return r != nil && r.State.IsProxy() && r.Stats.FailsAtHost(id)
+		if r == nil || !r.State.IsProxy() {
+			return false
+		}
+		return r.Stats.FailsAtHost(ctx, id) || ctx.Err() != nil // a short deadline must not let a publish into a failing queue
 	})
 	return b.Gate.Await(ctx, request)
 }

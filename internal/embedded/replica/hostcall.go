@@ -92,8 +92,12 @@ const hostCallTimeout = 2 * time.Second
 
 // try is do for a caller that has no context and can do without the result. ok is false after any error, or after hostCallTimeout.
 func (call hostCall[P, A, R]) try(p P, a A) (result R, ok bool) {
+	return call.tryUntil(p.replicaCore().env.Running, p, a)
+}
+
+// tryUntil is try, but gives up when ctx ends.
+func (call hostCall[P, A, R]) tryUntil(ctx context.Context, p P, a A) (result R, ok bool) {
 	c := p.replicaCore()
-	ctx := c.env.Running
 	if c.state.IsProxy() {
 		if !c.hosts().Reachable() {
 			return result, false

@@ -346,7 +346,7 @@ var layout = map[string]struct {
 	}},
 	"replicate/test/internal/deploy": {tests: []string{".", "remote", "replicate/test/internal/faults/world", "*"}},
 	"replicate": {below: true, tests: []string{
-		"admin", "amqp", "durable", "flow", "remote", "internal/outbound", "internal/advice",
+		"admin", "amqp", "durable", "flow", "remote", "internal/outbound", "internal/advice", "internal/backend", "internal/embedded",
 	}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
