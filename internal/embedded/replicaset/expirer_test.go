@@ -41,6 +41,7 @@ type endingHosts struct {
 	lostHosts
 	replies int
 	sealed  bool
+	until   model.Instant
 }
 
 func (h *endingHosts) Ask(ctx context.Context, request []byte) ([]byte, error) {
@@ -54,6 +55,7 @@ func (h *endingHosts) Ask(ctx context.Context, request []byte) ([]byte, error) {
 	}
 	reply.Result.Ending = machine.DeleteNoConsumers
 	reply.Result.Sealed = h.sealed
+	reply.Result.Until = h.until
 	return codec.Append(nil, reply), nil
 }
 

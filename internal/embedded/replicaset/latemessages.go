@@ -1,6 +1,7 @@
 package replicaset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -70,7 +71,7 @@ func (l *LateMessages) Expect(ctx context.Context, t *topology.Topology, targets
 		for _, o := range t.Awaiting([]model.Overdue{{Queue: id, Due: due, Kind: model.OverdueInbound}}) {
 			life, err := l.currentLifetime(ctx, o.Queue)
 			if err == nil && due <= life.Until && life.Used < l.LateBefore() {
-				_, err = l.restart(ctx, o.Queue, life)
+				err = l.restartUnlessStalled(ctx, o.Queue, life)
 			}
 			if err != nil && (o.Queue == id || !errors.Is(err, engine.ErrNoQuorum)) { // a stalled queue further on must not block this one
 				return err
@@ -140,6 +141,19 @@ func (l *LateMessages) restart(ctx context.Context, id model.QueueID, life repli
 		return false, nil
 	}
 	return true, l.set.Unseal(ctx, []topology.Seal{{Queue: id, Revision: life.Revision}})
+}
+
+// restartUnlessStalled is restart for callers that serve all queues. It does not wait for the Raft group of the queue if that stalls.
+func (l *LateMessages) restartUnlessStalled(ctx context.Context, id model.QueueID, life replica.Lifetime) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if r := l.set.Of(id); r != nil {
+		r.Log.CancelWhenStalled(ctx, cancel)
+	}
+	if _, err := l.restart(ctx, id, life); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
 }
 
 // keep restarts the lifetime of an expired queue if a late message that was due before its expiry may still reach it. A message that is

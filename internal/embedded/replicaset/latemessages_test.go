@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 type lostHosts struct{ engine.Asker }
@@ -59,5 +60,35 @@ func TestExpiredDoesNotWaitForLostHosts(t *testing.T) {
 		_, err = late.Expired(ctx, queue)
 		require.ErrorIs(t, err, engine.ErrNoQuorum)
 		require.Zero(t, time.Since(began), "each dead letter would cost a timeout")
+	})
+}
+
+// acceptingHosts is an endingHosts that answers each proposal at once.
+type acceptingHosts struct{ *endingHosts }
+
+func (acceptingHosts) Propose(p engine.Proposal) error { return acceptingLog{}.Propose(p) }
+
+func TestExpectDoesNotWaitForAGroupThatStallsMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		def := model.QueueDef{ID: 7, Settings: model.Settings{Name: "q", Expires: time.Hour}.WithDefaults()}
+		env := &replica.Env{Mode: parkingStalls{at: time.Now().Add(time.Second)}}
+		env.Clock = clock.New(nil, nil)
+		env.Routes.Store(topology.OfQueue(def))
+		first := replica.New(env, replica.MetadataNumber, machine.NewGroupMachine)
+		first.State.Look(func(m *machine.Machine) { m.SetRules(machine.RulesLatest) })
+		first.Log.Open(acceptingLog{})
+		proxy := replica.New(env, parkingGroup, machine.NewGroupMachine)
+		proxy.State.Lock()
+		proxy.Log.Open(acceptingHosts{&endingHosts{replies: 1, until: env.Now()}})
+		proxy.State.SwitchRoleLocked()
+		proxy.State.Unlock()
+		queues := map[model.QueueID]*replica.Replica{def.ID: proxy}
+		late := &LateMessages{set: &Set{env: env, First: first, SeparateLogs: true, queues: queues}}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		err := late.Expect(ctx, env.Routes.Load(), []model.QueueID{def.ID}, env.Now()-model.Instant(time.Minute))
+		require.ErrorIs(t, err, engine.ErrNoQuorum)
+		require.NoError(t, ctx.Err(), "the call has waited for as long as it could")
 	})
 }
