@@ -134,6 +134,7 @@ type Settler interface {
 	// AckUpTo acks all deliveries up to a Details.Tag. With 0 it only returns the error of a consumer that has ended.
 	AckUpTo(tag uint64) error
 	// Requeue releases a delivery that no handler has started. The channel is closed when the queue has answered.
+	// A withdrawn delivery may then be forgotten, as after Abandon.
 	Requeue(t Ticket) <-chan struct{}
 
 	// Extend moves the ack deadline of a delivery to by from now, and returns the new deadline without waiting for the commit.

@@ -78,3 +78,17 @@ func TestAMissedDeadlineMakesTheDeliveryStale(t *testing.T) {
 	require.Equal(t, backend.ByDeadline, c.Withdrawn(ds[0].Ticket))
 	require.ErrorIs(t, c.Ack(ds[0].Ticket), backend.ErrStaleDelivery)
 }
+
+func TestWithdrawnDeliveriesAreForgottenAfterARequeue(t *testing.T) {
+	const deliveries = 5000
+	c := openTestReplica(t).attach(t, 1)
+	inUse := backend.Ticket{Tag: 1}
+	c.unbuffer(inUse.Tag, backend.ByAbort)
+	for i := range uint64(deliveries) {
+		ticket := backend.Ticket{Tag: 2 + i}
+		c.unbuffer(ticket.Tag, backend.ByDeadline)
+		<-c.Requeue(ticket)
+	}
+	require.Less(t, len(c.withdrawn), deliveries)
+	require.Equal(t, backend.ByAbort, c.Withdrawn(inUse))
+}

@@ -240,6 +240,7 @@ func (p *syncSettleProposal) Done(a engine.Answer, err error) {
 
 func (c *Consumer) Requeue(t backend.Ticket) <-chan struct{} {
 	from := c.side(t.Overlay)
+	from.noteAbandoned(t.Tag)
 	p := &requeueProposal{done: make(chan struct{})}
 	p.set(from, &backend.Settlement{Ticket: t, Verdict: model.SettleRelease, Pause: model.NotStarted})
 	if err := from.log.Engine().Propose(p); err != nil {

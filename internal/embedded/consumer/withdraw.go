@@ -60,10 +60,15 @@ func (c *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 
 func (c *Consumer) Abandon(t backend.Ticket) {
 	from := c.side(t.Overlay)
-	from.mu.Lock()
-	from.abandoned.Add(from.withdrawn, t.Tag)
-	from.mu.Unlock()
+	from.noteAbandoned(t.Tag)
 	from.endHold(t.Tag)
+}
+
+// noteAbandoned allows c to forget a delivery later, if that delivery was withdrawn.
+func (c *Consumer) noteAbandoned(tag uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.abandoned.Add(c.withdrawn, tag)
 }
 
 func (c *Consumer) AckRemoved(t backend.Ticket, result *string) {

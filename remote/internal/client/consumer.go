@@ -270,7 +270,7 @@ func (d *consumer) end(why error) {
 
 // commandLocked sends a command, unless the consumer has ended.
 func (d *consumer) commandLocked(cmd protocol.Command) {
-	if cmd.Op == protocol.OpAbandon {
+	if cmd.Op == protocol.OpAbandon || cmd.Op == protocol.OpRequeue {
 		d.abandoned.Add(d.over, keyOf(cmd.Ticket))
 	}
 	if d.ended != nil || d.lease != nil && !d.lease.note(&cmd, d.c.Clock.Now) {

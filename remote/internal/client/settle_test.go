@@ -26,3 +26,15 @@ func TestAbandonedDeliveriesAreForgotten(t *testing.T) {
 	require.Less(t, len(d.over), deliveries/2)
 	require.Equal(t, backend.ByAbort, d.Withdrawn(inUse))
 }
+
+func TestWithdrawnDeliveriesAreForgottenAfterARequeue(t *testing.T) {
+	const deliveries = 5000
+	d := &consumer{c: new(Client), lease: &lease{phase: carried}}
+	d.c.Clock = clock.New(nil, nil)
+	for i := range uint64(deliveries) {
+		ticket := backend.Ticket{Tag: 1 + i}
+		d.withdrawLocked(ticket, backend.ByDeadline)
+		<-d.Requeue(ticket)
+	}
+	require.Less(t, len(d.over), deliveries)
+}
