@@ -67,7 +67,7 @@ func TestCheck(t *testing.T) {
 // Overdue messages become ready in steps after the open, and Browse misses a message that changes state.
 func TestScansSeeOverdueMessages(t *testing.T) {
 	dir := t.TempDir()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: bourse.NewTestClock(time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC))})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: bourse.NewTestClock(time.Now().Add(-2 * time.Hour))})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
 	for range 20 {
