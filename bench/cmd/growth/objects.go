@@ -194,7 +194,7 @@ var objectKinds = []objectKind{
 					return err
 				}
 			}
-			return sub.Close()
+			return errors.Join(sub.Close(), awaitDeadLetters(s, n))
 		},
 	},
 	{
@@ -299,6 +299,17 @@ func request(s *fixture) error {
 		_, err = sub.Next(ctx)
 	}
 	return errors.Join(err, sub.Close())
+}
+
+// awaitDeadLetters waits until n have arrived. They are moved in the background, which would slow the measured operations down.
+func awaitDeadLetters(s *fixture, n int) error {
+	for {
+		stats, err := s.CurrentStats(ctx, "dead")
+		if err != nil || stats.Ready >= n {
+			return err
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
 }
 
 func ttl(int) bourse.Message { return bourse.Message{TTL: time.Hour} }
