@@ -129,12 +129,24 @@ func (w *ward) lastAndGo() {
 	switch onlyCopy := len(w.withOnlyCopies([]*member{w.victim})) > 0; {
 	case onlyCopy && !w.isMember():
 		w.failf("I41: %v was replaced, although it has the only copy of a queue", w.victim)
-	case !onlyCopy && w.has(joined) && len(w.brokers()) > w.voters && d > w.replaceAfter():
+	case !onlyCopy && w.has(joined) && w.hasNodeToSpare() && d > w.replaceAfter():
 		w.until(fmt.Sprintf("I41: %v is replaced", w.victim), settleLimit, func() bool { return !w.isMember() })
 		w.outcome.Figures["sick nodes replaced"]++
 	case onlyCopy && d > w.replaceAfter():
 		w.outcome.Figures["sick nodes kept for an only copy"]++
 	}
+}
+
+// hasNodeToSpare reports whether the other nodes can take the victim's vote and its replicas. A placed queue that has a replica on every
+// node leaves no node to rebuild one on.
+func (w *ward) hasNodeToSpare() bool {
+	needed := w.voters
+	if w.plan.Placed {
+		for _, q := range w.plan.Queues {
+			needed = max(needed, q.Replicas)
+		}
+	}
+	return len(w.brokers()) > needed
 }
 
 func (w *ward) isMember() bool {
