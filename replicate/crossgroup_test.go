@@ -164,6 +164,25 @@ func testFullTargetInAnotherGroup(t *testing.T) {
 	b.forgets(c, "far")
 }
 
+func TestLoopOfFullQueuesInTwoGroups(t *testing.T) { simulate(t, testLoopOfFullQueuesInTwoGroups) }
+
+// Each queue is full of a dying message that waits for the other queue.
+func testLoopOfFullQueuesInTwoGroups(t *testing.T) {
+	_, c := startMeddled(t)
+	c.declare(bourse.Queue{Name: "left", MaxMessages: 1, DeadLetter: bourse.DeadLetter{RoutingKey: "right"}},
+		bourse.Queue{Name: "right", MaxMessages: 1, TTL: time.Second, DeadLetter: bourse.DeadLetter{RoutingKey: "left"}})
+	c.put(to("left"), "a")
+	c.put(to("right"), "b")
+	dying := func(s bourse.QueueStats) bool { return s.Dying == 1 }
+	c.ok(c.get("left").Reject(""))
+	c.equal("false", c.awaitStats("left", dying).Shard == c.awaitStats("right", dying).Shard)
+
+	time.Sleep(time.Minute) // in virtual time
+	s := c.subscribe("left", 1)
+	c.ok(c.take(s, "b").Ack())
+	c.ok(c.take(s, "a").Ack())
+}
+
 func TestParkingQueueHasALimit(t *testing.T) { simulate(t, testParkingQueueHasALimit) }
 
 func testParkingQueueHasALimit(t *testing.T) {

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"time"
+
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
@@ -122,14 +124,28 @@ func (q *Queue) acceptsDeadLetter(in *incoming, lessMessages, lessBytes int64) b
 	return !q.Def.Exceeds(messages+1, bytes+int64(size))
 }
 
-// ignoresDyingFor reports whether the dying messages of q leave their room to in, because it has died in q and now returns. They may be
-// waiting for its place in a full dead-letter queue, so counting them would deadlock both queues.
+// ignoresDyingFor reports whether the dying messages of q leave their room to the dead letter in. They may be waiting for its place in a
+// full dead-letter queue, so counting them would deadlock both queues. That is likely if it has died in q before, or if q is stuck.
 func (q *Queue) ignoresDyingFor(in *incoming) bool {
 	if q.rules < RulesTaggedState || !q.countsDying() || !q.HasDying() || in.Flags&model.FlagDeaths == 0 {
 		return false
 	}
 	deaths, _ := model.DecodeDeaths(in.envelope().Deaths) // on an error, it has not died here
-	return q.occursIn(deaths)
+	return q.occursIn(deaths) || q.isStuck()
+}
+
+// stuckAfter is how long a queue that holds only dying messages refuses new dead letters. The other queues may be in other logs, so it
+// cannot tell a deadlock from a dead-letter queue that nobody drains. In the second case it grows by at most one message in this time.
+const stuckAfter = time.Minute
+
+// isStuck reports whether q holds only dying messages, and the newest of them has waited for stuckAfter.
+func (q *Queue) isStuck() bool {
+	messages, _ := q.Length()
+	if messages > int64(btree.Len(q.dying)) || q.ledger.n > 0 {
+		return false
+	}
+	newest, _ := btree.Max(q.dying)
+	return q.now-newest.at >= model.Instant(stuckAfter)
 }
 
 // fitsEdited reports whether e, which is ready or delayed, may be replaced by another message.

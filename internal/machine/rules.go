@@ -68,7 +68,7 @@ const (
 	//   - In a quorum queue, an active AMQP consumer gives way to one of a higher priority (singleactive.go).
 	//   - A schedule remembers a run that it has missed (schedulecontrol.go).
 	//   - The pruning of a CmdReconcile keeps the AutoDelete exchanges that the command uses (preparetopology.go).
-	//   - Dying messages do not count against a dead letter that returns to their queue (maxlength.go).
+	//   - Dying messages do not count against a dead letter that returns to their queue, or that finds it stuck (maxlength.go).
 	RulesTaggedState
 
 	// RulesLatest is the highest version that this release knows.
