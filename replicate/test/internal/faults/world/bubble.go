@@ -18,7 +18,8 @@ type Bubble struct {
 
 	// IgnoreSync plants a bug: the disks of processes that start from now on make nothing durable.
 	IgnoreSync bool
-	// EarlySync plants a bug likewise: an fsync that takes time returns at its beginning.
+	// EarlySync plants a bug likewise: an fsync that takes time returns at its beginning. Checkpoints are spared, since a corrupt one
+	// would end the run before it shows a loss.
 	EarlySync bool
 
 	root     string

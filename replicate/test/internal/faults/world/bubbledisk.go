@@ -345,7 +345,7 @@ func (f *diskFile) Sync() error {
 	case takes == 0:
 		defer d.change()()
 		d.move(f.name, "")
-	case d.earlySync:
+	case d.earlySync && !strings.Contains(f.name, ".ckpt"):
 		writes := d.unsyncedWrites(f.name)
 		time.AfterFunc(takes, func() { d.persist(f.name, writes) })
 	default:
