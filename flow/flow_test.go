@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -271,19 +270,12 @@ func TestPermissions(t *testing.T) {
 	require.Equal(t, "both", page.Flows[0].ID)
 }
 
-func liveHeap() int64 {
-	runtime.GC()
-	var stats runtime.MemStats
-	runtime.ReadMemStats(&stats)
-	return int64(stats.HeapAlloc)
-}
-
 // A million jobs of a batch take at most 100 MB, including their entries in the queue and the caches of the log.
 func TestBatchMemory(t *testing.T) {
 	testenv.OnlyLong(t)
 	const n = 1_000_000
 	ctx, b := t.Context(), brokertest.Open(t, bourse.Options{Dir: t.TempDir()}, bourse.Queue{Name: "q"})
-	before := liveHeap()
+	growth := brokertest.HeapGrowth()
 	batch, err := flow.NewBatch(b, flow.Flow{})
 	require.NoError(t, err)
 	for i := 0; i < n && err == nil; i++ {
@@ -293,7 +285,7 @@ func TestBatchMemory(t *testing.T) {
 	require.NoError(t, batch.Close(ctx))
 	testenv.Until(t, func() bool { return brokertest.Stats(t, b, "q").Ready == n })
 	memory := inspect.Stats(t, b).Memory
-	took, counted := liveHeap()-before, memory.Waiting+memory.IDs
+	took, counted := growth(), memory.Waiting+memory.IDs
 	t.Logf("%d jobs take %d MB, of which %d MB are caches; MemoryLimit counts %d MB", n, took/1e6, memory.Cached/1e6, counted/1e6)
 	require.Less(t, took, int64(100e6))
 	require.InEpsilon(t, took-memory.Cached, counted, 0.25)
