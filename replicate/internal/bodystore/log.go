@@ -375,7 +375,8 @@ func (a *logApplying) Free(ref engine.Ref) {
 	}
 }
 
-// Cache has the blocks that a node has read recently, since consecutive reads mostly hit the same block. It takes up to 16 MiB.
+// Cache has the blocks that a node has read recently, since consecutive reads mostly hit the same block. It takes about 16 MiB with
+// full batches, and twice that with the largest blocks that it accepts.
 type Cache [256]struct {
 	mu      sync.Mutex // guards below; held while the block is read
 	pos     storage.Position
@@ -396,6 +397,9 @@ func (c *Cache) read(store *raftlog.Store, b raftlog.Block, offset uint32, dst [
 	defer at.mu.Unlock()
 	if at.pos != b.Pos {
 		at.pos = 0
+		if cap(at.record) > 4*int(b.Size)+4<<10 { // Otherwise each slot would grow, in time, to the size of the largest block.
+			at.record = nil
+		}
 		at.record, err = store.Read(b, at.record[:0])
 		if err != nil {
 			return dst, err

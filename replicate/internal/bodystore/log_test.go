@@ -146,3 +146,30 @@ func TestBodiesInTheLog(t *testing.T) {
 	m.OK(m.store.RemoveNodeData(1, 1))
 	m.Equal("0", m.store.Stats().Live)
 }
+
+// Rare large messages reach every slot of the cache in time. The cache must not keep their size.
+func TestCacheShrinksAfterLargeBlocks(t *testing.T) {
+	m := &bodyModel{Checker: testkit.Check(t)}
+	m.open(new(storage.MemFS))
+	cachedAfter := func(blocks, size int) (cached int) {
+		command := bytes.Repeat([]byte("x"), size)
+		for range blocks {
+			var p Packer
+			p.Add(0, command)
+			put, err := m.store.Put(1, p.Pack())
+			m.OK(err)
+			got, err := m.cache.read(m.store, put[0], 0, nil)
+			m.OK(err)
+			m.Equal("true", bytes.Equal(got, command))
+		}
+		for i := range m.cache {
+			cached += cap(m.cache[i].record)
+		}
+		return cached
+	}
+	large := cachedAfter(64, 100<<10)
+	small := cachedAfter(2000, 100)
+	if small >= large/10 {
+		t.Fatalf("the cache has %d bytes after large blocks, and still %d after small ones", large, small)
+	}
+}
