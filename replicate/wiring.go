@@ -161,6 +161,7 @@ func (n *Node) wireGroups() {
 		Exit:          n.exit,
 		ReplicaConfig: cfg.seams.ReplicaConfig,
 		Applied:       cfg.seams.Applied,
+		KeptLogBytes:  cfg.seams.KeptLogBytes,
 	})
 	n.transfers = transfer.New(transfer.Env{
 		Timing: cfg.timing(), Peers: n.peers, Followers: n.followers, Host: n.host, Space: n.space, Groups: n.groups,

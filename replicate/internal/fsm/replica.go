@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -87,6 +88,9 @@ type Env struct {
 
 	// KeepsBodies reports whether the machine may outlive the replica, and still read its bodies. Close then leaves them open.
 	KeepsBodies func() bool
+
+	// KeptLogBytes replaces keptLogBytes, unless it is 0.
+	KeptLogBytes int64
 }
 
 // mark is a place in the Raft log. logged is the total size of the entries up to and including index.
@@ -109,7 +113,7 @@ func (r *Replica) noteEntry(index uint64, bytes int) {
 		return
 	}
 	r.marks = append(r.marks, mark{index, r.logged})
-	for len(r.marks) > 1 && r.logged-r.marks[1].logged >= keptLogBytes {
+	for len(r.marks) > 1 && r.logged-r.marks[1].logged >= r.env.KeptLogBytes {
 		r.marks = r.marks[1:]
 	}
 }
@@ -119,7 +123,7 @@ func (r *Replica) noteEntry(index uint64, bytes int) {
 func (r *Replica) CompactTo() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.marks) == 0 || r.logged-r.marks[0].logged < keptLogBytes {
+	if len(r.marks) == 0 || r.logged-r.marks[0].logged < r.env.KeptLogBytes {
 		return 0
 	}
 	return r.marks[0].index
@@ -143,6 +147,7 @@ func New(groupID uint64, m engine.Machine, observer Observer, env Env) *Replica 
 	if observer == nil {
 		observer = unobserved{}
 	}
+	env.KeptLogBytes = cmp.Or(env.KeptLogBytes, keptLogBytes)
 	r := &Replica{groupID: groupID, machine: m, observer: observer, env: env}
 	r.reopen()
 	r.SetBodies(bodystore.NewInMemory())

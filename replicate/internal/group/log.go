@@ -146,6 +146,7 @@ func newLog(groups *Registry, groupID uint64, m engine.Machine) *Log {
 		TableApplied:  env.Events.TableApplied,
 		LayoutApplied: groups.layoutApplied,
 		Applied:       env.Applied,
+		KeptLogBytes:  env.KeptLogBytes,
 		KeepsBodies:   func() bool { return env.Cluster.Table() != nil },
 	})
 	l.client = env.Proxies.NewClient(groupID, l)

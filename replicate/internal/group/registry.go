@@ -86,6 +86,8 @@ type Env struct {
 	// the machine of a group has applied its commands up to an index.
 	ReplicaConfig func(*config.Config)
 	Applied       func(group, index uint64, m engine.Machine)
+
+	KeptLogBytes int64 // see fsm.Env
 }
 
 // Host is what the logs need from Dragonboat. rafthost.Host implements it, and describes the methods.

@@ -27,6 +27,8 @@ type Seams struct {
 
 	// Log has the file system and the sizes of the node's log.
 	Log raftlog.Options
+	// KeptLogBytes is how much of its log a group keeps behind a snapshot.
+	KeptLogBytes int64
 	// DiskSpace measures the volume of the node's directory.
 	DiskSpace func(dir string) (free, total int64, err error)
 

@@ -180,6 +180,8 @@ func (r *run) drawSteadyPlan() {
 	const window = 3 * time.Minute
 	r.drawPlan()
 	r.plan.Pace = time.Second
+	// At this load the busiest groups would need an hour to fill the 64 MiB that they keep for followers, and the others several.
+	r.plan.KeptLogBytes = 2 << 20
 	r.plan.NoAMQPBacklog = true
 	r.plan.Streams = false
 	r.plan.Durable.Submitters = 0

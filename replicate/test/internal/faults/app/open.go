@@ -173,7 +173,7 @@ func (a *app) startNode(ctx context.Context) (bourse.Engine, error) {
 	cfg.Dir = a.Dir
 	cfg.Logger = a.log
 	seams := seam.Seams{
-		Listen: a.env.Listen, Dial: a.env.Dial, Lookup: a.env.Lookup, DiskSpace: a.env.DiskSpace,
+		Listen: a.env.Listen, Dial: a.env.Dial, Lookup: a.env.Lookup, DiskSpace: a.env.DiskSpace, KeptLogBytes: a.Plan.KeptLogBytes,
 		Exit: func(err error) { a.env.Exit(Exit{Reason: BadData, Text: err.Error()}) },
 	}
 	if !a.Plan.Measures {

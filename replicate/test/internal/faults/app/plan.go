@@ -21,6 +21,8 @@ type Plan struct {
 	Placed      bool     // replicas can move
 	MemoryLimit int64
 
+	KeptLogBytes int64 // see seam.Seams
+
 	Queues  []Queue       // with drawn settings
 	Streams bool          // transactions, fan-out and batches to queues that are read only at the end
 	Rounds  bool          // declarations, bindings and a schedule
