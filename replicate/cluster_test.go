@@ -25,6 +25,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/seam"
+	"github.com/boursemq/bourse/replicate/internal/test/bubble"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/storage"
 )
@@ -64,6 +65,10 @@ type instance struct {
 
 func emptyCluster(tb testing.TB) *cluster {
 	c := &cluster{tb: tb, base: Config{RTT: defaultRTT, InsecureLoopback: true, seams: seamsOf(tb)}}
+	if testkit.NetworkOf(tb) == nil {
+		// These nodes share the scheduler with bubbles, which never wait. Under the race detector, their heartbeats would come too late.
+		c.base.RTT *= bubble.Slowdown
+	}
 	dataDir(tb) // so that the directories are removed after the nodes have closed
 	tb.Cleanup(func() {
 		together(len(c.instances), func(i int) { c.instances[i].stop() })

@@ -12,7 +12,7 @@ import (
 )
 
 // standstill is how long, in real time, the clock of a bubble may stand still. It only ends a hang.
-const standstill = slowdown * 3 * time.Minute
+const standstill = Slowdown * 3 * time.Minute
 
 // Run calls f in a bubble. The cleanups that f registers run in the bubble too, and all goroutines must have ended after them.
 //

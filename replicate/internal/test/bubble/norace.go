@@ -2,4 +2,5 @@
 
 package bubble
 
-const slowdown = 1
+// Slowdown scales limits in real time. It is larger under the race detector.
+const Slowdown = 1

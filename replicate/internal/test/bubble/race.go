@@ -2,5 +2,5 @@
 
 package bubble
 
-// slowdown allows for the race detector, under which one virtual instant of a busy cluster can take minutes on a shared CPU.
-const slowdown = 5
+// Slowdown allows for the race detector, under which one virtual instant of a busy cluster can take minutes on a shared CPU.
+const Slowdown = 5
