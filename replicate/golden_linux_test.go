@@ -10,6 +10,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -47,7 +48,23 @@ var (
 
 // goldenCluster has fixed addresses, since these are part of the data. They are loopback addresses that nothing else uses.
 func goldenCluster(t *testing.T, dir string, clock laterClock) *brokers {
+	if testkit.NetworkOf(t) == nil {
+		claimGoldenAddresses(t)
+	}
 	return goldenClusterAt(t, dir, clock, map[uint64]string{1: "127.83.71.1:26831", 2: "127.83.71.2:26832", 3: "127.83.71.3:26833"})
+}
+
+// claimGoldenAddresses makes processes that run these tests at the same time take turns. It holds one more port until the test ends.
+func claimGoldenAddresses(t *testing.T) {
+	const address = "127.83.71.1:26830"
+	until(t, "no other process listens on "+address, func() bool {
+		claim, err := net.Listen("tcp4", address)
+		if err != nil {
+			return false
+		}
+		t.Cleanup(func() { _ = claim.Close() })
+		return true
+	})
 }
 
 func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uint64]string) *brokers {
