@@ -1,8 +1,10 @@
 package replicate
 
 import (
+	"context"
 	"log/slog"
 	"reflect"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,19 +13,61 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 
 // Goal: after all nodes were down, timers take effect in the order in which they were due, although the queues are in different Raft
 // groups with different leaders. Method: the cases of a single process, all in one cluster that crashes and starts with later clocks.
-func TestDowntimeKeepsTheOrderOfTimers(t *testing.T) { simulate(t, testDowntimeKeepsTheOrderOfTimers) }
+func TestDowntimeKeepsTheOrderOfTimers(t *testing.T) {
+	t.Parallel()
+	simulateCase(t, "at once", func(t *testing.T) { testOrderAfterDowntime(t, 0) })
+	simulateCase(t, "one group replays late", func(t *testing.T) { testOrderAfterDowntime(t, 3*time.Second) })
+}
 
-func testDowntimeKeepsTheOrderOfTimers(t *testing.T) {
+// lateReplay is a node on which one group applies nothing before a time. Until then its broker routes by an incomplete topology.
+type lateReplay struct {
+	*member
+	group uint64
+	from  time.Time
+}
+
+func (n lateReplay) Open(ctx context.Context, group uint64, m engine.Machine) (engine.Log, error) {
+	if group == n.group {
+		m = lateMachine{Machine: m, from: n.from}
+	}
+	return n.member.Open(ctx, group, m)
+}
+
+type lateMachine struct {
+	engine.Machine
+	from time.Time
+}
+
+func (m lateMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
+	<-time.After(time.Until(m.from))
+	m.Machine.Apply(bodies, entries)
+}
+
+func groupOfQueue(t *testing.T, n *Node, queue string) uint64 {
+	metadata := n.groups.Find(1).Machine()
+	for _, group := range metadata.(engine.Catalogue).Shards() {
+		if slices.Contains(metadata.(engine.QueueLister).QueuesIn([]uint64{group}), queue) {
+			return group
+		}
+	}
+	t.Fatalf("no group has the queue %s", queue)
+	return 0
+}
+
+// testOrderAfterDowntime delays the replay of the queue at the head of a chain.
+func testOrderAfterDowntime(t *testing.T, delay time.Duration) {
 	b, ctx, cases := startBrokers(t), ctxOf(t), brokertest.DowntimeCases()
 	for i := range cases {
 		cases[i].Prepare(ctx, t, b.at(i%3))
 	}
 	passes(time.Second)
+	late := groupOfQueue(t, b.nodes[0], "g1")
 	for i := range b.nodes { // its broker takes half a lease to close, so the next start gets a copy of the directory
 		t.Cleanup(b.drop(i))
 		synctest.Wait()
@@ -35,9 +79,10 @@ func testDowntimeKeepsTheOrderOfTimers(t *testing.T) {
 	together(len(b.nodes), func(i int) {
 		b.clocks[i] = &steppedClock{start: time.Now()}
 		b.clocks[i].by.Store(int64(brokertest.DowntimeLength))
+		node := lateReplay{member: b.nodes[i], group: late, from: time.Now().Add(delay)}
 		var err error
 		b.all[i], err = bourse.NewBroker(ctx, bourse.Options{
-			Engine: b.nodes[i], Clock: b.clocks[i], ScheduleWait: bourse.NoWait, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			Engine: node, Clock: b.clocks[i], ScheduleWait: bourse.NoWait, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 		})
 		assert.NoError(t, err)
 	})

@@ -108,11 +108,10 @@ func (o *deadLetterOrder) earliestElsewhere() (due model.Instant, in *replica.Re
 	if o.polls >= maxOrderPolls {
 		return due, nil
 	}
-	sources := b.Replicas.DeadLetterSources()
 	if !o.caughtUp && b.Replicas.MayLag() {
-		o.catchUp(sources)
+		o.catchUp()
 	}
-	for _, r := range sources {
+	for _, r := range b.Replicas.DeadLetterSources() {
 		here := r.Leader.HasSession()
 		for _, x := range r.Queues.Overdue(b.Replicas.LateMessages.LateBefore()) {
 			pending := x.Kind == model.OverdueTimer || x.Kind == model.OverdueDying && !here
@@ -125,12 +124,14 @@ func (o *deadLetterOrder) earliestElsewhere() (due model.Instant, in *replica.Re
 	return due, in
 }
 
-// catchUp waits until the replicas have applied what is committed. Right after a start, a follower may not know its messages yet.
-func (o *deadLetterOrder) catchUp(sources []*replica.Replica) {
+// catchUp waits until the replicas have applied what is committed. Right after a start, a node may not know all queues and messages.
+func (o *deadLetterOrder) catchUp() {
 	ctx, cancel := context.WithCancel(o.forwarder.Ctx)
 	defer cancel()
 	defer o.forwarder.broker.Clock.AfterFunc(maxOrderPolls*orderPoll, cancel)()
-	for _, r := range sources {
+	replicas := o.forwarder.broker.Replicas
+	_ = replicas.AwaitRouting(ctx) // after an error the queues that are known have to suffice
+	for _, r := range replicas.DeadLetterSources() {
 		_ = r.Log.CatchUp(ctx) // after an error its dead letters may come out of order
 	}
 	o.caughtUp = true

@@ -1,6 +1,7 @@
 package replicaset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -75,6 +76,10 @@ func (e *expirer) deleteUnlessStalled(ctx context.Context, id model.QueueID) err
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r.Log.CancelWhenStalled(ctx, cancel)
+	// After a start, the topology may still lack this queue, or those whose late messages it has to wait for.
+	if err := e.set.AwaitRouting(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
 	if parking := e.set.Of(model.ParkingID); parking != nil && e.set.mayHaveSteps(id) {
 		parking.Log.CancelWhenStalled(ctx, cancel)
 	}
