@@ -221,7 +221,7 @@ func (c *checkpointer) useReserveLocked() bool {
 // restoreReserveLocked is called at the end of write. By then, removing the previous checkpoint or the unfinished one has freed space.
 func (c *checkpointer) restoreReserveLocked() {
 	if c.usesReserve {
-		if !c.reserve.restoreLocked() {
+		if c.reserve.restoreLocked() != nil {
 			c.reserveRestLocked()
 		}
 		c.usesReserve = false

@@ -94,7 +94,7 @@ func TestReserveSeenWholeAfterAWrite(t *testing.T) {
 	a.log.reserve.Lock()
 	require.NoError(t, a.append(op{drop: 1}))
 	testenv.Until(t, func() bool { return a.log.Stats().Full }, "the write fails")
-	require.True(t, a.log.reserve.restoreLocked())
+	require.NoError(t, a.log.reserve.restoreLocked())
 	a.log.reserve.Unlock()
 	require.NoError(t, a.wait())
 	err := a.append(op{size: 100, sync: true})

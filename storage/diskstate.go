@@ -51,7 +51,6 @@ func (d *diskState) scarceLocked() bool { return d.low != nil || d.exhaustedLock
 
 // lacksBytesLocked is scarceLocked without a shortage of file descriptors, which deleting data does not cure.
 func (d *diskState) lacksBytesLocked() bool {
-	lacksBytes := func(cause error) bool { return cause != nil && !isOutOfDescriptors(cause) }
 	return d.low != nil || lacksBytes(d.full) || lacksBytes(d.noBlocks)
 }
 

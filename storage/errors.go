@@ -45,6 +45,9 @@ func (e fullError) Is(target error) bool {
 	return target == ErrDiskFull || target == ErrNoDescriptor && isOutOfDescriptors(e.cause)
 }
 
+// lacksBytes is isFull without a shortage of file descriptors.
+func lacksBytes(err error) bool { return isFull(err) && !isOutOfDescriptors(err) }
+
 // asFull makes err match ErrDiskFull if isFull is true for it.
 func asFull(err error) error {
 	if !isFull(err) || errors.Is(err, ErrDiskFull) {

@@ -68,3 +68,21 @@ func TestDiskFullIsSaidOnce(t *testing.T) {
 	once("restore", Restore(fs, "e", bytes.NewReader(smallBackup(t))))
 	once("no space for the reserve", errNoReserve)
 }
+
+// Descriptors can run out before a new log has its reserve. That is no lack of bytes, so neither data nor the room for acks may give way.
+func TestNoDescriptorForTheReserve(t *testing.T) {
+	fs := &FaultFS{FS: &MemFS{}, Rule: func(op, name string, _ int) error {
+		if op == "create" && strings.Contains(name, reserveName) {
+			return syscall.EMFILE
+		}
+		return nil
+	}}
+	a := newApp()
+	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment}, nil))
+	defer func() { require.NoError(t, a.log.Close()) }()
+	testenv.Until(t, a.log.Scarce, "the preallocator fails")
+
+	require.ErrorIs(t, a.append(op{size: 300, sync: true}), ErrNoDescriptor)
+	require.Positive(t, a.log.Headroom())
+	require.EqualValues(t, testSegment, a.log.spares.list()[0].size, "the spare keeps its size")
+}

@@ -145,7 +145,7 @@ func (p *preallocator) step() bool {
 		p.state.Unlock()
 		again := p.removeSurplus()
 		p.reserve.Lock()
-		p.reserve.restoreLocked()
+		_ = p.reserve.restoreLocked() // After an error, a later step retries.
 		p.reserve.Unlock()
 		return again
 	}
@@ -350,12 +350,17 @@ func (p *preallocator) allocate(number uint32, old *segment) (s *segment, err er
 	hasSpare, wasFull := p.spares.countLocked() > 0, p.disk.fullLocked() != nil
 	p.state.Unlock()
 	// While a spare is left, acks and nacks can continue. The reserve then comes first, because only a checkpoint releases what they free.
-	reserveMissing := hasSpare && !p.reserve.restoreLocked()
+	var reserveErr error
+	if hasSpare {
+		reserveErr = p.reserve.restoreLocked()
+	}
 	switch {
-	case reserveMissing && old == nil:
+	case isOutOfDescriptors(reserveErr): // Freeing space would not help.
+		return old, reserveErr
+	case reserveErr != nil && old == nil:
 		p.splitLastSpare()
 		return nil, errNoReserve
-	case reserveMissing:
+	case reserveErr != nil:
 		p.dir.removeSegments(old)
 		return nil, nil
 	case old != nil:
@@ -366,7 +371,7 @@ func (p *preallocator) allocate(number uint32, old *segment) (s *segment, err er
 			s, err = p.dir.createSegment(number, p.size.first) // A log that has just grown frees only small files, and acks need a spare.
 		}
 	}
-	if err == nil && s != nil && wasFull && !hasSpare && !p.reserve.exists() && !p.reserve.restoreLocked() {
+	if err == nil && s != nil && wasFull && !hasSpare && !p.reserve.exists() && lacksBytes(p.reserve.restoreLocked()) {
 		p.createSmallReserve(p.halve(s))
 	}
 	return s, err

@@ -37,21 +37,21 @@ func (r *diskReserve) exists() bool { return r.present.Load() }
 // setExists records whether Open found the file.
 func (r *diskReserve) setExists(exists bool) { r.present.Store(exists) }
 
-// restoreLocked creates the file if it is missing or too short. It returns false if there is no space for it.
-func (r *diskReserve) restoreLocked() bool {
+// restoreLocked creates the file if it is missing or too short. It fails only if there is no space or file descriptor for it.
+func (r *diskReserve) restoreLocked() error {
 	if r.exists() && r.isCompleteLocked() {
 		r.disk.clearNoBlocks()
-		return true
+		return nil
 	}
 	err := r.createLocked(r.size)
 	if isFull(err) {
-		return false
+		return err
 	}
 	if err != nil {
 		r.logger.Warn("cannot allocate the reserve file", "dir", r.dir.name(), "err", err)
 	}
 	r.disk.clearNoBlocks()
-	return true
+	return nil
 }
 
 // createLocked creates the file with the given size, and replaces a shorter one.
