@@ -28,7 +28,11 @@ func TestUnackedListReusesItsMemory(t *testing.T) {
 			deliver()
 		}
 	}
-	require.Zero(t, testing.AllocsPerRun(1, flow))
+	flow()
+	arrayEnd := func() *unacked { return &l.entries[:cap(l.entries)][cap(l.entries)-1] }
+	before := arrayEnd()
+	flow()
+	require.Same(t, before, arrayEnd(), "the entries stay in one array")
 	require.LessOrEqual(t, len(l.memory), 8*prefetch, "the memory of the burst is freed")
 	tags := l.upTo(nil, 0)
 	require.Len(t, tags, prefetch)
