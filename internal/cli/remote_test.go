@@ -150,7 +150,8 @@ func TestSharedDirectoryGetsNoFiles(t *testing.T) {
 		entries, err := os.ReadDir(p.dir)
 		require.NoError(t, err)
 		for _, e := range entries {
-			if name := e.Name(); !strings.ContainsAny(name, "0123456789") { // the owner prepares segments in the background
+			// The owner prepares its segments and its reserve in the background.
+			if name := e.Name(); !strings.ContainsAny(name, "0123456789") && !strings.HasPrefix(name, "reserve") {
 				all = append(all, name)
 			}
 		}
