@@ -43,16 +43,20 @@ func (a *app) setFragile(ctx context.Context, exist bool) error {
 }
 
 // fillFragile publishes the jobs. Those of Fragile are due at the time of day that is so much later.
+//
+// Each job goes into another Raft entry. A node caches whole entries, so with one batch, a read of any message that shares the entry would
+// hide a sick disk from all the jobs.
 func (a *app) fillFragile(ctx context.Context, later time.Duration) error {
-	var all []bourse.Message
 	for i := range FragileJobs {
 		job := bourse.Message{RoutingKey: Fragile, Body: fmt.Append(nil, FragileMark, " ", i)}
 		if later > 0 {
 			job.DeliverAt = a.clock.Now().Add(later)
 		}
-		all = append(all, job, bourse.Message{RoutingKey: Perishable})
+		if err := a.broker.PublishBatch(ctx, []bourse.Message{job, {RoutingKey: Perishable}}); err != nil {
+			return err
+		}
 	}
-	return a.broker.PublishBatch(ctx, all)
+	return nil
 }
 
 // workFragile works until all jobs of Fragile are done, and returns how many are.
