@@ -24,6 +24,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/test/bubble"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 )
 
@@ -77,7 +78,7 @@ func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uin
 		cfg.Groups = 3
 		cfg.KeepLeaders = false
 		if testkit.NetworkOf(t) == nil {
-			cfg.RTT = 100 * time.Millisecond // by the old rules an election would fail the calls under way
+			cfg.RTT = bubble.Slowdown * 100 * time.Millisecond // by the old rules an election would fail the calls under way
 		}
 	}
 	if err := b.start(); err != nil {
