@@ -315,7 +315,12 @@ func drawContainment(rnd *rand.Rand, s *single, held *[]Effect) []byte {
 		return Suspect{Queue: s.q.Def.ID, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Action: SuspectAction(1 + n%4)}.AppendTo(nil, s.now)
 	case n < 35:
 		kind := []model.SettleKind{model.SettleAck, model.SettleRelease, model.SettleNack}[min(n-26, 2)]
-		return model.Settle{Queue: s.q.Def.ID, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: kind}.AppendTo(nil, s.now)
+		settle := model.Settle{Queue: s.q.Def.ID, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Kind: kind}
+		if kind == model.SettleRelease && rnd.IntN(2) == 0 {
+			settle.Pause = model.NotStarted
+			settle.Note = model.Unsent
+		}
+		return settle.AppendTo(nil, s.now)
 	case n == 35 && rnd.IntN(4) == 0:
 		return AppendPurge(nil, s.now, s.q.Def.ID)
 	}
