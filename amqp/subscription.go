@@ -57,7 +57,7 @@ func (k *consumer) subscribe() (err error) {
 		if err != nil {
 			break
 		}
-		backend.ConsumerOf(s.subscription).ExemptUnsent()
+		backend.ConsumerOf(s.subscription).ExemptUnsent(true)
 		s.credit = credit{window: window, prefetch: window}
 		k.sources = append(k.sources, s)
 	}

@@ -53,8 +53,13 @@ func newTestServer(t *testing.T) *testServer {
 
 func (s *testServer) start(ds ...bourse.Declaration) {
 	s.Helper()
+	s.startOn(s.disk, ds...)
+}
+
+func (s *testServer) startOn(disk storage.FS, ds ...bourse.Declaration) {
+	s.Helper()
 	opts := s.broker
-	opts.Engine = brokertest.OnFS(s, s.disk)
+	opts.Engine = brokertest.OnFS(s, disk)
 	b, err := bourse.NewBroker(ctx, opts)
 	require.NoError(s, err)
 	s.Cleanup(func() { require.NoError(s, b.Close()) })

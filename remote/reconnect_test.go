@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/remote"
+	"github.com/boursemq/bourse/remote/internal/protocol"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -171,6 +172,61 @@ func TestAShortInterruptionIsInvisible(t *testing.T) {
 		require.Equal(s, []uint64{n, n, 0}, []uint64{q.Enqueued, q.Acked, q.Failed})
 		require.Greater(s, s.dialled, 10)
 	})
+}
+
+// A connection breaks while deliveries wait at the server. They are requeued, use up no rate, and do not arrive as redeliveries.
+func TestAnInterruptionUndoesUnsentDeliveries(t *testing.T) {
+	for name, c := range map[string]struct {
+		hangs, relayed bool
+		sent           int
+	}{
+		"behind the window":          {sent: 4},
+		"behind the window, relayed": {sent: 4, relayed: true},
+		"behind an fsync":            {hangs: true},
+		"behind an fsync, relayed":   {hangs: true, relayed: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(s *testServer) {
+				const n = 12
+				disk := brokertest.NewSlowDisk()
+				defer disk.Resume(nil)
+				s.startOn(disk, bourse.Queue{Name: "q", Rate: bourse.Rate{Deliveries: n, Per: 24 * time.Hour}})
+				front := s
+				if c.relayed {
+					front = newTestServer(s.T)
+					front.b = s.client("relay")
+					front.serve()
+				}
+				sub := brokertest.Consume(s, front.client("c"), "q", n)
+				if c.hangs {
+					disk.Hang()
+				}
+				for _, id := range numbers(n) {
+					m := bourse.Message{RoutingKey: "q", ID: id}
+					if !c.hangs {
+						m.Body = make([]byte, protocol.ConsumerWindow/c.sent)
+					}
+					s.b.PublishAsync(ctx, m)
+				}
+				synctest.Wait()
+				heal := front.cut(true)
+				synctest.Wait()
+				disk.Resume(nil)
+				synctest.Wait()
+				require.Equal(s, c.sent, brokertest.Stats(s, s.b, "q").Unacked)
+
+				heal()
+				brokertest.Elapse(time.Second)
+				require.Equal(s, "ready 0, unacked 12, acked 0, failed 0", s.counts())
+				for _, id := range numbers(n) {
+					d := brokertest.Next(s, sub)
+					require.Equal(s, id, d.ID)
+					require.Equal(s, 1, d.Deliveries)
+					require.NoError(s, d.Ack())
+				}
+			})
+		})
+	}
 }
 
 // A connection that goes silent is replaced before the lease is over.

@@ -175,9 +175,9 @@ type PrefetchController interface {
 	Suspend(suspend bool) error
 	// RequeueBuffered requeues the deliveries in the buffer, except those of the overlay.
 	RequeueBuffered()
-	// ExemptUnsent is for a consumer that passes its deliveries on to a client. From now on, those that it requeues from its buffer are
+	// ExemptUnsent is for a consumer that passes its deliveries on to a client. While it is on, those that it requeues from its buffer are
 	// model.Unsent. After Suspend, RequeueBuffered then also covers the overlay, and the deliveries that are on their way to the buffer.
-	ExemptUnsent()
+	ExemptUnsent(on bool)
 
 	// Backlog describes what the queue or its overlay could deliver now. ok is false if the queue is gone.
 	Backlog(overlay bool) (b Backlog, ok bool)

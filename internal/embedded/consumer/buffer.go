@@ -168,7 +168,7 @@ func (c *Consumer) endedLocked(tag uint64) bool {
 	return stale || tag <= c.ackedTo
 }
 
-func (c *Consumer) ExemptUnsent() { c.exempt.Store(true) }
+func (c *Consumer) ExemptUnsent(on bool) { c.exempt.Store(on) }
 
 func (c *Consumer) RequeueBuffered() {
 	owner, _ := c.owner()

@@ -49,7 +49,7 @@ type Consumer struct {
 	merged    atomic.Pointer[merge] // nil if the queue has no overlay
 	paused    atomic.Bool           // Pause was called
 	suspended atomic.Bool           // Suspend was last called with true
-	exempt    atomic.Bool           // ExemptUnsent was called
+	exempt    atomic.Bool           // ExemptUnsent is on
 	stopping  atomic.Bool           // Stop was called
 	drained   atomic.Bool           // Drain has succeeded
 	mustCheck atomic.Bool           // ackedTo, withdrawn or ended is set; until then Check needs no lock

@@ -22,7 +22,7 @@ type buffer struct {
 	contents map[deliveryKey][]byte // the undecoded rest of each frame; Read decodes it
 	freed    int64                  // bytes that have left the buffer and are not yet reported to the server
 	halted   bool                   // Stop has emptied the buffer, and it stays empty
-	exempt   bool                   // ExemptUnsent was called
+	exempt   bool                   // ExemptUnsent is on
 	recall   func() bool            // stops the timer of recallOverdue; nil: none is set
 
 	extended map[deliveryKey]protocol.Extended // for deliveries that have not arrived yet; nil until it is needed
@@ -190,10 +190,10 @@ func (d *consumer) releaseLocked(match func(*backend.Delivery) bool) {
 	}
 }
 
-func (d *consumer) ExemptUnsent() {
+func (d *consumer) ExemptUnsent(on bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.exempt = true
+	d.exempt = on
 }
 
 // requeueUnsentLocked empties the buffers of a suspended consumer. The server would count the deliveries that it requeues from its own

@@ -56,8 +56,7 @@ func (d *consumer) adjustIntake() {
 		d.resendPrefetch()
 		d.requeueUnsent()
 	case away:
-		_ = d.Suspend(true) // after an error the queue delivers nothing anyway
-		d.RequeueBuffered()
+		d.undoUnsent()
 	case !d.intake.aside:
 		if err := d.Suspend(false); err != nil { // the consumer would stay idle for ever
 			d.s.end(ending{reason: "a consumer cannot be resumed: " + err.Error(), orderly: true, keeps: true})
@@ -98,4 +97,13 @@ func (d *consumer) requeueUnsent() {
 	for i := range unsent {
 		d.Requeue(unsent[i].Ticket)
 	}
+}
+
+// undoUnsent suspends a consumer without credit, and empties its buffer. The client has seen none of those messages, so they must not
+// count as delivered, nor against a rate.
+func (d *consumer) undoUnsent() {
+	d.ExemptUnsent(true)
+	defer d.ExemptUnsent(false)
+	_ = d.Suspend(true) // after an error the queue delivers nothing anyway
+	d.RequeueBuffered()
 }
