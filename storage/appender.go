@@ -128,7 +128,7 @@ func (a *appender) admitLocked(adds bool) error {
 	}
 	err := a.disk.rejectionLocked(adds, a.spares.countLocked())
 	if err != nil {
-		a.preallocate.send() // The preallocator has no timer, so each rejection makes it retry.
+		a.preallocate.send() // Without Options.Soon, only a rejection makes the preallocator retry.
 	}
 	return err
 }

@@ -17,7 +17,6 @@ package storage
 // overwriter writes to preallocated space, and handles a full disk as described above. Recovery uses it first, and then the writer. All
 // its fields are fixed after Open.
 type overwriter struct {
-	soon        func(again func()) // Options.Soon; may be nil
 	dir         *directory
 	state       *logState
 	disk        *diskState
@@ -90,12 +89,7 @@ func (o *overwriter) awaitSpace() bool {
 	if !o.disk.writerWaitsLocked() {
 		o.disk.beginWriterWaitLocked()
 		o.state.wakeAppendersLocked() // Blocked appends are now rejected.
-		o.preallocate.send()          // The preallocator removes the files that the log can do without.
-	}
-	if o.soon != nil {
-		o.state.Unlock()
-		o.soon(o.preallocate.send)
-		o.state.Lock()
+		o.preallocate.send()          // The preallocator removes the files that the log can do without, and prompts each retry.
 	}
 	for !o.disk.takeRetryLocked() && o.state.checkOpenLocked() == nil {
 		if !o.appender.runCallbacksLocked() { // BeforeWrite callbacks still run, and their records are rejected like all others.

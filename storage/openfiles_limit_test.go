@@ -313,7 +313,12 @@ func TestWriterWaitsForDescriptor(t *testing.T) {
 			require.ErrorIs(t, err, ErrDiskFull)
 		}
 	}
-	testenv.Within("the writer waits", func() {
+	testenv.Until(t, func() bool {
+		a.log.state.Lock()
+		defer a.log.state.Unlock()
+		return a.log.disk.writerWaitsLocked()
+	}, "the writer waits")
+	testenv.Within("the writer retries", func() {
 		again := <-waits
 		files.refuse.Store(false)
 		again()

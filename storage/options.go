@@ -33,8 +33,8 @@ type Options struct {
 	// Logger receives operational events. Default: no logging. The log does not wait for the handler, except that Open, Replay and Close
 	// flush pending log records before they return. They give up on a handler that hangs.
 	Logger *slog.Logger
-	// Soon schedules a retry: it must call again after a short delay, on another goroutine. The log uses it while accepted records cannot
-	// be written for lack of space. By default the log retries only when it rejects another record.
+	// Soon schedules a retry: it must call again after a short delay, on another goroutine. The log uses it while it lacks disk space or
+	// file descriptors. By default the log retries only when it rejects another record.
 	Soon func(again func())
 	// Yield lets other goroutines run, like runtime.Gosched. The writer calls it after a large batch and during an fsync, so that batches
 	// grow and their fsyncs start earlier. Default: the writer does not yield.

@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"log/slog"
+	"sync/atomic"
 )
 
 // preallocator keeps spare segments ready, so that Append seldom waits for one. It also maintains the reserve and checks the watermark.
@@ -34,6 +35,9 @@ type preallocator struct {
 	background   *background
 	pacer        pacer
 	wakeup       signal
+	soon         func(again func()) // Options.Soon; may be nil
+
+	retryScheduled atomic.Bool
 
 	// Owned by the preallocator's goroutine.
 	watermark watermark
@@ -50,8 +54,8 @@ func (p *preallocator) wake() { p.wakeup.send() }
 // checkWatermark checks the free space once. It may be called only before run.
 func (p *preallocator) checkWatermark() { p.watermark.check() }
 
-// run is the preallocator's goroutine. It does not poll: after a failure for lack of space, it retries when a segment is freed or an Append
-// is rejected.
+// run is the preallocator's goroutine. After a failure for lack of space, it retries when a segment is freed, when an Append is rejected,
+// and after scheduleRetry.
 func (p *preallocator) run() {
 	defer p.finish()
 	for {
@@ -65,7 +69,23 @@ func (p *preallocator) run() {
 				return
 			}
 		}
+		p.scheduleRetry()
 	}
+}
+
+// scheduleRetry polls during a shortage, because nothing reports that another program has freed space or descriptors. Rejections are not
+// enough: a service that reports a full disk may get no more requests.
+func (p *preallocator) scheduleRetry() {
+	p.state.Lock()
+	needed := p.disk.scarceLocked() && p.state.failureLocked() == nil
+	p.state.Unlock()
+	if !needed || p.soon == nil || p.retryScheduled.Swap(true) {
+		return
+	}
+	p.soon(func() {
+		p.retryScheduled.Store(false)
+		p.wake()
+	})
 }
 
 // pacedStep is step, followed by a pause if the next step can wait. Each rotation ends the pause, so the pool never shrinks unnoticed.

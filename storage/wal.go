@@ -109,7 +109,7 @@ func newLog(dir string, opts Options) *Log {
 	}
 	l.reserve = diskReserve{size: min(size.full, reserveBytes), logger: opts.Logger, dir: &l.dir, disk: &l.disk}
 	l.overwriter = overwriter{
-		soon: opts.Soon, dir: &l.dir, state: &l.state, disk: &l.disk, appender: &l.appender, reserve: &l.reserve, preallocate: preallocate,
+		dir: &l.dir, state: &l.state, disk: &l.disk, appender: &l.appender, reserve: &l.reserve, preallocate: preallocate,
 	}
 	l.syncer = syncer{dir: &l.dir, state: &l.state, ended: newSignal(), requests: groupCommit{clock: opts.clock, wakeup: newSignal()}}
 	l.writer = writer{
@@ -131,7 +131,7 @@ func newLog(dir string, opts Options) *Log {
 		checkpointSize: &l.checkpointSize,
 	}
 	l.preallocator = preallocator{
-		size: size, wantedSpares: opts.Spare, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
+		size: size, wantedSpares: opts.Spare, soon: opts.Soon, logger: opts.Logger, dir: &l.dir, state: &l.state, disk: &l.disk,
 		spares: &l.spares, reserve: &l.reserve, reclaimer: &l.reclaimer, gauge: &l.gauge,
 		background: &l.background, wakeup: preallocate, appender: &l.appender, pacer: newPacer(&l.background),
 		filler: zeroFiller{reserve: &l.reserve, syncer: &l.syncer, writer: &l.writer},

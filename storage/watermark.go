@@ -25,8 +25,8 @@ func (e *LowDiskError) Error() string {
 func (e *LowDiskError) Unwrap() error { return ErrDiskFull }
 
 // watermark checks that enough of the disk stays free: Options.MinFree plus the size of a checkpoint, because without space for the next
-// checkpoint the log could not free anything. There is no timer. The check runs whenever a segment is preallocated and, while the disk is
-// below the watermark, at each rejection.
+// checkpoint the log could not free anything. The check runs whenever a segment is preallocated and, while the disk is below the
+// watermark, at each rejection and each retry of Options.Soon.
 //
 // Below the watermark:
 //

@@ -175,3 +175,62 @@ func TestHistoryOutlastsAShortageOfDescriptors(t *testing.T) {
 		require.Equal(t, bourse.JobDone, job.State)
 	})
 }
+
+// A service whose readiness follows these statistics gets no requests meanwhile, so no publish prompts another look at the disk.
+func TestAnIdleBrokerNoticesTheEndOfAShortage(t *testing.T) {
+	for name, c := range map[string]struct {
+		minFree       int64
+		noDescriptors bool
+	}{
+		"below the watermark": {minFree: 1 << 20},
+		"a full disk":         {minFree: -1},
+		"no descriptors":      {minFree: -1, noDescriptors: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				space := new(storage.MemFS)
+				space.SetCapacity(4 << 20)
+				disk := newSickFS()
+				disk.FS = space
+				local := bourse.LocalOptions{FS: &disk.FaultFS, SegmentBytes: 64 << 10, MinFreeDisk: c.minFree}
+				e, err := bourse.NewLocalEngine("data", local)
+				require.NoError(t, err)
+				b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
+				require.NoError(t, err)
+				defer func() { require.NoError(t, b.Close()) }()
+				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+				alarm := func() bool {
+					s := inspect.Stats(t, b).Storage
+					return s.DiskFull || s.DiskLow
+				}
+
+				synctest.Wait()
+				if c.noDescriptors {
+					disk.noDescriptors.Store(true)
+				} else {
+					space.SetCapacity(space.Used() + max(c.minFree/2, 0))
+				}
+				m := bourse.Message{RoutingKey: "q", Body: make([]byte, 16<<10)}
+				_, _ = rand.Read(m.Body) // it never fails
+				for i := 0; i < 1000 && err == nil; i++ {
+					err = b.Publish(ctx, m)
+					synctest.Wait()
+				}
+				require.ErrorIs(t, err, bourse.ErrDiskFull)
+				time.Sleep(10 * time.Minute)
+				require.True(t, alarm())
+
+				disk.noDescriptors.Store(false)
+				space.SetCapacity(1 << 30)
+				time.Sleep(2 * time.Second)
+				require.False(t, alarm())
+				require.NoError(t, b.Publish(ctx, m))
+
+				time.Sleep(10 * time.Minute)
+				calls := disk.Calls()
+				time.Sleep(time.Hour)
+				require.Equal(t, calls, disk.Calls(), "the checks have ended")
+			})
+		})
+	}
+}
