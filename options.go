@@ -32,7 +32,7 @@ type Options struct {
 	// MinFreeDisk is the number of bytes to keep free, in addition to the size of the last checkpoint. If less is free, even because
 	// of another program, publishes and declarations fail with ErrDiskFull, as a *storage.LowDiskError. So does NewBroker if Dir has no
 	// data yet. Deliveries, acks, deletions and declarations that change nothing still work, so the backlog can be drained. Free
-	// space is checked once per segment and at each refusal, so publishing resumes as soon as there is space.
+	// space is checked once per segment, and each second while it is short, so publishing resumes once there is space.
 	//
 	// The default is 64 MiB, the most that acks alone write between two checkpoints of a small state. A negative value reserves nothing:
 	// publishes fail when the disk is full, and draining may then require freeing other space. MinFreeDisk has no effect in memory, with an
