@@ -20,7 +20,8 @@ type skewSamples struct {
 const skewWindow = model.Instant(10 * time.Second)
 
 // Follow records the cluster time from a command that has just arrived. The command's latency can only lower a sample, so the true skew
-// lies between the highest recent sample and that sample plus a round trip. If adopt is set, the skew moves into that range.
+// lies between the highest recent sample and that sample plus that latency. If adopt is set, the skew moves into that range.
+// The latency can reach two round trips, since a command may wait for an fsync in progress before it gets its own.
 //
 // Following the samples alone would set the time back whenever the network or a disk stays slow. A delay that began at this node would
 // then end early by the time of the others.
@@ -36,8 +37,11 @@ func (k *Keeper) Follow(at model.Instant, adopt bool) {
 		h.recent = max(h.recent, by)
 	}
 	least := max(h.recent, h.before)
-	most := least + max(h.roundTrips[0], h.roundTrips[1])
-	best := min(max(k.Skew(), least), most)
+	roundTrip := max(h.roundTrips[0], h.roundTrips[1])
+	best := max(k.Skew(), least)
+	if best > least+2*roundTrip {
+		best = least + roundTrip
+	}
 	if adopt && !model.Near(best, k.Skew(), skewSlack) {
 		k.SetSkew(best)
 	}

@@ -25,6 +25,11 @@ func TestSkewTellsLatencyFromAnotherTime(t *testing.T) {
 	require.Equal(t, -7000*ms, follow(-7000*ms, 0))
 	require.Equal(t, -7000*ms, follow(-7000*ms, 900*ms), "ticks are late")
 
+	k.NoteRoundTrip(460 * ms)
+	k.NoteRoundTrip(460 * ms)
+	k.Follow(k.Own()-7900*ms, true)
+	require.Equal(t, -7000*ms, k.Skew(), "the ticks have waited for two slow fsyncs, and the round trips for one")
+
 	k.NoteRoundTrip(0)
 	k.Follow(k.Own()-7900*ms, true)
 	require.Equal(t, -7000*ms, k.Skew(), "a quick round trip comes before the next tick")
