@@ -35,7 +35,7 @@ func (ch *channel) watchDeadlineLocked(at model.Instant) {
 	}
 	t.stopLocked()
 	t.due = at
-	t.stop = t.clock.AfterFunc(time.Duration(at-t.clock.Now()), ch.onDeadline)
+	t.stop = t.clock.AtInstant(at, ch.onDeadline)
 }
 
 func (t *consumerTimeout) stopLocked() {

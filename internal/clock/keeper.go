@@ -162,6 +162,14 @@ func (k *Keeper) At(t time.Time, f func()) (stop func() bool) {
 	return k.AfterFunc(t.Sub(k.Time()), f)
 }
 
+// AtInstant is At for a time on the scale of Now.
+func (k *Keeper) AtInstant(at model.Instant, f func()) (stop func() bool) {
+	if _, ok := k.clock.(*Manual); ok {
+		return k.At(time.Unix(0, int64(at)).Add(-time.Duration(k.Skew())), f)
+	}
+	return k.AfterFunc(time.Duration(at-k.Now()), f)
+}
+
 // Corrects reports whether the wall clock can be set without changing elapsed time.
 func (k *Keeper) Corrects() bool { return k.source != fromWall }
 

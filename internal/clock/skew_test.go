@@ -1,6 +1,9 @@
 package clock
 
 import (
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,4 +40,30 @@ func TestSkewTellsLatencyFromAnotherTime(t *testing.T) {
 	require.Equal(t, -8700*ms, follow(-9000*ms, 900*ms), "the cluster time went back by more than latency explains")
 	require.Equal(t, -9000*ms, follow(-9000*ms, 0))
 	require.Equal(t, 500*ms, follow(500*ms, 0))
+}
+
+// Goal: a timer is due at its instant, although a Manual clock moves while it is set. Method: another goroutine keeps moving the clock.
+func TestATimerKeepsItsInstantWhileTheClockMoves(t *testing.T) {
+	const rounds = 20_000
+	source := NewManual(time.Unix(1e9, 0))
+	k := New(source, nil)
+	k.SetSkew(model.Instant(time.Minute))
+	at := k.Now() + model.Instant(time.Hour)
+	var done atomic.Bool
+	var mover sync.WaitGroup
+	mover.Go(func() {
+		for !done.Load() {
+			source.Skip(time.Nanosecond)
+		}
+	})
+	for range rounds {
+		k.AtInstant(at, func() {})
+	}
+	done.Store(true)
+	mover.Wait()
+
+	waits := source.Timers()
+	require.Len(t, waits, rounds)
+	require.Equal(t, time.Duration(at-k.Now()), slices.Min(waits))
+	require.Equal(t, time.Duration(at-k.Now()), slices.Max(waits))
 }

@@ -69,7 +69,7 @@ func (t *timer) resetLocked() {
 	}
 	t.at = at
 	if at != 0 {
-		t.stop = t.env.Clock.AfterFunc(time.Duration(at-t.env.Now()), func() { t.expire(at) })
+		t.stop = t.env.Clock.AtInstant(at, func() { t.expire(at) })
 	}
 }
 

@@ -229,8 +229,7 @@ func (d *consumer) dropBufferLocked() {
 }
 
 func (d *consumer) setRecallLocked(at model.Instant) {
-	clock := d.c.Clock
-	d.recall = clock.AfterFunc(time.Duration(min(at, model.Never-1)-clock.Now()), d.recallOverdue)
+	d.recall = d.c.Clock.AtInstant(min(at, model.Never-1), d.recallOverdue)
 }
 
 // recallOverdue requeues the whole buffer if a delivery has waited there for most of its ack deadline, as package consumer does. Nobody has
