@@ -17,6 +17,8 @@ type failureRate struct {
 	streak   outcomes // the failures of the round since the last success
 	// succeeded says that the latest outcome was a success.
 	succeeded bool
+	// lasted says that jobs were still failing when the fault had become old enough to be a problem.
+	lasted bool
 }
 
 // outcomes counts how deliveries have ended.
@@ -62,6 +64,7 @@ func (f *failureRate) judge(now model.Instant) {
 	case f.round.start == 0 || now-f.round.start < roundLength:
 	case !f.round.mostlyFailures():
 		f.since = 0
+		f.lasted = false
 		f.round = f.streak // a fault may have begun at the end of the round
 		f.judge(now)
 	case f.since != 0 || f.round.isEnough():
@@ -69,6 +72,15 @@ func (f *failureRate) judge(now model.Instant) {
 		f.round = outcomes{}
 		f.streak = outcomes{}
 	}
+	if f.since != 0 && now-f.since >= lasting && !f.isRecovering() {
+		f.lasted = true
+	}
+}
+
+// isRecovering reports whether the outcomes since the last judgement suggest that the fault is over. That is too little to end a problem,
+// but it keeps one from beginning after its cause has gone.
+func (f *failureRate) isRecovering() bool {
+	return f.succeeded || f.round.successes > 0 && !f.round.mostlyFailures()
 }
 
 func (f *failureRate) addFailure(now model.Instant, first bool, succeededAt model.Instant) {
@@ -91,9 +103,12 @@ func (f *failureRate) addSuccess(now model.Instant, firstTry bool) {
 	f.succeeded = true
 }
 
-// failingSince returns since when most jobs have failed, or 0 if they do not at the time now. It judges a copy, so that a query changes
-// nothing.
+// failingSince returns since when most jobs have failed, or 0 if that is no problem at the time now. It judges a copy, so that a query
+// changes nothing.
 func (f failureRate) failingSince(now model.Instant) model.Instant {
 	f.judge(now)
+	if !f.lasted {
+		return 0
+	}
 	return f.since
 }

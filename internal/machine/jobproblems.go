@@ -27,7 +27,7 @@ func (q *Queue) Problems(now model.Instant) (all []Problem) {
 	if t == nil {
 		return nil
 	}
-	if since := t.failures.failingSince(now); since != 0 && now-since >= lasting {
+	if since := t.failures.failingSince(now); since != 0 {
 		count := max(q.retrying, btree.Len(q.lastErrors), 1) // the jobs may all be dead letters by now
 		all = append(all, Problem{JobProblem: model.JobProblem{
 			Reason: model.ProblemJobsFailing, Detail: t.lastError, Count: count, Age: time.Duration(now - since),

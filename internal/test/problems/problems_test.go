@@ -113,6 +113,21 @@ func TestFailingQueueAfterManySuccesses(t *testing.T) {
 	})
 }
 
+func TestFailingQueueWithSomeSuccesses(t *testing.T) {
+	run(t, hourly(), func(f *fixture) {
+		f.consume(nackIf(isBad))
+		for passed := time.Duration(0); passed < 6*time.Minute; passed += 10 * time.Second {
+			f.send(1, good)
+			f.send(6, bad)
+			f.send(1, good)
+			if passed >= 2*time.Minute {
+				require.Equal(f, passed, f.problem("jobs_failing").Age)
+			}
+			elapse(10 * time.Second)
+		}
+	})
+}
+
 func TestOnlyJobFails(t *testing.T) {
 	run(t, jobs, func(f *fixture) {
 		f.consume(nackIf(isBad))
@@ -156,6 +171,25 @@ func TestNoFalseAlarm(t *testing.T) {
 			f.send(10, bourse.Message{})
 			f.send(3, bourse.Message{GroupID: "g"})
 			f.staysHealthy(6*time.Minute, idle)
+		},
+		"an outage of 100 seconds": func(f *fixture) {
+			end := time.Now().Add(100 * time.Second)
+			f.consume(nackIf(func(*bourse.Delivery) bool { return time.Now().Before(end) }))
+			f.staysHealthy(5*time.Minute, func() { f.send(3, good) })
+		},
+		"one bad job soon after an outage": func(f *fixture) {
+			f.consume(func(d *bourse.Delivery) error {
+				if isBad(d) {
+					return d.NackAfter(time.Hour)
+				}
+				return d.Ack()
+			})
+			f.send(5, bad)
+			elapse(80 * time.Second)
+			f.send(1, bad)
+			f.staysHealthy(30*time.Second, func() { f.send(5, good) })
+			f.send(1, bad)
+			f.staysHealthy(5*time.Minute, idle)
 		},
 		"a snooze of five minutes": func(f *fixture) {
 			f.consume(func(d *bourse.Delivery) error { return d.Release(5 * time.Minute) })
