@@ -19,9 +19,10 @@ import (
 
 // Goal: a million suspended jobs with three steps of 16 bytes fit into the default memory limit, do nothing, and are there after a restart.
 // Method: real handlers on a directory. The default size is scaled up to the million; -v shows the figures.
+// With fewer jobs, the 130 KB that the purge itself leaves on the heap would distort the last comparison.
 func TestAMillionSuspendedJobs(t *testing.T) {
 	const million, defaultLimit = 1_000_000, 512 << 20
-	n, ctx, dir := testenv.Size(5000, million), t.Context(), t.TempDir()
+	n, ctx, dir := testenv.Size(20_000, million), t.Context(), t.TempDir()
 	b := brokertest.Open(t, bourse.Options{Dir: dir}, orders)
 	var suspended sync.WaitGroup
 	suspended.Add(n)
@@ -71,6 +72,7 @@ func TestAMillionSuspendedJobs(t *testing.T) {
 
 	// The purge frees the jobs and leaves the caches of the log, which are counted apart.
 	require.NoError(t, b.Compact(ctx))
+	reopened := inspect.Stats(t, b).Memory.Waiting
 	growth := brokertest.HeapGrowth()
 	_, err = b.Purge(ctx, "orders")
 	require.NoError(t, err)
@@ -79,6 +81,7 @@ func TestAMillionSuspendedJobs(t *testing.T) {
 		return inspect.Stats(t, b).Memory.Waiting == 0
 	})
 	heap := -growth()
-	t.Logf("counted %d bytes a job, %d MiB in all; the heap had %d bytes a job", counted/int64(n), counted>>20, heap/int64(n))
-	require.InEpsilon(t, heap, counted, 0.15)
+	t.Logf("counted %d bytes a job, %d MiB in all", counted/int64(n), counted>>20)
+	t.Logf("after the restart, counted %d bytes a job, and the heap had %d", reopened/int64(n), heap/int64(n))
+	require.InEpsilon(t, heap, reopened, 0.15)
 }
