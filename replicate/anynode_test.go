@@ -37,7 +37,7 @@ func (b *brokers) drop(i int) (gone func()) {
 	broker := b.all[i]
 	b.all[i] = nil
 	b.mu.Unlock()
-	stopRaft(b.nodes[i])
+	b.nodes[i].host.NodeHost().Close()
 	var closing sync.WaitGroup
 	closing.Go(func() { _ = broker.Close() })
 	return closing.Wait

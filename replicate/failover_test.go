@@ -67,16 +67,9 @@ func indexOf(logs []engine.Log, l engine.Log) int {
 	return -1
 }
 
-// stopRaft closes Dragonboat under a running node. The pacer goes first, as in Node.Close: its timer passes held proposals to Dragonboat,
-// which panics once it is closed.
-func stopRaft(n *Node) {
-	n.pacer.Close()
-	n.host.NodeHost().Close()
-}
-
 // crash stops a node without an orderly shutdown, as far as that is possible within one process.
 func (c *cluster) crash(i int) {
-	stopRaft(c.nodes[i])
+	c.nodes[i].host.NodeHost().Close()
 	_ = c.nodes[i].Close() // ends our side; Dragonboat complains of a second Close
 }
 

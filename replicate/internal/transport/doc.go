@@ -23,6 +23,7 @@
 //   - listen.go, connlimit.go, inbound.go: listening, limits for incoming connections, and serving them
 //   - dial.go, sender.go: outgoing connections, and sending Raft messages over them
 //   - forward.go: sending the proposals that go past Dragonboat
+//   - inject.go: passing Dragonboat the messages that the node has held back or made itself
 //   - members.go, remote.go: the connection state of each member, which binds connections to one of its processes
 //   - handshake.go, mismatch.go: exchanging hellos, and comparing the settings in them
 //   - refusals.go: reporting refusals as problems

@@ -11,7 +11,6 @@ import (
 
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
-	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/randid"
@@ -49,6 +48,7 @@ type Transport struct {
 	tls                      tlsState
 	refusals                 refusalProblems
 	elider                   elider
+	injections               injections
 }
 
 // New returns a transport that neither listens nor dials yet. The caller must call Close.
@@ -106,11 +106,6 @@ func (t *Transport) Start() error {
 // IsAttached reports whether Dragonboat sends and receives through this transport.
 func (t *Transport) IsAttached() bool { return t.attached.Load() }
 
-// Inject passes Raft messages to Dragonboat as if another node had sent them. The transport must be attached.
-func (t *Transport) Inject(all []pb.Message) {
-	t.messages(pb.MessageBatch{DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: all})
-}
-
 // Close implements raftio.ITransport. It may be called more than once, but not during Open.
 func (t *Transport) Close() error {
 	t.closed.Do(func() {
@@ -119,6 +114,7 @@ func (t *Transport) Close() error {
 		t.cancel()
 		t.members.mu.Unlock()
 		t.serving.Wait()
+		t.injections.close()
 	})
 	return nil
 }
