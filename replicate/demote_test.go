@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lni/dragonboat/v4"
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
@@ -37,8 +38,16 @@ func (c *cluster) awaitVoters(voters int, all ...*instance) {
 	}) {
 		c.tb.Fatalf("not %d members with %d voters: %+v", len(all), voters, last)
 	}
-	actual, err := all[0].node.host.NodeHost().SyncGetShardMembership(ctxOf(c.tb), 1)
-	c.ok(err)
+	// Dragonboat drops a read while the replica knows no leader, as it does for a moment after a restart or a demotion.
+	n := all[0].node
+	var actual *dragonboat.Membership
+	until(c.tb, "the metadata group answers", func() bool {
+		ctx, cancel := context.WithTimeout(c.tb.Context(), n.cfg.timing().Request())
+		defer cancel()
+		var err error
+		actual, err = n.host.NodeHost().SyncGetShardMembership(ctx, 1)
+		return err == nil
+	})
 	require.Equal(c.tb, []int{voters, len(all) - voters}, []int{len(actual.Nodes), len(actual.NonVotings)})
 }
 
