@@ -33,6 +33,8 @@ func (c *TestClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 //
 // Earlier calls of the test, such as a Nack, take effect first. Advance does not wait for the test's goroutines, or for brokers whose
 // Engine comes from another package. It must not be called from a function passed to AfterFunc.
+//
+// There is one exception: when a Work cancels its handlers, as at the end of Grace, Advance waits up to a second of real time for them.
 func (c *TestClock) Advance(d time.Duration) { (*clock.Manual)(c).Advance(d) }
 
 // Set adjusts the wall clock to t, and returns when the brokers have followed. No time elapses, so it affects Message.DeliverAt and

@@ -21,6 +21,7 @@
 //
 //   - workers.go: starting, restarting and draining the calls of Work of a broker
 //   - work.go: one Work, from subscribing to graceful shutdown
+//   - testclock.go: what a TestClock waits for before it advances
 //   - waitforqueue.go: queues that join and leave a running Work
 //   - concurrency.go: Concurrency across sessions; handlers that outlive their Work
 //   - subscription.go, receiver.go: one consumer and its events; blocking receives

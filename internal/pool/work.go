@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
@@ -35,8 +34,7 @@ type Work struct {
 
 	intake     context.Context // ends when no more deliveries are to be taken
 	stopIntake context.CancelFunc
-	unregister func()      // removes the Work from a TestClock
-	stopping   atomic.Bool // the grace timer is set
+	testClock  testClockState
 
 	canceled chan struct{}  // closed by cancelHandlers
 	closing  chan struct{}  // closed under mu when the consumers are about to be closed
@@ -59,7 +57,7 @@ const returnTimeout = time.Second
 // run runs the handlers, and then stops in stages: it ends intake, waits for Grace, cancels the handlers, waits for returnTimeout, and
 // closes the consumers. The leftovers of earlier sessions are left to finish.
 func (w *Work) run() error {
-	defer w.unregister()
+	defer w.testClock.unregister()
 	defer w.stopIntake()
 
 	var handlers sync.WaitGroup
@@ -118,7 +116,7 @@ func (w *Work) run() error {
 	w.collector.Stop()
 	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.cancelHandlers(errtext.Errorf("the grace period of %v is over", w.Grace)) })
 	defer stopGrace()
-	w.stopping.Store(true)
+	w.testClock.graceSet.Store(true)
 	select {
 	case <-done:
 	case <-w.canceled:
@@ -126,6 +124,7 @@ func (w *Work) run() error {
 	last := make(chan struct{})
 	stopLast := w.Clock.AfterFunc(returnTimeout, func() { close(last) })
 	defer stopLast()
+	w.testClock.returnTimeoutSet.Store(true)
 	stuck := false
 	select {
 	case <-done:
@@ -149,17 +148,6 @@ func (w *Work) run() error {
 		return errtext.Errorf("work on %.255q: %w", lostIn.name, lost)
 	}
 	return w.Describe(lost)
-}
-
-// caughtUp reports whether the Work has reacted to all events so far, so that a TestClock may advance.
-func (w *Work) caughtUp() bool {
-	if w.pool != nil && w.pool.step() {
-		return false
-	}
-	if slices.ContainsFunc(w.followers, func(f *follower) bool { return !f.caughtUp() }) {
-		return false
-	}
-	return w.stopping.Load() || w.intake.Err() == nil && !isClosed(w.Draining)
 }
 
 // cancelHandlers cancels the context of every running handler, and lets no other handler start.

@@ -192,7 +192,7 @@ func (ws *Workers) newWork(ctx, safe context.Context, a Assignment, shared *slot
 		}
 		return nil, err
 	}
-	w.unregister = ws.Clock.Register(clock.Follower{Idle: w.caughtUp})
+	w.testClock.unregister = ws.Clock.Register(clock.Follower{Idle: w.caughtUp, CatchUp: w.awaitCanceledHandlers})
 	return w, nil
 }
 

@@ -210,14 +210,14 @@ func TestTimeWorkGrace(t *testing.T) {
 						return errors.New("too late to count")
 					}, bourse.WorkOptions{Grace: time.Minute, Prefetch: 2})
 				}()
-				timers := func(n int) { // that many are set: Work is as far as that
-					for clock != nil && brokertest.Pending(clock) < n {
-						barrier(t, b, clock)
+				awaitTimer := func(d time.Duration) { // Work sets it on its own goroutine, and all other timers are later
+					if clock != nil {
+						testenv.Until(t, func() bool { return brokertest.DueWithin(clock, d) }, "Work sets its timer")
 					}
 				}
 				<-started
 				end()
-				timers(3)                        // wake, timeout, and now grace
+				awaitTimer(time.Minute)
 				for stats(t, b, "q").Ready < 2 { // what no handler has begun goes back at once
 					barrier(t, b, clock)
 				}
@@ -227,7 +227,7 @@ func TestTimeWorkGrace(t *testing.T) {
 				pass(1)
 				<-told
 				if deaf {
-					timers(2) // wake, and the last second
+					awaitTimer(time.Second)
 					pass(time.Second - 1)
 					require.Empty(t, worked)
 					pass(1)
@@ -240,6 +240,48 @@ func TestTimeWorkGrace(t *testing.T) {
 				q := stats(t, b, "q")
 				require.Equal(t, []int{3, 0, 0}, []int{q.Ready, q.Unacked, int(q.Failed)}, "%+v", q)
 				require.EqualValues(t, 2, q.Released)
+			})
+		})
+	}
+}
+
+// One call of Advance over the grace period and the second after it has the same result as the system clock.
+func TestAdvancePastGrace(t *testing.T) {
+	for name, c := range map[string]struct {
+		cleanup time.Duration
+		stuck   bool
+	}{
+		"returns in time": {time.Second - 1, false},
+		"returns late":    {time.Hour, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				clock := newClock()
+				b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+				require.NoError(t, err)
+				defer elapse(c.cleanup) // the handler must end before the bubble
+				defer func() { assert.NoError(t, b.Close()) }()
+				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+				send(t, b, "q", "a")
+				worked := make(chan error, 1)
+				stop, end := context.WithCancel(ctx)
+				go func() {
+					worked <- b.Work(stop, "q", func(ctx context.Context, _ *bourse.Delivery) error {
+						<-ctx.Done()
+						time.Sleep(c.cleanup)
+						return ctx.Err()
+					}, bourse.WorkOptions{Grace: time.Minute})
+				}()
+				synctest.Wait()
+				end()
+				clock.Advance(time.Minute + time.Second)
+				synctest.Wait()
+				require.Len(t, worked, 1, "Work has returned")
+				if c.stuck {
+					require.ErrorContains(t, <-worked, "handlers still run")
+				} else {
+					require.NoError(t, <-worked)
+				}
 			})
 		})
 	}
