@@ -29,6 +29,7 @@ type observer struct {
 type openMessage struct {
 	queue     string
 	confirmed time.Time // zero: not yet
+	searched  bool      // firstOpen has found no earlier ack
 }
 
 // process is one life of a member.
@@ -142,18 +143,17 @@ func (o *observer) firstOpen(before time.Time) string {
 		if m.confirmed.IsZero() || !m.confirmed.Before(before) {
 			continue
 		}
-		for _, e := range slices.Backward(o.history) {
-			if e.Name == name && e.Kind == history.Acks && (e.Queue == m.queue || e.Queue == app.DeadLetters) {
-				delete(o.open, name)
-				break
-			}
-			if e.At.Before(m.confirmed.Add(-time.Minute)) {
-				break
-			}
+		// The history is not sorted by time, so all of it is searched. Once is enough, because followLocked sees later acks.
+		isAck := func(e history.Event) bool {
+			return e.Name == name && e.Kind == history.Acks && (e.Queue == m.queue || e.Queue == app.DeadLetters)
 		}
-		if _, open := o.open[name]; open {
-			return fmt.Sprint(m.queue, "/", name)
+		if !m.searched && slices.ContainsFunc(o.history, isAck) {
+			delete(o.open, name)
+			continue
 		}
+		m.searched = true
+		o.open[name] = m
+		return fmt.Sprint(m.queue, "/", name)
 	}
 	return ""
 }
