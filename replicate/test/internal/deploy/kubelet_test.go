@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -169,7 +170,7 @@ func (k *kubernetes) keepRunning(p *pod, spec containerSpec, volumes map[string]
 		go k.probe(p, spec, main) // ends with main
 		select {
 		case <-p.deleted:
-			k.stop(p, spec, c, main)
+			k.stop(p, spec, c, main, once)
 			return false
 		case <-main.ended:
 		}
@@ -193,8 +194,9 @@ func (k *kubernetes) tolerate(p *process, format string, args ...any) {
 	expect(k.tolerated != nil && k.tolerated.MatchString(p.tail()), "%s: %s", fmt.Sprintf(format, args...), p.tail())
 }
 
-// stop runs the preStop hook, and then sends SIGTERM. Without the need for SIGKILL, a node must end with the status 0.
-func (k *kubernetes) stop(p *pod, spec containerSpec, c *container, main *process) {
+// stop runs the preStop hook, and then sends SIGTERM. Without the need for SIGKILL, a node must end with the status 0. A container
+// that runs once may instead report that it was interrupted, or end before it has printed anything.
+func (k *kubernetes) stop(p *pod, spec containerSpec, c *container, main *process, once bool) {
 	lost := false
 	k.locked(func() { lost = p.crashed })
 	if lost {
@@ -217,8 +219,10 @@ func (k *kubernetes) stop(p *pod, spec containerSpec, c *container, main *proces
 		k.locked(func() { k.checkMajorityLocked(p) })
 	}
 	main.cmd.Process.Signal(syscall.SIGTERM)
-	if main.wait() != 0 {
-		k.tolerate(main, "%s has stopped with the status %d", c.name, main.wait())
+	status := main.wait()
+	interrupted := once && (main.text() == "" || strings.Contains(main.tail(), context.Canceled.Error()))
+	if status != 0 && !interrupted {
+		k.tolerate(main, "%s has stopped with the status %d", c.name, status)
 	}
 }
 
