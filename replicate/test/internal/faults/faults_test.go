@@ -152,7 +152,8 @@ var fixedRuns = []spec{
 	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
 	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1},
 	{SetUp: "seven", Seed: 1, Faults: 3, Submitters: 1},
-	{SetUp: "three", Seed: 838577962, Faults: 13, Tenants: true}, // the last fault slows the network of the metadata group's leader
+	{SetUp: "three", Seed: 838577962, Faults: 13, Tenants: true},  // the last fault slows the network of the metadata group's leader
+	{SetUp: "server", Seed: 539029325, Faults: 14, Tenants: true}, // the jobs of the last lost client are suspected of crashes
 }
 
 var sessionFaults = []string{"deploy", "lost client", "slow link", "expired tokens", "awaited queue"}

@@ -165,13 +165,34 @@ func (r *run) loseClient() {
 			return h.Start.Name == job && h.Start.At.After(lost) && h.Start.Member != m.args.Member
 		}
 		for !slices.ContainsFunc(history.Holdings(r.observer.events()), startedElsewhere) {
-			if time.Since(leaseBegan()) > r.limit(requeueLimit) {
+			if time.Since(leaseBegan()) > r.limit(requeueLimit) && !r.suspectBlocksJobs(m) {
 				r.failf("I35 the job %s of %v has not come back, %v after its lease began", job, m, time.Since(leaseBegan()))
 			}
 			r.wait(pollInterval)
 		}
 	}
 	restore()
+}
+
+// suspectBlocksJobs reports whether a timed job that is suspected of crashes has the process of a surviving member to itself. The next
+// suspect waits meanwhile, and so do the jobs behind it.
+func (r *run) suspectBlocksJobs(lost *member) bool {
+	return slices.ContainsFunc(history.Holdings(r.observer.events()), func(h history.Hold) bool {
+		alone := timeAlone(h.Start.Failures) // a timed job fails only by crashes
+		if alone == 0 || h.Start.Member == lost.args.Member {
+			return false
+		}
+		if !h.Runs() {
+			alone = min(alone, h.End.At.Sub(h.Start.At))
+		}
+		return time.Since(h.Start.At) <= alone+r.slack()
+	})
+}
+
+// timeAlone returns how long a job of a queue without a backoff may keep a suspect waiting, according to docs/reference/retries.md.
+func timeAlone(crashes int) time.Duration {
+	times := []time.Duration{0, 0, 100 * time.Millisecond, time.Second, 10 * time.Second}
+	return times[min(crashes, len(times)-1)]
 }
 
 // jobsAt returns the timed jobs that a member was running at a moment.
