@@ -84,7 +84,9 @@ func plantedInEngines() []planted.Bug {
 		}.foundBy(slowPowerCuts("fixed"), 20),
 		plantedBug{
 			name: "replicas that a revival has left out need no lease", file: "replicate/internal/rebalance/revive/fence.go",
-			right: "return !leased", wrong: "return false && !leased", finding: `I1 .*`,
+			right: "return !leased", wrong: "return false && !leased",
+			// The old replicas confirm a publish that the revived group lacks, or the ack of a message that it has delivered again.
+			finding: `I1 .*|I6 .* has 2 durable acks`,
 		}.foundBy(spec{SetUp: "five", Faults: 1, Kinds: []string{"revive"}, NoFlows: true}, 10),
 		plantedBug{name: "a single process confirms during its fsync", finding: `I1 .* was confirmed, and .*`}.foundBy(earlySync, 10),
 	}
