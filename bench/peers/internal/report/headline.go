@@ -20,7 +20,7 @@ var headlineRows = []struct {
 // headline returns the README's table of end-to-end throughput, with a column for each disk.
 func headline(runs results.Runs) string {
 	header := []string{"System"}
-	for _, r := range runs.Comparisons() {
+	for _, r := range runs.General() {
 		disk := "Fast disk"
 		if r.Delays.Fsync > 0 {
 			disk = milliseconds(r.Delays.Fsync) + " added to each fsync"
@@ -30,7 +30,7 @@ func headline(runs results.Runs) string {
 	var rows [][]string
 	for _, row := range headlineRows {
 		cells := []string{row.title}
-		for _, r := range runs.Comparisons() {
+		for _, r := range runs.General() {
 			cells = append(cells, bestThroughput(r, row.systems))
 		}
 		rows = append(rows, cells)

@@ -35,6 +35,9 @@ func Markdown(runs results.Runs) string {
 
 // heading starts a section about the current run.
 func (w *writer) heading(title string) {
+	if w.run.OnlyManyQueues() {
+		title += ", many queues"
+	}
 	switch d := w.run.Delays; {
 	case d.Fsync > 0 && d.Hop > 0:
 		title += ", slow disk and network"

@@ -217,3 +217,16 @@ func TestWriteDocs(t *testing.T) {
 	r.Systems[0].Failed = "lost a message"
 	require.ErrorContains(t, WriteDocs(root, runs), "bourse-amqp has failed")
 }
+
+func TestARunOnManyQueuesOutdatesTheirEarlierFigures(t *testing.T) {
+	first, later := madeUpRun(), madeUpRun()
+	first.System("rabbitmq").Samples[results.Queues30] = []results.Sample{{Messages: 111, Seconds: 1}}
+	later.Systems = later.Systems[:1]
+	later.Systems[0].Samples = map[string][]results.Sample{results.Queues30: {{Messages: 222, Seconds: 1}}}
+	before := headline(results.Runs{first})
+	runs, err := results.Runs{first}.Merge(later)
+	require.NoError(t, err)
+	require.Contains(t, summary(runs), "| **<bourse-amqp>** | 222 |")
+	require.NotContains(t, summary(runs), "| 111 |")
+	require.Equal(t, before, headline(runs))
+}

@@ -21,6 +21,7 @@ func summary(runs results.Runs) string {
 		if w.run.Delays == (results.Delays{}) {
 			w.summaryOfJobs()
 			w.summaryOfFailover()
+			w.summaryOfQueues()
 		}
 	}
 	w.paragraph("### Where a peer wins")
@@ -28,7 +29,7 @@ func summary(runs results.Runs) string {
 	for _, r := range all {
 		w.run = r
 		if rows, compared := winRows(w.run); compared {
-			w.paragraph("On the %s:", diskOf(w.run))
+			w.paragraph("On %s:", subjectOf(w.run))
 			w.tableOfWins(rows)
 		}
 	}
@@ -36,13 +37,16 @@ func summary(runs results.Runs) string {
 	w.paragraph("The servers and libraries of the peers are %s.", strings.Join(versions(all), ", "))
 	for _, r := range all {
 		w.run = r
-		w.paragraph("The run on the %s:", diskOf(w.run))
+		w.paragraph("The run on %s:", subjectOf(w.run))
 		w.method(forUsers)
 	}
 	return w.String()
 }
 
-func diskOf(r *results.Run) string { return either(r.Delays.Fsync > 0, "slow disk", "fast disk") }
+func subjectOf(r *results.Run) string {
+	disk := either(r.Delays.Fsync > 0, "the slow disk", "the fast disk")
+	return either(r.OnlyManyQueues(), "many queues, with "+disk, disk)
+}
 
 // versions returns each server and library of the peers once, with its version.
 func versions(runs results.Runs) (all []string) {
@@ -105,4 +109,19 @@ func (w *writer) summaryOfFailover() {
 		w.paragraph(failoverMethod)
 		w.table(rows, "System", "Failover, ms")
 	}
+}
+
+func (w *writer) summaryOfQueues() {
+	rows := w.rows(func(s *results.System) []string {
+		return []string{
+			number(s.Median(results.Queues1, results.Rate)), number(s.Median(results.Queues30, results.Rate)),
+			number(s.Median(results.Queues300, results.Rate)), number(s.Median(results.Queues300, results.CPU) * micro),
+		}
+	}, results.Queues1, results.Queues30, results.Queues300)
+	if !w.section(rows, "Jobs per second") {
+		return
+	}
+	w.paragraph("Each of 256 callers publishes to a random queue and waits for the confirm, and every queue has a consumer. The disk is " +
+		"the fast one.")
+	w.figures(rows, "System", "1 queue, jobs/s", "30 queues, jobs/s", "300 queues, jobs/s", "CPU per job on 300 queues, µs")
 }

@@ -24,6 +24,7 @@ var contests = []contest{
 	{"end to end", results.W2, results.Rate, 1, "messages/s", true},
 	{"end to end on 8 queues", results.W3, results.Rate, 1, "messages/s", true},
 	{"30 queues", results.Queues30, results.Rate, 1, "jobs/s", true},
+	{"300 queues", results.Queues300, results.Rate, 1, "jobs/s", true},
 	{"1 handler", results.Handlers1, results.Rate, 1, "jobs/s", true},
 	{"8 handlers", results.Handlers8, results.Rate, 1, "jobs/s", true},
 	{"64 handlers", results.Handlers64, results.Rate, 1, "jobs/s", true},

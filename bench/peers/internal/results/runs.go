@@ -3,6 +3,7 @@ package results
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 )
@@ -56,12 +57,48 @@ func (runs Runs) Targets() Runs {
 	return slices.DeleteFunc(slices.Clone(runs), func(r *Run) bool { return !r.Targets })
 }
 
+// General returns the comparisons, except for those that have only the workloads on many queues.
+func (runs Runs) General() Runs { return slices.DeleteFunc(runs.Comparisons(), (*Run).OnlyManyQueues) }
+
+var manyQueues = []string{Queues1, Queues30, Queues300}
+
+// OnlyManyQueues reports whether r has measured some of the workloads queuesN, and no other.
+func (r *Run) OnlyManyQueues() bool {
+	for _, s := range r.Systems {
+		for workload := range s.Samples {
+			if !slices.Contains(manyQueues, workload) {
+				return false
+			}
+		}
+	}
+	return r.Measured()
+}
+
+// dropManyQueues removes the samples of the workloads queuesN from the runs with these delays.
+func (runs Runs) dropManyQueues(d Delays) {
+	for _, r := range runs {
+		if r.Delays != d {
+			continue
+		}
+		for _, s := range r.Systems {
+			maps.DeleteFunc(s.Samples, func(workload string, _ []Sample) bool { return slices.Contains(manyQueues, workload) })
+		}
+	}
+}
+
 // Merge adds a run. If there is an earlier one with the same delays and purpose, the systems of the later run are put into that one
 // instead, each with a Rerun. They replace its systems of the same name, with all their samples, so they must have the same
 // workloads or more.
+//
+// A run of only the workloads queuesN has a purpose of its own, and outdates what the others have measured of these.
 func (runs Runs) Merge(later *Run) (Runs, error) {
-	i := slices.IndexFunc(runs, func(r *Run) bool { return r.Delays == later.Delays && r.Targets == later.Targets })
+	i := slices.IndexFunc(runs, func(r *Run) bool {
+		return r.Delays == later.Delays && r.Targets == later.Targets && r.OnlyManyQueues() == later.OnlyManyQueues()
+	})
 	if i < 0 {
+		if later.OnlyManyQueues() {
+			runs.dropManyQueues(later.Delays)
+		}
 		return append(runs, later), nil
 	}
 	r := runs[i]
