@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"runtime"
 	"sync"
 	"time"
 
@@ -66,6 +67,7 @@ func (t *Transport) forwardLoop(r *remote) {
 		case <-idle.C:
 			s.Close()
 		case <-r.forwards.filled:
+			runtime.Gosched() // The other logs of a round are about to send too, and one frame is cheaper than many.
 			if all := r.forwards.take(); len(all) > 0 {
 				batch := pb.MessageBatch{DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: all}
 				_ = s.SendMessageBatch(batch) // it never fails
