@@ -66,7 +66,7 @@ func (l *Layout) Next(s ClusterState) (c Change, _ error) {
 	var fresh []placement.Group
 	for i, need := range s.Needs {
 		g, size := l.Group(need.Group), s.Sizes[need.Group]
-		in := placement.Group{ID: need.Group, Want: s.want(i, g), ShardsOf: need.ShardsOf}
+		in := placement.Group{ID: need.Group, Want: s.want(i, g), ShardsOf: need.ShardsOf, Quiet: i == 0}
 		if g == nil {
 			fresh = append(fresh, in)
 			continue

@@ -11,6 +11,11 @@ func (v View) Founders(groups ...Group) ([][]uint64, error) {
 		if g.Move != (Move{}) {
 			w.apply(g, w.node(g.Move.From), w.node(g.Move.To))
 		}
+		if g.Quiet { // It counts half. With one group for each node, some would otherwise get four busy replicas and others two.
+			for _, n := range g.on {
+				w.account(n, g, -0.5)
+			}
+		}
 	}
 	all, size := make([][]uint64, len(groups)), w.typicalSize()
 	for i := range groups {

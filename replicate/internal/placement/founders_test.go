@@ -13,6 +13,8 @@ import (
 
 func (g Group) shardOf(queue uint64) Group { g.ShardsOf = []uint64{queue}; return g }
 
+func (g Group) quiet() Group { g.Quiet = true; return g }
+
 func TestFounders(t *testing.T) {
 	type nodes = []uint64
 	for name, c := range map[string]struct {
@@ -24,6 +26,8 @@ func TestFounders(t *testing.T) {
 		"on the emptiest nodes":      {cluster("------", on(3, 1, 2, 3)), on(3), nodes{4, 5, 6}},
 		"after the moves in flight":  {cluster("--", on(1, 1).moving(Move{1, 1, 2, Load})), on(1), nodes{1}},
 		"with the least load":        {cluster("--", on(1, 1).loaded(900), on(1, 2)), on(1), nodes{2}},
+		"beside a quiet group":       {cluster("--", on(1, 1), on(1, 2).quiet()), on(1), nodes{2}},
+		"but first on an empty node": {cluster("--", on(1, 1).quiet()), on(1), nodes{2}},
 		"with the most free disk":    {cluster("--").free(1<<30, 1), on(1), nodes{2}},
 		"away from other shards":     {cluster("--", on(1, 1).shardOf(7), on(1, 2).loaded(900)), on(1).shardOf(7), nodes{2}},
 		"not full, away or leaving":  {cluster("------").free(0, 1).restarting(2).leaving(3), on(3), nodes{4, 5, 6}},

@@ -50,6 +50,7 @@ type Group struct {
 
 	Bytes int64   // of one replica; not negative
 	Load  float64 // commands a second, averaged over a minute or more; finite and not negative
+	Quiet bool    // it is never busy, as the group of the parking queue
 }
 
 // Policy holds the settings. A field that is zero has its default, and only RebuildAfter may be negative.
