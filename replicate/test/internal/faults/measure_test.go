@@ -79,7 +79,8 @@ func TestScaleOut(t *testing.T) {
 	}
 	growth := map[string]float64{ // the most that a figure may be, over that of the first cluster
 		"log bytes for a message": 1.2, "disk bytes for a message": 1.2, "network bytes for a message": 2, "CPU µs for a message": 2,
-		"idle node, % of a core": 1, "idle node, MiB": 1,
+		"idle node, % of a core": 1,
+		"idle node, MiB":         1.5, // it has as many replicas in any cluster, but connections to more members
 	}
 	const busiest = 1.5
 	var first map[string]float64
