@@ -95,7 +95,7 @@ linters:
         linters: [forbidigo]
         text: time comes from
       # Tests may read the real clock (a deadline, a seed); that they do not sleep is left to review.
-      - path: (_test\.go|^internal/test/(brokertest|crossing|enginetest|jobtest|flowtest|remotetest|testenv)/.*)$
+      - path: (_test\.go|^internal/test/(brokertest|buckettest|crossing|enginetest|jobtest|flowtest|remotetest|testenv)/.*)$
         linters: [forbidigo]
         text: time comes from
       # Tests look at what they are about, and switch over what they have.
