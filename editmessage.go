@@ -18,7 +18,8 @@ import (
 // If the message is unacked, settling it will return ErrStaleDelivery. Unlike Abort, Cancel does not stop a running handler; the message
 // group stays blocked as it does after Abort. A dying message is discarded unless it has already reached a dead-letter queue.
 //
-// Errors: ErrNotFound (no such message), ErrQueueGone, ErrClosed, ErrStorage, ErrNotLeader, or ErrUnknownOutcome if ctx ends first.
+// Errors: ErrNotFound (no such message), ErrQueueGone, ErrClosed, ErrStorage, ErrNotLeader, or ErrUnknownOutcome if ctx ends first. The
+// error for a Locator whose queue no longer exists matches both ErrQueueGone and ErrNotFound.
 func (b *Broker) Cancel(ctx context.Context, l Locator) error {
 	return l.describe("cancel", b.change(ctx, l.plain(), backend.Change{What: model.ChangeCancel}))
 }

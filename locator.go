@@ -13,11 +13,12 @@ import (
 )
 
 // Locator identifies one message of a queue, as returned by Browse. It stays valid when the message changes state, and never refers to
-// another message. You can also build one from Queue and Seq, but then each use scans the queue. Shards number their messages separately,
-// so for a sharded queue such a Locator needs the ShardName.
+// another message, also after a Restore or a Repair. You can also build one from Queue and Seq, but then each use scans the queue, and
+// a later queue of the same name may have another message with that Seq. Shards number their messages separately, so for a sharded queue
+// such a Locator needs the ShardName.
 type Locator struct {
 	Queue string
-	Seq   uint64 // sequence number in order of arrival; from 1, or from 1<<62 + 1 for transient messages
+	Seq   uint64 // sequence number in order of arrival, which may have gaps; from 1, or above 1<<62 for transient messages
 
 	id       queueID        // tells apart queues that had the same name; 0: unknown
 	position model.Position // where the message was last seen

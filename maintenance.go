@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backupfile"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/storage"
 )
@@ -59,14 +61,22 @@ func (o *backupWriter) Write(p []byte) (n int, err error) {
 
 var errBackup = errors.New("the backup cannot be written")
 
-// Restore creates a data directory from a Backup. dir must be empty or not exist. Restore verifies all checksums, and returns nil once the
-// data is durable. If an error or a crash leaves anything in dir, both NewBroker and Restore refuse the directory.
+// Restore creates a data directory from a Backup, which may be gzipped. dir must be empty or not exist. Restore verifies all checksums, and
+// returns nil once the data is durable. If an error or a crash leaves anything in dir, both NewBroker and Restore refuse the directory.
 //
-// Errors: ErrForeignDir for a backup of a newer version, ErrDiskFull, or ErrStorage. ErrStorage wraps the cause: a *storage.BackupError for
-// a corrupt or truncated backup, fs.ErrExist if dir is not empty, or the error of from or of the disk.
+// The messages in the backup keep their Locators. Later messages get much higher sequence numbers, so a Locator of a message that came
+// after the backup finds nothing, and a Mark from before covers no new message. Delivery.Epoch keeps rising too.
+//
+// Errors: an *InvalidError for another compression, ErrForeignDir for a backup of a newer version, ErrDiskFull, or ErrStorage. ErrStorage
+// wraps the cause: a *storage.BackupError for a corrupt or truncated backup, fs.ErrExist if dir is not empty, or the error of from or of
+// the disk.
 func Restore(dir string, from io.Reader) error {
-	if err := localengine.StorageError(storage.Restore(storage.OS, dir, from)); err != nil {
-		return errorf("%w", err)
+	err := storage.Restore(storage.OS, dir, from)
+	if compression, ok := errors.AsType[*backupfile.CompressionError](err); ok {
+		return errorf("restore %s: %w", dir, engine.Invalid("from", "%v", compression))
+	}
+	if err != nil {
+		return errorf("%w", localengine.StorageError(err))
 	}
 	return nil
 }

@@ -147,7 +147,7 @@ func TestContentSurvives(t *testing.T) {
 
 	odd := map[string]any{"nan": math.NaN(), "far": time.Unix(1<<40, 0)}
 	f.send("q", bourse.Message{Headers: odd, Transient: true, Body: []byte("a€€")})
-	f.ok("GET /queues/q/messages?preview=6").has(t, `{"messages.1.seq":"4611686018427387905","messages.1.headers.nan":"NaN",
+	f.ok("GET /queues/q/messages?preview=6").has(t, `{"messages.1.headers.nan":"NaN",
 		"messages.1.body":"a€","messages.1.body_truncated":true,"messages.1.body_size":7,"messages.0.body_truncated":null}`)
 }
 

@@ -34,6 +34,7 @@
 //	FORMAT                  text: "bourse log, format 1"
 //	LOCK                    locked with the directory while the log is open; names the last process that opened it
 //	LABEL                   the owner's description of this directory, if it has set one; not in backups
+//	BACKUP                  after a restore, until the owner has called ClearRestored
 //	reserve                 disk space set aside for recovering from a full disk
 //	0000000000000012.log    segments; some are preallocated and empty
 //	0000000000004711.ckpt   the checkpoint up to that sequence number

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/boursemq/bourse/internal/backupfile"
 )
 
 // BackupError reports a corrupt or incomplete backup. Nothing was restored.
@@ -26,10 +28,11 @@ func (e *BackupError) Error() string {
 	return fmt.Sprintf("the backup is corrupt: %s: %s", e.File, e.Reason)
 }
 
-// Restore creates a log in dir from a backup. dir must be empty (see ErrForeign) or not exist. When Restore returns nil, the log is
-// durable. After an error or a crash, Open rejects dir, and so does Restore unless dir is empty.
+// Restore creates a log in dir from a backup, which may be gzipped. dir must be empty (see ErrForeign) or not exist. When Restore returns
+// nil, the log is durable. After an error or a crash, Open rejects dir, and so does Restore unless dir is empty. See also Log.Restored.
 //
-// It returns a *BackupError, ErrForeign for a newer format, fs.ErrExist if dir is not empty, ErrDiskFull, or an I/O error.
+// It returns a *BackupError, ErrForeign for a newer format or another compression, fs.ErrExist if dir is not empty, ErrDiskFull, or an I/O
+// error.
 func Restore(files FS, dir string, from io.Reader) error {
 	if files == nil {
 		files = OS
@@ -89,13 +92,9 @@ func (r *restorer) run(from io.Reader) error {
 	if len(names) > 0 {
 		return fmt.Errorf("%w: the directory must be empty, but contains %s", fs.ErrExist, names[0])
 	}
-	t := tar.NewReader(from)
-	text, err := r.text(t, backupName, 64)
-	if err != nil {
+	t := tar.NewReader(backupfile.Reader(from))
+	if err := r.readHeader(t); err != nil {
 		return err
-	}
-	if text != backupText {
-		return fmt.Errorf("%w: the backup has format %q, this release reads %q", ErrForeign, text, backupText)
 	}
 	if err := syncName(r.outer, r.dir); err != nil { // The directory's own name must be durable before FORMAT exists.
 		return err
@@ -107,6 +106,47 @@ func (r *restorer) run(from io.Reader) error {
 	if err := r.fs.SyncDir(r.dir); err != nil {
 		return err
 	}
+	if err := r.unpack(t); err != nil {
+		return err
+	}
+	if err := r.markRestored(); err != nil {
+		return err
+	}
+	if err := r.fs.SyncDir(r.dir); err != nil {
+		return err
+	}
+	temp := formatName + tempSuffix
+	if err := r.write(temp, writing([]byte(formatText))); err != nil {
+		return err
+	}
+	if err := r.fs.Rename(r.path(temp), r.path(formatName)); err != nil {
+		return err
+	}
+	r.made = append(r.made, formatName)
+	if err := r.fs.SyncDir(r.dir); err != nil {
+		return err
+	}
+	r.began = false // From here on dir is a log, and an error must not remove it.
+	if err := r.fs.Remove(r.path(restoringName)); err != nil {
+		return err
+	}
+	return r.fs.SyncDir(r.dir)
+}
+
+// readHeader reads the first file of a backup, and checks its format.
+func (r *restorer) readHeader(t *tar.Reader) error {
+	text, err := r.text(t, backupName, 64)
+	if err != nil {
+		return err
+	}
+	if text != backupText {
+		return fmt.Errorf("%w: the backup has format %q, this release reads %q", ErrForeign, text, backupText)
+	}
+	return nil
+}
+
+// unpack writes the segments and the checkpoint that follow the header, and verifies the rest of the backup.
+func (r *restorer) unpack(t *tar.Reader) error {
 	checkpoints := 0
 	for {
 		h, err := t.Next()
@@ -153,26 +193,7 @@ func (r *restorer) run(from io.Reader) error {
 	if sums != r.sums.String() {
 		return &BackupError{"", "the checksums do not match its files"}
 	}
-
-	if err := r.fs.SyncDir(r.dir); err != nil {
-		return err
-	}
-	temp := formatName + tempSuffix
-	if err := r.write(temp, writing(format)); err != nil {
-		return err
-	}
-	if err := r.fs.Rename(r.path(temp), r.path(formatName)); err != nil {
-		return err
-	}
-	r.made = append(r.made, formatName)
-	if err := r.fs.SyncDir(r.dir); err != nil {
-		return err
-	}
-	r.began = false // From here on dir is a log, and an error must not remove it.
-	if err := r.fs.Remove(r.path(restoringName)); err != nil {
-		return err
-	}
-	return r.fs.SyncDir(r.dir)
+	return nil
 }
 
 // text reads the next file, which must have the given name.
@@ -231,6 +252,9 @@ func (r archiveReader) Read(b []byte) (int, error) {
 func asBackupError(file string, err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return &BackupError{file, "it is truncated"}
+	}
+	if _, ok := errors.AsType[*backupfile.CompressionError](err); ok {
+		return fmt.Errorf("%w: %w", ErrForeign, err)
 	}
 	if errors.Is(err, tar.ErrHeader) || errors.Is(err, tar.ErrFieldTooLong) {
 		return &BackupError{file, err.Error()}

@@ -29,8 +29,8 @@ var backupCommand = Command{
 	More: "-at also takes the address of an admin.Handler with Options.Backup, such as http://USER:PASSWORD@HOST/PREFIX.\n",
 	Flags: []Flag{
 		{Name: "keep", Arg: "N", Default: 0,
-			Usage: "with -at, for a schedule: write bourse-backup-TIME.tar into the directory TO, and then delete all but the newest N " +
-				"of those files"},
+			Usage: "with -at, for a schedule: write bourse-backup-TIME.tar into the directory TO, which is created if need be, and then " +
+				"delete all but the newest N of those files"},
 	},
 	target: targetConnection,
 	run:    backupServed,
@@ -138,7 +138,7 @@ func createNew(name string) (storage.File, error) {
 var restoreCommand = Command{
 	Name:   "restore",
 	Args:   "FROM DIR",
-	Does:   "creates DIR, which must be empty or not exist, from a backup; - is stdin",
+	Does:   "creates DIR, which must be empty or not exist, from a backup, which may be gzipped; - is stdin",
 	target: targetFiles,
 	direct: restore,
 }

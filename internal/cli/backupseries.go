@@ -1,14 +1,19 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/boursemq/bourse/internal/backupfile"
+	"github.com/boursemq/bourse/storage"
 )
 
 const (
@@ -16,7 +21,7 @@ const (
 	seriesLayout   = "bourse-backup-20060102T150405Z.tar" // in UTC, so that the names sort by time
 )
 
-var seriesFile = regexp.MustCompile(`^bourse-backup-\d{8}T\d{6}Z\.tar(\.tmp)?$`)
+var seriesFile = regexp.MustCompile(`^bourse-backup-\d{8}T\d{6}Z\.tar(\.gz|\.tmp)?$`)
 
 // listSeries returns the backups that -keep has written into dir, oldest first, and the files of those that it did not finish.
 func listSeries(dir string) (complete, unfinished []string, _ error) {
@@ -37,9 +42,13 @@ func listSeries(dir string) (complete, unfinished []string, _ error) {
 // durable, and never deletes the new one, even if the clock has gone back.
 func (c *call) addToSeries(dir string, keep int, now time.Time, write func(to string) (int, error)) (int, error) {
 	older, unfinished, err := listSeries(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = makeSeriesDir(dir)
+	}
 	if err != nil {
 		return exitError, fmt.Errorf("-keep needs a directory for the backups: %w", err)
 	}
+	older = slices.DeleteFunc(older, isGzipped) // whoever has made those decides how long they stay
 	if err := removeFrom(dir, unfinished); err != nil {
 		return exitError, err
 	}
@@ -59,6 +68,17 @@ func (c *call) addToSeries(dir string, keep int, now time.Time, write func(to st
 	return exitOK, nil
 }
 
+// makeSeriesDir creates dir durably, but not its parent: that may be a volume which is not mounted.
+func makeSeriesDir(dir string) error {
+	dir = filepath.Clean(dir)
+	if err := storage.OS.Mkdir(dir); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(dir))
+}
+
+func isGzipped(name string) bool { return strings.HasSuffix(name, ".gz") }
+
 func removeFrom(dir string, names []string) error {
 	for _, name := range names {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil {
@@ -68,8 +88,19 @@ func removeFrom(dir string, names []string) error {
 	return nil
 }
 
-// OpenBackup is Open for a backup. A directory stands for the newest backup that backup -keep has written into it.
+// OpenBackup is Open for a backup, which may be gzipped. A directory stands for the newest backup that backup -keep has written into it.
 func (c Call) OpenBackup(name string) (io.ReadCloser, error) {
+	f, err := c.openNewest(name)
+	if err != nil {
+		return nil, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{backupfile.Reader(f), f}, nil
+}
+
+func (c Call) openNewest(name string) (io.ReadCloser, error) {
 	if info, err := os.Stat(name); name == standardStream || err != nil || !info.IsDir() {
 		return c.Open(name)
 	}
@@ -80,7 +111,11 @@ func (c Call) OpenBackup(name string) (io.ReadCloser, error) {
 	if len(all) == 0 {
 		return nil, fmt.Errorf("the directory %s has no file bourse-backup-TIME.tar; name the file of the backup", name)
 	}
-	newest := filepath.Join(name, all[len(all)-1])
+	last := all[len(all)-1]
+	if plain := strings.TrimSuffix(last, ".gz"); slices.Contains(all, plain) { // gzip may still be writing
+		last = plain
+	}
+	newest := filepath.Join(name, last)
 	c.Note("the newest backup is %s", newest)
 	return c.Open(newest)
 }

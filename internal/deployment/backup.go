@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backupfile"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -156,7 +157,7 @@ func HasVHosts(backup *bufio.Reader) bool {
 // Restore is bourse.Restore for the output of Backup. A broker can open dir only when all virtual hosts are there. After an error, dir may
 // hold a subdirectory "restoring", which the caller can delete.
 func Restore(dir string, from io.Reader) error {
-	buffered := bufio.NewReader(from)
+	buffered := bufio.NewReader(backupfile.Reader(from))
 	if !HasVHosts(buffered) {
 		return bourse.Restore(dir, buffered)
 	}

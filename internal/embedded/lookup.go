@@ -87,9 +87,15 @@ func (b *Broker) findMessages(ctx context.Context, queue string, id model.QueueI
 // errNoOverlay means that a transient message is gone because its queue has no overlay any more.
 var errNoOverlay = errtext.Errorf("transient: %w", engine.ErrNotFound)
 
+// errGoneWithQueue is for a message whose queue was deleted, or was declared after the backup that this broker comes from.
+var errGoneWithQueue = errtext.Errorf("%w: %w", engine.ErrNotFound, engine.ErrQueueGone)
+
 // findMessage returns the queue of a message, and the replica that holds the message.
 func (b *Broker) findMessage(ctx context.Context, l backend.Locator) (model.QueueID, *replica.Replica, error) {
 	def, r, err := b.findMessages(ctx, l.Queue, l.QueueID)
+	if errors.Is(err, engine.ErrQueueGone) {
+		err = errGoneWithQueue
+	}
 	if err == nil && l.Position.Number() > backend.TransientSeq {
 		r = b.Replicas.Overlay(def.ID)
 		if r == nil {

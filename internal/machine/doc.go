@@ -115,6 +115,8 @@
 //   - pacing.go: bounds on the work of one command, and which queue a tick serves next
 //   - memoryaccounting.go, pinnedmemory.go: what counts against Options.MemoryLimit; the part of it that consumers cannot free
 //   - repair.go, repairlimits.go: applying a log with missing commands, for Repair; keeping its result from being evicted
+//   - repairnumbers.go, repairrepeats.go, repaircopies.go: behind such a gap, new numbers; acks without an effect; deduplication
+//   - skipnumbers.go: skipping the numbers that were issued after a backup
 //   - trees.go, packedtrees.go, invariants.go: the constructors of the B-trees; consistency checks for tests
 //   - compat.go: names that released versions of other modules use
 //   - doc.go: this overview

@@ -28,6 +28,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 		res.Answer.Code = AnswerGone
 		return res, out
 	}
+	c.Position = q.renumbering.position(c.Position)
 	out = q.recallWanted(&c, q.expire(out))
 	p, e, ok := q.Locate(c.Position)
 	waits := p.State == model.StateReady || p.State == model.StateDelayed

@@ -145,24 +145,28 @@ func (q *Queue) evicted(e Entry, out []Effect) []Effect {
 	return q.deadLetter(e, model.DeadLength, "", out)
 }
 
+func (q *Queue) evictable(e *Entry) bool {
+	return !q.started(e) && (!q.hasRepaired() || q.number(*e) >= q.sparedBelow())
+}
+
 // victimScan is how many ready messages, and how many delayed ones, victim looks at.
 const victimScan = 64
 
 // victim returns the position of the message to evict: the oldest ready message of the lowest level. If no message is ready, it is the
 // delayed message that is due last, whatever its level, because that would be served last.
 //
-// Durable jobs that have started are skipped. There may be millions, so after victimScan of them the newest message is taken. The result is
-// false if that finds none either.
+// Durable jobs that have started are skipped, and so is a repaired backlog. There may be millions, so after victimScan of them the newest
+// message is taken. The result is false if that finds none either.
 func (q *Queue) victim() (model.Position, bool) {
 	if q.ready.Len() > 0 {
-		if e := q.ready.Lowest(); !q.started(&e) {
+		if e := q.ready.Lowest(); q.evictable(&e) {
 			return model.Position{State: model.StateReady, Level: e.Level, Seq: e.Seq}, true
 		}
 	}
 	var found model.Position
 	left := victimScan
 	consider := func(p model.Position, e *Entry) (more bool) {
-		if !q.started(e) {
+		if q.evictable(e) {
 			found = p
 		}
 		left--
@@ -172,7 +176,7 @@ func (q *Queue) victim() (model.Position, bool) {
 		if q.ready.LenAt(level) == 0 {
 			continue
 		}
-		q.ready.From(level, 0, func(e Entry) bool {
+		q.ready.From(level, q.sparedBelow(), func(e Entry) bool {
 			return consider(model.Position{State: model.StateReady, Level: e.Level, Seq: e.Seq}, &e)
 		})
 	}

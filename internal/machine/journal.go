@@ -80,8 +80,10 @@ func (q *Queue) journalOrNew(e *Entry) journal {
 
 // originOf returns the origin for the first journal of e. It follows from what was durable before e was delivered, so a handler can use it
 // before anything is committed. The time of arrival tells apart the jobs of brokers that have begun with an empty log.
-func (q *Queue) originOf(e *Entry) uint64 {
-	return max(route.Mix64(route.Mix64(route.Mix64(uint64(q.Def.ID))^q.number(*e))^uint64(e.Arrived)), 1)
+func (q *Queue) originOf(e *Entry) uint64 { return q.originFor(q.number(*e), e.Arrived) }
+
+func (q *Queue) originFor(number uint64, arrived model.Instant) uint64 {
+	return max(route.Mix64(route.Mix64(route.Mix64(uint64(q.Def.ID))^number)^uint64(arrived)), 1)
 }
 
 func (q *Queue) setJournal(j journal) {

@@ -104,6 +104,7 @@ type Queue struct {
 	memory                   trackedMemory
 	eviction                 eviction
 	repaired                 repairedBacklog
+	renumbering              renumbering // by a Salvager; not part of the state
 	earlierTTLs              ttlRanges
 	share, work              int             // the present command's budget and its use, see pace.share; not part of the state
 	prepared                 preparations    // not part of the state

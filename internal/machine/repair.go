@@ -24,21 +24,24 @@ import (
 //   - No settlement ends a step of a flow, because steps that it has added may be missing.
 //   - Every message in a command is enqueued, regardless of limits and deduplication. That includes edited and replayed messages.
 //
-// Messages may therefore be delivered again, but none is lost.
+// Messages may therefore be delivered again, but none is lost. After the last command, call Discard, DiscardRecords, MergeCopies and
+// Finish.
 type Salvager struct {
 	M        *Machine // the machine with the commands applied so far
+	Skip     Skip     // how far numbers skip at the gap, and at the end
 	afterGap bool
 	known    model.QueueID            // queues with this id or a higher one were declared after the gap, so their ids are uncertain
 	certain  map[model.QueueID]uint64 // for each queue that existed at the gap, the first seq that is uncertain
 
-	jobs jobIndex // for the steps of durable jobs behind the gap
+	jobs      jobIndex // for the steps of durable jobs behind the gap
+	unmatched settlements
+	copies    copySets
 
 	applied uint64   // the sequence number of the last command
 	later   *Machine // the topology of the newest checkpoint, if only that part of it can be read
 	since   uint64   // the sequence number of the first command after that checkpoint
 
-	Redelivered int // settlements that had no effect, so their messages will be delivered again
-	Parked      int // messages that were parked because their queue is unknown
+	Parked int // messages that were parked because they cannot go into their queue
 }
 
 // NewSalvager returns a Salvager with a new machine.
@@ -59,8 +62,13 @@ func (s *Salvager) BeginGap() {
 	s.afterGap = true
 	s.known = s.M.Topology.NextID()
 	s.certain = make(map[model.QueueID]uint64)
+	s.unmatched = newSettlements(s.M)
+	s.copies.latest = map[queueKey]*copySet{}
 	for _, q := range s.M.Order {
 		s.certain[q.Def.ID] = q.NextSeq
+		if len(q.consumers.all) > 0 { // the gap may hold their acks
+			s.unmatched.noteRemoval(q.Def.ID)
+		}
 		if a := &q.singleActive; q.Def.SingleActiveConsumer && a.count < math.MaxUint32-epochsLost {
 			a.count += epochsLost
 		}
@@ -79,10 +87,25 @@ func (s *Salvager) suspend() {
 		if def := q.Def; !q.salvaging && def.ID != model.ParkingID {
 			t.MarkUpdated(def)
 		}
+		if !q.salvaging {
+			q.renumber(s.Skip)
+		}
 		q.salvaging = true
 		q.consumers.stop()
 	}
 	s.M.Topology = t
+}
+
+// Finish ends the repair.
+func (s *Salvager) Finish() {
+	if !s.afterGap {
+		return
+	}
+	for _, q := range s.M.Order {
+		q.keepOrigins()
+		s.limitRepaired(q)
+	}
+	s.M.SkipNumbers(s.Skip) // the gap may have declared queues, and consumers have had epochs since
 }
 
 // UseCheckpoint keeps the topology from the state in a corrupt checkpoint, if that part can be read. since is the sequence number of the
@@ -152,6 +175,7 @@ func (s *Salvager) applyAfterGap(ref engine.Ref, cmd []byte, out []Effect) (int,
 	r := wire.NewReader(cmd)
 	kind := model.CommandKind(r.Byte())
 	s.M.Now = max(s.M.Now, model.Instant(r.Uint64())+s.M.Ahead)
+	s.noteCommand(kind, r)
 	applies := true // also for an unknown kind, at which the machine panics
 	switch kind.Repair() {
 	case model.RepairApplies, model.RepairNever:
@@ -170,9 +194,6 @@ func (s *Salvager) applyAfterGap(ref engine.Ref, cmd []byte, out []Effect) (int,
 		return 0, out
 	}
 	res, out := s.M.Apply(ref, cmd, out)
-	if kind == model.CmdSettle && res.Answer.Code == AnswerStale {
-		s.Redelivered++
-	}
 	if kind.ChangesTopology() {
 		s.suspend() // includes queues that were declared just now
 	}
@@ -232,7 +253,11 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		from = transferOrigin(model.DecodeReceipt(&r))
 	case model.CmdMove:
 		source, seq := model.QueueID(r.Uvarint()), r.Uvarint()
-		if targets := r; seq >= s.certain[source] || slices.Contains(model.DecodeTargets(&targets), MoreTargets) {
+		if targets := r; slices.Contains(model.DecodeTargets(&targets), MoreTargets) {
+			break
+		}
+		if seq >= s.certain[source] {
+			s.unmatched.noteRemoval(source).moves++
 			break
 		}
 		q := m.queue(source)
@@ -280,16 +305,15 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 	case model.CmdTransaction:
 		x := model.DecodeTransaction(&r)
 		mustDecode(kind, r.Done())
+		if x.Acks {
+			s.noteSettle(&x.Ack)
+		}
 		if q := m.queue(x.Ack.Queue); x.Acks && q != nil {
-			var code uint64
-			code, out = q.settle(x.Ack, out)
-			if code == AnswerStale {
-				s.Redelivered++
-			}
+			_, out = q.settle(x.Ack, out)
 			out = m.advance(q, out)
 		}
 		for _, c := range x.Republished { // the acked message is republished, so its remembered id does not make it a duplicate
-			if q := m.queue(c.Queue); q != nil && c.Part > 0 && int(c.Part) <= len(x.Parts) {
+			if q := m.queue(c.Queue); q != nil && !q.Def.Dedup.EndsWithMessage() && c.Part > 0 && int(c.Part) <= len(x.Parts) {
 				part := incomingPart(ref, &x, int(c.Part)-1)
 				q.ids.forget(q.keyOf(&part))
 			}
@@ -304,6 +328,9 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		c := model.DecodeChange(&r)
 		exact := c.Position.Number() < s.certain[c.Queue]
 		if !c.What.HasMessage() {
+			if !exact && (c.What == model.ChangeCancel || c.What == model.ChangeReplayed) {
+				s.unmatched.noteRemoval(c.Queue)
+			}
 			if !exact {
 				return 0, out // the message stays where it was
 			}
@@ -311,7 +338,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 			return 0, out
 		}
 		if q := m.queue(c.Queue); !exact && q != nil {
-			_, e, there := q.Locate(c.Position)
+			_, e, there := q.Locate(q.renumbering.position(c.Position))
 			exact = there && e.Ref == c.Ref && e.Part == 0 // a transaction has other messages at the same ref
 		}
 		if exact && !s.isUncertain(r) {
@@ -322,6 +349,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 			}
 		}
 		if c.What == model.ChangeEdit { // the original was not found, but the command holds the whole edited message
+			s.unmatched.noteRemoval(c.Queue)
 			return s.enqueueCommand(ref, cmd, r, from, out, c.Queue)
 		}
 		from = fromReplay
@@ -373,14 +401,14 @@ func (s *Salvager) enqueue(in incoming, named []model.QueueID, from origin, out 
 			q.Count.Duplicates++
 			continue
 		}
-		q.insert(&in, from)
+		s.insert(q, &in, from)
 		out = s.M.advance(q, out)
 		kept++
 	}
 	return kept, out
 }
 
-// park keeps a message whose queue is unknown. Like a dead letter it loses its times, or it could expire before an operator has seen it.
+// park keeps a message that cannot go into its queue. Like a dead letter it loses its times, or it could expire unseen.
 func (s *Salvager) park(in incoming, out []Effect) []Effect {
 	in.TTL = 0
 	in.ReadyAt = 0

@@ -96,7 +96,7 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 			}
 			kept++
 		}
-		again = again + s.Redelivered
+		again = again + s.Repeats()
 		homeless = homeless + s.Parked
 		if t.Failed() {
 			t.Logf("replay: go test ./internal/machine -run '^TestSalvageKeepsWhatIsWhole$' -walk.seed %d", seed)

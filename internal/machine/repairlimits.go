@@ -6,7 +6,7 @@ import (
 )
 
 // Repair brings back messages that were acked behind a gap, and the gap may hide a purge or a raised limit. A queue may thus end up above
-// its length limits, and would evict messages that were never delivered. So the repaired backlog causes no eviction.
+// its length limits, and would evict messages that were never delivered. So the repaired backlog causes no eviction, and is not evicted.
 
 // repairedBacklog is what is left of the messages that a queue had when it was repaired. It is the zero value if none is to be spared.
 type repairedBacklog struct {
@@ -14,15 +14,27 @@ type repairedBacklog struct {
 	messages, bytes int64
 }
 
-// Finish ends the repair.
-func (s *Salvager) Finish() {
-	for _, q := range s.M.Order {
-		messages, bytes := q.Length()
-		if s.afterGap && q.Def.Evicts() && q.Def.Exceeds(messages+int64(q.ledger.n), bytes+q.ledger.bytes) {
-			s.M.SetRules(RulesAlone)
-			q.repaired = repairedBacklog{below: q.NextSeq, messages: int64(q.Size()), bytes: int64(q.bytesIn - q.bytesGone)}
-		}
+// limitRepaired adapts the limits of q to the end of the repair.
+func (s *Salvager) limitRepaired(q *Queue) {
+	mayRepeat := s.unmatched.mayRepeat(q)
+	if mayRepeat && q.Def.Rate.Deliveries != 0 { // the deliveries behind the gap may have used all tokens
+		q.throttle.bucket = q.Def.Rate.BucketWith(0, s.M.Now)
 	}
+	messages, bytes := q.Length()
+	exceeds := q.Def.Exceeds(messages+int64(q.ledger.n), bytes+q.ledger.bytes)
+	if q.Def.Evicts() && q.Size() > 0 && (exceeds || mayRepeat && q.Def.Limited()) {
+		s.M.SetRules(RulesAlone)
+		q.repaired = repairedBacklog{below: q.NextSeq, messages: int64(q.Size()), bytes: int64(q.bytesIn - q.bytesGone)}
+	}
+}
+
+// sparedBelow returns the lowest number that q may evict. Before RulesOutages that is any, although evicting a repaired message makes no
+// room, so that one publish can evict them all.
+func (q *Queue) sparedBelow() uint64 {
+	if q.rules < RulesOutages {
+		return 0
+	}
+	return q.repaired.below
 }
 
 // remove is called for each message that leaves the queue.

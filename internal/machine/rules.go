@@ -71,12 +71,14 @@ const (
 	//   - Dying messages do not count against a dead letter that returns to their queue, or that finds it stuck (maxlength.go).
 	RulesTaggedState
 	// RulesOutages keeps the time without a quorum from ending leases and ack deadlines (outage.go). It also lets a cluster record the
-	// attempts that a shutdown has interrupted (jobhistory.go), and says that all replicas can read Grouping.PerNode.
+	// attempts that a shutdown has interrupted (jobhistory.go), and says that all replicas can read Grouping.PerNode. A queue evicts
+	// no message of a repaired backlog (repairlimits.go).
 	RulesOutages
 
 	// RulesLatest is the highest version that this release knows.
 	RulesLatest = RulesOutages
-	// RulesAlone is the version that a single process follows. Later ones concern only clusters, and would prevent a rollback.
+	// RulesAlone is the version that a single process follows, since later ones would prevent a rollback. See Machine.RulesWhileAlone for
+	// the exception.
 	RulesAlone = RulesTaggedState
 )
 
@@ -122,6 +124,18 @@ func decodeRules(r *wire.Reader) Rules {
 
 // Rules returns the version that m follows.
 func (m *Machine) Rules() Rules { return m.rules }
+
+// RulesWhileAlone returns the version that a single process follows until it closes. That is RulesAlone, unless a repaired backlog needs
+// RulesOutages. The process must then return to RulesAlone, and leave a checkpoint.
+func (m *Machine) RulesWhileAlone() Rules {
+	if slices.ContainsFunc(m.Order, (*Queue).hasRepaired) {
+		return RulesOutages
+	}
+	return RulesAlone
+}
+
+// beyondAlone reports whether m belongs to a single process, and follows rules that the previous release lacks.
+func (m *Machine) beyondAlone() bool { return m.Role == RoleAll && m.rules > RulesAlone }
 
 // GroupsPerNode reports whether the cluster had no queue before RulesOutages, and so has one Raft group for each node by default.
 func (m *Machine) GroupsPerNode() bool { return m.groupsPerNode }

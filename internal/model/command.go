@@ -84,6 +84,8 @@ const (
 	CmdHistory CommandKind = 61 // name a worker, or trim or erase the history of a queue
 
 	CmdDeadlines CommandKind = 62 // a tick of the leader, at which the deliveries of nodes miss their deadlines
+
+	CmdSkipNumbers CommandKind = 63 // skip the numbers that the original of a restored log may have issued
 )
 
 // CommandHeader is the length of the kind and the time, with which every command begins.

@@ -98,6 +98,7 @@ var commands = [1 << 8]commandTraits{
 	CmdControlSchedule: {repair: RepairApplies},
 	CmdHistory:         {repair: RepairChecksQueue},
 	CmdDeadlines:       {repair: RepairNever},
+	CmdSkipNumbers:     {repair: RepairSkips},
 }
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

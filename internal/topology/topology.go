@@ -180,3 +180,10 @@ func (t *Topology) Deleted(id model.QueueID) bool {
 
 // NextID returns the id that the next queue or schedule will get.
 func (t *Topology) NextID() model.QueueID { return t.nextID }
+
+// WithNextID returns t with the ids below next used up.
+func (t *Topology) WithNextID(next model.QueueID) *Topology {
+	skipped := t.Clone()
+	skipped.nextID = max(t.nextID, next)
+	return skipped
+}

@@ -46,6 +46,7 @@ var errorTypes = []struct {
 	{"denied", http.StatusForbidden, backend.ErrDenied},
 	{"unsupported", http.StatusNotImplemented, backend.ErrUnsupported},
 	{"unroutable", http.StatusUnprocessableEntity, bourse.ErrUnroutable}, // A mandatory job also matches ErrNotFound, so this precedes it.
+	{"queue_gone", http.StatusGone, bourse.ErrQueueGone},                 // So does a message that is gone with its queue.
 	{"not_found", http.StatusNotFound, bourse.ErrNotFound},
 	{"no_exchange", http.StatusNotFound, bourse.ErrNoExchange},
 	{"no_route", http.StatusNotFound, nil},
@@ -63,7 +64,6 @@ var errorTypes = []struct {
 	{"unsafe_change", http.StatusConflict, bourse.ErrUnsafeChange},
 	{"removal_final", http.StatusConflict, bourse.ErrRemovalFinal},
 	{"queue_full", http.StatusConflict, bourse.ErrQueueFull},
-	{"queue_gone", http.StatusGone, bourse.ErrQueueGone},
 	{"job_ended", http.StatusGone, nil},
 	{"too_large", http.StatusRequestEntityTooLarge, nil},
 	{"disk_full", http.StatusInsufficientStorage, bourse.ErrDiskFull},

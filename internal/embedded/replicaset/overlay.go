@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
@@ -77,7 +78,8 @@ func (rs *Set) makeOverlay(def model.QueueDef, base *replica.Replica) (r *replic
 	case !base.Leader.Elected():
 		return nil, false, rs.env.LostLog
 	}
-	r = replica.OpenInMemory(rs.env, def.ID, machine.NewQueueMachine(replica.OverlaySettings(def), backend.TransientSeq+1), base)
+	first := backend.TransientSeq + localengine.NewSkip().Seq(1) // locators of earlier overlays must find nothing
+	r = replica.OpenInMemory(rs.env, def.ID, machine.NewQueueMachine(replica.OverlaySettings(def), first), base)
 	now := make(replicasByQueue, len(open)+1)
 	maps.Copy(now, open)
 	now[def.ID] = r

@@ -79,6 +79,7 @@ func isKnown(err error) bool {
 func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry bool) (err error) {
 	var log *storage.Log
 	s, missing, restored := machine.NewSalvager(), false, false
+	s.Skip = localengine.NewSkip()
 	how := &storage.Salvaging{Dry: dry, Found: func(d storage.Damage) {
 		if d.Mended {
 			r.Mended++
@@ -153,12 +154,15 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 	if err := log.Replay(func(batch []storage.Committed) error { return replaySalvaged(ctx, s, log, batch) }); err != nil {
 		return err
 	}
-	r.Repeats = s.Redelivered
-	r.Parked = s.Parked
 	if err := r.discard(ctx, s, log); err != nil {
 		return err
 	}
+	if err := mergeCopies(ctx, s, log); err != nil {
+		return err
+	}
 	s.Finish()
+	r.Repeats = s.Repeats()
+	r.Parked = s.Parked
 	log.Poke()
 	select {
 	case mark := <-marks:
@@ -212,6 +216,15 @@ func (r *Report) discard(ctx context.Context, s *machine.Salvager, log *storage.
 		return err == nil
 	}, free)
 	return cmp.Or(ctx.Err(), unopened)
+}
+
+// mergeCopies runs after discard, so all messages can be read.
+func mergeCopies(ctx context.Context, s *machine.Salvager, log *storage.Log) error {
+	reader := payload.Reader{Log: records{log}}
+	return s.MergeCopies(func(e model.Entry, m *model.Message) error {
+		_, err := reader.Read(nil, e.Ref, e.Part, e.Size, m)
+		return cmp.Or(ctx.Err(), err)
+	}, func(ref engine.Ref) { log.Free(storage.Position(ref)) })
 }
 
 // noteCorruption reports a place that has cost no message, but a value or some history.

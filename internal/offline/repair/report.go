@@ -22,7 +22,7 @@ type Loss struct {
 	Records   int
 }
 
-// note records the losses in a corrupt range: one for each message whose ID can still be read, or else one for the whole range.
+// note records the losses in a corrupt range: one for each message whose ID can still be read, and one for the other records.
 func (r *Report) note(t *topology.Topology, d storage.Damage) {
 	before := len(r.Losses)
 	add := func(id string, targets []byte) {
@@ -30,7 +30,9 @@ func (r *Report) note(t *topology.Topology, d storage.Damage) {
 			r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset, Queue: firstTarget(t, targets), ID: id, Records: 1})
 		}
 	}
+	others := int(d.Records)
 	for _, cmd := range d.Payloads() {
+		listed := len(r.Losses)
 		if len(cmd) > model.CommandHeader && model.CommandKind(cmd[0]).HasParts() {
 			for part := uint8(1); part <= model.MaxParts; part++ {
 				b, err := model.PartOf(cmd, part)
@@ -44,9 +46,12 @@ func (r *Report) note(t *topology.Topology, d storage.Damage) {
 		} else {
 			add(idIn(cmd, 0), nil)
 		}
+		if len(r.Losses) > listed {
+			others--
+		}
 	}
-	if len(r.Losses) == before {
-		r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset, Records: int(d.Records)})
+	if len(r.Losses) == before || others > 0 {
+		r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset, Records: others})
 	}
 }
 

@@ -48,6 +48,8 @@ func OpenGrouped(ctx context.Context, dir string, now model.Instant, groups topo
 		}
 		return nil, localengine.StorageError(err)
 	}
+	// The source may come from a backup, or may run again after a rollback.
+	m.SkipNumbers(localengine.NewSkip())
 	return &Source{Pieces: m.Split(now, groups), log: log}, nil
 }
 

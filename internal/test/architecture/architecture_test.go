@@ -93,7 +93,7 @@ var layout = map[string]struct {
 			"internal/identity",
 			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth", "internal/diskhealth",
 			// These only serve to open a backend; see checkBackend.
-			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair",
+			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/backupfile",
 		}},
 	"internal/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
@@ -192,10 +192,11 @@ var layout = map[string]struct {
 	"internal/chans": {tests: testModules},
 	"storage": {tests: testModules, imports: []string{
 		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "internal/diskhealth", "github.com/klauspost/compress",
-		"internal/occupy",
+		"internal/occupy", "internal/backupfile",
 	}},
-	"internal/occupy": {},
-	"engine":          {imports: []string{"internal/errtext"}},
+	"internal/backupfile": {},
+	"internal/occupy":     {},
+	"engine":              {imports: []string{"internal/errtext"}},
 	// Only the in-process backend and the offline tools import the state machine. Other packages need no more than model and topology.
 	"internal/machine": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/wire", "internal/invariant",
@@ -315,14 +316,14 @@ var layout = map[string]struct {
 	"internal/amqpdefs": {imports: []string{".", "internal/users", "internal/amqpargs"}},
 	"internal/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
-		"internal/accept", "internal/httplimit", "internal/credential", "internal/jobhealth", "internal/model",
+		"internal/accept", "internal/httplimit", "internal/credential", "internal/jobhealth", "internal/model", "internal/backupfile",
 	}},
 	"internal/httplimit":  {tests: testModules, imports: []string{"internal/accept", "internal/clock"}},
 	"internal/openfiles":  {},
 	"internal/bytesize":   {},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
-		"internal/diskhealth",
+		"internal/diskhealth", "internal/backupfile",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
 		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", "internal/bytesize", cliModule,
 	}},
@@ -360,7 +361,7 @@ var layout = map[string]struct {
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
-		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/occupy", "*",
+		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/occupy", "internal/backupfile", "*",
 	}},
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backupfile"
 	"github.com/boursemq/bourse/internal/offline/export"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -98,6 +99,7 @@ func Restore(ctx context.Context, to Target, from io.Reader) error {
 	if err != nil {
 		return err
 	}
+	from = backupfile.Reader(from) // the id of a backup does not depend on its compression
 	if done, err := im.hasRestoreID(func(u *UsedID) string { return u.CompareArchive(ctx, from) }); done || err != nil {
 		return err
 	}
