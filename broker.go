@@ -58,6 +58,7 @@ type Broker struct {
 //
 // Errors: an *InvalidError, ErrDirInUse, ErrForeignDir, ErrDiskFull or ErrStorage. If data is corrupt, the error wraps a
 // *storage.CorruptError with the file and offset. After any error opts.Engine is closed, unless another broker is using it.
+// Offsite describes how a directory and a bucket are reconciled.
 func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	if !claimEngine(opts.Engine) {
 		return nil, errorf("open: %w", engine.Invalid("Options.Engine", "is in use by another broker"))
@@ -86,7 +87,7 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 		e = own.Engine
 	} else if e == nil {
 		e, err = localengine.Open(ctx, opts.Dir, localengine.Options{
-			DirWait: opts.DirWait, Clock: opts.Clock,
+			DirWait: opts.DirWait, Clock: opts.Clock, Offsite: opts.Offsite.plain(),
 			Logger: opts.Logger, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: admit.CacheOf(opts.MemoryLimit),
 		})
 		if err != nil {
@@ -107,7 +108,9 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 	}
 	b := brokerOn(n, keeper, opts.Logger)
 	b.given = opts.Engine
-	b.newDir = newDir
+	if local, ok := e.(*localengine.Engine); ok && newDir {
+		_, b.newDir = local.StartedEmpty() // It is not if it was restored from a bucket.
+	}
 	b.noBackoff = n.NoBackoffWarnings()
 	jobhealth.JoinCluster(e, b.health)
 	if member, ok := e.(engine.Resizer); ok {
@@ -264,6 +267,9 @@ func (b *Broker) drain() {
 // If handlers run jobs of a queue with a History, Close first waits up to a second for that queue, which records them as interrupted.
 //
 // If the disk hangs, Close and Shutdown give up with ErrStorage, and the directory stays locked. End the process then.
+//
+// With Options.Offsite, Close uploads the rest of the log. If the bucket has not taken it within 10 seconds, the error matches ErrStorage:
+// the directory is intact, but its loss would lose those records.
 //
 // A node without a quorum waits for it for a few seconds. It then keeps what it could not commit in its directory, for its next start. If
 // acks, nacks or rejects are among that, the error matches ErrUnknownOutcome: they hold only if the node is back within a lease of the

@@ -71,7 +71,8 @@ var (
 	// ErrDirInUse means that another broker, in any process, has the directory open. For overlapping restarts, set Options.DirWait.
 	ErrDirInUse = engine.ErrDirInUse
 	// ErrForeignDir means that the directory contains files other than a broker's data, or data of a newer version. Files such as
-	// lost+found, .gitkeep, .DS_Store and Thumbs.db are ignored.
+	// lost+found, .gitkeep, .DS_Store and Thumbs.db are ignored. With Options.Offsite it also means that the directory and the bucket
+	// disagree, and the error names the remedy.
 	ErrForeignDir = engine.ErrForeignDir
 	// ErrNotAtomic means that the queues of a PublishAtomic or AckAndPublish do not share a log, and so cannot commit together. Either some
 	// are transient, or they are in a cluster and not in the same Queue.AtomicSet.
@@ -98,6 +99,7 @@ var (
 var (
 	// ErrStorage means that reading or writing the log failed. After a failed write or fsync the broker refuses all further operations.
 	// Close and reopen it to continue from what is on disk. It is also the error of a node that has failed; see replicate.Config.OnFailure.
+	// With Options.Offsite it also means that the bucket is unreachable or corrupt, or that another broker has taken it over.
 	//
 	// One unreadable message does not require that. If its record is corrupt (the error wraps a *storage.CorruptError), the broker rejects
 	// the message with that error as the reason. The message stays in its queue as StateDying, visible to Browse and counted against

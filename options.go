@@ -21,6 +21,8 @@ type Options struct {
 	// Engine is the storage to use instead of a local log, such as a cluster node. It cannot be combined with Dir. The broker closes it,
 	// and so does a NewBroker that fails.
 	Engine Engine
+	// Offsite backs the log up to a bucket, continuously, and restores Dir from there. It needs Dir.
+	Offsite Offsite
 
 	// Preallocate is the number of bytes of log to preallocate: 32 MiB by default, at most 64 GiB. Segments are zero-filled in the
 	// background and reused once drained. Writing to them costs about half as much as growing a file, which speeds up confirms during
@@ -97,6 +99,9 @@ type Options struct {
 func (o Options) withDefaults() (Options, error) {
 	if o.Dir != "" && o.Engine != nil {
 		return o, &InvalidError{Field: "Options.Engine", Reason: "set together with Dir"}
+	}
+	if err := o.Offsite.validate(&o); err != nil {
+		return o, err
 	}
 	limit := func(field string, v *int, def, most int) error {
 		if *v < 0 || *v > most {

@@ -25,6 +25,7 @@ type Stats struct {
 	LogDropped uint64
 	Storage    StorageStats // of the local log; zero with another Engine
 	Disk       DiskStats    // of a single process or of this node; zero in memory
+	Offsite    OffsiteStats // zero without Options.Offsite
 	Memory     MemoryStats
 	// Pinned lists the uses of memory that consumers cannot free and that take at least 1/16 of Options.MemoryLimit, largest first.
 	Pinned  []PinnedMemory
@@ -68,6 +69,7 @@ func (b *Broker) statsOf(s *backend.Stats) Stats {
 		LogDropped: s.LogDropped + logging.Dropped(b.log),
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
 		Disk:    DiskStats{State: s.Disk.State, Problem: s.Disk.Problem, Fsyncs: Histogram{s.Disk.Fsyncs}},
+		Offsite: OffsiteStats(s.Offsite),
 		Pinned:  convertEach(s.Pinned, func(p *backend.PinnedMemory) PinnedMemory { return PinnedMemory(*p) }),
 		Clients: convertEach(s.Clients, clientStatsOf), AwaitedQueues: b.workers.AwaitedQueues(),
 		Flows: flowStatsOf(s.Flows), JobProblems: convertEach(jobhealth.Visible(b.health.AddTo(s.JobProblems)), jobProblemOf),

@@ -24,6 +24,8 @@ const (
 	defaultDirWait = time.Minute
 	// takeoverBackoff is the longest time between two attempts to take over a directory that has lost its owner.
 	takeoverBackoff = 40 * time.Millisecond
+	// offsiteBackoff follows a failed takeover with a bucket, since each attempt makes requests.
+	offsiteBackoff = time.Second
 )
 
 // Share opens opts.Dir like bourse.NewBroker, but any number of processes on this host may do so at the same time. The first one owns the
@@ -36,6 +38,9 @@ const (
 //
 // If the directory is in use by a process that does not answer on the socket, because it has called NewBroker or is still recovering, Share
 // waits for opts.DirWait, by default one minute, and then fails with bourse.ErrDirInUse. Other errors are those of NewBroker.
+//
+// With opts.Offsite the owner uploads the log, and a process that takes over continues the same backup. It does not take over once a
+// broker with another directory has replaced the owner.
 //
 // If the directory is deleted, its owner fails with bourse.ErrStorage. A takeover then fails and Health().Live becomes false, as it does
 // after a rename on a system other than Linux. A deleted socket or lock file is replaced within a second.
@@ -114,12 +119,18 @@ func (g *sharer) takeOver(ctx context.Context) (retryNow bool, err error) {
 	if err != nil || g.owned.Load() != nil {
 		return false, err
 	}
-	b, err := openAsOwner(ctx, opts)
-	if errors.Is(err, bourse.ErrDirInUse) {
+	b, err := openAsOwner(backend.ForTakeover(ctx), opts)
+	switch {
+	case errors.Is(err, bourse.ErrDirInUse):
 		return false, nil
-	} else if err == nil {
+	case err == nil:
 		g.owned.Store(b)
 		g.log.Info("this process has taken over the shared directory", "dir", opts.Dir)
+	case opts.Offsite.Bucket != nil:
+		select {
+		case <-time.After(offsiteBackoff):
+		case <-ctx.Done():
+		}
 	}
 	return err == nil, err
 }

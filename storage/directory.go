@@ -69,6 +69,9 @@ type directory struct {
 	logger *slog.Logger
 	lock   io.Closer
 	files  openFiles
+
+	mayRebuild bool // it accepts the files of an interrupted restore from a bucket
+	handedOver bool // a lockedDir has opened and locked it
 }
 
 func (d *directory) init(path string, opts Options) {
@@ -134,6 +137,9 @@ func (d *directory) open(segmentBytes int64, salvaging bool) (names []string, ba
 
 // openAndLock creates the directory if needed, holds it open, locks it and lists it.
 func (d *directory) openAndLock(salvaging bool) ([]string, error) {
+	if d.handedOver {
+		return d.list()
+	}
 	if err := makeDir(d.outer, d.path); err != nil {
 		return nil, err
 	}
@@ -158,7 +164,7 @@ func (d *directory) openAndLock(salvaging bool) ([]string, error) {
 // listLog lists the directory. It returns ErrForeign if the directory is neither empty nor a log.
 func (d *directory) listLog(salvaging bool) ([]string, error) {
 	names, err := d.list()
-	if err != nil || slices.Contains(names, formatName) || salvaging && d.hasCorruptFormat(names) {
+	if err != nil || slices.Contains(names, formatName) || salvaging && d.hasCorruptFormat(names) || d.mayRebuild && d.isRebuilding(names) {
 		return names, err
 	}
 	for _, n := range names {
@@ -201,7 +207,7 @@ func (d *directory) removeTemporaryFiles(names []string) error {
 		stem, ok := strings.CutSuffix(n, tempSuffix)
 		_, checkpoint := parseNumberedName(stem, checkpointSuffix)
 		_, segment := parseNumberedName(stem, segmentSuffix)
-		if ok && (checkpoint || segment || stem == formatName || stem == reserveName || stem == labelName) {
+		if ok && (checkpoint || segment || stem == formatName || stem == reserveName || stem == labelName || stem == noteName) {
 			if err := d.Remove(d.join(n)); err != nil {
 				return err
 			}

@@ -35,6 +35,7 @@
 //	LOCK                    locked with the directory while the log is open; names the last process that opened it
 //	LABEL                   the owner's description of this directory, if it has set one; not in backups
 //	BACKUP                  after a restore, until the owner has called ClearRestored
+//	BUCKET                  how the log relates to its copy in a bucket, if it has one; not in backups
 //	reserve                 disk space set aside for recovering from a full disk
 //	0000000000000012.log    segments; some are preallocated and empty
 //	0000000000004711.ckpt   the checkpoint up to that sequence number

@@ -11,8 +11,11 @@ const (
 )
 
 // Label returns what SetLabel has last stored in the directory, or nil.
-func (l *Log) Label() ([]byte, error) {
-	f, err := l.dir.openEvicting(l.dir.join(labelName))
+func (l *Log) Label() ([]byte, error) { return l.dir.readSmallFile(labelName) }
+
+// readSmallFile returns up to maxLabelBytes of a file, or nil if it does not exist.
+func (d *directory) readSmallFile(name string) ([]byte, error) {
+	f, err := d.openEvicting(d.join(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {

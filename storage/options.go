@@ -68,6 +68,8 @@ type Options struct {
 
 	// salvage is set by Salvage. Without it, corruption is an error.
 	salvage *Salvaging
+	// locked is the directory, if it is locked already; see lockeddir.go.
+	locked *lockedDir
 }
 
 // DefaultSegmentBytes is the default of Options.SegmentBytes.

@@ -54,8 +54,13 @@ func (r *reclaimer) measure() (u usage, full bool) {
 	r.measurements.Add(1)
 	r.state.Lock()
 	full = r.disk.exhaustedLocked()
+	scarce := r.disk.scarceLocked()
 	r.state.Unlock()
-	return r.segments.usage(), full
+	u = r.segments.usage()
+	if r.segments.held.releaseIfCostly(u.held, scarce) {
+		u = r.segments.usage()
+	}
+	return u, full
 }
 
 // noteAppend records that a batch with the owner's records is being committed.

@@ -40,6 +40,7 @@ type recovery struct {
 
 	salvager      *salvager // nil unless the log was opened by Salvage
 	hasCheckpoint bool
+	hasNote       bool // the directory has the file BUCKET
 	start         replayStart
 	chain         chain // nil after finish
 }
@@ -54,6 +55,12 @@ func (r *recovery) open(salvaging *Salvaging) error {
 		return err
 	}
 	r.reserve.setExists(slices.Contains(names, reserveName))
+	r.hasNote = slices.Contains(names, noteName)
+	if salvaging != nil && r.hasNote {
+		if err := r.dir.markRepaired(); err != nil {
+			return err
+		}
+	}
 	if salvaging != nil {
 		r.salvager = &salvager{dir: r.dir, result: salvaging}
 		names, err = r.salvager.repairFiles(names, badFormat)

@@ -128,7 +128,7 @@ func (sv *salvager) repairFiles(names []string, badFormat bool) ([]string, error
 		}
 	}
 	if !sv.result.Dry {
-		if err := sv.copyOldFiles(names); err != nil {
+		if err := sv.copyOldFiles(names, keptPrefix); err != nil {
 			return nil, fmt.Errorf("copy the old files: %w", err)
 		}
 	}
@@ -177,10 +177,10 @@ func (sv *salvager) repairFiles(names []string, badFormat bool) ([]string, error
 
 // copyOldFiles copies the files of the log into a directory of their own. FORMAT comes last, so an unfinished copy is not a
 // log.
-func (sv *salvager) copyOldFiles(names []string) error {
+func (sv *salvager) copyOldFiles(names []string, prefix string) error {
 	in := ""
 	for i := 1; ; i++ {
-		in = keptPrefix + strconv.Itoa(i)
+		in = prefix + strconv.Itoa(i)
 		if err := sv.dir.Mkdir(sv.dir.join(in)); err == nil {
 			break
 		} else if !errors.Is(err, fs.ErrExist) {

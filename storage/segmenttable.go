@@ -16,6 +16,7 @@ const recentSegments = 8
 type segmentTable struct {
 	// committed is the last segment with committed records. All records in earlier segments are committed.
 	committed atomic.Uint32
+	held      heldSegments
 
 	mu     invariant.RWMutex // guards all and segment.pins; leaf lock
 	all    map[uint32]*segment
@@ -69,7 +70,7 @@ func (t *segmentTable) liveBefore(number uint32) (live []uint32) {
 	return live
 }
 
-// removeUnneeded removes and returns the segments that neither a checkpoint at m nor a backup needs.
+// removeUnneeded removes and returns the segments that no checkpoint at m, backup or follower needs.
 func (t *segmentTable) removeUnneeded(m Mark) (removed []*segment) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,7 +78,7 @@ func (t *segmentTable) removeUnneeded(m Mark) (removed []*segment) {
 		t.recent[i].Store(nil)
 	}
 	for n, s := range t.all {
-		if n < m.start.segment && !slices.Contains(m.live, n) && s.pins == 0 {
+		if n < m.start.segment && !slices.Contains(m.live, n) && s.pins == 0 && !t.held.contain(n) {
 			delete(t.all, n)
 			removed = append(removed, s)
 		}
@@ -112,6 +113,7 @@ type usage struct {
 	garbage      int64    // bytes without references, in segments that still have live records
 	dead         int64    // bytes of segments without references
 	deadSegments int      // the number of those segments
+	held         int64    // bytes of segments without references that a follower holds, which do not count as dead
 	emptiest     *segment // of the segments with live records, the one with the smallest share of live bytes
 }
 
@@ -124,6 +126,8 @@ func (t *segmentTable) usage() (u usage) {
 		u.live += bytes
 		switch {
 		case !t.isFinished(number):
+		case s.live.Load() == 0 && t.held.contain(number):
+			u.held += s.length()
 		case s.live.Load() == 0 && s.pins > 0: // A backup is reading it.
 		case s.live.Load() == 0:
 			u.dead += s.length()

@@ -13,6 +13,7 @@ type syncer struct {
 	ended signal // a request is durable or has failed; received by the committer
 
 	requests groupCommit
+	follower atomic.Pointer[follower] // nil unless the log is being copied
 
 	mu      fsyncMutex            // held during each fsync, because a later fsync of the same file must learn of a failure
 	err     atomic.Pointer[error] // the first failed fsync; it matches ErrFailed; changed under mu
@@ -77,6 +78,9 @@ func (s *syncer) failLocked(cause error) error {
 func (s *syncer) progress() (fsynced uint64, err error) {
 	if failed := s.err.Load(); failed != nil { // This comes first, because fsynced no longer changes after a failure.
 		err = *failed
+	}
+	if f := s.follower.Load(); f != nil {
+		return f.durable(s.fsynced.Load()), err
 	}
 	return s.fsynced.Load(), err
 }

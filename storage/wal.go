@@ -35,6 +35,7 @@ import (
 //	checkpointer    reads and writes checkpoints
 //	reader          Read and Take
 //	recovery        Open and Replay
+//	follower        reads fsynced records for a copy of the log; the writer and the syncer know it, if there is one
 //
 // Lock order: checkpointer.mu, diskReserve or syncer.mu; then logState or refCounts.mu; then the leaf locks segmentTable.mu, chunkCache.mu,
 // readAheadCache.mu, groupCommit.mu and openFiles.mu. The locks of spaceGauge come before all of these.
@@ -165,6 +166,9 @@ func newLog(dir string, opts Options) *Log {
 // then Replay, then Append. It returns ErrLocked, ErrForeign, ErrDiskFull, a *CorruptError, or an I/O error.
 func Open(dir string, opts Options) (*Log, error) {
 	l := newLog(dir, opts.withDefaults())
+	if opts.locked != nil {
+		opts.locked.handOver(l)
+	}
 	if err := l.recovery.open(opts.salvage); err != nil {
 		l.dir.close()
 		logging.Flush(l.opts.Logger)

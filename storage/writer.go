@@ -68,6 +68,9 @@ func (w *writer) run() {
 			err = w.state.fail(w.write(b))
 		}
 		b.err = err
+		if f := w.syncer.follower.Load(); f != nil && err == nil && len(b.pieces) > 0 {
+			f.noteBatch(b)
+		}
 		busy := b.sync && len(b.owners) >= minYieldRecords || w.requested > w.syncer.lastFsynced()
 		w.handOver(b)
 		gather = nil

@@ -204,6 +204,17 @@ var (
 	SubmitBatch func(ctx context.Context, broker, messages any) []Submitted
 )
 
+type takeoverKey struct{}
+
+// ForTakeover returns the context with which a process opens a shared directory that has lost its owner. If a broker elsewhere has taken
+// over the bucket meanwhile, such a process must not restore the directory, which would displace that broker.
+func ForTakeover(ctx context.Context) context.Context {
+	return context.WithValue(ctx, takeoverKey{}, true)
+}
+
+// IsTakeover reports whether ctx comes from ForTakeover.
+func IsTakeover(ctx context.Context) bool { return ctx.Value(takeoverKey{}) != nil }
+
 type operatorKey struct{}
 
 // ForOperator returns a context with which remote.Dial makes a client that only shows and changes the members of a cluster. A node

@@ -13,6 +13,9 @@ type Identity struct {
 	// A copy of a directory has the ID of the original, so a single process also records its runs. Run.ID is 0 if it cannot.
 	Run     Run
 	Earlier []Run // the latest runs before this one, oldest first
+
+	// UploadsLater says that the broker has Options.Offsite without Wait, so that the loss of its disk loses confirmed messages.
+	UploadsLater bool
 }
 
 // Run is the time between the opening and the closing of a directory.

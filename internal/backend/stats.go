@@ -16,6 +16,7 @@ type Stats struct {
 	LogDropped                    uint64 // log lines dropped by the engine's own logger
 	Storage                       StorageStats
 	Disk                          DiskStats
+	Offsite                       OffsiteStats
 	Memory                        MemoryStats
 	Pinned                        []PinnedMemory
 	Cluster                       ClusterStats
@@ -29,6 +30,13 @@ type Stats struct {
 type DiskStats struct {
 	State, Problem string
 	Fsyncs         model.Histogram
+}
+
+// OffsiteStats is bourse.OffsiteStats.
+type OffsiteStats struct {
+	State, Problem string
+	Wait           bool
+	Lag            time.Duration
 }
 
 // FlowStats is bourse.FlowStats.

@@ -1,6 +1,7 @@
 package localengine
 
 import (
+	"cmp"
 	"log/slog"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/diskhealth"
+	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -24,12 +26,14 @@ type Engine struct {
 
 	inMemory bool              // it has no directory
 	disk     *diskhealth.Meter // nil in memory
+	offsite  *offsite.Uploader // nil without a bucket
 
 	mu       sync.Mutex            // guards below, but not the atomics
 	replicas map[uint64]*Log       // the open replicas; changed when a log is opened or closed, read for each batch
 	unopened map[uint64]*recovered // the data of replicas that are not open
 	running  bool                  // the log has been replayed
 	closed   bool
+	closing  atomic.Bool    // Close has begun
 	saving   sync.WaitGroup // checkpoints that are being written
 	busy     atomic.Bool    // a checkpoint is being written
 	failed   atomic.Bool    // see Failed
@@ -49,11 +53,14 @@ type Engine struct {
 func (e *Engine) Placement() engine.Placement { return engine.OneShard }
 
 func (e *Engine) Close() error {
-	e.mu.Lock()
-	if e.closed {
-		e.mu.Unlock()
+	if e.closing.Swap(true) {
 		return nil
 	}
+	var unsent error
+	if e.offsite != nil {
+		unsent = e.closeOffsite()
+	}
+	e.mu.Lock()
 	e.closed = true
 	open := slices.Collect(maps.Values(e.replicas))
 	e.mu.Unlock()
@@ -62,9 +69,12 @@ func (e *Engine) Close() error {
 	}
 	e.saving.Wait()
 	e.writeFinalCheckpoint()
+	if e.offsite != nil {
+		e.offsite.NoteClosed()
+	}
 	err := StorageError(e.store.Close())
 	e.endPins(engine.ErrClosed)
-	return err
+	return cmp.Or(unsent, err)
 }
 
 // Stats returns the statistics of the log.

@@ -11,7 +11,7 @@ import (
 )
 
 // The identity of a directory is the label of its log, and no part of the state. A backup therefore lacks it, so that each restore gets a
-// new one, and earlier releases ignore it:
+// new one, and earlier releases ignore it. Only the automatic restore from a bucket, which loses nothing, keeps it:
 //
 //	version  1 byte: 1
 //	id       8 bytes
@@ -28,6 +28,7 @@ type identity struct {
 	once     sync.Once
 	openedAt uint64           // the end of the log as it was found; set before the engine runs
 	value    backend.Identity // written by once
+	waiver   bool             // the previous run has left one; written by once
 }
 
 // Identity returns the identity of the directory. The first call waits for an fsync.
@@ -35,11 +36,18 @@ func (e *Engine) Identity() backend.Identity {
 	e.identity.once.Do(e.recordRun)
 	id := e.identity.value
 	id.Run.Position = e.store.Fsynced()
+	if e.offsite != nil { // A restore that keeps the label has only what was uploaded.
+		id.Run.Position = e.offsite.Position()
+		id.UploadsLater = !e.offsite.Waits()
+	}
 	return id
 }
 
 // TakeWaiver reports whether the previous run has called LeaveWaiver. It removes the waiver, so that a crash leaves none behind.
 func (e *Engine) TakeWaiver() bool {
+	if e.offsite != nil { // The run is recorded already.
+		return e.Identity().Run.Number != 0 && e.identity.waiver
+	}
 	stored, _ := e.store.Label() // a label that cannot be read has no waiver
 	_, runs := decodeIdentity(stored)
 	return len(runs) > 0 && runs[len(runs)-1].Position == waiverPosition && e.Identity().Run.Number != 0
@@ -62,6 +70,7 @@ func (e *Engine) recordRun() {
 		next.ID = randomID()
 	} else {
 		last := &runs[len(runs)-1]
+		e.identity.waiver = last.Position == waiverPosition
 		last.Position = e.identity.openedAt
 		next.Run.Number = last.Number + 1
 		next.Earlier = runs[max(len(runs)-keptRuns, 0):]

@@ -1,6 +1,7 @@
 package localengine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -14,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -26,6 +28,7 @@ type Options struct {
 	Clock                                     clock.Source
 	SegmentBytes, CacheBytes                  int
 	Preallocate, MinFreeDisk, CheckpointBytes int64
+	Offsite                                   offsite.Options // see bourse.Options.Offsite
 }
 
 const (
@@ -38,10 +41,10 @@ const (
 // dirRetry is the time between two attempts to open a directory that is in use.
 const dirRetry = 50 * time.Millisecond
 
-// openLog opens the log in dir. While dir is locked it retries, as long as opts and ctx allow, because nothing signals the release of a
-// lock. Each attempt resolves the path again, since it may lead elsewhere by now.
-func openLog(ctx context.Context, dir string, opts Options, log storage.Options) (*storage.Log, error) {
-	l, err := storage.Open(dir, log)
+// awaitDir calls open, which locks dir. While dir is locked it retries, as long as opts and ctx allow, because nothing signals the
+// release of a lock. Each attempt resolves the path again, since it may lead elsewhere by now.
+func awaitDir[T any](ctx context.Context, dir string, opts Options, open func() (T, error)) (T, error) {
+	l, err := open()
 	if opts.DirWait > 0 && errors.Is(err, storage.ErrLocked) {
 		opts.Logger.Info("the directory is in use, and waited for", "dir", dir, "most", opts.DirWait, "err", err)
 	}
@@ -51,10 +54,10 @@ func openLog(ctx context.Context, dir string, opts Options, log storage.Options)
 		stop := clock.AfterFunc(min(left, dirRetry), func() { close(due) })
 		select {
 		case <-due:
-			l, err = storage.Open(dir, log)
+			l, err = open()
 		case <-ctx.Done():
 			stop()
-			return nil, errtext.Errorf("%w: %w", err, ctx.Err())
+			return l, errtext.Errorf("%w: %w", err, ctx.Err())
 		}
 	}
 	return l, err
@@ -102,6 +105,13 @@ func wasImported(dir string) bool {
 func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	if opts.DirWait < 0 {
 		return nil, engine.Invalid("LocalOptions.DirWait", "%v, must not be negative", opts.DirWait)
+	}
+	if tuned, ok := opts.Offsite.Bucket.(offsite.Tuned); ok {
+		opts.SegmentBytes = cmp.Or(tuned.SegmentBytes, opts.SegmentBytes)
+		opts.CheckpointBytes = cmp.Or(tuned.CheckpointBytes, opts.CheckpointBytes)
+		if tuned.FS != nil {
+			opts.FS = tuned.FS
+		}
 	}
 	if opts.FS == nil && dir != "" {
 		if err := RefuseNodeDir(dir); err != nil {
@@ -165,9 +175,9 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 		e.disk = diskhealth.New(opts.Logger.With("dir", dir))
 		diskhealth.Attach(&settings, e.disk)
 	}
-	log, err := openLog(ctx, dir, opts, settings)
+	log, err := e.openLog(ctx, dir, opts, settings)
 	if err != nil {
-		return nil, openError(err)
+		return nil, err
 	}
 	e.store = log
 	e.bodies.store = log
@@ -176,6 +186,14 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 		return nil, errors.Join(openError(err), log.Close())
 	}
 	return e, nil
+}
+
+func (e *Engine) openLog(ctx context.Context, dir string, opts Options, settings storage.Options) (*storage.Log, error) {
+	if opts.Offsite.Bucket != nil {
+		return e.openOffsite(ctx, dir, opts, settings)
+	}
+	log, err := awaitDir(ctx, dir, opts, func() (*storage.Log, error) { return storage.Open(dir, settings) })
+	return log, openError(err)
 }
 
 // StorageError converts an error of the log to one of the broker.

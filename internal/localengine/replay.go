@@ -32,50 +32,68 @@ func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (en
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	e.mu.Lock()
+	l, replayed, err := e.register(ctx, replica, m)
+	if err == nil && replayed {
+		err = e.startOffsite(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	e.mu.Lock() // so that a failure of the log deposes the machine after this
 	defer e.mu.Unlock()
-	if e.closed {
+	if e.closing.Load() {
 		return nil, engine.ErrClosed
 	}
+	m.Lead(true)
+	return l, nil
+}
+
+// register gives m the state of its replica, and opens that. replayed says that this call has replayed the log.
+func (e *Engine) register(ctx context.Context, replica uint64, m engine.Machine) (_ *Log, replayed bool, _ error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.closing.Load() {
+		return nil, false, engine.ErrClosed
+	}
 	if e.replicas[replica] != nil {
-		return nil, errtext.Errorf("replica %d is open", replica)
+		return nil, false, errtext.Errorf("replica %d is open", replica)
 	}
 	if had := e.unopened[replica]; had != nil {
 		if had.closed != nil {
 			var b bytes.Buffer
 			if _, err := had.closed.WriteTo(&b); err != nil {
-				return nil, err
+				return nil, false, err
 			}
 			if err := m.Restore(alreadyCounted{}, &b); err != nil {
-				return nil, err
+				return nil, false, err
 			}
 		}
 		if had.saved {
 			if err := e.restore(replica, m, had.bytes); err != nil {
-				return nil, err
+				return nil, false, err
 			}
 		}
 		if len(had.entries) > 0 {
 			if err := applyReplayed(m, &bodies{store: e.store}, had.entries); err != nil {
-				return nil, err
+				return nil, false, err
 			}
 		}
 	}
 	if !e.running {
 		if err := e.replay(ctx, replica, m); err != nil {
 			if errors.Is(err, ctx.Err()) {
-				return nil, err
+				return nil, false, err
 			}
-			return nil, openError(err)
+			return nil, false, openError(err)
 		}
 		e.running = true
+		replayed = true
 		e.identity.openedAt = e.store.Recovered()
 	}
 	delete(e.unopened, replica)
 	s := &Log{e: e, replica: replica, m: m, empty: make(chan struct{}, 1)}
 	e.replicas[replica] = s
-	m.Lead(true)
-	return s, nil
+	return s, replayed, nil
 }
 
 // replay applies the log to the machine of a replica. It fails for a new directory on a disk that is already low on space.

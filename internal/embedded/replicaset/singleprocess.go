@@ -1,6 +1,7 @@
 package replicaset
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -86,13 +87,32 @@ func (m *singleProcess) AddStats(stats *backend.Stats, _ model.Instant) {
 	}
 	store := m.engine.Store().Stats()
 	stats.Storage = m.engine.Stats()
+	if uploader := m.engine.Offsite(); uploader != nil {
+		stats.Offsite = uploader.Stats()
+	}
 	stats.Memory.Cached = store.Cached
 	stats.Memory.ReadAhead = store.Ahead
 }
 
-func (m *singleProcess) Health() backend.Health {
-	if !m.set.First.Leader.Elected() || m.engine.Failed() {
-		return backend.Health{SafeToStop: true, WhyNotReady: "the log has failed: check the disk, then restart the process"}
+// HandOver bounds the time for which a shutdown waits for a bucket.
+func (m *singleProcess) HandOver() {
+	if uploader := m.engine.Offsite(); uploader != nil {
+		uploader.Hurry()
 	}
-	return m.leaderOnly.Health()
+}
+
+func (m *singleProcess) Health() backend.Health {
+	var why string
+	var replaced bool
+	if uploader := m.engine.Offsite(); uploader != nil {
+		why, replaced = uploader.WhyNotReady()
+	}
+	if replaced || !m.set.First.Leader.Elected() || m.engine.Failed() {
+		why = cmp.Or(why, "the log has failed: check the disk, then restart the process")
+		return backend.Health{Live: replaced, SafeToStop: true, WhyNotReady: why}
+	}
+	h := m.leaderOnly.Health()
+	h.WhyNotReady = cmp.Or(h.WhyNotReady, why)
+	h.Ready = h.WhyNotReady == ""
+	return h
 }

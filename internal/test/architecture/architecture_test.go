@@ -91,7 +91,7 @@ var layout = map[string]struct {
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
 			"internal/jobsearch",
 			"internal/identity",
-			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth", "internal/diskhealth",
+			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth", "internal/diskhealth", "internal/offsite",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/backupfile",
 		}},
@@ -179,8 +179,13 @@ var layout = map[string]struct {
 	"internal/localengine": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/model", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant",
 		"internal/logging",
-		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth",
+		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth", "internal/logcopy", "internal/offsite",
 	}},
+	"internal/offsite": {tests: append([]string{".", "remote"}, testModules...), imports: []string{
+		"engine", "storage", "internal/backend", "internal/chans", "internal/clock", "internal/errtext", "internal/guard", "internal/logcopy",
+		"internal/logging", "internal/model", "internal/wire", "github.com/klauspost/compress",
+	}},
+	"internal/logcopy":  {},
 	"internal/outbound": {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},
 	"internal/admit": {tests: append([]string{"internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/backend", "internal/chans",
@@ -192,7 +197,7 @@ var layout = map[string]struct {
 	"internal/chans": {tests: testModules},
 	"storage": {tests: testModules, imports: []string{
 		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "internal/diskhealth", "github.com/klauspost/compress",
-		"internal/occupy", "internal/backupfile",
+		"internal/occupy", "internal/backupfile", "internal/logcopy",
 	}},
 	"internal/backupfile": {},
 	"internal/occupy":     {},

@@ -1,0 +1,20 @@
+// Package offsite keeps a copy of the log of a single process in a bucket, and restores it. DESIGN.md has the reasons.
+//
+// The copy is one chain of numbered objects, across restarts and restores. A link has the records since the link before it, and names the
+// base, a backup from which a restore starts. A claim takes a number without adding anything, and thereby stops the previous writer.
+//
+// An Uploader has one goroutine for links, and at most one each for a base and for retention. Every call of the Bucket runs on a further
+// goroutine, which nothing waits for. The only lock is the leaf lock of status.
+//
+//   - options.go, errors.go: the settings and the errors
+//   - client.go, prefetch.go: the calls of the Bucket, with timeouts and retries
+//   - link.go: the format and the names of objects
+//   - chain.go: finding links by number and by time, and claiming
+//   - note.go: the file BUCKET
+//   - decide.go: what to do when directory and bucket disagree
+//   - open.go: the steps before the log is opened
+//   - restore.go: downloading a chain into a directory
+//   - uploader.go, upload.go: the life of a run, and its links
+//   - base.go, retention.go: writing bases, and deleting what has expired
+//   - status.go: the lag and the problems
+package offsite

@@ -1,0 +1,41 @@
+package offsite
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// ErrCorrupt means that an object is missing, or is not what was uploaded.
+var ErrCorrupt = errors.New("the backup in the bucket is corrupt")
+
+var (
+	errMissing  = fmt.Errorf("%w: an object is missing", ErrCorrupt)
+	errReplaced = errors.New("another broker has taken over the bucket; stop this process, since a restart might displace that broker")
+	errLate     = fmt.Errorf("the bucket has not taken the last records within %v; they are only in the directory", closeTimeout)
+)
+
+// requestError is a failed call of the Bucket. Its fields are set where the call is guarded, because the methods of cause are user code.
+type requestError struct {
+	text      string
+	forbidden bool
+	cause     error
+}
+
+func (e *requestError) Error() string { return e.text }
+func (e *requestError) Unwrap() error { return e.cause }
+
+func isRequestError(err error) bool {
+	_, is := errors.AsType[*requestError](err)
+	return is
+}
+
+func corrupt(name, format string, args ...any) error {
+	return fmt.Errorf("%w: %s: %s", ErrCorrupt, name, fmt.Sprintf(format, args...))
+}
+
+// refusal returns the error for a directory and a bucket that do not belong together.
+func refusal(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", engine.ErrForeignDir, fmt.Sprintf(format, args...))
+}

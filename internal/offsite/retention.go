@@ -1,0 +1,164 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/chans"
+)
+
+const (
+	// retentionSteps limits how often retention runs within Keep, because its search downloads some links.
+	retentionSteps  = 24
+	parallelDeletes = 8
+	listedParts     = 1000
+)
+
+// retention deletes what no restore to a time within Keep needs.
+type retention struct {
+	floor atomic.Uint64 // the links before this one are deleted
+	began time.Time     // the last time that it ran, on the broker's clock
+	done  chan struct{} // closed when that goroutine has ended; nil: there has been none
+}
+
+// wait waits for the goroutine, whose context has ended.
+func (r *retention) wait() {
+	if r.done != nil {
+		<-r.done
+	}
+}
+
+func (r *retention) isRunning() bool {
+	_, ended := chans.Await(chans.Ended, r.done)
+	return r.done != nil && !ended
+}
+
+// nextRetention returns when retention is due on the broker's clock, or the zero time. It is due after each base, and once more when the
+// last base has reached the age Keep, so that an idle broker does not keep erased jobs.
+func (u *Uploader) nextRetention() (at time.Time) {
+	r, b := &u.prune, &u.links.head.Base
+	expiry := b.Time.Add(u.opts.Keep)
+	switch {
+	case r.isRunning() || r.floor.Load() >= b.First || !r.began.Before(expiry):
+		return at
+	case r.began.IsZero():
+		return time.Unix(0, 0)
+	case r.began.Before(b.Time):
+		return r.began.Add(u.opts.Keep / retentionSteps)
+	}
+	return expiry
+}
+
+func (u *Uploader) tendRetention(ctx context.Context) {
+	at := u.nextRetention()
+	if at.IsZero() {
+		return
+	}
+	now := u.now()
+	if at.After(now) {
+		return
+	}
+	r, head, done := &u.prune, *u.links.head, make(chan struct{})
+	head.Floor = r.floor.Load()
+	r.began = now
+	r.done = done
+	go func() { // The Uploader stops it and waits.
+		defer chans.Notify(u.wake)
+		defer close(done)
+		err := u.client.within(transferPatience).deleteBefore(ctx, &head, now.Add(-u.opts.Keep), &r.floor)
+		if err != nil && ctx.Err() == nil {
+			u.log.Warn("expired objects stay in the bucket until the next full backup", "err", err.Error())
+		}
+	}()
+}
+
+// deleteBefore deletes what precedes the base of the link that was the last at that time. It raises floor as it goes.
+func (c client) deleteBefore(ctx context.Context, head *link, at time.Time, floor *atomic.Uint64) error {
+	f, err := c.lastAt(ctx, found{link: head}, at)
+	if err != nil || f.link == nil || f.link.Base.First <= head.Floor {
+		return err
+	}
+	kept := &f.link.Base
+	if err := c.deleteBases(ctx, kept.Number); err != nil {
+		return err
+	}
+	spans, err := c.linkSpans(ctx, head.Floor, kept.First-1)
+	if err != nil {
+		return err
+	}
+	for _, s := range slices.Backward(spans) {
+		for n := s.first; n <= s.last; {
+			var names []string
+			for ; n <= s.last && len(names) < parallelDeletes; n++ {
+				names = append(names, LinkName(n))
+			}
+			if err := c.deleteAll(ctx, names); err != nil {
+				return err
+			}
+			floor.Store(n)
+		}
+	}
+	floor.Store(kept.First)
+	return nil
+}
+
+// deleteBases deletes the bases that were begun before a link, including those that were never completed.
+func (c client) deleteBases(ctx context.Context, number uint64) error {
+	limit, last := fmt.Sprintf("%s%016x", basePrefix, number), ""
+	for {
+		names, err := c.list(ctx, basePrefix, listedParts)
+		names = slices.DeleteFunc(names, func(name string) bool { return name >= limit || name <= last || !isPartName(name) })
+		if err != nil || len(names) == 0 {
+			return err
+		}
+		last = names[len(names)-1]
+		for some := range slices.Chunk(names, parallelDeletes) {
+			if err := c.deleteAll(ctx, some); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+func isPartName(name string) bool {
+	var b base
+	var part uint64
+	_, err := fmt.Sscanf(name, basePrefix+"%x-%x/%x", &b.Number, &b.ID, &part)
+	return err == nil && name == b.partName(part)
+}
+
+// span is a series of links without a claim.
+type span struct{ first, last uint64 }
+
+// linkSpans returns the links with numbers from low to high, the newest first. It reads only one link of each run, and the claims.
+//
+// A claim must never be deleted: a writer that was paused would otherwise find its next number free, and confirm what nobody restores.
+func (c client) linkSpans(ctx context.Context, low, high uint64) (spans []span, _ error) {
+	for n := high; n >= low; n-- {
+		switch l, err := c.header(ctx, n); {
+		case errors.Is(err, ErrCorrupt): // It is deleted already, or might be a claim.
+		case err != nil:
+			return nil, err
+		case !l.is(isClaim):
+			spans = append(spans, span{first: max(l.Opened, low), last: n})
+			n = l.Opened
+		}
+	}
+	return spans, nil
+}
+
+func (c client) deleteAll(ctx context.Context, names []string) error {
+	errs := make([]error, len(names))
+	var all sync.WaitGroup
+	for i, name := range names {
+		all.Go(func() { errs[i] = c.delete(ctx, name) })
+	}
+	all.Wait()
+	return cmp.Or(errs...)
+}

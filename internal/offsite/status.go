@@ -1,0 +1,146 @@
+package offsite
+
+import (
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+)
+
+// status is what an Uploader tells other goroutines.
+type status struct {
+	system *clock.Keeper // fixed, like log
+	log    *slog.Logger
+
+	mu        sync.Mutex // guards the fields below; leaf lock
+	behind    time.Time  // since when a restore would lack something; zero: it would not
+	failure   string     // the last failure since the last link
+	baseError string     // why the last base has failed
+	ended     string     // why the uploads have ended before Close
+	replaced  bool
+}
+
+// fallBehind records that there is something to upload.
+func (s *status) fallBehind() {
+	now := s.system.Time()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.behind.IsZero() {
+		s.behind = now
+	}
+}
+
+// catchUp records that the bucket has all that was written before a time, or with the zero time all that was written.
+func (s *status) catchUp(to time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.behind = to
+}
+
+// noteFailure logs only the first failure of an outage.
+func (s *status) noteFailure(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failure == "" {
+		s.log.Warn("an upload to the bucket has failed, and is retried", "err", err.Error())
+	}
+	s.failure = err.Error()
+}
+
+func (s *status) noteSuccess() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failure != "" {
+		s.log.Info("uploads to the bucket work again")
+	}
+	s.failure = ""
+}
+
+func (s *status) noteBase(problem string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.baseError = problem
+}
+
+func (s *status) noteEnd(why string, replaced bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ended = why
+	s.replaced = replaced
+}
+
+// The values of bourse.OffsiteStats.State.
+const (
+	StateOK       = "ok"
+	StateBehind   = "behind"
+	StateReplaced = "replaced"
+	StateFailed   = "failed"
+)
+
+// Stats may be called at any time, and does not block.
+func (u *Uploader) Stats() backend.OffsiteStats {
+	s := &u.status
+	now := s.system.Time()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out := backend.OffsiteStats{State: StateOK, Wait: u.opts.Wait}
+	if !s.behind.IsZero() {
+		out.Lag = now.Sub(s.behind)
+	}
+	switch {
+	case s.replaced:
+		out.State = StateReplaced
+		out.Problem = errReplaced.Error()
+	case s.ended != "":
+		out.State = StateFailed
+		out.Problem = "the uploads to the bucket have ended; remove the cause, then restart the process: " + s.ended
+	case s.baseError != "":
+		out.State = StateBehind
+		out.Problem = "no full backup can be uploaded to the bucket; remove the cause, and it is tried again: " + s.baseError
+	case out.Lag > problemLag+u.opts.Interval:
+		out.State = StateBehind
+		out.Problem = fmt.Sprintf("the bucket lacks the last %v; check the store and the network", out.Lag.Round(time.Second))
+		if s.failure != "" {
+			out.Problem += ": " + s.failure
+		}
+	}
+	return out
+}
+
+// WhyNotReady says why the bucket keeps the broker from confirming, if it does. Probes are public, so it has no error of the Bucket.
+func (u *Uploader) WhyNotReady() (why string, replaced bool) {
+	switch s := u.Stats(); {
+	case s.State == StateReplaced:
+		return s.Problem, true
+	case s.State == StateFailed:
+		return "the log has failed, and its uploads to the bucket have ended: remove the cause, then restart the process", false
+	case s.Wait && s.Lag > notReadyLag+u.opts.Interval:
+		return fmt.Sprintf("confirms have waited for the bucket for %v: check the store and the network", s.Lag.Round(time.Second)), false
+	}
+	return "", false
+}
+
+const progressEvery = 10 * time.Second
+
+// progress logs how far a long transfer has come. One goroutine uses it.
+type progress struct {
+	client client
+	text   string
+	logged time.Time
+	bytes  int64
+}
+
+func newProgress(c client, text string) *progress {
+	return &progress{client: c, text: text, logged: c.system.Time()}
+}
+
+func (p *progress) add(bytes int) {
+	p.bytes += int64(bytes)
+	if now := p.client.system.Time(); now.Sub(p.logged) >= progressEvery {
+		p.logged = now
+		p.client.log.Info(p.text, "bytes", p.bytes)
+	}
+}
