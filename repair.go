@@ -23,11 +23,12 @@ type RepairReport struct {
 	Mended int
 	// Messages counts the intact messages in all queues, and the steps that wait in flows.
 	Messages int
-	// Repeats counts the acks and other delivery results that were dropped because their message is uncertain. That many messages are
-	// redelivered, although they had been acked or had failed.
+	// Repeats is an upper bound for the messages that are delivered again, although intact records say that they were acked, rejected or
+	// dead-lettered. It counts neither those that were purged or cancelled, nor those whose ack is among the Losses.
 	Repeats int
-	// Parked counts the messages that were moved to ParkingQueue because their queue's declaration is lost. Replay skips them, since they
-	// have no Deaths. Declare the queue, then Get each message and return it with AckAndPublish.
+	// Parked counts the messages that were moved to ParkingQueue: because their queue's declaration or their flow is lost, or as copies of
+	// an UntilDone job. Replay skips them, since they have no Deaths. Declare the queue if need be, then Get each message and return it with
+	// AckAndPublish.
 	Parked int
 }
 
@@ -68,7 +69,11 @@ func (l RepairLoss) String() string {
 // Single-bit errors are corrected. Unreadable messages are removed and listed in Losses. Beyond that, Repair prefers duplicates to loss:
 //
 //   - Acks that follow the corruption cannot be attributed, so their messages are redelivered (Repeats). Messages that were purged or
-//     cancelled there, or refused at a limit or as duplicates, may reappear too. They cause no eviction.
+//     cancelled there, or refused at a limit, may reappear too. A queue that is left with such messages, or above its limits, neither
+//     evicts its backlog nor counts it against new messages.
+//   - With Dedup, the copies of a message that have the same headers and body become one. A copy with other content may be a job of its
+//     own, and is kept unless OnDuplicate replaces it. With UntilDone it goes to ParkingQueue, so that two never run at once.
+//   - Messages that follow the corruption get new sequence numbers, so their earlier Locators give ErrNotFound.
 //   - Steps of flows that were running at the corruption run again, because the steps that they added may be lost.
 //   - If the latest checkpoint is lost, together with the contents of reused segments, all messages still in the log are redelivered.
 //   - Messages whose queue is unknown, or whose queue's declaration is lost, go to ParkingQueue.

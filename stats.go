@@ -39,6 +39,9 @@ type Stats struct {
 
 	Flows *FlowStats // nil if no flow was ever started, or if the server runs an earlier release
 
+	// LastBackup is when the last complete Backup since the broker was opened began; zero: none. In a cluster, it is that of this node.
+	LastBackup time.Time
+
 	// Stale means that this node of a cluster is starting, is behind, has no quorum or has failed. Queues and Schedules are then those that
 	// it knows, which may be none. QueueStats.Stale says the same about the figures of one queue.
 	Stale bool
@@ -66,6 +69,7 @@ func (b *Broker) statsOf(s *backend.Stats) Stats {
 		Queues:    convertEach(s.Queues, func(q *backend.QueueStats) QueueStats { return statsWithGroups(q, backend.GroupsOfEach) }),
 		Schedules: convertEach(s.Schedules, func(s *backend.ScheduleStats) ScheduleStats { return ScheduleStats(*s) }),
 		Published: s.Published, Unroutable: s.Unroutable, Pending: s.Pending, Parked: s.Parked, Stale: s.Stale,
+		LastBackup: s.LastBackup,
 		LogDropped: s.LogDropped + logging.Dropped(b.log),
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
 		Disk:    DiskStats{State: s.Disk.State, Problem: s.Disk.Problem, Fsyncs: Histogram{s.Disk.Fsyncs}},

@@ -38,6 +38,9 @@ type overviewJSON struct {
 
 	AMQPConnections *int `json:"amqp_connections,omitempty"`
 
+	Offsite    *offsiteJSON `json:"offsite,omitempty"`
+	LastBackup apijson.Time `json:"last_backup,omitzero"`
+
 	VHosts     []VHostLink `json:"vhosts,omitempty"`
 	Restricted bool        `json:"restricted,omitempty"`
 	HasFlows   bool        `json:"has_flows,omitempty"`
@@ -64,6 +67,12 @@ type diskJSON struct {
 	Segments int   `json:"segments"`
 }
 
+type offsiteJSON struct {
+	State string         `json:"state"`
+	Wait  bool           `json:"wait"`
+	Lag   apijson.Millis `json:"lag_ms"`
+}
+
 func (s *server) getOverview(r *request) (any, error) {
 	span := r.chartRange()
 	if r.paramErr != nil {
@@ -84,6 +93,10 @@ func (s *server) getOverview(r *request) (any, error) {
 	if st.Storage == (bourse.StorageStats{}) { // Another engine stores the messages.
 		j.Disk.Free = -1
 	}
+	if o := &st.Offsite; o.State != "" {
+		j.Offsite = &offsiteJSON{State: o.State, Wait: o.Wait, Lag: apijson.Age(o.Lag)}
+	}
+	j.LastBackup = apijson.Time(st.LastBackup)
 	if st.Cluster.Node != 0 {
 		j.Cluster = clusterToJSON(st.Cluster, s.b.Health())
 	}

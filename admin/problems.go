@@ -62,9 +62,11 @@ type problemKind uint8
 const (
 	problemDiskHung           problemKind = iota // a read, write or fsync has not returned for 20 seconds
 	problemDiskErrors                            // the broker cannot read its data, or some of it
+	problemOffsiteReplaced                       // another instance has taken over the bucket, so this one confirms nothing more
 	problemDiskFull                              // publishes are rejected because the disk is full or below MinFreeDisk
 	problemMemoryFull                            // the memory limit is reached, so publishers get backpressure
 	problemNoLeader                              // this node knows no leader for the metadata group, or for a queue
+	problemOffsiteBehind                         // uploads to the bucket are over 30 seconds late, or have failed
 	problemNoLogin                               // no user of serve -definitions can log in
 	problemOutboxStalled                         // the first row of an outbox has not been relayed for half a minute
 	problemJobsFailing                           // most jobs of a queue, or of one kind, fail
@@ -98,7 +100,7 @@ const (
 )
 
 var problemKindsInJSON = []string{
-	"disk_hung", "disk_errors", "disk_full", "memory_full", "no_leader", "no_login", "outbox_stalled",
+	"disk_hung", "disk_errors", "offsite_replaced", "disk_full", "memory_full", "no_leader", "offsite_behind", "no_login", "outbox_stalled",
 	"jobs_failing", "unknown_kind", "handler_stuck", "crash_suspect", "worker_failing", "group_blocked", "no_worker",
 	"dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable", "flow_compensation", "flow_waiting",
 	"no_consumers", "queue_awaited", "job_returning", "option_ignored", "schedule_missed", "flow_no_consumer", "flow_failed",
@@ -283,6 +285,7 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 		}
 		add(problemJSON{kind: kind, Text: "T" + strings.TrimPrefix(st.Disk.Problem, "t") + "."})
 	}
+	offsiteProblems(&st.Offsite, add)
 	if st.Storage.DiskFull {
 		add(problemJSON{kind: problemDiskFull, Text: "The disk is full, so publishes are refused."})
 	} else if st.Storage.DiskLow {
@@ -319,6 +322,17 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 		add(problemJSON{kind: problemUnroutable, Count: n, Text: "Since the broker started, it has dropped " + messagesInWords(n) +
 			" as unroutable."})
 	}
+}
+
+func offsiteProblems(o *bourse.OffsiteStats, add func(problemJSON)) {
+	if o.Problem == "" {
+		return
+	}
+	p := problemJSON{kind: problemOffsiteBehind, Text: strings.ToUpper(o.Problem[:1]) + o.Problem[1:] + ".", Age: apijson.Age(o.Lag)}
+	if o.State == "replaced" {
+		p.kind = problemOffsiteReplaced
+	}
+	add(p)
 }
 
 // awaitedProblems reports the queues that calls of Work wait for, in this process and in the clients. Count is the number of processes.

@@ -70,6 +70,8 @@ type Box struct {
 	knownOrigin  atomic.Pointer[[]byte]    // see origin
 	pragmaFailed atomic.Pointer[time.Time] // see pragmaPause
 	lockWaiters  atomic.Int32              // the statements that have waited long for SQLite's write lock
+
+	warnedOfUploads atomic.Bool // see reportLateUploads
 }
 
 // New returns the outbox in db, whose jobs go to b. The call does not use db. From now on, package admin serves the metrics of the outbox

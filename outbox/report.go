@@ -51,6 +51,15 @@ func (r *relay) reportActive() {
 	}
 }
 
+// reportLateUploads warns only once, since the risk may be accepted.
+func (r *relay) reportLateUploads() {
+	if !r.warnedOfUploads.Load() && r.parts.Backend.Identity().UploadsLater {
+		r.warnedOfUploads.Store(true)
+		r.log.Warn("the broker has Offsite without Wait, and the outbox deletes a row before its job is uploaded; so the loss of the "+
+			"broker's disk loses jobs of committed transactions, unless you set Offsite.Wait", "table", r.opts.Table)
+	}
+}
+
 func (r *relay) reportHeld(j *job) {
 	if j.refusal.cause != "" && r.reports.due(report{destination: j.destination, cause: j.refusal.cause}, r.timers.Time()) {
 		r.log.Warn("outbox rows are held, and will be retried", "table", r.opts.Table, "destination", j.destination, "seq", j.seq,

@@ -100,6 +100,7 @@ func (r *relay) standBy(ctx context.Context) error {
 		if !h.Live {
 			return brokerError(h)
 		}
+		r.reportLateUploads() // not only at the start, since a client may not be connected yet
 		var err error
 		if checked {
 			err = r.tendLease(ctx, r.health.check(h.Ready, r.timers.Time(), r.opts.Lease))

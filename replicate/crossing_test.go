@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"bytes"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -44,6 +45,30 @@ func TestCrossingImportAndExport(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		m := &migration{t: t, dir: filepath.Join(dataDir(t), "single")}
 		crossing.Run(t, openSingle(t, m.dir, nil), lastingDetours(), m.toCluster, m.toSingle)
+	})
+}
+
+func TestRestoredClustersIssueNoNumberTwice(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		l := newCallers(t)
+		crossing.RunRestores(t, openImported(t, loneConfig(t)), func(archive []byte) *bourse.Broker {
+			cfg := loneConfig(t)
+			l.ok(Restore(l.ctx, cfg, bytes.NewReader(archive)))
+			return openImported(t, cfg)
+		})
+	})
+}
+
+func TestImportedClustersIssueNoNumberTwice(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		l := newCallers(t)
+		crossing.RunRestores(t, openSingle(t, filepath.Join(dataDir(t), "single"), nil), func(archive []byte) *bourse.Broker {
+			dir, cfg := filepath.Join(dataDir(t), "copy"), loneConfig(t)
+			l.ok(bourse.Restore(dir, bytes.NewReader(archive)))
+			l.ok(os.Remove(filepath.Join(dir, "BACKUP"))) // it is now like a copy of the original directory
+			l.ok(Import(l.ctx, cfg, dir))
+			return openImported(t, cfg)
+		})
 	})
 }
 

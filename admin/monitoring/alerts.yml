@@ -25,6 +25,27 @@ groups:
         annotations:
           summary: "At the current rate, the disk will be full within four hours."
           description: "Look for a queue with a growing backlog."
+      - alert: BourseOffsiteBehind
+        expr: bourse_offsite_behind == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The uploads to the bucket are behind, or have failed."
+          description: "Check the bucket and its credentials. The log has the error."
+      - alert: BourseOffsiteReplaced
+        expr: bourse_offsite_replaced == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Another instance has taken over the bucket, and this one still runs."
+          description: "Stop this instance, and run only one for each prefix."
+      - alert: BourseBackupIsOld
+        expr: time() - (max by (job) (max_over_time(bourse_last_backup_timestamp_seconds[14d])) > 0) > 36 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is older than 36 hours."
+          description: "Check the timer or job that takes the backups."
       - alert: BourseMemoryFull
         expr: bourse_memory_alarm == 1
         for: 5m

@@ -41,6 +41,44 @@ tests:
               description: "Look for a queue with a growing backlog."
   - interval: 1m
     input_series:
+      - {series: 'bourse_offsite_behind{instance="bad"}', values: 1x120}
+      - {series: 'bourse_offsite_behind{instance="good"}', values: 0x118 1x1}
+    alert_rule_test:
+      - alertname: BourseOffsiteBehind
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: "The uploads to the bucket are behind, or have failed."
+              description: "Check the bucket and its credentials. The log has the error."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_offsite_replaced{instance="bad"}', values: 1x120}
+      - {series: 'bourse_offsite_replaced{instance="good"}', values: 0x117 1x2}
+    alert_rule_test:
+      - alertname: BourseOffsiteReplaced
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: "Another instance has taken over the bucket, and this one still runs."
+              description: "Stop this instance, and run only one for each prefix."
+  - interval: 1h
+    input_series:
+      - {series: 'bourse_last_backup_timestamp_seconds{instance="bad",job="bad"}', values: 3600x10 0x30}
+      - {series: 'bourse_last_backup_timestamp_seconds{instance="1",job="good"}', values: 3600x40}
+      - {series: 'bourse_last_backup_timestamp_seconds{instance="2",job="good"}', values: 0x19 72000x5 0x14}
+      - {series: 'bourse_last_backup_timestamp_seconds{instance="never",job="never"}', values: 0x40}
+    alert_rule_test:
+      - alertname: BourseBackupIsOld
+        eval_time: 40h
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: "The last backup is older than 36 hours."
+              description: "Check the timer or job that takes the backups."
+  - interval: 1m
+    input_series:
       - {series: 'bourse_memory_alarm{instance="bad"}', values: 1x120}
       - {series: 'bourse_memory_alarm{instance="good"}', values: 0x117 1x2}
     alert_rule_test:

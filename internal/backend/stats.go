@@ -23,6 +23,7 @@ type Stats struct {
 	Clients                       []ClientStats
 	Flows                         *FlowStats
 	JobProblems                   []model.JobProblem
+	LastBackup                    time.Time
 	Stale                         bool
 }
 

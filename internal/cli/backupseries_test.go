@@ -60,11 +60,24 @@ func TestSeriesOfBackups(t *testing.T) {
 	content, err := io.ReadAll(newest)
 	require.NoError(t, err)
 	require.Equal(t, name("13"), string(content))
+
+	require.NoError(t, os.WriteFile(filepath.Join(dir, name("15")+".gz"), brokertest.Gzip(t, []byte("gzipped")), 0o600))
+	require.NoError(t, add(3, nil))
+	holds(name("03"), name("13"), name("15")+".gz")
+	gzipped, err := Call{c}.OpenBackup(dir)
+	require.NoError(t, err)
+	defer gzipped.Close()
+	content, err = io.ReadAll(gzipped)
+	require.NoError(t, err)
+	require.Equal(t, "gzipped", string(content))
 }
 
 func TestBackupKeep(t *testing.T) {
 	p := testBroker{t: t, b: brokertest.Open(t, bourse.Options{Dir: t.TempDir()})}.listening(loopback(t), nil)
-	dir := t.TempDir()
+	dir := filepath.Join(t.TempDir(), "backups")
+	status, _, errs := bourseOn("backup", "-at", p.at, "-keep", "3", filepath.Join(dir, "below"))
+	require.Equal(t, exitError, status, "the parent may be a volume that is not mounted")
+	require.Contains(t, errs, "-keep needs a directory")
 	status, out, errs := bourseOn("backup", "-at", p.at, "-keep", "3", dir)
 	require.Equal(t, exitOK, status, errs)
 	require.Regexp(t, `bourse-backup-\d{8}T\d{6}Z\.tar\n$`, out)

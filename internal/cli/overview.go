@@ -43,6 +43,7 @@ type brokerOverview struct {
 		Cluster           *overviewCluster // nil for a single process
 		Rates             rates
 		VHosts            []struct{ Name, URL string }
+		Offsite           *overviewOffsite // nil without a bucket
 	}] `json:"overview"`
 	Queues    []withJSON[queueRow] `json:"queues"`
 	Schedules []withJSON[struct {
@@ -56,6 +57,20 @@ type brokerOverview struct {
 type messageCounts struct {
 	Ready, Unacked, Delayed, Retrying, Suspended int64
 	Waiting                                      *int64 // Ready without dead letters; nil from an earlier release
+}
+
+type overviewOffsite struct {
+	State string
+	Wait  bool
+	Lag   float64 `json:"lag_ms"`
+}
+
+func (o *overviewOffsite) String() string {
+	text := fmt.Sprintf("bucket: %s, lag %s", escapeText(o.State), formatAge(o.Lag))
+	if o.Wait {
+		text += "; confirms wait for their upload"
+	}
+	return text
 }
 
 // overviewCluster is the part of the overview that tells which node has answered.
@@ -113,6 +128,9 @@ func (p brokerOverview) head(out io.Writer, mostProblems int) error {
 	lines.line("%s, %s; %d ready, %d unacked, %d delayed%s, %s; memory %s of %s%s", counted(o.Queues, "queue"),
 		counted(o.Consumers, "consumer"), ready, o.Messages.Unacked, o.Messages.Delayed, ofDelayed,
 		counted(o.DeadLetters, "dead letter"), formatBytes(o.Memory.Used), formatBytes(o.Memory.Limit), p.disk())
+	if o.Offsite != nil {
+		lines.line("%v", o.Offsite)
+	}
 	for _, problem := range o.Problems[:min(len(o.Problems), mostProblems)] {
 		if problem.Reporter != "" { // the text of a cluster problem does not include its kind
 			problem.Text = problem.Kind + ": " + problem.Text

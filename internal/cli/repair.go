@@ -39,10 +39,11 @@ func repair(ctx context.Context, dir string, out io.Writer) (int, error) {
 		p.line("%d flipped bits are repaired", r.Mended)
 	}
 	if r.Repeats > 0 {
-		p.line("%d acks and nacks could not be matched to messages, so as many messages are delivered again", r.Repeats)
+		p.line("up to %d finished messages are delivered again, because their acks could not be matched to them", r.Repeats)
 	}
 	if r.Parked > 0 {
-		p.line("%d messages are in %s, because the declaration of their queue is lost", r.Parked, bourse.ParkingQueue)
+		p.line("%d messages are in %s, because their queue or flow is lost, or as copies of a unique job", r.Parked,
+			bourse.ParkingQueue)
 	}
 	if r.Kept == "" {
 		p.line("it opens as it is, with %d whole messages, and nothing was written", r.Messages)

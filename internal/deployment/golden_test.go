@@ -5,7 +5,6 @@ package deployment
 
 import (
 	"bytes"
-	"compress/gzip"
 	"os"
 	"path/filepath"
 	"testing"
@@ -45,15 +44,17 @@ func TestGoldenBackups(t *testing.T) {
 		t.Run(file, func(t *testing.T) {
 			zipped, err := os.ReadFile(filepath.Join("testdata", file))
 			require.NoError(t, err)
-			backup, err := gzip.NewReader(bytes.NewReader(zipped))
-			require.NoError(t, err)
 			dir := t.TempDir()
-			require.NoError(t, Restore(dir, backup))
+			require.NoError(t, Restore(dir, bytes.NewReader(zipped)))
 			others, err := Directories(dir)
 			require.NoError(t, err)
 			require.Len(t, others, len(vhosts)-1)
 			for _, vhost := range vhosts {
-				drainGolden(t, openGolden(t, DirOf(dir, vhost)), vhost)
+				b := openGolden(t, DirOf(dir, vhost))
+				mark, err := b.Mark(t.Context(), "jobs")
+				require.NoError(t, err)
+				require.Greater(t, mark.Seq, uint64(1<<32), "the numbers that may have followed the backup are skipped")
+				drainGolden(t, b, vhost)
 			}
 		})
 	}

@@ -9,7 +9,11 @@ import (
 )
 
 func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
+	began := b.Clock.Shown()
 	err := b.maintain(func() error { return b.Mode.Backup(ctx, w) })
+	if err == nil {
+		b.lastBackup.Store(&began)
+	}
 	if b.eraseCorruptHistory(ctx, err) {
 		return errtext.Errorf("%w; corrupt history was erased, so take the backup again", err)
 	}

@@ -67,6 +67,7 @@ type Broker struct {
 	missingQueues logging.Once[string] // missing queues for which a dropped message was logged
 	resentSignals logging.Once[string] // queues for which a dropped signal was logged
 
+	lastBackup      atomic.Pointer[time.Time] // nil before the first
 	getter          *getter
 	servers         backend.Servers
 	topologyChanges topologyChanges

@@ -46,6 +46,9 @@ func (b *Broker) readStats() backend.Stats {
 	}
 	b.Mode.AddStats(&out, now)
 	out.Disk = b.diskStats()
+	if at := b.lastBackup.Load(); at != nil {
+		out.LastBackup = *at
+	}
 	out.Clients = b.servers.Clients()
 	m := &out.Memory
 	m.Used = m.Waiting + m.Transient + m.IDs + m.Pending + m.Cached + m.ReadAhead

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -33,6 +34,23 @@ func heldIn(m *Machine) map[stored]string {
 		}
 	}
 	return held
+}
+
+// finishSalvage ends a repair in which messages have one of two contents. The result must open, with exactly the references in refs.
+func finishSalvage(t *testing.T, s *Salvager, refs map[engine.Ref]int, seed uint64) {
+	require.NoError(t, s.MergeCopies(func(e model.Entry, m *model.Message) error {
+		*m = model.Message{ID: "copy", Body: []byte{byte(e.Ref % 2)}}
+		return nil
+	}, func(ref engine.Ref) { refs[ref]-- }))
+	s.Finish()
+	for _, pending := range s.M.freePending(math.MaxInt, nil) {
+		refs[pending.Ref]--
+	}
+	_, err := DecodeMachine(s.M.AppendTo(nil), func(ref engine.Ref) { refs[ref]-- })
+	require.NoError(t, err, "seed %d: the next open refuses it", seed)
+	for ref, n := range refs {
+		require.Zero(t, n, "seed %d: references to %d", seed, ref)
+	}
 }
 
 func TestSalvageKeepsWhatIsWhole(t *testing.T) {
@@ -79,9 +97,8 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 				}
 			}
 		}
-		_, err := DecodeMachine(s.M.AppendTo(nil), func(engine.Ref) {})
-		require.NoError(t, err, "seed %d: the next open refuses it", seed)
 		have := heldIn(s.M)
+		finishSalvage(t, s, refs, seed)
 		for m, queue := range heldIn(w.m) {
 			_, ok := have[m]
 			for was := m.ref; !ok && was != 0; { // as it was before it was edited or replayed

@@ -26,6 +26,8 @@ func Catalog() map[string]string {
 	onDisk := bourse.Stats{Storage: bourse.StorageStats{Segments: 1}, Disk: bourse.DiskStats{State: "ok"}}
 	t.broker(&onDisk, &bourse.Activity{}, counterRow{}, 0, 0)
 	end("broker")
+	t.offsite(&bourse.OffsiteStats{State: "ok"})
+	end("offsite")
 	t.kinds([]bourse.KindActivity{{}})
 	end("kinds")
 	t.schedules([]bourse.ScheduleStats{{}})

@@ -23,6 +23,13 @@ func FlowMetrics(s bourse.Stats) string {
 	return string(t.buf)
 }
 
+// OffsiteMetrics is what a bucket adds to a scrape.
+func OffsiteMetrics(o bourse.OffsiteStats) string {
+	var t textWriter
+	t.offsite(&o)
+	return string(t.buf)
+}
+
 // ProblemMetrics is what these problems add to a scrape in which only the queue "mail" has its own series.
 func ProblemMetrics(all ...bourse.JobProblem) string {
 	var t textWriter

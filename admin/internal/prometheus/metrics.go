@@ -131,6 +131,23 @@ func (t *textWriter) broker(s *bourse.Stats, a *bourse.Activity, total counterRo
 	if s.Disk.State != "" {
 		t.disk(&s.Disk)
 	}
+	var lastBackup float64
+	if !s.LastBackup.IsZero() {
+		lastBackup = float64(s.LastBackup.Unix())
+	}
+	t.gauge("last_backup_timestamp_seconds", "Start of the last complete backup since the broker was opened; 0 before the first.",
+		lastBackup)
+	t.offsite(&s.Offsite)
+}
+
+func (t *textWriter) offsite(o *bourse.OffsiteStats) {
+	if o.State == "" {
+		return
+	}
+	replaced := o.State == "replaced"
+	t.gauge("offsite_lag_seconds", "Age of the oldest record that a restore from the bucket would lack.", o.Lag.Seconds())
+	t.gauge("offsite_behind", "1 while the uploads to the bucket are behind or have failed.", boolValue(o.State != "ok" && !replaced))
+	t.gauge("offsite_replaced", "1 once another instance has taken over the bucket.", boolValue(replaced))
 }
 
 func (t *textWriter) disk(d *bourse.DiskStats) {

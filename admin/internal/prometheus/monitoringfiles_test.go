@@ -52,7 +52,8 @@ func metricsOfAll(t *testing.T) admintest.Metrics {
 	h := prometheus.NewHandler(b, prometheus.Options{MaxQueues: maxQueues, AMQP: idleAMQPServer{}})
 	flows := prometheus.FlowMetrics(bourse.Stats{Flows: &bourse.FlowStats{}})
 	problems := prometheus.ProblemMetrics(bourse.JobProblem{Queue: "mail", Reason: "jobs_failing"})
-	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster+flows+problems)
+	offsite := prometheus.OffsiteMetrics(bourse.OffsiteStats{State: "ok"})
+	return admintest.ParseMetrics(t, admintest.Scrape(t, h).Text+cluster+flows+problems+offsite)
 }
 
 type idleAMQPServer struct{}

@@ -54,6 +54,8 @@ export const kinds = {
     label: "no leader", tone: "error", title: (p, queue) => (queue ? [queue, " has no leader"] : "The cluster has no leader"),
     advice: () => "Electing a leader needs a majority of the nodes. Until then, the data shown here may be stale.",
   },
+  offsite_behind: { label: "bucket behind", title: () => "The bucket lacks recent changes" },
+  offsite_replaced: { label: "replaced", title: () => "Another instance has taken over the bucket" },
   no_login: { label: "no login", title: () => "No client can log in" },
   outbox_stalled: { label: "outbox stalled", title: (p) => `${plural(p.count, "job")} waiting in an outbox` },
   jobs_failing: {
@@ -144,7 +146,8 @@ export function problemRow(problem, details, { linked = true } = {}) {
   const title = kinds[kind]?.title(problem, queue && queueLink(queue)) ?? kind;
   const differsInText = ["other", "option_ignored", "outbox_stalled"].includes(kind);
   const key = JSON.stringify([kind, queue, schedule, node, use, job_kind, worker, differsInText && problem.text]);
-  const inspect = linked && !["outbox_stalled", "no_login"].includes(kind) && h("a.button", { href: placeOf(problem) }, "Inspect");
+  const hasPlace = !["outbox_stalled", "no_login", "offsite_behind", "offsite_replaced"].includes(kind);
+  const inspect = linked && hasPlace && h("a.button", { href: placeOf(problem) }, "Inspect");
   return h("li.problem", { key, class: severity },
     h("span.mark", { role: "img", "aria-label": severity }, "!"),
     h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text))),

@@ -20,7 +20,8 @@ import (
 // host has the disk of a single process. Its methods are moves. Module replicate has the moves into a cluster and out of it.
 type host struct {
 	*testing.T
-	fs *storage.MemFS
+	fs     *storage.MemFS
+	report bourse.RepairReport // of the last repair
 }
 
 func (h *host) open() *bourse.Broker { return h.openIn(h.fs, "data") }
@@ -84,7 +85,8 @@ func (h *host) repair(b *bourse.Broker) *bourse.Broker {
 	require.ErrorIs(h, err, bourse.ErrStorage, "the corrupt record must be in the part of the log that is replayed")
 	report, err := repair.OnFS(h.Context(), h.fs, shadow, "data")
 	require.NoError(h, err)
-	require.Len(h, report.(bourse.RepairReport).Losses, 1)
+	h.report = report.(bourse.RepairReport)
+	require.Len(h, h.report.Losses, 1)
 	return h.open()
 }
 

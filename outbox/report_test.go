@@ -1,0 +1,56 @@
+package outbox
+
+// Goal: a relay says once that its broker uploads after the confirm. Method: it runs for a minute on a database that cannot be reached.
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"log/slog"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/buckettest"
+)
+
+type unreachableDatabase struct{ emptyDatabase }
+
+func (unreachableDatabase) Connect(context.Context) (driver.Conn, error) {
+	return nil, syscall.ECONNREFUSED
+}
+
+func TestOffsiteWithoutWaitIsLoggedOnce(t *testing.T) {
+	for _, c := range []struct {
+		bucket, wait bool
+		lines        int
+	}{{true, false, 1}, {true, true, 0}, {false, false, 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			opts := bourse.Options{Dir: t.TempDir()}
+			if c.bucket {
+				opts.Offsite = bourse.Offsite{Bucket: buckettest.New(), Wait: c.wait}
+			}
+			db := sql.OpenDB(unreachableDatabase{})
+			defer db.Close()
+			var text bytes.Buffer
+			b := brokertest.Open(t, opts)
+			box, err := New(db, b, Options{Dialect: Postgres, Logger: slog.New(slog.NewTextHandler(&text, nil))})
+			require.NoError(t, err)
+			for range 2 {
+				ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+				require.NoError(t, box.Run(ctx))
+				stop()
+			}
+			require.NoError(t, b.Close())
+			synctest.Wait()
+			require.Equal(t, c.lines, strings.Count(text.String(), "Offsite.Wait"), "%+v", c)
+		})
+	}
+}
