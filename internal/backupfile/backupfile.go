@@ -3,7 +3,9 @@ package backupfile
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"compress/gzip"
 	"errors"
@@ -79,7 +81,9 @@ func open(from io.Reader) (io.Reader, error) {
 	}
 	whole := io.MultiReader(bytes.NewReader(head), from)
 	if bytes.HasPrefix(head, []byte(gzipMagic)) {
-		return gzip.NewReader(whole)
+		buffered := bufio.NewReader(whole)
+		member, err := gzip.NewReader(buffered)
+		return &gzipMembers{buffered, member}, err
 	}
 	for _, f := range otherFormats {
 		if bytes.HasPrefix(head, []byte(f.magic)) {
@@ -87,6 +91,33 @@ func open(from io.Reader) (io.Reader, error) {
 		}
 	}
 	return whole, nil
+}
+
+// gzipMembers reads the members of a gzip file. Like the program gzip, and unlike the package, it ignores other bytes behind them, such as
+// the padding of a block device.
+type gzipMembers struct {
+	from   *bufio.Reader
+	member *gzip.Reader
+}
+
+func (g *gzipMembers) Read(p []byte) (int, error) {
+	for {
+		g.member.Multistream(false)
+		n, err := g.member.Read(p)
+		if !errors.Is(err, io.EOF) {
+			return n, err
+		}
+		if n > 0 {
+			return n, nil // the next call gets io.EOF again
+		}
+		next, err := g.from.Peek(len(gzipMagic))
+		if string(next) != gzipMagic {
+			return 0, cmp.Or(err, io.EOF)
+		}
+		if err := g.member.Reset(g.from); err != nil {
+			return 0, err
+		}
+	}
 }
 
 // corruptGzip is the text of an error of package gzip.

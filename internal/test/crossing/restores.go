@@ -34,7 +34,8 @@ func RunRestores(t *testing.T, b *bourse.Broker, restore func(archive []byte) *b
 	earlier := []handles{goOn(t, b)}
 	require.NoError(t, b.Close())
 
-	for _, archive := range [][]byte{backup.Bytes(), brokertest.Gzip(t, backup.Bytes())} {
+	padded := append(brokertest.Gzip(t, backup.Bytes()), make([]byte, 100)...)
+	for _, archive := range [][]byte{backup.Bytes(), padded} {
 		b = restore(archive)
 		now := goOn(t, b)
 		for _, h := range earlier {
