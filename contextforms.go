@@ -259,7 +259,7 @@ func (s *Subscription) AckUpToContext(ctx context.Context, tag uint64) error {
 }
 
 // CloseContext is Close with a context. If ctx ends first, or has ended already, the subscription is closed in the background, and the
-// error matches ctx.Err(). A single process does not wait for the network, and ignores ctx.
+// error matches ctx.Err(). A single process without Offsite.Wait does not wait for the network, and ignores ctx.
 func (s *Subscription) CloseContext(ctx context.Context) error {
 	if !s.b.backend.Traits().Waits {
 		return s.Close()

@@ -24,7 +24,7 @@ type Offsite struct {
 	// Bucket receives the backup. It must hold nothing else under the names probe, log/ and base/. Nil means no backup.
 	Bucket Bucket
 	// Wait makes each confirm wait for its upload, so that the loss of the disk loses no confirmed job. It needs a store with conditional
-	// writes. While the bucket is unreachable, calls block until their contexts end, and the broker is not ready.
+	// writes. While the bucket is unreachable, calls block until their contexts end, and after 5 seconds the broker is not ready.
 	//
 	// Without Wait, the loss of the disk costs the jobs of about one Interval, and an outage of the bucket stops nothing. The broker then
 	// keeps up to 256 MiB of log for the bucket, and beyond that uploads a full backup when the outage ends.

@@ -38,7 +38,7 @@ type Source interface {
 
 // Traits describes a Source.
 type Traits struct {
-	Waits   bool   // Attach may wait for other nodes indefinitely
+	Waits   bool   // Attach may wait for other nodes or for a bucket indefinitely
 	Resumes bool   // any node can serve a consumer, so one that ended with ErrNotLeader can attach again here
 	Lapses  uint32 // how often the lease of this node has lapsed, which deletes its exclusive queues
 }

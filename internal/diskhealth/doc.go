@@ -6,5 +6,6 @@
 //   - state.go: the states, and what each means
 //   - meter.go: deriving the state from calls and errors
 //   - failure.go: a node that has failed for good, and a log that cannot be closed
+//   - blocked.go: a log that waits for a bucket
 //   - fsyncs.go: the time that fsyncs take
 package diskhealth

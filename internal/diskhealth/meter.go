@@ -36,8 +36,9 @@ var (
 // Meter derives the state of a disk from the calls of a log. Its methods may be called concurrently. Unless they say otherwise, they do
 // nothing on a nil Meter, which stands for a log that is not on a disk.
 type Meter struct {
-	log     *slog.Logger // detached, so it never blocks; nil if the owner logs the changes
-	failure failure
+	log      *slog.Logger // detached, so it never blocks; nil if the owner logs the changes
+	failure  failure
+	blockage blockage
 
 	mu      sync.Mutex
 	status  Status
@@ -256,6 +257,11 @@ func (m *Meter) UnlessHung(f func() error) error {
 	if m == nil {
 		return f()
 	}
+	return m.callUntil(nil, f)
+}
+
+// callUntil is UnlessHung, but also returns nil when giveUp is closed.
+func (m *Meter) callUntil(giveUp <-chan struct{}, f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }() // It ends with f, and is waited for below while that is of use.
 	select {
@@ -263,5 +269,7 @@ func (m *Meter) UnlessHung(f func() error) error {
 		return err
 	case <-m.Hangs():
 		return ErrHung
+	case <-giveUp:
+		return nil
 	}
 }

@@ -30,7 +30,7 @@ func (e *Engine) openOffsite(ctx context.Context, path string, opts Options, set
 	if err != nil {
 		return nil, openError(err)
 	}
-	uploader.Follow(dir, log, e.pinForBase)
+	uploader.Follow(dir, log, e.pinForBase, e.disk.SetBlocked)
 	e.offsite = uploader
 	return log, nil
 }

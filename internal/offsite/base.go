@@ -26,6 +26,7 @@ type bases struct {
 	running  *baseUpload // nil: none
 	ready    *base       // uploaded, and not named yet
 	weight   uint64      // link.Weight when that base began
+	tidy     bool        // the last base that was begun is named, so the bucket has no abandoned one after it
 
 	backoff time.Duration
 	retryAt time.Time // on the broker's clock
@@ -72,7 +73,7 @@ func (u *Uploader) afterBase() {
 	if u.bases.required {
 		u.log.Info("the bucket has a full backup", "bytes", u.bases.ready.Bytes)
 	}
-	u.bases = bases{}
+	u.bases = bases{tidy: true}
 	u.status.noteBase("")
 	if u.dir.Repaired {
 		u.dir.note.Repairs = u.dir.Repairs
@@ -171,9 +172,14 @@ func (u *Uploader) beginBase(ctx context.Context) error {
 	r := &baseUpload{cancel: cancel, done: make(chan struct{}), base: base{Number: next, ID: randomID(), First: next}}
 	b.running = r
 	b.weight = s.head.Weight
+	named, tidy := s.head.Base.Number, b.tidy
+	b.tidy = false
 	go func() { // The Uploader stops it and waits.
 		defer chans.Notify(u.wake)
 		defer close(r.done)
+		if !tidy { // Retention comes only after a complete base, so failed attempts would pile up. It gets what is missed here.
+			_ = u.client.deleteBases(ctx, named+1, next)
+		}
 		if pinned == nil {
 			pinned, state, r.err = u.pinAfter(ctx, from)
 		}
@@ -217,12 +223,7 @@ func (u *Uploader) writeBase(ctx context.Context, b *base, pinned *storage.Pinne
 	if parts.err != nil { // Backup keeps only the text of such an error.
 		return parts.err
 	}
-	if _, isCorrupt := errors.AsType[*storage.CorruptError](err); isCorrupt { // No base will follow whose retention could delete these.
-		for i := range b.Parts {
-			if u.client.delete(ctx, b.partName(i)) != nil {
-				break
-			}
-		}
+	if _, isCorrupt := errors.AsType[*storage.CorruptError](err); isCorrupt {
 		return fmt.Errorf("%w; find that message with Browse and Cancel it, or use Repair", err)
 	}
 	return err

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	checkedNames = 64 // how many names are listed to see that the store sorts them
+	checkedNames = 32 // how many names are listed to see that the store sorts them
 	maxDamaged   = 16 // how many unreadable links in a row a search steps over
 	claimSteps   = 6  // how many numbers a claim tries before it lists again
 	claimRounds  = 64
@@ -21,7 +21,7 @@ const (
 
 // newest returns the highest number in the chain, or 0.
 func (c client) newest(ctx context.Context) (uint64, error) {
-	names, err := c.list(ctx, linkPrefix, checkedNames)
+	names, err := c.list(ctx, linkPrefix, checkedNames, everyName)
 	if err != nil || len(names) == 0 {
 		return 0, err
 	}

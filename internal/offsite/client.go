@@ -167,15 +167,22 @@ func (c client) read(ctx context.Context, name string) ([]byte, error) {
 	return *data, nil
 }
 
-// list returns the first names with that prefix, up to most of them.
-func (c client) list(ctx context.Context, prefix string, most int) ([]string, error) {
+// nameRange has the names after one and before another.
+type nameRange struct{ after, before string }
+
+var everyName = nameRange{before: "\xff"}
+
+// list returns the first names with that prefix and in that range, up to most of them.
+func (c client) list(ctx context.Context, prefix string, most int, in nameRange) ([]string, error) {
 	return request(ctx, c, "list "+prefix, 0, func(ctx context.Context) (names []string, _ error) {
 		for name, err := range c.bucket.List(ctx, prefix) {
 			if err != nil {
 				return nil, err
 			}
-			names = append(names, name)
-			if len(names) == most {
+			if in.after < name && name < in.before {
+				names = append(names, name)
+			}
+			if len(names) == most || name >= in.before {
 				break
 			}
 		}

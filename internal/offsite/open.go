@@ -33,20 +33,19 @@ func Open(ctx context.Context, dir logcopy.Dir, opts Options, source clock.Sourc
 	u := newUploader(opts, directoryOf(survey), clock.New(source, log), log)
 	contact, cancel := u.limitContact(ctx)
 	defer cancel()
-	what, head, err := u.look(contact, u.client)
-	if err == nil && what == restoreChain && survey.HasData && backend.IsTakeover(ctx) {
+	what, p, err := u.enter(contact, u.client)
+	switch {
+	case err != nil && u.mayStartWithout(ctx, err):
+		return u, nil
+	case err != nil:
+		return nil, err
+	case what != restoreChain:
+		u.place = p
+		return u, nil
+	case survey.HasData && backend.IsTakeover(ctx):
 		return nil, fmt.Errorf("%w: %w", engine.ErrForeignDir, errReplaced)
 	}
-	if err == nil && what == restoreChain {
-		return u, u.takeOver(ctx, dir, head)
-	}
-	if err == nil {
-		u.place, err = u.enter(contact, u.client)
-	}
-	if err != nil && u.mayStartWithout(ctx, err) {
-		return u, nil
-	}
-	return u, err
+	return u, u.takeOver(ctx, dir, p.head)
 }
 
 // isOptional reports whether the broker can run while the bucket is unreachable.
@@ -111,21 +110,17 @@ func (u *Uploader) claim(ctx context.Context, c client) (action, *place, error) 
 	return what, &place{claim: number, head: head}, err
 }
 
-// enter claims the chain for a directory that needs no restore.
-func (u *Uploader) enter(ctx context.Context, c client) (*place, error) {
+// enter decides what to do, and claims the chain unless a restore comes first.
+func (u *Uploader) enter(ctx context.Context, c client) (action, *place, error) {
+	what, head, err := u.look(ctx, c)
+	if err != nil || what == restoreChain {
+		return what, &place{head: head}, err
+	}
 	what, p, err := u.claim(ctx, c)
-	switch {
-	case err != nil:
-		return nil, err
-	case what == restoreChain:
-		return nil, fmt.Errorf("%w: another broker has written to the bucket during this start; start again", engine.ErrForeignDir)
-	case what == continueChain:
+	if err == nil && what == continueChain {
 		p.partial, err = c.lacksBase(ctx, p.head)
 	}
-	if err != nil {
-		return nil, err
-	}
-	return p, nil
+	return what, p, err
 }
 
 // lacksBase reports whether the oldest objects that l needs are gone, as a lifecycle rule of the store would cause.
@@ -137,7 +132,7 @@ func (c client) lacksBase(ctx context.Context, l *link) (bool, error) {
 	if err != nil || l.Base.Parts == 0 {
 		return false, err
 	}
-	names, err := c.list(ctx, l.Base.prefix(), 1)
+	names, err := c.list(ctx, l.Base.prefix(), 1, everyName)
 	return len(names) == 0 || names[0] != l.Base.partName(0), err
 }
 

@@ -85,7 +85,7 @@ func (c client) deleteBefore(ctx context.Context, head *link, at time.Time, floo
 		return err
 	}
 	kept := &f.link.Base
-	if err := c.deleteBases(ctx, kept.Number); err != nil {
+	if err := c.deleteBases(ctx, 0, kept.Number); err != nil {
 		return err
 	}
 	spans, err := c.linkSpans(ctx, head.Floor, kept.First-1)
@@ -108,20 +108,24 @@ func (c client) deleteBefore(ctx context.Context, head *link, at time.Time, floo
 	return nil
 }
 
-// deleteBases deletes the bases that were begun before a link, including those that were never completed.
-func (c client) deleteBases(ctx context.Context, number uint64) error {
-	limit, last := fmt.Sprintf("%s%016x", basePrefix, number), ""
+// deleteBases deletes the bases with numbers from low to below high, whether they were completed or not.
+func (c client) deleteBases(ctx context.Context, low, high uint64) error {
+	left := nameRange{after: fmt.Sprintf("%s%016x", basePrefix, low), before: fmt.Sprintf("%s%016x", basePrefix, high)}
 	for {
-		names, err := c.list(ctx, basePrefix, listedParts)
-		names = slices.DeleteFunc(names, func(name string) bool { return name >= limit || name <= last || !isPartName(name) })
+		names, err := c.list(ctx, basePrefix, listedParts, left)
 		if err != nil || len(names) == 0 {
 			return err
 		}
-		last = names[len(names)-1]
+		more := len(names) == listedParts
+		left.after = names[len(names)-1]
+		names = slices.DeleteFunc(names, func(name string) bool { return !isPartName(name) })
 		for some := range slices.Chunk(names, parallelDeletes) {
 			if err := c.deleteAll(ctx, some); err != nil {
 				return err
 			}
+		}
+		if !more {
+			return nil
 		}
 	}
 }

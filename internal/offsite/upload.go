@@ -291,6 +291,9 @@ func (s *links) compress(records []byte) []byte {
 // storeLink uploads l, and releases the confirms that have waited for it.
 func (u *Uploader) storeLink(ctx context.Context, l *link, began time.Time) error {
 	u.status.fallBehind()
+	if u.opts.Wait {
+		defer u.blockAfter(notReadyLag)()
+	}
 	data := l.encode()
 	l.records = nil
 	if err := u.patient().create(ctx, LinkName(l.Number), data); err != nil {
@@ -305,6 +308,21 @@ func (u *Uploader) storeLink(ctx context.Context, l *link, began time.Time) erro
 	u.status.noteSuccess()
 	s.pace(began, u.client.system.Time())
 	return nil
+}
+
+// blockAfter reports the log as blocked from d on, until the result is called.
+func (u *Uploader) blockAfter(d time.Duration) (end func()) {
+	blocked := make(chan struct{})
+	stop := u.client.system.AfterFunc(d, func() {
+		u.block(true)
+		close(blocked)
+	})
+	return func() {
+		if !stop() {
+			<-blocked
+			u.block(false)
+		}
+	}
 }
 
 // pace records the time of an upload, and schedules the pause that ends a burst.

@@ -32,6 +32,7 @@ type Uploader struct {
 	store    *storage.Log
 	follower logcopy.Follower
 	pin      Pin
+	block    func(bool)
 	abort    context.CancelCauseFunc // ends the goroutine; nil if Start has not begun it
 
 	wake     chan struct{} // capacity 1; makes the goroutine look for work
@@ -60,8 +61,9 @@ func newUploader(opts Options, dir directory, keeper *clock.Keeper, log *slog.Lo
 	return u
 }
 
-// Follow is called between storage.Open and Replay.
-func (u *Uploader) Follow(dir logcopy.Dir, store *storage.Log, pin Pin) {
+// Follow is called between storage.Open and Replay. block is told whether confirms have been waiting for an upload for too long.
+func (u *Uploader) Follow(dir logcopy.Dir, store *storage.Log, pin Pin, block func(bool)) {
+	u.block = block
 	u.store = store
 	u.follower = dir.Follow(u.opts.Wait, u.tuning.HeldBytes)
 	u.pin = pin
@@ -107,6 +109,7 @@ func (u *Uploader) Start(ctx context.Context) error {
 	case <-u.done:
 	}
 	<-u.done
+	u.abort = nil // Close has nothing to do.
 	return u.err
 }
 
@@ -136,8 +139,11 @@ func (u *Uploader) patient() client {
 	return c
 }
 
+// holdsUpStart reports whether Start is waiting for the goroutine.
+func (u *Uploader) holdsUpStart() bool { return u.opts.Wait && !u.hasCaughtUp() }
+
 func (u *Uploader) startGivesUp(err *requestError, after time.Duration) bool {
-	return u.opts.Wait && !u.hasCaughtUp() && (err.forbidden || after >= transferPatience)
+	return u.holdsUpStart() && (err.forbidden || after >= transferPatience)
 }
 
 // work is the goroutine. Whatever ends it early fails the log, since the broker would otherwise go on without a backup or beside another.
@@ -158,7 +164,7 @@ func (u *Uploader) work(ctx context.Context) {
 		return
 	}
 	u.status.noteEnd(err.Error(), errors.Is(err, errReplaced))
-	if !u.closing.Load() {
+	if !u.closing.Load() && !u.holdsUpStart() {
 		u.follower.Fail(errors.New(err.Error())) // The errors of a Bucket must not reach the commit goroutine.
 	}
 }
@@ -176,13 +182,11 @@ func (u *Uploader) connect(ctx context.Context) error {
 			}
 			continue
 		}
-		what, _, err := u.look(ctx, c)
+		what, p, err := u.enter(ctx, c)
 		if err == nil && what == restoreChain {
 			err = errReplaced
 		}
-		if err == nil {
-			u.place, err = u.enter(ctx, c)
-		}
+		u.place = p
 		if err == nil {
 			err = u.openRun(ctx, c)
 		}

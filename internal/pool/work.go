@@ -133,7 +133,7 @@ func (w *Work) run() error {
 	case <-last:
 		stuck = true
 	}
-	closed := w.Disk.UnlessHung(w.unsubscribe)
+	closed := w.Disk.UnlessBlocked(w.unsubscribe)
 	w.mu.Lock()
 	cause, lost, lostIn, interrupted := w.cause, w.lost, w.lostIn, w.interrupted
 	w.mu.Unlock()

@@ -246,14 +246,14 @@ func (c *Consumer) closeOnce(failed bool) error {
 	return c.closeErr
 }
 
-// closeUnlessHung is close, but does not wait for a disk that hangs, or its program could not end. The detach follows if the disk returns.
+// closeUnlessHung is close, but does not wait for a disk or a bucket that hangs, or its program could not end. The detach follows later.
 func (c *Consumer) closeUnlessHung(failed bool, detach commandlog.Encoder) error {
 	if c.log.InMemory() {
 		return c.close(failed, detach)
 	}
-	err := c.env.Disk.UnlessHung(func() error { return c.close(failed, detach) })
+	err := c.env.Disk.UnlessBlocked(func() error { return c.close(failed, detach) })
+	<-c.done // close ends the consumer before it waits for anything
 	if errors.Is(err, diskhealth.ErrHung) {
-		<-c.done // close ends the consumer before it waits for anything
 		return nil
 	}
 	return err

@@ -94,6 +94,12 @@ func (m *singleProcess) AddStats(stats *backend.Stats, _ model.Instant) {
 	stats.Memory.ReadAhead = store.Ahead
 }
 
+// Traits says that calls may wait for the network if confirms wait for a bucket.
+func (m *singleProcess) Traits() backend.Traits {
+	uploader := m.engine.Offsite()
+	return backend.Traits{Waits: uploader != nil && uploader.Waits()}
+}
+
 // HandOver bounds the time for which a shutdown waits for a bucket.
 func (m *singleProcess) HandOver() {
 	if uploader := m.engine.Offsite(); uploader != nil {
