@@ -39,6 +39,9 @@
 //
 // bourse serve -dir DIR runs a broker for other processes. bourse secret and bourse token NAME print its credentials.
 //
+// serve -offsite, and restore and check with an s3:// URL, need the build of this program in the module
+// github.com/boursemq/bourse/s3bucket. The releases have that one.
+//
 // The program bourse-node, in the module github.com/boursemq/bourse/replicate, runs a node of a cluster and works on a node's directory.
 //
 // If a process has opened the directory with remote.Share, commands go through that process. Only check, repair and restore need the files

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/deployment"
@@ -136,14 +138,23 @@ func createNew(name string) (storage.File, error) {
 }
 
 var restoreCommand = Command{
-	Name:   "restore",
-	Args:   "FROM DIR",
-	Does:   "creates DIR, which must be empty or not exist, from a backup, which may be gzipped; - is stdin",
-	target: targetFiles,
-	direct: restore,
+	Name: "restore",
+	Args: "[-time WHEN] FROM DIR",
+	Does: "creates DIR, which must be empty or not exist, from a backup, which may be gzipped; - is stdin",
+	More: "FROM can also be the URL of serve -offsite. The bucket is only read, so the server can keep running.\n",
+	Flags: []Flag{
+		{Name: "time", Arg: "WHEN", Default: "",
+			Usage: "with a URL, the state at a time such as 2030-01-31T12:00:00Z, or as long ago as 15m; default: the latest"},
+	},
+	target:   targetFiles,
+	direct:   restore,
+	onBucket: restoreFromBucket,
 }
 
 func restore(c *call) int {
+	if len(c.args) > 2 && slices.ContainsFunc(c.args, func(arg string) bool { return strings.HasPrefix(arg, "-time") }) {
+		return c.exit(exitError, errors.New("-time needs the s3:// URL of a bucket, since a file has only one state"))
+	}
 	if err := c.twoPaths(); err != nil {
 		return c.exit(exitError, err)
 	}

@@ -195,6 +195,8 @@ func (c *call) takeDir(i int) error {
 		return fmt.Errorf("name a directory, or a running program with -at; see bourse help %s", c.name)
 	case isURL(c.args[i]):
 		return errors.New("pass the address with -at")
+	case isBucketURL(c.args[i]):
+		return errBucketAsDir
 	}
 	c.dir = c.args[i]
 	c.noteVHostsIn(c.dir)

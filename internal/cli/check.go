@@ -44,11 +44,14 @@ func (n *warningLog) WithAttrs([]slog.Attr) slog.Handler { return n }
 func (n *warningLog) WithGroup(string) slog.Handler      { return n }
 
 var checkCommand = Command{
-	Name:   "check",
-	Args:   "DIR",
-	Does:   "verifies every message, and reports corruption and any log tail truncated after a crash",
-	target: targetFiles,
-	direct: onEachVHost(check),
+	Name: "check",
+	Args: "DIR|URL",
+	Does: "verifies every message, and reports corruption and any log tail truncated after a crash",
+	More: "With the URL of serve -offsite, it checks a copy that it restores to a temporary directory. The server can keep running.\n",
+
+	target:   targetFiles,
+	direct:   onEachVHost(check),
+	onBucket: checkBucket,
 }
 
 // check runs bourse check. It prints what was truncated from the log's tail, and then reads every message.

@@ -32,12 +32,15 @@ func escapeText(text string) string {
 
 var (
 	userinfo  = regexp.MustCompile(`://\S*@`)
+	s3Query   = regexp.MustCompile(`(?i)(s3://[^\s?]*)\?[^\s"]*`)
 	tokenText = regexp.MustCompile(`bourse1_[\w-]{40,}`)
 )
 
-// withoutLogins removes tokens from text, and the user and password from its URLs.
+// withoutLogins removes tokens from text, the user and password from its URLs, and the parameters from those of buckets.
 func withoutLogins(text string) string {
-	return tokenText.ReplaceAllString(userinfo.ReplaceAllString(text, "://"), "TOKEN")
+	text = userinfo.ReplaceAllString(text, "://")
+	text = s3Query.ReplaceAllString(text, "$1")
+	return tokenText.ReplaceAllString(text, "TOKEN")
 }
 
 // shortened returns at most n characters of text.

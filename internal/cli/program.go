@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
+
+	"github.com/boursemq/bourse"
 )
 
 // Program is a table of commands. Programs share the conventions of bourse: options, credentials, signals, help and exit statuses. Each
@@ -17,6 +19,8 @@ type Program struct {
 	Name     string
 	Does     string // a one-line summary, which follows the name
 	Commands []Command
+	// OpenBucket opens an s3:// URL. It is nil in the root module's program, which must not depend on an S3 client.
+	OpenBucket func(url string) (bourse.Bucket, error)
 
 	inherited []Command      // from bourse; set by run
 	memory    containerLimit // set by Main
@@ -36,6 +40,9 @@ type Command struct {
 	target target
 	run    func(*call) error // the options are parsed, and an interrupt ends the context
 	direct func(*call) int   // the arguments are as typed, and an interrupt ends the process; returns the exit status
+
+	// onBucket takes the place of direct if an argument is the URL of a bucket. It is called like run, and may be nil.
+	onBucket func(*call) error
 }
 
 // Main runs the command line of this process, and exits.
@@ -70,6 +77,8 @@ func (p *Program) run(con console, args []string) int {
 		return c.run(func() error { return c.runExternal(command.Run) })
 	case command.target == targetFiles && usesAPI(rest):
 		return c.exit(exitError, errors.New(needsFiles+", and supports neither -at nor -json"))
+	case command.direct != nil && slices.ContainsFunc(rest, isBucketURL):
+		return c.runOnBucket(command)
 	case command.direct != nil && (command.run == nil || !usesAPI(rest)):
 		return command.direct(c)
 	case command.target == targetConnection && !usesAPI(rest):

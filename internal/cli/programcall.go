@@ -104,7 +104,7 @@ func (c Call) Secrets() (secret, previous string, err error) {
 // them. All options can come from the environment.
 func (c Call) Serve(open func(bourse.Options) (Served, error)) error {
 	c.c.servesNode = true
-	c.c.define(serveCommand.Flags)
+	c.c.define(WithVariables(serveDirFlags, ServeFlags))
 	c.c.environment.options = c.c.optionNames()
 	if err := c.c.parse(); err != nil {
 		return err

@@ -28,7 +28,7 @@ var serveCommand = Command{
 	Name:   "serve",
 	Args:   "-dir DIR [options]",
 	Does:   "runs a broker for other processes, with the web UI, metrics and health probes",
-	Flags:  WithVariables(serveDirFlags, ServeFlags),
+	Flags:  WithVariables(serveDirFlags, ServeFlags, offsiteFlags),
 	More:   ServeNotes,
 	target: targetNone,
 	run:    serve,
@@ -68,23 +68,20 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	log.Info("opening the directory", "dir", cfg.broker.Dir)
 	cfg.broker.Logger = log
 	cfg.broker.ScheduleWait = bourse.NoWait // restarting this process is not a deploy of the schedules' program
+	hasBucket := cfg.broker.Offsite.Bucket != nil
 	served, err := openUnlessStopped(c.ctx, func() (Served, error) { return open(cfg.broker) })
 	if err != nil && c.ctx.Err() != nil {
 		log.Info("stopped before the directory was open")
 		return nil
 	} else if err != nil {
-		if statusOf(err) == exitCorrupt { // keep no other status, since the caller may treat the error as a normal exit
-			c.status = exitCorrupt
-		}
+		c.noteCorruption(err, hasBucket) // keep no other status, since the caller may treat the error as a normal exit
 		return err
 	}
 
 	b := served.Broker
 	stopAMQP, err := cfg.start(c, &served, ls, ports)
 	if err != nil {
-		if statusOf(err) == exitCorrupt {
-			c.status = exitCorrupt
-		}
+		c.noteCorruption(err, hasBucket)
 		return errors.Join(err, cfg.definitions.close(), b.Close())
 	}
 	if ports.web != nil {
@@ -205,6 +202,9 @@ func (cfg *serveConfig) announce(c *call, facts [][2]string, ports servePorts) e
 	}
 	t := newTable(c.out)
 	t.row("directory:", cfg.broker.Dir)
+	if cfg.broker.Offsite.Bucket != nil {
+		facts = append(facts, offsiteFact(cfg.broker.Offsite))
+	}
 	for _, fact := range facts {
 		t.row(fact[0]+":", fact[1])
 	}

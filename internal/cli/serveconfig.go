@@ -112,6 +112,9 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	if cfg.broker.Dir == "" {
 		return cfg, fmt.Errorf("name the data directory with -dir or BOURSE_DIR; see %s help serve", c.program.Name)
 	}
+	if isBucketURL(cfg.broker.Dir) {
+		return cfg, fmt.Errorf("-dir: %w", errBucketAsDir)
+	}
 	if cfg.logLevel.UnmarshalText([]byte(level)) != nil {
 		return cfg, fmt.Errorf("-log-level is %q, want debug, info, warn or error", level)
 	}
@@ -131,6 +134,9 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	}
 	err = firstError(c.operands(0, 0), checkRange("lease", cfg.server.Lease, 100*time.Millisecond, time.Hour),
 		checkRange("stop-delay", cfg.stopDelay, 0, time.Hour))
+	if err == nil {
+		cfg.broker.Offsite, err = c.offsite()
+	}
 	if err == nil {
 		err = cfg.readListen(c, listen)
 	}

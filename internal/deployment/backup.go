@@ -161,6 +161,11 @@ func Restore(dir string, from io.Reader) error {
 	if !HasVHosts(buffered) {
 		return bourse.Restore(dir, buffered)
 	}
+	return restoreStaged(dir, func(staging string) error { return restoreParts(staging, tar.NewReader(buffered)) })
+}
+
+// restoreStaged lets fill create a data directory below dir, and moves that into place when it is complete.
+func restoreStaged(dir string, fill func(staging string) error) error {
 	names, err := storage.OS.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -170,7 +175,7 @@ func Restore(dir string, from io.Reader) error {
 		return fmt.Errorf("restore %s: %w: the directory must be empty, but contains %s", dir, fs.ErrExist, names[0])
 	}
 	staging := filepath.Join(dir, restoringDir)
-	if err := restoreParts(staging, tar.NewReader(buffered)); err != nil {
+	if err := fill(staging); err != nil {
 		return fmt.Errorf("%w; delete %s before another attempt", err, staging)
 	}
 	return moveUp(staging, dir)

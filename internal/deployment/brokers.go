@@ -46,6 +46,9 @@ func (d *Deployment) newVHost(name string, b *bourse.Broker) *VHost {
 func (d *Deployment) openVHost(ctx context.Context, name string, count int) (*VHost, error) {
 	opts := d.opts.Broker
 	opts.Dir = DirOf(opts.Dir, name)
+	if opts.Offsite.Bucket != nil {
+		opts.Offsite.Bucket = bucketOf(opts.Offsite.Bucket, dirName(name))
+	}
 	opts.Logger = d.log.With("vhost", name)
 	opts.MemoryLimit = max(d.memoryLimit()/int64(count), admit.MinMemory) // in the pool, this only sizes its caches
 	b, err := remote.Share(ctx, opts)

@@ -47,6 +47,15 @@ func dirName(vhost string) string {
 	return fmt.Sprintf("%s~~%x", name.String()[:maxDirNameBytes-34], sum[:16])
 }
 
+// vhostOf is the inverse of dirName. It returns a name that was cut as it is.
+func vhostOf(dirName string) string {
+	vhost, err := url.PathUnescape(strings.ReplaceAll(dirName, "~", "%"))
+	if err != nil {
+		return dirName
+	}
+	return vhost
+}
+
 // Directory is the data of one virtual host.
 type Directory struct {
 	VHost string // for a name that was cut, the name of the directory
@@ -87,11 +96,7 @@ func Directories(dir string) (all []Directory, _ error) {
 		if !validDirName.MatchString(name) || holdsNoData(path) {
 			continue
 		}
-		vhost, err := url.PathUnescape(strings.ReplaceAll(name, "~", "%"))
-		if err != nil {
-			vhost = name
-		}
-		all = append(all, Directory{VHost: vhost, Path: path})
+		all = append(all, Directory{VHost: vhostOf(name), Path: path})
 	}
 	return all, nil
 }

@@ -15,5 +15,6 @@
 //   - access.go: what a user may do through AMQP and package remote
 //   - web.go, metrics.go: the web UI, the probes and the metrics of all virtual hosts
 //   - backup.go: one archive for all virtual hosts
+//   - offsite.go: one bucket for all virtual hosts
 //   - doc.go: this overview
 package deployment

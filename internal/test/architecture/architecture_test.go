@@ -328,7 +328,7 @@ var layout = map[string]struct {
 	"internal/bytesize":   {},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
-		"internal/diskhealth", "internal/backupfile",
+		"internal/diskhealth", "internal/backupfile", "internal/offsite",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
 		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", "internal/bytesize", cliModule,
 	}},
@@ -346,6 +346,8 @@ var layout = map[string]struct {
 	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
 	"otelbourse":         {imports: []string{".", "internal/model", "*"}, tests: []string{"remote", "outbox"}},
 	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
+	"s3bucket":           {imports: []string{".", "*"}},
+	"s3bucket/cmd":       {below: true, imports: []string{"internal/cli", "s3bucket"}, tests: []string{".", "remote", "*"}},
 	"examples/outbox":    {imports: []string{".", "outbox", "*"}}, // a module of its own: it needs a database
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "remote", "replicate"}},
 	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},

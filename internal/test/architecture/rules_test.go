@@ -265,7 +265,8 @@ func checkClock(s *source) (found []string) {
 	if s.path == "storage/fs_datasync_linux.go" || s.under("internal/diskhealth") { // they time the disk, which no test clock moves
 		return nil
 	}
-	if s.under("outbox") || s.path == "admin/internal/prometheus/outbox.go" { // a database does not stand still with a test clock
+	// Neither a database nor an object store stands still with a test clock.
+	if s.under("outbox", "s3bucket") || s.path == "admin/internal/prometheus/outbox.go" {
 		return nil
 	}
 	s.selectors(func(pkg, name string, pos token.Pos) {
@@ -288,7 +289,8 @@ func checkFileCalls(s *source) (found []string) {
 	program := s.under("cmd", "internal/cli", "examples", "bench", "admin/internal/refgen")
 	clock := s.path == "remote/internal/client/suspended_linux.go" // its system calls read clocks
 	sockets := strings.HasPrefix(s.path, "remote/socket") || s.under("internal/httplimit", "internal/openfiles")
-	if home || clock || sockets || s.isTestCode() || program || s.under("replicate") {
+	credentials := s.path == "s3bucket/credentials.go" // it looks for a file that its S3 client opens by itself
+	if home || clock || sockets || credentials || s.isTestCode() || program || s.under("replicate") {
 		return nil
 	}
 	for _, spec := range s.file.Imports {
