@@ -80,6 +80,10 @@ linters:
         text: time comes from
       - path: ^remote/(socket[a-z_]*|internal/client/connect)\.go$
         linters: [forbidigo]
+      # So do requests to an object store, whose client also reads its credentials by itself.
+      - path: ^s3bucket/
+        linters: [forbidigo]
+        text: time comes from|files are opened
       # It reads the sources and writes the manual.
       - path: ^admin/internal/refgen/
         linters: [forbidigo]

@@ -44,7 +44,7 @@ jobs:
           persist-credentials: false
       - name: Let git read a checkout that another user owns
         run: git config --global --add safe.directory '*'
-      - name: Install micromamba, for the database servers, RabbitMQ and Helm
+      - name: Install micromamba, for the database servers, RabbitMQ, SeaweedFS and Helm
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

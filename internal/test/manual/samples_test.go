@@ -32,7 +32,7 @@ var packages = []string{
 	"maps", "net", "net/http", "os", "os/signal", "slices", "strconv", "strings", "sync", "syscall", "testing", "time",
 	bourse, bourse + "/admin", bourse + "/amqp", bourse + "/amqp/amqptest", bourse + "/boursetest", bourse + "/flow", bourse + "/remote",
 	bourse + "/durable", bourse + "/otelbourse", bourse + "/replicate", bourse + "/watermillbourse", bourse + "/amqp/management",
-	bourse + "/outbox", bourse + "/replicate/replicatetest", "github.com/ThreeDotsLabs/watermill/message",
+	bourse + "/outbox", bourse + "/replicate/replicatetest", bourse + "/s3bucket", "github.com/ThreeDotsLabs/watermill/message",
 }
 
 // variables are those that a sample may use without declaring them, with their types. The text of its page introduces them.
@@ -75,6 +75,7 @@ var pageDeclarations = map[string]map[string]string{
 var modules = map[string]string{
 	bourse + "/otelbourse":      "otelbourse",
 	bourse + "/replicate":       "replicate",
+	bourse + "/s3bucket":        "s3bucket",
 	bourse + "/watermillbourse": "watermillbourse",
 	"github.com/ThreeDotsLabs":  "watermillbourse",
 	"github.com/hibiken":        "bench/peers",

@@ -1,0 +1,170 @@
+package s3bucket
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"net"
+	"net/http"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/boursemq/bourse"
+)
+
+// maxObjectBytes is the size of the largest object of a broker. It keeps a foreign one from exhausting the memory.
+const maxObjectBytes = 1<<30 + 16<<20
+
+// Open returns the objects below a prefix of an existing bucket, for bourse.Offsite and bourse.RestoreBucket. It makes no request. The
+// result is safe for concurrent use, and need not be closed.
+//
+// The URL is s3://BUCKET or s3://BUCKET/PREFIX. It may have these parameters, as in s3://jobs/mail?endpoint=http://127.0.0.1:8333:
+//
+//   - endpoint: the address of a store other than Amazon S3. The default is AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL.
+//   - region: the default is the region in the name of an Amazon endpoint, AWS_REGION, AWS_DEFAULT_REGION, or us-east-1.
+//   - style: virtual puts the bucket into the host name, and path into the path. Most stores other than Amazon's default to path.
+//
+// The credentials come from the first of these sources that is configured. If that fails, no other is tried.
+//
+//  1. AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, with AWS_SESSION_TOKEN
+//  2. the profile that AWS_PROFILE names
+//  3. the role of a pod or container: AWS_WEB_IDENTITY_TOKEN_FILE, or AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or _FULL_URI
+//  4. the default profile, if AWS_SHARED_CREDENTIALS_FILE is set or ~/.aws/credentials exists
+//  5. the role of the EC2 instance, but only for an endpoint of Amazon, and unless AWS_EC2_METADATA_DISABLED is true
+//
+// Roles are renewed before they expire, and a profile's keys are read again for each request. Open refuses a URL with credentials, and no
+// error contains any.
+//
+// A request is made once, since the broker retries. It fails if its connection is silent for 30 seconds. A denial matches
+// fs.ErrPermission. Neither a denial nor a missing bucket matches fs.ErrNotExist.
+func Open(url string) (bourse.Bucket, error) {
+	b, err := open(url, newTransport((&net.Dialer{Timeout: dialTimeout}).DialContext))
+	if err != nil {
+		return nil, fmt.Errorf("s3bucket: %w", err)
+	}
+	return b, nil
+}
+
+type bucket struct {
+	location
+	source *source
+	client minio.Core
+}
+
+func open(url string, transport http.RoundTripper) (*bucket, error) {
+	l, err := locate(url)
+	if err != nil {
+		return nil, err
+	}
+	source, err := chooseSource(l)
+	if err != nil {
+		return nil, err
+	}
+	client, err := minio.New(l.endpoint.Host, &minio.Options{
+		Creds: credentials.New(source), Secure: l.endpoint.Scheme == "https", Region: l.region, BucketLookup: l.style,
+		Transport: transport, MaxRetries: 1, // this counts the first attempt
+	})
+	if err != nil {
+		return nil, errors.New("the endpoint's host is not a valid name or address")
+	}
+	client.SetS3EnableDualstack(false) // the default of Amazon's own clients, which firewalls and private endpoints expect
+	return &bucket{location: l, source: source, client: minio.Core{Client: client}}, nil
+}
+
+// String also keeps fmt from printing the credentials.
+func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.bucket+"/"+b.prefix, "/") }
+
+// Create sends one plain PUT with If-None-Match. Content-MD5 and the signed SHA-256 protect the body. Many stores refuse the newer
+// x-amz-checksum headers, and the aws-chunked encoding.
+func (b *bucket) Create(ctx context.Context, name string, data []byte) error {
+	md5Sum := md5.Sum(data)
+	shaSum := sha256.Sum256(data)
+	opts := minio.PutObjectOptions{DisableContentSha256: true} // despite its name, this only turns aws-chunked off
+	opts.SetMatchETagExcept("*")
+	_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, bytes.NewReader(data), int64(len(data)),
+		base64.StdEncoding.EncodeToString(md5Sum[:]), hex.EncodeToString(shaSum[:]), opts)
+	// Only 412 says that the object exists. 409 says that two conditional writes have met, of which neither may have succeeded.
+	if minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed {
+		return b.errorOf("create", name, fs.ErrExist)
+	}
+	return b.outcome(ctx, "create", name, err)
+}
+
+func (b *bucket) Read(ctx context.Context, name string) ([]byte, error) {
+	data, err := b.download(ctx, name)
+	if isMissingObject(err) {
+		return nil, b.errorOf("read", name, fs.ErrNotExist)
+	}
+	return data, b.outcome(ctx, "read", name, err)
+}
+
+func (b *bucket) download(ctx context.Context, name string) ([]byte, error) {
+	body, info, _, err := b.client.GetObject(ctx, b.bucket, b.prefix+name, minio.GetObjectOptions{})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = body.Close() }() // it was only read
+	if info.Size > maxObjectBytes {
+		return nil, errTooLarge
+	}
+	data := bytes.NewBuffer(make([]byte, 0, max(info.Size, 0)+bytes.MinRead))
+	if _, err := data.ReadFrom(io.LimitReader(body, maxObjectBytes+1)); err != nil {
+		return nil, err
+	}
+	if data.Len() > maxObjectBytes { // the answer has not stated its size
+		return nil, errTooLarge
+	}
+	return data.Bytes(), nil
+}
+
+func (b *bucket) List(ctx context.Context, prefix string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		opts := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, FetchOwner: new(false)}
+		for object := range b.client.ListObjectsIter(ctx, b.bucket, opts) {
+			if object.Err != nil {
+				yield("", b.outcome(ctx, "list", prefix, object.Err))
+				return
+			}
+			isFolder := strings.HasSuffix(object.Key, "/") // as a web console creates them
+			if !isFolder && !yield(strings.TrimPrefix(object.Key, b.prefix), nil) {
+				return
+			}
+		}
+		if ctx.Err() != nil { // minio-go then ends the listing as if it were complete
+			yield("", b.errorOf("list", prefix, ctx.Err()))
+		}
+	}
+}
+
+func (b *bucket) Delete(ctx context.Context, name string) error {
+	err := b.client.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
+	if isMissingObject(err) {
+		return nil
+	}
+	return b.outcome(ctx, "delete", name, err)
+}
+
+// outcome returns what the caller gets for the error of a request, which may be nil.
+func (b *bucket) outcome(ctx context.Context, operation, name string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return b.errorOf(operation, name, ctx.Err())
+	}
+	return b.errorOf(operation, name, b.explain(err))
+}
+
+func (b *bucket) errorOf(operation, name string, cause error) error {
+	return fmt.Errorf("%s %s/%s: %w", operation, b, name, cause)
+}

@@ -1,0 +1,254 @@
+package s3bucket
+
+// Goal: each answer of a store means what the broker takes it for, and no error has a credential. Method: a scripted server on loopback,
+// with fixed credentials. The tests in cmd/bourse use a real store.
+
+import (
+	"context"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+// All credentials of these tests contain this word.
+const hidden = "HIDDEN"
+
+var keys = []string{"AWS_ACCESS_KEY_ID=idHIDDEN", "AWS_SECRET_ACCESS_KEY=key/HIDDEN\n", "AWS_SESSION_TOKEN=tokenHIDDEN"}
+
+// setEnvironment replaces all AWS variables and the home directory of the machine.
+func setEnvironment(t *testing.T, settings ...string) {
+	for _, setting := range os.Environ() {
+		if name, _, _ := strings.Cut(setting, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+		}
+	}
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("USERPROFILE", t.TempDir())
+	for _, setting := range settings {
+		name, value, _ := strings.Cut(setting, "=")
+		t.Setenv(name, value)
+	}
+}
+
+// served returns s3://jobs/mail on a server with that handler.
+func served(t *testing.T, handler http.HandlerFunc, environment ...string) bourse.Bucket {
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	setEnvironment(t, environment...)
+	b, err := Open("s3://jobs/mail/?endpoint=" + server.URL)
+	require.NoError(t, err)
+	return b
+}
+
+func names(ctx context.Context, b bourse.Bucket) (all []string, _ error) {
+	for name, err := range b.List(ctx, "log/") {
+		if err != nil {
+			return all, err
+		}
+		all = append(all, name)
+	}
+	return all, nil
+}
+
+var operations = map[string]func(context.Context, bourse.Bucket) error{
+	"create": func(ctx context.Context, b bourse.Bucket) error { return b.Create(ctx, "log/1", []byte("data")) },
+	"delete": func(ctx context.Context, b bourse.Bucket) error { return b.Delete(ctx, "log/1") },
+	"read": func(ctx context.Context, b bourse.Bucket) error {
+		_, err := b.Read(ctx, "log/1")
+		return err
+	},
+	"list": func(ctx context.Context, b bourse.Bucket) error {
+		_, err := names(ctx, b)
+		return err
+	},
+}
+
+// refusal answers as a store does. Its message repeats all credentials.
+func refusal(status int, code, more string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(status)
+		fmt.Fprintf(w, "<Error><Code>%s</Code><Message>key/HIDDEN %s %.60s</Message>%s</Error>", code, r.Header.Get("X-Amz-Security-Token"),
+			r.Header.Get("Authorization"), more)
+	}
+}
+
+// webPage answers as a proxy does that repeats the request.
+func webPage(status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(status)
+		fmt.Fprintf(w, "<html><body>%v</body></html>", r.Header)
+	}
+}
+
+func requireFailure(t *testing.T, err error, says string) {
+	t.Helper()
+	require.ErrorContains(t, err, says)
+	require.NotErrorIs(t, err, fs.ErrNotExist)
+	require.NotErrorIs(t, err, fs.ErrExist)
+	require.NotContains(t, fmt.Sprintf("%+v", err), hidden)
+}
+
+func TestFailuresAreNeitherEmptyNorMissing(t *testing.T) {
+	for _, c := range []struct {
+		handler http.HandlerFunc
+		says    string
+		denied  bool
+	}{
+		{refusal(404, "NoSuchBucket", ""), "create the bucket jobs", false},
+		{refusal(403, "AccessDenied", ""), "s3:ListBucket", true},
+		{refusal(403, "InvalidAccessKeyId", ""), "check the credentials from AWS_ACCESS_KEY_ID", true},
+		{refusal(403, "SignatureDoesNotMatch", ""), "check the credentials", true},
+		{refusal(403, "RequestTimeTooSkewed", ""), "correct the clock", false},
+		{refusal(400, "AuthorizationHeaderMalformed", "<Region>eu-west-1</Region>"), "region eu-west-1, not us-east-1: set AWS_REGION", false},
+		{refusal(409, "ConditionalRequestConflict", ""), "try again", false},
+		{refusal(503, "SlowDown", ""), "try again", false},
+		{refusal(501, "NotImplemented", ""), "If-None-Match", false},
+		{refusal(400, "Unheard", ""), "Unheard", false},
+		{webPage(404), "404 Not Found, without an S3 error; check the endpoint", false},
+		{webPage(403), "check the endpoint", true},
+		{webPage(400), "check the endpoint", false},
+		{func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, "no answer from http://127.0.0.1:", false},
+	} {
+		b := served(t, c.handler, keys...)
+		for name, operation := range operations {
+			err := operation(t.Context(), b)
+			requireFailure(t, err, c.says)
+			require.ErrorContains(t, err, name+" s3://jobs/mail/log/")
+			require.Equal(t, c.denied, errors.Is(err, fs.ErrPermission), "%v", err)
+		}
+		require.NotContains(t, fmt.Sprintf("%v %+v", b, bourse.Offsite{Bucket: b}), hidden)
+	}
+	requireFailure(t, operations["list"](t.Context(), served(t, webPage(200), keys...)), "no S3 listing")
+}
+
+func TestPresentAndMissingObjects(t *testing.T) {
+	require.ErrorIs(t, operations["create"](t.Context(), served(t, refusal(412, "PreconditionFailed", ""), keys...)), fs.ErrExist)
+	missing := served(t, refusal(404, "NoSuchKey", ""), keys...)
+	require.ErrorIs(t, operations["read"](t.Context(), missing), fs.ErrNotExist)
+	require.NoError(t, operations["delete"](t.Context(), missing))
+}
+
+func TestCreateIsOnePlainConditionalPut(t *testing.T) {
+	for _, data := range []string{"", strings.Repeat("x", 17<<20)} { // beyond 16 MiB, minio-go would upload in parts
+		requests := make(chan *http.Request, 10)
+		b := served(t, func(_ http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			if string(body) == data {
+				requests <- r
+			}
+		}, keys...)
+		require.NoError(t, b.Create(t.Context(), "log/1", []byte(data)))
+		require.Len(t, requests, 1)
+		r, sum := <-requests, md5.Sum([]byte(data))
+		require.Equal(t, "PUT /jobs/mail/log/1", r.Method+" "+r.RequestURI)
+		require.Equal(t, "*", r.Header.Get("If-None-Match"))
+		require.Equal(t, base64.StdEncoding.EncodeToString(sum[:]), r.Header.Get("Content-Md5"))
+		require.Equal(t, fmt.Sprintf("%x", sha256.Sum256([]byte(data))), r.Header.Get("X-Amz-Content-Sha256"))
+		require.NotRegexp(t, `(?i)checksum|trailer|chunked`, fmt.Sprint(r.Header, r.TransferEncoding))
+	}
+}
+
+func TestRead(t *testing.T) {
+	withLength := func(length string) bourse.Bucket {
+		return served(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Last-Modified", time.Unix(0, 0).UTC().Format(http.TimeFormat))
+			w.Header().Set("Content-Length", length)
+			io.WriteString(w, "data")
+		}, keys...)
+	}
+	data, err := withLength("4").Read(t.Context(), "log/1")
+	require.NoError(t, err)
+	require.Equal(t, "data", string(data))
+	requireFailure(t, operations["read"](t.Context(), withLength("5")), "unexpected EOF")
+	requireFailure(t, operations["read"](t.Context(), withLength("1000000000000")), "more than 1040 MiB")
+}
+
+func TestList(t *testing.T) {
+	pages := map[string]string{
+		"": "<Contents><Key>mail/log/</Key></Contents><Contents><Key>mail/log/1</Key></Contents>" +
+			"<IsTruncated>true</IsTruncated><NextContinuationToken>next</NextContinuationToken>",
+		"next": "<Contents><Key>mail/log/2</Key></Contents>",
+	}
+	b := served(t, func(w http.ResponseWriter, r *http.Request) {
+		if query := r.URL.Query(); query.Get("prefix") == "mail/log/" {
+			fmt.Fprintf(w, "<ListBucketResult>%s</ListBucketResult>", pages[query.Get("continuation-token")])
+		}
+	}, keys...)
+	all, err := names(t.Context(), b)
+	require.NoError(t, err)
+	require.Equal(t, []string{"log/1", "log/2"}, all)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	for _, err = range b.List(ctx, "log/") {
+		cancel()
+	}
+	require.ErrorIs(t, err, context.Canceled, "a listing that ends between two pages is not complete")
+	for name, operation := range operations {
+		require.ErrorIs(t, operation(ctx, b), context.Canceled, name)
+	}
+}
+
+// The connections are pipes in virtual time. The store sends a byte every 20 seconds, and then falls silent or completes the object.
+func TestOnlySilenceEndsARequest(t *testing.T) {
+	setEnvironment(t, keys...)
+	for _, sent := range []string{"da", "data"} {
+		synctest.Test(t, func(t *testing.T) {
+			b, err := open("s3://jobs?endpoint=http://127.0.0.1:1", newTransport(func(context.Context, string, string) (net.Conn, error) {
+				client, store := net.Pipe()
+				go io.Copy(io.Discard, store) // ends when the client closes
+				go func() {                   // ends by itself, before the bubble does
+					time.Sleep(time.Second)
+					io.WriteString(store, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 4\r\n"+
+						"Last-Modified: Thu, 01 Jan 1970 00:00:00 GMT\r\n\r\n")
+					for _, c := range []byte(sent) {
+						time.Sleep(20 * time.Second)
+						store.Write([]byte{c})
+					}
+				}()
+				return client, nil
+			}))
+			require.NoError(t, err)
+			if err := operations["read"](t.Context(), b); sent == "data" {
+				require.NoError(t, err)
+			} else {
+				requireFailure(t, err, "timeout")
+			}
+		})
+	}
+}
+
+func TestProfile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "credentials")
+	signed := make(chan string, 10)
+	b := served(t, func(_ http.ResponseWriter, r *http.Request) { signed <- r.Header.Get("Authorization") },
+		"AWS_SHARED_CREDENTIALS_FILE="+file)
+	requireFailure(t, operations["read"](t.Context(), b), "no credentials from the AWS profile: cannot read its file")
+	for _, malformed := range []string{"[default]\nkeyHIDDEN\n", "[default]\nregion = eu-west-1\n"} {
+		require.NoError(t, os.WriteFile(file, []byte(malformed), 0o600))
+		requireFailure(t, operations["read"](t.Context(), b), "no credentials from the AWS profile")
+	}
+	require.Empty(t, signed, "there is no anonymous request")
+	for _, id := range []string{"first", "rotated"} {
+		require.NoError(t, os.WriteFile(file, []byte("[default]\naws_access_key_id="+id+"\naws_secret_access_key=key\n"), 0o600))
+		require.NoError(t, operations["create"](t.Context(), b))
+		require.Contains(t, <-signed, "Credential="+id+"/")
+	}
+}

@@ -1,0 +1,19 @@
+// Package s3bucket is a bourse.Bucket on Amazon S3, or on any store with the same API. It is a module of its own because it links minio-go.
+//
+//	bucket, err := s3bucket.Open("s3://my-backups/mail")
+//	if err != nil {
+//		return err
+//	}
+//	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "data", Offsite: bourse.Offsite{Bucket: bucket}})
+//
+// docs/topics/bucket.md explains the backup, and cmd/bourse is the CLI with this package. The tests use SeaweedFS; no cloud was tried.
+//
+// # Files
+//
+//   - bucket.go: Open, and the four requests
+//   - location.go: the URL, the endpoint and the region
+//   - credentials.go: the choice of their source
+//   - errors.go: the cause and the remedy of each failure
+//   - transport.go: silent connections, and servers that are no object store
+//   - doc.go: this overview
+package s3bucket

@@ -1,0 +1,123 @@
+package s3bucket
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+)
+
+const (
+	defaultEndpoint = "https://s3.amazonaws.com"
+	defaultRegion   = "us-east-1"
+
+	useVariables = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead"
+)
+
+var validRegion = regexp.MustCompile(`^[\w-]{1,64}$`)
+
+// location says where the objects are.
+type location struct {
+	bucket   string
+	prefix   string // empty, or ends in a slash
+	endpoint *url.URL
+	region   string
+	style    minio.BucketLookupType
+}
+
+// locate reads a URL and the environment. Its errors quote nothing of either, since a mistake may have put a credential there.
+func locate(text string) (l location, err error) {
+	// A secret key may have slashes, so a parser would not always find it in the user part.
+	if strings.Contains(text, "@") {
+		return l, errors.New("the URL has an @, but must not have credentials: " + useVariables)
+	}
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "s3" || u.Host == "" || u.Fragment != "" {
+		return l, errors.New("want a URL of the form s3://BUCKET/PREFIX")
+	}
+	l.bucket = u.Host
+	if strings.Contains(l.bucket, ":") || s3utils.CheckValidBucketName(l.bucket) != nil {
+		return l, errors.New("the URL must begin with the name of a bucket, as in s3://BUCKET/PREFIX; " +
+			"put the address of a store into AWS_ENDPOINT_URL")
+	}
+	if s3utils.IsS3ExpressBucket(l.bucket) {
+		return l, errors.New("a directory bucket does not list its objects in order: use a general purpose bucket")
+	}
+	if prefix := strings.Trim(u.Path, "/"); prefix != "" {
+		if !fs.ValidPath(prefix) || prefix == "." {
+			return l, errors.New(`a part of the URL's prefix is empty, "." or "..", or is not UTF-8`)
+		}
+		l.prefix = prefix + "/"
+	}
+	query, err := parameters(u)
+	if err != nil {
+		return l, err
+	}
+	l.endpoint, err = parseEndpoint(cmp.Or(query.Get("endpoint"), variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), defaultEndpoint))
+	if err != nil {
+		return l, err
+	}
+	// Without a region minio-go would ask the store for it, which needs a further permission.
+	l.region = cmp.Or(query.Get("region"), s3utils.GetRegionFromURL(*l.endpoint), variable("AWS_REGION", "AWS_DEFAULT_REGION"), defaultRegion)
+	if !validRegion.MatchString(l.region) {
+		return l, errors.New("the region, from the URL or AWS_REGION, must be a name such as eu-west-1")
+	}
+	styles := map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
+	style, ok := styles[query.Get("style")]
+	if !ok {
+		return l, errors.New("the URL's parameter style must be path or virtual")
+	}
+	l.style = style
+	return l, nil
+}
+
+// parameters refuses an empty value, since an unset shell variable would otherwise send the data to Amazon.
+func parameters(u *url.URL) (url.Values, error) {
+	query, err := url.ParseQuery(u.RawQuery)
+	if err != nil {
+		return nil, errors.New("the URL's parameters must have the form NAME=VALUE&NAME=VALUE")
+	}
+	for name, values := range query {
+		if name != "endpoint" && name != "region" && name != "style" {
+			return nil, errors.New("the URL has a parameter other than endpoint, region and style; for credentials, " + useVariables)
+		}
+		if len(values) != 1 || values[0] == "" {
+			return nil, fmt.Errorf("the URL's parameter %s needs one value", name)
+		}
+	}
+	return query, nil
+}
+
+func parseEndpoint(text string) (*url.URL, error) {
+	if strings.Contains(text, "@") {
+		return nil, errors.New("the endpoint has an @, but must not have credentials: " + useVariables)
+	}
+	u, err := url.Parse(strings.TrimSuffix(text, "/"))
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Path+u.RawQuery+u.Fragment != "" {
+		return nil, errors.New("the endpoint, from the URL or AWS_ENDPOINT_URL, must be https://HOST[:PORT] or http://HOST[:PORT], " +
+			"without the bucket")
+	}
+	return u, nil
+}
+
+func (l location) isAmazon() bool {
+	host := strings.TrimSuffix(l.endpoint.Hostname(), ".cn")
+	return strings.HasSuffix(host, ".amazonaws.com")
+}
+
+// variable returns the first of the environment variables that is set. It drops the newline that a file of secrets often adds.
+func variable(names ...string) string {
+	for _, name := range names {
+		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
+			return value
+		}
+	}
+	return ""
+}
