@@ -108,18 +108,25 @@ func (c client) head(ctx context.Context) (*link, error) {
 	return c.headAt(ctx, number)
 }
 
+type linkTest func(*link) (bool, error)
+
 // bisect finds the point in the chain up to top from which on isAfter holds, as it does for top. It returns the links on both sides.
-func (c client) bisect(ctx context.Context, top *link, isAfter func(*link) bool) (before found, after *link, _ error) {
+func (c client) bisect(ctx context.Context, top *link, isAfter linkTest) (before found, after *link, _ error) {
 	after = top
 	for low := top.Floor - 1; after.Number-low > 1; {
 		middle := low + (after.Number-low)/2
-		switch f, err := c.nearest(ctx, low+1, middle); {
+		f, err := c.nearest(ctx, low+1, middle)
+		holds := false
+		if f.link != nil {
+			holds, err = isAfter(f.link)
+		}
+		switch {
 		case err != nil:
 			return found{}, nil, err
 		case f.link == nil:
 			low = middle
 			before.damage = cmp.Or(before.damage, f.damage)
-		case isAfter(f.link):
+		case holds:
 			after = f.link
 		default:
 			low = middle
@@ -134,7 +141,7 @@ func (c client) lastAt(ctx context.Context, top found, at time.Time) (found, err
 	if !top.link.Time.After(at) {
 		return top, nil
 	}
-	f, _, err := c.bisect(ctx, top.link, func(l *link) bool { return l.Time.After(at) })
+	f, _, err := c.bisect(ctx, top.link, func(l *link) (bool, error) { return l.Time.After(at), nil })
 	return f, err
 }
 

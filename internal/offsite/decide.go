@@ -67,7 +67,7 @@ func decide(d *directory, head *link) (action, error) {
 
 	case !d.HasData && head.is(lossless):
 		return restoreChain, nil
-	case !d.HasData && head.is(incomplete) && head.Good == 0:
+	case !d.HasData && head.precedesFirstBase():
 		return refuse, refusal("the directory is empty, and the first backup in the bucket was never completed; " +
 			"start with the directory that it came from, or use a new prefix")
 	case !d.HasData:

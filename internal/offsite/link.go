@@ -82,6 +82,9 @@ const (
 
 func (l *link) is(f flags) bool { return l.Flags&f == f }
 
+// precedesFirstBase reports whether no link up to l can be restored.
+func (l *link) precedesFirstBase() bool { return l.is(incomplete) && l.Good == 0 }
+
 func (l *link) set(f flags, on bool) {
 	l.Flags &^= f
 	if on {

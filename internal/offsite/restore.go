@@ -98,21 +98,41 @@ func (c client) linkFor(ctx context.Context, at time.Time) (*link, error) {
 		return nil, err
 	}
 	top, err := c.nearest(ctx, 1, number)
-	f := top
-	if err == nil && top.link != nil && !at.IsZero() {
-		f, err = c.lastAt(ctx, top, at)
-	}
-	isKept := func(l *link) bool { return l.Base.First >= top.link.Floor && (!l.is(incomplete) || l.Good != 0) }
 	switch {
 	case err != nil:
 		return nil, err
 	case top.link == nil && top.damage == nil:
 		return nil, fmt.Errorf("%w: the bucket has no backup under this prefix", engine.ErrNotFound)
-	case top.link == nil || f.link != nil && f.damage != nil && !f.link.Time.Equal(at):
-		return nil, f.explain()
-	case !isKept(top.link):
+	case top.link == nil || top.damage != nil && at.IsZero():
+		return nil, top.explain()
+	case top.link.precedesFirstBase():
 		return nil, fmt.Errorf("%w: the first backup in the bucket was never completed", engine.ErrNotFound)
-	case f.link != nil && isKept(f.link):
+	case at.IsZero():
+		return top.link, nil
+	}
+	return c.linkAt(ctx, top, at)
+}
+
+// linkAt is linkFor for a time that is not zero.
+func (c client) linkAt(ctx context.Context, top found, at time.Time) (*link, error) {
+	isKept := func(l *link) (bool, error) {
+		if l.precedesFirstBase() || l.Base.First == top.link.Base.First {
+			return !l.precedesFirstBase(), nil
+		}
+		lacks, err := c.lacksBase(ctx, l) // Floor is not enough, since retention writes no link.
+		return !lacks, err
+	}
+	f, err := c.lastAt(ctx, top, at)
+	kept := false
+	if f.link != nil {
+		kept, err = isKept(f.link)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case kept && f.damage != nil && !f.link.Time.Equal(at):
+		return nil, f.explain()
+	case kept:
 		return f.link, nil
 	}
 	_, oldest, err := c.bisect(ctx, top.link, isKept)
@@ -124,7 +144,7 @@ func (c client) linkFor(ctx context.Context, at time.Time) (*link, error) {
 
 // restorable returns the last link up to l that can be restored.
 func (c client) restorable(ctx context.Context, l *link) (*link, error) {
-	if l == nil || l.is(incomplete) && l.Good == 0 {
+	if l == nil || l.precedesFirstBase() {
 		return nil, errMissing
 	}
 	if !l.is(incomplete) {

@@ -58,6 +58,10 @@ func (u *Uploader) openRun(ctx context.Context, c client) error {
 		*n = note{Chain: l.Chain, Repairs: u.dir.Repairs}
 		n.writesAlone(u.dir.End.Next)
 	}
+	if l.is(incomplete) && u.dir.End.Next < l.End.Next { // The directory was restored from an earlier link, and must match this one.
+		l.From = u.dir.End
+		l.End = u.dir.End
+	}
 	needsBase := l.is(incomplete) || u.dir.Repaired || p.partial
 	upToDate := !needsBase && u.dir.LastData < l.End.Next
 	l.Run = u.run

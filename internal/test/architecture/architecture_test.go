@@ -181,7 +181,7 @@ var layout = map[string]struct {
 		"internal/logging",
 		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth", "internal/logcopy", "internal/offsite",
 	}},
-	"internal/offsite": {tests: append([]string{".", "remote"}, testModules...), imports: []string{
+	"internal/offsite": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/backend", "internal/chans", "internal/clock", "internal/errtext", "internal/guard", "internal/logcopy",
 		"internal/logging", "internal/model", "internal/wire", "github.com/klauspost/compress",
 	}},

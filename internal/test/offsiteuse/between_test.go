@@ -1,0 +1,194 @@
+package offsiteuse
+
+// Goal: whatever changes a directory between two runs reaches the bucket, or is refused. Method: real directories, which Repair, a run
+// without Offsite, an earlier release and a copy then change.
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/test/buckettest"
+	"github.com/boursemq/bourse/storage"
+)
+
+// runWith opens a broker, enqueues and closes.
+func runWith(t *testing.T, opts bourse.Options, ids ...string) {
+	t.Helper()
+	b := open(t, opts)
+	enqueue(t, b, ids...)
+	require.NoError(t, b.Close())
+}
+
+func corruptBody(t *testing.T, dir, id string) {
+	paths, err := filepath.Glob(filepath.Join(dir, "*.log"))
+	require.NoError(t, err)
+	for _, path := range paths {
+		data, err := os.ReadFile(path)
+		require.NoError(t, err)
+		if i := bytes.Index(data, body(id)); i >= 0 {
+			copy(data[i:], "several wrong bytes")
+			require.NoError(t, os.WriteFile(path, data, 0o600))
+			return
+		}
+	}
+	t.Fatal("no such body")
+}
+
+func TestARepairReachesTheBucket(t *testing.T) {
+	for name, erased := range map[string]string{"its copy is deleted": "damaged-1", "by an earlier release": "BUCKET.repaired"} {
+		t.Run(name, func(t *testing.T) {
+			bucket, dir := buckettest.New(), t.TempDir()
+			runWith(t, onDisk(dir, bucket, true), "a", "b", "c")
+			corruptBody(t, dir, "b")
+			_, err := bourse.Repair(t.Context(), dir)
+			require.NoError(t, err)
+			require.NoError(t, os.RemoveAll(filepath.Join(dir, erased)))
+			runWith(t, onDisk(dir, bucket, true), "d")
+			require.Equal(t, []string{"a", "c", "d"}, restored(t, bucket))
+
+			bases := bucket.Names("base/")
+			runWith(t, onDisk(dir, bucket, true))
+			require.Equal(t, bases, bucket.Names("base/"), "one base is enough")
+		})
+	}
+}
+
+// runsWithout are the ways to use a directory without its bucket.
+var runsWithout = map[string]func(t *testing.T, dir string, ids ...string){
+	"this release": func(t *testing.T, dir string, ids ...string) { runWith(t, bourse.Options{Dir: dir}, ids...) },
+	"an earlier release": func(t *testing.T, dir string, ids ...string) { // It leaves BUCKET alone.
+		note, err := os.ReadFile(filepath.Join(dir, "BUCKET"))
+		require.NoError(t, err)
+		runWith(t, bourse.Options{Dir: dir}, ids...)
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "BUCKET"), note, 0o600))
+	},
+	"with Compact": func(t *testing.T, dir string, ids ...string) {
+		b := open(t, bourse.Options{Dir: dir})
+		enqueue(t, b, ids...)
+		require.NoError(t, b.Compact(t.Context()))
+		require.NoError(t, b.Close())
+	},
+}
+
+func TestARunWithoutOffsiteIsCaughtUpAndNeverReplaced(t *testing.T) {
+	for name, runWithout := range runsWithout {
+		t.Run(name, func(t *testing.T) {
+			bucket, dir := buckettest.New(), t.TempDir()
+			runWith(t, onDisk(dir, bucket, true), "a")
+			runWithout(t, dir, "b")
+
+			overtaken := bucket.Copy()
+			runWith(t, inMemory(&storage.MemFS{}, overtaken, true), "elsewhere")
+			_, err := bourse.NewBroker(t.Context(), onDisk(dir, overtaken, true))
+			require.ErrorIs(t, err, bourse.ErrForeignDir)
+
+			open(t, onDisk(dir, bucket, true))
+			require.Equal(t, []string{"a", "b"}, restored(t, bucket))
+		})
+	}
+}
+
+func TestAnOutdatedDirectoryIsKeptUnlessTheBucketHasAllOfIt(t *testing.T) {
+	bucket, blue, green := buckettest.New(), t.TempDir(), t.TempDir()
+	runWith(t, onDisk(blue, bucket, true), "a")
+	require.NoError(t, os.Mkdir(filepath.Join(blue, "vhosts"), 0o700))
+	replaced := open(t, onDisk(green, bucket, true))
+	enqueue(t, replaced, "b")
+
+	b := open(t, onDisk(blue, bucket, true))
+	require.Equal(t, []string{"a", "b"}, contents(t, b))
+	require.NoDirExists(t, filepath.Join(blue, "before-restore-1"))
+	require.DirExists(t, filepath.Join(blue, "vhosts"))
+	_, err := replaced.Enqueue(t.Context(), queue, bourse.Message{ID: "unconfirmed", Body: body("unconfirmed")})
+	require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
+	require.ErrorIs(t, replaced.Close(), bourse.ErrStorage)
+	require.NoError(t, b.Close())
+
+	require.Equal(t, []string{"a", "b"}, contents(t, open(t, onDisk(green, bucket, true))))
+	aside := open(t, bourse.Options{Dir: filepath.Join(green, "before-restore-1")})
+	require.Equal(t, []string{"a", "b", "unconfirmed"}, contents(t, aside))
+}
+
+func TestARestoredBackupIsForeignToTheBucket(t *testing.T) {
+	bucket, dir := buckettest.New(), t.TempDir()
+	b := open(t, inMemory(&storage.MemFS{}, bucket, true))
+	var backup bytes.Buffer
+	require.NoError(t, b.Backup(t.Context(), &backup))
+	require.NoError(t, bourse.Restore(dir, &backup))
+	_, err := bourse.NewBroker(t.Context(), onDisk(dir, bucket, true))
+	require.ErrorIs(t, err, bourse.ErrForeignDir)
+	enqueue(t, b, "it was not displaced")
+}
+
+// A job that the bucket lacks had a number, which no later job may get. That must also hold if the first run after the restore is killed
+// at any point, and the next one restores by itself.
+func TestALocatorOfALostJobNamesNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		original := buckettest.New()
+		b := open(t, inMemory(&storage.MemFS{}, original, false))
+		time.Sleep(5 * time.Second)
+		bucket := original.Copy()
+		enqueue(t, b, "lost")
+		lost := browse(t, b)[0].Locator
+
+		opts := inMemory(&storage.MemFS{}, bucket, true)
+		require.NoError(t, bourse.RestoreBucket(t.Context(), opts.Dir, opts.Offsite.Bucket, time.Time{}))
+		before := len(bucket.Changes())
+		runWith(t, opts)
+		tried := 0
+		for n := before; n <= len(bucket.Changes()); n++ {
+			next, err := bourse.NewBroker(t.Context(), inMemory(&storage.MemFS{}, bucket.After(n), true))
+			if errors.Is(err, bourse.ErrForeignDir) {
+				continue
+			}
+			require.NoError(t, err)
+			enqueue(t, next, "new")
+			require.ErrorIs(t, next.Cancel(t.Context(), lost), bourse.ErrNotFound, "after %d changes", n)
+			require.NoError(t, next.Close())
+			tried++
+		}
+		require.GreaterOrEqual(t, tried, 2)
+	})
+}
+
+func TestAbandonedBasesDoNotPileUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		bucket, disk, ids := buckettest.New(), &storage.MemFS{}, numbered("job", 200)
+		runWith(t, inMemory(disk, buckettest.New(), false), ids...)
+		bucket.SetRule(func(r buckettest.Request) (f buckettest.Fate) {
+			if r.Is(buckettest.Create, "base/") && strings.HasSuffix(r.Name, "/00000002") {
+				f.Fault = buckettest.Fails
+			}
+			return f
+		})
+		for range 3 {
+			require.ErrorIs(t, open(t, inMemory(disk, bucket, false)).Close(), bourse.ErrStorage)
+			require.Len(t, bucket.Names("base/"), 2)
+		}
+		bucket.SetRule(nil)
+		runWith(t, inMemory(disk, bucket, false))
+		require.Equal(t, ids, restored(t, bucket))
+	})
+}
+
+func TestAStartReplacesWhatALifecycleRuleHasDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		bucket, disk := buckettest.New(), &storage.MemFS{}
+		runWith(t, inMemory(disk, bucket, false), "a")
+		for _, name := range slices.Backward(bucket.Names("log/")[1:]) {
+			bucket.Remove(name)
+		}
+		runWith(t, inMemory(disk, bucket, false), "b")
+		require.Equal(t, []string{"a", "b"}, restored(t, bucket))
+	})
+}
