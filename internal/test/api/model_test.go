@@ -704,6 +704,7 @@ var undrawn = map[string]string{
 	"Queue.Exclusive":           "the model has one broker: queue_lifecycle_test.go",
 	"Options.Dir":               "the model has an engine in memory",
 	"Options.DirWait":           "the model has no directory: directory_lock_test.go",
+	"Options.Offsite":           "the model has no directory: internal/test/offsite, internal/test/offsiteuse",
 	"Options.Preallocate":       "without effect with an engine",
 	"Options.MinFreeDisk":       "without effect with an engine: min_free_disk_test.go",
 	"Options.MemoryLimit":       "memory_limit_test.go",

@@ -88,6 +88,9 @@ func init() {
 		c.hideProblemDetails(ctx, stats.JobProblems)
 		if c.may(Access{Action: Administer}) != nil {
 			stats.Clients = nil
+			if stats.Offsite.Problem != "" { // The errors of a bucket name its address.
+				stats.Offsite.Problem = "the backup to a bucket has a problem; the log of the server has the cause"
+			}
 			for i := range stats.Pinned {
 				stats.Pinned[i].Flow = ""
 			}
