@@ -94,6 +94,8 @@ func (u *Uploader) nextBase() (at time.Time) {
 		return at
 	case b.needed || head.Weight > max(head.Base.Bytes, uint64(u.tuning.BaseBytes)):
 		at = time.Unix(0, 0)
+	case head.Base.Time.After(u.now().Add(maxClockSkew)): // A wrong clock would otherwise put off the daily base and retention.
+		at = time.Unix(0, 0)
 	case head.Weight > 0:
 		at = head.Base.Time.Add(baseEvery)
 	default:

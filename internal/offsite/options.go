@@ -58,6 +58,7 @@ const (
 	awaitedInterval = 100 * time.Millisecond // the default while a confirm waits
 	defaultKeep     = 24 * time.Hour
 	baseEvery       = 24 * time.Hour
+	maxClockSkew    = time.Hour
 
 	startPatience    = 5 * time.Second  // how long a failing request is retried before a broker runs
 	transferPatience = 30 * time.Second // the same in a restore, in a base that a start waits for, and in retention

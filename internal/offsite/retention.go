@@ -25,6 +25,8 @@ type retention struct {
 	floor atomic.Uint64 // the links before this one are deleted
 	began time.Time     // the last time that it ran, on the broker's clock
 	done  chan struct{} // closed when that goroutine has ended; nil: there has been none
+
+	failed bool // set by the goroutine before done
 }
 
 // wait waits for the goroutine, whose context has ended.
@@ -45,7 +47,11 @@ func (u *Uploader) nextRetention() (at time.Time) {
 	r, b := &u.prune, &u.links.head.Base
 	expiry := b.Time.Add(u.opts.Keep)
 	switch {
-	case r.isRunning() || r.floor.Load() >= b.First || !r.began.Before(expiry):
+	case r.isRunning() || r.floor.Load() >= b.First:
+		return at
+	case r.failed:
+		return r.began.Add(max(u.opts.Keep/retentionSteps, time.Minute))
+	case !r.began.Before(expiry):
 		return at
 	case r.began.IsZero():
 		return time.Unix(0, 0)
@@ -72,8 +78,9 @@ func (u *Uploader) tendRetention(ctx context.Context) {
 		defer chans.Notify(u.wake)
 		defer close(done)
 		err := u.client.within(transferPatience).deleteBefore(ctx, &head, now.Add(-u.opts.Keep), &r.floor)
-		if err != nil && ctx.Err() == nil {
-			u.log.Warn("expired objects stay in the bucket until the next full backup", "err", err.Error())
+		r.failed = err != nil
+		if r.failed && ctx.Err() == nil {
+			u.log.Warn("expired objects cannot be deleted from the bucket; that is tried again later", "err", err.Error())
 		}
 	}()
 }
