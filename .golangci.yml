@@ -80,6 +80,10 @@ linters:
         text: time comes from
       - path: ^remote/(socket[a-z_]*|internal/client/connect)\.go$
         linters: [forbidigo]
+      # So do requests to an object store, whose client also reads its credentials by itself.
+      - path: ^s3bucket/
+        linters: [forbidigo]
+        text: time comes from|files are opened
       # It reads the sources and writes the manual.
       - path: ^admin/internal/refgen/
         linters: [forbidigo]
@@ -95,7 +99,7 @@ linters:
         linters: [forbidigo]
         text: time comes from
       # Tests may read the real clock (a deadline, a seed); that they do not sleep is left to review.
-      - path: (_test\.go|^internal/test/(brokertest|crossing|enginetest|jobtest|flowtest|remotetest|testenv)/.*)$
+      - path: (_test\.go|^internal/test/(brokertest|buckettest|crossing|enginetest|jobtest|flowtest|remotetest|testenv)/.*)$
         linters: [forbidigo]
         text: time comes from
       # Tests look at what they are about, and switch over what they have.

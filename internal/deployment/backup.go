@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backupfile"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -156,10 +157,15 @@ func HasVHosts(backup *bufio.Reader) bool {
 // Restore is bourse.Restore for the output of Backup. A broker can open dir only when all virtual hosts are there. After an error, dir may
 // hold a subdirectory "restoring", which the caller can delete.
 func Restore(dir string, from io.Reader) error {
-	buffered := bufio.NewReader(from)
+	buffered := bufio.NewReader(backupfile.Reader(from))
 	if !HasVHosts(buffered) {
 		return bourse.Restore(dir, buffered)
 	}
+	return restoreStaged(dir, func(staging string) error { return restoreParts(staging, tar.NewReader(buffered)) })
+}
+
+// restoreStaged lets fill create a data directory below dir, and moves that into place when it is complete.
+func restoreStaged(dir string, fill func(staging string) error) error {
 	names, err := storage.OS.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -169,7 +175,7 @@ func Restore(dir string, from io.Reader) error {
 		return fmt.Errorf("restore %s: %w: the directory must be empty, but contains %s", dir, fs.ErrExist, names[0])
 	}
 	staging := filepath.Join(dir, restoringDir)
-	if err := restoreParts(staging, tar.NewReader(buffered)); err != nil {
+	if err := fill(staging); err != nil {
 		return fmt.Errorf("%w; delete %s before another attempt", err, staging)
 	}
 	return moveUp(staging, dir)

@@ -1,6 +1,7 @@
 package replicaset
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -22,6 +23,7 @@ type singleProcess struct {
 func (*singleProcess) Alone() bool { return true }
 
 func (m *singleProcess) start() {
+	m.logEmptyStart()
 	if m.engine.TakeWaiver() {
 		m.env.Suspects.Probation.Waive()
 	}
@@ -32,18 +34,27 @@ func (*singleProcess) awaitServing(ctx context.Context, r *replica.Replica) erro
 	return r.Leader.AwaitServing(ctx)
 }
 
-func (*singleProcess) SetRules(r *replica.Replica) { r.Leader.SetRules(machine.RulesAlone) }
+func (m *singleProcess) SetRules(r *replica.Replica) {
+	m.skipLostNumbers(r)
+	rules := machine.RulesAlone
+	r.State.Look(func(state *machine.Machine) { rules = state.RulesWhileAlone() })
+	r.Leader.SetRules(rules)
+}
 
 // Leave also switches back to the first rules, so that an earlier release can open the directory after a clean shutdown. It does not switch
 // if those rules would delete dead letters, or hide them from their flows. An earlier release cannot replay a lookahead either, so a
 // checkpoint must cover those.
 func (m *singleProcess) Leave(r *replica.Replica) {
 	r.Leader.EndSession()
-	keepsDeadLetters, needsCheckpoint := false, false
+	keepsDeadLetters, needsCheckpoint, rules := false, false, machine.RulesFirst
 	r.State.Look(func(state *machine.Machine) {
 		keepsDeadLetters = state.KeptForDeadLetters() || state.TracksJobs()
 		needsCheckpoint = state.NeedsCheckpoint
+		rules = state.Rules()
 	})
+	if rules > machine.RulesAlone { // see Machine.RulesWhileAlone
+		r.Leader.SetRules(machine.RulesAlone)
+	}
 	if r == m.set.First && (needsCheckpoint || m.env.Lookahead.Load()) { // the first such command may not be applied yet
 		m.engine.CheckpointAtClose()
 	}
@@ -76,13 +87,38 @@ func (m *singleProcess) AddStats(stats *backend.Stats, _ model.Instant) {
 	}
 	store := m.engine.Store().Stats()
 	stats.Storage = m.engine.Stats()
+	if uploader := m.engine.Offsite(); uploader != nil {
+		stats.Offsite = uploader.Stats()
+	}
 	stats.Memory.Cached = store.Cached
 	stats.Memory.ReadAhead = store.Ahead
 }
 
-func (m *singleProcess) Health() backend.Health {
-	if !m.set.First.Leader.Elected() || m.engine.Failed() {
-		return backend.Health{SafeToStop: true, WhyNotReady: "the log has failed: check the disk, then restart the process"}
+// Traits says that calls may wait for the network if confirms wait for a bucket.
+func (m *singleProcess) Traits() backend.Traits {
+	uploader := m.engine.Offsite()
+	return backend.Traits{Waits: uploader != nil && uploader.Waits()}
+}
+
+// HandOver bounds the time for which a shutdown waits for a bucket.
+func (m *singleProcess) HandOver() {
+	if uploader := m.engine.Offsite(); uploader != nil {
+		uploader.Hurry()
 	}
-	return m.leaderOnly.Health()
+}
+
+func (m *singleProcess) Health() backend.Health {
+	var why string
+	var replaced bool
+	if uploader := m.engine.Offsite(); uploader != nil {
+		why, replaced = uploader.WhyNotReady()
+	}
+	if replaced || !m.set.First.Leader.Elected() || m.engine.Failed() {
+		why = cmp.Or(why, "the log has failed: check the disk, then restart the process")
+		return backend.Health{Live: replaced, SafeToStop: true, WhyNotReady: why}
+	}
+	h := m.leaderOnly.Health()
+	h.WhyNotReady = cmp.Or(h.WhyNotReady, why)
+	h.Ready = h.WhyNotReady == ""
+	return h
 }

@@ -91,9 +91,9 @@ var layout = map[string]struct {
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
 			"internal/jobsearch",
 			"internal/identity",
-			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth", "internal/diskhealth",
+			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth", "internal/diskhealth", "internal/offsite",
 			// These only serve to open a backend; see checkBackend.
-			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair",
+			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/backupfile",
 		}},
 	"internal/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
@@ -179,8 +179,13 @@ var layout = map[string]struct {
 	"internal/localengine": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/model", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant",
 		"internal/logging",
-		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth",
+		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth", "internal/logcopy", "internal/offsite",
 	}},
+	"internal/offsite": {tests: testModules, imports: []string{
+		"engine", "storage", "internal/backend", "internal/chans", "internal/clock", "internal/errtext", "internal/guard", "internal/logcopy",
+		"internal/logging", "internal/model", "internal/wire", "github.com/klauspost/compress",
+	}},
+	"internal/logcopy":  {},
 	"internal/outbound": {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},
 	"internal/admit": {tests: append([]string{"internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/backend", "internal/chans",
@@ -192,10 +197,11 @@ var layout = map[string]struct {
 	"internal/chans": {tests: testModules},
 	"storage": {tests: testModules, imports: []string{
 		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "internal/diskhealth", "github.com/klauspost/compress",
-		"internal/occupy",
+		"internal/occupy", "internal/backupfile", "internal/logcopy",
 	}},
-	"internal/occupy": {},
-	"engine":          {imports: []string{"internal/errtext"}},
+	"internal/backupfile": {},
+	"internal/occupy":     {},
+	"engine":              {imports: []string{"internal/errtext"}},
 	// Only the in-process backend and the offline tools import the state machine. Other packages need no more than model and topology.
 	"internal/machine": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/wire", "internal/invariant",
@@ -315,14 +321,14 @@ var layout = map[string]struct {
 	"internal/amqpdefs": {imports: []string{".", "internal/users", "internal/amqpargs"}},
 	"internal/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
-		"internal/accept", "internal/httplimit", "internal/credential", "internal/jobhealth", "internal/model",
+		"internal/accept", "internal/httplimit", "internal/credential", "internal/jobhealth", "internal/model", "internal/backupfile",
 	}},
 	"internal/httplimit":  {tests: testModules, imports: []string{"internal/accept", "internal/clock"}},
 	"internal/openfiles":  {},
 	"internal/bytesize":   {},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
-		"internal/diskhealth",
+		"internal/diskhealth", "internal/backupfile", "internal/offsite",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
 		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", "internal/bytesize", cliModule,
 	}},
@@ -340,6 +346,8 @@ var layout = map[string]struct {
 	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
 	"otelbourse":         {imports: []string{".", "internal/model", "*"}, tests: []string{"remote", "outbox"}},
 	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
+	"s3bucket":           {imports: []string{".", "*"}},
+	"s3bucket/cmd":       {below: true, imports: []string{"internal/cli", "s3bucket"}, tests: []string{".", "remote", "*"}},
 	"examples/outbox":    {imports: []string{".", "outbox", "*"}}, // a module of its own: it needs a database
 	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "remote", "replicate"}},
 	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
@@ -360,7 +368,7 @@ var layout = map[string]struct {
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
-		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/occupy", "*",
+		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/occupy", "internal/backupfile", "*",
 	}},
 }
 
