@@ -63,8 +63,10 @@ func TestOnlyTheLeaderEndsDeliveriesOfNodes(t *testing.T) {
 	s, q := deliver(RulesTaggedState)
 	s.passes(time.Hour)
 	require.Equal(t, uint64(1), q.Count.TimedOut)
+	require.False(t, s.m.ChecksDeadlines())
 
 	s, q = deliver(RulesOutages)
+	require.True(t, s.m.ChecksDeadlines())
 	delivered := s.now
 	s.passes(time.Hour)
 	require.Equal(t, []Effect{{Kind: EffectWake, At: delivered + deadline}}, s.out, "the leader is asked again")
@@ -74,4 +76,24 @@ func TestOnlyTheLeaderEndsDeliveriesOfNodes(t *testing.T) {
 	require.Zero(t, q.Count.TimedOut)
 	s.apply(AppendDeadlines(nil, s.now+model.Instant(time.Second), 0))
 	require.Equal(t, uint64(1), q.Count.TimedOut)
+}
+
+func TestWhichCommandsOnlyEndDeliveries(t *testing.T) {
+	settle := func(kind model.SettleKind) []byte { return model.Settle{Kind: kind}.AppendTo(nil, 1) }
+	for name, c := range map[string]struct {
+		command       []byte
+		ends, decides bool
+	}{
+		"ack":          {settle(model.SettleAck), true, true},
+		"ack up to":    {AckUpTo{}.AppendTo(nil, 1), true, true},
+		"release":      {settle(model.SettleRelease), true, false},
+		"detach":       {Detach{}.AppendTo(nil, 1), true, false},
+		"leave":        {AppendLeave(nil, 1), true, false},
+		"drop session": {AppendDropSession(nil, 1, 1, false), true, false},
+		"extend":       {settle(model.SettleExtend), false, false},
+		"deadlines":    {AppendDeadlines(nil, 1, 0), false, false},
+	} {
+		ends, decides := EndsDeliveries(c.command)
+		require.Equal(t, []bool{c.ends, c.decides}, []bool{ends, decides}, name)
+	}
 }
