@@ -329,7 +329,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		exact := c.Position.Number() < s.certain[c.Queue]
 		if !c.What.HasMessage() {
 			if !exact && (c.What == model.ChangeCancel || c.What == model.ChangeReplayed) {
-				s.unmatched.noteRemoval(c.Queue)
+				s.unmatched.noteRemoval(c.Queue).cancels = true
 			}
 			if !exact {
 				return 0, out // the message stays where it was

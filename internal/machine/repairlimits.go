@@ -16,13 +16,12 @@ type repairedBacklog struct {
 
 // limitRepaired adapts the limits of q to the end of the repair.
 func (s *Salvager) limitRepaired(q *Queue) {
-	mayRepeat := s.unmatched.mayRepeat(q)
-	if mayRepeat && q.Def.Rate.Deliveries != 0 { // the deliveries behind the gap may have used all tokens
+	if s.unmatched.mayHaveLeft(q, 0) && q.Def.Rate.Deliveries != 0 { // the deliveries behind the gap may have used all tokens
 		q.throttle.bucket = q.Def.Rate.BucketWith(0, s.M.Now)
 	}
 	messages, bytes := q.Length()
 	exceeds := q.Def.Exceeds(messages+int64(q.ledger.n), bytes+q.ledger.bytes)
-	if q.Def.Evicts() && q.Size() > 0 && (exceeds || mayRepeat && q.Def.Limited()) {
+	if q.Def.Evicts() && q.Size() > 0 && (exceeds || s.unmatched.mayRepeat(q) && q.Def.Limited()) {
 		s.M.SetRules(RulesAlone)
 		q.repaired = repairedBacklog{below: q.NextSeq, messages: int64(q.Size()), bytes: int64(q.bytesIn - q.bytesGone)}
 	}

@@ -11,6 +11,7 @@ import (
 // unmatched is what the commands without an effect say about one queue.
 type unmatched struct {
 	acks, rejects, moves int
+	cancels              bool // messages were purged or cancelled
 	// below is higher than the number of each message that may have left the queue unnoticed. It is 0 if none may have.
 	below uint64
 }
@@ -58,8 +59,11 @@ func (s *settlements) mayHaveLeft(q *Queue, number uint64) bool {
 	return u != nil && number < u.below
 }
 
-// mayRepeat reports whether q may have messages that had left it.
-func (s *settlements) mayRepeat(q *Queue) bool { return s.mayHaveLeft(q, 0) }
+// mayRepeat reports whether intact commands say that q has messages which had left it.
+func (s *settlements) mayRepeat(q *Queue) bool {
+	u := s.queues[q.Def.ID]
+	return u != nil && (u.acks > 0 || u.rejects > 0 || u.moves > 0 || u.cancels)
+}
 
 // tagsOf returns what is counted of a consumer. Of a consumer from before the gap, the tags that had been settled by then are.
 func (s *settlements) tagsOf(id model.QueueID, consumer model.ConsumerID) *unmatchedTags {
@@ -137,7 +141,7 @@ func (s *Salvager) noteCommand(kind model.CommandKind, r wire.Reader) {
 	case model.CmdAckUpTo:
 		s.unmatched.noteAckUpTo(decodeAckUpTo(&r))
 	case model.CmdPurge:
-		s.unmatched.noteRemoval(model.QueueID(r.Uvarint()))
+		s.unmatched.noteRemoval(model.QueueID(r.Uvarint())).cancels = true
 	}
 }
 

@@ -2,6 +2,7 @@ package crossing
 
 import (
 	"bytes"
+	"cmp"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -20,15 +21,16 @@ import (
 // host has the disk of a single process. Its methods are moves. Module replicate has the moves into a cluster and out of it.
 type host struct {
 	*testing.T
-	fs     *storage.MemFS
-	report bourse.RepairReport // of the last repair
+	fs           *storage.MemFS
+	segmentBytes int
+	report       bourse.RepairReport // of the last repair
 }
 
 func (h *host) open() *bourse.Broker { return h.openIn(h.fs, "data") }
 
 // openIn opens a broker that writes no checkpoint by itself, so that a crash leaves the whole log to replay.
 func (h *host) openIn(fs storage.FS, dir string) *bourse.Broker {
-	e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{FS: fs, SegmentBytes: 4 << 20})
+	e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{FS: fs, SegmentBytes: cmp.Or(h.segmentBytes, 4<<20)})
 	require.NoError(h, err)
 	b, err := bourse.NewBroker(h.Context(), bourse.Options{Engine: e})
 	require.NoError(h, err)

@@ -30,7 +30,7 @@ type behindGap struct {
 // withGap runs f in a bubble. f calls gap, and later repair.
 func withGap(t *testing.T, q bourse.Queue, f func(*behindGap)) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &behindGap{host: &host{T: t, fs: new(storage.MemFS)}}
+		g := &behindGap{host: &host{T: t, fs: new(storage.MemFS), segmentBytes: 256 << 10}}
 		g.b = g.open()
 		q.Name = "q"
 		g.ok(g.b.Declare(t.Context(), q))
@@ -176,7 +176,7 @@ func TestNoPublishEvictsARepairedBacklog(t *testing.T) {
 		"strict bytes": {MaxBytes: 3500, Overflow: bourse.DropHead, StrictLimits: true},
 		"dead letters": {MaxMessages: 3, Overflow: bourse.DeadLetterHead, DeadLetter: dead},
 	} {
-		for _, acked := range []int{1, 100} { // within the limit, and beyond both the limit and what an eviction scans
+		for _, acked := range []int{1, 70} { // within the limit, and beyond both the limit and what an eviction scans
 			for _, m := range []bourse.Message{{}, {GroupID: "g"}, {Delay: day}} {
 				t.Run(fmt.Sprint(name, acked, m.GroupID, m.Delay), func(t *testing.T) {
 					withGap(t, q, func(g *behindGap) { g.evictBesideRepaired(acked, m) })

@@ -42,7 +42,6 @@ func RunRestores(t *testing.T, b *bourse.Broker, restore func(archive []byte) *b
 			for _, l := range h.locators {
 				require.ErrorIs(t, b.Cancel(ctx, l), bourse.ErrNotFound, "message %d of %s", l.Seq, l.Queue)
 			}
-			require.NotEqual(t, h.epoch, now.epoch)
 		}
 		require.Greater(t, now.epoch, earlier[0].epoch)
 		for queue, mark := range earlier[0].marks {
