@@ -63,7 +63,7 @@ func (b *bucket) explainAnswer(answer minio.ErrorResponse) error {
 	// Any other body may repeat the request's headers, so it is left out.
 	said := fmt.Sprintf("%s answers %d %s", b.endpoint, answer.StatusCode, http.StatusText(answer.StatusCode))
 	if isFromStore(answer) {
-		said = fmt.Sprintf("%s answers %d %.200q", b.endpoint, answer.StatusCode, b.source.redact(answer.Code+": "+answer.Message))
+		said = fmt.Sprintf("%s answers %d %.64q", b.endpoint, answer.StatusCode, b.source.redact(answer.Code))
 	}
 	switch {
 	case answer.Region != b.region && validRegion.MatchString(answer.Region):
@@ -82,13 +82,12 @@ func (b *bucket) explainAnswer(answer minio.ErrorResponse) error {
 	case "RequestTimeTooSkewed":
 		return fmt.Errorf("%s; correct the clock of this machine", said)
 	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken":
-		return fmt.Errorf("%w: %s; check the credentials from %s, and that they belong to this endpoint", fs.ErrPermission, said,
-			b.source.name)
+		return fmt.Errorf("%w: %s; check the credentials from %s, and the endpoint", fs.ErrPermission, said, b.source.name)
 	case minio.AccessDenied, "Unauthorized":
 		return fmt.Errorf("%w: %s; the credentials from %s need s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject",
 			fs.ErrPermission, said, b.source.name)
 	case minio.NotImplemented:
 		return fmt.Errorf("%s; bourse needs a store with ListObjectsV2, and with If-None-Match for PutObject", said)
 	}
-	return errors.New(said)
+	return fmt.Errorf("%s: %.200q", said, b.source.redact(answer.Message))
 }

@@ -141,7 +141,7 @@ func (c *call) download(url, dir string, at time.Time) error {
 		return err
 	}
 	b = &meteredBucket{Bucket: b, note: c.note, reported: time.Now()}
-	err = deployment.RestoreBucket(c.ctx, dir, b, func(d deployment.Directory, b bourse.Bucket) error {
+	return deployment.RestoreBucket(c.ctx, dir, b, func(d deployment.Directory, b bourse.Bucket) error {
 		restored, err := offsite.Restore(c.ctx, d.Path, b, at)
 		if d.VHost != "/" && errors.Is(err, bourse.ErrNotFound) {
 			c.note("warning: the virtual host %s is left out: %s", quoteName(d.VHost), strings.TrimPrefix(err.Error(), "bourse: "))
@@ -161,7 +161,6 @@ func (c *call) download(url, dir string, at time.Time) error {
 		}
 		return c.printLine("restored %s", state)
 	})
-	return explainDirInUse(err)
 }
 
 // checkBucket runs bourse check with a URL.

@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -30,7 +32,7 @@ var rounds = flag.Int("rounds", 20, "the number of kills, and of deploys")
 
 const (
 	secret     = "5f1c0e9a7b3d42868f0a1c2e3d4b5a69788796a5b4c3d2e1f00112233445566a"
-	publishers = 16
+	publishers = 32
 )
 
 func TestOnSeaweedFS(t *testing.T) {
@@ -156,7 +158,8 @@ func (l *ledger) publish(t *testing.T, b *bourse.Broker) *load {
 		})
 	}
 	t.Cleanup(w.stop)
-	testenv.Until(t, func() bool { return w.confirmed.Load() >= 3*publishers }, "confirms")
+	testenv.Until(t, func() bool { return w.confirmed.Load() >= 2*publishers }, "confirms")
+	time.Sleep(rand.N(200 * time.Millisecond)) // what follows may come at any point of an upload
 	return w
 }
 
@@ -201,7 +204,8 @@ func (m *machine) deploy(t *testing.T) {
 		w := l.publish(t, client)
 		old, oldClient := s, client
 		s = m.serve(t, t.TempDir(), "127.0.0.1:0", options...)
-		testenv.Until(t, func() bool { return strings.Contains(old.whyNotReady(t), "replaced") }, "the old server to say why it is not ready")
+		testenv.Until(t, func() bool { return old.whyNotReady(t) != "" }, "the old server to fail its probe")
+		require.Contains(t, old.whyNotReady(t), "another broker has taken over the bucket")
 		require.ErrorIs(t, oldClient.Publish(bounded(t), bourse.Message{RoutingKey: "mail"}), bourse.ErrStorage)
 		w.stop()
 		oldClient.Close()

@@ -79,8 +79,11 @@ func newMachine(t *testing.T) *machine {
 		require.Contains(t, script, needed)
 	}
 	script = strings.NewReplacer(" -s3 ", options+" ", ":8333", fmt.Sprint(":", ports[0])).Replace(script)
-	exported := regexp.MustCompile(`(?m)^AWS_.*`).FindAllString(m.run(t, script+"env"), -1)
-	require.Len(t, exported, 3)
+	// The shell stays, so that it ends the store if the test binary dies.
+	shell := m.start(t, "bash", "-ec", "trap 'kill -9 0' EXIT\n"+strings.TrimSpace(script)+" && env && echo started && wait")
+	testenv.Until(t, func() bool { return shell.hasExited() || strings.HasSuffix(shell.output(), "started\n") }, "the store")
+	exported := regexp.MustCompile(`(?m)^AWS_.*`).FindAllString(shell.output(), -1)
+	require.Len(t, exported, 3, shell.output())
 	m.environment = append(m.environment, exported...)
 	return m
 }
@@ -102,7 +105,7 @@ func (m *machine) start(t *testing.T, program string, args ...string) *process {
 	p.cmd.Env = m.environment
 	p.cmd.Stdout = log
 	p.cmd.Stderr = log
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 	require.NoError(t, p.cmd.Start())
 	go func() { // ends with the process; the cleanup waits
 		defer close(p.exited)
