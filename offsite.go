@@ -32,8 +32,10 @@ type Offsite struct {
 	// Interval is the least time between two uploads, unless the log grows by more than one upload takes. The default is 1 second, and
 	// 100 ms while a confirm waits. It follows the system clock, and not Options.Clock.
 	Interval time.Duration
-	// Keep is how far back RestoreBucket can go. The default is 24 hours. Jobs that were acked or erased stay readable in the bucket until
-	// Keep has passed since the next full backup, of which there is at least one on each day with changes.
+	// Keep is how far back RestoreBucket can go. The default is 24 hours.
+	//
+	// A job that was acked or erased stays readable in the bucket for at least Keep. A full backup has whole log segments, so the job goes
+	// only Keep after the first full backup that follows the reuse of its segment. There is one on each day with changes.
 	Keep time.Duration
 }
 

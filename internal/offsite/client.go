@@ -13,7 +13,6 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/model"
 )
 
 const (
@@ -24,6 +23,8 @@ const (
 
 	minBackoff = 25 * time.Millisecond
 	maxBackoff = 2 * time.Second
+
+	maxErrorBytes = 1 << 10
 )
 
 // client calls a Bucket, which is user code, and retries. It goes by the system clock, because no test clock moves a network.
@@ -78,10 +79,9 @@ func requestErrorOf(err error) *requestError {
 	if err == nil {
 		return nil
 	}
-	return &requestError{
-		text: strings.Join(strings.Fields(model.ClipError(err.Error())), " "), cause: err,
-		forbidden: errors.Is(err, fs.ErrPermission),
-	}
+	text := err.Error()
+	text = strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
+	return &requestError{text: strings.Join(strings.Fields(text), " "), forbidden: errors.Is(err, fs.ErrPermission), cause: err}
 }
 
 // request repeats f until it succeeds, ctx ends or the client gives up. what names the request, and size is the bytes that it transfers.

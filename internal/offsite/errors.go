@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // ErrCorrupt means that an object is missing, or is not what was uploaded.
@@ -35,7 +36,8 @@ func corrupt(name, format string, args ...any) error {
 	return fmt.Errorf("%w: %s: %s", ErrCorrupt, name, fmt.Sprintf(format, args...))
 }
 
-// refusal returns the error for a directory and a bucket that do not belong together.
+// refusal returns the error for a directory and a bucket that do not belong together. It omits the text of ErrForeignDir, which would
+// blame the directory.
 func refusal(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", engine.ErrForeignDir, fmt.Sprintf(format, args...))
+	return errtext.Wrap(fmt.Sprintf(format, args...), engine.ErrForeignDir)
 }

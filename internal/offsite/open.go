@@ -43,7 +43,7 @@ func Open(ctx context.Context, dir logcopy.Dir, opts Options, source clock.Sourc
 		u.place = p
 		return u, nil
 	case survey.HasData && backend.IsTakeover(ctx):
-		return nil, fmt.Errorf("%w: %w", engine.ErrForeignDir, errReplaced)
+		return nil, refusal("%v", errReplaced)
 	}
 	return u, u.takeOver(ctx, dir, p.head)
 }

@@ -183,7 +183,7 @@ var layout = map[string]struct {
 	}},
 	"internal/offsite": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/backend", "internal/chans", "internal/clock", "internal/errtext", "internal/guard", "internal/logcopy",
-		"internal/logging", "internal/model", "internal/wire", "github.com/klauspost/compress",
+		"internal/logging", "internal/wire", "github.com/klauspost/compress",
 	}},
 	"internal/logcopy":  {},
 	"internal/outbound": {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},

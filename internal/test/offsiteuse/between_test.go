@@ -53,7 +53,8 @@ func TestARepairReachesTheBucket(t *testing.T) {
 			_, err := bourse.Repair(t.Context(), dir)
 			require.NoError(t, err)
 			require.NoError(t, os.RemoveAll(filepath.Join(dir, erased)))
-			runWith(t, onDisk(dir, bucket, true), "d")
+			runWith(t, bourse.Options{Dir: dir}, "d") // Its records follow those in the bucket without a gap.
+			runWith(t, onDisk(dir, bucket, true))
 			require.Equal(t, []string{"a", "c", "d"}, restored(t, bucket))
 
 			bases := bucket.Names("base/")
@@ -152,6 +153,7 @@ func TestALocatorOfALostJobNamesNoOther(t *testing.T) {
 				continue
 			}
 			require.NoError(t, err)
+			t.Cleanup(func() { _ = next.Close() })
 			enqueue(t, next, "new")
 			require.ErrorIs(t, next.Cancel(t.Context(), lost), bourse.ErrNotFound, "after %d changes", n)
 			require.NoError(t, next.Close())
