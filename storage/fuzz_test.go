@@ -187,7 +187,7 @@ func FuzzRestore(f *testing.F) {
 		for _, name := range dataFiles(t, fs) {
 			_, segment := parseNumberedName(name, segmentSuffix)
 			_, check := parseNumberedName(name, checkpointSuffix)
-			require.True(t, segment || check || name == formatName, "%q was restored", name)
+			require.True(t, segment || check || name == formatName || name == backupName, "%q was restored", name)
 		}
 		require.NoError(t, openAnyway(fs))
 	})

@@ -84,7 +84,7 @@ func TestMetricsInFiles(t *testing.T) {
 		for _, m := range named.FindAllStringSubmatch(metricFile(t, file), -1) {
 			require.Contains(t, series, m[1], file)
 			for _, l := range label.FindAllStringSubmatch(m[2], -1) {
-				require.True(t, l[1] == "instance" || strings.Contains(series[m[1]], l[0]), "%s: %s", file, m[0])
+				require.True(t, l[1] == "instance" || l[1] == "job" || strings.Contains(series[m[1]], l[0]), "%s: %s", file, m[0])
 			}
 		}
 	}

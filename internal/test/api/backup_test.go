@@ -4,11 +4,14 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -247,13 +250,27 @@ func backedUp(t *testing.T) (state string, backup []byte) {
 	return state, out.Bytes()
 }
 
+// withoutNextID removes the id of the next queue, which a restore raises, from a result of wholeState.
+func withoutNextID(state string) (rest string) {
+	var topology []byte
+	for line := range strings.Lines(state) {
+		if digits, ok := strings.CutPrefix(line, "topology "); ok {
+			topology, _ = hex.AppendDecode(topology, []byte(strings.TrimSpace(digits)))
+		} else {
+			rest += line
+		}
+	}
+	_, n := binary.Uvarint(topology[1:])
+	return fmt.Sprintf("topology %x %x\n%s", topology[:1], topology[1+n:], rest)
+}
+
 func TestBackupIsWhole(t *testing.T) {
 	noLeaks(t)
 	want, backup := backedUp(t)
 	dir := t.TempDir() + "/deep/down"
 	require.NoError(t, bourse.Restore(dir, bytes.NewReader(backup)))
 	b, _ := goldenBroker(t, dir)
-	require.Equal(t, want, wholeState(t, b))
+	require.Equal(t, withoutNextID(want), withoutNextID(wholeState(t, b)))
 	require.NoError(t, b.Close())
 	require.ErrorIs(t, bourse.Restore(dir, bytes.NewReader(backup)), fs.ErrExist, "never over a log")
 }

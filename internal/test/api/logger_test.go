@@ -205,7 +205,9 @@ func TestRepeatedFailuresAreLogged(t *testing.T) {
 // A schedule without effect is logged: once if no queue gets its message, and each time that it skips missed runs.
 func TestIdleScheduleIsLogged(t *testing.T) {
 	l, clock := new(logged), newClock()
-	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))}
+	opts := bourse.Options{Dir: t.TempDir(), Clock: clock}
+	require.NoError(t, open(t, opts).Close()) // the first start logs a line of its own
+	opts.Logger = slog.New(slog.NewTextHandler(l, nil))
 	b := open(t, opts, bourse.Queue{Name: "mail"},
 		bourse.Schedule{Name: "astray", Every: time.Hour, Message: bourse.Message{RoutingKey: "mial"}},
 		bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
