@@ -49,11 +49,16 @@ func References(b *bourse.Broker) error {
 // Recover recovers a local log without a broker and returns the resulting state. It returns an error unless the log counts exactly the
 // references that the queues hold, plus those of an unfinished purge. It panics if the state breaks an invariant.
 func Recover(dir string, opts bourse.LocalOptions) (*machine.Machine, error) {
+	return RecoverEach(dir, opts, func(*engine.Entry, *machine.Machine) {})
+}
+
+// RecoverEach is Recover, and calls applied with each command that it replays, and with the state after it.
+func RecoverEach(dir string, opts bourse.LocalOptions, applied func(*engine.Entry, *machine.Machine)) (*machine.Machine, error) {
 	e, err := bourse.NewLocalEngine(dir, opts)
 	if err != nil {
 		return nil, err
 	}
-	m := &bareMachine{m: machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{}))}
+	m := &bareMachine{m: machine.NewMachine(machine.RoleAll, topology.New(topology.Limits{})), applied: applied}
 	_, err = e.Open(ctx, 1, m)
 	if err == nil {
 		err = m.check(e)
@@ -63,6 +68,8 @@ func Recover(dir string, opts bourse.LocalOptions) (*machine.Machine, error) {
 
 // bareMachine applies commands and nothing else.
 type bareMachine struct {
+	applied func(*engine.Entry, *machine.Machine)
+
 	mu sync.Mutex // guards m while the engine is open, because the engine may take a checkpoint
 	m  *machine.Machine
 }
@@ -93,6 +100,7 @@ func (b *bareMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	for i := range entries {
 		res, out := b.m.Apply(entries[i].Ref, entries[i].Cmd, nil)
 		entries[i].Answer = res.Answer
+		b.applied(&entries[i], b.m)
 		if res.Kept > 0 {
 			bodies.Keep(entries[i].Ref, res.Kept)
 		}

@@ -4,7 +4,6 @@ package suites_test
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"hash/maphash"
 	"slices"
@@ -139,42 +138,12 @@ func (h *crashHistory) follow(log *localengine.Log) {
 	h.log = log
 }
 
-// recorder is an engine that records the states of its machine once on is set.
-type recorder struct {
-	brokertest.Watched
-	h  *crashHistory
-	on atomic.Bool
-}
-
-func (r *recorder) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	r.Machine = m
-	log, err := r.Engine.Open(ctx, shard, recordedMachine{m, r})
-	if local, ok := log.(*localengine.Log); ok {
-		r.h.follow(local)
-	}
-	return log, err
-}
-
-// record adds the current state to the history.
-func (r *recorder) record(kind model.CommandKind, ref engine.Ref) {
-	m, err := r.State()
-	if err != nil {
-		panic(err)
-	}
-	r.h.record(kind, ref, m)
-}
-
-type recordedMachine struct {
-	engine.Machine
-	r *recorder
-}
-
-func (m recordedMachine) Apply(bodies engine.Bodies, entries []engine.Entry) {
-	for i := range entries {
-		m.Machine.Apply(bodies, entries[i:i+1])
-		if m.r.on.Load() {
-			m.r.record(model.CommandKind(entries[i].Cmd[0]), entries[i].Ref)
-		}
+// recorder returns e with its states recorded in h.
+func (h *crashHistory) recorder(e bourse.Engine) *brokertest.Recorder {
+	return &brokertest.Recorder{
+		Watched: brokertest.Watched{Engine: e},
+		Opened:  func(log engine.Log) { h.follow(log.(*localengine.Log)) },
+		Applied: func(c *engine.Entry, m *machine.Machine) { h.record(model.CommandKind(c.Cmd[0]), c.Ref, m) },
 	}
 }
 

@@ -24,7 +24,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -316,13 +315,10 @@ func (r *crashRun) open() error {
 	if err != nil {
 		return err
 	}
-	states := &recorder{Watched: brokertest.Watched{Engine: e}, h: r.h}
-	r.b, err = crashBroker(states, r.clock)
+	r.b, err = crashBroker(r.h.recorder(e), r.clock)
 	if err != nil {
 		return err
 	}
-	states.on.Store(true) // nothing is being applied
-	states.record(model.CmdOpen, 0)
 	r.unacked = nil
 	return crashDeclare(r.b)
 }
