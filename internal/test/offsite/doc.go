@@ -1,0 +1,7 @@
+// Package offsite holds the tests of continuous backup, which run whole brokers on a simulated disk and a simulated bucket. It has only
+// tests, and nearly all of them run in virtual time.
+//
+// `go test` runs a few seeds of the simulation. This runs many fresh ones:
+//
+//	.ci/check storage/offsite CHAINS=500
+package offsite

@@ -1,0 +1,192 @@
+package offsite_test
+
+// Goal: the bucket keeps what a restore within Keep needs and little else, also with a store, a clock or an operator that interferes.
+// Method: days of a broker in virtual time.
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/offsite"
+	"github.com/boursemq/bourse/internal/test/brokertest"
+	"github.com/boursemq/bourse/internal/test/buckettest"
+)
+
+func TestEveryTimeWithinKeepRestores(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *host) {
+		const hours, keptHours = 12, 3
+		h.opts.Offsite.Keep = keptHours * time.Hour
+		h.start()
+		ids := numbered("a", hours)
+		var times []time.Time
+		for hour, id := range ids {
+			h.send(id)
+			h.churn(hour % 3 * int(small.BaseBytes))
+			h.catchUp()
+			times = append(times, time.Now())
+			if hour%4 == 1 {
+				h.loseDisk()
+			}
+			elapse(time.Until(times[hour].Add(time.Hour)))
+			for i := max(hour+1-keptHours, 0); i <= hour; i++ {
+				got, err := restoredJobs(h.bucket, times[i])
+				require.NoError(t, err)
+				require.Equal(t, ids[:i+1], got)
+			}
+		}
+		elapse(keptHours * time.Hour) // The last retention is on an idle broker.
+		for i, at := range times {
+			got, err := restoredJobs(h.bucket, at)
+			if err == nil && i >= hours/2 {
+				require.Equal(t, ids[:i+1], got)
+				continue
+			}
+			require.ErrorIs(t, err, bourse.ErrNotFound, "hour %d", i)
+			require.ErrorContains(t, err, "oldest state")
+		}
+	})
+}
+
+func TestErasedJobLeavesTheBucket(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *host) {
+		const id = "a secret" // Its body is random, so compression leaves it as it is.
+		inBucket := func() bool {
+			has := func(name string) bool { return bytes.Contains(h.bucket.Object(name), jobBody(id)) }
+			return slices.ContainsFunc(h.bucket.Names(""), has)
+		}
+		h.start(id)
+		require.Len(t, brokertest.Drain(t, h.Broker, "kept"), 1)
+		h.churn(segmentBytes) // A base has whole segments, so the job must first leave the directory.
+		require.NoError(t, h.Compact(ctx))
+		elapse(day - time.Minute)
+		require.True(t, inBucket())
+		elapse(day + time.Hour)
+		require.False(t, inBucket())
+		require.Empty(t, h.backedUp())
+	})
+}
+
+func TestRetentionDuringARestore(t *testing.T) {
+	for _, toTime := range []bool{false, true} {
+		inBubble(t, true, func(t *testing.T, h *host) {
+			h.opts.Offsite.Keep = time.Second
+			h.start("a").churn(2 * int(small.BaseBytes))
+			h.catchUp()
+			at := map[bool]time.Time{true: time.Now()}[toTime]
+			reader := h.another()
+			paused := newGate(reader.bucket, buckettest.Read, bases)
+			result := begin(func() error { return reader.restore(at) })
+			<-paused.reached
+			h.send("b")
+			h.churnUntilDeleted(newestLink(t, h.bucket.Store).Number)
+
+			paused.open()
+			if toTime {
+				require.Error(t, <-result)
+				require.NoError(t, reader.restore(latest))
+			} else {
+				require.NoError(t, <-result)
+			}
+			reader.withoutBucket(func() { require.Equal(t, []string{"a", "b"}, reader.jobs()) })
+		})
+	}
+}
+
+// deleting is a bucket whose Delete has another result, and no effect.
+type deleting struct {
+	*buckettest.Bucket
+	result error
+}
+
+func (d deleting) Delete(context.Context, string) error { return d.result }
+
+func TestDeletionsThatDoNotHappen(t *testing.T) {
+	for _, result := range []error{fs.ErrPermission, nil} {
+		inBubble(t, true, func(t *testing.T, h *host) {
+			h.opts.Offsite.Keep = time.Hour
+			h.wrap = func(b *buckettest.Bucket) bourse.Bucket { return deleting{b, result} }
+			ids := numbered("a", 4)
+			h.start()
+			for i, id := range ids {
+				h.send(id)
+				h.churn(2 * int(small.BaseBytes))
+				then := time.Now()
+				elapse(time.Hour)
+				got, err := restoredJobs(h.bucket, then)
+				require.NoError(t, err)
+				require.Equal(t, ids[:i+1], got)
+			}
+			h.stop()
+			if result == nil {
+				return
+			}
+			require.Contains(t, h.log.String(), "expired objects cannot be deleted")
+			h.wrap = nil
+			before := len(h.bucket.Names(""))
+			h.start()
+			elapse(time.Minute)
+			require.Less(t, len(h.bucket.Names("")), before/2, "retention does not catch up")
+			require.Equal(t, ids, h.backedUp())
+		})
+	}
+}
+
+func TestRestartsDoNotPostponeTheDailyBase(t *testing.T) {
+	inBubble(t, true, func(t *testing.T, h *host) {
+		h.tuning.BaseBytes = 1 << 20
+		for deploy := range 6 {
+			h = h.another().start(fmt.Sprint("a", deploy))
+			elapse(10 * time.Hour)
+			h.stop()
+		}
+		require.NotEmpty(t, newestLink(t, h.bucket.Store).Base)
+		require.Nil(t, h.bucket.Object(offsite.LinkName(2)), "the first link has outlived a base and Keep")
+		require.Len(t, h.backedUp(), 6)
+	})
+}
+
+func TestBucketIsEmptiedUnderTheBroker(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *host) {
+		empty := func() {
+			h.catchUp()
+			for _, name := range h.bucket.Names("") {
+				h.bucket.Remove(name)
+			}
+		}
+		h.start("a")
+		empty()
+		h.send("b")
+		h.stop()
+		require.ErrorIs(t, h.another().open(), offsite.ErrCorrupt)
+		h.start().catchUp()
+		require.Equal(t, []string{"a", "b"}, h.backedUp(), "after a restart")
+
+		empty()
+		h.send("c")
+		elapse(day + time.Minute)
+		require.Equal(t, []string{"a", "b", "c"}, h.backedUp(), "after a day")
+	})
+}
+
+func TestBaseFromTheFuture(t *testing.T) {
+	inBubble(t, false, func(t *testing.T, h *host) {
+		h.opts.Clock = bourse.NewTestClock(time.Now().Add(365 * day))
+		h.start("a").stop()
+		h.opts.Clock = nil
+		h.start("b")
+		elapse(3 * day)
+		require.NotEmpty(t, newestLink(t, h.bucket.Store).Base, "the daily base waits for the wrong time")
+		h.bucket.TakeRequests()
+		elapse(day)
+		require.Empty(t, h.bucket.TakeRequests())
+		require.Equal(t, []string{"a", "b"}, h.backedUp())
+	})
+}
