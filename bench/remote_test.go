@@ -213,11 +213,15 @@ func throughput(b *testing.B, w *Bench) float64 {
 	return float64(n) / time.Since(begin).Seconds()
 }
 
-// report reports the median of values, and with the flag fails if it is not within bounds.
 func report(b *testing.B, unit string, values []float64, least, most float64) {
+	reportWithin(b, *remoteBounds, unit, values, least, most)
+}
+
+// reportWithin reports the median of values. If bounded is set, it fails unless the median is within the bounds.
+func reportWithin(b *testing.B, bounded bool, unit string, values []float64, least, most float64) {
 	v := quantile(values, 0.5)
 	b.ReportMetric(v, unit)
-	if *remoteBounds && (v < least || most > 0 && v > most) {
+	if bounded && (v < least || most > 0 && v > most) {
 		b.Errorf("%s: %.3g, want at least %g and at most %g (0: any)", unit, v, least, most)
 	}
 }
