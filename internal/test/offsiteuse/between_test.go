@@ -29,6 +29,15 @@ func runWith(t *testing.T, opts bourse.Options, ids ...string) {
 	require.NoError(t, b.Close())
 }
 
+// copyLog copies the directory of an idle broker, apart from files that its preallocator may be renaming.
+func copyLog(t *testing.T, from, to string) {
+	for _, name := range []string{"FORMAT", "BUCKET", "0000000000000001.log"} {
+		data, err := os.ReadFile(filepath.Join(from, name))
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(filepath.Join(to, name), data, 0o600))
+	}
+}
+
 func corruptBody(t *testing.T, dir, id string) {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.log"))
 	require.NoError(t, err)
@@ -47,8 +56,11 @@ func corruptBody(t *testing.T, dir, id string) {
 func TestARepairReachesTheBucket(t *testing.T) {
 	for name, erased := range map[string]string{"its copy is deleted": "damaged-1", "by an earlier release": "BUCKET.repaired"} {
 		t.Run(name, func(t *testing.T) {
-			bucket, dir := buckettest.New(), t.TempDir()
-			runWith(t, onDisk(dir, bucket, true), "a", "b", "c")
+			// The copies are what a crash leaves. After a Close, Repair would free a segment, and that gap alone causes a base.
+			running, dir, live := buckettest.New(), t.TempDir(), t.TempDir()
+			enqueue(t, open(t, onDisk(live, running, true)), "a", "b", "c")
+			bucket := running.Copy()
+			copyLog(t, live, dir)
 			corruptBody(t, dir, "b")
 			_, err := bourse.Repair(t.Context(), dir)
 			require.NoError(t, err)
