@@ -88,7 +88,7 @@ func TestWhichCommandsOnlyEndDeliveries(t *testing.T) {
 		"ack up to":    {AckUpTo{}.AppendTo(nil, 1), true, true},
 		"release":      {settle(model.SettleRelease), true, false},
 		"detach":       {Detach{}.AppendTo(nil, 1), true, false},
-		"leave":        {AppendLeave(nil, 1), true, false},
+		"leave":        {Leave{}.AppendTo(nil, 1), true, false},
 		"drop session": {AppendDropSession(nil, 1, 1, false), true, false},
 		"extend":       {settle(model.SettleExtend), false, false},
 		"deadlines":    {AppendDeadlines(nil, 1, 0), false, false},
