@@ -73,15 +73,14 @@ func TestVirtualHostsInABucket(t *testing.T) {
 		w.expect(t, exitOK, "", "purge", "-all", "-yes", filepath.Join(second, shop), "q")
 		w.expect(t, exitOK, `(?s)virtual host later.* 0 messages.*virtual host Shop.* 0 messages`, "check", bucketURL)
 		earlier := t.TempDir()
+		require.NoError(t, os.WriteFile(filepath.Join(earlier, "LOCK"), nil, 0o600)) // as a server leaves it that has refused to start
 		w.expect(t, exitOK, "the virtual host later is left out", "restore", "-time", unpurged, bucketURL, earlier)
 		requireMessages(earlier)
 	})
 	w.expect(t, exitError, "must be empty", "restore", bucketURL, first)
 
 	// No broker may open a directory that lacks a virtual host.
-	for _, name := range w.Names("vhosts/~53hop/base/") {
-		w.Remove(name)
-	}
+	w.Remove(w.Names("vhosts/~53hop/log/")[1])
 	partial, temp := t.TempDir(), t.TempDir()
 	w.expect(t, exitCorrupt, "Shop.*delete .*restoring before another attempt", "restore", bucketURL, partial)
 	w.expect(t, exitError, "restoring", "serve", "-dir", partial, "-http", "off", "-offsite", bucketURL)

@@ -37,6 +37,7 @@ const (
 	// restoringDir holds a restore until it is complete. A broker refuses a directory that has only this.
 	restoringDir = "restoring"
 	formatFile   = "FORMAT"
+	lockFile     = "LOCK"
 )
 
 // Backup writes a backup of dir with all its virtual hosts. backupOf writes that of the broker in one directory. Without further virtual
@@ -170,7 +171,8 @@ func restoreStaged(dir string, fill func(staging string) error) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	names = slices.DeleteFunc(names, isVolumeFile)
+	// A server that has refused to start on an empty directory leaves its lock file.
+	names = slices.DeleteFunc(names, func(name string) bool { return isVolumeFile(name) || name == lockFile })
 	if len(names) > 0 {
 		return fmt.Errorf("restore %s: %w: the directory must be empty, but contains %s", dir, fs.ErrExist, names[0])
 	}
@@ -263,6 +265,10 @@ func copyPart(w io.Writer, from *tar.Reader, h *tar.Header, prefix string) (_ *t
 // moveUp moves the content of staging into dir. FORMAT, without which dir is no broker's, follows when all else is durable there.
 func moveUp(staging, dir string) error {
 	files := storage.OS
+	// It must not replace the lock file of dir, which a starting server may hold.
+	if err := files.Remove(filepath.Join(staging, lockFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	names, err := files.ReadDir(staging)
 	if err != nil {
 		return err

@@ -73,7 +73,7 @@ func DirOf(dir, vhost string) string {
 // holdsNoData reports whether a crash or a full disk has stopped the creation of a directory before its first file.
 func holdsNoData(dir string) bool {
 	files, err := storage.OS.ReadDir(dir)
-	return err == nil && !slices.ContainsFunc(files, func(name string) bool { return name != "LOCK" && !strings.HasSuffix(name, ".tmp") })
+	return err == nil && !slices.ContainsFunc(files, func(name string) bool { return name != lockFile && !strings.HasSuffix(name, ".tmp") })
 }
 
 // Directories returns the virtual hosts other than "/" that have data in dir, whether or not a file still names them. A path that is

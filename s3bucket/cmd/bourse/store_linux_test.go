@@ -80,7 +80,7 @@ func newMachine(t *testing.T) *machine {
 	}
 	script = strings.NewReplacer(" -s3 ", options+" ", ":8333", fmt.Sprint(":", ports[0])).Replace(script)
 	// The shell stays, so that it ends the store if the test binary dies.
-	shell := m.start(t, "bash", "-ec", "trap 'kill -9 0' EXIT\n"+strings.TrimSpace(script)+" && env && echo started && wait")
+	shell := m.start(t, "bash", "-ec", "trap 'kill -9 0' EXIT\n"+script+"env; echo started; wait")
 	testenv.Until(t, func() bool { return shell.hasExited() || strings.HasSuffix(shell.output(), "started\n") }, "the store")
 	exported := regexp.MustCompile(`(?m)^AWS_.*`).FindAllString(shell.output(), -1)
 	require.Len(t, exported, 3, shell.output())
