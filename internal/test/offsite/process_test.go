@@ -170,7 +170,8 @@ func (p *process) startUsers() {
 	p.stopUsers = stop
 	for range 3 {
 		p.users.Go(func() {
-			for brokertest.Takes(running, p.dice.upTo(200*time.Millisecond)) == nil {
+			// The pause grows, since a start beside this process can take minutes, and each link costs a restore.
+			for n := 0; brokertest.Takes(running, p.dice.upTo(time.Duration(200+n*n/8)*time.Millisecond)) == nil; n++ {
 				p.publish(running)
 			}
 		})

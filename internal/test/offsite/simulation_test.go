@@ -63,7 +63,7 @@ func newSimulation(t *testing.T, seed int64, seen map[string]int) *simulation {
 		processes:  map[*buckettest.Bucket]*process{},
 		fsyncTakes: pick(d, 0, 2*time.Millisecond), applyTakes: pick(d, 0, 50*time.Millisecond, 150*time.Millisecond),
 	}
-	s.options = offsite.Options{Wait: seed%2 == 0, Keep: pick(d, 2*time.Second, 20*time.Second, time.Hour)}
+	s.options = offsite.Options{Wait: seed%2 == 0, Keep: pick(d, 5*time.Second, 20*time.Second, time.Hour)}
 	s.options.Interval = pick(d, 0, 150*time.Millisecond, 300*time.Millisecond)
 	s.tuning.SegmentBytes = pick(d, segmentBytes/2, segmentBytes)
 	s.tuning.LinkBytes = pick(d, 4<<10, 64<<10)
@@ -237,7 +237,8 @@ func (s *simulation) start(disk *storage.MemFS) {
 			return
 		}
 		require.NotErrorIs(s.t, err, bourse.ErrForeignDir, p.name)
-		require.True(s.t, p.isCut.Load() || isOutage(err) && attempt < troubledAttempts, "%s does not start: %v", p.name, err)
+		overtaken := !s.live.isCut.Load() && errors.Is(err, bourse.ErrStorage) // The download may take longer than Keep.
+		require.True(s.t, p.isCut.Load() || (isOutage(err) || overtaken) && attempt < troubledAttempts, "%s does not start: %v", p.name, err)
 		s.seen["failed starts"]++
 		disk = p.cutPower()
 		if err == nil {
