@@ -356,7 +356,7 @@ var layout = map[string]struct {
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
 	"replicate/test/internal/faults": {below: true, imports: []string{
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/test/flowtest", "flow",
-		"durable", "*",
+		"durable", "internal/offsite", "internal/test/buckettest", "*",
 	}},
 	// Users' tests import it, so it brings no test library with it.
 	"replicate/replicatetest":           {tests: testModules, imports: []string{".", "replicate"}},

@@ -88,6 +88,10 @@ func (r *run) killAndCutPower(members ...*member) {
 	for _, m := range members {
 		r.observer.note(m.process, history.PowerFails, "")
 		m.volume.CutPower()
+		if r.plan.Wait && r.oneIn(2) {
+			r.sayf("%v loses its disk", m)
+			m.volume = r.world.NewVolume()
+		}
 	}
 }
 

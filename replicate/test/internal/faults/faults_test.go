@@ -146,6 +146,7 @@ func TestFixedSeeds(t *testing.T) {
 // fixedRuns has each set-up of a bubble, and the cases that have once failed.
 var fixedRuns = []spec{
 	{SetUp: "single", Seed: 1, Faults: 12, Full: true},
+	{SetUp: "server", Seed: 5, Faults: 3, NoFlows: true, Submitters: 1, Kinds: []string{"power cut"}}, // with Offsite.Wait
 	{SetUp: "server", Seed: 1, Faults: 16, Submitters: 1, Tenants: true},
 	{SetUp: "server", Seed: 2, Faults: 5, Full: true, Kinds: sessionFaults},
 	{SetUp: "fixed", Seed: 1, Faults: 8, Full: true},

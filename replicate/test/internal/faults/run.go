@@ -67,6 +67,7 @@ func (r *run) perform() {
 		scenarios[r.Scenario](r)
 	} else {
 		r.drawPlan()
+		r.drawOffsite()
 		r.begin()
 		r.inflictAll()
 		r.finish()

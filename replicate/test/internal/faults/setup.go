@@ -175,6 +175,17 @@ func (r *run) drawPlan() {
 	r.plan = p
 }
 
+// drawOffsite gives a bucket to four of seven single processes in a bubble, and Wait to half of those. A bucket would make up for a planted
+// bug of the disk. And the upload may close a segment to open another, which the fault "no descriptors" never allows.
+func (r *run) drawOffsite() {
+	mayRunShort := r.has(loops|flowless) && (len(r.Kinds) == 0 || slices.Contains(r.Kinds, "no descriptors"))
+	if !r.has(virtual) || r.setUp.role != app.Single || r.IgnoreSync || r.EarlySync || mayRunShort {
+		return
+	}
+	r.plan.Offsite = r.Seed%7 >= 3
+	r.plan.Wait = r.Seed%7 >= 5
+}
+
 // drawDurableJobs draws that workload, and the settings of its queue. It has random numbers of its own, so that it does not change the
 // faults of a seed.
 func (r *run) drawDurableJobs() app.DurableJobs {

@@ -68,7 +68,8 @@ type Env struct {
 	RaftFS       vfs.FS     // of Dragonboat
 	SegmentBytes int
 	DiskSpace    func(dir string) (free, total int64, err error)
-	Dead         func() bool // whether the process counts as killed although its goroutines still run
+	Bucket       bourse.Bucket // for Plan.Offsite; all processes have the same store
+	Dead         func() bool   // whether the process counts as killed although its goroutines still run
 }
 
 // Output is one of an event, or the reply to an order.

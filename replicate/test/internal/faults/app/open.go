@@ -18,6 +18,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate"
 	"github.com/boursemq/bourse/replicate/internal/layout"
@@ -53,7 +54,10 @@ func (a *app) open(ctx context.Context) (err error) {
 		opts.Engine, err = a.startNode(ctx)
 	case Single:
 		opts.Dir = a.Dir
-		if a.env.FS != nil {
+		if a.Plan.Offsite {
+			opts.MinFreeDisk = ReservedSegments * int64(a.env.SegmentBytes)
+			opts.Offsite = a.offsite()
+		} else if a.env.FS != nil {
 			opts.Dir = ""
 			opts.Engine, err = bourse.NewLocalEngine(a.Dir, bourse.LocalOptions{
 				FS: a.env.FS, Logger: a.log, Clock: a.clock, SegmentBytes: a.env.SegmentBytes,
@@ -76,6 +80,19 @@ func (a *app) open(ctx context.Context) (err error) {
 		return errors.Join(err, a.broker.Close())
 	}
 	return nil
+}
+
+// offsite has sizes that match the segments. With Wait, its interval keeps confirms about as quick as the checkers expect.
+func (a *app) offsite() bourse.Offsite {
+	segment := int64(a.env.SegmentBytes)
+	o := bourse.Offsite{Wait: a.Plan.Wait, Keep: time.Minute, Bucket: offsite.Tuned{
+		Bucket: a.env.Bucket, FS: a.env.FS, SegmentBytes: a.env.SegmentBytes, CheckpointBytes: 2 * segment,
+		BaseBytes: 4 * segment, LinkWeight: 1 << 10, HeldBytes: 16 * segment,
+	}}
+	if o.Wait {
+		o.Interval = time.Millisecond
+	}
+	return o
 }
 
 func (a *app) dial(ctx context.Context) (err error) {

@@ -21,6 +21,9 @@ type Plan struct {
 	Placed      bool     // replicas can move
 	MemoryLimit int64
 
+	Offsite bool // a single process uploads its log to Env.Bucket
+	Wait    bool // and its confirms wait for that
+
 	KeptLogBytes int64 // see seam.Seams
 	BusyCommands int   // likewise
 

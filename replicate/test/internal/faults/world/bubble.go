@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/test/buckettest"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/test/simnet"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/app"
@@ -25,6 +26,7 @@ type Bubble struct {
 
 	root     string
 	random   *rand.Rand
+	store    *buckettest.Store
 	machines int
 	volumes  int
 
@@ -33,7 +35,7 @@ type Bubble struct {
 
 // NewBubble returns a world whose files are below root.
 func NewBubble(root string, seed uint64) *Bubble {
-	return &Bubble{Network: simnet.New(), root: root, random: rand.New(rand.NewPCG(seed, 1))}
+	return &Bubble{Network: simnet.New(), root: root, random: rand.New(rand.NewPCG(seed, 1)), store: buckettest.New().Store}
 }
 
 // Wait returns when the goroutines of all processes have ended, also of those that were killed.
@@ -57,7 +59,7 @@ func (w *Bubble) Start(args app.Args, v Volume, emit func(app.Output)) Process {
 	}
 	env := app.Env{
 		Listen: p.host.Listen, Dial: p.host.Dial, Lookup: w.Lookup, SegmentBytes: w.SegmentBytes(),
-		Exit: p.kill, Dead: p.dead.Load,
+		Exit: p.kill, Dead: p.dead.Load, Bucket: p.connectBucket(),
 		Emit: func(out app.Output) {
 			if !p.dead.Load() {
 				emit(out)
@@ -123,6 +125,18 @@ type bubbleProcess struct {
 	dead   atomic.Bool
 	exit   app.Exit // set before ended is closed
 	ended  chan struct{}
+}
+
+// connectBucket returns a bucket that the process loses when it ends.
+func (p *bubbleProcess) connectBucket() *buckettest.Bucket {
+	bucket := p.world.store.Connect()
+	bucket.SetRule(func(buckettest.Request) buckettest.Fate {
+		if p.dead.Load() {
+			return buckettest.Fate{Fault: buckettest.Fails}
+		}
+		return buckettest.Fate{}
+	})
+	return bucket
 }
 
 func (p *bubbleProcess) Ended() <-chan struct{} { return p.ended }
