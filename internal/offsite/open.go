@@ -155,7 +155,7 @@ func (u *Uploader) takeOver(ctx context.Context, dir logcopy.Dir, head *link) er
 		}
 		return head, nil
 	}); err != nil {
-		return err
+		return d.blameRetention(ctx, err)
 	}
 	what, p, err := u.claim(ctx, u.client)
 	if err == nil && what != restoreChain {

@@ -88,7 +88,7 @@ func restore(ctx context.Context, c client, path string, at time.Time) (*link, e
 	if err != nil {
 		_ = dir.Clear() // This only frees the space.
 	}
-	return d.last, err
+	return d.last, d.blameRetention(ctx, err)
 }
 
 // linkFor returns the last link that was written by that time, or the last of all for the zero time.
@@ -160,8 +160,9 @@ type download struct {
 	progress *progress
 	records  *s2.Reader
 
-	last  *link // that the directory has; nil: it has none
-	label []byte
+	wanted *link // that reach was last asked for
+	last   *link // that the directory has; nil: it has none
+	label  []byte
 }
 
 // errJump means that the chain goes on from another base.
@@ -208,6 +209,7 @@ func (d *download) reachNewest(ctx context.Context, head *link, target func(head
 
 // reach makes the directory's log end with l.
 func (d *download) reach(ctx context.Context, l *link) error {
+	d.wanted = l
 	if d.last != nil && d.last.Number <= l.Number {
 		err := d.appendLinks(ctx, d.last.Number+1, l)
 		if !errors.Is(err, errJump) && !errors.Is(err, errMissing) {
@@ -225,6 +227,21 @@ func (d *download) reach(ctx context.Context, l *link) error {
 	if errors.Is(err, ErrCorrupt) {
 		err = found{link: d.last, damage: err}.explain()
 		d.last = nil
+	}
+	return err
+}
+
+// blameRetention returns errExpired in place of err if the missing object has only expired, since the bucket is not corrupt then.
+func (d *download) blameRetention(ctx context.Context, err error) error {
+	if !errors.Is(err, errMissing) || d.wanted == nil {
+		return err
+	}
+	head, _ := d.client.head(ctx)
+	if head == nil || head.Base.First <= d.wanted.Base.First {
+		return err
+	}
+	if expired, _ := d.client.lacksBase(ctx, d.wanted); expired { // Retention deletes the oldest objects first.
+		return errExpired
 	}
 	return err
 }

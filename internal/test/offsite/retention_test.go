@@ -90,7 +90,7 @@ func TestRetentionDuringARestore(t *testing.T) {
 
 			paused.open()
 			if toTime {
-				require.Error(t, <-result)
+				require.ErrorContains(t, <-result, "has deleted expired objects")
 				require.NoError(t, reader.restore(latest))
 			} else {
 				require.NoError(t, <-result)
