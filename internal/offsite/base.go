@@ -18,6 +18,9 @@ const (
 	maxBaseBackoff = time.Hour
 )
 
+// checkEvery is how often a broker that uploads looks whether something else has deleted its base.
+const checkEvery = 10 * time.Minute
+
 // bases is the state of the bases of a run. A base is uploaded beside the links, and counts once a link names it. Most only shorten a
 // restore. A required one takes the place of records that the chain lacks, and the links that follow it are incomplete until it is named.
 type bases struct {
@@ -27,6 +30,9 @@ type bases struct {
 	ready    *base       // uploaded, and not named yet
 	weight   uint64      // link.Weight when that base began
 	tidy     bool        // the last base that was begun is named, so the bucket has no abandoned one after it
+
+	checkedAt time.Time // the time of the link after which checkBase last looked
+	lost      bool      // it has found the base missing
 
 	backoff time.Duration
 	retryAt time.Time // on the broker's clock
@@ -84,6 +90,23 @@ func (u *Uploader) afterBase() {
 	}
 }
 
+// checkBase is called after each link, so an idle broker makes no request. A new base is due if the bucket has lost the present one.
+func (u *Uploader) checkBase(ctx context.Context) {
+	b, head := &u.bases, u.links.head
+	if b.checkedAt.IsZero() {
+		b.checkedAt = head.Time
+	}
+	if b.lost || b.isMissing() || head.Time.Sub(b.checkedAt).Abs() < checkEvery {
+		return
+	}
+	b.checkedAt = head.Time
+	lacks, err := u.client.within(0).lacksBase(ctx, head) // Confirms may be waiting, so a failure is left to the next check.
+	if err == nil && lacks {
+		u.log.Error("something else has deleted the backup in the bucket, so a new one is uploaded; check the store's lifecycle rules")
+		b.lost = true
+	}
+}
+
 // nextBase returns when the next base is due on the broker's clock, or the zero time.
 func (u *Uploader) nextBase() (at time.Time) {
 	b, head := &u.bases, u.links.head
@@ -92,7 +115,7 @@ func (u *Uploader) nextBase() (at time.Time) {
 		return at
 	case !b.needed && u.hurried.Load():
 		return at
-	case b.needed || head.Weight > max(head.Base.Bytes, uint64(u.tuning.BaseBytes)):
+	case b.needed || b.lost || head.Weight > max(head.Base.Bytes, uint64(u.tuning.BaseBytes)):
 		at = time.Unix(0, 0)
 	case head.Base.Time.After(u.now().Add(maxClockSkew)): // A wrong clock would otherwise put off the daily base and retention.
 		at = time.Unix(0, 0)

@@ -131,9 +131,12 @@ func (u *Uploader) uploadAll(ctx context.Context) error {
 		at, due := u.nextUpload(closing)
 		if !due || at.After(u.client.system.Time()) {
 			u.await(ctx, at, due)
-		} else if closed, err := u.upload(ctx, closing); closed || err != nil {
+			continue
+		}
+		if closed, err := u.upload(ctx, closing); closed || err != nil {
 			return err
 		}
+		u.checkBase(ctx)
 	}
 	return ctx.Err()
 }

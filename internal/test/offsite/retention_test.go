@@ -190,3 +190,17 @@ func TestBaseFromTheFuture(t *testing.T) {
 		require.Equal(t, []string{"a", "b"}, h.backedUp())
 	})
 }
+
+func TestABusyBrokerReplacesADeletedBackup(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *host) {
+		h.start("a").catchUp()
+		for _, name := range h.bucket.Names("") {
+			h.bucket.Remove(name)
+		}
+		elapse(10 * time.Minute)
+		h.send("b")
+		elapse(time.Minute)
+		require.Equal(t, []string{"a", "b"}, h.backedUp())
+		require.Contains(t, h.log.String(), "something else has deleted the backup")
+	})
+}
