@@ -13,7 +13,7 @@ services:
       # The web UI has no TLS, so its port is published only on the host's loopback.
       BOURSE_HTTP: ":8080"
       BOURSE_INSECURE_HTTP: "true"
-      # To back up to a bucket, set BOURSE_OFFSITE and the AWS variables here; see docs/topics/bucket.md.
+      # To back up to a bucket, add -offsite to the command and the AWS variables here; see docs/topics/bucket.md.
     ports: ["127.0.0.1:7001:7001", "127.0.0.1:8080:8080", "127.0.0.1:8081:8081"]
     volumes: ["data:/data", "backups:/backups"]
     healthcheck: {test: [CMD, bourse, probe], interval: 5s}

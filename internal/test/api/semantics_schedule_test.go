@@ -566,7 +566,7 @@ func TestSemanticsScheduleWithoutItsZone(t *testing.T) {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprint(row.policy, restart), func(t *testing.T) {
 				l, clock := new(logged), bourse.NewTestClock(midnight.Add(-time.Minute))
-				opts := bourse.Options{Dir: t.TempDir(), Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))}
+				opts := bourse.Options{Dir: t.TempDir(), Clock: clock}
 				s := bourse.Schedule{Name: "s", Cron: "*/5 0 * * *", TimeZone: "Test_Zone", CatchUp: row.policy,
 					Message: bourse.Message{RoutingKey: "q"}}
 				appear()
@@ -576,6 +576,7 @@ func TestSemanticsScheduleWithoutItsZone(t *testing.T) {
 				require.NoError(t, b.Close())
 
 				require.NoError(t, os.Remove(file))
+				opts.Logger = slog.New(slog.NewTextHandler(l, nil))
 				b = open(t, opts, s)
 				require.Empty(t, schedule(t, b, "s").Waiting, "nothing is due")
 				clock.Advance(21 * time.Minute)
