@@ -110,8 +110,12 @@ func (w *ward) awaitRecovery(kind string) {
 
 func (w *ward) awaitNamed(kind string, node uint64) {
 	w.untilEach(w.healthy, fmt.Sprintf("I41: it names node %d in the problem %s", node, kind), recoveryLimit, func(s *app.Status) bool {
-		return slices.ContainsFunc(s.Cluster.Problems, func(p engine.Problem) bool { return p.Kind == kind && p.Node == node })
+		return hasProblem(s, kind, node)
 	})
+}
+
+func hasProblem(s *app.Status, kind string, node uint64) bool {
+	return slices.ContainsFunc(s.Cluster.Problems, func(p engine.Problem) bool { return p.Kind == kind && p.Node == node })
 }
 
 // lastAndStay lets a sickness last that is no reason to replace the node.
@@ -262,21 +266,32 @@ func (r *run) readErrors() {
 // flipBit corrupts a job on a node that keeps running with corrupt data. Any other node ends its process and rejoins; see corrupt.
 func (r *run) flipBit() {
 	r.withSickNode(r.withOnlyCopies, func(w *ward) {
-		w.victim.args.Config.KeepDamaged = len(r.withOnlyCopies([]*member{w.victim})) == 0
-		w.restartCold()
-		w.victim.args.Config.KeepDamaged = false
-		w.fallSick("a flipped bit")
 		flipped := []byte(app.FragileMark)
 		flipped[0] ^= 1
-		if world.ReplaceInLog(w.victim.volume, []byte(app.FragileMark), flipped) == 0 {
-			r.failf("the log of %v has no job of the queue %s", w.victim, app.Fragile)
+		w.workOnFlipped(flipped)
+		// A node that has rewritten the jobs since its restart, as compaction does, has them in its cache and never reads the bit.
+		if !w.within(2*lease, func() bool { return hasProblem(r.status(w.victim), "disk_errors", w.node) }) {
+			w.sayf("%v has not read the flipped bit", w.victim)
+			world.ReplaceInLog(w.victim.volume, flipped, []byte(app.FragileMark))
+			w.workOnFlipped(flipped)
 		}
-		w.workAtVictim()
 		w.awaitRecovery("disk_errors")
 		w.lastAndStay()
 		world.ReplaceInLog(w.victim.volume, flipped, []byte(app.FragileMark))
 		w.endUnreadable()
 	})
+}
+
+// workOnFlipped lets the victim work on new jobs, whose mark is replaced on its disk.
+func (w *ward) workOnFlipped(flipped []byte) {
+	w.victim.args.Config.KeepDamaged = len(w.withOnlyCopies([]*member{w.victim})) == 0
+	w.restartCold()
+	w.victim.args.Config.KeepDamaged = false
+	w.fallSick("a flipped bit")
+	if world.ReplaceInLog(w.victim.volume, []byte(app.FragileMark), flipped) == 0 {
+		w.failf("the log of %v has no job of the queue %s", w.victim, app.Fragile)
+	}
+	w.workAtVictim()
 }
 
 // wrongClocks sets the clocks of a minority. They stay wrong through restarts of all nodes.
