@@ -17,6 +17,7 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
+	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
@@ -105,6 +106,7 @@ type Host interface {
 	Running() bool
 	Started() <-chan struct{}
 	NodeHost() *dragonboat.NodeHost
+	StartReplica(members map[uint64]string, join bool, machine sm.IConcurrentStateMachine, settings config.Config) error
 	LogStore() *raftlog.Store
 	Propose(s *client.Session, entry []byte, timeout time.Duration) (*dragonboat.RequestState, error)
 	ReadIndex(ctx context.Context, groupID uint64) error

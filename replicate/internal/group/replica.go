@@ -9,7 +9,6 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
-	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
@@ -261,7 +260,6 @@ func (r *Registry) startReplica(ctx context.Context, l *Log) error {
 	if err := r.awaitStartable(ctx, l); err != nil {
 		return err
 	}
-	factory := func(uint64, uint64) sm.IConcurrentStateMachine { return l.replica }
 	result, settings := make(chan error, 1), r.replicaConfig(l.groupID)
 	members, join, nonVoting := r.founding(l.groupID)
 	settings.IsNonVoting = nonVoting
@@ -269,7 +267,7 @@ func (r *Registry) startReplica(ctx context.Context, l *Log) error {
 		go func() { // ends when the replica is ready or stopped; waited for below
 			err := dragonboat.ErrClosed // a failure of the disk ends the goroutine within the call
 			defer func() { result <- err }()
-			err = r.env.Host.NodeHost().StartConcurrentReplica(members, join, factory, settings)
+			err = r.env.Host.StartReplica(members, join, l.replica, settings)
 		}()
 		var err error
 		select {

@@ -7,15 +7,18 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
 	"github.com/lni/dragonboat/v4/config"
+	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/lni/vfs"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -32,6 +35,8 @@ type Host struct {
 	store   *raftlog.Store
 	running atomic.Bool
 	started chan struct{}
+
+	starting chansync.Mutex // see StartReplica
 
 	silenced chan struct{} // closed by Close, when no step of Dragonboat can have an effect any more
 	wire     io.Closer     // the transport, if it is the node's own
@@ -94,6 +99,20 @@ func (h *Host) Started() <-chan struct{} { return h.started }
 
 // NodeHost returns Dragonboat's host. The caller must know that Dragonboat has started.
 func (h *Host) NodeHost() *dragonboat.NodeHost { return h.host }
+
+// StartReplica starts the replica of a group, and returns when that is ready or stopped.
+//
+// Dragonboat holds a mutex while it stores the replica's first record, which may wait for the end of a shortage. Other starts therefore
+// wait for that part on a channel, because virtual time stands still while a goroutine waits for a mutex.
+func (h *Host) StartReplica(members map[uint64]string, join bool, machine sm.IConcurrentStateMachine, settings config.Config) error {
+	h.starting.Lock()
+	unlock := sync.OnceFunc(h.starting.Unlock)
+	defer unlock()
+	return h.host.StartConcurrentReplica(members, join, func(uint64, uint64) sm.IConcurrentStateMachine {
+		unlock()
+		return machine
+	}, settings)
+}
 
 // LogStore returns the log store, or nil if the directory has a Pebble store. The caller must know that Dragonboat has started.
 func (h *Host) LogStore() *raftlog.Store { return h.store }
