@@ -18,7 +18,6 @@ import (
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/meter"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -138,35 +137,6 @@ func diskOf(on backend.Backend) *diskhealth.Meter {
 		return local.DiskMeter()
 	}
 	return nil
-}
-
-func init() {
-	backend.NewBroker = func(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) any { return brokerOn(on, keeper, log) }
-	backend.MessageOf = func(message any) *model.Message {
-		m, _ := message.(*Message)
-		return m.plain()
-	}
-	backend.LocatorOf = func(locator any) backend.Locator {
-		l, _ := locator.(Locator)
-		return l.plain()
-	}
-	backend.SubmitBatch = func(ctx context.Context, broker, messages any) []backend.Submitted {
-		b, _ := broker.(*Broker)
-		ms, _ := messages.([]Message)
-		b.noteOptionsOfAll(ms)
-		all := b.backend.Submit(ctx, plainMessages(ms))
-		for i := range all {
-			all[i].Err = publishError(all[i].Err)
-		}
-		return all
-	}
-	backend.PartsOf = func(broker any) backend.Parts {
-		b, _ := broker.(*Broker)
-		return backend.Parts{
-			Backend: b.backend, Clock: b.clock, Log: b.log, NewDir: b.newDir, BeforeClose: b.beforeClose, Outboxes: &b.outboxes,
-			JobHealth: b.health, Change: b.change,
-		}
-	}
 }
 
 // beforeClose implements backend.Parts.BeforeClose. A server uses it to send its clients elsewhere, so that their calls do not fail.

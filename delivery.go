@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/pool"
@@ -33,20 +31,6 @@ type Delivery struct {
 
 	b       *Broker // nil if a test constructed the Delivery
 	unacked pool.Unacked
-}
-
-func init() {
-	backend.UnackedOf = func(delivery any) backend.Unacked {
-		d, _ := delivery.(*Delivery)
-		return backend.Unacked{Consumer: d.unacked.Consumer, Ticket: d.unacked.Ticket, Deadline: d.unacked.Deadline()}
-	}
-	pool.UnackedOf = func(delivery any) (*pool.Unacked, *clock.Keeper, *jobhealth.Monitor) {
-		d, _ := delivery.(*Delivery)
-		if d.b == nil {
-			return &d.unacked, d.clock(), nil
-		}
-		return &d.unacked, d.clock(), d.b.health
-	}
 }
 
 // describe adds the operation and the delivery to a non-nil err.

@@ -68,13 +68,6 @@ func (b *Broker) ownHealth() backend.Health {
 	return h
 }
 
-func init() {
-	backend.HealthOf = func(broker any) backend.Health {
-		b, _ := broker.(*Broker)
-		return b.ownHealth()
-	}
-}
-
 // hasBacklog implements pool.Workers.HasBacklog.
 func (b *Broker) hasBacklog(queue string) bool {
 	q, ok := b.QueueStats(queue) //nolint:forbidigo // a restart would not help while the server is slow

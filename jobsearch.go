@@ -10,10 +10,6 @@ import (
 	"github.com/boursemq/bourse/internal/jobsearch"
 )
 
-func init() {
-	backend.RecordOf = func(j *backend.Job) any { return recordOf(j) }
-}
-
 // JobQuery selects the jobs that match all its fields. The zero value of a field selects all.
 type JobQuery struct {
 	// Queues includes the dead letters of these queues. Without it, a client searches all queues from which it may consume.

@@ -86,12 +86,6 @@ func Repair(ctx context.Context, dir string) (RepairReport, error) {
 	return repairOn(ctx, storage.OS, storage.Shadow, dir)
 }
 
-func init() {
-	repair.OnFS = func(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (any, error) {
-		return repairOn(ctx, files, shadow, dir)
-	}
-}
-
 // repairOn is Repair on a given file system. shadow returns a view of it whose changes stay in memory.
 func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (RepairReport, error) {
 	r, err := repair.Run(ctx, files, shadow, dir, readAll)

@@ -57,13 +57,6 @@ func (b *Broker) Stats() Stats {
 	return b.statsOf(&s)
 }
 
-func init() {
-	backend.PublicStats = func(broker any, s *backend.Stats) any {
-		b, _ := broker.(*Broker)
-		return b.statsOf(s)
-	}
-}
-
 func (b *Broker) statsOf(s *backend.Stats) Stats {
 	return Stats{
 		Queues:    convertEach(s.Queues, func(q *backend.QueueStats) QueueStats { return statsWithGroups(q, backend.GroupsOfEach) }),

@@ -55,13 +55,6 @@ type Subscription struct {
 	panics    panicWatch
 }
 
-func init() {
-	backend.ConsumerOf = func(subscription any) backend.Consumer {
-		s, _ := subscription.(*Subscription)
-		return s.from.Current().Consumer
-	}
-}
-
 // Subscribe starts a consumer on a queue, or on one shard (see ShardName), until the Subscription is closed. Prefetching begins
 // immediately. Errors: ErrNotFound, ErrLocked, ErrInUse, ErrTooMany above 20,000 consumers per queue, an *InvalidError, ErrClosed,
 // ErrStorage, ErrNotLeader or ctx.Err().
