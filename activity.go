@@ -2,7 +2,6 @@ package bourse
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"sync"
 
@@ -44,17 +43,6 @@ type QueueActivity struct {
 
 // DeathCounts counts the dead letters of a queue by Death.Reason.
 type DeathCounts struct{ Rejected, DeliveryLimit, Expired, MaxLength uint64 }
-
-// Activity returns the counters and latencies of the broker and of the named queues. Like Stats, it briefly blocks each queue.
-//
-// If the server of a remote broker does not answer within 5 seconds, the result is empty. ActivityContext returns an error instead.
-func (b *Broker) Activity(queues ...string) Activity {
-	ctx, cancel := b.backend.Briefly(context.Background())
-	defer cancel()
-	a, _ := b.backend.Activity(ctx, queues)
-	t := b.latestTopology()
-	return b.activityOf(&a, t, len(queues))
-}
 
 func (b *Broker) activityOf(a *backend.Activity, t *topology.Topology, requested int) Activity {
 	out := Activity{

@@ -171,15 +171,6 @@ func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	return m, nil
 }
 
-// Find returns the first message with the given Message.ID in the order of Browse, or ErrNotFound. It scans the queue.
-func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
-	m, err := b.search(ctx, queue, id, BrowseOptions{})
-	if err != nil {
-		return nil, errorf("find %.255q in %.255q: %w", id, queue, err)
-	}
-	return m, nil
-}
-
 // search is Find among the messages that Browse returns with opts.
 func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
 	var unreadable error

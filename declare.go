@@ -62,14 +62,6 @@ func conflictRemedy(err error) string {
 	return "; use Reconcile"
 }
 
-// Check is a passive Declare: it changes nothing, and returns nil if all declarations exist as given. Otherwise it reports the first
-// mismatch: ErrNotFound or ErrNoExchange if the declaration is missing, or a *PreconditionError if it differs. A cluster node confirms a
-// mismatch with a majority, and returns ErrNoQuorum if it reaches none within a few seconds. It may return nil for a declaration that
-// another node has changed or deleted just now, or while this node was down or cut off. CheckContext does not.
-func (b *Broker) Check(declarations ...Declaration) error {
-	return b.CheckContext(backend.LocalView(context.Background()), declarations...)
-}
-
 // DeleteOnly holds the conditions of DeleteIf.
 type DeleteOnly struct {
 	// IfUnused fails with ErrInUse if one of the queues has consumers, or one of the exchanges is the source of a binding.
@@ -192,15 +184,6 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	return nil
 }
 
-// Declarations returns a copy of the topology: exchanges, queues, bindings and schedules, in that order and each sorted by name. Defaults
-// are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, delay queues, and the Exclusive queues of
-// other brokers with their bindings. The call blocks no queue.
-//
-// A cluster node returns its local view, which is empty or outdated while the node starts or is cut off. DeclarationsContext waits instead.
-func (b *Broker) Declarations() []Declaration {
-	return declarationsOf(b.latestTopology(), b.backend.Session())
-}
-
 func declarationsOf(t *topology.Topology, session model.SessionID) (all []Declaration) {
 	for ex := range t.Exchanges {
 		all = append(all, declarationOf(ex))
@@ -243,13 +226,6 @@ func declarationOf(d model.Declaration) Declaration {
 		}
 	}
 	return nil
-}
-
-// Queue returns the declaration of a queue with its defaults filled in, or false if there is none. Use it as the basis for an Update.
-// A cluster node goes by its local view, as for Declarations.
-func (b *Broker) Queue(name string) (Queue, bool) {
-	t := b.latestTopology()
-	return queueIn(t, name)
 }
 
 func queueIn(t *topology.Topology, name string) (Queue, bool) {

@@ -1,6 +1,195 @@
 package bourse
 
-import "github.com/boursemq/bourse/engine"
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
+)
+
+// Check is a passive Declare: it changes nothing, and returns nil if all declarations exist as given. Otherwise it reports the first
+// mismatch: ErrNotFound or ErrNoExchange if the declaration is missing, or a *PreconditionError if it differs. A cluster node confirms a
+// mismatch with a majority, and returns ErrNoQuorum if it reaches none within a few seconds. It may return nil for a declaration that
+// another node has changed or deleted just now, or while this node was down or cut off. CheckContext does not.
+func (b *Broker) Check(declarations ...Declaration) error {
+	return b.CheckContext(backend.LocalView(context.Background()), declarations...)
+}
+
+// Declarations returns a copy of the topology: exchanges, queues, bindings and schedules, in that order and each sorted by name. Defaults
+// are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, delay queues, and the Exclusive queues of
+// other brokers with their bindings. The call blocks no queue.
+//
+// A cluster node returns its local view, which is empty or outdated while the node starts or is cut off. DeclarationsContext waits instead.
+func (b *Broker) Declarations() []Declaration {
+	return declarationsOf(b.latestTopology(), b.backend.Session())
+}
+
+// Queue returns the declaration of a queue with its defaults filled in, or false if there is none. Use it as the basis for an Update.
+// A cluster node goes by its local view, as for Declarations.
+func (b *Broker) Queue(name string) (Queue, bool) {
+	t := b.latestTopology()
+	return queueIn(t, name)
+}
+
+// Exchange returns the declaration of an exchange, or false if there is none. A cluster node returns its local view.
+func (b *Broker) Exchange(name string) (Exchange, bool) {
+	t := b.latestTopology()
+	d, ok := t.Exchange(name)
+	return exchangeOf(d), ok
+}
+
+// DeadLetterQueues maps each dead-letter queue to its source queues, of which it lists the first 100 by name. If routing depends on the
+// message's key or headers, every reachable queue counts, except with DeadLetter.DefaultExchange, which can reach all queues.
+// ParkingQueue, the fallback of all queues, is listed without sources.
+//
+// The result is cached until the declarations change, and must not be modified.
+func (b *Broker) DeadLetterQueues() map[string][]string {
+	t := b.latestTopology()
+	return b.deadLetterQueuesIn(t)
+}
+
+// Inbox returns the inbox of a queue. Errors: ErrNotFound, an *InvalidError if Queue.Inbox is not set, or ErrNoQuorum as for Check.
+func (b *Broker) Inbox(queue string) (*Inbox, error) {
+	return b.InboxContext(backend.LocalView(context.Background()), queue)
+}
+
+// Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
+//
+// If the server of a remote broker does not answer within 5 seconds, the result is empty. StatsContext returns an error instead.
+func (b *Broker) Stats() Stats {
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	s, _ := b.backend.Stats(ctx)
+	return b.statsOf(&s)
+}
+
+// QueueStats returns a snapshot of one queue, or false if it does not exist. A cluster node goes by its local view, as for Declarations.
+//
+// If the server of a remote broker does not answer within 5 seconds, the result is false. QueueStatsContext returns an error instead.
+func (b *Broker) QueueStats(queue string) (QueueStats, bool) {
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	q, err := b.backend.QueueStats(ctx, queue)
+	return queueStatsOf(&q), err == nil
+}
+
+// Activity returns the counters and latencies of the broker and of the named queues. Like Stats, it briefly blocks each queue.
+//
+// If the server of a remote broker does not answer within 5 seconds, the result is empty. ActivityContext returns an error instead.
+func (b *Broker) Activity(queues ...string) Activity {
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	a, _ := b.backend.Activity(ctx, queues)
+	t := b.latestTopology()
+	return b.activityOf(&a, t, len(queues))
+}
+
+// Consumers returns the subscriptions of a queue on all nodes, oldest first and shard by shard. An unknown queue has none. A cluster node
+// goes by its local view, as for Declarations.
+//
+// If the server of a remote broker does not answer within 5 seconds, the result is empty. ConsumersContext returns an error instead.
+func (b *Broker) Consumers(queue string) []ConsumerStats {
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	all, _ := b.backend.Consumers(backend.LocalView(ctx), queue)
+	return convertEach(all, consumerStatsOf)
+}
+
+// Find returns the first message with the given Message.ID in the order of Browse, or ErrNotFound. It scans the queue.
+func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
+	m, err := b.search(ctx, queue, id, BrowseOptions{})
+	if err != nil {
+		return nil, errorf("find %.255q in %.255q: %w", id, queue, err)
+	}
+	return m, nil
+}
+
+// Finished lists the outcomes that a queue retains, newest first, across all its shards. It lists the jobs that arrived while the queue had
+// StatusMemory.List, and only the latest of several jobs with the same ID. Every outcome that it reports is durable. It reads no message
+// from disk.
+//
+// One call looks at no more than 4,096 outcomes of each shard, so with a filter a page may be short or empty before the end. Next is valid
+// at any node and after a restart.
+//
+// Errors: an *InvalidError, also if the queue has no StatusMemory.List; ErrNotFound, ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
+func (b *Broker) Finished(ctx context.Context, queue string, opts FinishedOptions) (FinishedJobs, error) {
+	var page backend.FinishedPage
+	r, err := opts.request(queue)
+	if err == nil {
+		page, err = b.backend.Finished(ctx, r)
+	}
+	if err != nil {
+		return FinishedJobs{}, errorf("finished jobs of %.255q: %w", queue, err)
+	}
+	var names *topology.Topology
+	all := FinishedJobs{Jobs: make([]FinishedJob, len(page.Jobs))}
+	for i, j := range page.Jobs {
+		if names == nil && len(j.Status.Where) > 0 {
+			names, err = b.backend.Topology(ctx)
+			if err != nil {
+				return FinishedJobs{}, errorf("finished jobs of %.255q: %w", queue, err)
+			}
+		}
+		all.Jobs[i] = FinishedJob{j.ID, j.Kind, statusOf(&backend.Tracked{Status: j.Status, Offset: j.Offset}, names)}
+	}
+	if p := page.Next; p != (model.ListPosition{}) {
+		all.Next = fmt.Sprintf(finishedCursor, p.At, p.High, p.Low)
+	}
+	return all, nil
+}
+
+// FinishedOptions select the jobs that Finished returns. The zero value selects the newest DefaultFinished.
+type FinishedOptions struct {
+	State JobState // only JobDone, JobDead or JobCancelled; "": all three
+	Kind  string   // only jobs with this Kind.Name; "": all
+	Limit int      // maximum number of jobs in the page
+	After string   // the Next of an earlier page of the queue
+}
+
+// The default and the maximum of FinishedOptions.Limit.
+const (
+	DefaultFinished = 100
+	MaxFinished     = 1000
+)
+
+// FinishedJob is a job that has left its queue.
+type FinishedJob struct {
+	ID     string `json:"id"`
+	Kind   string `json:"kind,omitzero"` // empty for a step of a flow; flow.Steps has its kind
+	Status Status `json:"status"`
+}
+
+// FinishedJobs is a page of Broker.Finished.
+type FinishedJobs struct {
+	Jobs []FinishedJob `json:"jobs"`
+	Next string        `json:"next,omitzero"` // for FinishedOptions.After; "" at the end
+}
+
+const finishedCursor = "%x.%x.%x"
+
+func (opts FinishedOptions) request(queue string) (backend.FinishedRequest, error) {
+	fate, ok := map[JobState]model.Fate{
+		"": 0, JobDone: model.FateDone, JobDead: model.FateDead, JobCancelled: model.FateCancelled,
+	}[opts.State]
+	r := backend.FinishedRequest{
+		Queue: queue, Only: model.ListFilter{Fate: fate, Kind: opts.Kind}, Before: model.ListEnd,
+		Limit: cmp.Or(opts.Limit, DefaultFinished),
+	}
+	if !ok {
+		return r, engine.Invalid("FinishedOptions.State", "is %.64q, want %q, %q or %q", opts.State, JobDone, JobDead, JobCancelled)
+	}
+	if p := &r.Before; opts.After != "" {
+		_, err := fmt.Sscanf(opts.After, finishedCursor, &p.At, &p.High, &p.Low)
+		if err != nil || fmt.Sprintf(finishedCursor, p.At, p.High, p.Low) != opts.After {
+			return r, engine.Invalid("FinishedOptions.After", "is not a Next that Finished returned")
+		}
+	}
+	return r, r.Check()
+}
 
 // Placement is an alias that only custom engines need.
 //

@@ -92,13 +92,6 @@ type Binding struct {
 	WeightFactor int
 }
 
-// Exchange returns the declaration of an exchange, or false if there is none. A cluster node returns its local view.
-func (b *Broker) Exchange(name string) (Exchange, bool) {
-	t := b.latestTopology()
-	d, ok := t.Exchange(name)
-	return exchangeOf(d), ok
-}
-
 func (x Exchange) settings() route.Exchange {
 	return route.Exchange{
 		Name: x.Name, Kind: route.ExchangeKind(x.Kind), Alternate: x.Alternate,

@@ -45,11 +45,6 @@ type Inbox struct {
 	first, n queueID
 }
 
-// Inbox returns the inbox of a queue. Errors: ErrNotFound, an *InvalidError if Queue.Inbox is not set, or ErrNoQuorum as for Check.
-func (b *Broker) Inbox(queue string) (*Inbox, error) {
-	return b.InboxContext(backend.LocalView(context.Background()), queue)
-}
-
 // Seen reports whether Done has recorded the ID of d. It blocks only to ask a server or another node. It fails if ctx ends, or if d is
 // from another queue.
 func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {

@@ -86,16 +86,6 @@ type LevelStats struct {
 	Oldest time.Duration // age of the first of them; if its group is paused, of the one that the level delivers next; 0: none
 }
 
-// QueueStats returns a snapshot of one queue, or false if it does not exist. A cluster node goes by its local view, as for Declarations.
-//
-// If the server of a remote broker does not answer within 5 seconds, the result is false. QueueStatsContext returns an error instead.
-func (b *Broker) QueueStats(queue string) (QueueStats, bool) {
-	ctx, cancel := b.backend.Briefly(context.Background())
-	defer cancel()
-	q, err := b.backend.QueueStats(ctx, queue)
-	return queueStatsOf(&q), err == nil
-}
-
 // CurrentStats is QueueStats for a caller that must see its own effects. The snapshot includes every publish that was confirmed on any
 // node before the call, and every ack, nack and reject made through this Broker. That costs a round trip through the queue's log. Errors:
 // ErrNotFound, ErrLocked, ErrClosed, ErrNoQuorum, or one that matches ctx.Err().
@@ -215,17 +205,6 @@ type ConsumerStats struct {
 	Unacked  int    // includes prefetched messages that Next has not returned yet; may exceed Prefetch with WorkOptions.AutoPrefetch
 	Priority int
 	Standby  bool // another consumer is the active one, see Queue.SingleActiveConsumer
-}
-
-// Consumers returns the subscriptions of a queue on all nodes, oldest first and shard by shard. An unknown queue has none. A cluster node
-// goes by its local view, as for Declarations.
-//
-// If the server of a remote broker does not answer within 5 seconds, the result is empty. ConsumersContext returns an error instead.
-func (b *Broker) Consumers(queue string) []ConsumerStats {
-	ctx, cancel := b.backend.Briefly(context.Background())
-	defer cancel()
-	all, _ := b.backend.Consumers(backend.LocalView(ctx), queue)
-	return convertEach(all, consumerStatsOf)
 }
 
 func consumerStatsOf(c *model.ConsumerStats) ConsumerStats {

@@ -1,7 +1,6 @@
 package bourse
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -45,16 +44,6 @@ type Stats struct {
 	// Stale means that this node of a cluster is starting, is behind, has no quorum or has failed. Queues and Schedules are then those that
 	// it knows, which may be none. QueueStats.Stale says the same about the figures of one queue.
 	Stale bool
-}
-
-// Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
-//
-// If the server of a remote broker does not answer within 5 seconds, the result is empty. StatsContext returns an error instead.
-func (b *Broker) Stats() Stats {
-	ctx, cancel := b.backend.Briefly(context.Background())
-	defer cancel()
-	s, _ := b.backend.Stats(ctx)
-	return b.statsOf(&s)
 }
 
 func (b *Broker) statsOf(s *backend.Stats) Stats {
