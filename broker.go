@@ -1,15 +1,19 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"reflect"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded"
@@ -20,6 +24,7 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/internal/topology"
+	"github.com/boursemq/bourse/storage"
 )
 
 // Broker routes messages to queues and delivers them to consumers. It is safe for concurrent use.
@@ -139,35 +144,6 @@ func diskOf(on backend.Backend) *diskhealth.Meter {
 	return nil
 }
 
-// beforeClose implements backend.Parts.BeforeClose. A server uses it to send its clients elsewhere, so that their calls do not fail.
-func (b *Broker) beforeClose(f func()) (remove func(), ok bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.closed != nil {
-		return nil, false
-	}
-	if b.before == nil {
-		b.before = map[*func()]bool{}
-	}
-	b.before[&f] = true
-	return func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		delete(b.before, &f)
-	}, true
-}
-
-// open returns the failure of the node, or ErrClosed once Close has begun.
-func (b *Broker) open() error {
-	if err := b.workers.Disk.Failure(); err != nil {
-		return err
-	}
-	if b.closing.Load() {
-		return ErrClosed
-	}
-	return nil
-}
-
 // Shutdown closes the broker gracefully. A cluster node first transfers the leadership of its queues. Every Work stops taking deliveries
 // and gives its running handlers WorkOptions.Grace to finish. Shutdown then calls Close. If ctx ends first, it closes the broker
 // immediately, and the error matches ctx.Err(). Shutdown also returns an error if a handler is still running after its grace period,
@@ -277,4 +253,166 @@ func (b *Broker) Close() error {
 	close(b.closed)
 	logging.Flush(b.log) // after closed is closed, because the log handler may itself be waiting in Close
 	return b.err
+}
+
+// beforeClose implements backend.Parts.BeforeClose. A server uses it to send its clients elsewhere, so that their calls do not fail.
+func (b *Broker) beforeClose(f func()) (remove func(), ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.closed != nil {
+		return nil, false
+	}
+	if b.before == nil {
+		b.before = map[*func()]bool{}
+	}
+	b.before[&f] = true
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.before, &f)
+	}, true
+}
+
+// open returns the failure of the node, or ErrClosed once Close has begun.
+func (b *Broker) open() error {
+	if err := b.workers.Disk.Failure(); err != nil {
+		return err
+	}
+	if b.closing.Load() {
+		return ErrClosed
+	}
+	return nil
+}
+
+// canQuery fails if the broker is closed or ctx has ended.
+func (b *Broker) canQuery(ctx context.Context) error { return cmp.Or(b.open(), ctx.Err()) }
+
+// Health holds the results of the liveness, readiness and safe-to-stop probes. Package admin serves them over HTTP.
+type Health struct {
+	// Live is false if only a restart helps: the broker is closed, its log or its node has failed, its disk hangs, or it has
+	// HungHandlers. A node that is waiting for a quorum is live. So is a broker whose bucket another has taken over (see Offsite), because
+	// a restart might displace that one.
+	Live bool
+	// Ready means that the broker should get traffic: it works and is not shutting down, its disk can be read, and in a cluster it has a
+	// quorum and has caught up in all Raft groups. A new node must also have taken over the vote and the replicas of a member that is
+	// down. A broker stays ready with a full disk or at MemoryLimit, because consumers must drain the backlog, and with HungHandlers.
+	// With Offsite.Wait it is not ready while an upload is 5 seconds late.
+	Ready bool
+	// SafeToStop means that the other members form a quorum that has caught up. It reserves nothing; ReserveStop does. It is
+	// always true for a single process or a cluster of one, and never for a running member of a cluster of two.
+	SafeToStop bool
+
+	WhyNotReady string // empty if Ready; also explains why the broker is not live, unless it has HungHandlers
+	WhyNotSafe  string // empty if SafeToStop
+
+	// HungHandlers names the queues whose jobs wait for a Work on this Broker in which every handler is hung, such as: queue "mail". A
+	// handler is hung ten minutes after both its context and its ack deadline have ended. Live is then false, but the broker itself works,
+	// and serves publishers, clients and other workers as before. It is empty if the broker is not live for another reason.
+	HungHandlers string
+
+	// WaitingFor names the queues that calls of Work on this Broker wait for, such as: queue "mail". It is empty if there are none. A Work
+	// that waits makes the broker neither unready nor dead, since a web process would lose its traffic for it. Stats.AwaitedQueues has
+	// the whole list; see WorkOptions.WaitForQueue.
+	WaitingFor string
+
+	// BrokerChanged says when and how a client of package remote last found another broker behind its address, such as a restored one. It
+	// is empty if that has never happened, and does not affect the probes.
+	BrokerChanged string
+}
+
+// Health returns the last known health of the broker. It never blocks, so you can call it for every probe, even after Close.
+func (b *Broker) Health() Health {
+	of := b.ownHealth()
+	h := Health{
+		Live: of.Live, Ready: of.Ready, SafeToStop: of.SafeToStop, WhyNotReady: of.WhyNotReady, WhyNotSafe: of.WhyNotSafe,
+		BrokerChanged: of.BrokerChanged,
+	}
+	if !b.closing.Load() {
+		h.WaitingFor = b.workers.WaitingFor()
+	}
+	if h.Live {
+		h.HungHandlers = b.workers.HungHandlers()
+		h.Live = h.HungHandlers == ""
+	}
+	return h
+}
+
+// ownHealth implements backend.HealthOf.
+func (b *Broker) ownHealth() backend.Health {
+	if b.closing.Load() {
+		return backend.Health{SafeToStop: true, WhyNotReady: "the broker is closed"}
+	}
+	h := b.backend.Health()
+	if _, draining := chans.Await(chans.Ended, b.draining); draining && h.Live {
+		h.Ready = false
+		h.WhyNotReady = "the broker is shutting down"
+	}
+	return h
+}
+
+// hasBacklog implements pool.Workers.HasBacklog.
+func (b *Broker) hasBacklog(queue string) bool {
+	q, ok := b.QueueStats(queue) //nolint:forbidigo // a restart would not help while the server is slow
+	return ok && !q.Paused && q.Ready > q.PausedReady
+}
+
+// Engine provides ordered, durable logs for Options.Engine. Use NewLocalEngine for one process, or package replicate for a cluster. Package
+// engine describes how to write one.
+type Engine = engine.Engine
+
+// LocalOptions configure NewLocalEngine.
+type LocalOptions struct {
+	FS storage.FS // default: the file system of the operating system
+	// ReadOnly opens an existing directory without writing to it, and keeps all changes in memory. A read-only engine and a writer exclude
+	// each other: whichever opens the directory second gets ErrDirInUse.
+	ReadOnly     bool
+	Logger       *slog.Logger  // see Options.Logger
+	SegmentBytes int           // size of one log file; default 16 MiB, in memory 1 MiB
+	DirWait      time.Duration // see Options.DirWait
+	Clock        Clock         // times DirWait and retries on a full disk; default: the system clock
+	Preallocate  int64         // see Options.Preallocate; default: two segments
+	MinFreeDisk  int64         // see Options.MinFreeDisk; default 64 MiB, in memory none; negative: none
+	// CacheBytes is the size of the cache for recent messages. Read-ahead uses an additional eighth of it. The default is 32 MiB, and a
+	// negative value means as little as possible. It has no effect in memory.
+	CacheBytes int
+	// CheckpointBytes is the minimum amount of log between checkpoints, and thus roughly the most that recovery replays. With a large state
+	// the interval is 8 × the size of the last checkpoint. The default is max(64 MiB, Preallocate/4), or 4 MiB in memory.
+	CheckpointBytes int64
+}
+
+// NewLocalEngine opens the single-process engine, which keeps all queues in one write-ahead log in dir, or in memory if dir is empty.
+// NewBroker does this itself for Options.Dir. Errors: ErrDirInUse, ErrForeignDir, ErrDiskFull, ErrStorage, or a *storage.CorruptError.
+func NewLocalEngine(dir string, opts LocalOptions) (Engine, error) {
+	e, err := localengine.Open(context.Background(), dir, localengine.Options{
+		FS: opts.FS, ReadOnly: opts.ReadOnly, Logger: opts.Logger, SegmentBytes: opts.SegmentBytes, DirWait: opts.DirWait,
+		Clock: opts.Clock, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: opts.CacheBytes,
+		CheckpointBytes: opts.CheckpointBytes,
+	})
+	if err != nil {
+		return nil, errorf("open: %w", err)
+	}
+	return statsEngine{e}, nil
+}
+
+// statsEngine gives a local engine a Stats method with the public type.
+type statsEngine struct{ *localengine.Engine }
+
+func (e statsEngine) Stats() StorageStats { return StorageStats(e.Engine.Stats()) }
+
+// enginesInUse has the Options.Engine of each open broker, so that a NewBroker which fails does not close the engine of another.
+var enginesInUse sync.Map
+
+// claimEngine reports whether no other broker is using e. That holds for nil, and is assumed of an engine that cannot be compared.
+func claimEngine(e Engine) bool {
+	if e == nil || !reflect.ValueOf(e).Comparable() {
+		return true
+	}
+	_, inUse := enginesInUse.LoadOrStore(e, true)
+	return !inUse
+}
+
+func releaseEngine(e Engine) {
+	if e != nil && reflect.ValueOf(e).Comparable() {
+		enginesInUse.Delete(e)
+	}
 }

@@ -1,7 +1,6 @@
 package bourse
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -17,9 +16,6 @@ import (
 //
 // A method without a context reports what this node knows. Its form with a context asks the cluster through askTopology, before it says
 // what is declared or that something does not exist.
-
-// canQuery fails if the broker is closed or ctx has ended.
-func (b *Broker) canQuery(ctx context.Context) error { return cmp.Or(b.open(), ctx.Err()) }
 
 // askTopology returns the declarations with every change that was confirmed before the call, unless ctx is a backend.LocalView.
 func (b *Broker) askTopology(ctx context.Context) (*topology.Topology, error) {
