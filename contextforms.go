@@ -133,19 +133,6 @@ func (b *Broker) QueueContext(ctx context.Context, name string) (Queue, error) {
 	return Queue{}, errorf("queue %.255q: %w", name, err)
 }
 
-// ExchangeContext is Exchange with a context. It waits as DeclarationsContext does. Errors: ErrNoExchange, and those of
-// DeclarationsContext.
-func (b *Broker) ExchangeContext(ctx context.Context, name string) (Exchange, error) {
-	t, err := b.askTopology(ctx)
-	if err == nil {
-		if d, ok := t.Exchange(name); ok {
-			return exchangeOf(d), nil
-		}
-		err = ErrNoExchange
-	}
-	return Exchange{}, errorf("exchange %.255q: %w", name, err)
-}
-
 // DeadLetterQueuesContext is DeadLetterQueues with a context. It waits and fails as DeclarationsContext does.
 func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]string, error) {
 	t, err := b.askTopology(ctx)

@@ -1,19 +1,10 @@
 package bourse
 
-import "github.com/boursemq/bourse/internal/route"
+import (
+	"context"
 
-// ExchangeKind is the type of an exchange, which determines the bindings that a message is routed to.
-type ExchangeKind uint8
-
-const (
-	Direct         ExchangeKind = iota // bindings whose key equals the routing key
-	Fanout                             // all bindings
-	Topic                              // bindings whose key is a pattern that matches the routing key
-	HeadersMatch                       // bindings whose Headers match those of the message
-	ConsistentHash                     // one target, chosen by a hash of the routing key, a header or a property
+	"github.com/boursemq/bourse/internal/route"
 )
-
-func (k ExchangeKind) String() string { return route.ExchangeKind(k).String() }
 
 // Exchange routes published messages by its bindings. The default exchange has the empty name. The prefix "bourse." is reserved.
 type Exchange struct {
@@ -46,6 +37,19 @@ type Exchange struct {
 	// declaration without the setting.
 	Delayed bool
 }
+
+// ExchangeKind is the type of an exchange, which determines the bindings that a message is routed to.
+type ExchangeKind uint8
+
+const (
+	Direct         ExchangeKind = iota // bindings whose key equals the routing key
+	Fanout                             // all bindings
+	Topic                              // bindings whose key is a pattern that matches the routing key
+	HeadersMatch                       // bindings whose Headers match those of the message
+	ConsistentHash                     // one target, chosen by a hash of the routing key, a header or a property
+)
+
+func (k ExchangeKind) String() string { return route.ExchangeKind(k).String() }
 
 // The values of Exchange.HashProperty.
 const (
@@ -90,6 +94,19 @@ type Binding struct {
 	Note string
 	// WeightFactor multiplies Weight, for shares beyond MaxWeight: 1 (the default) to MaxWeightFactor.
 	WeightFactor int
+}
+
+// ExchangeContext is Exchange with a context. It waits as DeclarationsContext does. Errors: ErrNoExchange, and those of
+// DeclarationsContext.
+func (b *Broker) ExchangeContext(ctx context.Context, name string) (Exchange, error) {
+	t, err := b.askTopology(ctx)
+	if err == nil {
+		if d, ok := t.Exchange(name); ok {
+			return exchangeOf(d), nil
+		}
+		err = ErrNoExchange
+	}
+	return Exchange{}, errorf("exchange %.255q: %w", name, err)
 }
 
 func (x Exchange) settings() route.Exchange {
