@@ -1,8 +1,6 @@
 package bourse
 
 import (
-	"cmp"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/internal/topology"
@@ -35,25 +33,6 @@ func JobQueue(name string) Queue {
 	// Declare compares these two values, so changing them would stop programs from starting. New ones go into model.QueueSettings.
 	q := Queue{Name: name, MaxRetries: DefaultRetries, Retry: Backoff{Min: time.Second, Max: 24 * time.Hour, Jitter: 0.2}}
 	return queueOf(q.settings().ForJobs())
-}
-
-// fewRetries is the most retries that make sense without a backoff. So few are a choice: they bridge a glitch or a crash, not an outage.
-const fewRetries = 3
-
-// warnIfRetriesBurned logs a warning, once per queue, if the nack of d has used up many retries that had no backoff. It is called only
-// after a nack that left the backoff to the queue, so a handler that chooses its own with RetryAfter or NackAfter causes no warning.
-func (d *Delivery) warnIfRetriesBurned() {
-	if d.Failures <= fewRetries || !d.LastAttempt() {
-		return
-	}
-	queue := d.unacked.Consumer.Settings()
-	backoff := cmp.Or(d.plain().Retry, &queue.Retry)
-	if backoff.Delays() || !d.b.noBackoff.First(queue.DeclaredName()) {
-		return
-	}
-	d.b.log.Warn("a job used up its retries without delay, since its queue has no retry backoff",
-		"queue", queue.DeclaredName(), "id", strings.Clone(d.ID), "attempt", d.Failures+1,
-		"cure", "bourse.JobQueue, or Queue.Retry; Reconcile changes a queue that exists")
 }
 
 // warnOfKeptHistories logs the queues that keep a History of their own, although Reconcile was given that of JobQueue. Its caller may have

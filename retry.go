@@ -1,6 +1,10 @@
 package bourse
 
-import "time"
+import (
+	"cmp"
+	"strings"
+	"time"
+)
 
 // Backoff is the delay before a retry. The zero value is no delay. After the n-th failure of a message the delay is
 //
@@ -40,3 +44,22 @@ const (
 	NoRetry = -2 // dead-letter a message at its first failure
 	NoLimit = -1 // retry forever; allow a group any number of unacked messages
 )
+
+// fewRetries is the most retries that make sense without a backoff. So few are a choice: they bridge a glitch or a crash, not an outage.
+const fewRetries = 3
+
+// warnIfRetriesBurned logs a warning, once per queue, if the nack of d has used up many retries that had no backoff. It is called only
+// after a nack that left the backoff to the queue, so a handler that chooses its own with RetryAfter or NackAfter causes no warning.
+func (d *Delivery) warnIfRetriesBurned() {
+	if d.Failures <= fewRetries || !d.LastAttempt() {
+		return
+	}
+	queue := d.unacked.Consumer.Settings()
+	backoff := cmp.Or(d.plain().Retry, &queue.Retry)
+	if backoff.Delays() || !d.b.noBackoff.First(queue.DeclaredName()) {
+		return
+	}
+	d.b.log.Warn("a job used up its retries without delay, since its queue has no retry backoff",
+		"queue", queue.DeclaredName(), "id", strings.Clone(d.ID), "attempt", d.Failures+1,
+		"cure", "bourse.JobQueue, or Queue.Retry; Reconcile changes a queue that exists")
+}
