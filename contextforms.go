@@ -17,33 +17,6 @@ import (
 // A method without a context reports what this node knows. Its form with a context asks the cluster through askTopology, before it says
 // what is declared or that something does not exist.
 
-// askTopology returns the declarations with every change that was confirmed before the call, unless ctx is a backend.LocalView.
-func (b *Broker) askTopology(ctx context.Context) (*topology.Topology, error) {
-	if err := b.canQuery(ctx); err != nil {
-		return nil, err
-	}
-	if backend.IsLocalView(ctx) {
-		return b.backend.Topology(ctx)
-	}
-	return b.backend.CurrentTopology(ctx)
-}
-
-// confirmed calls look, which goes by what this node knows. If the result is doubtful, it calls look again once the node has caught up.
-func (b *Broker) confirmed(ctx context.Context, look func() (doubtful bool, _ error)) error {
-	doubtful, err := look()
-	if !doubtful || backend.IsLocalView(ctx) {
-		return err
-	}
-	if _, err := b.askTopology(ctx); err != nil {
-		return err
-	}
-	_, err = look()
-	return err
-}
-
-// latestTopology is askTopology for the methods that return no error. It needs no quorum.
-func (b *Broker) latestTopology() *topology.Topology { return backend.LatestTopology(b.backend, b.log) }
-
 // StatsContext is Stats with a context. A client of package remote waits for its server until ctx ends, and then fails instead of returning
 // an empty result. A node of a cluster needs no quorum for it; see Stats.Stale. Errors: ErrClosed, remote.ErrDenied, or one that matches
 // ctx.Err().
@@ -111,16 +84,6 @@ func (b *Broker) ConsumersContext(ctx context.Context, queue string) ([]Consumer
 	return convertEach(all, consumerStatsOf), nil
 }
 
-// DeclarationsContext is Declarations with a context. The result has every change that was confirmed before the call, on any node. So in a
-// cluster the call takes a round trip, and waits while this node starts or has no quorum. Errors: ErrNoQuorum, and those of StatsContext.
-func (b *Broker) DeclarationsContext(ctx context.Context) ([]Declaration, error) {
-	t, err := b.askTopology(ctx)
-	if err != nil {
-		return nil, errorf("declarations: %w", err)
-	}
-	return declarationsOf(t, b.backend.Session()), nil
-}
-
 // QueueContext is Queue with a context. It waits as DeclarationsContext does. Errors: ErrNotFound, and those of DeclarationsContext.
 func (b *Broker) QueueContext(ctx context.Context, name string) (Queue, error) {
 	t, err := b.askTopology(ctx)
@@ -140,22 +103,6 @@ func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]stri
 		return nil, errorf("dead-letter queues: %w", err)
 	}
 	return b.deadLetterQueuesIn(t), nil
-}
-
-// CheckContext is Check with a context. It also confirms a match, for which it waits as DeclarationsContext does. Errors: those of Check
-// and of DeclarationsContext.
-func (b *Broker) CheckContext(ctx context.Context, declarations ...Declaration) error {
-	ds, err := converted(declarations, model.ValidateDeclarations)
-	if err == nil {
-		err = b.confirmed(ctx, func() (doubtful bool, err error) {
-			err = b.backend.Check(ctx, ds)
-			return err == nil, err // the backend has confirmed a mismatch
-		})
-	}
-	if err != nil {
-		return errorf("check: %w%s", err, conflictRemedy(err))
-	}
-	return nil
 }
 
 // InboxContext is Inbox with a context. It waits as DeclarationsContext does. Errors: those of Inbox and of DeclarationsContext.

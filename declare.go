@@ -3,6 +3,9 @@ package bourse
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
@@ -46,6 +49,22 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	return nil
 }
 
+// CheckContext is Check with a context. It also confirms a match, for which it waits as DeclarationsContext does. Errors: those of Check
+// and of DeclarationsContext.
+func (b *Broker) CheckContext(ctx context.Context, declarations ...Declaration) error {
+	ds, err := converted(declarations, model.ValidateDeclarations)
+	if err == nil {
+		err = b.confirmed(ctx, func() (doubtful bool, err error) {
+			err = b.backend.Check(ctx, ds)
+			return err == nil, err // the backend has confirmed a mismatch
+		})
+	}
+	if err != nil {
+		return errorf("check: %w%s", err, conflictRemedy(err))
+	}
+	return nil
+}
+
 // conflictRemedy returns what to append to the text of err if a declaration differs from the one that exists.
 func conflictRemedy(err error) string {
 	differs, ok := errors.AsType[*PreconditionError](err)
@@ -60,79 +79,6 @@ func conflictRemedy(err error) string {
 		}
 	}
 	return "; use Reconcile"
-}
-
-// DeleteOnly holds the conditions of DeleteIf.
-type DeleteOnly struct {
-	// IfUnused fails with ErrInUse if one of the queues has consumers, or one of the exchanges is the source of a binding.
-	IfUnused bool
-	// IfEmpty fails with ErrNotEmpty if one of the queues holds a message in any state. Transient messages in durable queues are checked
-	// just before the deletion, not atomically with it.
-	IfEmpty bool
-}
-
-// Delete removes declarations atomically, and returns when that is durable. It ignores those that do not exist. A Binding is identified by
-// all its fields but Note. Other declarations are identified by name, and their other fields are not validated.
-//
-// Deleting a queue or an exchange deletes its bindings. The queue's subscriptions end with ErrQueueGone, and its messages are dropped,
-// including the dying ones. To dead-letter the backlog instead, Update the queue to a TTL of one nanosecond, and call DeleteIf with IfEmpty
-// until it succeeds.
-func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
-	return b.DeleteIf(ctx, DeleteOnly{}, ds...)
-}
-
-// DeleteIf is Delete with conditions, which are checked atomically with the deletion. Errors: ErrInUse; ErrNotEmpty; an *InvalidError if a
-// custom Engine has a separate log per queue; ErrTooMany above MaxDeclarations.
-//
-// In a cluster and at a Transient queue, publishes (IfEmpty) and new consumers (IfUnused) wait while the conditions are checked, for a few
-// seconds if this node dies meanwhile. A cluster returns ErrOldMember until it has the feature delete_if, or amqp for a Transient queue.
-func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
-	var conditions model.RemoveOnly
-	if only.IfUnused {
-		conditions |= model.OnlyUnused
-	}
-	if only.IfEmpty {
-		conditions |= model.OnlyEmpty
-	}
-	ds, err := validated(declarations, model.ValidateRemovals)
-	if err == nil {
-		err = b.backend.Delete(ctx, conditions, ds)
-	}
-	if err != nil {
-		return errorf("delete: %w", err)
-	}
-	return nil
-}
-
-// validated is converted plus the limit of MaxDeclarations, for the calls that change the topology.
-func validated(ds []Declaration, validate func([]model.Declaration) error) ([]model.Declaration, error) {
-	if err := backend.CheckCount(len(ds)); err != nil {
-		return nil, err
-	}
-	return converted(ds, validate)
-}
-
-// converted converts ds for the backend. It reports the first element that is invalid or has a wrong type, such as nil or a pointer.
-func converted(ds []Declaration, validate func([]model.Declaration) error) ([]model.Declaration, error) {
-	out := make([]model.Declaration, 0, len(ds))
-	for _, d := range ds {
-		switch d := d.(type) {
-		case Exchange:
-			out = append(out, d.settings())
-		case Queue:
-			out = append(out, d.settings())
-		case Binding:
-			out = append(out, route.Binding(d))
-		case Schedule:
-			out = append(out, d.settings())
-		default:
-			if err := validate(out); err != nil {
-				return nil, err
-			}
-			return nil, engine.Invalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
-		}
-	}
-	return out, validate(out)
 }
 
 // Update atomically replaces the settings of an existing Queue or Schedule while it is in use, and returns when that is durable. All fields
@@ -184,6 +130,230 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	return nil
 }
 
+// Reconcile makes the topology match the declarations, and is meant to be called at every start. It creates what is missing, like Declare,
+// and changes queues and schedules that differ, like Update. It also updates Exchange.Alternate and Delayed, and with opts.Prune removes
+// undeclared schedules and bindings. It returns the changes in the order of the declarations, but with new bindings and then removals last.
+//
+// The comparison and all changes are one transaction, also in a cluster, which is durable when Reconcile returns. No publish sees a partial
+// change. Concurrent calls with equal declarations all succeed, and only one of them returns changes. If calls differ, the last one wins,
+// subject to opts.Version.
+//
+// On a full disk, the call succeeds if it changes nothing, raises opts.Version, or creates only Transient queues and their bindings, so
+// that a program can start and drain its backlog. Other changes fail with ErrDiskFull.
+//
+// After ErrUnknownOutcome, all or none of the changes were made: call Reconcile again. After any other error nothing has changed. Errors
+// are those of Declare, but a *PreconditionError lists only fields that cannot change: those that Update names, and all of an
+// Exchange but Alternate and Delayed.
+// In a cluster even a dry run needs a quorum, and ErrOldMember names a member whose release cannot apply the call.
+func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
+	if err := backend.ReconcileOptions(opts).Check(); err != nil {
+		return nil, errorf("reconcile: %w", err)
+	}
+	ds, err := validated(declarations, model.ValidateDeclarations)
+	if err != nil {
+		return nil, errorf("reconcile: %w", err)
+	}
+	passed := map[string]model.Declaration{} // The backend may add or omit settings.
+	for _, d := range slices.Backward(ds) {
+		if q, ok := d.(model.Settings); ok {
+			passed[q.Name] = d
+		}
+	}
+	done, err := b.backend.Reconcile(ctx, backend.ReconcileOptions(opts), ds)
+	if err != nil {
+		return nil, errorf("reconcile: %w", err)
+	}
+	if done.Newer != 0 {
+		b.log.Warn("Reconcile skipped: a newer version has already been applied", "version", opts.Version, "newer", done.Newer)
+	}
+	b.warnOfKeptHistories(declarations)
+	b.warnOfOldJobQueues(declarations)
+	var changes []Change
+	for _, d := range done.Differences {
+		if q, ok := d.Declaration.(model.Settings); ok {
+			d.Declaration = passed[q.Name]
+		}
+		changes = append(changes, Change{Kind: ChangeKind(d.Kind), Declaration: declarationOf(d.Declaration), Fields: d.Fields})
+	}
+	return changes, nil
+}
+
+// ReconcileOptions configure Reconcile. With the zero value it creates and updates, but removes nothing.
+type ReconcileOptions struct {
+	// Prune removes the schedules and bindings that the call does not declare. A queue with Transient, DeleteOnCancel or Expires belongs to
+	// the running program that declared it, so its bindings stay unless the call declares the queue.
+	//
+	// Prune removes no queue. It removes an exchange only if that has AutoDelete and loses its last binding, and the call declares neither
+	// the exchange nor a binding from it.
+	Prune bool
+	// PrunePrefix limits Prune to the schedules whose name, and the bindings whose Queue or Destination, has this prefix. Use it if several
+	// programs or modules share a broker.
+	PrunePrefix string
+	// DryRun returns the changes or the error that the call would produce, without changing anything.
+	DryRun bool
+	// Version identifies the program's release, such as a build number or commit time, so that an old release which starts during a deploy
+	// cannot revert the settings. The broker stores the highest Version. A call with a lower one only logs a warning, and returns no
+	// changes and no error. It creates nothing, and does not end the hold of Options.ScheduleWait.
+	//
+	// Version 0 always applies, and leaves the stored version unchanged. To roll settings back, use 0 or a higher Version. While a cluster
+	// member runs an earlier release of bourse, a Version is refused with ErrOldMember.
+	Version uint64
+	// VersionKey keeps separate versions per program or module; default PrunePrefix. The limit is 1,000 keys of up to MaxNameBytes.
+	VersionKey string
+}
+
+// Change is one change that Reconcile made, or would make in a dry run.
+type Change struct {
+	Kind        ChangeKind
+	Declaration Declaration // as passed to the call; for ChangeRemove, as it was stored
+	Fields      []FieldDiff // for ChangeUpdate: Have is the old value and Want the new one
+}
+
+// ChangeKind is what a Change does to its Declaration.
+type ChangeKind uint8
+
+const (
+	ChangeCreate ChangeKind = 1 + iota // it did not exist
+	ChangeUpdate                       // it existed with other settings
+	ChangeRemove                       // it is no longer declared, see ReconcileOptions.Prune
+)
+
+func (k ChangeKind) String() string {
+	switch k {
+	case ChangeCreate:
+		return "create"
+	case ChangeUpdate:
+		return "update"
+	case ChangeRemove:
+		return "remove"
+	}
+	return "change " + strconv.Itoa(int(k))
+}
+
+// String returns one line, such as
+//
+//	update queue "mail": MaxRetries from 20 to 5
+func (c Change) String() string {
+	var s strings.Builder
+	s.WriteString(c.Kind.String())
+	switch d := c.Declaration.(type) {
+	case Exchange:
+		fmt.Fprintf(&s, " exchange %q", d.Name)
+	case Queue:
+		fmt.Fprintf(&s, " queue %q", d.Name)
+	case Schedule:
+		fmt.Fprintf(&s, " schedule %q", d.Name)
+	case Binding:
+		s.WriteString(" " + route.Binding(d).Title())
+		if d.Key != "" {
+			fmt.Fprintf(&s, " with key %q", d.Key)
+		}
+		if len(d.Headers) > 0 {
+			fmt.Fprintf(&s, " with headers %q", fmt.Sprint(d.Headers))
+		}
+		if d.Weight != 0 {
+			fmt.Fprintf(&s, " with weight %d", d.Weight)
+		}
+	}
+	between := ":"
+	for _, f := range c.Fields {
+		fmt.Fprintf(&s, "%s %s from %s to %s", between, f.Field, f.Have, f.Want)
+		between = ","
+	}
+	return s.String()
+}
+
+// warnOfKeptHistories logs the queues that keep a History of their own, although Reconcile was given that of JobQueue. Its caller may have
+// meant to return to that.
+func (b *Broker) warnOfKeptHistories(declarations []Declaration) {
+	usual := JobQueue("").History
+	var t *topology.Topology
+	for _, d := range declarations {
+		q, _ := d.(Queue)
+		if q.History != usual && q.History != (History{Window: usual.Window}) {
+			continue
+		}
+		if t == nil {
+			t = b.latestTopology()
+		}
+		if has, _ := t.Named(q.Name); has.History.Window != 0 && History(has.History) != usual {
+			b.log.Warn("Reconcile has left the History of a queue as it is, since the values of JobQueue match any", "queue", q.Name,
+				"window", max(has.History.Window, 0), "max_bytes", has.History.MaxBytes, "cure", "Update sets them")
+		}
+	}
+}
+
+// warnOfOldJobQueues logs, once for each, the queues that lack both the History and the MaxCrashes of their declaration. A JobQueue
+// from before these settings stays as it is, and nothing else would say so.
+func (b *Broker) warnOfOldJobQueues(declarations []Declaration) {
+	var t *topology.Topology
+	for _, d := range declarations {
+		q, _ := d.(Queue)
+		if q.History.Window <= 0 && q.MaxCrashes <= 0 {
+			continue
+		}
+		if t == nil {
+			t = b.latestTopology()
+		}
+		if has, ok := t.Named(q.Name); ok && has.History.Window == 0 && has.MaxCrashes == 0 && b.oldJobQueues.First(q.Name) {
+			b.log.Warn("a queue lacks History and MaxCrashes of JobQueue, so it records no attempts and parks no job for its crashes",
+				"queue", q.Name, "cure", "Update with the JobQueue adds them; NoHistory ends this warning")
+		}
+	}
+}
+
+// Delete removes declarations atomically, and returns when that is durable. It ignores those that do not exist. A Binding is identified by
+// all its fields but Note. Other declarations are identified by name, and their other fields are not validated.
+//
+// Deleting a queue or an exchange deletes its bindings. The queue's subscriptions end with ErrQueueGone, and its messages are dropped,
+// including the dying ones. To dead-letter the backlog instead, Update the queue to a TTL of one nanosecond, and call DeleteIf with IfEmpty
+// until it succeeds.
+func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
+	return b.DeleteIf(ctx, DeleteOnly{}, ds...)
+}
+
+// DeleteIf is Delete with conditions, which are checked atomically with the deletion. Errors: ErrInUse; ErrNotEmpty; an *InvalidError if a
+// custom Engine has a separate log per queue; ErrTooMany above MaxDeclarations.
+//
+// In a cluster and at a Transient queue, publishes (IfEmpty) and new consumers (IfUnused) wait while the conditions are checked, for a few
+// seconds if this node dies meanwhile. A cluster returns ErrOldMember until it has the feature delete_if, or amqp for a Transient queue.
+func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
+	var conditions model.RemoveOnly
+	if only.IfUnused {
+		conditions |= model.OnlyUnused
+	}
+	if only.IfEmpty {
+		conditions |= model.OnlyEmpty
+	}
+	ds, err := validated(declarations, model.ValidateRemovals)
+	if err == nil {
+		err = b.backend.Delete(ctx, conditions, ds)
+	}
+	if err != nil {
+		return errorf("delete: %w", err)
+	}
+	return nil
+}
+
+// DeleteOnly holds the conditions of DeleteIf.
+type DeleteOnly struct {
+	// IfUnused fails with ErrInUse if one of the queues has consumers, or one of the exchanges is the source of a binding.
+	IfUnused bool
+	// IfEmpty fails with ErrNotEmpty if one of the queues holds a message in any state. Transient messages in durable queues are checked
+	// just before the deletion, not atomically with it.
+	IfEmpty bool
+}
+
+// DeclarationsContext is Declarations with a context. The result has every change that was confirmed before the call, on any node. So in a
+// cluster the call takes a round trip, and waits while this node starts or has no quorum. Errors: ErrNoQuorum, and those of StatsContext.
+func (b *Broker) DeclarationsContext(ctx context.Context) ([]Declaration, error) {
+	t, err := b.askTopology(ctx)
+	if err != nil {
+		return nil, errorf("declarations: %w", err)
+	}
+	return declarationsOf(t, b.backend.Session()), nil
+}
+
 func declarationsOf(t *topology.Topology, session model.SessionID) (all []Declaration) {
 	for ex := range t.Exchanges {
 		all = append(all, declarationOf(ex))
@@ -205,6 +375,64 @@ func declarationsOf(t *topology.Topology, session model.SessionID) (all []Declar
 		all = append(all, declarationOf(def.Schedule))
 	}
 	return all
+}
+
+// askTopology returns the declarations with every change that was confirmed before the call, unless ctx is a backend.LocalView.
+func (b *Broker) askTopology(ctx context.Context) (*topology.Topology, error) {
+	if err := b.canQuery(ctx); err != nil {
+		return nil, err
+	}
+	if backend.IsLocalView(ctx) {
+		return b.backend.Topology(ctx)
+	}
+	return b.backend.CurrentTopology(ctx)
+}
+
+// confirmed calls look, which goes by what this node knows. If the result is doubtful, it calls look again once the node has caught up.
+func (b *Broker) confirmed(ctx context.Context, look func() (doubtful bool, _ error)) error {
+	doubtful, err := look()
+	if !doubtful || backend.IsLocalView(ctx) {
+		return err
+	}
+	if _, err := b.askTopology(ctx); err != nil {
+		return err
+	}
+	_, err = look()
+	return err
+}
+
+// latestTopology is askTopology for the methods that return no error. It needs no quorum.
+func (b *Broker) latestTopology() *topology.Topology { return backend.LatestTopology(b.backend, b.log) }
+
+// validated is converted plus the limit of MaxDeclarations, for the calls that change the topology.
+func validated(ds []Declaration, validate func([]model.Declaration) error) ([]model.Declaration, error) {
+	if err := backend.CheckCount(len(ds)); err != nil {
+		return nil, err
+	}
+	return converted(ds, validate)
+}
+
+// converted converts ds for the backend. It reports the first element that is invalid or has a wrong type, such as nil or a pointer.
+func converted(ds []Declaration, validate func([]model.Declaration) error) ([]model.Declaration, error) {
+	out := make([]model.Declaration, 0, len(ds))
+	for _, d := range ds {
+		switch d := d.(type) {
+		case Exchange:
+			out = append(out, d.settings())
+		case Queue:
+			out = append(out, d.settings())
+		case Binding:
+			out = append(out, route.Binding(d))
+		case Schedule:
+			out = append(out, d.settings())
+		default:
+			if err := validate(out); err != nil {
+				return nil, err
+			}
+			return nil, engine.Invalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
+		}
+	}
+	return out, validate(out)
 }
 
 // declarationOf is the inverse of converted. The result shares nothing with d.

@@ -1,10 +1,6 @@
 package bourse
 
-import (
-	"time"
-
-	"github.com/boursemq/bourse/internal/topology"
-)
+import "time"
 
 // JobQueue returns the declaration of a queue for background jobs. A plain Queue retries a failed message at once, as RabbitMQ does, so a
 // short outage of a database uses up all its retries. A JobQueue retries for days:
@@ -33,43 +29,4 @@ func JobQueue(name string) Queue {
 	// Declare compares these two values, so changing them would stop programs from starting. New ones go into model.QueueSettings.
 	q := Queue{Name: name, MaxRetries: DefaultRetries, Retry: Backoff{Min: time.Second, Max: 24 * time.Hour, Jitter: 0.2}}
 	return queueOf(q.settings().ForJobs())
-}
-
-// warnOfKeptHistories logs the queues that keep a History of their own, although Reconcile was given that of JobQueue. Its caller may have
-// meant to return to that.
-func (b *Broker) warnOfKeptHistories(declarations []Declaration) {
-	usual := JobQueue("").History
-	var t *topology.Topology
-	for _, d := range declarations {
-		q, _ := d.(Queue)
-		if q.History != usual && q.History != (History{Window: usual.Window}) {
-			continue
-		}
-		if t == nil {
-			t = b.latestTopology()
-		}
-		if has, _ := t.Named(q.Name); has.History.Window != 0 && History(has.History) != usual {
-			b.log.Warn("Reconcile has left the History of a queue as it is, since the values of JobQueue match any", "queue", q.Name,
-				"window", max(has.History.Window, 0), "max_bytes", has.History.MaxBytes, "cure", "Update sets them")
-		}
-	}
-}
-
-// warnOfOldJobQueues logs, once for each, the queues that lack both the History and the MaxCrashes of their declaration. A JobQueue
-// from before these settings stays as it is, and nothing else would say so.
-func (b *Broker) warnOfOldJobQueues(declarations []Declaration) {
-	var t *topology.Topology
-	for _, d := range declarations {
-		q, _ := d.(Queue)
-		if q.History.Window <= 0 && q.MaxCrashes <= 0 {
-			continue
-		}
-		if t == nil {
-			t = b.latestTopology()
-		}
-		if has, ok := t.Named(q.Name); ok && has.History.Window == 0 && has.MaxCrashes == 0 && b.oldJobQueues.First(q.Name) {
-			b.log.Warn("a queue lacks History and MaxCrashes of JobQueue, so it records no attempts and parks no job for its crashes",
-				"queue", q.Name, "cure", "Update with the JobQueue adds them; NoHistory ends this warning")
-		}
-	}
 }
