@@ -84,18 +84,6 @@ func (b *Broker) ConsumersContext(ctx context.Context, queue string) ([]Consumer
 	return convertEach(all, consumerStatsOf), nil
 }
 
-// QueueContext is Queue with a context. It waits as DeclarationsContext does. Errors: ErrNotFound, and those of DeclarationsContext.
-func (b *Broker) QueueContext(ctx context.Context, name string) (Queue, error) {
-	t, err := b.askTopology(ctx)
-	if err == nil {
-		if q, ok := queueIn(t, name); ok {
-			return q, nil
-		}
-		err = ErrNotFound
-	}
-	return Queue{}, errorf("queue %.255q: %w", name, err)
-}
-
 // DeadLetterQueuesContext is DeadLetterQueues with a context. It waits and fails as DeclarationsContext does.
 func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]string, error) {
 	t, err := b.askTopology(ctx)

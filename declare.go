@@ -455,11 +455,3 @@ func declarationOf(d model.Declaration) Declaration {
 	}
 	return nil
 }
-
-func queueIn(t *topology.Topology, name string) (Queue, bool) {
-	def, ok := t.Named(name)
-	if def.IsShard() {
-		def.Shards = 0 // a shard is not itself sharded
-	}
-	return queueOf(def.Settings), ok
-}

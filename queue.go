@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // Queue declares a queue, which stores messages until they are acked. The zero value of each field selects its default. For background
@@ -195,24 +196,33 @@ type Queue struct {
 	TTLGeneration int
 }
 
-func (q Queue) settings() model.Settings {
-	return model.Settings{
-		Name: q.Name, Priorities: q.Priorities, Fairness: model.Fairness(q.Fairness), BumpOnRedelivery: q.BumpOnRedelivery,
-		MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes, Overflow: model.Overflow(q.Overflow), MaxRetries: q.MaxRetries,
-		Retry: model.Backoff(q.Retry), AckDeadline: q.AckDeadline, TTL: q.TTL, GroupConcurrency: q.GroupConcurrency,
-		SingleActiveConsumer: q.SingleActiveConsumer, Rate: model.Rate(q.Rate), DeadLetter: model.DeadLetter(q.DeadLetter),
-		Dedup: model.Dedup{
-			Window: q.Dedup.Window, UntilDone: q.Dedup.UntilDone, OnDuplicate: model.DuplicateAction(q.Dedup.OnDuplicate),
-			MaxIDs: q.Dedup.MaxIDs, UntilStarted: q.Dedup.UntilStarted,
-		},
-		MaxCrashes: q.MaxCrashes,
-		Transient:  q.Transient, Inbox: model.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
-		AtomicSet: q.AtomicSet, Status: model.StatusMemory(q.Status), History: model.History(q.History), Shards: q.Shards,
-		Concurrency: q.Concurrency, GroupRate: model.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
-		DeleteOnCancel: q.DeleteOnCancel, AllowGet: q.AllowGet, Note: q.Note, StrictLimits: q.StrictLimits, ZeroMessages: q.ZeroMessages,
-		ZeroBytes: q.ZeroBytes, DeadLetterRefused: q.DeadLetterRefused, QuorumPriorities: q.QuorumPriorities,
-		GroupMaxMessages: q.GroupMaxMessages, TTLGeneration: q.TTLGeneration,
-	}
+// JobQueue returns the declaration of a queue for background jobs. A plain Queue retries a failed message at once, as RabbitMQ does, so a
+// short outage of a database uses up all its retries. A JobQueue retries for days:
+//
+//   - Retry is an exponential backoff with 20% jitter. It starts at 1 second, doubles with each failure, and stops growing at 24 hours.
+//     The first ten retries take about 17 minutes.
+//   - MaxRetries is DefaultRetries, 20. The last retry comes after about 4.5 days, and never sooner than 3.5.
+//   - MaxCrashes is 6, so a job that keeps ending its process is dead-lettered after about nine hours.
+//   - History keeps finished jobs with their arguments for 7 days, within 64 MiB. NoHistory switches that off. A Transient queue keeps none.
+//
+// All other fields have the defaults of Queue:
+//
+//   - The queue is durable, and has no length limit and no TTL, so no job is dropped.
+//   - A job that is rejected or has used up its retries moves to ParkingQueue, and stays there until you Replay or Cancel it.
+//   - A job that runs for longer than DefaultDeadline, 30 minutes, fails and is retried. See WorkOptions.AutoExtend for longer jobs.
+//   - Dedup and Status are off, since they take memory for each job.
+//
+// Change any field of the result before you pass it to Declare or Reconcile. A job in backoff holds up the later jobs of its
+// Message.GroupID, so with message groups consider fewer retries or BackoffFreesGroup.
+//
+// A release may add settings to JobQueue, and existing queues stay as they are. For such a setting, zero and the value in JobQueue match
+// any value in Declare and Check, and change nothing in Reconcile. "Off" has a value of its own, and Update sets any value. If the server
+// or a member of the cluster is too old for the setting, the queue goes without it. Declare and Reconcile log a warning for a queue that
+// has neither History nor MaxCrashes.
+func JobQueue(name string) Queue {
+	// Declare compares these two values, so changing them would stop programs from starting. New ones go into model.QueueSettings.
+	q := Queue{Name: name, MaxRetries: DefaultRetries, Retry: Backoff{Min: time.Second, Max: 24 * time.Hour, Jitter: 0.2}}
+	return queueOf(q.settings().ForJobs())
 }
 
 // Overflow is the policy for a publish to a queue that has reached MaxMessages or MaxBytes.
@@ -313,14 +323,27 @@ const (
 
 func (a DuplicateAction) String() string { return model.DuplicateAction(a).String() }
 
-// Purge permanently removes all ready and delayed messages of a queue, and returns their number when that is durable. Unacked messages
-// stay. Shards are purged separately, so after ErrUnknownOutcome only some of them may be purged.
-func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
-	n, err := b.backend.Purge(ctx, queue)
-	if err != nil {
-		return 0, errorf("purge %.255q: %w", queue, err)
+// Limits of a sharded queue.
+const (
+	MaxShards      = 256
+	MaxShardedName = 238 // bytes in its name; below MaxNameBytes to leave room for ShardName
+)
+
+// ShardName returns the name of a shard, from 0 to Queue.Shards-1, such as bourse.shard.orders.3. Calls that consume, inspect or control a
+// queue, such as Subscribe, Work and Pause, accept this name. A shard cannot be declared, updated, bound or deleted by itself. A message
+// that is published to this name bypasses the hash, and is not ordered with other messages of its key.
+func ShardName(queue string, shard int) string { return model.ShardName(queue, shard) }
+
+// QueueContext is Queue with a context. It waits as DeclarationsContext does. Errors: ErrNotFound, and those of DeclarationsContext.
+func (b *Broker) QueueContext(ctx context.Context, name string) (Queue, error) {
+	t, err := b.askTopology(ctx)
+	if err == nil {
+		if q, ok := queueIn(t, name); ok {
+			return q, nil
+		}
+		err = ErrNotFound
 	}
-	return n, nil
+	return Queue{}, errorf("queue %.255q: %w", name, err)
 }
 
 // Pause stops a queue's deliveries until Resume, even across restarts, and returns when that is durable. It is idempotent. Get then returns
@@ -342,16 +365,43 @@ func (b *Broker) Resume(ctx context.Context, queue string) error {
 	return nil
 }
 
-// Limits of a sharded queue.
-const (
-	MaxShards      = 256
-	MaxShardedName = 238 // bytes in its name; below MaxNameBytes to leave room for ShardName
-)
+// Purge permanently removes all ready and delayed messages of a queue, and returns their number when that is durable. Unacked messages
+// stay. Shards are purged separately, so after ErrUnknownOutcome only some of them may be purged.
+func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
+	n, err := b.backend.Purge(ctx, queue)
+	if err != nil {
+		return 0, errorf("purge %.255q: %w", queue, err)
+	}
+	return n, nil
+}
 
-// ShardName returns the name of a shard, from 0 to Queue.Shards-1, such as bourse.shard.orders.3. Calls that consume, inspect or control a
-// queue, such as Subscribe, Work and Pause, accept this name. A shard cannot be declared, updated, bound or deleted by itself. A message
-// that is published to this name bypasses the hash, and is not ordered with other messages of its key.
-func ShardName(queue string, shard int) string { return model.ShardName(queue, shard) }
+func queueIn(t *topology.Topology, name string) (Queue, bool) {
+	def, ok := t.Named(name)
+	if def.IsShard() {
+		def.Shards = 0 // a shard is not itself sharded
+	}
+	return queueOf(def.Settings), ok
+}
+
+func (q Queue) settings() model.Settings {
+	return model.Settings{
+		Name: q.Name, Priorities: q.Priorities, Fairness: model.Fairness(q.Fairness), BumpOnRedelivery: q.BumpOnRedelivery,
+		MaxMessages: q.MaxMessages, MaxBytes: q.MaxBytes, Overflow: model.Overflow(q.Overflow), MaxRetries: q.MaxRetries,
+		Retry: model.Backoff(q.Retry), AckDeadline: q.AckDeadline, TTL: q.TTL, GroupConcurrency: q.GroupConcurrency,
+		SingleActiveConsumer: q.SingleActiveConsumer, Rate: model.Rate(q.Rate), DeadLetter: model.DeadLetter(q.DeadLetter),
+		Dedup: model.Dedup{
+			Window: q.Dedup.Window, UntilDone: q.Dedup.UntilDone, OnDuplicate: model.DuplicateAction(q.Dedup.OnDuplicate),
+			MaxIDs: q.Dedup.MaxIDs, UntilStarted: q.Dedup.UntilStarted,
+		},
+		MaxCrashes: q.MaxCrashes,
+		Transient:  q.Transient, Inbox: model.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
+		AtomicSet: q.AtomicSet, Status: model.StatusMemory(q.Status), History: model.History(q.History), Shards: q.Shards,
+		Concurrency: q.Concurrency, GroupRate: model.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup, Replicas: q.Replicas,
+		DeleteOnCancel: q.DeleteOnCancel, AllowGet: q.AllowGet, Note: q.Note, StrictLimits: q.StrictLimits, ZeroMessages: q.ZeroMessages,
+		ZeroBytes: q.ZeroBytes, DeadLetterRefused: q.DeadLetterRefused, QuorumPriorities: q.QuorumPriorities,
+		GroupMaxMessages: q.GroupMaxMessages, TTLGeneration: q.TTLGeneration,
+	}
+}
 
 // queueOf is the inverse of Queue.settings.
 func queueOf(s model.Settings) Queue {
