@@ -59,15 +59,6 @@ func (b *Broker) Reschedule(ctx context.Context, queue, id string, at time.Time)
 	return nil
 }
 
-// SetPriority moves a ready or delayed message to another priority level of its queue, at its position by arrival, and returns when that is
-// durable. Deliveries and other queues still see the original Message.Priority.
-//
-// Errors: ErrNotWaiting; ErrPrecondition for a dead letter in a queue without Priorities; and those of Cancel.
-func (b *Broker) SetPriority(ctx context.Context, l Locator, priority uint8) error {
-	c := backend.Change{What: model.ChangePriority, Priority: priority}
-	return l.describe("set the priority of", b.change(ctx, l.plain(), c))
-}
-
 // Edit calls change to modify the Body, Headers or Timestamp of a ready or delayed message, and returns when the result is durable. The
 // message keeps its ID, position, level, times and counters, and the headers that name its flow or its row in an outbox. After a
 // concurrent edit, change is called again with the new content. An edited dead letter stays dead until a Replay.

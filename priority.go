@@ -1,6 +1,12 @@
 package bourse
 
-import "time"
+import (
+	"context"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // Fairness protects the lower levels of a priority queue from starvation. The zero value is strict priority: a level is served only while
 // all higher levels are empty. Both rules look at the head of each level, which is its oldest message or, with message groups, the first
@@ -17,3 +23,12 @@ type Fairness struct {
 
 // MaxLowerOneIn is the maximum of Fairness.LowerOneIn.
 const MaxLowerOneIn = 1_000_000
+
+// SetPriority moves a ready or delayed message to another priority level of its queue, at its position by arrival, and returns when that is
+// durable. Deliveries and other queues still see the original Message.Priority.
+//
+// Errors: ErrNotWaiting; ErrPrecondition for a dead letter in a queue without Priorities; and those of Cancel.
+func (b *Broker) SetPriority(ctx context.Context, l Locator, priority uint8) error {
+	c := backend.Change{What: model.ChangePriority, Priority: priority}
+	return l.describe("set the priority of", b.change(ctx, l.plain(), c))
+}
