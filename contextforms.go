@@ -84,15 +84,6 @@ func (b *Broker) ConsumersContext(ctx context.Context, queue string) ([]Consumer
 	return convertEach(all, consumerStatsOf), nil
 }
 
-// DeadLetterQueuesContext is DeadLetterQueues with a context. It waits and fails as DeclarationsContext does.
-func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]string, error) {
-	t, err := b.askTopology(ctx)
-	if err != nil {
-		return nil, errorf("dead-letter queues: %w", err)
-	}
-	return b.deadLetterQueuesIn(t), nil
-}
-
 // InboxContext is Inbox with a context. It waits as DeclarationsContext does. Errors: those of Inbox and of DeclarationsContext.
 func (b *Broker) InboxContext(ctx context.Context, queue string) (*Inbox, error) {
 	var first queueID

@@ -1,9 +1,18 @@
 package bourse
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"sync"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/orphan"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // DeadLetter determines where a queue sends messages that are rejected or exceed the retry limit. If Exchange or RoutingKey is set, expired
@@ -69,6 +78,14 @@ const (
 	ReasonUnroutable    = "unroutable"     // parked, because Queue.DeadLetter routed it to no queue
 )
 
+func deathsOf(history []model.Death) []Death {
+	var out []Death
+	for _, d := range history {
+		out = append(out, Death(d))
+	}
+	return out
+}
+
 // history is the inverse of deathsOf.
 func history(deaths []Death) []model.Death {
 	var out []model.Death
@@ -78,10 +95,392 @@ func history(deaths []Death) []model.Death {
 	return out
 }
 
-func deathsOf(history []model.Death) []Death {
-	var out []Death
-	for _, d := range history {
-		out = append(out, Death(d))
+// DeadLetterQueuesContext is DeadLetterQueues with a context. It waits and fails as DeclarationsContext does.
+func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]string, error) {
+	t, err := b.askTopology(ctx)
+	if err != nil {
+		return nil, errorf("dead-letter queues: %w", err)
 	}
-	return out
+	return b.deadLetterQueuesIn(t), nil
+}
+
+func (b *Broker) deadLetterQueuesIn(t *topology.Topology) map[string][]string {
+	return b.deadLetters.In(t)
+}
+
+// Replay moves dead letters from a queue, such as ParkingQueue, back to the queue of their latest Death. It moves only the messages that
+// are ready or delayed and were there when it started, so it terminates even if they die again.
+//
+// Each message goes directly to the tail of its priority level, without routing. Deliveries and Failures restart at 0, and Exchange and
+// RoutingKey are restored from that Death. The message keeps its Deaths, and does not get its TTL back (see Death.TTL).
+//
+// In a queue with Dedup.UntilDone or UntilStarted, a replayed job holds its ID again. If another job holds that ID, the dead letter stays
+// where it is, and counts as Replayed.Failed.
+//
+// Each move is atomic, so after a crash the message is in exactly one of the two queues. If the engine has a separate log per queue it may
+// be in both; in a cluster the next Replay then removes it without making a second copy. A message that cannot be moved stays and counts as
+// Replayed.Failed, and Replay continues.
+//
+// An error means that Replay stopped early, and Replayed reports its progress. Errors: ErrNotFound, ErrQueueGone, ErrClosed, an
+// *InvalidError, ErrDiskFull, ErrStorage, ErrNotLeader or ctx.Err(). The error also matches ErrUnknownOutcome if a move is in doubt.
+func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (Replayed, error) {
+	r := &replay{b: b, opts: opts, found: make(map[string]bool, len(opts.IDs))}
+	for _, id := range opts.IDs {
+		r.found[id] = false
+	}
+	err := r.run(ctx, from)
+	if err != nil {
+		err = errorf("replay from %.255q: %w", from, err)
+	}
+	return r.done, err
+}
+
+// ReplayOptions select the messages that Replay moves, and limit its rate. The zero value moves all messages at full speed.
+type ReplayOptions struct {
+	IDs    []string            // only messages with these IDs; empty: all
+	Filter func(*Browsed) bool // only messages for which it returns true; nil: all; after a panic the message stays, as Failed
+	Rate   int                 // messages per second, evenly spaced; 0: no limit
+	Limit  int                 // maximum number of messages; 0: no limit
+	Only   Locator             // only this message, which is found without a scan; zero: all
+
+	// SkipOrphans leaves out the dead letters of steps that their flow no longer waits for: it was cancelled, has otherwise ended, was
+	// forgotten, or has gone on without the step. A replay would run them as plain jobs, such as a charge after its refund. The flow is
+	// read at most a second before the move. If a remote client may not read it, the message stays, as Failed.
+	SkipOrphans bool
+}
+
+// Replayed is the result of a Replay.
+type Replayed struct {
+	Moved    int             // messages returned to the queue where they died
+	Skipped  int             // messages that have no Deaths, or were delivered or removed before they could be moved
+	Failed   int             // messages that were not moved because of an error
+	Failures []ReplayFailure // the first 100 of these errors
+	Orphans  int             // messages that ReplayOptions.SkipOrphans has left out
+}
+
+// ReplayFailure is the reason why a message was not moved.
+type ReplayFailure struct {
+	Locator
+	ID string // Message.ID
+	// Err is ErrQueueGone or ErrQueueFull for the queue where the message died, ErrPrecondition if another job there holds its unique ID,
+	// ErrStorage if the message is unreadable, ErrNotFound for an ID that matches no message, or the panic of ReplayOptions.Filter.
+	Err error
+}
+
+const (
+	maxReplayFailures = 100
+	replayWindow      = 64 // maximum number of moves in flight
+)
+
+// replayWindowBytes limits the bodies in flight, which are in memory in this process and, for a remote client, on its server too. A move
+// may exceed the limit, but the next one then waits.
+const replayWindowBytes = 8 << 20
+
+// instant is a time on the broker's monotonic clock.
+type instant = model.Instant
+
+// replay is the state of a Replay.
+type replay struct {
+	b     *Broker
+	opts  ReplayOptions
+	found map[string]bool // for each of opts.IDs, whether a message has had it
+	start instant
+	tried int // moves proposed so far
+	bytes int // total size of the bodies in flight
+	done  Replayed
+
+	inFlight []*Browsed            // moves in flight, oldest first; at most replayWindow
+	moves    chan backend.Revision // sent by moveAll, received by send; closed by run
+	results  chan replayResult     // sent by send, one for each move
+}
+
+type replayResult struct {
+	backend.ReplayOutcome
+	err error // ends the Replay
+}
+
+func (r *replay) run(ctx context.Context, from string) error {
+	switch {
+	case r.opts.Rate < 0:
+		return engine.Invalid("ReplayOptions.Rate", "is %d, which is negative", r.opts.Rate)
+	case r.opts.Limit < 0:
+		return engine.Invalid("ReplayOptions.Limit", "is %d, which is negative", r.opts.Limit)
+	case r.opts.Only != Locator{} && r.opts.Only.Queue != from:
+		return engine.Invalid("ReplayOptions.Only", "is a message of %.255q", r.opts.Only.Queue)
+	}
+	r.start = r.b.clock.Now()
+	r.moves = make(chan backend.Revision, replayWindow)
+	r.results = make(chan replayResult, replayWindow)
+	var sending sync.WaitGroup
+	sending.Go(func() { r.send(r.b.guard.Shield(ctx)) }) // ends when moves is closed and empty
+	defer sending.Wait()
+	defer close(r.moves)
+	err := r.moveAll(ctx, from)
+	for len(r.inFlight) > 0 { // also after an error, because these messages may have moved
+		switch failed := r.collect(); {
+		case err == nil:
+			err = failed
+		case errors.Is(failed, ErrUnknownOutcome):
+			err = backend.UnknownOutcome(err)
+		}
+	}
+	if err == nil && !r.limitReached() {
+		for _, id := range r.opts.IDs {
+			if !r.found[id] {
+				r.failed(&Browsed{Message: Message{ID: id}, Locator: Locator{Queue: from}}, ErrNotFound)
+			}
+		}
+	}
+	return err
+}
+
+// candidates yields the messages to choose from, as Browse does.
+func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed, error] {
+	return func(yield func(*Browsed, error) bool) {
+		if r.opts.Only != (Locator{}) {
+			if m, err := r.b.Peek(ctx, r.opts.Only); m == nil || m.State == StateReady || m.State == StateDelayed {
+				yield(m, withJobAdvice(err))
+			} else {
+				r.done.Skipped++
+			}
+			return
+		}
+		end, err := r.b.backend.Mark(ctx, from) // Browse alone would include new arrivals in the shards that it visits later
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		for m, err := range r.b.browse(ctx, from, BrowseOptions{States: []State{StateReady, StateDelayed}}) {
+			if (m == nil || end.Shards == "" || Mark(end).Covers(m.Locator)) && !yield(m, err) {
+				return
+			}
+		}
+	}
+}
+
+// moveAll starts the moves of all selected messages. It does not wait for the last ones.
+func (r *replay) moveAll(ctx context.Context, from string) error {
+	candidates, orphans := r.candidates(ctx, from), orphanCheck{b: r.b}
+	if r.opts.SkipOrphans {
+		candidates = orphans.readAhead(candidates)
+	}
+	for m, err := range candidates {
+		switch {
+		case m == nil:
+			return err
+		case err != nil:
+			if len(r.opts.IDs) == 0 {
+				r.failed(m, err)
+			}
+			continue
+		}
+		if wanted, err := r.wanted(m); err != nil {
+			r.failed(m, err)
+			continue
+		} else if !wanted {
+			continue
+		}
+		for r.mustCollect() {
+			if err := r.collect(); err != nil {
+				return err
+			}
+		}
+		if r.limitReached() {
+			return nil
+		}
+		if len(m.Deaths) == 0 {
+			r.done.Skipped++
+			continue
+		}
+		if err := r.pace(ctx); err != nil {
+			return err
+		}
+		if r.opts.SkipOrphans { // after the pause, during which the flow may have been cancelled
+			switch isOrphan, err := orphans.isOrphan(ctx, m); {
+			case errors.Is(err, backend.ErrDenied):
+				r.failed(m, err)
+				continue
+			case err != nil:
+				return err
+			case isOrphan:
+				r.done.Orphans++
+				continue
+			}
+		}
+		r.tried++
+		r.bytes += len(m.Body)
+		r.inFlight = append(r.inFlight, m)
+		r.moves <- backend.Revision{Locator: m.Locator.plain(), Ref: m.ref, Message: *m.Message.plain(), Deaths: history(m.Deaths)}
+	}
+	return nil
+}
+
+// limitReached reports whether ReplayOptions.Limit messages have been moved.
+func (r *replay) limitReached() bool { return r.opts.Limit > 0 && r.done.Moved >= r.opts.Limit }
+
+// wanted reports whether m is to be moved. The error is a panic of the filter.
+func (r *replay) wanted(m *Browsed) (yes bool, err error) {
+	if len(r.opts.IDs) > 0 {
+		if _, listed := r.found[m.ID]; !listed {
+			return false, nil
+		}
+		r.found[m.ID] = true
+	}
+	if r.opts.Filter == nil {
+		return true, nil
+	}
+	err = r.b.guard.Call("ReplayOptions.Filter", m.Queue, m.ID, func() { yes = r.opts.Filter(m) })
+	return yes, err
+}
+
+func (r *replay) failed(m *Browsed, err error) {
+	r.done.Failed++
+	if len(r.done.Failures) < maxReplayFailures {
+		r.done.Failures = append(r.done.Failures, ReplayFailure{Locator: m.Locator, ID: m.ID, Err: err})
+	}
+}
+
+// pace waits until ReplayOptions.Rate allows the next move.
+func (r *replay) pace(ctx context.Context) error {
+	if r.opts.Rate == 0 {
+		return nil
+	}
+	due := r.start + instant(r.tried/r.opts.Rate)*instant(time.Second) +
+		instant(r.tried%r.opts.Rate)*instant(time.Second)/instant(r.opts.Rate)
+	delay := time.Duration(due - r.b.clock.Now())
+	if delay <= 0 {
+		return nil
+	}
+	elapsed := make(chan struct{}) // closed by the clock
+	stop := r.b.clock.AfterFunc(delay, func() { close(elapsed) })
+	select {
+	case <-elapsed:
+		return nil
+	case <-r.b.draining:
+		stop()
+		return cmp.Or(r.b.open(), ErrClosed)
+	case <-ctx.Done():
+		stop()
+		return ctx.Err()
+	}
+}
+
+// send submits moves to the backend while the caller of Replay reads, filters and paces the next ones. Moves that queue up during one call
+// form the next batch. After an error it submits no more.
+func (r *replay) send(ctx context.Context) {
+	var err error
+	for first := range r.moves {
+		batch := append(make([]backend.Revision, 0, 1+len(r.moves)), first)
+		for len(r.moves) > 0 {
+			batch = append(batch, <-r.moves)
+		}
+		var outcomes []backend.ReplayOutcome
+		if err == nil {
+			outcomes, err = r.b.backend.Replay(ctx, batch)
+		} else {
+			outcomes = make([]backend.ReplayOutcome, len(batch))
+		}
+		for _, o := range outcomes {
+			r.results <- replayResult{o, err}
+		}
+	}
+}
+
+// mustCollect reports whether a result is available, or is needed before the next move because of the window or the limit.
+func (r *replay) mustCollect() bool {
+	n := len(r.inFlight)
+	return len(r.results) > 0 || n == replayWindow || r.bytes >= replayWindowBytes ||
+		n > 0 && r.opts.Limit > 0 && r.done.Moved+n >= r.opts.Limit
+}
+
+// collect waits for the result of the oldest move in flight, and counts it.
+func (r *replay) collect() error {
+	m, result := r.inFlight[0], <-r.results
+	r.inFlight[0] = nil
+	r.inFlight = r.inFlight[1:]
+	r.bytes -= len(m.Body)
+	switch {
+	case result.Moved:
+		r.done.Moved++
+	case result.Skipped:
+		r.done.Skipped++
+	case result.Failure != nil:
+		r.failed(m, result.Failure)
+	}
+	return result.err
+}
+
+// maxOrphanCheckAge is for how long a replay trusts what it has read of a flow. A slow replay must notice that the flow was cancelled.
+const maxOrphanCheckAge = instant(time.Second)
+
+// orphanCheck serves ReplayOptions.SkipOrphans. It reads a page of messages ahead, so that one lookup covers all steps of a flow in it.
+type orphanCheck struct {
+	b      *Broker
+	page   orphan.Page
+	readAt map[orphan.Run]instant
+}
+
+func stepOfDeadLetter(m *Browsed) (orphan.Step, bool) {
+	if m == nil || len(m.Deaths) == 0 {
+		return orphan.Step{}, false
+	}
+	return orphan.StepOf(m.ID, m.Headers)
+}
+
+// readAhead yields what messages yields. Each message is in c.page while it is yielded.
+func (c *orphanCheck) readAhead(messages iter.Seq2[*Browsed, error]) iter.Seq2[*Browsed, error] {
+	type result struct {
+		m   *Browsed
+		err error
+	}
+	return func(yield func(*Browsed, error) bool) {
+		var held []result
+		bytes := 0
+		flush := func() bool {
+			for _, r := range held {
+				if !yield(r.m, r.err) {
+					return false
+				}
+			}
+			clear(held)
+			held = held[:0]
+			bytes = 0
+			*c = orphanCheck{b: c.b}
+			return true
+		}
+		for m, err := range messages {
+			held = append(held, result{m, err})
+			if step, ok := stepOfDeadLetter(m); ok {
+				c.page.Add(step)
+			}
+			if m != nil {
+				bytes += len(m.Body)
+			}
+			_, steps := c.page.Size()
+			if (steps == 0 || len(held) == model.BrowsePage || bytes >= backend.PageBytes) && !flush() {
+				return
+			}
+		}
+		flush()
+	}
+}
+
+// isOrphan reports whether m, which readAhead is yielding, is an orphan.
+func (c *orphanCheck) isOrphan(ctx context.Context, m *Browsed) (bool, error) {
+	step, ok := stepOfDeadLetter(m)
+	if !ok {
+		return false, nil
+	}
+	now := c.b.clock.Now()
+	if at, read := c.readAt[step.Run]; !read || now-at >= maxOrphanCheckAge {
+		if err := c.page.LookUp(ctx, c.b.backend, step.Run); err != nil {
+			return false, err
+		}
+		if c.readAt == nil {
+			c.readAt = map[orphan.Run]instant{}
+		}
+		c.readAt[step.Run] = now
+	}
+	reason, _ := c.page.Reason(step)
+	return reason != "", nil
 }
