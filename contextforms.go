@@ -3,7 +3,6 @@ package bourse
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
@@ -96,75 +95,6 @@ func (b *Broker) InboxContext(ctx context.Context, queue string) (*Inbox, error)
 		return nil, errorf("inbox of %.255q: %w", queue, err)
 	}
 	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
-}
-
-// changeWithin makes a change whose call takes no context, as backend.Within does. b is nil for a delivery that a test has built.
-func changeWithin(ctx context.Context, b *Broker, change func() error) error {
-	if b == nil {
-		return change()
-	}
-	_, running, err := backend.Within(ctx, b.backend, func() (struct{}, error) { return struct{}{}, change() })
-	if running {
-		return backend.UnknownOutcome(err)
-	}
-	return err
-}
-
-func (d *Delivery) settleWithin(ctx context.Context, op string, v model.SettleKind, pause time.Duration, note string) error {
-	return d.describe(op, changeWithin(ctx, d.b, func() error { return d.sendSettlement(v, pause, note) }))
-}
-
-// AckContext is Ack with a context. Ack waits for the network for a delivery of Get through package remote, and in a cluster while the log
-// of the queue is full. Unlike AckSync, AckContext does not wait for an fsync.
-//
-// If ctx has already ended, the error matches only ctx.Err(), and the delivery can still be settled. If it ends during the call, the error
-// also matches ErrUnknownOutcome, and the ack stays under way.
-func (d *Delivery) AckContext(ctx context.Context) error {
-	return d.settleWithin(ctx, "ack", model.SettleAck, 0, "")
-}
-
-// NackContext is Nack with a context, which works as for AckContext.
-func (d *Delivery) NackContext(ctx context.Context) error {
-	err := d.settleWithin(ctx, "nack", model.SettleNack, -1, "")
-	if err == nil {
-		d.warnIfRetriesBurned()
-	}
-	return err
-}
-
-// NackAfterContext is NackAfter with a context, which works as for AckContext.
-func (d *Delivery) NackAfterContext(ctx context.Context, pause time.Duration) error {
-	if err := checkDelay("pause", pause); err != nil {
-		return d.describe("nack", err)
-	}
-	return d.settleWithin(ctx, "nack", model.SettleNack, pause, "")
-}
-
-// RejectContext is Reject with a context, which works as for AckContext.
-func (d *Delivery) RejectContext(ctx context.Context, reason string) error {
-	return d.settleWithin(ctx, "reject", model.SettleReject, 0, reason)
-}
-
-// ReleaseContext is Release with a context, which works as for AckContext.
-func (d *Delivery) ReleaseContext(ctx context.Context, after time.Duration) error {
-	if err := checkDelay("after", after); err != nil {
-		return d.describe("release", err)
-	}
-	return d.settleWithin(ctx, "release", model.SettleRelease, after, "")
-}
-
-// ExtendContext is Extend with a context, which works as for AckContext.
-func (d *Delivery) ExtendContext(ctx context.Context, by time.Duration) error {
-	if err := checkExtension(by); err != nil {
-		return d.describe("extend", err)
-	}
-	return d.describe("extend", changeWithin(ctx, d.b, func() error { return d.sendExtension(by) }))
-}
-
-// AckUpToContext is AckUpTo with a context, which works as for Delivery.AckContext.
-func (s *Subscription) AckUpToContext(ctx context.Context, tag uint64) error {
-	returned := s.from.Returned() // now, since the ack may run after Next has returned more
-	return s.describeAckUpTo(tag, returned, changeWithin(ctx, s.b, func() error { return s.ackUpTo(tag, returned) }))
 }
 
 // CloseContext is Close with a context. If ctx ends first, or has ended already, the subscription is closed in the background, and the

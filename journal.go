@@ -59,10 +59,6 @@ func (j Journal) Suspension() (JournalEntry, bool) {
 	return JournalEntry{}, false
 }
 
-// Suspended reports whether package durable has ended the delivery by suspending or continuing its job. A durable handler then returns nil,
-// so Middleware that acts on success must check this. Settling the delivery fails with ErrUnknownDelivery, and changes nothing.
-func (d *Delivery) Suspended() bool { return d.unacked.Suspended() }
-
 // journalOf converts the journal of the message at p. offset converts the instants of p to wall-clock time.
 func journalOf(stored model.Journal, p model.Position, offset model.Instant) (j Journal) {
 	for e := range stored.All {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/pool"
@@ -52,14 +51,6 @@ func (b *Broker) wrap(c *MiddlewareChain, queue string, h Handler) (Handler, err
 		return nil, engine.Invalid("WorkOptions.Middleware", "contains a Middleware that is nil or returns nil")
 	}
 	return h, nil
-}
-
-// clock returns the broker's clock, or the system clock if a test constructed d.
-func (d *Delivery) clock() *clock.Keeper {
-	if d.b == nil {
-		return clock.New(nil, nil)
-	}
-	return d.b.clock
 }
 
 // errNoReturn stands for the result of a handler that neither returned nor panicked.
