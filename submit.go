@@ -19,14 +19,6 @@ type Submitted struct {
 	Duplicate bool `json:"duplicate,omitzero"`
 }
 
-// Submitter is the part of a Broker that Kind.Submit and Kind.SubmitBatch need. Wrappers, such as that of otelbourse, implement it too.
-type Submitter interface {
-	// Submit is Broker.Submit.
-	Submit(ctx context.Context, queue string, m Message) (Submitted, error)
-	// SubmitBatch is Broker.SubmitBatch.
-	SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, error)
-}
-
 // Submit is Enqueue, and also reports whether m was a duplicate. Errors are those of Enqueue, and the ID is returned with
 // ErrUnknownOutcome too. Many concurrent calls of Enqueue are somewhat cheaper, because the broker batches those with bodies below 16 KiB.
 func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted, error) {
@@ -69,25 +61,4 @@ func submittedOf(m *Message, got *backend.Submitted) Submitted {
 		return Submitted{ID: m.ID, Duplicate: got.Duplicate}
 	}
 	return Submitted{ID: got.Made.String(), Duplicate: got.Duplicate}
-}
-
-// Submit is Enqueue, and also reports whether the job was a duplicate. Errors are those of Kind.Message and Broker.Submit.
-func (k Kind[T]) Submit(ctx context.Context, b Submitter, v T) (Submitted, error) {
-	m, err := k.messageForQueue(v)
-	if err != nil {
-		return Submitted{}, err
-	}
-	return b.Submit(ctx, k.Queue, m)
-}
-
-// SubmitBatch publishes a job for each of vs, as Broker.SubmitBatch does. After an error of Kind.Message it publishes none.
-func (k Kind[T]) SubmitBatch(ctx context.Context, b Submitter, vs []T) (_ []Submitted, err error) {
-	ms := make([]Message, len(vs))
-	for i, v := range vs {
-		ms[i], err = k.Message(v)
-		if err != nil {
-			return nil, errorf("job %d: %w", i, err)
-		}
-	}
-	return b.SubmitBatch(ctx, ms)
 }
