@@ -3,7 +3,6 @@ package bourse
 import (
 	"cmp"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
@@ -50,36 +49,5 @@ func jobBackoff(j *pool.Job) time.Duration {
 func (b *Broker) noteLowestLevel(d *Delivery, kind string) {
 	if kind != "" && len(d.Properties) == 0 && len(d.Deaths) == 0 {
 		b.health.Received(d.Queue, kind, jobhealth.Priority)
-	}
-}
-
-// mayHaveOptions is the test that every publish pays for. It is false for nearly all messages without an option that needs a setting.
-func (m *Message) mayHaveOptions() bool { return m.Priority != 0 || len(m.ID) == uniqueIDBytes }
-
-// noteOptions tells the monitor about the options of a message that is published, if that is a job for one queue.
-func (b *Broker) noteOptions(m *Message) {
-	if m.mayHaveOptions() && m.Headers[KindHeader] != nil {
-		b.noteOptionsOfJob(m.RoutingKey, m)
-	}
-}
-
-func (b *Broker) noteOptionsOfAll(ms []Message) {
-	for i := range ms {
-		b.noteOptions(&ms[i])
-	}
-}
-
-// noteOptionsOfJob is noteOptions for a message that is enqueued, and so needs no kind to be a job. A message with another address is being
-// forwarded, so its options were meant for another queue. One with Properties is from AMQP, where an ignored priority is common.
-func (b *Broker) noteOptionsOfJob(queue string, m *Message) {
-	if !m.mayHaveOptions() || m.Exchange != "" || m.RoutingKey != "" && m.RoutingKey != queue || len(m.Properties) > 0 {
-		return
-	}
-	kind, _ := m.Headers[KindHeader].(string)
-	if m.Priority != 0 {
-		b.health.Published(queue, kind, jobhealth.Priority)
-	}
-	if kind != "" && len(m.ID) == uniqueIDBytes && strings.HasPrefix(m.ID, uniquePrefix) {
-		b.health.Published(queue, kind, jobhealth.Unique)
 	}
 }

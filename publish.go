@@ -1,11 +1,15 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // Publish routes m and waits for the confirm, which means that every queue it was routed to has stored it durably. As in AMQP, an
@@ -24,61 +28,6 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	b.noteOptions(&m)
 	_, err := b.backend.Publish(ctx, *m.plain())
 	return publishError(err)
-}
-
-// PublishAsync is Publish without waiting for the confirm. The Confirm is never nil, and reports all errors. The Confirms of one
-// goroutine's publishes to the same queues complete in order.
-//
-// PublishAsync blocks, until ctx ends, while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached. In a cluster it also blocks to
-// check with the other nodes before it treats m as unroutable.
-//
-// A publish to a full queue with Block stays pending until it is stored, even if ctx ends. Once Options.MaxPending of those are waiting,
-// further publishes to full queues block, and other publishes do not.
-func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
-	b.noteOptions(&m)
-	return (*Confirm)(b.backend.PublishAsync(ctx, *m.plain()))
-}
-
-// TryPublish is PublishAsync for a caller that must not wait for consumers, such as a server. Where PublishAsync would block at
-// Options.MemoryLimit or at a full queue, it returns ErrWouldBlock. That is its only error: the Confirm reports all others. It still waits
-// for its turn at Options.MaxPending, which takes no longer than a commit.
-//
-// A client of package remote gets ErrWouldBlock when the server has left too many of its publishes unconfirmed.
-func (b *Broker) TryPublish(ctx context.Context, m Message) (*Confirm, error) {
-	b.noteOptions(&m)
-	c := b.backend.TryPublish(ctx, *m.plain())
-	if _, err := c.Outcome(); err != nil && errors.Is(err, ErrWouldBlock) {
-		return nil, err
-	}
-	return (*Confirm)(c), nil
-}
-
-// AwaitRoom returns nil as soon as publishes are blocked neither by Options.MemoryLimit nor by a full disk. It reserves nothing. If ctx
-// ends first, the error matches ctx.Err(), and ErrMemoryFull or ErrDiskFull if that was the reason.
-func (b *Broker) AwaitRoom(ctx context.Context) error {
-	if err := b.backend.AwaitRoom(ctx); err != nil {
-		return errorf("wait for room: %w", err)
-	}
-	return nil
-}
-
-// PublishBatch publishes ms in order and waits for all confirms. Unlike PublishAtomic, it has a separate outcome for each message. Unless
-// all are confirmed, it returns a *BatchError with the error that Publish would have returned for each. SubmitBatch also returns the IDs.
-//
-// If ctx ends first, the errors of the messages that are neither confirmed nor refused match ErrUnknownOutcome and ctx.Err(). Retry those
-// with the same Message.ID.
-func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
-	if len(ms) == 0 {
-		return nil
-	}
-	b.noteOptionsOfAll(ms)
-	if errs := b.backend.PublishBatch(ctx, plainMessages(ms)); errs != nil {
-		for i, err := range errs {
-			errs[i] = publishError(err)
-		}
-		return errorf("publish a batch: %w", &BatchError{Errs: errs})
-	}
-	return nil
 }
 
 // Enqueue publishes m directly to the named queue, waits for the confirm and returns the Message.ID, which is generated if m has none. It
@@ -120,6 +69,75 @@ func enqueueError(queue string, err error) error {
 	return err
 }
 
+// Submit is Enqueue, and also reports whether m was a duplicate. Errors are those of Enqueue, and the ID is returned with
+// ErrUnknownOutcome too. Many concurrent calls of Enqueue are somewhat cheaper, because the broker batches those with bodies below 16 KiB.
+func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted, error) {
+	b.noteOptionsOfJob(queue, &m)
+	m.Exchange = ""
+	m.RoutingKey = queue
+	m.MoreKeys = nil
+	m.Mandatory = true
+	got := b.backend.Submit(ctx, []model.Message{*m.plain()})[0]
+	return submittedOf(&m, &got), enqueueError(queue, got.Err)
+}
+
+// Submitted describes a message that Submit or SubmitBatch has published.
+type Submitted struct {
+	ID string `json:"id"` // Message.ID, which is generated if the message had none
+	// Duplicate reports that the message was not added, because its queue remembers the ID (see Dedup). A message for several queues is a
+	// duplicate if it is one in all of them. Dedup.OnDuplicate has been applied to the original.
+	//
+	// A client of package remote that resends a publish to another server cannot learn what the first server did, and may report false.
+	Duplicate bool `json:"duplicate,omitzero"`
+}
+
+func submittedOf(m *Message, got *backend.Submitted) Submitted {
+	rejected, _ := errors.AsType[*backend.RejectedError](got.Err)
+	switch {
+	case got.Err != nil && !errors.Is(got.Err, ErrUnknownOutcome) && (rejected == nil || rejected.Stored == 0):
+		return Submitted{}
+	case m.ID != "":
+		return Submitted{ID: m.ID, Duplicate: got.Duplicate}
+	}
+	return Submitted{ID: got.Made.String(), Duplicate: got.Duplicate}
+}
+
+// PublishAsync is Publish without waiting for the confirm. The Confirm is never nil, and reports all errors. The Confirms of one
+// goroutine's publishes to the same queues complete in order.
+//
+// PublishAsync blocks, until ctx ends, while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached. In a cluster it also blocks to
+// check with the other nodes before it treats m as unroutable.
+//
+// A publish to a full queue with Block stays pending until it is stored, even if ctx ends. Once Options.MaxPending of those are waiting,
+// further publishes to full queues block, and other publishes do not.
+func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
+	b.noteOptions(&m)
+	return (*Confirm)(b.backend.PublishAsync(ctx, *m.plain()))
+}
+
+// TryPublish is PublishAsync for a caller that must not wait for consumers, such as a server. Where PublishAsync would block at
+// Options.MemoryLimit or at a full queue, it returns ErrWouldBlock. That is its only error: the Confirm reports all others. It still waits
+// for its turn at Options.MaxPending, which takes no longer than a commit.
+//
+// A client of package remote gets ErrWouldBlock when the server has left too many of its publishes unconfirmed.
+func (b *Broker) TryPublish(ctx context.Context, m Message) (*Confirm, error) {
+	b.noteOptions(&m)
+	c := b.backend.TryPublish(ctx, *m.plain())
+	if _, err := c.Outcome(); err != nil && errors.Is(err, ErrWouldBlock) {
+		return nil, err
+	}
+	return (*Confirm)(c), nil
+}
+
+// AwaitRoom returns nil as soon as publishes are blocked neither by Options.MemoryLimit nor by a full disk. It reserves nothing. If ctx
+// ends first, the error matches ctx.Err(), and ErrMemoryFull or ErrDiskFull if that was the reason.
+func (b *Broker) AwaitRoom(ctx context.Context) error {
+	if err := b.backend.AwaitRoom(ctx); err != nil {
+		return errorf("wait for room: %w", err)
+	}
+	return nil
+}
+
 // Confirm is the future outcome of a PublishAsync. It is safe for concurrent use.
 type Confirm backend.Confirm
 
@@ -144,11 +162,45 @@ func (c *Confirm) Wait(ctx context.Context) error {
 	return c.Err()
 }
 
-// Limits of PublishAtomic and AckAndPublish. The messages of a call form one log record, which is read whole for each of them.
-const (
-	MaxAtomicMessages = 255
-	MaxAtomicBytes    = 4 << 20 // total size as stored; a call with a single message may exceed it
-)
+// PublishBatch publishes ms in order and waits for all confirms. Unlike PublishAtomic, it has a separate outcome for each message. Unless
+// all are confirmed, it returns a *BatchError with the error that Publish would have returned for each. SubmitBatch also returns the IDs.
+//
+// If ctx ends first, the errors of the messages that are neither confirmed nor refused match ErrUnknownOutcome and ctx.Err(). Retry those
+// with the same Message.ID.
+func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
+	if len(ms) == 0 {
+		return nil
+	}
+	b.noteOptionsOfAll(ms)
+	if errs := b.backend.PublishBatch(ctx, plainMessages(ms)); errs != nil {
+		for i, err := range errs {
+			errs[i] = publishError(err)
+		}
+		return errorf("publish a batch: %w", &BatchError{Errs: errs})
+	}
+	return nil
+}
+
+// SubmitBatch is PublishBatch, and also returns the ID of each message and whether it was a duplicate, in the order of ms. A message can
+// be the duplicate of an earlier one in the same batch.
+//
+// The result has an element for each message even with a *BatchError. For a message that was not stored, the element is the zero value.
+// After ErrUnknownOutcome it has the ID, so that you can retry.
+func (b *Broker) SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, error) {
+	if len(ms) == 0 {
+		return nil, nil
+	}
+	b.noteOptionsOfAll(ms)
+	all, errs := make([]Submitted, len(ms)), make([]error, len(ms))
+	for i, got := range b.backend.Submit(ctx, plainMessages(ms)) {
+		all[i] = submittedOf(&ms[i], &got)
+		errs[i] = publishError(got.Err)
+	}
+	if cmp.Or(errs...) != nil {
+		return all, errorf("publish a batch: %w", &BatchError{Errs: errs})
+	}
+	return all, nil
+}
 
 // PublishAtomic publishes ms in one transaction. The messages become durable and visible together, or not at all, even in a crash. Each
 // queue receives its messages in the order of ms. Unroutable messages are refused or dropped as by Publish. The call never waits for room
@@ -164,3 +216,40 @@ func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
 	}
 	return nil
 }
+
+// Limits of PublishAtomic and AckAndPublish. The messages of a call form one log record, which is read whole for each of them.
+const (
+	MaxAtomicMessages = 255
+	MaxAtomicBytes    = 4 << 20 // total size as stored; a call with a single message may exceed it
+)
+
+// noteOptions tells the monitor about the options of a message that is published, if that is a job for one queue.
+func (b *Broker) noteOptions(m *Message) {
+	if m.mayHaveOptions() && m.Headers[KindHeader] != nil {
+		b.noteOptionsOfJob(m.RoutingKey, m)
+	}
+}
+
+func (b *Broker) noteOptionsOfAll(ms []Message) {
+	for i := range ms {
+		b.noteOptions(&ms[i])
+	}
+}
+
+// noteOptionsOfJob is noteOptions for a message that is enqueued, and so needs no kind to be a job. A message with another address is being
+// forwarded, so its options were meant for another queue. One with Properties is from AMQP, where an ignored priority is common.
+func (b *Broker) noteOptionsOfJob(queue string, m *Message) {
+	if !m.mayHaveOptions() || m.Exchange != "" || m.RoutingKey != "" && m.RoutingKey != queue || len(m.Properties) > 0 {
+		return
+	}
+	kind, _ := m.Headers[KindHeader].(string)
+	if m.Priority != 0 {
+		b.health.Published(queue, kind, jobhealth.Priority)
+	}
+	if kind != "" && len(m.ID) == uniqueIDBytes && strings.HasPrefix(m.ID, uniquePrefix) {
+		b.health.Published(queue, kind, jobhealth.Unique)
+	}
+}
+
+// mayHaveOptions is the test that every publish pays for. It is false for nearly all messages without an option that needs a setting.
+func (m *Message) mayHaveOptions() bool { return m.Priority != 0 || len(m.ID) == uniqueIDBytes }
