@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -95,20 +94,4 @@ func (b *Broker) InboxContext(ctx context.Context, queue string) (*Inbox, error)
 		return nil, errorf("inbox of %.255q: %w", queue, err)
 	}
 	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
-}
-
-// CloseContext is Close with a context. If ctx ends first, or has ended already, the subscription is closed in the background, and the
-// error matches ctx.Err(). A single process without Offsite.Wait does not wait for the network, and ignores ctx.
-func (s *Subscription) CloseContext(ctx context.Context) error {
-	if !s.b.backend.Traits().Waits {
-		return s.Close()
-	}
-	crashed := s.panics.crashed() // Only this goroutine can see its panic.
-	closed := make(chan error, 1)
-	go func() { closed <- s.end(crashed) }() // ends with the session or the broker at the latest; nothing waits for it beyond ctx
-	err, known := chans.Await(ctx, closed)
-	if !known {
-		return s.from.Describe("close", backend.Explain(s.b.backend, s.from.Queue().Name, ctx.Err()))
-	}
-	return err
 }

@@ -5,35 +5,20 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"maps"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/storage"
 )
-
-// SubscribeOptions configure a Subscription.
-type SubscribeOptions struct {
-	// Prefetch limits the subscription's unacked deliveries, including those that Next has not returned yet: 256 by default, at most
-	// MaxPrefetch. A higher value raises the throughput of a fast consumer, but leaves fewer messages to the others.
-	Prefetch int
-	// Priority is the consumer priority, from -MaxConsumerPriority to MaxConsumerPriority. A subscription receives nothing while one with a
-	// higher priority has room in its prefetch.
-	Priority int
-	// AutoAck acks each delivery when Next returns it, so the message is lost if the consumer then fails. This is not strictly
-	// at-most-once: a crash before the ack is committed causes a redelivery, and counts a failure.
-	AutoAck bool
-	// Exclusive makes this the queue's only consumer, on all nodes. Subscribe fails with ErrInUse if there is another, and so do Subscribe
-	// and Work until this one ends or is cancelled. Get still works.
-	Exclusive bool
-}
-
-// defaultPrefetch is enough for a fast consumer, and leaves part of a backlog to the others.
-const defaultPrefetch = 256
 
 // Subscription is a consumer of one queue. It is safe for concurrent use.
 //
@@ -84,6 +69,25 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 	}
 	return s, nil
 }
+
+// SubscribeOptions configure a Subscription.
+type SubscribeOptions struct {
+	// Prefetch limits the subscription's unacked deliveries, including those that Next has not returned yet: 256 by default, at most
+	// MaxPrefetch. A higher value raises the throughput of a fast consumer, but leaves fewer messages to the others.
+	Prefetch int
+	// Priority is the consumer priority, from -MaxConsumerPriority to MaxConsumerPriority. A subscription receives nothing while one with a
+	// higher priority has room in its prefetch.
+	Priority int
+	// AutoAck acks each delivery when Next returns it, so the message is lost if the consumer then fails. This is not strictly
+	// at-most-once: a crash before the ack is committed causes a redelivery, and counts a failure.
+	AutoAck bool
+	// Exclusive makes this the queue's only consumer, on all nodes. Subscribe fails with ErrInUse if there is another, and so do Subscribe
+	// and Work until this one ends or is cancelled. Get still works.
+	Exclusive bool
+}
+
+// defaultPrefetch is enough for a fast consumer, and leaves part of a backlog to the others.
+const defaultPrefetch = 256
 
 // Next blocks until a delivery is available, and returns it.
 //
@@ -146,60 +150,6 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 	}
 }
 
-// deliverAll reads the messages of got, up to the first that fails.
-func (s *Subscription) deliverAll(c *pool.Attachment, got []backend.Delivery) ([]*Delivery, error) {
-	batch := make([]*Delivery, 0, len(got))
-	in := acquireArena()
-	defer in.release()
-	for i := range got {
-		d, err := s.deliver(in, c, &got[i])
-		if err != nil {
-			c.PutBack(got[i+1:])
-			return batch, err
-		}
-		if d != nil {
-			batch = append(batch, d)
-		}
-	}
-	return batch, nil
-}
-
-// deliver reads the message of got into in. It returns nil without an error if the delivery has ended meanwhile.
-func (s *Subscription) deliver(in *arena, c *pool.Attachment, got *backend.Delivery) (*Delivery, error) {
-	d, err := s.b.read(in, c.Consumer, got)
-	if err == nil && s.auto {
-		err = d.unacked.AutoAck()
-	}
-	switch {
-	case errors.Is(err, ErrStaleDelivery):
-		return nil, nil
-	case errors.Is(err, ErrUnknownDelivery):
-		return nil, ErrClosed
-	case err != nil:
-		return nil, err
-	}
-	tag, ok := s.from.Show(c, d.Tag)
-	if !ok {
-		return nil, nil
-	}
-	d.Tag = tag
-	return d, nil
-}
-
-// deliverLarge is deliver for one large message. If the caller is a server, it first reserves memory for the body; see package outbound.
-func (s *Subscription) deliverLarge(ctx context.Context, in *arena, c *pool.Attachment, got []backend.Delivery) (*Delivery, error) {
-	ctx = s.b.guard.Shield(ctx) // a panic in ctx would leave the message unacked, with no consumer to settle it
-	if err := backend.ReserveBody(ctx, c.Consumer, &got[0]); err != nil {
-		c.PutBack(got)
-		return nil, err
-	}
-	d, err := s.deliver(in, c, &got[0])
-	if d != nil {
-		backend.NoteBody(ctx, c.Consumer, &got[0], d.Body)
-	}
-	return d, err
-}
-
 // All iterates over the deliveries until the subscription is closed. It waits out a shortage of file descriptors. Any
 // other error of Next is yielded with nil, and ends the iteration.
 func (s *Subscription) All(ctx context.Context) iter.Seq2[*Delivery, error] {
@@ -224,18 +174,6 @@ func (s *Subscription) All(ctx context.Context) iter.Seq2[*Delivery, error] {
 				return
 			}
 		}
-	}
-}
-
-// awaitDescriptors pauses after a message was requeued for lack of a file descriptor. Without that, the requeues of a whole backlog would
-// fill the log, which cannot open another segment either.
-func (s *Subscription) awaitDescriptors(ctx context.Context) {
-	passed := make(chan struct{})
-	defer s.b.clock.AfterFunc(time.Second, func() { close(passed) })()
-	select {
-	case <-passed:
-	case <-s.Done():
-	case <-ctx.Done():
 	}
 }
 
@@ -316,6 +254,22 @@ func (s *Subscription) Drain(ctx context.Context) error {
 // The same holds after a recovered panic in a loop over All, and for Broker.Close.
 func (s *Subscription) Close() error { return s.end(s.panics.crashed()) }
 
+// CloseContext is Close with a context. If ctx ends first, or has ended already, the subscription is closed in the background, and the
+// error matches ctx.Err(). A single process without Offsite.Wait does not wait for the network, and ignores ctx.
+func (s *Subscription) CloseContext(ctx context.Context) error {
+	if !s.b.backend.Traits().Waits {
+		return s.Close()
+	}
+	crashed := s.panics.crashed() // Only this goroutine can see its panic.
+	closed := make(chan error, 1)
+	go func() { closed <- s.end(crashed) }() // ends with the session or the broker at the latest; nothing waits for it beyond ctx
+	err, known := chans.Await(ctx, closed)
+	if !known {
+		return s.from.Describe("close", backend.Explain(s.b.backend, s.from.Queue().Name, ctx.Err()))
+	}
+	return err
+}
+
 func (s *Subscription) end(crashed bool) error {
 	s.b.subscriptions.remove(s)
 	if !crashed {
@@ -353,4 +307,148 @@ func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 		return nil, errorf("get from %.255q: %w", queue, backend.Explain(b.backend, queue, err))
 	}
 	return d, nil
+}
+
+// deliver reads the message of got into in. It returns nil without an error if the delivery has ended meanwhile.
+func (s *Subscription) deliver(in *arena, c *pool.Attachment, got *backend.Delivery) (*Delivery, error) {
+	d, err := s.b.read(in, c.Consumer, got)
+	if err == nil && s.auto {
+		err = d.unacked.AutoAck()
+	}
+	switch {
+	case errors.Is(err, ErrStaleDelivery):
+		return nil, nil
+	case errors.Is(err, ErrUnknownDelivery):
+		return nil, ErrClosed
+	case err != nil:
+		return nil, err
+	}
+	tag, ok := s.from.Show(c, d.Tag)
+	if !ok {
+		return nil, nil
+	}
+	d.Tag = tag
+	return d, nil
+}
+
+// deliverAll reads the messages of got, up to the first that fails.
+func (s *Subscription) deliverAll(c *pool.Attachment, got []backend.Delivery) ([]*Delivery, error) {
+	batch := make([]*Delivery, 0, len(got))
+	in := acquireArena()
+	defer in.release()
+	for i := range got {
+		d, err := s.deliver(in, c, &got[i])
+		if err != nil {
+			c.PutBack(got[i+1:])
+			return batch, err
+		}
+		if d != nil {
+			batch = append(batch, d)
+		}
+	}
+	return batch, nil
+}
+
+// deliverLarge is deliver for one large message. If the caller is a server, it first reserves memory for the body; see package outbound.
+func (s *Subscription) deliverLarge(ctx context.Context, in *arena, c *pool.Attachment, got []backend.Delivery) (*Delivery, error) {
+	ctx = s.b.guard.Shield(ctx) // a panic in ctx would leave the message unacked, with no consumer to settle it
+	if err := backend.ReserveBody(ctx, c.Consumer, &got[0]); err != nil {
+		c.PutBack(got)
+		return nil, err
+	}
+	d, err := s.deliver(in, c, &got[0])
+	if d != nil {
+		backend.NoteBody(ctx, c.Consumer, &got[0], d.Body)
+	}
+	return d, err
+}
+
+// awaitDescriptors pauses after a message was requeued for lack of a file descriptor. Without that, the requeues of a whole backlog would
+// fill the log, which cannot open another segment either.
+func (s *Subscription) awaitDescriptors(ctx context.Context) {
+	passed := make(chan struct{})
+	defer s.b.clock.AfterFunc(time.Second, func() { close(passed) })()
+	select {
+	case <-passed:
+	case <-s.Done():
+	case <-ctx.Done():
+	}
+}
+
+// subscriptionSet has the open subscriptions of a broker. The zero value is ready for use.
+type subscriptionSet struct {
+	mu       sync.Mutex // guards the fields below; leaf lock
+	open     map[*Subscription]bool
+	stopping bool // Shutdown has begun
+}
+
+// add reports whether s may stay open.
+func (set *subscriptionSet) add(s *Subscription) bool {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if set.stopping && !s.amqp {
+		return false
+	}
+	if set.open == nil {
+		set.open = map[*Subscription]bool{}
+	}
+	set.open[s] = true
+	return true
+}
+
+func (set *subscriptionSet) remove(s *Subscription) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	delete(set.open, s)
+}
+
+func (set *subscriptionSet) all() []*Subscription {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return slices.Collect(maps.Keys(set.open))
+}
+
+// stop makes Next return ErrClosed, and returns the subscriptions whose deliveries Shutdown waits for. An AMQP client does not learn of the
+// shutdown, and after a panic nothing would settle the delivery that has caused it.
+func (set *subscriptionSet) stop() []*Subscription {
+	set.mu.Lock()
+	set.stopping = true
+	set.mu.Unlock()
+	stopped := slices.DeleteFunc(set.all(), func(s *Subscription) bool { return s.amqp || s.panics.crashed() })
+	for _, s := range stopped {
+		s.from.Stop()
+	}
+	return slices.DeleteFunc(stopped, func(s *Subscription) bool { return s.auto || s.from.Returned() == 0 })
+}
+
+// awaitSettled waits until the program has settled the deliveries of subscriptions that are stopped, or until ctx ends.
+func awaitSettled(ctx context.Context, stopped []*Subscription) {
+	for _, s := range stopped {
+		_ = s.from.Finish(ctx, backend.Consumer.Drain) // Close requeues what is left
+	}
+}
+
+// closeCrashed closes the subscriptions whose deliveries must count a crash, as when a deferred call in main closes the broker in a panic.
+func (set *subscriptionSet) closeCrashed() {
+	for _, s := range set.all() {
+		if s.panics.crashed() {
+			_ = s.Close() // the broker reports why it cannot close
+		}
+	}
+}
+
+// panicWatch tells the end of a subscription in a panic from an ordinary one. A deferred Close runs before the panic ends the process, and
+// would otherwise requeue the message that caused it without a failure, at every start.
+type panicWatch struct {
+	before   int                      // panics on the stack of Subscribe: a program may carry on inside the deferred call that recovers
+	panicked atomic.Pointer[Delivery] // for which the body of a loop over All has panicked
+}
+
+// panicking reports whether this goroutine has panicked since Subscribe.
+func (w *panicWatch) panicking() bool { return guard.Panics() > w.before }
+
+// crashed reports whether the unsettled deliveries must count a crash if the subscription ends now.
+func (w *panicWatch) crashed() bool {
+	d := w.panicked.Load()
+	return d != nil && d.unacked.Check() == nil || w.panicking()
 }
