@@ -95,6 +95,57 @@ type Options struct {
 	MaxSchedules    int   // default 1,000
 }
 
+// Compression determines whether a broker compresses the bodies that it writes to its log. Every broker reads both forms. Queue.MaxBytes,
+// Options.MaxBodyBytes and Stats count uncompressed sizes.
+type Compression uint8
+
+const (
+	// CompressAuto, the default, compresses bodies of 2 KiB or more with S2 if that saves at least an eighth, and gives up early on
+	// incompressible data. Text and JSON shrink to 25–50%, which raises throughput on disks that write less than about 500 MB/s.
+	CompressAuto Compression = iota
+	// CompressOff stores bodies unchanged. Use it if the disk writes faster than the CPU compresses and space does not matter.
+	CompressOff
+)
+
+// Limits and defaults. Options can lower some of the limits. docs/reference/limits.md lists all of them, including those of a cluster.
+const (
+	MaxNameBytes     = 255       // of a name, routing key, binding key or message ID
+	MaxHeaders       = 64        // per message
+	MaxHeaderBytes   = 64 << 10  // encoded size of a message's headers
+	MaxPropertyBytes = 129 << 10 // of Message.Properties
+	MaxMoreKeys      = 256       // of Message.MoreKeys
+	MaxNoteBytes     = 4 << 10   // of the Note of a declaration
+	MaxBodyBytes     = 128 << 20 // upper bound for Options.MaxBodyBytes
+	MaxPriorities    = 256       // priority levels per queue
+	MaxPrefetch      = 65535     // unacked deliveries per subscription
+	MaxExchangeHops  = 64        // exchanges that one publish may pass through, by bindings and alternates
+	MaxQueues        = 10_000    // per broker
+	MaxExchanges     = 10_000    // per broker
+	MaxBindings      = 100_000   // per broker
+	MaxBindingBytes  = 64 << 20  // encoded size of the names, keys and headers of all bindings
+	MaxDeclarations  = 250_000   // per Declare, Reconcile or Delete
+	MaxWeight        = 100       // of a binding to a ConsistentHash exchange
+	MaxAckDeadline   = 7 * 24 * time.Hour
+	MaxDelay         = 10 * 365 * 24 * time.Hour
+	DefaultRetries   = 20               // for Queue.MaxRetries
+	DefaultDeadline  = 30 * time.Minute // for Queue.AckDeadline
+	DefaultBodyBytes = 16 << 20         // for Options.MaxBodyBytes
+)
+
+// MaxGroupConcurrency is the maximum of Queue.GroupConcurrency, apart from NoLimit.
+const MaxGroupConcurrency = MaxPrefetch
+
+// MaxConsumerPriority is the highest SubscribeOptions.Priority. The lowest is -MaxConsumerPriority.
+const MaxConsumerPriority = 1000
+
+const (
+	defaultPending      = 10_000
+	maxPending          = 1_000_000
+	defaultPendingBytes = 64 << 20
+	maxPendingBytes     = 1 << 30
+	maxPreallocate      = 64 << 30
+)
+
 // withDefaults validates the options and fills in the defaults.
 func (o Options) withDefaults() (Options, error) {
 	if o.Dir != "" && o.Engine != nil {
@@ -149,23 +200,3 @@ func (o Options) withDefaults() (Options, error) {
 	o.Logger = logging.Detach(o.Logger)
 	return o, err
 }
-
-const (
-	defaultPending      = 10_000
-	maxPending          = 1_000_000
-	defaultPendingBytes = 64 << 20
-	maxPendingBytes     = 1 << 30
-	maxPreallocate      = 64 << 30
-)
-
-// Compression determines whether a broker compresses the bodies that it writes to its log. Every broker reads both forms. Queue.MaxBytes,
-// Options.MaxBodyBytes and Stats count uncompressed sizes.
-type Compression uint8
-
-const (
-	// CompressAuto, the default, compresses bodies of 2 KiB or more with S2 if that saves at least an eighth, and gives up early on
-	// incompressible data. Text and JSON shrink to 25–50%, which raises throughput on disks that write less than about 500 MB/s.
-	CompressAuto Compression = iota
-	// CompressOff stores bodies unchanged. Use it if the disk writes faster than the CPU compresses and space does not matter.
-	CompressOff
-)
