@@ -114,17 +114,6 @@ func (b *Broker) findDeadLetter(ctx context.Context, queue string, filter backen
 	}
 }
 
-// missedBy returns why a search may have left out a job, or nil.
-func missedBy(page *jobsearch.Page) error {
-	switch {
-	case len(page.Unavailable) > 0:
-		return errorf("the queue %q may have a job with this ID: %w", page.Unavailable[0], ErrNoQuorum)
-	case page.Unreadable > 0:
-		return errorf("some jobs cannot be read, and may have this ID: %w", ErrStorage)
-	}
-	return nil
-}
-
 // locateLiveOrDead is locate, and falls back on the dead letters of the queue.
 func (b *Broker) locateLiveOrDead(ctx context.Context, queue, id string) (Locator, error) {
 	l, err := b.locate(ctx, queue, id, StateUnacked)
