@@ -350,12 +350,6 @@ func (b *Broker) ownHealth() backend.Health {
 	return h
 }
 
-// hasBacklog implements pool.Workers.HasBacklog.
-func (b *Broker) hasBacklog(queue string) bool {
-	q, ok := b.QueueStats(queue) //nolint:forbidigo // a restart would not help while the server is slow
-	return ok && !q.Paused && q.Ready > q.PausedReady
-}
-
 // Engine provides ordered, durable logs for Options.Engine. Use NewLocalEngine for one process, or package replicate for a cluster. Package
 // engine describes how to write one.
 type Engine = engine.Engine

@@ -1,8 +1,10 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -10,6 +12,9 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/pool"
 )
 
@@ -35,6 +40,97 @@ import (
 // deadline: context.WithTimeout sets no timer beyond its parent's deadline, so that context would end only with ctx. If Options.Clock is
 // in the past, ctx.Deadline is moved to the present, so that network calls work. Delivery.Deadline is always by that clock.
 type Handler func(ctx context.Context, d *Delivery) error
+
+// Reject wraps a handler's error so that the message is dead-lettered without further retries. The error becomes its Death.Note.
+func Reject(err error) error {
+	if err == nil {
+		err = errors.New("rejected")
+	}
+	return pool.Rejection{Cause: err}
+}
+
+// RetryAfter wraps a handler's error so that the delivery fails with the backoff pause, clamped to [0, MaxDelay], instead of Queue.Retry.
+func RetryAfter(err error, pause time.Duration) error {
+	if err == nil {
+		err = errors.New("retry")
+	}
+	return pool.RetryAfter{Cause: err, Pause: min(max(pause, 0), MaxDelay)}
+}
+
+// Work runs a pool of handlers on a queue until ctx ends or the broker shuts down. It then stops gracefully:
+//
+//  1. It takes no more deliveries, and requeues those that no handler has started.
+//  2. It waits up to opts.Grace for running handlers, and then cancels their contexts.
+//  3. It waits one more second, and requeues whatever is still unsettled.
+//
+// These requeues are not failures. A handler may also stop as soon as the ctx of Work ends: from then on, an error that matches
+// context.Canceled or the error of that ctx is not a failure either, and after Grace no error is. Reject and RetryAfter hold in both
+// cases, so a job that must not run again returns Reject when it is interrupted. NoRetry alone does not prevent that run. A Queue.History
+// records a run that was cut short as an "interrupted" Attempt.
+//
+// If the subscription ends with its broker, queue or log, Work cancels the running handlers immediately and waits at most one second for
+// them. A cluster node that was cut off, or a client whose session has ended, loses its deliveries, and Work resubscribes automatically.
+// Handlers that still run then count against opts.Concurrency until they return, and get opts.Grace when the Work stops.
+//
+// Options.Logger gets the first failure of each kind of job, then summaries, and then the recovery.
+//
+// Work returns nil once all handlers have returned, or if ctx had already ended. Errors: ErrNotFound, ErrTooMany, an *InvalidError,
+// ErrClosed if the broker is closed before or during the call, ErrQueueGone, ErrStorage or ErrNotLeader. It also returns an error if
+// handlers ignore their cancelled contexts and are still running; their results are discarded.
+//
+// Use StartWork to get startup errors early, and WorkQueues for several queues.
+func (b *Broker) Work(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
+	return b.work(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
+}
+
+// StartWork runs Work in the background, until ctx ends or the broker shuts down. It returns once it has subscribed, or with the error that
+// prevented that, such as ErrNotFound or ErrTooMany. The Worker reports the final result. With opts.WaitForQueue it also
+// returns if the queue is missing.
+func (b *Broker) StartWork(ctx context.Context, queue string, h Handler, opts WorkOptions) (*Worker, error) {
+	return b.startWorker(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
+}
+
+// WorkQueues is Work for several queues that share one pool of opts.Concurrency handlers. Each queue has a weight of 1 to MaxQueueWeight.
+//
+//	err := b.WorkQueues(ctx, map[string]int{"urgent": 6, "normal": 3, "bulk": 1}, h, bourse.WorkOptions{Concurrency: 8})
+//
+// Queues with a backlog are served by weighted round-robin, evenly interleaved. An empty queue's share goes to the others, and is not made
+// up later. Weights count messages, not handler time. For almost strict priority, use weights such as 1,000,000, 1,000 and 1.
+//
+// If a queue has reached its Rate when a handler becomes free, the handler goes to another queue. Give it a Burst of at least
+// opts.Concurrency, or handlers that finish at the same moment skew the weights.
+//
+// An explicit opts.Prefetch applies per queue, so messages wait for a handler even if it equals Concurrency; see WorkOptions for the
+// consequences. If their queue has not been served for one to two seconds and another consumer has room, they are requeued without a
+// failure. A handler gets at least 90% of Queue.AckDeadline, however long its message waited.
+//
+// WorkQueues stops like Work. If one subscription ends by itself, all of them end, and the error names that queue. With
+// opts.WaitForQueue a deleted queue ends only its own handlers.
+func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) error {
+	return b.work(ctx, byName(weights), h, opts)
+}
+
+// MaxQueueWeight is the highest weight of a queue in WorkQueues.
+const MaxQueueWeight = 1_000_000
+
+// StartWorkQueues runs WorkQueues in the background, like StartWork. It returns once it has subscribed to all queues.
+func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) (*Worker, error) {
+	return b.startWorker(ctx, byName(weights), h, opts)
+}
+
+// WorkOne runs h on the next message of a queue, and returns when the delivery is settled. It does not wait for a message, and ignores
+// opts.Concurrency and any prefetch. It is meant for tests and tools, because each call subscribes and unsubscribes, which also deletes an
+// AutoDelete queue that has no other consumer.
+//
+// WorkOne does not return the error of h. Errors: ErrEmpty if the queue delivers nothing now, ctx.Err() if ctx ends before there is a
+// message, with ErrNoQuorum if that is why, and those of Work.
+func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
+	a, err := b.assign([]pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
+	if err != nil {
+		return err
+	}
+	return backend.Explain(b.backend, queue, b.workers.RunOnce(ctx, a))
+}
 
 // WorkOptions configure the worker pool of Work.
 //
@@ -133,80 +229,10 @@ func (o WorkOptions) withDefaults() (WorkOptions, error) {
 	return o, nil
 }
 
-// Reject wraps a handler's error so that the message is dead-lettered without further retries. The error becomes its Death.Note.
-func Reject(err error) error {
-	if err == nil {
-		err = errors.New("rejected")
-	}
-	return pool.Rejection{Cause: err}
-}
-
-// RetryAfter wraps a handler's error so that the delivery fails with the backoff pause, clamped to [0, MaxDelay], instead of Queue.Retry.
-func RetryAfter(err error, pause time.Duration) error {
-	if err == nil {
-		err = errors.New("retry")
-	}
-	return pool.RetryAfter{Cause: err, Pause: min(max(pause, 0), MaxDelay)}
-}
-
-// Work runs a pool of handlers on a queue until ctx ends or the broker shuts down. It then stops gracefully:
-//
-//  1. It takes no more deliveries, and requeues those that no handler has started.
-//  2. It waits up to opts.Grace for running handlers, and then cancels their contexts.
-//  3. It waits one more second, and requeues whatever is still unsettled.
-//
-// These requeues are not failures. A handler may also stop as soon as the ctx of Work ends: from then on, an error that matches
-// context.Canceled or the error of that ctx is not a failure either, and after Grace no error is. Reject and RetryAfter hold in both
-// cases, so a job that must not run again returns Reject when it is interrupted. NoRetry alone does not prevent that run. A Queue.History
-// records a run that was cut short as an "interrupted" Attempt.
-//
-// If the subscription ends with its broker, queue or log, Work cancels the running handlers immediately and waits at most one second for
-// them. A cluster node that was cut off, or a client whose session has ended, loses its deliveries, and Work resubscribes automatically.
-// Handlers that still run then count against opts.Concurrency until they return, and get opts.Grace when the Work stops.
-//
-// Options.Logger gets the first failure of each kind of job, then summaries, and then the recovery.
-//
-// Work returns nil once all handlers have returned, or if ctx had already ended. Errors: ErrNotFound, ErrTooMany, an *InvalidError,
-// ErrClosed if the broker is closed before or during the call, ErrQueueGone, ErrStorage or ErrNotLeader. It also returns an error if
-// handlers ignore their cancelled contexts and are still running; their results are discarded.
-//
-// Use StartWork to get startup errors early, and WorkQueues for several queues.
-func (b *Broker) Work(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
-	return b.work(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
-}
-
-func (b *Broker) work(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) error {
-	w, err := b.startWork(ctx, queues, h, opts)
-	if err != nil {
-		return err
-	}
-	return b.workers.KeepRunning(ctx, w)
-}
-
 // Worker is a handle to a Work that runs in the background; see StartWork.
 type Worker struct {
 	done chan struct{}
 	err  error // written before done is closed
-}
-
-// StartWork runs Work in the background, until ctx ends or the broker shuts down. It returns once it has subscribed, or with the error that
-// prevented that, such as ErrNotFound or ErrTooMany. The Worker reports the final result. With opts.WaitForQueue it also
-// returns if the queue is missing.
-func (b *Broker) StartWork(ctx context.Context, queue string, h Handler, opts WorkOptions) (*Worker, error) {
-	return b.startWorker(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
-}
-
-func (b *Broker) startWorker(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) (*Worker, error) {
-	w, err := b.startWork(ctx, queues, h, opts)
-	if err != nil {
-		return nil, err
-	}
-	worker := &Worker{done: make(chan struct{})}
-	go func() { // ends as a Work does; Shutdown waits for it, and so do callers of Wait
-		defer close(worker.done)
-		worker.err = b.workers.KeepRunning(ctx, w)
-	}()
-	return worker, nil
 }
 
 // Done returns a channel that is closed when the Work has stopped.
@@ -228,6 +254,36 @@ func (w *Worker) Wait(ctx context.Context) error {
 		return errorf("wait for a worker: %w", ctx.Err())
 	}
 	return w.err
+}
+
+func (b *Broker) work(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) error {
+	w, err := b.startWork(ctx, queues, h, opts)
+	if err != nil {
+		return err
+	}
+	return b.workers.KeepRunning(ctx, w)
+}
+
+func (b *Broker) startWorker(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) (*Worker, error) {
+	w, err := b.startWork(ctx, queues, h, opts)
+	if err != nil {
+		return nil, err
+	}
+	worker := &Worker{done: make(chan struct{})}
+	go func() { // ends as a Work does; Shutdown waits for it, and so do callers of Wait
+		defer close(worker.done)
+		worker.err = b.workers.KeepRunning(ctx, w)
+	}()
+	return worker, nil
+}
+
+// startWork validates the arguments and subscribes. It returns nil without an error if ctx has ended.
+func (b *Broker) startWork(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) (*pool.Work, error) {
+	a, err := b.assign(queues, h, opts)
+	if err != nil {
+		return nil, err
+	}
+	return b.workers.Start(ctx, a)
 }
 
 // assign validates the arguments of a Work and converts them for the pool.
@@ -264,13 +320,23 @@ func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a 
 	return a, nil
 }
 
-// startWork validates the arguments and subscribes. It returns nil without an error if ctx has ended.
-func (b *Broker) startWork(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) (*pool.Work, error) {
-	a, err := b.assign(queues, h, opts)
-	if err != nil {
-		return nil, err
+func byName(weights map[string]int) (all []pool.Weighted) {
+	for _, name := range slices.Sorted(maps.Keys(weights)) {
+		all = append(all, pool.Weighted{Name: name, Weight: weights[name]})
 	}
-	return b.workers.Start(ctx, a)
+	return all
+}
+
+func checkWeights(queues []pool.Weighted) error {
+	if len(queues) == 0 {
+		return engine.Invalid("weights", "names no queue")
+	}
+	for _, q := range queues {
+		if q.Weight < 1 || q.Weight > MaxQueueWeight {
+			return engine.Invalid("weights", "queue %.255q has %d, must be 1 to %d", q.Name, q.Weight, MaxQueueWeight)
+		}
+	}
+	return nil
 }
 
 // readJob reads a delivery for a Work.
@@ -298,63 +364,48 @@ func jobNacked(j *pool.Job) {
 	d.warnIfRetriesBurned()
 }
 
-// MaxQueueWeight is the highest weight of a queue in WorkQueues.
-const MaxQueueWeight = 1_000_000
-
-// WorkQueues is Work for several queues that share one pool of opts.Concurrency handlers. Each queue has a weight of 1 to MaxQueueWeight.
-//
-//	err := b.WorkQueues(ctx, map[string]int{"urgent": 6, "normal": 3, "bulk": 1}, h, bourse.WorkOptions{Concurrency: 8})
-//
-// Queues with a backlog are served by weighted round-robin, evenly interleaved. An empty queue's share goes to the others, and is not made
-// up later. Weights count messages, not handler time. For almost strict priority, use weights such as 1,000,000, 1,000 and 1.
-//
-// If a queue has reached its Rate when a handler becomes free, the handler goes to another queue. Give it a Burst of at least
-// opts.Concurrency, or handlers that finish at the same moment skew the weights.
-//
-// An explicit opts.Prefetch applies per queue, so messages wait for a handler even if it equals Concurrency; see WorkOptions for the
-// consequences. If their queue has not been served for one to two seconds and another consumer has room, they are requeued without a
-// failure. A handler gets at least 90% of Queue.AckDeadline, however long its message waited.
-//
-// WorkQueues stops like Work. If one subscription ends by itself, all of them end, and the error names that queue. With
-// opts.WaitForQueue a deleted queue ends only its own handlers.
-func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) error {
-	return b.work(ctx, byName(weights), h, opts)
+// jobBackoff implements pool.Workers.Backoff.
+func jobBackoff(j *pool.Job) time.Duration {
+	d, _ := j.Delivery.(*Delivery) // readJob makes nothing else
+	if d.LastAttempt() {
+		return jobhealth.NoRetry
+	}
+	queue := d.unacked.Consumer.Settings()
+	return cmp.Or(d.plain().Retry, &queue.Retry).WithDefaults().Delay(uint32(j.Attempt))
 }
 
-// StartWorkQueues runs WorkQueues in the background, like StartWork. It returns once it has subscribed to all queues.
-func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) (*Worker, error) {
-	return b.startWorker(ctx, byName(weights), h, opts)
+// hasBacklog implements pool.Workers.HasBacklog.
+func (b *Broker) hasBacklog(queue string) bool {
+	q, ok := b.QueueStats(queue) //nolint:forbidigo // a restart would not help while the server is slow
+	return ok && !q.Paused && q.Ready > q.PausedReady
 }
 
-// WorkOne runs h on the next message of a queue, and returns when the delivery is settled. It does not wait for a message, and ignores
-// opts.Concurrency and any prefetch. It is meant for tests and tools, because each call subscribes and unsubscribes, which also deletes an
-// AutoDelete queue that has no other consumer.
-//
-// WorkOne does not return the error of h. Errors: ErrEmpty if the queue delivers nothing now, ctx.Err() if ctx ends before there is a
-// message, with ErrNoQuorum if that is why, and those of Work.
-func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
-	a, err := b.assign([]pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
-	if err != nil {
-		return err
+// newJobHealth returns the monitor for the problems that the handlers and publishers of a broker meet.
+func newJobHealth(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) (m *jobhealth.Monitor) {
+	env := jobhealth.Env{Clock: keeper, Log: log}
+	env.Settings = func() func(string) (model.QueueDef, bool) { return backend.LatestTopology(on, log).Named }
+	if client, ok := on.(backend.ProblemReporter); ok {
+		env.Report = func() { client.ReportProblems(m.Shared) }
 	}
-	return backend.Explain(b.backend, queue, b.workers.RunOnce(ctx, a))
+	m = jobhealth.New(env)
+	return m
 }
 
-func byName(weights map[string]int) (all []pool.Weighted) {
-	for _, name := range slices.Sorted(maps.Keys(weights)) {
-		all = append(all, pool.Weighted{Name: name, Weight: weights[name]})
+// describeJob fills in j for the monitor. Returning a Job would cost each delivery of a Work two copies.
+func (d *Delivery) describeJob(j *jobhealth.Job) {
+	j.Queue = d.Queue
+	j.ID = d.ID
+	j.Attempt = d.Failures + 1
+	j.Round = max(d.Deliveries-d.Failures, 1)
+	if d.Headers != nil {
+		j.Kind = d.plain().Kind()
 	}
-	return all
 }
 
-func checkWeights(queues []pool.Weighted) error {
-	if len(queues) == 0 {
-		return engine.Invalid("weights", "names no queue")
+// noteLowestLevel is called for a job with a Priority that its queue has kept on the lowest level. The publisher may not have known that
+// queue, as with an exchange, a schedule, a flow or the outbox. A dead-letter queue needs no priorities.
+func (b *Broker) noteLowestLevel(d *Delivery, kind string) {
+	if kind != "" && len(d.Properties) == 0 && len(d.Deaths) == 0 {
+		b.health.Received(d.Queue, kind, jobhealth.Priority)
 	}
-	for _, q := range queues {
-		if q.Weight < 1 || q.Weight > MaxQueueWeight {
-			return engine.Invalid("weights", "queue %.255q has %d, must be 1 to %d", q.Name, q.Weight, MaxQueueWeight)
-		}
-	}
-	return nil
 }
