@@ -3,26 +3,19 @@ package bourse
 import (
 	"cmp"
 	"context"
+	"errors"
 	"iter"
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobsearch"
 	"github.com/boursemq/bourse/internal/model"
 )
-
-// State is the stage of a message in its lifecycle.
-type State uint8
-
-const (
-	StateReady   State = iota + 1 // waiting for a consumer
-	StateDelayed                  // waiting for its delivery time, for the end of a backoff, or suspended
-	StateUnacked                  // delivered and not yet settled
-	StateDying                    // dead, and not yet moved to its dead-letter queues
-)
-
-func (s State) String() string { return model.State(s).String() }
 
 // Browsed is a snapshot of a message in a queue.
 type Browsed struct {
@@ -56,13 +49,17 @@ type Browsed struct {
 	ref engine.Ref
 }
 
-// BrowseOptions select the messages that Browse returns. The zero value selects all.
-type BrowseOptions struct {
-	States []State // only messages in these states; empty: all states
-	Limit  int     // maximum number of messages; 0: no limit
-	After  Locator // resume after this message from an earlier Browse of the queue, even if it has since moved or gone
-	Since  Mark    // skip, without reading them, the messages that this Mark of the queue covers
-}
+// State is the stage of a message in its lifecycle.
+type State uint8
+
+const (
+	StateReady   State = iota + 1 // waiting for a consumer
+	StateDelayed                  // waiting for its delivery time, for the end of a backoff, or suspended
+	StateUnacked                  // delivered and not yet settled
+	StateDying                    // dead, and not yet moved to its dead-letter queues
+)
+
+func (s State) String() string { return model.State(s).String() }
 
 // Browse iterates over the messages of a queue without consuming them, in this order:
 //
@@ -91,6 +88,14 @@ func (b *Broker) Browse(ctx context.Context, queue string, opts BrowseOptions) i
 			}
 		}
 	}
+}
+
+// BrowseOptions select the messages that Browse returns. The zero value selects all.
+type BrowseOptions struct {
+	States []State // only messages in these states; empty: all states
+	Limit  int     // maximum number of messages; 0: no limit
+	After  Locator // resume after this message from an earlier Browse of the queue, even if it has since moved or gone
+	Since  Mark    // skip, without reading them, the messages that this Mark of the queue covers
 }
 
 // browse is Browse without the name of the call in its errors.
@@ -171,22 +176,6 @@ func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	return m, nil
 }
 
-// search is Find among the messages that Browse returns with opts.
-func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
-	var unreadable error
-	for m, err := range b.browse(ctx, queue, opts) {
-		switch {
-		case m == nil:
-			return nil, err
-		case err != nil:
-			unreadable = err
-		case m.ID == id:
-			return m, nil
-		}
-	}
-	return nil, cmp.Or(unreadable, ErrNotFound) // an unreadable message may have the ID
-}
-
 // Peek returns the current state of one message without consuming it. An unreadable message is reported as by Browse. Any other error comes
 // with nil: ErrNotFound, ErrQueueGone, ErrClosed or ctx.Err().
 func (b *Broker) Peek(ctx context.Context, l Locator) (*Browsed, error) {
@@ -196,16 +185,6 @@ func (b *Broker) Peek(ctx context.Context, l Locator) (*Browsed, error) {
 		m, err = browsedOf(l.Queue, &found)
 	}
 	return m, l.describe("peek at", err)
-}
-
-// MaxArrivals is the maximum number of messages that one call of Broker.Arrivals returns.
-const MaxArrivals = 256
-
-// Arrivals lists the messages that entered a queue between two calls of Broker.Arrivals.
-type Arrivals struct {
-	Messages []*Browsed // in order of arrival
-	Missed   uint64     // number of messages that arrived but are not listed
-	Next     string     // cursor for the next call
 }
 
 // Arrivals tails a queue without consuming from it, and does not block. It returns the newest messages, at most limit (0 to MaxArrivals),
@@ -236,4 +215,312 @@ func (b *Broker) Arrivals(ctx context.Context, queue, after string, limit int) (
 		a.Messages = append(a.Messages, m)
 	}
 	return a, nil
+}
+
+// Arrivals lists the messages that entered a queue between two calls of Broker.Arrivals.
+type Arrivals struct {
+	Messages []*Browsed // in order of arrival
+	Missed   uint64     // number of messages that arrived but are not listed
+	Next     string     // cursor for the next call
+}
+
+// MaxArrivals is the maximum number of messages that one call of Broker.Arrivals returns.
+const MaxArrivals = 256
+
+// Cancel removes one message in any state, and returns when that is durable. The message is counted, but not dead-lettered.
+//
+// If the message is unacked, settling it will return ErrStaleDelivery. Unlike Abort, Cancel does not stop a running handler; the message
+// group stays blocked as it does after Abort. A dying message is discarded unless it has already reached a dead-letter queue.
+//
+// Errors: ErrNotFound (no such message), ErrQueueGone, ErrClosed, ErrStorage, ErrNotLeader, or ErrUnknownOutcome if ctx ends first. The
+// error for a Locator whose queue no longer exists matches both ErrQueueGone and ErrNotFound.
+func (b *Broker) Cancel(ctx context.Context, l Locator) error {
+	return l.describe("cancel", b.change(ctx, l.plain(), backend.Change{What: model.ChangeCancel}))
+}
+
+// Abort stops the job with the given Message.ID. Like Cancel, it removes the message in any state and returns when that is durable, so the
+// job is neither retried nor dead-lettered. A job that has just died stays dead, and may have reached a dead-letter queue.
+//
+// If a Handler is running the job on any node, its context is cancelled with the cause ErrAborted and its result is ignored. Abort does not
+// wait for it. A Subscription finds out when it settles or extends the delivery.
+//
+// A job with a GroupID blocks its group until its handler returns, its consumer settles it or its ack deadline passes, so that the next job
+// does not overlap with it. WorkOptions.AutoExtend keeps extending that deadline, up to the job's timeout.
+//
+// With Queue.Status, Abort looks up the message that Status reports. Otherwise it scans the queue, unacked messages first, and may miss one
+// that changes state meanwhile. If the queue has no job with the ID, Abort scans its dead-letter queues as Job does, and removes the job's
+// dead letter. If several messages have the ID, each call removes one.
+//
+// Errors are those of Cancel and Job. ErrNotFound can also mean that the job has already finished.
+func (b *Broker) Abort(ctx context.Context, queue, id string) error {
+	var err error
+	const tries = 3 // a job can die, or be replayed, between the lookup and the removal
+	for range tries {
+		var l Locator
+		l, err = b.locateLiveOrDead(ctx, queue, id)
+		if err != nil {
+			return errorf("abort %.255q in %.255q: %w", id, queue, err)
+		}
+		err = b.AbortMessage(ctx, l)
+		if !errors.Is(err, ErrNotFound) {
+			break
+		}
+	}
+	return err
+}
+
+// AbortMessage is Abort for a message from Browse. It never affects another message with the same ID. Errors are those of Cancel.
+func (b *Broker) AbortMessage(ctx context.Context, l Locator) error {
+	return l.describe("abort", b.change(ctx, l.plain(), backend.Change{What: model.ChangeCancel, Abort: true}))
+}
+
+// Promote makes a delayed message ready now, at its position by arrival, and returns when that is durable. Its TTL counts as if the delay
+// had ended. A ready message is unchanged. It ends the Sleep of a durable job, but not its Await.
+//
+// Errors: ErrNotWaiting; ErrPrecondition for a dead letter, which needs Replay, and with the name of the signal if the job is in an Await;
+// and those of Cancel.
+func (b *Broker) Promote(ctx context.Context, l Locator) error {
+	return l.describe("promote", b.change(ctx, l.plain(), backend.Change{What: model.ChangePromote}))
+}
+
+// Reschedule makes the waiting job with the given Message.ID due at another time, and returns when that is durable. The job may be ready,
+// delayed or in a retry backoff. A time in the past means now. It keeps its ID, content and failures, and Dedup.Window still counts from
+// its publish. Its TTL starts at the new time. Until then, later jobs of its message group pass it.
+//
+// Status and Browse show the new time, while Message.DeliverAt stays as it was published. Like a backoff, the wait of a job that was
+// delivered before does not follow later corrections of the wall clock.
+//
+// Without Queue.Status, Reschedule scans the queue, delayed messages first. It does not look in other queues, so a job that has died is
+// ErrNotFound.
+//
+// Errors: ErrNotWaiting if a consumer has the job; ErrPrecondition for a durable job in a Sleep or an Await, and for a dead letter in a
+// queue without consumers; an *InvalidError for the zero time, or one that is more than MaxDelay ahead; ErrDiskFull; ErrOldMember; and
+// those of Cancel.
+func (b *Broker) Reschedule(ctx context.Context, queue, id string, at time.Time) error {
+	l, err := b.locate(ctx, queue, id, StateDelayed)
+	if err == nil {
+		err = b.change(ctx, l.plain(), backend.Change{What: model.ChangeReschedule, Due: at})
+	} else {
+		err = withJobAdvice(err)
+	}
+	if err != nil {
+		return errorf("reschedule %.255q in %.255q: %w", id, queue, err)
+	}
+	return nil
+}
+
+// Edit calls change to modify the Body, Headers or Timestamp of a ready or delayed message, and returns when the result is durable. The
+// message keeps its ID, position, level, times and counters, and the headers that name its flow or its row in an outbox. After a
+// concurrent edit, change is called again with the new content. An edited dead letter stays dead until a Replay.
+//
+// Errors: ErrNotWaiting; an *InvalidError if the result exceeds a limit or another field was modified; ErrQueueFull if the message grows
+// beyond Queue.MaxBytes; ErrDiskFull; the error or panic of change; and those of Cancel. After any error but ErrUnknownOutcome the message
+// is unchanged.
+func (b *Broker) Edit(ctx context.Context, l Locator, change func(m *Message) error) error {
+	return l.describe("edit", b.edit(ctx, l.plain(), change))
+}
+
+func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Message) error) error {
+	for {
+		now, err := b.backend.Peek(ctx, l)
+		switch {
+		case err != nil:
+			return withJobAdvice(err)
+		case now.Position.State != model.StateReady && now.Position.State != model.StateDelayed:
+			return withJobAdvice(ErrNotWaiting)
+		case now.Err != nil:
+			return now.Err
+		}
+		before, m := *messageOf(&now.Message), *messageOf(&now.Message)
+		m.plain().Retry = now.Message.Retry.Clone() // or checkEdit would miss a change
+		m.Properties = slices.Clone(m.Properties)
+		m.MoreKeys = slices.Clone(m.MoreKeys)
+		identifying := identity.Keep(nil, m.Headers)
+		var refused error
+		if err := b.guard.Call("the change of an Edit", l.Queue, before.ID, func() { refused = change(&m) }); err != nil {
+			return err
+		}
+		if refused != nil {
+			return refused
+		}
+		if err := checkEdit(&before, &m); err != nil {
+			return err
+		}
+		m.Headers = identity.Keep(m.Headers, identifying)
+		l.QueueID = now.QueueID
+		l.Position = now.Position
+		l.Origin = now.Origin
+		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: *m.plain(), Deaths: now.Deaths}
+		if replaced, err := b.backend.Replace(ctx, edited); replaced || err != nil {
+			return withJobAdvice(err)
+		}
+	}
+}
+
+// checkEdit refuses changes to the fields that identify the message or that a queue acts on.
+func checkEdit(before, after *Message) error {
+	was, is := reflect.ValueOf(before).Elem(), reflect.ValueOf(after).Elem()
+	for i := range was.NumField() {
+		switch name := was.Type().Field(i).Name; name {
+		case "Body", "Headers", "Timestamp":
+		default:
+			if !reflect.DeepEqual(was.Field(i).Interface(), is.Field(i).Interface()) {
+				return engine.Invalid("Message."+name, "cannot be edited: it was %v, and is %v", was.Field(i), is.Field(i))
+			}
+		}
+	}
+	return nil
+}
+
+// change is the one way to the backend for an action without content. Package admin calls it too.
+func (b *Broker) change(ctx context.Context, l backend.Locator, c backend.Change) error {
+	if c.What != model.ChangeCancel {
+		if err := b.refuseDeadLetter(ctx, l, c.What); err != nil {
+			return err
+		}
+	}
+	err := b.backend.Change(ctx, l, c)
+	return withJobAdvice(err)
+}
+
+// withJobAdvice adds the calls that work in the states which err stands for. Finding out which state it is would take a search.
+func withJobAdvice(err error) error {
+	switch {
+	case errors.Is(err, ErrNotWaiting):
+		return errorf("%w: it is running, or on its way to a dead-letter queue; Abort stops it, and Replay runs a dead letter", err)
+	case errors.Is(err, ErrNotFound):
+		return errorf("%w; Job finds a job that has left its queue, Replay runs a dead letter, and Enqueue repeats a finished job", err)
+	}
+	return err
+}
+
+// refuseDeadLetter returns an error if a change of when the message runs would have no effect, because it is a dead letter. Only a consumer
+// of the dead-letter queue delays one, and for that consumer it is a job like any other.
+func (b *Broker) refuseDeadLetter(ctx context.Context, l backend.Locator, what model.ChangeKind) error {
+	if l.Position.State == model.StateDelayed {
+		return nil
+	}
+	m, err := b.backend.Peek(ctx, l)
+	if errors.Is(err, ErrNotFound) {
+		return nil // The change itself says so.
+	}
+	if err != nil {
+		return err
+	}
+	if m.Position.State != model.StateReady || len(m.Deaths) == 0 {
+		return nil
+	}
+	queue := model.DeclaredName(l.Queue)
+	if matters, err := b.changeMattersIn(ctx, queue, what); matters || err != nil {
+		return err
+	}
+	// A replayed job has deaths too. The search decides, so that an action agrees with the state that Job reports.
+	filter := backend.JobFilter{ID: m.Message.ID, Seq: m.Position.Number()}
+	dead, err := b.findDeadLetter(ctx, queue, filter, func(j *backend.Job) bool { return j.QueueID == m.QueueID })
+	if dead == nil {
+		return err
+	}
+	return errorf("%w: the job is a dead letter; Replay returns it to the queue %.255q", ErrPrecondition, dead.DiedIn)
+}
+
+// changeMattersIn reports whether a change of a ready dead letter has an effect in its dead-letter queue.
+func (b *Broker) changeMattersIn(ctx context.Context, queue string, what model.ChangeKind) (bool, error) {
+	if what == model.ChangePromote {
+		return false, nil
+	}
+	if what == model.ChangeReschedule {
+		stats, err := b.backend.QueueStats(ctx, queue)
+		return stats.Consumers > 0, err
+	}
+	t, err := b.backend.Topology(ctx)
+	if err != nil {
+		return false, err
+	}
+	def, _ := t.Named(queue)
+	return def.Priorities > 1, nil
+}
+
+// findDeadLetter returns the first dead letter in or of a queue that passes filter and accept, or nil.
+func (b *Broker) findDeadLetter(ctx context.Context, queue string, filter backend.JobFilter, accept func(*backend.Job) bool) (
+	*backend.Job, error,
+) {
+	t, err := b.askTopology(ctx)
+	if err != nil {
+		return nil, err
+	}
+	filter.States = []backend.JobState{backend.JobDead}
+	var missed error
+	for after := ""; ; {
+		s := jobsearch.Search{
+			Backend: b.backend, Topology: t, DeadLetterQueues: b.deadLetterQueuesIn(t),
+			Queues: []string{queue}, Filter: filter, LiveOnly: true,
+		}
+		page, err := s.Find(ctx, after, 1)
+		switch {
+		case errors.Is(err, ErrOldMember): // Job finds nothing there either.
+			return nil, nil
+		case err != nil:
+			return nil, err
+		case len(page.Jobs) > 0 && accept(&page.Jobs[0]):
+			return &page.Jobs[0], nil
+		}
+		if filter.Seq == 0 {
+			missed = cmp.Or(missed, missedBy(&page))
+		}
+		if page.Next == "" {
+			return nil, missed
+		}
+		after = page.Next
+	}
+}
+
+// locateLiveOrDead is locate, and falls back on the dead letters of the queue.
+func (b *Broker) locateLiveOrDead(ctx context.Context, queue, id string) (Locator, error) {
+	l, err := b.locate(ctx, queue, id, StateUnacked)
+	if !errors.Is(err, ErrNotFound) || id == "" { // an empty ID would match every dead letter
+		return l, err
+	}
+	dead, searchErr := b.findDeadLetter(ctx, model.DeclaredName(queue), backend.JobFilter{ID: id}, func(*backend.Job) bool { return true })
+	if dead == nil {
+		return Locator{}, cmp.Or(searchErr, err)
+	}
+	return locatorAt(dead.Queue, dead.QueueID, dead.Position, dead.Origin), nil
+}
+
+// locate finds a message by ID. It scans the queue only if the status index does not cover all messages, and then begins with
+// the messages in the state first.
+func (b *Broker) locate(ctx context.Context, queue, id string, first State) (Locator, error) {
+	t, err := b.backend.Track(ctx, queue, id, false)
+	switch {
+	case err != nil:
+		return Locator{}, err
+	case t.Position.State != 0:
+		return locatorAt(queue, t.QueueID, t.Position, t.Origin), nil
+	case t.KnowsAll:
+		return Locator{}, ErrNotFound
+	}
+	m, err := b.search(ctx, queue, id, BrowseOptions{States: []State{first}})
+	if errors.Is(err, ErrNotFound) || errors.Is(err, backend.ErrUnreadable) {
+		m, err = b.search(ctx, queue, id, BrowseOptions{})
+	}
+	if err != nil {
+		return Locator{}, err
+	}
+	return m.Locator, nil
+}
+
+// search is Find among the messages that Browse returns with opts.
+func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
+	var unreadable error
+	for m, err := range b.browse(ctx, queue, opts) {
+		switch {
+		case m == nil:
+			return nil, err
+		case err != nil:
+			unreadable = err
+		case m.ID == id:
+			return m, nil
+		}
+	}
+	return nil, cmp.Or(unreadable, ErrNotFound) // an unreadable message may have the ID
 }
