@@ -81,17 +81,3 @@ func (b *Broker) ConsumersContext(ctx context.Context, queue string) ([]Consumer
 	}
 	return convertEach(all, consumerStatsOf), nil
 }
-
-// InboxContext is Inbox with a context. It waits as DeclarationsContext does. Errors: those of Inbox and of DeclarationsContext.
-func (b *Broker) InboxContext(ctx context.Context, queue string) (*Inbox, error) {
-	var first queueID
-	var n int
-	err := b.confirmed(ctx, func() (doubtful bool, err error) {
-		first, n, err = b.backend.FindInbox(ctx, queue)
-		return err == nil, err // the backend has confirmed an error
-	})
-	if err != nil {
-		return nil, errorf("inbox of %.255q: %w", queue, err)
-	}
-	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
-}

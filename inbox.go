@@ -11,15 +11,6 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// InboxMemory configures how long the Inbox of a queue remembers message IDs. The zero value means no inbox.
-type InboxMemory struct {
-	// Window is how long an ID is remembered after its first Inbox.Done, at most MaxDedupWindow.
-	Window time.Duration
-	// MaxIDs limits the number of remembered IDs: DefaultDedupIDs by default, at most MaxDedupIDs. Beyond the limit, the oldest ID is
-	// evicted and counted in QueueStats.Forgotten.
-	MaxIDs int
-}
-
 // Inbox implements the idempotent consumer pattern: it remembers the IDs of the messages that a queue's consumers have processed. A
 // Message.ID stays the same across redelivery, dead-lettering, replay and retried publishes. Use Handle, or call Seen and Done yourself:
 //
@@ -45,6 +36,29 @@ type Inbox struct {
 	first, n queueID
 }
 
+// InboxMemory configures how long the Inbox of a queue remembers message IDs. The zero value means no inbox.
+type InboxMemory struct {
+	// Window is how long an ID is remembered after its first Inbox.Done, at most MaxDedupWindow.
+	Window time.Duration
+	// MaxIDs limits the number of remembered IDs: DefaultDedupIDs by default, at most MaxDedupIDs. Beyond the limit, the oldest ID is
+	// evicted and counted in QueueStats.Forgotten.
+	MaxIDs int
+}
+
+// InboxContext is Inbox with a context. It waits as DeclarationsContext does. Errors: those of Inbox and of DeclarationsContext.
+func (b *Broker) InboxContext(ctx context.Context, queue string) (*Inbox, error) {
+	var first queueID
+	var n int
+	err := b.confirmed(ctx, func() (doubtful bool, err error) {
+		first, n, err = b.backend.FindInbox(ctx, queue)
+		return err == nil, err // the backend has confirmed an error
+	})
+	if err != nil {
+		return nil, errorf("inbox of %.255q: %w", queue, err)
+	}
+	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
+}
+
 // Seen reports whether Done has recorded the ID of d. It blocks only to ask a server or another node. It fails if ctx ends, or if d is
 // from another queue.
 func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
@@ -68,28 +82,6 @@ func (i *Inbox) Done(ctx context.Context, d *Delivery) error {
 		return d.describe("end", err)
 	}
 	return d.settleSync(ctx, "end", model.SettleDone, inboxKey(d))
-}
-
-func inboxKey(d *Delivery) string { return identity.InboxKey(d.plain(), d.EnqueuedAt) }
-
-// check returns the reason why d cannot be used with this inbox, or nil.
-func (i *Inbox) check(ctx context.Context, d *Delivery) error {
-	switch {
-	case d.b == nil:
-		return ErrUnknownDelivery
-	case d.unacked.Consumer.Info().Queue.ID-i.first < i.n:
-		if d.unacked.Consumer.Settings().Inbox.Window == 0 && d.unacked.Consumer.Err() == nil {
-			return backend.ErrNoInbox // Update has removed it
-		}
-		if d.unacked.Ticket.Overlay {
-			// The message arrived before Update added the inbox. It is in the overlay, where Done could not be durable.
-			return engine.Invalid("Delivery", "is a transient message in a durable queue")
-		}
-		return ctx.Err()
-	case d.Queue == i.name:
-		return ErrQueueGone // there is a new queue of that name now
-	}
-	return engine.Invalid("Delivery", "is from queue %q, but the inbox belongs to %q", d.Queue, i.name)
 }
 
 // Handle returns a Handler that acks messages which were seen before, and passes the others to h. If h returns nil, it calls Done,
@@ -124,4 +116,26 @@ func (i *Inbox) doneLate(d *Delivery) error {
 	stop := i.b.clock.AfterFunc(lateDoneTimeout, cancel)
 	defer stop()
 	return i.Done(ctx, d)
+}
+
+func inboxKey(d *Delivery) string { return identity.InboxKey(d.plain(), d.EnqueuedAt) }
+
+// check returns the reason why d cannot be used with this inbox, or nil.
+func (i *Inbox) check(ctx context.Context, d *Delivery) error {
+	switch {
+	case d.b == nil:
+		return ErrUnknownDelivery
+	case d.unacked.Consumer.Info().Queue.ID-i.first < i.n:
+		if d.unacked.Consumer.Settings().Inbox.Window == 0 && d.unacked.Consumer.Err() == nil {
+			return backend.ErrNoInbox // Update has removed it
+		}
+		if d.unacked.Ticket.Overlay {
+			// The message arrived before Update added the inbox. It is in the overlay, where Done could not be durable.
+			return engine.Invalid("Delivery", "is a transient message in a durable queue")
+		}
+		return ctx.Err()
+	case d.Queue == i.name:
+		return ErrQueueGone // there is a new queue of that name now
+	}
+	return engine.Invalid("Delivery", "is from queue %q, but the inbox belongs to %q", d.Queue, i.name)
 }
