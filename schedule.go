@@ -56,11 +56,52 @@ type Schedule struct {
 	SkipIfUnfinished bool
 }
 
-func (d Schedule) settings() model.Schedule {
-	return model.Schedule{
-		Name: d.Name, Cron: strings.Join(strings.Fields(d.Cron), " "), Every: d.Every, TimeZone: d.TimeZone,
-		CatchUp: model.CatchUp(d.CatchUp), Message: *d.Message.plain(), SkipIfUnfinished: d.SkipIfUnfinished,
-	}
+// CatchUp is the policy for the missed runs of a Schedule.
+type CatchUp uint8
+
+const (
+	// CatchUpSkip, the default, skips missed runs, except the latest if it is at most a minute late. See ScheduleStats.Missed.
+	CatchUpSkip CatchUp = iota
+	// CatchUpOne publishes the latest missed run, however late, and skips the others.
+	CatchUpOne
+	// CatchUpAll publishes all missed runs in order. Beyond MaxCatchUp it skips the oldest.
+	CatchUpAll
+)
+
+func (c CatchUp) String() string { return model.CatchUp(c).String() }
+
+// Limits of schedules.
+const (
+	MaxSchedules    = 1000     // per broker; Options.MaxSchedules can lower it
+	MaxScheduleName = 200      // bytes; below MaxNameBytes to leave room for the time in its message IDs
+	MaxScheduleBody = 64 << 10 // bytes of Schedule.Message.Body, which is kept in memory
+	MaxCatchUp      = 1000     // missed runs that CatchUpAll publishes
+	MinEvery        = time.Second
+)
+
+// DefaultScheduleWait is the default of Options.ScheduleWait.
+const DefaultScheduleWait = 10 * time.Second
+
+// ScheduleStats is a snapshot of one schedule. Its counters start at the declaration, and survive restarts and Update.
+type ScheduleStats struct {
+	Name       string
+	Next       time.Time // time of the next run; zero: none, paused, or unknown time zone; in the past: due or held
+	Last       time.Time // scheduled time of the last run; zero: none yet
+	Fired      uint64    // messages published
+	Skipped    uint64    // runs that CatchUp or SkipIfUnfinished skipped; at most 10,000 are counted per gap
+	Unroutable uint64    // runs whose message matched no queue
+	// Waiting, if not empty, is the reason why a due run is blocked, such as a full queue or an unknown time zone. The schedule retries
+	// automatically. In a cluster, only the node that runs the schedules reports Waiting and Held.
+	Waiting string
+	// NoRoute, if not empty, is the reason why a run would now be dropped as unroutable, such as: queue "mial": not found.
+	NoRoute string
+	// Held means that a due run is waiting for the program to declare the schedule; see Options.ScheduleWait.
+	Held bool
+	// Paused is set by Broker.PauseSchedule.
+	Paused bool
+	// Missed is the time of the first run that CatchUpSkip has skipped after the latest downtime. It is zero again a day later, or after
+	// Broker.RunSchedule. Close also clears it if an earlier release can read all declarations, so that it prevents no rollback.
+	Missed time.Time
 }
 
 // PauseSchedule stops the runs of a schedule until ResumeSchedule, and returns when that is durable. It is idempotent. The pause survives
@@ -123,28 +164,9 @@ func scheduleError(verb, name string, err error) error {
 	return errorf("%s schedule %.255q: %w", verb, name, err)
 }
 
-// CatchUp is the policy for the missed runs of a Schedule.
-type CatchUp uint8
-
-const (
-	// CatchUpSkip, the default, skips missed runs, except the latest if it is at most a minute late. See ScheduleStats.Missed.
-	CatchUpSkip CatchUp = iota
-	// CatchUpOne publishes the latest missed run, however late, and skips the others.
-	CatchUpOne
-	// CatchUpAll publishes all missed runs in order. Beyond MaxCatchUp it skips the oldest.
-	CatchUpAll
-)
-
-func (c CatchUp) String() string { return model.CatchUp(c).String() }
-
-// Limits of schedules.
-const (
-	MaxSchedules    = 1000     // per broker; Options.MaxSchedules can lower it
-	MaxScheduleName = 200      // bytes; below MaxNameBytes to leave room for the time in its message IDs
-	MaxScheduleBody = 64 << 10 // bytes of Schedule.Message.Body, which is kept in memory
-	MaxCatchUp      = 1000     // missed runs that CatchUpAll publishes
-	MinEvery        = time.Second
-)
-
-// DefaultScheduleWait is the default of Options.ScheduleWait.
-const DefaultScheduleWait = 10 * time.Second
+func (d Schedule) settings() model.Schedule {
+	return model.Schedule{
+		Name: d.Name, Cron: strings.Join(strings.Fields(d.Cron), " "), Every: d.Every, TimeZone: d.TimeZone,
+		CatchUp: model.CatchUp(d.CatchUp), Message: *d.Message.plain(), SkipIfUnfinished: d.SkipIfUnfinished,
+	}
+}

@@ -71,28 +71,6 @@ func convertEach[From, To any](from []From, convert func(*From) To) (to []To) {
 	return to
 }
 
-// ScheduleStats is a snapshot of one schedule. Its counters start at the declaration, and survive restarts and Update.
-type ScheduleStats struct {
-	Name       string
-	Next       time.Time // time of the next run; zero: none, paused, or unknown time zone; in the past: due or held
-	Last       time.Time // scheduled time of the last run; zero: none yet
-	Fired      uint64    // messages published
-	Skipped    uint64    // runs that CatchUp or SkipIfUnfinished skipped; at most 10,000 are counted per gap
-	Unroutable uint64    // runs whose message matched no queue
-	// Waiting, if not empty, is the reason why a due run is blocked, such as a full queue or an unknown time zone. The schedule retries
-	// automatically. In a cluster, only the node that runs the schedules reports Waiting and Held.
-	Waiting string
-	// NoRoute, if not empty, is the reason why a run would now be dropped as unroutable, such as: queue "mial": not found.
-	NoRoute string
-	// Held means that a due run is waiting for the program to declare the schedule; see Options.ScheduleWait.
-	Held bool
-	// Paused is set by Broker.PauseSchedule.
-	Paused bool
-	// Missed is the time of the first run that CatchUpSkip has skipped after the latest downtime. It is zero again a day later, or after
-	// Broker.RunSchedule. Close also clears it if an earlier release can read all declarations, so that it prevents no rollback.
-	Missed time.Time
-}
-
 // FlowStats sums up the flows of package flow. Its cost does not depend on the number of flows or steps.
 type FlowStats struct {
 	Running int           // flows that have not ended; in a cluster every node reports all of them
