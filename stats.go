@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/logging"
@@ -158,62 +157,4 @@ type PinnedMemory struct {
 	Bytes int64  // in all queues of this process
 	Queue string // the queue with the largest share; "" for flows
 	Flow  string // the ID of the largest of the oldest 8,192 flows; "" for a client without the permission Administer
-}
-
-// ClusterStats is one node's view of its cluster. It involves no network call, so a partitioned node reports what it last heard.
-type ClusterStats struct {
-	Node       uint64      // this node
-	Leader     uint64      // leader of the metadata group, which also runs the schedules; 0: unknown
-	Lag        uint64      // log entries (batches of commands) that this node has received but not applied, over all queues
-	Leaderless int         // queues without a known leader
-	Elections  uint64      // new leaders that this node has seen in its Raft groups since it started, transfers included
-	Nodes      []NodeStats // nodes that have a session or lead a queue, sorted by Node
-	Busiest    []QueueLoad // the ten queues with the highest Load, highest first; omits those with neither Load nor Lag
-
-	Members  []engine.MemberStats // all members, including this node and those that are down, sorted by Node
-	Problems []engine.Problem     // found by this node, or reported by the members that it can reach
-	// Voters is the target number of voters; see Broker.SetVoters. It is 0 if the members are fixed, and before this
-	// node has joined.
-	Voters int
-	// Replicas is the default of Queue.Replicas. It is 0 if every member stores every queue; see Broker.Rebalance.
-	Replicas    int
-	Moves       []engine.Move // the replicas that are being moved to other nodes
-	MovesPaused bool          // by Broker.PauseMoves
-	Stopped     []string      // the queues that take no calls because their Raft group has lost its majority, sorted
-	// NeededBy lists the queues that would lose their majority if this node stopped now, sorted. Health.WhyNotSafe only counts their groups.
-	NeededBy []string
-	// MostReplicas is the highest Queue.Replicas of all queues. No removal may leave fewer nodes.
-	MostReplicas int
-}
-
-// NodeName returns the text by which messages and views refer to a node, such as Leader or one of QueueStats.Nodes: the name of the member,
-// or else the id.
-func (c ClusterStats) NodeName(node uint64) string { return engine.NamesOf(c.Members).Of(node) }
-
-// NodeStats is the state of one node of a cluster.
-type NodeStats struct {
-	Node    uint64
-	Name    string        // as in engine.MemberStats
-	Leads   int           // number of queues that it leads
-	Load    float64       // total QueueLoad.Load of those queues
-	Session uint32        // increases each time the node joins, after a start or a lost lease; 0: no session
-	Lease   time.Duration // time until the session expires unless the node renews it
-}
-
-// QueueLoad is the load on one queue of a cluster.
-type QueueLoad struct {
-	Name   string
-	Leader uint64  // as in QueueStats
-	Load   float64 // commands per second, such as publishes and acks, averaged over a few seconds
-	Lag    uint64  // its Raft group's share of ClusterStats.Lag
-}
-
-func clusterStatsOf(c *backend.ClusterStats) ClusterStats {
-	return ClusterStats{
-		Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Members: c.Members, Problems: c.Problems, Voters: c.Voters,
-		Replicas: c.Replicas, Moves: c.Moves, MovesPaused: c.MovesPaused, Stopped: c.Stopped, NeededBy: c.NeededBy,
-		MostReplicas: c.MostReplicas, Elections: c.Elections,
-		Nodes:   convertEach(c.Nodes, func(n *backend.NodeStats) NodeStats { return NodeStats(*n) }),
-		Busiest: convertEach(c.Busiest, func(q *backend.QueueLoad) QueueLoad { return QueueLoad(*q) }),
-	}
 }
