@@ -2,8 +2,12 @@ package bourse
 
 import (
 	"cmp"
+	"context"
+	"iter"
+	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/meter"
@@ -43,6 +47,27 @@ type QueueActivity struct {
 
 // DeathCounts counts the dead letters of a queue by Death.Reason.
 type DeathCounts struct{ Rejected, DeliveryLimit, Expired, MaxLength uint64 }
+
+// ActivityContext is Activity with a context. Before a node of a cluster leaves out a queue that it does not know, it waits as
+// DeclarationsContext does. Errors are those of DeclarationsContext.
+func (b *Broker) ActivityContext(ctx context.Context, queues ...string) (Activity, error) {
+	var activity backend.Activity
+	var t *topology.Topology
+	err := b.canQuery(ctx)
+	if err == nil {
+		err = b.confirmed(ctx, func() (doubtful bool, err error) {
+			activity, err = b.backend.Activity(ctx, queues)
+			return err == nil && len(activity.Queues) < len(queues), err
+		})
+	}
+	if err == nil {
+		t, err = b.backend.Topology(ctx)
+	}
+	if err != nil {
+		return Activity{}, errorf("activity: %w", err)
+	}
+	return b.activityOf(&activity, t, len(queues)), nil
+}
 
 func (b *Broker) activityOf(a *backend.Activity, t *topology.Topology, requested int) Activity {
 	out := Activity{
@@ -156,4 +181,62 @@ func (m *kindMeters) read() (all []KindActivity) {
 	m.mu.Unlock()
 	slices.SortFunc(all, func(a, b KindActivity) int { return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Kind, b.Kind)) })
 	return all
+}
+
+// Histogram counts durations in fixed buckets from 10 µs to 24 hours. It is an immutable value, and the zero value is empty.
+type Histogram struct{ h model.Histogram }
+
+// Count returns the number of durations.
+func (h Histogram) Count() (n uint64) {
+	for _, in := range h.h.Counts {
+		n += in
+	}
+	return n
+}
+
+// Seconds returns the sum of all durations, which could overflow a time.Duration.
+func (h Histogram) Seconds() float64 { return h.h.Sum / float64(time.Second) }
+
+// Mean returns the average duration, or 0 if h is empty.
+func (h Histogram) Mean() time.Duration { return time.Duration(h.h.Sum / float64(max(h.Count(), 1))) }
+
+// Buckets yields each upper bound, in ascending order, with its cumulative count. Durations above the last bound are only in Count.
+func (h Histogram) Buckets() iter.Seq2[time.Duration, uint64] {
+	return func(yield func(time.Duration, uint64) bool) {
+		n := uint64(0)
+		for i, bound := range model.Bounds {
+			n += h.h.Counts[i]
+			if !yield(bound, n) {
+				return
+			}
+		}
+	}
+}
+
+// Quantile estimates the q-quantile, for example the median for 0.5. Like Prometheus, it interpolates within a bucket and returns at most
+// the last bound. q is clamped to the range 0 to 1. The result is 0 if h is empty or q is NaN.
+func (h Histogram) Quantile(q float64) time.Duration {
+	count := h.Count()
+	if count == 0 || math.IsNaN(q) {
+		return 0
+	}
+	rank := min(max(q, 0), 1) * float64(count)
+	from, below := time.Duration(0), uint64(0)
+	for bound, n := range h.Buckets() {
+		if n > 0 && float64(n) >= rank {
+			return from + time.Duration(float64(bound-from)*(rank-float64(below))/float64(n-below))
+		}
+		from = bound
+		below = n
+	}
+	return from
+}
+
+// Since returns the difference between h and an earlier value of the same histogram.
+func (h Histogram) Since(earlier Histogram) Histogram {
+	for i, n := range earlier.h.Counts {
+		h.h.Counts[i] -= min(n, h.h.Counts[i])
+	}
+	h.h.Sum = max(0, h.h.Sum-earlier.h.Sum)
+	return h
 }

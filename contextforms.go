@@ -6,7 +6,6 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/topology"
 )
 
 // This file has the forms with a context of the methods that take none, but can wait for a server or for other nodes. Each has the name of
@@ -45,27 +44,6 @@ func (b *Broker) QueueStatsContext(ctx context.Context, queue string) (QueueStat
 		return QueueStats{}, errorf("statistics of %.255q: %w", queue, err)
 	}
 	return queueStatsOf(&q), nil
-}
-
-// ActivityContext is Activity with a context. Before a node of a cluster leaves out a queue that it does not know, it waits as
-// DeclarationsContext does. Errors are those of DeclarationsContext.
-func (b *Broker) ActivityContext(ctx context.Context, queues ...string) (Activity, error) {
-	var activity backend.Activity
-	var t *topology.Topology
-	err := b.canQuery(ctx)
-	if err == nil {
-		err = b.confirmed(ctx, func() (doubtful bool, err error) {
-			activity, err = b.backend.Activity(ctx, queues)
-			return err == nil && len(activity.Queues) < len(queues), err
-		})
-	}
-	if err == nil {
-		t, err = b.backend.Topology(ctx)
-	}
-	if err != nil {
-		return Activity{}, errorf("activity: %w", err)
-	}
-	return b.activityOf(&activity, t, len(queues)), nil
 }
 
 // ConsumersContext is Consumers with a context. It waits as DeclarationsContext does. Errors: ErrNoQuorum if no node that stores the queue
