@@ -3,16 +3,13 @@ package bourse
 import (
 	"reflect"
 	"testing"
-	"unsafe"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/payload"
 )
 
-// Goal: Message.plain may convert without copying, and a block of deliveries wastes little memory. Method: reflection compares the fields,
-// and append shows how the allocator rounds a size up.
+// Goal: Message.plain may convert without copying. Method: reflection compares the fields.
 
 func TestMessageLayout(t *testing.T) {
 	var alike func(a, b reflect.Type)
@@ -30,28 +27,4 @@ func TestMessageLayout(t *testing.T) {
 		}
 	}
 	alike(reflect.TypeFor[Message](), reflect.TypeFor[model.Message]())
-}
-
-func TestDeliveryBlockFillsItsSizeClass(t *testing.T) {
-	block := append([]Delivery(nil), make([]Delivery, blockDeliveries)...)
-	require.Equal(t, blockDeliveries, cap(block), "a Delivery has %d bytes", unsafe.Sizeof(Delivery{}))
-}
-
-// The deliveries of one block do not overlap, and a delivery with a large body gets its own allocation.
-func TestDeliveryBlocks(t *testing.T) {
-	var in arena
-	deliveries := make(map[*Delivery]bool)
-	for i := range 100 {
-		d := in.delivery(payload.MostInSlab)
-		require.Zero(t, d.Tag)
-		require.Nil(t, d.b)
-		d.Tag = uint64(i)
-		d.b = new(Broker)
-		deliveries[d] = true
-	}
-	require.Len(t, deliveries, 100)
-	var large *Delivery // makes the delivery escape to the heap
-	alone := testing.AllocsPerRun(100, func() { large = in.delivery(payload.MostInSlab + 1) })
-	require.Zero(t, large.Tag)
-	require.InDelta(t, 1, alone, 0.1)
 }

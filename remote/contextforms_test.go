@@ -87,7 +87,7 @@ func TestEveryCallThatWaitsHasAFormWithAContext(t *testing.T) {
 				if takesContext {
 					assert.LessOrEqual(s, took, time.Second+byeTime, "%s does not keep to its context", name)
 				} else if _, has := typ.MethodByName(m.Name + "Context"); took > 0 && !has && formWithContext[name] == "" {
-					s.Errorf("%s waits for the server: add %sContext to contextforms.go", name, m.Name)
+					s.Errorf("%s waits for the server: add %sContext beside it", name, m.Name)
 				}
 				if plain, ok := strings.CutSuffix(m.Name, "Context"); ok {
 					checkForm(s.T, typ, plain, m)

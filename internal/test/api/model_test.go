@@ -685,7 +685,7 @@ var undrawn = map[string]string{
 	"Broker.WorkOne":            "likewise",
 	"Message.Timeout":           "only Work acts on it: handler_timeout_test.go",
 	"Broker.StartWork":          "likewise",
-	"Broker.Health":             "it changes nothing, and is about the process and its peers: health_test.go",
+	"Broker.Health":             "it changes nothing, and is about the process and its peers: broker_test.go of the root",
 	"Delivery.Redelivered":      "it is Deliveries, which is compared",
 	"Subscription.All":          "it calls Next: example_consume_test.go",
 	"Subscription.ID":           "a name without meaning",

@@ -98,7 +98,7 @@ func checkBackend(s *source) (found []string) {
 	if s.isTest() || s.dir() != "." && !s.under("internal/pool", "internal/backend") {
 		return nil
 	}
-	opens := slices.Contains([]string{"broker.go", "options.go", "engine.go", "repair.go", "maintenance.go"}, s.path)
+	opens := slices.Contains([]string{"broker.go", "options.go", "backup.go"}, s.path)
 	s.selectors(func(pkg, name string, pos token.Pos) {
 		pkg = strings.TrimPrefix(pkg, modulePath+"/internal/")
 		switch {
