@@ -29,6 +29,8 @@ import (
 
 // Broker routes messages to queues and delivers them to consumers. It is safe for concurrent use.
 type Broker struct {
+	brokerHandle
+
 	backend  backend.Backend // this group of fields is fixed after NewBroker
 	clock    *clock.Keeper
 	log      *slog.Logger
@@ -37,7 +39,7 @@ type Broker struct {
 	health   *jobhealth.Monitor
 	draining chan struct{} // closed when Work must stop
 	given    Engine        // Options.Engine; may be nil
-	newDir   bool          // NewBroker has created the data in Options.Dir; see backend.Parts
+	parts    backend.Parts // see setHandle
 
 	closing     atomic.Bool
 	deadLetters backend.DeadLetterQueues
@@ -113,7 +115,7 @@ func openBroker(ctx context.Context, opts Options) (*Broker, error) {
 	b := brokerOn(n, keeper, opts.Logger)
 	b.given = opts.Engine
 	if local, ok := e.(*localengine.Engine); ok && newDir {
-		_, b.newDir = local.StartedEmpty() // It is not if it was restored from a bucket.
+		_, b.parts.NewDir = local.StartedEmpty() // It is not if it was restored from a bucket.
 	}
 	b.noBackoff = n.NoBackoffWarnings()
 	jobhealth.JoinCluster(e, b.health)
@@ -133,6 +135,7 @@ func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broke
 		Closed: make(chan struct{}), Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob, Nacked: jobNacked,
 		Backoff: jobBackoff, Health: b.health, HasBacklog: b.hasBacklog,
 	}
+	b.setHandle()
 	return b
 }
 

@@ -1,5 +1,8 @@
 package bourse
 
+// This file lets other packages of the repository reach what the types of this package do not export. internal/backend/hooks.go explains
+// how, and why.
+
 import (
 	"context"
 	"log/slog"
@@ -8,9 +11,13 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/offline/repair"
-	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/storage"
+)
+
+// These aliases give the embedded handles unexported names.
+type (
+	brokerHandle       = backend.BrokerHandle
+	subscriptionHandle = backend.SubscriptionHandle
 )
 
 func init() {
@@ -23,66 +30,45 @@ func init() {
 		l, _ := locator.(Locator)
 		return l.plain()
 	}
-	backend.SubmitBatch = func(ctx context.Context, broker, messages any) []backend.Submitted {
-		b, _ := broker.(*Broker)
-		ms, _ := messages.([]Message)
-		b.noteOptionsOfAll(ms)
-		all := b.backend.Submit(ctx, plainMessages(ms))
-		for i := range all {
-			all[i].Err = publishError(all[i].Err)
-		}
-		return all
-	}
-	backend.PartsOf = func(broker any) backend.Parts {
-		b, _ := broker.(*Broker)
-		return backend.Parts{
-			Backend: b.backend, Clock: b.clock, Log: b.log, NewDir: b.newDir, BeforeClose: b.beforeClose, Outboxes: &b.outboxes,
-			JobHealth: b.health, Change: b.change,
-		}
-	}
-}
-
-func init() {
-	backend.HealthOf = func(broker any) backend.Health {
-		b, _ := broker.(*Broker)
-		return b.ownHealth()
-	}
-}
-
-func init() {
-	backend.PublicStats = func(broker any, s *backend.Stats) any {
-		b, _ := broker.(*Broker)
-		return b.statsOf(s)
-	}
-}
-
-func init() {
-	backend.ConsumerOf = func(subscription any) backend.Consumer {
-		s, _ := subscription.(*Subscription)
-		return s.from.Current().Consumer
-	}
-}
-
-func init() {
+	backend.RecordOf = func(j *backend.Job) any { return recordOf(j) }
 	backend.UnackedOf = func(delivery any) backend.Unacked {
 		d, _ := delivery.(*Delivery)
 		return backend.Unacked{Consumer: d.unacked.Consumer, Ticket: d.unacked.Ticket, Deadline: d.unacked.Deadline()}
 	}
-	pool.UnackedOf = func(delivery any) (*pool.Unacked, *clock.Keeper, *jobhealth.Monitor) {
+	backend.PartsOfDelivery = func(delivery any) (any, *clock.Keeper, *jobhealth.Monitor) {
 		d, _ := delivery.(*Delivery)
 		if d.b == nil {
 			return &d.unacked, d.clock(), nil
 		}
 		return &d.unacked, d.clock(), d.b.health
 	}
-}
-
-func init() {
-	backend.RecordOf = func(j *backend.Job) any { return recordOf(j) }
-}
-
-func init() {
-	repair.OnFS = func(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (any, error) {
+	backend.RepairOn = func(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (any, error) {
 		return repairOn(ctx, files, shadow, dir)
 	}
+}
+
+// setHandle prepares what backend.PartsOf returns for b.
+func (b *Broker) setHandle() {
+	b.parts = backend.Parts{
+		Backend: b.backend, Clock: b.clock, Log: b.log, BeforeClose: b.beforeClose, Outboxes: &b.outboxes, JobHealth: b.health,
+		Change: b.change, Health: b.ownHealth, SubmitBatch: b.submitInDetail,
+		PublicStats: func(s *backend.Stats) any { return b.statsOf(s) },
+	}
+	b.brokerHandle = backend.NewBrokerHandle(&b.parts)
+}
+
+// submitInDetail implements backend.Parts.SubmitBatch.
+func (b *Broker) submitInDetail(ctx context.Context, messages any) []backend.Submitted {
+	ms, _ := messages.([]Message)
+	b.noteOptionsOfAll(ms)
+	all := b.backend.Submit(ctx, plainMessages(ms))
+	for i := range all {
+		all[i].Err = publishError(all[i].Err)
+	}
+	return all
+}
+
+// setHandle prepares what backend.ConsumerOf returns for s.
+func (s *Subscription) setHandle() {
+	s.subscriptionHandle = backend.NewSubscriptionHandle(func() backend.Consumer { return s.from.Current().Consumer })
 }

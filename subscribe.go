@@ -31,6 +31,8 @@ import (
 // subscription is a fence, it ends with ErrNoQuorum instead: with SubscribeOptions.Exclusive, and for a queue with SingleActiveConsumer,
 // Exclusive or AutoDelete.
 type Subscription struct {
+	subscriptionHandle
+
 	b    *Broker
 	from pool.Subscriber
 	auto bool
@@ -53,6 +55,7 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 			"%d, must be %d to %d", opts.Priority, -MaxConsumerPriority, MaxConsumerPriority))
 	}
 	s := &Subscription{b: b, auto: opts.AutoAck, amqp: backend.IsForAMQP(b.guard.Shield(ctx))}
+	s.setHandle()
 	s.panics.before = guard.Panics()
 	attach := backend.AttachOptions{
 		Prefetch: int32(cmp.Or(opts.Prefetch, defaultPrefetch)), Priority: int32(opts.Priority), Exclusive: opts.Exclusive, AMQP: s.amqp,

@@ -15,12 +15,8 @@ import (
 	"github.com/boursemq/bourse/internal/amqpdefs"
 )
 
-func init() {
-	amqpdefs.ListenerOf = func(server any) amqpdefs.Listener {
-		s, _ := server.(*Server)
-		return definer{s}
-	}
-}
+// listenerHandle gives the embedded handle an unexported name.
+type listenerHandle = amqpdefs.Handle
 
 // definition is what a definitions file says about a virtual host. It is immutable. Nil stands for a virtual host without a file.
 type definition struct {

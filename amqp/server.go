@@ -13,11 +13,16 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/amqp/internal/view"
 	"github.com/boursemq/bourse/internal/accept"
+	"github.com/boursemq/bourse/internal/amqpdefs"
 )
 
 // Server serves brokers to AMQP clients. It is safe for concurrent use.
 type Server struct {
+	viewHandle
+	listenerHandle
+
 	// These fields do not change after NewServer.
 	opts       Options
 	timers     timers
@@ -57,6 +62,8 @@ func NewServer(b *bourse.Broker, opts Options) (*Server, error) {
 		handshakes: opts.newHandshakes(), logins: make(chan struct{}, maxLogins), refusals: accept.NewRefusals(opts.Logger),
 		listeners: map[*net.Listener]bool{}, connections: map[*connection]bool{}, warned: map[string]bool{},
 	}
+	s.viewHandle = view.NewHandle(serverView{s})
+	s.listenerHandle = amqpdefs.NewHandle(definer{s})
 	s.running, s.stop = context.WithCancel(context.Background())
 	s.vhosts["/"] = newVHost(s, "/", b)
 	for name, other := range opts.VHosts {

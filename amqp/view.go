@@ -16,12 +16,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-func init() {
-	view.Of = func(server any) view.Server {
-		s, _ := server.(*Server)
-		return serverView{s}
-	}
-}
+// viewHandle gives the embedded handle an unexported name.
+type viewHandle = view.Handle
 
 // serverView implements view.Server.
 type serverView struct{ server *Server }

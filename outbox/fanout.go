@@ -46,7 +46,7 @@ func (a *attempt) sendWave(ctx context.Context, wave []*job) (settled bool) {
 	}
 	var results []backend.Submitted
 	_ = publish(ctx, wave, func(ctx context.Context, ms []bourse.Message) error {
-		results = backend.SubmitBatch(ctx, a.relay.broker, ms)
+		results = a.relay.parts.SubmitBatch(ctx, ms)
 		return nil // each result has its own error
 	})
 	settled = true

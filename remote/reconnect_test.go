@@ -69,7 +69,7 @@ func TestOnlyTheFirstAnswerSaysThatAQueueHasAddedAMessage(t *testing.T) {
 		s.start(bourse.Queue{Name: "q", Dedup: bourse.Dedup{UntilDone: true}})
 		c := s.client("c")
 		submit := func() backend.Submitted {
-			return backend.SubmitBatch(ctx, c, []bourse.Message{{RoutingKey: "q", ID: "ann"}})[0]
+			return backend.PartsOf(c).SubmitBatch(ctx, []bourse.Message{{RoutingKey: "q", ID: "ann"}})[0]
 		}
 		require.Len(s, submit().AddedTo, 1)
 		require.Equal(s, model.Acceptance{Duplicate: true}, submit().Acceptance)

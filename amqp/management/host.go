@@ -101,7 +101,7 @@ func (v *host) readSnapshot(ctx context.Context) (*snapshot, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	s.Stats, _ = backend.PublicStats(v.Broker(), &stats).(bourse.Stats)
+	s.Stats, _ = backend.PartsOf(v.Broker()).PublicStats(&stats).(bourse.Stats)
 	for i := range stats.Queues {
 		s.redelivered = append(s.redelivered, stats.Queues[i].AllRedelivered())
 	}

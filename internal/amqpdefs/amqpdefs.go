@@ -103,10 +103,17 @@ type Outcome struct {
 	Deferred bool // Enforce has held a change back, and must be called again later
 }
 
-// Packages admin and amqp set these functions when they are initialized. They give the programs what the two packages can do for a server,
-// without an exported name that users could come to depend on.
-var (
-	// Parse reads a file. The error is a *bourse.InvalidError that names the place. Without guest it leaves that user out.
-	Parse      func(text []byte, guest bool) (*File, error)
-	ListenerOf func(server any) Listener
-)
+// Parse reads a file. The error is a *bourse.InvalidError that names the place. Without guest it leaves that user out. Package admin sets
+// Parse when it is initialized, so that it need not export the function.
+var Parse func(text []byte, guest bool) (*File, error)
+
+// Handle is embedded in an amqp.Server; see internal/backend/hooks.go.
+type Handle struct{ of Listener }
+
+// NewHandle returns the handle through which ListenerOf finds l.
+func NewHandle(l Listener) Handle { return Handle{l} }
+
+func (h *Handle) listener() Listener { return h.of }
+
+// ListenerOf returns the Listener of an *amqp.Server.
+func ListenerOf(server interface{ listener() Listener }) Listener { return server.listener() }

@@ -2,14 +2,11 @@ package backend
 
 import (
 	"context"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -175,34 +172,6 @@ type ProblemReporter interface {
 	// ReportProblems keeps the server informed of the result of list, until that is empty. It does not block.
 	ReportProblems(list func() []model.JobProblem)
 }
-
-// Parts is what a bourse.Broker is made of.
-type Parts struct {
-	Backend Backend
-	Clock   *clock.Keeper
-	Log     *slog.Logger
-	// NewDir says that NewBroker has created the log in Options.Dir, so that no client can depend on an earlier run.
-	NewDir bool
-	// BeforeClose registers a function that Close calls before it closes the backend. ok is false if Close has already begun.
-	BeforeClose func(f func()) (remove func(), ok bool)
-	Outboxes    *Outboxes
-	JobHealth   *jobhealth.Monitor
-	// Change is Backend.Change with the refusals and the advice of Broker.Promote and its like.
-	Change func(context.Context, Locator, Change) error
-}
-
-// Package bourse sets these functions when it is initialized. They let packages remote and flow get at the parts of a *bourse.Broker, and
-// make one, without an exported name that users could come to depend on.
-var (
-	PartsOf   func(broker any) Parts
-	NewBroker func(on Backend, keeper *clock.Keeper, log *slog.Logger) (broker any)
-	// MessageOf returns the same memory as a *bourse.Message, for package flow.
-	MessageOf func(message any) *model.Message
-	// LocatorOf converts a bourse.Locator, for package admin.
-	LocatorOf func(locator any) Locator
-	// SubmitBatch is that method of a *bourse.Broker with its []bourse.Message, and keeps what a bourse.Submitted leaves out.
-	SubmitBatch func(ctx context.Context, broker, messages any) []Submitted
-)
 
 type takeoverKey struct{}
 

@@ -34,8 +34,9 @@
 //   - jobsearch.go, jobfilter.go, jobbody.go: searching and erasing the records of jobs; which jobs match; searching their bodies
 //   - signals.go: the signals and values of package durable
 //   - flows.go, flowroom.go: the calls of package flow; those that wait at full queues
-//   - clients.go: acting for clients in other processes, and what packages remote and flow need from a bourse.Broker
+//   - clients.go: acting for clients in other processes
 //   - leases.go, identity.go: the consumers of such clients, which outlive their server; telling brokers apart
 //   - outboxes.go: the metrics of package outbox
+//   - hooks.go: how other packages reach what the types of package bourse do not export
 //   - errors.go: the errors that package engine does not define
 package backend

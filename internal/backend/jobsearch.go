@@ -136,9 +136,6 @@ type Job struct {
 // JobTries counts the deliveries of a job in its present queue, and those that have failed.
 type JobTries struct{ Deliveries, Failures uint32 }
 
-// RecordOf converts a job to a bourse.JobRecord, for package admin. Package bourse sets it when it is initialized.
-var RecordOf func(*Job) (record any)
-
 // Finished returns the position of a finished job.
 func (j *Job) Finished() JobPosition {
 	return JobPosition{At: j.At, Queue: j.QueueID, Serial: j.Serial}

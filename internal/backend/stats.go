@@ -158,10 +158,6 @@ type Health struct {
 	BrokerChanged           string
 }
 
-// HealthOf is set by package bourse, like PartsOf. It returns the health of a *bourse.Broker without regard to its handlers. Whatever
-// serves or uses a broker must go by this Live, since hung handlers fail the liveness probe of a broker that still works.
-var HealthOf func(broker any) Health
-
 // Activity is bourse.Activity without the figures of handlers, which the process that runs them counts.
 type Activity struct {
 	Confirmed, Failed uint64
@@ -206,6 +202,3 @@ func (q *QueueStats) AllRedelivered() uint64 {
 	}
 	return n
 }
-
-// PublicStats is set by package bourse, like PartsOf. It returns the bourse.Stats of a *bourse.Broker for s.
-var PublicStats func(broker any, s *Stats) any

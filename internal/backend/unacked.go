@@ -13,13 +13,6 @@ type Unacked struct {
 	Deadline model.Instant
 }
 
-// UnackedOf is set by package bourse, like PartsOf. It takes no lock and reads no clock. Package amqp uses it to notice a missed ack
-// deadline before it sends the message again.
-var UnackedOf func(delivery any) Unacked
-
-// ConsumerOf is set by package bourse too. It returns the consumer of a *bourse.Subscription.
-var ConsumerOf func(subscription any) Consumer
-
 // UnsentRelease returns the settlement that undoes a delivery which no client has seen.
 func UnsentRelease(t Ticket) Settlement {
 	return Settlement{Ticket: t, Verdict: model.SettleRelease, Pause: model.NotStarted, Note: model.Unsent}

@@ -25,7 +25,7 @@ const (
 // ErrHung is the error of UnlessHung.
 var ErrHung = errtext.Errorf("%w: the disk hangs, so the log was left open; end the process", engine.ErrStorage)
 
-// These hooks spare packages storage and replicate an exported name. Each of them sets one.
+// Packages storage and replicate each set one of these hooks. internal/backend/hooks.go explains hooks, and why these are not there.
 var (
 	// Attach makes the log that is opened with a *storage.Options report to m.
 	Attach func(options any, m *Meter)

@@ -34,8 +34,8 @@ type Source struct {
 	Peers bool
 }
 
-// JoinCluster makes the nodes of a cluster exchange the problems of their monitors. Package replicate sets it, so that this needs no
-// exported name there. It does nothing for another engine.
+// JoinCluster makes the nodes of a cluster exchange the problems of their monitors. It does nothing for another engine.
+// Package replicate sets this hook. internal/backend/hooks.go explains hooks, and why this one is not there.
 var JoinCluster = func(engine any, m *Monitor) {}
 
 // AddSource includes the problems of s until remove is called.

@@ -21,7 +21,7 @@ var Beginning = Cursor{Segment: 1, Offset: 64, Next: 1}
 // ErrRecords means that the input of Dir.Append is not the continuation of the log.
 var ErrRecords = errors.New("its records are invalid, or do not continue the log")
 
-// Package storage sets these when it is initialized.
+// Package storage sets these hooks when it is initialized. internal/backend/hooks.go explains hooks, and why these are not there.
 var (
 	// LockDir creates and locks a directory of a storage.FS, which may be nil. Its errors are those of storage.Open.
 	LockDir func(files any, path string) (Dir, error)

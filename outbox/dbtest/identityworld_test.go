@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/offline/repair"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/outbox"
@@ -106,7 +106,7 @@ func (w *world) repair() {
 	for _, part := range []string{victim[:12], victim[12:]} { // one flipped bit would be mended
 		brokertest.Flip(w.t, w.fs, part)
 	}
-	report, err := repair.OnFS(w.t.Context(), w.fs, func() storage.FS { return brokertest.Crashed(w.fs) }, "data")
+	report, err := backend.RepairOn(w.t.Context(), w.fs, func() storage.FS { return brokertest.Crashed(w.fs) }, "data")
 	w.ok(err)
 	require.Len(w.t, report.(bourse.RepairReport).Losses, 1)
 	w.open(w.fs, "data")

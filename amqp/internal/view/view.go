@@ -9,8 +9,16 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Of returns the view of an *amqp.Server. Package amqp sets it when it is initialized.
-var Of func(server any) Server
+// Handle is embedded in an amqp.Server; see internal/backend/hooks.go.
+type Handle struct{ server Server }
+
+// NewHandle returns the handle through which Of finds s.
+func NewHandle(s Server) Handle { return Handle{s} }
+
+func (h *Handle) view() Server { return h.server }
+
+// Of returns the view of an *amqp.Server.
+func Of(server interface{ view() Server }) Server { return server.view() }
 
 // Server is safe for concurrent use.
 type Server interface {

@@ -2,5 +2,4 @@
 //
 //   - repair.go: replaying what is intact into a new checkpoint
 //   - report.go: naming the lost messages
-//   - hook.go: Repair on another file system, for tests
 package repair

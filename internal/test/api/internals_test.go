@@ -23,7 +23,6 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/offline/repair"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
@@ -214,7 +213,7 @@ func (r *declareRecorder) Declare(_ context.Context, ds []model.Declaration) err
 
 // repairOn is Repair on a given file system. shadow returns a copy of that file system.
 func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (bourse.RepairReport, error) {
-	report, err := repair.OnFS(ctx, files, shadow, dir)
+	report, err := backend.RepairOn(ctx, files, shadow, dir)
 	return report.(bourse.RepairReport), err
 }
 

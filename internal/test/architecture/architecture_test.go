@@ -163,7 +163,7 @@ var layout = map[string]struct {
 	"internal/backend": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/topology", "internal/errtext", "internal/chans", "internal/payload", "internal/clock",
 		"internal/route", "internal/jobhealth",
-		"internal/outbound",
+		"internal/outbound", "storage",
 	}},
 	// These two forward to the packages that the released versions of replicate know under their former paths.
 	"internal/export": {imports: []string{"internal/offline/export"}},
@@ -303,7 +303,7 @@ var layout = map[string]struct {
 
 	// A module of its own: it needs database drivers and servers.
 	"outbox/dbtest": {below: true, imports: []string{"outbox", "*"}, tests: []string{
-		".", "storage", "remote", "boursetest", "durable", "flow", "internal/backend", "internal/stepcontext", "internal/offline/repair",
+		".", "storage", "remote", "boursetest", "durable", "flow", "internal/backend", "internal/stepcontext",
 		"replicate", "replicate/replicatetest", "admin", "amqp", "amqp/management",
 	}},
 
@@ -487,6 +487,7 @@ var rules = []rule{
 	{"file calls", goOnly(checkFileCalls)},
 	{"randomness", goOnly(checkRandomness)},
 	{"node names", goOnly(checkNodeNames)},
+	{"hooks", goOnly(checkHooks)},
 }
 
 func goOnly(check func(*source) []string) func(*source) []string {

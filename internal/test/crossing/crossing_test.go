@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/offline/repair"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
@@ -85,7 +85,7 @@ func (h *host) repair(b *bourse.Broker) *bourse.Broker {
 		_ = e.Close()
 	}
 	require.ErrorIs(h, err, bourse.ErrStorage, "the corrupt record must be in the part of the log that is replayed")
-	report, err := repair.OnFS(h.Context(), h.fs, shadow, "data")
+	report, err := backend.RepairOn(h.Context(), h.fs, shadow, "data")
 	require.NoError(h, err)
 	h.report = report.(bourse.RepairReport)
 	require.Len(h, h.report.Losses, 1)

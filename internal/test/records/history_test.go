@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/offline/repair"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/storage"
@@ -333,7 +333,7 @@ func (h *host) corrupt(texts ...string) {
 }
 
 func (h *host) repair() bourse.RepairReport {
-	report, err := repair.OnFS(h.ctx, h.fs, func() storage.FS { return brokertest.Crashed(h.fs) }, "data")
+	report, err := backend.RepairOn(h.ctx, h.fs, func() storage.FS { return brokertest.Crashed(h.fs) }, "data")
 	h.ok(err)
 	return report.(bourse.RepairReport)
 }
