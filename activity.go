@@ -48,8 +48,9 @@ type QueueActivity struct {
 // DeathCounts counts the dead letters of a queue by Death.Reason.
 type DeathCounts struct{ Rejected, DeliveryLimit, Expired, MaxLength uint64 }
 
-// ActivityContext is Activity with a context. Before a node of a cluster leaves out a queue that it does not know, it waits as
-// DeclarationsContext does. Errors are those of DeclarationsContext.
+// ActivityContext returns the counters and latencies of the broker and of the named queues. Like StatsContext, it briefly blocks each
+// queue. Before a node of a cluster leaves out a queue that it does not know, it waits as DeclarationsContext does. Errors are those of
+// DeclarationsContext.
 func (b *Broker) ActivityContext(ctx context.Context, queues ...string) (Activity, error) {
 	var activity backend.Activity
 	var t *topology.Topology

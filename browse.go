@@ -509,7 +509,7 @@ func (b *Broker) locate(ctx context.Context, queue, id string, first State) (Loc
 	return m.Locator, nil
 }
 
-// search is Find among the messages that Browse returns with opts.
+// search returns the first message with an ID among those that Browse returns with opts, or ErrNotFound.
 func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
 	var unreadable error
 	for m, err := range b.browse(ctx, queue, opts) {

@@ -69,7 +69,7 @@ func clusterStatsOf(c *backend.ClusterStats) ClusterStats {
 
 // RemoveNode starts to remove a member from the cluster, whether it is running or permanently lost. node is a MemberStats.Node, and may be
 // this node. RemoveNode returns nil once the request is durable; the removal then survives the crash of any node. The member's Change in
-// Stats().Cluster.Members shows the progress, and the member disappears from that list when it is removed. A running node then shuts its
+// ClusterStats.Members shows the progress, and the member disappears from that list when it is removed. A running node then shuts its
 // broker down. A spare takes the place of a removed voter.
 //
 // Errors: ErrUnsafeChange if too few voters would be running afterwards, ErrNotFound if there is no such member, ErrNoQuorum, ErrClosed,

@@ -95,7 +95,11 @@ func history(deaths []Death) []model.Death {
 	return out
 }
 
-// DeadLetterQueuesContext is DeadLetterQueues with a context. It waits and fails as DeclarationsContext does.
+// DeadLetterQueuesContext maps each dead-letter queue to its source queues, of which it lists the first 100 by name. If routing depends on
+// the message's key or headers, every reachable queue counts, except with DeadLetter.DefaultExchange, which can reach all queues.
+// ParkingQueue, the fallback of all queues, is listed without sources.
+//
+// The result is cached until the declarations change, and must not be modified. The call waits and fails as DeclarationsContext does.
 func (b *Broker) DeadLetterQueuesContext(ctx context.Context) (map[string][]string, error) {
 	t, err := b.askTopology(ctx)
 	if err != nil {

@@ -49,8 +49,9 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	return nil
 }
 
-// CheckContext is Check with a context. It also confirms a match, for which it waits as DeclarationsContext does. Errors: those of Check
-// and of DeclarationsContext.
+// CheckContext is a passive Declare: it changes nothing, and returns nil if all declarations exist as given. Otherwise it reports the first
+// mismatch: ErrNotFound or ErrNoExchange if the declaration is missing, or a *PreconditionError if it differs. It waits as
+// DeclarationsContext does. Other errors: an *InvalidError, and those of DeclarationsContext.
 func (b *Broker) CheckContext(ctx context.Context, declarations ...Declaration) error {
 	ds, err := converted(declarations, model.ValidateDeclarations)
 	if err == nil {
@@ -109,8 +110,8 @@ func conflictRemedy(err error) string {
 // its time and publishes the new Message, and the new times and CatchUp govern everything after it. An update never makes a schedule run
 // twice for the same time.
 //
-// If the engine has a separate log per queue, Check and Declare see the change first, and the queue follows when its leader learns of it.
-// Update waits for that only if this node is the leader.
+// If the engine has a separate log per queue, CheckContext and Declare see the change first, and the queue follows when its leader learns
+// of it. Update waits for that only if this node is the leader.
 //
 // Errors: an *InvalidError, also for an Exchange, a Binding, or a setting that ParkingQueue cannot have; ErrNotFound; a *PreconditionError
 // that lists the differing fields which cannot be changed.
@@ -344,8 +345,12 @@ type DeleteOnly struct {
 	IfEmpty bool
 }
 
-// DeclarationsContext is Declarations with a context. The result has every change that was confirmed before the call, on any node. So in a
-// cluster the call takes a round trip, and waits while this node starts or has no quorum. Errors: ErrNoQuorum, and those of StatsContext.
+// DeclarationsContext returns a copy of the topology: exchanges, queues, bindings and schedules, in that order and each sorted by name.
+// Defaults are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, delay queues, and the Exclusive
+// queues of other brokers with their bindings. The call blocks no queue.
+//
+// The result has every change that was confirmed before the call, on any node. So in a cluster the call takes a round trip, and waits while
+// this node starts or has no quorum. Errors: ErrNoQuorum, and those of StatsContext.
 func (b *Broker) DeclarationsContext(ctx context.Context) ([]Declaration, error) {
 	t, err := b.askTopology(ctx)
 	if err != nil {

@@ -1,5 +1,7 @@
 package bourse
 
+// This file has the names that other names have replaced. They keep working. Only the field StatusMemory.List stands elsewhere.
+
 import (
 	"cmp"
 	"context"
@@ -11,55 +13,61 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// Check is a passive Declare: it changes nothing, and returns nil if all declarations exist as given. Otherwise it reports the first
-// mismatch: ErrNotFound or ErrNoExchange if the declaration is missing, or a *PreconditionError if it differs. A cluster node confirms a
-// mismatch with a majority, and returns ErrNoQuorum if it reaches none within a few seconds. It may return nil for a declaration that
-// another node has changed or deleted just now, or while this node was down or cut off. CheckContext does not.
+// Check is CheckContext without a context. A cluster node confirms a mismatch with a majority, and returns ErrNoQuorum if it reaches none
+// within a few seconds. It may return nil for a declaration that another node has changed or deleted just now, or while this node was down
+// or cut off.
+//
+// Deprecated: Use [Broker.CheckContext], which confirms a match too.
 func (b *Broker) Check(declarations ...Declaration) error {
 	return b.CheckContext(backend.LocalView(context.Background()), declarations...)
 }
 
-// Declarations returns a copy of the topology: exchanges, queues, bindings and schedules, in that order and each sorted by name. Defaults
-// are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, delay queues, and the Exclusive queues of
-// other brokers with their bindings. The call blocks no queue.
+// Declarations is DeclarationsContext without a context. A cluster node returns its local view, which is empty or outdated while the node
+// starts or is cut off.
 //
-// A cluster node returns its local view, which is empty or outdated while the node starts or is cut off. DeclarationsContext waits instead.
+// Deprecated: Use [Broker.DeclarationsContext], which returns an error in place of an outdated result.
 func (b *Broker) Declarations() []Declaration {
 	return declarationsOf(b.latestTopology(), b.backend.Session())
 }
 
 // Queue returns the declaration of a queue with its defaults filled in, or false if there is none. Use it as the basis for an Update.
 // A cluster node goes by its local view, as for Declarations.
+//
+// Deprecated: Use [Broker.QueueContext], which tells a missing queue from a failed query.
 func (b *Broker) Queue(name string) (Queue, bool) {
 	t := b.latestTopology()
 	return queueIn(t, name)
 }
 
 // Exchange returns the declaration of an exchange, or false if there is none. A cluster node returns its local view.
+//
+// Deprecated: Use [Broker.ExchangeContext], which tells a missing exchange from a failed query.
 func (b *Broker) Exchange(name string) (Exchange, bool) {
 	t := b.latestTopology()
 	d, ok := t.Exchange(name)
 	return exchangeOf(d), ok
 }
 
-// DeadLetterQueues maps each dead-letter queue to its source queues, of which it lists the first 100 by name. If routing depends on the
-// message's key or headers, every reachable queue counts, except with DeadLetter.DefaultExchange, which can reach all queues.
-// ParkingQueue, the fallback of all queues, is listed without sources.
+// DeadLetterQueues is DeadLetterQueuesContext without a context. A cluster node goes by its local view, as for Declarations.
 //
-// The result is cached until the declarations change, and must not be modified.
+// Deprecated: Use [Broker.DeadLetterQueuesContext], which returns an error in place of an outdated result.
 func (b *Broker) DeadLetterQueues() map[string][]string {
 	t := b.latestTopology()
 	return b.deadLetterQueuesIn(t)
 }
 
 // Inbox returns the inbox of a queue. Errors: ErrNotFound, an *InvalidError if Queue.Inbox is not set, or ErrNoQuorum as for Check.
+//
+// Deprecated: Use [Broker.InboxContext], which does not go by an outdated view of a cluster.
 func (b *Broker) Inbox(queue string) (*Inbox, error) {
 	return b.InboxContext(backend.LocalView(context.Background()), queue)
 }
 
 // Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
 //
-// If the server of a remote broker does not answer within 5 seconds, the result is empty. StatsContext returns an error instead.
+// If the server of a remote broker does not answer within 5 seconds, the result is empty.
+//
+// Deprecated: Use [Broker.StatsContext], which returns an error in place of an empty result.
 func (b *Broker) Stats() Stats {
 	ctx, cancel := b.backend.Briefly(context.Background())
 	defer cancel()
@@ -69,7 +77,9 @@ func (b *Broker) Stats() Stats {
 
 // QueueStats returns a snapshot of one queue, or false if it does not exist. A cluster node goes by its local view, as for Declarations.
 //
-// If the server of a remote broker does not answer within 5 seconds, the result is false. QueueStatsContext returns an error instead.
+// If the server of a remote broker does not answer within 5 seconds, the result is false.
+//
+// Deprecated: Use [Broker.QueueStatsContext], which tells a missing queue from a failed query.
 func (b *Broker) QueueStats(queue string) (QueueStats, bool) {
 	ctx, cancel := b.backend.Briefly(context.Background())
 	defer cancel()
@@ -79,7 +89,9 @@ func (b *Broker) QueueStats(queue string) (QueueStats, bool) {
 
 // Activity returns the counters and latencies of the broker and of the named queues. Like Stats, it briefly blocks each queue.
 //
-// If the server of a remote broker does not answer within 5 seconds, the result is empty. ActivityContext returns an error instead.
+// If the server of a remote broker does not answer within 5 seconds, the result is empty.
+//
+// Deprecated: Use [Broker.ActivityContext], which returns an error in place of an empty result.
 func (b *Broker) Activity(queues ...string) Activity {
 	ctx, cancel := b.backend.Briefly(context.Background())
 	defer cancel()
@@ -91,7 +103,9 @@ func (b *Broker) Activity(queues ...string) Activity {
 // Consumers returns the subscriptions of a queue on all nodes, oldest first and shard by shard. An unknown queue has none. A cluster node
 // goes by its local view, as for Declarations.
 //
-// If the server of a remote broker does not answer within 5 seconds, the result is empty. ConsumersContext returns an error instead.
+// If the server of a remote broker does not answer within 5 seconds, the result is empty.
+//
+// Deprecated: Use [Broker.ConsumersContext], which returns an error in place of an empty result.
 func (b *Broker) Consumers(queue string) []ConsumerStats {
 	ctx, cancel := b.backend.Briefly(context.Background())
 	defer cancel()
@@ -100,6 +114,9 @@ func (b *Broker) Consumers(queue string) []ConsumerStats {
 }
 
 // Find returns the first message with the given Message.ID in the order of Browse, or ErrNotFound. It scans the queue.
+//
+// Deprecated: Use [Broker.Job]. It also finds a job that has left the queue, which JobRecord.Finished or the Queue of its Locator shows.
+// [Broker.Peek] returns the Browsed for that Locator.
 func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
 	m, err := b.search(ctx, queue, id, BrowseOptions{})
 	if err != nil {
@@ -116,6 +133,9 @@ func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
 // at any node and after a restart.
 //
 // Errors: an *InvalidError, also if the queue has no StatusMemory.List; ErrNotFound, ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
+//
+// Deprecated: Use [Broker.Jobs] with JobQuery.States. It lists the finished jobs that Queue.History keeps, with their arguments and
+// attempts. In a queue that cannot have a history, because it is Transient or must not keep arguments, use [Broker.Status] for each ID.
 func (b *Broker) Finished(ctx context.Context, queue string, opts FinishedOptions) (FinishedJobs, error) {
 	var page backend.FinishedPage
 	r, err := opts.request(queue)
@@ -143,6 +163,8 @@ func (b *Broker) Finished(ctx context.Context, queue string, opts FinishedOption
 }
 
 // FinishedOptions select the jobs that Finished returns. The zero value selects the newest DefaultFinished.
+//
+// Deprecated: Use [JobQuery].
 type FinishedOptions struct {
 	State JobState // only JobDone, JobDead or JobCancelled; "": all three
 	Kind  string   // only jobs with this Kind.Name; "": all
@@ -151,12 +173,16 @@ type FinishedOptions struct {
 }
 
 // The default and the maximum of FinishedOptions.Limit.
+//
+// Deprecated: JobQuery.Limit has the same default and maximum.
 const (
 	DefaultFinished = 100
 	MaxFinished     = 1000
 )
 
 // FinishedJob is a job that has left its queue.
+//
+// Deprecated: Use [JobRecord].
 type FinishedJob struct {
 	ID     string `json:"id"`
 	Kind   string `json:"kind,omitzero"` // empty for a step of a flow; flow.Steps has its kind
@@ -164,6 +190,8 @@ type FinishedJob struct {
 }
 
 // FinishedJobs is a page of Broker.Finished.
+//
+// Deprecated: Use [JobPage].
 type FinishedJobs struct {
 	Jobs []FinishedJob `json:"jobs"`
 	Next string        `json:"next,omitzero"` // for FinishedOptions.After; "" at the end
@@ -190,6 +218,11 @@ func (opts FinishedOptions) request(queue string) (backend.FinishedRequest, erro
 	}
 	return r, r.Check()
 }
+
+// MaxResultBytes is the limit of Delivery.SetResult while a server or a member of the cluster is of an earlier release.
+//
+// Deprecated: Use [ResultBytesLimit].
+const MaxResultBytes = 4 << 10
 
 // Placement is an alias that only custom engines need.
 //

@@ -96,7 +96,7 @@
 //   - Durable jobs: package durable has steps, sleeps and signals, and a [Journal] shows them.
 //   - Limits and scaling: Queue.MaxMessages, [Overflow], [Rate], Options.MemoryLimit and Queue.Shards.
 //   - Changing messages: [Broker.Promote], [Broker.Edit] and [Broker.SetPriority]. [Broker.Replay] retries dead letters.
-//   - Operations: [Broker.Stats], [Broker.Activity], [Broker.Health], [Broker.Backup] and [Repair].
+//   - Operations: [Broker.StatsContext], [Broker.ActivityContext], [Broker.Health], [Broker.Backup] and [Repair].
 //   - Surviving the loss of a disk: [Offsite] backs one process up to a bucket continuously, and [RestoreBucket] goes back in time.
 //
 // # Message lifecycle

@@ -137,8 +137,8 @@ func ExampleBroker_Browse() {
 	// 3 unacked: urgent, delivered 1 times
 }
 
-// A waiting message can be edited, promoted or cancelled. Browse and Find return the Locator that identifies it.
-func ExampleBroker_Find() {
+// A waiting message can be edited, promoted or cancelled. Browse and Job return the Locator that identifies it.
+func ExampleBroker_Job() {
 	b, err := bourse.NewBroker(ctx, bourse.Options{})
 	check(err)
 	defer b.Close()
@@ -146,10 +146,10 @@ func ExampleBroker_Find() {
 	for _, id := range []string{"a", "b", "c"} {
 		check(b.Publish(ctx, bourse.Message{RoutingKey: "jobs", ID: id, Body: []byte("job " + id), Delay: time.Hour}))
 	}
-	a, err := b.Find(ctx, "jobs", "a")
+	a, err := b.Job(ctx, "jobs", "a")
 	check(err)
 	check(b.Cancel(ctx, a.Locator))
-	m, err := b.Find(ctx, "jobs", "c")
+	m, err := b.Job(ctx, "jobs", "c")
 	check(err)
 	check(b.SetPriority(ctx, m.Locator, 9))
 	check(b.Promote(ctx, m.Locator)) // now, not in an hour

@@ -149,8 +149,8 @@ func ExampleQueue_expires() {
 	b := memory(bourse.Queue{Name: "replies", Expires: time.Millisecond})
 	defer b.Close()
 	check(b.Publish(ctx, bourse.Message{RoutingKey: "replies", Body: []byte("for nobody")}))
-	for { // it goes by itself; a Check is no use
-		if err := b.Check(bourse.Queue{Name: "replies", Expires: time.Millisecond}); errors.Is(err, bourse.ErrNotFound) {
+	for { // it goes by itself; looking at it is no use of the queue
+		if _, err := b.QueueContext(ctx, "replies"); errors.Is(err, bourse.ErrNotFound) {
 			break
 		}
 	}

@@ -463,7 +463,7 @@ func ExampleInbox() {
 	for range 2 {
 		check(b.Publish(ctx, bourse.Message{RoutingKey: "payments", ID: "order-17"}))
 	}
-	inbox, err := b.Inbox("payments")
+	inbox, err := b.InboxContext(ctx, "payments")
 	check(err)
 	for range 2 {
 		d, err := b.Get(ctx, "payments")
@@ -492,7 +492,7 @@ func ExampleInbox_Handle() {
 	for _, id := range []string{"order-17", "order-17", "order-18"} {
 		check(b.Publish(ctx, bourse.Message{RoutingKey: "payments", ID: id}))
 	}
-	inbox, err := b.Inbox("payments")
+	inbox, err := b.InboxContext(ctx, "payments")
 	check(err)
 	working, stop := context.WithCancel(ctx)
 	charge := func(_ context.Context, d *bourse.Delivery) error {

@@ -96,7 +96,7 @@ type Binding struct {
 	WeightFactor int
 }
 
-// ExchangeContext is Exchange with a context. It waits as DeclarationsContext does. Errors: ErrNoExchange, and those of
+// ExchangeContext returns the declaration of an exchange. It waits as DeclarationsContext does. Errors: ErrNoExchange, and those of
 // DeclarationsContext.
 func (b *Broker) ExchangeContext(ctx context.Context, name string) (Exchange, error) {
 	t, err := b.askTopology(ctx)

@@ -45,7 +45,8 @@ type InboxMemory struct {
 	MaxIDs int
 }
 
-// InboxContext is Inbox with a context. It waits as DeclarationsContext does. Errors: those of Inbox and of DeclarationsContext.
+// InboxContext returns the inbox of a queue. It waits as DeclarationsContext does. Errors: ErrNotFound, an *InvalidError if Queue.Inbox is
+// not set, and those of DeclarationsContext.
 func (b *Broker) InboxContext(ctx context.Context, queue string) (*Inbox, error) {
 	var first queueID
 	var n int

@@ -329,8 +329,10 @@ type StatusMemory struct {
 	// The outcomes of all queues count for at most half of Options.MemoryLimit, so that they alone never block publishers. Any excess is
 	// used in addition to the limit, and is logged. The disk needs space for two copies of the outcomes.
 	MaxBytes int64
-	// List also keeps the ID and the kind of each job that arrives, for Broker.Finished. A queued job then takes about 80 more bytes, and
-	// its outcome 64 more, each plus the length of the ID and the kind.
+	// List also keeps the ID and the kind of each job that arrives, so that Finished can list the outcomes. A queued job then takes about 80
+	// more bytes, and its outcome 64 more, each plus the length of the ID and the kind.
+	//
+	// Deprecated: Use Queue.History, whose finished jobs Broker.Jobs lists.
 	List bool
 }
 
@@ -339,7 +341,6 @@ const (
 	MaxStatusWindow    = 90 * 24 * time.Hour
 	DefaultStatusBytes = 32 << 20 // about 250,000 outcomes without results
 	ResultBytesLimit   = 1 << 20  // of Delivery.SetResult
-	MaxResultBytes     = 4 << 10  // the limit in its place while a server or a member of the cluster is of an earlier release
 )
 
 // Status looks up a job by Message.ID in a queue that has Queue.Status. It reads no message from disk.

@@ -296,7 +296,8 @@ func (s *Subscription) describeAckUpTo(tag, returned uint64, err error) error {
 // since its flow records a late success.
 //
 // Errors: an *InvalidError if result exceeds ResultBytesLimit or half of StatusMemory.MaxBytes, or if the queue has neither Queue.Status
-// nor Queue.History; above MaxResultBytes, ErrOldMember or remote.ErrUnsupported; those of Ack if the delivery has ended.
+// nor Queue.History; above 4 KiB, ErrOldMember or remote.ErrUnsupported while a member of the cluster or the server is of an earlier
+// release; those of Ack if the delivery has ended.
 func (d *Delivery) SetResult(result []byte) error {
 	err := d.unacked.Check()
 	if errors.Is(err, ErrStaleDelivery) && d.isStep() && d.unacked.CancelledStep() {
@@ -320,7 +321,7 @@ func (d *Delivery) checkResult(bytes int) error {
 		return engine.Invalid("result", "has %d bytes, the limit ResultBytesLimit is %d", bytes, ResultBytesLimit)
 	case status.Window == 0 && !queue.KeepsHistory() && !d.isStep():
 		return errNoStatus
-	case bytes <= MaxResultBytes:
+	case bytes <= model.MaxResultBytes:
 		return nil
 	case status.Window != 0 && int64(bytes) > status.MaxBytes/2:
 		return engine.Invalid("result", "has %d bytes, the limit is half of Queue.Status.MaxBytes, which is %d", bytes, status.MaxBytes)

@@ -16,7 +16,7 @@ import (
 
 // Message is what a publisher sends and a consumer receives.
 //
-// A Message from a Delivery, Browse or Find can be published again unchanged:
+// A Message from a Delivery, Browse or Job can be published again unchanged:
 //
 //   - Exchange and RoutingKey are those of the original publish, or of the dead-lettering. Use Enqueue to send it to another queue.
 //   - It keeps its ID, so a queue with Dedup may treat it as a duplicate.

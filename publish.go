@@ -35,7 +35,7 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // learn whether m was a duplicate, use Submit.
 //
 // Errors are those of Publish, and ErrNotFound if the queue does not exist. With ErrUnknownOutcome the ID is returned too, so that you can
-// retry with it (see Dedup) or look for the message with Find.
+// retry with it (see Dedup) or look for the message with Job.
 //
 // To address a queue with PublishAsync, PublishBatch, PublishAtomic or AckAndPublish, set RoutingKey to its name and Mandatory to true. A
 // wrong name then fails with ErrUnroutable. The result of Kind.Message needs neither.

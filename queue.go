@@ -83,7 +83,7 @@ type Queue struct {
 	// writes a few bytes to the log, without an fsync. The queue, its messages and its bindings are gone when the broker closes or crashes.
 	// A cluster instead replicates and fsyncs a transient queue like any other, and requires AutoDelete or Exclusive to end it.
 	Transient bool
-	// Inbox enables Broker.Inbox for idempotent consumers. It is off by default.
+	// Inbox enables Broker.InboxContext for idempotent consumers. It is off by default.
 	Inbox InboxMemory
 	// Expires deletes the queue, as Delete does, after it has been unused for this long, at most MaxDelay. The default is never.
 	//
@@ -216,9 +216,9 @@ type Queue struct {
 // Message.GroupID, so with message groups consider fewer retries or BackoffFreesGroup.
 //
 // A release may add settings to JobQueue, and existing queues stay as they are. For such a setting, zero and the value in JobQueue match
-// any value in Declare and Check, and change nothing in Reconcile. "Off" has a value of its own, and Update sets any value. If the server
-// or a member of the cluster is too old for the setting, the queue goes without it. Declare and Reconcile log a warning for a queue that
-// has neither History nor MaxCrashes.
+// any value in Declare and CheckContext, and change nothing in Reconcile. "Off" has a value of its own, and Update sets any value. If
+// the server or a member of the cluster is too old for the setting, the queue goes without it. Declare and Reconcile log a warning for
+// a queue that has neither History nor MaxCrashes.
 func JobQueue(name string) Queue {
 	// Declare compares these two values, so changing them would stop programs from starting. New ones go into model.QueueSettings.
 	q := Queue{Name: name, MaxRetries: DefaultRetries, Retry: Backoff{Min: time.Second, Max: 24 * time.Hour, Jitter: 0.2}}
@@ -334,7 +334,8 @@ const (
 // that is published to this name bypasses the hash, and is not ordered with other messages of its key.
 func ShardName(queue string, shard int) string { return model.ShardName(queue, shard) }
 
-// QueueContext is Queue with a context. It waits as DeclarationsContext does. Errors: ErrNotFound, and those of DeclarationsContext.
+// QueueContext returns the declaration of a queue with its defaults filled in. Use it as the basis for an Update. It waits as
+// DeclarationsContext does. Errors: ErrNotFound, and those of DeclarationsContext.
 func (b *Broker) QueueContext(ctx context.Context, name string) (Queue, error) {
 	t, err := b.askTopology(ctx)
 	if err == nil {

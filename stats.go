@@ -50,9 +50,10 @@ type Stats struct {
 	Stale bool
 }
 
-// StatsContext is Stats with a context. A client of package remote waits for its server until ctx ends, and then fails instead of returning
-// an empty result. A node of a cluster needs no quorum for it; see Stats.Stale. Errors: ErrClosed, remote.ErrDenied, or one that matches
-// ctx.Err().
+// StatsContext returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
+//
+// A client of package remote waits for its server until ctx ends. A node of a cluster needs no quorum; see Stats.Stale. Errors: ErrClosed,
+// remote.ErrDenied, or one that matches ctx.Err().
 func (b *Broker) StatsContext(ctx context.Context) (Stats, error) {
 	var s backend.Stats
 	err := b.canQuery(ctx)
@@ -117,7 +118,7 @@ type QueueStats struct {
 	Levels    []LevelStats  // by priority level, from 0; nil if there is only one
 
 	// Groups is the number of message groups with ready or delayed messages. LargestGroups lists the 10 largest of them, as
-	// Broker.LargestGroups does. In Broker.Stats, which covers all queues, it has only the largest one. The IDs are empty for a remote
+	// Broker.LargestGroups does. In Stats, which covers all queues, it has only the largest one. The IDs are empty for a remote
 	// client that may not consume from the queue. A server or node of an earlier release reports no groups.
 	Groups        int
 	LargestGroups []GroupStats
@@ -156,8 +157,8 @@ type LevelStats struct {
 	Oldest time.Duration // age of the first of them; if its group is paused, of the one that the level delivers next; 0: none
 }
 
-// QueueStatsContext is QueueStats with a context. A node of a cluster answers without a quorum if it knows the queue; see QueueStats.Stale.
-// Otherwise it waits as DeclarationsContext does. Errors: ErrNotFound, and those of DeclarationsContext.
+// QueueStatsContext returns a snapshot of one queue. A node of a cluster answers without a quorum if it knows the queue; see
+// QueueStats.Stale. Otherwise it waits as DeclarationsContext does. Errors: ErrNotFound, and those of DeclarationsContext.
 func (b *Broker) QueueStatsContext(ctx context.Context, queue string) (QueueStats, error) {
 	var q backend.QueueStats
 	err := b.canQuery(ctx)
@@ -173,9 +174,9 @@ func (b *Broker) QueueStatsContext(ctx context.Context, queue string) (QueueStat
 	return queueStatsOf(&q), nil
 }
 
-// CurrentStats is QueueStats for a caller that must see its own effects. The snapshot includes every publish that was confirmed on any
-// node before the call, and every ack, nack and reject made through this Broker. That costs a round trip through the queue's log. Errors:
-// ErrNotFound, ErrLocked, ErrClosed, ErrNoQuorum, or one that matches ctx.Err().
+// CurrentStats is QueueStatsContext for a caller that must see its own effects. The snapshot includes every publish that was confirmed on
+// any node before the call, and every ack, nack and reject made through this Broker. That costs a round trip through the queue's log.
+// Errors: ErrNotFound, ErrLocked, ErrClosed, ErrNoQuorum, or one that matches ctx.Err().
 func (b *Broker) CurrentStats(ctx context.Context, queue string) (QueueStats, error) {
 	q, err := b.backend.CurrentStats(ctx, queue)
 	if err != nil {
@@ -294,8 +295,8 @@ type ConsumerStats struct {
 	Standby  bool // another consumer is the active one, see Queue.SingleActiveConsumer
 }
 
-// ConsumersContext is Consumers with a context. It waits as DeclarationsContext does. Errors: ErrNoQuorum if no node that stores the queue
-// answers, and those of DeclarationsContext.
+// ConsumersContext returns the subscriptions of a queue on all nodes, oldest first and shard by shard. An unknown queue has none. It waits
+// as DeclarationsContext does. Errors: ErrNoQuorum if no node that stores the queue answers, and those of DeclarationsContext.
 func (b *Broker) ConsumersContext(ctx context.Context, queue string) ([]ConsumerStats, error) {
 	var all []model.ConsumerStats
 	err := b.canQuery(ctx)

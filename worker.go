@@ -376,8 +376,14 @@ func jobBackoff(j *pool.Job) time.Duration {
 
 // hasBacklog implements pool.Workers.HasBacklog.
 func (b *Broker) hasBacklog(queue string) bool {
-	q, ok := b.QueueStats(queue) //nolint:forbidigo // a restart would not help while the server is slow
-	return ok && !q.Paused && q.Ready > q.PausedReady
+	ctx, cancel := b.backend.Briefly(context.Background())
+	defer cancel()
+	stats, err := b.backend.QueueStats(ctx, queue)
+	if err != nil {
+		return false // A restart would not help while the server is slow.
+	}
+	q := queueStatsOf(&stats)
+	return !q.Paused && q.Ready > q.PausedReady
 }
 
 // newJobHealth returns the monitor for the problems that the handlers and publishers of a broker meet.

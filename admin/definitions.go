@@ -110,7 +110,7 @@ func (o DefinitionsOptions) Import(ctx context.Context, b *bourse.Broker, r io.R
 func ExportDefinitions(b *bourse.Broker, w io.Writer, vhost string) ([]Omission, error) {
 	all, err := availability.Declarations(context.Background(), b)
 	if _, remote := backend.PartsOf(b).Backend.(backend.Remote); !remote && errors.Is(err, bourse.ErrClosed) {
-		all = b.Declarations() //nolint:forbidigo // a closed broker in this process still has its declarations
+		all = b.Declarations() //nolint:staticcheck // only this form returns the declarations of a closed broker
 	} else if err != nil {
 		return nil, err
 	}

@@ -332,7 +332,7 @@ func (s *server) flowsOfQueue(r *request) (related []flow.Status, complete bool,
 	return related, complete, nil
 }
 
-// mayHaveLettersIn reports whether f may have a dead letter in queue. sources is the result of Broker.DeadLetterQueues.
+// mayHaveLettersIn reports whether f may have a dead letter in queue. sources is the result of Broker.DeadLetterQueuesContext.
 func mayHaveLettersIn(f *flow.Status, queue string, sources map[string][]string) bool {
 	onlyCallbacks := f.Counts.Waiting+f.Counts.Active == 0 // The counts leave out callbacks.
 	return (f.Counts.Dead > 0 || onlyCallbacks) && slices.Contains(deadLetterQueuesOf(f.Queues, sources), queue)

@@ -159,7 +159,7 @@ func mayHaveDeadCallback(f *flow.Status) bool {
 	return f.Attention == flow.AttentionCompensation || f.Attention == flow.AttentionReplay || f.Attention == flow.AttentionRetry
 }
 
-// deadLetterQueuesOf returns the queues to which queues send their dead letters. all is the result of Broker.DeadLetterQueues.
+// deadLetterQueuesOf returns the queues to which queues send their dead letters. all is the result of Broker.DeadLetterQueuesContext.
 func deadLetterQueuesOf(queues []string, all map[string][]string) (found []string) {
 	routed := map[string]bool{}
 	for _, queue := range queues {

@@ -97,7 +97,7 @@ func (h *history) sample() {
 	}
 }
 
-// record adds a sample. sources is the result of Broker.DeadLetterQueues.
+// record adds a sample. sources is the result of Broker.DeadLetterQueuesContext.
 func (h *history) record(s *snapshot, sources map[string][]string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

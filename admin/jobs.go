@@ -98,6 +98,7 @@ func (s *server) getJob(r *request) (any, error) {
 	return jobToJSON(r.job, &status), withStatusAdvice(r.name, err)
 }
 
+//nolint:staticcheck // this route serves the queues that have Status.List, for as long as that setting works
 func (s *server) listFinished(r *request) (any, error) {
 	r.single("state")
 	opts := bourse.FinishedOptions{

@@ -116,7 +116,7 @@ func (k problemKind) severity() string {
 	return "error"
 }
 
-// diagnoseQueue finds the problems of q. sources is the result of Broker.DeadLetterQueues, and saturated that of findAtPrefetch.
+// diagnoseQueue finds the problems of q. sources is the result of Broker.DeadLetterQueuesContext, and saturated that of findAtPrefetch.
 func diagnoseQueue(q *bourse.QueueStats, sources map[string][]string, saturated map[string]bool) diagnosedQueue {
 	j := diagnosedQueue{QueueStats: q}
 	has := func(kind problemKind, yes bool) {
@@ -396,7 +396,7 @@ func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
 	}
 }
 
-// maxRemoteLookups bounds the calls of Broker.Consumers that one request makes through a connection.
+// maxRemoteLookups bounds the calls of Broker.ConsumersContext that one request makes through a connection.
 const maxRemoteLookups = 16
 
 // findAtPrefetch returns the names of the queues and shards that have a backlog, and only consumers at their prefetch limit. Through a

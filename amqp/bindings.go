@@ -141,7 +141,7 @@ func (c *connection) isBound(b bourse.Binding, args frame.Table) bool {
 		err = c.completeBinding(&b, x.Kind, args)
 	}
 	if err == nil {
-		err = c.broker.Check(b)
+		err = c.vhost.check(b)
 	}
 	return !isAny(err, bourse.ErrNotFound, bourse.ErrNoExchange, bourse.ErrInvalid)
 }
@@ -155,7 +155,7 @@ func (c *connection) validateBinding(b bourse.Binding, args frame.Table) error {
 	if err := c.completeBinding(&b, x.Kind, args); err != nil || x.Kind != bourse.HeadersMatch {
 		return err
 	}
-	if err := c.broker.Check(b); errors.Is(err, bourse.ErrInvalid) {
+	if err := c.vhost.check(b); errors.Is(err, bourse.ErrInvalid) {
 		return err
 	}
 	return nil

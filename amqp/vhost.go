@@ -148,11 +148,16 @@ func (v *vhost) cleanUp(r resource, call func(context.Context) error) bool {
 	return true
 }
 
+// check is a passive declaration. A node of a cluster trusts a match in its own view, and confirms a mismatch with the other nodes.
+func (v *vhost) check(d bourse.Declaration) error {
+	return v.broker.CheckContext(backend.LocalView(context.Background()), d)
+}
+
 // findQueue returns a queue that c may use. The errors match bourse.ErrNotFound and bourse.ErrLocked.
 func (v *vhost) findQueue(c *connection, name string) (bourse.Queue, error) {
 	q, err := v.readQueue(name)
-	if errors.Is(err, bourse.ErrNotFound) && v.clustered() { // Check asks the other nodes
-		if err := v.broker.Check(bourse.Queue{Name: name}); err != nil && !isAny(err, bourse.ErrPrecondition, bourse.ErrInvalid) {
+	if errors.Is(err, bourse.ErrNotFound) && v.clustered() { // check asks the other nodes
+		if err := v.check(bourse.Queue{Name: name}); err != nil && !isAny(err, bourse.ErrPrecondition, bourse.ErrInvalid) {
 			return q, err
 		}
 		q, err = v.readQueue(name)
@@ -283,7 +288,7 @@ func (v *vhost) findExchange(name string) (bourse.Exchange, error) {
 	defer cancel()
 	x, err := v.broker.ExchangeContext(ctx, name)
 	if errors.Is(err, bourse.ErrNoExchange) && v.clustered() {
-		if err := v.broker.Check(bourse.Exchange{Name: name}); err != nil && !isAny(err, bourse.ErrPrecondition, bourse.ErrInvalid) {
+		if err := v.check(bourse.Exchange{Name: name}); err != nil && !isAny(err, bourse.ErrPrecondition, bourse.ErrInvalid) {
 			return x, err
 		}
 		return v.broker.ExchangeContext(ctx, name)

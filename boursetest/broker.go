@@ -100,13 +100,22 @@ func (b *Broker) browse(queue string, opts bourse.BrowseOptions) (all []*bourse.
 	return all
 }
 
+// allStats and queueStats answer even after the code under test has closed the broker, which the forms with a context refuse.
+func (b *Broker) allStats() bourse.Stats {
+	return b.Stats() //nolint:staticcheck // see above
+}
+
+func (b *Broker) queueStats(queue string) (s bourse.QueueStats, exists bool) {
+	return b.QueueStats(queue) //nolint:staticcheck // see allStats
+}
+
 // stats returns the statistics of a queue, which must exist.
 func (b *Broker) stats(queue string) bourse.QueueStats {
 	b.t.Helper()
-	s, ok := b.QueueStats(queue)
+	s, ok := b.queueStats(queue)
 	if !ok {
 		var names []string
-		for _, q := range b.Stats().Queues {
+		for _, q := range b.allStats().Queues {
 			names = append(names, q.Name)
 		}
 		b.t.Fatalf("boursetest: queue %q does not exist; the queues are %q", queue, names)

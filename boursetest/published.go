@@ -25,7 +25,7 @@ type history struct {
 func (b *Broker) updateHistory() {
 	b.t.Helper()
 	b.settle()
-	for _, s := range b.Stats().Queues {
+	for _, s := range b.allStats().Queues {
 		if h := b.history[s.Name]; h == nil || h.enqueued != s.Enqueued || h.duplicates != s.Duplicates {
 			b.updateQueueHistory(&s, h != nil && h.duplicates != s.Duplicates)
 		}
@@ -153,7 +153,7 @@ func (b *Broker) RequireEmpty(queues ...string) {
 // contents lists the messages in the named queues, or in all queues if none is named. It returns "" if there are no messages.
 func (b *Broker) contents(queues []string) (text string) {
 	b.t.Helper()
-	for _, s := range b.Stats().Queues {
+	for _, s := range b.allStats().Queues {
 		if messageCount(&s) > 0 && (len(queues) == 0 || slices.Contains(queues, s.Name)) {
 			text += fmt.Sprintf("\n%q holds:%s", s.Name, lines(b.browse(s.Name, bourse.BrowseOptions{}), describeMessage))
 		}
@@ -168,7 +168,7 @@ func (b *Broker) seen() (text string) {
 			text += fmt.Sprintf("\npublished to %q:%s", queue, lines(all, func(m *bourse.Browsed) string { return describe(&m.Message) }))
 		}
 	}
-	if n := b.Stats().Unroutable; n > 0 {
+	if n := b.allStats().Unroutable; n > 0 {
 		text += fmt.Sprintf("\ndropped as unroutable: %d", n)
 	}
 	return text

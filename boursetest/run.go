@@ -191,7 +191,7 @@ func (b *Broker) runNext(h *handler) (runs []Run) {
 
 func (b *Broker) hasReady(queue string) bool {
 	b.t.Helper()
-	s, ok := b.QueueStats(queue)
+	s, ok := b.queueStats(queue)
 	if !ok {
 		b.t.Fatalf("boursetest: the queue %q has a handler but was deleted with its jobs: it has no consumer between jobs, "+
 			"so AutoDelete and Expires delete it", queue)
@@ -241,9 +241,10 @@ func (b *Broker) nextJob() (next time.Time, ok bool) {
 			ok = true
 		}
 	}
-	sources := b.DeadLetterQueues()
+	sources, err := b.DeadLetterQueuesContext(b.ctx)
+	b.check(err)
 	for _, h := range b.handlers {
-		s, exists := b.QueueStats(h.queue)
+		s, exists := b.queueStats(h.queue)
 		if !exists || s.Paused {
 			continue
 		}
@@ -270,7 +271,7 @@ func (b *Broker) nextJob() (next time.Time, ok bool) {
 
 // nextScheduleRun returns the time of the next run of any schedule, or limit if that is earlier.
 func (b *Broker) nextScheduleRun(limit time.Time) time.Time {
-	for _, s := range b.Stats().Schedules {
+	for _, s := range b.allStats().Schedules {
 		if s.Next.After(b.Clock.Now()) && s.Next.Before(limit) {
 			limit = s.Next
 		}

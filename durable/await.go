@@ -61,8 +61,8 @@ func joinSignals(signals []string) (string, error) {
 	switch joined := model.JoinNames(signals...); {
 	case joined == "":
 		return "", engine.Invalid("signals", "is empty; name the signals that can end the wait")
-	case len(joined) > MaxValueBytes:
-		return "", engine.Invalid("signals", "have %d bytes, the limit durable.MaxValueBytes is %d", len(joined), MaxValueBytes)
+	case len(joined) > model.MaxValueBytes:
+		return "", engine.Invalid("signals", "have %d bytes, the limit for their names together is %d", len(joined), model.MaxValueBytes)
 	default:
 		return joined, nil
 	}

@@ -113,7 +113,7 @@ func (f *failure) encode() string {
 	for {
 		value := model.FailureValue(chain[0].Text, jsonOf(failureJSON{f.failureRecord, withoutRepeatedTexts(chain)}))
 		switch {
-		case len(value) <= MaxValueBytes, len(chain) == 1 && chain[0].Fields == nil:
+		case len(value) <= model.MaxValueBytes, len(chain) == 1 && chain[0].Fields == nil:
 			return value
 		case len(chain) == 1:
 			chain[0].Fields = nil

@@ -60,7 +60,7 @@ func (b *Broker) lookUp(to destination) (known, temporary bool) {
 	if to.isExchange {
 		return true, false
 	}
-	q, ok := b.Queue(to.name) //nolint:forbidigo // a span must neither fail nor wait out an outage, and false only means unknown
+	q, ok := b.Queue(to.name) //nolint:staticcheck // QueueContext would cost a span a round trip, or wait out an outage
 	return ok, q.Exclusive || q.AutoDelete || q.DeleteOnCancel || q.Expires > 0
 }
 

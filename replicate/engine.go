@@ -76,7 +76,7 @@ func (n *Node) Groups() int {
 // them.
 func (n *Node) Share() { n.groups.Share() }
 
-// Report implements engine.Monitor. Programs use Broker.Stats and Broker.Health, which call it.
+// Report implements engine.Monitor. Programs use Broker.StatsContext and Broker.Health, which call it.
 func (n *Node) Report() engine.Report { return n.guard.Report() }
 
 // Progress returns the throughput of an open group on this node, in commands per second averaged over a few seconds, and its lag: the

@@ -20,7 +20,7 @@ type deadLetterSources struct {
 	sources map[string][]string
 }
 
-// In returns what bourse.Broker.DeadLetterQueues describes.
+// In returns what bourse.Broker.DeadLetterQueuesContext describes.
 func (d *DeadLetterQueues) In(t *topology.Topology) map[string][]string {
 	cached := d.cached.Load()
 	if cached == nil || cached.of.Value() != t {

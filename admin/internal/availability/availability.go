@@ -17,7 +17,9 @@ func connectionOf(b *bourse.Broker) backend.Connection {
 }
 
 // IsClosed reports whether b is closed. It never waits for a server, because a client is live until it is closed.
-func IsClosed(b *bourse.Broker) bool { return !backend.HealthOf(b).Live && b.Check() != nil }
+func IsClosed(b *bourse.Broker) bool {
+	return !backend.HealthOf(b).Live && b.CheckContext(backend.LocalView(context.Background())) != nil
+}
 
 // Check returns an error if b is closed or has no connection. It does not block.
 func Check(b *bourse.Broker) error {

@@ -108,30 +108,30 @@ func (r *Reader) fail(err error) {
 	r.cancel()
 }
 
-// Stats is Broker.Stats.
+// Stats is Broker.StatsContext.
 func (r *Reader) Stats() bourse.Stats {
 	stats, _ := read(r, r.b.StatsContext)
 	return stats
 }
 
-// QueueStats is Broker.QueueStats.
+// QueueStats is Broker.QueueStatsContext.
 func (r *Reader) QueueStats(queue string) (bourse.QueueStats, bool) {
 	return read(r, func(ctx context.Context) (bourse.QueueStats, error) { return r.b.QueueStatsContext(ctx, queue) })
 }
 
-// Activity is Broker.Activity.
+// Activity is Broker.ActivityContext.
 func (r *Reader) Activity(queues ...string) bourse.Activity {
 	activity, _ := read(r, func(ctx context.Context) (bourse.Activity, error) { return r.b.ActivityContext(ctx, queues...) })
 	return activity
 }
 
-// Consumers is Broker.Consumers.
+// Consumers is Broker.ConsumersContext.
 func (r *Reader) Consumers(queue string) []bourse.ConsumerStats {
 	all, _ := read(r, func(ctx context.Context) ([]bourse.ConsumerStats, error) { return r.b.ConsumersContext(ctx, queue) })
 	return all
 }
 
-// Declarations is Broker.Declarations. It needs a quorum, because an export must not lack anything.
+// Declarations is Broker.DeclarationsContext. It needs a quorum, because an export must not lack anything.
 func (r *Reader) Declarations() []bourse.Declaration {
 	if _, answers := read(r, backend.PartsOf(r.b).Backend.Topology); !answers {
 		return nil
@@ -143,17 +143,17 @@ func (r *Reader) Declarations() []bourse.Declaration {
 	return all
 }
 
-// Queue is Broker.Queue.
+// Queue is Broker.QueueContext.
 func (r *Reader) Queue(name string) (bourse.Queue, bool) {
 	return read(r, func(ctx context.Context) (bourse.Queue, error) { return r.b.QueueContext(ctx, name) })
 }
 
-// Exchange is Broker.Exchange.
+// Exchange is Broker.ExchangeContext.
 func (r *Reader) Exchange(name string) (bourse.Exchange, bool) {
 	return read(r, func(ctx context.Context) (bourse.Exchange, error) { return r.b.ExchangeContext(ctx, name) })
 }
 
-// DeadLetterQueues is Broker.DeadLetterQueues.
+// DeadLetterQueues is Broker.DeadLetterQueuesContext.
 func (r *Reader) DeadLetterQueues() map[string][]string {
 	sources, _ := read(r, r.b.DeadLetterQueuesContext)
 	return sources

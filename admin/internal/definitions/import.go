@@ -37,7 +37,7 @@ type importer struct {
 // targetBroker is the broker for which a file is converted, with its existing declarations. The zero value stands for no broker.
 type targetBroker struct {
 	b         *bourse.Broker
-	check     func(bourse.Declaration) error // Broker.Check, within the context of the import
+	check     func(bourse.Declaration) error // Broker.CheckContext, within the context of the import
 	cluster   bool
 	exchanges map[string]bourse.Exchange
 	queues    map[string]bourse.Queue

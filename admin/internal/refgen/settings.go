@@ -20,7 +20,8 @@ func settingValue(name string, value any) string {
 	return fmt.Sprint(value)
 }
 
-// fieldComment returns the first paragraph of the comment of a field of bourse.Queue, by a path such as Retry.Min.
+// fieldComment returns the first paragraph of the comment of a field of bourse.Queue, by a path such as Retry.Min. For a deprecated
+// field it returns the notice instead.
 func (s *source) fieldComment(path string) (string, error) {
 	_, all, err := specs[*ast.TypeSpec](s, ".")
 	if err != nil {
@@ -38,6 +39,9 @@ func (s *source) fieldComment(path string) (string, error) {
 	}
 	if text == "" {
 		return "", fmt.Errorf("bourse.Queue.%s has no comment", path)
+	}
+	if _, notice, deprecated := strings.Cut(text, "\n\nDeprecated: "); deprecated {
+		return "Deprecated: " + notice, nil
 	}
 	first, _, _ := strings.Cut(text, "\n\n")
 	return first, nil

@@ -239,7 +239,8 @@ func TestAttemptsThatNoHandlerHasEnded(t *testing.T) {
 		brokertest.Next(h, brokertest.Consume(h.T, h.Broker, "q", 1))
 		brokertest.Elapse(bourse.DefaultDeadline + time.Minute)
 		j := h.job("j")
-		require.Equal(h, []any{bourse.JobDead, true, "lost", "timed_out"}, []any{j.State, j.Finished, j.Attempts[0].Outcome, j.Attempts[1].Outcome})
+		require.Equal(h, []any{bourse.JobDead, true, "lost", "timed_out"},
+			[]any{j.State, j.Finished, j.Attempts[0].Outcome, j.Attempts[1].Outcome})
 	}, q)
 }
 

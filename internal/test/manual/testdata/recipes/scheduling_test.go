@@ -96,7 +96,7 @@ func TestMistakesThatTheGuideWarnsOf(t *testing.T) {
 		must(welcome.With(bourse.Message{ID: "same", Priority: 2}).Enqueue(ctx, s.b, bob))
 		s.serve(jobs)
 		require.Equal(t, "0s welcome to=ann; 0s welcome to=bob", s.logAfter(time.Hour), "there is neither Dedup nor Priorities")
-		stuck := must(s.b.Find(ctx, "mail", "no kind"))
+		stuck := must(s.b.Peek(ctx, must(s.b.Job(ctx, "mail", "no kind")).Locator))
 		require.Zero(t, stuck.Failures)
 		require.Greater(t, stuck.Deliveries, 100)
 	})
