@@ -1,5 +1,9 @@
 package bourse
 
+// This file has the Broker: opening it, closing it, and its health. A Broker holds no queues itself. Its methods check their arguments and
+// call a backend (internal/backend), which is internal/embedded in this process, or the client of package remote. The embedded backend
+// writes each change to a log as a command, and internal/machine applies the commands to the queues.
+
 import (
 	"cmp"
 	"context"

@@ -1,5 +1,11 @@
 package bourse
 
+// This file has dead letters: where a queue sends the messages that it gives up, their history, and the Replay that moves them back.
+//
+// A message dies in internal/machine/deadletter.go, and stays in its queue as dying. internal/embedded/deadletterforwarder.go then routes
+// it, and proposes the command that moves it to its dead-letter queues. Replay selects and paces its messages here, and
+// internal/embedded/deadletterreplay.go moves them.
+
 import (
 	"cmp"
 	"context"

@@ -3,10 +3,26 @@
 //
 // # Start here
 //
-// Most programs need only [NewBroker], [JobQueue], [Broker.Reconcile], [Broker.Enqueue], [Broker.Work] and [Broker.Shutdown]:
+// [NewBroker] opens a broker, and [Broker.Declare] creates its queues. [Broker.Publish] stores a message, [Broker.Subscribe] receives it,
+// and [Delivery.Ack] removes it:
 //
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "data", Logger: slog.Default()})
 //	defer b.Shutdown(context.Background())
+//
+//	err = b.Declare(ctx, bourse.Queue{Name: "orders", Retry: bourse.DefaultBackoff})
+//	err = b.Publish(ctx, bourse.Message{RoutingKey: "orders", Body: body})
+//
+//	sub, err := b.Subscribe(ctx, "orders", bourse.SubscribeOptions{})
+//	d, err := sub.Next(ctx)
+//	err = d.Ack()
+//
+// After [Delivery.Nack] the message is retried, and after too many failures it becomes a dead letter. An [Exchange] routes one message to
+// several queues.
+//
+// # Jobs
+//
+// A job is a message. [JobQueue] has the settings that suit jobs, [Broker.Reconcile] is a Declare that also applies changed settings,
+// [Broker.Enqueue] publishes to one queue, and [Broker.Work] subscribes and acks for you:
 //
 //	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"}, bourse.JobQueue("mail"))
 //	id, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body})
@@ -14,6 +30,8 @@
 //
 // Here send is a [Handler]. If it returns nil, the job is done; if it returns an error, the job is retried. Add [Kind] and [Mux] for typed
 // jobs.
+//
+// # The manual
 //
 // The manual is in the module's docs directory. Begin with docs/guide/tutorial.md, or with docs/rabbitmq/move.md if you know AMQP.
 //

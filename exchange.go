@@ -1,5 +1,8 @@
 package bourse
 
+// This file has exchanges and their bindings, which decide to which queues a message goes. The routing is in internal/route, from
+// routemessage.go on. internal/embedded/route.go calls it for each publish.
+
 import (
 	"context"
 

@@ -1,5 +1,12 @@
 package bourse
 
+// This file has a consumer's side of the ledger, which is a queue's record of its unacked messages: the Delivery, and the calls that settle
+// it or extend its ack deadline. The ledger itself is internal/machine/ledger.
+//
+// An ack, nack, reject or release passes through internal/pool/unacked.go, which lets a delivery be settled once, and then through
+// internal/embedded/consumer/settle.go, which proposes the command. internal/machine/ack.go applies it. For a nack, retry.go here says how
+// it goes on.
+
 import (
 	"cmp"
 	"context"
@@ -120,10 +127,13 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	return d.describe("ack and publish", publishError(d.unacked.AckAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms))))
 }
 
+// configuredBackoff, as the pause of a nack, selects the backoff of Message.Retry or Queue.Retry.
+const configuredBackoff time.Duration = -1
+
 // Nack reports that the delivery failed. The message is retried after the backoff of Queue.Retry, or dead-lettered if it has exceeded
 // Queue.MaxRetries. It keeps its position in the queue unless Backoff.AtTail is set.
 func (d *Delivery) Nack() error {
-	err := d.settle("nack", model.SettleNack, -1, "")
+	err := d.settle("nack", model.SettleNack, configuredBackoff, "")
 	if err == nil {
 		d.warnIfRetriesBurned()
 	}
@@ -132,7 +142,7 @@ func (d *Delivery) Nack() error {
 
 // NackContext is Nack with a context, which works as for AckContext.
 func (d *Delivery) NackContext(ctx context.Context) error {
-	err := d.settleWithin(ctx, "nack", model.SettleNack, -1, "")
+	err := d.settleWithin(ctx, "nack", model.SettleNack, configuredBackoff, "")
 	if err == nil {
 		d.warnIfRetriesBurned()
 	}

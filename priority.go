@@ -1,5 +1,8 @@
 package bourse
 
+// This file has what refines the priority levels of a queue, which Queue.Priorities and Message.Priority select. The choice of the level
+// that delivers next is in internal/machine/priority.go, and internal/machine/backlog holds the ready messages of each level.
+
 import (
 	"context"
 	"time"

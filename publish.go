@@ -1,5 +1,8 @@
 package bourse
 
+// This file has the calls that publish. In this process they continue in internal/embedded/publish.go, where the message is routed and
+// proposed to the log. internal/machine/publish.go then adds it to its queues.
+
 import (
 	"cmp"
 	"context"

@@ -1,5 +1,9 @@
 package bourse
 
+// This file has the declaration of a queue with its settings, and the calls that act on a whole queue. The queue itself is the type Queue
+// in internal/machine/queue.go. Beside that file, publish.go adds a message, deliver.go assigns it to a consumer, and ack.go ends its
+// delivery. internal/model/queuesettings.go validates and encodes the settings.
+
 import (
 	"context"
 	"slices"

@@ -1,5 +1,8 @@
 package bourse
 
+// This file has the settings for retries. The decision is made in internal/machine/retry.go: Queue.fail counts the failure, and either
+// requeues the message after its backoff or makes it a dead letter (deadletter.go).
+
 import (
 	"cmp"
 	"strings"

@@ -1,5 +1,8 @@
 package bourse
 
+// This file has the Subscription, and how it ends with its broker. internal/machine/deliver.go assigns messages to it, and they wait in the
+// buffer of its consumer (internal/embedded/consumer) until Next takes them. ledger.go has the calls that settle them.
+
 import (
 	"cmp"
 	"context"

@@ -1,5 +1,7 @@
 package bourse
 
+// This file has Work and its options. The pool that runs the handlers and settles their deliveries is internal/pool.
+
 import (
 	"cmp"
 	"context"
