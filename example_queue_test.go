@@ -160,23 +160,23 @@ func ExampleQueue_expires() {
 	// true
 }
 
-// The queue with the updates for one visitor is deleted when that visitor's subscription ends.
+// The queue with the updates for one browser is deleted when that browser's subscription ends.
 func ExampleQueue_autoDelete() {
 	ctx := context.Background()
 	b := memory(bourse.Exchange{Name: "updates", Kind: bourse.Fanout})
 	defer b.Close()
 	check(b.Declare(ctx,
-		bourse.Queue{Name: "visitor.17", Transient: true, AutoDelete: true},
-		bourse.Binding{Exchange: "updates", Queue: "visitor.17"},
+		bourse.Queue{Name: "browser.17", Transient: true, AutoDelete: true},
+		bourse.Binding{Exchange: "updates", Queue: "browser.17"},
 	))
-	s, err := b.Subscribe(ctx, "visitor.17", bourse.SubscribeOptions{AutoAck: true})
+	s, err := b.Subscribe(ctx, "browser.17", bourse.SubscribeOptions{AutoAck: true})
 	check(err)
 	check(b.Publish(ctx, bourse.Message{Exchange: "updates", Body: []byte("hello")}))
 	d, err := s.Next(ctx)
 	check(err)
 	fmt.Println(string(d.Body))
 	check(s.Close())
-	there := slices.ContainsFunc(must(b.StatsContext(ctx)).Queues, func(q bourse.QueueStats) bool { return q.Name == "visitor.17" })
+	there := slices.ContainsFunc(must(b.StatsContext(ctx)).Queues, func(q bourse.QueueStats) bool { return q.Name == "browser.17" })
 	fmt.Println(there)
 	// Output:
 	// hello

@@ -81,7 +81,7 @@ type Attempt struct {
 // History makes a queue record the attempts of its jobs, and keep its finished jobs for Broker.Job and Broker.Jobs. Their arguments then
 // outlive the ack. A finished job is never delivered again, and takes about 30 bytes of memory.
 //
-// History gives way to publishers: it is shortened, and at last erased, when disk or memory are short. All queues of a broker keep at most
+// When disk or memory are short, history is trimmed and at last erased, so that publishers have room. All queues of a broker keep at most
 // 1 GiB together, or twice the largest MaxBytes if that is more. Purged messages and transient ones leave no record.
 //
 // In memory, history takes at most an eighth of Options.MemoryLimit, and only what messages leave free. Each failed attempt takes about 60

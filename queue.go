@@ -73,7 +73,7 @@ type Queue struct {
 	// SingleActiveConsumer delivers to one subscription at a time and keeps the others on standby. The first subscription stays active
 	// until it ends, even if one with a higher priority joins. Its successor is the one with the highest SubscribeOptions.Priority, then
 	// the oldest, and receives nothing until all unacked messages of the first are requeued. Only in the quorum queue of an AMQP client
-	// does an AMQP consumer give way to another of a higher priority, as in RabbitMQ.
+	// is an AMQP consumer replaced by another of a higher priority, as in RabbitMQ.
 	//
 	// Each active consumer has a new Delivery.Epoch. Get is refused, unless AllowGet is set. This setting cannot be updated.
 	SingleActiveConsumer bool

@@ -1,6 +1,7 @@
 package backend
 
-// maxAbandoned is how many calls of Settler.Abandon a withdrawal outlasts. A pool still asks for it just after its own call.
+// maxAbandoned is how many abandoned deliveries keep their Withdrawal. It is not 0, because a pool still calls Settler.Withdrawn just
+// after its own call of Abandon.
 const maxAbandoned = 4096
 
 // Abandoned limits a consumer's record of withdrawn deliveries, whose keys have the type K. The zero value is ready for use.

@@ -254,8 +254,8 @@ type Details struct {
 // Settlement is an ack, nack, reject or release of a delivery. Clients send it to servers, so the names of its fields must not change.
 type Settlement struct {
 	Ticket
-	Verdict model.SettleKind
-	Pause   time.Duration
+	Verdict model.SettleKind // ack, nack, reject or release
+	Pause   time.Duration    // the delay before the next delivery; in a nack, -1 selects the configured backoff
 	// Spacing, unless 0, lengthens Pause so that the messages which this consumer releases with a Spacing are due at least that far apart.
 	Spacing time.Duration
 	Note    string  // for SettleDone the message ID
@@ -274,7 +274,8 @@ type AtomicAck struct {
 	DiedIn    []string // the queues that have dead-lettered it
 }
 
-// Withdrawal says why a queue has ended a delivery that was not settled.
+// Withdrawal says why a queue has withdrawn a delivery. To withdraw is to end an unacked delivery before its consumer has settled it, and
+// to tell that consumer: the ack deadline has passed, or Cancel or Abort has removed the message.
 type Withdrawal byte
 
 // The values of Withdrawal.
