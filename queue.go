@@ -207,7 +207,7 @@ type Queue struct {
 //     The first ten retries take about 17 minutes.
 //   - MaxRetries is DefaultRetries, 20. The last retry comes after about 4.5 days, and never sooner than 3.5.
 //   - MaxCrashes is 6, so a job that keeps ending its process is dead-lettered after about nine hours.
-//   - History keeps finished jobs with their arguments for 7 days, within 64 MiB. NoHistory switches that off. A Transient queue keeps none.
+//   - History keeps finished jobs with their arguments for 7 days, within 64 MiB. NoHistory switches that off. A Transient queue has none.
 //
 // All other fields have the defaults of Queue:
 //

@@ -182,7 +182,7 @@ type PrefetchController interface {
 	// window, unless 0, is a second limit on the unacked deliveries. Between the two limits the queue delivers only messages that may wait
 	// for a handler, see Delivery.CanWait. The window is ignored until a Probe of any consumer has succeeded.
 	SetPrefetch(ctx context.Context, overlay bool, n, window int32, resend bool)
-	// Probe sends a command that changes nothing the way of a settlement, and waits for the answer. The error matches ErrUnsupported or
+	// Probe sends a no-op command by the same path as a settlement, and waits for the answer. The error matches ErrUnsupported or
 	// ErrInvalid if the server or the cluster knows no windows.
 	Probe(ctx context.Context, overlay bool) error
 	// Suspend suspends or resumes deliveries to a consumer without AttachOptions.Credit, and returns once the queue knows.
@@ -334,7 +334,7 @@ const (
 	Answered                     // the queue has applied a settlement or a prefetch
 	PrefetchUnknown              // the queue's prefetch may differ from the last one that was set
 	OverlayAttached              // the consumer has an overlay from now on; it comes before the first delivery from there
-	Lost                         // a delivery that was taken has not outlived its server, so its handler must stop; it follows Withdrew
+	Lost                         // a delivery that was taken has ended with its server, so its handler must stop; it follows Withdrew
 )
 
 // Signal is a Listener that only wakes a goroutine. It needs a capacity of 1, or may be nil.

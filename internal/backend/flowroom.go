@@ -26,7 +26,7 @@ type StepOffer struct {
 
 // StepsTaken is the result of OfferSteps.
 type StepsTaken struct {
-	Count int       // the flow now has so many of the first steps of the offer
+	Count int       // how many steps of the offer, from its start, the flow now has
 	Full  *StepWait // what the next step has to wait for; nil if all steps were taken
 }
 

@@ -34,7 +34,7 @@ type Leased interface {
 	Consumer
 	// Sync returns nil when all settlements that the consumer has accepted are durable, except those reported as NotSettled.
 	Sync(ctx context.Context) error
-	// Attached reports whether the lease has certainly not begun to run. Only then may a server renew the lease of its client.
+	// Attached reports whether the lease is certain not to be counting down. Only then may a server renew the lease of its client.
 	Attached() bool
 	// Leave is Close, but the queue keeps the deliveries for a lease. With lost, each counts a failure if no claim comes by then.
 	Leave(lost bool)

@@ -84,9 +84,9 @@ type QueueStats struct {
 	Overlay *QueueStats // the transient messages of a durable queue, which the fields above leave out
 	Shards  []QueueStats
 
-	// Flows takes the summary of the parking queue to a proxy, without a call of its own. The broker passes it on as Stats.Flows.
+	// Flows carries the summary of the parking queue to a proxy, without a call of its own. The broker passes it on as Stats.Flows.
 	Flows *model.FlowSummary
-	// Problems likewise takes the problems of a queue to a proxy. The broker passes them on as Stats.JobProblems.
+	// Problems likewise carries the problems of a queue to a proxy. The broker passes them on as Stats.JobProblems.
 	Problems []QueueProblem
 
 	// NotDue is Oldest minus the lag. An earlier release does not send it, and its lag is then Oldest instead of 0.
