@@ -109,8 +109,8 @@ func (ab *autoBatcher) start(b *Broker) {
 	}
 }
 
-// accepts reports whether m should try to join a batch.
-func (ab *autoBatcher) accepts(b *Broker, m *model.Message) bool {
+// canBatch reports whether m should try to join a batch.
+func (ab *autoBatcher) canBatch(b *Broker, m *model.Message) bool {
 	return ab.log != nil && len(m.Body) < maxBatchedBodyBytes && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() && m.Retry == nil &&
 		m.MoreKeys == nil &&
 		(ab.active.Load() > 0 || b.Gate.InFlight().Count() >= ab.minPending) // active is cheaper to read: it seldom changes

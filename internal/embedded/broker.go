@@ -99,7 +99,9 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.scheduler = &scheduler{broker: b, copied: make(map[string]runCopies)}
 	b.scheduler.Init()
 	b.deadLetters.broker = b
-	b.On.DeadLetter = func(e *machine.Effect) { b.forwarder.Add(forwardTask{Effect: *e}) }
+	// Replicas cannot import this package, so Replica.Apply reaches the background workers through these hooks.
+	b.On.DeadLetter = b.forwarder.addEffect
+	b.On.DeadlineMissed = b.forwarder.addEffect
 	b.On.DeadLetterDropped = func(def model.QueueDef, e *machine.Effect) {
 		b.deadLetters.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
@@ -116,7 +118,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.Mode = b.Replicas.Mode
 	b.Process = thisProcess
 	b.History.Check = make(chan struct{}, 1)
-	b.History.GiveWay = make(chan chan struct{})
+	b.History.EraseAll = make(chan chan struct{})
 	if err := b.Replicas.Start(ctx); err != nil {
 		return nil, err
 	}
@@ -193,10 +195,10 @@ func (b *Broker) catchUp() bool {
 // backgroundDone returns the number of finished background tasks, and whether none is pending.
 func (b *Broker) backgroundDone() (done uint64, all bool) {
 	moved, allMoved := b.forwarder.Progress()
-	fired, allFired := b.scheduler.Progress()
+	ran, allRan := b.scheduler.Progress()
 	retired, allRetired := b.Replicas.Expirer.Progress()
 	relayed, allRelayed := b.flowRelay.progress()
-	return moved + fired + retired + relayed, allMoved && allFired && allRetired && allRelayed
+	return moved + ran + retired + relayed, allMoved && allRan && allRetired && allRelayed
 }
 
 // keepTime tells all replicas that the wall clock was corrected.

@@ -28,7 +28,7 @@ type relayedPublish struct {
 	mayBlock bool
 }
 
-func (r *relayedPublish) published(p *publication, err error) { r.done.Published(p.accepted(), err) }
+func (r *relayedPublish) published(p *publication, err error) { r.done.Published(p.acceptance(), err) }
 
 func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
 

@@ -15,7 +15,12 @@ import (
 )
 
 // forwarder moves dead letters to their dead-letter queues. The machine requests a move with a forward effect, and keeps the message in the
-// dying state until the move is in the log.
+// dying state until the move is in the log. A dead letter takes these steps:
+//
+//  1. Replica.Apply passes the effect to the hook On.DeadLetter, which Open has set to addEffect.
+//  2. On the forwarder's goroutine, deadLetterOrder.take runs the task. After downtime it may hold the task back first.
+//  3. forward reads the message from the log, and routes it with machine.RouteDead.
+//  4. move.send proposes the commands that store it in its targets and remove it from its source.
 type forwarder struct {
 	replicaset.TaskQueue[forwardTask]
 	broker *Broker
@@ -38,25 +43,26 @@ const (
 	maxMoveBackoff = 16 * time.Second
 )
 
-// forwardTask is a forward effect with the progress made so far. It may also be a withdraw effect, which is only logged.
+// forwardTask is a forward effect with the progress made so far. It may also be the withdraw effect of a missed ack deadline. That one is
+// only logged, and comes here because its message must be read from the log for its ID.
 type forwardTask struct {
 	machine.Effect
 	tries  int  // failed attempts
 	missed bool // its targets were deleted, which this node's topology may not show yet
 
 	progress *letterProgress // nil until an attempt has left something undone
-	backlog  *targetBacklog  // the one whose round runs the task, or nil
+	backlog  *targetBacklog  // the backlog of a full target that is retrying the task, or nil
 
 	expected bool          // LateMessages.Expect has prepared its targets
 	release  model.Instant // if not 0, the task only starts a round of deadLetterOrder up to that time
 	only     func()        // if not nil, the task only calls this function
 }
 
-// letterProgress is what the tasks of one dead letter share. It has a task for each target that is full, and one after an error. The
-// forwarder's goroutine owns this type.
+// letterProgress is what the tasks of one dead letter share. A dead letter has a task for each target that is full, and one for the retry
+// after an error. The forwarder's goroutine owns this type.
 type letterProgress struct {
 	copied   []model.QueueID // targets that have got the message by replica.Transfers
-	waitsFor []model.QueueID // targets in whose backlogs it is
+	waitsFor []model.QueueID // full targets in whose backlogs the dead letter waits
 	retryDue bool            // retryLater has set a timer
 }
 
@@ -68,10 +74,13 @@ func (t *forwardTask) shared() *letterProgress {
 	return t.progress
 }
 
-// call has do called on the forwarder's goroutine, behind the tasks so far.
+// addEffect queues the task for an effect. It is called under the replica lock, and does not block.
+func (f *forwarder) addEffect(e *machine.Effect) { f.Add(forwardTask{Effect: *e}) }
+
+// call runs do on the forwarder's goroutine, after the tasks that are already queued.
 func (f *forwarder) call(do func()) { f.Add(forwardTask{only: do}) }
 
-// flush returns when the tasks so far have been run once.
+// flush returns when the tasks that are already queued have been run once.
 func (f *forwarder) flush(ctx context.Context) {
 	reached := make(chan struct{})
 	f.call(func() { close(reached) })
@@ -89,6 +98,7 @@ func (f *forwarder) refused(task *forwardTask, err error) {
 	}
 }
 
+// retryLater runs task again after a backoff, unless a retry of its dead letter is already scheduled.
 func (f *forwarder) retryLater(task *forwardTask, err error) {
 	progress := task.shared()
 	if f.Ctx.Err() != nil || progress.retryDue {
@@ -115,7 +125,7 @@ func isTemporaryReadError(err error) bool {
 	return system || errors.Is(err, storage.ErrNoDescriptor)
 }
 
-// forward runs one task, on the forwarder's goroutine.
+// forward runs one task, on the forwarder's goroutine. It reads and routes the dead letter, and leaves the rest to move.send.
 func (f *forwarder) forward(task *forwardTask) {
 	if t := f.broker.Routes.Load(); f.broker.Replicas.MayLag() && !t.Deleted(task.Queue) {
 		// The queue's replica may be ahead of this node's topology.

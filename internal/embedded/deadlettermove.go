@@ -17,7 +17,8 @@ import (
 	"github.com/boursemq/bourse/internal/topology"
 )
 
-// move is one attempt to bring a dead letter to its targets, and the engine.Proposal for those in the log of its source.
+// move is one attempt to bring a dead letter to its target queues. forwarder.forward creates it and calls send. It is also the
+// engine.Proposal for the targets that share a log with the source queue.
 type move struct {
 	forwarder   *forwarder
 	source      *replica.Replica
@@ -29,7 +30,7 @@ type move struct {
 	dying       replica.Dying
 	generatedID model.MessageID
 	targets     []model.QueueID // as routed; empty if the message is dropped
-	proposed    []model.QueueID // those that the proposal names
+	proposed    []model.QueueID // the targets that the proposal names
 	parkReason  string          // see machine.RouteDead
 }
 
@@ -76,7 +77,8 @@ func (m *move) partlyRefused(a engine.Answer) {
 	}
 }
 
-// awaitRoom arranges for a retry at each target that has refused the message. It returns how many have taken it, and refused it.
+// awaitRoom arranges for a retry at each target that has refused the message. It returns how many targets have taken the message,
+// and how many have refused it.
 func (m *move) awaitRoom(a engine.Answer) (taken, refusals int) {
 	f := m.forwarder
 	taken, refused, err := machine.DecodeRefused(a.Data)
@@ -97,6 +99,7 @@ func (m *move) awaitRoom(a engine.Answer) (taken, refusals int) {
 	return taken, len(refused)
 }
 
+// routeAgain queues the task once more, since a target may have been deleted after routing.
 func (m *move) routeAgain() {
 	again := m.task
 	again.missed = true
@@ -176,7 +179,8 @@ func (m *move) isTracked() bool {
 }
 
 // send stores the message in each target that lacks it and has room. Targets in other replicas get their copies first, see
-// replica.Transfers. Those in the source's replica get theirs in one command, which also ends the message there unless a target is left.
+// replica.Transfers. The targets in the source's replica get their copies in one command. That command also removes the message from its
+// source, unless some target still lacks it.
 func (m *move) send() {
 	f, have := m.forwarder, m.holders()
 	if len(m.targets) == 0 && len(have) == 0 {
@@ -227,7 +231,7 @@ func (m *move) copyTo(targets []model.QueueID) (complete bool, failure error) {
 		return true, nil
 	}
 	f := m.forwarder
-	// A power cut could lose the message here, and keep its copy or the effects of delivering that.
+	// The original must be durable first. Otherwise a power cut could lose it, but keep its copy or the effects of delivering the copy.
 	if err := m.source.Log.AwaitDurable(f.Ctx, m.task.Ref); err != nil {
 		return false, err
 	}

@@ -35,7 +35,8 @@ const (
 	orderPeriod   = model.Instant(time.Hour)
 )
 
-// take runs a task of the forwarder, or holds it back.
+// take is called for every task of the forwarder, on its goroutine. It usually passes a dead letter straight to forwarder.forward, and
+// holds it back only if it is late or a round is running.
 func (o *deadLetterOrder) take(task *forwardTask) {
 	f := o.forwarder
 	switch {
@@ -57,7 +58,7 @@ func (o *deadLetterOrder) take(task *forwardTask) {
 	}
 }
 
-// releaseNothing is before all times, so a round with it only prepares the next one.
+// releaseNothing is earlier than any due time, so a round up to it forwards nothing and only prepares the next round.
 const releaseNothing model.Instant = -1
 
 // late reports whether a dead letter was due before the start, or its timer fired late, as in a process that was suspended.

@@ -223,7 +223,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 }
 
 // runToEnd calls move, which in a single process goes on after ctx has ended. There are no receipts there, so the next replay would take
-// the copy of an interrupted move for a twin. The end of the process leaves no such pair, because one of the two queues is in memory.
+// the copy of an interrupted move for a duplicate. The end of the process leaves no such pair, because one of the two queues is in memory.
 func (m *replayMove) runToEnd(ctx context.Context, move func(context.Context) error) error {
 	if !m.broker.Mode.Alone() {
 		return move(ctx)

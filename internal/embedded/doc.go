@@ -6,6 +6,14 @@
 // stored or changed matches engine.ErrUnknownOutcome. A message that moves between replicas is stored in the target before it leaves the
 // source, so a crash can duplicate it but not lose it.
 //
+// # The path of a message
+//
+// Publish (publish.go) makes a publication, which proposes a command to a log. The log passes the command to replica.Replica.Apply, where
+// the machine enqueues the message and emits a delivery. consumer.Set.DispatchLocked brings that to a consumer, from whose buffer package
+// pool or a server takes it. An ack or nack returns through consumer.Consumer as another command. After a nack the machine delays the
+// message for its backoff, which a tick from the replica's timer ends. Over its retry limit, the message goes to the forwarder
+// (deadletterforwarder.go) instead, which moves it to its dead-letter queue.
+//
 // # Goroutines and locks
 //
 // Calls run on the caller's goroutine. The forwarder, the scheduler, memoryAlarm and historyKeeper each have one goroutine, and the
@@ -45,7 +53,7 @@
 //   - browse.go, arrivals.go: Browse and Peek; the newest messages of a queue
 //   - signal.go: signals for durable jobs
 //   - jobstatus.go, jobsfinished.go: the status of a message ID; the finished jobs of a queue
-//   - jobrecords.go, historykeeper.go: searching and erasing the records of jobs; making histories give way
+//   - jobrecords.go, historykeeper.go: searching and erasing the records of jobs; trimming histories when disk or memory is short
 //   - deadletterforwarder.go, deadlettermove.go: moving dead letters to their targets; one attempt at that
 //   - deadletterreplay.go: moving them back
 //   - fulltargets.go: the dead letters, and the due messages of delayed exchanges, that wait for a full queue

@@ -131,7 +131,7 @@ func (t *tally) record(note func()) {
 		slices.SortFunc(t.refused, func(a, b backend.Refusal) int { return strings.Compare(a.Queue, b.Queue) })
 		p.finish(&backend.RejectedError{Refusals: t.refused, Stored: t.storedIn})
 	case t.storedIn > 0:
-		p.accept(model.Acceptance{Duplicate: t.duplicateIn == t.storedIn, AddedTo: t.addedTo})
+		p.succeed(model.Acceptance{Duplicate: t.duplicateIn == t.storedIn, AddedTo: t.addedTo})
 	default:
 		go p.retry() // all targets are gone; see publication.Done
 	}

@@ -25,7 +25,7 @@ const (
 // diskRoom is implemented by the engines that can tell how many bytes they take before they refuse publishes.
 type diskRoom interface{ Headroom() int64 }
 
-// historyKeeper makes the histories of a node give way, before disk or memory are short. A machine cannot see either, so the keeper
+// historyKeeper trims the histories of a node before disk or memory run short. A machine cannot see either, so the keeper
 // proposes trims, which apply on all replicas.
 type historyKeeper struct {
 	broker  *Broker
@@ -56,7 +56,7 @@ func (k *historyKeeper) run() {
 			return
 		case <-h.Check:
 			k.check(false)
-		case done := <-h.GiveWay:
+		case done := <-h.EraseAll:
 			k.check(true)
 			close(done)
 		}
@@ -128,7 +128,7 @@ func (k *historyKeeper) eraseAll(full bool) {
 	k.propose(all, machine.HistoryChange{Op: machine.EraseHistory}, "the disk is full", "free disk space")
 	if released := h.Released.Load(); full && released > 0 && h.TakesDisk() {
 		k.reclaim()
-		h.GaveWay.Store(true)
+		h.Erased.Store(true)
 		h.Released.Add(-released)
 	}
 }

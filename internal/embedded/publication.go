@@ -26,7 +26,12 @@ type publisher interface {
 	published(p *publication, err error) // called once; must not block
 }
 
-// publication is one message on its way into the log, and the engine.Proposal for it.
+// publication is one message on its way into the log, and the engine.Proposal for it. It takes these steps:
+//
+//  1. start validates the message and applies backpressure.
+//  2. submit routes it, and proposes it to the log of its queues. If they are in several logs, fanout.go takes over.
+//  3. The log encodes it as a CmdEnqueue with AppendTo, and passes that command to replica.Replica.Apply.
+//  4. The log calls Done with the machine's answer, and finish reports the outcome to the publisher.
 type publication struct {
 	broker   *Broker
 	owner    publisher
@@ -40,10 +45,10 @@ type publication struct {
 	ctx      context.Context   // the caller's; nil: the caller is no longer waiting for p to be proposed
 
 	tally        atomic.Pointer[tally] // nil if one command decides the outcome
-	addedTo      *[]model.QueueID      // see accept; a pointer, since few publishes have it
+	addedTo      *[]model.QueueID      // Acceptance.AddedTo; a pointer, since few publishes have it
 	index        int32                 // its position in a batch
 	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
-	duplicate    bool                  // see accept
+	duplicate    bool                  // Acceptance.Duplicate
 	failFast     bool                  // it is a TryPublish
 	reserved     bool                  // it holds a reservation for a full queue; owned by the goroutine that has p
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
@@ -58,8 +63,8 @@ func (p *publication) id() model.MessageID {
 	return p.broker.messageID(p.idNumber)
 }
 
-// accept finishes p without an error.
-func (p *publication) accept(a model.Acceptance) {
+// succeed finishes p without an error. a says whether the message was a duplicate, and which queues have added it.
+func (p *publication) succeed(a model.Acceptance) {
 	p.duplicate = a.Duplicate
 	if len(a.AddedTo) > 0 {
 		p.addedTo = new(a.AddedTo)
@@ -67,8 +72,8 @@ func (p *publication) accept(a model.Acceptance) {
 	p.finish(nil)
 }
 
-// accepted may be called once p has its outcome.
-func (p *publication) accepted() model.Acceptance {
+// acceptance returns what succeed has recorded. It may be called once p has its outcome.
+func (p *publication) acceptance() model.Acceptance {
 	a := model.Acceptance{Duplicate: p.duplicate}
 	if p.addedTo != nil {
 		a.AddedTo = *p.addedTo
@@ -99,15 +104,16 @@ func (p *publication) Wakes() bool {
 	return waits
 }
 
-// Patience implements storage.Impatient.
+// Patience implements storage.Impatient: the caller's context limits the wait for room in the log.
 func (p *publication) Patience() context.Context { return p.broker.Guard.Shield(p.ctx) }
 
+// Done implements engine.Proposal. It runs on a goroutine of the log, and must not block.
 func (p *publication) Done(a engine.Answer, err error) {
 	switch {
 	case err != nil:
 		p.finish(err)
 	case a.Code == machine.AnswerOK:
-		p.accept(model.DecodeAcceptance(a.Data))
+		p.succeed(model.DecodeAcceptance(a.Data))
 	case a.Code == machine.AnswerFull:
 		t := &tally{p: p, left: 1}
 		p.tally.Store(t)
@@ -172,6 +178,7 @@ func (p *publication) abandon(why error) {
 	}
 }
 
+// finish ends p with its outcome. It frees p's share of the in-flight limit and tells the owner, who may then reuse p.
 func (p *publication) finish(err error) {
 	b := p.broker
 	if p.waitsForRoom {
@@ -276,6 +283,7 @@ func (p *publication) findReplica(before *memoryRun) *replica.Replica {
 	return nil
 }
 
+// routeAgain routes p after this node's topology has caught up with the cluster's.
 func (p *publication) routeAgain() ([]model.QueueID, error) {
 	ctx := context.Background() // nobody waits for p, so it may block until the node closes
 	if p.ctx != nil {
@@ -294,8 +302,8 @@ func (p *publication) proposalFailed(err error) {
 	}
 }
 
-// start validates p and waits at the in-flight limit. After an error p must not be submitted. Before it waits it submits the publications
-// in before, because they may be what fills the limit.
+// start validates p and waits at the in-flight limit. After an error p must not be submitted. before has the earlier messages of the same
+// PublishBatch, and may be nil. start submits them ahead of any wait, because they may be what fills the limit.
 func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	if err := p.broker.checkMessage(&p.message); err != nil {
 		return p.describe(err)
@@ -339,6 +347,7 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	return nil
 }
 
+// acquire waits until the in-flight limit has room for p.
 func (p *publication) acquire(ctx context.Context) error {
 	targets, _ := p.broker.route(&p.message, p.id(), p.few[:0]) // findReplica reports the error
 	r, relayed := p.owner.(*relayedPublish)

@@ -40,9 +40,10 @@ func (w *syncPublish) result(ctx context.Context, m *model.Message) error {
 	return unknownOutcome(ctx, m)
 }
 
+// Publish adds m to an autoBatch if many goroutines publish at once. Otherwise m becomes a publication, which lists the further steps.
 func (b *Broker) Publish(ctx context.Context, m model.Message) (generatedID model.MessageID, err error) {
 	var t slotRef
-	if b.batcher.accepts(b, &m) {
+	if b.batcher.canBatch(b, &m) {
 		t = b.joinBatch(ctx, &m)
 	}
 	if t.batch == nil {
@@ -58,6 +59,7 @@ func (b *Broker) Publish(ctx context.Context, m model.Message) (generatedID mode
 	return generatedID, t.await(ctx, &m)
 }
 
+// publishAlone publishes m outside any batch, and waits for the outcome.
 func (b *Broker) publishAlone(ctx context.Context, m *model.Message) (generatedID model.MessageID, err error) {
 	w := b.newSyncPublish(m)
 	p := &w.pub

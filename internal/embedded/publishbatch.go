@@ -41,7 +41,7 @@ func (b *Broker) Submit(ctx context.Context, ms []model.Message) []backend.Submi
 		if errs != nil && errs[i] != nil {
 			all[i].Err = errs[i]
 		} else {
-			all[i].Acceptance = p.accepted() // only a publication that has its outcome may be read
+			all[i].Acceptance = p.acceptance() // only a publication that has its outcome may be read
 		}
 	}
 	return all

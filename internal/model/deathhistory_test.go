@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Goal: the rules for death histories and cycles. Method: tables of histories in a short notation, a naive twin of AddDeath, and round
+// Goal: the rules for death histories and cycles. Method: tables of histories in a short notation, a naive version of AddDeath, and round
 // trips of the encoding.
 
 // history reads "q/rejected*2 r/delivery_limit", newest first.
@@ -99,7 +99,7 @@ func TestAddDeathIsBounded(t *testing.T) {
 	require.Equal(t, time.Unix(0, 0), all[maxDeaths-1].First)
 }
 
-// The twin keeps every single death and counts when asked.
+// The naive version keeps every single death and counts when asked.
 func TestAddDeathModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var all, every []Death

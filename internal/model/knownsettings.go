@@ -54,7 +54,8 @@ func (d Settings) Without(omit func(*Setting) bool) Settings {
 }
 
 // Complete is the inverse of View: it returns the peer's declaration d with what View hides of the existing queue have. A hidden setting
-// gives way only to a value that rules it out, as ZeroMessages does to a MaxMessages, since the peer could not set that value otherwise.
+// is dropped only if d has a value that rules it out, since the peer could not set that value otherwise. For example, a MaxMessages rules
+// out ZeroMessages.
 func (k Known) Complete(d, have Settings) Settings {
 	sent := d
 	try := func(next Settings) {

@@ -11,6 +11,9 @@ import (
 
 // RetryPolicy is Message.MaxRetries and Message.Retry. The machine applies the policy, and not the handler, because many failures never
 // reach a handler: missed deadlines, lost consumers and crashes.
+//
+// The wait before a retry has these names. A Backoff is the rule for it, and Message.Retry and Queue.Retry are the fields that hold such a
+// rule. The delay is the duration that the rule gives for one failure. Settle.Pause is a delay that the consumer has chosen instead.
 type RetryPolicy struct {
 	Limit   int      // 0: that of the queue
 	Backoff *Backoff // nil: that of the queue

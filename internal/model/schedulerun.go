@@ -103,7 +103,7 @@ func (c ScheduleRun) AppendTo(dst []byte, at Instant) []byte {
 	return wire.AppendUvarint(dst, c.Skipped)
 }
 
-// DecodeScheduleRun reads a Fire. r is behind the header of the command.
+// DecodeScheduleRun reads the command for a run of a schedule. r is behind the header of the command.
 func DecodeScheduleRun(r *wire.Reader) ScheduleRun {
 	c := ScheduleRun{
 		Schedule: ScheduleID(r.Uvarint()), Due: Instant(r.Varint()), Outcome: RunOutcome(r.Byte()),

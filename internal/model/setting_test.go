@@ -210,7 +210,7 @@ func TestCompleteRestoresWhatViewHides(t *testing.T) {
 	seen.MaxMessages = 9
 	seen.Priorities = 5
 	want := model.Settings{StrictLimits: true, MaxMessages: 9, Priorities: 5, GroupMaxMessages: 3, Concurrency: 4}
-	require.Equal(t, want.WithDefaults(), old.Complete(seen, have), "only the settings that are ruled out give way")
+	require.Equal(t, want.WithDefaults(), old.Complete(seen, have), "only the settings that are ruled out are dropped")
 }
 
 func TestKeepImpliedStaysValid(t *testing.T) {

@@ -78,7 +78,7 @@ type MemoryUsage struct {
 	Outcomes int64 // the part of IDs for outcomes and generated ids, which alone must not block publishers
 	Done     int64 // the part of IDs for ended flows and done steps, which have their own limits and never block
 
-	History      int64 // memory of attempts and finished jobs, which give way to publishers
+	History      int64 // memory of attempts and finished jobs, which are trimmed to make room for publishes
 	HistoryBytes int64 // what the finished jobs take in the log
 
 	Count int64 // the number of messages, which unlike their memory does not grow when they fail

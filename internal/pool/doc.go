@@ -2,6 +2,9 @@
 // package backend. It never runs more handlers than Concurrency, and settles each delivery at most once. It counts no failure for a handler
 // that stopped because its Work did.
 //
+// The package also serves consumers without handlers. Every bourse.Delivery is settled through an Unacked, so the ack or nack of a plain
+// Subscription or of Get passes through unacked.go too, on its way to backend.Consumer.
+//
 // In a cluster, a call of Broker.Work subscribes again whenever its node gets a new session. It has one Work for each session, one after
 // the other. They share the call's slots, of which each handler holds one.
 //

@@ -210,17 +210,17 @@ func (l *lookahead) reviewLocked() {
 	if l == nil {
 		return
 	}
-	patience := l.trips.patience()
-	next := patience
+	waitLimit := l.trips.waitLimit()
+	next := waitLimit
 	for _, c := range l.p.credits {
 		if len(c.ahead.waiting) > 0 {
-			next = min(next, patience-time.Duration(l.now-c.ahead.waiting[0].since))
+			next = min(next, waitLimit-time.Duration(l.now-c.ahead.waiting[0].since))
 		}
 	}
 	overdue, recalling := next <= 0, false
 	if overdue {
 		l.size = lookaheadSize{}
-		next = patience
+		next = waitLimit
 	}
 	for _, c := range l.p.credits {
 		if overdue {

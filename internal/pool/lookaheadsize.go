@@ -43,7 +43,7 @@ func (s *lookaheadSize) finished(now model.Instant, took, commit time.Duration, 
 		return
 	}
 	// One job of an hour must not outweigh all short jobs of the next hour.
-	took = min(max(took, 0), patienceCommits*commit)
+	took = min(max(took, 0), waitLimitCommits*commit)
 	s.samples = min(s.samples+1, max(s.jobs, minSamples))
 	s.mean += (float64(took) - s.mean) / float64(s.samples)
 

@@ -29,10 +29,10 @@ const (
 	// maxCommit limits what counts as a commit, so that a long disturbance does not make long jobs look short.
 	maxCommit = 250 * time.Millisecond
 
-	// A job waits for a handler for at most patienceCommits. minPatience is for fast logs, where a few commits are less than the delays of
+	// A job waits for a handler for at most waitLimitCommits. minWaitLimit is for fast logs, where a few commits are less than the delays of
 	// the scheduler.
-	patienceCommits = 4
-	minPatience     = 10 * time.Millisecond
+	waitLimitCommits = 4
+	minWaitLimit     = 10 * time.Millisecond
 
 	// While the samples agree, the gap between probes doubles up to maxProbeGap jobs, and is then at least probeInterval.
 	maxProbeGap   = 64
@@ -63,12 +63,12 @@ func (r *roundTrip) add(now model.Instant, took time.Duration) {
 
 // commit returns the time for which the pool looks ahead, or 0 if it is not known.
 func (t *roundTrips) commit() time.Duration {
-	return min(max(t.stored.median(), t.transient.median()), maxCommit, t.maxWait/patienceCommits)
+	return min(max(t.stored.median(), t.transient.median()), maxCommit, t.maxWait/waitLimitCommits)
 }
 
-// patience returns how long a job may wait for a handler.
-func (t *roundTrips) patience() time.Duration {
-	return max(min(max(patienceCommits*t.commit(), minPatience), t.maxWait), 1)
+// waitLimit returns how long a job may wait for a handler.
+func (t *roundTrips) waitLimit() time.Duration {
+	return max(min(max(waitLimitCommits*t.commit(), minWaitLimit), t.maxWait), 1)
 }
 
 // probeLocked counts a finished job of c, and probes its log if that is due.

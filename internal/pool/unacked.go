@@ -47,6 +47,9 @@ func (s *settleState) staleErr() error {
 
 // Unacked is the consumer's side of an unacked delivery. It ensures that the delivery is settled once, and keeps the pool's credit and the
 // handler's context in step with it. The zero value belongs to a delivery that a test has built, and cannot be settled.
+//
+// Each bourse.Delivery has one, also outside a Work: its Ack, Nack and Reject call Settle or Send. Without a Work there is no credit and no
+// handler's context, and the settlement goes straight on to Consumer, which proposes it to the log or sends it to the server.
 type Unacked struct {
 	Consumer backend.Consumer // fixed, like Ticket and id
 	Ticket   backend.Ticket
@@ -106,7 +109,7 @@ func (u *Unacked) noteWithdrawal() {
 	}
 }
 
-// begin reserves the delivery for one settlement. If that is not accepted, the caller must call reopen.
+// begin reserves the delivery for one settlement. If the consumer then refuses the settlement, the caller must call reopen.
 func (u *Unacked) begin(ctx context.Context) error {
 	if err := u.Check(); err != nil {
 		if errors.Is(err, backend.ErrStaleDelivery) {
@@ -127,7 +130,8 @@ func (u *Unacked) reopen() {
 	u.noteWithdrawal() // The consumer abandons a delivery that was withdrawn after begin.
 }
 
-// Settle acks, nacks, rejects or releases the delivery without waiting for the commit.
+// Settle acks, nacks, rejects or releases the delivery without waiting for the commit. pause is the delay before the next delivery. In a
+// nack, -1 selects the backoff of the message or its queue.
 func (u *Unacked) Settle(v model.SettleKind, pause time.Duration, note string) error {
 	if v != model.SettleAck || u.Result.Load() != nil || u.notes() != nil {
 		return u.Send(context.Background(), &backend.Settlement{Verdict: v, Pause: pause, Note: note})

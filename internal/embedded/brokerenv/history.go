@@ -7,16 +7,16 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// History adds up the histories of all queues, and says when to check whether they must give way. It counts bytes and not time, so that an
+// History adds up the histories of all queues, and says when to check whether to trim them. It counts bytes and not time, so that an
 // idle broker never wakes up for it.
 type History struct {
 	Check chan struct{} // capacity 1; fixed
-	// GiveWay takes a channel, which is closed when all history is erased and its disk space is free. It is unbuffered, and fixed.
-	GiveWay chan chan struct{}
+	// EraseAll takes a channel, which is closed when all history is erased and its disk space is free. It is unbuffered, and fixed.
+	EraseAll chan chan struct{}
 
 	Memory, Bytes atomic.Int64 // see model.MemoryUsage
 	Released      atomic.Int64 // bytes that have left the histories, and may take disk space until the log is compacted
-	GaveWay       atomic.Bool  // that has been done for a full disk
+	Erased        atomic.Bool  // all history has been erased for a full disk
 
 	unchecked atomic.Int64
 }
@@ -34,7 +34,7 @@ func (h *History) Add(change *model.MemoryUsage) {
 	}
 }
 
-// Exists reports whether there is anything that could give way.
+// Exists reports whether there is any history that could be trimmed.
 func (h *History) Exists() bool { return h.Memory.Load() > 0 || h.TakesDisk() }
 
 // TakesDisk reports whether erasing all history, and compacting the log, may make room for a refused command.

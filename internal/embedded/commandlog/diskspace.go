@@ -71,7 +71,8 @@ func (l *Log) AwaitSpace(ctx context.Context) error {
 // historyTimeout limits how long a refused command waits for the space of the history.
 const historyTimeout = 10 * time.Second
 
-// awaitHistory makes the history of jobs give way to a proposal that a full disk has refused. It reports whether to propose again.
+// awaitHistory has the history of jobs erased, to make room for a proposal that a full disk has refused. It reports whether to propose
+// again.
 func (l *Log) awaitHistory(p engine.Proposal) bool {
 	h := &l.env.History
 	caller, waits := p.(interface{ Patience() context.Context })
@@ -80,7 +81,7 @@ func (l *Log) awaitHistory(p engine.Proposal) bool {
 	}
 	if !waits || !h.TakesDisk() {
 		h.Nudge()
-		return waits && h.GaveWay.Load() && !l.LowOnSpace() // it may have done so just after the refusal
+		return waits && h.Erased.Load() && !l.LowOnSpace() // it may have done so just after the refusal
 	}
 	ctx, cancel := context.WithCancel(caller.Patience())
 	defer cancel()
@@ -88,7 +89,7 @@ func (l *Log) awaitHistory(p engine.Proposal) bool {
 	defer l.env.Clock.AfterFunc(historyTimeout, cancel)()
 	done := make(chan struct{})
 	select {
-	case h.GiveWay <- done:
+	case h.EraseAll <- done:
 		_, erased := chans.Await(ctx, done)
 		return erased
 	case <-ctx.Done():

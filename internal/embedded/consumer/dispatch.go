@@ -8,7 +8,7 @@ import (
 )
 
 // DispatchLocked carries out an effect on a consumer. It returns false if that consumer is not in s. Deliveries are only staged, so
-// FlushLocked must follow before the lock is released.
+// FlushLocked must follow before the lock is released. A delivery goes from there to the consumer's buffer, and leaves it by Take.
 func (s *Set) DispatchLocked(e *machine.Effect) bool {
 	c := s.byID[e.Consumer]
 	switch {
@@ -43,7 +43,7 @@ func (s *Set) notifyLocked(c *Consumer, e *machine.Effect) {
 		}
 	case machine.EffectHold:
 		// A withdrawn delivery blocks its message group until the consumer is done with it. If it never left the buffer, no handler will
-		// say so. An EffectAbort may follow, and then replaces ByCancel.
+		// end that hold. An EffectAbort may follow, and then replaces ByCancel.
 		if !c.removedBy(backend.ByCancel, e.Tag) {
 			c.endHoldLater(e.Tag)
 		}
@@ -57,7 +57,8 @@ func (s *Set) notifyLocked(c *Consumer, e *machine.Effect) {
 	}
 }
 
-// stageLocked stages a delivery until FlushLocked. ahead and now are from the clock of the machine that has made the delivery.
+// stageLocked stages a delivery: it collects it under the replica lock alone, until FlushLocked moves it to the buffer of c.
+// ahead and now are from the clock of the machine that has made the delivery.
 func (s *Set) stageLocked(c *Consumer, e *machine.Effect, ahead, now model.Instant) {
 	side := &c.inSet
 	if len(side.staged) == 0 {

@@ -36,7 +36,7 @@ func (c *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 		go func() {
 			<-t.done
 			if d, err := t.delivery(); err == nil {
-				_ = c.accept(&backend.Settlement{Ticket: d.Ticket, Verdict: model.SettleRelease}, nil)
+				_ = c.proposeSettlement(&backend.Settlement{Ticket: d.Ticket, Verdict: model.SettleRelease}, nil)
 			}
 		}()
 		return backend.Delivery{}, ctx.Err()
@@ -46,7 +46,8 @@ func (c *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 		return d, err
 	}
 	if err := c.log.AwaitDurable(ctx, d.Ref); err != nil {
-		_ = c.accept(&backend.Settlement{Ticket: d.Ticket, Verdict: model.SettleRelease}, nil) // a log that has failed delivers no more
+		// The error does not matter, since a log that has failed delivers no more.
+		_ = c.proposeSettlement(&backend.Settlement{Ticket: d.Ticket, Verdict: model.SettleRelease}, nil)
 		return backend.Delivery{}, err
 	}
 	return d, nil

@@ -43,6 +43,8 @@ func (c *Consumer) Check(t backend.Ticket) error {
 	return nil
 }
 
+// Settle proposes an ack, nack, reject or release. The machine decides what follows when it applies the command. After a nack, it requeues
+// the message with a backoff, or asks the forwarder of package embedded to dead-letter it if it is over its retry limit.
 func (c *Consumer) Settle(ctx context.Context, s backend.Settlement) (accepted bool, err error) {
 	if s.Result != nil {
 		if err := c.checkValue(ctx, *s.Result); err != nil {
@@ -53,7 +55,7 @@ func (c *Consumer) Settle(ctx context.Context, s backend.Settlement) (accepted b
 	if s.Sync {
 		awaited = &syncSettleProposal{ctx: ctx, outcome: make(chan error, 1)}
 	}
-	if err := c.accept(&s, awaited); err != nil || awaited == nil {
+	if err := c.proposeSettlement(&s, awaited); err != nil || awaited == nil {
 		return err == nil, err
 	}
 	err, known := chans.Await(ctx, awaited.outcome)
@@ -63,9 +65,9 @@ func (c *Consumer) Settle(ctx context.Context, s backend.Settlement) (accepted b
 	return true, err
 }
 
-// accept proposes a settlement, through awaited unless that is nil. If it returns nil, the settlement will be in the log before the
-// consumer's detach.
-func (c *Consumer) accept(s *backend.Settlement, awaited *syncSettleProposal) error {
+// proposeSettlement proposes s as a model.Settle command. awaited is the proposal to use if the caller waits for the outcome, and otherwise
+// nil. If there is no error, the command will be in the log before the consumer's detach.
+func (c *Consumer) proposeSettlement(s *backend.Settlement, awaited *syncSettleProposal) error {
 	c.settlements.enter()
 	defer c.settlements.leave()
 	if err := c.Check(s.Ticket); err != nil {
@@ -92,7 +94,7 @@ func (c *Consumer) accept(s *backend.Settlement, awaited *syncSettleProposal) er
 	return c.settled(from.log.Engine().Propose(awaited))
 }
 
-// settled returns the error with which a settlement of the program was proposed.
+// settled takes the result of proposing a settlement for the application, and returns it. It records a success with noteSettled.
 func (c *Consumer) settled(err error) error {
 	if err == nil {
 		c.noteSettled()

@@ -9,7 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Apply implements engine.Machine. It runs on the log's goroutine.
+// Apply implements engine.Machine. It runs on the log's goroutine. It passes each command to machine.Machine.Apply, which changes the
+// queues and returns effects, such as a delivery or a dead letter to forward. runEffectsLocked carries those out.
 func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	r.State.Lock()
 	m := r.State.MachineLocked()
@@ -34,8 +35,8 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	if cap(r.effects) > maxKeptEffects {
 		r.effects = nil
 	}
-	// Each part follows the batch. In a transient queue a batch is often one message, so the parts that are usually idle begin with a check
-	// that the compiler can inline.
+	// Each part of the replica now reacts to the whole batch. In a transient queue a batch is often one message, so the parts that are
+	// usually idle begin with a check that the compiler can inline.
 	r.Backups.recordLocked(entries)
 	r.timer.appliedLocked()
 	r.Consumers.FlushLocked()
@@ -61,7 +62,8 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 const maxKeptEffects = 1 << 16
 
 // runEffectsLocked carries out effects. The leader carries out all of them. A follower carries out only those that concern its own storage
-// and its own view of the cluster and, if all nodes take calls, those on consumers.
+// and its own view of the cluster and, if all nodes take calls, those on consumers. Open in package embedded sets the hooks in env.On that
+// lead to its background workers.
 func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effect) {
 	if r.Arrivals.recordingLocked() {
 		r.Arrivals.recordLocked(effects)
@@ -116,14 +118,15 @@ func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effec
 				r.feeds.AddLocked(e)
 			}
 			if e.Kind == machine.EffectWithdraw && e.Ref != 0 && leading && r.env.Log.Enabled(context.Background(), slog.LevelDebug) {
-				r.env.On.DeadLetter(e) // the forwarder reads the message, to log its ID
+				r.env.On.DeadlineMissed(e) // the forwarder reads the message, to log its ID
 			}
 		case machine.EffectForward:
-			r.env.On.DeadLetter(e)
+			r.env.On.DeadLetter(e) // continues in forwarder.forward of package embedded
 		case machine.EffectScheduleDue:
 			r.env.On.ScheduleDue(model.ScheduleID(e.Seq))
 		case machine.EffectWake:
-			// A tick must not go by the clock of the previous session. The machine asks again when the new session is open.
+			// The machine asks for a tick, for example at the end of a backoff; see timer. A tick must not use the clock of the previous
+			// session, so the request is ignored until the new session is open. The machine then repeats it.
 			if !r.Leader.resumingLocked() {
 				r.timer.setTickLocked(e.At)
 			}

@@ -27,7 +27,8 @@ type Hooks struct {
 	// These are called under the replica lock, and must not block.
 	TopologyChanged   func(*topology.Topology)
 	QueueEnding       func(model.QueueID)                   // a queue has expired, has lost its last consumer, or is sealed
-	DeadLetter        func(*machine.Effect)                 // a message waits to be dead-lettered, or has missed its ack deadline
+	DeadLetter        func(*machine.Effect)                 // a message waits to be dead-lettered; it goes to embedded's forwarder
+	DeadlineMissed    func(*machine.Effect)                 // a delivery has missed its ack deadline; only for the debug log
 	DeadLetterDropped func(model.QueueDef, *machine.Effect) // a queue has discarded a dead letter
 	ScheduleDue       func(model.ScheduleID)
 	FlowEvents        func(from, to model.QueueID) // a queue may have an event batch for a queue in another Raft group

@@ -63,7 +63,7 @@ func (a *memoryAccount) countBodiesLocked(bodies engine.Bodies) {
 	}
 }
 
-// releaseLocked takes back all that was reported, because the machine is closed or replaced.
+// releaseLocked subtracts all the usage that was reported, because the machine is closed or replaced.
 func (a *memoryAccount) releaseLocked() {
 	a.bodies = 0
 	a.addLocked(model.MemoryUsage{}.Minus(a.reported))

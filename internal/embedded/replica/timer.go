@@ -13,6 +13,9 @@ import (
 
 // timer is the one timer of a replica. It expires at the earliest of three times: the tick that the machine has asked for, the next recall
 // of prefetched deliveries, and the next check of the wall clock.
+//
+// The machine reads no clock. When something is due later, such as the end of a backoff or an ack deadline, it emits an EffectWake. At that
+// time the timer proposes a tick: a command that carries the current time through the log to Replica.Apply.
 type timer struct {
 	core
 	leader       *Leadership
@@ -30,7 +33,8 @@ type timer struct {
 	outageEnded  model.Instant // when this leader last found that its group had stood still; 0: never
 }
 
-// retryBackoff is how long the replica waits before it repeats a command of its own that the log has refused.
+// retryBackoff is how long the replica waits before it repeats a command of its own that the log has refused. It has nothing to do with the
+// backoff of a message.
 const retryBackoff = time.Second
 
 // setTickLocked records when the machine needs a tick. at is on the machine's clock, and 0 means never.
@@ -113,8 +117,8 @@ func (t *timer) expire(at model.Instant) {
 	}
 }
 
-// tickLocked returns the command for the tick that is due at now. In a cluster it also checks the ack deadlines, and gives the nodes a
-// lease after an outage to settle their deliveries.
+// tickLocked returns the command for the tick that is due at now. In a cluster it also checks the ack deadlines. After an outage the
+// nodes get a grace period of one lease, in which they can settle their deliveries.
 func (t *timer) tickLocked(now model.Instant) commandlog.Encoder {
 	m := t.state.MachineLocked()
 	if !m.ChecksDeadlines() {

@@ -40,7 +40,7 @@ func (rs *Set) SealFlows(ctx context.Context, seals []topology.Seal) (done []top
 	if err := parking.Log.AwaitCurrent(ctx); err != nil { // without a quorum there, the reports below would never arrive
 		return nil, err
 	}
-	for _, s := range seals { // the flows must know of a step that has just died or was shelved
+	for _, s := range seals { // the flows must know of a step that has just died, or whose job was saved for a retry
 		if r := rs.Of(s.Queue); r != nil {
 			if err := r.Flows.AwaitReported(ctx, s.Queue); err != nil {
 				return nil, err
