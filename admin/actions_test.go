@@ -86,7 +86,7 @@ func TestInterruptedCancel(t *testing.T) {
 
 func TestActionsOnOne(t *testing.T) {
 	f := newFixture(t, bourse.Queue{Name: "q", Priorities: 3})
-	f.send("q", bourse.Message{ID: "twin"}, bourse.Message{ID: "twin"}, bourse.Message{ID: "held"},
+	f.send("q", bourse.Message{ID: "same"}, bourse.Message{ID: "same"}, bourse.Message{ID: "held"},
 		bourse.Message{ID: "later", Delay: time.Hour, Body: []byte("old"), Headers: map[string]any{"a": 1}})
 	f.kill("q", 2, "no")
 	brokertest.Next(t, brokertest.Consume(t, f.b, "q", 1))

@@ -85,7 +85,7 @@ func TestAbortStopsTheHandler(t *testing.T) {
 			}, bourse.WorkOptions{Concurrency: 4})
 		}()
 		job := func(id, body string) bourse.Message { return bourse.Message{ID: id, Body: []byte(body)} }
-		f.send("q", job("twin", "older"), job("twin", "newer"), job("single", "third"), job("last", "fourth"))
+		f.send("q", job("same", "older"), job("same", "newer"), job("single", "third"), job("last", "fourth"))
 		for range 4 {
 			testenv.Within("a handler", func() { <-started })
 		}

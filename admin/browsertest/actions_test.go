@@ -59,7 +59,7 @@ func TestFromAnEmptyBroker(t *testing.T) {
 	p.picture("dialog-publish")
 	p.fill("headers", `{"n": 9007199254740993}`)
 	p.click("", "Publish")
-	p.see("#notices", "Published")
+	p.see("#notifications", "Published")
 	d := s.take("mail")
 	equal(t, "message", fmt.Sprintf("%s %v", d.Body, d.Headers), "hello map[n:9007199254740993]")
 
@@ -97,7 +97,7 @@ func TestActionsOnAQueue(t *testing.T) {
 	p.picture("dialog-cancel")
 	s.put("q", jobs("late", 1)...)
 	p.click("", "Cancel 4 jobs")
-	p.see("#notices", "Cancelled 4 jobs")
+	p.see("#notifications", "Cancelled 4 jobs")
 	s.find("q", "late-0")
 
 	// Enter alone destroys nothing.

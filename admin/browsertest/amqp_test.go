@@ -70,7 +70,7 @@ func TestAMQPConnections(t *testing.T) {
 	p.see("dialog", "Disconnect "+name+"?", "0 unacked messages")
 	equal(t, "connections before the confirmation", len(server.Connections()), 2)
 	p.click("dialog", "Close connection")
-	p.see("#notices", "Disconnected "+name)
+	p.see("#notifications", "Disconnected "+name)
 	p.see("main", "No connection matches")
 	equal(t, "connections", len(server.Connections()), 1)
 }

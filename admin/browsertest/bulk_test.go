@@ -45,7 +45,7 @@ func TestCancelAllSparesLaterArrivals(t *testing.T) {
 	p.see("dialog", "Cancel 3 jobs?")
 	s.put("q", jobs("new", 3)...)
 	p.click("", "Cancel 3 jobs")
-	p.see("#notices", "Cancelled 3 jobs.")
+	p.see("#notifications", "Cancelled 3 jobs.")
 	equal(t, "left", s.ids("q"), "new-0 new-1 new-2")
 }
 
@@ -62,7 +62,7 @@ func TestBulkActionsSpareWhatBeginsToMatch(t *testing.T) {
 	s.check(running.NackAfter(20 * time.Minute))
 	s.put("q", delayed(20*time.Minute, jobs("new", 1))...)
 	p.click("", "Run 2 jobs now")
-	p.see("#notices", "Made 2 jobs due now.")
+	p.see("#notifications", "Made 2 jobs due now.")
 	equal(t, "promoted", s.ids("q", bourse.StateReady), "later-0 later-1")
 
 	// The counted messages are cancelled even though they have become too old for the filter, and ready.
@@ -73,7 +73,7 @@ func TestBulkActionsSpareWhatBeginsToMatch(t *testing.T) {
 	p.see("dialog", "Cancel 2 jobs?")
 	s.clock.Advance(2 * time.Minute)
 	p.click("", "Cancel 2 jobs")
-	p.see("#notices", "Cancelled 2 jobs.")
+	p.see("#notifications", "Cancelled 2 jobs.")
 	equal(t, "left", s.ids("q"), "later-0 later-1 new-0 retry-0")
 
 	// One that a consumer has taken is skipped, and no other takes its place.
@@ -83,7 +83,7 @@ func TestBulkActionsSpareWhatBeginsToMatch(t *testing.T) {
 	s.take("q")
 	s.clock.Advance(10 * time.Minute)
 	p.click("", "Cancel 2 jobs")
-	p.see("#notices", "Cancelled 1 job. Skipped 1")
+	p.see("#notifications", "Cancelled 1 job. Skipped 1")
 	equal(t, "left", s.ids("q"), "later-0 new-0 retry-0")
 }
 
@@ -107,7 +107,7 @@ func TestReplayOfTheRowWithoutAnError(t *testing.T) {
 	p.see("dialog", "Replay 1 job?")
 	s.kill("mail", "", jobs("new", 1)...)
 	p.click("", "Replay 1 job")
-	p.see("#notices", "Replayed 1 job.")
+	p.see("#notifications", "Replayed 1 job.")
 	equal(t, "replayed", s.ids("mail"), "silent-0")
 }
 
@@ -123,7 +123,7 @@ func TestReplayAllCountsWhatItCanReplay(t *testing.T) {
 	s.kill("mail", "no", jobs("new", 2)...)
 	s.check(s.b.Cancel(s.ctx, s.find(parked, "dead-1").Locator))
 	p.click("", "Replay 2 jobs")
-	p.see("#notices", "Replayed 1 job. Skipped 1")
+	p.see("#notifications", "Replayed 1 job. Skipped 1")
 	equal(t, "replayed", s.ids("mail"), "dead-2")
 }
 
@@ -141,7 +141,7 @@ func TestPurgeSparesLaterArrivals(t *testing.T) {
 	s.check(running.Release(0))
 	testenv.Until(t, func() bool { return s.stats("q").Unacked == 0 })
 	p.click("", "Purge 3 jobs")
-	p.see("#notices", "Purged 3 jobs.")
+	p.see("#notifications", "Purged 3 jobs.")
 	equal(t, "left", s.ids("q"), "new-0 old-0")
 
 	// A long backlog need not be counted first.
@@ -154,7 +154,7 @@ func TestPurgeSparesLaterArrivals(t *testing.T) {
 	p.click("", "Purge")
 	p.see("dialog", "Counting")
 	eval[bool](p, `test.find("Purge without counting").click() ?? true`) // p.click waits for all reads
-	p.see("#notices", "Purged 2 jobs.")
+	p.see("#notifications", "Purged 2 jobs.")
 	equal(t, "left", s.ids("q"), "")
 }
 
@@ -173,7 +173,7 @@ func TestPurgeBeyondOneScan(t *testing.T) {
 	p := s.open(queueAddress("q"))
 	p.click("", "Purge")
 	p.click("", "Purge 10 jobs")
-	p.see("#notices", "Purged 10 jobs.")
+	p.see("#notifications", "Purged 10 jobs.")
 	equal(t, "left", s.ids("q"), "new")
 }
 

@@ -68,7 +68,7 @@ func TestClients(t *testing.T) {
 	p.see("dialog", "Disconnect "+name+"?", "2 unacked messages")
 	equal(t, "unacked before the confirmation", s.stats("mail").Unacked, 2)
 	p.click("dialog", "Disconnect client")
-	p.see("#notices", "Disconnected "+name)
+	p.see("#notifications", "Disconnected "+name)
 	testenv.Until(t, func() bool { return s.stats("mail").Ready == 4 })
 }
 

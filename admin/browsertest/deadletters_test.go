@@ -99,13 +99,13 @@ func TestFindWhyAndReplayAllThatMatch(t *testing.T) {
 	// With a rate, and a clock that the test moves, the count is seen on its way down.
 	p.fill("rate", "10")
 	p.click("", "Replay 120 jobs")
-	p.see("#notices", "Replaying 120 jobs")
+	p.see("#notifications", "Replaying 120 jobs")
 	p.see(".pills", "All 119")
 	testenv.Until(t, func() bool {
 		s.clock.Advance(time.Second)
 		return s.stats("mail").Ready == 120
 	})
-	p.see("#notices", "Replayed 120 jobs.")
+	p.see("#notifications", "Replayed 120 jobs.")
 	p.see("main", "No job matches")
 	p.click("", "Remove the filters")
 	p.see(".pills", "All 7")
@@ -122,7 +122,7 @@ func TestReplayOneInThreeClicks(t *testing.T) {
 	p.click("", "job-1")
 	p.see("h1", "job-1")
 	p.click("", "Replay")
-	p.see("#notices", "Replayed job-1 to mail.")
+	p.see("#notifications", "Replayed job-1 to mail.")
 	p.rows(".messages", 2)
 	equal(t, "delivered", s.take("mail").ID, "job-1")
 }
@@ -135,8 +135,8 @@ func TestStopAReplay(t *testing.T) {
 	p.click("", "Replay")
 	p.fill("rate", "1"+kb.Enter)
 	p.wait("the first", func() bool { return s.stats("mail").Ready == 1 })
-	p.click("#notices", "Stop")
-	p.see("#notices", "Stopped.")
+	p.click("#notifications", "Stop")
+	p.see("#notifications", "Stopped.")
 	p.see(".problems", "4 dead letters")
 }
 

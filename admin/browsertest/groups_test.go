@@ -96,7 +96,7 @@ func TestGroups(t *testing.T) {
 	p.click(".problem:last-child", "Inspect")
 	p.click("", "Resume acme")
 	p.click("", "Resume group")
-	p.see("#notices", "Resumed the group acme")
+	p.see("#notifications", "Resumed the group acme")
 	equal(t, "paused groups", s.stats("sync").PausedGroups, 0)
 }
 

@@ -62,7 +62,7 @@ func TestTenThousandRetryingJobsRecoverWithOneAction(t *testing.T) {
 	outage.Store(false)
 	equal(t, "sent before the answer", sent.Load(), 0)
 	p.click("dialog", "Run 10,000 jobs now")
-	p.see("#notices", "Made 10,000 jobs due now.")
+	p.see("#notifications", "Made 10,000 jobs due now.")
 	testenv.Until(t, func() bool { return s.stats("mail").Acked >= n })
 	q := s.stats("mail")
 	equal(t, "sent, others, retrying, delayed", fmt.Sprint(sent.Load(), others.Load(), q.Retrying, q.Delayed), "10000 0 35 37")
@@ -132,11 +132,11 @@ func TestAQueueIsListedWithoutTheSearchForJobs(t *testing.T) {
 	p.listed("due-1 later-1")
 	p.click("", "Run all now")
 	p.click("dialog", "Run 1 job now")
-	p.see("#notices", "Made 1 job due now.")
+	p.see("#notifications", "Made 1 job due now.")
 	p.visit(queueAddress("q") + "&state=waiting")
 	p.click("", "Cancel all")
 	p.click("dialog", "Cancel 52 jobs")
-	p.see("#notices", "Cancelled 52 jobs.")
+	p.see("#notifications", "Cancelled 52 jobs.")
 
 	p.visit(queueAddress(parked))
 	p.see(".records", "dead rejected no address")
@@ -165,7 +165,7 @@ func TestDelayedByDeadLetteringIsNotDead(t *testing.T) {
 	p.click(".pills", "Waiting")
 	p.click("", "Cancel all")
 	p.click("dialog", "Cancel 2 jobs")
-	p.see("#notices", "Cancelled 2 jobs.")
+	p.see("#notifications", "Cancelled 2 jobs.")
 	equal(t, "left", s.ids("work"), "j-0")
 }
 
@@ -223,11 +223,11 @@ func TestActionsAcrossQueues(t *testing.T) {
 	p.inspect("list-ticked", "desk")
 	p.click("", "Run 2 now")
 	p.click("dialog", "Run 2 jobs now")
-	p.see("#notices", "Made 2 jobs due now.")
+	p.see("#notifications", "Made 2 jobs due now.")
 	equal(t, "due", s.ids("mail", bourse.StateReady)+", "+s.ids("sms", bourse.StateReady), "due-1 failing-0, later-0")
 	p.click("", "Replay 1")
 	p.click("dialog", "Replay 1 job")
-	p.see("#notices", "Replayed 1 job.")
+	p.see("#notifications", "Replayed 1 job.")
 
 	p.fill("q", "550"+kb.Enter)
 	p.click("", "Replay all")
@@ -235,7 +235,7 @@ func TestActionsAcrossQueues(t *testing.T) {
 	s.check(s.take("sms").Reject("550 late"))
 	testenv.Until(t, func() bool { return s.stats(parked).Ready == 3 })
 	p.click("dialog", "Replay 2 jobs")
-	p.see("#notices", "Replayed 2 jobs.")
+	p.see("#notifications", "Replayed 2 jobs.")
 	equal(t, "still dead", s.ids(parked), "later-0")
 
 	// A queue that fails is named, and the others have their turn.
@@ -250,7 +250,7 @@ func TestActionsAcrossQueues(t *testing.T) {
 		return refuse
 	})
 	p.click("dialog", "Cancel 3 jobs")
-	p.see("#notices .error", "In mail: ", "HTTP 502", "Cancelled 1 job.")
+	p.see("#notifications .error", "In mail: ", "HTTP 502", "Cancelled 1 job.")
 	equal(t, "left", s.ids("sms"), "unsent-0")
 }
 
@@ -276,7 +276,7 @@ func TestCancelAllBeyondOneRequest(t *testing.T) {
 	p.click(".records", "old")
 	p.click("", "Cancel all")
 	p.click("", "Cancel 5 jobs")
-	p.see("#notices", "Cancelled 5 jobs.")
+	p.see("#notifications", "Cancelled 5 jobs.")
 	equal(t, "left", s.stats("q").Ready, others+1)
 	s.find("q", "new-0")
 }

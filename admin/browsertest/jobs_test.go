@@ -115,7 +115,7 @@ func TestFormsForJobs(t *testing.T) {
 		p.fill("headers", `{"tenant": "acme"}`)
 		p.fill("message_id", "j")
 		p.fill("max_retries", "0"+kb.Enter)
-		p.see("#notices", told)
+		p.see("#notifications", told)
 	}
 	equal(t, "retries", s.find("unique", "j").MaxRetries, bourse.NoRetry)
 	equal(t, "kind", s.find("unique", "j").Kind(), `wel"come`)
@@ -176,7 +176,7 @@ func TestKindsAndShards(t *testing.T) {
 	p.see(".matches", "3 jobs match")
 	p.click("", "Cancel all")
 	p.click("", "Cancel 3 jobs")
-	p.see("#notices", "Cancelled 3")
+	p.see("#notifications", "Cancelled 3")
 	equal(t, "left", s.ids("q"), "odd-0 odd-1")
 }
 

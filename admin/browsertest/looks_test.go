@@ -138,7 +138,7 @@ func TestViews(t *testing.T) {
 	p.want(`test.all("dialog button").every((e) => e.offsetHeight >= 40 && e.getBoundingClientRect().right <= innerWidth)`)
 	p.picture("dialog-phone")
 	p.click("", "Replay 10 jobs")
-	p.see("#notices", "Replayed 10 jobs")
+	p.see("#notifications", "Replayed 10 jobs")
 }
 
 func TestTheme(t *testing.T) {

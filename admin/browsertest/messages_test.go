@@ -96,7 +96,7 @@ func TestBodies(t *testing.T) {
 	})
 	p.check(err)
 	p.click("", "Copy")
-	p.see("#notices", "Copied the body as it was published")
+	p.see("#notifications", "Copied the body as it was published")
 	equal(t, "clipboard", eval[string](p, "navigator.clipboard.readText()"), object)
 	p.click("", "Text")
 	equal(t, "text", body(p), object)
@@ -106,7 +106,7 @@ func TestBodies(t *testing.T) {
 	// Over plain HTTP, on any other host than this one, there is no navigator.clipboard.
 	eval[chromedp.Void](p, `test.clipboard = navigator.clipboard; delete Navigator.prototype.clipboard`)
 	p.click("", "Copy")
-	p.see("#notices", "Copied the body as hex")
+	p.see("#notifications", "Copied the body as hex")
 	equal(t, "clipboard", eval[string](p, "test.clipboard.readText()"), "89504e470d0a1a0a00ff")
 	name, content := p.download("Download")
 	equal(t, "download", name+" "+string(content), "binary.bin "+string(binary))
@@ -175,7 +175,7 @@ func TestHostileNamesAndBodies(t *testing.T) {
 	p.click("", "Purge")
 	p.see("dialog", shown)
 	p.click("", "Purge 1 job")
-	p.see("#notices", "Purged 1 job")
+	p.see("#notifications", "Purged 1 job")
 	equal(t, "left", s.stats(name).Ready, 0)
 
 	// The browser itself refuses markup, should a string ever reach a parser.

@@ -44,7 +44,7 @@ func TestReplaysWarnOfOrphans(t *testing.T) {
 	p.see("dialog", "No flow waits for 1 dead letter any more")
 	p.picture("orphan-message")
 	p.click("dialog", "Replay as a plain job")
-	p.see("#notices", "Replayed <b>order/charge")
+	p.see("#notifications", "Replayed <b>order/charge")
 
 	p.rows(".messages", 4)
 	p.tick("second/charge")
@@ -53,7 +53,7 @@ func TestReplaysWarnOfOrphans(t *testing.T) {
 	p.click("main", "Replay 2")
 	p.see("dialog", "second (flow cancelled)")
 	p.click("dialog", "Replay")
-	p.see("#notices", "Replayed 1 job. Left out 1 that no flow waits for.")
+	p.see("#notifications", "Replayed 1 job. Left out 1 that no flow waits for.")
 	p.rows(".messages", 3)
 	p.tick("second/charge")
 	p.click("main", "Replay 1")
@@ -65,11 +65,11 @@ func TestReplaysWarnOfOrphans(t *testing.T) {
 	p.picture("orphans-dialog")
 	cancel("late") // while the dialog is open
 	p.click("dialog", "Replay")
-	p.see("#notices", "Replayed 0 jobs. Left out 2 that no flow waits for.")
+	p.see("#notifications", "Replayed 0 jobs. Left out 2 that no flow waits for.")
 	p.click("main", "Replay all")
 	p.see("dialog", "2 dead letters")
 	replayThemToo()
-	p.see("#notices", "Replayed 2 jobs.")
+	p.see("#notifications", "Replayed 2 jobs.")
 }
 
 func TestAFlowSaysWhyItDoesNotMove(t *testing.T) {

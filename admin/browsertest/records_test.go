@@ -121,7 +121,7 @@ func TestFixingAJob(t *testing.T) {
 	p.see(".title", "cancelled")
 	p.click("main", "Enqueue again")
 	p.click("dialog", "Enqueue")
-	p.clickOn(`test.$("#notices a")`)
+	p.clickOn(`test.$("#notifications a")`)
 	p.see("main", "waiting", `"Customer": 1`)
 	s.attempt(func() error { return bourse.Reject(errors.New("no address")) })
 	p.refresh()

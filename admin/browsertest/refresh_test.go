@@ -121,7 +121,7 @@ func TestErrorsAreShown(t *testing.T) {
 	p.see("main", "job-0")
 	p.picture("offline")
 	p.click("", "Pause")
-	p.see("#notices", "The change may or may not have been applied.")
+	p.see("#notifications", "The change may or may not have been applied.")
 
 	for _, proxy := range []struct {
 		status int

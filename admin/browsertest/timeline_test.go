@@ -85,7 +85,7 @@ func TestSendingASignal(t *testing.T) {
 	p.picture("durable-signal")
 	p.fill("value", `{"id": 18446744073709551617}`)
 	p.click("dialog", "Send")
-	p.see("#notices", "Sent the signal approval to "+ordertest.Awaiting)
+	p.see("#notifications", "Sent the signal approval to "+ordertest.Awaiting)
 	p.see(".timeline", "approval signal received", `{"id":18446744073709551617}`)
 
 	p.visit(orderAddress(ordertest.Sleeping))
@@ -108,14 +108,14 @@ func TestActionsOnSuspendedJobs(t *testing.T) {
 	p.tick(ordertest.Scheduled)
 	p.click("main", "Run 1 now")
 	p.click("dialog", "Run 1 job now")
-	p.see("#notices", "Made 1 job due now. Left 1 that awaits a signal.")
+	p.see("#notifications", "Made 1 job due now. Left 1 that awaits a signal.")
 
 	p.click("main", "Suspended")
 	p.rows(".messages", 2)
 	p.click("main", "Run all now")
 	p.see("dialog", "1 job awaits a signal")
 	p.click("dialog", "Run 1 job now")
-	p.see("#notices", "Made 1 job due now, including 1 suspended job. Left 1 that awaits a signal.")
+	p.see("#notifications", "Made 1 job due now, including 1 suspended job. Left 1 that awaits a signal.")
 	p.click("main", "Run all now")
 	p.see("dialog", "No job can be made due")
 	p.click("dialog", "Close")
@@ -124,7 +124,7 @@ func TestActionsOnSuspendedJobs(t *testing.T) {
 
 	p.click("main", "Purge")
 	p.click("dialog", "Purge without counting")
-	p.see("#notices", "Purged 3 jobs, including 1 suspended job.")
+	p.see("#notifications", "Purged 3 jobs, including 1 suspended job.")
 }
 
 func TestAStepLeadsToItsTimeline(t *testing.T) {

@@ -4,7 +4,7 @@ import { getBytes, messagePath } from "./api.js";
 import { h } from "./dom.js";
 import { copy, download } from "./export.js";
 import { bytes, number, visibleLines } from "./format.js";
-import { attempt } from "./notices.js";
+import { attempt } from "./notifications.js";
 import { empty, panel, quiet } from "./parts.js";
 import { session } from "./session.js";
 

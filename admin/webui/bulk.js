@@ -8,7 +8,7 @@ import { number, plural, text } from "./format.js";
 import { findImpact, impactWarning, mergeImpacts } from "./impact.js";
 import { conditions, queryOf } from "./jobfilter.js";
 import { orMessages, queued, selectMessages } from "./messages.js";
-import { notify } from "./notices.js";
+import { notify } from "./notifications.js";
 import { confirmLabel, mergeOrphans, orphanFields, orphanWarning, skipsOrphans } from "./orphans.js";
 import { facts } from "./parts.js";
 import { session } from "./session.js";

@@ -3,7 +3,7 @@
 import { Failure } from "./api.js";
 import { h, render } from "./dom.js";
 import { text } from "./format.js";
-import { notify, notifyFailure } from "./notices.js";
+import { notify, notifyFailure } from "./notifications.js";
 import { options, submitted } from "./parts.js";
 import { session } from "./session.js";
 

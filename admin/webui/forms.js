@@ -6,7 +6,7 @@ import { ask, durationOf, invalid, wholeNumber, withHeaders } from "./dialog.js"
 import { h } from "./dom.js";
 import { moment, plural, text } from "./format.js";
 import { findImpact, impactWarning } from "./impact.js";
-import { notifyFailure } from "./notices.js";
+import { notifyFailure } from "./notifications.js";
 import { session } from "./session.js";
 import { suspendedWarning } from "./timeline.js";
 

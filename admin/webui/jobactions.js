@@ -9,7 +9,7 @@ import { text } from "./format.js";
 import { askToAbort, askToReschedule } from "./forms.js";
 import { findImpactOn, impactWarning } from "./impact.js";
 import { replayable } from "./messages.js";
-import { perform } from "./notices.js";
+import { perform } from "./notifications.js";
 import { orphansAmong, orphanWarning } from "./orphans.js";
 import { change, jobLink, queueLink } from "./parts.js";
 import { isSuspended, suspendedWarning, wakeButtons } from "./timeline.js";

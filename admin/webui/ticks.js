@@ -6,7 +6,7 @@ import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { number, plural, text, visible } from "./format.js";
 import { findImpactOn, impactWarning, mergeImpacts } from "./impact.js";
-import { notify } from "./notices.js";
+import { notify } from "./notifications.js";
 import { confirmLabel, orphanFields, orphansAmong, orphanWarning, skipsOrphans } from "./orphans.js";
 import { change, quiet } from "./parts.js";
 import { session } from "./session.js";

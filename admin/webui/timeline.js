@@ -6,7 +6,7 @@ import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { download } from "./export.js";
 import { bytes, moment, number, plural, relative, text } from "./format.js";
-import { attempt, perform } from "./notices.js";
+import { attempt, perform } from "./notifications.js";
 import { badge, change, panel, quiet } from "./parts.js";
 import { session } from "./session.js";
 

@@ -112,7 +112,7 @@ func (s *settingSources) noteOfUnused() (note amqpnote.Note) {
 	return note
 }
 
-// storedNote returns the text of a note. The arguments without effect give way if it is too long.
+// storedNote returns the text of a note. The arguments without effect are left out if it is too long.
 func storedNote(note amqpnote.Note) string {
 	if len(note.String()) > bourse.MaxNoteBytes {
 		note.Arguments = nil

@@ -6,7 +6,7 @@ import { ask, durationOf, wholeNumber } from "../dialog.js";
 import { h } from "../dom.js";
 import { duration, limit, number, plural, text, visible } from "../format.js";
 import { filterOf } from "../jobfilter.js";
-import { notifyFailure } from "../notices.js";
+import { notifyFailure } from "../notifications.js";
 import { badge, count, cursorPager, empty, goString, pageSize, panel, quiet, submitted, table } from "../parts.js";
 import { Search } from "../search.js";
 import { session } from "../session.js";

@@ -10,7 +10,7 @@ import { number, plural, text } from "../format.js";
 import { askToPublish } from "../forms.js";
 import { appliesToMessages, filterOf, queryOf, scopeOf, statesOf } from "../jobfilter.js";
 import { orMessages, worksOnDeadLetters } from "../messages.js";
-import { attempt } from "../notices.js";
+import { attempt } from "../notifications.js";
 import { change, cursorPager, empty, goString, heading, outdated, pageSize, panel, tabs } from "../parts.js";
 import { findJobs, Search, summarise } from "../search.js";
 import { session } from "../session.js";

@@ -5,7 +5,7 @@ import { ask } from "../dialog.js";
 import { h } from "../dom.js";
 import { number, plural, relative, text } from "../format.js";
 import { replicaChoices } from "../forms.js";
-import { perform } from "../notices.js";
+import { perform } from "../notifications.js";
 import { change, panel, queueLink, quiet, table } from "../parts.js";
 import { session } from "../session.js";
 import { askToRevive } from "./revival.js";

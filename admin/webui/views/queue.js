@@ -7,7 +7,7 @@ import { chartRange, charts } from "../chart.js";
 import { h } from "../dom.js";
 import { bytes, duration, limit, number, relative, retryPause, text } from "../format.js";
 import { askToBind, askToDeleteQueue, askToPublish } from "../forms.js";
-import { perform } from "../notices.js";
+import { perform } from "../notifications.js";
 import {
   badge, change, count, empty, exchangeLink, facts, goString, heading, pager, pageSize, panel, queueLink, quiet, table, tabs,
 } from "../parts.js";

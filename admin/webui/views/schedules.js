@@ -4,7 +4,7 @@ import { get, send } from "../api.js";
 import { ask } from "../dialog.js";
 import { h } from "../dom.js";
 import { duration, moment, text } from "../format.js";
-import { perform } from "../notices.js";
+import { perform } from "../notifications.js";
 import { badge, change, count, empty, exchangeLink, heading, pager, pageSize, panel, queueLink, quiet, table } from "../parts.js";
 import { session } from "../session.js";
 
@@ -24,7 +24,7 @@ export function schedulesView(params, signal) {
   };
 }
 
-// The button asks first, since a run cannot be taken back.
+// The button asks first, since a run cannot be undone.
 export function runButton(name) {
   return change("Run now", () => ask({
     title: ["Run ", text(name), " now?"],

@@ -6,22 +6,22 @@ import { text } from "./format.js";
 import { session } from "./session.js";
 
 const shownFor = 8000;
-const notices = new Set();
+const notifications = new Set();
 let serial = 0;
 
 function draw() {
-  render(document.getElementById("notices"), [...notices].map(({ key, content, tone, label, onclick }) =>
-    h("div.notice", { key, class: tone }, h("span", null, content), h("button.plain", { onclick }, label))));
+  render(document.getElementById("notifications"), [...notifications].map(({ key, content, tone, label, onclick }) =>
+    h("div.notification", { key, class: tone }, h("span", null, content), h("button.plain", { onclick }, label))));
 }
 
 // notify shows content, and returns a function that takes it away. With stop it is of something under way, and has a button for that.
 export function notify(content, { tone = "good", stop } = {}) {
-  const dismiss = () => notices.delete(notice) && draw();
-  const notice = { key: ++serial, content, tone: stop ? "" : tone, label: stop ? "Stop" : "Dismiss", onclick: stop ?? dismiss };
-  for (const older of notices) if (older.tone === "good") notices.delete(older);
-  notices.add(notice);
+  const dismiss = () => notifications.delete(notification) && draw();
+  const notification = { key: ++serial, content, tone: stop ? "" : tone, label: stop ? "Stop" : "Dismiss", onclick: stop ?? dismiss };
+  for (const older of notifications) if (older.tone === "good") notifications.delete(older);
+  notifications.add(notification);
   draw();
-  if (notice.tone === "good") setTimeout(dismiss, shownFor);
+  if (notification.tone === "good") setTimeout(dismiss, shownFor);
   return dismiss;
 }
 
