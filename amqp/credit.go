@@ -10,16 +10,16 @@ import (
 )
 
 // The queues behind one limit may be in different logs, so none of them can enforce it. Each gets credit for all the room that is left,
-// since nobody knows where the next message will arrive. When the room is used up, a source that still has credit withdraws it: it suspends
+// since nobody knows where the next message will arrive. When the room is used up, a source that still has credit revokes it: it suspends
 // its subscription, and returns what it has not sent as model.Unsent. It asks for credit again when an ack has made room.
 //
 // A source that is alone under its limit never has to do any of this, and neither does an idle channel.
 
-// A busy channel reaches its limit with every delivery, and withdrawing each time would multiply its commands. So a source withdraws at
+// A busy channel reaches its limit with every delivery, and revoking each time would multiply its commands. So a source revokes at
 // once only if it has not just done so.
 const (
-	holdInterval  = 20 * time.Millisecond  // between withdrawals of a message, and so the longest that one is held
-	spareInterval = 200 * time.Millisecond // between withdrawals of credit that the queue has not used
+	holdInterval  = 20 * time.Millisecond  // between revocations of a message, and so the longest that one is held
+	spareInterval = 200 * time.Millisecond // between revocations of credit that the queue has not used
 )
 
 // callTurn is how long a source keeps its place in the line while its queue does not answer. It is also the backoff after a failed call.
@@ -31,7 +31,7 @@ type credit struct {
 	prefetch int  // of the subscription, which resuming restores
 	offered  bool // there was room while the source had no credit, so it gets to look for a message
 
-	withdrawn model.Instant // by the system clock, like due
+	revoked   model.Instant // by the system clock, like due
 	due       model.Instant
 	stopTimer func() bool // nil unless a timer wakes the pump at due
 }
@@ -44,7 +44,7 @@ const (
 	takeTurn              // take a delivery if there is one, and otherwise leave the line
 	sendHeld              // send the delivery that it holds
 	widen                 // give the queue more credit
-	withdraw              // take all credit and all unsent messages back
+	revoke                // revoke all credit, and requeue all unsent messages
 	awaitRoom             // in the prefetch
 	awaitOutput
 )
@@ -54,11 +54,11 @@ func (s *source) nextStepLocked() step {
 	canWrite := s.consumer.channel.conn.out.hasRoomLocked()
 	switch {
 	case s.credit.window > s.consumer.fullWindowLocked(): // the client has lowered its prefetch
-		return withdraw
+		return revoke
 	case holds && room <= 0:
 		s.joinLineLocked()
-		if s.mayWithdrawLocked(holdInterval) {
-			return withdraw
+		if s.mayRevokeLocked(holdInterval) {
+			return revoke
 		}
 		return awaitRoom
 	case holds && canWrite:
@@ -67,8 +67,8 @@ func (s *source) nextStepLocked() step {
 		return awaitOutput
 	case s.needsCreditLocked(room):
 		return widen
-	case room <= 0 && s.hasCreditLocked() && s.mayWithdrawLocked(spareInterval):
-		return withdraw
+	case room <= 0 && s.hasCreditLocked() && s.mayRevokeLocked(spareInterval):
+		return revoke
 	case !canWrite:
 		return awaitOutput
 	case s.inLine && room > 0:
@@ -114,10 +114,10 @@ func (s *source) needsCreditLocked(room int) bool {
 	return s.credit.offered || room > 0 && (!s.hasCreditLocked() || want == s.consumer.fullWindowLocked())
 }
 
-// mayWithdrawLocked reports whether the last withdrawal was at least interval ago. If not, the pump is woken when it is.
-func (s *source) mayWithdrawLocked(interval time.Duration) bool {
+// mayRevokeLocked reports whether the last revocation was at least interval ago. If not, the pump is woken when it is.
+func (s *source) mayRevokeLocked(interval time.Duration) bool {
 	c, credit := s.consumer.channel.conn, &s.credit
-	due := credit.withdrawn + model.Instant(interval)
+	due := credit.revoked + model.Instant(interval)
 	if credit.stopTimer != nil && credit.due <= due {
 		return false
 	}
@@ -169,8 +169,8 @@ func (s *source) widenLocked() bool {
 	return true
 }
 
-// withdrawLocked takes back all credit, and requeues what s has not sent. It returns false if the pump has to end.
-func (s *source) withdrawLocked() bool {
+// revokeLocked revokes all credit, and requeues what s has not sent. It returns false if the pump has to end.
+func (s *source) revokeLocked() bool {
 	before := s.credit.window
 	s.credit.window = 0
 	hadMessage := false
@@ -186,7 +186,7 @@ func (s *source) withdrawLocked() bool {
 		s.credit.window = before
 		return s.survivesLocked(err)
 	}
-	s.credit.withdrawn = s.consumer.channel.conn.timers.system.Now()
+	s.credit.revoked = s.consumer.channel.conn.timers.system.Now()
 	s.credit.cancelTimer()
 	if hadMessage {
 		s.joinLineLocked()

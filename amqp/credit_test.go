@@ -60,7 +60,7 @@ func TestAFullChannelHoldsNoMessages(t *testing.T) {
 			busy.consume(method{Queue: "b", NoAck: noAck, Table: table("x-priority", 1)})
 			idle.qos(1, false)
 			idle.consume(method{Queue: "b"})
-			for round := range 3 { // the later rounds follow a withdrawal at once, so the channel gets a message and gives it back
+			for round := range 3 { // the later rounds follow a revocation at once, so the channel gets a message and gives it back
 				brokertest.Send(t, s.broker, "a", "long")
 				tag := busy.delivered("long").DeliveryTag
 				synctest.Wait()

@@ -125,8 +125,8 @@ func (b *budget) serveLocked() {
 	b.waiters = slices.Delete(b.waiters, 0, served)
 }
 
-// withdraw cancels a waiting claim. It returns false if the claim has already been granted.
-func (b *budget) withdraw(w *claim) bool {
+// cancelClaim cancels a waiting claim. It returns false if the claim has already been granted.
+func (b *budget) cancelClaim(w *claim) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	i := slices.Index(b.waiters, w)
@@ -188,7 +188,7 @@ func (c *connection) awaitClaim(w *claim) bool {
 	case <-w.granted:
 		return true
 	case <-c.ctx.Done():
-		return !c.server.budget.withdraw(w)
+		return !c.server.budget.cancelClaim(w)
 	}
 }
 

@@ -68,8 +68,8 @@ func (s *source) forward() {
 			s.sendLocked(&m)
 		case widen:
 			alive = s.widenLocked()
-		case withdraw:
-			alive = s.withdrawLocked()
+		case revoke:
+			alive = s.revokeLocked()
 		case awaitRoom:
 			alive = s.sleepLocked()
 		case awaitOutput:

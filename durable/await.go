@@ -100,7 +100,7 @@ func (c *call) decodeSignal(ctx context.Context) error {
 	return errtext.Errorf("%w; send the signal %.64q again with a value of the right type, which replaces this one", err, signal)
 }
 
-// keepSignal withdraws the mark of the wait c, whose value has decoded, and decodes what has replaced that value meanwhile.
+// keepSignal retracts the mark of the wait c, whose value has decoded, and decodes what has replaced that value meanwhile.
 func (c *call) keepSignal(ctx context.Context) error {
 	r := c.r
 	var err error
@@ -127,8 +127,8 @@ func undecodedWait(j model.Journal) (wait model.JournalEntry) {
 
 var errReplaced = errors.New("a signal that the handler could not decode has just been replaced, so the job runs again")
 
-// withdrawUndecoded ends the time in which a signal may be replaced, since the handler goes on without it.
-func (r *Run) withdrawUndecoded(ctx context.Context) error {
+// retractUndecoded ends the time in which a signal may be replaced, since the handler goes on without it.
+func (r *Run) retractUndecoded(ctx context.Context) error {
 	wait := r.undecoded
 	if wait.Name == "" {
 		return nil

@@ -135,7 +135,7 @@ func (c *call) fixBranch(ctx context.Context, retried bool) error {
 		err = f.errChanged()
 	}
 	if err == nil {
-		err = r.withdrawUndecoded(ctx)
+		err = r.retractUndecoded(ctx)
 	}
 	if err == nil {
 		err = c.storeFailures(ctx)

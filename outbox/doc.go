@@ -37,7 +37,7 @@
 //   - spare.go: the connection that the relay keeps
 //   - run.go: Run, and the goroutines of the active relay
 //   - lease.go: which instance relays
-//   - giveway.go: leaving the lease to an instance that may do better
+//   - yield.go: leaving the lease to an instance that may do better
 //   - relay.go: relaying new rows, and when to look for them
 //   - undeleted.go: deleting the rows that are relayed
 //   - held.go: retrying the rows that were refused

@@ -41,7 +41,7 @@ func (t *term) relayNew() {
 		t.pace.commit.Store(false)
 		found, more, err := t.moveNew(m)
 		if err != nil && !isFault(err) && !isBusy(err) && m.failures.pause > 0 && t.since(m.failures.since) >= t.opts.Lease {
-			t.askToGiveWay(err.Error()) // its database user may lack a privilege
+			t.askToYield(err.Error()) // its database user may lack a privilege
 		}
 		if !t.pauseAfter(&m.failures, err) || more {
 			continue
@@ -152,7 +152,7 @@ func (t *term) move(m *mover, a *attempt) error {
 	}
 	err := t.holdRefused(a)
 	if local != nil {
-		t.askToGiveWay(local.reason)
+		t.askToYield(local.reason)
 	}
 	if err != nil || !unsettled {
 		return err
@@ -174,7 +174,7 @@ func (t *term) removeStored(m *mover, a *attempt, stored []*row) error {
 	if err := m.stored.deleteSoon(t.grace, t.Box); err != nil {
 		return err
 	}
-	t.givingWay.relayed.Store(true)
+	t.yielding.relayed.Store(true)
 	return nil
 }
 

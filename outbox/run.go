@@ -64,7 +64,7 @@ func (b *Box) run(outer context.Context) error {
 	defer keeper.Wait()
 	defer stopKeeping()
 	r := &relay{Box: b, lease: newLease(b)}
-	r.givingWay.wake = make(chan struct{}, 1)
+	r.yielding.wake = make(chan struct{}, 1)
 	defer r.stop(ctx)
 	err := r.standBy(ctx)
 	switch {
@@ -87,7 +87,7 @@ type relay struct {
 	health            health
 	partial           partialStores
 	reports           reports
-	givingWay         givingWay
+	yielding          yielding
 	warnedOfBrokers   atomic.Bool
 	renewed           atomic.Pointer[time.Time] // when the last successful renewal of the lease began
 	topologyAsked     atomic.Pointer[time.Time]
@@ -118,8 +118,8 @@ func (r *relay) standBy(ctx context.Context) error {
 			checked = true
 		case r.lease.held:
 			r.succeeded(&r.failures)
-			r.sleep(ctx, r.opts.Lease/5, r.givingWay.wake)
-			r.giveWayIfAsked(ctx)
+			r.sleep(ctx, r.opts.Lease/5, r.yielding.wake)
+			r.yieldIfAsked(ctx)
 		default:
 			r.succeeded(&r.failures)
 			r.sleep(ctx, r.opts.Lease/20, nil)
@@ -187,7 +187,7 @@ func (r *relay) beginTerm(ctx context.Context) {
 	grace, endGrace := context.WithCancel(context.WithoutCancel(ctx))
 	t.grace = grace
 	r.term = t
-	r.givingWay.why.Store(nil)
+	r.yielding.why.Store(nil)
 	r.active.Store(true)
 	r.reportActive()
 	// The goroutines end with t.ctx, and endTerm waits for them.

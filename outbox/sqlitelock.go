@@ -13,8 +13,8 @@ import (
 // writer that does not use Transact cannot be asked to wait. Once such a writer has overtaken the relay, the relay tries without a pause.
 const (
 	lockPause = time.Millisecond
-	// lockPatience is how long a statement waits before Transact lets it go first, and the limit of that delay.
-	lockPatience = 10 * time.Millisecond
+	// lockPriorityAfter is how long a statement waits before Transact lets it go first, and the limit of that delay.
+	lockPriorityAfter = 10 * time.Millisecond
 	// overtakenPause is the least time between two series of tries without a pause. It leaves the CPU to the writer.
 	overtakenPause = 50 * time.Millisecond
 	// maxQuickTries limits such a series, to about a second.
@@ -55,7 +55,7 @@ func (b *Box) execOnSQLite(ctx context.Context, conn *sql.Conn, statement string
 func (b *Box) pollLock(ctx context.Context, conn *sql.Conn, limit time.Duration, try func() (int64, error)) (int64, error) {
 	began := b.timers.Time()
 	n, err := try()
-	for isBusy(err) && b.since(began) < min(lockPatience, limit) && b.sleep(ctx, lockPause, nil) {
+	for isBusy(err) && b.since(began) < min(lockPriorityAfter, limit) && b.sleep(ctx, lockPause, nil) {
 		n, err = try()
 	}
 	if !isBusy(err) {
@@ -87,7 +87,7 @@ func dataVersion(ctx context.Context, conn *sql.Conn) (version int64) {
 
 // letRelayWrite waits briefly while a statement of the relay waits for SQLite's write lock.
 func (b *Box) letRelayWrite(ctx context.Context) {
-	for waited := time.Duration(0); waited < lockPatience && b.lockWaiters.Load() > 0; waited += lockPause {
+	for waited := time.Duration(0); waited < lockPriorityAfter && b.lockWaiters.Load() > 0; waited += lockPause {
 		b.sleep(ctx, lockPause, nil)
 	}
 }

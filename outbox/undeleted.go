@@ -47,7 +47,7 @@ func (u *undeleted) deleteSoon(ctx context.Context, b *Box) error {
 	for len(u.rows) > 0 {
 		if u.deleting == 0 {
 			u.begin(ctx, b)
-			b.sleep(ctx, 2*lockPatience, u.done)
+			b.sleep(ctx, 2*lockPriorityAfter, u.done)
 		}
 		select {
 		case <-u.done:

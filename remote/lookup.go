@@ -11,8 +11,8 @@ import (
 
 const (
 	lookupTimeout = 5 * time.Second
-	// lookupPatience is how long a client that has addresses to try waits for a lookup.
-	lookupPatience = 250 * time.Millisecond
+	// lookupGrace is how long a client that has addresses to try waits for a lookup.
+	lookupGrace = 250 * time.Millisecond
 )
 
 type lookupFunc func(ctx context.Context, host string) ([]string, error)
@@ -47,7 +47,7 @@ func (b *addressBook) close() error {
 	return nil
 }
 
-// resolve looks up all hosts side by side, and returns an entry for each. It waits until all lookups have ended, or for lookupPatience if
+// resolve looks up all hosts side by side, and returns an entry for each. It waits until all lookups have ended, or for lookupGrace if
 // any host has addresses. The error is that of ctx.
 func (b *addressBook) resolve(ctx context.Context, hosts []string) ([]hostEntry, error) {
 	b.start(hosts)
@@ -60,7 +60,7 @@ func (b *addressBook) resolve(ctx context.Context, hosts []string) ([]hostEntry,
 			}
 		}
 		usable := slices.ContainsFunc(entries, func(e hostEntry) bool { return len(e.addresses) > 0 })
-		left := time.Until(newest.Add(lookupPatience))
+		left := time.Until(newest.Add(lookupGrace))
 		if newest.IsZero() || usable && left <= 0 {
 			return entries, nil
 		}

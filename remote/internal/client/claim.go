@@ -44,12 +44,12 @@ func (c *Client) carry(s *session, all []*consumer, how *ending) (cancelled bool
 	keeps := how.keeps && !s.expired()
 	var kept []*consumer
 	for _, d := range all {
-		leased, notices := d.detach(until, how)
+		leased, events := d.detach(until, how)
 		cancelled = cancelled || !d.pulled && !(leased && keeps) && d.Err() == nil
 		if !leased || !keeps {
 			d.end(lost)
 		} else {
-			d.tell(notices)
+			d.tell(events)
 		}
 		if leased && (keeps || how.releases) {
 			kept = append(kept, d)
@@ -71,8 +71,8 @@ func (c *Client) carry(s *session, all []*consumer, how *ending) (cancelled bool
 	return cancelled
 }
 
-// detach makes d carried, if it has a lease. The notices are for the handlers of transient messages, which end with the session.
-func (d *consumer) detach(until time.Duration, how *ending) (leased bool, notices []protocol.Event) {
+// detach makes d carried, if it has a lease. The events are for the handlers of transient messages, which end with the session.
+func (d *consumer) detach(until time.Duration, how *ending) (leased bool, events []protocol.Event) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	l := d.lease
@@ -89,7 +89,7 @@ func (d *consumer) detach(until time.Duration, how *ending) (leased bool, notice
 	l.claimedTag = l.lastTag
 	l.overlayUnknown = true
 	for _, e := range slices.Clone(l.ledgers[1].entries) {
-		notices = d.resolveLocked(backend.Ticket{Tag: e.tag, Slot: e.slot, Overlay: true}, model.TagUnknown, notices)
+		events = d.resolveLocked(backend.Ticket{Tag: e.tag, Slot: e.slot, Overlay: true}, model.TagUnknown, events)
 	}
 	d.backlogs = [2]backend.Backlog{}
 	d.extended = nil
@@ -98,24 +98,24 @@ func (d *consumer) detach(until time.Duration, how *ending) (leased bool, notice
 		d.waiting[i].Ref = 0
 	}
 	d.endRequeuesLocked()
-	return true, notices
+	return true, events
 }
 
 // resolveLocked applies what a claim says of a delivery, and appends what the listener must be told.
-func (d *consumer) resolveLocked(t backend.Ticket, state model.TagState, notices []protocol.Event) []protocol.Event {
+func (d *consumer) resolveLocked(t backend.Ticket, state model.TagState, events []protocol.Event) []protocol.Event {
 	l, e := &d.lease.ledgers[side(t.Overlay)], d.lease.entryOf(t)
 	removed := state == model.TagCancelled || state == model.TagAborted
 	switch {
 	case e == nil || state == model.TagHeld || e.state == applied || e.state == inDoubt:
-		return notices
+		return events
 	case e.isSettled():
 		if !removed { // otherwise the settlement is still needed, to free a message group
 			l.remove(t.Tag)
 		}
-		return notices
+		return events
 	case e.state == settling && state == model.TagSettled:
 		l.set(e, applied)
-		return notices
+		return events
 	case e.state == settling && state == model.TagUnknown:
 		l.set(e, inDoubt)
 	}
@@ -130,17 +130,17 @@ func (d *consumer) resolveLocked(t backend.Ticket, state model.TagState, notices
 		then = backend.Aborted
 	}
 	if had := d.over[keyOf(t)]; had == backend.ByAbort || had == why || had.Removed() && !removed || !d.withdrawLocked(t, why) {
-		return notices
+		return events
 	}
-	notices = append(notices, protocol.Event{What: backend.Withdrew, Ticket: t})
+	events = append(events, protocol.Event{What: backend.Withdrew, Ticket: t})
 	if why != backend.ByCancel {
-		notices = append(notices, protocol.Event{What: then, Ticket: t})
+		events = append(events, protocol.Event{What: then, Ticket: t})
 	}
-	return notices
+	return events
 }
 
-func (d *consumer) tell(notices []protocol.Event) {
-	for _, e := range notices {
+func (d *consumer) tell(events []protocol.Event) {
+	for _, e := range events {
 		d.listener.Notify(e.What, e.Ticket)
 	}
 }
@@ -393,10 +393,10 @@ func (d *consumer) claimed(s *session, info *backend.ConsumerInfo, tags []uint64
 		d.mu.Unlock()
 		return
 	}
-	var notices []protocol.Event
+	var events []protocol.Event
 	for i, tag := range tags {
 		if e := l.ledgers[0].find(tag); e != nil {
-			notices = d.resolveLocked(backend.Ticket{Tag: tag, Slot: e.slot}, states[i], notices)
+			events = d.resolveLocked(backend.Ticket{Tag: tag, Slot: e.slot}, states[i], events)
 		}
 	}
 	l.phase = attached
@@ -415,7 +415,7 @@ func (d *consumer) claimed(s *session, info *backend.ConsumerInfo, tags []uint64
 	}
 	c.carrier.removeIfAttached(d)
 	if tell {
-		d.tell(notices)
+		d.tell(events)
 		d.listener.Notify(backend.Answered, backend.Ticket{})
 		d.listener.Wake()
 	}

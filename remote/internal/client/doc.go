@@ -16,7 +16,7 @@
 //   - close.go: Shutdown and Close, and the publishes that they drop
 //   - idle.go: stopping without a server when nothing would be lost
 //   - connect.go, search.go, handshake.go: choosing a server and reconnecting; dialling servers side by side; the handshake with one
-//   - patience.go: how long an attempt may hang while a lease is running out
+//   - hangtimeout.go: how long an attempt may hang while a lease is running out
 //   - tokens.go, tokensource.go: replacing the token before it expires and after a refusal; calling the user's function for that
 //   - followleader.go: moving to the leader of the queue that gets most publishes
 //   - session.go, frames.go, lease.go: starting and ending a session; its incoming frames; renewing its lease

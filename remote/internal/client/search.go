@@ -27,7 +27,7 @@ const (
 // A hello begins, resumes or replaces a session, so hellos do not race: the goroutine of run sends one at a time. A server that loses the
 // race sees only a connection that is closed.
 //
-// While a lease is running out, a dial that hangs gets a second one beside it, and a hello that hangs is given up; see Client.patience.
+// While a lease is running out, a dial that hangs gets a second one beside it, and a hello that hangs is given up; see Client.hangTimeout.
 type search struct {
 	c         *Client
 	targets   []Target              // in the order of preference
@@ -153,7 +153,7 @@ func (s *search) greet(ctx context.Context, d dialled) (conn *connection) {
 		}
 		return nil
 	}
-	if wait, ok := s.c.patience(); ok {
+	if wait, ok := s.c.hangTimeout(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, wait+min(d.took, 2*wait)) // a slow link needs more, but the dial may also have hung
 		defer cancel()

@@ -15,7 +15,7 @@ const (
 	maxGrowth      = 4
 	marksPerWindow = 4
 
-	// queueDelay and queueBytes limit what waits in buffers along the connection, beyond two round trips of data. queueBytes is the limit
+	// queueDelay and queueBytes limit the backlog in buffers along the connection, beyond two round trips of data. queueBytes is the limit
 	// on a fast connection, and decides how long an urgent frame waits if that suddenly becomes slow.
 	queueDelay = 200 * time.Millisecond
 	queueBytes = 1 << 20

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// patience returns how long a search may wait for a dial or a hello before it tries anew. ok is false unless a lease is running out.
+// hangTimeout returns how long a search may wait for a dial or a hello before it tries anew. ok is false unless a lease is running out.
 //
 // An attempt that hangs must not use up the lease: a server may be back in the meantime, or behind another address. The wait is a quarter
 // of what is left, so that a server that is only overloaded gets few extra handshakes.
-func (c *Client) patience() (wait time.Duration, ok bool) {
+func (c *Client) hangTimeout() (wait time.Duration, ok bool) {
 	until, lease := c.carrier.firstExpiry()
 	c.mu.Lock()
 	disconnected := c.connErr != nil
@@ -38,9 +38,9 @@ func (k *carrier) firstExpiry() (until, lease time.Duration) {
 	return until, lease
 }
 
-// overdue returns a channel that fires when the patience is over. It is nil unless a lease is running out.
+// overdue returns a channel that fires after the hangTimeout. It is nil unless a lease is running out.
 func (c *Client) overdue() <-chan time.Time {
-	if wait, ok := c.patience(); ok {
+	if wait, ok := c.hangTimeout(); ok {
 		return time.After(wait)
 	}
 	return nil

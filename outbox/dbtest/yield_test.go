@@ -61,7 +61,7 @@ func TestARowThatNobodyMayPublishDelaysTheOthersLittle(t *testing.T) {
 		require.Less(t, in.longestWait(3*time.Second), 2*time.Second, "each consumer has its try")
 		releases := in.tap.counter("holder = ''")
 		time.Sleep(55 * time.Second)
-		require.Zero(t, releases.Load(), "a relay that moves other rows gives way once a minute")
+		require.Zero(t, releases.Load(), "a relay that moves other rows yields once a minute")
 		require.Less(t, in.longestWait(5*time.Second), time.Second, "at the second hand-over the consumers stand back")
 		require.Equal(t, 1, web.stats().Held)
 	})
@@ -72,7 +72,7 @@ func TestARelayHandsOverARowOfALaterRelease(t *testing.T) {
 		in.commit(job("q", "", ""))
 		in.exec("UPDATE bourse_outbox SET message = ?", []byte{2, 0})
 		in.run()
-		in.until("it gives way", func() bool { return in.log.count("lets the others try") == 1 })
+		in.until("it yields", func() bool { return in.log.count("lets the others try") == 1 })
 	})
 }
 
