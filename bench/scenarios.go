@@ -202,7 +202,7 @@ func (b *Bench) written() (uint64, error) {
 	return stats.Storage.Written, err
 }
 
-// warm runs full cycles until the broker's log reuses files that were written before.
+// warm runs messages end to end until the broker's log reuses files that were written before.
 func (b *Bench) warm() error {
 	_, _, err := brokerCycle(1, consumeBatch)(b, limit{messages: max(1, 128<<20/b.floor.sizes.publish)})
 	return err

@@ -69,7 +69,7 @@ func TestDiskFullIsSaidOnce(t *testing.T) {
 	once("no space for the reserve", errNoReserve)
 }
 
-// Descriptors can run out before a new log has its reserve. That is no lack of bytes, so neither data nor the room for acks may give way.
+// Descriptors can run out before a new log has its reserve. That is no lack of bytes, so neither data nor the room for acks may be freed.
 func TestNoDescriptorForTheReserve(t *testing.T) {
 	fs := &FaultFS{FS: &MemFS{}, Rule: func(op, name string, _ int) error {
 		if op == "create" && strings.Contains(name, reserveName) {

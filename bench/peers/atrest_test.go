@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse/bench/peers/internal/process"
 )
 
-// BenchmarkAtRest runs examples/hello and its twin on River in turn, and reports what each takes some seconds after its job.
+// BenchmarkAtRest runs examples/hello and its equivalent on River in turn, and reports what each takes some seconds after its job.
 func BenchmarkAtRest(b *testing.B) {
 	programs := b.TempDir()
 	_, err := process.Output(exec.CommandContext(b.Context(), "go", "build", "-ldflags=-s -w", "-o", programs,

@@ -41,7 +41,7 @@ func TestFailedTLSHandshakesLogLittle(t *testing.T) {
 }
 
 // Package httplimit tests the limits. This test shows that the handlers of serve take part, on several ports.
-func TestStalledScrapesGiveWay(t *testing.T) {
+func TestStalledScrapesAreEvicted(t *testing.T) {
 	// With these queues, a response exceeds the buffer of the server, but is too small to replace its reservation.
 	for path, queues := range map[string]int{"/metrics": 0, "/admin/queues": 30} {
 		synctest.Test(t, func(t *testing.T) {

@@ -134,7 +134,7 @@ func (r slowReader) Read(p []byte) (int, error) {
 	return r.Reader.Read(p[:min(len(p), 4<<10)])
 }
 
-func TestStalledClientsAreBoundedAndGiveWay(t *testing.T) {
+func TestStalledClientsAreBoundedAndEvicted(t *testing.T) {
 	inBubble(t, func(s *site) {
 		slow := make(chan int, 1)
 		go func() { slow <- statusOf(slowReader{s.send(0, head("GET", "/scrape", ""))}) }() // ends with the response
@@ -196,7 +196,7 @@ func TestLargeRequestsTakeTurns(t *testing.T) {
 	}
 }
 
-func TestUnfinishedRequestsGiveWay(t *testing.T) {
+func TestUnfinishedRequestsAreEvicted(t *testing.T) {
 	for name, unfinished := range map[string][]byte{
 		"header": []byte("GET /probe HTTP/1.1\r\nX: " + strings.Repeat("x", 2*freeBytes)),
 		"body":   head("POST", "/publish", fmt.Sprintf("Content-Length: %d\r\n", megabyte)),
@@ -222,7 +222,7 @@ func TestUnfinishedRequestsGiveWay(t *testing.T) {
 	}
 }
 
-func TestTheLongestIdleConnectionGivesWay(t *testing.T) {
+func TestTheLongestIdleConnectionIsEvicted(t *testing.T) {
 	inBubble(t, func(s *site) {
 		s.work = time.Minute
 		busy := s.send(0, head("GET", "/scrape", ""))

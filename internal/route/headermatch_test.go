@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Goal: a headers exchange finds the bindings that match, and does not look at the others. Method: a naive twin that tries every binding,
+// Goal: a headers exchange finds the bindings that match, and does not look at the others. Method: a reference that tries every binding,
 // on random tables that change; and the bindings counted that a message tries.
 
 // naiveHeaders is the definition.

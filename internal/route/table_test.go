@@ -107,7 +107,7 @@ func TestOneBindingCopiesLittle(t *testing.T) {
 	}
 }
 
-// model is the naive twin of a table: lists, searched from end to end.
+// model is the naive version of a table: lists, searched from end to end.
 type model struct {
 	exchanges []Exchange
 	queues    []string

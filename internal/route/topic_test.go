@@ -13,7 +13,7 @@ import (
 )
 
 // Goal: the trie matches exactly as the definition of * and # says, at a bounded cost.
-// Method: a naive twin that tries every length for every #, on random and fuzzed
+// Method: a naive matcher that tries every length for every #, on random and fuzzed
 // patterns; and the worst keys and patterns that fit 255 bytes.
 
 // naiveMatch is the definition. It is exponential in the number of #.
@@ -247,7 +247,7 @@ func FuzzTopic(f *testing.F) {
 	f.Fuzz(func(t *testing.T, key, list string) {
 		patterns := strings.Split(list, " ")
 		if len(key) > 40 || len(list) > 80 {
-			t.Skip("the twin is exponential")
+			t.Skip("the naive matcher is exponential")
 		}
 		compareWithNaive(t, patterns, key)
 	})

@@ -90,11 +90,11 @@ type Admission struct {
 }
 
 // An endless job is a suspect after any two crashes, and would keep every other suspect from ever being alone. So a suspect that joins
-// only such veterans is alone for a short time, in which they are unlikely to cause a crash. It must come long after their hold, since
-// the end of a hold is no random moment.
+// only such long-running jobs is alone for a short time, in which they are unlikely to cause a crash. That time must come long after their
+// hold, since the end of a hold is no random moment.
 const (
-	veteranHolds = 10  // how many holds a veteran has outlasted
-	veteranShare = 100 // the time of the youngest veteran, divided by the time for which the newcomer is alone
+	longRunningHolds = 10  // how many holds a job must outlast to count as long-running
+	longRunningShare = 100 // the age of the youngest long-running job, divided by the time for which the new suspect is alone
 )
 
 // maxRunning bounds the work of a Gate. While that many suspects run without a crash, it admits all others and does not follow them.
@@ -143,8 +143,8 @@ func (g *Gate) admissionLocked(c Case, now model.Instant) Admission {
 			holding++
 			wait = min(wait, hold-ran)
 		}
-		a.Alone = a.Alone && ran >= veteranHolds*hold
-		a.AloneFor = ran / veteranShare
+		a.Alone = a.Alone && ran >= longRunningHolds*hold
+		a.AloneFor = ran / longRunningShare
 	}
 	switch {
 	case holding > 0 && 2*holding >= len(g.running):

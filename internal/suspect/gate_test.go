@@ -40,13 +40,13 @@ func TestALongSuspectIsJoined(t *testing.T) {
 	require.True(t, long.shared)
 }
 
-func TestASuspectIsAloneBesideAVeteranForAWhile(t *testing.T) {
+func TestASuspectIsAloneBesideALongRunningJobForAWhile(t *testing.T) {
 	var g Gate
-	veteran := new(delivery)
-	g.Enter(veteran, Case{Crashes: 5}, 0)
+	longRunning := new(delivery)
+	g.Enter(longRunning, Case{Crashes: 5}, 0)
 	got := g.Enter(new(delivery), Case{Crashes: 5}, model.Instant(5*time.Hour))
 	require.Equal(t, Admission{Alone: true, AloneFor: 3 * time.Minute}, got)
-	require.True(t, veteran.shared)
+	require.True(t, longRunning.shared)
 }
 
 func TestADeliveryThatHasEndedHoldsUpNobody(t *testing.T) {

@@ -220,8 +220,8 @@ type crammedEngine struct {
 	full atomic.Bool
 }
 
-func (e *crammedEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.Engine.Open(ctx, shard, m)
+func (e *crammedEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.Engine.Open(ctx, logNumber, m)
 	return crammedLog{log, &e.full}, err
 }
 

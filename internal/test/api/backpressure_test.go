@@ -388,13 +388,13 @@ done:
 func TestBlockGivesUpWhileTheLogHangs(t *testing.T) {
 	log, b := openHanging(t, bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block})
 	send(t, b, "q", "first")
-	patient, giveUp := context.WithCancel(ctx)
+	waitCtx, giveUp := context.WithCancel(ctx)
 	outcome := make(chan error, 1)
 	go func() { // ends by giveUp
-		outcome <- b.Publish(patient, bourse.Message{RoutingKey: "q", Body: []byte("second")})
+		outcome <- b.Publish(waitCtx, bourse.Message{RoutingKey: "q", Body: []byte("second")})
 	}()
 	testenv.Until(t, func() bool { return stats(t, b, "q").Waiting == 1 })
-	confirm := b.PublishAsync(patient, bourse.Message{RoutingKey: "q", Body: []byte("third")})
+	confirm := b.PublishAsync(waitCtx, bourse.Message{RoutingKey: "q", Body: []byte("third")})
 	testenv.Until(t, func() bool { return stats(t, b, "q").Waiting == 2 })
 	log.hangs.Store(true)
 	d, err := b.Get(ctx, "q")
@@ -426,11 +426,11 @@ func TestDeliveryGivesUpWhileTheLogHangs(t *testing.T) {
 	log.hangs.Store(true)
 	for _, call := range []func(context.Context) error{
 		d.AckSync,
-		func(patient context.Context) error { _, err := b.Get(patient, "q"); return err },
+		func(waitCtx context.Context) error { _, err := b.Get(waitCtx, "q"); return err },
 	} {
-		patient, giveUp := context.WithCancel(ctx)
+		waitCtx, giveUp := context.WithCancel(ctx)
 		outcome := make(chan error, 1)
-		go func() { outcome <- call(patient) }() // ends by giveUp
+		go func() { outcome <- call(waitCtx) }() // ends by giveUp
 		<-log.hung
 		giveUp()
 		err := <-outcome
@@ -451,11 +451,11 @@ func TestDeliveryGivesUpWhileTheLogHangs(t *testing.T) {
 func TestBlockRoutedAnewGivesUp(t *testing.T) {
 	full := bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block}
 	log, b := openHanging(t, full)
-	patient, giveUp := context.WithCancel(ctx)
+	waitCtx, giveUp := context.WithCancel(ctx)
 	log.hangs.Store(true)
 	outcome := make(chan error, 1)
 	go func() { // ends by giveUp
-		outcome <- b.Publish(patient, bourse.Message{RoutingKey: "q", Body: []byte("second")})
+		outcome <- b.Publish(waitCtx, bourse.Message{RoutingKey: "q", Body: []byte("second")})
 	}()
 	<-log.hung
 	log.hangs.Store(false)
@@ -479,11 +479,11 @@ func TestReplayGivesUpWhileTheLogHangs(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, d.Reject("a test"))
 	barrier(t, b, nil)
-	patient, giveUp := context.WithCancel(ctx)
+	waitCtx, giveUp := context.WithCancel(ctx)
 	log.hangs.Store(true)
 	outcome := make(chan error, 1)
 	go func() { // ends by giveUp
-		_, err := b.Replay(patient, bourse.ParkingQueue, bourse.ReplayOptions{})
+		_, err := b.Replay(waitCtx, bourse.ParkingQueue, bourse.ReplayOptions{})
 		outcome <- err
 	}()
 	<-log.hung
@@ -526,8 +526,8 @@ func openHanging(t *testing.T, q bourse.Queue) (*hangingEngine, *bourse.Broker) 
 	return log, b
 }
 
-func (e *hangingEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.Engine.Open(ctx, shard, m)
+func (e *hangingEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.Engine.Open(ctx, logNumber, m)
 	return hangingLog{log, e}, err
 }
 

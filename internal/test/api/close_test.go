@@ -380,8 +380,8 @@ func bodies(ds []*bourse.Delivery) (texts []string) {
 // unreadableEngine cannot read commands that end with the word.
 type unreadableEngine struct{ bourse.Engine }
 
-func (e unreadableEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.Engine.Open(ctx, shard, m)
+func (e unreadableEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.Engine.Open(ctx, logNumber, m)
 	return unreadableLog{log}, err
 }
 
@@ -428,15 +428,15 @@ func TestGetForgets(t *testing.T) {
 	require.NoError(t, again.AckSync(ctx))
 }
 
-// leadEngine lets a test tell the state machine of the only shard whether it leads.
+// leadEngine lets a test tell the state machine of the only replica whether it leads.
 type leadEngine struct {
 	bourse.Engine
 	machine engine.Machine
 }
 
-func (e *leadEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
+func (e *leadEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
 	e.machine = m
-	return e.Engine.Open(ctx, shard, m)
+	return e.Engine.Open(ctx, logNumber, m)
 }
 
 // A tick that was refused on a full disk was never proposed again, so due timers waited until another command came.
@@ -464,8 +464,8 @@ type fullEngine struct {
 	full atomic.Bool
 }
 
-func (e *fullEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.Engine.Open(ctx, shard, m)
+func (e *fullEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.Engine.Open(ctx, logNumber, m)
 	return fullLog{log, e}, err
 }
 

@@ -133,8 +133,8 @@ type hookedEngine struct {
 	propose, closing func()
 }
 
-func (e *hookedEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.Engine.Open(ctx, shard, m)
+func (e *hookedEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.Engine.Open(ctx, logNumber, m)
 	return hookedLog{log, e}, err
 }
 

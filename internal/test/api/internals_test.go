@@ -239,7 +239,7 @@ func undrafted(b *bourse.Broker) (n int) {
 	return n
 }
 
-// commandCount returns the index of the last command of the first shard.
+// commandCount returns the index of the last command of the first log.
 func commandCount(b *bourse.Broker) (n int) {
 	s := nodeOf(b).Replicas.First
 	s.State.Look(func(*machine.Machine) { n = int(s.State.IndexLocked()) })

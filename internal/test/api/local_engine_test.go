@@ -88,9 +88,9 @@ type remote struct {
 	learn  func() error // what CatchUp does
 }
 
-func (r *remote) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := r.Engine.Open(ctx, shard, m)
-	if shard != 1 {
+func (r *remote) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := r.Engine.Open(ctx, logNumber, m)
+	if logNumber != 1 {
 		return log, err
 	}
 	return remoteLog{log, r}, err
@@ -190,19 +190,19 @@ func TestUpdateGivenUpStaysPrepared(t *testing.T) {
 	require.Zero(t, unprepared(b, "q"))
 }
 
-// slowShards is an engine that takes an hour to open the log of a queue.
-type slowShards struct{ bourse.Engine }
+// slowLogs is an engine that takes an hour to open the log of a queue.
+type slowLogs struct{ bourse.Engine }
 
-func (e slowShards) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	if shard > 2 {
+func (e slowLogs) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	if logNumber > 2 {
 		<-time.After(time.Hour)
 	}
-	return e.Engine.Open(ctx, shard, m)
+	return e.Engine.Open(ctx, logNumber, m)
 }
 
 func TestScheduleWaitsForItsQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(t.Context(), bourse.Options{Engine: slowShards{brokertest.PerQueue(onFS(t, &storage.MemFS{}))}})
+		b, err := bourse.NewBroker(t.Context(), bourse.Options{Engine: slowLogs{brokertest.PerQueue(onFS(t, &storage.MemFS{}))}})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Close()) }()
 		require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "q"},

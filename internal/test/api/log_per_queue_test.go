@@ -20,7 +20,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: a broker behaves the same with a log for each queue as with one log for all. Method: the local engine, which can hold many shards,
+// Goal: a broker behaves the same with a log for each queue as with one log for all. Method: the local engine, which can hold many logs,
 // is wrapped to report the placement ShardPerQueue.
 
 type perQueue struct{ bourse.Engine }
@@ -134,15 +134,15 @@ func TestShardPerQueueReplay(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-// elsewhere is an engine in which another node leads the shards numbered refused and above.
+// elsewhere is an engine in which another node leads the logs numbered refused and above.
 type elsewhere struct {
 	perQueue
 	refused uint64
 }
 
-func (e elsewhere) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.perQueue.Open(ctx, shard, m)
-	if shard >= e.refused {
+func (e elsewhere) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.perQueue.Open(ctx, logNumber, m)
+	if logNumber >= e.refused {
 		log = notLed{log}
 	}
 	return log, err
@@ -263,9 +263,9 @@ type deaf struct {
 
 type deafness struct{ error }
 
-func (e deaf) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.perQueue.Open(ctx, shard, m)
-	if shard > topology.OwnLog(model.ParkingID) {
+func (e deaf) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.perQueue.Open(ctx, logNumber, m)
+	if logNumber > topology.OwnLog(model.ParkingID) {
 		log = deafLog{log, e.refuse}
 	}
 	return log, err
@@ -362,7 +362,7 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.EqualValues(t, machine.AnswerStale, a.Code)
 	require.True(t, inForce(b).Equal(settingsOf(t, q).WithDefaults()))
 
-	// Each start replays the log of the shard from the queue as it was declared.
+	// Each start replays the queue's log, beginning with the queue as it was declared.
 	require.EqualValues(t, 3, nodeOf(b).Routes.Load().Revision(def.ID))
 	require.True(t, nodeOf(b).Routes.Load().Declared(def).Equal(model.Settings{Name: "q"}.WithDefaults()))
 	require.NoError(t, b.Close())

@@ -89,8 +89,8 @@ func (q *refQueue) stillCounts(k refID, now time.Time) bool {
 
 func (k refID) isOf(m *refMessage) bool { return k.is(m.ID) || k.made != nil && k.made == m.made }
 
-// hasTwin reports whether a dead letter cannot be replayed to q, because another message holds its ID there.
-func (q *refQueue) hasTwin(m *refMessage, now time.Time) bool {
+// hasDuplicate reports whether a dead letter cannot be replayed to q, because another message holds its ID there.
+func (q *refQueue) hasDuplicate(m *refMessage, now time.Time) bool {
 	return (q.Dedup.UntilDone || q.Dedup.UntilStarted) &&
 		slices.ContainsFunc(q.known, func(k refID) bool { return k.isOf(m) && q.stillCounts(k, now) })
 }

@@ -385,7 +385,7 @@ func (r *reference) replay(q *refQueue, limit int, ids []string) (done bourse.Re
 		}
 		ready, delayed := slices.Clone(q.ready), slices.Clone(q.delayed)
 		q.takeOut(s.refEntry)
-		if target.hasTwin(s.m, r.clock.Now()) || !target.takesAgain(s.m) {
+		if target.hasDuplicate(s.m, r.clock.Now()) || !target.takesAgain(s.m) {
 			q.ready = ready
 			q.delayed = delayed
 			done.Failed++

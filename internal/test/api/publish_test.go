@@ -67,8 +67,8 @@ type notifyingEngine struct {
 	notify atomic.Pointer[func()]
 }
 
-func (e *notifyingEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.Engine.Open(ctx, shard, m)
+func (e *notifyingEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.Engine.Open(ctx, logNumber, m)
 	return notifyingLog{log, e}, err
 }
 

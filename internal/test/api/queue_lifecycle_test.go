@@ -161,9 +161,9 @@ type deposed struct {
 	away atomic.Bool
 }
 
-func (e *deposed) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.perQueue.Open(ctx, shard, m)
-	if shard == 1 {
+func (e *deposed) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.perQueue.Open(ctx, logNumber, m)
+	if logNumber == 1 {
 		log = deposedLog{log, &e.away}
 	}
 	return log, err

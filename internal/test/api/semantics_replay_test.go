@@ -210,11 +210,11 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		fs := newHeldFS()
 		b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
 		die(t, b, "q", "one", "two")
-		patient, giveUp := context.WithCancel(ctx)
+		waitCtx, giveUp := context.WithCancel(ctx)
 		fs.hold(true)
 		defer fs.hold(false)
 		before := inspect.Stats(t, b).Storage.Records
-		_, err := b.Replay(patient, bourse.ParkingQueue, bourse.ReplayOptions{Rate: 1, Filter: func(m *bourse.Browsed) bool {
+		_, err := b.Replay(waitCtx, bourse.ParkingQueue, bourse.ReplayOptions{Rate: 1, Filter: func(m *bourse.Browsed) bool {
 			if m.ID == "two" {
 				testenv.Until(t, func() bool { return inspect.Stats(t, b).Storage.Records > before })
 				giveUp() // the first is in the log, and not synced
@@ -226,7 +226,7 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 	})
 	t.Run("between two logs", func(t *testing.T) {
 		inProcessOnly(t, "the cancel must come between two steps of the broker")
-		patient, giveUp := context.WithCancel(ctx)
+		waitCtx, giveUp := context.WithCancel(ctx)
 		var moving atomic.Bool
 		fs := newHeldFS()
 		clock := watchedClock{newClock(), func() {
@@ -237,14 +237,14 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, bourse.Queue{Name: "q", Transient: true})
 		die(t, b, "q", "one")
 		fs.hold(true)
-		_, err := b.Replay(patient, bourse.ParkingQueue, bourse.ReplayOptions{Filter: func(*bourse.Browsed) bool {
+		_, err := b.Replay(waitCtx, bourse.ParkingQueue, bourse.ReplayOptions{Filter: func(*bourse.Browsed) bool {
 			moving.Store(true) // the next look at the clock is for the command that brings it to q
 			return true
 		}})
 		fs.hold(false)
 		require.ErrorIs(t, err, context.Canceled)
 		require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
-		// The move is completed all the same, or the next replay of a unique job would find a twin.
+		// The move is completed all the same, or the next replay of a unique job would find a duplicate.
 		testenv.Until(t, func() bool { return stats(t, b, bourse.ParkingQueue).Ready == 0 })
 		require.Equal(t, 1, stats(t, b, "q").Ready)
 	})

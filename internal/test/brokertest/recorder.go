@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Recorder is an engine with one shard that shows each state of its machine, except those of the replay. A test compares a recovered state
+// Recorder is an engine with one log that shows each state of its machine, except those of the replay. A test compares a recovered state
 // with them.
 type Recorder struct {
 	Watched
@@ -19,9 +19,9 @@ type Recorder struct {
 }
 
 // Open implements bourse.Engine.
-func (r *Recorder) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
+func (r *Recorder) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
 	r.Machine = m
-	log, err := r.Engine.Open(ctx, shard, recordedMachine{m, r})
+	log, err := r.Engine.Open(ctx, logNumber, recordedMachine{m, r})
 	if err == nil && r.Opened != nil {
 		r.Opened(log)
 	}

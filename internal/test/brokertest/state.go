@@ -146,16 +146,16 @@ func (b *bareMachine) Restore(bodies engine.Bodies, r io.Reader) error {
 	return err
 }
 
-// Watched is an engine with one shard that remembers the machine of that shard.
+// Watched is an engine with one log that remembers the machine of that log.
 type Watched struct {
 	bourse.Engine
 	Machine engine.Machine // set by Open
 }
 
 // Open implements bourse.Engine.
-func (w *Watched) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
+func (w *Watched) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
 	w.Machine = m
-	return w.Engine.Open(ctx, shard, m)
+	return w.Engine.Open(ctx, logNumber, m)
 }
 
 // State returns a copy of the machine's current state.

@@ -20,8 +20,8 @@ type halting struct {
 	later   chan struct{}
 }
 
-func (e *halting) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.Engine.Open(ctx, shard, m)
+func (e *halting) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.Engine.Open(ctx, logNumber, m)
 	return haltingLog{log, e}, err
 }
 

@@ -216,18 +216,18 @@ func (cs *calls) check(refusals bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	for _, p := range cs.problems {
-		cs.s.Errorf("shard %d: %s", cs.s.shard, p)
+		cs.s.Errorf("replica %d: %s", cs.s.replica, p)
 	}
 	last := uint64(0)
 	for i, c := range cs.order {
 		if c.err != nil {
 			if !refusals || errors.Is(c.err, engine.ErrUnknownOutcome) {
-				cs.s.Fatalf("shard %d: proposal ended with %v", cs.s.shard, c.err)
+				cs.s.Fatalf("replica %d: proposal ended with %v", cs.s.replica, c.err)
 			}
 			continue
 		}
 		if c.ordinal <= last {
-			cs.s.Fatalf("shard %d: Done %d is of command %d, after that of %d", cs.s.shard, i+1, c.ordinal, last)
+			cs.s.Fatalf("replica %d: Done %d is of command %d, after that of %d", cs.s.replica, i+1, c.ordinal, last)
 		}
 		last = c.ordinal
 	}

@@ -27,7 +27,7 @@ func Cases() []Case {
 		{"Reopen", reopen},
 		{"SnapshotAndTail", snapshotAndTail},
 		{"SnapshotUnderLoad", snapshotUnderLoad},
-		{"Shards", shards},
+		{"Shards", replicas},
 		{"CancelledOpen", cancelledOpen},
 		{"Lead", lead},
 		{"NotLeader", notLeader},
@@ -45,7 +45,7 @@ func inOrder(s *subject) {
 	for i, l := range s.m.Lines() {
 		p, n := l.ID>>32, l.ID&(1<<32-1)
 		if n <= last[p] {
-			s.Fatalf("shard %d: command %d is number %d of proposer %d, after its number %d", s.shard, i+1, n, p, last[p])
+			s.Fatalf("replica %d: command %d is number %d of proposer %d, after its number %d", s.replica, i+1, n, p, last[p])
 		}
 		last[p] = n
 	}
@@ -56,7 +56,7 @@ func count(s *subject, n int) {
 	s.Helper()
 	inOrder(s)
 	if got := s.m.Count(); got != n {
-		s.Fatalf("shard %d: the machine has %d commands, proposed were %d", s.shard, got, n)
+		s.Fatalf("replica %d: the machine has %d commands, proposed were %d", s.replica, got, n)
 	}
 }
 
@@ -249,7 +249,7 @@ func free(tb TB, h Harness) {
 		if s.Held == nil {
 			return
 		}
-		if got, want := s.Harness.Held(s.shard), len(s.m.Bodies()); got != want {
+		if got, want := s.Harness.Held(s.replica), len(s.m.Bodies()); got != want {
 			s.Fatalf("the engine holds %d commands, the machine keeps %d", got, want)
 		}
 	}
@@ -371,13 +371,13 @@ func engineClose(tb TB, h Harness) {
 	}
 	r.start()
 	for _, old := range []*subject{a, b} {
-		s := r.open(old.shard)
+		s := r.open(old.replica)
 		s.sameAs(old.m)
 		s.close()
 	}
 }
 
-// Opening an open shard is an error and does no harm. A closed log can be opened again.
+// Opening an open replica is an error and does no harm. A closed log can be opened again.
 func openTwice(tb TB, h Harness) {
 	r := newRig(tb, h)
 	s := r.open(1)
@@ -387,7 +387,7 @@ func openTwice(tb TB, h Harness) {
 	defer cancel()
 	if l, err := r.engine.Open(ctx, 1, NewMachine()); err == nil {
 		_ = l.Close()
-		r.Fatalf("a shard was opened twice")
+		r.Fatalf("a replica was opened twice")
 	}
 	keepSome(cs, 1, 30)
 	s.readable()
@@ -457,12 +457,12 @@ func snapshotUnderLoad(tb TB, h Harness) {
 }
 
 // Shards have their own order, their own machine and their own bodies.
-func shards(tb TB, h Harness) {
+func replicas(tb TB, h Harness) {
 	r := newRig(tb, h)
 	var subjects []*subject
 	var all []*calls
-	for shard := uint64(1); shard <= 3; shard++ {
-		s := r.open(shard)
+	for replica := uint64(1); replica <= 3; replica++ {
+		s := r.open(replica)
 		subjects = append(subjects, s)
 		all = append(all, newCalls(s))
 	}
@@ -477,7 +477,7 @@ func shards(tb TB, h Harness) {
 		count(subjects[k], n)
 		subjects[k].readable()
 	}
-	// After one shard is closed, the others still work.
+	// After one replica is closed, the others still work.
 	subjects[0].close()
 	for i := range 10 {
 		all[1].must(command(opPlain, ids(9, i), 0))
@@ -489,11 +489,11 @@ func shards(tb TB, h Harness) {
 	r.stop()
 	r.start()
 	for _, old := range subjects {
-		s := r.open(old.shard)
+		s := r.open(old.replica)
 		s.sameAs(old.m)
 		for _, l := range s.m.Lines() {
-			if p := l.ID >> 32; p != old.shard && p != 10 {
-				r.Fatalf("shard %d has a command of another", old.shard)
+			if p := l.ID >> 32; p != old.replica && p != 10 {
+				r.Fatalf("replica %d has a command of another", old.replica)
 			}
 		}
 		s.close()

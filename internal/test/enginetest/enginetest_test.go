@@ -18,8 +18,8 @@ func harness(d *Disk, timeout time.Duration) Harness {
 	var e *MemoryEngine
 	return Harness{
 		Open:     func() (bourse.Engine, error) { e = Memory(d); return e, nil },
-		Snapshot: func(shard uint64) error { return e.Snapshot(shard) },
-		Held:     func(shard uint64) int { return e.Held(shard) },
+		Snapshot: func(replica uint64) error { return e.Snapshot(replica) },
+		Held:     func(replica uint64) int { return e.Held(replica) },
 		Patience: timeout,
 	}
 }

@@ -32,8 +32,8 @@ const (
 	closeEarly             // returns from Close before all proposals are done
 	acceptAfterClose       // accepts proposals after Close
 	closeOnce              // fails the second Engine.Close
-	openTwiceAllowed       // opens a shard twice
-	shardsShared           // puts all shards into one log
+	openTwiceAllowed       // opens a replica twice
+	logShared              // puts all replicas into one log
 	ignoreContext          // opens although ctx has ended
 	leadEarly              // leads before it has recovered
 	leadTwice              // leads twice

@@ -24,18 +24,18 @@ type Harness struct {
 	// storage that the previous engine left when it was closed.
 	Open func() (engine.Engine, error)
 
-	// Snapshot makes the engine take a snapshot of an open shard. It returns when a reopen
+	// Snapshot makes the engine take a snapshot of an open replica. It returns when a reopen
 	// would start from that snapshot. It is nil if the engine cannot take one on request, and
 	// the cases then run without.
-	Snapshot func(shard uint64) error
+	Snapshot func(replica uint64) error
 
-	// Follower returns a log of the open shard on a node that does not lead it. It is nil if
+	// Follower returns a log of the open replica on a node that does not lead it. It is nil if
 	// the engine has no such nodes.
-	Follower func(shard uint64) (engine.Log, error)
+	Follower func(replica uint64) (engine.Log, error)
 
-	// Held counts the commands that the engine holds for an open shard because of
+	// Held counts the commands that the engine holds for an open replica because of
 	// Bodies.Keep. It is nil if the engine cannot count them.
-	Held func(shard uint64) int
+	Held func(replica uint64) int
 
 	// LateLead says that Open may return before the machine leads. The cases then wait for
 	// Lead(true) before they propose.
@@ -97,31 +97,31 @@ func (r *rig) stop() {
 	}
 }
 
-// subject is one open shard and the machine it feeds.
+// subject is one open replica and the machine it feeds.
 type subject struct {
 	*rig
-	shard uint64
-	log   engine.Log
-	m     *Machine
+	replica uint64
+	log     engine.Log
+	m       *Machine
 }
 
-// open opens shard with a new machine and waits until it leads.
-func (r *rig) open(shard uint64) *subject {
+// open opens replica with a new machine and waits until it leads.
+func (r *rig) open(replica uint64) *subject {
 	r.Helper()
 	m := NewMachine()
 	ctx, cancel := context.WithTimeout(context.Background(), r.Patience)
 	defer cancel()
-	l, err := r.engine.Open(ctx, shard, m)
+	l, err := r.engine.Open(ctx, replica, m)
 	if err != nil {
-		r.Fatalf("open shard %d: %v", shard, err)
+		r.Fatalf("open replica %d: %v", replica, err)
 	}
 	if !r.LateLead && !m.Leading() {
-		r.Fatalf("shard %d: Open returned before Lead(true)", shard)
+		r.Fatalf("replica %d: Open returned before Lead(true)", replica)
 	}
 	if !m.AwaitLead(r.Patience) {
-		r.Fatalf("shard %d: no Lead(true) within %v", shard, r.Patience)
+		r.Fatalf("replica %d: no Lead(true) within %v", replica, r.Patience)
 	}
-	return &subject{rig: r, shard: shard, log: l, m: m}
+	return &subject{rig: r, replica: replica, log: l, m: m}
 }
 
 // close closes the log. After that the machine reports every call as a problem.
@@ -141,7 +141,7 @@ func (s *subject) restart() *subject {
 	s.close()
 	s.stop()
 	s.start()
-	n := s.open(s.shard)
+	n := s.open(s.replica)
 	n.sameAs(s.m)
 	return n
 }
@@ -152,8 +152,8 @@ func (s *subject) snapshot() {
 	if s.Snapshot == nil {
 		return
 	}
-	if err := s.Harness.Snapshot(s.shard); err != nil {
-		s.Fatalf("snapshot of shard %d: %v", s.shard, err)
+	if err := s.Harness.Snapshot(s.replica); err != nil {
+		s.Fatalf("snapshot of replica %d: %v", s.replica, err)
 	}
 }
 
@@ -161,7 +161,7 @@ func (s *subject) snapshot() {
 func (s *subject) sound() {
 	s.Helper()
 	for _, p := range s.m.Problems() {
-		s.Errorf("shard %d: %s", s.shard, p)
+		s.Errorf("replica %d: %s", s.replica, p)
 	}
 }
 
@@ -169,7 +169,7 @@ func (s *subject) sound() {
 func (s *subject) sameAs(o *Machine) {
 	s.Helper()
 	if diff := s.m.Diff(o); diff != "" {
-		s.Fatalf("shard %d after recovery: %s", s.shard, diff)
+		s.Fatalf("replica %d after recovery: %s", s.replica, diff)
 	}
 	s.readable()
 }
@@ -185,14 +185,14 @@ func (s *subject) readable() {
 		}
 		got, err := s.log.Read(b.Ref, size, prefix[:len(prefix):len(prefix)])
 		if err != nil {
-			s.Fatalf("shard %d: read of command %d, %d bytes: %v", s.shard, b.Ordinal, b.Size, err)
+			s.Fatalf("replica %d: read of command %d, %d bytes: %v", s.replica, b.Ordinal, b.Size, err)
 		}
 		if !bytes.HasPrefix(got, prefix) {
-			s.Fatalf("shard %d: Read of command %d lost what dst held", s.shard, b.Ordinal)
+			s.Fatalf("replica %d: Read of command %d lost what dst held", s.replica, b.Ordinal)
 		}
 		got = got[len(prefix):]
 		if len(got) != b.Size || digest(got) != b.Sum {
-			s.Fatalf("shard %d: command %d reads as %d other bytes, was %d", s.shard, b.Ordinal, len(got), b.Size)
+			s.Fatalf("replica %d: command %d reads as %d other bytes, was %d", s.replica, b.Ordinal, len(got), b.Size)
 		}
 	}
 }

@@ -16,12 +16,12 @@ import (
 // Disk is the storage of an engine of [Memory]. It outlives the engine. Only one engine may use
 // it at a time.
 type Disk struct {
-	fault  fault // injected by the suite's own tests
-	shards map[uint64]*shardFile
+	fault    fault // injected by the suite's own tests
+	replicas map[uint64]*replicaFile
 }
 
-// shardFile is one shard's log on a Disk.
-type shardFile struct {
+// replicaFile is one replica's log on a Disk.
+type replicaFile struct {
 	mu       sync.Mutex
 	cmds     [][]byte       // from index 1, which is the Ref too; nil if deleted: a snapshot covers the command and nothing refers to it
 	refs     map[uint64]int // references by index
@@ -30,9 +30,9 @@ type shardFile struct {
 }
 
 // NewDisk returns an empty disk.
-func NewDisk() *Disk { return &Disk{shards: map[uint64]*shardFile{}} }
+func NewDisk() *Disk { return &Disk{replicas: map[uint64]*replicaFile{}} }
 
-// MemoryEngine is the smallest engine that passes the suite. It stores each shard in a slice.
+// MemoryEngine is the smallest engine that passes the suite. It stores each replica in a slice.
 // It overwrites Entry.Cmd after Apply, to detect machines that keep a reference to it.
 type MemoryEngine struct {
 	disk *Disk
@@ -51,32 +51,32 @@ func Memory(d *Disk) *MemoryEngine {
 func (e *MemoryEngine) Placement() engine.Placement { return engine.OneShard }
 
 // Open implements engine.Engine.
-func (e *MemoryEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
+func (e *MemoryEngine) Open(ctx context.Context, replica uint64, m engine.Machine) (engine.Log, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if err := ctx.Err(); err != nil && !e.disk.has(ignoreContext) {
-		return nil, fmt.Errorf("memory: open shard %d: %w", shard, err)
+		return nil, fmt.Errorf("memory: open replica %d: %w", replica, err)
 	}
 	if e.closed {
-		return nil, fmt.Errorf("memory: open shard %d: %w", shard, engine.ErrClosed)
+		return nil, fmt.Errorf("memory: open replica %d: %w", replica, engine.ErrClosed)
 	}
-	if e.open[shard] != nil && !e.disk.has(openTwiceAllowed) {
-		return nil, fmt.Errorf("memory: shard %d is open already", shard)
+	if e.open[replica] != nil && !e.disk.has(openTwiceAllowed) {
+		return nil, fmt.Errorf("memory: replica %d is open already", replica)
 	}
-	at := shard
-	if e.disk.has(shardsShared) {
+	at := replica
+	if e.disk.has(logShared) {
 		at = 1
 	}
-	if e.disk.shards[at] == nil {
-		e.disk.shards[at] = &shardFile{}
+	if e.disk.replicas[at] == nil {
+		e.disk.replicas[at] = &replicaFile{}
 	}
-	l := &memoryLog{engine: e, shard: shard, file: e.disk.shards[at], m: m, done: make(chan struct{})}
+	l := &memoryLog{engine: e, replica: replica, file: e.disk.replicas[at], m: m, done: make(chan struct{})}
 	l.changed.L = &l.mu
 	if e.disk.has(leadEarly) {
 		m.Lead(true)
 	}
 	if err := l.recover(); err != nil {
-		return nil, fmt.Errorf("memory: open shard %d: %w", shard, err)
+		return nil, fmt.Errorf("memory: open replica %d: %w", replica, err)
 	}
 	if !e.disk.has(leadEarly) {
 		m.Lead(true)
@@ -84,7 +84,7 @@ func (e *MemoryEngine) Open(ctx context.Context, shard uint64, m engine.Machine)
 	if e.disk.has(leadTwice) {
 		m.Lead(true)
 	}
-	e.open[shard] = l
+	e.open[replica] = l
 	go l.run()
 	return l, nil
 }
@@ -105,31 +105,31 @@ func (e *MemoryEngine) Close() error {
 	return nil
 }
 
-// Snapshot takes a snapshot of an open shard now.
-func (e *MemoryEngine) Snapshot(shard uint64) error {
+// Snapshot takes a snapshot of an open replica now.
+func (e *MemoryEngine) Snapshot(replica uint64) error {
 	e.mu.Lock()
-	l := e.open[shard]
+	l := e.open[replica]
 	e.mu.Unlock()
 	return l.snapshot()
 }
 
-// Held returns how many commands of an open shard still have references.
-func (e *MemoryEngine) Held(shard uint64) int {
+// Held returns how many commands of an open replica still have references.
+func (e *MemoryEngine) Held(replica uint64) int {
 	e.mu.Lock()
-	f := e.open[shard].file
+	f := e.open[replica].file
 	e.mu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.refs)
 }
 
-// memoryLog is one open shard.
+// memoryLog is one open replica.
 type memoryLog struct {
-	engine *MemoryEngine
-	shard  uint64
-	file   *shardFile
-	m      engine.Machine
-	done   chan struct{} // closed by run at its end
+	engine  *MemoryEngine
+	replica uint64
+	file    *replicaFile
+	m       engine.Machine
+	done    chan struct{} // closed by run at its end
 
 	machine sync.Mutex // held for every call of m; taken before file.mu
 	buf     []byte     // commands of the batch in Apply; owned by run
@@ -161,7 +161,7 @@ func (l *memoryLog) Propose(p engine.Proposal) error {
 		if l.engine.disk.has(acceptAfterClose) {
 			return nil
 		}
-		return fmt.Errorf("memory: propose to shard %d: %w", l.shard, engine.ErrClosed)
+		return fmt.Errorf("memory: propose to replica %d: %w", l.replica, engine.ErrClosed)
 	}
 	cmd := p.AppendTo(nil)
 	if l.engine.disk.has(appendTwice) {
@@ -390,7 +390,7 @@ func (l *memoryLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	defer f.mu.Unlock()
 	i := uint64(ref) - 1
 	if i >= uint64(len(f.cmds)) || f.cmds[i] == nil {
-		return dst, fmt.Errorf("memory: read %d of shard %d: no such command", ref, l.shard)
+		return dst, fmt.Errorf("memory: read %d of replica %d: no such command", ref, l.replica)
 	}
 	if l.engine.disk.has(aliasBody) && i+100 < uint64(len(f.cmds)) {
 		i += 100 // as if the buffer had been reused
@@ -414,8 +414,8 @@ func (l *memoryLog) Close() error {
 		<-l.done
 	}
 	l.engine.mu.Lock()
-	if l.engine.open[l.shard] == l {
-		delete(l.engine.open, l.shard)
+	if l.engine.open[l.replica] == l {
+		delete(l.engine.open, l.replica)
 	}
 	l.engine.mu.Unlock()
 	return nil

@@ -14,7 +14,7 @@ import (
 
 // Queues are the queues of the steps. Their retries have no limit, so that a crash dead-letters nothing.
 //
-// A flow that stops may withdraw a released step before any handler has seen it. Such flows use only the first stoppingQueues, so the
+// A flow that stops may cancel a released step before any handler has seen it. Such flows use only the first stoppingQueues, so the
 // oracle knows the exact number of arrivals in the others.
 var Queues = []bourse.Queue{
 	{Name: "mixed", MaxRetries: bourse.NoLimit},
@@ -155,7 +155,7 @@ func (g *graph) drawFates(rng *rand.Rand) {
 			continue
 		}
 		s := &step{name: name}
-		if !g.withdraws() && rng.IntN(10) == 0 {
+		if !g.cancelsReleased() && rng.IntN(10) == 0 {
 			s.deaths = 1
 		}
 		g.callbacks = append(g.callbacks, s)
@@ -165,7 +165,7 @@ func (g *graph) drawFates(rng *rand.Rand) {
 		g.callbacks = append(g.callbacks, &step{name: flow.OnFailure})
 	}
 	queues := Queues
-	if g.withdraws() {
+	if g.cancelsReleased() {
 		queues = Queues[:stoppingQueues]
 		g.steps[rng.IntN(len(g.steps))].lingers = true
 	}

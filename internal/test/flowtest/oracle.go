@@ -366,7 +366,7 @@ func (j *flowChecker) checkStep(s *step, state flow.StepState) {
 		bounds.enqueued.add(s.deaths+1, s.deaths+1)
 		bounds.acked.add(1, 1)
 		bounds.dead.add(s.deaths, s.deaths)
-	default: // it may have been withdrawn before any of its deaths; after a replay it may have been acked as a plain job
+	default: // it may have been cancelled before any of its deaths; after a replay it may have been acked as a plain job
 		bounds.enqueued.add(len(lives), s.deaths+1)
 		bounds.acked.add(0, min(s.deaths+oneIf(state == flow.StepDone), 1))
 		bounds.dead.add(max(0, len(lives)-1), s.deaths)

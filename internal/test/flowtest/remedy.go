@@ -45,8 +45,8 @@ func (g *graph) drawRemedy(rng *rand.Rand) {
 // resumes reports whether g fails first, and then succeeds.
 func (g *graph) resumes() bool { return g.remedy == retryFailed || g.remedy == skipFailed }
 
-// withdraws reports whether g may cancel steps that it has released.
-func (g *graph) withdraws() bool { return g.stops || g.resumes() }
+// cancelsReleased reports whether g may cancel steps that it has released.
+func (g *graph) cancelsReleased() bool { return g.stops || g.resumes() }
 
 func (g *graph) skips(s *step) bool {
 	return s == g.victim && (g.remedy == skipFailed || g.remedy == skipAwaited)

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-type parcel struct {
+type shipment struct {
 	To    string
 	Grams int
 }
@@ -85,14 +85,14 @@ func refusedWithoutItsQueue(c *callers) {
 // eachKindReachesItsHandler checks that each kind of a queue goes to its handler, with its type and its id.
 func eachKindReachesItsHandler(c *callers) {
 	c.declare(bourse.Queue{Name: c.q})
-	ship, count := bourse.Kind[parcel]{Name: "ship", Queue: c.q}, bourse.Kind[[]int]{Name: "count", Queue: c.q}
+	ship, count := bourse.Kind[shipment]{Name: "ship", Queue: c.q}, bourse.Kind[[]int]{Name: "count", Queue: c.q}
 	got := make(chan string, 3)
 	c.work(c.q, bourse.Mux(
-		ship.Handle(func(_ context.Context, v parcel, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
+		ship.Handle(func(_ context.Context, v shipment, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
 		count.Handle(func(_ context.Context, v []int, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
 		bourse.KindHandler{Handler: func(_ context.Context, d *bourse.Delivery) error { got <- string(d.Body); return nil }},
 	), bourse.WorkOptions{})
-	require.Equal(c, enqueueKind(c, ship, parcel{"Oslo", 7})+"{Oslo 7}", receive(c, got))
+	require.Equal(c, enqueueKind(c, ship, shipment{"Oslo", 7})+"{Oslo 7}", receive(c, got))
 	require.Equal(c, enqueueKind(c, count, []int{1, 2})+"[1 2]", receive(c, got))
 	c.enqueue(c.q, bourse.Message{Body: []byte("of no kind")})
 	require.Equal(c, "of no kind", receive(c, got))
@@ -125,8 +125,8 @@ func unknownKindsLetKnownPass(c *callers) {
 func typedHandlerLeavesResult(c *callers) {
 	c.declare(bourse.Queue{Name: c.q, Status: bourse.StatusMemory{Window: bourse.MaxAckDeadline}})
 	weigh := bourse.Kind[string]{Name: "weigh", Queue: c.q}
-	c.work(c.q, bourse.Mux(weigh.Handle(bourse.WithResult(func(_ context.Context, to string, _ *bourse.Delivery) (parcel, error) {
-		return parcel{to, 7}, nil
+	c.work(c.q, bourse.Mux(weigh.Handle(bourse.WithResult(func(_ context.Context, to string, _ *bourse.Delivery) (shipment, error) {
+		return shipment{to, 7}, nil
 	}))), bourse.WorkOptions{})
 	small, large := enqueueKind(c, weigh, "Oslo"), enqueueKind(c, weigh, string(make([]byte, bourse.ResultBytesLimit/4)))
 	c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 1 })

@@ -149,8 +149,8 @@ func debounce(c *callers) {
 	require.Equal(c, []any{bourse.StateDelayed, "last"}, []any{m.State, string(m.Body)}, "a backoff is not cut short")
 }
 
-// deadTwins lets n jobs with one ID die, one after the other.
-func (c *callers) deadTwins(d bourse.Dedup, n int) {
+// deadDuplicates lets n jobs with one ID die, one after the other.
+func (c *callers) deadDuplicates(d bourse.Dedup, n int) {
 	c.withDeadLetters(bourse.Queue{Dedup: d})
 	for i := range n {
 		require.False(c, c.submit(c.q, bourse.Message{ID: "job"}))
@@ -160,7 +160,7 @@ func (c *callers) deadTwins(d bourse.Dedup, n int) {
 }
 
 func replayKeepsJobsUnique(c *callers) {
-	c.deadTwins(untilDone, 4)
+	c.deadDuplicates(untilDone, 4)
 	for left := 3; left >= 0; left-- {
 		done, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
 		require.NoError(c, err)
@@ -172,16 +172,16 @@ func replayKeepsJobsUnique(c *callers) {
 		done, err = c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
 		require.NoError(c, err)
 		require.Equal(c, left, done.Failed)
-		for _, twin := range done.Failures {
-			require.ErrorIs(c, twin.Err, bourse.ErrPrecondition)
-			require.Equal(c, "job", twin.ID)
+		for _, duplicate := range done.Failures {
+			require.ErrorIs(c, duplicate.Err, bourse.ErrPrecondition)
+			require.Equal(c, "job", duplicate.ID)
 		}
 		require.NoError(c, running.AckSync(c.ctx))
 	}
 }
 
 func replayIgnoresTheWindow(c *callers) {
-	c.deadTwins(bourse.Dedup{Window: time.Hour}, 1)
+	c.deadDuplicates(bourse.Dedup{Window: time.Hour}, 1)
 	done, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
 	require.NoError(c, err)
 	require.Equal(c, bourse.Replayed{Moved: 1}, done)

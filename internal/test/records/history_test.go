@@ -1,6 +1,6 @@
 package records
 
-// Goal: a history stays within its limits, gives way to publishers, and never costs a live job.
+// Goal: a history stays within its limits, is trimmed to make room for publishes, and never costs a live job.
 
 import (
 	"context"
@@ -258,7 +258,7 @@ func TestADeadLetterQueueWithAHistory(t *testing.T) {
 	}, q, bourse.JobQueue("dead"))
 }
 
-func TestHistoryGivesWayToABacklogOnDisk(t *testing.T) {
+func TestHistoryIsTrimmedForABacklogOnDisk(t *testing.T) {
 	const capacity, body = 24 << 20, 32 << 10
 	for _, suddenly := range []bool{false, true} {
 		run(t, bourse.Options{}, func(h *host) {
@@ -288,7 +288,7 @@ func skipIfCostly(t *testing.T) {
 	}
 }
 
-func TestHistoryGivesWayInMemory(t *testing.T) {
+func TestHistoryIsTrimmedInMemory(t *testing.T) {
 	skipIfCostly(t)
 	run(t, bourse.Options{MemoryLimit: 8 << 20}, func(h *host) {
 		h.finish("quiet", 3, 1)

@@ -9,7 +9,7 @@ import (
 )
 
 // Throttle is a proxy with large buffers in front of a slow or distant link. It accepts whatever is written at once, so nothing but the
-// protocol limits what waits in it. It works in a synctest bubble.
+// protocol limits the backlog in it. It works in a synctest bubble.
 type Throttle struct {
 	Delay atomic.Int64 // a time.Duration, in each direction
 	Rate  atomic.Int64 // bytes per second in each direction of a connection; 0: no limit

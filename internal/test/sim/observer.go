@@ -555,10 +555,10 @@ func (o *observer) withdraw(e *Effect) {
 	v := o.alive(e)
 	m := v.delivery(e.Consumer, e.Tag)
 	if m == nil {
-		fail("I6", "queue %d takes back tag %d of consumer %x, which is not unacked", e.Queue, e.Tag, e.Consumer)
+		fail("I6", "queue %d withdraws tag %d of consumer %x, which is not unacked", e.Queue, e.Tag, e.Consumer)
 	}
 	if m.deadline > o.now {
-		fail("I12", "queue %d: message %d is unacked until %d, and taken back at %d", v.id, m.number, m.deadline, o.now)
+		fail("I12", "queue %d: message %d is unacked until %d, and withdrawn at %d", v.id, m.number, m.deadline, o.now)
 	}
 	if !v.touched {
 		fail("I12", "queue %d requeues a delivery, and had nothing to do with the command", v.id)

@@ -72,7 +72,7 @@ func (s *stallRun) run(t *testing.T, seed uint64, n int) string {
 	}
 	stall := storage.NewStall(n)
 	ffs := &storage.FaultFS{FS: fs, Rule: stall.Rule}
-	patient, giveUp := context.WithCancel(ctx)
+	waitCtx, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	opened, worked, closed := make(chan *bourse.Broker, 1), make(chan error, 1), make(chan error, 1)
 	goOn := make(chan struct{}) // closed when the call has been released, or none hangs
@@ -80,7 +80,7 @@ func (s *stallRun) run(t *testing.T, seed uint64, n int) string {
 		b, err := openFault(ffs, "data")
 		if err == nil {
 			opened <- b
-			consumed, published := s.work(patient, b, rng, "m")
+			consumed, published := s.work(waitCtx, b, rng, "m")
 			worked <- published
 			<-goOn
 			<-consumed // an error means that the consumer gave up

@@ -162,7 +162,7 @@ func checkRepairedFlows(t *testing.T, dir string, corrupt []string) {
 	require.NoError(t, err)
 }
 
-// A failed flow has its jobs in three places: a dead letter, a job on the shelf of its queue, and a job that was never released. After
+// A failed flow has its jobs in three places: a dead letter, a job that its queue has saved, and a job that was never released. After
 // Repair, Retry and Skip run each job that is intact once. A job that is corrupt is reported, and fails its step.
 func TestKeptJobsRepaired(t *testing.T) {
 	kind := bourse.Kind[string]{Name: "step", Queue: "steps"}
@@ -178,9 +178,9 @@ func TestKeptJobsRepaired(t *testing.T) {
 			flow.NewStep("dead", kind, ""), flow.NewStep("shelved", kind, ""), flow.NewStep("kept", kind, "", "dead"),
 		}})
 		then(err)
-		shelved, err := b.Find(ctx, "steps", "f/shelved")
+		saved, err := b.Find(ctx, "steps", "f/shelved")
 		require.NoError(t, err)
-		then(b.Edit(ctx, shelved.Locator, func(m *bourse.Message) error { // which gives it a record of its own
+		then(b.Edit(ctx, saved.Locator, func(m *bourse.Message) error { // which gives it a record of its own
 			m.Body = []byte(mark("shelved"))
 			return nil
 		}))
@@ -202,7 +202,7 @@ func TestKeptJobsRepaired(t *testing.T) {
 	}
 }
 
-func retryRepaired(t *testing.T, dir string, shelvedIsCorrupt bool) {
+func retryRepaired(t *testing.T, dir string, savedIsCorrupt bool) {
 	require.NotEmpty(t, dir)
 	report, err := bourse.Repair(ctx, dir)
 	require.NoError(t, err)
@@ -223,7 +223,7 @@ func retryRepaired(t *testing.T, dir string, shelvedIsCorrupt bool) {
 	}
 	require.NoError(t, flow.Retry(ctx, b, "f"))
 	want := map[string]int{"f/dead": 1, "f/shelved": 1, "f/kept": 1}
-	if status := finish(); shelvedIsCorrupt && status.State == flow.Failed { // otherwise only its edit was lost
+	if status := finish(); savedIsCorrupt && status.State == flow.Failed { // otherwise only its edit was lost
 		require.Equal(t, "shelved", status.Reason.Step)
 		require.ErrorContains(t, flow.Retry(ctx, b, "f"), `the job of step "shelved" is gone`)
 		require.NoError(t, errors.Join(flow.Skip(ctx, b, "f", "shelved"), flow.Retry(ctx, b, "f")))

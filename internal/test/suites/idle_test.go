@@ -37,8 +37,8 @@ type countedEngine struct {
 	*kindCounts
 }
 
-func (e countedEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	return e.Engine.Open(ctx, shard, countedMachine{m, e.kindCounts})
+func (e countedEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	return e.Engine.Open(ctx, logNumber, countedMachine{m, e.kindCounts})
 }
 
 type countedMachine struct {

@@ -297,11 +297,11 @@ func (m *killModel) present(key killKey, found map[killKey]bourse.Browsed, fail 
 		return
 	}
 	dead := killKey{"dead1", key.name}
-	twin := killKey{"dead2", key.name}
+	secondCopy := killKey{"dead2", key.name}
 	_, here := found[key]
 	_, one := found[dead]
-	_, two := found[twin]
-	atOne, atTwo := one || m.seen[dead] != nil, two || m.seen[twin] != nil
+	_, two := found[secondCopy]
+	atOne, atTwo := one || m.seen[dead] != nil, two || m.seen[secondCopy] != nil
 	switch {
 	case here && key.queue == "jobs" && (one || two):
 		fail("%s is in %s, and dead as well", key.name, key.queue)
@@ -310,7 +310,7 @@ func (m *killModel) present(key killKey, found map[killKey]bourse.Browsed, fail 
 		fail("%s is lost from %s: %+v", key.name, key.queue, m.seen[key])
 	case !one && !m.gone(dead):
 		fail("%s is dead, and not in dead1", key.name)
-	case !two && !m.gone(twin):
+	case !two && !m.gone(secondCopy):
 		fail("%s is dead, and not in dead2", key.name)
 	}
 }

@@ -386,8 +386,8 @@ func TestAWrappedEngineDeliversNothingEarly(t *testing.T) {
 
 type wrappedEngine struct{ bourse.Engine }
 
-func (e wrappedEngine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	log, err := e.Engine.Open(ctx, shard, m)
+func (e wrappedEngine) Open(ctx context.Context, logNumber uint64, m engine.Machine) (engine.Log, error) {
+	log, err := e.Engine.Open(ctx, logNumber, m)
 	return struct{ engine.Log }{log}, err
 }
 

@@ -103,7 +103,7 @@ func (s *supervisor) answer(in *json.Decoder, out *json.Encoder) error {
 func (s *supervisor) hold() error {
 	start := now()
 	var n notification
-	if withdrawn, err := ioctl(unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)); withdrawn || err != nil {
+	if cancelled, err := ioctl(unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)); cancelled || err != nil {
 		return err
 	}
 	path := ""
@@ -137,8 +137,8 @@ func (s *supervisor) release() (next time.Duration, _ error) {
 	return next, nil
 }
 
-// ioctl makes a request to the filter. A call is withdrawn if its thread was killed, or got a signal before hold took the call.
-func ioctl(request uintptr, argument unsafe.Pointer) (withdrawn bool, _ error) {
+// ioctl makes a request to the filter. A call is cancelled if its thread was killed, or got a signal before hold took the call.
+func ioctl(request uintptr, argument unsafe.Pointer) (cancelled bool, _ error) {
 	for {
 		_, _, errno := unix.RawSyscall(unix.SYS_IOCTL, firstExtraFD, request, uintptr(argument))
 		if errno == 0 || errno == unix.ENOENT {

@@ -77,8 +77,8 @@ func (r Row) asJobs() Row {
 	return r
 }
 
-// jobTwin returns the row for the job API of the same set-up.
-func (r Row) jobTwin(settings string) Row {
+// jobAPIRow returns the row for the job API of the same set-up.
+func (r Row) jobAPIRow(settings string) Row {
 	r.Name = r.Name + "-jobs"
 	r.Title = r.Title + ", job API"
 	r.Settings = settings
@@ -91,12 +91,12 @@ func (r Row) jobTwin(settings string) Row {
 
 // jobRows returns the rows for bourse's job API, without a prefetch and with the automatic one. Publishing is the same in both.
 func jobRows(r Row) []Row {
-	prefetch := r.jobTwin(r.Settings + "; " + prefetchCalls)
+	prefetch := r.jobAPIRow(r.Settings + "; " + prefetchCalls)
 	prefetch.Name = r.Name + "-prefetch"
 	prefetch.Title += ", auto prefetch"
 	prefetch.AutoPrefetch = true
 	prefetch.Workloads = slices.Concat([]string{results.W2}, fewHandlers, spreads)
-	return []Row{r.jobTwin(r.Settings + "; " + jobCalls), prefetch}
+	return []Row{r.jobAPIRow(r.Settings + "; " + jobCalls), prefetch}
 }
 
 // bourseRows returns the rows for the asynchronous calls and for the job API.
@@ -116,7 +116,7 @@ func riverBatches(r Row) Row {
 }
 
 // riverJobs returns the row for single inserts.
-func riverJobs(r Row) Row { return r.jobTwin(r.Settings + riverPolling + "`Insert`, 64 workers") }
+func riverJobs(r Row) Row { return r.jobAPIRow(r.Settings + riverPolling + "`Insert`, 64 workers") }
 
 func riverOnSQLite() Row {
 	return row(results.Peer, 1, "river-sqlite", "River on SQLite", committed,
