@@ -32,7 +32,7 @@ import (
 
 var (
 	screenshots = flag.String("screenshots", "", "a folder for pictures of the views")
-	giveUp      = flag.Duration("patience", testenv.Limit, "how long a tab waits for a condition")
+	giveUp      = flag.Duration("condition-timeout", testenv.Limit, "how long a tab waits for a condition")
 
 	//go:embed tab.js
 	tabScript string

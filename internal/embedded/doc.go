@@ -9,10 +9,10 @@
 // # The path of a message
 //
 // Publish (publish.go) makes a publication, which proposes a command to a log. The log passes the command to replica.Replica.Apply, where
-// the machine enqueues the message and emits a delivery. consumer.Set.DispatchLocked brings that to a consumer, from whose buffer package
-// pool or a server takes it. An ack or nack returns through consumer.Consumer as another command. After a nack the machine delays the
-// message for its backoff, which a tick from the replica's timer ends. Over its retry limit, the message goes to the forwarder
-// (deadletterforwarder.go) instead, which moves it to its dead-letter queue.
+// the machine enqueues the message and emits a delivery. consumer.Set.DispatchLocked brings that to a consumer, from whose buffer a Work, a
+// Subscription or a server takes it. An ack or nack returns through pool.Unacked and consumer.Consumer, and becomes another command. After
+// a nack the machine delays the message for its backoff, which a tick from the replica's timer ends. Over its retry limit, the message
+// goes to the forwarder (deadletterforwarder.go) instead, which moves it to its dead-letter queue.
 //
 // # Goroutines and locks
 //

@@ -51,8 +51,8 @@ func (c *Consumer) bufferStaged() {
 
 func (c *Consumer) wake() { c.listener.Wake() }
 
-// Take moves up to limit deliveries from the buffer to dst, without blocking. Set.FlushLocked fills the buffer and wakes the listener,
-// which then calls Take: a subscription of package pool, or a server for its client. A delivery ends in settle.go.
+// Take moves up to limit deliveries from the buffer to dst, without blocking. Set.FlushLocked fills the buffer and wakes the listener.
+// Take is then called by a Work of package pool, a bourse.Subscription or a server. The ack or nack comes back through settle.go.
 func (c *Consumer) Take(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
 	m := c.merged.Load()
 	if c.credit != 0 {

@@ -57,8 +57,8 @@ func (s *Set) notifyLocked(c *Consumer, e *machine.Effect) {
 	}
 }
 
-// stageLocked stages a delivery: it collects it under the replica lock alone, until FlushLocked moves it to the buffer of c.
-// ahead and now are from the clock of the machine that has made the delivery.
+// stageLocked collects a delivery for c without taking the lock of c. FlushLocked later moves it to the buffer. ahead and now are
+// from the clock of the machine that has made the delivery.
 func (s *Set) stageLocked(c *Consumer, e *machine.Effect, ahead, now model.Instant) {
 	side := &c.inSet
 	if len(side.staged) == 0 {
