@@ -192,6 +192,7 @@ type Config struct {
 	//
 	// It runs on a goroutine of its own, and may call Close or Shutdown. A panic in it is logged. The cancel function of
 	// context.WithCancelCause fits. A lack of file descriptors, inodes or disk space is no failure: the node waits, and reports a problem.
+	// A panic that comes from a bug in bourse or Dragonboat still ends the process.
 	OnFailure func(error) `json:"-"`
 
 	// Logger receives the log records of the node. Default: nothing is logged. Dragonboat has one logger for the
