@@ -113,9 +113,12 @@ func testVotesReturnToAZone(t *testing.T) {
 
 // All nodes stop when the coordinator is about to commit a step of a demotion, or some time after it has.
 func TestDemotionSurvivesRestarts(t *testing.T) {
-	for _, replicas := range []int{EveryNode, 3} {
+	for i, replicas := range []int{EveryNode, 3} {
 		for step := range 4 {
-			for _, delay := range []time.Duration{0, 2 * time.Millisecond, 60 * time.Millisecond} {
+			for k, delay := range []time.Duration{0, 2 * time.Millisecond, 60 * time.Millisecond} {
+				if !*long && (i+step)%3 != k { // each step gets two of the delays
+					continue
+				}
 				simulateCase(t, fmt.Sprint(replicas, step, delay), func(t *testing.T) {
 					testDemotionSurvivesRestart(t, replicas, step, delay)
 				})
