@@ -27,7 +27,7 @@ const (
 	benchFlight = 1000 // unconfirmed publishes of a publisher, and the prefetch
 	benchAhead  = 10_000
 	benchQueues = 8
-	rawShard    = 1 << 20 // the first of the groups without a broker
+	rawGroup    = 1 << 20 // the first of the groups without a broker
 )
 
 // nothing is a state machine without a state.
@@ -47,7 +47,7 @@ type side struct {
 
 // rawSide makes a proposal of each message and of each ack. What Dragonboat drops at a change of the leader is proposed again.
 func rawSide(from, at *Node, queue, messages int, body []byte) side {
-	session, stored := from.host.NodeHost().GetNoOPSession(rawShard+uint64(queue)), make(chan struct{}, messages)
+	session, stored := from.host.NodeHost().GetNoOPSession(rawGroup+uint64(queue)), make(chan struct{}, messages)
 	propose := func(n *Node, cmd []byte) func() {
 		rs, err := n.host.NodeHost().Propose(session, cmd, n.cfg.timing().Request())
 		return func() {
@@ -154,7 +154,7 @@ func startDragonboat(b *testing.B, w scenario, body []byte) []way {
 	c := startOnDisk(b)
 	together(3*w.queues, func(i int) {
 		n := c.nodes[i%3]
-		settings := rafthost.ReplicaConfig(rawShard+uint64(i/3), n.cfg.NodeID)
+		settings := rafthost.ReplicaConfig(rawGroup+uint64(i/3), n.cfg.NodeID)
 		settings.SnapshotEntries = uint64(n.cfg.SnapshotBytes) / uint64(len(body))
 		benchMust(n.host.NodeHost().StartReplica(n.cfg.Members, false, func(uint64, uint64) sm.IStateMachine { return nothing{} },
 			settings))
@@ -184,7 +184,7 @@ func startBrokersOnDisk(b *testing.B, w scenario, body []byte) []way {
 type scenario struct {
 	name, unit string
 	queues, n  int
-	run        func(s side, n int) (took []float64) // nil: the rate counts
+	run        func(s side, n int) (took []float64) // nil if the rate counts
 }
 
 // measure runs the ways in a random order in each round, since snapshots and compactions come at regular intervals.

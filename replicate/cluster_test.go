@@ -41,7 +41,7 @@ type cluster struct {
 	tb    testing.TB
 	base  Config // what all nodes have in common
 	cfgs  []Config
-	nodes []*Node // nil: down
+	nodes []*Node // nil while the node is down
 
 	earlier []uint64 // the nodes with Dragonboat's transport, as in earlier releases; they need real time
 	pebble  []uint64 // the nodes with Dragonboat's log store; they need real time too

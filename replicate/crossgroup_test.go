@@ -117,7 +117,7 @@ func TestDeadLetterAndReplayArriveOnce(t *testing.T) { simulate(t, testDeadLette
 
 func testDeadLetterAndReplayArriveOnce(t *testing.T) {
 	b, c := startMeddled(t)
-	c.declareWithDeadLetters(bourse.Queue{Dedup: bourse.Dedup{UntilDone: true}}) // the copy of an interrupted replay is no twin
+	c.declareWithDeadLetters(bourse.Queue{Dedup: bourse.Dedup{UntilDone: true}}) // the copy of an interrupted replay is no duplicate
 	c.put(to(c.q), "a")
 	tried := b.interrupt(model.CmdForwarded)
 	c.ok(c.get(c.q).Reject("bad"))

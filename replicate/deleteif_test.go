@@ -54,7 +54,7 @@ func deleteIf(t *testing.T, c *callers) {
 	}
 }
 
-// The caller gets no further than the seals, as if it had died. What has waited for them then happens.
+// The caller stops after it has sealed the queue, as if it had died. The calls that the seal has held up go on when it expires.
 func TestDeleteIfAbandoned(t *testing.T) { simulate(t, testDeleteIfAbandoned) }
 
 func testDeleteIfAbandoned(t *testing.T) {

@@ -1,6 +1,6 @@
 // Package replicate is the engine that lets a bourse broker survive the loss of a machine. It replicates each of the broker's logs as a
 // Raft group across the nodes of a cluster, using Dragonboat. The engine interface and Dragonboat call such a group a shard, as do the
-// fields and parameters here that hold its number.
+// exported fields and the log attributes that hold its number.
 //
 //	node, err := replicate.Start(replicate.Config{
 //		Name:   os.Getenv("BOURSE_NAME"), // unique, and the same for the instance that replaces this one

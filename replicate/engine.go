@@ -14,15 +14,15 @@ import (
 // Placement implements bourse.Engine.
 func (n *Node) Placement() engine.Placement { return engine.ShardPerQueue }
 
-// Open implements bourse.Engine. It starts this node's replica of the group numbered shard, and returns when m is restored from the
+// Open implements bourse.Engine. It starts this node's replica of the Raft group groupID, and returns when m is restored from the
 // newest snapshot of the node. The log after the snapshot is applied once its commit index is
 // known, which may require a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
 //
 // While the node waits to form a cluster or to rejoin, Open returns at once, with a log that knows no leader. Its replica starts later.
-func (n *Node) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
-	l, err := n.groups.Open(ctx, shard, m)
+func (n *Node) Open(ctx context.Context, groupID uint64, m engine.Machine) (engine.Log, error) {
+	l, err := n.groups.Open(ctx, groupID, m)
 	if err != nil {
-		return nil, fmt.Errorf("replicate: open shard %d: %w", shard, err)
+		return nil, fmt.Errorf("replicate: open Raft group %d: %w", groupID, err)
 	}
 	return l, nil
 }
@@ -81,7 +81,7 @@ func (n *Node) Report() engine.Report { return n.guard.Report() }
 
 // Progress returns the throughput of an open group on this node, in commands per second averaged over a few seconds, and its lag: the
 // number of log entries that are stored but not yet applied.
-func (n *Node) Progress(shard uint64) (load float64, lag uint64) { return n.groups.Progress(shard) }
+func (n *Node) Progress(groupID uint64) (load float64, lag uint64) { return n.groups.Progress(groupID) }
 
 // Agree implements engine.Upgrader. Only brokers call it.
 func (n *Node) Agree() (agreed []engine.Feature) { return n.features.Agree() }

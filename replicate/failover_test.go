@@ -41,7 +41,7 @@ func (c *cluster) openAll() (logs []engine.Log, ms []*enginetest.Machine) {
 	return logs, ms
 }
 
-// leading returns the log that accepts proposals; nil: none.
+// leading returns the log that accepts proposals, or nil.
 func leading(logs []engine.Log) engine.Log {
 	for _, l := range logs {
 		if accepting(l) {

@@ -15,12 +15,12 @@ import (
 // Goal: a failed flow can be retried wherever its state has moved, and a cluster refuses recovery until all members have it. Method: one
 // small flow that has a job in each place where a failed flow keeps them.
 
-// failFlow leaves a failed flow with a done step, a dead letter, a shelved job, a job that was never released, and OnEnd on the shelf.
+// failFlow leaves a failed flow with a done step, a dead letter, a cancelled job, a job that was never released, and an OnEnd that has run.
 func (c *callers) failFlow() {
 	c.declare(bourse.Queue{Name: "steps", DeadLetter: bourse.DeadLetter{RoutingKey: "letters"}}, bourse.Queue{Name: "letters"},
 		bourse.Queue{Name: "idle"})
 	_, err := flow.Start(c.ctx, c.next(), flow.Flow{ID: "f", OnDead: flow.CancelRest, OnEnd: stepIn("steps", "").Job, Steps: []flow.Step{
-		stepIn("steps", "done"), stepIn("steps", "dead", "done"), stepIn("idle", "shelved"), stepIn("steps", "kept", "dead", "shelved"),
+		stepIn("steps", "done"), stepIn("steps", "dead", "done"), stepIn("idle", "cancelled"), stepIn("steps", "kept", "dead", "cancelled"),
 	}})
 	c.ok(err)
 	c.awaitStats("idle", ready(1))
@@ -38,9 +38,9 @@ func (c *callers) retryFlow() {
 	c.ok(flow.Retry(c.ctx, c.next(), "f"))
 	steps := c.subscribe("steps", 1)
 	c.ok(c.take(steps, "f/dead").AckSync(c.ctx))
-	shelved := c.take(c.subscribe("idle", 1), "f/shelved")
-	c.equal("0", string(shelved.Body))
-	c.ok(shelved.AckSync(c.ctx))
+	cancelled := c.take(c.subscribe("idle", 1), "f/cancelled")
+	c.equal("0", string(cancelled.Body))
+	c.ok(cancelled.AckSync(c.ctx))
 	c.ok(c.take(steps, "f/kept").AckSync(c.ctx))
 	c.ok(c.take(steps, "f/OnEnd").AckSync(c.ctx))
 	status, err := flow.Wait(c.ctx, c.next(), "f")

@@ -343,7 +343,7 @@ func opensGolden(t *testing.T, name string, bySwitch bool) {
 	clock := laterClock{goldenLater, time.Now()}
 	b := goldenCluster(t, dir, clock)
 	defer b.closeAll(t)
-	if name != "killed" { // what the killed process held goes back when its node has joined again
+	if name != "killed" { // the unacked messages of the killed process are requeued when its node has joined again
 		newCallers(t, b.all...).awaitStats("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
 	}
 	got, file := goldenState(t, b), filepath.Join("testdata/golden", name+".txt")

@@ -3,14 +3,14 @@ package replicate
 import "fmt"
 
 // Leader returns the NodeID of the node that leads an open group, as far as this node knows. It returns 0 if this node knows none.
-func (n *Node) Leader(shard uint64) uint64 { return n.groups.Leader(shard) }
+func (n *Node) Leader(groupID uint64) uint64 { return n.groups.Leader(groupID) }
 
 // MoveLeader requests a transfer of the leadership of a Raft group (see QueueStats.Shard) to member. It must be called on the group's
 // current leader. The request may have no effect: check with Leader, and retry if necessary. Unless Config.KeepLeaders is set, leader
 // balancing may move the leadership again later.
-func (n *Node) MoveLeader(shard, member uint64) error {
-	if err := n.host.TransferTo(shard, member); err != nil {
-		return fmt.Errorf("replicate: move the leader of shard %d to %d: %w", shard, member, err)
+func (n *Node) MoveLeader(groupID, member uint64) error {
+	if err := n.host.TransferTo(groupID, member); err != nil {
+		return fmt.Errorf("replicate: move the leader of Raft group %d to %d: %w", groupID, member, err)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func sized(usual, full int) int {
 	return usual
 }
 
-// inMemory is a directory in memory that has room for all nodes; empty: there is none, or it is not to be used. A node that crashes within
+// inMemory is a directory in memory that has room for all nodes. It is empty if there is none, or with -long. A node that crashes within
 // this process loses nothing either way, and dozens of nodes on one disk mostly wait for each other's syncs.
 var inMemory string
 

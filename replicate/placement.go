@@ -6,11 +6,11 @@ import "context"
 func (n *Node) Replicas() (usual, most int) { return n.placer.Replicas() }
 
 // Hosts implements engine.Placer. Programs use QueueStats.Nodes.
-func (n *Node) Hosts(shard uint64) (nodes []uint64, stalled bool) { return n.placer.Hosts(shard) }
+func (n *Node) Hosts(groupID uint64) (nodes []uint64, stalled bool) { return n.placer.Hosts(groupID) }
 
 // AwaitHosts implements engine.Placer. Only brokers call it.
-func (n *Node) AwaitHosts(ctx context.Context, shard uint64, hosts int) error {
-	return n.unlessFailed(func() error { return n.placer.AwaitHosts(ctx, shard, hosts) })
+func (n *Node) AwaitHosts(ctx context.Context, groupID uint64, hosts int) error {
+	return n.unlessFailed(func() error { return n.placer.AwaitHosts(ctx, groupID, hosts) })
 }
 
 // Rebalance implements engine.Placer. Programs use Broker.Rebalance, which first makes sure that all members support it.

@@ -288,7 +288,7 @@ func testCloneEvictsNoMember(t *testing.T) {
 		for _, side := range append(slices.Clone(c.nodes), n) {
 			awaitProblem(t, side, problems.DuplicateNode, "as node 3")
 		}
-		until(t, "it gives way", func() bool { _, s := n.identity.State(); return s.State == identity.Displaced })
+		until(t, "it is displaced", func() bool { _, s := n.identity.State(); return s.State == identity.Displaced })
 		l.add(2, 1)
 		l.ok(n.Close())
 	}

@@ -21,7 +21,7 @@ import (
 
 // restoredVolumes is one such restore.
 type restoredVolumes struct {
-	replicas int              // Config.Replicas with Join; 0: the members are fixed
+	replicas int              // Config.Replicas with Join; 0 if the members are fixed
 	order    []int            // the nodes, from the oldest copy to the newest
 	gaps     [2]time.Duration // between the copies
 	confirms [2]int           // messages that are confirmed in each gap

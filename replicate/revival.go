@@ -9,9 +9,9 @@ import (
 var _ engine.Reviver = (*Node)(nil)
 
 // PlanRevival implements engine.Reviver. Programs use Broker.PlanRevival.
-func (n *Node) PlanRevival(ctx context.Context, shard uint64) (plan engine.GroupRevival, _ error) {
+func (n *Node) PlanRevival(ctx context.Context, groupID uint64) (plan engine.GroupRevival, _ error) {
 	err := n.unlessFailed(func() (err error) {
-		plan, err = n.reviver.Plan(ctx, shard)
+		plan, err = n.reviver.Plan(ctx, groupID)
 		return err
 	})
 	return plan, err

@@ -153,8 +153,8 @@ func testRevive(t *testing.T) {
 	requireInvalid(t, err, "is not stopped")
 
 	c.send("q", "a", "b")
-	shard := c.statsOf(c.survivor, "q", func(s bourse.QueueStats) bool { return s.Ready == 2 }).Shard
-	c.ok(snapshotGroup(c.survivor.node, shard))
+	groupID := c.statsOf(c.survivor, "q", func(s bourse.QueueStats) bool { return s.Ready == 2 }).Shard
+	c.ok(snapshotGroup(c.survivor.node, groupID))
 	c.send("q", "c")
 	c.send("beside", "x")
 	s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
@@ -200,7 +200,7 @@ func testRevive(t *testing.T) {
 	for _, in := range all {
 		require.Equal(t, kept, bodiesIn(t, in.broker, "q"))
 	}
-	files, err := filepath.Glob(filepath.Join(c.lost[0].cfg.Dir, fmt.Sprint(datadir.RevivedFile, shard, "-*.backup")))
+	files, err := filepath.Glob(filepath.Join(c.lost[0].cfg.Dir, fmt.Sprint(datadir.RevivedFile, groupID, "-*.backup")))
 	c.ok(err)
 	require.Len(t, files, 1)
 	saved, err := os.Open(files[0])
@@ -383,11 +383,11 @@ func TestReviveWithTransfers(t *testing.T) {
 				c.ok(<-done)
 			}
 			transfer("before")
-			shard := revived
+			queue := revived
 			if revived != "q" && revived != bourse.ParkingQueue {
-				shard = "shards"
+				queue = "shards"
 			}
-			c.lose(shard, func() { transfer("unseen") })
+			c.lose(queue, func() { transfer("unseen") })
 			c.ok(b.Declare(ctx, bourse.Schedule{Name: "often", Every: time.Second, Message: bourse.Message{RoutingKey: "shards"}}))
 			c.reviveAll()
 			transfer("after")

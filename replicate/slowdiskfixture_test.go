@@ -137,7 +137,7 @@ func (s *slowCluster) note(stage int, data []byte) {
 // stepTracer notes the stages that the steps of one node reach.
 type stepTracer struct {
 	cluster *slowCluster
-	pacer   raftlog.StepObserver // nil: the node does not pace
+	pacer   raftlog.StepObserver // nil if the node does not pace
 	updates []pb.Update
 }
 

@@ -173,7 +173,7 @@ func callOneProcess(t *testing.T, calls []apiCall) map[string]*cell {
 	for _, x := range cells {
 		x.before = contentOf(t, b, x.queue)
 	}
-	callAll(t, cells, patientTimeout)
+	callAll(t, cells, longTimeout)
 	require.NoError(t, b.Close())
 	b = open()
 	byName := map[string]*cell{}
@@ -287,7 +287,7 @@ func (s *nodeState) judgeEffect(t *testing.T, witness *bourse.Broker, x, alone *
 	want := alone.after
 	switch {
 	case x.rule == outlasts && x.sub != nil && x.err != nil && !s.ends:
-		ctx, cancel := context.WithTimeout(t.Context(), patientTimeout)
+		ctx, cancel := context.WithTimeout(t.Context(), longTimeout)
 		defer cancel()
 		_, err := x.sub.Next(ctx)
 		return unless(err == nil, fmt.Sprint("does not deliver after the outage: ", err))
@@ -312,7 +312,7 @@ type queueContent struct {
 }
 
 func contentOf(t *testing.T, b *bourse.Broker, queue string) (c queueContent) {
-	ctx, cancel := context.WithTimeout(t.Context(), patientTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), longTimeout)
 	defer cancel()
 	stats, err := b.CurrentStats(ctx, queue)
 	if err != nil {

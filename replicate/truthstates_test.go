@@ -38,8 +38,8 @@ type nodeState struct {
 }
 
 const (
-	// patientTimeout is for calls that must not wait in vain.
-	patientTimeout = 30 * time.Second
+	// longTimeout is for calls that must not wait in vain.
+	longTimeout = 30 * time.Second
 	// briefTimeout ends before the lease of a node that has just lost its quorum, and after a proxy has given up on its hosts.
 	briefTimeout = 3 * time.Second
 	// pastLease is long enough for the other nodes to end the session of a node, and to requeue its deliveries.
@@ -50,7 +50,7 @@ func (s *nodeState) timeout() time.Duration {
 	if s.waits {
 		return briefTimeout
 	}
-	return patientTimeout
+	return longTimeout
 }
 
 var (

@@ -2,7 +2,7 @@
 
 package main
 
-// Goal: a slip in a restore is reported, and can be taken back. Method: as in main_test.go.
+// Goal: a slip in a restore is reported, and can be undone. Method: as in main_test.go.
 
 import (
 	"os"

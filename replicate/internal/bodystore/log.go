@@ -358,7 +358,7 @@ func (a *logApplying) hold(index uint64) raftlog.Block {
 		}
 		// The machine holds its lock, so it has to finish even if the log has failed. The block then has no record.
 		if put, err := a.store.Put(a.groupID, p.Pack()); err != nil {
-			a.fail(fmt.Errorf("replicate: shard %d: %w", a.groupID, err))
+			a.fail(fmt.Errorf("replicate: Raft group %d: %w", a.groupID, err))
 		} else {
 			b = put[0]
 		}

@@ -117,7 +117,7 @@ func (w *watcher) renew(self datadir.Owner, blank bool, commit func() error) err
 	return datadir.Renew(dir, datadir.RejoinFolder, self, w.env.Log, commit)
 }
 
-// markCorrupt notes in the folder for the old data that this is set aside for corruption. Package revive then takes back what is intact
+// markCorrupt notes in the folder for the old data that this is set aside for corruption. Package revive then copies back what is intact
 // and has no other copy.
 func (w *watcher) markCorrupt() error {
 	if w.starter.corrupt == nil || !w.env.Cluster.Placed() {

@@ -147,7 +147,7 @@ func (c *Policy) shrink(ctx context.Context) error {
 		case errors.Is(err, dragonboat.ErrAborted) && space.Full:
 			return storage.ErrDiskFull
 		case errors.Is(err, dragonboat.ErrAborted) && !chansync.IsClosed(c.replica.Closed()):
-			return fmt.Errorf("snapshot of shard %d: %w", c.groupID, err)
+			return fmt.Errorf("snapshot of Raft group %d: %w", c.groupID, err)
 		case !errors.Is(err, dragonboat.ErrRejected), c.replica.IsRestoring(): // busy, or not ready
 		case leader == 0 || space.Degraded:
 			if index == c.replica.SnapshotIndex() {

@@ -37,7 +37,7 @@ const (
 // IdentityStore is the open file. One goroutine at a time uses it.
 type IdentityStore struct {
 	dir  string
-	file storage.File // nil: there is none, or it is corrupt
+	file storage.File // nil if there is none, or it is corrupt
 	seq  uint64
 
 	deflater *flate.Writer // nil until it is needed

@@ -19,7 +19,7 @@ import (
 
 // Contents is the open log of a directory, and what opening it has revealed.
 type Contents struct {
-	Store      *raftlog.Store // nil: the directory has Dragonboat's Pebble store
+	Store      *raftlog.Store // nil if the directory has Dragonboat's Pebble store
 	Owner      Owner          // Node is 0 if the log is empty
 	Used       bool           // it has a log of this node
 	Unverified bool           // not all of the log was read

@@ -63,7 +63,7 @@ var ErrStartAgain = errors.New("the node has to start again")
 // NewArbiter returns an arbiter that holds nothing back. An empty node has no data that could serve.
 func NewArbiter(env ArbiterEnv) *Arbiter { return &Arbiter{env: env, began: time.Now()} }
 
-// Hold makes the data of the node wait for the verdict on a survey. A node with data calls it before it accepts connections.
+// Hold makes the data of the node wait for the decision on a survey. A node with data calls it before it accepts connections.
 func (a *Arbiter) Hold() error {
 	yielded, err := datadir.ReadYielded(a.env.Dir)
 	a.mu.Lock()
@@ -167,7 +167,7 @@ func (a *Arbiter) judge(s surveyResult) error {
 		all := slices.Compact(slices.Concat(s.Prevails, ruling.Prevails))
 		s.Prevails = all[max(0, len(all)-maxPrevails):]
 	})
-	if ruling.Verdict == membership.Yield {
+	if ruling.Decision == membership.Yield {
 		return a.yield(ruling.Rival)
 	}
 	if own.YieldedTo != 0 {
@@ -177,7 +177,7 @@ func (a *Arbiter) judge(s surveyResult) error {
 		}
 		a.setYielded(datadir.Yielded{})
 	}
-	if ruling.Verdict == membership.Serve || a.env.Cluster.Held() == "" {
+	if ruling.Decision == membership.Serve || a.env.Cluster.Held() == "" {
 		a.release()
 		return nil
 	}

@@ -16,7 +16,7 @@ func goldenFeed(t *testing.T) *feed {
 	f.update(raftentry.OpenEpoch(3))
 	for node := uint64(1); node <= fixedStreams+1; node++ {
 		stream := raftentry.StreamBit | node
-		f.update(raftentry.BeginStream(stream, 0, node), sealed(stream, 1, node))
+		f.update(raftentry.BeginStream(stream, 0, node), batchEntry(stream, 1, node))
 	}
 	return f
 }

@@ -26,8 +26,8 @@ type position struct {
 	seq      uint64
 	commands uint64 // number of commands applied so far, which is the Index of the last one
 	streams  streams
-	members  *memberState   // nil: the members are fixed or have not changed yet, or this is not the metadata group
-	layout   *layout.Layout // nil: the cluster is not placed or has no groups yet, or this is not the metadata group
+	members  *memberState   // nil if the members are fixed or have not changed yet, or this is not the metadata group
+	layout   *layout.Layout // nil if the cluster is not placed or has no groups yet, or this is not the metadata group
 }
 
 // advance returns the result for a batch, and advances the position if the batch is accepted.

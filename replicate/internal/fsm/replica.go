@@ -277,7 +277,7 @@ func (r *Replica) PrepareSnapshot() (any, error) {
 	w, err := r.machine.Snapshot()
 	if err != nil {
 		// Only one error is wrapped. Not every version of Dragonboat's errors package unwraps two, and it would then end the process.
-		aborted := fmt.Errorf("%w: replicate: snapshot of shard %d: %s", sm.ErrSnapshotAborted, r.groupID, err.Error())
+		aborted := fmt.Errorf("%w: replicate: snapshot of Raft group %d: %s", sm.ErrSnapshotAborted, r.groupID, err.Error())
 		return snapshotState{failed: aborted}, nil
 	}
 	r.sinceSnapshot.Store(0)
@@ -344,7 +344,7 @@ func (r *Replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 		return sm.ErrSnapshotStopped // Dragonboat compares with ==
 	}
 	if err != nil {
-		err = fmt.Errorf("replicate: restore shard %d: %w", r.groupID, err)
+		err = fmt.Errorf("replicate: restore Raft group %d: %w", r.groupID, err)
 		if r.env.Abandon != nil {
 			r.env.Abandon(err)
 		}

@@ -113,19 +113,19 @@ func TestEpochs(t *testing.T) {
 		}
 	}
 	const applied, repeat, gap, stale = ResultApplied, resultDuplicate, resultGap, resultStale
-	step("nothing before an opening", []uint64{gap}, sealed(5, 1, 99))
+	step("nothing before an opening", []uint64{gap}, batchEntry(5, 1, 99))
 	step("opening, and again", []uint64{applied, repeat}, raftentry.OpenEpoch(5), raftentry.OpenEpoch(5))
-	step("in order, in one call", []uint64{applied, applied}, sealed(5, 1, 10, 11), sealed(5, 2, 12))
-	step("a retry of both", []uint64{repeat, repeat}, sealed(5, 1, 10, 11), sealed(5, 2, 12))
+	step("in order, in one call", []uint64{applied, applied}, batchEntry(5, 1, 10, 11), batchEntry(5, 2, 12))
+	step("a retry of both", []uint64{repeat, repeat}, batchEntry(5, 1, 10, 11), batchEntry(5, 2, 12))
 	step("the middle is lost, then all are sent again",
 		[]uint64{gap, gap, applied, applied, applied},
-		sealed(5, 4, 14), sealed(5, 5, 15), sealed(5, 3, 13), sealed(5, 4, 14), sealed(5, 5, 15))
-	step("a late copy of the first try", []uint64{repeat, repeat}, sealed(5, 5, 15), sealed(5, 4, 14))
-	step("still the old leader, before the new one opens", []uint64{applied}, sealed(5, 6, 16))
+		batchEntry(5, 4, 14), batchEntry(5, 5, 15), batchEntry(5, 3, 13), batchEntry(5, 4, 14), batchEntry(5, 5, 15))
+	step("a late copy of the first try", []uint64{repeat, repeat}, batchEntry(5, 5, 15), batchEntry(5, 4, 14))
+	step("still the old leader, before the new one opens", []uint64{applied}, batchEntry(5, 6, 16))
 	step("the new leader opens; the old one is over", []uint64{applied, stale, stale, stale},
-		raftentry.OpenEpoch(7), sealed(5, 7, 98), sealed(5, 1, 97), raftentry.OpenEpoch(6))
-	step("an epoch that nobody opened", []uint64{gap}, sealed(9, 1, 96))
-	step("the new one goes on from 1", []uint64{gap, applied, repeat}, sealed(7, 2, 95), sealed(7, 1, 17), sealed(7, 1, 17))
+		raftentry.OpenEpoch(7), batchEntry(5, 7, 98), batchEntry(5, 1, 97), raftentry.OpenEpoch(6))
+	step("an epoch that nobody opened", []uint64{gap}, batchEntry(9, 1, 96))
+	step("the new one goes on from 1", []uint64{gap, applied, repeat}, batchEntry(7, 2, 95), batchEntry(7, 1, 17), batchEntry(7, 1, 17))
 	if want := []uint64{10, 11, 12, 13, 14, 15, 16, 17}; !slices.Equal(f.ids(), want) {
 		t.Fatalf("applied %v, want %v", f.ids(), want)
 	}
@@ -157,7 +157,7 @@ func TestEpochsRandom(t *testing.T) {
 				}
 				seq := max(1, next+uint64(rnd.IntN(4))-min(next, 2))
 				id := e<<32 | seq
-				in = append(in, sealed(e, seq, id))
+				in = append(in, batchEntry(e, seq, id))
 				if e == epoch && epoch > 0 && seq == next {
 					want = append(want, id)
 					next++
@@ -178,7 +178,7 @@ func (f *feed) snapshot() []byte {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	f.update(sealed(f.position.epoch, f.position.seq+1, 1000+f.position.commands)) // beside it
+	f.update(batchEntry(f.position.epoch, f.position.seq+1, 1000+f.position.commands)) // beside it
 	var buf bytes.Buffer
 	if err := f.SaveSnapshot(captured, &buf, nil, nil); err != nil {
 		f.t.Fatal(err)
@@ -190,7 +190,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	f := newFeed(t)
 	f.update(raftentry.OpenEpoch(3))
 	for seq := range uint64(400) {
-		f.update(sealed(3, seq+1, 4*seq, 4*seq+1, 4*seq+2, 4*seq+3))
+		f.update(batchEntry(3, seq+1, 4*seq, 4*seq+1, 4*seq+2, 4*seq+3))
 	}
 	whole := f.snapshot() // and one batch more
 	g := newFeed(t)
@@ -204,8 +204,8 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	// What follows is the same batch that f has applied; before it comes a repeat, and
 	// a gap behind it, which the table must still know.
 	g.index = f.index - 1
-	tail := sealed(3, 401, 1000+1600)
-	if got := g.update(sealed(3, 400, 7), sealed(3, 402, 8)); !slices.Equal(got, []uint64{resultDuplicate, resultGap}) {
+	tail := batchEntry(3, 401, 1000+1600)
+	if got := g.update(batchEntry(3, 400, 7), batchEntry(3, 402, 8)); !slices.Equal(got, []uint64{resultDuplicate, resultGap}) {
 		t.Fatalf("after the snapshot: results %v", got)
 	}
 	g.index = f.index - 1
@@ -231,7 +231,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 // Every flipped byte and every cut is noticed before the machine takes over anything.
 func TestSnapshotCorruption(t *testing.T) {
 	f := newFeed(t)
-	f.update(raftentry.OpenEpoch(3), sealed(3, 1, 2, 3, 4), sealed(3, 2, 5, 6))
+	f.update(raftentry.OpenEpoch(3), batchEntry(3, 1, 2, 3, 4), batchEntry(3, 2, 5, 6))
 	whole := f.snapshot()
 	check := func(what string, b []byte) {
 		t.Helper()
@@ -258,7 +258,7 @@ func TestSnapshotCorruption(t *testing.T) {
 // A snapshot that is being written or read stops when its replica does.
 func TestSnapshotStops(t *testing.T) {
 	f := newFeed(t)
-	f.update(raftentry.OpenEpoch(3), sealed(3, 1, 2, 4, 6))
+	f.update(raftentry.OpenEpoch(3), batchEntry(3, 1, 2, 4, 6))
 	whole := f.snapshot()
 	stop := make(chan struct{})
 	close(stop)
@@ -280,7 +280,7 @@ func TestSnapshotStops(t *testing.T) {
 	if err := f.SaveSnapshot(captured, &bytes.Buffer{}, nil, make(chan struct{})); !errors.Is(err, sm.ErrSnapshotStopped) {
 		t.Errorf("SaveSnapshot after detach: %v", err)
 	}
-	f.update(sealed(3, 3, 8))
+	f.update(batchEntry(3, 3, 8))
 	if n := len(f.ids()); n != 4 {
 		t.Errorf("%d commands after detach, were 4", n)
 	}
@@ -312,10 +312,10 @@ func TestLogIsKeptByBytes(t *testing.T) {
 func TestUnknownEntryPanics(t *testing.T) {
 	newer := raftentry.OpenEpoch(1)
 	newer[0] = 2
-	long := sealed(3, 1, 2)
+	long := batchEntry(3, 1, 2)
 	binary.LittleEndian.PutUint32(long[raftentry.HeaderBytes:], 1<<31)
 	for name, b := range map[string][]byte{
-		"version": newer, "short": newer[:5], "length": long, "rest": append(sealed(3, 1, 2), 0),
+		"version": newer, "short": newer[:5], "length": long, "rest": append(batchEntry(3, 1, 2), 0),
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFeed(t)
@@ -344,5 +344,5 @@ func TestNotesChangeNothing(t *testing.T) {
 	}
 }
 
-// sealed returns an entry with one command for each id.
-var sealed = testkit.Sealed
+// batchEntry returns an entry with one command for each id.
+var batchEntry = testkit.BatchEntry

@@ -7,7 +7,7 @@ import (
 // replay is the part of its log that a restarted Raft replica passes to a machine which has applied it already.
 type replay struct {
 	snapshot bool   // the snapshot with which the replica starts
-	until    uint64 // the entries up to this index; 0: none are left
+	until    uint64 // the entries up to this index, or 0 if none are left
 }
 
 // Resume prepares r for another Raft replica that continues the same log, after Dragonboat has closed the last one. The machine keeps its

@@ -24,7 +24,7 @@ import (
 
 // Stream is the current stream of one node.
 type Stream struct {
-	node uint64 // 0: there is no such stream
+	node uint64 // 0 if there is no such stream
 	ID   uint64
 	Seq  uint64 // exactly the batches 1 to Seq are applied
 }

@@ -23,17 +23,18 @@ func TestStreams(t *testing.T) {
 	}
 	const applied, repeat, gap, stale = ResultApplied, resultDuplicate, resultGap, resultStale
 	const a, b, c, other = raftentry.StreamBit | 10, raftentry.StreamBit | 11, raftentry.StreamBit | 12, raftentry.StreamBit | 20
-	step("nothing before the beginning", []uint64{stale}, sealed(a, 1, 99))
+	step("nothing before the beginning", []uint64{stale}, batchEntry(a, 1, 99))
 	step("two nodes begin, one of them twice", []uint64{applied, applied, repeat},
 		raftentry.BeginStream(a, 0, 1), raftentry.BeginStream(other, 0, 2), raftentry.BeginStream(a, 0, 1))
-	step("each in its own order", []uint64{applied, applied, applied}, sealed(a, 1, 1, 2), sealed(other, 1, 3), sealed(a, 2, 4))
+	step("each in its own order", []uint64{applied, applied, applied}, batchEntry(a, 1, 1, 2), batchEntry(other, 1, 3), batchEntry(a, 2, 4))
 	step("repeats and a gap", []uint64{repeat, gap, applied, applied},
-		sealed(a, 1, 1, 2), sealed(a, 4, 98), sealed(a, 3, 5), sealed(a, 4, 6))
-	step("a leader comes, which ends no stream", []uint64{applied, applied}, raftentry.OpenEpoch(7), sealed(other, 2, 7))
+		batchEntry(a, 1, 1, 2), batchEntry(a, 4, 98), batchEntry(a, 3, 5), batchEntry(a, 4, 6))
+	step("a leader comes, which ends no stream", []uint64{applied, applied}, raftentry.OpenEpoch(7), batchEntry(other, 2, 7))
 	step("what an earlier process has sent comes late", []uint64{stale, applied, stale, stale, applied},
-		raftentry.BeginStream(c, b, 1), raftentry.BeginStream(b, a, 1), raftentry.BeginStream(a, 0, 1), sealed(a, 5, 97), sealed(b, 1, 8))
+		raftentry.BeginStream(c, b, 1), raftentry.BeginStream(b, a, 1), raftentry.BeginStream(a, 0, 1),
+		batchEntry(a, 5, 97), batchEntry(b, 1, 8))
 	step("the stream that was sent too early, again", []uint64{applied, stale, applied},
-		raftentry.BeginStream(c, b, 1), sealed(b, 2, 96), sealed(c, 1, 9))
+		raftentry.BeginStream(c, b, 1), batchEntry(b, 2, 96), batchEntry(c, 1, 9))
 	if want := []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9}; !slices.Equal(f.ids(), want) {
 		t.Fatalf("applied %v, want %v", f.ids(), want)
 	}
@@ -47,7 +48,8 @@ func TestStreams(t *testing.T) {
 		t.Fatalf("restored as %+v, was %+v", g.position, f.position)
 	}
 	g.index = f.index
-	if got := g.update(sealed(c, 1, 9), sealed(c, 2, 10), sealed(other, 3, 11)); !slices.Equal(got, []uint64{repeat, applied, applied}) {
+	got := g.update(batchEntry(c, 1, 9), batchEntry(c, 2, 10), batchEntry(other, 3, 11))
+	if !slices.Equal(got, []uint64{repeat, applied, applied}) {
 		t.Fatalf("after a snapshot: results %v", got)
 	}
 	// A flipped bit in the list of streams is noticed.

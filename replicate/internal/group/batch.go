@@ -109,8 +109,8 @@ func (b *batch) full() bool {
 	return len(b.payload) >= raftentry.MaxBatchBytes || len(b.proposals) >= raftentry.MaxBatchCommands
 }
 
-// seal fills in the header. For a batch of a stream, epoch is the number of the stream.
-func (b *batch) seal(epoch, seq uint64, attempt uint32) {
+// putHeader fills in the header. For a batch of a stream, epoch is the number of the stream.
+func (b *batch) putHeader(epoch, seq uint64, attempt uint32) {
 	kind := byte(raftentry.KindCommands)
 	if epoch&raftentry.StreamBit != 0 {
 		kind = raftentry.KindStreamed

@@ -107,7 +107,7 @@ func (r *Registry) stopReplica(l *Log) error {
 	}
 	err := r.env.Host.NodeHost().StopShard(l.groupID)
 	if err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) && !errors.Is(err, dragonboat.ErrClosed) {
-		return fmt.Errorf("replicate: close shard %d: %w", l.groupID, err)
+		return fmt.Errorf("replicate: close Raft group %d: %w", l.groupID, err)
 	}
 	l.awaitClosed()
 	if chansync.IsClosed(l.replica.Closed()) {

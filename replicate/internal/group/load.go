@@ -70,7 +70,7 @@ func (l *Log) HoldLeader() {
 // View is what leader balancing knows about a group.
 type View struct {
 	GroupID uint64
-	Leader  uint64  // 0: none is known
+	Leader  uint64  // 0 if none is known
 	Load    float64 // commands a second
 	Stays   bool    // its leader is not to move now
 	Lags    bool    // the replica of this node is behind

@@ -298,7 +298,7 @@ func TestNoQuorum(t *testing.T) {
 	p.put(testkit.NewStream(t), 1)
 }
 
-// A batch whose attempt has ended is sent again after a pause. If it is applied before that, what waits behind it is sent all the same, and
+// A batch whose attempt has ended is sent again after a pause. If it is applied before that, the batches behind it are still sent, and
 // not only when there is something else to do.
 func TestSentAfterAPause(t *testing.T) {
 	p := newSteppedLog(t)
@@ -450,7 +450,7 @@ func TestClosing(t *testing.T) {
 	if p.m.Leading() {
 		t.Fatal("no Lead(false)")
 	}
-	p.commit(testkit.Sealed(5, 2, 4))
+	p.commit(testkit.BatchEntry(5, 2, 4))
 	if n := p.m.Count(); n != 1 {
 		t.Fatalf("%d commands applied after Close", n)
 	}

@@ -26,7 +26,7 @@ func (l *Log) reserve(p engine.Proposal) (b *batch, gap, body []byte, _ error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.admitStorableLocked(p); err != nil {
-		return nil, nil, nil, fmt.Errorf("replicate: propose to shard %d: %w", l.groupID, l.env.orFailure(err))
+		return nil, nil, nil, fmt.Errorf("replicate: propose to Raft group %d: %w", l.groupID, l.env.orFailure(err))
 	}
 	b = l.lastLocked()
 	head, body := b.encode(p)

@@ -136,7 +136,7 @@ func (l *Log) answer(b *batch, encoded []byte) {
 		if a := (engine.Answer{Code: in.Uvarint(), Data: in.Bytes()}); in.Err() == nil {
 			p.Done(a, nil)
 		} else {
-			p.Done(engine.Answer{}, fmt.Errorf("replicate: shard %d: %w", l.groupID, bourse.ErrUnknownOutcome))
+			p.Done(engine.Answer{}, fmt.Errorf("replicate: Raft group %d: %w", l.groupID, bourse.ErrUnknownOutcome))
 		}
 	}
 }

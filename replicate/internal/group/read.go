@@ -15,7 +15,7 @@ import (
 func (l *Log) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	dst, err := l.replica.Bodies().Read(ref, dst)
 	if err != nil {
-		return dst, fmt.Errorf("replicate: read from shard %d: %w", l.groupID, err)
+		return dst, fmt.Errorf("replicate: read from Raft group %d: %w", l.groupID, err)
 	}
 	return dst, nil
 }
@@ -26,7 +26,7 @@ func (l *Log) Pin(f func()) (engine.Pinned, error) {
 	r.Lock()
 	defer r.Unlock()
 	if r.DetachedLocked() {
-		return nil, fmt.Errorf("replicate: pin shard %d: %w", l.groupID, l.env.orFailure(bourse.ErrClosed))
+		return nil, fmt.Errorf("replicate: pin Raft group %d: %w", l.groupID, l.env.orFailure(bourse.ErrClosed))
 	}
 	f()
 	l.groups.pins.Add(1)
@@ -72,7 +72,7 @@ func (l *Log) CatchUp(ctx context.Context) error {
 			err = fmt.Errorf("%w: %w", bourse.ErrNoQuorum, ctx.Err())
 		}
 		if errors.Is(err, bourse.ErrClosed) || errors.Is(err, bourse.ErrNoQuorum) {
-			return fmt.Errorf("replicate: catch up with shard %d: %w", l.groupID, l.env.orFailure(err))
+			return fmt.Errorf("replicate: catch up with Raft group %d: %w", l.groupID, l.env.orFailure(err))
 		}
 	}
 }

@@ -239,7 +239,7 @@ func (l *Log) wakeUp() {
 	}
 	l.env.Events.ReplicaChanged()
 	if err != nil && !errors.Is(err, bourse.ErrClosed) {
-		l.env.Exit(fmt.Errorf("replicate: open shard %d: %w", l.groupID, err))
+		l.env.Exit(fmt.Errorf("replicate: open Raft group %d: %w", l.groupID, err))
 	}
 	l.dormant = nil
 }
@@ -339,7 +339,7 @@ func (r *Registry) replicaError(err error) error {
 	case errors.Is(err, dragonboat.ErrInvalidShardSettings):
 		return r.env.OtherMembers()
 	case errors.Is(err, dragonboat.ErrReplicaRemoved):
-		return fmt.Errorf("%w: this node was removed from the shard", bourse.ErrForeignDir)
+		return fmt.Errorf("%w: this node was removed from the Raft group", bourse.ErrForeignDir)
 	}
 	return fmt.Errorf("%w: %w", bourse.ErrStorage, err)
 }

@@ -79,7 +79,7 @@ func (l *Log) send(now time.Time, leads bool) (linger time.Duration) {
 // sendBatch passes a batch to Dragonboat, to the leader or to the host, and reports whether that has taken it. The payload is copied.
 func (l *Log) sendBatch(b *batch, now time.Time) bool {
 	b.awaitBodies()
-	b.seal(b.epoch, b.seq, l.attempt)
+	b.putHeader(b.epoch, b.seq, l.attempt)
 	b.sending = sending{}
 	if l.Proxied() {
 		return l.client.Relay(b.payload)
@@ -189,7 +189,7 @@ func (l *Log) fail(bs []*batch, why error) {
 	if len(bs) == 0 {
 		return
 	}
-	err := fmt.Errorf("replicate: shard %d: %w", l.groupID, why)
+	err := fmt.Errorf("replicate: Raft group %d: %w", l.groupID, why)
 	for _, b := range bs {
 		b.awaitBodies()
 		for _, p := range b.proposals {

@@ -65,13 +65,13 @@ func (p *progress) endRound(now time.Time, why string) {
 // caughtUpFor is how long a complete round counts. It is longer than an election and a read that times out in it.
 func (h *Monitor) caughtUpFor() time.Duration { return 3 * h.readTimeout() }
 
-// slowDiskPatience is how many times longer a read may take on a slow disk. A read waits for several fsyncs, also those of other groups.
-const slowDiskPatience = 8
+// slowDiskFactor is how many times longer a read may take on a slow disk. A read waits for several fsyncs, also those of other groups.
+const slowDiskFactor = 8
 
 // readTimeout is how long a round waits for a read. A slow disk is only to move leaderships, and must not cost its node the readiness.
 func (h *Monitor) readTimeout() time.Duration {
 	if h.env.Disk.Status().State == diskhealth.Slow {
-		return slowDiskPatience * h.env.Timing.Request()
+		return slowDiskFactor * h.env.Timing.Request()
 	}
 	return h.env.Timing.Request()
 }

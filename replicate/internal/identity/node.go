@@ -46,7 +46,7 @@ type Node struct {
 	Facts Facts
 
 	others            []uint64
-	members, voterIDs []uint64 // see SetMembers; nil: the members are fixed, and all vote
+	members, voterIDs []uint64 // see SetMembers; nil if the members are fixed, and so all vote
 	narrow            bool     // see Narrow
 
 	random func() uint64     // fixed

@@ -252,7 +252,7 @@ func (n *Node) Digest() (sum uint64) {
 	for _, id := range n.others {
 		v, p := n.views[id], n.memory[id]
 		mix(uint64(v.contact), v.answering, p.Dir, p.Start, p.FirstSeenDir, flags(v.duplicateConfirmed, r.Marks.Told[id] > n.began[id]))
-		if c := v.claim; c != nil { // answering a changed claim at once withdraws an earlier refusal
+		if c := v.claim; c != nil { // answering a changed claim at once clears an earlier refusal
 			mix(c.Start, uint64(c.Phase), c.Reaches[r.Node], flags(c.Voting))
 		}
 	}

@@ -13,7 +13,7 @@ import (
 type Slot struct {
 	Node       uint64 `json:",omitempty"`
 	Generation uint64 `json:",omitempty"` // the member's generation when it got the slot
-	Replica    uint64 `json:",omitempty"` // 0: the id that the member had in all groups before the cluster was rebalanced
+	Replica    uint64 `json:",omitempty"` // 0 stands for the id that the member had in all groups before the cluster was rebalanced
 }
 
 // issuedMark is a bit in the upper half of every replica id that this package issues. No generation of a member has that bit.
@@ -58,7 +58,7 @@ type Move struct {
 type Group struct {
 	ID       uint64
 	Version  uint64
-	Founders map[uint64]string `json:",omitempty"` // the names of its first replicas; nil: it predates the layout
+	Founders map[uint64]string `json:",omitempty"` // the names of its first replicas; nil if it predates the layout
 	Slots    []Slot            `json:"Seats"`      // the voters, apart from what Move has changed so far; by ascending node
 	Move     *Move             `json:",omitempty"`
 	MovedAt  int64             `json:",omitempty"` // when the last move ended, in Unix milliseconds

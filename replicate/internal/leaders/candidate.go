@@ -13,9 +13,9 @@ import (
 type orphan struct {
 	peers.LostGroup
 	leader uint64 // the NodeID of the lost leader
-	start  uint64 // peers.Hello.Start of the lost process; 0: unknown
+	start  uint64 // peers.Hello.Start of the lost process, or 0 if unknown
 
-	agreed time.Time // when a majority had first reported it; zero: not yet
+	agreed time.Time // when a majority had first reported it; zero until then
 	rank   int       // of this node among the candidates, from 0; -1 if it is not known, or no majority reports the group
 	term   uint64    // the latest term of this node's replica
 	since  time.Time // since when this node has had its rank in that term

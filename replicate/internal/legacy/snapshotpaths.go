@@ -56,7 +56,7 @@ func CorrectPaths(home string) error {
 
 // stalePaths calls found with the corrected value of each snapshot whose files are not below home.
 func stalePaths(db *pebble.DB, home string, found func(key, value []byte) error) error {
-	// The last four elements of a path are snapshot-part-N/snapshot-SHARD-REPLICA/snapshot-INDEX/FILE.
+	// The last four elements of a path are snapshot-part-N/snapshot-GROUP-REPLICA/snapshot-INDEX/FILE.
 	moved := func(path string) string {
 		parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' || r == '\\' })
 		if len(parts) < 4 {

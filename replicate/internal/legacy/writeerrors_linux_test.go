@@ -37,7 +37,7 @@ func TestFailedWriteEnds(t *testing.T) {
 		}
 		for what, call := range map[string]func() error{
 			"write": func() error { _, err := f.Write([]byte("x")); return err },
-			"sync":  f.Sync, // /dev/full cannot be synced
+			"sync":  f.Sync, // /dev/full cannot be fsynced
 		} {
 			var err error
 			ended := func() (ended any) {

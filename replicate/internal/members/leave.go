@@ -179,7 +179,7 @@ func (d *Departure) FollowTable() {
 	if member && d.env.Host.Running() && m.GenerationOf(d.env.Cluster.MemberReplicaID(1)) < m.Generation {
 		d.env.Identity.Consult(func(rules *identity.Node) { rules.Forget(0) })
 	}
-	d.withdraw(d.env.Stopper.Context())
+	d.cancelTentative(d.env.Stopper.Context())
 	if (!member || m.Role == membership.Removing) && !d.env.Stopper.Stopped() && d.draining.CompareAndSwap(false, true) {
 		go d.drain() // drain ends by closing the node, so Close cannot wait for it
 	}

@@ -22,7 +22,7 @@ func (d *Departure) LeaveOnStop(ctx context.Context) error {
 	if err == nil || d.draining.Load() {
 		return d.awaitLeft(ctx)
 	}
-	d.withdraw(ctx)
+	d.cancelTentative(ctx)
 	if m, member := d.own(); !member || m.Role == membership.Removing { // a confirmation whose outcome was unknown has taken effect
 		return d.awaitLeft(ctx)
 	}
@@ -100,9 +100,9 @@ func (d *Departure) changeOwn(ctx context.Context, request ownRequest) error {
 	}
 }
 
-// withdraw cancels a tentative removal of this node for which no call waits. A failure does no harm: the coordinator cancels the removal
-// once the node is down, and FollowTable tries again while it runs.
-func (d *Departure) withdraw(ctx context.Context) {
+// cancelTentative cancels a tentative removal of this node for which no call waits. A failure does no harm: the coordinator cancels the
+// removal once the node is down, and FollowTable tries again while it runs.
+func (d *Departure) cancelTentative(ctx context.Context) {
 	abandoned := func(table *membership.Table) bool {
 		m, _ := table.Member(d.env.NodeID)
 		return m.Tentative && d.stopping.Load() == 0

@@ -18,7 +18,7 @@ var seeds = flag.Int("seeds", 50, "runs of each simulation for each cluster size
 type simSeeker struct {
 	Seeker
 	join    []*simSeeker
-	cluster uint64 // durable, as is the promise; 0: none
+	cluster uint64 // durable, as is the promise; 0 if it has no cluster
 
 	up      bool
 	sighted map[*simSeeker]bool

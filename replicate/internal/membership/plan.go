@@ -13,7 +13,7 @@ type Status struct {
 	Up       bool          // it exchanges Raft messages, and has space to store them
 	CaughtUp bool          // it has recently caught up in all Raft groups
 	Drained  bool          // its broker has shut down
-	DownFor  time.Duration // since it stopped answering; 0: it answers
+	DownFor  time.Duration // since it stopped answering; 0 while it answers
 	Reached  bool          // another member says that it reaches this one
 	Address  string        // the address that it announces
 	Expect   int           // its Config.Expect

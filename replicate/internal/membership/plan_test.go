@@ -17,7 +17,7 @@ var testTimeouts = Timeouts{Absent: time.Minute, Brief: 10 * time.Second, Steady
 // machine is a node in the planning simulation.
 type machine struct {
 	Status
-	replica uint64 // 0: its data is lost
+	replica uint64 // 0 if its data is lost
 	dead    bool   // for good
 	fixed   bool   // it cannot be demoted
 	zone    string

@@ -28,7 +28,7 @@ type Standing struct {
 	Restored Restoration `json:",omitzero"`
 
 	Waits     bool     `json:",omitempty"` // it was filled, has never served, and does not begin before it has asked the others again
-	Since     int64    `json:",omitempty"` // since when the cluster serves without a break, like Restoration.At; 0: it does not serve
+	Since     int64    `json:",omitempty"` // since when the cluster serves without a break, like Restoration.At; 0 if it does not serve
 	YieldedTo uint64   `json:",omitempty"` // the cluster because of which the node does not serve
 	Prevails  []uint64 `json:",omitempty"` // the newer clusters that have to yield; only with Since
 }
@@ -42,20 +42,20 @@ type Neighbor struct {
 	Overdue   bool // its cluster has been known for longer than DNS takes to list a node
 }
 
-// Verdict is what a node does about the clusters that it has met.
-type Verdict int
+// Decision is what a node does about the clusters that it has met.
+type Decision int
 
-// The verdicts, from the mildest.
+// The decisions, from the mildest.
 const (
-	Serve Verdict = iota
-	Hold          // it does not begin to serve yet, and goes on if it serves already
-	Yield         // it stops serving, and notes that durably
+	Serve Decision = iota
+	Hold           // it does not begin to serve yet, and goes on if it serves already
+	Yield          // it stops serving, and notes that durably
 )
 
 // Ruling is the result of Standing.Judge.
 type Ruling struct {
-	Verdict  Verdict
-	Rival    Neighbor // the reason for a verdict other than Serve; Address is empty if no node of that cluster has answered
+	Decision Decision
+	Rival    Neighbor // the reason for a decision other than Serve; Address is empty if no node of that cluster has answered
 	Prevails []uint64 // the clusters to add to Standing.Prevails
 }
 
@@ -70,37 +70,37 @@ func (s Standing) outlasts(newer Standing) bool { return s.Since != 0 && s.Since
 // Judge applies the rules to the nodes that have answered, of this cluster and of others.
 func (s Standing) Judge(met []Neighbor) (r Ruling) {
 	if s.YieldedTo != 0 && !s.mayResume(s.YieldedTo, met) {
-		return Ruling{Verdict: Yield, Rival: find(met, s.YieldedTo)}
+		return Ruling{Decision: Yield, Rival: find(met, s.YieldedTo)}
 	}
 	for _, o := range met {
-		verdict, rival := Serve, o
+		decision, rival := Serve, o
 		switch {
 		case o.Cluster == s.Cluster:
 			// One node's knowledge is enough to keep the other old volumes from forming a majority while the newer cluster is down.
 			if o.YieldedTo != 0 && s.Since == 0 && !s.mayResume(o.YieldedTo, met) {
-				verdict = Yield
+				decision = Yield
 				rival = find(met, o.YieldedTo)
 			}
 		case o.Waits || hasYielded(met, o.Cluster) || s.Restored.At == 0 && o.Restored.At == 0:
 		case s.isNewer(o.Standing):
-			verdict = s.againstOlder(o)
+			decision = s.againstOlder(o)
 		case slices.Contains(s.Prevails, o.Cluster):
 		case s.outlasts(o.Standing) || !o.Listed && o.Overdue:
 			r.Prevails = append(r.Prevails, o.Cluster)
 		case o.Listed && !o.Tentative:
-			verdict = Yield
+			decision = Yield
 		default:
-			verdict = Hold
+			decision = Hold
 		}
-		if verdict > r.Verdict {
-			r.Verdict = verdict
+		if decision > r.Decision {
+			r.Decision = decision
 			r.Rival = rival
 		}
 	}
 	return r
 }
 
-func (s Standing) againstOlder(o Neighbor) Verdict {
+func (s Standing) againstOlder(o Neighbor) Decision {
 	switch {
 	case slices.Contains(o.Prevails, s.Cluster) && (o.Listed || o.outlasts(s)):
 		return Yield

@@ -14,7 +14,7 @@ func TestExactlyOneClusterGoesOn(t *testing.T) {
 	for _, c := range []struct {
 		since                int64
 		oldListsNew, reverse bool
-		old, restored        Verdict
+		old, restored        Decision
 	}{
 		{50, true, true, Serve, Yield},
 		{50, true, false, Serve, Yield},
@@ -27,21 +27,21 @@ func TestExactlyOneClusterGoesOn(t *testing.T) {
 	} {
 		old := Standing{Cluster: 1, Since: c.since}
 		restored := Standing{Cluster: 2, Since: restoredAt, Restored: Restoration{At: restoredAt}}
-		var verdicts [2]Verdict
+		var decisions [2]Decision
 		for range 3 {
 			r := old.Judge([]Neighbor{{Standing: restored, Listed: c.oldListsNew, Overdue: true}})
 			old.Prevails = append(old.Prevails, r.Prevails...)
 			old.YieldedTo = r.Rival.Cluster
-			verdicts[0] = r.Verdict
+			decisions[0] = r.Decision
 			r = restored.Judge([]Neighbor{{Standing: old, Listed: c.reverse, Overdue: true}})
 			restored.YieldedTo = r.Rival.Cluster
-			verdicts[1] = r.Verdict
+			decisions[1] = r.Decision
 		}
-		require.Equal(t, [2]Verdict{c.old, c.restored}, verdicts, "%+v", c)
+		require.Equal(t, [2]Decision{c.old, c.restored}, decisions, "%+v", c)
 	}
 }
 
-func TestVerdictsOfSingleNodes(t *testing.T) {
+func TestDecisionsOfSingleNodes(t *testing.T) {
 	old, restored := Standing{Cluster: 1}, Standing{Cluster: 2, Restored: Restoration{At: 100}}
 	with := func(s Standing, change func(*Standing)) Standing { change(&s); return s }
 	yielded := with(old, func(s *Standing) { s.YieldedTo = 2 })
@@ -50,7 +50,7 @@ func TestVerdictsOfSingleNodes(t *testing.T) {
 	for name, c := range map[string]struct {
 		own  Standing
 		met  Neighbor
-		want Verdict
+		want Decision
 	}{
 		"DNS does not list the restored node yet":  {old, Neighbor{Standing: restored}, Hold},
 		"the restored node may still be refused":   {old, Neighbor{Standing: restored, Listed: true, Tentative: true}, Hold},
@@ -62,6 +62,6 @@ func TestVerdictsOfSingleNodes(t *testing.T) {
 		"both have yielded":                        {yielded, Neighbor{Standing: yieldedToo}, Serve},
 		"a restart beside serving old volumes":     {restored, Neighbor{Standing: Standing{Cluster: 1, Since: 150}, Listed: true}, Hold},
 	} {
-		require.Equal(t, c.want, c.own.Judge([]Neighbor{c.met}).Verdict, name)
+		require.Equal(t, c.want, c.own.Judge([]Neighbor{c.met}).Decision, name)
 	}
 }

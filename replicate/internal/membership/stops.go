@@ -9,8 +9,8 @@ import (
 // Stop is a member's request to stop its process. It is part of the table, so that a grant and the start of a promotion or a removal
 // cannot overlap. Package safety decides when to grant it.
 type Stop struct {
-	Asked     uint64 `json:",omitempty"` // the version of the table that took the request, which orders the waiting members; 0: no request
-	Granted   uint64 `json:",omitempty"` // the version that granted or last renewed the reservation; 0: the member waits
+	Asked     uint64 `json:",omitempty"` // the version of the table that took the request, which orders the waiting members, or 0
+	Granted   uint64 `json:",omitempty"` // the version that granted or last renewed the reservation; 0 while the member waits
 	ForMillis int64  `json:",omitempty"` // how long the reservation lasts from that version on
 }
 

@@ -109,7 +109,7 @@ type Table struct {
 	// Raft groups. Otherwise the cluster is placed: package layout says where the other groups are, and Role applies only to the metadata
 	// group.
 	Replicas  int    `json:",omitempty"`
-	Converted uint64 `json:",omitempty"` // the version that first had Replicas; 0: the cluster was formed with it
+	Converted uint64 `json:",omitempty"` // the version that first had Replicas; 0 if the cluster was formed with it
 
 	Restored Restoration `json:",omitzero"`
 }

@@ -51,7 +51,7 @@ type Conn struct {
 	// Its argument is nil if the peer has.
 	Answered func(*Refusal)
 
-	chain []*x509.Certificate // of the peer; nil: it has proved a secret
+	chain []*x509.Certificate // of the peer; nil if it has proved a secret
 	usage x509.ExtKeyUsage
 
 	// owned by the handshake, and then by Reverify

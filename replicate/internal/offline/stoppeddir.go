@@ -43,9 +43,9 @@ type stoppedDir struct {
 	real string      // Path without links
 	held []io.Closer // closed in reverse order
 
-	record     *identity.Record  // nil: it has none, or a corrupt one
-	deployment uint64            // stands for Config.Cluster; 0: unknown
-	founders   map[uint64]string // the members that the metadata group began with; nil: unknown
+	record     *identity.Record  // nil if it has none, or a corrupt one
+	deployment uint64            // stands for Config.Cluster; 0 if unknown
+	founders   map[uint64]string // the members that the metadata group began with; nil if unknown
 
 	logs       storedLogs
 	store      *raftlog.Store // the same as logs, or nil if the directory has Dragonboat's Pebble store

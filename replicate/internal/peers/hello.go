@@ -26,7 +26,7 @@ type Hello struct {
 	Moved         map[uint64]string `json:",omitempty"`        // where it dials members, if that differs from Members
 	RaftAddresses map[uint64]string `json:"Library,omitempty"` // see clustermap.Map.RaftAddresses; nil until Dragonboat starts
 
-	Expect int               `json:",omitempty"` // Config.Expect; 0: the node has fixed members
+	Expect int               `json:",omitempty"` // Config.Expect; 0 if the node has fixed members
 	Table  *membership.Table `json:",omitempty"` // the newest member table that it knows
 
 	membership.Naming
@@ -52,7 +52,7 @@ type Hello struct {
 type Refusal struct {
 	Kind problems.Kind
 	Text string // the cause and the remedy; it names nodes and never says "this node", so that it is right on both sides
-	Node uint64 `json:",omitempty"` // the member that the problem concerns; 0: each side names the other
+	Node uint64 `json:",omitempty"` // the member that the problem concerns; 0 if each side names the other
 
 	Raised bool `json:"-"` // the code that found the cause raises the problem itself
 }
@@ -83,12 +83,12 @@ type SpaceReport struct {
 // DiskReport is the section of a hello that says how well the disk works.
 type DiskReport struct {
 	State diskhealth.State
-	Fsync time.Duration `json:",omitempty"` // the usual time of a recent one; 0: unknown
+	Fsync time.Duration `json:",omitempty"` // the usual time of a recent one; 0 if unknown
 }
 
 // ClockReport is the section of a hello with the wall clock of the node's broker.
 type ClockReport struct {
-	Wall model.Instant `json:",omitempty"` // 0: no broker is open yet
+	Wall model.Instant `json:",omitempty"` // 0 if no broker is open yet
 }
 
 // LossReport is the section of a hello that lists the groups whose leader a node has lost.

@@ -27,8 +27,8 @@ type View struct {
 	// Hello is the member's last hello with matching settings, even if package fencing refused it. It is nil if there was none since the
 	// start, and is never modified.
 	Hello   *Hello
-	Refusal *Refusal  // why no Raft messages flow, whichever side refuses; nil: they do
-	Heard   time.Time // when it last answered; zero: not since the start
+	Refusal *Refusal  // why no Raft messages flow, whichever side refuses; nil while they flow
+	Heard   time.Time // when it last answered; zero if it has not answered since this node started
 	Failure error     // why the latest attempt to reach it has failed; nil with Untried and Up
 }
 

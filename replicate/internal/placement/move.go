@@ -6,8 +6,8 @@ import "fmt"
 // replica on From.
 type Move struct {
 	Group  uint64
-	From   uint64 // 0: the group gains a replica
-	To     uint64 // 0: it loses one
+	From   uint64 // 0 if the group gains a replica
+	To     uint64 // 0 if it loses one
 	Reason Reason
 }
 

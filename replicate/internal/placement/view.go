@@ -30,7 +30,7 @@ type Node struct {
 	ID        uint64    // unique, not 0
 	Zone      string    // "": it shares a zone with no other node
 	FreeBytes int64     // disk space that replicas may still use; 0 or less: it is full
-	AwaySince time.Time // zero: it is up
+	AwaySince time.Time // zero if it is up
 	Leaving   bool
 
 	Failures int       // moves to this node that have failed since the last that succeeded

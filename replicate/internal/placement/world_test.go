@@ -47,7 +47,7 @@ type world struct {
 	t      *testing.T
 	name   string
 	rnd    *rand.Rand
-	zones  int // 0: the nodes name none
+	zones  int // 0 if the nodes name none
 	now    time.Time
 	paused bool
 	nodes  []Node

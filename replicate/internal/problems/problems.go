@@ -44,7 +44,7 @@ const (
 // Problem is one such state.
 type Problem struct {
 	Kind Kind
-	Node uint64 // the member that it concerns; 0: the whole cluster, or a process that is no member
+	Node uint64 // the member that it concerns; 0 for the whole cluster, or a process that is no member
 	Text string // the cause and the remedy
 }
 

@@ -132,7 +132,7 @@ func (f *fixture) ask(ctx context.Context, query string) (outcome func() (string
 }
 
 // batch returns the batch with a sequence number. It has one command, whose answer has that number as its code.
-func batch(seq uint64) []byte { return testkit.Sealed(testStream, seq, seq) }
+func batch(seq uint64) []byte { return testkit.BatchEntry(testStream, seq, seq) }
 
 // journal records calls from any goroutine.
 type journal struct {
@@ -231,7 +231,7 @@ type fakeHost struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	pool    *Pool
-	server  *Server // nil: the node is no host
+	server  *Server // nil if the node is no host
 	replica *fsm.Replica
 }
 

@@ -51,9 +51,9 @@ func (c *Client) askHost(ctx context.Context, verb byte, query []byte) ([]byte, 
 		case <-term.Done():
 		case <-again:
 		case <-c.log.Done():
-			return nil, fmt.Errorf("replicate: ask shard %d: %w", c.groupID, bourse.ErrClosed)
+			return nil, fmt.Errorf("replicate: ask Raft group %d: %w", c.groupID, bourse.ErrClosed)
 		case <-ctx.Done():
-			return nil, fmt.Errorf("replicate: ask shard %d: %w: %w", c.groupID, bourse.ErrNoQuorum, ctx.Err())
+			return nil, fmt.Errorf("replicate: ask Raft group %d: %w: %w", c.groupID, bourse.ErrNoQuorum, ctx.Err())
 		}
 	}
 }
@@ -114,7 +114,7 @@ func (h fixedHost) ask(ctx context.Context, verb byte, query []byte) ([]byte, er
 	if errors.Is(err, errHostGone) {
 		return nil, engine.ErrMoved
 	} else if err != nil {
-		return nil, fmt.Errorf("replicate: ask shard %d: %w: %w", h.groupID, bourse.ErrNoQuorum, err)
+		return nil, fmt.Errorf("replicate: ask Raft group %d: %w: %w", h.groupID, bourse.ErrNoQuorum, err)
 	}
 	in := wire.NewReader(answer)
 	in.Uvarint() // skip the number of commands that the host has applied

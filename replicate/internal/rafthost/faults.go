@@ -27,7 +27,7 @@ import (
 // Faults says where the errors of a node's storage go.
 type Faults struct {
 	Shortages *shortage.Watch
-	Failure   *crash.Handler // nil: Dragonboat gets the errors
+	Failure   *crash.Handler // if it is nil, Dragonboat gets the errors
 }
 
 // SetFaults must be called before Start.

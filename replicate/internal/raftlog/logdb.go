@@ -160,7 +160,7 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, groupID, replica, low, high
 				return dst, limit + 1, nil
 			}
 			if err != nil {
-				return dst, size, fmt.Errorf("entry %d of shard %d: %w", i, groupID, err)
+				return dst, size, fmt.Errorf("entry %d of Raft group %d: %w", i, groupID, err)
 			}
 			r := wire.NewReader(b[1:])
 			e = decodeEntry(&r)

@@ -53,7 +53,7 @@ type staged struct {
 
 // snapshot describes the newest snapshot of a group.
 type snapshot struct {
-	index       uint64 // 0: there is none
+	index       uint64 // 0 if there is none
 	description []byte // a pb.Snapshot, with paths from Options.Root
 	sums        []byte // of its file, see sumFile
 	refers      bool   // its bodies are not in its files, but in blocks

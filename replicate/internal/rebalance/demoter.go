@@ -120,6 +120,6 @@ func (d *Demoter) yield(state *demotion) {
 
 func (d *Demoter) rename(ctx context.Context, l *group.Log, id uint64) {
 	if err := l.RenameReplica(ctx, id); err != nil && ctx.Err() == nil && !errors.Is(err, bourse.ErrClosed) {
-		d.env.Exit(fmt.Errorf("replicate: give up the vote in shard %d: %w", l.ID(), err))
+		d.env.Exit(fmt.Errorf("replicate: give up the vote in Raft group %d: %w", l.ID(), err))
 	}
 }

@@ -152,6 +152,6 @@ func (r *Reconciler) reconcile(ctx context.Context, l *group.Log) {
 		r.moverOf(l).takeStep(ctx, g)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, bourse.ErrClosed) {
-		r.env.Exit(fmt.Errorf("replicate: move the replica of shard %d: %w", l.ID(), err))
+		r.env.Exit(fmt.Errorf("replicate: move the replica of Raft group %d: %w", l.ID(), err))
 	}
 }

@@ -109,8 +109,8 @@ type Hooks struct {
 
 // State is what a test can learn about a node beyond its public methods.
 type State struct {
-	Replica  uint64            // its id in the metadata group, which changes when the node rejoins; 0: it has none yet
-	Table    *membership.Table // nil: the members are fixed, or the node has not joined yet
+	Replica  uint64            // its id in the metadata group, which changes when the node rejoins; 0 if it has none yet
+	Table    *membership.Table // nil if the members are fixed, or the node has not joined yet
 	Groups   []Group           // the metadata group, and in a placed cluster all others
 	Replicas []Replica         // those that run in Dragonboat
 	LogBytes int64             // written to its log since the start

@@ -40,7 +40,7 @@ type outbound struct {
 	drop    func()
 	scope   *scope
 	address string
-	answer  *peers.Hello   // to the first hello; nil: the node runs an earlier release
+	answer  *peers.Hello   // to the first hello; nil if the node runs an earlier release
 	refusal *peers.Refusal // why the connection must carry no Raft messages
 
 	alive   atomic.Bool       // a frame has come since withSilenceTimeout last looked

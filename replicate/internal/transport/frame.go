@@ -72,15 +72,15 @@ func (f *frames) keep(b []byte) []byte {
 func (f *frames) encode(kind uint16, m pb.Marshaler, maxBytes int) []byte {
 	b := slices.Grow(f.buffer, FrameHeaderBytes+maxBytes)[:FrameHeaderBytes+maxBytes]
 	body := pb.MustMarshalTo(m, b[FrameHeaderBytes:])
-	return f.seal(kind, b[:FrameHeaderBytes+len(body)])
+	return f.putHeader(kind, b[:FrameHeaderBytes+len(body)])
 }
 
 func (f *frames) encodeBytes(kind uint16, first, second []byte) []byte {
-	return f.seal(kind, slices.Concat(make([]byte, FrameHeaderBytes), first, second))
+	return f.putHeader(kind, slices.Concat(make([]byte, FrameHeaderBytes), first, second))
 }
 
-// seal fills in the header of b.
-func (f *frames) seal(kind uint16, b []byte) []byte {
+// putHeader fills in the header of b.
+func (f *frames) putHeader(kind uint16, b []byte) []byte {
 	body := b[FrameHeaderBytes:]
 	clear(b[:FrameHeaderBytes])
 	binary.BigEndian.PutUint16(b, frameMark)
@@ -145,5 +145,5 @@ func writeWithin(conn net.Conn, b []byte, limit time.Duration) error {
 // writeUnbuffered sends a frame whose first FrameHeaderBytes bytes are room for its header. It keeps no reference to the frame.
 func writeUnbuffered(conn net.Conn, checksummed bool, kind uint16, frame []byte, limit time.Duration) error {
 	out := frames{checksummed: checksummed}
-	return writeWithin(conn, out.seal(kind, frame), limit)
+	return writeWithin(conn, out.putHeader(kind, frame), limit)
 }

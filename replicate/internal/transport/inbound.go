@@ -24,7 +24,7 @@ type Inbound struct {
 	reader    *bufio.Reader
 	scope     *scope
 	from      *remote          // nil until the first frame
-	hello     *peers.Hello     // the latest; nil: the node runs an earlier release
+	hello     *peers.Hello     // the latest; nil if the node runs an earlier release
 	refusal   *peers.Refusal   // why this node has refused that hello; nil if it has accepted it
 	snapshots SnapshotReceiver // nil if the transport has no handler
 	tunnel    TunnelEnd        // nil unless the connection is a tunnel

@@ -40,8 +40,8 @@ func (t *Transport) ReportRefusal(why *peers.Refusal, other uint64) {
 	t.env.Problems.Raise(key.Kind, key.Node, why.Text)
 }
 
-// withdrawRefusal clears the problem of a refusal without waiting for it to expire.
-func (t *Transport) withdrawRefusal(why *peers.Refusal, other uint64) {
+// clearRefusal clears the problem of a refusal without waiting for it to expire.
+func (t *Transport) clearRefusal(why *peers.Refusal, other uint64) {
 	c, key := &t.refusals, t.problemKey(why, other)
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -215,7 +215,7 @@ func (t *Transport) publishLocked(r *remote, change func(*peers.View)) {
 		is = *v
 	})
 	if was.Refusal != nil && (is.Refusal == nil || t.problemKey(is.Refusal, r.node) != t.problemKey(was.Refusal, r.node)) {
-		t.withdrawRefusal(was.Refusal, r.node)
+		t.clearRefusal(was.Refusal, r.node)
 	}
 	if is.Contact == peers.Up && is.Refusal == nil && (was.Contact != peers.Up || was.Refusal != nil) {
 		r.recoveries.Add(1)

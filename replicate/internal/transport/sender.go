@@ -19,7 +19,7 @@ type sender struct {
 	t          *Transport
 	ctx        context.Context
 	to         *remote
-	conn       *outbound // nil: there is none
+	conn       *outbound // nil if there is none
 	replicas   []uint64  // the node's replica ids to which messages were sent
 	recoveries uint64    // remote.recoveries at the last attempt to connect
 	dials      int       // recent attempts to connect

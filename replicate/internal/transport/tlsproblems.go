@@ -18,7 +18,7 @@ const reviewInterval = time.Second
 
 // tlsFault is what was wrong in the last handshake with a member.
 type tlsFault struct {
-	refusal *mtls.Refusal // nil: it has succeeded
+	refusal *mtls.Refusal // nil if it has succeeded
 	warning error
 }
 

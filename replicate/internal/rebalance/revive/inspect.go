@@ -20,7 +20,7 @@ type testimony struct {
 	Seen     uint64 // the most commands that the node knows the group to have applied
 	Majority bool   // the node leads the group, or reaches a majority of its replicas
 
-	Replica     uint64   `json:",omitempty"` // 0: the node has none
+	Replica     uint64   `json:",omitempty"` // 0 if the node has none
 	OldStore    bool     `json:",omitempty"` // the replica is in Dragonboat's Pebble store, and the fields below are not known
 	Term, Index uint64   // of the last entry
 	Voters      []uint64 // by the whole log, including the changes that are not known to be committed

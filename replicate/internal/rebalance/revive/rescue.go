@@ -21,7 +21,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// A node with corrupt data sets all of it aside, and rejoins with a new generation. It then takes back each group of which it had the only
+// A node with corrupt data sets all of it aside, and rejoins with a new generation. It then copies back each group of which it had the only
 // replica, if that is intact. The replica keeps its id: it has forgotten nothing, and there is no other to which it has made a promise.
 //
 // The replica is copied first, and then its slot gets the new generation. After a crash in between the replica runs, so it must not be

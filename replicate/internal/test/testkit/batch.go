@@ -23,8 +23,8 @@ func EncodeBatch(epoch, seq uint64, cmds ...[]byte) []byte {
 	return b
 }
 
-// Sealed returns a Raft entry with one command of enginetest for each id. The machine keeps the commands with even ids.
-func Sealed(epoch, seq uint64, ids ...uint64) []byte {
+// BatchEntry returns a Raft entry with one command of enginetest for each id. The machine keeps the commands with even ids.
+func BatchEntry(epoch, seq uint64, ids ...uint64) []byte {
 	var cmds [][]byte
 	for _, id := range ids {
 		cmds = append(cmds, enginetest.Command(id, 20+int(id%50), id%2 == 0))

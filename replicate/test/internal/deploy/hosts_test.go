@@ -63,7 +63,7 @@ func exercise(s *site, services []*service, stop func(*service)) *load {
 		one.up()
 		one.awaitHealthy()
 	}
-	first.cli("cluster", "-wait", patience.String())
+	first.cli("cluster", "-wait", hangTimeout.String())
 	s.say("healthy after a restart of each; %s", l.check(first.cli))
 	return l
 }
@@ -139,7 +139,7 @@ func compose(s *site, name string, stop func(*service)) {
 	exercise(s, services, stop)
 	for _, address := range published {
 		if address.Port() != 7001 { // the load has used that
-			_, err := httpGet(address, "/metrics", *patience)
+			_, err := httpGet(address, "/metrics", *hangTimeout)
 			must(err)
 		}
 	}

@@ -29,7 +29,7 @@ var (
 	workDir        = flag.String("images", "", "a directory for the images, which are built if it lacks them; default: a temporary one")
 	chartDir       = flag.String("chart", repository+"/deploy/helm/bourse", "the chart")
 	previous       = flag.String("previous", "", "the commit of the last release")
-	patience       = flag.Duration("patience", 4*time.Minute, "after how long a wait counts as a hang")
+	hangTimeout    = flag.Duration("hang-timeout", 4*time.Minute, "after how long a wait counts as a hang")
 )
 
 const (
@@ -69,7 +69,7 @@ func play(t *testing.T, scenario string, flags ...string) (output, transcript st
 	defer log.Close()
 	self, err := os.Executable()
 	require.NoError(t, err)
-	common := []string{"-helm", *helmProgram, "-compose", *composeProgram, "-images", *workDir, "-patience", patience.String()}
+	common := []string{"-helm", *helmProgram, "-compose", *composeProgram, "-images", *workDir, "-hang-timeout", hangTimeout.String()}
 	cmd := exec.Command(self, slices.Concat(common, flags, []string{dir})...)
 	cmd.Env = []string{scenarioEnv + "=" + scenario, "PATH=" + os.Getenv("PATH"), "HOME=" + dir}
 	cmd.ExtraFiles = []*os.File{log}
@@ -121,7 +121,7 @@ func TestPlanted(t *testing.T) {
 			require.NoError(t, err)
 			require.Contains(t, string(text), bug.right)
 			require.NoError(t, os.WriteFile(file, []byte(strings.Replace(string(text), bug.right, bug.wrong, 1)), 0o600))
-			output, transcript, err := play(t, bug.scenario, "-chart", chart, "-patience", "90s")
+			output, transcript, err := play(t, bug.scenario, "-chart", chart, "-hang-timeout", "90s")
 			require.Error(t, err, output)
 			require.Regexp(t, "FAILED: .*"+regexp.QuoteMeta(bug.failure), output)
 			os.Remove(transcript)

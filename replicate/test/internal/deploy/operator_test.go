@@ -290,7 +290,7 @@ func (k *kubernetes) checkMetrics() {
 	expect(len(targets) == len(k.pods), "the ServiceMonitor has the targets %v", targets)
 	for _, target := range targets {
 		expect(fmt.Sprint(target.Port()) == k.set.Template.Metadata.Annotations["prometheus.io/port"], "the annotation has another port")
-		metrics, err := httpGet(target, monitor.Endpoints[0].Path, *patience)
+		metrics, err := httpGet(target, monitor.Endpoints[0].Path, *hangTimeout)
 		expect(strings.Contains(metrics, "bourse_cluster_member_info"), "%v has no metrics: %v", target, err)
 	}
 }

@@ -95,7 +95,7 @@ func webWithoutQuorum(s *site) {
 	survivor := k.pod(2)
 	var probes int
 	await("the node to miss its majority", tick, func() string {
-		_, err := httpGet(survivor.address("probes"), "/health/ready", *patience)
+		_, err := httpGet(survivor.address("probes"), "/health/ready", *hangTimeout)
 		k.locked(func() { probes = survivor.probes })
 		return unless(err != nil, "it is ready")
 	})

@@ -40,7 +40,7 @@ func upgrade(s *site) {
 	k.locked(func() {
 		expect(bytes.Contains(k.objects["PrometheusRule/"+release].Spec, []byte("BourseNoMajority")), "the alerts are missing")
 	})
-	_, err := httpGet(netip.AddrPortFrom(k.pod(0).network.ip, 8080), "/admin/", *patience)
+	_, err := httpGet(netip.AddrPortFrom(k.pod(0).network.ip, 8080), "/admin/", *hangTimeout)
 	expect(errors.Is(err, syscall.ECONNREFUSED), "the web UI is open to other pods: %v", err)
 
 	k.deletePods(0, 1)

@@ -114,7 +114,7 @@ const tick = 100 * time.Millisecond
 
 // await waits until obstacle returns "".
 func await(what string, interval time.Duration, obstacle func() string) {
-	for limit := time.Now().Add(*patience); ; time.Sleep(interval) {
+	for limit := time.Now().Add(*hangTimeout); ; time.Sleep(interval) {
 		why := obstacle()
 		if why == "" {
 			return

@@ -21,7 +21,7 @@ const (
 
 // absences follows the brokers through one episode.
 type absences struct {
-	voters, replicas []*member // of the metadata group and of app.SlowLoop; nil: they are unknown, so they count as a quorum
+	voters, replicas []*member // of the metadata group and of app.SlowLoop; nil if they are unknown, so they count as a quorum
 	updated          time.Time
 	of               map[*member]*absence
 	noted            bool // some process was absent or late

@@ -20,7 +20,7 @@ var allCases = flag.Bool("all", false, "TestCases runs all combinations, and not
 // faultCase is one row of that list.
 type faultCase struct {
 	all    []spec                          // without their seeds
-	sample func(*rand.Rand, []spec) []spec // nil: the sample has none of them
+	sample func(*rand.Rand, []spec) []spec // nil if the sample has none of them
 }
 
 // virtualCases returns the list for virtual time. The longest runs come first, so that runs side by side end at about the same time.

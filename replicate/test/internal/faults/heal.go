@@ -33,7 +33,7 @@ type episode struct {
 	outlasted  bool // Config.ReplaceAfter
 	ends       int  // of processes
 	poisonings int
-	undoable   time.Time // a power cut may undo the deliveries from then on; zero: there is none
+	undoable   time.Time // a power cut may undo the deliveries from then on; zero if there is none
 }
 
 // fate is the expected effect of a fault on the jobs of a member. If a member has no fate, only the general checks of messages apply.

@@ -28,7 +28,7 @@ type observer struct {
 
 type openMessage struct {
 	queue     string
-	confirmed time.Time // zero: not yet
+	confirmed time.Time // zero before the confirm
 	searched  bool      // firstOpen has found no earlier ack
 }
 

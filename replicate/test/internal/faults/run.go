@@ -41,7 +41,7 @@ type run struct {
 	current   episode
 
 	thaw           func()        // nil unless a volume is frozen or sick, or a resource is short
-	firstClockStep time.Time     // zero: there was none
+	firstClockStep time.Time     // zero if there was none
 	kindHandled    time.Time     // when the last job of an unknown kind got its handler
 	skipped        time.Duration // by downtime and clock steps; see skippable
 	outcome        outcome

@@ -38,7 +38,7 @@ const (
 // pod is a member as the scheduler sees it. At most one of preStop, stopping and returns is set.
 type pod struct {
 	*member
-	readyAt  time.Time        // when its process last passed the readiness probe; zero: never
+	readyAt  time.Time        // when its process last passed the readiness probe; zero if it never has
 	preStop  <-chan app.Reply // the hook is running
 	stopping time.Time        // since when it shuts down
 	returns  time.Time        // it is away until then

@@ -24,7 +24,7 @@ type amqpClient struct {
 	server  string
 	socket  net.Conn
 	opened  time.Time
-	channel *amqp091.Channel // nil: it is not connected
+	channel *amqp091.Channel // nil if it is not connected
 	unwatch func() bool
 }
 

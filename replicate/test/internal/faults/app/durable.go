@@ -32,7 +32,7 @@ const (
 // DurableJobs is the part of a Plan for durable jobs.
 type DurableJobs struct {
 	Queue      bourse.Queue
-	Submitters int // in each slot; 0: there are no durable jobs
+	Submitters int // in each slot; 0 if there are no durable jobs
 }
 
 // script is what happens to one job. It follows from the name of the job, so all processes agree on it.

@@ -27,7 +27,7 @@ const (
 // Loops are the settings of that workload. The zero value turns it off.
 type Loops struct {
 	Quick, Slow  bourse.Queue
-	SlowPrefetch int // 0: the default
+	SlowPrefetch int // 0 for the default
 }
 
 // Run reports whether the plan has the workload.

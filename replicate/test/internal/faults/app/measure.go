@@ -21,7 +21,7 @@ const (
 	PublishAtRate   Verb = "publish at rate"  // Count batches of Bytes KiB to Queue, one each Duration
 
 	Store    Verb = "store"     // Count messages in queue 0
-	Cycle    Verb = "cycle"     // publish and consume Count messages a second in queue 0 from now on; 0: stop; negative: at full speed
+	Cycle    Verb = "cycle"     // publish and consume Count messages a second in queue 0 from now on; 0 stops; full speed if negative
 	Cycles   Verb = "cycles"    // Reply.Count is the number of messages that Cycle has consumed
 	Slowest  Verb = "slowest"   // Reply.Count is the slowest confirm of Cycle since the last such order, in milliseconds
 	Serve    Verb = "serve"     // wait until queue 0 can be read and published to

@@ -27,7 +27,7 @@ type Mode struct {
 
 	Faulty       bool // the code of some jobs in UserJobs goes wrong
 	BadRelease   bool // a process that starts only works on UserJobs, and crashes by itself at once
-	BrokenWorker int  // the member with a Work that fails every job of UserPlain; 0: none
+	BrokenWorker int  // the member with a Work that fails every job of UserPlain, or 0
 }
 
 // NoSlot is a value of Mode.Slot.

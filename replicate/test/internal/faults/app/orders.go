@@ -16,7 +16,7 @@ import (
 type Order struct {
 	ID      int // is repeated in the reply
 	Verb    Verb
-	Timeout time.Duration // 0: none
+	Timeout time.Duration // 0 for no timeout
 
 	Mode     Mode          `json:",omitzero"`
 	Method   StopMethod    `json:",omitzero"`

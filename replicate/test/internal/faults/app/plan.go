@@ -35,7 +35,7 @@ type Plan struct {
 	FlowDir string        // for their journal
 	Pace    time.Duration // between two calls of a publisher; default: the load of a run does not grow with its processes
 
-	DelayTTL time.Duration // of the queue DelayQueue; 0: there is none
+	DelayTTL time.Duration // of the queue DelayQueue; 0 if there is none
 	Stubborn bool          // the handler of the long job goes on for a while after its context has ended
 
 	NoAMQPBacklog bool // AMQP clients publish only to the queue that they consume
@@ -47,7 +47,7 @@ type Plan struct {
 
 	Timed     bool          // timed jobs
 	Balanced  bool          // clients reach the servers through a balancer
-	TokenLife time.Duration // of the tokens of clients; 0: they do not expire
+	TokenLife time.Duration // of the tokens of clients; 0 if they do not expire
 
 	Measures bool // nothing runs but the orders of measure.go
 	Service  bool // nothing runs but the workload of service.go

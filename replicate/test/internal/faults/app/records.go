@@ -14,7 +14,7 @@ import (
 
 const recordQueue = "recorded"
 
-// RecordGone begins the report of a record that has vanished. The harness accepts that once a broker has said that history gives way.
+// RecordGone begins the report of a record that has vanished. The harness accepts that once a broker has logged that it shortens histories.
 const RecordGone = "I43 the record of a job is gone"
 
 func recordedError(id string) string  { return strings.Repeat("error of "+id, 30) }

@@ -28,7 +28,7 @@ type tenant struct {
 	group   string // "": there is none
 	resumed bool
 	begun   int           // how many groups
-	held    *heldSchedule // nil: this group has none
+	held    *heldSchedule // nil if this group has none
 }
 
 func (a *app) startTenants(ctx context.Context) {

@@ -16,11 +16,11 @@ type Trap struct {
 
 // traps has at most one trap that is set.
 type traps struct {
-	bytesPerSecond atomic.Int64 // that the client can read; 0: no limit
+	bytesPerSecond atomic.Int64 // that the client can read, or 0 for no limit
 
 	mu     sync.Mutex
 	trap   Trap
-	sprung chan struct{} // nil: no trap is set
+	sprung chan struct{} // nil if no trap is set
 }
 
 // set returns a channel that is closed when the trap has sprung.

@@ -16,8 +16,8 @@ type Event struct {
 
 	Queue    string `json:",omitzero"`
 	Name     string `json:",omitzero"` // of a message, unless the kind says otherwise
-	Consumer int    `json:",omitzero"` // numbers the subscriptions of a process; 0: the end of this consumer is not reported
-	Count    int    `json:",omitzero"` // Delivery.Deliveries, unless the kind says otherwise; 0: unknown
+	Consumer int    `json:",omitzero"` // numbers the subscriptions of a process; 0 if the end of this consumer is not reported
+	Count    int    `json:",omitzero"` // Delivery.Deliveries, unless the kind says otherwise; 0 if unknown
 	Failures int    `json:",omitzero"`
 	Text     string `json:",omitzero"`
 

@@ -32,7 +32,7 @@ type loopCheck struct {
 type loopMessage struct {
 	queue      string
 	seen, dead bool
-	ack        Event // the last one that returned nil; zero: there is none
+	ack        Event // the last one that returned nil; zero if there is none
 }
 
 func (c *loopCheck) add(e Event, judged bool) {

@@ -38,7 +38,7 @@ type bubbleVolume struct {
 	mu       sync.Mutex // guards below, and the fields of its disks
 	dir      string     // home, unless a killed process still has files open there
 	copies   int
-	capacity int64                  // 0: ample
+	capacity int64                  // 0 for a disk that never fills
 	unsynced map[string][]overwrite // of the last process that was killed, by path below dir
 }
 
@@ -174,7 +174,7 @@ type disk struct {
 	unreadable atomic.Bool
 	stutters   atomic.Bool // see Sickness
 	fsyncs     atomic.Int64
-	lacks      atomic.Pointer[Resource] // nil: nothing
+	lacks      atomic.Pointer[Resource] // nil if nothing is lacking
 
 	changing   sync.RWMutex           // read-locked by each change of a file, and locked while the process is killed
 	beforeSync atomic.Pointer[func()] // is called at the beginning of each fsync
