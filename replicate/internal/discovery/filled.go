@@ -27,7 +27,7 @@ func (a *Arbiter) judgeFilled(s surveyResult) error {
 	if id := own.Restored.ID; id != "" {
 		for _, r := range s.replies {
 			if r.Table != nil && r.Table.Restored.ID == id && r.Table.Cluster != own.Cluster {
-				return a.giveWay(r)
+				return a.yieldToRestored(r)
 			}
 		}
 		obstacle = a.obstacleWithID(own, s)
@@ -47,8 +47,8 @@ func (a *Arbiter) judgeFilled(s surveyResult) error {
 	return nil
 }
 
-// giveWay makes the next start join the cluster of a reply. This is how a node recovers that has lost its volume and was filled again.
-func (a *Arbiter) giveWay(to transport.Reply) error {
+// yieldToRestored makes the next start join the cluster of a reply. A node that has lost its volume and was filled again recovers so.
+func (a *Arbiter) yieldToRestored(to transport.Reply) error {
 	yielded := datadir.Yielded{To: to.Table.Cluster, Address: to.Address, Unused: true}
 	if err := yielded.Write(a.env.Dir); err != nil {
 		return datadir.StoreError(err)

@@ -93,7 +93,7 @@ func (o *observer) take(p *process, out app.Output) {
 		return
 	}
 	e := *out.Event
-	if e.Kind == history.Wrong && o.historyGaveWayLocked(e) {
+	if e.Kind == history.Wrong && o.historyShortenedLocked(e) {
 		return
 	}
 	o.write(e.String())
@@ -211,8 +211,8 @@ func isFastElection(e history.Event) bool {
 	return e.Kind == history.Log && strings.Contains(e.Text, fastElection)
 }
 
-// historyGaveWayLocked reports whether a complaint is about a record that a broker has given up on purpose, and has said so.
-func (o *observer) historyGaveWayLocked(wrong history.Event) bool {
+// historyShortenedLocked reports whether a complaint is about a record that a broker has given up on purpose, and has said so.
+func (o *observer) historyShortenedLocked(wrong history.Event) bool {
 	return strings.HasPrefix(wrong.Text, app.RecordGone) && slices.ContainsFunc(o.history, func(e history.Event) bool {
 		return e.Kind == history.Log && strings.Contains(e.Text, "the history of jobs is shortened")
 	})
