@@ -167,6 +167,11 @@ func (d *directory) listLog(salvaging bool) ([]string, error) {
 	if err != nil || slices.Contains(names, formatName) || salvaging && d.hasCorruptFormat(names) || d.mayRebuild && d.isRebuilding(names) {
 		return names, err
 	}
+	// A restore of several virtual hosts has a subdirectory with that name in lower case.
+	if i := slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, restoringName) }); i >= 0 {
+		return nil, fmt.Errorf("%w: it has no file %s, but %q, so a restore into it has not finished; unless that is still running, "+
+			"restore again", ErrForeign, formatName, names[i])
+	}
 	for _, n := range names {
 		// The first three files remain if createLog was interrupted.
 		if n != lockName && n != formatName+tempSuffix && n != segmentName(1) && !isIgnoredName(n) {

@@ -83,7 +83,7 @@ func TestVirtualHostsInABucket(t *testing.T) {
 	w.Remove(w.Names("vhosts/~53hop/log/")[1])
 	partial, temp := t.TempDir(), t.TempDir()
 	w.expect(t, exitCorrupt, "Shop.*delete .*restoring before another attempt", "restore", bucketURL, partial)
-	w.expect(t, exitError, "restoring", "serve", "-dir", partial, "-http", "off", "-offsite", bucketURL)
+	w.expect(t, exitError, "restoring.*has not finished", "serve", "-dir", partial, "-http", "off", "-offsite", bucketURL)
 	t.Setenv("TMPDIR", temp)
 	w.expect(t, exitCorrupt, "Shop", "check", bucketURL)
 	left, err := os.ReadDir(temp)

@@ -189,6 +189,19 @@ func TestRestoreOnAFullDisk(t *testing.T) {
 	})
 }
 
+func TestStartWithoutTheBucketNamesAnInterruptedRestore(t *testing.T) {
+	inBubble(t, true, func(t *testing.T, h *host) {
+		h.writeChain()
+		next := h.another()
+		next.disk.SetCapacity(segmentBytes)
+		require.ErrorIs(t, next.open(), bourse.ErrDiskFull)
+		next.bucket = nil
+		err := next.open()
+		require.ErrorIs(t, err, bourse.ErrForeignDir)
+		require.ErrorContains(t, err, "a restore into it has not finished")
+	})
+}
+
 func TestRestoreOverwritesNothing(t *testing.T) {
 	inBubble(t, false, func(t *testing.T, h *host) {
 		require.ErrorIs(t, h.restore(latest), bourse.ErrNotFound)
