@@ -102,7 +102,9 @@ func (u *Uploader) checkBase(ctx context.Context) {
 	b.checkedAt = head.Time
 	lacks, err := u.client.within(0).lacksBase(ctx, head) // Confirms may be waiting, so a failure is left to the next check.
 	if err == nil && lacks {
-		u.log.Error("something else has deleted the backup in the bucket, so a new one is uploaded; check the store's lifecycle rules")
+		const problem = "something else has deleted the backup in the bucket, so a new one is uploaded; check the store's lifecycle rules"
+		u.log.Error(problem)
+		u.status.noteBase(problem)
 		b.lost = true
 	}
 }
@@ -133,6 +135,10 @@ func (u *Uploader) nextBase() (at time.Time) {
 // tendBases takes the result of a base that has ended, and begins one that is due.
 func (u *Uploader) tendBases(ctx context.Context, closing bool) error {
 	b := &u.bases
+	if closing && b.lost { // The last link must not say that the bucket has everything. No confirm waits for it any more.
+		b.lost = false
+		b.needed = true
+	}
 	if b.needed && b.running != nil { // The records after its mark may be gone too.
 		b.running.cancel()
 		b.wait()
@@ -163,8 +169,7 @@ func (u *Uploader) tendBases(ctx context.Context, closing bool) error {
 	if ctx.Err() != nil || b.needed && (closing || u.opts.Wait) {
 		return err
 	}
-	u.log.Error("no full backup was uploaded to the bucket", "err", err.Error())
-	u.status.noteBase(err.Error())
+	u.status.noteBaseFailure(err)
 	b.backoff = min(max(2*b.backoff, minBaseBackoff), maxBaseBackoff)
 	b.retryAt = u.now().Add(b.backoff)
 	if b.needed {
@@ -230,9 +235,16 @@ func (u *Uploader) pinAfter(ctx context.Context, from logcopy.Cursor) (*storage.
 // writeBase uploads the parts of a base, completes b, and unpins.
 func (u *Uploader) writeBase(ctx context.Context, b *base, pinned *storage.Pinned, state io.WriterTo) error {
 	c := u.client
-	c.givesUp = func(err *requestError, after time.Duration) bool { // The pinned segments must not keep a disk full.
-		u.status.noteFailure(err)
-		return u.startGivesUp(err, after) || after >= startPatience && u.store.Scarce()
+	reported := false
+	c.givesUp = func(err *requestError, after time.Duration) bool {
+		if after < problemLag {
+			u.status.noteFailure(err)
+		} else if !reported { // The store may take the links and refuse only larger objects, which the lag does not show.
+			reported = true
+			u.status.noteBaseFailure(err)
+		}
+		// The pinned segments must not keep a disk full.
+		return u.startGivesUp(err, after) || after >= startRetryTime && u.store.Scarce()
 	}
 	parts := &partWriter{ctx: ctx, client: c, base: b, size: u.tuning.PartBytes, progress: newProgress(c, "still uploading a full backup")}
 	compressor := newCompressor(parts)

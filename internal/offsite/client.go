@@ -37,12 +37,12 @@ type client struct {
 }
 
 func newClient(b Bucket, log *slog.Logger) client {
-	return client{bucket: b, log: log, system: clock.New(nil, log)}.within(startPatience)
+	return client{bucket: b, log: log, system: clock.New(nil, log)}.within(startRetryTime)
 }
 
 // within returns a client that retries each request for that long, unless it is forbidden.
-func (c client) within(patience time.Duration) client {
-	c.givesUp = func(err *requestError, after time.Duration) bool { return err.forbidden || after >= patience }
+func (c client) within(retryTime time.Duration) client {
+	c.givesUp = func(err *requestError, after time.Duration) bool { return err.forbidden || after >= retryTime }
 	return c
 }
 

@@ -50,9 +50,6 @@ func TuningOf(b Bucket) Tuned {
 	return t
 }
 
-// MaxObjectBytes is more than the size of any object: a link with the largest record.
-const MaxObjectBytes = 1<<30 + 16<<20
-
 const (
 	defaultInterval = time.Second
 	awaitedInterval = 100 * time.Millisecond // the default while a confirm waits
@@ -60,10 +57,10 @@ const (
 	baseEvery       = 24 * time.Hour
 	maxClockSkew    = time.Hour
 
-	startPatience    = 5 * time.Second  // how long a failing request is retried before a broker runs
-	transferPatience = 30 * time.Second // the same in a restore, in a base that a start waits for, and in retention
-	contactTimeout   = 10 * time.Second // a broker that does not depend on its bucket starts without it after this time
-	closeTimeout     = 10 * time.Second
-	notReadyLag      = 5 * time.Second
-	problemLag       = 30 * time.Second
+	startRetryTime    = 5 * time.Second  // how long a failing request is retried before a broker runs
+	transferRetryTime = 30 * time.Second // the same in a restore, in a base that a start waits for, and in retention
+	contactTimeout    = 10 * time.Second // a broker that does not depend on its bucket starts without it after this time
+	closeTimeout      = 10 * time.Second
+	notReadyLag       = 5 * time.Second
+	problemLag        = 30 * time.Second
 )

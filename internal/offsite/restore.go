@@ -173,7 +173,7 @@ const maxDownloads = 3
 
 func newDownload(c client, dir logcopy.Dir) *download {
 	return &download{
-		client: c.within(transferPatience), dir: dir, records: newDecompressor(nil),
+		client: c.within(transferRetryTime), dir: dir, records: newDecompressor(nil),
 		progress: newProgress(c, "still restoring from the bucket"),
 	}
 }

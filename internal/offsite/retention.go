@@ -77,7 +77,7 @@ func (u *Uploader) tendRetention(ctx context.Context) {
 	go func() { // The Uploader stops it and waits.
 		defer chans.Notify(u.wake)
 		defer close(done)
-		err := u.client.within(transferPatience).deleteBefore(ctx, &head, now.Add(-u.opts.Keep), &r.floor)
+		err := u.client.within(transferRetryTime).deleteBefore(ctx, &head, now.Add(-u.opts.Keep), &r.floor)
 		r.failed = err != nil
 		if r.failed && ctx.Err() == nil {
 			u.log.Warn("expired objects cannot be deleted from the bucket; that is tried again later", "err", err.Error())

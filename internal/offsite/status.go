@@ -15,12 +15,12 @@ type status struct {
 	system *clock.Keeper // fixed, like log
 	log    *slog.Logger
 
-	mu        sync.Mutex // guards the fields below; leaf lock
-	behind    time.Time  // since when a restore would lack something; zero: it would not
-	failure   string     // the last failure since the last link
-	baseError string     // why the last base has failed
-	ended     string     // why the uploads have ended before Close
-	replaced  bool
+	mu          sync.Mutex // guards the fields below; leaf lock
+	behind      time.Time  // since when a restore would lack something; zero: it would not
+	failure     string     // the last failure since the last link
+	baseProblem string     // why the bucket lacks a base that is due, with the remedy
+	ended       string     // why the uploads have ended before Close
+	replaced    bool
 }
 
 // fallBehind records that there is something to upload.
@@ -42,27 +42,34 @@ func (s *status) catchUp(to time.Time) {
 
 // noteFailure logs only the first failure of an outage.
 func (s *status) noteFailure(err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.failure == "" {
+	if s.swapFailure(err.Error()) == "" {
 		s.log.Warn("an upload to the bucket has failed, and is retried", "err", err.Error())
 	}
-	s.failure = err.Error()
 }
 
 func (s *status) noteSuccess() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.failure != "" {
+	if s.swapFailure("") != "" {
 		s.log.Info("uploads to the bucket work again")
 	}
-	s.failure = ""
+}
+
+func (s *status) swapFailure(failure string) (before string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before = s.failure
+	s.failure = failure
+	return before
+}
+
+func (s *status) noteBaseFailure(err error) {
+	s.log.Error("no full backup was uploaded to the bucket", "err", err.Error())
+	s.noteBase("no full backup can be uploaded to the bucket; remove the cause, and it is tried again: " + err.Error())
 }
 
 func (s *status) noteBase(problem string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.baseError = problem
+	s.baseProblem = problem
 }
 
 func (s *status) noteEnd(why string, replaced bool) {
@@ -74,10 +81,10 @@ func (s *status) noteEnd(why string, replaced bool) {
 
 // The values of bourse.OffsiteStats.State.
 const (
-	StateOK       = "ok"
-	StateBehind   = "behind"
-	StateReplaced = "replaced"
-	StateFailed   = "failed"
+	stateOK       = "ok"
+	stateBehind   = "behind"
+	stateReplaced = "replaced"
+	stateFailed   = "failed"
 )
 
 // Stats may be called at any time, and does not block.
@@ -86,22 +93,22 @@ func (u *Uploader) Stats() backend.OffsiteStats {
 	now := s.system.Time()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := backend.OffsiteStats{State: StateOK, Wait: u.opts.Wait}
+	out := backend.OffsiteStats{State: stateOK, Wait: u.opts.Wait}
 	if !s.behind.IsZero() {
 		out.Lag = now.Sub(s.behind)
 	}
 	switch {
 	case s.replaced:
-		out.State = StateReplaced
+		out.State = stateReplaced
 		out.Problem = errReplaced.Error()
 	case s.ended != "":
-		out.State = StateFailed
+		out.State = stateFailed
 		out.Problem = "the uploads to the bucket have ended; remove the cause, then restart the process: " + s.ended
-	case s.baseError != "":
-		out.State = StateBehind
-		out.Problem = "no full backup can be uploaded to the bucket; remove the cause, and it is tried again: " + s.baseError
+	case s.baseProblem != "":
+		out.State = stateBehind
+		out.Problem = s.baseProblem
 	case out.Lag > problemLag+u.opts.Interval:
-		out.State = StateBehind
+		out.State = stateBehind
 		out.Problem = fmt.Sprintf("the bucket lacks the last %v; check the store and the network", out.Lag.Round(time.Second))
 		if s.failure != "" {
 			out.Problem += ": " + s.failure
@@ -113,9 +120,9 @@ func (u *Uploader) Stats() backend.OffsiteStats {
 // WhyNotReady says why the bucket keeps the broker from confirming, if it does. Probes are public, so it has no error of the Bucket.
 func (u *Uploader) WhyNotReady() (why string, replaced bool) {
 	switch s := u.Stats(); {
-	case s.State == StateReplaced:
+	case s.State == stateReplaced:
 		return s.Problem, true
-	case s.State == StateFailed:
+	case s.State == stateFailed:
 		return "the log has failed, and its uploads to the bucket have ended: remove the cause, then restart the process", false
 	case s.Wait && s.Lag > notReadyLag+u.opts.Interval:
 		return fmt.Sprintf("confirms have waited for the bucket for %v: check the store and the network", s.Lag.Round(time.Second)), false

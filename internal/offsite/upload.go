@@ -191,14 +191,14 @@ func (u *Uploader) nextUpload(closing bool) (at time.Time, due bool) {
 	return at, true
 }
 
-// await returns when there may be work: at the time at if it is due, or when a chore of the broker's clock is.
+// await returns when there may be work: at the time at if a link is due, or when a base or retention is due on the broker's clock.
 func (u *Uploader) await(ctx context.Context, at time.Time, due bool) {
 	wake := func() { chans.Notify(u.wake) }
 	if due {
 		defer u.client.system.At(at, wake)()
 	}
-	if chore := earliest(u.nextBase(), u.nextRetention()); !chore.IsZero() {
-		defer u.clock.AfterFunc(chore.Sub(u.now()), wake)()
+	if next := earliest(u.nextBase(), u.nextRetention()); !next.IsZero() {
+		defer u.clock.AfterFunc(next.Sub(u.now()), wake)()
 	}
 	select {
 	case <-u.wake:
@@ -229,7 +229,10 @@ func (u *Uploader) upload(ctx context.Context, closing bool) (closed bool, _ err
 	if !s.hasBacklog() && !s.jumps && u.bases.ready == nil && !closing { // The last link has taken these records along.
 		return false, nil
 	}
-	records, end, err := u.follower.Read(s.buffer[:0], s.cursor, u.tuning.LinkBytes)
+	if u.opts.Wait {
+		defer u.blockAfter(notReadyLag)()
+	}
+	records, end, err := u.readRecords(ctx)
 	if err == nil && len(records) == 0 && s.hasBacklog() {
 		err = fmt.Errorf("the log has no record after sequence %d", s.cursor.Next-1)
 	}
@@ -271,18 +274,26 @@ func (u *Uploader) upload(ctx context.Context, closing bool) (closed bool, _ err
 	return closed, failed // The disk may be about to go, so what it has fsynced was uploaded even after a failure.
 }
 
-// afterReadError arranges for a base to bridge records that cannot be read, if that is possible.
-func (u *Uploader) afterReadError(ctx context.Context, err error) error {
-	switch {
-	case errors.Is(err, storage.ErrNoDescriptor):
+// readRecords reads the records of the next link. It waits for a file descriptor as long as storeLink would wait for the bucket.
+func (u *Uploader) readRecords(ctx context.Context) ([]byte, logcopy.Cursor, error) {
+	for {
+		records, end, err := u.follower.Read(u.links.buffer[:0], u.links.cursor, u.tuning.LinkBytes)
+		if !errors.Is(err, storage.ErrNoDescriptor) || ctx.Err() != nil {
+			return records, end, err
+		}
+		u.status.fallBehind()
 		u.status.noteFailure(err)
 		u.client.sleep(ctx, maxBackoff)
-	case u.opts.Wait && u.hasCaughtUp():
-		return fmt.Errorf("read the log for its upload: %w", err)
-	default:
-		u.log.Warn("the log no longer has all that the bucket lacks, so a full backup is needed", "err", err)
-		u.bases.needed = true
 	}
+}
+
+// afterReadError arranges for a base to bridge records that cannot be read, if that is possible.
+func (u *Uploader) afterReadError(ctx context.Context, err error) error {
+	if ctx.Err() != nil || u.opts.Wait && u.hasCaughtUp() {
+		return fmt.Errorf("read the log for its upload: %w", err)
+	}
+	u.log.Warn("the log no longer has all that the bucket lacks, so a full backup is needed", "err", err)
+	u.bases.needed = true
 	return nil
 }
 
@@ -298,12 +309,9 @@ func (s *links) compress(records []byte) []byte {
 // storeLink uploads l, and releases the confirms that have waited for it.
 func (u *Uploader) storeLink(ctx context.Context, l *link, began time.Time) error {
 	u.status.fallBehind()
-	if u.opts.Wait {
-		defer u.blockAfter(notReadyLag)()
-	}
 	data := l.encode()
 	l.records = nil
-	if err := u.patient().create(ctx, LinkName(l.Number), data); err != nil {
+	if err := u.retrying().create(ctx, LinkName(l.Number), data); err != nil {
 		return err
 	}
 	s := &u.links

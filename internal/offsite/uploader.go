@@ -1,6 +1,7 @@
 package offsite
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,8 +129,8 @@ func (u *Uploader) hasCaughtUp() bool {
 	return has
 }
 
-// patient returns a client that retries for as long as the broker runs. Only a start that waits for it makes it give up.
-func (u *Uploader) patient() client {
+// retrying returns a client that retries for as long as the broker runs. Only a start that waits for it makes it give up.
+func (u *Uploader) retrying() client {
 	c := u.client
 	c.givesUp = func(err *requestError, after time.Duration) bool {
 		u.status.noteFailure(err)
@@ -143,7 +144,7 @@ func (u *Uploader) patient() client {
 func (u *Uploader) holdsUpStart() bool { return u.opts.Wait && !u.hasCaughtUp() }
 
 func (u *Uploader) startGivesUp(err *requestError, after time.Duration) bool {
-	return u.holdsUpStart() && (err.forbidden || after >= transferPatience)
+	return u.holdsUpStart() && (err.forbidden || after >= transferRetryTime)
 }
 
 // work is the goroutine. Whatever ends it early fails the log, since the broker would otherwise go on without a backup or beside another.
@@ -171,7 +172,7 @@ func (u *Uploader) work(ctx context.Context) {
 
 // connect opens the run, if the start has not been able to.
 func (u *Uploader) connect(ctx context.Context) error {
-	c := u.patient()
+	c := u.retrying()
 	for u.links.head == nil {
 		u.follower.SetStalled(true)
 		if err := u.saveNote(); err != nil { // Without it there is no point in a claim.
@@ -250,8 +251,8 @@ func (u *Uploader) Close() error {
 		u.abort(errLate)
 		<-u.done
 	}
-	if errors.Is(u.err, errLate) && u.status.failure != "" {
-		return fmt.Errorf("%w: %s", u.err, u.status.failure)
+	if cause := cmp.Or(u.status.failure, u.status.baseProblem); errors.Is(u.err, errLate) && cause != "" {
+		return fmt.Errorf("%w: %s", u.err, cause)
 	}
 	return u.err
 }

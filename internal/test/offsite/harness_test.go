@@ -2,6 +2,7 @@ package offsite_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,6 +70,7 @@ type host struct {
 
 	t      *testing.T
 	disk   *storage.MemFS
+	files  storage.FS                             // disk as a broker with a bucket sees it; nil: disk itself
 	bucket *buckettest.Bucket                     // nil: the broker runs without Offsite
 	wrap   func(*buckettest.Bucket) bourse.Bucket // may be nil
 	tuning offsite.Tuned
@@ -115,7 +117,7 @@ func (h *host) open() (err error) {
 		opts.Engine, err = bourse.NewLocalEngine(dataDir, localOptions(h.disk))
 	} else {
 		opts.Dir = dataDir
-		opts.Offsite.Bucket = on(h.tuning, h.wrapped(), h.disk)
+		opts.Offsite.Bucket = on(h.tuning, h.wrapped(), cmp.Or[storage.FS](h.files, h.disk))
 	}
 	if err == nil {
 		h.Broker, err = bourse.NewBroker(ctx, opts)

@@ -204,3 +204,42 @@ func TestABusyBrokerReplacesADeletedBackup(t *testing.T) {
 		require.Contains(t, h.log.String(), "something else has deleted the backup")
 	})
 }
+
+// A proxy with a limit on the size of requests lets the links through, but not the parts of a base.
+func TestBaseThatCannotBeUploadedIsAProblem(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *host) {
+		h.start("a").bucket.SetRule(only(buckettest.Create, bases, buckettest.Fate{Fault: buckettest.Fails}))
+		h.churn(2 * int(small.BaseBytes))
+		elapse(time.Minute)
+		h.send("b")
+		h.catchUp()
+		logged := h.log.String()
+		for _, id := range numbered("b", 5) {
+			h.send(id)
+			elapse(10 * time.Second)
+		}
+		require.Equal(t, "behind", h.stats().State)
+		require.Contains(t, h.stats().Problem, "503")
+		require.Equal(t, logged, h.log.String(), "each link is logged as the end of an outage")
+
+		h.bucket.SetRule(nil)
+		elapse(time.Minute)
+		require.Equal(t, bourse.OffsiteStats{State: "ok", Wait: h.waits()}, h.stats())
+	})
+}
+
+func TestCloseReplacesABackupThatIsKnownToBeDeleted(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *host) {
+		h.start("a").catchUp()
+		for _, name := range h.bucket.Names("") {
+			h.bucket.Remove(name)
+		}
+		h.bucket.SetRule(only(buckettest.Create, bases, buckettest.Fate{Takes: 5 * time.Second}))
+		elapse(10 * time.Minute)
+		h.send("b")
+		elapse(time.Second)
+		require.Equal(t, "behind", h.stats().State, "nothing can be restored")
+		h.stop()
+		require.Equal(t, []string{"a", "b"}, h.backedUp())
+	})
+}
