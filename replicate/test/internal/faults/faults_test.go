@@ -155,6 +155,10 @@ var fixedRuns = []spec{
 	{SetUp: "balanced", Seed: 1, Faults: 2, NoFlows: true, Kinds: []string{"deploy", "lost client"}},
 	{SetUp: "five", Seed: 1, Faults: 2, Submitters: 1},
 	{SetUp: "seven", Seed: 1, Faults: 3, Submitters: 1},
+
+	// This seed has Offsite.Wait.
+	{SetUp: "single", Seed: 41, Faults: 4, NoFlows: true, Loops: true, Kinds: []string{"no descriptors"}},
+
 	{SetUp: "three", Seed: 838577962, Faults: 13, Tenants: true},  // the last fault slows the network of the metadata group's leader
 	{SetUp: "server", Seed: 539029325, Faults: 14, Tenants: true}, // the jobs of the last lost client are suspected of crashes
 }

@@ -176,10 +176,9 @@ func (r *run) drawPlan() {
 }
 
 // drawOffsite gives a bucket to four of seven single processes in a bubble, and Wait to half of those. A bucket would make up for a planted
-// bug of the disk. And the upload may close a segment to open another, which the fault "no descriptors" never allows.
+// bug of the disk.
 func (r *run) drawOffsite() {
-	mayRunShort := r.has(loops|flowless) && (len(r.Kinds) == 0 || slices.Contains(r.Kinds, "no descriptors"))
-	if !r.has(virtual) || r.setUp.role != app.Single || r.IgnoreSync || r.EarlySync || mayRunShort {
+	if !r.has(virtual) || r.setUp.role != app.Single || r.IgnoreSync || r.EarlySync {
 		return
 	}
 	r.plan.Offsite = r.Seed%7 >= 3

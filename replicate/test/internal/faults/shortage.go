@@ -29,6 +29,11 @@ func (r *run) deprive(of world.Resource) {
 			r.strikes(victims[0], "")
 		}
 		release := r.hinder(victims...)
+		// A single process cannot read a segment that is closed, as after a restart, or because its upload has tried to open another.
+		if of == world.Descriptors && !r.has(cluster) {
+			r.setMode(func(m *app.Mode) { m.Unreadable = true })
+			defer r.setMode(func(m *app.Mode) { m.Unreadable = false })
+		}
 		r.thaw = r.takeResource(of, victims)
 		caller := r.anyBroker()
 		const segments = 3

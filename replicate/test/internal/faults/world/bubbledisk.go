@@ -208,8 +208,13 @@ func (d *disk) cure() {
 	}
 }
 
-// discard deletes what a killed process has left.
-func (d *disk) discard() { must(os.RemoveAll(d.dir)) }
+// discard deletes what a killed process has left. Its goroutines may wait for the bucket until a later fault has taken all descriptors.
+// The files then stay until the end of the run.
+func (d *disk) discard() {
+	if err := os.RemoveAll(d.dir); !errors.Is(err, syscall.EMFILE) {
+		must(err)
+	}
+}
 
 // change is to be called as "defer d.change()()".
 func (d *disk) change() func() {
