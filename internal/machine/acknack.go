@@ -126,11 +126,11 @@ func (q *Queue) release(s model.SlotID, c *model.Settle) {
 		q.forgetCrashes(&e)
 		q.trackReturn(&e)
 	}
-	if c.Pause == model.NotStarted && q.rules >= RulesJobs {
+	if c.Pause == model.NotStarted && q.rules.refundsUnstarted() {
 		q.refundToken()
 		q.refundGroup(e)
 	}
-	if c.Pause == model.NotStarted && c.Note == model.Unsent && q.rules >= RulesAMQPParity && !heldBack {
+	if c.Pause == model.NotStarted && c.Note == model.Unsent && q.rules.undoesUnsent() && !heldBack {
 		e.Deliveries--
 		q.sawUnsent = true
 	}

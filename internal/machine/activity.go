@@ -66,7 +66,7 @@ func (q *Queue) Collect(a *model.Activity) bool {
 func (m *Machine) ForgetActivity() {
 	for _, q := range m.Order {
 		q.Collect(&m.Deleted)
-		if !storesRedeliveries(q.rules) {
+		if !q.rules.storesRedeliveries() {
 			q.redeliveries = 0
 		}
 	}

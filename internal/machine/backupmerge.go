@@ -147,7 +147,7 @@ func (x *Merged) findTransits(all []model.Receipt) {
 		}
 		last := &x.Transits[len(x.Transits)-1]
 		last.Have = append(last.Have, c.Queue)
-		if c.Transfer.IsDeadLetter() && x.rules >= RulesTaggedState { // the transfer stays pending if another target is full
+		if c.Transfer.IsDeadLetter() && x.rules.movesPartially() { // the transfer stays pending if another target is full
 			x.Queues[model.QueueID(c.Transfer.From)].addCopy(c.Transfer.Which, c.Queue)
 		}
 	}

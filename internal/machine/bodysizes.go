@@ -59,7 +59,7 @@ func (s *overheads) memory() int64 {
 // measuresBodies reports whether q measures arriving messages. A strict MaxMessages is enough, so that a MaxBytes that is added to it is
 // exact at once.
 func (q *Queue) measuresBodies() bool {
-	return q.Def.StrictLimits && (q.Def.CountsBodies() || q.Def.Limited() && q.rules >= RulesTaggedState)
+	return q.Def.StrictLimits && (q.Def.CountsBodies() || q.Def.Limited() && q.rules.measuresAllBodies())
 }
 
 // counted returns how much of the size of an arriving message counts against the limit.
@@ -77,7 +77,7 @@ func (q *Queue) waitingBodies(whole int64) int64 {
 		waiting = s.total.minus(q.ledger.measured)
 		suspended = s.suspended
 	}
-	if q.rules < RulesTaggedState {
+	if !q.rules.measuresAllBodies() {
 		return max(whole-waiting.overheads, 0)
 	}
 	waiting = waiting.minus(suspended)

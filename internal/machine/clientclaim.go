@@ -147,7 +147,7 @@ func (q *Queue) rename(c *consumer, id model.ConsumerID, tags []uint64) {
 	for _, h := range q.holds.between(c.id, 0, lastTag) {
 		if _, named := slices.BinarySearch(tags, h.tag); named {
 			q.addHold(hold{id, h.tag, h.deadline, h.group}) // first, so that the group is never free
-			if q.rules >= RulesTaggedState && q.flows.HasHandler(c.id, h.tag) {
+			if q.rules.keepsHandlersOnClaim() && q.flows.HasHandler(c.id, h.tag) {
 				q.flows.MoveHandler(c.id, h.tag, id) // otherwise endHold would tell the flow that the handler has returned
 			}
 		}

@@ -266,7 +266,7 @@ func (q *Queue) lossOf(c *consumer) (lastError, note string) {
 	switch {
 	case c.lease != nil:
 		return model.ErrorSessionLost, model.ErrorSessionLost
-	case q.rules >= RulesSessions:
+	case q.rules.notesLostConsumer():
 		return model.ErrorLost, model.ErrorLost
 	}
 	return model.ErrorLost, ""

@@ -14,7 +14,7 @@ const (
 )
 
 func (m *Machine) maxConsumers() int {
-	if m.rules < RulesAMQPParity {
+	if !m.rules.allowsManyConsumers() {
 		return MaxConsumersFirst
 	}
 	return MaxConsumers
@@ -73,7 +73,7 @@ func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
 		return
 	}
 	c := &consumer{id: id, prefetch: prefetch, priority: priority, pull: prefetch == 0, standby: q.Def.SingleActiveConsumer}
-	if id.OfAMQP() && q.rules >= RulesTaggedState {
+	if id.OfAMQP() && q.rules.servesAMQPInTurn() {
 		c.lastServed = q.consumers.deliveries // its turn comes last
 	}
 	q.consumers.attach(c)

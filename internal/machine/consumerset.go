@@ -100,7 +100,7 @@ type consumerSet struct {
 // orderConsumers must follow each change of the rules or of the number of AMQP consumers.
 func (q *Queue) orderConsumers() {
 	r := &q.consumers
-	inTurn := r.amqp > 0 && q.rules >= RulesTaggedState
+	inTurn := r.amqp > 0 && q.rules.servesAMQPInTurn()
 	if inTurn == r.inTurn {
 		return
 	}

@@ -91,7 +91,7 @@ func (q *Queue) firstSuspect() (Entry, bool) {
 // countsCrashes reports whether the loss of c counts as a crash of its messages. An AMQP consumer keeps the behaviour of RabbitMQ. The
 // consumer of Get has no buffer in which a suspect could wait, and its callers may be other processes.
 func (q *Queue) countsCrashes(c *consumer) bool {
-	return q.rules >= RulesTaggedState && !c.pull && !c.id.OfAMQP()
+	return q.rules.countsCrashes() && !c.pull && !c.id.OfAMQP()
 }
 
 // lose ends the delivery in slot s, whose consumer was lost.

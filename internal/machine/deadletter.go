@@ -141,7 +141,7 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	}
 	var refused []Refusal
 	refused, out = m.fullTargets(source, d, size, *r, out)
-	if len(refused) > 0 && m.rules < RulesTaggedState {
+	if len(refused) > 0 && !m.rules.movesPartially() {
 		return Applied{Answer: refusedAnswer(0, refused)}, out
 	}
 	if len(refused) > 0 || source.CopiesOf(seq) != nil {

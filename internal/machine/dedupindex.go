@@ -14,7 +14,7 @@ import (
 //
 // Generated ids are looked up as well as remembered, because the retry of a publish may reach the log before the publish itself.
 func (q *Queue) keyOf(in *incoming) model.IDKey {
-	if in.Flags&model.FlagDeaths != 0 || in.Flags&model.FlagGivenID == 0 && q.rules < RulesJobs {
+	if in.Flags&model.FlagDeaths != 0 || in.Flags&model.FlagGivenID == 0 && !q.rules.remembersGeneratedIDs() {
 		return model.IDKey{}
 	}
 	return in.idKey()
@@ -191,7 +191,7 @@ func (q *Queue) isDuplicate(in *incoming) bool {
 // keepsUnique reports whether a dead letter from that origin holds its id again. Dedup.Window ignores it: that setting guards against
 // repeated publishes, and would take the message for a duplicate of itself.
 func (q *Queue) keepsUnique(from origin) bool {
-	return from.isReplay() && q.rules >= RulesTaggedState && q.dedup().EndsWithMessage()
+	return from.isReplay() && q.rules.replayHoldsUniqueID() && q.dedup().EndsWithMessage()
 }
 
 // hasTwin reports whether a replayed message must stay where it is, because another message holds its id. Treating it as a duplicate would

@@ -119,5 +119,5 @@ func (q *Queue) sealedForPublish() bool { return q.sealed&model.OnlyEmpty != 0 }
 // holdsPublishes reports whether a publish must wait for a seal to end, or behind the publishes that a seal has blocked. Only an update
 // ends a seal, so a queue with revision 0 has none of the latter.
 func (q *Queue) holdsPublishes() bool {
-	return q.sealedForPublish() || q.blocked.over < q.blocked.given && q.Revision > 0 && q.rules >= RulesSeals
+	return q.sealedForPublish() || q.blocked.over < q.blocked.given && q.Revision > 0 && q.rules.ordersPublishesBehindSeal()
 }

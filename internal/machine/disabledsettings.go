@@ -45,7 +45,7 @@ func (s switchedOff[T]) after(q *Queue, had, next T) switchedOff[T] {
 	switch {
 	case next != off:
 		return switchedOff[T]{}
-	case had != off && q.rules >= RulesJobs:
+	case had != off && q.rules.retainsDisabledSettings():
 		return switchedOff[T]{had, q.now + model.Instant(RecordWhileOff)}
 	}
 	return s

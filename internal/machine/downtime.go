@@ -31,7 +31,7 @@ func (q *Queue) horizon() model.Instant {
 
 // timerCutoff returns the time after which no timer of a message fires unless q is used again, or 0 if there is no such time.
 func (q *Queue) timerCutoff() model.Instant {
-	if !q.lifetime.begun || q.rules < RulesTimers {
+	if !q.lifetime.begun || !q.rules.ordersLateTimers() {
 		return 0
 	}
 	return q.UnusedUntil()
@@ -79,7 +79,7 @@ func (q *Queue) dueOf(d dying) model.Instant {
 // a queue that may expire, the backoff then also counts from the deadline.
 func (q *Queue) missDeadline(e Entry, deadline model.Instant, out []Effect) []Effect {
 	pause := q.retryBackoff(&e)
-	late := q.rules >= RulesTimers && q.now-deadline > LateThreshold
+	late := q.rules.ordersLateTimers() && q.now-deadline > LateThreshold
 	if late && q.lifetime.begun {
 		pause -= time.Duration(q.now - deadline)
 	}
@@ -132,7 +132,7 @@ func (q *Queue) dyingDue() (due model.Instant) {
 // keepAwaited restarts the lifetime of each queue that a late message may reach, if that message was due before a given time and before the
 // queue expired.
 func (m *Machine) keepAwaited(before model.Instant) {
-	if m.rules < RulesTimers || m.Role != RoleAll {
+	if !m.rules.ordersLateTimers() || m.Role != RoleAll {
 		return
 	}
 	for _, o := range m.Topology.Awaiting(m.Overdue(before)) {

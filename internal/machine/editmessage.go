@@ -62,7 +62,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 			break
 		}
 		res.Kept = 1
-		if q.rules >= RulesTaggedState {
+		if q.rules.relabelsEdited() {
 			q.relabel(&e, &edited)
 		}
 		out = q.edit(p, &edited, out)
@@ -80,7 +80,7 @@ func (m *Machine) replay(q *Queue, p model.Position, ref engine.Ref, size int, r
 	// The message leaves q first. If q is also the target, it must not be delivered from its old place.
 	e := q.takeOut(p)
 	var overhead uint32 // it would make the other messages of q look smaller
-	if q.rules >= RulesTenants {
+	if q.rules.replayKeepsStrictLimits() {
 		overhead = q.dropOverhead(&e)
 	}
 	from, where := fromReplay, *r
@@ -213,7 +213,7 @@ func (q *Queue) replaceContent(e *Entry, in *incoming, out []Effect) []Effect {
 	q.bytesGone += uint64(e.Size)
 	q.bytesIn += uint64(in.size)
 	overhead := q.dropOverhead(e)
-	if overhead != 0 && q.rules >= RulesTaggedState {
+	if overhead != 0 && q.rules.measuresAllBodies() {
 		overhead = in.overhead()
 	}
 	e.Ref = in.ref

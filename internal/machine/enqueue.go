@@ -57,7 +57,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, from origin,
 		}
 		taken++
 		duplicates += q.Count.Duplicates - before
-		if q.Def.Dedup.EndsWithMessage() && q.rules >= RulesTaggedState && kept > 0 && q.Count.Duplicates == before {
+		if q.Def.Dedup.EndsWithMessage() && q.rules.namesUniqueQueues() && kept > 0 && q.Count.Duplicates == before {
 			accepted.AddedTo = append(accepted.AddedTo, q.Def.ID)
 		}
 	}

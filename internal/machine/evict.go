@@ -87,7 +87,7 @@ func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Ef
 	}
 	q.endEviction()
 	// The outcome of a victim may have to expire. If a victim held up the windows of consumers, the next message is due now.
-	if q.status != nil || m.rules >= RulesTaggedState {
+	if q.status != nil || m.rules.refillsWindows() {
 		m.arm(q)
 	}
 	return out

@@ -68,7 +68,7 @@ func (r *consumerSet) forgetFailures(c *consumer) {
 
 // noteFailure counts the failed delivery of e to c, before e.Failures does.
 func (q *Queue) noteFailure(c *consumer, e *Entry) {
-	if q.rules < RulesTaggedState || c.pull || c.orphaned() {
+	if !q.rules.ranksFailingConsumers() || c.pull || c.orphaned() {
 		return
 	}
 	f := &c.failures

@@ -37,7 +37,7 @@ func (m *Machine) applyFlow(kind model.CommandKind, ref engine.Ref, r *wire.Read
 		for i := range messages {
 			head, _ := flowgraph.DecodeStepHead(new(wire.NewReader([]byte(messages[i].Head))))
 			m.sawAMQP.note(&head)
-			if m.rules < RulesTaggedState {
+			if !m.rules.measuresAllBodies() {
 				messages[i].Overhead = 0
 			}
 		}
@@ -90,7 +90,7 @@ func (m *Machine) addSteps(a *flowgraph.Addition, messages []flowgraph.StepMessa
 		return res, out
 	}
 	home.flowState().MakeGraph()
-	a.Recoverable = a.Recoverable || m.rules >= RulesDurable
+	a.Recoverable = a.Recoverable || m.rules.recoversFlows()
 	added, err := m.graph().Add(m.Now, a, messages)
 	switch {
 	case errors.Is(err, flowgraph.ErrStale):

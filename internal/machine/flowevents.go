@@ -152,7 +152,7 @@ func (m *Machine) takeEventBatch(ref engine.Ref, r *wire.Reader, out []Effect) (
 		btree.ReplaceOrInsert(s.kept, receipt(c))
 		from := model.QueueID(c.Transfer.From)
 		for i := range events {
-			if m.rules >= RulesTaggedState {
+			if m.rules.restatesLosses() {
 				q.graph().RestateLoss(from, &events[i])
 			}
 			s.passFence(c, &events[i])

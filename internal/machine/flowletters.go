@@ -12,7 +12,7 @@ import (
 // them, because only it can read and rewrite a message.
 
 // tracksJobs reports whether q tells the flows where the jobs of their steps go after a death or a cancellation.
-func (q *Queue) tracksJobs() bool { return q.rules >= RulesDurable }
+func (q *Queue) tracksJobs() bool { return q.rules.recoversFlows() }
 
 // letterLost reports that the message with a number is gone, if it is the dead letter of a step.
 func (q *Queue) letterLost(number uint64, loss model.LetterLoss) {

@@ -15,7 +15,7 @@ const flowOutageGap = model.Instant(10 * time.Second)
 
 // resumeFlows restarts the timeout of all open flows.
 func (m *Machine) resumeFlows() {
-	if q := m.Queues[model.ParkingID]; m.rules >= RulesFlowChecks && q != nil {
+	if q := m.Queues[model.ParkingID]; m.rules.restartsOpenFlows() && q != nil {
 		q.graph().Resume(m.Now)
 	}
 }

@@ -23,7 +23,7 @@ func (q *Queue) outcomeOf(e *Entry) model.StepOutcome {
 // noteCutShort tells the flow of e, if it has one, of an attempt whose error is text, if that may have left its work half done. The flow
 // remembers it, since a later attempt replaces the error.
 func (q *Queue) noteCutShort(e *Entry, text string) {
-	if q.rules >= RulesTaggedState && q.isStep(*e) && model.CutShort(text) {
+	if q.rules.reportsCutShort() && q.isStep(*e) && model.CutShort(text) {
 		q.flows.ReportCutShort(q.number(*e))
 		q.listFlows()
 	}
@@ -74,7 +74,7 @@ func (q *Queue) shelve(e *Entry, done bool) {
 	case e.Deliveries > 0:
 		side.optional.start = 0
 	}
-	if q.rules < RulesTaggedState {
+	if !q.rules.measuresAllBodies() {
 		side.overhead = 0
 	}
 	q.flows.Shelve(side.shelved(q.number(*e), e), side.journal.Journal)

@@ -77,7 +77,7 @@ func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect 
 	if n.Text != "" && m.Role == RoleAll { // the event of another log has brought the values
 		known.journal.Journal, known.record.pins = m.queue(model.ParkingID).takeSignals(known.journal.Journal)
 	}
-	if q.rules >= RulesTaggedState {
+	if q.rules.measuresAllBodies() {
 		known.overhead = n.Message.Overhead
 	}
 	in := incomingStep(&n.Message, &known)

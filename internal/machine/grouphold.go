@@ -41,7 +41,7 @@ func (q *Queue) holdGroup(s model.SlotID) (tell []Effect) {
 	dv := q.ledger.slots[s]
 	c := dv.holder
 	h := hold{consumer: c.id, tag: dv.tag, deadline: dv.deadline}
-	if q.rules >= RulesJobs && dv.Counted && !dv.beingRequeued() {
+	if q.rules.holdsGroupsOfCancelled() && dv.Counted && !dv.beingRequeued() {
 		h.group = q.groupOf(dv.Entry).name
 	} else if !q.flows.HasHandler(c.id, dv.tag) {
 		return nil

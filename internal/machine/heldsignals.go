@@ -36,7 +36,7 @@ func isSignalKey(key string) bool { return model.IsHandle(key[:max(len(key)-sign
 func (q *Queue) holdSignals(j model.Journal) model.Journal {
 	s := &q.archive.results
 	return j.ChangeValues(func(value string) string {
-		if q.rules < RulesTaggedState || len(value) <= model.MaxInlineBytes {
+		if !q.rules.leavesValuesInLog() || len(value) <= model.MaxInlineBytes {
 			return value
 		}
 		span, found := q.refs.take(value)
@@ -84,7 +84,7 @@ func (q *Queue) SignalAt(handle string) (model.Span, bool) {
 
 // setShelvedJournal replaces the journal of a shelved job, and leaves its long values in the log.
 func (q *Queue) setShelvedJournal(number uint64, j model.Journal) {
-	if q.rules >= RulesTaggedState {
+	if q.rules.leavesValuesInLog() {
 		pins := q.archive.shelved.pinsOf(number)
 		j = j.ChangeValues(func(value string) string { return q.refs.store(value, &pins) })
 		q.archive.shelved.setPins(number, pins) // one that a new signal has replaced goes when the job leaves the shelf

@@ -172,7 +172,7 @@ func (q *Queue) level(priority uint8) uint8 {
 
 // priorityFor returns a priority that gives a message that level.
 func (q *Queue) priorityFor(level uint8) uint8 {
-	if q.Def.QuorumPriorities && level > 0 && q.rules >= RulesTaggedState {
+	if q.Def.QuorumPriorities && level > 0 && q.rules.restoresQuorumLevel() {
 		return model.QuorumHighPriority
 	}
 	return level

@@ -52,7 +52,7 @@ func (dv *delivery) attempt(now model.Instant, ran time.Duration) lastAttempt {
 // cluster must wait for RulesOutages. A single process need not, since no earlier release has written such a command.
 func (m *Machine) noteInterruption(q *Queue, c *model.Settle) {
 	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
-	if s == model.NoSlot || m.rules < RulesAlone || m.Shared && m.rules < RulesOutages {
+	if s == model.NoSlot || !m.rules.recordsInterruptions(m.Shared) {
 		return
 	}
 	m.NeedsCheckpoint = true // after a rollback, a replay would lack the attempt, and keep the records that it has displaced

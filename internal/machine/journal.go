@@ -89,7 +89,7 @@ func (q *Queue) originFor(number uint64, arrived model.Instant) uint64 {
 func (q *Queue) setJournal(j journal) {
 	s := q.makeJournals()
 	btree.ReplaceOrInsert(s.all, j)
-	if !s.extended && q.rules >= RulesTaggedState {
+	if !s.extended && q.rules.marksExtendedJournals() {
 		s.extended = j.Extended()
 	}
 }

@@ -61,7 +61,7 @@ func (x lastError) text() string {
 // mistaken for its reason.
 func (q *Queue) noteError(e *Entry, text string) {
 	q.noteCutShort(e, text)
-	if text == "" || q.rules < RulesJobs {
+	if text == "" || !q.rules.keepsLastErrors() {
 		q.forgetError(e)
 		return
 	}

@@ -127,7 +127,7 @@ func (q *Queue) acceptsDeadLetter(in *incoming, lessMessages, lessBytes int64) b
 // ignoresDyingFor reports whether the dying messages of q leave their room to the dead letter in. They may be waiting for its place in a
 // full dead-letter queue, so counting them would deadlock both queues. That is likely if it has died in q before, or if q is stuck.
 func (q *Queue) ignoresDyingFor(in *incoming) bool {
-	if q.rules < RulesTaggedState || !q.countsDying() || !q.HasDying() || in.Flags&model.FlagDeaths == 0 {
+	if !q.rules.avoidsDeadLetterDeadlock() || !q.countsDying() || !q.HasDying() || in.Flags&model.FlagDeaths == 0 {
 		return false
 	}
 	deaths, _ := model.DecodeDeaths(in.envelope().Deaths) // on an error, it has not died here
@@ -151,7 +151,7 @@ func (q *Queue) isStuck() bool {
 // fitsEdited reports whether e, which is ready or delayed, may be replaced by another message.
 func (q *Queue) fitsEdited(e Entry, in *incoming) bool {
 	growth := int64(in.size) - int64(e.Size)
-	if had := q.overheadOf(&e); had != 0 && q.Def.CountsBodies() && q.rules >= RulesTaggedState {
+	if had := q.overheadOf(&e); had != 0 && q.Def.CountsBodies() && q.rules.measuresAllBodies() {
 		growth -= int64(in.overhead()) - int64(had)
 	}
 	messages, bytes := q.Length()

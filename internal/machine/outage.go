@@ -29,7 +29,7 @@ func (m *Machine) noteTimeJump(by model.Instant) {
 	if by > flowOutageGap {
 		m.resumeLateFlows()
 	}
-	if m.rules < RulesOutages || len(m.members.all) == 0 {
+	if !m.rules.outlastsOutages() || len(m.members.all) == 0 {
 		return
 	}
 	m.members.outageEnded = m.Now
@@ -54,7 +54,7 @@ type deadlineCheck struct {
 }
 
 // ChecksDeadlines reports whether the timer of m's leader must propose AppendDeadlines in place of AppendTick.
-func (m *Machine) ChecksDeadlines() bool { return m.Shared && m.rules >= RulesOutages }
+func (m *Machine) ChecksDeadlines() bool { return m.Shared && m.rules.outlastsOutages() }
 
 // AppendDeadlines appends a tick at which the deliveries of nodes miss their deadlines. If grace is positive, they get that much more time
 // instead.
@@ -77,12 +77,12 @@ func (m *Machine) checkDeadlines(r *wire.Reader, at model.Instant, out []Effect)
 // outlastsOutages reports whether only a CmdDeadlines ends dv. That does not hold in a queue without subscribers that is due to expire: the
 // message would be deleted with it, where its deadline makes it a dead letter first (downtime.go).
 func (q *Queue) outlastsOutages(dv *delivery) bool {
-	return q.rules >= RulesOutages && dv.holder.id.OfNode() && q.timerCutoff() == 0
+	return q.rules.outlastsOutages() && dv.holder.id.OfNode() && q.timerCutoff() == 0
 }
 
 // noteLeft records that a session has left in order.
 func (m *Machine) noteLeft(session uint32) {
-	if m.rules < RulesOutages {
+	if !m.rules.outlastsOutages() {
 		return
 	}
 	left := append(m.members.left, session)

@@ -47,7 +47,7 @@ func decodeStep(r *wire.Reader) int {
 func (m *Machine) setPace(step int) {
 	begins := m.pace.step == 0
 	m.pace.step = step
-	if !begins || m.rules < RulesTaggedState {
+	if !begins || !m.rules.refillsWindows() {
 		return
 	}
 	for _, q := range m.Order {

@@ -128,7 +128,7 @@ func (d *Draft) makeFrom(base *topology.Topology, rules Rules, each func()) {
 	}
 	d.had = base.WithLimits(d.limits)
 	if d.reconciling != nil {
-		d.reconciling.KeepUsed = rules >= RulesTaggedState
+		d.reconciling.KeepUsed = rules.keepsUsedExchanges()
 		d.next, d.queues, d.err = d.reconciling.Apply(d.had, d.ds, each)
 		return
 	}

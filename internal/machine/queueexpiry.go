@@ -94,7 +94,7 @@ func (q *Queue) expired(now model.Instant) bool {
 // lifetimeEnd returns when q is to be deleted. It returns 0 if its lifetime is not running, or while its dead letters have yet to leave. A
 // use during that wait keeps the queue.
 func (q *Queue) lifetimeEnd() model.Instant {
-	if !q.lifetime.begun || q.lifetime.deleteReason != DeleteNone || q.rules >= RulesTimers && btree.Len(q.dying) > 0 {
+	if !q.lifetime.begun || q.lifetime.deleteReason != DeleteNone || q.rules.ordersLateTimers() && btree.Len(q.dying) > 0 {
 		return 0
 	}
 	return q.UnusedUntil()
@@ -122,7 +122,7 @@ func (m *Machine) deleteExpired(out []Effect) []Effect {
 		if m.pace.spent() {
 			break
 		}
-		if m.rules >= RulesTimers && q.HasPendingDeadLetters(m.Now) {
+		if m.rules.ordersLateTimers() && q.HasPendingDeadLetters(m.Now) {
 			out = m.advance(m.queue(q.Def.ID), out)
 			if q.HasPendingDeadLetters(m.Now) {
 				m.pace.left -= deletionWork

@@ -69,7 +69,7 @@ func (m *Machine) update(session model.SessionID, d model.Settings, inSteps bool
 	if err := m.Topology.AnyLockedFor(session, []model.Declaration{d}); err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
-	if err := d.Validate(); err != nil && m.rules < RulesTaggedState { // which also refuses ParkingQueue
+	if err := d.Validate(); err != nil && !m.rules.updatesParkingQueue() { // which also refuses ParkingQueue
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	next, _, err := m.Topology.Update(d)

@@ -16,9 +16,7 @@ const redeliveriesSection = 19
 // Redelivered returns how many deliveries of q were not the first of their message.
 func (q *Queue) Redelivered() uint64 { return uint64(q.redeliveries) }
 
-func storesRedeliveries(r Rules) bool { return r >= RulesOutages }
-
-func (q *Queue) hasRedeliveries() bool { return storesRedeliveries(q.rules) && q.redeliveries > 0 }
+func (q *Queue) hasRedeliveries() bool { return q.rules.storesRedeliveries() && q.redeliveries > 0 }
 
 func (q *Queue) viewRedeliveries() func(*sectionWriter) {
 	n := q.Redelivered()

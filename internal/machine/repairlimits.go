@@ -30,7 +30,7 @@ func (s *Salvager) limitRepaired(q *Queue) {
 // sparedBelow returns the lowest number that q may evict. Before RulesOutages that is any, although evicting a repaired message makes no
 // room, so that one publish can evict them all.
 func (q *Queue) sparedBelow() uint64 {
-	if q.rules < RulesOutages {
+	if !q.rules.sparesRepaired() {
 		return 0
 	}
 	return q.repaired.below

@@ -14,6 +14,8 @@ import (
 // The version only decides whether new kinds of state are created. Existing state is maintained under any version, so the rules may be
 // lowered again. A single process does that when it closes, so that an older release can open the directory unless such state is left. In a
 // cluster the rules only rise.
+//
+// A new queue setting whose zero value behaves as before needs no branch on the version, since no earlier log has that setting.
 type Rules uint8
 
 const (
@@ -116,7 +118,7 @@ func (r Rules) AppendTo(dst []byte, _ model.Instant) []byte {
 
 func decodeRules(r *wire.Reader) Rules {
 	rules := Rules(r.Byte())
-	if rules > RulesLatest {
+	if !rules.isKnown() {
 		r.Fail()
 	}
 	return rules
@@ -135,7 +137,7 @@ func (m *Machine) RulesWhileAlone() Rules {
 }
 
 // beyondAlone reports whether m belongs to a single process, and follows rules that the previous release lacks.
-func (m *Machine) beyondAlone() bool { return m.Role == RoleAll && m.rules > RulesAlone }
+func (m *Machine) beyondAlone() bool { return m.Role == RoleAll && m.rules.preventsRollback() }
 
 // GroupsPerNode reports whether the cluster had no queue before RulesOutages, and so has one Raft group for each node by default.
 func (m *Machine) GroupsPerNode() bool { return m.groupsPerNode }
@@ -145,7 +147,7 @@ func (m *Machine) maySwitchTo(r Rules) bool {
 	if m.Shared {
 		return r > m.rules // the command of a former leader may come late
 	}
-	return r >= RulesTaggedState || m.rules < RulesTaggedState || !m.hasTaggedState()
+	return r.writesTaggedLayout() || !m.rules.writesTaggedLayout() || !m.hasTaggedState()
 }
 
 // hasTaggedState reports whether m has state that only taggedLayout can hold, or that earlier rules would harm.
@@ -157,15 +159,15 @@ func (m *Machine) hasTaggedState() bool {
 
 // SetRules does what a CmdRules does. Call it directly only for a machine whose commands are never replayed.
 func (m *Machine) SetRules(r Rules) {
-	if r >= RulesOutages && m.rules < RulesOutages && m.Role == RoleMetadata {
+	if r.startsGroupsPerNode() && !m.rules.startsGroupsPerNode() && m.Role == RoleMetadata {
 		m.groupsPerNode = m.Topology.NextID() == model.ParkingID+1
 	}
 	m.rules = r
-	if r < RulesTaggedState {
+	if !r.remembersMissedRuns() {
 		m.dropMissedRuns()
 	}
 	for _, q := range m.Order {
-		if storesRedeliveries(q.rules) != storesRedeliveries(r) { // each replica has counted from another moment
+		if q.rules.storesRedeliveries() != r.storesRedeliveries() { // each replica has counted from another moment
 			q.redeliveries = 0
 		}
 		q.rules = r
@@ -175,4 +177,145 @@ func (m *Machine) SetRules(r Rules) {
 			m.arm(q) // and so does what is due
 		}
 	}
+}
+
+// Each meaning of a version has a name below, and the code asks for the meaning. No other file compares versions.
+
+// refundsUnstarted reports whether a release with the pause NotStarted returns its tokens to the rate limits.
+func (r Rules) refundsUnstarted() bool { return r >= RulesJobs }
+
+// remembersGeneratedIDs reports whether Dedup remembers generated ids too.
+func (r Rules) remembersGeneratedIDs() bool { return r >= RulesJobs }
+
+// retainsDisabledSettings reports whether Dedup, Inbox and Status keep their data when an update switches them off.
+func (r Rules) retainsDisabledSettings() bool { return r >= RulesJobs }
+
+// holdsGroupsOfCancelled reports whether a cancelled delivery keeps blocking its message group.
+func (r Rules) holdsGroupsOfCancelled() bool { return r >= RulesJobs }
+
+// keepsLastErrors reports whether a message that has failed keeps its last error.
+func (r Rules) keepsLastErrors() bool { return r >= RulesJobs }
+
+// ordersPublishesBehindSeal reports whether a publish waits behind those that a seal has blocked.
+func (r Rules) ordersPublishesBehindSeal() bool { return r >= RulesSeals }
+
+// ordersLateTimers reports whether timers that are late take effect in the order of their times.
+func (r Rules) ordersLateTimers() bool { return r >= RulesTimers }
+
+// restartsOpenFlows reports whether the timeout of open flows restarts after an outage.
+func (r Rules) restartsOpenFlows() bool { return r >= RulesFlowChecks }
+
+// recoversFlows reports whether new flows can be retried, and queues tell them where the jobs of their steps go.
+func (r Rules) recoversFlows() bool { return r >= RulesDurable }
+
+// notesLostConsumer reports whether a message that dies with its consumer gets a note.
+func (r Rules) notesLostConsumer() bool { return r >= RulesSessions }
+
+// undoesUnsent reports whether a delivery that was never sent to its client does not count.
+func (r Rules) undoesUnsent() bool { return r >= RulesAMQPParity }
+
+// allowsManyConsumers reports whether a queue may have MaxConsumers consumers, and not only MaxConsumersFirst.
+func (r Rules) allowsManyConsumers() bool { return r >= RulesAMQPParity }
+
+// replayKeepsStrictLimits reports whether a message that is replayed into its own queue counts correctly against strict limits.
+func (r Rules) replayKeepsStrictLimits() bool { return r >= RulesTenants }
+
+// measuresAllBodies reports whether a strict MaxBytes counts the bodies of steps, edited messages and suspended jobs as it does others.
+func (r Rules) measuresAllBodies() bool { return r >= RulesTaggedState }
+
+// replayHoldsUniqueID reports whether a replayed message holds its unique id again, and is refused while a duplicate holds it.
+func (r Rules) replayHoldsUniqueID() bool { return r >= RulesTaggedState }
+
+// namesUniqueQueues reports whether the answer to a publish names the queues for unique messages that have added it.
+func (r Rules) namesUniqueQueues() bool { return r >= RulesTaggedState }
+
+// relabelsEdited reports whether an edited message is listed under its new kind.
+func (r Rules) relabelsEdited() bool { return r >= RulesTaggedState }
+
+// restoresQuorumLevel reports whether a restored step keeps its level under QuorumPriorities.
+func (r Rules) restoresQuorumLevel() bool { return r >= RulesTaggedState }
+
+// countsCrashes reports whether a message counts how often it was lost with its consumer.
+func (r Rules) countsCrashes() bool { return r >= RulesTaggedState }
+
+// ranksFailingConsumers reports whether a consumer that keeps failing ranks behind the others.
+func (r Rules) ranksFailingConsumers() bool { return r >= RulesTaggedState }
+
+// servesAMQPInTurn reports whether AMQP consumers are served in turn, however many unacked messages they have.
+func (r Rules) servesAMQPInTurn() bool { return r >= RulesTaggedState }
+
+// replacesActiveConsumer reports whether an AMQP consumer of a higher priority replaces the active one of a quorum queue.
+func (r Rules) replacesActiveConsumer() bool { return r >= RulesTaggedState }
+
+// refillsWindows reports whether a tick fills the windows of consumers that an eviction has opened.
+func (r Rules) refillsWindows() bool { return r >= RulesTaggedState }
+
+// movesPartially reports whether a dead letter goes to the targets that have room while others are full.
+func (r Rules) movesPartially() bool { return r >= RulesTaggedState }
+
+// avoidsDeadLetterDeadlock reports whether dying messages leave their room to a dead letter that they may be waiting for.
+func (r Rules) avoidsDeadLetterDeadlock() bool { return r >= RulesTaggedState }
+
+// updatesParkingQueue reports whether an update may change ParkingQueue.
+func (r Rules) updatesParkingQueue() bool { return r >= RulesTaggedState }
+
+// keepsUsedExchanges reports whether the pruning of a CmdReconcile keeps the AutoDelete exchanges that the command uses.
+func (r Rules) keepsUsedExchanges() bool { return r >= RulesTaggedState }
+
+// remembersMissedRuns reports whether a schedule remembers a run that it has missed.
+func (r Rules) remembersMissedRuns() bool { return r >= RulesTaggedState }
+
+// reportsCutShort reports whether a flow hears of each attempt of a step that was cut short.
+func (r Rules) reportsCutShort() bool { return r >= RulesTaggedState }
+
+// keepsHandlersOnClaim reports whether a flow keeps waiting for the handler of a cancelled step when its consumer is claimed.
+func (r Rules) keepsHandlersOnClaim() bool { return r >= RulesTaggedState }
+
+// restatesLosses reports whether an event from another Raft group passes through flowgraph.Graph.RestateLoss.
+func (r Rules) restatesLosses() bool { return r >= RulesTaggedState }
+
+// leavesValuesInLog reports whether long results, signals and progress stay in the log, and memory has only their handles.
+func (r Rules) leavesValuesInLog() bool { return r >= RulesTaggedState }
+
+// allowsLargeJournals reports whether journals have model.LargeJournalLimits.
+func (r Rules) allowsLargeJournals() bool { return r >= RulesTaggedState }
+
+// marksExtendedJournals reports whether a queue records that it has had a journal which earlier releases cannot read.
+func (r Rules) marksExtendedJournals() bool { return r >= RulesTaggedState }
+
+// writesTaggedLayout reports whether every snapshot has taggedLayout.
+func (r Rules) writesTaggedLayout() bool { return r >= RulesTaggedState }
+
+// outlastsOutages reports whether a time without a quorum ends neither leases nor ack deadlines.
+func (r Rules) outlastsOutages() bool { return r >= RulesOutages }
+
+// sparesRepaired reports whether a queue evicts no message of a repaired backlog.
+func (r Rules) sparesRepaired() bool { return r >= RulesOutages }
+
+// storesRedeliveries reports whether the count of redeliveries is part of the state.
+func (r Rules) storesRedeliveries() bool { return r >= RulesOutages }
+
+// startsGroupsPerNode reports whether a cluster that has no queue yet gets one Raft group for each node.
+func (r Rules) startsGroupsPerNode() bool { return r >= RulesOutages }
+
+// recordsInterruptions reports whether the history gets an attempt that a shutdown has cut short. shared is Machine.Shared.
+func (r Rules) recordsInterruptions(shared bool) bool {
+	return r >= RulesAlone && (!shared || r >= RulesOutages)
+}
+
+// needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
+func (r Rules) needsLayout() bool { return r != RulesFirst }
+
+// preventsRollback reports whether the previous release lacks the version.
+func (r Rules) preventsRollback() bool { return r > RulesAlone }
+
+// isKnown reports whether this release has the version.
+func (r Rules) isKnown() bool { return r <= RulesLatest }
+
+// journalLimits returns the limits for the journal of a message that has size bytes by itself.
+func (r Rules) journalLimits(size int) model.JournalLimits {
+	if !r.allowsLargeJournals() {
+		return model.FirstJournalLimits
+	}
+	return model.LargeJournalLimits(size)
 }

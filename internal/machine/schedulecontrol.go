@@ -69,7 +69,7 @@ func (m *Machine) noteRun(a *model.ScheduleState, c *model.ScheduleRun) {
 	}
 	// The other policies make up for what was missed. A schedule of seconds skips runs at each restart, which is not worth a report.
 	missed := c.Outcome == model.OutcomeNone || c.RunAt != 0 && time.Duration(c.RunAt-c.Due) > model.MissedAfter
-	if missed && c.Skipped > 0 && a.CatchUp == model.CatchUpSkip && m.rules >= RulesTaggedState {
+	if missed && c.Skipped > 0 && a.CatchUp == model.CatchUpSkip && m.rules.remembersMissedRuns() {
 		a.Missed = model.MissedRun{At: c.Due + shown, Until: m.Now + model.Instant(model.MissedFor)}
 	}
 }

@@ -82,7 +82,7 @@ func (q *Queue) challenger() (best *consumer) {
 	if active == nil || active.priority >= q.consumers.topPriority || !active.id.OfAMQP() {
 		return nil
 	}
-	if q.rules < RulesTaggedState || !q.Def.IsQuorum() || q.singleActive.count >= math.MaxUint32-epochsLost {
+	if !q.rules.replacesActiveConsumer() || !q.Def.IsQuorum() || q.singleActive.count >= math.MaxUint32-epochsLost {
 		return nil
 	}
 	for _, c := range q.consumers.all {

@@ -28,7 +28,7 @@ type layout byte
 const taggedLayout layout = 10
 
 func (m *Machine) layout() layout {
-	if m.rules >= RulesTaggedState || m.schedules.hasControls() {
+	if m.rules.writesTaggedLayout() || m.schedules.hasControls() {
 		return taggedLayout
 	}
 	// A Raft group may get a tagged setting before it gets the rules, and has no topology whose version would announce that.
@@ -55,7 +55,7 @@ func (m *Machine) appendRules(dst []byte, l layout) []byte {
 
 func (m *Machine) readRules(r *wire.Reader) (layout, error) {
 	l, rules := layout(r.Byte()), Rules(r.Byte())
-	if r.Err() == nil && (l < ruledLayout || l > taggedLayout || rules > RulesLatest) {
+	if r.Err() == nil && (l < ruledLayout || l > taggedLayout || !rules.isKnown()) {
 		return 0, errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
 			engine.ErrForeignDir, l, rules, taggedLayout, RulesLatest)
 	}

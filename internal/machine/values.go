@@ -11,7 +11,7 @@ import (
 // storeValues follows a change of the journal or the progress of a message. It replaces the long values that the present command has
 // brought by handles, and frees those that are no longer used.
 func (q *Queue) storeValues(number uint64) {
-	if q.rules < RulesTaggedState {
+	if !q.rules.leavesValuesInLog() {
 		return
 	}
 	pins := q.records.pinsOf(number)
@@ -52,14 +52,6 @@ func (q *Queue) usedPins(pins model.Pins, j model.Journal, more string) model.Pi
 		q.refs.free(span)
 		return 0
 	})
-}
-
-// journalLimits returns the limits for the journal of a message that has size bytes by itself.
-func (r Rules) journalLimits(size int) model.JournalLimits {
-	if r < RulesTaggedState {
-		return model.FirstJournalLimits
-	}
-	return model.LargeJournalLimits(size)
 }
 
 // ownSize returns the size of e without the values that it has carried into q.
@@ -176,7 +168,7 @@ func (f flowResults) Retain(result string) string {
 func (f flowResults) Release(kept string) { f.q.archive.results.release(f.q.refs, kept) }
 
 func (q *Queue) retainResult(result string, inline int) string {
-	if q.rules < RulesTaggedState {
+	if !q.rules.leavesValuesInLog() {
 		return result
 	}
 	return q.archive.results.retain(q.refs, result, inline)
