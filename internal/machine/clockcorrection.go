@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -149,18 +150,18 @@ func (q *Queue) prepareWall(by, since model.Instant) *preparation {
 		}
 		return max(at-by, min(at, since))
 	}
-	convert(p, &q.delayed, func(d delayed) delayed {
+	trees.Convert(&p.Rebuild, &q.delayed, func(d delayed) delayed {
 		d.at = moved(d.at, d.Deliveries == 0 && q.optionalOf(d.Entry).timed)
 		return d
 	})
-	convert(p, &q.optionals, func(x optional) optional { x.start = moved(x.start, x.timed && !q.IsDying(x.seq)); return x })
-	follow(p, q.dying, func(d dying) {
+	trees.Convert(&p.Rebuild, &q.optionals, func(x optional) optional { x.start = moved(x.start, x.timed && !q.IsDying(x.seq)); return x })
+	trees.Follow(&p.Rebuild, q.dying, func(d dying) {
 		if x := q.optionalOf(d.Entry); x.timed {
 			q.setOptional(x) // the message may have been moved before it died
 		}
 	}, func(dying) {})
 	if q.dedup().FindsMessages() {
-		convert(p, &q.ids.inOrder, func(id idEntry) idEntry {
+		trees.Convert(&p.Rebuild, &q.ids.inOrder, func(id idEntry) idEntry {
 			x, _ := btree.Get(q.optionals, optional{seq: id.seq})
 			id.readyAt = moved(id.readyAt, x.timed)
 			return id

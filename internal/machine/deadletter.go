@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -57,7 +58,7 @@ func (q *Queue) deadLetterOrDrop(e Entry, reason model.DeathReason, note string,
 		}
 		return out
 	}
-	makeTree(&q.dying, newDying)
+	trees.Make(&q.dying, newDying)
 	d := dying{Entry: e, at: q.now, reason: reason, note: note}
 	btree.ReplaceOrInsert(q.dying, d)
 	q.dyingBytes += int64(e.Size)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -88,7 +89,7 @@ func (x *idIndex) put(id idEntry) {
 func (x *idIndex) putInOrder(id idEntry) {
 	btree.ReplaceOrInsert(x.inOrder, id)
 	if id.generated {
-		makeTree(&x.generated, newGenerated)
+		trees.Make(&x.generated, newGenerated)
 		btree.ReplaceOrInsert(x.generated, id.seq)
 	}
 }

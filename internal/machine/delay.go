@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -22,7 +23,7 @@ type backoffEntry struct {
 
 // delay adds e to the delayed messages, to become ready at a given time.
 func (q *Queue) delay(e Entry, at model.Instant) {
-	makeTree(&q.delayed, newDelayed)
+	trees.Make(&q.delayed, newDelayed)
 	btree.ReplaceOrInsert(q.delayed, delayed{at, e})
 	q.addedToDelayed(e, at)
 }
@@ -36,7 +37,7 @@ func (q *Queue) addedToDelayed(e Entry, at model.Instant) {
 	if e.Deliveries > 0 {
 		q.countRetrying(&e, 1)
 		q.forgetDue(&e)
-		makeTree(&q.backoffs, newBackoffs)
+		trees.Make(&q.backoffs, newBackoffs)
 		btree.ReplaceOrInsert(q.backoffs, backoffEntry{e.Seq, at})
 	}
 }

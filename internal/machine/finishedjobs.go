@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -63,7 +64,7 @@ func (q *Queue) relabel(e *Entry, in *incoming) {
 }
 
 func (s *statuses) list(l listed) {
-	makeTree(&s.listing, newListing)
+	trees.Make(&s.listing, newListing)
 	btree.ReplaceOrInsert(s.listing, l)
 	s.bytes += l.size()
 }

@@ -5,6 +5,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
@@ -86,7 +87,7 @@ func (m *Machine) sealFlows(seals []topology.Seal) engine.Answer {
 			return engine.Answer{Code: AnswerNumber + uint64(s.Queue)}
 		}
 	}
-	makeTree(&home.flowSeals, newFlowSeals)
+	trees.Make(&home.flowSeals, newFlowSeals)
 	for _, s := range seals {
 		if had, _ := btree.Get(home.flowSeals, flowSeal(s)); had.Revision <= s.Revision {
 			btree.ReplaceOrInsert(home.flowSeals, flowSeal(s))

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/trees"
 )
 
 // groupBacklogs counts the backlog of each message group, and keeps the groups sorted by it. A backlog is the ready and the delayed
@@ -131,7 +132,7 @@ func (q *Queue) addDelayedToGroup(e *Entry) {
 	b.delayed++
 	b.blocking += uint32(bit(e.Counted))
 	if e.Deliveries > 0 {
-		makeTree(&s.retries, newGroupRetries)
+		trees.Make(&s.retries, newGroupRetries)
 		btree.ReplaceOrInsert(s.retries, groupRetry{b.name, e.Seq})
 	}
 	s.grow(b)

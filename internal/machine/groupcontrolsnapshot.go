@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -21,7 +22,7 @@ func (q *Queue) hasControls() bool { return q.controls != nil }
 
 func (q *Queue) viewControls() func(*sectionWriter) {
 	all := btree.Clone(q.controls.byName)
-	return func(w *sectionWriter) { writeElements(all, w.buf, w.room) }
+	return func(w *sectionWriter) { trees.Write(all, w.buf, w.room, groupControl.appendTo) }
 }
 
 func (c groupControl) appendTo(dst []byte) []byte {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -47,7 +48,7 @@ func (q *Queue) holdSignals(j model.Journal) model.Journal {
 		if last, has := s.lastSignal(handle); has {
 			serial = binary.BigEndian.Uint64([]byte(last.handle[len(handle):])) + 1
 		}
-		makeTree(&s.all, newStoredResults)
+		trees.Make(&s.all, newStoredResults)
 		btree.ReplaceOrInsert(s.all, storedResult{handle: signalKey(handle, serial), span: span, users: 1})
 		return handle
 	})

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -35,7 +36,7 @@ func (q *Queue) extraOf(e *Entry) extra {
 func (q *Queue) setExtra(x extra) {
 	switch {
 	case !x.isEmpty():
-		makeTree(&q.extras, newExtras)
+		trees.Make(&q.extras, newExtras)
 		btree.ReplaceOrInsert(q.extras, x)
 	case q.extras != nil:
 		btree.Delete(q.extras, x)

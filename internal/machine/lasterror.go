@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -69,7 +70,7 @@ func (q *Queue) noteError(e *Entry, text string) {
 }
 
 func (q *Queue) putError(number uint64, text string) {
-	makeTree(&q.lastErrors, newLastErrors)
+	trees.Make(&q.lastErrors, newLastErrors)
 	similar := ""
 	btree.DescendLessOrEqual(q.lastErrors, lastError{number: number - 1}, func(previous lastError) bool {
 		similar = previous.similar
@@ -107,7 +108,7 @@ func (q *Queue) decodeErrors(r *wire.Reader, source *btree.Tree[lastError]) {
 			return
 		}
 		if x, ok := btree.Get(source, lastError{number: number}); ok && x.text() == text {
-			restoreItem(&q.lastErrors, newLastErrors, source, x)
+			trees.Restore(&q.lastErrors, newLastErrors, source, x)
 		} else {
 			q.putError(number, text)
 		}

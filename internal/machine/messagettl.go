@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -76,7 +77,7 @@ func (q *Queue) insertReady(e Entry) {
 // trackExpiry adds e, which is ready, to expiring if it expires.
 func (q *Queue) trackExpiry(e Entry) {
 	if at := q.expiry(e); at != 0 {
-		makeTree(&q.expiring, newExpiring)
+		trees.Make(&q.expiring, newExpiring)
 		x := expiring{at, e.Seq, e.Level}
 		btree.ReplaceOrInsert(q.expiring, x)
 		q.noteNoWait(x, e)

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -29,7 +30,7 @@ func (q *Queue) optionalOf(e Entry) optional {
 }
 
 func (q *Queue) setOptional(x optional) {
-	makeTree(&q.optionals, newOptionals)
+	trees.Make(&q.optionals, newOptionals)
 	had, _ := btree.ReplaceOrInsert(q.optionals, x)
 	q.changedOptional(&x, &had)
 }
@@ -43,7 +44,7 @@ func (q *Queue) changedOptional(x, had *optional) {
 	q.timed += int(bit(x.timed)) - int(bit(had.timed))
 	if x.number != 0 && had.number == 0 {
 		q.renumbered++
-		makeTree(&q.numbers, newNumbers)
+		trees.Make(&q.numbers, newNumbers)
 		btree.ReplaceOrInsert(q.numbers, renumbered{x.number, x.seq})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -40,7 +41,7 @@ func (q *Queue) CopiesOf(seq uint64) (targets []model.QueueID) {
 }
 
 func (q *Queue) addCopy(seq uint64, target model.QueueID) {
-	makeTree(&q.copies, newCopies)
+	trees.Make(&q.copies, newCopies)
 	btree.ReplaceOrInsert(q.copies, letterCopy{seq, target})
 }
 

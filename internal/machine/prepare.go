@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -24,8 +25,7 @@ type preparations struct {
 
 // preparation is the work that is done in advance for one command in one queue.
 type preparation struct {
-	walks []btree.Walk
-	swaps []func() // these put the results in place, in this order
+	trees.Rebuild
 
 	settings  *model.Settings // for an update: the new settings
 	now       model.Instant   // for an update: the time of the last step; an earlier command cannot use the preparation
@@ -134,18 +134,18 @@ func (q *Queue) makeTrees() {
 	if q.groups == nil {
 		q.groups = newGroups(q.Def.Priorities)
 	}
-	makeTree(&q.delayed, newDelayed)
-	makeTree(&q.dying, newDying)
-	makeTree(&q.optionals, newOptionals)
+	trees.Make(&q.delayed, newDelayed)
+	trees.Make(&q.dying, newDying)
+	trees.Make(&q.optionals, newOptionals)
 	for _, x := range []*idIndex{&q.ids, &q.inbox} {
-		makeTree(&x.byKey, newIDKeys)
-		makeTree(&x.inOrder, newIDs)
+		trees.Make(&x.byKey, newIDKeys)
+		trees.Make(&x.inOrder, newIDs)
 	}
 }
 
 // step does about n units of the work, and returns how many it did. A result below n means that the work is complete.
 func (p *preparation) step(n int) (did int) {
-	for _, w := range p.walks {
+	for _, w := range p.Walks {
 		if did < n {
 			did += w.Step(n - did)
 		}
@@ -157,7 +157,7 @@ func (p *preparation) step(n int) (did int) {
 func (q *Queue) swapIn(p *preparation) {
 	q.prepared.missed += p.step(math.MaxInt)
 	q.unprepare()
-	for _, swap := range p.swaps {
+	for _, swap := range p.Swaps {
 		swap()
 	}
 }
@@ -169,33 +169,10 @@ func (q *Queue) unprepare() { abandon(&q.prepared.update, &q.prepared.wall, &q.p
 func abandon(all ...**preparation) {
 	for _, p := range all {
 		if *p != nil {
-			for _, w := range (*p).walks {
+			for _, w := range (*p).Walks {
 				w.Stop()
 			}
 			*p = nil
 		}
-	}
-}
-
-// follow adds to p a walk that reports the elements of a tree, and its later changes, to add and remove. See btree.Follow.
-func follow[T any](p *preparation, tree *btree.Tree[T], add, remove func(T)) {
-	if tree != nil {
-		p.walks = append(p.walks, btree.Follow(tree, add, remove))
-	}
-}
-
-// convert prepares to replace each element x of a tree with f(x), see btree.Map.
-func convert[T comparable](p *preparation, tree **btree.Tree[T], f func(T) T) {
-	if *tree != nil {
-		next, w := btree.Map(*tree, f)
-		p.walks = append(p.walks, w)
-		p.swaps = append(p.swaps, func() { *tree = next })
-	}
-}
-
-// add appends a walk to p, unless it is nil.
-func (p *preparation) add(w btree.Walk) {
-	if w != nil {
-		p.walks = append(p.walks, w)
 	}
 }

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -13,18 +14,18 @@ func (q *Queue) preparePurge() *preparation {
 		return q.prepared.purge
 	}
 	k := &survivors{q: q, groups: newGroups(0), numbers: map[uint64]bool{}}
-	p := &preparation{swaps: []func(){k.swap}}
+	p := &preparation{Rebuild: trees.Rebuild{Swaps: []func(){k.swap}}}
 	q.prepared.purge = p
 	q.ledger.survivors = k
 	if q.status != nil {
 		k.kept.status = &statuses{present: newPresent()}
 	}
-	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.kept.dropSide(&d.Entry) })
+	trees.Follow(&p.Rebuild, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.kept.dropSide(&d.Entry) })
 	if q.dedup().EndsWithMessage() && q.ids.inOrder != nil {
 		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
-		p.walks = append(p.walks, btree.Watch(q.ids.inOrder, k.keepID, func(id idEntry) { k.kept.ids.remove(id.seq) }))
+		p.Walks = append(p.Walks, btree.Watch(q.ids.inOrder, k.keepID, func(id idEntry) { k.kept.ids.remove(id.seq) }))
 	}
-	p.walks = append(p.walks, k)
+	p.Walks = append(p.Walks, k)
 	return p
 }
 

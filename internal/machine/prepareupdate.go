@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -25,8 +26,8 @@ func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation 
 		q.prepareReady(p)
 	}
 	if fewer {
-		convert(p, &q.delayed, func(m delayed) delayed { m.Entry = clamp(&d, m.Entry); return m })
-		convert(p, &q.dying, func(m dying) dying { m.Entry = clamp(&d, m.Entry); return m })
+		trees.Convert(&p.Rebuild, &q.delayed, func(m delayed) delayed { m.Entry = clamp(&d, m.Entry); return m })
+		trees.Convert(&p.Rebuild, &q.dying, func(m dying) dying { m.Entry = clamp(&d, m.Entry); return m })
 	}
 	if q.groups != nil {
 		q.prepareGroups(p)
@@ -38,7 +39,7 @@ func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation 
 	switch inbox, before := kept.inbox.or(&d.Inbox), q.inboxMemory(); {
 	case *inbox == *before:
 	case inbox.Window == 0:
-		p.swaps = append(p.swaps, func() { q.inbox = idIndex{} })
+		p.Swaps = append(p.Swaps, func() { q.inbox = idIndex{} })
 	default:
 		q.prepareIDs(p, &q.inbox, model.Instant(inbox.Window-before.Window), inbox.MaxIDs)
 	}
@@ -74,14 +75,14 @@ func (q *Queue) prepareReady(p *preparation) {
 	}
 	for level := range levels {
 		if level < n.from {
-			p.add(q.ready.FollowRequeued(level, n.list, n.unlist))
+			p.Add(q.ready.FollowRequeued(level, n.list, n.unlist))
 		} else {
-			p.add(q.ready.FollowRequeued(level, n.insert, func(Entry) {})) // left reports removals
+			p.Add(q.ready.FollowRequeued(level, n.insert, func(Entry) {})) // left reports removals
 		}
 	}
-	p.add(q.ready.FollowGrouped(n.list, n.unlist))
-	p.walks = append(p.walks, n)
-	p.swaps = append(p.swaps, n.swap)
+	p.Add(q.ready.FollowGrouped(n.list, n.unlist))
+	p.Walks = append(p.Walks, n)
+	p.Swaps = append(p.Swaps, n.swap)
 	p.left = n.left
 }
 
@@ -177,15 +178,15 @@ func (q *Queue) prepareGroups(p *preparation) {
 	fewer := d.Priorities < q.Def.Priorities
 	if fewer {
 		if walk, swap := q.ready.MapGrouped(func(e Entry) Entry { return clamp(d, e) }); walk != nil {
-			p.add(walk)
-			p.swaps = append(p.swaps, swap)
+			p.Add(walk)
+			p.Swaps = append(p.Swaps, swap)
 		}
-		convert(p, &s.members, func(m member) member { m.level = min(m.level, uint8(top)); return m })
+		trees.Convert(&p.Rebuild, &s.members, func(m member) member { m.level = min(m.level, uint8(top)); return m })
 	}
 	if fewer || d.GroupConcurrency != q.Def.GroupConcurrency || d.GroupRate != q.Def.GroupRate {
-		convert(p, &s.positions, func(at groupPosition) groupPosition { at.level = q.levelUnder(d, at.group); return at })
+		trees.Convert(&p.Rebuild, &s.positions, func(at groupPosition) groupPosition { at.level = q.levelUnder(d, at.group); return at })
 	}
-	p.swaps = append(p.swaps, func() {
+	p.Swaps = append(p.Swaps, func() {
 		q.ready.FoldGroupedCounts(top)
 		ungrouped := make([]uint64, top+1)
 		for l, turn := range s.ungroupedTurns {
@@ -198,13 +199,13 @@ func (q *Queue) prepareGroups(p *preparation) {
 func (q *Queue) prepareDedup(p *preparation, d *model.Dedup) {
 	had := q.dedup()
 	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone || d.UntilStarted != had.UntilStarted {
-		p.swaps = append(p.swaps, func() { q.ids = idIndex{} })
+		p.Swaps = append(p.Swaps, func() { q.ids = idIndex{} })
 		return
 	}
 	if !had.FindsMessages() && d.FindsMessages() {
 		// These notes are written to the ids in use. That is harmless, because nothing reads them under the present settings.
-		follow(p, q.delayed, func(m delayed) { q.ids.noteDelay(q.number(m.Entry), m.at) }, func(delayed) {})
-		follow(p, q.optionals, q.ids.noteSeq, func(optional) {})
+		trees.Follow(&p.Rebuild, q.delayed, func(m delayed) { q.ids.noteDelay(q.number(m.Entry), m.at) }, func(delayed) {})
+		trees.Follow(&p.Rebuild, q.optionals, q.ids.noteSeq, func(optional) {})
 	}
 	q.prepareIDs(p, &q.ids, model.Instant(d.Window-had.Window), d.MaxIDs)
 }
@@ -225,9 +226,9 @@ func (q *Queue) prepareIDs(p *preparation, x *idIndex, by model.Instant, limit i
 	n := &nextIDs{p: p, by: by, limit: limit, kept: idIndex{byKey: newIDKeys(), inOrder: newIDs()}}
 	n.over[0] = newIDs()
 	n.over[1] = newIDs()
-	follow(p, x.inOrder, n.add, n.remove)
-	p.walks = append(p.walks, n)
-	p.swaps = append(p.swaps, func() {
+	trees.Follow(&p.Rebuild, x.inOrder, n.add, n.remove)
+	p.Walks = append(p.Walks, n)
+	p.Swaps = append(p.Swaps, func() {
 		*x = n.kept
 		q.Count.Forgotten += uint64(btree.Len(n.over[0]) + btree.Len(n.over[1]))
 	})

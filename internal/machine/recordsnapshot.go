@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -97,7 +98,7 @@ func (s *resultStore) decode(r *wire.Reader) {
 			r.Fail()
 			return
 		}
-		makeTree(&s.all, newStoredResults)
+		trees.Make(&s.all, newStoredResults)
 		btree.ReplaceOrInsert(s.all, x)
 		last = x.handle
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -87,7 +88,7 @@ func (t *recordTable) set(number uint64, r jobRecord) {
 		t.take(number)
 		return
 	}
-	makeTree(&t.all, newRecords)
+	trees.Make(&t.all, newRecords)
 	btree.ReplaceOrInsert(t.all, numberedRecord{number: number, jobRecord: r})
 }
 

@@ -5,22 +5,10 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
-
-func appendEntry(dst []byte, e *Entry) []byte {
-	dst = wire.AppendUvarint(dst, e.Seq)
-	dst = wire.AppendUvarint(dst, uint64(e.Ref))
-	dst = wire.AppendVarint(dst, int64(e.Arrived))
-	dst = wire.AppendUvarint(dst, uint64(e.Size))
-	dst = wire.AppendUvarint(dst, uint64(e.Deliveries)<<2|bit(e.Part != 0)<<1|bit(e.HasOptional))
-	if e.Part != 0 {
-		dst = wire.AppendUvarint(dst, uint64(e.Part))
-	}
-	dst = wire.AppendUvarint(dst, uint64(e.Failures))
-	return append(dst, e.Level)
-}
 
 func bit(set bool) uint64 {
 	if set {
@@ -242,7 +230,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			q.jobs.write(&buf, room)
 		}
 		if v.layout >= durableLayout {
-			writeElements(q.journals, &buf, room)
+			trees.Write(q.journals, &buf, room, journal.appendTo)
 		}
 		buf = q.ready.Write(buf, q.moved, func(b []byte) ([]byte, bool) {
 			buf = b
@@ -254,7 +242,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			btree.Ascend(q.delayed, func(d delayed) bool {
 				buf = wire.AppendVarint(buf, int64(d.at))
 				d.Ref = q.moved.of(d.Ref)
-				buf = appendEntry(buf, &d.Entry)
+				buf = backlog.AppendEntry(buf, &d.Entry)
 				return room()
 			})
 		}
@@ -262,7 +250,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		if q.dying != nil {
 			btree.Ascend(q.dying, func(d dying) bool {
 				d.Ref = q.moved.of(d.Ref)
-				buf = appendEntry(buf, &d.Entry)
+				buf = backlog.AppendEntry(buf, &d.Entry)
 				buf = wire.AppendVarint(buf, int64(d.at))
 				buf = append(buf, byte(d.reason))
 				buf = wire.AppendString(buf, d.note)
@@ -297,7 +285,7 @@ func (q *Queue) appendUnacked(dst []byte) []byte {
 		dst = wire.AppendUvarint(dst, dv.tag)
 		dst = wire.AppendVarint(dst, int64(dv.deadline))
 		dst = wire.AppendBool(dst, dv.extended)
-		dst = appendEntry(dst, &dv.Entry)
+		dst = backlog.AppendEntry(dst, &dv.Entry)
 	}
 	dst = wire.AppendUvarint(dst, uint64(len(l.slots)))
 	dst = wire.AppendUvarint(dst, uint64(l.n))

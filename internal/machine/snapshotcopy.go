@@ -2,7 +2,6 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -22,19 +21,6 @@ func (v *View) queueAt(queue int) *queueView {
 		return &queueView{}
 	}
 	return &v.queues[queue]
-}
-
-// restoreItem adds a decoded item to a tree. source is the tree from which the item was encoded, or nil. The first item makes the tree a
-// clone of source, whose nodes stay shared as long as the decoded items equal theirs.
-func restoreItem[T comparable](tree **btree.Tree[T], empty func() *btree.Tree[T], source *btree.Tree[T], item T) {
-	if *tree == nil {
-		*tree = btree.Clone(source)
-	}
-	if had, ok := btree.Get(source, item); ok && had == item {
-		return
-	}
-	makeTree(tree, empty)
-	btree.ReplaceOrInsert(*tree, item)
 }
 
 // relocation translates a ref to the place of the same command in another log. nil leaves refs unchanged.

@@ -2,13 +2,14 @@ package machine
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -16,30 +17,6 @@ import (
 )
 
 // This file decodes a snapshot. snapshotlayout.go describes the format.
-
-func decodeEntry(r *wire.Reader, levels int) Entry {
-	e := Entry{Seq: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Arrived: model.Instant(r.Varint()), Size: model.DecodeUint32(r)}
-	deliveries := r.Uvarint()
-	if deliveries>>2 > math.MaxUint32 {
-		r.Fail()
-	}
-	e.Deliveries = uint32(deliveries >> 2)
-	e.HasOptional = deliveries&1 != 0
-	if deliveries&2 != 0 {
-		part := r.Uvarint()
-		if part == 0 || part > model.MaxParts {
-			r.Fail()
-		}
-		e.Part = uint8(part)
-	}
-	e.Failures = model.DecodeUint32(r)
-	e.Level = r.Byte()
-	if int(e.Level) >= levels {
-		r.Fail()
-		e.Level = 0
-	}
-	return e
-}
 
 // decodeDeclared reads what appendDeclared wrote, and makes the queues, which are empty.
 func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
@@ -173,9 +150,6 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	return m, nil
 }
 
-// smallestEntry is the least number of bytes of an entry in a snapshot.
-const smallestEntry = 7
-
 // decode reads a queue up to its sections. It returns the message groups for restorePositions.
 func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source *queueView) (restored []*group) {
 	ruled := l >= ruledLayout
@@ -231,7 +205,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		}
 		return e
 	}
-	take := func() Entry { return taken(decodeEntry(r, q.Def.Priorities)) }
+	take := func() Entry { return taken(backlog.DecodeEntry(r, q.Def.Priorities)) }
 	q.ready.Decode(r, q.Def.Priorities, source.ready, taken, func(e Entry) { q.pushReady(&e) })
 	if r.Err() != nil {
 		return nil
@@ -240,7 +214,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	if r.Err() != nil {
 		return nil
 	}
-	if n := r.Count(smallestEntry); n > 0 {
+	if n := r.Count(backlog.SmallestEntry); n > 0 {
 		q.dying = newDying()
 		last := dying{}
 		for i := range n {
@@ -309,7 +283,7 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool, source *btree.Tree[o
 			r.Fail()
 			return
 		}
-		restoreItem(&q.optionals, newOptionals, source, x)
+		trees.Restore(&q.optionals, newOptionals, source, x)
 		q.changedOptional(&x, &optional{})
 		last = x.seq
 	}
@@ -318,7 +292,7 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool, source *btree.Tree[o
 func (q *Queue) decodeUnacked(r *wire.Reader, take func() Entry) {
 	l := &q.ledger
 	slots := r.Uvarint()
-	deliveries := r.Count(smallestEntry)
+	deliveries := r.Count(backlog.SmallestEntry)
 	// Each slot without a delivery is listed as free, which takes at least a byte.
 	if slots > uint64(deliveries+r.Len()) {
 		r.Fail()

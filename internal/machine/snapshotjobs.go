@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -26,17 +27,9 @@ func (q *Queue) viewJobs() jobsView {
 
 // write appends each of the three trees as a count and its elements in order.
 func (v *jobsView) write(buf *[]byte, room func() bool) {
-	writeElements(v.extras, buf, room)
-	writeElements(v.listing, buf, room)
-	writeElements(v.buckets, buf, room)
-}
-
-func writeElements[T interface{ appendTo([]byte) []byte }](t *btree.Tree[T], buf *[]byte, room func() bool) {
-	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(t)))
-	btree.Ascend(t, func(x T) bool {
-		*buf = x.appendTo(*buf)
-		return room()
-	})
+	trees.Write(v.extras, buf, room, extra.appendTo)
+	trees.Write(v.listing, buf, room, listed.appendTo)
+	trees.Write(v.buckets, buf, room, groupBucket.appendTo)
 }
 
 func (q *Queue) decodeJobs(r *wire.Reader) {

@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/btree"
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
+)
 
 // suspendedGroups counts the suspended jobs of each message group, for its statistics. It is derived from the messages, and rebuilt as a
 // snapshot is read.
@@ -20,7 +23,7 @@ func (s *suspendedGroups) add(name string, n int) {
 	if name == "" {
 		return
 	}
-	makeTree(&s.all, newSuspendedGroups)
+	trees.Make(&s.all, newSuspendedGroups)
 	g := suspendedGroup{name: name, jobs: s.of(name) + n}
 	if g.jobs == 0 {
 		btree.Delete(s.all, g)

@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/model"
+import (
+	"github.com/boursemq/bourse/internal/machine/trees"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // shift adds by to every time that a snapshot of m holds. m must have no consumers and no schedules. Afterwards m is only good for writing
 // that snapshot.
@@ -24,20 +27,20 @@ func (m *Machine) shift(by model.Instant) {
 			q.pinOrigin(e)
 			move(&e.Arrived)
 		})
-		rewriteTree(&q.delayed, newDelayed, func(d *delayed) { move(&d.at) })
-		rewriteTree(&q.dying, newDying, func(d *dying) { move(&d.at) })
-		rewriteTree(&q.optionals, newOptionals, func(x *optional) { move(&x.start) })
-		rewriteTree(&q.ids.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
-		rewriteTree(&q.inbox.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
+		trees.Rewrite(&q.delayed, newDelayed, func(d *delayed) { move(&d.at) })
+		trees.Rewrite(&q.dying, newDying, func(d *dying) { move(&d.at) })
+		trees.Rewrite(&q.optionals, newOptionals, func(x *optional) { move(&x.start) })
+		trees.Rewrite(&q.ids.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
+		trees.Rewrite(&q.inbox.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
 		if s := q.status; s != nil {
-			rewriteTree(&s.messages, newTracked, func(t *tracked) { move(&t.deliveredAt) })
-			rewriteTree(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
+			trees.Rewrite(&s.messages, newTracked, func(t *tracked) { move(&t.deliveredAt) })
+			trees.Rewrite(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
 		}
 		if s := q.buckets; s != nil {
-			rewriteTree(&s.byName, newBucketsByName, func(b *groupBucket) { move(&b.bucket.Full) })
+			trees.Rewrite(&s.byName, newBucketsByName, func(b *groupBucket) { move(&b.bucket.Full) })
 		}
 		if s := q.controls; s != nil {
-			rewriteTree(&s.byName, newControls, func(c *groupControl) { move(&c.bucket.Full) })
+			trees.Rewrite(&s.byName, newControls, func(c *groupControl) { move(&c.bucket.Full) })
 		}
 		if r := q.retained; r != nil {
 			move(&r.dedup.until, &r.inbox.until, &r.status.until)
@@ -52,6 +55,6 @@ func (m *Machine) shift(by model.Instant) {
 // change must leave Seq, Level and Size as they are.
 func (q *Queue) rewrite(change func(*Entry)) {
 	q.ready.Rewrite(change)
-	rewriteTree(&q.delayed, newDelayed, func(d *delayed) { change(&d.Entry) })
-	rewriteTree(&q.dying, newDying, func(d *dying) { change(&d.Entry) })
+	trees.Rewrite(&q.delayed, newDelayed, func(d *delayed) { change(&d.Entry) })
+	trees.Rewrite(&q.dying, newDying, func(d *dying) { change(&d.Entry) })
 }

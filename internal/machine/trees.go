@@ -48,23 +48,3 @@ func extraBytes(x extra) int { return len(x.retry) + len(x.progress) + len(x.lab
 func journalBytes(j journal) int { return len(j.Journal) }
 
 func bucketNameBytes(b groupBucket) int { return len(b.name) }
-
-func makeTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T]) {
-	if *tree == nil {
-		*tree = empty()
-	}
-}
-
-// rewriteTree replaces a tree, which may be nil, with a tree of the changed items.
-func rewriteTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T], change func(*T)) {
-	old := *tree
-	if old == nil {
-		return
-	}
-	*tree = empty()
-	btree.Ascend(old, func(item T) bool {
-		change(&item)
-		btree.ReplaceOrInsert((*tree), item)
-		return true
-	})
-}

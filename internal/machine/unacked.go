@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -152,7 +153,7 @@ func (l *ledger) append(s model.SlotID) {
 
 // insertExtended puts the delivery in s into the tree of extended deliveries, with a new deadline.
 func (l *ledger) insertExtended(s model.SlotID, deadline model.Instant) {
-	makeTree(&l.extended, newExtended)
+	trees.Make(&l.extended, newExtended)
 	dv := l.slots[s]
 	dv.deadline = deadline
 	dv.extended = true

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -120,7 +121,7 @@ func (s *resultStore) retain(l *logRefs, result string, inline int) string {
 		return result
 	}
 	x.users++
-	makeTree(&s.all, newStoredResults)
+	trees.Make(&s.all, newStoredResults)
 	btree.ReplaceOrInsert(s.all, x)
 	return handle
 }

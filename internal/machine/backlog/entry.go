@@ -1,9 +1,12 @@
 package backlog
 
 import (
+	"math"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Entry is a message as its queue holds it: where its content is, and what has happened to it. Body, headers and names stay in the log, so
@@ -50,4 +53,53 @@ func Unpack(c *btree.Columns) Entry {
 		Seq: c[1], Ref: engine.Ref(c[2]), Arrived: model.Instant(c[3]), Size: uint32(c[4]), Deliveries: uint32(c[5]), Failures: uint32(c[6]),
 		Part: uint8(small >> 10), Level: uint8(small >> 2), HasOptional: small&1 != 0, Counted: small&2 != 0,
 	}
+}
+
+// AppendEntry encodes e for a snapshot, without Counted, which follows from the state of its queue.
+func AppendEntry(dst []byte, e *Entry) []byte {
+	dst = wire.AppendUvarint(dst, e.Seq)
+	dst = wire.AppendUvarint(dst, uint64(e.Ref))
+	dst = wire.AppendVarint(dst, int64(e.Arrived))
+	dst = wire.AppendUvarint(dst, uint64(e.Size))
+	dst = wire.AppendUvarint(dst, uint64(e.Deliveries)<<2|bit(e.Part != 0)<<1|bit(e.HasOptional))
+	if e.Part != 0 {
+		dst = wire.AppendUvarint(dst, uint64(e.Part))
+	}
+	dst = wire.AppendUvarint(dst, uint64(e.Failures))
+	return append(dst, e.Level)
+}
+
+// DecodeEntry reads what AppendEntry wrote, for a queue with that many levels.
+func DecodeEntry(r *wire.Reader, levels int) Entry {
+	e := Entry{Seq: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Arrived: model.Instant(r.Varint()), Size: model.DecodeUint32(r)}
+	deliveries := r.Uvarint()
+	if deliveries>>2 > math.MaxUint32 {
+		r.Fail()
+	}
+	e.Deliveries = uint32(deliveries >> 2)
+	e.HasOptional = deliveries&1 != 0
+	if deliveries&2 != 0 {
+		part := r.Uvarint()
+		if part == 0 || part > model.MaxParts {
+			r.Fail()
+		}
+		e.Part = uint8(part)
+	}
+	e.Failures = model.DecodeUint32(r)
+	e.Level = r.Byte()
+	if int(e.Level) >= levels {
+		r.Fail()
+		e.Level = 0
+	}
+	return e
+}
+
+// SmallestEntry is the least number of bytes of an entry in a snapshot.
+const SmallestEntry = 7
+
+func bit(set bool) uint64 {
+	if set {
+		return 1
+	}
+	return 0
 }
