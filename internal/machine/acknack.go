@@ -10,17 +10,17 @@ import (
 
 // ack ends a delivery successfully, and frees its message.
 func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result string, ran time.Duration, out []Effect) (uint64, []Effect) {
-	s := q.ledger.find(id, tag, slot)
+	s := q.ledger.Find(id, tag, slot)
 	if s == model.NoSlot {
 		q.handlerReturned(id, tag, model.StepRunFinished, result)
 		q.endHolds(id, tag, tag)
 		return AnswerStale, out
 	}
-	holder := q.ledger.slots[s].holder
+	holder := q.ledger.At(s).Holder()
 	how := ending{fate: model.FateDone, last: q.attemptIn(s, ran), text: result}
-	e := q.ledger.end(s)
-	q.noteSuccess(holder)
-	q.consumers.fix(holder)
+	e := q.endDelivery(s)
+	q.consumers.NoteSuccess(holder, q.now)
+	q.consumers.Fix(holder)
 	q.Count.Acked++
 	q.recordDone(&e, result)
 	return AnswerOK, q.finish(e, &how, out)
@@ -28,22 +28,22 @@ func (q *Queue) ack(id model.ConsumerID, tag uint64, slot model.SlotID, result s
 
 // ackUpTo acks all deliveries of a consumer with tags up to the given one, and returns how many there were.
 func (q *Queue) ackUpTo(id model.ConsumerID, tag uint64, out []Effect) (uint64, []Effect) {
-	c := q.consumers.find(id)
+	c := q.consumers.Find(id)
 	if c == nil {
 		return 0, out
 	}
 	q.endHolds(id, 0, tag)
 	n := uint64(0)
-	for c.oldest != model.NoSlot && q.ledger.slots[c.oldest].tag <= tag {
-		how := ending{fate: model.FateDone, last: q.attemptIn(c.oldest, 0)}
-		e := q.ledger.end(c.oldest)
-		q.noteSuccess(c)
+	for c.Oldest() != model.NoSlot && q.ledger.At(c.Oldest()).Tag() <= tag {
+		how := ending{fate: model.FateDone, last: q.attemptIn(c.Oldest(), 0)}
+		e := q.endDelivery(c.Oldest())
+		q.consumers.NoteSuccess(c, q.now)
 		q.recordDone(&e, "")
 		out = q.finish(e, &how, out)
 		n++
 	}
 	q.Count.Acked += n
-	q.consumers.fix(c)
+	q.consumers.Fix(c)
 	return n, out
 }
 
@@ -52,7 +52,7 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	if c.Kind == model.SettleAck {
 		return q.ack(c.Consumer, c.Tag, c.Slot, c.Result, c.Ran, out)
 	}
-	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
 		if c.Kind == model.SettleDone {
 			q.handlerReturned(c.Consumer, c.Tag, model.StepRunFinished, c.Result)
@@ -66,15 +66,15 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	}
 	if c.Kind == model.SettleExtend {
 		by := min(c.Pause, model.MaxAckDeadline)
-		q.ledger.slots[s].doubt.overdue = false
-		q.ledger.extend(s, q.now+model.Instant(by))
+		q.ledger.At(s).Doubt.Overdue = false
+		q.ledger.Extend(s, q.now+model.Instant(by))
 		return AnswerOK, out
 	}
 	if c.Kind == model.SettleRelease {
 		q.release(s, &c)
 		return AnswerOK, out
 	}
-	holder := q.ledger.slots[s].holder
+	holder := q.ledger.At(s).Holder()
 	how := ending{fate: model.FateDone, last: q.attemptIn(s, c.Ran), text: c.Result}
 	if c.Kind == model.SettleNack {
 		q.noteAttempt(s, model.AttemptFailed, c.Ran, cmp.Or(c.Failure, c.Note))
@@ -82,11 +82,11 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 	if c.Kind == model.SettleReject {
 		q.noteAttempt(s, model.AttemptRejected, c.Ran, cmp.Or(c.Failure, c.Note))
 	}
-	e := q.ledger.end(s)
+	e := q.endDelivery(s)
 	q.forgetCrashes(&e)
 	switch c.Kind {
 	case model.SettleDone:
-		q.noteSuccess(holder)
+		q.consumers.NoteSuccess(holder, q.now)
 		q.Count.Acked++
 		q.addToInbox(c.Key)
 		q.recordDone(&e, c.Result)
@@ -98,7 +98,7 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		}
 		q.noteFailure(holder, &e)
 		if pause == 0 {
-			pause = q.waitForPeer(holder, &e)
+			pause = q.consumers.WaitForPeer(holder, &e)
 		}
 		q.trackFailure(&e, c.Note)
 		q.noteError(&e, c.Note)
@@ -112,16 +112,16 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		out = q.deadLetter(e, model.DeadRejected, c.Note, out)
 	case model.SettleAck, model.SettleExtend, model.SettleRelease: // returned above
 	}
-	q.consumers.fix(holder)
+	q.consumers.Fix(holder)
 	return AnswerOK, out
 }
 
 // release requeues the delivery in slot s without a failure.
 func (q *Queue) release(s model.SlotID, c *model.Settle) {
-	holder := q.ledger.slots[s].holder
-	heldBack := q.heldBackCrashes(q.ledger.slots[s]) > 0
+	holder := q.ledger.At(s).Holder()
+	heldBack := q.heldBackCrashes(q.ledger.At(s)) > 0
 	e := q.endUnsettled(s)
-	q.consumers.fix(holder)
+	q.consumers.Fix(holder)
 	if c.Pause != model.NotStarted && c.Note != model.Unsent && !heldBack { // a handler has had it
 		q.forgetCrashes(&e)
 		q.trackReturn(&e)

@@ -16,7 +16,7 @@ type attendance struct {
 // trackAttendance ends a command on q.
 func (m *Machine) trackAttendance(q *Queue) {
 	a := &q.attendance
-	attended := q.hasConsumers()
+	attended := q.consumers.HasSubscribed()
 	a.subscribed = a.subscribed || attended
 	// A program that uses only Get may poll as rarely as it likes. In a queue that has had workers, a Get may be that of an operator.
 	attended = attended || a.polled && !a.subscribed || q.throttle.paused || q.ready.Len() == q.pausedReady()

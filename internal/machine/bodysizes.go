@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -74,7 +75,7 @@ func (q *Queue) counted(in *incoming) uint32 {
 func (q *Queue) waitingBodies(whole int64) int64 {
 	var waiting, suspended bodySums
 	if s := q.overheads; s != nil {
-		waiting = s.total.minus(q.ledger.measured)
+		waiting = s.total.minus(q.measuredUnacked())
 		suspended = s.suspended
 	}
 	if !q.rules.measuresAllBodies() {
@@ -121,10 +122,14 @@ func (q *Queue) dropOverhead(e *Entry) uint32 {
 	return had.bytes
 }
 
-// noteUnackedOverhead is called when dv is delivered. ledger.end undoes it.
-func (q *Queue) noteUnackedOverhead(dv *delivery) {
-	dv.overhead = q.overheadOf(&dv.Entry)
-	q.ledger.measured.add(1, &dv.Entry, dv.overhead)
+// noteUnackedOverhead is called when dv is delivered. The end of the delivery undoes it.
+func (q *Queue) noteUnackedOverhead(dv *ledger.Delivery) {
+	q.ledger.Measure(dv, q.overheadOf(&dv.Entry))
+}
+
+func (q *Queue) measuredUnacked() bodySums {
+	bodies, overheads := q.ledger.Measured()
+	return bodySums{bodies, overheads}
 }
 
 func (q *Queue) hasOverheads() bool { return q.overheads.len() > 0 }
@@ -155,7 +160,7 @@ func (*Machine) decodeOverheads(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
 	}
 	q.overheads = s
 	s.total, s.suspended, _ = q.sumMeasured()
-	for _, dv := range q.ledger.slots {
+	for _, dv := range q.ledger.Slots() {
 		if dv != nil {
 			q.noteUnackedOverhead(dv)
 		}
@@ -175,7 +180,7 @@ func (q *Queue) sumMeasured() (total, suspended, unacked bodySums) {
 			suspended.add(1, &d.Entry, bytes)
 		}
 	}
-	for _, dv := range q.ledger.slots {
+	for _, dv := range q.ledger.Slots() {
 		if dv != nil {
 			bytes := q.overheadOf(&dv.Entry)
 			total.add(1, &dv.Entry, bytes)
@@ -195,6 +200,6 @@ func (q *Queue) checkOverheads(alive map[uint64]bool) {
 		invariant.Check(alive[x.number], "queue 23: overhead of message %d, which is gone", x.number)
 	}
 	total, suspended, unacked := q.sumMeasured()
-	invariant.Check(total == s.total && suspended == s.suspended && unacked == q.ledger.measured,
+	invariant.Check(total == s.total && suspended == s.suspended && unacked == q.measuredUnacked(),
 		"queue 23: measured %+v, suspended %+v, unacked %+v", total, suspended, unacked)
 }

@@ -27,8 +27,8 @@ func (q *Queue) Locate(p model.Position) (model.Position, Entry, bool) {
 // search finds a message by its seq alone.
 func (q *Queue) search(seq uint64) (model.Position, Entry, bool) {
 	p, e, ok := q.searchIndexed(seq)
-	for s := 0; s < len(q.ledger.slots) && !ok; s++ {
-		if dv := q.ledger.slots[s]; dv != nil && dv.Seq == seq {
+	for s := 0; s < len(q.ledger.Slots()) && !ok; s++ {
+		if dv := q.ledger.Slots()[s]; dv != nil && dv.Seq == seq {
 			return model.Position{Seq: seq, State: model.StateUnacked, Slot: model.SlotID(s)}, dv.Entry, true
 		}
 	}
@@ -63,8 +63,8 @@ func (q *Queue) entryAt(p model.Position) (e Entry, ok bool) {
 		d, ok := btree.Get(q.delayed, delayed{p.At, Entry{Seq: p.Seq}})
 		return d.Entry, ok
 	case model.StateUnacked:
-		if p.Slot >= 0 && int(p.Slot) < len(q.ledger.slots) {
-			if dv := q.ledger.slots[p.Slot]; dv != nil {
+		if p.Slot >= 0 && int(p.Slot) < len(q.ledger.Slots()) {
+			if dv := q.ledger.At(p.Slot); dv != nil {
 				return dv.Entry, dv.Seq == p.Seq
 			}
 		}
@@ -170,17 +170,17 @@ func (q *Queue) browseUnacked(after model.SlotID, enough int, out []model.Item) 
 	l := &q.ledger
 	for range model.BrowseSlots {
 		after++
-		if int(after) >= len(l.slots) {
+		if int(after) >= len(l.Slots()) {
 			return out, after, true
 		}
-		dv := l.slots[after]
+		dv := l.At(after)
 		if dv == nil {
 			continue
 		}
 		item := q.item(model.Position{Seq: dv.Seq, State: model.StateUnacked, Slot: after}, dv.Entry)
-		item.At = dv.deadline
-		item.Holder = dv.holder.id
-		item.Tag = dv.tag
+		item.At = dv.Deadline()
+		item.Holder = dv.Holder().ID()
+		item.Tag = dv.Tag()
 		out = append(out, item)
 		if len(out) == enough {
 			break

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -29,7 +30,7 @@ type Claim struct {
 // AppendTo appends the command.
 func (c Claim) AppendTo(dst []byte, at model.Instant) []byte {
 	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdClaim, at), uint64(c.Queue))
-	dst = appendClientLease(wire.AppendUvarint(dst, uint64(c.Consumer)), c.ClientLease)
+	dst = ledger.AppendClientLease(wire.AppendUvarint(dst, uint64(c.Consumer)), c.ClientLease)
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.Generation), uint64(c.Prefetch))
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.LastTag), uint64(len(c.Tags)))
 	before := uint64(0)
@@ -42,8 +43,8 @@ func (c Claim) AppendTo(dst []byte, at model.Instant) []byte {
 
 func decodeClaim(r *wire.Reader) Claim {
 	c := Claim{
-		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), ClientLease: decodeClientLease(r),
-		Generation: r.Uvarint(), Prefetch: decodePrefetch(r), LastTag: decodeLastTag(r),
+		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), ClientLease: ledger.DecodeClientLease(r),
+		Generation: r.Uvarint(), Prefetch: ledger.DecodePrefetch(r), LastTag: decodeLastTag(r),
 	}
 	tag := uint64(0)
 	for range r.Count(1) {
@@ -76,87 +77,52 @@ func (m *Machine) claim(x *Claim, out []Effect) (engine.Answer, []Effect) {
 	if q == nil {
 		return engine.Answer{Code: AnswerGone}, out
 	}
-	c := q.consumers.withKey(x.Key)
+	c := q.consumers.WithKey(x.Key)
 	switch {
 	case c == nil:
 		return engine.Answer{Code: AnswerAbsent}, out
-	case x.Generation <= c.lease.generation || !m.mayAttach(x.Consumer) || q.consumers.find(x.Consumer) != nil:
+	case x.Generation <= c.Generation() || !m.mayAttach(x.Consumer) || q.consumers.Find(x.Consumer) != nil:
 		return engine.Answer{Code: AnswerStale}, out
 	}
-	if c.requeue.why == requeueRecalled {
+	if c.Requeue() == ledger.RequeueRecalled {
 		out = q.requeueDeliveries(c, math.MaxInt, out)
 	}
-	q.consumers.endOrphanhood(c)
 	states := q.keepOnly(c, x.Tags)
-	c.lastTag = max(c.lastTag, x.LastTag)
-	q.rename(c, x.Consumer, x.Tags)
-	l := c.lease
-	l.Length = x.Length
-	l.generation = x.Generation
-	l.until = q.now + model.Instant(x.Length/2) // the client now sends what it could not
-	l.keptTag = c.lastTag
-	if c.receives() {
-		c.setPrefetch(x.Prefetch)
-	}
-	q.consumers.fix(c)
+	q.moveHolds(c, x.Consumer, x.Tags)
+	takeover := ledger.Takeover{ID: x.Consumer, Length: x.Length, Generation: x.Generation, Prefetch: x.Prefetch, LastTag: x.LastTag}
+	q.consumers.Claim(c, takeover, q.now)
 	q.orderConsumers()
 	out = m.advance(q, out)
-	return engine.Answer{Code: AnswerOK, Data: append(wire.AppendUvarint(nil, q.EpochOf(c.id)), states...)}, out
+	return engine.Answer{Code: AnswerOK, Data: append(wire.AppendUvarint(nil, q.EpochOf(c.ID())), states...)}, out
 }
 
 // keepOnly requeues the deliveries of c that are not in tags, and returns the model.TagState of each of tags.
-func (q *Queue) keepOnly(c *consumer, tags []uint64) []byte {
-	states, l := make([]byte, len(tags)), c.lease
-	for i, tag := range tags {
-		switch {
-		case tag > c.lastTag:
-			states[i] = byte(model.TagUndone)
-		case tag <= l.forgotten:
-			states[i] = byte(model.TagUnknown)
-		default:
-			states[i] = byte(model.TagSettled)
-		}
-	}
-	for _, w := range l.withdrawn {
-		if i, named := slices.BinarySearch(tags, w.tag); named {
-			states[i] = byte(w.state)
-		}
-	}
-	for s := c.oldest; s != model.NoSlot; {
-		next := q.ledger.slots[s].nextOfHolder
-		if i, named := slices.BinarySearch(tags, q.ledger.slots[s].tag); named {
+func (q *Queue) keepOnly(c *ledger.Consumer, tags []uint64) []byte {
+	states := c.TagStates(tags)
+	for s := c.Oldest(); s != model.NoSlot; {
+		next := q.ledger.At(s).NextOfHolder()
+		if i, named := slices.BinarySearch(tags, q.ledger.At(s).Tag()); named {
 			states[i] = byte(model.TagHeld)
-			if dv := q.ledger.slots[s]; dv.start == startedAlone {
-				dv.start = startedShared // the new server does not know of it, and may start another suspect
+			if dv := q.ledger.At(s); dv.Start == ledger.StartedAlone {
+				dv.Start = ledger.StartedShared // the new server does not know of it, and may start another suspect
 			}
 		} else {
 			q.insertReady(q.endUnsettled(s))
 		}
 		s = next
 	}
-	for _, tag := range tags {
-		if tag > c.lastTag { // the answer may be lost, and the next claim would take this delivery for a settled one
-			l.noteWithdrawal(tag, model.TagUndone)
-		}
-	}
 	return states
 }
 
-// rename gives c another id. Of its holds it keeps those in tags. The caller must call consumerSet.fix.
-func (q *Queue) rename(c *consumer, id model.ConsumerID, tags []uint64) {
-	for _, h := range q.holds.between(c.id, 0, lastTag) {
+// moveHolds passes the holds of c that are in tags on to its new id, and ends the others.
+func (q *Queue) moveHolds(c *ledger.Consumer, id model.ConsumerID, tags []uint64) {
+	for _, h := range q.holds.between(c.ID(), 0, lastTag) {
 		if _, named := slices.BinarySearch(tags, h.tag); named {
 			q.addHold(hold{id, h.tag, h.deadline, h.group}) // first, so that the group is never free
-			if q.rules.keepsHandlersOnClaim() && q.flows.HasHandler(c.id, h.tag) {
-				q.flows.MoveHandler(c.id, h.tag, id) // otherwise endHold would tell the flow that the handler has returned
+			if q.rules.keepsHandlersOnClaim() && q.flows.HasHandler(c.ID(), h.tag) {
+				q.flows.MoveHandler(c.ID(), h.tag, id) // otherwise endHold would tell the flow that the handler has returned
 			}
 		}
 		q.endHold(h)
 	}
-	if byID := q.consumers.byID; byID != nil {
-		delete(byID, c.id)
-		byID[id] = c
-	}
-	q.consumers.amqp += int(bit(id.OfAMQP())) - int(bit(c.id.OfAMQP()))
-	c.id = id
 }

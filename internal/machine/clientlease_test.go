@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -56,7 +57,7 @@ func TestAClaimFencesEarlierServersAndClaims(t *testing.T) {
 }
 
 func TestAClaimDoesNotMistakeAForgottenTimeoutForAnAck(t *testing.T) {
-	s := newLeased(t, model.Settings{AckDeadline: time.Second}, maxWithdrawals+1)
+	s := newLeased(t, model.Settings{AckDeadline: time.Second}, ledger.MaxWithdrawals+1)
 	s.lookahead(1, 0, 0)
 	s.now += model.Instant(time.Second)
 	s.apply(AppendTick(nil, s.now))
@@ -101,7 +102,7 @@ func TestAutoExtendGetsADeadlineThatCoversItsLease(t *testing.T) {
 
 func TestRestartsDoNotKeepAnOrphanForEver(t *testing.T) {
 	s := newLeased(t, model.Settings{AckDeadline: time.Second}, 1)
-	for range 1 + maxRenewals + 1 {
+	for range 1 + ledger.MaxRenewals + 1 {
 		s.restartAfter(6 * time.Second)
 		require.Equal(t, 1, s.q.Stats().Unacked)
 	}
@@ -129,7 +130,7 @@ func TestASplitEndsLeases(t *testing.T) {
 	s := newLeased(t, model.Settings{}, 1)
 	for _, p := range s.m.Split(s.now, topology.Grouping{MaxGroups: 1}) {
 		for _, q := range p.Machine.Order {
-			require.Empty(t, q.consumers.all)
+			require.Empty(t, q.consumers.All())
 		}
 	}
 }

@@ -1,7 +1,9 @@
 package machine
 
 // saturated reports whether q has as many unacked messages as Settings.Concurrency allows.
-func (q *Queue) saturated() bool { return q.Def.Concurrency != 0 && q.ledger.n >= q.Def.Concurrency }
+func (q *Queue) saturated() bool {
+	return q.Def.Concurrency != 0 && q.ledger.Len() >= q.Def.Concurrency
+}
 
 // freeGroup stops counting e, whose backoff begins, against its message group if the queue has BackoffFreesGroup. The extra records the
 // decision, so that an update of the setting need not visit the messages that are in a backoff.

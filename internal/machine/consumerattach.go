@@ -1,8 +1,7 @@
 package machine
 
 import (
-	"slices"
-
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -28,7 +27,7 @@ func (m *Machine) mayAttach(id model.ConsumerID) bool {
 func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) { return m.attachWith(c, nil, out) }
 
 // attachWith is attach, and calls complete, unless that is nil, before the consumer gets its first delivery.
-func (m *Machine) attachWith(c Attach, complete func(*consumer), out []Effect) (uint64, []Effect) {
+func (m *Machine) attachWith(c Attach, complete func(*ledger.Consumer), out []Effect) (uint64, []Effect) {
 	out = m.deleteExpired(out)
 	q := m.queue(c.Queue)
 	switch {
@@ -36,17 +35,17 @@ func (m *Machine) attachWith(c Attach, complete func(*consumer), out []Effect) (
 		return AnswerGone, out
 	case !m.mayAttach(c.Consumer):
 		return AnswerStale, out
-	case q.sealed&model.OnlyUnused != 0 && c.Prefetch > 0 && q.consumers.find(c.Consumer) == nil:
+	case q.sealed&model.OnlyUnused != 0 && c.Prefetch > 0 && q.consumers.Find(c.Consumer) == nil:
 		return AnswerLater, out
-	case len(q.consumers.all) >= m.maxConsumers() && q.consumers.find(c.Consumer) == nil:
+	case len(q.consumers.All()) >= m.maxConsumers() && q.consumers.Find(c.Consumer) == nil:
 		return AnswerTooMany, out
-	case c.Prefetch > 0 && q.consumers.find(c.Consumer) == nil && q.conflictsWithExclusive(c.Exclusive):
+	case c.Prefetch > 0 && q.consumers.Find(c.Consumer) == nil && q.consumers.ConflictsWithExclusive(c.Exclusive):
 		return AnswerHeld, out
 	}
 	q.attach(c.Consumer, c.Prefetch, c.Priority)
-	added := q.consumers.find(c.Consumer)
-	if c.Exclusive && added.receives() {
-		added.exclusive = true
+	added := q.consumers.Find(c.Consumer)
+	if c.Exclusive {
+		added.MakeExclusive()
 	}
 	if complete != nil {
 		complete(added)
@@ -55,40 +54,18 @@ func (m *Machine) attachWith(c Attach, complete func(*consumer), out []Effect) (
 	return AnswerOK, m.advance(q, out)
 }
 
-// conflictsWithExclusive reports whether a new consumer must be refused because it or an attached consumer is exclusive.
-func (q *Queue) conflictsWithExclusive(exclusive bool) bool {
-	return slices.ContainsFunc(q.consumers.all, func(c *consumer) bool {
-		return (exclusive || c.exclusive) && c.receives() && !c.requeue.detaches()
-	})
-}
-
 // attach adds a consumer. If the consumer is already attached, only its prefetch changes. A consumer without a prefetch gets messages only
 // by Take.
 func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
-	if c := q.consumers.find(id); c != nil {
-		if !c.requeue.detaches() && !c.cancelled && !c.orphaned() {
-			c.setPrefetch(prefetch)
-			q.consumers.fix(c)
-		}
+	if c := q.consumers.Find(id); c != nil {
+		q.consumers.ChangePrefetch(c, prefetch)
 		return
 	}
-	c := &consumer{id: id, prefetch: prefetch, priority: priority, pull: prefetch == 0, standby: q.Def.SingleActiveConsumer}
-	if id.OfAMQP() && q.rules.servesAMQPInTurn() {
-		c.lastServed = q.consumers.deliveries // its turn comes last
-	}
-	q.consumers.attach(c)
+	q.consumers.Attach(ledger.Attachment{
+		ID: id, Prefetch: prefetch, Priority: priority, Standby: q.Def.SingleActiveConsumer,
+		ServedLast: id.OfAMQP() && q.rules.servesAMQPInTurn(),
+	})
 	q.orderConsumers()
-}
-
-// consumerCount returns the number of subscribed consumers. Consumers for Get and cancelled consumers do not count.
-func (q *Queue) consumerCount() int {
-	n := 0
-	for _, c := range q.consumers.all {
-		if c.receives() {
-			n++
-		}
-	}
-	return n
 }
 
 // Attach adds a consumer to a queue. If the consumer is already attached, only its prefetch changes.
@@ -120,21 +97,11 @@ func (c Attach) appendFields(dst []byte) []byte {
 func decodeAttach(r *wire.Reader) (c Attach) {
 	c.Queue = model.QueueID(r.Uvarint())
 	c.Consumer = model.ConsumerID(r.Uvarint())
-	c.Prefetch = decodePrefetch(r)
-	c.Priority = decodeConsumerPriority(r)
+	c.Prefetch = ledger.DecodePrefetch(r)
+	c.Priority = ledger.DecodeConsumerPriority(r)
 	c.Exclusive = r.Len() > 0
 	if c.Exclusive && !r.Bool() {
 		r.Fail()
 	}
 	return c
-}
-
-// decodeConsumerPriority reads the priority of a consumer, which must be within MaxConsumerPriority.
-func decodeConsumerPriority(r *wire.Reader) int32 {
-	p := r.Varint()
-	if p < -model.MaxConsumerPriority || p > model.MaxConsumerPriority {
-		r.Fail()
-		return 0
-	}
-	return int32(p)
 }

@@ -27,18 +27,14 @@ func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
 	if q == nil {
 		return out
 	}
-	c := q.consumers.find(id)
-	if c == nil || !c.receives() || c.requeue.detaches() {
+	c := q.consumers.Find(id)
+	if c == nil || !c.Receives() || c.Detaching() {
 		return out
 	}
-	c.cancelled = true
-	c.setPrefetch(0)
-	c.standby = q.Def.SingleActiveConsumer
-	q.consumers.fix(c)
-	q.deactivate(c)
+	q.consumers.Cancel(c, q.Def.SingleActiveConsumer)
 	out = q.consumerLeft(out)
 	switch {
-	case !q.Def.DeleteOnCancel || q.hasConsumers() || q.lifetime.deleteReason != DeleteNone || q.awaited():
+	case !q.Def.DeleteOnCancel || q.consumers.HasSubscribed() || q.lifetime.deleteReason != DeleteNone || q.awaited():
 	case m.Role.Declares():
 		q.lifetime.deleteReason = DeleteNoConsumers // so that EffectDeleted reports the cause
 		return m.deleteQueue(q.Def, out)

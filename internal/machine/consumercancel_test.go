@@ -39,9 +39,9 @@ func TestCancelledAndExclusiveConsumersInASnapshot(t *testing.T) {
 	require.Equal(t, AnswerOK, exclusive(2))
 	require.Len(t, s.effects(EffectDeliver), 1)
 	s.reload()
-	require.Equal(t, []int{1, 2}, []int{s.q.consumerCount(), s.q.Size()})
+	require.Equal(t, []int{1, 2}, []int{s.q.consumers.Subscribed(), s.q.Size()})
 
-	s.q.consumers.all[0].prefetch = 1
+	*private[int32](s.q.consumers.All()[0], "prefetch") = 1
 	_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
 	require.Error(t, err, "a cancelled consumer with a prefetch")
 }

@@ -2,11 +2,13 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -90,31 +92,31 @@ func (q *Queue) firstSuspect() (Entry, bool) {
 
 // countsCrashes reports whether the loss of c counts as a crash of its messages. An AMQP consumer keeps the behaviour of RabbitMQ. The
 // consumer of Get has no buffer in which a suspect could wait, and its callers may be other processes.
-func (q *Queue) countsCrashes(c *consumer) bool {
-	return q.rules.countsCrashes() && !c.pull && !c.id.OfAMQP()
+func (q *Queue) countsCrashes(c *ledger.Consumer) bool {
+	return q.rules.countsCrashes() && !c.Pulls() && !c.ID().OfAMQP()
 }
 
 // lose ends the delivery in slot s, whose consumer was lost.
 func (q *Queue) lose(s model.SlotID, out []Effect) []Effect {
-	dv := q.ledger.slots[s]
-	holder, start, doubt := dv.holder, dv.start, dv.doubt
+	dv := q.ledger.At(s)
+	holder, start, doubt := dv.Holder(), dv.Start, dv.Doubt
 	q.noteAttempt(s, model.AttemptLost, 0, "")
-	e := q.ledger.end(s)
+	e := q.endDelivery(s)
 	lastError, note := q.lossOf(holder)
 	if !q.countsCrashes(holder) {
 		q.noteError(&e, lastError)
 		return q.fail(e, 0, note, out)
 	}
-	before := max(int(q.crashesOf(&e)), int(bit(doubt.afterMiss)))
+	before := max(int(q.crashesOf(&e)), int(bit(doubt.AfterMiss)))
 	crashes := min(before+1, model.MaxMaxCrashes)
 	q.putCrashes(crashCount{number: q.number(e), crashes: uint8(crashes)})
-	if start == startedAlone {
+	if start == ledger.StartedAlone {
 		note = fmt.Sprintf("it probably ends its process: %d deliveries in a row were lost with their consumer, "+
 			"and in the last one it was the only suspect", crashes)
 		lastError = note
 	}
 	q.noteError(&e, lastError)
-	if start == startedAlone && q.exceedsMaxCrashes(&e, crashes) {
+	if start == ledger.StartedAlone && q.exceedsMaxCrashes(&e, crashes) {
 		e.Failures++
 		q.Count.Failed++
 		return q.deadLetterOrDrop(e, model.DeadLimit, note, false, out)
@@ -158,7 +160,7 @@ func (q *Queue) hasCrashes() bool { return q.crashes != nil }
 
 // viewCrashes returns the section of a snapshot that has the crashes by number, and then the started suspects by slot.
 func (q *Queue) viewCrashes() func(*sectionWriter) {
-	all, started := btree.Clone(q.crashes.all), q.appendStarted(nil)
+	all, started := btree.Clone(q.crashes.all), q.ledger.AppendStarted(nil)
 	return func(w *sectionWriter) {
 		*w.buf = wire.AppendUvarint(*w.buf, uint64(btree.Len(all)))
 		for x := range btree.All(all) {
@@ -186,13 +188,16 @@ func (*Machine) decodeCrashes(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
 		r.Fail()
 		return
 	}
-	q.decodeStarted(r)
+	q.ledger.DecodeStarted(r)
+	if !q.onlySuspectsAreStarted() {
+		r.Fail()
+	}
 }
 
 // crashesHaveMessages reports whether each count of crashes belongs to a message that has failed and is not dying.
 func (q *Queue) crashesHaveMessages() bool {
 	found := 0
-	for _, dv := range q.ledger.slots {
+	for _, dv := range q.ledger.Slots() {
 		if dv != nil && dv.Failures > 0 && q.crashesOf(&dv.Entry) > 0 {
 			found++
 		}
@@ -208,9 +213,7 @@ func (q *Queue) crashesHaveMessages() bool {
 
 // checkCrashes tests invariant 24 of a queue.
 func (q *Queue) checkCrashes() {
-	for _, dv := range q.ledger.slots {
-		invariant.Check(dv == nil || dv.start == notStarted || q.isSuspect(&dv.Entry), "queue 24: a started delivery is no suspect")
-	}
+	invariant.Check(q.onlySuspectsAreStarted(), "queue 24: a started delivery is no suspect")
 	if q.crashes == nil {
 		return
 	}
@@ -220,4 +223,10 @@ func (q *Queue) checkCrashes() {
 	}
 	invariant.Check(suspects == q.suspects(), "queue 24: %d suspects, %d are listed", suspects, q.suspects())
 	invariant.Check(btree.Len(q.crashes.all) > 0 && q.crashesHaveMessages(), "queue 24: crashes without a message")
+}
+
+func (q *Queue) onlySuspectsAreStarted() bool {
+	return !slices.ContainsFunc(q.ledger.Slots(), func(dv *ledger.Delivery) bool {
+		return dv != nil && dv.Start != ledger.NotStarted && !q.isSuspect(&dv.Entry)
+	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -35,7 +36,7 @@ func (s *single) attachID(id model.ConsumerID, prefetch int32) []Effect {
 }
 
 func (s *single) leasedAttach(id model.ConsumerID, prefetch int32) []byte {
-	lease := model.ClientLease{Key: model.ClientKey{byte(id)}, Length: nodeLease}
+	lease := model.ClientLease{Key: model.ClientKey{byte(id)}, Length: ledger.NodeLease}
 	return AttachLeased{Attach: Attach{Queue: s.q.Def.ID, Consumer: id, Prefetch: prefetch}, ClientLease: lease}.AppendTo(nil, s.now)
 }
 
@@ -201,7 +202,7 @@ func TestARepeatedMissedDeadlineMayBeACrash(t *testing.T) {
 		suspects int
 	}{
 		"the client answers":       {do: func(s *single, e Effect) { s.act(e, ConfirmMiss) }, timedOut: 2},
-		"the client is silent":     {do: func(s *single, _ Effect) { s.after(2 * nodeLease) }, timedOut: 2},
+		"the client is silent":     {do: func(s *single, _ Effect) { s.after(2 * ledger.NodeLease) }, timedOut: 2},
 		"the client is lost":       {do: lose, timedOut: 1, suspects: 1},
 		"it has missed both":       {alone: true, do: lose, timedOut: 1},
 		"an extension comes first": {do: extend, timedOut: 1},
@@ -231,7 +232,7 @@ func TestASuspectThatWaitsInADeadProcessMissesNoDeadline(t *testing.T) {
 	s.crash(StartAlone)
 	s.crash(StartAlone)
 	s.attachLeased(1)
-	s.after(nodeLease)
+	s.after(ledger.NodeLease)
 	s.lose(s.consumer(1))
 	require.EqualValues(t, 2, s.q.Count.Failed)
 }

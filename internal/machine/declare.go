@@ -121,8 +121,8 @@ func (m *Machine) removable(only model.RemoveOnly, ds []model.Declaration, seale
 func (m *Machine) queueRemovable(only model.RemoveOnly, def *model.QueueDef) error {
 	switch q := m.Queues[def.ID]; {
 	case q == nil:
-	case only&model.OnlyUnused != 0 && q.consumerCount() > 0:
-		return errtext.Errorf("queue %q has %d consumers: %w", def.Name, q.consumerCount(), engine.ErrInUse)
+	case only&model.OnlyUnused != 0 && q.consumers.Subscribed() > 0:
+		return errtext.Errorf("queue %q has %d consumers: %w", def.Name, q.consumers.Subscribed(), engine.ErrInUse)
 	case only&model.OnlyEmpty != 0 && q.Size() > 0:
 		return errtext.Errorf("queue %q holds %d messages: %w", def.Name, q.Size(), engine.ErrNotEmpty)
 	case only&model.OnlyEmpty != 0 && q.awaited():

@@ -40,8 +40,8 @@ func (q *Queue) timerCutoff() model.Instant {
 // messagesDue returns when the next ack deadline, delay or TTL ends. It returns 0 if there is none before q expires.
 func (q *Queue) messagesDue() model.Instant {
 	at := model.Instant(0)
-	if s := q.ledger.nextDeadline(); s != model.NoSlot {
-		at = q.ledger.slots[s].deadline
+	if s := q.ledger.NextDeadline(); s != model.NoSlot {
+		at = q.ledger.At(s).Deadline()
 	}
 	if btree.Len(q.delayed) > 0 {
 		d, _ := btree.Min(q.delayed)
@@ -59,7 +59,7 @@ func (q *Queue) messagesDue() model.Instant {
 // HasPendingDeadLetters reports whether dead letters have yet to leave q, or may still result from timers that are due by now.
 func (q *Queue) HasPendingDeadLetters(now model.Instant) bool {
 	due := q.messagesDue()
-	return btree.Len(q.dying) > 0 || due != 0 && due <= now || q.eviction.levels > 0 || q.consumers.requeueing > 0 || q.hasExcess()
+	return btree.Len(q.dying) > 0 || due != 0 && due <= now || q.eviction.levels > 0 || q.consumers.Requeueing() > 0 || q.hasExcess()
 }
 
 // KeptForDeadLetters reports whether an expired queue is being kept only for its dead letters, which earlier rules would delete with it.

@@ -109,7 +109,7 @@ func (q *Queue) countedTTLs() ttlRanges {
 	q.ready.Each(count)
 	btree.Ascend(q.delayed, func(d delayed) bool { return count(d.Entry) })
 	btree.Ascend(q.dying, func(d dying) bool { return count(d.Entry) })
-	for _, dv := range q.ledger.slots {
+	for _, dv := range q.ledger.Slots() {
 		if dv != nil {
 			count(dv.Entry)
 		}

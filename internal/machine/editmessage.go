@@ -133,12 +133,12 @@ func (q *Queue) withdraw(p model.Position, out []Effect) (Entry, []Effect) {
 	if p.State != model.StateUnacked {
 		return q.takeOut(p), out
 	}
-	dv := q.ledger.slots[p.Slot]
-	holder := dv.holder
-	holder.lease.noteWithdrawal(dv.tag, model.TagCancelled)
-	out = append(out, Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: dv.tag})
-	e := q.ledger.end(p.Slot)
-	q.consumers.fix(holder)
+	dv := q.ledger.At(p.Slot)
+	holder := dv.Holder()
+	holder.NoteWithdrawal(dv.Tag(), model.TagCancelled)
+	out = append(out, Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.ID(), Tag: dv.Tag()})
+	e := q.endDelivery(p.Slot)
+	q.consumers.Fix(holder)
 	return e, out
 }
 
@@ -149,9 +149,9 @@ func (q *Queue) cancelAt(p model.Position, abort bool, out []Effect) []Effect {
 	if p.State == model.StateUnacked {
 		tell = q.holdGroup(p.Slot)
 		if abort {
-			dv := q.ledger.slots[p.Slot]
-			dv.holder.lease.noteWithdrawal(dv.tag, model.TagAborted)
-			tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: dv.holder.id, Tag: dv.tag})
+			dv := q.ledger.At(p.Slot)
+			dv.Holder().NoteWithdrawal(dv.Tag(), model.TagAborted)
+			tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: dv.Holder().ID(), Tag: dv.Tag()})
 		}
 	}
 	return append(q.cancel(p, out), tell...)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -67,15 +68,15 @@ func TestABrokenWorkerLeavesALongBacklogAlone(t *testing.T) {
 		}
 	}
 	fail(s.attachID(s.consumer(2), 1))
-	require.EqualValues(t, brokenJobs, s.q.Count.Dead)
+	require.EqualValues(t, ledger.BrokenJobs, s.q.Count.Dead)
 	for range 60 {
-		fail(s.after(maxRest))
+		fail(s.after(ledger.MaxRest))
 		working = s.end(working, model.SettleAck, 0)[0]
 		s.reload()
 	}
-	require.EqualValues(t, brokenJobs+60, s.q.Count.Dead, "one message in each rest shows whether it has recovered")
-	for range time.Duration(comparisonLasts)/maxRest + 2 {
-		fail(s.after(maxRest))
+	require.EqualValues(t, ledger.BrokenJobs+60, s.q.Count.Dead, "one message in each rest shows whether it has recovered")
+	for range time.Duration(ledger.ComparisonLasts)/ledger.MaxRest + 2 {
+		fail(s.after(ledger.MaxRest))
 	}
 	require.Zero(t, s.q.Stats().Ready, "nobody succeeds any more, so the messages may be at fault")
 }
@@ -87,7 +88,7 @@ func TestAPoisonMessageMakesNoConsumerRest(t *testing.T) {
 		s.enqueue(0)
 	}
 	got := s.attachID(s.consumer(2), 1)[0]
-	for range brokenStreak {
+	for range ledger.BrokenStreak {
 		require.EqualValues(t, 2, got.Seq)
 		got = s.end(got, model.SettleNack, 0)[0]
 	}
@@ -112,7 +113,7 @@ func TestABrokenConsumerLosesItsPriority(t *testing.T) {
 	s.attach(1, 1)
 	s.apply(Attach{Queue: s.q.Def.ID, Consumer: s.consumer(2), Prefetch: 1, Priority: 5}.AppendTo(nil, s.now))
 	got := s.enqueueMessage(model.Message{})[0]
-	for range brokenStreak {
+	for range ledger.BrokenStreak {
 		require.Equal(t, s.consumer(2), got.Consumer)
 		got = s.end(got, model.SettleNack, 0)[0]
 	}

@@ -14,7 +14,7 @@ const maxActivitySlots = 1 << 16
 // StepActivities returns the state in q of each named step of one run of a flow. newest is the latest command that has stored one of the
 // messages. The cost depends on the number of steps, and not on the size of the flow or the queue.
 func (q *Queue) StepActivities(flow string, run int64, steps []string, now model.Instant) (all []model.StepActivity, newest engine.Ref) {
-	ofQueue := model.StepActivity{Paused: q.Paused(), NoConsumer: q.consumerCount() == 0}
+	ofQueue := model.StepActivity{Paused: q.Paused(), NoConsumer: q.consumers.Subscribed() == 0}
 	limited := !q.Paused() && q.Deliverable(now) == 0
 	limitedUntil := cmp.Or(q.RateLimitedUntil(now), q.GroupsOpen())
 	key := flowgraph.RunKey(flow, run)
@@ -54,7 +54,7 @@ func (q *Queue) StepActivities(flow string, run int64, steps []string, now model
 	if len(unindexed) == 0 {
 		return all, newest
 	}
-	slots := q.ledger.slots
+	slots := q.ledger.Slots()
 	if len(slots) > maxActivitySlots {
 		slots = slots[:maxActivitySlots]
 		for _, i := range unindexed {

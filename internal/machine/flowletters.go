@@ -58,7 +58,7 @@ func (q *Queue) letterEdited(e *Entry) {
 func (q *Queue) sweepLetters() int {
 	numbers := q.flows.NextLetters()
 	var unacked [flowgraph.LinkSpan]bool
-	for _, dv := range q.ledger.slots { // scan them once; Locate would scan them for each purged message
+	for _, dv := range q.ledger.Slots() { // scan them once; Locate would scan them for each purged message
 		if dv == nil {
 			continue
 		}
@@ -71,7 +71,7 @@ func (q *Queue) sweepLetters() int {
 			q.letterLost(number, model.LossRemoved)
 		}
 	}
-	return 1 + len(numbers) + len(q.ledger.slots)/flowgraph.LinkSpan
+	return 1 + len(numbers) + len(q.ledger.Slots())/flowgraph.LinkSpan
 }
 
 // wantLetter applies an EventReplay. If the dead letter is dying or gone, its flow is about to learn that.

@@ -14,12 +14,12 @@ import (
 func (s *Salvager) requeueSteps() {
 	for _, q := range s.M.Order {
 		q = s.M.queue(q.Def.ID)
-		for slot, dv := range q.ledger.slots {
+		for slot, dv := range q.ledger.Slots() {
 			if dv != nil && q.isStep(dv.Entry) {
-				q.settle(model.Settle{Consumer: dv.holder.id, Tag: dv.tag, Slot: model.SlotID(slot), Kind: model.SettleRelease}, nil)
+				q.settle(model.Settle{Consumer: dv.Holder().ID(), Tag: dv.Tag(), Slot: model.SlotID(slot), Kind: model.SettleRelease}, nil)
 			}
 		}
-		q.consumers.stop()
+		q.consumers.Stop()
 		s.M.arm(q)
 	}
 }

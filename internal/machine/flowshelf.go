@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -36,14 +37,14 @@ func (q *Queue) cancelStep(p model.Position, keep bool) {
 	}
 	e, _ := q.entryAt(p)
 	n := flowgraph.Event{Kind: flowgraph.EventCancelled, Keep: keep, Outcome: q.outcomeOf(&e)}
-	var dv *delivery
+	var dv *ledger.Delivery
 	if p.State == model.StateUnacked {
-		dv = q.ledger.slots[p.Slot]
+		dv = q.ledger.At(p.Slot)
 		n.Outcome = model.StepRunUnknown
-		n.Running = !dv.beingRequeued()
+		n.Running = !dv.BeingRequeued()
 	}
 	if q.endLink(&e, &n) && n.Running {
-		q.flows.AddHandler(dv.holder.id, dv.tag, &n)
+		q.flows.AddHandler(dv.Holder().ID(), dv.Tag(), &n)
 	}
 }
 
@@ -128,6 +129,6 @@ func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effe
 // dropShelf frees the shelved jobs of a queue that is being deleted.
 func (m *Machine) dropShelf(q *Queue) {
 	if refs := q.flows.ShelvedRefs(); len(refs) > 0 {
-		m.pendingFrees = append(m.pendingFrees, &pendingFree{ledger: newLedger(), shelved: refs, durable: true, since: m.Now})
+		m.pendingFrees = append(m.pendingFrees, &pendingFree{ledger: ledger.New(), shelved: refs, durable: true, since: m.Now})
 	}
 }

@@ -174,12 +174,12 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 		return 1, out
 	}
 	if x.Purge { // scan the unacked messages once; Locate would scan them for each purged message
-		for _, dv := range q.ledger.slots {
+		for _, dv := range q.ledger.Slots() {
 			if dv != nil && q.number(dv.Entry)-x.First < flowgraph.LinkSpan {
 				x.Live &^= 1 << (q.number(dv.Entry) - x.First)
 			}
 		}
-		did += len(q.ledger.slots) / flowgraph.LinkSpan
+		did += len(q.ledger.Slots()) / flowgraph.LinkSpan
 	}
 	for ; x.Live != 0; x.Live &= x.Live - 1 {
 		number := x.First + uint64(bits.TrailingZeros64(x.Live))

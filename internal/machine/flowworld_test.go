@@ -173,7 +173,7 @@ func (w *flowWorld) settle(e Effect, v model.SettleKind, result string) bool {
 }
 
 func (w *flowWorld) isUnacked(e Effect) bool {
-	return w.groupOf(e.Queue) != nil && w.queue(e.Queue).ledger.find(e.Consumer, e.Tag, e.Slot) != model.NoSlot
+	return w.groupOf(e.Queue) != nil && w.queue(e.Queue).ledger.Find(e.Consumer, e.Tag, e.Slot) != model.NoSlot
 }
 
 // forward moves the dying messages to their dead-letter queues.

@@ -31,8 +31,8 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 		return engine.Answer{Code: AnswerGone}, out
 	}
 	out = q.expire(out)
-	holder := q.consumers.find(c.Consumer)
-	if holder == nil || holder.requeue.detaches() || holder.orphaned() {
+	holder := q.consumers.Find(c.Consumer)
+	if holder == nil || holder.Detaching() || holder.Orphaned() {
 		return engine.Answer{Code: AnswerStale}, m.advance(q, out) // messages that became due above go to other consumers
 	}
 	revived := q.horizon() < q.now

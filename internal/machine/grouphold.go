@@ -38,21 +38,16 @@ type holds struct{ byDelivery, byEnd *btree.Tree[hold] }
 // holdGroup creates a hold for the delivery in a slot, which is about to be cancelled, if it needs one. It returns the effect that tells
 // the consumer.
 func (q *Queue) holdGroup(s model.SlotID) (tell []Effect) {
-	dv := q.ledger.slots[s]
-	c := dv.holder
-	h := hold{consumer: c.id, tag: dv.tag, deadline: dv.deadline}
-	if q.rules.holdsGroupsOfCancelled() && dv.Counted && !dv.beingRequeued() {
+	dv := q.ledger.At(s)
+	c := dv.Holder()
+	h := hold{consumer: c.ID(), tag: dv.Tag(), deadline: dv.Deadline()}
+	if q.rules.holdsGroupsOfCancelled() && dv.Counted && !dv.BeingRequeued() {
 		h.group = q.groupOf(dv.Entry).name
-	} else if !q.flows.HasHandler(c.id, dv.tag) {
+	} else if !q.flows.HasHandler(c.ID(), dv.Tag()) {
 		return nil
 	}
 	q.addHold(h)
-	return []Effect{{Kind: EffectHold, Queue: q.Def.ID, Consumer: c.id, Tag: dv.tag}}
-}
-
-// beingRequeued reports whether dv waits for the next step of a requeue. No handler has such a message.
-func (dv *delivery) beingRequeued() bool {
-	return dv.holder.requeue.why != requeueNone && dv.tag >= dv.holder.requeue.from
+	return []Effect{{Kind: EffectHold, Queue: q.Def.ID, Consumer: c.ID(), Tag: dv.Tag()}}
 }
 
 func (q *Queue) addHold(h hold) {
@@ -127,8 +122,8 @@ func (q *Queue) expireHolds() {
 		if h.deadline > q.now {
 			break
 		}
-		if l := q.consumers.find(h.consumer).lease; l.postpones(h.tag, h.deadline) {
-			q.extendHold(h.consumer, h.tag, l.until)
+		if to, ok := q.consumers.Find(h.consumer).Postpones(h.tag, h.deadline); ok {
+			q.extendHold(h.consumer, h.tag, to)
 		} else {
 			q.endHold(h)
 		}
@@ -196,8 +191,8 @@ func (q *Queue) decodeHolds(r *wire.Reader) {
 }
 
 func (q *Queue) mayHold(h hold) bool {
-	c := q.consumers.find(h.consumer)
-	return c != nil && h.tag > 0 && h.tag <= c.lastTag && (h.group == "" || q.groups != nil && q.groups.byName[h.group] != nil)
+	c := q.consumers.Find(h.consumer)
+	return c != nil && h.tag > 0 && h.tag <= c.LastTag() && (h.group == "" || q.groups != nil && q.groups.byName[h.group] != nil)
 }
 
 // checkHolds tests invariant 21 of a queue.

@@ -39,8 +39,8 @@ func (q *Queue) continuesGroup(x *model.Transaction, p *incoming) bool {
 	if !x.Acks || x.Ack.Queue != q.Def.ID || !q.limitsGroupOf(p) {
 		return false
 	}
-	slot := q.ledger.find(x.Ack.Consumer, x.Ack.Tag, x.Ack.Slot)
-	return q.optionalOf(q.ledger.slots[slot].Entry).group == string(p.Group)
+	slot := q.ledger.Find(x.Ack.Consumer, x.Ack.Tag, x.Ack.Slot)
+	return q.optionalOf(q.ledger.At(slot).Entry).group == string(p.Group)
 }
 
 // groupDemand counts the messages that a transaction has for each message group of one queue.

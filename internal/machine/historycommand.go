@@ -51,8 +51,8 @@ func (m *Machine) changeHistory(r *wire.Reader, out []Effect) (uint64, []Effect)
 	}
 	switch c.Op {
 	case NameWorker:
-		if named := q.consumers.find(model.ConsumerID(c.Number)); named != nil && q.Def.KeepsHistory() {
-			named.name = c.Name
+		if named := q.consumers.Find(model.ConsumerID(c.Number)); named != nil && q.Def.KeepsHistory() {
+			named.Name = c.Name
 		}
 	case TrimHistory:
 		q.trimHistory(int64(min(c.Number, math.MaxInt64)))
@@ -70,7 +70,7 @@ func (q *Queue) eraseJob(serial, number uint64) {
 		return
 	}
 	q.records.attempts.take(number).free(q.refs)
-	if k := q.ledger.survivors; k != nil {
+	if k := q.prepared.survivors; k != nil {
 		k.kept.records.attempts.take(number)
 	}
 }

@@ -85,7 +85,7 @@ func TestSideStateIsMovedWhole(t *testing.T) {
 	q.putSide(&e, &side)
 	require.Equal(t, side, q.sideOf(&e))
 	q.preparePurge()
-	q.ledger.survivors.keep(e)
+	q.prepared.survivors.keep(e)
 	q.clear()
 	require.Equal(t, side, q.sideOf(&e))
 	q.dropSide(&e)

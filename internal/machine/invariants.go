@@ -49,9 +49,9 @@ func (m *Machine) Check() {
 		due := q.due()
 		invariant.Check(due == 0 || q.timer != 0 && q.timer <= due, "machine 2: queue %d due at %d, timer %d", q.Def.ID, due, q.timer)
 		invariant.Check(q.timer == 0 || btree.Has(m.timers, timer{q.timer, q.Def.ID}), "machine 2: timer of queue %d is not set", q.Def.ID)
-		for _, c := range q.consumers.all {
-			known := m.mayAttach(c.id) || c.orphaned() || c.requeue.detaches() && (m.Shared || c.lease != nil)
-			invariant.Check(known, "machine 3: consumer %x in session %d", c.id, m.session)
+		for _, c := range q.consumers.All() {
+			known := m.mayAttach(c.ID()) || c.Orphaned() || c.Detaching() && (m.Shared || c.HasLease())
+			invariant.Check(known, "machine 3: consumer %x in session %d", c.ID(), m.session)
 		}
 		m.checkMemory(q)
 		invariant.Check(q.now <= m.Now, "queue 4: queue %d is ahead of its machine", q.Def.ID)
@@ -184,9 +184,9 @@ func (q *Queue) checkGroups(updated bool) {
 			want[name] = tally{c.ready, c.counted + 1, c.delivered + delivered}
 		}
 	}
-	for i := range q.ledger.slots {
-		if q.ledger.slots[i] != nil {
-			count(q.ledger.slots[i].Entry, 1)
+	for _, dv := range q.ledger.Slots() {
+		if dv != nil {
+			count(dv.Entry, 1)
 		}
 	}
 	for d := range btree.All(q.delayed) {
@@ -247,12 +247,12 @@ func (q *Queue) check(updated bool) {
 	held := uint64(q.Size())
 	gone := q.Count.Acked + q.Count.Discarded + q.Count.Moved + q.Count.Purged + q.Count.Cancelled + q.Count.Replayed
 	invariant.Check(q.Count.Enqueued == held+gone, "queue 1: %d arrived, %d held, %d gone", q.Count.Enqueued, held, gone)
-	bytes := q.ready.Bytes() + q.ledger.bytes + q.delayedBytes + q.dyingBytes
+	bytes := q.ready.Bytes() + q.ledger.Bytes() + q.delayedBytes + q.dyingBytes
 	invariant.Check(q.bytesIn == uint64(bytes)+q.bytesGone, "queue 1: %d bytes arrived, %d held, %d gone",
 		q.bytesIn, bytes, q.bytesGone)
 	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead letters do not add up")
 	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // a tick is due, and will deliver
-	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.next() == nil || q.consumers.next().busy() ||
+	invariant.Check(!q.servable() || q.deliveryBlocked() || q.consumers.Next() == nil || q.consumers.Next().Busy() ||
 		waits || q.challenger() != nil, "queue 3: %d ready while a consumer has room",
 		q.ready.Len())
 	q.checkEarlierTTLs()
@@ -284,8 +284,13 @@ func (q *Queue) check(updated bool) {
 		}
 	}
 	q.ready.Check(once)
-	q.ledger.check(&q.consumers, once)
-	q.consumers.check()
+	q.ledger.Check(&q.consumers)
+	for _, dv := range q.ledger.Slots() {
+		if dv != nil {
+			once(dv.Entry, false)
+		}
+	}
+	q.consumers.Check()
 	bytes, pausing, retrying := int64(0), 0, 0
 	for d := range btree.All(q.delayed) {
 		once(d.Entry, false)
@@ -313,77 +318,12 @@ func (q *Queue) check(updated bool) {
 	q.checkJournals(withJournal)
 	q.checkBuckets()
 	q.checkControls()
-	invariant.Check(updated || q.Def.Concurrency == 0 || q.ledger.n <= q.Def.Concurrency, "queue 2: %d unacked in all", q.ledger.n)
+	invariant.Check(updated || q.Def.Concurrency == 0 || q.ledger.Len() <= q.Def.Concurrency, "queue 2: %d unacked in all", q.ledger.Len())
 	q.checkHolds()
-	q.checkLeases()
 	q.checkGroups(updated)
 	q.checkBacklogs()
 	q.checkLimits(fresh, freshBytes, updated)
-	q.checkSingleActive()
-}
-
-func (l *ledger) check(r *consumerSet, once func(Entry, bool)) {
-	free := make(map[model.SlotID]bool, len(l.free))
-	for _, s := range l.free {
-		invariant.Check(!free[s] && l.slots[s] == nil, "ledger 1: slot %d is free twice or held", s)
-		free[s] = true
-	}
-	invariant.Check(len(l.free)+l.n == len(l.slots), "ledger 1: %d free and %d held of %d slots", len(l.free), l.n, len(l.slots))
-	listed, bytes := 0, int64(0)
-	last := model.Instant(-1 << 63)
-	for s := l.oldest; s != model.NoSlot; s = l.slots[s].newer {
-		invariant.Check(l.slots[s].deadline >= last && !l.slots[s].extended, "ledger 3: slot %d", s)
-		last = l.slots[s].deadline
-		listed++
-	}
-	for x := range btree.All(l.extended) {
-		invariant.Check(l.slots[x.slot].extended && l.slots[x.slot].deadline == x.deadline, "ledger 1: slot %d in the tree", x.slot)
-		listed++
-	}
-	invariant.Check(listed == l.n, "ledger 1: %d deliveries have a deadline, %d exist", listed, l.n)
-	held := 0
-	for _, c := range r.all {
-		tag, n, before := uint64(0), int32(0), bytes
-		for s := c.oldest; s != model.NoSlot; s = l.slots[s].nextOfHolder {
-			dv := l.slots[s]
-			invariant.Check(dv.holder == c && dv.tag > tag && dv.tag <= c.lastTag, "ledger 2: slot %d, tag %d", s, dv.tag)
-			invariant.Check(dv.Deliveries > 0, "ledger 2: slot %d was never delivered", s)
-			once(dv.Entry, false)
-			tag = dv.tag
-			bytes += int64(dv.Size)
-			n++
-		}
-		invariant.Check(n == c.outstanding, "ledger 2: consumer %x holds %d, counted %d", c.id, n, c.outstanding)
-		invariant.Check(bytes-before == c.bytes, "ledger 2: consumer %x holds %d bytes, counted %d", c.id, bytes-before, c.bytes)
-		held += int(n)
-	}
-	invariant.Check(held == l.n && bytes == l.bytes, "ledger 4: %d deliveries of %d bytes, counted %d and %d", held, bytes, l.n, l.bytes)
-	spares := 0
-	for dv := l.spare; dv != nil; dv = dv.next {
-		invariant.Check(*dv == delivery{next: dv.next}, "ledger 5: something is left in a spare delivery")
-		spares++
-	}
-	invariant.Check(spares == l.spares, "ledger 5: %d spare deliveries, counted %d", spares, l.spares)
-}
-
-func (r *consumerSet) check() {
-	eligible := 0
-	invariant.Check(r.byID == nil || len(r.byID) == len(r.all), "consumers 4: %d consumers, %d by id", len(r.all), len(r.byID))
-	for _, c := range r.all {
-		invariant.Check(r.find(c.id) == c, "consumers 4: consumer %x is not found", c.id)
-		invariant.Check(c.window == 0 || c.receives() && !c.requeue.detaches(), "consumers 5: consumer %x has a window", c.id)
-		room := c.hasRoom()
-		invariant.Check(room == (c.index >= 0), "consumers 2: consumer %x, %d of %d, index %d", c.id, c.outstanding, c.prefetch, c.index)
-		if room {
-			invariant.Check(r.eligible[c.index] == c, "consumers 2: consumer %x is not at its index", c.id)
-			eligible++
-		}
-	}
-	invariant.Check(eligible == len(r.eligible), "consumers 2: %d eligible, %d have room", len(r.eligible), eligible)
-	for i := 1; i < len(r.eligible); i++ {
-		invariant.Check(!r.before(i, (i-1)/2), "consumers 3: element %d is before its parent", i)
-	}
-	r.checkRests()
+	q.consumers.CheckSingleActive(q.Def.SingleActiveConsumer)
 }
 
 // checkIDs tests the invariants of the ids that q remembers. alive has an entry for the number of each message, which is false if the

@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/history"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -30,7 +31,7 @@ func (q *Queue) attemptIn(s model.SlotID, ran time.Duration) lastAttempt {
 	if !q.Def.KeepsHistory() {
 		return lastAttempt{}
 	}
-	return q.ledger.slots[s].attempt(q.now, ran)
+	return attemptOf(q.ledger.At(s), q.now, ran)
 }
 
 // lastAttempt is the part of a model.Attempt that is known while its delivery lasts.
@@ -39,11 +40,11 @@ type lastAttempt struct {
 	ran    time.Duration
 }
 
-func (dv *delivery) attempt(now model.Instant, ran time.Duration) lastAttempt {
-	held := time.Duration(now - cmp.Or(dv.since, now))
-	a := lastAttempt{worker: dv.holder.name, ran: min(cmp.Or(ran, held), held)}
+func attemptOf(dv *ledger.Delivery, now model.Instant, ran time.Duration) lastAttempt {
+	held := time.Duration(now - cmp.Or(dv.Since, now))
+	a := lastAttempt{worker: dv.Holder().Name, ran: min(cmp.Or(ran, held), held)}
 	if a.worker == "" {
-		a.worker = "consumer " + dv.holder.id.String()
+		a.worker = "consumer " + dv.Holder().ID().String()
 	}
 	return a
 }
@@ -51,7 +52,7 @@ func (dv *delivery) attempt(now model.Instant, ran time.Duration) lastAttempt {
 // noteInterruption records the attempt that the release c is about to end. Earlier releases apply c without that, so the replicas of a
 // cluster must wait for RulesOutages. A single process need not, since no earlier release has written such a command.
 func (m *Machine) noteInterruption(q *Queue, c *model.Settle) {
-	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot || !m.rules.recordsInterruptions(m.Shared) {
 		return
 	}
@@ -68,7 +69,7 @@ func (q *Queue) noteAttempt(s model.SlotID, end model.AttemptEnd, ran time.Durat
 	a := model.Attempt{Began: q.wallTime() - model.Instant(last.ran), Ran: last.ran, End: end, Worker: last.worker}
 	a.Failure = failure[:min(len(failure), model.MaxFailureBytes)]
 	q.storeFailure(&a)
-	number := q.number(q.ledger.slots[s].Entry)
+	number := q.number(q.ledger.At(s).Entry)
 	attempts, dropped := q.records.attemptsOf(number).With(a)
 	q.refs.free(dropped.Stored)
 	q.records.setAttempts(number, attempts)
@@ -173,7 +174,7 @@ func (q *Queue) eraseHistory() {
 		freeLater(q.refs, t.attempts.all, nil)
 		t.attempts.all = nil
 	}
-	if k := q.ledger.survivors; k != nil {
+	if k := q.prepared.survivors; k != nil {
 		k.kept.records.attempts.all = nil
 	}
 }
@@ -189,12 +190,12 @@ func (q *Queue) updateHistory(had *model.Settings) {
 		q.trimHistory(q.Def.HistoryBytes())
 	case had.KeepsHistory():
 		q.eraseHistory()
-		for _, c := range q.consumers.all {
-			c.name = ""
+		for _, c := range q.consumers.All() {
+			c.Name = ""
 		}
-		for _, dv := range q.ledger.slots {
+		for _, dv := range q.ledger.Slots() {
 			if dv != nil {
-				dv.since = 0
+				dv.Since = 0
 			}
 		}
 	}
@@ -238,7 +239,7 @@ func (q *Queue) Attempts(p model.Position, now model.Instant) model.Attempts {
 	if p.State != model.StateUnacked || !q.Def.KeepsHistory() {
 		return attempts
 	}
-	last := q.ledger.slots[p.Slot].attempt(now, 0)
+	last := attemptOf(q.ledger.At(p.Slot), now, 0)
 	began := now + q.clock.Offset - model.Instant(last.ran)
 	attempts, _ = attempts.With(model.Attempt{Began: began, Ran: last.ran, End: model.AttemptRunning, Worker: last.worker})
 	return attempts

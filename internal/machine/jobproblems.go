@@ -49,18 +49,17 @@ func (q *Queue) appendFailingWorkers(all []Problem, t *troubles, now model.Insta
 		return all
 	}
 	var soundAt model.Instant
-	for _, c := range q.consumers.all {
-		if c.failures.streak <= 1 {
-			soundAt = max(soundAt, c.ackedAt)
+	for _, c := range q.consumers.All() {
+		if c.Streak() <= 1 {
+			soundAt = max(soundAt, c.AckedAt())
 		}
 	}
 	limit := len(all) + maxFailingWorkers
-	for _, c := range q.consumers.all {
-		f := c.failures
-		fails := f.streak >= manyFailures && now-f.at < recent && now-c.ackedAt >= roundLength
-		if fails && c.receives() && soundAt > c.ackedAt && f.at-soundAt < recent && len(all) < limit {
+	for _, c := range q.consumers.All() {
+		fails := c.Streak() >= manyFailures && now-c.FailedAt() < recent && now-c.AckedAt() >= roundLength
+		if fails && c.Receives() && soundAt > c.AckedAt() && c.FailedAt()-soundAt < recent && len(all) < limit {
 			all = append(all, Problem{
-				JobProblem: model.JobProblem{Reason: model.ProblemWorkerFailing, Detail: t.lastError, Count: int(f.streak)}, Consumer: c.id,
+				JobProblem: model.JobProblem{Reason: model.ProblemWorkerFailing, Detail: t.lastError, Count: int(c.Streak())}, Consumer: c.ID(),
 			})
 		}
 	}
@@ -161,7 +160,7 @@ func (q *Queue) groupsWithBackoffs(yield func(name string) bool) {
 
 // groupsBehindRetries calls found for the groups that wait only for the running retry of a job that has failed often.
 func (q *Queue) groupsBehindRetries(found func(*group, Entry)) {
-	for _, dv := range q.ledger.slots[:min(len(q.ledger.slots), problemScanLimit)] {
+	for _, dv := range q.ledger.Slots()[:min(len(q.ledger.Slots()), problemScanLimit)] {
 		if dv == nil || dv.Failures < manyFailures {
 			continue
 		}

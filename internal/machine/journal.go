@@ -189,22 +189,22 @@ func (s *journals) memory() int64 {
 
 // UnackedJournal returns the journal of an unacked message. It returns false if the delivery has ended.
 func (q *Queue) UnackedJournal(id model.ConsumerID, tag uint64, slot model.SlotID) (model.OpenedJournal, bool) {
-	s := q.ledger.find(id, tag, slot)
+	s := q.ledger.Find(id, tag, slot)
 	if s == model.NoSlot {
 		return model.OpenedJournal{}, false
 	}
-	e := &q.ledger.slots[s].Entry
+	e := &q.ledger.At(s).Entry
 	j := q.journalOrNew(e)
 	return model.OpenedJournal{Journal: j.Journal, Job: model.JobRef{Ref: e.Ref, Part: e.Part, Origin: j.Origin()}}, true
 }
 
 // UnackedPosition returns the position of an unacked message, or the zero value if the delivery has ended.
 func (q *Queue) UnackedPosition(id model.ConsumerID, tag uint64, slot model.SlotID) model.Position {
-	s := q.ledger.find(id, tag, slot)
+	s := q.ledger.Find(id, tag, slot)
 	if s == model.NoSlot {
 		return model.Position{}
 	}
-	e := q.ledger.slots[s].Entry
+	e := q.ledger.At(s).Entry
 	p := model.Position{State: model.StateUnacked, Seq: e.Seq, Slot: s}
 	if number := q.number(e); number != e.Seq {
 		p.OriginalSeq = number

@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -127,19 +128,19 @@ func errorAnswer(err error) engine.Answer {
 
 // recordUnacked carries out a CmdRecord. Only the present delivery may write, as in saveProgress.
 func (q *Queue) recordUnacked(c *Record) engine.Answer {
-	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
 		return q.recordShelved(c)
 	}
-	dv := q.ledger.slots[s]
+	dv := q.ledger.At(s)
 	entry, err := q.record(&dv.Entry, &c.JournalWrite)
 	if err != nil {
 		return errorAnswer(err)
 	}
 	if !q.isSuspect(&dv.Entry) {
-		dv.start = notStarted
+		dv.Start = ledger.NotStarted
 	}
-	q.ledger.changed(s)
+	q.deliveryChanged(s)
 	if entry.Kind.Pending() {
 		q.suspend(q.endForProgress(s), c.Wait)
 	}
@@ -265,7 +266,7 @@ func (q *Queue) setJournalAt(p model.Position, j journal) {
 	q.setJournal(j)
 	q.storeValues(j.number)
 	if p.State == model.StateUnacked {
-		q.ledger.changed(p.Slot)
+		q.deliveryChanged(p.Slot)
 	}
 }
 

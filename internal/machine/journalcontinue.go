@@ -28,7 +28,7 @@ func (m *Machine) applyContinue(ref engine.Ref, size int, r *wire.Reader, out []
 		res.Answer.Code = AnswerGone
 		return res, out
 	}
-	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
 		res.Answer.Code = AnswerStale
 		return res, m.advance(q, out)
@@ -40,10 +40,10 @@ func (m *Machine) applyContinue(ref engine.Ref, size int, r *wire.Reader, out []
 
 // endForProgress ends the delivery in slot s, whose job is neither done nor has failed, and returns its message.
 func (q *Queue) endForProgress(s model.SlotID) Entry {
-	holder := q.ledger.slots[s].holder
-	e := q.ledger.end(s)
-	q.noteSuccess(holder)
-	q.consumers.fix(holder)
+	holder := q.ledger.At(s).Holder()
+	e := q.endDelivery(s)
+	q.consumers.NoteSuccess(holder, q.now)
+	q.consumers.Fix(holder)
 	q.Count.Released++
 	return e
 }

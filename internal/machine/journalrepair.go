@@ -51,7 +51,7 @@ func (x *jobIndex) find(q *Queue, job model.JobRef) (model.Position, Entry, bool
 // applied as it is.
 func (s *Salvager) salvageRecord(c *Record, out []Effect) (bool, []Effect) {
 	q := s.M.queue(c.Queue)
-	if q == nil || q.ledger.find(c.Consumer, c.Tag, c.Slot) != model.NoSlot {
+	if q == nil || q.ledger.Find(c.Consumer, c.Tag, c.Slot) != model.NoSlot {
 		return false, out
 	}
 	out = q.expire(out)
@@ -66,8 +66,8 @@ func (s *Salvager) salvageRecord(c *Record, out []Effect) (bool, []Effect) {
 func (q *Queue) recordAt(p model.Position, e Entry, w *model.JournalWrite) {
 	q.restoreOrigin(&e, w.Job.Origin)
 	if p.State == model.StateUnacked { // its delivery has ended in the gap
-		dv := q.ledger.slots[p.Slot]
-		q.recordUnacked(&Record{Consumer: dv.holder.id, Tag: dv.tag, Slot: p.Slot, JournalWrite: *w})
+		dv := q.ledger.At(p.Slot)
+		q.recordUnacked(&Record{Consumer: dv.Holder().ID(), Tag: dv.Tag(), Slot: p.Slot, JournalWrite: *w})
 		return
 	}
 	e = q.takeOutAsDelivered(p)

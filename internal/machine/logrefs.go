@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/history"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -87,7 +88,7 @@ func (m *Machine) endRefs(out []Effect) (kept int, _ []Effect) {
 		out = append(out, Effect{Kind: EffectFree, Ref: ref})
 	}
 	for _, many := range l.later {
-		m.pendingFrees = append(m.pendingFrees, &pendingFree{ledger: newLedger(), records: many, since: m.Now})
+		m.pendingFrees = append(m.pendingFrees, &pendingFree{ledger: ledger.New(), records: many, since: m.Now})
 	}
 	kept = l.kept
 	*l = logRefs{freed: l.freed[:0]}

@@ -3,7 +3,7 @@ package machine
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -34,17 +34,8 @@ func (c Lookahead) AppendTo(dst []byte, at model.Instant) []byte {
 
 func decodeLookahead(r *wire.Reader) Lookahead {
 	return Lookahead{
-		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Prefetch: decodePrefetch(r), Window: decodePrefetch(r),
+		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Prefetch: ledger.DecodePrefetch(r), Window: ledger.DecodePrefetch(r),
 	}
-}
-
-func decodePrefetch(r *wire.Reader) int32 {
-	n := r.Uvarint()
-	if n > model.MaxPrefetch {
-		r.Fail()
-		return 0
-	}
-	return int32(n)
 }
 
 func (m *Machine) setLookahead(l Lookahead, out []Effect) (uint64, []Effect) {
@@ -53,23 +44,21 @@ func (m *Machine) setLookahead(l Lookahead, out []Effect) (uint64, []Effect) {
 	if q == nil {
 		return AnswerGone, out
 	}
-	c := q.consumers.find(l.Consumer)
-	if c == nil || !c.receives() || c.requeue.detaches() || c.orphaned() {
+	c := q.consumers.Find(l.Consumer)
+	if c == nil || !c.Receives() || c.Detaching() || c.Orphaned() {
 		return AnswerStale, m.advance(q, out)
 	}
-	c.prefetch = l.Prefetch
-	c.window = l.Window
-	q.consumers.fix(c)
+	q.consumers.SetLookahead(c, l.Prefetch, l.Window)
 	return AnswerOK, m.advance(q, out)
 }
 
 // nextConsumer returns the consumer that would get the next message, or nil if none may have it.
-func (q *Queue) nextConsumer() *consumer {
-	c := q.consumers.next()
+func (q *Queue) nextConsumer() *ledger.Consumer {
+	c := q.consumers.Next()
 	switch {
-	case c == nil || c.busy() && !q.fitsWindow(c) || q.singleActive.active != nil && q.challenger() != nil:
+	case c == nil || c.Busy() && !q.fitsWindow(c) || q.consumers.Active() != nil && q.challenger() != nil:
 		return nil
-	case c.failures.streak > 0 && !c.busy():
+	case c.Streak() > 0 && !c.Busy():
 		return q.inPlaceOf(c)
 	}
 	return c
@@ -79,11 +68,11 @@ func (q *Queue) nextConsumer() *consumer {
 //
 // The answer decides whether a tick is due, so it must not change between commands. With aging, time decides which level is served next,
 // and the next message of every level has to fit.
-func (q *Queue) fitsWindow(c *consumer) bool {
+func (q *Queue) fitsWindow(c *ledger.Consumer) bool {
 	if !q.servable() {
 		return false
 	}
-	fits := func(e Entry) bool { return q.canWait(&e) && c.bytes+int64(e.Size) <= model.MaxLookaheadBytes }
+	fits := func(e Entry) bool { return q.canWait(&e) && c.Bytes()+int64(e.Size) <= model.MaxLookaheadBytes }
 	if q.Def.Fairness.Aging == 0 {
 		return fits(q.firstAt(q.next(q.now)))
 	}
@@ -102,27 +91,6 @@ func (q *Queue) canWait(e *Entry) bool {
 }
 
 // hasLookahead reports whether the snapshot needs lookaheadLayout.
-func (m *Machine) hasLookahead() bool { return slices.ContainsFunc(m.Order, (*Queue).hasWindows) }
-
-func (q *Queue) hasWindows() bool {
-	return slices.ContainsFunc(q.consumers.all, func(c *consumer) bool { return c.window > 0 })
-}
-
-// viewWindows returns the section of a snapshot that has the window of each consumer, in the order of attachment.
-func (q *Queue) viewWindows() func(*sectionWriter) {
-	var windows []byte
-	for _, c := range q.consumers.all {
-		windows = wire.AppendUvarint(windows, uint64(c.window))
-	}
-	return func(w *sectionWriter) { *w.buf = append(*w.buf, windows...) }
-}
-
-func (m *Machine) decodeWindows(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
-	for _, c := range q.consumers.all {
-		c.window = decodePrefetch(r)
-		if c.window > 0 && !c.receives() {
-			r.Fail()
-		}
-		q.consumers.fix(c)
-	}
+func (m *Machine) hasLookahead() bool {
+	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.consumers.HasWindows() })
 }

@@ -135,11 +135,11 @@ func TestReplicasWithWindowsAgree(t *testing.T) {
 			k.apply(0, RulesLatest.AppendTo(nil, 0))
 			k.apply(0, paceBy(1+seed%2))
 			for _, q := range k.m.Order {
-				for _, c := range slices.Clone(q.consumers.all) { // a command may finish a detach
-					if c.window == 0 && random.IntN(4) == 0 {
-						k.apply(0, Lookahead{q.Def.ID, c.id, random.Int32N(2), 50}.AppendTo(nil, 0))
+				for _, c := range slices.Clone(q.consumers.All()) { // a command may finish a detach
+					if c.Window() == 0 && random.IntN(4) == 0 {
+						k.apply(0, Lookahead{q.Def.ID, c.ID(), random.Int32N(2), 50}.AppendTo(nil, 0))
 					}
-					waited += int(bit(c.window > 0 && c.outstanding > c.prefetch))
+					waited += int(bit(c.Window() > 0 && c.Unacked() > c.Prefetch()))
 				}
 			}
 			replica := restored(t, k.m)
@@ -166,8 +166,8 @@ func TestLookaheadFormat(t *testing.T) {
 	require.NoError(t, err)
 	m, err := DecodeMachine(snapshot, func(engine.Ref) {})
 	require.NoError(t, err)
-	c := m.Order[1].consumers.all[0]
-	require.Equal(t, []int32{1, 2, 2}, []int32{c.prefetch, c.window, c.outstanding})
+	c := m.Order[1].consumers.All()[0]
+	require.Equal(t, []int32{1, 2, 2}, []int32{c.Prefetch(), c.Window(), c.Unacked()})
 	m.Apply(9, command, nil)
-	require.Equal(t, []int32{1, 3, 3}, []int32{c.prefetch, c.window, c.outstanding})
+	require.Equal(t, []int32{1, 3, 3}, []int32{c.Prefetch(), c.Window(), c.Unacked()})
 }

@@ -16,26 +16,6 @@ import (
 // add one message and remove one, so that the backlog stays constant. The same loops run under testing.AllocsPerRun, which reports the
 // amortised count.
 
-// One delivery is made and the oldest one ends, with so many outstanding.
-func BenchmarkLedger(b *testing.B) {
-	for _, outstanding := range waitingCounts {
-		b.Run(fmt.Sprintf("outstanding=%d", outstanding), func(b *testing.B) {
-			l, c := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
-			seq := uint64(0)
-			for range outstanding {
-				seq++
-				l.deliver(Entry{Seq: seq}, c, model.Instant(seq))
-			}
-			b.ReportAllocs()
-			for b.Loop() {
-				seq++
-				l.deliver(Entry{Seq: seq}, c, model.Instant(seq))
-				l.end(c.oldest)
-			}
-		})
-	}
-}
-
 // cycle is one message through the machine: it is enqueued, the one delivered is acked, and the next is delivered.
 type cycle struct {
 	*single
@@ -59,8 +39,8 @@ func (c *cycle) run() {
 	c.cmd = append(c.cmd, 0, 0)
 	c.cmd = append(c.cmd, c.body...)
 	c.apply(c.cmd)
-	oldest := c.q.ledger.oldest
-	tag := c.q.ledger.slots[oldest].tag
+	oldest := c.q.ledger.NextDeadline()
+	tag := c.q.ledger.At(oldest).Tag()
 	c.cmd = model.Settle{Queue: c.q.Def.ID, Consumer: c.consumer(1), Tag: tag, Slot: oldest}.AppendTo(c.cmd[:0], c.now)
 	c.apply(c.cmd)
 }
@@ -119,20 +99,15 @@ func TestMachineAllocatesNothing(t *testing.T) {
 		t.Skip("the costly checks allocate")
 	}
 
-	l, holder := newLedger(), &consumer{id: 1, oldest: model.NoSlot, newest: model.NoSlot}
-	require.Zero(t, testing.AllocsPerRun(5000, func() {
-		l.deliver(Entry{Seq: 1}, holder, 1)
-		l.end(holder.oldest)
-	}), "grant and end")
 	c := newCycle(t, 10_000)
 	require.Zero(t, testing.AllocsPerRun(5000, c.run), "enqueue, dispatch and ack")
 	// Coming back costs a search in a tree, which allocates at most when it grows.
 	require.LessOrEqual(t, testing.AllocsPerRun(5000, func() {
 		c.now++
-		oldest := c.q.ledger.oldest
-		dv := c.q.ledger.slots[oldest]
+		oldest := c.q.ledger.NextDeadline()
+		dv := c.q.ledger.At(oldest)
 		c.cmd = model.Settle{
-			Queue: c.q.Def.ID, Consumer: dv.holder.id, Tag: dv.tag, Slot: oldest, Kind: model.SettleRelease, Pause: time.Duration(0),
+			Queue: c.q.Def.ID, Consumer: dv.Holder().ID(), Tag: dv.Tag(), Slot: oldest, Kind: model.SettleRelease, Pause: time.Duration(0),
 		}.AppendTo(c.cmd[:0], c.now)
 		c.apply(c.cmd)
 	}), 1.0, "release and dispatch")

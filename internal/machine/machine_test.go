@@ -78,9 +78,9 @@ func TestMachineStepLimit(t *testing.T) {
 	}{
 		{"deadlines", func(s *single) {}},
 		{"delays", func(s *single) {
-			for s.q.ledger.n > 0 {
-				dv := s.q.ledger.slots[s.q.ledger.oldest]
-				c := model.Settle{Queue: s.q.Def.ID, Consumer: dv.holder.id, Tag: dv.tag, Slot: s.q.ledger.oldest,
+			for s.q.ledger.Len() > 0 {
+				dv := s.q.ledger.Slots()[s.q.ledger.NextDeadline()]
+				c := model.Settle{Queue: s.q.Def.ID, Consumer: dv.Holder().ID(), Tag: dv.Tag(), Slot: s.q.ledger.NextDeadline(),
 					Kind: model.SettleRelease, Pause: time.Minute, Note: "", Key: model.IDKey{},
 					Result: ""}
 				require.Equal(s.t, AnswerOK, s.apply(c.AppendTo(nil, s.now)).Answer.Code)
@@ -95,9 +95,9 @@ func TestMachineStepLimit(t *testing.T) {
 			for range n {
 				s.enqueue(0)
 			}
-			require.Equal(t, n, s.q.ledger.n)
+			require.Equal(t, n, s.q.ledger.Len())
 			c.setup(s)
-			waiting := func() int { return s.q.ledger.n + btree.Len(s.q.delayed) }
+			waiting := func() int { return s.q.ledger.Len() + btree.Len(s.q.delayed) }
 			s.now += model.Instant(time.Minute)
 			s.apply(AppendTick(nil, s.now))
 			require.Equal(t, n-stepLimit, waiting())

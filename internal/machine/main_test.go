@@ -3,6 +3,7 @@ package machine
 import (
 	"flag"
 	"os"
+	"reflect"
 	"testing"
 
 	"github.com/boursemq/bourse/internal/btree"
@@ -17,4 +18,14 @@ func TestMain(m *testing.M) {
 		btree.ShrinkBlocks()
 	}
 	os.Exit(m.Run())
+}
+
+// private returns the address of an unexported field of a part, so that a test can inspect it, or put it into a state that no command
+// leads to. owner points to a struct, and path names the field, through nested structs and pointers.
+func private[T any](owner any, path ...string) *T {
+	v := reflect.ValueOf(owner)
+	for _, name := range path {
+		v = reflect.Indirect(v).FieldByName(name)
+	}
+	return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Interface().(*T)
 }

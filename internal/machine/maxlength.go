@@ -141,7 +141,7 @@ const stuckAfter = time.Minute
 // isStuck reports whether q holds only dying messages, and the newest of them has waited for stuckAfter.
 func (q *Queue) isStuck() bool {
 	messages, _ := q.Length()
-	if messages > int64(btree.Len(q.dying)) || q.ledger.n > 0 {
+	if messages > int64(btree.Len(q.dying)) || q.ledger.Len() > 0 {
 		return false
 	}
 	newest, _ := btree.Max(q.dying)

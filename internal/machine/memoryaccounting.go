@@ -5,20 +5,16 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
 
 // The memory that messages take, in bytes. Trees report their own sizes.
 const (
-	UnackedBytes = ledgerBytes + bufferBytes // an unacked message
-	ledgerBytes  = 110                       // its delivery and its slot
-	bufferBytes  = 80                        // its place in the buffer of the subscription
+	UnackedBytes = ledger.DeliveryBytes + ledger.BufferBytes // an unacked message
 
 	RecordBytes = 8 // what the log keeps for a message of a durable queue, see storage.Log.Keep
 )
-
-// memory returns the memory that the unacked messages take. Free slots do not count.
-func (l *ledger) memory() int64 { return UnackedBytes*int64(l.n) + btree.Bytes(l.extended) }
 
 // memory returns the memory that the message groups take, without their messages.
 func (s *groups) memory() int64 {
@@ -45,7 +41,7 @@ func (x *idIndex) generatedMemory() int64 {
 // MemoryUsage returns the memory that q takes now.
 func (q *Queue) MemoryUsage() model.MemoryUsage {
 	w := model.MemoryUsage{
-		Messages: q.ready.Memory() + q.ledger.memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
+		Messages: q.ready.Memory() + q.ledger.Memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
 			q.sideTables.memory() + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.backoffs) + q.holds.memory() +
 			q.backlogs.memory() + btree.Bytes(q.copies),
 		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory() + q.controls.memory(), Outcomes: q.ids.generatedMemory(),
@@ -106,7 +102,7 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 	change = m.memory.dropped
 	m.memory.dropped = model.MemoryUsage{}
 	for i, q := range m.memory.stale {
-		q.ledger.trim()
+		q.ledger.Trim()
 		now := q.MemoryUsage()
 		change = change.Plus(now.Minus(q.memory.usage))
 		q.memory.usage = now
@@ -117,7 +113,7 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 	m.memory.stale = m.memory.stale[:0]
 	rest := int64(0)
 	for _, r := range m.pendingFrees {
-		r.ledger.trim()
+		r.ledger.Trim()
 		rest += r.memory()
 	}
 	change.Messages += rest - m.memory.pending
@@ -126,7 +122,7 @@ func (m *Machine) MemoryChange() (change model.MemoryUsage) {
 }
 
 func (q *Queue) backlogClass() model.BacklogClass {
-	large := q.Def.Transient && q.ready.Bytes()+q.ledger.bytes+q.delayedBytes+q.dyingBytes >= model.LongBacklogBytes
+	large := q.Def.Transient && q.ready.Bytes()+q.ledger.Bytes()+q.delayedBytes+q.dyingBytes >= model.LongBacklogBytes
 	switch {
 	case q.Size() < model.LongBacklogMessages && !large:
 		return model.BacklogShort

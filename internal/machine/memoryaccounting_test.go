@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
@@ -52,7 +53,7 @@ func (s *single) deliverSeveral() (delivered []Effect) {
 
 // ackAll acks what deliverSeveral has delivered. Free slots stay, and so they are there before the memory is looked at.
 func (s *single) ackAll() {
-	s.apply(AckUpTo{s.q.Def.ID, s.consumer(1), s.q.consumers.all[0].lastTag}.AppendTo(nil, s.now))
+	s.apply(AckUpTo{s.q.Def.ID, s.consumer(1), s.q.consumers.All()[0].LastTag()}.AppendTo(nil, s.now))
 	require.Zero(s.t, s.q.Size())
 }
 
@@ -183,7 +184,7 @@ func (s *single) memory() (counted, heaped int64) {
 	s.out = nil
 	heap() // pools let go of what they have at the second collection
 	w := s.q.MemoryUsage()
-	return w.Messages + w.IDs - RecordBytes*int64(s.q.Size()) - bufferBytes*int64(s.q.ledger.n), heap()
+	return w.Messages + w.IDs - RecordBytes*int64(s.q.Size()) - ledger.BufferBytes*int64(s.q.ledger.Len()), heap()
 }
 
 func TestMemoryUsageMatchesTheHeap(t *testing.T) {
@@ -259,9 +260,9 @@ func TestSlotsKeepTheirNumbers(t *testing.T) {
 	deliver(1000)
 	order := shuffled(slices.Clone(delivered))
 	s.settleEach(order, model.Settle{Kind: model.SettleAck})
-	require.Equal(t, 1000, s.q.ledger.spares)
+	require.Equal(t, 1000, *private[int](&s.q.ledger, "spares"))
 	s.m.MemoryChange()
-	require.Zero(t, s.q.ledger.spares)
+	require.Zero(t, *private[int](&s.q.ledger, "spares"))
 	want := make([]model.SlotID, 0, len(order))
 	for _, e := range slices.Backward(order) {
 		want = append(want, e.Slot)

@@ -134,7 +134,7 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 			s.send(model.Message{GroupID: group, Priority: uint8(i % 2)})
 		}
 		s.attach(1, 1)
-		require.Equal(t, 3, s.q.ledger.n)
+		require.Equal(t, 3, s.q.ledger.Len())
 		s.settleDeliveries(s.m.lentEffects(s.q)[:1], model.SettleRelease, time.Second)
 		s.m.Check()
 		return s
@@ -191,8 +191,8 @@ func corruptPosition(q *Queue, change func(*groupPosition)) {
 
 // lentEffects are the deliveries that made the deliveries of q, by slot.
 func (m *Machine) lentEffects(q *Queue) (out []Effect) {
-	for s := range q.ledger.slots {
-		if q.ledger.slots[s] != nil {
+	for s := range q.ledger.Slots() {
+		if q.ledger.Slots()[s] != nil {
 			out = q.appendDelivery(model.SlotID(s), out)
 		}
 	}

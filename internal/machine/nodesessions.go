@@ -269,8 +269,8 @@ func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
 // Sessions appends the sessions of nodes that have consumers here, other than orphans.
 func (m *Machine) Sessions(dst []uint32) []uint32 {
 	for _, q := range m.Order {
-		for _, c := range q.consumers.all {
-			if session := c.id.Session(); c.id.OfNode() && !c.orphaned() && !slices.Contains(dst, session) {
+		for _, c := range q.consumers.All() {
+			if session := c.ID().Session(); c.ID().OfNode() && !c.Orphaned() && !slices.Contains(dst, session) {
 				dst = append(dst, session)
 			}
 		}

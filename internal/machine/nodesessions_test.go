@@ -123,7 +123,7 @@ func TestConsumersOfNodes(t *testing.T) {
 		cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{5})
 		require.Equal(t, AnswerOK, s.apply(model.AppendMessage(cmd, &model.Message{}, model.MessageID{}, nil)))
 	}
-	require.Equal(t, 4, q.ledger.n)
+	require.Equal(t, 4, q.ledger.Len())
 	held := func(id model.ConsumerID, after uint64) (tags []uint64) {
 		all, attached := q.UnackedAfter(id, after, nil)
 		require.True(t, attached)
@@ -139,7 +139,7 @@ func TestConsumersOfNodes(t *testing.T) {
 	// Leaders come and go, by the new rules and by the old ones.
 	s.apply(AppendLead(nil, s.now, Clock{}, 0))
 	s.apply(AppendOpen(nil, s.now, true))
-	require.Equal(t, 4, q.ledger.n)
+	require.Equal(t, 4, q.ledger.Len())
 	require.Equal(t, []uint32{one}, s.m.Sessions(nil))
 
 	// The node is lost, and its messages go to the other one, with a failure each. All are back before one is delivered again.
@@ -257,8 +257,8 @@ func TestReplicasPrepareByTheLog(t *testing.T) {
 		for range 50 {
 			s.publish(model.Message{})
 			s.attach(1, 1)
-			slot := s.q.ledger.oldest
-			c := model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot,
+			slot := s.q.ledger.NextDeadline()
+			c := model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.At(slot).Tag(), Slot: slot,
 				Kind: model.SettleReject}
 			s.apply(c.AppendTo(nil, s.now))
 			s.publish(model.Message{Priority: 3, DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -76,8 +77,8 @@ func (m *Machine) checkDeadlines(r *wire.Reader, at model.Instant, out []Effect)
 
 // outlastsOutages reports whether only a CmdDeadlines ends dv. That does not hold in a queue without subscribers that is due to expire: the
 // message would be deleted with it, where its deadline makes it a dead letter first (downtime.go).
-func (q *Queue) outlastsOutages(dv *delivery) bool {
-	return q.rules.outlastsOutages() && dv.holder.id.OfNode() && q.timerCutoff() == 0
+func (q *Queue) outlastsOutages(dv *ledger.Delivery) bool {
+	return q.rules.outlastsOutages() && dv.Holder().ID().OfNode() && q.timerCutoff() == 0
 }
 
 // noteLeft records that a session has left in order.

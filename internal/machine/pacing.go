@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -51,7 +52,7 @@ func (m *Machine) setPace(step int) {
 		return
 	}
 	for _, q := range m.Order {
-		if q.hasWindows() {
+		if q.consumers.HasWindows() {
 			m.arm(m.queue(q.Def.ID))
 		}
 	}
@@ -91,7 +92,7 @@ func (q *Queue) stepSize() int { return cmp.Or(q.share, stepLimit) }
 // delivers all that it can.
 func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 	q.work = 0
-	if q.consumers.requeueing > 0 {
+	if q.consumers.Requeueing() > 0 {
 		out = q.requeueSome(q.share, out)
 	}
 	out = q.elect(q.expire(out))
@@ -115,13 +116,13 @@ func (q *Queue) canDeliver() bool {
 // room.
 func (q *Queue) deliveryMustWait() bool {
 	next, ok := q.nextExpiry()
-	return ok && next.at <= q.now || q.consumers.requeueing > 0 && len(q.noWaits) == 0 && !q.Def.Limited()
+	return ok && next.at <= q.now || q.consumers.Requeueing() > 0 && len(q.noWaits) == 0 && !q.Def.Limited()
 }
 
 // unfinished reports whether steps are left to requeue or deliver messages. For a queue with a rate limit, nextTokenAt covers the
 // deliveries.
 func (q *Queue) unfinished() bool {
-	return q.share > 0 && (q.consumers.requeueing > 0 || q.Def.Rate.Deliveries == 0 && q.canDeliver())
+	return q.share > 0 && (q.consumers.Requeueing() > 0 || q.Def.Rate.Deliveries == 0 && q.canDeliver())
 }
 
 // StepsLeft reports whether ticks have yet to requeue or deliver messages in a queue. until bounds the deliveries that count, so that a
@@ -132,12 +133,9 @@ func (m *Machine) StepsLeft(id model.QueueID, until uint64) (more bool, _ uint64
 		return false, until
 	}
 	if until == 0 {
-		until = q.Count.Delivered
-		for _, c := range q.consumers.eligible {
-			until += uint64(c.limit() - c.outstanding)
-		}
+		until = q.Count.Delivered + q.consumers.Room()
 	}
-	leaves := q.consumers.requeueing > 0 && slices.ContainsFunc(q.consumers.all, func(c *consumer) bool { return c.requeue.detaches() })
+	leaves := q.consumers.Requeueing() > 0 && slices.ContainsFunc(q.consumers.All(), (*ledger.Consumer).Detaching)
 	return leaves || q.Count.Delivered < until && q.canDeliver(), until
 }
 
@@ -152,7 +150,7 @@ func (m *Machine) unpace(out []Effect) []Effect {
 	m.pace = pace{}
 	for _, q := range m.Order {
 		q.share = 0
-		if q.consumers.requeueing > 0 {
+		if q.consumers.Requeueing() > 0 {
 			out = m.queue(q.Def.ID).requeueSome(math.MaxInt, out)
 			m.arm(q)
 		}
@@ -160,16 +158,11 @@ func (m *Machine) unpace(out []Effect) []Effect {
 	return out
 }
 
-// appendPace appends the end of the snapshot of a paced machine: step, last, and the requeueState of each consumer.
+// appendPace appends the end of the snapshot of a paced machine: step, last, and what each consumer has left to requeue.
 func (m *Machine) appendPace(dst []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(m.pace.step)), uint64(m.pace.last))
 	for _, q := range m.Order {
-		for _, c := range q.consumers.all {
-			dst = append(dst, byte(c.requeue.why))
-			if c.requeue.why != requeueNone {
-				dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.requeue.from), uint64(c.requeue.done))
-			}
-		}
+		dst = q.consumers.AppendRequeues(dst)
 	}
 	return dst
 }
@@ -177,17 +170,7 @@ func (m *Machine) appendPace(dst []byte) []byte {
 func (m *Machine) decodePace(r *wire.Reader) {
 	m.pace = pace{step: decodeStep(r), last: model.QueueID(r.Uvarint())}
 	for _, q := range m.Order {
-		for _, c := range q.consumers.all {
-			why := requeueReason(r.Byte())
-			if why == requeueNone {
-				continue
-			}
-			back := requeueState{why: why, from: r.Uvarint(), done: int32(model.DecodeUint32(r))}
-			if why > requeueLost || back.done < 0 || back.detaches() && (back.from != 0 || c.limit() != 0) {
-				r.Fail()
-			}
-			q.consumers.setRequeue(c, back)
-		}
+		q.consumers.DecodeRequeues(r)
 		if r.Err() == nil {
 			m.arm(m.queue(q.Def.ID))
 		}

@@ -129,7 +129,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 			require.Len(t, paced.m.Order, len(plain.m.Order))
 			for i, q := range plain.m.Order {
 				require.Equal(t, q.counters(), paced.m.Order[i].counters())
-				require.Equal(t, q.consumerCount(), paced.m.Order[i].consumerCount())
+				require.Equal(t, q.consumers.Subscribed(), paced.m.Order[i].consumers.Subscribed())
 			}
 		})
 	}
@@ -147,7 +147,7 @@ func TestMachinePacedReturnDoesNotFail(t *testing.T) {
 	s.attach(1, 20)
 	s.now += model.Instant(time.Hour)
 	s.apply(Detach{s.q.Def.ID, s.consumer(1), true}.AppendTo(nil, s.now))
-	require.Positive(t, s.q.ledger.n)
+	require.Positive(t, s.q.ledger.Len())
 	repair := Salvager{M: restored(t, s.m)}
 	repair.BeginGap()
 	s.apply(AppendOpen(nil, s.now, true))

@@ -24,7 +24,7 @@ func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 	}
 	if n := btree.Len(q.delayed); n > 0 {
 		own := btree.Bytes(q.delayed)
-		shared := q.MemoryUsage().Messages - own - q.ready.Memory() - q.ledger.memory() - btree.Bytes(q.dying)
+		shared := q.MemoryUsage().Messages - own - q.ready.Memory() - q.ledger.Memory() - btree.Bytes(q.dying)
 		if q.graph() != nil {
 			shared -= flows.Messages
 		}

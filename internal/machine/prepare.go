@@ -19,6 +19,7 @@ import (
 // preparations has the preparations of one queue, each for an upcoming command. A field is nil if nothing is being prepared.
 type preparations struct {
 	update, wall, purge *preparation
+	survivors           *survivors  // is told of each change of the ledger while a purge is being prepared; else nil
 	missed              int         // see Queue.Unprepared
 	done                [works]bool // see Machine.StepsDone
 }
@@ -45,7 +46,7 @@ func (m *Machine) UpdateIsLong(id model.QueueID) bool {
 // PurgeIsLong is UpdateIsLong for a purge.
 func (m *Machine) PurgeIsLong(id model.QueueID) bool {
 	q := m.Queues[id]
-	return q != nil && btree.Len(q.dying)+q.ledger.n > m.prepareAtOnce()
+	return q != nil && btree.Len(q.dying)+q.ledger.Len() > m.prepareAtOnce()
 }
 
 // WallIsLong is UpdateIsLong for a correction of the clock.

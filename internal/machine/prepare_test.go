@@ -133,8 +133,8 @@ func TestMachinePreparesInSteps(t *testing.T) {
 				s.publish(model.Message{})
 				s.attach(1, 2)
 				for _, kind := range []model.SettleKind{model.SettleReject, model.SettleDone} {
-					slot := s.q.ledger.oldest
-					c := model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot,
+					slot := s.q.ledger.NextDeadline()
+					c := model.Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.At(slot).Tag(), Slot: slot,
 						Kind: kind}
 					c.Key = model.KeyOf([]byte{byte(i)})
 					s.apply(c.AppendTo(nil, s.now))

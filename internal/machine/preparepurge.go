@@ -16,7 +16,7 @@ func (q *Queue) preparePurge() *preparation {
 	k := &survivors{q: q, groups: newGroups(0), numbers: map[uint64]bool{}}
 	p := &preparation{Rebuild: trees.Rebuild{Swaps: []func(){k.swap}}}
 	q.prepared.purge = p
-	q.ledger.survivors = k
+	q.prepared.survivors = k
 	if q.status != nil {
 		k.kept.status = &statuses{present: newPresent()}
 	}
@@ -29,8 +29,8 @@ func (q *Queue) preparePurge() *preparation {
 	return p
 }
 
-// survivors collects what remains of a queue after a purge. It is a btree.Walk over the slots of the ledger, which reports all later
-// changes to it.
+// survivors collects what remains of a queue after a purge. It is a btree.Walk over the slots of the ledger. The queue reports all
+// later changes of the ledger to it.
 type survivors struct {
 	q       *Queue
 	slot    model.SlotID // the walk has passed the slots below this one
@@ -41,7 +41,7 @@ type survivors struct {
 
 // Step implements btree.Walk. Free slots cost next to nothing, and do not count.
 func (k *survivors) Step(most int) (did int) {
-	for slots := k.q.ledger.slots; did < most && int(k.slot) < len(slots); {
+	for slots := k.q.ledger.Slots(); did < most && int(k.slot) < len(slots); {
 		s := k.slot
 		k.slot++
 		if slots[s] != nil {
@@ -53,7 +53,7 @@ func (k *survivors) Step(most int) (did int) {
 }
 
 // Stop implements btree.Walk.
-func (k *survivors) Stop() { k.q.ledger.survivors = nil }
+func (k *survivors) Stop() { k.q.prepared.survivors = nil }
 
 func (k *survivors) delivered(s model.SlotID, e Entry) {
 	if s >= k.slot {

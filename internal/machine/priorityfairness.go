@@ -45,7 +45,7 @@ func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 			break
 		}
 	}
-	if n := f.LowerOneIn; n > 0 && second.level != noLevel && (q.consumers.deliveries+1)%uint64(n) == 0 {
+	if n := f.LowerOneIn; n > 0 && second.level != noLevel && (q.consumers.Deliveries()+1)%uint64(n) == 0 {
 		first = second
 	}
 	return first.level, first.group
@@ -57,7 +57,7 @@ const quorumRound = 3
 // restartRound gives the next two deliveries of a queue with QuorumPriorities to the higher level, as a purge does in RabbitMQ.
 func (q *Queue) restartRound() {
 	if q.Def.QuorumPriorities {
-		q.consumers.deliveries += (quorumRound - q.consumers.deliveries%quorumRound) % quorumRound
+		q.consumers.SkipTurns((quorumRound - q.consumers.Deliveries()%quorumRound) % quorumRound)
 	}
 }
 
@@ -74,7 +74,7 @@ func (q *Queue) quorumNext() (level int, g *group) {
 	}
 	high, normal := q.firstAt(level, g), q.firstAt(lower, lowerGroup)
 	older := normal.Seq < high.Seq
-	normalFirst := older && q.consumers.deliveries%quorumRound == quorumRound-1
+	normalFirst := older && q.consumers.Deliveries()%quorumRound == quorumRound-1
 	switch {
 	case high.Deliveries == 0 && normal.Deliveries == 0:
 	case q.Def.Retry.AtTail: // a message that always fails must not stay ahead of the other level

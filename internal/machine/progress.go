@@ -41,23 +41,23 @@ func (m *Machine) saveProgress(r *wire.Reader, out []Effect) (uint64, []Effect) 
 	if q == nil {
 		return AnswerGone, out
 	}
-	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
 		return AnswerStale, m.advance(q, out)
 	}
-	x := q.extraOf(&q.ledger.slots[s].Entry)
+	x := q.extraOf(&q.ledger.At(s).Entry)
 	x.progress = c.Progress
 	q.setExtra(x)
 	q.storeValues(x.number)
-	q.ledger.changed(s)
+	q.deliveryChanged(s)
 	return AnswerOK, m.advance(q, out)
 }
 
 // UnackedProgress returns the encoded progress of an unacked message. It returns false if the delivery has ended.
 func (q *Queue) UnackedProgress(id model.ConsumerID, tag uint64, slot model.SlotID) (string, bool) {
-	s := q.ledger.find(id, tag, slot)
+	s := q.ledger.Find(id, tag, slot)
 	if s == model.NoSlot {
 		return "", false
 	}
-	return q.extraOf(&q.ledger.slots[s].Entry).progress, true
+	return q.extraOf(&q.ledger.At(s).Entry).progress, true
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -23,7 +24,7 @@ type pendingFree struct {
 	ready   backlog.Set
 	delayed *btree.Tree[delayed]
 	dying   *btree.Tree[dying]
-	ledger  ledger
+	ledger  ledger.Ledger
 	shelved []engine.Ref
 	records refBacklog // in place of all those; may be nil
 	durable bool
@@ -48,7 +49,7 @@ func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 		return q.purge(out)
 	}
 	m.pendingFrees = append(m.pendingFrees, &pendingFree{
-		ready: q.ready, delayed: q.delayed, ledger: newLedger(), durable: !q.Def.Transient, since: m.Now,
+		ready: q.ready, delayed: q.delayed, ledger: ledger.New(), durable: !q.Def.Transient, since: m.Now,
 	})
 	q.Count.Purged += uint64(n)
 	q.clear()
@@ -68,8 +69,8 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 	if q.Size() == 0 || q.Size()+len(out) <= m.atOnce() { // one command may delete thousands of queues
 		return q.drop(out)
 	}
-	for _, told := range q.consumers.all {
-		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: told.id})
+	for _, told := range q.consumers.All() {
+		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: told.ID()})
 	}
 	m.pendingFrees = append(m.pendingFrees, &pendingFree{
 		ready: q.ready, delayed: q.delayed, dying: q.dying, ledger: q.ledger, durable: !q.Def.Transient, since: m.Now,
@@ -146,9 +147,9 @@ func (r *pendingFree) take() Entry {
 		d, _ := btree.DeleteMin(r.dying)
 		return d.Entry
 	}
-	s := r.ledger.nextDeadline()
+	s := r.ledger.NextDeadline()
 	invariant.Check(s != model.NoSlot, "a remnant without messages")
-	return r.ledger.end(s)
+	return r.ledger.End(s)
 }
 
 // PendingFrees returns how many messages of purged and deleted queues have yet to be freed in the log.
@@ -169,12 +170,12 @@ func (r *pendingFree) size() int {
 	if r.records != nil {
 		return r.records.len()
 	}
-	return r.ready.Len() + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying) + len(r.shelved)
+	return r.ready.Len() + r.ledger.Len() + btree.Len(r.delayed) + btree.Len(r.dying) + len(r.shelved)
 }
 
 // memory returns the memory that the messages in r take.
 func (r *pendingFree) memory() int64 {
-	w := r.ready.Memory() + r.ledger.memory() + btree.Bytes(r.delayed) + btree.Bytes(r.dying)
+	w := r.ready.Memory() + r.ledger.Memory() + btree.Bytes(r.delayed) + btree.Bytes(r.dying)
 	if r.durable {
 		w += RecordBytes * int64(r.size())
 	}
@@ -202,11 +203,11 @@ func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 
 // drop frees all messages of a queue that is deleted, and tells its consumers.
 func (q *Queue) drop(out []Effect) []Effect {
-	for _, c := range q.consumers.all {
-		for c.oldest != model.NoSlot {
-			out = append(out, Effect{Kind: EffectFree, Ref: q.ledger.end(c.oldest).Ref})
+	for _, c := range q.consumers.All() {
+		for c.Oldest() != model.NoSlot {
+			out = append(out, Effect{Kind: EffectFree, Ref: q.endDelivery(c.Oldest()).Ref})
 		}
-		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})
+		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.ID()})
 	}
 	_, out = q.purge(out)
 	for btree.Len(q.dying) > 0 {

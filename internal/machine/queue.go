@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -64,8 +65,8 @@ type Queue struct {
 	archive archive
 
 	ready     backlog.Set
-	ledger    ledger
-	consumers consumerSet
+	ledger    ledger.Ledger
+	consumers ledger.ConsumerSet
 	throttle  throttle
 	delayed   *btree.Tree[delayed]      // nil until a message waits for a time
 	dying     *btree.Tree[dying]        // nil until a message dies
@@ -89,7 +90,6 @@ type Queue struct {
 	controls                 *groupControls        // the message groups that are paused or have limits; nil while there is none
 	timer                    model.Instant         // when a tick next visits this queue; 0: not set
 	blocked                  blockedPublishes
-	singleActive             singleActive
 	lifetime                 lifetime
 	sealed                   model.RemoveOnly // the conditions of a pending deletion, see deleteif.go
 	Count                    model.Counters
@@ -118,7 +118,7 @@ type Queue struct {
 
 func newQueue(def model.QueueDef) *Queue {
 	return &Queue{
-		Def: def, NextSeq: 1, ready: backlog.New(1), ledger: newLedger(), status: newStatuses(def.Status), delays: def.IsDelayQueue(),
+		Def: def, NextSeq: 1, ready: backlog.New(1), ledger: ledger.New(), status: newStatuses(def.Status), delays: def.IsDelayQueue(),
 	}
 }
 
@@ -162,7 +162,7 @@ func (q *Queue) forget(e *Entry) (shelved bool) {
 
 // Size returns the number of messages in the queue, whatever their state.
 func (q *Queue) Size() int {
-	return q.ready.Len() + q.ledger.n + btree.Len(q.delayed) + btree.Len(q.dying)
+	return q.ready.Len() + q.ledger.Len() + btree.Len(q.delayed) + btree.Len(q.dying)
 }
 
 // Entry is a message as its queue holds it, in any state.

@@ -65,21 +65,16 @@ func (q *Queue) beginLifetime() {
 // deletion.
 func (q *Queue) consumerLeft(out []Effect) []Effect {
 	q.markUsed()
-	if !q.Def.AutoDelete || q.lifetime.deleteReason != DeleteNone || q.hasConsumers() {
+	if !q.Def.AutoDelete || q.lifetime.deleteReason != DeleteNone || q.consumers.HasSubscribed() {
 		return out
 	}
 	q.lifetime.deleteReason = DeleteNoConsumers
 	return append(out, q.retireEffect())
 }
 
-// hasConsumers reports whether q has subscribed consumers.
-func (q *Queue) hasConsumers() bool {
-	return slices.ContainsFunc(q.consumers.all, (*consumer).receives)
-}
-
 // UnusedUntil returns when q expires or has expired, or 0 if its lifetime is not running.
 func (q *Queue) UnusedUntil() model.Instant {
-	if !q.lifetime.begun || q.hasConsumers() || q.awaited() || q.delays && q.Size() > 0 {
+	if !q.lifetime.begun || q.consumers.HasSubscribed() || q.awaited() || q.delays && q.Size() > 0 {
 		return 0
 	}
 	return q.lifetime.since + model.Instant(q.Def.Expires)
@@ -237,7 +232,7 @@ func (q *Queue) checkLifetime(own bool, now model.Instant) {
 	invariant.Check(l.deleteReason != DeleteNoConsumers ||
 		q.Def.DeletedWithLastConsumer(), "queue 17: the end of a queue with its last consumer")
 	invariant.Check(l.deleteReason == DeleteNone ||
-		own && !q.hasConsumers(), "queue 17: a queue is ending (%d) that may not", l.deleteReason)
+		own && !q.consumers.HasSubscribed(), "queue 17: a queue is ending (%d) that may not", l.deleteReason)
 }
 
 // DeleteReason returns why q is about to be deleted from the metadata group.

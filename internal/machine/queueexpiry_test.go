@@ -64,7 +64,7 @@ func (c *couple) retire() {
 			c.saved++
 			c.redefine() // as the expirer does
 		case AnswerOK:
-			require.False(c.t, q.hasConsumers())
+			require.False(c.t, q.consumers.HasSubscribed())
 			require.Equal(c.t, why, q.lifetime.deleteReason)
 			if why == DeleteExpired {
 				require.LessOrEqual(c.t, c.used+model.Instant(c.def.Expires), c.now)
@@ -144,9 +144,9 @@ func (c *couple) step() {
 			c.used = c.now
 		}
 	case 6:
-		was := q.hasConsumers()
+		was := q.consumers.HasSubscribed()
 		c.tell(c.own, Detach{Queue: c.id, Consumer: consumer}.AppendTo(nil, c.now))
-		if was && !q.hasConsumers() {
+		if was && !q.consumers.HasSubscribed() {
 			c.used = c.now
 			c.left = c.def.AutoDelete
 		}
@@ -159,7 +159,7 @@ func (c *couple) step() {
 		c.declare()
 	case 9:
 		if c.rng.IntN(4) == 0 {
-			was := q.hasConsumers()
+			was := q.consumers.HasSubscribed()
 			c.tell(c.own, AppendOpen(nil, c.now, c.rng.IntN(2) == 0))
 			if was {
 				c.used = c.now
@@ -203,7 +203,7 @@ func TestLifetimeInAnOwnLog(t *testing.T) {
 			c.step()
 		}
 		// Everybody leaves, and leaders are made anew until nothing is left to do.
-		c.left = c.left || c.def.AutoDelete && c.own.Order[0].hasConsumers()
+		c.left = c.left || c.def.AutoDelete && c.own.Order[0].consumers.HasSubscribed()
 		c.tell(c.own, AppendOpen(nil, c.now, false))
 		c.pending = nil
 		id := c.id

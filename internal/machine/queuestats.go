@@ -13,9 +13,9 @@ import (
 func (q *Queue) Stats() model.Stats {
 	suspended, _ := q.suspendedTotals()
 	return model.Stats{
-		Ready: q.ready.Len(), Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Suspended: suspended, Dying: btree.Len(q.dying),
-		Bytes:     q.ready.Bytes() + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
-		Consumers: q.consumerCount(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
+		Ready: q.ready.Len(), Unacked: q.ledger.Len(), Delayed: btree.Len(q.delayed), Suspended: suspended, Dying: btree.Len(q.dying),
+		Bytes:     q.ready.Bytes() + q.ledger.Bytes() + q.delayedBytes + q.dyingBytes,
+		Consumers: q.consumers.Subscribed(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
 		PausedGroups: q.pausedGroups(), PausedReady: q.pausedReady(), Retrying: q.retrying,
 	}
 }
@@ -36,7 +36,7 @@ func (q *Queue) countRetrying(e *Entry, n int) {
 func (q *Queue) Deliverable(now model.Instant) int {
 	most := q.ready.Len() - q.pausedReady()
 	if q.Def.Concurrency != 0 {
-		most = min(most, q.Def.Concurrency-q.ledger.n)
+		most = min(most, q.Def.Concurrency-q.ledger.Len())
 	}
 	switch {
 	case most <= 0 || q.throttle.paused || !q.servable() || q.RateLimitedUntil(now) != 0:

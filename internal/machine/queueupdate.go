@@ -159,7 +159,7 @@ func (q *Queue) update(d model.Settings, evictInSteps bool) {
 		q.buckets = nil
 	}
 	if d.Priorities < had.Priorities {
-		for _, dv := range q.ledger.slots {
+		for _, dv := range q.ledger.Slots() {
 			if dv != nil {
 				dv.Entry = clamp(&d, dv.Entry)
 			}

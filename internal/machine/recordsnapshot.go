@@ -50,12 +50,12 @@ func (q *Queue) appendWorkers(dst []byte) []byte {
 	if !q.Def.KeepsHistory() {
 		return dst
 	}
-	for _, c := range q.consumers.all {
-		dst = wire.AppendString(dst, c.name)
+	for _, c := range q.consumers.All() {
+		dst = wire.AppendString(dst, c.Name)
 	}
-	for _, dv := range q.ledger.slots {
+	for _, dv := range q.ledger.Slots() {
 		if dv != nil {
-			dst = wire.AppendVarint(dst, int64(dv.since))
+			dst = wire.AppendVarint(dst, int64(dv.Since))
 		}
 	}
 	return dst
@@ -65,12 +65,12 @@ func (q *Queue) decodeWorkers(r *wire.Reader) {
 	if !q.Def.KeepsHistory() {
 		return
 	}
-	for _, c := range q.consumers.all {
-		c.name = r.String()
+	for _, c := range q.consumers.All() {
+		c.Name = r.String()
 	}
-	for _, dv := range q.ledger.slots {
+	for _, dv := range q.ledger.Slots() {
 		if dv != nil {
-			dv.since = model.Instant(r.Varint())
+			dv.Since = model.Instant(r.Varint())
 		}
 	}
 }
@@ -117,7 +117,7 @@ func (q *Queue) RecordRefs(yield func(engine.Ref)) {
 // recordsHaveJobs reports whether invariant 27 of a queue holds.
 func (q *Queue) recordsHaveJobs() bool {
 	unacked := map[uint64]bool{} // for lookup only
-	for _, dv := range q.ledger.slots {
+	for _, dv := range q.ledger.Slots() {
 		if dv != nil {
 			unacked[q.number(dv.Entry)] = true
 		}

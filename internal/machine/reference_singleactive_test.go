@@ -39,8 +39,8 @@ func (w *walker) activations(q *Queue, p *plainQueue) {
 	if slices.Contains(p.consumers, p.active) {
 		active = p.active
 	}
-	w.same("activations", uint64(q.singleActive.count), p.activations)
-	if a := q.singleActive.active; (a == nil) != (active == nil) || a != nil && a.id != active.id {
+	w.same("activations", uint64(q.consumers.EpochCount()), p.activations)
+	if a := q.consumers.Active(); (a == nil) != (active == nil) || a != nil && a.ID() != active.id {
 		w.t.Fatalf("consumer %+v is active, want %+v", a, active)
 	}
 }

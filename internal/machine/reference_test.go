@@ -416,10 +416,10 @@ func (w *walker) state() {
 
 func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	w.t.Helper()
-	if q.Def.ID != p.id || !q.Def.Settings.Equal(p.def) || q.NextSeq != p.nextSeq || q.consumers.deliveries != p.turn ||
+	if q.Def.ID != p.id || !q.Def.Settings.Equal(p.def) || q.NextSeq != p.nextSeq || q.consumers.Deliveries() != p.turn ||
 		q.throttle.paused != p.paused || q.RateLimitedUntil(p.now) != p.heldUntil() {
 		w.t.Fatalf("queue %+v, next %d, turn %d; want %d %+v, next %d, turn %d",
-			q.Def, q.NextSeq, q.consumers.deliveries, p.id, p.def, p.nextSeq, p.turn)
+			q.Def, q.NextSeq, q.consumers.Deliveries(), p.id, p.def, p.nextSeq, p.turn)
 	}
 	if p.in(plainReady) > 0 && p.next() == nil {
 		w.count.held++
@@ -438,10 +438,10 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	if count != p.count {
 		w.t.Fatalf("queue %q counted %+v, want %+v", p.def.Name, count, p.count)
 	}
-	if q.ready.Len() != p.in(plainReady) || q.ledger.n != p.in(plainDelivered) ||
+	if q.ready.Len() != p.in(plainReady) || q.ledger.Len() != p.in(plainDelivered) ||
 		btree.Len(q.delayed) != p.in(plainDelayed) || btree.Len(q.dying) != p.in(plainDying) {
 		w.t.Fatalf("queue %q: %d ready, %d lent, %d delayed, %d dying; want %d, %d, %d, %d", p.def.Name,
-			q.ready.Len(), q.ledger.n, btree.Len(q.delayed), btree.Len(q.dying),
+			q.ready.Len(), q.ledger.Len(), btree.Len(q.delayed), btree.Len(q.dying),
 			p.in(plainReady), p.in(plainDelivered), p.in(plainDelayed), p.in(plainDying))
 	}
 	w.groupStats(q, p)
@@ -465,22 +465,23 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 			return true
 		})
 	}
-	for s := range q.ledger.slots {
-		if dv := q.ledger.slots[s]; dv != nil {
+	for s := range q.ledger.Slots() {
+		if dv := q.ledger.Slots()[s]; dv != nil {
 			m := w.entry(p, dv.Entry, plainDelivered)
-			if dv.holder.id != m.holder.id || dv.tag != m.tag || model.SlotID(s) != m.slot || dv.deadline != m.at {
+			if dv.Holder().ID() != m.holder.id || dv.Tag() != m.tag || model.SlotID(s) != m.slot || dv.Deadline() != m.at {
 				w.t.Fatalf("slot %d: %+v, want %+v", s, dv, m)
 			}
 		}
 	}
 	w.known(q, p)
 	w.activations(q, p)
-	w.same("consumers", len(q.consumers.all), len(p.consumers))
-	for i, c := range q.consumers.all {
+	w.same("consumers", len(q.consumers.All()), len(p.consumers))
+	for i, c := range q.consumers.All() {
 		pc := p.consumers[i]
-		got := plainConsumer{c.id, int(c.prefetch), int(c.priority), c.pull, c.lastTag, c.lastServed}
-		if got != *pc || int(c.outstanding) != p.outstanding(pc) {
-			w.t.Fatalf("consumer %+v holds %d, want %+v holds %d", got, c.outstanding, *pc, p.outstanding(pc))
+		priority, lastServed := *private[int32](c, "priority"), *private[uint64](c, "lastServed")
+		got := plainConsumer{c.ID(), int(c.Prefetch()), int(priority), c.Pulls(), c.LastTag(), lastServed}
+		if got != *pc || int(c.Unacked()) != p.outstanding(pc) {
+			w.t.Fatalf("consumer %+v holds %d, want %+v holds %d", got, c.Unacked(), *pc, p.outstanding(pc))
 		}
 	}
 }

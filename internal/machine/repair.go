@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/topology"
@@ -66,11 +67,11 @@ func (s *Salvager) BeginGap() {
 	s.copies.latest = map[queueKey]*copySet{}
 	for _, q := range s.M.Order {
 		s.certain[q.Def.ID] = q.NextSeq
-		if len(q.consumers.all) > 0 { // the gap may hold their acks
+		if len(q.consumers.All()) > 0 { // the gap may hold their acks
 			s.unmatched.noteRemoval(q.Def.ID)
 		}
-		if a := &q.singleActive; q.Def.SingleActiveConsumer && a.count < math.MaxUint32-epochsLost {
-			a.count += epochsLost
+		if count := q.consumers.EpochCount(); q.Def.SingleActiveConsumer && count < math.MaxUint32-ledger.EpochsLost {
+			q.consumers.RaiseEpochCount(count + ledger.EpochsLost)
 		}
 	}
 	s.suspend()
@@ -91,7 +92,7 @@ func (s *Salvager) suspend() {
 			q.renumber(s.Skip)
 		}
 		q.salvaging = true
-		q.consumers.stop()
+		q.consumers.Stop()
 	}
 	s.M.Topology = t
 }
@@ -146,18 +147,6 @@ func (s *Salvager) adopt() {
 	}
 }
 
-// stop stops all deliveries by setting every prefetch to 0.
-func (r *consumerSet) stop() {
-	for _, c := range r.all {
-		c.setPrefetch(0)
-		r.fix(c)
-	}
-}
-
-// epochsLost is more than the number of epochs that a log can issue between two checkpoints. After a gap, epochs skip ahead by this much,
-// so that none is issued twice.
-const epochsLost = 1 << 20
-
 // Apply is Machine.Apply for the command with the sequence number seq. It returns how many references to the command the queues have taken.
 func (s *Salvager) Apply(seq uint64, ref engine.Ref, cmd []byte, out []Effect) (int, []Effect) {
 	s.applied = seq
@@ -208,7 +197,7 @@ func (s *Salvager) inspect(kind model.CommandKind, r wire.Reader, out []Effect) 
 		for _, c := range decodeRecalls(&r) {
 			if q := s.M.queue(c.Queue); q != nil {
 				out = q.recall(c, out) // else an ack of all deliveries up to a tag would include these
-				q.consumers.stop()
+				q.consumers.Stop()
 				out = s.M.advance(q, out)
 			}
 		}
@@ -501,7 +490,7 @@ func (s *Salvager) Discard(read func(*model.Item) error, lost func(queue string,
 				continue
 			}
 			lost(q.Def.Name, &m)
-			s.M.queue(q.Def.ID).consumers.stop() // or a consumer that had the message would get another
+			s.M.queue(q.Def.ID).consumers.Stop() // or a consumer that had the message would get another
 			q.untrack(m.Position)
 			_, out = s.M.endRefs(q.cancel(m.Position, out[:0]))
 			for j := range out {

@@ -20,7 +20,7 @@ func (s *Salvager) limitRepaired(q *Queue) {
 		q.throttle.bucket = q.Def.Rate.BucketWith(0, s.M.Now)
 	}
 	messages, bytes := q.Length()
-	exceeds := q.Def.Exceeds(messages+int64(q.ledger.n), bytes+q.ledger.bytes)
+	exceeds := q.Def.Exceeds(messages+int64(q.ledger.Len()), bytes+q.ledger.Bytes())
 	if q.Def.Evicts() && q.Size() > 0 && (exceeds || s.unmatched.mayRepeat(q) && q.Def.Limited()) {
 		s.M.SetRules(RulesAlone)
 		q.repaired = repairedBacklog{below: q.NextSeq, messages: int64(q.Size()), bytes: int64(q.bytesIn - q.bytesGone)}

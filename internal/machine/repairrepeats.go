@@ -73,8 +73,8 @@ func (s *settlements) tagsOf(id model.QueueID, consumer model.ConsumerID) *unmat
 	}
 	t := &unmatchedTags{above: map[uint64]bool{}}
 	if q := s.machine.Queues[id]; q != nil {
-		if c := q.consumers.find(consumer); c != nil {
-			t.upTo = c.lastTag
+		if c := q.consumers.Find(consumer); c != nil {
+			t.upTo = c.LastTag()
 		}
 	}
 	s.tags[key] = t
@@ -84,7 +84,7 @@ func (s *settlements) tagsOf(id model.QueueID, consumer model.ConsumerID) *unmat
 // note is called before c is applied. It reports whether c will have no effect.
 func (s *settlements) note(c *model.Settle) bool {
 	q := s.machine.Queues[c.Queue]
-	if c.Kind == model.SettleExtend || q != nil && q.ledger.find(c.Consumer, c.Tag, c.Slot) != model.NoSlot {
+	if c.Kind == model.SettleExtend || q != nil && q.ledger.Find(c.Consumer, c.Tag, c.Slot) != model.NoSlot {
 		return false
 	}
 	u := s.noteRemoval(c.Queue)
@@ -112,11 +112,11 @@ func (s *settlements) noteAckUpTo(c AckUpTo) {
 			u.acks++
 		}
 	}
-	if q := s.machine.Queues[c.Queue]; q != nil && q.consumers.find(c.Consumer) != nil { // it may have deliveries from before the gap
-		slots := q.ledger.slots
-		for i := q.consumers.find(c.Consumer).oldest; i != model.NoSlot && slots[i].tag <= c.Tag; i = slots[i].nextOfHolder {
-			count(slots[i].tag)
-			t.above[slots[i].tag] = true
+	if q := s.machine.Queues[c.Queue]; q != nil && q.consumers.Find(c.Consumer) != nil { // it may have deliveries from before the gap
+		slots := q.ledger.Slots()
+		for i := q.consumers.Find(c.Consumer).Oldest(); i != model.NoSlot && slots[i].Tag() <= c.Tag; i = slots[i].NextOfHolder() {
+			count(slots[i].Tag())
+			t.above[slots[i].Tag()] = true
 		}
 	}
 	// No consumer has more unacked deliveries than MaxPrefetch, so the earlier tags were settled in the gap.

@@ -4,47 +4,20 @@ import (
 	"math"
 	"slices"
 
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// requeueState says which messages of a consumer are being requeued. The consumer gets no other messages meanwhile. Only in a paced machine
-// does that take more than one command.
-type requeueState struct {
-	why  requeueReason
-	from uint64 // the lowest tag
-	done int32  // how many have been requeued
-}
-
-// requeueReason says why the messages of a consumer are requeued. The values are part of the data format.
-type requeueReason byte
-
-const (
-	requeueNone     requeueReason = iota
-	requeueRecalled               // the consumer stays attached
-	requeueClosed
-	requeueLost // each message counts a failure, except a suspect that was not started
-)
-
-func (b requeueState) detaches() bool { return b.why >= requeueClosed }
-
-func (r *consumerSet) setRequeue(c *consumer, back requeueState) {
-	r.requeueing += int(bit(back.why != requeueNone)) - int(bit(c.requeue.why != requeueNone))
-	c.requeue = back
-	r.fix(c)
-}
-
 // detach removes a consumer, and requeues its messages at their old places. If failed is set, each counts a failure. In a paced machine,
 // advance does the requeueing.
 func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect {
-	c := q.consumers.find(id)
-	if c == nil || c.requeue.detaches() {
+	c := q.consumers.Find(id)
+	if c == nil || c.Detaching() {
 		return out
 	}
 	q.endHolds(id, 0, lastTag)
-	q.consumers.endOrphanhood(c)
-	c.setPrefetch(0)
-	q.consumers.setRequeue(c, requeueState{why: requeueClosed + requeueReason(bit(failed))})
+	q.consumers.BeginDetach(c, failed)
 	if q.share == 0 {
 		out = q.requeueDeliveries(c, math.MaxInt, out)
 	}
@@ -55,15 +28,11 @@ func (q *Queue) detach(id model.ConsumerID, failed bool, out []Effect) []Effect 
 // caught up, and gets its full prefetch again. A consumer without a prefetch does not get one.
 func (q *Queue) recall(r Recall, out []Effect) []Effect {
 	q.endHolds(r.Consumer, r.From, lastTag)
-	c := q.consumers.find(r.Consumer)
-	if c == nil || c.requeue.why != requeueNone {
+	c := q.consumers.Find(r.Consumer)
+	if c == nil || c.Requeue() != ledger.RequeueNone {
 		return out
 	}
-	none := c.newest == model.NoSlot || q.ledger.slots[c.newest].tag < r.From
-	if none && c.prefetch > 0 {
-		c.prefetch = r.FullPrefetch
-	}
-	q.consumers.setRequeue(c, requeueState{why: requeueRecalled, from: r.From})
+	none := q.consumers.BeginRecall(&q.ledger, c, r.From, r.FullPrefetch)
 	if none || q.share == 0 {
 		out = q.requeueDeliveries(c, math.MaxInt, out)
 	}
@@ -72,9 +41,9 @@ func (q *Queue) recall(r Recall, out []Effect) []Effect {
 
 // requeueSome continues the pending requeues of all consumers, for up to most messages.
 func (q *Queue) requeueSome(most int, out []Effect) []Effect {
-	before := q.ledger.n
-	for _, c := range slices.Clone(q.consumers.all) {
-		if left := most - (before - q.ledger.n); c.requeue.why != requeueNone && (left > 0 || c.outstanding == 0) {
+	before := q.ledger.Len()
+	for _, c := range slices.Clone(q.consumers.All()) {
+		if left := most - (before - q.ledger.Len()); c.Requeue() != ledger.RequeueNone && (left > 0 || c.Unacked() == 0) {
 			out = q.requeueDeliveries(c, left, out)
 		}
 	}
@@ -82,27 +51,21 @@ func (q *Queue) requeueSome(most int, out []Effect) []Effect {
 }
 
 // requeueDeliveries is requeueSome for one consumer. Its oldest deliveries come first.
-func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect {
-	s := c.oldest
-	if s != model.NoSlot && q.ledger.slots[s].tag < c.requeue.from {
-		s = model.NoSlot
-		for t := c.newest; q.ledger.slots[t].tag >= c.requeue.from; t = q.ledger.slots[t].prevOfHolder {
-			s = t
-		}
-	}
+func (q *Queue) requeueDeliveries(c *ledger.Consumer, most int, out []Effect) []Effect {
+	s := q.ledger.FirstToRequeue(c)
 	for ; s != model.NoSlot && most > 0; most-- {
-		next := q.ledger.slots[s].nextOfHolder
-		if c.requeue.why == requeueLost && q.heldBackCrashes(q.ledger.slots[s]) == 0 {
+		next := q.ledger.At(s).NextOfHolder()
+		if c.Requeue() == ledger.RequeueLost && q.heldBackCrashes(q.ledger.At(s)) == 0 {
 			out = q.lose(s, out)
 		} else {
 			e := q.endUnsettled(s)
-			if c.requeue.why == requeueClosed && c.requeue.done == 0 { // the later ones may only have been prefetched
+			if c.Requeue() == ledger.RequeueClosed && c.Requeued() == 0 { // the later ones may only have been prefetched
 				q.trackReturn(&e)
 			}
 			q.insertReady(e)
 		}
 		s = next
-		c.requeue.done++
+		c.NoteRequeued()
 		q.work++
 	}
 	if s != model.NoSlot {
@@ -111,23 +74,14 @@ func (q *Queue) requeueDeliveries(c *consumer, most int, out []Effect) []Effect 
 	return q.finishRequeue(c, out)
 }
 
-// finishRequeue completes a detach or a recall. A recall shows that the consumer was sent more than it can handle. So its prefetch is
-// lowered to the number of messages that it works on, plus half of those that were requeued, rounded up. It loses its window.
-func (q *Queue) finishRequeue(c *consumer, out []Effect) []Effect {
-	back, less := c.requeue, int32(0)
-	if back.done > 0 {
-		less = max(c.prefetch-c.outstanding-(back.done+1)/2, 0)
-		c.window = 0
+// finishRequeue completes a detach or a recall.
+func (q *Queue) finishRequeue(c *ledger.Consumer, out []Effect) []Effect {
+	from, less, detached := q.consumers.FinishRequeue(c)
+	if !detached {
+		return append(out, Effect{Kind: EffectRecall, Queue: q.Def.ID, Consumer: c.ID(), Tag: from, Seq: uint64(less)})
 	}
-	c.prefetch -= less
-	q.consumers.setRequeue(c, requeueState{})
-	if !back.detaches() {
-		return append(out, Effect{Kind: EffectRecall, Queue: q.Def.ID, Consumer: c.id, Tag: back.from, Seq: uint64(less)})
-	}
-	q.consumers.detach(c)
 	q.orderConsumers()
-	q.deactivate(c)
-	if c.receives() {
+	if c.Receives() {
 		out = q.consumerLeft(out)
 	}
 	return out
@@ -214,8 +168,8 @@ func decodeRecalls(r *wire.Reader) []Recall {
 
 // loseAll detaches all consumers, including those with a lease. Each of their messages counts a failure.
 func (q *Queue) loseAll(out []Effect) []Effect {
-	for _, c := range slices.Clone(q.consumers.all) {
-		out = q.detach(c.id, true, out)
+	for _, c := range slices.Clone(q.consumers.All()) {
+		out = q.detach(c.ID(), true, out)
 	}
 	return out
 }

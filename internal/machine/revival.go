@@ -64,7 +64,7 @@ func (m *Machine) skippedNumbers() uint64 {
 
 // skipLostEpochs keeps the epochs that the lost commands have issued from being issued again.
 func (q *Queue) skipLostEpochs() {
-	if a := &q.singleActive; q.Def.SingleActiveConsumer {
-		a.count += min(revivalEpochs, math.MaxUint32-a.count)
+	if count := q.consumers.EpochCount(); q.Def.SingleActiveConsumer {
+		q.consumers.RaiseEpochCount(count + min(revivalEpochs, math.MaxUint32-count))
 	}
 }

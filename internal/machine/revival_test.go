@@ -17,7 +17,7 @@ func TestRevivalIssuesNoNumberAgain(t *testing.T) {
 
 	revived.apply(AppendRevival(nil))
 	revived.m.Check()
-	require.Empty(t, revived.q.consumers.all)
+	require.Empty(t, revived.q.consumers.All())
 	revived.reload()
 	require.Greater(t, revived.q.NextSeq, lost.q.NextSeq)
 	revived.attach(5, 1)

@@ -647,13 +647,13 @@ func (s *script) show(q *Queue) {
 	// each goes from the lowest level; what is served first stands first here.
 	slices.SortStableFunc(ready, func(a, b string) int { return s.level(b) - s.level(a) })
 	s.say("%s", strings.TrimSpace("ready: "+strings.Join(ready, ", ")))
-	for _, c := range q.consumers.all {
-		text := fmt.Sprintf("%s holds %d of %d:", s.consumerName(c.id), c.outstanding, c.prefetch)
-		for slot := c.oldest; slot != model.NoSlot; slot = q.ledger.slots[slot].nextOfHolder {
-			dv := q.ledger.slots[slot]
-			text += fmt.Sprintf(" %s(%d)", s.messages[dv.Ref], dv.tag)
+	for _, c := range q.consumers.All() {
+		text := fmt.Sprintf("%s holds %d of %d:", s.consumerName(c.ID()), c.Unacked(), c.Prefetch())
+		for slot := c.Oldest(); slot != model.NoSlot; slot = q.ledger.At(slot).NextOfHolder() {
+			dv := q.ledger.At(slot)
+			text += fmt.Sprintf(" %s(%d)", s.messages[dv.Ref], dv.Tag())
 		}
-		if q.singleActive.active == c {
+		if q.consumers.Active() == c {
 			text += " active"
 		}
 		s.say("%s", text)

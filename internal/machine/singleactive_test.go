@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -31,10 +32,10 @@ func succession(t testing.TB) *single {
 
 func TestActivationOfNoMachine(t *testing.T) {
 	for name, corrupt := range map[string]func(q *Queue){
-		"nobody active":              func(q *Queue) { q.singleActive.active = nil },
-		"one who takes is active":    func(q *Queue) { q.singleActive.active = q.consumers.all[2] },
-		"active without activations": func(q *Queue) { q.singleActive.count = 0 },
-		"another has the delivery":   func(q *Queue) { q.singleActive.active = q.consumers.all[1] },
+		"nobody active":              func(q *Queue) { *private[*ledger.Consumer](&q.consumers, "single", "active") = nil },
+		"one who takes is active":    func(q *Queue) { *private[*ledger.Consumer](&q.consumers, "single", "active") = q.consumers.All()[2] },
+		"active without activations": func(q *Queue) { *private[uint32](&q.consumers, "single", "count") = 0 },
+		"another has the delivery":   func(q *Queue) { *private[*ledger.Consumer](&q.consumers, "single", "active") = q.consumers.All()[1] },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := succession(t)
@@ -46,7 +47,7 @@ func TestActivationOfNoMachine(t *testing.T) {
 	idle := newSingle(t, model.Settings{SingleActiveConsumer: true})
 	idle.attach(1, 1)
 	idle.attach(2, 0)
-	idle.q.singleActive.active = idle.q.consumers.all[1]
+	*private[*ledger.Consumer](&idle.q.consumers, "single", "active") = idle.q.consumers.All()[1]
 	_, err := DecodeMachine(idle.m.AppendTo(nil), func(engine.Ref) {})
 	require.Error(t, err, "one who takes is active, and nobody has a delivery")
 	good := succession(t).m.AppendTo(nil)
@@ -59,7 +60,7 @@ func TestActivationOfNoMachine(t *testing.T) {
 // When the changes of the active consumer are used up nobody is active any more: an epoch must not come again.
 func TestActivationsAreUsedUp(t *testing.T) {
 	s := succession(t)
-	s.q.singleActive.count = math.MaxUint32 - 1
+	*private[uint32](&s.q.consumers, "single", "count") = math.MaxUint32 - 1
 	s.apply(Detach{Queue: s.q.Def.ID, Consumer: s.consumer(2)}.AppendTo(nil, s.now))
 	require.EqualValues(t, uint64(2<<32|math.MaxUint32), s.effects(EffectActive)[0].Seq)
 	require.Len(t, s.effects(EffectDeliver), 1)

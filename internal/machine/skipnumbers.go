@@ -67,7 +67,7 @@ func (m *Machine) SkipNumbers(s Skip) {
 	for _, q := range m.Order {
 		q.NextSeq = s.Seq(q.NextSeq)
 		if q.Def.SingleActiveConsumer {
-			q.singleActive.count = s.epochCount(q.singleActive.count)
+			q.consumers.RaiseEpochCount(s.epochCount(q.consumers.EpochCount()))
 		}
 	}
 	next := m.Topology.NextID() + model.QueueID(s.gap(queueIDGap))

@@ -28,7 +28,7 @@ func TestSkipsStayInRange(t *testing.T) {
 			require.Greater(t, s.q.NextSeq, before)
 		}
 		require.Less(t, s.q.NextSeq, uint64(1<<62))
-		require.LessOrEqual(t, s.q.singleActive.count, uint32(skipLimit))
+		require.LessOrEqual(t, s.q.consumers.EpochCount(), uint32(skipLimit))
 		require.Equal(t, model.QueueID(skipLimit), restored(t, s.m).Topology.NextID())
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/trees"
-	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -118,7 +117,7 @@ func (q *Queue) view(ruled bool) queueView {
 	for _, n := range q.counters() {
 		v.head = wire.AppendUvarint(v.head, *n)
 	}
-	v.head = wire.AppendUvarint(v.head, q.consumers.deliveries)
+	v.head = wire.AppendUvarint(v.head, q.consumers.Deliveries())
 	v.head = q.throttle.appendTo(v.head, q.Def.Rate)
 	v.head = q.appendLifetime(q.blocked.appendTo(v.head))
 	if q.optionals != nil {
@@ -138,17 +137,11 @@ func (q *Queue) view(ruled bool) queueView {
 	if q.dying != nil {
 		v.dying = btree.Clone(q.dying)
 	}
-	v.tail = wire.AppendUvarint(v.tail, uint64(len(q.consumers.all)))
-	for _, c := range q.consumers.all {
-		v.tail = wire.AppendUvarint(v.tail, uint64(c.id))
-		v.tail = wire.AppendUvarint(v.tail, uint64(c.prefetch))
-		v.tail = wire.AppendVarint(v.tail, int64(c.priority))
-		v.tail = append(v.tail, c.flags())
-		v.tail = wire.AppendUvarint(v.tail, c.lastTag)
-		v.tail = wire.AppendUvarint(v.tail, c.lastServed)
+	v.tail = q.consumers.AppendTo(v.tail)
+	if q.Def.SingleActiveConsumer {
+		v.tail = q.consumers.AppendSingleActive(v.tail)
 	}
-	v.tail = q.appendSingleActive(v.tail)
-	v.tail = q.appendUnacked(v.tail)
+	v.tail = q.ledger.AppendTo(v.tail, &q.consumers)
 	if ruled {
 		v.tail = q.holds.appendTo(v.tail)
 	}
@@ -270,35 +263,6 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		failed = emit(buf)
 	}
 	return failed
-}
-
-func (q *Queue) appendUnacked(dst []byte) []byte {
-	l := &q.ledger
-	index := make(map[model.ConsumerID]int, len(q.consumers.all))
-	for i, c := range q.consumers.all {
-		index[c.id] = i
-	}
-	one := func(s model.SlotID) {
-		dv := l.slots[s]
-		dst = wire.AppendUvarint(dst, uint64(s))
-		dst = wire.AppendUvarint(dst, uint64(index[dv.holder.id]))
-		dst = wire.AppendUvarint(dst, dv.tag)
-		dst = wire.AppendVarint(dst, int64(dv.deadline))
-		dst = wire.AppendBool(dst, dv.extended)
-		dst = backlog.AppendEntry(dst, &dv.Entry)
-	}
-	dst = wire.AppendUvarint(dst, uint64(len(l.slots)))
-	dst = wire.AppendUvarint(dst, uint64(l.n))
-	for s := l.oldest; s != model.NoSlot; s = l.slots[s].newer {
-		one(s)
-	}
-	if l.extended != nil {
-		btree.Ascend(l.extended, func(x extension) bool { one(x.slot); return true })
-	}
-	for _, s := range l.free {
-		dst = wire.AppendUvarint(dst, uint64(s))
-	}
-	return dst
 }
 
 // counters returns the counters in the order in which snapshots hold them.

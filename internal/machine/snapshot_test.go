@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -45,8 +46,8 @@ func everyAccount(t testing.TB) *single {
 	q := s.q
 	require.Positive(t, q.ready.Len())
 	require.Equal(t, []int{3, 2}, []int{btree.Len(q.delayed), btree.Len(q.dying)})
-	require.Equal(t, 1, btree.Len(q.ledger.extended))
-	require.GreaterOrEqual(t, len(q.ledger.free), 2)
+	require.Equal(t, 1, *private[int](&q.ledger, "extended", "len"))
+	require.GreaterOrEqual(t, len(freeSlots(q)), 2)
 	s.m.Check()
 	return s
 }
@@ -62,10 +63,10 @@ func TestSnapshotIsComplete(t *testing.T) {
 	require.Equal(t, q.Def, again.Def)
 	require.Equal(t, q.counters(), again.counters())
 	require.Equal(t, q.NextSeq, again.NextSeq)
-	require.Equal(t, q.consumers.deliveries, again.consumers.deliveries)
+	require.Equal(t, q.consumers.Deliveries(), again.consumers.Deliveries())
 	require.Equal(t, q.due(), again.due())
-	require.Equal(t, []int64{q.ready.Bytes(), q.ledger.bytes, q.delayedBytes, q.dyingBytes},
-		[]int64{again.ready.Bytes(), again.ledger.bytes, again.delayedBytes, again.dyingBytes})
+	require.Equal(t, []int64{q.ready.Bytes(), q.ledger.Bytes(), q.delayedBytes, q.dyingBytes},
+		[]int64{again.ready.Bytes(), again.ledger.Bytes(), again.delayedBytes, again.dyingBytes})
 	// Both go on alike: the next command finds the same slot, consumer and message.
 	for range 20 {
 		s.now += model.Instant(5 * time.Second)
@@ -121,26 +122,29 @@ func TestSnapshotStreamed(t *testing.T) {
 }
 
 func TestSnapshotCorrupt(t *testing.T) {
-	held := func(q *Queue, i int) *delivery {
-		s := q.ledger.oldest
+	held := func(q *Queue, i int) *ledger.Delivery {
+		s := *private[model.SlotID](&q.ledger, "oldest")
 		for range i {
-			s = q.ledger.slots[s].newer
+			s = *private[model.SlotID](q.ledger.At(s), "newer")
 		}
-		return q.ledger.slots[s]
+		return q.ledger.At(s)
 	}
 	block := func(q *Queue) []Entry { return q.ready.OpenBlock() }
 	cases := map[string]func(q *Queue){
-		"a slot free twice":       func(q *Queue) { q.ledger.free[0] = q.ledger.free[1] },
-		"a held slot free":        func(q *Queue) { q.ledger.free[0] = q.ledger.oldest },
-		"a slot beyond the table": func(q *Queue) { q.ledger.free[0] = model.SlotID(len(q.ledger.slots)) },
-		"a tag twice":             func(q *Queue) { held(q, 0).tag = held(q, 1).tag; held(q, 0).holder = held(q, 1).holder },
-		"a tag never given":       func(q *Queue) { held(q, 0).tag = held(q, 0).holder.lastTag + 1 },
-		"a tag of zero":           func(q *Queue) { held(q, 0).tag = 0 },
-		"deadlines out of order":  func(q *Queue) { held(q, 0).deadline = held(q, 1).deadline + 1 },
-		"a consumer twice":        func(q *Queue) { q.consumers.all[0].id = q.consumers.all[1].id },
-		"a prefetch too high":     func(q *Queue) { q.consumers.all[0].prefetch = model.MaxPrefetch + 1 },
-		"a level too high":        func(q *Queue) { held(q, 0).Level = 3 },
-		"ready out of order":      func(q *Queue) { e := block(q); e[0], e[1] = e[1], e[0] },
+		"a slot free twice":       func(q *Queue) { freeSlots(q)[0] = freeSlots(q)[1] },
+		"a held slot free":        func(q *Queue) { freeSlots(q)[0] = q.ledger.NextDeadline() },
+		"a slot beyond the table": func(q *Queue) { freeSlots(q)[0] = model.SlotID(len(q.ledger.Slots())) },
+		"a tag twice": func(q *Queue) {
+			*private[uint64](held(q, 0), "tag") = held(q, 1).Tag()
+			*private[*ledger.Consumer](held(q, 0), "holder") = held(q, 1).Holder()
+		},
+		"a tag never given":      func(q *Queue) { *private[uint64](held(q, 0), "tag") = held(q, 0).Holder().LastTag() + 1 },
+		"a tag of zero":          func(q *Queue) { *private[uint64](held(q, 0), "tag") = 0 },
+		"deadlines out of order": func(q *Queue) { *private[model.Instant](held(q, 0), "deadline") = held(q, 1).Deadline() + 1 },
+		"a consumer twice":       func(q *Queue) { *private[model.ConsumerID](q.consumers.All()[0], "id") = q.consumers.All()[1].ID() },
+		"a prefetch too high":    func(q *Queue) { *private[int32](q.consumers.All()[0], "prefetch") = model.MaxPrefetch + 1 },
+		"a level too high":       func(q *Queue) { held(q, 0).Level = 3 },
+		"ready out of order":     func(q *Queue) { e := block(q); e[0], e[1] = e[1], e[0] },
 		"a death without reason": func(q *Queue) {
 			d, _ := btree.Min(q.dying)
 			d.reason = 0
@@ -156,3 +160,5 @@ func TestSnapshotCorrupt(t *testing.T) {
 		})
 	}
 }
+
+func freeSlots(q *Queue) []model.SlotID { return *private[[]model.SlotID](&q.ledger, "free") }

@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -160,7 +158,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	for _, n := range q.counters() {
 		*n = r.Uvarint()
 	}
-	q.consumers.deliveries = r.Uvarint()
+	q.consumers.SkipTurns(r.Uvarint())
 	q.decodeThrottle(r)
 	q.blocked = decodeBlockedPublishes(r)
 	q.decodeLifetime(r, !m.Role.Declares())
@@ -229,37 +227,28 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 			last = d
 		}
 	}
-	consumers := r.Count(6)
-	if consumers > MaxConsumers {
-		r.Fail()
+	if !q.consumers.Decode(r, MaxConsumers) {
 		return nil
 	}
-	for range consumers {
-		c := &consumer{id: model.ConsumerID(r.Uvarint())}
-		prefetch := model.DecodeUint32(r)
-		c.priority = decodeConsumerPriority(r)
-		flags := r.Byte()
-		c.prefetch = int32(min(prefetch, model.MaxPrefetch))
-		c.lastTag = r.Uvarint()
-		c.lastServed = r.Uvarint()
-		if prefetch > model.MaxPrefetch || !c.setFlags(flags) || q.consumers.find(c.id) != nil {
-			r.Fail()
-			return nil
-		}
-		q.consumers.add(c)
-	}
 	q.orderConsumers()
-	q.decodeSingleActive(r)
-	q.decodeUnacked(r, take)
+	if q.Def.SingleActiveConsumer {
+		q.consumers.DecodeSingleActive(r)
+	}
+	for _, dv := range q.ledger.Decode(r, &q.consumers, q.Def.Priorities) {
+		dv.Entry = taken(dv.Entry)
+		if !q.restoreCount(&dv.Entry) {
+			r.Fail()
+		}
+	}
 	if ruled {
 		q.decodeHolds(r)
 	}
 	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.len() || untaken != 0 ||
-		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) || !q.onlyActiveHolds() {
+		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) || !q.consumers.OnlyActiveHolds() {
 		r.Fail()
 	}
-	for _, c := range q.consumers.all {
-		q.consumers.fix(c)
+	for _, c := range q.consumers.All() {
+		q.consumers.Fix(c)
 	}
 	return restored
 }
@@ -286,75 +275,5 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool, source *btree.Tree[o
 		trees.Restore(&q.optionals, newOptionals, source, x)
 		q.changedOptional(&x, &optional{})
 		last = x.seq
-	}
-}
-
-func (q *Queue) decodeUnacked(r *wire.Reader, take func() Entry) {
-	l := &q.ledger
-	slots := r.Uvarint()
-	deliveries := r.Count(backlog.SmallestEntry)
-	// Each slot without a delivery is listed as free, which takes at least a byte.
-	if slots > uint64(deliveries+r.Len()) {
-		r.Fail()
-		return
-	}
-	l.slots = make([]*delivery, slots)
-	type held struct {
-		extension
-		extended bool
-	}
-	var inOrder []held
-	for range deliveries {
-		s, index := r.Uvarint(), r.Uvarint()
-		tag, deadline, extended := r.Uvarint(), model.Instant(r.Varint()), r.Bool()
-		e := take()
-		if s >= slots || !q.restoreCount(&e) || index >= uint64(len(q.consumers.all)) || r.Err() != nil || l.slots[s] != nil {
-			r.Fail()
-			return
-		}
-		next := held{extension{deadline, model.SlotID(s)}, extended}
-		if n := len(inOrder); n > 0 {
-			before := inOrder[n-1]
-			if before.extended && (!extended || !byDeadline(before.extension, next.extension)) ||
-				!before.extended && !extended && deadline < before.deadline {
-				r.Fail()
-				return
-			}
-		}
-		l.slots[s] = &delivery{Entry: e, holder: q.consumers.all[index], tag: tag, deadline: deadline, extended: extended}
-		inOrder = append(inOrder, next)
-	}
-	taken := make([]bool, slots)
-	for range int(slots) - deliveries {
-		s := r.Uvarint()
-		if s >= slots || taken[s] || l.slots[s] != nil {
-			r.Fail()
-			return
-		}
-		taken[s] = true
-		l.free = append(l.free, model.SlotID(s))
-	}
-	// Rebuild the list by deadline in the order in which it was written, and then each holder's list by tag.
-	for _, h := range inOrder {
-		if h.extended {
-			if l.extended == nil {
-				l.extended = newExtended()
-			}
-			l.slots[h.slot].older = model.NoSlot
-			l.slots[h.slot].newer = model.NoSlot
-			btree.ReplaceOrInsert(l.extended, h.extension)
-			continue
-		}
-		l.append(h.slot)
-	}
-	slices.SortFunc(inOrder, func(a, b held) int { return cmp.Compare(l.slots[a.slot].tag, l.slots[b.slot].tag) })
-	for _, h := range inOrder {
-		dv := l.slots[h.slot]
-		newest := dv.holder.newest
-		if dv.tag == 0 || dv.tag > dv.holder.lastTag || newest != model.NoSlot && l.slots[newest].tag == dv.tag {
-			r.Fail()
-			return
-		}
-		l.linkToHolder(h.slot)
 	}
 }

@@ -97,7 +97,7 @@ func (m *Machine) readRules(r *wire.Reader) (layout, error) {
 //	          delayed   count, then by time: at, entry
 //	          dying     count, then by seq: entry, at, reason, note
 //	          consumers count, then by attachment: id, prefetch, priority, flags, lastTag, turn
-//	          active    with Settings.SingleActiveConsumer: see appendSingleActive
+//	          active    with Settings.SingleActiveConsumer: see AppendSingleActive
 //	          slots     length, count of unacked deliveries in the order of their deadlines, those in the
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -26,24 +27,44 @@ const (
 // sections is ordered by tag.
 var sections = []section{
 	{1, (*Queue).hasFlows, (*Queue).viewFlows, (*Machine).decodeFlows},
-	{2, (*Queue).hasWindows, (*Queue).viewWindows, (*Machine).decodeWindows},
+	partSection(2, consumersOf, (*ledger.ConsumerSet).HasWindows, (*ledger.ConsumerSet).AppendWindows, (*ledger.ConsumerSet).DecodeWindows),
 	{3, (*Queue).hasJournals, (*Queue).viewDurable, (*Machine).decodeDurable},
 	{4, (*Queue).hasExtendedFlows, (*Queue).viewFlows, (*Machine).decodeExtendedFlows},
 	{5, (*Queue).hasStepJournals, (*Queue).viewStepJournals, (*Machine).decodeStepJournals},
 	{6, (*Queue).hasFlowSeals, (*Queue).viewFlowSeals, (*Machine).decodeFlowSeals},
-	{8, (*Queue).hasLeases, (*Queue).viewLeases, (*Machine).decodeLeases},
+	partSection(8, consumersOf, (*ledger.ConsumerSet).HasLeases, (*ledger.ConsumerSet).AppendLeases, (*ledger.ConsumerSet).DecodeLeases),
 	{9, (*Queue).hasOverheads, (*Queue).viewOverheads, (*Machine).decodeOverheads},
 	{10, (*Queue).hasControls, (*Queue).viewControls, (*Machine).decodeControls},
 	{11, (*Queue).hasRepaired, (*Queue).viewRepaired, (*Machine).decodeRepaired},
 	{12, (*Queue).hasCrashes, (*Queue).viewCrashes, (*Machine).decodeCrashes},
-	{13, (*Queue).hasFailingConsumers, (*Queue).viewFailingConsumers, (*Machine).decodeFailingConsumers},
+	partSection(13, consumersOf, (*ledger.ConsumerSet).HasFailures, (*ledger.ConsumerSet).AppendFailures,
+		(*ledger.ConsumerSet).DecodeFailures),
 	{14, (*Queue).hasExtendedJournals, (*Queue).viewExtendedJournals, (*Machine).decodeExtendedJournals},
-	{15, (*Queue).hasDoubts, (*Queue).viewDoubts, (*Machine).decodeDoubts},
+	partSection(15, ledgerOf, (*ledger.Ledger).HasDoubts, (*ledger.Ledger).AppendDoubts, (*ledger.Ledger).DecodeDoubts),
 	{16, (*Queue).hasEarlierTTLs, (*Queue).viewEarlierTTLs, (*Machine).decodeEarlierTTLs},
 	{17, (*Queue).hasCopies, (*Queue).viewCopies, (*Machine).decodeCopies},
 	{18, (*Queue).hasRecords, (*Queue).viewRecords, (*Machine).decodeRecords},
 	{redeliveriesSection, (*Queue).hasRedeliveries, (*Queue).viewRedeliveries, (*Machine).decodeRedeliveries},
 }
+
+// partSection returns a section that a part of a queue encodes by itself, and that is small enough to be encoded when the view is taken.
+func partSection[P any](
+	tag byte, of func(*Queue) P, has func(P) bool, appendTo func(P, []byte) []byte, read func(P, *wire.Reader),
+) section {
+	return section{
+		tag: tag,
+		has: func(q *Queue) bool { return has(of(q)) },
+		view: func(q *Queue) func(*sectionWriter) {
+			b := appendTo(of(q), nil)
+			return func(w *sectionWriter) { *w.buf = append(*w.buf, b...) }
+		},
+		decode: func(_ *Machine, q *Queue, r *wire.Reader, _ func(engine.Ref)) { read(of(q), r) },
+	}
+}
+
+func consumersOf(q *Queue) *ledger.ConsumerSet { return &q.consumers }
+
+func ledgerOf(q *Queue) *ledger.Ledger { return &q.ledger }
 
 // hasSectionFrom reports whether q has a section with that tag or a higher one.
 func (q *Queue) hasSectionFrom(tag byte) bool {

@@ -3,17 +3,9 @@ package machine
 import (
 	"time"
 
+	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
-)
-
-// startState says whether the program may have seen an unacked suspect. The values are part of the data format.
-type startState byte
-
-const (
-	notStarted    startState = iota // also for a message that is no suspect
-	startedAlone                    // its process runs no other suspect
-	startedShared                   // its process has run another suspect at the same time
 )
 
 // SuspectAction is what a consumer does with the delivery of a suspect. The values are part of the data format.
@@ -77,29 +69,29 @@ func (m *Machine) applySuspect(r *wire.Reader, out []Effect) (uint64, []Effect) 
 }
 
 func (q *Queue) actOnSuspect(c *Suspect) uint64 {
-	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
 		return AnswerStale
 	}
-	dv := q.ledger.slots[s]
+	dv := q.ledger.At(s)
 	postpones := c.Action == Postpone || c.Action == StepAside
 	switch {
-	case c.Action == ConfirmMiss && dv.doubt.overdue:
-		q.ledger.extend(s, q.now)
+	case c.Action == ConfirmMiss && dv.Doubt.Overdue:
+		q.ledger.Extend(s, q.now)
 	case postpones && q.heldBackCrashes(dv) == 0, c.Action == Postpone && !q.hasBackoff(&dv.Entry):
 		return AnswerHeld
 	case postpones:
-		holder := dv.holder
+		holder := dv.Holder()
 		e := q.endUnsettled(s)
-		q.consumers.fix(holder)
+		q.consumers.Fix(holder)
 		q.refundToken()
 		q.refundGroup(e)
 		q.requeueAfter(e, q.spread(&e, postponement))
 	case !q.isSuspect(&dv.Entry): // it has committed a step since it was started
-	case c.Action == StartAlone && dv.start == notStarted:
-		dv.start = startedAlone
+	case c.Action == StartAlone && dv.Start == ledger.NotStarted:
+		dv.Start = ledger.StartedAlone
 	case c.Action == StartShared:
-		dv.start = startedShared
+		dv.Start = ledger.StartedShared
 	}
 	return AnswerOK
 }
@@ -107,8 +99,8 @@ func (q *Queue) actOnSuspect(c *Suspect) uint64 {
 func (q *Queue) isSuspect(e *Entry) bool { return q.crashesOf(e) >= model.SuspectCrashes }
 
 // heldBackCrashes returns the crashes of a suspect that its consumer has yet to start, and 0 for any other delivery.
-func (q *Queue) heldBackCrashes(dv *delivery) uint8 {
-	if q.crashes == nil || dv.start != notStarted || !q.countsCrashes(dv.holder) || !q.isSuspect(&dv.Entry) {
+func (q *Queue) heldBackCrashes(dv *ledger.Delivery) uint8 {
+	if q.crashes == nil || dv.Start != ledger.NotStarted || !q.countsCrashes(dv.Holder()) || !q.isSuspect(&dv.Entry) {
 		return 0
 	}
 	return q.crashesOf(&dv.Entry)
@@ -125,42 +117,11 @@ func (q *Queue) nearLimit(e *Entry) bool {
 // endUnsettled ends the delivery in slot s without a failure, and returns its message. The delivery of a suspect that was never started
 // does not count, because no program has seen it.
 func (q *Queue) endUnsettled(s model.SlotID) Entry {
-	unseen := q.heldBackCrashes(q.ledger.slots[s]) > 0
-	e := q.ledger.end(s)
+	unseen := q.heldBackCrashes(q.ledger.At(s)) > 0
+	e := q.endDelivery(s)
 	if unseen {
 		e.Deliveries--
 	}
 	q.Count.Released++
 	return e
-}
-
-// appendStarted appends the number of started suspects, and for each by ascending slot the slot and its startState.
-func (q *Queue) appendStarted(dst []byte) []byte {
-	var list []byte
-	n := uint64(0)
-	for s, dv := range q.ledger.slots {
-		if dv != nil && dv.start != notStarted {
-			list = append(wire.AppendUvarint(list, uint64(s)), byte(dv.start))
-			n++
-		}
-	}
-	return append(wire.AppendUvarint(dst, n), list...)
-}
-
-func (q *Queue) decodeStarted(r *wire.Reader) {
-	next := uint64(0)
-	for range r.Count(2) {
-		s, start := r.Uvarint(), startState(r.Byte())
-		if s < next || s >= uint64(len(q.ledger.slots)) || start == notStarted || start > startedShared {
-			r.Fail()
-			return
-		}
-		dv := q.ledger.slots[s]
-		if dv == nil || !q.isSuspect(&dv.Entry) {
-			r.Fail()
-			return
-		}
-		dv.start = start
-		next = s + 1
-	}
 }

@@ -94,13 +94,13 @@ const stepLimit = 4096
 // expire fires the timers of q that are due: deliveries past their deadline fail, delayed messages become ready, and messages past their
 // TTL are dead-lettered.
 func (q *Queue) expire(out []Effect) []Effect {
-	if at := q.consumers.firstExpiry; at != 0 && at <= q.now {
+	if at := q.consumers.FirstExpiry(); at != 0 && at <= q.now {
 		out = q.expireOrphans(out)
 	}
-	if at := q.consumers.firstRestEnd; at != 0 && at <= q.now {
-		q.consumers.endRests(q.now)
+	if at := q.consumers.FirstRestEnd(); at != 0 && at <= q.now {
+		q.consumers.EndRests(q.now)
 	}
-	if s := q.ledger.nextDeadline(); s != model.NoSlot && q.ledger.slots[s].deadline <= q.now {
+	if s := q.ledger.NextDeadline(); s != model.NoSlot && q.ledger.At(s).Deadline() <= q.now {
 		out = q.missDeadlines(out)
 	}
 	if q.delayed != nil {
@@ -133,7 +133,7 @@ func (q *Queue) due() model.Instant {
 	if q.eviction.levels > 0 || q.unfinished() || q.Def.StrictLimits && q.hasExcess() {
 		return q.now
 	}
-	at := earlier(q.messagesDue(), earlier(q.consumers.firstExpiry, q.consumers.firstRestEnd))
+	at := earlier(q.messagesDue(), earlier(q.consumers.FirstExpiry(), q.consumers.FirstRestEnd()))
 	if q.holds != nil {
 		h, _ := btree.Min(q.holds.byEnd)
 		at = earlier(at, h.deadline)

@@ -36,7 +36,7 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 		case q == nil:
 			res.Answer.Code = AnswerGone
 			return res, out
-		case q.ledger.find(x.Ack.Consumer, x.Ack.Tag, x.Ack.Slot) == model.NoSlot:
+		case q.ledger.Find(x.Ack.Consumer, x.Ack.Tag, x.Ack.Slot) == model.NoSlot:
 			res.Answer.Code = AnswerStale
 			if q.endHolds(x.Ack.Consumer, x.Ack.Tag, x.Ack.Tag) {
 				out = m.advance(q, out)

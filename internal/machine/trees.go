@@ -22,7 +22,6 @@ var (
 	newJournals        = btree.Maker(func(a, b journal) bool { return b.number < a.number }, journalBytes)
 	newBucketsByName   = btree.Maker(func(a, b groupBucket) bool { return b.name < a.name }, bucketNameBytes)
 	newBucketsByNext   = btree.Maker(func(a, b groupBucket) bool { return byNext(b, a) }, nil)
-	newExtended        = btree.Maker(func(a, b extension) bool { return byDeadline(b, a) }, nil)
 	newRecords         = btree.Maker(func(a, b numberedRecord) bool { return b.number < a.number }, recordBytes)
 	newStoredResults   = btree.Maker(func(a, b storedResult) bool { return b.handle < a.handle }, storedResultBytes)
 	newTimers          = btree.Maker(func(a, b timer) bool { return b.at < a.at || b.at == a.at && b.queue < a.queue }, nil)
