@@ -58,7 +58,7 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 			q.handlerReturned(c.Consumer, c.Tag, model.StepRunFinished, c.Result)
 		}
 		if c.Kind == model.SettleExtend {
-			q.extendHold(c.Consumer, c.Tag, q.now+model.Instant(min(c.Pause, model.MaxAckDeadline)))
+			q.groups.ExtendHold(c.Consumer, c.Tag, q.now+model.Instant(min(c.Pause, model.MaxAckDeadline)))
 		} else {
 			q.endHolds(c.Consumer, c.Tag, c.Tag)
 		}
@@ -128,7 +128,7 @@ func (q *Queue) release(s model.SlotID, c *model.Settle) {
 	}
 	if c.Pause == model.NotStarted && q.rules.refundsUnstarted() {
 		q.refundToken()
-		q.refundGroup(e)
+		q.groups.Refund(q.groupOf(e), q.now)
 	}
 	if c.Pause == model.NotStarted && c.Note == model.Unsent && q.rules.undoesUnsent() && !heldBack {
 		e.Deliveries--

@@ -19,7 +19,7 @@ func (m *Machine) trackAttendance(q *Queue) {
 	attended := q.consumers.HasSubscribed()
 	a.subscribed = a.subscribed || attended
 	// A program that uses only Get may poll as rarely as it likes. In a queue that has had workers, a Get may be that of an operator.
-	attended = attended || a.polled && !a.subscribed || q.throttle.paused || q.ready.Len() == q.pausedReady()
+	attended = attended || a.polled && !a.subscribed || q.throttle.paused || q.ready.Len() == q.groups.PausedReady()
 	if attended == (a.since == 0) {
 		return
 	}
@@ -41,7 +41,7 @@ func (q *Queue) Unattended(now model.Instant) (Problem, bool) {
 		return Problem{}, false
 	}
 	return Problem{JobProblem: model.JobProblem{
-		Reason: model.ProblemNoWorker, Count: q.ready.Len() - q.pausedReady(), Age: time.Duration(now - q.attendance.since),
+		Reason: model.ProblemNoWorker, Count: q.ready.Len() - q.groups.PausedReady(), Age: time.Duration(now - q.attendance.since),
 	}}, true
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -116,11 +117,11 @@ func (q *Queue) keepOnly(c *ledger.Consumer, tags []uint64) []byte {
 
 // moveHolds passes the holds of c that are in tags on to its new id, and ends the others.
 func (q *Queue) moveHolds(c *ledger.Consumer, id model.ConsumerID, tags []uint64) {
-	for _, h := range q.holds.between(c.ID(), 0, lastTag) {
-		if _, named := slices.BinarySearch(tags, h.tag); named {
-			q.addHold(hold{id, h.tag, h.deadline, h.group}) // first, so that the group is never free
-			if q.rules.keepsHandlersOnClaim() && q.flows.HasHandler(c.ID(), h.tag) {
-				q.flows.MoveHandler(c.ID(), h.tag, id) // otherwise endHold would tell the flow that the handler has returned
+	for _, h := range q.groups.HoldsBetween(c.ID(), 0, lastTag) {
+		if _, named := slices.BinarySearch(tags, h.Tag); named {
+			q.groups.AddHold(groups.Hold{Consumer: id, Tag: h.Tag, Deadline: h.Deadline, Group: h.Group}) // first, so that the group is never free
+			if q.rules.keepsHandlersOnClaim() && q.flows.HasHandler(c.ID(), h.Tag) {
+				q.flows.MoveHandler(c.ID(), h.Tag, id) // otherwise endHold would tell the flow that the handler has returned
 			}
 		}
 		q.endHold(h)

@@ -32,7 +32,9 @@ func (q *Queue) delay(e Entry, at model.Instant) {
 func (q *Queue) addedToDelayed(e Entry, at model.Instant) {
 	q.delayedBytes += int64(e.Size)
 	q.countSuspended(&e, 1)
-	q.addDelayedToGroup(&e)
+	if name := q.delayedGroup(&e); name != "" {
+		q.groups.AddDelayed(name, &e)
+	}
 	q.noteDelay(&e, at)
 	if e.Deliveries > 0 {
 		q.countRetrying(&e, 1)
@@ -46,7 +48,9 @@ func (q *Queue) addedToDelayed(e Entry, at model.Instant) {
 func (q *Queue) removedFromDelayed(d *delayed) {
 	q.delayedBytes -= int64(d.Size)
 	q.countSuspended(&d.Entry, -1)
-	q.removeDelayedFromGroup(&d.Entry)
+	if name := q.delayedGroup(&d.Entry); name != "" {
+		q.groups.RemoveDelayed(name, &d.Entry)
+	}
 	if d.Deliveries > 0 {
 		q.countRetrying(&d.Entry, -1)
 		q.noteDue(d)

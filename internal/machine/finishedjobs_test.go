@@ -240,7 +240,7 @@ func TestJobStateSurvivesSplitAndMerge(t *testing.T) {
 	require.Equal(t, want, s.status("pauses"))
 	require.Equal(t, 7, s.q.maxRetries(&Entry{Seq: 2}))
 	require.Equal(t, []string{"done"}, s.listedIDs(model.ListFilter{}, 9))
-	require.True(t, s.q.throttled(&s.q.Def.Settings, s.q.groups.byName["g"]))
+	require.True(t, s.q.groups.Find("g").IsBlocked() && s.q.groups.NextOpening() != 0)
 	require.Equal(t, opens, s.q.GroupsOpen())
 }
 

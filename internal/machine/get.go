@@ -50,7 +50,7 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	if q.share > 0 && q.deliveryMustWait() {
 		return engine.Answer{Code: AnswerLater}, m.advance(q, out)
 	}
-	if !q.servable() && q.pausedReady() > 0 {
+	if !q.servable() && q.groups.PausedReady() > 0 {
 		return engine.Answer{Code: AnswerHeld}, m.advance(q, out)
 	}
 	if !q.servable() {

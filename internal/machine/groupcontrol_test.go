@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
@@ -42,7 +41,7 @@ func TestTheLimitOfConfiguredGroups(t *testing.T) {
 	s := newSingle(t, model.Settings{})
 	empty := s.q.MemoryUsage()
 	for i := range model.MaxConfiguredGroups - 1 {
-		s.q.putControl(groupControl{name: strconv.Itoa(1_000_000 + i), paused: true})
+		s.q.groups.Control(model.GroupChange{Group: strconv.Itoa(1_000_000 + i), Action: model.GroupPause})
 	}
 	require.Equal(t, AnswerOK, s.limitGroup("last", hourly))
 	require.Greater(t, s.q.MemoryUsage().IDs-empty.IDs, int64(70*model.MaxConfiguredGroups))
@@ -57,8 +56,8 @@ func TestTheLimitOfConfiguredGroups(t *testing.T) {
 	require.Equal(t, model.MaxConfiguredGroups, s.q.Stats().PausedGroups)
 }
 
-// The commands, and the deliveries of other groups, touch no message of a paused group, and only a few positions.
-func TestAPausedBacklogCostsNothing(t *testing.T) {
+// Other groups are served past a paused backlog of a higher level. Package groups tests what the commands cost.
+func TestAPausedBacklogIsPassed(t *testing.T) {
 	n := testenv.Size(5000, 1_000_000)
 	if invariant.Costly {
 		n = 500
@@ -70,18 +69,12 @@ func TestAPausedBacklogCostsNothing(t *testing.T) {
 			s.publish(model.Message{GroupID: strconv.Itoa(i)})
 		}
 	}
-	changes := 0
-	btree.Watch(s.q.groups.members, func(member) { changes++ }, func(member) { changes++ })
-	btree.Watch(s.q.groups.positions, func(groupPosition) { changes++ }, func(groupPosition) { changes++ })
 	s.pauseGroup("large")
-	require.Equal(t, 2, changes, "its position is removed and added")
 	require.Equal(t, n/10, s.q.Deliverable(s.now))
 	s.attach(1, 1)
 	require.Equal(t, uint8(0), s.effects(EffectDeliver)[0].Level)
-	changes = 0
 	s.resumeGroup("large")
-	require.Equal(t, 2, changes)
-	require.Nil(t, s.q.controls)
+	require.False(t, s.q.groups.HasControls())
 }
 
 func TestAgesLeaveOutPausedGroups(t *testing.T) {
@@ -155,7 +148,7 @@ func TestAPreparedUpdateFollowsControls(t *testing.T) {
 	s.apply(AppendUpdate(nil, s.now, 0, next))
 	replica.Apply(s.ref, AppendUpdate(nil, s.now, 0, next), nil)
 	s.m.Check()
-	require.Positive(t, s.q.pausedReady())
+	require.Positive(t, s.q.groups.PausedReady())
 	require.Zero(t, s.q.Unprepared())
 	require.Equal(t, replica.AppendTo(nil), s.m.AppendTo(nil))
 }
@@ -204,6 +197,6 @@ func TestControlsBehindAGap(t *testing.T) {
 	for _, q := range s.M.Order[1:] {
 		apply(ControlGroup{q.Def.ID, model.GroupChange{Group: "g", Action: model.GroupPause}}.AppendTo(nil, 1))
 	}
-	require.Equal(t, 1, s.M.Order[1].pausedGroups())
-	require.Zero(t, s.M.Order[2].pausedGroups(), "the command may have meant a queue that was declared in the gap")
+	require.Equal(t, 1, s.M.Order[1].groups.PausedGroups())
+	require.Zero(t, s.M.Order[2].groups.PausedGroups(), "the command may have meant a queue that was declared in the gap")
 }

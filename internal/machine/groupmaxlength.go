@@ -20,7 +20,7 @@ func (q *Queue) GroupIsFull(name string) bool { return !q.groupFits(name, 1) }
 
 // groupFits reports whether a message group has room for n more messages.
 func (q *Queue) groupFits(name string, n int64) bool {
-	return q.Def.GroupMaxMessages == 0 || int64(q.backlogOf(name).size())+n <= q.Def.GroupMaxMessages
+	return q.Def.GroupMaxMessages == 0 || int64(q.groups.Backlog(name))+n <= q.Def.GroupMaxMessages
 }
 
 // groupRefuses reports whether a new message finds its group full. A duplicate needs no room.

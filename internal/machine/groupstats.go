@@ -11,18 +11,18 @@ import (
 // This file has the statistics of message groups, which the broker reads between two commands. Nothing here changes the queue.
 
 // Groups returns the number of message groups that have a backlog.
-func (q *Queue) Groups() int { return q.backlogs.len() }
+func (q *Queue) Groups() int { return q.groups.Backlogs() }
 
 // LargestGroups returns the n message groups with the largest backlogs, in the order of model.CompareGroups. If equal groups compete for
 // the last places, those that have had their size longest get them.
 func (q *Queue) LargestGroups(n int, now model.Instant) []model.GroupStats {
-	n = min(n, q.backlogs.len())
+	n = min(n, q.groups.Backlogs())
 	if n <= 0 {
 		return nil
 	}
 	largest := make([]model.GroupStats, 0, n)
-	for b := range q.backlogs.all {
-		largest = append(largest, q.GroupStats(b.name, now))
+	for name := range q.groups.Largest {
+		largest = append(largest, q.GroupStats(name, now))
 		if len(largest) == n {
 			break
 		}
@@ -33,27 +33,12 @@ func (q *Queue) LargestGroups(n int, now model.Instant) []model.GroupStats {
 
 // GroupStats returns the statistics of one message group, which need not exist, in logarithmic time.
 func (q *Queue) GroupStats(name string, now model.Instant) model.GroupStats {
-	control := q.controls.of(name)
-	s := model.GroupStats{ID: name, Paused: control.paused, Limits: control.limits}
+	s := q.groups.Stats(name)
 	if q.journals != nil {
 		s.Suspended = q.journals.suspendedIn.of(name)
 	}
-	var g *group
-	if q.groups != nil {
-		g = q.groups.byName[name]
-	}
-	if g != nil {
-		s.Ready = g.ready
-		s.Unacked = g.counted
-	}
-	if b := q.backlogOf(name); b != nil {
-		s.Backlog = b.size()
-		s.Delayed = int(b.delayed)
-		s.Unacked -= int(b.blocking)
-	}
 	if s.Ready > 0 {
-		first := q.groups.first(g)
-		e, _ := q.ready.Find(first.level, first.seq)
+		e := q.firstOf(q.groups.Find(name))
 		s.Oldest = max(0, time.Duration(now-e.Arrived))
 	}
 	if s.Delayed == 0 {
@@ -68,14 +53,9 @@ func (q *Queue) GroupStats(name string, now model.Instant) model.GroupStats {
 // oldestBackoff returns the oldest message of a group that is in a backoff. A message with a group never gets a new seq, so the lowest seq
 // has arrived first.
 func (q *Queue) oldestBackoff(name string) (d delayed, found bool) {
-	if q.backlogs.retries == nil {
+	seq, ok := q.groups.FirstBackoff(name)
+	if !ok {
 		return d, false
 	}
-	btree.AscendGreaterOrEqual(q.backlogs.retries, groupRetry{group: name}, func(first groupRetry) bool {
-		if first.group == name {
-			d, found = btree.Get(q.delayed, delayed{q.delayOf(first.seq), Entry{Seq: first.seq}})
-		}
-		return false
-	})
-	return d, found
+	return btree.Get(q.delayed, delayed{q.delayOf(seq), Entry{Seq: seq}})
 }

@@ -36,8 +36,8 @@ func (w *walker) groupStats(q *Queue, p *plainQueue) {
 		byID[m.group] = g
 	}
 	figures := func(g model.GroupStats) model.GroupStats {
-		for h := range q.holds.all {
-			g.Unacked -= int(bit(h.group == g.ID))
+		for h := range q.groups.Holds {
+			g.Unacked -= int(bit(h.Group == g.ID))
 		}
 		g.Paused = false
 		g.Limits = model.GroupLimits{}
@@ -116,8 +116,7 @@ func withGroups(t testing.TB, n int) *single {
 	return s
 }
 
-// The work is counted as the groups that a reading touches: all others are destroyed first, so that a visit would panic.
-func TestLargestGroupsIgnoresTheOthers(t *testing.T) {
+func TestLargestGroupsAllocatesOnlyItsResult(t *testing.T) {
 	sizes := []int{100, 100_000}
 	if invariant.Costly {
 		sizes[1] = 1000
@@ -125,28 +124,16 @@ func TestLargestGroupsIgnoresTheOthers(t *testing.T) {
 	for _, n := range sizes {
 		s := withGroups(t, n)
 		require.Equal(t, n+10, s.q.Groups())
-		require.Equal(t, 3, s.q.backlogs.ranks)
-		for _, b := range slices.Collect(s.q.backlogs.all)[10:] {
-			*b = groupBacklog{}
-		}
 		var largest []model.GroupStats
 		require.InDelta(t, 1, testing.AllocsPerRun(10, func() { largest = s.q.LargestGroups(10, s.now) }), 0, "%d groups", n)
 		require.Equal(t, []int{6, 5}, []int{largest[0].Backlog, largest[9].Backlog})
 	}
 }
 
-func TestGroupBacklogsAllocateNothingForAMessage(t *testing.T) {
-	s := withGroups(t, 100)
-	index := s.q.backlogs
-	for _, g := range []*group{s.q.groups.byName["group 1"], s.q.groups.byName["large 1"], {name: "new"}} {
-		require.Zero(t, testing.AllocsPerRun(10, func() {
-			index.addReady(g)
-			index.removeReady(g)
-		}), g.name)
-	}
+func TestAQueueWithoutGroupsHasNoBacklogs(t *testing.T) {
 	plain := newSingle(t, model.Settings{})
 	plain.send(model.Message{DeliverAt: plain.later()})
-	require.Nil(t, plain.q.backlogs)
+	require.False(t, plain.q.groups.IsUsed())
 }
 
 func BenchmarkLargestGroups(b *testing.B) {

@@ -142,7 +142,7 @@ func (q *Queue) describe(side *sideState, e *Entry, in *incoming) {
 		side.record = in.known.record
 	}
 	if in.TTL != 0 || in.ReadyAt != 0 || len(in.Group) > 0 {
-		side.optional = optional{ttl: in.TTL, start: in.ReadyAt, timed: in.Flags&model.FlagTimeOfDay != 0, group: q.groupName(in.Group)}
+		side.optional = optional{ttl: in.TTL, start: in.ReadyAt, timed: in.Flags&model.FlagTimeOfDay != 0, group: q.groups.Intern(in.Group)}
 	}
 	if q.delays {
 		q.applyDelayHeader(&side.optional, in)

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -15,7 +16,7 @@ import (
 func (m *Machine) inspect() {
 	n := 0
 	for _, q := range m.Order {
-		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.graph().Elements() + q.controls.len()
+		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.graph().Elements() + q.groups.Controls()
 	}
 	m.uninspected++
 	if n <= 1000 || m.uninspected*100 >= n {
@@ -161,88 +162,6 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	}
 }
 
-// checkGroups counts the messages of each message group, and compares that with q.groups.
-func (q *Queue) checkGroups(updated bool) {
-	type tally struct{ ready, counted, delivered int }
-	want := make(map[string]tally)
-	members := 0
-	for e := range q.ready.Grouped {
-		name := q.optionalOf(e).group
-		c := want[name]
-		c.ready++
-		want[name] = c
-		members++
-		g := q.groupOf(e)
-		invariant.Check(name != "" && g != nil && !e.Counted, "groups 1: message %d is ready in %q", e.Seq, name)
-		is, _ := btree.Get(q.groups.members, member{group: g.number, seq: e.Seq})
-		invariant.Check(is == member{g.number, e.Seq, e.Level}, "groups 2: message %d is no member", e.Seq)
-	}
-	count := func(e Entry, delivered int) {
-		name := q.optionalOf(e).group
-		invariant.Check(e.Counted == (name != ""), "groups 1: message %d counts in %q: %v", e.Seq, name, e.Counted)
-		if c := want[name]; name != "" {
-			want[name] = tally{c.ready, c.counted + 1, c.delivered + delivered}
-		}
-	}
-	for _, dv := range q.ledger.Slots() {
-		if dv != nil {
-			count(dv.Entry, 1)
-		}
-	}
-	for d := range btree.All(q.delayed) {
-		if q.backoffHoldsGroup(&d.Entry) {
-			count(d.Entry, 0)
-		} else {
-			invariant.Check(!d.Counted, "groups 1: message %d counts before it was ready, or after it freed its group", d.Seq)
-		}
-	}
-	for h := range q.holds.all {
-		if c := want[h.group]; h.group != "" {
-			want[h.group] = tally{c.ready, c.counted + 1, c.delivered + 1}
-		}
-	}
-	if q.groups.isEmpty() {
-		s := q.groups
-		invariant.Check(len(want) == 0, "groups 1: %d groups, none known", len(want))
-		invariant.Check(s == nil || len(s.byName) == 0 && btree.Len(s.members) == 0 && s.turn == 0,
-			"groups 3: something is left of no groups")
-		return
-	}
-	s := q.groups
-	invariant.Check(len(s.ungroupedTurns) == q.Def.Priorities, "groups 3: %d levels of turns", len(s.ungroupedTurns))
-	invariant.Check(btree.Len(s.members) == members, "groups 2: %d members, %d ready", btree.Len(s.members), members)
-	invariant.Check(len(s.byName) == len(want) && btree.Len(s.positions) == len(want), "groups 1: %d, %d positions, %d known",
-		len(want), btree.Len(s.positions), len(s.byName))
-	turns := make(map[uint64]bool)
-	for _, turn := range s.ungroupedTurns {
-		invariant.Check(turn == 0 || !turns[turn] && turn <= s.turn, "groups 3: turn %d of no group", turn)
-		turns[turn] = true
-	}
-	for at := range btree.All(s.positions) {
-		g := at.group
-		c := want[g.name]
-		invariant.Check(s.byName[g.name] == g, "groups 1: group %q is another", g.name)
-		invariant.Check(c.ready == g.ready && c.counted == g.counted, "groups 1: group %q has %d ready and %d counted, not %d and %d",
-			g.name, c.ready, c.counted, g.ready, g.counted)
-		own := q.controls.of(g.name)
-		limit, throttled := own.limits.ConcurrencyIn(&q.Def.Settings), own.closed
-		if own.limits.Rate.Deliveries == 0 {
-			throttled = q.throttled(&q.Def.Settings, g)
-		}
-		invariant.Check(c.delivered <= limit || updated || s.sawExcess, "groups 4: group %q has %d unacked", g.name, c.delivered)
-		level := noLevel
-		if g.ready > 0 && own.paused {
-			level = pausedLevel
-		} else if g.ready > 0 && g.counted < limit && !throttled {
-			level = int(s.first(g).level)
-		}
-		invariant.Check(at.level == level && at.turn == g.turn, "groups 3: group %q at level %d, want %d",
-			g.name, at.level, level)
-		invariant.Check(g.turn > 0 && g.turn <= s.turn && !turns[g.turn], "groups 3: turn %d of group %q", g.turn, g.name)
-		turns[g.turn] = true
-	}
-}
-
 func (q *Queue) check(updated bool) {
 	held := uint64(q.Size())
 	gone := q.Count.Acked + q.Count.Discarded + q.Count.Moved + q.Count.Purged + q.Count.Cancelled + q.Count.Replayed
@@ -316,12 +235,8 @@ func (q *Queue) check(updated bool) {
 	q.checkExtras(extras)
 	q.checkOverheads(alive)
 	q.checkJournals(withJournal)
-	q.checkBuckets()
-	q.checkControls()
 	invariant.Check(updated || q.Def.Concurrency == 0 || q.ledger.Len() <= q.Def.Concurrency, "queue 2: %d unacked in all", q.ledger.Len())
-	q.checkHolds()
 	q.checkGroups(updated)
-	q.checkBacklogs()
 	q.checkLimits(fresh, freshBytes, updated)
 	q.consumers.CheckSingleActive(q.Def.SingleActiveConsumer)
 }
@@ -378,6 +293,31 @@ func (q *Queue) checkFlows() {
 		return ok
 	})
 	for id, tag := range q.flows.Handlers {
-		invariant.Check(len(q.holds.between(id, tag, tag)) == 1, "flows: the handler of delivery %d has no hold", tag)
+		invariant.Check(len(q.groups.HoldsBetween(id, tag, tag)) == 1, "flows: the handler of delivery %d has no hold", tag)
 	}
+}
+
+// checkGroups tests which messages count against their groups, and has the groups checked against the messages.
+func (q *Queue) checkGroups(updated bool) {
+	var all groups.Messages
+	add := func(list *[]groups.Message, e Entry, counts bool) {
+		name := q.optionalOf(e).group
+		invariant.Check(e.Counted == (counts && name != ""), "groups 1: message %d counts in %q: %v", e.Seq, name, e.Counted)
+		if name != "" && !q.isSuspended(&e) {
+			*list = append(*list, groups.Message{Entry: e, Group: name})
+		}
+	}
+	for e := range q.ready.Grouped {
+		all.Ready = append(all.Ready, groups.Message{Entry: e, Group: q.optionalOf(e).group})
+	}
+	for _, dv := range q.ledger.Slots() {
+		if dv != nil {
+			add(&all.Unacked, dv.Entry, true)
+		}
+	}
+	for d := range btree.All(q.delayed) {
+		add(&all.Delayed, d.Entry, q.backoffHoldsGroup(&d.Entry))
+	}
+	q.groups.Check(all, updated)
+	invariant.Check(q.holdsHaveConsumers(), "queue 21: a hold without its consumer")
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -87,13 +88,12 @@ func (t *troubles) appendReturning(all []Problem, now model.Instant) []Problem {
 
 // appendBlockedGroups appends one problem for all message groups that wait behind a failing job. It names the one that has waited longest.
 func (q *Queue) appendBlockedGroups(all []Problem, now model.Instant) []Problem {
-	if q.groups.isEmpty() || q.throttle.paused {
+	if q.groups.IsEmpty() || q.throttle.paused {
 		return all
 	}
 	p := Problem{JobProblem: model.JobProblem{Reason: model.ProblemGroupBlocked}}
-	count := func(g *group, blocker Entry) {
-		first := q.groups.first(g)
-		e, _ := q.ready.Find(first.level, first.seq)
+	count := func(g *groups.Group, blocker Entry) {
+		e := q.firstOf(g)
 		waited := now - q.dueAt(&e)
 		if waited < lasting {
 			return
@@ -101,7 +101,7 @@ func (q *Queue) appendBlockedGroups(all []Problem, now model.Instant) []Problem 
 		p.Count++
 		if age := time.Duration(waited); age > p.Age {
 			p.Age = age
-			p.Group = g.name
+			p.Group = g.Name()
 			p.Entry = blocker
 		}
 	}
@@ -114,15 +114,12 @@ func (q *Queue) appendBlockedGroups(all []Problem, now model.Instant) []Problem 
 	return append(all, p)
 }
 
-// waits reports whether g, which may be nil, has ready messages that it cannot deliver, although it is not paused.
-func (g *group) waits() bool { return g != nil && g.ready > 0 && g.level == noLevel }
-
 // groupsBehindBackoffs calls found for the groups that wait only for jobs in a backoff, if the oldest of those has failed often or has to
 // wait long. One quick retry does not count, even if the group has a backlog.
-func (q *Queue) groupsBehindBackoffs(now model.Instant, found func(*group, Entry)) {
-	for name := range q.groupsWithBackoffs {
-		g := q.groups.byName[name]
-		if !g.waits() || int(g.backlog.blocking) != g.counted {
+func (q *Queue) groupsBehindBackoffs(now model.Instant, found func(*groups.Group, Entry)) {
+	for name := range q.groups.WithBackoffs {
+		g := q.groups.Find(name)
+		if !g.WaitsOnlyFor(0) {
 			continue
 		}
 		d, ok := q.oldestBackoff(name)
@@ -136,35 +133,13 @@ func (q *Queue) groupsBehindBackoffs(now model.Instant, found func(*group, Entry
 	}
 }
 
-// groupsWithBackoffs yields the message groups that have a message in a backoff. If they are too many, it yields those among the largest
-// groups, since most of the others have no message that could wait.
-func (q *Queue) groupsWithBackoffs(yield func(name string) bool) {
-	if btree.Len(q.backlogs.retries) <= problemScanLimit {
-		last := ""
-		for r := range btree.All(q.backlogs.retries) {
-			if r.group != last && !yield(r.group) {
-				return
-			}
-			last = r.group
-		}
-		return
-	}
-	left := problemScanLimit
-	for b := range q.backlogs.all {
-		left--
-		if left < 0 || b.blocking > 0 && !yield(b.name) {
-			return
-		}
-	}
-}
-
 // groupsBehindRetries calls found for the groups that wait only for the running retry of a job that has failed often.
-func (q *Queue) groupsBehindRetries(found func(*group, Entry)) {
+func (q *Queue) groupsBehindRetries(found func(*groups.Group, Entry)) {
 	for _, dv := range q.ledger.Slots()[:min(len(q.ledger.Slots()), problemScanLimit)] {
 		if dv == nil || dv.Failures < manyFailures {
 			continue
 		}
-		if g := q.groupOf(dv.Entry); g.waits() && int(g.backlog.blocking)+1 == g.counted {
+		if g := q.groupOf(dv.Entry); g.WaitsOnlyFor(1) {
 			found(g, dv.Entry)
 		}
 	}

@@ -79,7 +79,7 @@ func (q *Queue) earliestDueFrom(first *Entry) model.Instant {
 	left := lagScanLimit
 	q.ready.From(int(first.Level), first.Seq+1, func(e Entry) bool {
 		left--
-		if g := q.groupOf(e); g != nil && g.level < 0 { // it does not wait for a consumer
+		if g := q.groupOf(e); g != nil && g.IsBlocked() { // it does not wait for a consumer
 			return left > 0
 		}
 		its := q.dueAt(&e)

@@ -3,6 +3,7 @@ package machine
 import (
 	"slices"
 
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -76,7 +77,7 @@ func (q *Queue) fitsWindow(c *ledger.Consumer) bool {
 	if q.Def.Fairness.Aging == 0 {
 		return fits(q.firstAt(q.next(q.now)))
 	}
-	for level, g := q.nextFrom(model.MaxPriorities - 1); level != noLevel; level, g = q.nextFrom(level - 1) {
+	for level, g := q.nextFrom(model.MaxPriorities - 1); level != groups.NoLevel; level, g = q.nextFrom(level - 1) {
 		if !fits(q.firstAt(level, g)) {
 			return false
 		}

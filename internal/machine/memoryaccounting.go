@@ -16,14 +16,6 @@ const (
 	RecordBytes = 8 // what the log keeps for a message of a durable queue, see storage.Log.Keep
 )
 
-// memory returns the memory that the message groups take, without their messages.
-func (s *groups) memory() int64 {
-	if s == nil {
-		return 0
-	}
-	return btree.Bytes(s.positions) + btree.Bytes(s.members)
-}
-
 // memory returns the memory that the remembered ids take.
 func (x *idIndex) memory() int64 {
 	return btree.Bytes(x.byKey) + btree.Bytes(x.inOrder) + btree.Bytes(x.generated)
@@ -42,9 +34,9 @@ func (x *idIndex) generatedMemory() int64 {
 func (q *Queue) MemoryUsage() model.MemoryUsage {
 	w := model.MemoryUsage{
 		Messages: q.ready.Memory() + q.ledger.Memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
-			q.sideTables.memory() + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.backoffs) + q.holds.memory() +
-			q.backlogs.memory() + btree.Bytes(q.copies),
-		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory() + q.controls.memory(), Outcomes: q.ids.generatedMemory(),
+			q.sideTables.memory() + btree.Bytes(q.expiring) + q.groups.MessagesMemory() + btree.Bytes(q.backoffs) +
+			+btree.Bytes(q.copies),
+		IDs: q.ids.memory() + q.inbox.memory() + q.groups.BucketsMemory() + q.groups.ControlsMemory(), Outcomes: q.ids.generatedMemory(),
 		Count: int64(q.Size()),
 	}
 	if !q.Def.Transient {

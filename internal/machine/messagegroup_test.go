@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 )
@@ -77,7 +78,7 @@ func TestGroupsHeldAreNotScanned(t *testing.T) {
 	s := manyGroups(t, n)
 	s.m.Check()
 	level, g := s.q.next(s.now)
-	require.Equal(t, noLevel, level)
+	require.Equal(t, groups.NoLevel, level)
 	require.Nil(t, g)
 	s.attach(3, 0)
 	for range 3 {
@@ -87,7 +88,7 @@ func TestGroupsHeldAreNotScanned(t *testing.T) {
 		if !s.q.servable() {
 			t.Fatal("nothing to serve")
 		}
-		if level, g := s.q.next(s.now); level != 0 || g.name != "free" {
+		if level, g := s.q.next(s.now); level != 0 || g.Name() != "free" {
 			t.Fatalf("next is %d %+v", level, g)
 		}
 	})
@@ -105,7 +106,7 @@ func TestGroupsCostNothingWithout(t *testing.T) {
 	s := newSingle(t, model.Settings{})
 	s.attach(1, 1)
 	s.enqueue(0)
-	require.Nil(t, s.q.groups)
+	require.False(t, s.q.groups.HasTrees())
 	require.Nil(t, s.q.ready.FollowGrouped(nil, nil), "there is a tree to follow")
 	require.Nil(t, s.q.optionals)
 	require.Equal(t, uintptr(40), unsafe.Sizeof(Entry{}))
@@ -145,6 +146,7 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 		x.group = group
 		btree.ReplaceOrInsert(q.optionals, x)
 	}
+	turns := func(q *Queue) []uint64 { return *private[[]uint64](&q.groups, "order", "ungroupedTurns") }
 	good := made(t)
 	m, err := DecodeMachine(good.m.AppendTo(nil), func(engine.Ref) {})
 	require.NoError(t, err)
@@ -155,19 +157,12 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 		require.Error(t, err, "cut after %d of %d bytes", n, len(b))
 	}
 	for name, corrupt := range map[string]func(q *Queue){
-		"a turn not taken yet":            func(q *Queue) { q.groups.turn = 1 },
-		"a turn of zero":                  func(q *Queue) { corruptPosition(q, func(at *groupPosition) { at.turn = 0 }) },
-		"a turn twice":                    func(q *Queue) { q.groups.ungroupedTurns[0] = q.groups.byName["a"].turn },
-		"a turn of a level not taken yet": func(q *Queue) { q.groups.ungroupedTurns[1] = q.groups.turn + 1 },
-		"a name twice":                    func(q *Queue) { q.groups.byName["a"].name = "b" },
-		"no name":                         func(q *Queue) { q.groups.byName["a"].name = "" },
-		"a group that is not there":       func(q *Queue) { q.groups.byName["a"].name = "z" },
-		"no groups":                       func(q *Queue) { btree.Clear(q.groups.positions) },
-		"a group too many": func(q *Queue) {
-			q.groups.turn++
-			btree.ReplaceOrInsert(q.groups.positions, groupPosition{1, q.groups.turn, &group{name: "z"}})
-		},
-		"positions out of order":           func(q *Queue) { corruptPosition(q, func(at *groupPosition) { at.level = 7 }) },
+		"a turn not taken yet":             func(q *Queue) { *private[uint64](&q.groups, "order", "turn") = 1 },
+		"a turn twice":                     func(q *Queue) { turns(q)[0] = *private[uint64](q.groups.Find("a"), "turn") },
+		"a turn of a level not taken yet":  func(q *Queue) { turns(q)[1] = *private[uint64](&q.groups, "order", "turn") + 1 },
+		"a name twice":                     func(q *Queue) { *private[string](q.groups.Find("a"), "name") = "b" },
+		"no name":                          func(q *Queue) { *private[string](q.groups.Find("a"), "name") = "" },
+		"a group that is not there":        func(q *Queue) { *private[string](q.groups.Find("a"), "name") = "z" },
 		"a delivery of a group not listed": func(q *Queue) { rename(q, 2, "z") },
 		"a ready message of one":           func(q *Queue) { rename(q, 3, "z") },
 		"a resting message of one":         func(q *Queue) { rename(q, 1, "z") },
@@ -180,13 +175,6 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 			require.Error(t, err)
 		})
 	}
-}
-
-// corruptPosition changes the first position.
-func corruptPosition(q *Queue, change func(*groupPosition)) {
-	at, _ := btree.DeleteMin(q.groups.positions)
-	change(&at)
-	btree.ReplaceOrInsert(q.groups.positions, at)
 }
 
 // lentEffects are the deliveries that made the deliveries of q, by slot.

@@ -94,7 +94,7 @@ func (q *Queue) noteNoWait(x expiring, e Entry) {
 // popReady removes the next message to serve. There must be one, see servable.
 func (q *Queue) popReady(e *Entry) {
 	switch {
-	case !q.groups.isEmpty():
+	case !q.groups.IsEmpty():
 		q.popNext(e)
 	case q.Def.Fairness == (model.Fairness{}) && (!q.Def.QuorumPriorities || q.ready.Top() == 0):
 		q.ready.PopOf(q.ready.Top(), e)
@@ -113,8 +113,7 @@ func (q *Queue) takeReady(level uint8, seq uint64) (Entry, bool) {
 		return e, false
 	}
 	if g := q.groupOf(e); g != nil {
-		q.removePosition(g)
-		q.countInFlight(g, &e)
+		q.groups.Take(g, &e)
 	}
 	q.untrackExpiry(&e)
 	return e, true

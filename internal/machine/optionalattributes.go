@@ -37,8 +37,8 @@ func (q *Queue) setOptional(x optional) {
 
 // changedOptional updates the totals and the index after x has replaced had, which is zero if the message had no attributes.
 func (q *Queue) changedOptional(x, had *optional) {
-	if x.group != "" && q.backlogs == nil {
-		q.backlogs = new(groupBacklogs)
+	if x.group != "" {
+		q.groups.Expect()
 	}
 	q.activity.starts = q.activity.starts || x.start != 0
 	q.timed += int(bit(x.timed)) - int(bit(had.timed))

@@ -15,7 +15,6 @@ var (
 	newNumbers     = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 2}, renumbered.pack, unpackRenumbered)
 	newOptionals   = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 5, Text: btree.SharedText}, optional.pack, unpackOptional)
 	newExpiring    = btree.PackedMaker(btree.Layout{Keys: 2, Columns: 3}, expiring.pack, unpackExpiring)
-	newMembers     = btree.PackedMaker(btree.Layout{Keys: 2, Columns: 3}, member.pack, unpackMember)
 	newIDKeys      = btree.PackedMaker(btree.Layout{Keys: 2, Columns: 3}, keyed.pack, unpackKeyed)
 	newTrackedKeys = btree.PackedMaker(btree.Layout{Keys: 3, Columns: 3}, keyed.pack, unpackKeyed)
 	newIDs         = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 7}, idEntry.pack, unpackID)
@@ -58,14 +57,6 @@ func (x expiring) pack() (btree.Columns, string) {
 
 func unpackExpiring(c btree.Columns, _ string) expiring {
 	return expiring{at: model.Instant(c[0] ^ signBit), seq: c[1], level: uint8(c[2])}
-}
-
-func (m member) pack() (btree.Columns, string) {
-	return btree.Columns{m.group, m.seq, uint64(m.level)}, ""
-}
-
-func unpackMember(c btree.Columns, _ string) member {
-	return member{group: c[0], seq: c[1], level: uint8(c[2])}
 }
 
 func (k keyed) pack() (btree.Columns, string) { return btree.Columns{k.key.High, k.key.Low, k.seq}, "" }

@@ -16,7 +16,6 @@ func TestPackedTreesKeepAllFields(t *testing.T) {
 	treetest.RequireAllFieldsKept(t, newNumbers())
 	treetest.RequireAllFieldsKept(t, newOptionals())
 	treetest.RequireAllFieldsKept(t, newExpiring())
-	treetest.RequireAllFieldsKept(t, newMembers())
 	treetest.RequireAllFieldsKept(t, newIDKeys())
 	treetest.RequireAllFieldsKept(t, newTrackedKeys())
 	treetest.RequireAllFieldsKept(t, newIDs())

@@ -33,7 +33,7 @@ func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 	bytes[PinnedDedup] = q.ids.memory()
 	bytes[PinnedInbox] = q.inbox.memory()
 	bytes[PinnedStatus] = q.status.memory().IDs
-	bytes[PinnedRates] = q.buckets.memory()
-	bytes[PinnedControls] = q.controls.memory()
+	bytes[PinnedRates] = q.groups.BucketsMemory()
+	bytes[PinnedControls] = q.groups.ControlsMemory()
 	return bytes
 }

@@ -132,9 +132,7 @@ func (m *Machine) prepareAtOnce() int { return min(m.atOnce(), prepareStep) }
 // makeTrees allocates the trees that q would otherwise allocate on first use, so that a preparation can follow them.
 func (q *Queue) makeTrees() {
 	q.ready.MakeTrees(q.Def.Priorities)
-	if q.groups == nil {
-		q.groups = newGroups(q.Def.Priorities)
-	}
+	q.groups.MakeTrees()
 	trees.Make(&q.delayed, newDelayed)
 	trees.Make(&q.dying, newDying)
 	trees.Make(&q.optionals, newOptionals)

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -13,7 +14,7 @@ func (q *Queue) preparePurge() *preparation {
 	if q.prepared.purge != nil {
 		return q.prepared.purge
 	}
-	k := &survivors{q: q, groups: newGroups(0), numbers: map[uint64]bool{}}
+	k := &survivors{q: q, groups: groups.NewSurvivors(), numbers: map[uint64]bool{}}
 	p := &preparation{Rebuild: trees.Rebuild{Swaps: []func(){k.swap}}}
 	q.prepared.purge = p
 	q.prepared.survivors = k
@@ -35,7 +36,7 @@ type survivors struct {
 	q       *Queue
 	slot    model.SlotID // the walk has passed the slots below this one
 	kept    Queue        // the side state, and ids if they last until their messages are done
-	groups  *groups
+	groups  groups.Survivors
 	numbers map[uint64]bool // of the unacked messages, if ids are kept; for lookup only
 }
 
@@ -111,27 +112,8 @@ func (k *survivors) keepID(id idEntry) {
 // count adds n to the unacked messages of the message group of e, and updates the group's position.
 func (k *survivors) count(e Entry, n int) {
 	if e.Counted {
-		k.countIn(k.q.groupOf(e), n)
+		k.groups.Count(k.q.groupOf(e), n)
 	}
-}
-
-// countIn is count for a message group of the queue.
-func (k *survivors) countIn(now *group, n int) {
-	s := k.groups
-	g := s.byName[now.name]
-	if g == nil {
-		g = &group{name: now.name, number: now.number, level: noLevel}
-		s.byName[g.name] = g
-	} else {
-		btree.Delete(s.positions, groupPosition{level: noLevel, turn: g.turn})
-	}
-	g.turn = now.turn
-	g.counted = g.counted + n
-	if g.counted == 0 {
-		delete(s.byName, g.name)
-		return
-	}
-	btree.ReplaceOrInsert(s.positions, groupPosition{noLevel, g.turn, g})
 }
 
 func (k *survivors) swap() {
@@ -141,25 +123,11 @@ func (k *survivors) swap() {
 	}
 	q.records.freeLater(q.refs, k.kept.records)
 	q.sideTables = k.kept.sideTables
-	for h := range q.holds.all {
-		if h.group != "" {
-			k.countIn(q.groups.byName[h.group], 1)
-		}
-	}
 	if q.status != nil {
 		q.status.present = k.kept.status.present
 	}
 	if k.kept.ids.inOrder != nil {
 		q.ids = k.kept.ids
 	}
-	if s := q.groups; !s.isEmpty() {
-		s.byName = k.groups.byName
-		s.positions = k.groups.positions
-		s.members = k.groups.members
-		s.pausedReady = 0
-		if s.isEmpty() {
-			s.turn = 0
-			clear(s.ungroupedTurns)
-		}
-	}
+	q.groups.KeepOnly(k.groups)
 }

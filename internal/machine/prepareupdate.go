@@ -29,7 +29,7 @@ func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation 
 		trees.Convert(&p.Rebuild, &q.delayed, func(m delayed) delayed { m.Entry = clamp(&d, m.Entry); return m })
 		trees.Convert(&p.Rebuild, &q.dying, func(m dying) dying { m.Entry = clamp(&d, m.Entry); return m })
 	}
-	if q.groups != nil {
+	if q.groups.HasTrees() {
 		q.prepareGroups(p)
 	}
 	kept := q.retainedAfter(&d)
@@ -172,30 +172,6 @@ func (n *nextReady) swap() {
 	n.q.expiring = n.expiring
 }
 
-func (q *Queue) prepareGroups(p *preparation) {
-	d, s := p.settings, q.groups
-	top := d.Priorities - 1
-	fewer := d.Priorities < q.Def.Priorities
-	if fewer {
-		if walk, swap := q.ready.MapGrouped(func(e Entry) Entry { return clamp(d, e) }); walk != nil {
-			p.Add(walk)
-			p.Swaps = append(p.Swaps, swap)
-		}
-		trees.Convert(&p.Rebuild, &s.members, func(m member) member { m.level = min(m.level, uint8(top)); return m })
-	}
-	if fewer || d.GroupConcurrency != q.Def.GroupConcurrency || d.GroupRate != q.Def.GroupRate {
-		trees.Convert(&p.Rebuild, &s.positions, func(at groupPosition) groupPosition { at.level = q.levelUnder(d, at.group); return at })
-	}
-	p.Swaps = append(p.Swaps, func() {
-		q.ready.FoldGroupedCounts(top)
-		ungrouped := make([]uint64, top+1)
-		for l, turn := range s.ungroupedTurns {
-			ungrouped[min(l, top)] = max(ungrouped[min(l, top)], turn)
-		}
-		s.ungroupedTurns = ungrouped
-	})
-}
-
 func (q *Queue) prepareDedup(p *preparation, d *model.Dedup) {
 	had := q.dedup()
 	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone || d.UntilStarted != had.UntilStarted {
@@ -282,3 +258,15 @@ func (n *nextIDs) Step(most int) (did int) {
 
 // Stop implements btree.Walk.
 func (n *nextIDs) Stop() {}
+
+func (q *Queue) prepareGroups(p *preparation) {
+	d := p.settings
+	if d.Priorities < q.Def.Priorities {
+		if walk, swap := q.ready.MapGrouped(func(e Entry) Entry { return clamp(d, e) }); walk != nil {
+			p.Add(walk)
+			p.Swaps = append(p.Swaps, swap)
+		}
+	}
+	q.groups.PrepareUpdate(&p.Rebuild, d)
+	p.Swaps = append(p.Swaps, func() { q.ready.FoldGroupedCounts(d.Priorities - 1) })
+}

@@ -1,37 +1,41 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/model"
+import (
+	"github.com/boursemq/bourse/internal/machine/groups"
+	"github.com/boursemq/bourse/internal/model"
+)
 
-// contender is the next message of one level, with the level to which aging has raised it. The level noLevel means no message.
+// contender is the next message of one level, with the level to which aging has raised it. The level groups.NoLevel means no message.
 type contender struct {
 	level, raised int
 	seq           uint64
-	group         *group // nil: none
+	group         *groups.Group // nil: none
 }
 
 func (c contender) before(o contender) bool {
-	return o.level == noLevel || c.raised > o.raised || c.raised == o.raised && c.seq < o.seq
+	return o.level == groups.NoLevel || c.raised > o.raised || c.raised == o.raised && c.seq < o.seq
 }
 
-// firstAt returns the message that would be served for a result of next or nextFrom, whose level is not noLevel.
-func (q *Queue) firstAt(level int, g *group) Entry {
+// firstAt returns the message that would be served for a result of next or nextFrom, whose level is not groups.NoLevel.
+func (q *Queue) firstAt(level int, g *groups.Group) Entry {
 	if g == nil {
 		return q.ready.FirstOf(level)
 	}
-	e, _ := q.ready.Find(uint8(level), q.groups.first(g).seq)
+	_, seq := q.groups.First(g)
+	e, _ := q.ready.Find(uint8(level), seq)
 	return e
 }
 
 // fairNext is next for a queue with Fairness. It looks only at the next message of each level. Without message groups that is the oldest,
 // so no message behind it has risen further.
-func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
+func (q *Queue) fairNext(at model.Instant) (level int, g *groups.Group) {
 	f := q.Def.Fairness
-	first, second := contender{level: noLevel}, contender{level: noLevel} // the best, and the best at a lower raised level
-	for level, g := q.nextFrom(model.MaxPriorities - 1); level != noLevel; level, g = q.nextFrom(level - 1) {
+	first, second := contender{level: groups.NoLevel}, contender{level: groups.NoLevel} // the best, and the best at a lower raised level
+	for level, g := q.nextFrom(model.MaxPriorities - 1); level != groups.NoLevel; level, g = q.nextFrom(level - 1) {
 		e := q.firstAt(level, g)
 		c := contender{level, q.raised(&e, at), e.Seq, g}
 		switch {
-		case first.level == noLevel || c.raised > first.raised:
+		case first.level == groups.NoLevel || c.raised > first.raised:
 			second = first
 			first = c
 		case c.raised == first.raised:
@@ -41,11 +45,11 @@ func (q *Queue) fairNext(at model.Instant) (level int, g *group) {
 		case c.before(second):
 			second = c
 		}
-		if f.Aging == 0 && second.level != noLevel {
+		if f.Aging == 0 && second.level != groups.NoLevel {
 			break
 		}
 	}
-	if n := f.LowerOneIn; n > 0 && second.level != noLevel && (q.consumers.Deliveries()+1)%uint64(n) == 0 {
+	if n := f.LowerOneIn; n > 0 && second.level != groups.NoLevel && (q.consumers.Deliveries()+1)%uint64(n) == 0 {
 		first = second
 	}
 	return first.level, first.group
@@ -63,13 +67,13 @@ func (q *Queue) restartRound() {
 
 // quorumNext is next for a queue with QuorumPriorities. As in RabbitMQ, requeued messages come first. After those, every third delivery
 // goes to the lower level, if its message has waited longer.
-func (q *Queue) quorumNext() (level int, g *group) {
+func (q *Queue) quorumNext() (level int, g *groups.Group) {
 	level, g = q.nextFrom(model.QuorumLevels - 1)
 	if level < 1 {
 		return level, g
 	}
 	lower, lowerGroup := q.nextFrom(0)
-	if lower == noLevel {
+	if lower == groups.NoLevel {
 		return level, g
 	}
 	high, normal := q.firstAt(level, g), q.firstAt(lower, lowerGroup)

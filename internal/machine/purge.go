@@ -103,7 +103,6 @@ func (q *Queue) clear() {
 	q.retrying = 0
 	q.dueTimes = dueTimes{unknownUntil: q.now}
 	q.passedOn = passedOn{}
-	q.backlogs.clear()
 	q.delayedBytes = 0
 	q.expiring = nil
 	q.earlierTTLs = q.countedTTLs()

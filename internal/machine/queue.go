@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -73,10 +74,8 @@ type Queue struct {
 	copies    *btree.Tree[letterCopy]   // the targets that have stored a dying message; nil until there is one
 	backoffs  *btree.Tree[backoffEntry] // an index of the delayed messages that were delivered before; nil until there is one
 	expiring  *btree.Tree[expiring]     // ready messages by time of expiry, see messagettl.go; nil until needed
-	groups    *groups                   // nil until a message has a GroupID
-	backlogs  *groupBacklogs            // an index of the messages with a GroupID; nil until there is one
-	holds     *holds                    // nil while there is none
-	noWaits   []expiring                // messages with the TTL NoWait that the present command has made ready
+	groups    groups.Set
+	noWaits   []expiring // messages with the TTL NoWait that the present command has made ready
 
 	delayedBytes, dyingBytes int64
 	retrying                 int                   // the delayed messages that have failed, see countRetrying
@@ -86,8 +85,6 @@ type Queue struct {
 	retained                 *retained             // see disabledsettings.go; nil: nothing is retained
 	flows                    *flowgraph.State      // nil until the queue takes part in a flow
 	flowSeals                *btree.Tree[flowSeal] // only in ParkingQueue of a cluster, see flowwaiters.go; nil until there is one
-	buckets                  *groupBuckets         // of Settings.GroupRate; nil while there is none
-	controls                 *groupControls        // the message groups that are paused or have limits; nil while there is none
 	timer                    model.Instant         // when a tick next visits this queue; 0: not set
 	blocked                  blockedPublishes
 	lifetime                 lifetime
@@ -117,9 +114,11 @@ type Queue struct {
 }
 
 func newQueue(def model.QueueDef) *Queue {
-	return &Queue{
+	q := &Queue{
 		Def: def, NextSeq: 1, ready: backlog.New(1), ledger: ledger.New(), status: newStatuses(def.Status), delays: def.IsDelayQueue(),
 	}
+	q.groups = groups.New(&q.Def.Settings)
+	return q
 }
 
 // free drops all that the queue stores about e, which is leaving it, and appends its EffectFree unless its flow keeps the job.

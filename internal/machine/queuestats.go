@@ -16,7 +16,7 @@ func (q *Queue) Stats() model.Stats {
 		Ready: q.ready.Len(), Unacked: q.ledger.Len(), Delayed: btree.Len(q.delayed), Suspended: suspended, Dying: btree.Len(q.dying),
 		Bytes:     q.ready.Bytes() + q.ledger.Bytes() + q.delayedBytes + q.dyingBytes,
 		Consumers: q.consumers.Subscribed(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
-		PausedGroups: q.pausedGroups(), PausedReady: q.pausedReady(), Retrying: q.retrying,
+		PausedGroups: q.groups.PausedGroups(), PausedReady: q.groups.PausedReady(), Retrying: q.retrying,
 	}
 }
 
@@ -34,7 +34,7 @@ func (q *Queue) countRetrying(e *Entry, n int) {
 // Deliverable returns an upper bound for the messages that a consumer with room would get at the time now. It is 0 only if there are none:
 // the queue is empty, paused or at a limit, or all ready messages belong to blocked message groups.
 func (q *Queue) Deliverable(now model.Instant) int {
-	most := q.ready.Len() - q.pausedReady()
+	most := q.ready.Len() - q.groups.PausedReady()
 	if q.Def.Concurrency != 0 {
 		most = min(most, q.Def.Concurrency-q.ledger.Len())
 	}

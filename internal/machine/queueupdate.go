@@ -156,7 +156,7 @@ func (q *Queue) update(d model.Settings, evictInSteps bool) {
 	q.updateEviction(&had, evictInSteps)
 	q.updateRate(had.Rate)
 	if d.GroupRate != had.GroupRate {
-		q.buckets = nil
+		q.groups.DropBuckets()
 	}
 	if d.Priorities < had.Priorities {
 		for _, dv := range q.ledger.Slots() {

@@ -127,7 +127,7 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 			restored.step = 2
 
 			q := w.m.Queues[walkedQueue]
-			seen["holds"] += q.holds.len()
+			seen["holds"] += len(slices.Collect(q.groups.Holds))
 			seen["last errors"] += btree.Len(q.lastErrors)
 			seen["generated ids"] += btree.Len(q.ids.generated)
 			seen["retained settings"] += int(bit(q.retained != nil))

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -36,8 +37,7 @@ type queueView struct {
 	errors    *btree.Tree[lastError]
 	jobs      jobsView
 	journals  *btree.Tree[journal]
-	groups    *btree.Tree[groupPosition]
-	order     []byte // what precedes the message groups, see groups.head
+	groups    groups.OrderView
 	ready     backlog.View
 	delayed   *btree.Tree[delayed]
 	dying     *btree.Tree[dying]
@@ -127,10 +127,7 @@ func (q *Queue) view(ruled bool) queueView {
 	if q.lastErrors != nil {
 		v.errors = btree.Clone(q.lastErrors)
 	}
-	v.order = q.groups.head(nil)
-	if !q.groups.isEmpty() {
-		v.groups = btree.Clone(q.groups.positions)
-	}
+	v.groups = q.groups.ViewOrder()
 	if q.delayed != nil {
 		v.delayed = btree.Clone(q.delayed)
 	}
@@ -143,7 +140,7 @@ func (q *Queue) view(ruled bool) queueView {
 	}
 	v.tail = q.ledger.AppendTo(v.tail, &q.consumers)
 	if ruled {
-		v.tail = q.holds.appendTo(v.tail)
+		v.tail = q.groups.AppendHolds(v.tail)
 	}
 	return v
 }
@@ -191,13 +188,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 				return room()
 			})
 		}
-		buf = append(buf, q.order...)
-		if q.groups != nil {
-			btree.Ascend(q.groups, func(s groupPosition) bool {
-				buf = wire.AppendString(wire.AppendUvarint(buf, s.turn), s.group.name)
-				return room()
-			})
-		}
+		q.groups.Write(&buf, room)
 		for _, ids := range q.ids {
 			buf = wire.AppendUvarint(buf, uint64(btree.Len(ids)))
 			if ids != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -116,7 +117,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	}
 	version, evicts := first&^snapshotAdded, first&snapshotEvicts != 0
 	for i, q := range m.Order {
-		groups := q.decode(&r, m, version != snapshotVersion, l, keep, source.queueAt(i))
+		restored := q.decode(&r, m, version != snapshotVersion, l, keep, source.queueAt(i))
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
@@ -125,7 +126,7 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 				return nil, err
 			}
 		}
-		if r.Err() == nil && !q.restorePositions(groups) { // only now, since a section says which groups are paused
+		if r.Err() == nil && !q.groups.RestorePositions(restored) { // only now, since a section says which groups are paused
 			r.Fail()
 		}
 		if r.Err() != nil {
@@ -148,8 +149,8 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 	return m, nil
 }
 
-// decode reads a queue up to its sections. It returns the message groups for restorePositions.
-func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source *queueView) (restored []*group) {
+// decode reads a queue up to its sections. It returns the message groups for RestorePositions.
+func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source *queueView) (restored []*groups.Group) {
 	ruled := l >= ruledLayout
 	if ruled {
 		q.decodeRetained(r)
@@ -163,7 +164,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	q.blocked = decodeBlockedPublishes(r)
 	q.decodeLifetime(r, !m.Role.Declares())
 	q.decodeOptionals(r, timed, source.optionals)
-	restored = q.decodeGroups(r)
+	restored = q.groups.DecodeOrder(r)
 	q.decodeIDs(r, ruled)
 	q.noteSeqs()
 	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
@@ -241,10 +242,11 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		}
 	}
 	if ruled {
-		q.decodeHolds(r)
+		q.groups.DecodeHolds(r)
 	}
 	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.len() || untaken != 0 ||
-		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) || !q.consumers.OnlyActiveHolds() {
+		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) ||
+		!q.consumers.OnlyActiveHolds() || !q.holdsHaveConsumers() {
 		r.Fail()
 	}
 	for _, c := range q.consumers.All() {

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -11,11 +12,11 @@ import (
 type jobsView struct {
 	extras  *btree.Tree[extra]
 	listing *btree.Tree[listed]
-	buckets *btree.Tree[groupBucket]
+	buckets groups.BucketsView
 }
 
 func (q *Queue) viewJobs() jobsView {
-	v := jobsView{buckets: q.buckets.view()}
+	v := jobsView{buckets: q.groups.ViewBuckets()}
 	if q.extras != nil {
 		v.extras = btree.Clone(q.extras)
 	}
@@ -29,11 +30,11 @@ func (q *Queue) viewJobs() jobsView {
 func (v *jobsView) write(buf *[]byte, room func() bool) {
 	trees.Write(v.extras, buf, room, extra.appendTo)
 	trees.Write(v.listing, buf, room, listed.appendTo)
-	trees.Write(v.buckets, buf, room, groupBucket.appendTo)
+	v.buckets.Write(buf, room)
 }
 
 func (q *Queue) decodeJobs(r *wire.Reader) {
 	q.decodeExtras(r)
 	q.decodeListing(r)
-	q.decodeBuckets(r)
+	q.groups.DecodeBuckets(r)
 }

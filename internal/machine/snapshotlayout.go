@@ -86,7 +86,7 @@ func (m *Machine) readRules(r *wire.Reader) (layout, error) {
 //	          {retained see retained.appendTo}
 //	          nextSeq, counters, turn, throttle, turns of publishers that wait, lifetime
 //	          optional  count, then by seq: seq, ttl, start, group, first, [timed]
-//	          groups    see groups.head; then by position: turn, name
+//	          groups    see order.head; then by position: turn, name
 //	          ids       count, then by seq: key, seq, until, {generated}
 //	          inbox     likewise
 //	          status    with Settings.Status: see statuses.write

@@ -71,7 +71,7 @@ func (m *Machine) hasJobState() bool {
 // hasRulesState reports whether the snapshot needs the parts that came with RulesJobs.
 func (m *Machine) hasRulesState() bool {
 	return m.rules.needsLayout() || m.Topology.HasVersions() || slices.ContainsFunc(m.Order, func(q *Queue) bool {
-		return q.retained != nil || btree.Len(q.ids.generated) > 0 || btree.Len(q.lastErrors) > 0 || q.holds != nil
+		return q.retained != nil || btree.Len(q.ids.generated) > 0 || btree.Len(q.lastErrors) > 0 || q.groups.HasHolds()
 	})
 }
 

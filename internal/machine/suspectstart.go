@@ -85,7 +85,7 @@ func (q *Queue) actOnSuspect(c *Suspect) uint64 {
 		e := q.endUnsettled(s)
 		q.consumers.Fix(holder)
 		q.refundToken()
-		q.refundGroup(e)
+		q.groups.Refund(q.groupOf(e), q.now)
 		q.requeueAfter(e, q.spread(&e, postponement))
 	case !q.isSuspect(&dv.Entry): // it has committed a step since it was started
 	case c.Action == StartAlone && dv.Start == ledger.NotStarted:

@@ -106,17 +106,14 @@ func (q *Queue) expire(out []Effect) []Effect {
 	if q.delayed != nil {
 		q.endDelays()
 	}
-	if q.holds != nil {
+	if q.groups.HasHolds() {
 		q.expireHolds()
 	}
 	if q.flows != nil {
 		q.expireFlows()
 	}
-	if q.buckets != nil {
-		q.refillBuckets()
-	}
-	if q.controls != nil {
-		q.openOwnBuckets()
+	if q.groups.HasRates() {
+		q.work += q.groups.Refill(q.now, q.stepSize())
 	}
 	if q.archive.finished.Len() > 0 {
 		q.trimHistory(q.Def.HistoryBytes())
@@ -134,19 +131,15 @@ func (q *Queue) due() model.Instant {
 		return q.now
 	}
 	at := earlier(q.messagesDue(), earlier(q.consumers.FirstExpiry(), q.consumers.FirstRestEnd()))
-	if q.holds != nil {
-		h, _ := btree.Min(q.holds.byEnd)
-		at = earlier(at, h.deadline)
+	if q.groups.HasHolds() {
+		h := q.groups.FirstHold()
+		at = earlier(at, h.Deadline)
 	}
 	if q.flows != nil {
 		at = earlier(at, q.flows.Due(q.now))
 	}
-	if q.buckets != nil {
-		b, _ := btree.Min(q.buckets.byNext)
-		at = earlier(at, b.next)
-	}
-	if q.controls != nil {
-		at = earlier(at, q.controls.nextOpening())
+	if q.groups.HasRates() {
+		at = earlier(at, q.groups.RefillDue())
 	}
 	if q.archive.finished.Len() > 0 {
 		at = earlier(at, q.historyDue())

@@ -36,12 +36,7 @@ func (m *Machine) shift(by model.Instant) {
 			trees.Rewrite(&s.messages, newTracked, func(t *tracked) { move(&t.deliveredAt) })
 			trees.Rewrite(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
 		}
-		if s := q.buckets; s != nil {
-			trees.Rewrite(&s.byName, newBucketsByName, func(b *groupBucket) { move(&b.bucket.Full) })
-		}
-		if s := q.controls; s != nil {
-			trees.Rewrite(&s.byName, newControls, func(c *groupControl) { move(&c.bucket.Full) })
-		}
+		q.groups.Shift(move)
 		if r := q.retained; r != nil {
 			move(&r.dedup.until, &r.inbox.until, &r.status.until)
 		}

@@ -8,31 +8,20 @@ import (
 // The constructors of a machine's trees, but for those in packedtrees.go. Package btree wants each order reversed.
 
 var (
-	newDying           = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
-	newCopies          = btree.Maker(func(a, b letterCopy) bool { return byCopy(b, a) }, nil)
-	newPositions       = btree.Maker(func(a, b groupPosition) bool { return byPosition(b, a) }, positionBytes)
-	newGenerated       = btree.Maker(func(a, b uint64) bool { return b < a }, nil)
-	newCrashCounts     = btree.Maker(func(a, b crashCount) bool { return b.number < a.number }, nil)
-	newHoldsByDelivery = btree.Maker(func(a, b hold) bool { return byDelivery(b, a) }, nil)
-	newHoldsByEnd      = btree.Maker(func(a, b hold) bool { return byEnd(b, a) }, nil)
-	newOutcomes        = btree.Maker(func(a, b outcome) bool { return b.number < a.number }, outcomeTextBytes)
-	newListing         = btree.Maker(func(a, b listed) bool { return b.Compare(a.ListPosition) < 0 }, labelBytes)
-	newExtras          = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
-	newOverheads       = btree.Maker(func(a, b overhead) bool { return b.number < a.number }, nil)
-	newJournals        = btree.Maker(func(a, b journal) bool { return b.number < a.number }, journalBytes)
-	newBucketsByName   = btree.Maker(func(a, b groupBucket) bool { return b.name < a.name }, bucketNameBytes)
-	newBucketsByNext   = btree.Maker(func(a, b groupBucket) bool { return byNext(b, a) }, nil)
-	newRecords         = btree.Maker(func(a, b numberedRecord) bool { return b.number < a.number }, recordBytes)
-	newStoredResults   = btree.Maker(func(a, b storedResult) bool { return b.handle < a.handle }, storedResultBytes)
-	newTimers          = btree.Maker(func(a, b timer) bool { return b.at < a.at || b.at == a.at && b.queue < a.queue }, nil)
-	newReceipts        = btree.Maker(func(a, b receipt) bool { return byReceipt(model.Receipt(b), model.Receipt(a)) }, nil)
+	newDying         = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
+	newCopies        = btree.Maker(func(a, b letterCopy) bool { return byCopy(b, a) }, nil)
+	newGenerated     = btree.Maker(func(a, b uint64) bool { return b < a }, nil)
+	newCrashCounts   = btree.Maker(func(a, b crashCount) bool { return b.number < a.number }, nil)
+	newOutcomes      = btree.Maker(func(a, b outcome) bool { return b.number < a.number }, outcomeTextBytes)
+	newListing       = btree.Maker(func(a, b listed) bool { return b.Compare(a.ListPosition) < 0 }, labelBytes)
+	newExtras        = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
+	newOverheads     = btree.Maker(func(a, b overhead) bool { return b.number < a.number }, nil)
+	newJournals      = btree.Maker(func(a, b journal) bool { return b.number < a.number }, journalBytes)
+	newRecords       = btree.Maker(func(a, b numberedRecord) bool { return b.number < a.number }, recordBytes)
+	newStoredResults = btree.Maker(func(a, b storedResult) bool { return b.handle < a.handle }, storedResultBytes)
+	newTimers        = btree.Maker(func(a, b timer) bool { return b.at < a.at || b.at == a.at && b.queue < a.queue }, nil)
+	newReceipts      = btree.Maker(func(a, b receipt) bool { return byReceipt(model.Receipt(b), model.Receipt(a)) }, nil)
 )
-
-// positionBytes counts the memory of a message group with its position. groupBytes covers the group and its entry in groups.byName.
-func positionBytes(s groupPosition) int {
-	const groupBytes = 104
-	return groupBytes + len(s.group.name)
-}
 
 func outcomeTextBytes(o outcome) int { return len(o.text) + len(o.where) }
 
@@ -45,5 +34,3 @@ func labelBytes(l listed) int { return len(l.label) }
 func extraBytes(x extra) int { return len(x.retry) + len(x.progress) + len(x.label) }
 
 func journalBytes(j journal) int { return len(j.Journal) }
-
-func bucketNameBytes(b groupBucket) int { return len(b.name) }

@@ -65,7 +65,7 @@ func (q *Queue) UnackedOf(id model.ConsumerID) int {
 // caller. Its acks may then be held back and batched. Otherwise it returns 0.
 func (q *Queue) AcksDue(id model.ConsumerID) model.Instant {
 	c, first := q.consumers.Find(id), q.ledger.NextDeadline()
-	if c == nil || first == model.NoSlot || c.Unacked() > c.Prefetch()/2 || q.ready.Len() > 0 || !q.groups.isEmpty() || q.status != nil ||
+	if c == nil || first == model.NoSlot || c.Unacked() > c.Prefetch()/2 || q.ready.Len() > 0 || !q.groups.IsEmpty() || q.status != nil ||
 		q.flows != nil || q.Def.Concurrency != 0 || q.Def.Dedup.UntilDone {
 		return 0
 	}
