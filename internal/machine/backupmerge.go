@@ -1,13 +1,13 @@
 package machine
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -59,7 +59,8 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	// The session must not be 0, or Resume would treat the machine as new.
 	m.Topology = t.WithoutTransient()
 	m.session = max(m.session, 1)
-	var windows []*window
+	merged := make([]*Machine, len(groups))
+	stamps := make([]*dedup.Senders, len(groups))
 	for i, g := range groups {
 		g, err := g.prepareMerge(m.Clock)
 		if err != nil {
@@ -71,18 +72,11 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 				x.Home[def.ID] = i
 			}
 		}
-		for e := g.senders.byUse.Front(); e != nil; e = e.Next() {
-			if w, _ := e.Value.(*window); g.Queues[w.queue] == m.Queues[w.queue] && m.Queues[w.queue] != nil {
-				windows = append(windows, w)
-			}
-		}
-		m.senders.used = m.senders.used || g.senders.used
+		merged[i] = g
+		stamps[i] = &g.senders
 		m.sawAMQP = m.sawAMQP || g.sawAMQP
 	}
-	slices.SortStableFunc(windows, func(a, b *window) int { return cmp.Compare(a.used, b.used) })
-	for _, w := range windows {
-		m.senders.insert(w)
-	}
+	m.senders.Merge(stamps, func(i int, id model.QueueID) bool { return m.Queues[id] != nil && merged[i].Queues[id] == m.Queues[id] })
 	for def := range m.Topology.Queues {
 		if m.Queues[def.ID] == nil {
 			m.create(newQueue(def))

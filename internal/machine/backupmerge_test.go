@@ -109,7 +109,7 @@ func TestMerge(t *testing.T) {
 		require.Len(t, refs, 6)
 		require.Greater(t, slices.Min(refs), engine.Ref(100))
 		require.Equal(t, 2*time.Hour, m.Queues[3].Def.Expires)
-		require.True(t, m.senders.has(2, model.Stamp{Sender: 1, Seq: 3}))
+		require.True(t, m.senders.Has(2, model.Stamp{Sender: 1, Seq: 3}))
 		states = append(states, m.AppendTo(nil))
 	}
 	require.Equal(t, states[0], states[1])

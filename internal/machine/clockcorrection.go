@@ -161,10 +161,9 @@ func (q *Queue) prepareWall(by, since model.Instant) *preparation {
 		}
 	}, func(dying) {})
 	if q.dedup().FindsMessages() {
-		trees.Convert(&p.Rebuild, &q.ids.inOrder, func(id idEntry) idEntry {
-			x, _ := btree.Get(q.optionals, optional{seq: id.seq})
-			id.readyAt = moved(id.readyAt, x.timed)
-			return id
+		q.ids.PrepareReadyTimes(&p.Rebuild, func(number uint64, at model.Instant) model.Instant {
+			x, _ := btree.Get(q.optionals, optional{seq: number})
+			return moved(at, x.timed)
 		})
 	}
 	return p

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -53,22 +54,21 @@ func (m *Machine) Split(now model.Instant, g topology.Grouping) []Piece {
 			homes[id] = group
 		}
 	}
+	stamps := map[model.QueueID]*dedup.Senders{}
+	var ids []model.QueueID
 	for _, q := range m.Order {
 		home := homes[q.Def.ID]
 		q.Revision = t.Revision(q.Def.ID)
 		q.timer = 0
 		q.memory = trackedMemory{}
-		home.senders.used = m.senders.used // its messages may have stamps whose windows are forgotten
+		stamps[q.Def.ID] = &home.senders
+		ids = append(ids, q.Def.ID)
 		home.sawAMQP = m.sawAMQP
 		home.add(q)
 		home.arm(q)
 		home.markMemoryStale(q)
 	}
-	for e := m.senders.byUse.Front(); e != nil; e = e.Next() {
-		if w, _ := e.Value.(*window); homes[w.queue] != nil { // else the queue is deleted
-			homes[w.queue].senders.insert(w)
-		}
-	}
+	m.senders.Split(stamps, ids)
 	return pieces
 }
 

@@ -71,7 +71,7 @@ func TestSplit(t *testing.T) {
 	require.Equal(t, want, got)
 	require.Same(t, homes[ids["left"]], homes[ids["right"]])
 	require.Equal(t, 1, btree.Len(homes[ids["fatal"]].Queues[ids["fatal"]].dying))
-	require.True(t, homes[ids["open"]].senders.has(ids["open"], stamp))
+	require.True(t, homes[ids["open"]].senders.Has(ids["open"], stamp))
 	metadata := pieces[0].Machine.Topology
 	_, transient := metadata.Queue("reply")
 	require.False(t, transient)

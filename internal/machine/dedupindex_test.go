@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -31,14 +32,14 @@ func TestDedupExpiresInSteps(t *testing.T) {
 	s.now += model.Instant(time.Minute)
 	require.Equal(t, 1, s.give(fmt.Sprint(n-1)))
 	require.Zero(t, s.give(fmt.Sprint(n-1)))
-	require.Less(t, s.q.ids.len(), n)
+	require.Less(t, s.q.ids.Len(), n)
 	s.m.Check()
 	s.now += model.Instant(time.Minute) / 2
 	for range 10 {
 		s.apply(AppendTick(nil, s.now))
 		s.m.Check()
 	}
-	require.Equal(t, 1, s.q.ids.len())
+	require.Equal(t, 1, s.q.ids.Len())
 	require.Greater(t, s.q.due(), s.now)
 }
 
@@ -50,7 +51,7 @@ func TestDedupForgetsWhileIdle(t *testing.T) {
 		s.now += model.Instant(time.Hour) / 1000
 	}
 	ticks := 0
-	for ; s.q.ids.len() > 0; ticks++ {
+	for ; s.q.ids.Len() > 0; ticks++ {
 		require.NotZero(t, s.m.woken)
 		s.now = max(s.now, s.m.woken)
 		s.apply(AppendTick(nil, s.now))
@@ -88,8 +89,8 @@ func TestDedupCostsNothingUnused(t *testing.T) {
 	for i := range 1000 {
 		s.give(fmt.Sprint(i))
 	}
-	require.Equal(t, idIndex{}, s.q.ids)
-	require.Equal(t, idIndex{}, s.q.inbox)
+	require.Equal(t, dedup.Index{}, s.q.ids)
+	require.Equal(t, dedup.Index{}, s.q.inbox)
 	cmd := model.AppendTargets(model.AppendHeader(nil, model.CmdEnqueue, s.now), []model.QueueID{s.q.Def.ID})
 	with := model.AppendMessage(cmd[:len(cmd):len(cmd)], &model.Message{ID: "a"}, model.MessageID{}, nil)
 	without := model.AppendMessage(cmd[:len(cmd):len(cmd)], &model.Message{}, model.MessageID{}, nil)

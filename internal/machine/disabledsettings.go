@@ -103,8 +103,8 @@ func (q *Queue) retain(r retained) {
 // endRetained drops the retained settings that have no entries left.
 func (q *Queue) endRetained() {
 	r := *q.retained
-	r.dedup.end(q.now, q.ids.len())
-	r.inbox.end(q.now, q.inbox.len())
+	r.dedup.end(q.now, q.ids.Len())
+	r.inbox.end(q.now, q.inbox.Len())
 	if q.status != nil && r.status.end(q.now, q.status.len()+btree.Len(q.status.messages)) {
 		q.status = nil
 		q.archive.results.clear(q.refs)

@@ -78,7 +78,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, from origin,
 
 // accept inserts a message, unless it is a duplicate. kept is how many references to its command the queue has taken.
 func (q *Queue) accept(in *incoming, from origin, out []Effect) (kept int, _ []Effect) {
-	if in.Flags&model.FlagStamp != 0 && !q.senders.add(q.Def.ID, in.Stamp, q.now) {
+	if in.Flags&model.FlagStamp != 0 && !q.senders.Add(q.Def.ID, in.Stamp, q.now) {
 		return 0, out
 	}
 	if q.dedup().Enabled() {

@@ -77,7 +77,7 @@ func (s *statuses) unlist(o *outcome) {
 
 // outcomeOf returns the outcome with a key.
 func (s *statuses) outcomeOf(key model.IDKey) (outcome, bool) {
-	k, ok := btree.Get(s.outcomeKeys, keyed{key: key})
+	k, ok := btree.Get(s.outcomeKeys, numbered{key: key})
 	if !ok {
 		return outcome{}, false
 	}

@@ -16,7 +16,7 @@ import (
 func (m *Machine) inspect() {
 	n := 0
 	for _, q := range m.Order {
-		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.graph().Elements() + q.groups.Controls()
+		n += q.Size() + q.ids.Len() + q.inbox.Len() + q.status.len() + q.graph().Elements() + q.groups.Controls()
 	}
 	m.uninspected++
 	if n <= 1000 || m.uninspected*100 >= n {
@@ -136,9 +136,9 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 			invariant.Check(x.number < x.seq && !once[x.number], "queue 18: message %d has the number %d", x.seq, x.number)
 			invariant.Check(q.seqOf(x.number) == x.seq, "queue 19: message %d is not found by its number", x.seq)
 			once[x.number] = true
-			id, ok := q.ids.at(x.number)
-			invariant.Check(!ok || !q.dedup().FindsMessages() || id.currentSeq == x.seq,
-				"queue 18: message %d is at %d for its id", x.seq, id.currentSeq)
+			id, ok := q.ids.At(x.number)
+			invariant.Check(!ok || !q.dedup().FindsMessages() || id.CurrentSeq == x.seq,
+				"queue 18: message %d is at %d for its id", x.seq, id.CurrentSeq)
 		}
 	}
 	invariant.Check(timed == q.timed, "queue 6: %d messages wait for a time of day, counted %d", timed, q.timed)
@@ -244,38 +244,22 @@ func (q *Queue) check(updated bool) {
 // checkIDs tests the invariants of the ids that q remembers. alive has an entry for the number of each message, which is false if the
 // message is dying.
 func (q *Queue) checkIDs(alive map[uint64]bool) {
-	q.ids.check()
-	q.inbox.check()
+	q.ids.Check()
+	q.inbox.Check()
 	d, most := q.dedup(), q.inboxMemory().MaxIDs
-	invariant.Check(q.inbox.len() <= most, "queue 9: %d ids in the inbox, the limit is %d", q.inbox.len(), most)
-	invariant.Check(q.ids.len() <= d.MaxIDs, "queue 9: %d ids, the limit is %d", q.ids.len(), d.MaxIDs)
+	invariant.Check(q.inbox.Len() <= most, "queue 9: %d ids in the inbox, the limit is %d", q.inbox.Len(), most)
+	invariant.Check(q.ids.Len() <= d.MaxIDs, "queue 9: %d ids, the limit is %d", q.ids.Len(), d.MaxIDs)
 	if d.EndsWithMessage() {
-		for id := range btree.All(q.ids.inOrder) {
-			invariant.Check(alive[id.seq], "queue 10: an id of message %d, which is done", id.seq)
+		for id := range q.ids.All {
+			invariant.Check(alive[id.Number], "queue 10: an id of message %d, which is done", id.Number)
 		}
 	}
 	if d.FindsMessages() {
 		for m := range btree.All(q.delayed) {
-			id, ok := q.ids.at(q.number(m.Entry))
-			invariant.Check(!ok || id.readyAt == m.at, "queue 11: message %d is ready at %d, its id says %d", m.Seq, m.at, id.readyAt)
+			id, ok := q.ids.At(q.number(m.Entry))
+			invariant.Check(!ok || id.ReadyAt == m.at, "queue 11: message %d is ready at %d, its id says %d", m.Seq, m.at, id.ReadyAt)
 		}
 	}
-}
-
-func (x *idIndex) check() {
-	invariant.Check(btree.Len(x.byKey) == btree.Len(x.inOrder), "ids 1: %d by key, %d in order", btree.Len(x.byKey), btree.Len(x.inOrder))
-	last, generated := model.Instant(0), 0
-	for id := range btree.All(x.inOrder) {
-		k, ok := btree.Get(x.byKey, keyed{key: id.key})
-		invariant.Check(ok && k.seq == id.seq, "ids 1: id %d is not found by its key", id.seq)
-		invariant.Check(id.until >= last, "ids 2: id %d expires before the one before it", id.seq)
-		last = id.until
-		if id.generated {
-			generated++
-			invariant.Check(btree.Has(x.generated, id.seq), "ids 3: generated id %d is not listed", id.seq)
-		}
-	}
-	invariant.Check(generated == btree.Len(x.generated), "ids 3: %d generated ids, %d listed", generated, btree.Len(x.generated))
 }
 
 // checkFlows tests the invariants of package flowgraph, and that q is in the agenda if its flows have work.

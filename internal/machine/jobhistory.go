@@ -157,7 +157,7 @@ func (q *Queue) trimHistory(maxBytes int64) {
 	}
 }
 
-// historyDue returns when trimHistory should be called, or 0 for never. Like idIndex.due, it is late on purpose.
+// historyDue returns when trimHistory should be called, or 0 for never. Like dedup.Index.Due, it is late on purpose.
 func (q *Queue) historyDue() model.Instant {
 	at, ok := q.archive.finished.Oldest()
 	if !ok {

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -27,7 +28,7 @@ const maxOutcomeQueues = 64
 //  5. Each element of the listing has its outcome.
 type statuses struct {
 	present
-	outcomeKeys *btree.Tree[keyed]
+	outcomeKeys *btree.Tree[numbered]
 	outcomes    *btree.Tree[outcome]
 	listing     *btree.Tree[listed] // nil until an outcome is listed
 	bytes       int64
@@ -36,7 +37,7 @@ type statuses struct {
 
 // present indexes the messages in a queue by id and by number. Several messages may have the same id.
 type present struct {
-	keys     *btree.Tree[keyed]
+	keys     *btree.Tree[numbered]
 	messages *btree.Tree[tracked]
 }
 
@@ -71,25 +72,25 @@ func newStatuses(d model.StatusMemory) *statuses {
 	if d.Window == 0 {
 		return nil
 	}
-	return &statuses{present: newPresent(), outcomeKeys: newIDKeys(), outcomes: newOutcomes()}
+	return &statuses{present: newPresent(), outcomeKeys: newOutcomeKeys(), outcomes: newOutcomes()}
 }
 
 func (p present) add(t tracked) {
-	btree.ReplaceOrInsert(p.keys, keyed{t.key, t.number})
+	btree.ReplaceOrInsert(p.keys, numbered{t.key, t.number})
 	btree.ReplaceOrInsert(p.messages, t)
 }
 
 func (p present) remove(number uint64) (tracked, bool) {
 	t, ok := btree.Delete(p.messages, tracked{number: number})
 	if ok {
-		btree.Delete(p.keys, keyed{t.key, number})
+		btree.Delete(p.keys, numbered{t.key, number})
 	}
 	return t, ok
 }
 
 // newest returns the most recent message with a key.
 func (p present) newest(key model.IDKey) (t tracked, ok bool) {
-	btree.DescendLessOrEqual(p.keys, keyed{key, math.MaxUint64}, func(k keyed) bool {
+	btree.DescendLessOrEqual(p.keys, numbered{key, math.MaxUint64}, func(k numbered) bool {
 		if k.key == key {
 			t, ok = btree.Get(p.messages, tracked{number: k.seq})
 		}
@@ -197,7 +198,7 @@ func decodeWhere(r *wire.Reader) (ids []model.QueueID) {
 func (s *statuses) remember(o outcome) {
 	s.last++
 	o.number = s.last
-	btree.ReplaceOrInsert(s.outcomeKeys, keyed{o.key, o.number})
+	btree.ReplaceOrInsert(s.outcomeKeys, numbered{o.key, o.number})
 	btree.ReplaceOrInsert(s.outcomes, o)
 	s.bytes += o.size()
 }
@@ -205,7 +206,7 @@ func (s *statuses) remember(o outcome) {
 // forgetOutcome removes the outcome with a key, if there is one.
 func (q *Queue) forgetOutcome(key model.IDKey) {
 	s := q.status
-	if k, ok := btree.Delete(s.outcomeKeys, keyed{key: key}); ok {
+	if k, ok := btree.Delete(s.outcomeKeys, numbered{key: key}); ok {
 		o, _ := btree.Delete(s.outcomes, outcome{number: k.seq})
 		s.bytes -= o.size()
 		q.archive.results.release(q.refs, o.text)
@@ -230,7 +231,7 @@ func (q *Queue) forgetOutcomes(most int) (n int) {
 	return n
 }
 
-// outcomesDue returns when forgetOutcomes should be called, or 0 for never. Like idIndex.due, it is late on purpose.
+// outcomesDue returns when forgetOutcomes should be called, or 0 for never. Like dedup.Index.Due, it is late on purpose.
 func (q *Queue) outcomesDue() model.Instant {
 	o, ok := btree.Min(q.status.outcomes)
 	if !ok {
@@ -361,7 +362,7 @@ func (s *statuses) write(buf *[]byte, flush func() bool) {
 // decode reads what write wrote. No outcome is later than now.
 func (s *statuses) decode(r *wire.Reader, now model.Instant) {
 	last := uint64(0)
-	keys := make([]keyed, r.Count(smallestID))
+	keys := make([]numbered, r.Count(smallestID))
 	for i := range keys {
 		t := tracked{number: r.Uvarint(), key: model.DecodeIDKey(r), deliveredAt: model.Instant(r.Varint()),
 			slot: model.SlotID(model.DecodeUint32(r))}
@@ -370,10 +371,10 @@ func (s *statuses) decode(r *wire.Reader, now model.Instant) {
 			return
 		}
 		btree.ReplaceOrInsert(s.messages, t)
-		keys[i] = keyed{t.key, t.number}
+		keys[i] = numbered{t.key, t.number}
 		last = t.number
 	}
-	restoreKeys(s.keys, keys)
+	restoreNumbered(s.keys, keys)
 	before := model.Instant(0)
 	for range r.Count(smallestID) {
 		o := outcome{key: model.DecodeIDKey(r), at: model.Instant(r.Varint()), attempts: model.DecodeUint32(r)}
@@ -381,7 +382,7 @@ func (s *statuses) decode(r *wire.Reader, now model.Instant) {
 		o.reason = model.DeathReason(r.Byte())
 		o.text = r.String()
 		o.where = r.String()
-		if r.Err() != nil || !o.valid() || o.at < before || o.at > now || btree.Has(s.outcomeKeys, keyed{key: o.key}) {
+		if r.Err() != nil || !o.valid() || o.at < before || o.at > now || btree.Has(s.outcomeKeys, numbered{key: o.key}) {
 			r.Fail()
 			return
 		}
@@ -416,15 +417,36 @@ func (q *Queue) checkStatus(updated bool) {
 	for t := range btree.All(s.messages) {
 		_, _, there := q.Locate(model.Position{Seq: t.number})
 		invariant.Check(there, "statuses 1: message %d is gone", t.number)
-		invariant.Check(btree.Has(s.keys, keyed{t.key, t.number}), "statuses 2: message %d is not found by its id", t.number)
+		invariant.Check(btree.Has(s.keys, numbered{t.key, t.number}), "statuses 2: message %d is not found by its id", t.number)
 	}
 	bytes, before := s.checkListing(), model.Instant(0)
 	for o := range btree.All(s.outcomes) {
-		k, _ := btree.Get(s.outcomeKeys, keyed{key: o.key})
+		k, _ := btree.Get(s.outcomeKeys, numbered{key: o.key})
 		invariant.Check(k.seq == o.number && o.valid(), "statuses 2: outcome %+v, and %d by its id", o, k.seq)
 		invariant.Check(o.at >= before, "statuses 3: an outcome at %d behind one at %d", o.at, before)
 		bytes = bytes + o.size()
 		before = o.at
 	}
 	invariant.Check(bytes == s.bytes && (updated || bytes <= q.Def.Status.MaxBytes), "statuses 4: %d bytes, counted %d", bytes, s.bytes)
+}
+
+type numbered struct {
+	key model.IDKey
+	seq uint64 // the number of the message or of the outcome
+}
+
+var newOutcomeKeys = btree.PackedMaker(btree.Layout{Keys: 2, Columns: 3}, numbered.pack, unpackNumbered)
+
+func (k numbered) pack() (btree.Columns, string) {
+	return btree.Columns{k.key.High, k.key.Low, k.seq}, ""
+}
+
+func unpackNumbered(c btree.Columns, _ string) numbered {
+	return numbered{key: model.IDKey{High: c[0], Low: c[1]}, seq: c[2]}
+}
+
+// restoreNumbered fills an empty index by key, and reports whether all keys differ for it.
+func restoreNumbered(index *btree.Tree[numbered], keys []numbered) bool {
+	trees.VisitSorted(keys, func(k *numbered) uint64 { return k.key.High }, func(k *numbered) { btree.ReplaceOrInsert(index, *k) })
+	return btree.Len(index) == len(keys)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -31,7 +32,7 @@ type Machine struct {
 	Topology      *topology.Topology // what is declared; a change replaces it
 	placed        model.QueueID      // with RoleGroup: queues with ids up to this one are not added any more
 	receipts      receipts
-	senders       senders
+	senders       dedup.Senders
 	sawAMQP       amqpFlag
 	groupsPerNode bool // see GroupsPerNode
 	agenda        agenda

@@ -16,27 +16,13 @@ const (
 	RecordBytes = 8 // what the log keeps for a message of a durable queue, see storage.Log.Keep
 )
 
-// memory returns the memory that the remembered ids take.
-func (x *idIndex) memory() int64 {
-	return btree.Bytes(x.byKey) + btree.Bytes(x.inOrder) + btree.Bytes(x.generated)
-}
-
-// generatedMemory returns the part of memory that is for generated ids.
-func (x *idIndex) generatedMemory() int64 {
-	generated := int64(btree.Len(x.generated))
-	if generated == 0 {
-		return 0
-	}
-	return btree.Bytes(x.generated) + (btree.Bytes(x.byKey)+btree.Bytes(x.inOrder))*generated/int64(x.len())
-}
-
 // MemoryUsage returns the memory that q takes now.
 func (q *Queue) MemoryUsage() model.MemoryUsage {
 	w := model.MemoryUsage{
 		Messages: q.ready.Memory() + q.ledger.Memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
 			q.sideTables.memory() + btree.Bytes(q.expiring) + q.groups.MessagesMemory() + btree.Bytes(q.backoffs) +
 			+btree.Bytes(q.copies),
-		IDs: q.ids.memory() + q.inbox.memory() + q.groups.BucketsMemory() + q.groups.ControlsMemory(), Outcomes: q.ids.generatedMemory(),
+		IDs: q.ids.Memory() + q.inbox.Memory() + q.groups.BucketsMemory() + q.groups.ControlsMemory(), Outcomes: q.ids.GeneratedMemory(),
 		Count: int64(q.Size()),
 	}
 	if !q.Def.Transient {

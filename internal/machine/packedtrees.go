@@ -15,9 +15,7 @@ var (
 	newNumbers     = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 2}, renumbered.pack, unpackRenumbered)
 	newOptionals   = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 5, Text: btree.SharedText}, optional.pack, unpackOptional)
 	newExpiring    = btree.PackedMaker(btree.Layout{Keys: 2, Columns: 3}, expiring.pack, unpackExpiring)
-	newIDKeys      = btree.PackedMaker(btree.Layout{Keys: 2, Columns: 3}, keyed.pack, unpackKeyed)
-	newTrackedKeys = btree.PackedMaker(btree.Layout{Keys: 3, Columns: 3}, keyed.pack, unpackKeyed)
-	newIDs         = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 7}, idEntry.pack, unpackID)
+	newTrackedKeys = btree.PackedMaker(btree.Layout{Keys: 3, Columns: 3}, numbered.pack, unpackNumbered)
 	newTracked     = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 5}, tracked.pack, unpackTracked)
 	newLastErrors  = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 7, Text: btree.OwnText}, lastError.pack, unpackLastError)
 )
@@ -57,23 +55,6 @@ func (x expiring) pack() (btree.Columns, string) {
 
 func unpackExpiring(c btree.Columns, _ string) expiring {
 	return expiring{at: model.Instant(c[0] ^ signBit), seq: c[1], level: uint8(c[2])}
-}
-
-func (k keyed) pack() (btree.Columns, string) { return btree.Columns{k.key.High, k.key.Low, k.seq}, "" }
-
-func unpackKeyed(c btree.Columns, _ string) keyed {
-	return keyed{key: model.IDKey{High: c[0], Low: c[1]}, seq: c[2]}
-}
-
-func (id idEntry) pack() (btree.Columns, string) {
-	return btree.Columns{id.seq, id.key.High, id.key.Low, uint64(id.until), uint64(id.readyAt), id.currentSeq, bit(id.generated)}, ""
-}
-
-func unpackID(c btree.Columns, _ string) idEntry {
-	return idEntry{
-		seq: c[0], key: model.IDKey{High: c[1], Low: c[2]}, until: model.Instant(c[3]), readyAt: model.Instant(c[4]), currentSeq: c[5],
-		generated: c[6] != 0,
-	}
 }
 
 func (t tracked) pack() (btree.Columns, string) {

@@ -16,9 +16,7 @@ func TestPackedTreesKeepAllFields(t *testing.T) {
 	treetest.RequireAllFieldsKept(t, newNumbers())
 	treetest.RequireAllFieldsKept(t, newOptionals())
 	treetest.RequireAllFieldsKept(t, newExpiring())
-	treetest.RequireAllFieldsKept(t, newIDKeys())
 	treetest.RequireAllFieldsKept(t, newTrackedKeys())
-	treetest.RequireAllFieldsKept(t, newIDs())
 	treetest.RequireAllFieldsKept(t, newTracked())
 	treetest.RequireAllFieldsKept(t, newLastErrors())
 }

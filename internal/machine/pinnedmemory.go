@@ -30,8 +30,8 @@ func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 		}
 		bytes[PinnedDelayed] = own + shared/int64(q.Size())*int64(n) + q.delayedBytes*int64(bit(inMemory))
 	}
-	bytes[PinnedDedup] = q.ids.memory()
-	bytes[PinnedInbox] = q.inbox.memory()
+	bytes[PinnedDedup] = q.ids.Memory()
+	bytes[PinnedInbox] = q.inbox.Memory()
 	bytes[PinnedStatus] = q.status.memory().IDs
 	bytes[PinnedRates] = q.groups.BucketsMemory()
 	bytes[PinnedControls] = q.groups.ControlsMemory()

@@ -125,7 +125,7 @@ func (m *Machine) unprepareWall() {
 // Unprepared returns how many messages and ids of q the commands had to visit themselves, because that work had not been prepared.
 func (q *Queue) Unprepared() int { return q.prepared.missed }
 
-func (q *Queue) elements() int { return q.Size() + q.ids.len() + q.inbox.len() }
+func (q *Queue) elements() int { return q.Size() + q.ids.Len() + q.inbox.Len() }
 
 func (m *Machine) prepareAtOnce() int { return min(m.atOnce(), prepareStep) }
 
@@ -136,10 +136,8 @@ func (q *Queue) makeTrees() {
 	trees.Make(&q.delayed, newDelayed)
 	trees.Make(&q.dying, newDying)
 	trees.Make(&q.optionals, newOptionals)
-	for _, x := range []*idIndex{&q.ids, &q.inbox} {
-		trees.Make(&x.byKey, newIDKeys)
-		trees.Make(&x.inOrder, newIDs)
-	}
+	q.ids.MakeTrees()
+	q.inbox.MakeTrees()
 }
 
 // step does about n units of the work, and returns how many it did. A result below n means that the work is complete.

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
@@ -14,7 +15,7 @@ func (q *Queue) preparePurge() *preparation {
 	if q.prepared.purge != nil {
 		return q.prepared.purge
 	}
-	k := &survivors{q: q, groups: groups.NewSurvivors(), numbers: map[uint64]bool{}}
+	k := &survivors{q: q, groups: groups.NewSurvivors()}
 	p := &preparation{Rebuild: trees.Rebuild{Swaps: []func(){k.swap}}}
 	q.prepared.purge = p
 	q.prepared.survivors = k
@@ -22,9 +23,8 @@ func (q *Queue) preparePurge() *preparation {
 		k.kept.status = &statuses{present: newPresent()}
 	}
 	trees.Follow(&p.Rebuild, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.kept.dropSide(&d.Entry) })
-	if q.dedup().EndsWithMessage() && q.ids.inOrder != nil {
-		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
-		p.Walks = append(p.Walks, btree.Watch(q.ids.inOrder, k.keepID, func(id idEntry) { k.kept.ids.remove(id.seq) }))
+	if q.dedup().EndsWithMessage() {
+		k.ids = q.ids.PreparePurge(&p.Rebuild)
 	}
 	p.Walks = append(p.Walks, k)
 	return p
@@ -33,11 +33,11 @@ func (q *Queue) preparePurge() *preparation {
 // survivors collects what remains of a queue after a purge. It is a btree.Walk over the slots of the ledger. The queue reports all
 // later changes of the ledger to it.
 type survivors struct {
-	q       *Queue
-	slot    model.SlotID // the walk has passed the slots below this one
-	kept    Queue        // the side state, and ids if they last until their messages are done
-	groups  groups.Survivors
-	numbers map[uint64]bool // of the unacked messages, if ids are kept; for lookup only
+	q      *Queue
+	slot   model.SlotID // the walk has passed the slots below this one
+	kept   Queue        // the side state
+	groups groups.Survivors
+	ids    *dedup.Survivors // nil unless ids last until their messages are done
 }
 
 // Step implements btree.Walk. Free slots cost next to nothing, and do not count.
@@ -63,12 +63,8 @@ func (k *survivors) delivered(s model.SlotID, e Entry) {
 	}
 	k.count(e, 1)
 	k.keep(e)
-	if k.kept.ids.inOrder != nil {
-		number := k.q.number(e)
-		k.numbers[number] = true
-		if id, ok := k.q.ids.at(number); ok {
-			k.keepID(id)
-		}
+	if k.ids != nil {
+		k.ids.Keep(k.q.number(e))
 	}
 }
 
@@ -78,10 +74,8 @@ func (k *survivors) ended(s model.SlotID, e Entry) {
 	}
 	k.count(e, -1)
 	k.kept.dropSide(&e)
-	if k.kept.ids.inOrder != nil {
-		number := k.q.number(e)
-		delete(k.numbers, number)
-		k.kept.ids.remove(number)
+	if k.ids != nil {
+		k.ids.Drop(k.q.number(e))
 	}
 }
 
@@ -103,12 +97,6 @@ func (k *survivors) refresh(e *Entry) {
 	}
 }
 
-func (k *survivors) keepID(id idEntry) {
-	if k.numbers[id.seq] {
-		k.kept.ids.put(id)
-	}
-}
-
 // count adds n to the unacked messages of the message group of e, and updates the group's position.
 func (k *survivors) count(e Entry, n int) {
 	if e.Counted {
@@ -125,9 +113,6 @@ func (k *survivors) swap() {
 	q.sideTables = k.kept.sideTables
 	if q.status != nil {
 		q.status.present = k.kept.status.present
-	}
-	if k.kept.ids.inOrder != nil {
-		q.ids = k.kept.ids
 	}
 	q.groups.KeepOnly(k.groups)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -33,15 +34,15 @@ func (q *Queue) prepareUpdate(d model.Settings, now model.Instant) *preparation 
 		q.prepareGroups(p)
 	}
 	kept := q.retainedAfter(&d)
-	if dedup := kept.dedup.or(&d.Dedup); *dedup != *q.dedup() {
-		q.prepareDedup(p, dedup)
+	if next := kept.dedup.or(&d.Dedup); *next != *q.dedup() {
+		q.prepareDedup(p, next)
 	}
 	switch inbox, before := kept.inbox.or(&d.Inbox), q.inboxMemory(); {
 	case *inbox == *before:
 	case inbox.Window == 0:
-		p.Swaps = append(p.Swaps, func() { q.inbox = idIndex{} })
+		p.Swaps = append(p.Swaps, func() { q.inbox = dedup.Index{} })
 	default:
-		q.prepareIDs(p, &q.inbox, model.Instant(inbox.Window-before.Window), inbox.MaxIDs)
+		q.inbox.PrepareUpdate(&p.Rebuild, &p.now, model.Instant(inbox.Window-before.Window), inbox.MaxIDs, &q.Count.Forgotten)
 	}
 	return p
 }
@@ -175,89 +176,20 @@ func (n *nextReady) swap() {
 func (q *Queue) prepareDedup(p *preparation, d *model.Dedup) {
 	had := q.dedup()
 	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone || d.UntilStarted != had.UntilStarted {
-		p.Swaps = append(p.Swaps, func() { q.ids = idIndex{} })
+		p.Swaps = append(p.Swaps, func() { q.ids = dedup.Index{} })
 		return
 	}
 	if !had.FindsMessages() && d.FindsMessages() {
 		// These notes are written to the ids in use. That is harmless, because nothing reads them under the present settings.
-		trees.Follow(&p.Rebuild, q.delayed, func(m delayed) { q.ids.noteDelay(q.number(m.Entry), m.at) }, func(delayed) {})
-		trees.Follow(&p.Rebuild, q.optionals, q.ids.noteSeq, func(optional) {})
-	}
-	q.prepareIDs(p, &q.ids, model.Instant(d.Window-had.Window), d.MaxIDs)
-}
-
-// nextIDs builds the remembered ids under a new window and limit. As a btree.Walk, it drops the ids that have expired since they were
-// added.
-type nextIDs struct {
-	p     *preparation
-	by    model.Instant // how much longer the window is
-	limit int
-	kept  idIndex
-	// over has the ids beyond the limit: given ids at index 0, and generated ids at 1. They return to kept if others go before the command
-	// comes.
-	over [2]*btree.Tree[idEntry]
-}
-
-func (q *Queue) prepareIDs(p *preparation, x *idIndex, by model.Instant, limit int) {
-	n := &nextIDs{p: p, by: by, limit: limit, kept: idIndex{byKey: newIDKeys(), inOrder: newIDs()}}
-	n.over[0] = newIDs()
-	n.over[1] = newIDs()
-	trees.Follow(&p.Rebuild, x.inOrder, n.add, n.remove)
-	p.Walks = append(p.Walks, n)
-	p.Swaps = append(p.Swaps, func() {
-		*x = n.kept
-		q.Count.Forgotten += uint64(btree.Len(n.over[0]) + btree.Len(n.over[1]))
-	})
-}
-
-// expired reports whether an id has expired under the new window or under the old one. until is its expiry under the new window.
-func (n *nextIDs) expired(until model.Instant) bool { return min(until, until-n.by) <= n.p.now }
-
-func (n *nextIDs) add(id idEntry) {
-	if id.until != 0 {
-		id.until += n.by
-		if n.expired(id.until) {
-			return
-		}
-	}
-	n.kept.put(id)
-	if n.kept.len() > n.limit {
-		out := n.kept.evictionCandidate()
-		n.kept.remove(out.seq)
-		btree.ReplaceOrInsert(n.over[bit(out.generated)], out)
-	}
-}
-
-func (n *nextIDs) remove(id idEntry) {
-	btree.Delete(n.over[bit(id.generated)], id)
-	n.kept.remove(id.seq)
-	for _, over := range n.over {
-		if n.kept.len() < n.limit && btree.Len(over) > 0 {
-			newest, _ := btree.DeleteMax(over)
-			n.kept.put(newest)
-		}
-	}
-}
-
-// Step implements btree.Walk.
-func (n *nextIDs) Step(most int) (did int) {
-	for ; did < most; did++ {
-		id, ok := n.kept.oldest()
-		for _, over := range n.over {
-			if older, has := btree.Min(over); has && older.seq < id.seq {
-				id = older
+		trees.Follow(&p.Rebuild, q.delayed, func(m delayed) { q.ids.NoteDelay(q.number(m.Entry), m.at) }, func(delayed) {})
+		trees.Follow(&p.Rebuild, q.optionals, func(x optional) {
+			if x.number != 0 {
+				q.ids.NoteSeq(x.number, x.seq)
 			}
-		}
-		if !ok || id.until == 0 || !n.expired(id.until) {
-			break
-		}
-		n.remove(id)
+		}, func(optional) {})
 	}
-	return did
+	q.ids.PrepareUpdate(&p.Rebuild, &p.now, model.Instant(d.Window-had.Window), d.MaxIDs, &q.Count.Forgotten)
 }
-
-// Stop implements btree.Walk.
-func (n *nextIDs) Stop() {}
 
 func (q *Queue) prepareGroups(p *preparation) {
 	d := p.settings

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/ledger"
@@ -51,7 +52,7 @@ type Queue struct {
 	Def       model.QueueDef
 	now       model.Instant
 	rules     Rules                    // those of its machine
-	senders   *senders                 // of its machine
+	senders   *dedup.Senders           // of its machine
 	deadlines *deadlineCheck           // of its machine
 	sawAMQP   *amqpFlag                // likewise
 	agenda    *agenda                  // likewise
@@ -79,8 +80,8 @@ type Queue struct {
 
 	delayedBytes, dyingBytes int64
 	retrying                 int                   // the delayed messages that have failed, see countRetrying
-	ids                      idIndex               // remembered for Settings.Dedup
-	inbox                    idIndex               // the ids that consumers have ended with Inbox.Done
+	ids                      dedup.Index           // remembered for Settings.Dedup
+	inbox                    dedup.Index           // the ids that consumers have ended with Inbox.Done
 	status                   *statuses             // nil without Settings.Status, unless a disabled one is retained
 	retained                 *retained             // see disabledsettings.go; nil: nothing is retained
 	flows                    *flowgraph.State      // nil until the queue takes part in a flow

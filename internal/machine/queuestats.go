@@ -15,7 +15,7 @@ func (q *Queue) Stats() model.Stats {
 	return model.Stats{
 		Ready: q.ready.Len(), Unacked: q.ledger.Len(), Delayed: btree.Len(q.delayed), Suspended: suspended, Dying: btree.Len(q.dying),
 		Bytes:     q.ready.Bytes() + q.ledger.Bytes() + q.delayedBytes + q.dyingBytes,
-		Consumers: q.consumers.Subscribed(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
+		Consumers: q.consumers.Subscribed(), IDs: q.ids.Len(), InboxIDs: q.inbox.Len(),
 		PausedGroups: q.groups.PausedGroups(), PausedReady: q.groups.PausedReady(), Retrying: q.retrying,
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -160,14 +160,14 @@ func (w *walker) known(q *Queue, p *plainQueue) {
 	p.leaveInbox()
 	for _, of := range []struct {
 		what string
-		ids  *idIndex
+		ids  *dedup.Index
 		want []plainID
 	}{{"duplicates", &q.ids, p.known}, {"its inbox", &q.inbox, p.done}} {
 		var got, want []plainID
-		if of.ids.inOrder != nil {
-			btree.Ascend(of.ids.inOrder, func(id idEntry) bool {
-				if id.until == 0 || id.until > w.m.Now {
-					got = append(got, plainID{key: id.key, seq: id.seq, until: id.until})
+		if of.ids.Len() > 0 {
+			of.ids.All(func(id dedup.ID) bool {
+				if id.Until == 0 || id.Until > w.m.Now {
+					got = append(got, plainID{key: id.Key, seq: id.Number, until: id.Until})
 				}
 				return true
 			})
@@ -177,7 +177,7 @@ func (w *walker) known(q *Queue, p *plainQueue) {
 				k.key = model.KeyOf([]byte(k.id))
 			}
 			want = append(want, plainID{key: k.key, seq: k.seq, until: k.until})
-			if id, ok := of.ids.find(k.key); !ok || id.seq != k.seq {
+			if id, ok := of.ids.Find(k.key); !ok || id.Number != k.seq {
 				w.t.Fatalf("queue %q does not remember %+v of %s", p.def.Name, k, of.what)
 			}
 		}

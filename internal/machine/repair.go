@@ -304,7 +304,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		for _, c := range x.Republished { // the acked message is republished, so its remembered id does not make it a duplicate
 			if q := m.queue(c.Queue); q != nil && !q.Def.Dedup.EndsWithMessage() && c.Part > 0 && int(c.Part) <= len(x.Parts) {
 				part := incomingPart(ref, &x, int(c.Part)-1)
-				q.ids.forget(q.keyOf(&part))
+				q.ids.Forget(q.keyOf(&part))
 			}
 		}
 		for i := range x.Parts {
@@ -384,7 +384,7 @@ func (s *Salvager) enqueue(in incoming, named []model.QueueID, from origin, out 
 			continue
 		}
 		if in.Flags&model.FlagStamp != 0 { // its client may resend it after the repair
-			q.senders.add(id, in.Stamp, q.now)
+			q.senders.Add(id, in.Stamp, q.now)
 		}
 		if s.isDuplicate(q, q.keyOf(&in)) {
 			q.Count.Duplicates++
@@ -434,8 +434,8 @@ func (s *Salvager) isDuplicate(q *Queue, key model.IDKey) bool {
 	if key == (model.IDKey{}) || q.Def.Dedup.Window == 0 || q.Def.Dedup.OnDuplicate != model.IgnoreDuplicate {
 		return false
 	}
-	id, ok := q.ids.find(key)
-	return ok && id.seq < s.certain[q.Def.ID] && id.until > q.now
+	id, ok := q.ids.Find(key)
+	return ok && id.Number < s.certain[q.Def.ID] && id.Until > q.now
 }
 
 // ApplyCorrupt applies a corrupt command if it publishes an ordinary message and the corruption can only be in fields that no queue uses.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -42,14 +43,14 @@ func (s *Salvager) insert(q *Queue, in *incoming, from origin) {
 		return
 	}
 	key := in.idKey()
-	held, isHeld := q.ids.find(key)
+	held, isHeld := q.ids.Find(key)
 	number := q.insert(in, from)
-	if !q.ids.has(number) {
+	if !q.ids.Has(number) {
 		return // it is a dead letter
 	}
 	set := s.copies.latest[queueKey{q.Def.ID, key}]
 	if q.Def.Dedup.Window != 0 {
-		isHeld = isHeld && held.until > q.now && (set == nil || set.until > q.now)
+		isHeld = isHeld && held.Until > q.now && (set == nil || set.until > q.now)
 		if !isHeld {
 			delete(s.copies.latest, queueKey{q.Def.ID, key})
 			return
@@ -59,7 +60,7 @@ func (s *Salvager) insert(q *Queue, in *incoming, from origin) {
 		return
 	}
 	if set == nil {
-		set = &copySet{queue: q.Def.ID, key: key, until: held.until, numbers: []uint64{held.seq}, job: held.seq}
+		set = &copySet{queue: q.Def.ID, key: key, until: held.Until, numbers: []uint64{held.Number}, job: held.Number}
 		s.copies.all = append(s.copies.all, set)
 		s.copies.latest[queueKey{q.Def.ID, key}] = set
 	}
@@ -169,10 +170,10 @@ func (s *Salvager) merge(q *Queue, set *copySet, read func(model.Entry, *model.M
 			kept[content] = true
 		}
 	}
-	if d.EndsWithMessage() && !q.ids.has(job) {
-		id, _ := q.ids.find(set.key)
-		q.ids.forget(set.key)
-		q.Count.Forgotten += q.ids.add(idEntry{key: set.key, seq: job, generated: id.generated}, d.MaxIDs)
+	if d.EndsWithMessage() && !q.ids.Has(job) {
+		id, _ := q.ids.Find(set.key)
+		q.ids.Forget(set.key)
+		q.Count.Forgotten += q.ids.Add(dedup.ID{Key: set.key, Number: job, Generated: id.Generated}, d.MaxIDs)
 	}
 	return nil
 }

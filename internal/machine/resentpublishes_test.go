@@ -76,7 +76,7 @@ func TestStampsAreStoredOnce(t *testing.T) {
 				restored, err := DecodeMachine(snapshot, func(engine.Ref) {})
 				require.NoError(t, err)
 				require.Equal(t, snapshot, restored.AppendTo(nil))
-				require.Equal(t, s.m.senders.weight, restored.senders.weight)
+				require.Equal(t, *private[int](&s.m.senders, "weight"), *private[int](&restored.senders, "weight"))
 				s.m = restored
 			case 1:
 				s.apply(AppendPurge(nil, s.now, s.ids[1]))
@@ -101,14 +101,6 @@ func TestSendersAreForgotten(t *testing.T) {
 	require.Equal(t, []int{1, 0}, []int{publish(2), publish(1)})
 	s.now++
 	require.Equal(t, []int{1, 1}, []int{publish(3), publish(1)})
-
-	var many senders
-	for sender := range uint64(maxSenderWeight / 4) {
-		many.add(1, model.Stamp{Sender: sender}, 1)
-	}
-	require.LessOrEqual(t, many.weight, maxSenderWeight)
-	require.False(t, many.has(1, model.Stamp{Sender: 0}))
-	require.True(t, many.has(1, model.Stamp{Sender: maxSenderWeight/4 - 1}))
 }
 
 // An earlier release would take a stamped message for a corrupt one, so it must refuse the snapshot whatever the rules are.

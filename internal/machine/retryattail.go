@@ -59,7 +59,7 @@ func (q *Queue) noteSeqs() {
 
 // noteSeq records with the id of a message the seq that the message has now. A duplicate needs that seq to find it.
 func (q *Queue) noteSeq(x optional) {
-	if q.dedup().FindsMessages() {
-		q.ids.noteSeq(x)
+	if x.number != 0 && q.dedup().FindsMessages() {
+		q.ids.NoteSeq(x.number, x.seq)
 	}
 }

@@ -129,7 +129,7 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 			q := w.m.Queues[walkedQueue]
 			seen["holds"] += len(slices.Collect(q.groups.Holds))
 			seen["last errors"] += btree.Len(q.lastErrors)
-			seen["generated ids"] += btree.Len(q.ids.generated)
+			seen["generated ids"] += q.ids.Generated()
 			seen["retained settings"] += int(bit(q.retained != nil))
 		}
 		early := fresh()

@@ -686,10 +686,10 @@ func (s *script) show(q *Queue) {
 		s.say("cancelled %d replayed %d", c.Cancelled, c.Replayed)
 	}
 	if q.Def.Inbox.Window > 0 {
-		s.say("done %d inbox %d forgotten %d", c.Done, q.inbox.len(), c.Forgotten)
+		s.say("done %d inbox %d forgotten %d", c.Done, q.inbox.Len(), c.Forgotten)
 	}
 	if q.Def.Dedup.Enabled() {
-		s.say("ids %d duplicates %d forgotten %d", q.ids.len(), c.Duplicates, c.Forgotten)
+		s.say("ids %d duplicates %d forgotten %d", q.ids.Len(), c.Duplicates, c.Forgotten)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/wire"
@@ -32,7 +33,7 @@ type View struct {
 type queueView struct {
 	head      []byte
 	optionals *btree.Tree[optional]
-	ids       [2]*btree.Tree[idEntry] // of Dedup, of the inbox
+	ids       [2]dedup.View // of Dedup, of the inbox
 	status    *statuses
 	errors    *btree.Tree[lastError]
 	jobs      jobsView
@@ -123,7 +124,7 @@ func (q *Queue) view(ruled bool) queueView {
 	if q.optionals != nil {
 		v.optionals = btree.Clone(q.optionals)
 	}
-	v.ids = [...]*btree.Tree[idEntry]{q.ids.view(), q.inbox.view()}
+	v.ids = [...]dedup.View{q.ids.View(), q.inbox.View()}
 	if q.lastErrors != nil {
 		v.errors = btree.Clone(q.lastErrors)
 	}
@@ -190,13 +191,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		}
 		q.groups.Write(&buf, room)
 		for _, ids := range q.ids {
-			buf = wire.AppendUvarint(buf, uint64(btree.Len(ids)))
-			if ids != nil {
-				btree.Ascend(ids, func(id idEntry) bool {
-					buf = id.appendTo(buf, v.layout >= ruledLayout)
-					return room()
-				})
-			}
+			ids.Write(&buf, room, v.layout >= ruledLayout)
 		}
 		if q.status != nil {
 			q.status.write(&buf, room)

@@ -189,7 +189,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		if q.status != nil && btree.Has(q.status.messages, tracked{number: q.number(e)}) {
 			untaken--
 		}
-		if q.dedup().EndsWithMessage() && q.ids.has(q.number(e)) {
+		if q.dedup().EndsWithMessage() && q.ids.Has(q.number(e)) {
 			ids++
 		}
 		if e.HasOptional {
@@ -219,7 +219,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		for i := range n {
 			d := dying{Entry: take(), at: model.Instant(r.Varint()), reason: model.DeathReason(r.Byte()), note: r.String()}
 			if i > 0 && !bySeqDying(last, d) || d.reason < model.DeadRejected || d.reason > model.LastDeathReason ||
-				q.dedup().EndsWithMessage() && q.ids.has(q.number(d.Entry)) {
+				q.dedup().EndsWithMessage() && q.ids.Has(q.number(d.Entry)) {
 				r.Fail()
 				return nil
 			}
@@ -244,7 +244,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	if ruled {
 		q.groups.DecodeHolds(r)
 	}
-	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.len() || untaken != 0 ||
+	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.Len() || untaken != 0 ||
 		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) ||
 		!q.consumers.OnlyActiveHolds() || !q.holdsHaveConsumers() {
 		r.Fail()

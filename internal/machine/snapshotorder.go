@@ -8,12 +8,6 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// restoreKeys fills an empty index by key, and reports whether all keys differ for it.
-func restoreKeys(index *btree.Tree[keyed], keys []keyed) bool {
-	trees.VisitSorted(keys, func(k *keyed) uint64 { return k.key.High }, func(k *keyed) { btree.ReplaceOrInsert(index, *k) })
-	return btree.Len(index) == len(keys)
-}
-
 // decodeDelayed reads the delayed messages, and calls taken for each. source is as for trees.Restore.
 func (q *Queue) decodeDelayed(r *wire.Reader, source *btree.Tree[delayed], taken func(Entry) Entry) {
 	// Sorting an eighth at a time still finds a dozen messages in each block of the other trees, and takes little memory.

@@ -41,7 +41,7 @@ func (m *Machine) lowestLayout() layout {
 		return jobsLayout
 	case m.hasSectionFrom(1):
 		return sectionsLayout
-	case m.senders.used:
+	case m.senders.Used():
 		return sendersLayout
 	case m.hasRulesState():
 		return ruledLayout
@@ -71,7 +71,7 @@ func (m *Machine) hasJobState() bool {
 // hasRulesState reports whether the snapshot needs the parts that came with RulesJobs.
 func (m *Machine) hasRulesState() bool {
 	return m.rules.needsLayout() || m.Topology.HasVersions() || slices.ContainsFunc(m.Order, func(q *Queue) bool {
-		return q.retained != nil || btree.Len(q.ids.generated) > 0 || btree.Len(q.lastErrors) > 0 || q.groups.HasHolds()
+		return q.retained != nil || q.ids.Generated() > 0 || btree.Len(q.lastErrors) > 0 || q.groups.HasHolds()
 	})
 }
 
@@ -81,10 +81,10 @@ func (m *Machine) appendUntagged(dst []byte, l layout) []byte {
 		dst = wire.AppendBool(dst, bool(m.sawAMQP))
 	}
 	if l >= sectionsLayout {
-		dst = wire.AppendBool(dst, m.senders.used)
+		dst = wire.AppendBool(dst, m.senders.Used())
 	}
-	if m.senders.used {
-		dst = m.senders.appendTo(dst)
+	if m.senders.Used() {
+		dst = m.senders.AppendTo(dst)
 	}
 	return dst
 }
@@ -95,6 +95,6 @@ func (m *Machine) decodeUntagged(r *wire.Reader, l layout) {
 		m.sawAMQP = amqpFlag(r.Bool())
 	}
 	if l == sendersLayout || l >= sectionsLayout && r.Bool() {
-		m.senders.decode(r)
+		m.senders.Decode(r)
 	}
 }

@@ -147,8 +147,8 @@ func (m *Machine) appendMachineSections(dst []byte) []byte {
 	if m.sawAMQP {
 		dst = append(dst, amqpSection)
 	}
-	if m.senders.used {
-		dst = m.senders.appendTo(append(dst, sendersSection))
+	if m.senders.Used() {
+		dst = m.senders.AppendTo(append(dst, sendersSection))
 	}
 	if m.schedules.hasControls() {
 		dst = m.schedules.appendControls(append(dst, scheduleControlsSection))
@@ -169,7 +169,7 @@ func (m *Machine) decodeMachineSections(r *wire.Reader) error {
 		tag = r.Byte()
 	}
 	if tag == sendersSection {
-		m.senders.decode(r)
+		m.senders.Decode(r)
 		tag = r.Byte()
 	}
 	if tag == scheduleControlsSection && m.Role.Declares() {

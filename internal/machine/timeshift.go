@@ -18,10 +18,7 @@ func (m *Machine) shift(by model.Instant) {
 	m.Ahead = m.Ahead + by
 	m.Offset = m.Offset - by
 	move(&m.Now)
-	for e := m.senders.byUse.Front(); e != nil; e = e.Next() {
-		w, _ := e.Value.(*window)
-		move(&w.used)
-	}
+	m.senders.Shift(move)
 	for _, q := range m.Order {
 		q.rewrite(func(e *Entry) {
 			q.pinOrigin(e)
@@ -30,8 +27,8 @@ func (m *Machine) shift(by model.Instant) {
 		trees.Rewrite(&q.delayed, newDelayed, func(d *delayed) { move(&d.at) })
 		trees.Rewrite(&q.dying, newDying, func(d *dying) { move(&d.at) })
 		trees.Rewrite(&q.optionals, newOptionals, func(x *optional) { move(&x.start) })
-		trees.Rewrite(&q.ids.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
-		trees.Rewrite(&q.inbox.inOrder, newIDs, func(id *idEntry) { move(&id.until) })
+		q.ids.Shift(move)
+		q.inbox.Shift(move)
 		if s := q.status; s != nil {
 			trees.Rewrite(&s.messages, newTracked, func(t *tracked) { move(&t.deliveredAt) })
 			trees.Rewrite(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })

@@ -70,7 +70,7 @@ func (m *Machine) transaction(ref engine.Ref, x *model.Transaction, out []Effect
 		m.each(&x.Parts[i], func(q *Queue) {
 			touch(q)
 			if x.Republishes(p.Part, q.Def.ID) {
-				q.ids.forget(q.keyOf(&p))
+				q.ids.Forget(q.keyOf(&p))
 			}
 			var kept int
 			kept, out = q.accept(&p, fromChecked, out)
@@ -116,7 +116,7 @@ func (m *Machine) transactionRefused(x *model.Transaction, out []Effect) ([]Refu
 			s := &sums[at]
 			// A duplicate needs no room, unless this transaction may make the queue forget its id.
 			mayForget := x.Acks && x.Ack.Queue == q.Def.ID || s.messages > 0 || x.Republishes(uint8(i+1), q.Def.ID)
-			if p.Flags&model.FlagStamp != 0 && q.senders.has(q.Def.ID, p.Stamp) || !mayForget && q.isDuplicate(&p) {
+			if p.Flags&model.FlagStamp != 0 && q.senders.Has(q.Def.ID, p.Stamp) || !mayForget && q.isDuplicate(&p) {
 				return
 			}
 			s.messages = s.messages + 1

@@ -10,7 +10,6 @@ import (
 var (
 	newDying         = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
 	newCopies        = btree.Maker(func(a, b letterCopy) bool { return byCopy(b, a) }, nil)
-	newGenerated     = btree.Maker(func(a, b uint64) bool { return b < a }, nil)
 	newCrashCounts   = btree.Maker(func(a, b crashCount) bool { return b.number < a.number }, nil)
 	newOutcomes      = btree.Maker(func(a, b outcome) bool { return b.number < a.number }, outcomeTextBytes)
 	newListing       = btree.Maker(func(a, b listed) bool { return b.Compare(a.ListPosition) < 0 }, labelBytes)

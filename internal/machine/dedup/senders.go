@@ -1,4 +1,4 @@
-package machine
+package dedup
 
 import (
 	"cmp"
@@ -19,8 +19,8 @@ const (
 	windowWeight    = 8
 )
 
-// senders holds the stamps that the queues of a machine have stored.
-type senders struct {
+// Senders holds the stamps that the queues of a machine have stored.
+type Senders struct {
 	// used stays set once a message had a stamp. An earlier release cannot read that message, so it must refuse the snapshot.
 	used   bool
 	byKey  map[windowKey]*window // for lookup only
@@ -54,15 +54,16 @@ func (w *window) find(seq uint64) (i int, stored bool) {
 	return i, seq < w.floor || w.runs[i].first <= seq
 }
 
-func (s *senders) has(queue model.QueueID, stamp model.Stamp) (stored bool) {
+// Has reports whether a queue has stored a stamp.
+func (s *Senders) Has(queue model.QueueID, stamp model.Stamp) (stored bool) {
 	if w := s.byKey[windowKey{stamp.Sender, queue}]; w != nil {
 		_, stored = w.find(stamp.Seq)
 	}
 	return stored
 }
 
-// add records a stamp, and returns false if the queue has stored it before.
-func (s *senders) add(queue model.QueueID, stamp model.Stamp, now model.Instant) bool {
+// Add records a stamp, and returns false if the queue has stored it before.
+func (s *Senders) Add(queue model.QueueID, stamp model.Stamp, now model.Instant) bool {
 	w := s.byKey[windowKey{stamp.Sender, queue}]
 	if w == nil {
 		w = &window{windowKey: windowKey{stamp.Sender, queue}}
@@ -88,7 +89,7 @@ func (s *senders) add(queue model.QueueID, stamp model.Stamp, now model.Instant)
 	return true
 }
 
-func (s *senders) insert(w *window) {
+func (s *Senders) insert(w *window) {
 	if s.byKey == nil {
 		s.byKey = make(map[windowKey]*window)
 	}
@@ -99,7 +100,7 @@ func (s *senders) insert(w *window) {
 }
 
 // forget drops up to two old windows. A publish adds at most one, so that is enough to keep up, and it bounds the work of a command.
-func (s *senders) forget(now model.Instant) {
+func (s *Senders) forget(now model.Instant) {
 	for range 2 {
 		w, _ := s.byUse.Front().Value.(*window) // the list is never empty, since the newest window is never dropped
 		if s.weight <= maxSenderWeight && now-w.used < model.Instant(model.SenderMemory) {
@@ -111,9 +112,9 @@ func (s *senders) forget(now model.Instant) {
 	}
 }
 
-// appendTo encodes the windows for a snapshot, least recently used first: count, then sender, queue, floor, time of use and runs. A run is
+// AppendTo encodes the windows for a snapshot, least recently used first: count, then sender, queue, floor, time of use and runs. A run is
 // its distance from the previous one, and its length.
-func (s *senders) appendTo(dst []byte) []byte {
+func (s *Senders) AppendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(s.byUse.Len()))
 	for e := s.byUse.Front(); e != nil; e = e.Next() {
 		w, _ := e.Value.(*window)
@@ -128,7 +129,8 @@ func (s *senders) appendTo(dst []byte) []byte {
 	return dst
 }
 
-func (s *senders) decode(r *wire.Reader) {
+// Decode reads what AppendTo wrote.
+func (s *Senders) Decode(r *wire.Reader) {
 	s.used = true
 	for range r.Count(14) {
 		w := &window{windowKey: windowKey{r.Uint64(), model.QueueID(r.Uvarint())}, floor: r.Uvarint(), used: model.Instant(r.Varint())}
@@ -147,5 +149,52 @@ func (s *senders) decode(r *wire.Reader) {
 			return
 		}
 		s.insert(w)
+	}
+}
+
+// Used reports whether a message has ever had a stamp.
+func (s *Senders) Used() bool { return s.used }
+
+// Merge moves the windows of other machines into s, in the order of their use. keeps says whether s has the queue of from[i].
+func (s *Senders) Merge(from []*Senders, keeps func(i int, queue model.QueueID) bool) {
+	var windows []*window
+	for i, other := range from {
+		s.used = s.used || other.used
+		for w := range other.windows {
+			if keeps(i, w.queue) {
+				windows = append(windows, w)
+			}
+		}
+	}
+	slices.SortStableFunc(windows, func(a, b *window) int { return cmp.Compare(a.used, b.used) })
+	for _, w := range windows {
+		s.insert(w)
+	}
+}
+
+// Split moves each window to the senders of its queue in homes, which may lack a deleted queue. order lists the queues of homes.
+func (s *Senders) Split(homes map[model.QueueID]*Senders, order []model.QueueID) {
+	for _, id := range order {
+		homes[id].used = s.used // its messages may have stamps whose windows are forgotten
+	}
+	for w := range s.windows {
+		if home := homes[w.queue]; home != nil {
+			home.insert(w)
+		}
+	}
+}
+
+// Shift calls move for each time that a snapshot of s holds.
+func (s *Senders) Shift(move func(...*model.Instant)) {
+	for w := range s.windows {
+		move(&w.used)
+	}
+}
+
+func (s *Senders) windows(yield func(*window) bool) {
+	for e := s.byUse.Front(); e != nil; e = e.Next() {
+		if w, _ := e.Value.(*window); !yield(w) {
+			return
+		}
 	}
 }
