@@ -5,6 +5,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -156,7 +157,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case model.CmdForwarded:
 		id, seq := model.QueueID(r.Uvarint()), r.Uvarint()
 		where := r
-		decodeWhere(&r)
+		status.DecodeWhere(&r)
 		mustDecode(kind, r.Done())
 		if q := m.queue(id); q != nil {
 			_, out = q.finishDeadLetter(seq, where, out)

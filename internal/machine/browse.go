@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -92,7 +93,7 @@ func (q *Queue) item(p model.Position, e Entry) model.Item {
 	}
 	return model.Item{
 		Position: p, Entry: e.Public(), Progress: q.extraOf(&e).progress, Journal: q.journalOf(&e).Journal, Shard: q.Def.ShardName(),
-		Error: q.lastError(&e), HasRecord: q.records.of(p.Number()) != jobRecord{},
+		Error: q.lastError(&e), HasRecord: q.records.Of(p.Number()) != status.Record{},
 	}
 }
 

@@ -172,7 +172,7 @@ func (q *Queue) idsDue(at model.Instant) model.Instant {
 		at = earlier(at, q.inbox.Due(q.inboxMemory().Window))
 	}
 	if q.status != nil {
-		at = earlier(at, q.outcomesDue())
+		at = earlier(at, q.status.Due(q.statusMemory()))
 	}
 	return at
 }
@@ -190,9 +190,6 @@ func (q *Queue) forgetID(e *Entry) {
 		q.ids.Remove(q.number(*e))
 	}
 }
-
-// smallestID is a lower bound for the length of an id in a snapshot.
-const smallestID = 18
 
 // decodeIDs reads the ids of Dedup and of the inbox.
 func (q *Queue) decodeIDs(r *wire.Reader, ruled bool) {

@@ -25,7 +25,7 @@ func (q *Queue) deliverNext(c *ledger.Consumer, out []Effect) []Effect {
 	q.noteWait(&dv.Entry)
 	dv.Deliveries++
 	if q.status != nil {
-		q.trackDelivery(&dv.Entry, s)
+		q.status.NoteDelivery(q.number(dv.Entry), s, q.now)
 	}
 	if q.Def.KeepsHistory() {
 		dv.Since = q.now

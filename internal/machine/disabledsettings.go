@@ -3,7 +3,6 @@ package machine
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -105,7 +104,7 @@ func (q *Queue) endRetained() {
 	r := *q.retained
 	r.dedup.end(q.now, q.ids.Len())
 	r.inbox.end(q.now, q.inbox.Len())
-	if q.status != nil && r.status.end(q.now, q.status.len()+btree.Len(q.status.messages)) {
+	if q.status != nil && r.status.end(q.now, q.status.Len()+q.status.Messages()) {
 		q.status = nil
 		q.archive.results.clear(q.refs)
 	}

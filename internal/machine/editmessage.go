@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -173,7 +174,7 @@ func (q *Queue) cancel(p model.Position, out []Effect) []Effect {
 	}
 	e, out := q.withdraw(p, out)
 	q.Count.Cancelled++
-	q.recordOutcome(e, outcome{fate: model.FateCancelled, attempts: e.Failures + uint32(bit(p.State == model.StateUnacked))})
+	q.recordOutcome(e, status.Outcome{Fate: model.FateCancelled, Attempts: e.Failures + uint32(bit(p.State == model.StateUnacked))})
 	return q.finish(e, &how, out)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
@@ -67,7 +68,7 @@ func TestListingCountsAgainstMaxBytes(t *testing.T) {
 	const label = 2 // the id with its length
 	s.finish("a", "")
 	s.finish("b", strings.Repeat("x", model.MaxResultBytes))
-	s.finish("c", strings.Repeat("x", model.MaxResultBytes-3*(model.OutcomeBytes+ListedBytes+label)))
+	s.finish("c", strings.Repeat("x", model.MaxResultBytes-3*(model.OutcomeBytes+status.ListedBytes+label)))
 	require.Len(t, s.listedIDs(model.ListFilter{}, 9), 3, "they fit exactly")
 	s.finish("d", "")
 	require.ElementsMatch(t, []string{"b", "c", "d"}, s.listedIDs(model.ListFilter{}, 9))
@@ -78,7 +79,7 @@ func TestListingTakesBoundedSteps(t *testing.T) {
 		t.Skip("thousands of outcomes, walked after each of thousands of commands")
 	}
 	s := listing(t, 0)
-	for i := range listSteps + 1 {
+	for i := range status.ListSteps + 1 {
 		s.finish(fmt.Sprint(i), "")
 	}
 	page, next := s.q.Finished(model.ListEnd, model.ListFilter{Kind: "none"}, 10, s.now)

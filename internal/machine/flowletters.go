@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -27,7 +28,7 @@ func (q *Queue) letterMoved(e *Entry, where wire.Reader) {
 	if !q.flows.HasLetters() {
 		return
 	}
-	if targets := decodeWhere(&where); len(targets) > 0 && q.flows.LetterLeft(q.number(*e), targets, model.LossNone) {
+	if targets := status.DecodeWhere(&where); len(targets) > 0 && q.flows.LetterLeft(q.number(*e), targets, model.LossNone) {
 		q.listFlows()
 	}
 }
@@ -118,7 +119,7 @@ func (q *Queue) discard(number uint64, out []Effect) []Effect {
 		return out
 	}
 	q.listFlows()
-	q.archive.shelved.take(number).free(q.refs)
+	q.refs.freeRecord(q.archive.shelved.Take(number))
 	if j, ok := q.flows.Unshelve(number); ok && j.Ref != 0 {
 		return append(out, Effect{Kind: EffectFree, Ref: j.Ref})
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/ledger"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -79,7 +80,7 @@ func (q *Queue) shelve(e *Entry, done bool) {
 		side.overhead = 0
 	}
 	q.flows.Shelve(side.shelved(q.number(*e), e), side.journal.Journal)
-	q.archive.shelved.set(q.number(*e), q.records.take(q.number(*e)))
+	q.archive.shelved.Set(q.number(*e), q.records.Take(q.number(*e)))
 }
 
 // shelved returns the message e with this side state in the form that the shelf and its snapshots have. unshelved is the inverse.
@@ -92,7 +93,7 @@ func (side *sideState) shelved(number uint64, e *Entry) flowgraph.ShelvedJob {
 	}
 }
 
-func unshelved(j *flowgraph.ShelvedJob, own model.Journal, record jobRecord) sideState {
+func unshelved(j *flowgraph.ShelvedJob, own model.Journal, record status.Record) sideState {
 	return sideState{
 		optional: optional{ttl: j.TTL, start: j.ReadyAt, group: j.Group},
 		extra:    extra{retry: j.Retry, progress: j.Progress, label: j.Label},
@@ -108,15 +109,15 @@ func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effe
 	q.listFlows()
 	own, _, _ := q.flows.ShelvedJournal(n.Number)
 	j, ok := q.flows.Unshelve(n.Number)
-	record := q.archive.shelved.take(n.Number)
+	record := q.archive.shelved.Take(n.Number)
 	if !ok || j.Ref == 0 {
-		record.free(q.refs)
+		q.refs.freeRecord(record)
 		q.flows.Restored(n, model.LossUnreplayable)
 		return out
 	}
 	known := unshelved(&j, own, record)
-	if !validLabel(j.Label) { // the queue did not list outcomes when the job was shelved
-		known.extra.label = newLabel(n.Text, "")
+	if !status.ValidLabel(j.Label) { // the queue did not list outcomes when the job was shelved
+		known.extra.label = status.NewLabel(n.Text, "")
 	}
 	in := incoming{ref: j.Ref, size: j.Size, key: model.KeyOf([]byte(n.Text)), known: &known}
 	in.Part = j.Part

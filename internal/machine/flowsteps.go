@@ -6,6 +6,7 @@ import (
 	"math/bits"
 
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -75,7 +76,7 @@ func incomingStep(step *flowgraph.StepMessage, known *sideState) incoming {
 func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect {
 	known := sideState{journal: journal{Journal: model.Journal(n.Text)}}
 	if n.Text != "" && m.Role == RoleAll { // the event of another log has brought the values
-		known.journal.Journal, known.record.pins = m.queue(model.ParkingID).takeSignals(known.journal.Journal)
+		known.journal.Journal, known.record.Pins = m.queue(model.ParkingID).takeSignals(known.journal.Journal)
 	}
 	if q.rules.measuresAllBodies() {
 		known.overhead = n.Message.Overhead
@@ -83,7 +84,7 @@ func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect 
 	in := incomingStep(&n.Message, &known)
 	if q.Def.Status.List {
 		id := in.rest
-		known.extra.label = newLabel(id.String(), n.Message.Kind)
+		known.extra.label = status.NewLabel(id.String(), n.Message.Kind)
 	}
 	if n.Message.Delay > 0 {
 		in.ReadyAt = m.Now + model.Instant(n.Message.Delay)

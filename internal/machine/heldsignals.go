@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -74,7 +75,7 @@ func (q *Queue) takeSignals(j model.Journal) (_ model.Journal, pins model.Pins) 
 
 func (f flowResults) DropSignals(j model.Journal) {
 	_, pins := f.q.takeSignals(j)
-	jobRecord{pins: pins}.free(f.q.refs)
+	f.q.refs.freeRecord(status.Record{Pins: pins})
 }
 
 // SignalAt returns where the log has a signal in an EventBatch of q. The span has no ref if Repair has given the signal up.
@@ -86,9 +87,9 @@ func (q *Queue) SignalAt(handle string) (model.Span, bool) {
 // setShelvedJournal replaces the journal of a shelved job, and leaves its long values in the log.
 func (q *Queue) setShelvedJournal(number uint64, j model.Journal) {
 	if q.rules.leavesValuesInLog() {
-		pins := q.archive.shelved.pinsOf(number)
+		pins := q.archive.shelved.PinsOf(number)
 		j = j.ChangeValues(func(value string) string { return q.refs.store(value, &pins) })
-		q.archive.shelved.setPins(number, pins) // one that a new signal has replaced goes when the job leaves the shelf
+		q.archive.shelved.SetPins(number, pins) // one that a new signal has replaced goes when the job leaves the shelf
 	}
 	q.flows.SetShelvedJournal(number, j)
 }

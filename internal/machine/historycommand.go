@@ -69,8 +69,8 @@ func (q *Queue) eraseJob(serial, number uint64) {
 		q.refs.freed = q.archive.finished.Erase(serial, number, q.refs.freed)
 		return
 	}
-	q.records.attempts.take(number).free(q.refs)
+	q.refs.freeRecord(q.records.TakeAttempts(number))
 	if k := q.prepared.survivors; k != nil {
-		k.kept.records.attempts.take(number)
+		k.kept.records.TakeAttempts(number)
 	}
 }

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -86,7 +87,7 @@ func (in *incoming) label() string {
 		return in.known.extra.label
 	}
 	e := in.envelope()
-	return envelopeLabel(&e)
+	return status.EnvelopeLabel(&e)
 }
 
 // insert is the only way into a queue. It gives the message its size, level, group, id, status and expiry, and returns its number. The
@@ -149,7 +150,7 @@ func (q *Queue) describe(side *sideState, e *Entry, in *incoming) {
 	}
 	if in.Flags&model.FlagJob != 0 {
 		side.extra.takeJob(&in.Attributes)
-		side.record.attempts = q.takeAttempts(in)
+		side.record.Attempts = q.takeAttempts(in)
 		if carried := model.CarriedJournal(in.Job); carried != "" {
 			side.journal.Journal = carried
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -62,11 +63,11 @@ func TestSideStateIsMovedWhole(t *testing.T) {
 		optional:  optional{ttl: time.Hour, start: 5, group: "g"},
 		extra:     extra{retry: "r", progress: "p", label: "l"},
 		journal:   journal{Journal: model.NewJournal(7)},
-		tracked:   tracked{key: model.KeyOf([]byte("id"))},
+		tracked:   status.Tracked{Key: model.KeyOf([]byte("id"))},
 		lastError: "failed",
 		overhead:  30,
 		crashes:   2,
-		record:    jobRecord{pins: "p", attempts: "a"},
+		record:    status.Record{Pins: "p", Attempts: "a"},
 	}
 	for field, value := range reflect.ValueOf(side).Fields() {
 		require.False(t, value.IsZero(), "give %s a value here", field.Name)
@@ -74,8 +75,8 @@ func TestSideStateIsMovedWhole(t *testing.T) {
 	e := Entry{Seq: 1, Size: 100, Failures: 1}
 
 	restarted := side
-	restarted.tracked = tracked{} // insert derives it from the id
-	restarted.lastError = ""      // the attempts count from the start
+	restarted.tracked = status.Tracked{} // insert derives it from the id
+	restarted.lastError = ""             // the attempts count from the start
 	restarted.crashes = 0
 	job := side.shelved(1, &e)
 	require.Equal(t, restarted, unshelved(&job, side.journal.Journal, side.record))

@@ -16,7 +16,7 @@ import (
 func (m *Machine) inspect() {
 	n := 0
 	for _, q := range m.Order {
-		n += q.Size() + q.ids.Len() + q.inbox.Len() + q.status.len() + q.graph().Elements() + q.groups.Controls()
+		n += q.Size() + q.ids.Len() + q.inbox.Len() + q.status.Len() + q.graph().Elements() + q.groups.Controls()
 	}
 	m.uninspected++
 	if n <= 1000 || m.uninspected*100 >= n {

@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -14,7 +15,7 @@ type extra struct {
 	number   uint64 // of the message
 	retry    string // its encoded model.RetryPolicy; "": that of the queue
 	progress string // see Progress.Encode; "": none was saved
-	label    string // its id and kind, see newLabel; "": its outcome will not be listed
+	label    string // its id and kind, see status.NewLabel; "": its outcome will not be listed
 	freed    bool   // its latest backoff does not block its message group, see Settings.BackoffFreesGroup
 }
 
@@ -70,7 +71,7 @@ func (q *Queue) decodeExtras(r *wire.Reader) {
 
 func (x extra) valid() bool {
 	return !x.isEmpty() && model.ValidRetry([]byte(x.retry)) && model.ValidProgress([]byte(x.progress)) &&
-		(x.label == "" || validLabel(x.label))
+		(x.label == "" || status.ValidLabel(x.label))
 }
 
 // checkExtras tests that each extra belongs to a message. found is how many of the messages of q have one.

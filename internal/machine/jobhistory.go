@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/history"
 	"github.com/boursemq/bourse/internal/machine/ledger"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -20,7 +21,7 @@ import (
 type archive struct {
 	finished history.List
 	results  resultStore
-	shelved  recordTables // of the jobs that flows keep for a retry
+	shelved  status.Records // of the jobs that flows keep for a retry
 	// sawAttempts says that a message has brought attempts along, which an earlier release cannot decode. An empty queue clears it.
 	sawAttempts bool
 }
@@ -70,9 +71,9 @@ func (q *Queue) noteAttempt(s model.SlotID, end model.AttemptEnd, ran time.Durat
 	a.Failure = failure[:min(len(failure), model.MaxFailureBytes)]
 	q.storeFailure(&a)
 	number := q.number(q.ledger.At(s).Entry)
-	attempts, dropped := q.records.attemptsOf(number).With(a)
+	attempts, dropped := q.records.AttemptsOf(number).With(a)
 	q.refs.free(dropped.Stored)
-	q.records.setAttempts(number, attempts)
+	q.records.SetAttempts(number, attempts)
 }
 
 // storeFailure leaves the text of a in the log, unless it is about as short as a span.
@@ -103,7 +104,7 @@ func (q *Queue) leaveRecord(e *Entry) {
 		return
 	}
 	number := q.number(*e)
-	q.records.setAttempts(number, q.records.attemptsOf(number).Moved(func(ref engine.Ref) engine.Ref {
+	q.records.SetAttempts(number, q.records.AttemptsOf(number).Moved(func(ref engine.Ref) engine.Ref {
 		if ref != e.Ref {
 			return ref
 		}
@@ -130,10 +131,10 @@ func (q *Queue) finish(e Entry, how *ending, out []Effect) []Effect {
 		Worker: how.last.worker, Ran: how.last.ran,
 		Details: history.Details{Reason: how.reason, Text: how.text, Journal: q.journalOf(&e).Journal},
 	}
-	if !q.records.isEmpty() {
-		record := q.records.take(j.Number)
-		j.Pins = q.usedPins(record.pins, j.Journal, "")
-		j.Attempts = record.attempts
+	if !q.records.IsEmpty() {
+		record := q.records.Take(j.Number)
+		j.Pins = q.usedPins(record.Pins, j.Journal, "")
+		j.Attempts = record.Attempts
 	}
 	if j.Text != "" && !q.refs.dwarfs(j.Text) {
 		j.Text = q.refs.store(j.Text, &j.Pins)
@@ -171,16 +172,15 @@ func (q *Queue) historyDue() model.Instant {
 func (q *Queue) eraseHistory() {
 	q.trimHistory(0)
 	for _, t := range q.recordTables() {
-		freeLater(q.refs, t.attempts.all, nil)
-		t.attempts.all = nil
+		q.refs.freeLater(t.RemoveAttempts())
 	}
 	if k := q.prepared.survivors; k != nil {
-		k.kept.records.attempts.all = nil
+		k.kept.records.RemoveAttempts()
 	}
 }
 
-func (q *Queue) recordTables() [2]*recordTables {
-	return [...]*recordTables{&q.records, &q.archive.shelved}
+func (q *Queue) recordTables() [2]*status.Records {
+	return [...]*status.Records{&q.records, &q.archive.shelved}
 }
 
 // updateHistory follows a change of the settings.
@@ -206,16 +206,17 @@ func (q *Queue) dropRecords() {
 	q.trimHistory(0)
 	q.archive.results.clear(q.refs)
 	for _, t := range q.recordTables() {
-		t.freeLater(q.refs, recordTables{})
-		*t = recordTables{}
+		q.refs.freeLater(t.Without(status.Records{}))
+		*t = status.Records{}
 	}
 }
 
 // recordsMemory returns the memory of the values and the history of q.
 func (q *Queue) recordsMemory() (w model.MemoryUsage) {
 	for _, t := range q.recordTables() {
-		w.Messages += btree.Bytes(t.pins.all)
-		w.History += btree.Bytes(t.attempts.all)
+		pins, attempts := t.Memory()
+		w.Messages += pins
+		w.History += attempts
 	}
 	finished := &q.archive.finished
 	w.History += finished.Memory() + RecordBytes*int64(finished.Len())
@@ -235,7 +236,7 @@ func (q *Queue) History(now model.Instant) (_ *history.List, expired model.Insta
 
 // Attempts returns those of the message that Locate or Browse has just found at p, with the one that is running.
 func (q *Queue) Attempts(p model.Position, now model.Instant) model.Attempts {
-	attempts := q.records.attemptsOf(p.Number())
+	attempts := q.records.AttemptsOf(p.Number())
 	if p.State != model.StateUnacked || !q.Def.KeepsHistory() {
 		return attempts
 	}
@@ -259,18 +260,20 @@ func (q *Queue) Outlook(p model.Position) (maxAttempts int, unknownKind bool) {
 
 // HistorySize returns the bytes of the finished jobs of q, and the memory of the attempts of the others.
 func (q *Queue) HistorySize() (finished, attempts int64) {
-	return q.archive.finished.Bytes(), btree.Bytes(q.records.attempts.all) + btree.Bytes(q.archive.shelved.attempts.all)
+	_, live := q.records.Memory()
+	_, saved := q.archive.shelved.Memory()
+	return q.archive.finished.Bytes(), live + saved
 }
 
 // HistoryRefs yields, for each job with a history, the command that would erase it, and its references. The iterator needs no lock.
 func (q *Queue) HistoryRefs() iter.Seq2[HistoryChange, []engine.Ref] {
-	id, attempts := q.Def.ID, btree.Clone(q.records.attempts.all)
+	id, attempts := q.Def.ID, q.records.Attempts()
 	blocks, _ := q.archive.finished.Before(math.MaxInt64, 0, math.MaxInt)
 	return func(yield func(HistoryChange, []engine.Ref) bool) {
-		for x := range btree.All(attempts) {
+		for number, x := range attempts.All {
 			var refs []engine.Ref
-			x.spans(func(span model.Span) { refs = append(refs, span.Ref) })
-			if !yield(HistoryChange{Queue: id, Op: EraseJob, Number: x.number}, refs) {
+			x.Spans(func(span model.Span) { refs = append(refs, span.Ref) })
+			if !yield(HistoryChange{Queue: id, Op: EraseJob, Number: number}, refs) {
 				return
 			}
 		}

@@ -3,7 +3,6 @@ package machine
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -29,7 +28,7 @@ func (q *Queue) Problems(now model.Instant) (all []Problem) {
 		return nil
 	}
 	if since := t.failures.failingSince(now); since != 0 {
-		count := max(q.retrying, btree.Len(q.lastErrors), 1) // the jobs may all be dead letters by now
+		count := max(q.retrying, q.lastErrors.Len(), 1) // the jobs may all be dead letters by now
 		all = append(all, Problem{JobProblem: model.JobProblem{
 			Reason: model.ProblemJobsFailing, Detail: t.lastError, Count: count, Age: time.Duration(now - since),
 		}})

@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -136,7 +136,7 @@ func TestMachineStatusOnRandomWalks(t *testing.T) {
 						[3]any{s.Position.Number(), s.Position.State, s.Place}, at)
 					states[s.Position.State]++
 				}
-				btree.Ascend(first.Queues[q.Def.ID].status.outcomes, func(o outcome) bool { fates[o.fate]++; return true })
+				first.Queues[q.Def.ID].status.Outcomes(func(o status.Outcome) bool { fates[o.Fate]++; return true })
 			}
 		}
 	}
@@ -262,7 +262,7 @@ func TestMachineStatusForgets(t *testing.T) {
 	s.finish("a", "")
 	s.finish("b", strings.Repeat("x", model.MaxResultBytes))
 	s.finish("c", strings.Repeat("x", model.MaxResultBytes-3*model.OutcomeBytes))
-	require.Equal(t, 3, s.q.status.len(), "they fit exactly")
+	require.Equal(t, 3, s.q.status.Len(), "they fit exactly")
 	s.finish("d", "")
 	require.Zero(t, s.status("a"))
 	require.Equal(t, model.FateDone, s.status("b").Fate)
@@ -303,11 +303,11 @@ func TestMachineStatusIsUpdatedInSteps(t *testing.T) {
 	}
 	update(model.StatusMemory{Window: time.Hour, MaxBytes: model.MinStatusBytes})
 	for _, left := range []int{n - stepLimit, 100} {
-		require.Equal(t, left, s.q.status.len())
+		require.Equal(t, left, s.q.status.Len())
 		require.LessOrEqual(t, s.m.woken, s.now)
 		s.apply(AppendTick(nil, s.now))
 	}
-	require.Equal(t, model.MinStatusBytes/model.OutcomeBytes, s.q.status.len())
+	require.Equal(t, model.MinStatusBytes/model.OutcomeBytes, s.q.status.Len())
 	require.Equal(t, model.FateDone, s.status(fmt.Sprint(n-1)).Fate)
 	update(model.StatusMemory{})
 	require.Zero(t, s.status(fmt.Sprint(n-1)))
@@ -345,14 +345,14 @@ func TestSnapshotVersionOfStatus(t *testing.T) {
 
 func TestSnapshotOfStatusCorrupt(t *testing.T) {
 	key := model.KeyOf([]byte("a"))
-	for name, corrupt := range map[string]func(s *statuses){
-		"a message that is not there": func(s *statuses) { s.add(tracked{number: 9}) },
-		"no slot":                     func(s *statuses) { s.add(tracked{number: 2, slot: model.NoSlot}) },
-		"no fate":                     func(s *statuses) { s.remember(outcome{key: key}) },
-		"dead without a reason":       func(s *statuses) { s.remember(outcome{key: key, fate: model.FateDead}) },
-		"in the future":               func(s *statuses) { s.remember(outcome{key: key, fate: model.FateDone, at: model.Never}) },
-		"out of order":                func(s *statuses) { s.remember(outcome{fate: model.FateDone}) },
-		"half a list of queues":       func(s *statuses) { s.remember(outcome{key: key, fate: model.FateDone, where: "\x02\x01"}) },
+	for name, corrupt := range map[string]func(s *status.Index){
+		"a message that is not there": func(s *status.Index) { s.Add(status.Tracked{Number: 9}) },
+		"no slot":                     func(s *status.Index) { s.Add(status.Tracked{Number: 2, Slot: model.NoSlot}) },
+		"no fate":                     func(s *status.Index) { s.Remember(status.Outcome{Key: key}) },
+		"dead without a reason":       func(s *status.Index) { s.Remember(status.Outcome{Key: key, Fate: model.FateDead}) },
+		"in the future":               func(s *status.Index) { s.Remember(status.Outcome{Key: key, Fate: model.FateDone, At: model.Never}) },
+		"out of order":                func(s *status.Index) { s.Remember(status.Outcome{Fate: model.FateDone}) },
+		"half a list of queues":       func(s *status.Index) { s.Remember(status.Outcome{Key: key, Fate: model.FateDone, Where: "\x02\x01"}) },
 	} {
 		s := tracking(t, model.Settings{})
 		s.finish("a", "")

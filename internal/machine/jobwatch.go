@@ -1,9 +1,6 @@
 package machine
 
-import (
-	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/model"
-)
+import "github.com/boursemq/bourse/internal/model"
 
 // watch collects the ids of the messages that end in a queue, while a caller of this broker waits for a job. It is not part of the state.
 type watch struct {
@@ -37,7 +34,7 @@ func (q *Queue) noteEnd(e *Entry) {
 	if q.watch == nil || q.status == nil {
 		return
 	}
-	if t, ok := btree.Get(q.status.messages, tracked{number: q.number(*e)}); ok {
-		q.watch.ended = append(q.watch.ended, t.key)
+	if t, ok := q.status.Find(q.number(*e)); ok {
+		q.watch.ended = append(q.watch.ended, t.Key)
 	}
 }

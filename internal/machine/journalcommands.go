@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
@@ -178,7 +177,7 @@ func (q *Queue) record(e *Entry, w *model.JournalWrite) (model.JournalEntry, *en
 }
 
 func (q *Queue) findsBySignal(j journal) bool {
-	return q.status != nil && btree.Has(q.status.messages, tracked{number: j.number})
+	return q.status != nil && q.status.Tracks(j.number)
 }
 
 // storeWritten stores a journal that a handler has written to.
@@ -207,9 +206,9 @@ func (q *Queue) signal(c *Signal) engine.Answer {
 	if q.status == nil {
 		return engine.Answer{Code: AnswerAbsent}
 	}
-	t, present := q.status.newest(c.Key)
+	t, present := q.status.Newest(c.Key)
 	if !present {
-		if o, ok := q.status.outcomeOf(c.Key); ok && o.fate == model.FateDead {
+		if o, ok := q.status.OutcomeOf(c.Key); ok && o.Fate == model.FateDead {
 			return engine.Answer{Code: AnswerNotWaiting}
 		}
 		return engine.Answer{Code: AnswerAbsent}

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/history"
 	"github.com/boursemq/bourse/internal/machine/ledger"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -97,32 +98,10 @@ func (m *Machine) endRefs(out []Effect) (kept int, _ []Effect) {
 
 // refBacklog is the references of more jobs than one command should free, see pendingFree.
 type refBacklog interface {
-	// len returns the number of jobs that are left.
-	len() int
-	// pop removes one of them, and appends its references.
-	pop([]engine.Ref) []engine.Ref
-}
-
-// freedTree is a refBacklog for the elements of all, except those that are in kept too.
-type freedTree[T spanHolder] struct{ all, kept *btree.Tree[T] }
-
-type spanHolder interface {
-	spans(yield func(model.Span))
-}
-
-func freeLater[T spanHolder](l *logRefs, all, kept *btree.Tree[T]) {
-	if btree.Len(all) > btree.Len(kept) {
-		l.later = append(l.later, freedTree[T]{all: all, kept: btree.Clone(kept)})
-	}
-}
-
-func (t freedTree[T]) len() int { return btree.Len(t.all) }
-
-func (t freedTree[T]) pop(refs []engine.Ref) []engine.Ref {
-	if x, _ := btree.DeleteMin(t.all); !btree.Has(t.kept, x) {
-		x.spans(func(span model.Span) { refs = append(refs, span.Ref) })
-	}
-	return refs
+	// Len returns the number of jobs that are left.
+	Len() int
+	// Pop removes one of them, and appends its references.
+	Pop([]engine.Ref) []engine.Ref
 }
 
 // freedBlocks is a refBacklog for finished jobs.
@@ -139,9 +118,9 @@ func (l *logRefs) freeBlocks(blocks []history.Block) {
 	l.later = append(l.later, many)
 }
 
-func (f *freedBlocks) len() int { return f.jobs }
+func (f *freedBlocks) Len() int { return f.jobs }
 
-func (f *freedBlocks) pop(refs []engine.Ref) []engine.Ref {
+func (f *freedBlocks) Pop(refs []engine.Ref) []engine.Ref {
 	if f.blocks[0].Len() == 0 {
 		f.blocks = f.blocks[1:]
 	}
@@ -149,4 +128,24 @@ func (f *freedBlocks) pop(refs []engine.Ref) []engine.Ref {
 	f.blocks[0].Pop(&j)
 	f.jobs--
 	return j.AppendRefs(refs)
+}
+
+func (l *logRefs) freeRecord(r status.Record) { r.Spans(l.free) }
+
+func (l *logRefs) freeLater(removed []status.Frozen) {
+	for _, many := range removed {
+		l.later = append(l.later, many)
+	}
+}
+
+// freedResults is a refBacklog for a resultStore.
+type freedResults struct{ all *btree.Tree[storedResult] }
+
+func (f freedResults) Len() int { return btree.Len(f.all) }
+
+func (f freedResults) Pop(refs []engine.Ref) []engine.Ref {
+	if x, _ := btree.DeleteMin(f.all); x.span.Ref != 0 {
+		refs = append(refs, x.span.Ref)
+	}
+	return refs
 }

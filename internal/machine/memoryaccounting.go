@@ -31,7 +31,7 @@ func (q *Queue) MemoryUsage() model.MemoryUsage {
 	if q.hasRecords() {
 		w = w.Plus(q.recordsMemory())
 	}
-	return w.Plus(q.status.memory()).Plus(q.flows.MemoryUsage())
+	return w.Plus(q.status.Memory()).Plus(q.flows.MemoryUsage())
 }
 
 // memoryTracker tracks the memory of a machine's queues, so that MemoryChange visits only those that have changed. It is not part of the

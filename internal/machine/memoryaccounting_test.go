@@ -166,7 +166,7 @@ var memoryFeatures = []struct {
 		s.sendSeveral(func(i int) model.Message { return model.Message{ID: fmt.Sprint(i)} })
 		s.attach(1, filled)
 		s.settleEach(s.effects(EffectDeliver), model.Settle{Kind: model.SettleAck, Result: longText})
-		require.GreaterOrEqual(s.t, s.q.status.len(), filled)
+		require.GreaterOrEqual(s.t, s.q.status.Len(), filled)
 	}},
 	{"unacked", model.Settings{}, nil, func(s *single) { s.deliverSeveral() }},
 	{"extended", model.Settings{}, nil, func(s *single) {

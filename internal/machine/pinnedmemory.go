@@ -32,7 +32,7 @@ func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
 	}
 	bytes[PinnedDedup] = q.ids.Memory()
 	bytes[PinnedInbox] = q.inbox.Memory()
-	bytes[PinnedStatus] = q.status.memory().IDs
+	bytes[PinnedStatus] = q.status.Memory().IDs
 	bytes[PinnedRates] = q.groups.BucketsMemory()
 	bytes[PinnedControls] = q.groups.ControlsMemory()
 	return bytes

@@ -1,9 +1,9 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/groups"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -20,7 +20,7 @@ func (q *Queue) preparePurge() *preparation {
 	q.prepared.purge = p
 	q.prepared.survivors = k
 	if q.status != nil {
-		k.kept.status = &statuses{present: newPresent()}
+		k.kept.status = status.NewSurvivors()
 	}
 	trees.Follow(&p.Rebuild, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.kept.dropSide(&d.Entry) })
 	if q.dedup().EndsWithMessage() {
@@ -87,10 +87,10 @@ func (k *survivors) keep(e Entry) {
 
 // refresh follows a change of the side state of e, which is kept.
 func (k *survivors) refresh(e *Entry) {
-	k.kept.records.take(k.q.number(*e))
+	k.kept.records.Take(k.q.number(*e))
 	k.keep(*e)
-	if e.Failures == 0 && k.kept.lastErrors != nil {
-		btree.Delete(k.kept.lastErrors, lastError{number: k.q.number(*e)})
+	if e.Failures == 0 && k.kept.lastErrors.Len() > 0 {
+		k.kept.lastErrors.Drop(k.q.number(*e))
 	}
 	if e.Failures == 0 && k.kept.crashes != nil {
 		k.kept.dropCrashes(k.q.number(*e))
@@ -109,10 +109,10 @@ func (k *survivors) swap() {
 	if s := q.journals; s != nil {
 		k.kept.journals = &journals{all: k.kept.makeJournals().all, durable: s.durable, extended: s.extended, latest: s.latest}
 	}
-	q.records.freeLater(q.refs, k.kept.records)
+	q.refs.freeLater(q.records.Without(k.kept.records))
 	q.sideTables = k.kept.sideTables
 	if q.status != nil {
-		q.status.present = k.kept.status.present
+		q.status.KeepOnly(k.kept.status)
 	}
 	q.groups.KeepOnly(k.groups)
 }

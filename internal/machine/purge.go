@@ -123,7 +123,7 @@ func (m *Machine) freePending(limit int, out []Effect) []Effect {
 			out = append(out, Effect{Kind: EffectFree, Ref: r.take().Ref})
 			continue
 		}
-		for _, ref := range r.records.pop(m.refs.freed[:0]) {
+		for _, ref := range r.records.Pop(m.refs.freed[:0]) {
 			out = append(out, Effect{Kind: EffectFree, Ref: ref})
 		}
 	}
@@ -167,7 +167,7 @@ func (m *Machine) TicksToFree() int {
 
 func (r *pendingFree) size() int {
 	if r.records != nil {
-		return r.records.len()
+		return r.records.Len()
 	}
 	return r.ready.Len() + r.ledger.Len() + btree.Len(r.delayed) + btree.Len(r.dying) + len(r.shelved)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/ledger"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -82,7 +83,7 @@ type Queue struct {
 	retrying                 int                   // the delayed messages that have failed, see countRetrying
 	ids                      dedup.Index           // remembered for Settings.Dedup
 	inbox                    dedup.Index           // the ids that consumers have ended with Inbox.Done
-	status                   *statuses             // nil without Settings.Status, unless a disabled one is retained
+	status                   *status.Index         // nil without Settings.Status, unless a disabled one is retained
 	retained                 *retained             // see disabledsettings.go; nil: nothing is retained
 	flows                    *flowgraph.State      // nil until the queue takes part in a flow
 	flowSeals                *btree.Tree[flowSeal] // only in ParkingQueue of a cluster, see flowwaiters.go; nil until there is one
@@ -116,7 +117,7 @@ type Queue struct {
 
 func newQueue(def model.QueueDef) *Queue {
 	q := &Queue{
-		Def: def, NextSeq: 1, ready: backlog.New(1), ledger: ledger.New(), status: newStatuses(def.Status), delays: def.IsDelayQueue(),
+		Def: def, NextSeq: 1, ready: backlog.New(1), ledger: ledger.New(), status: status.New(def.Status), delays: def.IsDelayQueue(),
 	}
 	q.groups = groups.New(&q.Def.Settings)
 	return q
@@ -153,8 +154,8 @@ func (q *Queue) forget(e *Entry) (shelved bool) {
 	if q.passedOn.recent != nil {
 		q.passedOn.remove(q.number(*e))
 	}
-	if !q.records.isEmpty() {
-		q.records.take(q.number(*e)).free(q.refs)
+	if !q.records.IsEmpty() {
+		q.refs.freeRecord(q.records.Take(q.number(*e)))
 	}
 	q.dropSide(e)
 	return shelved

@@ -31,8 +31,8 @@ func (s *Salvager) DiscardRecords(intact func(engine.Ref) bool, free func(engine
 
 func (q *Queue) discardHistory(unlessLost relocation, intact func(engine.Ref) bool, free func(engine.Ref)) {
 	for _, t := range q.recordTables() {
-		for x := range btree.All(btree.Clone(t.attempts.all)) {
-			t.setAttempts(x.number, x.attempts.Moved(unlessLost))
+		for number, x := range t.Attempts().All {
+			t.SetAttempts(number, x.Attempts.Moved(unlessLost))
 		}
 	}
 	q.archive.finished.Change(func(j *history.Job) {
@@ -63,26 +63,26 @@ func lostValues(had, has model.Pins) func(string) string {
 }
 
 func (q *Queue) discardValues(unlessLost func(engine.Ref) engine.Ref) {
-	for x := range btree.All(btree.Clone(q.records.pins.all)) {
-		left := x.pins.Moved(unlessLost)
-		if left == x.pins {
+	for number, x := range q.records.Pins().All {
+		left := x.Pins.Moved(unlessLost)
+		if left == x.Pins {
 			continue
 		}
-		q.records.setPins(x.number, left)
-		_, e, _ := q.Locate(model.Position{Seq: x.number})
+		q.records.SetPins(number, left)
+		_, e, _ := q.Locate(model.Position{Seq: number})
 		own := q.extraOf(&e)
-		own.progress = lostValues(x.pins, left)(own.progress)
+		own.progress = lostValues(x.Pins, left)(own.progress)
 		q.setExtra(own)
 		if j := q.journalOf(&e); j.Journal != "" {
-			j.Journal = j.ChangeValues(lostValues(x.pins, left))
+			j.Journal = j.ChangeValues(lostValues(x.Pins, left))
 			j.started = j.started && j.Started()
 			q.setJournal(j)
 		}
 	}
 	shelved := &q.archive.shelved
-	for x := range btree.All(btree.Clone(shelved.pins.all)) {
-		left := x.pins.Moved(unlessLost)
-		shelved.setPins(x.number, left)
-		q.flows.ChangeShelvedValues(x.number, lostValues(x.pins, left))
+	for number, x := range shelved.Pins().All {
+		left := x.Pins.Moved(unlessLost)
+		shelved.SetPins(number, left)
+		q.flows.ChangeShelvedValues(number, lostValues(x.Pins, left))
 	}
 }

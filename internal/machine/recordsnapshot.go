@@ -4,6 +4,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -19,20 +20,20 @@ import (
 
 func (q *Queue) hasRecords() bool {
 	a := &q.archive
-	return q.Def.KeepsHistory() || !q.records.isEmpty() || !a.shelved.isEmpty() || a.sawAttempts || btree.Len(a.results.all) > 0
+	return q.Def.KeepsHistory() || !q.records.IsEmpty() || !a.shelved.IsEmpty() || a.sawAttempts || btree.Len(a.results.all) > 0
 }
 
 func (q *Queue) viewRecords() func(*sectionWriter) {
 	head := q.appendWorkers(wire.AppendBool(nil, q.archive.sawAttempts))
-	var tables []func(*sectionWriter)
+	var tables []status.WriteFunc
 	for _, t := range q.recordTables() {
-		tables = append(tables, t.pins.view(), t.attempts.view())
+		tables = append(tables, t.View()...)
 	}
 	results, finished := btree.Clone(q.archive.results.all), q.archive.finished.View()
 	return func(w *sectionWriter) {
 		*w.buf = append(*w.buf, head...)
 		for _, write := range tables {
-			write(w)
+			write(w.buf, w.room, w.moved)
 		}
 		*w.buf = wire.AppendUvarint(*w.buf, uint64(btree.Len(results)))
 		btree.Ascend(results, func(x storedResult) bool {
@@ -79,7 +80,7 @@ func (m *Machine) decodeRecords(q *Queue, r *wire.Reader, keep func(engine.Ref))
 	q.archive.sawAttempts = r.Bool()
 	q.decodeWorkers(r)
 	for _, t := range q.recordTables() {
-		t.decode(r)
+		t.Decode(r)
 	}
 	q.archive.results.decode(r)
 	q.archive.finished.Decode(r, m.Now)
@@ -107,10 +108,13 @@ func (s *resultStore) decode(r *wire.Reader) {
 // RecordRefs yields each reference of the values and the history of q.
 func (q *Queue) RecordRefs(yield func(engine.Ref)) {
 	for _, t := range q.recordTables() {
-		refsIn(t.pins.all, yield)
-		refsIn(t.attempts.all, yield)
+		t.Refs(yield)
 	}
-	refsIn(q.archive.results.all, yield)
+	for x := range btree.All(q.archive.results.all) {
+		if x.span.Ref != 0 {
+			yield(x.span.Ref)
+		}
+	}
 	q.archive.finished.Refs(yield)
 }
 
@@ -128,8 +132,8 @@ func (q *Queue) recordsHaveJobs() bool {
 	}
 	shelved := func(number uint64) bool { return q.flows != nil && q.flows.IsShelved(number) }
 	a := &q.archive
-	return q.records.pins.ownedBy(present) && q.records.attempts.ownedBy(present) && a.shelved.pins.ownedBy(shelved) &&
-		a.shelved.attempts.ownedBy(shelved) && (a.finished.Len() == 0 || q.Def.KeepsHistory() && a.finished.Bytes() <= q.Def.HistoryBytes())
+	return q.records.OwnedBy(present) && a.shelved.OwnedBy(shelved) &&
+		(a.finished.Len() == 0 || q.Def.KeepsHistory() && a.finished.Bytes() <= q.Def.HistoryBytes())
 }
 
 func (q *Queue) checkRecords() {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine/dedup"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -19,10 +20,10 @@ import (
 type copySet struct {
 	queue   model.QueueID
 	key     model.IDKey
-	until   model.Instant // the end of Dedup.Window for the first message; 0 without a window
-	numbers []uint64      // ascending
-	job     uint64        // the number of the message that most likely held the id
-	hidden  []tracked     // the copies that were removed from the index of Status, so that signals reach the job
+	until   model.Instant    // the end of Dedup.Window for the first message; 0 without a window
+	numbers []uint64         // ascending
+	job     uint64           // the number of the message that most likely held the id
+	hidden  []status.Tracked // the copies that were removed from the index of Status, so that signals reach the job
 }
 
 type queueKey struct {
@@ -68,7 +69,7 @@ func (s *Salvager) insert(q *Queue, in *incoming, from origin) {
 	if !s.keepsID(q, set.job) {
 		set.job = number
 	} else if q.status != nil {
-		if t, ok := q.status.remove(number); ok {
+		if t, ok := q.status.Remove(number); ok {
 			set.hidden = append(set.hidden, t)
 		}
 	}
@@ -108,8 +109,8 @@ func (s *Salvager) MergeCopies(read func(model.Entry, *model.Message) error, fre
 		}
 		if q.status != nil {
 			for _, t := range set.hidden {
-				if _, _, ok := q.Locate(model.Position{Seq: t.number}); ok {
-					q.status.add(t)
+				if _, _, ok := q.Locate(model.Position{Seq: t.Number}); ok {
+					q.status.Add(t)
 				}
 			}
 		}

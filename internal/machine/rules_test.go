@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/testenv"
 	"github.com/boursemq/bourse/internal/topology"
@@ -128,7 +127,7 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 
 			q := w.m.Queues[walkedQueue]
 			seen["holds"] += len(slices.Collect(q.groups.Holds))
-			seen["last errors"] += btree.Len(q.lastErrors)
+			seen["last errors"] += q.lastErrors.Len()
 			seen["generated ids"] += q.ids.Generated()
 			seen["retained settings"] += int(bit(q.retained != nil))
 		}

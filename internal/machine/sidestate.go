@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -13,11 +14,11 @@ type sideState struct {
 	optional  optional
 	extra     extra
 	journal   journal
-	tracked   tracked // its element in the index of Settings.Status
+	tracked   status.Tracked // its element in the index of Settings.Status
 	lastError string
 	overhead  uint32 // see bodysizes.go
 	crashes   uint8
-	record    jobRecord // whoever drops it must free it
+	record    status.Record // whoever drops it must free it
 }
 
 // sideTables stores the side state of the messages of a queue. Each part has a table of its own, which is nil until a message has that
@@ -29,14 +30,14 @@ type sideTables struct {
 	timed      int                     // how many optionals have timed set
 	extras     *btree.Tree[extra]
 	journals   *journals
-	lastErrors *btree.Tree[lastError]
+	lastErrors status.LastErrors
 	overheads  *overheads
 	crashes    *crashTable
-	records    recordTables // recordsMemory counts them
+	records    status.Records // recordsMemory counts them
 }
 
 func (t *sideTables) memory() int64 {
-	return btree.Bytes(t.optionals) + btree.Bytes(t.numbers) + btree.Bytes(t.extras) + t.journals.memory() + btree.Bytes(t.lastErrors) +
+	return btree.Bytes(t.optionals) + btree.Bytes(t.numbers) + btree.Bytes(t.extras) + t.journals.memory() + t.lastErrors.Memory() +
 		t.overheads.memory() + t.crashes.memory()
 }
 
@@ -44,10 +45,10 @@ func (t *sideTables) memory() int64 {
 func (q *Queue) sideOf(e *Entry) sideState {
 	side := sideState{
 		optional: q.optionalOf(*e), extra: q.extraOf(e), journal: q.journalOf(e), lastError: q.lastError(e), overhead: q.overheadOf(e),
-		crashes: q.crashesOf(e), record: q.records.of(q.number(*e)),
+		crashes: q.crashesOf(e), record: q.records.Of(q.number(*e)),
 	}
 	if q.status != nil {
-		side.tracked, _ = btree.Get(q.status.messages, tracked{number: q.number(*e)})
+		side.tracked, _ = q.status.Find(q.number(*e))
 	}
 	return side
 }
@@ -68,12 +69,12 @@ func (q *Queue) putSide(e *Entry, side *sideState) {
 		side.journal.number = number
 		q.setJournal(side.journal)
 	}
-	if side.tracked.key != (model.IDKey{}) {
-		side.tracked.number = number
-		q.status.add(side.tracked)
+	if side.tracked.Key != (model.IDKey{}) {
+		side.tracked.Number = number
+		q.status.Add(side.tracked)
 	}
 	if side.lastError != "" {
-		q.putError(number, side.lastError)
+		q.lastErrors.Put(number, side.lastError)
 	}
 	if side.overhead != 0 {
 		q.setOverhead(e, side.overhead)
@@ -81,8 +82,8 @@ func (q *Queue) putSide(e *Entry, side *sideState) {
 	if side.crashes != 0 {
 		q.putCrashes(crashCount{number: number, crashes: side.crashes})
 	}
-	if side.record != (jobRecord{}) {
-		q.records.set(number, side.record)
+	if side.record != (status.Record{}) {
+		q.records.Set(number, side.record)
 	}
 }
 
@@ -93,13 +94,13 @@ func (q *Queue) dropSide(e *Entry) {
 	}
 	q.dropJournal(e)
 	if q.status != nil {
-		q.status.remove(q.number(*e))
+		q.status.Remove(q.number(*e))
 	}
 	q.forgetError(e)
 	q.forgetCrashes(e)
 	q.dropOverhead(e)
-	if !q.records.isEmpty() {
-		q.records.take(q.number(*e))
+	if !q.records.IsEmpty() {
+		q.records.Take(q.number(*e))
 	}
 	q.dropOptional(*e) // it is the last, because it has the number by which the other parts are found
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/groups"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -34,8 +35,8 @@ type queueView struct {
 	head      []byte
 	optionals *btree.Tree[optional]
 	ids       [2]dedup.View // of Dedup, of the inbox
-	status    *statuses
-	errors    *btree.Tree[lastError]
+	status    *status.Index
+	errors    status.LastErrors
 	jobs      jobsView
 	journals  *btree.Tree[journal]
 	groups    groups.OrderView
@@ -109,7 +110,7 @@ func (m *Machine) appendDeclared(dst []byte) []byte {
 }
 
 func (q *Queue) view(ruled bool) queueView {
-	v := queueView{ready: q.ready.View(), status: q.status.view(), jobs: q.viewJobs(), sections: q.viewSections()}
+	v := queueView{ready: q.ready.View(), status: q.status.View(), jobs: q.viewJobs(), sections: q.viewSections()}
 	v.journals = q.journals.view()
 	if ruled {
 		v.head = q.retained.appendTo(v.head)
@@ -125,9 +126,7 @@ func (q *Queue) view(ruled bool) queueView {
 		v.optionals = btree.Clone(q.optionals)
 	}
 	v.ids = [...]dedup.View{q.ids.View(), q.inbox.View()}
-	if q.lastErrors != nil {
-		v.errors = btree.Clone(q.lastErrors)
-	}
+	v.errors = q.lastErrors.View()
 	v.groups = q.groups.ViewOrder()
 	if q.delayed != nil {
 		v.delayed = btree.Clone(q.delayed)
@@ -194,16 +193,10 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			ids.Write(&buf, room, v.layout >= ruledLayout)
 		}
 		if q.status != nil {
-			q.status.write(&buf, room)
+			q.status.Write(&buf, room)
 		}
 		if v.layout >= ruledLayout {
-			buf = wire.AppendUvarint(buf, uint64(btree.Len(q.errors)))
-		}
-		if q.errors != nil {
-			btree.Ascend(q.errors, func(x lastError) bool {
-				buf = x.appendTo(buf)
-				return room()
-			})
+			q.errors.Write(&buf, room)
 		}
 		if v.layout >= jobsLayout {
 			q.jobs.write(&buf, room)

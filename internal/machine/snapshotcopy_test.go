@@ -49,7 +49,7 @@ func TestACopySharesTheDelayedMessages(t *testing.T) {
 		e := Entry{Seq: queue.NextSeq, Ref: engine.Ref(queue.NextSeq), Failures: 1, HasOptional: true}
 		queue.NextSeq++
 		queue.setOptional(optional{seq: e.Seq, start: due})
-		queue.putError(e.Seq, "x")
+		queue.lastErrors.Put(e.Seq, "x")
 		queue.delay(e, due)
 	}
 	state := source.AppendTo(nil)

@@ -169,11 +169,11 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	q.noteSeqs()
 	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
 	if q.status != nil {
-		q.status.decode(r, m.Now)
-		untaken = btree.Len(q.status.messages)
+		q.status.Decode(r, m.Now)
+		untaken = q.status.Messages()
 	}
 	if ruled {
-		q.decodeErrors(r, source.errors)
+		q.lastErrors.Decode(r, source.errors)
 	}
 	if l >= jobsLayout {
 		q.decodeJobs(r)
@@ -185,8 +185,8 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 	taken := func(e Entry) Entry {
 		withJournal.add(q, &e)
 		extras += int(bit(!q.extraOf(&e).isEmpty()))
-		errors += int(bit(e.Failures > 0 && btree.Has(q.lastErrors, lastError{number: q.number(e)})))
-		if q.status != nil && btree.Has(q.status.messages, tracked{number: q.number(e)}) {
+		errors += int(bit(e.Failures > 0 && q.lastErrors.Has(q.number(e))))
+		if q.status != nil && q.status.Tracks(q.number(e)) {
 			untaken--
 		}
 		if q.dedup().EndsWithMessage() && q.ids.Has(q.number(e)) {
@@ -245,7 +245,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		q.groups.DecodeHolds(r)
 	}
 	if optionals != btree.Len(q.optionals) || q.dedup().EndsWithMessage() && ids != q.ids.Len() || untaken != 0 ||
-		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !withJournal.matches(q) ||
+		errors != q.lastErrors.Len() || extras != btree.Len(q.extras) || !withJournal.matches(q) ||
 		!q.consumers.OnlyActiveHolds() || !q.holdsHaveConsumers() {
 		r.Fail()
 	}

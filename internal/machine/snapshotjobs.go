@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/groups"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -11,7 +12,7 @@ import (
 // they decide whether a message counts against its group, and whether that group is blocked.
 type jobsView struct {
 	extras  *btree.Tree[extra]
-	listing *btree.Tree[listed]
+	listing status.ListingView
 	buckets groups.BucketsView
 }
 
@@ -20,21 +21,19 @@ func (q *Queue) viewJobs() jobsView {
 	if q.extras != nil {
 		v.extras = btree.Clone(q.extras)
 	}
-	if q.status != nil && q.status.listing != nil {
-		v.listing = btree.Clone(q.status.listing)
-	}
+	v.listing = q.status.ViewListing()
 	return v
 }
 
 // write appends each of the three trees as a count and its elements in order.
 func (v *jobsView) write(buf *[]byte, room func() bool) {
 	trees.Write(v.extras, buf, room, extra.appendTo)
-	trees.Write(v.listing, buf, room, listed.appendTo)
+	v.listing.Write(buf, room)
 	v.buckets.Write(buf, room)
 }
 
 func (q *Queue) decodeJobs(r *wire.Reader) {
 	q.decodeExtras(r)
-	q.decodeListing(r)
+	q.status.DecodeListing(r)
 	q.groups.DecodeBuckets(r)
 }

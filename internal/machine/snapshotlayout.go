@@ -89,7 +89,7 @@ func (m *Machine) readRules(r *wire.Reader) (layout, error) {
 //	          groups    see order.head; then by position: turn, name
 //	          ids       count, then by seq: key, seq, until, {generated}
 //	          inbox     likewise
-//	          status    with Settings.Status: see statuses.write
+//	          status    with Settings.Status: see status.Index.Write
 //	          {errors   count, then by number: number, text}
 //	          jobs      see jobsView.write; from jobsLayout on
 //	          journals  count, then by number: number, journal, started; from durableLayout on

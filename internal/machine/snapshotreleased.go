@@ -63,7 +63,7 @@ func (m *Machine) hasJobState() bool {
 	}
 	return slices.ContainsFunc(m.schedules.all, func(s *model.ScheduleState) bool { return s.Message.OwnRetries() }) ||
 		slices.ContainsFunc(m.Order, func(q *Queue) bool {
-			return btree.Len(q.extras) > 0 || q.status != nil && btree.Len(q.status.listing) > 0 || q.Def.WorkflowField() != "" ||
+			return btree.Len(q.extras) > 0 || q.status.HasListed() || q.Def.WorkflowField() != "" ||
 				q.dedup().WorkflowField() != ""
 		})
 }
@@ -71,7 +71,7 @@ func (m *Machine) hasJobState() bool {
 // hasRulesState reports whether the snapshot needs the parts that came with RulesJobs.
 func (m *Machine) hasRulesState() bool {
 	return m.rules.needsLayout() || m.Topology.HasVersions() || slices.ContainsFunc(m.Order, func(q *Queue) bool {
-		return q.retained != nil || q.ids.Generated() > 0 || btree.Len(q.lastErrors) > 0 || q.groups.HasHolds()
+		return q.retained != nil || q.ids.Generated() > 0 || q.lastErrors.Len() > 0 || q.groups.HasHolds()
 	})
 }
 

@@ -29,9 +29,8 @@ func (m *Machine) shift(by model.Instant) {
 		trees.Rewrite(&q.optionals, newOptionals, func(x *optional) { move(&x.start) })
 		q.ids.Shift(move)
 		q.inbox.Shift(move)
-		if s := q.status; s != nil {
-			trees.Rewrite(&s.messages, newTracked, func(t *tracked) { move(&t.deliveredAt) })
-			trees.Rewrite(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
+		if q.status != nil {
+			q.status.Shift(move)
 		}
 		q.groups.Shift(move)
 		if r := q.retained; r != nil {

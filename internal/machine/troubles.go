@@ -65,7 +65,7 @@ func (q *Queue) trackSuccess(e *Entry, done bool) {
 }
 
 // holdsFailedJobs reports whether q is known to have messages that have failed.
-func (q *Queue) holdsFailedJobs() bool { return q.retrying > 0 || btree.Len(q.lastErrors) > 0 }
+func (q *Queue) holdsFailedJobs() bool { return q.retrying > 0 || q.lastErrors.Len() > 0 }
 
 // currentTroubles returns nil if q has no troubles, or if they are over at the time now.
 func (q *Queue) currentTroubles(now model.Instant) *troubles {

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -23,7 +24,7 @@ func TestAcksDue(t *testing.T) {
 		{commands: "queue q; attach c q prefetch=9; enqueue a q group=g", awaited: true},
 		{commands: "queue q until-done; attach c q prefetch=9; enqueue a q", awaited: true},
 		{"queue q; attach c q prefetch=9; enqueue a q", func(q *Queue) { q.Def.Concurrency = 5 }, true},
-		{"queue q; attach c q prefetch=9; enqueue a q", func(q *Queue) { q.status = new(statuses) }, true},
+		{"queue q; attach c q prefetch=9; enqueue a q", func(q *Queue) { q.status = new(status.Index) }, true},
 		{"queue q; attach c q prefetch=9; enqueue a q", func(q *Queue) { q.flows = new(flowgraph.State) }, true},
 	} {
 		s := newScript(t, false)

@@ -15,7 +15,7 @@ func (q *Queue) storeValues(number uint64) {
 	if !q.rules.leavesValuesInLog() {
 		return
 	}
-	pins := q.records.pinsOf(number)
+	pins := q.records.PinsOf(number)
 	var j journal
 	if q.journals != nil {
 		j, _ = btree.Get(q.journals.all, journal{number: number})
@@ -29,7 +29,7 @@ func (q *Queue) storeValues(number uint64) {
 		j.Journal = stored
 		q.setJournal(j)
 	}
-	q.records.setPins(number, q.usedPins(pins, j.Journal, x.progress))
+	q.records.SetPins(number, q.usedPins(pins, j.Journal, x.progress))
 }
 
 // usedPins returns the pins of a journal and of one more value, and frees the others.
@@ -58,7 +58,7 @@ func (q *Queue) usedPins(pins model.Pins, j model.Journal, more string) model.Pi
 // ownSize returns the size of e without the values that it has carried into q.
 func (q *Queue) ownSize(e *Entry) int {
 	size := int(e.Size)
-	pins := q.records.pinsOf(q.number(*e))
+	pins := q.records.PinsOf(q.number(*e))
 	if pins == "" {
 		return size
 	}
@@ -71,7 +71,7 @@ func (q *Queue) ownSize(e *Entry) int {
 }
 
 // Pins returns where the log has the values of the message with a number.
-func (q *Queue) Pins(number uint64) model.Pins { return q.records.pinsOf(number) }
+func (q *Queue) Pins(number uint64) model.Pins { return q.records.PinsOf(number) }
 
 // Carried returns what the message at p takes along into another queue, and the pins of the handles in that.
 func (q *Queue) Carried(p model.Position) (model.Carried, model.Pins) {
@@ -83,11 +83,11 @@ func (q *Queue) Carried(p model.Position) (model.Carried, model.Pins) {
 	if p.State == model.StateDying && q.RunsDurableJobs() && e.Deliveries > 0 {
 		j = q.journalOrNew(&e)
 	}
-	record := q.records.of(p.Number())
+	record := q.records.Of(p.Number())
 	if q.ownSize(&e) > model.MaxJobBytes { // with its attempts it might not fit into a command
-		record.attempts = ""
+		record.Attempts = ""
 	}
-	return model.Carried{Progress: q.extraOf(&e).progress, Journal: j.Journal, Attempts: record.attempts}, record.pins
+	return model.Carried{Progress: q.extraOf(&e).progress, Journal: j.Journal, Attempts: record.Attempts}, record.Pins
 }
 
 // resultStore has the long results in the outcomes of a queue, or in the flows of ParkingQueue. Equal results share a place.
@@ -97,12 +97,6 @@ type storedResult struct {
 	handle string // or a signalKey
 	span   model.Span
 	users  uint64
-}
-
-func (x storedResult) spans(yield func(model.Span)) {
-	if x.span.Ref != 0 {
-		yield(x.span)
-	}
 }
 
 // retain returns what to keep of a result: its handle if it is longer than inline, and else itself. A result that looks like a handle
@@ -148,7 +142,9 @@ func (s *resultStore) find(kept string) (storedResult, bool) {
 }
 
 func (s *resultStore) clear(l *logRefs) {
-	freeLater(l, s.all, nil)
+	if btree.Len(s.all) > 0 {
+		l.later = append(l.later, freedResults{s.all})
+	}
 	s.all = nil
 }
 
