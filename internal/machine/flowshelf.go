@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
@@ -68,10 +69,10 @@ func (q *Queue) handlerReturned(id model.ConsumerID, tag uint64, outcome model.S
 func (q *Queue) shelve(e *Entry, done bool) {
 	side := q.sideOf(e)
 	if done {
-		side.journal = journal{}
+		side.journal = journal.Job{}
 	}
 	switch {
-	case side.journal.suspended:
+	case side.journal.Suspended:
 		side.optional.start = q.delayOf(e.Seq)
 	case e.Deliveries > 0:
 		side.optional.start = 0
@@ -97,7 +98,7 @@ func unshelved(j *flowgraph.ShelvedJob, own model.Journal, record status.Record)
 	return sideState{
 		optional: optional{ttl: j.TTL, start: j.ReadyAt, group: j.Group},
 		extra:    extra{retry: j.Retry, progress: j.Progress, label: j.Label},
-		journal:  journal{Journal: own},
+		journal:  journal.Job{Journal: own},
 		overhead: j.Overhead,
 		record:   record,
 	}

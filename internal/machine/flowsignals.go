@@ -106,7 +106,7 @@ func (q *Queue) recordShelved(c *Record) engine.Answer {
 		return errorAnswer(err)
 	}
 	q.setShelvedJournal(number, j)
-	q.makeJournals().durable = true
+	q.makeJournals().MarkDurable()
 	return recordedAnswer(entry)
 }
 

@@ -6,6 +6,7 @@ import (
 	"math/bits"
 
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -74,7 +75,7 @@ func incomingStep(step *flowgraph.StepMessage, known *sideState) incoming {
 
 // takeStep applies an EventRelease.
 func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect {
-	known := sideState{journal: journal{Journal: model.Journal(n.Text)}}
+	known := sideState{journal: journal.Job{Journal: model.Journal(n.Text)}}
 	if n.Text != "" && m.Role == RoleAll { // the event of another log has brought the values
 		known.journal.Journal, known.record.Pins = m.queue(model.ParkingID).takeSignals(known.journal.Journal)
 	}
@@ -99,7 +100,7 @@ func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect 
 // admitStep inserts a released or restored step that is linked to its flow, and evicts other messages if the overflow policy says so.
 func (m *Machine) admitStep(q *Queue, in *incoming, out []Effect) []Effect {
 	if j := in.known.journal; j.Journal != "" && j.Started() {
-		q.makeJournals().durable = true
+		q.makeJournals().MarkDurable()
 	}
 	before, _ := q.Length()
 	q.stepArrived()

@@ -35,7 +35,7 @@ func (q *Queue) LargestGroups(n int, now model.Instant) []model.GroupStats {
 func (q *Queue) GroupStats(name string, now model.Instant) model.GroupStats {
 	s := q.groups.Stats(name)
 	if q.journals != nil {
-		s.Suspended = q.journals.suspendedIn.of(name)
+		s.Suspended = q.journals.SuspendedIn(name)
 	}
 	if s.Ready > 0 {
 		e := q.firstOf(q.groups.Find(name))

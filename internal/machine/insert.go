@@ -110,13 +110,13 @@ func (q *Queue) insert(in *incoming, from origin) uint64 {
 	}
 
 	due := side.optional.start
-	suspended := side.journal.suspended
+	suspended := side.journal.Suspended
 	if due <= q.now || suspended {
 		side.optional.start = 0
 		side.optional.timed = false
 	}
 	side.optional.start = min(side.optional.start, q.now+model.Instant(model.MaxDelay))
-	side.journal.suspended = false
+	side.journal.Suspended = false
 	q.putSide(&e, &side)
 	if in.Flags&model.FlagJob != 0 || in.known != nil {
 		q.storeValues(e.Seq)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -62,7 +63,7 @@ func TestSideStateIsMovedWhole(t *testing.T) {
 	side := sideState{
 		optional:  optional{ttl: time.Hour, start: 5, group: "g"},
 		extra:     extra{retry: "r", progress: "p", label: "l"},
-		journal:   journal{Journal: model.NewJournal(7)},
+		journal:   journal.Job{Journal: model.NewJournal(7)},
 		tracked:   status.Tracked{Key: model.KeyOf([]byte("id"))},
 		lastError: "failed",
 		overhead:  30,

@@ -1,8 +1,7 @@
 package machine
 
 import (
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -15,65 +14,26 @@ import (
 //   - started: it does not expire, is not evicted, and no duplicate replaces it.
 //   - suspended: it counts neither against the length limits nor against its message group, and Backoff.AtTail does not move it.
 
-// journals is what a queue knows about durable jobs.
-//
-// Invariants, tested by checkJournals:
-//  1. Each journal is valid, and belongs to a message that is in the queue.
-//  2. A journal is suspended exactly if it has a pending entry. Its message is then delayed.
-//  3. A journal is started only in a durable queue, and only if a handler has written to it.
-//  4. suspended, suspendedBytes and suspendedIn are the sums over the suspended messages.
-type journals struct {
-	all *btree.Tree[journal]
-	// durable says that a durable handler has run in this queue. It is set before the first step runs, and is never cleared. From then on
-	// each dead letter gets a journal, which preserves the origin of a job that has died before its first commit.
-	durable bool
-	// extended says that the queue has had a journal which earlier releases cannot read. It is never cleared, since the record of a message
-	// in the log may hold such a journal for longer than the queue does.
-	extended bool
-
-	suspended      int
-	suspendedBytes int64
-	suspendedIn    suspendedGroups
-
-	latest JournalChanges // not part of the state
-}
-
-// journal is the journal of one message. It is never changed in place.
-type journal struct {
-	number uint64 // of the message
-	model.Journal
-	// started is false in a dead-letter queue, whose TTL and length limits must apply to dead letters with journals too.
-	started   bool
-	suspended bool
-}
-
-// JournalChanges says what has to be durable before the journals of a queue may be shown.
-type JournalChanges struct {
-	Command engine.Ref    // the last command that wrote to a journal
-	Timer   model.Instant // when a timer last ended a suspension, which any command may do
-}
-
-func (q *Queue) makeJournals() *journals {
+func (q *Queue) makeJournals() *journal.Table {
 	if q.journals == nil {
-		q.journals = &journals{all: newJournals()}
+		q.journals = journal.New()
 	}
 	return q.journals
 }
 
 // journalOf returns the journal of e, which is "" if it has none.
-func (q *Queue) journalOf(e *Entry) journal {
+func (q *Queue) journalOf(e *Entry) journal.Job {
 	if q.journals == nil {
-		return journal{}
+		return journal.Job{}
 	}
-	j, _ := btree.Get(q.journals.all, journal{number: q.number(*e)})
-	return j
+	return q.journals.Of(q.number(*e))
 }
 
 // journalOrNew is journalOf, but returns a journal without entries if e has none. It does not store that.
-func (q *Queue) journalOrNew(e *Entry) journal {
+func (q *Queue) journalOrNew(e *Entry) journal.Job {
 	j := q.journalOf(e)
 	if j.Journal == "" {
-		j = journal{number: q.number(*e), Journal: model.NewJournal(q.originOf(e))}
+		j = journal.Job{Number: q.number(*e), Journal: model.NewJournal(q.originOf(e))}
 	}
 	return j
 }
@@ -86,31 +46,27 @@ func (q *Queue) originFor(number uint64, arrived model.Instant) uint64 {
 	return max(route.Mix64(route.Mix64(route.Mix64(uint64(q.Def.ID))^number)^uint64(arrived)), 1)
 }
 
-func (q *Queue) setJournal(j journal) {
-	s := q.makeJournals()
-	btree.ReplaceOrInsert(s.all, j)
-	if !s.extended && q.rules.marksExtendedJournals() {
-		s.extended = j.Extended()
-	}
+func (q *Queue) setJournal(j journal.Job) {
+	q.makeJournals().Set(j, q.rules.marksExtendedJournals())
 }
 
 func (q *Queue) dropJournal(e *Entry) {
 	if q.journals != nil {
-		btree.Delete(q.journals.all, journal{number: q.number(*e)})
+		q.journals.Drop(q.number(*e))
 	}
 }
 
-func (q *Queue) started(e *Entry) bool { return q.journals != nil && q.journalOf(e).started }
+func (q *Queue) started(e *Entry) bool { return q.journals != nil && q.journalOf(e).StartedHere }
 
-func (q *Queue) isSuspended(e *Entry) bool { return q.journals != nil && q.journalOf(e).suspended }
+func (q *Queue) isSuspended(e *Entry) bool { return q.journals != nil && q.journalOf(e).Suspended }
 
 // arrivingJournal returns the journal of e, which is arriving and brings j along.
-func (q *Queue) arrivingJournal(e *Entry, j model.Journal) journal {
+func (q *Queue) arrivingJournal(e *Entry, j model.Journal) journal.Job {
 	if j.Origin() == 0 {
 		j = j.WithOrigin(q.originOf(e))
 	}
 	_, suspended := j.Pending()
-	return journal{Journal: j, started: q.RunsDurableJobs() && j.Started(), suspended: suspended}
+	return journal.Job{Journal: j, StartedHere: q.RunsDurableJobs() && j.Started(), Suspended: suspended}
 }
 
 // suspendAgain suspends e, which has just become ready, because its journal has arrived with a pending entry.
@@ -118,7 +74,7 @@ func (q *Queue) suspendAgain(e Entry, until model.Instant) {
 	e, _ = q.takeReady(e.Level, e.Seq)
 	e.Deliveries = 1 // a suspended job has been delivered
 	j := q.journalOf(&e)
-	j.suspended = true
+	j.Suspended = true
 	q.setJournal(j)
 	q.uncount(&e)
 	q.delay(e, max(until, q.now))
@@ -138,9 +94,7 @@ func (q *Queue) carriesJournal(e *Entry, r wire.Reader) bool {
 // countSuspended adds e, which enters or leaves the delayed messages, n times to the totals if it is suspended.
 func (q *Queue) countSuspended(e *Entry, n int) {
 	if q.isSuspended(e) {
-		q.journals.suspended += n
-		q.journals.suspendedBytes += int64(n) * int64(e.Size)
-		q.journals.suspendedIn.add(q.optionalOf(*e).group, n)
+		q.journals.CountSuspended(q.optionalOf(*e).group, e.Size, n)
 		if q.overheads != nil {
 			q.overheads.suspended.add(int64(n), e, q.overheadOf(e))
 		}
@@ -152,20 +106,20 @@ func (q *Queue) suspendedTotals() (messages int, bytes int64) {
 	if q.journals == nil {
 		return 0, 0
 	}
-	return q.journals.suspended, q.journals.suspendedBytes
+	return q.journals.Suspended(), q.journals.SuspendedBytes()
 }
 
 // resume ends the suspension of e, whose time is over, and makes it ready. e was just taken out of the delayed messages.
 func (q *Queue) resume(e Entry) {
 	j := q.journalOf(&e)
 	j.Journal = j.Elapsed(q.wallTime())
-	q.journals.latest.Timer = q.now
+	q.journals.NoteTimer(q.now)
 	q.wake(e, j)
 }
 
 // wake makes the suspended message e ready, with a journal whose pending entry has ended.
-func (q *Queue) wake(e Entry, j journal) {
-	j.suspended = false
+func (q *Queue) wake(e Entry, j journal.Job) {
+	j.Suspended = false
 	q.setJournal(j)
 	q.insertReady(e)
 }
@@ -177,14 +131,6 @@ func (q *Queue) pinOrigin(e *Entry) {
 	if q.RunsDurableJobs() {
 		q.setJournal(q.journalOrNew(e))
 	}
-}
-
-// memory returns the memory that the journals take. s may be nil.
-func (s *journals) memory() int64 {
-	if s == nil {
-		return 0
-	}
-	return btree.Bytes(s.all) + s.suspendedIn.memory()
 }
 
 // UnackedJournal returns the journal of an unacked message. It returns false if the delivery has ended.
@@ -213,12 +159,15 @@ func (q *Queue) UnackedPosition(id model.ConsumerID, tag uint64, slot model.Slot
 }
 
 // RunsDurableJobs reports whether the command of AppendDurableQueue has been applied to q.
-func (q *Queue) RunsDurableJobs() bool { return q.journals != nil && q.journals.durable }
+func (q *Queue) RunsDurableJobs() bool { return q.journals != nil && q.journals.IsDurable() }
+
+// JournalChanges says what has to be durable before the journals of a queue may be shown.
+type JournalChanges = journal.Changes
 
 // JournalChanges returns the latest changes of the journals of q.
-func (q *Queue) JournalChanges() JournalChanges {
+func (q *Queue) JournalChanges() journal.Changes {
 	if q.journals == nil {
-		return JournalChanges{}
+		return journal.Changes{}
 	}
-	return q.journals.latest
+	return q.journals.Latest()
 }

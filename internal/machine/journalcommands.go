@@ -5,12 +5,13 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// AppendDurableQueue appends the command that tells a queue that it has durable jobs, see journals.durable.
+// AppendDurableQueue appends the command that tells a queue that it has durable jobs, see journal.Table.durable.
 func AppendDurableQueue(dst []byte, at model.Instant, queue model.QueueID) []byte {
 	return wire.AppendUvarint(model.AppendHeader(dst, model.CmdDurableQueue, at), uint64(queue))
 }
@@ -105,7 +106,7 @@ func (m *Machine) applyJournal(kind model.CommandKind, ref engine.Ref, r *wire.R
 	default:
 		id = model.QueueID(r.Uvarint())
 		apply = func(q *Queue) engine.Answer {
-			q.makeJournals().durable = true
+			q.makeJournals().MarkDurable()
 			return engine.Answer{}
 		}
 	}
@@ -116,7 +117,7 @@ func (m *Machine) applyJournal(kind model.CommandKind, ref engine.Ref, r *wire.R
 	}
 	answer := apply(q)
 	if answer.Code == AnswerOK {
-		q.journals.latest.Command = ref
+		q.journals.NoteCommand(ref)
 	}
 	return answer, m.advance(q, out)
 }
@@ -167,24 +168,24 @@ func (q *Queue) record(e *Entry, w *model.JournalWrite) (model.JournalEntry, *en
 		return model.JournalEntry{}, errNoSignals
 	}
 	j.Journal = written
-	j.suspended = entry.Kind.Pending()
+	j.Suspended = entry.Kind.Pending()
 	q.storeWritten(j)
-	q.storeValues(j.number)
+	q.storeValues(j.Number)
 	if w.Kind.IsCall() || w.Resets {
 		q.resetFailures(e)
 	}
 	return entry, nil
 }
 
-func (q *Queue) findsBySignal(j journal) bool {
-	return q.status != nil && q.status.Tracks(j.number)
+func (q *Queue) findsBySignal(j journal.Job) bool {
+	return q.status != nil && q.status.Tracks(j.Number)
 }
 
 // storeWritten stores a journal that a handler has written to.
-func (q *Queue) storeWritten(j journal) {
-	j.started = true
+func (q *Queue) storeWritten(j journal.Job) {
+	j.StartedHere = true
 	q.setJournal(j)
-	q.journals.durable = true
+	q.journals.MarkDurable()
 }
 
 // resetFailures gives e all its retries again, since it has made progress.
@@ -215,7 +216,7 @@ func (q *Queue) signal(c *Signal) engine.Answer {
 	}
 	p, e := q.locateTracked(t)
 	j := q.journalOrNew(&e)
-	if p.State == model.StateDying || j.Started() && !j.started { // the second is a dead letter in its dead-letter queue
+	if p.State == model.StateDying || j.Started() && !j.StartedHere { // the second is a dead letter in its dead-letter queue
 		return engine.Answer{Code: AnswerNotWaiting}
 	}
 	fate, had := j.FateOf(c.Name, c.Value)
@@ -229,7 +230,7 @@ func (q *Queue) signal(c *Signal) engine.Answer {
 	case model.SignalWakes:
 		j.Journal = j.WithSignalTaken(had, c.Name, c.Value, q.wallTime())
 		q.wake(q.takeOut(p), j)
-		q.storeValues(j.number)
+		q.storeValues(j.Number)
 	case model.SignalReplaces:
 		j.Journal = j.WithSignalTaken(had, c.Name, c.Value, q.wallTime())
 		q.setJournalAt(p, j)
@@ -251,7 +252,7 @@ func signalAnswer(fate model.SignalFate, had model.JournalEntry) engine.Answer {
 }
 
 // keepSignal adds a signal to the journal j of the message at p, which does not wait for it.
-func (q *Queue) keepSignal(p model.Position, j journal, c *Signal, limits model.JournalLimits) engine.Answer {
+func (q *Queue) keepSignal(p model.Position, j journal.Job, c *Signal, limits model.JournalLimits) engine.Answer {
 	if err := j.CheckSignalRoom(len(c.Name)+len(c.Value), limits); err != nil {
 		return errorAnswer(err)
 	}
@@ -261,9 +262,9 @@ func (q *Queue) keepSignal(p model.Position, j journal, c *Signal, limits model.
 }
 
 // setJournalAt is setJournal for the message at p, which may be unacked.
-func (q *Queue) setJournalAt(p model.Position, j journal) {
+func (q *Queue) setJournalAt(p model.Position, j journal.Job) {
 	q.setJournal(j)
-	q.storeValues(j.number)
+	q.storeValues(j.Number)
 	if p.State == model.StateUnacked {
 		q.deliveryChanged(p.Slot)
 	}

@@ -52,9 +52,9 @@ func (q *Queue) endForProgress(s model.SlotID) Entry {
 func (q *Queue) beginAnew(e Entry, content *incoming, out []Effect) []Effect {
 	j := q.journalOrNew(&e)
 	j.Journal = j.Continued(q.wallTime())
-	j.suspended = false
+	j.Suspended = false
 	q.storeWritten(j)
-	q.journals.latest.Command = content.ref
+	q.journals.NoteCommand(content.ref)
 	q.resetFailures(&e)
 	q.trackSuccess(&e, false)
 	q.uncount(&e)
@@ -62,7 +62,7 @@ func (q *Queue) beginAnew(e Entry, content *incoming, out []Effect) []Effect {
 		x.progress = ""
 		q.setExtra(x)
 	}
-	q.storeValues(j.number)
+	q.storeValues(j.Number)
 	out = q.replaceContent(&e, content, out)
 	q.insertReady(e)
 	return out

@@ -88,11 +88,11 @@ func (q *Queue) restoreOrigin(e *Entry, origin uint64) {
 // takeOutAsDelivered is takeOut for a message that was delivered in the gap, or behind it.
 func (q *Queue) takeOutAsDelivered(p model.Position) Entry {
 	e := q.takeOut(p)
-	if j := q.journalOf(&e); j.suspended { // what has ended the wait is in the gap, so the handler will wait again
+	if j := q.journalOf(&e); j.Suspended { // what has ended the wait is in the gap, so the handler will wait again
 		pending, _ := j.Pending()
 		j.Journal = j.Without(pending.Kind, pending.Name)
-		j.suspended = false
-		j.started = j.Started()
+		j.Suspended = false
+		j.StartedHere = j.Started()
 		q.setJournal(j)
 	}
 	if p.State == model.StateDelayed && e.Deliveries == 0 {

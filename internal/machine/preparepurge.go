@@ -107,7 +107,7 @@ func (k *survivors) count(e Entry, n int) {
 func (k *survivors) swap() {
 	q := k.q
 	if s := q.journals; s != nil {
-		k.kept.journals = &journals{all: k.kept.makeJournals().all, durable: s.durable, extended: s.extended, latest: s.latest}
+		k.kept.journals = s.AfterPurge(k.kept.makeJournals())
 	}
 	q.refs.freeLater(q.records.Without(k.kept.records))
 	q.sideTables = k.kept.sideTables

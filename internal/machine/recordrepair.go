@@ -75,7 +75,7 @@ func (q *Queue) discardValues(unlessLost func(engine.Ref) engine.Ref) {
 		q.setExtra(own)
 		if j := q.journalOf(&e); j.Journal != "" {
 			j.Journal = j.ChangeValues(lostValues(x.Pins, left))
-			j.started = j.started && j.Started()
+			j.StartedHere = j.StartedHere && j.Started()
 			q.setJournal(j)
 		}
 	}

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -13,7 +14,7 @@ import (
 type sideState struct {
 	optional  optional
 	extra     extra
-	journal   journal
+	journal   journal.Job
 	tracked   status.Tracked // its element in the index of Settings.Status
 	lastError string
 	overhead  uint32 // see bodysizes.go
@@ -29,7 +30,7 @@ type sideTables struct {
 	renumbered int                     // how many optionals have number set
 	timed      int                     // how many optionals have timed set
 	extras     *btree.Tree[extra]
-	journals   *journals
+	journals   *journal.Table
 	lastErrors status.LastErrors
 	overheads  *overheads
 	crashes    *crashTable
@@ -37,7 +38,7 @@ type sideTables struct {
 }
 
 func (t *sideTables) memory() int64 {
-	return btree.Bytes(t.optionals) + btree.Bytes(t.numbers) + btree.Bytes(t.extras) + t.journals.memory() + t.lastErrors.Memory() +
+	return btree.Bytes(t.optionals) + btree.Bytes(t.numbers) + btree.Bytes(t.extras) + t.journals.Memory() + t.lastErrors.Memory() +
 		t.overheads.memory() + t.crashes.memory()
 }
 
@@ -66,7 +67,7 @@ func (q *Queue) putSide(e *Entry, side *sideState) {
 		q.setExtra(side.extra)
 	}
 	if side.journal.Journal != "" {
-		side.journal.number = number
+		side.journal.Number = number
 		q.setJournal(side.journal)
 	}
 	if side.tracked.Key != (model.IDKey{}) {

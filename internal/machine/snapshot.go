@@ -7,8 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/groups"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/status"
-	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -38,7 +38,7 @@ type queueView struct {
 	status    *status.Index
 	errors    status.LastErrors
 	jobs      jobsView
-	journals  *btree.Tree[journal]
+	journals  journal.View
 	groups    groups.OrderView
 	ready     backlog.View
 	delayed   *btree.Tree[delayed]
@@ -111,7 +111,7 @@ func (m *Machine) appendDeclared(dst []byte) []byte {
 
 func (q *Queue) view(ruled bool) queueView {
 	v := queueView{ready: q.ready.View(), status: q.status.View(), jobs: q.viewJobs(), sections: q.viewSections()}
-	v.journals = q.journals.view()
+	v.journals = q.journals.View()
 	if ruled {
 		v.head = q.retained.appendTo(v.head)
 	}
@@ -202,7 +202,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			q.jobs.write(&buf, room)
 		}
 		if v.layout >= durableLayout {
-			trees.Write(q.journals, &buf, room, journal.appendTo)
+			q.journals.Write(&buf, room)
 		}
 		buf = q.ready.Write(buf, q.moved, func(b []byte) ([]byte, bool) {
 			buf = b

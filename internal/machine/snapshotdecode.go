@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/groups"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
@@ -179,7 +180,7 @@ func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep fu
 		q.decodeJobs(r)
 	}
 	if l >= durableLayout {
-		q.decodeJournals(r)
+		q.journals = journal.Decode(r, q.rules.marksExtendedJournals())
 	}
 	var withJournal journalTally
 	taken := func(e Entry) Entry {

@@ -13,7 +13,6 @@ var (
 	newCrashCounts   = btree.Maker(func(a, b crashCount) bool { return b.number < a.number }, nil)
 	newExtras        = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
 	newOverheads     = btree.Maker(func(a, b overhead) bool { return b.number < a.number }, nil)
-	newJournals      = btree.Maker(func(a, b journal) bool { return b.number < a.number }, journalBytes)
 	newStoredResults = btree.Maker(func(a, b storedResult) bool { return b.handle < a.handle }, storedResultBytes)
 	newTimers        = btree.Maker(func(a, b timer) bool { return b.at < a.at || b.at == a.at && b.queue < a.queue }, nil)
 	newReceipts      = btree.Maker(func(a, b receipt) bool { return byReceipt(model.Receipt(b), model.Receipt(a)) }, nil)
@@ -22,5 +21,3 @@ var (
 func storedResultBytes(x storedResult) int { return len(x.handle) }
 
 func extraBytes(x extra) int { return len(x.retry) + len(x.progress) + len(x.label) }
-
-func journalBytes(j journal) int { return len(j.Journal) }

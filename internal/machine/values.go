@@ -3,6 +3,7 @@ package machine
 import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -16,9 +17,9 @@ func (q *Queue) storeValues(number uint64) {
 		return
 	}
 	pins := q.records.PinsOf(number)
-	var j journal
+	var j journal.Job
 	if q.journals != nil {
-		j, _ = btree.Get(q.journals.all, journal{number: number})
+		j = q.journals.Of(number)
 	}
 	x, _ := btree.Get(q.extras, extra{number: number})
 	if stored := q.refs.store(x.progress, &pins); stored != x.progress {
