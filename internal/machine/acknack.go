@@ -124,7 +124,7 @@ func (q *Queue) release(s model.SlotID, c *model.Settle) {
 	q.consumers.Fix(holder)
 	if c.Pause != model.NotStarted && c.Note != model.Unsent && !heldBack { // a handler has had it
 		q.forgetCrashes(&e)
-		q.trackReturn(&e)
+		q.health.NoteReturn(q.now, q.number(e), &e)
 	}
 	if c.Pause == model.NotStarted && q.rules.refundsUnstarted() {
 		q.refundToken()
@@ -135,7 +135,7 @@ func (q *Queue) release(s model.SlotID, c *model.Settle) {
 		q.sawUnsent = true
 	}
 	if c.Note == model.UnknownKind {
-		q.passedOn.add(q.number(e), e.Deliveries)
+		q.unknownKinds.Add(q.number(e), e.Deliveries)
 	}
 	q.requeueAfter(e, c.Pause)
 }

@@ -55,16 +55,3 @@ func TestInterruptionIsRecordedOnlyIfAllReplicasDo(t *testing.T) {
 		}
 	}
 }
-
-func TestPassedOnKeepsTheLatest(t *testing.T) {
-	var p passedOn
-	const n = 3*maxPassedOn + 1
-	for number := range uint64(n) {
-		p.add(number, 1)
-	}
-	require.Equal(t, []bool{false, true, false}, []bool{p.has(0, 1), p.has(n-maxPassedOn, 1), p.has(n-1, 2)})
-	for number := range uint64(n) {
-		p.remove(number)
-	}
-	require.Zero(t, p)
-}

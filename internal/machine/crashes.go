@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
@@ -18,75 +17,27 @@ import (
 // before the program may see it (suspectstart.go). A crash counts only for the suspects that were started, and a process starts one at a
 // time. In a queue with a backoff a suspect also waits after each crash, which spreads the suspects and lets the process do other work.
 
-// crashCount is the number of crashes of one message.
-type crashCount struct {
-	number  uint64 // of the message
-	crashes uint8
-}
-
-// crashTable has the messages whose latest delivery was lost with its consumer. A nil table is empty.
-type crashTable struct {
-	all      *btree.Tree[crashCount]
-	suspects *btree.Tree[crashCount] // an index of those that are suspects
-}
-
-func (t *crashTable) memory() int64 {
-	if t == nil {
-		return 0
-	}
-	return btree.Bytes(t.all) + btree.Bytes(t.suspects)
-}
-
 // crashesOf returns how many crashes in a row e has had.
 func (q *Queue) crashesOf(e *Entry) uint8 {
-	if q.crashes == nil {
+	if q.crashes.IsEmpty() {
 		return 0
 	}
-	x, _ := btree.Get(q.crashes.all, crashCount{number: q.number(*e)})
-	return x.crashes
-}
-
-// putCrashes stores x, which has at least as many crashes as the message had.
-func (q *Queue) putCrashes(x crashCount) {
-	if q.crashes == nil {
-		q.crashes = &crashTable{all: newCrashCounts(), suspects: newCrashCounts()}
-	}
-	btree.ReplaceOrInsert(q.crashes.all, x)
-	if x.crashes >= model.SuspectCrashes {
-		btree.ReplaceOrInsert(q.crashes.suspects, x)
-	}
+	return q.crashes.Of(q.number(*e))
 }
 
 // forgetCrashes clears e of suspicion. It must precede dropOptional, after which the number of e is unknown.
 func (q *Queue) forgetCrashes(e *Entry) {
-	if q.crashes != nil {
-		q.dropCrashes(q.number(*e))
+	if !q.crashes.IsEmpty() {
+		q.crashes.Drop(q.number(*e))
 	}
-}
-
-func (t *sideTables) dropCrashes(number uint64) {
-	btree.Delete(t.crashes.all, crashCount{number: number})
-	btree.Delete(t.crashes.suspects, crashCount{number: number})
-	if btree.Len(t.crashes.all) == 0 {
-		t.crashes = nil
-	}
-}
-
-// suspects returns how many messages of q are suspects.
-func (q *Queue) suspects() int {
-	if q.crashes == nil {
-		return 0
-	}
-	return btree.Len(q.crashes.suspects)
 }
 
 // firstSuspect returns the oldest suspect. It may have to scan the unacked messages.
 func (q *Queue) firstSuspect() (Entry, bool) {
-	if q.suspects() == 0 {
+	if q.crashes.Suspects() == 0 {
 		return Entry{}, false
 	}
-	x, _ := btree.Min(q.crashes.suspects)
-	_, e, ok := q.search(q.seqOf(x.number))
+	_, e, ok := q.search(q.seqOf(q.crashes.FirstSuspect()))
 	return e, ok
 }
 
@@ -109,7 +60,7 @@ func (q *Queue) lose(s model.SlotID, out []Effect) []Effect {
 	}
 	before := max(int(q.crashesOf(&e)), int(bit(doubt.AfterMiss)))
 	crashes := min(before+1, model.MaxMaxCrashes)
-	q.putCrashes(crashCount{number: q.number(e), crashes: uint8(crashes)})
+	q.crashes.Put(q.number(e), uint8(crashes))
 	if start == ledger.StartedAlone {
 		note = fmt.Sprintf("it probably ends its process: %d deliveries in a row were lost with their consumer, "+
 			"and in the last one it was the only suspect", crashes)
@@ -156,35 +107,20 @@ func (q *Queue) hasBackoff(e *Entry) bool {
 	return q.Def.Retry.Delays()
 }
 
-func (q *Queue) hasCrashes() bool { return q.crashes != nil }
+func (q *Queue) hasCrashes() bool { return !q.crashes.IsEmpty() }
 
 // viewCrashes returns the section of a snapshot that has the crashes by number, and then the started suspects by slot.
 func (q *Queue) viewCrashes() func(*sectionWriter) {
-	all, started := btree.Clone(q.crashes.all), q.ledger.AppendStarted(nil)
+	all, started := q.crashes.View(), q.ledger.AppendStarted(nil)
 	return func(w *sectionWriter) {
-		*w.buf = wire.AppendUvarint(*w.buf, uint64(btree.Len(all)))
-		for x := range btree.All(all) {
-			*w.buf = append(wire.AppendUvarint(*w.buf, x.number), x.crashes)
-			if !w.room() {
-				return
-			}
-		}
+		all.Write(w.buf, w.room)
 		*w.buf = append(*w.buf, started...)
 	}
 }
 
 func (*Machine) decodeCrashes(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
-	last := uint64(0)
-	for range r.Count(2) {
-		x := crashCount{number: r.Uvarint(), crashes: r.Byte()}
-		if x.number <= last || x.crashes == 0 {
-			r.Fail()
-			return
-		}
-		q.putCrashes(x)
-		last = x.number
-	}
-	if r.Err() != nil || q.crashes == nil || !q.crashesHaveMessages() {
+	q.crashes.Decode(r)
+	if r.Err() != nil || q.crashes.IsEmpty() || !q.crashesHaveMessages() {
 		r.Fail()
 		return
 	}
@@ -202,27 +138,23 @@ func (q *Queue) crashesHaveMessages() bool {
 			found++
 		}
 	}
-	for x := range btree.All(q.crashes.all) {
-		p, e, ok := q.searchIndexed(q.seqOf(x.number))
-		if ok && p.State != model.StateDying && e.Failures > 0 && q.number(e) == x.number {
+	for number := range q.crashes.Numbers {
+		p, e, ok := q.searchIndexed(q.seqOf(number))
+		if ok && p.State != model.StateDying && e.Failures > 0 && q.number(e) == number {
 			found++
 		}
 	}
-	return found == btree.Len(q.crashes.all)
+	return found == q.crashes.Len()
 }
 
 // checkCrashes tests invariant 24 of a queue.
 func (q *Queue) checkCrashes() {
 	invariant.Check(q.onlySuspectsAreStarted(), "queue 24: a started delivery is no suspect")
-	if q.crashes == nil {
+	if q.crashes.IsEmpty() {
 		return
 	}
-	suspects := 0
-	for x := range btree.All(q.crashes.all) {
-		suspects += int(bit(x.crashes >= model.SuspectCrashes))
-	}
-	invariant.Check(suspects == q.suspects(), "queue 24: %d suspects, %d are listed", suspects, q.suspects())
-	invariant.Check(btree.Len(q.crashes.all) > 0 && q.crashesHaveMessages(), "queue 24: crashes without a message")
+	q.crashes.Check()
+	invariant.Check(q.crashes.Len() > 0 && q.crashesHaveMessages(), "queue 24: crashes without a message")
 }
 
 func (q *Queue) onlySuspectsAreStarted() bool {

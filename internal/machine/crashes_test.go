@@ -142,7 +142,7 @@ func TestMaxCrashes(t *testing.T) {
 			}
 			require.Equal(t, c.dies, s.q.HasDying())
 			require.Equal(t, 1, s.q.Size())
-			require.Equal(t, c.dies, s.q.suspects() == 0)
+			require.Equal(t, c.dies, s.q.crashes.Suspects() == 0)
 		})
 	}
 }
@@ -183,7 +183,7 @@ func TestWhatClearsASuspect(t *testing.T) {
 			s.act(got, StartAlone)
 			c.do(s, got)
 			s.m.Check()
-			require.Equal(t, c.clears, s.q.suspects() == 0)
+			require.Equal(t, c.clears, s.q.crashes.Suspects() == 0)
 		})
 	}
 }
@@ -221,7 +221,7 @@ func TestARepeatedMissedDeadlineMayBeACrash(t *testing.T) {
 			s.reload()
 			c.do(s, again[0])
 			require.Equal(t, c.timedOut, s.q.Count.TimedOut)
-			require.Equal(t, c.suspects, s.q.suspects())
+			require.Equal(t, c.suspects, s.q.crashes.Suspects())
 		})
 	}
 }
@@ -246,7 +246,7 @@ func TestOnlyASuspectWithABackoffIsPostponed(t *testing.T) {
 		s.after(time.Minute)
 		require.Equal(t, want, s.act(s.attachID(s.consumer(1), 1)[0], Postpone))
 		require.Equal(t, want == AnswerOK, s.nextDue() > 0)
-		require.Equal(t, 1, s.q.suspects())
+		require.Equal(t, 1, s.q.crashes.Suspects())
 	}
 }
 

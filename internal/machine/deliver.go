@@ -71,7 +71,7 @@ func (q *Queue) appendDelivery(s model.SlotID, out []Effect) []Effect {
 	e.Part = dv.Part
 	e.Level = dv.Level
 	e.CanWait = dv.Holder().Window() > 0 && q.canWait(&dv.Entry)
-	if q.crashes != nil {
+	if !q.crashes.IsEmpty() {
 		e.Crashes = q.heldBackCrashes(dv)
 		e.NearLimit = e.Crashes > 0 && q.nearLimit(&dv.Entry)
 	}

@@ -255,7 +255,7 @@ func (q *Queue) Outlook(p model.Position) (maxAttempts int, unknownKind bool) {
 	if limit := q.maxRetries(&e); limit != model.NoLimit {
 		maxAttempts = max(limit, int(e.Failures)) + 1 // an update may have lowered the limit, and NoRetry is negative
 	}
-	return maxAttempts, q.passedOn.has(p.Number(), e.Deliveries)
+	return maxAttempts, q.unknownKinds.Has(p.Number(), e.Deliveries)
 }
 
 // HistorySize returns the bytes of the finished jobs of q, and the memory of the attempts of the others.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/machine/groups"
+	"github.com/boursemq/bourse/internal/machine/health"
 	"github.com/boursemq/bourse/internal/model"
 )
 
@@ -21,31 +22,33 @@ const (
 	maxFailingWorkers = 8   // that are listed for one queue
 )
 
-// Problems returns what is wrong with the jobs and consumers of q at the time now. For a healthy queue it costs one comparison.
+// Problems returns what is wrong with the jobs and consumers of q at the time now. For a healthy queue it costs a few comparisons.
 func (q *Queue) Problems(now model.Instant) (all []Problem) {
-	t := q.currentTroubles(now)
+	t := q.health.Current(now, q.holdsFailedJobs())
 	if t == nil {
 		return nil
 	}
-	if since := t.failures.failingSince(now); since != 0 {
+	if since := t.FailingSince(now); since != 0 {
 		count := max(q.retrying, q.lastErrors.Len(), 1) // the jobs may all be dead letters by now
 		all = append(all, Problem{JobProblem: model.JobProblem{
-			Reason: model.ProblemJobsFailing, Detail: t.lastError, Count: count, Age: time.Duration(now - since),
+			Reason: model.ProblemJobsFailing, Detail: t.LastError(), Count: count, Age: time.Duration(now - since),
 		}})
 	}
 	all = q.appendFailingWorkers(all, t, now)
-	all = t.appendReturning(all, now)
+	if count, e, age := t.Returning(now); count > 0 {
+		all = append(all, Problem{JobProblem: model.JobProblem{Reason: model.ProblemJobReturning, Count: count, Age: age}, Entry: e})
+	}
 	if e, ok := q.firstSuspect(); ok {
 		all = append(all, Problem{
-			JobProblem: model.JobProblem{Reason: model.ProblemCrashSuspect, Detail: q.lastError(&e), Count: q.suspects()}, Entry: e,
+			JobProblem: model.JobProblem{Reason: model.ProblemCrashSuspect, Detail: q.lastError(&e), Count: q.crashes.Suspects()}, Entry: e,
 		})
 	}
 	return q.appendBlockedGroups(all, now)
 }
 
 // appendFailingWorkers appends the consumers that fail every delivery, while another consumer has succeeded more recently than they have.
-func (q *Queue) appendFailingWorkers(all []Problem, t *troubles, now model.Instant) []Problem {
-	if now-t.since < roundLength { // an outage reaches one consumer before the next
+func (q *Queue) appendFailingWorkers(all []Problem, t *health.Troubles, now model.Instant) []Problem {
+	if now-t.Since() < health.RoundLength { // an outage reaches one consumer before the next
 		return all
 	}
 	var soundAt model.Instant
@@ -56,33 +59,14 @@ func (q *Queue) appendFailingWorkers(all []Problem, t *troubles, now model.Insta
 	}
 	limit := len(all) + maxFailingWorkers
 	for _, c := range q.consumers.All() {
-		fails := c.Streak() >= manyFailures && now-c.FailedAt() < recent && now-c.AckedAt() >= roundLength
-		if fails && c.Receives() && soundAt > c.AckedAt() && c.FailedAt()-soundAt < recent && len(all) < limit {
+		fails := c.Streak() >= health.ManyFailures && now-c.FailedAt() < health.Recent && now-c.AckedAt() >= health.RoundLength
+		if fails && c.Receives() && soundAt > c.AckedAt() && c.FailedAt()-soundAt < health.Recent && len(all) < limit {
 			all = append(all, Problem{
-				JobProblem: model.JobProblem{Reason: model.ProblemWorkerFailing, Detail: t.lastError, Count: int(c.Streak())}, Consumer: c.ID(),
+				JobProblem: model.JobProblem{Reason: model.ProblemWorkerFailing, Detail: t.LastError(), Count: int(c.Streak())}, Consumer: c.ID(),
 			})
 		}
 	}
 	return all
-}
-
-func (t *troubles) appendReturning(all []Problem, now model.Instant) []Problem {
-	p := Problem{JobProblem: model.JobProblem{Reason: model.ProblemJobReturning}}
-	for i := range t.returning {
-		r := &t.returning[i]
-		if r.isOver(now) || r.returns < manyReturns || r.last-r.first < lasting {
-			continue
-		}
-		if p.Count == 0 { // the list is in the order of first
-			p.Entry = r.entry
-			p.Age = time.Duration(now - r.first)
-		}
-		p.Count++
-	}
-	if p.Count == 0 {
-		return all
-	}
-	return append(all, p)
 }
 
 // appendBlockedGroups appends one problem for all message groups that wait behind a failing job. It names the one that has waited longest.
@@ -94,7 +78,7 @@ func (q *Queue) appendBlockedGroups(all []Problem, now model.Instant) []Problem 
 	count := func(g *groups.Group, blocker Entry) {
 		e := q.firstOf(g)
 		waited := now - q.dueAt(&e)
-		if waited < lasting {
+		if waited < health.Lasting {
 			return
 		}
 		p.Count++
@@ -126,7 +110,7 @@ func (q *Queue) groupsBehindBackoffs(now model.Instant, found func(*groups.Group
 			continue
 		}
 		backoff := max(d.at-now, model.Instant(q.Def.Retry.Delay(d.Failures)))
-		if d.Failures >= manyFailures || backoff >= roundLength {
+		if d.Failures >= health.ManyFailures || backoff >= health.RoundLength {
 			found(g, d.Entry)
 		}
 	}
@@ -135,7 +119,7 @@ func (q *Queue) groupsBehindBackoffs(now model.Instant, found func(*groups.Group
 // groupsBehindRetries calls found for the groups that wait only for the running retry of a job that has failed often.
 func (q *Queue) groupsBehindRetries(found func(*groups.Group, Entry)) {
 	for _, dv := range q.ledger.Slots()[:min(len(q.ledger.Slots()), problemScanLimit)] {
-		if dv == nil || dv.Failures < manyFailures {
+		if dv == nil || dv.Failures < health.ManyFailures {
 			continue
 		}
 		if g := q.groupOf(dv.Entry); g.WaitsOnlyFor(1) {

@@ -92,8 +92,8 @@ func (k *survivors) refresh(e *Entry) {
 	if e.Failures == 0 && k.kept.lastErrors.Len() > 0 {
 		k.kept.lastErrors.Drop(k.q.number(*e))
 	}
-	if e.Failures == 0 && k.kept.crashes != nil {
-		k.kept.dropCrashes(k.q.number(*e))
+	if e.Failures == 0 && !k.kept.crashes.IsEmpty() {
+		k.kept.crashes.Drop(k.q.number(*e))
 	}
 }
 

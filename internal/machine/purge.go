@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/backlog"
+	"github.com/boursemq/bourse/internal/machine/health"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -102,7 +103,7 @@ func (q *Queue) clear() {
 	q.backoffs = nil
 	q.retrying = 0
 	q.dueTimes = dueTimes{unknownUntil: q.now}
-	q.passedOn = passedOn{}
+	q.unknownKinds = health.UnknownKinds{}
 	q.delayedBytes = 0
 	q.expiring = nil
 	q.earlierTTLs = q.countedTTLs()

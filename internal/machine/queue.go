@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/flowgraph"
 	"github.com/boursemq/bourse/internal/machine/groups"
+	"github.com/boursemq/bourse/internal/machine/health"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
@@ -99,20 +100,21 @@ type Queue struct {
 	delays                   bool   // it is the delay queue of an exchange, see delayqueue.go
 	dropped                  bool   // the queue has been deleted from its machine
 	flowsListed              bool   // the queue is in the agenda of its machine; not part of the state
+	troubleListed            bool   // the queue is in Machine.troubled; not part of the state
 	sawUnsent                bool   // a delivery was undone, which is an exception to invariant 12; not part of the state
 	memory                   trackedMemory
 	eviction                 eviction
 	repaired                 repairedBacklog
 	renumbering              renumbering // by a Salvager; not part of the state
 	earlierTTLs              ttlRanges
-	share, work              int             // the present command's budget and its use, see pace.share; not part of the state
-	prepared                 preparations    // not part of the state
-	activity                 pendingActivity // not part of the state
-	tracker                  troubleTracker  // not part of the state
-	dueTimes                 dueTimes        // not part of the state
-	passedOn                 passedOn        // not part of the state
-	attendance               attendance      // not part of the state
-	watch                    *watch          // not part of the state; nil: nobody waits for a job
+	share, work              int                 // the present command's budget and its use, see pace.share; not part of the state
+	prepared                 preparations        // not part of the state
+	activity                 pendingActivity     // not part of the state
+	health                   health.Tracker      // not part of the state
+	dueTimes                 dueTimes            // not part of the state
+	unknownKinds             health.UnknownKinds // not part of the state
+	attendance               attendance          // not part of the state
+	watch                    *watch              // not part of the state; nil: nobody waits for a job
 }
 
 func newQueue(def model.QueueDef) *Queue {
@@ -151,8 +153,8 @@ func (q *Queue) forget(e *Entry) (shelved bool) {
 	}
 	shelved = q.flows != nil && q.leaveFlow(e)
 	q.forgetDue(e)
-	if q.passedOn.recent != nil {
-		q.passedOn.remove(q.number(*e))
+	if !q.unknownKinds.IsEmpty() {
+		q.unknownKinds.Remove(q.number(*e))
 	}
 	if !q.records.IsEmpty() {
 		q.refs.freeRecord(q.records.Take(q.number(*e)))

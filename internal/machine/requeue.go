@@ -60,7 +60,7 @@ func (q *Queue) requeueDeliveries(c *ledger.Consumer, most int, out []Effect) []
 		} else {
 			e := q.endUnsettled(s)
 			if c.Requeue() == ledger.RequeueClosed && c.Requeued() == 0 { // the later ones may only have been prefetched
-				q.trackReturn(&e)
+				q.health.NoteReturn(q.now, q.number(e), &e)
 			}
 			q.insertReady(e)
 		}

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/health"
 	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/status"
 	"github.com/boursemq/bourse/internal/model"
@@ -33,13 +34,13 @@ type sideTables struct {
 	journals   *journal.Table
 	lastErrors status.LastErrors
 	overheads  *overheads
-	crashes    *crashTable
+	crashes    health.Crashes
 	records    status.Records // recordsMemory counts them
 }
 
 func (t *sideTables) memory() int64 {
 	return btree.Bytes(t.optionals) + btree.Bytes(t.numbers) + btree.Bytes(t.extras) + t.journals.Memory() + t.lastErrors.Memory() +
-		t.overheads.memory() + t.crashes.memory()
+		t.overheads.memory() + t.crashes.Memory()
 }
 
 // sideOf returns the side state of e.
@@ -81,7 +82,7 @@ func (q *Queue) putSide(e *Entry, side *sideState) {
 		q.setOverhead(e, side.overhead)
 	}
 	if side.crashes != 0 {
-		q.putCrashes(crashCount{number: number, crashes: side.crashes})
+		q.crashes.Put(number, side.crashes)
 	}
 	if side.record != (status.Record{}) {
 		q.records.Set(number, side.record)

@@ -100,7 +100,7 @@ func (q *Queue) isSuspect(e *Entry) bool { return q.crashesOf(e) >= model.Suspec
 
 // heldBackCrashes returns the crashes of a suspect that its consumer has yet to start, and 0 for any other delivery.
 func (q *Queue) heldBackCrashes(dv *ledger.Delivery) uint8 {
-	if q.crashes == nil || dv.Start != ledger.NotStarted || !q.countsCrashes(dv.Holder()) || !q.isSuspect(&dv.Entry) {
+	if q.crashes.IsEmpty() || dv.Start != ledger.NotStarted || !q.countsCrashes(dv.Holder()) || !q.isSuspect(&dv.Entry) {
 		return 0
 	}
 	return q.crashesOf(&dv.Entry)

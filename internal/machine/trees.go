@@ -10,7 +10,6 @@ import (
 var (
 	newDying         = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
 	newCopies        = btree.Maker(func(a, b letterCopy) bool { return byCopy(b, a) }, nil)
-	newCrashCounts   = btree.Maker(func(a, b crashCount) bool { return b.number < a.number }, nil)
 	newExtras        = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
 	newOverheads     = btree.Maker(func(a, b overhead) bool { return b.number < a.number }, nil)
 	newStoredResults = btree.Maker(func(a, b storedResult) bool { return b.handle < a.handle }, storedResultBytes)

@@ -1,4 +1,4 @@
-package machine
+package health
 
 import (
 	"cmp"
@@ -8,7 +8,7 @@ import (
 )
 
 // failureRate decides whether most jobs of a queue fail. It counts outcomes in rounds. A round begins with a failure, and ends when it has
-// lasted for roundLength and its outcomes allow a judgement. So a busy queue is judged by its last minute, and a quiet one by its last few
+// lasted for RoundLength and its outcomes allow a judgement. So a busy queue is judged by its last minute, and a quiet one by its last few
 // jobs. The judgement stands while nothing happens, as in a long backoff.
 type failureRate struct {
 	since    model.Instant // the start of the first of the rounds that were judged as failing; 0: the queue is not failing
@@ -32,10 +32,10 @@ type outcomes struct {
 }
 
 const (
-	roundLength = model.Instant(time.Minute)
-	// manyJobs must fail before a queue is failing. Where nothing else has run lately, as with a nightly job, manyFailures of one job do.
-	manyJobs     = 3
-	manyFailures = 5
+	RoundLength = model.Instant(time.Minute)
+	// ManyJobs must fail before a queue is failing. Where nothing else has run lately, as with a nightly job, ManyFailures of one job do.
+	ManyJobs     = 3
+	ManyFailures = 5
 )
 
 func (o *outcomes) addFailure(now model.Instant, first bool, succeededAt model.Instant) {
@@ -53,15 +53,15 @@ func (o *outcomes) mostlyFailures() bool {
 }
 
 func (o *outcomes) isEnough() bool {
-	return o.firstFailures >= manyJobs || o.unproven && o.successes == 0 && o.failures >= manyFailures
+	return o.firstFailures >= ManyJobs || o.unproven && o.successes == 0 && o.failures >= ManyFailures
 }
 
 // judge ends the round if it is over at the time now.
 func (f *failureRate) judge(now model.Instant) {
 	switch {
-	case f.succeeded && now-f.failedAt >= roundLength:
+	case f.succeeded && now-f.failedAt >= RoundLength:
 		*f = failureRate{}
-	case f.round.start == 0 || now-f.round.start < roundLength:
+	case f.round.start == 0 || now-f.round.start < RoundLength:
 	case !f.round.mostlyFailures():
 		f.since = 0
 		f.lasted = false
@@ -72,7 +72,7 @@ func (f *failureRate) judge(now model.Instant) {
 		f.round = outcomes{}
 		f.streak = outcomes{}
 	}
-	if f.since != 0 && now-f.since >= lasting && !f.isRecovering() {
+	if f.since != 0 && now-f.since >= Lasting && !f.isRecovering() {
 		f.lasted = true
 	}
 }
@@ -111,4 +111,11 @@ func (f failureRate) failingSince(now model.Instant) model.Instant {
 		return 0
 	}
 	return f.since
+}
+
+func bit(set bool) uint64 {
+	if set {
+		return 1
+	}
+	return 0
 }
