@@ -233,7 +233,7 @@ func (b *Broker) fullError(a engine.Answer) error {
 		if refusal.Why == machine.RefusedGroupFull {
 			why = backend.ErrGroupFull
 		}
-		if refusal.Why == machine.RefusedTwin {
+		if refusal.Why == machine.RefusedDuplicate {
 			why = errtext.Errorf("%w: another job holds this unique ID; replay it when that job is done, or cancel one of them",
 				engine.ErrPrecondition)
 		}

@@ -61,7 +61,7 @@ func (x *stepSignal) try(ctx context.Context, ofQueue error) (again bool, _ erro
 		return false, backend.ErrSignalDead
 	case model.PlaceHeld:
 		return x.store(ctx, parking)
-	case model.PlaceShelved:
+	case model.PlaceSaved:
 		return x.store(ctx, holder)
 	case model.PlaceReleased:
 		err = parking.Flows.AwaitSentTo(ctx, place.Queue)

@@ -280,12 +280,12 @@ func TestContainmentIsDeterministic(t *testing.T) {
 		var held []Effect
 		for range 300 {
 			cmd := drawContainment(rnd, s, &held)
-			twin := restored(t, s.m)
+			mirror := restored(t, s.m)
 			answer := s.apply(cmd).Answer
-			same, out := twin.Apply(s.ref, cmd, nil)
+			same, out := mirror.Apply(s.ref, cmd, nil)
 			s.m.Check()
 			require.Equal(t, answer, same.Answer, "seed %d", seed)
-			require.Equal(t, s.m.AppendTo(nil), twin.AppendTo(nil), "seed %d", seed)
+			require.Equal(t, s.m.AppendTo(nil), mirror.AppendTo(nil), "seed %d", seed)
 			out = slices.DeleteFunc(out, func(e Effect) bool { return e.Kind != EffectDeliver })
 			require.True(t, slices.Equal(out, s.effects(EffectDeliver)), "seed %d", seed)
 			held = append(held[max(len(held)-8, 0):], out...)

@@ -57,9 +57,9 @@ func (q *Queue) keepsUnique(from origin) bool {
 	return from.isReplay() && q.rules.replayHoldsUniqueID() && q.dedup().EndsWithMessage()
 }
 
-// hasTwin reports whether a replayed message must stay where it is, because another message holds its id. Treating it as a duplicate would
+// hasDuplicate reports whether a replayed message must stay where it is, because another message holds its id. Treating it as a duplicate would
 // lose it.
-func (q *Queue) hasTwin(in *incoming, from origin) bool {
+func (q *Queue) hasDuplicate(in *incoming, from origin) bool {
 	if !q.keepsUnique(from) {
 		return false
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
+// To seal a queue is to keep it empty or unused, from the check of a deletion's conditions until that deletion is decided.
+//
 // This file implements conditional deletion across logs. In a cluster, and for a transient queue, the queue whose conditions must be
 // checked is in another log than the topology. So each such queue is first sealed in its own log. A sealed queue keeps meeting the
 // conditions, because publishes are blocked as at a full queue, and so are new consumers. The metadata group then removes all the queues in

@@ -21,7 +21,7 @@
 // applies it. Numbers are stored in logs and never reused. An earlier release panics on an unknown command (NewerCommand), which the broker
 // reports as a directory written by a newer version.
 //
-// New state needs a section in snapshotsections.go and a check in invariants.go. State of a message also joins sideState, and becomes a
+// New state needs a section in snapshotsections.go and a check in invariants.go. State of a message also joins messageState, and becomes a
 // feature in the crossing test of internal/test/crossing.
 //
 // # Messages in memory
@@ -209,7 +209,7 @@
 //   - flowwork.go: the bounded work of flows after each command
 //   - flowevents.go: delivering events between the flows and the queues, within a machine or between Raft groups
 //   - flowsteps.go: the messages of a queue that are steps
-//   - flowletters.go, flowshelf.go: the dead letters of steps in a queue; cancelled steps, their handlers and their kept jobs
+//   - flowletters.go, flowrecovery.go: the dead letters of steps in a queue; cancelled steps, their handlers and their kept jobs
 //   - flowadmission.go: dead letters that return by themselves, and wait until their flow admits them
 //   - flowrecovery.go: the commands that retry a flow, skip a step and release OnFailure
 //   - flowsignals.go: the signals and journals of steps that are not in their queues

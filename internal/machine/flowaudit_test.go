@@ -16,7 +16,7 @@ import (
 func newAuditWorld(t *testing.T) (*flowWorld, model.QueueID) {
 	w := newFlowWorld(t, model.Settings{Name: "q"})
 	w.split(2)
-	w.twins = true
+	w.mirrored = true
 	return w, w.names["q"]
 }
 
@@ -30,7 +30,7 @@ func (w *flowWorld) lose(id model.QueueID, unseen func()) {
 	require.NoError(w.t, err)
 	survivor.step = g.m.step
 	g.m = survivor
-	g.twin = nil
+	g.mirror = nil
 	g.index += revivalGap
 	for ref, n := range kept { // the lost commands may have freed them
 		w.kept[ref] += n

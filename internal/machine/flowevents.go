@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// drainOutbox delivers some events of o, or seals them as a batch if their destination is in another Raft group. It returns the units of
+// drainOutbox delivers some events of o, or freezes them as a batch if their destination is in another Raft group. It returns the units of
 // work.
 func (m *Machine) drainOutbox(q *Queue, o *flowgraph.Outbox, out []Effect) (did int, _ []Effect) {
 	if !o.CanDrain() {
@@ -18,8 +18,8 @@ func (m *Machine) drainOutbox(q *Queue, o *flowgraph.Outbox, out []Effect) (did 
 	}
 	free := func(ref engine.Ref) { out = append(out, Effect{Kind: EffectFree, Ref: ref}) }
 	if o.To() != q.Def.ID && (m.Role != RoleAll || m.isTransient(o.To())) {
-		did, sealed := q.flows.Drain(q.now, o, false, nil, free)
-		if sealed {
+		did, frozen := q.flows.Drain(q.now, o, false, nil, free)
+		if frozen {
 			out = append(out, q.batchEffect(o))
 		}
 		return did, out
@@ -56,9 +56,9 @@ func (m *Machine) handleEvent(from model.QueueID, to *Queue, n *flowgraph.Event,
 	case flowgraph.EventProbe:
 		to.flowState().Probe(n)
 		to.listFlows()
-	case flowgraph.EventWithdraw:
+	case flowgraph.EventCancelStep:
 		if p, e, ok := to.Locate(model.Position{Seq: n.Number}); ok && to.isStep(e) {
-			return to.withdrawStep(p, true, out)
+			return to.abortStep(p, true, out)
 		}
 	case flowgraph.EventDiscard:
 		return to.discard(n.Number, out)
@@ -207,7 +207,7 @@ func (x *Merged) mergeFlows() {
 	})
 	for _, q := range x.Order {
 		if q.flows != nil {
-			q.flows.UnsealAll()
+			q.flows.ThawAll()
 			q.listFlows()
 		}
 	}

@@ -119,8 +119,8 @@ func (q *Queue) discard(number uint64, out []Effect) []Effect {
 		return out
 	}
 	q.listFlows()
-	q.refs.freeRecord(q.archive.shelved.Take(number))
-	if j, ok := q.flows.Unshelve(number); ok && j.Ref != 0 {
+	q.refs.freeRecord(q.archive.saved.Take(number))
+	if j, ok := q.flows.TakeSaved(number); ok && j.Ref != 0 {
 		return append(out, Effect{Kind: EffectFree, Ref: j.Ref})
 	}
 	if p, e, ok := q.Locate(model.Position{Seq: number}); ok && (q.flows.IsLetter(number) || q.isStep(e)) {

@@ -64,7 +64,7 @@ func TestFlowRecoverySimulation(t *testing.T) {
 	t.Log(seen)
 	for _, what := range []string{
 		"retry", "skip", "refused", "OnFailure", "late success", "timeout", "letter gone", "recovered", "fenced", "orphan",
-		"signal to a held step", "signal to a shelved step", "late commit",
+		"signal to a held step", "signal to a saved step", "late commit",
 	} {
 		require.True(t, seen[what] > 0 || *flowSeed != 0 || t.Failed(), "no %s in %v", what, seen)
 	}
@@ -99,7 +99,7 @@ func simulateRecovery(t *testing.T, seed uint64, seen map[string]int) {
 		route.Exchange{Name: "both", Kind: route.Fanout},
 		route.Binding{Exchange: "both", Queue: "first"}, route.Binding{Exchange: "both", Queue: "second"},
 	})).Code)
-	s.twins = true
+	s.mirrored = true
 	s.slow = s.names["plain"]
 	s.received = s.started
 	s.groups[0].m.step = 2

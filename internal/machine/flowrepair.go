@@ -37,7 +37,7 @@ func (s *Salvager) salvageSteps(ref engine.Ref, cmd []byte, r wire.Reader, out [
 		}
 	}
 	for i := range messages {
-		out = s.park(incomingStep(&messages[i], new(sideState)), out)
+		out = s.park(incomingStep(&messages[i], new(messageState)), out)
 	}
 	return len(messages), out
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// This file has the steps that are cancelled in their queue: what is known of their effect, their handlers, and their jobs on the shelf.
+// This file has the steps that are cancelled in their queue: what is known of their effect, their handlers, and their saved jobs.
 
 // outcomeOf returns what is known of the effect of a step that is not unacked, and has not succeeded.
 func (q *Queue) outcomeOf(e *Entry) model.StepOutcome {
@@ -32,7 +32,7 @@ func (q *Queue) noteCutShort(e *Entry, text string) {
 	}
 }
 
-// cancelStep tells the flow of the message at p, if it has one, that cancelAt is about to remove it. With keep, the job is shelved.
+// cancelStep tells the flow of the message at p, if it has one, that cancelAt is about to remove it. With keep, the job is saved.
 func (q *Queue) cancelStep(p model.Position, keep bool) {
 	if !q.HasSteps() {
 		return
@@ -50,8 +50,8 @@ func (q *Queue) cancelStep(p model.Position, keep bool) {
 	}
 }
 
-// withdrawStep aborts the step at p for its flow.
-func (q *Queue) withdrawStep(p model.Position, keep bool, out []Effect) []Effect {
+// abortStep aborts the step at p for its flow.
+func (q *Queue) abortStep(p model.Position, keep bool, out []Effect) []Effect {
 	q.cancelStep(p, keep)
 	return q.cancelAt(p, true, out)
 }
@@ -64,38 +64,38 @@ func (q *Queue) handlerReturned(id model.ConsumerID, tag uint64, outcome model.S
 	}
 }
 
-// shelve keeps the job of e, which is about to be freed. The shelf takes over its reference to the log. A job that is done runs
+// saveJob keeps the job of e, which is about to be freed. The saved job takes over its reference to the log. A job that is done runs
 // anew, without its journal.
-func (q *Queue) shelve(e *Entry, done bool) {
-	side := q.sideOf(e)
+func (q *Queue) saveJob(e *Entry, done bool) {
+	state := q.stateOf(e)
 	if done {
-		side.journal = journal.Job{}
+		state.journal = journal.Job{}
 	}
 	switch {
-	case side.journal.Suspended:
-		side.optional.start = q.delayOf(e.Seq)
+	case state.journal.Suspended:
+		state.optional.start = q.delayOf(e.Seq)
 	case e.Deliveries > 0:
-		side.optional.start = 0
+		state.optional.start = 0
 	}
 	if !q.rules.measuresAllBodies() {
-		side.overhead = 0
+		state.overhead = 0
 	}
-	q.flows.Shelve(side.shelved(q.number(*e), e), side.journal.Journal)
-	q.archive.shelved.Set(q.number(*e), q.records.Take(q.number(*e)))
+	q.flows.SaveJob(state.saved(q.number(*e), e), state.journal.Journal)
+	q.archive.saved.Set(q.number(*e), q.records.Take(q.number(*e)))
 }
 
-// shelved returns the message e with this side state in the form that the shelf and its snapshots have. unshelved is the inverse.
-func (side *sideState) shelved(number uint64, e *Entry) flowgraph.ShelvedJob {
-	return flowgraph.ShelvedJob{
+// saved returns the message e with this per-message state in the form that flowgraph saves. stateOfSaved is the inverse.
+func (state *messageState) saved(number uint64, e *Entry) flowgraph.SavedJob {
+	return flowgraph.SavedJob{
 		Number: number, Ref: e.Ref, Part: e.Part, Size: e.Size, Level: e.Level,
-		TTL: side.optional.ttl, ReadyAt: side.optional.start, Group: side.optional.group,
-		Retry: side.extra.retry, Progress: side.extra.progress, Label: side.extra.label,
-		Overhead: side.overhead,
+		TTL: state.optional.ttl, ReadyAt: state.optional.start, Group: state.optional.group,
+		Retry: state.extra.retry, Progress: state.extra.progress, Label: state.extra.label,
+		Overhead: state.overhead,
 	}
 }
 
-func unshelved(j *flowgraph.ShelvedJob, own model.Journal, record status.Record) sideState {
-	return sideState{
+func stateOfSaved(j *flowgraph.SavedJob, own model.Journal, record status.Record) messageState {
+	return messageState{
 		optional: optional{ttl: j.TTL, start: j.ReadyAt, group: j.Group},
 		extra:    extra{retry: j.Retry, progress: j.Progress, label: j.Label},
 		journal:  journal.Job{Journal: own},
@@ -108,16 +108,16 @@ func unshelved(j *flowgraph.ShelvedJob, own model.Journal, record status.Record)
 func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect {
 	q.flowState()
 	q.listFlows()
-	own, _, _ := q.flows.ShelvedJournal(n.Number)
-	j, ok := q.flows.Unshelve(n.Number)
-	record := q.archive.shelved.Take(n.Number)
+	own, _, _ := q.flows.SavedJournal(n.Number)
+	j, ok := q.flows.TakeSaved(n.Number)
+	record := q.archive.saved.Take(n.Number)
 	if !ok || j.Ref == 0 {
 		q.refs.freeRecord(record)
 		q.flows.Restored(n, model.LossUnreplayable)
 		return out
 	}
-	known := unshelved(&j, own, record)
-	if !status.ValidLabel(j.Label) { // the queue did not list outcomes when the job was shelved
+	known := stateOfSaved(&j, own, record)
+	if !status.ValidLabel(j.Label) { // the queue did not list outcomes when the job was saved
 		known.extra.label = status.NewLabel(n.Text, "")
 	}
 	in := incoming{ref: j.Ref, size: j.Size, key: model.KeyOf([]byte(n.Text)), known: &known}
@@ -128,9 +128,9 @@ func (m *Machine) restoreStep(q *Queue, n *flowgraph.Event, out []Effect) []Effe
 	return m.admitStep(q, &in, out)
 }
 
-// dropShelf frees the shelved jobs of a queue that is being deleted.
-func (m *Machine) dropShelf(q *Queue) {
-	if refs := q.flows.ShelvedRefs(); len(refs) > 0 {
-		m.pendingFrees = append(m.pendingFrees, &pendingFree{ledger: ledger.New(), shelved: refs, durable: true, since: m.Now})
+// dropSavedJobs frees the saved jobs of a queue that is being deleted.
+func (m *Machine) dropSavedJobs(q *Queue) {
+	if refs := q.flows.SavedRefs(); len(refs) > 0 {
+		m.pendingFrees = append(m.pendingFrees, &pendingFree{ledger: ledger.New(), saved: refs, durable: true, since: m.Now})
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file has the journals of the steps that are not in their queues: held or kept by their flow, or shelved.
+// This file has the journals of the steps that are not in their queues: held or kept by their flow, or saved.
 
-// StepSignal is Signal for such a step. It goes to ParkingQueue for model.PlaceHeld, and to the queue of the step for model.PlaceShelved.
+// StepSignal is Signal for such a step. It goes to ParkingQueue for model.PlaceHeld, and to the queue of the step for model.PlaceSaved.
 // It must be durable before it is applied, since no reader of a journal waits for it. The answers are those of Signal. AnswerAbsent means
 // that the job has moved, and AnswerFull that NoRoom has refused the signal.
 type StepSignal struct {
@@ -55,9 +55,9 @@ func (m *Machine) signalStep(c *StepSignal) engine.Answer {
 		g.SetSignals(c.Flow, c.Step, m.queue(model.ParkingID).holdSignals(j))
 		return answer
 	case q != nil:
-		if j, timeout, ok := q.flows.ShelvedJournal(place.Number); ok {
-			j, answer := m.withSignal(j, timeout, q.flows.ShelvedSize(place.Number), c)
-			q.setShelvedJournal(place.Number, j)
+		if j, timeout, ok := q.flows.SavedJournal(place.Number); ok {
+			j, answer := m.withSignal(j, timeout, q.flows.SavedSize(place.Number), c)
+			q.setSavedJournal(place.Number, j)
 			return answer
 		}
 	}
@@ -90,22 +90,22 @@ func (m *Machine) withSignal(j model.Journal, timeout model.Instant, size int, c
 	return j, signalAnswer(fate, had)
 }
 
-// recordShelved carries out a CmdRecord whose delivery has ended. If its flow has just shelved the job, a finished step is still recorded.
+// recordSaved carries out a CmdRecord whose delivery has ended. If its flow has just saved the job, a finished step is still recorded.
 // The retry waits for that handler, so it does not repeat the step.
-func (q *Queue) recordShelved(c *Record) engine.Answer {
+func (q *Queue) recordSaved(c *Record) engine.Answer {
 	number := q.flows.HandledNumber(c.Consumer, c.Tag)
-	j, _, ok := q.flows.ShelvedJournal(number)
+	j, _, ok := q.flows.SavedJournal(number)
 	if !ok || c.Kind != model.EntryStep {
 		return engine.Answer{Code: AnswerStale}
 	}
 	if j == "" {
 		j = model.NewJournal(c.Job.Origin)
 	}
-	j, entry, err := j.Write(&c.JournalWrite, q.wallTime(), q.rules.journalLimits(q.flows.ShelvedSize(number)))
+	j, entry, err := j.Write(&c.JournalWrite, q.wallTime(), q.rules.journalLimits(q.flows.SavedSize(number)))
 	if err != nil {
 		return errorAnswer(err)
 	}
-	q.setShelvedJournal(number, j)
+	q.setSavedJournal(number, j)
 	q.makeJournals().MarkDurable()
 	return recordedAnswer(entry)
 }

@@ -84,7 +84,7 @@ func simulateFlows(t *testing.T, seed uint64, seen map[model.FlowState]int) {
 		s.apply(s.groups[0], RulesLookahead.AppendTo(nil, 0))
 	}
 	// so that a purge sets messages aside
-	s.twins = true
+	s.mirrored = true
 	s.received = s.started
 	s.groups[0].m.step = 2
 	s.attachAll()

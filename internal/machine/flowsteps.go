@@ -32,10 +32,10 @@ func (q *Queue) endStep(e *Entry, kind flowgraph.EventKind, text string) {
 	}
 }
 
-// leaveFlow is endStep for a message that is being freed. It reports whether the job was shelved, so that its record must stay.
-func (q *Queue) leaveFlow(e *Entry) (shelved bool) {
+// leaveFlow is endStep for a message that is being freed. It reports whether the job was saved, so that its record must stay.
+func (q *Queue) leaveFlow(e *Entry) (saved bool) {
 	q.endStep(e, flowgraph.EventCancelled, "") // does nothing if an ack or a death has ended the step
-	return q.flows.IsShelved(q.number(*e))
+	return q.flows.IsSaved(q.number(*e))
 }
 
 // endLink sends n to the flow of e, and reports whether e is a step. See flowgraph.State.End.
@@ -45,7 +45,7 @@ func (q *Queue) endLink(e *Entry, n *flowgraph.Event) bool {
 		return false
 	}
 	if n.Keep {
-		q.shelve(e, n.Kind == flowgraph.EventDone)
+		q.saveJob(e, n.Kind == flowgraph.EventDone)
 	}
 	q.listFlows()
 	return true
@@ -65,8 +65,8 @@ func (q *Queue) stepDied(e *Entry, reason model.DeathReason, note string, droppe
 
 func (q *Queue) isStep(e Entry) bool { return q.HasSteps() && q.flows.IsLinked(q.number(e)) }
 
-// incomingStep returns the message of a step that is not in its queue yet. known is its side state.
-func incomingStep(step *flowgraph.StepMessage, known *sideState) incoming {
+// incomingStep returns the message of a step that is not in its queue yet. known is its per-message state.
+func incomingStep(step *flowgraph.StepMessage, known *messageState) incoming {
 	in := incoming{ref: step.Ref, size: step.Size, rest: wire.NewReader([]byte(step.Head)), known: known}
 	in.Attributes.Decode(&in.rest)
 	in.Part = step.Part
@@ -75,7 +75,7 @@ func incomingStep(step *flowgraph.StepMessage, known *sideState) incoming {
 
 // takeStep applies an EventRelease.
 func (m *Machine) takeStep(q *Queue, n *flowgraph.Event, out []Effect) []Effect {
-	known := sideState{journal: journal.Job{Journal: model.Journal(n.Text)}}
+	known := messageState{journal: journal.Job{Journal: model.Journal(n.Text)}}
 	if n.Text != "" && m.Role == RoleAll { // the event of another log has brought the values
 		known.journal.Journal, known.record.Pins = m.queue(model.ParkingID).takeSignals(known.journal.Journal)
 	}
@@ -142,12 +142,12 @@ func (q *Queue) stepLetterOf(in *incoming) stepLetter {
 }
 
 // linkLetter links an arriving dead letter to its flow if it is a step of this queue, and reports any other dead letter of a step.
-func (q *Queue) linkLetter(side *sideState, number uint64, in *incoming, from origin) {
+func (q *Queue) linkLetter(state *messageState, number uint64, in *incoming, from origin) {
 	switch x := q.stepLetterOf(in); {
 	case x.returns:
 		returned := q.returnOf(in, &x.deaths[0], from)
 		if returned != flowgraph.ReturnReplayed {
-			q.holdBack(&side.optional)
+			q.holdBack(&state.optional)
 		}
 		q.flows.RelinkReturned(number, x.run, x.step, flowgraph.RankOf(x.deaths), returned, q.tracksJobs())
 		q.listFlows()
@@ -196,9 +196,9 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 			continue
 		}
 		// If the message is gone, a purge has removed it, and has its own sweep. One that is held back is left to the answer of its flow,
-		// which parks it. The flow also withdraws a restored job that only looks like that.
+		// which parks it. The flow also cancels a restored job that only looks like that.
 		if p, e, ok := q.Locate(model.Position{Seq: number}); ok && !(x.Replayed && q.mayBeHeldBack(p, &e)) {
-			out = q.withdrawStep(p, x.Keep, out)
+			out = q.abortStep(p, x.Keep, out)
 		}
 	}
 	return did + 1, out

@@ -13,7 +13,7 @@ import (
 )
 
 // Goal: what came with RulesFlowChecks, where only a machine can show it: small limits, races of submitters, and the first command after an
-// outage. Method: a flowWorld with twins.
+// outage. Method: a flowWorld with mirrors.
 
 // addChecked does what a node does. The fingerprint of a step is salt plus its position.
 func (w *flowWorld) addChecked(a model.FlowAddition, queue []model.QueueID, broker model.FlowBroker, salt uint64) error {
@@ -48,7 +48,7 @@ func numbered1To(n int) (steps []model.NewStep) {
 func TestDoneStepsAreBounded(t *testing.T) {
 	const jobs = 200
 	w, q := newStepWorld(t, model.Settings{})
-	w.twins = true
+	w.mirrored = true
 	broker, result := model.FlowBroker{MaxDoneBytes: 500 << 10}, strings.Repeat("x", 1<<10)
 	w.attach(q[0], 1)
 	night := func(id string, steps []model.NewStep) {
@@ -87,7 +87,7 @@ func TestDoneStepsAreBounded(t *testing.T) {
 // With a limit of one byte every done step is forgotten at once, and the graph still runs in order.
 func TestATrimmedFlowGoesOn(t *testing.T) {
 	w, q := newStepWorld(t, model.Settings{})
-	w.twins = true
+	w.mirrored = true
 	w.apply(w.groups[0], RulesLookahead.AppendTo(nil, 0)) // later flows keep the results that steps wait for
 	broker := model.FlowBroker{MaxDoneBytes: 1}
 	w.attach(q[0], 1)

@@ -25,7 +25,7 @@ func (w *flowWorld) signalStep(flow, step, name, value string) engine.Answer {
 	case c.Place.Kind == model.PlaceHeld:
 		return w.at(model.ParkingID, c.AppendTo(nil, w.now))
 	case w.groupOf(queue) == nil:
-	case c.Place.Kind == model.PlaceShelved:
+	case c.Place.Kind == model.PlaceSaved:
 		return w.at(queue, c.AppendTo(nil, w.now))
 	case c.Place.Kind == model.PlaceReleased:
 		key := model.KeyOf([]byte(model.StepID(flow, step)))
@@ -61,7 +61,7 @@ func (s *recoverySim) signal() {
 		require.True(s.t, step.signal == "" || step.signal == value || step.doomed, "%s/%s has taken a second value", f.id, step.name)
 		step.signal = value
 		s.seen["signal to a held step"] += int(bit(place.Kind == model.PlaceHeld))
-		s.seen["signal to a shelved step"] += int(bit(place.Kind == model.PlaceShelved))
+		s.seen["signal to a saved step"] += int(bit(place.Kind == model.PlaceSaved))
 	}
 	require.True(s.t, code != AnswerAbsent || place.Kind != model.PlaceHeld, "%s/%s has refused a signal", f.id, step.name)
 }
@@ -106,7 +106,7 @@ func (s *recoverySim) checkAwaited() {
 	for _, f := range s.flows {
 		for name, status := range s.flowWorld.steps(f.id, model.StepQuery{}) {
 			kind := home.StepPlace(f.id, name, s.now).Kind
-			if kind == model.PlaceHeld || kind == model.PlaceShelved || status.State == model.StepDead {
+			if kind == model.PlaceHeld || kind == model.PlaceSaved || status.State == model.StepDead {
 				require.True(s.t, home.flows.Awaits(status.Queue), "%s/%s waits", f.id, name)
 			}
 		}
@@ -115,7 +115,7 @@ func (s *recoverySim) checkAwaited() {
 
 func TestSignalsOfAHeldStepAreLimitedAndCounted(t *testing.T) {
 	w, q := newStepWorld(t, model.Settings{})
-	w.twins = true
+	w.mirrored = true
 	w.begin(model.FlowSettings{}, q, "a", "b:a")
 	before := w.queue(model.ParkingID).MemoryUsage().Messages
 	for i := range model.MaxEarlySignals {
@@ -159,10 +159,10 @@ func TestASignalReturnsWithItsRelease(t *testing.T) {
 	require.Equal(t, AnswerConflict, w.signalStep("f", "b", "go", "2").Code)
 }
 
-func TestAShelvedWaitKeepsItsTimeout(t *testing.T) {
+func TestASavedWaitKeepsItsTimeout(t *testing.T) {
 	for _, pause := range []time.Duration{time.Minute, 2 * time.Hour} {
 		w, q := newStepWorld(t, model.Settings{Status: model.StatusMemory{Window: time.Hour}, AckDeadline: 10 * time.Hour})
-		w.twins = true
+		w.mirrored = true
 		w.attach(q[0], 9)
 		w.begin(model.FlowSettings{Policy: model.FlowCancels}, q, "a", "bad")
 		timeout := w.now + model.Instant(time.Hour)
@@ -191,7 +191,7 @@ func TestALifetimeRestartsAfterTheLastWaitingStep(t *testing.T) {
 	for _, how := range []string{"released", "cancelled"} {
 		w := newFlowWorld(t, model.Settings{Name: "q", AckDeadline: 10 * time.Hour}, model.Settings{Name: "later", Expires: time.Minute})
 		q, later := w.names["q"], w.names["later"]
-		w.twins = true
+		w.mirrored = true
 		w.attach(q, 1)
 		w.begin(model.FlowSettings{}, []model.QueueID{q, later}, "a", "b:a")
 		w.now += model.Instant(time.Hour)
@@ -215,7 +215,7 @@ func TestALifetimeRestartsAfterTheLastWaitingStep(t *testing.T) {
 func TestASealAndAStepExcludeEachOther(t *testing.T) {
 	w, q := newStepWorld(t, model.Settings{})
 	w.split(2)
-	w.twins = true
+	w.mirrored = true
 	seal := func(revision uint64) []topology.Seal { return []topology.Seal{{Queue: q[0], Revision: revision}} }
 	a := model.FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a")}
 	require.Equal(t, AnswerOK, w.at(model.ParkingID, AppendFlowSeal(nil, w.now, seal(2))).Code)
@@ -244,7 +244,7 @@ func TestAStepCancelsThePendingDeletionOfItsQueue(t *testing.T) {
 // With a limit of one byte, all that may be forgotten is forgotten at once.
 func TestATrimKeepsAwaitedResults(t *testing.T) {
 	w, q := newStepWorld(t, model.Settings{})
-	w.twins = true
+	w.mirrored = true
 	broker := model.FlowBroker{MaxDoneBytes: 1}
 	w.attach(q[0], 1)
 	start := model.FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "silent:a", "split:silent", "join:split")}

@@ -27,7 +27,7 @@ type flowWorld struct {
 	names    map[string]model.QueueID
 	held     []Effect // deliveries that nobody has settled
 	dying    []Effect
-	twins    bool // each machine has a twin that is restored from a snapshot now and then
+	mirrored bool // each machine has a mirror that is restored from a snapshot now and then
 	received func(e *Effect, m *model.Message)
 
 	confirmed int // the commands of AppendFlowsFsynced so far
@@ -35,7 +35,7 @@ type flowWorld struct {
 
 type flowGroup struct {
 	number, index uint64
-	m, twin       *Machine
+	m, mirror     *Machine
 }
 
 // refMask lets a ref change when the state moves to another log.
@@ -77,8 +77,8 @@ func (w *flowWorld) apply(g *flowGroup, cmd []byte) engine.Answer {
 	g.index++
 	res, out := g.m.Apply(ref, cmd, nil)
 	w.kept[ref] += res.Kept
-	if g.twin != nil {
-		again, _ := g.twin.Apply(ref, cmd, nil)
+	if g.mirror != nil {
+		again, _ := g.mirror.Apply(ref, cmd, nil)
 		require.Equal(w.t, res, again)
 	}
 	for _, e := range out {
@@ -116,19 +116,19 @@ func (w *flowWorld) read(ref engine.Ref, part uint8) (m model.Message, deaths []
 	return m, deaths
 }
 
-// check compares each machine with its twin, and restores the twin from its snapshot.
+// check compares each machine with its mirror, and restores the mirror from its snapshot.
 func (w *flowWorld) check() {
 	for _, g := range w.groups {
 		g.m.Check()
 		state := g.m.AppendTo(nil)
-		if g.twin != nil {
-			require.Equal(w.t, state, g.twin.AppendTo(nil), "a replica that was restored has come to another state")
+		if g.mirror != nil {
+			require.Equal(w.t, state, g.mirror.AppendTo(nil), "a replica that was restored has come to another state")
 		}
 		restored, err := g.m.View().ReadCopy(wire.NewReader(state))
 		require.NoError(w.t, err)
 		restored.Check()
-		if w.twins {
-			g.twin = restored
+		if w.mirrored {
+			g.mirror = restored
 			restored.step = g.m.step
 		}
 	}

@@ -476,7 +476,7 @@ func FuzzRefused(f *testing.F) {
 			return
 		}
 		for _, no := range refused {
-			require.Contains(t, []RefusalReason{RefusedFull, RefusedLarge, RefusedWaits, RefusedGroupFull, RefusedTwin}, no.Why)
+			require.Contains(t, []RefusalReason{RefusedFull, RefusedLarge, RefusedWaits, RefusedGroupFull, RefusedDuplicate}, no.Why)
 		}
 		out := refusedAnswer(kept, refused).Data
 		require.LessOrEqual(t, len(out), len(in)) // numbers may only get shorter

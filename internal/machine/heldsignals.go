@@ -84,12 +84,12 @@ func (q *Queue) SignalAt(handle string) (model.Span, bool) {
 	return x.span, held
 }
 
-// setShelvedJournal replaces the journal of a shelved job, and leaves its long values in the log.
-func (q *Queue) setShelvedJournal(number uint64, j model.Journal) {
+// setSavedJournal replaces the journal of a saved job, and leaves its long values in the log.
+func (q *Queue) setSavedJournal(number uint64, j model.Journal) {
 	if q.rules.leavesValuesInLog() {
-		pins := q.archive.shelved.PinsOf(number)
+		pins := q.archive.saved.PinsOf(number)
 		j = j.ChangeValues(func(value string) string { return q.refs.store(value, &pins) })
-		q.archive.shelved.SetPins(number, pins) // one that a new signal has replaced goes when the job leaves the shelf
+		q.archive.saved.SetPins(number, pins) // one that a new signal has replaced goes when the job is restored
 	}
-	q.flows.SetShelvedJournal(number, j)
+	q.flows.SetSavedJournal(number, j)
 }

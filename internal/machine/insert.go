@@ -15,7 +15,7 @@ const (
 	fromSchedule                 // the run of a schedule in another log; it is never blocked
 	fromQueue                    // a dead letter; only a queue without any room refuses it
 	fromCopy                     // like fromQueue, but from another log and without a receipt
-	fromReplay                   // like fromQueue, but its twin refuses it too, see hasTwin
+	fromReplay                   // like fromQueue, but a duplicate refuses it too, see hasDuplicate
 	fromReplayCopy               // like fromReplay, but from another log and without a receipt
 	fromFlow                     // a step that is released or retried; nothing refuses it, because its flow was confirmed
 	fromChecked                  // all its queues have been checked for room, or Repair has found it
@@ -34,8 +34,8 @@ type incoming struct {
 	key  model.IDKey // caches idKey
 
 	// known is set for a step. The machine cannot read its command any more, so rest has at most the id, and known has what the flow or the
-	// shelf has kept in place of the other fields.
-	known *sideState
+	// saved job has kept in place of the other fields.
+	known *messageState
 	// anonymous hides the id from Dedup and Status, for a message that enters its queue only to become a dead letter.
 	anonymous bool
 }
@@ -99,31 +99,31 @@ func (q *Queue) insert(in *incoming, from origin) uint64 {
 	q.bytesIn += uint64(in.size)
 	q.sawAMQP.note(&in.Attributes)
 
-	var side sideState
-	q.describe(&side, &e, in)
+	var state messageState
+	q.describe(&state, &e, in)
 	if in.Flags&model.FlagDeaths != 0 {
-		q.linkLetter(&side, e.Seq, in, from)
+		q.linkLetter(&state, e.Seq, in, from)
 	}
 	if !in.anonymous {
 		q.remember(&e, in, from)
-		q.track(&side, in)
+		q.track(&state, in)
 	}
 
-	due := side.optional.start
-	suspended := side.journal.Suspended
+	due := state.optional.start
+	suspended := state.journal.Suspended
 	if due <= q.now || suspended {
-		side.optional.start = 0
-		side.optional.timed = false
+		state.optional.start = 0
+		state.optional.timed = false
 	}
-	side.optional.start = min(side.optional.start, q.now+model.Instant(model.MaxDelay))
-	side.journal.Suspended = false
-	q.putSide(&e, &side)
+	state.optional.start = min(state.optional.start, q.now+model.Instant(model.MaxDelay))
+	state.journal.Suspended = false
+	q.putState(&e, &state)
 	if in.Flags&model.FlagJob != 0 || in.known != nil {
 		q.storeValues(e.Seq)
 	}
 
-	if side.optional.start != 0 {
-		q.delay(e, side.optional.start)
+	if state.optional.start != 0 {
+		q.delay(e, state.optional.start)
 		return e.Seq
 	}
 	q.pushReady(&e)
@@ -133,33 +133,33 @@ func (q *Queue) insert(in *incoming, from origin) uint64 {
 	return e.Seq
 }
 
-// describe fills side with what the message brings along, and what q records of its size.
-func (q *Queue) describe(side *sideState, e *Entry, in *incoming) {
+// describe fills state with what the message brings along, and what q records of its size.
+func (q *Queue) describe(state *messageState, e *Entry, in *incoming) {
 	if in.known != nil {
-		side.optional = in.known.optional
-		side.extra = in.known.extra
-		side.extra.label = "" // track decides whether it has one
-		side.journal = in.known.journal
-		side.record = in.known.record
+		state.optional = in.known.optional
+		state.extra = in.known.extra
+		state.extra.label = "" // track decides whether it has one
+		state.journal = in.known.journal
+		state.record = in.known.record
 	}
 	if in.TTL != 0 || in.ReadyAt != 0 || len(in.Group) > 0 {
-		side.optional = optional{ttl: in.TTL, start: in.ReadyAt, timed: in.Flags&model.FlagTimeOfDay != 0, group: q.groups.Intern(in.Group)}
+		state.optional = optional{ttl: in.TTL, start: in.ReadyAt, timed: in.Flags&model.FlagTimeOfDay != 0, group: q.groups.Intern(in.Group)}
 	}
 	if q.delays {
-		q.applyDelayHeader(&side.optional, in)
+		q.applyDelayHeader(&state.optional, in)
 	}
 	if in.Flags&model.FlagJob != 0 {
-		side.extra.takeJob(&in.Attributes)
-		side.record.Attempts = q.takeAttempts(in)
+		state.extra.takeJob(&in.Attributes)
+		state.record.Attempts = q.takeAttempts(in)
 		if carried := model.CarriedJournal(in.Job); carried != "" {
-			side.journal.Journal = carried
+			state.journal.Journal = carried
 		}
 	}
-	if side.journal.Journal != "" {
-		side.journal = q.arrivingJournal(e, side.journal.Journal)
+	if state.journal.Journal != "" {
+		state.journal = q.arrivingJournal(e, state.journal.Journal)
 	}
 	if q.measuresBodies() {
-		side.overhead = in.overhead()
+		state.overhead = in.overhead()
 	}
 }
 

@@ -43,8 +43,8 @@ func TestUnmeasuredMessagesCauseNoEviction(t *testing.T) {
 	require.Less(t, s.m.layout(), taggedLayout, "an earlier release can take over again")
 }
 
-// Goal: only the later rules let a twin refuse a replay, and a message is not its own twin.
-func TestTwinRefusesAReplay(t *testing.T) {
+// Goal: only the later rules let a duplicate refuse a replay, and a message is not its own duplicate.
+func TestDuplicateRefusesAReplay(t *testing.T) {
 	for rules, want := range map[Rules]uint64{RulesTenants: AnswerOK, RulesTaggedState: AnswerFull} {
 		s := newSingle(t, model.Settings{Dedup: model.Dedup{UntilDone: true}})
 		s.m.SetRules(rules)
@@ -58,9 +58,9 @@ func TestTwinRefusesAReplay(t *testing.T) {
 	}
 }
 
-// Goal: each part of the side state is stored, survives a long purge and the shelf, and is dropped. A new part fails until it does.
-func TestSideStateIsMovedWhole(t *testing.T) {
-	side := sideState{
+// Goal: each part of the per-message state is stored, survives a long purge and the saved, and is dropped. A new part fails until it does.
+func TestMessageStateIsMovedWhole(t *testing.T) {
+	state := messageState{
 		optional:  optional{ttl: time.Hour, start: 5, group: "g"},
 		extra:     extra{retry: "r", progress: "p", label: "l"},
 		journal:   journal.Job{Journal: model.NewJournal(7)},
@@ -70,28 +70,28 @@ func TestSideStateIsMovedWhole(t *testing.T) {
 		crashes:   2,
 		record:    status.Record{Pins: "p", Attempts: "a"},
 	}
-	for field, value := range reflect.ValueOf(side).Fields() {
+	for field, value := range reflect.ValueOf(state).Fields() {
 		require.False(t, value.IsZero(), "give %s a value here", field.Name)
 	}
 	e := Entry{Seq: 1, Size: 100, Failures: 1}
 
-	restarted := side
+	restarted := state
 	restarted.tracked = status.Tracked{} // insert derives it from the id
 	restarted.lastError = ""             // the attempts count from the start
 	restarted.crashes = 0
-	job := side.shelved(1, &e)
-	require.Equal(t, restarted, unshelved(&job, side.journal.Journal, side.record))
+	job := state.saved(1, &e)
+	require.Equal(t, restarted, stateOfSaved(&job, state.journal.Journal, state.record))
 
 	q := newSingle(t, model.Settings{Status: model.StatusMemory{Window: time.Hour}}).q
-	none := q.sideOf(&e)
-	q.putSide(&e, &side)
-	require.Equal(t, side, q.sideOf(&e))
+	none := q.stateOf(&e)
+	q.putState(&e, &state)
+	require.Equal(t, state, q.stateOf(&e))
 	q.preparePurge()
 	q.prepared.survivors.keep(e)
 	q.clear()
-	require.Equal(t, side, q.sideOf(&e))
-	q.dropSide(&e)
-	require.Equal(t, none, q.sideOf(&e))
+	require.Equal(t, state, q.stateOf(&e))
+	q.dropState(&e)
+	require.Equal(t, none, q.stateOf(&e))
 }
 
 // Goal: a section of a later release is told from corruption.
@@ -158,7 +158,7 @@ func TestRepairInspectsWhatTheTableSays(t *testing.T) {
 	}
 }
 
-func TestRepairLeavesADeadLetterWithATwin(t *testing.T) {
+func TestRepairLeavesADeadLetterWithADuplicate(t *testing.T) {
 	s := newSingle(t, model.Settings{Dedup: model.Dedup{UntilDone: true}})
 	s.m.SetRules(RulesLatest)
 	job := model.Message{ID: "job"}

@@ -21,7 +21,7 @@ import (
 type archive struct {
 	finished history.List
 	results  resultStore
-	shelved  status.Records // of the jobs that flows keep for a retry
+	saved    status.Records // of the jobs that flows keep for a retry
 	// sawAttempts says that a message has brought attempts along, which an earlier release cannot decode. An empty queue clears it.
 	sawAttempts bool
 }
@@ -180,7 +180,7 @@ func (q *Queue) eraseHistory() {
 }
 
 func (q *Queue) recordTables() [2]*status.Records {
-	return [...]*status.Records{&q.records, &q.archive.shelved}
+	return [...]*status.Records{&q.records, &q.archive.saved}
 }
 
 // updateHistory follows a change of the settings.
@@ -261,7 +261,7 @@ func (q *Queue) Outlook(p model.Position) (maxAttempts int, unknownKind bool) {
 // HistorySize returns the bytes of the finished jobs of q, and the memory of the attempts of the others.
 func (q *Queue) HistorySize() (finished, attempts int64) {
 	_, live := q.records.Memory()
-	_, saved := q.archive.shelved.Memory()
+	_, saved := q.archive.saved.Memory()
 	return q.archive.finished.Bytes(), live + saved
 }
 

@@ -23,17 +23,17 @@ func idKey(a *model.Attributes, r wire.Reader) model.IDKey {
 	return model.KeyOf(id)
 }
 
-// track adds what Settings.Status needs to the side state of an arriving message, and forgets the outcome of an earlier one with its id.
-func (q *Queue) track(side *sideState, in *incoming) {
+// track adds what Settings.Status needs to the per-message state of an arriving message, and forgets the outcome of an earlier one with its id.
+func (q *Queue) track(state *messageState, in *incoming) {
 	if q.status == nil {
 		return
 	}
 	q.forgetOutcome(in.idKey())
 	if q.retained == nil || q.retained.status.records(q.now) {
-		side.tracked.Key = in.idKey()
+		state.tracked.Key = in.idKey()
 	}
 	if q.Def.Status.List {
-		side.extra.label = in.label()
+		state.extra.label = in.label()
 	}
 }
 

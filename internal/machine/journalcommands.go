@@ -130,7 +130,7 @@ func errorAnswer(err error) engine.Answer {
 func (q *Queue) recordUnacked(c *Record) engine.Answer {
 	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
 	if s == model.NoSlot {
-		return q.recordShelved(c)
+		return q.recordSaved(c)
 	}
 	dv := q.ledger.At(s)
 	entry, err := q.record(&dv.Entry, &c.JournalWrite)

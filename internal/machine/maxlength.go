@@ -60,8 +60,8 @@ func (q *Queue) tooLarge(size uint32) bool {
 func (m *Machine) acceptLimited(q *Queue, in *incoming, from origin, out []Effect) (kept int, no Refusal, _ []Effect) {
 	out = m.advance(q, out)
 	size := in.size
-	if q.hasTwin(in, from) {
-		return 0, Refusal{Queue: q.Def.ID, Why: RefusedTwin, Size: size}, out
+	if q.hasDuplicate(in, from) {
+		return 0, Refusal{Queue: q.Def.ID, Why: RefusedDuplicate, Size: size}, out
 	}
 	if (from == fromPublish || from == fromSchedule) && q.groupRefuses(in) {
 		q.Count.Rejected += uint64(bit(from == fromPublish))

@@ -136,7 +136,7 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 		}
 		s.attach(1, 1)
 		require.Equal(t, 3, s.q.ledger.Len())
-		s.settleDeliveries(s.m.lentEffects(s.q)[:1], model.SettleRelease, time.Second)
+		s.settleDeliveries(s.m.deliveryEffects(s.q)[:1], model.SettleRelease, time.Second)
 		s.m.Check()
 		return s
 	}
@@ -177,8 +177,8 @@ func TestSnapshotOfGroupsCorrupt(t *testing.T) {
 	}
 }
 
-// lentEffects are the deliveries that made the deliveries of q, by slot.
-func (m *Machine) lentEffects(q *Queue) (out []Effect) {
+// deliveryEffects are the deliveries that made the deliveries of q, by slot.
+func (m *Machine) deliveryEffects(q *Queue) (out []Effect) {
 	for s := range q.ledger.Slots() {
 		if q.ledger.Slots()[s] != nil {
 			out = q.appendDelivery(model.SlotID(s), out)

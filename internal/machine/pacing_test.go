@@ -109,7 +109,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 			return AppendRecalls(nil, s.now, []Recall{{s.q.Def.ID, s.consumer(1), 11, n}})
 		}},
 		"deadlines": {model.Settings{AckDeadline: time.Minute}, func(s *single) []byte { deliver(s); return later(s) }},
-		"expired ones are not lent": {long: func(s *single) []byte {
+		"expired ones are not delivered": {long: func(s *single) []byte {
 			fill(s, model.Message{TTL: time.Second})
 			s.publish(model.Message{})
 			later(s)

@@ -22,7 +22,7 @@ func (q *Queue) preparePurge() *preparation {
 	if q.status != nil {
 		k.kept.status = status.NewSurvivors()
 	}
-	trees.Follow(&p.Rebuild, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.kept.dropSide(&d.Entry) })
+	trees.Follow(&p.Rebuild, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.kept.dropState(&d.Entry) })
 	if q.dedup().EndsWithMessage() {
 		k.ids = q.ids.PreparePurge(&p.Rebuild)
 	}
@@ -35,7 +35,7 @@ func (q *Queue) preparePurge() *preparation {
 type survivors struct {
 	q      *Queue
 	slot   model.SlotID // the walk has passed the slots below this one
-	kept   Queue        // the side state
+	kept   Queue        // the per-message state
 	groups groups.Survivors
 	ids    *dedup.Survivors // nil unless ids last until their messages are done
 }
@@ -73,19 +73,19 @@ func (k *survivors) ended(s model.SlotID, e Entry) {
 		return
 	}
 	k.count(e, -1)
-	k.kept.dropSide(&e)
+	k.kept.dropState(&e)
 	if k.ids != nil {
 		k.ids.Drop(k.q.number(e))
 	}
 }
 
-// keep copies the side state of e.
+// keep copies the per-message state of e.
 func (k *survivors) keep(e Entry) {
-	side := k.q.sideOf(&e)
-	k.kept.putSide(&e, &side)
+	state := k.q.stateOf(&e)
+	k.kept.putState(&e, &state)
 }
 
-// refresh follows a change of the side state of e, which is kept.
+// refresh follows a change of the per-message state of e, which is kept.
 func (k *survivors) refresh(e *Entry) {
 	k.kept.records.Take(k.q.number(*e))
 	k.keep(*e)
@@ -110,7 +110,7 @@ func (k *survivors) swap() {
 		k.kept.journals = s.AfterPurge(k.kept.makeJournals())
 	}
 	q.refs.freeLater(q.records.Without(k.kept.records))
-	q.sideTables = k.kept.sideTables
+	q.messageTables = k.kept.messageTables
 	if q.status != nil {
 		q.status.KeepOnly(k.kept.status)
 	}

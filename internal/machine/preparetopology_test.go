@@ -103,7 +103,7 @@ func TestDryRunEncodesNoAnswer(t *testing.T) {
 	require.Equal(t, planned, done)
 }
 
-// Goal: an event changes nothing in a machine, and neither does a command in notices that is cut short.
+// Goal: an event changes nothing in a machine, and neither does a command in events that is cut short.
 func TestDraftEventIsIgnored(t *testing.T) {
 	m := NewMachine(RoleMetadata, topology.New(topology.Limits{}))
 	before, piece := m.AppendTo(nil), AppendDeclare(nil, 0, 0, topology.Limits{}, []model.Declaration{model.Settings{Name: "q"}})

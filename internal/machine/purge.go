@@ -26,7 +26,7 @@ type pendingFree struct {
 	delayed *btree.Tree[delayed]
 	dying   *btree.Tree[dying]
 	ledger  ledger.Ledger
-	shelved []engine.Ref
+	saved   []engine.Ref
 	records refBacklog // in place of all those; may be nil
 	durable bool
 	since   model.Instant // when it was set aside
@@ -64,7 +64,7 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 		out = append(out, m.Deletion(q))
 	}
 	q.unprepare()
-	m.dropShelf(q)
+	m.dropSavedJobs(q)
 	q.dropRecords()
 	q.flows = nil                                         // its flows learn of the deletion all at once, see noteDeletedQueues
 	if q.Size() == 0 || q.Size()+len(out) <= m.atOnce() { // one command may delete thousands of queues
@@ -134,9 +134,9 @@ func (m *Machine) freePending(limit int, out []Effect) []Effect {
 // take removes one of the messages. There must be one.
 func (r *pendingFree) take() Entry {
 	switch {
-	case len(r.shelved) > 0:
-		e := Entry{Ref: r.shelved[0]}
-		r.shelved = r.shelved[1:]
+	case len(r.saved) > 0:
+		e := Entry{Ref: r.saved[0]}
+		r.saved = r.saved[1:]
 		return e
 	case r.ready.Len() > 0:
 		return r.ready.PopAny()
@@ -170,7 +170,7 @@ func (r *pendingFree) size() int {
 	if r.records != nil {
 		return r.records.Len()
 	}
-	return r.ready.Len() + r.ledger.Len() + btree.Len(r.delayed) + btree.Len(r.dying) + len(r.shelved)
+	return r.ready.Len() + r.ledger.Len() + btree.Len(r.delayed) + btree.Len(r.dying) + len(r.saved)
 }
 
 // memory returns the memory that the messages in r take.

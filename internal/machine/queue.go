@@ -49,7 +49,7 @@ import (
 //  24. Each count of crashes belongs to a message that has failed and is not dying. Only the delivery of a suspect is started.
 //  25. Each range of earlierTTLs has messages, and its count of them is right.
 //  26. Each element of copies belongs to a dying message.
-//  27. Each record belongs to a message that is in the queue, or to a shelved job. The history is within its size limit.
+//  27. Each record belongs to a message that is in the queue, or to a saved job. The history is within its size limit.
 type Queue struct {
 	Def       model.QueueDef
 	now       model.Instant
@@ -65,7 +65,7 @@ type Queue struct {
 	// Revision is the number of the last update that the metadata group has passed on to this queue.
 	Revision uint64
 
-	sideTables
+	messageTables
 	archive archive
 
 	ready     backlog.Set
@@ -96,7 +96,7 @@ type Queue struct {
 	redeliveries             redeliveries
 	bytesIn                  uint64 // total size of the messages that have arrived
 	bytesGone                uint64 // total size of the messages that are gone
-	salvaging                bool   // no message dies of its age, its failures or a limit, see Salvager
+	salvaging                bool   // no message dies of its TTL, its failures or a limit, see Salvager
 	delays                   bool   // it is the delay queue of an exchange, see delayqueue.go
 	dropped                  bool   // the queue has been deleted from its machine
 	flowsListed              bool   // the queue is in the agenda of its machine; not part of the state
@@ -127,7 +127,7 @@ func newQueue(def model.QueueDef) *Queue {
 
 // free drops all that the queue stores about e, which is leaving it, and appends its EffectFree unless its flow keeps the job.
 func (q *Queue) free(e Entry, out []Effect) []Effect {
-	if shelved := q.forget(&e); shelved {
+	if saved := q.forget(&e); saved {
 		return out
 	}
 	out = append(out, Effect{})
@@ -138,7 +138,7 @@ func (q *Queue) free(e Entry, out []Effect) []Effect {
 }
 
 // forget is free without the effect.
-func (q *Queue) forget(e *Entry) (shelved bool) {
+func (q *Queue) forget(e *Entry) (saved bool) {
 	q.uncount(e)
 	q.bytesGone += uint64(e.Size)
 	q.forgetID(e)
@@ -151,7 +151,7 @@ func (q *Queue) forget(e *Entry) (shelved bool) {
 	if q.hasEarlierTTLs() {
 		q.earlierTTLs = q.earlierTTLs.without(q.number(*e))
 	}
-	shelved = q.flows != nil && q.leaveFlow(e)
+	saved = q.flows != nil && q.leaveFlow(e)
 	q.forgetDue(e)
 	if !q.unknownKinds.IsEmpty() {
 		q.unknownKinds.Remove(q.number(*e))
@@ -159,8 +159,8 @@ func (q *Queue) forget(e *Entry) (shelved bool) {
 	if !q.records.IsEmpty() {
 		q.refs.freeRecord(q.records.Take(q.number(*e)))
 	}
-	q.dropSide(e)
-	return shelved
+	q.dropState(e)
+	return saved
 }
 
 // Size returns the number of messages in the queue, whatever their state.

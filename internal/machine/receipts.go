@@ -118,7 +118,7 @@ func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effec
 		c.Transfer.Kind = model.TransferReplay
 	}
 	s.open()
-	if btree.Has(s.kept, receipt(c)) { // so the copy that an interrupted replay has left is never taken for a twin
+	if btree.Has(s.kept, receipt(c)) { // so the copy that an interrupted replay has left is never taken for a duplicate
 		return res, out
 	}
 	if floor, _ := btree.Get(s.floors, receipt{Source: c.Source}); c.Seen < floor.Seen {

@@ -79,10 +79,10 @@ func (q *Queue) discardValues(unlessLost func(engine.Ref) engine.Ref) {
 			q.setJournal(j)
 		}
 	}
-	shelved := &q.archive.shelved
-	for number, x := range shelved.Pins().All {
+	saved := &q.archive.saved
+	for number, x := range saved.Pins().All {
 		left := x.Pins.Moved(unlessLost)
-		shelved.SetPins(number, left)
-		q.flows.ChangeShelvedValues(number, lostValues(x.Pins, left))
+		saved.SetPins(number, left)
+		q.flows.ChangeSavedValues(number, lostValues(x.Pins, left))
 	}
 }

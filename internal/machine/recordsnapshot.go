@@ -14,13 +14,13 @@ import (
 //
 //	sawAttempts
 //	workers    with Settings.History: the name of each consumer, by attachment; when each unacked delivery began, by slot
-//	tables     pins and attempts of the messages, and then of the shelved jobs; see recordTable.view
+//	tables     pins and attempts of the messages, and then of the saved jobs; see recordTable.view
 //	results    count, then by handle: handle, span, users
 //	finished   see history.List.View
 
 func (q *Queue) hasRecords() bool {
 	a := &q.archive
-	return q.Def.KeepsHistory() || !q.records.IsEmpty() || !a.shelved.IsEmpty() || a.sawAttempts || btree.Len(a.results.all) > 0
+	return q.Def.KeepsHistory() || !q.records.IsEmpty() || !a.saved.IsEmpty() || a.sawAttempts || btree.Len(a.results.all) > 0
 }
 
 func (q *Queue) viewRecords() func(*sectionWriter) {
@@ -130,9 +130,9 @@ func (q *Queue) recordsHaveJobs() bool {
 		_, e, found := q.searchIndexed(q.seqOf(number))
 		return unacked[number] || found && q.number(e) == number
 	}
-	shelved := func(number uint64) bool { return q.flows != nil && q.flows.IsShelved(number) }
+	saved := func(number uint64) bool { return q.flows != nil && q.flows.IsSaved(number) }
 	a := &q.archive
-	return q.records.OwnedBy(present) && a.shelved.OwnedBy(shelved) &&
+	return q.records.OwnedBy(present) && a.saved.OwnedBy(saved) &&
 		(a.finished.Len() == 0 || q.Def.KeepsHistory() && a.finished.Bytes() <= q.Def.HistoryBytes())
 }
 

@@ -440,7 +440,7 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 	}
 	if q.ready.Len() != p.in(plainReady) || q.ledger.Len() != p.in(plainDelivered) ||
 		btree.Len(q.delayed) != p.in(plainDelayed) || btree.Len(q.dying) != p.in(plainDying) {
-		w.t.Fatalf("queue %q: %d ready, %d lent, %d delayed, %d dying; want %d, %d, %d, %d", p.def.Name,
+		w.t.Fatalf("queue %q: %d ready, %d delivered, %d delayed, %d dying; want %d, %d, %d, %d", p.def.Name,
 			q.ready.Len(), q.ledger.Len(), btree.Len(q.delayed), btree.Len(q.dying),
 			p.in(plainReady), p.in(plainDelivered), p.in(plainDelayed), p.in(plainDying))
 	}

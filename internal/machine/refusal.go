@@ -30,7 +30,7 @@ const (
 	RefusedLarge                              // the message would not fit even into the empty queue
 	RefusedWaits                              // there is no room, or others are waiting: retry when there is room
 	RefusedGroupFull                          // its message group has no room
-	RefusedTwin                               // it is replayed, and another message holds its unique id
+	RefusedDuplicate                          // it is replayed, and another message holds its unique id
 )
 
 // refusedAnswer is the answer to a publish that some queues refused: how many queues accepted it, and for each other queue its id, reason,
@@ -59,7 +59,7 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 		if no.Why == RefusedGroupFull {
 			no.Group = r.String()
 		}
-		if no.Why < RefusedFull || no.Why > RefusedTwin {
+		if no.Why < RefusedFull || no.Why > RefusedDuplicate {
 			r.Fail()
 		}
 		refused = append(refused, no)
@@ -70,8 +70,8 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 	return kept, refused, nil
 }
 
-// refusedByTwin reports whether the answer to a replay is RefusedTwin.
-func refusedByTwin(a engine.Answer) bool {
+// refusedByDuplicate reports whether the answer to a replay is RefusedDuplicate.
+func refusedByDuplicate(a engine.Answer) bool {
 	_, refused, _ := DecodeRefused(a.Data) // other answers have no refusals
-	return a.Code == AnswerFull && len(refused) == 1 && refused[0].Why == RefusedTwin
+	return a.Code == AnswerFull && len(refused) == 1 && refused[0].Why == RefusedDuplicate
 }

@@ -19,7 +19,7 @@ import (
 // Up to the first gap, the machine behaves as always. After it, the effect of a command is uncertain: with one publish missing, the next
 // consumer would get other messages, and its acks would remove those. So from the first gap on:
 //
-//   - Nothing is delivered, and no message dies of its age, its failures or a limit.
+//   - Nothing is delivered, and no message dies of its TTL, its failures or a limit.
 //   - A command removes a message only if it is certain which message it means: it settles a delivery from before the gap, or deletes the
 //     queue. An ack of all deliveries up to a tag is ignored, because some of them may have been requeued.
 //   - No settlement ends a step of a flow, because steps that it has added may be missing.
@@ -333,7 +333,7 @@ func (s *Salvager) salvageMessages(kind model.CommandKind, ref engine.Ref, cmd [
 		if exact && !s.isUncertain(r) {
 			var res Applied
 			res, out = m.Apply(ref, cmd, out)
-			if res.Kept > 0 || refusedByTwin(res.Answer) { // a refused dead letter is still in its queue
+			if res.Kept > 0 || refusedByDuplicate(res.Answer) { // a refused dead letter is still in its queue
 				return res.Kept, out
 			}
 		}

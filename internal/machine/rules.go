@@ -59,15 +59,15 @@ const (
 	//
 	//   - Steps, edited messages and suspended jobs count against a strict MaxBytes as other messages do, and a message whose body was not
 	//     measured causes no eviction (bodysizes.go).
-	//   - A replayed message holds its unique id again, and its twin refuses it (dedupindex.go).
-	//   - A step from the shelf keeps its level under QuorumPriorities, and an edited message is listed under its new kind.
+	//   - A replayed message holds its unique id again, and is refused while a duplicate holds it (dedupindex.go).
+	//   - A saved step keeps its level under QuorumPriorities, and an edited message is listed under its new kind.
 	//   - Messages count their crashes, and suspects are separated (crashes.go). A repeated missed deadline may be a crash (overdue.go).
 	//   - A failing consumer ranks behind the others (failingconsumer.go), and AMQP consumers are served in turn (consumerset.go).
 	//   - The answer to a publish names the queues for unique messages that have added it (enqueue.go).
-	//   - A flow hears of each attempt of a step that was cut short (flowshelf.go).
+	//   - A flow hears of each attempt of a step that was cut short (flowrecovery.go).
 	//   - A flow keeps waiting for the handler of a cancelled step when its consumer is claimed (clientclaim.go).
 	//   - A full target of a dead letter holds up no other (partialmove.go), and ParkingQueue can be updated.
-	//   - In a quorum queue, an active AMQP consumer gives way to one of a higher priority (singleactive.go).
+	//   - In a quorum queue, an active AMQP consumer is replaced by one of a higher priority (singleactive.go).
 	//   - A schedule remembers a run that it has missed (schedulecontrol.go).
 	//   - The pruning of a CmdReconcile keeps the AutoDelete exchanges that the command uses (preparetopology.go).
 	//   - Dying messages do not count against a dead letter that returns to their queue, or that finds it stuck (maxlength.go).

@@ -8,11 +8,11 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// sideState is all that a queue stores about one message beside its Entry. The zero value of a field means that the message has no such
+// messageState is all that a queue stores about one message beside its Entry. The zero value of a field means that the message has no such
 // state. Whatever moves a message takes this value along, so new state of messages belongs here and in the three methods below.
 //
 // A remembered id is no part of it, because it may outlive its message.
-type sideState struct {
+type messageState struct {
 	optional  optional
 	extra     extra
 	journal   journal.Job
@@ -23,9 +23,9 @@ type sideState struct {
 	record    status.Record // whoever drops it must free it
 }
 
-// sideTables stores the side state of the messages of a queue. Each part has a table of its own, which is nil until a message has that
+// messageTables stores the per-message state of the messages of a queue. Each part has a table of its own, which is nil until a message has that
 // part, so that other messages pay nothing for it. Only the index of Settings.Status is elsewhere, with the outcomes.
-type sideTables struct {
+type messageTables struct {
 	optionals  *btree.Tree[optional]
 	numbers    *btree.Tree[renumbered] // an index of the optionals that have number set
 	renumbered int                     // how many optionals have number set
@@ -38,59 +38,59 @@ type sideTables struct {
 	records    status.Records // recordsMemory counts them
 }
 
-func (t *sideTables) memory() int64 {
+func (t *messageTables) memory() int64 {
 	return btree.Bytes(t.optionals) + btree.Bytes(t.numbers) + btree.Bytes(t.extras) + t.journals.Memory() + t.lastErrors.Memory() +
 		t.overheads.memory() + t.crashes.Memory()
 }
 
-// sideOf returns the side state of e.
-func (q *Queue) sideOf(e *Entry) sideState {
-	side := sideState{
+// stateOf returns the per-message state of e.
+func (q *Queue) stateOf(e *Entry) messageState {
+	state := messageState{
 		optional: q.optionalOf(*e), extra: q.extraOf(e), journal: q.journalOf(e), lastError: q.lastError(e), overhead: q.overheadOf(e),
 		crashes: q.crashesOf(e), record: q.records.Of(q.number(*e)),
 	}
 	if q.status != nil {
-		side.tracked, _ = q.status.Find(q.number(*e))
+		state.tracked, _ = q.status.Find(q.number(*e))
 	}
-	return side
+	return state
 }
 
-// putSide stores the side state of e, and sets e.HasOptional. It overwrites the keys in side with those of e.
-func (q *Queue) putSide(e *Entry, side *sideState) {
-	side.optional.seq = e.Seq
-	e.HasOptional = side.optional != optional{seq: e.Seq}
+// putState stores the per-message state of e, and sets e.HasOptional. It overwrites the keys in state with those of e.
+func (q *Queue) putState(e *Entry, state *messageState) {
+	state.optional.seq = e.Seq
+	e.HasOptional = state.optional != optional{seq: e.Seq}
 	if e.HasOptional {
-		q.setOptional(side.optional)
+		q.setOptional(state.optional)
 	}
 	number := q.number(*e)
-	if !side.extra.isEmpty() {
-		side.extra.number = number
-		q.setExtra(side.extra)
+	if !state.extra.isEmpty() {
+		state.extra.number = number
+		q.setExtra(state.extra)
 	}
-	if side.journal.Journal != "" {
-		side.journal.Number = number
-		q.setJournal(side.journal)
+	if state.journal.Journal != "" {
+		state.journal.Number = number
+		q.setJournal(state.journal)
 	}
-	if side.tracked.Key != (model.IDKey{}) {
-		side.tracked.Number = number
-		q.status.Add(side.tracked)
+	if state.tracked.Key != (model.IDKey{}) {
+		state.tracked.Number = number
+		q.status.Add(state.tracked)
 	}
-	if side.lastError != "" {
-		q.lastErrors.Put(number, side.lastError)
+	if state.lastError != "" {
+		q.lastErrors.Put(number, state.lastError)
 	}
-	if side.overhead != 0 {
-		q.setOverhead(e, side.overhead)
+	if state.overhead != 0 {
+		q.setOverhead(e, state.overhead)
 	}
-	if side.crashes != 0 {
-		q.crashes.Put(number, side.crashes)
+	if state.crashes != 0 {
+		q.crashes.Put(number, state.crashes)
 	}
-	if side.record != (status.Record{}) {
-		q.records.Set(number, side.record)
+	if state.record != (status.Record{}) {
+		q.records.Set(number, state.record)
 	}
 }
 
-// dropSide removes the side state of e.
-func (q *Queue) dropSide(e *Entry) {
+// dropState removes the per-message state of e.
+func (q *Queue) dropState(e *Entry) {
 	if q.extras != nil {
 		btree.Delete(q.extras, extra{number: q.number(*e)})
 	}

@@ -9,7 +9,7 @@ const (
 	PlaceEnded                      // the step will not run again
 	PlaceDead                       // its job is a dead letter
 	PlaceHeld                       // the flow has its job
-	PlaceShelved                    // its queue keeps the job for a retry
+	PlaceSaved                      // its queue keeps the job for a retry
 	PlaceReleased                   // the job is on its way to its queue, is in it, or has just left it
 	PlaceReturning                  // a retry is bringing the job back
 )
@@ -19,6 +19,6 @@ type StepPlace struct {
 	Kind    PlaceKind
 	Queue   QueueID
 	Run     int64
-	Number  uint64 // of the message, if the job is shelved or was replayed
+	Number  uint64 // of the message, if the job is saved or was replayed
 	Resumes uint32 // of the flow, which tells one release of the step from the next
 }

@@ -13,10 +13,10 @@ import (
 )
 
 // Goal: a ready set is the sorted list that it stands for, whatever is pushed, popped, removed and put back, and a view is
-// of its moment. Method: a twin that sorts a slice, in lock-step under random operations, with the invariants checked
+// of its moment. Method: a model that sorts a slice, in lock-step under random operations, with the invariants checked
 // and the whole content compared; and the shapes of blocks that random operations meet too rarely.
 
-// plainReadySet is the twin: a slice, sorted when asked.
+// plainReadySet is the model: a slice, sorted when asked.
 type plainReadySet []Entry
 
 func (p *plainReadySet) pop() Entry {
@@ -30,7 +30,7 @@ func (p *plainReadySet) sort() {
 	slices.SortFunc(*p, func(a, b Entry) int { return cmp.Or(cmp.Compare(b.Level, a.Level), cmp.Compare(a.Seq, b.Seq)) })
 }
 
-// requireReady compares the content of a ready set with the twin's.
+// requireReady compares the content of a ready set with the model's.
 func requireReady(t require.TestingT, r *Set, p *plainReadySet) {
 	r.Check(func(Entry, bool) {})
 	var got []Entry

@@ -22,14 +22,14 @@ const (
 	subjectStep    = "step"    // the job of a step, whose number the graph does not know
 	subjectRunning = "running" // a replayed or restored job
 	subjectWanted  = "wanted"  // a job that the graph has called back
-	subjectStored  = "stored"  // a dead letter or a shelved job
+	subjectStored  = "stored"  // a dead letter or a saved job
 	subjectHandler = "handler" // the handler of a cancelled delivery
 	subjectProbe   = "probe"   // probes; a queue answers those at once, so it never has one
 )
 
 func (a jobCopy) subject() string {
 	switch a.kind {
-	case copyRunning, copyWithdrawn:
+	case copyRunning, copyCancelling:
 		return subjectRunning
 	case copyAsked:
 		return subjectWanted
@@ -37,7 +37,7 @@ func (a jobCopy) subject() string {
 		return subjectHandler
 	case copyExpected, copyReturning, copyUnconfirmed:
 		return subjectProbe
-	case copyLetter, copyDying, copyShelved:
+	case copyLetter, copyDying, copySaved:
 	}
 	return subjectStored
 }
@@ -104,7 +104,7 @@ func (s *State) hasSubject(n *Event) bool {
 	case subjectWanted:
 		return s.IsWanted(n.Number)
 	case subjectStored: // a job that is linked again reports its end under the same number
-		return s.IsLetter(n.Number) || s.IsShelved(n.Number) || s.HasLinks() && s.IsLinked(n.Number)
+		return s.IsLetter(n.Number) || s.IsSaved(n.Number) || s.HasLinks() && s.IsLinked(n.Number)
 	case subjectHandler:
 		for h := range btree.All(s.handlers) {
 			if h.number == n.Number {

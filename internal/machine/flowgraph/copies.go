@@ -9,7 +9,7 @@ import (
 )
 
 // Once a step has died or was cancelled, its job can be in many places: dying in its queue, in several dead-letter queues, replayed, or on
-// a shelf. The graph has a record for each such copy. If none is left, the job is gone.
+// the saved jobs of a queue. The graph has a record for each such copy. If none is left, the job is gone.
 //
 // The events of different queues are not ordered, so a copy's departure may arrive before its successor's arrival. But a target always
 // stores a message before its source lets go of it. So when a copy has left for some queues, the graph sends each of them a probe. The
@@ -25,10 +25,10 @@ type copyKind uint8
 const (
 	copyLetter      copyKind = iota + 1 // a dead letter that can be replayed
 	copyDying                           // one that is on its way to a dead-letter queue
-	copyShelved                         // a job on the shelf of its queue
-	copyAsked                           // a dead letter or a shelved job that the graph has called back to its queue
+	copySaved                           // a job that its queue has saved
+	copyAsked                           // a dead letter or a saved job that the graph has called back to its queue
 	copyRunning                         // a replayed or restored job in the queue of its step
-	copyWithdrawn                       // one that the graph has asked that queue to cancel
+	copyCancelling                      // one that the graph has asked that queue to cancel
 	copyHandler                         // the handler of a cancelled delivery
 	copyExpected                        // probes of a dead-letter queue
 	copyReturning                       // probes of the queue of the step
@@ -39,11 +39,11 @@ type jobCopy struct {
 	stepID
 	queue  model.QueueID
 	number uint64 // of the message; 0 for probes
-	value  uint32 // the Rank of a dead letter, the size of a shelved job, or the number of probes
+	value  uint32 // the Rank of a dead letter, the size of a saved job, or the number of probes
 	kind   copyKind
 }
 
-// before orders a handler behind the shelved job that has the same number.
+// before orders a handler behind the saved job that has the same number.
 func (a jobCopy) before(b jobCopy) bool {
 	if a.stepID != b.stepID {
 		return a.stepID.before(b.stepID)
@@ -66,9 +66,9 @@ func (f *flow) countCopy(c *jobCopy, sign int32) {
 	f.copies += sign
 	f.bytes += int64(sign) * copyBytes
 	switch c.kind {
-	case copyShelved:
+	case copySaved:
 		f.kept += int64(sign) * keptBytes(c.value)
-	case copyAsked, copyRunning, copyWithdrawn, copyReturning:
+	case copyAsked, copyRunning, copyCancelling, copyReturning:
 		f.moving += sign
 	case copyHandler:
 		f.handlers += sign
@@ -86,12 +86,12 @@ func (g *Graph) putCopy(f *flow, c jobCopy) bool {
 	}
 	if had, ok := btree.ReplaceOrInsert(g.copies, c); ok {
 		f.countCopy(&had, -1)
-		o.waiters -= int32(bit(had.kind == copyShelved))
+		o.waiters -= int32(bit(had.kind == copySaved))
 	} else {
 		o.copies++
 	}
 	f.countCopy(&c, 1)
-	o.waiters += int32(bit(c.kind == copyShelved))
+	o.waiters += int32(bit(c.kind == copySaved))
 	return true
 }
 
@@ -99,7 +99,7 @@ func (g *Graph) removeCopy(f *flow, c jobCopy) {
 	if had, ok := btree.Delete(g.copies, c); ok {
 		f.countCopy(&had, -1)
 		g.home.outboxTo(c.queue).copies--
-		g.countWaiters(c.queue, -int32(bit(had.kind == copyShelved)))
+		g.countWaiters(c.queue, -int32(bit(had.kind == copySaved)))
 	}
 }
 
@@ -179,23 +179,23 @@ func (g *Graph) echoed(f *flow, c jobCopy) {
 	}
 }
 
-// discard forgets a dead letter or a shelved job, and asks its queue to remove it.
+// discard forgets a dead letter or a saved job, and asks its queue to remove it.
 func (g *Graph) discard(f *flow, c jobCopy) {
 	g.home.send(c.queue, Event{Kind: EventDiscard, Number: c.number})
 	g.removeCopy(f, c)
 }
 
-// withdraw asks the queue of a running copy to cancel and shelve it.
-func (g *Graph) withdraw(f *flow, c jobCopy) {
-	c.kind = copyWithdrawn
+// cancelCopy asks the queue of a running copy to cancel and save it.
+func (g *Graph) cancelCopy(f *flow, c jobCopy) {
+	c.kind = copyCancelling
 	g.putCopy(f, c)
-	g.home.send(c.queue, Event{Kind: EventWithdraw, Flow: f.key, Step: c.key, Number: c.number})
+	g.home.send(c.queue, Event{Kind: EventCancelStep, Flow: f.key, Step: c.key, Number: c.number})
 }
 
-// callBack asks the queue of a dead letter or a shelved job to return it to the queue of s.
+// callBack asks the queue of a dead letter or a saved job to return it to the queue of s.
 func (g *Graph) callBack(f *flow, s *step, c jobCopy) {
 	n := Event{Kind: EventReplay, Flow: f.key, Step: s.key, Number: c.number, Text: encodeQueues(s.queue)}
-	if c.kind == copyShelved {
+	if c.kind == copySaved {
 		n.Kind = EventRestore
 		n.Text = model.StepID(f.id, s.name())
 	}

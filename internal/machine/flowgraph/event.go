@@ -9,7 +9,7 @@ import (
 )
 
 // The graph and the queues of its steps communicate by events. The command that causes an event puts it into an outbox of its queue. In a
-// single process the same command delivers it. In a cluster the outbox seals its first events as a batch, which the leader sends to the
+// single process the same command delivers it. In a cluster the outbox freezes its first events as a batch, which the leader sends to the
 // other Raft group, where a receipt makes it count once. An outbox has at most one batch in flight, so events keep their order.
 
 // EventKind says what an Event reports or asks for.
@@ -29,19 +29,19 @@ const (
 	// The following kinds came with machine.RulesDurable. These are from a queue:
 	EventLetter     // a dead letter of the step has arrived, or was edited
 	EventLetterDies // it is being dead-lettered again
-	EventLeft       // it has left, or a shelved job has: for the queues in Text, or by Loss, and then Text may have a Fence
+	EventLeft       // it has left, or a saved job has: for the queues in Text, or by Loss, and then Text may have a Fence
 	EventReturned   // the handler of a cancelled delivery has returned, or has lost that delivery; see also ReportCutShort
 	EventEcho       // the answer to EventStop or EventProbe
 
 	// These are to a queue:
-	EventStop     // cancel the steps of the flow, and shelve them with Keep
-	EventProbe    // answer behind all earlier events; with Loss, raise the fences first
-	EventWithdraw // cancel and shelve one step
-	EventDiscard  // remove a dead letter or a shelved job; the event names no flow
-	EventReplay   // replay a dead letter to the queue in Text
-	EventRestore  // enqueue a shelved job, whose id is Text
-	EventAdmit    // deliver a returned dead letter, see admission.go
-	EventPark     // park it instead
+	EventStop       // cancel the steps of the flow, and save them with Keep
+	EventProbe      // answer behind all earlier events; with Loss, raise the fences first
+	EventCancelStep // cancel and save one step
+	EventDiscard    // remove a dead letter or a saved job; the event names no flow
+	EventReplay     // replay a dead letter to the queue in Text
+	EventRestore    // enqueue a saved job, whose id is Text
+	EventAdmit      // deliver a returned dead letter, see admission.go
+	EventPark       // park it instead
 
 	// These follow a revival, see audit.go.
 	EventAudit   // to a queue: does it have what Text names?
@@ -62,7 +62,7 @@ type Event struct {
 	Replayed bool
 
 	// The rest is set only in a tracked event.
-	Keep    bool // the job is shelved, and Message.Size is its size; to a queue: shelve the jobs, or a released one when it is acked
+	Keep    bool // the job is saved, and Message.Size is its size; to a queue: save the jobs, or a released one when it is acked
 	Running bool // a handler may still have the cancelled job, and EventReturned follows
 	Outcome model.StepOutcome
 	Loss    model.LetterLoss
@@ -129,7 +129,7 @@ func decodeRank(r *wire.Reader) Rank {
 	return Rank(rank)
 }
 
-// smallestEvent is the least number of bytes of an encoded notice.
+// smallestEvent is the least number of bytes of an encoded event.
 const smallestEvent = 22
 
 // decodeEvent reads an event for the queue to, without its message.

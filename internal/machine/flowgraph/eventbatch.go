@@ -88,10 +88,10 @@ func DecodeLocalEvents(r *wire.Reader) (from, to model.QueueID, events []Event) 
 func (s *State) SkipBatches(n uint64) { s.lastBatch += n }
 
 // HasBatch reports whether the batch with a number is still on its way. s may be nil.
-func (s *State) HasBatch(number uint64) bool { return s.sealedIn(number) != nil }
+func (s *State) HasBatch(number uint64) bool { return s.outboxWith(number) != nil }
 
-// sealedIn returns the outbox that has the batch with a number, or nil. s may be nil.
-func (s *State) sealedIn(number uint64) *Outbox {
+// outboxWith returns the outbox that has the batch with a number, or nil. s may be nil.
+func (s *State) outboxWith(number uint64) *Outbox {
 	if s != nil && number != 0 {
 		if i := slices.IndexFunc(s.outboxes, func(o *Outbox) bool { return o.number == number }); i >= 0 {
 			return s.outboxes[i]
@@ -103,7 +103,7 @@ func (s *State) sealedIn(number uint64) *Outbox {
 // Delivered drops a batch that its destination has stored, and calls free with the ref of each step message in it. It returns false if
 // there is no such batch. s may be nil.
 func (s *State) Delivered(number uint64, free func(engine.Ref)) bool {
-	o := s.sealedIn(number)
+	o := s.outboxWith(number)
 	if o == nil {
 		return false
 	}

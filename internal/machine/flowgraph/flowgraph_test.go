@@ -120,9 +120,9 @@ func TestCancelFreesTheMessagesOfWaitingSteps(t *testing.T) {
 func TestAnOutboxHasOneBatchOnItsWay(t *testing.T) {
 	p := newPair(t, model.NewStep{Name: "a"}, model.NewStep{Name: "b"})
 	o := p.parking.Outboxes()[0]
-	did, sealed := p.parking.Drain(now, o, false, nil, nil)
+	did, frozen := p.parking.Drain(now, o, false, nil, nil)
 	require.Equal(t, 2, did)
-	require.True(t, sealed)
+	require.True(t, frozen)
 	p.parking.Graph().Cancel(now, model.KeyOf([]byte("f")))
 	require.Equal(t, 3, o.Len())
 	require.False(t, o.CanDrain())

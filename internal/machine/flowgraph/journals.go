@@ -9,11 +9,11 @@ import (
 )
 
 // A step can have a journal while it is not in its queue. The graph has the signals of the steps whose messages it holds or keeps, and
-// sends them along with the release. The queue of a shelved job keeps its whole journal. Both are in State.journals, and count against the
+// sends them along with the release. The queue of a saved job keeps its whole journal. Both are in State.journals, and count against the
 // memory limit like the journals of a queue.
 
-// shelfID returns the key of the journal of a shelved job. No flow has the number 0.
-func shelfID(number uint64) stepID { return stepID{key: model.StepKey(number)} }
+// savedID returns the key of the journal of a saved job. No flow has the number 0.
+func savedID(number uint64) stepID { return stepID{key: model.StepKey(number)} }
 
 func (s *State) journal(id stepID) model.Journal {
 	t, _ := btree.Get(s.journals, stepText{stepID: id})
@@ -43,38 +43,38 @@ func (s *State) takeJournal(id stepID) model.Journal {
 // onlySignals reports whether j is what the graph can have for a step.
 func onlySignals(j model.Journal) bool { return j.Valid() && !j.IsEmpty() && !j.Started() }
 
-// ShelvedJournal returns the journal of a shelved job, which may be "", and its ShelvedJob.ReadyAt. s may be nil.
-func (s *State) ShelvedJournal(number uint64) (j model.Journal, readyAt model.Instant, ok bool) {
+// SavedJournal returns the journal of a saved job, which may be "", and its SavedJob.ReadyAt. s may be nil.
+func (s *State) SavedJournal(number uint64) (j model.Journal, readyAt model.Instant, ok bool) {
 	if s == nil {
 		return "", 0, false
 	}
-	job, ok := btree.Get(s.shelf, ShelvedJob{Number: number})
-	return s.journal(shelfID(number)), job.ReadyAt, ok
+	job, ok := btree.Get(s.saved, SavedJob{Number: number})
+	return s.journal(savedID(number)), job.ReadyAt, ok
 }
 
-// SetShelvedJournal replaces the journal of a job that is shelved. Unless the job is still suspended, a suspension ends.
-func (s *State) SetShelvedJournal(number uint64, j model.Journal) {
-	_, was := s.journal(shelfID(number)).Pending()
+// SetSavedJournal replaces the journal of a job that is saved. Unless the job is still suspended, a suspension ends.
+func (s *State) SetSavedJournal(number uint64, j model.Journal) {
+	_, was := s.journal(savedID(number)).Pending()
 	if _, is := j.Pending(); was && !is {
-		job, _ := btree.Get(s.shelf, ShelvedJob{Number: number})
+		job, _ := btree.Get(s.saved, SavedJob{Number: number})
 		job.ReadyAt = 0
-		btree.ReplaceOrInsert(s.shelf, job)
+		btree.ReplaceOrInsert(s.saved, job)
 	}
-	s.setJournal(shelfID(number), j)
+	s.setJournal(savedID(number), j)
 }
 
-// ShelvedSize returns the size of the message of a shelved job.
-func (s *State) ShelvedSize(number uint64) int {
-	job, _ := btree.Get(s.shelf, ShelvedJob{Number: number})
+// SavedSize returns the size of the message of a saved job.
+func (s *State) SavedSize(number uint64) int {
+	job, _ := btree.Get(s.saved, SavedJob{Number: number})
 	return int(job.Size)
 }
 
-// ChangeShelvedValues is model.Journal.ChangeValues for the journal and the progress of a shelved job.
-func (s *State) ChangeShelvedValues(number uint64, change func(string) string) {
-	job, _ := btree.Get(s.shelf, ShelvedJob{Number: number})
+// ChangeSavedValues is model.Journal.ChangeValues for the journal and the progress of a saved job.
+func (s *State) ChangeSavedValues(number uint64, change func(string) string) {
+	job, _ := btree.Get(s.saved, SavedJob{Number: number})
 	job.Progress = change(job.Progress)
-	btree.ReplaceOrInsert(s.shelf, job)
-	s.setJournal(shelfID(number), s.journal(shelfID(number)).ChangeValues(change))
+	btree.ReplaceOrInsert(s.saved, job)
+	s.setJournal(savedID(number), s.journal(savedID(number)).ChangeValues(change))
 }
 
 // MessageSize returns the size of the message of a step at PlaceHeld.
@@ -112,11 +112,11 @@ func (g *Graph) placeOf(f *flow, s *step) (_ model.PlaceKind, number uint64) {
 		return model.PlaceHeld, 0
 	}
 	for _, c := range g.copiesOf(s.stepID) {
-		if c.kind == copyRunning || c.kind == copyWithdrawn {
+		if c.kind == copyRunning || c.kind == copyCancelling {
 			return model.PlaceReleased, c.number
 		}
-		if c.kind == copyShelved {
-			return model.PlaceShelved, c.number
+		if c.kind == copySaved {
+			return model.PlaceSaved, c.number
 		}
 	}
 	switch {
@@ -171,7 +171,7 @@ func (s *State) DecodeJournals(r *wire.Reader) {
 func (s *State) validJournal(t stepText) bool {
 	j := model.Journal(t.text)
 	if t.flow == 0 {
-		return j.Valid() && s.IsShelved(uint64(t.key))
+		return j.Valid() && s.IsSaved(uint64(t.key))
 	}
 	return onlySignals(j) && s.graph != nil && s.graph.hasMessage(t.stepID)
 }

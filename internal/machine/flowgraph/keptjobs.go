@@ -6,7 +6,7 @@ import (
 )
 
 // A failed flow keeps the jobs of the steps that it has cancelled. The graph has those that had not reached their queues, and the queues
-// have the others (shelf.go). The flow drops them all when it is closed or forgotten.
+// have the others (savedjobs.go). The flow drops them all when it is closed or forgotten.
 
 // keptBytes returns what a kept job with a message of that size counts against MaxKeptJobBytes.
 func keptBytes(size uint32) int64 { return model.KeptJobBytes + int64(size) }
@@ -14,8 +14,8 @@ func keptBytes(size uint32) int64 { return model.KeptJobBytes + int64(size) }
 // keepsJobs reports whether f has failed, and may be resumed.
 func (f *flow) keepsJobs() bool { return f.recoverable && f.failed && f.closed == notClosed }
 
-// needsShelved reports whether a retry could use the shelved job of s.
-func (f *flow) needsShelved(s *step) bool {
+// needsSaved reports whether a retry could use the saved job of s.
+func (f *flow) needsSaved(s *step) bool {
 	if f.closed != notClosed || s.marks.has(skipped|excused) {
 		return false
 	}
@@ -144,8 +144,8 @@ func (g *Graph) updateBlocker(f *flow, s *step) {
 		return
 	}
 	all := g.copiesOf(s.stepID)
-	kept := hasCopy(all, copyShelved) || btree.Has(g.kept, heldStep{stepID: s.stepID})
-	elsewhere := hasCopy(all, copyLetter, copyDying, copyAsked, copyRunning, copyWithdrawn, copyExpected, copyReturning)
+	kept := hasCopy(all, copySaved) || btree.Has(g.kept, heldStep{stepID: s.stepID})
+	elsewhere := hasCopy(all, copyLetter, copyDying, copyAsked, copyRunning, copyCancelling, copyExpected, copyReturning)
 	lost := s.marks.has(orphaned) || !kept && !elsewhere
 	if lost || !kept || s.state == model.StepFailed {
 		btree.ReplaceOrInsert(g.blockers, blocker{s.stepID, s.queue, lost})

@@ -25,7 +25,7 @@ type link struct {
 	step     model.StepKey // the key of the step of bit 0
 	flow     model.IDKey
 	replayed bool // the link is for a single message, which has died before
-	keep     bool // the link is for a single message, which is shelved when it is acked
+	keep     bool // the link is for a single message, which is saved when it is acked
 }
 
 // LinkSpan is how many messages one link covers at most.
@@ -36,7 +36,7 @@ const LinkSpan = 64
 type sweep struct {
 	flow        model.IDKey
 	from, below uint64
-	keep        bool // the cancelled messages are shelved
+	keep        bool // the cancelled messages are saved
 	confirm     bool // the sweep ends with an EventEcho
 }
 
@@ -99,7 +99,7 @@ func (l *links) remove(number uint64) (link, bool) {
 
 // End ends the link of the message with a number, completes n, and sends it to the flow. It returns false if the message is no step.
 //
-// Unless the queue tracks jobs, only the kind and the text of n count. If n has Keep afterwards, the caller must call Shelve, and if it has
+// Unless the queue tracks jobs, only the kind and the text of n count. If n has Keep afterwards, the caller must call SaveJob, and if it has
 // Running, AddHandler.
 func (s *State) End(number uint64, n *Event, tracks bool) bool {
 	x, ok := s.links.remove(number)
@@ -189,9 +189,9 @@ type Swept struct {
 	Live  uint64 // one bit for each linked message
 	Below uint64 // messages with this number or a higher one arrived after the sweep began, and are not part of it
 	Purge bool   // the sweep follows a purge, and not the cancellation of a flow
-	Keep  bool   // the messages are to be shelved
+	Keep  bool   // the messages are to be saved
 
-	Replayed bool // the link is for a single message, which has died or was shelved before
+	Replayed bool // the link is for a single message, which has died or was saved before
 }
 
 // NextSwept advances the first sweep by one link, and moves that sweep to the end of the list. It returns false, and drops the sweep, if

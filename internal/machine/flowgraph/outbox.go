@@ -12,7 +12,7 @@ import (
 type Outbox struct {
 	to      model.QueueID
 	waiting []Event
-	batch   []Event // sealed, and not known to have arrived
+	batch   []Event // frozen, and not known to have arrived
 	number  uint64  // of the batch; 0: there is none
 	lost    bool    // the destination was deleted
 	users   uint32  // in ParkingQueue: the steps in the destination that have not ended; derived from the steps
@@ -35,7 +35,7 @@ func (o *Outbox) unused() bool {
 	return o.users == 0 && o.jobs == 0 && o.copies == 0 && len(o.waiting)+len(o.batch) == 0
 }
 
-func (o *Outbox) unseal() {
+func (o *Outbox) thaw() {
 	o.waiting = slices.Concat(o.batch, o.waiting)
 	o.batch = nil
 	o.number = 0
@@ -123,19 +123,19 @@ func (s *State) Outboxes() []*Outbox {
 	return s.outboxes
 }
 
-// UnsealAll makes the events of all batches wait again, for a cluster that becomes a single process.
-func (s *State) UnsealAll() {
+// ThawAll makes the events of all batches wait again, for a cluster that becomes a single process.
+func (s *State) ThawAll() {
 	for _, o := range s.outboxes {
-		o.unseal()
+		o.thaw()
 	}
 }
 
 // Drain takes waiting events out of o, for which CanDrain must be true, and returns how many.
 //
 // If the destination is in the same machine, Drain passes up to Quantum events to deliver, or drops them if gone says that the destination
-// was deleted. If deliver is nil, Drain seals them as a batch for another Raft group, and sealed reports whether there is one. free gets
+// was deleted. If deliver is nil, Drain freezes them as a batch for another Raft group, and frozen reports whether there is one. free gets
 // the ref of each step message that is dropped.
-func (s *State) Drain(now model.Instant, o *Outbox, gone bool, deliver func(*Event), free func(engine.Ref)) (did int, sealed bool) {
+func (s *State) Drain(now model.Instant, o *Outbox, gone bool, deliver func(*Event), free func(engine.Ref)) (did int, frozen bool) {
 	most := maxBatchEvents
 	if deliver != nil {
 		most = Quantum

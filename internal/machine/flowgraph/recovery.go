@@ -29,7 +29,7 @@ type recovery struct {
 
 // recoveryTotals is derived from the copies, the kept jobs and the blockers of a flow.
 type recoveryTotals struct {
-	kept        int64 // the keptBytes of its kept and shelved jobs
+	kept        int64 // the keptBytes of its kept and saved jobs
 	copies      int32
 	moving      int32 // copies that are in the queue of their step, or may be on their way there
 	handlers    int32

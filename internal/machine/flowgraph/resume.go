@@ -119,7 +119,7 @@ func (g *Graph) Skip(now model.Instant, key model.IDKey, name string, in model.Q
 	if err := g.maySkip(&f, &s, in.Number != 0 && in.Run == f.run); err != nil {
 		return err
 	}
-	if s.state == model.StepReleased { // the graph has no record of a first run, and needs one to withdraw it
+	if s.state == model.StepReleased { // the graph has no record of a first run, and needs one to cancel it
 		g.putCopy(&f, jobCopy{stepID: s.stepID, queue: s.queue, number: in.Number, kind: copyRunning})
 	}
 	g.skip(&f, s)
@@ -237,7 +237,7 @@ func (g *Graph) reopenCallbacks(f *flow) {
 		case s.marks.has(skipped | excused):
 		case s.state == model.StepFailed, s.state == model.StepCancelled, s.state == model.StepSkipped && s.key == model.KeyOnSuccess:
 			g.holdAgain(f, &s, 0)
-		case s.state == model.StepDone && hasCopy(g.copiesOf(s.stepID), copyShelved):
+		case s.state == model.StepDone && hasCopy(g.copiesOf(s.stepID), copySaved):
 			s.marks &^= outcomeBits
 			g.holdAgain(f, &s, 0)
 		}

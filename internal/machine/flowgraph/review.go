@@ -108,7 +108,7 @@ func (g *Graph) trackRun(f *flow, s step, c jobCopy, n *Event) {
 	case n.Kind == EventDead:
 		put(copyDying, uint32(newestRank))
 	case n.Keep:
-		put(copyShelved, n.Message.Size)
+		put(copySaved, n.Message.Size)
 	}
 	if n.Running {
 		put(copyHandler, 0)
@@ -121,9 +121,9 @@ func (g *Graph) trackRun(f *flow, s step, c jobCopy, n *Event) {
 		g.end(f, s, model.StepDone, n.Text)
 	case n.Kind == EventDone:
 		g.succeedLate(f, s, n.Text)
-	case n.Kind == EventReplayed, !awaited, n.Replayed && hasCopy(g.copiesOf(s.stepID), copyRunning, copyWithdrawn):
+	case n.Kind == EventReplayed, !awaited, n.Replayed && hasCopy(g.copiesOf(s.stepID), copyRunning, copyCancelling):
 		g.review(f, s)
-	case n.Keep && !f.stopping: // the flow was resumed while the withdrawal was on its way
+	case n.Keep && !f.stopping: // the flow was resumed while the cancellation was on its way
 		g.setState(f, &s, model.StepReplayed)
 		g.review(f, s)
 	default:
@@ -160,18 +160,18 @@ func (g *Graph) reviewAwaited(f *flow, s step) {
 		g.end(f, s, model.StepDone, "")
 	case s.marks.has(orphaned):
 		g.end(f, s, model.StepCancelled, noteQueueGone)
-	case hasCopy(all, copyRunning, copyWithdrawn):
+	case hasCopy(all, copyRunning, copyCancelling):
 		g.setState(f, &s, model.StepReplayed)
 		for _, c := range all {
 			if c.kind == copyRunning && f.stopping {
-				g.withdraw(f, c)
+				g.cancelCopy(f, c)
 			}
 		}
 	case len(all) == 0:
 		s.marks |= letterGone
 		g.end(f, s, model.StepFailed, "")
 	case s.state == model.StepDead, hasCopy(all, copyAsked, copyReturning):
-	case f.stopping && hasCopy(all, copyShelved):
+	case f.stopping && hasCopy(all, copySaved):
 		g.end(f, s, model.StepCancelled, "")
 	case f.stopping:
 		g.end(f, s, model.StepFailed, "")
@@ -183,9 +183,9 @@ func (g *Graph) reviewAwaited(f *flow, s step) {
 	}
 }
 
-// byPreference orders the dead letters and shelved jobs of a step, with the one for a retry last.
+// byPreference orders the dead letters and saved jobs of a step, with the one for a retry last.
 func byPreference(a, b jobCopy) int {
-	return cmp.Or(cmp.Compare(bit(a.kind == copyShelved), bit(b.kind == copyShelved)), cmp.Compare(a.value, b.value),
+	return cmp.Or(cmp.Compare(bit(a.kind == copySaved), bit(b.kind == copySaved)), cmp.Compare(a.value, b.value),
 		cmp.Compare(bit(a.kind == copyLetter), bit(b.kind == copyLetter)))
 }
 
@@ -203,8 +203,8 @@ func (g *Graph) reviewIdle(f *flow, s step) {
 	for _, c := range g.copiesOf(s.stepID) {
 		switch {
 		case c.kind == copyRunning && (compensating || s.marks.has(skipped)):
-			g.withdraw(f, c)
-		case c.kind == copyShelved && !f.needsShelved(&s), c.isLetter() && s.marks.has(skipped):
+			g.cancelCopy(f, c)
+		case c.kind == copySaved && !f.needsSaved(&s), c.isLetter() && s.marks.has(skipped):
 			g.discard(f, c)
 		case c.isLetter() && over:
 			g.removeCopy(f, c)

@@ -467,9 +467,9 @@ func (s *State) Shift(move func(...*model.Instant)) {
 	if s == nil {
 		return
 	}
-	for j := range btree.All(btree.Clone(s.shelf)) {
+	for j := range btree.All(btree.Clone(s.saved)) {
 		move(&j.ReadyAt)
-		btree.ReplaceOrInsert(s.shelf, j)
+		btree.ReplaceOrInsert(s.saved, j)
 	}
 	g := s.graph
 	if g == nil {

@@ -14,7 +14,7 @@ import (
 //	each link       keep
 //	each sweep      keep, confirm
 //	after sweeps    letters   number, flow, step, target, rank; then from and below of their sweep
-//	                shelf     number, ref, part, size, level, ttl, ready at, group, retry, progress, label
+//	                saved     number, ref, part, size, level, ttl, ready at, group, retry, progress, label
 //	                handlers  consumer, tag, flow, step, number
 //	each flow       timeout, OnFailure, recoverable; if that is set: deadline, resumes, expired, incomplete, steps failed, resuming, wish,
 //	                closed, fsync, holders, cause; unless that is 0: step, note, loss
@@ -24,16 +24,16 @@ import (
 //	                copies    flow, key, queue, number, kind, value
 //	                blockers  flow, key, lost
 
-// viewQueueRecovery returns a function that writes the letters, the shelf and the handlers as they are now.
+// viewQueueRecovery returns a function that writes the letters, the saved jobs and the handlers as they are now.
 func (s *State) viewQueueRecovery() func(*writer) {
 	all, from, below := btree.Clone(s.letters.all), s.letters.from, s.letters.below
-	shelf, handlers := btree.Clone(s.shelf), btree.Clone(s.handlers)
+	saved, handlers := btree.Clone(s.saved), btree.Clone(s.handlers)
 	return func(w *writer) {
 		writeTree(w, all, func(b []byte, x letter) []byte {
 			return appendNumbers(x.flow.AppendTo(appendNumbers(b, x.number)), uint64(x.step), uint64(x.target), uint64(x.rank))
 		})
 		*w.buf = appendNumbers(*w.buf, from, below)
-		writeTree(w, shelf, func(b []byte, j ShelvedJob) []byte {
+		writeTree(w, saved, func(b []byte, j SavedJob) []byte {
 			b = append(appendNumbers(b, j.Number, w.ref(j.Ref)), j.Part)
 			b = append(appendSize(b, j.Size, j.Overhead), j.Level)
 			b = wire.AppendVarint(wire.AppendVarint(b, int64(j.TTL)), int64(j.ReadyAt))
@@ -61,11 +61,11 @@ func (s *State) decodeQueueRecovery(r *wire.Reader, nextSeq uint64, keep func(en
 	})
 	l.from = r.Uvarint()
 	l.below = r.Uvarint()
-	s.shelf = newShelf()
-	readTree(r, s.shelf, func(a, b ShelvedJob) bool { return a.Number < b.Number }, func() (ShelvedJob, bool) {
+	s.saved = newSavedJobs()
+	readTree(r, s.saved, func(a, b SavedJob) bool { return a.Number < b.Number }, func() (SavedJob, bool) {
 		number, ref, part := r.Uvarint(), engine.Ref(r.Uvarint()), r.Byte()
 		size, overhead := decodeSize(r)
-		j := ShelvedJob{
+		j := SavedJob{
 			Number: number, Ref: ref, Part: part, Size: size, Overhead: overhead, Level: r.Byte(),
 			TTL: time.Duration(r.Varint()), ReadyAt: model.Instant(r.Varint()),
 			Group: r.String(), Retry: r.String(), Progress: r.String(), Label: r.String(),

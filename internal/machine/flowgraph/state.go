@@ -21,10 +21,10 @@ type State struct {
 	lastBatch uint64    // the number of the newest batch
 
 	letters  letters
-	shelf    *btree.Tree[ShelvedJob] // nil until there is one
-	handlers *btree.Tree[handler]    // likewise
-	journals *btree.Tree[stepText]   // likewise; see journals.go
-	extended bool                    // s may have something that came with machine.RulesDurable; cleared when s is empty
+	saved    *btree.Tree[SavedJob] // nil until there is one
+	handlers *btree.Tree[handler]  // likewise
+	journals *btree.Tree[stepText] // likewise; see journals.go
+	extended bool                  // s may have something that came with machine.RulesDurable; cleared when s is empty
 }
 
 // Extended reports whether a snapshot of s needs the format that came with machine.RulesDurable. s may be nil.
@@ -42,7 +42,7 @@ func (s *State) isEmpty() bool {
 	if g := s.graph; g != nil && btree.Len(g.flows)+btree.Len(g.steps)+len(g.tasks) > 0 {
 		return false
 	}
-	return len(s.outboxes)+btree.Len(s.shelf)+btree.Len(s.handlers) == 0 && !s.HasLinks() && !s.HasLetters() && !s.Busy()
+	return len(s.outboxes)+btree.Len(s.saved)+btree.Len(s.handlers) == 0 && !s.HasLinks() && !s.HasLetters() && !s.Busy()
 }
 
 // Graph returns the flows, or nil if there never was one. s may be nil.
@@ -101,7 +101,7 @@ func (s *State) MemoryUsage() (w model.MemoryUsage) {
 	}
 	w.Messages = btree.Bytes(s.links.byNumber) + btree.Bytes(s.links.byFlow) + btree.Bytes(s.links.byStep)
 	w.Messages += btree.Bytes(s.letters.all) + btree.Bytes(s.letters.wanted) + btree.Bytes(s.handlers) + btree.Bytes(s.journals)
-	w.IDs = btree.Bytes(s.shelf) // like the other kept jobs, these have a limit of their own
+	w.IDs = btree.Bytes(s.saved) // like the other kept jobs, these have a limit of their own
 	w.Done = w.IDs
 	for _, o := range s.outboxes {
 		w.Messages += o.bytes

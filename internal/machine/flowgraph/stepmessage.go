@@ -85,12 +85,12 @@ func (s *State) EachMessage(own model.QueueID, change func(*StepMessage)) {
 	if s == nil {
 		return
 	}
-	for j := range btree.All(btree.Clone(s.shelf)) {
+	for j := range btree.All(btree.Clone(s.saved)) {
 		m := StepMessage{Queue: own, Ref: j.Ref, Size: j.Size, Overhead: j.Overhead, Part: j.Part}
 		change(&m)
 		if m.Ref != j.Ref {
 			j.Ref = m.Ref
-			btree.ReplaceOrInsert(s.shelf, j)
+			btree.ReplaceOrInsert(s.saved, j)
 		}
 	}
 	g := s.graph

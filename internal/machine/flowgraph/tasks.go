@@ -189,7 +189,7 @@ func (g *Graph) cancelNextOfDeleted(c *task) bool {
 func (g *Graph) forgetNext(at stepID) bool {
 	gone := flow{number: at.flow}
 	if c, ok := g.firstCopy(at); ok && c.flow == gone.number {
-		if c.kind == copyShelved {
+		if c.kind == copySaved {
 			g.discard(&gone, c)
 		} else {
 			g.removeCopy(&gone, c)

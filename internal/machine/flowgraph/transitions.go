@@ -324,7 +324,7 @@ func (g *Graph) QueueDeleted(queue model.QueueID) {
 		return
 	}
 	o.lost = true
-	o.unseal()
+	o.thaw()
 	if o.users > 0 || o.jobs > 0 || o.copies == 0 { // otherwise it was only a dead-letter queue, and no step need be visited
 		g.addTask(task{kind: taskQueueDeleted, queue: queue})
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // A queue is awaited while a step may still enter it. Outbox.waiters counts the reasons for that: the steps that are waiting, dead or being
-// replayed, and the kept jobs, shelved jobs and dead letters that a retry would run.
+// replayed, and the kept jobs, saved jobs and dead letters that a retry would run.
 
 // awaitsQueue returns what a step in a state adds to Outbox.waiters.
 func awaitsQueue(state model.StepState) int32 {
@@ -55,7 +55,7 @@ func (g *Graph) recountWaiters() map[model.QueueID]int32 {
 		waiters[b.queue] += int32(bit(!b.lost))
 	}
 	for c := range btree.All(g.copies) {
-		waiters[c.queue] += int32(bit(c.kind == copyShelved))
+		waiters[c.queue] += int32(bit(c.kind == copySaved))
 	}
 	return waiters
 }
