@@ -328,7 +328,7 @@ func (m *Machine) advance(q *Queue, out []Effect) []Effect {
 	if q.share > 0 {
 		out = m.touchPaced(q, out)
 	} else {
-		out = q.expireNoWait(q.dispatch(q.elect(q.expire(out))))
+		out = q.expireNoWait(q.dispatch(q.elect(q.fireTimers(out))))
 	}
 	if q.Def.StrictLimits {
 		out = q.evictExcess(out)

@@ -14,7 +14,7 @@ import (
 
 // After a crash the queue knows which messages were unacked, but not which of them ended the process. So each counts its crashes in a row,
 // and from model.SuspectCrashes on it is a suspect. A suspect is delivered like any message, but its consumer must start it with a command
-// before the program may see it (suspectstart.go). A crash counts only for the suspects that were started, and a process starts one at a
+// before the program may see it (crashes.go). A crash counts only for the suspects that were started, and a process starts one at a
 // time. In a queue with a backoff a suspect also waits after each crash, which spreads the suspects and lets the process do other work.
 
 // crashesOf returns how many crashes in a row e has had.
@@ -75,11 +75,6 @@ func (q *Queue) lose(s model.SlotID, out []Effect) []Effect {
 	return q.fail(e, q.waitAfterCrash(&e, crashes), note, out)
 }
 
-func (q *Queue) exceedsMaxCrashes(e *Entry, crashes int) bool {
-	limit := q.Def.MaxCrashes
-	return limit > 0 && crashes >= limit && q.maxRetries(e) != model.NoLimit && !q.salvaging
-}
-
 // suspectWaits are the mean waits after the second, third, fourth and each later crash. Logs depend on these values.
 var suspectWaits = [...]time.Duration{30 * time.Second, 5 * time.Minute, time.Hour, 8 * time.Hour}
 
@@ -98,13 +93,6 @@ func (q *Queue) spread(e *Entry, mean time.Duration) time.Duration {
 		wait = min(wait, time.Duration(at-q.now)/2)
 	}
 	return wait
-}
-
-func (q *Queue) hasBackoff(e *Entry) bool {
-	if own := q.retryPolicyOf(e).Backoff; own != nil {
-		return own.Delays()
-	}
-	return q.Def.Retry.Delays()
 }
 
 func (q *Queue) hasCrashes() bool { return !q.crashes.IsEmpty() }
@@ -161,4 +149,148 @@ func (q *Queue) onlySuspectsAreStarted() bool {
 	return !slices.ContainsFunc(q.ledger.Slots(), func(dv *ledger.Delivery) bool {
 		return dv != nil && dv.Start != ledger.NotStarted && !q.isSuspect(&dv.Entry)
 	})
+}
+
+// SuspectAction is what a consumer does with the delivery of a suspect. The values are part of the data format.
+type SuspectAction byte
+
+const (
+	// StartAlone starts the only suspect of a process.
+	StartAlone SuspectAction = iota + 1
+	// StartShared starts a suspect beside another one. For a suspect that has been started, it says that another one joins it.
+	StartShared
+	// Postpone requeues a suspect that has to wait for another one, so that the messages behind it need not. The answer is AnswerHeld if
+	// the message has no backoff: it then keeps its place, and its delivery goes on.
+	Postpone
+	// ConfirmMiss answers an EffectOverdue, and lets the delivery miss its deadline. The message need not be a suspect.
+	ConfirmMiss
+	// StepAside is Postpone, also without a backoff. The message still holds up its message group.
+	StepAside
+)
+
+// postponement is the mean wait of a postponed suspect. Logs depend on this value.
+const postponement = 10 * time.Second
+
+// Suspect is the command with which a consumer starts or postpones a delivery that has Effect.Crashes, or answers for an overdue one.
+type Suspect struct {
+	Queue    model.QueueID
+	Consumer model.ConsumerID
+	Tag      uint64
+	Slot     model.SlotID
+	Action   SuspectAction
+}
+
+// AppendTo appends the command.
+func (c Suspect) AppendTo(dst []byte, at model.Instant) []byte {
+	dst = wire.AppendUvarint(model.AppendHeader(dst, model.CmdSuspect, at), uint64(c.Queue))
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(c.Consumer)), c.Tag)
+	return append(wire.AppendUvarint(dst, uint64(uint32(c.Slot))), byte(c.Action))
+}
+
+func decodeSuspect(r *wire.Reader) Suspect {
+	c := Suspect{
+		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Tag: r.Uvarint(),
+		Slot: model.SlotID(model.DecodeUint32(r)), Action: SuspectAction(r.Byte()),
+	}
+	if c.Action < StartAlone || c.Action > StepAside {
+		r.Fail()
+	}
+	return c
+}
+
+// applySuspect carries out a CmdSuspect. r is behind the header.
+func (m *Machine) applySuspect(r *wire.Reader, out []Effect) (uint64, []Effect) {
+	c := decodeSuspect(r)
+	mustDecode(model.CmdSuspect, r.Done())
+	m.NeedsCheckpoint = true
+	q := m.queue(c.Queue)
+	if q == nil {
+		return AnswerGone, out
+	}
+	answer := q.actOnSuspect(&c)
+	return answer, m.advance(q, out)
+}
+
+func (q *Queue) actOnSuspect(c *Suspect) uint64 {
+	s := q.ledger.Find(c.Consumer, c.Tag, c.Slot)
+	if s == model.NoSlot {
+		return AnswerStale
+	}
+	dv := q.ledger.At(s)
+	postpones := c.Action == Postpone || c.Action == StepAside
+	switch {
+	case c.Action == ConfirmMiss && dv.Doubt.Overdue:
+		q.ledger.Extend(s, q.now)
+	case postpones && q.heldBackCrashes(dv) == 0, c.Action == Postpone && !q.hasBackoff(&dv.Entry):
+		return AnswerHeld
+	case postpones:
+		holder := dv.Holder()
+		e := q.endUnsettled(s)
+		q.consumers.Fix(holder)
+		q.refundToken()
+		q.groups.Refund(q.groupOf(e), q.now)
+		q.requeueAfter(e, q.spread(&e, postponement))
+	case !q.isSuspect(&dv.Entry): // it has committed a step since it was started
+	case c.Action == StartAlone && dv.Start == ledger.NotStarted:
+		dv.Start = ledger.StartedAlone
+	case c.Action == StartShared:
+		dv.Start = ledger.StartedShared
+	}
+	return AnswerOK
+}
+
+func (q *Queue) isSuspect(e *Entry) bool { return q.crashesOf(e) >= model.SuspectCrashes }
+
+// heldBackCrashes returns the crashes of a suspect that its consumer has yet to start, and 0 for any other delivery.
+func (q *Queue) heldBackCrashes(dv *ledger.Delivery) uint8 {
+	if q.crashes.IsEmpty() || dv.Start != ledger.NotStarted || !q.countsCrashes(dv.Holder()) || !q.isSuspect(&dv.Entry) {
+		return 0
+	}
+	return q.crashesOf(&dv.Entry)
+}
+
+// endUnsettled ends the delivery in slot s without a failure, and returns its message. The delivery of a suspect that was never started
+// does not count, because no program has seen it.
+func (q *Queue) endUnsettled(s model.SlotID) Entry {
+	unseen := q.heldBackCrashes(q.ledger.At(s)) > 0
+	e := q.endDelivery(s)
+	if unseen {
+		e.Deliveries--
+	}
+	q.Count.Released++
+	return e
+}
+
+// A queue learns of the death of a client or a node only when its lease ends. If the ack deadline passes first, the crash looks like a slow
+// handler, and crashes.go would never see it. The first such deadline passes as any other, so that a single crash delays nothing. At the
+// next one the delivery is overdue, and the queue asks its consumer. One that lives answers at once with ConfirmMiss. One that has died is
+// lost with the delivery, which counts a crash.
+
+// diesUnnoticed reports whether c counts crashes, and its process can end while the queue goes on.
+func (q *Queue) diesUnnoticed(c *ledger.Consumer) bool {
+	return q.countsCrashes(c) && (c.HasLease() || c.ID().OfNode())
+}
+
+// missMayBeACrash reports whether the last failure of dv's message is a missed deadline that was too short to outlast a lease.
+func (q *Queue) missMayBeACrash(dv *ledger.Delivery) bool {
+	return q.diesUnnoticed(dv.Holder()) && q.Def.AckDeadline <= dv.Holder().LossTimeout() && q.lastError(&dv.Entry) == model.ErrorDeadline
+}
+
+// noteRedelivery is called for a new delivery of a message that has failed. If its consumer has failures, the missed deadline may have been
+// its own. A node that has died still gets messages, and that must not make two crashes out of one.
+func (q *Queue) noteRedelivery(dv *ledger.Delivery) {
+	dv.Doubt.AfterMiss = dv.Holder().Streak() == 0 && q.missMayBeACrash(dv)
+}
+
+// mustAsk reports whether dv, whose deadline has passed, becomes overdue instead of failing.
+func (q *Queue) mustAsk(dv *ledger.Delivery) bool {
+	return !dv.Doubt.Overdue && (q.missMayBeACrash(dv) || q.diesUnnoticed(dv.Holder()) && q.crashesOf(&dv.Entry) > 0)
+}
+
+// askConsumer makes the delivery in slot s overdue. If neither the answer nor the loss comes in time, it misses its deadline after all.
+func (q *Queue) askConsumer(s model.SlotID, out []Effect) []Effect {
+	dv := q.ledger.At(s)
+	dv.Doubt.Overdue = true
+	q.ledger.Extend(s, q.now+model.Instant(dv.Holder().LossTimeout()))
+	return append(out, Effect{Kind: EffectOverdue, Queue: q.Def.ID, Consumer: dv.Holder().ID(), Tag: dv.Tag(), Slot: s})
 }

@@ -75,23 +75,6 @@ func (q *Queue) dueOf(d dying) model.Instant {
 	return earlier(d.at, q.expiry(d.Entry))
 }
 
-// missDeadline fails a delivery that has missed its deadline. If the deadline was long ago, a resulting death is dated at the deadline. In
-// a queue that may expire, the backoff then also counts from the deadline.
-func (q *Queue) missDeadline(e Entry, deadline model.Instant, out []Effect) []Effect {
-	pause := q.retryBackoff(&e)
-	late := q.rules.ordersLateTimers() && q.now-deadline > LateThreshold
-	if late && q.lifetime.begun {
-		pause -= time.Duration(q.now - deadline)
-	}
-	out = q.fail(e, pause, "no verdict before the deadline", out)
-	if d, dies := q.dyingMessage(e.Seq); dies && late {
-		d.at = deadline
-		btree.ReplaceOrInsert(q.dying, d)
-		out[len(out)-1] = q.forwardEffect(d)
-	}
-	return out
-}
-
 // Overdue returns, for each queue and each kind, the earliest message that was due before a given time.
 func (m *Machine) Overdue(before model.Instant) (all []model.Overdue) {
 	add := func(o model.Overdue) {

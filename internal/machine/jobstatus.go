@@ -186,3 +186,87 @@ func (q *Queue) checkStatus(updated bool) {
 	}
 	s.Check(q.Def.Status.MaxBytes, updated)
 }
+
+// relabel updates the label of e, if it has one, for its new content.
+func (q *Queue) relabel(e *Entry, in *incoming) {
+	if x := q.extraOf(e); x.label != "" {
+		x.label = in.label()
+		q.setExtra(x)
+	}
+}
+
+// Finished returns up to limit of the listed outcomes before a position, newest first. next is the position to continue from, or the zero
+// value at the end.
+func (q *Queue) Finished(
+	before model.ListPosition, only model.ListFilter, limit int, now model.Instant,
+) (found []model.Finished, next model.ListPosition) {
+	return q.status.Finished(before, only, limit, now, q.statusMemory().Window, q.Def.ShardName())
+}
+
+// watch collects the ids of the messages that end in a queue, while a caller of this broker waits for a job. It is not part of the state.
+type watch struct {
+	ended  []model.IDKey
+	purged uint64 // Count.Purged when ended was last taken
+}
+
+// Watch makes q collect the ids for Ended, or stops that.
+func (q *Queue) Watch(on bool) {
+	if !on {
+		q.watch = nil
+	} else if q.watch == nil {
+		q.watch = &watch{purged: q.Count.Purged}
+	}
+}
+
+// Ended returns the ids of the messages that have died or left q since the last call, possibly with repetitions. If all is true, any other
+// message may have left too, because a long purge does not visit its messages. q must be watched, and the result is valid until the next
+// command.
+func (q *Queue) Ended() (keys []model.IDKey, all bool) {
+	w := q.watch
+	keys = w.ended
+	all = w.purged != q.Count.Purged
+	w.ended = w.ended[:0]
+	w.purged = q.Count.Purged
+	return keys, all
+}
+
+// noteEnd tells the watch that e dies or leaves. It must be called before e is removed from the index by id.
+func (q *Queue) noteEnd(e *Entry) {
+	if q.watch == nil || q.status == nil {
+		return
+	}
+	if t, ok := q.status.Find(q.number(*e)); ok {
+		q.watch.ended = append(q.watch.ended, t.Key)
+	}
+}
+
+// noteError records why the delivery of e has just failed. A failure without a text removes the previous error, which would otherwise be
+// mistaken for its reason.
+func (q *Queue) noteError(e *Entry, text string) {
+	q.noteCutShort(e, text)
+	if text == "" || !q.rules.keepsLastErrors() {
+		q.forgetError(e)
+		return
+	}
+	q.lastErrors.Put(q.number(*e), model.ClipNote(text))
+}
+
+// forgetError removes the last error of e. It must precede dropOptional, after which the number of e is unknown.
+func (q *Queue) forgetError(e *Entry) {
+	if e.Failures > 0 && q.lastErrors.Len() > 0 {
+		q.lastErrors.Drop(q.number(*e))
+	}
+}
+
+// lastError returns the last error of e, or "".
+func (q *Queue) lastError(e *Entry) string {
+	if e.Failures == 0 {
+		return ""
+	}
+	return q.lastErrors.Of(q.number(*e))
+}
+
+// checkErrors tests invariant 20 of a queue. found is how many of its messages have a last error.
+func (q *Queue) checkErrors(found int) {
+	invariant.Check(found == q.lastErrors.Len(), "queue 20: %d last errors, %d messages have one", q.lastErrors.Len(), found)
+}

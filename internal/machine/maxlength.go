@@ -3,13 +3,15 @@ package machine
 import (
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file decides what a queue accepts at its length limits. blockedpublish.go has the publishes that wait, and evict.go makes room.
+// This file decides what a queue accepts at its length limits. maxlength.go has the publishes that wait, and evict.go makes room.
 
 // Length returns what counts against the length limits: the ready, delayed and dying messages. In a queue that evicts, dying messages do
 // not count, because an eviction would otherwise make no room. Suspended jobs have begun, and count no more than unacked messages do.
@@ -223,4 +225,212 @@ func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	invariant.Check(fresh <= 1 || !q.Def.Exceeds(fresh, freshBytes), "queue 12: %d messages of %d bytes arrived and wait, limits %d and %d",
 		fresh, freshBytes, q.Def.MaxMessages, q.Def.MaxBytes)
 	invariant.Check(fresh == 0 || q.Def.MaxMessages == 0 || fresh <= q.Def.MaxMessages, "queue 12: %d messages wait", fresh)
+}
+
+// This file has what Settings.StrictLimits and Settings.DeadLetterRefused add to maxlength.go and evict.go.
+
+// excess returns the message to evict if q has strict limits and is above them. Messages that a paced machine has yet to deliver need no
+// room.
+func (q *Queue) excess() (model.Position, bool) {
+	if !q.Def.StrictLimits || !q.Def.Evicts() || q.salvaging || !q.Def.Exceeds(q.lengthForEviction()) || q.share > 0 && q.canDeliver() {
+		return model.Position{}, false
+	}
+	return q.victim()
+}
+
+func (q *Queue) hasExcess() bool {
+	_, found := q.excess()
+	return found
+}
+
+// evictExcess brings q within its strict limits, whatever has put it above them. Ticks do what exceeds one step.
+func (q *Queue) evictExcess(out []Effect) []Effect {
+	for range evictStep {
+		p, found := q.excess()
+		if !found {
+			break
+		}
+		out = q.evicted(q.takeOut(p), out)
+	}
+	return out
+}
+
+// deadLettersRefused reports whether a message that does not fit is dead-lettered.
+func (q *Queue) deadLettersRefused() bool {
+	return q.Def.DeadLetterRefused && q.Def.DeadLetter.HasTarget() && !q.sealedForPublish()
+}
+
+// deadLetterRefused stores a message that does not fit, as a dead letter. Neither its id nor its stamp is remembered, because its publisher
+// is told of the refusal and may try again.
+func (m *Machine) deadLetterRefused(q *Queue, in *incoming, from origin, out []Effect) []Effect {
+	refused := *in
+	refused.anonymous = true
+	if p, _, found := q.searchIndexed(q.insert(&refused, from)); found {
+		out = q.evicted(q.takeOut(p), out)
+	}
+	return m.advance(q, out)
+}
+
+// blockedPublishes keeps the publishes that wait for room in order. Each gets the next turn, counted from 0. The machine does not learn of
+// publishers that give up; their turns end when a later one is admitted.
+type blockedPublishes struct {
+	given   uint64 // how many turns have been given out
+	over    uint64 // all turns below this one have ended; at most given
+	stalled bool   // a publish did not fit, so those that were proposed with it must wait too
+}
+
+// end ends a turn, if it has been given out, and all turns before it.
+func (t *blockedPublishes) end(turn uint64) {
+	if turn < t.given {
+		t.over = max(t.over, turn+1)
+	}
+}
+
+// AppendBlockedEnqueue appends the start of a command that retries a blocked publish: its turn, and whether it is the first of the
+// publishes that are proposed together. The target, which is a single queue, and the message follow, as in a CmdEnqueue.
+func AppendBlockedEnqueue(dst []byte, at model.Instant, turn uint64, first bool) []byte {
+	return wire.AppendBool(wire.AppendUvarint(model.AppendHeader(dst, model.CmdBlockedEnqueue, at), turn), first)
+}
+
+// blockedEnqueue retries a blocked publish to one queue. first marks the first of the publishes that are proposed together. If one of them
+// does not fit, the later ones must not overtake it.
+func (m *Machine) blockedEnqueue(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+	turn, first := r.Uvarint(), r.Bool()
+	if r.Count(1) != 1 {
+		r.Fail()
+	}
+	id := model.QueueID(r.Uvarint())
+	var in incoming
+	in.decode(ref, size, *r)
+	if in.ReadyAt != 0 {
+		m.onMachineTime(&in.Attributes)
+	}
+	q := m.queue(id)
+	if q == nil {
+		return Applied{Answer: engine.Answer{Code: AnswerGone}}, out
+	}
+	out = m.advance(q, out)
+	no := Refusal{Queue: id, Why: RefusedWaits, Size: in.size, Turn: turn}
+	q.blocked.stalled = q.blocked.stalled && !first
+	switch {
+	case q.groupRefuses(&in):
+		no = q.groupRefusal(&in)
+		q.Count.Rejected++
+		if !q.blocked.stalled { // otherwise earlier turns still wait
+			q.blocked.end(turn)
+		}
+	case q.sealedForPublish():
+		q.blocked.stalled = q.blocked.given > 0
+	case q.isDuplicate(&in) || q.Def.Evicts() && !q.tooLarge(no.Size): // an update has changed the overflow policy
+		no.Why = 0
+	case q.tooLarge(no.Size):
+		no.Why = RefusedLarge
+		q.Count.Rejected++
+	case q.blocked.stalled:
+	case !q.fits(q.counted(&in)):
+		q.blocked.stalled = q.blocked.given > 0
+	default:
+		no.Why = 0
+	}
+	if no.Why == 0 {
+		q.blocked.end(turn)
+		var res Applied
+		before := q.Count.Duplicates
+		res.Kept, out = m.admit(q, &in, fromPublish, out)
+		if q.Count.Duplicates > before {
+			res.Answer.Data = duplicateData
+		}
+		return res, out
+	}
+	return Applied{Answer: refusedAnswer(0, []Refusal{no})}, out
+}
+
+// appendTo encodes t for a snapshot: given and, unless that is 0, over and stalled.
+func (t blockedPublishes) appendTo(dst []byte) []byte {
+	dst = wire.AppendUvarint(dst, t.given)
+	if t.given == 0 {
+		return dst
+	}
+	return wire.AppendBool(wire.AppendUvarint(dst, t.over), t.stalled)
+}
+
+func decodeBlockedPublishes(r *wire.Reader) (t blockedPublishes) {
+	t.given = r.Uvarint()
+	if t.given > 0 {
+		t.over = r.Uvarint()
+		t.stalled = r.Bool()
+	}
+	if t.over > t.given {
+		r.Fail()
+	}
+	return t
+}
+
+// Refusal says that a queue did not accept a publish.
+type Refusal struct {
+	Queue model.QueueID
+	Why   RefusalReason
+	Size  uint32 // the size of the message as the queue counted it
+	Turn  uint64 // with RefusedWaits, its place among the blocked publishes; in a transaction, the message's index
+	Group string // only with RefusedGroupFull
+}
+
+// turnDeadLettered is the Turn of a RefusedFull whose message has become a dead letter.
+const turnDeadLettered = 1
+
+// DeadLettered reports whether the queue has dead-lettered a refused publish that is not in a transaction.
+func (no Refusal) DeadLettered() bool { return no.Why == RefusedFull && no.Turn == turnDeadLettered }
+
+// RefusalReason says why a queue did not accept a publish.
+type RefusalReason byte
+
+const (
+	RefusedFull      RefusalReason = iota + 1 // no room
+	RefusedLarge                              // the message would not fit even into the empty queue
+	RefusedWaits                              // there is no room, or others are waiting: retry when there is room
+	RefusedGroupFull                          // its message group has no room
+	RefusedDuplicate                          // it is replayed, and another message holds its unique id
+)
+
+// refusedAnswer is the answer to a publish that some queues refused: how many queues accepted it, and for each other queue its id, reason,
+// size and turn. RefusedGroupFull has the message group too.
+func refusedAnswer(kept int, refused []Refusal) engine.Answer {
+	data := wire.AppendUvarint(nil, uint64(kept))
+	data = wire.AppendUvarint(data, uint64(len(refused)))
+	for _, no := range refused {
+		data = wire.AppendUvarint(data, uint64(no.Queue))
+		data = append(data, byte(no.Why))
+		data = wire.AppendUvarint(data, uint64(no.Size))
+		data = wire.AppendUvarint(data, no.Turn)
+		if no.Why == RefusedGroupFull {
+			data = wire.AppendString(data, no.Group)
+		}
+	}
+	return engine.Answer{Code: AnswerFull, Data: data}
+}
+
+// DecodeRefused reads the data of an answer with the code AnswerFull: how many queues took the publish, and the refusals of the others.
+func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
+	r := wire.NewReader(b)
+	kept = int(model.DecodeUint32(&r))
+	for range r.Count(4) {
+		no := Refusal{Queue: model.QueueID(r.Uvarint()), Why: RefusalReason(r.Byte()), Size: model.DecodeUint32(&r), Turn: r.Uvarint()}
+		if no.Why == RefusedGroupFull {
+			no.Group = r.String()
+		}
+		if no.Why < RefusedFull || no.Why > RefusedDuplicate {
+			r.Fail()
+		}
+		refused = append(refused, no)
+	}
+	if err := r.Done(); err != nil {
+		return 0, nil, errtext.Errorf("decode the list of rejecting queues: %w", err)
+	}
+	return kept, refused, nil
+}
+
+// refusedByDuplicate reports whether the answer to a replay is RefusedDuplicate.
+func refusedByDuplicate(a engine.Answer) bool {
+	_, refused, _ := DecodeRefused(a.Data) // other answers have no refusals
+	return a.Code == AnswerFull && len(refused) == 1 && refused[0].Why == RefusedDuplicate
 }

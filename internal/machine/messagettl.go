@@ -1,11 +1,15 @@
 package machine
 
 import (
+	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine/trees"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // expiring is a ready message with the time when it expires.
@@ -20,7 +24,7 @@ func byExpiry(a, b expiring) bool { return a.at < b.at || a.at == b.at && a.seq 
 // Only ready messages expire. Messages that have their own TTL or were requeued are listed in Queue.expiring, by time of expiry. All others
 // have the TTL of the queue, so within each level they expire in order of arrival, and it is enough to look at the first of each level. A
 // durable job that has started never expires, so it is kept with the requeued messages, and out of that order. After an update that keeps
-// earlier TTLs, the order holds within each of their ranges (earlierttls.go).
+// earlier TTLs, the order holds within each of their ranges (messagettl.go).
 
 // noWait reports whether e has the TTL NoWait, of its own or from its queue.
 func (q *Queue) noWait(e Entry) bool {
@@ -53,27 +57,6 @@ func (q *Queue) expiryUnder(ttl time.Duration, e Entry) model.Instant {
 	return start
 }
 
-// pushReady makes a message that has just arrived ready.
-func (q *Queue) pushReady(e *Entry) {
-	if e.HasOptional || q.Def.TTL == model.NoWait || q.started(e) {
-		q.insertReady(*e)
-		return
-	}
-	q.ready.Grow(e.Level)
-	q.ready.Push(e)
-}
-
-// insertReady makes a message ready, at its place in the order of seqs.
-func (q *Queue) insertReady(e Entry) {
-	q.ready.Grow(e.Level)
-	if name := q.optionalOf(e).group; name != "" {
-		q.insertGrouped(e, name)
-	} else {
-		q.ready.Insert(e)
-	}
-	q.trackExpiry(e)
-}
-
 // trackExpiry adds e, which is ready, to expiring if it expires.
 func (q *Queue) trackExpiry(e Entry) {
 	if at := q.expiry(e); at != 0 {
@@ -89,34 +72,6 @@ func (q *Queue) noteNoWait(x expiring, e Entry) {
 	if x.at == q.now+1 && e.Deliveries == 0 && q.noWait(e) {
 		q.noWaits = append(q.noWaits, x)
 	}
-}
-
-// popReady removes the next message to serve. There must be one, see servable.
-func (q *Queue) popReady(e *Entry) {
-	switch {
-	case !q.groups.IsEmpty():
-		q.popNext(e)
-	case q.Def.Fairness == (model.Fairness{}) && (!q.Def.QuorumPriorities || q.ready.Top() == 0):
-		q.ready.PopOf(q.ready.Top(), e)
-	default:
-		level, _ := q.next(q.now)
-		q.ready.PopOf(level, e)
-	}
-	q.untrackExpiry(e)
-}
-
-// takeReady removes a ready message without delivering it. The caller frees it or puts it back, and until then it counts against the limit
-// of its message group. The result is false if there is no such message.
-func (q *Queue) takeReady(level uint8, seq uint64) (Entry, bool) {
-	e, ok := q.ready.Remove(level, seq)
-	if !ok {
-		return e, false
-	}
-	if g := q.groupOf(e); g != nil {
-		q.groups.Take(g, &e)
-	}
-	q.untrackExpiry(&e)
-	return e, true
 }
 
 // untrackExpiry removes e, which is no longer ready, from expiring and from a prepared update.
@@ -191,4 +146,153 @@ func (q *Queue) expireNoWait(out []Effect) []Effect {
 	}
 	q.noWaits = q.noWaits[:0]
 	return out
+}
+
+// An update with a new Settings.TTLGeneration applies its TTL only to later messages, as a policy does in RabbitMQ. The queue then
+// remembers the TTL of the earlier ones by a range of numbers, so the update visits no message, and a message needs no more memory.
+
+// ttlRange has the messages whose numbers are lower than below, and are in no earlier range.
+type ttlRange struct {
+	below    uint64
+	ttl      time.Duration
+	messages int // how many of them are in the queue, in any state; never 0
+}
+
+// ttlRanges is ordered by below.
+type ttlRanges []ttlRange
+
+// find returns the index of the range of a message, or len(all) if it has the present TTL of its queue.
+func (all ttlRanges) find(number uint64) int {
+	i := 0
+	for i < len(all) && number >= all[i].below {
+		i++
+	}
+	return i
+}
+
+// without returns the ranges after a message has left the queue.
+func (all ttlRanges) without(number uint64) ttlRanges {
+	i := all.find(number)
+	if i == len(all) {
+		return all
+	}
+	all[i].messages--
+	if all[i].messages > 0 {
+		return all
+	}
+	return slices.Delete(all, i, i+1)
+}
+
+// queueTTL returns the TTL that the queue has for e.
+func (q *Queue) queueTTL(e *Entry) time.Duration {
+	if !q.hasEarlierTTLs() {
+		return q.Def.TTL
+	}
+	if i := q.earlierTTLs.find(q.number(*e)); i < len(q.earlierTTLs) {
+		return q.earlierTTLs[i].ttl
+	}
+	return q.Def.TTL
+}
+
+// retimes reports whether an update to d changes the TTL of the messages that are in the queue.
+func (q *Queue) retimes(d *model.Settings) bool {
+	return d.TTL != q.Def.TTL && (d.TTLGeneration == 0 || d.TTLGeneration == q.Def.TTLGeneration)
+}
+
+// updateEarlierTTLs is called just before q gets the settings d.
+func (q *Queue) updateEarlierTTLs(d *model.Settings) {
+	if q.retimes(d) {
+		q.earlierTTLs = nil
+		return
+	}
+	latest := ttlRange{below: q.NextSeq, ttl: q.Def.TTL, messages: q.Size()}
+	for _, x := range q.earlierTTLs {
+		latest.messages -= x.messages
+	}
+	if d.TTL != q.Def.TTL && latest.messages > 0 {
+		q.earlierTTLs = append(q.earlierTTLs, latest)
+	}
+}
+
+// expiryAfterRanges returns the message that expires first among the blocks behind each range, or the zero value. It may expire before
+// the messages that are ahead of it in its level.
+func (q *Queue) expiryAfterRanges() (next expiring) {
+	for _, x := range q.earlierTTLs {
+		q.ready.InBlocks(0, x.below, func(e Entry) bool {
+			if first := (expiring{q.expiry(e), e.Seq, e.Level}); first.at != 0 && (next.at == 0 || byExpiry(first, next)) {
+				next = first
+			}
+			return false
+		})
+	}
+	return next
+}
+
+// countedTTLs returns those of q.earlierTTLs that have messages, with new counts. It visits every message.
+func (q *Queue) countedTTLs() ttlRanges {
+	if !q.hasEarlierTTLs() {
+		return nil
+	}
+	all := slices.Clone(q.earlierTTLs)
+	for i := range all {
+		all[i].messages = 0
+	}
+	count := func(e Entry) bool {
+		if i := all.find(q.number(e)); i < len(all) {
+			all[i].messages++
+		}
+		return true
+	}
+	q.ready.Each(count)
+	btree.Ascend(q.delayed, func(d delayed) bool { return count(d.Entry) })
+	btree.Ascend(q.dying, func(d dying) bool { return count(d.Entry) })
+	for _, dv := range q.ledger.Slots() {
+		if dv != nil {
+			count(dv.Entry)
+		}
+	}
+	return slices.DeleteFunc(all, func(x ttlRange) bool { return x.messages == 0 })
+}
+
+func (q *Queue) hasEarlierTTLs() bool { return len(q.earlierTTLs) > 0 }
+
+func (q *Queue) viewEarlierTTLs() func(*sectionWriter) {
+	all := slices.Clone(q.earlierTTLs)
+	return func(w *sectionWriter) {
+		*w.buf = wire.AppendUvarint(*w.buf, uint64(len(all)))
+		for _, x := range all {
+			*w.buf = wire.AppendVarint(wire.AppendUvarint(*w.buf, x.below), int64(x.ttl))
+		}
+	}
+}
+
+func (*Machine) decodeEarlierTTLs(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
+	n, last := r.Count(2), uint64(0)
+	for range n {
+		x := ttlRange{below: r.Uvarint(), ttl: time.Duration(r.Varint())}
+		if x.below <= last || x.below > q.NextSeq || x.ttl < model.NoWait || x.ttl > model.MaxDelay {
+			r.Fail()
+			return
+		}
+		q.earlierTTLs = append(q.earlierTTLs, x)
+		last = x.below
+	}
+	q.earlierTTLs = q.countedTTLs()
+	if len(q.earlierTTLs) != n {
+		r.Fail()
+	}
+	// The messages were decoded before their TTLs were known.
+	q.expiring = nil
+	track := func(e Entry) bool {
+		q.trackExpiry(e)
+		return true
+	}
+	q.ready.Requeued(track)
+	q.ready.Grouped(track)
+}
+
+// checkEarlierTTLs tests invariant 25 of a queue.
+func (q *Queue) checkEarlierTTLs() {
+	counted := q.countedTTLs()
+	invariant.Check(slices.Equal(counted, q.earlierTTLs), "queue 25: the ranges are %v, want %v", q.earlierTTLs, counted)
 }

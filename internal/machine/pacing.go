@@ -95,7 +95,7 @@ func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 	if q.consumers.Requeueing() > 0 {
 		out = q.requeueSome(q.share, out)
 	}
-	out = q.elect(q.expire(out))
+	out = q.elect(q.fireTimers(out))
 	if !q.deliveryMustWait() {
 		for n := q.share; (n > 0 || len(q.noWaits) > 0) && q.canDeliver(); n-- {
 			out = q.deliverNext(q.nextConsumer(), out)

@@ -51,70 +51,79 @@ import (
 //  26. Each element of copies belongs to a dying message.
 //  27. Each record belongs to a message that is in the queue, or to a saved job. The history is within its size limit.
 type Queue struct {
-	Def       model.QueueDef
-	now       model.Instant
-	rules     Rules                    // those of its machine
-	senders   *dedup.Senders           // of its machine
-	deadlines *deadlineCheck           // of its machine
-	sawAMQP   *amqpFlag                // likewise
-	agenda    *agenda                  // likewise
-	refs      *logRefs                 // likewise
-	clock     *Clock                   // likewise
+	// What the queue is.
+	Def      model.QueueDef // its id and settings
+	NextSeq  uint64         // the seq of the next message that arrives; the first is 1
+	Revision uint64         // the number of the last update that the metadata group has passed on to it
+	now      model.Instant  // the time of the present command
+	delays   bool           // it is the delay queue of an exchange, see delayqueue.go
+
+	// Its messages. Each is in one of ready, ledger, delayed and dying. A tree is nil until it is needed.
+	ready         backlog.Set               // those that wait for a consumer
+	ledger        ledger.Ledger             // those that consumers have not acked yet
+	delayed       *btree.Tree[delayed]      // those that wait for a time, as in a backoff
+	dying         *btree.Tree[dying]        // dead letters that have yet to reach their queues
+	messageTables                           // what only some messages have
+	backoffs      *btree.Tree[backoffEntry] // an index by seq of the delayed messages that were delivered before
+	expiring      *btree.Tree[expiring]     // an index of ready messages by time of expiry, see messagettl.go
+	noWaits       []expiring                // those with the TTL NoWait that the present command has made ready
+	earlierTTLs   ttlRanges                 // the TTLs that messages keep from before an update
+	copies        *btree.Tree[letterCopy]   // the targets that have stored a dying message
+
+	// Its other parts. messageTables has those that go by message: journals, last errors, records and crashes.
+	consumers ledger.ConsumerSet    // who is served next
+	groups    groups.Set            // the message groups
+	ids       dedup.Index           // the ids that Settings.Dedup remembers
+	inbox     dedup.Index           // the ids that consumers have ended with Inbox.Done
+	status    *status.Index         // jobs by id; nil without Settings.Status, unless a disabled one is retained
+	retained  *retained             // the disabled settings whose data is kept; nil: none
+	archive   archive               // what stays in the log of jobs that have left
+	flows     *flowgraph.State      // its steps; nil until the queue takes part in a flow
+	flowSeals *btree.Tree[flowSeal] // the queues that take no new steps; only in ParkingQueue of a cluster
+
+	// Its limits and its end.
+	throttle  throttle         // the pause and the rate limit
+	blocked   blockedPublishes // the turns of publishes that wait for room
+	eviction  eviction         // the eviction that is left for ticks
+	repaired  repairedBacklog  // the backlog that a repair has left, which is not evicted
+	lifetime  lifetime         // when it was last used
+	sealed    model.RemoveOnly // the conditions of a pending deletion, see deleteif.go
+	salvaging bool             // a repair is going on, so no message dies of its TTL, its failures or a limit
+	dropped   bool             // it has been deleted from its machine
+
+	// Its totals.
+	Count                    model.Counters // what has become of its messages
+	redeliveries             redeliveries   // the deliveries that were not the first of their message
+	bytesIn                  uint64         // the size of the messages that have arrived
+	bytesGone                uint64         // the size of those that are gone
+	delayedBytes, dyingBytes int64          // the sizes of delayed and dying
+	retrying                 int            // the delayed messages that have failed
+
+	// What its machine shares with it.
+	rules     Rules                    // the version of the behaviour
+	senders   *dedup.Senders           // the stamps of publishes that may be sent again
+	deadlines *deadlineCheck           // the CmdDeadlines that is being applied
+	sawAMQP   *amqpFlag                // whether a message has had AMQP properties
+	agenda    *agenda                  // the queues whose flows have work
+	refs      *logRefs                 // the references to the log that the present command takes and frees
+	clock     *Clock                   // the offset of the wall clock
 	siblings  map[model.QueueID]*Queue // Machine.Queues
-	NextSeq   uint64                   // of the next message that arrives; the first is 1
-	// Revision is the number of the last update that the metadata group has passed on to this queue.
-	Revision uint64
 
-	messageTables
-	archive archive
-
-	ready     backlog.Set
-	ledger    ledger.Ledger
-	consumers ledger.ConsumerSet
-	throttle  throttle
-	delayed   *btree.Tree[delayed]      // nil until a message waits for a time
-	dying     *btree.Tree[dying]        // nil until a message dies
-	copies    *btree.Tree[letterCopy]   // the targets that have stored a dying message; nil until there is one
-	backoffs  *btree.Tree[backoffEntry] // an index of the delayed messages that were delivered before; nil until there is one
-	expiring  *btree.Tree[expiring]     // ready messages by time of expiry, see messagettl.go; nil until needed
-	groups    groups.Set
-	noWaits   []expiring // messages with the TTL NoWait that the present command has made ready
-
-	delayedBytes, dyingBytes int64
-	retrying                 int                   // the delayed messages that have failed, see countRetrying
-	ids                      dedup.Index           // remembered for Settings.Dedup
-	inbox                    dedup.Index           // the ids that consumers have ended with Inbox.Done
-	status                   *status.Index         // nil without Settings.Status, unless a disabled one is retained
-	retained                 *retained             // see disabledsettings.go; nil: nothing is retained
-	flows                    *flowgraph.State      // nil until the queue takes part in a flow
-	flowSeals                *btree.Tree[flowSeal] // only in ParkingQueue of a cluster, see flowwaiters.go; nil until there is one
-	timer                    model.Instant         // when a tick next visits this queue; 0: not set
-	blocked                  blockedPublishes
-	lifetime                 lifetime
-	sealed                   model.RemoveOnly // the conditions of a pending deletion, see deleteif.go
-	Count                    model.Counters
-	redeliveries             redeliveries
-	bytesIn                  uint64 // total size of the messages that have arrived
-	bytesGone                uint64 // total size of the messages that are gone
-	salvaging                bool   // no message dies of its TTL, its failures or a limit, see Salvager
-	delays                   bool   // it is the delay queue of an exchange, see delayqueue.go
-	dropped                  bool   // the queue has been deleted from its machine
-	flowsListed              bool   // the queue is in the agenda of its machine; not part of the state
-	troubleListed            bool   // the queue is in Machine.troubled; not part of the state
-	sawUnsent                bool   // a delivery was undone, which is an exception to invariant 12; not part of the state
-	memory                   trackedMemory
-	eviction                 eviction
-	repaired                 repairedBacklog
-	renumbering              renumbering // by a Salvager; not part of the state
-	earlierTTLs              ttlRanges
-	share, work              int                 // the present command's budget and its use, see pace.share; not part of the state
-	prepared                 preparations        // not part of the state
-	activity                 pendingActivity     // not part of the state
-	health                   health.Tracker      // not part of the state
-	dueTimes                 dueTimes            // not part of the state
-	unknownKinds             health.UnknownKinds // not part of the state
-	attendance               attendance          // not part of the state
-	watch                    *watch              // not part of the state; nil: nobody waits for a job
+	// The rest is not part of the state: it is in no snapshot.
+	timer         model.Instant       // when a tick next visits the queue; 0: not set
+	share, work   int                 // the present command's budget and its use, see pace.share
+	prepared      preparations        // the work done ahead of long commands
+	memory        trackedMemory       // its last measured memory
+	renumbering   renumbering         // the seqs that a Salvager has skipped
+	health        health.Tracker      // its recent failures
+	unknownKinds  health.UnknownKinds // the jobs for which a worker had no handler
+	attendance    attendance          // since when nobody has taken its messages
+	dueTimes      dueTimes            // when recent backoffs have ended
+	activity      pendingActivity     // what monitoring has yet to collect
+	watch         *watch              // the jobs that have ended; nil: nobody waits for one
+	flowsListed   bool                // it is in agenda
+	troubleListed bool                // it is in Machine.troubled
+	sawUnsent     bool                // a delivery was undone, which is an exception to invariant 12
 }
 
 func newQueue(def model.QueueDef) *Queue {

@@ -127,8 +127,8 @@ func (m *Machine) updatedHere(q *Queue) bool {
 
 // update gives q the settings d, which have their defaults applied. Every message keeps its state:
 //
-//   - A new TTL counts from the arrival of each message, as if it had always been set. expire then finds those that have waited too long.
-//     With a new TTLGeneration it applies only to later messages, see earlierttls.go.
+//   - A new TTL counts from the arrival of each message, as if it had always been set. Those that have waited too long then expire.
+//     With a new TTLGeneration it applies only to later messages, see messagettl.go.
 //   - With fewer priorities, messages above the new highest level join that level, in order of arrival. With more, messages keep their
 //     level.
 //   - A message group with more messages in flight than a lower GroupConcurrency allows is blocked until it has fewer.

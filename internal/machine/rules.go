@@ -23,13 +23,13 @@ const (
 	RulesFirst Rules = iota
 	// RulesJobs adds:
 	//
-	//   - Dedup remembers generated ids too (dedupindex.go).
-	//   - An unacked message that is cancelled keeps its place in its message group (grouphold.go).
+	//   - Dedup remembers generated ids too (duplicates.go).
+	//   - An unacked message that is cancelled keeps its place in its message group (groups/hold.go).
 	//   - An update that switches off Dedup, Inbox or Status keeps what they remember (disabledsettings.go).
-	//   - A message that has failed keeps its last error (lasterror.go).
+	//   - A message that has failed keeps its last error (status/lasterror.go).
 	//   - A release with the pause NotStarted does not count against Rate (ratelimit.go).
 	RulesJobs
-	// RulesClients changes no command. It says that all replicas can read a message with a Stamp (resentpublishes.go).
+	// RulesClients changes no command. It says that all replicas can read a message with a Stamp (dedup/senders.go).
 	RulesClients
 	// RulesSeals says that all replicas know the commands of deleteif.go. A publish waits behind those that a seal has blocked.
 	RulesSeals
@@ -41,7 +41,7 @@ const (
 	RulesAMQP
 	// RulesTimers lets timers that are late take effect in the order of their times (downtime.go).
 	RulesTimers
-	// RulesFlowChecks restarts the timeout of open flows after an outage (flowoutage.go), and says that all replicas can read StepChecks.
+	// RulesFlowChecks restarts the timeout of open flows after an outage (flows.go), and says that all replicas can read StepChecks.
 	RulesFlowChecks
 	// RulesLookahead changes no command. It says that all replicas know CmdLookahead.
 	RulesLookahead
@@ -59,22 +59,22 @@ const (
 	//
 	//   - Steps, edited messages and suspended jobs count against a strict MaxBytes as other messages do, and a message whose body was not
 	//     measured causes no eviction (bodysizes.go).
-	//   - A replayed message holds its unique id again, and is refused while a duplicate holds it (dedupindex.go).
+	//   - A replayed message holds its unique id again, and is refused while a duplicate holds it (duplicates.go).
 	//   - A saved step keeps its level under QuorumPriorities, and an edited message is listed under its new kind.
-	//   - Messages count their crashes, and suspects are separated (crashes.go). A repeated missed deadline may be a crash (overdue.go).
-	//   - A failing consumer ranks behind the others (failingconsumer.go), and AMQP consumers are served in turn (consumerset.go).
-	//   - The answer to a publish names the queues for unique messages that have added it (enqueue.go).
+	//   - Messages count their crashes, and suspects are separated (crashes.go). A repeated missed deadline may be a crash (crashes.go).
+	//   - A failing consumer ranks behind the others (ledger/failing.go), and AMQP consumers are served in turn (ledger/consumerset.go).
+	//   - The answer to a publish names the queues for unique messages that have added it (publish.go).
 	//   - A flow hears of each attempt of a step that was cut short (flowrecovery.go).
-	//   - A flow keeps waiting for the handler of a cancelled step when its consumer is claimed (clientclaim.go).
-	//   - A full target of a dead letter holds up no other (partialmove.go), and ParkingQueue can be updated.
-	//   - In a quorum queue, an active AMQP consumer is replaced by one of a higher priority (singleactive.go).
-	//   - A schedule remembers a run that it has missed (schedulecontrol.go).
+	//   - A flow keeps waiting for the handler of a cancelled step when its consumer is claimed (clientlease.go).
+	//   - A full target of a dead letter holds up no other (deadletter.go), and ParkingQueue can be updated.
+	//   - In a quorum queue, an active AMQP consumer is replaced by one of a higher priority (ledger/singleactive.go).
+	//   - A schedule remembers a run that it has missed (schedules.go).
 	//   - The pruning of a CmdReconcile keeps the AutoDelete exchanges that the command uses (preparetopology.go).
 	//   - Dying messages do not count against a dead letter that returns to their queue, or that finds it stuck (maxlength.go).
 	RulesTaggedState
 	// RulesOutages keeps the time without a quorum from ending leases and ack deadlines (outage.go). It also lets a cluster record the
 	// attempts that a shutdown has interrupted (jobhistory.go), and says that all replicas can read Grouping.PerNode. A queue evicts
-	// no message of a repaired backlog (repairlimits.go).
+	// no message of a repaired backlog (repair.go).
 	RulesOutages
 
 	// RulesLatest is the highest version that this release knows.

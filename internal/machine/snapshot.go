@@ -3,12 +3,15 @@ package machine
 import (
 	"io"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/machine/dedup"
 	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/journal"
 	"github.com/boursemq/bourse/internal/machine/status"
+	"github.com/boursemq/bourse/internal/machine/trees"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -262,4 +265,72 @@ func (v *View) WriteTo(w io.Writer) (n int64, err error) {
 		return err
 	})
 	return n, err
+}
+
+// A backup copies the machines of a running node, and writes their state for another log. Neither step may hold a long backlog in memory a
+// second time.
+
+// ReadCopy is ReadMachine for what v has written. The result shares the packed blocks of v, and its trees of delayed messages,
+// optional attributes and last errors.
+func (v *View) ReadCopy(r wire.Reader) (*Machine, error) {
+	return readMachine(r, func(engine.Ref) {}, v)
+}
+
+// queueAt returns the section of the queue with an index. If v is nil, the section is empty.
+func (v *View) queueAt(queue int) *queueView {
+	if v == nil {
+		return &queueView{}
+	}
+	return &v.queues[queue]
+}
+
+// relocation translates a ref to the place of the same command in another log. nil leaves refs unchanged.
+type relocation func(engine.Ref) engine.Ref
+
+func (to relocation) of(ref engine.Ref) engine.Ref {
+	if to == nil {
+		return ref
+	}
+	return to(ref)
+}
+
+// RelocatedView is View for another log, in which the command at a ref of a queue is at to(queue, ref). m must have no unacked messages. to
+// is called whenever the view is written.
+func (m *Machine) RelocatedView(to func(model.QueueID, engine.Ref) engine.Ref) *View {
+	v := m.View()
+	for i, q := range m.Order {
+		id := q.Def.ID
+		v.queues[i].moved = func(ref engine.Ref) engine.Ref { return to(id, ref) }
+	}
+	return v
+}
+
+// jobsView has the extras, the listing and the buckets of a queue. In a snapshot they precede the messages, and so cannot be a section:
+// they decide whether a message counts against its group, and whether that group is blocked.
+type jobsView struct {
+	extras  *btree.Tree[extra]
+	listing status.ListingView
+	buckets groups.BucketsView
+}
+
+func (q *Queue) viewJobs() jobsView {
+	v := jobsView{buckets: q.groups.ViewBuckets()}
+	if q.extras != nil {
+		v.extras = btree.Clone(q.extras)
+	}
+	v.listing = q.status.ViewListing()
+	return v
+}
+
+// write appends each of the three trees as a count and its elements in order.
+func (v *jobsView) write(buf *[]byte, room func() bool) {
+	trees.Write(v.extras, buf, room, extra.appendTo)
+	v.listing.Write(buf, room)
+	v.buckets.Write(buf, room)
+}
+
+func (q *Queue) decodeJobs(r *wire.Reader) {
+	q.decodeExtras(r)
+	q.status.DecodeListing(r)
+	q.groups.DecodeBuckets(r)
 }

@@ -91,9 +91,9 @@ func (m *Machine) tick(out []Effect) []Effect {
 // stepLimit bounds how many timers of each kind one command fires. If more are due, the queue asks for the next tick at once.
 const stepLimit = 4096
 
-// expire fires the timers of q that are due: deliveries past their deadline fail, delayed messages become ready, and messages past their
+// fireTimers fires the timers of q that are due: deliveries past their deadline fail, delays and backoffs end, and messages past their
 // TTL are dead-lettered.
-func (q *Queue) expire(out []Effect) []Effect {
+func (q *Queue) fireTimers(out []Effect) []Effect {
 	if at := q.consumers.FirstExpiry(); at != 0 && at <= q.now {
 		out = q.expireOrphans(out)
 	}

@@ -1,11 +1,14 @@
 package machine
 
 import (
+	"time"
+
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/machine/backlog"
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// The constructors of a machine's trees, but for those in packedtrees.go. Package btree wants each order reversed.
+// The constructors of a machine's trees, but for those in trees.go. Package btree wants each order reversed.
 
 var (
 	newDying         = btree.Maker(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
@@ -20,3 +23,49 @@ var (
 func storedResultBytes(x storedResult) int { return len(x.handle) }
 
 func extraBytes(x extra) int { return len(x.retry) + len(x.progress) + len(x.label) }
+
+// The constructors of the trees that have an element for each message of a backlog. A new field of an element needs a column here.
+var (
+	newDelayed   = btree.PackedMaker(btree.Layout{Keys: 2, Columns: 8}, delayed.pack, unpackDelayed)
+	newBackoffs  = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 2}, backoffEntry.pack, unpackBackoff)
+	newNumbers   = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 2}, renumbered.pack, unpackRenumbered)
+	newOptionals = btree.PackedMaker(btree.Layout{Keys: 1, Columns: 5, Text: btree.SharedText}, optional.pack, unpackOptional)
+	newExpiring  = btree.PackedMaker(btree.Layout{Keys: 2, Columns: 3}, expiring.pack, unpackExpiring)
+)
+
+// signBit is flipped in a time that is a key, so that negative times come first.
+const signBit = 1 << 63
+
+func (d delayed) pack() (btree.Columns, string) { return d.Pack(uint64(d.at) ^ signBit), "" }
+
+func unpackDelayed(c btree.Columns, _ string) delayed {
+	return delayed{model.Instant(c[0] ^ signBit), backlog.Unpack(&c)}
+}
+
+func (b backoffEntry) pack() (btree.Columns, string) { return btree.Columns{b.seq, uint64(b.at)}, "" }
+
+func unpackBackoff(c btree.Columns, _ string) backoffEntry {
+	return backoffEntry{seq: c[0], at: model.Instant(c[1])}
+}
+
+func (r renumbered) pack() (btree.Columns, string) { return btree.Columns{r.number, r.seq}, "" }
+
+func unpackRenumbered(c btree.Columns, _ string) renumbered {
+	return renumbered{number: c[0], seq: c[1]}
+}
+
+func (x optional) pack() (btree.Columns, string) {
+	return btree.Columns{x.seq, uint64(x.ttl), uint64(x.start), x.number, bit(x.timed)}, x.group
+}
+
+func unpackOptional(c btree.Columns, group string) optional {
+	return optional{seq: c[0], ttl: time.Duration(c[1]), start: model.Instant(c[2]), number: c[3], timed: c[4] != 0, group: group}
+}
+
+func (x expiring) pack() (btree.Columns, string) {
+	return btree.Columns{uint64(x.at) ^ signBit, x.seq, uint64(x.level)}, ""
+}
+
+func unpackExpiring(c btree.Columns, _ string) expiring {
+	return expiring{at: model.Instant(c[0] ^ signBit), seq: c[1], level: uint8(c[2])}
+}

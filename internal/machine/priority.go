@@ -5,6 +5,88 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
+// This file chooses the level that is served next.
+
+// level returns the level for a message of that priority.
+func (q *Queue) level(priority uint8) uint8 {
+	if q.Def.QuorumPriorities {
+		return uint8(bit(priority >= model.QuorumHighPriority))
+	}
+	return uint8(min(int(priority), q.Def.Priorities-1))
+}
+
+// priorityFor returns a priority that gives a message that level.
+func (q *Queue) priorityFor(level uint8) uint8 {
+	if q.Def.QuorumPriorities && level > 0 && q.rules.restoresQuorumLevel() {
+		return model.QuorumHighPriority
+	}
+	return level
+}
+
+// next returns the level to serve at a given time, and the group whose turn it is at that level. g is nil for the messages without a group.
+// The level is groups.NoLevel if nothing can be served.
+func (q *Queue) next(at model.Instant) (level int, g *groups.Group) {
+	if q.Def.QuorumPriorities {
+		return q.quorumNext()
+	}
+	if q.Def.Fairness == (model.Fairness{}) {
+		return q.nextFrom(model.MaxPriorities - 1)
+	}
+	return q.fairNext(at)
+}
+
+// nextFrom is next by strict priority, among the levels up to from.
+func (q *Queue) nextFrom(from int) (level int, g *groups.Group) {
+	level = q.ready.UngroupedFrom(from)
+	if q.groups.IsEmpty() {
+		return level, nil
+	}
+	return q.groups.Next(from, level)
+}
+
+// servable reports whether popReady has a message to return. It has none if all ready messages belong to blocked message groups.
+func (q *Queue) servable() bool {
+	if q.ready.Len() == 0 || q.groups.IsEmpty() {
+		return q.ready.Len() > 0
+	}
+	return q.groups.CanServe() || q.ready.Ungrouped() > 0
+}
+
+// Head returns the message that would be served next at a given time. If all groups are blocked, it ignores that. It returns false if no
+// message is ready, or only those of paused groups.
+func (q *Queue) Head(at model.Instant) (Entry, bool) {
+	if q.ready.Len() == q.groups.PausedReady() {
+		return Entry{}, false
+	}
+	level, g := q.next(at)
+	switch {
+	case g != nil:
+		return q.ready.Find(q.groups.First(g))
+	case level == groups.NoLevel:
+		return q.ready.FirstGrouped(), true
+	}
+	return q.ready.FirstOf(level), true
+}
+
+// raised returns the level to which aging has raised e. If the time at is before its arrival, e has not risen.
+func (q *Queue) raised(e *Entry, at model.Instant) int {
+	top, level := q.Def.Priorities-1, int(e.Level)
+	if a := q.Def.Fairness.Aging; a > 0 {
+		if steps := max(0, int64(at-e.Arrived)) / int64(a); steps < int64(top-level) {
+			return level + int(steps)
+		}
+		return top
+	}
+	return level
+}
+
+// bump raises a failed message by one level, if the queue has BumpOnRedelivery.
+func (q *Queue) bump(e *Entry) {
+	if q.Def.BumpOnRedelivery && int(e.Level) < q.Def.Priorities-1 {
+		e.Level++
+	}
+}
+
 // contender is the next message of one level, with the level to which aging has raised it. The level groups.NoLevel means no message.
 type contender struct {
 	level, raised int

@@ -74,7 +74,7 @@ func (q *Queue) hasDuplicate(in *incoming, from origin) bool {
 // handleDuplicate reports whether a message is a duplicate, and if so applies OnDuplicate. kept is how many references to its command the
 // queue has taken. Timers that are due fire first, so that a message that has died by now no longer holds its id.
 func (q *Queue) handleDuplicate(in *incoming, out []Effect) (again bool, kept int, _ []Effect) {
-	out = q.expire(out)
+	out = q.fireTimers(out)
 	id, found := q.findOriginal(q.keyOf(in))
 	if !found {
 		return false, 0, out
@@ -198,4 +198,20 @@ func (q *Queue) decodeIDs(r *wire.Reader, ruled bool) {
 	if q.inbox.Generated() > 0 {
 		r.Fail()
 	}
+}
+
+// addToInbox adds an id to the inbox. An id that is already there keeps its time, so its window counts from the first Done.
+func (q *Queue) addToInbox(key model.IDKey) {
+	q.Count.Done++
+	memory := q.inboxMemory()
+	if memory.Window == 0 || q.retained != nil && !q.retained.inbox.records(q.now) {
+		return
+	}
+	q.Count.Forgotten += q.inbox.AddOnce(key, q.Count.Done, q.now, memory)
+}
+
+// IsDone reports whether the inbox of q remembers a message id at the time now.
+func (q *Queue) IsDone(id string, now model.Instant) bool {
+	found, ok := q.inbox.Find(model.KeyOf([]byte(id)))
+	return ok && found.Until > now && q.Def.Inbox.Window != 0
 }
