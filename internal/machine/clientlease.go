@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine/groups"
 	"github.com/boursemq/bourse/internal/machine/ledger"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
@@ -237,7 +236,9 @@ func (q *Queue) keepOnly(c *ledger.Consumer, tags []uint64) []byte {
 func (q *Queue) moveHolds(c *ledger.Consumer, id model.ConsumerID, tags []uint64) {
 	for _, h := range q.groups.HoldsBetween(c.ID(), 0, lastTag) {
 		if _, named := slices.BinarySearch(tags, h.Tag); named {
-			q.groups.AddHold(groups.Hold{Consumer: id, Tag: h.Tag, Deadline: h.Deadline, Group: h.Group}) // first, so that the group is never free
+			moved := h
+			moved.Consumer = id
+			q.groups.AddHold(moved) // first, so that the group is never free
 			if q.rules.keepsHandlersOnClaim() && q.flows.HasHandler(c.ID(), h.Tag) {
 				q.flows.MoveHandler(c.ID(), h.Tag, id) // otherwise endHold would tell the flow that the handler has returned
 			}

@@ -278,7 +278,9 @@ func (c Lookahead) AppendTo(dst []byte, at model.Instant) []byte {
 
 func decodeLookahead(r *wire.Reader) Lookahead {
 	return Lookahead{
-		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()), Prefetch: ledger.DecodePrefetch(r), Window: ledger.DecodePrefetch(r),
+		Queue: model.QueueID(r.Uvarint()), Consumer: model.ConsumerID(r.Uvarint()),
+		Prefetch: ledger.DecodePrefetch(r),
+		Window:   ledger.DecodePrefetch(r),
 	}
 }
 

@@ -57,8 +57,8 @@ func (q *Queue) keepsUnique(from origin) bool {
 	return from.isReplay() && q.rules.replayHoldsUniqueID() && q.dedup().EndsWithMessage()
 }
 
-// hasDuplicate reports whether a replayed message must stay where it is, because another message holds its id. Treating it as a duplicate would
-// lose it.
+// hasDuplicate reports whether a replayed message must stay where it is, because another message holds its id. Treating it as a duplicate
+// would lose it.
 func (q *Queue) hasDuplicate(in *incoming, from origin) bool {
 	if !q.keepsUnique(from) {
 		return false

@@ -23,7 +23,8 @@ func idKey(a *model.Attributes, r wire.Reader) model.IDKey {
 	return model.KeyOf(id)
 }
 
-// track adds what Settings.Status needs to the per-message state of an arriving message, and forgets the outcome of an earlier one with its id.
+// track adds what Settings.Status needs to the per-message state of an arriving message, and forgets the outcome of an earlier one with its
+// id.
 func (q *Queue) track(state *messageState, in *incoming) {
 	if q.status == nil {
 		return

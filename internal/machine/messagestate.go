@@ -28,8 +28,8 @@ type messageState struct {
 	record    status.Record // whoever drops it must free it
 }
 
-// messageTables stores the per-message state of the messages of a queue. Each part has a table of its own, which is nil until a message has that
-// part, so that other messages pay nothing for it. Only the index of Settings.Status is elsewhere, with the outcomes.
+// messageTables stores the per-message state of the messages of a queue. Each part has a table of its own, which is nil until a message has
+// that part, so that other messages pay nothing for it. Only the index of Settings.Status is elsewhere, with the outcomes.
 type messageTables struct {
 	optionals  *btree.Tree[optional]
 	numbers    *btree.Tree[renumbered] // an index of the optionals that have number set

@@ -151,7 +151,9 @@ func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, 
 }
 
 // decode reads a queue up to its sections. It returns the message groups for RestorePositions.
-func (q *Queue) decode(r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source *queueView) (restored []*groups.Group) {
+func (q *Queue) decode(
+	r *wire.Reader, m *Machine, timed bool, l layout, keep func(engine.Ref), source *queueView,
+) (restored []*groups.Group) {
 	ruled := l >= ruledLayout
 	if ruled {
 		q.decodeRetained(r)

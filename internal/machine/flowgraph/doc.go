@@ -8,8 +8,8 @@
 // One ack can release a million steps, and one cancellation can remove as many. Such work is therefore recorded as tasks and sweeps, which
 // are part of the state, and package machine does a bounded amount of it after each command.
 //
-// After a failure, the queues also report where the dead letters of steps are (letters.go), keep the jobs of cancelled steps (savedjobs.go),
-// and say when their handlers have returned (handlers.go). recovery.go introduces the graph's side of that.
+// After a failure, the queues also report where the dead letters of steps are (letters.go), keep the jobs of cancelled steps
+// (savedjobs.go), and say when their handlers have returned (handlers.go). recovery.go introduces the graph's side of that.
 //
 // A step that is not in its queue can have a journal (journals.go), and keeps that queue from being deleted as unused (waiters.go).
 //

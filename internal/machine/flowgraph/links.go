@@ -99,8 +99,8 @@ func (l *links) remove(number uint64) (link, bool) {
 
 // End ends the link of the message with a number, completes n, and sends it to the flow. It returns false if the message is no step.
 //
-// Unless the queue tracks jobs, only the kind and the text of n count. If n has Keep afterwards, the caller must call SaveJob, and if it has
-// Running, AddHandler.
+// Unless the queue tracks jobs, only the kind and the text of n count. If n has Keep afterwards, the caller must call SaveJob, and if it
+// has Running, AddHandler.
 func (s *State) End(number uint64, n *Event, tracks bool) bool {
 	x, ok := s.links.remove(number)
 	if !ok {

@@ -163,7 +163,9 @@ func (set *Set) controlledLevel(d *model.Settings, g *Group) int {
 }
 
 // changeOwnBucket is changeBucket for a group with a rate of its own. It returns false if GroupRate applies to the group.
-func (set *Set) changeOwnBucket(g *Group, change func(model.Rate, model.TokenBucket, model.Instant) model.TokenBucket, now model.Instant) bool {
+func (set *Set) changeOwnBucket(
+	g *Group, change func(model.Rate, model.TokenBucket, model.Instant) model.TokenBucket, now model.Instant,
+) bool {
 	if set.controls == nil {
 		return false
 	}

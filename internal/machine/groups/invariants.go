@@ -186,7 +186,8 @@ func (set *Set) checkControls(all Messages) {
 
 // checkHolds tests invariant 21 of a queue.
 func (set *Set) checkHolds() {
-	invariant.Check(set.holds == nil || set.holds.len() > 0 && set.holds.len() == btree.Len(set.holds.byEnd), "queue 21: %d holds", set.holds.len())
+	invariant.Check(set.holds == nil || set.holds.len() > 0 && set.holds.len() == btree.Len(set.holds.byEnd),
+		"queue 21: %d holds", set.holds.len())
 	for h := range set.holds.all {
 		invariant.Check((h.Group == "" || set.Find(h.Group) != nil) && btree.Has(set.holds.byEnd, h), "queue 21: hold %+v", h)
 	}

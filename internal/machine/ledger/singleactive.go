@@ -7,8 +7,9 @@ import (
 )
 
 // singleActive says which consumer of a queue with SingleActiveConsumer is served, and with which epoch. A consumer stays active until it
-// is cancelled or detached. A detach requeues its messages, and the queue activates the next consumer before anything is delivered. All other
-// consumers are on standby, and not eligible. Only an AMQP consumer of a quorum queue can lose its role in another way, see Challenger.
+// is cancelled or detached. A detach requeues its messages, and the queue activates the next consumer before anything is delivered. All
+// other consumers are on standby, and not eligible. Only an AMQP consumer of a quorum queue can lose its role in another way, see
+// Challenger.
 //
 // The epoch rises with each change of the active consumer, across restarts and redeclarations of a queue with that name. Its upper half is
 // the id of the queue, which rises with each declaration and is never reused. Its lower half counts the changes. When that count is

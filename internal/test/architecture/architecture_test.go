@@ -32,7 +32,8 @@ const modulePath = "github.com/boursemq/bourse"
 // every restart.
 var pureFolders = []string{
 	"internal/machine", "internal/machine/backlog", "internal/machine/flowgraph", "internal/model", "internal/route", "internal/topology",
-	"internal/machine/history",
+	"internal/machine/history", "internal/machine/ledger", "internal/machine/groups", "internal/machine/dedup",
+	"internal/machine/status", "internal/machine/journal", "internal/machine/health", "internal/machine/trees",
 	"internal/amqpprop",
 }
 
@@ -46,7 +47,9 @@ var pureImports = []string{
 	modulePath + "/engine", modulePath + "/internal/route", modulePath + "/internal/errtext",
 	modulePath + "/internal/model", modulePath + "/internal/topology",
 	modulePath + "/internal/machine/backlog", modulePath + "/internal/machine/flowgraph",
-	modulePath + "/internal/machine/history",
+	modulePath + "/internal/machine/history", modulePath + "/internal/machine/ledger", modulePath + "/internal/machine/groups",
+	modulePath + "/internal/machine/dedup", modulePath + "/internal/machine/status", modulePath + "/internal/machine/journal",
+	modulePath + "/internal/machine/health", modulePath + "/internal/machine/trees",
 	modulePath + "/internal/btree", modulePath + "/internal/amqpprop",
 	modulePath + "/internal/wire",
 	modulePath + "/internal/invariant",
@@ -61,6 +64,12 @@ var calendarFiles = []string{
 	"internal/route/headers.go", "internal/model/deathhistory.go", "internal/model/envelope.go", "internal/model/message.go",
 	"internal/model/messagecheck.go", "internal/model/schedule.go", "internal/model/time.go", "internal/machine/deadletterroute.go",
 	"internal/amqpprop/headers.go",
+}
+
+// partImports is what a part of a queue may import. No part imports package machine, or another part except the backlog.
+var partImports = []string{
+	"engine", "internal/model", "internal/route", "internal/wire", "internal/invariant", "internal/btree", "internal/machine/backlog",
+	"internal/machine/trees",
 }
 
 // linkedModules are the only modules that a program with a broker links. Tests may also use testModules.
@@ -206,8 +215,16 @@ var layout = map[string]struct {
 	"internal/machine": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/wire", "internal/invariant",
 		"internal/btree", "internal/machine/backlog", "internal/machine/flowgraph",
-		"internal/machine/history",
+		"internal/machine/history", "internal/machine/ledger", "internal/machine/groups", "internal/machine/dedup",
+		"internal/machine/status", "internal/machine/journal", "internal/machine/health", "internal/machine/trees",
 	}},
+	"internal/machine/ledger":  {tests: testModules, imports: partImports},
+	"internal/machine/groups":  {tests: testModules, imports: partImports},
+	"internal/machine/dedup":   {tests: testModules, imports: partImports},
+	"internal/machine/status":  {tests: testModules, imports: partImports},
+	"internal/machine/journal": {tests: testModules, imports: partImports},
+	"internal/machine/health":  {tests: testModules, imports: partImports},
+	"internal/machine/trees":   {tests: testModules, imports: partImports},
 	"internal/machine/backlog": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/wire", "internal/invariant", "internal/btree",
 	}},

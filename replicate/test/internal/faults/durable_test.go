@@ -69,12 +69,12 @@ var durableBugs = []plantedBug{
 	},
 	{
 		"a sleep ends early", "internal/machine/journalcommands.go",
-		"q.uncount(&e)", "q.uncount(&e)\nwait -= wait / 4",
+		"q.delay(e, q.now+model.Instant(wait))", "q.delay(e, q.now+model.Instant(wait-wait/4))",
 		"single", "compact", `I32 .* too early`,
 	},
 	{
 		"a sleep never ends", "internal/machine/journalcommands.go",
-		"q.uncount(&e)", "q.uncount(&e)\nif e.Seq == 7 { wait = time.Hour }",
+		"q.delay(e, q.now+model.Instant(wait))", "if e.Seq == 7 { wait = time.Hour }\nq.delay(e, q.now+model.Instant(wait))",
 		"single", "compact", `I33 .* has not ended`,
 	},
 	{
@@ -83,8 +83,8 @@ var durableBugs = []plantedBug{
 		"fixed", "kill a leader", `I30 .* again, which was committed`,
 	},
 	{
-		"a snapshot leaves the journals out", "internal/machine/journalsnapshot.go",
-		"return btree.Clone(s.all)", "if s.durable { return newJournals() }\nreturn btree.Clone(s.all)",
+		"a snapshot leaves the journals out", "internal/machine/journal/snapshot.go",
+		"return View{btree.Clone(s.all)}", "if s.durable { return View{} }\nreturn View{btree.Clone(s.all)}",
 		"single", "stop", `I30 .* again, which was committed`,
 	},
 	{

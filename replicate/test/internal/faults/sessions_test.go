@@ -31,8 +31,8 @@ var leaseBugs = []plantedBug{
 		"server", "lost client", `I35 .* has not come back`,
 	},
 	{
-		"a server that starts waits too long", "internal/machine/clientlease.go",
-		"\tl.keptTag = c.lastTag", "l.until += model.Instant(l.Length)\nl.keptTag = c.lastTag",
+		"a server that starts waits too long", "internal/machine/ledger/lease.go",
+		"l.until = now + model.Instant(l.Length)", "l.until = now + 2*model.Instant(l.Length)",
 		"server", "lost client", `I35 .* has not come back`,
 	},
 	{

@@ -25,11 +25,11 @@ func plantedInContainment() []search {
 	return []search{
 		plantedBug{
 			name: "crashes are not counted", file: "internal/machine/crashes.go",
-			right: "return q.rules >= RulesTaggedState && !c.pull", wrong: "return false && !c.pull", finding: `I39: .*`,
+			right: "return q.rules.countsCrashes() &&", wrong: "return false &&", finding: `I39: .*`,
 		}.foundBy(usersIn("single", 0, "killing job"), repeats{1, 2}),
 		plantedBug{
-			name: "a crash passes for a missed deadline", file: "internal/machine/overdue.go",
-			right: "return !dv.doubt.overdue &&", wrong: "return false &&", finding: `I39: .*`,
+			name: "a crash passes for a missed deadline", file: "internal/machine/crashes.go",
+			right: "return !dv.Doubt.Overdue &&", wrong: "return false &&", finding: `I39: .*`,
 		}.foundBy(usersIn("server", 0, "killing job"), repeats{1, 1}),
 		plantedBug{
 			name: "a process that has just started runs suspects", file: "internal/suspect/probation.go",
@@ -40,8 +40,8 @@ func plantedInContainment() []search {
 			right: "if !found {", wrong: "if !found || true {", finding: `I38 .*`,
 		}.foundBy(usersIn("single", 0, "hanging job"), repeats{1, 2}),
 		plantedBug{
-			name: "a failing consumer gets the retries", file: "internal/machine/failingconsumer.go",
-			right: "if q.rules < RulesTaggedState || c.pull", wrong: "if true || c.pull", finding: `I39: .*`,
+			name: "a failing consumer gets the retries", file: "internal/machine/retry.go",
+			right: "if q.rules.ranksFailingConsumers() {", wrong: "if false {", finding: `I39: .*`,
 		}.foundBy(usersIn("single", 0, "broken worker"), repeats{1, 2}),
 	}
 }
