@@ -164,7 +164,7 @@ func AppendRemove(dst []byte, at model.Instant, session model.SessionID, only mo
 	return model.AppendDeclarations(dst, names)
 }
 
-// This file makes the topology match a list of declarations in one command. The metadata group itself compares them with what exists. So it
+// This code makes the topology match a list of declarations in one command. The metadata group itself compares them with what exists. So it
 // does not matter what the proposer knew, and of several equal commands only the first changes anything.
 
 // Reconcile is what a CmdReconcile has in addition to a CmdDeclare.

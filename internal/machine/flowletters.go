@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file reports what happens to the dead letters of steps in a queue, and finds those that a retry has asked for. The broker replays
+// This code reports what happens to the dead letters of steps in a queue, and finds those that a retry has asked for. The broker replays
 // them, because only it can read and rewrite a message.
 
 // tracksJobs reports whether q tells the flows where the jobs of their steps go after a death or a cancellation.
@@ -129,7 +129,7 @@ func (q *Queue) discard(number uint64, out []Effect) []Effect {
 	return out
 }
 
-// This file holds back the dead letter of a step that has returned, until its flow has decided whether it may run. flowgraph/admission.go
+// This code holds back the dead letter of a step that has returned, until its flow has decided whether it may run. flowgraph/admission.go
 // has the reasons. Meanwhile the step is a delayed message, so that a cancel, a purge and a snapshot treat it like any other.
 
 // noteOrphan is the note of a step that its flow has not admitted.

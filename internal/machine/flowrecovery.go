@@ -120,7 +120,7 @@ func (m *Machine) resumeFlow(op byte, r *wire.Reader) engine.Answer {
 	return engine.Answer{}
 }
 
-// This file has the steps that are cancelled in their queue: what is known of their effect, their handlers, and their saved jobs.
+// This code has the steps that are cancelled in their queue: what is known of their effect, their handlers, and their saved jobs.
 
 // outcomeOf returns what is known of the effect of a step that is not unacked, and has not succeeded.
 func (q *Queue) outcomeOf(e *Entry) model.StepOutcome {
@@ -247,7 +247,7 @@ func (m *Machine) dropSavedJobs(q *Queue) {
 	}
 }
 
-// This file has the journals of the steps that are not in their queues: held or kept by their flow, or saved.
+// This code has the journals of the steps that are not in their queues: held or kept by their flow, or saved.
 
 // StepSignal is Signal for such a step. It goes to ParkingQueue for model.PlaceHeld, and to the queue of the step for model.PlaceSaved.
 // It must be durable before it is applied, since no reader of a journal waits for it. The answers are those of Signal. AnswerAbsent means

@@ -58,7 +58,8 @@ func TestDuplicateRefusesAReplay(t *testing.T) {
 	}
 }
 
-// Goal: each part of the per-message state is stored, survives a long purge and the saved, and is dropped. A new part fails until it does.
+// Goal: each part of the per-message state is stored, survives a long purge and a saved job, and is dropped.
+// A new part fails until it does.
 func TestMessageStateIsMovedWhole(t *testing.T) {
 	state := messageState{
 		optional:  optional{ttl: time.Hour, start: 5, group: "g"},

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file decides what a queue accepts at its length limits. maxlength.go has the publishes that wait, and evict.go makes room.
+// This code decides what a queue accepts at its length limits. maxlength.go has the publishes that wait, and evict.go makes room.
 
 // Length returns what counts against the length limits: the ready, delayed and dying messages. In a queue that evicts, dying messages do
 // not count, because an eviction would otherwise make no room. Suspended jobs have begun, and count no more than unacked messages do.
@@ -227,7 +227,7 @@ func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	invariant.Check(fresh == 0 || q.Def.MaxMessages == 0 || fresh <= q.Def.MaxMessages, "queue 12: %d messages wait", fresh)
 }
 
-// This file has what Settings.StrictLimits and Settings.DeadLetterRefused add to maxlength.go and evict.go.
+// This code has what Settings.StrictLimits and Settings.DeadLetterRefused add to maxlength.go and evict.go.
 
 // excess returns the message to evict if q has strict limits and is above them. Messages that a paced machine has yet to deliver need no
 // room.

@@ -212,7 +212,7 @@ func (*Machine) decodeControls(q *Queue, r *wire.Reader, _ func(engine.Ref)) {
 	q.groups.DecodeControls(r)
 }
 
-// This file has what the statistics say about message groups that are paused or have limits. The age of a backlog leaves out paused groups,
+// This code has what the statistics say about message groups that are paused or have limits. The age of a backlog leaves out paused groups,
 // which wait on purpose. Otherwise one paused tenant would raise the alert for a queue that is behind, and so hide whether it is.
 
 // ConfiguredGroups returns up to n message groups that are paused or have limits, in the order of their names, from behind after.
@@ -254,7 +254,7 @@ func (q *Queue) firstUnpausedAt(level int) (e Entry, found bool) {
 	return q.firstAt(level, g), true
 }
 
-// This file has the statistics of message groups, which the broker reads between two commands. Nothing here changes the queue.
+// This code has the statistics of message groups, which the broker reads between two commands. Nothing here changes the queue.
 
 // Groups returns the number of message groups that have a backlog.
 func (q *Queue) Groups() int { return q.groups.Backlogs() }

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// This file finds the problems that a queue shows, between two commands. Nothing here changes the queue, and each scan is bounded.
+// This code finds the problems that a queue shows, between two commands. Nothing here changes the queue, and each scan is bounded.
 
 // Problem is a model.JobProblem without the names that the machine does not know.
 type Problem struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file has the statistics that the broker reads from a queue between two commands. Nothing here changes the state of the queue.
+// This code has the statistics that the broker reads from a queue between two commands. Nothing here changes the state of the queue.
 
 // Stats returns what q holds now. The totals are in Count.
 func (q *Queue) Stats() model.Stats {
@@ -72,7 +72,7 @@ func (q *Queue) nextUnpaused(now model.Instant) (Entry, bool) {
 	return next, ok
 }
 
-// This file counts what happens in queues, for monitoring. The counts are not part of the state, and no command depends on them.
+// This code counts what happens in queues, for monitoring. The counts are not part of the state, and no command depends on them.
 
 // pendingActivity is what a queue has counted since the last Collect.
 type pendingActivity struct {

@@ -101,7 +101,7 @@ func (m *Machine) readRules(r *wire.Reader) (layout, error) {
 //	          slots     length, count of unacked deliveries in the order of their deadlines, those in the
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last
-//	          {holds    see holds.appendTo}
+//	          {holds    see groups.Set.AppendHolds}
 //	          eviction  inSteps, levels, from; only if 8 is added to the version
 //	          sections  see snapshotsections.go; from sectionsLayout on
 //	pace      see appendPace; only if 32 is added to the version

@@ -17,7 +17,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// This file leaves the long values of jobs in the log; see values.go in package model.
+// This code leaves the long values of jobs in the log; see values.go in package model.
 
 // storeValues follows a change of the journal or the progress of a message. It replaces the long values that the present command has
 // brought by handles, and frees those that are no longer used.

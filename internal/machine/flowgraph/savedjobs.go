@@ -8,10 +8,9 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// When a flow fails, its steps leave their queues, and each queue saves their jobs: it keeps them outside the queue, for a retry.
-// The graph later asks it to restore a job
-// or to discard it. So a job stays in the log of its queue, with its edits and its progress, and nothing is copied between Raft groups.
-// OnEnd is saved when it is acked, if a retry would run it again.
+// When a flow fails, its steps leave their queues, and each queue saves their jobs: it keeps them outside the queue, for a retry. The graph
+// later asks it to restore a job or to discard it. So a job stays in the log of its queue, with its edits and its progress, and nothing is
+// copied between Raft groups. OnEnd is saved when it is acked, if a retry would run it again.
 
 // SavedJob is what a queue needs to enqueue a step again. It holds a reference to its record.
 type SavedJob struct {
