@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
-	"github.com/boursemq/bourse/internal/amqpuser"
+	"github.com/boursemq/bourse/internal/amqpprop"
 )
 
 // publishJSON is the JSON form of a bourse.Message that is to be published.
@@ -103,7 +103,7 @@ func (r *request) message() (bourse.Message, error) {
 // checkUserID rejects the AMQP property user-id. AMQP consumers trust it as the verified name of the publisher, which this handler does not
 // know.
 func (s *server) checkUserID(m *bourse.Message) error {
-	if user, claims := amqpuser.Of(m.Properties); claims && !s.opts.Impersonate {
+	if user, claims := amqpprop.User(m.Properties); claims && !s.opts.Impersonate {
 		return apierror.New("denied", "properties_base64 has the AMQP user-id %q, which this handler cannot verify; "+
 			"leave it out, publish over AMQP, or set admin.Options.Impersonate", user)
 	}

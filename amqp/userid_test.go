@@ -1,6 +1,6 @@
 package amqp
 
-// Goal: the other servers find every user-id that an AMQP consumer would get. Method: compare package amqpuser with the decoder, for all
+// Goal: the other servers find every user-id that an AMQP consumer would get. Method: compare package amqpprop with the decoder, for all
 // combinations of properties and for all their prefixes.
 
 import (
@@ -8,14 +8,14 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpuser"
+	"github.com/boursemq/bourse/internal/amqpprop"
 )
 
 func TestOtherServersFindTheUserID(t *testing.T) {
 	compare := func(stored []byte) {
 		var want frame.Properties
 		storedProperties(&bourse.Message{Properties: stored}, &want)
-		user, found := amqpuser.Of(stored)
+		user, found := amqpprop.User(stored)
 		if user != string(want[frame.UserID]) || found != (want[frame.UserID] != nil) {
 			t.Fatalf("%q: found %v, %q; consumers get %q", stored, found, user, want[frame.UserID])
 		}

@@ -89,3 +89,11 @@ func Number(b []byte) (n uint64) {
 	}
 	return n
 }
+
+// User returns the user-id that an AMQP consumer would get with these Message.Properties. Consumers trust it to name the publisher, so each
+// server through which a message can arrive has to check it. User does not validate the headers, so it may find a user-id in properties
+// that no consumer gets. Package amqp tests it against its own decoder.
+func User(properties []byte) (user string, found bool) {
+	value, found := Get(properties, UserID)
+	return string(value), found
+}

@@ -268,7 +268,7 @@ var layout = map[string]struct {
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		"internal/jobsearch",
 		"internal/diskhealth",
-		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpuser", "internal/orphan", "admin/internal",
+		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpprop", "internal/orphan", "admin/internal",
 		"internal/model", "internal/amqpdefs", "internal/advice", "internal/httplimit", "internal/clock", "internal/identity",
 	}},
 	"admin/internal/jsonc":    {tests: testModules},
@@ -293,7 +293,7 @@ var layout = map[string]struct {
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
 		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
-		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser", "internal/suspect", "internal/jobhealth",
+		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpprop", "internal/suspect", "internal/jobhealth",
 	}},
 	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
@@ -301,7 +301,7 @@ var layout = map[string]struct {
 		"engine", "internal/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 		"internal/route", // for the variants of a binding
-	}, tests: append([]string{"admin", "storage", "remote", "internal/amqpuser", "internal/topology"}, testModules...)},
+	}, tests: append([]string{"admin", "storage", "remote", "internal/amqpprop", "internal/topology"}, testModules...)},
 	"amqp/management": {tests: append(testModules, "storage"), imports: []string{
 		".", "amqp", "engine", "internal/accept", "internal/amqpnote", "internal/backend", "internal/clock",
 		"internal/model", "internal/pcre", "internal/users", "internal/httplimit", "internal/openfiles",
@@ -332,7 +332,6 @@ var layout = map[string]struct {
 	"internal/amqpnote": {},
 	"internal/amqpargs": {tests: testModules, imports: []string{".", "internal/amqpnote", "internal/model"}},
 	"internal/pcre":     {imports: []string{matcherModule}, tests: testModules},
-	"internal/amqpuser": {imports: []string{"internal/amqpprop"}},
 	"internal/amqpprop": {},
 	"internal/users":    {tests: testModules},
 	"internal/amqpdefs": {imports: []string{".", "internal/users", "internal/amqpargs"}},

@@ -1,7 +1,7 @@
 package server
 
 import (
-	"github.com/boursemq/bourse/internal/amqpuser"
+	"github.com/boursemq/bourse/internal/amqpprop"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -12,7 +12,7 @@ func (c *session) mayAuthor(m *model.Message) error {
 	if c.Authorize == nil {
 		return nil
 	}
-	user, claims := amqpuser.Of(m.Properties)
+	user, claims := amqpprop.User(m.Properties)
 	if !claims || user == c.who.Name || c.may(Access{Action: Impersonate}) == nil {
 		return nil
 	}
