@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/meter"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/internal/topology"
 )
 

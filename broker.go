@@ -23,10 +23,10 @@ import (
 	"github.com/boursemq/bourse/internal/embedded"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/localengine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/meter"
-	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/storage"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/identity"
-	"github.com/boursemq/bourse/internal/jobsearch"
+	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/jobs/jobsearch"
 	"github.com/boursemq/bourse/internal/model"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/jobs/orphan"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/orphan"
 	"github.com/boursemq/bourse/internal/topology"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/jobsearch"
+	"github.com/boursemq/bourse/internal/jobs/jobsearch"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"
 )

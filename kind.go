@@ -17,8 +17,8 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/collect"
 	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/jobs/collect"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/route"
 )

@@ -3,7 +3,7 @@ package bourse
 // This file has a consumer's side of the ledger, which is a queue's record of its unacked messages: the Delivery, and the calls that settle
 // it or extend its ack deadline. The ledger itself is internal/machine/ledger.
 //
-// An ack, nack, reject or release passes through internal/pool/unacked.go, which lets a delivery be settled once, and then through
+// An ack, nack, reject or release passes through internal/jobs/pool/unacked.go, which lets a delivery be settled once, and then through
 // internal/embedded/consumer/settle.go, which proposes the command. internal/machine/ack.go applies it. For a nack, retry.go here says how
 // it goes on.
 
@@ -18,10 +18,10 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
-	"github.com/boursemq/bourse/internal/pool"
 )
 
 // Delivery is a message that was delivered to a consumer. The message is unacked until the ack deadline passes, or the consumer settles the

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/jobhealth"
-	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 )
 
 // Middleware wraps a Handler, as in net/http. It is called once, when a Work starts. The Handler that it returns runs for each message, and

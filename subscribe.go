@@ -18,8 +18,8 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/outbound"
-	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/storage"
 )
 

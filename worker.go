@@ -1,6 +1,6 @@
 package bourse
 
-// This file has Work and its options. The pool that runs the handlers and settles their deliveries is internal/pool.
+// This file has Work and its options. The pool that runs the handlers and settles their deliveries is internal/jobs/pool.
 
 import (
 	"cmp"
@@ -16,8 +16,8 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/pool"
 )
 
 // Handler processes one delivery, and its result settles the delivery: nil acks, an error nacks, Reject(err) dead-letters, and

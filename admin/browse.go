@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/orphan"
+	"github.com/boursemq/bourse/internal/jobs/orphan"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 

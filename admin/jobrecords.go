@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
-	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/model"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/jobsearch"
+	"github.com/boursemq/bourse/internal/jobs/jobsearch"
+	"github.com/boursemq/bourse/internal/jobs/orphan"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/orphan"
 )
 
 // The route that searches, counts and selects the jobs of all queues.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/jobsearch"
-	"github.com/boursemq/bourse/internal/orphan"
+	"github.com/boursemq/bourse/internal/jobs/jobsearch"
+	"github.com/boursemq/bourse/internal/jobs/orphan"
 )
 
 // An action on all jobs that a search matches has two steps. The search counts the jobs, and returns selections of them. The client lets

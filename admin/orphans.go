@@ -6,7 +6,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/orphan"
+	"github.com/boursemq/bourse/internal/jobs/orphan"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 

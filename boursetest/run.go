@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/collect"
-	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/internal/jobs/collect"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 )
 
 // MaxRuns limits the handler calls in one RunAll or RunFor. Exceeding it fails the test.

@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/pool"
 )
 
 // queue is the way from a run to the queue that has its journal.

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/pool"
 )
 
 // A handler that goes on from a failed step has taken a branch, which later runs must take too. So the failure is stored before the next

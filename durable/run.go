@@ -8,11 +8,11 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/jobs/pool"
+	"github.com/boursemq/bourse/internal/jobs/stepcontext"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/pool"
 	"github.com/boursemq/bourse/internal/route"
-	"github.com/boursemq/bourse/internal/stepcontext"
 )
 
 // Run is one call of a durable handler. Pass it to Step and the other functions, one call at a time, until the handler returns.

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/jobs/stepcontext"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/stepcontext"
 )
 
 // Step calls f unless the job has finished a step with this name, and returns the step's value. The value is stored as JSON in one commit,

@@ -6,8 +6,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/identity"
-	"github.com/boursemq/bourse/internal/pool"
+	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/jobs/pool"
 )
 
 // The key of a job is the same at all ends of a flow, and can change for a unique job from outside the outbox. Such jobs get further

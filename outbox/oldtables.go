@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/wire"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/identity"
-	"github.com/boursemq/bourse/internal/stepcontext"
+	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/jobs/stepcontext"
 )
 
 // Once makes the database changes of a handler happen once. It runs f in a transaction as Transact does, and records the job in the same

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
-	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/model"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strconv"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/identity"
-	"github.com/boursemq/bourse/internal/stepcontext"
+	"github.com/boursemq/bourse/internal/jobs/identity"
+	"github.com/boursemq/bourse/internal/jobs/stepcontext"
 )
 
 // A durable job may call Once in several steps, and each step has a record of its own. If its message is in the queue twice, one of the two

@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/model"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replica"
-	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/topology"

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/errtext"
-	"github.com/boursemq/bourse/internal/identity"
+	"github.com/boursemq/bourse/internal/jobs/identity"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"

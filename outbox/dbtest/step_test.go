@@ -13,7 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/durable"
-	"github.com/boursemq/bourse/internal/stepcontext"
+	"github.com/boursemq/bourse/internal/jobs/stepcontext"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/outbox"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/jobs/suspect"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
-	"github.com/boursemq/bourse/internal/suspect"
 	"github.com/boursemq/bourse/internal/topology"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/replicastate"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/jobs/suspect"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/suspect"
 )
 
 // Consumer is a consumer of one queue. It implements backend.Consumer, which documents its exported methods.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/jobs/suspect"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/suspect"
 )
 
 // A client that has lost its connection may have crashed, but its queues learn of that only when its lease ends. Until then its server must

@@ -6,9 +6,9 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
+	"github.com/boursemq/bourse/internal/jobs/suspect"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/suspect"
 )
 
 // A delivery with Crashes is a suspect. It stays in the buffer, and so do those behind it, until the program asks for it, the gate of the

@@ -97,25 +97,25 @@ var layout = map[string]struct {
 		imports: []string{
 			"engine", "storage", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/logging",
 			"internal/backend",
-			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
-			"internal/jobsearch",
-			"internal/identity",
-			"internal/outbound", "internal/orphan", "internal/collect", "internal/jobhealth", "internal/diskhealth", "internal/offsite",
+			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/jobs/pool",
+			"internal/jobs/jobsearch",
+			"internal/jobs/identity",
+			"internal/outbound", "internal/jobs/orphan", "internal/jobs/collect", "internal/jobhealth", "internal/diskhealth", "internal/offsite",
 			// These only serve to open a backend; see checkBackend.
 			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/backupfile",
 		}},
-	"internal/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
+	"internal/jobs/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
-		"internal/guard", "internal/meter", "internal/collect", "internal/logging", "internal/jobhealth", "internal/diskhealth",
+		"internal/guard", "internal/meter", "internal/jobs/collect", "internal/logging", "internal/jobhealth", "internal/diskhealth",
 	}},
 	"internal/diskhealth": {tests: testModules, imports: []string{"engine", "internal/errtext", "internal/model"}},
 	"internal/jobhealth":  {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
-	"internal/collect": {
+	"internal/jobs/collect": {
 		tests:   append([]string{".", "storage"}, testModules...),
 		imports: []string{"internal/model", "internal/clock", "internal/guard", "internal/invariant", "internal/logging"},
 	},
 	"internal/embedded": {tests: append([]string{"internal/route", "internal/wire"}, testModules...), imports: []string{
-		"internal/amqpnote", "internal/identity",
+		"internal/amqpnote", "internal/jobs/identity",
 		"engine", "storage", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/cron", "internal/errtext",
 		"internal/guard", "internal/invariant", "internal/localengine", "internal/logging", "internal/machine", "internal/model",
 		"internal/payload", "internal/topology", "internal/embedded/brokerenv", "internal/embedded/commandlog",
@@ -138,10 +138,10 @@ var layout = map[string]struct {
 		"internal/diskhealth",
 		"engine", "storage", "internal/backend", "internal/btree", "internal/chans", "internal/errtext", "internal/invariant",
 		"internal/localengine", "internal/machine", "internal/model", "internal/outbound", "internal/payload", "internal/wire",
-		"internal/embedded/brokerenv", "internal/embedded/commandlog", "internal/embedded/replicastate", "internal/suspect",
+		"internal/embedded/brokerenv", "internal/embedded/commandlog", "internal/embedded/replicastate", "internal/jobs/suspect",
 	}},
-	"internal/suspect": {tests: testModules, imports: []string{"engine", "internal/model"}},
-	"internal/jobsearch": {tests: testModules, imports: []string{
+	"internal/jobs/suspect": {tests: testModules, imports: []string{"engine", "internal/model"}},
+	"internal/jobs/jobsearch": {tests: testModules, imports: []string{
 		"engine", "internal/backend", "internal/errtext", "internal/model", "internal/topology",
 	}},
 	"internal/embedded/commandlog": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
@@ -154,7 +154,7 @@ var layout = map[string]struct {
 	"internal/embedded/brokerenv": {tests: testModules, imports: []string{
 		"engine", "internal/clock", "internal/guard", "internal/model", "internal/outbound", "internal/payload", "internal/topology",
 		"internal/diskhealth",
-		"internal/suspect",
+		"internal/jobs/suspect",
 		"internal/chans",
 	}},
 	"internal/offline/export": {tests: testModules, imports: []string{
@@ -243,33 +243,33 @@ var layout = map[string]struct {
 		"internal/amqpprop",
 		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
-	"internal/orphan":    {tests: testModules, imports: []string{"engine", "internal/backend", "internal/errtext", "internal/model"}},
-	"internal/btree":     {tests: testModules, imports: []string{"github.com/google/btree"}},
-	"internal/errtext":   {tests: testModules},
-	"internal/wire":      {tests: testModules},
-	"internal/invariant": {tests: testModules},
-	"internal/logging":   {tests: testModules, imports: []string{"internal/guard"}},
-	"internal/zones":     {tests: testModules},
+	"internal/jobs/orphan": {tests: testModules, imports: []string{"engine", "internal/backend", "internal/errtext", "internal/model"}},
+	"internal/btree":       {tests: testModules, imports: []string{"github.com/google/btree"}},
+	"internal/errtext":     {tests: testModules},
+	"internal/wire":        {tests: testModules},
+	"internal/invariant":   {tests: testModules},
+	"internal/logging":     {tests: testModules, imports: []string{"internal/guard"}},
+	"internal/zones":       {tests: testModules},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock",
-		"internal/identity"}, tests: append(testModules, "boursetest", "remote", "storage")},
+		"internal/jobs/identity"}, tests: append(testModules, "boursetest", "remote", "storage")},
 	// No package of the library imports durable, so only programs that use it link it.
 	"durable": {tests: append(testModules, "boursetest", "flow", "remote", "storage"), imports: []string{
-		".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock", "internal/pool", "internal/route",
-		"internal/stepcontext", "internal/guard", "internal/jobhealth", "internal/identity",
+		".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock", "internal/jobs/pool", "internal/route",
+		"internal/jobs/stepcontext", "internal/guard", "internal/jobhealth", "internal/jobs/identity",
 	}},
-	"internal/stepcontext": {},
-	"internal/identity":    {imports: []string{"internal/model"}, tests: testModules},
+	"internal/jobs/stepcontext": {},
+	"internal/jobs/identity":    {imports: []string{"internal/model"}, tests: testModules},
 	// Nor does any import outbox, which would link database/sql.
 	"outbox": {tests: append(testModules, "storage"), imports: []string{
 		".", "engine", "internal/backend", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/clock",
-		"internal/chans", "internal/codec", "internal/guard", "internal/logging", "internal/wire", "internal/stepcontext",
-		"internal/jobhealth", "internal/identity", "internal/pool",
+		"internal/chans", "internal/codec", "internal/guard", "internal/logging", "internal/wire", "internal/jobs/stepcontext",
+		"internal/jobhealth", "internal/jobs/identity", "internal/jobs/pool",
 	}},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
-		"internal/jobsearch",
+		"internal/jobs/jobsearch",
 		"internal/diskhealth",
-		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpprop", "internal/orphan", "admin/internal",
-		"internal/model", "internal/amqpdefs", "internal/advice", "internal/httplimit", "internal/clock", "internal/identity",
+		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpprop", "internal/jobs/orphan", "admin/internal",
+		"internal/model", "internal/amqpdefs", "internal/advice", "internal/httplimit", "internal/clock", "internal/jobs/identity",
 	}},
 	"admin/internal/jsonc":    {tests: testModules},
 	"admin/internal/apierror": {imports: []string{".", "internal/backend", "internal/model"}, tests: testModules},
@@ -293,7 +293,7 @@ var layout = map[string]struct {
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
 		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
-		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpprop", "internal/suspect", "internal/jobhealth",
+		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpprop", "internal/jobs/suspect", "internal/jobhealth",
 	}},
 	"amqp": {below: true, imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
@@ -320,7 +320,7 @@ var layout = map[string]struct {
 
 	// A module of its own: it needs database drivers and servers.
 	"outbox/dbtest": {below: true, imports: []string{"outbox", "*"}, tests: []string{
-		".", "storage", "remote", "boursetest", "durable", "flow", "internal/backend", "internal/stepcontext",
+		".", "storage", "remote", "boursetest", "durable", "flow", "internal/backend", "internal/jobs/stepcontext",
 		"replicate", "replicate/replicatetest", "admin", "amqp", "amqp/management",
 	}},
 
@@ -349,7 +349,7 @@ var layout = map[string]struct {
 		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", "internal/bytesize", cliModule,
 	}},
 	"boursetest": {tests: append(testModules, "durable"), imports: []string{
-		".", "flow", "internal/clock", "internal/collect", "internal/pool",
+		".", "flow", "internal/clock", "internal/jobs/collect", "internal/jobs/pool",
 	}},
 	// This is a module of its own, with a browser.
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "storage", "*"}},

@@ -95,7 +95,7 @@ func checkReplicateLayers(s *source) (found []string) {
 // checkBackend makes the API and the handler pool reach queues only through package backend. Only the files that open a broker or a
 // directory may name its implementation, and none may hold the state of a state machine.
 func checkBackend(s *source) (found []string) {
-	if s.isTest() || s.dir() != "." && !s.under("internal/pool", "internal/backend") {
+	if s.isTest() || s.dir() != "." && !s.under("internal/jobs/pool", "internal/backend") {
 		return nil
 	}
 	opens := slices.Contains([]string{"broker.go", "options.go", "backup.go"}, s.path)

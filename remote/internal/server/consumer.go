@@ -10,9 +10,9 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/jobs/suspect"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/payload"
-	"github.com/boursemq/bourse/internal/suspect"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/jobs/suspect"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/outbound"
-	"github.com/boursemq/bourse/internal/suspect"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"

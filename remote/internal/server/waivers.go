@@ -3,8 +3,8 @@ package server
 import (
 	"sync"
 
+	"github.com/boursemq/bourse/internal/jobs/suspect"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/suspect"
 )
 
 // maxWaiverNames bounds the clients that a server remembers. If it forgets them, each worker postpones its suspects for one more run.

@@ -37,7 +37,7 @@ func plantedInOutages() []search {
 	corruptions.Faults = 4
 	return []search{
 		plantedBug{
-			name: "a subscription ends with the lease of its node", file: "internal/pool/subscriber.go",
+			name: "a subscription ends with the lease of its node", file: "internal/jobs/pool/subscriber.go",
 			right: "if !s.outlasts(err) {\n\t\treturn err", wrong: "if true {\nreturn err", finding: `I45 the loop .*`,
 		}.foundBy(lasting("fixed", "cut"), repeats{1, 2}),
 		plantedBug{

@@ -32,11 +32,11 @@ func plantedInContainment() []search {
 			right: "return !dv.Doubt.Overdue &&", wrong: "return false &&", finding: `I39: .*`,
 		}.foundBy(usersIn("server", 0, "killing job"), repeats{1, 1}),
 		plantedBug{
-			name: "a process that has just started runs suspects", file: "internal/suspect/probation.go",
+			name: "a process that has just started runs suspects", file: "internal/jobs/suspect/probation.go",
 			right: "if p.waived || time", wrong: "if true || time", finding: `I39: .*`,
 		}.foundBy(usersIn("three", 0, "bad release"), repeats{1, 2}),
 		plantedBug{
-			name: "a job that still runs is started again", file: "internal/pool/runningcopy.go",
+			name: "a job that still runs is started again", file: "internal/jobs/pool/runningcopy.go",
 			right: "if !found {", wrong: "if !found || true {", finding: `I38 .*`,
 		}.foundBy(usersIn("single", 0, "hanging job"), repeats{1, 2}),
 		plantedBug{

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/boursemq/bourse/internal/collect"
+	"github.com/boursemq/bourse/internal/jobs/collect"
 	"github.com/boursemq/bourse/internal/model"
 )
 

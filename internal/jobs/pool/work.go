@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/collect"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/jobs/collect"
 )
 
 // Work is one session of a call of Broker.Work or its variants: from subscribing until its consumers are closed.

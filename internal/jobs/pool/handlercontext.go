@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/collect"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/jobs/collect"
 )
 
 // handlerContext is the context of a handler. It ends with context.DeadlineExceeded at the ack deadline of the delivery. The standard
