@@ -8,8 +8,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/availability"
 	"github.com/boursemq/bourse/admin/internal/definitions"
-	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 )
 
 func init() { amqpdefs.Parse = definitions.ReadForServer }

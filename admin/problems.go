@@ -14,9 +14,9 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/admin/internal/availability"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 )
 
 // snapshot holds the statistics of a broker at one moment. Requests share it, and do not change it.

@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
-	"github.com/boursemq/bourse/internal/amqpprop"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 // publishJSON is the JSON form of a bourse.Message that is to be published.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // arguments reads the argument table of a method. It keeps the first error, which finish returns.

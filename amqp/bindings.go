@@ -8,8 +8,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpprop"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 	"github.com/boursemq/bourse/internal/route"
 )
 

@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // consumerTimeout closes a channel when one of its deliveries misses its ack deadline. The broker requeues that delivery, but AMQP has no

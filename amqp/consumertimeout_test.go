@@ -15,8 +15,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 )
 
 // listenerHandle gives the embedded handle an unexported name.

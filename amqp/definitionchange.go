@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 )
 
 // changedSince returns the part of missing that the change from an earlier definition to d asks for, or all of it if there is none.

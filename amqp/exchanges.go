@@ -7,9 +7,9 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpdefs"
-	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 var exchangeTypes = map[string]bourse.ExchangeKind{

@@ -11,7 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpprop"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 // copiedHeaders iterates, in wire order, over the headers of a publish that are copied to Message.Headers for Go code.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 )
 

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpprop"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 func TestSloppyClients(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // compareSettings returns an error for the first argument in want that differs from the current setting in have. As with RabbitMQ's

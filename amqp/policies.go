@@ -15,10 +15,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpdefs"
-	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // A policy is applied to arguments, and the result is converted like any declaration. The Note of a queue or an exchange keeps the

@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpprop"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 // A message keeps its AMQP properties in Message.Properties. They are stored, so later releases must be able to read this format:

@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // incoming is the message that a channel is receiving.

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/view"
 	"github.com/boursemq/bourse/internal/accept"
-	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 )
 
 // Server serves brokers to AMQP clients. It is safe for concurrent use.

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // terms are the rules for the deliveries of one consumer, or of basic.get, that follow from RabbitMQ's type and arguments of the queue.

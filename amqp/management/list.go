@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/internal/httplimit"
-	"github.com/boursemq/bourse/internal/pcre"
+	"github.com/boursemq/bourse/internal/rabbitmq/pcre"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpnote"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // topology holds the declarations of a virtual host as its clients see them: with the built-in exchanges, and with the bindings of the

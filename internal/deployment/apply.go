@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 )
 
 // The pause between two passes doubles from the first value to the second.

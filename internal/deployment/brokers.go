@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/admit"
-	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 	"github.com/boursemq/bourse/remote"
 )
 

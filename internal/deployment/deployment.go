@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/admit"
-	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 	"github.com/boursemq/bourse/internal/users"
 )
 

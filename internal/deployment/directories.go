@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 	"github.com/boursemq/bourse/storage"
 )
 

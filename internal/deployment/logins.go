@@ -10,10 +10,10 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpdefs"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 	"github.com/boursemq/bourse/internal/users"
 )
 

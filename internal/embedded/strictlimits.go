@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // keepCountingBodies sets StrictLimits where ds gives the queue of an AMQP client a MaxBytes that evicts. The listener sets that flag by

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"strconv"
 
-	"github.com/boursemq/bourse/internal/amqpprop"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 // Content is what some exchanges read of a message besides its keys and headers.

@@ -3,9 +3,9 @@ package route
 import (
 	"strings"
 
-	"github.com/boursemq/bourse/internal/amqpprop"
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 )
 
 // This file matches the headers of a message against the bindings of a HeadersMatch exchange.

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/boursemq/bourse/internal/pcre"
+	"github.com/boursemq/bourse/internal/rabbitmq/pcre"
 )
 
 // policy is a policy or an operator policy.

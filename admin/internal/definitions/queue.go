@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 	routing "github.com/boursemq/bourse/internal/route"
 )
 

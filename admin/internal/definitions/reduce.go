@@ -5,9 +5,9 @@ import (
 	"math"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // Only a new queue that is imported for AMQP clients gets all that the converter gives it. A queue for Go programs keeps the defaults of

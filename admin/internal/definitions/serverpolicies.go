@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/admin/internal/jsonc"
-	"github.com/boursemq/bourse/internal/amqpargs"
-	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 	routing "github.com/boursemq/bourse/internal/route"
 )
 

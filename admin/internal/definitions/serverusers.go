@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/admin/internal/jsonc"
-	"github.com/boursemq/bourse/internal/amqpdefs"
-	"github.com/boursemq/bourse/internal/pcre"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/pcre"
 	"github.com/boursemq/bourse/internal/users"
 )
 

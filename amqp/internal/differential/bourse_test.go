@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse"
 	_ "github.com/boursemq/bourse/admin" // it sets amqpdefs.Parse
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/amqpdefs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 )
 
 // bourseBroker is a broker on disk with its listener, in a synctest bubble.

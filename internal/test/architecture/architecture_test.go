@@ -34,7 +34,7 @@ var pureFolders = []string{
 	"internal/machine", "internal/machine/backlog", "internal/machine/flowgraph", "internal/model", "internal/route", "internal/topology",
 	"internal/machine/history", "internal/machine/ledger", "internal/machine/groups", "internal/machine/dedup",
 	"internal/machine/status", "internal/machine/journal", "internal/machine/health", "internal/machine/trees",
-	"internal/amqpprop",
+	"internal/rabbitmq/amqpprop",
 }
 
 // pureImports lists everything that pure files may import. It is an allow list because a deny list would have to know every package with a
@@ -63,7 +63,7 @@ var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", 
 var calendarFiles = []string{
 	"internal/route/headers.go", "internal/model/deathhistory.go", "internal/model/envelope.go", "internal/model/message.go",
 	"internal/model/messagecheck.go", "internal/model/schedule.go", "internal/model/time.go", "internal/machine/deadletterroute.go",
-	"internal/amqpprop/headers.go",
+	"internal/rabbitmq/amqpprop/headers.go",
 }
 
 // partImports is what a part of a queue may import. No part imports package machine, or another part except the backlog.
@@ -115,7 +115,7 @@ var layout = map[string]struct {
 		imports: []string{"internal/model", "internal/clock", "internal/guard", "internal/invariant", "internal/logging"},
 	},
 	"internal/embedded": {tests: append([]string{"internal/route", "internal/wire"}, testModules...), imports: []string{
-		"internal/amqpnote", "internal/jobs/identity",
+		"internal/rabbitmq/amqpnote", "internal/jobs/identity",
 		"engine", "storage", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/cron", "internal/errtext",
 		"internal/guard", "internal/invariant", "internal/localengine", "internal/logging", "internal/machine", "internal/model",
 		"internal/payload", "internal/topology", "internal/embedded/brokerenv", "internal/embedded/commandlog",
@@ -240,7 +240,7 @@ var layout = map[string]struct {
 	}},
 	"internal/model": {tests: testModules, imports: []string{"engine", "internal/route", "internal/wire", "internal/invariant"}},
 	"internal/route": {tests: testModules, imports: []string{
-		"internal/amqpprop",
+		"internal/rabbitmq/amqpprop",
 		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
 	"internal/jobs/orphan": {tests: testModules, imports: []string{"engine", "internal/backend", "internal/errtext", "internal/model"}},
@@ -268,8 +268,8 @@ var layout = map[string]struct {
 	"admin": {tests: append(testModules, "storage", "remote", "internal/topology"), imports: []string{
 		"internal/jobs/jobsearch",
 		"internal/diskhealth",
-		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/amqpprop", "internal/jobs/orphan", "admin/internal",
-		"internal/model", "internal/amqpdefs", "internal/advice", "internal/httplimit", "internal/clock", "internal/jobs/identity",
+		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/rabbitmq/amqpprop", "internal/jobs/orphan", "admin/internal",
+		"internal/model", "internal/rabbitmq/amqpdefs", "internal/advice", "internal/httplimit", "internal/clock", "internal/jobs/identity",
 	}},
 	"admin/internal/jsonc":    {tests: testModules},
 	"admin/internal/apierror": {imports: []string{".", "internal/backend", "internal/model"}, tests: testModules},
@@ -278,10 +278,10 @@ var layout = map[string]struct {
 	}, tests: testModules},
 	"admin/internal/availability": {imports: []string{".", "internal/backend", "admin/internal/apierror"}},
 	"admin/internal/definitions": {tests: testModules, imports: []string{
-		"internal/amqpargs", "internal/amqpprop",
-		".", "internal/route", "internal/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/amqpdefs", "internal/users",
+		"internal/rabbitmq/amqpargs", "internal/rabbitmq/amqpprop",
+		".", "internal/route", "internal/rabbitmq/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/rabbitmq/amqpdefs", "internal/users",
 		"internal/model",
-		"internal/pcre",
+		"internal/rabbitmq/pcre",
 	}},
 	"admin/internal/refgen": {tests: testModules, imports: []string{"admin/internal/prometheus", "internal/cli", "internal/model"}},
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
@@ -293,18 +293,18 @@ var layout = map[string]struct {
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
 		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
-		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpprop", "internal/jobs/suspect", "internal/jobhealth",
+		"internal/credential", "internal/outbound", "internal/accept", "internal/rabbitmq/amqpprop", "internal/jobs/suspect", "internal/jobhealth",
 	}},
 	"amqp": {below: true, imports: []string{
-		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
-		"internal/amqpdefs", "internal/amqpargs",
-		"engine", "internal/amqpprop",
+		".", "amqp", "internal/clock", "internal/rabbitmq/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
+		"internal/rabbitmq/amqpdefs", "internal/rabbitmq/amqpargs",
+		"engine", "internal/rabbitmq/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 		"internal/route", // for the variants of a binding
-	}, tests: append([]string{"admin", "storage", "remote", "internal/amqpprop", "internal/topology"}, testModules...)},
+	}, tests: append([]string{"admin", "storage", "remote", "internal/rabbitmq/amqpprop", "internal/topology"}, testModules...)},
 	"amqp/management": {tests: append(testModules, "storage"), imports: []string{
-		".", "amqp", "engine", "internal/accept", "internal/amqpnote", "internal/backend", "internal/clock",
-		"internal/model", "internal/pcre", "internal/users", "internal/httplimit", "internal/openfiles",
+		".", "amqp", "engine", "internal/accept", "internal/rabbitmq/amqpnote", "internal/backend", "internal/clock",
+		"internal/model", "internal/rabbitmq/pcre", "internal/users", "internal/httplimit", "internal/openfiles",
 	}},
 
 	// What serves only tests may import any package of the repository; see forTestsOnly for who may import it.
@@ -313,9 +313,9 @@ var layout = map[string]struct {
 	"internal/test/crossvet": {imports: []string{"golang.org/x/tools"}}, // a module of its own
 	"engine/enginetest":      {imports: []string{"engine"}, tests: []string{"."}},
 
-	"amqp/internal/differential": {tests: append([]string{".", "admin", "amqp", "internal/amqpdefs"}, testModules...)},
+	"amqp/internal/differential": {tests: append([]string{".", "admin", "amqp", "internal/rabbitmq/amqpdefs"}, testModules...)},
 	"amqp/internal/deploymenttest": {tests: append([]string{
-		".", "admin", "amqp", "remote", "internal/amqpnote", "internal/deployment",
+		".", "admin", "amqp", "remote", "internal/rabbitmq/amqpnote", "internal/deployment",
 	}, testModules...)},
 
 	// A module of its own: it needs database drivers and servers.
@@ -327,16 +327,16 @@ var layout = map[string]struct {
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
-	"internal/accept":   {imports: []string{"internal/clock"}},
-	"internal/advice":   {tests: testModules, imports: []string{"engine"}},
-	"internal/amqpnote": {},
-	"internal/amqpargs": {tests: testModules, imports: []string{".", "internal/amqpnote", "internal/model"}},
-	"internal/pcre":     {imports: []string{matcherModule}, tests: testModules},
-	"internal/amqpprop": {},
-	"internal/users":    {tests: testModules},
-	"internal/amqpdefs": {imports: []string{".", "internal/users", "internal/amqpargs"}},
+	"internal/accept":            {imports: []string{"internal/clock"}},
+	"internal/advice":            {tests: testModules, imports: []string{"engine"}},
+	"internal/rabbitmq/amqpnote": {},
+	"internal/rabbitmq/amqpargs": {tests: testModules, imports: []string{".", "internal/rabbitmq/amqpnote", "internal/model"}},
+	"internal/rabbitmq/pcre":     {imports: []string{matcherModule}, tests: testModules},
+	"internal/rabbitmq/amqpprop": {},
+	"internal/users":             {tests: testModules},
+	"internal/rabbitmq/amqpdefs": {imports: []string{".", "internal/users", "internal/rabbitmq/amqpargs"}},
 	"internal/deployment": {tests: testModules, imports: []string{
-		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/amqpdefs", "internal/backend", "internal/users",
+		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/rabbitmq/amqpdefs", "internal/backend", "internal/users",
 		"internal/accept", "internal/httplimit", "internal/credential", "internal/jobhealth", "internal/model", "internal/backupfile",
 	}},
 	"internal/httplimit":  {tests: testModules, imports: []string{"internal/accept", "internal/clock"}},

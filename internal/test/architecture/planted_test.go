@@ -128,7 +128,7 @@ var planted = []struct{ rule, path, text, want string }{
 	{"hooks", "internal/jobs/pool/suspend.go", `var UnackedOf func(delivery any) int`, "pool.UnackedOf is a hook"},
 	{"hooks", "internal/clock/majority.go", `var Other = func() (broker interface{}) { return nil }`, "clock.Other is a hook"},
 	{"hooks", "internal/backend/hooks.go", `var MessageOf func(message any) int`, clean},
-	{"hooks", "internal/amqpdefs/amqpdefs.go", `var Parse func(text []byte) error; var Warn func(string, ...any)`, clean},
+	{"hooks", "internal/rabbitmq/amqpdefs/amqpdefs.go", `var Parse func(text []byte) error; var Warn func(string, ...any)`, clean},
 
 	{"backend", "queue.go", `import "` + modulePath + `/internal/embedded"; var n *embedded.Broker`,
 		"embedded.Broker goes around the backend"},

@@ -1,9 +1,9 @@
 package server
 
 import (
-	"github.com/boursemq/bourse/internal/amqpprop"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpprop"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpnote"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpnote"
 )
 
 // Declaration is a queue as RabbitMQ describes it, with the two facts about the server that its settings depend on.

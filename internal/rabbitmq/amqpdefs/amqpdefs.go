@@ -10,7 +10,7 @@ import (
 	"encoding/json"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/amqpargs"
+	"github.com/boursemq/bourse/internal/rabbitmq/amqpargs"
 	"github.com/boursemq/bourse/internal/users"
 )
 
