@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/httplimit"
+	"github.com/boursemq/bourse/internal/server/httplimit"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 )
 

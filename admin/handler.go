@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/availability"
-	"github.com/boursemq/bourse/internal/httplimit"
+	"github.com/boursemq/bourse/internal/server/httplimit"
 )
 
 // Options configures a Handler. With the zero value, anyone who can reach the handler has full access.

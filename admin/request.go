@@ -18,7 +18,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
 	"github.com/boursemq/bourse/admin/internal/availability"
-	"github.com/boursemq/bourse/internal/httplimit"
+	"github.com/boursemq/bourse/internal/server/httplimit"
 )
 
 // Limits of a request.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/accept"
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 // These errors end the reader without an AMQP exception.

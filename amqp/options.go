@@ -11,7 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
-	"github.com/boursemq/bourse/internal/accept"
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 // Options configure a Server. Only Login is required.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/view"
-	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 // Server serves brokers to AMQP clients. It is safe for concurrent use.

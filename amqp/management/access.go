@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/amqp/internal/view"
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/users"
 )
 
 // User is what Options.Login knows about a user.

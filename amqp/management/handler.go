@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/internal/view"
-	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 // Options configure a Handler. Only Login is required.

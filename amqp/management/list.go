@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/boursemq/bourse/internal/httplimit"
 	"github.com/boursemq/bourse/internal/rabbitmq/pcre"
+	"github.com/boursemq/bourse/internal/server/httplimit"
 )
 
 const (

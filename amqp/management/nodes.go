@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/openfiles"
+	"github.com/boursemq/bourse/internal/server/openfiles"
 )
 
 // nodes returns this node first, and then the other members of its cluster. It also answers on a node that is not ready.

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/server/deployment"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/deployment"
 	"github.com/boursemq/bourse/internal/offsite"
+	"github.com/boursemq/bourse/internal/server/deployment"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/server/deployment"
 )
 
 // maintain checks that the command line has n arguments, and runs f on the broker at -at.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/server/deployment"
 	"github.com/boursemq/bourse/remote"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/deployment"
-	"github.com/boursemq/bourse/internal/openfiles"
+	"github.com/boursemq/bourse/internal/server/deployment"
+	"github.com/boursemq/bourse/internal/server/openfiles"
 )
 
 // amqpStopTimeout is how long AMQP consumers may take to settle their deliveries after a signal.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/server/deployment"
 )
 
 // defaultDir is the data directory of serve -definitions. It is not beside the file, which is often in a read-only place.

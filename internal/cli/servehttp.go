@@ -12,7 +12,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/accept"
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 // newHTTPServer returns the server for the web UI, the metrics and the probes, without its handler.

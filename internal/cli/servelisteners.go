@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/boursemq/bourse/internal/httplimit"
+	"github.com/boursemq/bourse/internal/server/httplimit"
 )
 
 // httpStopTimeout is how long HTTP requests may take to finish once the broker is closed.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/management"
-	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/server/deployment"
 )
 
 var managementFlags = []Flag{

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/server/deployment"
 )
 
 // vhostDirs parses a command line that ends in a directory. It returns that directory, and then those of its further virtual hosts.

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/jsonc"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
 	"github.com/boursemq/bourse/internal/rabbitmq/pcre"
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/users"
 )
 
 // matchAll lists the usual patterns that match every name.

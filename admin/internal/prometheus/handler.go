@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/admin/internal/availability"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/httplimit"
+	"github.com/boursemq/bourse/internal/server/httplimit"
 )
 
 // OtherQueues is the value of the label "queue" for all queues without their own series.

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/server/deployment"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/remote"
 )

@@ -16,7 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/deployment"
+	"github.com/boursemq/bourse/internal/server/deployment"
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/internal/test/testenv"

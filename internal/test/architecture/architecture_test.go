@@ -269,7 +269,7 @@ var layout = map[string]struct {
 		"internal/jobs/jobsearch",
 		"internal/diskhealth",
 		".", "flow", "amqp", "engine", "internal/backend", "internal/outbound", "internal/rabbitmq/amqpprop", "internal/jobs/orphan", "admin/internal",
-		"internal/model", "internal/rabbitmq/amqpdefs", "internal/advice", "internal/httplimit", "internal/clock", "internal/jobs/identity",
+		"internal/model", "internal/rabbitmq/amqpdefs", "internal/advice", "internal/server/httplimit", "internal/clock", "internal/jobs/identity",
 	}},
 	"admin/internal/jsonc":    {tests: testModules},
 	"admin/internal/apierror": {imports: []string{".", "internal/backend", "internal/model"}, tests: testModules},
@@ -279,13 +279,13 @@ var layout = map[string]struct {
 	"admin/internal/availability": {imports: []string{".", "internal/backend", "admin/internal/apierror"}},
 	"admin/internal/definitions": {tests: testModules, imports: []string{
 		"internal/rabbitmq/amqpargs", "internal/rabbitmq/amqpprop",
-		".", "internal/route", "internal/rabbitmq/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/rabbitmq/amqpdefs", "internal/users",
+		".", "internal/route", "internal/rabbitmq/amqpnote", "admin/internal/apijson", "admin/internal/jsonc", "internal/rabbitmq/amqpdefs", "internal/server/users",
 		"internal/model",
 		"internal/rabbitmq/pcre",
 	}},
 	"admin/internal/refgen": {tests: testModules, imports: []string{"admin/internal/prometheus", "internal/cli", "internal/model"}},
 	"admin/internal/prometheus": {tests: append(testModules, "remote"), imports: []string{
-		".", "amqp", "engine", "admin/internal/availability", "internal/backend", "internal/httplimit",
+		".", "amqp", "engine", "admin/internal/availability", "internal/backend", "internal/server/httplimit",
 	}},
 	"remote": {below: true, tests: append([]string{
 		"admin", "amqp", "durable", "flow", "remote", "storage", "internal/invariant",
@@ -293,18 +293,18 @@ var layout = map[string]struct {
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/model", "internal/topology", "internal/route",
 		"internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
-		"internal/credential", "internal/outbound", "internal/accept", "internal/rabbitmq/amqpprop", "internal/jobs/suspect", "internal/jobhealth",
+		"internal/credential", "internal/outbound", "internal/server/accept", "internal/rabbitmq/amqpprop", "internal/jobs/suspect", "internal/jobhealth",
 	}},
 	"amqp": {below: true, imports: []string{
-		".", "amqp", "internal/clock", "internal/rabbitmq/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
+		".", "amqp", "internal/clock", "internal/rabbitmq/amqpnote", "internal/credential", "internal/outbound", "internal/server/accept",
 		"internal/rabbitmq/amqpdefs", "internal/rabbitmq/amqpargs",
 		"engine", "internal/rabbitmq/amqpprop",
 		"internal/backend", "internal/model", // for the ack deadline of a delivery
 		"internal/route", // for the variants of a binding
 	}, tests: append([]string{"admin", "storage", "remote", "internal/rabbitmq/amqpprop", "internal/topology"}, testModules...)},
 	"amqp/management": {tests: append(testModules, "storage"), imports: []string{
-		".", "amqp", "engine", "internal/accept", "internal/rabbitmq/amqpnote", "internal/backend", "internal/clock",
-		"internal/model", "internal/rabbitmq/pcre", "internal/users", "internal/httplimit", "internal/openfiles",
+		".", "amqp", "engine", "internal/server/accept", "internal/rabbitmq/amqpnote", "internal/backend", "internal/clock",
+		"internal/model", "internal/rabbitmq/pcre", "internal/server/users", "internal/server/httplimit", "internal/server/openfiles",
 	}},
 
 	// What serves only tests may import any package of the repository; see forTestsOnly for who may import it.
@@ -315,7 +315,7 @@ var layout = map[string]struct {
 
 	"amqp/internal/differential": {tests: append([]string{".", "admin", "amqp", "internal/rabbitmq/amqpdefs"}, testModules...)},
 	"amqp/internal/deploymenttest": {tests: append([]string{
-		".", "admin", "amqp", "remote", "internal/rabbitmq/amqpnote", "internal/deployment",
+		".", "admin", "amqp", "remote", "internal/rabbitmq/amqpnote", "internal/server/deployment",
 	}, testModules...)},
 
 	// A module of its own: it needs database drivers and servers.
@@ -327,26 +327,26 @@ var layout = map[string]struct {
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
-	"internal/accept":            {imports: []string{"internal/clock"}},
+	"internal/server/accept":     {imports: []string{"internal/clock"}},
 	"internal/advice":            {tests: testModules, imports: []string{"engine"}},
 	"internal/rabbitmq/amqpnote": {},
 	"internal/rabbitmq/amqpargs": {tests: testModules, imports: []string{".", "internal/rabbitmq/amqpnote", "internal/model"}},
 	"internal/rabbitmq/pcre":     {imports: []string{matcherModule}, tests: testModules},
 	"internal/rabbitmq/amqpprop": {},
-	"internal/users":             {tests: testModules},
-	"internal/rabbitmq/amqpdefs": {imports: []string{".", "internal/users", "internal/rabbitmq/amqpargs"}},
-	"internal/deployment": {tests: testModules, imports: []string{
-		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/rabbitmq/amqpdefs", "internal/backend", "internal/users",
-		"internal/accept", "internal/httplimit", "internal/credential", "internal/jobhealth", "internal/model", "internal/backupfile",
+	"internal/server/users":      {tests: testModules},
+	"internal/rabbitmq/amqpdefs": {imports: []string{".", "internal/server/users", "internal/rabbitmq/amqpargs"}},
+	"internal/server/deployment": {tests: testModules, imports: []string{
+		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/rabbitmq/amqpdefs", "internal/backend", "internal/server/users",
+		"internal/server/accept", "internal/server/httplimit", "internal/credential", "internal/jobhealth", "internal/model", "internal/backupfile",
 	}},
-	"internal/httplimit":  {tests: testModules, imports: []string{"internal/accept", "internal/clock"}},
-	"internal/openfiles":  {},
-	"internal/bytesize":   {},
-	"internal/credential": {imports: []string{"storage"}, tests: testModules},
+	"internal/server/httplimit": {tests: testModules, imports: []string{"internal/server/accept", "internal/clock"}},
+	"internal/server/openfiles": {},
+	"internal/bytesize":         {},
+	"internal/credential":       {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
 		"internal/diskhealth", "internal/backupfile", "internal/offsite",
-		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept", "internal/deployment", "engine",
-		"internal/advice", "internal/backend", "internal/httplimit", "internal/openfiles", "internal/bytesize", cliModule,
+		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/server/accept", "internal/server/deployment", "engine",
+		"internal/advice", "internal/backend", "internal/server/httplimit", "internal/server/openfiles", "internal/bytesize", cliModule,
 	}},
 	"boursetest": {tests: append(testModules, "durable"), imports: []string{
 		".", "flow", "internal/clock", "internal/jobs/collect", "internal/jobs/pool",

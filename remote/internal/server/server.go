@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/jobhealth"
+	"github.com/boursemq/bourse/internal/server/accept"
 	"github.com/boursemq/bourse/remote/internal/auth"
 )
 

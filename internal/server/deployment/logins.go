@@ -14,7 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/jobhealth"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/users"
 )
 
 // WithLogins returns c with further users, in place of those of an earlier call. They have all permissions in the main virtual host, and

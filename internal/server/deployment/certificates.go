@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/internal/credential"
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/users"
 )
 
 // CertLogin says which name of a client's certificate is that of its user.

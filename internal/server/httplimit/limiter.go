@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/server/accept"
 )
 
 const (

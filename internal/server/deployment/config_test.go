@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/users"
 )
 
 func read(text string, scope Scope) (*Config, error) {
@@ -71,7 +71,7 @@ func TestRefusedFiles(t *testing.T) {
 
 // The exports have streams, plugins, limits and federation, and each has a topic permission.
 func TestRealExports(t *testing.T) {
-	names, err := filepath.Glob("../../admin/internal/definitions/testdata/rabbitmq/*/[mr]*.json")
+	names, err := filepath.Glob("../../../admin/internal/definitions/testdata/rabbitmq/*/[mr]*.json")
 	require.NoError(t, err)
 	require.Len(t, names, 4)
 	for _, name := range names {

@@ -15,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/users"
 )
 
 // MaxFileBytes limits a definitions file.

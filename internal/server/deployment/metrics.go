@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/boursemq/bourse/internal/httplimit"
+	"github.com/boursemq/bourse/internal/server/httplimit"
 )
 
 // Metrics returns the handler of the metrics of all virtual hosts. In a single process each series has the label "vhost".

@@ -7,7 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/amqp"
 	"github.com/boursemq/bourse/amqp/management"
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/users"
 	"github.com/boursemq/bourse/remote"
 )
 

@@ -5,7 +5,7 @@ import (
 	"path"
 
 	"github.com/boursemq/bourse/admin"
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/users"
 )
 
 // Health returns the handler of the probes, as admin.Health does. A probe fails if it fails for any virtual host.

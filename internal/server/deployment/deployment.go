@@ -12,10 +12,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp"
-	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/rabbitmq/amqpdefs"
-	"github.com/boursemq/bourse/internal/users"
+	"github.com/boursemq/bourse/internal/server/accept"
+	"github.com/boursemq/bourse/internal/server/users"
 )
 
 // Options configure a Deployment.
