@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/cron/zones"
 	"github.com/boursemq/bourse/internal/model"
-	"github.com/boursemq/bourse/internal/zones"
 )
 
 // Times computes when a schedule runs. Only the node that proposes a run uses it, never the machine, because time zone data differ between

@@ -199,7 +199,7 @@ var layout = map[string]struct {
 	"internal/admit": {tests: append([]string{"internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/backend", "internal/chans",
 	}},
-	"internal/cron":  {tests: testModules, imports: []string{"engine", "internal/model", "internal/zones", "github.com/robfig/cron/v3"}},
+	"internal/cron":  {tests: testModules, imports: []string{"engine", "internal/model", "internal/cron/zones", "github.com/robfig/cron/v3"}},
 	"internal/clock": {tests: append([]string{"."}, testModules...), imports: []string{"internal/model"}},
 	"internal/meter": {tests: testModules, imports: []string{"internal/model", "internal/topology"}},
 	"internal/guard": {tests: testModules, imports: []string{"internal/errtext", "internal/model"}},
@@ -249,7 +249,7 @@ var layout = map[string]struct {
 	"internal/wire":        {tests: testModules},
 	"internal/invariant":   {tests: testModules},
 	"internal/logging":     {tests: testModules, imports: []string{"internal/guard"}},
-	"internal/zones":       {tests: testModules},
+	"internal/cron/zones":  {tests: testModules},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/model", "internal/errtext", "internal/clock",
 		"internal/jobs/identity"}, tests: append(testModules, "boursetest", "remote", "storage")},
 	// No package of the library imports durable, so only programs that use it link it.
