@@ -11,7 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse/internal/logcopy"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/boursemq/bourse/internal/logcopy"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/boursemq/bourse/internal/logcopy"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 )
 
 // A log is rebuilt from a backup and the records that a follower has read after it. The result looks like the log of a process that has

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/boursemq/bourse/internal/logcopy"
 	"github.com/boursemq/bourse/internal/offsite"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/logcopy"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/storage"
 )
 

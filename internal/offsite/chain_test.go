@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/logcopy"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/internal/test/buckettest"
 )
 

@@ -3,7 +3,7 @@ package offsite
 import (
 	"slices"
 
-	"github.com/boursemq/bourse/internal/logcopy"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 )
 
 // directory is what is known about the directory, as it was before this run.

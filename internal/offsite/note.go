@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/boursemq/bourse/internal/logcopy"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )

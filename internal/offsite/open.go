@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/logcopy"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 )
 
 // place is where a run enters the chain.

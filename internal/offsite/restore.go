@@ -14,8 +14,8 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/logcopy"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/logcopy"
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -188,14 +188,14 @@ var layout = map[string]struct {
 	"internal/localengine": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/model", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant",
 		"internal/logging",
-		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth", "internal/logcopy", "internal/offsite",
+		"internal/backend", "internal/chans", "internal/clock", "internal/admit", "internal/diskhealth", "internal/offsite/logcopy", "internal/offsite",
 	}},
 	"internal/offsite": {tests: testModules, imports: []string{
-		"engine", "storage", "internal/backend", "internal/chans", "internal/clock", "internal/errtext", "internal/guard", "internal/logcopy",
+		"engine", "storage", "internal/backend", "internal/chans", "internal/clock", "internal/errtext", "internal/guard", "internal/offsite/logcopy",
 		"internal/logging", "internal/wire", "github.com/klauspost/compress",
 	}},
-	"internal/logcopy":  {},
-	"internal/outbound": {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},
+	"internal/offsite/logcopy": {},
+	"internal/outbound":        {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},
 	"internal/admit": {tests: append([]string{"internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/backend", "internal/chans",
 	}},
@@ -206,7 +206,7 @@ var layout = map[string]struct {
 	"internal/chans": {tests: testModules},
 	"storage": {tests: testModules, imports: []string{
 		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "internal/diskhealth", "github.com/klauspost/compress",
-		"internal/occupy", "internal/backupfile", "internal/logcopy",
+		"internal/occupy", "internal/backupfile", "internal/offsite/logcopy",
 	}},
 	"internal/backupfile": {},
 	"internal/occupy":     {},
