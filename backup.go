@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backupfile"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/embedded"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/localengine"
+	"github.com/boursemq/bourse/internal/offline/backupfile"
 	"github.com/boursemq/bourse/internal/offline/repair"
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/storage"

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/boursemq/bourse/internal/backupfile"
+	"github.com/boursemq/bourse/internal/offline/backupfile"
 )
 
 // BackupError reports a corrupt or incomplete backup. Nothing was restored.

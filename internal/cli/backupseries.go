@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/boursemq/bourse/internal/backupfile"
+	"github.com/boursemq/bourse/internal/offline/backupfile"
 	"github.com/boursemq/bourse/storage"
 )
 

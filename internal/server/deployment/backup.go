@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/backupfile"
+	"github.com/boursemq/bourse/internal/offline/backupfile"
 	"github.com/boursemq/bourse/storage"
 )
 

@@ -102,7 +102,7 @@ var layout = map[string]struct {
 			"internal/jobs/identity",
 			"internal/outbound", "internal/jobs/orphan", "internal/jobs/collect", "internal/jobhealth", "internal/diskhealth", "internal/offsite",
 			// These only serve to open a backend; see checkBackend.
-			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/backupfile",
+			"internal/embedded", "internal/admit", "internal/localengine", "internal/offline/repair", "internal/offline/backupfile",
 		}},
 	"internal/jobs/pool": {tests: append([]string{".", "storage", "internal/machine"}, testModules...), imports: []string{
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
@@ -206,11 +206,11 @@ var layout = map[string]struct {
 	"internal/chans": {tests: testModules},
 	"storage": {tests: testModules, imports: []string{
 		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "internal/diskhealth", "github.com/klauspost/compress",
-		"internal/occupy", "internal/backupfile", "internal/offsite/logcopy",
+		"internal/occupy", "internal/offline/backupfile", "internal/offsite/logcopy",
 	}},
-	"internal/backupfile": {},
-	"internal/occupy":     {},
-	"engine":              {imports: []string{"internal/errtext"}},
+	"internal/offline/backupfile": {},
+	"internal/occupy":             {},
+	"engine":                      {imports: []string{"internal/errtext"}},
 	// Only the in-process backend and the offline tools import the state machine. Other packages need no more than model and topology.
 	"internal/machine": {tests: testModules, imports: []string{
 		"engine", "internal/model", "internal/topology", "internal/route", "internal/errtext", "internal/wire", "internal/invariant",
@@ -337,14 +337,14 @@ var layout = map[string]struct {
 	"internal/rabbitmq/amqpdefs": {imports: []string{".", "internal/server/users", "internal/rabbitmq/amqpargs"}},
 	"internal/server/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/rabbitmq/amqpdefs", "internal/backend", "internal/server/users",
-		"internal/server/accept", "internal/server/httplimit", "internal/credential", "internal/jobhealth", "internal/model", "internal/backupfile",
+		"internal/server/accept", "internal/server/httplimit", "internal/credential", "internal/jobhealth", "internal/model", "internal/offline/backupfile",
 	}},
 	"internal/server/httplimit": {tests: testModules, imports: []string{"internal/server/accept", "internal/clock"}},
 	"internal/server/openfiles": {},
 	"internal/bytesize":         {},
 	"internal/credential":       {imports: []string{"storage"}, tests: testModules},
 	"internal/cli": {tests: append(testModules, "durable"), imports: []string{
-		"internal/diskhealth", "internal/backupfile", "internal/offsite",
+		"internal/diskhealth", "internal/offline/backupfile", "internal/offsite",
 		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/server/accept", "internal/server/deployment", "engine",
 		"internal/advice", "internal/backend", "internal/server/httplimit", "internal/server/openfiles", "internal/bytesize", cliModule,
 	}},
@@ -384,7 +384,7 @@ var layout = map[string]struct {
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
-		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/occupy", "internal/backupfile", "*",
+		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/occupy", "internal/offline/backupfile", "*",
 	}},
 }
 

@@ -16,7 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backupfile"
+	"github.com/boursemq/bourse/internal/offline/backupfile"
 	"github.com/boursemq/bourse/internal/offline/export"
 	"github.com/boursemq/bourse/internal/topology"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
