@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/occupy"
+	"github.com/boursemq/bourse/internal/diskhealth/occupy"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 

@@ -4,8 +4,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/diskhealth/occupy"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/occupy"
 )
 
 // reserveBytes is the size of the reserve, unless segments are smaller.

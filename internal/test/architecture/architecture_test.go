@@ -206,10 +206,10 @@ var layout = map[string]struct {
 	"internal/chans": {tests: testModules},
 	"storage": {tests: testModules, imports: []string{
 		"internal/wire", "internal/invariant", "internal/logging", "internal/clock", "internal/diskhealth", "github.com/klauspost/compress",
-		"internal/occupy", "internal/offline/backupfile", "internal/offsite/logcopy",
+		"internal/diskhealth/occupy", "internal/offline/backupfile", "internal/offsite/logcopy",
 	}},
 	"internal/offline/backupfile": {},
-	"internal/occupy":             {},
+	"internal/diskhealth/occupy":  {},
 	"engine":                      {imports: []string{"internal/errtext"}},
 	// Only the in-process backend and the offline tools import the state machine. Other packages need no more than model and topology.
 	"internal/machine": {tests: testModules, imports: []string{
@@ -384,7 +384,7 @@ var layout = map[string]struct {
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
-		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/occupy", "internal/offline/backupfile", "*",
+		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/diskhealth/occupy", "internal/offline/backupfile", "*",
 	}},
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lni/vfs"
 
-	"github.com/boursemq/bourse/internal/occupy"
+	"github.com/boursemq/bourse/internal/diskhealth/occupy"
 	"github.com/boursemq/bourse/replicate/internal/shortage"
 	"github.com/boursemq/bourse/storage"
 )
