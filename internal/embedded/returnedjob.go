@@ -54,7 +54,8 @@ func findReturnedJob(ctx context.Context, c *consumer.Consumer, ack *backend.Ato
 	return &returnedJob{index: index, queue: letter.Deaths[0].Queue, carried: carried, headers: letter.Message.Headers}, err
 }
 
-// splitTargets returns the queue among the targets of the message with an index that gets the journal, if any, and the others. j may be nil.
+// splitTargets returns the queue among the targets of the message with an index that gets the journal, if any, and the others.
+// j may be nil.
 func (b *Broker) splitTargets(j *returnedJob, index int, targets []model.QueueID) (home, others []model.QueueID) {
 	if j == nil || j.index != index {
 		return nil, targets
