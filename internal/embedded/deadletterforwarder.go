@@ -20,7 +20,7 @@ import (
 //  1. Replica.Apply passes the effect to the hook On.DeadLetter, which Open has set to addEffect.
 //  2. On the forwarder's goroutine, deadLetterOrder.take runs the task. After downtime it may hold the task back first.
 //  3. forward reads the message from the log, and routes it with machine.RouteDead.
-//  4. move.send proposes the commands that store it in its targets and remove it from its source.
+//  4. move.send (deadlettermove.go) proposes the commands that store it in its targets and remove it from its source.
 type forwarder struct {
 	replicaset.TaskQueue[forwardTask]
 	broker *Broker

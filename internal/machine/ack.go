@@ -98,7 +98,7 @@ func (q *Queue) settle(c model.Settle, out []Effect) (uint64, []Effect) {
 		out = q.finish(e, &how, out)
 	case model.SettleNack:
 		pause := c.Pause
-		if pause < 0 {
+		if pause < 0 { // The nack leaves the backoff to the queue.
 			pause = q.retryBackoff(&e)
 		}
 		q.noteFailure(holder, &e)

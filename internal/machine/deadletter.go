@@ -135,8 +135,7 @@ func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 }
 
 // move carries out a CmdMove, which enqueues a dead letter and removes it from its source in one step. It does nothing if the message is no
-// longer dying, because an earlier command has moved it. If a target has no room, the message stays in its source; see
-// deadletter.go.
+// longer dying, because an earlier command has moved it. If a target has no room, the message stays in its source (moveToSome).
 func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
 	source, seq := m.queue(model.QueueID(r.Uvarint())), r.Uvarint()
 	mustDecode(model.CmdMove, r.Err())

@@ -74,7 +74,7 @@ type Effect struct {
 	Deliveries uint32
 	Failures   uint32
 	At         model.Instant // deliver: the deadline; forward: the time of death; wake: when to tick
-	Arrived    model.Instant // deliver: when the message entered its queue; forward: when the death was due
+	Arrived    model.Instant // deliver: when the message entered its queue; forward: not that, but when the death was due
 	Note       string
 }
 

@@ -80,8 +80,8 @@ func (q *Queue) raised(e *Entry, at model.Instant) int {
 	return level
 }
 
-// bump raises a failed message by one level, if the queue has BumpOnRedelivery.
-func (q *Queue) bump(e *Entry) {
+// bumpPriority raises a failed message by one level, if the queue has BumpOnRedelivery.
+func (q *Queue) bumpPriority(e *Entry) {
 	if q.Def.BumpOnRedelivery && int(e.Level) < q.Def.Priorities-1 {
 		e.Level++
 	}

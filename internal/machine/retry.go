@@ -13,7 +13,7 @@ import (
 
 // This file decides what follows a failed delivery. fail either retries the message or hands it to deadletter.go. The wait before a retry
 // is its backoff: retryBackoff computes it from Settings.Retry, commands call it Pause, and the message spends it among the delayed
-// messages, until endDelays makes it ready again.
+// messages, until a tick (timers.go) calls endDelays, which makes it ready again.
 
 // retryPolicyOf returns the policy of e. It is the zero value for most messages.
 func (q *Queue) retryPolicyOf(e *Entry) (p model.RetryPolicy) {
@@ -34,15 +34,16 @@ func (q *Queue) maxRetries(e *Entry) int {
 
 // fail handles a failed delivery. The message is dead-lettered if it has exceeded its retry limit, and else requeued after pause.
 //
-// This is the only place that enforces the limit. canWait, nearLimit and Outlook below, and Delivery.LastAttempt in the root package,
-// predict its result, and must change with it. A reject (settle) and exceedsMaxCrashes (lose) dead-letter a message without it.
+// Nacks, missed deadlines and lost consumers all come here. Only a reject (settle) and too many crashes (lose) dead-letter a message
+// directly. canWait, nearLimit and Outlook below, Delivery.LastAttempt in the root package, and the simulator's lastAttempt predict the
+// result of fail, and must change with it.
 func (q *Queue) fail(e Entry, pause time.Duration, note string, out []Effect) []Effect {
 	e.Failures++
 	q.Count.Failed++
 	if !q.salvaging && model.OverLimit(e.Failures, q.maxRetries(&e)) {
 		return q.deadLetter(e, model.DeadLimit, note, out)
 	}
-	q.bump(&e)
+	q.bumpPriority(&e)
 	q.requeueAfter(e, pause)
 	return out
 }

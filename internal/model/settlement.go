@@ -38,7 +38,7 @@ type Settle struct {
 	Tag      uint64
 	Slot     SlotID
 	Kind     SettleKind
-	Pause    time.Duration
+	Pause    time.Duration // of SettleNack: the backoff, or negative for that of the queue; of SettleExtend: the extension
 	Note     string
 	Key      IDKey
 	Result   string // of SettleAck and SettleDone, for a queue with a StatusMemory; at most MaxLargeValueBytes

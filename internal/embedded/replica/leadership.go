@@ -221,7 +221,7 @@ func (l *Leadership) retryLocked(term uint64) {
 	if l.state.ClosingLocked() || l.env.Mode.Lease(l.log.Number(), l.state.MachineLocked()) == 0 {
 		return
 	}
-	l.env.Clock.AfterFunc(retryBackoff, func() {
+	l.env.Clock.AfterFunc(proposeAgainAfter, func() {
 		l.state.Lock()
 		defer l.state.Unlock()
 		if l.leadsInLocked(term) {

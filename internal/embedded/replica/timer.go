@@ -33,9 +33,8 @@ type timer struct {
 	outageEnded  model.Instant // when this leader last found that its group had stood still; 0: never
 }
 
-// retryBackoff is how long the replica waits before it repeats a command of its own that the log has refused. It has nothing to do with the
-// backoff of a message.
-const retryBackoff = time.Second
+// proposeAgainAfter is how long the replica waits before it repeats a command of its own that the log has refused.
+const proposeAgainAfter = time.Second
 
 // setTickLocked records when the machine needs a tick. at is on the machine's clock, and 0 means never.
 func (t *timer) setTickLocked(at model.Instant) {
@@ -140,6 +139,6 @@ func (t *timer) tickLocked(now model.Instant) commandlog.Encoder {
 func proposeTick(env *Env, log *commandlog.Log, at model.Instant, tick commandlog.Encoder) {
 	err := log.Post(func(dst []byte, now model.Instant) []byte { return tick(dst, max(now, at)) })
 	if errors.Is(err, engine.ErrDiskFull) {
-		env.Clock.AfterFunc(retryBackoff, func() { proposeTick(env, log, at, tick) })
+		env.Clock.AfterFunc(proposeAgainAfter, func() { proposeTick(env, log, at, tick) })
 	}
 }

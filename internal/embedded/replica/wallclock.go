@@ -78,7 +78,7 @@ func (w *WallClock) adjust(at model.Instant) {
 		return machine.AppendWallTickSince(dst, max(now, at), offset, since)
 	})
 	if errors.Is(err, engine.ErrDiskFull) {
-		w.env.Clock.AfterFunc(retryBackoff, func() { w.adjust(at) })
+		w.env.Clock.AfterFunc(proposeAgainAfter, func() { w.adjust(at) })
 	}
 }
 
