@@ -50,7 +50,7 @@ var pureImports = []string{
 	modulePath + "/internal/machine/history", modulePath + "/internal/machine/ledger", modulePath + "/internal/machine/groups",
 	modulePath + "/internal/machine/dedup", modulePath + "/internal/machine/status", modulePath + "/internal/machine/journal",
 	modulePath + "/internal/machine/health", modulePath + "/internal/machine/trees",
-	modulePath + "/internal/btree", modulePath + "/internal/amqpprop",
+	modulePath + "/internal/btree", modulePath + "/internal/rabbitmq/amqpprop",
 	modulePath + "/internal/wire",
 	modulePath + "/internal/invariant",
 }
