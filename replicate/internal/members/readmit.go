@@ -112,7 +112,7 @@ func (a *Admitter) replaceReplica(ctx context.Context, groupID uint64, other *da
 		case <-a.env.Stopper.Done():
 			return bourse.ErrClosed
 		case <-ctx.Done():
-			return fmt.Errorf("Raft group %d: %w", groupID, err)
+			return fmt.Errorf("in Raft group %d: %w", groupID, err)
 		}
 	}
 }
