@@ -90,7 +90,7 @@ func (t *Troubles) Infer(lastError string, failingSince model.Instant) {
 	t.lastError = lastError
 	if failingSince != 0 {
 		t.failures.since = failingSince
-		t.failures.failedAt = failingSince
+		t.failures.failedAt = t.since
 	}
 }
 

@@ -32,3 +32,14 @@ func TestOnlyALastingFaultIsAProblem(t *testing.T) {
 	require.NotNil(t, k.Current(start+Lasting+Recent, true))
 	require.Nil(t, k.Current(start+Lasting+Recent, false))
 }
+
+// A restart counts as a failure, so that one ack does not end a fault whose jobs have failed long before.
+func TestInferredFaultOutlastsTheFirstSuccess(t *testing.T) {
+	var k Tracker
+	const since, restart = model.Instant(time.Hour), model.Instant(3 * time.Hour)
+	troubles := k.Touch(restart)
+	troubles.Infer("down", since)
+	k.CountSuccess(restart+1, 1, true)
+	require.Equal(t, since, troubles.FailingSince(restart+2))
+	require.Zero(t, troubles.FailingSince(restart+RoundLength))
+}
