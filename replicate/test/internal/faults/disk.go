@@ -64,6 +64,7 @@ func (r *run) fillOneDisk() {
 		m := r.anyBroker()
 		other := pick(r, without(r.brokers(), m)...)
 		r.takeSpace([]*member{m}, "another node names the full disk", func() bool { return names(r.status(other), "disk_full") })
+		defer r.hinder(m)() // The next segments make it degraded, and it then cannot settle its deliveries.
 		const beyondPrepared = 3
 		if stored, _ := r.storeSegments(other, beyondPrepared); stored < beyondPrepared {
 			r.failf("one full disk has stopped the other nodes after %d segments", stored)

@@ -119,6 +119,7 @@ func (r *run) refuseFollower() {
 	leader := r.anyLeader()
 	follower := pick(r, without(r.brokers(), leader)...)
 	r.sayf("%v refuses %v", leader, follower)
+	defer r.hinder(follower)() // Only the leader of the metadata group can renew its lease.
 	r.world.Refuse(follower.args.IP, leader.args.IP)
 	r.last(r.draw(lease))
 	r.world.Restore(follower.args.IP, leader.args.IP)
