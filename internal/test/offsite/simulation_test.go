@@ -431,7 +431,7 @@ func TestSimulation(t *testing.T) {
 var traps = []struct{ name, file, right, wrong, found string }{
 	{
 		"an end record is uploaded alone", "storage/follower.go",
-		"if r.kind != kindEnd {", "if true {", "its restore does not open|does not start",
+		"if r.kind != kindEnd {", "if true {", "a read ends with an end record",
 	},
 	{
 		"the last segment keeps its size", "storage/rebuild.go",
@@ -448,11 +448,12 @@ var traps = []struct{ name, file, right, wrong, found string }{
 }
 
 func TestPlanted(t *testing.T) {
-	args := []string{"-test.run=^TestSimulation$", "-chains=40"}
+	reads := []string{"-test.run=^TestNoReadEndsWithAnEndRecord$"}
+	simulation := []string{"-test.run=^TestSimulation$", "-chains=40"}
 	var all []planted.Bug
 	for _, m := range traps {
 		edit := planted.Edit{File: m.file, Right: m.right, Wrong: m.wrong}
-		all = append(all, planted.Bug{Name: m.name, Edits: []planted.Edit{edit}, Find: planted.Fails(m.found, args)})
+		all = append(all, planted.Bug{Name: m.name, Edits: []planted.Edit{edit}, Find: planted.Fails(m.found, reads, simulation)})
 	}
 	planted.Run(t, all)
 }
