@@ -138,6 +138,7 @@
 //   - prepare.go, preparepurge.go, prepareupdate.go, preparetopology.go: long commands, prepared in steps
 //   - snapshotdecode.go, snapshotlayout.go, snapshotreleased.go, snapshotsections.go: reading a snapshot, and its layouts
 //   - repairrepeats.go, repaircopies.go, repairjobs.go, skipnumbers.go: acks, duplicates, jobs and numbers behind a gap
+//   - repairlimits.go: keeping a repaired backlog from being evicted
 //   - declare.go, queueupdate.go, queueexpiry.go, schedules.go: declaring, updating and expiring queues; schedules
 //   - trees.go, invariants.go, compat.go, doc.go: constructors of B-trees; checks; names for released modules; this overview
 //

@@ -74,7 +74,7 @@ const (
 	RulesTaggedState
 	// RulesOutages keeps the time without a quorum from ending leases and ack deadlines (outage.go). It also lets a cluster record the
 	// attempts that a shutdown has interrupted (jobhistory.go), and says that all replicas can read Grouping.PerNode. A queue evicts
-	// no message of a repaired backlog (repair.go).
+	// no message of a repaired backlog (repairlimits.go).
 	RulesOutages
 
 	// RulesLatest is the highest version that this release knows.
