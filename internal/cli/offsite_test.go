@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,6 +90,24 @@ func TestVirtualHostsInABucket(t *testing.T) {
 	left, err := os.ReadDir(temp)
 	require.NoError(t, err)
 	require.Empty(t, left)
+}
+
+func TestRestoreRetriesEachRequest(t *testing.T) {
+	w := withBucket{buckettest.New()}
+	dir := t.TempDir()
+	w.serveWhile(t, dir, `{"queues": [{"name": "q", "vhost": "shop"}]}`, func() {
+		w.expect(t, exitOK, "", "publish", filepath.Join(dir, "vhosts", "shop"), "q", "kept")
+	})
+	var seen sync.Map
+	w.SetRule(func(r buckettest.Request) buckettest.Fate {
+		if _, again := seen.LoadOrStore(fmt.Sprint(r.Op, r.Name), true); again {
+			return buckettest.Fate{}
+		}
+		return buckettest.Fate{Fault: buckettest.Fails}
+	})
+	restored := t.TempDir()
+	w.expect(t, exitOK, "virtual host shop", "restore", bucketURL, restored)
+	w.expect(t, exitOK, `"kept"`, "dump", filepath.Join(restored, "vhosts", "shop"))
 }
 
 func TestMistakesWithABucket(t *testing.T) {

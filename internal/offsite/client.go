@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -184,6 +185,25 @@ func (c client) list(ctx context.Context, prefix string, most int, in nameRange)
 			}
 			if len(names) == most || name >= in.before {
 				break
+			}
+		}
+		return names, nil
+	})
+}
+
+// wholeListingBytes stands for the size of a listing of all objects, of which a busy broker writes almost a million in a day.
+const wholeListingBytes = 256 << 20
+
+// folders returns the distinct names between prefix and the next slash.
+func (c client) folders(ctx context.Context, prefix string) ([]string, error) {
+	return request(ctx, c, "list "+prefix, wholeListingBytes, func(ctx context.Context) (names []string, _ error) {
+		for object, err := range c.bucket.List(ctx, prefix) {
+			if err != nil {
+				return nil, err
+			}
+			name, _, isBelow := strings.Cut(strings.TrimPrefix(object, prefix), "/")
+			if isBelow && !slices.Contains(names, name) {
+				names = append(names, name)
 			}
 		}
 		return names, nil

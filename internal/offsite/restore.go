@@ -35,6 +35,11 @@ func Restore(ctx context.Context, path string, b Bucket, at time.Time) (Restored
 	return Restored{Time: l.Time, Lossless: l.is(lossless)}, nil
 }
 
+// Folders returns the names of the folders directly below prefix. It retries as Restore does.
+func Folders(ctx context.Context, b Bucket, prefix string) ([]string, error) {
+	return newClient(b, logging.Detach(nil)).folders(ctx, prefix)
+}
+
 // BrokerError gives an error of this package the sentinel of the broker.
 func BrokerError(err error) error {
 	for _, m := range [...]struct{ from, to error }{

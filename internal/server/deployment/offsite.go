@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/offsite"
 )
 
 // vhostBucket is the part of a bucket that belongs to one virtual host. A bucket is laid out like the data directory: "/" has its top, and
@@ -43,27 +44,14 @@ func (b vhostBucket) List(ctx context.Context, prefix string) iter.Seq2[string, 
 	}
 }
 
-// dirNamesIn returns the directory names of the virtual hosts other than "/" that have objects in a bucket.
-func dirNamesIn(ctx context.Context, b bourse.Bucket) (names []string, _ error) {
-	for object, err := range b.List(ctx, vhostsDir+"/") {
-		if err != nil {
-			return nil, err
-		}
-		name, _, isBelow := strings.Cut(strings.TrimPrefix(object, vhostsDir+"/"), "/")
-		if isBelow && validDirName.MatchString(name) && !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	return names, nil
-}
-
 // RestoreBucket calls restore for each virtual host in a bucket, including those that no file names any more. As with Restore, a broker can
 // open dir only when all are there.
 func RestoreBucket(ctx context.Context, dir string, b bourse.Bucket, restore func(Directory, bourse.Bucket) error) error {
-	others, err := dirNamesIn(ctx, b)
+	others, err := offsite.Folders(ctx, b, vhostsDir+"/")
 	if err != nil {
 		return err
 	}
+	others = slices.DeleteFunc(others, func(name string) bool { return !validDirName.MatchString(name) })
 	if len(others) == 0 {
 		return restore(Directory{VHost: "/", Path: dir}, b)
 	}

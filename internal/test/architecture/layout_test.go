@@ -262,7 +262,7 @@ var layout = map[string]struct {
 	"internal/server/deployment": {tests: testModules, imports: []string{
 		".", "admin", "amqp", "remote", "storage", "internal/admit", "internal/rabbitmq/amqpdefs", "internal/backend", "internal/server/users",
 		"internal/server/accept", "internal/server/httplimit", "internal/credential", "internal/jobhealth", "internal/model",
-		"internal/offline/backupfile",
+		"internal/offline/backupfile", "internal/offsite",
 	}},
 	"internal/server/httplimit": {tests: testModules, imports: []string{"internal/server/accept", "internal/clock"}},
 	"internal/server/openfiles": {},
