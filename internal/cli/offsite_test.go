@@ -85,6 +85,7 @@ func TestVirtualHostsInABucket(t *testing.T) {
 	partial, temp := t.TempDir(), t.TempDir()
 	w.expect(t, exitCorrupt, "Shop.*delete .*restoring before another attempt", "restore", bucketURL, partial)
 	w.expect(t, exitError, "restoring.*has not finished", "serve", "-dir", partial, "-http", "off", "-offsite", bucketURL)
+	w.expect(t, exitError, "has not finished", "check", partial)
 	t.Setenv("TMPDIR", temp)
 	w.expect(t, exitCorrupt, "Shop", "check", bucketURL)
 	left, err := os.ReadDir(temp)

@@ -65,6 +65,16 @@ func refuseNodeDir(dir string) error {
 		"(to get it: git clone https://github.com/boursemq/bourse && go install -C bourse/replicate ./cmd/bourse-node)", dir)
 }
 
+// explainMissingFormat says why dir has no file FORMAT. A restore of several virtual hosts leaves the name in lower case.
+func explainMissingFormat(dir string, err error) error {
+	for _, name := range []string{"RESTORING", "restoring"} {
+		if _, missing := os.Lstat(filepath.Join(dir, name)); missing == nil {
+			return fmt.Errorf("%s has %q, so a restore into it has not finished; unless that is still running, restore again", dir, name)
+		}
+	}
+	return fmt.Errorf("%s is not the directory of a broker: %w", dir, err)
+}
+
 // open opens the directory, which must exist, and runs f. Without an error it returns the status of f.
 func open(ctx context.Context, dir string, as bourse.LocalOptions, f brokerFunc) (int, error) {
 	return openWithClock(ctx, dir, as, nil, f)
@@ -96,7 +106,7 @@ func openWithClock(ctx context.Context, dir string, as bourse.LocalOptions, cloc
 	if _, err := os.Stat(filepath.Join(dir, "FORMAT")); errors.Is(err, os.ErrPermission) {
 		return exitError, fmt.Errorf("%w; run this as the user who owns %s", err, dir)
 	} else if err != nil {
-		return exitError, fmt.Errorf("%s is not the directory of a broker: %w", dir, err)
+		return exitError, explainMissingFormat(dir, err)
 	}
 	engine, err := bourse.NewLocalEngine(dir, as)
 	var b *bourse.Broker
