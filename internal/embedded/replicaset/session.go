@@ -136,7 +136,7 @@ func (m *clusterNode) enter(session uint32) {
 	m.sessionCtx, m.endSession = context.WithCancel(m.env.Running)
 	m.mu.Unlock()
 	if session == before {
-		m.env.Log.Info("this node has a quorum again, and has kept its deliveries", "node", m.namesOf(m.node.Node())[0])
+		m.env.Log.Info("this node has a quorum again, and its consumers go on", "node", m.namesOf(m.node.Node())[0])
 		for _, r := range m.set.All() {
 			r.Consumers.Resume()
 		}
