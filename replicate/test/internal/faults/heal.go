@@ -120,12 +120,14 @@ func (r *run) awaitLongJob(m *member) {
 	}
 }
 
-// awaitService waits until each stream of each of the members has made a successful call that began after a moment.
+// awaitService waits until each stream of each of the members has made a successful call that began after a moment. A suspect
+// holds up its message group, so a publisher may take longer if that group is full.
 func (r *run) awaitService(members []*member, since time.Time) {
 	members = filter(members, func(m *member) bool { return m.slot != app.NoSlot })
 	var burst time.Time
-	var lagging string
-	served := r.within(r.limit(serveLimit-time.Since(since)), func() bool {
+	var lagging *member
+	var laggingStream string
+	served := func() bool {
 		members = filter(members, func(m *member) bool {
 			streams := r.plan.StreamNames()
 			if r.plan.HasRounds(m.args.Role, m.slot) {
@@ -133,7 +135,8 @@ func (r *run) awaitService(members []*member, since time.Time) {
 			}
 			stream := r.observer.unserved(m.process, streams, since)
 			if stream != "" {
-				lagging = fmt.Sprintf("the stream %s of %v", stream, m)
+				lagging = m
+				laggingStream = stream
 			}
 			return stream != ""
 		})
@@ -142,10 +145,15 @@ func (r *run) awaitService(members []*member, since time.Time) {
 			r.burst(members...)
 		}
 		return len(members) == 0
-	})
-	if !served {
-		r.failf("I21: %s does not work again within %v", lagging, r.limit(serveLimit))
 	}
+	if r.within(r.limit(serveLimit-time.Since(since)), served) {
+		return
+	}
+	blocked := func(stats *bourse.Stats) bool { return suspectsFillGroup(stats, laggingStream) }
+	if !r.mayBlockOnGroups(laggingStream) || !blocked(r.survey(lagging)) || !r.withinWhile(r.limit(serveLimit), blocked, served) {
+		r.failf("I21: the stream %s of %v does not work again within %v", laggingStream, lagging, r.limit(serveLimit))
+	}
+	r.outcome.Figures["waits of publishers behind a suspect"]++
 }
 
 // awaitSettled waits until all nodes agree that exactly they are the members, that enough of them vote, and that there is no problem.

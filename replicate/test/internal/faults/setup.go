@@ -211,6 +211,9 @@ func (r *run) drawDurableJobs() app.DurableJobs {
 	return app.DurableJobs{Queue: q, Submitters: max(r.Submitters, 1)}
 }
 
+// groupMaxMessages limits each message group of a drawn queue that has limits.
+const groupMaxMessages = 20
+
 // drawQueue draws the settings of a queue. Whatever dies in it goes to the queue app.DeadLetters, so that every message is accounted for.
 func (r *run) drawQueue(number int) app.Queue {
 	q := app.Queue{Method: pick(r, app.Enqueue, app.Async, app.Batch), Work: r.oneIn(2), Fails: r.oneIn(2), Groups: r.oneIn(4)}
@@ -242,7 +245,7 @@ func (r *run) drawQueue(number int) app.Queue {
 		q.Overflow = pick(r, bourse.RejectPublish, bourse.Block, bourse.DeadLetterHead)
 		q.StrictLimits = q.Overflow != bourse.Block && number%2 == 0
 		if q.Groups {
-			q.GroupMaxMessages = 20
+			q.GroupMaxMessages = groupMaxMessages
 		}
 	}
 	// The target exists, so a node whose topology lags must not take a dead letter for unroutable.

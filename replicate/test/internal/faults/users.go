@@ -289,6 +289,21 @@ func hasWaitingSuspects(stats *bourse.Stats) bool {
 	})
 }
 
+// mayBlockOnGroups reports whether the publishers of a queue wait while their message group is full.
+func (r *run) mayBlockOnGroups(queue string) bool {
+	return slices.ContainsFunc(r.plan.Queues, func(q app.Queue) bool {
+		return q.Name == queue && q.GroupMaxMessages > 0 && q.Overflow == bourse.Block
+	})
+}
+
+// suspectsFillGroup reports whether a queue has a suspect, and a full message group that waits behind a delayed message.
+func suspectsFillGroup(stats *bourse.Stats, queue string) bool {
+	suspected := func(p bourse.JobProblem) bool { return p.Reason == "crash_suspect" && p.Queue == queue }
+	waits := func(g bourse.GroupStats) bool { return g.Backlog >= groupMaxMessages && g.Delayed > 0 }
+	full := func(q bourse.QueueStats) bool { return q.Name == queue && slices.ContainsFunc(q.LargestGroups, waits) }
+	return slices.ContainsFunc(stats.JobProblems, suspected) && slices.ContainsFunc(stats.Queues, full)
+}
+
 func (r *run) awaitCount(m *member, queue string, want int) {
 	if !r.withinAfterSuspects(r.limit(settleLimit), func() bool {
 		reply := r.call(m, app.Order{Verb: app.CountLeft, Queue: queue})
