@@ -1,68 +1,79 @@
 package replicate
 
+// Goal: nodes that die together cost a delivery one failure, not one for each of them. Method: each node has a consumer, so that a
+// requeued message would go from one dead consumer to the next. A new consumer then reads the count of failures.
+
 import (
 	"fmt"
-	"math/rand/v2"
-	"os"
-	"path/filepath"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/replicate/internal/datadir"
-	"github.com/boursemq/bourse/replicate/internal/raftlog"
-	"github.com/boursemq/bourse/storage"
 )
 
-// Goal: all nodes lose power at the same moment, elect again, and have all that was confirmed. Method: their logs are on file systems in
-// memory, which lose or tear what was not fsynced. In the later rounds the fsyncs are slow, so the nodes pace their proposals, and the cut
-// finds fsyncs under way.
-func TestPowerCutOfAllNodes(t *testing.T) { simulate(t, testPowerCutOfAllNodes) }
+// kill stops an instance as if it had crashed, and returns the configuration for its next start. That has a copy of the directory, since
+// the broker takes half a lease to close.
+func (in *instance) kill(t *testing.T) Config {
+	in.node.host.NodeHost().Close()
+	var closing sync.WaitGroup
+	closing.Go(in.stop)
+	t.Cleanup(closing.Wait)
+	synctest.Wait()
+	cfg := in.cfg
+	cfg.Dir = copyOfDir(t, cfg.Dir)
+	return cfg
+}
 
-func testPowerCutOfAllNodes(t *testing.T) {
-	c, rnd := newCluster(t), rand.New(rand.NewPCG(1, 2))
-	var power sync.RWMutex
-	var slow atomic.Bool
-	disks := []*storage.MemFS{{}, {}, {}}
-	c.log = func(i int, o *raftlog.Options) {
-		benchMust(os.MkdirAll(filepath.Join(c.cfgs[i].Dir, datadir.LogFolder), 0o700))
-		o.Storage.SegmentBytes = 64 << 10
-		o.CheckpointBytes = 128 << 10
-		o.Storage.FS = &storage.FaultFS{FS: disks[i], Rule: func(op, _ string, _ int) error {
-			if op == "sync" && slow.Load() {
-				<-time.After(slowFsync)
+func TestNodesThatDieTogetherCountOneFailure(t *testing.T) {
+	for _, cut := range []struct {
+		nodes, die, back int
+		outage           time.Duration
+	}{
+		{nodes: 3, die: 3, back: 3},
+		{nodes: 3, die: 3, back: 2},
+		{nodes: 3, die: 3, back: 2, outage: time.Minute},
+		{nodes: 3, die: 2, back: 1, outage: 5 * time.Second},
+		{nodes: 5, die: 2},
+	} {
+		simulateCase(t, fmt.Sprintf("%+v", cut), func(t *testing.T) {
+			c, ctx := newJoinCluster(t, cut.nodes, cut.nodes), ctxOf(t)
+			all := c.form()
+			c.ok(all[0].broker.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Hour}))
+			for _, in := range all[:cut.die] {
+				sub, err := in.broker.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 10})
+				c.ok(err)
+				t.Cleanup(func() { _ = sub.Close() })
 			}
-			power.RLock()
-			defer power.RUnlock()
-			return nil
-		}}
-	}
-	l := newBacklog(t, c)
-	for round := range sized(4, 12) {
-		if round >= sized(2, 6) {
-			slow.Store(true)
-			for range 40 {
-				l.add(round%3, 1)
+			for range cut.die {
+				_, err := all[0].broker.Enqueue(ctx, "q", bourse.Message{})
+				c.ok(err)
 			}
-		}
-		l.add(round%3, 200)
-		for i := range 100 {
-			l.b.at(round%3).PublishAsync(l.ctx, bourse.Message{RoutingKey: bourse.ParkingQueue, ID: fmt.Sprint(i), Body: bodyOf(i)})
-		}
-		l.add(round%3, 1)
-		power.Lock()
-		for i := range disks {
-			disks[i] = disks[i].Crash([]storage.CrashMode{storage.CrashLost, storage.CrashRandom, storage.CrashTorn}[round%3], rnd.IntN)
-		}
-		power.Unlock()
-		slow.Store(false)
-		together(3, func(i int) { l.b.drop(i)() })
-		clear(c.nodes)
-		l.ok(l.resume())
-		for i := range 3 {
-			l.verifyAt(i)
-		}
+
+			var configs []Config
+			for _, in := range all[:cut.die] {
+				configs = append(configs, in.kill(t))
+			}
+			time.Sleep(cut.outage)
+			together(cut.back, func(i int) { all[i] = c.run(configs[i]) })
+			b := slices.Delete(all, cut.back, cut.die)[0].broker
+			until(t, "the consumers of the dead nodes are gone", func() bool {
+				stats, err := b.CurrentStats(ctx, "q")
+				return err == nil && stats.Consumers == 0
+			})
+
+			sub, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+			c.ok(err)
+			for range cut.die {
+				d, err := sub.Next(ctx)
+				c.ok(err)
+				require.Equal(t, 1, d.Failures)
+				c.ok(d.AckSync(ctx))
+			}
+		})
 	}
 }

@@ -25,6 +25,13 @@ type clusterNode struct {
 	session uint32
 	until   model.Instant // the end of its lease
 	routes  uint64        // the Topology.Reroutes of the topology that it routes by
+	// renewed is when it last joined or renewed its lease; not part of the state. until does not tell, since outages and new leaders move it.
+	renewed model.Instant
+}
+
+func (n *clusterNode) renew(now, until model.Instant) {
+	n.until = max(n.until, until)
+	n.renewed = now
 }
 
 // members are the nodes whose brokers have joined. Only the metadata group has any.
@@ -176,13 +183,13 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 	switch memberVerb(r.Byte()) {
 	case memberJoins:
 		// a joining node catches up with those by itself
-		now := clusterNode{node: r.Uint64(), start: r.Uint64(), routes: m.Topology.Reroutes}
+		now := clusterNode{node: r.Uint64(), start: r.Uint64(), routes: m.Topology.Reroutes, renewed: m.Now}
 		now.until = m.Now + decodeLease(r)
 		mustDecode(model.CmdMember, r.Done())
 		at, had := slices.BinarySearchFunc(l.all, now.node, func(m clusterNode, node uint64) int { return cmp.Compare(m.node, node) })
 		switch {
 		case had && l.all[at].start == now.start:
-			l.all[at].until = max(l.all[at].until, now.until)
+			l.all[at].renew(m.Now, now.until)
 			return AnswerNumber + uint64(l.all[at].session), out
 		case !had && len(l.all) >= model.MaxNodes:
 			return AnswerTooMany, out
@@ -201,7 +208,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		if i < 0 {
 			return AnswerStale, out
 		}
-		l.all[i].until = max(l.all[i].until, m.Now+lease)
+		l.all[i].renew(m.Now, m.Now+lease)
 		return AnswerOK, out
 	case memberRenewsAll:
 		lease, except := decodeLease(r), make([]uint32, r.Count(4))
@@ -211,7 +218,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		mustDecode(model.CmdMember, r.Done())
 		for i := range l.all {
 			if x := &l.all[i]; !slices.Contains(except, x.session) {
-				x.until = max(x.until, m.Now+lease)
+				x.renew(m.Now, m.Now+lease)
 			}
 		}
 		return AnswerOK, out
@@ -253,15 +260,32 @@ func AppendDropSession(dst []byte, at model.Instant, session uint32, lost bool) 
 	return wire.AppendBool(wire.AppendUint32(model.AppendHeader(dst, model.CmdDropSession, at), session), lost)
 }
 
+// AppendDropLostSessions is AppendDropSession for one or more lost sessions. More than one need DropsSessionsTogether.
+func AppendDropLostSessions(dst []byte, at model.Instant, sessions []uint32) []byte {
+	dst = AppendDropSession(dst, at, sessions[0], true)
+	for _, session := range sessions[1:] {
+		dst = wire.AppendUint32(dst, session)
+	}
+	return dst
+}
+
+// DropsSessionsTogether reports whether all replicas of m can apply a command that removes several sessions.
+func (m *Machine) DropsSessionsTogether() bool { return m.rules.outlastsOutages() }
+
 func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
-	session, lost := r.Uint32(), r.Bool()
+	sessions := []uint32{r.Uint32()}
+	lost := r.Bool()
+	for range r.Len() / 4 {
+		sessions = append(sessions, r.Uint32())
+	}
 	mustDecode(model.CmdDropSession, r.Done())
-	if session&model.NodeSessionBit == 0 {
+	if sessions[0]&model.NodeSessionBit == 0 {
 		return out
 	}
+	gone := func(c model.ConsumerID) bool { return c.OfNode() && slices.Contains(sessions, c.Session()) }
 	for _, q := range m.Order {
 		q = m.queue(q.Def.ID)
-		out = m.advance(q, q.leaveAll(func(c model.ConsumerID) bool { return c.Session() == session }, lost, out))
+		out = m.advance(q, q.leaveAll(gone, lost, out))
 	}
 	return out
 }

@@ -18,6 +18,7 @@ import (
 //     outage, that command postpones the deadlines instead.
 //   - The metadata group remembers the sessions that have left in order. Their deliveries count no failure, even in a group that had no
 //     quorum at that time.
+//   - One command removes the consumers of all lost sessions, so nodes that have died together cost a delivery one failure.
 
 // OutageGap is how long a log must have made no progress for that to count as an outage. An election takes less. Logs depend on this value.
 const OutageGap = model.Instant(2500 * time.Millisecond)
@@ -46,6 +47,12 @@ func (m *Machine) OutageEnded() model.Instant {
 		return 0
 	}
 	return m.members.outageEnded - m.Ahead
+}
+
+// RenewedSince reports whether a session has shown that its node is alive, both since the given time of m and since the last outage.
+func (m *Machine) RenewedSince(session uint32, since model.Instant) bool {
+	i := m.members.find(session)
+	return i >= 0 && m.members.all[i].renewed >= max(since, m.members.outageEnded)
 }
 
 // deadlineCheck is the CmdDeadlines that is being applied, and zero during any other command.

@@ -34,6 +34,21 @@ func TestLeasesMoveWithAnOutage(t *testing.T) {
 	}
 }
 
+func TestOnlyARenewalShowsThatANodeIsAlive(t *testing.T) {
+	s := sharedUnder(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})), RulesOutages)
+	session := s.joins(1, 1)
+	require.True(t, s.m.RenewedSince(session, s.m.Now))
+	s.passes(time.Second)
+	require.False(t, s.m.RenewedSince(session, s.m.Now))
+	require.True(t, s.m.RenewedSince(session, 0))
+	s.passes(time.Hour)
+	require.False(t, s.m.RenewedSince(session, 0), "an outage moves the lease, but does not renew it")
+	s.apply(AppendRenewLease(nil, session, time.Minute))
+	require.True(t, s.m.RenewedSince(session, s.m.Now))
+	s.joins(1, 2)
+	require.False(t, s.m.RenewedSince(session, 0))
+}
+
 func TestSessionsThatLeftAreRemembered(t *testing.T) {
 	for rules, remembers := range map[Rules]bool{RulesTaggedState: false, RulesOutages: true} {
 		s := sharedUnder(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})), rules)

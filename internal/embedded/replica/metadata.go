@@ -54,6 +54,13 @@ func (md *Metadata) SessionEnded(session uint32) (ended, lost bool) {
 	return m.SessionEnded(session), !m.SessionLeft(session)
 }
 
+// RenewedSince is machine.Machine.RenewedSince.
+func (md *Metadata) RenewedSince(session uint32, since model.Instant) bool {
+	md.state.Lock()
+	defer md.state.Unlock()
+	return md.state.MachineLocked().RenewedSince(session, since)
+}
+
 // OwnedBy returns the exclusive queues of a session.
 func (md *Metadata) OwnedBy(session model.SessionID) (ids []model.QueueID) {
 	for id, owner := range md.topology().Owners {

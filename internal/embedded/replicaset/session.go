@@ -42,6 +42,7 @@ func (m *clusterNode) run() {
 	for first := true; m.env.Running.Err() == nil; first = false {
 		session, asked, ok := m.join()
 		if ok && first {
+			m.set.First.State.Look(func(state *machine.Machine) { m.firstJoined = state.Now })
 			for _, r := range m.set.All() {
 				r.Leader.LeadForAllNodes() // now that this node knows the time of the cluster
 			}
@@ -336,33 +337,4 @@ func (m *clusterNode) Leave(r *replica.Replica) {
 func (m *clusterNode) postLeave(session uint32) {
 	// After an error the session ends with its lease.
 	_ = m.set.First.Log.Post(func(dst []byte, _ model.Instant) []byte { return machine.AppendLeave(dst, session) })
-}
-
-// removeEndedSessions removes the consumers of ended sessions from a replica that is led here. It is called at every tick, because a
-// command of a dead node may arrive late and attach a consumer.
-func (m *clusterNode) removeEndedSessions(r *replica.Replica) {
-	var sessions []uint32
-	r.State.Look(func(state *machine.Machine) {
-		if r != m.set.First && r.Leader.LeadingLocked() {
-			sessions = state.Sessions(nil)
-		}
-	})
-	for _, session := range sessions {
-		if ended, lost := m.set.First.Metadata.SessionEnded(session); ended {
-			_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, lost) })
-		}
-	}
-}
-
-// endConsumersOf ends the consumers of this node's previous session, and removes them from their queues before the node takes calls again.
-// The leaders would do that a moment later. But by then a publish that has waited for the quorum would be delivered to such a consumer, and
-// would count a failure.
-func (m *clusterNode) endConsumersOf(session uint32) {
-	m.env.Log.Warn("this node lost its session, so the others have requeued its deliveries", "node", m.namesOf(m.node.Node())[0])
-	for _, r := range m.set.All() {
-		r.Consumers.LoseSession()
-		if r.Consumers.MayHaveSession(session) {
-			_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, false) })
-		}
-	}
 }
