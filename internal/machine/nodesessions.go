@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -28,6 +29,9 @@ type clusterNode struct {
 	// renewed is when it last joined or renewed its lease; not part of the state. until does not tell, since outages and new leaders move it.
 	renewed model.Instant
 }
+
+// atNextTick is clusterNode.renewed of a session that has begun since the last tick. After an outage, a node joins before the time jumps.
+const atNextTick = model.Instant(math.MaxInt64)
 
 func (n *clusterNode) renew(now, until model.Instant) {
 	n.until = max(n.until, until)
@@ -183,7 +187,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 	switch memberVerb(r.Byte()) {
 	case memberJoins:
 		// a joining node catches up with those by itself
-		now := clusterNode{node: r.Uint64(), start: r.Uint64(), routes: m.Topology.Reroutes, renewed: m.Now}
+		now := clusterNode{node: r.Uint64(), start: r.Uint64(), routes: m.Topology.Reroutes}
 		now.until = m.Now + decodeLease(r)
 		mustDecode(model.CmdMember, r.Done())
 		at, had := slices.BinarySearchFunc(l.all, now.node, func(m clusterNode, node uint64) int { return cmp.Compare(m.node, node) })
@@ -199,6 +203,10 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		l.given++
 		l.fresh += uint32(bit(!knowsTime))
 		now.session = l.given | model.NodeSessionBit
+		now.renewed = m.Now
+		if !knowsTime {
+			now.renewed = atNextTick
+		}
 		l.all[at] = now
 		return AnswerNumber + uint64(now.session), m.sessionsChanged(out)
 	case memberRenews:
@@ -246,6 +254,10 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 // endLeases ends the sessions whose lease is over.
 func (m *Machine) endLeases(out []Effect) []Effect {
 	m.members.fresh = 0
+	for i := range m.members.all {
+		x := &m.members.all[i]
+		x.renewed = min(x.renewed, m.Now)
+	}
 	n := len(m.members.all)
 	m.members.all = slices.DeleteFunc(m.members.all, func(x clusterNode) bool { return x.until <= m.Now })
 	if len(m.members.all) < n {

@@ -37,7 +37,8 @@ func TestLeasesMoveWithAnOutage(t *testing.T) {
 func TestOnlyARenewalShowsThatANodeIsAlive(t *testing.T) {
 	s := sharedUnder(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})), RulesOutages)
 	session := s.joins(1, 1)
-	require.True(t, s.m.RenewedSince(session, s.m.Now))
+	s.passes(time.Hour)
+	require.True(t, s.m.RenewedSince(session, s.m.Now), "a node that starts in an outage joins before the time jumps")
 	s.passes(time.Second)
 	require.False(t, s.m.RenewedSince(session, s.m.Now))
 	require.True(t, s.m.RenewedSince(session, 0))

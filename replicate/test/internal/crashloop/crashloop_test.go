@@ -37,6 +37,15 @@ const (
 	blame      = "it probably ends its process"
 )
 
+// lifeOfABadRelease is the time from StartWork to the crash. A cluster requeues the jobs of its previous run only at its next ticks, and
+// the release must get them again.
+func lifeOfABadRelease(cluster bool) time.Duration {
+	if cluster {
+		return crashAfter + 3*time.Second
+	}
+	return crashAfter
+}
+
 var cases = []struct {
 	name string
 	run  func(*program)
@@ -172,10 +181,12 @@ const everyBroker = 3
 
 // crashLoop starts a release that crashes by itself, again and again for that long.
 func (p *program) crashLoop(length time.Duration, starts int) {
+	p.takes = time.Hour
+	defer func() { p.takes = jobTakes }()
 	for range starts {
 		next := time.Now().Add(length / time.Duration(starts))
 		run := p.work(everyBroker)
-		time.Sleep(crashAfter)
+		time.Sleep(lifeOfABadRelease(p.cluster))
 		run.kill()
 		time.Sleep(time.Until(next) + 1)
 	}

@@ -76,8 +76,12 @@ func (r release) main(ctx context.Context) {
 			testkit.Must(err)
 		}
 	}
+	takes := jobTakes
+	if r.Crashes {
+		takes = time.Hour
+	}
 	_, err = b.StartWork(ctx, queue, func(ctx context.Context, d *bourse.Delivery) error {
-		if err := brokertest.Takes(ctx, jobTakes); err != nil {
+		if err := brokertest.Takes(ctx, takes); err != nil {
 			return err
 		}
 		fmt.Println(d.ID, d.Failures)
@@ -85,7 +89,7 @@ func (r release) main(ctx context.Context) {
 	}, bourse.WorkOptions{Concurrency: 8, WaitForQueue: true})
 	testkit.Must(err)
 	if r.Crashes {
-		time.Sleep(crashAfter)
+		time.Sleep(lifeOfABadRelease(r.Listen != ""))
 		log.Fatal("the configuration lacks a key")
 	}
 	select {}
