@@ -161,7 +161,10 @@ func TestAdvanceEndsTheContextsOfHandlers(t *testing.T) {
 				until, stop := context.WithCancel(ctx)
 				w, err := b.StartWork(until, "q", func(ctx context.Context, _ *bourse.Delivery) error {
 					running <- ctx.Done()
-					<-goOn
+					select {
+					case <-goOn:
+					case <-ctx.Done(): // At the end of the grace, Advance waits for the handler.
+					}
 					return nil
 				}, opts)
 				require.NoError(t, err)
