@@ -201,6 +201,21 @@ func TestAutoPrefetchSavesTheRoundTrip(t *testing.T) {
 	}
 }
 
+// The acks of the first jobs are spread over a round trip, and each brings the next job. So the handlers are never all busy at once.
+func TestAutoPrefetchStartsWhileHandlersAreFree(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		const handlers, jobs = 8, 600
+		s.start(bourse.Queue{Name: "q"})
+		w := s.distantWork(onlyQ, bourse.WorkOptions{Concurrency: handlers})
+		for range handlers {
+			brokertest.Elapse(commit / handlers)
+			s.fill("q", 1, bourse.Message{})
+		}
+		s.fill("q", jobs-handlers, bourse.Message{})
+		require.LessOrEqual(s, w.commitsUntil(jobs), 15)
+	})
+}
+
 func TestAutoPrefetchLooksOneCommitAhead(t *testing.T) {
 	for name, c := range map[string]struct {
 		takes           time.Duration

@@ -81,12 +81,18 @@ func (l *lookahead) probeLocked(c *credit) {
 	if r.probing || r.jobs < r.gap || l.now < r.notBefore {
 		return
 	}
-	if !c.ahead.saturated { // No job has had to wait for a handler, so a lookahead would gain nothing.
+	if !c.ahead.saturated && !c.hasBacklog() { // No job has had to wait, so a lookahead would gain nothing.
 		return
 	}
 	c.ahead.saturated = false
 	r.jobs = 0
 	r.probing = l.p.w.spawn(func() { l.probe(c, r) })
+}
+
+// hasBacklog reports whether jobs wait in the queue of c. They do so even beside free handlers, whose acks are still on their way.
+func (c *credit) hasBacklog() bool {
+	b, ok := c.queueState()
+	return ok && b.Deliverable > 0
 }
 
 // probe times one round trip. It ends with intake at the latest.
