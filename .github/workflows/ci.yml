@@ -27,7 +27,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # The upgrade test builds the last release, and the install test needs the history.
+          fetch-depth: 0 # The install test needs the history.
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
