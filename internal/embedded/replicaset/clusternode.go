@@ -48,7 +48,7 @@ type clusterNode struct {
 
 	traffic          traffic
 	unconfirmed      unconfirmed              // owned by the goroutine that closes the broker
-	firstJoined      model.Instant            // the time of the metadata group when this broker got its first session; owned by run
+	startedInLog     model.Instant            // started, in the time of the metadata group; owned by run
 	rules            machine.Rules            // of the metadata group, as Applied last saw them; guarded by its lock
 	receiptCursor    map[uint64]model.Receipt // by replica, where dropReceipts continues; owned by the goroutine of checkReceipts
 	receiptChecks    sync.WaitGroup           // has the goroutine of checkReceipts

@@ -6,6 +6,12 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
+// noteStart is called when this node has learned the time of the cluster. The result is never ahead of the log, whatever the clock says.
+func (m *clusterNode) noteStart() {
+	started := m.env.Now() - (m.env.Clock.Own() - m.started)
+	m.set.First.State.Look(func(state *machine.Machine) { m.startedInLog = min(started+state.Ahead, state.Now) })
+}
+
 // removeEndedSessions removes the consumers of ended sessions from a replica that is led here. It is called at every tick, because a
 // command of a dead node may arrive late and attach a consumer.
 //
@@ -30,7 +36,7 @@ func (m *clusterNode) removeEndedSessions(r *replica.Replica) {
 			lostSessions = append(lostSessions, session)
 		case ended:
 			_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, lost) })
-		case session != own && !metadata.RenewedSince(session, m.firstJoined):
+		case session != own && !metadata.RenewedSince(session, m.startedInLog):
 			inDoubt = true
 		}
 	}

@@ -42,7 +42,7 @@ func (m *clusterNode) run() {
 	for first := true; m.env.Running.Err() == nil; first = false {
 		session, asked, ok := m.join()
 		if ok && first {
-			m.set.First.State.Look(func(state *machine.Machine) { m.firstJoined = state.Now })
+			m.noteStart()
 			for _, r := range m.set.All() {
 				r.Leader.LeadForAllNodes() // now that this node knows the time of the cluster
 			}
