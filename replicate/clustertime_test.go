@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,9 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/test/inspect"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -126,6 +130,51 @@ func TestTimeAfterAnOutage(t *testing.T) {
 			}
 		})
 	}
+}
+
+// tickAt is the proposal of a tick.
+type tickAt model.Instant
+
+func (at tickAt) AppendTo(dst []byte) []byte { return machine.AppendTick(dst, model.Instant(at)) }
+func (tickAt) Durable() bool                 { return false }
+func (tickAt) Done(engine.Answer, error)     {}
+
+// Goal: a node that starts does not take the time from a tick that has waited through an outage. Method: node 3 stays up, but applies
+// nothing for a while, so the new leader does not learn the time from it. Meanwhile node 2 gets such a tick.
+func TestTimeAfterATickThatWaited(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b, c := startBrokersWith(t, firstLeads), newCallers(t)
+		for i := range 3 {
+			c.ok(b.at(i).Declare(c.ctx, bourse.Queue{Name: "q"}))
+		}
+		for i := range 2 {
+			t.Cleanup(b.drop(i))
+			synctest.Wait()
+			b.cfgs[i].Dir = copyOfDir(t, b.cfgs[i].Dir)
+		}
+		stale := tickAt(time.Now().UnixNano())
+		time.Sleep(2 * timing.MinLease)
+
+		survivor := b.nodes[2].groups.Hosted(1).Replica()
+		survivor.Lock()
+		goOn := sync.OnceFunc(survivor.Unlock)
+		defer goOn()
+		clear(b.nodes[:2])
+		c.ok(b.start())
+		together(2, func(i int) {
+			firstLeads(b.nodes[i])
+			b.openAt(c, i)
+		})
+		until(t, "node 1 is elected", func() bool { return b.nodes[1].Leader(1) == 1 })
+		time.Sleep(time.Second)
+		c.ok(b.nodes[0].groups.Hosted(1).Propose(stale))
+		time.Sleep(time.Second / 2)
+		if b.at(1).Health().Ready {
+			t.Error("node 2 takes calls with the time from before the outage")
+		}
+		goOn()
+		until(t, "node 2 is ready", func() bool { return b.at(1).Health().Ready })
+	})
 }
 
 // Goal: a short outage counts in full if the same leader is elected again. Method: the network fails for less than a lease, while a

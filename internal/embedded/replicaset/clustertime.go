@@ -3,6 +3,7 @@ package replicaset
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
@@ -15,6 +16,24 @@ import (
 // The time of a cluster is in the log of its metadata group, whose leader proposes a tick each second. From those ticks every node derives
 // how far its own clock is off, so the wall clock of one node moves no deadline. Without a leader, the time in the log stands still. A
 // leader that has just started therefore takes the time from the nodes that stayed up.
+
+// awaitRecentTime waits for up to a tick while a node that has just started finds the time in the log behind its wall clock. Its clock may
+// be wrong. Or the last command has waited through an outage, and one with the present time is about to follow.
+func (m *clusterNode) awaitRecentTime() {
+	k := m.env.Clock
+	end := k.Own() + model.Instant(tickInterval)
+	for !m.knowsTime.Load() {
+		var behind model.Instant
+		m.set.First.State.Look(func(state *machine.Machine) {
+			now := k.Now()
+			behind = now + state.Resume(now, k.Correction(), k.Corrects()).Ahead - state.Now
+		})
+		left := time.Duration(end - k.Own())
+		if behind <= model.Instant(tickInterval) || left <= 0 || !m.sleep(left) {
+			return
+		}
+	}
+}
 
 // takeTime adopts the cluster time.
 func (m *clusterNode) takeTime() {

@@ -105,6 +105,7 @@ func (m *clusterNode) join() (session uint32, asked model.Instant, ok bool) {
 			joined = !reported
 		}
 		if joined {
+			m.awaitRecentTime()
 			m.takeTime()
 			m.set.requireNewest()
 			m.trustedUntil.Store(int64(asked + m.trustPeriod()))
