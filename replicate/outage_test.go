@@ -289,6 +289,21 @@ func TestSubscriptionOutlastsItsSession(t *testing.T) {
 	})
 }
 
+// Such a node can still propose, as when it has no inodes left. Its attempts to join again must not keep its session alive.
+func TestNodeThatAppliesNothingLosesItsSession(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := startBrokers(t)
+		binding := bourse.Binding{Exchange: "x", Queue: "q"}
+		for i := range 3 {
+			b.ok(b.at(i).Declare(ctxOf(t), bourse.Exchange{Name: "x"}, bourse.Queue{Name: "q"}, binding))
+		}
+		defer b.blockApply(2, 1)()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*timing.MinLease)
+		defer cancel()
+		require.NoError(t, b.at(0).Delete(ctx, binding), "it waits for each node that has a session")
+	})
+}
+
 func TestSubscriptionOutlastsAPauseOfItsProcess(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		o := beginOutage(t, false)

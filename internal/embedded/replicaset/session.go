@@ -113,8 +113,12 @@ func (m *clusterNode) join() (session uint32, asked model.Instant, ok bool) {
 			m.enter(session)
 			return session, asked, true
 		}
-		if !late {
+		switch follower := m.set.follower; {
+		case !late:
 			m.sleep(tickInterval)
+		case follower != nil:
+			// A node that can propose but applies nothing would renew its lease with each attempt, and hold up the others for ever.
+			_ = follower.CatchUp(m.env.Running) // after an error, the next attempt waits instead
 		}
 	}
 	return 0, 0, false
