@@ -3,7 +3,7 @@ module github.com/boursemq/bourse/s3bucket
 go 1.26.0
 
 require (
-	github.com/boursemq/bourse v0.0.0-20270104022403-4a2e944ae132
+	github.com/boursemq/bourse v0.0.0-20270104024755-d2281b63d717
 	github.com/minio/minio-go/v7 v7.4.1
 	github.com/stretchr/testify v1.12.1
 )
