@@ -204,12 +204,19 @@ func TestSemanticsReplayEnds(t *testing.T) {
 	require.Equal(t, 300, stats(t, b, bourse.ParkingQueue).Ready+stats(t, b, "q").Ready)
 }
 
+// awaitFsyncOfParked must precede a hold of the fsyncs, since Browse, and so Replay, wait until a message is durable.
+func awaitFsyncOfParked(t *testing.T, b *bourse.Broker, ids ...string) {
+	t.Helper()
+	require.ElementsMatch(t, ids, brokertest.IDs(t, b, bourse.ParkingQueue))
+}
+
 // A caller that cancels a Replay while a move is in flight learns that the outcome is unknown.
 func TestSemanticsReplayUnknown(t *testing.T) {
 	t.Run("not answered", func(t *testing.T) {
 		fs := newHeldFS()
 		b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q"})
 		die(t, b, "q", "one", "two")
+		awaitFsyncOfParked(t, b, "one", "two")
 		waitCtx, giveUp := context.WithCancel(ctx)
 		fs.hold(true)
 		defer fs.hold(false)
@@ -236,6 +243,7 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		}}
 		b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, bourse.Queue{Name: "q", Transient: true})
 		die(t, b, "q", "one")
+		awaitFsyncOfParked(t, b, "one")
 		fs.hold(true)
 		_, err := b.Replay(waitCtx, bourse.ParkingQueue, bourse.ReplayOptions{Filter: func(*bourse.Browsed) bool {
 			moving.Store(true) // the next look at the clock is for the command that brings it to q
