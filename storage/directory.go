@@ -185,13 +185,8 @@ func (d *directory) listLog(salvaging bool) ([]string, error) {
 // is detected as corruption.
 func (d *directory) createLog(names []string, segmentBytes int64) error {
 	if slices.Contains(names, segmentName(1)) {
-		s, err := d.openSegment(1)
-		if err != nil {
+		if err := d.checkUnused(names); err != nil {
 			return err
-		}
-		s.file.Close()
-		if s.hasHeader {
-			return d.explainForeign(names, fmt.Errorf("%w: it has no file %s, but a segment with records", ErrForeign, formatName))
 		}
 	}
 	s, err := d.createSegment(1, segmentBytes)
@@ -200,6 +195,19 @@ func (d *directory) createLog(names []string, segmentBytes int64) error {
 	}
 	s.file.Close()
 	return d.writeFormat()
+}
+
+// checkUnused returns ErrForeign if the first segment of a directory without FORMAT has records.
+func (d *directory) checkUnused(names []string) error {
+	s, err := d.openSegment(1)
+	if err != nil {
+		return err
+	}
+	s.file.Close()
+	if s.hasHeader {
+		return d.explainForeign(names, fmt.Errorf("%w: it has no file %s, but a segment with records", ErrForeign, formatName))
+	}
+	return nil
 }
 
 // removeTemporaryFiles removes the log's own temporary files among names, and no others.

@@ -53,17 +53,36 @@ func lockDir(files FS, path string) (logcopy.Dir, error) {
 	d.dir.mayRebuild = true
 	d.rebuild.dir = &d.dir
 	names, err := d.dir.openAndLock(false)
-	if err == nil && slices.Contains(names, formatName) {
-		err = d.dir.checkFormat(names)
-		if err == nil && slices.Contains(names, restoringName) { // A crash came before the first step of a restore, or before the last.
-			err = d.dir.removeDurably(restoringName)
-		}
+	if err == nil {
+		err = d.dir.removeLeftovers(names)
 	}
 	if err != nil {
 		d.dir.close()
 		return nil, fmt.Errorf("open log in %s: %w", path, asFull(err))
 	}
 	return d, nil
+}
+
+// removeLeftovers leaves a log, an interrupted restore, or a directory without segments.
+func (d *directory) removeLeftovers(names []string) error {
+	// If the last process was killed, these names may exist only in the kernel's cache.
+	if err := d.sync(); err != nil {
+		return err
+	}
+	restoring := slices.Contains(names, restoringName)
+	switch {
+	case slices.Contains(names, formatName):
+		if err := d.checkFormat(names); err != nil || !restoring {
+			return err
+		}
+		return d.removeDurably(restoringName) // A crash came before the first step of a restore, or before the last.
+	case !restoring && slices.Contains(names, segmentName(1)):
+		if err := d.checkUnused(names); err != nil {
+			return err
+		}
+		return d.removeDurably(segmentName(1)) // createLog was interrupted.
+	}
+	return nil
 }
 
 // isRebuilding reports whether a directory without FORMAT has what an interrupted restore from a bucket leaves.

@@ -33,10 +33,8 @@ func (d *lockedDir) Clear() error {
 	if err != nil {
 		return err
 	}
-	if text, _ := d.dir.readSmallFile(restoringName); string(text) != rebuildingText {
-		if err := d.dir.writeFile(d.dir.join(restoringName), filling([]byte(rebuildingText))); err != nil {
-			return asFull(err)
-		}
+	if err := d.dir.markRebuilding(); err != nil {
+		return asFull(err)
 	}
 	if err := d.dir.sync(); err != nil {
 		return err
@@ -53,6 +51,24 @@ func (d *lockedDir) Clear() error {
 		}
 	}
 	return d.dir.sync()
+}
+
+// markRebuilding makes the content of RESTORING durable.
+func (d *directory) markRebuilding() error {
+	path := d.join(restoringName)
+	text, err := d.readSmallFile(restoringName)
+	if err != nil {
+		return err
+	}
+	if string(text) != rebuildingText {
+		return d.writeFile(path, filling([]byte(rebuildingText)))
+	}
+	// Its writer may have been killed before the fsync. It must not be truncated, since it alone identifies the other files.
+	f, err := d.Open(path)
+	if err != nil {
+		return err
+	}
+	return fillAndClose(f, filling(nil))
 }
 
 func (d *lockedDir) Restore(backup io.Reader) (logcopy.Cursor, error) {
