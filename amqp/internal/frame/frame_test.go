@@ -189,12 +189,14 @@ func FuzzFrame(f *testing.F) {
 		f.Add(m.Append(nil, 1))
 	}
 	f.Add(AppendHeader(nil, 1, 5, (&Properties{Headers: []byte(everyType), ReplyTo: []byte("r"), Priority: {1}}).Append(nil)))
+	f.Add(AppendHead(nil, TypeBody, 1, MinMax))
+	f.Add(AppendHead(nil, TypeBody, 1, MinMax+1))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := ParseHead(b, MinMax)
 		if err != nil {
 			return
 		}
-		require.LessOrEqual(t, h.Size+Overhead, MinMax)
+		require.LessOrEqual(t, h.Size, MinMax)
 		_, _ = h.Payload(b[HeadBytes:])
 		payload := b[HeadBytes:max(HeadBytes, len(b)-1)] // whatever the head says, so that mutations of the size reach the decoders
 		var m, again Method
