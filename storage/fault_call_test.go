@@ -139,7 +139,7 @@ func TestEveryCallFails(t *testing.T) {
 	if *faultPoints >= 1000 {
 		step = 1
 	}
-	for seed := int64(0); counts.points < *faultPoints; seed++ {
+	for seed := int64(0); counts.points < *faultPoints || needsSeed(seed, counts.ops); seed++ {
 		for i, c := range callFaults {
 			for n, more := 1+i%step, true; more; n += step {
 				testenv.Within(fmt.Sprintf("seed %d, %s at call %d", seed, c.name, n), func() {
@@ -152,15 +152,29 @@ func TestEveryCallFails(t *testing.T) {
 	for _, op := range slices.Sorted(maps.Keys(counts.ops)) {
 		each += fmt.Sprintf(", %s %d", op, counts.ops[op])
 	}
-	for _, op := range []string{ // no kind of call is left out
-		"create", "open", "rename", "remove", "readdir", "mkdir", "syncdir", "free", "lock", "read", "write", "truncate",
-		"allocate", "sync", "size",
-	} {
-		if *faultPoints >= 1000 {
-			require.Positive(t, counts.ops[op], op)
-		}
+	require.Empty(t, missedCalls(counts.ops))
+	if *faultPoints >= 1000 {
+		require.Positive(t, counts.ops["free"]) // The log asks for it only after a failure.
 	}
 	fmt.Printf("faults: %d points, %d of them without effect on the caller, 0 bad%s\n", counts.points, counts.tolerated, each)
+}
+
+// missedCalls returns the kinds of calls that are not in ops. Only a run of full size must reach them all.
+func missedCalls(ops map[string]int) []string {
+	if *faultPoints < 1000 {
+		return nil
+	}
+	kinds := []string{
+		"create", "open", "rename", "remove", "readdir", "mkdir", "syncdir", "lock", "read", "write", "truncate",
+		"allocate", "sync", "size",
+	}
+	return slices.DeleteFunc(kinds, func(op string) bool { return ops[op] > 0 })
+}
+
+// needsSeed reports whether a test must go on to reach a rare kind of call. Which call is the n-th depends on the scheduler.
+func needsSeed(seed int64, ops map[string]int) bool {
+	const maxSeeds = 50
+	return seed < maxSeeds && len(missedCalls(ops)) > 0
 }
 
 // The fsync of a full segment fails and drops its pages. The lost records, including the end record, are then not in the newest segment.

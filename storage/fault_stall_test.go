@@ -112,7 +112,7 @@ func stallAt(t *testing.T, seed int64, n int) string {
 
 func TestEveryCallStalls(t *testing.T) {
 	points, ops := 0, map[string]int{}
-	for seed := int64(0); points < *faultPoints/4; seed++ {
+	for seed := int64(0); points < *faultPoints/4 || needsSeed(seed, ops); seed++ {
 		for n, more := 1, true; more; n++ {
 			testenv.Within(fmt.Sprintf("seed %d, call %d hangs: all", seed, n), func() {
 				op := stallAt(t, seed, n)
@@ -124,13 +124,6 @@ func TestEveryCallStalls(t *testing.T) {
 			})
 		}
 	}
-	for _, op := range []string{
-		"create", "open", "rename", "remove", "readdir", "mkdir", "syncdir", "lock", "read", "write", "truncate",
-		"allocate", "sync", "size",
-	} {
-		if *faultPoints >= 1000 {
-			require.Positive(t, ops[op], op)
-		}
-	}
+	require.Empty(t, missedCalls(ops))
 	fmt.Printf("stalls: %d points, 0 bad %v\n", points, ops)
 }
