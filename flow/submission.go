@@ -226,7 +226,7 @@ func (s *submission) checkQueues(ctx context.Context, steps []Step) error {
 			continue
 		}
 		seen[queue] = true
-		if _, err := s.Backend.Resolve(ctx, queue, true); err != nil {
+		if _, err := s.Backend.Resolve(ctx, queue); err != nil {
 			return errtext.Errorf("step %q: queue %q: %w", steps[i].Name, queue, err)
 		}
 		t, err := s.Backend.Topology(ctx)

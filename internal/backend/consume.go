@@ -19,8 +19,8 @@ type Source interface {
 	Get(ctx context.Context, queue string) (Consumer, Delivery, error)
 
 	// Resolve returns the names to attach to in order to consume a whole queue: its own name, or those of its shards, ordered by their next
-	// message. If check is false it does not fail for a missing queue, which Attach then reports.
-	Resolve(ctx context.Context, queue string, check bool) ([]string, error)
+	// message. A node that cannot catch up with the metadata group fails, because the shards that it knows may be outdated.
+	Resolve(ctx context.Context, queue string) ([]string, error)
 
 	// AwaitQueue waits until a queue or shard has that name and an id other than other, which may be 0, and returns the id. It writes
 	// nothing to a log. Attach may still report the queue as missing, if it is being deleted.

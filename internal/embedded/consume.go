@@ -48,32 +48,20 @@ func refuseDelayQueue(def *model.QueueDef) error {
 	return nil
 }
 
-func (b *Broker) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
-	names = b.queuesOf(ctx, queue)
-	if check {
-		_, _, err = b.find(ctx, names[0], 0)
+func (b *Broker) Resolve(ctx context.Context, queue string) (names []string, err error) {
+	all, err := b.findAll(ctx, queue)
+	if err != nil {
+		return nil, err
 	}
-	return names, err
-}
-
-// queuesOf returns the names that a consumer of all of a queue attaches to: the queue's own, or those of its shards.
-func (b *Broker) queuesOf(ctx context.Context, name string) (names []string) {
-	all, err := b.findAll(ctx, name)
-	if w := b.Routes.Load().Sharded(name); err != nil && w != nil { // the error may be temporary, and Attach would refuse this name
-		for i := range w.Shards {
-			names = append(names, model.ShardName(name, i))
-		}
-		return names
-	}
-	if err != nil || !all[0].def.IsSharded() {
-		return []string{name} // Attach reports the error
+	if !all[0].def.IsSharded() {
+		return []string{queue}, nil
 	}
 	first := all[0].def.ID
 	sortByNextMessage(all) // so that WorkOne takes the message that is next in the whole queue
 	for _, q := range all {
-		names = append(names, model.ShardName(name, int(q.def.ID-first)))
+		names = append(names, model.ShardName(queue, int(q.def.ID-first)))
 	}
-	return names
+	return names, nil
 }
 
 func (b *Broker) FindInbox(ctx context.Context, queue string) (first model.QueueID, count int, err error) {

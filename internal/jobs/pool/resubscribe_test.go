@@ -23,7 +23,7 @@ type refusingSource struct {
 
 func (*refusingSource) Traits() backend.Traits { return backend.Traits{Waits: true, Resumes: true} }
 
-func (s *refusingSource) Resolve(context.Context, string, bool) ([]string, error) {
+func (s *refusingSource) Resolve(context.Context, string) ([]string, error) {
 	err := s.errs[0]
 	s.errs = s.errs[1:]
 	return nil, err

@@ -35,21 +35,14 @@ var errMissing = errors.New("the queue is missing")
 // attachIfDeclared is Work.attach for a follower. If the queue is missing, or was replaced meanwhile, the error is errMissing.
 func (f *follower) attachIfDeclared(ctx context.Context) (*share, error) {
 	w := f.w
-	names, err := w.Source.Resolve(ctx, f.queue.Name, true)
+	names, err := w.Source.Resolve(ctx, f.queue.Name)
 	var s *share
 	if err != nil {
 		err = errtext.Errorf("subscribe to %.255q: %w", f.queue.Name, err)
 	} else {
 		s, err = w.attach(ctx, f.queue, names)
 	}
-	invalid, isInvalid := errors.AsType[*engine.InvalidError](err)
-	switch {
-	case errors.Is(err, engine.ErrNotFound), errors.Is(err, engine.ErrQueueGone):
-		return nil, errMissing
-	case isInvalid && invalid.Field == "Queue.Shards": // it has got shards since Resolve
-		return nil, errMissing
-	case err == nil && names[0] != f.queue.Name && s.subs[0].Info.Queue.Shards != len(names): // it has got more shards
-		_ = closeAll(s.subs) // nothing has been taken from them
+	if errors.Is(err, engine.ErrNotFound) || errors.Is(err, engine.ErrQueueGone) {
 		return nil, errMissing
 	}
 	return s, err

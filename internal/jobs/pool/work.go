@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
@@ -261,7 +262,7 @@ func (w *Work) subscribe(ctx context.Context) error {
 	for i := 0; i < len(w.Queues) && !w.WaitForQueue; i++ {
 		var err error
 		// Report a missing queue before any other one has delivered messages.
-		all[i], err = w.Source.Resolve(ctx, w.Queues[i].Name, len(w.Queues) > 1)
+		all[i], err = w.Source.Resolve(ctx, w.Queues[i].Name)
 		if err != nil {
 			return errtext.Errorf("work on %.255q: %w", w.Queues[i].Name, err)
 		}
@@ -305,7 +306,8 @@ func (w *Work) subscribe(ctx context.Context) error {
 	return nil
 }
 
-// attach attaches a subscription to each of names, which are q or its shards, or else none.
+// attach attaches a subscription to each of names, which are q or its shards, or else none. If a queue with more shards has replaced q
+// since Resolve, the error is ErrQueueGone.
 func (w *Work) attach(ctx context.Context, q Weighted, names []string) (*share, error) {
 	s := &share{stride: unitStride / int64(q.Weight)}
 	if w.WaitForQueue {
@@ -313,13 +315,24 @@ func (w *Work) attach(ctx context.Context, q Weighted, names []string) (*share, 
 	}
 	for _, name := range names {
 		sub, err := w.newSubscription(ctx, q.Name, name, s)
+		if err == nil {
+			s.subs = append(s.subs, sub)
+		}
+		if isSharded(err) || err == nil && name != q.Name && sub.Info.Queue.Shards > len(names) {
+			err = errtext.Errorf("work on %.255q: %w", q.Name, engine.ErrQueueGone)
+		}
 		if err != nil {
 			_ = closeAll(s.subs) // the first error says more
 			return nil, err
 		}
-		s.subs = append(s.subs, sub)
 	}
 	return s, nil
+}
+
+// isSharded reports whether Attach has refused a name because the queue has shards.
+func isSharded(err error) bool {
+	invalid, ok := errors.AsType[*engine.InvalidError](err)
+	return ok && invalid.Field == "Queue.Shards"
 }
 
 // unsubscribe closes the consumers. It first waits for the goroutines of spawn, because a change of prefetch is an attach command, which

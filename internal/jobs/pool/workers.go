@@ -306,7 +306,7 @@ func (ws *Workers) RunOnce(ctx context.Context, a Assignment) error {
 	a.Concurrency = 1
 	a.Prefetch = 1
 	safe := ws.Guard.Shield(ctx)
-	names, err := ws.Source.Resolve(safe, a.Queues[0].Name, false)
+	names, err := ws.Source.Resolve(safe, a.Queues[0].Name)
 	if err != nil {
 		return a.Describe(err)
 	}

@@ -153,9 +153,9 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	})
 }
 
-func (c *Client) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
+func (c *Client) Resolve(ctx context.Context, queue string) (names []string, err error) {
 	err = c.retryWhileRefused(ctx, func() (err error) {
-		names, err = c.resolve(ctx, protocol.Resolving{Queue: queue, Check: check})
+		names, err = c.resolve(ctx, protocol.Resolving{Queue: queue, Check: true})
 		return err
 	})
 	return names, err

@@ -178,7 +178,7 @@ type (
 	}
 	Resolving struct {
 		Queue string
-		Check bool
+		Check bool // A server of an earlier release reports a missing queue only if this is set.
 	}
 	Inbox struct {
 		First model.QueueID

@@ -40,7 +40,7 @@ func init() {
 	handle(protocol.AttachExtending, afterPublishes, (*session).attachExtending)
 	handle(protocol.Get, largeResult, (*session).get)
 	handle(protocol.Resolve, afterPublishes, func(c *session, ctx context.Context, a protocol.Resolving) ([]string, error) {
-		return c.backend.Resolve(ctx, a.Queue, a.Check)
+		return c.backend.Resolve(ctx, a.Queue)
 	})
 	handle(protocol.FindInbox, afterPublishes, func(c *session, ctx context.Context, a protocol.Queue) (in protocol.Inbox, err error) {
 		err = c.checkLock(ctx, a.Queue)
