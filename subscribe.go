@@ -47,7 +47,8 @@ type Subscription struct {
 
 // Subscribe starts a consumer on a queue, or on one shard (see ShardName), until the Subscription is closed. Prefetching begins
 // immediately. Errors: ErrNotFound, ErrLocked, ErrInUse, ErrTooMany above 20,000 consumers per queue, an *InvalidError, ErrClosed,
-// ErrStorage, ErrNotLeader or ctx.Err().
+// ErrStorage, ErrNotLeader or ctx.Err(). A cluster node whose disk is too full to keep up with the others returns ErrDiskFull after
+// the length of its lease; call again later, or use another node.
 func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOptions) (*Subscription, error) {
 	if opts.Prefetch < 0 || opts.Prefetch > MaxPrefetch {
 		return nil, errorf("subscribe to %.255q: %w", queue, engine.Invalid("SubscribeOptions.Prefetch",

@@ -78,7 +78,8 @@ func RetryAfter(err error, pause time.Duration) error {
 //
 // Work returns nil once all handlers have returned, or if ctx had already ended. Errors: ErrNotFound, ErrTooMany, an *InvalidError,
 // ErrClosed if the broker is closed before or during the call, ErrQueueGone, ErrStorage or ErrNotLeader. It also returns an error if
-// handlers ignore their cancelled contexts and are still running; their results are discarded.
+// handlers ignore their cancelled contexts and are still running; their results are discarded. Like Subscribe, it fails with ErrDiskFull
+// if it starts on a cluster node whose disk is too full to keep up. A Work that already runs waits for space.
 //
 // Use StartWork to get startup errors early, and WorkQueues for several queues.
 func (b *Broker) Work(ctx context.Context, queue string, h Handler, opts WorkOptions) error {

@@ -159,6 +159,9 @@ var fixedRuns = []spec{
 	// This seed has Offsite.Wait.
 	{SetUp: "single", Seed: 41, Faults: 4, NoFlows: true, Loops: true, Kinds: []string{"no descriptors"}},
 
+	// The node with the full disk restarts, so its program subscribes while the node is degraded.
+	{SetUp: "everywhere", Seed: 406308292, Faults: 1, Full: true, Tenants: true, Loops: true, Kinds: []string{"full disk"}},
+
 	{SetUp: "three", Seed: 838577962, Faults: 13, Tenants: true},  // the last fault slows the network of the metadata group's leader
 	{SetUp: "server", Seed: 539029325, Faults: 14, Tenants: true}, // the jobs of the last lost client are suspected of crashes
 }

@@ -47,7 +47,7 @@ func (a *app) startLoops(ctx context.Context) {
 
 // loop is the function of docs/guide/publish-subscribe.md.
 func (a *app) loop(ctx context.Context, queue string, prefetch int) error {
-	sub, err := a.broker.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: prefetch})
+	sub, err := a.subscribeLoop(ctx, queue, prefetch)
 	if err != nil {
 		return err
 	}
@@ -70,6 +70,16 @@ func (a *app) loop(ctx context.Context, queue string, prefetch int) error {
 		}
 	}
 	return nil
+}
+
+// subscribeLoop tries again while the node is degraded. Such a node refuses new subscriptions, and keeps those that it has.
+func (a *app) subscribeLoop(ctx context.Context, queue string, prefetch int) (*bourse.Subscription, error) {
+	for {
+		sub, err := a.broker.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: prefetch})
+		if !errors.Is(err, bourse.ErrDiskFull) || !sleep(ctx, retryPause) {
+			return sub, err
+		}
+	}
 }
 
 // workSlowly takes no time at the end of a run, when the queue must be emptied.
