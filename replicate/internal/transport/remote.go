@@ -231,6 +231,10 @@ func (t *Transport) pingIfStale(r *remote) {
 
 // Flows reports whether Raft messages may flow to and from a member now.
 func (t *Transport) Flows(node uint64) bool {
+	// Dragonboat's senders outlive Disconnect. After a failed write they would acknowledge entries that this node has not stored.
+	if t.ctx.Err() != nil {
+		return false
+	}
 	v := t.env.Peers.View(node)
 	// The addresses are compared again, since the hello may have arrived before this node chose its own.
 	return v.Refusal == nil && t.raftAddressMismatch(v.Hello) == nil && t.env.Gate.Carries(node)

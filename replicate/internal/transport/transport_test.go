@@ -47,6 +47,43 @@ func TestFirstMessageAfterRestart(t *testing.T) {
 	}
 }
 
+// countingConn counts its writes, and discards them.
+type countingConn struct {
+	net.Conn
+	writes int
+}
+
+func (*countingConn) SetWriteDeadline(time.Time) error { return nil }
+
+func (c *countingConn) Write(b []byte) (int, error) {
+	c.writes++
+	return len(b), nil
+}
+
+// Dragonboat's senders outlive the transport, and after a failed write they get acknowledgements of entries that were not stored.
+func TestNoMessageLeavesAfterDisconnect(t *testing.T) {
+	from, _ := pinging(t, newTrioConfig(t).cfgs[0])
+	conn, batch := new(countingConn), numbered(1, 1)
+	unconnected := sender{t: from, ctx: t.Context(), to: from.remotes()[2], replicas: []uint64{batch.Requests[0].To}}
+	connected := unconnected
+	connected.conn = &outbound{conn: conn, scope: newScope(t.Context())}
+	_ = connected.SendMessageBatch(batch)
+	if conn.writes != 1 {
+		t.Fatalf("%d writes before Disconnect", conn.writes)
+	}
+
+	from.Disconnect()
+
+	_ = connected.SendMessageBatch(numbered(2, 1))
+	if conn.writes != 1 {
+		t.Error("a message has left on the open connection")
+	}
+	_ = unconnected.SendMessageBatch(numbered(3, 1))
+	if unconnected.dials > 0 {
+		t.Error("a sender has dialled")
+	}
+}
+
 func TestStrangersAreNotHeard(t *testing.T) {
 	c := newTrioConfig(t)
 	c.secure(t)
