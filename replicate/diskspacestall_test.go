@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
@@ -122,7 +121,7 @@ func testWorkDoesNotGuessShards(t *testing.T) {
 			}
 		})
 	}
-	time.Sleep(s.nodes[2].Lease() * 5 / 4)
+	passes(s.nodes[2].Lease() * 5 / 4)
 	s.disks[2].capacity.Store(largeDisk)
 	calls.Wait()
 }
