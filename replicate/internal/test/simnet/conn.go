@@ -19,15 +19,24 @@ type pipe struct {
 	from, to *Host
 	changed  sync.Cond
 	packets  []packet
-	bytes    int
+	bytes    int   // under way
+	written  int64 // since the connection was opened
 
-	writerClosed, readerClosed, reset bool
+	// number counts the connections of the network from 1. It is 0 in the pipe that leads back to the dialer.
+	number int
+	// back is the other direction of the connection.
+	back *pipe
+
+	writerClosed, readerClosed, reset, lost bool
 }
 
 type packet struct {
-	due  time.Time
+	sent time.Time
+	due  time.Time // zero while the packet is dropped for its size
 	data []byte
 }
+
+func (p *pipe) route() route { return route{p.from.ip, p.to.ip} }
 
 func (n *Network) newPipeLocked(from, to *Host) *pipe {
 	p := &pipe{from: from, to: to}
@@ -85,7 +94,7 @@ func (c *conn) fail(op string, err error) error {
 }
 
 // hearsLocked reports whether anything that the peer sends can arrive.
-func (c *conn) hearsLocked() bool { return !c.net.cuts[route{c.remote.Addr(), c.local.Addr()}] }
+func (c *conn) hearsLocked() bool { return !c.in.lost && !c.net.cuts[c.in.route()] }
 
 func (c *conn) Read(b []byte) (int, error) {
 	c.net.mu.Lock()
@@ -131,9 +140,13 @@ func (c *conn) Write(b []byte) (written int, err error) {
 			continue
 		}
 		data := bytes.Clone(b[written:min(len(b), written+windowBytes)])
-		due := time.Now().Add(Latency + c.net.delays[route{c.local.Addr(), c.remote.Addr()}])
-		p.packets = append(p.packets, packet{due: due, data: data})
+		next := packet{sent: time.Now(), data: data}
+		if len(data) <= MaxSmallBytes || !c.net.dropsLarge[p.route()] {
+			next.due = next.sent.Add(Latency + c.net.delays[p.route()])
+		}
+		p.packets = append(p.packets, next)
 		p.bytes += len(data)
+		p.written += int64(len(data))
 		written += len(data)
 		p.changed.Broadcast()
 	}

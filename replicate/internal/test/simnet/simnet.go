@@ -18,14 +18,15 @@ const Latency = 250 * time.Microsecond
 
 // Network connects hosts. Its methods, and those of its hosts and connections, may be called concurrently.
 type Network struct {
-	mu        sync.Mutex // guards below, and the fields of all hosts, listeners and pipes
-	names     map[string][]netip.Addr
-	listeners map[netip.AddrPort]*listener
-	cuts      map[route]bool
-	refusals  map[route]bool
-	delays    map[route]time.Duration
-	pipes     map[*pipe]bool
-	lastPort  uint16
+	mu         sync.Mutex // guards below, and the fields of all hosts, listeners and pipes
+	dropsLarge map[route]bool
+	names      map[string][]netip.Addr
+	listeners  map[netip.AddrPort]*listener
+	cuts       map[route]bool
+	refusals   map[route]bool
+	delays     map[route]time.Duration
+	pipes      map[*pipe]bool
+	dialed     int // how many connections there have been
 }
 
 // route is one direction between two machines.
@@ -34,12 +35,13 @@ type route struct{ from, to netip.Addr }
 // New returns an empty network.
 func New() *Network {
 	return &Network{
-		names:     map[string][]netip.Addr{},
-		listeners: map[netip.AddrPort]*listener{},
-		cuts:      map[route]bool{},
-		refusals:  map[route]bool{},
-		delays:    map[route]time.Duration{},
-		pipes:     map[*pipe]bool{},
+		dropsLarge: map[route]bool{},
+		names:      map[string][]netip.Addr{},
+		listeners:  map[netip.AddrPort]*listener{},
+		cuts:       map[route]bool{},
+		refusals:   map[route]bool{},
+		delays:     map[route]time.Duration{},
+		pipes:      map[*pipe]bool{},
 	}
 }
 
@@ -56,11 +58,12 @@ func (n *Network) change(f func()) {
 // Cut silently holds back all that one machine sends to another. Neither of them can open a connection to the other.
 func (n *Network) Cut(from, to netip.Addr) { n.change(func() { n.cuts[route{from, to}] = true }) }
 
-// Restore undoes Cut.
+// Restore undoes Cut, Refuse and DropLarge.
 func (n *Network) Restore(from, to netip.Addr) {
 	n.change(func() {
 		delete(n.cuts, route{from, to})
 		delete(n.refusals, route{from, to})
+		n.passLargeLocked(route{from, to})
 	})
 }
 
@@ -81,12 +84,15 @@ func (n *Network) Refuse(from, to netip.Addr) {
 	})
 }
 
-// Heal undoes all cuts, refusals and delays.
+// Heal undoes all cuts, refusals, delays and drops of large packets. A lost connection stays lost.
 func (n *Network) Heal() {
 	n.change(func() {
 		clear(n.cuts)
 		clear(n.refusals)
 		clear(n.delays)
+		for r := range n.dropsLarge {
+			n.passLargeLocked(r)
+		}
 	})
 }
 
@@ -222,9 +228,12 @@ func (h *Host) connect(to netip.AddrPort) (net.Conn, error) {
 	case l == nil || n.refusals[route{h.ip, to.Addr()}]:
 		return nil, syscall.ECONNREFUSED
 	}
-	n.lastPort++
-	from := netip.AddrPortFrom(h.ip, 1<<15|n.lastPort)
+	n.dialed++
+	from := netip.AddrPortFrom(h.ip, 1<<15|uint16(n.dialed))
 	out, in := n.newPipeLocked(h, l.host), n.newPipeLocked(l.host, h)
+	out.number = n.dialed
+	out.back = in
+	in.back = out
 	l.backlog = append(l.backlog, &conn{net: n, local: to, remote: from, in: out, out: in})
 	l.changed.Broadcast()
 	return &conn{net: n, local: from, remote: to, in: in, out: out}, nil

@@ -79,3 +79,49 @@ func TestResetDiscardsBytes(t *testing.T) {
 		require.ErrorIs(t, err, syscall.ECONNRESET)
 	})
 }
+
+func TestALargeWriteWaitsForItsRetransmission(t *testing.T) {
+	withPair(t, func(t *testing.T, p pair) {
+		start := time.Now()
+		p.DropLarge(p.a.IP(), p.b.IP())
+		for _, size := range []int{MaxSmallBytes, MaxSmallBytes + 1, 1} {
+			_, err := p.client.Write(make([]byte, size))
+			require.NoError(t, err)
+		}
+		require.NoError(t, p.client.Close())
+		require.NoError(t, p.server.SetReadDeadline(start.Add(time.Minute)))
+		got, err := io.ReadAll(p.server)
+		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+		require.Len(t, got, len("hello")+MaxSmallBytes)
+
+		p.Heal()
+		require.NoError(t, p.server.SetReadDeadline(time.Time{}))
+		got, err = io.ReadAll(p.server)
+		require.NoError(t, err)
+		require.Len(t, got, MaxSmallBytes+2)
+		require.Equal(t, 511*minRetransmission+Latency, time.Since(start))
+	})
+}
+
+func TestALostConnectionIsSilentForGood(t *testing.T) {
+	withPair(t, func(t *testing.T, p pair) {
+		_, err := p.a.Dial(t.Context(), "b:1")
+		require.NoError(t, err)
+		require.Empty(t, p.Connections(p.b.IP(), p.a.IP()))
+		open := p.Connections(p.a.IP(), p.b.IP())
+		require.Len(t, open, 2)
+		require.EqualValues(t, len("hello"), open[0].Bytes())
+
+		open[0].Lose()
+		p.Heal()
+		require.NoError(t, p.server.Close())
+		_, err = p.client.Write([]byte("anybody?"))
+		require.NoError(t, err)
+		require.NoError(t, p.client.SetReadDeadline(time.Now().Add(time.Hour)))
+		_, err = p.client.Read(make([]byte, 1))
+		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+		require.Equal(t, open, p.Connections(p.a.IP(), p.b.IP()))
+		require.NoError(t, p.client.Close())
+		require.Equal(t, open[1:], p.Connections(p.a.IP(), p.b.IP()))
+	})
+}
