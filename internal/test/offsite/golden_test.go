@@ -106,5 +106,13 @@ func TestGoldenChain(t *testing.T) {
 		h.disk = brokertest.ReadFiles(t, goldenDir+"/closed").Disk(t)
 		h.checkStart(outcome{jobs: strings.Join(want, " ")})
 		require.NotContains(t, h.log.String(), restored)
+
+		interrupted := brokertest.ReadFiles(t, goldenDir+"/closed")
+		delete(interrupted, "FORMAT")
+		interrupted["RESTORING"] = []byte("from a bucket\n") // This is what 14579dbb leaves if it crashes during a restore.
+		h = h.another()
+		h.bucket = goldenBucket(t)
+		h.disk = interrupted.Disk(t)
+		h.checkStart(outcome{jobs: strings.Join(want, " "), text: restored})
 	})
 }
