@@ -77,3 +77,74 @@ func TestNodesThatDieTogetherCountOneFailure(t *testing.T) {
 		})
 	}
 }
+
+// deaths is one way in which two of five nodes die, each with a delivery.
+type deaths struct {
+	gap      time.Duration    // between the two
+	restarts [2]time.Duration // how long each stays down; 0: for good
+	leader   int              // which of them leads the queue and the metadata group; 2: neither
+}
+
+// The first node's session ends with its restart or its lease. The second node is dead by then, so no program gets a message twice.
+func TestDeathsInAnyOrderCountOneFailure(t *testing.T) {
+	const s = time.Second
+	var all []deaths
+	for _, gap := range []time.Duration{0, 3 * s, 7 * s} {
+		for _, first := range []time.Duration{0, gap + s/10, gap + 2*s} {
+			for _, second := range []time.Duration{0, s / 10, 4 * s} {
+				for leader := range 3 {
+					all = append(all, deaths{gap: gap, restarts: [2]time.Duration{first, second}, leader: leader})
+				}
+			}
+		}
+	}
+	for i, d := range all {
+		if *long || i%14 == 11 {
+			simulateCase(t, fmt.Sprintf("%+v", d), d.countOneFailure)
+		}
+	}
+}
+
+func (d deaths) countOneFailure(t *testing.T) {
+	r, ctx := newMachineRoom(t, 5, 5), ctxOf(t)
+	all := r.form()
+	b := all[4].broker
+	r.ok(b.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Hour}))
+	r.lead(all[d.leader], 1)
+	r.lead(all[d.leader], r.groupOf("q"))
+	for _, in := range all[:2] {
+		sub, err := in.broker.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 10})
+		r.ok(err)
+		t.Cleanup(func() { _ = sub.Close() })
+	}
+	for range 2 {
+		_, err := b.Enqueue(ctx, "q", bourse.Message{})
+		r.ok(err)
+	}
+
+	var restarting sync.WaitGroup
+	for i, pause := range []time.Duration{0, d.gap} {
+		time.Sleep(pause)
+		if cfg := r.crash(all[i]); d.restarts[i] != 0 {
+			restarting.Go(func() {
+				time.Sleep(d.restarts[i])
+				r.run(cfg)
+			})
+		}
+	}
+	restarting.Wait()
+	until(t, "the consumers of the dead nodes are gone", func() bool {
+		passes(r.base.RTT)
+		stats, err := b.CurrentStats(ctx, "q")
+		return err == nil && stats.Consumers == 0
+	})
+
+	sub, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
+	r.ok(err)
+	for range 2 {
+		got, err := sub.Next(ctx)
+		r.ok(err)
+		require.Equal(t, 1, got.Failures)
+		r.ok(got.AckSync(ctx))
+	}
+}

@@ -33,6 +33,9 @@ type clusterNode struct {
 // atNextTick is clusterNode.renewed of a session that has begun since the last tick. After an outage, a node joins before the time jumps.
 const atNextTick = model.Instant(math.MaxInt64)
 
+// beforeLoss is clusterNode.renewed of a session that has not been renewed since another one was lost. Its node may have died too.
+const beforeLoss = model.Instant(-1)
+
 func (n *clusterNode) renew(now, until model.Instant) {
 	n.until = max(n.until, until)
 	n.renewed = now
@@ -52,6 +55,23 @@ type members struct {
 
 func (l *members) find(session uint32) int {
 	return slices.IndexFunc(l.all, func(m clusterNode) bool { return m.session == session })
+}
+
+// noteLoss is called when a session has ended other than by leaving.
+func (l *members) noteLoss() {
+	for i := range l.all {
+		l.all[i].renewed = beforeLoss
+	}
+}
+
+// SessionsInDoubt returns the sessions that have not been renewed since another one was lost.
+func (m *Machine) SessionsInDoubt() (sessions []uint32) {
+	for _, x := range m.members.all {
+		if x.renewed == beforeLoss {
+			sessions = append(sessions, x.session)
+		}
+	}
+	return sessions
 }
 
 // SessionEnded reports whether the session of a node has ended, as far as this machine knows.
@@ -199,6 +219,8 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 			return AnswerTooMany, out
 		case !had:
 			l.all = slices.Insert(l.all, at, clusterNode{})
+		default:
+			l.noteLoss()
 		}
 		l.given++
 		l.fresh += uint32(bit(!knowsTime))
@@ -261,6 +283,7 @@ func (m *Machine) endLeases(out []Effect) []Effect {
 	n := len(m.members.all)
 	m.members.all = slices.DeleteFunc(m.members.all, func(x clusterNode) bool { return x.until <= m.Now })
 	if len(m.members.all) < n {
+		m.members.noteLoss()
 		out = m.sessionsChanged(out)
 	}
 	return out

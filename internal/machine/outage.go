@@ -49,7 +49,8 @@ func (m *Machine) OutageEnded() model.Instant {
 	return m.members.outageEnded - m.Ahead
 }
 
-// RenewedSince reports whether a session has shown that its node is alive, both since the given time of m and since the last outage.
+// RenewedSince reports whether a session has shown that its node is alive: since the given time of m, since the last outage, and since the
+// last loss of another session.
 func (m *Machine) RenewedSince(session uint32, since model.Instant) bool {
 	i := m.members.find(session)
 	return i >= 0 && m.members.all[i].renewed >= max(since, m.members.outageEnded)

@@ -50,6 +50,25 @@ func TestOnlyARenewalShowsThatANodeIsAlive(t *testing.T) {
 	require.False(t, s.m.RenewedSince(session, 0))
 }
 
+func TestALossPutsTheOtherSessionsInDoubt(t *testing.T) {
+	s := sharedUnder(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})), RulesOutages)
+	other, leaving := s.joins(1, 1), s.joins(2, 1)
+	s.joins(3, 1)
+	s.apply(AppendLeave(nil, leaving))
+	require.Empty(t, s.m.SessionsInDoubt())
+
+	s.joins(3, 2)
+	require.Equal(t, []uint32{other}, s.m.SessionsInDoubt(), "after a restart")
+	require.False(t, s.m.RenewedSince(other, 0))
+	s.apply(AppendRenewLease(nil, other, time.Hour))
+	require.Empty(t, s.m.SessionsInDoubt())
+
+	for len(s.m.AllSessions()) > 1 {
+		s.passes(time.Second)
+	}
+	require.Equal(t, []uint32{other}, s.m.SessionsInDoubt(), "after the end of a lease")
+}
+
 func TestSessionsThatLeftAreRemembered(t *testing.T) {
 	for rules, remembers := range map[Rules]bool{RulesTaggedState: false, RulesOutages: true} {
 		s := sharedUnder(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})), rules)

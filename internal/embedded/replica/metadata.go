@@ -46,19 +46,11 @@ func (md *Metadata) Schedules() (all []model.ScheduleState, offset model.Instant
 	return all, m.Offset
 }
 
-// SessionEnded reports whether the session of a node has ended, as far as this replica knows. lost says that it has not left in order.
-func (md *Metadata) SessionEnded(session uint32) (ended, lost bool) {
+// InDoubt reports whether a session is among machine.Machine.SessionsInDoubt.
+func (md *Metadata) InDoubt(session uint32) bool {
 	md.state.Lock()
 	defer md.state.Unlock()
-	m := md.state.MachineLocked()
-	return m.SessionEnded(session), !m.SessionLeft(session)
-}
-
-// RenewedSince is machine.Machine.RenewedSince.
-func (md *Metadata) RenewedSince(session uint32, since model.Instant) bool {
-	md.state.Lock()
-	defer md.state.Unlock()
-	return md.state.MachineLocked().RenewedSince(session, since)
+	return slices.Contains(md.state.MachineLocked().SessionsInDoubt(), session)
 }
 
 // OwnedBy returns the exclusive queues of a session.

@@ -50,6 +50,7 @@ type clusterNode struct {
 	unconfirmed      unconfirmed              // owned by the goroutine that closes the broker
 	startedInLog     model.Instant            // started, in the time of the metadata group; owned by run
 	rules            machine.Rules            // of the metadata group, as Applied last saw them; guarded by its lock
+	inDoubt          []uint32                 // the same for Machine.SessionsInDoubt
 	receiptCursor    map[uint64]model.Receipt // by replica, where dropReceipts continues; owned by the goroutine of checkReceipts
 	receiptChecks    sync.WaitGroup           // has the goroutine of checkReceipts
 	checkingReceipts atomic.Bool              // the goroutine of checkReceipts is running

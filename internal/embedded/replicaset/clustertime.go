@@ -89,6 +89,7 @@ func (m *clusterNode) Applied(state *machine.Machine, entries []engine.Entry, le
 	if ended := state.OutageEnded(); ended != 0 {
 		m.outageEnded.Store(int64(ended))
 	}
+	m.followDoubts(state)
 	if !m.anyNode.Load() {
 		m.anyNode.Store(state.Shared)
 		m.wake()

@@ -35,6 +35,7 @@
 //   - singleprocess.go, clusternode.go, leaderonly.go: its implementations; the last serves old clusters and third-party engines
 //   - restored.go: the first start of a single process on a restored or an empty directory
 //   - session.go: a node's session, its lease and its consumers
+//   - endedsessions.go: removing the consumers of sessions that have ended
 //   - unconfirmed.go: the acks of a node that closes without a quorum
 //   - waiver.go: whether the next run may start suspects at once
 //   - clustertime.go, timeofday.go: the time of a cluster

@@ -1,6 +1,8 @@
 package replicaset
 
 import (
+	"slices"
+
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
@@ -12,38 +14,88 @@ func (m *clusterNode) noteStart() {
 	m.set.First.State.Look(func(state *machine.Machine) { m.startedInLog = min(started+state.Ahead, state.Now) })
 }
 
-// removeEndedSessions removes the consumers of ended sessions from a replica that is led here. It is called at every tick, because a
-// command of a dead node may arrive late and attach a consumer.
+// maxHeldLeases is for how many leases lost sessions may wait for others. Nodes that crash in turn would otherwise hold them for ever.
+const maxHeldLeases = 2
+
+// heldSessions says for each replica since when its lost sessions have been waiting, on the scale of leaseNow.
+type heldSessions map[*replica.Replica]model.Instant
+
+// removeEndedSessions removes the consumers of ended sessions from the replicas that are led here. It is called at every tick, because a
+// command of a dead node may arrive late and attach a consumer. before is the result of the previous call.
 //
-// The messages of a lost session must not go to the consumers of a node that died with it, where they would count a second failure. So
-// after an outage or the start of this node, lost sessions stay until each other session has renewed its lease or has ended too. That
-// takes at most a lease.
-func (m *clusterNode) removeEndedSessions(r *replica.Replica) {
-	var sessions []uint32
-	var together bool
-	r.State.Look(func(state *machine.Machine) {
-		if r != m.set.First && r.Leader.LeadingLocked() {
-			sessions = state.Sessions(nil)
-			together = state.DropsSessionsTogether()
+// The messages of a lost session must not go to the consumers of another dead node, where they would count a second failure. So lost
+// sessions stay until each other session in the replica has ended too, or has been renewed since the last loss, the last outage and the
+// start of this node. The nodes renew as soon as they see a loss, so that takes a round trip if they all live, and otherwise a lease.
+func (m *clusterNode) removeEndedSessions(before heldSessions) heldSessions {
+	held, now := heldSessions{}, m.leaseNow()
+	for _, r := range m.set.All() {
+		if r == m.set.First || !r.Leader.Elected() {
+			continue
 		}
-	})
-	metadata, own := m.set.First.Metadata, m.NodeSession()
-	var lostSessions []uint32
-	inDoubt := false
-	for _, session := range sessions {
-		switch ended, lost := metadata.SessionEnded(session); {
-		case ended && lost && together:
-			lostSessions = append(lostSessions, session)
-		case ended:
-			_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, lost) })
-		case session != own && !metadata.RenewedSince(session, m.startedInLog):
-			inDoubt = true
+		found := m.classifySessions(r)
+		for _, session := range found.left {
+			_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropSession(dst, at, session, false) })
+		}
+		since, waited := before[r]
+		if !waited {
+			since = now
+		}
+		switch {
+		case len(found.lost) == 0:
+		case !found.together:
+			for _, session := range found.lost {
+				dropLost(r, session)
+			}
+		case found.inDoubt && now-since < maxHeldLeases*model.Instant(m.node.Lease()):
+			held[r] = since
+		default:
+			dropLost(r, found.lost...)
 		}
 	}
-	if len(lostSessions) > 0 && !inDoubt {
-		_ = r.Log.Post(func(dst []byte, at model.Instant) []byte {
-			return machine.AppendDropLostSessions(dst, at, lostSessions)
-		})
+	return held
+}
+
+func dropLost(r *replica.Replica, sessions ...uint32) {
+	_ = r.Log.Post(func(dst []byte, at model.Instant) []byte { return machine.AppendDropLostSessions(dst, at, sessions) })
+}
+
+// replicaSessions is what the metadata group knows of the sessions that have consumers in a replica.
+type replicaSessions struct {
+	left, lost []uint32 // those that have ended in order, and the others that have ended
+	inDoubt    bool     // the node of one that has not ended may be dead
+	together   bool     // see machine.Machine.DropsSessionsTogether
+}
+
+func (m *clusterNode) classifySessions(r *replica.Replica) (found replicaSessions) {
+	var sessions []uint32
+	r.State.Look(func(state *machine.Machine) {
+		if r.Leader.LeadingLocked() {
+			sessions = state.Sessions(nil)
+			found.together = state.DropsSessionsTogether()
+		}
+	})
+	own := m.NodeSession()
+	m.set.First.State.Look(func(metadata *machine.Machine) {
+		for _, session := range sessions {
+			switch {
+			case metadata.SessionLeft(session):
+				found.left = append(found.left, session)
+			case metadata.SessionEnded(session):
+				found.lost = append(found.lost, session)
+			case session != own && !metadata.RenewedSince(session, m.startedInLog):
+				found.inDoubt = true
+			}
+		}
+	})
+	return found
+}
+
+// followDoubts wakes run when a session was lost, so that it renews the lease, and when others have renewed theirs, so that it removes the
+// lost session. The caller holds the lock of the metadata group.
+func (m *clusterNode) followDoubts(metadata *machine.Machine) {
+	if inDoubt := metadata.SessionsInDoubt(); !slices.Equal(inDoubt, m.inDoubt) {
+		m.inDoubt = inDoubt
+		m.wake()
 	}
 }
 

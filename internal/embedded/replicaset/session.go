@@ -156,6 +156,7 @@ func (m *clusterNode) keepAlive(session uint32, asked model.Instant) {
 	lease, trust := m.node.Lease(), m.trustPeriod()
 	first := m.set.First
 	round := m.renewalRound()
+	var held heldSessions
 	for reroutes := uint64(0); m.sleep(m.untilTick()); {
 		if first.Leader.Elected() {
 			_ = first.Log.Post(machine.AppendTick) // an error means that the log is closed
@@ -163,10 +164,10 @@ func (m *clusterNode) keepAlive(session uint32, asked model.Instant) {
 		for _, r := range m.set.All() {
 			if r.Leader.Elected() {
 				m.raiseRules(r)
-				m.removeEndedSessions(r)
 				r.WallClock.Sync() // so that the metadata group has the time of day when the majority of the clocks ends
 			}
 		}
+		held = m.removeEndedSessions(held)
 		m.clocks.NoteHeld(m.WallCorrection() - m.env.Clock.Correction())
 		m.checkReceipts()
 		m.traffic.measure(m.set)
@@ -176,7 +177,7 @@ func (m *clusterNode) keepAlive(session uint32, asked model.Instant) {
 			m.lapse(session)
 			return
 		}
-		if now-asked < model.Instant(lease)/renewAfter && round == m.renewalRound() {
+		if now-asked < model.Instant(lease)/renewAfter && round == m.renewalRound() && !first.Metadata.InDoubt(session) {
 			continue
 		}
 		round = m.renewalRound()
