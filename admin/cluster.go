@@ -131,7 +131,7 @@ func unlessNegative(n int64) *int64 {
 
 // clusterWarnings are the kinds of problem that need no immediate action. If they endanger the cluster, at_risk is reported too.
 var clusterWarnings = []string{
-	"unreachable", "rejoining", "newcomer_waits", "too_few_nodes", "too_few_groups", "disk_slow", "clock_skew", "old_release",
+	"unreachable", "rejoining", "broken_link", "newcomer_waits", "too_few_nodes", "too_few_groups", "disk_slow", "clock_skew", "old_release",
 	"other_definitions",
 }
 

@@ -35,8 +35,9 @@ func TestClusterResponses(t *testing.T) {
 		"members.2":{"node":"3","address":"c:1","state":"down","features":[],"replicas":0},"nodes.1":null,
 		"problems.0":{"kind":"no_majority","severity":"error","node":"3","reporter":"1","text":"why"},"problems.15.text":"newer: why"}`)
 	require.Equal(t, "no_majority at_risk single_copy under_replicated certificate other_cluster other_members duplicate_node "+
-		"stale_data disk_hung disk_errors disk_full out_of_files removed joining other memory_full unreachable rejoining newcomer_waits "+
-		"too_few_nodes too_few_groups disk_slow clock_skew old_release other_definitions unroutable", overview.column("problems", "kind"))
+		"stale_data disk_hung disk_errors disk_full out_of_files removed joining other memory_full unreachable rejoining broken_link "+
+		"newcomer_waits too_few_nodes too_few_groups disk_slow clock_skew old_release other_definitions unroutable",
+		overview.column("problems", "kind"))
 	overview.has(t, `{"problem_counts.at_risk":1,"problem_counts.disk_full":1,"problem_counts.memory_full":1}`)
 	view, err := os.ReadFile("webui/views/problems.js")
 	require.NoError(t, err)

@@ -89,6 +89,6 @@ func ProblemKinds() []string {
 	return []string{
 		"no_majority", "at_risk", "single_copy", "under_replicated", "unreachable", "certificate", "other_cluster", "other_members",
 		"duplicate_node", "stale_data", "disk_hung", "disk_errors", "disk_full", "out_of_files", "removed", "joining", "rejoining",
-		"newcomer_waits", "too_few_nodes", "too_few_groups", "disk_slow", "clock_skew", "old_release", "other_definitions",
+		"broken_link", "newcomer_waits", "too_few_nodes", "too_few_groups", "disk_slow", "clock_skew", "old_release", "other_definitions",
 	}
 }

@@ -294,6 +294,13 @@ groups:
         annotations:
           summary: "Node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} does not respond."
           description: "Check its process, its name in DNS and the network."
+      - alert: BourseLinkIsBroken
+        expr: bourse_cluster_problem{kind="broken_link"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The link from node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.from | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.from }}{{ end }} to node {{ with printf `bourse_cluster_member_info{node=%q}` $labels.node | query }}{{ . | first | label `name` }}{{ else }}{{ $labels.node }}{{ end }} is broken."
+          description: "A third node relays their traffic, and bourse cluster names it. Check the firewalls, routes and MTU between the two."
       - alert: BourseCertificateIsUnusable
         expr: bourse_cluster_problem{kind="certificate"} == 1
         for: 1m

@@ -322,6 +322,8 @@ tests:
       - {series: 'bourse_cluster_problem{instance="good",kind="at_risk",node="0"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="unreachable",node="3"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="unreachable",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="broken_link",node="3",from="1"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="broken_link",node="3",from="1"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="certificate",node="3"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="certificate",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="other_cluster",node="3"}', values: 1x120}
@@ -378,6 +380,13 @@ tests:
             exp_annotations:
               summary: "Node 3 does not respond."
               description: "Check its process, its name in DNS and the network."
+      - alertname: BourseLinkIsBroken
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: broken_link, node: "3", from: "1", severity: warning}
+            exp_annotations:
+              summary: "The link from node 1 to node 3 is broken."
+              description: "A third node relays their traffic, and bourse cluster names it. Check the firewalls, routes and MTU between the two."
       - alertname: BourseCertificateIsUnusable
         eval_time: 2h
         exp_alerts:

@@ -26,10 +26,15 @@ func (t *textWriter) cluster(c *bourse.ClusterStats) {
 	t.placement(c)
 	t.gauge("cluster_problems", "Problems of the cluster that this node knows of.", float64(len(c.Problems)))
 	if len(c.Problems) > 0 {
-		t.family("cluster_problem", "gauge", "1 while a problem lasts. Node 0 is the whole cluster, or a process that is not a member.")
+		t.family("cluster_problem", "gauge", "1 while a problem lasts. Node 0 is the whole cluster, or a process that is not a member. "+
+			"Only broken_link has the label from, the other end of the link.")
 	}
 	for _, p := range c.Problems {
-		t.sample("", 1, formatLabel("kind", p.Kind), nodeLabel(p.Node))
+		labels := []string{formatLabel("kind", p.Kind), nodeLabel(p.Node)}
+		if p.Kind == "broken_link" {
+			labels = append(labels, formatLabel("from", strconv.FormatUint(p.Reporter, 10)))
+		}
+		t.sample("", 1, labels...)
 	}
 }
 

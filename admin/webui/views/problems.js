@@ -31,6 +31,7 @@ export const kinds = {
   too_few_groups: { label: "too few groups", title: () => "Queues share too few Raft groups to use all nodes" },
   newcomer_waits: { label: "not ready", title: (p) => `A new node has yet to take over a vote or replicas${about(p)}` },
   unreachable: { label: "unreachable", title: (p) => `Node ${nodeOf(p)} is unreachable` },
+  broken_link: { label: "broken link", title: (p) => `The link from node ${p.reporter_name ?? p.reporter} to node ${nodeOf(p)} is broken` },
   certificate: { label: "certificate", title: (p) => `A certificate or secret does not work${about(p)}` },
   other_cluster: { label: "other cluster", title: (p) => `A node belongs to another cluster${about(p)}` },
   other_members: { label: "other members", title: (p) => `A node has a different member list${about(p)}` },

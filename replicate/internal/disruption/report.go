@@ -48,6 +48,7 @@ func (g *Guard) safety(table *membership.Table) safety.Cluster {
 
 func (g *Guard) safetyOf(r engine.Report, table *membership.Table) safety.Cluster {
 	s := safety.Cluster{Table: table, Layout: g.env.Cluster.Layout(), Nodes: map[uint64]safety.Node{}, Names: g.env.Cluster.Names()}
+	s.Links = g.env.Peers.AllLinks(g.env.NodeID, g.env.Cluster.PeerIDs())
 	for _, m := range r.Members {
 		node := safety.Node{State: m.State, MayBeUp: g.env.Cluster.MayBeUp(m.Node), LastContact: m.LastContact}
 		if m.State == engine.MemberDegraded && m.Disk == string(diskhealth.Failing) {

@@ -218,6 +218,10 @@ func (c census) up() int {
 	return c.count(func(m Member) bool { return m.State == engine.MemberUp && !m.spare })
 }
 
+func (c census) isUp(node uint64) bool {
+	return c.count(func(m Member) bool { return m.Node == node && m.State == engine.MemberUp }) > 0
+}
+
 // notUp lists the voters that are not up, apart from except. The result is "" or a suffix for a sentence, such as ": node 2 is down, node 3
 // is catching up".
 func (c census) notUp(except uint64) string {

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/placement"
 	"github.com/boursemq/bourse/replicate/internal/problems"
+	"github.com/boursemq/bourse/replicate/internal/safety"
 )
 
 // Report returns the state of the cluster as this node sees it. It does not wait for the network.
@@ -38,6 +39,10 @@ func (h *Monitor) Report() engine.Report {
 		r.Members = append(r.Members, m.MemberStats)
 	}
 	h.reportLayout(&r, c)
+	if r.NotSafeToStop == "" && h.env.Cluster.Table() == nil { // with a table, package disruption also knows the reservations
+		links := safety.Links(h.env.Peers.AllLinks(c.self, h.env.Cluster.PeerIDs()))
+		r.NotSafeToStop = links.WhyNeeded(c.self, c.isUp, c.names)
+	}
 	r.Elections = h.env.Elections()
 	if disk := h.env.Disk.Status().State; disk.Unusable() {
 		r.NotReady = fmt.Sprintf("the disk of node %s %s", c.names.Of(c.self), disk.Summary())

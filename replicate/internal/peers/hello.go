@@ -42,6 +42,7 @@ type Hello struct {
 	Zone     string         `json:",omitempty"` // Config.Zone
 	Leads    []LedGroup     `json:",omitempty"`
 	Beats    []Heartbeat    `json:",omitempty"`
+	Links    *LinkReport    `json:",omitempty"` // nil from a release that knows neither relays nor keep-alives
 
 	Landmarks []Landmark `json:",omitempty"`
 
@@ -89,6 +90,15 @@ type DiskReport struct {
 // ClockReport is the section of a hello with the wall clock of the node's broker.
 type ClockReport struct {
 	Wall model.Instant `json:",omitempty"` // 0 if no broker is open yet
+}
+
+// LinkReport is the section of a hello that says by which paths a node reaches the others.
+type LinkReport struct {
+	Direct  []uint64 `json:",omitempty"` // the members to which it relays, see View.IsRelayable
+	Relayed []uint64 `json:",omitempty"` // the members that it reaches only through a relay
+
+	// KeepAlive in the first hello of a connection asks that both ends send keep-alives on it, and close it when those stop.
+	KeepAlive bool `json:",omitempty"`
 }
 
 // LossReport is the section of a hello that lists the groups whose leader a node has lost.

@@ -22,6 +22,7 @@ const (
 type View struct {
 	Node           uint64
 	Address        string // where it is dialed now
+	Via            uint64 // the member through which it is dialed; 0 for the direct path
 	Contact        Contact
 	EarlierRelease bool // it runs a release that sends no hello
 	// Hello is the member's last hello with matching settings, even if package fencing refused it. It is nil if there was none since the
@@ -46,6 +47,31 @@ func (t *Table) View(node uint64) View {
 	v := t.views[node]
 	v.Node = node
 	return v
+}
+
+// Links returns the report on the paths to some members.
+func (t *Table) Links(members []uint64) *LinkReport {
+	report := new(LinkReport)
+	for _, node := range members {
+		switch v := t.View(node); {
+		case v.IsRelayable():
+			report.Direct = append(report.Direct, node)
+		case v.Contact == Up && v.Via != 0:
+			report.Relayed = append(report.Relayed, node)
+		}
+	}
+	return report
+}
+
+// AllLinks returns the reports of this node, which is self, and of those other members that have sent one.
+func (t *Table) AllLinks(self uint64, others []uint64) map[uint64]LinkReport {
+	all := map[uint64]LinkReport{self: *t.Links(others)}
+	for _, node := range others {
+		if h := t.View(node).Hello; h != nil && h.Links != nil {
+			all[node] = *h.Links
+		}
+	}
+	return all
 }
 
 // Changed returns a channel that is closed at the next hello or change of a contact. Call it before View, so that no change is missed.
@@ -112,6 +138,12 @@ func (v View) Serves() bool {
 
 // IsHeld reports whether Raft messages wait until one of the two nodes may vote.
 func (v View) IsHeld() bool { return v.Refusal != nil && v.Refusal.Kind == Held }
+
+// IsRelayable reports whether the member can be the next hop of a relayed connection: it answers on the direct path, its release knows
+// relays, and at most its right to vote is still open.
+func (v View) IsRelayable() bool {
+	return v.Contact == Up && v.Via == 0 && v.Hello != nil && v.Hello.Links != nil && (v.Refusal == nil || v.IsHeld())
+}
 
 // AcceptedHello returns the hello of a member that is up and exchanges Raft messages with this node, or nil.
 func (v View) AcceptedHello() *Hello {

@@ -20,6 +20,7 @@ type Kind string
 
 const (
 	Unreachable   Kind = "unreachable"    // a member does not answer
+	BrokenLink    Kind = "broken_link"    // two members reach each other only through a third
 	Certificate   Kind = "certificate"    // a certificate or a secret cannot work
 	OtherCluster  Kind = "other_cluster"  // a node has another Config.Cluster, or belongs to another cluster of the same name
 	OtherMembers  Kind = "other_members"  // a node has another Config.Members

@@ -16,6 +16,7 @@ type Cluster struct {
 	Table  *membership.Table
 	Layout *layout.Layout // nil if every member stores every queue
 	Nodes  map[uint64]Node
+	Links  Links
 	Names  engine.NodeNames
 }
 

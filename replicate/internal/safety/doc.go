@@ -11,6 +11,7 @@
 //  4. A waiting node also leaves room for those that asked before it. The first of them waits for no other, so there is no deadlock.
 //  5. A group with one replica, and one that has no majority anyway, keeps no node from stopping, since waiting would not help it. But
 //     the survivor of a revival waits, and so does the only replica of a group while it is copied to a second node.
+//  6. The last relay between two members whose link is broken does not stop, since their queues would stall.
 //
 // # Files
 //
@@ -18,5 +19,6 @@
 //   - cluster.go: the input
 //   - duty.go: what a newcomer has to take over before it is ready
 //   - stop.go: whether a node may stop
+//   - relay.go: whether two members need a node as their relay
 //   - redundancy.go: the problems of queues that have fewer replicas than they want
 package safety

@@ -10,7 +10,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
-// WhyNotStop returns why some group would lose its majority if a node stopped together with the holders of reservations, or "".
+// WhyNotStop returns why some group would lose its majority, or two members their last relay, if a node stopped together with the
+// holders of reservations. Otherwise it returns "".
 func (c Cluster) WhyNotStop(node uint64) string {
 	return c.whyNotWithout(node, func(uint64) bool { return false })
 }
@@ -60,7 +61,7 @@ func (c Cluster) whyNotWithout(node uint64, discounted func(uint64) bool) string
 		}
 	}
 	if stops == 0 {
-		return ""
+		return c.Links.WhyNeeded(node, up, c.Names)
 	}
 	return fmt.Sprintf("without node %s, %s would have too few replicas that are up and have caught up%s",
 		c.Names.Of(node), counted(stops, "Raft group"), because(missing))

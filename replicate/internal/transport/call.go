@@ -45,7 +45,11 @@ type Reply struct {
 func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, _ error) {
 	scope := newScope(ctx)
 	defer scope.release()
-	l, err := t.dialBare(0, address, scope)
+	var node uint64
+	if c.CatchUp != 0 || c.Inspect != 0 { // the other calls ask who is at the address
+		node, scope.via = t.relayedAt(address)
+	}
+	l, err := t.dialBare(node, address, scope)
 	if err != nil {
 		return r, err
 	}
@@ -79,6 +83,16 @@ func (t *Transport) Call(ctx context.Context, address string, c Call) (r Reply, 
 		return r, errors.New(problems.Printable(r.Failure, problems.MaxTextBytes))
 	}
 	return r, nil
+}
+
+// relayedAt returns the member at an address and its relay, or zeros unless that member is dialed through one.
+func (t *Transport) relayedAt(address string) (node, via uint64) {
+	for id := range t.remotes() {
+		if v := t.env.Peers.View(id); v.Via != 0 && t.env.Cluster.AddressOf(id) == address {
+			return id, v.Via
+		}
+	}
+	return 0, 0
 }
 
 func (r *Reply) wellFormed() bool {

@@ -106,12 +106,20 @@ func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
+// dialPath opens a stream of bytes to a member, on the path of the scope.
+func (t *Transport) dialPath(node uint64, address string, scope *scope) (net.Conn, error) {
+	if scope.via != 0 {
+		return t.dialRelay(scope.ctx, scope.via, node)
+	}
+	return t.dialTCP(scope.ctx, address)
+}
+
 // dialBare opens a connection, with TLS if that is configured, but sends no hello. The connection ends with the scope.
 func (t *Transport) dialBare(node uint64, address string, scope *scope) (*outbound, error) {
 	if t.env.Joins && !t.MayDial(address) {
 		return nil, fmt.Errorf("%q is not a loopback address, and Config.InsecureLoopback is set", address)
 	}
-	raw, err := t.dialTCP(scope.ctx, address)
+	raw, err := t.dialPath(node, address, scope)
 	if err != nil {
 		return nil, err
 	}
@@ -159,11 +167,17 @@ func (t *Transport) tlsError(node uint64, address string, err error) error {
 // dialWithHello opens a connection to a member and exchanges hellos. A refusal by the Gate of either node is not an error: it is returned
 // in outbound.refusal.
 func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*outbound, error) {
+	if scope.outgoing && scope.remote != nil {
+		defer time.AfterFunc(t.probeTimeout(), r.doubt.raise).Stop()
+	}
 	l, err := t.dialBare(r.node, address, scope)
 	if err != nil {
 		return nil, err
 	}
-	opening, answered := t.opening(&l.out, t.helloFor(r.node)), t.timeAnswer()
+	hello := t.helloFor(r.node)
+	hello.Links.KeepAlive = scope.watched
+	opening := t.opening(&l.out, hello)
+	answered := t.timeAnswer()
 	err = l.withSilenceTimeout(func() (err error) {
 		err = write(l.conn, opening)
 		if err == nil {
@@ -179,6 +193,9 @@ func (t *Transport) dialWithHello(r *remote, address string, scope *scope) (*out
 	switch {
 	case err == nil:
 		answered(l.answer)
+		if scope.watched && l.answer.Links != nil {
+			l.keepAlive(r)
+		}
 		return l, nil
 	case errors.Is(err, errCloseFrame): // only an earlier release replies so; a node that stops just closes the connection
 		l.drop()
@@ -230,8 +247,10 @@ func (t *Transport) connect(ctx context.Context, address string) (*outbound, err
 	if err != nil {
 		return nil, err
 	}
+	v := t.env.Peers.View(r.node)
 	scope := newScope(ctx)
-	l, err := t.dialWithHello(r, t.env.Peers.View(r.node).Address, scope)
+	scope.via = v.Via
+	l, err := t.dialWithHello(r, v.Address, scope)
 	if err != nil {
 		scope.release()
 		return nil, err
@@ -258,8 +277,8 @@ func (t *Transport) remoteAt(members map[uint64]string, address string) (*remote
 // dial opens a connection for Raft messages or a snapshot. It ends with ctx, and when the member restarts, moves or falls silent.
 func (t *Transport) dial(ctx context.Context, r *remote) (*outbound, error) {
 	scope := newScope(ctx)
-	scope.pending = true
-	l, err := t.dialWithHello(r, t.bind(r, scope), scope)
+	scope.lingers = true
+	l, err := t.dialForData(r, scope)
 	if err != nil {
 		scope.release()
 		return nil, err
@@ -270,6 +289,26 @@ func (t *Transport) dial(ctx context.Context, r *remote) (*outbound, error) {
 		return nil, errors.New(l.refusal.Text)
 	}
 	return l, nil
+}
+
+// dialForData opens a connection with keep-alives on the current path to a member.
+func (t *Transport) dialForData(r *remote, scope *scope) (*outbound, error) {
+	scope.pending = true
+	scope.watched = true
+	l, err := t.dialWithHello(r, t.bind(r, scope), scope)
+	if errors.Is(err, errSilent) {
+		t.noteUnreachable(r, scope, err) // the pings may be small enough to pass
+	}
+	return l, err
+}
+
+// keepAlive starts the keep-alives of a connection with a member. They end with drop.
+func (l *outbound) keepAlive(r *remote) {
+	closeRaw := l.drop
+	watched := newWatchedConn(l.conn)
+	stop := watched.start(closeRaw, r.doubt.raise)
+	l.conn = watched
+	l.drop = stop
 }
 
 // withSilenceTimeout runs f, which waits for the other node. If that node stays silent for SilenceTimeout, it closes the connection and

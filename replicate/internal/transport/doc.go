@@ -5,11 +5,13 @@
 // belongs to one process of its peer, and ends when that process restarts, moves or falls silent. The transport does not decide who the
 // members are: it follows a clustermap.Map, and writes what it learns into a peers.Table. Everything else that arrives goes to one Handler.
 //
+// Where the link to a member is broken, all connections to it go through a third member. Nothing above the transport has to know.
+//
 // # Goroutines
 //
-// There is one for each listener and each incoming connection, three for each other member, which ping it, search for it and forward
-// proposals to it, and a few for credentials, problems and the file of addresses. Dragonboat's messages are sent on its own goroutines.
-// Close ends all connections and waits for all goroutines.
+// There is one for each listener, each incoming connection and the keep-alives of each connection. Each other member has four, which ping
+// it, search for it, choose the path to it and forward proposals to it. A few more look after credentials, problems and the file of
+// addresses. Dragonboat's messages are sent on its own goroutines. Close ends all connections and waits for all goroutines.
 //
 // # Lock order
 //
@@ -28,6 +30,8 @@
 //   - handshake.go, mismatch.go: exchanging hellos, and comparing the settings in them
 //   - refusals.go: reporting refusals as problems
 //   - ping.go: pings, and the detection of dead and silent members
+//   - keepalive.go: the detection of a connection that has died alone
+//   - router.go, relay.go: choosing the path to a member, and connections through a third one
 //   - addressbook.go, sightings.go: where members are dialed, and where other processes were seen
 //   - tls.go, tlsproblems.go: mutual TLS, reloading credentials, and reporting what is wrong with them
 //   - merge.go: joining and dropping Raft messages

@@ -14,8 +14,8 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A connection between two nodes carries frames from the node that has dialed. Except in a tunnel, only answers go the other way. The
-// format is Dragonboat's:
+// A connection between two nodes carries frames from the node that has dialed. Except in a tunnel or a relay, only answers and
+// keep-alives go the other way. The format is Dragonboat's:
 //
 //	0   2  0xAE7D
 //	2   2  kind
@@ -34,12 +34,14 @@ const (
 	frameReplace  = 300 // a request of Replace, or its answer; Dragonboat has none
 	frameElided   = 400 // a pb.MessageBatch with elided entries, see elide.go; Dragonboat has none
 	frameHello    = 500 // a ping, or the answer to a hello; see handshake.go
-	frameWorking  = 501 // empty: a keep-alive while an answer is being prepared
+	frameWorking  = 501 // empty: a keep-alive while an answer is being prepared, and see keepalive.go
 	framePing     = 502 // empty: a ping without a hello, or its answer; only in a placed cluster
 	frameOffer    = 600 // announces a snapshot whose blocks come first; see package transfer
 	frameBlocks   = 601 // some of these blocks
 	frameCall     = 700 // a call or its reply; see call.go
 	frameTunnel   = 800 // messages between a proxy and a host; see tunnel.go
+	frameRelay    = 900 // asks for a relay to the member with an id, or answers that; see relay.go
+	frameRelayed  = 901 // says that the rest of the connection comes from the member with an id
 
 	maxFrameBytes = 128 << 20 // bytes of a body; Dragonboat sends up to 64 MiB of entries at once
 	PieceBytes    = 1 << 20   // bytes that are read or written at once
@@ -131,6 +133,10 @@ func write(conn net.Conn, b []byte) error { return writeWithin(conn, b, netTimeo
 
 // writeWithin writes b in pieces of PieceBytes, each with limit as its timeout.
 func writeWithin(conn net.Conn, b []byte, limit time.Duration) error {
+	if watched, ok := conn.(*watchedConn); ok {
+		watched.turn <- struct{}{}
+		defer func() { <-watched.turn }()
+	}
 	for piece := range slices.Chunk(b, PieceBytes) {
 		if err := conn.SetWriteDeadline(time.Now().Add(limit)); err != nil {
 			return err

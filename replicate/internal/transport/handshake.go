@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"encoding/json"
 	"slices"
 
@@ -16,6 +17,9 @@ import (
 const (
 	maxRefusalBytes = 4 << 10  // bytes of the text of a refusal
 	openingMark     = "hello " // precedes the first hello of a connection
+
+	// paddedHelloBytes is more than a packet holds, and less than TCP sends without waiting for an acknowledgement.
+	paddedHelloBytes = 10 << 10
 )
 
 // settings returns the section of a hello that anybody who passes TLS may see.
@@ -48,6 +52,7 @@ func (t *Transport) helloFor(to uint64) peers.Hello {
 			h.Moved[id] = address
 		}
 	}
+	h.Links = t.env.Peers.Links(t.env.Cluster.PeerIDs())
 	if t.env.Handler != nil {
 		h.Zone = t.env.Zone
 		t.env.Handler.Describe(&h, to)
@@ -67,9 +72,16 @@ func (t *Transport) SendHellos() {
 // that merely ends.
 func (t *Transport) opening(out *frames, h peers.Hello) []byte {
 	batch := pb.MessageBatch{
-		DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, SourceAddress: openingMark + string(h.Encode()),
+		DeploymentId: t.env.DeploymentID, BinVer: raftio.TransportBinVersion, SourceAddress: openingMark + string(padded(&h)),
 	}
 	return slices.Concat(out.encode(frameMessages, &batch, batch.SizeUpperLimit()), closeFrame)
+}
+
+// padded encodes the first hello of a connection or its answer, with trailing spaces. So no connection opens on a path that drops large
+// packets, where it would carry pings but no entries.
+func padded(h *peers.Hello) []byte {
+	text := h.Encode()
+	return append(text, bytes.Repeat([]byte{' '}, max(0, paddedHelloBytes-len(text)))...)
 }
 
 // decodeHello decodes and validates a hello. It returns ErrBadFrame for one that no node would send.

@@ -21,6 +21,8 @@ import (
 type Inbound struct {
 	*acceptedConn
 	t         *Transport
+	raw       net.Conn
+	relayed   bool // it comes through a relay
 	reader    *bufio.Reader
 	scope     *scope
 	from      *remote          // nil until the first frame
@@ -29,6 +31,8 @@ type Inbound struct {
 	snapshots SnapshotReceiver // nil if the transport has no handler
 	tunnel    TunnelEnd        // nil unless the connection is a tunnel
 	writing   sync.WaitGroup   // the writer of the tunnel
+	watched   *watchedConn     // conn, once the peer is authenticated
+	drop      func()           // closes the connection, and ends its keep-alives
 }
 
 // ErrRejected ends a connection without a log record. The cause is either harmless or has been reported as a problem.
@@ -40,14 +44,15 @@ var tlsRecord = []byte{0x16, 0x03}
 // serve handles the frames of an incoming connection until it ends or brings a bad frame. It reads no frame before the peer is
 // authenticated.
 func (t *Transport) serve(raw net.Conn) {
-	c := &Inbound{t: t, scope: newScope(t.ctx)}
+	c := &Inbound{t: t, raw: raw, scope: newScope(t.ctx)}
 	defer c.scope.release()
 	if t.env.Handler != nil {
 		c.snapshots = t.env.Handler.ReceiveSnapshots(c)
 		defer c.snapshots.Close()
 	}
 	defer c.closeTunnel()
-	defer closeWith(c.scope.ctx, raw)()
+	c.drop = closeWith(c.scope.ctx, raw)
+	defer func() { c.drop() }()
 	var err error
 	c.acceptedConn, err = t.authenticate(raw)
 	t.handshaking.leave(raw)
@@ -57,8 +62,15 @@ func (t *Transport) serve(raw net.Conn) {
 		}
 		return
 	}
-	t.established.enter(raw, maxEstablished)
-	defer t.established.leave(raw)
+	if stream, ok := raw.(*relayedConn); ok { // the connection from the relay counts as established
+		c.relayed = true
+		c.limitTo(stream.peer)
+	} else {
+		t.established.enter(raw, maxEstablished)
+		defer t.established.leave(raw)
+	}
+	c.watched = newWatchedConn(c.conn)
+	c.conn = c.watched
 	for c.reader = bufio.NewReaderSize(c.conn, 32<<10); err == nil; {
 		err = c.next()
 		if err == nil && c.from != nil {
@@ -113,6 +125,14 @@ func (c *Inbound) next() error {
 		}
 	case frameTunnel:
 		return c.serveTunnel(body)
+	case frameRelay:
+		return c.relay(body)
+	case frameRelayed:
+		return c.serveRelayed(body)
+	case frameWorking:
+		if c.hello != nil {
+			return nil
+		}
 	case frameCall:
 		return c.serveCall(body)
 	case frameHello:
@@ -164,11 +184,20 @@ func (c *Inbound) answerHello(text []byte) error {
 	if first {
 		t.pingIfStale(c.from)
 	}
+	if first && c.relayed && t.env.Peers.View(h.Node).Via == 0 {
+		c.from.doubt.raise() // the member has found the link broken, perhaps only for large packets
+	}
 	if err := c.deliverHeartbeats(h.Beats); err != nil {
 		return err
 	}
 	answer.Refusal = c.refusal
-	return write(c.conn, c.in.encodeBytes(frameHello, answer.Encode(), nil))
+	if !first {
+		return write(c.conn, c.in.encodeBytes(frameHello, answer.Encode(), nil))
+	}
+	if h.Links != nil && h.Links.KeepAlive {
+		c.drop = c.watched.start(c.drop, c.from.doubt.raise)
+	}
+	return write(c.conn, c.in.encodeBytes(frameHello, padded(&answer), nil))
 }
 
 // mismatch returns why the sender of a hello cannot be a member, whatever data it has. It returns nil for a member.

@@ -53,6 +53,7 @@ func (t *Transport) relink() (added, former []*remote) {
 		now[id] = before[id]
 		if now[id] == nil {
 			r := &remote{node: id, poked: make(chan struct{}, 1), scopes: map[*scope]struct{}{}}
+			r.doubt.raised = make(chan struct{}, 1)
 			r.forwards.filled = make(chan struct{}, 1)
 			r.ctx, r.cancel = context.WithCancel(t.ctx)
 			address := t.env.Cluster.Members()[id]
@@ -76,6 +77,7 @@ func (t *Transport) startPings(all []*remote) {
 		t.serving.Go(func() { t.pingLoop(r) })    // Close waits for it
 		t.serving.Go(func() { t.search(r) })      // likewise
 		t.serving.Go(func() { t.forwardLoop(r) }) // likewise
+		t.serving.Go((&router{t: t, to: r}).run)  // likewise
 	}
 }
 

@@ -108,7 +108,7 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 		case l.answer == nil:
 			l, err = t.pingEarlierRelease(r, l)
 		case empty:
-			_, err = l.exchange(framePing, nil)
+			_, err = t.exchange(r, l, framePing, nil)
 			if err == nil {
 				t.env.Peers.Touch(r.node)
 			}
@@ -124,7 +124,7 @@ func (t *Transport) pingOver(r *remote, address string, scope *scope) (pings int
 
 func (t *Transport) ping(r *remote, l *outbound) error {
 	h, answered := t.helloFor(r.node), t.timeAnswer()
-	answer, err := l.exchange(frameHello, h.Encode())
+	answer, err := t.exchange(r, l, frameHello, h.Encode())
 	if err == nil {
 		_, err = t.acceptAnswer(r, l, answer)
 	}
@@ -143,7 +143,8 @@ func (t *Transport) timeAnswer() (answered func(*peers.Hello)) {
 }
 
 // exchange sends a frameHello or a framePing, and returns the answer.
-func (l *outbound) exchange(kind uint16, body []byte) (answer *peers.Hello, _ error) {
+func (t *Transport) exchange(r *remote, l *outbound, kind uint16, body []byte) (answer *peers.Hello, _ error) {
+	defer time.AfterFunc(t.probeTimeout(), r.doubt.raise).Stop()
 	err := l.withSilenceTimeout(func() error {
 		if err := write(l.conn, l.out.encodeBytes(kind, body, nil)); err != nil {
 			return err
@@ -185,8 +186,8 @@ func (t *Transport) pingEarlierRelease(r *remote, old *outbound) (*outbound, err
 	return l, err
 }
 
-// search tries the other addresses of a member while that member does not answer. It runs until the member is removed or the transport
-// closes.
+// search tries the other addresses of a member while that member does not answer on the direct path. It runs until the member is removed
+// or the transport closes.
 func (t *Transport) search(r *remote) {
 	for {
 		pings, _ := t.pingIntervals()
@@ -198,7 +199,7 @@ func (t *Transport) search(r *remote) {
 		case <-r.ctx.Done():
 			return
 		}
-		if t.env.Peers.View(r.node).Contact == peers.Up {
+		if v := t.env.Peers.View(r.node); v.Contact == peers.Up && v.Via == 0 {
 			continue
 		}
 		var attempts sync.WaitGroup
@@ -216,14 +217,18 @@ func (t *Transport) search(r *remote) {
 	}
 }
 
-// noteUnreachable records why an attempt to reach a member has failed. It returns false if the attempt was cancelled, and so says nothing
-// about the member.
+// noteUnreachable records why an attempt to reach a member has failed. It returns false if that says nothing about the member: the
+// attempt was cancelled, or its connection has died alone.
 func (t *Transport) noteUnreachable(r *remote, attempt *scope, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if attempt.ctx.Err() != nil {
 		return false
 	}
+	if errors.Is(err, errSilent) && r.doubt.wasSettledLately() {
+		return false
+	}
+	r.doubt.raise()
 	now := peers.Silent
 	unfit, refused := errors.AsType[wrongPeerError](err)
 	switch {

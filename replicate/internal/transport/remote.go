@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
 )
 
 // remote is the state of the connections with one member. The part that other packages need is published in the peer table.
@@ -19,6 +20,7 @@ type remote struct {
 	poked      chan struct{} // makes pingLoop ping or dial now
 	recoveries atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of senders
 	forwards   forwardQueue
+	doubt      doubt
 
 	helloMu  sync.Mutex // guards helloSeq, and is held while a hello is put together, so that a higher Seq means newer contents
 	helloSeq uint64
@@ -43,6 +45,12 @@ type scope struct {
 	cancel context.CancelFunc
 	remote *remote // the member that it is bound to, or nil; used only by the owner of the scope
 
+	// The owner sets these before it binds the scope.
+	outgoing bool   // this node dials
+	via      uint64 // the relay through which it dials; 0 for the direct path
+	watched  bool   // the connection carries data, so it gets keep-alives
+	lingers  bool   // it may stay on a relay when the direct path works again, since closing it would lose messages
+
 	// remote.mu guards these.
 	start   uint64 // Hello.Start of the peer; 0 if it is not known yet, or for an earlier release
 	pending bool   // no answer has come yet, so the peer may be a process that has just started
@@ -63,12 +71,15 @@ func (c *scope) release() {
 	}
 }
 
-// bind binds the scope of a connection attempt to a member, and returns the address to dial.
+// bind binds the scope of a connection attempt to a member and to its current path, and returns the address to dial.
 func (t *Transport) bind(r *remote, c *scope) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	v := t.env.Peers.View(r.node)
+	c.outgoing = true
+	c.via = v.Via
 	r.bindLocked(c)
-	return t.env.Peers.View(r.node).Address
+	return v.Address
 }
 
 func (r *remote) bindLocked(c *scope) {
@@ -150,6 +161,9 @@ func (t *Transport) acceptHello(h *peers.Hello, via *scope, dialed string) *peer
 		r.wrongPeer = nil
 	}
 	t.publishLocked(r, func(v *peers.View) {
+		if v.Address != address {
+			v.Via = 0 // the direct path to the new address has not failed
+		}
 		v.Address = address
 		v.Hello = h
 		v.EarlierRelease = false
@@ -195,6 +209,7 @@ func (t *Transport) acceptEarlierRelease(r *remote, via *scope, dialed string) *
 		r.wrongPeer = nil
 		t.publishLocked(r, func(v *peers.View) {
 			v.Address = dialed
+			v.Via = 0
 			v.Contact = peers.Up
 			v.Failure = nil
 			v.Heard = time.Now()
@@ -217,8 +232,11 @@ func (t *Transport) publishLocked(r *remote, change func(*peers.View)) {
 	if was.Refusal != nil && (is.Refusal == nil || t.problemKey(is.Refusal, r.node) != t.problemKey(was.Refusal, r.node)) {
 		t.clearRefusal(was.Refusal, r.node)
 	}
-	if is.Contact == peers.Up && is.Refusal == nil && (was.Contact != peers.Up || was.Refusal != nil) {
+	if is.Exchanges() && !was.Exchanges() || is.Via != was.Via {
 		r.recoveries.Add(1)
+	}
+	if was.Via != 0 && is.Via == 0 {
+		t.env.Problems.Clear(problems.BrokenLink, r.node)
 	}
 }
 

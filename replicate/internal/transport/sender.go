@@ -47,6 +47,7 @@ func (s *sender) SendMessageBatch(batch pb.MessageBatch) error {
 		case <-s.conn.ended:
 			s.lost(s.conn.endErr)
 		default:
+			s.leaveRelay()
 		}
 	}
 	if !s.t.Flows(s.to.node) {
@@ -77,6 +78,20 @@ func (s *sender) SendMessageBatch(batch pb.MessageBatch) error {
 		s.lost(err)
 	}
 	return nil
+}
+
+// leaveRelay closes a relayed connection if the direct path works again. It first waits until the messages on it have arrived.
+func (s *sender) leaveRelay() {
+	if s.conn.scope.via == 0 || s.t.env.Peers.View(s.to.node).Via != 0 {
+		return
+	}
+	if write(s.conn.conn, closeFrame) == nil {
+		select {
+		case <-s.conn.ended:
+		case <-time.After(s.t.env.Timing.Election() / 2): // the heartbeats of all groups wait meanwhile
+		}
+	}
+	s.Close()
 }
 
 // redial opens a connection, unless the backoff is still running. It leaves a silent member to pingLoop, so that no messages pile up behind

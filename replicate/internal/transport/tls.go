@@ -140,6 +140,16 @@ func (p *acceptedConn) is(node uint64) bool {
 	return p.any && node != 0 || slices.Contains(p.nodes, node)
 }
 
+// limitTo lets the peer act as at most one member.
+func (p *acceptedConn) limitTo(node uint64) {
+	allowed := p.is(node)
+	p.any = false
+	p.nodes = nil
+	if allowed {
+		p.nodes = []uint64{node}
+	}
+}
+
 // authenticate runs the server's side of the TLS handshake, and finds the members as which the peer may act: those whose hosts its
 // certificate names. With a secret or without TLS, that is any member. The error matches io.EOF if no handshake began, so that probes and
 // port scans are not logged.

@@ -45,6 +45,7 @@ type Transport struct {
 	sockets                  sockets
 	book                     addressBook
 	handshaking, established connLimit // incoming connections before their handshake is done, and after it
+	relays                   relayLimit
 	tls                      tlsState
 	refusals                 refusalProblems
 	elider                   elider

@@ -42,8 +42,7 @@ func (t *Transport) OpenTunnel(node uint64, open func(ctx context.Context) Tunne
 
 // runTunnel connects to a member, and passes its frames to user until the tunnel ends.
 func (t *Transport) runTunnel(r *remote, scope *scope, user TunnelEnd) error {
-	scope.pending = true
-	l, err := t.dialWithHello(r, t.bind(r, scope), scope)
+	l, err := t.dialForData(r, scope)
 	if err != nil {
 		return err
 	}
@@ -56,6 +55,9 @@ func (t *Transport) runTunnel(r *remote, scope *scope, user TunnelEnd) error {
 		kind, body, err := (&frames{checksummed: l.in.checksummed}).read(in) // a new buffer each time, since deliveries keep it
 		if err != nil {
 			return err
+		}
+		if kind == frameWorking {
+			continue
 		}
 		if kind != frameTunnel || !t.Flows(r.node) {
 			return ErrRejected
