@@ -136,6 +136,7 @@ func (n *Node) wireTransport(gate fencing.FeatureGate, h transport.Handler) {
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Followers: n.followers, Gate: n.identity, Handler: h,
 		Shortages:    n.shortages,
 		Asking:       n.clocks.Asking,
+		Reconnected:  func(node uint64) { n.groups.Reconnected(node) },
 		Standing:     func() *membership.Standing { return n.arbiter.Standing() },
 		Inspect:      func(groupID uint64) ([]byte, error) { return n.reviver.Inspect(groupID) },
 		DeploymentID: rafthost.DeploymentID(cfg.Cluster),

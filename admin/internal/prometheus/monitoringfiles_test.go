@@ -66,7 +66,8 @@ func TestMetricsInFiles(t *testing.T) {
 		"cluster_has_leader": 1, "cluster_lag_entries": 5, "cluster_leaderless_queues": 3, `cluster_queues_led{node="2"}`: 4,
 		`cluster_member_up{node="1"}`: 1, `cluster_member_up{node="2"}`: 0, `cluster_member_up{node="3"}`: 0,
 		`cluster_member_lag_entries{node="2"}`: 70, `cluster_member_last_contact_seconds{node="2"}`: 1.5,
-		`cluster_member_disk_available_bytes{node="2"}`: 0, "cluster_problems": 26, "cluster_elections_total": 7,
+		`cluster_member_disk_available_bytes{node="2"}`: 0, "cluster_problems": 27, "cluster_elections_total": 7,
+		`cluster_problem{kind="broken_link",node="3",from="1"}`: 1,
 	})
 	s.Has(t, map[string]float64{`cluster_moves{reason="rebuild"}`: 0, `cluster_moves{reason="share"}`: 1})
 	require.NotContains(t, s.Series, `cluster_member_lag_entries{node="3"}`, "it is not known")

@@ -94,6 +94,7 @@ type Log struct {
 	campaign      atomic.Pointer[campaign]  // nil unless this node tries to become the first leader
 	machineLeads  bool                      // the machine was told Lead(true); guarded by the replica's lock
 	leaderChanges atomic.Uint64             // counts the changes of the leader that Dragonboat's listener has reported
+	reconnected   atomic.Bool               // a connection to the leader was replaced since presumedLost last looked
 	caughtUpAt    atomic.Uint64             // leaderChanges+1 at the start of the last successful CatchUp, or 0
 
 	mu            sync.Mutex // guards the fields below; taken after the replica's lock

@@ -331,6 +331,21 @@ func (r *Registry) LeaderUpdated(info raftio.LeaderInfo) {
 	r.env.Events.LeaderUpdated(info.ShardID, info.Term, leader, info.LeaderID != 0)
 }
 
+// Reconnected makes the replicas that follow a node repeat their requests now, since a lost connection may have taken them along. Their
+// timeouts would add seconds to the pause, and a lease could lapse meanwhile.
+func (r *Registry) Reconnected(node uint64) {
+	for _, l := range r.AllHosted() {
+		l.mu.Lock()
+		follows := l.hint.leader == node
+		l.mu.Unlock()
+		if follows {
+			l.reconnected.Store(true)
+			l.EndTerm()
+			l.Poke()
+		}
+	}
+}
+
 // Elections returns how many new leaders the replicas of this node have seen.
 func (r *Registry) Elections() uint64 { return r.elections.Load() }
 

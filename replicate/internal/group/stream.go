@@ -75,6 +75,7 @@ func (l *Log) beginStream(now time.Time) {
 // caller holds l.mu.
 func (l *Log) presumedLost(now time.Time) bool {
 	s := &l.streaming
+	reconnected := l.reconnected.Swap(false)
 	if len(l.inFlight) == 0 {
 		return false
 	}
@@ -83,7 +84,7 @@ func (l *Log) presumedLost(now time.Time) bool {
 		s.first = first
 		s.sentAt = now
 	}
-	if l.leaderChanges.Load() == s.leaderChanges && now.Sub(s.sentAt) < s.timeout {
+	if !reconnected && l.leaderChanges.Load() == s.leaderChanges && now.Sub(s.sentAt) < s.timeout {
 		return false
 	}
 	s.timeout = min(2*s.timeout, 8*l.env.Timing.Request())

@@ -72,6 +72,25 @@ func madeUp(voters int, members string, groups ...string) (Cluster, []engine.Nee
 	return c, needs
 }
 
+func TestTheLastRelayStays(t *testing.T) {
+	links := Links{
+		1: {Direct: []uint64{3, 4}, Relayed: []uint64{2}},
+		2: {Direct: []uint64{3, 4}, Relayed: []uint64{1}},
+		3: {Direct: []uint64{1, 2, 4}},
+		4: {Direct: []uint64{1, 2, 3}},
+	}
+	for members, want := range map[string]string{
+		"V V S S":  "",
+		"V V S Sh": "the link from node 1 to node 2 is broken, and only node 3 can relay",
+		"V V S Sd": "only node 3 can relay",
+		"V Vd S S": "",
+	} {
+		c, _ := madeUp(2, members)
+		c.Links = links
+		requireText(t, want, c.WhyNotStop(3), members)
+	}
+}
+
 func requireText(t *testing.T, want, got string, about any) {
 	t.Helper()
 	if (got == "") != (want == "") || !strings.Contains(got, want) {

@@ -50,6 +50,9 @@ type Env struct {
 	// Asking is called before a hello is sent, and its result with the accepted answer. It may be nil.
 	Asking func() (answered func(*peers.Hello))
 
+	// Reconnected is called when a connection for Raft messages to a member has replaced one that was lost. It may be nil.
+	Reconnected func(node uint64)
+
 	// Standing returns Reply.Standing. It may be nil.
 	Standing func() *membership.Standing
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -157,14 +156,13 @@ func (p *router) mayNeedCheck(v peers.View) bool {
 	return v.Contact != peers.Refused && len(p.relays()) > 0
 }
 
-// relays returns the members that offer a relay, in random order.
+// relays returns the members that offer a relay. The order of a map differs each time, so repeated checks try them all.
 func (p *router) relays() (all []uint64) {
 	for id, r := range p.t.remotes() {
 		if v := p.t.env.Peers.View(id); v.IsRelayable() && slices.Contains(v.Hello.Links.Direct, p.to.node) && !r.doubt.isOpen() {
 			all = append(all, id)
 		}
 	}
-	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all
 }
 

@@ -26,6 +26,7 @@ type sender struct {
 	dialAt     time.Time // no further attempt before
 	warnAt     time.Time // no further log record before
 	merger     merger    // of conn
+	broken     bool      // the last connection has ended, perhaps with messages on it
 }
 
 // GetConnection implements raftio.ITransport.
@@ -43,6 +44,7 @@ func (s *sender) SendMessageBatch(batch pb.MessageBatch) error {
 	if s.conn != nil {
 		select {
 		case <-s.conn.scope.ctx.Done():
+			s.broken = true
 			s.Close()
 		case <-s.conn.ended:
 			s.lost(s.conn.endErr)
@@ -108,10 +110,15 @@ func (s *sender) redial() (err error) {
 	s.conn, err = s.t.dial(s.ctx, s.to)
 	s.dials = min(s.dials+1, maxDialRTT)
 	s.dialAt = time.Now().Add(time.Duration(s.dials) * s.t.env.Timing.RTT)
+	if err == nil && s.broken && s.t.env.Reconnected != nil {
+		s.broken = false
+		s.t.env.Reconnected(s.to.node)
+	}
 	return err
 }
 
 func (s *sender) lost(why error) {
+	s.broken = true
 	s.Close()
 	if now := time.Now(); s.ctx.Err() == nil && !now.Before(s.warnAt) {
 		s.warnAt = now.Add(warnInterval)
