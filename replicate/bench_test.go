@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
+	"net"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -129,13 +131,17 @@ func (s side) alone(n int) (took []float64) {
 	return took
 }
 
-func startOnDisk(b *testing.B) *cluster {
+// startOnDisk starts three nodes, after each of changes has been applied to their cluster.
+func startOnDisk(b *testing.B, changes ...func(*cluster)) *cluster {
 	dir := b.TempDir() // first, so that it is removed after the nodes are closed
 	c := newCluster(b)
 	for i := range c.cfgs {
 		c.cfgs[i].Dir = filepath.Join(dir, fmt.Sprint(i))
 	}
 	c.log = func(_ int, o *raftlog.Options) { *o = raftlog.Options{} }
+	for _, change := range changes {
+		change(c)
+	}
 	benchMust(c.start())
 	for _, n := range c.nodes {
 		firstLeads(n)
@@ -165,8 +171,8 @@ func startDragonboat(b *testing.B, w scenario, body []byte) []way {
 	}
 }
 
-func startBrokersOnDisk(b *testing.B, w scenario, body []byte) []way {
-	c, all, ctx := startOnDisk(b), make([]*bourse.Broker, 3), b.Context()
+func startBrokersOnDisk(b *testing.B, w scenario, body []byte, changes ...func(*cluster)) []way {
+	c, all, ctx := startOnDisk(b, changes...), make([]*bourse.Broker, 3), b.Context()
 	for i, n := range c.nodes {
 		var err error
 		all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n})
@@ -211,7 +217,7 @@ func (w scenario) measure(b *testing.B, ways []way) {
 		}
 		b.ReportMetric(figures[i], ways[i].name+w.unit)
 	}
-	b.ReportMetric(figures[1]/figures[0], "others/leader")
+	b.ReportMetric(figures[1]/figures[0], ways[1].name+"/"+ways[0].name)
 }
 
 func BenchmarkThreeNodes(b *testing.B) {
@@ -228,5 +234,29 @@ func BenchmarkThreeNodes(b *testing.B) {
 		b.Run(w.name, func(b *testing.B) {
 			w.measure(b, append(startBrokersOnDisk(b, w, body), startDragonboat(b, w, body)...))
 		})
+	}
+}
+
+// BenchmarkRelay compares two clusters with TLS. In the second, the link between the leader and the publisher's node is broken.
+func BenchmarkRelay(b *testing.B) {
+	body := make([]byte, 1024)
+	_, _ = rand.Read(body) // it never fails
+	w := scenario{"", "/s", 1, 20_000, func(s side, n int) []float64 { s.cycle(n, 0); return nil }}
+	direct := startBrokersOnDisk(b, w, body, (*cluster).shareSecret)[1]
+	direct.name = "direct"
+	relayed := startBrokersOnDisk(b, w, body, (*cluster).shareSecret, breakFirstLink)[1]
+	relayed.name = "relayed"
+	w.measure(b, []way{direct, relayed})
+}
+
+// breakFirstLink keeps the first two nodes from dialing each other.
+func breakFirstLink(c *cluster) {
+	for i := range 2 {
+		c.cfgs[i].seams.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			if address == c.cfgs[1-i].RaftAddress {
+				return nil, syscall.EHOSTUNREACH
+			}
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		}
 	}
 }

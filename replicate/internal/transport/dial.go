@@ -275,9 +275,9 @@ func (t *Transport) remoteAt(members map[uint64]string, address string) (*remote
 }
 
 // dial opens a connection for Raft messages or a snapshot. It ends with ctx, and when the member restarts, moves or falls silent.
-func (t *Transport) dial(ctx context.Context, r *remote) (*outbound, error) {
+func (t *Transport) dial(ctx context.Context, r *remote, ends pathEnd) (*outbound, error) {
 	scope := newScope(ctx)
-	scope.lingers = true
+	scope.ends = ends
 	l, err := t.dialForData(r, scope)
 	if err != nil {
 		scope.release()

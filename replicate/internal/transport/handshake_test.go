@@ -105,7 +105,7 @@ func testStrangerLeavesMemberAlone(t *testing.T) {
 	one, _ := pinging(t, c.cfgs[0])
 	two, _ := pinging(t, c.cfgs[1])
 	awaitContact(t, one, 2, peers.Up)
-	line, err := one.dial(t.Context(), one.remotes()[2])
+	line, err := one.dial(t.Context(), one.remotes()[2], endsAfterFailure)
 	l.OK(err)
 	defer line.hangUp()
 	staging := movedTo(c.cfgs[1], testkit.FreeAddress(t))
@@ -186,7 +186,7 @@ func TestAnswerIsLimited(t *testing.T) {
 		}
 	})
 	one, _ := rawTransport(t, c.cfgs[0])
-	if _, err := one.dial(ctx, one.remotes()[2]); err == nil || !strings.Contains(err.Error(), "is no node") {
+	if _, err := one.dial(ctx, one.remotes()[2], endsAfterFailure); err == nil || !strings.Contains(err.Error(), "is no node") {
 		t.Errorf("after a header with too large a size: %v", err)
 	}
 }

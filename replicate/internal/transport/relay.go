@@ -89,15 +89,15 @@ func (t *Transport) dialRelay(ctx context.Context, via, to uint64) (net.Conn, er
 
 var errNoDirectPath = errors.New("there is no direct path to it")
 
-// dialHop opens a direct connection to a member, and sends a frame with the id of a node. The connection ends with ctx, and with the
-// direct path. Its drop also releases its scope.
+// dialHop opens a direct connection to a member, and sends a frame with the id of a node. The connection ends with ctx. Its drop also
+// releases its scope.
 func (t *Transport) dialHop(ctx context.Context, to uint64, kind uint16, node uint64) (*outbound, error) {
 	r := t.remotes()[to]
 	if r == nil {
 		return nil, errNoDirectPath
 	}
 	scope := newScope(ctx)
-	scope.lingers = true
+	scope.ends = endsByItself
 	address := t.bind(r, scope)
 	if scope.via != 0 || !t.env.Peers.View(to).IsRelayable() || r.doubt.isOpen() {
 		scope.release()

@@ -17,6 +17,7 @@ import (
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/test/simnet"
@@ -279,6 +280,20 @@ func TestFlappingLinkStaysBypassed(t *testing.T) {
 			}
 			m.Heal()
 			m.flowsFor(12*time.Second, noPause)
+		}
+	})
+}
+
+func TestSnapshotOutlastsAChangeOfThePath(t *testing.T) {
+	testkit.Simulate(t, func(t *testing.T) {
+		m := newMesh(t, 3, false).startAll()
+		l, err := m.nodes[1].dial(t.Context(), m.nodes[1].remotes()[2], endsByItself)
+		testkit.Must(err)
+		defer l.hangUp()
+		m.Delay(ipOf(1), ipOf(2), 1500*time.Millisecond) // as behind a full buffer
+		testkit.Passes(10 * time.Second)
+		if v := m.view(1, 2); v.Via != 3 || chansync.IsClosed(l.ended) {
+			t.Errorf("the connection has ended with %v, and the member is %+v", l.scope.ctx.Err(), v)
 		}
 	})
 }

@@ -49,12 +49,25 @@ type scope struct {
 	outgoing bool   // this node dials
 	via      uint64 // the relay through which it dials; 0 for the direct path
 	watched  bool   // the connection carries data, so it gets keep-alives
-	lingers  bool   // it may stay on a relay when the direct path works again, since closing it would lose messages
+	ends     pathEnd
 
 	// remote.mu guards these.
 	start   uint64 // Hello.Start of the peer; 0 if it is not known yet, or for an earlier release
 	pending bool   // no answer has come yet, so the peer may be a process that has just started
 }
+
+// pathEnd says when a change of the path closes an outgoing connection.
+type pathEnd int
+
+const (
+	// endsAtOnce is for pings and tunnels, which lose nothing by it.
+	endsAtOnce pathEnd = iota
+	// endsAfterFailure is for Raft messages. At the return to the direct path their sender leaves the relay by itself, and loses none.
+	endsAfterFailure
+	// endsByItself is for snapshots, and for the hops that may carry one. A snapshot can fill a slow link until that seems broken, and would
+	// then start again on each new path.
+	endsByItself
+)
 
 func newScope(ctx context.Context) *scope {
 	c := new(scope)

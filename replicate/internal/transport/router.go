@@ -227,7 +227,7 @@ func (p *router) tryReturn() {
 		return
 	}
 	p.returned = time.Now()
-	p.publish(v, 0, nil, func(c *scope) bool { return !c.lingers })
+	p.publish(v, 0, nil, func(c *scope) bool { return c.ends == endsAtOnce })
 }
 
 // choose makes a path that has just worked the current one. before is the view with which the check began, and why the failure of the
@@ -248,7 +248,7 @@ func (p *router) choose(before peers.View, via uint64, why error) {
 			p.needed = flapProbes
 		}
 	}
-	p.publish(before, via, why, everyScope)
+	p.publish(before, via, why, func(c *scope) bool { return c.ends != endsByItself || c.start == 0 })
 }
 
 // publish sets the path, and closes the outgoing connections that are stale. If why is not nil, it reports the link as broken. It does

@@ -107,7 +107,7 @@ func (s *sender) redial() (err error) {
 	if time.Now().Before(s.dialAt) || s.t.env.Peers.View(s.to.node).Contact == peers.Silent {
 		return nil
 	}
-	s.conn, err = s.t.dial(s.ctx, s.to)
+	s.conn, err = s.t.dial(s.ctx, s.to, endsAfterFailure)
 	s.dials = min(s.dials+1, maxDialRTT)
 	s.dialAt = time.Now().Add(time.Duration(s.dials) * s.t.env.Timing.RTT)
 	if err == nil && s.broken && s.t.env.Reconnected != nil {

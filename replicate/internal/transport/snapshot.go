@@ -35,7 +35,7 @@ func (t *Transport) GetSnapshotConnection(ctx context.Context, address string) (
 	if !t.Flows(r.node) || t.env.Peers.View(r.node).Contact == peers.Silent {
 		return nil, ErrNoFlow
 	}
-	l, err := t.dial(ctx, r)
+	l, err := t.dial(ctx, r, endsByItself)
 	if err != nil {
 		return nil, err
 	}
