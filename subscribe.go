@@ -33,6 +33,9 @@ import (
 // be settled. If the other nodes have requeued it meanwhile, that gives ErrStaleDelivery once this node knows. Where the end of a
 // subscription is a fence, it ends with ErrNoQuorum instead: with SubscribeOptions.Exclusive, and for a queue with SingleActiveConsumer,
 // Exclusive or AutoDelete.
+//
+// On a client of package remote, a subscription outlasts the loss of its session in the same way, but deliveries from before are then
+// stale. A fence ends with remote.ErrDisconnected, and any subscription with remote.ErrOtherBroker if its server has other data by then.
 type Subscription struct {
 	subscriptionHandle
 
@@ -98,9 +101,9 @@ const defaultPrefetch = 256
 
 // Next blocks until a delivery is available, and returns it.
 //
-// Errors: ctx.Err(), which also matches ErrNoQuorum if the node has none; ErrClosed after Close, Cancel, Drain or Broker.Shutdown;
-// ErrQueueGone if the queue was deleted; ErrStorage for an unreadable message. Such a message is reported once, and the next call continues
-// after it; ErrStorage describes what happens to it.
+// Errors: ctx.Err(), which also matches ErrNoQuorum if the node has none, or remote.ErrDisconnected if a client is reconnecting; ErrClosed
+// after Close, Cancel, Drain or Broker.Shutdown; ErrQueueGone if the queue was deleted; ErrStorage for an unreadable message. Such a
+// message is reported once, and the next call continues after it; ErrStorage describes what happens to it.
 func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 	for {
 		if err := s.from.Interrupted(ctx); err != nil {
@@ -196,7 +199,7 @@ func (s *Subscription) Active() (epoch uint64, active bool) {
 }
 
 // ID identifies the subscription within its queue, as in Browsed.Holder. It changes if the other nodes of a cluster have requeued its
-// deliveries.
+// deliveries, or a client has lost its session.
 func (s *Subscription) ID() string { return s.from.Current().ID.String() }
 
 // Done returns a channel that is closed when the subscription ends: by Close or Drain, or with its broker or queue. It tells a goroutine

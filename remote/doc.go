@@ -18,7 +18,8 @@
 // Calls wait for a server until their context ends, and are sent again if necessary. A resent publish is stored once, unless its queue was
 // deleted and declared again meanwhile. A short interruption affects nothing else, even if the server restarts or the client moves to
 // another node. If it lasts for more than about half of ServerOptions.Lease, the contexts of the running handlers are cancelled, their acks
-// are refused, and their jobs are requeued. Work then subscribes again, while a Subscription ends with ErrDisconnected.
+// are refused, and their jobs are requeued. Work and Subscription then go on in a new session. Only a subscription whose end is a fence
+// ends, with ErrDisconnected; see bourse.Subscription.
 //
 // The publishes of one client keep their order, except that one which is blocked may be overtaken by those to other destinations. Other
 // calls that are in flight when a session ends are resent too, with these results:

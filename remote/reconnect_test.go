@@ -311,8 +311,7 @@ func TestALostClientsJobsFailOnce(t *testing.T) {
 		require.ErrorIs(s, context.Cause(job.ctx), remote.ErrDisconnected)
 		require.Equal(s, 1, brokertest.Stats(s, s.b, "q").Unacked, "the handler is cancelled before its job is requeued")
 		require.ErrorIs(s, pulled.Ack(), bourse.ErrStaleDelivery)
-		_, err = sub.Next(ctx)
-		require.ErrorIs(s, err, remote.ErrDisconnected)
+		require.NoError(s, sub.Err())
 
 		<-time.After(3 * time.Second)
 		for _, queue := range []string{"q", "pulled"} {

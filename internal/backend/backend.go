@@ -51,6 +51,15 @@ type Remote interface {
 	Sessions() uint64
 }
 
+// Reattacher is implemented by a Source whose queues are in another process, so that its subscriptions can outlast their session.
+type Reattacher interface {
+	// Reattach is Attach for the successor of a consumer that was lost with its session. It fails with ErrOtherBroker if the server has
+	// another broker by now, whose queue IDs stand for other queues.
+	Reattach(ctx context.Context, lost Consumer, queue string, opts AttachOptions, listener Listener) (Consumer, error)
+	// Explain adds ErrDisconnected and its reason to the error of a context, if there is no connection to a server.
+	Explain(err error) error
+}
+
 // Follower returns the declared exchanges, queues, bindings and schedules.
 type Follower interface {
 	// Topology returns an immutable snapshot. A client asks its server; any other backend neither waits nor fails.

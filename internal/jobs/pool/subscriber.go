@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Subscriber has the consumer of a bourse.Subscription. On a node it outlasts the loss of the session: it attaches another consumer, unless
-// the end of the first is a fence. Its methods may be called concurrently, once Attach has returned nil.
+// Subscriber has the consumer of a bourse.Subscription. On a node and on a client it outlasts the loss of the session: it attaches another
+// consumer, unless the end of the first is a fence. Its methods may be called concurrently, once Attach has returned nil.
 type Subscriber struct {
 	receiver Receiver // has the first consumer
 	workers  *Workers
@@ -58,9 +58,8 @@ func (s *Subscriber) Attach(ctx context.Context, ws *Workers, queue string, opts
 	s.workers = ws
 	s.onEnd = onEnd
 	s.receiver.Signal = make(backend.Signal, 1)
-	_, isClient := ws.Source.(backend.Remote)
 	err := s.receiver.Attach(ctx, ws.Source, queue, opts, s.listener())
-	for !isClient && errors.Is(err, backend.ErrSessionLost) { // the next attempt waits for the quorum
+	for errors.Is(err, backend.ErrSessionLost) { // the next attempt waits for the quorum
 		err = s.receiver.Attach(ctx, ws.Source, queue, opts, s.listener())
 	}
 	if err != nil {
@@ -68,7 +67,7 @@ func (s *Subscriber) Attach(ctx context.Context, ws *Workers, queue string, opts
 	}
 	first := &Attachment{Consumer: s.receiver.Consumer, ID: s.receiver.Info.ID}
 	s.current.Store(first)
-	if isClient || !ws.Source.Traits().Resumes || opts.Fences(&s.receiver.Info.Queue) {
+	if !ws.Source.Traits().Resumes || opts.Fences(&s.receiver.Info.Queue) {
 		return nil
 	}
 	first.replaced = make(chan struct{})
@@ -117,7 +116,7 @@ func (s *Subscriber) resume(ctx context.Context, queue string, opts backend.Atta
 // attachAgain retries until it has a consumer of the same queue, or that is impossible.
 func (s *Subscriber) attachAgain(ctx context.Context, queue string, opts backend.AttachOptions) (backend.Consumer, error) {
 	for ctx.Err() == nil {
-		c, err := s.workers.Source.Attach(ctx, queue, opts, s.listener())
+		c, err := s.attachSuccessor(ctx, queue, opts)
 		switch {
 		case err == nil && c.Info().Queue.ID == s.receiver.Info.Queue.ID:
 			return c, nil
@@ -138,6 +137,13 @@ func (s *Subscriber) attachAgain(ctx context.Context, queue string, opts backend
 	return nil, engine.ErrClosed
 }
 
+func (s *Subscriber) attachSuccessor(ctx context.Context, queue string, opts backend.AttachOptions) (backend.Consumer, error) {
+	if client, ok := s.workers.Source.(backend.Reattacher); ok {
+		return client.Reattach(ctx, s.Current().Consumer, queue, opts, s.listener())
+	}
+	return s.workers.Source.Attach(ctx, queue, opts, s.listener())
+}
+
 // Current returns the latest consumer, which may have ended.
 func (s *Subscriber) Current() *Attachment { return s.current.Load() }
 
@@ -148,7 +154,7 @@ func (s *Subscriber) Queue() *model.QueueDef { return &s.receiver.Info.Queue }
 func (s *Subscriber) Describe(op string, err error) error { return s.receiver.Describe(op, err) }
 func (s *Subscriber) Wait(ctx context.Context)            { s.receiver.Wait(ctx) }
 
-// Interrupted is that of Receiver, and also says if the node has no quorum.
+// Interrupted is that of Receiver, and also says if the node has no quorum, or the client no server.
 func (s *Subscriber) Interrupted(ctx context.Context) error {
 	if ctx.Err() == nil {
 		return nil
@@ -172,14 +178,28 @@ func (s *Subscriber) AwaitSuccessor(ctx context.Context, a *Attachment, err erro
 	}
 }
 
-// Explain adds ErrNoQuorum to the error of a context that has ended while the node could not deliver.
+// Explain adds ErrNoQuorum to the error of a context that has ended while the node could not deliver, and on a client ErrDisconnected.
 func (s *Subscriber) Explain(err error) error {
+	if client, ok := s.workers.Source.(backend.Reattacher); ok {
+		return s.explainOnClient(client, err)
+	}
 	c := s.Current().Consumer
 	waiting, ok := c.(interface{ Lapsed() bool })
 	if err == nil || errors.Is(err, engine.ErrNoQuorum) || !(ok && waiting.Lapsed() || s.outlasts(c.Err())) {
 		return backend.Explain(s.workers.Source, s.Queue().Name, err)
 	}
 	return errtext.Errorf("%w: %w", engine.ErrNoQuorum, err)
+}
+
+func (s *Subscriber) explainOnClient(client backend.Reattacher, err error) error {
+	if err == nil || errors.Is(err, backend.ErrDisconnected) {
+		return err
+	}
+	err = client.Explain(err)
+	if errors.Is(err, backend.ErrDisconnected) || !s.outlasts(s.Current().Err()) {
+		return err
+	}
+	return errtext.Errorf("%w (the server has not taken the subscription again yet): %w", backend.ErrDisconnected, err)
 }
 
 // Show returns the tag that the program sees for a delivery of a. ok is false if a was lost meanwhile. The delivery must then be

@@ -68,7 +68,7 @@ func (c *Client) takeSlot(ctx context.Context, r *request) error {
 	case <-c.closing:
 		return engine.ErrClosed
 	case <-ctx.Done():
-		return c.explain(ctx.Err())
+		return c.Explain(ctx.Err())
 	}
 }
 

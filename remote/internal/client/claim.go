@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -469,6 +470,24 @@ func (c *Client) awaitReleased(ctx context.Context, queue string) {
 		case <-late:
 			return
 		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// awaitClosed waits until a consumer that was given up has been claimed and closed, which takes as long as its queue has no quorum. Its
+// successor would otherwise get later messages before the requeued ones.
+func (c *Client) awaitClosed(ctx context.Context, lost *consumer) {
+	for {
+		dropping := c.dropping.Load() > 0 // the carrier may be about to get it
+		found, changed := c.carrier.has(func(d *consumer) bool { return d == lost })
+		if !found && !dropping {
+			return
+		}
+		if !found && c.dropping.Load() == 0 { // that drop may have announced its end before changed was made
+			continue
+		}
+		if _, woken := chans.Await(ctx, changed); !woken {
 			return
 		}
 	}

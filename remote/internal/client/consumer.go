@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/model"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
@@ -23,6 +24,7 @@ type consumer struct {
 	// The fields up to settings do not change.
 	c        *Client
 	id       uint64
+	origin   uint64 // of the broker to which it was attached, see knownBroker
 	listener backend.Listener
 	credit   bool // a pool controls the prefetch
 	pulled   bool // it holds the delivery of one Get, for which the server sends no events
@@ -52,7 +54,7 @@ type consumer struct {
 }
 
 func (s *session) newConsumer(listener backend.Listener) *consumer {
-	d := &consumer{c: s.c, s: s, id: s.c.consumerIDs.Add(1), listener: listener, done: make(chan struct{})}
+	d := &consumer{c: s.c, s: s, id: s.c.consumerIDs.Add(1), origin: s.origin, listener: listener, done: make(chan struct{})}
 	d.contents = map[deliveryKey][]byte{}
 	return d
 }
@@ -99,7 +101,17 @@ func create[A, R any](ctx context.Context, s *session, d *consumer, call protoco
 }
 
 func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOptions, to backend.Listener) (backend.Consumer, error) {
-	return c.attach(ctx, protocol.Attaching{Queue: queue, Options: opts}, to)
+	return c.attach(ctx, protocol.Attaching{Queue: queue, Options: opts}, nil, to)
+}
+
+var _ backend.Reattacher = (*Client)(nil)
+
+// Reattach implements backend.Reattacher.
+func (c *Client) Reattach(
+	ctx context.Context, lost backend.Consumer, queue string, opts backend.AttachOptions, to backend.Listener,
+) (backend.Consumer, error) {
+	before, _ := lost.(*consumer) // a client has no other kind
+	return c.attach(ctx, protocol.Attaching{Queue: queue, Options: opts}, before, to)
 }
 
 // attachIn attaches a new consumer in s. If s ends first, that consumer is given up.
@@ -144,9 +156,16 @@ func (d *consumer) dropLease(s *session) {
 	}
 }
 
-func (c *Client) attach(ctx context.Context, a protocol.Attaching, to backend.Listener) (backend.Consumer, error) {
+// attach attaches a consumer, which is the successor of lost unless that is nil.
+func (c *Client) attach(ctx context.Context, a protocol.Attaching, lost *consumer, to backend.Listener) (backend.Consumer, error) {
 	var d *consumer
 	attach := func(s *session) (again bool, err error) {
+		if lost != nil {
+			c.awaitClosed(ctx, lost)
+			if err := c.checkOrigin(lost.origin); err != nil { // s ends before the client turns to another broker
+				return false, errtext.Errorf("%w: %w", protocol.ErrDisconnected, err)
+			}
+		}
 		d, err = s.attachIn(ctx, a, to)
 		return true, err
 	}
@@ -253,6 +272,10 @@ func (d *consumer) end(why error) {
 	d.mu.Lock()
 	first := d.ended == nil
 	tell := first && d.attached
+	if first && !d.liveLocked() {
+		// The program has not seen the buffered deliveries. If a queue still has them when d is claimed, they must not count a failure.
+		d.releaseLocked(func(*backend.Delivery) bool { return true })
+	}
 	if first {
 		d.endLocked(why)
 		d.setBusyLocked(false)

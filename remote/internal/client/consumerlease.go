@@ -182,7 +182,7 @@ func (d *consumer) awaitSession(ctx context.Context, lost *session) (*session, e
 		case <-d.c.closing:
 			return nil, engine.ErrClosed
 		case <-ctx.Done():
-			return nil, d.c.explain(ctx.Err())
+			return nil, d.c.Explain(ctx.Err())
 		}
 	}
 }

@@ -5,7 +5,7 @@
 //   - After a lost session, unanswered requests are sent again in order. A publish carries a stamp, so it is stored once. The other calls
 //     are idempotent, or report an unknown outcome.
 //   - Consumers with a lease are claimed in the next session, and their settlements are sent again. If the lease runs out first they end,
-//     before a queue can give their deliveries to others. Package pool then attaches new ones. Other consumers end with their session.
+//     before a queue can give their deliveries to others. Other consumers end with their session. Package pool then attaches new ones.
 //
 // Client.run is the goroutine that connects. Each session adds a writer, the reader of its connection and, if there are several servers,
 // session.follow. The reader calls the listeners of consumers without holding a lock. The lock order is Client.mu or consumer.mu, and then

@@ -62,6 +62,12 @@ func (k *knownBroker) checkLocked(origin uint64) error {
 	return errtext.Errorf("the locator is from %w", backend.ErrOtherBroker)
 }
 
+func (c *Client) checkOrigin(origin uint64) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.broker.checkLocked(origin)
+}
+
 // concernsData reports whether r was made with the present content of the broker in mind. A publish and a declaration were not: they hold
 // only what the program has put into them, and it wants them stored at this address.
 func (r *request) concernsData() bool {

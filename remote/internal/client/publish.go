@@ -90,7 +90,7 @@ func (c *Client) Publish(ctx context.Context, m model.Message) (model.MessageID,
 }
 
 func (c *Client) unknownOutcome(ctx context.Context, m *model.Message) error {
-	return backend.PublishError(m, backend.UnknownOutcome(c.explain(ctx.Err())))
+	return backend.PublishError(m, backend.UnknownOutcome(c.Explain(ctx.Err())))
 }
 
 // asyncPublish is the request and the outcome of a PublishAsync.
@@ -132,7 +132,7 @@ func (c *Client) AwaitRoom(ctx context.Context) error {
 		got, known = awaitCancelled(w)
 	}
 	if !known || got.err == nil && !fits {
-		return c.explain(ctx.Err())
+		return c.Explain(ctx.Err())
 	}
 	return got.err
 }

@@ -17,7 +17,7 @@ import (
 func (c *Client) AttachLeased(
 	ctx context.Context, queue string, opts backend.AttachOptions, lease model.ClientLease, to backend.Listener,
 ) (backend.Consumer, error) {
-	return c.attach(ctx, protocol.Attaching{Queue: queue, Options: opts, Lease: lease}, to)
+	return c.attach(ctx, protocol.Attaching{Queue: queue, Options: opts, Lease: lease}, nil, to)
 }
 
 func (c *Client) Claim(ctx context.Context, x backend.Claim, to backend.Listener) (backend.Leased, []model.TagState, error) {

@@ -87,7 +87,7 @@ func (c *Client) register(ctx context.Context, r *request) error {
 		case <-room:
 		case <-c.closing:
 		case <-ctx.Done():
-			return c.explain(ctx.Err())
+			return c.Explain(ctx.Err())
 		}
 		c.mu.Lock()
 	}
@@ -170,8 +170,8 @@ func (c *Client) reserveLocked(r *request, change func(*protocol.Budget, int)) {
 	}
 }
 
-// explain adds the reason for a missing connection to the error of a context. With a connection it returns the error unchanged.
-func (c *Client) explain(why error) error {
+// Explain adds the reason for a missing connection to the error of a context. With a connection it returns the error unchanged.
+func (c *Client) Explain(why error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.connErr != nil {
@@ -356,7 +356,7 @@ func (c *Client) abandon(r *request, why error) (soon bool) {
 	}
 	c.forgetLocked(r)
 	c.mu.Unlock()
-	r.fail(c.explain(why))
+	r.fail(c.Explain(why))
 	return true
 }
 

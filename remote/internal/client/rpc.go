@@ -97,7 +97,7 @@ func exchange[R any](ctx context.Context, c *Client, r *request, late func(error
 		if late != nil {
 			go func() { late((<-w).err) }() // ends with the session at the latest
 		}
-		err = c.explain(ctx.Err())
+		err = c.Explain(ctx.Err())
 		if !r.query {
 			err = backend.UnknownOutcome(err)
 		}

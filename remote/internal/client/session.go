@@ -24,6 +24,7 @@ type session struct {
 	c         *Client
 	secret    string
 	target    string
+	origin    uint64 // of its broker, see knownBroker
 	features  []string
 	maxFrame  int
 	lease     time.Duration
@@ -151,7 +152,7 @@ func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	s := &session{
 		c: c, secret: w.Session, target: conn.target.Name, features: w.Features, maxFrame: protocol.MaxFrameBytes(w.MaxBodyBytes),
 		lease: w.Lease, resumable: w.Resumable, consumers: map[uint64]*consumer{}, gets: map[uint64]*consumer{},
-		leases: slices.Contains(w.Features, protocol.Claim.Name), relays: w.Relays,
+		leases: slices.Contains(w.Features, protocol.Claim.Name), relays: w.Relays, origin: c.broker.origin,
 		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}), moveTo: make(chan *connection),
 	}
 	s.link = link.New(s.flush)
@@ -227,7 +228,7 @@ func (c *Client) setConnErrLocked(err error) {
 }
 
 // lostError is the error of the consumers of a lost session, and of the calls that depend on them. It matches backend.ErrSessionLost, which
-// makes a Work subscribe again.
+// makes a Work and a Subscription attach again.
 type lostError struct{ cause error }
 
 func (e lostError) Error() string {

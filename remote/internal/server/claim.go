@@ -207,10 +207,21 @@ func (c *session) mayRenew() bool {
 // withholdIfCutOff keeps the error of a call from the client if it only means that d has lost its place here. The client then repeats the
 // call after its claim, and learns the truth. It returns when the session is over, or the client has cancelled the call.
 func (d *consumer) withholdIfCutOff(ctx context.Context, err error) error {
-	if err == nil || d.leased == nil || d.leased.Attached() {
+	if err == nil || d.leased == nil || d.leased.Attached() && !d.s.isNodeFailure(err) {
 		return err
 	}
-	d.s.endCutOff()
+	return d.s.withhold(ctx, err)
+}
+
+// isNodeFailure reports whether err says that this node of a cluster has failed, while its process goes on. Another node can serve the
+// client's consumers, so they must not end with that error.
+func (c *session) isNodeFailure(err error) bool {
+	return errors.Is(err, engine.ErrStorage) && c.backend.Traits().Resumes && !c.backend.Health().Live
+}
+
+// withhold ends the session instead of answering a call with err.
+func (c *session) withhold(ctx context.Context, err error) error {
+	c.endCutOff()
 	<-ctx.Done()
 	return errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, errors.Join(err, ctx.Err()))
 }

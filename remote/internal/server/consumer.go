@@ -152,6 +152,11 @@ func (c *session) attachExtending(ctx context.Context, a protocol.Attaching) (ba
 }
 
 func (c *session) attachWith(ctx context.Context, a *protocol.Attaching, autoExtend bool) (info backend.ConsumerInfo, err error) {
+	defer func() {
+		if c.isNodeFailure(err) {
+			err = c.withhold(ctx, err)
+		}
+	}()
 	if err := checkOptions(a.Options); err != nil {
 		return info, err
 	}

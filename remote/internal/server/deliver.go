@@ -115,7 +115,7 @@ func (d *consumer) send() {
 		slab.Rewind() // the link has a copy; reuse saves garbage collections, which scan the stacks of all clients
 	}
 	slabs.Put(slab)
-	if err := d.Err(); d.leased != nil && errors.Is(err, backend.ErrSessionLost) {
+	if err := d.Err(); d.leased != nil && (errors.Is(err, backend.ErrSessionLost) || c.isNodeFailure(err)) {
 		d.endReported = true
 		c.endCutOff()
 	} else if err != nil && !d.closed.Load() {
