@@ -31,7 +31,7 @@ type spec struct {
 	NoFlows bool     // flows are never drawn
 	Tenants bool     // message groups are paused and get limits
 	Users   bool     // the faults of users' own code may be drawn
-	Loops   bool     // brokers run plain Subscribe loops, and orderly outages and shortages may be drawn
+	Loops   bool     // brokers and clients run plain Subscribe loops, and orderly outages and shortages may be drawn
 
 	OnlyCopy     bool          // a queue has one replica, and its node is the one that falls sick
 	ReplaceAfter time.Duration // default: the shipped one

@@ -35,34 +35,45 @@ func (r *run) drawLoops() app.Loops {
 	}
 }
 
+// clientLoop has NoRetry, so that the messages of a lost client do not become suspects, for which its other jobs would wait.
+var clientLoop = bourse.Queue{Name: app.ClientLoop, DeadLetter: bourse.DeadLetter{RoutingKey: app.DeadLetters}, MaxRetries: bourse.NoRetry}
+
 // settleLoops fills the prefetch buffers of the slow loops, and waits until each loop goes on. All messages that have failed so far are
 // then in the history.
 func (r *run) settleLoops() {
+	since := time.Now()
+	if r.plan.Loops.RunOnClients() {
+		r.awaitSlowLoops(app.ClientLoop, r.clients(), app.ClientPrefetch, since)
+	}
 	if !r.has(loops) {
 		return
 	}
-	since := time.Now()
 	consumers := filter(r.brokers(), func(m *member) bool { return m.slot != app.NoSlot })
-	judge := consumers[0]
+	r.awaitSlowLoops(app.SlowLoop, consumers, cmp.Or(r.plan.Loops.SlowPrefetch, app.DefaultPrefetch), since)
+	r.awaitOnlyConsumers(app.QuickLoop, consumers)
+	r.awaitCount(consumers[0], app.QuickLoop, 0)
+	r.awaitCount(consumers[0], app.DeadLetters, 0)
+	r.wait(pollInterval) // the output of a real process is on its way
+}
+
+// awaitSlowLoops gives a queue a backlog, and waits until each of its consumers has got a message after a moment.
+func (r *run) awaitSlowLoops(queue string, consumers []*member, prefetch int, since time.Time) {
 	const spare = 8 // keeps a buffer full for so many seconds
-	messages := len(consumers) * (cmp.Or(r.plan.Loops.SlowPrefetch, app.DefaultPrefetch) + spare)
-	r.until("the slow loops have a backlog", settleLimit, func() bool {
-		return r.call(judge, app.Order{Verb: app.TopUpSlowLoop, Count: messages}).Err == ""
-	})
+	topUp := app.Order{Verb: app.TopUpSlowLoop, Queue: queue, Count: len(consumers) * (prefetch + spare)}
+	r.until(queue+" has a backlog", settleLimit, func() bool { return r.call(consumers[0], topUp).Err == "" })
 	for _, m := range consumers {
 		r.until(fmt.Sprint("I45: the slow loop of ", m, " goes on"), serveLimit, func() bool {
-			return r.observer.unserved(m.process, []string{app.SlowLoop}, since) == ""
+			return r.observer.unserved(m.process, []string{queue}, since) == ""
 		})
 	}
-	for _, queue := range []string{app.QuickLoop, app.SlowLoop} {
-		r.until("I45: each loop is a consumer of "+queue+", and nobody else is", serveLimit, func() bool {
-			reply := r.call(judge, app.Order{Verb: app.CountConsumers, Queue: queue})
-			return reply.Err == "" && reply.Count == len(consumers)
-		})
-	}
-	r.awaitCount(judge, app.QuickLoop, 0)
-	r.awaitCount(judge, app.DeadLetters, 0)
-	r.wait(pollInterval) // the output of a real process is on its way
+	r.awaitOnlyConsumers(queue, consumers)
+}
+
+func (r *run) awaitOnlyConsumers(queue string, consumers []*member) {
+	r.until("I45: each loop is a consumer of "+queue+", and nobody else is", serveLimit, func() bool {
+		reply := r.call(consumers[0], app.Order{Verb: app.CountConsumers, Queue: queue})
+		return reply.Err == "" && reply.Count == len(consumers)
+	})
 }
 
 // checkLoops returns what has happened in the episode to the messages of the loops and should not have, or "".

@@ -21,6 +21,14 @@ func TestLoops(t *testing.T) {
 	require.GreaterOrEqual(t, mustPass(t, s).Figures["faults that excuse no failure"], 2.0)
 }
 
+// Each of these faults costs the clients their sessions.
+func TestLoopsOfClients(t *testing.T) {
+	t.Parallel()
+	s := loopsIn("server", 1, "cut a client", "kill", "stop a server")
+	s.Duration = 2 * lease
+	mustPass(t, s)
+}
+
 // With -processes this test has real ones.
 func TestPrefetchedMessagesAreSpared(t *testing.T) {
 	t.Parallel()
@@ -40,6 +48,10 @@ func plantedInOutages() []search {
 			name: "a subscription ends with the lease of its node", file: "internal/jobs/pool/subscriber.go",
 			right: "if !s.outlasts(err) {\n\t\treturn err", wrong: "if true {\nreturn err", finding: `I45 the loop .*`,
 		}.foundBy(lasting("fixed", "cut"), repeats{1, 2}),
+		plantedBug{
+			name: "a subscription ends with the session of its client", file: "remote/internal/client/client.go",
+			right: "Waits: true, Resumes: true", wrong: "Waits: true", finding: `I45 the loop .*`,
+		}.foundBy(lasting("server", "cut a client"), repeats{1, 2}),
 		plantedBug{
 			name: "a node that starts ignores what it has kept", file: "internal/embedded/replicaset/unconfirmed.go",
 			right: "if data == nil {", wrong: "if true {", finding: `I46 .*`,

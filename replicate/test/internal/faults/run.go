@@ -226,7 +226,7 @@ func (r *run) awaitEmpty(judge *member) {
 		queues = append(queues, bourse.DelayQueueName(app.HoldingExchange))
 	}
 	for _, q := range r.survey(judge).Queues {
-		if r.plan.Consumed(q.Name) && q.Name != app.DeadLetters || q.Name == app.TimedQueue || q.Name == app.SlowLoop {
+		if r.plan.Consumed(q.Name) && q.Name != app.DeadLetters || q.Name == app.TimedQueue || app.IsSlowLoop(q.Name) {
 			queues = append(queues, q.Name)
 		}
 	}

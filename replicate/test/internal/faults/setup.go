@@ -43,7 +43,7 @@ const (
 
 func (t traits) has(needs traits) bool { return t&needs == needs }
 
-// canLoop reports whether brokers have workloads of their own. A client must subscribe again after its session, so it runs no loop.
+// canLoop reports whether brokers have workloads of their own. The loops of clients do not depend on that.
 func (t traits) canLoop() bool { return t.has(cluster) || !t.has(sessions) }
 
 type setUp struct {
@@ -164,6 +164,9 @@ func (r *run) drawPlan() {
 	if r.Loops && r.traits.canLoop() {
 		p.Loops = r.drawLoops()
 		r.traits |= loops
+	}
+	if r.Loops && r.has(clients) {
+		p.Loops.Client = clientLoop
 	}
 	p.Timed = r.has(sessions)
 	p.Balanced = r.has(balanced)

@@ -4,19 +4,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/test/internal/faults/history"
 )
 
-// Each node or single process runs the guide's Subscribe loop on two queues. Nothing restarts such a loop, and it fails no message.
+// Each node or single process runs the guide's Subscribe loop on two queues, and each client on a third. Nothing restarts such a loop, and
+// it fails no message.
 
 const (
 	// QuickLoop is the queue whose consumers keep up with its publishers.
 	QuickLoop = "loop-quick"
 	// SlowLoop is the queue whose consumers always have a full prefetch buffer. The first failure dead-letters a message.
 	SlowLoop = "loop-slow"
+	// ClientLoop is like SlowLoop, for clients. They lose their messages with their session, which on SlowLoop would excuse the failures of
+	// brokers too.
+	ClientLoop = SlowLoop + "-clients"
+	// ClientPrefetch is that of the consumers of ClientLoop.
+	ClientPrefetch = 8
 
 	// slowLoopHold is the time that a consumer of SlowLoop takes for a message.
 	slowLoopHold = time.Second
@@ -24,25 +31,38 @@ const (
 	DefaultPrefetch = 256
 )
 
-// Loops are the settings of that workload. The zero value turns it off.
+// Loops are the settings of that workload. A queue without a name is left out, so the zero value turns it off.
 type Loops struct {
 	Quick, Slow  bourse.Queue
 	SlowPrefetch int // 0 for the default
+	Client       bourse.Queue
 }
 
-// Run reports whether the plan has the workload.
+// Run reports whether the brokers have the workload.
 func (l Loops) Run() bool { return l.Quick.Name != "" }
 
+// RunOnClients reports whether the clients have the workload.
+func (l Loops) RunOnClients() bool { return l.Client.Name != "" }
+
 func (l Loops) queues() []bourse.Queue {
-	if !l.Run() {
-		return nil
-	}
-	return []bourse.Queue{l.Quick, l.Slow}
+	return slices.DeleteFunc([]bourse.Queue{l.Quick, l.Slow, l.Client}, func(q bourse.Queue) bool { return q.Name == "" })
 }
 
+// IsSlowLoop reports whether a queue is SlowLoop or ClientLoop.
+func IsSlowLoop(queue string) bool { return queue == SlowLoop || queue == ClientLoop }
+
 func (a *app) startLoops(ctx context.Context) {
-	a.running.Go(func() { a.judgeLoopEnd(ctx, QuickLoop, a.loop(ctx, QuickLoop, 0)) })
-	a.running.Go(func() { a.judgeLoopEnd(ctx, SlowLoop, a.loop(ctx, SlowLoop, a.Plan.Loops.SlowPrefetch)) })
+	start := func(queue string, prefetch int) {
+		a.running.Go(func() { a.judgeLoopEnd(ctx, queue, a.loop(ctx, queue, prefetch)) })
+	}
+	loops := a.Plan.Loops
+	if loops.Run() && (a.Role == Node || a.Role == Single) {
+		start(QuickLoop, 0)
+		start(SlowLoop, loops.SlowPrefetch)
+	}
+	if loops.RunOnClients() && a.Role == Client {
+		start(ClientLoop, ClientPrefetch)
+	}
 }
 
 // loop is the function of docs/guide/publish-subscribe.md.
@@ -57,8 +77,8 @@ func (a *app) loop(ctx context.Context, queue string, prefetch int) error {
 			return err
 		}
 		e := a.got(queue, d, 0)
-		if queue == SlowLoop {
-			a.emit(history.Event{Kind: history.Served, Name: SlowLoop})
+		if IsSlowLoop(queue) {
+			a.emit(history.Event{Kind: history.Served, Name: queue})
 			a.workSlowly(ctx)
 		}
 		a.emitAs(history.Acks, e)
@@ -100,13 +120,13 @@ func (a *app) judgeLoopEnd(ctx context.Context, queue string, err error) {
 	}
 }
 
-// topUpSlowLoop publishes until that queue has order.Count messages.
+// topUpSlowLoop publishes until order.Queue has order.Count messages.
 func (a *app) topUpSlowLoop(ctx context.Context, order Order) error {
-	stats, err := a.broker.CurrentStats(ctx, SlowLoop)
+	stats, err := a.broker.CurrentStats(ctx, order.Queue)
 	if err != nil {
 		return err
 	}
-	s := stream{name: fmt.Sprint(SlowLoop, ".", order.ID), method: Batch, targets: []string{SlowLoop}}
+	s := stream{name: fmt.Sprint(order.Queue, ".", order.ID), method: Batch, targets: []string{order.Queue}}
 	var all []*publication
 	for number := stats.Ready + stats.Unacked; number < order.Count; number++ {
 		p := a.compose(s, number)

@@ -135,9 +135,7 @@ func (a *app) startWorkloads(ctx context.Context) {
 		a.startPublishers(ctx)
 		a.startConsumers(ctx, slot)
 		a.startLongJobs(ctx, slot)
-		if a.Plan.Loops.Run() && (a.Role == Node || a.Role == Single) {
-			a.startLoops(ctx)
-		}
+		a.startLoops(ctx)
 		if a.Plan.Rounds && (a.Role == Node || a.Role == Single) {
 			a.startRounds(ctx, slot)
 		}

@@ -70,7 +70,7 @@ const (
 
 	EnqueueUserJobs Verb = "enqueue user jobs" // to Queue: one of the kind Step, if that is set, and Count sound ones
 
-	TopUpSlowLoop  Verb = "top up slow loop" // until that queue has Count messages
+	TopUpSlowLoop  Verb = "top up slow loop" // until Queue has Count messages
 	CountConsumers Verb = "count consumers"  // Reply.Count is the number of those of Queue
 	Prefetch       Verb = "prefetch"         // the messages of a new queue
 	CountUnharmed  Verb = "count unharmed"   // Reply.Count is the number of those that are ready without a failure
