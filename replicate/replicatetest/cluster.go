@@ -8,6 +8,8 @@
 //		cluster.Restart(0)
 //	}
 //
+// Kill crashes a node, and Cut isolates one until Heal.
+//
 // The nodes are real ones, with the default settings: they run in real time, talk TLS on loopback, and fsync to temporary directories. Each
 // cluster keeps its ports from New to the end of the test, so tests may run in parallel. The package does not work in a testing/synctest
 // bubble. To test handlers without a cluster, use package boursetest, which is much faster.
@@ -17,7 +19,10 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
+	"errors"
 	"fmt"
+	"io/fs"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -26,6 +31,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate"
+	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
@@ -34,10 +40,15 @@ const (
 	pollInterval = 10 * time.Millisecond
 )
 
-// Cluster is the nodes of one test, which are numbered from 0. Broker and Stop may be called from any goroutine. Call Restart on the test's
-// goroutine, since it may end the test.
+// errKilled is the failure of a node that Kill has crashed.
+var errKilled = errors.New("replicatetest has killed it")
+
+// Cluster is the nodes of one test, which are numbered from 0. Broker, Stop, Kill and Cut may be called from any goroutine, such as that of
+// a handler. Call Restart and Heal on the test's goroutine, since they may end the test. A misuse, such as the number of a node that does
+// not exist, calls tb.Fatalf.
 type Cluster struct {
 	tb    testing.TB
+	ports *ports
 	nodes []*node
 }
 
@@ -45,8 +56,18 @@ type Cluster struct {
 type node struct {
 	config  replicate.Config
 	options bourse.Options
-	broker  atomic.Pointer[bourse.Broker] // of the latest start; nil before the first
-	failure atomic.Pointer[error]         // nil unless the node has failed
+	latest  atomic.Pointer[process] // nil before the first start
+	failure atomic.Pointer[error]   // nil unless the node has failed other than by Kill
+}
+
+// process is one start of a node.
+type process struct {
+	engine   *replicate.Node
+	broker   *bourse.Broker
+	isolated chan struct{} // closed when the node has failed, and has left the network
+
+	killed atomic.Bool
+	dead   chan struct{} // closed when Kill is done with the directory
 }
 
 // New starts a cluster of n nodes, and returns when all of them are ready, which takes a few seconds. n is from 1 to replicate.MaxMembers,
@@ -70,14 +91,14 @@ func New(tb testing.TB, n int, opts bourse.Options) *Cluster {
 	tb.Cleanup(ports.close)
 
 	shared := replicate.Config{Join: ports.addresses(), Expect: n, Secret: newSecret()}
-	seam.Install(&shared, seam.Seams{Listen: ports.listen, Dial: ports.dial})
-	c := &Cluster{tb: tb}
+	c := &Cluster{tb: tb, ports: ports}
 	for i, address := range shared.Join {
 		added := &node{config: shared, options: opts}
 		added.config.Name = fmt.Sprint("node-", i)
 		added.config.Listen = address
 		added.config.Dir = tb.TempDir()
-		added.config.OnFailure = func(err error) { added.failure.Store(&err) }
+		dial := func(ctx context.Context, to string) (net.Conn, error) { return ports.dial(ctx, address, to) }
+		seam.Install(&added.config, seam.Seams{Listen: ports.listen, Dial: dial})
 		if opts.Logger != nil {
 			added.options.Logger = opts.Logger.With("at", added.config.Name)
 			added.config.Logger = added.options.Logger
@@ -93,23 +114,101 @@ func New(tb testing.TB, n int, opts bourse.Options) *Cluster {
 	return c
 }
 
-// Broker returns the broker of node i. After Stop that broker is closed, and after Restart the node has a new one.
-func (c *Cluster) Broker(i int) *bourse.Broker { return c.nodes[i].broker.Load() }
+// Broker returns the broker of node i. After Stop or Kill that broker is closed, and after Restart the node has a new one.
+func (c *Cluster) Broker(i int) *bourse.Broker {
+	c.tb.Helper()
+	return c.node(i).latest.Load().broker
+}
+
+func (c *Cluster) node(i int) *node {
+	if i < 0 || i >= len(c.nodes) {
+		c.tb.Helper()
+		c.tb.Fatalf("replicatetest: the nodes are numbered from 0 to %d, so %d is none of them", len(c.nodes)-1, i)
+	}
+	return c.nodes[i]
+}
 
 // Stop stops node i with Broker.Close, and keeps its data. It does nothing if the node is stopped. To let handlers finish first, call
 // Shutdown on the broker before. A node that has no majority takes some seconds to stop.
 func (c *Cluster) Stop(i int) {
-	// This does not fail the test, since a node that a test has left without a majority may have reason to complain.
-	if err := c.Broker(i).Close(); err != nil {
-		c.tb.Logf("replicatetest: stop %s: %v", c.nodes[i].config.Name, err)
+	c.tb.Helper()
+	n := c.node(i)
+	p := n.latest.Load()
+	if p.awaitKill() {
+		return
 	}
+	// This does not fail the test, since a node that a test has left without a majority may have reason to complain.
+	if err := p.broker.Close(); err != nil {
+		c.tb.Logf("replicatetest: stop %s: %v", n.config.Name, err)
+	}
+}
+
+// Kill crashes node i, which must be running, and keeps its data for Restart. As after kill -9, the node requeues nothing and sends no last
+// acks. Each job that it held counts a failure and a crash, and is delivered again when the node's lease of 10 seconds has ended, or when
+// the node restarts.
+//
+// The goroutines of the test cannot be killed. The contexts of the node's handlers are cancelled, what they return has no effect, and calls
+// on its broker fail with bourse.ErrStorage. Kill does not wait for the handlers.
+func (c *Cluster) Kill(i int) {
+	c.tb.Helper()
+	n := c.node(i)
+	p := n.latest.Load()
+	if !c.ports.isBorrowed(n.config.Listen) || p.killed.Swap(true) {
+		c.tb.Fatalf("replicatetest: Kill(%d): the node is not running", i)
+	}
+	defer close(p.dead)
+	kept, err := datadir.ReadSettlements(n.config.Dir)
+	seam.Fail(p.engine, errKilled) // from here on the node takes no command
+	<-p.isolated
+	_ = p.broker.Close() // it returns errKilled
+	// A broker that closes saves its uncommitted acks for the next start. A killed process could not, so the file becomes what it was.
+	if err == nil {
+		err = datadir.WriteSettlements(n.config.Dir, kept)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		c.tb.Fatalf("replicatetest: Kill(%d): %v", i, err)
+	}
+}
+
+// awaitKill reports whether Kill has been called for p, and if so waits for its end.
+func (p *process) awaitKill() bool {
+	if !p.killed.Load() {
+		return false
+	}
+	<-p.dead
+	return true
+}
+
+// Cut isolates node i from all other nodes until Heal, also across Restart. Its traffic is lost in both directions, and neither side gets
+// an error, so both notice only by their timeouts. Calls on its broker wait until their contexts end. Within 7 seconds it cancels the
+// contexts of its handlers, and within its lease of 10 seconds the majority requeues their jobs, with one failure each.
+//
+// Cut returns at once. The node must not be cut off already, and the cluster must have another.
+func (c *Cluster) Cut(i int) {
+	c.tb.Helper()
+	n := c.node(i)
+	if len(c.nodes) == 1 {
+		c.tb.Fatalf("replicatetest: Cut(%d): the cluster has no other node", i)
+	}
+	if !c.ports.cuts.cut(n.config.Listen) {
+		c.tb.Fatalf("replicatetest: Cut(%d): the node is cut off already", i)
+	}
+}
+
+// Heal ends the Cut of node i, and waits as Restart does. The workers and subscriptions of the node go on by themselves.
+func (c *Cluster) Heal(i int) {
+	c.tb.Helper()
+	if !c.ports.cuts.heal(c.node(i).config.Listen) {
+		c.tb.Fatalf("replicatetest: Heal(%d): the node is not cut off", i)
+	}
+	c.awaitReady()
 }
 
 // Restart starts node i again, with its data and at its address. If the node is running, it is stopped first. Workers and subscriptions
 // ended with the old broker, so start them again on the new one.
 //
-// If a majority of the nodes is running then, Restart returns when all running nodes are ready. Otherwise none can become ready, and it
-// returns at once.
+// If a majority of the nodes is running then and is not cut off, Restart returns when all of those are ready. Otherwise none can become
+// ready, and it returns at once.
 func (c *Cluster) Restart(i int) {
 	c.tb.Helper()
 	c.Stop(i)
@@ -119,17 +218,26 @@ func (c *Cluster) Restart(i int) {
 
 func (c *Cluster) start(n *node) {
 	c.tb.Helper()
-	engine, err := replicate.Start(n.config)
+	p := &process{isolated: make(chan struct{}), dead: make(chan struct{})}
+	config := n.config
+	config.OnFailure = func(err error) {
+		if !errors.Is(err, errKilled) {
+			n.failure.Store(&err)
+		}
+		close(p.isolated)
+	}
+	var err error
+	p.engine, err = replicate.Start(config)
 	if err != nil {
 		c.tb.Fatalf("replicatetest: start %s: %v", n.config.Name, err)
 	}
 	opts := n.options
-	opts.Engine = engine
-	broker, err := bourse.NewBroker(c.tb.Context(), opts)
+	opts.Engine = p.engine
+	p.broker, err = bourse.NewBroker(c.tb.Context(), opts)
 	if err != nil {
 		c.tb.Fatalf("replicatetest: start %s: %v", n.config.Name, err)
 	}
-	n.broker.Store(broker)
+	n.latest.Store(p)
 }
 
 // stopAll stops the nodes at the end of the test. Close would wait for seconds for a majority, to save what nobody will read.
@@ -138,8 +246,8 @@ func (c *Cluster) stopAll() {
 	cancel()
 	var stops sync.WaitGroup
 	for _, n := range c.nodes {
-		if broker := n.broker.Load(); broker != nil {
-			stops.Go(func() { _ = broker.Shutdown(ended) }) // ends when the broker is closed; waited for below
+		if p := n.latest.Load(); p != nil && !p.awaitKill() {
+			stops.Go(func() { _ = p.broker.Shutdown(ended) }) // ends when the broker is closed; waited for below
 		}
 	}
 	stops.Wait()
@@ -154,7 +262,7 @@ func (c *Cluster) reportFailures() {
 	}
 }
 
-// awaitReady waits until the running nodes are ready, unless they are no majority.
+// awaitReady waits until the running nodes that are not cut off are ready, unless they are no majority.
 func (c *Cluster) awaitReady() {
 	c.tb.Helper()
 	deadline := time.Now().Add(readyTimeout)
@@ -169,7 +277,10 @@ func (c *Cluster) awaitReady() {
 // whyNotReady returns what awaitReady waits for, or "".
 func (c *Cluster) whyNotReady() string {
 	var live []bourse.Health
-	for i := range c.nodes {
+	for i, n := range c.nodes {
+		if c.ports.cuts.isCut(n.config.Listen) {
+			continue
+		}
 		if health := c.Broker(i).Health(); health.Live || health.Ready { // a node with hung handlers is ready
 			live = append(live, health)
 		}

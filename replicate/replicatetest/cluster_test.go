@@ -65,12 +65,12 @@ func TestPortOfAStoppedNodeIsKeptAndRefuses(t *testing.T) {
 	for range 2 {
 		_, err := net.Listen("tcp", address)
 		require.Error(t, err, "another test takes the port")
-		_, err = ps.dial(t.Context(), address)
+		_, err = ps.dial(t.Context(), "another node", address)
 		require.ErrorIs(t, err, syscall.ECONNREFUSED)
 
 		l, err := ps.listen("tcp", address)
 		require.NoError(t, err)
-		dialed, err := ps.dial(t.Context(), address)
+		dialed, err := ps.dial(t.Context(), "another node", address)
 		require.NoError(t, err)
 		accepted, err := l.Accept()
 		require.NoError(t, err)

@@ -16,6 +16,7 @@ import (
 type ports struct {
 	all       []*port // fixed after openPorts
 	accepting sync.WaitGroup
+	cuts      cuts
 }
 
 // port is the socket of one node.
@@ -35,7 +36,7 @@ func openPorts(n int) (*ports, error) {
 		}
 		p := &port{socket: socket}
 		ps.all = append(ps.all, p)
-		ps.accepting.Go(p.accept) // until close, which waits for it
+		ps.accepting.Go(func() { p.accept(&ps.cuts) }) // until close, which waits for it
 	}
 	return ps, nil
 }
@@ -45,6 +46,7 @@ func (ps *ports) close() {
 		_ = p.socket.Close()
 	}
 	ps.accepting.Wait()
+	ps.cuts.close()
 }
 
 func (ps *ports) addresses() (all []string) {
@@ -62,6 +64,9 @@ func (ps *ports) at(address string) *port {
 	return nil
 }
 
+// isBorrowed reports whether the node with an address is running.
+func (ps *ports) isBorrowed(address string) bool { return ps.at(address).borrower.Load() != nil }
+
 // listen is net.Listen for a node.
 func (ps *ports) listen(network, address string) (net.Listener, error) {
 	p := ps.at(address)
@@ -73,15 +78,22 @@ func (ps *ports) listen(network, address string) (net.Listener, error) {
 }
 
 // dial connects a node to another. A stopped node refuses as a closed port would, since that is what starts a fast failover.
-func (ps *ports) dial(ctx context.Context, address string) (net.Conn, error) {
-	if p := ps.at(address); p == nil || p.borrower.Load() == nil {
+func (ps *ports) dial(ctx context.Context, from, to string) (net.Conn, error) {
+	if err := ps.cuts.awaitRoute(ctx, from, to); err != nil {
+		return nil, err
+	}
+	if p := ps.at(to); p == nil || p.borrower.Load() == nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", address)
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", to)
+	if err != nil {
+		return nil, err
+	}
+	return ps.cuts.trackDialled(conn, from), nil
 }
 
 // accept passes connections to the node until the socket is closed.
-func (p *port) accept() {
+func (p *port) accept(c *cuts) {
 	for {
 		conn, err := p.socket.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -91,6 +103,7 @@ func (p *port) accept() {
 			time.Sleep(pollInterval)
 			continue
 		}
+		conn = c.trackAccepted(conn)
 		if l := p.borrower.Load(); l == nil || !l.offer(conn) {
 			_ = conn.Close()
 		}
