@@ -13,6 +13,10 @@ import (
 	"time"
 )
 
+// fullRecords keeps TLS from sending the first bytes of a connection in small records. The padded hello has to fill the largest packets, or
+// a path that drops only jumbo frames would pass every probe.
+const fullRecords = true
+
 // Protocol names in ALPN, and the replies of a server. The package comment describes both.
 const (
 	pemProtocol  = "bourse"
@@ -125,6 +129,8 @@ func (c *Credentials) Client(ctx context.Context, raw net.Conn, host string) (*C
 	var own *tls.Certificate // chosen when the server has shown its own
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: host,
+		DynamicRecordSizingDisabled: fullRecords,
+
 		InsecureSkipVerify:   true, // VerifyConnection does it, since it depends on the protocol
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil },
 		VerifyConnection: func(state tls.ConnectionState) (err error) {
@@ -207,6 +213,7 @@ func (c *Credentials) Server(ctx context.Context, raw net.Conn, hosts []string) 
 		diverges = c.diverges(hello.SupportedProtos)
 		begun = true
 		config := &tls.Config{MinVersion: tls.VersionTLS13, ClientAuth: tls.RequireAnyClientCert, SessionTicketsDisabled: true}
+		config.DynamicRecordSizingDisabled = fullRecords
 		s, f := c.shared(hello.SupportedProtos...), files{}
 		if s == nil {
 			f = c.current()
