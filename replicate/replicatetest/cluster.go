@@ -161,7 +161,8 @@ func (c *Cluster) Kill(i int) {
 	seam.Fail(p.engine, errKilled) // from here on the node takes no command
 	<-p.isolated
 	_ = p.broker.Close() // it returns errKilled
-	// A broker that closes saves its uncommitted acks for the next start. A killed process could not, so the file becomes what it was.
+	// A broker that closes can leave a file for its next start: a waiver for the jobs that are suspected of crashes, or its uncommitted
+	// acks if it was closing already. A killed process could not, so the file becomes what it was.
 	if err == nil {
 		err = datadir.WriteSettlements(n.config.Dir, kept)
 	}
