@@ -176,7 +176,7 @@ func (n *Node) wireGroups() {
 		Disconnected: func() { n.groups.PokeAll() },
 	})
 	n.compaction = compaction.New(compaction.Env{
-		Dir: cfg.Dir, SnapshotBytes: cfg.SnapshotBytes, Timing: cfg.timing(),
+		Dir: cfg.Dir, SnapshotBytes: cfg.SnapshotBytes, Timing: cfg.timing(), Logger: cfg.Logger, Disk: n.disk,
 		Cluster: n.cluster, Followers: n.followers, Space: n.space, Host: n.host, Stopper: n.stopper, Shortages: n.shortages,
 		Groups: func() []*compaction.Policy { return n.groups.CompactionPolicies() },
 	})
@@ -200,9 +200,12 @@ func (n *Node) wireGroups() {
 	})
 	n.transfers = transfer.New(transfer.Env{
 		Timing: cfg.timing(), Peers: n.peers, Followers: n.followers, Host: n.host, Space: n.space, Groups: n.groups,
-		Shortages: n.shortages,
-		Warn:      n.transport.Warn,
-		NoBlocks:  cfg.seams.NoBlocks,
+		Shortages:       n.shortages,
+		Warn:            n.transport.Warn,
+		Problems:        n.problems,
+		Corrupt:         n.compaction.ReplaceSnapshot,
+		NoBlocks:        cfg.seams.NoBlocks,
+		SendsUnverified: cfg.seams.SendsUnverified,
 	})
 }
 
@@ -354,6 +357,7 @@ func (n *Node) wireStarter(at bootstrap.Location) {
 		Cluster: n.cluster, Peers: n.peers, Problems: n.problems, Stopper: n.stopper, Followers: n.followers, Transport: n.transport,
 		Identity: n.identity, Features: n.features, Host: n.host, Groups: n.groups, Health: n.health, Finder: n.finder,
 		Arbiter:    n.arbiter,
+		Compaction: n.compaction,
 		Promise:    at.File.Promise,
 		OtherData:  at.OtherData,
 		WhyNotForm: cfg.whyNotForm(),

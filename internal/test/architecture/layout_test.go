@@ -318,7 +318,7 @@ var layout = map[string]struct {
 // none may import package replicate itself, which creates and connects them.
 var replicateLayers = [][]string{
 	{"chansync", "crash", "flowcontrol", "hostport", "kube", "problems", "raftentry", "randid", "stdlog", "stopper", "timing"},
-	{"shortage"},
+	{"shortage", "snapshotfile"},
 	{"identity", "membership", "mtls", "placement", "raftlog", "rounds"},
 	{"bodystore", "handover", "layout", "legacy", "peers"},
 	{"datadir", "safety", "seam"},

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/replicate/internal/snapshotfile"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -130,16 +131,11 @@ func PackOf(record []byte) ([]byte, bool) {
 	return p.Pack(), true
 }
 
-// Between nodes that do not both know incremental catch-up, a snapshot that refers to blocks comes with a file of them.
-// Behind FileMagic, it has for each block:
-//
-//	0   8  index of the entry
-//	8   4  length of the record
-//	12  4  CRC32C of both, and of the record
-//	16     the record
+// Between nodes that do not both know incremental catch-up, a snapshot that refers to blocks comes with a file of them. Package
+// snapshotfile has its format.
 const (
-	FileMagic   = "BOURSB\x00\x01"
-	blockHeader = 16
+	FileMagic   = snapshotfile.BodiesMagic
+	blockHeader = snapshotfile.RecordHeaderBytes
 )
 
 // FileBytes returns the size of the file that holds the blocks.

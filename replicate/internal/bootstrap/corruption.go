@@ -15,9 +15,11 @@ const (
 	scrubBytes = 4 << 20 // in each scrubPause
 	scrubPause = 100 * time.Millisecond
 	scrubEvery = 24 * time.Hour
+
+	scrubPausePerMiB = scrubPause / (scrubBytes >> 20)
 )
 
-// scrub reads the log once a day until the node stops, so that corruption is found while the other nodes still have good copies.
+// scrub reads the log and the snapshots once a day until the node stops, so that corruption is found while good copies still exist.
 func (s *Starter) scrub() {
 	for now := s.unverified; now || s.env.Stopper.Sleep(scrubEvery); now = false {
 		err := s.env.Log.Shortages.Retry(s.env.Stopper.Context(), func() error {
@@ -29,6 +31,7 @@ func (s *Starter) scrub() {
 		} else if err != nil && !s.env.Stopper.Stopped() {
 			s.env.Logger.Error("the log of this node cannot be read", "err", err)
 		}
+		s.env.Compaction.ScrubSnapshots(func() bool { return s.env.Stopper.Sleep(scrubPausePerMiB) })
 	}
 }
 

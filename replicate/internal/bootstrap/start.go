@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
+	"github.com/boursemq/bourse/replicate/internal/compaction"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/discovery"
 	"github.com/boursemq/bourse/replicate/internal/features"
@@ -91,6 +92,8 @@ type Env struct {
 	Health    *health.Monitor
 	Finder    *discovery.Finder
 	Arbiter   *discovery.Arbiter // nil in tests of fixed members
+
+	Compaction *compaction.Compactor
 
 	// Admits reports whether this node can give other members new replicas.
 	Admits func() bool

@@ -88,6 +88,8 @@ func (g *fakeGroup) NoOPSession(uint64) *client.Session { return nil }
 func (g *fakeGroup) StoredRange() (before, last uint64) { return g.cut, applied }
 func (g *fakeGroup) LedBy() (leader, term uint64)       { return 1, 1 }
 
+func (*fakeGroup) Poke() {}
+
 func (g *fakeGroup) ProposeNote(raftentry.Note) bool {
 	g.notes++
 	return true

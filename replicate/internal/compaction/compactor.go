@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/client"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
@@ -39,6 +41,8 @@ type Env struct {
 	Dir           string
 	SnapshotBytes int64 // from Config
 	Timing        timing.Timeouts
+	Logger        *slog.Logger
+	Disk          *diskhealth.Meter
 	Cluster       *clustermap.Map
 	Followers     *flowcontrol.Throttle
 	Space         *diskspace.Monitor

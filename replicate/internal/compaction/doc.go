@@ -8,4 +8,5 @@
 //
 //   - policy.go: when one group takes a snapshot, and where its log is cut
 //   - compactor.go: shrinking the directory, for Node.Compact
+//   - corruption.go: finding and replacing corrupt snapshots
 package compaction

@@ -39,6 +39,9 @@ type Log interface {
 
 	// ProposeNote proposes a note, and reports whether Dragonboat has taken it.
 	ProposeNote(n raftentry.Note) bool
+
+	// Poke makes the log call Step soon.
+	Poke()
 }
 
 // NewPolicy returns the policy for the log of a group.

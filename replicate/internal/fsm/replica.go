@@ -52,6 +52,7 @@ type Replica struct {
 	snapshotBytes atomic.Int64  // size of the last snapshot that was saved
 	restoring     atomic.Bool   // a snapshot is being restored
 	received      atomic.Bool   // the last snapshot came with a file of bodies, which the next snapshot frees
+	corrupt       atomic.Bool   // a file of the last snapshot is corrupt
 	index         atomic.Uint64 // of the last entry that Update is done with
 	snapIndex     atomic.Uint64 // index when the last snapshot was taken or restored
 	commands      atomic.Uint64 // applied since the start
@@ -282,6 +283,7 @@ func (r *Replica) PrepareSnapshot() (any, error) {
 	}
 	r.sinceSnapshot.Store(0)
 	r.received.Store(false)
+	r.corrupt.Store(false)
 	r.snapIndex.Store(r.index.Load())
 	m := snapshotState{position: r.position, Captured: bodystore.Captured{Machine: w}}
 	r.Bodies().Capture(&m.Captured)
@@ -352,6 +354,7 @@ func (r *Replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 	}
 	r.sinceSnapshot.Store(0)
 	r.received.Store(len(files) > 0)
+	r.corrupt.Store(false)
 	r.snapIndex.Store(r.index.Load())
 	r.position = p
 	if p.members != nil {
@@ -388,14 +391,20 @@ func (r *Replica) Detach() {
 
 // WantsSnapshot reports whether a snapshot is worth its cost. It is when the bytes that were applied since the last snapshot, plus those
 // that the next one frees, reach least. With bodies in the log they must also be 8 times the size of the last snapshot, unless that came
-// with a file of bodies.
+// with a file of bodies. A corrupt snapshot is always worth replacing.
 func (r *Replica) WantsSnapshot(least int64) bool {
+	if r.corrupt.Load() {
+		return true
+	}
 	b, ok := r.Bodies().(*bodystore.InLog)
 	if !ok {
 		return r.sinceSnapshot.Load() >= least
 	}
 	return r.received.Load() || r.sinceSnapshot.Load()+b.FreedBytes() >= max(least, 8*r.snapshotBytes.Load())
 }
+
+// MarkSnapshotCorrupt makes WantsSnapshot true until the next snapshot. It reports whether the mark is new.
+func (r *Replica) MarkSnapshotCorrupt() (first bool) { return !r.corrupt.Swap(true) }
 
 // Renew prepares r for another replica, after Dragonboat has closed the last one.
 func (r *Replica) Renew() {
@@ -412,6 +421,7 @@ func (r *Replica) Renew() {
 	r.index.Store(0)
 	r.snapIndex.Store(0)
 	r.received.Store(false)
+	r.corrupt.Store(false)
 }
 
 // unobserved is the observer of a replica for which nobody waits.

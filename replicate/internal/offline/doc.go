@@ -22,6 +22,5 @@
 //   - report.go: what survives, and what may be lost
 //   - stoppeddir.go: opening, locking and verifying a directory
 //   - replay.go: replaying one group
-//   - snapshotfile.go: reading Dragonboat's snapshot files
 //   - scratchfs.go: where the writes of an opened log go
 package offline

@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/bodystore"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
+	"github.com/boursemq/bourse/replicate/internal/snapshotfile"
 )
 
 const metadataGroup = 1
@@ -141,17 +142,17 @@ func (c *groupCopy) release() {
 }
 
 func (c *groupCopy) restore(ctx context.Context, s pb.Snapshot) error {
-	from, err := openSnapshotFile(s.Filepath)
+	from, err := snapshotfile.Open(s.Filepath)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = from.file.Close() }()
+	defer func() { _ = from.Close() }()
 	var files []sm.SnapshotFile
 	for _, f := range s.Files {
 		files = append(files, sm.SnapshotFile{FileID: f.FileId, Filepath: f.Filepath, Metadata: f.Metadata})
 	}
 	if err := c.replica.RecoverFromSnapshot(from, files, ctx.Done()); err != nil {
-		return cmp.Or(from.err, err)
+		return cmp.Or(from.Err(), err)
 	}
 	c.term = s.Term
 	c.index = s.Index

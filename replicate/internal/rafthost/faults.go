@@ -22,7 +22,7 @@ import (
 )
 
 // Dragonboat answers each error of its log store and its file system with a panic, on a goroutine of its own. So once it runs, it sees
-// none: a call waits for the end of a shortage, and any other error makes the node fail.
+// none: a call waits for the end of a shortage, and any other error makes the node fail. snapshotfiles.go has the exception.
 
 // Faults says where the errors of a node's storage go.
 type Faults struct {
@@ -151,7 +151,13 @@ func (g guardedFS) OpenForAppend(name string) (vfs.File, error) {
 
 // Open implements vfs.FS.
 func (g guardedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	return g.open(name, func(name string) (vfs.File, error) { return g.FS.Open(name, opts...) })
+	return g.open(name, func(name string) (vfs.File, error) {
+		f, err := g.FS.Open(name, opts...)
+		if err != nil && !shortage.Is(err) && isSnapshotFile(name) {
+			return unopenedFile{err: err}, nil
+		}
+		return f, err
+	})
 }
 
 // MkdirAll implements vfs.FS.
@@ -192,11 +198,14 @@ func (g guardedFS) Lock(name string) (lock io.Closer, _ error) {
 	return lock, err
 }
 
-// snapshotSuffix ends the name of the file of a snapshot.
-const snapshotSuffix = ".gbsnap"
-
 // Stat implements vfs.FS. Dragonboat uses it to ask whether a file exists, except that it insists on a snapshot that it has just saved.
+//
+// The flag file of a snapshot is hidden, because Dragonboat would panic if it were corrupt. With or without it, a replica that starts keeps
+// the snapshot that its log names, and deletes the others.
 func (g guardedFS) Stat(name string) (os.FileInfo, error) {
+	if filepath.Base(name) == flagFile {
+		return nil, &fs.PathError{Op: "stat", Path: name, Err: fs.ErrNotExist}
+	}
 	info, err := g.FS.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) && filepath.Ext(name) != snapshotSuffix {
 		return nil, err
@@ -215,15 +224,6 @@ func (f guardedFile) Read(b []byte) (int, error) {
 	n, err := f.File.Read(b)
 	if errors.Is(err, io.EOF) {
 		return n, err
-	}
-	return n, f.host.must(err)
-}
-
-// ReadAt implements vfs.File. Dragonboat reads only what must be there, so the end of the file is an error too.
-func (f guardedFile) ReadAt(b []byte, at int64) (int, error) {
-	n, err := f.File.ReadAt(b, at)
-	if err != nil {
-		err = fmt.Errorf("read a snapshot: %w", err)
 	}
 	return n, f.host.must(err)
 }

@@ -31,8 +31,9 @@ type Host struct {
 	cluster *clustermap.Map
 	faults  Faults
 
-	host    *dragonboat.NodeHost // set by Start before running, as is store
+	host    *dragonboat.NodeHost // set by Start before running, as are store and log
 	store   *raftlog.Store
+	log     *slog.Logger
 	running atomic.Bool
 	started chan struct{}
 
@@ -51,6 +52,7 @@ func New(self uint64, cluster *clustermap.Map) *Host {
 // the caller closes the store.
 func (h *Host) Start(hc config.NodeHostConfig, store *raftlog.Store, log *slog.Logger) error {
 	h.store = store
+	h.log = log
 	h.wire, _ = hc.Expert.TransportFactory.(io.Closer)
 	if store != nil {
 		files := guardedFS{FS: cmp.Or[vfs.FS](hc.Expert.FS, datadir.DragonboatFS), host: h}

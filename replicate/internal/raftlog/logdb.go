@@ -226,9 +226,10 @@ func (s *Store) SaveSnapshots(updates []pb.Update) error {
 }
 
 // describe returns what the log stores about a snapshot: Dragonboat's description with relative paths, and the checksums of its file.
+// It fails if that file is corrupt already, since Dragonboat may be about to restore it.
 func (s *Store) describe(of pb.Snapshot) (n snapshot, err error) {
 	if of.Filepath != "" {
-		n.sums, err = s.sumFile(of.Filepath)
+		n.sums, err = s.readState(&of, always)
 	}
 	of = withPaths(of, s.relativePath)
 	n.description = pb.MustMarshal(&of)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
@@ -14,7 +13,9 @@ import (
 	"slices"
 
 	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/replicate/internal/snapshotfile"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -29,22 +30,39 @@ func (s *Store) OpenFile(path string) (f *os.File, _ error) {
 	return f, err
 }
 
-// sumFile returns a CRC-32 for each sumBytes of a file. Dragonboat has checksums too, but ends the process without naming the file.
-func (s *Store) sumFile(path string) (sums []byte, _ error) {
+// errStopped ends the reading of a file when the caller has lost interest.
+var errStopped = errors.New("the verification was stopped")
+
+func always() bool { return true }
+
+// readFile passes a file of a snapshot through its verifier, and returns a CRC-32 for each sumBytes. After each of those it goes on only if
+// more returns true. Only those sums tell the file from an intact one of another snapshot.
+func (s *Store) readFile(path string, v *snapshotfile.Verifier, more func() bool) (sums []byte, _ error) {
 	f, err := s.OpenFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, &storage.CorruptError{File: path, Wanted: "a snapshot", Found: "no file"}
+	}
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
 	for err == nil {
 		sum := crc32.NewIEEE()
-		_, err = io.CopyN(sum, f, sumBytes)
+		_, err = io.CopyN(io.MultiWriter(sum, v), f, sumBytes)
 		sums = sum.Sum(sums)
+		if err == nil && !more() {
+			return nil, errStopped
+		}
 	}
 	if !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	return sums, nil
+	return sums, v.End()
+}
+
+// readState is readFile for Dragonboat's own file of a snapshot.
+func (s *Store) readState(of *pb.Snapshot, more func() bool) (sums []byte, _ error) {
+	return s.readFile(of.Filepath, snapshotfile.VerifyState(of.Filepath, of.FileSize), more)
 }
 
 // VerifySnapshots is VerifySnapshot for all replicas.
@@ -60,41 +78,29 @@ func (s *Store) VerifySnapshots() error {
 	return nil
 }
 
-// VerifySnapshot returns a *storage.CorruptError if a file of a replica's snapshot is not as it was saved. Of the files with bodies it
-// checks only the size. The replica must not save a snapshot meanwhile.
-func (s *Store) VerifySnapshot(id raftio.NodeInfo) error {
+// VerifySnapshot returns a *storage.CorruptError if a file of a replica's snapshot is not as it was saved. If the replica saves a snapshot
+// meanwhile, the result means nothing.
+func (s *Store) VerifySnapshot(id raftio.NodeInfo) error { return s.ScrubSnapshot(id, always) }
+
+// ScrubSnapshot is VerifySnapshot at the caller's pace. It calls more after each MiB, and fails if that returns false.
+func (s *Store) ScrubSnapshot(id raftio.NodeInfo, more func() bool) error {
 	n, err := s.GetSnapshot(id.ShardID, id.ReplicaID)
-	if err == nil && n.Filepath != "" {
-		err = cmp.Or(checkSize(n.Filepath, n.FileSize), s.checkSums(n.Filepath, s.group(id.ShardID, id.ReplicaID).snapshot.sums))
+	if err != nil || n.Filepath == "" {
+		return err
+	}
+	sums, err := s.readState(&n, more)
+	if err != nil {
+		return err
+	}
+	if !bytes.Equal(sums, s.group(id.ShardID, id.ReplicaID).snapshot.sums) {
+		return &storage.CorruptError{File: n.Filepath, Wanted: "the snapshot that was saved", Found: "another"}
 	}
 	for _, f := range n.Files {
-		err = cmp.Or(err, checkSize(f.Filepath, f.FileSize))
-	}
-	return err
-}
-
-func checkSize(path string, size uint64) error {
-	info, err := os.Stat(path)
-	wanted := fmt.Sprintf("a snapshot of %d bytes", size)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return &storage.CorruptError{File: path, Wanted: wanted, Found: "no file"}
-	case err == nil && info.Size() != int64(size):
-		return &storage.CorruptError{File: path, Offset: min(info.Size(), int64(size)), Wanted: wanted, Found: fmt.Sprint(info.Size())}
-	}
-	return err
-}
-
-func (s *Store) checkSums(path string, want []byte) error {
-	got, err := s.sumFile(path)
-	for i := 0; err == nil && i < len(got); i += crc32.Size {
-		if !bytes.HasPrefix(want[i:], got[i:i+crc32.Size]) {
-			return &storage.CorruptError{
-				File: path, Offset: int64(i/crc32.Size) * sumBytes, Wanted: "a snapshot", Found: "a wrong checksum of the next MiB",
-			}
+		if _, err := s.readFile(f.Filepath, snapshotfile.VerifyBodies(f.Filepath, f.FileSize), more); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // Verify reads all entries and blocks that are stored now, the newest first. It yields the size of each, and the error of reading it.

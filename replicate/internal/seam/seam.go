@@ -83,6 +83,9 @@ type Behaviour struct {
 
 	// NoBlocks turns incremental catch-up off, as in an earlier release.
 	NoBlocks bool
+
+	// SendsUnverified makes the node send its snapshots as they are, as in an earlier release.
+	SendsUnverified bool
 }
 
 // Hooks let a test watch a node. They run on the node's own goroutines, so they must not block. Each may be nil.

@@ -11,4 +11,5 @@
 //   - protocol.go: the steps and the format of incremental catch-up
 //   - send.go, pace.go: sending a snapshot, without starving a busy log
 //   - receive.go: receiving a snapshot
+//   - verify.go: keeping a corrupt snapshot from Dragonboat, on both ends
 package transfer

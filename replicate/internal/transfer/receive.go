@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -34,6 +35,7 @@ type receiver struct {
 	t        *Service
 	conn     Inbound
 	incoming *incoming // the snapshot that is arriving block by block, or nil
+	verifier chunkVerifier
 }
 
 // ReceiveSnapshots returns the receiver for one connection.
@@ -161,6 +163,12 @@ func (r *incoming) reuse(theirs raftlog.Block) bool {
 // TakeChunk implements transport.SnapshotReceiver.
 func (c *receiver) TakeChunk(chunk pb.Chunk) error {
 	if chunk.ChunkId == 0 && c.t.env.Shortages.Check() != nil || !c.t.env.Space.RoomForChunk(&chunk) {
+		return transport.ErrRejected
+	}
+	if err := c.verifier.verify(&chunk); errors.Is(err, errNoFirstChunk) {
+		return transport.ErrBadFrame
+	} else if err != nil {
+		c.t.corruptSenders.report(c.t.env.Problems, c.conn, err)
 		return transport.ErrRejected
 	}
 	if !c.passOn(chunk) { // the frame is intact: the transfer was given up, or the replica is not ready for it

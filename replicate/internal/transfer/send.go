@@ -36,6 +36,8 @@ type sender struct {
 	store  *raftlog.Store  // nil if the directory has a Pebble store
 	blocks []raftlog.Block // held until Close
 	file   pb.SnapshotFile // the file of bodies; its size is 0 if none is sent
+
+	verifier chunkVerifier
 }
 
 // syncChunks is the number of chunks after which the receiver fsyncs. A single fsync of gigabytes would stall its log.
@@ -48,6 +50,9 @@ func (t *Service) SendSnapshot(conn Outbound) raftio.ISnapshotConnection {
 
 // SendChunk implements raftio.ISnapshotConnection.
 func (s *sender) SendChunk(chunk pb.Chunk) error {
+	if err := s.verify(&chunk); err != nil {
+		return err
+	}
 	if chunk.ChunkId == 0 && s.store != nil {
 		blocks, index, refers := s.store.HoldSnapshot(raftio.GetNodeInfo(chunk.ShardID, chunk.From))
 		s.blocks = blocks
@@ -69,6 +74,19 @@ func (s *sender) SendChunk(chunk pb.Chunk) error {
 		return err
 	}
 	return s.sendBodies(chunk)
+}
+
+// verify checks a chunk that Dragonboat has read. The bodies that the sender adds were verified when they were read from the log.
+func (s *sender) verify(c *pb.Chunk) error {
+	if s.t.env.SendsUnverified {
+		return nil
+	}
+	err := s.verifier.verify(c)
+	// A snapshot that is no longer the newest needs no successor. Its files may also have been deleted with its replica.
+	if err != nil && (s.store == nil || s.store.SnapshotIndex(raftio.GetNodeInfo(c.ShardID, c.From)) == c.Index) {
+		s.t.env.Corrupt(c.ShardID, err)
+	}
+	return err
 }
 
 func (s *sender) send(chunk *pb.Chunk) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/flowcontrol"
 	"github.com/boursemq/bourse/replicate/internal/fsm"
 	"github.com/boursemq/bourse/replicate/internal/peers"
+	"github.com/boursemq/bourse/replicate/internal/problems"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/shortage"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -26,6 +27,8 @@ type Service struct {
 	has      sync.Map // [2]uint64{group, node} to uint64: the last answer of that node to an offer
 	needsAll sync.Map // the groups whose next snapshot must bring all records, since a block was missing here
 
+	corruptSenders corruptSenders
+
 	mu   chansync.Mutex // guards pace, and is held while that waits
 	pace pacer
 }
@@ -34,6 +37,7 @@ type Service struct {
 type Env struct {
 	Timing    timing.Timeouts
 	Peers     *peers.Table
+	Problems  *problems.List
 	Followers *flowcontrol.Throttle
 	Host      Host
 	Space     *diskspace.Monitor
@@ -43,8 +47,14 @@ type Env struct {
 	// Warn logs something that other nodes can cause at will, at a limited rate.
 	Warn func(text string, args ...any)
 
+	// Corrupt is told that the snapshot of a group on this node is corrupt, and must not block.
+	Corrupt func(groupID uint64, cause error)
+
 	// NoBlocks turns incremental catch-up off, so that the node behaves like one of an earlier release.
 	NoBlocks bool
+
+	// SendsUnverified makes the node send its snapshots as they are, like one of an earlier release.
+	SendsUnverified bool
 }
 
 // Host is the part of rafthost.Host that says where the node's log is.

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	_ "embed"
 	"os"
 	"path/filepath"
 	"testing"
@@ -150,7 +151,9 @@ func (l *link) WriteChunk(chunk *pb.Chunk) error {
 	case l.breaks:
 		return transport.ErrNoFlow
 	case l.earlierRelease:
-		l.file = append(l.file, chunk.Data...)
+		if chunk.HasFileInfo {
+			l.file = append(l.file, chunk.Data...)
+		}
 		return nil
 	}
 	return l.receiver.TakeChunk(*chunk)
@@ -168,7 +171,15 @@ func (l *link) PassChunk(chunk pb.Chunk) bool {
 func (n *fakeNode) send(l *link, index uint64) error {
 	s := n.SendSnapshot(l)
 	defer s.Close()
-	return s.SendChunk(pb.Chunk{ShardID: group, From: n.id.ReplicaID, ReplicaID: 2, Index: index, ChunkCount: 1})
+	return s.SendChunk(onlyChunk(n.id.ReplicaID, index))
+}
+
+//go:embed testdata/state.gbsnap
+var stateFile []byte
+
+// onlyChunk returns the whole file of a snapshot for replica 2.
+func onlyChunk(from, index uint64) pb.Chunk {
+	return pb.Chunk{ShardID: group, From: from, ReplicaID: 2, Index: index, ChunkCount: 1, Data: stateFile, FileSize: uint64(len(stateFile))}
 }
 
 // newLeader returns a node whose snapshot at index 6 refers to the entries 2, 3 and 5.
@@ -234,6 +245,7 @@ func TestBadFramesAreRefused(t *testing.T) {
 	n.OK(l.receiver.Offered(offer{groupID: group, to: 2, index: 6, blocks: 1}.encode()))
 	n.Is(l.receiver.TakeBlocks(append(wire.AppendUvarint(nil, 0), 7, 0, 0)), transport.ErrBadFrame) // a block after the snapshot
 
-	incomplete := pb.Chunk{ShardID: group, ReplicaID: 2, Index: 6, ChunkCount: 1}
-	n.Is(l.receiver.TakeChunk(incomplete), transport.ErrRejected)
+	n.Is(l.receiver.TakeChunk(pb.Chunk{ShardID: group, ChunkCount: 2}), transport.ErrBadFrame) // Dragonboat would panic without a header
+	n.Is(l.receiver.TakeChunk(pb.Chunk{ShardID: group, ChunkId: 1, ChunkCount: 2}), transport.ErrBadFrame)
+	n.Is(l.receiver.TakeChunk(onlyChunk(1, 6)), transport.ErrRejected) // a block is missing
 }

@@ -1,4 +1,4 @@
-package offline
+package snapshotfile
 
 import (
 	"bytes"
@@ -13,29 +13,17 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Dragonboat wraps a snapshot in a file that only its internal packages read, and they panic at a wrong checksum:
-//
-//	header    1024 bytes, which say that nothing is compressed
-//	blocks    each up to 2 MiB, and their CRC-32, big endian. The first 16 bytes say that there are no client sessions.
-//	tail      16 bytes
-const (
-	fileHeaderBytes  = 1024
-	fileBlockBytes   = 2 << 20
-	fileSessionBytes = 16
-	fileTailBytes    = 16
-)
-
-// snapshotFileReader reads what fsm.Replica.SaveSnapshot has written into such a file.
-type snapshotFileReader struct {
+// Reader reads what fsm.Replica.SaveSnapshot has written into Dragonboat's file.
+type Reader struct {
 	file    *os.File
 	at, end int64
 	block   []byte
 	unread  bytes.Reader
-	err     error // kept, since package fsm reports some errors only as text
+	err     error
 }
 
-// openSnapshotFile returns a *storage.CorruptError if the file is missing or too short.
-func openSnapshotFile(path string) (*snapshotFileReader, error) {
+// Open returns a *storage.CorruptError if the file is missing or too short.
+func Open(path string) (*Reader, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, &storage.CorruptError{File: path, Wanted: "a snapshot", Found: "no file"}
@@ -43,11 +31,11 @@ func openSnapshotFile(path string) (*snapshotFileReader, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &snapshotFileReader{file: f, at: fileHeaderBytes}
+	r := &Reader{file: f, at: HeaderBytes}
 	r.end, err = f.Seek(0, io.SeekEnd)
 	if err == nil {
-		r.end -= fileTailBytes
-		_, err = io.ReadFull(r, make([]byte, fileSessionBytes))
+		r.end -= tailBytes
+		_, err = io.ReadFull(r, make([]byte, sessionBytes))
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = &storage.CorruptError{File: path, Wanted: "a snapshot", Found: "the end of the file"}
@@ -60,7 +48,7 @@ func openSnapshotFile(path string) (*snapshotFileReader, error) {
 }
 
 // Read implements io.Reader.
-func (r *snapshotFileReader) Read(p []byte) (int, error) {
+func (r *Reader) Read(p []byte) (int, error) {
 	if r.unread.Len() == 0 && r.at < r.end && r.err == nil {
 		r.err = r.next()
 	}
@@ -70,8 +58,14 @@ func (r *snapshotFileReader) Read(p []byte) (int, error) {
 	return r.unread.Read(p)
 }
 
-func (r *snapshotFileReader) next() error {
-	size := min(r.end-r.at, fileBlockBytes+crc32.Size)
+// Err returns the error that has ended Read, or nil. Package fsm reports some errors only as text.
+func (r *Reader) Err() error { return r.err }
+
+// Close closes the file.
+func (r *Reader) Close() error { return r.file.Close() }
+
+func (r *Reader) next() error {
+	size := min(r.end-r.at, blockBytes+crc32.Size)
 	if r.block == nil {
 		r.block = make([]byte, size)
 	}
