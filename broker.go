@@ -156,6 +156,8 @@ func diskOf(on backend.Backend) *diskhealth.Meter {
 // immediately, and the error matches ctx.Err(). Shutdown also returns an error if a handler is still running after its grace period,
 // including one whose Work has lost its session or its queue. So nil means that all handlers have returned.
 //
+// After ctx has ended, a cluster node waits for no other node that is stopping, and at most an election timeout for its last acks.
+//
 // Subscribe and Subscription.Next return ErrClosed from the start of Shutdown. The program has 10 seconds, the default of Grace, to settle
 // the deliveries that Next has returned. When that time or ctx ends, the rest are requeued without a failure, which is no error. Shutdown
 // does not wait for deliveries of Get or of AMQP consumers, nor during a panic.
@@ -223,6 +225,8 @@ func (b *Broker) drain() {
 //
 // With Options.Offsite, Close uploads the rest of the log. If the bucket has not taken it within 10 seconds, the error matches ErrStorage:
 // the directory is intact, but its loss would lose those records.
+//
+// A node whose stop would cost a majority first waits up to 20 seconds for other nodes that are stopping, so that their acks are confirmed.
 //
 // A node without a quorum waits for it for a few seconds. It then keeps what it could not commit in its directory, for its next start. If
 // acks, nacks or rejects are among that, the error matches ErrUnknownOutcome: they hold only if the node is back within a lease of the

@@ -27,6 +27,7 @@ func (p peerHandler) Describe(h *peers.Hello, to uint64) {
 	h.Leads = n.reporter.LedGroups()
 	h.Beats = n.groups.HeartbeatsFor(to)
 	h.Landmarks = n.identity.LandmarksFor(to)
+	h.Finished = n.jointStop.Finished()
 }
 
 func (p peerHandler) Filter(all []pb.Message) []pb.Message {

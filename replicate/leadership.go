@@ -18,4 +18,9 @@ func (n *Node) MoveLeader(groupID, member uint64) error {
 // HandOver starts to transfer this node's leaderships to other nodes, and returns immediately. From then on the node also gives up any
 // leadership that it wins, but still accepts proposals. Broker.Shutdown and Close call it first. Before Share it has no effect: leaders
 // then change when their logs are closed.
-func (n *Node) HandOver() { n.balancer.HandOver() }
+//
+// HandOver also tells the other nodes that this one is about to stop. If they stop too, they keep a majority for its last acks.
+func (n *Node) HandOver() {
+	n.balancer.HandOver()
+	n.announce()
+}

@@ -2,7 +2,6 @@ package replicate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -56,13 +55,8 @@ func startWide(b *testing.B, size int) *wideLoad {
 	return w
 }
 
-// close accepts that the last acks find no quorum, since all nodes stop at once.
 func (w *wideLoad) close() {
-	together(len(w.brokers), func(i int) {
-		if err := w.brokers[i].Close(); !errors.Is(err, bourse.ErrUnknownOutcome) {
-			benchMust(err)
-		}
-	})
+	together(len(w.brokers), func(i int) { benchMust(w.brokers[i].Close()) })
 }
 
 func (w *wideLoad) addQueues(ctx context.Context, queues int) {

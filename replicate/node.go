@@ -77,6 +77,7 @@ type Node struct {
 	coordinator *members.Coordinator
 	departure   *members.Departure
 	guard       *disruption.Guard
+	jointStop   *disruption.JointStop
 	finder      *discovery.Finder
 	arbiter     *discovery.Arbiter
 	planner     *rebalance.Planner

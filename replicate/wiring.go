@@ -188,6 +188,7 @@ func (n *Node) wireGroups() {
 		Inject:        func(all []pb.Message) { n.transport.Inject(n.space.DropUnstorable(all)) },
 		AdoptTable:    func(table *membership.Table) { n.tables.Adopt(table) },
 		Draining:      func() bool { return n.departure.IsDraining() },
+		AwaitOthers:   func(hurried func() bool) { n.jointStop.Await(hurried) },
 		OtherMembers:  func() error { return n.starter.OtherMembers() },
 		Corrupt:       func(err error) { n.starter.HandleCorruption(err) },
 		Exit:          n.failure.Fail,
@@ -337,6 +338,10 @@ func (n *Node) wireGuard() {
 		Needs:   n.groups.Needs,
 		Leads:   func() bool { return n.groups.Leader(1) == cfg.NodeID },
 		Lacking: n.features.Lacking,
+	})
+	n.jointStop = disruption.NewJointStop(disruption.JointStopEnv{
+		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Peers: n.peers, Stopper: n.stopper, Groups: n.groups,
+		Announce: n.announce,
 	})
 }
 

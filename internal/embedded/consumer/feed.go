@@ -52,11 +52,12 @@ func NewFeeds(env *brokerenv.Env, log *commandlog.Log, state *replicastate.State
 	return &Feeds{env: env, log: log, state: state}
 }
 
-// Open implements engine.Sharer.Feed. It returns nil if the replica is not open, is closing, or is a proxy itself.
+// Open implements engine.Sharer.Feed. It returns nil if the replica is not open, or is a proxy itself. A replica that is closing still
+// feeds proxies, which learn the outcomes of their last acks that way.
 func (fs *Feeds) Open(session uint32, wake func()) engine.Feed {
 	fs.state.Lock()
 	defer fs.state.Unlock()
-	if !fs.log.IsOpen() || fs.state.ClosingLocked() || fs.state.IsProxy() {
+	if !fs.log.IsOpen() || fs.state.IsProxy() {
 		return nil
 	}
 	f := &feed{owner: fs, session: session, wake: wake}

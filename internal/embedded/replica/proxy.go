@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/codec"
@@ -62,19 +63,29 @@ func (r *Replica) Answer(ctx context.Context, request []byte) ([]byte, error) {
 		return codec.Append(nil, reply[none]{Err: errtext.Errorf("%w: the node that stores the queue does not know the call %.64q",
 			engine.ErrOldMember, name)}), nil
 	}
-	if !r.isHostSince(role) {
+	if !r.servesSince(role, name) {
 		return nil, engine.ErrMoved
 	}
 	out := serve(r, ctx, in.Rest())
-	if !r.isHostSince(role) { // the reply may come from an empty machine, or be the ErrClosed of this node
+	if !r.servesSince(role, name) { // the reply may come from an empty machine, or be the ErrClosed of this node
 		return nil, engine.ErrMoved
 	}
 	return out, nil
 }
 
-// isHostSince reports whether the replica is open, and has been a host ever since it had that role.
-func (r *Replica) isHostSince(role replicastate.Role) bool {
+// servedWhileClosing has the host calls that a proxy needs to finish its handlers and to close its consumers. A host serves them until its
+// log closes, since all hosts may be waiting for that proxy. None of them waits for anything that BeginClose ends.
+var servedWhileClosing = []string{
+	callMessages.name, callInbox.name, callProgress.name, callJournal.name, callValue.name, callPace.name, callFinish.name,
+}
+
+// servesSince reports whether the replica is open for a host call, and has been a host ever since it had that role.
+func (r *Replica) servesSince(role replicastate.Role, call string) bool {
 	r.State.Lock()
 	defer r.State.Unlock()
-	return r.Log.IsOpen() && !r.State.ClosingLocked() && !r.env.Closing.Load() && !role.IsProxy() && r.State.Role() == role
+	closed := r.State.ClosingLocked() || r.env.Closing.Load()
+	if closed && slices.Contains(servedWhileClosing, call) {
+		closed = r.logClosing.Load() || r.Log.QueueGone() || r.env.Disk.Failure() != nil
+	}
+	return r.Log.IsOpen() && !closed && !role.IsProxy() && r.State.Role() == role
 }

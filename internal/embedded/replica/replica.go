@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
@@ -53,7 +54,8 @@ type Replica struct {
 	memory   memoryAccount
 	problems problemWatch
 
-	effects []machine.Effect // reused by Apply; guarded by the replica lock
+	effects    []machine.Effect // reused by Apply; guarded by the replica lock
+	logClosing atomic.Bool      // EndClose has been called
 }
 
 // core is what nearly every part needs: the broker's environment, the log, and the machine with the replica lock. Parts embed it.
@@ -163,11 +165,17 @@ func (r *Replica) Flush(ctx context.Context) error {
 }
 
 // Close ends the consumers and closes the log. why, which must not be nil, is the error that consumers and waiting calls get.
+func (r *Replica) Close(why error) error {
+	r.BeginClose(why)
+	return r.EndClose()
+}
+
+// BeginClose is the first half of Close: it ends the consumers and the waiting calls, and proposes the last commands.
 //
 // One command removes all consumers together. If they were detached one by one, the messages of the first would be delivered to the next.
 // That command comes after all acks, nacks and rejects that the consumers have accepted. It also opens another session, so a later attach
 // is refused.
-func (r *Replica) Close(why error) error {
+func (r *Replica) BeginClose(why error) {
 	r.Log.SetQueueGone(errors.Is(why, engine.ErrQueueGone))
 	r.State.Lock()
 	r.logDeletionsAtCloseLocked(why)
@@ -184,6 +192,11 @@ func (r *Replica) Close(why error) error {
 	r.Consumers.Close(why)
 	r.env.Mode.Leave(r)
 	r.Backups.releaseAll()
+}
+
+// EndClose is the second half of Close: it closes the log.
+func (r *Replica) EndClose() error {
+	r.logClosing.Store(true)
 	err := r.Log.Engine().Close()
 	r.State.WaitForGoroutines()
 	r.State.Lock()

@@ -323,7 +323,7 @@ func (m *clusterNode) SessionContext(id model.ConsumerID) context.Context {
 	return context.Background()
 }
 
-// Leave is called last for the metadata group, when the logs of the other groups are closed.
+// Leave is called last for the metadata group, when the logs of the other groups are flushed.
 func (m *clusterNode) Leave(r *replica.Replica) {
 	m.mu.Lock()
 	session := m.latest

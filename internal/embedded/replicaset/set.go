@@ -167,22 +167,50 @@ func (rs *Set) Stop() {
 	rs.closing.Wait()
 }
 
-// Close closes all replicas, the first one last. In a cluster each of the others may wait for other nodes, so they close concurrently.
+// flushingLog is the log of package replicate, which closes in steps so that nodes can stop together.
+type flushingLog interface {
+	// Flush refuses further proposals, and waits for the accepted ones as Close does. The replica goes on voting.
+	Flush()
+	// AwaitOthers waits for a limited time while other nodes that are stopping need this one. All logs must be flushed.
+	AwaitOthers()
+}
+
+// Close closes all replicas, the first one last. A node closes none before it has committed its last commands in all of them, and the nodes
+// that stop with it have done the same.
 func (rs *Set) Close() error {
 	rs.Expirer.Stop()
-	all := rs.All()
+	all, why := rs.All(), rs.env.Closed()
+	end := func(r *replica.Replica) error { return r.Close(why) }
+	if first, ok := rs.First.Log.Engine().(flushingLog); ok && rs.Mode.AnyNode() {
+		_ = rs.closeEach(all, func(r *replica.Replica) error {
+			r.BeginClose(why)
+			if log, ok := r.Log.Engine().(flushingLog); ok {
+				log.Flush()
+			}
+			return nil
+		})
+		first.AwaitOthers()
+		end = (*replica.Replica).EndClose
+	}
+	err := rs.closeEach(all, end)
+	return errors.Join(err, rs.Mode.unconfirmedErr())
+}
+
+// closeEach takes a step of Close for the replicas of All, and for the first replica last. In a cluster each of the others may wait for
+// other nodes, so they take it concurrently.
+func (rs *Set) closeEach(all []*replica.Replica, step func(*replica.Replica) error) error {
 	errs := make([]error, len(all))
 	var closing sync.WaitGroup
 	for i, r := range all[:len(all)-1] {
 		if !rs.SeparateLogs {
-			errs[i] = r.Close(rs.env.Closed())
+			errs[i] = step(r)
 			continue
 		}
-		closing.Go(func() { errs[i] = r.Close(rs.env.Closed()) })
+		closing.Go(func() { errs[i] = step(r) })
 	}
 	closing.Wait()
-	errs[len(all)-1] = rs.First.Close(rs.env.Closed())
-	return errors.Join(append(errs, rs.Mode.unconfirmedErr())...)
+	errs[len(all)-1] = step(rs.First)
+	return errors.Join(errs...)
 }
 
 // OfMessage returns the replica that has the message seq of a queue, which may be its overlay. It returns nil if that replica is not open

@@ -53,8 +53,12 @@ func serve(c cli.Call) error {
 		s.Facts = [][2]string{{"node", node.Name()}}
 		s.Ended = node.Removed()
 		s.SetDefinitions = node.SetDefinitions
-		if leave > 0 {
-			s.BeforeStop = func() error { return leaveWithin(c, node, leave) }
+		s.BeforeStop = func() error {
+			defer node.HandOver() // so that other nodes which stop wait for this one, whose AMQP clients settle before Shutdown begins
+			if leave > 0 {
+				return leaveWithin(c, node, leave)
+			}
+			return nil
 		}
 		s.Broker, err = bourse.NewBroker(c.Context(), opts)
 		return s, err

@@ -13,11 +13,11 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/chansync"
 )
 
-// stepClose closes the log gracefully once closing is set. It waits for accepted proposals and then hands over the leadership. It returns
-// true when the log is closed.
+// stepClose closes the log gracefully once closing is set. It waits for accepted proposals and for Close, and then hands over the
+// leadership. It returns true when the log is closed.
 func (l *Log) stepClose(term uint64, now time.Time) bool {
 	l.mu.Lock()
-	closing, pending, cutOff := l.closing, len(l.waiting)+len(l.inFlight), l.cutOff
+	closing, staysOpen, pending, cutOff := l.closing, l.staysOpen, len(l.waiting)+len(l.inFlight), l.cutOff
 	l.mu.Unlock()
 	if !closing {
 		return false
@@ -25,28 +25,36 @@ func (l *Log) stepClose(term uint64, now time.Time) bool {
 	if l.closeBy.IsZero() {
 		l.closeBy = now.Add(l.env.Timing.Leaderless())
 	}
-	hurried := l.mustHurry()
+	hurried := l.mustHurry(now)
 	if pending > 0 {
 		// A log that is cut off has already waited that long for a leader. A broker closes the metadata group after the other groups, so it
 		// would otherwise wait twice.
 		if now.Before(l.closeBy) && !cutOff && !hurried {
 			return false
 		}
-		l.mu.Lock()
-		if l.unconfirmed == nil { // the handover may have delayed the close since
-			l.unconfirmed = slices.Concat(l.inFlight, l.waiting)
-			for _, b := range l.unconfirmed {
-				b.buffer = nil // it is read later, even if the batch is still applied
-			}
-		}
-		l.mu.Unlock()
-		l.giveUp()
+		l.giveUpAll()
 	}
-	if !hurried && l.handoverDelaysClose(term != 0, now) {
+	if !chansync.IsClosed(l.flushed) {
+		close(l.flushed)
+	}
+	if staysOpen || !hurried && l.handoverDelaysClose(term != 0, now) {
 		return false
 	}
 	l.end(bourse.ErrUnknownOutcome, bourse.ErrClosed)
+	l.EndTerm() // a step of a move may be waiting for a majority, and Close waits for that step
 	return true
+}
+
+// giveUpAll fails the proposals of a closing log, and keeps their commands for Unconfirmed.
+func (l *Log) giveUpAll() {
+	l.replica.Lock()
+	defer l.replica.Unlock()
+	l.mu.Lock()
+	lost, unsent := l.takeInFlightLocked(), l.takeWaitingLocked()
+	l.unconfirmed = slices.Concat(lost, unsent)
+	l.mu.Unlock()
+	l.fail(lost, bourse.ErrUnknownOutcome)
+	l.fail(unsent, bourse.ErrClosed)
 }
 
 // end fails the proposals that were sent and those that were not, and detaches the machine.
@@ -68,24 +76,52 @@ func (l *Log) end(sentErr, unsentErr error) {
 	l.replica.DetachLocked()
 }
 
+// Flush is the first half of Close: it refuses further proposals, and waits for the accepted ones. The replica goes on voting, applying
+// entries and serving proxies.
+func (l *Log) Flush() {
+	l.mu.Lock()
+	l.staysOpen = l.staysOpen || !l.closing // it must not hold up a Close that has begun
+	l.closing = true
+	l.room.Broadcast()
+	l.mu.Unlock()
+	l.awaitClose(l.flushed)
+}
+
+// AwaitOthers waits while other nodes that are stopping need the replicas of this node. The broker calls it when all logs are flushed.
+func (l *Log) AwaitOthers() {
+	// Before Share only leaders propose, so the others wait for the logs of this node to close. A draining node votes until it is removed.
+	if l.groups.IsShared() && !l.env.Draining() {
+		l.env.AwaitOthers(func() bool { return l.groups.hurried.Load() != nil })
+	}
+}
+
 // Close implements engine.Log. It waits for the accepted proposals, and briefly for another node to take over the leadership. If the other
 // nodes are gone, it returns after a few seconds at most.
 func (l *Log) Close() error {
 	l.mu.Lock()
+	l.staysOpen = false
 	l.closing = true
 	l.room.Broadcast()
 	l.mu.Unlock()
+	l.awaitClose(l.ended)
+	return l.groups.stopReplica(l)
+}
+
+// awaitClose waits until run has closed the channel, or has ended.
+func (l *Log) awaitClose(done <-chan struct{}) {
 	l.Poke()
-	for tick := time.Tick(l.env.Timing.RTT); !chansync.IsClosed(l.ended); {
+	for tick := time.Tick(l.env.Timing.RTT); ; {
 		select {
+		case <-done:
+			return
 		case <-l.ended:
+			return
 		case <-tick:
 			if l.replica.IsRestoring() {
 				_ = l.env.Host.NodeHost().StopShard(l.groupID) // this aborts the restore, which could take minutes
 			}
 		}
 	}
-	return l.groups.stopReplica(l)
 }
 
 // stopReplica stops the replica of a log that has ended.

@@ -3,6 +3,7 @@ package group
 import (
 	"encoding/binary"
 	"iter"
+	"time"
 
 	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/raftentry"
@@ -35,12 +36,17 @@ func (l *Log) Keep(data []byte) error { return datadir.WriteSettlements(l.env.Di
 // Kept returns the data of the last Keep, or nil.
 func (l *Log) Kept() ([]byte, error) { return datadir.ReadSettlements(l.env.Dir) }
 
-// Hurry makes the Close of each log of the node give up as soon as its group is known to have no quorum.
-func (l *Log) Hurry() { l.groups.hurried.Store(true) }
+// Hurry makes the Close of each log of the node give up as soon as its group is known to have no quorum, and after the time of an election
+// in any case, since it takes seconds to notice that the other nodes are silent. It also ends AwaitOthers.
+func (l *Log) Hurry() {
+	now := time.Now()
+	l.groups.hurried.CompareAndSwap(nil, &now)
+}
 
 // mustHurry reports whether Hurry applies to this log. Only run calls it.
-func (l *Log) mustHurry() bool {
-	if !l.groups.hurried.Load() {
+func (l *Log) mustHurry(now time.Time) bool {
+	since := l.groups.hurried.Load()
+	if since == nil {
 		return false
 	}
 	voters, up := l.env.Cluster.VotersIn(l.groupID), 0
@@ -49,5 +55,5 @@ func (l *Log) mustHurry() bool {
 			up++
 		}
 	}
-	return 2*up <= len(voters) || !l.hasLeader
+	return 2*up <= len(voters) || !l.hasLeader || now.Sub(*since) >= l.env.Timing.Election()
 }

@@ -61,6 +61,7 @@ type Log struct {
 	session *client.Session // tells Dragonboat that proposals do not use its sessions; nil while the log is dormant
 	wake    chan struct{}   // signalled by Poke, received by run, never closed; capacity 1
 	ended   chan struct{}   // closed by run when it ends
+	flushed chan struct{}   // closed by run when closing is set and all proposals have an outcome
 
 	// The parts that have a state of their own.
 	replica    *fsm.Replica
@@ -119,6 +120,7 @@ type Log struct {
 	stream        uint64           // the number of this node's stream; 0 while it proposes only as the leader
 	begun         bool             // the stream has begun
 	closing       bool             // once true, no proposal is accepted
+	staysOpen     bool             // Flush has set closing, and Close has not been called yet
 	cutOff        bool             // no leader was known for longer than elections take, so this node reaches no majority
 
 	// stalled is the error for proposals that would wait for room while the log cannot make progress. It is nil otherwise.
@@ -143,6 +145,7 @@ type hint struct{ term, leader uint64 }
 func newLog(groups *Registry, groupID uint64, m engine.Machine) *Log {
 	env := &groups.env
 	l := &Log{env: env, groups: groups, groupID: groupID, wake: make(chan struct{}, 1), ended: make(chan struct{})}
+	l.flushed = make(chan struct{})
 	l.room.L = &l.mu
 	l.replica = fsm.New(groupID, m, l, fsm.Env{
 		Corrupt:       env.Corrupt,

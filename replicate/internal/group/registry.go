@@ -45,9 +45,10 @@ type Registry struct {
 
 	shared    atomic.Bool   // set by Share
 	leaving   atomic.Bool   // set by Leave
-	hurried   atomic.Bool   // set by Log.Hurry
 	elections atomic.Uint64 // see Elections
 	pins      atomic.Int64  // results of Log.Pin that are not released
+
+	hurried atomic.Pointer[time.Time] // when Log.Hurry was first called; nil before
 
 	mu      sync.Mutex      // guards the maps; leaf
 	hosted  map[uint64]*Log // logs that have a replica on this node
@@ -79,6 +80,9 @@ type Env struct {
 
 	// Draining reports whether the node is being removed. A replica then keeps voting after its log is closed.
 	Draining func() bool
+
+	// AwaitOthers is disruption.JointStop.Await.
+	AwaitOthers func(hurried func() bool)
 
 	// OtherMembers returns the error for a Config.Members that differs from the members that the cluster was formed with.
 	OtherMembers func() error

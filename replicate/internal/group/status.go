@@ -28,7 +28,7 @@ func (l *Log) IsRestoring() bool { return l.replica.IsRestoring() }
 // LeaderChanges returns a number that grows with each change of the leader.
 func (l *Log) LeaderChanges() uint64 { return l.leaderChanges.Load() }
 
-// IsClosing reports whether Close has been called.
+// IsClosing reports whether Flush or Close has been called.
 func (l *Log) IsClosing() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -46,6 +46,8 @@ type Hello struct {
 
 	Landmarks []Landmark `json:",omitempty"`
 
+	Finished bool `json:",omitempty"` // it is stopping, and has nothing more to commit; never set by an earlier release
+
 	Refusal *Refusal `json:",omitempty"` // in an answer: why the sender exchanges no Raft messages with the receiver
 }
 

@@ -24,11 +24,14 @@ func (c *Client) ReadIndex(ctx context.Context) error {
 	return nil
 }
 
+// quickRetries is how often a request goes to the next host at once.
+const quickRetries = 4
+
 // askHost sends a request to the current host, and repeats it with the next host until one answers. It returns engine.ErrMoved once the
 // node's own replica has taken over.
 func (c *Client) askHost(ctx context.Context, verb byte, query []byte) ([]byte, error) {
-	for {
-		term := c.log.TermContext() // taken before the session is read; see openSession
+	for refusals := 0; ; {
+		term := c.log.TermContext().Done() // taken before the session is read; see openSession
 		s := c.session.Load()
 		if !c.active.Load() {
 			return nil, engine.ErrMoved
@@ -44,11 +47,17 @@ func (c *Client) askHost(ctx context.Context, verb byte, query []byte) ([]byte, 
 			} else if errors.Is(err, errHostGone) {
 				s.cancel()
 				c.log.Poke()
+				refusals++
 			}
 			again = time.After(c.env.Timing.RTT)
 		}
+		// Each refusal ends a session. If all hosts are closing, the next session must last long enough to carry the batches of the log.
+		if refusals > quickRetries {
+			term = nil
+			again = time.After(c.env.Timing.Election())
+		}
 		select {
-		case <-term.Done():
+		case <-term:
 		case <-again:
 		case <-c.log.Done():
 			return nil, fmt.Errorf("replicate: ask Raft group %d: %w", c.groupID, bourse.ErrClosed)

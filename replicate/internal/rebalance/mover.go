@@ -81,7 +81,11 @@ func (m *mover) takeStep(ctx context.Context, g *layout.Group) {
 			more = m.env.Steps.Take(try, m.log.ID(), step, actual.ConfigChangeID) == nil
 		}
 	}
-	_ = m.env.Stopper.SleepContext(ctx, 2*m.env.Timing.RTT)
+	select {
+	case <-time.After(2 * m.env.Timing.RTT):
+	case <-m.log.Done():
+	case <-ctx.Done():
+	}
 }
 
 // yield transfers the leadership to another of the voters, because removing a leader would cost an election. It tries the last voter first.
