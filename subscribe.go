@@ -114,7 +114,7 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 		in := acquireArena()
 		got, err := c.Take(in.taken[:0], 1)
 		if len(got) > 0 && got[0].Size < outbound.Large {
-			d, err = s.deliver(in, c, &got[0])
+			d, err = s.deliver(ctx, in, c, &got[0])
 		} else if len(got) > 0 {
 			d, err = s.deliverLarge(ctx, in, c, got)
 		}
@@ -151,7 +151,7 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 		}
 		var batch []*Delivery
 		if err == nil {
-			batch, err = s.deliverAll(c, got)
+			batch, err = s.deliverAll(ctx, c, got)
 		}
 		err = s.from.AwaitSuccessor(ctx, c, err)
 		if len(batch) > 0 || err != nil {
@@ -254,7 +254,7 @@ func (s *Subscription) Drain(ctx context.Context) error {
 	if err := s.from.Finish(ctx, backend.Consumer.Drain); err != nil {
 		return s.from.Describe("drain", err)
 	}
-	return s.Close()
+	return s.CloseContext(ctx)
 }
 
 // Close ends the subscription, and requeues all its unacked messages at their original positions without counting a failure. Afterwards
@@ -320,7 +320,11 @@ func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 }
 
 // deliver reads the message of got into in. It returns nil without an error if the delivery has ended meanwhile.
-func (s *Subscription) deliver(in *arena, c *pool.Attachment, got *backend.Delivery) (*Delivery, error) {
+func (s *Subscription) deliver(ctx context.Context, in *arena, c *pool.Attachment, got *backend.Delivery) (*Delivery, error) {
+	if err := backend.AwaitMessage(ctx, c.Consumer, got); err != nil {
+		c.PutBack([]backend.Delivery{*got})
+		return nil, s.from.Explain(err)
+	}
 	d, err := s.b.read(in, c.Consumer, got)
 	if err == nil && s.auto {
 		err = d.unacked.AutoAck()
@@ -342,12 +346,12 @@ func (s *Subscription) deliver(in *arena, c *pool.Attachment, got *backend.Deliv
 }
 
 // deliverAll reads the messages of got, up to the first that fails.
-func (s *Subscription) deliverAll(c *pool.Attachment, got []backend.Delivery) ([]*Delivery, error) {
+func (s *Subscription) deliverAll(ctx context.Context, c *pool.Attachment, got []backend.Delivery) ([]*Delivery, error) {
 	batch := make([]*Delivery, 0, len(got))
 	in := acquireArena()
 	defer in.release()
 	for i := range got {
-		d, err := s.deliver(in, c, &got[i])
+		d, err := s.deliver(ctx, in, c, &got[i])
 		if err != nil {
 			c.PutBack(got[i+1:])
 			return batch, err
@@ -366,7 +370,7 @@ func (s *Subscription) deliverLarge(ctx context.Context, in *arena, c *pool.Atta
 		c.PutBack(got)
 		return nil, err
 	}
-	d, err := s.deliver(in, c, &got[0])
+	d, err := s.deliver(ctx, in, c, &got[0])
 	if d != nil {
 		backend.NoteBody(ctx, c.Consumer, &got[0], d.Body)
 	}

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/test/testkit"
+	"github.com/boursemq/bourse/replicate/internal/timing"
 )
 
 // Goal: in every state of a node, every method of Broker, Subscription and Delivery does one of these:
@@ -22,9 +24,10 @@ import (
 //  2. It waits until its context ends, and then says why.
 //  3. It fails with an error that names the state.
 //
-// So it never reports "not found", an empty list or success for what the node does not know. Method: each call of truthcalls_test.go is
-// made on a single process, and in each state of truthstates_test.go on a node with the same data. The calls of a state run side by side,
-// each on a queue of its own. Afterwards the cluster recovers, and another node shows their effects.
+// A call whose context has ended returns promptly in any case. It never reports "not found", an empty list or success for what the node
+// does not know. Method: each call of truthcalls_test.go is made on a single process, and in each state of truthstates_test.go on a node
+// with the same data. A call with a context is made again for each of cancellations. The calls of a state run side by side, each on a
+// queue of its own. Afterwards the cluster recovers, and another node shows their effects.
 
 func TestEveryCallTellsTheTruthInEveryState(t *testing.T) {
 	t.Parallel()
@@ -33,6 +36,9 @@ func TestEveryCallTellsTheTruthInEveryState(t *testing.T) {
 		var alone map[string]*cell
 		testkit.InBubble(t, func(t *testing.T) { alone = callOneProcess(t, calls) })
 		for _, state := range nodeStates {
+			if calls[0].rule == endsBroker && !*long && (state.rare || calls[0].cancelled != nil && !state.noQuorum) {
+				continue // a cluster for one call is expensive
+			}
 			simulateCase(t, state.name+"/"+name, func(t *testing.T) { callNode(t, state, calls, alone) })
 		}
 	}
@@ -64,13 +70,42 @@ func requireAllMethodsClassified(t *testing.T) {
 func roundsOfCalls() map[string][]apiCall {
 	rounds := map[string][]apiCall{}
 	for _, c := range apiCalls {
-		name := "calls"
-		if c.rule == endsBroker {
-			name = c.method
+		for _, c := range withCancellations(c) {
+			name := "calls"
+			if c.rule == endsBroker {
+				name = c.name()
+			}
+			rounds[name] = append(rounds[name], c)
 		}
-		rounds[name] = append(rounds[name], c)
 	}
 	return rounds
+}
+
+// cancellation is a moment at which the context of a call is cancelled.
+type cancellation struct {
+	name  string
+	after time.Duration
+}
+
+var cancellations = []cancellation{
+	{name: "before", after: 0},
+	{name: "in flight", after: 300 * time.Microsecond}, // less than a round trip
+	{name: "soon", after: 200 * time.Millisecond},      // before any timeout of a node
+}
+
+// withCancellations returns a call, and its forms with a context that is cancelled.
+func withCancellations(c apiCall) []apiCall {
+	all := []apiCall{c}
+	if !takesContext(c.method) {
+		return all
+	}
+	for i := range cancellations {
+		c.cancelled = &cancellations[i]
+		if c.rule != endsBroker || c.cancelled.name == "soon" { // each of those needs a cluster of its own
+			all = append(all, c)
+		}
+	}
+	return all
 }
 
 // cell is one call in one state.
@@ -97,11 +132,11 @@ type cell struct {
 func cellsOf(calls []apiCall) (cells []*cell) {
 	for _, c := range calls {
 		if !c.shared {
-			cells = append(cells, &cell{apiCall: c, name: c.method, queue: c.method})
+			cells = append(cells, &cell{apiCall: c, name: c.name(), queue: c.name()})
 			continue
 		}
 		for _, queue := range []string{newQueue, changedQueue, deletedQueue} {
-			cells = append(cells, &cell{apiCall: c, name: c.method + " of a " + queue + " queue", queue: queue})
+			cells = append(cells, &cell{apiCall: c, name: c.name() + " of a " + queue + " queue", queue: queue})
 		}
 	}
 	return cells
@@ -119,6 +154,13 @@ func (x *cell) call(t *testing.T, timeout time.Duration) {
 	defer close(x.returned)
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
+	switch {
+	case x.cancelled == nil:
+	case x.cancelled.after == 0:
+		cancel()
+	default:
+		defer time.AfterFunc(x.cancelled.after, cancel).Stop()
+	}
 	began := time.Now()
 	if x.subscribes() && x.sub == nil && x.rule != endsBroker { // a node that has just started has no subscription yet
 		x.err = x.subscribe(ctx)
@@ -167,6 +209,9 @@ func callOneProcess(t *testing.T, calls []apiCall) map[string]*cell {
 		return b
 	}
 	b, cells := open(), cellsOf(calls)
+	for _, x := range cells {
+		x.cancelled = nil // a node either gives the answer of an ordinary call, or gives up
+	}
 	fillEarly(t, b, cells)
 	subscribeAll(t, b, cells)
 	fillLate(t, b, cells)
@@ -241,15 +286,35 @@ func takesContext(method string) bool {
 	return m.NumIn() > 1 && m.In(1) == reflect.TypeFor[context.Context]()
 }
 
+// contextEnds returns how long the context of a call lasts.
+func (s *nodeState) contextEnds(x *cell) time.Duration {
+	if x.cancelled != nil {
+		return x.cancelled.after
+	}
+	return s.timeout()
+}
+
+// timeToGiveUp is how long a call may go on after its context has ended.
+func (s *nodeState) timeToGiveUp(x *cell) time.Duration {
+	switch {
+	case x.cancelled == nil:
+	case x.rule == endsBroker: // the last acks get the time of an election, unless the quorum is known to be lost
+		return (timing.ElectionRTT + 2) * defaultRTT
+	case strings.Contains(x.method, "Work") && !s.waits: // it may have subscribed, and then its context only begins a graceful stop
+		return longestWait
+	}
+	return defaultRTT // a step of the log
+}
+
 // judgeAnswer is the oracle. It returns what is wrong with the result of a call, or "".
 func (s *nodeState) judgeAnswer(x, alone *cell) (fault string) {
-	limit := s.timeout() + defaultRTT // giving up may take a step of the log
-	if !takesContext(x.method) {
-		limit = longestWait
-	}
 	switch {
-	case x.took > limit:
+	case !takesContext(x.method) && x.took > longestWait:
 		return "waits too long"
+	case takesContext(x.method) && x.took > s.contextEnds(x)+s.timeToGiveUp(x):
+		return "outlives its context"
+	case x.cancelled != nil && errors.Is(x.err, context.Canceled):
+		return unless(!matchesAny(x.err, refusals...) || matchesAny(x.err, x.alsoNames...), "is wrong")
 	case x.rule == localView && x.err == nil && s.missesChanges:
 		return ""
 	case x.rule == figures && errors.Is(x.err, errSaysStale):
@@ -334,4 +399,59 @@ func contentOf(t *testing.T, b *bourse.Broker, queue string) (c queueContent) {
 	slices.Sort(jobs)
 	c.jobs = strings.Join(jobs, " ")
 	return c
+}
+
+// These calls wait for a host in ways that the queues and subscriptions of the table do not reach.
+func TestLessCommonCallsOfAProxyEndWithTheirContexts(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		s, ctx := newStage(t, &nodeState{proxy: true}, nil), ctxOf(t)
+		b := s.subject.broker
+		s.ok(b.Declare(ctx, bourse.Queue{Name: "sharded", Shards: 2}, bourse.Queue{Name: "large"}, bourse.Queue{Name: "empty"}))
+		s.settle(s.instances...)
+		const size = 1_500_000 // a host sends at most two such bodies ahead
+		for i := range 5 {
+			s.ok(b.Publish(ctx, bourse.Message{RoutingKey: "large", ID: fmt.Sprint(i), Body: make([]byte, size)}))
+		}
+		large, err := b.Subscribe(ctx, "large", bourse.SubscribeOptions{})
+		s.ok(err)
+		cancelled, err := b.Subscribe(ctx, "empty", bourse.SubscribeOptions{})
+		s.ok(err)
+		s.ok(cancelled.Cancel(ctx))
+		s.leadAt(s.peers[0], func(groupID uint64) bool { return groupID == 1 })
+		passes(s.base.RTT)
+		s.isolate(s.peers[1])
+
+		const timeout = 100 * time.Millisecond
+		var calls sync.WaitGroup
+		for name, call := range map[string]func(context.Context) error{
+			"Next of a large body":      func(ctx context.Context) error { return errorOf(large.Next(ctx)) },
+			"NextBatch of large bodies": func(ctx context.Context) error { return errorOf(large.NextBatch(ctx, 2)) },
+			"Get from shards":           func(ctx context.Context) error { return errorOf(b.Get(ctx, "sharded")) },
+			"Drain after Cancel":        cancelled.Drain,
+		} {
+			calls.Go(func() {
+				brief, cancel := context.WithTimeout(ctx, timeout)
+				defer cancel()
+				began := time.Now()
+				err := call(brief)
+				if took := time.Since(began); took > timeout+defaultRTT || !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("%s: got %v after %v", name, err, took)
+				}
+			})
+		}
+		calls.Wait()
+
+		// No message was lost or moved, and a timeout that is shorter than a transfer does not start it again.
+		testkit.NetworkOf(t).Heal()
+		for i := range 5 {
+			var d *bourse.Delivery
+			until(t, "the message has arrived", func() bool {
+				brief, cancel := context.WithTimeout(ctx, time.Microsecond)
+				defer cancel()
+				d, err = large.Next(brief)
+				return err == nil
+			})
+			require.Equal(t, []any{fmt.Sprint(i), size, 0}, []any{d.ID, len(d.Body), d.Failures})
+		}
+	})
 }

@@ -48,6 +48,15 @@ type apiCall struct {
 	onlyInCluster bool    // one process refuses it, so clusterErr takes the place of that error
 	clusterErr    error   // the error of a healthy cluster
 	alsoNames     []error // errors of its own that name an outage
+
+	cancelled *cancellation // nil if its context ends only with the timeout of the state
+}
+
+func (c apiCall) name() string {
+	if c.cancelled == nil {
+		return c.method
+	}
+	return c.method + " cancelled " + c.cancelled.name
 }
 
 func (c apiCall) subscribes() bool {

@@ -25,6 +25,7 @@ type nodeState struct {
 	name  string
 	enter func(*stage) // must call stage.change once
 	proxy bool         // each queue has one replica, on another node
+	rare  bool         // it resembles another state, so Close and Shutdown are tried only with -long
 
 	starts        bool    // the node restarts, so it has no subscriptions from before
 	missesChanges bool    // the other nodes change the queues without it
@@ -100,6 +101,33 @@ var nodeStates = []nodeState{
 			s.change()
 		},
 	},
+	{
+		name: "cut off, and has no replica of the queue", proxy: true, rare: true, missesChanges: true, waits: true, noQuorum: true,
+		requeues: true, mayBeStale: true, mustBeStale: true, names: []error{bourse.ErrNoQuorum, bourse.ErrStaleDelivery},
+		enter: func(s *stage) {
+			s.isolate(s.subject)
+			passes(pastLease)
+			s.change()
+		},
+	},
+	{
+		name: "a proxy that is being cut off", proxy: true, waits: true, noQuorum: true, requeues: true, mayBeStale: true,
+		names: namesOutage, enter: func(s *stage) {
+			s.change()
+			s.isolate(s.subject)
+		},
+	},
+	{
+		name: "a proxy whose host is being cut off", proxy: true, rare: true, waits: true, requeues: true, mayBeStale: true,
+		names: namesOutage, enter: func(s *stage) {
+			s.change()
+			s.leadAt(s.peers[0], func(groupID uint64) bool { return groupID <= 2 })
+			s.isolate(s.peers[1])
+		},
+	},
+	{name: "one link is down, to the leader of the queue", enter: func(s *stage) { s.breakLinkTo(s.peers[1]) }},
+	{name: "one link is down, to the metadata leader", rare: true, enter: func(s *stage) { s.breakLinkTo(s.peers[0]) }},
+	{name: "one link is down, to the host", proxy: true, rare: true, enter: func(s *stage) { s.breakLinkTo(s.peers[1]) }},
 	{name: "losing its quorum", waits: true, noQuorum: true, mayBeStale: true, names: namesOutage, enter: func(s *stage) {
 		s.change()
 		s.isolate(s.peers...)
@@ -192,14 +220,42 @@ func (s *stage) change() {
 }
 
 func (s *stage) isolate(some ...*instance) {
-	network := testkit.NetworkOf(s.t)
 	for _, in := range some {
 		for _, other := range s.instances {
 			if other != in {
-				network.Cut(ipOf(in.cfg), ipOf(other.cfg))
-				network.Cut(ipOf(other.cfg), ipOf(in.cfg))
+				s.cut(in, other)
 			}
 		}
+	}
+}
+
+func (s *stage) cut(a, b *instance) {
+	network := testkit.NetworkOf(s.t)
+	network.Cut(ipOf(a.cfg), ipOf(b.cfg))
+	network.Cut(ipOf(b.cfg), ipOf(a.cfg))
+}
+
+// breakLinkTo cuts the subject from one peer, while the first peer leads the metadata group and the second all others.
+func (s *stage) breakLinkTo(peer *instance) {
+	s.leadAt(s.peers[0], func(groupID uint64) bool { return groupID == 1 })
+	s.leadAt(s.peers[1], func(groupID uint64) bool { return groupID != 1 })
+	s.cut(s.subject, peer)
+	passes(pastLease)
+	s.change()
+	passes(s.base.RTT) // for the longer way
+}
+
+// leadAt makes an instance lead those of its groups that are chosen.
+func (s *stage) leadAt(in *instance, chosen func(groupID uint64) bool) {
+	for _, l := range in.node.groups.AllHosted() {
+		until(s.t, "the leader has moved", func() bool {
+			if !chosen(l.ID()) || in.node.Leader(l.ID()) == in.node.Node() {
+				return true
+			}
+			_ = in.node.host.TransferTo(l.ID(), in.node.Node()) // a follower passes the request on
+			passes(3 * s.base.RTT)
+			return false
+		})
 	}
 }
 

@@ -16,6 +16,20 @@ type BodySource interface {
 	Reloader(d *Delivery) outbound.Reload
 }
 
+// Fetcher is implemented by a Consumer whose Read may have to wait for another node.
+type Fetcher interface {
+	// AwaitMessage returns nil when Read of a taken delivery would not wait for that. The error is that of ctx.
+	AwaitMessage(ctx context.Context, d *Delivery) error
+}
+
+// AwaitMessage is that of a Fetcher, and returns nil for any other consumer.
+func AwaitMessage(ctx context.Context, c Consumer, d *Delivery) error {
+	if fetcher, ok := c.(Fetcher); ok {
+		return fetcher.AwaitMessage(ctx, d)
+	}
+	return nil
+}
+
 // ReserveBody waits until the outbound.Account of ctx, if there is one, may read a delivery of c. The error is that of ctx.
 func ReserveBody(ctx context.Context, c Consumer, d *Delivery) error {
 	source, ok := c.(BodySource)
@@ -37,7 +51,11 @@ func NoteBody(ctx context.Context, c Consumer, d *Delivery, body []byte) {
 // ReadPulled calls read for the delivery that Source.Get has returned, between ReserveBody and NoteBody. If ctx ends first, it requeues the
 // delivery.
 func ReadPulled(ctx context.Context, c Consumer, d *Delivery, read func() (body []byte, err error)) error {
-	if err := ReserveBody(ctx, c, d); err != nil {
+	err := ReserveBody(ctx, c, d)
+	if err == nil {
+		err = AwaitMessage(ctx, c, d)
+	}
+	if err != nil {
 		// After an error it is requeued at its deadline, or with the session.
 		_, _ = c.Settle(context.Background(), Settlement{Ticket: d.Ticket, Verdict: model.SettleRelease})
 		return err

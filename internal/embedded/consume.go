@@ -57,7 +57,7 @@ func (b *Broker) Resolve(ctx context.Context, queue string) (names []string, err
 		return []string{queue}, nil
 	}
 	first := all[0].def.ID
-	sortByNextMessage(all) // so that WorkOne takes the message that is next in the whole queue
+	sortByNextMessage(ctx, all) // so that WorkOne takes the message that is next in the whole queue
 	for _, q := range all {
 		names = append(names, model.ShardName(queue, int(q.def.ID-first)))
 	}

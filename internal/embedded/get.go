@@ -57,7 +57,7 @@ func (g *getter) get(ctx context.Context, def model.QueueDef, r *replica.Replica
 	}
 	first, second := r, overlay
 	if def.Expires == 0 { // a Get from the queue's own replica restarts Expires
-		if transient, durable := overlay.Queues.Head(def.ID), r.Queues.Head(def.ID); transient.Before(&durable) {
+		if transient, durable := overlay.Queues.Head(ctx, def.ID), r.Queues.Head(ctx, def.ID); transient.Before(&durable) {
 			first = overlay
 			second = r
 		}
@@ -88,7 +88,7 @@ func (g *getter) getFromShards(ctx context.Context, w *topology.ShardedQueue) (p
 	if err != nil {
 		return pulled{}, err
 	}
-	sortByNextMessage(all)
+	sortByNextMessage(ctx, all)
 	none := backend.ErrEmpty
 	for _, q := range all {
 		switch d, err := g.getFrom(ctx, q.def, q.replica); {
@@ -104,14 +104,14 @@ func (g *getter) getFromShards(ctx context.Context, w *topology.ShardedQueue) (p
 }
 
 // sortByNextMessage orders shards as an unsharded queue would deliver their next messages: by priority, then by arrival.
-func sortByNextMessage(all []located) {
+func sortByNextMessage(ctx context.Context, all []located) {
 	found := make([]backend.Delivery, len(all))
 	var asking sync.WaitGroup
 	for i, q := range all {
 		if q.replica.State.IsProxy() {
-			asking.Go(func() { found[i] = q.replica.Queues.Head(q.def.ID) }) // ends after a short timeout at the latest
+			asking.Go(func() { found[i] = q.replica.Queues.Head(ctx, q.def.ID) }) // ends after a short timeout at the latest
 		} else {
-			found[i] = q.replica.Queues.Head(q.def.ID)
+			found[i] = q.replica.Queues.Head(ctx, q.def.ID)
 		}
 	}
 	asking.Wait()

@@ -109,9 +109,18 @@ func (b *Broker) CurrentStats(ctx context.Context, queue string) (stats backend.
 	if err != nil && !errors.Is(err, engine.ErrQueueGone) {
 		return stats, err
 	}
-	stats, ok := b.readQueueStats(queue, flushed)
-	if !ok || err != nil {
+	if err != nil {
 		return stats, engine.ErrNotFound
+	}
+	stats, _, err = backend.Within(ctx, b, func() (backend.QueueStats, error) { // a proxy asks its host, which may have just gone
+		read, ok := b.readQueueStats(queue, flushed)
+		if !ok {
+			return read, engine.ErrNotFound
+		}
+		return read, nil
+	})
+	if err != nil {
+		return stats, err
 	}
 	if stats.Stale || slices.ContainsFunc(stats.Shards, func(s backend.QueueStats) bool { return s.Stale }) {
 		return stats, errNoHost

@@ -58,7 +58,7 @@ func (s *Set) AttachLeased(
 	c.outage.outlasts = c.outage.outlasts && !c.leased() // its client claims it elsewhere
 	c.inSet.attach = attachPending
 	s.add(c) // before the command, because deliveries may come before its answer
-	s.replica.PaceFor(opts.Prefetch)
+	s.replica.PaceFor(ctx, opts.Prefetch)
 	answer, pending, err := s.log.CallUnlessStalled(ctx, attachDurability(&def), c.attachCommand())
 	if pending != nil {
 		c.attachLater(pending)

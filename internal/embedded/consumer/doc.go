@@ -39,5 +39,6 @@
 //   - withdraw.go: deliveries that the queue has ended, by a deadline, Cancel or Abort
 //   - overlay.go: consuming the transient messages of a durable queue too
 //   - proxy.go, readahead.go: consumers on a node that does not store their queue; the bodies that it holds for them
+//   - fetch.go: getting the other bodies from a host
 //   - feed.go, feedencoding.go: what a host sends to such a node, and its format
 package consumer

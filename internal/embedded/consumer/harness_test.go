@@ -94,7 +94,7 @@ func (r *testReplica) InboxHas(_ context.Context, queue model.QueueID, _ string)
 }
 
 func (*testReplica) AwaitServing(context.Context) error                 { return nil }
-func (*testReplica) PaceFor(int32)                                      {}
+func (*testReplica) PaceFor(context.Context, int32)                     {}
 func (*testReplica) FinishSteps(context.Context, model.QueueID)         {}
 func (*testReplica) ResetTimerLocked()                                  {}
 func (*testReplica) SessionContext(model.ConsumerID) context.Context    { return context.Background() }

@@ -47,7 +47,7 @@ func (s *Set) Claim(ctx context.Context, def model.QueueDef, x *backend.Claim, t
 	c.inSet.attach = attachPending
 	c.inSet.lastTag = x.LastTag // a resync must not deliver again what the client holds
 	s.add(c)
-	s.replica.PaceFor(x.Options.Prefetch)
+	s.replica.PaceFor(ctx, x.Options.Prefetch)
 	answer, err := s.log.Call(ctx, commandlog.DurablyEvenIfFull, machine.Claim{
 		Queue: def.ID, Consumer: c.id, ClientLease: x.Lease, Generation: x.Generation, Prefetch: x.Room, LastTag: x.LastTag, Tags: x.Tags,
 	}.AppendTo)

@@ -43,6 +43,6 @@ func (c *Consumer) paceForWindow(window int32) {
 	}
 	s.state.Unlock()
 	if !s.state.IsProxy() { // the machines of a cluster have been paced since the attach
-		s.replica.PaceFor(window)
+		s.replica.PaceFor(context.Background(), window)
 	}
 }

@@ -159,7 +159,7 @@ func (c *Consumer) beginResize(ctx context.Context, n int32) (*commandlog.Pendin
 		return nil, backend.ErrSessionLost
 	}
 	before := c.setPrefetch(n)
-	c.set.replica.PaceFor(n)
+	c.set.replica.PaceFor(ctx, n)
 	pending, err := c.log.Begin(ctx, commandlog.LazilyEvenIfFull, c.prefetchCommand(n))
 	if err != nil {
 		c.setPrefetch(before)

@@ -1,10 +1,8 @@
 package consumer
 
 import (
-	"errors"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -107,41 +105,4 @@ func (c *Consumer) keepMessage(tag uint64, stored []byte) {
 		}
 	}
 	c.readAhead.put(&c.env.Bodies, tag, stored)
-}
-
-// messageAtProxy returns the message of a delivery as the log stores it. If it has to ask a host, it also fetches the next messages in the
-// buffer.
-func (c *Consumer) messageAtProxy(d *backend.Delivery) ([]byte, error) {
-	c.mu.Lock()
-	ahead, bodies := &c.readAhead, &c.env.Bodies
-	if stored := ahead.take(bodies, d.Tag); stored != nil {
-		c.mu.Unlock()
-		return stored, nil
-	}
-	places, tags, bytes := []Place{{d.Ref, d.Part}}, []uint64{d.Tag}, int64(d.Size)
-	limit := min(fetchBytes, bytes+ahead.room(bodies))
-	for i := c.first; i < len(c.buffer) && bytes+int64(c.buffer[i].Size) <= limit; i++ {
-		next := &c.buffer[i]
-		bytes += int64(next.Size)
-		if ahead.byTag[next.Tag] == nil {
-			places = append(places, Place{next.Ref, next.Part})
-			tags = append(tags, next.Tag)
-		}
-	}
-	c.mu.Unlock()
-
-	life := c.session()
-	all, err := c.set.replica.Fetch(life, places, bytes)
-	if errors.Is(err, engine.ErrNoQuorum) || err != nil && life.Err() != nil { // the message is intact
-		c.returnUnread(d)
-	}
-	if err != nil {
-		return nil, err
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for i := 1; i < min(len(all), len(tags)) && c.ended == nil; i++ {
-		ahead.put(bodies, tags[i], all[i])
-	}
-	return all[0], nil
 }

@@ -7,6 +7,8 @@ import "github.com/boursemq/bourse/internal/embedded/brokerenv"
 type readAhead struct {
 	byTag map[uint64][]byte
 	bytes int64
+
+	fetches map[uint64]*fetch // by tag, those of AwaitMessage that Read has not taken yet
 }
 
 const (

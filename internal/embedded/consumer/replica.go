@@ -22,7 +22,7 @@ type Replica interface {
 
 	// PaceFor is called before a consumer gets a prefetch. If that could make commands long, it tells the machine to do their work in
 	// steps.
-	PaceFor(prefetch int32)
+	PaceFor(ctx context.Context, prefetch int32)
 	// FinishSteps waits for the steps that commands have left in a queue.
 	FinishSteps(ctx context.Context, id model.QueueID)
 	// ResetTimerLocked says that the result of Set.NextRecallLocked may have changed.

@@ -28,7 +28,9 @@ func (f forConsumers) AwaitUnsealed(ctx context.Context, id model.QueueID) error
 	return f.r.Queues.AwaitUnsealed(ctx, id)
 }
 
-func (f forConsumers) PaceFor(prefetch int32) { f.r.LongCommands.paceFor(prefetch) }
+func (f forConsumers) PaceFor(ctx context.Context, prefetch int32) {
+	f.r.LongCommands.paceFor(ctx, prefetch)
+}
 
 func (f forConsumers) FinishSteps(ctx context.Context, id model.QueueID) {
 	f.r.LongCommands.Finish(ctx, id)

@@ -95,7 +95,7 @@ func (call hostCall[P, A, R]) try(p P, a A) (result R, ok bool) {
 	return call.tryUntil(p.replicaCore().env.Running, p, a)
 }
 
-// tryUntil is try, but gives up when ctx ends.
+// tryUntil is try, but also gives up when ctx ends.
 func (call hostCall[P, A, R]) tryUntil(ctx context.Context, p P, a A) (result R, ok bool) {
 	c := p.replicaCore()
 	if c.state.IsProxy() {
@@ -103,8 +103,9 @@ func (call hostCall[P, A, R]) tryUntil(ctx context.Context, p P, a A) (result R,
 			return result, false
 		}
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithCancel(ctx)
+		ctx, cancel = context.WithCancel(c.env.Guard.Shield(ctx))
 		defer cancel()
+		defer context.AfterFunc(c.env.Running, cancel)()
 		defer c.env.Clock.AfterFunc(hostCallTimeout, cancel)()
 	}
 	result, err := call.do(ctx, p, a)

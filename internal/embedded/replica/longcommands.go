@@ -241,9 +241,9 @@ func (lc *LongCommands) pace(at model.Instant, remotePrefetch int32) {
 }
 
 // paceFor calls pace, here or at a host, before a consumer of this node gets that prefetch. The consumer is already in its Set.
-func (lc *LongCommands) paceFor(prefetch int32) {
+func (lc *LongCommands) paceFor(ctx context.Context, prefetch int32) {
 	if lc.state.IsProxy() {
-		callPace.try(lc, prefetch)
+		callPace.tryUntil(ctx, lc, prefetch)
 	} else {
 		lc.pace(lc.env.Now(), 0)
 	}

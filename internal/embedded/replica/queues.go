@@ -130,8 +130,8 @@ func (qs *Queues) NeedsUpdate(id model.QueueID, revision uint64) (needs bool) {
 
 // Head returns the level and the arrival time of the message that a queue would deliver next. If the queue is empty, or no host replies
 // soon, the result sorts after all messages.
-func (qs *Queues) Head(id model.QueueID) backend.Delivery {
-	if d, ok := callHead.try(qs, id); ok {
+func (qs *Queues) Head(ctx context.Context, id model.QueueID) backend.Delivery {
+	if d, ok := callHead.tryUntil(ctx, qs, id); ok {
 		return d
 	}
 	return backend.Delivery{Arrived: model.Never}

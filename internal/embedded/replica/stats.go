@@ -80,11 +80,7 @@ func (s *Stats) Refresh(ids []model.QueueID) {
 
 // FailsAtHost asks a host whether a queue has a long backlog with jobs in backoff. It returns false if no host replies in time.
 func (s *Stats) FailsAtHost(ctx context.Context, id model.QueueID) bool {
-	asking, cancel := context.WithCancel(s.env.Running)
-	defer cancel()
-	stop := context.AfterFunc(ctx, cancel)
-	defer stop()
-	all, ok := callStats.tryUntil(asking, s, []model.QueueID{id})
+	all, ok := callStats.tryUntil(ctx, s, []model.QueueID{id})
 	if !ok || len(all) == 0 {
 		return false
 	}
