@@ -56,6 +56,9 @@ const (
 	FeatureTaggedState Feature = "tagged_state"
 	// FeatureOutages keeps the time in which a cluster has no quorum from ending the leases of its nodes and their ack deadlines.
 	FeatureOutages Feature = "outages"
+	// FeatureResilience lets queues go on after faults that affect only a part of a cluster. A node that cannot reach the leader of a
+	// queue loses its deliveries of that queue, and keeps its session.
+	FeatureResilience Feature = "resilience"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
@@ -63,7 +66,7 @@ func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
 		FeatureFlowChecks, FeatureLookahead, FeatureDurable, FeatureSessions, FeatureAMQPParity, FeatureNamedNodes, FeatureTenants,
-		FeatureTaggedState, FeatureOutages,
+		FeatureTaggedState, FeatureOutages, FeatureResilience,
 	}
 }
 

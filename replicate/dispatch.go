@@ -24,6 +24,7 @@ func (p peerHandler) Describe(h *peers.Hello, to uint64) {
 	h.Loss = n.failover.LossReport()
 	h.Progress = n.health.ProgressReport()
 	h.Transfer = n.transfers.Report()
+	h.Leased = n.balancer.Leased()
 	h.Leads = n.reporter.LedGroups()
 	h.Beats = n.groups.HeartbeatsFor(to)
 	h.Landmarks = n.identity.LandmarksFor(to)

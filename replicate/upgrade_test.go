@@ -123,7 +123,7 @@ func testFeatureWaitsForTheLastMember(t *testing.T) {
 	c.ok(versioned())
 	c.declare(deduplicating(c.r))
 	c.equal("1 [any_node job_rules clients delete_if workflows placement amqp timers flow_checks lookahead durable sessions amqp_parity "+
-		"named_nodes tenants tagged_state outages]",
+		"named_nodes tenants tagged_state outages resilience]",
 		c.stored(c.r, func() {}), b.nodes[0].Features())
 }
 
@@ -209,7 +209,7 @@ func testRequiredFeaturesOutlastARestart(t *testing.T) {
 	}
 	later := &peers.Hello{Node: 3, Features: []string{
 		"any_node", "job_rules", "clients", "delete_if", "workflows", "placement", "amqp", "timers", "flow_checks", "lookahead",
-		"durable", "sessions", "amqp_parity", "named_nodes", "tenants", "tagged_state", "outages", "later",
+		"durable", "sessions", "amqp_parity", "named_nodes", "tenants", "tagged_state", "outages", "resilience", "later",
 	}}
 	c.equal("<nil> true", n.features.JudgeFeatures(3, later), n.features.HasFeatures(3))
 

@@ -183,6 +183,7 @@ func (n *Node) wireGroups() {
 	n.groups = group.NewRegistry(group.Env{
 		NodeID: cfg.NodeID, Dir: cfg.Dir, Timing: cfg.timing(), Logger: cfg.Logger,
 		Host: n.hostWithSeams(), Cluster: n.cluster, Space: n.space, Proxies: n.proxies, Compaction: n.compaction, Stopper: n.stopper,
+		Peers:         n.peers,
 		Pacer:         n.pacer,
 		Events:        groupListener{n},
 		Inject:        func(all []pb.Message) { n.transport.Inject(n.space.DropUnstorable(all)) },
@@ -246,6 +247,7 @@ func (n *Node) wireLeaders() {
 	})
 	n.balancer = leaders.NewBalancer(leaders.BalancerEnv{
 		NodeID: cfg.NodeID, Timing: cfg.timing(), Cluster: n.cluster, Groups: n.groups, Stopper: n.stopper, Peers: n.peers, Disk: n.disk,
+		Announce:    n.announce,
 		KeepLeaders: func() bool { return cfg.KeepLeaders || cfg.seams.NoBalancing != nil && cfg.seams.NoBalancing() },
 	})
 }

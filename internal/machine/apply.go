@@ -129,7 +129,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		out = m.open(lost, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
 	case model.CmdLead, model.CmdMember, model.CmdDropSession, model.CmdPrepare, model.CmdPlace, model.CmdTransfer, model.CmdForget,
-		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdRevive:
+		model.CmdSeal, model.CmdRemoveSealed, model.CmdUnseal, model.CmdRevive, model.CmdCutOff:
 		res, out = m.applyShared(ref, cmd, &r, out)
 	case model.CmdPace:
 		step := decodeStep(&r)
@@ -271,6 +271,8 @@ func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []
 		out = m.unseal(r, out)
 	case model.CmdRevive:
 		out = m.revive(r, out)
+	case model.CmdCutOff:
+		out = m.cutOff(r, out)
 	}
 	return res, out
 }

@@ -160,6 +160,7 @@
 // Clusters:
 //
 //   - nodesessions.go, outage.go: the sessions and leases of nodes, also across a time without a quorum
+//   - cutoff.go: removing the consumers of a node that cannot reach their Raft group
 //   - placement.go, revival.go: the queues of a Raft group; continuing from one replica
 //   - receipts.go, deleteif.go: messages from other Raft groups; conditional deletion across logs
 //   - backupmerge.go, clustersplit.go: from a cluster to a single process, and back

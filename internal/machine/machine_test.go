@@ -143,6 +143,7 @@ func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
 		AppendPause(nil, s.now, s.q.Def.ID, false),
 		AppendTick(nil, s.now),
 		RulesLatest.AppendTo(nil, s.now),
+		CutOff{Step: CutOffDrop, Group: 3, Consumers: []model.ConsumerID{7, 8}}.AppendTo(nil, s.now),
 		model.ScheduleRun{Schedule: 300, Next: 5}.AppendTo(nil, s.now),
 	}
 	for _, cmd := range good {
@@ -155,6 +156,8 @@ func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
 		model.AppendHeader(nil, 0, s.now),
 		model.AppendHeader(nil, 200, s.now),
 		(RulesLatest + 1).AppendTo(nil, s.now),
+		CutOff{Step: CutOffDrop + 1}.AppendTo(nil, s.now),
+		CutOff{Step: CutOffDrop, Consumers: []model.ConsumerID{8, 7}}.AppendTo(nil, s.now),
 		model.AppendHeader(nil, model.CmdEnqueue, s.now),
 		Attach{s.q.Def.ID, s.consumer(1), model.MaxPrefetch + 1, 0, false}.AppendTo(nil, s.now),
 		Attach{s.q.Def.ID, s.consumer(1), 1, model.MaxConsumerPriority + 1, false}.AppendTo(nil, s.now),

@@ -76,9 +76,11 @@ const (
 	// attempts that a shutdown has interrupted (jobhistory.go), and says that all replicas can read Grouping.PerNode. A queue evicts
 	// no message of a repaired backlog (repairlimits.go).
 	RulesOutages
+	// RulesResilience says that all replicas know CmdCutOff (cutoff.go).
+	RulesResilience
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesOutages
+	RulesLatest = RulesResilience
 	// RulesAlone is the version that a single process follows, since later ones would prevent a rollback. See Machine.RulesWhileAlone for
 	// the exception.
 	RulesAlone = RulesTaggedState
@@ -91,7 +93,7 @@ var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
 	RulesLookahead: engine.FeatureLookahead, RulesDurable: engine.FeatureDurable, RulesSessions: engine.FeatureSessions,
 	RulesAMQPParity: engine.FeatureAMQPParity, RulesNamedNodes: engine.FeatureNamedNodes, RulesTenants: engine.FeatureTenants,
-	RulesTaggedState: engine.FeatureTaggedState, RulesOutages: engine.FeatureOutages,
+	RulesTaggedState: engine.FeatureTaggedState, RulesOutages: engine.FeatureOutages, RulesResilience: engine.FeatureResilience,
 }
 
 // RulesOf returns the highest version that needs no other features than these.
@@ -297,6 +299,9 @@ func (r Rules) storesRedeliveries() bool { return r >= RulesOutages }
 
 // startsGroupsPerNode reports whether a cluster that has no queue yet gets one Raft group for each node.
 func (r Rules) startsGroupsPerNode() bool { return r >= RulesOutages }
+
+// knowsCutOffs reports whether all replicas can apply a CmdCutOff.
+func (r Rules) knowsCutOffs() bool { return r >= RulesResilience }
 
 // recordsInterruptions reports whether the history gets an attempt that a shutdown has cut short. shared is Machine.Shared.
 func (r Rules) recordsInterruptions(shared bool) bool {

@@ -86,6 +86,8 @@ const (
 	CmdDeadlines CommandKind = 62 // a tick of the leader, at which the deliveries of nodes miss their deadlines
 
 	CmdSkipNumbers CommandKind = 63 // skip the numbers that the original of a restored log may have issued
+
+	CmdCutOff CommandKind = 64 // one step in the removal of consumers whose node cannot reach their Raft group
 )
 
 // CommandHeader is the length of the kind and the time, with which every command begins.

@@ -99,6 +99,7 @@ var commands = [1 << 8]commandTraits{
 	CmdHistory:         {repair: RepairChecksQueue},
 	CmdDeadlines:       {repair: RepairNever},
 	CmdSkipNumbers:     {repair: RepairSkips},
+	CmdCutOff:          {repair: RepairNever},
 }
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

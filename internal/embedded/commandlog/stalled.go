@@ -8,8 +8,9 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// A Raft group is stalled if it has lost its majority while the rest of the cluster goes on. Code that serves other groups too must not
-// wait for a stalled one. That applies to the scheduler, the forwarder of dead letters, a Work on several queues or shards, and a shutdown.
+// A Raft group is stalled if it has lost its majority while the rest of the cluster goes on, or if this node is cut off from it. Code that
+// serves other groups too must not wait for a stalled one. That applies to the scheduler, the forwarder of dead letters, a Work on several
+// queues or shards, and a shutdown.
 
 // stallCheckInterval is how often a waiting call checks whether its group has stalled.
 const stallCheckInterval = 250 * time.Millisecond

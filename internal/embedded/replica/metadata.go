@@ -135,3 +135,6 @@ func (r *Replica) QueuesAbove(replicas int) (names []string) {
 // Apart returns sets of Raft groups whose leaders should be on different nodes: for each sharded queue, the groups of its shards. Package
 // replicate finds this method by its name.
 func (r *Replica) Apart() [][]uint64 { return r.Metadata.topology().ShardGroups() }
+
+// Joining reports whether this node has no lease. Package replicate finds this method by its name.
+func (r *Replica) Joining() bool { return r.env.Mode.Joining() }

@@ -47,6 +47,7 @@ type clusterNode struct {
 	trustedUntil atomic.Int64  // when the lease stops being trusted, on the scale of leaseNow
 
 	traffic          traffic
+	cutOffs          cutOffs
 	unconfirmed      unconfirmed              // owned by the goroutine that closes the broker
 	startedInLog     model.Instant            // started, in the time of the metadata group; owned by run
 	rules            machine.Rules            // of the metadata group, as Applied last saw them; guarded by its lock
@@ -75,6 +76,8 @@ func newClusterNode(base leaderOnly, node engine.Member) *clusterNode {
 		wakeup:        make(chan struct{}, 1), changed: make(chan struct{}), live: make(chan struct{}),
 		clocksChanged: make(chan struct{}, 1),
 	}
+	m.cutOffs.node = m
+	m.cutOffs.wake = make(chan struct{}, 1)
 	m.upgrader, _ = node.(engine.Upgrader)
 	m.clocks = clock.NewMajority(base.env.Clock, func() {
 		chans.Notify(m.clocksChanged)

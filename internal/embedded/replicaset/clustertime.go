@@ -90,6 +90,7 @@ func (m *clusterNode) Applied(state *machine.Machine, entries []engine.Entry, le
 		m.outageEnded.Store(int64(ended))
 	}
 	m.followDoubts(state)
+	m.cutOffs.applied(entries)
 	if !m.anyNode.Load() {
 		m.anyNode.Store(state.Shared)
 		m.wake()

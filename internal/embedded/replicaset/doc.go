@@ -3,9 +3,9 @@
 //
 // # Goroutines and locks
 //
-// The goroutines are Set.run, the expirer and, in a cluster, clusterNode.run. The lock order is: the replica lock of the first replica or
-// of a durable queue, overlays.mu, and the replica lock of an overlay or a transient queue. Set.mu, clusterNode.mu, LateMessages.mu and
-// TaskQueue.mu are leaves.
+// The goroutines are Set.run, the expirer and, in a cluster, clusterNode.run and cutOffs.run. The lock order is: the replica lock of the
+// first replica or of a durable queue, overlays.mu, and the replica lock of an overlay or a transient queue. Set.mu, clusterNode.mu,
+// cutOffs.mu, LateMessages.mu and TaskQueue.mu are leaves.
 //
 // # Files
 //
@@ -36,6 +36,7 @@
 //   - restored.go: the first start of a single process on a restored or an empty directory
 //   - session.go: a node's session, its lease and its consumers
 //   - endedsessions.go: removing the consumers of sessions that have ended
+//   - cutoff.go: removing the consumers of a node that cannot reach the leader of their Raft group
 //   - unconfirmed.go: the acks of a node that closes without a quorum
 //   - waiver.go: whether the next run may start suspects at once
 //   - clustertime.go, timeofday.go: the time of a cluster

@@ -37,6 +37,8 @@ func (m *clusterNode) run() {
 		return
 	}
 	m.node.Share()
+	m.cutOffs.goroutines.Go(m.cutOffs.run) // ends with Env.Running, like this function
+	defer m.cutOffs.goroutines.Wait()
 	m.confirmRoutes(0) // so that the metadata group starts to count confirmations
 	m.resendKept()
 	for first := true; m.env.Running.Err() == nil; first = false {

@@ -23,6 +23,7 @@
 //   - registry.go: opening and finding the logs of a node
 //   - log.go: the state of a log, and its loop
 //   - status.go: what other parts may know about a log
+//   - contacts.go: what the broker may know about the other nodes
 //   - propose.go, batch.go: accepting proposals into batches, and backpressure
 //   - linger.go: when a batch waits for more commands
 //   - send.go: sending batches, and reporting their outcomes

@@ -29,6 +29,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/fsm"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/proxy"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/replicate/internal/rounds"
@@ -65,6 +66,7 @@ type Env struct {
 
 	Host       Host
 	Cluster    *clustermap.Map
+	Peers      *peers.Table
 	Space      *diskspace.Monitor
 	Pacer      *rounds.Pacer
 	Proxies    *proxy.Pool

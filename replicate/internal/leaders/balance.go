@@ -28,6 +28,7 @@ type Balancer struct {
 	leaveOnce sync.Once
 
 	retreat retreat // owned by Run
+	lease   leaseState
 
 	// owned by the caller of Relieve
 	moved map[uint64]time.Time // when this node last tried to move the leader of each group
@@ -43,6 +44,9 @@ type BalancerEnv struct {
 	Stopper *stopper.Stopper
 	Peers   *peers.Table
 	Disk    *diskhealth.Meter
+
+	// Announce sends a hello to all members now.
+	Announce func()
 
 	// KeepLeaders reports whether the node must take no group for the sake of balance.
 	KeepLeaders func() bool
@@ -89,10 +93,13 @@ func (b *Balancer) Run() {
 		now := time.Now()
 		b.measure(now.Sub(last))
 		last = now
+		b.followLease()
 		switch {
+		case b.lease.rounds >= leaselessRounds:
+			b.giveGroupsAway(b.leasedVoters)
 		case b.env.Disk.Status().State.Sick():
-			b.giveGroupsAway()
-		case b.env.KeepLeaders(), b.pause.Load() > 0:
+			b.giveGroupsAway(b.fitVoters)
+		case b.lease.lacking, b.env.KeepLeaders(), b.pause.Load() > 0:
 		case b.takeOverGroups():
 			pause /= 2
 		default:

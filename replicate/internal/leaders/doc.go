@@ -3,8 +3,8 @@
 // # Balancing
 //
 // A node knows who leads each group and under which load, from its own replica or else from the leader's hello. It decides only for itself,
-// namely whether to take a group from another node. So no leadership goes to a node that is down or leaving. A node that shuts down, or
-// whose disk is full or sick, gives its groups away.
+// namely whether to take a group from another node. So no leadership goes to a node that is down or leaving. A node that shuts down or
+// has lost its lease, or whose disk is full or sick, gives its groups away.
 //
 // # Failover
 //
@@ -29,6 +29,7 @@
 //   - balance.go: measuring, taking groups over, and handing all groups over at shutdown
 //   - choose.go: which group a node should take, and who succeeds it
 //   - fulldisk.go, sickdisk.go: moving leaders away from full disks, and from slow or failing ones
+//   - nolease.go: moving leaders away from a node that cannot reach the metadata group
 //   - failover.go: noticing that the process of a leader has ended
 //   - candidate.go: which survivor campaigns, and when
 package leaders

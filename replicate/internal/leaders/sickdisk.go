@@ -9,7 +9,7 @@ import (
 // maxRetreatPause is the longest backoff, in rounds, between two attempts to give groups away. Each attempt pauses those groups.
 const maxRetreatPause = 30
 
-// retreat is the state of a node that gives its groups away because its disk is sick.
+// retreat is the state of a node that gives its groups away because its disk is sick, or because it has no lease.
 type retreat struct {
 	attempts int // since the node last had nothing to give
 	wait     int // rounds until the next
@@ -23,14 +23,14 @@ func (b *Balancer) fitVoters(groupID uint64) []uint64 {
 	})
 }
 
-// giveGroupsAway moves the groups that this node leads to nodes with healthy disks. It is called in each round while the disk is sick.
+// giveGroupsAway moves the groups that this node leads to nodes that are fit for them. It is called in each round while this node is not.
 //
 // A handover works under any load, but its notes must pass this disk within an election timeout. So every other attempt asks Dragonboat
 // directly.
-func (b *Balancer) giveGroupsAway() {
+func (b *Balancer) giveGroupsAway(fit func(groupID uint64) []uint64) {
 	r := &b.retreat
 	logs := b.env.Groups.AllHosted()
-	next := successors(b.env.NodeID, b.fitVoters, b.survey(logs))
+	next := successors(b.env.NodeID, fit, b.survey(logs))
 	switch {
 	case len(next) == 0:
 		*r = retreat{}

@@ -40,6 +40,7 @@ type Hello struct {
 	Progress ProgressReport
 	Transfer TransferReport `json:",omitzero"`
 	Zone     string         `json:",omitempty"` // Config.Zone
+	Leased   bool           `json:",omitempty"` // its broker has a lease
 	Leads    []LedGroup     `json:",omitempty"`
 	Beats    []Heartbeat    `json:",omitempty"`
 	Links    *LinkReport    `json:",omitempty"` // nil from a release that knows neither relays nor keep-alives

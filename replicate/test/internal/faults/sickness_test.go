@@ -64,7 +64,7 @@ func plantedInSickNodes() []search {
 		}.foundBy(briefly("everywhere", "read errors"), repeats{1, 1}),
 		plantedBug{
 			name: "a slow disk keeps leading", file: "replicate/internal/leaders/balance.go",
-			right: "b.giveGroupsAway()", wrong: "_ = b.giveGroupsAway", finding: `I41: a confirm .*`,
+			right: "b.giveGroupsAway(b.fitVoters)", wrong: "_ = b.giveGroupsAway", finding: `I41: a confirm .*`,
 		}.foundBy(briefly("fixed", "slow fsyncs"), repeats{1, 1}),
 	}
 }
