@@ -4,6 +4,7 @@ package replicate
 // requeued message would go from one dead consumer to the next. A new consumer then reads the count of failures.
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"sync"
@@ -147,4 +148,41 @@ func (d deaths) countOneFailure(t *testing.T) {
 		require.Equal(t, 1, got.Failures)
 		r.ok(got.AckSync(ctx))
 	}
+}
+
+// One of the two nodes is dead whenever the other restarts, so there is always a reason to wait.
+func TestNodesThatCrashInTurnHoldNoMessageForEver(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		r, ctx := newMachineRoom(t, 5, 5), ctxOf(t)
+		all := r.form()
+		r.ok(all[4].broker.Declare(ctx, bourse.Queue{Name: "q", AckDeadline: time.Hour}))
+		r.lead(all[4], 1)
+		r.lead(all[4], r.groupOf("q"))
+		subscribe := func(in *instance, priority int) *bourse.Subscription {
+			sub, err := in.broker.Subscribe(ctx, "q", bourse.SubscribeOptions{Priority: priority})
+			r.ok(err)
+			t.Cleanup(func() { _ = sub.Close() })
+			return sub
+		}
+		subscribe(all[0], 0)
+		_, err := all[4].broker.Enqueue(ctx, "q", bourse.Message{})
+		r.ok(err)
+		subscribe(all[1], 0)
+		healthy := subscribe(all[4], 1)
+
+		down, up := r.crash(all[0]), all[1]
+		for range 4 {
+			next := r.crash(up)
+			up = r.run(down)
+			down = next
+			subscribe(up, 0)
+			passes(6 * time.Second)
+		}
+
+		brief, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		d, err := healthy.Next(brief)
+		r.ok(err)
+		require.Equal(t, 1, d.Failures)
+	})
 }
