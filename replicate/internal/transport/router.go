@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -198,7 +199,7 @@ func (p *router) probe(ctx context.Context, via uint64, timeout time.Duration) e
 	l, err := p.t.dialWithHello(p.to, p.view().Address, scope)
 	if err == nil {
 		l.drop()
-	} else if ctx.Err() != nil {
+	} else if ctx.Err() != nil || os.IsTimeout(err) {
 		err = errNoAnswer
 	}
 	return err
