@@ -5,6 +5,7 @@ package remote_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -42,7 +43,7 @@ func downAfter(stop func(*testServer)) func(*testServer) {
 }
 
 var sessionLosses = map[string]sessionLoss{
-	"a cut of 9 seconds": {cutFor(9 * time.Second), 1, 1},
+	"a cut of 9 seconds": {cutFor(9 * time.Second), 0, 0},
 	"a cut of 5 minutes": {cutFor(5 * time.Minute), 1, 1},
 	"a slow deploy":      {downAfter((*testServer).stop), 0, 0},
 	"a crash":            {downAfter((*testServer).crash), 1, 0},
@@ -99,6 +100,66 @@ func TestASubscriptionOutlastsItsSession(t *testing.T) {
 		require.NoError(s, sub.AckUpTo(next.Tag))
 		require.NoError(s, sub.Drain(ctx))
 		require.EqualValues(s, 2, brokertest.Stats(s, s.b, "q").Acked)
+	})
+}
+
+// With NoRetry, each failure makes a dead letter. The program has seen one message, and has prefetched two more.
+func TestOnlyACutBeyondTheLeaseCountsFailures(t *testing.T) {
+	consumers := map[string]func(s *testServer, c *bourse.Broker){
+		"Subscribe": func(s *testServer, c *bourse.Broker) { brokertest.Next(s, brokertest.Consume(s, c, "q", 3)) },
+		"Work":      prefetchJobs,
+	}
+	for _, kind := range []string{"durable", "transient queue", "transient messages"} {
+		for name, consume := range consumers {
+			for _, cut := range []time.Duration{lease * 6 / 10, lease * 8 / 10, lease * 97 / 100, lease * 11 / 10} {
+				t.Run(fmt.Sprintf("%s, %s, %v", kind, name, cut), func(t *testing.T) {
+					inBubble(t, func(s *testServer) {
+						transient := kind == "transient queue"
+						s.start(bourse.Queue{Name: "q", MaxRetries: bourse.NoRetry, AckDeadline: time.Hour, Transient: transient})
+						brokertest.Backlog(s.T, s.b, 3, bourse.Message{Transient: kind == "transient messages"}, "q")
+						consume(s, s.client("c"))
+						brokertest.Elapse(0)
+						require.Equal(s, 3, brokertest.Stats(s, s.b, "q").Unacked)
+						cutFor(cut)(s)
+						brokertest.Elapse(3 * lease)
+
+						q := brokertest.Stats(s, s.b, "q")
+						want := []int{3, 0}
+						if cut > lease {
+							want = []int{0, 3}
+						}
+						require.Equal(s, want, []int{q.Unacked, int(q.Failed)})
+					})
+				})
+			}
+		}
+	}
+}
+
+// prefetchJobs starts a Work that runs one job until it is cancelled, and prefetches two more.
+func prefetchJobs(s *testServer, c *bourse.Broker) {
+	handle := func(ctx context.Context, _ *bourse.Delivery) error {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	opts := bourse.WorkOptions{Concurrency: 1, Prefetch: 3, Grace: time.Second}
+	brokertest.StartQueues(s.T, c, map[string]int{"q": 1}, handle, opts)
+}
+
+func TestAnAckHoldsIfTheClientIsBackWithinItsLease(t *testing.T) {
+	inBubble(t, func(s *testServer) {
+		s.start(bourse.Queue{Name: "q", MaxRetries: bourse.NoRetry})
+		sub := brokertest.Consume(s, s.client("c"), "q", 2)
+		brokertest.Send(s, s.b, "q", "acked", "prefetched")
+		acked := brokertest.Next(s, sub)
+		brokertest.Elapse(0)
+		heal := s.cut(true)
+		require.NoError(s, acked.Ack())
+		brokertest.Elapse(lease * 9 / 10)
+		heal()
+		brokertest.Elapse(lease)
+		require.Equal(s, "ready 0, unacked 1, acked 1, failed 0", s.counts())
+		require.Equal(s, "prefetched", string(brokertest.Next(s, sub).Body))
 	})
 }
 

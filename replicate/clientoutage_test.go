@@ -45,6 +45,27 @@ func TestSubscriptionOfAClientOutlastsAnOutage(t *testing.T) {
 	})
 }
 
+func TestAClientThatIsBackWithinItsLeaseCountsNoFailure(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b, c := startGroups(t, 1), newCallers(t)
+		l, client := newBalancer(t, b.all)
+		nowhere := len(l.addresses)
+		l.addresses = append(l.addresses, freeAddress(t))
+		sub, _ := holdOne(t, c, client)
+		brokertest.Send(t, client, c.q, "prefetched")
+		for _, node := range []int{0, 1} { // It returns to the node that has its session, and then to another.
+			time.Sleep(clientLease / 10)
+			l.moveTo(nowhere)
+			time.Sleep(clientLease * 8 / 10)
+			l.node.Store(int32(node))
+			d := brokertest.Next(t, sub)
+			c.equal("long", string(d.Body))
+			require.Zero(t, d.Failures)
+		}
+		c.equal("prefetched", string(brokertest.Next(t, sub).Body))
+	})
+}
+
 // The process of the node goes on, and so does its server.
 func TestSubscriptionOfAClientOutlastsAFailedNode(t *testing.T) {
 	simulate(t, func(t *testing.T) {

@@ -87,6 +87,7 @@ func (d *consumer) detach(until time.Duration, how *ending) (leased bool, events
 	}
 	l.phase = carried
 	l.until = until
+	l.end = until + d.s.lease - d.s.trustPeriod()
 	l.claimedTag = l.lastTag
 	l.overlayUnknown = true
 	for _, e := range slices.Clone(l.ledgers[1].entries) {
@@ -407,7 +408,7 @@ func (d *consumer) claimed(s *session, info *backend.ConsumerInfo, tags []uint64
 	d.reportFreedLocked() // Deliveries can precede the answer, and may have used up the window.
 	l.announce()
 	givenUp, tell := l.givenUp != nil, d.ended == nil && d.attached
-	closing := protocol.Closing{Consumer: d.id, Lost: !l.orderly && d.attached && !errors.Is(d.why, engine.ErrClosed)}
+	closing := protocol.Closing{Consumer: d.id, Lost: d.countsFailureLocked()}
 	closing.Leave = l.relayed.Length > 0
 	d.mu.Unlock()
 	if givenUp {
@@ -499,12 +500,11 @@ func (c *Client) hurried(backoff time.Duration) time.Duration {
 	if s := c.current(); s != nil && s.hasLeases() {
 		return min(backoff, s.lease/attemptsPerLease)
 	}
-	if !c.carrier.carries() {
+	until, lease := c.carrier.firstExpiry(c.leaseClock.now())
+	if until == math.MaxInt64 {
 		return backoff
 	}
-	c.carrier.mu.Lock()
-	defer c.carrier.mu.Unlock()
-	return min(backoff, c.carrier.lease/attemptsPerLease)
+	return min(backoff, lease/attemptsPerLease)
 }
 
 // endCarried ends the carried consumers of a client that closes. The queues keep them until their lease is over.

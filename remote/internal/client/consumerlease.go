@@ -27,6 +27,7 @@ type lease struct {
 
 	phase      phase
 	until      time.Duration // unless attached: the time of leaseClock up to which no queue requeues its deliveries
+	end        time.Duration // unless attached: the end of the whole lease, of which until leaves a quarter unused
 	orderly    bool          // its server stopped in order, so giving it up counts no failure
 	givenUp    error
 	changed    chan struct{} // closed when it is attached or given up; nil if nothing waits for that
@@ -65,6 +66,13 @@ func (d *consumer) expiredAtLocked(now time.Duration) bool {
 		return sessionExpired
 	}
 	return now >= d.lease.until || d.lease.phase == claiming && sessionExpired
+}
+
+// countsFailureLocked reports whether the unsettled deliveries of d count a failure, now that d was given up and has been claimed. As on a
+// node, they do not if the client is back within its lease.
+func (d *consumer) countsFailureLocked() bool {
+	l := d.lease
+	return !l.orderly && d.attached && !errors.Is(d.why, engine.ErrClosed) && d.c.leaseClock.now() >= l.end
 }
 
 func (l *lease) announce() {

@@ -86,7 +86,7 @@ func (c *Client) hello(needsReady, resume bool) protocol.Hello {
 	carries := c.dropping.Load() > 0 || c.carrier.carries()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !carries { // the server would requeue what the client is about to claim
+	if !carries { // an earlier server would requeue what the client is about to claim
 		h.Replaces = c.replaces
 	}
 	if c.session != nil && resume {

@@ -10,7 +10,8 @@ import (
 // An attempt that hangs must not use up the lease: a server may be back in the meantime, or behind another address. The wait is a quarter
 // of what is left, so that a server that is only overloaded gets few extra handshakes.
 func (c *Client) hangTimeout() (wait time.Duration, ok bool) {
-	until, lease := c.carrier.firstExpiry()
+	now := c.leaseClock.now()
+	until, lease := c.carrier.firstExpiry(now)
 	c.mu.Lock()
 	disconnected := c.connErr != nil
 	if s := c.session; s != nil {
@@ -18,19 +19,23 @@ func (c *Client) hangTimeout() (wait time.Duration, ok bool) {
 		lease = s.lease
 	}
 	c.mu.Unlock()
-	now := c.leaseClock.now()
 	if !disconnected || c.SameHost || until == math.MaxInt64 || until <= now {
 		return 0, false
 	}
 	return min(max((until-now)/4, lease/20, minHeadStart), attemptTimeout), true
 }
 
-// firstExpiry returns when the first carried consumer has to be given up, or math.MaxInt64 if there is none.
-func (k *carrier) firstExpiry() (until, lease time.Duration) {
+// firstExpiry returns when the first carried consumer has to be given up or, after that, when its whole lease ends, since a claim
+// until then saves its deliveries a failure. It returns math.MaxInt64 if there is no such consumer.
+func (k *carrier) firstExpiry(now time.Duration) (until, lease time.Duration) {
 	until = math.MaxInt64
 	k.has(func(d *consumer) bool {
-		if l := d.lease; l.givenUp == nil && l.phase != attached {
+		switch l := d.lease; {
+		case l.phase == attached:
+		case l.givenUp == nil:
 			until = min(until, l.until)
+		case now < l.end:
+			until = min(until, l.end)
 		}
 		lease = k.lease
 		return false

@@ -32,7 +32,11 @@ const wakeChecks = 40
 // expired reports whether the lease may have expired. A process that was suspended finds out here, before its timer fires.
 func (s *session) expired() bool { return int64(s.c.leaseClock.now()) >= s.validFor.Load() }
 
-func (s *session) expiry() ending { return ending{cause: leaseExpiry(s.lease), releases: true} }
+// expiry has a bye, because the connection of a process that was suspended is still open. On a Unix socket the server would take its end
+// for the death of the process.
+func (s *session) expiry() ending {
+	return ending{cause: leaseExpiry(s.lease), bye: s.leases, releases: true}
+}
 
 func leaseExpiry(lease time.Duration) error {
 	return errtext.Errorf("the lease of %v was not renewed in time", lease)

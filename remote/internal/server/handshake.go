@@ -214,7 +214,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 		return resumed, nil
 	}
 	if replaced != nil && replaced.who.Name == hello.Name {
-		replaced.end(ending{reason: "the client has given up its session", lost: true})
+		replaced.end(ending{reason: "the client has given up its session", keeps: true, replaced: true})
 		await(replaced.gone, replaceTimeout) // so that the client can declare its exclusive queues again
 	}
 	limited := s.servesOnlyOperator(hello)

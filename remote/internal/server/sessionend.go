@@ -21,6 +21,7 @@ type ending struct {
 	orderly   bool // the client is alive, so requests in flight get time to finish
 	bye       bool // the client has closed
 	keeps     bool // the queues keep the consumers that have a lease, for the client to claim
+	replaced  bool // the client has come back for a new session, so it is alive
 	away      bool // the client had no connection, so it may be dead; set by end
 	violation bool
 }
@@ -41,7 +42,7 @@ func (c *session) end(how ending) bool {
 	if c.ending != nil {
 		return false
 	}
-	how.away = !c.connected
+	how.away = !c.connected && !how.replaced
 	c.ending = &how
 	go c.windDown(&how) // ends within its timeouts, and the sender waits for it
 	return true
