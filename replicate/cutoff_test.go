@@ -48,7 +48,6 @@ func newChain(t *testing.T, replicas int, features []engine.Feature) *chain {
 	ctx, cancel := context.WithCancel(ctxOf(t))
 	c.ctx = ctx
 	t.Cleanup(func() {
-		c.network.Heal()
 		cancel()
 		c.running.Wait()
 	})
@@ -335,13 +334,16 @@ func TestALeaderWithoutALeaseStallsNothing(t *testing.T) {
 			c.ok(next.broker.Declare(c.ctx,
 				bourse.Queue{Name: "ticks", AtomicSet: "cut", DeadLetter: bourse.DeadLetter{RoutingKey: "other"}},
 				bourse.Schedule{Name: "tick", Every: 5 * time.Second, Message: bourse.Message{RoutingKey: "ticks"}}))
+			// The relays are in place before the last link breaks, so that no election moves a leader.
+			hub := c.nodes[4]
+			links := [][2]*instance{{leader, next}, {leader, middle}, {next, middle}, {next, hub}, {middle, hub}, {hub, metadata}}
+			c.keepLinks(append(links, [2]*instance{leader, hub})...)
+			passes(5 * time.Second)
 			c.lead(leader, c.group)
 			c.lead(metadata, 1)
 			all := c.hold(leader, next)
 
-			c.keepLinks(
-				[2]*instance{leader, next}, [2]*instance{next, middle}, [2]*instance{middle, metadata},
-				[2]*instance{middle, c.nodes[4]}, [2]*instance{metadata, c.nodes[4]})
+			c.keepLinks(links...)
 			c.requireTakeover(all, 1)
 
 			if replicas != 1 { // otherwise the node that runs the schedules cannot reach the queue

@@ -51,6 +51,7 @@ func (r *machineRoom) crash(in *instance) Config {
 
 // keepLinks cuts all links except those between the given pairs.
 func (r *machineRoom) keepLinks(pairs ...[2]*instance) {
+	r.t.Cleanup(r.network.Heal) // first of all, since closing a consumer may wait for its queue
 	for _, from := range r.instances {
 		for _, to := range r.instances {
 			if from != to && !slices.Contains(pairs, [2]*instance{from, to}) && !slices.Contains(pairs, [2]*instance{to, from}) {
