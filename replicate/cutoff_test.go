@@ -287,6 +287,26 @@ func TestANodeLosesOnlyTheQueuesThatItCannotReach(t *testing.T) {
 	}
 }
 
+// The node has no consumer in the group that it cannot reach, so no leader tells it anything.
+func TestRoutingDoesNotWaitForAGroupThatIsOutOfReach(t *testing.T) {
+	for name, replicas := range map[string]int{"every node": EveryNode, "host": 3} {
+		simulateCase(t, name, func(t *testing.T) {
+			c := newChain(t, replicas, engine.Features())
+			leader, next, node, metadata, spare := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3], c.nodes[4]
+			c.lead(leader, c.group)
+			c.lead(metadata, 1)
+			c.lead(c.hostsOfOtherFirst(next, metadata, spare, node)[0], c.groupOf("other"))
+			c.keepLinks([][2]*instance{{node, metadata}, {metadata, next}, {metadata, spare}, {next, leader}, {spare, leader}}...)
+
+			ctx, cancel := context.WithTimeout(c.ctx, 15*time.Second)
+			defer cancel()
+			c.ok(leader.broker.Declare(ctx, bourse.Queue{Name: "out of reach", AtomicSet: "cut"}))
+			c.ok(node.broker.Declare(ctx, bourse.Queue{Name: "new", AtomicSet: "spared"}))
+			c.send(node, "new")
+		})
+	}
+}
+
 func TestConsumersThatStayWhileLinksAreDown(t *testing.T) {
 	held := engine.Features()[:slices.Index(engine.Features(), engine.FeatureResilience)]
 	for name, fault := range map[string]struct {

@@ -24,6 +24,12 @@ func (l *Log) Stalled() bool {
 	return is
 }
 
+// CanStall reports whether Stalled can ever be true.
+func (l *Log) CanStall() bool {
+	_, can := l.stalled()
+	return can
+}
+
 func (l *Log) stalled() (is, can bool) {
 	if l.InMemory() {
 		return false, false

@@ -46,10 +46,11 @@ type cutOffs struct {
 	wake chan struct{} // capacity 1; sent by applied, received by run
 
 	goroutines sync.WaitGroup // run, and those that it starts
-	unreached  sync.Map       // has the number of each group in which this node has lost consumers, until it has caught up there
+	unreached  sync.Map       // has the number of each group that this node has failed to reach, until it has caught up there
 
 	// These are owned by run.
 	silent     map[groupSession]model.Instant // since when, in the time of the metadata group
+	apart      map[uint32]model.Instant       // likewise for each session, whichever groups this node leads
 	aloneSince model.Instant                  // since when others have a lease and this node has none, as Clock.Own; 0: that is not so
 
 	mu    invariant.Mutex  // guards heard; a leaf
@@ -84,6 +85,7 @@ func (c *cutOffs) run() {
 		end()
 		c.actOnHeard()
 		c.demandFromSilent(others)
+		c.findUnreached(others)
 		c.dropOwnWithoutLease(others)
 	}
 }
@@ -172,40 +174,86 @@ func (c *cutOffs) outOfTouch(others contacts) (sessions []uint32, now model.Inst
 
 // demand does nothing for a node that has not renewed its lease during its silence. It is dead, and its session is about to end.
 func (c *cutOffs) demand(r *replica.Replica, session uint32, silentSince model.Instant) {
-	first, alive := c.node.set.First, false
-	first.State.Look(func(metadata *machine.Machine) { alive = metadata.RenewedSince(session, silentSince+1) })
-	if ids := consumersOf(r, session); alive && len(ids) > 0 {
-		postCutOff(first, machine.CutOffDemand, r, ids)
+	if ids := consumersOf(r, session); len(ids) > 0 && c.renewedSince(session, silentSince) {
+		postCutOff(c.node.set.First, machine.CutOffDemand, r, ids)
 	}
+}
+
+func (c *cutOffs) renewedSince(session uint32, since model.Instant) (renewed bool) {
+	c.node.set.First.State.Look(func(metadata *machine.Machine) { renewed = metadata.RenewedSince(session, since+1) })
+	return renewed
 }
 
 // release takes step 2. A proxy may still work through a host that is not the leader, and then keeps its consumers.
 func (c *cutOffs) release(r *replica.Replica, ids []model.ConsumerID) {
 	m := c.node
-	group, ok := r.Log.Engine().(engine.Follower)
-	if !ok {
+	if !c.markIfUnreached(r) { // first, so that nobody who sees a consumer end waits for the group
 		return
 	}
-	step := model.Instant(m.node.Lease()) / stepsPerLease
-	try, end := m.withTimeout(step)
-	defer end()
-	if group.CatchUp(try) == nil || try.Err() == nil || m.env.Running.Err() != nil {
-		return
-	}
-	_, watched := c.unreached.LoadOrStore(r.Log.Number(), true) // first, so that nobody who sees a consumer end waits for the group
 	m.env.Log.Warn("this node cannot reach the leader of a Raft group, so it gives up its deliveries of those queues",
 		"node", m.namesOf(m.node.Node())[0], "shard", r.Log.Number())
 	r.Consumers.CutOff(ids)
 
-	grace, endGrace := m.withTimeout(step)
+	grace, endGrace := m.withTimeout(c.step())
 	defer endGrace()
 	<-grace.Done()
 	if m.env.Running.Err() == nil {
 		postCutOff(m.set.First, machine.CutOffRelease, r, ids)
 	}
-	if !watched {
-		_ = group.CatchUp(m.env.Running) // an error means that the group or the broker is closed
-		c.unreached.Delete(r.Log.Number())
+}
+
+func (c *cutOffs) step() model.Instant { return model.Instant(c.node.node.Lease()) / stepsPerLease }
+
+// markIfUnreached tries to catch up with a group. If that fails it returns true, and the group counts as stalled until it is reached.
+func (c *cutOffs) markIfUnreached(r *replica.Replica) bool {
+	m := c.node
+	group, ok := r.Log.Engine().(engine.Follower)
+	if !ok {
+		return false
+	}
+	try, end := m.withTimeout(c.step())
+	defer end()
+	if group.CatchUp(try) == nil || try.Err() == nil || m.env.Running.Err() != nil {
+		return false
+	}
+	if _, marked := c.unreached.LoadOrStore(r.Log.Number(), true); !marked {
+		c.goroutines.Go(func() { // ends when the group is reachable, or with Env.Running
+			_ = group.CatchUp(m.env.Running) // an error means that the group or the broker is closed
+			c.unreached.Delete(r.Log.Number())
+		})
+	}
+	return true
+}
+
+// findUnreached tries all groups while this node is out of touch with another that keeps its lease. A demand comes only for a group in
+// which the node has consumers, but its routing waits for every group that gets or loses a queue.
+func (c *cutOffs) findUnreached(others contacts) {
+	m, before := c.node, c.apart
+	c.apart = nil
+	sessions, now := c.outOfTouch(others)
+	if len(sessions) == 0 || m.Joining() {
+		return
+	}
+	c.apart = map[uint32]model.Instant{}
+	due := false
+	for _, session := range sessions {
+		since, known := before[session]
+		if !known {
+			since = now
+		}
+		if time.Duration(now-since) >= m.node.Lease()/2 {
+			due = due || c.renewedSince(session, since)
+			since = now
+		}
+		c.apart[session] = since
+	}
+	if !due {
+		return
+	}
+	for _, r := range m.set.All() {
+		if r != m.set.First && !r.Log.InMemory() && !r.Leader.Elected() && !r.Log.Stalled() {
+			c.goroutines.Go(func() { c.markIfUnreached(r) }) // ends after a step
+		}
 	}
 }
 

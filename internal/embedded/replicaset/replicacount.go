@@ -88,25 +88,25 @@ func (rs *Set) AwaitReplicas(ctx context.Context, ds []model.Declaration) error 
 	return nil
 }
 
-// stallCheckInterval is how often place checks whether a Raft group has lost its majority.
+// stallCheckInterval is how often place checks whether a Raft group is stalled.
 const stallCheckInterval = 250 * time.Millisecond
 
 // place returns true when a Raft group has the queues of its plan, or is stalled. A stalled group must not keep other queues from being
 // declared and routed to, so it gets its queues later.
 func (rs *Set) place(ctx context.Context, plan topology.Plan) bool {
 	r := rs.byNumber(plan.Group)
-	if usual, _ := rs.replicas(); usual == 0 {
+	if !r.Log.CanStall() {
 		return r.Placer.Place(ctx, plan)
 	}
 	for !r.Placer.Place(chans.Ended, plan) {
-		if _, stalled := rs.hosts(r.Log.Number()); stalled && ctx.Err() == nil {
+		if r.Log.Stalled() && ctx.Err() == nil {
 			rs.wakeLater()
 			return true
 		}
 		try, cancel := context.WithCancel(ctx)
 		var check func()
 		check = func() {
-			if _, stalled := rs.hosts(r.Log.Number()); stalled {
+			if r.Log.Stalled() {
 				cancel()
 			} else if try.Err() == nil {
 				rs.env.Clock.AfterFunc(stallCheckInterval, check)
