@@ -24,6 +24,8 @@ type pipe struct {
 
 	// number counts the connections of the network from 1. It is 0 in the pipe that leads back to the dialer.
 	number int
+	// port is the one that was dialed. It is 0 in the pipe that leads back.
+	port uint16
 	// back is the other direction of the connection.
 	back *pipe
 
@@ -141,7 +143,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 		}
 		data := bytes.Clone(b[written:min(len(b), written+windowBytes)])
 		next := packet{sent: time.Now(), data: data}
-		if len(data) <= MaxSmallBytes || !c.net.dropsLarge[p.route()] {
+		if largest, limited := c.net.largest[p.route()]; !limited || len(data) <= largest {
 			next.due = next.sent.Add(Latency + c.net.delays[p.route()])
 		}
 		p.packets = append(p.packets, next)

@@ -21,22 +21,25 @@ const (
 // DropLarge drops each write of more than MaxSmallBytes from one machine to another, as a path with too small an MTU does. Such a write
 // holds back all that follows it on its connection. Restore and Heal undo it, but a connection that is stuck already resumes only at its
 // next retransmission.
-func (n *Network) DropLarge(from, to netip.Addr) {
+func (n *Network) DropLarge(from, to netip.Addr) { n.DropAbove(from, to, MaxSmallBytes) }
+
+// DropAbove is DropLarge for another size.
+func (n *Network) DropAbove(from, to netip.Addr, largestBytes int) {
 	n.change(func() {
 		r := route{from, to}
-		n.dropsLarge[r] = true
+		n.largest[r] = largestBytes
 		for p := range n.pipes {
 			if p.route() == r {
-				p.dropLargeLocked()
+				p.dropLargeLocked(largestBytes)
 			}
 		}
 	})
 }
 
 // dropLargeLocked drops the large packets that are under way, or that wait for their retransmission.
-func (p *pipe) dropLargeLocked() {
+func (p *pipe) dropLargeLocked(largestBytes int) {
 	for i, waiting := range p.packets {
-		if len(waiting.data) > MaxSmallBytes && !passed(waiting.due) {
+		if len(waiting.data) > largestBytes && !passed(waiting.due) {
 			p.packets[i].due = time.Time{}
 		}
 	}
@@ -44,7 +47,7 @@ func (p *pipe) dropLargeLocked() {
 
 // passLargeLocked undoes DropLarge.
 func (n *Network) passLargeLocked(r route) {
-	delete(n.dropsLarge, r)
+	delete(n.largest, r)
 	for p := range n.pipes {
 		if p.route() == r {
 			p.retransmitLocked(Latency + n.delays[r])
@@ -101,6 +104,9 @@ func (c Connection) Lose() {
 		c.out.back.lost = true
 	})
 }
+
+// Port returns the port that was dialed.
+func (c Connection) Port() uint16 { return c.out.port }
 
 // Bytes returns how many bytes the dialer has written.
 func (c Connection) Bytes() int64 {

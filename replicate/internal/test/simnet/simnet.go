@@ -18,15 +18,15 @@ const Latency = 250 * time.Microsecond
 
 // Network connects hosts. Its methods, and those of its hosts and connections, may be called concurrently.
 type Network struct {
-	mu         sync.Mutex // guards below, and the fields of all hosts, listeners and pipes
-	dropsLarge map[route]bool
-	names      map[string][]netip.Addr
-	listeners  map[netip.AddrPort]*listener
-	cuts       map[route]bool
-	refusals   map[route]bool
-	delays     map[route]time.Duration
-	pipes      map[*pipe]bool
-	dialed     int // how many connections there have been
+	mu        sync.Mutex    // guards below, and the fields of all hosts, listeners and pipes
+	largest   map[route]int // the largest write that passes; no entry: any
+	names     map[string][]netip.Addr
+	listeners map[netip.AddrPort]*listener
+	cuts      map[route]bool
+	refusals  map[route]bool
+	delays    map[route]time.Duration
+	pipes     map[*pipe]bool
+	dialed    int // how many connections there have been
 }
 
 // route is one direction between two machines.
@@ -35,13 +35,13 @@ type route struct{ from, to netip.Addr }
 // New returns an empty network.
 func New() *Network {
 	return &Network{
-		dropsLarge: map[route]bool{},
-		names:      map[string][]netip.Addr{},
-		listeners:  map[netip.AddrPort]*listener{},
-		cuts:       map[route]bool{},
-		refusals:   map[route]bool{},
-		delays:     map[route]time.Duration{},
-		pipes:      map[*pipe]bool{},
+		largest:   map[route]int{},
+		names:     map[string][]netip.Addr{},
+		listeners: map[netip.AddrPort]*listener{},
+		cuts:      map[route]bool{},
+		refusals:  map[route]bool{},
+		delays:    map[route]time.Duration{},
+		pipes:     map[*pipe]bool{},
 	}
 }
 
@@ -90,7 +90,7 @@ func (n *Network) Heal() {
 		clear(n.cuts)
 		clear(n.refusals)
 		clear(n.delays)
-		for r := range n.dropsLarge {
+		for r := range n.largest {
 			n.passLargeLocked(r)
 		}
 	})
@@ -232,6 +232,7 @@ func (h *Host) connect(to netip.AddrPort) (net.Conn, error) {
 	from := netip.AddrPortFrom(h.ip, 1<<15|uint16(n.dialed))
 	out, in := n.newPipeLocked(h, l.host), n.newPipeLocked(l.host, h)
 	out.number = n.dialed
+	out.port = to.Port()
 	out.back = in
 	in.back = out
 	l.backlog = append(l.backlog, &conn{net: n, local: to, remote: from, in: out, out: in})
