@@ -22,6 +22,7 @@ const (
 // absences follows the brokers through one episode.
 type absences struct {
 	voters, replicas []*member // of the metadata group and of app.SlowLoop; nil if they are unknown, so they count as a quorum
+	quickReplicas    []*member // likewise, of app.QuickLoop
 	updated          time.Time
 	of               map[*member]*absence
 	noted            bool // some process was absent or late
@@ -29,7 +30,7 @@ type absences struct {
 
 // absence is the state of one broker.
 type absence struct {
-	hindrances int      // the faults that keep it from the others now
+	hindrances int      // the faults that keep it from the others now, apart from broken routes
 	left       *process // has shut down without being able to tell the others; nil once the member runs again
 	noted      *process // the last one that the history calls absent or late
 
@@ -45,11 +46,14 @@ func (r *run) newAbsences() absences {
 	}
 	a.voters = r.nodes(r.current.statuses[r.brokers()[0]].Inside.Groups[0].Voters...)
 	a.replicas = a.voters
+	a.quickReplicas = a.voters
 	if r.has(placed) {
 		a.replicas = r.nodes(r.queueStats(app.SlowLoop).Nodes...)
+		a.quickReplicas = r.nodes(r.queueStats(app.QuickLoop).Nodes...)
 	}
 	if r.churns {
 		a.replicas = nil
+		a.quickReplicas = nil
 	}
 	return a
 }
@@ -83,6 +87,17 @@ func (r *run) hinder(members ...*member) (release func()) {
 	}
 }
 
+// isKeptAway reports whether a fault keeps a member from the others. Broken routes do so only if they leave it no path, directly or
+// through one relay, to a node that may lead the metadata group or the queue of a loop.
+func (r *run) isKeptAway(m *member) bool {
+	if r.absenceOf(m).hindrances > 0 {
+		return true
+	}
+	n, all := r.reach(), &r.current.absences
+	groups := [][]*member{all.voters, all.replicas, all.quickReplicas}
+	return !n.reaches(m, n.nodes...) && !every(groups, func(voters []*member) bool { return n.reachesAnyLeader(m, voters) })
+}
+
 // hasQuorum reports whether a majority of a group meets a condition. Members that have left the cluster do not count.
 func (r *run) hasQuorum(group []*member, ok func(*member) bool) bool {
 	group = filter(group, func(m *member) bool { return slices.Contains(r.members, m) })
@@ -92,7 +107,7 @@ func (r *run) hasQuorum(group []*member, ok func(*member) bool) bool {
 // noteEnd is called when the process of a member has ended.
 func (r *run) noteEnd(m *member, exit app.Exit) {
 	a := r.absenceOf(m)
-	reached := func(other *member) bool { return (other == m || !other.down) && r.absenceOf(other).hindrances == 0 }
+	reached := func(other *member) bool { return (other == m || !other.down) && !r.isKeptAway(other) }
 	switch {
 	case exit.Reason != app.Stopped && exit.Reason != app.Removed:
 		r.noteAbsence(m, history.Absent, string(exit.Reason))
@@ -110,7 +125,7 @@ func (r *run) followAbsences() {
 		if !m.down {
 			a.left = nil
 		}
-		away := a.hindrances > 0 && m.alive() || a.left != nil
+		away := r.isKeptAway(m) && m.alive() || a.left != nil
 		countDown := func(left, least time.Duration, group []*member) time.Duration {
 			switch {
 			case !r.hasQuorum(group, (*member).alive):

@@ -41,6 +41,7 @@ func virtualCases() []faultCase {
 // realCases returns the list for real processes. Its sample leaves out what virtual time simulates well.
 func realCases() []faultCase {
 	kinds := []string{"kill a leader", "kill all", "power cut", "all disks full", "cut", "no descriptors", "no inodes"}
+	kinds = append(kinds, "large packets", "lost connections")
 	for _, f := range faults {
 		if f.needs.has(real) {
 			kinds = append(kinds, f.name)

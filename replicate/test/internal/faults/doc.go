@@ -10,10 +10,12 @@
 //	member.go    starting, ending and asking processes; their supervisor
 //	observer.go  the transcript, the history, and what follows from the events so far
 //	heal.go      what must hold after each fault
+//	watch.go, paths.go    what must hold while the network is broken, and after its repair
+//	reach.go, duties.go   which nodes reach each other then, and which of them must serve
 //	absences.go  which processes the others may take for dead
 //	table.go     all faults, and what each needs
 //	crash.go, network.go, disk.go, operator.go, resize.go, revive.go, workload.go, sessions.go, users.go, sickness.go,
-//	outage.go, shortage.go   the faults
+//	links.go, outage.go, shortage.go   the faults
 //	scheduler.go, majorities.go   a scheduler that acts on the probes, and the check that it costs no majority
 //	ageing.go    a year of a service and an hour of a cluster, in which nothing may keep growing
 //	certificate.go  certificates for nodes

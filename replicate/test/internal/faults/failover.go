@@ -63,7 +63,7 @@ func (r *run) depose(end func(...*member)) time.Duration {
 	r.awaitService(others, time.Now())
 	var pause time.Duration
 	for _, m := range others {
-		pause = max(pause, longestPause(r.observer.events()[r.current.events:], m, began))
+		pause = max(pause, longestPause(r.observer.events()[r.current.events:], history.Confirmed, m, began))
 	}
 	r.start(leader)
 	r.heal()
@@ -71,10 +71,10 @@ func (r *run) depose(end func(...*member)) time.Duration {
 	return pause
 }
 
-// longestPause returns the longest time between two confirms of a member.
-func longestPause(events []history.Event, m *member, last time.Time) (pause time.Duration) {
+// longestPause returns the longest time between two events of a kind at a member.
+func longestPause(events []history.Event, kind history.Kind, m *member, last time.Time) (pause time.Duration) {
 	for _, e := range events {
-		if e.Member == m.args.Member && e.Kind == history.Confirmed && e.At.After(last) {
+		if e.Member == m.args.Member && e.Kind == kind && e.At.After(last) {
 			pause = max(pause, e.At.Sub(last))
 			last = e.At
 		}

@@ -26,6 +26,8 @@ var (
 	firstSeed  = flag.Uint64("seed", 0, "seed of the first run of the tests with fresh seeds; 0: a fresh one")
 	onlySetUp  = flag.String("setup", "", "the only set-up of TestFreshSeeds")
 	onlyKinds  = flag.String("kinds", "", "the only faults that TestFreshSeeds draws, separated by commas")
+	onlyShape  = flag.String("shape", "", "the only shape of the broken links that TestFreshSeeds draws")
+	faultsLast = flag.Duration("lasting", 0, "how long the faults of TestFreshSeeds last; 0: that is drawn")
 	faultCount = flag.Int("faults", 25, "faults in each run of TestFreshSeeds")
 	processes  = flag.Bool("processes", false, "run the tests with real processes, which need root")
 )
@@ -103,8 +105,8 @@ func replayFlags(t *testing.T, s spec) string {
 	test, _, _ := strings.Cut(t.Name(), "/")
 	switch test {
 	case "TestFreshSeeds":
-		return fmt.Sprintf("-run %s -runs 1 -setup %s -seed %d -faults %d -kinds %q -processes=%v",
-			test, s.SetUp, s.Seed, s.Faults, *onlyKinds, s.Real)
+		return fmt.Sprintf("-run %s -runs 1 -setup %s -seed %d -faults %d -kinds %q -shape %q -lasting %v -processes=%v",
+			test, s.SetUp, s.Seed, s.Faults, *onlyKinds, s.Shape, s.Duration, s.Real)
 	case "TestDurableJobs":
 		return fmt.Sprintf("-run '%s' -durable %d -seed %d", t.Name(), *durableJobs, *firstSeed)
 	case "TestCases":
@@ -140,7 +142,13 @@ func freshSeed() uint64 {
 }
 
 func TestFixedSeeds(t *testing.T) {
-	perform(t, fixedRuns...)
+	specs := slices.Clone(fixedRuns)
+	for i := range specs {
+		if specs[i].Kinds == nil { // TestPartlyBrokenNetworks has the others, which would change what these seeds draw
+			specs[i].Kinds = allKindsBut(partialFaults...)
+		}
+	}
+	perform(t, specs...)
 }
 
 // fixedRuns has each set-up of a bubble, and the cases that have once failed.
@@ -183,6 +191,8 @@ func TestFreshSeeds(t *testing.T) {
 	for i := range *runs {
 		s := spec{SetUp: chosen[i%len(chosen)].name, Seed: seed + uint64(i), Faults: *faultCount, Kinds: chosenKinds(t)}
 		s.Real = *processes
+		s.Duration = *faultsLast
+		s.Shape = shape(*onlyShape)
 		s.Tenants = s.Seed%3 != 0
 		needed := func(t traits) bool {
 			return slices.ContainsFunc(s.Kinds, func(kind string) bool { return faultNamed(kind).needs.has(t) })

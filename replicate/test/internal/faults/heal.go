@@ -31,6 +31,8 @@ type episode struct {
 	fates      map[*member]fate
 	absences   absences
 	outlasted  bool // Config.ReplaceAfter
+	canaries   bool // their queues are declared
+	looksDead  bool // the port of a live node may refuse a majority, which cannot tell that from a dead process
 	ends       int  // of processes
 	poisonings int
 	undoable   time.Time // a power cut may undo the deliveries from then on; zero if there is none
@@ -87,9 +89,7 @@ func (r *run) heal() {
 	r.untilEach(r.members, "it is ready", serveLimit, func(s *app.Status) bool { return s.Ready })
 	r.awaitService(r.members, since)
 	r.outcome.SlowestHeal = max(r.outcome.SlowestHeal, time.Since(since))
-	if !r.withinAfterSuspects(r.limit(serveLimit), func() bool { return r.observer.firstOpen(since) == "" }) {
-		r.failf("I1 or I21: %s was confirmed, and has reached no consumer", r.observer.firstOpen(since))
-	}
+	r.awaitConsumed(since)
 	for _, m := range r.members {
 		if m.slot != app.NoSlot {
 			r.awaitLongJob(m)
@@ -98,6 +98,13 @@ func (r *run) heal() {
 	}
 	r.awaitSettled()
 	r.settleLoops()
+}
+
+// awaitConsumed waits until consumers have taken what was confirmed before a moment.
+func (r *run) awaitConsumed(before time.Time) {
+	if !r.withinAfterSuspects(r.limit(serveLimit), func() bool { return r.observer.firstOpen(before) == "" }) {
+		r.failf("I1 or I21: %s was confirmed, and has reached no consumer", r.observer.firstOpen(before))
+	}
 }
 
 // awaitLongJob waits until a member runs its long job. That job never ends, so all crashes count for it. As a suspect it starts only when
@@ -242,7 +249,7 @@ func (r *run) checkFates() string {
 			return fmt.Sprint("an AMQP client has lost a server that was spared: ", event)
 		case event.Kind == history.CallFailed && client && !e.refuses && !r.has(placed):
 			return fmt.Sprint("a client should have waited and resent its call: ", event)
-		case isFastElection(event) && e.ends == 0:
+		case isFastElection(event) && e.ends == 0 && !e.looksDead:
 			return fmt.Sprint("a live node was taken for dead: ", event)
 		}
 	}

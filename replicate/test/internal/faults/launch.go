@@ -36,6 +36,9 @@ type spec struct {
 	OnlyCopy     bool          // a queue has one replica, and its node is the one that falls sick
 	ReplaceAfter time.Duration // default: the shipped one
 
+	Shape  shape  // of the faults of links.go; default: it is drawn
+	Defect defect // likewise
+
 	Submitters int // of durable jobs, in each slot; default: one or none is drawn
 
 	Scenario string        // a key of scenarios, in place of the faults
@@ -55,7 +58,7 @@ type spec struct {
 var scenarios = map[string]func(*run){
 	"failovers": (*run).failovers, "replace all": (*run).replaceAll, "rollback": (*run).rollBackAll,
 	"deploys": (*run).deploys, "other broker": (*run).replaceBroker,
-	"scheduler": (*run).schedule, "spare prefetched": (*run).sparePrefetched,
+	"scheduler": (*run).schedule, "spare prefetched": (*run).sparePrefetched, "broken links": (*run).breakLinksUnderLoad,
 	"age a service": (*run).ageService, "age a cluster": (*run).ageCluster,
 	"idle": (*run).measureIdle, "scale": (*run).measureScale,
 	"backlog": (*run).measureBacklog, "catch up": (*run).measureCatchUp, "join": (*run).measureJoin,

@@ -5,7 +5,6 @@ package faults
 // The faults that strike the network.
 
 import (
-	"net/netip"
 	"slices"
 	"time"
 
@@ -15,33 +14,19 @@ import (
 
 // cutOff cuts both directions between some members and the rest of others.
 func (r *run) cutOff(some, others []*member) (restore func()) {
-	r.sayf("cut %v off from %v", some, without(others, some...))
-	var routes [][2]netip.Addr
-	for _, a := range some {
-		for _, b := range without(others, some...) {
-			routes = append(routes, [2]netip.Addr{a.args.IP, b.args.IP}, [2]netip.Addr{b.args.IP, a.args.IP})
-		}
-	}
-	return r.cutRoutes(routes)
+	return r.breakRoutes(r.cutsAround(some, others))
 }
 
-func (r *run) cutRoutes(routes [][2]netip.Addr) (restore func()) {
-	var hindered []*member
-	for _, route := range routes {
-		r.world.Cut(route[0], route[1])
-		ends := filter(slices.Concat(r.brokers(), r.leaving), func(m *member) bool { return slices.Contains(route[:], m.args.IP) })
-		if len(ends) == len(route) {
-			hindered = append(hindered, ends...)
+func (r *run) cutsAround(some, others []*member) defects {
+	r.sayf("cut %v off from %v", some, without(others, some...))
+	cuts := defects{}
+	for _, a := range some {
+		for _, b := range without(others, some...) {
+			cuts[routeOf(a, b)] = silent
+			cuts[routeOf(b, a)] = silent
 		}
 	}
-	release := r.hinder(hindered...)
-	return func() {
-		release()
-		r.sayf("restore the network")
-		for _, route := range routes {
-			r.world.Restore(route[0], route[1])
-		}
-	}
+	return cuts
 }
 
 // fateAfter returns what becomes of the job of a member that was out of reach for some time.
@@ -60,17 +45,20 @@ func (r *run) isolate(m *member, from []*member) {
 	d := r.drawOutage()
 	r.strikes(m, fateAfter(d))
 	r.current.splits = true
+	w := r.newWatch(d)
 	restore := r.cutOff([]*member{m}, from)
-	r.last(d)
+	w.last()
 	if d > 2*lease && d < replaceAfter && m.args.Role == app.Node {
 		r.awaitProblem("unreachable", without(r.brokers(), m)...)
 		r.awaitProblem("no_majority", m)
 		r.untilEach(r.clients(), "it has found a ready node", reconnectLimit, func(s *app.Status) bool { return s.Ready })
 	}
 	restore()
+	repaired := time.Now()
 	if d < replaceAfter {
 		r.untilEach([]*member{m}, "it is back", reconnectLimit, func(s *app.Status) bool { return s.Ready })
 	}
+	w.end(repaired)
 }
 
 // reconnectLimit is how soon a member must be ready after a cut. It must not wait for TCP's retransmission backoff.
@@ -84,9 +72,7 @@ func (r *run) cutFromPeers() { r.isolate(r.anyBroker(), r.brokers()) }
 
 func (r *run) cutZone() {
 	r.current.victims = r.anyZone()
-	restore := r.cutOff(r.current.victims, r.members)
-	r.last(r.drawOutage())
-	restore()
+	r.breakFor(r.drawOutage(), r.cutsAround(r.current.victims, r.members))
 }
 
 // cutOneWay loses what one member sends to some of the others.
@@ -96,22 +82,18 @@ func (r *run) cutOneWay() {
 	to := r.some(1+r.random.IntN(len(others)), others)
 	r.current.victims = []*member{from}
 	r.sayf("cut what %v sends to %v", from, to)
-	var routes [][2]netip.Addr
+	cuts := defects{}
 	for _, m := range to {
-		routes = append(routes, [2]netip.Addr{from.args.IP, m.args.IP})
+		cuts[routeOf(from, m)] = silent
 	}
-	restore := r.cutRoutes(routes)
-	r.last(r.drawDuration())
-	restore()
+	r.breakFor(r.drawDuration(), cuts)
 }
 
 // partition splits the members in two. One of them may reach both sides.
 func (r *run) partition() {
 	all := r.some(len(r.members)-r.random.IntN(2), r.members)
 	r.current.victims = slices.Clone(all[:1+r.random.IntN(len(all)-1)])
-	restore := r.cutOff(r.current.victims, all)
-	r.last(r.drawDuration())
-	restore()
+	r.breakFor(r.drawDuration(), r.cutsAround(r.current.victims, all))
 }
 
 // refuseFollower makes a leader look dead to one node, which must not be enough to depose it at once.
@@ -119,10 +101,7 @@ func (r *run) refuseFollower() {
 	leader := r.anyLeader()
 	follower := pick(r, without(r.brokers(), leader)...)
 	r.sayf("%v refuses %v", leader, follower)
-	defer r.hinder(follower)() // Only the leader of the metadata group can renew its lease.
-	r.world.Refuse(follower.args.IP, leader.args.IP)
-	r.last(r.draw(lease))
-	r.world.Restore(follower.args.IP, leader.args.IP)
+	r.breakFor(r.draw(2*lease), defects{routeOf(follower, leader): refusing})
 }
 
 func (r *run) unplug() {

@@ -39,10 +39,12 @@ type run struct {
 	numbering numbering
 	mode      app.Mode // of all members, apart from Slot and Bursts
 	current   episode
+	broken    defects
 
 	thaw           func()        // nil unless a volume is frozen or sick, or a resource is short
 	firstClockStep time.Time     // zero if there was none
 	kindHandled    time.Time     // when the last job of an unknown kind got its handler
+	lastRepair     time.Time     // of a route; zero if there was none
 	skipped        time.Duration // by downtime and clock steps; see skippable
 	outcome        outcome
 }
@@ -55,7 +57,7 @@ func newRun(s spec, w world.World) *run {
 	return &run{
 		spec: s, traits: setUp.traitsIn(s.Real), setUp: setUp, world: w,
 		observer: newObserver(filepath.Join(s.Dir, transcriptFile)), authority: newAuthority(), random: rand.New(rand.NewPCG(s.Seed, 0)),
-		outcome: outcome{Faults: map[string]int{}, Figures: map[string]float64{}},
+		broken: defects{}, outcome: outcome{Faults: map[string]int{}, Figures: map[string]float64{}},
 	}
 }
 
@@ -146,6 +148,7 @@ func (r *run) inflict(f fault) (complaint string) {
 	f.run(r)
 	r.disturb()
 	r.heal()
+	r.removeCanaries()
 	r.checkDataKept()
 	r.checkSameBroker()
 	if r.has(loops) && !r.current.absences.noted {

@@ -67,9 +67,12 @@ var faults = []fault{
 	{name: "cut a client", needs: clients, run: (*run).cutClient},
 	{name: "cut a zone", needs: zones, run: (*run).cutZone},
 	{name: "node without peers", needs: cluster | clients, run: (*run).cutFromPeers},
-	{name: "one way", needs: cluster, run: (*run).cutOneWay, splits: true},
+	{name: "one way", needs: cluster, run: (*run).cutOneWay},
 	{name: "partition", needs: cluster, run: (*run).partition},
 	{name: "refused by a leader", needs: cluster, run: (*run).refuseFollower, alone: true},
+	{name: "broken links", needs: cluster, run: (*run).breakLinks},
+	{name: "large packets", needs: cluster, run: (*run).dropLargePackets},
+	{name: "lost connections", needs: cluster, run: (*run).loseConnections},
 	{name: "unplug", needs: real | network, run: (*run).unplug},
 	{name: "reset", needs: virtual | network, run: (*run).resetConnections},
 	{name: "slow network", needs: virtual | network, run: (*run).slowNetwork},
@@ -182,11 +185,7 @@ func (r *run) drawOutage() time.Duration {
 // recovery is still far away.
 func (r *run) last(d time.Duration) {
 	r.sayf("it lasts %v", d)
-	if d >= r.replaceAfter() && r.has(joined) && len(r.running()) > 0 {
-		r.current.outlasted = true
-		r.outcome.Outlasting++
-		clear(r.current.fates)
-	}
+	r.mayOutlast(d)
 	if calm := d - 4*lease; calm > 0 {
 		r.wait(3 * lease)
 		r.setMode(func(m *app.Mode) { m.Calm = true })
@@ -195,6 +194,15 @@ func (r *run) last(d time.Duration) {
 		d = lease
 	}
 	r.wait(d)
+}
+
+// mayOutlast notes whether a fault lasts so long that its victims may be replaced.
+func (r *run) mayOutlast(d time.Duration) {
+	if d >= r.replaceAfter() && r.has(joined) && len(r.running()) > 0 {
+		r.current.outlasted = true
+		r.outcome.Outlasting++
+		clear(r.current.fates)
+	}
 }
 
 // anyMember returns a broker or a client.

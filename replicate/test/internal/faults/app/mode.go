@@ -20,6 +20,8 @@ type Mode struct {
 	Churn  bool // replicas move all the time
 	Graphs int  // the number of flows that may be submitted
 
+	Canaries bool // their queues are declared, and nodes publish and consume them
+
 	NoTokens  bool // clients get no new tokens
 	OtherData bool // the broker may be replaced by another one
 
@@ -138,6 +140,9 @@ func (a *app) startWorkloads(ctx context.Context) {
 		a.startLoops(ctx)
 		if a.Plan.Rounds && (a.Role == Node || a.Role == Single) {
 			a.startRounds(ctx, slot)
+		}
+		if a.Role == Node {
+			a.running.Go(func() { a.runCanaries(ctx, slot) })
 		}
 		if a.Plan.AMQP {
 			a.startAMQP(ctx, slot)

@@ -82,6 +82,8 @@ const (
 	WorkFragile  Verb = "work fragile"  // until all its jobs are done; Reply.Count is their number
 	TimeConfirms Verb = "time confirms" // Reply.Count is the usual time of one
 
+	SetCanaries Verb = "set canaries" // declare their queues if Count is 1, and otherwise delete them
+
 	SetFleeting   Verb = "set fleeting"   // declare that queue if Count is 1, and otherwise delete it
 	ReceiveSlowly Verb = "receive slowly" // one large job
 )
@@ -244,6 +246,8 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		var took time.Duration
 		took, err = a.timeConfirms(ctx)
 		reply.Count = int(took)
+	case SetCanaries:
+		err = a.setCanaries(ctx, order.Count == 1)
 	case SetFleeting:
 		err = a.setFleeting(ctx, order.Count == 1)
 	case ReceiveSlowly:

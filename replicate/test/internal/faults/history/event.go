@@ -115,6 +115,13 @@ const (
 	Moves       Kind = "moves"    // a replica is about to be removed at the end of its move
 )
 
+// The life of a canary, which shows whether nodes serve while a fault lasts. Check ignores these.
+const (
+	CanarySent      Kind = "canary-sent"      // its publish begins, and is repeated until it is confirmed
+	CanaryConfirmed Kind = "canary-confirmed" // that has happened
+	CanaryCame      Kind = "canary-came"      // a consumer has it
+)
+
 // These steer the run. Check ignores them.
 const (
 	Served       Kind = "served"       // a call of the stream with this name has succeeded; At is when it began

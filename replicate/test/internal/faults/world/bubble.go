@@ -47,6 +47,16 @@ func (w *Bubble) NewMachine() netip.Addr {
 	return machineIP(w.machines)
 }
 
+// RaftConnections implements World.
+func (w *Bubble) RaftConnections(from, to netip.Addr) (open []Connection) {
+	for _, c := range w.Connections(from, to) {
+		if c.Port() == app.RaftPort {
+			open = append(open, c)
+		}
+	}
+	return open
+}
+
 // SegmentBytes implements World. It is a sixteenth of the default, so that small disks fill quickly.
 func (w *Bubble) SegmentBytes() int { return 1 << 20 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // Namespaces is a world of real processes. Each machine is a network namespace on a bridge, and a hosts file stands in for DNS. It needs
-// root, and the programs ip, nft, nsenter, mkfs.ext4 and fsfreeze.
+// root, and the programs ip, ss, nft, nsenter, mkfs.ext4 and fsfreeze.
 type Namespaces struct {
 	// PlainVolumes makes volumes directories on the disk of the root, for measurements. They cannot be filled, frozen or cut off.
 	PlainVolumes bool
@@ -58,10 +58,12 @@ func NewNamespaces(root string) *Namespaces {
 	return w
 }
 
-func execute(name string, args ...string) {
-	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
+func execute(name string, args ...string) (output string) {
+	out, err := exec.Command(name, args...).CombinedOutput()
+	if err != nil {
 		must(fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, out))
 	}
+	return string(out)
 }
 
 func ip(format string, args ...any) { execute("ip", strings.Fields(fmt.Sprintf(format, args...))...) }
@@ -117,6 +119,9 @@ func (w *Namespaces) Cut(from, to netip.Addr) { w.filter(from, to, "drop") }
 func (w *Namespaces) Refuse(from, to netip.Addr) {
 	w.filter(from, to, "tcp dport 7000 reject with tcp reset")
 }
+
+// DropLarge implements World. No ICMP message tells the sender to use smaller ones.
+func (w *Namespaces) DropLarge(from, to netip.Addr) { w.filter(from, to, "meta length gt 1450 drop") }
 
 // Restore implements World.
 func (w *Namespaces) Restore(from, to netip.Addr) {

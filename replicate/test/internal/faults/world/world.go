@@ -21,8 +21,12 @@ type World interface {
 	Cut(from, to netip.Addr)
 	// Refuse makes a machine reset the connections from another.
 	Refuse(from, to netip.Addr)
-	// Restore undoes Cut or Refuse.
+	// DropLarge loses the packets of more than about 1,400 bytes that one machine sends to another.
+	DropLarge(from, to netip.Addr)
+	// Restore undoes Cut, Refuse and DropLarge.
 	Restore(from, to netip.Addr)
+	// RaftConnections returns the open connections that one machine has dialed to the Raft port of another.
+	RaftConnections(from, to netip.Addr) []Connection
 
 	// Sicken gives the disk of a process a sickness, until cure is called or the process ends.
 	Sicken(p Process, s Sickness) (cure func())
@@ -35,6 +39,12 @@ type World interface {
 
 	// Start starts a process on the machine args.IP, with its data on v, which is nil for a client. emit may be called concurrently.
 	Start(args app.Args, v Volume, emit func(app.Output)) Process
+}
+
+// Connection is an open TCP connection. Two values are equal if they stand for the same one.
+type Connection interface {
+	// Lose silently drops everything on it, in both directions and for good.
+	Lose()
 }
 
 // Resource is what a process can run out of.
