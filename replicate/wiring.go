@@ -316,7 +316,7 @@ func (n *Node) wirePlacement() {
 		Reached: cfg.seams.Reviving,
 	})
 	replicas := rebalance.ReconcilerEnv{
-		NodeID: cfg.NodeID, Timing: cfg.timing(),
+		NodeID: cfg.NodeID, Timing: cfg.timing(), Peers: n.peers,
 		Cluster: n.cluster, Stopper: n.stopper, Host: n.host, Groups: n.groups, Tables: n.tables, Steps: n.steps, Reporter: n.reporter,
 		Exit:      n.failure.Fail,
 		Supersede: n.reviver.Supersede,

@@ -95,6 +95,9 @@ func (m *mover) yield(voters []layout.Slot) bool {
 	others := slices.DeleteFunc(slices.Clone(voters), func(s layout.Slot) bool {
 		return s.Node == m.env.NodeID || !m.env.Cluster.MayBeUp(s.Node)
 	})
+	if slices.ContainsFunc(others, m.hasLease) { // a leader without one would commit nothing
+		others = slices.DeleteFunc(others, func(s layout.Slot) bool { return !m.hasLease(s) })
+	}
 	if now.Before(m.yieldAt) || len(others) == 0 {
 		return len(others) > 0
 	}
@@ -109,6 +112,12 @@ func (m *mover) yield(voters []layout.Slot) bool {
 	}
 	m.yieldAt = now.Add(m.env.Timing.Transfer())
 	return true
+}
+
+// hasLease reports whether the node of a slot says that it has a lease. An earlier release never does.
+func (m *mover) hasLease(s layout.Slot) bool {
+	h := m.env.Peers.View(s.Node).AcceptedHello()
+	return h != nil && h.Leased
 }
 
 // HideOwnRemoval lowers the commit index in incoming messages, so that this node's replica does not apply its own removal from a group of

@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/members"
 	"github.com/boursemq/bourse/replicate/internal/membership"
+	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
 	"github.com/boursemq/bourse/replicate/internal/stopper"
 	"github.com/boursemq/bourse/replicate/internal/timing"
@@ -35,6 +36,7 @@ type ReconcilerEnv struct {
 	NodeID   uint64
 	Timing   timing.Timeouts
 	Cluster  *clustermap.Map
+	Peers    *peers.Table
 	Stopper  *stopper.Stopper
 	Host     *rafthost.Host
 	Groups   *group.Registry

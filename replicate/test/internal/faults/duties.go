@@ -96,10 +96,6 @@ func (d *duties) memberships(id uint64) (all [][]*member) {
 
 // leaders returns the nodes that may lead a group now. There are none if the group may have no leader that works.
 func (d *duties) leaders(id uint64) []*member {
-	// A leader whose replica moves away yields to any voter that it reaches. In a chain that one may have no lease.
-	if id != metadataGroup && len(d.memberships(id)) > 1 && d.reach().chained() {
-		return nil
-	}
 	var electable []*member
 	for _, voters := range d.memberships(id) {
 		some := d.reach().electable(voters)
