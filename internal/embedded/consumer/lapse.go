@@ -43,13 +43,18 @@ func (s *Set) Lapse() {
 
 // Resume is called when the session has survived a lapse.
 func (s *Set) Resume() {
-	for _, c := range s.resumeOutlasting() {
+	expelled, proxied := s.resumeOutlasting()
+	for _, c := range expelled {
 		c.leaveExpelled()
+	}
+	// A proxy that has found its host during the lapse has a feed for no session, and asks for another only with its next command.
+	if proxied {
+		_ = s.log.PostAs(commandlog.LazilyEvenIfFull, machine.AppendTick) // an error means that the log is closed
 	}
 }
 
-// resumeOutlasting returns the consumers that have ended with the lapse.
-func (s *Set) resumeOutlasting() (expelled []*Consumer) {
+// resumeOutlasting returns the consumers that have ended with the lapse, and whether others go on at a proxy.
+func (s *Set) resumeOutlasting() (expelled []*Consumer, proxied bool) {
 	s.state.Lock()
 	defer s.state.Unlock()
 	expelled = s.expelled
@@ -58,6 +63,7 @@ func (s *Set) resumeOutlasting() (expelled []*Consumer) {
 		if !c.outage.lapsed.Swap(false) {
 			continue
 		}
+		proxied = s.state.IsProxy()
 		c.wake()
 		if c.paused.Load() { // its Pause could not wait for the deliveries that were on their way
 			s.state.Go(func() { // ends with the answer, or with the session
@@ -66,7 +72,7 @@ func (s *Set) resumeOutlasting() (expelled []*Consumer) {
 			})
 		}
 	}
-	return expelled
+	return expelled, proxied
 }
 
 // Lapsed reports whether c waits to find out if its session has survived.

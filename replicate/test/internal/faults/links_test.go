@@ -6,6 +6,7 @@ import (
 	"flag"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -31,7 +32,10 @@ func TestPartlyBrokenNetworks(t *testing.T) {
 		watched("fixed", 1, "broken links", oneLink, silent),
 		watched("five", 2, "broken links", ring, silent),
 		watched("fixed", 2, "large packets", oneLink, dropsJumbo),
-		watched("three", 3, "lost connections", oneNode, ""))
+		watched("three", 3, "lost connections", oneNode, ""),
+		// A proxy finds its host before its lease is back, and then proposes nothing to the group of its consumer.
+		spec{SetUp: "three", Seed: 5006, Faults: 1, Kinds: []string{"large packets"}, Shape: allLinks, Duration: 28 * time.Second,
+			Tenants: true, Loops: true})
 }
 
 // With -processes this test has real ones. Their secret makes them use TLS.
