@@ -44,7 +44,7 @@ func TestClients(t *testing.T) {
 
 	_, dial := s.listen()
 	s.put("mail", jobs("mail", 3)...)
-	_, err := dial(name).Subscribe(s.ctx, "mail", bourse.SubscribeOptions{Prefetch: 2})
+	_, err := dial(name).Subscribe(s.ctx, "mail", bourse.SubscribeOptions{Prefetch: 2, Exclusive: true}) // so that it does not come back
 	s.check(err)
 	_, err = dial("web").Enqueue(s.ctx, "mail", bourse.Message{})
 	s.check(err)

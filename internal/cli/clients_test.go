@@ -26,7 +26,7 @@ func TestClients(t *testing.T) {
 	require.Equal(t, "no clients\n", web.ok("clients"))
 	for _, p := range []testBroker{web, shared, tcp} {
 		worker := remoteWorker(t, tcp.at)
-		_, err := worker.Subscribe(ctx, "jobs", bourse.SubscribeOptions{Prefetch: 1})
+		_, err := worker.Subscribe(ctx, "jobs", bourse.SubscribeOptions{Prefetch: 1, Exclusive: true}) // so that it does not come back
 		require.NoError(t, err)
 		var out string
 		testenv.Until(t, func() bool { out = p.ok("clients"); return regexp.MustCompile(` jobs +1 +1\n`).MatchString(out) })

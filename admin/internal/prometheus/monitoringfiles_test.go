@@ -67,18 +67,21 @@ func TestMetricsInFiles(t *testing.T) {
 		`cluster_member_up{node="1"}`: 1, `cluster_member_up{node="2"}`: 0, `cluster_member_up{node="3"}`: 0,
 		`cluster_member_lag_entries{node="2"}`: 70, `cluster_member_last_contact_seconds{node="2"}`: 1.5,
 		`cluster_member_disk_available_bytes{node="2"}`: 0, "cluster_problems": 27, "cluster_elections_total": 7,
-		`cluster_problem{kind="broken_link",node="3",from="1"}`: 1,
 	})
 	s.Has(t, map[string]float64{`cluster_moves{reason="rebuild"}`: 0, `cluster_moves{reason="share"}`: 1})
 	require.NotContains(t, s.Series, `cluster_member_lag_entries{node="3"}`, "it is not known")
 	for _, kind := range engine.ProblemKinds() {
-		s.Has(t, map[string]float64{`cluster_problem{kind="` + kind + `",node="3"}`: 1})
+		labels := `kind="` + kind + `",node="3"`
+		if kind == "broken_link" {
+			labels += `,from="1"`
+		}
+		s.Has(t, map[string]float64{"cluster_problem{" + labels + "}": 1})
 		require.Contains(t, metricFile(t, "../../monitoring/alerts.yml"), `bourse_cluster_problem{kind="`+kind+`"} == 1`)
 	}
-	series := map[string]string{} // one of each name
+	series := map[string]string{} // all of each name, joined
 	for one := range s.Series {
 		name, _, _ := strings.Cut(one, "{")
-		series[name] = one
+		series[name] += one
 	}
 	named, label := regexp.MustCompile(`\bbourse_([a-z_]+)(\{[^}]*\})?`), regexp.MustCompile(`([a-z]+)=`)
 	for _, file := range []string{"../../monitoring/dashboard.json", "../../monitoring/alerts.yml", "../../monitoring/alerts_test.yml"} {
