@@ -81,6 +81,16 @@ func (p *syncProbe) AppendTo(dst []byte) []byte {
 // While the compactor copies live records, a publish waits for at most a few fsyncs, and none of them covers more than one step. The test
 // counts fsyncs and does not measure time. The compactor waits for each step, so at most one step precedes a publish and one follows it.
 func TestCompactionDelaysPublishesLittle(t *testing.T) {
+	for range 20 { // on a busy machine the compactor may finish before the first publish
+		if publishBesideCompaction(t) > 0 {
+			return
+		}
+	}
+	t.Fatal("no publish has met the compactor")
+}
+
+// publishBesideCompaction checks the publishes that it makes during one compaction, and returns their number.
+func publishBesideCompaction(t *testing.T) (probes int64) {
 	const segment, size, count = 4 << 20, 4 << 10, 20_000
 	const maxSyncs = 6         // of both steps, of a segment that is full, of a checkpoint, of the probe, and one that was under way
 	const maxBytes = 600 << 10 // a step, and a record more; without steps it would be all that is left in a segment, 800 KiB
@@ -106,7 +116,7 @@ func TestCompactionDelaysPublishesLittle(t *testing.T) {
 	k.do(t, gone...)
 	fs.most.Store(0)
 
-	var syncs, probes int64
+	var syncs int64
 	testenv.Within("the compactor", func() {
 		for l.compactor.movedRecords() < count/20 { // alone, so that steps are as large as they get
 			runtime.Gosched()
@@ -128,8 +138,8 @@ func TestCompactionDelaysPublishesLittle(t *testing.T) {
 	})
 	fmt.Printf("compaction: %d records moved, %d publishes beside it waited for %d syncs at most, of %d KiB at most\n",
 		l.compactor.movedRecords(), probes, syncs, fs.most.Load()>>10)
-	require.Positive(t, probes)
 	require.LessOrEqual(t, syncs, int64(maxSyncs))
 	require.LessOrEqual(t, fs.most.Load(), int64(maxBytes))
 	require.NoError(t, l.Close())
+	return probes
 }
