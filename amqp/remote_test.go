@@ -51,6 +51,7 @@ func TestRemoteBrokerBlocksPublishers(t *testing.T) {
 		}
 		require.Equal(t, "low on memory", r.Text)
 		require.Less(t, time.Since(start), 2*monitorInterval, "although it has not published again")
+		synctest.Wait() // the server tells the first client before it records that there is no room
 		start = time.Now()
 		second.enqueue("q", "x")
 		second.expect(frame.ConnectionBlocked)
