@@ -118,7 +118,7 @@ func TestDisconnectClient(t *testing.T) {
 
 	f.ok(line)
 	require.NotContains(t, f.ok("GET /clients").column("clients", "id"), id)
-	testenv.Until(t, func() bool { return f.stats("mail").Ready == 3 })
+	testenv.Until(t, func() bool { return f.stats("mail").Delivered == 4 }) // the client subscribes again, and gets both once more
 	require.Zero(t, f.stats("mail").Failed)
 	f.fails("not_found", "", line)
 }
