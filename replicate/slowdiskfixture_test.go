@@ -274,7 +274,9 @@ func (s *slowCluster) profileSince(start time.Time) (p profile) {
 		require.Equal(s.t, len(took[called]), n, "the handlers have not kept up")
 		p.delivery = slices.Sorted(slices.Values(took[delivered]))[n/2]
 	}
-	p.confirm = slices.Sorted(slices.Values(took[confirmed]))[len(took[confirmed])/2]
+	if n := len(took[confirmed]); n > 0 { // one slow call may span all of a short measurement
+		p.confirm = slices.Sorted(slices.Values(took[confirmed]))[n/2]
+	}
 	return p
 }
 
