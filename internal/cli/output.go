@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -80,10 +81,15 @@ func (c *call) report(v any, format string, args ...any) error {
 }
 
 // table prints aligned columns.
-type table struct{ w *tabwriter.Writer }
+type table struct {
+	w    *tabwriter.Writer
+	text *bytes.Buffer
+	out  io.Writer
+}
 
 func newTable(out io.Writer, heads ...any) table {
-	t := table{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)}
+	t := table{text: new(bytes.Buffer), out: out}
+	t.w = tabwriter.NewWriter(t.text, 0, 0, 2, ' ', 0)
 	if len(heads) > 0 {
 		t.row(heads...)
 	}
@@ -95,10 +101,15 @@ func (t table) row(cells ...any) {
 	for i, cell := range cells {
 		texts[i] = escapeText(fmt.Sprint(cell))
 	}
-	_, _ = io.WriteString(t.w, strings.Join(texts, "\t")+"\n") // flush returns the error
+	_, _ = io.WriteString(t.w, strings.Join(texts, "\t")+"\n") // A bytes.Buffer returns no error.
 }
 
-func (t table) flush() error { return t.w.Flush() }
+// flush prints the table with one write. A tabwriter makes one for each cell, and a line of the log could come between two of them.
+func (t table) flush() error {
+	_ = t.w.Flush()
+	_, err := t.text.WriteTo(t.out)
+	return err
+}
 
 // formatAge formats milliseconds as a short duration, such as 3h05m.
 func formatAge(ms float64) string {
