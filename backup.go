@@ -139,7 +139,7 @@ type Bucket interface {
 type OffsiteStats struct {
 	// State is empty without Options.Offsite, and otherwise "ok" or one of these:
 	//
-	//	behind    Lag exceeds Offsite.Interval by 30 seconds, or a full backup has failed
+	//	behind    Lag exceeds Offsite.Interval by 30 seconds, a full backup has failed, or the store fails a check or refuses to delete
 	//	replaced  another broker has taken over the bucket, so this one is not ready
 	//	failed    the uploads have ended for another reason, and the log has failed
 	State   string

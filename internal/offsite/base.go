@@ -18,9 +18,6 @@ const (
 	maxBaseBackoff = time.Hour
 )
 
-// checkEvery is how often a broker that uploads looks whether something else has deleted its base.
-const checkEvery = 10 * time.Minute
-
 // bases is the state of the bases of a run. A base is uploaded beside the links, and counts once a link names it. Most only shorten a
 // restore. A required one takes the place of records that the chain lacks, and the links that follow it are incomplete until it is named.
 type bases struct {
@@ -31,8 +28,7 @@ type bases struct {
 	weight   uint64      // link.Weight when that base began
 	tidy     bool        // the last base that was begun is named, so the bucket has no abandoned one after it
 
-	checkedAt time.Time // the time of the link after which checkBase last looked
-	lost      bool      // it has found the base missing
+	lost bool // a check has found that the bucket lacks something that a restore needs
 
 	backoff time.Duration
 	retryAt time.Time // on the broker's clock
@@ -44,6 +40,15 @@ type baseUpload struct {
 	done   chan struct{} // closed when the other fields are set
 	base   base
 	err    error
+}
+
+// linkWeight returns what a link weighs in addition to its records, and so how many small links a restore reads at most. A small base is
+// cheap, and follows 1,024 links. A larger one waits for a link for each 8 KiB of it, up to 8,192 links. Beyond that it waits for a link
+// for each 32 KiB, which a restore reads in about the same time.
+func (t *Tuned) linkWeight(b *base) uint64 {
+	due, weight := max(b.Bytes, uint64(t.BaseBytes)), uint64(t.LinkWeight)
+	fewest := max(uint64(t.BaseBytes)/weight, 1)
+	return max(due/max(fewest, min(8*b.Bytes/weight, 8*fewest), 2*b.Bytes/weight), 1)
 }
 
 // isMissing reports whether the chain lacks a required base.
@@ -80,6 +85,7 @@ func (u *Uploader) afterBase() {
 		u.log.Info("the bucket has a full backup", "bytes", u.bases.ready.Bytes)
 	}
 	u.bases = bases{tidy: true}
+	u.checks.due = true // Its first parts may be hours old.
 	u.status.noteBase("")
 	if u.dir.Repaired {
 		u.dir.note.Repairs = u.dir.Repairs
@@ -87,25 +93,6 @@ func (u *Uploader) afterBase() {
 			u.follower.ForgetRepair()
 			u.dir.Repaired = false
 		}
-	}
-}
-
-// checkBase is called after each link, so an idle broker makes no request. A new base is due if the bucket has lost the present one.
-func (u *Uploader) checkBase(ctx context.Context) {
-	b, head := &u.bases, u.links.head
-	if b.checkedAt.IsZero() {
-		b.checkedAt = head.Time
-	}
-	if b.lost || b.isMissing() || head.Time.Sub(b.checkedAt).Abs() < checkEvery {
-		return
-	}
-	b.checkedAt = head.Time
-	lacks, err := u.client.within(0).lacksBase(ctx, head) // Confirms may be waiting, so a failure is left to the next check.
-	if err == nil && lacks {
-		const problem = "something else has deleted the backup in the bucket, so a new one is uploaded; check the store's lifecycle rules"
-		u.log.Error(problem)
-		u.status.noteBase(problem)
-		b.lost = true
 	}
 }
 
@@ -135,6 +122,9 @@ func (u *Uploader) nextBase() (at time.Time) {
 // tendBases takes the result of a base that has ended, and begins one that is due.
 func (u *Uploader) tendBases(ctx context.Context, closing bool) error {
 	b := &u.bases
+	if err := u.tendChecks(ctx, closing); err != nil {
+		return err
+	}
 	if closing && b.lost { // The last link must not say that the bucket has everything. No confirm waits for it any more.
 		b.lost = false
 		b.needed = true
@@ -310,7 +300,11 @@ func (w *partWriter) Write(p []byte) (int, error) {
 
 func (w *partWriter) flush() error {
 	if len(w.part) > 0 && w.err == nil {
-		_, w.err = w.client.tryCreate(w.ctx, w.base.partName(w.base.Parts), w.part) // No other writer has this random name.
+		name := w.base.partName(w.base.Parts)
+		w.err = w.client.create(w.ctx, name, w.part)
+		if errors.Is(w.err, errReplaced) { // No other writer has this random name.
+			w.err = corrupt(name, "it is not what was uploaded")
+		}
 		w.base.Parts++
 		w.progress.add(len(w.part))
 	}

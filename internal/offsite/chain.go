@@ -6,10 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
-
-	"github.com/boursemq/bourse/engine"
 )
 
 const (
@@ -19,20 +18,44 @@ const (
 	claimRounds  = 64
 )
 
-// newest returns the highest number in the chain, or 0.
+// newest returns the highest number in the chain, or 0. It reads the number after the listed one, because a listing that omits the newest
+// links would pass for an earlier state, or for an empty bucket.
 func (c client) newest(ctx context.Context) (uint64, error) {
-	names, err := c.list(ctx, linkPrefix, checkedNames, everyName)
-	if err != nil || len(names) == 0 {
+	number, _, err := c.listLinks(ctx, checkedNames, 0)
+	if err != nil {
 		return 0, err
 	}
+	if more, err := c.has(ctx, LinkName(number+1)); !more {
+		return number, err
+	}
+	number, _, err = c.listLinks(ctx, checkedNames, number+1)
+	return number, err
+}
+
+// listLinks returns the highest number that is listed, or 0, and the first names. The listing fails if it does not reach the number known,
+// although that exists.
+func (c client) listLinks(ctx context.Context, most int, known uint64) (number uint64, names []string, err error) {
+	names, err = request(ctx, c, "list "+linkPrefix, 0, func(ctx context.Context) ([]string, error) {
+		names, err := c.listOnce(ctx, linkPrefix, most, everyName)
+		if err != nil || known == 0 || len(names) > 0 && names[0] <= LinkName(known) || !slices.IsSorted(names) {
+			return names, err
+		}
+		if _, err = c.bucket.Read(ctx, LinkName(known)); errors.Is(err, fs.ErrNotExist) {
+			return names, nil
+		}
+		return nil, cmp.Or(err, errOmitted(LinkName(known)))
+	})
+	if err != nil || len(names) == 0 {
+		return 0, nil, err
+	}
 	if !slices.IsSorted(names) {
-		return 0, engine.Invalid("Offsite.Bucket", "does not list names in ascending order, so the newest state cannot be found")
+		return 0, nil, errUnsorted()
 	}
 	number, ok := parseLinkName(names[0])
 	if !ok {
-		return 0, refusal("the bucket has the object %.100q, which is no part of a backup; use a prefix of its own", names[0])
+		return 0, nil, refusal("the bucket has the object %.100q, which is no part of a backup; use a prefix of its own", names[0])
 	}
-	return number, nil
+	return number, names, nil
 }
 
 // decodeNumbered is decodeLink for the object that was read under that number.
@@ -44,13 +67,26 @@ func decodeNumbered(number uint64, data []byte) (*link, error) {
 	return l, err
 }
 
+// decodeOrReread is decodeNumbered, but reads the object again before it calls it corrupt, since the answer may have been cut short.
+func (c client) decodeOrReread(ctx context.Context, number uint64, data []byte) (*link, error) {
+	l, err := decodeNumbered(number, data)
+	if !errors.Is(err, ErrCorrupt) {
+		return l, err
+	}
+	data, err = c.read(ctx, LinkName(number))
+	if err != nil {
+		return nil, err
+	}
+	return decodeNumbered(number, data)
+}
+
 // header returns a link or claim without its records.
 func (c client) header(ctx context.Context, number uint64) (*link, error) {
 	data, err := c.read(ctx, LinkName(number))
 	if err != nil {
 		return nil, err
 	}
-	l, err := decodeNumbered(number, data)
+	l, err := c.decodeOrReread(ctx, number, data)
 	if err != nil {
 		return nil, err
 	}
@@ -145,17 +181,6 @@ func (c client) lastAt(ctx context.Context, top found, at time.Time) (found, err
 	return f, err
 }
 
-// probe reports whether the store refuses to overwrite an object, on which fencing depends.
-func (c client) probe(ctx context.Context) (conditional bool, _ error) {
-	for range 2 {
-		created, err := c.tryCreate(ctx, probeName, []byte("bourse checks with this object that the store has conditional writes\n"))
-		if err != nil || !created {
-			return err == nil, err
-		}
-	}
-	return false, nil
-}
-
 // claim takes the next number of the chain, and returns it. The previous writer finds the claim in place of its next link.
 //
 // A busy writer moves on while a name is listed or an object is read, so claim tries the following numbers without either. It lists
@@ -171,7 +196,10 @@ func (c client) claim(ctx context.Context, run uint64) (uint64, error) {
 			created, err = c.tryCreate(ctx, LinkName(claim.Number), claim.encode())
 		}
 		if err == nil {
-			newest, err = c.newest(ctx)
+			newest, _, err = c.listLinks(ctx, checkedNames, claim.Number)
+		}
+		if err == nil && newest < claim.Number {
+			err = fmt.Errorf("%w: %s, which was just written", errMissing, LinkName(claim.Number))
 		}
 		if err != nil || newest > claim.Number {
 			continue

@@ -2,13 +2,14 @@ package offsite
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/boursemq/bourse/internal/chans"
@@ -21,6 +22,9 @@ const (
 	requestTimeout = 10 * time.Second
 	slowestRate    = 256 << 10 // bytes per second
 	maxStretch     = 6
+	// hedgeAfter takes the place of requestTimeout for the time after which a request is sent a second time. One stalled request would
+	// otherwise use up all the time of a start or a Close.
+	hedgeAfter = 3 * time.Second
 
 	minBackoff = 25 * time.Millisecond
 	maxBackoff = 2 * time.Second
@@ -47,18 +51,34 @@ func (c client) within(retryTime time.Duration) client {
 	return c
 }
 
-// attempt calls f on a goroutine of its own, and abandons that when ctx ends or the timeout passes.
-func attempt[T any](ctx context.Context, c client, timeout time.Duration, f func(context.Context) (T, error)) (T, *requestError) {
+// limit returns a context that ends after d.
+func (c client) limit(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := c.system.AfterFunc(d, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// timing says when an attempt is sent a second time, and when it is abandoned. With a zero hedge it is sent once.
+type timing struct{ hedge, timeout time.Duration }
+
+func timingOf(size int) timing {
+	transfer := time.Duration(size/slowestRate) * time.Second
+	return timing{hedge: hedgeAfter + transfer, timeout: requestTimeout + transfer}
+}
+
+// attempt calls f on a goroutine of its own, and abandons that when ctx ends or the timeout passes. After a hedge the first answer counts.
+func attempt[T any](ctx context.Context, c client, t timing, f func(context.Context) (T, error)) (T, *requestError) {
 	type result struct {
 		value T
 		err   *requestError
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := c.limit(ctx, t.timeout)
 	defer cancel()
-	stop := c.system.AfterFunc(timeout, cancel)
-	defer stop()
-	done := make(chan result, 1)
-	go func() { // It ends when the Bucket returns. Nothing waits for it, since the Bucket may ignore ctx.
+	done := make(chan result, 2)
+	send := func() {
 		r := result{err: &requestError{text: "the Bucket has ended its goroutine"}}
 		defer func() { done <- r }()
 		panicked := guard.Guard{Log: c.log}.Call("Offsite.Bucket", "", "", func() {
@@ -68,12 +88,28 @@ func attempt[T any](ctx context.Context, c client, timeout time.Duration, f func
 		if panicked != nil {
 			r.err = requestErrorOf(panicked)
 		}
-	}()
+	}
+	start := func() { go send() } // It ends when the Bucket returns. Nothing waits for it, since the Bucket may ignore ctx.
+	start()
+	if t.hedge > 0 {
+		defer c.system.AfterFunc(t.hedge, start)()
+	}
 	r, answered := chans.Await(ctx, done)
 	if !answered || r.err != nil && ctx.Err() != nil {
-		r.err = &requestError{text: fmt.Sprintf("no answer within %v", timeout.Round(time.Second))}
+		r.err = &requestError{text: fmt.Sprintf("no answer within %v", t.timeout.Round(time.Second))}
 	}
 	return r.value, r.err
+}
+
+// inParallel calls all functions at once, and returns the error of the first that has one.
+func inParallel(calls ...func() error) error {
+	errs := make([]error, len(calls))
+	var all sync.WaitGroup
+	for i, call := range calls {
+		all.Go(func() { errs[i] = call() })
+	}
+	all.Wait()
+	return cmp.Or(errs...)
 }
 
 func requestErrorOf(err error) *requestError {
@@ -86,12 +122,20 @@ func requestErrorOf(err error) *requestError {
 }
 
 // request repeats f until it succeeds, ctx ends or the client gives up. what names the request, and size is the bytes that it transfers.
-func request[T any](ctx context.Context, c client, what string, size int, f func(context.Context) (T, error)) (none T, _ error) {
+// Two calls of f may run at once.
+func request[T any](ctx context.Context, c client, what string, size int, f func(context.Context) (T, error)) (T, error) {
+	return repeat(ctx, c, what, timingOf(size), f)
+}
+
+func repeat[T any](ctx context.Context, c client, what string, first timing, f func(context.Context) (T, error)) (none T, _ error) {
 	began := c.system.Time()
-	timeout := requestTimeout + time.Duration(size/slowestRate)*time.Second
 	var last *requestError
 	for n, backoff := 1, minBackoff; ctx.Err() == nil; n++ {
-		value, err := attempt(ctx, c, timeout*time.Duration(min(n, maxStretch)), f)
+		t := first
+		if n > 1 {
+			t = timing{timeout: first.timeout * time.Duration(min(n, maxStretch))}
+		}
+		value, err := attempt(ctx, c, t, f)
 		if err == nil {
 			return value, nil
 		}
@@ -109,7 +153,8 @@ func request[T any](ctx context.Context, c client, what string, size int, f func
 	if last != nil {
 		return none, fmt.Errorf("%w; %s", ctx.Err(), last.text)
 	}
-	return none, fmt.Errorf("%s in the bucket: %w", what, ctx.Err())
+	waited := c.system.Time().Sub(began).Round(time.Millisecond)
+	return none, fmt.Errorf("%w; cannot %s in the bucket: no answer within %v", ctx.Err(), what, waited)
 }
 
 // sleep returns after d, or when ctx ends.
@@ -139,6 +184,9 @@ func (c client) create(ctx context.Context, name string, data []byte) error {
 			return true, err
 		}
 		found, err := c.bucket.Read(ctx, name)
+		if err == nil && len(found) < len(data) && bytes.HasPrefix(data, found) { // No other writer's object is a part of this one.
+			err = fmt.Errorf("it exists, but the store returns only %d of its %d bytes", len(found), len(data))
+		}
 		return bytes.Equal(found, data), err
 	})
 	if err == nil && !ours {
@@ -152,7 +200,14 @@ const usualObjectBytes = 4 << 20
 
 // read returns errMissing if there is no such object.
 func (c client) read(ctx context.Context, name string) ([]byte, error) {
-	data, err := request(ctx, c, "read "+name, usualObjectBytes, func(ctx context.Context) (*[]byte, error) {
+	t := timingOf(usualObjectBytes)
+	t.hedge = hedgeAfter
+	return c.readWith(ctx, name, t)
+}
+
+// readWith is read with another timing.
+func (c client) readWith(ctx context.Context, name string, t timing) ([]byte, error) {
+	data, err := repeat(ctx, c, "read "+name, t, func(ctx context.Context) (*[]byte, error) {
 		data, err := c.bucket.Read(ctx, name)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, nil
@@ -168,46 +223,13 @@ func (c client) read(ctx context.Context, name string) ([]byte, error) {
 	return *data, nil
 }
 
-// nameRange has the names after one and before another.
-type nameRange struct{ after, before string }
-
-var everyName = nameRange{before: "\xff"}
-
-// list returns the first names with that prefix and in that range, up to most of them.
-func (c client) list(ctx context.Context, prefix string, most int, in nameRange) ([]string, error) {
-	return request(ctx, c, "list "+prefix, 0, func(ctx context.Context) (names []string, _ error) {
-		for name, err := range c.bucket.List(ctx, prefix) {
-			if err != nil {
-				return nil, err
-			}
-			if in.after < name && name < in.before {
-				names = append(names, name)
-			}
-			if len(names) == most || name >= in.before {
-				break
-			}
-		}
-		return names, nil
-	})
-}
-
-// wholeListingBytes stands for the size of a listing of all objects, of which a busy broker writes almost a million in a day.
-const wholeListingBytes = 256 << 20
-
-// folders returns the distinct names between prefix and the next slash.
-func (c client) folders(ctx context.Context, prefix string) ([]string, error) {
-	return request(ctx, c, "list "+prefix, wholeListingBytes, func(ctx context.Context) (names []string, _ error) {
-		for object, err := range c.bucket.List(ctx, prefix) {
-			if err != nil {
-				return nil, err
-			}
-			name, _, isBelow := strings.Cut(strings.TrimPrefix(object, prefix), "/")
-			if isBelow && !slices.Contains(names, name) {
-				names = append(names, name)
-			}
-		}
-		return names, nil
-	})
+// has reports whether an object exists. It does not depend on listings.
+func (c client) has(ctx context.Context, name string) (bool, error) {
+	_, err := c.read(ctx, name)
+	if errors.Is(err, errMissing) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 func (c client) delete(ctx context.Context, name string) error {

@@ -3,11 +3,11 @@
 // The copy is one chain of numbered objects, across restarts and restores. A link has the records since the link before it, and names the
 // base, a backup from which a restore starts. A claim takes a number without adding anything, and thereby stops the previous writer.
 //
-// An Uploader has one goroutine for links, and at most one each for a base and for retention. Every call of the Bucket runs on a further
-// goroutine, which nothing waits for. The only lock is the leaf lock of status.
+// An Uploader has one goroutine for links, and at most one each for a base, a check and retention. Every call of the Bucket runs on a
+// further goroutine, which nothing waits for. The only lock is the leaf lock of status.
 //
 //   - options.go, errors.go: the settings and the errors
-//   - client.go, prefetch.go: the calls of the Bucket, with timeouts and retries
+//   - client.go, listing.go, prefetch.go: the calls of the Bucket, with timeouts and retries
 //   - link.go: the format and the names of objects
 //   - chain.go: finding links by number and by time, and claiming
 //   - note.go: the file BUCKET
@@ -16,5 +16,6 @@
 //   - restore.go: downloading a chain into a directory
 //   - uploader.go, upload.go: the life of a run, and its links
 //   - base.go, retention.go: writing bases, and deleting what has expired
+//   - probe.go, check.go: whether the store is fit, and whether it still has what a restore needs
 //   - status.go: the lag and the problems
 package offsite

@@ -20,6 +20,7 @@ import (
 // The objects of a chain, with numbers in hexadecimal:
 //
 //	probe                      exists, so that creating it must fail
+//	probes/...                 what else a start needs to test the store; see probe.go
 //	log/NUMBER                 a link or a claim; the 16 digits are those of the inverted number, so the newest is listed first
 //	base/NUMBER-ID/PART        a base that was begun before that link: a backup (storage/backup.go) as an S2 stream, cut into parts
 //

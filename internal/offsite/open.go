@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/guard"
@@ -83,15 +82,8 @@ func (u *Uploader) look(ctx context.Context, c client) (action, *link, error) {
 	if err != nil {
 		return refuse, nil, err
 	}
-	switch conditional, err := c.probe(ctx); {
-	case err != nil:
+	if err := c.probe(ctx, u.opts.Wait); err != nil {
 		return refuse, nil, err
-	case conditional:
-	case u.opts.Wait:
-		return refuse, nil, engine.Invalid("Offsite.Wait",
-			"needs a store with conditional writes, and this one has overwritten an object; use another store, or do without Wait")
-	default:
-		u.log.Warn("the store ignores conditional writes, so a second broker with the same prefix would corrupt the backup")
 	}
 	return what, head, nil
 }
@@ -118,22 +110,9 @@ func (u *Uploader) enter(ctx context.Context, c client) (action, *place, error) 
 	}
 	what, p, err := u.claim(ctx, c)
 	if err == nil && what == continueChain {
-		p.partial, err = c.lacksBase(ctx, p.head)
+		p.partial, err = c.lacksPart(ctx, p.head)
 	}
 	return what, p, err
-}
-
-// lacksBase reports whether the oldest objects that l needs are gone, as a lifecycle rule of the store would cause.
-func (c client) lacksBase(ctx context.Context, l *link) (bool, error) {
-	_, err := c.header(ctx, l.Base.First)
-	if errors.Is(err, ErrCorrupt) {
-		return true, nil
-	}
-	if err != nil || l.Base.Parts == 0 {
-		return false, err
-	}
-	names, err := c.list(ctx, l.Base.prefix(), 1, everyName)
-	return len(names) == 0 || names[0] != l.Base.partName(0), err
 }
 
 // takeOver restores the chain into dir. It downloads most of it before the claim, so that the previous writer works until shortly before

@@ -35,7 +35,7 @@ type Tuned struct {
 	LinkBytes  int   // a link ends with the record that takes it to this size
 	PartBytes  int   // the size of the objects of a base
 	BaseBytes  int64 // a base is due when the links since the last one weigh more than this, and more than that base
-	LinkWeight int64 // what a link weighs in addition to its records, since a restore pays for each request
+	LinkWeight int64 // the most that a link weighs in addition to its records, since a restore pays for each request
 	HeldBytes  int64 // the most that an outage keeps on disk
 }
 

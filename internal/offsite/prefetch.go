@@ -10,7 +10,7 @@ import (
 // time, which bounds its memory.
 const (
 	smallObjectBytes = 256 << 10
-	smallWindow      = 16
+	smallWindow      = 32
 	largeWindow      = 2
 )
 
@@ -47,7 +47,7 @@ func (p *prefetch) object() ([]byte, error) {
 		name, result := p.name(p.next), make(chan fetched, 1)
 		p.queue = append(p.queue, result)
 		p.reads.Go(func() { // close stops it and waits
-			data, err := p.client.read(p.ctx, name)
+			data, err := p.client.readWith(p.ctx, name, timingOf(usualObjectBytes))
 			result <- fetched{data, err}
 		})
 	}

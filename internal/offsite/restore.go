@@ -222,13 +222,14 @@ func (d *download) reach(ctx context.Context, l *link) error {
 		}
 	}
 	d.last = nil
-	if err := d.dir.Clear(); err != nil {
+	err := d.restoreBase(ctx, &l.Base)
+	if errors.Is(err, ErrCorrupt) && !errors.Is(err, errMissing) { // An answer may have been cut short, and a part has no checksum.
+		err = d.restoreBase(ctx, &l.Base)
+	}
+	if err != nil {
 		return err
 	}
-	if err := d.restoreBase(ctx, &l.Base); err != nil {
-		return err
-	}
-	err := d.appendLinks(ctx, l.Base.First, l)
+	err = d.appendLinks(ctx, l.Base.First, l)
 	if errors.Is(err, ErrCorrupt) {
 		err = found{link: d.last, damage: err}.explain()
 		d.last = nil
@@ -252,6 +253,9 @@ func (d *download) blameRetention(ctx context.Context, err error) error {
 }
 
 func (d *download) restoreBase(ctx context.Context, b *base) error {
+	if err := d.dir.Clear(); err != nil {
+		return err
+	}
 	parts := d.client.prefetch(ctx, b.Parts, b.partName, d.progress)
 	defer parts.close()
 	var archive io.Reader
@@ -287,7 +291,7 @@ func (d *download) appendLinks(ctx context.Context, first uint64, target *link) 
 		if err != nil {
 			return err
 		}
-		l, err := decodeNumbered(number, data)
+		l, err := d.client.decodeOrReread(ctx, number, data)
 		if err == nil && !l.is(isClaim) {
 			err = d.appendLink(l)
 		}

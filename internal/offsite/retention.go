@@ -1,12 +1,11 @@
 package offsite
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,7 +25,8 @@ type retention struct {
 	began time.Time     // the last time that it ran, on the broker's clock
 	done  chan struct{} // closed when that goroutine has ended; nil: there has been none
 
-	failed bool // set by the goroutine before done
+	failedAt uint64 // the head when it last ran, if it has failed, or 0; set by the goroutine before done
+	problem  problem
 }
 
 // wait waits for the goroutine, whose context has ended.
@@ -47,14 +47,16 @@ func (u *Uploader) nextRetention() (at time.Time) {
 	r, b := &u.prune, &u.links.head.Base
 	expiry := b.Time.Add(u.opts.Keep)
 	switch {
-	case r.isRunning() || r.floor.Load() >= b.First:
+	case r.isRunning():
 		return at
-	case r.failed:
-		return r.began.Add(max(u.opts.Keep/retentionSteps, time.Minute))
-	case !r.began.Before(expiry):
-		return at
-	case r.began.IsZero():
+	case r.began.IsZero(): // Each run finds out early whether it may delete.
 		return time.Unix(0, 0)
+	case r.problem.get() != "":
+		return r.began.Add(time.Minute)
+	case r.failedAt != 0:
+		return r.began.Add(max(u.opts.Keep/retentionSteps, time.Minute))
+	case r.floor.Load() >= b.First || !r.began.Before(expiry):
+		return at
 	case r.began.Before(b.Time):
 		return r.began.Add(u.opts.Keep / retentionSteps)
 	}
@@ -77,12 +79,32 @@ func (u *Uploader) tendRetention(ctx context.Context) {
 	go func() { // The Uploader stops it and waits.
 		defer chans.Notify(u.wake)
 		defer close(done)
-		err := u.client.within(transferRetryTime).deleteBefore(ctx, &head, now.Add(-u.opts.Keep), &r.floor)
-		r.failed = err != nil
-		if r.failed && ctx.Err() == nil {
-			u.log.Warn("expired objects cannot be deleted from the bucket; that is tried again later", "err", err.Error())
+		c := u.client.within(transferRetryTime)
+		err := c.delete(ctx, absentName)
+		if err == nil && head.Floor < head.Base.First {
+			err = c.deleteBefore(ctx, &head, now.Add(-u.opts.Keep), &r.floor)
+		}
+		if ctx.Err() == nil {
+			r.noteResult(err, head.Number, u.log)
 		}
 	}()
+}
+
+// noteResult makes a failure a problem if it is a denial, or if it recurs although the store takes links. An outage shows in the lag.
+func (r *retention) noteResult(err error, head uint64, log *slog.Logger) {
+	before := r.failedAt
+	if err == nil {
+		r.failedAt = 0
+		r.problem.set("")
+		return
+	}
+	r.failedAt = head
+	if r.problem.get() == "" {
+		log.Warn("expired objects cannot be deleted from the bucket; that is tried again later", "err", err.Error())
+	}
+	if failure, is := errors.AsType[*requestError](err); is && failure.forbidden || before != 0 && before < head {
+		r.problem.set("expired objects cannot be deleted, so the bucket grows and keeps erased jobs; allow the broker to delete: " + err.Error())
+	}
 }
 
 // deleteBefore deletes what precedes the base of the link that was the last at that time. It raises floor as it goes.
@@ -115,7 +137,8 @@ func (c client) deleteBefore(ctx context.Context, head *link, at time.Time, floo
 	return nil
 }
 
-// deleteBases deletes the bases with numbers from low to below high, whether they were completed or not.
+// deleteBases deletes the bases with numbers from low to below high, whether they were completed or not. It lists until
+// nothing is left, since a store may cut a listing short.
 func (c client) deleteBases(ctx context.Context, low, high uint64) error {
 	left := nameRange{after: fmt.Sprintf("%s%016x", basePrefix, low), before: fmt.Sprintf("%s%016x", basePrefix, high)}
 	for {
@@ -123,16 +146,12 @@ func (c client) deleteBases(ctx context.Context, low, high uint64) error {
 		if err != nil || len(names) == 0 {
 			return err
 		}
-		more := len(names) == listedParts
 		left.after = names[len(names)-1]
 		names = slices.DeleteFunc(names, func(name string) bool { return !isPartName(name) })
 		for some := range slices.Chunk(names, parallelDeletes) {
 			if err := c.deleteAll(ctx, some); err != nil {
 				return err
 			}
-		}
-		if !more {
-			return nil
 		}
 	}
 }
@@ -165,11 +184,9 @@ func (c client) linkSpans(ctx context.Context, low, high uint64) (spans []span, 
 }
 
 func (c client) deleteAll(ctx context.Context, names []string) error {
-	errs := make([]error, len(names))
-	var all sync.WaitGroup
-	for i, name := range names {
-		all.Go(func() { errs[i] = c.delete(ctx, name) })
+	var calls []func() error
+	for _, name := range names {
+		calls = append(calls, func() error { return c.delete(ctx, name) })
 	}
-	all.Wait()
-	return cmp.Or(errs...)
+	return inParallel(calls...)
 }

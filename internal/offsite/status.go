@@ -113,6 +113,11 @@ func (u *Uploader) Stats() backend.OffsiteStats {
 		if s.failure != "" {
 			out.Problem += ": " + s.failure
 		}
+	default:
+		out.Problem = u.storeProblem()
+		if out.Problem != "" {
+			out.State = stateBehind
+		}
 	}
 	return out
 }

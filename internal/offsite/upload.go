@@ -133,10 +133,13 @@ func (u *Uploader) uploadAll(ctx context.Context) error {
 			u.await(ctx, at, due)
 			continue
 		}
-		if closed, err := u.upload(ctx, closing); closed || err != nil {
+		closed, err := u.upload(ctx, closing)
+		if err != nil {
 			return err
 		}
-		u.checkBase(ctx)
+		if closed {
+			return u.checkClosed(ctx)
+		}
 	}
 	return ctx.Err()
 }
@@ -249,7 +252,7 @@ func (u *Uploader) upload(ctx context.Context, closing bool) (closed bool, _ err
 	l.set(jumps, s.jumps)
 	l.set(incomplete, u.bases.isMissing())
 	if s.hasBacklog() {
-		l.Weight += uint64(len(records)) + uint64(u.tuning.LinkWeight)
+		l.Weight += uint64(len(records)) + u.tuning.linkWeight(&l.Base)
 	}
 	named := u.bases.nameIn(&l, len(records) < u.tuning.LinkBytes)
 	whole := l.End.Next > s.wanted && !l.is(incomplete)

@@ -42,6 +42,7 @@ type Uploader struct {
 	hurried  atomic.Bool
 	closing  atomic.Bool
 	status   status
+	checks   checks
 
 	// The goroutine owns these from Start until done.
 	dir   directory
@@ -160,6 +161,7 @@ func (u *Uploader) work(ctx context.Context) {
 	u.abort(nil)
 	u.bases.wait()
 	u.prune.wait()
+	u.checks.stop()
 	u.err = err
 	if err == nil {
 		return

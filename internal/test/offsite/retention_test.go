@@ -164,8 +164,9 @@ func TestBucketIsEmptiedUnderTheBroker(t *testing.T) {
 		h.start("a")
 		empty()
 		h.send("b")
-		h.stop()
-		require.ErrorIs(t, h.another().open(), offsite.ErrCorrupt)
+		h.catchUp()
+		h.cutPower()
+		require.ErrorIs(t, h.another().restore(latest), offsite.ErrCorrupt)
 		h.start().catchUp()
 		require.Equal(t, []string{"a", "b"}, h.backedUp(), "after a restart")
 

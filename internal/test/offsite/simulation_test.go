@@ -370,6 +370,8 @@ func (s *simulation) checkChain() {
 
 func (s *simulation) classify(c buckettest.Change) string {
 	switch {
+	case strings.HasPrefix(c.Name, "probe"):
+		return "probes"
 	case c.Data == nil:
 		return "deletions"
 	case !strings.HasPrefix(c.Name, links):
