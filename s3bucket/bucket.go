@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
 	"net"
 	"net/http"
 	"strings"
@@ -34,19 +33,27 @@ const maxObjectBytes = 1<<30 + 16<<20
 //   - region: the default is the region in the name of an Amazon endpoint, AWS_REGION, AWS_DEFAULT_REGION, or us-east-1.
 //   - style: virtual puts the bucket into the host name, and path into the path. Most stores other than Amazon's default to path.
 //
+// Quotes around the URL and a newline after it are ignored. Open refuses a prefix that looks mistyped, such as one that ends in a space,
+// since it would name another backup. To use such a prefix, write that character in percent-encoding, as in s3://jobs/mail%20.
+//
 // The credentials come from the first of these sources that is configured. If that fails, no other is tried.
 //
 //  1. AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, with AWS_SESSION_TOKEN
 //  2. the profile that AWS_PROFILE names
 //  3. the role of a pod or container: AWS_WEB_IDENTITY_TOKEN_FILE, or AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or _FULL_URI
-//  4. the default profile, if AWS_SHARED_CREDENTIALS_FILE is set or ~/.aws/credentials exists
+//  4. the default profile, if AWS_SHARED_CREDENTIALS_FILE is set, ~/.aws/credentials exists, or ~/.aws/config gives it credentials
 //  5. the role of the EC2 instance, but only for an endpoint of Amazon, and unless AWS_EC2_METADATA_DISABLED is true
 //
-// Roles are renewed before they expire, and a profile's keys are read again for each request. Open refuses a URL with credentials, and no
-// error contains any.
+// A profile may have keys, SSO, credential_process, or role_arn without MFA. Its region and endpoint_url are not read.
+// AWS_ENDPOINT_URL_STS replaces the address of STS, and AWS_USE_DUALSTACK_ENDPOINT selects Amazon's endpoints with IPv6.
 //
-// A request is made once, since the broker retries. It fails if its connection is silent for 30 seconds. A denial matches
+// Roles are renewed before they expire. While a renewal fails, the old keys serve as long as they are valid. A profile's keys are read
+// again for each request. Open refuses a URL with credentials, and no error contains any.
+//
+// A failed request is not repeated, since the broker retries. It fails if its connection is silent for 30 seconds. A denial matches
 // fs.ErrPermission. Neither a denial nor a missing bucket matches fs.ErrNotExist.
+//
+// On a store that always answers 501 to If-None-Match, such as Backblaze B2, Create overwrites an object. A broker then refuses Wait.
 func Open(url string) (bourse.Bucket, error) {
 	b, err := open(url, newTransport((&net.Dialer{Timeout: dialTimeout}).DialContext))
 	if err != nil {
@@ -57,8 +64,9 @@ func Open(url string) (bourse.Bucket, error) {
 
 type bucket struct {
 	location
-	source *source
-	client minio.Core
+	source     *source
+	client     minio.Core
+	conditions conditions
 }
 
 func open(url string, transport http.RoundTripper) (*bucket, error) {
@@ -77,7 +85,7 @@ func open(url string, transport http.RoundTripper) (*bucket, error) {
 	if err != nil {
 		return nil, errors.New("the endpoint's host is not a valid name or address")
 	}
-	client.SetS3EnableDualstack(false) // the default of Amazon's own clients, which firewalls and private endpoints expect
+	client.SetS3EnableDualstack(l.isDualStack()) // minio-go rewrites the name of an Amazon endpoint either way
 	return &bucket{location: l, source: source, client: minio.Core{Client: client}}, nil
 }
 
@@ -89,12 +97,17 @@ func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.bucket+"/
 func (b *bucket) Create(ctx context.Context, name string, data []byte) error {
 	md5Sum := md5.Sum(data)
 	shaSum := sha256.Sum256(data)
-	opts := minio.PutObjectOptions{DisableContentSha256: true} // despite its name, this only turns aws-chunked off
-	opts.SetMatchETagExcept("*")
-	_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, bytes.NewReader(data), int64(len(data)),
-		base64.StdEncoding.EncodeToString(md5Sum[:]), hex.EncodeToString(shaSum[:]), opts)
+	put := func(opts minio.PutObjectOptions) error {
+		opts.DisableContentSha256 = true // despite its name, this only turns aws-chunked off
+		_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, bytes.NewReader(data), int64(len(data)),
+			base64.StdEncoding.EncodeToString(md5Sum[:]), hex.EncodeToString(shaSum[:]), opts)
+		return err
+	}
+	var ifAbsent minio.PutObjectOptions
+	ifAbsent.SetMatchETagExcept("*")
+	err := b.conditions.create(func() error { return put(ifAbsent) }, func() error { return put(minio.PutObjectOptions{}) })
 	// Only 412 says that the object exists. 409 says that two conditional writes have met, of which neither may have succeeded.
-	if minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed {
+	if isPreconditionFailed(err) {
 		return b.errorOf("create", name, fs.ErrExist)
 	}
 	return b.outcome(ctx, "create", name, err)
@@ -125,25 +138,6 @@ func (b *bucket) download(ctx context.Context, name string) ([]byte, error) {
 		return nil, errTooLarge
 	}
 	return data.Bytes(), nil
-}
-
-func (b *bucket) List(ctx context.Context, prefix string) iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		opts := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, FetchOwner: new(false)}
-		for object := range b.client.ListObjectsIter(ctx, b.bucket, opts) {
-			if object.Err != nil {
-				yield("", b.outcome(ctx, "list", prefix, object.Err))
-				return
-			}
-			isFolder := strings.HasSuffix(object.Key, "/") // as a web console creates them
-			if !isFolder && !yield(strings.TrimPrefix(object.Key, b.prefix), nil) {
-				return
-			}
-		}
-		if ctx.Err() != nil { // minio-go then ends the listing as if it were complete
-			yield("", b.errorOf("list", prefix, ctx.Err()))
-		}
-	}
 }
 
 func (b *bucket) Delete(ctx context.Context, name string) error {

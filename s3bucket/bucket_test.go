@@ -138,6 +138,23 @@ func TestFailuresAreNeitherEmptyNorMissing(t *testing.T) {
 	requireFailure(t, operations["list"](t.Context(), served(t, webPage(200), keys...)), "no S3 listing")
 }
 
+func TestErrorsHaveTheMessageOfTheStore(t *testing.T) {
+	message := "User: arn:aws:sts::111122223333:assumed-role/" + strings.Repeat("r", 128) + " is not authorized to perform: s3:PutObject on " +
+		"resource: arn:aws:s3:::jobs/mail/log/1 because no identity-based policy allows the kms:GenerateDataKey action"
+	for code, status := range map[string]int{"AccessDenied": 403, "InvalidAccessKeyId": 403, "QuotaExceeded": 507, "NoSuchBucket": 404} {
+		b := served(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(status)
+			fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s key%%2FHIDDEN</Message></Error>", code, message)
+		}, keys...)
+		for _, operation := range operations {
+			requireFailure(t, operation(t.Context(), b), message)
+		}
+	}
+	quoted := served(t, refusal(403, "SignatureDoesNotMatch", ""), append([]string{`AWS_SESSION_TOKEN="HIDDEN"`}, keys[:2]...)...)
+	requireFailure(t, operations["read"](t.Context(), quoted), "the value of AWS_SESSION_TOKEN includes quotes")
+	requireFailure(t, operations["list"](t.Context(), served(t, refusal(404, "NoSuchKey", ""), keys...)), "must not contain the bucket")
+}
+
 func TestPresentAndMissingObjects(t *testing.T) {
 	require.ErrorIs(t, operations["create"](t.Context(), served(t, refusal(412, "PreconditionFailed", ""), keys...)), fs.ErrExist)
 	missing := served(t, refusal(404, "NoSuchKey", ""), keys...)

@@ -10,9 +10,13 @@
 //
 // # Files
 //
-//   - bucket.go: Open, and the four requests
+//   - bucket.go: Open, and the requests for one object
+//   - list.go: listings, and stores that cut them short
+//   - conditions.go: stores that refuse conditional writes
 //   - location.go: the URL, the endpoint and the region
-//   - credentials.go: the choice of their source
+//   - paste.go: what copying adds to a URL or a variable
+//   - credentials.go: the choice of their source, and their renewal
+//   - profile.go: AWS's files, and the roles in them
 //   - errors.go: the cause and the remedy of each failure
 //   - transport.go: silent connections, and servers that are no object store
 //   - doc.go: this overview

@@ -43,7 +43,8 @@ func (b *bucket) explain(err error) error {
 	if answer, ok := errors.AsType[minio.ErrorResponse](err); ok {
 		return b.explainAnswer(answer)
 	}
-	if _, ok := errors.AsType[*credentialsError](err); ok || errors.Is(err, errTooLarge) {
+	_, lacksCredentials := errors.AsType[*credentialsError](err)
+	if lacksCredentials || errors.Is(err, errTooLarge) || errors.Is(err, errListingRepeats) || errors.Is(err, errConditionsVary) {
 		return err
 	}
 	if request, ok := errors.AsType[*url.Error](err); ok {
@@ -64,6 +65,7 @@ func (b *bucket) explainAnswer(answer minio.ErrorResponse) error {
 	said := fmt.Sprintf("%s answers %d %s", b.endpoint, answer.StatusCode, http.StatusText(answer.StatusCode))
 	if isFromStore(answer) {
 		said = fmt.Sprintf("%s answers %d %.64q", b.endpoint, answer.StatusCode, b.source.redact(answer.Code))
+		said += quoteMessage(b.source.redact(answer.Message))
 	}
 	switch {
 	case answer.Region != b.region && validRegion.MatchString(answer.Region):
@@ -83,11 +85,21 @@ func (b *bucket) explainAnswer(answer minio.ErrorResponse) error {
 		return fmt.Errorf("%s; correct the clock of this machine", said)
 	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken":
 		return fmt.Errorf("%w: %s; check the credentials from %s, and the endpoint", fs.ErrPermission, said, b.source.name)
+	case minio.NoSuchKey: // The store has taken the name of the bucket for that of an object.
+		return fmt.Errorf("%s; the host name of the endpoint must not contain the bucket", said)
 	case minio.AccessDenied, "Unauthorized":
 		return fmt.Errorf("%w: %s; the credentials from %s need s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject",
 			fs.ErrPermission, said, b.source.name)
 	case minio.NotImplemented:
-		return fmt.Errorf("%s; bourse needs a store with ListObjectsV2, and with If-None-Match for PutObject", said)
+		return fmt.Errorf("%s; if that lasts, the store lacks a part of the S3 API, such as If-None-Match for PutObject", said)
 	}
-	return fmt.Errorf("%s: %.200q", said, b.source.redact(answer.Message))
+	return errors.New(said)
+}
+
+// quoteMessage returns a service's own words, to follow its code. They name the permission, quota or key that is missing.
+func quoteMessage(message string) string {
+	if message == "" {
+		return ""
+	}
+	return fmt.Sprintf(": %.500q", message)
 }

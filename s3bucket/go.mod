@@ -6,6 +6,7 @@ require (
 	github.com/boursemq/bourse v0.0.0-20270104163107-6f5cfd03e6d3
 	github.com/minio/minio-go/v7 v7.4.1
 	github.com/stretchr/testify v1.12.1
+	gopkg.in/ini.v1 v1.67.3
 )
 
 require (
@@ -32,7 +33,6 @@ require (
 	golang.org/x/net v0.60.0 // indirect
 	golang.org/x/sys v0.48.0 // indirect
 	golang.org/x/text v0.42.0 // indirect
-	gopkg.in/ini.v1 v1.67.3 // indirect
 )
 
 // In this repository the root module is the one beside this. Programs that import s3bucket get the version that is required above, or a

@@ -34,13 +34,17 @@ type location struct {
 
 // locate reads a URL and the environment. Its errors quote nothing of either, since a mistake may have put a credential there.
 func locate(text string) (l location, err error) {
+	text = cleanURL(text)
 	// A secret key may have slashes, so a parser would not always find it in the user part.
 	if strings.Contains(text, "@") {
 		return l, errors.New("the URL has an @, but must not have credentials: " + useVariables)
 	}
+	if !strings.HasPrefix(strings.ToLower(text), "s3://") {
+		return l, errors.New("want a URL of the form s3://BUCKET/PREFIX; put the address of a store into AWS_ENDPOINT_URL")
+	}
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "s3" || u.Host == "" || u.Fragment != "" {
-		return l, errors.New("want a URL of the form s3://BUCKET/PREFIX")
+	if err != nil || u.Host == "" || u.Fragment != "" {
+		return l, errors.New("want a URL of the form s3://BUCKET/PREFIX; in the prefix, write # as %23 and % as %25")
 	}
 	l.bucket = u.Host
 	if strings.Contains(l.bucket, ":") || s3utils.CheckValidBucketName(l.bucket) != nil {
@@ -56,16 +60,19 @@ func locate(text string) (l location, err error) {
 		}
 		l.prefix = prefix + "/"
 	}
+	if err := checkPrefix(text); err != nil {
+		return l, err
+	}
 	query, err := parameters(u)
 	if err != nil {
 		return l, err
 	}
-	l.endpoint, err = parseEndpoint(cmp.Or(query.Get("endpoint"), variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), defaultEndpoint))
+	l.endpoint, err = parseEndpoint(cmp.Or(query.Get("endpoint"), setting("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), defaultEndpoint))
 	if err != nil {
 		return l, err
 	}
 	// Without a region minio-go would ask the store for it, which needs a further permission.
-	l.region = cmp.Or(query.Get("region"), s3utils.GetRegionFromURL(*l.endpoint), variable("AWS_REGION", "AWS_DEFAULT_REGION"), defaultRegion)
+	l.region = cmp.Or(query.Get("region"), s3utils.GetRegionFromURL(*l.endpoint), setting("AWS_REGION", "AWS_DEFAULT_REGION"), defaultRegion)
 	if !validRegion.MatchString(l.region) {
 		return l, errors.New("the region, from the URL or AWS_REGION, must be a name such as eu-west-1")
 	}
@@ -112,10 +119,21 @@ func (l location) isAmazon() bool {
 	return strings.HasSuffix(host, ".amazonaws.com")
 }
 
+// isDualStack is false unless the user asks for it. That is the default of Amazon's own clients, which firewalls expect.
+func (l location) isDualStack() bool {
+	return strings.Contains(l.endpoint.Hostname(), ".dualstack.") || strings.EqualFold(setting("AWS_USE_DUALSTACK_ENDPOINT"), "true")
+}
+
+// setting is variable for a value that cannot have quotes of its own, as a password can.
+func setting(names ...string) string {
+	value, _ := unquote(variable(names...))
+	return strings.TrimFunc(value, isBlank)
+}
+
 // variable returns the first of the environment variables that is set. It drops the newline that a file of secrets often adds.
 func variable(names ...string) string {
 	for _, name := range names {
-		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
+		if value := strings.TrimFunc(os.Getenv(name), isBlank); value != "" {
 			return value
 		}
 	}

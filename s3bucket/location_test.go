@@ -5,10 +5,14 @@ package s3bucket
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -32,6 +36,11 @@ func TestAddress(t *testing.T) {
 		{"s3://jobs//a", "AWS_ENDPOINT_URL=http://a.test:1/", "http://a.test:1/jobs/a/x", "us-east-1"},
 		{"s3://jobs", "AWS_ENDPOINT_URL=http://a.test AWS_ENDPOINT_URL_S3=https://b.test", "https://b.test/jobs/x", "us-east-1"},
 		{"s3://jobs?endpoint=https://c.test&style=virtual&region=auto", "AWS_ENDPOINT_URL_S3=https://b.test", "https://jobs.c.test/x", "auto"},
+		{"s3://jobs?endpoint=https://s3.dualstack.eu-west-1.amazonaws.com", "",
+			"https://jobs.s3.dualstack.eu-west-1.amazonaws.com/x", "eu-west-1"},
+		{"s3://jobs", "AWS_USE_DUALSTACK_ENDPOINT=true", "https://jobs.s3.dualstack.us-east-1.amazonaws.com/x", "us-east-1"},
+		{"s3://jobs?endpoint=https://s3-fips.us-east-2.amazonaws.com", "", "https://jobs.s3-fips.us-east-2.amazonaws.com/x", "us-east-2"},
+		{"s3://jobs", "AWS_ENDPOINT_URL=\ufeff\"http://a.test/\" AWS_REGION='auto'", "http://a.test/jobs/x", "auto"},
 	} {
 		setEnvironment(t, slices.Concat(keys, strings.Fields(c.environment))...)
 		var transport recorder
@@ -49,6 +58,10 @@ func TestRefusedURLs(t *testing.T) {
 	for url, says := range map[string]string{
 		"":                                          "s3://BUCKET/PREFIX",
 		"gs://jobs":                                 "s3://BUCKET/PREFIX",
+		"https://a.test/jobs/HIDDEN":                "s3://BUCKET/PREFIX; put the address of a store into AWS_ENDPOINT_URL",
+		"arn:aws:s3:::jobs":                         "s3://BUCKET/PREFIX",
+		"s3:/jobs/mail":                             "s3://BUCKET/PREFIX",
+		"s3://jobs/%ENV%":                           "% as %25",
 		"s3:///jobs":                                "s3://BUCKET/PREFIX",
 		"s3://id:HIDDEN/jobs":                       "s3://BUCKET/PREFIX",
 		"s3://jobs#HIDDEN":                          "s3://BUCKET/PREFIX",
@@ -73,6 +86,52 @@ func TestRefusedURLs(t *testing.T) {
 	}
 }
 
+// Whatever surrounds a URL, it names the same place as without, or is refused with a way to the place that it names literally.
+func TestPastedURLs(t *testing.T) {
+	setEnvironment(t)
+	around := []string{
+		" %s", "%s ", "%s\n", "%s\r\n", "%s \n", "\t%s\t", "\ufeff%s", "%s\u00a0", "%s\u200b", "%s\u3000",
+		`"%s"`, "'%s'", "`%s`", "“%s”", ` "%s" `, `"%s "`, `"'%s'"`, `%s"`, "%s'", "%s’",
+		"%s,", "%s;", "%s.", "%s>", `%s\`, "%s/*", "%s/ ", "%s /", "%s #", "%s/${ENV}", "%s/$ENV", "%s/$(ENV)", "%s/{{.Env}}",
+		"%s&region=auto", "%s -offsite-wait",
+	}
+	remedy := regexp.MustCompile(`write (".+") as (%\S+)$`)
+	for _, form := range around {
+		for _, plain := range []string{"s3://jobs", "s3://jobs/mail", "s3://jobs/mail/", "s3://jobs/mail?region=auto"} {
+			want, err := locate(plain)
+			require.NoError(t, err)
+			pasted := fmt.Sprintf(form, plain)
+			if got, err := locate(pasted); err == nil {
+				require.Equal(t, want, got, "%q", pasted)
+			}
+		}
+
+		pasted := fmt.Sprintf(form, "s3://jobs/mail")
+		literal, err := url.Parse(pasted)
+		if err != nil || literal.Scheme != "s3" {
+			continue
+		}
+		// An earlier release has accepted this URL, so it may have a backup.
+		_, err = locate(pasted)
+		require.Error(t, err, "%q", pasted)
+		advice := remedy.FindStringSubmatch(err.Error())
+		require.NotNil(t, advice, "%q: %v", pasted, err)
+		character, err := strconv.Unquote(advice[1])
+		require.NoError(t, err)
+		got, err := locate(strings.ReplaceAll(pasted, character, advice[2]))
+		require.NoError(t, err, "%q", pasted)
+		require.Equal(t, strings.Trim(literal.Path, "/")+"/", got.prefix)
+	}
+	for text, prefix := range map[string]string{
+		` "s3://jobs/mail" `: "mail/", "\ufeffS3://jobs/mail\r\n": "mail/", "s3://jobs ": "", "s3://jobs/mail?region=auto ": "mail/",
+		"s3://jobs/Ann's jobs (old)/v1.2": "Ann's jobs (old)/v1.2/", "s3://jobs/env=prod/r&d/größe/队列": "env=prod/r&d/größe/队列/",
+	} {
+		l, err := locate(text)
+		require.NoError(t, err, "%q", text)
+		require.Equal(t, prefix, l.prefix)
+	}
+}
+
 func TestChoiceOfCredentials(t *testing.T) {
 	home := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(home, ".aws"), 0o700))
@@ -88,6 +147,11 @@ func TestChoiceOfCredentials(t *testing.T) {
 		{append([]string{"AWS_WEB_IDENTITY_TOKEN_FILE=f"}, withFile...), "the role of AWS_WEB_IDENTITY_TOKEN_FILE"},
 		{[]string{"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/c"}, "the container's role"},
 		{withFile, "the AWS profile"},
+		{[]string{withConfig(t, "[default]\nsso_session = s\nsso_role_name = r\n")}, "the AWS profile"},
+		{[]string{withConfig(t, "[profile default]\ncredential_process = p q\n")}, "the AWS profile"},
+		{[]string{withConfig(t, "[default]\r\nrole_arn = r\r\n")}, "the AWS profile"},
+		{[]string{withConfig(t, "[default]\nregion = eu-west-1\n[profile p]\nsso_role_name = r\n")}, "the EC2 instance's role"},
+		{[]string{`AWS_EC2_METADATA_DISABLED="true"`}, "there are no credentials"},
 		{nil, "the EC2 instance's role"},
 		{[]string{"AWS_ENDPOINT_URL=https://bucket.vpce-1.s3.eu-west-1.vpce.amazonaws.com"}, "the EC2 instance's role"},
 		{[]string{"AWS_EC2_METADATA_DISABLED=true"}, "there are no credentials"},

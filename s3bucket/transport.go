@@ -60,7 +60,8 @@ type listingCheck struct{ next http.RoundTripper }
 
 func (c listingCheck) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := c.next.RoundTrip(request)
-	if err != nil || response.StatusCode != http.StatusOK || !request.URL.Query().Has("list-type") {
+	isListing := request.URL.Query().Has("prefix")
+	if err != nil || response.StatusCode != http.StatusOK || !isListing {
 		return response, err
 	}
 	body := bufio.NewReader(response.Body)
