@@ -35,12 +35,25 @@ var backupCommand = Command{
 				"delete all but the newest N of those files"},
 	},
 	target: targetConnection,
-	run:    backupServed,
+	run: func(c *call) error {
+		if err := c.refuseUpload(); err != nil {
+			return err
+		}
+		return backupServed(c)
+	},
 	direct: backup,
 }
 
+// refuseUpload returns an error if the last argument of backup is a URL, which would be taken for a relative path.
+func (c *call) refuseUpload() error {
+	if len(c.args) == 0 || !isOtherURL(c.args[len(c.args)-1]) {
+		return nil
+	}
+	return errors.New("backup cannot write to a URL: name a file, or - for stdout; for a bucket, use serve -offsite s3://BUCKET/PREFIX")
+}
+
 func backup(c *call) int {
-	if err := c.twoPaths(); err != nil {
+	if err := firstError(c.twoPaths(), c.refuseUpload()); err != nil {
 		return c.exit(exitError, err)
 	}
 	return c.exit(c.backupDir(c.ctx, c.args[0], c.args[1]))

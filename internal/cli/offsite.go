@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -30,9 +31,35 @@ var (
 	errNoBuckets = errors.New("this build of bourse has no S3 client: use the program of a release, or build it with " +
 		"git clone https://github.com/boursemq/bourse && go install -C bourse/s3bucket ./cmd/bourse")
 	errBucketAsDir = errors.New("want a directory, got the URL of a bucket; only serve -offsite, restore and check of bourse take one")
+	errOtherURL    = errors.New("want a path or s3://BUCKET/PREFIX, got another kind of URL; put the address of a store into AWS_ENDPOINT_URL")
 )
 
-func isBucketURL(arg string) bool { return strings.HasPrefix(strings.ToLower(arg), "s3://") }
+// pasted matches what copying puts before a URL: blanks, a byte order mark, and quotes that no shell has removed.
+const pasted = `(?i)^[\s\pZ\p{Cf}"'\x60‘’“”„«»]*`
+
+var (
+	bucketURLStart = regexp.MustCompile(pasted + `s3://`)
+	otherURLStart  = regexp.MustCompile(pasted + `(\w{2,}://|s3:|arn:)`)
+)
+
+func isBucketURL(arg string) bool { return bucketURLStart.MatchString(arg) }
+
+// isOtherURL reports whether arg is neither a path nor the URL of a bucket, but an address such as the one that a store's console shows.
+func isOtherURL(arg string) bool {
+	if !otherURLStart.MatchString(arg) || isBucketURL(arg) {
+		return false
+	}
+	_, err := os.Lstat(arg)
+	return err != nil
+}
+
+// namesOtherURL reports whether a command line has such an address, and no option such as -at that could have it as its value.
+func namesOtherURL(args []string) bool {
+	return slices.ContainsFunc(args, isOtherURL) && !slices.ContainsFunc(args, func(arg string) bool {
+		is, _ := isSharedFlag(arg)
+		return is
+	})
+}
 
 // runOnBucket runs a command that works on files, and has the URL of a bucket among its arguments.
 func (c *call) runOnBucket(command Command) int {

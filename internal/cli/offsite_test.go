@@ -5,9 +5,11 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -144,6 +146,39 @@ func TestMistakesWithABucket(t *testing.T) {
 		require.Contains(t, errs, "go install -C bourse/s3bucket ./cmd/bourse")
 	}
 	require.NoDirExists(t, "d")
+}
+
+func TestPastedURLs(t *testing.T) {
+	t.Chdir(t.TempDir())
+	p := Bourse()
+	p.OpenBucket = func(string) (bourse.Bucket, error) { return nil, errors.New("the S3 client has got it") }
+	expect := func(line, url, says string) {
+		t.Helper()
+		args, out := strings.Fields(line), &screen{}
+		args[slices.Index(args, "URL")] = url
+		require.Equal(t, exitError, p.run(console{ctx, nil, out, out}, args), "%q", args)
+		require.Contains(t, out.String(), says, "%q", args)
+		require.NotContains(t, out.String(), "HIDDEN")
+	}
+	others := []string{"https://a.test/jobs?sign=HIDDEN", "HTTP://a.test", "gs://jobs", "s3a://jobs", "s3:/jobs", "arn:aws:s3:::j"}
+	for _, form := range []string{"%s", " %s ", `"%s"`, "'%s'", "`%s`", "“%s”", "\ufeff%s\r", "\u00a0%s"} {
+		for _, line := range []string{"check URL", "restore URL d", "restore -time 15m URL d"} {
+			expect(line, fmt.Sprintf(form, bucketURL), "the S3 client has got it")
+			for _, other := range others {
+				expect(line, fmt.Sprintf(form, other), "s3://BUCKET/PREFIX, got another kind of URL")
+			}
+		}
+		for _, line := range []string{"stats URL", "dump URL", "repair URL", "compact URL", "backup d URL", "browse URL q", "serve -dir URL"} {
+			expect(line, fmt.Sprintf(form, bucketURL), "want a directory")
+		}
+		expect("restore backup.tar URL", fmt.Sprintf(form, bucketURL), "comes before the directory")
+		expect("backup d URL", fmt.Sprintf(form, "https://a.test/jobs"), "cannot write to a URL")
+		expect("serve -dir d -offsite URL", fmt.Sprintf(form, "https://a.test/jobs"), "the S3 client has got it")
+	}
+	expect("check -at URL", "https://a.test", "supports neither -at nor -json")
+	created, err := os.ReadDir(".")
+	require.NoError(t, err)
+	require.Empty(t, created)
 }
 
 func TestProgressOfADownload(t *testing.T) {

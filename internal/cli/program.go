@@ -75,6 +75,8 @@ func (p *Program) run(con console, args []string) int {
 		return c.printHelp(name)
 	case command.Run != nil:
 		return c.run(func() error { return c.runExternal(command.Run) })
+	case command.onBucket != nil && namesOtherURL(rest):
+		return c.exit(exitError, errOtherURL)
 	case command.target == targetFiles && usesAPI(rest):
 		return c.exit(exitError, errors.New(needsFiles+", and supports neither -at nor -json"))
 	case command.direct != nil && slices.ContainsFunc(rest, isBucketURL):
