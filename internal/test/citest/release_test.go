@@ -59,6 +59,23 @@ func TestRelease(t *testing.T) {
 	})
 }
 
+func TestModulesRequireACurrentRoot(t *testing.T) {
+	const (
+		release = `git commit -qam release --allow-empty && echo "PREVIOUS=$(git rev-parse --short HEAD)" >.ci/checks && `
+		raise   = `eval "$(.ci/install --current 2>&1 | tail -n 2)" && `
+		check   = ".ci/install --current"
+	)
+	newUnreleased(t).check("", []scriptCase{
+		{"a commit that does not exist", release + check, true, "replicate requires .*-000000000000, which is not in the history"},
+		{"the printed command requires the release itself", raise + check, false, "^$"},
+		{"the next release", release + check, true, "replicate requires .*, which is older than the release"},
+		{"a commit after the release", "git commit -qam later && " + raise + check, false, "^$"},
+		{"a tagged release", "git commit -qam raise && PLATFORMS= .ci/release v0.1.0 >/dev/null && " + check, false, "^$"},
+		{"a candidate", "PLATFORMS= .ci/release v0.2.0-rc.1 >/dev/null && " + check, false, "^$"},
+		{"a tag before the release", release + check, true, "replicate requires the root version v0.2.0-rc.1, which is older"},
+	})
+}
+
 func TestFailedReleaseLeavesNothing(t *testing.T) {
 	const leftovers = ` .ci/release v0.1.0 >/dev/null 2>&1 && echo passed
 		git tag; ls dist 2>/dev/null; git status --porcelain; git worktree list | wc -l; git log -1 --format=%s`
