@@ -40,7 +40,8 @@ func jobsInEveryState(t *testing.T) *fixture {
 	f.take("mail")
 	send("scheduled", 2*time.Hour)
 	send("waiting", 0)
-	f.send("sms", bourse.Message{ID: "other", Body: []byte("Plain Text"), Delay: time.Hour})
+	kind := map[string]any{"bourse.kind": "LoginCode"}
+	f.send("sms", bourse.Message{ID: "other", Body: []byte("Plain Text"), Delay: time.Hour, Headers: kind})
 	return f
 }
 
@@ -97,6 +98,7 @@ func TestListCountAndSelectionAgree(t *testing.T) {
 		for query, want := range map[string]string{
 			"q=ann@EXAMPLE.com": mail, "q=+ann@example.com%0A": mail, "q=bob@example.com": "", "q=OTHER": "other", "q=othe": "",
 			"q=such+MAILBOX": "dead", "q=plain+text": "other", "q=job": "", "q=<run": "running", "q=<done&state=dead": "",
+			"q=LoginCode": "other", "q=login": "other", "q=bourse.kind": "",
 			"text=othe": "other", "header=job=done": "done", "header=job&header=job=dead": "dead", "routing_key=sms": "other",
 			"died_in=mail": "dead", "reason=rejected": "dead", "note=No+such+mailbox": "dead", "note=": "", "dying=true": "",
 			"dying=false&queue=sms": "other", "min_age_ms=1s": "", "max_age_ms=1s&q=ann": mail, "shard=x": "",

@@ -86,8 +86,8 @@ func (f *JobFilter) MatchesError(j *Job) bool {
 	return strings.Contains(strings.ToLower(j.Error), wanted)
 }
 
-// MatchesText reports whether Text is the ID of j, or is in one of its errors or in a value of its body. Case is ignored. The attempts of j
-// must have their texts.
+// MatchesText reports whether Text is the ID of j, or is in its kind, in one of its errors or in a value of its body. Case is ignored. The
+// attempts of j must have their texts.
 func (f *JobFilter) MatchesText(j *Job) bool {
 	if f.Text == "" || strings.EqualFold(f.Text, j.Message.ID) {
 		return true
@@ -98,7 +98,7 @@ func (f *JobFilter) MatchesText(j *Job) bool {
 			return true
 		}
 	}
-	return finder.inString(j.Error) || finder.inBody(j.Message.Body)
+	return finder.inString(j.Message.Kind()) || finder.inString(j.Error) || finder.inBody(j.Message.Body)
 }
 
 func splitArg(arg string) (field, value string) {

@@ -35,7 +35,7 @@ type jobAttempt struct {
 
 var jobFilterFlags = []Flag{
 	{Name: "search", Arg: "TEXT", Default: repeated{convert: filterText}, parameter: "q",
-		Usage: "filter: its whole ID, or a part of an error or of a value in its body, such as a mail address; case is ignored"},
+		Usage: "filter: its whole ID, or a part of its kind, of an error or of a value in its body; case is ignored"},
 	{Name: "queue", Arg: "NAME", Default: repeated{convert: filterText},
 		Usage: "only this queue, with its dead letters; several: any of them; default: all that you may consume from"},
 	{Name: "state", Arg: "STATE", Default: repeated{convert: filterText},

@@ -38,7 +38,7 @@ export function searchBox({ link, search, anyQueue }) {
     return [
       h("form", { role: "search", onsubmit: submitted((form) => apply(form, filter)) },
         h("div.searchbox", null,
-          input(filter, "q", "Search jobs", { type: "search", placeholder: "Mail address, ID or error" }),
+          input(filter, "q", "Search jobs", { type: "search", placeholder: "Kind, value, ID or error" }),
           h("button.primary", null, "Search"),
           h("button", { type: "button", "aria-expanded": String(unfolded), "aria-controls": "finder", onclick: toggle }, "Filters")),
         h("div.finder", { id: "finder", hidden: !unfolded }, fields(filter, anyQueue))),
