@@ -80,8 +80,8 @@ func TestFindWhyAndReplayAllThatMatch(t *testing.T) {
 
 	p := s.open("")
 	p.see(".problems", "127 dead letters in bourse.parked", "smtp: connection refused mail rejected 120", "template is missing")
-	p.see(".tiles", "Dead letters 127", "Ready 0")
-	p.see(".chart:last-child", "Ready 0")
+	p.see(".tiles", "Dead letters 127", "Waiting 0")
+	p.see(".chart:last-child", "Waiting 0")
 	p.see(".columns table", parked+" dead letters 0 0 0 127")
 	p.click("", "Inspect")
 	p.click("", "smtp-3")
@@ -155,7 +155,7 @@ func TestOverviewTellsWhatIsWrong(t *testing.T) {
 
 	p := s.open("")
 	p.see(".problem", "The disk is full", "MinFreeDisk")
-	p.see(".problems", "reports has no consumer 4 messages ready, the oldest for 1 h 35 min.",
+	p.see(".problems", "reports has no consumer 4 messages waiting, the oldest for 1 h 35 min.",
 		"images are at their prefetch limit 3 messages")
 	p.see(".tiles", "Longest lag 1 h 35 min in reports")
 	p.want(`document.title.startsWith("(3)")`)

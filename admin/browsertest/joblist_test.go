@@ -87,7 +87,7 @@ func outageSite(t *testing.T) *site {
 // listed waits until the list has these jobs, in any order.
 func (p *tab) listed(sortedIDs string) {
 	p.t.Helper()
-	p.until(script(`test.settled() && test.all(".records td.main a").map(test.words).sort().join(" ") === %s`, sortedIDs))
+	p.until(script(`test.settled() && test.all(".records .id").map(test.words).sort().join(" ") === %s`, sortedIDs))
 }
 
 func TestAQueueShowsTheSameList(t *testing.T) {
@@ -273,7 +273,7 @@ func TestCancelAllBeyondOneRequest(t *testing.T) {
 	})
 	p := s.open(queueAddress("q"))
 	p.see(".pills", "Waiting 250,005")
-	p.click(".records", "old")
+	p.filter("kind", "old"+kb.Enter)
 	p.click("", "Cancel all")
 	p.click("", "Cancel 5 jobs")
 	p.see("#notifications", "Cancelled 5 jobs.")
@@ -326,4 +326,27 @@ func TestAJobBeginsWithKindArgumentsAndAttempt(t *testing.T) {
 	s.take("mail")
 	p.refresh()
 	p.see(".heading", "invoice running inv-7 · attempt 7 of 21")
+}
+
+func TestJobsAreNamedByKindAndArguments(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.JobQueue("mail"))
+	// Only the last four escapes must stay: a quote, a backslash before a u, a hidden character and half of a surrogate pair.
+	const body = `{"s":"Q\u0026A \u003cb\u003e M\u00fcller \ud83d\ude00 a\/b \u0022 \\u0026 \u202e \ud83d"}`
+	const shown = `"Q&A <b> Müller 😀 a/b \u0022 \\u0026 \u202e \ud83d"`
+	s.put("mail", bourse.Message{Body: []byte(body), Headers: map[string]any{"bourse.kind": "SendInvoice"}})
+	s.put("mail", bourse.Message{Body: []byte(`C:\u0026`)}, bourse.Message{ID: "empty"})
+	p := s.open("")
+	p.see(".tiles", "Waiting 3", "Running 0")
+	p.see("thead", "Waiting Running")
+	p.visit("#/jobs")
+	p.rows(".records", 3)
+	p.want(script(`test.all(".records td.main a").map(test.words).sort().join() === %s`, `C:\u0026,SendInvoice {"s":`+shown+"},empty"))
+	p.fill("q", "invoice"+kb.Enter)
+	p.rows(".records", 1)
+	p.click(".records", "SendInvoice")
+	p.see(".body", shown)
+	p.want(`!test.$("main b")`)
+	p.click("", "Text")
+	p.see(".body", body)
 }

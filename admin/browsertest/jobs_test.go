@@ -163,7 +163,7 @@ func TestKindsAndShards(t *testing.T) {
 	s.put(bourse.ShardName("q", 1), ofKind(markup, jobs("odd", 2))...)
 	p := s.open(queueAddress("q"))
 	p.rows(".messages", 5)
-	p.click(".messages", shownMarkup)
+	p.click(".kinds", shownMarkup)
 	p.rows(".messages", 2)
 	p.see(".chips", "Kind "+shownMarkup)
 	p.click("", "odd-1")

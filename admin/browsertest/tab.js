@@ -8,10 +8,12 @@ window.test = {
   settled: () => test.requests === 0 && test.hash === location.hash && test.$("main")?.ariaBusy === "false",
 
   // find returns the first visible control whose label is label, or begins with it and a space. An open dialog hides the rest.
+  // The ID of a job in a list stands for the link above it.
   find(label, within) {
     const root = within ? test.$(within) : test.$("dialog[open]") ?? document;
     const controls = [...root?.querySelectorAll("a, button") ?? []].filter((e) => e.checkVisibility() && !e.ariaDisabled);
-    return controls.find((e) => (e.ariaLabel ?? test.words(e)) === label) ?? controls.find((e) => test.words(e).startsWith(`${label} `));
+    const labels = (e) => [e.ariaLabel ?? test.words(e), e.nextElementSibling?.matches(".id") && test.words(e.nextElementSibling)];
+    return controls.find((e) => labels(e).includes(label)) ?? controls.find((e) => test.words(e).startsWith(`${label} `));
   },
 
   // aim returns where to click for element, if nothing covers it.

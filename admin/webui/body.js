@@ -3,7 +3,7 @@
 import { getBytes, messagePath } from "./api.js";
 import { h } from "./dom.js";
 import { copy, download } from "./export.js";
-import { bytes, number, visibleLines } from "./format.js";
+import { bytes, number, readableJSON, visibleLines } from "./format.js";
 import { attempt } from "./notifications.js";
 import { empty, panel, quiet } from "./parts.js";
 import { session } from "./session.js";
@@ -23,7 +23,8 @@ export function bytesOf(message) {
 
 // preview is the beginning of a body, for a list.
 export function preview(message) {
-  return message.body_base64 ? hex(bytesOf(message).subarray(0, 48)).join(" ") : (message.body ?? "").replace(/[ \t\r\n]+/g, " ");
+  if (message.body_base64) return hex(bytesOf(message).subarray(0, 48)).join(" ");
+  return readableJSON((message.body ?? "").replace(/[ \t\r\n]+/g, " "));
 }
 
 function decode(data) {
@@ -34,8 +35,8 @@ function decode(data) {
   }
 }
 
-// indentJSON returns null if string is not JSON. It changes only the space between tokens: parsing and printing would round long
-// numbers, reorder keys, and drop repeated ones.
+// indentJSON returns null if string is not JSON. It changes only escapes and the space between tokens: parsing and printing would
+// round long numbers, reorder keys, and drop repeated ones.
 function indentJSON(string) {
   if (string.length > mostJSON) return null;
   try {
@@ -52,7 +53,7 @@ function indentJSON(string) {
         case "}": case "]": depth--; return line() + token;
         case ",": return token + line();
         case ":": return ": ";
-        default: return token[0] === '"' ? token : token.replace(/\s+/, "");
+        default: return token[0] === '"' ? readableJSON(token) : token.replace(/\s+/, "");
       }
     });
   } catch {

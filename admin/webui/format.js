@@ -20,6 +20,16 @@ export function text(string) {
   return h("bdi", null, visible(String(string)));
 }
 
+// readableJSON decodes the escapes that JSON does not need: Go writes & as \u0026, and Python ü as \u00fc. A hidden character keeps its
+// escape. string may be only the beginning of a value, and stays as it is if it does not begin like JSON.
+export function readableJSON(string) {
+  if (!/^\s*["[{]/.test(string)) return string;
+  return string.replace(/\\(?:u[dD][89abAB]\p{AHex}{2}\\u[dD][c-fC-F]\p{AHex}{2}|u\p{AHex}{4}|["\\/])/gu, (escape) => {
+    const character = JSON.parse(`"${escape}"`);
+    return character === '"' || character === "\\" || visible(character) !== character ? escape : character;
+  });
+}
+
 const grouped = new Intl.NumberFormat("en");
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 

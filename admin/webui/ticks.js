@@ -1,6 +1,7 @@
 // The rows of the list of jobs that the user has ticked, and the actions on them.
 
 import { messagePath, send } from "./api.js";
+import { preview } from "./body.js";
 import { emptyResult, inWords, verbs } from "./bulk.js";
 import { ask } from "./dialog.js";
 import { h } from "./dom.js";
@@ -12,12 +13,21 @@ import { change, quiet } from "./parts.js";
 import { session } from "./session.js";
 import { awaitingNote, awaitsSignal, isSuspended, suspendedWarning } from "./timeline.js";
 
-const mostNamed = 5; // ids in the dialog
+const mostNamed = 5; // jobs in the dialog
 
 // identity stays the same when a job changes its state. Its ref does not.
 export const identity = (job) => JSON.stringify([job.queue, job.shard, job.seq, job.message_id]);
 
-export const nameOf = (job) => job.message_id || `number ${job.seq}`;
+const nameOf = (job) => job.message_id || `number ${job.seq}`;
+
+// jobLines names a job by its kind and its arguments, since generated IDs all look alike. With an address, the first line is a link.
+export function jobLines(job, address) {
+  const args = preview(job);
+  const what = [job.kind && [text(job.kind), " "], args && h("code", null, text(args))].filter(Boolean);
+  const first = (name, content) => h(address ? `a.${name}` : `span.${name}`, { href: address }, content);
+  if (what.length === 0) return first("clip.id", text(nameOf(job)));
+  return [first("clip", what), h("small.clip.id", null, text(nameOf(job)))];
+}
 
 const affected = (verb, jobs) => jobs.filter((job) => job.actions.includes(verb));
 
@@ -85,7 +95,7 @@ export class Ticks {
     ask({
       title: `${confirm}?`,
       content: [
-        h("ul.chosen", null, jobs.slice(0, mostNamed).map((job) => h("li.clip", null, text(nameOf(job)))),
+        h("ul.chosen", null, jobs.slice(0, mostNamed).map((job) => h("li", null, jobLines(job))),
           jobs.length > mostNamed && h("li", null, quiet(`and ${number(jobs.length - mostNamed)} more`))),
         h("p", null, effect),
         awaitingNote(awaiting),

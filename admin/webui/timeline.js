@@ -5,7 +5,7 @@ import { send } from "./api.js";
 import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { download } from "./export.js";
-import { bytes, moment, number, plural, relative, text } from "./format.js";
+import { bytes, moment, number, plural, readableJSON, relative, text } from "./format.js";
 import { attempt, perform } from "./notifications.js";
 import { badge, change, panel, quiet } from "./parts.js";
 import { session } from "./session.js";
@@ -77,7 +77,7 @@ const mostShown = 4096; // characters of a value
 
 function entryValue(entry, valueOf) {
   const { name, value = "", omitted_bytes } = entry;
-  if (!omitted_bytes && value.length <= mostShown) return value && h("pre", null, text(value));
+  if (!omitted_bytes && value.length <= mostShown) return value && h("pre", null, text(readableJSON(value)));
   const save = () => attempt(async () => {
     download(value || await valueOf(entry), name, "json");
     return ["Downloaded the value of ", text(name), "."];

@@ -121,7 +121,7 @@ function groupTable(name, groups, settings) {
     { label: "Group", style: "main", cell: (g) => h("span.named", null, link(g), groupBadges(g)) },
     { label: "Backlog", style: "number", cell: (g) => count(g.backlog) },
     { label: "Share", style: "number", cell: (g) => share(g.share) },
-    { label: "Unacked", style: "number", cell: (g) => count(g.unacked) },
+    { label: "Running", style: "number", cell: (g) => count(g.unacked) },
     groups.some((g) => g.suspended) && { label: "Suspended", style: "number", cell: (g) => count(g.suspended ?? 0) },
     { label: "Oldest", style: "number", cell: (g) => (g.oldest_ms ? duration(g.oldest_ms) : h("span.quiet.zero", null, "–")) },
     session.writable && { label: "Actions", head: h("span.unseen", null, "Actions"), style: "action", cell: actions },
@@ -167,7 +167,7 @@ async function askForLimits(name, group_id, settings) {
     fields: [
       {
         name: "concurrency", label: "Concurrency", type: "number", min: -1, value: limits.concurrency,
-        placeholder: `Queue: ${limit(settings.group_concurrency)}`, hint: "Unacked messages at once. Empty: as in the queue. -1: no limit.",
+        placeholder: `Queue: ${limit(settings.group_concurrency)}`, hint: "Running jobs at once. Empty: as in the queue. -1: no limit.",
       },
       {
         name: "deliveries", label: "Rate: deliveries", type: "number", min: -1, value: rate?.deliveries, half: true,

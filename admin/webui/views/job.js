@@ -5,7 +5,7 @@ import { go, href } from "../address.js";
 import { attemptInBrief, attemptsPanel } from "../attempts.js";
 import { preview } from "../body.js";
 import { h } from "../dom.js";
-import { decoded, lastError, moment, number, plural, reason, text, visibleLines } from "../format.js";
+import { decoded, lastError, moment, number, plural, readableJSON, reason, text, visibleLines } from "../format.js";
 import { jobButtons } from "../jobactions.js";
 import { JobTracker } from "../jobtracker.js";
 import { asJob } from "../messages.js";
@@ -108,7 +108,7 @@ function outcome(job, result, isStep) {
 function progressPanel({ progress: saved }) {
   const checkpoint = saved?.checkpoint_base64 ? `Not UTF-8. As Base64: ${saved.checkpoint_base64}` : saved?.checkpoint;
   return saved && panel("Progress", h("ol.history.active", null, h("li", null,
-    progress(saved), checkpoint && [h("span.label", null, "Checkpoint"), h("pre", null, visibleLines(checkpoint))])));
+    progress(saved), checkpoint && [h("span.label", null, "Checkpoint"), h("pre", null, visibleLines(readableJSON(checkpoint)))])));
 }
 
 function errorPanel(message) {

@@ -3,14 +3,13 @@
 import { href } from "../address.js";
 import { get } from "../api.js";
 import { attemptsOf } from "../attempts.js";
-import { preview } from "../body.js";
 import { ask } from "../dialog.js";
 import { h } from "../dom.js";
 import { bytes, lastError, number, plural, reason, relative, text } from "../format.js";
 import { count, progress, shardLink, table } from "../parts.js";
 import { session } from "../session.js";
 import { jobBadges, recordAddress } from "../states.js";
-import { identity, nameOf } from "../ticks.js";
+import { identity, jobLines } from "../ticks.js";
 import { lastEntryInBrief } from "../timeline.js";
 
 const mostUnreadable = 50; // in the dialog
@@ -36,9 +35,7 @@ export function jobTable(jobs, { ticks, link, queue }) {
   const arrival = (job) => job.enqueued_at !== job.at && h("small.clip", null, "arrived ", relative(job.enqueued_at, now));
   return h("div.messages.records", null, table(jobs, identity, [
     ticks.possible && { label: "Tick", style: "box", head: h("span.unseen", null, "Tick"), cell: (job) => ticks.box(job) },
-    { label: "Job", style: "main", cell: (job) => [
-      h("a.clip", { href: address(job) }, text(nameOf(job))), h("code.clip.quiet", null, text(preview(job)))] },
-    jobs.some((job) => job.kind) && { label: "Kind", style: "kind", cell: (job) => narrow("kind", job.kind) },
+    { label: "Job", style: "main", cell: (job) => jobLines(job, address(job)) },
     jobs.some((job) => homeOf(job) !== queue || job.shard) && { label: "Queue", style: "kind", cell: place },
     jobs.some((job) => job.group_id) && { label: "Tenant", style: "kind", cell: (job) => narrow("group_id", job.group_id) },
     { label: "State", style: "state", cell: (job) => [

@@ -37,7 +37,7 @@ export function overviewView(params, signal) {
         heading("Overview"),
         o.problems.length > 0 ? problems(o, causes) : unused ? panel(null, firstQueue(), { key: "first" }) : allWell(),
         figures(o),
-        charts(o.history, o.rates, { label: "Ready", now: o.messages.waiting, past: o.history.waiting }),
+        charts(o.history, o.rates, { label: "Waiting", now: o.messages.waiting, past: o.history.waiting }),
         h("div.columns", null,
           panel("Largest queues", queueTable(largest.queues, { brief: true }), {
             actions: h("a", { href: href("queues") }, `All queues (${number(o.queues)})`),
@@ -81,8 +81,8 @@ function figures({ messages, dead_letters, lag, consumers }) {
       ? { label: "Longest lag", value: duration(lag.age_ms), note: h("span.clip", null, "in ", text(lag.queue)),
         link: href("queue", { name: lag.queue, state: "waiting" }) }
       : { label: "Longest lag", value: "none", link: by("lag") },
-    { label: "Ready", value: number(messages.waiting), link: by("ready") },
-    { label: "Unacked", value: number(messages.unacked), link: by("unacked") },
+    { label: "Waiting", value: number(messages.waiting), link: by("ready") },
+    { label: "Running", value: number(messages.unacked), link: by("unacked") },
     { label: "Delayed", value: number(messages.delayed), link: by("delayed"),
       note: ["retrying", "suspended"].filter((why) => messages[why] > 0).map((why) => `${number(messages[why])} ${why}`).join(", ") },
     { label: "Consumers", value: number(consumers), link: by("consumers") },

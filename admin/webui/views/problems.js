@@ -8,7 +8,7 @@ import { scopeOf } from "../jobfilter.js";
 import { badge, change, outdated, queueLink, quiet, table } from "../parts.js";
 import { runButton } from "./schedules.js";
 
-const waiting = (p) => `${plural(p.count, "message")} ready${p.age_ms ? `, the oldest for ${duration(p.age_ms)}` : ""}.`;
+const waiting = (p) => `${plural(p.count, "message")} waiting${p.age_ms ? `, the oldest for ${duration(p.age_ms)}` : ""}.`;
 const nodeOf = (p) => p.node_name ?? p.node;
 const about = (p) => (p.node ? ` (node ${nodeOf(p)})` : "");
 const ofKind = (p) => p.job_kind && [" of the kind ", text(p.job_kind)];

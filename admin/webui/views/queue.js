@@ -41,7 +41,7 @@ export function queueView(params, signal) {
     draw() {
       const { queue, history, now } = detail;
       const listed = !queue.stale && !detail.messages_hidden;
-      const backlog = { label: queue.dead_letters > 0 ? "Dead letters" : "Ready", now: queue.ready, past: history.ready };
+      const backlog = { label: queue.dead_letters > 0 ? "Dead letters" : "Waiting", now: queue.ready, past: history.ready };
       const link = (label, to, count) => ({ label, count, link: href("queue", { name, tab: to }), current: tab === to });
       return [
         heading(text(name), {
@@ -98,7 +98,7 @@ function consumersPanel({ queue, consumers }) {
         c.at_prefetch && badge("at prefetch", "warning"), c.standby && badge("standby")) },
       consumers.some((c) => c.client) && { label: "Client", style: "lines", cell: (c) =>
         (c.client ? clientLink(c.client) : quiet("none")) },
-      { label: "Unacked", style: "number", cell: (c) => count(c.unacked) },
+      { label: "Running", style: "number", cell: (c) => count(c.unacked) },
       { label: "Prefetch", style: "number", cell: (c) => number(c.prefetch) },
       { label: "Priority", style: "number", cell: (c) => number(c.priority) },
     ]),
@@ -158,7 +158,7 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Inbox", optional(s.inbox, (inbox) => duration(inbox.window_ms))],
     ["Share of lower priorities", s.fairness?.lower_one_in > 0 && `one in ${number(s.fairness.lower_one_in)}`],
     ["Aging", s.fairness?.aging_ms > 0 && duration(s.fairness.aging_ms)],
-    ["Unacked per group", limit(s.group_concurrency)],
+    ["Running per group", limit(s.group_concurrency)],
     ["Backoff frees the group", s.backoff_frees_group && "yes"],
     ["Bump on redelivery", s.bump_on_redelivery && "yes"],
     ["Single active consumer", s.single_active_consumer && (s.allow_get ? "yes, and Get is allowed" : "yes")],
@@ -178,7 +178,7 @@ function totalsList({ queue, levels }) {
   const label = (name) => name[0].toUpperCase() + name.slice(1).replace("_", " ");
   return facts([
     ["Size now", bytes(queue.bytes)],
-    ...levels.map((level, i) => [`Ready at level ${i}`, levels.length > 1 && level.ready > 0 && number(level.ready)]),
+    ...levels.map((level, i) => [`Waiting at level ${i}`, levels.length > 1 && level.ready > 0 && number(level.ready)]),
     ...Object.entries(queue.totals).map(([name, n]) => [label(name), count(n)]),
   ]);
 }

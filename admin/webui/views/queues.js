@@ -13,8 +13,8 @@ const lag = (q) => (readyJobs(q) > (q.paused_ready ?? 0) ? duration(q.lag_ms) : 
 
 const columns = [
   { sort: "name", label: "Queue", style: "main", brief: true, cell: (q) => h("span.named", null, queueLink(q.name), problemBadges(q)) },
-  { sort: "ready", label: "Ready", brief: true, cell: (q) => count(readyJobs(q)) },
-  { sort: "unacked", label: "Unacked", brief: true, cell: (q) => count(q.unacked) },
+  { sort: "ready", label: "Waiting", brief: true, cell: (q) => count(readyJobs(q)) },
+  { sort: "unacked", label: "Running", brief: true, cell: (q) => count(q.unacked) },
   { sort: "delayed", label: "Delayed", brief: true, cell: (q) => count(q.delayed) },
   { sort: "retrying", label: "Retrying", optional: true, brief: true, cell: (q) => count(q.retrying) },
   { sort: "suspended", label: "Suspended", optional: true, cell: (q) => count(q.suspended) },
