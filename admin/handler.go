@@ -19,8 +19,8 @@ type Options struct {
 	// ReadOnly rejects every modifying request with status 403, and hides the actions in the web UI.
 	ReadOnly bool
 	// Prefix is the path under which the handler is mounted, as it appears in the URL.Path of its requests. Set it only if that path
-	// contains the first segment of an API route, such as /queues/, and the handler is mounted with neither http.ServeMux nor
-	// http.StripPrefix.
+	// contains the first segment of an API route, such as /queues/, and the router neither strips it nor sets Request.Pattern.
+	// http.ServeMux and chi set that; Echo v4 and Gin do not.
 	Prefix string
 	// CrossOrigin protects modifying requests against CSRF. Set it to trust another origin, such as that of a proxy that rewrites the
 	// Host header. If it is nil, no other origin is trusted.
@@ -40,6 +40,7 @@ type Options struct {
 //	mux.Handle("/admin/", requireLogin(admin.Handler(b, admin.Options{})))
 //
 // It works under any path prefix, with or without http.StripPrefix. The URL of the web UI may omit the trailing slash.
+// Exempt it from your CSRF middleware: the web UI sends no token, and the handler has its own protection; see Options.CrossOrigin.
 //
 // For its charts, the handler samples the statistics of b every five seconds, on b's Clock. It needs no cleanup: sampling stops when b is
 // closed or the handler is garbage collected. After b is closed, the API returns status 503, as it does while a broker from
@@ -97,7 +98,8 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	}
 	if found.method != http.MethodGet {
 		if err := s.opts.CrossOrigin.Check(r); err != nil {
-			return nil, apierror.New("cross_origin", "cross-origin requests may not modify the broker: %v", err)
+			return nil, apierror.New("cross_origin", "cross-origin requests may not modify the broker: %v; if a proxy rewrites the "+
+				"Host header, trust its origin with admin.Options.CrossOrigin", err)
 		}
 		if s.readOnly(r) {
 			return nil, apierror.New("read_only", "this handler is read-only")
@@ -151,18 +153,19 @@ func (s *server) tryServeWebUI(w http.ResponseWriter, r *http.Request, path []st
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
 	}
-	switch original := originalPath(r); {
+	switch {
 	case len(path) > 1 && path[0] == "assets":
 		serveWebUIFile(w, r, strings.Join(path[1:], "/"))
-	case len(path) > 0, !exact && !slices.ContainsFunc(r.Header.Values("Accept"), wantsHTML):
+	case len(path) > 0:
 		return false
-	case original == "" || strings.HasSuffix(original, "/"):
+	case r.URL.Query().Has("asset"):
+		// The page names its files in the query. A relative path would depend on whether the URL in the browser ends in a slash, which
+		// middleware hides from this handler. A redirect to one form would loop with middleware that prefers the other.
+		serveWebUIFile(w, r, r.URL.Query().Get("asset"))
+	case exact, slices.ContainsFunc(r.Header.Values("Accept"), wantsHTML):
 		serveWebUIFile(w, r, "")
 	default:
-		// The web UI uses relative URLs, so its own URL must end in a slash. The redirect is relative too, since a proxy may have removed a
-		// prefix.
-		w.Header().Set("Location", "./"+original[strings.LastIndexByte(original, '/')+1:]+"/")
-		w.WriteHeader(http.StatusTemporaryRedirect)
+		return false
 	}
 	return true
 }

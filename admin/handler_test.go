@@ -30,6 +30,13 @@ func TestMountAnywhere(t *testing.T) {
 		m.Handle(pattern, h)
 		return m
 	}
+	handler := f.h
+	withPattern := func(pattern string) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r.Pattern = pattern
+			handler.ServeHTTP(w, r)
+		})
+	}
 	page := httptest.NewRecorder()
 	f.h.ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/", nil))
 	for name, c := range map[string]struct {
@@ -49,6 +56,7 @@ func TestMountAnywhere(t *testing.T) {
 		"like a route":            {"/queues", mux("/queues/", f.h)},
 		"like a route, stripped":  {"/queues", mux("/queues/", http.StripPrefix("/queues", f.h))},
 		"like a route, by option": {"/x/queues", admin.Handler(f.b, admin.Options{Prefix: "/x/queues/"})},
+		"like a route, in chi":    {"/x/queues", withPattern("/x/queues/*")},
 		"wildcards":               {"/t/queues/mq", mux("GET example.com/t/{tenant}/mq/{rest...}", f.h)},
 		"escaped":                 {"/my%20mq", mux("/my%20mq/", f.h)},
 	} {
@@ -67,13 +75,18 @@ func TestMountAnywhere(t *testing.T) {
 			assert.Equal(t, page.Body.String(), get(c.prefix+"/", "text/html").Body.String())
 			if c.prefix != "" && name != "mux below a strip" { // that mux redirects by itself, to the stripped path
 				w := get(c.prefix, "text/html")
-				require.Equal(t, http.StatusTemporaryRedirect, w.Code)
-				to, err := httptest.NewRequest(http.MethodGet, c.prefix, nil).URL.Parse(w.Header().Get("Location"))
-				require.NoError(t, err)
-				assert.Equal(t, c.prefix+"/", to.EscapedPath())
+				if _, isMux := c.h.(*http.ServeMux); isMux && w.Code == http.StatusTemporaryRedirect {
+					assert.Equal(t, c.prefix+"/", w.Header().Get("Location")) // The handler itself never redirects.
+				} else {
+					assert.Equal(t, page.Body.String(), w.Body.String())
+					assert.Contains(t, get(c.prefix+"?asset=start.js", "*/*").Body.String(), "await import(")
+				}
 			}
+			assert.Contains(t, get(c.prefix+"/?asset=start.js", "*/*").Body.String(), "await import(")
+			assert.Equal(t, http.StatusNotFound, get(c.prefix+"/?asset=../handler.go", "*/*").Code)
 		})
 	}
+	assert.Equal(t, page.Body.String(), f.serve("GET /ops/broker").Body.String(), "without the header Accept, as from curl")
 	f.h = mux("/admin/", f.h)
 	f.fails("no_route", "", "GET /admin/queus")
 }

@@ -9,7 +9,7 @@ import (
 
 // belowMount returns the segments of the path of r that follow the prefix of the handler, decoded.
 //
-// A handler is not told where it is mounted. Options.Prefix, the pattern of a ServeMux and StripPrefix give a minimum length of the prefix.
+// A handler is not told where it is mounted. Options.Prefix, Request.Pattern and StripPrefix give a minimum length of the prefix.
 // Beyond that, the prefix ends before the first segment that begins a route. No later segment is tried, so a name with an unescaped slash
 // never selects another queue.
 //
@@ -46,9 +46,10 @@ func (s *server) mountLength(r *http.Request, path []string) (n int, known bool)
 	return 0, stripped > 0
 }
 
-// mountPattern returns the path segments of a ServeMux pattern, without a trailing wildcard.
+// mountPattern returns the path segments of a Request.Pattern, without a trailing wildcard. Other routers than ServeMux end it in *.
 func mountPattern(pattern string) []string {
 	_, path, _ := strings.Cut(pattern, "/") // The path follows the method and the host.
+	path = strings.TrimSuffix(path, "*")
 	return slices.DeleteFunc(mountSegments(path), func(s string) bool { return s == "{$}" || strings.HasSuffix(s, "...}") })
 }
 

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
+	"regexp"
 	"sync"
 	"time"
 )
@@ -52,18 +53,29 @@ var webUIFiles = sync.OnceValue(func() map[string]webUIFile {
 	return files
 })
 
+var relativeImport = regexp.MustCompile(`from "(\.[^"]+\.js)"`)
+
+// slashed returns a module for the URL NAME/?slash, whose imports have that form too. start.js asks for it behind middleware that redirects
+// to a trailing slash, since a browser resolves imports against the URL after the redirect.
+func (f webUIFile) slashed() webUIFile {
+	return webUIFile{content: relativeImport.ReplaceAll(f.content, []byte(`from "../$1/?slash"`)), etag: f.etag}
+}
+
 // serveWebUIFile serves a file of the web UI. The empty name stands for index.html.
 func serveWebUIFile(w http.ResponseWriter, r *http.Request, name string) {
 	switch name {
 	case "":
 		name = "index.html"
-	case "index.html": // Under assets/ its relative URLs would not resolve.
+	case "index.html": // Under assets/ the page would not find its files.
 		name = ""
 	}
 	file, ok := webUIFiles()[name]
 	if !ok {
 		http.NotFound(w, r)
 		return
+	}
+	if r.URL.RawQuery == "slash" {
+		file = file.slashed()
 	}
 	header := w.Header()
 	header.Set("Content-Type", webUITypes[path.Ext(name)])

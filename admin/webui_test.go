@@ -63,9 +63,12 @@ func TestWebUISources(t *testing.T) {
 			t.Errorf("%s has %s", name, found)
 		}
 		for _, m := range references.FindAllStringSubmatch(source, -1) {
-			if _, ok := webUIFiles()[path.Join(path.Dir(name), strings.TrimPrefix(m[1], "assets/"))]; !ok {
+			if _, ok := webUIFiles()[path.Join(path.Dir(name), strings.TrimPrefix(m[1], "?asset="))]; !ok {
 				t.Errorf("%s needs %s, which is not embedded", name, m[1])
 			}
+		}
+		if slashed := string(file.slashed().content); strings.Count(slashed, `/?slash"`) < strings.Count(source, ` from ".`) {
+			t.Errorf("%s has an import that slashed does not adapt", name)
 		}
 		for i, line := range strings.Split(source, "\n") {
 			if utf8.RuneCountInString(line) > 140 || i > 800 {

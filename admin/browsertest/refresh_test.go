@@ -39,7 +39,7 @@ func TestRefreshKeepsFocusSelectionAndScroll(t *testing.T) {
 	p.want(`document.activeElement.value === "half a wo" && document.activeElement.selectionStart === 9`)
 
 	// Selected text stays until it is let go, even if its message has left.
-	eval[chromedp.Void](p, `document.activeElement.blur(); getSelection().selectAllChildren(test.find("job-0"))`)
+	eval[chromedp.Void](p, `document.activeElement.blur(); getSelection().selectAllChildren(test.find("job-0").nextElementSibling)`)
 	s.check(s.take("q00").AckSync(s.ctx))
 	s.check(s.take("q00").AckSync(s.ctx))
 	p.refresh()
@@ -126,7 +126,7 @@ func TestErrorsAreShown(t *testing.T) {
 	for _, proxy := range []struct {
 		status int
 		says   string
-	}{{502, "(HTTP 502). A proxy"}, {302, "(a redirect). If your session"}, {200, "(HTTP 200). If your session"}} {
+	}{{502, "(HTTP 502: <html>). A proxy"}, {302, "(a redirect). If your session"}, {200, "<html>). If your session"}} {
 		s.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 			w.Header().Set("Location", "login")
 			http.Error(w, "<html>", proxy.status)
@@ -165,7 +165,7 @@ func TestTenThousandQueues(t *testing.T) {
 	p.see("footer", "1 to 50 of 10,000")
 	p.click("", "Next")
 	p.see("tbody tr", "tenant-0050")
-	p.click("thead", "Ready")
+	p.click("thead", "Waiting")
 	p.see("tbody tr", "tenant-7777")
 	p.fill("search", "T-999")
 	p.rows("main", 10)

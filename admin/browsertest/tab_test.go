@@ -127,7 +127,8 @@ func (p *tab) note(event any) {
 		rest, own := strings.CutPrefix(e.Request.URL, p.base)
 		p.requests = append(p.requests, rest)
 		local := strings.HasPrefix(rest, "blob:") || strings.HasPrefix(rest, "data:image/svg+xml") // Chromium's own icon of a date field
-		if !own && rest+"/" != p.base && !local {
+		path, _, _ := strings.Cut(rest, "?")
+		if !own && path+"/" != p.base && !local && rest != "about:blank" {
 			p.wrong = append(p.wrong, "the page asked for "+rest)
 		}
 	case *emulation.EventVirtualTimeBudgetExpired:
@@ -274,6 +275,12 @@ func (p *tab) unfold() {
 	if p.is(`test.$("#finder").hidden`) {
 		p.click("main", "Filters")
 	}
+}
+
+// load opens an address as a new page.
+func (p *tab) load(address string) {
+	p.t.Helper()
+	p.do(chromedp.Navigate(address))
 }
 
 // visit goes to a fragment, and waits until its view is shown.

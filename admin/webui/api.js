@@ -1,8 +1,15 @@
-// Calls of the JSON API, relative to the page. A name goes into the query, as in queues/-?name=..: browsers and proxies rewrite paths.
+// Calls of the JSON API, below the page. A name goes into the query, as in queues/-?name=..: browsers and proxies rewrite paths.
 
 import { query } from "./address.js";
 
 const readTimeout = 30e3;
+const longestQuote = 200; // characters of a foreign answer
+
+// Behind middleware that redirects to a trailing slash, start.js loads the modules as NAME/?slash. Calls then need that slash too.
+const slash = import.meta.url.endsWith("?slash") ? "/" : "";
+
+// root is the address of the handler. Unlike that of the page, it always ends in a slash.
+export const root = new URL(slash ? "../../" : "../", import.meta.url);
 
 // Failure is an error of the API, with its type and field. Type "connection": no answer came. "foreign": something else answered.
 export class Failure extends Error {
@@ -17,8 +24,7 @@ export class Failure extends Error {
 }
 
 async function call(method, path, params, { body, signal, raw }) {
-  const url = new URL(path + query(params), location.href);
-  url.username = url.password = ""; // fetch refuses an address with a login
+  const url = new URL(path + slash + query(params), root);
   const headers = body ? { "Content-Type": "application/json" } : {};
   const signals = [signal, method === "GET" && !raw && AbortSignal.timeout(readTimeout)].filter(Boolean);
   let response, content;
@@ -27,8 +33,7 @@ async function call(method, path, params, { body, signal, raw }) {
     content = await response.arrayBuffer();
   } catch (error) {
     if (signal?.aborted) throw error;
-    const open = method === "GET" ? "" : " The change may or may not have been applied.";
-    throw new Failure({ type: "connection", message: `The server is not responding.${open}` });
+    throw new Failure({ type: "connection", message: `The server is not responding.${outcome(method)}` });
   }
   const type = response.headers.get("Content-Type") ?? "";
   if (response.status === 204) return null;
@@ -36,9 +41,28 @@ async function call(method, path, params, { body, signal, raw }) {
   const answer = type.startsWith("application/json") ? parse(content) : null;
   if (answer && response.ok) return answer;
   if (answer?.error?.type) throw new Failure(answer.error, answer.result);
-  const status = response.status ? `HTTP ${response.status}` : "a redirect";
-  const advice = response.status >= 500 ? "A proxy may be unable to reach it." : "If your session has expired, reload the page.";
-  throw new Failure({ type: "foreign", message: `The response is not from the broker (${status}). ${advice}` });
+  const words = type.startsWith("text/plain") ? new TextDecoder().decode(content) : answer?.message ?? answer?.error;
+  throw new Failure({ type: "foreign", message: await explain(method, response.status, words) });
+}
+
+const outcome = (method) => (method === "GET" ? "" : " The change may or may not have been applied.");
+
+// explain says what it means that something in front of the broker has answered, with these words. A redirect has the status 0.
+async function explain(method, status, words) {
+  const quote = typeof words === "string" && words.trim().replace(/\s+/g, " ").slice(0, longestQuote);
+  const answer = status ? `HTTP ${status}${quote ? `: ${quote}` : ""}` : "a redirect";
+  const foreign = `The response is not from the broker (${answer}).`;
+  if (status >= 500 || status === 408) return `${foreign} A proxy or middleware may have failed or timed out.${outcome(method)}`;
+  if (status === 413) return `${foreign} A proxy or middleware limits the size of requests.`;
+  if (status === 429) return `${foreign} A proxy or middleware limits the rate of requests.`;
+  // An expired session and a missing CSRF token can get the same answer. But with the former, reading fails too.
+  const reads = method !== "GET" && await get("overview").then(() => true, () => false);
+  if (!reads) return `${foreign} If your session has expired, reload the page.`;
+  if (status >= 200 && status < 300) return foreign + outcome(method);
+  const refused = `The application lets you read, but refused this change before it reached the broker (${answer}).`;
+  if (status === 404 || status === 405) return `${refused} It must route ${method} requests below ${root.pathname} to admin.Handler.`;
+  return `${refused} If its CSRF middleware did that, exempt ${root.pathname} from it: the web UI sends no token, and has its own ` +
+    "protection. See “In your router” in docs/reference/web-ui.md.";
 }
 
 function parse(content) {

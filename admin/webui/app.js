@@ -6,7 +6,7 @@
 //   draw()   describes it, see dom.js
 
 import { current, href } from "./address.js";
-import { get } from "./api.js";
+import { get, root } from "./api.js";
 import { chartRange } from "./chart.js";
 import { closeDialog } from "./dialog.js";
 import { h, render } from "./dom.js";
@@ -180,7 +180,7 @@ function unusedSections({ queues, clients, amqp_connections, has_flows, restrict
 
 // Each virtual host has a web UI of its own.
 function vhostMenu(vhosts) {
-  const go = (event) => location.assign(vhosts[event.target.selectedIndex].url ?? "");
+  const go = (event) => location.assign(new URL(vhosts[event.target.selectedIndex].url ?? "", root));
   return vhosts.length > 0 && h("select", { id: "vhost", key: "vhost", title: "Virtual host", "aria-label": "Virtual host", onchange: go },
     vhosts.map(({ name, url }) => h("option", { key: name, selected: !url }, visible(name))));
 }

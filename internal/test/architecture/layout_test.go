@@ -279,6 +279,8 @@ var layout = map[string]struct {
 	}},
 	// This is a module of its own, with a browser.
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "storage", "*"}},
+	// This is a module of its own, with the routers for those tests.
+	"admin/routertest": {imports: []string{".", "admin", "*"}},
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
 		tests: append(testModules, "boursetest")},
 	// Its test finds the commits in the writes of the log.

@@ -13,6 +13,7 @@ import (
 	"go/parser"
 	"go/token"
 	"maps"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -85,6 +86,11 @@ var modules = map[string]string{
 // recipePages share variables between their blocks named go. Tests in package boursetest compile and run each of those blocks.
 var recipePages = []string{"docs/topics/tenants.md", "docs/topics/batch-handlers.md", "docs/topics/flows.md"}
 
+// The samples that begin with the name of a router stand in this file, where a browser test runs them. Compiling the routers takes long.
+const routerSamples = "admin/routertest/manual.go"
+
+var routerComments = []string{"// net/http", "// chi", "// Echo", "// Gin"}
+
 func TestSamples(t *testing.T) {
 	dir := t.TempDir()
 	var snippets, programs []string
@@ -98,6 +104,14 @@ func TestSamples(t *testing.T) {
 			require.Equal(t, string(formatted), b.text, "%s is not formatted", b)
 			if b.language == "go" && (b.isSourceFile() || isGuide(p.path) || slices.Contains(recipePages, p.path)) {
 				continue // TestPrograms and TestRecipes run the first two
+			}
+			if first, _, _ := strings.Cut(b.text, "\n"); slices.Contains(routerComments, first) {
+				tested, err := os.ReadFile(filepath.Join(root, routerSamples))
+				require.NoError(t, err)
+				for sample := range strings.SplitSeq(strings.TrimSpace(b.text), "\n\n") {
+					require.Contains(t, string(tested), "{\n\t"+strings.ReplaceAll(sample, "\n", "\n\t")+"\n}\n", b.String())
+				}
+				continue
 			}
 			source := sourceOf(t, b)
 			if moduleOf(t, source) != *module {
