@@ -39,8 +39,8 @@ const (
 // If the directory is in use by a process that does not answer on the socket, because it has called NewBroker or is still recovering, Share
 // waits for opts.DirWait, by default one minute, and then fails with bourse.ErrDirInUse. Other errors are those of NewBroker.
 //
-// With opts.Offsite the owner uploads the log, and a process that takes over continues the same backup. It does not take over once a
-// broker with another directory has replaced the owner.
+// With opts.Offsite the owner uploads the log, and a process that takes over continues the same backup. It does not take over while a
+// broker with another directory has the bucket.
 //
 // If the directory is deleted, its owner fails with bourse.ErrStorage. A takeover then fails and Health().Live becomes false, as it does
 // after a rename on a system other than Linux. A deleted socket or lock file is replaced within a second.
@@ -72,7 +72,9 @@ type sharer struct {
 	opts      bourse.Options
 	dir       *sharedDir
 	log       *slog.Logger
+	sockets   backend.Sockets               // nil except in tests
 	owned     atomic.Pointer[bourse.Broker] // after a takeover
+	joined    atomic.Bool                   // Share has returned
 	gone      atomic.Bool                   // the last attempt ended with errDirGone
 	listening atomic.Bool                   // the socket accepted the last attempt
 }
@@ -82,7 +84,7 @@ func join(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &sharer{opts: opts, dir: dir, log: logging.Detach(opts.Logger)}
+	g := &sharer{opts: opts, dir: dir, log: logging.Detach(opts.Logger), sockets: backend.SocketsOf(ctx)}
 	defer logging.Flush(g.log)
 	socket := []client.Target{{Name: filepath.Join(opts.Dir, socketName), Dial: g.dial}}
 	b, err := connect(ctx, client.Config{
@@ -90,6 +92,7 @@ func join(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 		MaxBackoff: takeoverBackoff, Clock: clock.New(opts.Clock, g.log), Log: g.log,
 		SameHost: true, Unreachable: g.takeOver, Own: g.health, Closed: g.close,
 	}, false)
+	g.joined.Store(true)
 	switch {
 	case !errors.Is(err, ErrDisconnected):
 		return b, err
@@ -105,7 +108,11 @@ func (g *sharer) dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := dialSocket(ctx, path)
+	dial := dialSocket
+	if g.sockets != nil {
+		dial = g.sockets.Dial
+	}
+	conn, err := dial(ctx, path)
 	if ctx.Err() == nil {
 		g.listening.Store(err == nil)
 	}
@@ -119,7 +126,10 @@ func (g *sharer) takeOver(ctx context.Context) (retryNow bool, err error) {
 	if err != nil || g.owned.Load() != nil {
 		return false, err
 	}
-	b, err := openAsOwner(backend.ForTakeover(ctx), opts)
+	if g.joined.Load() { // A process that is starting asks for the bucket, as it would without the others.
+		ctx = backend.ForTakeover(ctx)
+	}
+	b, err := openAsOwner(backend.WithSockets(ctx, g.sockets), opts)
 	switch {
 	case errors.Is(err, bourse.ErrDirInUse):
 		return false, nil
@@ -168,7 +178,9 @@ func openAsOwner(ctx context.Context, opts bourse.Options) (*bourse.Broker, erro
 	}
 	srv, err := NewServer(b, ServerOptions{})
 	var l net.Listener
-	if err == nil {
+	if sockets := backend.SocketsOf(ctx); err == nil && sockets != nil {
+		l = sockets.Listen(opts.Dir)
+	} else if err == nil {
 		l, err = listenIn(opts.Dir, func() { relock(b) })
 	}
 	if err != nil {

@@ -8,7 +8,9 @@ import (
 	"io"
 	"io/fs"
 	"math"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/boursemq/bourse/internal/offsite/logcopy"
@@ -190,9 +192,27 @@ func (d *lockedDir) CopyAside() (string, error) {
 	if err != nil {
 		return "", err
 	}
+	d.emptyLastCopy(names)
 	copier := salvager{dir: &d.dir, result: &Salvaging{}}
 	err = copier.copyOldFiles(names, asidePrefix)
 	return copier.result.Kept, asFull(err)
+}
+
+// emptyLastCopy makes room for a copy in the place of the last one, unless that is the first. A process in a crash loop beside a standby
+// finds its directory outdated at each start, and would fill the disk.
+func (d *lockedDir) emptyLastCopy(names []string) {
+	last := 1
+	for slices.Contains(names, asidePrefix+strconv.Itoa(last+1)) {
+		last++
+	}
+	in := d.dir.join(asidePrefix + strconv.Itoa(last))
+	if last == 1 || d.dir.Remove(filepath.Join(in, formatName)) != nil {
+		return
+	}
+	files, _ := d.dir.ReadDir(in) // What remains is only garbage.
+	for _, name := range files {
+		_ = d.dir.Remove(filepath.Join(in, name))
+	}
 }
 
 func (d *lockedDir) Attach(options any) error {

@@ -41,6 +41,9 @@ type Traits struct {
 	Waits   bool   // Attach may wait for other nodes or for a bucket indefinitely
 	Resumes bool   // any node can serve a consumer, so one that ended with ErrNotLeader can attach again here
 	Lapses  uint32 // how often the lease of this node has lapsed, which deletes its exclusive queues
+
+	Replaceable bool // a broker elsewhere can ask for the bucket, which ends the consumers with ErrHandedOver
+	Standby     bool // that has happened
 }
 
 // AttachOptions are the settings of a consumer.
@@ -65,6 +68,17 @@ func (o *AttachOptions) Fences(q *model.QueueDef) bool {
 type Outlasting interface {
 	Listener
 	OutlastOutages()
+}
+
+// Graceful is a Listener whose consumer is closed at most Grace after the event HandOver, if Grace is positive.
+type Graceful interface{ Grace() time.Duration }
+
+// GraceOf returns the Grace of a listener, or 0.
+func GraceOf(l Listener) time.Duration {
+	if g, ok := l.(Graceful); ok {
+		return g.Grace()
+	}
+	return 0
 }
 
 type amqpKey struct{}
@@ -335,6 +349,7 @@ const (
 	PrefetchUnknown              // the queue's prefetch may differ from the last one that was set
 	OverlayAttached              // the consumer has an overlay from now on; it comes before the first delivery from there
 	Lost                         // a delivery that was taken has ended with its server, so its handler must stop; it follows Withdrew
+	HandOver                     // the consumer gets no more deliveries, and will end with ErrHandedOver; see Graceful
 )
 
 // Signal is a Listener that only wakes a goroutine. It needs a capacity of 1, or may be nil.

@@ -46,7 +46,18 @@ var (
 	// ErrSessionLost ends the consumers of a node whose lease has lapsed, or whose session has ended.
 	ErrSessionLost = errtext.Errorf(
 		"%w: this node was out of touch with the others for too long, so its messages went back", engine.ErrNoQuorum)
+	// ErrStandby refuses a call because a broker elsewhere owns the bucket.
+	ErrStandby = errtext.Errorf("%w: another broker has taken over the bucket", engine.ErrStorage)
+	// ErrHandedOver ends the consumers of such a broker. It also matches ErrSessionLost, so that their owners attach again.
+	ErrHandedOver error = handedOver{ErrStandby}
 )
+
+type handedOver struct{ error }
+
+func (e handedOver) Unwrap() error { return e.error }
+
+// Is leaves out ErrNoQuorum, which ErrSessionLost wraps.
+func (handedOver) Is(target error) bool { return target == ErrSessionLost }
 
 // NoQueue returns ErrNotFound with the name of the queue.
 func NoQueue(name string) error { return errtext.Errorf("queue %.255q: %w", name, engine.ErrNotFound) }

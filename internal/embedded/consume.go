@@ -1,6 +1,7 @@
 package embedded
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -19,6 +20,44 @@ func (b *Broker) AttachLeased(
 	ctx context.Context, queue string, opts backend.AttachOptions, lease model.ClientLease, to backend.Listener,
 ) (backend.Consumer, error) {
 	ctx = b.Guard.Shield(ctx) // a panic in ctx would leak the consumer
+	if err := b.awaitBucket(ctx, opts); err != nil {
+		return nil, err
+	}
+	c, err := b.attach(ctx, queue, opts, lease, to)
+	if err != nil { // A handover may have begun meanwhile.
+		return nil, cmp.Or(b.awaitBucket(ctx, opts), err)
+	}
+	return c, nil
+}
+
+// awaitBucket blocks while the bucket belongs to another broker. An AMQP client is refused instead, and connects again.
+func (b *Broker) awaitBucket(ctx context.Context, opts backend.AttachOptions) error {
+	switch {
+	case b.Ownership.MayStart():
+		return nil
+	case opts.AMQP && b.Ownership.Replaced():
+		return backend.ErrStandby
+	case opts.AMQP:
+		return nil
+	}
+	return b.whileRunning(ctx, b.Ownership.AwaitConsumer)
+}
+
+// whileRunning calls wait with a context that also ends when the broker closes.
+func (b *Broker) whileRunning(ctx context.Context, wait func(context.Context) error) error {
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(b.Running, cancel)()
+	err := wait(waiting)
+	if err != nil && ctx.Err() == nil && b.Running.Err() != nil {
+		return b.Closed()
+	}
+	return err
+}
+
+func (b *Broker) attach(
+	ctx context.Context, queue string, opts backend.AttachOptions, lease model.ClientLease, to backend.Listener,
+) (*consumer.Consumer, error) {
 	def, r, err := b.find(ctx, queue, 0)
 	if err == nil {
 		err = refuseDelayQueue(&def)

@@ -75,6 +75,11 @@ func (g *getter) get(ctx context.Context, def model.QueueDef, r *replica.Replica
 
 // getFrom is Get from one replica: the queue's own, or its overlay.
 func (g *getter) getFrom(ctx context.Context, def model.QueueDef, r *replica.Replica) (got pulled, err error) {
+	if b := g.broker; !b.Ownership.MayStart() && !r.Log.InMemory() {
+		if err := b.whileRunning(ctx, b.Ownership.AwaitStart); err != nil {
+			return got, err
+		}
+	}
 	got.from, err = g.consumer(ctx, def, r)
 	if err == nil {
 		got.Delivery, err = got.from.Pull(ctx)

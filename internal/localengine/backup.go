@@ -7,11 +7,15 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/storage"
 )
 
 // Backup writes the state at one moment during the call to w.
 func (e *Engine) Backup(ctx context.Context, w io.Writer) error {
+	if e.standby.Load() { // Its state is outdated.
+		return backend.ErrStandby
+	}
 	p, err := e.pin(ctx)
 	if err != nil {
 		return err

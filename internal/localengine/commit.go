@@ -2,7 +2,6 @@ package localengine
 
 import (
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
@@ -160,10 +159,7 @@ func (e *Engine) noteFailure(err error) {
 
 // deposeAll tells the machines that the log has failed, which ends their consumers and their waits.
 func (e *Engine) deposeAll() {
-	e.mu.Lock()
-	logs := slices.Collect(maps.Values(e.replicas))
-	e.mu.Unlock()
-	for _, l := range logs {
+	for _, l := range e.openLogs() {
 		l.m.Lead(false)
 	}
 }

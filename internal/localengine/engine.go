@@ -3,8 +3,6 @@ package localengine
 import (
 	"cmp"
 	"log/slog"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -27,6 +25,7 @@ type Engine struct {
 	inMemory bool              // it has no directory
 	disk     *diskhealth.Meter // nil in memory
 	offsite  *offsite.Uploader // nil without a bucket
+	trace    *crashTrace       // nil unless the previous run may have ended before its last upload
 
 	mu       sync.Mutex            // guards below, but not the atomics
 	replicas map[uint64]*Log       // the open replicas; changed when a log is opened or closed, read for each batch
@@ -37,6 +36,7 @@ type Engine struct {
 	saving   sync.WaitGroup // checkpoints that are being written
 	busy     atomic.Bool    // a checkpoint is being written
 	failed   atomic.Bool    // see Failed
+	standby  atomic.Bool    // see StandBy
 	saved    atomic.Uint64  // checkpoints written
 	size     atomic.Int64   // bytes of the last checkpoint; the larger it is, the later the next is due
 	pins     pins           // backups and compactions that wait for the next batch
@@ -62,9 +62,8 @@ func (e *Engine) Close() error {
 	}
 	e.mu.Lock()
 	e.closed = true
-	open := slices.Collect(maps.Values(e.replicas))
 	e.mu.Unlock()
-	for _, l := range open {
+	for _, l := range e.openLogs() {
 		_ = l.Close()
 	}
 	e.saving.Wait()

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/storage"
@@ -18,7 +19,7 @@ type Log struct {
 	m       engine.Machine
 	closed  atomic.Bool
 	release atomic.Pointer[func()] // see ApplyEarly; nil if that was not called
-	empty   chan struct{}          // capacity 1; signals that it is closed and nothing is pending; sent by finish, received by Close
+	empty   chan struct{}          // capacity 1; signals that it refuses and nothing is pending; sent by finish, received by awaitPending
 
 	_       [64]byte     // keeps pending, which changes all the time, on another cache line
 	pending atomic.Int64 // proposals that are not done
@@ -39,6 +40,10 @@ func (l *Log) Propose(p engine.Proposal) error {
 		l.finish(1)
 		return engine.ErrClosed
 	}
+	if l.e.standby.Load() {
+		l.finish(1)
+		return backend.ErrStandby
+	}
 	if _, err := l.append(p, 1); err != nil {
 		l.finish(1)
 		if errors.Is(err, storage.ErrDiskFull) {
@@ -58,7 +63,7 @@ func (l *Log) append(p engine.Proposal, n int) (taken int, err error) {
 	if durable && l.release.Load() != nil && isEarly(p) {
 		taken, err = l.e.store.AppendEarly(l.replica, p, n)
 	} else {
-		taken, err = l.e.store.AppendMany(l.replica, durable, p, n)
+		taken, err = l.e.store.AppendMany(l.replica, durable || l.e.trace.isDue(p), p, n)
 	}
 	l.e.noteFailure(err)
 	return taken, err
@@ -89,7 +94,7 @@ func (l *Log) AwaitDurable(ctx context.Context, ref engine.Ref) error {
 // proposes. The rules of storage.Log.BeforeWrite hold.
 func (l *Log) BeforeWrite(f func(ProposeMany)) bool {
 	l.pending.Add(1) // before closed is read, as in Propose
-	accepted := !l.closed.Load() && l.e.store.BeforeWrite(func() {
+	accepted := !l.refuses() && l.e.store.BeforeWrite(func() {
 		defer l.finish(1)
 		f(func(p engine.Proposal, n int) int {
 			n, _ = l.append(p, n)   // the rest gets the error when it is proposed alone
@@ -110,10 +115,7 @@ func (l *Log) Read(ref engine.Ref, size int, dst []byte) ([]byte, error) {
 // Close waits for pending proposals. The engine keeps the state, so that the replica can be opened again.
 func (l *Log) Close() error {
 	l.Refuse()
-	for l.pending.Load() > 0 {
-		<-l.empty
-	}
-	l.finish(0) // pass the signal on to a concurrent Close
+	l.awaitPending()
 	l.e.mu.Lock()
 	defer l.e.mu.Unlock()
 	if l.e.replicas[l.replica] != l {
@@ -128,9 +130,19 @@ func (l *Log) Close() error {
 	return nil
 }
 
+// awaitPending needs a log that refuses further proposals.
+func (l *Log) awaitPending() {
+	for l.pending.Load() > 0 {
+		<-l.empty
+	}
+	l.finish(0) // pass the signal on to a concurrent call
+}
+
+func (l *Log) refuses() bool { return l.closed.Load() || l.e.standby.Load() }
+
 // finish records that n proposals are done.
 func (l *Log) finish(n int64) {
-	if l.pending.Add(-n) == 0 && l.closed.Load() {
+	if l.pending.Add(-n) == 0 && l.refuses() {
 		chans.Notify(l.empty)
 	}
 }

@@ -6,7 +6,9 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"sync/atomic"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/offsite/logcopy"
 	"github.com/boursemq/bourse/storage"
@@ -20,15 +22,18 @@ func (e *Engine) openOffsite(ctx context.Context, path string, opts Options, set
 	}
 	defer dir.Close()
 	uploader, err := offsite.Open(ctx, dir, opts.Offsite, opts.Clock, opts.Logger.With("dir", path))
-	if err == nil {
-		err = dir.Attach(&settings)
-	}
 	if err != nil {
 		return nil, offsiteError(err)
 	}
+	if err := dir.Attach(&settings); err != nil {
+		return nil, errors.Join(offsiteError(err), uploader.Close())
+	}
 	log, err := storage.Open(path, settings)
 	if err != nil {
-		return nil, openError(err)
+		return nil, errors.Join(openError(err), uploader.Close())
+	}
+	if uploader.FollowsCrash() {
+		e.trace = new(crashTrace)
 	}
 	uploader.Follow(dir, log, e.pinForBase, e.disk.SetBlocked)
 	e.offsite = uploader
@@ -69,16 +74,62 @@ func (e *Engine) startOffsite(ctx context.Context) error {
 // closeOffsite closes the replicas, and uploads the rest of the log. It precedes the rest of Close, because it may need a base.
 func (e *Engine) closeOffsite() error {
 	e.offsite.Hurry()
-	e.mu.Lock()
-	open := slices.Collect(maps.Values(e.replicas))
-	e.mu.Unlock()
-	for _, l := range open {
+	for _, l := range e.openLogs() {
 		_ = l.Close()
 	}
 	if err := e.offsite.Close(); err != nil {
 		return offsite.BrokerError(err)
 	}
 	return nil
+}
+
+func (e *Engine) openLogs() []*Log {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Collect(maps.Values(e.replicas))
+}
+
+// StandBy is called when the bucket goes to another broker. It refuses further proposals, uploads the rest of the log, and deposes the
+// machines. The directory stays open until Close.
+func (e *Engine) StandBy() {
+	e.standby.Store(true)
+	for _, l := range e.openLogs() {
+		l.awaitPending()
+	}
+	e.offsite.Finish()
+	e.failed.Store(true)
+	e.deposeAll()
+}
+
+// TracesStarts reports whether a command that lets a job start must be durable, because that job may have ended the previous run.
+func (e *Engine) TracesStarts() bool { return e.trace != nil }
+
+// crashTrace makes some lazy commands durable after a crash. Acks are uploaded a second late, so a job that ends its process together with
+// its disk would leave no trace, and would do so for ever. At first each command is uploaded before it is applied, and so before the job
+// that it delivers starts. Then ever fewer are, so that another crash undoes at most an eighth of the run. The next run is therefore
+// nearer to the job, and one of the next few is charged with it.
+type crashTrace struct{ lazy, next atomic.Int64 }
+
+const (
+	tracedCommands = 16
+	untracedShare  = 8
+)
+
+// isDue counts a lazy command, and reports whether it must be durable. t may be nil. It leaves out those that a full disk would then
+// refuse, which acks and changes of the prefetch are not.
+func (t *crashTrace) isDue(p engine.Proposal) bool {
+	if t == nil {
+		return false
+	}
+	if f, ok := p.(storage.Freer); !ok || !f.Frees() {
+		return false
+	}
+	n := t.lazy.Add(1)
+	if n < t.next.Load() {
+		return false
+	}
+	t.next.Store(n + 1 + max(n-tracedCommands, 0)/untracedShare)
+	return true
 }
 
 // Offsite returns the uploader, or nil if the log is not copied to a bucket.

@@ -183,6 +183,9 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	e.bodies.store = log
 	e.final.persistent = !opts.ReadOnly && !inMemory
 	if err := e.load(); err != nil {
+		if e.offsite != nil {
+			_ = e.offsite.Close() // It has uploaded nothing, and only releases its lease.
+		}
 		return nil, errors.Join(openError(err), log.Close())
 	}
 	return e, nil

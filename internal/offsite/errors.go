@@ -14,7 +14,7 @@ var ErrCorrupt = errors.New("the backup in the bucket is corrupt")
 var (
 	errMissing  = fmt.Errorf("%w: an object is missing", ErrCorrupt)
 	errExpired  = errors.New("the broker has deleted expired objects during the download; try again, or raise Offsite.Keep")
-	errReplaced = errors.New("another broker has taken over the bucket; stop this process, since a restart might displace that broker")
+	errReplaced = errors.New("another broker has taken over the bucket")
 	errLate     = fmt.Errorf("the bucket has not taken the last records within %v; they are only in the directory", closeTimeout)
 )
 

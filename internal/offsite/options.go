@@ -37,6 +37,9 @@ type Tuned struct {
 	BaseBytes  int64 // a base is due when the links since the last one weigh more than this, and more than that base
 	LinkWeight int64 // the most that a link weighs in addition to its records, since a restore pays for each request
 	HeldBytes  int64 // the most that an outage keeps on disk
+
+	LeaseTick time.Duration // the unit of the times in lease.go
+	NoLease   bool          // the broker neither asks for the bucket, nor renews or answers, like the releases before the lease
 }
 
 // TuningOf returns the settings that b brings along, with the defaults of this package filled in.
@@ -47,6 +50,7 @@ func TuningOf(b Bucket) Tuned {
 	t.BaseBytes = cmp.Or(t.BaseBytes, 64<<20)
 	t.LinkWeight = cmp.Or(t.LinkWeight, 64<<10)
 	t.HeldBytes = cmp.Or(t.HeldBytes, 256<<20)
+	t.LeaseTick = cmp.Or(t.LeaseTick, 2*time.Second)
 	return t
 }
 

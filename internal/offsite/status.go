@@ -20,7 +20,6 @@ type status struct {
 	failure     string     // the last failure since the last link
 	baseProblem string     // why the bucket lacks a base that is due, with the remedy
 	ended       string     // why the uploads have ended before Close
-	replaced    bool
 }
 
 // fallBehind records that there is something to upload.
@@ -72,11 +71,10 @@ func (s *status) noteBase(problem string) {
 	s.baseProblem = problem
 }
 
-func (s *status) noteEnd(why string, replaced bool) {
+func (s *status) noteEnd(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = why
-	s.replaced = replaced
 }
 
 // The values of bourse.OffsiteStats.State.
@@ -91,6 +89,7 @@ const (
 func (u *Uploader) Stats() backend.OffsiteStats {
 	s := &u.status
 	now := s.system.Time()
+	replaced, lapse := u.ownership.Replaced(), u.ownership.lapse()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := backend.OffsiteStats{State: stateOK, Wait: u.opts.Wait}
@@ -98,9 +97,9 @@ func (u *Uploader) Stats() backend.OffsiteStats {
 		out.Lag = now.Sub(s.behind)
 	}
 	switch {
-	case s.replaced:
+	case replaced:
 		out.State = stateReplaced
-		out.Problem = errReplaced.Error()
+		out.Problem, _ = u.ownership.probes()
 	case s.ended != "":
 		out.State = stateFailed
 		out.Problem = "the uploads to the bucket have ended; remove the cause, then restart the process: " + s.ended
@@ -113,6 +112,9 @@ func (u *Uploader) Stats() backend.OffsiteStats {
 		if s.failure != "" {
 			out.Problem += ": " + s.failure
 		}
+	case u.ownership.Lapsed():
+		out.State = stateBehind
+		out.Problem = lapse
 	default:
 		out.Problem = u.storeProblem()
 		if out.Problem != "" {
@@ -122,17 +124,15 @@ func (u *Uploader) Stats() backend.OffsiteStats {
 	return out
 }
 
-// WhyNotReady says why the bucket keeps the broker from confirming, if it does. Probes are public, so it has no error of the Bucket.
-func (u *Uploader) WhyNotReady() (why string, replaced bool) {
-	switch s := u.Stats(); {
-	case s.State == stateReplaced:
-		return s.Problem, true
-	case s.State == stateFailed:
-		return "the log has failed, and its uploads to the bucket have ended: remove the cause, then restart the process", false
-	case s.Wait && s.Lag > notReadyLag+u.opts.Interval:
-		return fmt.Sprintf("confirms have waited for the bucket for %v: check the store and the network", s.Lag.Round(time.Second)), false
+// Health says why the bucket keeps the broker from being ready, if it does. Probes are public, so that has no error of the Bucket. With
+// replaced the log is expected to have failed, and only live says whether a restart helps.
+func (u *Uploader) Health() (notReady string, replaced, live bool) {
+	s := u.Stats()
+	if s.State == stateFailed {
+		return "the log has failed, and its uploads to the bucket have ended: remove the cause, then restart the process", false, false
 	}
-	return "", false
+	notReady, live = u.ownership.probes()
+	return notReady, s.State == stateReplaced, live
 }
 
 const progressEvery = 10 * time.Second

@@ -77,9 +77,13 @@ func (u *Uploader) openRun(ctx context.Context, c client) error {
 	if err := u.saveNote(); err != nil {
 		return err
 	}
+	if err := u.ownership.checkLease(); err != nil {
+		return err
+	}
 	if err := c.create(ctx, LinkName(number), l.encode()); err != nil {
 		return err
 	}
+	u.stored.Store(number)
 	opened := note{Chain: l.Chain, Number: number, Repairs: n.Repairs, Waited: n.Waited, Runs: []uint64{u.run}}
 	if err := u.follower.SetNote(opened.encode()); err != nil {
 		return fmt.Errorf("write the file BUCKET: %w", err)
@@ -314,9 +318,13 @@ func (u *Uploader) storeLink(ctx context.Context, l *link, began time.Time) erro
 	u.status.fallBehind()
 	data := l.encode()
 	l.records = nil
+	if err := u.awaitLease(ctx); err != nil {
+		return err
+	}
 	if err := u.retrying().create(ctx, LinkName(l.Number), data); err != nil {
 		return err
 	}
+	u.stored.Store(l.Number)
 	s := &u.links
 	s.head = l
 	s.cursor = l.End
@@ -328,10 +336,19 @@ func (u *Uploader) storeLink(ctx context.Context, l *link, began time.Time) erro
 	return nil
 }
 
+// awaitLease blocks while the lease has lapsed, since some stores would let a link overwrite a claim. A start fails instead.
+func (u *Uploader) awaitLease(ctx context.Context) error {
+	if u.holdsUpStart() {
+		return u.ownership.checkLease()
+	}
+	return u.ownership.await(ctx, u.ownership.Lapsed)
+}
+
 // blockAfter reports the log as blocked from d on, until the result is called.
 func (u *Uploader) blockAfter(d time.Duration) (end func()) {
 	blocked := make(chan struct{})
 	stop := u.client.system.AfterFunc(d, func() {
+		u.ownership.setLate(true)
 		u.block(true)
 		close(blocked)
 	})
@@ -339,6 +356,7 @@ func (u *Uploader) blockAfter(d time.Duration) (end func()) {
 		if !stop() {
 			<-blocked
 			u.block(false)
+			u.ownership.setLate(false)
 		}
 	}
 }

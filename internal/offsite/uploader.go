@@ -24,23 +24,25 @@ type Pin func(context.Context) (*storage.Pinned, io.WriterTo, error)
 // order and not concurrently. The other methods may be called at any time.
 type Uploader struct {
 	// Fixed after Start.
-	opts     Options
-	tuning   Tuned
-	run      uint64
-	client   client        // gives up soon, for the start
-	clock    *clock.Keeper // that of the broker, for the times of links
-	log      *slog.Logger
-	store    *storage.Log
-	follower logcopy.Follower
-	pin      Pin
-	block    func(bool)
-	abort    context.CancelCauseFunc // ends the goroutine; nil if Start has not begun it
+	opts      Options
+	tuning    Tuned
+	run       uint64
+	client    client        // gives up soon, for the start
+	clock     *clock.Keeper // that of the broker, for the times of links
+	log       *slog.Logger
+	store     *storage.Log
+	follower  logcopy.Follower
+	pin       Pin
+	block     func(bool)
+	ownership *Ownership
+	abort     context.CancelCauseFunc // ends the goroutine; nil if Start has not begun it
 
 	wake     chan struct{} // capacity 1; makes the goroutine look for work
 	caughtUp chan struct{} // closed when the chain has all that the directory had at the start
 	done     chan struct{} // closed when the goroutine has ended
 	hurried  atomic.Bool
 	closing  atomic.Bool
+	stored   atomic.Uint64 // the number of the last link of this run; 0 until it is opened
 	status   status
 	checks   checks
 
@@ -60,6 +62,7 @@ func newUploader(opts Options, dir directory, keeper *clock.Keeper, log *slog.Lo
 	}
 	u.status.system = u.client.system
 	u.status.log = log
+	u.ownership = newOwnership(u)
 	return u
 }
 
@@ -97,7 +100,7 @@ func (u *Uploader) Start(ctx context.Context) error {
 	default:
 		return err
 	}
-	background, abort := context.WithCancelCause(context.Background())
+	background, abort := context.WithCancelCause(u.ownership.lost)
 	u.abort = abort
 	go u.work(background) // Close stops it and waits
 	if !u.opts.Wait {
@@ -166,7 +169,10 @@ func (u *Uploader) work(ctx context.Context) {
 	if err == nil {
 		return
 	}
-	u.status.noteEnd(err.Error(), errors.Is(err, errReplaced))
+	u.status.noteEnd(err.Error())
+	if errors.Is(err, errReplaced) {
+		u.ownership.replace()
+	}
 	if !u.closing.Load() && !u.holdsUpStart() {
 		u.follower.Fail(errors.New(err.Error())) // The errors of a Bucket must not reach the commit goroutine.
 	}
@@ -185,11 +191,7 @@ func (u *Uploader) connect(ctx context.Context) error {
 			}
 			continue
 		}
-		what, p, err := u.enter(ctx, c)
-		if err == nil && what == restoreChain {
-			err = errReplaced
-		}
-		u.place = p
+		err := u.enterLate(ctx, c)
 		if err == nil {
 			err = u.openRun(ctx, c)
 		}
@@ -205,6 +207,36 @@ func (u *Uploader) Position() uint64 { return u.follower.Position() }
 
 // Waits reports whether confirms wait for their upload.
 func (u *Uploader) Waits() bool { return u.opts.Wait }
+
+// HasLease reports whether the run needs a lease.
+func (u *Uploader) HasLease() bool { return u.opts.Wait && !u.tuning.NoLease }
+
+// Ownership returns the owner of the lease, or nil without one.
+func (u *Uploader) Ownership() *Ownership {
+	if u == nil || !u.HasLease() {
+		return nil
+	}
+	return u.ownership
+}
+
+// FollowsCrash reports whether the previous run with Wait may have ended with records that it had not uploaded. It is valid before Start.
+func (u *Uploader) FollowsCrash() bool {
+	return u.HasLease() && u.place.head != nil && !u.place.head.closesRun()
+}
+
+// Serve says that the broker has started, and can hand the bucket over from now on.
+func (u *Uploader) Serve(h Handover) { u.ownership.serve(u, &h) }
+
+// Finish is the part of Close that a handover needs. It has no timeout of its own. After an error the log has failed.
+func (u *Uploader) Finish() {
+	u.closing.Store(true)
+	chans.Notify(u.wake)
+	<-u.done
+	if u.err != nil {
+		u.log.Warn("the bucket lacks the last acks of this broker, so those jobs run again", "err", u.err.Error())
+		u.follower.Fail(errors.New(u.err.Error()))
+	}
+}
 
 // Hurry says that the broker is shutting down. The steps of a shutdown wait for confirms, so with Wait the log now fails if one takes more
 // than closeTimeout. It must not be called before Start has returned.
@@ -240,6 +272,7 @@ func (u *Uploader) endsWithin(d time.Duration) bool {
 
 // Close uploads the rest and closes the run, within closeTimeout. All of the owner's records must have their outcomes, and no more follow.
 func (u *Uploader) Close() error {
+	defer func() { u.ownership.leave(u, !errors.Is(u.err, errLate)) }()
 	if u.follower == nil {
 		return nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/jobs/suspect"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/offsite"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/topology"
 )
@@ -26,6 +27,9 @@ type Env struct {
 	Bodies     Bodies
 	Disk       *diskhealth.Meter // nil if the engine has none
 	Compresses bool              // bodies are compressed before they go to a log on disk
+
+	Ownership    *offsite.Ownership // nil without a lease in a bucket
+	TracesStarts bool               // see localengine.Engine.TracesStarts
 
 	MaxBodyBytes int
 	Process      func() string // describes this process
@@ -49,6 +53,9 @@ func (e *Env) Now() model.Instant { return e.Clock.Now() }
 
 // DiskMeter returns Disk, for the API.
 func (e *Env) DiskMeter() *diskhealth.Meter { return e.Disk }
+
+// BucketOwnership returns Ownership, for the other virtual hosts of this process.
+func (e *Env) BucketOwnership() *offsite.Ownership { return e.Ownership }
 
 // CheckOpen returns the error of Closed once Close has begun or the node has failed.
 func (e *Env) CheckOpen() error {

@@ -59,7 +59,8 @@ func (s *Set) AttachLeased(
 	c.inSet.attach = attachPending
 	s.add(c) // before the command, because deliveries may come before its answer
 	s.replica.PaceFor(ctx, opts.Prefetch)
-	answer, pending, err := s.log.CallUnlessStalled(ctx, attachDurability(&def), c.attachCommand())
+	how := c.startDurability(attachDurability(&def))
+	answer, pending, err := s.log.CallUnlessStalled(ctx, how, c.attachCommand())
 	if pending != nil {
 		c.attachLater(pending)
 		return c, nil
@@ -67,7 +68,7 @@ func (s *Set) AttachLeased(
 	for err == nil && answer.Code == machine.AnswerLater { // a DeleteIf is under way
 		err = s.replica.AwaitUnsealed(ctx, def.ID)
 		if err == nil {
-			answer, err = s.log.Call(ctx, attachDurability(&def), c.attachCommand())
+			answer, err = s.log.Call(ctx, how, c.attachCommand())
 		}
 	}
 	if err == nil {

@@ -24,6 +24,7 @@
 //   - lease.go: the consumers of clients, which outlive this broker
 //   - lapse.go: consumers while the lease of their node has lapsed
 //   - revival.go, cutoff.go: ending the consumers of a Raft group that is revived, or that this node cannot reach
+//   - handover.go: consumers while the lease in a bucket has lapsed, or goes to another broker
 //   - dispatch.go, resync.go: carrying out effects; catching up after a snapshot has skipped some
 //   - buffer.go, get.go, read.go: prefetched deliveries; single deliveries for Get; reading their messages
 //   - unreadable.go: settling the deliveries whose messages cannot be read

@@ -90,7 +90,7 @@ func (c *Consumer) Sync(ctx context.Context) error {
 
 func (c *Consumer) Attached() bool {
 	if !c.id.OfNode() {
-		return true
+		return !c.env.Ownership.Lapsed() && !c.env.Ownership.Replaced()
 	}
 	return c.session().Err() == nil && c.cluster.OwnsDelivery(c.id, model.Never)
 }
@@ -98,6 +98,7 @@ func (c *Consumer) Attached() bool {
 func (c *Consumer) Leave(lost bool) {
 	// After an error the consumer becomes an orphan with the session of this broker.
 	c.closing.Do(func() {
+		c.bequeathLease()
 		c.closeErr = c.closeUnlessHung(lost, machine.Leave{Queue: c.queue.ID, Consumer: c.id, Failed: lost}.AppendTo)
 	})
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func (c *Consumer) Read(d *backend.Delivery, in *payload.Slab, m *model.Message) (backend.Details, error) {
-	if c.id.OfNode() && !c.cluster.OwnsDelivery(c.id, d.Deadline) {
+	if c.id.OfNode() && !c.cluster.OwnsDelivery(c.id, d.Deadline) || !c.mayStart() {
 		c.returnUnread(d)
 		return backend.Details{}, backend.ErrStaleDelivery
 	}

@@ -29,7 +29,7 @@ func (c *Consumer) Check(t backend.Ticket) error {
 	switch {
 	case errors.Is(ended, engine.ErrClosed):
 		return backend.ErrUnknownDelivery
-	case errors.Is(ended, backend.ErrSessionLost):
+	case errors.Is(ended, backend.ErrSessionLost) && !errors.Is(ended, backend.ErrStandby):
 		return backend.ErrStaleDelivery
 	case ended != nil:
 		return ended

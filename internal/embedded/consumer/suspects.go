@@ -65,7 +65,7 @@ func (c *Consumer) suspectIsNextLocked() bool {
 // askForSuspectLocked is called when the program wants the next delivery. If that is a suspect, it begins an attempt to start it. It uses a
 // timer and not a goroutine, because a TestClock waits for its timers.
 func (c *Consumer) askForSuspectLocked() {
-	if !c.suspectIsNextLocked() || c.suspect.underWay || c.stopping.Load() {
+	if !c.suspectIsNextLocked() || c.suspect.underWay || c.stopping.Load() || !c.mayStart() {
 		return
 	}
 	c.suspect.underWay = true
@@ -131,7 +131,7 @@ func (c *Consumer) startSuspect(d suspectDelivery, message suspect.Message, know
 	if admitted.Alone {
 		action = machine.StartAlone
 	}
-	answer, err := c.log.Call(c.session(), commandlog.LikeAnAck, d.command(action))
+	answer, err := c.log.Call(c.session(), c.startDurability(commandlog.LikeAnAck), d.command(action))
 	if err == nil && answer.Code == machine.AnswerOK {
 		c.renewWaiting()
 		if c.markStarted(d.ticket.Tag) {

@@ -45,7 +45,7 @@ func (s *Set) ReleaseDurable() {
 func (c *Consumer) takeableLocked(limit int) int {
 	next := c.buffer[c.first:]
 	next = next[:min(limit, len(next))]
-	if len(next) == 0 {
+	if len(next) == 0 || !c.mayStart() {
 		return 0
 	}
 	unsynced := c.log.Unsynced()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/embedded/consumer"
 	"github.com/boursemq/bourse/internal/machine"
@@ -85,7 +86,11 @@ func (l *Leadership) lose() {
 		l.leading = false
 		l.replica.stopTicksLocked()
 		l.setSessionErrLocked(errNoSession)
-		l.consumers.EndWhereLocked(l.env.LostLog, func(id model.ConsumerID) bool { return !id.OfNode() })
+		why := l.env.LostLog
+		if l.env.Ownership.Replaced() {
+			why = backend.ErrHandedOver
+		}
+		l.consumers.EndWhereLocked(why, func(id model.ConsumerID) bool { return !id.OfNode() })
 	}
 }
 

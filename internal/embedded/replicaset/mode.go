@@ -80,7 +80,9 @@ func modeOf(rs *Set) Mode {
 	case *localengine.Engine:
 		rs.env.LostLog = engine.ErrStorage
 		rs.env.Disk = e.Disk()
-		return &singleProcess{base, e}
+		rs.env.Ownership = e.Offsite().Ownership()
+		rs.env.TracesStarts = e.TracesStarts()
+		return &singleProcess{leaderOnly: base, engine: e}
 	case engine.Member:
 		rs.env.Disk = diskhealth.OfNode(e)
 		m := newClusterNode(base, e)

@@ -17,7 +17,8 @@ import (
 // singleProcess is the mode of one process on the local engine. It leads every replica from the start until its log fails.
 type singleProcess struct {
 	leaderOnly
-	engine *localengine.Engine
+	engine   *localengine.Engine
+	handover bucketHandover
 }
 
 func (*singleProcess) Alone() bool { return true }
@@ -27,7 +28,12 @@ func (m *singleProcess) start() {
 	if m.engine.TakeWaiver() {
 		m.env.Suspects.Probation.Waive()
 	}
+	if m.env.Ownership != nil {
+		m.handover.offer(m.set, m.engine)
+	}
 }
+
+func (m *singleProcess) stop() { m.handover.withdraw() }
 
 // awaitServing waits, because otherwise a publish could come before the command that sets the machine's clock.
 func (*singleProcess) awaitServing(ctx context.Context, r *replica.Replica) error {
@@ -96,8 +102,8 @@ func (m *singleProcess) AddStats(stats *backend.Stats, _ model.Instant) {
 
 // Traits says that calls may wait for the network if confirms wait for a bucket.
 func (m *singleProcess) Traits() backend.Traits {
-	uploader := m.engine.Offsite()
-	return backend.Traits{Waits: uploader != nil && uploader.Waits()}
+	uploader, o := m.engine.Offsite(), m.env.Ownership
+	return backend.Traits{Waits: uploader != nil && uploader.Waits(), Replaceable: o != nil, Standby: o.Replaced()}
 }
 
 // HandOver bounds the time for which a shutdown waits for a bucket.
@@ -109,13 +115,13 @@ func (m *singleProcess) HandOver() {
 
 func (m *singleProcess) Health() backend.Health {
 	var why string
-	var replaced bool
+	var replaced, live bool
 	if uploader := m.engine.Offsite(); uploader != nil {
-		why, replaced = uploader.WhyNotReady()
+		why, replaced, live = uploader.Health()
 	}
 	if replaced || !m.set.First.Leader.Elected() || m.engine.Failed() {
 		why = cmp.Or(why, "the log has failed: check the disk, then restart the process")
-		return backend.Health{Live: replaced, SafeToStop: true, WhyNotReady: why}
+		return backend.Health{Live: replaced && live, SafeToStop: true, WhyNotReady: why}
 	}
 	h := m.leaderOnly.Health()
 	h.WhyNotReady = cmp.Or(h.WhyNotReady, why)

@@ -67,7 +67,7 @@ func (s *Subscriber) Attach(ctx context.Context, ws *Workers, queue string, opts
 	}
 	first := &Attachment{Consumer: s.receiver.Consumer, ID: s.receiver.Info.ID}
 	s.current.Store(first)
-	if !ws.Source.Traits().Resumes || opts.Fences(&s.receiver.Info.Queue) {
+	if traits := ws.Source.Traits(); !traits.Resumes && !traits.Replaceable || opts.Fences(&s.receiver.Info.Queue) {
 		return nil
 	}
 	first.replaced = make(chan struct{})
@@ -184,6 +184,9 @@ func (s *Subscriber) Explain(err error) error {
 		return s.explainOnClient(client, err)
 	}
 	c := s.Current().Consumer
+	if err != nil && !errors.Is(err, engine.ErrStorage) && errors.Is(c.Err(), backend.ErrStandby) {
+		return errtext.Errorf("%w: %w", backend.ErrStandby, err)
+	}
 	waiting, ok := c.(interface{ Lapsed() bool })
 	if err == nil || errors.Is(err, engine.ErrNoQuorum) || !(ok && waiting.Lapsed() || s.outlasts(c.Err())) {
 		return backend.Explain(s.workers.Source, s.Queue().Name, err)

@@ -87,10 +87,16 @@ func (sub *subscription) Notify(e backend.Event, t backend.Ticket) {
 		sub.withHandler(t, func(h *handlerContext) { h.end(backend.ErrDeliveryLost) })
 	case e == backend.NotExtended:
 		sub.withHandler(t, (*handlerContext).notExtended)
+	case e == backend.HandOver:
+		sub.w.handsOver.Store(true)
+		sub.w.stopIntake()
 	case c != nil:
 		c.notify(e, t)
 	}
 }
+
+// Grace implements backend.Graceful.
+func (sub *subscription) Grace() time.Duration { return max(sub.w.Grace, 1) }
 
 // withHandler calls f with the context of the handler that has the delivery, if any.
 func (sub *subscription) withHandler(t backend.Ticket, f func(*handlerContext)) {

@@ -134,7 +134,7 @@ func (f *follower) caughtUp() bool {
 // isTransient reports whether an attempt to subscribe may succeed when it is repeated.
 func (ws *Workers) isTransient(err error) bool {
 	return errors.Is(err, backend.ErrSessionLost) || errors.Is(err, engine.ErrUnknownOutcome) || errors.Is(err, engine.ErrDiskFull) ||
-		ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)
+		errors.Is(err, backend.ErrStandby) || ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)
 }
 
 // fail ends the Work with an error that no subscription has.

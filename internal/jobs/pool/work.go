@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -35,6 +36,7 @@ type Work struct {
 
 	intake     context.Context // ends when no more deliveries are to be taken
 	stopIntake context.CancelFunc
+	handsOver  atomic.Bool // intake has ended because the bucket goes to another broker
 	testClock  testClockState
 
 	canceled  chan struct{}  // closed by cancelHandlers

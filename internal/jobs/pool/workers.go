@@ -103,10 +103,12 @@ func quoted(queues []Weighted) string {
 }
 
 // KeepRunning runs w, which may be nil. It subscribes again after this node has lost its session, or its leadership (see Traits.Resumes).
+// It also does after a handover of the bucket, where that blocks for as long as another broker serves.
 func (ws *Workers) KeepRunning(ctx context.Context, w *Work) error {
 	for w != nil {
 		err := w.run()
-		if !errors.Is(err, backend.ErrSessionLost) && !(ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)) {
+		lost := errors.Is(err, backend.ErrSessionLost) || ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)
+		if !lost && (!w.handsOver.Load() || w.askedToStop()) {
 			return w.finish(err)
 		}
 		next, err := ws.resubscribe(ctx, w)
@@ -128,7 +130,8 @@ func (ws *Workers) resubscribe(ctx context.Context, before *Work) (*Work, error)
 		if !ws.isTransient(err) || before.ctx.Err() != nil {
 			return w, err
 		}
-		if errors.Is(err, engine.ErrDiskFull) || errors.Is(err, engine.ErrNotLeader) { // The next attempt would fail at once too.
+		if errors.Is(err, engine.ErrDiskFull) || errors.Is(err, engine.ErrNotLeader) || errors.Is(err, backend.ErrStandby) {
+			// The next attempt would fail at once too.
 			backoff, end := ws.untilDraining(before.ctx)
 			stop := ws.Clock.AfterFunc(time.Second, end)
 			<-backoff.Done()

@@ -48,6 +48,7 @@ func (d *Deployment) openVHost(ctx context.Context, name string, count int) (*VH
 	opts.Dir = DirOf(opts.Dir, name)
 	if opts.Offsite.Bucket != nil {
 		opts.Offsite.Bucket = bucketOf(opts.Offsite.Bucket, dirName(name))
+		ctx = underLeaseOf(ctx, d.root)
 	}
 	opts.Logger = d.log.With("vhost", name)
 	opts.MemoryLimit = max(d.memoryLimit()/int64(count), admit.MinMemory) // in the pool, this only sizes its caches

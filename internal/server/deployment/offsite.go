@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/offsite"
 )
 
@@ -20,6 +21,15 @@ type vhostBucket struct {
 
 func bucketOf(whole bourse.Bucket, dirName string) bourse.Bucket {
 	return vhostBucket{whole: whole, prefix: vhostsDir + "/" + dirName + "/"}
+}
+
+// underLeaseOf returns the context with which a virtual host shares the lease of root, so that all of them change their owner together.
+// If another process has the directory of root, the virtual host gets a lease of its own.
+func underLeaseOf(ctx context.Context, root *bourse.Broker) context.Context {
+	if own, ok := backend.PartsOf(root).Backend.(interface{ BucketOwnership() *offsite.Ownership }); ok {
+		return own.BucketOwnership().Cover(ctx)
+	}
+	return ctx
 }
 
 func (b vhostBucket) Create(ctx context.Context, name string, data []byte) error {

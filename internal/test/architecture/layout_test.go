@@ -43,7 +43,7 @@ var layout = map[string]struct {
 		"engine", "internal/backend", "internal/chans", "internal/errtext", "internal/invariant", "internal/localengine",
 		"internal/logging", "internal/machine", "internal/model", "internal/topology", "internal/embedded/brokerenv",
 		"internal/embedded/commandlog", "internal/embedded/replica", "internal/embedded/replicastate", "internal/offline/export",
-		"internal/clock", "internal/diskhealth", "internal/wire",
+		"internal/clock", "internal/diskhealth", "internal/wire", "internal/offsite",
 	}},
 	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/codec", "internal/errtext",
@@ -71,7 +71,7 @@ var layout = map[string]struct {
 	}},
 	"internal/embedded/brokerenv": {tests: testModules, imports: []string{
 		"engine", "internal/clock", "internal/guard", "internal/model", "internal/outbound", "internal/payload", "internal/topology",
-		"internal/diskhealth",
+		"internal/diskhealth", "internal/offsite",
 		"internal/jobs/suspect",
 		"internal/chans",
 	}},

@@ -4,6 +4,7 @@ package offsite_test
 // store, in virtual time. A gate holds a request for as long as a paused process would.
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -28,11 +29,13 @@ func (h *host) checkReplaced() {
 	require.ErrorContains(h.t, h.Close(), why)
 }
 
-// The old instance uploads without a pause, and is as near to the store as the new one or nearer.
+// The old instance uploads without a pause, and is as near to the store as the new one or nearer. Without a lease, only the claim
+// stops it. Package deploys has the handovers.
 func TestOverlappingDeploys(t *testing.T) {
 	inBubble(t, true, func(t *testing.T, h *host) {
 		h.opts.Offsite.Interval = time.Nanosecond
 		h.tuning.LinkBytes = 1 << 20
+		h.tuning.NoLease = true
 		h.bucket.SetRule(distant)
 		h.start()
 		var confirmed []string
@@ -113,7 +116,7 @@ func TestPausedWriterWakesAfterRetention(t *testing.T) {
 			h.opts.Offsite.Keep = time.Second
 			h.start("a").catchUp()
 			last := newestLink(t, h.bucket.Store).Number
-			paused := newGate(h.bucket, buckettest.Create, links)
+			paused := newGate(h.bucket, buckettest.Create, "") // The renewals of its lease stop too.
 			var published <-chan error
 			if inUpload {
 				published = begin(func() error { return h.Publish(ctx, job("kept", "under way")) })
@@ -134,10 +137,36 @@ func TestPausedWriterWakesAfterRetention(t *testing.T) {
 	}
 }
 
+// The successor has deleted the entry that has ended the lease, so the renewal succeeds. Only the claim tells that it is void.
+func TestPausedOwnerRenewsADeletedLease(t *testing.T) {
+	inBubble(t, true, func(t *testing.T, h *host) {
+		h.start("a").catchUp()
+		sub, err := h.Subscribe(ctx, "hot", bourse.SubscribeOptions{})
+		require.NoError(t, err)
+		require.NoError(t, h.Publish(ctx, bourse.Message{RoutingKey: "hot", Delay: time.Minute}))
+		paused := newGate(h.bucket, buckettest.Create, "lease/")
+		<-paused.reached
+		next := h.another().start("b")
+		elapse(2 * time.Minute)
+		entries := len(h.bucket.Names("lease/"))
+		h.bucket.SetRule(only(buckettest.Read, "lease/", buckettest.Fate{Fault: buckettest.Fails}))
+
+		paused.open()
+		waiting, cancel := context.WithTimeout(ctx, 15*time.Second)
+		defer cancel()
+		_, err = sub.Next(waiting)
+		require.ErrorContains(t, err, "another broker has taken over")
+		require.Greater(t, len(h.bucket.Names("lease/")), entries, "the renewal has not landed")
+		h.checkReplaced()
+		next.send("c")
+	})
+}
+
 func TestLateClaimLandsOnADeletedNumber(t *testing.T) {
 	inBubble(t, true, func(t *testing.T, h *host) {
 		h.opts.Offsite.Keep = time.Second
 		next := h.start("a").another()
+		next.tuning.NoLease = true
 		paused := newGate(next.bucket, buckettest.Create, links)
 		opened := begin(next.open)
 		<-paused.reached

@@ -107,6 +107,9 @@ func inBothModes(t *testing.T, f func(t *testing.T, h *host)) {
 	}
 }
 
+// skipLease is for tests that count the requests of the chain, or that would spend their time on days of renewals.
+func (h *host) skipLease() { h.tuning.NoLease = true }
+
 func (h *host) waits() bool { return h.opts.Offsite.Wait }
 
 func (h *host) open() (err error) {

@@ -37,6 +37,7 @@ func TestRestoreWriteAndRestoreAgain(t *testing.T) {
 
 func TestRestoreToATimeUndoesAPurge(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *host) {
+		h.skipLease()
 		purged := numbered("a", 20)
 		h.start(purged...)
 		elapse(time.Minute)

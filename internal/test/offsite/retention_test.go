@@ -22,6 +22,7 @@ import (
 
 func TestEveryTimeWithinKeepRestores(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *host) {
+		h.skipLease()
 		const hours, keptHours = 12, 3
 		h.opts.Offsite.Keep = keptHours * time.Hour
 		h.start()
@@ -57,6 +58,7 @@ func TestEveryTimeWithinKeepRestores(t *testing.T) {
 
 func TestErasedJobLeavesTheBucket(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *host) {
+		h.skipLease()
 		const id = "a secret" // Its body is random, so compression leaves it as it is.
 		inBucket := func() bool {
 			has := func(name string) bool { return bytes.Contains(h.bucket.Object(name), jobBody(id)) }
@@ -141,6 +143,7 @@ func TestDeletionsThatDoNotHappen(t *testing.T) {
 
 func TestRestartsDoNotPostponeTheDailyBase(t *testing.T) {
 	inBubble(t, true, func(t *testing.T, h *host) {
+		h.skipLease()
 		h.tuning.BaseBytes = 1 << 20
 		for deploy := range 6 {
 			h = h.another().start(fmt.Sprint("a", deploy))
@@ -155,6 +158,7 @@ func TestRestartsDoNotPostponeTheDailyBase(t *testing.T) {
 
 func TestBucketIsEmptiedUnderTheBroker(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *host) {
+		h.skipLease()
 		empty := func() {
 			h.catchUp()
 			for _, name := range h.bucket.Names("") {

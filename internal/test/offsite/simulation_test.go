@@ -67,6 +67,7 @@ func newSimulation(t *testing.T, seed int64, seen map[string]int) *simulation {
 	s.options.Interval = pick(d, 0, 150*time.Millisecond, 300*time.Millisecond)
 	s.tuning.SegmentBytes = pick(d, segmentBytes/2, segmentBytes)
 	s.tuning.LinkBytes = pick(d, 4<<10, 64<<10)
+	s.tuning.NoLease = true // A broker cannot hand over an engine that is wrapped, and the claim must be enough to lose nothing.
 	s.oracle = newOracle(s.store, s.options.Wait)
 	return s
 }

@@ -59,6 +59,7 @@ func TestAcksReachTheBucket(t *testing.T) {
 
 func TestIdleBrokerMakesNoRequests(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *host) {
+		h.skipLease()
 		h.start("a")
 		_, err := h.StartWork(ctx, "hot", func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
 		require.NoError(t, err)
@@ -84,6 +85,7 @@ func TestAnUploadIsOneRequest(t *testing.T) {
 	for _, interval := range []time.Duration{0, 2 * time.Second} {
 		inBothModes(t, func(t *testing.T, h *host) {
 			h.tuning = offsite.Tuned{SegmentBytes: 64 << 10}
+			h.skipLease()
 			h.opts.Offsite.Interval = interval
 			h.bucket.SetRule(distant)
 			h.start().catchUp()
@@ -302,13 +304,18 @@ func TestOutageDoesNotFillTheDisk(t *testing.T) {
 }
 
 func TestFullDiskIsDrainedAfterARestart(t *testing.T) {
+	t.Run("closed", func(t *testing.T) { drainFullDiskAfter(t, (*host).stop) })
+	t.Run("crashed", func(t *testing.T) { drainFullDiskAfter(t, (*host).cutPower) })
+}
+
+func drainFullDiskAfter(t *testing.T, end func(*host)) {
 	inBothModes(t, func(t *testing.T, h *host) {
 		h.opts.MinFreeDisk = 4 * segmentBytes
 		h.disk.SetCapacity(128 << 10)
 		h.start("a")
 		require.NoError(t, h.Declare(ctx, bourse.Queue{Name: "q"}))
 		confirmed := brokertest.FillUp(t, h.Broker, 0)
-		h.stop()
+		end(h)
 		h.disk.SetCapacity(h.disk.Used()) // Another program has taken the rest.
 		require.Len(t, brokertest.Drain(t, h.start().Broker, "q"), len(confirmed))
 		elapse(time.Minute)

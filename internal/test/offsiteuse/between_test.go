@@ -115,7 +115,7 @@ func TestAnOutdatedDirectoryIsKeptUnlessTheBucketHasAllOfIt(t *testing.T) {
 	bucket, blue, green := buckettest.New(), t.TempDir(), t.TempDir()
 	runWith(t, onDisk(blue, bucket, true), "a")
 	require.NoError(t, os.Mkdir(filepath.Join(blue, "vhosts"), 0o700))
-	replaced := open(t, onDisk(green, bucket, true))
+	replaced := open(t, withoutLease(onDisk(green, bucket, true))) // It has no handover, and finds the claim only with its next write.
 	enqueue(t, replaced, "b")
 
 	b := open(t, onDisk(blue, bucket, true))

@@ -99,7 +99,7 @@ func TestATakeoverOfASharedDirectoryDisplacesNoSuccessor(t *testing.T) {
 	bucket, dir := buckettest.New(), socketDir(t)
 	owner := share(t, onDisk(dir, bucket, true))
 	joined := share(t, onDisk(dir, bucket, true))
-	successor := open(t, inMemory(&storage.MemFS{}, bucket, true))
+	successor := open(t, withoutLease(inMemory(&storage.MemFS{}, bucket, true))) // Package deploys has one with a lease.
 	require.ErrorIs(t, owner.Close(), bourse.ErrStorage)
 	_, err := joined.Enqueue(t.Context(), queue, bourse.Message{})
 	require.ErrorContains(t, err, "another broker has taken over")

@@ -31,7 +31,16 @@ func inMemory(disk *storage.MemFS, bucket bourse.Bucket, wait bool) bourse.Optio
 
 // onDisk returns the options of a broker that uploads at once, for tests in real time.
 func onDisk(dir string, bucket bourse.Bucket, wait bool) bourse.Options {
-	return bourse.Options{Dir: dir, Offsite: bourse.Offsite{Bucket: bucket, Wait: wait, Interval: time.Nanosecond}}
+	tuned := offsite.Tuned{Bucket: bucket, LeaseTick: 100 * time.Millisecond}
+	return bourse.Options{Dir: dir, Offsite: bourse.Offsite{Bucket: tuned, Wait: wait, Interval: time.Nanosecond}}
+}
+
+// withoutLease makes a broker claim the bucket at once, as an earlier release does.
+func withoutLease(opts bourse.Options) bourse.Options {
+	tuned, _ := opts.Offsite.Bucket.(offsite.Tuned)
+	tuned.NoLease = true
+	opts.Offsite.Bucket = tuned
+	return opts
 }
 
 func open(t *testing.T, opts bourse.Options) *bourse.Broker {
@@ -81,7 +90,7 @@ func contents(t *testing.T, b *bourse.Broker) (ids []string) {
 // restored returns the jobs that a start on an empty disk would find, and leaves the bucket as it is.
 func restored(t *testing.T, bucket *buckettest.Bucket) []string {
 	t.Helper()
-	b := open(t, inMemory(&storage.MemFS{}, bucket.Copy(), true))
+	b := open(t, withoutLease(inMemory(&storage.MemFS{}, bucket.Copy(), true)))
 	defer func() { require.NoError(t, b.Close()) }()
 	return contents(t, b)
 }

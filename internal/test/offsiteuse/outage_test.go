@@ -184,12 +184,17 @@ func TestReadinessFollowsAnOutage(t *testing.T) {
 }
 
 func TestAReplacedBrokerConfirmsNothing(t *testing.T) {
+	t.Run("after a handover", func(t *testing.T) { checkReplacedBy(t, func(opts bourse.Options) bourse.Options { return opts }) })
+	t.Run("after a claim", func(t *testing.T) { checkReplacedBy(t, withoutLease) })
+}
+
+func checkReplacedBy(t *testing.T, successor func(bourse.Options) bourse.Options) {
 	for name, c := range confirming {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFixture(t)
 				time.Sleep(5 * time.Second)
-				open(t, inMemory(&storage.MemFS{}, f.bucket.Connect(), true))
+				open(t, successor(inMemory(&storage.MemFS{}, f.bucket.Connect(), true)))
 				_, err := timed(t, f, c)
 				require.ErrorIs(t, err, bourse.ErrStorage)
 				require.ErrorContains(t, err, "another broker has taken over")

@@ -326,6 +326,7 @@ func (d *consumer) isWanted() bool {
 
 func (s *session) claimOnce(ctx context.Context, group []*consumer) ([]model.TagState, error) {
 	a := group[0].claiming()
+	a.Grace = s.graceOf(group[0].listener)
 	if group[0].pulled {
 		a.Claim.Tags = nil
 		for _, d := range group {
@@ -349,6 +350,14 @@ func (s *session) claimOnce(ctx context.Context, group []*consumer) ([]model.Tag
 		}
 	}
 	return got.States, nil
+}
+
+// graceOf returns the grace of a consumer if the server has a use for it, and otherwise 0.
+func (s *session) graceOf(l backend.Listener) time.Duration {
+	if s.resumable || !slices.Contains(s.features, protocol.FeatureGrace) {
+		return 0
+	}
+	return backend.GraceOf(l)
 }
 
 func (d *consumer) claiming() protocol.Claiming {

@@ -120,6 +120,7 @@ func (s *session) attachIn(ctx context.Context, a protocol.Attaching, to backend
 	d := s.newConsumer(to)
 	d.credit = a.Options.Credit != 0
 	a.Consumer = d.id
+	a.Grace = s.graceOf(to)
 	if !s.relays {
 		a.Lease = model.ClientLease{}
 	}

@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"reflect"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -207,6 +208,7 @@ type (
 		Queue    string
 		Options  backend.AttachOptions
 		Lease    model.ClientLease // only from a server that relays for its own client, see Welcome.Relays
+		Grace    time.Duration     // see FeatureGrace
 	}
 	Getting struct {
 		Consumer uint64

@@ -1,6 +1,8 @@
 package protocol
 
 import (
+	"time"
+
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -10,6 +12,10 @@ import (
 //
 // Such a server also reads one byte after FrameBye: true means that the client is only moving, and will claim its consumers.
 const FeatureLeases = "leases"
+
+// FeatureGrace is among Welcome.Features if the server takes the backend.Graceful grace of a consumer, and then sends it the event
+// backend.HandOver. That is only for clients on a Unix socket, who cannot claim their deliveries at the next owner of a bucket.
+const FeatureGrace = "grace"
 
 // The calls of consumers with a lease.
 var (
@@ -26,6 +32,7 @@ type Claiming struct {
 	Claim    backend.Claim // its Lease is set only by a relaying server, see Attaching.Lease
 	Stopped  bool          // it gets no more deliveries
 	Aside    bool          // see StandAside
+	Grace    time.Duration // see FeatureGrace
 
 	// Gets, in the place of Consumer, are the unsettled calls of Get that one session has made to one queue. They match Claim.Tags.
 	Gets []ClaimedGet

@@ -84,6 +84,7 @@ func (c *session) claim(ctx context.Context, a protocol.Claiming) (got protocol.
 		return got, err
 	}
 	d.claimed = true
+	d.grace = a.Grace
 	d.lastTag[0].Store(a.Claim.LastTag)
 	d.prefetch[0].Store(a.Claim.Room)
 	d.intake.aside = a.Aside
@@ -197,7 +198,7 @@ func (c *session) mayRenew() bool {
 		c.end(ending{reason: "the server has another broker now: " + change, orderly: true})
 		return false
 	}
-	if c.lostOwned() {
+	if c.lostOwned() || c.sendsAway(c.local) {
 		c.endCutOff()
 		return false
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -21,9 +22,10 @@ type consumer struct {
 	// These fields do not change once the backend has the consumer.
 	s       *session
 	id      uint64
-	credit  bool // the client controls the prefetch
-	claimed bool // it comes from an earlier session
-	relayed bool // it belongs to a client of the client
+	credit  bool          // the client controls the prefetch
+	claimed bool          // it comes from an earlier session
+	relayed bool          // it belongs to a client of the client
+	grace   time.Duration // what its client has said; see Grace
 
 	// These five fields do not change once ready is set.
 	backend.Consumer
@@ -167,6 +169,7 @@ func (c *session) attachWith(ctx context.Context, a *protocol.Attaching, autoExt
 	if err != nil {
 		return info, err
 	}
+	d.grace = a.Grace
 	lease, err := d.chooseLease(c.secret, a.Lease)
 	if err == nil {
 		lease.AutoExtend = lease.AutoExtend || autoExtend
@@ -272,6 +275,14 @@ func (d *consumer) Wake() {
 	d.s.outbox.dirty = append(d.s.outbox.dirty, d)
 	d.s.mu.Unlock()
 	d.s.notify()
+}
+
+// Grace implements backend.Graceful. The jobs of a client elsewhere go on at the next server, so it cannot hold up a deploy.
+func (d *consumer) Grace() time.Duration {
+	if !d.s.local {
+		return 0
+	}
+	return d.grace
 }
 
 // SuspectGate implements suspect.Process.

@@ -38,6 +38,10 @@ func (d *consumer) Notify(e backend.Event, t backend.Ticket) {
 			d.Wake()
 		}
 		return
+	case backend.HandOver:
+		if d.Grace() <= 0 {
+			return
+		}
 	case backend.OverlayAttached: // a delivery may overtake this event, so the delivery tells the client too
 		d.hasOverlay.Store(true)
 	}

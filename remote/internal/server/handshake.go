@@ -162,7 +162,7 @@ func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
 var features = allFeatures()
 
 func allFeatures() []string {
-	named := []string{protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces}
+	named := []string{protocol.FeatureJobs, protocol.FeatureAMQP, protocol.FeaturePieces, protocol.FeatureGrace}
 	return slices.Concat(slices.Sorted(maps.Keys(protocol.Signatures)), named, protocol.SettingFeatures())
 }
 
@@ -217,6 +217,9 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 		replaced.end(ending{reason: "the client has given up its session", keeps: true, replaced: true})
 		await(replaced.gone, replaceTimeout) // so that the client can declare its exclusive queues again
 	}
+	if s.sendsAway(local) {
+		return nil, errtext.Errorf("the server is not ready: %s", s.backend.Health().WhyNotReady)
+	}
 	limited := s.servesOnlyOperator(hello)
 	if !limited {
 		if err := s.canServe(hello.NeedsReady); err != nil {
@@ -255,6 +258,9 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	}
 	return c, nil
 }
+
+// sendsAway reports whether a client must connect again, because its address is about to lead to the broker that has taken the bucket.
+func (s *Server) sendsAway(local bool) bool { return !local && s.backend.Traits().Standby }
 
 func (s *Server) canServe(needsReady bool) error {
 	if h := s.backend.Health(); !h.Live || needsReady && !h.Ready {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
@@ -226,6 +227,10 @@ func (c *session) started() {
 
 // Published implements backend.Outcome.
 func (r *request) Published(accepted model.Acceptance, err error) {
+	if errors.Is(err, engine.ErrStorage) && r.s.sendsAway(r.s.local) { // Without an answer the client sends it to the next server.
+		r.s.endCutOff()
+		return
+	}
 	if err != nil {
 		r.s.mu.Lock()
 		why := r.cancelled
