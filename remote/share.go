@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/server/accept"
 	"github.com/boursemq/bourse/remote/internal/client"
 )
 
@@ -72,7 +73,7 @@ type sharer struct {
 	opts      bourse.Options
 	dir       *sharedDir
 	log       *slog.Logger
-	sockets   backend.Sockets               // nil except in tests
+	sockets   accept.Sockets                // nil except in tests
 	owned     atomic.Pointer[bourse.Broker] // after a takeover
 	joined    atomic.Bool                   // Share has returned
 	gone      atomic.Bool                   // the last attempt ended with errDirGone
@@ -84,7 +85,7 @@ func join(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &sharer{opts: opts, dir: dir, log: logging.Detach(opts.Logger), sockets: backend.SocketsOf(ctx)}
+	g := &sharer{opts: opts, dir: dir, log: logging.Detach(opts.Logger), sockets: accept.SocketsOf(ctx)}
 	defer logging.Flush(g.log)
 	socket := []client.Target{{Name: filepath.Join(opts.Dir, socketName), Dial: g.dial}}
 	b, err := connect(ctx, client.Config{
@@ -129,7 +130,7 @@ func (g *sharer) takeOver(ctx context.Context) (retryNow bool, err error) {
 	if g.joined.Load() { // A process that is starting asks for the bucket, as it would without the others.
 		ctx = backend.ForTakeover(ctx)
 	}
-	b, err := openAsOwner(backend.WithSockets(ctx, g.sockets), opts)
+	b, err := openAsOwner(accept.WithSockets(ctx, g.sockets), opts)
 	switch {
 	case errors.Is(err, bourse.ErrDirInUse):
 		return false, nil
@@ -178,7 +179,7 @@ func openAsOwner(ctx context.Context, opts bourse.Options) (*bourse.Broker, erro
 	}
 	srv, err := NewServer(b, ServerOptions{})
 	var l net.Listener
-	if sockets := backend.SocketsOf(ctx); err == nil && sockets != nil {
+	if sockets := accept.SocketsOf(ctx); err == nil && sockets != nil {
 		l = sockets.Listen(opts.Dir)
 	} else if err == nil {
 		l, err = listenIn(opts.Dir, func() { relock(b) })

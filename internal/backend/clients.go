@@ -3,7 +3,6 @@ package backend
 import (
 	"context"
 	"maps"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -184,25 +183,6 @@ func ForTakeover(ctx context.Context) context.Context {
 
 // IsTakeover reports whether ctx comes from ForTakeover.
 func IsTakeover(ctx context.Context) bool { return ctx.Value(takeoverKey{}) != nil }
-
-// Sockets stands in for the sockets of shared directories, for tests in virtual time.
-type Sockets interface {
-	Listen(dir string) net.Listener
-	Dial(ctx context.Context, dir string) (net.Conn, error)
-}
-
-type socketsKey struct{}
-
-// WithSockets returns a context with which remote.Share uses s. It may be nil.
-func WithSockets(ctx context.Context, s Sockets) context.Context {
-	return context.WithValue(ctx, socketsKey{}, s)
-}
-
-// SocketsOf returns the argument of WithSockets, or nil.
-func SocketsOf(ctx context.Context) Sockets {
-	s, _ := ctx.Value(socketsKey{}).(Sockets)
-	return s
-}
 
 type operatorKey struct{}
 

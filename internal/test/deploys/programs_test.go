@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/server/accept"
 	"github.com/boursemq/bourse/internal/server/deployment"
 	"github.com/boursemq/bourse/internal/test/remotetest"
 	"github.com/boursemq/bourse/remote"
@@ -101,7 +101,7 @@ func runServe(in *instance) error {
 		return err
 	}
 	defer func() { _ = root.Shutdown(context.Background()) }()
-	d, err := deployment.Open(backend.WithSockets(in.ctx, in.sockets), config, root, deployment.Options{Broker: opts, Passwordless: true})
+	d, err := deployment.Open(accept.WithSockets(in.ctx, in.sockets), config, root, deployment.Options{Broker: opts, Passwordless: true})
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (in *instance) listen(b *bourse.Broker, opts remote.ServerOptions) error {
 }
 
 func (in *instance) share(opts bourse.Options) (*bourse.Broker, error) {
-	return remote.Share(backend.WithSockets(in.ctx, in.sockets), opts)
+	return remote.Share(accept.WithSockets(in.ctx, in.sockets), opts)
 }
 
 // unixSockets has the sockets of an instance's directories, since virtual time stands still while a goroutine waits on a real one.
