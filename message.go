@@ -83,8 +83,9 @@ type Message struct {
 	// compression. The broker never modifies the slices, Headers or Retry of a message, and does not retain them after Publish returns or
 	// the Confirm is done.
 	Body []byte
-	// Properties is metadata of another protocol, at most MaxPropertyBytes. The broker never reads it, and keeps it through dead-lettering,
-	// Edit and Replay. Package amqp stores the properties of AMQP here.
+	// Properties is metadata of another protocol, at most MaxPropertyBytes. It stays unchanged through dead-lettering, Edit and Replay.
+	// Package amqp stores the properties of AMQP here. The broker reads only that format: exchanges route and delay a message by the
+	// headers and properties in it, and packages remote and admin check its user-id.
 	Properties []byte
 	// MoreKeys are further routing keys, at most MaxMoreKeys. Each exchange on the way matches all keys, and a queue gets one copy. A dead
 	// letter is routed by them again, unless DeadLetter replaces its key. A Schedule and the step of a flow cannot have them.

@@ -15,8 +15,19 @@ import (
 
 // Queue declares a queue, which stores messages until they are acked. The zero value of each field selects its default. For background
 // jobs, start from JobQueue.
+//
+// Only Name is required. Most programs need no more than five other fields:
+//
+//   - Retry is the backoff after a failure. Without one, a failed message is retried at once.
+//   - MaxRetries is how often a message is retried before it becomes a dead letter.
+//   - DeadLetter is where dead letters go.
+//   - AckDeadline is how long a consumer may take for a message.
+//   - MaxMessages limits the backlog.
 type Queue struct {
 	Name string
+
+	// --- Priorities ---
+
 	// Priorities is the number of priority levels, from 1 (the default) to MaxPriorities. A message with priority p waits at level min(p,
 	// Priorities-1). The highest level is delivered first.
 	Priorities int
@@ -25,6 +36,9 @@ type Queue struct {
 	// BumpOnRedelivery raises a message by one level, up to the highest, with each retry. It is ordered by arrival within the new level.
 	// Message.Priority, which a dead-letter queue uses, does not change.
 	BumpOnRedelivery bool
+
+	// --- Length limits ---
+
 	// MaxMessages limits the queue length: the number of ready, delayed and dying messages. Unacked messages do not count, and can be
 	// requeued even if the queue is full. Nor do suspended jobs of package durable. The default is no limit.
 	MaxMessages int64
@@ -33,6 +47,9 @@ type Queue struct {
 	MaxBytes int64
 	// Overflow determines what happens to a publish when the queue is full. The default is RejectPublish.
 	Overflow Overflow
+
+	// --- Retries and time limits ---
+
 	// MaxRetries is the retry limit: failure number MaxRetries+1 dead-letters the message. The default is DefaultRetries. See also NoRetry
 	// and NoLimit.
 	MaxRetries int
@@ -43,18 +60,7 @@ type Queue struct {
 	// The message dies at crash number MaxCrashes, or at the first later one in which it was the only suspect of its process, apart from
 	// those that had been running a hundred times as long. It is parked even with DeadLetter.Discard, and never dies of crashes if its
 	// MaxRetries is NoLimit. The value is 3 to 255, and 6 in a JobQueue. With the default, or with NoLimit, only MaxRetries ends such a
-	// message.
-	//
-	// A suspect waits for the running one of its process for at most 100 ms after two crashes, and ten times as long after each further
-	// crash, up to a day. Of the two, the one with fewer crashes decides. Each time that passes without a crash, twice as many suspects may
-	// run. Each Broker, and each client of package remote, counts as one process.
-	//
-	// The release itself may be what crashes. So with a backoff, a process starts suspects only from 30 seconds after its first consumer.
-	// A worker that has had to leave suspects waiting, and has closed its broker within a minute, starts them at once in its next run.
-	//
-	// Without a backoff a suspect keeps its place, and the messages that were prefetched behind it wait too. Their ack deadlines begin
-	// again when it starts. So it waits at most 10 seconds for each suspect before it, unless one of the two is in its last three attempts
-	// or about to reach MaxCrashes. If the wait then exceeds 2 minutes, other messages pass it, except those of its message group.
+	// message. The comment of JobQueue says when suspects start.
 	MaxCrashes int
 	// Retry is the backoff before each retry. The default is none, so even a short outage of a handler's dependency uses up MaxRetries.
 	// Options.Logger then gets one warning for the queue. DefaultBackoff outlasts an outage of half an hour, and the backoff of JobQueue
@@ -67,6 +73,9 @@ type Queue struct {
 	// dead-lettered if DeadLetter has an Exchange or RoutingKey, and otherwise dropped and counted. A job of package durable does not
 	// expire once it has started.
 	TTL time.Duration
+
+	// --- Order and pace of deliveries ---
+
 	// GroupConcurrency is how many messages of one Message.GroupID may be unacked or in backoff at once: 1 (the default) to
 	// MaxGroupConcurrency, or NoLimit. Above 1, a group's messages still start in order. With NoLimit, groups are only served round-robin.
 	GroupConcurrency int
@@ -79,6 +88,9 @@ type Queue struct {
 	SingleActiveConsumer bool
 	// Rate limits the delivery rate. The default is no limit.
 	Rate Rate
+
+	// --- Dead letters, duplicates and durability ---
+
 	// DeadLetter determines where dead letters go. The default is ParkingQueue.
 	DeadLetter DeadLetter
 	// Dedup enables deduplication by Message.ID. It is off by default.
@@ -89,6 +101,9 @@ type Queue struct {
 	Transient bool
 	// Inbox enables Broker.InboxContext for idempotent consumers. It is off by default.
 	Inbox InboxMemory
+
+	// --- Lifetime of the queue ---
+
 	// Expires deletes the queue, as Delete does, after it has been unused for this long, at most MaxDelay. The default is never.
 	//
 	// A queue is in use while it has a subscription. Get, Declare and an Update that changes the queue restart the timer; publishes and
@@ -108,13 +123,22 @@ type Queue struct {
 	// The queue must be Transient, and is deleted when its Broker closes or crashes. In a cluster it is deleted when its node's session
 	// ends, which also happens after about half a lease without a quorum.
 	Exclusive bool
+
+	// --- Transactions ---
+
 	// AtomicSet is an arbitrary name of up to MaxNameBytes. In a cluster, queues with the same AtomicSet share a log, which PublishAtomic
 	// and AckAndPublish require. It has no effect in a single process, where all durable queues share one log. It cannot be updated.
 	AtomicSet string
+
+	// --- Records of jobs ---
+
 	// Status indexes the queue's messages by ID and retains their outcomes, for Broker.Status. It is off by default.
 	Status StatusMemory
 	// History keeps the attempts of each job, and the finished jobs, for Broker.Job and Broker.Jobs. It is off by default.
 	History History
+
+	// --- Sharding ---
+
 	// Shards partitions the queue into 1 to MaxShards queues behind one name. In a cluster they go to different Raft groups, whose leaders
 	// are spread over the nodes. The default, 0, is an ordinary queue. It cannot be updated, because keys would move.
 	//
@@ -127,6 +151,9 @@ type Queue struct {
 	// All other settings apply per shard, including limits, Rate, Concurrency, priorities and SingleActiveConsumer. Transient, Expires and
 	// AtomicSet are not allowed, and Name is limited to MaxShardedName bytes.
 	Shards int
+
+	// --- Limits on running jobs and on message groups ---
+
 	// Concurrency limits the number of unacked messages, across all subscriptions, Get calls, processes and nodes: 0 (no limit) to
 	// 2,147,483,647. Prefetched messages count. A message stops counting when it is settled, misses its ack deadline or is cancelled, even
 	// if its handler is still running. While the limit is reached, Get returns ErrHeldBack and messages with a TTL of NoWait expire.
@@ -156,6 +183,9 @@ type Queue struct {
 	// failing jobs do not block the healthy ones of their group. Later messages then overtake it, and it goes to the front of its group
 	// when its delay is over. An update does not affect the delays that have begun.
 	BackoffFreesGroup bool
+
+	// --- Replication ---
+
 	// Replicas is the minimum number of cluster nodes that store the queue: 1, 3 or 5. 0 selects the cluster's default, which
 	// ClusterStats.Replicas shows. Unless it is configured, that default follows from replicate.Config.Expect: every node below 3, then 3,
 	// and 5 from 5 on. A cluster with fixed members stores every queue on every node.
@@ -164,6 +194,9 @@ type Queue struct {
 	// since queues share Raft groups. With 1, the loss of a disk loses the queue's messages. A single process accepts the setting and
 	// stores one copy, so that tests can use the declarations of production.
 	Replicas int
+
+	// --- Compatibility with RabbitMQ ---
+
 	// DeleteOnCancel is AutoDelete for a durable queue: it is deleted, with all its messages, when its last consumer leaves by
 	// Subscription.Cancel. A consumer that ends in any other way, such as by Close, a shutdown or a crash, leaves the queue in place.
 	DeleteOnCancel bool
@@ -223,6 +256,22 @@ type Queue struct {
 // any value in Declare and CheckContext, and change nothing in Reconcile. "Off" has a value of its own, and Update sets any value. If
 // the server or a member of the cluster is too old for the setting, the queue goes without it. Declare and Reconcile log a warning for
 // a queue that has neither History nor MaxCrashes.
+//
+// # When suspects start
+//
+// A crash does not show which of the running jobs has caused it. So in any queue with MaxCrashes, a process starts its suspects one at a
+// time. Each Broker, and each client of package remote, counts as one process.
+//
+// A long job must not hold up the next suspect forever. That waits for at most 100 ms after two crashes, and ten times as long after each
+// further crash, up to a day. The count is that of the running or of the waiting suspect, whichever is lower. Each time that this wait
+// passes without a crash, twice as many suspects may run.
+//
+// The release itself may be what crashes. So with a backoff, a process starts suspects only from 30 seconds after its first consumer. A
+// worker that has had to leave suspects waiting, and has closed its broker within a minute, starts them at once in its next run.
+//
+// Without a backoff a suspect keeps its place, and the messages that were prefetched behind it wait too. Their ack deadlines begin again
+// when it starts. So it waits at most 10 seconds for each suspect before it, unless one of the two is in its last three attempts or about
+// to reach MaxCrashes. If the wait then exceeds 2 minutes, other messages pass it, except those of its message group.
 func JobQueue(name string) Queue {
 	// Declare compares these two values, so changing them would stop programs from starting. New ones go into model.QueueSettings.
 	q := Queue{Name: name, MaxRetries: DefaultRetries, Retry: Backoff{Min: time.Second, Max: 24 * time.Hour, Jitter: 0.2}}
