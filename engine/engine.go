@@ -94,11 +94,33 @@ type Follower interface {
 
 // Proposal is a command submitted to a Log.
 //
-// A proposal may also have the method CanWait() bool. If that returns true, nothing waits for the command, and a Log may hold it back for
-// some milliseconds to commit it together with later ones. The order of commands must not change.
+// # Optional methods
 //
-// It may also have the method AppendHead(dst []byte) (head, body []byte), which a Log may call in place of AppendTo. The command is then
-// what that has appended, followed by body, which stays valid until Propose returns or Done is called.
+// A proposal may have the following methods, which a Log finds by type assertions. One that is missing counts as false, or as no limit. A
+// custom engine may ignore all of them. Both built-in engines use these:
+//
+//   - Patience() context.Context limits how long Propose waits for room in the log; nil is no limit. Without it, a caller cannot give up
+//     while the disk does not respond. See storage.Impatient.
+//   - Frees() bool reports that the command frees space, or must not be refused. A full disk refuses every other durable command. See
+//     storage.Freer.
+//   - Moves() bool reports that the command copies a message whose original is removed next. A disk that is low on space still takes it,
+//     and a full one does not. See storage.Mover.
+//
+// The engine of a single process also uses these:
+//
+//   - Early() bool reports that the command need not keep in step with the fsyncs, so that it holds up no ack behind it. A durable command
+//     is then applied before its fsync, and only its Done waits. It must have no effect that a user could rely on, other than through the
+//     messages that it stores. The Done of any other command does not wait for the fsyncs of earlier commands.
+//   - Wakes() bool reports that Done wakes a publisher. The engine yields to the publishers after it has woken many.
+//   - Seal(data []byte) fills in the bytes that AppendTo has reserved, just before they are written. One command can so collect all that
+//     happens during the previous write. See storage.Sealer.
+//
+// A cluster also uses these:
+//
+//   - CanWait() bool reports that nothing waits for the command. A Log may then hold it back for some milliseconds, to commit it together
+//     with later ones. The order of commands must not change.
+//   - AppendHead(dst []byte) (head, body []byte) may be called in place of AppendTo, and saves a copy of a large body. The command is then
+//     what it has appended, followed by body, which stays valid until Propose returns or Done is called.
 type Proposal interface {
 	// AppendTo appends the encoded command to dst. It is called once, inside Propose.
 	AppendTo(dst []byte) []byte

@@ -99,7 +99,7 @@ const applyBatch = 64
 // a Go scheduler P, which holds 256 goroutines.
 const wakeBatch = 192
 
-// Waker is a proposal whose Done may wake a publisher. The engine yields to publishers after it has woken many.
+// Waker is a proposal whose Done may wake a publisher; see engine.Proposal.
 type Waker interface {
 	engine.Proposal
 	Wakes() bool

@@ -22,10 +22,7 @@ import (
 // The log on disk is the same either way, and so is its replay. A power cut loses a suffix of the log, so it never keeps an ack and loses a
 // command that was applied before it.
 
-// Early is a proposal that need not keep in step with the fsyncs.
-//
-// If it is durable, it may be applied before its fsync, and only its Done waits for that. It must then have no effect that a user could
-// rely on, other than through the messages that it stores. If it is not durable, its Done does not wait for the fsyncs of earlier commands.
+// Early is a proposal that need not keep in step with the fsyncs. engine.Proposal has the conditions.
 type Early interface {
 	engine.Proposal
 	Early() bool

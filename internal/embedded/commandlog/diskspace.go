@@ -75,8 +75,8 @@ const historyTimeout = 10 * time.Second
 // again.
 func (l *Log) awaitHistory(p engine.Proposal) bool {
 	h := &l.env.History
-	caller, waits := p.(interface{ Patience() context.Context })
-	if freer, ok := p.(interface{ Frees() bool }); ok && freer.Frees() { // it may be the erasure itself
+	caller, waits := p.(storage.Impatient)
+	if freer, ok := p.(storage.Freer); ok && freer.Frees() { // it may be the erasure itself
 		return false
 	}
 	if !waits || !h.TakesDisk() {

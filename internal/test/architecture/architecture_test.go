@@ -212,6 +212,11 @@ func TestArchitecture(t *testing.T) {
 			}
 		})
 	}
+	t.Run("proposals", func(t *testing.T) {
+		for _, finding := range checkProposals(files, proposals) {
+			t.Error(finding)
+		}
+	})
 	t.Run("linked modules", func(t *testing.T) {
 		for _, pkg := range []string{".", "./engine/enginetest"} {
 			for _, m := range linkedBy(t, pkg) {
