@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/base64"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,7 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin/internal/apierror"
 	"github.com/boursemq/bourse/admin/internal/apijson"
-	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/jobs/orphan"
 	"github.com/boursemq/bourse/internal/outbound"
 )
@@ -31,38 +30,24 @@ const (
 )
 
 type messageJSON struct {
-	Ref          string          `json:"ref"`
-	Seq          uint64          `json:"seq,string"`
-	State        string          `json:"state"`
-	Waiting      string          `json:"waiting,omitempty"`
-	MessageID    string          `json:"message_id"`
-	Kind         string          `json:"kind,omitempty"`
-	Shard        string          `json:"shard,omitempty"`
-	Flow         string          `json:"flow,omitempty"`
-	Step         string          `json:"step,omitempty"`
-	Orphan       orphan.Reason   `json:"orphan,omitempty"`
-	Exchange     string          `json:"exchange"`
-	RoutingKey   string          `json:"routing_key"`
-	MoreKeys     []string        `json:"more_keys,omitempty"`
-	Priority     uint8           `json:"priority"`
-	Level        int             `json:"level"`
-	DeliveryMode string          `json:"delivery_mode"`
-	GroupID      string          `json:"group_id,omitempty"`
-	Timestamp    apijson.Time    `json:"timestamp,omitzero"`
-	Expiration   *apijson.Millis `json:"expiration_ms,omitempty"`
-	Timeout      apijson.Millis  `json:"timeout_ms,omitempty"`
-	EnqueuedAt   apijson.Time    `json:"enqueued_at"`
-	Age          apijson.Millis  `json:"age_ms"`
-	ReadyAt      apijson.Time    `json:"ready_at,omitzero"`
-	ExpiresAt    apijson.Time    `json:"expires_at,omitzero"`
-	Deliveries   int             `json:"deliveries"`
-	Failures     int             `json:"failures"`
+	Ref          string         `json:"ref"`
+	Seq          uint64         `json:"seq,string"`
+	State        string         `json:"state"`
+	Waiting      string         `json:"waiting,omitempty"`
+	Shard        string         `json:"shard,omitempty"`
+	Orphan       orphan.Reason  `json:"orphan,omitempty"`
+	Level        int            `json:"level"`
+	DeliveryMode string         `json:"delivery_mode"`
+	EnqueuedAt   apijson.Time   `json:"enqueued_at"`
+	Age          apijson.Millis `json:"age_ms"`
+	ReadyAt      apijson.Time   `json:"ready_at,omitzero"`
+	ExpiresAt    apijson.Time   `json:"expires_at,omitzero"`
+	Deliveries   int            `json:"deliveries"`
+	Failures     int            `json:"failures"`
 
-	MaxRetries *int           `json:"max_retries,omitempty"`
-	Retry      *apijson.Retry `json:"retry,omitempty"`
-	Progress   *progressJSON  `json:"progress,omitempty"`
-	LastEntry  *entryJSON     `json:"last_entry,omitempty"`
-	Journal    []entryJSON    `json:"journal,omitempty"` // not in a list
+	Progress  *progressJSON `json:"progress,omitempty"`
+	LastEntry *entryJSON    `json:"last_entry,omitempty"`
+	Journal   []entryJSON   `json:"journal,omitempty"` // not in a list
 
 	LastError       string `json:"last_error,omitempty"`
 	LastErrorBase64 string `json:"last_error_base64,omitempty"`
@@ -76,16 +61,9 @@ type messageJSON struct {
 	Note       string       `json:"note,omitempty"`
 	NoteBase64 string       `json:"note_base64,omitempty"`
 
-	Headers     map[string]any    `json:"headers,omitempty"`
-	HeaderTypes map[string]string `json:"header_types,omitempty"`
-	Properties  string            `json:"properties_base64,omitempty"`
-	Deaths      []deathJSON       `json:"deaths,omitempty"`
-
-	BodySize      int    `json:"body_size"`
-	Body          string `json:"body,omitempty"`
-	BodyBase64    string `json:"body_base64,omitempty"`
-	BodyTruncated bool   `json:"body_truncated,omitempty"`
-	Error         string `json:"error,omitempty"`
+	Deaths []deathJSON `json:"deaths,omitempty"`
+	storedJSON
+	Error string `json:"error,omitempty"`
 }
 
 type deathJSON struct {
@@ -104,27 +82,15 @@ type deathJSON struct {
 // messageToJSON converts m, with up to preview bytes of its body. unreadable is the error that Browse returned with m, if any.
 func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
 	j := &messageJSON{
-		Ref: m.Token(), Seq: m.Seq, State: m.State.String(), MessageID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
-		Priority: m.Priority, Level: m.Level, DeliveryMode: deliveryModeToJSON(&m.Message), GroupID: m.GroupID,
-		Timestamp: apijson.Time(m.Timestamp), Expiration: apijson.EncodeTTL(m.TTL), Timeout: apijson.Millis(m.Timeout),
-		EnqueuedAt: apijson.Time(m.EnqueuedAt),
-		Age:        apijson.Age(now.Sub(m.EnqueuedAt)), ReadyAt: apijson.Time(m.ReadyAt), ExpiresAt: apijson.Time(m.ExpiresAt),
-		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: apijson.Time(m.Deadline),
-		DiedAt: apijson.Time(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
-		Kind: kindOf(&m.Message), Shard: m.Shard, Progress: progressToJSON(m.Progress), MoreKeys: m.MoreKeys,
-		Properties: base64.StdEncoding.EncodeToString(m.Properties), LastEntry: lastEntryToJSON(m.Journal),
-	}
-	j.MaxRetries = apijson.EncodeRetries(m.MaxRetries)
-	j.Retry = apijson.EncodeBackoff(m.Retry)
-	if id, step, ok := flow.Of(m.Message); ok {
-		j.Flow = id
-		j.Step = step
+		Ref: m.Token(), Seq: m.Seq, State: m.State.String(), Waiting: waitOf(m), Shard: m.Shard, Level: m.Level,
+		DeliveryMode: deliveryModeToJSON(&m.Message), EnqueuedAt: apijson.Time(m.EnqueuedAt), Age: apijson.Age(now.Sub(m.EnqueuedAt)),
+		ReadyAt: apijson.Time(m.ReadyAt), ExpiresAt: apijson.Time(m.ExpiresAt), Deliveries: m.Deliveries, Failures: m.Failures,
+		Progress: progressToJSON(m.Progress), LastEntry: lastEntryToJSON(m.Journal), Consumer: m.Holder, Tag: m.Tag,
+		Deadline: apijson.Time(m.Deadline), DiedAt: apijson.Time(m.DiedAt), Reason: m.Reason, Deaths: deathsToJSON(m.Deaths),
+		storedJSON: storedToJSON(&m.Message, preview),
 	}
 	j.Note, j.NoteBase64 = apijson.TextOrBase64([]byte(m.Note))
 	j.LastError, j.LastErrorBase64 = apijson.TextOrBase64([]byte(m.LastError))
-	j.Headers, j.HeaderTypes = apijson.EncodeHeaders(m.Headers)
-	j.Body, j.BodyBase64 = apijson.TextOrBase64(previewOfBody(m.Body, preview))
-	j.Deaths = deathsToJSON(m.Deaths)
 	if unreadable != nil {
 		j.Error = apierror.From(unreadable).Message
 	}
@@ -199,21 +165,9 @@ func (s *server) scan(
 
 // bytesOfMessage returns the approximate size of m.
 func bytesOfMessage(m *bourse.Browsed) int {
-	n := len(m.Body) + len(m.Properties)
-	for _, key := range m.MoreKeys {
-		n += len(key)
-	}
+	n := backend.MessageOf(&m.Message).Size()
 	for i := range m.Journal {
 		n += len(m.Journal[i].Name) + len(m.Journal[i].Value)
-	}
-	for name, value := range m.Headers {
-		n += len(name)
-		switch v := value.(type) {
-		case string:
-			n += len(v)
-		case []byte:
-			n += len(v)
-		}
 	}
 	return n
 }

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"cmp"
-	"encoding/base64"
 	"errors"
 	"slices"
 	"time"
@@ -15,26 +14,15 @@ import (
 
 // publishJSON is the JSON form of a bourse.Message that is to be published.
 type publishJSON struct {
-	Exchange     string            `json:"exchange"`
-	RoutingKey   string            `json:"routing_key"`
-	MoreKeys     []string          `json:"more_keys,omitempty"`
-	Mandatory    bool              `json:"mandatory,omitempty"`
-	MessageID    string            `json:"message_id,omitempty"`
-	Priority     uint8             `json:"priority,omitempty"`
-	DeliveryMode string            `json:"delivery_mode"`
-	GroupID      string            `json:"group_id,omitempty"`
-	Expiration   *apijson.Millis   `json:"expiration_ms,omitempty"`
-	Timeout      apijson.Millis    `json:"timeout_ms,omitempty"`
-	MaxRetries   *int              `json:"max_retries,omitempty"`
-	Retry        *apijson.Retry    `json:"retry,omitempty"`
-	Delay        apijson.Millis    `json:"delay_ms,omitempty"`
-	DeliverAt    apijson.Time      `json:"deliver_at,omitzero"`
-	Timestamp    apijson.Time      `json:"timestamp,omitzero"`
-	Headers      map[string]any    `json:"headers,omitempty"`
-	HeaderTypes  map[string]string `json:"header_types,omitempty"`
-	Properties   string            `json:"properties_base64,omitempty" size:"request"`
-	Body         *string           `json:"body,omitempty" size:"request"`
-	BodyBase64   *string           `json:"body_base64,omitempty" size:"request"`
+	fieldsJSON
+	Mandatory    bool           `json:"mandatory,omitempty"`
+	MessageID    string         `json:"message_id,omitempty"`
+	Priority     uint8          `json:"priority,omitempty"`
+	DeliveryMode string         `json:"delivery_mode"`
+	Delay        apijson.Millis `json:"delay_ms,omitempty"`
+	DeliverAt    apijson.Time   `json:"deliver_at,omitzero"`
+	Body         *string        `json:"body,omitempty" size:"request"`
+	BodyBase64   *string        `json:"body_base64,omitempty" size:"request"`
 }
 
 var deliveryModesInJSON = []string{"persistent", "transient"}
@@ -48,13 +36,7 @@ func deliveryModeToJSON(m *bourse.Message) string {
 
 // publishToJSON converts the message of a schedule, and only the fields that such a message can have.
 func publishToJSON(m *bourse.Message) publishJSON {
-	j := publishJSON{
-		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Priority: m.Priority, DeliveryMode: deliveryModeToJSON(m), GroupID: m.GroupID,
-		Expiration: apijson.EncodeTTL(m.TTL), Timeout: apijson.Millis(m.Timeout), MaxRetries: apijson.EncodeRetries(m.MaxRetries),
-		Retry:      apijson.EncodeBackoff(m.Retry),
-		Properties: base64.StdEncoding.EncodeToString(m.Properties),
-	}
-	j.Headers, j.HeaderTypes = apijson.EncodeHeaders(m.Headers)
+	j := publishJSON{fieldsJSON: fieldsToJSON(m), Priority: m.Priority, DeliveryMode: deliveryModeToJSON(m)}
 	if text, encoded := apijson.TextOrBase64(m.Body); encoded != "" {
 		j.BodyBase64 = &encoded
 	} else {
@@ -65,16 +47,16 @@ func publishToJSON(m *bourse.Message) publishJSON {
 
 func (j *publishJSON) message() (bourse.Message, error) {
 	mode, wrongMode := apijson.IndexOfName("delivery_mode", cmp.Or(j.DeliveryMode, deliveryModesInJSON[0]), deliveryModesInJSON)
-	headers, wrongHeaders := apijson.DecodeHeaders(j.Headers, j.HeaderTypes)
+	m, wrongFields := j.decode()
 	body, wrongBody := apijson.DecodeBody(j.Body, j.BodyBase64)
-	properties, wrongProperties := apijson.DecodeBase64("properties_base64", j.Properties)
-	retries, wrongRetries := apijson.DecodeRetries(j.MaxRetries)
-	return bourse.Message{
-		Exchange: j.Exchange, RoutingKey: j.RoutingKey, Mandatory: j.Mandatory, ID: j.MessageID, Priority: j.Priority,
-		Transient: mode == 1, GroupID: j.GroupID, TTL: apijson.DecodeTTL(j.Expiration), Delay: time.Duration(j.Delay),
-		DeliverAt: time.Time(j.DeliverAt), Timestamp: time.Time(j.Timestamp), Timeout: time.Duration(j.Timeout), Headers: headers,
-		Body: body, MaxRetries: retries, Retry: j.Retry.Backoff(), Properties: properties, MoreKeys: j.MoreKeys,
-	}, cmp.Or(wrongMode, wrongHeaders, wrongBody, wrongProperties, wrongRetries)
+	m.Mandatory = j.Mandatory
+	m.ID = j.MessageID
+	m.Priority = j.Priority
+	m.Transient = mode == 1
+	m.Delay = time.Duration(j.Delay)
+	m.DeliverAt = time.Time(j.DeliverAt)
+	m.Body = body
+	return m, cmp.Or(wrongMode, wrongFields, wrongBody)
 }
 
 // refuseNullBody rejects a null body, so that a value that the client failed to set does not become an empty body. prefix is the path of j

@@ -72,7 +72,7 @@ func (s *server) listSchedules(r *request) (any, error) {
 		m.BodyBase64 = nil
 		m.Properties = ""
 		if viewOf(r.Request).Reads != nil {
-			*m = publishJSON{Exchange: m.Exchange, RoutingKey: m.RoutingKey, DeliveryMode: m.DeliveryMode}
+			*m = publishJSON{fieldsJSON: fieldsJSON{Exchange: m.Exchange, RoutingKey: m.RoutingKey}, DeliveryMode: m.DeliveryMode}
 		}
 	}
 	return struct {

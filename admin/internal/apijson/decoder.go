@@ -166,10 +166,11 @@ func (e UnknownFieldError) Unwrap() error { return e.error }
 // fields reads an object into a struct. Like encoding/json it ignores the case of keys, so that a Go client may send a struct without tags.
 func (d *decoder) fields(v reflect.Value, of string) error {
 	var given []string
+	fields := reflect.VisibleFields(v.Type()) // with those of embedded structs
 	return d.members(func(key string, _ bool) error {
-		for f, member := range v.Fields() {
+		for _, f := range fields {
 			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if !strings.EqualFold(name, key) {
+			if name == "" || !strings.EqualFold(name, key) {
 				continue
 			}
 			field := strings.TrimPrefix(of+"."+name, ".")
@@ -177,6 +178,7 @@ func (d *decoder) fields(v reflect.Value, of string) error {
 				return apierror.Invalid(field, "is given twice")
 			}
 			given = append(given, name)
+			member := v.FieldByIndex(f.Index)
 			if f.Tag.Get("size") == "request" {
 				return d.value(member, field, MaxMessageRequestBytes)
 			}
