@@ -52,7 +52,10 @@ type dumpLine struct {
 	Level       int               `json:"level"`
 	GroupID     string            `json:"group_id,omitempty"`
 	Timestamp   time.Time         `json:"timestamp,omitzero"`
+	Expiration  *float64          `json:"expiration_ms,omitempty"`
 	TimeoutMS   float64           `json:"timeout_ms,omitempty"`
+	MaxRetries  *int              `json:"max_retries,omitempty"`
+	Retry       *dumpBackoff      `json:"retry,omitempty"`
 	EnqueuedAt  time.Time         `json:"enqueued_at"`
 	ReadyAt     time.Time         `json:"ready_at,omitzero"`
 	ExpiresAt   time.Time         `json:"expires_at,omitzero"`
@@ -73,6 +76,35 @@ type dumpLine struct {
 	Error       string            `json:"error,omitempty"`
 }
 
+// dumpBackoff is a bourse.Backoff with the keys of the HTTP API.
+type dumpBackoff struct {
+	Min    float64   `json:"min_ms,omitempty"`
+	Max    float64   `json:"max_ms,omitempty"`
+	Factor float64   `json:"factor,omitempty"`
+	Pauses []float64 `json:"pauses_ms,omitempty"`
+	Jitter float64   `json:"jitter,omitempty"`
+}
+
+func inMillis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+// setOverrides adds what m has in place of the settings of its queue. As in the HTTP API, NoWait and NoRetry are 0.
+func (line *dumpLine) setOverrides(m *bourse.Message) {
+	if m.TTL != 0 {
+		line.Expiration = new(inMillis(max(0, m.TTL)))
+	}
+	if m.MaxRetries == bourse.NoRetry {
+		line.MaxRetries = new(0)
+	} else if m.MaxRetries != 0 {
+		line.MaxRetries = new(m.MaxRetries)
+	}
+	if b := m.Retry; b != nil {
+		line.Retry = &dumpBackoff{Min: inMillis(b.Min), Max: inMillis(b.Max), Factor: b.Factor, Jitter: b.Jitter}
+		for _, pause := range b.Pauses {
+			line.Retry.Pauses = append(line.Retry.Pauses, inMillis(pause))
+		}
+	}
+}
+
 // death is a bourse.Death whose Note may be in Base64.
 type death struct {
 	bourse.Death
@@ -84,8 +116,9 @@ func lineOf(m *bourse.Browsed, err error) dumpLine {
 		Queue: m.Queue, Seq: m.Seq, State: m.State.String(), ID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey, Level: m.Level,
 		GroupID: m.GroupID, EnqueuedAt: m.EnqueuedAt, ReadyAt: m.ReadyAt, ExpiresAt: m.ExpiresAt, Deliveries: m.Deliveries,
 		Failures: m.Failures, Reason: m.Reason, Priority: m.Priority, Timestamp: m.Timestamp,
-		TimeoutMS: float64(m.Timeout) / float64(time.Millisecond), MoreKeys: m.MoreKeys, Properties: m.Properties, Journal: m.Journal,
+		TimeoutMS: inMillis(m.Timeout), MoreKeys: m.MoreKeys, Properties: m.Properties, Journal: m.Journal,
 	}
+	line.setOverrides(&m.Message)
 	line.Note, line.NoteBase64 = text([]byte(m.Note))
 	line.LastError, line.LastBase64 = text([]byte(m.LastError))
 	line.Headers, line.HeaderTypes = headers(m.Headers)

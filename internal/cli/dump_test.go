@@ -44,6 +44,20 @@ func TestDumpLastError(t *testing.T) {
 	}
 }
 
+func TestDumpOverrides(t *testing.T) {
+	backoff := &bourse.Backoff{Min: time.Second, Max: time.Minute, Factor: 3, Jitter: 0.5}
+	for want, m := range map[string]bourse.Message{
+		`"expiration_ms":0,"max_retries":0,`:                             {TTL: bourse.NoWait, MaxRetries: bourse.NoRetry},
+		`"level":0,"max_retries":-1,`:                                    {MaxRetries: bourse.NoLimit},
+		`"retry":{"min_ms":1000,"max_ms":60000,"factor":3,"jitter":0.5}`: {Retry: backoff},
+		`"level":0,"enqueued_at"`:                                        {},
+	} {
+		line, err := json.Marshal(lineOf(&bourse.Browsed{Message: m}, nil))
+		require.NoError(t, err)
+		require.Contains(t, string(line), want)
+	}
+}
+
 func TestPropertiesAndMoreKeysAreShown(t *testing.T) {
 	p := testBroker{t: t, dir: declaredDirectory(t, bourse.Queue{Name: "q"})}
 	p.with(func(b *bourse.Broker) {
