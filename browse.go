@@ -6,7 +6,6 @@ import (
 	"errors"
 	"iter"
 	"reflect"
-	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -332,9 +331,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 			return now.Err
 		}
 		before, m := *messageOf(&now.Message), *messageOf(&now.Message)
-		m.plain().Retry = now.Message.Retry.Clone() // or checkEdit would miss a change
-		m.Properties = slices.Clone(m.Properties)
-		m.MoreKeys = slices.Clone(m.MoreKeys)
+		m.plain().CloneContent() // or checkEdit would miss a change
 		identifying := identity.Keep(nil, m.Headers)
 		var refused error
 		if err := b.guard.Call("the change of an Edit", l.Queue, before.ID, func() { refused = change(&m) }); err != nil {

@@ -318,7 +318,7 @@ func (r *replay) moveAll(ctx context.Context, from string) error {
 			}
 		}
 		r.tried++
-		r.bytes += len(m.Body)
+		r.bytes += m.Message.plain().Size()
 		r.inFlight = append(r.inFlight, m)
 		r.moves <- backend.Revision{Locator: m.Locator.plain(), Ref: m.ref, Message: *m.Message.plain(), Deaths: history(m.Deaths)}
 	}
@@ -408,7 +408,7 @@ func (r *replay) collect() error {
 	m, result := r.inFlight[0], <-r.results
 	r.inFlight[0] = nil
 	r.inFlight = r.inFlight[1:]
-	r.bytes -= len(m.Body)
+	r.bytes -= m.Message.plain().Size()
 	switch {
 	case result.Moved:
 		r.done.Moved++
@@ -464,7 +464,7 @@ func (c *orphanCheck) readAhead(messages iter.Seq2[*Browsed, error]) iter.Seq2[*
 				c.page.Add(step)
 			}
 			if m != nil {
-				bytes += len(m.Body)
+				bytes += m.Message.plain().Size()
 			}
 			_, steps := c.page.Size()
 			if (steps == 0 || len(held) == model.BrowsePage || bytes >= backend.PageBytes) && !flush() {

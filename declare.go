@@ -448,10 +448,10 @@ func declarationOf(d model.Declaration) Declaration {
 	case model.Settings:
 		return queueOf(d)
 	case route.Binding:
-		d.Headers = backend.CloneHeaders(d.Headers)
+		d.Headers = route.CloneHeaders(d.Headers)
 		return Binding(d)
 	case model.Schedule:
-		backend.CloneContent(&d.Message)
+		d.Message.CloneContent()
 		m := *messageOf(&d.Message)
 		return Schedule{
 			Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m,

@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/jobs/collect"
 	"github.com/boursemq/bourse/internal/jobs/pool"
 )
@@ -226,9 +226,7 @@ func (b *Broker) runOne(h *handler, step *collect.Step, a *attempt) {
 }
 
 func clone(m bourse.Message) bourse.Message {
-	m.Headers = maps.Clone(m.Headers)
-	m.Body = slices.Clone(m.Body)
-	m.Properties = slices.Clone(m.Properties)
+	backend.MessageOf(&m).CloneContent()
 	return m
 }
 

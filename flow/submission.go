@@ -62,15 +62,9 @@ func (s *submission) check(step *Step) error {
 
 // size estimates the encoded size of a step in bytes.
 func (step *Step) size() int {
-	m := step.Job.message
-	n := 64 + len(m.Body) + len(m.Properties) + len(m.GroupID) + len(step.Name)
+	n := 64 + len(step.Name) + backend.MessageOf(step.Job.message).Size()
 	for _, name := range step.After {
 		n += 1 + len(name)
-	}
-	for name, v := range m.Headers {
-		text, _ := v.(string)
-		data, _ := v.([]byte)
-		n += 16 + len(name) + len(text) + len(data)
 	}
 	return n
 }

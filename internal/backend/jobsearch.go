@@ -144,7 +144,7 @@ func (j *Job) Finished() JobPosition {
 // Bytes returns about how much memory j takes.
 func (j *Job) Bytes() int {
 	const fixed = 512
-	return fixed + len(j.Message.Body) + len(j.Attempts) + len(j.Result) + len(j.Progress) + len(j.Journal)
+	return fixed + j.Message.Size() + len(j.Attempts) + len(j.Result) + len(j.Progress) + len(j.Journal)
 }
 
 // Figure counts j alone.

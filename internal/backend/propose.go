@@ -1,10 +1,7 @@
 package backend
 
 import (
-	"bytes"
 	"context"
-	"maps"
-	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -125,33 +122,4 @@ func (opts ReconcileOptions) Check() error {
 		return engine.Invalid("ReconcileOptions.VersionKey", "is set without Version")
 	}
 	return nil
-}
-
-// CloneContent replaces all that m shares with its caller by copies.
-func CloneContent(m *model.Message) {
-	m.Body = bytes.Clone(m.Body)
-	m.Properties = bytes.Clone(m.Properties)
-	m.MoreKeys = slices.Clone(m.MoreKeys)
-	m.Headers = CloneHeaders(m.Headers)
-	m.Retry = m.Retry.Clone()
-}
-
-// DropContent removes all references that m shares with its caller, who may then reuse that memory.
-func DropContent(m *model.Message) {
-	m.Body = nil
-	m.Properties = nil
-	m.MoreKeys = nil
-	m.Headers = nil
-	m.Retry = nil
-}
-
-// CloneHeaders copies h and the values in it.
-func CloneHeaders(h map[string]any) map[string]any {
-	h = maps.Clone(h)
-	for name, v := range h {
-		if b, ok := v.([]byte); ok {
-			h[name] = bytes.Clone(b)
-		}
-	}
-	return h
 }

@@ -142,7 +142,7 @@ func (b *Broker) replayWanted(
 			at := backend.Locator{Queue: holder.Name, QueueID: queue, Position: letter.Position}
 			revision := backend.Revision{Locator: at, Ref: letter.Entry.Ref, Message: letter.Message, Deaths: letter.Deaths}
 			moves = append(moves, replayMove{Revision: revision, broker: b, outcome: new(backend.ReplayOutcome), stepQueue: &target})
-			bytes += len(letter.Message.Body)
+			bytes += letter.Message.Size()
 		}
 	}
 	if err := replayAll(ctx, moves); err != nil {

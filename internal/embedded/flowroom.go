@@ -18,7 +18,7 @@ import (
 // read the length at the same time can each fill the room that they have seen.
 
 const (
-	// stepOverheadBytes is an upper estimate of what a stored step has besides its body, properties, names and own headers.
+	// stepOverheadBytes is an upper estimate of what a stored step has besides its names and Message.Size.
 	stepOverheadBytes = 96
 	// maxUnsentSteps is how many steps may be on their way to a queue before it counts as full, whatever its limits.
 	maxUnsentSteps = 4 * backend.MaxAddedSteps
@@ -181,9 +181,8 @@ func (x *addition) countFitting(ctx context.Context, target *blockingTarget) (in
 }
 
 func (x *addition) estimateSize(i int) uint32 {
-	m := &x.given.Messages[i]
-	names := 2*len(x.given.Flow) + len(x.given.Steps[i].Name) + len(m.RoutingKey) + len(m.GroupID)
-	return uint32(stepOverheadBytes + names + len(m.Body) + len(m.Properties) + len(m.EncodedHeaders()))
+	names := 2*len(x.given.Flow) + len(x.given.Steps[i].Name)
+	return uint32(stepOverheadBytes + names + x.given.Messages[i].Size())
 }
 
 // countsUnsentSteps reports whether every node can tell how many steps are on their way to a queue.

@@ -141,7 +141,7 @@ func (p *publication) retry() {
 	p.mu.Lock()
 	abandoned := p.abandoned.Load()
 	if !abandoned {
-		backend.CloneContent(&p.message)
+		p.message.CloneContent()
 	}
 	p.mu.Unlock()
 	if abandoned {
@@ -193,7 +193,7 @@ func (p *publication) finish(err error) {
 	} else {
 		err = p.describe(err)
 	}
-	backend.DropContent(&p.message)
+	p.message.DropContent()
 	p.ctx = nil
 	if p.tally.Load() != nil {
 		p.tally.Store(nil)

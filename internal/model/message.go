@@ -1,15 +1,21 @@
 package model
 
 import (
+	"bytes"
 	"encoding/hex"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
 // Message is a message to encode or to show, as bourse.Message describes it. Mandatory, Delay and Transient are instructions for the
 // broker, and are not stored.
+//
+// To copy or measure a message, use the methods in this file, whose tests know every field. CONTRIBUTING.md says how to add a field.
 type Message struct {
 	Exchange   string         // to publish to; "" is the default exchange
 	RoutingKey string         // at most MaxNameBytes
@@ -27,8 +33,61 @@ type Message struct {
 	Headers    map[string]any // values: string, bool, integers, floats, time.Time, []byte
 	Timestamp  time.Time      // the publisher's; carried, not interpreted
 	Body       []byte
-	Properties []byte   // carried, never read
+	Properties []byte   // AMQP's properties; routing reads some, see package amqpprop
 	MoreKeys   []string // further routing keys
+}
+
+// CloneContent replaces by copies all that another holder of m could modify.
+func (m *Message) CloneContent() {
+	m.Retry = m.Retry.Clone()
+	m.Headers = route.CloneHeaders(m.Headers)
+	m.Body = bytes.Clone(m.Body)
+	m.Properties = bytes.Clone(m.Properties)
+	m.MoreKeys = slices.Clone(m.MoreKeys)
+}
+
+// DropContent clears the fields that CloneContent copies, so that the publisher may reuse their memory.
+func (m *Message) DropContent() {
+	m.Retry = nil
+	m.Headers = nil
+	m.Body = nil
+	m.Properties = nil
+	m.MoreKeys = nil
+}
+
+// Detach copies the fields that Envelope.Message leaves in the memory of the command, except for the body. Otherwise an unacked delivery
+// would keep a large body alive through its ID.
+func (m *Message) Detach() {
+	m.Exchange = strings.Clone(m.Exchange)
+	m.RoutingKey = strings.Clone(m.RoutingKey)
+	m.ID = strings.Clone(m.ID)
+	m.GroupID = strings.Clone(m.GroupID)
+	m.Properties = slices.Clip(slices.Clone(m.Properties))
+}
+
+// Size returns about how many bytes m takes when it is encoded, apart from the fields of a fixed size. It bounds the memory of pages and
+// batches. It is no part of a format: a queue counts the size of the command instead.
+func (m *Message) Size() int {
+	n := m.SizeWithoutHeaders() + route.HeadersSize(m.Headers)
+	if m.Timeout != 0 {
+		n += len(TimeoutHeader) + 1 + maxVarintBytes
+	}
+	return n
+}
+
+// maxVarintBytes is the longest encoding of a number.
+const maxVarintBytes = 10
+
+// SizeWithoutHeaders is Size for a caller that has encoded the headers, and so knows their size.
+func (m *Message) SizeWithoutHeaders() int {
+	n := len(m.Exchange) + len(m.RoutingKey) + len(m.ID) + len(m.GroupID) + len(m.Body) + len(m.Properties)
+	for _, key := range m.MoreKeys {
+		n += 2 + len(key) // with its length
+	}
+	if m.Retry != nil {
+		n += maxVarintBytes * len(m.Retry.Pauses)
+	}
+	return n
 }
 
 // Timed reports whether m waits for a time of day. It does not if it has a Delay, because DeliverAt is then computed from the Delay.

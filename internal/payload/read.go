@@ -2,7 +2,6 @@ package payload
 
 import (
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/boursemq/bourse/engine"
@@ -161,7 +160,7 @@ func fill(m *model.Message, cmd []byte, env *model.Envelope) (deaths []model.Dea
 	}
 	err = env.Message(cmd, m)
 	if len(m.Body) >= minDetachedBytes || len(env.Job) >= minDetachedBytes {
-		detach(m)
+		m.Detach()
 	}
 	if len(env.Job) >= max(minDetachedBytes, len(m.Body)) { // a small body must not keep the journal of its dead letter alive
 		m.Body = slices.Clip(slices.Clone(m.Body))
@@ -171,15 +170,6 @@ func fill(m *model.Message, cmd []byte, env *model.Envelope) (deaths []model.Dea
 
 // minDetachedBytes is the body size from which copying the other fields of the message is negligible in comparison.
 const minDetachedBytes = 16 << 10
-
-// detach copies the fields that share memory with the body. Otherwise an unacked delivery would keep its body alive through its ID.
-func detach(m *model.Message) {
-	m.ID = strings.Clone(m.ID)
-	m.Exchange = strings.Clone(m.Exchange)
-	m.RoutingKey = strings.Clone(m.RoutingKey)
-	m.GroupID = strings.Clone(m.GroupID)
-	m.Properties = slices.Clip(slices.Clone(m.Properties))
-}
 
 // transactionBuffers holds buffers for reading a whole transaction when only one of its parts is needed.
 var transactionBuffers = sync.Pool{New: func() any { return new([]byte) }}

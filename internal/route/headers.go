@@ -182,6 +182,32 @@ func headerValueSize(v any) (int, bool) {
 	return 1, ok
 }
 
+// HeadersSize returns how many bytes AppendHeaders appends for h.
+func HeadersSize(h map[string]any) int {
+	if len(h) == 0 {
+		return 0
+	}
+	n := 1 + wire.UvarintLen(uint64(len(h)))
+	var buf [MaxHeaders]string
+	for _, name := range sortedNames(buf[:0], h) {
+		size, _ := headerValueSize(h[name])
+		n += wire.UvarintLen(uint64(len(name))) + len(name) + size
+	}
+	return n
+}
+
+// CloneHeaders copies h and the values in it.
+func CloneHeaders(h map[string]any) map[string]any {
+	h = maps.Clone(h)
+	var buf [MaxHeaders]string
+	for _, name := range sortedNames(buf[:0], h) {
+		if b, ok := h[name].([]byte); ok {
+			h[name] = bytes.Clone(b)
+		}
+	}
+	return h
+}
+
 // AppendHeaders appends h, which has passed ValidateHeaderSet. Equal headers have equal encodings.
 func AppendHeaders(dst []byte, h map[string]any) []byte {
 	if len(h) == 0 {

@@ -201,3 +201,23 @@ func TestHeaderEquality(t *testing.T) {
 		require.Equal(t, row.want, okA && okB && b.equal(a), "not symmetric")
 	}
 }
+
+func TestCloneHeaders(t *testing.T) {
+	h := map[string]any{"a": "text", "b": []byte("bytes"), "c": 1}
+	c := CloneHeaders(h)
+	require.Equal(t, h, c)
+	h["a"] = "other"
+	h["b"].([]byte)[0] = 'B'
+	require.Equal(t, map[string]any{"a": "text", "b": []byte("bytes"), "c": 1}, c)
+	require.Nil(t, CloneHeaders(nil))
+}
+
+func TestHeadersSize(t *testing.T) {
+	h := map[string]any{}
+	require.Zero(t, HeadersSize(h))
+	for i, value := range []any{"text", make([]byte, 200), int64(-1 << 40), uint64(1 << 63), 0.5, true, time.Unix(1e9, 5)} {
+		h[strings.Repeat("n", 1+30*i)] = value
+		require.Len(t, AppendHeaders(nil, h), HeadersSize(h))
+	}
+	require.Zero(t, testing.AllocsPerRun(10, func() { HeadersSize(h) }))
+}

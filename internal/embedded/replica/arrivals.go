@@ -93,7 +93,7 @@ func (a *Arrivals) newest(ctx context.Context, req ArrivalsRequest) (page Arriva
 		}
 		if ok {
 			page.Messages = append(page.Messages, m)
-			bytes += len(m.Message.Body) + len(m.Journal)
+			bytes += m.Message.Size() + len(m.Journal)
 		}
 	}
 	return page, nil

@@ -275,7 +275,7 @@ var layout = map[string]struct {
 		"internal/advice", "internal/backend", "internal/server/httplimit", "internal/server/openfiles", "internal/bytesize", cliModule,
 	}},
 	"boursetest": {tests: append(testModules, "durable"), imports: []string{
-		".", "flow", "internal/clock", "internal/jobs/collect", "internal/jobs/pool",
+		".", "flow", "internal/backend", "internal/clock", "internal/jobs/collect", "internal/jobs/pool",
 	}},
 	// This is a module of its own, with a browser.
 	"admin/browsertest": {tests: []string{".", "flow", "durable", "admin", "remote", "amqp", "storage", "*"}},

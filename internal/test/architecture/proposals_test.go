@@ -138,7 +138,7 @@ func checkProposals(files []*source, table map[string]needs) (found []string) {
 		delete(unseen, name)
 		row := table[name]
 		if row.why == "" {
-			found = append(found, name+" is a proposal: read about the optional methods at engine.Proposal, and add it to the table proposals")
+			found = append(found, name+" is a proposal: add it to the table proposals; engine.Proposal explains the methods")
 			continue
 		}
 		for _, method := range slices.Sorted(maps.Keys(optionalMethods)) {

@@ -237,6 +237,7 @@ var cases = []func(*callers){
 	invalidRetries,
 
 	// routing.go
+	everyFieldSurvives,
 	propertiesSurviveReplay,
 	propertiesInEveryPublish,
 	oneCopyForAllKeys,

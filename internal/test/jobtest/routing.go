@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/test/inspect"
+	"github.com/boursemq/bourse/internal/test/messagetest"
 	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
@@ -31,6 +32,8 @@ func (c *callers) awaitExchangeGone(name string) {
 		testenv.Until(c, func() bool { _, ok := inspect.Exchange(c, b, name); return !ok }, "the end of "+name)
 	}
 }
+
+func everyFieldSurvives(c *callers) { messagetest.Travel(c.ctx, c.T, c.q, c.next) }
 
 func propertiesSurviveReplay(c *callers) {
 	c.withDeadLetters(bourse.Queue{})

@@ -346,7 +346,7 @@ func (c *Client) abandon(r *request, why error) (soon bool) {
 		return true
 	}
 	r.abandoned = true
-	backend.DropContent(&r.message)
+	r.message.DropContent()
 	if s := c.session; r.sent {
 		b := wire.AppendUvarint(s.link.Begin(protocol.FrameCancel), r.id)
 		s.link.End(wire.AppendBool(b, errors.Is(why, context.DeadlineExceeded)))

@@ -38,8 +38,8 @@ type retries struct {
 	Retry      *model.Backoff
 }
 
-// retriesOverhead is an upper bound on the encoded size of a valid retries value.
-const retriesOverhead = 256 + 10*model.MaxPauses
+// retriesOverhead is an upper bound on the encoded size of a valid retries value, without its pauses.
+const retriesOverhead = 256
 
 // PublishBytes is an upper bound for the size of a publish frame.
 func PublishBytes(m *model.Message, headers []byte) int {
@@ -47,10 +47,7 @@ func PublishBytes(m *model.Message, headers []byte) int {
 	if m.OwnRetries() {
 		overhead += retriesOverhead
 	}
-	for _, key := range m.MoreKeys {
-		overhead += 2 + len(key)
-	}
-	return overhead + len(m.Exchange) + len(m.RoutingKey) + len(m.ID) + len(m.GroupID) + len(headers) + len(m.Properties) + len(m.Body)
+	return overhead + m.SizeWithoutHeaders() + len(headers)
 }
 
 func bitIf(set bool, bit byte) byte {
