@@ -90,21 +90,27 @@ func Restore(dir string, from io.Reader) error {
 	return nil
 }
 
-// Offsite makes a broker upload its log to a bucket as it is fsynced, so that its jobs survive the loss of its disk. An idle broker makes
-// no requests. Transient messages are not uploaded. See docs/topics/bucket.md.
+// Offsite makes a broker upload its log to a bucket as it is fsynced, so that its jobs survive the loss of its disk. Without Wait, an idle
+// broker makes no requests. Transient messages are not uploaded. See docs/topics/bucket.md.
 //
 // NewBroker restores an empty directory by itself if that loses no confirmed job, which holds if the last broker of the bucket has closed
 // or had Wait. It also replaces an outdated directory if both that directory's last run and the bucket's had Wait, and keeps in a
 // subdirectory what the bucket might lack. For any other disagreement it returns ErrForeignDir with the remedy. If the bucket is
 // unreachable, NewBroker fails with ErrStorage, unless the directory has data and Wait is not set.
 //
-// One broker at a time writes to a bucket. A new one replaces the old one, which notices that at its next upload. From then on the old
-// one fails all calls with ErrStorage and is not ready.
+// One broker at a time writes to a bucket. A new one replaces the old one, which from then on is not ready, and refuses changes with
+// ErrStorage. Without Wait the old one notices that at its next upload.
+//
+// With Wait, NewBroker asks the owner to hand over, and blocks until the running jobs there have ended or had their grace. If the owner is
+// dead it blocks for 24 seconds, unless it has the owner's directory. The replaced broker is a standby: it stays live, and Work, Subscribe
+// and Next wait. Once nobody owns the bucket they fail with ErrStorage, and it is no longer live, so that a restart takes the bucket back.
 type Offsite struct {
-	// Bucket receives the backup. It must hold nothing else under the names probe, log/ and base/. Nil means no backup.
+	// Bucket receives the backup. It must hold nothing else under the names probe, probes/, lease/, log/ and base/. Nil means no
+	// backup.
 	Bucket Bucket
 	// Wait makes each confirm wait for its upload, so that the loss of the disk loses no confirmed job. It needs a store with conditional
-	// writes. While the bucket is unreachable, calls block until their contexts end, and after 5 seconds the broker is not ready.
+	// writes. While the bucket is unreachable, calls block until their contexts end. Once an upload is 5 seconds late, or the lease has
+	// not been renewed for 22, the broker starts no jobs and is not ready.
 	//
 	// Without Wait, the loss of the disk costs the jobs of about one Interval, and an outage of the bucket stops nothing. The broker then
 	// keeps up to 256 MiB of log for the bucket, and beyond that uploads a full backup when the outage ends.

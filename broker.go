@@ -301,13 +301,13 @@ func (b *Broker) canQuery(ctx context.Context) error { return cmp.Or(b.open(), c
 // Health holds the results of the liveness, readiness and safe-to-stop probes. Package admin serves them over HTTP.
 type Health struct {
 	// Live is false if only a restart helps: the broker is closed, its log or its node has failed, its disk hangs, or it has
-	// HungHandlers. A node that is waiting for a quorum is live. So is a broker whose bucket another has taken over (see Offsite), because
-	// a restart might displace that one.
+	// HungHandlers. A node that is waiting for a quorum is live. So is a broker whose bucket another owns (see Offsite), because a
+	// restart would displace that one.
 	Live bool
 	// Ready means that the broker should get traffic: it works and is not shutting down, its disk can be read, and in a cluster it has a
 	// quorum and has caught up in all Raft groups. A new node must also have taken over the vote and the replicas of a member that is
 	// down. A broker stays ready with a full disk or at MemoryLimit, because consumers must drain the backlog, and with HungHandlers.
-	// With Offsite.Wait it is not ready while an upload is 5 seconds late.
+	// With Offsite.Wait it is not ready while an upload is 5 seconds late, or its lease has lapsed.
 	Ready bool
 	// SafeToStop means that the other members form a quorum that has caught up. It reserves nothing; ReserveStop does. It is
 	// always true for a single process or a cluster of one, and never for a running member of a cluster of two.

@@ -26,7 +26,8 @@ func (c *Consumer) mayStart() bool { return c.env.Ownership.MayStart() || c.log.
 
 // startDurability returns the durability of a command after which a job starts. It is usual, unless a crash must leave a trace.
 func (c *Consumer) startDurability(usual commandlog.Durability) commandlog.Durability {
-	if c.env.TracesStarts && !c.id.OfAMQP() && !c.leased() { // The jobs of clients do not end this process.
+	isElsewhere := c.id.OfAMQP() || c.leased() && backend.GraceOf(c.listener) <= 0 // Its jobs cannot take this machine with them.
+	if c.env.TracesStarts && !isElsewhere {
 		return commandlog.DurablyEvenIfFull
 	}
 	return usual

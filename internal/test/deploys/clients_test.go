@@ -123,6 +123,17 @@ func TestASubscriptionWaitsLikeAWork(t *testing.T) {
 	})
 }
 
+func TestAnUnsettledDeliveryIsHandedOverWithoutAFailure(t *testing.T) {
+	simulate(t, readme, func(w *world) {
+		b, _ := w.shareAlone()
+		require.NoError(w.t, w.jobs.publish(b, job{id: "held", name: "held"}))
+		_, err := b.Get(w.ctx, queue)
+		require.NoError(w.t, err)
+		w.awaitReady(w.deploy("new", release{}), 20*time.Second)
+		w.must(settleTime, "the job runs", func() bool { return w.jobs.haveSucceeded("held") })
+	})
+}
+
 // The old instance stays, so the clients move only because it sends them away.
 func TestRemoteClientsMoveToTheSuccessor(t *testing.T) {
 	simulate(t, serve, func(w *world) {
@@ -148,6 +159,7 @@ func TestAnOutageOfTheStoreLeavesTheOwnerInPlace(t *testing.T) {
 			standby := w.current(w.first(release{}))
 			r := w.deploy("new", release{})
 			w.awaitReady(r, 10*time.Second)
+			time.Sleep(5 * time.Second) // The standby has seen the last entry.
 			standby.cutOff(3*time.Minute, fault)
 			w.current(r).cutOff(3*time.Minute+5*time.Second, fault)
 			w.judge(time.Minute)

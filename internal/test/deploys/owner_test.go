@@ -59,18 +59,19 @@ func (w *world) seed(jobs ...job) (ids []string) {
 }
 
 func TestAJobThatEndsItsProcessIsContained(t *testing.T) {
-	sound := job{name: "sound", takes: 100 * time.Millisecond}
 	cases := []struct {
 		name          string
 		program       program
 		ahead, behind int
 		delay         time.Duration // of the poison
 		release       release
+		quick         bool // the sound jobs take no time, so that no upload comes between them
 	}{
 		{name: "alone", program: readme},
 		{name: "first", program: readme, behind: 8},
 		{name: "between", program: readme, ahead: 8, behind: 8},
 		{name: "far-behind", program: readme, ahead: 60, behind: 8},
+		{name: "behind-quick-jobs", program: readme, ahead: 300, behind: 8, quick: true},
 		{name: "due-later", program: readme, delay: 5 * time.Minute},
 		{name: "shared", program: share, ahead: 8, behind: 8},
 		{name: "with-a-disk", program: readme, ahead: 8, behind: 8, release: release{keepsDisk: true}},
@@ -80,13 +81,19 @@ func TestAJobThatEndsItsProcessIsContained(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/handlers=%d", c.name, handlers), func(t *testing.T) {
 				simulate(t, c.program, func(w *world) {
 					w.concurrency = handlers
+					sound := job{name: "sound", takes: 100 * time.Millisecond}
+					uncounted := 2 // The first crashes may be charged to other jobs, or to none.
+					if c.quick {
+						sound.takes = 0
+						uncounted = 4 // The way to the poison is an eighth as long after each.
+					}
 					ids := w.seed(slices.Concat(
 						slices.Repeat([]job{sound}, c.ahead),
 						[]job{{name: "poison", poison: true, delay: c.delay}},
 						slices.Repeat([]job{sound}, c.behind),
 					)...)
 					w.deploy("old", c.release)
-					w.checkContained(ids[c.ahead], slices.Concat(ids[:c.ahead], ids[c.ahead+1:]), c.delay)
+					w.checkContained(ids[c.ahead], slices.Concat(ids[:c.ahead], ids[c.ahead+1:]), c.delay, uncounted)
 				})
 			})
 		}
@@ -94,8 +101,7 @@ func TestAJobThatEndsItsProcessIsContained(t *testing.T) {
 }
 
 // checkContained wants the sound jobs to run, and the poison to count its crashes until it is a dead letter.
-func (w *world) checkContained(poison string, sound []string, delay time.Duration) {
-	const uncounted = 2 // The first crash may be charged to other jobs, or to none.
+func (w *world) checkContained(poison string, sound []string, delay time.Duration, uncounted int) {
 	const uncountedCrashes = "the crashes do not count as failures of the poison"
 	isCounted := func() bool {
 		runs := w.jobs.runsOf(poison)

@@ -82,12 +82,13 @@ func (a *app) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// offsite has sizes that match the segments. With Wait, its interval keeps confirms about as quick as the checkers expect.
+// offsite has sizes that match the segments. With Wait, its interval and its lease keep confirms and restarts about as quick as the
+// checkers expect.
 func (a *app) offsite() bourse.Offsite {
 	segment := int64(a.env.SegmentBytes)
 	o := bourse.Offsite{Wait: a.Plan.Wait, Keep: time.Minute, Bucket: offsite.Tuned{
 		Bucket: a.env.Bucket, FS: a.env.FS, SegmentBytes: a.env.SegmentBytes, CheckpointBytes: 2 * segment,
-		BaseBytes: 4 * segment, LinkWeight: 1 << 10, HeldBytes: 16 * segment,
+		BaseBytes: 4 * segment, LinkWeight: 1 << 10, HeldBytes: 16 * segment, LeaseTick: 200 * time.Millisecond,
 	}}
 	if o.Wait {
 		o.Interval = time.Millisecond
