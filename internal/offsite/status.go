@@ -89,7 +89,7 @@ const (
 func (u *Uploader) Stats() backend.OffsiteStats {
 	s := &u.status
 	now := s.system.Time()
-	replaced, lapse := u.ownership.Replaced(), u.ownership.lapse()
+	lapse := u.ownership.lapse()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := backend.OffsiteStats{State: stateOK, Wait: u.opts.Wait}
@@ -97,7 +97,7 @@ func (u *Uploader) Stats() backend.OffsiteStats {
 		out.Lag = now.Sub(s.behind)
 	}
 	switch {
-	case replaced:
+	case u.ownership.Replaced():
 		out.State = stateReplaced
 		out.Problem, _ = u.ownership.probes()
 	case s.ended != "":

@@ -169,10 +169,10 @@ func (u *Uploader) work(ctx context.Context) {
 	if err == nil {
 		return
 	}
-	u.status.noteEnd(err.Error())
-	if errors.Is(err, errReplaced) {
+	if errors.Is(err, errReplaced) { // This comes first, or a liveness probe could take the end for a failure.
 		u.ownership.replace()
 	}
+	u.status.noteEnd(err.Error())
 	if !u.closing.Load() && !u.holdsUpStart() {
 		u.follower.Fail(errors.New(err.Error())) // The errors of a Bucket must not reach the commit goroutine.
 	}

@@ -114,12 +114,13 @@ func (m *singleProcess) HandOver() {
 }
 
 func (m *singleProcess) Health() backend.Health {
+	failed := !m.set.First.Leader.Elected() || m.engine.Failed() // first, because a broker is replaced before its log fails for that
 	var why string
 	var replaced, live bool
 	if uploader := m.engine.Offsite(); uploader != nil {
 		why, replaced, live = uploader.Health()
 	}
-	if replaced || !m.set.First.Leader.Elected() || m.engine.Failed() {
+	if replaced || failed {
 		why = cmp.Or(why, "the log has failed: check the disk, then restart the process")
 		return backend.Health{Live: replaced && live, SafeToStop: true, WhyNotReady: why}
 	}
