@@ -72,8 +72,9 @@ func Travel(ctx context.Context, t *testing.T, name string, next func() *bourse.
 	Compare(t, "Publish or Browse", samples, Browse(ctx, t, next(), name, n), Stored, Durable)
 	rejected := settle(ctx, t, next(), name, n, func(d *bourse.Delivery) error { return d.Reject("no") })
 	Compare(t, "a delivery", samples, rejected, Stored, Durable, delivered)
-	Compare(t, "dead-lettering", samples, Browse(ctx, t, next(), deadLettersOf(name), n), Stored, Durable, replayed, redirected)
-	_, err := next().Replay(ctx, deadLettersOf(name), bourse.ReplayOptions{})
+	replaying := next() // another node might not have all the dead letters yet
+	Compare(t, "dead-lettering", samples, Browse(ctx, t, replaying, deadLettersOf(name), n), Stored, Durable, replayed, redirected)
+	_, err := replaying.Replay(ctx, deadLettersOf(name), bourse.ReplayOptions{})
 	require.NoError(t, err)
 	Compare(t, "Replay", samples, settle(ctx, t, next(), name, n, ack), Stored, Durable, replayed, delivered)
 
