@@ -13,8 +13,10 @@ import (
 // broker is open, these two follow within 15 seconds, and durations are unaffected.
 //
 // Monotonic time comes from the monotonic reading of time.Now, or from a MonotonicClock. With a clock that has neither, every change of Now
-// counts as elapsed time. On most computers the monotonic clock, and with it every duration, stops during suspend. The downtime between
-// Close and the next NewBroker counts as elapsed.
+// counts as elapsed time. On Linux and macOS the monotonic clock, and with it every duration, stops during suspend.
+//
+// Downtime counts as elapsed, and is measured by the wall clock. A broker with a directory therefore checks that clock every 15 seconds,
+// and logs an adjustment. One that happens while the broker is down, or in the 15 seconds before a kill, looks like downtime.
 type Clock interface {
 	// Now returns the current time. It must not block or call the broker. A clock without a monotonic reading should not go backwards; if
 	// it does, the broker's time stands still until the clock has caught up.

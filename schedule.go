@@ -22,6 +22,9 @@ import (
 // A run that is unroutable, or whose exchange does not exist, is dropped and counted in ScheduleStats.Unroutable. ScheduleStats.NoRoute
 // warns of that even before the first run. If the message cannot be stored, for example on a full disk, the schedule retries until it
 // succeeds, and runs that become due meanwhile count as missed.
+//
+// Cron follows a clock that is set back, and may then repeat runs with their IDs. If the clock is found behind at a start, such repeats
+// wait up to three hours for a correction. If that comes while the broker runs, CatchUp repeats no run from before the step back.
 type Schedule struct {
 	Name string // at most MaxScheduleName bytes
 

@@ -220,7 +220,7 @@ func (d *directory) removeTemporaryFiles(names []string) error {
 		stem, ok := strings.CutSuffix(n, tempSuffix)
 		_, checkpoint := parseNumberedName(stem, checkpointSuffix)
 		_, segment := parseNumberedName(stem, segmentSuffix)
-		if ok && (checkpoint || segment || stem == formatName || stem == reserveName || stem == labelName || stem == noteName) {
+		if ok && (checkpoint || segment || slices.Contains([]string{formatName, reserveName, labelName, noteName, clockName}, stem)) {
 			if err := d.Remove(d.join(n)); err != nil {
 				return err
 			}

@@ -3,12 +3,23 @@ package storage
 import (
 	"errors"
 	"io/fs"
+
+	"github.com/boursemq/bourse/internal/offsite/logcopy"
 )
 
 const (
 	labelName     = "LABEL"
+	clockName     = "CLOCK"
 	maxLabelBytes = 64 << 10
 )
+
+func init() {
+	logcopy.ClockNoteOf = func(log any) (read func() ([]byte, error), replace func([]byte) error) {
+		l, _ := log.(*Log)
+		read = func() ([]byte, error) { return l.dir.readSmallFile(clockName) }
+		return read, func(note []byte) error { return l.dir.replaceSmallFile(clockName, note) }
+	}
+}
 
 // Label returns what SetLabel has last stored in the directory, or nil.
 func (l *Log) Label() ([]byte, error) { return l.dir.readSmallFile(labelName) }
@@ -33,15 +44,17 @@ func (d *directory) readSmallFile(name string) ([]byte, error) {
 
 // SetLabel atomically replaces a file of up to 64 KiB in which the owner describes the directory, and makes it durable. The label is not
 // part of a backup. SetLabel must not run concurrently with itself or with Close.
-func (l *Log) SetLabel(content []byte) error {
-	err := l.dir.replaceFile(l.dir.join(labelName), func(f File) error {
+func (l *Log) SetLabel(content []byte) error { return l.dir.replaceSmallFile(labelName, content) }
+
+func (d *directory) replaceSmallFile(name string, content []byte) error {
+	err := d.replaceFile(d.join(name), func(f File) error {
 		_, err := f.WriteAt(content, 0)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return l.dir.sync()
+	return d.sync()
 }
 
 // Fsynced returns the sequence number up to which all records are durable.

@@ -25,6 +25,7 @@ type Keeper struct {
 	start  time.Time     // the wall-clock time when New was called
 	begin  model.Instant // start as an Instant
 	first  time.Duration // MonotonicClock.Elapsed at that time
+	silent bool          // see Silent
 
 	set atomic.Int64 // wall clock minus Now, as Correction last noticed it
 
@@ -48,6 +49,7 @@ func New(c Source, log *slog.Logger) *Keeper {
 	if c == nil {
 		k.source = fromSystem
 		k.start = time.Now()
+		k.silent = k.start != k.start.Round(0) // a bubble has no monotonic readings
 	} else {
 		k.start = c.Now()
 		if m, ok := c.(monotonic); ok {
@@ -56,6 +58,8 @@ func New(c Source, log *slog.Logger) *Keeper {
 		} else if k.start != k.start.Round(0) { // Round(0) removes a monotonic reading
 			k.source = fromReadings
 		}
+		_, tells := c.(*Manual)
+		k.silent = k.Corrects() && !tells
 	}
 	k.begin = instantOf(k.start)
 	return k
@@ -174,11 +178,8 @@ func (k *Keeper) AtInstant(at model.Instant, f func()) (stop func() bool) {
 func (k *Keeper) Corrects() bool { return k.source != fromWall }
 
 // Silent reports whether the wall clock can be set without a notification, so that it must be polled. A Manual clock notifies its
-// followers.
-func (k *Keeper) Silent() bool {
-	_, tells := k.clock.(*Manual)
-	return k.Corrects() && !tells
-}
+// followers, and the clock of a synctest bubble cannot be set.
+func (k *Keeper) Silent() bool { return k.silent }
 
 // TimeOf converts the broker's time to wall-clock time, using the corrections that have been noticed so far.
 func (k *Keeper) TimeOf(at model.Instant) time.Time { return time.Unix(0, int64(at)+k.set.Load()) }

@@ -3,4 +3,5 @@
 //   - parse.go: cron expressions, and errors that say what to write instead
 //   - times.go: run times in a time zone, across daylight saving changes
 //   - catchup.go: what a schedule does about missed runs
+//   - wrongclock.go: which runs a wrong clock must not cause
 package cron

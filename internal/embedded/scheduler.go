@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/embedded/replicaset"
@@ -60,6 +61,9 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 		s.broker.Clock.AfterFunc(early, func() { s.Add(again) })
 		return
 	}
+	if a.Cron != "" && a.Due != 0 {
+		a.Resumed = max(a.Resumed, s.notMissedUntil(&a, ahead)) // Decide leaves those runs out, like the runs of a pause
+	}
 	asOf, ok := s.wait.admit(&a, ahead)
 	if !ok {
 		return
@@ -74,6 +78,9 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 		return
 	}
 	r.command = cron.Decide(&a, &tt, asOf)
+	if a.Back && first.Setbacks.AtStart() {
+		s.awaitCorrection(&a, &tt, &r.command)
+	}
 	if r.command.Next == model.Never {
 		s.broker.Log.Warn("a schedule has no more runs", "schedule", a.Name)
 	}
@@ -96,6 +103,26 @@ func (s *scheduler) runDue(id *model.ScheduleID) {
 	}
 	if err := first.Log.Engine().Propose(r); err != nil {
 		s.refused(r, err)
+	}
+}
+
+// notMissedUntil returns the time up to which a schedule with Cron only seems to have missed runs, because its clock was behind. It returns
+// 0 if there is no such time. ahead is the wall clock minus the broker's time.
+func (s *scheduler) notMissedUntil(a *model.ScheduleState, ahead model.Instant) model.Instant {
+	first := s.broker.Replicas.First
+	offset, now := ahead-first.State.Ahead(), s.broker.Now()+ahead
+	if until := first.Setbacks.Undone(offset, now); a.Due <= until && !model.WasReset(until, now) {
+		return until
+	}
+	return cron.TrueStart(a, offset, now)
+}
+
+// awaitCorrection postpones the next run of a if it would repeat one; see cron.AwaitCorrection.
+func (s *scheduler) awaitCorrection(a *model.ScheduleState, tt *cron.Times, c *model.ScheduleRun) {
+	if next := cron.AwaitCorrection(a, tt, c.Next); next != c.Next {
+		c.Next = next
+		s.broker.Log.Warn("the clock shows a time for which a schedule has already run, so the schedule waits",
+			"schedule", a.Name, "until", clock.WallTime(next, 0), "cure", "correct the clock if it is behind")
 	}
 }
 

@@ -14,5 +14,6 @@
 //   - restored.go: the first start of a restored directory
 //   - offsite.go: where the backup to a bucket joins the opening and the closing
 //   - identity.go: the identity of a directory, and the record of its runs
+//   - clocknote.go: the file that remembers steps back of the wall clock
 //   - memorylog.go: the log without a disk, for transient messages
 package localengine

@@ -86,6 +86,15 @@ func (e *Engine) recordRun() {
 }
 
 func (e *Engine) storeIdentity(id *backend.Identity) error {
+	b := wire.AppendUvarint(wire.AppendUint64([]byte{identityVersion}, id.ID), uint64(len(id.Earlier)+1))
+	for _, r := range id.Earlier {
+		b = appendRun(b, r)
+	}
+	return e.unlessClosed(func() error { return e.store.SetLabel(appendRun(b, id.Run)) })
+}
+
+// unlessClosed calls write, which writes a file beside the log.
+func (e *Engine) unlessClosed(write func() error) error {
 	e.mu.Lock()
 	if e.closed {
 		e.mu.Unlock()
@@ -94,11 +103,7 @@ func (e *Engine) storeIdentity(id *backend.Identity) error {
 	e.saving.Add(1) // Close waits for it
 	e.mu.Unlock()
 	defer e.saving.Done()
-	b := wire.AppendUvarint(wire.AppendUint64([]byte{identityVersion}, id.ID), uint64(len(id.Earlier)+1))
-	for _, r := range id.Earlier {
-		b = appendRun(b, r)
-	}
-	return e.store.SetLabel(appendRun(b, id.Run))
+	return write()
 }
 
 func appendRun(dst []byte, r backend.Run) []byte {

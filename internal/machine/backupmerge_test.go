@@ -21,7 +21,7 @@ type testCluster struct {
 	ref      engine.Ref
 }
 
-const clusterTime = minPlausibleTime + model.Instant(time.Hour)
+const clusterTime = model.MinPlausibleTime + model.Instant(time.Hour)
 
 // newTestCluster declares ds. The time of the groups leads that of the metadata group by ahead.
 func newTestCluster(t *testing.T, ahead model.Instant, ds ...model.Declaration) *testCluster {

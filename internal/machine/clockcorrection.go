@@ -39,9 +39,6 @@ func decodeDifference(r *wire.Reader) model.Instant {
 	return d
 }
 
-// minPlausibleTime is earlier than any time that a correct clock can show. A computer whose clock was reset shows less.
-const minPlausibleTime = model.Instant(1_735_689_600) * model.Instant(time.Second) // 2025
-
 // maxPlausibleTime is later than any time that a correct clock can show.
 const maxPlausibleTime = model.Instant(4_102_444_800) * model.Instant(time.Second) // 2100
 
@@ -60,7 +57,7 @@ func (m *Machine) Resume(now, set model.Instant, corrects bool) Clock {
 	if passed < 0 && !corrects && time.Duration(-passed) <= model.MaxClockRewind {
 		return m.Clock
 	}
-	if passed < 0 || before < minPlausibleTime && shown >= minPlausibleTime && passed > model.Instant(30*24*time.Hour) {
+	if passed < 0 || model.WasReset(before, shown) {
 		passed = 0
 	}
 	// or the errors of an unreliable clock would add up
@@ -115,6 +112,22 @@ func (m *Machine) setWall(offset, since model.Instant, out []Effect) []Effect {
 // WaitsForWallClock reports whether a message or schedule may be waiting for a time of day, in which case corrections of the wall clock
 // matter. It may stay true after such messages are gone, until RefreshWallClockWait is called.
 func (m *Machine) WaitsForWallClock() bool { return m.waitsForWall || m.schedules.waitsForWall }
+
+// CronDoneUntil returns the wall-clock time up to which no schedule with Cron has a run outstanding.
+func (m *Machine) CronDoneUntil() model.Instant {
+	until := m.Now + m.Offset
+	for _, a := range m.schedules.all {
+		if a.Cron == "" {
+			continue
+		}
+		if a.Due == 0 {
+			until = min(until, a.Since)
+		} else if !a.Paused {
+			until = min(until, a.Due-1)
+		}
+	}
+	return until
+}
 
 // RefreshWallClockWait checks whether any message still waits for a time of day, and updates WaitsForWallClock.
 func (m *Machine) RefreshWallClockWait() {

@@ -233,7 +233,7 @@ func TestTimeReportChangesNothing(t *testing.T) {
 	s := newShared(t, NewMachine(RoleMetadata, topology.New(topology.Limits{})))
 	s.apply(AppendJoin(nil, 1, 7, time.Second))
 	before := s.m.AppendTo(nil)
-	for _, now := range []model.Instant{0, model.Instant(time.Hour), minPlausibleTime + 1, model.MaxWallTime} {
+	for _, now := range []model.Instant{0, model.Instant(time.Hour), model.MinPlausibleTime + 1, model.MaxWallTime} {
 		cmd := AppendTimeReport(nil, now)
 		got, ok := ReportedTime(cmd)
 		require.True(t, ok)

@@ -23,6 +23,14 @@ const ClockSlack = 20 * time.Millisecond
 // MaxClockRewind is how far a clock may go back without being considered wrong.
 const MaxClockRewind = 3 * time.Hour
 
+// MinPlausibleTime is earlier than any time that a correct clock can show. A computer whose clock was reset shows less.
+const MinPlausibleTime = Instant(1_735_689_600) * Instant(time.Second) // 2025
+
+// WasReset reports whether a wall clock that showed before and shows now had lost its time, so that the difference has not elapsed.
+func WasReset(before, now Instant) bool {
+	return before < MinPlausibleTime && now >= MinPlausibleTime && time.Duration(now-before) > 30*24*time.Hour
+}
+
 // Near reports whether two times differ by at most slack.
 func Near(a, b Instant, slack time.Duration) bool { return time.Duration(a-b).Abs() <= slack }
 

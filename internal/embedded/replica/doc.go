@@ -15,7 +15,7 @@
 //
 // The lock order is: the replica lock of a queue, the replica lock of its overlay, and then the locks of consumers. None of these is held
 // while a command is proposed, because a full log waits for the goroutine that applies commands. OverlaySync.mu exists to order proposals,
-// and comes before all others.
+// and comes before all others. Setbacks.storing orders the writes of a file, and is taken with no other lock of a replica held.
 //
 // A replica has no permanent goroutine. Apply runs on the log's goroutine, and timers run on the clock's. Short-lived goroutines open a
 // session, propose blocked publishes or take the steps of long commands, and Close waits for them.
@@ -37,6 +37,7 @@
 //   - leadership.go: becoming the leader, and the leader's session
 //   - leaserenewal.go: renewing the leases of all nodes with one command
 //   - timer.go, wallclock.go: ticks and recalls; following changes of the wall clock
+//   - setbacks.go: how far the schedules had come when the wall clock was set back
 //
 // Writing:
 //

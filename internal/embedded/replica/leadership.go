@@ -20,6 +20,7 @@ type Leadership struct {
 	core
 	replica   leaderWork
 	consumers *consumer.Set
+	setbacks  *Setbacks
 
 	elected atomic.Bool // the engine has made this replica the leader
 
@@ -169,7 +170,12 @@ func (l *Leadership) proposeSession(term uint64) (engine.Answer, error) {
 	if by := time.Duration(now.Offset - before.Offset); l.log.Number() == MetadataNumber && by.Abs() > time.Second {
 		l.env.Log.Warn("the clock was set since it was last checked: times of day follow it, durations do not", "by", by)
 	}
-	answer, err := l.log.Call(context.Background(), commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
+	l.setbacks.note(now.Offset, true)
+	how := commandlog.Lazily
+	if lease == 0 && !model.Near(now.Offset, before.Offset, minStep) {
+		how = commandlog.DurablyEarly // after a power cut, the next start would otherwise not count the time of this run
+	}
+	answer, err := l.log.Call(context.Background(), how, func(dst []byte, at model.Instant) []byte {
 		if lease != 0 {
 			return machine.AppendLead(dst, at, now, lease)
 		}
@@ -307,6 +313,7 @@ func (l *Leadership) EndSession() {
 	l.state.Unlock()
 	now := before
 	now.Offset, _ = before.OffsetFor(correction)
+	l.setbacks.note(now.Offset, false)
 	// An error means that the log has failed or is led elsewhere. The next session then requeues the messages.
 	_ = l.log.Post(func(dst []byte, at model.Instant) []byte {
 		return machine.AppendOpenWithClock(dst, at, false, before, now)

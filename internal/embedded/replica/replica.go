@@ -35,6 +35,7 @@ type Replica struct {
 	Leader       Leadership
 	Leases       LeaseRenewer
 	WallClock    WallClock
+	Setbacks     Setbacks
 	Backpressure Backpressure
 	Fsync        Fsync
 	LongCommands LongCommands
@@ -109,10 +110,11 @@ func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) 
 	r.Consumers = consumer.NewSet(consumers)
 	r.feeds = consumer.NewFeeds(&env.Env, log, state)
 
-	r.Leader = Leadership{core: c, replica: r, consumers: r.Consumers, sessionErr: errNoSession}
+	r.Setbacks = Setbacks{core: c}
+	r.Leader = Leadership{core: c, replica: r, consumers: r.Consumers, setbacks: &r.Setbacks, sessionErr: errNoSession}
 	r.Leases = LeaseRenewer{core: c, leader: &r.Leader}
 	r.LongCommands = LongCommands{core: c, leader: &r.Leader, consumers: r.Consumers, preparing: make(chan struct{}, 1)}
-	r.WallClock = WallClock{core: c, leader: &r.Leader, longCommands: &r.LongCommands}
+	r.WallClock = WallClock{core: c, leader: &r.Leader, longCommands: &r.LongCommands, setbacks: &r.Setbacks}
 	r.timer = timer{core: c, leader: &r.Leader, longCommands: &r.LongCommands, wallClock: &r.WallClock, consumers: r.Consumers}
 
 	r.Backpressure = Backpressure{core: c, leader: &r.Leader, full: make(map[model.QueueID]*fullQueue)}
@@ -179,8 +181,8 @@ func (r *Replica) BeginClose(why error) {
 	r.Log.SetQueueGone(errors.Is(why, engine.ErrQueueGone))
 	r.State.Lock()
 	r.logDeletionsAtCloseLocked(why)
-	r.timer.setTickLocked(0)
 	r.State.BeginCloseLocked(why)
+	r.timer.setTickLocked(0)
 	r.LongCommands.stopTimerLocked()
 	r.problems.stopTimerLocked()
 	r.Drafts.dropLocked()

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -26,7 +27,8 @@ type timer struct {
 	// The replica lock guards the fields below. The instants are on the broker's clock.
 	tickAt       model.Instant // when the machine needs a tick; 0: never
 	wallChecked  model.Instant // when the wall clock was last checked
-	watchingWall bool          // Machine.WaitsForWallClock when the timer was set
+	watchingWall bool          // watchesWallLocked when the timer was set
+	correction   model.Instant // of the wall clock, when appliedLocked last saw it change
 	at           model.Instant // when the timer expires; 0: it is not set
 	stop         func() bool
 	lastTick     model.Instant // when the machine's last tick was proposed
@@ -45,19 +47,40 @@ func (t *timer) setTickLocked(at model.Instant) {
 	t.resetLocked()
 }
 
-// appliedLocked starts the checks of the wall clock if the last commands have made the machine wait for a time of day.
+// appliedLocked starts the checks of the wall clock if the last commands have made them necessary. It also brings the next check forward
+// after a step, since the timers that those commands have started would not survive a kill.
 func (t *timer) appliedLocked() {
-	if !t.watchingWall && t.state.MachineLocked().WaitsForWallClock() {
+	if !t.watchingWall && t.watchesWallLocked() {
 		t.resetLocked()
 	}
+	if !t.watchingWall || !t.wallClock.decidesDowntimeLocked() {
+		return
+	}
+	if correction := t.env.Mode.WallCorrection(); !model.Near(correction, t.correction, minStep) {
+		t.correction = correction
+		t.wallChecked = t.env.Now() - model.Instant(wallClockCheckInterval)
+		t.resetLocked()
+	}
+}
+
+// watchesWallLocked reports whether the wall clock must be checked periodically.
+func (t *timer) watchesWallLocked() bool {
+	if !t.env.Clock.Silent() {
+		return false
+	}
+	if t.tickAt != 0 && t.state.MachineLocked().WaitsForWallClock() {
+		return true
+	}
+	return t.wallClock.decidesDowntimeLocked() && t.leader.LeadingLocked() && !t.state.ClosingLocked()
 }
 
 // resetLocked sets the timer to the earliest of its three times.
 func (t *timer) resetLocked() {
 	at := t.tickAt
-	t.watchingWall = t.state.MachineLocked().WaitsForWallClock()
-	if t.watchingWall && at != 0 && t.env.Clock.Silent() {
-		at = min(at, t.wallChecked+model.Instant(wallClockCheckInterval))
+	t.watchingWall = t.watchesWallLocked()
+	if t.watchingWall {
+		t.wallChecked = cmp.Or(t.wallChecked, t.env.Now())
+		at = min(cmp.Or(at, model.Never), t.wallChecked+model.Instant(wallClockCheckInterval))
 	}
 	if recall, ok := t.consumers.NextRecallLocked(); ok && (at == 0 || recall < at) {
 		at = recall
@@ -89,9 +112,10 @@ func (t *timer) expire(at model.Instant) {
 	at = max(at, t.env.Now())
 	t.wallChecked = at
 	m := t.state.MachineLocked()
-	_, wallChanged := m.OffsetFor(correction)
-	wallChanged = wallChanged && t.leader.LeadingLocked()
 	tickDue := t.tickAt != 0 && t.tickAt <= at
+	offset, wallChanged := m.OffsetFor(correction)
+	matters := tickDue || m.WaitsForWallClock() || !model.Near(offset, m.Offset, minStep)
+	wallChanged = wallChanged && matters && t.leader.LeadingLocked()
 	tick := machine.AppendTick
 	if tickDue {
 		tick = t.tickLocked(at)

@@ -17,17 +17,30 @@ type WallClock struct {
 	core
 	leader       *Leadership
 	longCommands *LongCommands
+	setbacks     *Setbacks
 
 	adjusting bool // the goroutine of adjustInSteps is running; guarded by the replica lock
 }
 
-// wallClockCheckInterval is how often the wall clock is checked while the machine waits for a time of day. Nothing reports that the clock
-// was set. Nor does anything report that the computer was suspended, during which its monotonic clock may stand still.
+// wallClockCheckInterval is how often the wall clock is checked; see timer.watchesWallLocked. Nothing reports that the clock was set. Nor
+// does anything report that the computer was suspended, during which its monotonic clock may stand still.
 const wallClockCheckInterval = 15 * time.Second
+
+// minStep is the smallest change of the wall clock for which an idle broker writes, unless something waits for a time of day.
+const minStep = time.Second
 
 // adjustTimePerMessage is a generous bound on the time that adjust takes for each message. After the clock was set forward, messages may
 // come due late by the time that it takes for all of them.
 const adjustTimePerMessage = 10 * time.Microsecond
+
+// decidesDowntimeLocked reports whether the next start will compute its downtime from the wall-clock time that this log has last recorded.
+// A step that the log has missed would then count as downtime, and end delays and TTLs early.
+func (w *WallClock) decidesDowntimeLocked() bool {
+	if w.log.InMemory() || !w.log.IsOpen() || w.state.MachineLocked().Shared {
+		return false
+	}
+	return w.log.Local() == nil || !w.log.Local().InMemory()
+}
 
 // Sync makes sure that the machine knows the wall-clock time before it gets the next proposal. A long queue in a cluster learns it later,
 // see adjustInSteps.
@@ -56,7 +69,7 @@ func (w *WallClock) adjust(at model.Instant) {
 	if !w.env.Clock.Silent() {
 		perMessage = 0 // a TestClock stands still meanwhile
 	}
-	stale := false
+	stale, how := false, commandlog.Lazily
 	// The steps propose nothing, so they cannot fail.
 	_ = w.runSteps(context.Background(), commandlog.LazilyEvenIfFull, func() (_ commandlog.Encoder, done bool) {
 		w.state.Unlock() // the clock may be user code
@@ -65,6 +78,9 @@ func (w *WallClock) adjust(at model.Instant) {
 		m := w.state.MachineLocked()
 		stale = w.leader.resumingLocked() && !m.Shared
 		offset, _ = m.OffsetFor(correction)
+		if w.decidesDowntimeLocked() && !model.Near(offset, m.Offset, minStep) {
+			how = commandlog.DurablyEarlyEvenIfFull // it must outlast a power cut, and no other command may follow for days
+		}
 		done = stale || w.state.ClosingLocked() || !w.alone()
 		if !done {
 			since, done = m.PrepareWall(offset, now, perMessage)
@@ -74,7 +90,8 @@ func (w *WallClock) adjust(at model.Instant) {
 	if stale {
 		return // the offset is based on the previous session, and the command that opens the new one brings the right offset
 	}
-	err := w.log.Post(func(dst []byte, now model.Instant) []byte {
+	w.setbacks.note(offset, false)
+	err := w.log.PostAs(how, func(dst []byte, now model.Instant) []byte {
 		return machine.AppendWallTickSince(dst, max(now, at), offset, since)
 	})
 	if errors.Is(err, engine.ErrDiskFull) {
@@ -106,6 +123,7 @@ func (w *WallClock) adjustInSteps() bool {
 		since, leading := w.state.MachineLocked().Steps.Since, w.leader.LeadingLocked()
 		w.state.Unlock()
 		if leading { // after an error, the next check of the clock tries again
+			w.setbacks.note(offset, false)
 			_, _ = w.log.Call(w.env.Running, commandlog.Lazily, func(dst []byte, at model.Instant) []byte {
 				return machine.AppendWallTickSince(dst, at, offset, since)
 			})

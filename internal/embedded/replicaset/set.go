@@ -241,7 +241,7 @@ func (rs *Set) TargetIn(r *replica.Replica, m *model.Message, id model.QueueID) 
 			}
 		}
 	}
-	if m.Timed() {
+	if m.Timed() || m.Delay != 0 || m.TTL != 0 { // after a kill, a step that is not in the log would count as downtime
 		r.WallClock.Sync()
 	}
 	return r, nil

@@ -29,6 +29,8 @@ var (
 	MarkOf func(pinned any) Cursor
 	// NoteOf returns the file BUCKET of a *storage.Log, or nil, and a function that replaces it. It does no I/O if there is no such file.
 	NoteOf func(log any) (note []byte, set func([]byte) error, err error)
+	// ClockNoteOf returns the functions that read and replace the file CLOCK of a *storage.Log. That file is no part of a copy.
+	ClockNoteOf func(log any) (read func() ([]byte, error), replace func([]byte) error)
 )
 
 // Dir is a locked directory whose log is not open yet. Its methods must not be called concurrently.

@@ -11,7 +11,7 @@ import (
 const hooksFile = "internal/backend/hooks.go"
 
 var hooksElsewhere = []string{
-	"logcopy.LockDir", "logcopy.MarkOf", "logcopy.NoteOf", "diskhealth.Attach",
+	"logcopy.LockDir", "logcopy.MarkOf", "logcopy.NoteOf", "logcopy.ClockNoteOf", "diskhealth.Attach",
 	"clock.JoinCluster", "jobhealth.JoinCluster", "diskhealth.OfNode",
 }
 
