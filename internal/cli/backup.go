@@ -49,7 +49,7 @@ func (c *call) refuseUpload() error {
 	if len(c.args) == 0 || !isOtherURL(c.args[len(c.args)-1]) {
 		return nil
 	}
-	return errors.New("backup cannot write to a URL: name a file, or - for stdout; for a bucket, use serve -offsite s3://BUCKET/PREFIX")
+	return errors.New("cannot write to a URL: name a file, or - for stdout; for a bucket, use serve -offsite s3://BUCKET/PREFIX")
 }
 
 func backup(c *call) int {
