@@ -79,7 +79,7 @@ linters:
         linters: [forbidigo]
         text: a slow server
       # The first asks only a broker in this process, which answers even when it is closed. The others test these methods.
-      - path: ^(internal/test/inspect/inspect|remote/contextforms_test|replicate/truthcalls_test)\.go$
+      - path: ^(internal/test/inspect/inspect|remote/contextforms_test|replicate/test/internal/cluster/truthcalls_test)\.go$
         linters: [forbidigo]
         text: a slow server
       # Sockets go by the real clock and the real file system, and clients spread their reconnects at random.

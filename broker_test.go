@@ -1,6 +1,6 @@
 package bourse
 
-// Goal: Health of a single process follows its log and its shutdown. Package replicate tests it in a cluster.
+// Goal: Health of a single process follows its log and its shutdown. replicate/test/internal/cluster tests it in a cluster.
 
 import (
 	"errors"

@@ -41,7 +41,6 @@ const EveryNode = -1
 const MaxGroups = 1024
 
 const (
-	defaultRTT          = 50 * time.Millisecond
 	minGroups           = 3  // of a new cluster, by default
 	defaultGroups       = 32 // of an older one
 	defaultReplaceAfter = 10 * time.Minute
@@ -207,7 +206,7 @@ type Config struct {
 func (c Config) complete() (Config, error) {
 	c.Members = maps.Clone(c.Members)
 	c.Cluster = cmp.Or(c.Cluster, "bourse")
-	c.RTT = cmp.Or(c.RTT, defaultRTT)
+	c.RTT = cmp.Or(c.RTT, timing.DefaultRTT)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
 	c.Groups = cmp.Or(c.Groups, defaultGroups)
 	c.Logger = logging.Detach(c.Logger)

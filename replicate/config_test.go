@@ -1,24 +1,20 @@
 package replicate
 
 import (
-	"bufio"
 	"errors"
-	"fmt"
-	"io"
-	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
-	"testing/fstest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/test/enginetest"
-	"github.com/boursemq/bourse/replicate/internal/datadir"
 	"github.com/boursemq/bourse/replicate/internal/group"
 	"github.com/boursemq/bourse/replicate/internal/rafthost"
+	"github.com/boursemq/bourse/replicate/internal/transport"
 )
 
 // Goal: a Config that cannot work, or that would open a port to strangers, is refused by
@@ -175,132 +171,103 @@ func TestLimitsAreSet(t *testing.T) {
 	}
 }
 
-func TestDirectory(t *testing.T) {
-	c := newCluster(t)
-	cfg := c.cfgs[0]
-	if err := c.start(); err != nil {
-		t.Fatal(err)
+func TestJoinConfigRefused(t *testing.T) {
+	joining := Config{Dir: t.TempDir(), Listen: "127.0.0.1:7001", Join: []string{"127.0.0.1:7002"}, Expect: 3, InsecureLoopback: true}
+	if _, err := joining.complete(); err != nil {
+		t.Fatalf("a good Config: %v", err)
 	}
-	n := c.nodes[0]
-	_ = c.nodes[1].Close()
-	if _, err := Start(cfg); !errors.Is(err, bourse.ErrDirInUse) {
-		t.Errorf("a second start in the same directory: %v", err)
-	}
-	for range 2 {
-		if err := n.Close(); err != nil {
-			t.Errorf("Close: %v", err)
+	fixed := good(t)
+	for name, change := range map[string]func(*Config){
+		"Members": func(c *Config) { c.Members = fixed.Members },
+		"NodeID":  func(c *Config) { c.NodeID = 1 },
+		"NodeID, nothing is set": func(c *Config) {
+			c.Join = nil
+			c.Expect = 0
+		},
+		"RaftAddress":             func(c *Config) { c.RaftAddress = c.Listen },
+		"Expect, none":            func(c *Config) { c.Expect = 0 },
+		"Expect, negative":        func(c *Config) { c.Expect = -1 },
+		"Expect, too many":        func(c *Config) { c.Expect = MaxMembers + 1 },
+		"Join, none":              func(c *Config) { c.Join = nil },
+		"Join, too many":          func(c *Config) { c.Join = slices.Repeat(c.Join, transport.MaxJoinAddresses+1) },
+		"Join, no port":           func(c *Config) { c.Join = []string{"127.0.0.1"} },
+		"Join, no host":           func(c *Config) { c.Join = []string{":7002"} },
+		"Join, unspecified":       func(c *Config) { c.Join = []string{"0.0.0.0:7002"} },
+		"Join, not loopback":      func(c *Config) { c.Join = []string{"127.0.0.1:7002", "192.0.2.1:7002"} },
+		"Listen":                  func(c *Config) { c.Listen = "" },
+		"Advertise, no port":      func(c *Config) { c.Advertise = "127.0.0.1" },
+		"Advertise, unspecified":  func(c *Config) { c.Advertise = "[::]:7001" },
+		"Advertise, not loopback": func(c *Config) { c.Advertise = "192.0.2.1:7001" },
+		"Advertise, with Members": func(c *Config) { *c = fixed; c.Advertise = c.RaftAddress },
+		"CertName, none": func(c *Config) {
+			c.InsecureLoopback = false
+			c.CAFile = "ca.pem"
+		},
+		"CertName, without files": func(c *Config) { c.CertName = "nodes.test" },
+		"CertName, no host": func(c *Config) {
+			c.InsecureLoopback = false
+			c.CAFile = "ca.pem"
+			c.CertName = "two words"
+		},
+		"CertName, with Members":     func(c *Config) { *c = fixed; c.CertName = "nodes.test" },
+		"ReplaceAfter, short":        func(c *Config) { c.ReplaceAfter = time.Second },
+		"ReplaceAfter, with Members": func(c *Config) { *c = fixed; c.ReplaceAfter = time.Hour },
+		"Dir":                        func(c *Config) { c.Dir = "" },
+	} {
+		c := joining
+		change(&c)
+		_, err := c.complete() // and not Start, which would dial these addresses if a check were missing
+		want, _, _ := strings.Cut(name, ",")
+		if bad, ok := errors.AsType[*bourse.InvalidError](err); !ok || bad.Field != "Config."+want {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
-	busy, err := net.Listen("tcp4", cfg.RaftAddress)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Start(cfg); err == nil || errors.Is(err, bourse.ErrStorage) {
-		t.Errorf("start on a busy port: %v", err)
-	}
-	_ = busy.Close()
-	moved := cfg
-	moved.RaftAddress = c.cfgs[1].RaftAddress
-	moved.NodeID = 2
-	if _, err := Start(moved); !errors.Is(err, bourse.ErrForeignDir) {
-		t.Errorf("start as another node: %v", err)
-	}
-	for _, nobodys := range []string{"lost+found", ".Trash-1000"} { // as on a volume of its own
-		if err := os.Mkdir(filepath.Join(cfg.Dir, nobodys), 0o700); err != nil {
-			t.Fatal(err)
+}
+
+func TestNameAndRestoreIDAreChecked(t *testing.T) {
+	joining := Config{Dir: t.TempDir(), Listen: "127.0.0.1:7001", Expect: 1, InsecureLoopback: true}
+	refused := func(cfg Config, field string) {
+		t.Helper()
+		_, err := cfg.complete()
+		if bad, ok := errors.AsType[*bourse.InvalidError](err); !ok || bad.Field != field {
+			t.Errorf("%q %q: %v", cfg.Name, cfg.RestoreID, err)
 		}
 	}
-	if err := datadir.Adopt(cfg.Dir); err != nil {
-		t.Errorf("on a volume of its own: %v", err)
+	for _, text := range []string{"two words", "a~1", "../up", "-flag", "ü", strings.Repeat("a", 64)} {
+		named, restored := joining, joining
+		named.Name = text
+		restored.RestoreID = text
+		refused(named, "Config.Name")
+		refused(restored, "Config.RestoreID")
 	}
-	if err := os.CopyFS(filepath.Join(cfg.Dir, "photos"), fstest.MapFS{"a.jpg": {}}); err != nil {
-		t.Fatal(err)
+	joining.Name = "123"
+	refused(joining, "Config.Name")
+	fixed := good(t)
+	fixed.RestoreID = "1"
+	refused(fixed, "Config.RestoreID")
+}
+
+func TestAddressForms(t *testing.T) {
+	for _, twice := range [][2]string{{"Node:1", "node:1"}, {"[::1]:1", "[0:0::1]:1"}} {
+		if (Config{Members: map[uint64]string{1: twice[0], 2: twice[1]}}).checkAddresses() == nil {
+			t.Errorf("%q are taken for two addresses", twice)
+		}
 	}
-	if _, err := Start(cfg); !errors.Is(err, bourse.ErrForeignDir) {
-		t.Errorf("start beside a folder of somebody else: %v", err)
+	for listen, valid := range map[string][2]bool{ // with TLS, and without
+		":7000": {true, false}, "0.0.0.0:7000": {true, false}, "[::]:7000": {true, false}, "10.0.0.1:7000": {true, false},
+		"127.0.0.1:7000": {true, true}, "[::1]:7000": {true, true}, "localhost:7000": {true, true}, "7000": {}, ":0": {}, "a b:1": {},
+	} {
+		for i, want := range valid {
+			bad, _ := errors.AsType[*bourse.InvalidError](Config{Listen: listen, InsecureLoopback: i == 1}.checkAddresses())
+			if (bad == nil) != want || bad != nil && bad.Field != "Config.Listen" {
+				t.Errorf("Listen %q, InsecureLoopback %v: %v", listen, i == 1, bad)
+			}
+		}
 	}
 }
 
-// childDir is the directory of TestDirectoryChild.
-const childDir = "BOURSE_NODE_DIR"
-
-// TestDirectoryChild is not a test of its own.
-func TestDirectoryChild(t *testing.T) {
-	dir := os.Getenv(childDir)
-	if dir == "" {
-		t.Skip("runs in a process of its own")
-	}
-	cfg := good(t)
-	cfg.Dir = dir
-	cfg.RaftAddress = os.Getenv(childDir + "_ADDRESS")
-	cfg.Members = map[uint64]string{cfg.NodeID: cfg.RaftAddress}
-	n, err := Start(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	fmt.Println("started")
-	_, _ = io.Copy(io.Discard, os.Stdin) // until the parent has seen enough, or has ended
-	_ = n.Close()
-}
-
-func TestDirectoryOfAnotherProcess(t *testing.T) {
-	c := newCluster(t)
-	cfg := c.cfgs[0]
-	child := exec.Command(os.Args[0], "-test.run", "^TestDirectoryChild$")
-	child.Env = append(os.Environ(), childDir+"="+cfg.Dir, childDir+"_ADDRESS="+cfg.RaftAddress)
-	in, err1 := child.StdinPipe()
-	out, err2 := child.StdoutPipe()
-	if err := errors.Join(err1, err2, child.Start()); err != nil {
-		t.Fatal(err)
-	}
-	lines := bufio.NewScanner(out)
-	for lines.Scan() && lines.Text() != "started" {
-		t.Log(lines.Text())
-	}
-	if _, err := Start(cfg); !errors.Is(err, bourse.ErrDirInUse) {
-		t.Errorf("start in the directory of another process: %v", err)
-	}
-	err := datadir.AdoptAs(cfg.Dir, "new-pod", func(func() error) error { return errors.New("the directory is changed") })
-	if !errors.Is(err, bourse.ErrDirInUse) {
-		t.Errorf("the same on another host: %v", err)
-	}
-	_ = in.Close()
-	for lines.Scan() { // Wait must come after the last line
-	}
-	if err := child.Wait(); err != nil {
-		t.Error(err)
-	}
-}
-
-// A node stays in the directory that it was started in, also if its path leads elsewhere later, and has it for itself.
-func TestDirectoryBehindALink(t *testing.T) { simulate(t, testDirectoryBehindALink) }
-
-func testDirectoryBehindALink(t *testing.T) {
-	base := t.TempDir()
-	at := func(name string) string { return filepath.Join(base, name) }
-	if err := errors.Join(os.Mkdir(at("v1"), 0o700), os.Mkdir(at("v2"), 0o700), os.Symlink("v1", at("current"))); err != nil {
-		t.Skip(err)
-	}
-	c := newCluster(t)
-	c.cfgs[0].Dir = at("current/data")
-	if err := c.start(); err != nil {
-		t.Fatal(err)
-	}
-	other := c.cfgs[0]
-	other.Dir = at("v1/data")
-	if _, err := Start(other); !errors.Is(err, bourse.ErrDirInUse) {
-		t.Errorf("a second start by another path: %v", err)
-	}
-	if datadir.Claim(at("current/data")) {
-		t.Error("a second claim by a path that is not resolved, as behind a mount")
-	}
-	if err := errors.Join(os.Symlink("v2", at("next")), os.Rename(at("next"), at("current"))); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.nodes[0].Open(t.Context(), 1, enginetest.NewMachine()); err != nil {
-		t.Errorf("a group behind the switched link: %v", err)
-	}
-	if entries, err := os.ReadDir(at("v2")); err != nil || len(entries) > 0 {
-		t.Errorf("in the directory of somebody else: %v, %v", entries, err)
+func TestNewClustersHaveThreeReplicas(t *testing.T) {
+	for _, c := range []struct{ expect, set, want int }{{3, 0, 3}, {4, 0, 3}, {5, 0, 5}, {1, 0, 0}, {1, 3, 3}, {3, EveryNode, 0}} {
+		require.Equal(t, c.want, Config{Expect: c.expect, Replicas: c.set}.formingReplicas(), "%+v", c)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Goal: importing this package does nothing to a program that it would not expect. Method: this test binary is such a program.
@@ -23,12 +25,11 @@ func TestStandardLoggerIsUntouched(t *testing.T) {
 }
 
 func TestUnreadableWorkingDirectory(t *testing.T) {
-	l := newCallers(t)
 	dir, err := os.MkdirTemp("", "bourse-test-") // unlike that of TempDir, its parent is open to other users
-	l.ok(err)
+	require.NoError(t, err)
 	defer os.Remove(dir)
 	self, err := os.Open("/proc/self/exe")
-	l.ok(err)
+	require.NoError(t, err)
 	defer self.Close()
 	child := exec.Command("sh", "-c", "chmod 0 . && exec /proc/self/fd/3 -test.run '^$'")
 	child.Dir = dir

@@ -16,10 +16,22 @@ import (
 )
 
 func init() {
-	seam.Install = func(config any, seams seam.Seams) {
-		if c, ok := config.(*Config); ok {
-			c.seams = seams
+	seam.Of = func(config any) *seam.Seams {
+		c, _ := config.(*Config)
+		return &c.seams
+	}
+	seam.Parts = func(node any) []any {
+		n, _ := node.(*Node)
+		return []any{
+			&n.cfg, peerHandler{n},
+			n.stopper, n.suspends, n.problems, n.peers, n.cluster, n.host, n.features, n.identity, n.transport,
+			n.space, n.compaction, n.groups, n.health, n.failover, n.tables, n.coordinator,
+			n.departure, n.arbiter, n.reconciler, n.starter,
 		}
+	}
+	seam.FirstDialed = func(config any, member uint64) (string, error) {
+		c, _ := config.(Config)
+		return firstDialed(c, member)
 	}
 	seam.Inspect = func(node any) seam.State {
 		n, _ := node.(*Node)
@@ -30,6 +42,18 @@ func init() {
 			n.failure.Fail(cause)
 		}
 	}
+}
+
+func firstDialed(cfg Config, member uint64) (string, error) {
+	cfg, err := cfg.complete()
+	if err != nil {
+		return "", err
+	}
+	n := &Node{cfg: cfg}
+	n.wireView(nil)
+	n.wireTransport(nil, nil)
+	err = n.transport.Close()
+	return n.peers.View(member).Address, err
 }
 
 // inspectNode returns the state of a node that the fault harness looks at.

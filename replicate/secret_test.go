@@ -4,10 +4,8 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -15,8 +13,9 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 	serving "github.com/boursemq/bourse/remote"
 	"github.com/boursemq/bourse/replicate/internal/datadir"
-	"github.com/boursemq/bourse/replicate/internal/problems"
 )
+
+const otherSecret = "another+secret+for+tests+only+AAAAAAAAAAAAA="
 
 func TestAMistakenSecret(t *testing.T) {
 	token, err := serving.NewToken(testSecret, "worker")
@@ -74,54 +73,4 @@ func TestAWeakSecretIsRefusedForANodeThatIsAlone(t *testing.T) {
 	require.NoError(t, err)
 	logging.Flush(complete.Logger)
 	require.Contains(t, log.String(), "2 bytes without its white space")
-}
-
-// refusesToForm waits until a node reports its weak secret, and for longer than a cluster takes to form.
-func refusesToForm(t *testing.T, n *Node) {
-	until(t, "the node names the secret", func() bool {
-		return slices.ContainsFunc(n.problems.All(), func(p problems.Problem) bool {
-			return p.Kind == problems.Joining && strings.Contains(p.Text, "Config.Secret has 2 bytes")
-		})
-	})
-	<-time.After(2 * n.cfg.timing().Forming())
-	require.False(t, n.host.Running())
-}
-
-func TestAWeakSecretFormsNoCluster(t *testing.T) {
-	simulateCase(t, "Join", func(t *testing.T) {
-		c := newJoinCluster(t, 2, 2)
-		c.base.InsecureLoopback = false
-		c.base.Secret = weakSecret
-		first := c.run(c.config(c.base.Join[0]))
-		c.run(c.config(c.base.Join[1]))
-		refusesToForm(t, first.node)
-	})
-	simulateCase(t, "Members", func(t *testing.T) {
-		c := newCluster(t)
-		c.noWait = true
-		for i := range c.cfgs {
-			c.cfgs[i].InsecureLoopback = false
-			c.cfgs[i].Secret = weakSecret
-		}
-		c.ok(c.start())
-		refusesToForm(t, c.nodes[0])
-	})
-}
-
-// A rotation stands in for the earlier release that has formed a cluster with the weak secret.
-func TestAnEmptyNodeJoinsAClusterWithAWeakSecret(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		c := newJoinCluster(t, 1, 1)
-		c.base.InsecureLoopback = false
-		c.base.Secret = testSecret
-		first := c.form()[0]
-		c.put(first, "jobs", 5)
-		first.stop()
-		first.cfg.Secret = weakSecret
-		c.base.Secret = weakSecret
-		first = c.run(first.cfg)
-		second := c.run(c.config(""))
-		c.await(1, first, second)
-		c.take(second, "jobs", 5)
-	})
 }

@@ -98,7 +98,7 @@ func New(tb testing.TB, n int, opts bourse.Options) *Cluster {
 		added.config.Listen = address
 		added.config.Dir = tb.TempDir()
 		dial := func(ctx context.Context, to string) (net.Conn, error) { return ports.dial(ctx, address, to) }
-		seam.Install(&added.config, seam.Seams{Listen: ports.listen, Dial: dial})
+		*seam.Of(&added.config) = seam.Seams{Listen: ports.listen, Dial: dial}
 		if opts.Logger != nil {
 			added.options.Logger = opts.Logger.With("at", added.config.Name)
 			added.config.Logger = added.options.Logger

@@ -135,8 +135,13 @@ type Replica struct {
 
 // Package replicate sets these functions, so that it needs no exported names for tests.
 var (
-	// Install stores seams in a *replicate.Config.
-	Install func(config any, seams Seams)
+	// Of returns the seams in a *replicate.Config, for a test to set.
+	Of func(config any) *Seams
+	// Parts returns the parts of a *replicate.Node and a pointer to its completed Config, each of a type of its own. This package cannot
+	// name the types, since the parts import it.
+	Parts func(node any) []any
+	// FirstDialed returns where a node with this replicate.Config would first look for a member. It starts no node.
+	FirstDialed func(config any, member uint64) (address string, err error)
 	// Inspect returns the state of a *replicate.Node.
 	Inspect func(node any) State
 	// Fail tells a *replicate.Node of an error after which it cannot go on. With Config.OnFailure it leaves no goroutine behind, so it

@@ -3,6 +3,9 @@ package timing
 import "time"
 
 const (
+	// DefaultRTT is the default of Config.RTT.
+	DefaultRTT = 50 * time.Millisecond
+
 	// ElectionRTT is the shortest election timeout, in RTT. Dragonboat draws each timeout between this value and twice as much.
 	ElectionRTT = 10
 

@@ -147,7 +147,7 @@ func startNodes(t *testing.T, network *simnet.Network, root string) (p process) 
 			Name: name, Dir: filepath.Join(data, name), Listen: address, Join: addresses, Expect: nodes, Groups: 2, Secret: secret, Logger: quiet,
 		}
 		smallLog := raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}, CheckpointBytes: 2 << 20}
-		seam.Install(&cfg, seam.Seams{Listen: host.Listen, Dial: host.Dial, Lookup: network.Lookup, Log: smallLog})
+		*seam.Of(&cfg) = seam.Seams{Listen: host.Listen, Dial: host.Dial, Lookup: network.Lookup, Log: smallLog}
 		node, err := replicate.Start(cfg)
 		require.NoError(t, err)
 		b, err := bourse.NewBroker(t.Context(), bourse.Options{Engine: node, Logger: quiet})

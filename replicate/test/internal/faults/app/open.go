@@ -212,7 +212,7 @@ func (a *app) startNode(ctx context.Context) (bourse.Engine, error) {
 	if a.OnFailure {
 		cfg.OnFailure = a.onFailure
 	}
-	seam.Install(&cfg, seams)
+	*seam.Of(&cfg) = seams
 	if a.Replace {
 		if err := replicate.Replace(ctx, cfg); err != nil {
 			return nil, err

@@ -1,0 +1,71 @@
+package cluster
+
+// Goal: the handler of package admin works at any node. Method: each request goes to another node than the last.
+
+import (
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/boursemq/bourse/admin"
+)
+
+func TestAdminAtAnyNode(t *testing.T) { simulate(t, testAdminAtAnyNode) }
+
+func testAdminAtAnyNode(t *testing.T) {
+	b, turn := startBrokers(t), 0
+	call := func(method, target, body string) string {
+		turn++
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctxOf(t), method, target, strings.NewReader(body))
+		admin.Handler(b.at(turn%3), admin.Options{}).ServeHTTP(w, r)
+		return w.Body.String()
+	}
+	want := func(part, method, target, body string) string {
+		t.Helper()
+		got := call(method, target, body)
+		if !strings.Contains(got, part) {
+			t.Fatalf("%s %s: %s, want %s", method, target, got, part)
+		}
+		return got
+	}
+	for range 3 {
+		until(t, "it knows all three", func() bool { turn += 2; return strings.Count(call("GET", "/cluster", ""), `"lease_ms"`) == 3 })
+		turn++
+	}
+	want(`"field":"replicas"`, "PUT", "/queues/orders", `{"replicas":5}`)
+	want(`"max_priority":9`, "PUT", "/queues/orders", `{"durable":true,"max_priority":9,"max_length":1000000,"message_ttl_ms":600000,
+		"dead_letter_exchange":"dlx","replicas":3,"overflow":"dead-letter"}`)
+	want(`"max_retries":1`, "PATCH", "/queues/orders", `{"max_retries":1}`)
+	for _, id := range []string{"a", "b", "c"} {
+		want(`"acked":true`, "POST", "/queues/orders/messages", `{"message_id":"`+id+`"}`)
+	}
+	_, next, _ := strings.Cut(want(`"message_id":"a"`, "GET", "/queues/orders/messages?limit=1", ""), `"next":"`)
+	next, _, _ = strings.Cut(next, `"`)
+	want(`"message_id":"b"`, "GET", "/queues/orders/messages?limit=1&after="+next, "")
+	want(`"message_id":"a"`, "GET", "/queues/orders/messages/"+next, "")
+	want(`"done":1`, "POST", "/queues/orders/cancel?id=c", "")
+	for range 2 {
+		d, err := b.at(0).Get(ctxOf(t), "orders")
+		if err == nil {
+			err = d.Reject("no")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	until(t, "both are parked", func() bool { return strings.Contains(call("GET", "/overview", ""), `"dead_letters":2`) })
+	want(`"done":1`, "POST", "/queues/bourse.parked/messages/2/replay", "")
+	want(`"done":1`, "POST", "/queues/bourse.parked/replay?reason=rejected", "")
+	want(`"matched":2`, "GET", "/queues/orders/summary", "")
+	want(`"shard":"`, "GET", "/queues/orders", "")
+
+	// A node that is left alone still shows its figures, and says why it shows no messages.
+	defer b.drop(1)()
+	defer b.drop(2)()
+	turn = 2
+	want(`"clustered":true`, "GET", "/overview", "")
+	turn = 2
+	if got := call("GET", "/queues/orders/messages", ""); !strings.Contains(got, `"type":"no_quorum"`) {
+		t.Errorf("without a majority: %s", got)
+	}
+}
