@@ -11,7 +11,7 @@ import (
 )
 
 // The key of a job is the same at all ends of a flow, and can change for a unique job from outside the outbox. Such jobs get further
-// records; see package identity. The previous release knows only the key of the job, so that is still recorded, and still counts.
+// records; see package identity. The release cede82f7 knows only the key of the job, so that is still recorded, and still counts.
 
 // endOf returns the end of a flow for which d runs, or nil if d is no OnEnd.
 func (b *Box) endOf(ctx context.Context, d *bourse.Delivery) (*identity.End, error) {

@@ -119,7 +119,7 @@ func (r *recovery) salvageSegment(s *segment, from uint32, t *tail, fn func([]Co
 			t.seq = max(t.seq+1, rec.first)
 			return nil, nil
 		}
-		if rec.kind == kindCopy && r.isOrphan(&rec) {
+		if rec.kind == kindCopy && r.isStrayCopy(&rec) {
 			becomeOriginal(b[i:], s.number, from+uint32(i), &rec)
 			changed = true
 		}
@@ -143,8 +143,8 @@ func isRecord(b []byte, segment uint32, seq uint64) bool {
 		int64(le.Uint32(b[4:])) <= int64(len(b)-recordBytes) && recordSize(int(le.Uint32(b[4:]))) == len(b)
 }
 
-// isOrphan reports whether r is a copy of a record whose home segment is gone, and no checkpoint knows of the copy.
-func (r *recovery) isOrphan(rec *record) bool {
+// isStrayCopy reports whether r is a copy of a record whose home segment is gone, and no checkpoint knows of the copy.
+func (r *recovery) isStrayCopy(rec *record) bool {
 	home := r.chain[Position(binary.LittleEndian.Uint64(rec.payload)).segment()]
 	return !r.hasCheckpoint && (home == nil || !home.hasHeader)
 }

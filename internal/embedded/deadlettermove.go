@@ -202,7 +202,7 @@ func (m *move) send() {
 			near = append(near, id)
 		}
 	}
-	if spread && m.isTracked() || (spread || unfinished) && m.source.State.Rules() < machine.RulesTaggedState {
+	if m.needsCopiesOnly(spread, unfinished) {
 		far = append(far, near...)
 		near = nil
 	}
@@ -223,6 +223,18 @@ func (m *move) send() {
 	case !unfinished:
 		m.finish()
 	}
+}
+
+// needsCopiesOnly reports whether the targets in the source's replica must get copies like all others, instead of one command that moves
+// the message. spread says that some target is in another replica, and unfinished that some target is known to be full.
+func (m *move) needsCopiesOnly(spread, unfinished bool) bool {
+	// A move names only the targets in its own replica. The command of finish can name all.
+	if spread && m.isTracked() {
+		return true
+	}
+	// Under earlier rules a move always removes the message from its source, so a target that has not taken its copy would never get it.
+	mayHaveToStay := spread || unfinished
+	return mayHaveToStay && m.source.State.Rules() < machine.RulesTaggedState
 }
 
 // copyTo stores a copy in each of targets, and reports whether all have taken it. A target that fails holds up no other.

@@ -20,10 +20,10 @@ import (
 // Merged is the state of a cluster as one machine with RoleAll.
 type Merged struct {
 	*Machine
-	Home     map[model.QueueID]int // for each queue that came from a group, the index of that group
-	Transits []Transit             // pending transfers that some of their targets have already stored
-	Empty    []model.QueueID       // declared queues that no group had
-	Orphans  []model.QueueID       // queues that the metadata group did not know yet
+	Home       map[model.QueueID]int // for each queue that came from a group, the index of that group
+	Transits   []Transit             // pending transfers that some of their targets have already stored
+	Empty      []model.QueueID       // declared queues that no group had
+	Undeclared []model.QueueID       // queues that the metadata group did not know yet
 }
 
 // Transit is a dead letter, a replay or a run of a schedule that was in flight between two groups.
@@ -42,8 +42,8 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	for _, g := range groups {
 		for _, q := range g.Order {
 			if q.Def.ID >= metadata.Topology.NextID() && !q.Def.Transient {
-				t = t.WithOrphan(q.Def)
-				x.Orphans = append(x.Orphans, q.Def.ID)
+				t = t.WithUndeclared(q.Def)
+				x.Undeclared = append(x.Undeclared, q.Def.ID)
 			}
 		}
 		m.Now = max(m.Now, g.Now-g.Ahead+m.Ahead)
@@ -84,7 +84,7 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 			x.Empty = append(x.Empty, def.ID)
 		}
 	}
-	x.Orphans = slices.DeleteFunc(x.Orphans, m.Topology.Deleted)
+	x.Undeclared = slices.DeleteFunc(x.Undeclared, m.Topology.Deleted)
 	x.findTransits(received)
 	x.mergeFlows()
 	return x, nil

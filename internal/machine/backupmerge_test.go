@@ -127,7 +127,7 @@ func TestMergeWithLaggingMetadata(t *testing.T) {
 	want := engine.Ref(0)
 	m, err := DecodeMachine(moved.AppendTo(nil), func(ref engine.Ref) { want += 1000; require.Equal(t, want, ref) })
 	require.NoError(t, err)
-	require.Equal(t, []model.QueueID{3}, x.Orphans)
+	require.Equal(t, []model.QueueID{3}, x.Undeclared)
 	require.Len(t, m.Topology.QueuesOf("a"), 2)
 	require.Equal(t, messages, m.Queues[3].Size())
 }

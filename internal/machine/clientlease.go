@@ -11,10 +11,10 @@ import (
 )
 
 // A client of package remote keeps running its handlers when its server goes. So its consumers have a lease, and are not detached with the
-// session of their broker. They become orphans: they keep their deliveries, get no new ones, and are detached when the lease ends, unless
+// session of their broker. They become unclaimed: they keep their deliveries, get no new ones, and are detached when the lease ends, unless
 // the client has claimed them through another server (clientlease.go).
 //
-// The client cancels its handlers less than a lease after its last contact with a server. A consumer becomes an orphan after that contact,
+// The client cancels its handlers less than a lease after its last contact with a server. A consumer becomes unclaimed after that contact,
 // so the client always gives up first.
 
 // AttachLeased is Attach for a new consumer with a lease. Its tags begin after LastTag. An overlay uses it without a lease, only for that.
@@ -53,7 +53,7 @@ func (m *Machine) attachLeased(c *AttachLeased, out []Effect) (uint64, []Effect)
 	return m.attachWith(c.Attach, func(added *ledger.Consumer) { added.BeginLease(c.ClientLease, c.LastTag) }, out)
 }
 
-// Leave is the command with which a server that stops makes an orphan of a consumer. A consumer without a lease is detached.
+// Leave is the command with which a server that stops leaves a consumer unclaimed. A consumer without a lease is detached.
 type Leave Detach
 
 // AppendTo appends the command.
@@ -88,12 +88,12 @@ func (m *Machine) applyLeased(kind model.CommandKind, r *wire.Reader, out []Effe
 func (q *Queue) leave(id model.ConsumerID, lost bool, out []Effect) []Effect {
 	c := q.consumers.Find(id)
 	switch {
-	case c == nil || c.Orphaned():
+	case c == nil || c.Unclaimed():
 		return out
 	case !c.HasLease() || c.Detaching():
 		return q.detach(id, lost, out)
 	}
-	q.consumers.Orphan(c, lost, q.now)
+	q.consumers.AwaitClaim(c, lost, q.now)
 	return out
 }
 
@@ -107,8 +107,8 @@ func (q *Queue) leaveAll(gone func(model.ConsumerID) bool, lost bool, out []Effe
 	return out
 }
 
-// expireOrphans detaches the orphans whose lease is over.
-func (q *Queue) expireOrphans(out []Effect) []Effect {
+// expireUnclaimed detaches the unclaimed consumers whose lease is over.
+func (q *Queue) expireUnclaimed(out []Effect) []Effect {
 	for _, c := range slices.Clone(q.consumers.All()) {
 		if ended, lost := c.LeaseEnded(q.now); ended {
 			out = q.detach(c.ID(), lost, out)
@@ -128,7 +128,7 @@ func (q *Queue) lossOf(c *ledger.Consumer) (lastError, note string) {
 	return model.ErrorLost, ""
 }
 
-// Claim is the command with which a server takes over the consumer that has a key, whether that is an orphan or still has a server. The
+// Claim is the command with which a server takes over the consumer that has a key, whether that is unclaimed or still has a server. The
 // consumer gets a new id, so all commands of its former server are stale from then on. It keeps the deliveries in Tags, and its other
 // deliveries are requeued without a failure.
 //

@@ -100,7 +100,7 @@ func TestAutoExtendGetsADeadlineThatCoversItsLease(t *testing.T) {
 	require.Equal(t, 15*time.Second, time.Duration(s.lookahead(2, 1, 0)[0].At-s.now))
 }
 
-func TestRestartsDoNotKeepAnOrphanForEver(t *testing.T) {
+func TestRestartsDoNotKeepAnUnclaimedConsumerForEver(t *testing.T) {
 	s := newLeased(t, model.Settings{AckDeadline: time.Second}, 1)
 	for range 1 + ledger.MaxRenewals + 1 {
 		s.restartAfter(6 * time.Second)

@@ -86,11 +86,11 @@ func (m *Machine) cutOff(r *wire.Reader, out []Effect) []Effect {
 	return out
 }
 
-// ConsumersOf returns the consumers of the session of a node, other than orphans, in ascending order.
+// ConsumersOf returns the consumers of the session of a node, other than unclaimed ones, in ascending order.
 func (m *Machine) ConsumersOf(session uint32) (ids []model.ConsumerID) {
 	for _, q := range m.Order {
 		for _, c := range q.consumers.All() {
-			if c.ID().Session() == session && !c.Orphaned() {
+			if c.ID().Session() == session && !c.Unclaimed() {
 				ids = append(ids, c.ID())
 			}
 		}

@@ -195,7 +195,7 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	}
 	out = q.fireTimers(out)
 	holder := q.consumers.Find(c.Consumer)
-	if holder == nil || holder.Detaching() || holder.Orphaned() {
+	if holder == nil || holder.Detaching() || holder.Unclaimed() {
 		return engine.Answer{Code: AnswerStale}, m.advance(q, out) // messages that became due above go to other consumers
 	}
 	revived := q.horizon() < q.now
@@ -291,7 +291,7 @@ func (m *Machine) setLookahead(l Lookahead, out []Effect) (uint64, []Effect) {
 		return AnswerGone, out
 	}
 	c := q.consumers.Find(l.Consumer)
-	if c == nil || !c.Receives() || c.Detaching() || c.Orphaned() {
+	if c == nil || !c.Receives() || c.Detaching() || c.Unclaimed() {
 		return AnswerStale, m.advance(q, out)
 	}
 	q.consumers.SetLookahead(c, l.Prefetch, l.Window)

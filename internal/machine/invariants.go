@@ -51,7 +51,7 @@ func (m *Machine) Check() {
 		invariant.Check(due == 0 || q.timer != 0 && q.timer <= due, "machine 2: queue %d due at %d, timer %d", q.Def.ID, due, q.timer)
 		invariant.Check(q.timer == 0 || btree.Has(m.timers, timer{q.timer, q.Def.ID}), "machine 2: timer of queue %d is not set", q.Def.ID)
 		for _, c := range q.consumers.All() {
-			known := m.mayAttach(c.ID()) || c.Orphaned() || c.Detaching() && (m.Shared || c.HasLease())
+			known := m.mayAttach(c.ID()) || c.Unclaimed() || c.Detaching() && (m.Shared || c.HasLease())
 			invariant.Check(known, "machine 3: consumer %x in session %d", c.ID(), m.session)
 		}
 		m.checkMemory(q)

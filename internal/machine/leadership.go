@@ -56,7 +56,7 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 		q = m.queue(q.Def.ID)
 		out = q.leaveAll(func(c model.ConsumerID) bool { return !c.OfNode() }, lost, out)
 		if lost || m.Shared { // otherwise the broker is closing
-			q.consumers.RenewOrphans(q.now)
+			q.consumers.RenewUnclaimed(q.now)
 		}
 		q.beginLifetime()
 		out = m.advance(q, out)

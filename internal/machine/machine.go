@@ -17,7 +17,7 @@ import (
 //  1. Order holds the queues of the topology that belong to this machine, by ascending id, and Queues finds each of them by its id. With
 //     RoleGroup the topology is empty.
 //  2. A queue that has something due has a timer no later than that.
-//  3. Every consumer belongs to the session of the last CmdOpen, or to the session of a node, unless it is an orphan.
+//  3. Every consumer belongs to the session of the last CmdOpen, or to the session of a node, unless it is unclaimed.
 //  4. The recorded memory usage of each queue is current, or else the queue is listed once in memory.stale.
 //  5. Only a shared machine has members. They are ordered by node, and their sessions have been issued.
 //  6. The Raft group of a queue exists, and has been assigned that queue.

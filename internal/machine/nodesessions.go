@@ -325,11 +325,11 @@ func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
 	return out
 }
 
-// Sessions appends the sessions of nodes that have consumers here, other than orphans.
+// Sessions appends the sessions of nodes that have consumers here, other than unclaimed ones.
 func (m *Machine) Sessions(dst []uint32) []uint32 {
 	for _, q := range m.Order {
 		for _, c := range q.consumers.All() {
-			if session := c.ID().Session(); c.ID().OfNode() && !c.Orphaned() && !slices.Contains(dst, session) {
+			if session := c.ID().Session(); c.ID().OfNode() && !c.Unclaimed() && !slices.Contains(dst, session) {
 				dst = append(dst, session)
 			}
 		}

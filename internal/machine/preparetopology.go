@@ -10,7 +10,7 @@ import (
 
 // A command that declares or removes 100,000 bindings takes a second. So the broker has the next topology built before it proposes the
 // command, with pauses in which other commands are applied. As in prepare.go, such a draft is not part of the state: a command that finds
-// no draft, or one that is based on another topology, does the work itself. For clusters, see preparetopology.go.
+// no draft, or one that is based on another topology, does the work itself. For clusters, see DraftEvent.
 
 // Draft is a decoded CmdDeclare, CmdReconcile or CmdRemove, with the topology that results from it.
 type Draft struct {
@@ -137,7 +137,7 @@ func (d *Draft) makeFrom(base *topology.Topology, rules Rules, each func()) {
 	d.next, d.queues, d.err = d.had.DeclareCounted(d.ds, each)
 }
 
-// DraftEvent announces a long command to the replicas of the metadata group, so that they can prepare it (see preparetopology.go). In the
+// DraftEvent announces a long command to the replicas of the metadata group, so that they can prepare a Draft of it. In the
 // log it is a message to no queue, which every machine ignores, so replicas of earlier releases are not disturbed. The header is followed
 // by
 //

@@ -81,8 +81,8 @@ const (
 
 	// RulesLatest is the highest version that this release knows.
 	RulesLatest = RulesResilience
-	// RulesAlone is the version that a single process follows, since later ones would prevent a rollback. See Machine.RulesWhileAlone for
-	// the exception.
+	// RulesAlone is the version that a single process follows, since later ones would prevent a rollback to cede82f7, which knows no
+	// higher one. See Machine.RulesWhileAlone for the exception.
 	RulesAlone = RulesTaggedState
 )
 
@@ -138,7 +138,7 @@ func (m *Machine) RulesWhileAlone() Rules {
 	return RulesAlone
 }
 
-// beyondAlone reports whether m belongs to a single process, and follows rules that the previous release lacks.
+// beyondAlone reports whether m belongs to a single process, and follows rules beyond RulesAlone.
 func (m *Machine) beyondAlone() bool { return m.Role == RoleAll && m.rules.preventsRollback() }
 
 // GroupsPerNode reports whether the cluster had no queue before RulesOutages, and so has one Raft group for each node by default.
@@ -181,7 +181,8 @@ func (m *Machine) SetRules(r Rules) {
 	}
 }
 
-// Each meaning of a version has a name below, and the code asks for the meaning. No other file compares versions.
+// Each meaning that a version has for the machine has a name below, and the machine's other files ask for the meaning. Package embedded and
+// its subpackages compare versions themselves, mostly to learn whether all replicas can read a command that they are about to propose.
 
 // refundsUnstarted reports whether a release with the pause NotStarted returns its tokens to the rate limits.
 func (r Rules) refundsUnstarted() bool { return r >= RulesJobs }
@@ -311,7 +312,7 @@ func (r Rules) recordsInterruptions(shared bool) bool {
 // needsLayout reports whether a snapshot must name the version, which plainLayout cannot.
 func (r Rules) needsLayout() bool { return r != RulesFirst }
 
-// preventsRollback reports whether the previous release lacks the version.
+// preventsRollback reports whether cede82f7 lacks the version, and so could not open the directory.
 func (r Rules) preventsRollback() bool { return r > RulesAlone }
 
 // isKnown reports whether this release has the version.

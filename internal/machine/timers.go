@@ -95,7 +95,7 @@ const stepLimit = 4096
 // TTL are dead-lettered.
 func (q *Queue) fireTimers(out []Effect) []Effect {
 	if at := q.consumers.FirstExpiry(); at != 0 && at <= q.now {
-		out = q.expireOrphans(out)
+		out = q.expireUnclaimed(out)
 	}
 	if at := q.consumers.FirstRestEnd(); at != 0 && at <= q.now {
 		q.consumers.EndRests(q.now)

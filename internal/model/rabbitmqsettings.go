@@ -68,10 +68,10 @@ const delayQueueExpires = time.Minute
 
 // DelayQueue returns the settings of the queue in which a Delayed exchange holds its messages. The queue has no consumers, so a message
 // expires as soon as it is due, and goes back to the exchange. The queue outlives the exchange, which a client may be about to declare
-// again. It is then orphaned, and expires when it is empty.
-func DelayQueue(exchange string, orphaned bool) Settings {
+// again. With exchangeGone it expires when it is empty.
+func DelayQueue(exchange string, exchangeGone bool) Settings {
 	d := Settings{Name: route.DelayQueueName(exchange), TTL: NoWait, MaxRetries: NoLimit, DeadLetter: DeadLetter{Exchange: exchange}}
-	if orphaned {
+	if exchangeGone {
 		d.Expires = delayQueueExpires
 	}
 	return d.WithDefaults()

@@ -20,8 +20,8 @@ func (e *editor) addDelayQueue(exchange string) error {
 	return nil
 }
 
-// orphanDelayQueues lets the queues expire whose exchanges were removed, or are no longer Delayed.
-func (e *editor) orphanDelayQueues() {
+// expireDelayQueues lets the queues expire whose exchanges were removed, or are no longer Delayed.
+func (e *editor) expireDelayQueues() {
 	for _, exchange := range e.routes.Undelayed {
 		e.updateDelayQueue(model.DelayQueue(exchange, true))
 	}

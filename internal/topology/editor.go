@@ -35,7 +35,7 @@ func (e *editor) write() *Topology {
 
 // done returns the topology with all changes.
 func (e *editor) done() *Topology {
-	e.orphanDelayQueues()
+	e.expireDelayQueues()
 	if e.routes.Table != e.Table {
 		e.write().Table = e.routes.Table
 	}
@@ -98,9 +98,9 @@ func (e *editor) removeQueue(name string) {
 	e.removed = append(e.removed, *q.value)
 }
 
-// WithOrphan returns t with a queue that was declared after t, and with its sibling shards. An older queue of that name must have been
+// WithUndeclared returns t with a queue that was declared after t, and its sibling shards. An older queue of that name must have been
 // deleted in between, and is removed.
-func (t *Topology) WithOrphan(def model.QueueDef) *Topology {
+func (t *Topology) WithUndeclared(def model.QueueDef) *Topology {
 	name, first := def.DeclaredName(), def.ID
 	for i := range def.Shards {
 		if def.Name == model.ShardName(name, i) {

@@ -96,7 +96,7 @@ func (c *Consumer) Attached() bool {
 }
 
 func (c *Consumer) Leave(lost bool) {
-	// After an error the consumer becomes an orphan with the session of this broker.
+	// After an error the consumer becomes unclaimed with the session of this broker.
 	c.closing.Do(func() {
 		c.bequeathLease()
 		c.closeErr = c.closeUnlessHung(lost, machine.Leave{Queue: c.queue.ID, Consumer: c.id, Failed: lost}.AppendTo)

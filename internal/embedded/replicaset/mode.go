@@ -15,7 +15,8 @@ import (
 )
 
 // Mode is what differs between a single process, a cluster, and an engine that takes calls only at a queue's leader. modeOf chooses it
-// once, and no other code asks what kind of engine there is.
+// once. What an engine can do beyond its mode is not in here: the code that needs an optional interface of package engine, such as Placer,
+// asks the engine for it, and Set.SeparateLogs says whether queues have logs of their own.
 type Mode interface {
 	replica.Mode
 

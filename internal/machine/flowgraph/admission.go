@@ -39,7 +39,7 @@ func (g *Graph) admits(from model.QueueID, n *Event) bool {
 	switch {
 	case !ok:
 		return !looped // the step is done, and was forgotten
-	case s.queue != from && !s.marks.has(orphaned):
+	case s.queue != from && !s.marks.has(queueGone):
 		return true // this is only a dead-letter queue of the step
 	case s.marks.has(skipped), hasCopy(g.copiesOf(s.stepID), copyRunning):
 		return false

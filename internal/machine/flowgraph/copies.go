@@ -239,7 +239,7 @@ func (g *Graph) forgetNextCopies(t *task) bool {
 	switch s, ok := g.step(&f, first.key); {
 	case !ok:
 	case s.queue == t.queue:
-		g.orphan(&f, s)
+		g.noteQueueGone(&f, s)
 	default:
 		s.marks.setLoss(model.LossQueueDeleted)
 		btree.ReplaceOrInsert(g.steps, s)

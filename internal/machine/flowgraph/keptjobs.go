@@ -146,7 +146,7 @@ func (g *Graph) updateBlocker(f *flow, s *step) {
 	all := g.copiesOf(s.stepID)
 	kept := hasCopy(all, copySaved) || btree.Has(g.kept, heldStep{stepID: s.stepID})
 	elsewhere := hasCopy(all, copyLetter, copyDying, copyAsked, copyRunning, copyCancelling, copyExpected, copyReturning)
-	lost := s.marks.has(orphaned) || !kept && !elsewhere
+	lost := s.marks.has(queueGone) || !kept && !elsewhere
 	if lost || !kept || s.state == model.StepFailed {
 		btree.ReplaceOrInsert(g.blockers, blocker{s.stepID, s.queue, lost})
 		g.countBlocker(f, s.queue, 1)

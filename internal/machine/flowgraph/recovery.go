@@ -57,7 +57,7 @@ const (
 
 	skipped    marks = 1 << 7  // Skip has given it up
 	excused    marks = 1 << 8  // it has had its turn and has not succeeded, but the flow does without it
-	orphaned   marks = 1 << 9  // its queue was deleted
+	queueGone  marks = 1 << 9  // its queue was deleted
 	letterGone marks = 1 << 10 // it has failed because no copy of its job was left
 	allMarks   marks = 1<<11 - 1
 
@@ -89,7 +89,7 @@ func (s *step) optional() bool { return s.marks.policy() == model.OwnPolicy(mode
 func (g *Graph) blame(f *flow, s *step) {
 	r := &model.FlowReason{Cause: model.CauseDead, Step: s.name()}
 	switch {
-	case s.state == model.StepCancelled && s.marks.has(orphaned):
+	case s.state == model.StepCancelled && s.marks.has(queueGone):
 		r.Cause = model.CauseQueueDeleted
 	case s.state == model.StepCancelled:
 		r.Cause = model.CauseRemoved

@@ -64,7 +64,7 @@ func (g *Graph) lostJob(f *flow) error {
 	s, _ := g.step(f, b.key)
 	why := "it has left no dead letter"
 	switch {
-	case s.marks.has(orphaned):
+	case s.marks.has(queueGone):
 		why = noteQueueGone
 	case s.state == model.StepCancelled:
 		why = "it was cancelled or purged in its queue"

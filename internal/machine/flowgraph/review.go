@@ -158,7 +158,7 @@ func (g *Graph) reviewAwaited(f *flow, s step) {
 	switch {
 	case s.marks.outcome() == model.StepRunFinished:
 		g.end(f, s, model.StepDone, "")
-	case s.marks.has(orphaned):
+	case s.marks.has(queueGone):
 		g.end(f, s, model.StepCancelled, noteQueueGone)
 	case hasCopy(all, copyRunning, copyCancelling):
 		g.setState(f, &s, model.StepReplayed)
@@ -196,7 +196,7 @@ func (g *Graph) reviewIdle(f *flow, s step) {
 		g.setState(f, &s, model.StepDone)
 		g.noteDone(f, &s)
 	}
-	if f.closed != notClosed || s.state == model.StepDone || s.marks.has(skipped|orphaned) {
+	if f.closed != notClosed || s.state == model.StepDone || s.marks.has(skipped|queueGone) {
 		g.dropKept(f, s.stepID)
 	}
 	over := s.state == model.StepDone || s.state.Final() && f.closed != notClosed
@@ -213,10 +213,10 @@ func (g *Graph) reviewIdle(f *flow, s step) {
 	g.updateBlocker(f, &s)
 }
 
-// orphan notes that the queue of s was deleted.
-func (g *Graph) orphan(f *flow, s step) {
+// noteQueueGone records that the queue of s was deleted.
+func (g *Graph) noteQueueGone(f *flow, s step) {
 	if f.recoverable {
-		s.marks |= orphaned
+		s.marks |= queueGone
 		if s.state == model.StepReleased || s.state == model.StepReplayed {
 			s.marks.raiseOutcome(model.StepRunUnknown)
 		}

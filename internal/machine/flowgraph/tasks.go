@@ -180,7 +180,7 @@ func (g *Graph) cancelNextOfDeleted(c *task) bool {
 		return ok
 	}
 	if f, _ := btree.Get(g.flows, flow{number: s.flow}); f.recoverable || s.state != model.StepWaiting && !s.state.Final() {
-		g.orphan(&f, s)
+		g.noteQueueGone(&f, s)
 		g.store(&f)
 	}
 	return true

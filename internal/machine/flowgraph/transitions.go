@@ -50,7 +50,7 @@ func (g *Graph) unhold(f *flow, s step, state model.StepState) {
 	if s.marks.has(skipped) {
 		state = model.StepSkipped
 	} else if f.recoverable && g.home.outboxTo(s.queue).lost {
-		s.marks |= orphaned
+		s.marks |= queueGone
 	}
 	g.end(f, s, state, "")
 }
@@ -93,7 +93,7 @@ func (g *Graph) Handle(now model.Instant, from model.QueueID, n *Event) {
 // applyEnd applies an event which says that s has left its queue.
 func (g *Graph) applyEnd(f *flow, s step, n *Event) {
 	if f.recoverable && n.Loss == model.LossQueueDeleted {
-		s.marks |= orphaned
+		s.marks |= queueGone
 	}
 	switch {
 	case n.Kind == EventDone:

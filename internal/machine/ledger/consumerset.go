@@ -32,7 +32,7 @@ type ConsumerSet struct {
 
 	topPriority int32 // no consumer has a higher priority; it spares most queues the search for a challenger
 
-	firstExpiry  model.Instant // when the lease of an orphan next ends; 0: there is no orphan
+	firstExpiry  model.Instant // when the lease of an unclaimed consumer next ends; 0: there is none
 	firstRestEnd model.Instant // when the rest of a failing consumer next ends; 0: none rests
 }
 
@@ -45,7 +45,7 @@ func (r *ConsumerSet) Deliveries() uint64 { return r.deliveries }
 // Requeueing returns the number of consumers whose messages are being requeued.
 func (r *ConsumerSet) Requeueing() int { return r.requeueing }
 
-// FirstExpiry returns when the lease of an orphan next ends, or 0.
+// FirstExpiry returns when the lease of an unclaimed consumer next ends, or 0.
 func (r *ConsumerSet) FirstExpiry() model.Instant { return r.firstExpiry }
 
 // FirstRestEnd returns when the rest of a failing consumer next ends, or 0.
@@ -72,9 +72,9 @@ func (r *ConsumerSet) Attach(a Attachment) {
 	r.attach(c)
 }
 
-// ChangePrefetch gives c a prefetch and no window, unless c is cancelled, is an orphan or is being detached.
+// ChangePrefetch gives c a prefetch and no window, unless c is cancelled, is unclaimed or is being detached.
 func (r *ConsumerSet) ChangePrefetch(c *Consumer, prefetch int32) {
-	if !c.Detaching() && !c.cancelled && !c.Orphaned() {
+	if !c.Detaching() && !c.cancelled && !c.Unclaimed() {
 		c.setPrefetch(prefetch)
 		r.Fix(c)
 	}

@@ -77,7 +77,7 @@ func (r *ConsumerSet) forgetFailures(c *Consumer) {
 
 // NoteFailure counts the failed delivery of e to c, before e.Failures does. acked is the number of acks in the queue so far.
 func (r *ConsumerSet) NoteFailure(c *Consumer, e *backlog.Entry, acked uint64, now model.Instant) {
-	if c.pull || c.Orphaned() {
+	if c.pull || c.Unclaimed() {
 		return
 	}
 	f := &c.failures
@@ -126,7 +126,7 @@ func (r *ConsumerSet) hasSoundPeer(c *Consumer) bool {
 }
 
 func (c *Consumer) worksSoundly() bool {
-	return c.failures.streak == 0 && c.outstanding > 0 && c.Receives() && !c.Orphaned() && !c.Detaching()
+	return c.failures.streak == 0 && c.outstanding > 0 && c.Receives() && !c.Unclaimed() && !c.Detaching()
 }
 
 // EndRests ends the rests that are over at now.

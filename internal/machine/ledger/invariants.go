@@ -91,9 +91,9 @@ func (r *ConsumerSet) checkLeases() {
 		if !c.HasLease() {
 			continue
 		}
-		invariant.Check(c.hasValidLease() && !(c.Orphaned() && c.Detaching()), "lease 1: consumer %x has %+v", c.id, c.lease)
+		invariant.Check(c.hasValidLease() && !(c.Unclaimed() && c.Detaching()), "lease 1: consumer %x has %+v", c.id, c.lease)
 		invariant.Check(c.Detaching() || r.WithKey(c.lease.Key) == c, "lease 3: consumer %x shares its key", c.id)
-		if c.Orphaned() {
+		if c.Unclaimed() {
 			first = earlier(first, c.lease.until)
 		}
 	}
@@ -106,7 +106,7 @@ func (c *Consumer) hasValidLease() bool {
 		return w.state < model.TagTimedOut || w.state > model.TagUndone || w.tag > c.lastTag
 	}
 	return l.Length > 0 && l.renewals <= MaxRenewals && l.keptTag <= c.lastTag && len(l.withdrawn) <= MaxWithdrawals &&
-		!slices.ContainsFunc(l.withdrawn, invalid) && (!l.orphan || c.limit() == 0 && l.until != 0)
+		!slices.ContainsFunc(l.withdrawn, invalid) && (!l.unclaimed || c.limit() == 0 && l.until != 0)
 }
 
 // CheckSingleActive tests invariant 14 of a machine.Queue. enabled is its SingleActiveConsumer.

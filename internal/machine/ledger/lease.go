@@ -10,20 +10,20 @@ import (
 // clientLease is the state of a consumer that outlives its server.
 //
 // Invariants, tested by ConsumerSet.Check:
-//  1. An orphan has no prefetch and no window, and is not being detached.
-//  2. ConsumerSet.firstExpiry is the earliest until of all orphans.
+//  1. An unclaimed consumer has no prefetch and no window, and is not being detached.
+//  2. ConsumerSet.firstExpiry is the earliest until of all unclaimed consumers.
 //  3. No two consumers of a queue have the same key, except those that are being detached.
 type clientLease struct {
 	model.ClientLease
 	generation uint64 // of the last claim
 
-	orphan   bool
-	lost     bool   // its server did not stop in order, so each delivery counts a failure when the lease ends
-	renewals uint8  // how often a new broker has restarted the lease of this orphan
-	starts   uint32 // how many brokers have started while it was an orphan, see skipEpochs
+	unclaimed bool
+	lost      bool   // its server did not stop in order, so each delivery counts a failure when the lease ends
+	renewals  uint8  // how often a new broker has restarted the lease of this unclaimed consumer
+	starts    uint32 // how many brokers have started while it was unclaimed, see skipEpochs
 
-	// until is the end of the lease of an orphan. The deliveries up to keptTag miss no deadline before it, since their client could neither
-	// settle nor extend them. For that it stays set after a claim.
+	// until is the end of the lease of an unclaimed consumer. The deliveries up to keptTag miss no deadline before it, since their client
+	// could neither settle nor extend them. For that it stays set after a claim.
 	until   model.Instant
 	keptTag uint64
 
@@ -43,8 +43,8 @@ const (
 	MaxWithdrawals = 128
 )
 
-// Orphaned reports whether c has lost its server, and keeps its deliveries until it is claimed or its lease ends.
-func (c *Consumer) Orphaned() bool { return c.lease != nil && c.lease.orphan }
+// Unclaimed reports whether c has lost its server, and keeps its deliveries until it is claimed or its lease ends.
+func (c *Consumer) Unclaimed() bool { return c.lease != nil && c.lease.unclaimed }
 
 // HasLease reports whether c outlives its server.
 func (c *Consumer) HasLease() bool { return c.lease != nil }
@@ -100,10 +100,10 @@ func (c *Consumer) Postpones(tag uint64, deadline model.Instant) (to model.Insta
 	return 0, false
 }
 
-// Orphan makes an orphan of c, which has a lease. lost says that its server did not stop in order.
-func (r *ConsumerSet) Orphan(c *Consumer, lost bool, now model.Instant) {
+// AwaitClaim leaves c, which has a lease, unclaimed. lost says that its server did not stop in order.
+func (r *ConsumerSet) AwaitClaim(c *Consumer, lost bool, now model.Instant) {
 	l := c.lease
-	l.orphan = true
+	l.unclaimed = true
 	l.lost = lost
 	l.renewals = 0
 	l.until = now + model.Instant(l.Length)
@@ -114,18 +114,18 @@ func (r *ConsumerSet) Orphan(c *Consumer, lost bool, now model.Instant) {
 	r.firstExpiry = earlier(r.firstExpiry, l.until)
 }
 
-// LeaseEnded reports whether c is an orphan whose lease is over, and whether its deliveries then count a failure.
+// LeaseEnded reports whether c is unclaimed and its lease is over, and whether its deliveries then count a failure.
 func (c *Consumer) LeaseEnded(now model.Instant) (ended, lost bool) {
-	if !c.Orphaned() || c.lease.until > now {
+	if !c.Unclaimed() || c.lease.until > now {
 		return false, false
 	}
 	return true, c.lease.lost
 }
 
-// RenewOrphans gives each orphan a whole lease from now, since its client could not claim it while no broker led the log.
-func (r *ConsumerSet) RenewOrphans(now model.Instant) {
+// RenewUnclaimed gives each unclaimed consumer a whole lease from now, since no client could claim one while no broker led the log.
+func (r *ConsumerSet) RenewUnclaimed(now model.Instant) {
 	for _, c := range r.all {
-		if !c.Orphaned() {
+		if !c.Unclaimed() {
 			continue
 		}
 		l := c.lease
@@ -148,10 +148,10 @@ func (r *ConsumerSet) WithKey(key model.ClientKey) *Consumer {
 	return nil
 }
 
-// endOrphanhood is called when c is claimed or detached.
-func (r *ConsumerSet) endOrphanhood(c *Consumer) {
-	if c.Orphaned() {
-		c.lease.orphan = false
+// endUnclaimed is called when c is claimed or detached.
+func (r *ConsumerSet) endUnclaimed(c *Consumer) {
+	if c.Unclaimed() {
+		c.lease.unclaimed = false
 		r.findFirstExpiry()
 	}
 }
@@ -159,7 +159,7 @@ func (r *ConsumerSet) endOrphanhood(c *Consumer) {
 func (r *ConsumerSet) findFirstExpiry() {
 	r.firstExpiry = 0
 	for _, c := range r.all {
-		if c.Orphaned() {
+		if c.Unclaimed() {
 			r.firstExpiry = earlier(r.firstExpiry, c.lease.until)
 		}
 	}
@@ -206,7 +206,7 @@ func (c *Consumer) TagStates(tags []uint64) []byte {
 
 // Claim hands c over to another server. The caller must call Order.
 func (r *ConsumerSet) Claim(c *Consumer, x Takeover, now model.Instant) {
-	r.endOrphanhood(c)
+	r.endUnclaimed(c)
 	c.lastTag = max(c.lastTag, x.LastTag)
 	if r.byID != nil {
 		delete(r.byID, c.id)

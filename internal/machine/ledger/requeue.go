@@ -42,7 +42,7 @@ func (c *Consumer) NoteRequeued() { c.requeue.done++ }
 
 // BeginDetach starts to requeue all messages of c. If lost is set, each counts a failure.
 func (r *ConsumerSet) BeginDetach(c *Consumer, lost bool) {
-	r.endOrphanhood(c)
+	r.endUnclaimed(c)
 	c.setPrefetch(0)
 	r.setRequeue(c, requeueState{why: RequeueClosed + RequeueReason(bit(lost))})
 }

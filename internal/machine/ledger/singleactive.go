@@ -90,7 +90,7 @@ func (r *ConsumerSet) deactivate(c *Consumer) {
 }
 
 // skipEpochs is called when c stops being the single active consumer. The end of a lease elects the next one by a tick, which has no fsync,
-// so a power cut can undo an epoch that a program has seen. c is then an orphan again, and has seen one more start.
+// so a power cut can undo an epoch that a program has seen. c is then unclaimed again, and has seen one more start.
 func (r *ConsumerSet) skipEpochs(c *Consumer) {
 	if a := &r.single; c.HasLease() {
 		a.count += min(c.lease.starts, math.MaxUint32-a.count)

@@ -262,7 +262,7 @@ func (r *ConsumerSet) DecodeLeases(in *wire.Reader) {
 			continue
 		}
 		l := &clientLease{
-			ClientLease: DecodeClientLease(in), generation: in.Uvarint(), orphan: in.Bool(), lost: in.Bool(), renewals: in.Byte(),
+			ClientLease: DecodeClientLease(in), generation: in.Uvarint(), unclaimed: in.Bool(), lost: in.Bool(), renewals: in.Byte(),
 			starts: model.DecodeUint32(in), until: model.Instant(in.Varint()), keptTag: in.Uvarint(), forgotten: in.Uvarint(),
 		}
 		for range in.Count(2) {
@@ -278,7 +278,7 @@ func (r *ConsumerSet) DecodeLeases(in *wire.Reader) {
 
 func (l *clientLease) appendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(AppendClientLease(dst, l.ClientLease), l.generation)
-	dst = append(wire.AppendBool(wire.AppendBool(dst, l.orphan), l.lost), l.renewals)
+	dst = append(wire.AppendBool(wire.AppendBool(dst, l.unclaimed), l.lost), l.renewals)
 	dst = wire.AppendVarint(wire.AppendUvarint(dst, uint64(l.starts)), int64(l.until))
 	dst = wire.AppendUvarint(wire.AppendUvarint(dst, l.keptTag), l.forgotten)
 	dst = wire.AppendUvarint(dst, uint64(len(l.withdrawn)))

@@ -31,13 +31,13 @@ type Group struct {
 
 // Report says what a backup holds, and where the groups disagreed.
 type Report struct {
-	Messages int
-	Empty    []string // declared queues that no group had; they are restored empty
-	Orphans  []Orphan
+	Messages   int
+	Empty      []string // declared queues that no group had; they are restored empty
+	Undeclared []UndeclaredQueue
 }
 
-// Orphan is a queue that the metadata group did not know yet. It is restored without bindings.
-type Orphan struct {
+// UndeclaredQueue is a queue that the metadata group did not know yet. It is restored without bindings.
+type UndeclaredQueue struct {
 	Name     string
 	Messages int
 }
@@ -172,8 +172,8 @@ func (b *bodies) report() (r Report) {
 	for _, id := range b.Empty {
 		r.Empty = append(r.Empty, b.Queues[id].Def.Name)
 	}
-	for _, id := range b.Orphans {
-		r.Orphans = append(r.Orphans, Orphan{b.Queues[id].Def.Name, b.Queues[id].Size()})
+	for _, id := range b.Undeclared {
+		r.Undeclared = append(r.Undeclared, UndeclaredQueue{b.Queues[id].Def.Name, b.Queues[id].Size()})
 	}
 	return r
 }

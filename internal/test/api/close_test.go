@@ -44,7 +44,7 @@ func TestSubscriptionCloseAfterBroker(t *testing.T) {
 
 func acks(context.Context, *bourse.Delivery) error { return nil }
 
-// An attach that entered the log after the detach of Close left an orphaned consumer. Its deliveries counted as failures when the broker
+// An attach that entered the log after the detach of Close left a consumer behind. Its deliveries counted as failures when the broker
 // was reopened.
 func TestSubscribeWhileClosing(t *testing.T) {
 	fs := new(storage.MemFS)

@@ -54,7 +54,7 @@ func stepsIn(flow string, queues ...string) backend.FlowAddition {
 }
 
 // withGuardedClient has the queues q, r and s, and the exchanges x and y. The flow "f" has a step in r and one in s, "open" has one in s,
-// and the only queue of "orphan" was deleted. The parking queue has a dead letter from q.
+// and the only queue of "queueless" was deleted. The parking queue has a dead letter from q.
 func withGuardedClient(t *testing.T, f func(c *guardedClient)) {
 	withClientOfFeatures(t, []string{protocol.FeatureLeases}, f)
 }
@@ -75,7 +75,7 @@ func withClientOfFeatures(t *testing.T, announced []string, f func(c *guardedCli
 		require.NoError(t, err)
 		require.NoError(t, d.Reject(""))
 		parts := backend.PartsOf(c.b)
-		for _, a := range []backend.FlowAddition{stepsIn("f", "r", "s"), stepsIn("open", "s"), stepsIn("orphan", "gone")} {
+		for _, a := range []backend.FlowAddition{stepsIn("f", "r", "s"), stepsIn("open", "s"), stepsIn("queueless", "gone")} {
 			require.NoError(t, parts.Backend.AddSteps(t.Context(), a))
 		}
 		require.NoError(t, c.b.Delete(t.Context(), bourse.Queue{Name: "gone"}))
@@ -242,15 +242,15 @@ func permissionCases() []permissionCase {
 		needs(protocol.AddSteps, stepsIn("new", "q"), publish),
 		needs(protocol.AddSteps, child, publish, queue(Consume, "r")),
 		needs(protocol.AddSteps, closing, queue(Publish, "s")),
-		needs(protocol.AddSteps, stepsIn("orphan", "q"), publish, administer),
+		needs(protocol.AddSteps, stepsIn("queueless", "q"), publish, administer),
 		needs(protocol.OfferSteps, backend.StepOffer{Addition: stepsIn("offered", "q")}, publish),
-		needs(protocol.AwaitStepRoom, backend.StepWait{Flow: "orphan", Queue: "q"}, publish, administer),
-		needs(protocol.Flow, backend.FlowQuery{ID: "orphan"}, administer),
-		needs(protocol.WaitFlow, backend.FlowQuery{ID: "orphan"}, administer),
-		needs(protocol.CancelFlow, backend.FlowQuery{ID: "orphan"}, administer),
-		needs(protocol.RetryFlow, backend.FlowQuery{ID: "orphan"}, administer),
-		needs(protocol.SkipStep, backend.FlowStep{Flow: "orphan", Step: "a"}, administer),
-		hides(protocol.ListFlows, backend.FlowsQuery{}, listed("orphan"), administer),
+		needs(protocol.AwaitStepRoom, backend.StepWait{Flow: "queueless", Queue: "q"}, publish, administer),
+		needs(protocol.Flow, backend.FlowQuery{ID: "queueless"}, administer),
+		needs(protocol.WaitFlow, backend.FlowQuery{ID: "queueless"}, administer),
+		needs(protocol.CancelFlow, backend.FlowQuery{ID: "queueless"}, administer),
+		needs(protocol.RetryFlow, backend.FlowQuery{ID: "queueless"}, administer),
+		needs(protocol.SkipStep, backend.FlowStep{Flow: "queueless", Step: "a"}, administer),
+		hides(protocol.ListFlows, backend.FlowsQuery{}, listed("queueless"), administer),
 
 		needs(protocol.Signal, backend.JobSignal{Queue: "q", ID: "id", Name: "go", Value: []byte("1")},
 			Access{Action: Publish, Queue: "q"}),

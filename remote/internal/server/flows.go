@@ -152,9 +152,9 @@ func (c *session) mayRunStep(ctx context.Context, r *backend.FlowReport, name st
 
 // flowAccess decides by the queues of a flow whether a client may use it. It remembers answers, so it serves one call.
 type flowAccess struct {
-	queue    func(name string) error
-	anyQueue func() error
-	orphaned func() error
+	queue         func(name string) error
+	anyQueue      func() error
+	withoutQueues func() error
 }
 
 // flowAccess admits those who may publish to a queue, or consume from it.
@@ -164,9 +164,9 @@ func (c *session) flowAccess(ctx context.Context) flowAccess {
 
 func (c *session) newFlowAccess(ctx context.Context, mayUse func(queue string) error) flowAccess {
 	return flowAccess{
-		queue:    memoize(mayUse),
-		anyQueue: sync.OnceValue(func() error { return c.mayUseAnyQueue(ctx, mayUse) }),
-		orphaned: sync.OnceValue(func() error { return c.may(Access{Action: Administer}) }),
+		queue:         memoize(mayUse),
+		anyQueue:      sync.OnceValue(func() error { return c.mayUseAnyQueue(ctx, mayUse) }),
+		withoutQueues: sync.OnceValue(func() error { return c.may(Access{Action: Administer}) }),
 	}
 }
 
@@ -176,21 +176,21 @@ func (f flowAccess) check(names []string, all bool) (denied error) {
 	if len(names) == 0 { // an empty batch has no queue, but its submitter still starts it and waits for it
 		return f.anyQueue()
 	}
-	orphaned := true
+	allGone := true
 	for _, name := range names {
 		if name == "" {
 			continue
 		}
-		orphaned = false
+		allGone = false
 		denied = f.queue(name)
 		if (denied != nil) == all {
 			return denied
 		}
 	}
-	if !orphaned {
+	if !allGone {
 		return denied
 	}
-	if err := f.orphaned(); err != nil {
+	if err := f.withoutQueues(); err != nil {
 		return errtext.Errorf("the queues of the flow were deleted: %w", err)
 	}
 	return nil

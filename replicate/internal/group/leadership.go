@@ -133,14 +133,14 @@ func (l *Log) Opened(epoch uint64) {
 // off from the others.
 func (l *Log) expire(now time.Time) {
 	l.mu.Lock()
-	orphans := l.stream == 0 && l.epoch == 0 && len(l.inFlight) > 0
+	stranded := l.stream == 0 && l.epoch == 0 && len(l.inFlight) > 0
 	l.mu.Unlock()
 	switch {
-	case !orphans:
-		l.orphanedSince = time.Time{}
-	case l.orphanedSince.IsZero():
-		l.orphanedSince = now
-	case now.Sub(l.orphanedSince) > l.env.Timing.Leaderless():
+	case !stranded:
+		l.strandedSince = time.Time{}
+	case l.strandedSince.IsZero():
+		l.strandedSince = now
+	case now.Sub(l.strandedSince) > l.env.Timing.Leaderless():
 		l.giveUp()
 	}
 }

@@ -76,7 +76,7 @@ type Log struct {
 	opening         *dragonboat.RequestState // the running attempt to open an epoch, or nil
 	openAt          time.Time                // the earliest time for another attempt to open an epoch
 	resendAt        time.Time                // when to send all batches in flight again; zero if there is no need
-	orphanedSince   time.Time                // since when batches are in flight although this node does not lead; zero if none are
+	strandedSince   time.Time                // since when batches are in flight although this node does not lead; zero if none are
 	leaderlessSince time.Time                // since when this node knows no leader; zero if it knows one
 	closeBy         time.Time                // when Close stops waiting for batches
 	hasLeader       bool                     // Dragonboat, or the host of a proxied log, knows who leads

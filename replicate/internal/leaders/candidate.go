@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/peers"
 )
 
-// orphan is a group whose leader this node has lost.
-type orphan struct {
+// leaderlessGroup is a group whose leader this node has lost.
+type leaderlessGroup struct {
 	peers.LostGroup
 	leader uint64 // the NodeID of the lost leader
 	start  uint64 // peers.Hello.Start of the lost process, or 0 if unknown
@@ -30,7 +30,7 @@ type voteState struct {
 }
 
 // leaderLives reports whether the leader's process answers again. A process that cannot be told apart from it counts too.
-func (o *orphan) leaderLives(v peers.View) bool {
+func (o *leaderlessGroup) leaderLives(v peers.View) bool {
 	h := v.AcceptedHello()
 	return h != nil && (o.start == 0 || o.start == h.Start) || v.Contact == peers.Up && v.EarlierRelease
 }
@@ -49,7 +49,7 @@ func reportIn(h *peers.Hello, g peers.LostGroup) (peers.LostGroup, bool) {
 // updateRank sets the rank of this node among those that report the group. With more than three members, a majority need not include all
 // survivors, and two nodes that each miss the other's report would both campaign. So the rank is set only once all survivors have reported,
 // or one RTT after the majority has. The result is true if the majority has just been reached.
-func (o *orphan) updateRank(
+func (o *leaderlessGroup) updateRank(
 	self uint64, rtt time.Duration, voters map[uint64]string, views map[uint64]peers.View, now time.Time,
 ) (agreed bool) {
 	reports, missing := map[uint64]peers.LostGroup{self: o.LostGroup}, false
@@ -104,7 +104,7 @@ func ranking(members map[uint64]string, leader, groupID uint64, reports map[uint
 
 // campaigns reports whether the replica should get a TimeoutNow now. No node takes over from a slow candidate after a timeout, because
 // after a stalled fsync both would campaign in the same term.
-func (o *orphan) campaigns(b voteState, rtt time.Duration, now time.Time) bool {
+func (o *leaderlessGroup) campaigns(b voteState, rtt time.Duration, now time.Time) bool {
 	if b.term != o.term {
 		o.term = b.term
 		o.since = now

@@ -26,8 +26,8 @@ type Failover struct {
 	report atomic.Pointer[peers.LossReport] // never modified; nil means empty
 
 	// owned by Run
-	starts  map[uint64]uint64  // the last accepted peers.Hello.Start, by node
-	orphans map[uint64]*orphan // by group
+	starts     map[uint64]uint64           // the last accepted peers.Hello.Start, by node
+	leaderless map[uint64]*leaderlessGroup // by group
 }
 
 // FailoverEnv is what a failover needs from its node.
@@ -77,7 +77,7 @@ type FailoverGroup interface {
 
 // NewFailover returns a failover that has lost no leader.
 func NewFailover(env FailoverEnv) *Failover {
-	return &Failover{env: env, starts: map[uint64]uint64{}, orphans: map[uint64]*orphan{}}
+	return &Failover{env: env, starts: map[uint64]uint64{}, leaderless: map[uint64]*leaderlessGroup{}}
 }
 
 // LossReport returns the section of a hello that lists the groups whose leader this node has lost.
@@ -121,19 +121,19 @@ func (f *Failover) failOver(now time.Time) (again time.Duration) {
 			views[node] = f.env.Peers.View(node)
 		}
 	}
-	maps.DeleteFunc(f.orphans, func(groupID uint64, o *orphan) bool {
+	maps.DeleteFunc(f.leaderless, func(groupID uint64, o *leaderlessGroup) bool {
 		_, term, known, err := f.env.Host.LeaderOf(groupID)
 		return err != nil || known && term > o.Term || o.leaderLives(views[o.leader])
 	})
 	for _, v := range views {
 		if start, lost := f.lost(v); lost {
-			f.adoptOrphans(v.Node, start)
+			f.noteLeaderless(v.Node, start)
 		}
 	}
 	var groups []peers.LostGroup
 	agreed := map[uint64]int{} // by lost leader, the number of groups that have just reached a majority of reports
-	for _, groupID := range slices.Sorted(maps.Keys(f.orphans))[:min(len(f.orphans), peers.MaxReportedGroups)] {
-		o := f.orphans[groupID]
+	for _, groupID := range slices.Sorted(maps.Keys(f.leaderless))[:min(len(f.leaderless), peers.MaxReportedGroups)] {
+		o := f.leaderless[groupID]
 		if o.updateRank(f.env.NodeID, f.env.Timing.RTT, f.env.Cluster.VotersIn(groupID), views, now) {
 			agreed[o.leader]++
 		}
@@ -171,18 +171,18 @@ func (f *Failover) lost(v peers.View) (start uint64, lost bool) {
 	return start, v.Contact == peers.Gone
 }
 
-// adoptOrphans adds the groups that a lost process has led to the orphans.
-func (f *Failover) adoptOrphans(node, start uint64) {
+// noteLeaderless records the groups that a lost process has led.
+func (f *Failover) noteLeaderless(node, start uint64) {
 	disk := f.env.Space()
 	unfit := f.env.Leaving() || disk.Full || disk.Degraded || f.env.Disk.Status().State.Sick()
 	for _, l := range f.env.Groups() {
 		leader, term := l.LedBy()
-		if leader != node || f.orphans[l.ID()] != nil || !f.env.Cluster.VotesIn(l.ID(), f.env.NodeID) {
+		if leader != node || f.leaderless[l.ID()] != nil || !f.env.Cluster.VotesIn(l.ID(), f.env.NodeID) {
 			continue
 		}
 		g := peers.LostGroup{Group: l.ID(), Term: term, Passes: unfit || l.Lag() > group.MaxLag || l.IsRestoring()}
 		g.LastTerm, g.LastIndex = l.LastEntry()
-		f.orphans[l.ID()] = &orphan{LostGroup: g, leader: node, start: start, rank: -1}
+		f.leaderless[l.ID()] = &leaderlessGroup{LostGroup: g, leader: node, start: start, rank: -1}
 	}
 }
 

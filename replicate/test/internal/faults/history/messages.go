@@ -40,12 +40,12 @@ type messageCheck struct {
 	subscriptions map[consumerKey]*subscription
 	ends          []time.Time             // of processes
 	reconnects    []time.Time             // of clients
-	orphans       map[int][]*subscription // of the members that are down
+	interrupted   map[int][]*subscription // of the members that are down
 }
 
 func checkMessages(r *Result, events []Event, rules Rules) {
 	c := messageCheck{Result: r, rules: rules, messages: map[messageKey]message{}, subscriptions: map[consumerKey]*subscription{}}
-	c.orphans = map[int][]*subscription{}
+	c.interrupted = map[int][]*subscription{}
 	for _, e := range events {
 		c.add(e)
 	}
@@ -70,10 +70,10 @@ func (c *messageCheck) add(e Event) {
 	case Subscribes:
 		c.subscriptions[consumer] = &subscription{queue: e.Queue, good: e.At}
 		// While all members are down, no queue can notice that a consumer has ended.
-		for _, s := range c.orphans[e.Member] {
+		for _, s := range c.interrupted[e.Member] {
 			s.end = e.At
 		}
-		delete(c.orphans, e.Member)
+		delete(c.interrupted, e.Member)
 	case Reconnects:
 		c.reconnects = append(c.reconnects, e.At)
 	case Unsubscribed:
@@ -84,7 +84,7 @@ func (c *messageCheck) add(e Event) {
 			// A subscription that was closed just before may have found no quorum to tell.
 			if key.process == e.Process && (s.end.IsZero() || e.At.Sub(s.end) < unnoticed) {
 				s.end = e.At
-				c.orphans[e.Member] = append(c.orphans[e.Member], s)
+				c.interrupted[e.Member] = append(c.interrupted[e.Member], s)
 			}
 		}
 	case Tried, Confirmed, Refused, Outlives, Got, Fails, Acks, Done, Found:
