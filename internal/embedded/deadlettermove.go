@@ -226,7 +226,7 @@ func (m *move) send() {
 }
 
 // needsCopiesOnly reports whether the targets in the source's replica must get copies like all others, instead of one command that moves
-// the message. spread says that some target is in another replica, and unfinished that some target is known to be full.
+// the message. spread says that some target is in another replica, and unfinished that some target has to wait for room.
 func (m *move) needsCopiesOnly(spread, unfinished bool) bool {
 	// A move names only the targets in its own replica. The command of finish can name all.
 	if spread && m.isTracked() {
