@@ -24,7 +24,7 @@
 // A job is a message. [JobQueue] has the settings that suit jobs, [Broker.Reconcile] is a Declare that also applies changed settings,
 // [Broker.Enqueue] publishes to one queue, and [Broker.Work] subscribes and acks for you:
 //
-//	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"}, bourse.JobQueue("mail"))
+//	_, err = b.Reconcile(ctx, bourse.ReconcileOptions{}, bourse.JobQueue("mail"))
 //	id, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body})
 //	err = b.Work(ctx, "mail", send, bourse.WorkOptions{Concurrency: 8})
 //

@@ -42,7 +42,7 @@ func run() error {
 		return err
 	}
 	defer b.Close()
-	if err := declare(ctx, b, mailQueue()); err != nil {
+	if _, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, mailQueue()); err != nil {
 		return err
 	}
 
@@ -52,10 +52,4 @@ func run() error {
 
 	// After a signal, Work lets the running jobs finish, and returns.
 	return b.Work(ctx, "mail", jobs, bourse.WorkOptions{Concurrency: 8, Timeout: time.Minute})
-}
-
-// declare creates or updates ds. It also removes the schedules and bindings under the prefix that are no longer among them.
-func declare(ctx context.Context, b *bourse.Broker, ds ...bourse.Declaration) error {
-	_, err := b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"}, ds...)
-	return err
 }

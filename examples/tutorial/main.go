@@ -32,7 +32,7 @@ func run() error {
 		return err
 	}
 	defer b.Close()
-	if _, err := b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"}, mailQueue()); err != nil {
+	if _, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, mailQueue()); err != nil {
 		return err
 	}
 	listener, err := net.Listen("tcp", cmp.Or(os.Getenv("ADDR"), "127.0.0.1:8080"))

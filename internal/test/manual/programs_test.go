@@ -40,9 +40,7 @@ func TestPrograms(t *testing.T) {
 			}
 		}
 	}
-	readme := steps["README.md"]
-	require.NotEmpty(t, readme, "the README runs no program")
-	requireFiles(t, "examples/hello", "the quick start", readme[0].program)
+	requireFiles(t, "examples/hello", "the quick start", jobProgram(t))
 	tutorial := steps["docs/guide/tutorial.md"]
 	require.NotEmpty(t, tutorial, "the tutorial runs no program")
 	requireFiles(t, "examples/tutorial", "the tutorial", tutorial[len(tutorial)-1].program)
@@ -60,6 +58,13 @@ func TestPrograms(t *testing.T) {
 			term.awaitExit()
 		})
 	}
+}
+
+// jobProgram returns the second program of the README's quick start, which the guide extends.
+func jobProgram(t *testing.T) program {
+	steps := stepsOf(t, readPages(t, "README.md")[0])
+	require.Len(t, steps, 2, "the README runs the plain broker, and then the jobs")
+	return steps[1].program
 }
 
 func indexOf(programs []program, p program) int {

@@ -32,7 +32,7 @@ func TestRecipes(t *testing.T) {
 		asserted = append(asserted, assertedNames(parseFile(t, readFile(t, path.Join(recipeTests, filepath.Base(name)))))...)
 	}
 
-	files := stepsOf(t, readPages(t, "README.md")[0])[0].program
+	files := jobProgram(t)
 	for _, p := range readManual(t) {
 		for _, b := range p.blocks {
 			if !isGuide(p.path) || b.isSourceFile() {

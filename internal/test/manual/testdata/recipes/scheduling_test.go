@@ -86,16 +86,18 @@ func TestMistakesThatTheGuideWarnsOf(t *testing.T) {
 	withService(t, func(ctx context.Context, t *testing.T, s *service) {
 		unique := digest
 		unique.Unique = true
-		err := declare(ctx, s.b, bourse.Schedule{Name: "mail.unique", Every: time.Hour, Message: must(unique.Message(ann))})
+		refused := bourse.Schedule{Name: "mail.unique", Every: time.Hour, Message: must(unique.Message(ann))}
+		_, err := s.b.Reconcile(ctx, bourse.ReconcileOptions{}, refused)
 		require.ErrorIs(t, err, bourse.ErrInvalid)
 
-		s.declare(bourse.Schedule{Name: "mail.pruned", Every: time.Minute, Message: must(welcome.Message(ann))})
+		s.declare(bourse.Schedule{Name: "mail.forgotten", Every: 45 * time.Minute, Message: must(welcome.Message(ann))})
 		s.declare(mailQueue())
 		must(s.b.Enqueue(ctx, "mail", bourse.Message{ID: "no kind"}))
 		must(welcome.With(bourse.Message{ID: "same"}).Enqueue(ctx, s.b, ann))
 		must(welcome.With(bourse.Message{ID: "same", Priority: 2}).Enqueue(ctx, s.b, bob))
 		s.serve(jobs)
-		require.Equal(t, "0s welcome to=ann; 0s welcome to=bob", s.logAfter(time.Hour), "there is neither Dedup nor Priorities")
+		require.Equal(t, "0s welcome to=ann; 0s welcome to=bob; 45m0s welcome to=ann", s.logAfter(time.Hour),
+			"there is neither Dedup nor Priorities, and a schedule that is not declared again keeps running")
 		stuck := must(s.b.Peek(ctx, must(s.b.Job(ctx, "mail", "no kind")).Locator))
 		require.Zero(t, stuck.Failures)
 		require.Greater(t, stuck.Deliveries, 100)

@@ -78,7 +78,7 @@ func (s *service) logAfter(d time.Duration) string {
 }
 
 func (s *service) declare(ds ...bourse.Declaration) {
-	require.NoError(s.t, declare(s.t.Context(), s.b, ds...))
+	must(s.b.Reconcile(s.t.Context(), bourse.ReconcileOptions{}, ds...))
 }
 
 func (s *service) serve(h bourse.Handler) {
