@@ -52,6 +52,8 @@ func TestSchedulesOfUsers(t *testing.T) {
 	withService(t, func(ctx context.Context, t *testing.T, s *service) {
 		require.NoError(t, setDigest(ctx, s.b, ann, "0 9 * * *"))
 		require.NoError(t, setDigest(ctx, s.b, ann, "0 1 * * *"))
+		require.NoError(t, declareSecondRelease(ctx, s.b))
+		require.NotContains(t, s.logAfter(0), "user.", "Prune spares the schedules outside its prefix")
 		s.background(func() error { return workWithDigest(ctx, s.b) })
 		require.Equal(t, "1h0m0s digest to=ann for=2000-01-01 01:00:00 +0000 UTC", s.logAfter(90*time.Minute))
 		require.NoError(t, stopDigest(ctx, s.b, ann))
@@ -72,7 +74,7 @@ func TestRetireAQueue(t *testing.T) {
 	withService(t, func(ctx context.Context, t *testing.T, s *service) {
 		s.declare(mailQueue(), bulk)
 		must(bulkWelcome.Enqueue(ctx, s.b, ann))
-		s.declare(mailQueue())
+		require.NoError(t, declareSecondRelease(ctx, s.b))
 		require.ErrorIs(t, retireBulk(ctx, s.b), bourse.ErrNotEmpty)
 		require.NoError(t, s.b.WorkOne(ctx, bulk.Name, jobs, bourse.WorkOptions{}))
 		require.NoError(t, retireBulk(ctx, s.b))
