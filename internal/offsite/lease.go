@@ -266,6 +266,10 @@ func (l *lease) vacate(ctx context.Context) (bool, error) {
 	if err := l.follow(ctx); err != nil || !l.isOver() {
 		return false, err
 	}
+	// After a pause the last entry may be an outdated one, beside which a later owner would look like a broker without a lease.
+	if err := l.refresh(ctx); err != nil || !l.isOver() {
+		return false, err
+	}
 	if other, err := l.hasOtherWriter(ctx); other || err != nil {
 		l.since = l.client.system.Time()
 		return false, err
