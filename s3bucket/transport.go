@@ -29,7 +29,7 @@ func newTransport(dial dialFunc) http.RoundTripper {
 			}
 			return watchedConn{conn}, nil
 		},
-		MaxIdleConnsPerHost: 16,
+		MaxIdleConnsPerHost: 32,
 		IdleConnTimeout:     silenceTimeout / 2, // an idle connection is silent too
 		DisableCompression:  true,
 	}}

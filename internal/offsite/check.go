@@ -227,8 +227,8 @@ func (c client) findMissing(ctx context.Context, l *link) (missing string, newes
 }
 
 func (c client) missingLink(ctx context.Context, l *link) (missing string, newest uint64, _ error) {
-	count := min(l.Number+1-l.Base.First, checkedLinks-checkedNames) // The listing may begin with later links.
-	newest, names, err := c.listLinks(ctx, int(count)+checkedNames, l.Number)
+	count := min(l.Number+1-l.Base.First, checkedLinks-1) // The listing may begin with a later claim.
+	newest, names, err := c.listLinks(ctx, max(int(count)+1, checkedNames), l.Number)
 	if err != nil {
 		return "", 0, err
 	}

@@ -20,6 +20,9 @@ import (
 // ErrUnavailable is the error of a request with a fault.
 var ErrUnavailable = errors.New("503 service unavailable")
 
+// ErrDenied is the error of a request that is Denied.
+var ErrDenied = fmt.Errorf("403 access denied: %w", fs.ErrPermission)
+
 // Op is a method of a bucket.
 type Op string
 
@@ -53,6 +56,9 @@ const (
 	Repeated         // it takes effect twice, and returns the second answer, as with a client library that retries
 	Late             // it returns ErrUnavailable at once, and takes effect after its time
 	Overwrites       // Create ignores its condition
+	Denied           // it has no effect, and returns ErrDenied
+	Halved           // Read and List return the first half of their answer, and no error; otherwise as AnswerLost
+	Emptied          // the same with nothing of the answer
 )
 
 // Fate is what happens to a request.
@@ -106,7 +112,8 @@ func (b *Bucket) Create(ctx context.Context, name string, data []byte) error {
 // Read implements bourse.Bucket.
 func (b *Bucket) Read(ctx context.Context, name string) ([]byte, error) {
 	var data []byte
-	err := b.fateOf(Request{Op: Read, Name: name}).run(ctx, func() error {
+	fate := b.fateOf(Request{Op: Read, Name: name})
+	err := fate.run(ctx, func() error {
 		data = b.Object(name)
 		if data == nil {
 			return fmt.Errorf("%s: %w", name, fs.ErrNotExist)
@@ -116,7 +123,7 @@ func (b *Bucket) Read(ctx context.Context, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return bytes.Clone(data), nil
+	return bytes.Clone(data[:fate.kept(len(data))]), nil
 }
 
 // Delete implements bourse.Bucket. As in S3, it is no error if the object does not exist.
@@ -154,14 +161,15 @@ func (b *Bucket) List(ctx context.Context, prefix string) iter.Seq2[string, erro
 
 func (b *Bucket) page(ctx context.Context, prefix, after string) ([]string, error) {
 	var names []string
-	err := b.fateOf(Request{Op: List, Name: prefix}).run(ctx, func() error {
+	fate := b.fateOf(Request{Op: List, Name: prefix})
+	err := fate.run(ctx, func() error {
 		names = slices.DeleteFunc(b.Names(prefix), func(name string) bool { return name <= after })
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	return names[:min(len(names), pageNames)], nil
+	return names[:fate.kept(min(len(names), pageNames))], nil
 }
 
 func (b *Bucket) fateOf(r Request) Fate {
@@ -172,7 +180,22 @@ func (b *Bucket) fateOf(r Request) Fate {
 	if rule == nil {
 		return Fate{}
 	}
-	return rule(r)
+	fate := rule(r)
+	if (fate.Fault == Halved || fate.Fault == Emptied) && (r.Op == Create || r.Op == Delete) {
+		fate.Fault = AnswerLost
+	}
+	return fate
+}
+
+// kept returns how much arrives of an answer of that length.
+func (f Fate) kept(length int) int {
+	if f.Fault == Emptied {
+		return 0
+	}
+	if f.Fault == Halved {
+		return length / 2
+	}
+	return length
 }
 
 // run calls effect as the fate says. After an error, effect may still be called later.
@@ -189,7 +212,9 @@ func (f Fate) run(ctx context.Context, effect func() error) error {
 		return ErrUnavailable
 	case Fails:
 		return errors.Join(pass(ctx, f.Takes), ErrUnavailable)
-	case None, AnswerLost, Repeated, Overwrites:
+	case Denied:
+		return errors.Join(pass(ctx, f.Takes), ErrDenied)
+	case None, AnswerLost, Repeated, Overwrites, Halved, Emptied:
 	}
 	arrival := time.Now().Add(f.Takes / 2)
 	if err := pass(ctx, f.Takes/2); err != nil {

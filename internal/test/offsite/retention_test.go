@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -126,6 +127,7 @@ func TestDeletionsThatDoNotHappen(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, ids[:i+1], got)
 			}
+			require.Equal(t, result != nil, strings.Contains(h.stats().Problem, "cannot be deleted"))
 			h.stop()
 			if result == nil {
 				return

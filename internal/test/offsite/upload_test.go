@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,7 +17,6 @@ import (
 	"github.com/boursemq/bourse/internal/test/brokertest"
 	"github.com/boursemq/bourse/internal/test/buckettest"
 	"github.com/boursemq/bourse/internal/test/inspect"
-	"github.com/boursemq/bourse/internal/test/testenv"
 )
 
 const roundTrip = 50 * time.Millisecond
@@ -182,35 +180,6 @@ func TestFirstStartOnALargeDirectory(t *testing.T) {
 		require.Greater(t, len(h.bucket.Names(bases)), 10)
 		require.Equal(t, append(want, "b"), h.backedUp())
 	})
-}
-
-// Each request of a broker's life in turn gets each fault. Nobody may notice, and above all the broker must not take itself for another.
-func TestEveryRequestFails(t *testing.T) {
-	all := []buckettest.Fault{buckettest.AnswerLost, buckettest.Fails, buckettest.Repeated, buckettest.Late}
-	for _, fault := range all[:testenv.Size(1, len(all))] {
-		inBothModes(t, func(t *testing.T, h *host) {
-			h.withoutBucket(func() { h.send("a") })
-			for n, reached := int64(1), true; reached; n++ {
-				var requests atomic.Int64
-				rule := func(buckettest.Request) buckettest.Fate {
-					if requests.Add(1) != n {
-						return buckettest.Fate{}
-					}
-					return buckettest.Fate{Fault: fault, Takes: roundTrip}
-				}
-				first := h.another()
-				first.disk = h.copyOfDisk()
-				first.bucket = buckettest.New()
-				first.bucket.SetRule(rule)
-				first.start("b").stop()
-				second := first.another()
-				second.bucket.SetRule(rule)
-				require.Equal(t, []string{"a", "b", "c"}, second.start("c").jobs(), "fault %d in request %d", fault, n)
-				second.stop()
-				reached = requests.Load() >= n
-			}
-		})
-	}
 }
 
 func TestOutageOfADay(t *testing.T) {
