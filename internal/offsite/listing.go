@@ -10,7 +10,7 @@ import (
 )
 
 func errUnsorted() error {
-	return engine.Invalid("Offsite.Bucket", "does not list names in ascending order, so the newest state cannot be found; use another store")
+	return engine.Invalid("Offsite.Bucket", "does not list names in ascending order, so the newest state cannot be found")
 }
 
 func errOmitted(name string) error {

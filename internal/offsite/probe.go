@@ -86,7 +86,8 @@ func (c client) listProbes(ctx context.Context) ([]string, error) {
 		})
 	}
 	omission := func(names []string) error {
-		if i := slices.IndexFunc(wanted, func(name string) bool { return !slices.Contains(names, name) }); i >= 0 && slices.IsSorted(names) {
+		i := slices.IndexFunc(wanted, func(name string) bool { return !slices.Contains(names, name) })
+		if i >= 0 && slices.IsSorted(names) {
 			return errOmitted(wanted[i])
 		}
 		return nil

@@ -103,7 +103,8 @@ func (r *retention) noteResult(err error, head uint64, log *slog.Logger) {
 		log.Warn("expired objects cannot be deleted from the bucket; that is tried again later", "err", err.Error())
 	}
 	if failure, is := errors.AsType[*requestError](err); is && failure.forbidden || before != 0 && before < head {
-		r.problem.set("expired objects cannot be deleted, so the bucket grows and keeps erased jobs; allow the broker to delete: " + err.Error())
+		const text = "expired objects cannot be deleted, so the bucket grows and keeps erased jobs; allow the broker to delete: "
+		r.problem.set(text + err.Error())
 	}
 }
 

@@ -1,7 +1,7 @@
 package offsite_test
 
 // Goal: the table of costs in docs/topics/bucket.md is true, and rare full copies do not make a restore slow. Method: a broker with the
-// default sizes runs each load of the table in virtual time. Its requests and bytes from one full copy to a later one are scaled to a month.
+// default sizes runs each load of the table in virtual time. Its requests and bytes between two full copies are scaled to a month.
 
 import (
 	"context"

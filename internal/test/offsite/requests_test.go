@@ -1,6 +1,6 @@
 package offsite_test
 
-// Goal: whatever answer a request gets, its call succeeds in the end or names the cause, and nothing is lost. Method: a life of brokers runs
+// Goal: whatever answer a request gets, its call succeeds in the end or names the cause, and nothing is lost. Method: a life of hosts runs
 // once without faults, which shows its requests. Then it runs again for each of them, with each bad answer, once and until a call fails.
 
 import (

@@ -77,7 +77,8 @@ func TestProbesAreCheapAndDoNotPileUp(t *testing.T) {
 		objects := h.bucket.Names("probe")
 		h.bucket.TakeRequests()
 		h.start().stop()
-		requests := slices.DeleteFunc(h.bucket.TakeRequests(), func(r buckettest.Request) bool { return !strings.HasPrefix(r.Name, "probe") })
+		isOther := func(r buckettest.Request) bool { return !strings.HasPrefix(r.Name, "probe") }
+		requests := slices.DeleteFunc(h.bucket.TakeRequests(), isOther)
 		require.LessOrEqual(t, len(requests), 8)
 		require.Equal(t, objects, h.bucket.Names("probe"))
 
