@@ -66,7 +66,7 @@ const (
 	problemDiskFull                              // publishes are rejected because the disk is full or below MinFreeDisk
 	problemMemoryFull                            // the memory limit is reached, so publishers get backpressure
 	problemNoLeader                              // this node knows no leader for the metadata group, or for a queue
-	problemOffsiteBehind                         // uploads to the bucket are over 30 seconds late, or have failed
+	problemOffsiteBehind                         // uploads to the bucket are over 30 seconds late, or a restore might fail
 	problemNoLogin                               // no user of serve -definitions can log in
 	problemOutboxStalled                         // the first row of an outbox has not been relayed for half a minute
 	problemJobsFailing                           // most jobs of a queue, or of one kind, fail
