@@ -33,16 +33,26 @@ var rounds = flag.Int("rounds", 20, "the number of kills, and of deploys")
 const (
 	secret     = "5f1c0e9a7b3d42868f0a1c2e3d4b5a69788796a5b4c3d2e1f00112233445566a"
 	publishers = 32
+	killSeries = 5 // They share the kills, since the start after each waits for a lease to end.
 )
 
 func TestOnSeaweedFS(t *testing.T) {
 	m := newMachine(t)
 	m.environment = append(m.environment, "BOURSE_SECRET="+secret, "BOURSE_HTTP=off")
-	t.Run("the page", m.followPage)
-	t.Run("mistakes", m.makeMistakes)
-	t.Run("kills", m.killAndDelete)
-	t.Run("deploys", m.deploy)
-	t.Run("without Wait, a loss is found", m.loseWithoutWait)
+	tests := map[string]func(*testing.T){
+		"page":              m.followPage,
+		"mistakes":          m.makeMistakes,
+		"deploys":           m.deploy,
+		"loss-without-wait": m.loseWithoutWait,
+		"service-deploys":   m.deployService,
+		"poison":            m.containPoison,
+		"rollback-failure":  m.rollBack(fails),
+		"rollback-crash":    m.rollBack(crashes),
+	}
+	for n := range killSeries {
+		tests[fmt.Sprint("kills-", n)] = m.killAndDelete
+	}
+	sideBySide(t, tests)
 }
 
 func (m *machine) followPage(t *testing.T) {
@@ -180,19 +190,20 @@ func (l *ledger) missing(t *testing.T, b *bourse.Broker) []string {
 
 // One client outlasts all servers, since they are the same broker to it.
 func (m *machine) killAndDelete(t *testing.T) {
-	options := []string{"-offsite", "s3://jobs/kills", "-offsite-wait"}
+	options := []string{"-offsite", "s3://jobs/" + t.Name(), "-offsite-wait"}
 	s := m.serve(t, t.TempDir(), fmt.Sprint("127.0.0.1:", freePorts(t, 1)[0]), options...)
 	client := s.dial(t)
 	defer client.Close()
 	var l ledger
-	for round := range *rounds {
+	kills := max(*rounds/killSeries, 1)
+	for round := range kills {
 		w := l.publish(t, client)
 		s.lose(t)
 		w.stop()
 		s = m.serve(t, s.dir, s.address, options...)
 		require.Empty(t, l.missing(t, client), "after kill %d", round+1)
 	}
-	t.Logf("%d kills lost none of %d confirmed jobs", *rounds, l.count())
+	t.Logf("%d kills lost none of %d confirmed jobs", kills, l.count())
 }
 
 func (m *machine) deploy(t *testing.T) {
@@ -200,15 +211,18 @@ func (m *machine) deploy(t *testing.T) {
 	s := m.serve(t, t.TempDir(), "127.0.0.1:0", options...)
 	client := s.dial(t)
 	var l ledger
+	var closing sync.WaitGroup
+	defer closing.Wait()
 	for round := range *rounds {
 		w := l.publish(t, client)
 		old, oldClient := s, client
 		s = m.serve(t, t.TempDir(), "127.0.0.1:0", options...)
 		testenv.Until(t, func() bool { return old.whyNotReady(t) != "" }, "the old server to fail its probe")
 		require.Contains(t, old.whyNotReady(t), "another broker has taken over the bucket")
-		require.ErrorIs(t, oldClient.Publish(bounded(t), bourse.Message{RoutingKey: "mail"}), bourse.ErrStorage)
+		// A client on TCP would wait for its address to lead to the new server.
+		require.Contains(t, m.run(t, "! bourse publish "+old.dir+" mail refused"), "another broker has taken over the bucket")
 		w.stop()
-		oldClient.Close()
+		closing.Go(func() { oldClient.Close() }) // It waits for its unconfirmed publishes, for some seconds.
 		old.stop(t, syscall.SIGTERM)
 		client = s.dial(t)
 		require.Empty(t, l.missing(t, client), "after deploy %d", round+1)

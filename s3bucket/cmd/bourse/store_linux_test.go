@@ -23,8 +23,11 @@ import (
 var weed = flag.String("weed", "", "the `program` of SeaweedFS, as from .ci/tool weed")
 
 func TestMain(m *testing.M) {
-	if filepath.Base(os.Args[0]) == "bourse" {
+	switch filepath.Base(os.Args[0]) {
+	case "bourse":
 		main()
+	case "service":
+		serviceMain()
 	}
 	os.Exit(m.Run())
 }
@@ -66,6 +69,7 @@ func newMachine(t *testing.T) *machine {
 	self, err := os.Executable()
 	require.NoError(t, err)
 	require.NoError(t, os.Symlink(self, filepath.Join(m.bin, "bourse")))
+	require.NoError(t, os.Symlink(self, filepath.Join(m.bin, "service")))
 	require.NoError(t, os.Symlink(*weed, filepath.Join(m.bin, "weed")))
 	m.environment = []string{"PATH=" + m.bin + ":" + os.Getenv("PATH"), "HOME=" + m.dir, "TMPDIR=" + m.dir}
 
