@@ -317,6 +317,9 @@ func (l *lease) acquire(ctx context.Context, b bid) (sent time.Time, err error) 
 			}
 		default:
 			l.client.sleep(ctx, l.tick/pollsPerTick)
+			if ctx.Err() != nil {
+				return sent, fmt.Errorf("%w while waiting for the owner of the bucket to hand over, or for its lease to end", ctx.Err())
+			}
 			err = l.follow(ctx)
 		}
 		if taken {

@@ -180,7 +180,9 @@ func (u *Uploader) look(ctx context.Context, c client) (action, *link, error) {
 	if err != nil {
 		return refuse, nil, err
 	}
-	if err := c.probe(ctx, u.opts.Wait); err != nil {
+	// The first broker under a lease has tested the conditional writes. That takes seconds on some stores, and by now nobody serves.
+	isCovered := ctx.Value(ownershipKey{}) != nil
+	if err := c.probe(ctx, u.opts.Wait && !isCovered); err != nil {
 		return refuse, nil, err
 	}
 	return what, head, nil
