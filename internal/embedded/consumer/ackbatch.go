@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Asynchronous acks are batched, because a log record for each would cost as much as the message. The first ack proposes a record with
+// A local log batches asynchronous acks, because a record for each would cost as much as the message. The first ack proposes a record with
 // spare room, and later acks fill that room until the log writes it. So an ack reaches the log no later than it would alone, and before
 // everything proposed after it: a consumer that acks and then publishes finds the room that its ack has made in the queue.
 

@@ -15,7 +15,7 @@ import (
 )
 
 // Leadership follows the engine's elections. Each time this broker becomes the leader of the replica, it opens a session with a command.
-// Consumers can attach once that command is applied.
+// Consumers can attach once that command is applied. In a cluster they belong to their node's session instead, and outlast the leader.
 type Leadership struct {
 	core
 	replica   leaderWork

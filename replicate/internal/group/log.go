@@ -29,9 +29,11 @@ const (
 // Log is one Raft group as this node uses it, and implements engine.Log. It collects proposals into batches, sends the batches to the Raft
 // group, and reports their outcomes.
 //
-// The outcome of a batch is taken from Update of this node's own replica. It is never taken from the answer to a Raft
-// proposal, which may be lost or may say that the outcome is unknown. So Done is called once, in log order and right
-// after Apply, whichever of several attempts has succeeded.
+// The outcome of a batch comes from fsm.Replica.Update on this node, never from the answer to a Raft proposal, which may be lost or
+// inconclusive. So Done is called once, in log order and right after Apply, whichever attempt has succeeded.
+//
+// Normally every node proposes through its own stream, which outlasts leaders (fsm/streams.go), and an epoch only says who leads.
+// Batches belong to epochs only before Registry.Share, during an upgrade.
 //
 // # Epochs
 //
@@ -52,8 +54,6 @@ const (
 //
 // The epoch needs neither a clock nor a counter on disk: Raft has at most one leader in a term, and no node becomes
 // leader twice in the same term.
-//
-// After Registry.Share every node proposes through a stream of its own, which package fsm describes. An epoch then only says who leads.
 type Log struct {
 	env     *Env
 	groups  *Registry
