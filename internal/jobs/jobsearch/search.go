@@ -196,15 +196,19 @@ func (s *Search) isNamed(queue string) bool {
 	return len(s.Queues) == 0 || slices.Contains(s.Queues, queue)
 }
 
-// deadLettersAnywhere reports whether each dead letter of a queue goes to the queue that its own key names. DeadLetterQueues lacks those.
-func (s *Search) deadLettersAnywhere(queue string) bool {
-	def, _ := s.Topology.Named(queue)
-	return def.DeadLetter.DefaultExchange && !def.DeadLetter.EmptyKey
+// deadLettersAnywhere returns the queues whose dead letters each go to the queue that their own key names. DeadLetterQueues lacks those.
+func (s *Search) deadLettersAnywhere() (names []string) {
+	for def := range s.Topology.AllNamed {
+		if def.DeadLetter.DefaultExchange && !def.DeadLetter.EmptyKey {
+			names = append(names, def.Name)
+		}
+	}
+	return names
 }
 
 // sources returns the queues in which a wanted job can be, by name.
 func (s *Search) sources() (names []string) {
-	anywhere := slices.ContainsFunc(s.Queues, s.deadLettersAnywhere)
+	anywhere := slices.ContainsFunc(s.deadLettersAnywhere(), s.isNamed)
 	for def := range s.Topology.AllNamed {
 		from, takesDead := s.DeadLetterQueues[def.Name]
 		const listed = 100 // a list of that length may be incomplete
@@ -281,6 +285,7 @@ func (s *Search) readMessages(ctx context.Context, c cursor) (cursor, error) {
 	if !s.Filter.Wants(backend.JobScheduled, backend.JobWaiting, backend.JobRunning, backend.JobRetrying, backend.JobDead) {
 		return cursor{}, nil
 	}
+	anywhere := len(s.deadLettersAnywhere()) > 0
 	for _, name := range s.sources() {
 		if name < c.Queue {
 			continue
@@ -294,7 +299,7 @@ func (s *Search) readMessages(ctx context.Context, c cursor) (cursor, error) {
 			}
 			req := backend.JobSearch{Queue: name, Cursor: c.Live, Limit: s.limit - len(s.page.Jobs), Scan: min(s.budget, backend.MaxJobScan)}
 			_, takesDead := s.DeadLetterQueues[name]
-			req.DeadLetters = takesDead || !s.isNamed(name)
+			req.DeadLetters = takesDead || anywhere
 			found, err := s.ask(ctx, req)
 			if err != nil {
 				return c, err

@@ -35,6 +35,7 @@ var cases = []func(*callers){
 	fullTargetHoldsUpNoOther,
 	cycleOfEvictionsIsDropped,
 	unroutableIsDroppedOnRequest,
+	deadLetterByKeyIsFoundEverywhere,
 
 	// durable.go
 	stepsResetFailures,

@@ -64,3 +64,26 @@ func unroutableIsDroppedOnRequest(c *callers) {
 	require.NoError(c, c.await(c.q).Reject("bad"))
 	require.EqualValues(c, 1, c.awaitStats(c.q, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 }).Discarded)
 }
+
+// deadLetterByKeyIsFoundEverywhere checks the searches for a dead letter that DeadLetter.DefaultExchange has sent to the queue of its key.
+func deadLetterByKeyIsFoundEverywhere(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, DeadLetter: bourse.DeadLetter{DefaultExchange: true}}, bourse.Queue{Name: c.r},
+		bourse.Exchange{Name: c.x}, bourse.Binding{Exchange: c.x, Queue: c.q, Key: c.r})
+	dead, waiting := c.name+".dead", c.name+".waiting"
+	c.enqueue(c.r, bourse.Message{ID: waiting})
+	require.NoError(c, c.next().Publish(c.ctx, bourse.Message{Exchange: c.x, RoutingKey: c.r, ID: dead}))
+	require.NoError(c, c.get(c.q).Reject("no"))
+	c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready == 2 })
+	for _, queues := range [][]string{{}, {c.q}, {c.r}, {c.q, c.r}} {
+		require.Equal(c, []string{dead}, c.search(bourse.JobQuery{Queues: queues, ID: dead, States: []bourse.JobState{bourse.JobDead}}), queues)
+		require.Empty(c, c.search(bourse.JobQuery{Queues: queues, ID: dead, States: []bourse.JobState{bourse.JobWaiting}}), queues)
+	}
+	for _, queue := range []string{"", c.q, c.r} {
+		j, err := c.next().Job(c.ctx, queue, dead)
+		require.NoError(c, err)
+		require.Equal(c, []any{bourse.JobDead, c.q, "no"}, []any{j.State, j.DiedIn, j.Error}, queue)
+	}
+	j, err := c.next().Job(c.ctx, "", waiting)
+	require.NoError(c, err)
+	require.Equal(c, bourse.JobWaiting, j.State)
+}
