@@ -49,7 +49,7 @@ type JobRecord struct {
 	// are 0 for a dead or finished job, and if the server runs an earlier release.
 	Attempt, MaxAttempts int
 	// UnknownKind says that the job waits because the worker that last got it had no handler for its kind; see Mux. A queue knows that of
-	// the 25,000 or more jobs that came back last, and after a restart from the next delivery of each on.
+	// resting jobs, and of the 25,000 or more that came back last. After a restart it learns the latter at their next delivery.
 	UnknownKind bool
 
 	// Attempts needs Queue.History. It has the first 5 attempts and the latest 20, oldest first, also those before a Replay.

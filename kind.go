@@ -282,6 +282,9 @@ type KindHandler struct {
 // ever handles the kind, the message stays until it is cancelled or expires. With Queue.SingleActiveConsumer it waits until the active
 // consumer knows its kind.
 //
+// After 32 deliveries, or about ten minutes, a message that every consumer has refused rests: it comes back only once an hour. A consumer
+// that subscribes or becomes the active one wakes the resting messages, 50 a second. So to add a kind, start a new Work.
+//
 // Each of these deliveries counts in Delivery.Deliveries and against Queue.Rate. From their fourth delivery on, such messages use at most
 // about a third of a consumer's time and of that rate, and at most 100 return per second. To let another consumer take one, the Work stops
 // fetching from the queue for 0.2 s, at most once per second.

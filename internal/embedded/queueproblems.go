@@ -16,14 +16,14 @@ import (
 // takeProblems returns the problems of a queue, and removes them from q. What several shards or an overlay show becomes one problem.
 func takeProblems(q *backend.QueueStats, workers *workerNames) (all []model.JobProblem) {
 	type identity struct {
-		reason string
-		worker workerName
+		reason, kind string
+		worker       workerName
 	}
 	var listed []identity
 	eachPart(q, func(part *backend.QueueStats) {
 		for _, p := range part.Problems {
 			p.Queue = q.Name
-			id := identity{reason: p.Reason}
+			id := identity{reason: p.Reason, kind: p.Kind}
 			if p.Consumer != 0 {
 				id.worker = workers.of(part.Name, p.Consumer)
 				p.Worker = id.worker.String()

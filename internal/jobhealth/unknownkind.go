@@ -84,7 +84,7 @@ func (u *unknownKind) review(log kindLog, now model.Instant) model.Instant {
 		log.Warn("jobs keep coming back, since this worker has no handler for their kind", "id", u.job, "jobs", max(len(u.neglected), 1),
 			"cure", "add the kind to the Mux of a worker, or cancel the jobs")
 	} else if wasRaised && !u.raised {
-		log.Info("jobs of an unknown kind no longer wait for a handler")
+		log.Info("jobs of an unknown kind no longer keep coming back")
 	}
 	if u.neglected == nil && u.handledAt == 0 {
 		return model.Never

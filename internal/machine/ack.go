@@ -140,7 +140,7 @@ func (q *Queue) release(s model.SlotID, c *model.Settle) {
 		q.sawUnsent = true
 	}
 	if c.Note == model.UnknownKind {
-		q.unknownKinds.Add(q.number(e), e.Deliveries)
+		q.noteRefusal(holder, &e, c.Pause)
 	}
 	q.requeueAfter(e, c.Pause)
 }

@@ -169,6 +169,8 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer.Code, out = m.saveProgress(&r, out)
 	case model.CmdHistory:
 		res.Answer.Code, out = m.changeHistory(&r, out)
+	case model.CmdRest:
+		out = m.applyRest(&r, out)
 	case model.CmdSuspect:
 		res.Answer.Code, out = m.applySuspect(&r, out)
 	case model.CmdRecord, model.CmdSignal, model.CmdDurableQueue:
@@ -339,6 +341,9 @@ func (m *Machine) advance(q *Queue, out []Effect) []Effect {
 		q.endEviction()
 	}
 	m.arm(q)
+	if q.resting.asked != nil {
+		out = m.appendRests(q, out)
+	}
 	m.listIfTroubled(q)
 	m.trackAttendance(q)
 	return out

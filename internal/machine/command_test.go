@@ -278,11 +278,11 @@ func TestAnswerErrorRoundTrip(t *testing.T) {
 
 func TestEffectNames(t *testing.T) {
 	var names []string
-	for kind := EffectDeliver; kind <= EffectDropped+1; kind++ {
+	for kind := EffectDeliver; kind <= EffectRest+1; kind++ {
 		names = append(names, kind.String())
 	}
 	require.Equal(t, "[deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold event batch "+
-		"flow ended deleted flow warning flow synced overdue dropped unknown]", fmt.Sprint(names))
+		"flow ended deleted flow warning flow synced overdue dropped rest unknown]", fmt.Sprint(names))
 }
 
 func TestEffectsForConsumers(t *testing.T) {

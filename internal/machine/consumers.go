@@ -69,6 +69,9 @@ func (q *Queue) attach(id model.ConsumerID, prefetch, priority int32) {
 		ServedLast: id.OfAMQP() && q.rules.servesAMQPInTurn(),
 	})
 	q.orderConsumers()
+	if prefetch > 0 {
+		q.askForWake(0)
+	}
 }
 
 // Attach adds a consumer to a queue. If the consumer is already attached, only its prefetch changes.
@@ -192,6 +195,7 @@ func (q *Queue) elect(out []Effect) []Effect {
 		return out
 	}
 	q.consumers.Activate(c)
+	q.askForWake(0)
 	return append(out, Effect{Kind: EffectActive, Queue: q.Def.ID, Consumer: c.ID(), Seq: q.Epoch()})
 }
 

@@ -144,6 +144,7 @@
 //
 // Features of a queue:
 //
+//   - resting.go: jobs that no consumer has a handler for
 //   - consumers.go, clientlease.go, crashes.go: attaching and detaching; consumers that outlive their server; suspects
 //   - messagestate.go: what only some messages have
 //   - messagettl.go, delayqueue.go: expiry; the queue of a delayed exchange

@@ -33,6 +33,7 @@ const (
 	EffectFlowSync    // the flow with the number Seq is no longer FlowStatus.Syncing
 	EffectOverdue     // answer with ConfirmMiss if the process that has the delivery is alive
 	EffectDropped     // like an EffectFree with a Reason, for a message that the history keeps
+	EffectRest        // propose Effect.Rest; it is only advice, in which replicas may differ
 )
 
 // ForConsumer reports whether an effect is meant for the broker that has the consumer.
@@ -41,14 +42,15 @@ func (k EffectKind) ForConsumer() bool {
 	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold, EffectOverdue:
 		return true
 	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectScheduleDue, EffectRetire, EffectMembers, EffectPlaced,
-		EffectEventBatch, EffectFlowEnd, EffectDeleted, EffectFlowWarning, EffectFlowSync, EffectDropped:
+		EffectEventBatch, EffectFlowEnd, EffectDeleted, EffectFlowWarning, EffectFlowSync, EffectDropped, EffectRest:
 	}
 	return false
 }
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members", "placed", "abort", "hold", "event batch", "flow ended", "deleted", "flow warning", "flow synced", "overdue", "dropped"}
+		"members", "placed", "abort", "hold", "event batch", "flow ended", "deleted", "flow warning", "flow synced", "overdue", "dropped",
+		"rest"}
 	if int(k) < len(names) {
 		return names[k]
 	}

@@ -219,6 +219,9 @@ func (q *Queue) check(updated bool) {
 		invariant.Check(d.Deliveries == 0 || q.delayOf(d.Seq) == d.at, "queue 19: message %d is not found in its pause", d.Seq)
 	}
 	invariant.Check(pausing == btree.Len(q.backoffs), "queue 19: %d messages pause, %d are listed", pausing, btree.Len(q.backoffs))
+	for b := range btree.All(q.resting.index) {
+		invariant.Check(q.delayOf(b.seq) == b.at, "queue 19: the resting message %d has another due time", b.seq)
+	}
 	invariant.Check(retrying == q.retrying, "queue 1: %d messages are retrying, %d are counted", retrying, q.retrying)
 	invariant.Check(bytes == q.delayedBytes, "queue 1: delayed bytes")
 	bytes = 0

@@ -113,6 +113,10 @@ func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Eff
 		if q.lifetime.deleteReason != DeleteNone {
 			out = append(out, q.retireEffect())
 		}
+		if m.Shared && q.resting.index != nil { // the last leader may have owed a wake
+			q.askForWake(0)
+			out = m.appendRests(q, out)
+		}
 		out = m.leadFlows(q, out)
 	}
 	m.woken = 0

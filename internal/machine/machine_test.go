@@ -143,6 +143,7 @@ func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
 		AppendPause(nil, s.now, s.q.Def.ID, false),
 		AppendTick(nil, s.now),
 		RulesLatest.AppendTo(nil, s.now),
+		Rest{Queue: s.q.Def.ID, Seq: 300, Deliveries: 32}.AppendTo(nil, s.now),
 		CutOff{Step: CutOffDrop, Group: 3, Consumers: []model.ConsumerID{7, 8}}.AppendTo(nil, s.now),
 		model.ScheduleRun{Schedule: 300, Next: 5}.AppendTo(nil, s.now),
 	}

@@ -16,6 +16,7 @@ type Problem struct {
 	model.JobProblem
 	Consumer model.ConsumerID // in place of Worker; 0: none
 	Entry    Entry            // in place of Job; the zero value: none
+	Resting  []Entry          // in place of Job, Kind and Count: the oldest resting jobs, whose kinds may differ
 }
 
 const (
@@ -25,9 +26,12 @@ const (
 
 // Problems returns what is wrong with the jobs and consumers of q at the time now. For a healthy queue it costs a few comparisons.
 func (q *Queue) Problems(now model.Instant) (all []Problem) {
+	if q.resting.index != nil {
+		all = append(all, q.restingProblem(now))
+	}
 	t := q.health.Current(now, q.holdsFailedJobs())
 	if t == nil {
-		return nil
+		return all
 	}
 	if since := t.FailingSince(now); since != 0 {
 		count := max(q.retrying, q.lastErrors.Len(), 1) // the jobs may all be dead letters by now

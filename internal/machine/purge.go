@@ -101,6 +101,7 @@ func (q *Queue) clear() {
 	q.ready = backlog.New(1)
 	q.delayed = nil
 	q.backoffs = nil
+	q.resting.index = nil
 	q.retrying = 0
 	q.dueTimes = dueTimes{unknownUntil: q.now}
 	q.unknownKinds = health.UnknownKinds{}

@@ -117,6 +117,7 @@ type Queue struct {
 	renumbering   renumbering         // the seqs that a Salvager has skipped
 	health        health.Tracker      // its recent failures
 	unknownKinds  health.UnknownKinds // the jobs for which a worker had no handler
+	resting       restingJobs         // those of them that wait for a new consumer
 	attendance    attendance          // since when nobody has taken its messages
 	dueTimes      dueTimes            // when recent backoffs have ended
 	activity      pendingActivity     // what monitoring has yet to collect

@@ -115,7 +115,7 @@ func (q *Queue) Outlook(p model.Position) (maxAttempts int, unknownKind bool) {
 	if limit := q.maxRetries(&e); limit != model.NoLimit {
 		maxAttempts = max(limit, int(e.Failures)) + 1 // an update may have lowered the limit, and NoRetry is negative
 	}
-	return maxAttempts, q.unknownKinds.Has(p.Number(), e.Deliveries)
+	return maxAttempts, q.unknownKinds.Has(p.Number(), e.Deliveries) || q.isResting(&e)
 }
 
 // isRetrying reports whether the delayed message e counts in Stats.Retrying. It goes by the state alone, so that a restart does not change
@@ -171,6 +171,7 @@ func (q *Queue) addedToDelayed(e Entry, at model.Instant) {
 		q.forgetDue(&e)
 		trees.Make(&q.backoffs, newBackoffs)
 		btree.ReplaceOrInsert(q.backoffs, backoffEntry{e.Seq, at})
+		q.indexIfResting(&e, at)
 	}
 }
 
@@ -185,6 +186,7 @@ func (q *Queue) removedFromDelayed(d *delayed) {
 		q.countRetrying(&d.Entry, -1)
 		q.noteDue(d)
 		btree.Delete(q.backoffs, backoffEntry{seq: d.Seq})
+		q.unindexResting(&d.Entry)
 	}
 }
 

@@ -76,7 +76,7 @@ const (
 	// attempts that a shutdown has interrupted (jobhistory.go), and says that all replicas can read Grouping.PerNode. A queue evicts
 	// no message of a repaired backlog (repairlimits.go).
 	RulesOutages
-	// RulesResilience says that all replicas know CmdCutOff (cutoff.go).
+	// RulesResilience says that all replicas know CmdCutOff (cutoff.go) and CmdRest (resting.go).
 	RulesResilience
 
 	// RulesLatest is the highest version that this release knows.
@@ -303,6 +303,11 @@ func (r Rules) startsGroupsPerNode() bool { return r >= RulesOutages }
 
 // knowsCutOffs reports whether all replicas can apply a CmdCutOff.
 func (r Rules) knowsCutOffs() bool { return r >= RulesResilience }
+
+// letsJobsRest reports whether all replicas can apply a CmdRest. shared is Machine.Shared.
+func (r Rules) letsJobsRest(shared bool) bool {
+	return r >= RulesAlone && (!shared || r >= RulesResilience)
+}
 
 // recordsInterruptions reports whether the history gets an attempt that a shutdown has cut short. shared is Machine.Shared.
 func (r Rules) recordsInterruptions(shared bool) bool {

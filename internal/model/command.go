@@ -88,6 +88,8 @@ const (
 	CmdSkipNumbers CommandKind = 63 // skip the numbers that the original of a restored log may have issued
 
 	CmdCutOff CommandKind = 64 // one step in the removal of consumers whose node cannot reach their Raft group
+
+	CmdRest CommandKind = 65 // put a job of an unknown kind to rest, or wake such jobs
 )
 
 // CommandHeader is the length of the kind and the time, with which every command begins.

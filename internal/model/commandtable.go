@@ -100,6 +100,7 @@ var commands = [1 << 8]commandTraits{
 	CmdDeadlines:       {repair: RepairNever},
 	CmdSkipNumbers:     {repair: RepairSkips},
 	CmdCutOff:          {repair: RepairNever},
+	CmdRest:            {repair: RepairSkips},
 }
 
 // HoldsMessage reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

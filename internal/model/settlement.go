@@ -28,7 +28,7 @@ const NotStarted time.Duration = -1
 // seen the message, which therefore keeps its count of crashes. So a Work also sends it for a handler that it has given up on.
 const Unsent = "unsent"
 
-// UnknownKind is the Note of a SettleRelease by a worker that has no handler for the kind of the job. It changes no state.
+// UnknownKind is the Note of a SettleRelease by a worker that has no handler for the kind of the job. The state does not depend on it.
 const UnknownKind = "unknown kind"
 
 // Settle is the command that settles one delivery. Tag and Slot come from the delivery's EffectDeliver.

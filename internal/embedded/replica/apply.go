@@ -5,6 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/embedded/commandlog"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
 )
@@ -122,6 +123,8 @@ func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effec
 			}
 		case machine.EffectForward:
 			r.env.On.DeadLetter(e) // continues in forwarder.forward of package embedded
+		case machine.EffectRest:
+			r.proposeRest(e.Rest())
 		case machine.EffectScheduleDue:
 			r.env.On.ScheduleDue(model.ScheduleID(e.Seq))
 		case machine.EffectWake:
@@ -132,6 +135,15 @@ func (r *Replica) runEffectsLocked(bodies engine.Bodies, effects []machine.Effec
 			}
 		}
 	}
+}
+
+// proposeRest proposes c from a timer, because the log's own goroutine must not wait for room in the log.
+func (r *Replica) proposeRest(c machine.Rest) {
+	r.env.Clock.AfterFunc(0, func() {
+		if !r.env.Closing.Load() {
+			_ = r.Log.PostAs(commandlog.LikeAnAck, c.AppendTo) // after an error the job keeps its due time
+		}
+	})
 }
 
 // Lead implements engine.Machine. It may be called before Opened.

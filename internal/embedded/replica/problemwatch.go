@@ -24,8 +24,8 @@ type problemWatch struct {
 
 	// The replica lock guards the fields below.
 	watched map[model.QueueID]*watchedQueue
-	stop    func() bool       // nil unless a check is scheduled or running
-	jobIDs  map[jobKey]string // a cache, since an ID has to be read from the log
+	stop    func() bool        // nil unless a check is scheduled or running
+	jobIDs  map[jobKey]jobName // a cache, since an ID has to be read from the log
 }
 
 // watchedQueue is a queue whose problems may change, or have been logged.
@@ -45,6 +45,8 @@ type jobKey struct {
 	part  uint8
 }
 
+type jobName struct{ id, kind string }
+
 const (
 	// firstProblemCheck is short, because a process in which a suspect waits may not live for a minute.
 	firstProblemCheck  = time.Second
@@ -62,6 +64,7 @@ var problemTexts = map[string]struct{ begins, ends string }{
 	model.ProblemJobReturning:  {"a job keeps coming back without a failure", "no job keeps coming back any more"},
 	model.ProblemCrashSuspect:  {"jobs were unacked in several crashes in a row", "no job is left from several crashes in a row"},
 	model.ProblemGroupBlocked:  {"a message group waits behind a failing job", "no message group waits behind a failing job any more"},
+	model.ProblemUnknownKind:   {"jobs rest until a worker starts, since none has a handler for their kind", "no job rests any more"},
 	model.ProblemNoWorker:      {"jobs are due, but their queue has no worker", "jobs no longer wait for a worker"},
 }
 
@@ -81,36 +84,56 @@ func (w *problemWatch) findLocked(q *machine.Queue, now model.Instant) []machine
 func (w *problemWatch) withJobIDs(queue model.QueueID, found []machine.Problem) (all []backend.QueueProblem) {
 	for i := range found {
 		p := backend.QueueProblem{JobProblem: found[i].JobProblem, Consumer: found[i].Consumer}
-		p.Job = w.jobID(queue, &found[i].Entry)
+		if resting := found[i].Resting; resting != nil {
+			all = append(all, w.byKind(queue, p, resting)...)
+			continue
+		}
+		p.Job = w.nameOf(queue, &found[i].Entry).id
 		all = append(all, p)
 	}
 	return all
 }
 
-// jobID returns the ID of a message, or "" if it is too large or has just left the queue.
-func (w *problemWatch) jobID(queue model.QueueID, e *machine.Entry) string {
+// byKind returns a copy of p for each kind among some jobs.
+func (w *problemWatch) byKind(queue model.QueueID, p backend.QueueProblem, jobs []machine.Entry) (all []backend.QueueProblem) {
+	for i := range jobs {
+		name := w.nameOf(queue, &jobs[i])
+		at := slices.IndexFunc(all, func(p backend.QueueProblem) bool { return p.Kind == name.kind })
+		if at < 0 {
+			at = len(all)
+			p.Job = name.id
+			p.Kind = name.kind
+			all = append(all, p)
+		}
+		all[at].Count++
+	}
+	return all
+}
+
+// nameOf returns the ID and the kind of a message, or the zero value if it is too large or has just left the queue.
+func (w *problemWatch) nameOf(queue model.QueueID, e *machine.Entry) jobName {
 	if e.Seq == 0 || e.Size > maxIdentifiedJob || !w.log.IsOpen() {
-		return ""
+		return jobName{}
 	}
 	key := jobKey{queue, e.Ref, e.Part}
 	w.state.Lock()
-	id, known := w.jobIDs[key]
+	name, known := w.jobIDs[key]
 	w.state.Unlock()
 	if known {
-		return id
+		return name
 	}
 	var m model.Message
 	if _, err := w.log.ReadMessage(nil, e.Ref, e.Part, e.Size, &m); err != nil {
-		return ""
+		return jobName{}
 	}
-	id = strings.Clone(m.ID) // it shares memory with the body
+	name = jobName{id: strings.Clone(m.ID), kind: strings.Clone(model.ClipNote(m.Kind()))} // they share memory with the body
 	w.state.Lock()
 	defer w.state.Unlock()
 	if w.jobIDs == nil || len(w.jobIDs) >= maxCachedJobIDs {
-		w.jobIDs = map[jobKey]string{}
+		w.jobIDs = map[jobKey]jobName{}
 	}
-	w.jobIDs[key] = id
-	return id
+	w.jobIDs[key] = name
+	return name
 }
 
 // appliedLocked follows each batch of commands.
@@ -214,7 +237,7 @@ func (w *problemWatch) check(id model.QueueID, now model.Instant) {
 			p.Worker = w.env.On.NameWorker(def.Name, p.Consumer)
 		}
 		attrs := []any{"queue", def.DeclaredName(), "problem", p.Reason, "count", p.Count}
-		for _, a := range [][2]string{{"worker", p.Worker}, {"id", p.Job}, {"group", p.Group}, {"err", p.Detail}} {
+		for _, a := range [][2]string{{"kind", p.Kind}, {"worker", p.Worker}, {"id", p.Job}, {"group", p.Group}, {"err", p.Detail}} {
 			if a[1] != "" {
 				attrs = append(attrs, a[0], a[1])
 			}

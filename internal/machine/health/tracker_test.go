@@ -13,7 +13,7 @@ func TestPassedOnKeepsTheLatest(t *testing.T) {
 	var p UnknownKinds
 	const n = 3*maxPassedOn + 1
 	for number := range uint64(n) {
-		p.Add(number, 1)
+		p.Add(number, 1, 7)
 	}
 	require.Equal(t, []bool{false, true, false}, []bool{p.Has(0, 1), p.Has(n-maxPassedOn, 1), p.Has(n-1, 2)})
 	for number := range uint64(n) {

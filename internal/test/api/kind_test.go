@@ -171,7 +171,7 @@ func TestUnknownKindIsLoggedOnce(t *testing.T) {
 		require.Contains(t, told, `kind=""`)
 		s := stats(t, b, "q")
 		require.Zero(t, s.Failed)
-		require.InDelta(t, 4*190, s.Released, 4*70, "each comes back every 15 to 30 s")
+		require.EqualValues(t, 4*32, s.Released, "each rests after its 32nd delivery")
 
 		for i := range 1200 {
 			backlog(t, b, 1, ofKind(i), "q")
