@@ -219,7 +219,8 @@ func (b *Broker) drain() {
 // complete, and those that are waiting for room fail with ErrClosed. Subscriptions end with ErrClosed, and their unacked messages are
 // requeued without counting a failure, except during a panic; see Subscription.Close. Later calls return the result of the first.
 //
-// If handlers run jobs of a queue with a History, Close first waits up to a second for that queue, which records them as interrupted.
+// A job whose handler has overrun its timeout does fail, and a queue with a History records other running jobs as interrupted. Close first
+// waits up to a second for the queues of both.
 //
 // If the disk hangs, Close and Shutdown give up with ErrStorage, and the directory stays locked. End the process then.
 //

@@ -34,8 +34,8 @@ import (
 //   - With context.Canceled and the cause ErrAborted after Broker.Abort.
 //
 // A handler that still runs about ten seconds after ctx has ended is logged with its stack, and listed in Stats.JobProblems. Its Work does
-// not start the job again until it returns. A redelivery waits up to a second for that, and is then requeued like a job of an unknown kind;
-// see Mux. The handler counts against the Concurrency of its Work meanwhile, but not against that of a later call. See also
+// not start the job again until it returns. A redelivery waits up to a second for that, and is then requeued without a failure, for up to
+// 30 s. The handler counts against the Concurrency of its Work meanwhile, but not against that of a later call. See also
 // Health.HungHandlers.
 //
 // ctx.Deadline returns the current deadline, or with AutoExtend the end of Timeout. Call Extend before you derive a context with a later
@@ -69,6 +69,8 @@ func RetryAfter(err error, pause time.Duration) error {
 // context.Canceled or the error of that ctx is not a failure either, and after Grace no error is. Reject and RetryAfter hold in both
 // cases, so a job that must not run again returns Reject when it is interrupted. NoRetry alone does not prevent that run. A Queue.History
 // records a run that was cut short as an "interrupted" Attempt.
+//
+// A run whose timeout or ack deadline has passed before it is cut short has failed all the same, so a hung job uses up its retries.
 //
 // If the subscription ends with its broker, queue or log, Work cancels the running handlers immediately and waits at most one second for
 // them. A cluster node that was cut off, or a client whose session has ended, loses its deliveries, and Work resubscribes automatically.

@@ -1,6 +1,6 @@
 // Package pool runs the handlers of Work: concurrency, weights, timeouts and the extension of ack deadlines. It sees queues only through
 // package backend. It never runs more handlers than Concurrency, and settles each delivery at most once. It counts no failure for a handler
-// that stopped because its Work did.
+// that stopped because its Work did, unless it had overrun its timeout.
 //
 // The package also serves consumers without handlers. Every bourse.Delivery is settled through an Unacked, so the ack or nack of a plain
 // Subscription or of Get passes through unacked.go too, on its way to backend.Consumer.
@@ -34,7 +34,7 @@
 //   - handlercontext.go: a handler's context and timeout
 //   - runner.go, watchdog.go: the job of each handler goroutine; reporting handlers that outlive their contexts
 //   - hung.go: finding a pool whose handlers are all hung, for the liveness probe
-//   - interruption.go: telling a history of the handlers that a stop has cut short
+//   - interruption.go: settling the jobs whose handlers a stop has cut short
 //   - runningcopy.go: not starting a job that is still running
 //   - unacked.go: ack, nack, reject and extend for one delivery
 //   - autoextend.go, committing.go: extending ack deadlines while handlers run; while they wait for AckAndPublish

@@ -70,6 +70,10 @@ func (w *Work) handle(on *runner, sub *subscription) {
 	r := result{kind: model.SettleNack, backoff: -1, note: model.NoteGoexit}
 	defer func() {
 		sub.extender.end(extended)
+		r.overran = r.kind != model.SettleAck && ctx.overran()
+		if r.overran {
+			defer w.lateFailures.begin(u)()
+		}
 		ctx.end(nil)
 		canceled := w.end(ctx, &r) || sub.isGone()
 		w.free(j)
@@ -95,7 +99,7 @@ func (w *Work) free(j *Job) {
 // when the consumer closes.
 func (w *Work) settle(sub *subscription, j *Job, r *result, canceled bool) {
 	u := j.Unacked
-	if r.isPlainError() && (canceled || r.stopped) {
+	if r.isExcused(canceled) {
 		w.Log.Debug("a handler stopped", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)
 		if canceled || !w.awaitStopped(sub) {
 			u.abandonRemoved()

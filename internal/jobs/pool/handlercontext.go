@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/jobs/collect"
+	"github.com/boursemq/bourse/internal/model"
 )
 
 // handlerContext is the context of a handler. It ends with context.DeadlineExceeded at the ack deadline of the delivery. The standard
@@ -292,14 +293,8 @@ func (u *Unacked) Within(ctx context.Context, clock *clock.Keeper, timeout time.
 		u.sub.extender.coverTimeout(u, h)
 	}
 	if job := u.ctx; job != nil {
-		outer := job.runner.enterTimeout(job, h.timeoutAt)
-		defer func() {
-			var exceeded time.Duration
-			if !h.timeoutAt.After(clock.Time()) {
-				exceeded = timeout
-			}
-			job.runner.leaveTimeout(job, outer, exceeded)
-		}()
+		outer := job.runner.enterTimeout(job, innerTimeout{limit: timeout, endAt: model.Instant(h.timeoutAt.UnixNano())})
+		defer job.runner.leaveTimeout(job, outer)
 	}
 	defer watch(ctx, h.endLike)()
 	return run(timeoutContext{h, ctx})

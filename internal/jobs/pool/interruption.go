@@ -3,6 +3,7 @@ package pool
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -12,7 +13,39 @@ import (
 )
 
 // Closing a consumer requeues its deliveries, but the queue cannot tell which of them a handler had started. So in a queue with a history,
-// a Work that stops releases those itself just before, and the queue records each as an interrupted attempt.
+// a Work that stops releases those itself just before, and the queue records each as an interrupted attempt. In any queue it nacks the
+// jobs whose handlers have overrun their timeouts.
+
+// lateFailures has the jobs whose handlers have failed after their timeouts, until they are settled. A stop may be what has freed such a
+// handler, so its consumer must not close first.
+type lateFailures struct {
+	mu      sync.Mutex // guards pending; leaf lock
+	pending map[*Unacked]chan struct{}
+}
+
+// begin must be called while the handler of u still counts as running, and settled after its settlement.
+func (l *lateFailures) begin(u *Unacked) (settled func()) {
+	done := make(chan struct{})
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.pending == nil {
+		l.pending = map[*Unacked]chan struct{}{}
+	}
+	l.pending[u] = done
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.pending, u)
+		close(done)
+	}
+}
+
+// all returns a channel for each job, which is closed when it is settled.
+func (l *lateFailures) all() map[*Unacked]chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.pending)
+}
 
 func (u *Unacked) keepsHistory() bool {
 	queue := u.Consumer.Settings()
@@ -26,7 +59,15 @@ func (u *Unacked) releaseInterrupted(note string) {
 	}
 }
 
-// interruptedJobs returns the jobs with a history whose handlers still run or have been stopped, in the order of their delivery.
+// failOverrun nacks u, whose handler still runs, unless it has ended. After an error, closing the consumer requeues it.
+func (w *Work) failOverrun(u *Unacked) {
+	if u.Settle(model.SettleNack, -1, "the handler still ran when its worker stopped") == nil {
+		w.Log.Warn("a job has failed, since its handler had overrun its timeout when the worker stopped", "queue", u.sub.name, "id", u.id,
+			"cure", "pass the context to every call that blocks")
+	}
+}
+
+// interruptedJobs returns the jobs that closing their consumers would misrepresent, in the order of their delivery.
 func (w *Work) interruptedJobs() []*Unacked {
 	w.mu.Lock()
 	all := slices.Clone(w.stoppedJobs)
@@ -34,7 +75,7 @@ func (w *Work) interruptedJobs() []*Unacked {
 		all = append(all, h.unacked)
 	}
 	w.mu.Unlock()
-	all = slices.DeleteFunc(all, func(u *Unacked) bool { return u.Consumer.Err() != nil || !u.keepsHistory() })
+	all = slices.DeleteFunc(all, func(u *Unacked) bool { return u.Consumer.Err() != nil || !u.keepsHistory() && !u.ctx.overran() })
 	slices.SortFunc(all, func(a, b *Unacked) int { return cmp.Compare(a.Ticket.Tag, b.Ticket.Tag) })
 	return all
 }
@@ -48,14 +89,21 @@ func (w *Work) releaseInterrupted() {
 	w.releasing.Lock() // so that neither caller goes on to close while the other has a release under way
 	defer w.releasing.Unlock()
 	for _, u := range all {
-		u.releaseInterrupted(model.Unsent) // like the closing of its consumer, this does not clear a suspect
+		if u.ctx.overran() {
+			w.failOverrun(u)
+		} else if w.lateFailures.all()[u] == nil {
+			u.releaseInterrupted(model.Unsent) // like the closing of its consumer, this does not clear a suspect
+		}
+	}
+	for _, settled := range w.lateFailures.all() {
+		<-settled
 	}
 }
 
 // ReleaseInterrupted must follow Drain, and precede the closing of the backend. It gives up after returnTimeout, since a queue may be out
 // of reach.
 func (ws *Workers) ReleaseInterrupted() {
-	works := slices.DeleteFunc(ws.current(), func(w *Work) bool { return len(w.interruptedJobs()) == 0 })
+	works := slices.DeleteFunc(ws.current(), func(w *Work) bool { return len(w.interruptedJobs())+len(w.lateFailures.all()) == 0 })
 	if len(works) == 0 {
 		return
 	}

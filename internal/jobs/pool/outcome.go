@@ -16,6 +16,7 @@ type result struct {
 	backoff time.Duration    // for SettleNack; negative: use Queue.Retry
 	note    string           // the error text
 	stopped bool             // the handler stopped because its Work did
+	overran bool             // see handlerContext.overran
 }
 
 // classify changes r, which must be a nack, to what the handler's error asks for.
@@ -36,6 +37,11 @@ func (r *result) classify(err error) {
 
 // isPlainError reports whether r is a failure for which the handler has chosen neither Reject nor RetryAfter.
 func (r *result) isPlainError() bool { return r.kind == model.SettleNack && r.backoff < 0 }
+
+// isExcused reports whether r does not count as a failure, because the Work has stopped its handler. canceled says that Grace is over.
+func (r *result) isExcused(canceled bool) bool {
+	return r.isPlainError() && !r.overran && (canceled || r.stopped)
+}
 
 // stopped reports whether the handler returned err because its Work is stopping. r must be classified by err.
 func (w *Work) stopped(r *result, err error) bool {
@@ -91,15 +97,21 @@ func (u *Unacked) isInterrupted(r *result, err error) bool {
 	if u.sub.isGone() || u.Consumer.Err() != nil {
 		return true
 	}
-	return r.isPlainError() && isClosed(w.canceled) || w.stopped(r, err)
+	r.stopped = w.stopped(r, err)
+	r.overran = u.ctx.overran()
+	return r.isExcused(isClosed(w.canceled))
 }
 
 // ExceededLimit names the timeout or the deadline that the running handler of u has exceeded, or returns "".
 func (u *Unacked) ExceededLimit() string {
 	h := u.ctx
+	if h == nil {
+		return ""
+	}
 	var inner, own time.Duration
-	if h == nil || !h.runner.with(h, func(n *runNotes) {
-		inner = n.exceeded
+	now := h.clock.Own()
+	if !h.runner.with(h, func(n *runNotes) {
+		inner = n.innerExceededBy(now).limit
 		own = h.runner.job.Timeout
 	}) {
 		return ""

@@ -25,9 +25,9 @@ type runner struct {
 type runNotes struct {
 	goroutine uint64 // the one that runs the user's code, if that is not the runner
 
-	endedAt    model.Instant // when the context has ended early
-	innerEndAt model.Instant // when the context of a Timeout middleware ends
-	exceeded   time.Duration // the limit of a Timeout middleware that has passed
+	endedAt  model.Instant // when the context has ended early
+	inner    innerTimeout  // the Timeout middleware that ends first, of those that the handler is in
+	exceeded innerTimeout  // the first that had passed when the handler left it
 
 	overdue  bool // the last scan has found that the context had ended
 	reported bool
@@ -36,6 +36,14 @@ type runNotes struct {
 	copies      int           // deliveries of the same job that have come since
 	awaitCopies model.Instant // until when those wait for this handler
 }
+
+// innerTimeout is the limit of a Timeout middleware. The zero value stands for none.
+type innerTimeout struct {
+	limit time.Duration
+	endAt model.Instant
+}
+
+func (t innerTimeout) end() model.Instant { return cmp.Or(t.endAt, model.Never) }
 
 // leaveLocked ends the job with ctx, and returns the functions that wait for that. r may be nil.
 func (r *runner) leaveLocked(ctx *handlerContext) (returned []func()) {
@@ -95,22 +103,44 @@ func (r *runner) endNow(ctx *handlerContext) {
 }
 
 // enterTimeout notes that the handler with ctx runs behind a Timeout middleware, and returns the argument for leaveTimeout.
-func (r *runner) enterTimeout(ctx *handlerContext, deadline time.Time) (outer model.Instant) {
+func (r *runner) enterTimeout(ctx *handlerContext, t innerTimeout) (outer innerTimeout) {
 	if r.with(ctx, func(n *runNotes) {
-		outer = n.innerEndAt
-		n.innerEndAt = min(cmp.Or(outer, model.Never), model.Instant(deadline.UnixNano()))
+		outer = n.inner
+		if t.end() < outer.end() {
+			n.inner = t
+		}
 	}) {
-		r.expectEnd(deadline)
+		r.expectEnd(instantTime(t.endAt))
 	}
 	return outer
 }
 
-// leaveTimeout undoes enterTimeout. exceeded is the limit of the middleware if that has passed, and otherwise 0.
-func (r *runner) leaveTimeout(ctx *handlerContext, outer model.Instant, exceeded time.Duration) {
+// leaveTimeout undoes enterTimeout.
+func (r *runner) leaveTimeout(ctx *handlerContext, outer innerTimeout) {
+	now := ctx.clock.Own()
 	r.with(ctx, func(n *runNotes) {
-		n.innerEndAt = outer
-		n.exceeded = cmp.Or(n.exceeded, exceeded)
+		n.exceeded = n.innerExceededBy(now)
+		n.inner = outer
 	})
+}
+
+// innerExceededBy returns the first Timeout middleware whose limit has passed by now.
+func (n *runNotes) innerExceededBy(now model.Instant) innerTimeout {
+	if n.inner.end() <= now {
+		return cmp.Or(n.exceeded, n.inner)
+	}
+	return n.exceeded
+}
+
+// overran reports whether the running handler has passed a timeout or its deadline before anything else has ended its context. Such a run
+// has failed, even if its Work then stops. Otherwise a hung job would block its pool after each restart, and never use up its retries.
+func (h *handlerContext) overran() (overran bool) {
+	now := h.clock.Own()
+	h.runner.with(h, func(n *runNotes) {
+		limit := min(n.innerExceededBy(now).end(), model.Instant(h.deadline.UnixNano()))
+		overran = limit <= cmp.Or(n.endedAt, now)
+	})
+	return overran
 }
 
 // stuckHandler is a handler that has outlived its context.
@@ -128,7 +158,7 @@ func (r *runner) check(now model.Instant) (stuck stuckHandler, again model.Insta
 		return stuck, again
 	}
 	r.with(ctx, func(n *runNotes) {
-		due := min(n.endLocked(ctx), cmp.Or(n.innerEndAt, model.Never), model.Never-model.Instant(stuckStep)) + model.Instant(stuckStep)
+		due := min(n.endLocked(ctx), n.inner.end(), model.Never-model.Instant(stuckStep)) + model.Instant(stuckStep)
 		switch {
 		case n.reported:
 		case now < due:

@@ -39,6 +39,8 @@ type Work struct {
 	handsOver  atomic.Bool // intake has ended because the bucket goes to another broker
 	testClock  testClockState
 
+	lateFailures lateFailures
+
 	canceled  chan struct{}  // closed by cancelHandlers
 	closing   chan struct{}  // closed under mu when the consumers are about to be closed
 	spawned   sync.WaitGroup // the goroutines of spawn
@@ -183,7 +185,7 @@ func (w *Work) begin(h *handlerContext) bool {
 func (w *Work) end(h *handlerContext, r *result) (canceled bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if r.isPlainError() && (w.cause != nil || r.stopped) {
+	if r.isExcused(w.cause != nil) {
 		w.stoppedJobs = append(w.stoppedJobs, h.unacked)
 	}
 	last := len(w.running) - 1

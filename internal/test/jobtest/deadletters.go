@@ -75,8 +75,10 @@ func deadLetterByKeyIsFoundEverywhere(c *callers) {
 	require.NoError(c, c.get(c.q).Reject("no"))
 	c.awaitStats(c.r, func(s bourse.QueueStats) bool { return s.Ready == 2 })
 	for _, queues := range [][]string{{}, {c.q}, {c.r}, {c.q, c.r}} {
-		require.Equal(c, []string{dead}, c.search(bourse.JobQuery{Queues: queues, ID: dead, States: []bourse.JobState{bourse.JobDead}}), queues)
-		require.Empty(c, c.search(bourse.JobQuery{Queues: queues, ID: dead, States: []bourse.JobState{bourse.JobWaiting}}), queues)
+		q := bourse.JobQuery{Queues: queues, ID: dead, States: []bourse.JobState{bourse.JobDead}}
+		require.Equal(c, []string{dead}, c.search(q), queues)
+		q.States = []bourse.JobState{bourse.JobWaiting}
+		require.Empty(c, c.search(q), queues)
 	}
 	for _, queue := range []string{"", c.q, c.r} {
 		j, err := c.next().Job(c.ctx, queue, dead)

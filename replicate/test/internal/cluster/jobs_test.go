@@ -14,3 +14,29 @@ func TestJobs(t *testing.T) { simulate(t, testJobs) }
 func testJobs(t *testing.T) {
 	jobtest.RunInBubble(t, slices.Clone(startGroups(t, 4).all)...)
 }
+
+func TestHandlersAcrossStops(t *testing.T) {
+	every := 1093
+	if *long {
+		every = 47
+	}
+	jobtest.CrossStops(t, every, simulateCase, workerNode)
+}
+
+func TestUnknownKindsRestAndWake(t *testing.T) {
+	simulateLong(t, func(t *testing.T) { jobtest.RestAndWake(t, workerNode(t)) })
+}
+
+// workerNode is a jobtest.Deployment in which the worker is one of three nodes.
+func workerNode(t *testing.T) func() jobtest.Process {
+	r := newMachineRoom(t, 3, 3)
+	in := r.form()[0]
+	cfg, started := in.cfg, false
+	return func() jobtest.Process {
+		if started {
+			in = r.run(cfg)
+		}
+		started = true
+		return jobtest.Process{Broker: in.broker, Kill: func() { cfg = r.crash(in) }}
+	}
+}
