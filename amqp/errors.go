@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // code is an AMQP reply code.
@@ -123,6 +124,9 @@ func exceptionOf(err error) *exception {
 	case errors.Is(err, frame.ErrMalformed):
 		e.reason = err.Error()
 		e.code = frameError
+	case errors.Is(err, backend.ErrStandby): // Clients take this code as a reason to reconnect.
+		e.code = connectionForced
+		e.reason = "another instance has taken over"
 	case errors.Is(err, bourse.ErrStorage):
 	case errors.Is(err, bourse.ErrDiskFull):
 		e.code = resourceError

@@ -22,6 +22,7 @@ const (
 	reserveTicks = 3  // for how long they leave a released lease to the broker that has asked for it
 	tenureTicks  = 2  // for how long a new owner keeps the bucket in any case, so that its program can finish its start
 	closeTicks   = 15 // for how long an owner that hands over waits for its last upload
+	claimTicks   = 60 // for how long a broker without a lease may take from its claim to its first link
 )
 
 // The lease is the last of a series of entries. Each is created under the next number, so of two that compete only one exists:
@@ -85,6 +86,9 @@ type lease struct {
 
 	last  entry
 	since time.Time // when the silence began: last was first seen, or the bucket came back
+
+	claim      uint64 // the last number at which hasOtherWriter has found a claim at the end of the chain
+	claimSince time.Time
 }
 
 func newLease(c client, tick time.Duration) *lease {
@@ -251,14 +255,26 @@ func (c client) sweepEntries(ctx context.Context, before uint64) error {
 }
 
 // hasOtherWriter reports whether a broker without a lease has claimed the chain since the lease was taken, and has not closed. Such a
-// broker has no Wait or is of an earlier release. It gives no sign of life, so it is never taken for dead.
+// broker has no Wait or is of an earlier release. It gives no sign of life, so once it has started it is never taken for dead. But its
+// start may have failed, as when it cannot replay the log.
 func (l *lease) hasOtherWriter(ctx context.Context) (bool, error) {
 	newest, err := l.client.newest(ctx)
 	if err != nil || newest <= l.last.Chain {
 		return false, err
 	}
 	top, err := l.client.header(ctx, newest)
-	return err == nil && top.Run != l.last.Holder && !top.closesRun(), err
+	if err != nil || top.Run == l.last.Holder {
+		return false, err
+	}
+	if !top.is(isClaim) {
+		return !top.closesRun(), nil
+	}
+	now := l.client.system.Time()
+	if l.claim != newest {
+		l.claim = newest
+		l.claimSince = now
+	}
+	return now.Sub(l.claimSince) < claimTicks*l.tick, nil
 }
 
 // vacate reports whether nobody owns the bucket or has asked for it. It records that, so that the next start need not wait again.

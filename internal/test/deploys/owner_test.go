@@ -198,6 +198,23 @@ func TestWorkOfAStandbyReturnsOnlyWhenNobodyOwnsTheBucket(t *testing.T) {
 	}
 }
 
+// An earlier release claims before it replays, and may then find a command that it does not know.
+func TestAStandbyReturnsAfterAClaimWithoutAStart(t *testing.T) {
+	simulate(t, readme, func(w *world) {
+		old := w.first(release{})
+		w.disturb(2 * time.Minute)
+		before := len(w.store.Names("log/"))
+		r := w.deploy("earlier", release{noLease: true})
+		for len(w.store.Names("log/")) == before {
+			time.Sleep(time.Millisecond)
+		}
+		w.current(r).kill()
+		w.retire(r)
+		w.must(15*time.Second, "the claim ends the run", func() bool { return !w.current(old).isReady() })
+		w.judge(time.Minute)
+	})
+}
+
 func TestTwoReplicasWithDisksPileUpNoCopies(t *testing.T) {
 	simulate(t, readme, func(w *world) {
 		replicas := []*replica{w.first(release{keepsDisk: true})}
