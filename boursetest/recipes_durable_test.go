@@ -30,7 +30,7 @@ func TestRecipeDurableOrder(t *testing.T) {
 	recipe(t, func() (err error) {
 		queue := bourse.JobQueue("orders")
 		queue.Status = bourse.StatusMemory{Window: 7 * 24 * time.Hour} // signals need it
-		if _, err := b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "orders"}, queue); err != nil {
+		if _, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, queue); err != nil {
 			return err
 		}
 		order := bourse.Kind[int]{Name: "order", Queue: "orders"}

@@ -43,7 +43,7 @@ func TestRecipeBulkMailer(t *testing.T) {
 		queue.GroupConcurrency = bourse.NoLimit // a call may be full of one tenant's mails
 		queue.GroupRate = bourse.Rate{Deliveries: 100, Per: time.Second}
 		queue.GroupMaxMessages = 100_000
-		if _, err := b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "mail"}, queue); err != nil {
+		if _, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, queue); err != nil {
 			return err
 		}
 		onMail := mail.HandleMany(bourse.Many{Size: 50, Wait: time.Second}, func(ctx context.Context, jobs []bourse.Job[Mail]) error {

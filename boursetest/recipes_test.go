@@ -526,7 +526,7 @@ func TestRecipeLimits(t *testing.T) {
 		queue.GroupConcurrency = 2
 		queue.GroupRate = bourse.Rate{Deliveries: 10, Per: time.Minute}
 		queue.BackoffFreesGroup = true
-		_, err := b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true, PrunePrefix: "sync"}, queue)
+		_, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, queue)
 		return err
 	})
 	for i := range 15 {

@@ -14,7 +14,8 @@ import (
 )
 
 func TestSchedulesOfAClosedDirectory(t *testing.T) {
-	ctx, dir, clock := t.Context(), t.TempDir(), bourse.NewTestClock(time.Unix(1e9, 0))
+	ctx, dir := t.Context(), t.TempDir()
+	clock := bourse.NewTestClock(time.Date(2025, 2, 1, 0, 0, 0, 0, time.UTC)) // An earlier year would be taken for a clock that was reset.
 	yearly := func(name, queue string) bourse.Schedule {
 		return bourse.Schedule{Name: name, Cron: "@yearly", CatchUp: bourse.CatchUpOne, Message: bourse.Message{RoutingKey: queue}}
 	}
@@ -33,7 +34,7 @@ func TestSchedulesOfAClosedDirectory(t *testing.T) {
 	require.Equal(t, exitOK, status, errs)
 	require.Regexp(t, `schedule new: next .*, fired 0, skipped 0; reaches no queue: queue "mial": not found\n`, out)
 	require.Regexp(t, `schedule old: next .*, fired 0, skipped 0, dropped 2; reaches no queue: queue "mial": not found\n`, out)
-	require.Regexp(t, `schedule right: next 200[12].*, fired 0, skipped 0\n`, out)
+	require.Regexp(t, `schedule right: next 2026-.*, fired 0, skipped 0\n`, out)
 
 	status, out, errs = bourseOn("stats", "-json", dir)
 	require.Equal(t, exitOK, status, errs)

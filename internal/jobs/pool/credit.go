@@ -214,7 +214,7 @@ func (c *credit) markStale() {
 
 func (c *credit) notify(e backend.Event, t backend.Ticket) {
 	switch e {
-	case backend.Aborted, backend.NotExtended, backend.Lost: // see subscription.Notify
+	case backend.Aborted, backend.NotExtended, backend.Lost, backend.HandOver: // see subscription.Notify
 	case backend.NotSettled:
 		c.restore(t)
 	case backend.Discarding:
