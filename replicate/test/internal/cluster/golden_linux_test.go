@@ -413,7 +413,7 @@ func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock, bySw
 	for i := range b.all {
 		b.close(t, i)
 		b.nodes[i] = nil
-		b.cfgs[i].Upgraded = bySwitch
+		b.cfgs[i].Upgraded = bySwitch //nolint:staticcheck // the deprecated way must keep working
 		c.ok(b.start())
 		if bySwitch {
 			pretend(b.nodes[i])

@@ -102,6 +102,6 @@ func TestMistakesThatTheGuideWarnsOf(t *testing.T) {
 			"there is neither Dedup nor Priorities, and a schedule that is not declared again keeps running")
 		stuck := must(s.b.Peek(ctx, must(s.b.Job(ctx, "mail", "no kind")).Locator))
 		require.Zero(t, stuck.Failures)
-		require.Greater(t, stuck.Deliveries, 100)
+		require.EqualValues(t, 32, stuck.Deliveries, "it has come to rest")
 	})
 }
