@@ -227,7 +227,13 @@ func (r *run) unknownKind() {
 		r.enqueueUserJobs(app.UserJobs, app.RenamedJob, 0)
 		r.awaitUserProblem("unknown_kind", app.UserJobs, func() {})
 		r.runSoundJobs(1)
+		deployed := r.anyWorker()
+		r.setMode(func(m *app.Mode) { // The job may have come to rest, from which only a new worker wakes it.
+			m.Faulty = false
+			m.NewWorker = deployed.args.Member
+		})
 	})
+	r.setMode(func(m *app.Mode) { m.NewWorker = 0 })
 	r.kindHandled = time.Now()
 }
 

@@ -30,6 +30,7 @@ type Mode struct {
 	Faulty       bool // the code of some jobs in UserJobs goes wrong
 	BadRelease   bool // a process that starts only works on UserJobs, and crashes by itself at once
 	BrokenWorker int  // the member with a Work that fails every job of UserPlain, or 0
+	NewWorker    int  // the member with one more Work on UserJobs, as after a deploy, or 0
 }
 
 // NoSlot is a value of Mode.Slot.

@@ -86,7 +86,9 @@ func (a *app) startUserJobs(ctx context.Context) {
 			})
 		})
 	}
-	a.running.Go(func() { a.runBrokenWorker(ctx) })
+	fail := func(context.Context, *bourse.Delivery) error { return errUserCode }
+	a.running.Go(func() { a.runExtraWorker(ctx, UserPlain, fail, func(m Mode) int { return m.BrokenWorker }) })
+	a.running.Go(func() { a.runExtraWorker(ctx, UserJobs, a.newUserHandler(ctx), func(m Mode) int { return m.NewWorker }) })
 }
 
 // runBadRelease ends the process before any sound job is done.
@@ -135,16 +137,15 @@ func (a *app) newUserHandler(process context.Context) bourse.Handler {
 	}
 }
 
-// runBrokenWorker runs one more Work on UserPlain, which fails every job at once, for as long as Mode.BrokenWorker names this member.
-func (a *app) runBrokenWorker(ctx context.Context) {
-	for a.modes.await(ctx, func(m Mode) bool { return m.BrokenWorker == a.Member }) {
-		broken, stop := context.WithCancel(ctx)
+// runExtraWorker runs one more Work for as long as member returns this one.
+func (a *app) runExtraWorker(ctx context.Context, queue string, h bourse.Handler, member func(Mode) int) {
+	for a.modes.await(ctx, func(m Mode) bool { return member(m) == a.Member }) {
+		working, stop := context.WithCancel(ctx)
 		a.running.Go(func() {
 			defer stop()
-			a.modes.await(broken, func(m Mode) bool { return m.BrokenWorker != a.Member })
+			a.modes.await(working, func(m Mode) bool { return member(m) != a.Member })
 		})
-		fail := func(context.Context, *bourse.Delivery) error { return errUserCode }
-		a.expect("the broken Work", a.broker.Work(broken, UserPlain, fail, bourse.WorkOptions{Concurrency: userHandlers}))
+		a.expect("the extra Work", a.broker.Work(working, queue, h, bourse.WorkOptions{Concurrency: userHandlers}))
 		stop()
 		sleep(ctx, retryPause)
 	}
