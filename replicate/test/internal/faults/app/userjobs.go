@@ -88,7 +88,9 @@ func (a *app) startUserJobs(ctx context.Context) {
 	}
 	fail := func(context.Context, *bourse.Delivery) error { return errUserCode }
 	a.running.Go(func() { a.runExtraWorker(ctx, UserPlain, fail, func(m Mode) int { return m.BrokenWorker }) })
-	a.running.Go(func() { a.runExtraWorker(ctx, UserJobs, a.newUserHandler(ctx), func(m Mode) int { return m.NewWorker }) })
+	a.running.Go(func() {
+		a.runExtraWorker(ctx, UserJobs, a.newUserHandler(ctx), func(m Mode) int { return m.NewWorker })
+	})
 }
 
 // runBadRelease ends the process before any sound job is done.
