@@ -236,6 +236,6 @@ func TestEveryRequestFails(t *testing.T) {
 			}
 		}
 		t.Logf("wait=%t, seed %d: %d of %d lives have run, and %d have met their fault", wait, seed, ran, len(lives), reached)
-		assert.Greater(t, reached, ran*3/4, "the lives do not repeat their requests")
+		assert.Greater(t, reached, ran*9/10, "the lives do not repeat their requests")
 	}
 }

@@ -68,7 +68,8 @@ func hostChild(text string) {
 }
 
 func (h *host) start() (err error) {
-	if h.node, err = replicate.Start(h.cfg); err != nil {
+	h.node, err = replicate.Start(h.cfg)
+	if err != nil {
 		return err
 	}
 	h.broker, err = bourse.NewBroker(context.Background(), bourse.Options{Engine: h.node})
