@@ -143,6 +143,13 @@ type Config struct {
 	// them. A node that shuts down, or whose disk is sick, still transfers its leaderships.
 	KeepLeaders bool
 
+	// FastTransient trades the durability of transient traffic for latency. Without it, a cluster replicates and fsyncs every message.
+	//
+	//   - An Exclusive queue that this node declares lives in its memory. Other nodes send straight to it, without a Raft entry or an fsync.
+	//   - On this node, Publish of a Transient message does not wait for replication or an fsync; see bourse.Message.Transient.
+	//
+	// Nodes may differ in it, and it may change between starts.
+	FastTransient bool
 	// HoldFeatures keeps the cluster from starting the features of a newer release, so that all nodes can still go back to the earlier
 	// one. One member with it is enough. The features start when all members run without it. Until then they are listed in the problem
 	// old_release, and calls that need one return ErrOldMember. It stops no feature that has started, and a new cluster starts with all.

@@ -17,7 +17,7 @@ import (
 //
 //	BOURSE_DIR, BOURSE_JOIN (with commas), BOURSE_EXPECT, BOURSE_NAME, BOURSE_CLUSTER, BOURSE_REPLICAS, BOURSE_RESTORE_ID
 //	BOURSE_RAFT_LISTEN (default ":7000"), BOURSE_ADVERTISE, BOURSE_RTT, BOURSE_REPLACE_AFTER
-//	BOURSE_GROUPS, BOURSE_MIN_FREE_DISK, BOURSE_NO_REJOIN, BOURSE_KEEP_DAMAGED, BOURSE_HOLD_FEATURES
+//	BOURSE_GROUPS, BOURSE_MIN_FREE_DISK, BOURSE_NO_REJOIN, BOURSE_KEEP_DAMAGED, BOURSE_HOLD_FEATURES, BOURSE_FAST_TRANSIENT
 //	BOURSE_RAFT_CA, BOURSE_RAFT_CERT, BOURSE_RAFT_KEY, BOURSE_RAFT_CERT_NAME
 //	BOURSE_ZONE, BOURSE_SECRET, BOURSE_PREVIOUS_SECRET; each of these also with _FILE, which names a file with the value, and wins
 //
@@ -42,6 +42,7 @@ func ConfigFromEnv() (Config, error) {
 		NoRejoin:       parseVariable(&e, "NO_REJOIN", "true or false", strconv.ParseBool),
 		KeepDamaged:    parseVariable(&e, "KEEP_DAMAGED", "true or false", strconv.ParseBool),
 		HoldFeatures:   parseVariable(&e, "HOLD_FEATURES", "true or false", strconv.ParseBool),
+		FastTransient:  parseVariable(&e, "FAST_TRANSIENT", "true or false", strconv.ParseBool),
 		CAFile:         e.text("RAFT_CA"),
 		CertFile:       e.text("RAFT_CERT"),
 		KeyFile:        e.text("RAFT_KEY"),

@@ -2,11 +2,14 @@ package replicate
 
 import (
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/jobhealth"
 )
 
 // A broker reaches these parts of its node through hooks, so that they need no exported names.
+
+type directHandle = direct.Handle
 
 // embedsNode is a Node, or a type that embeds one.
 type embedsNode interface{ embedded() *Node }

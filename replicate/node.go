@@ -43,6 +43,8 @@ import (
 
 // Node is the member of a cluster in this process. It is a bourse.Engine with one Raft group for each log that the broker opens.
 type Node struct {
+	directHandle
+
 	cfg        Config
 	moreGroups bool // Config.Groups was not set, so the number of groups grows with the cluster
 

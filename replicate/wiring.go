@@ -6,6 +6,7 @@ import (
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/replicate/internal/bootstrap"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
@@ -56,6 +57,7 @@ func newNode(cfg Config, at bootstrap.Location) *Node {
 	n.wirePlacement()
 	n.wireGuard()
 	n.wireStarter(at)
+	n.directHandle = direct.NewHandle(direct.Node{FastTransient: cfg.FastTransient})
 	return n
 }
 

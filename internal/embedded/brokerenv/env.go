@@ -31,6 +31,8 @@ type Env struct {
 	Ownership    *offsite.Ownership // nil without a lease in a bucket
 	TracesStarts bool               // see localengine.Engine.TracesStarts
 
+	FastTransient bool // see Config.FastTransient of package replicate
+
 	MaxBodyBytes int
 	Process      func() string // describes this process
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/diskhealth"
 	"github.com/boursemq/bourse/internal/embedded/brokerenv"
 	"github.com/boursemq/bourse/internal/embedded/replica"
@@ -86,6 +87,7 @@ func modeOf(rs *Set) Mode {
 		return &singleProcess{leaderOnly: base, engine: e}
 	case engine.Member:
 		rs.env.Disk = diskhealth.OfNode(e)
+		rs.env.FastTransient = direct.Of(e).FastTransient
 		m := newClusterNode(base, e)
 		rs.env.On.SessionsChanged = m.wake
 		return m

@@ -26,6 +26,7 @@ var layout = map[string]struct {
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter", "internal/jobs/collect", "internal/logging", "internal/jobhealth", "internal/diskhealth",
 	}},
+	"internal/direct":     {imports: []string{"engine"}},
 	"internal/diskhealth": {tests: testModules, imports: []string{"engine", "internal/errtext", "internal/model"}},
 	"internal/jobhealth":  {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
 	"internal/jobs/collect": {
@@ -43,7 +44,7 @@ var layout = map[string]struct {
 		"engine", "internal/backend", "internal/chans", "internal/errtext", "internal/invariant", "internal/localengine",
 		"internal/logging", "internal/machine", "internal/model", "internal/topology", "internal/embedded/brokerenv",
 		"internal/embedded/commandlog", "internal/embedded/replica", "internal/embedded/replicastate", "internal/offline/export",
-		"internal/clock", "internal/diskhealth", "internal/wire", "internal/offsite",
+		"internal/clock", "internal/diskhealth", "internal/wire", "internal/offsite", "internal/direct",
 	}},
 	"internal/embedded/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "internal/admit", "internal/backend", "internal/chans", "internal/clock", "internal/codec", "internal/errtext",
@@ -312,6 +313,7 @@ var layout = map[string]struct {
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/model",
 		"internal/topology", "internal/machine",
 		"internal/offline/export", "internal/offline/split", "internal/clock", "internal/credential", "internal/jobhealth",
+		"internal/direct",
 		"internal/diskhealth", "internal/bytesize", "internal/guard", "internal/diskhealth/occupy", "internal/offline/backupfile", "*",
 	}},
 }

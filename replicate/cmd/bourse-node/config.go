@@ -50,7 +50,7 @@ var optionOf = map[string]string{
 	"CertName": "-raft-cert-name", "Secret": "the secret", "PreviousSecret": "the previous secret",
 	"Replicas": "-replicas", "Zone": "-zone", "Name": "-name", "RestoreID": "-restore-id",
 	"Groups": "-groups", "MinFreeDisk": "-min-free-disk", "NoRejoin": "-no-rejoin", "KeepDamaged": "-keep-damaged",
-	"HoldFeatures": "-hold-features",
+	"HoldFeatures": "-hold-features", "FastTransient": "-fast-transient",
 }
 
 // clusterConfig reads clusterFlags and the secrets from a parsed command line.

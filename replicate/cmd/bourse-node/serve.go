@@ -22,6 +22,8 @@ var serveCommand = cli.Command{
 				" default: stay"},
 		{Name: "hold-features", Default: false,
 			Usage: "start no new features after an upgrade, so that all nodes can roll back; see Config.HoldFeatures"},
+		{Name: "fast-transient", Default: false,
+			Usage: "keep exclusive queues in memory, and confirm transient messages before they are stored; see Config.FastTransient"},
 	}, clusterFlags, cli.ServeFlags),
 	More: cli.ServeNotes + `
 All nodes can have the same options. The secret authenticates the nodes to each other, and makes the tokens of clients.
@@ -43,6 +45,7 @@ func serve(c cli.Call) error {
 			return s, err
 		}
 		cfg.HoldFeatures = cli.Option[bool](c, "hold-features")
+		cfg.FastTransient = cli.Option[bool](c, "fast-transient")
 		cfg.Logger = opts.Logger
 		node, err = replicate.Start(cfg)
 		if err != nil {
