@@ -57,7 +57,8 @@ const (
 	// FeatureOutages keeps the time in which a cluster has no quorum from ending the leases of its nodes and their ack deadlines.
 	FeatureOutages Feature = "outages"
 	// FeatureResilience lets queues go on after faults that affect only a part of a cluster. A node that cannot reach the leader of a
-	// queue loses its deliveries of that queue, and keeps its session. Jobs of an unknown kind come to rest.
+	// queue loses its deliveries of that queue, and keeps its session. Jobs of an unknown kind come to rest, and exclusive
+	// queues may live in the memory of their node.
 	FeatureResilience Feature = "resilience"
 )
 

@@ -76,7 +76,8 @@ const (
 	// attempts that a shutdown has interrupted (jobhistory.go), and says that all replicas can read Grouping.PerNode. A queue evicts
 	// no message of a repaired backlog (repairlimits.go).
 	RulesOutages
-	// RulesResilience says that all replicas know CmdCutOff (cutoff.go) and CmdRest (resting.go).
+	// RulesResilience says that all replicas know CmdCutOff (cutoff.go) and CmdRest (resting.go), and local queues (package
+	// topology).
 	RulesResilience
 
 	// RulesLatest is the highest version that this release knows.

@@ -30,7 +30,7 @@ type home struct {
 // OwnLog returns the number of the log of a queue that is in no Raft group with others.
 func OwnLog(id model.QueueID) uint64 { return uint64(id) + 1 }
 
-// Group returns the number of the group of a queue; 0: it is in none.
+// Group returns the number of the group of a queue; 0: it has a log of its own. No Raft group has the number of a local queue.
 func (t *Topology) Group(id model.QueueID) uint64 {
 	h, _ := btree.Find(t.homes, home{id: id})
 	return h.group
@@ -49,7 +49,15 @@ type Grouping struct {
 	// PerNode says that MaxGroups is a default by the size of the cluster, and not a limit that the user has set. Each value of Replicas may
 	// then have that many groups, and a sharded queue a group for each shard. Releases before machine.RulesOutages cannot read it.
 	PerNode bool
+	// Local makes the exclusive queues local. Releases before machine.RulesResilience cannot read it.
+	Local bool
 }
+
+// The bits of the last byte of a Grouping.
+const (
+	groupingPerNode = 1
+	groupingLocal   = 2
+)
 
 // Load is the number of commands per second that a group handles.
 type Load struct {
@@ -69,11 +77,12 @@ func (g Grouping) AppendTo(dst []byte) []byte {
 	for _, l := range g.Loads {
 		dst = wire.AppendUvarint(wire.AppendUvarint(dst, l.Group), uint64(l.Commands))
 	}
-	if g.Replicas != 0 || g.PerNode {
+	flags := groupingPerNode*bit(g.PerNode) | groupingLocal*bit(g.Local)
+	if g.Replicas != 0 || flags != 0 {
 		dst = wire.AppendUvarint(dst, uint64(g.Replicas))
 	}
-	if g.PerNode {
-		dst = append(dst, 1)
+	if flags != 0 {
+		dst = append(dst, byte(flags))
 	}
 	return dst
 }
@@ -88,8 +97,10 @@ func DecodeGrouping(r *wire.Reader) (g Grouping) {
 		g.Replicas = int(min(r.Uvarint(), model.MaxNodes))
 	}
 	if r.Len() > 0 {
-		g.PerNode = true
-		if r.Byte() != 1 {
+		flags := r.Byte()
+		g.PerNode = flags&groupingPerNode != 0
+		g.Local = flags&groupingLocal != 0
+		if flags == 0 || flags > groupingPerNode|groupingLocal {
 			r.Fail()
 		}
 	}
@@ -132,6 +143,10 @@ func (t *Topology) AssignGroups(created []model.QueueDef, g Grouping) {
 	}
 	var siblings map[int]int // how many shards of the present sharded queue each group has
 	for _, def := range created {
+		if g.Local && def.Exclusive {
+			btree.ReplaceOrInsert(t.homes, home{def.ID, localGroup})
+			continue
+		}
 		if def.Shards == 0 || t.sharded[def.ID] != nil {
 			siblings = map[int]int{}
 		}
@@ -184,8 +199,9 @@ func (t *Topology) Plans() []Plan {
 		plans[i] = Plan{Group: g.number, Last: g.last, Topology: t}
 	}
 	for h := range btree.All(t.homes) {
-		i, _ := t.findGroup(h.group)
-		plans[i].Queues = append(plans[i].Queues, h.id)
+		if i, ok := t.findGroup(h.group); ok {
+			plans[i].Queues = append(plans[i].Queues, h.id)
+		}
 	}
 	return plans
 }
@@ -212,6 +228,9 @@ func (t *Topology) Needs() []engine.Need {
 		needs[i].Group = g.number
 	}
 	for q := range btree.All(t.queueIDs) {
+		if t.IsLocal(q.id) {
+			continue
+		}
 		i, grouped := t.findGroup(t.Group(q.id))
 		if !grouped {
 			i, needs = len(needs), append(needs, engine.Need{Group: OwnLog(q.id)})
@@ -233,11 +252,16 @@ func (t *Topology) Needs() []engine.Need {
 	return needs
 }
 
-// AppendGroups encodes the groups for a snapshot of the metadata group: count, then number, last and the queues of each.
+// AppendGroups encodes the groups for a snapshot of the metadata group: count, then number, last and the queues of each. If there
+// are local queues, they follow as one more group, without last.
 func (t *Topology) AppendGroups(dst []byte) []byte {
-	dst = wire.AppendUvarint(dst, uint64(len(t.raftGroups)))
+	local := t.localIDs()
+	dst = wire.AppendUvarint(dst, uint64(len(t.raftGroups)+min(len(local), 1)))
 	for _, p := range t.Plans() {
 		dst = model.AppendTargets(wire.AppendUvarint(wire.AppendUvarint(dst, p.Group), uint64(p.Last)), p.Queues)
+	}
+	if len(local) > 0 {
+		dst = model.AppendTargets(wire.AppendUvarint(dst, localGroup), local)
 	}
 	return dst
 }
@@ -246,7 +270,12 @@ func (t *Topology) AppendGroups(dst []byte) []byte {
 func (t *Topology) DecodeGroups(r *wire.Reader) {
 	before := OwnLog(model.ParkingID)
 	for range r.Count(3) {
-		g, last := raftGroup{r.Uvarint(), model.QueueID(r.Uvarint())}, model.QueueID(0)
+		number := r.Uvarint()
+		if number == localGroup {
+			t.decodeLocal(r)
+			continue
+		}
+		g, last := raftGroup{number, model.QueueID(r.Uvarint())}, model.QueueID(0)
 		if g.number <= before || g.last >= t.nextID || g.number > OwnLog(g.last) {
 			r.Fail()
 		}
@@ -265,13 +294,17 @@ func (t *Topology) DecodeGroups(r *wire.Reader) {
 // CheckGroups panics unless the group of each queue exists, and has been assigned that queue.
 func (t *Topology) CheckGroups() {
 	for h := range btree.All(t.homes) {
+		if h.group == localGroup {
+			invariant.Check(t.Owner(h.id) != 0, "machine 6: the local queue %d has no owner", h.id)
+			continue
+		}
 		i, ok := t.findGroup(h.group)
 		invariant.Check(ok && h.id <= t.raftGroups[i].last && !t.Deleted(h.id), "machine 6: queue %d is in group %d", h.id, h.group)
 	}
 }
 
-// HasGroups reports whether any Raft group was assigned.
-func (t *Topology) HasGroups() bool { return len(t.raftGroups) > 0 }
+// HasGroups reports whether any Raft group was assigned, or any queue is local.
+func (t *Topology) HasGroups() bool { return len(t.raftGroups) > 0 || btree.Len(t.homes) > 0 }
 
 // WithoutGroups returns a copy of t for a single process, which has neither Raft groups nor Reroutes.
 func (t *Topology) WithoutGroups() *Topology {

@@ -307,7 +307,7 @@ func (s *dirSet) count(ctx context.Context) error {
 		}
 	}
 	for def := range declared.Queues {
-		if !held[def.ID] {
+		if !held[def.ID] && !declared.IsLocal(def.ID) {
 			groupID := cmp.Or(declared.Group(def.ID), machine.OwnLog(def.ID))
 			s.Queues = append(s.Queues, QueueReport{Name: def.Name, Shard: groupID, Missing: true})
 		}
