@@ -22,7 +22,7 @@ import (
 // Confirm and QueueActivity.Handled time every event up to 1,000 per 100 ms. Beyond that they sample 1 in 64, with a weight of 64.
 type Activity struct {
 	Confirmed uint64 // confirmed publishes, as in Stats.Published
-	Failed    uint64 // publishes that returned an error
+	Failed    uint64 // publishes that returned an error, and transient messages that failed after their confirm
 	// Confirm is the latency from publish to confirm, including backpressure from Options.MaxPending, the memory limit and full queues. It
 	// excludes failed publishes, and unroutable ones unless they were atomic. Up to 64 concurrent calls of Publish that enter the log
 	// together are all timed from the first.

@@ -231,7 +231,7 @@ func (b *Broker) drain() {
 //
 // A node without a quorum waits for it for a few seconds. It then keeps what it could not commit in its directory, for its next start. If
 // acks, nacks or rejects are among that, the error matches ErrUnknownOutcome: they hold only if the node is back within a lease of the
-// quorum.
+// quorum. It also does if Transient messages were confirmed and not committed. Those are not kept.
 //
 // A client of package remote waits up to 5 seconds for its server, unless it has no publish, delivery or ack to lose. If it drops publishes
 // that are still unconfirmed, it returns an error with their number, which matches ErrUnknownOutcome if some of them may be stored. Their

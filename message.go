@@ -36,15 +36,19 @@ type Message struct {
 	ID       string
 	Priority uint8 // see Queue.Priorities
 	// Transient keeps the message in memory only, even in a durable queue, so it is confirmed without an fsync. It is lost when the broker
-	// closes or crashes, or with a custom Engine when its queue gets a new leader. If it is dead-lettered, it is stored durably. A cluster
-	// of package replicate ignores Transient, and replicates and fsyncs the message like any other.
+	// closes or crashes, or with a custom Engine when its queue gets a new leader. If it is dead-lettered, it is stored durably.
+	//
+	// A cluster of package replicate stores the message like any other. With its Config.FastTransient, a node that has its lease confirms
+	// the message first and replicates it afterwards, so the message is lost if that node crashes in between. Later reads, purges and
+	// deletes on that node wait for the message. If it fails after its confirm, it is logged and counted in Activity.Failed.
 	//
 	// Transient and durable messages share one delivery order: by priority level, then by arrival. Options.MaxBodyBytes limits each
 	// transient message, and Options.MemoryLimit their total.
 	//
-	// The message is stored durably anyway if a feature needs all messages of the queue in one place: with a GroupID, with PublishAtomic,
-	// and in a queue with MaxMessages, MaxBytes, Dedup, Inbox, Status, Fairness, Rate, Concurrency, Expires, Shards, QuorumPriorities or
-	// SingleActiveConsumer. In a Delivery or Browsed, Transient reports whether the message really is in memory only.
+	// The message is stored durably before its confirm if a feature needs all messages of the queue in one place: with a GroupID, with
+	// PublishAtomic, and in a queue with MaxMessages, MaxBytes, Dedup, Inbox, Status, Fairness, Rate, Concurrency, Expires, Shards,
+	// QuorumPriorities or SingleActiveConsumer. A limit with DropHead on an Exclusive queue does not delay the confirm.
+	// In a Delivery or Browsed, Transient reports whether the message really is in memory only.
 	Transient bool
 	// GroupID is an ordering key, such as a customer ID, of at most MaxNameBytes. "" means no message group.
 	//

@@ -15,8 +15,9 @@ import (
 	"github.com/boursemq/bourse/internal/model"
 )
 
-// Publish routes m and waits for the confirm, which means that every queue it was routed to has stored it durably. As in AMQP, an
-// unroutable message is dropped silently; Message.Mandatory describes the exceptions. To publish to a queue by name, use Enqueue.
+// Publish routes m and waits for the confirm, which means that every queue it was routed to has stored it durably, unless it is
+// Transient. As in AMQP, an unroutable message is dropped silently; Message.Mandatory describes the exceptions. To publish to a queue by
+// name, use Enqueue.
 //
 // Publish blocks (backpressure) while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached, or a queue with Block is full.
 //
@@ -106,7 +107,7 @@ func submittedOf(m *Message, got *backend.Submitted) Submitted {
 }
 
 // PublishAsync is Publish without waiting for the confirm. The Confirm is never nil, and reports all errors. The Confirms of one
-// goroutine's publishes to the same queues complete in order.
+// goroutine's publishes to the same queues complete in order, except that a Transient message may be confirmed before a durable one.
 //
 // PublishAsync blocks, until ctx ends, while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached. In a cluster it also blocks to
 // check with the other nodes before it treats m as unroutable.

@@ -9,6 +9,9 @@ import (
 )
 
 func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
+	if err := b.early.await(ctx, b.early.replicated()...); err != nil {
+		return err
+	}
 	began := b.Clock.Shown()
 	err := b.maintain(func() error { return b.Mode.Backup(ctx, w) })
 	if err == nil {

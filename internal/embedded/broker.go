@@ -69,6 +69,7 @@ type Broker struct {
 
 	lastBackup      atomic.Pointer[time.Time] // nil before the first
 	getter          *getter
+	early           earlyBacklog
 	servers         backend.Servers
 	topologyChanges topologyChanges
 
@@ -99,6 +100,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Broker, error) {
 	b.scheduler = &scheduler{broker: b, copied: make(map[string]runCopies)}
 	b.scheduler.Init()
 	b.deadLetters.broker = b
+	b.early.init(b)
 	// Replicas cannot import this package, so Replica.Apply reaches the background workers through these hooks.
 	b.On.DeadLetter = b.forwarder.addEffect
 	b.On.DeadlineMissed = b.forwarder.addEffect
@@ -144,7 +146,10 @@ func (*Broker) Briefly(ctx context.Context) (context.Context, context.CancelFunc
 
 func (b *Broker) Known() *topology.Topology { return b.Routes.Load() }
 
-func (b *Broker) HandOver() { b.Mode.HandOver() }
+func (b *Broker) HandOver() {
+	b.early.stop()
+	b.Mode.HandOver()
+}
 
 func (b *Broker) Close() error {
 	err := b.Disk.UnlessStuck(func() error { return errors.Join(b.stopOnce(), b.engine.Close()) })
@@ -166,6 +171,7 @@ func (b *Broker) stopOnce() error {
 func (b *Broker) stop() error {
 	b.unregister()
 	b.Gate.Close(b.Closed())
+	b.early.drain()
 	b.memoryAlarm.stop()
 	b.histories.stop()
 	b.Replicas.Stop()
@@ -174,7 +180,8 @@ func (b *Broker) stop() error {
 	b.flowRelay.stop()
 	b.scheduler.wait.stop()
 	defer b.deadLetters.flush()
-	return b.Replicas.Close()
+	err := b.Replicas.Close()
+	return errors.Join(err, b.early.closeErr())
 }
 
 // catchUp returns when all earlier proposals have been applied, and reports whether the broker is then idle. A test clock calls it.

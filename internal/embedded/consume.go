@@ -140,7 +140,12 @@ func (b *Broker) AckAndPublish(ctx context.Context, c backend.Consumer, ack back
 
 // LimitClose implements backend.CloseLimiter.
 func (b *Broker) LimitClose(ctx context.Context) (stop func() (cutShort bool)) {
-	return b.Mode.LimitClose(ctx)
+	stopWatching := context.AfterFunc(b.Guard.Shield(ctx), func() { b.early.hurried.Store(true) })
+	stopLimit := b.Mode.LimitClose(ctx)
+	return func() bool {
+		stopWatching()
+		return stopLimit()
+	}
 }
 
 func (b *Broker) Traits() backend.Traits {

@@ -30,7 +30,21 @@ func (l *deadLetterLog) died(what string, def model.QueueDef, id string, e *mach
 		return
 	}
 	l.burst(def, e)
-	k, now := series{def.DeclaredName(), e.Reason.String()}, l.broker.Now()
+	if k := (series{def.DeclaredName(), e.Reason.String()}); l.count(k) {
+		l.broker.Log.Warn(what, "queue", k.queue, "id", id, "attempt", e.Failures, "reason", k.reason, "err", e.Note)
+	}
+}
+
+// failedAfterConfirm logs or counts a transient message that was confirmed early, and then not stored.
+func (l *deadLetterLog) failedAfterConfirm(queue, id string, err error) {
+	if l.count(series{queue, "failed after its confirm"}) {
+		l.broker.Log.Warn("a transient message has failed after its confirm", "queue", queue, "id", id, "err", err)
+	}
+}
+
+// count adds a message to a series, and reports whether it is to be logged individually.
+func (l *deadLetterLog) count(k series) (alone bool) {
+	now := l.broker.Now()
 	l.mu.Lock()
 	t := l.counts[k]
 	if t == nil || t.pending == 0 && now-t.last > model.Instant(flushEvery) {
@@ -41,7 +55,7 @@ func (l *deadLetterLog) died(what string, def model.QueueDef, id string, e *mach
 		l.counts[k] = t
 	}
 	t.last = now
-	alone := t.logged < loggedSingly
+	alone = t.logged < loggedSingly
 	if alone {
 		t.logged++
 	} else {
@@ -50,12 +64,10 @@ func (l *deadLetterLog) died(what string, def model.QueueDef, id string, e *mach
 	set := !alone && !l.due
 	l.due = l.due || set
 	l.mu.Unlock()
-	if alone {
-		l.broker.Log.Warn(what, "queue", k.queue, "id", id, "attempt", e.Failures, "reason", k.reason, "err", e.Note)
-	}
 	if set {
 		l.broker.Clock.AfterFunc(flushEvery, l.flush)
 	}
+	return alone
 }
 
 // flush logs the counts of deaths that were not logged individually. Close calls it a last time.

@@ -84,6 +84,9 @@ func (b *Broker) Delete(ctx context.Context, only model.RemoveOnly, ds []model.D
 	if err := cmp.Or(b.Routes.Load().AdmitRemoval(ds), b.CheckOpen()); err != nil {
 		return err
 	}
+	if err := b.early.awaitDeclared(ctx, ds); err != nil {
+		return err
+	}
 	if only&model.OnlyEmpty != 0 {
 		if err := b.noTransientMessages(ds); err != nil {
 			return err
@@ -133,6 +136,9 @@ func (b *Broker) Update(ctx context.Context, d model.Declaration) error {
 	}
 	if err == nil {
 		err = b.needSettings(ctx, ds)
+	}
+	if err == nil {
+		err = b.early.awaitDeclared(ctx, ds) // a new limit must not refuse them
 	}
 	if err != nil {
 		return err

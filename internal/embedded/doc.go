@@ -2,9 +2,9 @@
 // messages, encodes calls as commands, proposes them to the right replica, and answers queries. Package replicaset says which replica holds
 // a queue, package replica applies the commands, and package consumer has the consumers.
 //
-// A publish is confirmed only when all its queues that still exist have stored the message. An error after which it is unknown what was
-// stored or changed matches engine.ErrUnknownOutcome. A message that moves between replicas is stored in the target before it leaves the
-// source, so a crash can duplicate it but not lose it.
+// A publish is confirmed only when all its queues that still exist have stored the message; earlyconfirm.go has the one exception. An
+// error after which it is unknown what was stored or changed matches engine.ErrUnknownOutcome. A message that moves between replicas is
+// stored in the target before it leaves the source, so a crash can duplicate it but not lose it.
 //
 // # The path of a message
 //
@@ -20,7 +20,8 @@
 // flowRelay has a worker for each outbox that it serves. Close stops them all. The Done method of a proposal runs on a goroutine of the log
 // and must not block, so a publication that has to be routed again continues on a goroutine of its own.
 //
-// autoBatch.mu and publication.mu are taken before the locks of a log. All other locks of this package are leaves.
+// autoBatch.mu and publication.mu are taken before the locks of a log, and earlyPublish.mu before earlyBacklog.mu. All other locks of this
+// package are leaves.
 //
 // # Files
 //
@@ -36,6 +37,7 @@
 //   - publication.go: one message on its way through backpressure and routing into the log
 //   - autobatch.go: batching of many concurrent calls of Publish
 //   - fanout.go: a publish to several replicas, or one that waits at full queues
+//   - earlyconfirm.go, earlybacklog.go: confirming a transient message before it is replicated; the calls that wait for such messages
 //   - route.go: routing, its cache, and unroutable messages
 //
 // Declaring:

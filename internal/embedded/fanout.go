@@ -39,6 +39,7 @@ func (t *tally) Unpin() { t.p.mu.Unlock() }
 func (t *tally) Abandoned() bool { return t.p.abandoned.Load() }
 
 func (t *tally) WaitEnded(queue model.QueueID, stored, duplicate bool, refusal machine.Refusal, err error) {
+	t.p.settled(queue)
 	t.record(func() {
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):
@@ -66,11 +67,23 @@ func (t *tally) failLocked(queue model.QueueID, err error) {
 	t.failed = errors.Join(t.failed, errtext.Errorf("queue %q: %w", t.p.broker.QueueName(queue), err))
 }
 
-// refusedBy records that some queues did not take the message, and starts waiting at those that apply backpressure.
-func (t *tally) refusedBy(a engine.Answer) {
+// hasFailed reports whether a branch has failed or was refused so far.
+func (t *tally) hasFailed() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.failed != nil || len(t.refused) > 0
+}
+
+// refusedBy records that some of the targets did not take the message, and starts waiting at those that apply backpressure.
+func (t *tally) refusedBy(a engine.Answer, targets []model.QueueID) {
 	p := t.p
 	kept, refused, err := machine.DecodeRefused(a.Data)
 	invariant.Check(err == nil, "decode the refusals of a publish: %v", err)
+	if p.early {
+		p.settled(slices.DeleteFunc(slices.Clone(targets), func(id model.QueueID) bool {
+			return slices.ContainsFunc(refused, func(r machine.Refusal) bool { return r.Queue == id && r.Why == machine.RefusedWaits })
+		})...)
+	}
 	var waiters []*replica.Waiter
 	ctx := p.waitContext()
 	t.mu.Lock()
@@ -133,7 +146,7 @@ func (t *tally) record(note func()) {
 	case t.storedIn > 0:
 		p.succeed(model.Acceptance{Duplicate: t.duplicateIn == t.storedIn, AddedTo: t.addedTo})
 	default:
-		go p.retry() // all targets are gone; see publication.Done
+		p.targetsGone()
 	}
 }
 
@@ -208,16 +221,22 @@ func (br *branch) Durable() bool { return true }
 // Early implements localengine.Early.
 func (br *branch) Early() bool { return true }
 
+// Confirmed is that of the publication.
+func (br *branch) Confirmed() bool { return br.tally.p.early }
+
 // Patience implements storage.Impatient.
 func (br *branch) Patience() context.Context { return br.tally.p.Patience() }
 
 func (br *branch) Done(a engine.Answer, err error) {
 	t := br.tally
+	if t.p.early && (err != nil || a.Code != machine.AnswerFull) {
+		t.p.settled(br.targets...)
+	}
 	switch {
 	case err != nil:
 		t.record(func() { t.failLocked(br.targets[0], err) })
 	case a.Code == machine.AnswerFull:
-		t.refusedBy(a)
+		t.refusedBy(a, br.targets)
 	case a.Code == machine.AnswerOK:
 		t.record(func() { t.storedLocked(len(br.targets), model.DecodeAcceptance(a.Data)) })
 	default: // the queue is gone

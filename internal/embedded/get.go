@@ -26,6 +26,9 @@ func (g *getter) Get(ctx context.Context, queue string) (backend.Consumer, backe
 	if err == nil {
 		err = refuseDelayQueue(&def)
 	}
+	if err == nil {
+		err = b.early.await(ctx, queue)
+	}
 	var got pulled
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &r) {
 		got, err = g.get(ctx, def, r)

@@ -79,6 +79,9 @@ func (b *Broker) findCurrent(ctx context.Context, queue string, id model.QueueID
 func (b *Broker) findMessages(ctx context.Context, queue string, id model.QueueID) (model.QueueDef, *replica.Replica, error) {
 	def, r, err := b.findCurrent(ctx, queue, id)
 	if err == nil {
+		err = b.early.await(ctx, def.DeclaredName())
+	}
+	if err == nil {
 		err = r.Log.AwaitCurrent(ctx)
 	}
 	return def, r, err
@@ -206,9 +209,18 @@ func (b *Broker) findAll(ctx context.Context, queue string) ([]located, error) {
 	return []located{{def, r}}, nil
 }
 
+// findAllAfterEarly is findAll for a call that must come after the transient messages that this node has confirmed early.
+func (b *Broker) findAllAfterEarly(ctx context.Context, queue string) ([]located, error) {
+	all, err := b.findAll(ctx, queue)
+	if err != nil {
+		return nil, err
+	}
+	return all, b.early.await(ctx, all[0].def.DeclaredName())
+}
+
 // findAllMessages is findAll for a call that reads messages: each replica has applied everything that was confirmed before the call.
 func (b *Broker) findAllMessages(ctx context.Context, queue string) ([]located, error) {
-	all, err := b.findAll(ctx, queue)
+	all, err := b.findAllAfterEarly(ctx, queue)
 	if err != nil || !b.Mode.AnyNode() {
 		return all, err
 	}

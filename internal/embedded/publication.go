@@ -29,7 +29,8 @@ type publisher interface {
 // publication is one message on its way into the log, and the engine.Proposal for it. It takes these steps:
 //
 //  1. start validates the message and applies backpressure.
-//  2. submit routes it, and proposes it to the log of its queues. If they are in several logs, fanout.go takes over.
+//  2. submit routes it, and proposes it to the log of its queues. If they are in several logs, fanout.go takes over. For a
+//     transient message in a cluster, earlyconfirm.go may do so.
 //  3. The log encodes it as a CmdEnqueue with AppendTo, and passes that command to replica.Replica.Apply.
 //  4. The log calls Done with the machine's answer, and finish reports the outcome to the publisher.
 type publication struct {
@@ -51,14 +52,18 @@ type publication struct {
 	duplicate    bool                  // Acceptance.Duplicate
 	failFast     bool                  // it is a TryPublish
 	reserved     bool                  // it holds a reservation for a full queue; owned by the goroutine that has p
+	early        bool                  // it is the copy in an earlyPublish
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
 	mu           sync.Mutex            // guards body and headers when they are read again after submit
 }
 
 // id returns the id that the message gets if it has none.
 func (p *publication) id() model.MessageID {
-	if r, ok := p.owner.(*relayedPublish); ok {
-		return r.id
+	switch owner := p.owner.(type) {
+	case *relayedPublish:
+		return owner.id
+	case *earlyPublish:
+		return owner.id
 	}
 	return p.broker.messageID(p.idNumber)
 }
@@ -98,6 +103,9 @@ func (p *publication) Durable() bool { return true }
 // Early implements localengine.Early.
 func (p *publication) Early() bool { return true }
 
+// Confirmed reports that the publisher gets its confirm without waiting for Done, see engine.Proposal.
+func (p *publication) Confirmed() bool { return p.early }
+
 // Wakes implements localengine.Waker.
 func (p *publication) Wakes() bool {
 	_, waits := p.owner.(*syncPublish)
@@ -117,19 +125,26 @@ func (p *publication) Done(a engine.Answer, err error) {
 	case a.Code == machine.AnswerFull:
 		t := &tally{p: p, left: 1}
 		p.tally.Store(t)
-		t.refusedBy(a)
+		t.refusedBy(a, p.targets)
 	default:
-		// The queues were deleted after routing. Routing again may block, so it must not run on the log's goroutine. The new goroutine ends
-		// when p is proposed or has its outcome.
-		go p.retry()
+		p.targetsGone()
 	}
 }
 
-// waitContext returns the context that ends the waits of p at full queues. It is nil for PublishAsync and Relay, whose context counts only
-// until p is first proposed.
+// targetsGone is called if all queues of p were deleted after routing. Routing again may block, so it must not run on the log's goroutine.
+func (p *publication) targetsGone() {
+	if e, ok := p.owner.(*earlyPublish); ok {
+		e.gone()
+		return
+	}
+	go p.retry() // ends when p is proposed or has its outcome
+}
+
+// waitContext returns the context that ends the waits of p at full queues. It is nil if the caller does not wait for p, so that
+// its context counts only until p is first proposed.
 func (p *publication) waitContext() context.Context {
 	switch p.owner.(type) {
-	case *asyncPublish, *relayedPublish:
+	case *asyncPublish, *relayedPublish, *earlyPublish:
 		return nil
 	}
 	return p.ctx
@@ -188,11 +203,18 @@ func (p *publication) finish(err error) {
 		b.Gate.Release(p.cost())
 	}
 	p.endReservation()
-	if err == nil {
-		b.timeConfirm(b.published.Add(1), p.began)
-	} else {
+	if err != nil {
 		err = p.describe(err)
+	} else if !p.early {
+		p.countConfirm()
 	}
+	p.report(err)
+}
+
+func (p *publication) countConfirm() { p.broker.timeConfirm(p.broker.published.Add(1), p.began) }
+
+// report tells the owner the outcome.
+func (p *publication) report(err error) {
 	p.message.DropContent()
 	p.ctx = nil
 	if p.tally.Load() != nil {
@@ -236,9 +258,9 @@ func (p *publication) proposeTo(r *replica.Replica) {
 	}
 }
 
-// findReplica routes p and returns the replica to propose it to. It returns nil if p already has its outcome, or was proposed as a fan-out.
-// before has the earlier messages of the same PublishBatch, and may be nil. To keep their order, findReplica submits them before it waits
-// or starts a fan-out.
+// findReplica routes p and returns the replica to propose it to. It returns nil if p already has its outcome, or was proposed as a fan-out
+// or for an early confirm. before has the earlier messages of the same PublishBatch, and may be nil. To keep their order, findReplica
+// submits them before it waits or proposes.
 func (p *publication) findReplica(before *memoryRun) *replica.Replica {
 	var targets []model.QueueID
 	var err error
@@ -259,37 +281,54 @@ func (p *publication) findReplica(before *memoryRun) *replica.Replica {
 			return nil
 		}
 	}
-	if err == nil {
-		p.at = p.broker.Now()
-		p.targets = targets
-		p.began = cmp.Or(p.began, p.at)
-		var r, other *replica.Replica
-		r, err = p.broker.Replicas.Target(&p.message, targets[0])
-		for _, id := range targets[1:] {
-			other, _ = p.broker.Replicas.Target(&p.message, id)
-			if other != r {
-				before.submit()
-				p.submitBranches()
-				return nil
-			}
+	if err == nil && p.broker.FastTransient {
+		if earlier := p.broker.early.predecessors(targets); earlier != nil {
+			before.submit()
+			err = p.broker.early.awaitCohorts(p.routingContext(), earlier)
 		}
-		if err == nil {
-			return r
+	}
+	if err != nil {
+		p.finish(err)
+		return nil
+	}
+	p.at = p.broker.Now()
+	p.targets = targets
+	p.began = cmp.Or(p.began, p.at)
+	if p.message.Transient && p.broker.Replicas.ConfirmsEarly(&p.message, targets) {
+		before.submit()
+		p.submitEarly()
+		return nil
+	}
+	return p.replicaOfTargets(before)
+}
+
+// replicaOfTargets is the part of findReplica that follows routing.
+func (p *publication) replicaOfTargets(before *memoryRun) *replica.Replica {
+	r, err := p.broker.Replicas.Target(&p.message, p.targets[0])
+	for _, id := range p.targets[1:] {
+		if other, _ := p.broker.Replicas.Target(&p.message, id); other != r {
+			before.submit()
+			p.submitBranches()
+			return nil
 		}
+	}
+	if err != nil {
 		p.proposalFailed(err)
 		return nil
 	}
-	p.finish(err)
-	return nil
+	return r
 }
 
 // routeAgain routes p after this node's topology has caught up with the cluster's.
 func (p *publication) routeAgain() ([]model.QueueID, error) {
-	ctx := context.Background() // nobody waits for p, so it may block until the node closes
-	if p.ctx != nil {
-		ctx = p.ctx
+	return p.broker.routeCurrent(p.routingContext(), &p.message, p.id(), p.few[:0])
+}
+
+func (p *publication) routingContext() context.Context {
+	if p.ctx == nil {
+		return context.Background() // nobody waits for p, so it may block until the node closes
 	}
-	return p.broker.routeCurrent(ctx, &p.message, p.id(), p.few[:0])
+	return p.ctx
 }
 
 // proposalFailed handles the error with which the log has refused p.

@@ -53,7 +53,7 @@ func (b *Broker) Pause(ctx context.Context, queue string, paused bool) error {
 // changeAll calls change for a queue, or concurrently for all its shards. It returns the first error, which matches ErrUnknownOutcome if
 // another shard may have changed.
 func (b *Broker) changeAll(ctx context.Context, queue string, change func(context.Context, located) error) error {
-	all, err := b.findAll(ctx, queue)
+	all, err := b.findAllAfterEarly(ctx, queue)
 	if err != nil {
 		return err
 	}

@@ -29,6 +29,9 @@ func (b *Broker) Reconcile(ctx context.Context, opts backend.ReconcileOptions, d
 	// The dry run finds the long queues that need a preparation. The command compares the declarations again, and does itself whatever was
 	// not prepared.
 	planned, updated, err := b.Replicas.First.Drafts.DryRun(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
+	for i := 0; i < len(updated) && err == nil; i++ {
+		err = b.early.await(ctx, updated[i].Name) // a new limit must not refuse them
+	}
 	if err == nil {
 		err = b.checkByteLimits(ctx, updated)
 	}

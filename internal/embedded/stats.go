@@ -39,6 +39,7 @@ func (b *Broker) diskStats() backend.DiskStats {
 }
 
 func (b *Broker) readStats() backend.Stats {
+	late := b.early.awaitBriefly(briefWait, b.early.replicated()...)
 	now := b.Now()
 	out := backend.Stats{
 		Published: b.published.Load(), Unroutable: b.unroutable.Load(), Parked: b.forwarder.parked.Load(),
@@ -62,6 +63,7 @@ func (b *Broker) readStats() backend.Stats {
 	workers := b.workerNames()
 	for def := range t.AllNamed {
 		if q, ok := b.namedStats(&def, now, backend.GroupsOfEach, b.Replicas.Stale); ok {
+			q.Stale = q.Stale || slices.Contains(late, q.Name)
 			out.JobProblems = append(out.JobProblems, takeProblems(&q, workers)...)
 			out.Queues = append(out.Queues, q)
 		}
@@ -72,7 +74,9 @@ func (b *Broker) readStats() backend.Stats {
 
 func (b *Broker) QueueStats(ctx context.Context, queue string) (backend.QueueStats, error) {
 	stats, _, err := backend.Within(ctx, b, func() (backend.QueueStats, error) {
+		late := b.early.awaitBriefly(briefWait, queue)
 		if stats, ok := b.readQueueStats(queue, b.Replicas.Stale); ok {
+			stats.Stale = stats.Stale || len(late) > 0
 			return stats, nil
 		}
 		if queue == model.ParkingQueue { // it always exists, so clients ask for it to find out whether a node answers
@@ -97,7 +101,7 @@ func (b *Broker) readQueueStats(queue string, stale staleness) (backend.QueueSta
 }
 
 func (b *Broker) CurrentStats(ctx context.Context, queue string) (stats backend.QueueStats, _ error) {
-	all, err := b.findAll(ctx, queue)
+	all, err := b.findAllAfterEarly(ctx, queue)
 	if err == nil {
 		err = cmp.Or(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error {
 			if overlay := b.Replicas.Overlay(all[i].def.ID); overlay != nil {
@@ -207,6 +211,9 @@ func (b *Broker) awaitConsumers(ctx context.Context, queue string) error {
 		return nil
 	}
 	t, err := b.CurrentTopology(ctx)
+	if err == nil {
+		err = b.early.await(ctx, queue)
+	}
 	if err != nil {
 		return err
 	}
@@ -274,6 +281,7 @@ func (b *Broker) scheduleStats() (all []backend.ScheduleStats) {
 func (b *Broker) Health() backend.Health { return b.Mode.Health() }
 
 func (b *Broker) Activity(_ context.Context, queues []string) (backend.Activity, error) {
+	b.early.awaitBriefly(briefWait, queues...)
 	for _, r := range b.Replicas.All() {
 		r.Stats.Collect()
 	}

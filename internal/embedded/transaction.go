@@ -264,6 +264,9 @@ func (tx *transaction) route(ctx context.Context, m *model.Message, generatedID 
 	if (len(targets) == 0 || m.NamesQueues()) && tx.broker.Replicas.MayLag() || behind {
 		targets, err = tx.broker.routeCurrent(ctx, m, generatedID, tx.few[:0])
 	}
+	if err == nil && tx.broker.FastTransient {
+		err = tx.broker.early.awaitCohorts(ctx, tx.broker.early.predecessors(targets))
+	}
 	switch {
 	case err != nil:
 		return nil, err

@@ -2,6 +2,7 @@ package replicaset
 
 import (
 	"context"
+	"encoding/binary"
 	"maps"
 	"sync/atomic"
 
@@ -35,9 +36,44 @@ func (o *overlays) load() replicasByQueue {
 // FitsOverlay reports whether the transient message m may go to the queue's overlay. It may not if a setting spans all messages of the
 // queue.
 func FitsOverlay(d *model.QueueDef, m *model.Message) bool {
-	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
+	return !d.Transient && isIndependent(d, m)
+}
+
+// isIndependent reports whether no feature relates m to the other messages of its queue. Only then does Message.Transient take effect.
+func isIndependent(d *model.QueueDef, m *model.Message) bool {
+	return m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
 		d.Dedup == (model.Dedup{}) && d.Inbox == (model.InboxMemory{}) && d.Fairness == (model.Fairness{}) &&
 		d.Rate == (model.Rate{}) && d.Status.Window == 0 && d.Shards == 0 && d.Concurrency == 0 && !d.QuorumPriorities && !d.IsDelayQueue()
+}
+
+// ConfirmsEarly reports whether the transient message m, which goes to targets, is confirmed before it is replicated.
+func (rs *Set) ConfirmsEarly(m *model.Message, targets []model.QueueID) bool {
+	if !rs.MayConfirmEarly() {
+		return false
+	}
+	t := rs.env.Routes.Load()
+	for _, id := range targets {
+		def, ok := t.QueueByID(id)
+		if t.IsLocal(id) && def.Overflow == model.DropHead && isBelowMaxBytes(&def, m, len(targets)) {
+			def.MaxMessages = 0 // such a limit refuses nothing
+			def.MaxBytes = 0
+		}
+		if !ok || !isIndependent(&def, m) {
+			return false
+		}
+	}
+	return true
+}
+
+// isBelowMaxBytes reports whether m certainly fits into the empty queue. A queue counts the whole command, which lists all targets.
+func isBelowMaxBytes(d *model.QueueDef, m *model.Message, targets int) bool {
+	const fixedBytes = 192 // more than the header, the ID, the stamp and the times take
+	return d.MaxBytes == 0 || int64(m.Size()+fixedBytes+targets*binary.MaxVarintLen64) <= d.MaxBytes
+}
+
+// MayConfirmEarly reports whether this node has the option, holds its lease, and can follow its cluster.
+func (rs *Set) MayConfirmEarly() bool {
+	return rs.env.FastTransient && rs.Mode.AnyNode() && !rs.Mode.mayBeStale() && rs.Mode.DiskFullErr() == nil && rs.env.CheckOpen() == nil
 }
 
 // Overlay returns the overlay of a queue, or nil if it is not open.

@@ -59,6 +59,20 @@ func (m *clusterNode) unconfirmedCommands(yield func(uint64, []byte) bool) {
 	}
 }
 
+// GaveUp reports whether the log of a queue, which is closed, has given up commands.
+func (rs *Set) GaveUp(id model.QueueID) bool {
+	r := rs.Of(id)
+	if r == nil {
+		return false
+	}
+	if log, ok := r.Log.Engine().(keepingLog); ok {
+		for range log.Unconfirmed() {
+			return true
+		}
+	}
+	return false
+}
+
 func (m *clusterNode) keepUnconfirmed() {
 	var data []byte
 	for group, cmd := range m.unconfirmedCommands {
