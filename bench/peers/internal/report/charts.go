@@ -33,6 +33,7 @@ const (
 // charts returns the charts for which there are results, by file name. A run with delays has at most the chart of its throughput.
 func charts(r *results.Run) map[string]string {
 	all := map[string]string{}
+	prefix := either(r.Scope() == results.ClusterLatencies, "clusters-", "")
 	switch {
 	case r.Targets || r.Delays.Hop > 0:
 	case r.Delays.Fsync > 0:
@@ -40,8 +41,8 @@ func charts(r *results.Run) map[string]string {
 	default:
 		all[throughputChart] = drawThroughput(r, "")
 		all[cpuChart] = drawCPU(r)
-		all[confirmChart] = drawLatency(r, results.W4, "Publish to confirm, one message at a time")
-		all[deliveryChart] = drawLatency(r, results.W5, "Publish to delivery, of the systems that kept up 1,000 messages per second")
+		all[prefix+confirmChart] = drawLatency(r, results.W4, "Publish to confirm, one message at a time")
+		all[prefix+deliveryChart] = drawLatency(r, results.W5, "Publish to delivery, of the systems that kept up 1,000 messages per second")
 		all[memoryChart] = drawMemory(r)
 	}
 	maps.DeleteFunc(all, func(_, svg string) bool { return svg == "" })

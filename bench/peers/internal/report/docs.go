@@ -16,8 +16,9 @@ import (
 
 // Paths from the root of the repository.
 const (
-	ResultsFile = "bench/peers/results.json"
-	chartDir    = "peers" // in docs
+	ResultsFile     = "bench/peers/results.json"
+	performancePage = "docs/reference/performance.md"
+	chartDir        = "peers" // in docs
 )
 
 // The generated part of a page lies between these lines.
@@ -39,7 +40,7 @@ func Docs(root string, runs results.Runs) (map[string]string, error) {
 	for _, name := range []string{throughputChart, slowDiskChart} {
 		files[path.Join("docs", chartDir, name)] = drawn[name]
 	}
-	pages := map[string]string{"docs/reference/performance.md": performance, "README.md": readme}
+	pages := map[string]string{performancePage: performance, "README.md": readme}
 	for name, generated := range pages {
 		text, err := os.ReadFile(filepath.Join(root, name))
 		if err != nil {
@@ -61,6 +62,17 @@ func replaceGenerated(name, text, begin, generated string) (string, error) {
 		return "", fmt.Errorf("%s lacks the lines %q and %q", name, begin, endMarker)
 	}
 	return before + begin + generated + endMarker + after, nil
+}
+
+// performanceWith returns the path of the manual's page on performance, and its text with tables after the line begin.
+func performanceWith(root, begin, tables string) (path, text string, err error) {
+	path = filepath.Join(root, performancePage)
+	old, err := os.ReadFile(path)
+	if err != nil {
+		return "", "", fmt.Errorf("%w; -docs works in the directory bench/peers of a clone", err)
+	}
+	text, err = replaceGenerated(performancePage, string(old), begin, "\n"+tables)
+	return path, text, err
 }
 
 func allCharts(runs results.Runs) map[string]string {
@@ -86,12 +98,12 @@ func checkPublishable(runs results.Runs) error {
 				strings.Join(reasons, "\n"), r.Command, strings.Join(names, ","))
 		}
 	}
-	slow := 0
+	slow := map[results.Scope]int{}
 	for _, r := range runs.Comparisons() {
 		if r.Delays.Fsync > 0 {
-			slow++
+			slow[r.Scope()]++
 		}
-		if slow > 1 || r.Delays.Hop > 0 {
+		if slow[r.Scope()] > 1 || r.Delays.Hop > 0 {
 			return fmt.Errorf("the pages take one run without delays, one with -fsync and one with -targets; leave out `%s`", r.Command)
 		}
 	}

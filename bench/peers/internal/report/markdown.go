@@ -35,8 +35,8 @@ func Markdown(runs results.Runs) string {
 
 // heading starts a section about the current run.
 func (w *writer) heading(title string) {
-	if w.run.OnlyManyQueues() {
-		title += ", many queues"
+	if scope := w.run.Scope(); scope != "" {
+		title += ", " + string(scope)
 	}
 	switch d := w.run.Delays; {
 	case d.Fsync > 0 && d.Hop > 0:

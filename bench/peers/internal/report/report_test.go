@@ -230,3 +230,31 @@ func TestARunOnManyQueuesOutdatesTheirEarlierFigures(t *testing.T) {
 	require.NotContains(t, summary(runs), "| 111 |")
 	require.Equal(t, before, headline(runs))
 }
+
+func TestARunOfTheClustersLatenciesOutdatesOnlyThese(t *testing.T) {
+	withCluster := func(r *results.Run, p50 float64) *results.Run {
+		cluster := madeUp("nats3", results.Peer, p50, 777)
+		cluster.Nodes = 3
+		r.Systems = append(r.Systems, cluster)
+		return r
+	}
+	targets := withCluster(madeUpTargets(results.Queue), 0.111)
+	runs := results.Runs{withCluster(madeUpRun(), 0.111), withCluster(madeUpSlowRun(), 0.111), targets}
+	before := headline(runs)
+	for _, earlier := range runs.General() {
+		later := withCluster(&results.Run{Delays: earlier.Delays}, 0.222)
+		delete(later.Systems[0].Samples, results.W2)
+		delete(later.Systems[0].Samples, results.Backlog)
+		var err error
+		runs, err = runs.Merge(later)
+		require.NoError(t, err)
+	}
+	require.NoError(t, checkPublishable(runs))
+	text := summary(runs)
+	require.Regexp(t, `(?s)### Latency, clusters\n.*<nats3> \| 222 .*### Latency, clusters, slow disk\n.*<nats3> \| 222 `, text)
+	require.NotContains(t, text, "| 111 |")
+	require.Contains(t, text, "| <nats3> | 777 | 1,930 | – | – | – | – |")
+	require.Contains(t, text, "| **<bourse-amqp>** | 60,000 | 25.0 | 2.00 |")
+	require.NotEmpty(t, targets.System("nats3").Samples[results.W4])
+	require.Equal(t, before, headline(runs))
+}

@@ -45,7 +45,7 @@ func summary(runs results.Runs) string {
 
 func subjectOf(r *results.Run) string {
 	disk := either(r.Delays.Fsync > 0, "the slow disk", "the fast disk")
-	return either(r.OnlyManyQueues(), "many queues, with "+disk, disk)
+	return either(r.Scope() == "", disk, string(r.Scope())+", with "+disk)
 }
 
 // versions returns each server and library of the peers once, with its version.
@@ -77,8 +77,13 @@ func (w *writer) summaryOfThroughput() {
 			number(s.Median(results.W5, results.P50) * milli), number(s.Median(results.W5, results.P99) * milli),
 		}
 	}, results.W1, results.W2, results.W4, results.W5)
-	if !w.section(rows, "Throughput and latency") {
+	onlyLatencies := w.run.Scope() == results.ClusterLatencies
+	if !w.section(rows, either(onlyLatencies, "Latency", "Throughput and latency")) {
 		return
+	}
+	if onlyLatencies && w.run.Delays.Fsync == 0 {
+		w.paragraph("The latencies of clusters are from runs of their own, so compare them only with each other. The clients of bourse are " +
+			"at the two followers, which is the longest way for a message. Those of the peers are at the leader, and have no TLS.")
 	}
 	w.chart(throughputChart, throughputAlt)
 	w.chart(slowDiskChart, throughputAlt+", on a slow disk")

@@ -57,31 +57,53 @@ func (runs Runs) Targets() Runs {
 	return slices.DeleteFunc(slices.Clone(runs), func(r *Run) bool { return !r.Targets })
 }
 
-// General returns the comparisons, except for those that have only the workloads on many queues.
-func (runs Runs) General() Runs { return slices.DeleteFunc(runs.Comparisons(), (*Run).OnlyManyQueues) }
-
-var manyQueues = []string{Queues1, Queues30, Queues300}
-
-// OnlyManyQueues reports whether r has measured some of the workloads queuesN, and no other.
-func (r *Run) OnlyManyQueues() bool {
-	for _, s := range r.Systems {
-		for workload := range s.Samples {
-			if !slices.Contains(manyQueues, workload) {
-				return false
-			}
-		}
-	}
-	return r.Measured()
+// General returns the comparisons that have no Scope.
+func (runs Runs) General() Runs {
+	return slices.DeleteFunc(runs.Comparisons(), func(r *Run) bool { return r.Scope() != "" })
 }
 
-// dropManyQueues removes the samples of the workloads queuesN from the runs with these delays.
-func (runs Runs) dropManyQueues(d Delays) {
-	for _, r := range runs {
+// Scope is a part of the comparison that can be measured anew without the rest, also on another machine, since it has tables of its own.
+type Scope string
+
+// The scopes, as the headings name them.
+const (
+	ManyQueues       Scope = "many queues"
+	ClusterLatencies Scope = "clusters"
+)
+
+func scopeOf(s System, workload string) Scope {
+	switch {
+	case slices.Contains([]string{Queues1, Queues30, Queues300}, workload):
+		return ManyQueues
+	case s.Nodes > 1 && slices.Contains([]string{W4, W4Leader, W5}, workload):
+		return ClusterLatencies
+	}
+	return ""
+}
+
+// Scope returns the scope that has all samples of r, or "" if there is none.
+func (r *Run) Scope() Scope {
+	var all []Scope
+	for _, s := range r.Systems {
+		for workload := range s.Samples {
+			all = append(all, scopeOf(s, workload))
+		}
+	}
+	all = slices.Compact(all)
+	if len(all) != 1 || r.Targets {
+		return ""
+	}
+	return all[0]
+}
+
+// drop removes the samples of a scope from the comparisons with these delays.
+func (runs Runs) drop(scope Scope, d Delays) {
+	for _, r := range runs.Comparisons() {
 		if r.Delays != d {
 			continue
 		}
 		for _, s := range r.Systems {
-			maps.DeleteFunc(s.Samples, func(workload string, _ []Sample) bool { return slices.Contains(manyQueues, workload) })
+			maps.DeleteFunc(s.Samples, func(workload string, _ []Sample) bool { return scopeOf(s, workload) == scope })
 		}
 	}
 }
@@ -90,14 +112,14 @@ func (runs Runs) dropManyQueues(d Delays) {
 // instead, each with a Rerun. They replace its systems of the same name, with all their samples, so they must have the same
 // workloads or more.
 //
-// A run of only the workloads queuesN has a purpose of its own, and outdates what the others have measured of these.
+// A run with a Scope has a purpose of its own, and outdates what the others have measured within that scope.
 func (runs Runs) Merge(later *Run) (Runs, error) {
 	i := slices.IndexFunc(runs, func(r *Run) bool {
-		return r.Delays == later.Delays && r.Targets == later.Targets && r.OnlyManyQueues() == later.OnlyManyQueues()
+		return r.Delays == later.Delays && r.Targets == later.Targets && r.Scope() == later.Scope()
 	})
 	if i < 0 {
-		if later.OnlyManyQueues() {
-			runs.dropManyQueues(later.Delays)
+		if later.Scope() != "" {
+			runs.drop(later.Scope(), later.Delays)
 		}
 		return append(runs, later), nil
 	}
