@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse/bench/peers/internal/results"
 	"github.com/boursemq/bourse/bench/peers/internal/runner"
 	"github.com/boursemq/bourse/bench/peers/internal/system"
+	"github.com/boursemq/bourse/bench/peers/internal/transient"
 	"github.com/boursemq/bourse/bench/peers/internal/workload"
 )
 
@@ -33,6 +34,7 @@ const maxDelay = 100 * time.Millisecond
 
 func main() {
 	system.ServeIfChild()
+	transient.ServeIfChild()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once, and the kernel then ends the servers
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
@@ -107,6 +109,9 @@ func absolute(path string) (string, error) {
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if len(args) > 0 && args[0] == "outbox" {
 		return runOutbox(ctx, args[1:], stdout, stderr)
+	}
+	if len(args) > 0 && args[0] == "transient" {
+		return runTransient(ctx, args[1:], stdout, stderr)
 	}
 	f := flag.NewFlagSet("peers", flag.ContinueOnError)
 	f.SetOutput(stderr)

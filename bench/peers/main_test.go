@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse/bench/peers/internal/results"
 	"github.com/boursemq/bourse/bench/peers/internal/runner"
 	"github.com/boursemq/bourse/bench/peers/internal/system"
+	"github.com/boursemq/bourse/bench/peers/internal/transient"
 	"github.com/boursemq/bourse/bench/peers/internal/workload"
 )
 
@@ -30,6 +31,7 @@ var withPeers = flag.Bool("peers", false, "also test the workloads on the peers 
 
 func TestMain(m *testing.M) {
 	system.ServeIfChild()
+	transient.ServeIfChild()
 	os.Exit(m.Run())
 }
 

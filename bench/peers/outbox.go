@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -75,13 +74,7 @@ func runOutbox(ctx context.Context, args []string, stdout, stderr io.Writer) err
 	result.Command = command(f, "go run . outbox", "docs")
 	fmt.Fprint(stdout, report.Outbox(result))
 	if *docs {
-		path, text, err := report.OutboxDocs(repository, result)
-		if err == nil {
-			err = os.WriteFile(path, []byte(text), 0o644)
-		}
-		if err != nil {
-			return err
-		}
+		return writePage(report.OutboxDocs(repository, result))
 	}
 	return nil
 }

@@ -96,6 +96,9 @@ func (p *Process) Crash() error {
 	return p.cmd.Process.Kill()
 }
 
+// Freeze sends SIGSTOP, so the process stops responding while its connections stay open.
+func (p *Process) Freeze() error { return p.cmd.Process.Signal(syscall.SIGSTOP) }
+
 func (p *Process) running() bool {
 	select {
 	case <-p.exited:

@@ -7,7 +7,7 @@
 //   - method.go: the table that says how a run was made
 //   - waits.go: the table of the figures in units of one fsync
 //   - summary.go, headline.go: the shorter tables of the manual; that of the README
-//   - outbox.go: the comparison of the outbox with River
+//   - outbox.go, transient.go: the comparison of the outbox with River; that of transient messages with durable ones
 //   - format.go: numbers, tables and paragraphs
 //   - progress.go: the lines that a run prints
 //   - charts.go, svg.go: the charts; their canvas, colours and scales
