@@ -14,8 +14,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCluster(t *testing.T) {
-	all := startCluster(t)
+func TestCluster(t *testing.T) { runInRotations(t, startCluster(t)) }
+
+// The option moves exclusive queues and reply queues into the memory of their node.
+func TestClusterWithFastTransient(t *testing.T) {
+	runInRotations(t, startClusterWith(t, "-fast-transient"))
+}
+
+func runInRotations(t *testing.T, all nodes) {
 	for _, test := range []struct {
 		name string
 		run  func(t *testing.T, name string, a, b, c *node)

@@ -39,6 +39,7 @@ func TestScenarios(t *testing.T) {
 		{"RabbitMQ", startRabbitMQ},
 		{"single", func(t *testing.T) string { return startSingle(t)[0].url }},
 		{"cluster", func(t *testing.T) string { return startCluster(t)[0].url }},
+		{"cluster with -fast-transient", func(t *testing.T) string { return startClusterWith(t, "-fast-transient")[0].url }},
 	} {
 		t.Run(broker.name, func(t *testing.T) {
 			url, condaPython := broker.start(t), filepath.Join(*tools, "bin", "python")

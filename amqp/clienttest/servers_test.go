@@ -73,11 +73,14 @@ func startSingle(t *testing.T) nodes {
 	return all
 }
 
-func startCluster(t *testing.T) (all nodes) {
+func startCluster(t *testing.T) nodes { return startClusterWith(t) }
+
+func startClusterWith(t *testing.T, options ...string) (all nodes) {
 	raft, secret := []string{freeAddress(t), freeAddress(t), freeAddress(t)}, rand.Text()+rand.Text()
 	for i, address := range raft {
 		n := newNode(t, fmt.Sprint("node ", i+1), "replicate/cmd/bourse-node")
 		n.args = append(n.args, "-raft-listen", address, "-join", strings.Join(raft, ","), "-expect", "3")
+		n.args = append(n.args, options...)
 		n.env = append(n.env, "BOURSE_SECRET="+secret)
 		n.start(t)
 		all = append(all, n)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -26,6 +27,23 @@ type callers struct {
 	turn int
 	// Names that no other case has, for queues and exchanges.
 	q, r, x string
+	variant
+}
+
+// variant changes the queues or the messages of a case. The zero value changes nothing.
+type variant struct {
+	exclusive  bool             // all queues are
+	transient  bool             // the messages of put are
+	publishers []*bourse.Broker // take turns in put; default: all callers
+}
+
+// queue returns q as the variant has it.
+func (v variant) queue(q bourse.Queue) bourse.Queue {
+	if v.exclusive {
+		q.Transient = true
+		q.Exclusive = true
+	}
+	return q
 }
 
 func newCallers(t *testing.T, all ...*bourse.Broker) *callers {
@@ -54,13 +72,27 @@ func (c *callers) equal(want string, values ...any) {
 	}
 }
 
-func (c *callers) declare(ds ...bourse.Declaration) { c.Helper(); c.ok(c.next().Declare(c.ctx, ds...)) }
+func (c *callers) declare(ds ...bourse.Declaration) {
+	c.Helper()
+	ds = slices.Clone(ds)
+	for i, d := range ds {
+		if q, ok := d.(bourse.Queue); ok {
+			ds[i] = c.queue(q)
+		}
+	}
+	c.ok(c.next().Declare(c.ctx, ds...))
+}
 
 // put publishes m once with each of the ids.
 func (c *callers) put(m bourse.Message, ids string) {
 	c.Helper()
+	m.Transient = m.Transient || c.transient
 	for m.ID = range strings.FieldsSeq(ids) {
-		c.ok(c.next().Publish(c.ctx, m))
+		b := c.next()
+		if len(c.publishers) > 0 {
+			b = c.publishers[c.turn%len(c.publishers)]
+		}
+		c.ok(b.Publish(c.ctx, m))
 	}
 }
 
@@ -131,13 +163,23 @@ func (c *callers) declareWithDeadLetters(q bourse.Queue) {
 	c.declare(q, bourse.Queue{Name: c.r})
 }
 
+// listenAt declares an exclusive queue that ends with its subscription, and returns that.
+func (c *callers) listenAt(b *bourse.Broker, q bourse.Queue, more ...bourse.Declaration) *bourse.Subscription {
+	c.Helper()
+	q.AutoDelete = true
+	c.ok(b.Declare(c.ctx, append([]bourse.Declaration{variant{exclusive: true}.queue(q)}, more...)...))
+	s, err := b.Subscribe(c.ctx, q.Name, bourse.SubscribeOptions{})
+	c.ok(err)
+	return s
+}
+
 var semantics = map[string]func(c *callers){
 	"declare": func(c *callers) {
 		c.refuses(c.q, bourse.ErrNotFound)
 		c.declare(bourse.Queue{Name: c.q})
-		c.ok(c.next().Check(bourse.Queue{Name: c.q}))
+		c.ok(c.next().Check(c.queue(bourse.Queue{Name: c.q})))
 		c.declare(bourse.Queue{Name: c.q})
-		c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.r}, bourse.Queue{Name: c.q, Priorities: 2}), bourse.ErrPrecondition)
+		c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.r}, c.queue(bourse.Queue{Name: c.q, Priorities: 2})), bourse.ErrPrecondition)
 		c.refuses(c.r, bourse.ErrNotFound)
 		c.is(c.next().Publish(c.ctx, bourse.Message{Exchange: c.x}), bourse.ErrNoExchange)
 	},
@@ -171,7 +213,7 @@ var semantics = map[string]func(c *callers){
 		c.put(to(c.q), "a b")
 		c.put(bourse.Message{RoutingKey: c.q, Priority: 9}, "c d")
 		c.equal("c", c.get(c.q).ID)
-		c.ok(c.next().Update(c.ctx, bourse.Queue{Name: c.q}))
+		c.ok(c.next().Update(c.ctx, c.queue(bourse.Queue{Name: c.q})))
 		c.drain(c.q, "a b d")
 	},
 	"prefetch and close": func(c *callers) {
@@ -306,6 +348,33 @@ var semantics = map[string]func(c *callers){
 		_, err := c.next().Enqueue(c.ctx, c.q, bourse.Message{})
 		c.is(err, bourse.ErrNotFound)
 	},
+	"broadcast": func(c *callers) {
+		c.declare(bourse.Exchange{Name: c.x, Kind: bourse.Fanout})
+		var all []*bourse.Subscription
+		for i, b := range c.all {
+			q := bourse.Queue{Name: fmt.Sprint(c.q, i), MaxMessages: 10, Overflow: bourse.DropHead}
+			all = append(all, c.listenAt(b, q, bourse.Binding{Exchange: c.x, Queue: q.Name}))
+		}
+		for i := range 2 * len(c.all) {
+			c.put(bourse.Message{Exchange: c.x, Transient: i%2 == 0}, fmt.Sprint(i))
+			for _, s := range all {
+				c.ok(c.take(s, fmt.Sprint(i)).Ack())
+			}
+		}
+	},
+	"replies": func(c *callers) {
+		c.declare(bourse.Queue{Name: c.q})
+		requests, replies := c.subscribe(c.q, 1), c.listenAt(c.next(), bourse.Queue{Name: c.r})
+		for i := range 2 * len(c.all) {
+			c.put(bourse.Message{RoutingKey: c.q, Body: []byte(c.r), Transient: i%2 == 0}, "request")
+			d := c.take(requests, "request")
+			c.put(bourse.Message{RoutingKey: string(d.Body), Mandatory: true, Transient: i%2 == 0}, "reply")
+			c.ok(d.Ack())
+			c.ok(c.take(replies, "reply").Ack())
+		}
+		c.ok(replies.Close())
+		c.is(c.next().Publish(c.ctx, bourse.Message{RoutingKey: c.r, Mandatory: true}), bourse.ErrUnroutable)
+	},
 	"schedule": func(c *callers) {
 		c.declare(bourse.Queue{Name: c.q}, bourse.Schedule{Name: c.x, Every: time.Second, CatchUp: bourse.CatchUpAll, Message: to(c.q)})
 		c.awaitStats(c.q, ready(2))
@@ -324,8 +393,15 @@ func startGroups(t *testing.T, groups int) *brokers {
 
 // runSemantics runs all cases at the same time on the same brokers. A bubble allows no subtests, so a case that fails names itself.
 func runSemantics(t *testing.T, all ...*bourse.Broker) {
+	runCases(t, "", variant{}, slices.Collect(maps.Keys(semantics)), all...)
+}
+
+// runCases is runSemantics for some cases in a variant. The prefix sets their queues apart from those of other calls.
+func runCases(t *testing.T, prefix string, v variant, names []string, all ...*bourse.Broker) {
 	var cases sync.WaitGroup
-	for name, run := range semantics {
+	for _, name := range names {
+		run := semantics[name]
+		name = prefix + name
 		cases.Go(func() {
 			returned := false
 			defer func() {
@@ -333,7 +409,7 @@ func runSemantics(t *testing.T, all ...*bourse.Broker) {
 					t.Errorf("the case %q has failed", name)
 				}
 			}()
-			run(&callers{T: t, ctx: ctxOf(t), all: all, q: name + ".q", r: name + ".r", x: name + ".x"})
+			run(&callers{T: t, ctx: ctxOf(t), all: all, q: name + ".q", r: name + ".r", x: name + ".x", variant: v})
 			returned = true
 		})
 	}
@@ -351,4 +427,37 @@ func TestSemantics(t *testing.T) {
 	simulateCase(t, "one group", func(t *testing.T) { runSemantics(t, slices.Clone(startGroups(t, 1).all)...) })
 	simulateCase(t, "four groups", func(t *testing.T) { runSemantics(t, slices.Clone(startGroups(t, 4).all)...) })
 	simulateCase(t, "proxies", func(t *testing.T) { runSemantics(t, startProxies(t)...) })
+}
+
+// A transient publish does not wait with Config.FastTransient, so only its own node is sure to see it at once.
+func TestSemanticsWithFastTransient(t *testing.T) {
+	t.Parallel()
+	every := slices.Collect(maps.Keys(semantics))
+	changed := []string{"broadcast", "replies", "auto delete"}
+	if *long {
+		changed = every
+	}
+	run := func(t *testing.T, all []*bourse.Broker) {
+		runCases(t, "", variant{}, changed, all...)
+		runCases(t, "exclusive: ", variant{exclusive: true, publishers: all}, every, all[0])
+		runCases(t, "transient: ", variant{transient: true}, every, all[1])
+		runCases(t, "both: ", variant{exclusive: true, transient: true}, every, all[2])
+	}
+	hosts := func(t *testing.T) *brokers {
+		c := newCluster(t)
+		for i := range c.cfgs {
+			c.cfgs[i].Groups = 4
+			c.cfgs[i].FastTransient = true
+		}
+		return c.startBrokers(t, func(*replicate.Node) {})
+	}
+	simulateCase(t, "hosts", func(t *testing.T) { run(t, slices.Clone(hosts(t).all)) })
+	simulateCase(t, "clients", func(t *testing.T) { run(t, clientsOf(t, hosts(t))) })
+	simulateCase(t, "proxies", func(t *testing.T) {
+		c := newJoinCluster(t, 3, 3)
+		c.base.Replicas = 1
+		c.base.Groups = 4
+		c.base.FastTransient = true
+		run(t, brokersOf(c.launch()))
+	})
 }
