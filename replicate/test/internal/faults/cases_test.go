@@ -41,7 +41,7 @@ func virtualCases() []faultCase {
 // realCases returns the list for real processes. Its sample leaves out what virtual time simulates well.
 func realCases() []faultCase {
 	kinds := []string{"kill a leader", "kill all", "power cut", "all disks full", "cut", "no descriptors", "no inodes"}
-	kinds = append(kinds, "large packets", "lost connections")
+	kinds = append(kinds, "large packets", "lost connections", "absent owner")
 	for _, f := range faults {
 		if f.needs.has(real) {
 			kinds = append(kinds, f.name)
@@ -61,7 +61,7 @@ func realCases() []faultCase {
 // ordinaryFaults returns runs with all workloads. A single process has either flows or power cuts, and flows need file descriptors, so
 // those faults get runs of their own.
 func ordinaryFaults(realWorld bool, kinds []string) []spec {
-	specs := inEachSetUp(realWorld, spec{Kinds: kinds, Full: true, Tenants: true, Loops: true})
+	specs := inEachSetUp(realWorld, spec{Kinds: kinds, Full: true, Tenants: true, Loops: true, Transient: true})
 	powerKinds := filter(kinds, func(kind string) bool { return faultNamed(kind).needs.has(powerCuts) })
 	for _, s := range inEachSetUp(realWorld, spec{Kinds: powerKinds, Full: true, NoFlows: true}) {
 		if !s.certainTraits().has(cluster) {
@@ -69,7 +69,7 @@ func ordinaryFaults(realWorld bool, kinds []string) []spec {
 		}
 	}
 	flowlessKinds := filter(kinds, func(kind string) bool { return faultNamed(kind).needs.has(flowless) })
-	return append(specs, inEachSetUp(realWorld, spec{Kinds: flowlessKinds, Full: true, NoFlows: true, Loops: true})...)
+	return append(specs, inEachSetUp(realWorld, spec{Kinds: flowlessKinds, Full: true, NoFlows: true, Loops: true, Transient: true})...)
 }
 
 // inEachSetUp returns a copy of s for each set-up that allows some of its faults, with only those.
@@ -109,6 +109,9 @@ func (s spec) certainTraits() traits {
 	}
 	if s.Loops && has.canLoop() {
 		has |= loops
+	}
+	if s.Transient && has.has(cluster) {
+		has |= transient
 	}
 	if s.Users {
 		has |= users

@@ -13,6 +13,7 @@
 //	watch.go, paths.go    what must hold while the network is broken, and after its repair
 //	reach.go, duties.go   which nodes reach each other then, and which of them must serve
 //	absences.go  which processes the others may take for dead
+//	transient.go transient messages and exclusive queues, and the loss of their owner
 //	table.go     all faults, and what each needs
 //	crash.go, network.go, disk.go, operator.go, resize.go, revive.go, workload.go, sessions.go, users.go, sickness.go,
 //	links.go, outage.go, shortage.go   the faults

@@ -27,6 +27,7 @@ var (
 	onlySetUp  = flag.String("setup", "", "the only set-up of TestFreshSeeds")
 	onlyKinds  = flag.String("kinds", "", "the only faults that TestFreshSeeds draws, separated by commas")
 	onlyShape  = flag.String("shape", "", "the only shape of the broken links that TestFreshSeeds draws")
+	fastNodes  = flag.String("fast", "", "all runs of TestFreshSeeds have transient traffic, and all, some or none of the nodes FastTransient")
 	faultsLast = flag.Duration("lasting", 0, "how long the faults of TestFreshSeeds last; 0: that is drawn")
 	faultCount = flag.Int("faults", 25, "faults in each run of TestFreshSeeds")
 	processes  = flag.Bool("processes", false, "run the tests with real processes, which need root")
@@ -92,7 +93,7 @@ func mustPass(t *testing.T, s spec) outcome {
 		t.Fatalf("%v\nRepeat it in replicate/ with: go test ./test/internal/faults %s", err, replayFlags(t, s))
 	}
 	t.Log(o)
-	if s.Scenario == "scheduler" || s.Loops {
+	if s.Scenario == "scheduler" || s.Loops || s.Transient {
 		logFigures(t, o.Figures)
 	}
 	for _, note := range o.Notes {
@@ -105,8 +106,8 @@ func replayFlags(t *testing.T, s spec) string {
 	test, _, _ := strings.Cut(t.Name(), "/")
 	switch test {
 	case "TestFreshSeeds":
-		return fmt.Sprintf("-run %s -runs 1 -setup %s -seed %d -faults %d -kinds %q -shape %q -lasting %v -processes=%v",
-			test, s.SetUp, s.Seed, s.Faults, *onlyKinds, s.Shape, s.Duration, s.Real)
+		return fmt.Sprintf("-run %s -runs 1 -setup %s -seed %d -faults %d -kinds %q -shape %q -lasting %v -fast %q -processes=%v",
+			test, s.SetUp, s.Seed, s.Faults, *onlyKinds, s.Shape, s.Duration, s.Fast, s.Real)
 	case "TestDurableJobs":
 		return fmt.Sprintf("-run '%s' -durable %d -seed %d", t.Name(), *durableJobs, *firstSeed)
 	case "TestCases":
@@ -199,6 +200,8 @@ func TestFreshSeeds(t *testing.T) {
 		}
 		s.Users = s.Seed%4 == 0 && !s.Real || needed(users)
 		s.Loops = s.Seed%5 != 0 || needed(loops)
+		s.Fast = share(*fastNodes)
+		s.Transient = s.Seed%11 < 8 || s.Fast != "" || needed(transient)
 		s.NoFlows = needed(flowless)
 		specs = append(specs, s)
 	}

@@ -98,6 +98,7 @@ func (r *run) heal() {
 	}
 	r.awaitSettled()
 	r.settleLoops()
+	r.settleTransient()
 }
 
 // awaitConsumed waits until consumers have taken what was confirmed before a moment.
@@ -139,6 +140,9 @@ func (r *run) awaitService(members []*member, since time.Time) {
 			streams := r.plan.StreamNames()
 			if r.plan.HasRounds(m.args.Role, m.slot) {
 				streams = append(streams, app.RoundStream)
+			}
+			if r.has(transient) {
+				streams = append(streams, app.TransientStreams...)
 			}
 			stream := r.observer.unserved(m.process, streams, since)
 			if stream != "" {

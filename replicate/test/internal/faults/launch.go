@@ -33,6 +33,9 @@ type spec struct {
 	Users   bool     // the faults of users' own code may be drawn
 	Loops   bool     // brokers and clients run plain Subscribe loops, and orderly outages and shortages may be drawn
 
+	Transient bool  // a cluster has broadcasts, replies and transient messages
+	Fast      share // of its nodes has Config.FastTransient then; default: that is drawn
+
 	OnlyCopy     bool          // a queue has one replica, and its node is the one that falls sick
 	ReplaceAfter time.Duration // default: the shipped one
 

@@ -107,7 +107,8 @@ func (r *run) start(m *member) {
 	args.Process = r.numbering.process
 	args.Plan = r.plan
 	args.Mode = r.modeOf(m)
-	r.sayf("start %v as p%d", m, args.Process)
+	args.Config.FastTransient = args.Role == app.Node && r.transients.drawOption()
+	r.sayf("start %v as p%d%s", m, args.Process, map[bool]string{true: ", with FastTransient"}[args.Config.FastTransient])
 	m.started = time.Now()
 	p := r.observer.newProcess(args)
 	p.Process = r.world.Start(args, m.volume, func(out app.Output) { r.observer.take(p, out) })

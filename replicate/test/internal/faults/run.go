@@ -41,6 +41,8 @@ type run struct {
 	current   episode
 	broken    defects
 
+	transients transients
+
 	thaw           func()        // nil unless a volume is frozen or sick, or a resource is short
 	firstClockStep time.Time     // zero if there was none
 	kindHandled    time.Time     // when the last job of an unknown kind got its handler
@@ -154,7 +156,7 @@ func (r *run) inflict(f fault) (complaint string) {
 	if r.has(loops) && !r.current.absences.noted {
 		r.outcome.Figures["faults that excuse no failure"]++
 	}
-	return cmp.Or(r.checkLoops(), r.checkFates())
+	return cmp.Or(r.checkLoops(), r.checkFates(), r.checkTransient())
 }
 
 // finish stops the publishers, lets the consumers empty their queues, reads the others, and judges the history.
@@ -172,6 +174,7 @@ func (r *run) finish() {
 	}
 	r.awaitDurableJobs()
 	r.awaitEmpty(judge)
+	r.settleTransient()
 	if complaint := r.checkLoops(); complaint != "" { // a message whose ack was lost may have waited in a prefetch buffer until now
 		r.failf("at the end: %s", complaint)
 	}

@@ -39,6 +39,7 @@ const (
 	users                        // it has the queues for the faults of users' own code
 	loops                        // its brokers run plain Subscribe loops
 	flowless                     // it runs no flows, whose journal needs file descriptors
+	transient                    // it has broadcasts, replies and transient messages
 )
 
 func (t traits) has(needs traits) bool { return t&needs == needs }
@@ -176,6 +177,7 @@ func (r *run) drawPlan() {
 	}
 	p.BusyCommands = int(r.Seed % 2) // The load of a run is too light for rounds by default.
 	r.plan = p
+	r.drawTransient()
 }
 
 // drawOffsite gives a bucket to four of seven single processes in a bubble, and Wait to half of those. A bucket would make up for a planted

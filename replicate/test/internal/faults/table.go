@@ -42,6 +42,7 @@ var faults = []fault{
 	{name: "kill a zone", needs: zones, run: (*run).killZone},
 	{name: "pause", needs: real, run: (*run).pause, alone: true},
 	{name: "pause a client", needs: real | clients, run: (*run).pauseClient, alone: true},
+	{name: "absent owner", needs: transient, run: (*run).loseOwner, alone: true},
 	{name: "clock", run: (*run).stepClock},
 	{name: "poison", run: (*run).poison, alone: true},
 	{name: "open batch", needs: virtual | flows, run: (*run).holdBatchOpen},

@@ -91,6 +91,7 @@ func (w *watch) last() {
 		since := time.Now()
 		w.awaitService(w.members, since)
 		w.awaitConsumed(since)
+		w.settleTransient()
 	}
 	w.outcome.Figures["faults under watch"]++
 }

@@ -197,7 +197,9 @@ func (a *app) shutDown(method StopMethod) error {
 	if a.amqp != nil {
 		errs = append(errs, a.amqp.Shutdown(ctx))
 	}
-	return errors.Join(errs...)
+	err := errors.Join(errs...)
+	a.emit(history.Event{Kind: history.Closed, Text: errorText(err)})
+	return err
 }
 
 // emit reports an event. Its time is now, unless it has one.

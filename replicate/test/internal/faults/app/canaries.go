@@ -108,17 +108,9 @@ func (a *app) publishCanaries(ctx context.Context, queue string, turn int) {
 
 // consumeCanaries has a prefetch of one, so each delivery also shows that the last ack has arrived.
 func (a *app) consumeCanaries(ctx context.Context, queue string) error {
-	s, err := a.broker.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: 1})
-	if err != nil {
-		return err
-	}
-	defer func() { _ = s.Close() }() // its error is that of the subscription
-	for d, err := range s.All(ctx) {
-		if err != nil {
-			return err
-		}
+	return a.consumeEach(ctx, queue, 1, func(d *bourse.Delivery) error {
 		a.emit(history.Event{Kind: history.CanaryCame, Queue: queue, Name: d.ID, Failures: d.Failures})
 		a.expect("the ack of a canary", d.Ack())
-	}
-	return nil
+		return nil
+	})
 }

@@ -86,6 +86,24 @@ func (a *app) subscribe(ctx context.Context, q Queue, name string, slow bool) er
 	}
 }
 
+// consumeEach passes the deliveries of a subscription to f, until either fails.
+func (a *app) consumeEach(ctx context.Context, queue string, prefetch int, f func(*bourse.Delivery) error) error {
+	s, err := a.broker.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: prefetch})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = s.Close() }() // its error is that of the subscription
+	for d, err := range s.All(ctx) {
+		if err != nil {
+			return err
+		}
+		if err := f(d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // newConsumer reports the start of a consumer, and returns its number.
 func (a *app) newConsumer(queue string) int {
 	consumer := int(a.consumers.Add(1))

@@ -85,6 +85,11 @@ func (a *app) paced(ctx context.Context, f func(call int)) {
 	if interval == 0 {
 		interval = time.Second * time.Duration(a.Plan.Slots*len(a.Plan.StreamNames())) / callsPerSecond
 	}
+	a.pacedBy(ctx, interval, f)
+}
+
+// pacedBy is paced with a mean interval of its own.
+func (a *app) pacedBy(ctx context.Context, interval time.Duration, f func(call int)) {
 	a.publishing.Add(1)
 	a.running.Go(func() {
 		defer a.publishing.Add(-1)
@@ -147,6 +152,9 @@ func (a *app) startWorkloads(ctx context.Context) {
 		}
 		if a.Plan.AMQP {
 			a.startAMQP(ctx, slot)
+		}
+		if a.Plan.Transient {
+			a.startTransient(ctx, slot)
 		}
 		if a.Plan.Graphs > 0 {
 			a.running.Go(func() { a.runFlows(ctx, slot) })

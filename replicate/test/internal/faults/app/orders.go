@@ -84,6 +84,9 @@ const (
 
 	SetCanaries Verb = "set canaries" // declare their queues if Count is 1, and otherwise delete them
 
+	Flood       Verb = "flood"        // broadcast Count messages of Bytes within Duration
+	ReadArchive Verb = "read archive" // report its messages behind the sequence number Count; Reply.Count is that of the last
+
 	SetFleeting   Verb = "set fleeting"   // declare that queue if Count is 1, and otherwise delete it
 	ReceiveSlowly Verb = "receive slowly" // one large job
 )
@@ -248,6 +251,10 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		reply.Count = int(took)
 	case SetCanaries:
 		err = a.setCanaries(ctx, order.Count == 1)
+	case Flood:
+		a.flood(ctx, order)
+	case ReadArchive:
+		reply.Count, err = a.readArchive(ctx, order.Count)
 	case SetFleeting:
 		err = a.setFleeting(ctx, order.Count == 1)
 	case ReceiveSlowly:

@@ -45,6 +45,9 @@ type Plan struct {
 	Tenants bool // message groups that are paused and have limits, and the records of jobs
 	Users   bool // the queues for the faults of users' own code
 
+	Transient bool // broadcasts, replies and transient messages
+	AMQPInbox bool // an AMQP client reads the broadcasts too
+
 	Timed     bool          // timed jobs
 	Balanced  bool          // clients reach the servers through a balancer
 	TokenLife time.Duration // of the tokens of clients; 0 if they do not expire
@@ -137,6 +140,9 @@ func (p *Plan) declarations() []bourse.Declaration {
 	if p.Users {
 		all = append(all, p.userQueues()...)
 	}
+	if p.Transient {
+		all = append(all, transientDeclarations()...)
+	}
 	if p.Timed {
 		all = append(all, lasting(TimedQueue, ""))
 	}
@@ -164,7 +170,8 @@ var fanOutQueues = []string{kept, copies, jobs}
 
 // Consumed reports whether consumers take the messages of a queue all the time.
 func (p *Plan) Consumed(queue string) bool {
-	return slices.Contains([]string{jobs, amqpWork, DeadLetters, DelayQueue, QuickLoop}, queue) || strings.HasPrefix(queue, DrawnPrefix)
+	fixed := []string{jobs, amqpWork, DeadLetters, DelayQueue, QuickLoop, requests}
+	return slices.Contains(fixed, queue) || strings.HasPrefix(queue, DrawnPrefix)
 }
 
 // DrawnPrefix begins the names of Plan.Queues.

@@ -22,7 +22,7 @@ type Event struct {
 	Text     string `json:",omitzero"`
 
 	Run  int    `json:",omitzero"` // identifies a call of the handler of a durable or timed job, within its process
-	Call string `json:",omitzero"` // the name of a step, a sleep or a signal of that job
+	Call string `json:",omitzero"` // the name of a step, a sleep or a signal of that job; or the exclusive queue in which a message dies
 }
 
 // Kind says what an event is about.
@@ -121,6 +121,20 @@ const (
 	CanaryConfirmed Kind = "canary-confirmed" // that has happened
 	CanaryCame      Kind = "canary-came"      // a consumer has it
 )
+
+// Transient messages and exclusive queues, which a Ledger follows. The name of a message is that of its stream, a dot, and a rising number.
+const (
+	Sends   Kind = "sends"    // a publish begins that must reach Queue, or the queues of that exchange; Text is its Promise
+	Sent    Kind = "sent"     // it was confirmed
+	NotSent Kind = "not-sent" // or it has failed, with the error in Text
+	Listens Kind = "listens"  // the exclusive Queue is declared, and bound to the exchange with this name
+	Heard   Kind = "heard"    // the only reader of Queue has the message
+	Deaf    Kind = "deaf"     // that reader has learnt that its queue is lost, from the error in Text
+	Closed  Kind = "closed"   // the process has shut its broker down, with the error in Text
+)
+
+// ByClient is the Count of a Sends event of a client.
+const ByClient = 1
 
 // These steer the run. Check ignores them.
 const (

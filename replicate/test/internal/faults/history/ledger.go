@@ -1,0 +1,221 @@
+package history
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Promise says what may become of a confirmed message that a Ledger follows. It is the Text of its Sends event.
+type Promise string
+
+// The promises. Any message for an exclusive queue may also be lost with that queue.
+const (
+	// Plain messages are safe in a replicated queue. For an exclusive queue they may be lost with the node of their publisher.
+	Plain Promise = "plain"
+	// Fast messages are transient, and may be lost with the node of their publisher.
+	Fast Promise = "fast"
+	// DeadLetter messages have no order and no publisher to be lost with. They may come twice if either queue is exclusive.
+	DeadLetter Promise = "dead-letter"
+)
+
+// noticeLimit is how soon an exclusive queue must end once it has delivered past a gap.
+const noticeLimit = 2 * time.Second
+
+// Ledger follows transient messages, and all messages for exclusive queues. What a crash excuses depends on its moment, so a ledger is
+// settled after each fault. It takes the events of different processes in any order.
+type Ledger struct {
+	// Settled counts the arrivals that were judged, Lost the messages that were rightly lost, and Ends the exclusive queues that have ended.
+	Settled, Lost, Ends int
+
+	found    Result
+	queues   map[string]*inbox
+	messages map[string]*posting // by name
+	pending  []*posting          // confirmed, and not settled yet
+	closes   map[int]bool        // by process: whether its shutdown has reported lost messages
+	ends     map[int]bool        // by process
+	crashed  time.Time           // when a process has last crashed, or reported such a loss
+}
+
+// posting is one publish.
+type posting struct {
+	sends     Event
+	confirmed time.Time
+}
+
+// inbox is a queue with one reader.
+type inbox struct {
+	listens  Event // zero but for the name of the exchange if the queue is replicated
+	ended    time.Time
+	byStream map[string][]Event // what was heard, in that order
+}
+
+func (q *inbox) exclusive() bool { return q.listens.Kind == Listens }
+
+// NewLedger returns a ledger that knows one replicated queue, which is bound to an exchange.
+func NewLedger(queue, exchange string) *Ledger {
+	l := &Ledger{messages: map[string]*posting{}, closes: map[int]bool{}, ends: map[int]bool{}}
+	l.queues = map[string]*inbox{queue: {listens: Event{Name: exchange}, byStream: map[string][]Event{}}}
+	return l
+}
+
+// Add takes the next event.
+func (l *Ledger) Add(e Event) {
+	switch e.Kind {
+	case Sends:
+		l.messages[e.Name] = &posting{sends: e}
+	case Sent:
+		l.messages[e.Name].confirmed = e.At
+		l.pending = append(l.pending, l.messages[e.Name])
+	case Listens:
+		l.queues[e.Queue] = &inbox{listens: e, byStream: map[string][]Event{}}
+	case Heard:
+		l.hear(e)
+	case Deaf:
+		l.end(l.queues[e.Queue], e.At)
+	case Closed:
+		l.closes[e.Process] = strings.Contains(e.Text, "transient")
+	case Ended:
+		l.ends[e.Process] = true
+		if reported, closed := l.closes[e.Process]; reported || !closed {
+			l.crashed = e.At
+		}
+		for _, q := range l.queues {
+			if q.exclusive() && q.listens.Process == e.Process {
+				l.end(q, e.At)
+			}
+		}
+	}
+}
+
+func (l *Ledger) end(q *inbox, at time.Time) {
+	if q.ended.IsZero() {
+		q.ended = at
+		l.Ends++
+	}
+}
+
+// hear ignores a redelivery, which is not a second copy.
+func (l *Ledger) hear(e Event) {
+	q := l.queues[e.Queue]
+	stream, _ := splitName(e.Name)
+	if e.Count <= 1 || !slices.ContainsFunc(q.byStream[stream], func(before Event) bool { return before.Name == e.Name }) {
+		q.byStream[stream] = append(q.byStream[stream], e)
+	}
+}
+
+// splitName returns the publishing goroutine of a message, and its rising number there.
+func splitName(name string) (stream string, number int) {
+	dot := strings.LastIndexByte(name, '.')
+	number, _ = strconv.Atoi(name[dot+1:])
+	return name[:max(dot, 0)], number
+}
+
+// Listening returns the number of the exclusive queues that a process reads now.
+func (l *Ledger) Listening(process int) (n int) {
+	for _, q := range l.queues {
+		if q.exclusive() && q.listens.Process == process && q.ended.IsZero() {
+			n++
+		}
+	}
+	return n
+}
+
+// Settle judges the messages that were confirmed before a moment. It returns the findings that are final, and those that an arrival or the
+// end of a queue can still remove. Call it again until there are none of the latter, or their time is up.
+func (l *Ledger) Settle(before time.Time) (wrong, owed []string) {
+	names := slices.Sorted(maps.Keys(l.queues))
+	var open Result
+	l.pending = slices.DeleteFunc(l.pending, func(m *posting) bool {
+		if !m.confirmed.Before(before) {
+			return false
+		}
+		var owing Result
+		arrived, lost := 0, 0
+		for _, name := range names {
+			switch q := l.queues[name]; {
+			case !m.reaches(name, q):
+			case l.judge(&owing, m, name):
+				arrived++
+			default:
+				lost++
+			}
+		}
+		open.Wrong = append(open.Wrong, owing.Wrong...)
+		if len(owing.Wrong) > 0 {
+			return false
+		}
+		l.Settled += arrived
+		l.Lost += lost
+		return true
+	})
+	return l.found.Wrong, open.Wrong
+}
+
+// reaches reports whether a message is routed to a queue for certain.
+func (m *posting) reaches(name string, q *inbox) bool {
+	bound := m.sends.Queue == q.listens.Name && m.sends.At.After(q.listens.At)
+	return m.sends.Queue == name || bound && (q.ended.IsZero() || m.sends.At.Before(q.ended))
+}
+
+// judge reports whether a message has arrived in a queue.
+func (l *Ledger) judge(owing *Result, m *posting, queue string) bool {
+	q := l.queues[queue]
+	stream, number := splitName(m.sends.Name)
+	var copies []Event
+	var overtaker Event // the first later message that came before any copy
+	for _, e := range q.byStream[stream] {
+		_, n := splitName(e.Name)
+		if n == number {
+			copies = append(copies, e)
+		}
+		if n > number && len(copies) == 0 && overtaker.Kind == "" && Promise(m.sends.Text) != DeadLetter {
+			overtaker = e
+		}
+	}
+	about := m.sends
+	about.Queue = queue
+	mayRepeat := Promise(m.sends.Text) == DeadLetter && (q.exclusive() || m.sends.Call != "")
+	switch {
+	case len(copies) > 1 && !mayRepeat:
+		l.found.wrongf(54, about, "has come %d times", len(copies))
+	case len(copies) > 0 && overtaker.Kind != "":
+		l.found.wrongf(54, about, "has come behind %s", overtaker.Name)
+	case len(copies) > 0 || l.excused(m, q, overtaker):
+	case q.exclusive():
+		owing.wrongf(52, about, "was confirmed and is missing, and the queue of member %d has lived on%s", q.listens.Member, past(overtaker))
+	default:
+		owing.wrongf(53, about, "was confirmed, and is lost%s", past(overtaker))
+	}
+	return len(copies) > 0
+}
+
+func past(overtaker Event) string {
+	if overtaker.Kind == "" {
+		return ""
+	}
+	return fmt.Sprint("; ", overtaker.Name, " has come")
+}
+
+// excused reports whether a message may be missing from a queue.
+func (l *Ledger) excused(m *posting, q *inbox, overtaker Event) bool {
+	gap := overtaker.Kind != ""
+	promise := Promise(m.sends.Text)
+	reported, closed := l.closes[m.sends.Process]
+	switch source := l.queues[m.sends.Call]; {
+	case !q.ended.IsZero() && (!gap || q.ended.Sub(overtaker.At) <= noticeLimit):
+		return true
+	case source != nil:
+		return !source.ended.IsZero()
+	case promise == DeadLetter || promise == Plain && !q.exclusive():
+		return false
+	case m.sends.Count == ByClient: // the history does not say which node has served it
+		return l.crashed.After(m.sends.At)
+	case closed:
+		return reported
+	}
+	return l.ends[m.sends.Process] && !gap // messages keep their order, so a crash loses only the last ones
+}
