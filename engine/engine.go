@@ -120,6 +120,7 @@ type Follower interface {
 //   - CanWait() bool reports that nothing waits for the command. A Log may then hold it back for some milliseconds, to commit it together
 //     with later ones. The order of commands must not change.
 //   - Confirmed() bool reports that the publisher has its confirm, or gets it, without waiting for Done.
+//   - Park() is called if a publish has to wait for the node of an exclusive queue, so that it holds up no other publishes.
 //   - AppendHead(dst []byte) (head, body []byte) may be called in place of AppendTo, and saves a copy of a large body. The command is then
 //     what it has appended, followed by body, which stays valid until Propose returns or Done is called.
 type Proposal interface {

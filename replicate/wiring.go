@@ -57,7 +57,7 @@ func newNode(cfg Config, at bootstrap.Location) *Node {
 	n.wirePlacement()
 	n.wireGuard()
 	n.wireStarter(at)
-	n.directHandle = direct.NewHandle(direct.Node{FastTransient: cfg.FastTransient})
+	n.directHandle = direct.NewHandle(direct.Node{FastTransient: cfg.FastTransient, Link: n.proxies})
 	return n
 }
 

@@ -82,6 +82,12 @@ func (g *Gate) InFlight() Load {
 	return Load(g.in.Load() - out)
 }
 
+// Crowded reports whether the publishes in flight take a quarter of their limit.
+func (g *Gate) Crowded() bool {
+	load := g.InFlight()
+	return 4*load.Count() >= g.maxCount || 4*load.bytes() >= g.maxBytes
+}
+
 // tryAdd adds a publish of n bytes, and reports whether there is room for it. If not, the caller must call undo. As far as memory allows,
 // one publish of any size is admitted when nothing else is in flight.
 func (g *Gate) tryAdd(n int64, frees bool) bool {

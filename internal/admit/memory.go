@@ -99,6 +99,9 @@ func (m *memoryLimit) admits(count, bytes, n int64) bool {
 	return true
 }
 
+// Limit returns the memory limit of this broker alone.
+func (g *Gate) Limit() int64 { return g.memory.limit }
+
 // MemoryFull reports whether the memory limit would block a publish now.
 func (g *Gate) MemoryFull() bool {
 	pending := g.Pending()

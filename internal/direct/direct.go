@@ -1,12 +1,70 @@
-// Package direct is what a node of a cluster offers its broker outside Raft. It is not part of package engine, since users have no need
-// for it.
+// Package direct is what a node of a cluster offers its broker outside Raft: a way to the local queues of other nodes. A local queue is an
+// exclusive queue that lives in the memory of its node, the owner. This is not part of package engine, since users have no need for it.
 package direct
 
-import "github.com/boursemq/bourse/engine"
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/model"
+)
 
 // Node is the part of a node that serves Config.FastTransient of package replicate.
 type Node struct {
 	FastTransient bool
+	Link          Link // a node without FastTransient has one too, since other nodes may have local queues
+}
+
+// Link carries commands between the nodes and the logs of local queues. Its methods may be called concurrently.
+type Link interface {
+	// Serve lets other nodes use a log of this node, until stop is called.
+	Serve(number uint64, s Served) (stop func())
+
+	// Open returns the way to a log that another node serves. Commands take effect at most once, and in order. If a
+	// confirmed message does not, its queues end.
+	//
+	// Propose calls two optional methods of a proposal. If Confirmed() is true, the publisher does not wait for Done, and Propose does not
+	// wait for an absent owner. Park() is called, before Done, when a publish has to wait for its owner. It must not block.
+	Open(node, number uint64, owner Owner) Log
+}
+
+// Served is the log of this node's local queues.
+type Served struct {
+	Log     engine.Log // calls Done inside Propose
+	Machine engine.Sharer
+	Full    func() bool // the memory limit is reached
+}
+
+// Log is the log of another node's local queues.
+type Log interface {
+	engine.Asker
+	// Stalled reports whether the owner is absent, or has taken no command for a while.
+	Stalled() bool
+	// Flush refuses further proposals, and waits for the accepted ones as Close does. The metadata group must still be open.
+	Flush()
+}
+
+// Owner is what a broker knows and does about the owner of a Log.
+type Owner interface {
+	// Ended reports whether the owner's session has ended, and with it all its local queues.
+	Ended() bool
+	// Targets returns the queues in the command of a confirmed message. It does not block.
+	Targets(cmd []byte) []model.QueueID
+	// Refusing returns the queues that have refused a message for good, according to the answer. It does not block.
+	Refusing(engine.Answer) []model.QueueID
+	// Gone returns the answer to a command whose queues have ended.
+	Gone() engine.Answer
+	// End deletes queues that have missed messages.
+	End(context.Context, []model.QueueID) error
+
+	// HasLease reports whether this node has its lease. If not, it may be the one that is cut off.
+	HasLease() bool
+	// Crowded reports whether this node's publishes in flight take a good part of their limit. It does not block.
+	Crowded() bool
+	// Budget is how many bytes of commands may wait for the owner. It does not block.
+	Budget() int64
+	// AddMemory records a change of the bytes that do. It does not block.
+	AddMemory(change int64)
 }
 
 // Handle lets Of find the Node of the engine that embeds it.

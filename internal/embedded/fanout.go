@@ -22,7 +22,7 @@ import (
 type tally struct {
 	p *publication // fixed
 
-	mu          sync.Mutex // guards below; leaf lock
+	mu          sync.Mutex // guards below; only the locks of the gate are taken under it
 	left        int        // branches and waits without an outcome
 	storedIn    int        // queues that stored it
 	duplicateIn int        // those of them in which it was a duplicate
@@ -223,6 +223,13 @@ func (br *branch) Early() bool { return true }
 
 // Confirmed is that of the publication.
 func (br *branch) Confirmed() bool { return br.tally.p.early }
+
+// Park is that of the publication.
+func (br *branch) Park() {
+	br.tally.mu.Lock()
+	defer br.tally.mu.Unlock()
+	br.tally.p.Park()
+}
 
 // Patience implements storage.Impatient.
 func (br *branch) Patience() context.Context { return br.tally.p.Patience() }

@@ -106,6 +106,14 @@ func (p *publication) Early() bool { return true }
 // Confirmed reports that the publisher gets its confirm without waiting for Done, see engine.Proposal.
 func (p *publication) Confirmed() bool { return p.early }
 
+// Park takes p out of the in-flight limit, like a publish at a full queue, while it waits for the owner of a local queue; see direct.Link.
+func (p *publication) Park() {
+	if !p.waitsForRoom {
+		p.waitsForRoom = true
+		p.broker.Gate.ToFullQueue(p.cost())
+	}
+}
+
 // Wakes implements localengine.Waker.
 func (p *publication) Wakes() bool {
 	_, waits := p.owner.(*syncPublish)

@@ -41,6 +41,7 @@ const (
 	Stored    Kind = iota // the engine stores the log
 	Transient             // the log is in memory, and holds a transient queue
 	Overlay               // the log is in memory, and holds the transient messages of a durable queue
+	Local                 // the log is in the memory of one node of a cluster, and holds its exclusive queues
 )
 
 // Cluster is what a Log needs to know about the other nodes. A single process implements it too.
@@ -85,6 +86,12 @@ func (l *Log) Number() uint64 { return l.number }
 
 // InMemory reports whether the log is in memory, so that its messages are lost when it closes.
 func (l *Log) InMemory() bool { return l.kind != Stored }
+
+// IsLocal reports whether the log holds the local queues of a node, which may be another one.
+func (l *Log) IsLocal() bool { return l.kind == Local }
+
+// FollowsRules reports whether the rules of the log change by commands. Other logs are too short-lived to see an upgrade.
+func (l *Log) FollowsRules() bool { return l.kind == Stored || l.kind == Local }
 
 // IsOverlay reports whether the log holds the transient messages of a durable queue.
 func (l *Log) IsOverlay() bool { return l.kind == Overlay }

@@ -5,12 +5,13 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/direct"
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
 // A Raft group is stalled if it has lost its majority while the rest of the cluster goes on, or if this node is cut off from it. Code that
 // serves other groups too must not wait for a stalled one. That applies to the scheduler, the forwarder of dead letters, a Work on several
-// queues or shards, and a shutdown.
+// queues or shards, and a shutdown. The log of another node's local queues is stalled while that node takes no commands.
 
 // stallCheckInterval is how often a waiting call checks whether its group has stalled.
 const stallCheckInterval = 250 * time.Millisecond
@@ -31,10 +32,11 @@ func (l *Log) CanStall() bool {
 }
 
 func (l *Log) stalled() (is, can bool) {
-	if l.InMemory() {
-		return false, false
+	if !l.InMemory() {
+		return l.cluster.Stalled(l.number)
 	}
-	return l.cluster.Stalled(l.number)
+	owner, elsewhere := l.engine.(direct.Log)
+	return elsewhere && owner.Stalled(), elsewhere
 }
 
 // CancelWhenStalled calls cancel with ErrStalled if the Raft group of the log is stalled, now or before ctx ends. It does not block.

@@ -155,7 +155,7 @@ func (l *Leadership) leadsInLocked(term uint64) bool {
 
 // proposeSession proposes the command that opens a session and sets the machine's clock, and waits for the answer.
 func (l *Leadership) proposeSession(term uint64) (engine.Answer, error) {
-	if !l.log.InMemory() {
+	if l.log.FollowsRules() {
 		l.replica.chooseRules()
 	}
 	correction := l.env.Mode.WallCorrection()
@@ -322,7 +322,7 @@ func (l *Leadership) EndSession() {
 
 // SetRules switches the rules of the machine for the commands that are proposed from now on.
 func (l *Leadership) SetRules(rules machine.Rules) {
-	if !l.log.InMemory() {
+	if l.log.FollowsRules() {
 		_ = l.log.PostAs(commandlog.LazilyEvenIfFull, rules.AppendTo) // the next command would get the same error
 	}
 }

@@ -53,6 +53,23 @@ func (md *Metadata) InDoubt(session uint32) bool {
 	return slices.Contains(md.state.MachineLocked().SessionsInDoubt(), session)
 }
 
+// SessionEnded is machine.Machine.SessionEnded.
+func (md *Metadata) SessionEnded(session uint32) bool {
+	md.state.Lock()
+	defer md.state.Unlock()
+	return md.state.MachineLocked().SessionEnded(session)
+}
+
+// NodeOf returns the node that has a session, or 0 if none has.
+func (md *Metadata) NodeOf(session uint32) uint64 {
+	for _, n := range md.NodeStats(0) {
+		if n.Session|model.NodeSessionBit == session {
+			return n.Node
+		}
+	}
+	return 0
+}
+
 // OwnedBy returns the exclusive queues of a session.
 func (md *Metadata) OwnedBy(session model.SessionID) (ids []model.QueueID) {
 	for id, owner := range md.topology().Owners {

@@ -93,6 +93,28 @@ func OpenInMemory(env *Env, id model.QueueID, m *machine.Machine, base *Replica)
 	return r
 }
 
+// OpenLocal returns the open replica for the local queues of a session of this node.
+func OpenLocal(env *Env, session uint32) *Replica {
+	r := newLocal(env, session)
+	r.Lead(true)
+	r.Opened(localengine.NewMemoryLog(r, &env.Gate))
+	return r
+}
+
+// OpenLocalProxy returns an open proxy for the replica that OpenLocal has returned on another node.
+func OpenLocalProxy(env *Env, session uint32, log engine.Asker) *Replica {
+	r := newLocal(env, session)
+	r.Visit()
+	r.Opened(log)
+	return r
+}
+
+func newLocal(env *Env, session uint32) *Replica {
+	r := assemble(env, machine.NewGroupMachine(), commandlog.New(&env.Env, env.Mode, topology.LocalLog(session), commandlog.Local), nil)
+	r.initial = machine.NewGroupMachine
+	return r
+}
+
 // assemble makes the parts of a replica, and gives each the other parts that it needs.
 func assemble(env *Env, m *machine.Machine, log *commandlog.Log, base *Replica) *Replica {
 	if env.Mode.Alone() && m.Role == machine.RoleQueue { // its log is in memory and is never replayed, so it needs no command for this

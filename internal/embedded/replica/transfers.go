@@ -145,7 +145,9 @@ func (t *Transfers) Send(
 }
 
 // hasReceipts reports whether Send is idempotent. A cluster may have an overlay in memory that is left from before it was upgraded.
-func (t *Transfers) hasReceipts() bool { return t.env.Mode.AnyNode() && !t.log.InMemory() }
+func (t *Transfers) hasReceipts() bool {
+	return t.env.Mode.AnyNode() && (!t.log.InMemory() || t.log.IsLocal())
+}
 
 // mustNameOrigin reports whether a queue would mistake a transfer that comes as an ordinary publish. The due message of a delayed exchange
 // looks like a new message, and a replayed message like a dead letter.

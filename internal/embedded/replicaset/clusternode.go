@@ -123,9 +123,11 @@ func (m *clusterNode) Grouping() (g topology.Grouping) {
 		g.MaxGroups = perNode
 		g.PerNode = true
 	}
-	if m.set.First.State.Rules() >= machine.RulesPlacement {
+	rules := m.set.First.State.Rules()
+	if rules >= machine.RulesPlacement {
 		g.Replicas, _ = m.set.replicas()
 	}
+	g.Local = m.env.FastTransient && rules >= machine.RulesResilience
 	for _, r := range m.set.All() {
 		load, _ := m.progress(r)
 		if _, stalled := m.set.hosts(r.Log.Number()); stalled {

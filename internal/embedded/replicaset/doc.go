@@ -17,6 +17,7 @@
 //   - replicacount.go: Queue.Replicas, and Raft groups that have lost their majority while the others work
 //   - replicamap.go: finding the replica of a queue without a lock
 //   - overlay.go, transientqueues.go: replicas in memory, for transient messages and for transient queues
+//   - localqueues.go: the exclusive queues of a cluster that live in the memory of their node
 //   - ownlogs.go: queues with a log of their own, in old clusters and with third-party engines
 //
 // Work that spans replicas:

@@ -18,7 +18,8 @@ import (
 
 // expirer deletes queues that have expired or lost their last consumer, if the topology is in another replica than the queue. That a queue
 // is ending is part of the state of its replica, so every host learns of it. The leader of the metadata group proposes the deletion. In a
-// cluster with proxies that node may not store the queue, so there the leader of the queue does it.
+// cluster with proxies that node may not store the queue, so there the leader of the queue does it. So does the owner of a
+// local queue.
 type expirer struct {
 	TaskQueue[model.QueueID]
 	env *replica.Env
@@ -31,7 +32,7 @@ type expirer struct {
 func (e *expirer) expire(id *model.QueueID) {
 	overdue, _ := e.overdue.LoadAndDelete(*id)
 	decider := e.set.First
-	if usual, _ := e.set.replicas(); usual != 0 {
+	if usual, _ := e.set.replicas(); usual != 0 || e.set.isLocal(*id) {
 		decider = e.set.Of(*id)
 	}
 	if decider == nil || decider.Leader.Elsewhere() {

@@ -69,7 +69,7 @@ func (rs *Set) follow(ctx, placeCtx context.Context) error {
 	if err := errors.Join(rs.openGroups(ctx, plans), rs.followOwnLogs(ctx, t)); err != nil {
 		return err
 	}
-	if !rs.placeAll(placeCtx, plans) {
+	if !rs.locals.follow(placeCtx, t) || !rs.placeAll(placeCtx, plans) {
 		if placeCtx.Err() == nil {
 			rs.env.Clock.AfterFunc(openBackoff, rs.wake)
 		}
@@ -88,6 +88,7 @@ func (rs *Set) follow(ctx, placeCtx context.Context) error {
 			rs.queues.delete(id)
 		}
 	}
+	rs.locals.closeEnded(t)
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.routed = generation

@@ -88,7 +88,9 @@ func modeOf(rs *Set) Mode {
 	case engine.Member:
 		rs.env.Disk = diskhealth.OfNode(e)
 		rs.env.FastTransient = direct.Of(e).FastTransient
+		rs.locals.link = direct.Of(e).Link
 		m := newClusterNode(base, e)
+		rs.locals.self = m
 		rs.env.On.SessionsChanged = m.wake
 		return m
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/embedded/replica"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/model"
+	"github.com/boursemq/bourse/internal/topology"
 )
 
 // receiptBatch is how many receipts of a replica dropReceipts checks in one call. It is more than can arrive between two calls.
@@ -57,6 +58,9 @@ func (rs *Set) completed(receipts []model.Receipt) (done []model.Receipt) {
 	source := rs.byNumber(number)
 	pending := replica.PendingTransfers{Owed: make([]bool, len(receipts)), Index: math.MaxUint64}
 	known := source == nil && t.Deleted(model.QueueID(number-1)) // see topology.OwnLog
+	if session, local := topology.SessionOfLog(number); local {
+		known = rs.First.Metadata.SessionEnded(session)
+	}
 	if source != nil {
 		transfers := make([]model.TransferID, len(receipts))
 		for i, c := range receipts {

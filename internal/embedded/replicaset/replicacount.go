@@ -75,7 +75,7 @@ func (rs *Set) AwaitReplicas(ctx context.Context, ds []model.Declaration) error 
 			if want == 0 {
 				want = min(usual, limit)
 			}
-			if r == nil {
+			if r == nil || r.Log.IsLocal() {
 				continue
 			}
 			if err := rs.placer.AwaitHosts(rs.env.Guard.Shield(ctx), r.Log.Number(), want); err != nil {

@@ -135,6 +135,7 @@ func (m *clusterNode) enter(session uint32) {
 	if before != 0 && before != session {
 		m.endConsumersOf(before)
 	}
+	m.set.locals.serve(m.node.Node(), session)
 	m.mu.Lock()
 	m.joined = session
 	m.latest = session
@@ -258,9 +259,7 @@ func (m *clusterNode) lapse(session uint32) {
 		r.Consumers.Lapse()
 	}
 	for _, id := range m.set.First.Metadata.OwnedBy(model.SessionID(session)) {
-		_ = m.set.First.Log.PostAs(commandlog.LazilyEvenIfFull, func(dst []byte, _ model.Instant) []byte {
-			return machine.AppendRetire(dst, 0, id, machine.DeleteNoConsumers, 0)
-		})
+		_ = m.set.First.Log.PostAs(commandlog.LazilyEvenIfFull, retireExclusive(id))
 	}
 }
 

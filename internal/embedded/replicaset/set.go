@@ -38,6 +38,7 @@ type Set struct {
 	LateMessages    LateMessages
 	queues          replicaMap // with SeparateLogs; each publish reads it
 	transientQueues transientQueues
+	locals          localQueues
 	overlays        overlays       // of the durable queues
 	closing         sync.WaitGroup // replicas of transient queues and overlays that are being closed
 
@@ -63,6 +64,7 @@ func New(env *replica.Env, e engine.Engine, rerouted func()) *Set {
 		moved: make(chan struct{}), signal: make(chan struct{}, 1),
 	}
 	rs.placer, _ = e.(engine.Placer)
+	rs.locals.set = rs
 	rs.LateMessages.set = rs
 	rs.LateMessages.opened = env.Clock.Own()
 	rs.Mode = modeOf(rs)
@@ -135,6 +137,7 @@ func (rs *Set) All() []*replica.Replica {
 	rs.overlays.mu.Lock() // so that none is being opened
 	all := slices.Collect(maps.Values(rs.overlays.load()))
 	rs.overlays.mu.Unlock()
+	all = append(all, rs.locals.all()...)
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	for _, r := range rs.transientQueues.byQueue.all {
@@ -147,6 +150,9 @@ func (rs *Set) All() []*replica.Replica {
 func (rs *Set) byNumber(number uint64) *replica.Replica {
 	if number == rs.First.Log.Number() {
 		return rs.First
+	}
+	if session, local := topology.SessionOfLog(number); local && !rs.First.Metadata.SessionEnded(session) {
+		return rs.locals.of(session).Replica
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -164,6 +170,7 @@ func (rs *Set) Stop() {
 	rs.mu.Unlock()
 	rs.wake()
 	<-rs.done
+	rs.locals.stop()
 	rs.closing.Wait()
 }
 
@@ -184,7 +191,7 @@ func (rs *Set) Close() error {
 	if first, ok := rs.First.Log.Engine().(flushingLog); ok && rs.Mode.AnyNode() {
 		_ = rs.closeEach(all, func(r *replica.Replica) error {
 			r.BeginClose(why)
-			if log, ok := r.Log.Engine().(flushingLog); ok {
+			if log, ok := r.Log.Engine().(interface{ Flush() }); ok {
 				log.Flush()
 			}
 			return nil

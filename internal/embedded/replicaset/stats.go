@@ -33,7 +33,7 @@ func (m *clusterNode) AddStats(stats *backend.Stats, now model.Instant) {
 	loads := map[*replica.Replica]backend.QueueLoad{}
 	for _, r := range m.set.All() {
 		load, lag := m.progress(r)
-		loads[r] = backend.QueueLoad{Leader: node.Leader(r.Log.Number()), Load: load, Lag: lag}
+		loads[r] = backend.QueueLoad{Leader: m.leaderOf(r), Load: load, Lag: lag}
 		c.Lag += lag
 	}
 	for def := range m.env.Routes.Load().Queues {
@@ -90,9 +90,21 @@ func addLoad(c *backend.ClusterStats, q backend.QueueLoad) {
 }
 
 func (m *clusterNode) AddQueueStats(r *replica.Replica, stats *backend.QueueStats) {
-	stats.Leader = m.node.Leader(r.Log.Number())
+	stats.Leader = m.leaderOf(r)
+	if r.Log.IsLocal() {
+		stats.Nodes = []uint64{stats.Leader}
+		return
+	}
 	stats.Group = r.Log.Number()
 	stats.Nodes, _ = m.set.hosts(r.Log.Number())
+}
+
+// leaderOf returns the node that leads r, or 0 if none is known. Local queues count as led by their owner.
+func (m *clusterNode) leaderOf(r *replica.Replica) uint64 {
+	if r.Log.IsLocal() {
+		return m.set.locals.nodeOf(r)
+	}
+	return m.node.Leader(r.Log.Number())
 }
 
 func (m *clusterNode) Health() backend.Health {

@@ -26,7 +26,7 @@ var layout = map[string]struct {
 		"engine", "internal/model", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter", "internal/jobs/collect", "internal/logging", "internal/jobhealth", "internal/diskhealth",
 	}},
-	"internal/direct":     {imports: []string{"engine"}},
+	"internal/direct":     {imports: []string{"engine", "internal/model"}},
 	"internal/diskhealth": {tests: testModules, imports: []string{"engine", "internal/errtext", "internal/model"}},
 	"internal/jobhealth":  {tests: testModules, imports: []string{"internal/model", "internal/clock", "internal/logging"}},
 	"internal/jobs/collect": {
@@ -65,7 +65,7 @@ var layout = map[string]struct {
 	}},
 	"internal/embedded/commandlog": {tests: append([]string{"internal/clock"}, testModules...), imports: []string{
 		"engine", "internal/chans", "internal/errtext", "internal/localengine", "internal/machine", "internal/model", "internal/payload",
-		"internal/embedded/brokerenv", "storage",
+		"internal/embedded/brokerenv", "storage", "internal/direct",
 	}},
 	"internal/embedded/replicastate": {tests: append([]string{"engine"}, testModules...), imports: []string{
 		"internal/invariant", "internal/machine", "internal/model", "internal/embedded/brokerenv",

@@ -16,17 +16,18 @@ import (
 // optionalMethods has the signature of each optional method, without the names of parameters.
 var optionalMethods = map[string]string{
 	"Patience": "() context.Context", "Frees": "() bool", "Moves": "() bool", "Early": "() bool", "Wakes": "() bool", "Seal": "([]byte) ",
-	"CanWait": "() bool", "Confirmed": "() bool", "AppendHead": "([]byte) []byte, []byte",
+	"CanWait": "() bool", "Confirmed": "() bool", "Park": "() ", "AppendHead": "([]byte) []byte, []byte",
 }
 
 // needs is the optional methods of a kind of proposal, and why it needs these and no others.
 type needs struct{ methods, why string }
 
 var proposals = map[string]needs{
-	"embedded.publication": {"Patience Early Wakes Confirmed AppendHead", "it adds data, and most publishers wait for it"},
+	"embedded.publication": {"Patience Early Wakes Confirmed Park AppendHead", "it adds data, and most publishers wait for it"},
 	"embedded.autoBatch":   {"Patience Early Wakes", "publishes in a single process"},
-	"embedded.branch":      {"Patience Early Confirmed AppendHead", "a publish to one of several logs; only the last answer wakes"},
+	"embedded.branch":      {"Patience Early Confirmed Park AppendHead", "a publish to one of several logs; only the last answer wakes"},
 	"replica.Waiter":       {"Patience Early", "a publish that has waited for room, which is too rare to be tuned"},
+	"proxy.receivedStream": {"", "it goes only to a log in memory"},
 	"embedded.scheduleRun": {"", "it adds data, no caller waits for it, and users may rely on the state of its schedule"},
 	"embedded.move":        {"Early Moves", "it copies a dead letter, and no caller waits for it"},
 	"embedded.discard":     {"Frees", "it drops a dead letter, and no caller waits for it"},

@@ -8,10 +8,13 @@
 // A proxy never goes back in time. It remembers how many commands its hosts had applied, and the next host, or its own replica, must first
 // apply as many.
 //
+// The same connections carry the commands for local queues, which are in the memory of one node and in no Raft group; see package direct.
+//
 // # Goroutines
 //
 // A Client has none: the log of its group steps it. Each connection has a reader and a writer, which belong to the transport. A host starts
-// a goroutine for each query, and one for a session while that session has something to send.
+// a goroutine for each query, and one for a session while that session has something to send. The sender for local
+// queues has one while it holds commands, and one while it ends queues.
 //
 // # Lock order
 //
@@ -28,4 +31,6 @@
 //   - server.go: what a host keeps for the proxies of one group
 //   - serverconn.go: the host's end of a connection
 //   - serversession.go: sending answers and deliveries to one proxy
+//   - localsender.go, localstream.go: holding commands for the local queues of another node; numbering and sending them
+//   - localowner.go: applying such commands
 package proxy

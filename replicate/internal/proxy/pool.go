@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/clustermap"
 	"github.com/boursemq/bourse/replicate/internal/peers"
 	"github.com/boursemq/bourse/replicate/internal/randid"
@@ -25,7 +26,9 @@ type clientConn struct {
 
 // Pool has the connections of a node to the hosts of other groups, and serves the connections that other nodes open to it.
 type Pool struct {
-	env Env
+	env     Env
+	owners  sync.Map // by the number of a log of local queues, its *localOwner
+	senders sync.Map // by stream, its *localSender
 
 	mu    sync.Mutex // guards all; taken before the locks of the transport
 	conns map[uint64]*clientConn
@@ -73,7 +76,7 @@ func (p *Pool) connTo(node uint64) *clientConn {
 
 // ServeTunnel returns this node's end of a connection that another node has opened. ctx ends with the connection.
 func (p *Pool) ServeTunnel(ctx context.Context, from uint64) transport.TunnelEnd {
-	return &serverConn{env: &p.env, node: from, out: newOutbox(ctx), sessions: map[uint64]*serverSession{}}
+	return &serverConn{pool: p, env: &p.env, node: from, out: newOutbox(ctx), sessions: map[uint64]*serverSession{}}
 }
 
 // Receive implements transport.TunnelEnd.
@@ -85,6 +88,11 @@ func (c *clientConn) handle(m message) error {
 	case verbUpdate, verbEnded:
 		if client := c.pool.env.Client(m.groupID); client != nil {
 			return client.receive(m)
+		}
+	case verbApplied:
+		found, _ := c.pool.senders.Load(m.number)
+		if s, ok := found.(*localSender); ok {
+			return s.applied(c, new(wire.NewReader(m.payload)))
 		}
 	case verbAnswer, verbNoAnswer:
 		c.mu.Lock()

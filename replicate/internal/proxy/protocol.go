@@ -18,12 +18,14 @@ const (
 	verbAsk     = 4 // commands seen, and a query for the machine
 	verbCatchUp = 5 // a query that is answered after a read index
 	verbForget  = 6 // cancels a query
+	verbCommand = 7 // for local queues; the number is a stream. Payload: last sequence settled, sequence, wants a reply, perhaps a command
 
 	// From the host.
 	verbUpdate   = 11 // see serverSession.appendUpdate
 	verbAnswer   = 12 // commands applied, and the answer of the machine
 	verbEnded    = 13 // the session is over: the node is no host, or its state was replaced
 	verbNoAnswer = 14 // the node is no host
+	verbApplied  = 15 // replies to verbCommand. Payload: last sequence applied, memory is full; sequence, code and data of some answers
 
 	outboxBytes = 8 << 20 // a host waits while its outbox holds this much
 )

@@ -13,6 +13,7 @@ import (
 
 // serverConn is the host's end of a connection. Only the goroutine of the connection uses sessions.
 type serverConn struct {
+	pool     *Pool
 	env      *Env
 	node     uint64
 	out      *outbox
@@ -61,6 +62,10 @@ func (c *serverConn) serve(m message) error {
 				server.log.ProposeForProxy(m.payload)
 			}
 		}
+	case verbCommand:
+		if o := c.pool.owner(m.groupID); o != nil {
+			o.receive(c, m, &in)
+		}
 	case verbAsk, verbCatchUp:
 		seen, query := in.Uvarint(), slices.Clone(in.Rest())
 		ctx, cancel := context.WithCancel(c.out.ctx)
@@ -68,7 +73,11 @@ func (c *serverConn) serve(m message) error {
 		c.running.Go(func() { // ends with ctx; Closed waits for it
 			defer c.queries.Delete(m.number)
 			defer cancel()
-			c.answer(ctx, c.env.Server(m.groupID), m, seen, query)
+			if o := c.pool.owner(m.groupID); o != nil {
+				o.answer(ctx, c, m, query)
+			} else {
+				c.answer(ctx, c.env.Server(m.groupID), m, seen, query)
+			}
 		})
 	case verbForget:
 		if cancel, ok := c.queries.Load(m.number); ok {
@@ -127,6 +136,11 @@ func (c *serverConn) answer(ctx context.Context, server *Server, m message, seen
 	} else if m.verb == verbAsk {
 		answer, err = c.answerPinned(ctx, m.groupID, query)
 	}
+	c.sendAnswer(ctx, m, commands, answer, err)
+}
+
+// sendAnswer sends the outcome of the query m, unless that was cancelled.
+func (c *serverConn) sendAnswer(ctx context.Context, m message, commands uint64, answer []byte, err error) {
 	c.out.awaitRoom()
 	if ctx.Err() != nil {
 		return

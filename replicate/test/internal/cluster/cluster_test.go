@@ -52,6 +52,7 @@ type cluster struct {
 	noWait  bool                    // start does not wait for the cluster to form
 
 	memoryLimit int64 // of the brokers of try
+	maxPending  int   // likewise
 
 	mu        sync.Mutex
 	instances []*instance
@@ -206,7 +207,8 @@ func (c *cluster) try(cfg replicate.Config) (*instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	broker, err := bourse.NewBroker(context.Background(), bourse.Options{Engine: node, MemoryLimit: c.memoryLimit})
+	opts := bourse.Options{Engine: node, MemoryLimit: c.memoryLimit, MaxPending: c.maxPending}
+	broker, err := bourse.NewBroker(context.Background(), opts)
 	if err != nil {
 		return nil, errors.Join(err, node.Close())
 	}

@@ -1,0 +1,271 @@
+package cluster
+
+// Goal: whatever happens to the owner of a local queue, the queue has no gap, and nobody else is harmed. Method: each fault is crossed with
+// each way to publish. Meanwhile the sender publishes durable messages, and dead-letters others to the owner and to a durable queue.
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+// ownerFault begins a fault, and returns what ends it.
+type ownerFault struct {
+	begin    func(r *localRoom) (end func())
+	lasts    time.Duration
+	survives bool // the queue must not end, unless confirmed messages exceed their budget
+}
+
+func isolateOwner(r *localRoom) (end func()) {
+	r.keepLinks([2]*instance{r.sender, r.third})
+	return r.network.Heal
+}
+
+var ownerFaults = map[string]ownerFault{
+	"none": {func(*localRoom) func() { return func() {} }, 2 * time.Second, true},
+	"killed": {func(r *localRoom) func() {
+		r.crash(r.owner)
+		return func() {}
+	}, 13 * time.Second, false},
+	"closed": {func(r *localRoom) func() {
+		r.owner.stop()
+		return func() {}
+	}, 2 * time.Second, false},
+	"frozen briefly":          {isolateOwner, 3500 * time.Millisecond, true},
+	"frozen beyond its lease": {isolateOwner, 13 * time.Second, false},
+	"a broken link": {func(r *localRoom) func() {
+		r.keepLinks([2]*instance{r.sender, r.third}, [2]*instance{r.owner, r.third})
+		return r.network.Heal
+	}, 8 * time.Second, true},
+	"reset connections": {func(r *localRoom) func() {
+		r.network.Delay(r.processOf(r.owner).IP(), r.processOf(r.sender).IP(), 40*time.Millisecond) // so that replies are lost
+		for range 3 {
+			passes(300 * time.Millisecond)
+			r.network.Reset(r.processOf(r.owner).IP())
+		}
+		return r.network.Heal
+	}, time.Second, true},
+	"full": {func(r *localRoom) func() {
+		r.declare(bourse.Queue{Name: "ballast"})
+		for full := false; !full; {
+			ctx, cancel := context.WithTimeout(r.ctx, time.Second)
+			_, err := r.owner.broker.Enqueue(ctx, "ballast", bourse.Message{Body: make([]byte, 256<<10)})
+			cancel()
+			full = err != nil
+			require.Equal(r.t, full, errors.Is(err, bourse.ErrMemoryFull), err)
+		}
+		return func() { r.ok(r.owner.broker.Delete(r.ctx, bourse.Queue{Name: "ballast"})) }
+	}, 3 * time.Second, true},
+}
+
+// broadcastLoad is a publisher that sends some messages each 20 ms.
+type broadcastLoad struct {
+	transient bool
+	bodyBytes int
+	floods    bool // it exceeds the budget for an absent owner
+}
+
+var broadcastLoads = map[string]broadcastLoad{
+	"transient":       {transient: true, bodyBytes: 8},
+	"transient flood": {transient: true, bodyBytes: 8 << 10, floods: true},
+	"plain":           {bodyBytes: 8},
+	"plain flood":     {bodyBytes: 8 << 10, floods: true},
+}
+
+func TestOwnerOfLocalQueueFails(t *testing.T) {
+	for fault, f := range ownerFaults {
+		for load, l := range broadcastLoads {
+			simulateCase(t, fault+"/"+load, func(t *testing.T) { ownerFails(t, f, l) })
+		}
+	}
+}
+
+// listener consumes numbered messages until its queue ends, and fails the test at a gap or a repeat.
+type listener struct {
+	received atomic.Uint64
+	ended    atomic.Bool
+}
+
+func (l *listener) run(ctx context.Context, t *testing.T, sub *bourse.Subscription) {
+	gap := uint64(0)
+	for {
+		d, err := sub.Next(ctx)
+		if err != nil {
+			l.ended.Store(ctx.Err() == nil)
+			if gap != 0 && ctx.Err() != nil {
+				t.Errorf("the queue lives on without message %d", gap)
+			}
+			return
+		}
+		number, want := binary.BigEndian.Uint64(d.Body), l.received.Load()+1
+		if number < want {
+			t.Errorf("got message %d after %d", number, want-1)
+		}
+		if number > want {
+			gap = want
+		}
+		l.received.Store(number)
+		_ = d.Ack() // it fails when the queue ends
+	}
+}
+
+const (
+	localMemoryLimit = 8 << 20
+	localMaxPending  = 32
+)
+
+func ownerFails(t *testing.T, fault ownerFault, load broadcastLoad) {
+	r := newLocalRoom(t, func(r *machineRoom) {
+		r.memoryLimit = localMemoryLimit
+		r.maxPending = localMaxPending
+	})
+	b := r.sender.broker
+	r.ok(b.Declare(r.ctx, bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Queue{Name: "dead"},
+		bourse.Queue{Name: "jobs", DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}},
+		bourse.Queue{Name: "doomed", TTL: time.Millisecond, DeadLetter: bourse.DeadLetter{RoutingKey: "letters"}}))
+	for _, queue := range []string{"dead", "jobs", "doomed", bourse.ParkingQueue} {
+		r.lead(r.sender, r.groupOf(queue))
+	}
+	r.declare(bourse.Queue{Name: "letters"})
+	listening, stopListening := context.WithCancel(r.ctx)
+	var listeners sync.WaitGroup
+	defer listeners.Wait()
+	defer stopListening()
+	listen := func(in *instance, queue string) *listener {
+		r.ok(in.broker.Declare(r.ctx,
+			bourse.Queue{Name: queue, Transient: true, Exclusive: true, MaxMessages: 10_000, Overflow: bourse.DropHead},
+			bourse.Binding{Exchange: "all", Queue: queue}))
+		l, sub := new(listener), r.subscribe(in, queue)
+		listeners.Go(func() { l.run(listening, t, sub) })
+		return l
+	}
+	atOwner, bystander := listen(r.owner, "owner"), listen(r.third, "bystander")
+
+	var stopping atomic.Bool
+	var working sync.WaitGroup
+	var published uint64
+	var longestConfirm, longestJob time.Duration
+	var confirms []*bourse.Confirm
+	every := func(pause time.Duration, do func()) {
+		working.Go(func() {
+			for ; !stopping.Load() && !t.Failed(); <-time.After(pause) {
+				do()
+			}
+		})
+	}
+	every(20*time.Millisecond, func() {
+		published++
+		m := bourse.Message{Exchange: "all", Transient: load.transient, Body: make([]byte, load.bodyBytes)}
+		binary.BigEndian.PutUint64(m.Body, published)
+		begin := time.Now()
+		confirms = append(confirms, b.PublishAsync(r.ctx, m))
+		if load.transient {
+			_ = confirms[len(confirms)-1].Wait(r.ctx) // checked below
+			longestConfirm = max(longestConfirm, time.Since(begin))
+		}
+	})
+	jobs, dead := r.subscribe(r.sender, "jobs"), r.subscribe(r.sender, "dead")
+	every(200*time.Millisecond, func() {
+		begin := time.Now()
+		if err := passDeadLetter(r.ctx, b, jobs, dead); err != nil {
+			t.Error(err)
+		}
+		longestJob = max(longestJob, time.Since(begin))
+	})
+	every(200*time.Millisecond, func() {
+		for _, in := range r.instances {
+			stats, _ := in.broker.StatsContext(r.ctx) // that of a stopped node is empty
+			if m := stats.Memory; m.Used > localMemoryLimit || in == r.sender && m.Full {
+				t.Errorf("%s has %+v", in.cfg.Listen, m)
+			}
+		}
+	})
+
+	passes(300 * time.Millisecond)
+	end := fault.begin(r)
+	passes(fault.lasts)
+	end()
+	passes(2 * time.Second)
+	stopping.Store(true)
+	working.Wait()
+	for _, confirm := range confirms {
+		r.ok(confirm.Wait(r.ctx))
+	}
+	for _, l := range []*listener{atOwner, bystander} {
+		until(t, "a queue has all messages, or has ended", func() bool { return l.received.Load() == published || l.ended.Load() })
+	}
+	require.False(t, bystander.ended.Load())
+	if fault.survives && (!load.transient || !load.floods) {
+		require.False(t, atOwner.ended.Load())
+	}
+	require.Less(t, longestConfirm, time.Second)
+	require.Less(t, longestJob, time.Second)
+	until(t, "nothing is held any more", func() bool {
+		stats, err := b.StatsContext(r.ctx)
+		return err == nil && stats.Pending == 0 && stats.Memory.Transient == 0
+	})
+}
+
+// passDeadLetter publishes a message whose dead letter goes to the owner, and then takes another through two durable queues.
+func passDeadLetter(ctx context.Context, b *bourse.Broker, jobs, dead *bourse.Subscription) error {
+	for _, queue := range []string{"doomed", "jobs"} {
+		if _, err := b.Enqueue(ctx, queue, bourse.Message{}); err != nil {
+			return err
+		}
+	}
+	d, err := jobs.Next(ctx)
+	if err == nil {
+		err = d.Reject("")
+	}
+	if err == nil {
+		d, err = dead.Next(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return d.Ack()
+}
+
+// A node that stops in order leaves no gap: its messages arrive, or their queue ends, or Close reports them.
+func TestSenderToLocalQueueCloses(t *testing.T) {
+	for name, c := range map[string]struct {
+		links          func(r *localRoom)
+		arrives, fails bool
+	}{
+		"the owner is there":  {links: func(*localRoom) {}, arrives: true},
+		"the owner is absent": {links: func(r *localRoom) { r.keepLinks([2]*instance{r.sender, r.third}) }},
+		"there is no quorum":  {links: func(r *localRoom) { r.keepLinks([2]*instance{r.owner, r.third}) }, fails: true},
+	} {
+		simulateCase(t, name, func(t *testing.T) {
+			r := newLocalRoom(t)
+			r.declare(bourse.Queue{Name: "q"})
+			sub := r.subscribe(r.owner, "q")
+			r.send(r.sender, "q", bourse.Message{Body: []byte("0")})
+			c.links(r)
+			r.send(r.sender, "q", bourse.Message{Body: []byte("1"), Transient: true})
+			err := r.sender.broker.Close()
+			r.network.Heal()
+			if c.fails {
+				require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
+				require.ErrorContains(t, err, "transient messages")
+				return
+			}
+			r.ok(err)
+			if c.arrives {
+				r.next(sub, "0")
+				r.next(sub, "1")
+				return
+			}
+			_, err = r.third.broker.QueueStatsContext(r.ctx, "q")
+			require.ErrorIs(t, err, bourse.ErrNotFound)
+		})
+	}
+}
