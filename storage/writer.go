@@ -30,7 +30,7 @@ type writer struct {
 	background    *background
 	out           chan<- *batch // received by the committer; closed when run ends
 
-	// Owned by the writer's goroutine.
+	// Owned by the writer's goroutine, or by the flusher.
 	segment   *segment // the segment being written
 	end       int64    // the offset in segment at which the last write ended
 	requested uint64   // the last sequence number for which it has asked for an fsync
@@ -43,6 +43,7 @@ type writer struct {
 func (w *writer) resume(s *segment, last uint64) {
 	w.syncer.resume(last)
 	w.segment = s
+	s.file.Evict() // Recovery has read it.
 }
 
 // run is the writer's goroutine. It ends when the log is closing and all records are written, after marking the clean shutdown.
@@ -58,19 +59,7 @@ func (w *writer) run() {
 			}
 			return
 		}
-		for _, u := range b.unsealed {
-			u.sealer.Seal(u.data)
-		}
-		if err == nil {
-			err = w.state.fail(w.dir.verifyLock())
-		}
-		if err == nil && len(b.pieces) > 0 {
-			err = w.state.fail(w.write(b))
-		}
-		b.err = err
-		if f := w.syncer.follower.Load(); f != nil && err == nil && len(b.pieces) > 0 {
-			f.noteBatch(b)
-		}
+		w.process(b, err)
 		busy := b.sync && len(b.owners) >= minYieldRecords || w.requested > w.syncer.lastFsynced()
 		w.handOver(b)
 		gather = nil
@@ -78,6 +67,23 @@ func (w *writer) run() {
 			w.yield() // Otherwise the syncer would wait for this CPU until the next write has finished.
 			gather = w.gather
 		}
+	}
+}
+
+// process completes and writes a batch, and sets its error. err is the failure of the log, if any.
+func (w *writer) process(b *batch, err error) {
+	for _, u := range b.unsealed {
+		u.sealer.Seal(u.data)
+	}
+	if err == nil {
+		err = w.state.fail(w.dir.verifyLock())
+	}
+	if err == nil && len(b.pieces) > 0 {
+		err = w.state.fail(w.write(b))
+	}
+	b.err = err
+	if f := w.syncer.follower.Load(); f != nil && err == nil && len(b.pieces) > 0 {
+		f.noteBatch(b)
 	}
 }
 

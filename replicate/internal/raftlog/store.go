@@ -156,6 +156,7 @@ func (s *Store) write(sync bool, records ...record) error {
 		}
 	}
 	s.order.Unlock()
+	s.log.Flush()
 	return <-last.done
 }
 
