@@ -65,7 +65,8 @@ func Probe(files vfs.FS, dir string) error {
 // guardedLog is the log store as Dragonboat sees it.
 type guardedLog struct {
 	*raftlog.Store
-	host *Host
+	host  *Host
+	steps stepTrimmer
 }
 
 // Create implements config.LogDBFactory.
@@ -78,6 +79,7 @@ func (l guardedLog) Create(config.NodeHostConfig, config.LogDBCallback, []string
 // Only after a snapshot would Dragonboat look for what it has saved.
 func (l guardedLog) SaveRaftState(updates []pb.Update, worker uint64) error {
 	err := l.Store.SaveRaftState(updates, worker)
+	l.steps.trim(updates)
 	if err == nil || l.host.faults.Failure == nil || slices.ContainsFunc(updates, func(u pb.Update) bool { return u.Snapshot.Index != 0 }) {
 		return l.host.must(err)
 	}

@@ -57,7 +57,7 @@ func (h *Host) Start(hc config.NodeHostConfig, store *raftlog.Store, log *slog.L
 	if store != nil {
 		files := guardedFS{FS: cmp.Or[vfs.FS](hc.Expert.FS, datadir.DragonboatFS), host: h}
 		hc.Expert.FS = stableSnapshotDirs{FS: files, cluster: h.cluster}
-		hc.Expert.LogDBFactory = guardedLog{Store: store, host: h}
+		hc.Expert.LogDBFactory = guardedLog{Store: store, host: h, steps: stepTrimmer{}}
 	}
 	host, err := NewNodeHost(hc, store, log)
 	if err != nil {
