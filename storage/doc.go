@@ -48,7 +48,8 @@
 //
 // Append encodes the payload into the current chunk of memory, assigns a sequence number and a position, and adds the record to the open
 // batch. The writer completes the checksums and writes the batch. The syncer fsyncs it if any record requires that. The committer passes
-// it to Options.Commit, where the owner calls Keep for each record that must stay readable. These stages run as a pipeline; see Log.
+// it to Options.Commit, where the owner calls Keep for each record that must stay readable. These stages run as a pipeline; see Log. In an
+// idle log, Flush runs them all on the calling goroutine.
 //
 // Records are committed in log order, so a record without sync waits for the fsyncs of the records before it. AppendEarly avoids that: its
 // records are committed while their fsync is still under way.
@@ -103,7 +104,7 @@
 // file, and reuses it for its next spare.
 //
 // If a write ends inside a new block, the writer first zero-fills that block. Otherwise the kernel would read the block from disk in
-// order to change part of it.
+// order to change part of it. A small write zero-fills 16 KiB, so that few fsyncs have to record that a block is now in use.
 //
 // On Linux the writer starts writeback for each large piece of a batch that will be fsynced. This makes nothing durable, but leaves the
 // following fsync less to wait for.

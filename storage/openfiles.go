@@ -389,7 +389,7 @@ func (f *segmentFile) ReadAhead(off, n int64) {
 	})
 }
 
-// Evict drops the file from the page cache. That is worth it for a segment without records: large reads and writes leave large pages in the
+// Evict drops the file from the page cache. That is worth it for a segment without records: large reads leave large pages in the
 // cache, and Linux visits all blocks of such a page for each small write and for its fsync.
 func (f *segmentFile) Evict() {
 	_ = f.call(func(file File) error { // It is only a hint.

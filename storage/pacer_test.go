@@ -89,7 +89,7 @@ type serialFile struct {
 
 func (f *serialFile) WriteAt(b []byte, offset int64) (int, error) {
 	f.dirty.Add(int64(len(b)))
-	if len(b) > diskBlock && &b[0] == &zeros[0] {
+	if len(b) > zeroAheadBytes && &b[0] == &zeros[0] {
 		f.disk.zeroFilled.Add(int64(len(b)))
 	}
 	return f.File.WriteAt(b, offset)

@@ -10,6 +10,7 @@ const (
 	minYieldRecords   = 16       // the writer calls Options.Yield after a batch with this many records, and during an fsync
 	minWriteBackBytes = 32 << 10 // writeback starts early for pieces of a batch that are at least this large
 	diskBlock         = 4 << 10  // the block size of common file systems
+	zeroAheadBytes    = 16 << 10 // what a small write zero-fills when it reaches a new block
 )
 
 // writer is the first stage of the commit pipeline. It takes batches from the appender, completes their checksums, writes them to the
@@ -33,6 +34,7 @@ type writer struct {
 	// Owned by the writer's goroutine, or by the flusher.
 	segment   *segment // the segment being written
 	end       int64    // the offset in segment at which the last write ended
+	zeroed    int64    // the offset in segment up to which extend has written zeros
 	requested uint64   // the last sequence number for which it has asked for an fsync
 
 	batches atomic.Int64 // batches written since Open
@@ -181,18 +183,26 @@ func (w *writer) truncateUnusedEnd() {
 func (w *writer) openSegment(number uint32) error {
 	w.segment.file.unpin()
 	w.segment = w.segments.lookup(number)
+	w.zeroed = 0
 	return w.overwriter.pin(w.segment.file)
 }
 
 // extend writes b at the end of the log. Before the kernel changes part of a block that is not in the page cache, it reads the block from
 // disk, and the blocks of a segment that was preallocated long ago are not cached. To avoid that read, extend first zero-fills the whole
 // block in which b ends, if that block is new.
+//
+// A small write zero-fills several blocks. The first fsync of a block that was only allocated must also write the file's metadata.
 func (w *writer) extend(b []byte, offset int64) error {
 	s, end := w.segment, offset+int64(len(b))
-	if block := end &^ (diskBlock - 1); offset <= block && block < end && end < s.size {
-		if err := w.overwriter.write(s.file, zeros[:min(diskBlock, s.size-block)], block); err != nil {
+	if block := end &^ (diskBlock - 1); max(offset, w.zeroed) <= block && block < end && end < s.size {
+		ahead := int64(diskBlock)
+		if len(b) < diskBlock {
+			ahead = zeroAheadBytes
+		}
+		if err := w.overwriter.write(s.file, zeros[:min(ahead, s.size-block)], block); err != nil {
 			return err
 		}
+		w.zeroed = block + ahead
 	}
 	if err := w.overwriter.write(s.file, b, offset); err != nil {
 		return err

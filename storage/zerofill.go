@@ -56,6 +56,5 @@ func (z *zeroFiller) step(s *segment) error {
 		}
 		z.offset += int64(n)
 	}
-	defer s.file.Evict()
 	return s.file.Sync()
 }

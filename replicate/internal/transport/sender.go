@@ -62,10 +62,12 @@ func (s *sender) SendMessageBatch(batch pb.MessageBatch) error {
 		}
 	}
 	var err error
-	if s.conn == nil {
+	flows := s.conn != nil
+	if !flows {
 		err = s.redial()
+		flows = s.conn != nil && s.t.Flows(s.to.node) // the hello may have changed that
 	}
-	if s.conn != nil && s.t.Flows(s.to.node) { // the hello may have changed that
+	if flows {
 		now := time.Now()
 		batch.Requests = s.merger.merge(batch.Requests, now, s.t.env.Timing.RTT/2)
 		if len(batch.Requests) == 0 {
