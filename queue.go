@@ -97,7 +97,7 @@ type Queue struct {
 	Dedup Dedup
 	// Transient keeps the queue's messages in memory only, so a confirm does not imply durability. Declaring, binding or deleting the queue
 	// writes a few bytes to the log, without an fsync. The queue, its messages and its bindings are gone when the broker closes or crashes.
-	// A cluster instead replicates and fsyncs a transient queue like any other, and requires AutoDelete or Exclusive to end it.
+	// A cluster instead requires AutoDelete or Exclusive to end the queue, and replicates and fsyncs it like any other; but see Exclusive.
 	Transient bool
 	// Inbox enables Broker.InboxContext for idempotent consumers. It is off by default.
 	Inbox InboxMemory
@@ -122,6 +122,9 @@ type Queue struct {
 	//
 	// The queue must be Transient, and is deleted when its Broker closes or crashes. In a cluster it is deleted when its node's session
 	// ends, which also happens after about half a lease without a quorum.
+	//
+	// With Config.FastTransient of package replicate, the queue lives in the memory of its node, whatever its Replicas, and AtomicSet joins
+	// it only with that node's other exclusive queues. It is also deleted if it would miss a confirmed message.
 	Exclusive bool
 
 	// --- Transactions ---

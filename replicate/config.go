@@ -146,6 +146,7 @@ type Config struct {
 	// FastTransient trades the durability of transient traffic for latency. Without it, a cluster replicates and fsyncs every message.
 	//
 	//   - An Exclusive queue that this node declares lives in its memory. Other nodes send straight to it, without a Raft entry or an fsync.
+	//     One that is declared before the cluster has the feature resilience is replicated.
 	//   - On this node, Publish of a Transient message does not wait for replication or an fsync; see bourse.Message.Transient.
 	//
 	// Nodes may differ in it, and it may change between starts.
