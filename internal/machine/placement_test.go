@@ -260,3 +260,22 @@ func TestTransferIDsAreEncoded(t *testing.T) {
 	_, err = model.DecodeTransferIDs(encoded[:len(encoded)-1])
 	require.Error(t, err)
 }
+
+func TestLocalQueueIsInNoRaftGroup(t *testing.T) {
+	s := newMetadata(t)
+	session := s.joins(1, 1)
+	ds := []model.Declaration{model.Settings{Name: "local", Transient: true, Exclusive: true}, model.Settings{Name: "durable"}}
+	grouping := topology.Grouping{MaxGroups: 3, Local: true}
+	require.Equal(t, []byte{3, 0, 0, 2}, grouping.AppendTo(nil), "the format has changed")
+	s.apply(grouping.AppendTo(AppendDeclare(nil, s.now, model.SessionID(session), topology.Limits{}, ds)))
+	declared := s.m.Topology
+	local, _ := declared.Queue("local")
+	require.Equal(t, map[uint32][]model.QueueID{session: {local.ID}}, declared.LocalQueues())
+	require.Len(t, declared.Plans(), 1)
+	require.Len(t, declared.Needs(), 2, "those of the parking queue and of the durable one")
+	groups := []byte{2, 4, 3, 1, 3, 128, 128, 128, 128, 128, 128, 128, 128, 64, 1, 2}
+	require.Equal(t, groups, declared.AppendGroups(nil), "the format has changed")
+	s.survivesDamage()
+	s.apply(AppendLeave(nil, session))
+	require.Empty(t, s.m.Topology.LocalQueues())
+}
