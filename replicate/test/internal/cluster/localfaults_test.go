@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -77,7 +78,7 @@ var broadcastLoads = map[string]broadcastLoad{
 	"transient":       {transient: true, bodyBytes: 8},
 	"transient flood": {transient: true, bodyBytes: 8 << 10, floods: true},
 	"plain":           {bodyBytes: 8},
-	"plain flood":     {bodyBytes: 8 << 10, floods: true},
+	"plain flood":     {bodyBytes: 16 << 10, floods: true},
 }
 
 func TestOwnerOfLocalQueueFails(t *testing.T) {
@@ -232,6 +233,38 @@ func passDeadLetter(ctx context.Context, b *bourse.Broker, jobs, dead *bourse.Su
 		return err
 	}
 	return d.Ack()
+}
+
+// The publishers of other nodes feel the owner's memory limit as backpressure, and lose nothing to it.
+func TestOwnerOfLocalQueueKeepsItsMemoryLimit(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const bodyBytes, messages = 64 << 10, 2 * localMemoryLimit / (64 << 10)
+		r := newLocalRoom(t, func(r *machineRoom) { r.memoryLimit = localMemoryLimit })
+		r.declare(bourse.Queue{Name: "q"})
+		confirms := make(chan *bourse.Confirm, messages)
+		go func() { // ends when the messages are consumed
+			for i := range messages {
+				m := bourse.Message{RoutingKey: "q", ID: strconv.Itoa(i), Body: make([]byte, bodyBytes)}
+				confirms <- r.sender.broker.PublishAsync(r.ctx, m)
+			}
+		}()
+		passes(time.Minute) // longer than a silent owner may take
+		require.Less(t, len(confirms), messages)
+		for _, in := range r.instances {
+			stats, err := in.broker.StatsContext(r.ctx)
+			r.ok(err)
+			require.LessOrEqual(t, stats.Memory.Used, int64(localMemoryLimit))
+			require.Equal(t, in == r.owner, stats.Memory.Full)
+		}
+		r.put(r.sender, "durable", 1)
+		sub := r.subscribe(r.owner, "q")
+		for i := range messages {
+			d := r.next(sub, string(make([]byte, bodyBytes)))
+			require.Equal(t, strconv.Itoa(i), d.ID)
+			r.ok(d.Ack())
+			r.ok((<-confirms).Wait(r.ctx))
+		}
+	})
 }
 
 // A node that stops in order leaves no gap: its messages arrive, or their queue ends, or Close reports them.
